@@ -1,0 +1,224 @@
+//! The authority's node at work: on which thread a question is answered, and what is recalled before and after.
+//!
+//! ```text
+//!  question ─► what others have changed is fetched ─► the authority answers ─► what others have cached is recalled ─► answer
+//! ```
+//!
+//! Invariant: the threads of the mesh and of FUSE answer only what memory has.
+
+use crate::{
+    Files, RECALL_DEADLINE,
+    authority::{Again, Effort, Outcome, Serve},
+    mapped::Closed,
+    once::is_made_once,
+    only_reads,
+};
+use bytes::Bytes;
+use dunix_ids::NodeId;
+use dunix_wire::files::{
+    Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Once, RECALLS_MAX, Recall, pack,
+};
+
+/// What a node asks the authority.
+pub(crate) struct Question {
+    pub(crate) from: NodeId,
+    /// It is not to be done twice.
+    pub(crate) once: Option<Once>,
+    pub(crate) request: FileRequest,
+    pub(crate) payload: Bytes,
+}
+
+impl Files {
+    /// Has the authority, which this node is, answer `from`.
+    pub(crate) fn ask_authority(
+        &self,
+        question: Question,
+        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+    ) {
+        let Some(authority) = &self.0.authority else {
+            let answer = FileAnswer { result: Err(Errno::EIO), drop_pages: None };
+            return done(answer, &[]);
+        };
+        let Question { from, request, payload, .. } = &question;
+        if !self.is_settled(*from, request) {
+            return self.ask_settled(question, done);
+        }
+        if only_reads(request)
+            && let Ok(outcome) = authority.answer(*from, request, payload, Effort::Prompt)
+        {
+            return self.conclude(outcome, done);
+        }
+        self.ask_patiently(question, done);
+    }
+
+    /// As [`Files::ask_authority`], when others [have written back](crate::mapped) what they had changed.
+    pub(crate) fn ask_settled(
+        &self,
+        question: Question,
+        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+    ) {
+        let files = self.clone();
+        self.0.runtime.spawn(async move {
+            let closed = files.settle(question.from, &question.request).await;
+            let next = files.clone();
+            let ask = move || next.ask_now(closed, question, done);
+            files.0.runtime.spawn_blocking(ask);
+        });
+    }
+
+    /// As [`Files::ask_authority`], for what takes time.
+    pub(crate) fn ask_patiently(
+        &self,
+        question: Question,
+        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+    ) {
+        let files = self.clone();
+        self.0.runtime.spawn_blocking(move || files.ask_now(Closed::default(), question, done));
+    }
+
+    fn ask_now(
+        &self,
+        closed: Closed,
+        question: Question,
+        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+    ) {
+        let Some(authority) = &self.0.authority else { return };
+        let Question { from, once, request, payload } = question;
+        if let FileRequest::Watch { ino } = request {
+            self.watch(authority.as_ref(), from, ino);
+        }
+        let draft = self.draft(authority.as_ref(), from, &request);
+        let outcome = match once {
+            Some(once) => authority.answer_once(from, once, &request, &payload),
+            None => authority.answer(from, &request, &payload, Effort::Any),
+        };
+        drop(closed);
+        match outcome {
+            Ok(mut outcome) => {
+                if from != self.0.me && matches!(request, FileRequest::Mkdir { .. }) {
+                    delegate(authority.as_ref(), from, &mut outcome);
+                }
+                if let FileRequest::Read { ino, .. } = request
+                    && !authority.mappings(ino, Some(from)).is_empty()
+                {
+                    outcome.answer.drop_pages = Some(ino);
+                }
+                let files = self.clone();
+                self.conclude(outcome, move |answer, payload| {
+                    files.publish(draft, &answer);
+                    done(answer, payload);
+                });
+            }
+            Err(Again::After(node, dir)) => {
+                let files = self.clone();
+                self.0.runtime.spawn(async move {
+                    let has_told = files.recall_from(node, vec![Recall::Delegation(dir)]).await;
+                    if let Some(authority) = &files.0.authority {
+                        authority.end_delegation(dir, has_told);
+                    }
+                    files.ask_patiently(Question { from, once, request, payload }, done);
+                });
+            }
+            // It takes whatever time it needs.
+            Err(Again::Elsewhere) => {}
+        }
+    }
+
+    /// Has the authority do what a node did by itself, and answer what it asks then.
+    pub(crate) fn apply(
+        &self,
+        from: NodeId,
+        (once, changes): (Once, Vec<Change>),
+        then: Option<FileRequest>,
+        payload: Bytes,
+        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+    ) {
+        let files = self.clone();
+        self.0.runtime.spawn_blocking(move || {
+            let Some(authority) = &files.0.authority else { return };
+            let recalls = authority.apply(from, once, &changes);
+            let answer = FileAnswer { result: Ok(FileReply::Done), drop_pages: None };
+            let told = Outcome { answer, payload: Vec::new(), recalls, at_once: false };
+            let Some(request) = then else { return files.conclude(told, done) };
+            let number = once.number.saturating_add(changes.len() as u64);
+            let once = is_made_once(&request).then_some(Once { number, ..once });
+            let question = Question { from, once, request, payload };
+            if told.recalls.is_empty() && files.is_settled(from, &question.request) {
+                return files.ask_now(Closed::default(), question, done);
+            }
+            let next = files.clone();
+            files.conclude(told, move |_, _| next.ask_authority(question, done));
+        });
+    }
+
+    /// Gives an answer after the recalls that it depends on.
+    pub(crate) fn conclude(
+        &self,
+        outcome: Outcome,
+        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+    ) {
+        let Outcome { answer, payload, recalls, at_once } = outcome;
+        if recalls.is_empty() {
+            return done(answer, &payload);
+        }
+        let files = self.clone();
+        if at_once {
+            done(answer, &payload);
+            self.0.runtime.spawn(async move { files.recall(recalls).await });
+        } else {
+            self.0.runtime.spawn(async move {
+                files.recall(recalls).await;
+                done(answer, &payload);
+            });
+        }
+    }
+
+    /// Has nodes forget, and waits until they did or are taken to be gone.
+    pub(crate) async fn recall(&self, mut recalls: Vec<(NodeId, Recall)>) {
+        recalls.sort_unstable();
+        recalls.dedup();
+        let tasks: Vec<_> = recalls
+            .chunk_by(|a, b| a.0 == b.0)
+            .flat_map(|of_node| of_node.chunks(RECALLS_MAX))
+            .map(|chunk| {
+                let node = chunk[0].0;
+                let recalls = chunk.iter().map(|&(_, recall)| recall).collect();
+                let files = self.clone();
+                tokio::spawn(async move { files.recall_from(node, recalls).await })
+            })
+            .collect();
+        for task in tasks {
+            // A task that panicked took the process with it.
+            let _ = task.await;
+        }
+    }
+
+    /// Returns whether the node has acknowledged it.
+    pub(crate) async fn recall_from(&self, node: NodeId, recalls: Vec<Recall>) -> bool {
+        if node == self.0.me {
+            let forgotten = tokio::time::timeout(RECALL_DEADLINE, self.forget(recalls)).await;
+            if forgotten.is_err() {
+                tracing::warn!(%node, "the kernel does not forget in time");
+            }
+            return forgotten.is_ok();
+        }
+        let call = pack(&FileCall::Recall(recalls), &[]);
+        let acknowledged = self.0.link.call(node, call, RECALL_DEADLINE).await;
+        if let Err(error) = &acknowledged {
+            // Without a link the node cannot be told. Its requests are refused too until it is back.
+            tracing::warn!(%node, %error, "a recall is not acknowledged");
+        }
+        acknowledged.is_ok()
+    }
+}
+
+/// Gives a node the directory that it has just made to itself.
+fn delegate(authority: &dyn Serve, node: NodeId, outcome: &mut Outcome) {
+    // One with lists of access has them for what is made there.
+    if let Ok(FileReply::Entry(attr, lease)) = outcome.answer.result
+        && !attr.xattrs
+        && let Some(numbers) = authority.delegate(attr.ino, node)
+    {
+        outcome.answer.result = Ok(FileReply::Delegated { attr, lease, numbers });
+    }
+}
