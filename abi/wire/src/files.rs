@@ -297,6 +297,42 @@ pub enum FileRequest {
     Removexattr { ino: Ino, name: Name },
 }
 
+impl FileRequest {
+    /// The inodes that it is about.
+    pub fn inodes(&self) -> impl Iterator<Item = Ino> + Clone + use<> {
+        let inodes = match *self {
+            FileRequest::Lookup { parent, .. }
+            | FileRequest::Mknod { parent, .. }
+            | FileRequest::Mkdir { parent, .. }
+            | FileRequest::Symlink { parent, .. }
+            | FileRequest::Unlink { parent, .. }
+            | FileRequest::Rmdir { parent, .. }
+            | FileRequest::Create { parent, .. } => [Some(parent), None],
+            FileRequest::Getattr { ino }
+            | FileRequest::Setattr { ino, .. }
+            | FileRequest::Readlink { ino }
+            | FileRequest::Open { ino, .. }
+            | FileRequest::Read { ino, .. }
+            | FileRequest::Write { ino, .. }
+            | FileRequest::Fsync { ino, .. }
+            | FileRequest::Fallocate { ino, .. }
+            | FileRequest::Lseek { ino, .. }
+            | FileRequest::Readdir { ino, .. }
+            | FileRequest::Map { ino }
+            | FileRequest::Watch { ino }
+            | FileRequest::Setxattr { ino, .. }
+            | FileRequest::Getxattr { ino, .. }
+            | FileRequest::Listxattr { ino }
+            | FileRequest::Removexattr { ino, .. } => [Some(ino), None],
+            FileRequest::Link { ino, parent, .. } => [Some(ino), Some(parent)],
+            FileRequest::Rename { parent, new_parent, .. } => [Some(parent), Some(new_parent)],
+            FileRequest::CopyRange { from, to, .. } => [Some(from), Some(to)],
+            FileRequest::Statfs => [None, None],
+        };
+        inodes.into_iter().flatten()
+    }
+}
+
 /// One entry of a directory.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Dirent {
@@ -398,6 +434,27 @@ pub struct FileAnswer {
     pub result: Result<FileReply, Errno>,
     /// The asker drops its own pages of this inode before it passes the answer on, or if that brings some, soon after.
     pub drop_pages: Option<Ino>,
+    /// To another node: the authority's present time, by which that node dates what it does by itself.
+    pub now: Option<Time>,
+    /// To another node, if the authority has looked.
+    pub room: Option<Room>,
+}
+
+impl FileAnswer {
+    /// An answer that says nothing else.
+    #[must_use]
+    pub fn of(result: Result<FileReply, Errno>) -> FileAnswer {
+        FileAnswer { result, drop_pages: None, now: None, room: None }
+    }
+}
+
+/// Whether a volume takes for certain what nodes write by themselves within the next moments.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Room {
+    /// It does.
+    Ample,
+    /// Each write is to be asked for, so that its writer is the one to hear `ENOSPC`.
+    Short,
 }
 
 /// What a node has to forget before the authority acknowledges somebody's change.
@@ -411,7 +468,7 @@ pub enum Recall {
     Names(Ino, NamePart),
     /// The listing of the directory, though the time of its last change may be the same.
     Listing(Ino),
-    /// The directory that the node had to itself: it tells all [`Change`]s there first.
+    /// The directory or the file that the node had to itself: it tells all [`Change`]s there first.
     Delegation(Ino),
 }
 
@@ -422,21 +479,21 @@ pub const OWN_HANDLE: u64 = 1 << 63;
 /// The most changes in one call.
 pub const CHANGES_MAX: usize = 4096;
 
-/// What a node did in a directory that it had to itself.
+/// What a node did in a directory, or to a file, that it had to itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Change {
     /// It answered this by itself.
     Made {
         /// The question.
         request: FileRequest,
-        /// A symbolic link's target.
-        payload: Vec<u8>,
+        /// How long its payload is. Those of all changes lie one behind the other in the call's.
+        bytes: u32,
         /// What was made; 0 if nothing was.
         ino: Ino,
         /// When, by the authority's clock.
         at: Time,
     },
-    /// A file that was created so is closed.
+    /// A file that was created or written so is closed.
     Released {
         /// Its handle.
         handle: u64,
@@ -472,7 +529,16 @@ pub struct OwnDirectory {
     pub numbers: Ino,
 }
 
-/// A call on the files' topic. The answer to `Ask` and `Change` is a [`FileAnswer`], to the others an empty body.
+/// A file that a node has to itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OwnFile {
+    /// The file.
+    pub ino: Ino,
+    /// An open of it for writing.
+    pub handle: u64,
+}
+
+/// A call on the files' topic. The answer to `Ask`, `Change`, `Changes` and `Claim` is a [`FileAnswer`], to the others an empty body.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FileCall {
     /// From a node to the authority.
@@ -483,12 +549,15 @@ pub enum FileCall {
     /// At most [`CHANGES_MAX`]. The answer is as to `Ask`; without a question, [`FileReply::Done`]. The first change has the given number, each
     /// further one and the question the next.
     Changes(Once, Vec<Change>, Option<FileRequest>),
+    /// From a node to the authority: it wants a file to itself, until that is [recalled](Recall::Delegation) or the handle is closed.
+    /// The answer is [`FileReply::Attr`]; `EBUSY` if others use the file.
+    Claim(OwnFile),
     /// From the authority to a node; at most [`RECALLS_MAX`].
     Recall(Vec<Recall>),
     /// From a node to the authority, after they had lost each other; at most [`RECLAIMS_MAX`].
     Reclaim(Vec<Reclaim>),
     /// From a node to an authority that has forgotten everything.
-    ReclaimDirectories(Vec<OwnDirectory>),
+    ReclaimOwn(Vec<OwnDirectory>, Vec<OwnFile>),
     /// From an authority that has forgotten everything to a node: answered when the node has reclaimed all that it has.
     Recover,
 }

@@ -79,11 +79,6 @@ impl Held {
         self.mapped.insert(ino);
     }
 
-    /// Whether a file may be mapped for writing.
-    pub(crate) fn is_mapped(&self, ino: Ino) -> bool {
-        self.mapped.contains(&ino)
-    }
-
     /// The files that may be mapped for writing.
     pub(crate) fn mapped(&self) -> Vec<Ino> {
         let open = self.opens.list().into_iter().map(|open| open.ino);

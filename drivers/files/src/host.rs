@@ -1,7 +1,11 @@
 //! Small translations between the host's types and the fabric's.
 
 use dunix_wire::files::{Errno, Kind, Time};
-use rustix::fs::FileType;
+use rustix::{
+    fd::AsFd,
+    fs::{FileType, Timespec, Timestamps, UTIME_OMIT},
+    time::{ClockId, clock_gettime},
+};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// In a signal set.
@@ -48,4 +52,18 @@ pub(crate) fn now() -> Time {
         },
         Err(_) => Time::default(),
     }
+}
+
+/// Whether a time is before the one that the host gives to a file which is written now, by a clock that lags a little.
+pub(crate) fn is_past(at: Time) -> bool {
+    let now = clock_gettime(ClockId::RealtimeCoarse);
+    at < time(now.tv_sec, now.tv_nsec)
+}
+
+pub(crate) fn set_mtime(file: impl AsFd, at: Time) -> Result<(), Errno> {
+    let times = Timestamps {
+        last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
+        last_modification: Timespec { tv_sec: at.secs, tv_nsec: at.nanos.into() },
+    };
+    rustix::fs::futimens(file, &times).map_err(errno)
 }

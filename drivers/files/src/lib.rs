@@ -39,7 +39,7 @@ pub use link::Link;
 pub use lower::{LowerConfig, SetIdProgram};
 pub use volumes::Volumes;
 
-use authority::Serve;
+use authority::Served;
 use bytes::Bytes;
 use dunix_fuse::{Features, Session};
 use dunix_ids::{Ino, NodeId, VolumeId};
@@ -52,10 +52,9 @@ use dunix_wire::{
 };
 use mapped::Fills;
 use mount::Mount;
-use once::is_made_once;
 use reporter::Viewpoint;
 use rustix::fd::OwnedFd;
-use serving::Question;
+use serving::{Question, to_peer};
 use std::{
     io,
     sync::{Arc, OnceLock, Weak},
@@ -82,7 +81,7 @@ struct Inner {
     me: NodeId,
     volume: VolumeId,
     authority_node: NodeId,
-    authority: Option<Arc<dyn Serve>>,
+    authority: Option<Arc<Served>>,
     link: Arc<dyn Link>,
     /// Nothing that runs there may wait for a file of the tree.
     runtime: Handle,
@@ -153,7 +152,7 @@ impl Files {
         runtime: Handle,
         me: NodeId,
         authority_node: NodeId,
-        authority: Option<Arc<dyn Serve>>,
+        authority: Option<Arc<Served>>,
     ) -> Files {
         let inner = Inner {
             me,
@@ -177,7 +176,7 @@ impl Files {
         runtime: Handle,
         me: NodeId,
         authority_node: NodeId,
-        authority: Option<Arc<dyn Serve>>,
+        authority: Option<Arc<Served>>,
     ) -> Files {
         Files::of_volume(VolumeId::TREE, link, runtime, me, authority_node, authority)
     }
@@ -240,23 +239,16 @@ impl Files {
         match unpack::<FileCall>(&body) {
             Ok((FileCall::Ask(request), at)) => {
                 let question = Question { from, once: None, request, payload: body.slice(at..) };
-                self.ask_authority(question, move |answer, payload| {
-                    reply(pack(&answer, payload));
-                });
+                self.ask_authority(question, to_peer(reply));
             }
             Ok((FileCall::Change(once, request), at)) => {
                 let (once, payload) = (Some(once), body.slice(at..));
-                let question = Question { from, once, request, payload };
-                self.ask_authority(question, move |answer, payload| {
-                    reply(pack(&answer, payload));
-                });
+                self.ask_authority(Question { from, once, request, payload }, to_peer(reply));
             }
             Ok((FileCall::Changes(once, changes, then), at)) if changes.len() <= CHANGES_MAX => {
-                let payload = body.slice(at..);
-                self.apply(from, (once, changes), then, payload, move |answer, payload| {
-                    reply(pack(&answer, payload));
-                });
+                self.apply(from, (once, changes), then, body.slice(at..), to_peer(reply));
             }
+            Ok((FileCall::Claim(file), _)) => self.grant(from, file, to_peer(reply)),
             Ok((FileCall::Recall(recalls), _)) if self.is_authority(from) => {
                 let files = self.clone();
                 self.0.runtime.spawn(async move {
@@ -268,14 +260,17 @@ impl Files {
                 let files = self.clone();
                 self.0.runtime.spawn_blocking(move || {
                     if let Some(authority) = &files.0.authority {
-                        authority.reclaim(from, &opens);
+                        authority.store.reclaim(from, &opens);
                         reply(Vec::new());
                     }
                 });
             }
-            Ok((FileCall::ReclaimDirectories(directories), _)) => {
+            Ok((FileCall::ReclaimOwn(directories, files), _)) => {
                 if let Some(authority) = &self.0.authority {
-                    authority.reclaim_directories(from, &directories);
+                    authority.store.reclaim_directories(from, &directories);
+                    for file in files {
+                        authority.claims().grant(from, file);
+                    }
                     reply(Vec::new());
                 }
             }
@@ -301,7 +296,7 @@ impl Files {
             Ok((FileNotice::Unwatch, _)) => self.0.watches.end(from),
             Ok((FileNotice::Forgotten(life), _)) => {
                 if let Some(authority) = self.0.authority.as_ref().filter(|_| life == self.0.me) {
-                    authority.forgotten_by(from);
+                    authority.store.forgotten_by(from);
                 }
             }
             Ok((FileNotice::News(news), _)) if self.is_authority(from) => self.hear(news),
@@ -365,21 +360,6 @@ impl Files {
         });
     }
 
-    /// Asks the authority's node something, which it does once if that matters.
-    async fn ask_with(
-        &self,
-        mount: &Mount,
-        request: FileRequest,
-        payload: &[u8],
-    ) -> Result<Bytes, MeshError> {
-        let numbered = is_made_once(&request).then(|| mount.numbers.begin(1));
-        let call = match &numbered {
-            Some(numbered) => FileCall::Change(numbered.once, request),
-            None => FileCall::Ask(request),
-        };
-        self.ask_authority_node(pack(&call, payload), REQUEST_DEADLINE).await
-    }
-
     async fn ask_authority_node(
         &self,
         body: Vec<u8>,
@@ -405,7 +385,7 @@ impl Files {
             );
         }
         while asked.join_next().await.is_some() {}
-        authority.end_recovery();
+        authority.store.end_recovery();
     }
 
     /// Tells an authority that has forgotten everything what this node has.
@@ -413,9 +393,9 @@ impl Files {
         let Some(mount) = self.mounted() else { return };
         let opens = mount.opens();
         let opens = opens.chunks(RECLAIMS_MAX).map(|some| FileCall::Reclaim(some.to_vec()));
-        let directories = FileCall::ReclaimDirectories(mount.delegated().directories());
+        let own = mount.delegated().reclaim();
         let others = mount.announcements().into_iter().map(FileCall::Ask);
-        for call in opens.chain([directories]).chain(others) {
+        for call in opens.chain([own]).chain(others) {
             let call = self.0.link.call(authority, pack(&call, &[]), RECALL_DEADLINE);
             if let Err(error) = call.await {
                 tracing::warn!(%error, "open files are not reclaimed");
@@ -429,19 +409,23 @@ impl Files {
         });
     }
 
-    /// The authority gives no node a directory to itself any more, and has them tell what they did there.
+    /// The authority gives no node anything to itself any more, and has them tell what they did.
     pub async fn end_delegations(&self) {
         let Some(authority) = &self.0.authority else { return };
-        for (node, dir) in authority.stop_delegating() {
+        for (node, dir) in authority.store.stop_delegating() {
             let has_told = self.recall_from(node, vec![Recall::Delegation(dir)]).await;
-            authority.end_delegation(dir, has_told);
+            authority.store.end_delegation(dir, has_told);
+        }
+        let claims = authority.claims().close();
+        for claim in claims {
+            self.recall_claim(claim).await;
         }
     }
 
     /// Returns all that the tree's authority has in memory, for [its next life](VolumeConfig::left). What changes later is not in it. May block.
     #[must_use]
     pub fn left(&self) -> Vec<u8> {
-        self.0.authority.as_ref().map(|authority| authority.left()).unwrap_or_default()
+        self.0.authority.as_ref().map(|authority| authority.store.left()).unwrap_or_default()
     }
 
     fn release_at_authority(&self, node: NodeId, handle: u64) {
@@ -462,38 +446,38 @@ impl Files {
         }
     }
 
-    /// Tells the authority what this node did by itself.
-    async fn tell_changes(&self) {
-        if let Some(mount) = self.mounted() {
-            // If it cannot be told it is lost, which was logged.
-            let _ = mount.delegated().tell(self, &mount, None).await;
-        }
+    /// Returns what ends when the authority has all that was written here so far, or after [`RECALL_DEADLINE`]; `None`: it has.
+    #[must_use]
+    pub fn flush(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let mount = self.mounted().filter(|mount| mount.delegated().untold().is_some())?;
+        let told = self.0.runtime.spawn(async move { mount.tell_changes().await });
+        Some(async move { drop(tokio::time::timeout(RECALL_DEADLINE, told).await) })
     }
 
     /// Forgets, as a node that mounts the tree.
     async fn forget(&self, recalls: Vec<Recall>) {
         let Some(mount) = self.mounted() else { return };
-        let directories: Vec<Ino> = recalls
+        let own: Vec<Ino> = recalls
             .iter()
             .filter_map(|recall| match recall {
-                Recall::Delegation(dir) => Some(*dir),
+                Recall::Delegation(ino) => Some(*ino),
                 _ => None,
             })
             .collect();
         let forgetful = Arc::clone(&mount);
         // It waits for pages that are locked until requests of this node are answered.
         let _ = self.0.runtime.spawn_blocking(move || forgetful.forget(&recalls)).await;
-        if !directories.is_empty() {
-            mount.delegated().end(&directories);
-            self.tell_changes().await;
+        if !own.is_empty() {
+            mount.delegated().end(&own);
+            mount.tell_changes().await;
         }
     }
 }
 
-fn shared(authority: Authority, runtime: &Handle) -> Arc<dyn Serve> {
+fn shared(authority: Authority, runtime: &Handle) -> Arc<Served> {
     let authority = Arc::new(authority);
     authority.tend(runtime);
-    authority
+    Served::new(authority)
 }
 
 /// Whether asking twice changes nothing, and memory may do for an answer.

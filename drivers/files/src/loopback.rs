@@ -8,14 +8,20 @@ use std::{
     collections::HashMap,
     future::Future,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 use tokio::sync::oneshot;
 
 /// Joins nodes of this process. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Loopback(Arc<Mutex<HashMap<NodeId, Files>>>);
+pub struct Loopback {
+    nodes: Arc<Mutex<HashMap<NodeId, Files>>>,
+    calls: Arc<AtomicU64>,
+}
 
 impl Loopback {
     /// Returns the link of a node.
@@ -26,7 +32,7 @@ impl Loopback {
 
     /// Makes a node reachable, perhaps again.
     pub fn join(&self, node: NodeId, files: Files) {
-        let mut nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         for (&other, theirs) in nodes.iter() {
             theirs.node_back(node);
             files.node_back(other);
@@ -36,7 +42,7 @@ impl Loopback {
 
     /// Takes a node away, as if its link were cut. Returns it.
     pub fn leave(&self, node: NodeId) -> Option<Files> {
-        let mut nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let left = nodes.remove(&node)?;
         for (&other, theirs) in nodes.iter() {
             theirs.node_gone(node);
@@ -45,8 +51,14 @@ impl Loopback {
         Some(left)
     }
 
+    /// How many calls nodes have made so far.
+    #[must_use]
+    pub fn calls(&self) -> u64 {
+        self.calls.load(Ordering::Relaxed)
+    }
+
     fn node(&self, node: NodeId) -> Result<Files, MeshError> {
-        let nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         nodes.get(&node).cloned().ok_or(MeshError::Unreachable(node))
     }
 }
@@ -64,6 +76,7 @@ impl Link for NodeLink {
         deadline: Duration,
     ) -> Pin<Box<dyn Future<Output = Result<Bytes, MeshError>> + Send + '_>> {
         Box::pin(async move {
+            self.nodes.calls.fetch_add(1, Ordering::Relaxed);
             let (answer, answered) = oneshot::channel();
             self.nodes.node(to)?.handle(self.me, Bytes::from(body), |body| {
                 // Nobody waits any more if the deadline has passed.

@@ -65,7 +65,7 @@ impl Files {
     fn unwritten(&self, from: NodeId, request: &FileRequest) -> Vec<(NodeId, Recall)> {
         let Some(authority) = &self.0.authority else { return Vec::new() };
         let but = (filled_by(request).is_some() || cuts(request)).then_some(from);
-        data_of(request).flat_map(|ino| authority.mappings(ino, but)).collect()
+        data_of(request).flat_map(|ino| authority.store.mappings(ino, but)).collect()
     }
 
     /// Sees to it that a request can be answered, until what it returns is dropped.

@@ -10,13 +10,13 @@
 //! ```
 
 mod errand;
+mod telling;
 
 use crate::{
     Files,
-    delegated::{self, Delegated, Turn},
+    delegated::Delegated,
     held::{Held, Lent, changes, leaving_name_of, name_of},
-    host,
-    mapped::{cuts, is_written_back},
+    mapped::cuts,
     once::Numbers,
     opens,
     reporter::Reporter,
@@ -38,8 +38,11 @@ pub(crate) struct Mount {
     /// How many recalls came. Held for reading while an answer is given to the kernel.
     recalls: RwLock<u64>,
     held: Mutex<Held>,
-    delegated: Delegated,
-    pub(crate) numbers: Arc<Numbers>,
+    /// Locked before `held` where both are.
+    delegated: Mutex<Delegated>,
+    /// Held by whoever tells the authority changes.
+    telling: tokio::sync::Mutex<()>,
+    numbers: Arc<Numbers>,
     pub(crate) reporter: Reporter,
     /// Whether everything is being forgotten because no more can be lent.
     emptying: AtomicBool,
@@ -63,7 +66,8 @@ impl Mount {
             kernel,
             recalls,
             held: Mutex::default(),
-            delegated: Delegated::default(),
+            delegated: Mutex::default(),
+            telling: tokio::sync::Mutex::default(),
             numbers: Arc::default(),
             reporter: Reporter::default(),
             emptying: AtomicBool::new(false),
@@ -80,14 +84,14 @@ impl Mount {
         self.kernel.get().map(|(_, requests)| requests.list()).unwrap_or_default()
     }
 
-    /// Returns the directories that this node has to itself.
-    pub(crate) fn delegated(&self) -> &Delegated {
-        &self.delegated
+    /// Returns what this node has to itself.
+    pub(crate) fn delegated(&self) -> MutexGuard<'_, Delegated> {
+        self.delegated.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The authority can neither recall anything any more nor be told.
     pub(crate) fn lose_authority(self: &Arc<Self>) {
-        self.delegated.lose();
+        self.delegated().lose();
         self.forget_all();
     }
 
@@ -214,11 +218,16 @@ impl Mount {
     fn give_back(&self, handle: u64) {
         let inner = &self.files.0;
         if inner.authority.is_some() {
-            self.files.release_at_authority(inner.me, handle);
-        } else if delegated::is_own(handle) {
-            self.delegated.released(&self.files, handle);
-        } else {
-            self.files.tell_authority(&FileNotice::Release { handle });
+            return self.files.release_at_authority(inner.me, handle);
+        }
+        let (is_change, errands) = {
+            let mut delegated = self.delegated();
+            (delegated.released(handle), delegated.take_errands())
+        };
+        match self.files.mounted().filter(|_| is_change) {
+            Some(mount) => mount.run(errands),
+            // A mount that goes has told all.
+            None => self.files.tell_authority(&FileNotice::Release { handle }),
         }
     }
 
@@ -344,28 +353,12 @@ impl Volume for Mount {
             cuts: cuts(&request),
             changes,
             changes_before,
-            asked: host::now(),
             changing,
         };
         if self.files.0.authority.is_some() {
             return errand.run_here(request, payload);
         }
-        match self.delegated.answer(&self.files, &request, payload) {
-            Turn::Here(result, payload) => errand.give(result, &payload),
-            Turn::HereAfterChanges(result, payload) => {
-                let files = self.files.clone();
-                self.files.0.runtime.spawn(async move {
-                    files.tell_changes().await;
-                    errand.give(result, &payload);
-                });
-            }
-            Turn::Authority => errand.run_there(request, payload, false),
-            // The authority knows the file since it was mapped, and may wait for these pages before it answers who tells it changes.
-            Turn::AfterChanges if is_written_back(&request) => {
-                errand.run_there(request, payload, false);
-            }
-            Turn::AfterChanges => errand.run_there(request, payload, true),
-        }
+        errand.run_there(request, payload);
     }
 
     fn look_at_fifo(&self, ino: Ino, thread: u32, answer: Box<dyn FnOnce(bool) + Send>) {

@@ -22,6 +22,8 @@ pub(crate) const IDLE_MAX: usize = 1 << 15;
 #[derive(Default)]
 pub(crate) struct Opens {
     all: HashMap<u64, Open>,
+    /// How many there are of a file.
+    counts: HashMap<Ino, u32>,
     /// The one of a file that is shared.
     shared: HashMap<Ino, u64>,
     /// Those without a user, by the time of their last close.
@@ -46,9 +48,23 @@ impl Opens {
     /// Notes an open that the authority has granted; `shareable` if nothing was recalled meanwhile.
     pub(crate) fn add(&mut self, handle: u64, ino: Ino, mode: OpenMode, shareable: bool) {
         self.all.insert(handle, Open { ino, mode, users: 1, resting: None });
+        *self.counts.entry(ino).or_default() += 1;
         if shareable && only_reads(mode) {
             self.shared.entry(ino).or_insert(handle);
         }
+    }
+
+    fn remove(&mut self, handle: u64) -> Option<Ino> {
+        let ino = self.all.remove(&handle)?.ino;
+        if let Some(count @ 2..) = self.counts.remove(&ino) {
+            self.counts.insert(ino, count - 1);
+        }
+        Some(ino)
+    }
+
+    /// How many opens a file has, the idle one too.
+    pub(crate) fn count(&self, ino: Ino) -> u32 {
+        self.counts.get(&ino).copied().unwrap_or_default()
     }
 
     /// Serves another reader of the file, if one is shared.
@@ -70,7 +86,7 @@ impl Opens {
             return None;
         }
         if self.shared.get(&open.ino) != Some(&handle) {
-            self.all.remove(&handle);
+            self.remove(handle);
             return Some(handle);
         }
         self.closes += 1;
@@ -80,7 +96,7 @@ impl Opens {
             return None;
         }
         let (_, oldest) = self.idle.pop_first()?;
-        let ino = self.all.remove(&oldest)?.ino;
+        let ino = self.remove(oldest)?;
         self.shared.remove(&ino);
         Some(oldest)
     }
@@ -90,7 +106,7 @@ impl Opens {
         let handle = self.shared.remove(&ino)?;
         let key = self.all.get_mut(&handle)?.resting.take()?;
         self.idle.remove(&key);
-        self.all.remove(&handle);
+        self.remove(handle);
         Some(handle)
     }
 

@@ -8,15 +8,18 @@
 
 use crate::{
     Files, RECALL_DEADLINE,
-    authority::{Again, Effort, Outcome, Serve},
+    authority::{Again, Done, Effort, Outcome, Serve},
+    host,
     mapped::Closed,
     once::is_made_once,
     only_reads,
 };
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use dunix_ids::NodeId;
+use dunix_volume::claims::Claim;
 use dunix_wire::files::{
-    Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Once, RECALLS_MAX, Recall, pack,
+    Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Once, OwnFile, RECALLS_MAX,
+    Recall, pack,
 };
 
 /// What a node asks the authority.
@@ -36,8 +39,7 @@ impl Files {
         done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
     ) {
         let Some(authority) = &self.0.authority else {
-            let answer = FileAnswer { result: Err(Errno::EIO), drop_pages: None };
-            return done(answer, &[]);
+            return done(FileAnswer::of(Err(Errno::EIO)), &[]);
         };
         let Question { from, request, payload, .. } = &question;
         if !self.is_settled(*from, request) {
@@ -85,9 +87,9 @@ impl Files {
         let Some(authority) = &self.0.authority else { return };
         let Question { from, once, request, payload } = question;
         if let FileRequest::Watch { ino } = request {
-            self.watch(authority.as_ref(), from, ino);
+            self.watch(authority.store.as_ref(), from, ino);
         }
-        let draft = self.draft(authority.as_ref(), from, &request);
+        let draft = self.draft(authority.store.as_ref(), from, &request);
         let outcome = match once {
             Some(once) => authority.answer_once(from, once, &request, &payload),
             None => authority.answer(from, &request, &payload, Effort::Any),
@@ -96,10 +98,13 @@ impl Files {
         match outcome {
             Ok(mut outcome) => {
                 if from != self.0.me && matches!(request, FileRequest::Mkdir { .. }) {
-                    delegate(authority.as_ref(), from, &mut outcome);
+                    delegate(authority.store.as_ref(), from, &mut outcome);
+                }
+                if from != self.0.me && !only_reads(&request) {
+                    outcome.answer.room = Some(authority.room(from));
                 }
                 if let FileRequest::Read { ino, .. } = request
-                    && !authority.mappings(ino, Some(from)).is_empty()
+                    && !authority.store.mappings(ino, Some(from)).is_empty()
                 {
                     outcome.answer.drop_pages = Some(ino);
                 }
@@ -114,9 +119,16 @@ impl Files {
                 self.0.runtime.spawn(async move {
                     let has_told = files.recall_from(node, vec![Recall::Delegation(dir)]).await;
                     if let Some(authority) = &files.0.authority {
-                        authority.end_delegation(dir, has_told);
+                        authority.store.end_delegation(dir, has_told);
                     }
                     files.ask_patiently(Question { from, once, request, payload }, done);
+                });
+            }
+            Err(Again::Without(claim)) => {
+                let files = self.clone();
+                self.0.runtime.spawn(async move {
+                    files.recall_claim(claim).await;
+                    files.ask_authority(Question { from, once, request, payload }, done);
                 });
             }
             // It takes whatever time it needs.
@@ -130,15 +142,14 @@ impl Files {
         from: NodeId,
         (once, changes): (Once, Vec<Change>),
         then: Option<FileRequest>,
-        payload: Bytes,
+        mut payload: Bytes,
         done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
     ) {
         let files = self.clone();
         self.0.runtime.spawn_blocking(move || {
-            let Some(authority) = &files.0.authority else { return };
-            let recalls = authority.apply(from, once, &changes);
-            let answer = FileAnswer { result: Ok(FileReply::Done), drop_pages: None };
-            let told = Outcome { answer, payload: Vec::new(), recalls, at_once: false };
+            let Some(told) = files.redo(from, once, &changes, &mut payload) else {
+                return tracing::warn!(%from, "malformed changes of files");
+            };
             let Some(request) = then else { return files.conclude(told, done) };
             let number = once.number.saturating_add(changes.len() as u64);
             let once = is_made_once(&request).then_some(Once { number, ..once });
@@ -149,6 +160,57 @@ impl Files {
             let next = files.clone();
             files.conclude(told, move |_, _| next.ask_authority(question, done));
         });
+    }
+
+    /// Makes changes in their order, and takes their payloads; `None`: one is missing.
+    fn redo(
+        &self,
+        from: NodeId,
+        first: Once,
+        changes: &[Change],
+        payloads: &mut Bytes,
+    ) -> Option<Outcome> {
+        let authority = self.0.authority.as_ref()?;
+        let mut told = Outcome::of(FileReply::Done);
+        for (later, change) in (0..).zip(changes) {
+            match *change {
+                Change::Released { handle } => self.release_at_authority(from, handle),
+                Change::Made { ref request, bytes, ino: made, at } => {
+                    let once = Once { number: first.number.saturating_add(later), ..first };
+                    let done = Done { request, payload: payloads.get(..bytes as usize)?, made, at };
+                    let draft = self.draft(authority.store.as_ref(), from, request);
+                    let outcome = authority.redo(from, once, &done);
+                    self.publish(draft, &outcome.answer);
+                    told.recalls.extend(outcome.recalls);
+                    payloads.advance(bytes as usize);
+                }
+            }
+        }
+        told.answer.room = Some(authority.room(from));
+        Some(told)
+    }
+
+    /// Answers a node that wants a file to itself.
+    pub(crate) fn grant(
+        &self,
+        from: NodeId,
+        file: OwnFile,
+        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+    ) {
+        let files = self.clone();
+        self.0.runtime.spawn_blocking(move || {
+            if let Some(authority) = &files.0.authority {
+                files.conclude(authority.claim(from, file), done);
+            }
+        });
+    }
+
+    /// Makes a file everybody's again. What a node tells later, which does not answer in time, still counts.
+    pub(crate) async fn recall_claim(&self, claim: Claim) {
+        self.recall_from(claim.node, vec![Recall::Delegation(claim.file.ino)]).await;
+        if let Some(authority) = &self.0.authority {
+            authority.claims().end(claim);
+        }
     }
 
     /// Gives an answer after the recalls that it depends on.
@@ -210,6 +272,11 @@ impl Files {
         }
         acknowledged.is_ok()
     }
+}
+
+/// Returns what sends an answer to another node.
+pub(crate) fn to_peer(reply: impl FnOnce(Vec<u8>) + Send) -> impl FnOnce(FileAnswer, &[u8]) + Send {
+    |answer, payload| reply(pack(&FileAnswer { now: Some(host::now()), ..answer }, payload))
 }
 
 /// Gives a node the directory that it has just made to itself.

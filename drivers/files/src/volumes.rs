@@ -9,7 +9,7 @@
 
 use crate::{
     Files, Link, REQUEST_DEADLINE,
-    authority::{Backing, Serve},
+    authority::{Backing, Served},
 };
 use bytes::Bytes;
 use dunix_ids::{NodeId, VolumeId};
@@ -43,7 +43,7 @@ pub struct Volumes {
 /// This node's part in a volume.
 struct Part {
     files: Files,
-    authority: Option<Arc<dyn Serve>>,
+    authority: Option<Arc<Served>>,
 }
 
 impl Volumes {
@@ -115,6 +115,12 @@ impl Volumes {
         work()
     }
 
+    /// [`Files::flush`] of each that needs it.
+    #[must_use]
+    pub fn flush(&self) -> Vec<impl Future<Output = ()> + Send + use<>> {
+        self.lock().values().filter_map(|part| part.files.flush()).collect()
+    }
+
     /// Forgets a volume that is no more.
     pub fn remove(&self, volume: VolumeId) {
         self.lock().remove(&volume);
@@ -140,7 +146,7 @@ impl Volumes {
         }
     }
 
-    fn part(&self, volume: VolumeId, node: NodeId, authority: Option<Arc<dyn Serve>>) -> Files {
+    fn part(&self, volume: VolumeId, node: NodeId, authority: Option<Arc<Served>>) -> Files {
         let link = Arc::new(VolumeLink { mesh: self.mesh.clone(), volume });
         Files::of_volume(volume, link, self.mesh.runtime(), self.me, node, authority)
     }

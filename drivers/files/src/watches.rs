@@ -301,7 +301,7 @@ impl Files {
 
     /// How a node comes to a name; `None`: its directory is gone.
     fn spot(&self, (dir, name): &(Ino, Name)) -> Option<Spot> {
-        let folder = self.0.authority.as_ref()?.path(*dir)?;
+        let folder = self.0.authority.as_ref()?.store.path(*dir)?;
         Some(Spot { dir: *dir, folder, name: name.clone() })
     }
 }

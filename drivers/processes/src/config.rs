@@ -259,6 +259,10 @@ pub trait Extension: Send + Sync + 'static {
     fn may_have_attributes(&self, _ino: u64) -> Option<bool> {
         None
     }
+    /// Returns what ends when all that was written to files here so far would outlive this node; nothing if it would. Must not block.
+    fn flush_files(&self) -> Vec<Boxed<'static, ()>> {
+        Vec::new()
+    }
     /// A process has gone from this node.
     fn handle_gone(&self, pid: Pid);
 }

@@ -245,19 +245,25 @@ impl Node {
             }
             is_moving = state.moves.leaving_by(pid).map(|id| Input::HostEnded { id, pid });
             let written = local.remote.written();
-            if written.is_empty() {
+            // A parent that is here shares the fate of what this node has written.
+            let stays_here = state.table.parent(pid).is_some_and(|of| state.table.is_here(of));
+            let files = if stays_here { Vec::new() } else { self.extension.flush_files() };
+            if written.is_empty() && files.is_empty() {
                 state.table.exited(now, pid, status, rusage);
                 return None;
             }
-            Some((pid, written))
+            Some((pid, written, files))
         });
         if let Some(ended) = is_moving {
             self.advance_move(ended);
         }
-        if let Some((pid, written)) = draining {
+        if let Some((pid, written, files)) = draining {
             let node = self.clone();
             self.runtime.spawn(async move {
                 node.drain(written).await;
+                for flushed in files {
+                    flushed.await;
+                }
                 drop(mapped);
                 node.with(|state, now| state.table.exited(now, pid, status, rusage));
             });

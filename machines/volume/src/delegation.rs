@@ -25,7 +25,7 @@ pub struct Answer {
     pub result: Result<FileReply, Errno>,
     /// A link's target.
     pub payload: Vec<u8>,
-    /// What the authority is to be told.
+    /// What the authority is to be told, with the payload of the question.
     pub change: Option<Change>,
 }
 
@@ -70,7 +70,7 @@ impl Delegation {
     /// Whether a question is about the directory, its name, or anything below it.
     #[must_use]
     pub fn concerns(&self, request: &FileRequest) -> bool {
-        inodes(request).into_iter().flatten().any(|ino| self.has(ino))
+        request.inodes().any(|ino| self.has(ino))
             || names(request).into_iter().flatten().any(|name| self.is_place(name))
     }
 
@@ -84,7 +84,7 @@ impl Delegation {
         payload: &[u8],
         now: Time,
     ) -> Result<Answer, Referral> {
-        if inodes(request).into_iter().flatten().any(|ino| !self.has(ino)) {
+        if request.inodes().any(|ino| !self.has(ino)) {
             // Its own attributes are not older than its last change, whoever says them.
             let looks = matches!(request, FileRequest::Lookup { .. });
             return Err(if looks { Referral::Authority } else { Referral::End });
@@ -169,7 +169,8 @@ impl Delegation {
             other => return self.data(other, payload.len() as u64, now).map(Err),
         };
         let request = request.clone();
-        let change = Some(Change::Made { request, payload: payload.to_vec(), ino: made, at: now });
+        let bytes = u32::try_from(payload.len()).map_err(|_| Errno::EINVAL)?;
+        let change = Some(Change::Made { request, bytes, ino: made, at: now });
         Ok(Ok(Answer { result: Ok(reply), payload: Vec::new(), change }))
     }
 
@@ -251,7 +252,9 @@ impl Delegation {
         })
     }
 
-    fn has(&self, ino: Ino) -> bool {
+    /// Whether an inode is the directory or lies below it.
+    #[must_use]
+    pub fn has(&self, ino: Ino) -> bool {
         ino == self.root || self.numbers.contains(&ino.0)
     }
 
@@ -262,39 +265,6 @@ impl Delegation {
 
 fn here(result: Result<FileReply, Errno>) -> Result<Answer, Referral> {
     Ok(Answer { result, payload: Vec::new(), change: None })
-}
-
-/// The inodes that a question is about.
-fn inodes(request: &FileRequest) -> [Option<Ino>; 2] {
-    match *request {
-        FileRequest::Lookup { parent, .. }
-        | FileRequest::Mknod { parent, .. }
-        | FileRequest::Mkdir { parent, .. }
-        | FileRequest::Symlink { parent, .. }
-        | FileRequest::Unlink { parent, .. }
-        | FileRequest::Rmdir { parent, .. }
-        | FileRequest::Create { parent, .. } => [Some(parent), None],
-        FileRequest::Getattr { ino }
-        | FileRequest::Setattr { ino, .. }
-        | FileRequest::Readlink { ino }
-        | FileRequest::Open { ino, .. }
-        | FileRequest::Read { ino, .. }
-        | FileRequest::Write { ino, .. }
-        | FileRequest::Fsync { ino, .. }
-        | FileRequest::Fallocate { ino, .. }
-        | FileRequest::Lseek { ino, .. }
-        | FileRequest::Readdir { ino, .. }
-        | FileRequest::Map { ino }
-        | FileRequest::Watch { ino }
-        | FileRequest::Setxattr { ino, .. }
-        | FileRequest::Getxattr { ino, .. }
-        | FileRequest::Listxattr { ino }
-        | FileRequest::Removexattr { ino, .. } => [Some(ino), None],
-        FileRequest::Link { ino, parent, .. } => [Some(ino), Some(parent)],
-        FileRequest::Rename { parent, new_parent, .. } => [Some(parent), Some(new_parent)],
-        FileRequest::CopyRange { from, to, .. } => [Some(from), Some(to)],
-        FileRequest::Statfs => [None, None],
-    }
 }
 
 /// The names of directories that a question looks at, moves or takes away.

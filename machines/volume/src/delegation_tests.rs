@@ -54,8 +54,8 @@ fn plain(kind: Kind) -> Attr {
 }
 
 /// What the authority does with a change, as far as names and attributes go.
-fn apply(tree: &mut Tree, change: Change) {
-    let Change::Made { request, payload, ino, at } = change else { return };
+fn apply(tree: &mut Tree, change: Change, payload: &[u8]) {
+    let Change::Made { request, ino, at, .. } = change else { return };
     let done = match &request {
         FileRequest::Setattr { ino, set } => tree.set_attr(*ino, *set, at).map(drop),
         FileRequest::Link { ino, parent, name } => tree.link(*ino, *parent, &name.0, at).map(drop),
@@ -65,7 +65,7 @@ fn apply(tree: &mut Tree, change: Change) {
             tree.rename((*parent, &name.0), (*new_parent, &new_name.0), *mode, at).map(drop)
         }
         makes => {
-            let (parent, name, new) = New::asked(makes, &payload).expect("it makes something");
+            let (parent, name, new) = New::asked(makes, payload).expect("it makes something");
             tree.create_as(ino, parent, name, new, at).map(drop)
         }
     };
@@ -172,7 +172,7 @@ proptest! {
             if let Ok(FileReply::Entry(attr, _) | FileReply::Created { attr, .. }) = result {
                 inos.push(attr.ino);
             }
-            change.into_iter().for_each(|change| apply(&mut tree, change));
+            change.into_iter().for_each(|change| apply(&mut tree, change, payload));
         }
         tree.check_invariants();
         own.tree.check_invariants();

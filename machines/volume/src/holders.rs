@@ -179,6 +179,20 @@ impl Holders {
         self.inodes.get(&ino).is_some_and(knows) || self.doubtful.iter().any(|other| *other != node)
     }
 
+    /// `node` is about to change data of `ino` without a word. Returns what the others are to forget before; `None`: they may read it
+    /// at any time, or it is mapped.
+    pub fn cede(&mut self, ino: Ino, node: NodeId) -> Option<Vec<(NodeId, Recall)>> {
+        let mut others = self.inodes.get(&ino).into_iter().flatten().filter(|(of, _)| **of != node);
+        let is_read = others.any(|(_, holding)| holding.cached_opens + holding.direct_opens > 0);
+        if is_read || self.mapped.contains_key(&ino) || !self.doubtful.is_empty() {
+            return None;
+        }
+        // As by a mapping: the node's own pages stay.
+        let recalls = self.changed_data(ino, node, true).recalls;
+        self.lend_attr(ino, node);
+        Some(recalls.into_iter().filter(|(of, _)| *of != node).collect())
+    }
+
     /// Notes that `node` was told entries of `dir`. It keeps them for as long as the directory's time of change is the
     /// same, which it has to know for that.
     pub fn listed(&mut self, dir: Ino, node: NodeId) {

@@ -1,14 +1,14 @@
 //! The doorbell's calls that are not about processes: handed to the drivers of ports, locks and terminals.
 
 use super::{locks, ports, terminals::NodeTerminals};
-use dunix_files::Files;
+use dunix_files::{Files, Volumes};
 use dunix_ids::{Ino, ObjectId, Pid};
 use dunix_linux::Errno;
 use dunix_locks::Locks;
 use dunix_names::Names;
 use dunix_processes::{
-    DoorbellCall, Extension, FlockAnswer, FlockWish, Job, LocksAnswer, LocksLeaving, PortCall,
-    TerminalCall,
+    Boxed, DoorbellCall, Extension, FlockAnswer, FlockWish, Job, LocksAnswer, LocksLeaving,
+    PortCall, TerminalCall,
 };
 use dunix_wire::processes::resident::HeldLock;
 use rustix::fs::OFlags;
@@ -23,6 +23,7 @@ pub(super) struct GuestCalls {
     runtime: Handle,
     /// `None`: the kernel serves the tree.
     tree: Option<Files>,
+    volumes: Volumes,
     /// Set once the process driver, which the terminals need, has started.
     terminals: OnceLock<Arc<NodeTerminals>>,
 }
@@ -33,8 +34,9 @@ impl GuestCalls {
         locks: Locks,
         runtime: Handle,
         tree: Option<Files>,
+        volumes: Volumes,
     ) -> GuestCalls {
-        GuestCalls { names, locks, runtime, tree, terminals: OnceLock::new() }
+        GuestCalls { names, locks, runtime, tree, volumes, terminals: OnceLock::new() }
     }
 
     pub(super) fn set_terminals(&self, terminals: Arc<NodeTerminals>) {
@@ -59,6 +61,11 @@ impl Extension for GuestCalls {
 
     fn may_have_attributes(&self, ino: u64) -> Option<bool> {
         self.tree.as_ref().map(|tree| !tree.has_no_attributes(Ino(ino)))
+    }
+
+    fn flush_files(&self) -> Vec<Boxed<'static, ()>> {
+        let tree = self.tree.iter().filter_map(Files::flush).map(|told| Box::pin(told) as _);
+        tree.chain(self.volumes.flush().into_iter().map(|told| Box::pin(told) as _)).collect()
     }
 
     fn handle_root(&self, pid: Pid, terminal: ObjectId) {

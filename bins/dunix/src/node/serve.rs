@@ -166,7 +166,10 @@ async fn serve_node(start: Start) -> Result<End> {
     let names = Names::start(mesh.clone(), config.node, ports);
     let locks = Locks::start(&mesh, config.node, locks);
     let runtime = tokio::runtime::Handle::current();
-    let calls = Arc::new(GuestCalls::new(names.clone(), locks.clone(), runtime, tree.clone()));
+    let volumes = Volumes::start(&mesh, config.node);
+    let calls =
+        GuestCalls::new(names.clone(), locks.clone(), runtime, tree.clone(), volumes.clone());
+    let calls = Arc::new(calls);
     let numbers = kept.map(|kept| Numbers::take(kept, is_back)).transpose()?;
     let pid_blocks = numbers.as_ref().filter(|_| !is_back).map(|numbers| numbers.blocks.clone());
     let limits = kept.map(|kept| kept.join("limits"));
@@ -191,7 +194,6 @@ async fn serve_node(start: Start) -> Result<End> {
     let (served, name, zero) = (processes.clone(), config.name.clone(), config.clock_zero_s);
     let served = move || served.serve_files(process_files, &name, zero);
     let _process_files = tokio::task::spawn_blocking(served).await??;
-    let volumes = Volumes::start(&mesh, config.node);
     let own = (config.node, config.admits.then_some(machine));
     if config.outside && config.node == config.authority {
         let (guests, root) = (guests.try_clone()?, space.id_first);

@@ -1,7 +1,10 @@
 //! Verbs on data.
 
 use super::{Ask, Effort, Fail, Outcome, State, Verdict, names::Made};
-use crate::{body::Keep, host::errno};
+use crate::{
+    body::Keep,
+    host::{errno, is_past, set_mtime},
+};
 use dunix_ids::Ino;
 use dunix_volume::{Access, Appended, Changed, tree::New};
 use dunix_wire::files::{
@@ -79,7 +82,10 @@ impl Ask<'_> {
             None => this.body(ino)?.append(|| write_at_end(&file, data))?,
             Some(number) => this.append_once(ino, number, &file, data)?,
         };
-        let changed = this.changed_data(ino, how.from_cache, how.unprivileged)?;
+        if let Some((_, at)) = self.told.filter(|(_, at)| is_past(*at)) {
+            set_mtime(&file, at)?;
+        }
+        let changed = self.changed_data(ino, how.from_cache, how.unprivileged)?;
         let written = u32::try_from(written).map_err(|_| Errno::EIO)?;
         let outcome = Outcome::of(FileReply::Written(written)).changing(ino, changed);
         Ok(Outcome { at_once: how.from_cache, ..outcome })

@@ -18,11 +18,13 @@ mod lasting;
 mod names;
 mod ninep;
 mod serve;
+mod served;
 
 use directory::{Directory, Host};
 use ninep::Server;
 pub use serve::Backing;
-pub(crate) use serve::Serve;
+pub(crate) use serve::{Done, Serve};
+pub(crate) use served::Served;
 
 use crate::{
     body::{Body, Stores},
@@ -33,11 +35,12 @@ use crate::{
 };
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{
-    Access, Answered, Appended, Changed, Content, Delegations, Holders, Need, Tree, tree::Record,
+    Access, Answered, Appended, Changed, Content, Delegations, Holders, Need, Tree, claims::Claim,
+    tree::Record,
 };
 use dunix_wire::files::{
-    Change, DELEGATED_INODES, Errno, FileAnswer, FileReply, FileRequest, Lease, OWN_HANDLE, Once,
-    OpenMode, OwnDirectory, PAYLOAD_BYTES_MAX, Recall, Reclaim, Time,
+    DELEGATED_INODES, Errno, FileAnswer, FileReply, FileRequest, Lease, OWN_HANDLE, Once, OpenMode,
+    OwnDirectory, OwnFile, PAYLOAD_BYTES_MAX, Recall, Reclaim, Time,
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -108,6 +111,8 @@ pub(crate) enum Again {
     Elsewhere,
     /// When this node has told what it did in a directory that it has to itself.
     After(NodeId, Ino),
+    /// When this file is everybody's again.
+    Without(Claim),
 }
 
 impl From<Errno> for Fail {
@@ -129,8 +134,8 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    fn of(reply: FileReply) -> Outcome {
-        let answer = FileAnswer { result: Ok(reply), drop_pages: None };
+    pub(crate) fn of(reply: FileReply) -> Outcome {
+        let answer = FileAnswer::of(Ok(reply));
         Outcome { answer, payload: Vec::new(), recalls: Vec::new(), at_once: false }
     }
 
@@ -139,8 +144,7 @@ impl Outcome {
     }
 
     fn failed(errno: Errno) -> Outcome {
-        let answer = FileAnswer { result: Err(errno), drop_pages: None };
-        Outcome { answer, ..Outcome::of(FileReply::Done) }
+        Outcome { answer: FileAnswer::of(Err(errno)), ..Outcome::of(FileReply::Done) }
     }
 
     fn recalling(mut self, recalls: impl IntoIterator<Item = (NodeId, Recall)>) -> Outcome {
@@ -188,6 +192,13 @@ struct Handle {
     node: NodeId,
     ino: Ino,
     access: Access,
+}
+
+impl Handle {
+    /// Whether a node may write to a file by it.
+    fn writes(&self, node: NodeId, ino: Ino) -> bool {
+        (self.node, self.ino) == (node, ino) && self.access != Access::Cached
+    }
 }
 
 /// One request at work.
@@ -332,29 +343,20 @@ impl Serve for Authority {
         self.state().holders.mappings(ino, reader)
     }
 
-    fn apply(&self, from: NodeId, once: Once, changes: &[Change]) -> Vec<(NodeId, Recall)> {
-        let mut recalls = Vec::new();
+    fn cede(&self, node: NodeId, file: OwnFile) -> Option<Vec<(NodeId, Recall)>> {
+        let mut state = self.state();
+        state.handles.get(&file.handle).filter(|open| open.writes(node, file.ino))?;
+        state.holders.cede(file.ino, node)
+    }
+
+    fn redo(&self, from: NodeId, once: Once, done: &Done<'_>) -> Result<Outcome, Again> {
         self.state().answered.settle(from, once);
-        for (later, change) in (0..).zip(changes) {
-            let number = once.number.saturating_add(later);
-            if self.state().answered.has(from, number) {
-                continue;
-            }
-            let (request, payload, told) = match change {
-                Change::Made { request, payload, ino, at } => (request, payload, Some((*ino, *at))),
-                Change::Released { handle } => {
-                    let _ = self.release(from, *handle);
-                    continue;
-                }
-            };
-            let (effort, number) = (Effort::Any, Some(number));
-            let ask = Ask { authority: self, from, effort, told, number };
-            match ask.find_room(request, payload) {
-                Ok(outcome) => recalls.extend(outcome.recalls),
-                Err(fail) => tracing::warn!(%from, ?fail, "a node did what cannot be"),
-            }
+        if self.state().answered.has(from, once.number) {
+            return Ok(Outcome::of(FileReply::Done));
         }
-        recalls
+        let (told, number) = (Some((done.made, done.at)), Some(once.number));
+        Ask { authority: self, from, effort: Effort::Any, told, number }
+            .answer(done.request, done.payload)
     }
 
     fn delegate(&self, dir: Ino, node: NodeId) -> Option<Ino> {

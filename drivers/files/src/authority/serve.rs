@@ -1,8 +1,8 @@
 //! What every authority does, whatever its volume's files are.
 
-use super::{Again, Directory, Effort, Host, Outcome, Server};
+use super::{Again, Directory, Effort, Host, Outcome, Served, Server};
 use dunix_ids::{Ino, NodeId, VolumeId};
-use dunix_wire::files::{Change, Errno, FileRequest, Once, OwnDirectory, Recall, Reclaim};
+use dunix_wire::files::{Errno, FileRequest, Once, OwnDirectory, OwnFile, Recall, Reclaim, Time};
 use std::{io, os::fd::OwnedFd, sync::Arc};
 
 /// Where the files of a volume are that a node serves.
@@ -24,7 +24,7 @@ impl Backing {
     ///
     /// # Errors
     /// Those of the host or the server; `ENOTDIR`.
-    pub(crate) fn open(self, volume: VolumeId) -> io::Result<Arc<dyn Serve>> {
+    pub(crate) fn open(self, volume: VolumeId) -> io::Result<Arc<Served>> {
         let opened: Result<Arc<dyn Serve>, Errno> = match self {
             Backing::Directory(root) => {
                 Directory::open(volume, Host::new(root)).map(|served| Arc::new(served) as _)
@@ -34,8 +34,17 @@ impl Backing {
                 Directory::open(volume, server).map(|served| Arc::new(served) as _)
             }
         };
-        opened.map_err(|Errno(raw)| io::Error::from_raw_os_error(raw.into()))
+        opened.map(Served::new).map_err(|Errno(raw)| io::Error::from_raw_os_error(raw.into()))
     }
+}
+
+/// What a node has answered by itself.
+pub(crate) struct Done<'a> {
+    pub(crate) request: &'a FileRequest,
+    pub(crate) payload: &'a [u8],
+    /// The number that it gave to what it made.
+    pub(crate) made: Ino,
+    pub(crate) at: Time,
 }
 
 /// The one place where a volume's files are read and changed.
@@ -60,6 +69,10 @@ pub(crate) trait Serve: Send + Sync {
     }
     /// [`dunix_volume::Holders::mappings`].
     fn mappings(&self, ino: Ino, reader: Option<NodeId>) -> Vec<(NodeId, Recall)>;
+    /// [`dunix_volume::Holders::cede`], if the node has the file open for writing and nobody but nodes change it.
+    fn cede(&self, node: NodeId, file: OwnFile) -> Option<Vec<(NodeId, Recall)>>;
+    /// Does what a node did by itself, unless an earlier life has.
+    fn redo(&self, from: NodeId, once: Once, done: &Done<'_>) -> Result<Outcome, Again>;
     /// The path of a directory from the volume's root, `.` for that itself; `None`: it has none.
     fn path(&self, dir: Ino) -> Option<Vec<u8>>;
     /// Closes an open of a node; one that it does not have is ignored. Returns the file if it was open for writing.
@@ -73,11 +86,6 @@ pub(crate) trait Serve: Send + Sync {
     /// `None`: it stays everybody's.
     fn delegate(&self, _dir: Ino, _node: NodeId) -> Option<Ino> {
         None
-    }
-    /// Does what a node did by itself in such a directory. Returns what is to be recalled for it.
-    fn apply(&self, from: NodeId, _once: Once, _changes: &[Change]) -> Vec<(NodeId, Recall)> {
-        tracing::warn!(%from, "changes to a directory that nobody has to itself");
-        Vec::new()
     }
     /// Has a node keep such directories, which it had before the authority forgot everything.
     fn reclaim_directories(&self, _node: NodeId, _directories: &[OwnDirectory]) {}

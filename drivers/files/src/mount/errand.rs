@@ -1,19 +1,21 @@
 //! One request of the kernel on its way to an answer.
 
-use super::Mount;
+use super::{
+    Mount,
+    telling::{Heard, answer_of},
+};
 use crate::{
     Files, Question,
     authority::Effort,
-    errno_of,
+    delegated::{Referred, Turn},
     held::{Noted, take_leases},
     host,
-    mapped::data_of,
 };
 use bytes::Bytes;
 use dunix_fuse::Reply;
 use dunix_ids::Ino;
 use dunix_wire::files::{
-    Errno, FileAnswer, FileReply, FileRequest, Name, OpenMode, Recall, Time, unpack,
+    Errno, FileAnswer, FileReply, FileRequest, Name, OpenMode, OwnFile, Recall,
 };
 use std::{
     sync::{Arc, PoisonError, atomic::Ordering},
@@ -47,8 +49,6 @@ pub(super) struct Errand {
     pub(super) changes: bool,
     /// This node's own changes when it was asked.
     pub(super) changes_before: u64,
-    /// When it was asked, by this node's clock.
-    pub(super) asked: Time,
     /// Given up just before the answer is passed on.
     pub(super) changing: Option<Changing>,
 }
@@ -83,42 +83,40 @@ impl Errand {
         }
     }
 
-    /// Asks the authority's node; if it matters, after that knows what this node did by itself.
-    pub(super) fn run_there(self, request: FileRequest, payload: &[u8], after_changes: bool) {
-        let files = self.mount.files.clone();
-        if let Some(listener) = files.0.questions.get() {
-            listener(self.reply.asker(), files.0.authority_node);
+    /// Asks the authority's node, unless this one can answer.
+    pub(super) fn run_there(self, request: FileRequest, payload: &[u8]) {
+        let mount = Arc::clone(&self.mount);
+        let mut delegated = mount.delegated();
+        let turn = delegated.answer(&request, payload, |ino| mount.held().opens.count(ino));
+        let (referred, errands) = (delegated.refer(request), delegated.take_errands());
+        drop(delegated);
+        mount.run(errands);
+        let files = &mount.files.0;
+        match turn {
+            Turn::Here(answer, payload, None) => self.finish(answer, &payload),
+            Turn::Here(answer, payload, Some(call)) => {
+                files.runtime.spawn(async move {
+                    self.mount.tell(call, None).await;
+                    self.finish(answer, &payload);
+                });
+            }
+            Turn::Authority | Turn::AfterChanges => {
+                if let Some(listener) = files.questions.get() {
+                    listener(self.reply.asker(), files.authority_node);
+                }
+                let after_changes = matches!(turn, Turn::AfterChanges);
+                files.runtime.spawn(self.refer(referred, payload.to_vec(), after_changes));
+            }
         }
-        let payload = Bytes::copy_from_slice(payload);
-        let runtime = files.0.runtime.clone();
-        runtime.spawn(async move {
-            let mut after_changes = after_changes;
-            if after_changes && data_of(&request).any(|ino| self.mount.held().is_mapped(ino)) {
-                // Before this is answered, pages of this node are written back, and who fills some waits for nothing else.
-                files.tell_changes().await;
-                after_changes = false;
-            }
-            let answer = if after_changes {
-                self.mount.delegated.tell(&files, &self.mount, Some((request, payload))).await
-            } else {
-                tokio::select! {
-                    answer = files.ask_with(&self.mount, request, &payload) => answer,
-                    () = killed_in_vain(&files, self.reply.asker()) => {
-                        return self.give(Err(Errno::EINTR), &[]);
-                    }
-                }
-            };
-            match answer {
-                Ok(body) => match unpack::<FileAnswer>(&body) {
-                    Ok((answer, at)) => self.finish(answer, &body[at..]),
-                    Err(_) => self.give(Err(Errno::EIO), &[]),
-                },
-                Err(error) => {
-                    tracing::warn!(%error, "the authority's node gives no answer");
-                    self.give(Err(errno_of(&error)), &[]);
-                }
-            }
-        });
+    }
+
+    /// Has the authority answer.
+    async fn refer(self, referred: Referred, payload: Vec<u8>, after_changes: bool) {
+        let question = (&referred.request, &payload[..]);
+        let (answer, data) =
+            answer_of(ask(&self.mount, self.reply.asker(), question, after_changes).await);
+        let data = self.mount.delegated().answered((&referred, &payload), &answer, &data);
+        self.finish(answer, data);
     }
 
     /// Passes an answer on, after this node's own pages were dropped if it says so. Those that it reads are locked until then,
@@ -158,8 +156,7 @@ impl Errand {
             let recalled = *recalls != self.recalls_before;
             if let FileReply::Delegated { attr, lease, numbers } = *reply {
                 if let (false, Some(place)) = (recalled, self.naming.clone()) {
-                    let mount = &self.mount;
-                    mount.delegated.begin(&mount.files, place, attr, numbers, self.asked);
+                    self.mount.delegated().begin(place, attr, numbers);
                 }
                 *reply = FileReply::Entry(attr, lease);
             }
@@ -180,10 +177,50 @@ impl Errand {
                 });
             }
         }
+        if let (Ok(reply), Some(opening), None) =
+            (&result, self.opening, &self.mount.files.0.authority)
+        {
+            note_opened(&self.mount, reply, opening);
+        }
         // Whoever acts on the answer may cause the next recall: it must find this change ended.
         drop(self.changing);
         self.reply.send(result, payload);
     }
+}
+
+/// Asks the authority's node for a thread; if it matters, after that knows what this node did by itself.
+async fn ask(
+    mount: &Mount,
+    thread: u32,
+    (request, payload): (&FileRequest, &[u8]),
+    after_changes: bool,
+) -> Heard {
+    if after_changes && let Some(heard) = mount.tell_before(request, payload).await {
+        return heard;
+    }
+    let looks_up = matches!(request, FileRequest::Lookup { .. });
+    let written = if looks_up { mount.delegated().written() } else { Vec::new() };
+    let heard = tokio::select! {
+        heard = mount.ask_there(request, payload) => heard?,
+        () = killed_in_vain(&mount.files, thread) => return Err(Errno::EINTR),
+    };
+    // Only now it is known which file a name means.
+    if matches!(heard.0.result, Ok(FileReply::Entry(attr, _)) if written.contains(&attr.ino)) {
+        mount.tell_changes().await;
+        return mount.ask_there(request, payload).await;
+    }
+    Ok(heard)
+}
+
+fn note_opened(mount: &Mount, reply: &FileReply, (ino, mode): (Option<Ino>, OpenMode)) {
+    let file = match (reply, ino) {
+        (&FileReply::Opened { handle, .. }, Some(ino)) => OwnFile { ino, handle },
+        (&FileReply::Created { attr, handle, .. }, _) => OwnFile { ino: attr.ino, handle },
+        _ => return,
+    };
+    let mut delegated = mount.delegated();
+    let opens = mount.held().opens.count(file.ino);
+    delegated.opened(file, mode, ino.is_none(), opens);
 }
 
 /// Waits until a thread is being killed that still waits for the authority to come back: it ends when it has an answer.

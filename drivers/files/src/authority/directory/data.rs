@@ -49,7 +49,7 @@ impl<S: Store> State<S> {
         last.filter(|_| self.places.path(ino).is_err()).map(|last| last.file)
     }
 
-    fn opened(&self, ino: Ino, writes: bool) -> Option<Arc<S::File>> {
+    pub(super) fn opened(&self, ino: Ino, writes: bool) -> Option<Arc<S::File>> {
         let shared = self.open.get(&ino).filter(|shared| shared.is_writable || !writes);
         shared.map(|shared| Arc::clone(&shared.file))
     }

@@ -22,10 +22,14 @@ mod store;
 pub(crate) use host::Host;
 pub(crate) use store::{At, Listed, New, Store, harmless, own};
 
-use super::{Again, Effort, Fail, Outcome, Serve, Verdict};
+use super::{Again, Done, Effort, Fail, Handle, Outcome, Serve, Verdict};
+use crate::host::is_past;
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{Access, Holders, Places};
-use dunix_wire::files::{Errno, FileReply, FileRequest, Kind, PAYLOAD_BYTES_MAX, Recall, Reclaim};
+use dunix_wire::files::{
+    Errno, FileReply, FileRequest, Kind, Once, OwnFile, PAYLOAD_BYTES_MAX, Recall, Reclaim,
+    SetAttr, SetTime,
+};
 use listing::Listings;
 use nameless::Nameless;
 use std::{
@@ -52,13 +56,6 @@ struct State<S: Store> {
     open: HashMap<Ino, OpenFile<S::File>>,
     nameless: Nameless<S::File>,
     listings: Listings,
-}
-
-#[derive(Clone, Copy)]
-struct Handle {
-    node: NodeId,
-    ino: Ino,
-    access: Access,
 }
 
 /// What all opens of a file share.
@@ -169,6 +166,31 @@ impl<S: Store> Serve for Directory<S> {
 
     fn mappings(&self, ino: Ino, reader: Option<NodeId>) -> Vec<(NodeId, Recall)> {
         self.state().holders.mappings(ino, reader)
+    }
+
+    fn cede(&self, node: NodeId, file: OwnFile) -> Option<Vec<(NodeId, Recall)>> {
+        let mut state = self.state();
+        state
+            .handles
+            .get(&file.handle)
+            .filter(|open| S::IS_STEADY && open.writes(node, file.ino))?;
+        state.holders.cede(file.ino, node)
+    }
+
+    /// Nobody has a directory of it to itself.
+    fn redo(&self, from: NodeId, _: Once, done: &Done<'_>) -> Result<Outcome, Again> {
+        let FileRequest::Write { ino, .. } = done.request else {
+            return Ok(Outcome::failed(Errno::EINVAL));
+        };
+        let outcome = self.answer(from, done.request, done.payload, Effort::Any)?;
+        let file = self.state().opened(*ino, true);
+        if let Some(file) = file.filter(|_| is_past(done.at)) {
+            // Else it has a time that is some milliseconds later.
+            let _ = self
+                .store
+                .set(&file, SetAttr { mtime: Some(SetTime::At(done.at)), ..SetAttr::default() });
+        }
+        Ok(outcome)
     }
 
     fn path(&self, dir: Ino) -> Option<Vec<u8>> {

@@ -1,0 +1,163 @@
+//! What is the same for all kinds of volumes: files that a node has to itself, and whether there is room for what it writes to them.
+//!
+//! ```text
+//!  question ──► another node has its file? ──no──► [`Serve`]
+//!                          └──yes──► [`Again::Without`]
+//! ```
+//!
+//! Invariant: no answer shows a file without what another node has written to it by itself.
+
+use super::{Again, Done, Effort, Outcome, Serve};
+use dunix_ids::{Ino, NodeId};
+use dunix_volume::{Claims, Losses};
+use dunix_wire::files::{Errno, FileReply, FileRequest, Kind, Once, OwnFile, Room};
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+/// With fewer bytes free, or room for fewer files, each write is asked for.
+const BYTES_FREE_MIN: u64 = 256 << 20;
+const FILES_FREE_MIN: u64 = 1 << 14;
+/// How long it is known what is free.
+const ROOM_KNOWN: Duration = Duration::from_millis(10);
+/// How long each write is asked for after one was lost.
+const SHORT_AFTER_LOSS: Duration = Duration::from_secs(1);
+
+/// A volume that this node serves.
+pub(crate) struct Served {
+    pub(crate) store: Arc<dyn Serve>,
+    claims: Mutex<Claims>,
+    losses: Mutex<Losses>,
+    /// Whether the store has room, and until when that is taken to be so.
+    has_room: Mutex<(bool, Instant)>,
+}
+
+impl Served {
+    pub(crate) fn new(store: Arc<dyn Serve>) -> Arc<Served> {
+        let has_room = Mutex::new((false, Instant::now()));
+        Arc::new(Served { store, claims: Mutex::default(), losses: Mutex::default(), has_room })
+    }
+
+    /// [`Serve::answer`].
+    pub(crate) fn answer(
+        &self,
+        from: NodeId,
+        request: &FileRequest,
+        payload: &[u8],
+        effort: Effort,
+    ) -> Result<Outcome, Again> {
+        self.unclaimed(from, request, || self.store.answer(from, request, payload, effort))
+    }
+
+    /// [`Serve::answer_once`].
+    pub(crate) fn answer_once(
+        &self,
+        from: NodeId,
+        once: Once,
+        request: &FileRequest,
+        payload: &[u8],
+    ) -> Result<Outcome, Again> {
+        self.unclaimed(from, request, || self.store.answer_once(from, once, request, payload))
+    }
+
+    /// Answers while no other node has what is asked about.
+    fn unclaimed(
+        &self,
+        from: NodeId,
+        request: &FileRequest,
+        answer: impl FnOnce() -> Result<Outcome, Again>,
+    ) -> Result<Outcome, Again> {
+        let mut claims = self.claims();
+        claims.enter(from, request).map_err(Again::Without)?;
+        let ends = claims.ends();
+        drop(claims);
+        let lost = lock(&self.losses).report(request);
+        let outcome = lost.map_or_else(answer, |errno| Ok(Outcome::failed(errno)));
+        let mut claims = self.claims();
+        claims.leave(from, request);
+        let mut outcome = outcome?;
+        // Only now it is known which file a name means.
+        if let (FileRequest::Lookup { .. }, Ok(FileReply::Entry(attr, lease))) =
+            (request, &mut outcome.answer.result)
+            && attr.kind == Kind::File
+        {
+            if let Some(claim) = claims.against(from, attr.ino) {
+                return Err(Again::Without(claim));
+            }
+            lease.attr &= claims.ends() == ends;
+        }
+        Ok(outcome)
+    }
+
+    /// Gives a node a file to itself, if no other one uses it. May block.
+    pub(crate) fn claim(&self, from: NodeId, file: OwnFile) -> Outcome {
+        let claim = self.claims().grant(from, file);
+        let Some(claim) = claim else { return Outcome::failed(Errno::EBUSY) };
+        let look = FileRequest::Getattr { ino: file.ino };
+        if let Ok(outcome) = self.store.answer(from, &look, &[], Effort::Any)
+            && let Some(recalls) = self.store.cede(from, file)
+        {
+            return outcome.recalling(recalls);
+        }
+        self.claims().end(claim);
+        Outcome::failed(Errno::EBUSY)
+    }
+
+    /// Does what a node did by itself. May block.
+    pub(crate) fn redo(&self, from: NodeId, once: Once, done: &Done<'_>) -> Outcome {
+        let outcome = self.store.redo(from, once, done);
+        let outcome = outcome.unwrap_or_else(|_| Outcome::failed(Errno::EIO));
+        let errno = match outcome.answer.result {
+            Ok(FileReply::Written(bytes)) if (bytes as usize) < done.payload.len() => Errno::ENOSPC,
+            Ok(_) => return outcome,
+            Err(errno) => errno,
+        };
+        tracing::warn!(%from, ?errno, request = ?done.request, "what a node did cannot be done here");
+        if let FileRequest::Write { ino, .. } = done.request {
+            lock(&self.losses).note(*ino, errno);
+            *lock(&self.has_room) = (false, Instant::now() + SHORT_AFTER_LOSS);
+        }
+        outcome
+    }
+
+    /// Whether a node may write by itself. May block.
+    pub(crate) fn room(&self, from: NodeId) -> Room {
+        let (has_room, until) = &mut *lock(&self.has_room);
+        if *until <= Instant::now() {
+            let outcome = self.store.answer(from, &FileRequest::Statfs, &[], Effort::Any);
+            *has_room = match outcome.map(|outcome| outcome.answer.result) {
+                Ok(Ok(FileReply::Statfs(sizes))) => {
+                    let free = sizes.blocks_available.saturating_mul(sizes.block_bytes.into());
+                    // Some file systems do not count files.
+                    free >= BYTES_FREE_MIN
+                        && (sizes.files == 0 || sizes.files_free >= FILES_FREE_MIN)
+                }
+                _ => false,
+            };
+            *until = Instant::now() + ROOM_KNOWN;
+        }
+        if *has_room { Room::Ample } else { Room::Short }
+    }
+
+    /// [`Serve::release`].
+    pub(crate) fn release(&self, node: NodeId, handle: u64) -> Option<Ino> {
+        let ino = self.store.release(node, handle)?;
+        self.claims().released(OwnFile { ino, handle });
+        Some(ino)
+    }
+
+    /// [`Serve::node_gone`].
+    pub(crate) fn node_gone(&self, node: NodeId) {
+        self.store.node_gone(node);
+        self.claims().node_gone(node);
+    }
+
+    pub(crate) fn claims(&self) -> MutexGuard<'_, Claims> {
+        lock(&self.claims)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,155 @@
+//! What is known here of the data of files that this node has to itself: who has a file open for writing reads it past the kernel's pages.
+//!
+//! Invariants: a block is as the file is with all that was written here, and has zeros beyond its end; if a block reaches beyond
+//! the end, that is known; nothing is here only, so that any block may go.
+
+use dunix_ids::Ino;
+use std::{
+    collections::{BTreeMap, HashMap},
+    ops::Range,
+};
+
+const BLOCK_BYTES: usize = 16 << 10;
+const BLOCK: u64 = BLOCK_BYTES as u64;
+/// Beyond, blocks go in turn.
+const BLOCKS_MAX: usize = 2048;
+/// What is read or written in larger pieces is not kept: a question weighs little beside them.
+const PIECE_BYTES_MAX: usize = 128 << 10;
+
+#[derive(Default)]
+pub(super) struct Blocks {
+    /// By file and offset.
+    blocks: BTreeMap<(Ino, u64), Box<[u8]>>,
+    /// The sizes of files.
+    ends: HashMap<Ino, u64>,
+    /// The block that went last.
+    hand: Option<(Ino, u64)>,
+}
+
+/// What to ask the authority for, so that whole blocks come; `None`: it is too much to keep.
+pub(super) fn around(offset: u64, size: u32) -> Option<(u64, u32)> {
+    let first = offset - offset % BLOCK;
+    let end = offset.checked_add(size.into())?.checked_next_multiple_of(BLOCK)?;
+    let is_kept = size as usize <= PIECE_BYTES_MAX && i64::try_from(end).is_ok();
+    is_kept.then_some((first, u32::try_from(end - first).ok()?))
+}
+
+impl Blocks {
+    /// Reads `size` bytes, or fewer up to the end of the file; `None`: not all are here.
+    pub(super) fn read(&self, ino: Ino, offset: u64, size: u32) -> Option<Vec<u8>> {
+        let left = self.ends.get(&ino).map_or(u64::MAX, |end| end.saturating_sub(offset));
+        let size = usize::try_from(left.min(size.into())).ok()?;
+        let mut data = Vec::new();
+        for (block, part) in parts(offset, size) {
+            data.extend_from_slice(&self.blocks.get(&(ino, block))?[part]);
+        }
+        Some(data)
+    }
+
+    /// Takes what the authority has answered when it was asked for what is [`around`] something.
+    pub(super) fn fill(&mut self, ino: Ino, (offset, size): (u64, u32), data: &[u8]) {
+        if data.len() < size as usize && (offset == 0 || !data.is_empty()) {
+            self.ends.insert(ino, offset + data.len() as u64);
+        }
+        for (block, data) in (offset..).step_by(BLOCK_BYTES).zip(data.chunks(BLOCK_BYTES)) {
+            self.block(ino, block)[..data.len()].copy_from_slice(data);
+        }
+    }
+
+    /// Takes notice of a write at an offset, or at the end.
+    pub(super) fn write(&mut self, ino: Ino, offset: Option<u64>, mut data: &[u8]) {
+        let end = self.ends.get(&ino).copied();
+        // An end that is not known lies beyond all blocks.
+        let Some(offset) = offset.or(end) else { return };
+        if let Some(end) = end {
+            self.ends.insert(ino, end.max(offset + data.len() as u64));
+        }
+        let is_kept = data.len() <= PIECE_BYTES_MAX;
+        for (block, part) in parts(offset, data.len()) {
+            let (piece, rest) = data.split_at(part.len());
+            let is_whole = part.len() == BLOCK_BYTES || end.is_some_and(|end| end <= block);
+            if is_kept && is_whole || self.blocks.contains_key(&(ino, block)) {
+                self.block(ino, block)[part].copy_from_slice(piece);
+            }
+            data = rest;
+        }
+    }
+
+    /// A file is new.
+    pub(super) fn begin(&mut self, ino: Ino) {
+        self.ends.insert(ino, 0);
+    }
+
+    /// Nothing is known of a file any more.
+    pub(super) fn forget(&mut self, ino: Ino) {
+        self.ends.remove(&ino);
+        self.blocks.extract_if((ino, 0)..=(ino, u64::MAX), |_, _| true).for_each(drop);
+    }
+
+    /// Returns a block, one of zeros if it was not here.
+    fn block(&mut self, ino: Ino, offset: u64) -> &mut [u8] {
+        if self.blocks.len() >= BLOCKS_MAX && !self.blocks.contains_key(&(ino, offset)) {
+            let later = self.hand.and_then(|hand| self.blocks.range(hand..).next());
+            self.hand = later.or(self.blocks.first_key_value()).map(|(key, _)| *key);
+            self.hand.and_then(|hand| self.blocks.remove(&hand));
+        }
+        self.blocks.entry((ino, offset)).or_insert_with(|| vec![0; BLOCK_BYTES].into())
+    }
+}
+
+/// The blocks in which so many bytes from an offset lie, and where in each.
+fn parts(offset: u64, mut left: usize) -> impl Iterator<Item = (u64, Range<usize>)> {
+    let mut within = usize::try_from(offset % BLOCK).unwrap_or_default();
+    (offset - offset % BLOCK..).step_by(BLOCK_BYTES).map_while(move |block| {
+        let from = std::mem::take(&mut within);
+        let bytes = left.min(BLOCK_BYTES - from);
+        left -= bytes;
+        (bytes > 0).then_some((block, from..from + bytes))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    const FILE: Ino = Ino(7);
+
+    fn part(file: &[u8], (offset, size): (u64, u32)) -> Vec<u8> {
+        file.iter().skip(usize::try_from(offset).unwrap()).take(size as usize).copied().collect()
+    }
+
+    #[test]
+    fn so_many_blocks_are_kept() {
+        let mut blocks = Blocks::default();
+        blocks.begin(FILE);
+        (0..2 * BLOCKS_MAX).for_each(|_| blocks.write(FILE, None, &[1; BLOCK_BYTES]));
+        assert_eq!(blocks.blocks.len(), BLOCKS_MAX);
+        assert_eq!(blocks.read(FILE, 2 * BLOCKS_MAX as u64 * BLOCK - 1, 9), Some(vec![1]));
+    }
+
+    proptest! {
+        #[test]
+        fn what_is_read_is_what_the_file_has(
+            length in 0..60_000_usize,
+            steps in proptest::collection::vec((0..4_u8, 0..100_000_u32, 1..40_000_u32, 1..255_u8), 0..40),
+        ) {
+            let (mut blocks, mut file) = (Blocks::default(), vec![255; length]);
+            for (step, offset, size, byte) in steps {
+                if step < 2 {
+                    let at = if step == 0 { file.len() } else { offset as usize };
+                    file.resize(file.len().max(at + size as usize), 0);
+                    file[at..][..size as usize].fill(byte);
+                    blocks.write(FILE, (step == 1).then_some(offset.into()), &vec![byte; size as usize]);
+                } else if let Some(data) = blocks.read(FILE, offset.into(), size) {
+                    prop_assert!(data == part(&file, (offset.into(), size)));
+                } else {
+                    let asked = around(offset.into(), size).expect("little");
+                    blocks.fill(FILE, asked, &part(&file, asked));
+                    let is_within = (offset as usize) < file.len();
+                    prop_assert!(!is_within || blocks.read(FILE, offset.into(), size).is_some());
+                }
+            }
+        }
+    }
+}

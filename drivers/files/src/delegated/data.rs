@@ -1,0 +1,182 @@
+//! Reads and writes of files that are open for writing here.
+//!
+//! Invariant: blocks are kept only of what the authority has answered while this node had the file to itself and did not change it.
+
+use super::{Delegated, Turn, blocks};
+use crate::{held::changes, mapped::data_of};
+use dunix_ids::Ino;
+use dunix_wire::files::{Change, FileAnswer, FileReply, FileRequest, OpenMode, OwnFile};
+
+/// Further into a file each write is asked for: its store may have no such offset (`EFBIG`).
+const OFFSET_MAX: u64 = 1 << 40;
+
+/// A request that the authority is to answer.
+pub(crate) struct Referred {
+    /// What it is asked.
+    pub(crate) request: FileRequest,
+    /// Offset and size of the read for which whole blocks are asked.
+    wanted: Option<(u64, u32)>,
+    tick: u64,
+}
+
+impl Delegated {
+    /// `None`: the authority does.
+    pub(super) fn answer_about_data(
+        &mut self,
+        request: &FileRequest,
+        payload: &[u8],
+        opens: impl FnOnce(Ino) -> u32,
+    ) -> Option<Turn> {
+        match *request {
+            FileRequest::Read { ino, .. } | FileRequest::Write { ino, .. } if !self.has(ino) => {
+                self.claim(ino);
+                None
+            }
+            FileRequest::Read { ino, offset, size } => {
+                let data = self.blocks.read(ino, offset, size)?;
+                Some(Turn::Here(FileAnswer::of(Ok(FileReply::Bytes)), data, None))
+            }
+            FileRequest::Write { ino, offset, append, from_cache: false, .. }
+                if offset < OFFSET_MAX && self.outlook.has_room() =>
+            {
+                let file = self.files.get_mut(&ino)?;
+                let drop_pages =
+                    std::mem::replace(&mut file.has_pages, opens(ino) > 1).then_some(ino);
+                let (bytes, at) = (u32::try_from(payload.len()).ok()?, self.outlook.now());
+                let answer = FileAnswer::of(Ok(FileReply::Written(bytes)));
+                self.keep(ino, (!append).then_some(offset), payload);
+                let change = Change::Made { request: request.clone(), bytes, ino: Ino(0), at };
+                let excess = self.note(change, payload);
+                Some(Turn::Here(FileAnswer { drop_pages, ..answer }, Vec::new(), excess))
+            }
+            FileRequest::Map { ino } => {
+                self.files.get_mut(&ino)?.is_mapped = true;
+                self.give_up(ino);
+                None
+            }
+            _ => None,
+        }
+    }
+
+    fn keep(&mut self, ino: Ino, offset: Option<u64>, data: &[u8]) {
+        self.touch(ino);
+        if self.is_kept(ino) {
+            self.blocks.write(ino, offset, data);
+        }
+    }
+
+    /// Whether blocks of a file are kept.
+    fn is_kept(&self, ino: Ino) -> bool {
+        self.files.get(&ino).is_some_and(|file| file.is_read) && self.has(ino)
+    }
+
+    fn touch(&mut self, ino: Ino) {
+        self.tick += 1;
+        if let Some(file) = self.files.get_mut(&ino) {
+            file.changed = self.tick;
+        }
+    }
+
+    fn forget_data(&mut self, ino: Ino) {
+        self.touch(ino);
+        self.blocks.forget(ino);
+    }
+
+    /// Says what to ask the authority, whose [turn](Turn) it has just been found to be.
+    pub(crate) fn refer(&self, mut request: FileRequest) -> Referred {
+        let mut wanted = None;
+        if let FileRequest::Read { ino, offset, size } = &mut request
+            && let Some(around) = blocks::around(*offset, *size).filter(|_| self.is_kept(*ino))
+        {
+            wanted = Some((*offset, *size));
+            (*offset, *size) = around;
+        }
+        Referred { request, wanted, tick: self.tick }
+    }
+
+    /// Has the blocks show what the authority has done with a payload, or has read. Returns the part of its `data` that was wanted.
+    pub(crate) fn answered<'a>(
+        &mut self,
+        (referred, payload): (&Referred, &[u8]),
+        answer: &FileAnswer,
+        data: &'a [u8],
+    ) -> &'a [u8] {
+        let is_same = |ino| self.files.get(&ino).is_some_and(|file| file.changed <= referred.tick);
+        match (&referred.request, &answer.result) {
+            (&FileRequest::Read { ino, offset, size }, Ok(_))
+                if let Some(wanted) = referred.wanted =>
+            {
+                if is_same(ino) {
+                    self.blocks.fill(ino, (offset, size), data);
+                }
+                let before = usize::try_from(wanted.0 - offset).unwrap_or(usize::MAX);
+                let data = data.get(before..).unwrap_or_default();
+                return &data[..data.len().min(wanted.1 as usize)];
+            }
+            // What was appended may have been read by now, with the new end.
+            (
+                &FileRequest::Write { ino, offset, append: false, .. },
+                &Ok(FileReply::Written(bytes)),
+            ) if bytes as usize == payload.len() && is_same(ino) => {
+                self.keep(ino, Some(offset), payload);
+            }
+            (request, _) if changes(request) => {
+                data_of(request).for_each(|ino| self.forget_data(ino))
+            }
+            _ => {}
+        }
+        data
+    }
+
+    /// A file was opened, or created; `opens` counts this one.
+    pub(crate) fn opened(&mut self, file: OwnFile, mode: OpenMode, is_new: bool, opens: u32) {
+        let OwnFile { ino, handle } = file;
+        if mode.write {
+            let file = self.files.entry(ino).or_default();
+            file.handles.push(handle);
+            file.is_read |= mode.read;
+            self.handles.insert(handle, ino);
+            self.touch(ino);
+        }
+        if let Some(file) = self.files.get_mut(&ino) {
+            file.has_pages |= opens > 1;
+        }
+        if is_new && self.is_kept(ino) {
+            self.blocks.begin(ino);
+        }
+    }
+
+    /// Returns the file if the handle was one for writing.
+    pub(super) fn close(&mut self, handle: u64) -> Option<Ino> {
+        let ino = self.handles.remove(&handle)?;
+        let file = self.files.get_mut(&ino)?;
+        file.close(handle);
+        if file.handles.is_empty() {
+            self.files.remove(&ino);
+            self.blocks.forget(ino);
+        }
+        Some(ino)
+    }
+
+    fn claim(&mut self, ino: Ino) {
+        self.tick += 1;
+        if let Some(handle) = self.files.get_mut(&ino).and_then(|file| file.try_claim(self.tick)) {
+            self.errands.claim = Some((OwnFile { ino, handle }, self.tick));
+        }
+    }
+
+    /// The claim of this tick has its answer.
+    pub(crate) fn claimed(&mut self, ino: Ino, tick: u64, answer: &FileAnswer) {
+        self.forget_data(ino);
+        if let Some(file) = self.files.get_mut(&ino) {
+            file.answered(tick, answer.result.is_ok());
+        }
+    }
+
+    pub(super) fn give_up(&mut self, ino: Ino) {
+        self.forget_data(ino);
+        if let Some(file) = self.files.get_mut(&ino) {
+            file.give_up();
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! A file that is open for writing here, and whether this node has it to itself.
+//!
+//! ```text
+//!  Shared ──used again, and its pause is over──► Claimed ──granted──► Own
+//!     ▲                                             │                  │
+//!     └───────── refused, recalled, mapped, or the handle is closed ───┘
+//! ```
+//!
+//! Invariant: a grant that a recall has overtaken does not count.
+
+use std::time::{Duration, Instant};
+
+/// How long a file is not claimed again that others have wanted; twice as long each time, so that it does not go to and fro.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct OpenFile {
+    /// The opens for writing.
+    pub(super) handles: Vec<u64>,
+    /// One of them reads, too.
+    pub(super) is_read: bool,
+    /// It is mapped for writing: the kernel's pages are the truth.
+    pub(super) is_mapped: bool,
+    /// The kernel may have pages of it, by another open.
+    pub(super) has_pages: bool,
+    /// The tick at which its data may have changed last.
+    pub(super) changed: u64,
+    standing: Standing,
+    pause: Duration,
+    /// When it may be claimed; `None`: it was not used yet, and one use is not worth it.
+    claim_from: Option<Instant>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Standing {
+    #[default]
+    Shared,
+    /// By a handle, at a tick.
+    Claimed(u64, u64),
+    /// By a handle.
+    Own(u64),
+}
+
+impl OpenFile {
+    pub(super) fn is_own(&self) -> bool {
+        matches!(self.standing, Standing::Own(_))
+    }
+
+    /// The handle by which this node has it, or may be about to hear so.
+    pub(super) fn claimed_by(&self) -> Option<u64> {
+        match self.standing {
+            Standing::Shared => None,
+            Standing::Claimed(handle, _) | Standing::Own(handle) => Some(handle),
+        }
+    }
+
+    /// It is read or written at the authority. Returns the handle by which it is to be claimed now.
+    pub(super) fn try_claim(&mut self, tick: u64) -> Option<u64> {
+        let now = Instant::now();
+        let is_due = *self.claim_from.get_or_insert(now) < now;
+        if !is_due || self.is_mapped || self.standing != Standing::Shared {
+            return None;
+        }
+        let handle = *self.handles.first()?;
+        self.standing = Standing::Claimed(handle, tick);
+        Some(handle)
+    }
+
+    /// The claim of this tick is answered.
+    pub(super) fn answered(&mut self, tick: u64, is_granted: bool) {
+        match self.standing {
+            Standing::Claimed(handle, at) if at == tick && is_granted => {
+                self.standing = Standing::Own(handle);
+            }
+            Standing::Claimed(_, at) if at == tick => self.give_up(),
+            _ => {}
+        }
+    }
+
+    /// It is everybody's, and stays so for a while.
+    pub(super) fn give_up(&mut self) {
+        self.standing = Standing::Shared;
+        self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+        self.claim_from = Some(Instant::now() + self.pause);
+    }
+
+    pub(super) fn close(&mut self, handle: u64) {
+        self.handles.retain(|open| *open != handle);
+        if self.claimed_by() == Some(handle) {
+            self.standing = Standing::Shared;
+        }
+    }
+}

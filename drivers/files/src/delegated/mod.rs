@@ -1,0 +1,243 @@
+//! The directories and files that this node has to itself, and what it did to them that the authority has yet to be told.
+//!
+//! ```text
+//!  request ─┬─ about a directory that this node has made ──► its [`Delegation`] ─┬─► answered here; changes join the [`Backlog`]
+//!           ├─ reads or writes a file there, or one that it has claimed ─────────┘
+//!           └─ anything else ──► the authority, after the backlog if that matters
+//! ```
+//!
+//! Owns: who answers. Refuses: waiting; [`Errands`] say what the mount is to ask and to tell. Invariants: the authority learns of changes in
+//! their order; it answers no question about what was changed here, and makes no later change, before it knows.
+
+mod backlog;
+mod blocks;
+mod data;
+mod file;
+mod outlook;
+
+pub(crate) use backlog::Batch;
+pub(crate) use data::Referred;
+
+use crate::{held::changes, mapped::is_written_back};
+use backlog::Backlog;
+use blocks::Blocks;
+use dunix_ids::Ino;
+use dunix_volume::{
+    Delegation, Losses,
+    delegation::{Answer, Referral},
+};
+use dunix_wire::files::{
+    Attr, Change, Errno, FileAnswer, FileCall, FileRequest, Name, OWN_HANDLE, OwnDirectory, OwnFile,
+};
+use file::OpenFile;
+use outlook::Outlook;
+use std::collections::HashMap;
+
+/// A further directory is asked about as ever.
+const DIRECTORIES_MAX: usize = 16;
+
+#[derive(Default)]
+pub(crate) struct Delegated {
+    directories: Vec<Directory>,
+    /// What is open for writing, and by which handles.
+    files: HashMap<Ino, OpenFile>,
+    handles: HashMap<u64, Ino>,
+    blocks: Blocks,
+    backlog: Backlog,
+    outlook: Outlook,
+    losses: Losses,
+    /// Orders what happens to files.
+    tick: u64,
+    errands: Errands,
+}
+
+struct Directory {
+    ino: Ino,
+    delegation: Delegation,
+    /// Nothing is answered here any more; it goes when this call is told.
+    ended: Option<u64>,
+}
+
+/// What nobody waits for, and the mount has to see to.
+#[derive(Default)]
+pub(crate) struct Errands {
+    /// This call is to be made soon, and those before at once.
+    pub(crate) call: Option<u64>,
+    /// This file is to be [claimed](Delegated::claimed), with this tick.
+    pub(crate) claim: Option<(OwnFile, u64)>,
+}
+
+/// Who answers a question.
+pub(crate) enum Turn {
+    /// The authority, now.
+    Authority,
+    /// The authority, when it knows all changes.
+    AfterChanges,
+    /// This node has, with a payload. If so much waits to be told, the asker waits for this call.
+    Here(FileAnswer, Vec<u8>, Option<u64>),
+}
+
+impl Delegated {
+    /// Answers a question if it is about what this node has to itself. `opens` says how often a file is open here.
+    pub(crate) fn answer(
+        &mut self,
+        request: &FileRequest,
+        payload: &[u8],
+        opens: impl FnOnce(Ino) -> u32,
+    ) -> Turn {
+        if let Some(errno) = self.losses.report(request) {
+            return Turn::Here(FileAnswer::of(Err(errno)), Vec::new(), None);
+        }
+        let is_concerned = match self.answer_in_directory(request, payload) {
+            Some(Ok(Answer { result, payload: target, change })) => {
+                let excess = change.and_then(|change| self.note(change, payload));
+                return Turn::Here(FileAnswer::of(result), target, excess);
+            }
+            referral => referral.is_some(),
+        };
+        if let Some(turn) = self.answer_about_data(request, payload, opens) {
+            return turn;
+        }
+        let is_later = changes(request) || matches!(request, FileRequest::Fsync { .. });
+        let waits = is_concerned
+            || request.inodes().any(|ino| self.backlog.is_written(ino))
+            || is_later && self.backlog.written().next().is_some();
+        // The authority knows a file since it was mapped, and may wait for its pages before it answers who tells it changes.
+        if waits && !is_written_back(request) { Turn::AfterChanges } else { Turn::Authority }
+    }
+
+    /// `None`: it concerns none.
+    fn answer_in_directory(
+        &mut self,
+        request: &FileRequest,
+        payload: &[u8],
+    ) -> Option<Result<Answer, Referral>> {
+        self.forget_ended();
+        let concerned = self.directories.iter_mut().filter(|dir| dir.delegation.concerns(request));
+        let mut concerned: Vec<_> = concerned.collect();
+        let answer = match concerned.as_mut_slice() {
+            [] => return None,
+            [dir] if dir.ended.is_none() => {
+                dir.delegation.answer(request, payload, self.outlook.now())
+            }
+            _ => Err(Referral::End),
+        };
+        if answer == Err(Referral::End) {
+            concerned.into_iter().for_each(|dir| dir.end(&self.backlog));
+        }
+        Some(answer)
+    }
+
+    fn forget_ended(&mut self) {
+        self.directories.retain(|dir| dir.ended.is_none_or(|call| !self.backlog.is_told(call)));
+    }
+
+    /// Has a change told. Returns the call that its maker is to wait for.
+    fn note(&mut self, change: Change, payload: &[u8]) -> Option<u64> {
+        self.errands.call = self.backlog.push(change, payload).or(self.errands.call);
+        self.backlog.excess()
+    }
+
+    pub(crate) fn take_errands(&mut self) -> Errands {
+        std::mem::take(&mut self.errands)
+    }
+
+    /// Takes notice of what an answer of the authority says besides.
+    pub(crate) fn hear(&mut self, answer: &FileAnswer) {
+        self.outlook.hear(answer);
+    }
+
+    /// Begins with a directory that was just made.
+    pub(crate) fn begin(&mut self, place: (Ino, Name), attr: Attr, numbers: Ino) {
+        if self.directories.len() >= DIRECTORIES_MAX {
+            // The oldest makes room, for the next one if it has something to tell.
+            self.directories[0].end(&self.backlog);
+            self.forget_ended();
+        }
+        if self.directories.len() < DIRECTORIES_MAX {
+            let delegation = Delegation::new(place, attr, numbers);
+            self.directories.push(Directory { ino: attr.ino, delegation, ended: None });
+        }
+    }
+
+    /// A handle is closed. Returns whether the authority is told so with the changes, which it has to know before.
+    pub(crate) fn released(&mut self, handle: u64) -> bool {
+        let is_written = self.close(handle).is_some_and(|ino| self.backlog.is_written(ino));
+        let is_own = handle & OWN_HANDLE != 0;
+        if is_own {
+            self.directories.iter_mut().for_each(|dir| dir.delegation.released(handle));
+        }
+        if is_own || is_written {
+            self.note(Change::Released { handle }, &[]);
+        }
+        is_own || is_written
+    }
+
+    /// Answers nothing about these directories and files any more.
+    pub(crate) fn end(&mut self, own: &[Ino]) {
+        let ended = self.directories.iter_mut().filter(|dir| own.contains(&dir.ino));
+        ended.for_each(|dir| dir.end(&self.backlog));
+        own.iter().for_each(|ino| self.give_up(*ino));
+    }
+
+    /// Whether this node has an inode to itself.
+    fn has(&self, ino: Ino) -> bool {
+        let file = self.files.get(&ino);
+        let is_below = |dir: &Directory| dir.ended.is_none() && dir.delegation.has(ino);
+        !file.is_some_and(|file| file.is_mapped)
+            && (file.is_some_and(OpenFile::is_own) || self.directories.iter().any(is_below))
+    }
+
+    /// Whether the authority answers a question soon, and without a word to any node that may wait for this one's changes.
+    pub(crate) fn is_undisputed(&self, request: &FileRequest) -> bool {
+        !matches!(request, FileRequest::Fsync { .. }) && request.inodes().all(|ino| self.has(ino))
+    }
+
+    /// Names all that this node has to itself.
+    pub(crate) fn reclaim(&self) -> FileCall {
+        let own = |of: &Directory| OwnDirectory { dir: of.ino, numbers: of.delegation.numbers() };
+        let claimed = |ino| self.files.get(&ino).and_then(OpenFile::claimed_by);
+        // What is closed, and not told yet, is this node's until it is recalled.
+        let closed = self.backlog.written().map(|ino| OwnFile { ino, handle: 0 });
+        let open =
+            self.files.keys().filter_map(|&ino| Some(OwnFile { ino, handle: claimed(ino)? }));
+        FileCall::ReclaimOwn(
+            self.directories.iter().map(own).collect(),
+            closed.chain(open).collect(),
+        )
+    }
+
+    /// The authority is lost, and with it what it was not told.
+    pub(crate) fn lose(&mut self) {
+        self.backlog.written().for_each(|ino| self.losses.note(ino, Errno::EIO));
+        self.backlog.settle(self.backlog.last());
+        self.directories.clear();
+        self.files.values_mut().for_each(OpenFile::give_up);
+        self.blocks = Blocks::default();
+    }
+
+    /// The number of the last call, unless the authority has it.
+    pub(crate) fn untold(&self) -> Option<u64> {
+        Some(self.backlog.last()).filter(|last| !self.backlog.is_told(*last))
+    }
+
+    /// The files whose data the authority does not have yet.
+    pub(crate) fn written(&self) -> Vec<Ino> {
+        self.backlog.written().collect()
+    }
+
+    /// Takes the next call, unless it is a later one than `last`; one at a time, until it is [told](Delegated::told).
+    pub(crate) fn take(&mut self, last: u64) -> Option<Batch> {
+        self.backlog.take(last)
+    }
+
+    pub(crate) fn told(&mut self, call: u64) {
+        self.backlog.settle(call);
+    }
+}
+
+impl Directory {
+    fn end(&mut self, backlog: &Backlog) {
+        self.ended.get_or_insert(backlog.last());
+    }
+}

@@ -1,0 +1,125 @@
+//! A node's words to an authority that is another one: its questions, and what it [did by itself](crate::delegated).
+//!
+//! ```text
+//!  changes ─┬─ after [`TELL_WITHIN`], or when a call is full ──┐
+//!           ├─ with or before a question that depends on them ─┼─► calls, one at a time
+//!           └─ when something is recalled ─────────────────────┘
+//! ```
+//!
+//! Invariants: a change is told even if nothing follows it, or the mount goes; a call with changes waits for no other node's.
+
+use super::Mount;
+use crate::{
+    REQUEST_DEADLINE,
+    delegated::{Batch, Errands},
+    errno_of,
+    once::is_made_once,
+};
+use bytes::Bytes;
+use dunix_wire::files::{Errno, FileAnswer, FileCall, FileRequest, pack, unpack};
+use std::{sync::Arc, time::Duration};
+
+/// How long the authority may not know of a change for which nobody asks.
+const TELL_WITHIN: Duration = Duration::from_millis(5);
+
+/// An answer with its payload, or why there is none.
+pub(super) type Heard = Result<(FileAnswer, Bytes), Errno>;
+
+impl Mount {
+    /// Asks the authority something, which it does once if that matters.
+    pub(super) async fn ask_there(&self, request: &FileRequest, payload: &[u8]) -> Heard {
+        let numbered = is_made_once(request).then(|| self.numbers.begin(1));
+        let call = match &numbered {
+            Some(numbered) => FileCall::Change(numbered.once, request.clone()),
+            None => FileCall::Ask(request.clone()),
+        };
+        self.call(&call, payload).await
+    }
+
+    /// Tells the authority all changes so far. Returns its answer to a question if that could go along.
+    pub(super) async fn tell_before(&self, request: &FileRequest, payload: &[u8]) -> Option<Heard> {
+        let last = self.delegated().untold()?;
+        self.tell(last, Some((request, payload))).await
+    }
+
+    /// Tells the authority all changes so far. What cannot be told is lost, as its writers will hear.
+    pub(crate) async fn tell_changes(&self) {
+        let untold = self.delegated().untold();
+        if let Some(last) = untold {
+            self.tell(last, None).await;
+        }
+    }
+
+    /// Makes the calls up to the `last`, and that with a question if it is undisputed. Returns the answer to that, or why there is none.
+    pub(super) async fn tell(
+        &self,
+        last: u64,
+        then: Option<(&FileRequest, &[u8])>,
+    ) -> Option<Heard> {
+        let _turn = self.telling.lock().await;
+        loop {
+            let batch = self.delegated().take(last)?;
+            let then = then.filter(|(request, payload)| {
+                batch.number == last
+                    && batch.has_room_for(payload)
+                    && self.delegated().is_undisputed(request)
+            });
+            let heard = self.tell_batch(batch, then).await;
+            if then.is_some() || heard.is_err() {
+                return Some(heard);
+            }
+        }
+    }
+
+    async fn tell_batch(&self, batch: Batch, then: Option<(&FileRequest, &[u8])>) -> Heard {
+        let Batch { number, changes, mut payloads, .. } = batch;
+        let (request, payload) = then.unzip();
+        payloads.extend_from_slice(payload.unwrap_or_default());
+        let numbered = self.numbers.begin(changes.len() + usize::from(request.is_some()));
+        let call = FileCall::Changes(numbered.once, changes, request.cloned());
+        let heard = self.call(&call, &payloads).await;
+        if heard.is_ok() {
+            self.delegated().told(number);
+        } else {
+            tracing::warn!("changes that this node has made by itself are lost");
+            self.delegated().lose();
+            self.files.lose_authority();
+        }
+        heard
+    }
+
+    /// Sees to what nobody waits for.
+    pub(super) fn run(self: &Arc<Self>, errands: Errands) {
+        if let Some(call) = errands.call {
+            let mount = Arc::clone(self);
+            self.files.0.runtime.spawn(async move {
+                mount.tell(call - 1, None).await;
+                tokio::time::sleep(TELL_WITHIN).await;
+                mount.tell(call, None).await;
+            });
+        }
+        if let Some((file, tick)) = errands.claim {
+            let mount = Arc::clone(self);
+            self.files.0.runtime.spawn(async move {
+                let (answer, _) = answer_of(mount.call(&FileCall::Claim(file), &[]).await);
+                mount.delegated().claimed(file.ino, tick, &answer);
+            });
+        }
+    }
+
+    async fn call(&self, call: &FileCall, payload: &[u8]) -> Heard {
+        let body = self.files.ask_authority_node(pack(call, payload), REQUEST_DEADLINE).await;
+        let body = body.map_err(|error| {
+            tracing::warn!(%error, "the authority's node gives no answer");
+            errno_of(&error)
+        })?;
+        let (answer, at) = unpack::<FileAnswer>(&body).map_err(|_| Errno::EIO)?;
+        self.delegated().hear(&answer);
+        Ok((answer, body.slice(at..)))
+    }
+}
+
+/// Takes no answer as one that says so.
+pub(super) fn answer_of(heard: Heard) -> (FileAnswer, Bytes) {
+    heard.unwrap_or_else(|errno| (FileAnswer::of(Err(errno)), Bytes::new()))
+}

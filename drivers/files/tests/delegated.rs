@@ -1,0 +1,232 @@
+//! Files that a node has to itself: it asks little, and nobody can tell.
+
+mod common;
+
+use common::{Fabric, Shared, in_private_namespace, shell};
+use dunix_ids::NodeId;
+use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
+use std::{
+    cell::Cell,
+    fs::{self, File},
+    io::{ErrorKind, Write},
+    os::unix::fs::FileExt,
+    path::Path,
+    time::Instant,
+};
+
+const EIO: i32 = 5;
+
+/// The first node is the authority.
+fn with_three(test: &str, body: impl Fn(&Fabric)) {
+    in_private_namespace(test, || {
+        for shared in [Shared::View, Shared::Directory] {
+            eprintln!("{shared:?}");
+            body(&Fabric::start(3, shared, |_| ()));
+        }
+    });
+}
+
+fn open(path: &Path) -> File {
+    File::options().read(true).write(true).create(true).truncate(false).open(path).expect("open")
+}
+
+/// Writes the first byte of a file until its node does that by itself.
+fn take(fabric: &Fabric, file: &File) {
+    let is_silent = |_| {
+        let before = fabric.nodes.calls();
+        file.write_all_at(b"x", 0).expect("write");
+        fabric.nodes.calls() == before
+    };
+    assert!((0..100_000).any(is_silent), "each write is asked for");
+}
+
+#[test]
+fn who_is_alone_with_a_file_asks_little() {
+    with_three("who_is_alone_with_a_file_asks_little", |fabric| {
+        let (file, before) = (open(&fabric.at(1, "f")), fabric.nodes.calls());
+        for number in 0..10_000_u64 {
+            file.write_all_at(&number.to_le_bytes(), number * 8).expect("write");
+            let mut read = [0; 8];
+            file.read_exact_at(&mut read, number / 2 * 8).expect("read");
+            assert_eq!(u64::from_le_bytes(read), number / 2);
+        }
+        let calls = fabric.nodes.calls() - before;
+        assert!(calls < 2000, "{calls} calls for 20,000 reads and writes");
+        let whole: Vec<u8> = (0..10_000_u64).flat_map(u64::to_le_bytes).collect();
+        assert!(fs::read(fabric.at(2, "f")).expect("read") == whole);
+    });
+}
+
+/// POSIX.1-2024, write(): what has returned is what any later read and stat find.
+#[test]
+fn a_name_that_is_new_to_a_node_shows_all_writes() {
+    with_three("a_name_that_is_new_to_a_node_shows_all_writes", |fabric| {
+        for node in 0..3 {
+            let (name, other) = (format!("f{node}"), format!("g{node}"));
+            let file = open(&fabric.at(1, &name));
+            let linker = if node == 0 { 2 } else { 0 };
+            fs::hard_link(fabric.at(linker, &name), fabric.at(linker, &other)).expect("link");
+            take(fabric, &file);
+            file.write_all_at(b"end", 100).expect("write");
+            assert_eq!(fs::metadata(fabric.at(node, &other)).expect("stat").len(), 103, "{node}");
+        }
+    });
+}
+
+#[derive(Clone, Debug)]
+enum Verb {
+    Write(u32, usize, u8),
+    Append(usize, u8),
+    Read(u32, usize),
+    Cut(u32),
+    Size,
+    /// Through the kernel's pages.
+    ReadAll,
+    Reopen,
+}
+
+fn verbs() -> impl Strategy<Value = Verb> {
+    let (offset, size) = (|| 0..80_000_u32, || 1..20_000_usize);
+    prop_oneof![
+        8 => (offset(), size(), any::<u8>()).prop_map(|(at, size, byte)| Verb::Write(at, size, byte)),
+        3 => (size(), any::<u8>()).prop_map(|(size, byte)| Verb::Append(size, byte)),
+        8 => (offset(), size()).prop_map(|(at, size)| Verb::Read(at, size)),
+        1 => offset().prop_map(Verb::Cut),
+        1 => Just(Verb::Size),
+        1 => Just(Verb::ReadAll),
+        1 => Just(Verb::Reopen),
+    ]
+}
+
+/// Returns what was seen.
+fn run(path: &Path, file: &mut File, verb: &Verb) -> std::io::Result<Vec<u8>> {
+    match *verb {
+        Verb::Write(at, size, byte) => file.write_all_at(&vec![byte; size], at.into())?,
+        Verb::Append(size, byte) => {
+            File::options().append(true).open(path)?.write_all(&vec![byte; size])?
+        }
+        Verb::Cut(size) => file.set_len(size.into())?,
+        Verb::Reopen => *file = open(path),
+        Verb::Size => return Ok(file.metadata()?.len().to_le_bytes().into()),
+        Verb::ReadAll => return fs::read(path),
+        Verb::Read(at, size) => {
+            let mut data = vec![0; size];
+            let read = file.read_at(&mut data, at.into())?;
+            return Ok(data[..read].into());
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// Nodes take turns; one may keep the file open through the next one's turn.
+#[test]
+fn a_file_that_goes_from_node_to_node_behaves_like_a_plain_one() {
+    with_three("a_file_that_goes_from_node_to_node_behaves_like_a_plain_one", |fabric| {
+        let config =
+            ProptestConfig { cases: 100, failure_persistence: None, ..ProptestConfig::default() };
+        let (turns, case) =
+            (vec((0..3_usize, any::<bool>(), vec(verbs(), 1..60)), 1..6), Cell::new(0));
+        let checked = TestRunner::new(config).run(&turns, |turns| {
+            let dir = case.replace(case.get() + 1).to_string();
+            fs::create_dir(fabric.at(1, &dir))?;
+            let plain_path = fabric.lower.with_file_name(&dir);
+            let (mut plain, mut _kept) = (open(&plain_path), None);
+            for (node, keeps, verbs) in turns {
+                let path = fabric.at(node, &dir).join("f");
+                let mut file = open(&path);
+                for verb in verbs {
+                    let is_same =
+                        run(&path, &mut file, &verb)? == run(&plain_path, &mut plain, &verb)?;
+                    prop_assert!(is_same, "{:?} on node {}", verb, node);
+                }
+                _kept = keeps.then_some(file);
+            }
+            prop_assert!(fs::read(fabric.at(0, &dir).join("f"))? == fs::read(plain_path)?);
+            Ok(())
+        });
+        checked.unwrap_or_else(|failure| panic!("{failure}"));
+    });
+}
+
+#[test]
+fn two_writers_that_look_at_each_other_do_not_wait() {
+    with_three("two_writers_that_look_at_each_other_do_not_wait", |fabric| {
+        for round in 0..50 {
+            let name = |node| format!("{round}-{node}");
+            let files = [1, 2].map(|node| (node, open(&fabric.at(node, &name(node)))));
+            files.iter().for_each(|(_, file)| take(fabric, file));
+            files.iter().for_each(|(_, file)| file.write_all_at(b"last", 0).expect("write"));
+            let begin = Instant::now();
+            std::thread::scope(|scope| {
+                for node in [1, 2] {
+                    let others = fabric.at(node, &name(3 - node));
+                    scope.spawn(|| assert_eq!(fs::read(others).expect("read"), b"last"));
+                }
+            });
+            assert!(begin.elapsed() < dunix_files::RECALL_DEADLINE);
+        }
+    });
+}
+
+/// make(1) relies on it.
+#[test]
+fn what_is_written_first_is_not_newer() {
+    with_three("what_is_written_first_is_not_newer", |fabric| {
+        let time = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).expect("stat");
+        fs::create_dir(fabric.at(1, "new")).expect("mkdir");
+        for number in 0..100 {
+            fs::write(fabric.at(1, &format!("new/{number}")), "data").expect("write");
+            open(&fabric.at(1, &format!("new/{number}.done")));
+        }
+        for number in 0..100 {
+            let written = fabric.at(2, &format!("new/{number}"));
+            assert!(time(&written) <= time(&written.with_extension("done")), "{number}");
+        }
+    });
+}
+
+/// fsync(2), `EIO`: what was acknowledged and never told.
+#[test]
+fn a_writer_hears_of_what_a_cut_link_has_lost() {
+    with_three("a_writer_hears_of_what_a_cut_link_has_lost", |fabric| {
+        let file = open(&fabric.at(1, "f"));
+        take(fabric, &file);
+        file.write_all_at(b"last", 0).expect("write");
+        let authority = fabric.nodes.leave(NodeId(1)).expect("it was there");
+        assert!(file.metadata().is_err(), "without the authority");
+        fabric.nodes.join(NodeId(1), authority);
+        match file.sync_all() {
+            Ok(()) => assert_eq!(fs::read(fabric.at(2, "f")).expect("read"), b"last"),
+            Err(error) => assert_eq!(error.raw_os_error(), Some(EIO)),
+        }
+    });
+}
+
+/// write(2), fsync(2): `ENOSPC`.
+#[test]
+fn a_writer_hears_of_a_full_store() {
+    in_private_namespace("a_writer_hears_of_a_full_store", || {
+        let fabric = Fabric::start(2, Shared::Directory, |lower| {
+            shell(lower, "mount -t tmpfs -o size=300m none .");
+        });
+        // It fills up by and by: every byte that was taken is there.
+        let mut file = open(&fabric.at(1, "f"));
+        take(&fabric, &file);
+        let piece = vec![7; 256 << 10];
+        let taken: usize = std::iter::from_fn(|| file.write(&piece).ok()).sum();
+        assert_eq!((taken, file.metadata().expect("stat").len()), (300 << 20, 300 << 20));
+        file.sync_all().expect("nothing was lost");
+        // It is full all of a sudden.
+        file.set_len(0).expect("truncate");
+        take(&fabric, &file);
+        let no_more = rustix::mount::mount_remount(
+            &fabric.lower,
+            rustix::mount::MountFlags::empty(),
+            "size=4k",
+        );
+        no_more.expect("remount");
+        let error = file.write_all_at(&piece, 0).and_then(|()| file.sync_all());
+        assert_eq!(error.map_err(|error| error.kind()), Err(ErrorKind::StorageFull));
+        shell(&fabric.lower, "umount --lazy \"$PWD\"");
+    });
+}
