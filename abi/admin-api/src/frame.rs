@@ -3,8 +3,8 @@
 use crate::{
     AdminError, CheckpointOutcome, CheckpointRequest, Event, ExitStatus, Explanation,
     FRAME_BYTES_MAX, KillTarget, LimitInfo, LimitRequest, MoveOutcome, MoveRequest, NodeInfo,
-    ProcessInfo, RestoreRequest, RunRequest, Stream, TerminalSize, VolumeInfo, VolumeRequest,
-    VolumeSource,
+    ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, Stream, TerminalSize,
+    VolumeInfo, VolumeRequest, VolumeSource,
 };
 use alloc::{boxed::Box, string::String, vec::Vec};
 use dunix_ids::{NodeId, Pid};
@@ -48,6 +48,8 @@ pub enum Request {
     Volumes(VolumeRequest),
     /// A list or a change of limits on processes.
     Limits(LimitRequest),
+    /// A list or a change of quotas.
+    Quotas(QuotaRequest),
     /// A directory of this machine, or a connection to a server of files, is to be a volume of the node that is asked. Its
     /// descriptor follows.
     Share {
@@ -104,6 +106,7 @@ pub enum ServerFrame {
     Metrics(String),
     Volumes(Vec<VolumeInfo>),
     Limits(Vec<LimitInfo>),
+    Quotas(Vec<QuotaInfo>),
     /// The client is to send the descriptor now (unix(7), `SCM_RIGHTS`).
     TakesDescriptor,
     Event(Event),

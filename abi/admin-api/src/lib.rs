@@ -5,7 +5,7 @@
 //! ```text
 //! client                          server
 //!   Open { version, request } ->
-//!                              <- Nodes* | Processes* | Explained | Moved | Metrics | Volumes* | Limits* | Event*, then Done
+//!                              <- Nodes* | Processes* | Explained | Moved | Metrics | Volumes* | Limits* | Quotas* | Event*, then Done
 //!                              <- Started, then frames both ways until Exited     (Request::Run)
 //!   Image*, ImageEnd        ->                                                    (Request::Restore)
 //!                              <- Started, then as Request::Run
@@ -35,6 +35,7 @@ mod list;
 mod moving;
 mod node_config;
 mod peer;
+mod quota;
 mod run;
 mod volume;
 
@@ -52,11 +53,12 @@ pub use node_config::{
     DESCRIPTOR_MACHINE, DESCRIPTOR_MEMORY, GUEST_DOORS_VARIABLE, NodeConfig, Root,
 };
 pub use peer::{PeerCall, PeerReply, SubscribeEvents};
+pub use quota::{QuotaInfo, QuotaRequest};
 pub use run::{ExitStatus, KillTarget, Placement, RunRequest, Stream, TerminalSize};
 pub use volume::{VolumeInfo, VolumeRequest, VolumeSource};
 
 /// The version of everything in this crate; a server refuses another.
-pub const VERSION: u32 = 9;
+pub const VERSION: u32 = 10;
 /// Greatest bytes of a frame, its length field apart.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 /// Greatest bytes of one data frame's payload.

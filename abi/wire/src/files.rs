@@ -8,7 +8,10 @@
 //! directory can have ([`Name::check`]), bodies of another shape. Invariant: a header is never
 //! longer than [`HEADER_BYTES_MAX`], a payload never longer than [`PAYLOAD_BYTES_MAX`].
 
-use crate::Malformed;
+use crate::{
+    Malformed,
+    quotas::{Quota, QuotaChange},
+};
 use alloc::vec::Vec;
 use dunix_ids::{Ino, NodeId, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -67,6 +70,7 @@ impl Errno {
     pub const EOPNOTSUPP: Errno = Errno(95);
     pub const ETIMEDOUT: Errno = Errno(110);
     pub const ESTALE: Errno = Errno(116);
+    pub const EDQUOT: Errno = Errno(122);
 }
 
 /// A name that a peer claims to be an entry of a directory.
@@ -298,6 +302,18 @@ pub enum FileRequest {
 }
 
 impl FileRequest {
+    /// On whose behalf it makes an inode, if it does.
+    #[must_use]
+    pub fn maker(&self) -> Option<Caller> {
+        match *self {
+            FileRequest::Mknod { caller, .. }
+            | FileRequest::Mkdir { caller, .. }
+            | FileRequest::Symlink { caller, .. }
+            | FileRequest::Create { caller, .. } => Some(caller),
+            _ => None,
+        }
+    }
+
     /// The inodes that it is about.
     pub fn inodes(&self) -> impl Iterator<Item = Ino> + Clone + use<> {
         let inodes = match *self {
@@ -425,6 +441,8 @@ pub enum FileReply {
     },
     /// The volume's sizes.
     Statfs(Statfs),
+    /// The volume's quotas.
+    Quotas(Vec<Quota>),
 }
 
 /// The header of an answer.
@@ -448,12 +466,15 @@ impl FileAnswer {
     }
 }
 
-/// Whether a volume takes for certain what nodes write by themselves within the next moments.
+/// Whether a volume takes for certain what nodes make and write by themselves within the next moments.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Room {
     /// It does.
-    Ample,
-    /// Each write is to be asked for, so that its writer is the one to hear `ENOSPC`.
+    Ample {
+        /// But not for these users, who are near their quotas.
+        but: Vec<u32>,
+    },
+    /// Each change is to be asked for, so that its maker is the one to hear `ENOSPC` or `EDQUOT`.
     Short,
 }
 
@@ -538,7 +559,7 @@ pub struct OwnFile {
     pub handle: u64,
 }
 
-/// A call on the files' topic. The answer to `Ask`, `Change`, `Changes` and `Claim` is a [`FileAnswer`], to the others an empty body.
+/// A call on the files' topic. The answer to `Ask`, `Change`, `Changes`, `Claim` and `Quotas` is a [`FileAnswer`], to the others an empty body.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FileCall {
     /// From a node to the authority.
@@ -552,6 +573,8 @@ pub enum FileCall {
     /// From a node to the authority: it wants a file to itself, until that is [recalled](Recall::Delegation) or the handle is closed.
     /// The answer is [`FileReply::Attr`]; `EBUSY` if others use the file.
     Claim(OwnFile),
+    /// From a node to the authority: perhaps a change of a quota. The answer is [`FileReply::Quotas`].
+    Quotas(Option<QuotaChange>),
     /// From the authority to a node; at most [`RECALLS_MAX`].
     Recall(Vec<Recall>),
     /// From a node to the authority, after they had lost each other; at most [`RECLAIMS_MAX`].

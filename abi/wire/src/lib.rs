@@ -16,6 +16,7 @@ pub mod memory;
 pub mod mounts;
 pub mod names;
 pub mod processes;
+pub mod quotas;
 
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};

@@ -5,11 +5,13 @@ mod expose;
 mod lab;
 mod limit;
 mod machines;
+mod quota;
 
 pub use expose::{ExposeArgs, Exposure};
 pub use lab::{LabArgs, LabRoot};
 pub use limit::{LimitArgs, Processes};
 pub use machines::{DrainArgs, InitArgs, InviteArgs, JoinArgs, NodeArgs, NodePlaceArgs};
+pub use quota::QuotaArgs;
 
 use clap::{Args, Parser, Subcommand, ValueEnum, error::ErrorKind};
 use dunix_ids::Pid;
@@ -59,6 +61,7 @@ pub enum Command {
     Metrics(MetricsArgs),
     Logs(LogsArgs),
     Volume(VolumeArgs),
+    Quota(QuotaArgs),
     Limit(LimitArgs),
     Expose(ExposeArgs),
     Lab(LabArgs),

@@ -109,7 +109,7 @@ impl Files {
         let link = Arc::new(mesh.clone());
         let authority = volume.map(Authority::open).transpose()?;
         let runtime = mesh.runtime();
-        let authority = authority.map(|authority| shared(authority, &runtime));
+        let authority = authority.map(|authority| shared(authority, me, &runtime));
         let files = Files::over(link, runtime, me, mesh.founder(), authority);
         mesh.register(Topic::Files, Arc::new(files.clone()));
         Ok(files)
@@ -128,7 +128,7 @@ impl Files {
     ) -> io::Result<Files> {
         let runtime = Handle::current();
         let authority = volume.map(Authority::open).transpose()?;
-        let authority = authority.map(|authority| shared(authority, &runtime));
+        let authority = authority.map(|authority| shared(authority, me, &runtime));
         Ok(Files::over(link, runtime, me, authority_node, authority))
     }
 
@@ -142,7 +142,7 @@ impl Files {
         me: NodeId,
         backing: Option<Backing>,
     ) -> io::Result<Files> {
-        let authority = backing.map(|backing| backing.open(volume)).transpose()?;
+        let authority = backing.map(|backing| backing.open(volume, me)).transpose()?;
         Ok(Files::of_volume(volume, link, Handle::current(), me, authority_node, authority))
     }
 
@@ -248,7 +248,12 @@ impl Files {
             Ok((FileCall::Changes(once, changes, then), at)) if changes.len() <= CHANGES_MAX => {
                 self.apply(from, (once, changes), then, body.slice(at..), to_peer(reply));
             }
-            Ok((FileCall::Claim(file), _)) => self.grant(from, file, to_peer(reply)),
+            Ok((FileCall::Claim(file), _)) => {
+                self.have_done(move |authority| authority.claim(from, file), to_peer(reply));
+            }
+            Ok((FileCall::Quotas(change), _)) => {
+                self.have_done(move |authority| authority.quotas.answer(change), to_peer(reply));
+            }
             Ok((FileCall::Recall(recalls), _)) if self.is_authority(from) => {
                 let files = self.clone();
                 self.0.runtime.spawn(async move {
@@ -474,10 +479,10 @@ impl Files {
     }
 }
 
-fn shared(authority: Authority, runtime: &Handle) -> Arc<Served> {
+fn shared(authority: Authority, me: NodeId, runtime: &Handle) -> Arc<Served> {
     let authority = Arc::new(authority);
     authority.tend(runtime);
-    Served::new(authority)
+    Served::new(me, authority)
 }
 
 /// Whether asking twice changes nothing, and memory may do for an answer.

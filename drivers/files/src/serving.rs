@@ -8,7 +8,7 @@
 
 use crate::{
     Files, RECALL_DEADLINE,
-    authority::{Again, Done, Effort, Outcome, Serve},
+    authority::{Again, Done, Effort, Outcome, Serve, Served},
     host,
     mapped::Closed,
     once::is_made_once,
@@ -18,8 +18,7 @@ use bytes::{Buf, Bytes};
 use dunix_ids::NodeId;
 use dunix_volume::claims::Claim;
 use dunix_wire::files::{
-    Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Once, OwnFile, RECALLS_MAX,
-    Recall, pack,
+    Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Once, RECALLS_MAX, Recall, pack,
 };
 
 /// What a node asks the authority.
@@ -190,17 +189,16 @@ impl Files {
         Some(told)
     }
 
-    /// Answers a node that wants a file to itself.
-    pub(crate) fn grant(
+    /// Has the authority do something that may block.
+    pub(crate) fn have_done(
         &self,
-        from: NodeId,
-        file: OwnFile,
+        work: impl FnOnce(&Served) -> Outcome + Send + 'static,
         done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
     ) {
         let files = self.clone();
         self.0.runtime.spawn_blocking(move || {
             if let Some(authority) = &files.0.authority {
-                files.conclude(authority.claim(from, file), done);
+                files.conclude(work(authority), done);
             }
         });
     }

@@ -19,6 +19,7 @@ use dunix_wire::{
     files::{
         FileAnswer, FileCall, FileReply, FileRequest, Statfs, address, addressee, pack, unpack,
     },
+    quotas::{Quota, QuotaChange},
 };
 use std::{
     collections::BTreeMap,
@@ -61,7 +62,7 @@ impl Volumes {
     /// # Errors
     /// Those of the host or the server; `ENOTDIR`.
     pub fn serve(&self, volume: VolumeId, backing: Backing) -> io::Result<()> {
-        let authority = backing.open(volume)?;
+        let authority = backing.open(volume, self.me)?;
         let files = self.part(volume, self.me, Some(authority.clone()));
         let former = self.lock().insert(volume, Part { files, authority: Some(authority) });
         if let Some(former) = former {
@@ -143,6 +144,33 @@ impl Volumes {
         match unpack::<FileAnswer>(&answer) {
             Ok((FileAnswer { result: Ok(FileReply::Statfs(sizes)), .. }, _)) => Ok(sizes),
             _ => Err(MeshError::Unanswered(node)),
+        }
+    }
+
+    /// Changes a quota of a volume, or none. Returns all that it has. `node` serves it; of the tree, that is the founder.
+    ///
+    /// # Errors
+    /// No answer; the store's, which keeps them as an extended attribute.
+    pub async fn quotas(
+        &self,
+        volume: Option<(VolumeId, NodeId)>,
+        change: Option<QuotaChange>,
+    ) -> io::Result<Vec<Quota>> {
+        let question = pack(&FileCall::Quotas(change), &[]);
+        let answer = match volume {
+            None => self.mesh.call_founder(Topic::Files, question, REQUEST_DEADLINE).await,
+            Some((volume, node)) => {
+                VolumeLink { mesh: self.mesh.clone(), volume }
+                    .call(node, question, REQUEST_DEADLINE)
+                    .await
+            }
+        };
+        match unpack::<FileAnswer>(&answer.map_err(io::Error::other)?)
+            .map(|(answer, _)| answer.result)
+        {
+            Ok(Ok(FileReply::Quotas(quotas))) => Ok(quotas),
+            Ok(Err(errno)) => Err(io::Error::from_raw_os_error(errno.0.into())),
+            _ => Err(io::ErrorKind::InvalidData.into()),
         }
     }
 

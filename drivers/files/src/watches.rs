@@ -216,13 +216,7 @@ impl Files {
         request: &FileRequest,
     ) -> Option<Draft> {
         let mut draft = self.0.watches.draft(from, request)?;
-        let look = |(parent, name): &(Ino, Name)| {
-            let ask = FileRequest::Lookup { parent: *parent, name: name.clone() };
-            match authority.answer(from, &ask, &[], Effort::Any).ok()?.answer.result {
-                Ok(FileReply::Entry(attr, _)) => Some(attr),
-                _ => None,
-            }
-        };
+        let look = |(parent, name): &(Ino, Name)| authority.look_up(from, *parent, name);
         match &mut draft.what {
             Coming::Removed(attr) => *attr = look(&draft.at),
             Coming::Moved { to, file, replaced } => {

@@ -258,6 +258,12 @@ impl Delegation {
         ino == self.root || self.numbers.contains(&ino.0)
     }
 
+    /// Whose an inode here is.
+    #[must_use]
+    pub fn owner(&self, ino: Ino) -> Option<u32> {
+        self.tree.attr(ino).ok().map(|attr| attr.uid)
+    }
+
     fn is_place(&self, (parent, name): (Ino, &Name)) -> bool {
         (parent, name) == (self.place.0, &self.place.1)
     }

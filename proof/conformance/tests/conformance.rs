@@ -5,8 +5,8 @@ mod scenarios;
 use dunix_conformance::{Scenario, main as run};
 use scenarios::{
     changes, checkpoints, commands, companions, connections, datagrams, descriptors, drains,
-    faults, limits, memory, moved_locks, named, privileges, processes, renames, scripts, strict,
-    terminals, tracing, volumes, waits,
+    faults, limits, memory, moved_locks, named, privileges, processes, quotas, renames, scripts,
+    strict, terminals, tracing, volumes, waits,
 };
 use std::process::ExitCode;
 
@@ -33,6 +33,7 @@ fn main() -> ExitCode {
         connections::SCENARIOS,
         drains::SCENARIOS,
         volumes::SCENARIOS,
+        quotas::SCENARIOS,
         faults::SCENARIOS,
         limits::SCENARIOS,
         waits::SCENARIOS,

@@ -65,12 +65,13 @@ decodable! {
         MemberState ProcMessage
     }
     wire::processes::taking: { Asker TakeWish }
+    wire::quotas: { Amount Quota QuotaChange }
     admin: {
         CheckpointRequest CheckpointOutcome Checkpointed RestoreRequest AdminError ErrorKind Event
         EventKind Request ClientFrame ServerFrame NodeInfo Traffic NodeState ProcessInfo
         ProcessState Explanation DescriptorInfo MoveRequest MoveOutcome Moved MoveRefused NodeConfig
         Root PeerCall PeerReply SubscribeEvents RunRequest Placement TerminalSize Stream ExitStatus
-        KillTarget VolumeRequest VolumeInfo VolumeSource LimitRequest LimitInfo
+        KillTarget VolumeRequest VolumeInfo VolumeSource LimitRequest LimitInfo QuotaRequest QuotaInfo
     }
 }
 

@@ -2,8 +2,9 @@
 
 use dunix_admin_api::{
     AdminError, CheckpointOutcome, CheckpointRequest, Event, ExitStatus, Explanation, KillTarget,
-    LimitInfo, LimitRequest, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, RestoreRequest,
-    RunRequest, TerminalSize, VolumeInfo, VolumeRequest, VolumeSource,
+    LimitInfo, LimitRequest, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo,
+    QuotaRequest, RestoreRequest, RunRequest, TerminalSize, VolumeInfo, VolumeRequest,
+    VolumeSource,
 };
 use dunix_ids::{NodeId, Pid};
 use std::{convert::Infallible, future::Future, os::fd::OwnedFd, pin::Pin};
@@ -68,6 +69,11 @@ pub trait AdminBackend: Send + Sync + 'static {
         &self,
         request: VolumeRequest,
     ) -> impl Future<Output = Result<Vec<VolumeInfo>, AdminError>> + Send;
+    /// Lists or changes quotas. Only [`QuotaRequest::List`] answers with any.
+    fn quotas(
+        &self,
+        request: QuotaRequest,
+    ) -> impl Future<Output = Result<Vec<QuotaInfo>, AdminError>> + Send;
     /// Lists or changes limits on processes. Only [`LimitRequest::List`] answers with any.
     fn limits(
         &self,

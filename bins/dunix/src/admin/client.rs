@@ -7,8 +7,8 @@ use super::{
 };
 use dunix_admin_api::{
     AdminError, ClientFrame, Event, Explanation, KillTarget, LimitInfo, LimitRequest, MoveOutcome,
-    MoveRequest, NodeInfo, ProcessInfo, Request, ServerFrame, VERSION, VolumeInfo, VolumeRequest,
-    VolumeSource,
+    MoveRequest, NodeInfo, ProcessInfo, QuotaInfo, QuotaRequest, Request, ServerFrame, VERSION,
+    VolumeInfo, VolumeRequest, VolumeSource,
 };
 use dunix_ids::Pid;
 use std::{io, os::fd::BorrowedFd, path::Path, time::Duration};
@@ -221,6 +221,13 @@ pub async fn volumes(
             _ => return Err(unexpected()),
         }
     }
+}
+
+/// Lists or changes quotas.
+pub async fn quotas(fabric: &Fabric, request: QuotaRequest) -> Result<Vec<QuotaInfo>, ClientError> {
+    let connection = Connection::open(fabric, Request::Quotas(request)).await?;
+    let take = |frame| if let ServerFrame::Quotas(list) = frame { Some(list) } else { None };
+    connection.collect(take).await
 }
 
 /// Lists or changes limits on processes.

@@ -3,8 +3,8 @@
 use super::{AdminBackend, ImagePart, Running};
 use dunix_admin_api::{
     AdminError, CheckpointOutcome, CheckpointRequest, ErrorKind, Event, Explanation, KillTarget,
-    LimitInfo, LimitRequest, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, RestoreRequest,
-    RunRequest, VolumeInfo, VolumeRequest, VolumeSource,
+    LimitInfo, LimitRequest, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo,
+    QuotaRequest, RestoreRequest, RunRequest, VolumeInfo, VolumeRequest, VolumeSource,
 };
 use dunix_ids::Pid;
 use std::{convert::Infallible, os::fd::OwnedFd, sync::Arc};
@@ -93,6 +93,15 @@ impl<B: AdminBackend> AdminBackend for ForUser<B> {
             LimitRequest::List => self.backend.limits(request).await,
             LimitRequest::Set { .. } => outside(),
         }
+    }
+
+    async fn quotas(&self, request: QuotaRequest) -> Result<Vec<QuotaInfo>, AdminError> {
+        if request != QuotaRequest::List {
+            return outside();
+        }
+        let mut quotas = self.backend.quotas(request).await?;
+        quotas.retain(|quota| self.uid == 0 || quota.uid.is_none_or(|uid| uid == self.uid));
+        Ok(quotas)
     }
 
     async fn drain(&self, _node: &str, _is_draining: bool) -> Result<(), AdminError> {

@@ -156,6 +156,9 @@ async fn answer<B: AdminBackend>(
             Request::Limits(request) => {
                 backend.limits(request).await.map(|list| in_frames(list, ServerFrame::Limits))
             }
+            Request::Quotas(request) => {
+                backend.quotas(request).await.map(|list| in_frames(list, ServerFrame::Quotas))
+            }
             Request::Events => match backend.events().await {
                 Ok(events) => return forward_events(events, &mut output).await,
                 Err(error) => Err(error),

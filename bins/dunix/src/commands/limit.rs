@@ -18,15 +18,7 @@ pub async fn run(fabric: &Fabric, args: &LimitArgs) -> Result<(), Failure> {
         return Ok(());
     }
     table::show(&args.list, || async {
-        let limits = client::limits(fabric, LimitRequest::List).await?;
-        let mut out = Vec::new();
-        if args.list.json {
-            serde_json::to_writer(&mut out, &limits).map_err(std::io::Error::from)?;
-            out.push(b'\n');
-        } else {
-            table::print(&lay_out(&limits), &mut out)?;
-        }
-        Ok(out)
+        table::text(&args.list, &client::limits(fabric, LimitRequest::List).await?, lay_out)
     })
     .await
 }
@@ -35,9 +27,14 @@ fn lay_out(limits: &[LimitInfo]) -> Table {
     let columns = [("USER", Align::Left), ("PROCESSES", Align::Right), ("LIMIT", Align::Right)];
     let mut table = Table::new(&columns);
     for LimitInfo { uid, user, processes, limit } in limits {
-        let number = uid.map_or_else(|| "(all)".to_owned(), |uid| uid.to_string());
-        let user = user.as_deref().map_or(number, table::printable);
+        let user = whose(*uid, user.as_deref());
         table.push(vec![user, processes.to_string(), limit.to_string()]);
     }
     table
+}
+
+/// A user by name or number, or all.
+pub(super) fn whose(uid: Option<u32>, name: Option<&str>) -> String {
+    let number = uid.map_or_else(|| "(all)".to_owned(), |uid| uid.to_string());
+    name.map_or(number, table::printable)
 }

@@ -18,6 +18,7 @@ mod moving_tree;
 pub mod node;
 pub mod nodes;
 pub mod ps;
+pub mod quota;
 pub mod run;
 mod signals;
 mod table;
@@ -86,6 +87,9 @@ pub fn dispatch(cli: Cli) -> ExitCode {
         }
         Command::Limit(args) => {
             with_fabric(fabric, async |fabric| limit::run(&fabric, &args).await)
+        }
+        Command::Quota(args) => {
+            with_fabric(fabric, async |fabric| quota::run(&fabric, &args).await)
         }
         Command::Volume(args) => volume::run(fabric, &args),
         Command::Kill(args) => kill::run(fabric, &args),

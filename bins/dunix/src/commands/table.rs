@@ -177,6 +177,22 @@ pub(crate) fn age(started_unix_ms: u64) -> String {
     }
 }
 
+/// Returns a list as it is wanted: as JSON, or as a table.
+pub(super) fn text<T: serde::Serialize>(
+    args: &ListArgs,
+    list: &[T],
+    lay_out: impl FnOnce(&[T]) -> Table,
+) -> Result<Vec<u8>, Failure> {
+    let mut out = Vec::new();
+    if args.json {
+        serde_json::to_writer(&mut out, list).map_err(std::io::Error::from)?;
+        out.push(b'\n');
+    } else {
+        print(&lay_out(list), &mut out)?;
+    }
+    Ok(out)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

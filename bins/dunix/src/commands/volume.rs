@@ -111,15 +111,7 @@ async fn node_here(fabric: &mut Fabric, name: Option<&str>) -> Result<NodeId, Fa
 
 async fn list(fabric: &Fabric, args: &ListArgs) -> Result<(), Failure> {
     table::show(args, || async {
-        let volumes = client::volumes(fabric, VolumeRequest::List).await?;
-        let mut out = Vec::new();
-        if args.json {
-            serde_json::to_writer(&mut out, &volumes).map_err(std::io::Error::from)?;
-            out.push(b'\n');
-        } else {
-            table::print(&lay_out(&volumes), &mut out)?;
-        }
-        Ok(out)
+        table::text(args, &client::volumes(fabric, VolumeRequest::List).await?, lay_out)
     })
     .await
 }

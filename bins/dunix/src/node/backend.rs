@@ -5,15 +5,18 @@ use super::{
     local::exit_status,
     moving,
     overview::Overview,
+    quotas,
     rest::Founder,
     terminals::{NewTerminal, NodeTerminals},
+    users::Users,
     volumes,
 };
 use crate::admin::{AdminBackend, ImagePart, RunControl, Running};
 use dunix_admin_api::{
     AdminError, CheckpointOutcome, CheckpointRequest, ErrorKind, Event, ExitStatus, Explanation,
     KillTarget, LimitInfo, LimitRequest, MoveOutcome, MoveRequest, NodeConfig, NodeInfo, Placement,
-    ProcessInfo, RestoreRequest, RunRequest, TerminalSize, VolumeInfo, VolumeRequest, VolumeSource,
+    ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, TerminalSize, VolumeInfo,
+    VolumeRequest, VolumeSource,
 };
 use dunix_files::Volumes;
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -394,10 +397,12 @@ impl AdminBackend for Backend {
     }
 
     async fn limits(&self, request: LimitRequest) -> Result<Vec<LimitInfo>, AdminError> {
-        let guests = self.guests.try_clone();
-        let guests = guests.map_err(|e| AdminError::new(ErrorKind::Internal, e.to_string()))?;
-        let running = self.overview.processes().await;
-        limits::answer(&self.processes, guests, running, request).await
+        let (users, running) = (Users::read(&self.guests).await, self.overview.processes().await);
+        limits::answer(&self.processes, &users, running, request).await
+    }
+
+    async fn quotas(&self, request: QuotaRequest) -> Result<Vec<QuotaInfo>, AdminError> {
+        quotas::answer(&self.mounts, &self.volumes, &Users::read(&self.guests).await, request).await
     }
 
     async fn share(

@@ -16,11 +16,13 @@ mod numbers;
 mod overview;
 mod place;
 mod ports;
+mod quotas;
 mod resolver;
 mod rest;
 mod serve;
 mod terminals;
 mod tree;
+mod users;
 mod volumes;
 
 pub use serve::run_daemon;

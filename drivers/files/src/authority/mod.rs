@@ -17,17 +17,18 @@ mod directory;
 mod lasting;
 mod names;
 mod ninep;
+mod quotas;
 mod serve;
 mod served;
 
 use directory::{Directory, Host};
 use ninep::Server;
 pub use serve::Backing;
-pub(crate) use serve::{Done, Serve};
+pub(crate) use serve::{Census, Done, Serve};
 pub(crate) use served::Served;
 
 use crate::{
-    body::{Body, Stores},
+    body::{Body, Stores, overlay},
     host::now,
     journal::Journal,
     lower::{Lower, LowerConfig},
@@ -35,13 +36,14 @@ use crate::{
 };
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{
-    Access, Answered, Appended, Changed, Content, Delegations, Holders, Need, Tree, claims::Claim,
-    tree::Record,
+    Access, Answered, Appended, Changed, Content, Delegations, Holders, Need, Tree, Weight,
+    claims::Claim, tree::Record,
 };
 use dunix_wire::files::{
     DELEGATED_INODES, Errno, FileAnswer, FileReply, FileRequest, Lease, OWN_HANDLE, Once, OpenMode,
     OwnDirectory, OwnFile, PAYLOAD_BYTES_MAX, Recall, Reclaim, Time,
 };
+use dunix_wire::quotas::Amount;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::HashMap,
@@ -357,6 +359,25 @@ impl Serve for Authority {
         let (told, number) = (Some((done.made, done.at)), Some(once.number));
         Ask { authority: self, from, effort: Effort::Any, told, number }
             .answer(done.request, done.payload)
+    }
+
+    fn weigh(&self, ino: Ino) -> Option<Weight> {
+        let (mut attr, is_upper) = {
+            let tree = &self.state().tree;
+            (tree.attr(ino).ok()?, tree.is_upper(ino)?)
+        };
+        if !is_upper {
+            return Some(Weight { amount: Amount::default(), ..Weight::of(ino.0, &attr) });
+        }
+        if let Some(stat) = self.objects.stat(ino) {
+            overlay(&mut attr, &stat);
+        }
+        Some(Weight::of(ino.0, &attr))
+    }
+
+    fn count(&self, census: &mut Census<'_>) {
+        let next = |last: &Ino| self.state().tree.next_upper(*last);
+        std::iter::successors(next(&Ino(0)), next).all(|ino| census(&|| self.weigh(ino)));
     }
 
     fn delegate(&self, dir: Ino, node: NodeId) -> Option<Ino> {

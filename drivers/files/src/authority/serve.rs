@@ -2,7 +2,10 @@
 
 use super::{Again, Directory, Effort, Host, Outcome, Served, Server};
 use dunix_ids::{Ino, NodeId, VolumeId};
-use dunix_wire::files::{Errno, FileRequest, Once, OwnDirectory, OwnFile, Recall, Reclaim, Time};
+use dunix_volume::Weight;
+use dunix_wire::files::{
+    Attr, Errno, FileReply, FileRequest, Name, Once, OwnDirectory, OwnFile, Recall, Reclaim, Time,
+};
 use std::{io, os::fd::OwnedFd, sync::Arc};
 
 /// Where the files of a volume are that a node serves.
@@ -24,7 +27,7 @@ impl Backing {
     ///
     /// # Errors
     /// Those of the host or the server; `ENOTDIR`.
-    pub(crate) fn open(self, volume: VolumeId) -> io::Result<Arc<Served>> {
+    pub(crate) fn open(self, volume: VolumeId, me: NodeId) -> io::Result<Arc<Served>> {
         let opened: Result<Arc<dyn Serve>, Errno> = match self {
             Backing::Directory(root) => {
                 Directory::open(volume, Host::new(root)).map(|served| Arc::new(served) as _)
@@ -34,7 +37,9 @@ impl Backing {
                 Directory::open(volume, server).map(|served| Arc::new(served) as _)
             }
         };
-        opened.map(Served::new).map_err(|Errno(raw)| io::Error::from_raw_os_error(raw.into()))
+        opened
+            .map(|store| Served::new(me, store))
+            .map_err(|Errno(raw)| io::Error::from_raw_os_error(raw.into()))
     }
 }
 
@@ -46,6 +51,9 @@ pub(crate) struct Done<'a> {
     pub(crate) made: Ino,
     pub(crate) at: Time,
 }
+
+/// Is given what weighs a file, for each that there is. Returns whether it wants more.
+pub(crate) type Census<'a> = dyn FnMut(&dyn Fn() -> Option<Weight>) -> bool + 'a;
 
 /// The one place where a volume's files are read and changed.
 pub(crate) trait Serve: Send + Sync {
@@ -67,12 +75,24 @@ pub(crate) trait Serve: Send + Sync {
     ) -> Result<Outcome, Again> {
         self.answer(from, request, payload, Effort::Any)
     }
+    /// What a name leads to, as a node would be told. May block.
+    fn look_up(&self, from: NodeId, parent: Ino, name: &Name) -> Option<Attr> {
+        let ask = FileRequest::Lookup { parent, name: name.clone() };
+        match self.answer(from, &ask, &[], Effort::Any).ok()?.answer.result {
+            Ok(FileReply::Entry(attr, _)) => Some(attr),
+            _ => None,
+        }
+    }
     /// [`dunix_volume::Holders::mappings`].
     fn mappings(&self, ino: Ino, reader: Option<NodeId>) -> Vec<(NodeId, Recall)>;
     /// [`dunix_volume::Holders::cede`], if the node has the file open for writing and nobody but nodes change it.
     fn cede(&self, node: NodeId, file: OwnFile) -> Option<Vec<(NodeId, Recall)>>;
     /// Does what a node did by itself, unless an earlier life has.
     fn redo(&self, from: NodeId, once: Once, done: &Done<'_>) -> Result<Outcome, Again>;
+    /// What a file takes of the volume; `None`: it is no more.
+    fn weigh(&self, ino: Ino) -> Option<Weight>;
+    /// Goes through all files that take something. Holds up nobody, and may miss what is moved meanwhile.
+    fn count(&self, census: &mut Census<'_>);
     /// The path of a directory from the volume's root, `.` for that itself; `None`: it has none.
     fn path(&self, dir: Ino) -> Option<Vec<u8>>;
     /// Closes an open of a node; one that it does not have is ignored. Returns the file if it was open for writing.

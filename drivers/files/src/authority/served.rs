@@ -1,13 +1,13 @@
-//! What is the same for all kinds of volumes: files that a node has to itself, and whether there is room for what it writes to them.
+//! What is the same for all kinds of volumes: files that a node has to itself, quotas, and whether there is room for what it writes to them.
 //!
 //! ```text
-//!  question ──► another node has its file? ──no──► [`Serve`]
+//!  question ──► another node has its file? ──no──► [`Quotas`] ──► [`Serve`]
 //!                          └──yes──► [`Again::Without`]
 //! ```
 //!
 //! Invariant: no answer shows a file without what another node has written to it by itself.
 
-use super::{Again, Done, Effort, Outcome, Serve};
+use super::{Again, Done, Effort, Outcome, Serve, quotas::Quotas};
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{Claims, Losses};
 use dunix_wire::files::{Errno, FileReply, FileRequest, Kind, Once, OwnFile, Room};
@@ -27,6 +27,7 @@ const SHORT_AFTER_LOSS: Duration = Duration::from_secs(1);
 /// A volume that this node serves.
 pub(crate) struct Served {
     pub(crate) store: Arc<dyn Serve>,
+    pub(crate) quotas: Arc<Quotas>,
     claims: Mutex<Claims>,
     losses: Mutex<Losses>,
     /// Whether the store has room, and until when that is taken to be so.
@@ -34,9 +35,17 @@ pub(crate) struct Served {
 }
 
 impl Served {
-    pub(crate) fn new(store: Arc<dyn Serve>) -> Arc<Served> {
+    /// May block.
+    pub(crate) fn new(me: NodeId, store: Arc<dyn Serve>) -> Arc<Served> {
         let has_room = Mutex::new((false, Instant::now()));
-        Arc::new(Served { store, claims: Mutex::default(), losses: Mutex::default(), has_room })
+        let quotas = Quotas::of(me, Arc::clone(&store));
+        Arc::new(Served {
+            store,
+            quotas,
+            claims: Mutex::default(),
+            losses: Mutex::default(),
+            has_room,
+        })
     }
 
     /// [`Serve::answer`].
@@ -47,7 +56,9 @@ impl Served {
         payload: &[u8],
         effort: Effort,
     ) -> Result<Outcome, Again> {
-        self.unclaimed(from, request, || self.store.answer(from, request, payload, effort))
+        self.unclaimed((from, request, payload), || {
+            self.store.answer(from, request, payload, effort)
+        })
     }
 
     /// [`Serve::answer_once`].
@@ -58,14 +69,15 @@ impl Served {
         request: &FileRequest,
         payload: &[u8],
     ) -> Result<Outcome, Again> {
-        self.unclaimed(from, request, || self.store.answer_once(from, once, request, payload))
+        self.unclaimed((from, request, payload), || {
+            self.store.answer_once(from, once, request, payload)
+        })
     }
 
     /// Answers while no other node has what is asked about.
     fn unclaimed(
         &self,
-        from: NodeId,
-        request: &FileRequest,
+        (from, request, payload): (NodeId, &FileRequest, &[u8]),
         answer: impl FnOnce() -> Result<Outcome, Again>,
     ) -> Result<Outcome, Again> {
         let mut claims = self.claims();
@@ -73,7 +85,10 @@ impl Served {
         let ends = claims.ends();
         drop(claims);
         let lost = lock(&self.losses).report(request);
-        let outcome = lost.map_or_else(answer, |errno| Ok(Outcome::failed(errno)));
+        let outcome = match lost {
+            Some(errno) => Ok(Outcome::failed(errno)),
+            None => self.quotas.guard((from, request, payload), answer),
+        };
         let mut claims = self.claims();
         claims.leave(from, request);
         let mut outcome = outcome?;
@@ -106,7 +121,7 @@ impl Served {
 
     /// Does what a node did by itself. May block.
     pub(crate) fn redo(&self, from: NodeId, once: Once, done: &Done<'_>) -> Outcome {
-        let outcome = self.store.redo(from, once, done);
+        let outcome = self.quotas.book(from, done.request, || self.store.redo(from, once, done));
         let outcome = outcome.unwrap_or_else(|_| Outcome::failed(Errno::EIO));
         let errno = match outcome.answer.result {
             Ok(FileReply::Written(bytes)) if (bytes as usize) < done.payload.len() => Errno::ENOSPC,
@@ -125,7 +140,7 @@ impl Served {
     pub(crate) fn room(&self, from: NodeId) -> Room {
         let (has_room, until) = &mut *lock(&self.has_room);
         if *until <= Instant::now() {
-            let outcome = self.store.answer(from, &FileRequest::Statfs, &[], Effort::Any);
+            let outcome = self.answer(from, &FileRequest::Statfs, &[], Effort::Any);
             *has_room = match outcome.map(|outcome| outcome.answer.result) {
                 Ok(Ok(FileReply::Statfs(sizes))) => {
                     let free = sizes.blocks_available.saturating_mul(sizes.block_bytes.into());
@@ -137,7 +152,7 @@ impl Served {
             };
             *until = Instant::now() + ROOM_KNOWN;
         }
-        if *has_room { Room::Ample } else { Room::Short }
+        if *has_room { self.quotas.room() } else { Room::Short }
     }
 
     /// [`Serve::release`].

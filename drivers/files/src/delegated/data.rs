@@ -37,7 +37,8 @@ impl Delegated {
                 Some(Turn::Here(FileAnswer::of(Ok(FileReply::Bytes)), data, None))
             }
             FileRequest::Write { ino, offset, append, from_cache: false, .. }
-                if offset < OFFSET_MAX && self.outlook.has_room() =>
+                if offset < OFFSET_MAX
+                    && self.owner(ino).is_some_and(|user| self.outlook.has_room(user)) =>
             {
                 let file = self.files.get_mut(&ino)?;
                 let drop_pages =
@@ -56,6 +57,11 @@ impl Delegated {
             }
             _ => None,
         }
+    }
+
+    fn owner(&self, ino: Ino) -> Option<u32> {
+        let mut directories = self.directories.iter().filter(|dir| dir.ended.is_none());
+        directories.find_map(|dir| dir.delegation.owner(ino)).or(self.files.get(&ino)?.owner)
     }
 
     fn keep(&mut self, ino: Ino, offset: Option<u64>, data: &[u8]) {

@@ -18,6 +18,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 pub(super) struct OpenFile {
     /// The opens for writing.
     pub(super) handles: Vec<u64>,
+    /// Whose it is, as the authority has said last.
+    pub(super) owner: Option<u32>,
     /// One of them reads, too.
     pub(super) is_read: bool,
     /// It is mapped for writing: the kernel's pages are the truth.

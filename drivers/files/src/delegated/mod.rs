@@ -27,7 +27,8 @@ use dunix_volume::{
     delegation::{Answer, Referral},
 };
 use dunix_wire::files::{
-    Attr, Change, Errno, FileAnswer, FileCall, FileRequest, Name, OWN_HANDLE, OwnDirectory, OwnFile,
+    Attr, Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Name, OWN_HANDLE,
+    OwnDirectory, OwnFile,
 };
 use file::OpenFile;
 use outlook::Outlook;
@@ -68,6 +69,7 @@ pub(crate) struct Errands {
 }
 
 /// Who answers a question.
+#[expect(clippy::large_enum_variant, reason = "it is returned, and kept nowhere")]
 pub(crate) enum Turn {
     /// The authority, now.
     Authority,
@@ -113,11 +115,12 @@ impl Delegated {
         payload: &[u8],
     ) -> Option<Result<Answer, Referral>> {
         self.forget_ended();
+        let has_room = request.maker().is_none_or(|maker| self.outlook.had_room(maker.uid));
         let concerned = self.directories.iter_mut().filter(|dir| dir.delegation.concerns(request));
         let mut concerned: Vec<_> = concerned.collect();
         let answer = match concerned.as_mut_slice() {
             [] => return None,
-            [dir] if dir.ended.is_none() => {
+            [dir] if dir.ended.is_none() && has_room => {
                 dir.delegation.answer(request, payload, self.outlook.now())
             }
             _ => Err(Referral::End),
@@ -145,6 +148,11 @@ impl Delegated {
     /// Takes notice of what an answer of the authority says besides.
     pub(crate) fn hear(&mut self, answer: &FileAnswer) {
         self.outlook.hear(answer);
+        if let Ok(FileReply::Attr(attr, _)) = answer.result
+            && let Some(file) = self.files.get_mut(&attr.ino)
+        {
+            file.owner = Some(attr.uid);
+        }
     }
 
     /// Begins with a directory that was just made.

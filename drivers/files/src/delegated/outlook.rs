@@ -39,8 +39,14 @@ impl Outlook {
         }
     }
 
-    /// Whether a write will not fail when it is told.
-    pub(super) fn has_room(&self) -> bool {
-        matches!(self.room, Some((Room::Ample, heard)) if heard.elapsed() < ROOM_BELIEVED)
+    /// Whether there was room for a user's files when the authority said so last.
+    pub(super) fn had_room(&self, user: u32) -> bool {
+        matches!(&self.room, Some((Room::Ample { but }, _)) if !but.contains(&user))
+    }
+
+    /// Whether a write to a user's file will not fail when it is told.
+    pub(super) fn has_room(&self, user: u32) -> bool {
+        self.had_room(user)
+            && self.room.as_ref().is_some_and(|(_, heard)| heard.elapsed() < ROOM_BELIEVED)
     }
 }

@@ -318,6 +318,20 @@ impl Tree {
         }
     }
 
+    /// Whether an inode was made here or has its data here, and not in the lower; `None`: it is no more.
+    #[must_use]
+    pub fn is_upper(&self, ino: Ino) -> Option<bool> {
+        let content = self.node(ino).ok()?.content;
+        (content != Content::Gone).then_some(content == Content::Object)
+    }
+
+    /// The next inode that [is upper](Tree::is_upper).
+    #[must_use]
+    pub fn next_upper(&self, after: Ino) -> Option<Ino> {
+        let mut later = self.nodes.range(after.0.saturating_add(1)..);
+        later.find(|(_, node)| node.content == Content::Object).map(|(ino, _)| Ino(*ino))
+    }
+
     /// Notes that the data are in an object from now on.
     pub fn copied_up(&mut self, ino: Ino) {
         if let Some(node) = self.nodes.get_mut(&ino.0)

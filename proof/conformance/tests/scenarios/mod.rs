@@ -17,6 +17,7 @@ pub(crate) mod moved_locks;
 pub(crate) mod named;
 pub(crate) mod privileges;
 pub(crate) mod processes;
+pub(crate) mod quotas;
 pub(crate) mod renames;
 pub(crate) mod scripts;
 pub(crate) mod strict;

@@ -79,15 +79,19 @@ const ON_SERVERS: [&str; 11] = [
 ];
 
 /// A mounted volume, gone when dropped.
-struct Mounted<'a> {
+pub(super) struct Mounted<'a> {
     lab: &'a Lab,
     name: &'static str,
-    path: String,
+    pub(super) path: String,
 }
 
 impl<'a> Mounted<'a> {
     /// Makes a volume and mounts it on a new directory.
-    fn new(lab: &'a Lab, name: &'static str, source: &[&str]) -> Result<Mounted<'a>, String> {
+    pub(super) fn new(
+        lab: &'a Lab,
+        name: &'static str,
+        source: &[&str],
+    ) -> Result<Mounted<'a>, String> {
         let path = format!("/{name}-{}", lab.name);
         done(lab, &[&["volume", "create", name], source].concat())?;
         let volume = Mounted { lab, name, path };
@@ -96,7 +100,7 @@ impl<'a> Mounted<'a> {
         Ok(volume)
     }
 
-    fn remove(self) -> Verdict {
+    pub(super) fn remove(self) -> Verdict {
         done(self.lab, &["volume", "umount", &self.path])?;
         done(self.lab, &["volume", "rm", self.name])?;
         done(self.lab, &["run", "--", "rmdir", &self.path])
@@ -107,13 +111,13 @@ fn dunix(lab: &Lab, arguments: &[&str]) -> Result<Outcome, String> {
     run_within(&mut lab.command(arguments), LIMIT)
 }
 
-fn done(lab: &Lab, arguments: &[&str]) -> Verdict {
+pub(super) fn done(lab: &Lab, arguments: &[&str]) -> Verdict {
     let outcome = dunix(lab, arguments)?;
     if outcome.status == 0 { Ok(()) } else { Err(format!("{arguments:?}: {outcome}")) }
 }
 
 /// What a script prints, which must be the same from every node.
-fn everywhere(lab: &Lab, script: &str) -> Result<String, String> {
+pub(super) fn everywhere(lab: &Lab, script: &str) -> Result<String, String> {
     let mut first: Option<String> = None;
     for node in NODES {
         let outcome = dunix(lab, &["run", "--node", node, "--", "sh", "-euc", script])?;
@@ -125,7 +129,7 @@ fn everywhere(lab: &Lab, script: &str) -> Result<String, String> {
     first.ok_or_else(|| "no nodes".to_owned())
 }
 
-fn expect(found: &str, wanted: &str) -> Verdict {
+pub(super) fn expect(found: &str, wanted: &str) -> Verdict {
     if found == wanted { Ok(()) } else { Err(format!("{found:?}, not {wanted:?}")) }
 }
 

@@ -22,10 +22,10 @@ mod store;
 pub(crate) use host::Host;
 pub(crate) use store::{At, Listed, New, Store, harmless, own};
 
-use super::{Again, Done, Effort, Fail, Handle, Outcome, Serve, Verdict};
+use super::{Again, Census, Done, Effort, Fail, Handle, Outcome, Serve, Verdict};
 use crate::host::is_past;
 use dunix_ids::{Ino, NodeId, VolumeId};
-use dunix_volume::{Access, Holders, Places};
+use dunix_volume::{Access, Holders, Places, Weight};
 use dunix_wire::files::{
     Errno, FileReply, FileRequest, Kind, Once, OwnFile, PAYLOAD_BYTES_MAX, Recall, Reclaim,
     SetAttr, SetTime,
@@ -140,6 +140,12 @@ impl<S: Store> Directory<S> {
         }
     }
 
+    fn weight_of(&self, file: &S::File) -> Option<Weight> {
+        let ((device, number), _) = self.store.identity(file).ok()?;
+        // Subvolumes of one file system have the same numbers.
+        Some(Weight::of(number ^ device.reverse_bits(), &self.store.attr(file).ok()?))
+    }
+
     /// Finds a directory to use names in it.
     fn folder(&self, dir: Ino) -> Result<S::File, Errno> {
         // One that was removed has none.
@@ -191,6 +197,29 @@ impl<S: Store> Serve for Directory<S> {
                 .set(&file, SetAttr { mtime: Some(SetTime::At(done.at)), ..SetAttr::default() });
         }
         Ok(outcome)
+    }
+
+    fn weigh(&self, ino: Ino) -> Option<Weight> {
+        let _names = self.using_names();
+        let weight = self.weight_of(&*self.locate(ino).ok()?)?;
+        (weight.is_named || self.state().open.contains_key(&ino)).then_some(weight)
+    }
+
+    fn count(&self, census: &mut Census<'_>) {
+        let mut folders = vec![b".".to_vec()];
+        while let Some(path) = folders.pop() {
+            let Ok(dir) = self.store.find(&path) else { continue };
+            if !census(&|| self.weight_of(&dir)) {
+                return;
+            }
+            for Listed { name, kind, .. } in self.store.list(&dir).unwrap_or_default() {
+                if kind == Kind::Directory {
+                    folders.push([&path[..], &name].join(&b'/'));
+                } else if let Ok(file) = self.store.child(&dir, &name) {
+                    census(&|| self.weight_of(&file));
+                }
+            }
+        }
     }
 
     fn path(&self, dir: Ino) -> Option<Vec<u8>> {

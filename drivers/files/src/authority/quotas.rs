@@ -1,0 +1,243 @@
+//! The quotas of a volume: what would take more than is left is refused, and what has changed is weighed.
+//!
+//! ```text
+//!  request ─► its file is weighed ─► no more than is left? ─► done ─► weighed again ─► [`Ledger`]
+//!                                              └──no──► EDQUOT
+//! ```
+//!
+//! The limits are an extended attribute of the volume's root that no program sees, so that they are wherever the volume is served next.
+//! What is used is counted anew then. Invariant: a volume without quotas is not weighed.
+
+use super::{Again, Effort, Outcome, Serve, data::COPY_BYTES_MAX};
+use crate::held::changes;
+use dunix_ids::{Ino, NodeId};
+use dunix_volume::{Ledger, Weight, ledger::Amounts};
+use dunix_wire::{
+    files::{Errno, FileReply, FileRequest, Name, Room},
+    quotas::{Amount, Quota, QuotaChange},
+};
+use rustix::fs::FallocateFlags;
+use std::{
+    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// The extended attribute.
+const LIMITS: &[u8] = b"user.dunix.quotas";
+/// With less left each change of a user is asked for: some nodes may have done so much by themselves.
+const MARGIN: Amount = Amount { bytes: 64 << 20, files: 1 << 13 };
+/// If more users are that near their quotas, everybody's changes are.
+const NEAR_MAX: usize = 256;
+/// How long an answer about quotas waits until all files are counted.
+const COUNTED_WITHIN: Duration = Duration::from_secs(2);
+
+pub(crate) struct Quotas {
+    me: NodeId,
+    store: Arc<dyn Serve>,
+    /// Held while a file is weighed, so that the last look counts.
+    state: Mutex<State>,
+    counted: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    ledger: Ledger,
+    /// How many threads count all files.
+    counting: u32,
+}
+
+impl Quotas {
+    /// Goes on with those that a volume has. May block.
+    pub(super) fn of(me: NodeId, store: Arc<dyn Serve>) -> Arc<Quotas> {
+        let quotas =
+            Arc::new(Quotas { me, store, state: Mutex::default(), counted: Condvar::new() });
+        let kept = FileRequest::Getxattr { ino: Ino::ROOT, name: Name(LIMITS.into()) };
+        match quotas.ask(&kept, &[]).map(|kept| dunix_wire::decode(&kept.payload)) {
+            Ok(Ok(limits)) => quotas.begin(&mut quotas.lock(), limits),
+            Ok(Err(_)) => tracing::error!("the quotas of a volume are damaged: set them anew"),
+            // It has none.
+            Err(_) => {}
+        }
+        quotas
+    }
+
+    /// Changes one, or none, and tells all. May block.
+    pub(crate) fn answer(self: &Arc<Self>, change: Option<QuotaChange>) -> Outcome {
+        let (mut state, mut recalls) = (self.lock(), Vec::new());
+        if let Some(limits) = change.map(|change| state.ledger.limits_after(change)) {
+            let keep =
+                FileRequest::Setxattr { ino: Ino::ROOT, name: Name(LIMITS.into()), flags: 0 };
+            match self.ask(&keep, &dunix_wire::encode(&limits)) {
+                Ok(kept) => recalls = kept.recalls,
+                Err(errno) => return Outcome::failed(errno),
+            }
+            self.begin(&mut state, limits);
+        }
+        let waited =
+            self.counted.wait_timeout_while(state, COUNTED_WITHIN, |state| state.counting > 0);
+        let State { ledger, counting } = &mut *waited.unwrap_or_else(PoisonError::into_inner).0;
+        self.weigh_nameless(ledger);
+        let known = |quota: Quota| Quota { used: quota.used.filter(|_| *counting == 0), ..quota };
+        Outcome::of(FileReply::Quotas(ledger.quotas().map(known).collect())).recalling(recalls)
+    }
+
+    /// Takes limits; if they are the first, all files are counted.
+    fn begin(self: &Arc<Self>, state: &mut State, limits: Amounts) {
+        let is_first = !state.ledger.has_limits() && !limits.is_empty();
+        state.ledger.set_limits(limits);
+        if is_first {
+            let quotas = Arc::clone(self);
+            match std::thread::Builder::new().name("quotas".into()).spawn(move || quotas.count()) {
+                Ok(_) => state.counting += 1,
+                Err(error) => {
+                    tracing::error!(%error, "files count for quotas only when they change")
+                }
+            }
+        }
+    }
+
+    /// Until nobody else has the volume, or that has no quotas.
+    fn count(self: Arc<Self>) {
+        self.store.count(&mut |weigh| {
+            let ledger = &mut self.lock().ledger;
+            weigh().into_iter().for_each(|weight| ledger.count(weight));
+            ledger.has_limits() && Arc::strong_count(&self) > 1
+        });
+        self.lock().counting -= 1;
+        self.counted.notify_all();
+    }
+
+    /// Has a request answered as the quotas let it.
+    pub(super) fn guard(
+        &self,
+        (from, request, payload): (NodeId, &FileRequest, &[u8]),
+        answer: impl FnOnce() -> Result<Outcome, Again>,
+    ) -> Result<Outcome, Again> {
+        if let Err(errno) = self.admit(request, payload) {
+            return Ok(Outcome::failed(errno));
+        }
+        let mut outcome = self.book(from, request, answer)?;
+        match (request, &mut outcome.answer.result) {
+            (FileRequest::Listxattr { .. }, _) => {
+                let names = outcome.payload.split_inclusive(|byte| *byte == 0);
+                let shown = names.filter(|name| name.strip_suffix(&[0]) != Some(LIMITS));
+                outcome.payload = shown.flatten().copied().collect();
+            }
+            (_, Ok(FileReply::Statfs(sizes))) => {
+                let ledger = &mut self.lock().ledger;
+                self.weigh_nameless(ledger);
+                *sizes = ledger.shown(*sizes);
+            }
+            _ => {}
+        }
+        Ok(outcome)
+    }
+
+    fn admit(&self, request: &FileRequest, payload: &[u8]) -> Result<(), Errno> {
+        let refusal = match request {
+            FileRequest::Getxattr { name, .. } if name.0 == LIMITS => return Err(Errno::ENODATA),
+            FileRequest::Setxattr { name, .. } | FileRequest::Removexattr { name, .. }
+                if name.0 == LIMITS =>
+            {
+                return Err(Errno::EPERM);
+            }
+            _ if !self.is_weighed(request) => return Ok(()),
+            // There may be less to copy than is asked for. The kernel reads and writes it then.
+            FileRequest::CopyRange { .. } => Errno::EOPNOTSUPP,
+            _ => Errno::EDQUOT,
+        };
+        let Some((user, more)) = self.growth(request, payload) else { return Ok(()) };
+        let ledger = &mut self.lock().ledger;
+        if !ledger.admits(user, more) {
+            self.weigh_nameless(ledger);
+        }
+        if ledger.admits(user, more) { Ok(()) } else { Err(refusal) }
+    }
+
+    /// Whose files would take how much more.
+    fn growth(&self, request: &FileRequest, payload: &[u8]) -> Option<(u32, Amount)> {
+        let frees = (FallocateFlags::PUNCH_HOLE | FallocateFlags::COLLAPSE_RANGE).bits();
+        let (ino, offset, bytes) = match *request {
+            FileRequest::Write { ino, offset, append, .. } => {
+                (ino, (!append).then_some(offset), payload.len() as u64)
+            }
+            FileRequest::Fallocate { ino, offset, length, mode }
+                if mode.cast_unsigned() & frees == 0 =>
+            {
+                (ino, Some(offset), length)
+            }
+            FileRequest::CopyRange { to, to_offset, length, .. } => {
+                (to, Some(to_offset), length.min(COPY_BYTES_MAX))
+            }
+            _ => return Some((request.maker()?.uid, Amount { bytes: 0, files: 1 })),
+        };
+        let weight = self.store.weigh(ino)?;
+        Some((weight.owner, weight.growth(offset, bytes)))
+    }
+
+    /// Has a request answered whatever it takes, and counts that.
+    pub(super) fn book(
+        &self,
+        from: NodeId,
+        request: &FileRequest,
+        answer: impl FnOnce() -> Result<Outcome, Again>,
+    ) -> Result<Outcome, Again> {
+        if !self.is_weighed(request) {
+            return answer();
+        }
+        let victim = self.victim(from, request);
+        let outcome = answer()?;
+        let made = match outcome.answer.result {
+            Ok(FileReply::Entry(attr, _) | FileReply::Created { attr, .. }) => Some(attr.ino),
+            _ => None,
+        };
+        let ledger = &mut self.lock().ledger;
+        if victim.is_some() {
+            self.weigh_nameless(ledger);
+        }
+        for (ino, before) in
+            victim.into_iter().chain(request.inodes().chain(made).map(|ino| (ino, None)))
+        {
+            ledger.changed(ino, before, self.store.weigh(ino));
+        }
+        Ok(outcome)
+    }
+
+    /// The file that is about to lose a name.
+    fn victim(&self, from: NodeId, request: &FileRequest) -> Option<(Ino, Option<Weight>)> {
+        let (FileRequest::Unlink { parent, name }
+        | FileRequest::Rmdir { parent, name }
+        | FileRequest::Rename { new_parent: parent, new_name: name, .. }) = request
+        else {
+            return None;
+        };
+        let attr = self.store.look_up(from, *parent, name)?;
+        Some((attr.ino, self.store.weigh(attr.ino)))
+    }
+
+    /// For whom there is room, in a volume that has some.
+    pub(super) fn room(&self) -> Room {
+        let but: Vec<u32> = self.lock().ledger.near_limit(MARGIN).collect();
+        if but.len() > NEAR_MAX { Room::Short } else { Room::Ample { but } }
+    }
+
+    fn is_weighed(&self, request: &FileRequest) -> bool {
+        changes(request) && self.lock().ledger.has_limits()
+    }
+
+    fn weigh_nameless(&self, ledger: &mut Ledger) {
+        for ino in ledger.nameless() {
+            ledger.changed(ino, None, self.store.weigh(ino));
+        }
+    }
+
+    fn ask(&self, request: &FileRequest, payload: &[u8]) -> Result<Outcome, Errno> {
+        let outcome =
+            self.store.answer(self.me, request, payload, Effort::Any).map_err(|_| Errno::EIO)?;
+        outcome.answer.result.clone().map(|_| outcome)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

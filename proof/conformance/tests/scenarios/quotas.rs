@@ -1,0 +1,87 @@
+//! Quotas: `EDQUOT` of write(2), open(2) and kin, from whichever node.
+
+use super::volumes::{Mounted, done, everywhere, expect};
+use dunix_conformance::{Lab, Scenario, Scratch, Verdict};
+
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    Scenario::new("users_have_quotas", users_have_quotas),
+    Scenario::new("a_volume_keeps_its_quota", a_volume_keeps_its_quota),
+];
+
+/// Whom no other scenario knows.
+const USER: &str = "4343";
+
+/// Fills a new folder in every way, and says in MiB how far that went.
+const FILLS: &str = r#"
+import errno, os, shutil
+def until_refused(do):
+    for count in range(1000):
+        try: do(count)
+        except OSError as error: return count, errno.errorcode[error.errno]
+os.setuid(4343); os.mkdir("own"); os.chdir("own")
+fd = os.open("data", os.O_CREAT | os.O_RDWR)
+print(*until_refused(lambda _: os.write(fd, bytes(1 << 20))), os.fstat(fd).st_size >> 20)
+os.pwrite(fd, bytes(1 << 20), 0); os.fsync(fd); os.unlink("data")
+other = os.open("other", os.O_CREAT | os.O_RDWR)
+allocate = lambda at: os.posix_fallocate(other, at << 20, 1 << 20)
+print(*until_refused(allocate))
+os.ftruncate(fd, 90 << 20)
+print(until_refused(lambda _: os.copy_file_range(fd, other, 1 << 20, 0))[1], os.fstat(other).st_size >> 20)
+print(*until_refused(lambda count: os.mkdir(str(count))))
+os.close(fd); os.close(other); os.chdir(".."); shutil.rmtree("own")
+"#;
+
+/// What is removed counts while it is open, and what is there can be written over.
+fn users_have_quotas(lab: &Lab) -> Verdict {
+    let shared = Scratch::new()?;
+    let volume = Mounted::new(
+        lab,
+        "quota",
+        &["--node", "n2", "--path", &shared.path().display().to_string()],
+    )?;
+    for (which, folder) in
+        [(&[][..], lab.folder("quota")), (&["--volume", "quota"], volume.path.clone())]
+    {
+        let set = |limits: &[&str]| done(lab, &[&["quota", USER], which, limits].concat());
+        set(&["--size", "103000K"])?;
+        set(&["--files", "20"])?;
+        let script = format!(
+            "mkdir -p {folder}; chmod 777 {folder}; cd {folder}; /usr/bin/python3 -c '{FILLS}'"
+        );
+        expect(&everywhere(lab, &script)?, "100 EDQUOT 100\n0 EDQUOT\nEDQUOT 10\n17 EDQUOT\n")?;
+        expect(&listed(lab)?, "4343 0 105472000 0 20")?;
+        set(&["--size", "none", "--files", "none"])?;
+        expect(&listed(lab)?, "")?;
+    }
+    volume.remove()
+}
+
+/// What was there before counts; statvfs(3) shows the quota, and listxattr(2) not where it is kept.
+fn a_volume_keeps_its_quota(lab: &Lab) -> Verdict {
+    let shared = Scratch::new()?;
+    let used =
+        shared.script("mkdir d; head -c 3000000 /dev/zero > d/f; ln d/f g; du -sB1 | cut -f1")?;
+    let (path, used) = (shared.path().display().to_string(), used.stdout.trim().to_owned());
+    let volume = Mounted::new(lab, "kept", &["--node", "n2", "--path", &path])?;
+    done(lab, &["quota", "--volume", "kept", "--size", "4M"])?;
+    volume.remove()?;
+    let volume = Mounted::new(lab, "kept", &["--node", "n3", "--path", &path])?;
+    expect(&listed(lab)?, &format!("null {used} 4194304 3 null"))?;
+    let script = format!(
+        "cd {}; echo $(df -B1 --output=size,used . | tail -1); cp g h 2>&1 | sed 's/.*: //'; rm h
+         python3 -c 'import os; print(os.listxattr()); os.removexattr(\".\", \"user.dunix.quotas\")' 2>/dev/null || echo refused",
+        volume.path
+    );
+    expect(
+        &everywhere(lab, &script)?,
+        &format!("4194304 {used}\nDisk quota exceeded\n[]\nrefused\n"),
+    )?;
+    volume.remove()
+}
+
+fn listed(lab: &Lab) -> Result<String, String> {
+    let fields = ["uid", "bytes", "bytes_max", "files", "files_max"];
+    let quotas = lab.list("quota")?;
+    let words = quotas.iter().flat_map(|quota| fields.map(|field| quota[field].to_string()));
+    Ok(words.collect::<Vec<_>>().join(" "))
+}
