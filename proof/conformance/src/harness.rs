@@ -24,20 +24,27 @@ pub struct Scenario {
     pub run: fn(&Lab) -> Verdict,
     /// Why it runs only with `--include-ignored`, if it does.
     pub ignored: Option<&'static str>,
+    /// What this machine lacks for it, if it does.
+    pub lacks: fn() -> Option<&'static str>,
 }
 
 impl Scenario {
     /// A scenario that always runs.
     #[must_use]
     pub const fn new(name: &'static str, run: fn(&Lab) -> Verdict) -> Scenario {
-        Scenario { name, run, ignored: None }
+        Scenario { name, run, ignored: None, lacks: || None }
     }
 
     /// One that takes a minute or more: part of `cargo xtask test --full`.
     #[must_use]
     pub const fn long(name: &'static str, run: fn(&Lab) -> Verdict) -> Scenario {
         let why = "takes minutes: part of `cargo xtask test --full`";
-        Scenario { name, run, ignored: Some(why) }
+        Scenario { ignored: Some(why), ..Scenario::new(name, run) }
+    }
+
+    /// Why it is skipped.
+    fn excuse(&self, is_full: bool) -> Option<&'static str> {
+        self.ignored.filter(|_| !is_full).or_else(self.lacks)
     }
 }
 
@@ -56,9 +63,13 @@ pub fn main(scenarios: &[Scenario], nodes: usize) -> ExitCode {
     let start = Instant::now();
     let is_full = flag("--include-ignored");
     let (ignored, chosen): (Vec<&Scenario>, Vec<&Scenario>) =
-        chosen.into_iter().partition(|scenario| scenario.ignored.is_some() && !is_full);
+        chosen.into_iter().partition(|scenario| scenario.excuse(is_full).is_some());
     for scenario in &ignored {
-        println!("test {} ... ignored, {}", scenario.name, scenario.ignored.unwrap_or_default());
+        println!(
+            "test {} ... ignored, {}",
+            scenario.name,
+            scenario.excuse(is_full).unwrap_or_default()
+        );
     }
     let count = chosen.len();
     let left = Mutex::new(chosen.into_iter());

@@ -12,7 +12,13 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_pool_uses_all_nodes", a_pool_uses_all_nodes),
     Scenario::new("large_shared_memory_goes_ahead", large_shared_memory_goes_ahead),
     Scenario::new("one_that_cannot_move_keeps_all", one_that_cannot_move_keeps_all),
-    Scenario::new("a_port_of_one_node_keeps_its_process", a_port_of_one_node_keeps_its_process),
+    Scenario {
+        lacks: udp_lite,
+        ..Scenario::new(
+            "a_port_of_one_node_keeps_its_process",
+            a_port_of_one_node_keeps_its_process,
+        )
+    },
     Scenario::new("a_pipeline_takes_its_pipes_along", a_pipeline_takes_its_pipes_along),
     Scenario::new("a_pipeline_takes_its_sockets_along", a_pipeline_takes_its_sockets_along),
 ];
@@ -346,6 +352,12 @@ fn move_pipeline(lab: &Lab, program: &str) -> Verdict {
         }
     }
     run.end()
+}
+
+fn udp_lite() -> Option<&'static str> {
+    use rustix::net::{AddressFamily, SocketType, ipproto, socket};
+    let made = socket(AddressFamily::INET, SocketType::DGRAM, Some(ipproto::UDPLITE));
+    (made.err() == Some(rustix::io::Errno::PROTONOSUPPORT)).then_some("this kernel has no UDP-Lite")
 }
 
 /// Ports of UDP-Lite are a node's own: who had one here and another there could not talk to itself.
