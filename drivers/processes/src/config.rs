@@ -9,14 +9,15 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::Errno;
+use dunix_linux::description_locks::{LockAct, PartLock};
 use dunix_placement::{ChildDid, NodeLoad};
 use dunix_transport::Mesh;
 use dunix_wire::processes::{SharedName, resident::HeldLock};
-use rustix::fs::{FlockOperation, OFlags};
+use rustix::fs::OFlags;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -231,9 +232,14 @@ pub trait Extension: Send + Sync + 'static {
     fn handle_port_call(&self, call: PortCall) {
         call.conclude(Ok(0));
     }
-    /// A process at another node locks a file (flock(2)) by a description whose home is here.
-    fn handle_flock_call(&self, wish: FlockWish, answer: FlockAnswer) {
-        answer.conclude(wish.lock_on_host());
+    /// Answers as [`LockAct::run`] does, for all nodes. What is dropped before its end has locked nothing.
+    fn handle_lock_call(&self, call: LockCall) -> Boxed<'_, Result<Option<PartLock>, Errno>> {
+        Box::pin(async move {
+            match call.act.run(call.descriptor.as_fd()) {
+                Err(Errno::AGAIN) if call.waits => Err(Errno::NOLCK),
+                other => other,
+            }
+        })
     }
     /// A process may leave this node with locks of these files of the tree (fcntl(2), `F_SETLK`); until the answer is dropped,
     /// who asks for one of them here waits.
@@ -289,51 +295,16 @@ impl PortCall {
     }
 }
 
-/// What a process at another node is about to lock (flock(2)).
+/// What a process at another node asks about a lock of a description whose home is here.
 #[derive(Debug)]
-pub struct FlockWish {
+pub struct LockCall {
     /// A duplicate of its descriptor.
     pub descriptor: OwnedFd,
     /// The file, if it may be the tree's: the number of its file system (major, minor), and its own.
     pub file: Option<((u32, u32), u64)>,
-    /// `LOCK_EX`, not `LOCK_SH`.
-    pub is_exclusive: bool,
-    /// Not `LOCK_NB`.
+    pub act: LockAct,
+    /// To wait for it.
     pub waits: bool,
-}
-
-impl FlockWish {
-    /// Locks it without waiting, as this host's lock alone.
-    ///
-    /// # Errors
-    /// `ENOLCK` if it would have to wait, else the host's.
-    pub fn lock_on_host(&self) -> Result<(), Errno> {
-        let operation = match self.is_exclusive {
-            true => FlockOperation::NonBlockingLockExclusive,
-            false => FlockOperation::NonBlockingLockShared,
-        };
-        match rustix::fs::flock(&self.descriptor, operation) {
-            Err(Errno::AGAIN) if self.waits => Err(Errno::NOLCK),
-            other => other,
-        }
-    }
-}
-
-/// Where the answer to a [`FlockWish`] goes.
-#[derive(Debug)]
-pub struct FlockAnswer(pub(crate) oneshot::Sender<Result<(), Errno>>);
-
-impl FlockAnswer {
-    /// Whether nobody wants it any more.
-    #[must_use]
-    pub fn is_given_up(&self) -> bool {
-        self.0.is_closed()
-    }
-
-    /// Tells the caller; whether it heard.
-    pub fn conclude(self, result: Result<(), Errno>) -> bool {
-        self.0.send(result).is_ok()
-    }
 }
 
 /// Lasts while a process leaves with locks.

@@ -11,6 +11,7 @@ pub mod child;
 pub mod clock;
 pub mod clone;
 pub mod datagrams;
+pub mod description_locks;
 pub mod descriptors;
 pub mod guest_memory;
 mod guest_plain;

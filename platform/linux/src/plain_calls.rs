@@ -6,7 +6,7 @@
 //!
 //! Beside these: what the kernel tells anybody of a thread ([`run_on_thread`]).
 
-use crate::{Errno, Result, check};
+use crate::{Errno, Result, check, description_locks::FLOCK_BYTES};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// Arguments that follow the descriptor.
@@ -72,6 +72,10 @@ pub fn roles(number: u32, args: &[u64; ARGUMENTS]) -> Option<[Role; ARGUMENTS]> 
             return Some([Value, Value, Out(Size::Length), Length, Value]);
         }
         libc::SYS_fcntl if is_plain_command(args[0]) => [Value, Value, Value],
+        // The kernel does not see the third: where a lock goes that was found.
+        libc::SYS_fcntl if is_lock_command(args[0]) => {
+            [Value, In(Size::Bytes(FLOCK_BYTES)), Out(Size::Bytes(FLOCK_BYTES))]
+        }
         libc::SYS_fstatfs => [Out(Size::Bytes(120)), Value, Value],
         libc::SYS_getdents64 | libc::SYS_getdents => [Out(Size::Argument(1)), Value, Value],
         libc::SYS_pread64 => [Out(Size::Argument(1)), Value, Value],
@@ -125,6 +129,12 @@ fn is_plain_option(args: &[u64; ARGUMENTS]) -> bool {
 /// `F_GETFL`, `F_SETFL`, `F_SETPIPE_SZ`, `F_GETPIPE_SZ`, `F_ADD_SEALS`, `F_GET_SEALS`.
 fn is_plain_command(command: u64) -> bool {
     matches!(command & 0xffff_ffff, 3 | 4 | 1031..=1034)
+}
+
+/// `F_OFD_GETLK`, `F_OFD_SETLK`, `F_OFD_SETLKW`: as for flock(2), who runs them asks the fabric first.
+#[must_use]
+pub fn is_lock_command(command: u64) -> bool {
+    matches!(command & 0xffff_ffff, 36..=38)
 }
 
 /// How many bytes a structure has that no [`Role::Length`] is about, at most [`BYTES_MAX`]: the

@@ -3,12 +3,12 @@
 use super::{locks, ports, terminals::NodeTerminals};
 use dunix_files::{Files, Volumes};
 use dunix_ids::{Ino, ObjectId, Pid};
-use dunix_linux::Errno;
-use dunix_locks::Locks;
+use dunix_linux::{Errno, description_locks::PartLock};
+use dunix_locks::{FileLock, Locks};
 use dunix_names::Names;
 use dunix_processes::{
-    Boxed, DoorbellCall, Extension, FlockAnswer, FlockWish, Job, LocksAnswer, LocksLeaving,
-    PortCall, TerminalCall,
+    Boxed, DoorbellCall, Extension, Job, LockCall, LocksAnswer, LocksLeaving, PortCall,
+    TerminalCall,
 };
 use dunix_wire::processes::resident::HeldLock;
 use rustix::fs::OFlags;
@@ -85,8 +85,11 @@ impl Extension for GuestCalls {
         ports::handle_from_elsewhere(&self.names, &self.runtime, call);
     }
 
-    fn handle_flock_call(&self, wish: FlockWish, answer: FlockAnswer) {
-        locks::handle_from_elsewhere(&self.locks, &self.runtime, wish, answer);
+    fn handle_lock_call(&self, call: LockCall) -> Boxed<'_, Result<Option<PartLock>, Errno>> {
+        let LockCall { descriptor, file, act, waits } = call;
+        let lock =
+            FileLock { descriptor, file: file.map(|(device, ino)| (device, Ino(ino))), act, waits };
+        Box::pin(async move { self.locks.lock_here(&lock).await })
     }
 
     fn handle_locks_leaving(&self, files: Vec<u64>) -> LocksLeaving {

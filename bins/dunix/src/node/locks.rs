@@ -4,10 +4,10 @@ use dunix_guest_abi::doorbell::{
     LOCK_GRANTED, LOCK_HOST, LOCK_OF_DESCRIPTION, LOCK_OF_FILE, LOCK_TAKEN, LOCK_TEST, LOCK_WAIT,
     LOCK_WRITE, OP_LOCK, OP_LOCK_DONE, OP_LOCK_GIVE_UP,
 };
-use dunix_ids::{Ino, Pid};
+use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
-use dunix_locks::{Answer, Asker, By, Coming, ComingLock, FileLock, How, Locks, Wish};
-use dunix_processes::{DoorbellCall, FlockAnswer, FlockWish, LocksAnswer, LocksComing};
+use dunix_locks::{Answer, Asker, By, Coming, ComingLock, How, Locks, Wish};
+use dunix_processes::{DoorbellCall, LocksAnswer, LocksComing};
 use dunix_wire::locks::{Lock, LockKind, LockOwner};
 use dunix_wire::processes::resident::HeldLock;
 use tokio::runtime::Handle;
@@ -49,26 +49,6 @@ pub(super) fn handle(locks: &Locks, runtime: &Handle, call: DoorbellCall) -> Opt
         },
     }
     None
-}
-
-/// Locks a file for a process elsewhere whose description has its home here.
-pub(super) fn handle_from_elsewhere(
-    locks: &Locks,
-    runtime: &Handle,
-    wish: FlockWish,
-    answer: FlockAnswer,
-) {
-    let locks = locks.clone();
-    let kind = if wish.is_exclusive { LockKind::Write } else { LockKind::Read };
-    let file = wish.file.map(|(device, ino)| (device, Ino(ino)));
-    let lock = FileLock { descriptor: wish.descriptor, file, kind, waits: wish.waits };
-    runtime.spawn(async move {
-        let result = locks.lock_here(&lock, || answer.is_given_up()).await;
-        if !answer.conclude(result) && result.is_ok() {
-            // A signal came first, or the caller's end.
-            locks.give_back(&lock);
-        }
-    });
 }
 
 /// Has the fabric know of the locks of a process that comes here.

@@ -368,7 +368,7 @@ impl Capture {
                 if is_locked && (is_directory || self.has_locked(number)?) {
                     return Err(unmovable(LOCKED));
                 }
-                // A lock of the description (flock(2)) is not had by one that is opened again.
+                // A lock of the description is not had by one that is opened again.
                 let is_private = self.is_private(number) && !is_locked;
                 self.describe_file(fd, stat, is_private)
             }

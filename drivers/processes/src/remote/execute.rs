@@ -1,7 +1,8 @@
 //! Running a holder's call on an object that has its home here.
 
+use super::arguments::FCNTL;
 use super::arguments::TIOCGPTPEER;
-use super::flock::FLOCK;
+use super::flock::{self, FLOCK};
 use super::homes::{Object, Purpose};
 use super::sockets;
 use super::unix;
@@ -214,7 +215,12 @@ impl Node {
                 self.link(&object, arguments[1])
             }
             CallArguments::Plain { number: FLOCK, arguments, .. } => {
-                self.flock(&object, arguments[0], cancelled).await
+                self.lock_at_home(&object, flock::of_file(arguments[0])?, cancelled).await
+            }
+            CallArguments::Plain { number: FCNTL, arguments: [command, ..], input }
+                if plain_calls::is_lock_command(command) =>
+            {
+                self.lock_at_home(&object, flock::of_part(command, &input)?, cancelled).await
             }
             CallArguments::Plain { number, arguments, input } => {
                 if number == BIND

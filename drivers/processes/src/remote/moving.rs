@@ -67,8 +67,9 @@ impl Capture {
             FileType::RegularFile => {
                 let info = self.locks_by(number)?;
                 // A lock of the description stays with it at its home.
-                let is_private =
-                    self.is_alone_with(number, fd) && !fdinfo::has_lock(&info, "FLOCK");
+                let is_locked =
+                    ["FLOCK", "OFDLCK"].iter().any(|sort| fdinfo::has_lock(&info, sort));
+                let is_private = self.is_alone_with(number, fd) && !is_locked;
                 let kind = self.describe_file(fd, stat, is_private)?;
                 self.take_locks(number, stat, &info, &kind)?;
                 Ok(kind)
@@ -117,12 +118,11 @@ impl Capture {
         info: &str,
         kind: &DescriptorKind,
     ) -> Result<(), Unmovable> {
-        let is_of_description = fdinfo::has_lock(info, "OFDLCK");
         let locks = fdinfo::part_locks(info).ok_or(Errno::PROTO)?;
-        if !is_of_description && locks.is_empty() {
+        if locks.is_empty() {
             return Ok(());
         }
-        let may_go = self.is_move() && !is_of_description && is_opened(kind);
+        let may_go = self.is_move() && is_opened(kind);
         if !may_go || self.offer.locks.len() + locks.len() > LOCKS_MAX {
             return Err(Unmovable::Descriptor { fd: number, what: LOCKED });
         }
@@ -140,11 +140,9 @@ impl Capture {
         Ok(info.lines().any(|line| line.starts_with("lock:")))
     }
 
-    /// Whether the process itself holds a lock of the file (fcntl(2)), which goes with it, over an exec too, or the
-    /// description has one of a part of it, whose calls are made where they are called.
+    /// Whether the process itself holds a lock of the file (fcntl(2)), which goes with it, over an exec too.
     pub(super) fn has_locked(&self, number: i32) -> Result<bool, Errno> {
-        let info = self.locks_by(number)?;
-        Ok(["POSIX", "OFDLCK"].iter().any(|sort| fdinfo::has_lock(&info, sort)))
+        Ok(fdinfo::has_lock(&self.locks_by(number)?, "POSIX"))
     }
 
     /// What is told of a descriptor and of the locks by it. Nothing, if it goes in a message: its process keeps them.

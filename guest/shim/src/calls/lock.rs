@@ -1,12 +1,14 @@
 //! Locks of parts of files, fcntl(2): the fabric is asked first (`OP_LOCK`), then the host locks. A node's
-//! kernel keeps the locks of its processes and ends them at close, exec and exit.
+//! kernel keeps the locks of its processes and ends them at close, exec and exit. Those of a description are kept at its home.
 
-use super::{Answer, remote};
+use super::Answer;
+use super::remote::{self, Attempt};
 use crate::arch::frame::Context;
-use crate::arch::gadget::Request;
+use crate::arch::gadget::{NOT_BEGUN, Request};
 use crate::doorbell::{ring, ring_until_done};
 use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::park;
 use crate::restart::{self, Earlier, End};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
@@ -14,6 +16,7 @@ use dunix_guest_abi::doorbell::{
     LOCK_WRITE, LockFound, LockWish, OP_LOCK, OP_LOCK_DONE, OP_LOCK_GIVE_UP,
 };
 use dunix_shim_core::lock::{self, F_RDLCK, F_UNLCK, F_WRLCK, Place};
+use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
 
 const F_GETFL: u64 = 3;
@@ -50,11 +53,52 @@ pub(crate) fn try_handle(
     if number != nr::FCNTL {
         return None;
     }
+    if is_far(thread, args)
+        && let Some(answer) = at_home(thread, context, args)
+    {
+        return Some(answer);
+    }
     match u64::from(host::uint_arg(args[1])) {
         F_GETLK | F_OFD_GETLK => Some(test(thread, context, args).into()),
         F_SETLEASE => lease(args),
         F_SETLK | F_SETLKW | F_OFD_SETLK | F_OFD_SETLKW => Some(set(thread, context, args)),
         _ => None,
+    }
+}
+
+/// Whether a call is about the locks of a description that lives at another node.
+fn is_far(thread: &Thread, args: [u64; 6]) -> bool {
+    (F_OFD_GETLK..=F_OFD_SETLKW).contains(&u64::from(host::uint_arg(args[1])))
+        && thread.process().remote.has(host::int_arg(args[0]))
+}
+
+/// Has that node make it. `None`: it is the host's, who also finds out what is wrong with it.
+fn at_home(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {
+    let (command, at) = (u64::from(host::uint_arg(args[1])), GuestAddr(args[2]));
+    let asked: Flock = guest::read(at).ok()?;
+    let mut flock = asked;
+    // Only a wait is for a signal to end.
+    let deaf = SigSet(u64::MAX).for_kernel();
+    place(thread, deaf, args[0], &mut flock)?;
+    let mask = if command == F_OFD_SETLKW { context.mask } else { deaf };
+    let own = &raw mut flock;
+    let call = [command, own as u64, if command == F_OFD_GETLK { own as u64 } else { 0 }, 0, 0];
+    match remote::ask_elsewhere(
+        thread,
+        mask,
+        host::uint_arg(nr::FCNTL),
+        host::int_arg(args[0]),
+        call,
+    ) {
+        Attempt::Here(_) => None,
+        Attempt::Ended(0) if command == F_OFD_GETLK => {
+            // SAFETY: our structure; volatile, because the daemon writes it behind the compiler's back.
+            let found = unsafe { own.read_volatile() };
+            let found =
+                if found.kind == F_UNLCK { Flock { kind: F_UNLCK, ..asked } } else { found };
+            Some(guest::write(at, &found).map(|()| 0).into())
+        }
+        Attempt::Ended(result) => Some(Answer::Return(result)),
     }
 }
 
@@ -80,7 +124,7 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
         Err(error) => return Answer::from(Err(error)),
     };
     // What is wrong with the call, the host finds out.
-    let Some((first, last)) = place(thread, context, args[0], &mut flock) else {
+    let Some((first, last)) = place(thread, context.mask, args[0], &mut flock) else {
         return Answer::PassOn;
     };
     let command = u64::from(host::uint_arg(args[1]));
@@ -103,9 +147,12 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     let ask = [args[0], &raw const wish as u64, 0, 0];
     let request = Request { mask: context.mask, nr: nr::FCNTL, args: own };
     let mut earlier = Earlier::Nothing;
+    let parks = park::count();
+    let has_left = || park::count() != parks && is_far(thread, args);
     loop {
         match ring_until_done(thread, context.mask, OP_LOCK, ask) {
             Ok(LOCK_GRANTED) => {}
+            Ok(_) if has_left() => return Answer::Return(NOT_BEGUN),
             Ok(LOCK_TAKEN) => return Answer::from(Err(Errno::EAGAIN)),
             Ok(_) => return Answer::PassOn,
             Err(Some(error)) => return Answer::from(Err(error)),
@@ -116,14 +163,15 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
         }
         // Descriptions of this node may be in the way: those the kernel settles.
         // SAFETY: the structure outlives the call.
-        let end = unsafe { restart::turn(thread, &request, &mut earlier) };
+        let lock = || unsafe { restart::turn(thread, &request, &mut earlier) };
+        let end = (!has_left()).then(lock).flatten();
         let _ = ring(OP_LOCK_DONE, [0; 4]);
         if let Some(End { result, .. }) = end {
             return Answer::Return(result);
         }
         // What was granted is the node's that the process may have left.
-        if remote::takes(thread, nr::FCNTL, &args) {
-            return remote::execute(thread, context, nr::FCNTL, args);
+        if has_left() {
+            return Answer::Return(NOT_BEGUN);
         }
     }
 }
@@ -133,7 +181,7 @@ fn test(thread: &Thread, context: &Context, args: [u64; 6]) -> Result<u64, Errno
     let at = GuestAddr(args[2]);
     let asked: Flock = guest::read(at)?;
     let mut flock = asked;
-    let place = place(thread, context, args[0], &mut flock);
+    let place = place(thread, context.mask, args[0], &mut flock);
     let own = [args[0], args[1], &raw mut flock as u64, 0, 0, 0];
     let wanted = flock.kind;
     // SAFETY: the structure is here; testing a lock does not wait for it.
@@ -176,20 +224,20 @@ fn kind_flag(kind: i16) -> u32 {
 }
 
 /// The bytes that are meant, which `flock` then names from the file's beginning; `None` if there are none.
-fn place(thread: &Thread, context: &Context, fd: u64, flock: &mut Flock) -> Option<Place> {
+fn place(thread: &Thread, mask: SigSet, fd: u64, flock: &mut Flock) -> Option<Place> {
     const SEEK_CUR: u64 = 1;
     let base = match flock.whence {
         lock::SEEK_SET => 0,
         lock::SEEK_CUR => {
             let args = [fd, 0, SEEK_CUR, 0, 0, 0];
             if thread.process().remote.has(host::int_arg(fd)) {
-                remote::run(thread, context.mask, nr::LSEEK, args)
+                remote::run(thread, mask, nr::LSEEK, args)
             } else {
                 // SAFETY: only asks.
                 unsafe { host::call(nr::LSEEK, args) }.ok()?.cast_signed()
             }
         }
-        lock::SEEK_END => size(fd)?,
+        lock::SEEK_END => size(thread, mask, fd)?,
         _ => return None,
     };
     if base < 0 {
@@ -201,10 +249,13 @@ fn place(thread: &Thread, context: &Context, fd: u64, flock: &mut Flock) -> Opti
     Some(place)
 }
 
-fn size(fd: u64) -> Option<i64> {
+fn size(thread: &Thread, mask: SigSet, fd: u64) -> Option<i64> {
     /// Words of `struct stat`, and which of them is `st_size`.
     const STAT_WORDS: usize = 18;
     const SIZE_AT: usize = 6;
+    if thread.process().remote.has(host::int_arg(fd)) {
+        return i64::try_from(remote::status(thread, mask, host::int_arg(fd)).ok()?[SIZE_AT]).ok();
+    }
     let mut stat = [0_u64; STAT_WORDS];
     // SAFETY: the structure is large enough.
     unsafe { host::call(nr::FSTAT, [fd, stat.as_mut_ptr() as u64, 0, 0, 0, 0]) }.ok()?;

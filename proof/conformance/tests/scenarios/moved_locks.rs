@@ -1,4 +1,4 @@
-//! Locks of a process (fcntl(2), `F_SETLK`) go with it when it moves: they exclude others wherever it runs, and end with it.
+//! Locks of a process (fcntl(2), `F_SETLK`) and of its descriptions (`F_OFD_SETLK`) hold when it moves: they exclude others wherever it runs, and end with it.
 
 use dunix_conformance::{Lab, Scenario, Verdict};
 use std::{
@@ -9,25 +9,29 @@ use std::{
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("locks_move", |lab| locks_move(lab, "alone")),
     Scenario::new("locks_by_shared_descriptions_move", |lab| locks_move(lab, "shared")),
+    Scenario::new("locks_of_descriptions_move", |lab| locks_move(lab, "descriptions")),
 ];
 
 /// Locks three parts of a file, by two descriptors, prints its PID, and does what it is told by lines. If they are to be shared, a
 /// child that stays behind has the descriptors, too.
 const HOLDER: &str = "
-import fcntl, os, sys
+import fcntl, os, struct, sys
 one, two = (os.open('file', os.O_RDWR | os.O_CREAT) for _ in 'xx')
 until, end = os.pipe()
 if sys.argv[1] == 'shared' and os.fork() == 0:
     os.close(end)
     os.read(until, 1)
     os._exit(0)
+if sys.argv[1] == 'descriptions':
+    kinds = {fcntl.LOCK_SH: fcntl.F_RDLCK, fcntl.LOCK_EX: fcntl.F_WRLCK, fcntl.LOCK_UN: fcntl.F_UNLCK}
+    fcntl.lockf = lambda _, how, count, at: fcntl.fcntl(one, fcntl.F_OFD_SETLK, struct.pack('hhqqi4x', kinds[how], 0, at, count, 0))
 fcntl.lockf(one, fcntl.LOCK_EX, 10, 0)
 fcntl.lockf(two, fcntl.LOCK_SH, 10, 20)
 fcntl.lockf(two, fcntl.LOCK_EX, 0, 100)
 print(os.getpid(), flush=True)
 for line in sys.stdin:
     if line == 'unlock\\n': fcntl.lockf(two, fcntl.LOCK_UN, 5, 0)
-    if line == 'close\\n': os.close(os.dup(one))
+    if line == 'close\\n': os.close(one if sys.argv[1] == 'descriptions' else os.dup(one))
     print('done', flush=True)
 ";
 /// What a process of another node finds: for some bytes whether they can be read, written, and who is in the way.
@@ -87,8 +91,9 @@ fn locks_move(lab: &Lab, how: &str) -> Verdict {
     lab.dunix(&["run", "--node", "n1", "--", "mkdir", &folder])?;
     let mut holder = Holder::start(lab, &folder, how)?;
     let pid = holder.line()?;
+    let who = if how == "descriptions" { "-1" } else { &pid };
     let [all, read, tail] =
-        [(0, "10"), (20, "10"), (100, "0")].map(|(at, n)| format!("{pid}:{at}+{n}"));
+        [(0, "10"), (20, "10"), (100, "0")].map(|(at, n)| format!("{who}:{at}+{n}"));
     let held = format!(
         "0:RR({all}) 9:RR({all}) 10:++() 20:+R({read}) 99:++() 100:RR({tail}) 4000:RR({tail})"
     );
@@ -101,11 +106,11 @@ fn locks_move(lab: &Lab, how: &str) -> Verdict {
         expect(lab, &folder, &held, &format!("at {node}"))?;
     }
     holder.tell("unlock")?;
-    let rest = format!("{pid}:5+5");
+    let rest = format!("{who}:5+5");
     let fewer =
         format!("0:++() 9:RR({rest}) 10:++() 20:+R({read}) 99:++() 100:RR({tail}) 4000:RR({tail})");
     expect(lab, &folder, &fewer, "after it has unlocked a part")?;
-    // Closing any descriptor of a file ends all of its locks.
+    // Closing any descriptor of a file ends a process's locks, closing the last one a description's.
     holder.tell("close")?;
     let free = "0:++() 9:++() 10:++() 20:++() 99:++() 100:++() 4000:++()";
     expect(lab, &folder, free, "after it has closed one")?;

@@ -7,6 +7,7 @@ import signal
 import struct
 import subprocess
 import sys
+import threading
 
 GETLK, SETLK, SETLKW, F_SETLEASE = 36, 37, 38, 1024
 READ, WRITE, UNLOCK = fcntl.F_RDLCK, fcntl.F_WRLCK, fcntl.F_UNLCK
@@ -80,6 +81,13 @@ def inherited(number):
     """It is the parent's description: there is nothing in the way, and what it gives up is given up."""
     fd, own = int(number), opened()
     print(lock(fd, WRITE, 0, 5), lock(own, READ, 0, 5), lock(fd, UNLOCK, 0, 3), lock(own, READ, 0, 3))
+    print(lock(fd, WRITE, 0, 0, GETLK), lock(fd, WRITE, 3, 4, GETLK), lock(fd, WRITE, 2, 1), lock(fd, WRITE, -1, 1))
+    os.write(fd, bytes(50))
+    for whence, start in (os.SEEK_END, -5), (os.SEEK_CUR, -20):
+        fcntl.fcntl(fd, SETLK, struct.pack(FLOCK, WRITE, whence, start, 2, 0))
+        print(lock(own, READ, 20, 27 if start == -5 else 20, GETLK))
+    threading.Timer(0.05, os.close, [own]).start()
+    print("waited", lock(fd, WRITE, 0, 3, SETLKW), lock(fd, UNLOCK, 0, 3))
 
 
 def inherits():

@@ -99,9 +99,12 @@ const LOCKS: &str = "locks";
 const PARTS: &str = "parts";
 const COUNTS: &str = "counts";
 /// Four processes add to three numbers in a file, each under a lock of its bytes that is held for a while, and with a second
-/// descriptor of the file that stays open.
+/// descriptor of the file that stays open. Two lock as processes, two by their descriptions.
 const COUNTING: &str = "mkdir counts; cd counts; cat > c.py <<'END'
-import fcntl, os, time
+import fcntl, os, struct, time
+def of_description(fd, how, count, at):
+    kind = fcntl.F_WRLCK if how == fcntl.LOCK_EX else fcntl.F_UNLCK
+    fcntl.fcntl(fd, fcntl.F_OFD_SETLKW, struct.pack('hhqqi4x', kind, 0, at, count, 0))
 def opened(): return os.open('n', os.O_RDWR | os.O_CREAT)
 def add(fd, at):
     n = int.from_bytes(os.pread(fd, 8, at), 'little')
@@ -112,11 +115,12 @@ for worker in range(4):
     child = os.fork()
     if child == 0:
         fd, spare = opened(), opened()
+        lock = fcntl.lockf if worker < 2 else of_description
         for i in range(150):
             at = (worker + i) % 3 * 8
-            fcntl.lockf(fd, fcntl.LOCK_EX, 8, at)
+            lock(fd, fcntl.LOCK_EX, 8, at)
             add(fd, at)
-            fcntl.lockf(fd, fcntl.LOCK_UN, 8, at)
+            lock(fd, fcntl.LOCK_UN, 8, at)
         os._exit(0)
     children.append(child)
 print([os.waitpid(child, 0)[1] for child in children])
