@@ -207,6 +207,11 @@ pub const IPC_GET: u32 = 1 << 16 | 29;
 /// In [`RemoteCall::nr`]: after shmget(2), semget(2) or msgget(2) at this node, whose number is `args[0]`: `args[1]` = what it returned. The answer is
 /// [`REMOTE_NOT`].
 pub const IPC_GOT: u32 = 1 << 16 | 30;
+/// In [`RemoteCall::nr`]: before a call on a path that begins with [`NODE_DEVICES`], at `args[0]`; `args[1]` is 1 if the call looks into
+/// what that names. Goes to the node whose devices are meant. The answer is as that of [`IPC_GET`].
+pub const USE_DEVICE: u32 = 1 << 16 | 133;
+/// Has a folder for each node, with the devices that are granted to it.
+pub const NODE_DEVICES: &str = "/dev/node";
 /// In [`RemoteCall::nr`]: before mmap(2) of the descriptor `fd` with `MAP_SHARED`; `args` are those of the call without it. Goes to the node where
 /// others have the file mapped for writing. The answer is as that of [`IPC_GET`], or the mapping's address: its pages go from node to node.
 /// The same holds for mmap(2) itself on a descriptor whose object is at another node.

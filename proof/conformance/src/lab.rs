@@ -73,6 +73,11 @@ impl Lab {
         Lab::start_with(nodes, &["--memory-per-node", memory], Stdio::inherit())
     }
 
+    /// Starts a lab that has a device of this machine, as in `--device`.
+    pub fn start_granting(nodes: usize, device: &str) -> Result<Lab, String> {
+        Lab::start_with(nodes, &["--device", device], Stdio::inherit())
+    }
+
     /// Starts a lab whose processes are moved each after `mean` (such as `50ms`) on average; its
     /// report comes with [`Lab::end`].
     pub fn start_storm(nodes: usize, mean: &str, seed: u64) -> Result<Lab, String> {

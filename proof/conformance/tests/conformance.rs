@@ -4,9 +4,9 @@ mod scenarios;
 
 use dunix_conformance::{Scenario, main as run};
 use scenarios::{
-    changes, checkpoints, commands, companions, connections, datagrams, descriptors, drains,
-    faults, limits, memory, moved_locks, named, privileges, processes, quotas, renames, scripts,
-    strict, terminals, tracing, volumes, waits,
+    changes, checkpoints, commands, companions, connections, datagrams, descriptors, devices,
+    drains, faults, limits, memory, moved_locks, named, privileges, processes, quotas, renames,
+    scripts, strict, terminals, tracing, volumes, waits,
 };
 use std::process::ExitCode;
 
@@ -34,6 +34,7 @@ fn main() -> ExitCode {
         drains::SCENARIOS,
         volumes::SCENARIOS,
         quotas::SCENARIOS,
+        devices::SCENARIOS,
         faults::SCENARIOS,
         limits::SCENARIOS,
         waits::SCENARIOS,

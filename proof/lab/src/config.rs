@@ -1,5 +1,6 @@
 //! What a lab is asked to be.
 
+use crate::devices::Grant;
 use crate::error::LabError;
 use crate::state::group_name;
 use dunix_ids::NodeId;
@@ -61,6 +62,8 @@ pub struct LabConfig {
     pub root: Root,
     /// Programs reach other machines, as those of this machine do.
     pub outside: bool,
+    /// Devices of this machine that programs may use.
+    pub devices: Vec<Grant>,
     /// The arguments with which process 1 of a node is started; the program is the caller's own.
     pub node_arguments: Vec<OsString>,
     /// How long the nodes may take until all are ready.
@@ -81,6 +84,7 @@ impl LabConfig {
             spread: false,
             root: Root::Cow,
             outside: false,
+            devices: Vec::new(),
             node_arguments: vec!["node".into(), "--keeper".into()],
             ready_within: Duration::from_secs(60),
             member: None,
@@ -132,6 +136,10 @@ impl LabConfig {
             && (!(1..=NodeId::MEMBER_MAX).contains(&node.node.0) || !name_fits(&node.name))
         {
             return wrong(format!("no fabric has a node {} ({:?})", node.node.0, node.name));
+        }
+        let mut named = self.devices.iter().filter_map(|grant| grant.node);
+        if let Some(node) = named.find(|node| !(1..=self.nodes).contains(node)) {
+            return wrong(format!("--device: there is no node n{node}"));
         }
         if self.root == Root::Host && self.nodes != 1 {
             let nodes = self.nodes;

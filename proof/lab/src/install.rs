@@ -15,6 +15,7 @@
 //! the node's mount namespace for that. A step that fails in process 1 is told to the node's log.
 
 use crate::config::{GUEST_ID_FIRST, GUEST_IDS, ID_COUNT, Root};
+use crate::devices::Device;
 use crate::error::LabError;
 use crate::node_root::{self, HostMounts};
 use crate::packets::Packets;
@@ -55,6 +56,7 @@ pub(crate) struct Plan {
     pub(crate) root: Root,
     /// Directories of the machine that the node may share, by volume.
     pub(crate) shares: Vec<(String, Share)>,
+    pub(crate) devices: Vec<Device>,
     /// It gets an interface on the link.
     pub(crate) has_link: bool,
     pub(crate) arguments: Vec<OsString>,

@@ -21,6 +21,7 @@
 //!   that spans machines may be lent sockets of its machine, and directories that the machine's root shares.
 
 mod config;
+mod devices;
 mod error;
 mod install;
 pub mod isolation;
@@ -43,6 +44,7 @@ pub mod traces;
 mod watch;
 
 pub use config::{LabConfig, Member, NODES_MAX, NodeConfig, Root};
+pub use devices::Grant;
 pub use error::LabError;
 pub use kept::{files_directory, kept_fabrics};
 pub use machine::Machine;

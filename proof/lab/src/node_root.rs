@@ -3,6 +3,7 @@
 //! ```text
 //! /dunix               a copy, with its libraries, so that no two nodes map one inode
 //! /dev /dev/pts        the usual devices, fuse and userfaultfd for all, terminals of the node's own
+//! /dev/node/NAME       what the machine's root has granted besides, which is in /dev, too
 //! /proc /sys           of the node's namespaces; /sys read-only
 //! /run /tmp            empty
 //! /tree                where the guests' root is mounted
@@ -15,7 +16,8 @@
 //! `/host` lacks the host's /proc, /sys and /dev; what belongs to labs and fabrics is hidden by empty
 //! mounts.
 
-use crate::config::GUEST_ID_FIRST;
+use crate::config::{GUEST_ID_FIRST, GUEST_IDS};
+use crate::devices::Device;
 use crate::error::LabError;
 use crate::install::Plan;
 use crate::set_ids::{self, SetIdProgram};
@@ -152,10 +154,10 @@ fn mount_memory(path: &str, options: &str, flags: MountFlags) -> Result<(), LabE
 fn make_devices(plan: &Plan, root: &str) -> Result<(), LabError> {
     let guest_root = plan.id_first + GUEST_ID_FIRST;
     for (name, major, minor) in DEVICES {
-        make_device(root, name, makedev(major, minor), guest_root)?;
+        make_common(root, name, makedev(major, minor), guest_root)?;
     }
     if let Some(device) = userfaultfd_device() {
-        make_device(root, "userfaultfd", device, guest_root)?;
+        make_common(root, "userfaultfd", device, guest_root)?;
     }
     for (name, target) in LINKS {
         let link = format!("{root}/dev/{name}");
@@ -163,6 +165,12 @@ fn make_devices(plan: &Plan, root: &str) -> Result<(), LabError> {
         step("own links", own(&link, guest_root))?;
     }
     let dev = format!("{root}/dev");
+    let granted = format!("{dev}/node/n{}", plan.node);
+    step("make /dev/node", make_folder(Path::new(&granted), guest_root))?;
+    for device in &plan.devices {
+        make_device(&dev, device, guest_root)?;
+        make_device(&granted, device, guest_root)?;
+    }
     step("own /dev", own(&dev, guest_root))?;
     let options = format!("newinstance,ptmxmode=0666,mode=0620,gid={}", guest_root + TTY_GROUP);
     let options = CString::new(options).unwrap_or_default();
@@ -173,16 +181,41 @@ fn make_devices(plan: &Plan, root: &str) -> Result<(), LabError> {
     step("mount mqueue", mount("mqueue", format!("{dev}/mqueue"), "mqueue", flags, c""))
 }
 
-fn make_device(root: &str, name: &str, device: Dev, owner: u32) -> Result<(), LabError> {
-    let path = format!("{root}/dev/{name}");
-    let mode = Mode::from(0o666);
-    let made = mknodat(CWD, &path, FileType::CharacterDevice, mode, device)
-        .and_then(|()| chmodat(CWD, &path, mode, AtFlags::empty()))
-        .and_then(|()| own(&path, owner));
-    step(&format!("make /dev/{name}"), made)
+/// Makes a device that everybody may use.
+fn make_common(root: &str, name: &str, number: Dev, guest_root: u32) -> Result<(), LabError> {
+    let mode = FileType::CharacterDevice.as_raw_mode() | 0o666;
+    let device = Device { name: name.into(), mode, number, owner: (0, 0) };
+    make_device(&format!("{root}/dev"), &device, guest_root)
 }
 
-fn own(path: &str, owner: u32) -> rustix::io::Result<()> {
+/// Makes one below a folder, unless that has something of its name.
+fn make_device(folder: &str, device: &Device, guest_root: u32) -> Result<(), LabError> {
+    let (path, mode) = (Path::new(folder).join(&device.name), Mode::from_raw_mode(device.mode));
+    // What no guest can have is their root's.
+    let id = |id| guest_root + if id < GUEST_IDS { id } else { 0 };
+    let (uid, gid) = (Uid::from_raw(id(device.owner.0)), Gid::from_raw(id(device.owner.1)));
+    let make = || {
+        path.parent().map_or(Ok(()), |above| make_folder(above, guest_root))?;
+        match mknodat(CWD, &path, FileType::from_raw_mode(device.mode), mode, device.number) {
+            Err(rustix::io::Errno::EXIST) => return Ok(()),
+            made => made?,
+        }
+        chownat(CWD, &path, Some(uid), Some(gid), AtFlags::empty())?;
+        chmodat(CWD, &path, mode, AtFlags::empty())
+    };
+    step(&format!("make /dev/{}", device.name.display()), make())
+}
+
+/// Makes a folder that everybody may pass, and those above it.
+fn make_folder(path: &Path, owner: u32) -> rustix::io::Result<()> {
+    let Some(above) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
+    make_folder(above, owner)?;
+    rustix::fs::mkdir(path, Mode::empty())?;
+    rustix::fs::chmod(path, Mode::from(0o755))?;
+    own(path, owner)
+}
+
+fn own(path: impl rustix::path::Arg, owner: u32) -> rustix::io::Result<()> {
     let (uid, gid) = (Uid::from_raw(owner), Gid::from_raw(owner));
     chownat(CWD, path, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)
 }

@@ -1,6 +1,7 @@
 //! A running lab: start, link control, end.
 
 use crate::config::{ID_BASE, ID_COUNT, LabConfig};
+use crate::devices::granted;
 use crate::error::LabError;
 use crate::install::{Outcome, Plan};
 use crate::janitor::Janitor;
@@ -313,6 +314,7 @@ impl Parts {
             upper,
             root: config.root,
             shares: self.state.manifest.shares.iter().flat_map(Shares::all).collect(),
+            devices: granted(&config.devices, node)?,
             has_link: !matches!(self.link, Link::Sockets(_)),
             arguments: config.node_arguments.clone(),
         };

@@ -1,6 +1,7 @@
 //! The command for throw-away fabrics.
 
 use clap::{Args, ValueEnum};
+use dunix_lab::Grant;
 use std::{ffi::OsString, time::Duration};
 
 /// Build a throw-away fabric on this machine and run a program in it
@@ -41,6 +42,9 @@ pub struct LabArgs {
     /// Let programs reach other machines, as those of this machine do (needs slirp4netns)
     #[arg(long)]
     pub outside: bool,
+    /// Let programs use a device of this machine, on all nodes or on one, such as n2:/dev/kvm; see dunix-node(1)
+    #[arg(long, value_name = "[NODE:]PATH", value_parser = grant)]
+    pub device: Vec<Grant>,
     /// Delay of the link
     #[arg(long, value_name = "T", hide = true)]
     pub latency: Option<String>,
@@ -82,6 +86,15 @@ fn short_time(text: &str) -> Result<Duration, String> {
         Some(seconds) if (0.001..=60.0).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
         _ => Err("expected a time between 1ms and 60s, such as 50ms or 0.5s".to_owned()),
     }
+}
+
+fn grant(text: &str) -> Result<Grant, String> {
+    let Some((node, path)) = text.split_once(':').filter(|(node, _)| !node.contains('/')) else {
+        return Ok(Grant { node: None, path: text.into() });
+    };
+    let number = node.strip_prefix('n').unwrap_or(node).parse();
+    let number = number.map_err(|_| format!("{node:?} is no node, such as n2"))?;
+    Ok(Grant { node: Some(number), path: path.into() })
 }
 
 #[cfg(test)]

@@ -90,6 +90,13 @@ pub struct NodePlaceArgs {
     /// Let programs of this node reach other machines, as those of this machine do (needs slirp4netns)
     #[arg(long)]
     pub outside: bool,
+    /// Let programs use a device of this machine, or those of a directory, such as /dev/kvm or /dev/dri
+    ///
+    /// It has the mode and the numbers of owner and group that it has here, and the fabric's root may do with it what this machine's may.
+    /// Programs of this node find it by its usual name, and those of all nodes below /dev/node/NODE: who uses such a path moves here, and stays while
+    /// the device is open.
+    #[arg(long, value_name = "PATH")]
+    pub device: Vec<PathBuf>,
 }
 
 /// Empty a node, so that its machine can be switched off

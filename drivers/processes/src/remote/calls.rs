@@ -28,7 +28,7 @@ use crate::terminal::Deaf;
 use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, CONNECT_NAMED, CONNECTED_ITSELF, IPC_GET, IPC_GOT, MAP_FILE, MEMORY_LINK,
     MEMORY_LINK_AS, MEMORY_OPEN, MEMORY_UNLINK, ON_THREAD, OPENED_REMOTE, PATH_BYTES,
-    REMOTE_FD_WORDS, REMOTE_NOT, RemoteCall, SEND_NAMED,
+    REMOTE_FD_WORDS, REMOTE_NOT, RemoteCall, SEND_NAMED, USE_DEVICE,
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
@@ -207,6 +207,11 @@ impl Node {
                 return Ok(Turn::Local);
             }
             return Ok(Turn::Go(wanted));
+        }
+        if asked.nr == USE_DEVICE {
+            let path = memory.read_string(asked.args[0], PATH_BYTES)?;
+            let node = self.node_of_device(&path, asked.args[1] != 0);
+            return Ok(node.map_or(Turn::Local, |node| Turn::Go(Wanted::Device(node))));
         }
         if asked.nr == IPC_GOT {
             self.note_number(pid, asked.args)?;

@@ -1,5 +1,5 @@
 //! Processes go to what can be used at one node only: objects of System V IPC (svipc(7)), POSIX message queues (mq_overview(7)),
-//! files that others have mapped for writing (mmap(2)), and other processes, of which a kernel is asked.
+//! files that others have mapped for writing (mmap(2)), devices, and other processes, of which a kernel is asked.
 //!
 //! ```text
 //!  shmget(2), semget(2), msgget(2), mq_open(3), mmap(2)
@@ -135,6 +135,8 @@ pub(super) enum Wanted {
     File(OwnedFd, MapWish),
     /// A process or thread that it makes a call on.
     Process(Pid),
+    /// A device of this other node.
+    Device(NodeId),
 }
 
 impl Wanted {
@@ -166,7 +168,7 @@ impl Wanted {
             Wanted::Queue { name, .. } => {
                 name.is_empty() || name.len() > QUEUE_NAME_BYTES_MAX || name.contains(&b'/')
             }
-            Wanted::File(..) | Wanted::Process(_) => false,
+            Wanted::File(..) | Wanted::Process(_) | Wanted::Device(_) => false,
         }
     }
 
@@ -181,7 +183,7 @@ impl Wanted {
                 let name = SharedName::Mapped(Ino(fstat(file)?.st_ino));
                 Ok(is_trees(file)?.then_some((name, true)))
             }
-            Wanted::Process(_) => Ok(None),
+            Wanted::Process(_) | Wanted::Device(_) => Ok(None),
         }
     }
 
@@ -192,7 +194,7 @@ impl Wanted {
             Wanted::Object { makes: false, .. } | Wanted::Queue { makes: false, .. } => {
                 Errno::NOENT
             }
-            Wanted::File(..) => Errno::NODEV,
+            Wanted::File(..) | Wanted::Device(_) => Errno::NODEV,
             Wanted::Process(_) => Errno::PERM,
         }
     }
@@ -299,6 +301,9 @@ impl Node {
         pid: Pid,
         wanted: &Arc<Wanted>,
     ) -> Result<Option<NodeId>> {
+        if let Wanted::Device(node) = **wanted {
+            return Ok(Some(node));
+        }
         if let Wanted::Process(other) = &**wanted {
             return Ok(self.node_of(*other).await.filter(|node| *node != self.id));
         }

@@ -25,6 +25,7 @@ mod carriers;
 mod connections;
 mod correspondents;
 mod depart;
+mod devices;
 mod drain;
 mod execute;
 mod fdinfo;

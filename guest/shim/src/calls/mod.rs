@@ -6,6 +6,7 @@ mod clone3;
 pub(crate) mod copy;
 pub(crate) mod cpu_time;
 mod descriptor;
+mod device;
 mod entries;
 mod epoll;
 pub(crate) mod exec;

@@ -1,8 +1,8 @@
 //! Calls that take a path: `/proc/self/exe` and the processes below `/proc`.
 
 use super::{
-    Answer, blocking_here, descriptor, exec, ipc, proc_text, remote, renumbered, shared_memory,
-    status, terminal,
+    Answer, blocking_here, descriptor, device, exec, ipc, proc_text, remote, renumbered,
+    shared_memory, status, terminal,
 };
 use crate::arch::frame::Context;
 use crate::doorbell::ring;
@@ -143,6 +143,9 @@ fn handle_special(
     at: usize,
     is_followed: bool,
 ) -> Option<Answer> {
+    if has_daemon() && device::has_name(GuestAddr(args[at])) {
+        return Some(device::handle(thread, context, number, args, at));
+    }
     if has_daemon() && shared_memory::has_name(GuestAddr(args[at])) {
         return shared_memory::try_handle(thread, context, number, args, at);
     }

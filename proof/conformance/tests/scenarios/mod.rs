@@ -8,6 +8,7 @@ pub(crate) mod connections;
 mod damage;
 pub(crate) mod datagrams;
 pub(crate) mod descriptors;
+pub(crate) mod devices;
 mod dialogue;
 pub(crate) mod drains;
 pub(crate) mod faults;

@@ -187,6 +187,7 @@ fn config(args: &LabArgs, name: &str) -> LabConfig {
     let mut config = LabConfig::new(name, args.nodes);
     (config.cpus_per_node, config.memory_per_node) = (args.cpus_per_node, args.memory_per_node);
     (config.spread, config.outside) = (args.spread, args.outside);
+    config.devices.clone_from(&args.device);
     config.root = match args.root {
         LabRoot::Cow => Root::Cow,
         LabRoot::Host => Root::Host,
