@@ -120,7 +120,7 @@ fn pid_of_holder(lab: &Lab, nodes: &[u64]) -> Result<String, String> {
 /// Makes children until there may be no more, or ends some of them, and says how many.
 const FORKS: &str = "
 import os, signal, sys
-os.setgid(4242), os.setuid(4242)
+os.setgid(4244), os.setuid(4244)
 if os.fork() == 0:
     os._exit(0)
 # From a fork on it counts as the user's that it has become.
@@ -147,7 +147,7 @@ for line in sys.stdin:
 /// `dunix limit`: processes of a user are counted on all nodes together, and room that one has no use for is another's.
 fn users_have_so_many_processes(lab: &Lab) -> Verdict {
     let limit = |processes| {
-        let set = lab.dunix(&["limit", "4242", "--processes", processes])?;
+        let set = lab.dunix(&["limit", "4244", "--processes", processes])?;
         if set.status == 0 { Ok(()) } else { Err(set.to_string()) }
     };
     let start = |node| {
@@ -169,7 +169,7 @@ fn users_have_so_many_processes(lab: &Lab) -> Verdict {
         return Err(format!("{told:?}"));
     }
     let shown = lab.dunix(&["limit", "--json"])?;
-    if !shown.stdout.contains(r#""uid":4242,"user":null,"processes":12,"limit":12"#) {
+    if !shown.stdout.contains(r#""uid":4244,"user":null,"processes":12,"limit":12"#) {
         return Err(shown.to_string());
     }
     limit("none")?;
