@@ -540,7 +540,7 @@ pub enum VolumeCommand {
 /// With --shared the directory is on a file system that several machines have, such as CephFS. Run the same on each of them: when
 /// the node goes that serves the volume, another one does. Programs that used it have to open their files again.
 ///
-/// With --9p it is what a server shows that speaks 9P2000.L, such as diod. This command connects to it, and attaches as root
+/// With --9p it is what a server shows that speaks 9P2000.L, such as diod, or 9P2000. This command connects to it, and attaches as root
 /// without authentication; the server decides what that may do. Nothing of its files is cached. If the connection ends, calls on them
 /// fail with EIO: take the volume away then and create it anew.
 #[derive(Debug, Args)]
@@ -566,7 +566,7 @@ pub struct VolumeCreateArgs {
     /// Bytes of the node's memory that its files may take, such as 512M; they are lost with the volume, and with its node
     #[arg(long, value_name = "BYTES", group = "source", value_parser = size)]
     pub size: Option<u64>,
-    /// Where a server listens that speaks 9P2000.L: the path of a Unix socket, or host:port
+    /// Where a server listens that speaks 9P: the path of a Unix socket, or host:port
     #[arg(long = "9p", value_name = "ADDRESS", group = "source")]
     pub server: Option<String>,
     /// What of the server is wanted, as it names that (aname); of diod, the directory

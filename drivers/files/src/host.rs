@@ -67,3 +67,7 @@ pub(crate) fn set_mtime(file: impl AsFd, at: Time) -> Result<(), Errno> {
     };
     rustix::fs::futimens(file, &times).map_err(errno)
 }
+
+pub(crate) fn io_error(Errno(raw): Errno) -> std::io::Error {
+    std::io::Error::from_raw_os_error(raw.into())
+}

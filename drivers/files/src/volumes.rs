@@ -169,7 +169,7 @@ impl Volumes {
             .map(|(answer, _)| answer.result)
         {
             Ok(Ok(FileReply::Quotas(quotas))) => Ok(quotas),
-            Ok(Err(errno)) => Err(io::Error::from_raw_os_error(errno.0.into())),
+            Ok(Err(errno)) => Err(crate::host::io_error(errno)),
             _ => Err(io::ErrorKind::InvalidData.into()),
         }
     }

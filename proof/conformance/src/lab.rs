@@ -247,8 +247,13 @@ pub struct Scratch(PathBuf);
 impl Scratch {
     /// Makes a fresh folder.
     pub fn new() -> Result<Scratch, String> {
+        Scratch::within("/var/tmp")
+    }
+
+    /// Makes one in a certain directory.
+    pub fn within(place: &str) -> Result<Scratch, String> {
         let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
-        let path = PathBuf::from(format!("/var/tmp/dunix-test-{}-{serial}", std::process::id()));
+        let path = PathBuf::from(format!("{place}/dunix-test-{}-{serial}", std::process::id()));
         fs::create_dir(&path).map_err(|error| format!("{}: {error}", path.display()))?;
         Ok(Scratch(path))
     }

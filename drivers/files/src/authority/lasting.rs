@@ -2,7 +2,7 @@
 
 use super::{Authority, State};
 use crate::{
-    host::now,
+    host::{io_error, now},
     journal::{Journal, SYNC_EVERY},
     lower::Lower,
     only_reads,
@@ -62,9 +62,9 @@ const HANDLES_A_SECOND_BITS: u32 = 24;
 fn rebuild(mut restoring: Restoring, lower: &Lower) -> io::Result<Tree> {
     for need in restoring.needs() {
         match need {
-            Need::List(ino, path) => restoring.listed(ino, lower.list(&path).map_err(of_errno)?),
+            Need::List(ino, path) => restoring.listed(ino, lower.list(&path).map_err(io_error)?),
             Need::Stat(ino, path) => restoring.statted(ino, lower.stat(&path).ok()),
-            Need::Refused(errno) => return Err(of_errno(errno)),
+            Need::Refused(errno) => return Err(io_error(errno)),
         }
     }
     Ok(restoring.finish())
@@ -84,10 +84,6 @@ pub(super) fn resume(left: &[u8]) -> io::Result<(State, Duration)> {
         dunix_wire::decode(left).map_err(|_| io::Error::from(io::ErrorKind::InvalidData))?;
     state.tree.resume();
     Ok((state, age))
-}
-
-fn of_errno(Errno(errno): Errno) -> io::Error {
-    io::Error::from_raw_os_error(errno.into())
 }
 
 impl Authority {

@@ -22,7 +22,6 @@ mod serve;
 mod served;
 
 use directory::{Directory, Host};
-use ninep::Server;
 pub use serve::Backing;
 pub(crate) use serve::{Census, Done, Serve};
 pub(crate) use served::Served;

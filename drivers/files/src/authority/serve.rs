@@ -1,10 +1,10 @@
 //! What every authority does, whatever its volume's files are.
 
-use super::{Again, Directory, Effort, Host, Outcome, Served, Server};
+use super::{Again, Directory, Effort, Host, Outcome, Served, ninep};
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::Weight;
 use dunix_wire::files::{
-    Attr, Errno, FileReply, FileRequest, Name, Once, OwnDirectory, OwnFile, Recall, Reclaim, Time,
+    Attr, FileReply, FileRequest, Name, Once, OwnDirectory, OwnFile, Recall, Reclaim, Time,
 };
 use std::{io, os::fd::OwnedFd, sync::Arc};
 
@@ -13,7 +13,7 @@ use std::{io, os::fd::OwnedFd, sync::Arc};
 pub enum Backing {
     /// Beneath an open directory of this host.
     Directory(OwnedFd),
-    /// At a server that speaks 9P2000.L.
+    /// At a server that speaks 9P2000.L or 9P2000.
     Server {
         /// A stream socket that leads to it.
         connection: OwnedFd,
@@ -28,18 +28,11 @@ impl Backing {
     /// # Errors
     /// Those of the host or the server; `ENOTDIR`.
     pub(crate) fn open(self, volume: VolumeId, me: NodeId) -> io::Result<Arc<Served>> {
-        let opened: Result<Arc<dyn Serve>, Errno> = match self {
-            Backing::Directory(root) => {
-                Directory::open(volume, Host::new(root)).map(|served| Arc::new(served) as _)
-            }
-            Backing::Server { connection, export } => {
-                let server = Server::attach(connection, &export)?;
-                Directory::open(volume, server).map(|served| Arc::new(served) as _)
-            }
+        let store = match self {
+            Backing::Directory(root) => Directory::serve(volume, Host::new(root))?,
+            Backing::Server { connection, export } => ninep::attach(volume, connection, &export)?,
         };
-        opened
-            .map(|store| Served::new(me, store))
-            .map_err(|Errno(raw)| io::Error::from_raw_os_error(raw.into()))
+        Ok(Served::new(me, store))
     }
 }
 

@@ -21,6 +21,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("volumes_are_refused_with_a_reason", volumes_are_refused_with_a_reason),
     Scenario::new("shared_volumes_move", shared_volumes_move),
     Scenario::new("a_server_is_a_volume", a_server_is_a_volume),
+    Scenario::new("a_server_of_plan_9_is_a_volume", a_server_of_plan_9_is_a_volume),
     Scenario::new("servers_may_lie_and_go", servers_may_lie_and_go),
     Scenario::new("volumes_are_used_as_the_tree", volumes_are_used_as_the_tree),
     Scenario::long("volumes_are_used_as_the_tree_for_long", volumes_are_used_as_the_tree_for_long),
@@ -273,14 +274,8 @@ fn a_server_is_a_volume(lab: &Lab) -> Verdict {
     let source = server.source();
     let source: Vec<&str> = source.iter().map(String::as_str).collect();
     let notes = Mounted::new(lab, "notes", &source)?;
-    let commit = "git init -q r; cd r; seq 3 > f; git add f; git -c user.name=a -c user.email=a@b commit -qm one";
     let at = &notes.path;
-    done(lab, &["run", "--node", "n2", "--", "sh", "-euc", &format!("cd {at}; {commit}")])?;
-    let found = everywhere(
-        lab,
-        &format!("cd {at}/r; git status -s; git log --format=%s; git fsck 2>&1; tail -1 f"),
-    )?;
-    expect(&found, "one\n3\n")?;
+    use_git(lab, at)?;
     // It may change by itself.
     let file = server.shared.path().join("files/r/f");
     fs::write(&file, "changed\n").map_err(|error| error.to_string())?;
@@ -298,8 +293,8 @@ fn servers_may_lie_and_go(lab: &Lab) -> Verdict {
     let create = ["volume", "create", "lies", "--9p", &address];
     for (answer, wanted) in [
         (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], "no server that speaks 9P answers"),
-        // Rversion: 8 KiB, "9P2000".
-        (&b"\x13\0\0\0\x65\xff\xff\0\x20\0\0\x06\x009P2000"[..], "the server speaks \"9P2000\""),
+        // Rversion: 8 KiB, "9P1999".
+        (&b"\x13\0\0\0\x65\xff\xff\0\x20\0\0\x06\x009P1999"[..], "the server speaks \"9P1999\""),
         (b"", "no server that speaks 9P answers"),
     ] {
         let refused = thread::scope(|scope| {
@@ -428,4 +423,41 @@ fn use_as_the_tree(lab: &Lab, volume: &Mounted<'_>, is_chosen: fn(&str) -> bool)
             (scenario.run)(lab).map_err(|error| format!("{} on a volume: {error}", scenario.name))
         })
     })
+}
+
+fn use_git(lab: &Lab, at: &str) -> Verdict {
+    let commit = "git init -q r; cd r; seq 3 > f; git add f; git -c user.name=a -c user.email=a@b commit -qm one";
+    done(lab, &["run", "--node", "n2", "--", "sh", "-euc", &format!("cd {at}; {commit}")])?;
+    let found = everywhere(
+        lab,
+        &format!("cd {at}/r; git status -s; git log --format=%s; git fsck 2>&1; tail -1 f"),
+    )?;
+    expect(&found, "one\n3\n")
+}
+
+/// 9P2000 without extensions, as another's library serves a directory.
+fn a_server_of_plan_9_is_a_volume(lab: &Lab) -> Verdict {
+    // The library tells files apart by their inode numbers, which a disk gives again.
+    let (shared, beside) = (Scratch::within("/dev/shm")?, Scratch::new()?);
+    // More than one message holds.
+    shared.script("mkdir many; cd many; seq -f %0200g 300 | xargs touch")?;
+    let address = beside.path().join("socket");
+    let listener = UnixListener::bind(&address).map_err(|error| error.to_string())?;
+    let files = ninep::util::local_proxy::LocalProxyFs::new(shared.path())
+        .map_err(|error| error.to_string())?;
+    // It ends with its connection.
+    thread::spawn(move || {
+        let mut server = ninep::sync::server::Server::new(files);
+        listener.accept().map(|(stream, _)| server.handle_single_client_stream(stream))
+    });
+    let plain = Mounted::new(lab, "plain", &["--9p", &address.display().to_string()])?;
+    use_git(lab, &plain.path)?;
+    let script = "mkdir d; seq 100000 > d/long; echo last >> d/long; echo old > d/other; chmod 600 d/long; mv d/long d/other; ls -A d
+        stat -c '%a %s' d/other; tail -2 d/other; echo short > d/other; cat d/other
+        { rmdir d || ln d/other d/link || ln -s other d/link || cat d/none || true; } 2>&1 | sed 's/.*: //'
+        ls many | wc -l; rm -r d; ls";
+    let found = everywhere(lab, &format!("cd {}; {script}", plain.path))?;
+    let refusals = "Directory not empty\nOperation not permitted\nOperation not permitted\nNo such file or directory";
+    expect(&found, &format!("other\n600 588900\n100000\nlast\nshort\n{refusals}\n300\nmany\nr\n"))?;
+    plain.remove()
 }

@@ -23,7 +23,7 @@ pub(crate) use host::Host;
 pub(crate) use store::{At, Listed, New, Store, harmless, own};
 
 use super::{Again, Census, Done, Effort, Fail, Handle, Outcome, Serve, Verdict};
-use crate::host::is_past;
+use crate::host::{io_error, is_past};
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{Access, Holders, Places, Weight};
 use dunix_wire::files::{
@@ -34,6 +34,7 @@ use listing::Listings;
 use nameless::Nameless;
 use std::{
     collections::HashMap,
+    io,
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
     time::Instant,
 };
@@ -85,7 +86,11 @@ impl<S: Store> Directory<S> {
     ///
     /// # Errors
     /// ENOTDIR, and the store's.
-    pub(crate) fn open(volume: VolumeId, store: S) -> Result<Directory<S>, Errno> {
+    pub(crate) fn serve(volume: VolumeId, store: S) -> io::Result<Arc<dyn Serve>> {
+        Ok(Arc::new(Directory::open(volume, store).map_err(io_error)?))
+    }
+
+    fn open(volume: VolumeId, store: S) -> Result<Directory<S>, Errno> {
         let (id, kind) = store.identity(&store.find(b".")?)?;
         if kind != Kind::Directory {
             return Err(Errno::ENOTDIR);

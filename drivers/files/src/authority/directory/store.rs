@@ -51,19 +51,27 @@ pub(crate) trait Store: Send + Sync + 'static {
     fn target(&self, file: &Self::File) -> Result<Vec<u8>, Errno>;
 
     /// The value of an extended attribute.
-    fn attribute(&self, file: &Self::File, name: &[u8]) -> Result<Vec<u8>, Errno>;
+    fn attribute(&self, _file: &Self::File, _name: &[u8]) -> Result<Vec<u8>, Errno> {
+        Err(Errno::ENODATA)
+    }
     /// The names of the extended attributes that are [its own](own), each ended by NUL.
-    fn attributes(&self, file: &Self::File) -> Result<Vec<u8>, Errno>;
+    fn attributes(&self, _file: &Self::File) -> Result<Vec<u8>, Errno> {
+        Ok(Vec::new())
+    }
     /// Sets one; `flags` as in setxattr(2).
     fn set_attribute(
         &self,
-        file: &Self::File,
-        name: &[u8],
-        value: &[u8],
-        flags: i32,
-    ) -> Result<(), Errno>;
+        _file: &Self::File,
+        _name: &[u8],
+        _value: &[u8],
+        _flags: i32,
+    ) -> Result<(), Errno> {
+        Err(Errno::EOPNOTSUPP)
+    }
     /// Removes one.
-    fn remove_attribute(&self, file: &Self::File, name: &[u8]) -> Result<(), Errno>;
+    fn remove_attribute(&self, _file: &Self::File, _name: &[u8]) -> Result<(), Errno> {
+        Err(Errno::ENODATA)
+    }
 
     /// Opens a file's data, a directory to make it durable.
     fn open(&self, file: &Self::File, writes: bool) -> Result<Self::File, Errno>;
@@ -82,16 +90,22 @@ pub(crate) trait Store: Send + Sync + 'static {
     /// Makes what was written durable.
     fn sync(&self, data: &Self::File, data_only: bool) -> Result<(), Errno>;
     /// fallocate(2).
-    fn allocate(&self, data: &Self::File, part: (u64, u64), mode: i32) -> Result<(), Errno>;
-    /// The next hole, or what is none.
-    fn seek(&self, data: &Self::File, offset: u64, hole: bool) -> Result<u64, Errno>;
-    /// Copies data from one file to another. Returns how much.
+    fn allocate(&self, _data: &Self::File, _part: (u64, u64), _mode: i32) -> Result<(), Errno> {
+        Err(Errno::EOPNOTSUPP)
+    }
+    /// The next hole, or what is none. Without it the kernels take files for one piece.
+    fn seek(&self, _data: &Self::File, _offset: u64, _hole: bool) -> Result<u64, Errno> {
+        Err(Errno::ENOSYS)
+    }
+    /// Copies data from one file to another. Returns how much. Without it the kernels read and write.
     fn copy(
         &self,
-        from: (&Self::File, u64),
-        to: (&Self::File, u64),
-        length: usize,
-    ) -> Result<usize, Errno>;
+        _from: (&Self::File, u64),
+        _to: (&Self::File, u64),
+        _length: usize,
+    ) -> Result<usize, Errno> {
+        Err(Errno::EOPNOTSUPP)
+    }
     /// How large the store is, and what is free.
     fn sizes(&self) -> Result<Statfs, Errno>;
 }

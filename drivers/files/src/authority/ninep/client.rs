@@ -9,9 +9,10 @@
 //! server that says what makes no sense, or goes, is cut off, and every call fails from then on.
 
 use super::wire::{
-    Fields, HEADER_BYTES, NO_FID, NO_TAG, Question, RLERROR, TATTACH, TCLUNK, TFLUSH, TVERSION,
-    VERSION,
+    Dialect, Fields, HEADER_BYTES, NO_FID, NO_TAG, Question, RERROR, RLERROR, TATTACH, TCLUNK,
+    TFLUSH, TVERSION, errno_of,
 };
+use crate::host::io_error;
 use dunix_wire::files::{Errno, PAYLOAD_BYTES_MAX};
 use std::{
     collections::BTreeMap,
@@ -87,8 +88,8 @@ impl Client {
     /// Greets a server, and has it show what it has under a name. Returns the root of that.
     ///
     /// # Errors
-    /// The server's; `InvalidData` if it does not speak 9P2000.L.
-    pub(super) fn attach(socket: OwnedFd, export: &[u8]) -> io::Result<Fid> {
+    /// The server's; `InvalidData` if it speaks neither dialect.
+    pub(super) fn attach(socket: OwnedFd, export: &[u8]) -> io::Result<(Fid, Dialect)> {
         let socket = UnixStream::from(socket);
         socket.set_nonblocking(false)?;
         socket.set_write_timeout(Some(ANSWER_WITHIN))?;
@@ -103,35 +104,44 @@ impl Client {
         std::thread::Builder::new()
             .name("9p".into())
             .spawn(move || hear_all(&mut input, &connection))?;
-        client.greet()?;
+        let dialect = client.greet()?;
         let root = client.new_fid();
         let attach = Question::new(TATTACH).u32(root).u32(NO_FID);
         // As root, by name and by number: the nodes' kernels check what others may do.
-        let attached = client.ask(attach.text(b"root").text(export).u32(0));
-        client.bind(root, attached.map(drop)).map_err(|error| {
-            let (error, export) = (host_error(error), String::from_utf8_lossy(export));
+        let attach = attach.text(b"root").text(export);
+        let attached = client.ask(if dialect == Dialect::Linux { attach.u32(0) } else { attach });
+        client.bind(root, attached.map(drop)).map(|root| (root, dialect)).map_err(|error| {
+            let (error, export) = (io_error(error), String::from_utf8_lossy(export));
             io::Error::new(error.kind(), format!("the server does not show {export:?}: {error}"))
         })
     }
 
-    fn greet(&self) -> io::Result<()> {
-        let offered = u32::try_from(MESSAGE_BYTES_MAX).unwrap_or(u32::MAX);
-        let greeting = Question::new(TVERSION).u32(offered);
-        let answer = self.ask(greeting.text(VERSION));
-        let answer = answer.map_err(|_| invalid("no server that speaks 9P answers".to_owned()))?;
-        let mut fields = Fields(&answer);
-        let taken = fields.u32().and_then(|size| Ok((size, fields.text()?))).map_err(host_error)?;
-        let bytes = usize::try_from(taken.0).unwrap_or(usize::MAX).min(MESSAGE_BYTES_MAX);
-        if taken.1 != VERSION || bytes < MESSAGE_BYTES_MIN {
-            let (version, wanted) =
-                (String::from_utf8_lossy(taken.1), String::from_utf8_lossy(VERSION));
-            let what = format!(
-                "the server speaks {version:?} with messages of {bytes} bytes; needed are {wanted} and {MESSAGE_BYTES_MIN}"
+    /// Agrees on a dialect. A server that does not know the one that is offered should name its own; some only refuse (version(5)).
+    fn greet(&self) -> io::Result<Dialect> {
+        let mut said = "no server that speaks 9P answers".to_owned();
+        for offered in Dialect::ALL {
+            let greeting =
+                Question::new(TVERSION).u32(u32::try_from(MESSAGE_BYTES_MAX).unwrap_or(u32::MAX));
+            let answer = match self.ask(greeting.text(offered.version())) {
+                Ok(answer) => answer,
+                Err(Errno::EIO) => break,
+                Err(_) => continue,
+            };
+            let mut fields = Fields(&answer);
+            let (bytes, version) =
+                fields.u32().and_then(|size| Ok((size, fields.text()?))).map_err(io_error)?;
+            let bytes = usize::try_from(bytes).unwrap_or(usize::MAX).min(MESSAGE_BYTES_MAX);
+            let dialect = Dialect::ALL.into_iter().find(|dialect| dialect.version() == version);
+            if let Some(dialect) = dialect.filter(|_| bytes >= MESSAGE_BYTES_MIN) {
+                self.0.message_bytes_max.store(bytes, Ordering::Relaxed);
+                return Ok(dialect);
+            }
+            let version = String::from_utf8_lossy(version);
+            said = format!(
+                "the server speaks {version:?} with messages of {bytes} bytes; needed are 9P2000.L or 9P2000, and {MESSAGE_BYTES_MIN}"
             );
-            return Err(invalid(what));
         }
-        self.0.message_bytes_max.store(bytes, Ordering::Relaxed);
-        Ok(())
+        Err(io::Error::new(io::ErrorKind::InvalidData, said))
     }
 
     /// The most data in one message.
@@ -158,6 +168,7 @@ impl Client {
         })?;
         match answer.kind {
             kind if kind == wanted => Ok(answer.fields),
+            RERROR => Err(errno_of(Fields(&answer.fields).text()?)),
             RLERROR => {
                 let errno = Fields(&answer.fields).u32()?;
                 Err(u16::try_from(errno).map_or(Errno::EIO, Errno))
@@ -314,12 +325,4 @@ fn receive(input: &mut UnixStream, bytes_max: usize) -> io::Result<(u16, Answer)
     let mut fields = vec![0; size - HEADER_BYTES];
     input.read_exact(&mut fields)?;
     Ok((u16::from_le_bytes(tag), Answer { kind, fields }))
-}
-
-fn invalid(what: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
-}
-
-fn host_error(Errno(raw): Errno) -> io::Error {
-    io::Error::from_raw_os_error(raw.into())
 }

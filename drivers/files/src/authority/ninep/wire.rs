@@ -1,11 +1,10 @@
-//! Messages of 9P2000.L: `size[4] type[1] tag[2]` and fields, all little endian (Plan 9's manual, section 5, and the file
+//! Messages of 9P2000 and 9P2000.L: `size[4] type[1] tag[2]` and fields, all little endian (Plan 9's manual, section 5, and the file
 //! `protocol.md` of diod).
 //!
 //! Refuses: what the fields mean. Names are bytes, as on Linux. Invariant: a field is never read beyond the message.
 
 use dunix_wire::files::Errno;
 
-pub(super) const VERSION: &[u8] = b"9P2000.L";
 /// Of [`TVERSION`], which comes before there are tags.
 pub(super) const NO_TAG: u16 = u16::MAX;
 /// No file to authenticate by.
@@ -33,12 +32,58 @@ pub(super) const TRENAMEAT: u8 = 74;
 pub(super) const TUNLINKAT: u8 = 76;
 pub(super) const TVERSION: u8 = 100;
 pub(super) const TATTACH: u8 = 104;
+pub(super) const RERROR: u8 = 107;
 pub(super) const TFLUSH: u8 = 108;
 pub(super) const TWALK: u8 = 110;
+pub(super) const TOPEN: u8 = 112;
+pub(super) const TCREATE: u8 = 114;
 pub(super) const TREAD: u8 = 116;
 pub(super) const TWRITE: u8 = 118;
 pub(super) const TCLUNK: u8 = 120;
 pub(super) const TREMOVE: u8 = 122;
+pub(super) const TSTAT: u8 = 124;
+pub(super) const TWSTAT: u8 = 126;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Dialect {
+    Linux,
+    Plain,
+}
+
+impl Dialect {
+    /// The better one first.
+    pub(super) const ALL: [Dialect; 2] = [Dialect::Linux, Dialect::Plain];
+
+    pub(super) fn version(self) -> &'static [u8] {
+        match self {
+            Dialect::Linux => b"9P2000.L",
+            Dialect::Plain => b"9P2000",
+        }
+    }
+}
+
+/// What the words of an error mean, in which each server is free. Others are `EINVAL`, and logged.
+pub(super) fn errno_of(said: &[u8]) -> Errno {
+    const MEANINGS: [(&[&str], Errno); 9] = [
+        (&["not exist", "not found", "no such", "unknown file"], Errno::ENOENT),
+        (&["exists"], Errno::EEXIST),
+        (&["not empty", "occupied"], Errno::ENOTEMPTY),
+        (&["not a directory", "non-directory"], Errno::ENOTDIR),
+        (&["is a directory"], Errno::EISDIR),
+        (&["read only", "read-only"], Errno::EROFS),
+        (&["permi", "prohibited", "not owner"], Errno::EACCES),
+        (&["no space", "full"], Errno::ENOSPC),
+        (&["in use", "already open"], Errno::EBUSY),
+    ];
+    let said = String::from_utf8_lossy(said).to_lowercase();
+    match MEANINGS.iter().find(|(words, _)| words.iter().any(|word| said.contains(word))) {
+        Some((_, errno)) => *errno,
+        None => {
+            tracing::info!(said, "a server of files refuses");
+            Errno::EINVAL
+        }
+    }
+}
 
 /// A question that is being put together. Its answer's type is one more than its own.
 pub(super) struct Question {
@@ -74,7 +119,7 @@ impl Question {
         self.u32(u32::try_from(data.len()).unwrap_or(u32::MAX)).bytes(data)
     }
 
-    fn bytes(mut self, bytes: &[u8]) -> Question {
+    pub(super) fn bytes(mut self, bytes: &[u8]) -> Question {
         self.bytes.extend_from_slice(bytes);
         self
     }
