@@ -1,12 +1,12 @@
 //! Small translations between the host's types and the fabric's.
 
 use dunix_wire::files::{Errno, Kind, Time};
-use rustix::{
-    fd::AsFd,
-    fs::{FileType, Timespec, Timestamps, UTIME_OMIT},
-    time::{ClockId, clock_gettime},
+use rustix::fs::{FileType, Timespec, Timestamps, UTIME_OMIT};
+use std::{
+    fs::File,
+    os::unix::fs::MetadataExt,
+    time::{SystemTime, UNIX_EPOCH},
 };
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// In a signal set.
 const SIGKILL_BIT: u64 = 1 << 8;
@@ -54,13 +54,12 @@ pub(crate) fn now() -> Time {
     }
 }
 
-/// Whether a time is before the one that the host gives to a file which is written now, by a clock that lags a little.
-pub(crate) fn is_past(at: Time) -> bool {
-    let now = clock_gettime(ClockId::RealtimeCoarse);
-    at < time(now.tv_sec, now.tv_nsec)
-}
-
-pub(crate) fn set_mtime(file: impl AsFd, at: Time) -> Result<(), Errno> {
+/// Gives a file that was just written the time at which its writer did that, but no later one than it has: the host's clock for files lags.
+pub(crate) fn backdate(file: &File, at: Time) -> Result<(), Errno> {
+    let written = file.metadata().map_err(|error| io_errno(&error))?;
+    if at >= time(written.mtime(), written.mtime_nsec()) {
+        return Ok(());
+    }
     let times = Timestamps {
         last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
         last_modification: Timespec { tv_sec: at.secs, tv_nsec: at.nanos.into() },

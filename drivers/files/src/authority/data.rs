@@ -3,7 +3,7 @@
 use super::{Ask, Effort, Fail, Outcome, State, Verdict, names::Made};
 use crate::{
     body::Keep,
-    host::{errno, is_past, set_mtime},
+    host::{backdate, errno},
 };
 use dunix_ids::Ino;
 use dunix_volume::{Access, Appended, Changed, tree::New};
@@ -82,8 +82,8 @@ impl Ask<'_> {
             None => this.body(ino)?.append(|| write_at_end(&file, data))?,
             Some(number) => this.append_once(ino, number, &file, data)?,
         };
-        if let Some((_, at)) = self.told.filter(|(_, at)| is_past(*at)) {
-            set_mtime(&file, at)?;
+        if let Some((_, at)) = self.told {
+            backdate(&file, at)?;
         }
         let changed = self.changed_data(ino, how.from_cache, how.unprivileged)?;
         let written = u32::try_from(written).map_err(|_| Errno::EIO)?;

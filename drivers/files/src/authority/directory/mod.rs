@@ -23,7 +23,7 @@ pub(crate) use host::Host;
 pub(crate) use store::{At, Listed, New, Store, harmless, own};
 
 use super::{Again, Census, Done, Effort, Fail, Handle, Outcome, Serve, Verdict};
-use crate::host::{io_error, is_past};
+use crate::host::io_error;
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{Access, Holders, Places, Weight};
 use dunix_wire::files::{
@@ -195,7 +195,9 @@ impl<S: Store> Serve for Directory<S> {
         };
         let outcome = self.answer(from, done.request, done.payload, Effort::Any)?;
         let file = self.state().opened(*ino, true);
-        if let Some(file) = file.filter(|_| is_past(done.at)) {
+        if let Some(file) =
+            file.filter(|file| self.store.attr(file).is_ok_and(|attr| done.at < attr.mtime))
+        {
             // Else it has a time that is some milliseconds later.
             let _ = self
                 .store
