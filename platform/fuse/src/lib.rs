@@ -16,6 +16,7 @@
 
 mod acl;
 mod convert;
+mod linger;
 mod mount;
 mod readers;
 mod reply;

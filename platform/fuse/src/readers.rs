@@ -12,6 +12,7 @@
 //! Invariants: while requests can come, a thread reads, or one answers that began less than twice [`PATIENCE`] ago, or
 //! all answer; when the connection has ended nobody stays aside for longer than [`REST`].
 
+use crate::linger::Linger;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fd::OwnedFd,
@@ -36,6 +37,7 @@ pub(crate) struct Readers {
     watcher: Condvar,
     /// For the others aside.
     others: Condvar,
+    linger: Mutex<Linger>,
 }
 
 struct State {
@@ -63,7 +65,7 @@ impl Readers {
             has_ended: false,
         };
         let (watcher, others) = (Condvar::new(), Condvar::new());
-        Readers { device, state: Mutex::new(state), watcher, others }
+        Readers { device, state: Mutex::new(state), watcher, others, linger: Mutex::default() }
     }
 
     /// The calling thread has taken a request.
@@ -116,10 +118,13 @@ impl Readers {
 
     /// Whether the kernel will never ask again.
     fn has_ended(&self) -> bool {
+        self.look().intersects(PollFlags::ERR | PollFlags::HUP)
+    }
+
+    fn look(&self) -> PollFlags {
         let at_once = Timespec { tv_sec: 0, tv_nsec: 0 };
-        let mut device = [PollFd::new(&*self.device, PollFlags::empty())];
-        poll(&mut device, Some(&at_once)).is_ok()
-            && device[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+        let mut device = [PollFd::new(&*self.device, PollFlags::IN)];
+        poll(&mut device, Some(&at_once)).map_or(PollFlags::empty(), |_| device[0].revents())
     }
 
     fn wait<'a>(&self, on: &Condvar, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
@@ -134,5 +139,8 @@ impl Readers {
 impl Drop for Answering<'_> {
     fn drop(&mut self) {
         self.0.step_aside();
+        if let Ok(mut linger) = self.0.linger.try_lock() {
+            linger.wait(|| !self.0.look().is_empty());
+        }
     }
 }
