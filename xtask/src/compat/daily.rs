@@ -5,7 +5,7 @@ use crate::packages::{self, CC, MAKE, SSH, SSHD, Tool};
 use anyhow::Result;
 use std::{fs, path::Path};
 
-const CASES: &str = include_str!("daily.sh");
+const CASES: &str = concat!(include_str!("daily.sh"), include_str!("cases.sh"));
 /// How long one run of all may take in seconds.
 const SECONDS: u64 = 300;
 

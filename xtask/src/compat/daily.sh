@@ -1,5 +1,4 @@
-# Programs of every day: a case is a function whose name begins with case_, in a folder of its own.
-# Sourced with the wanted cases in $CASES; each verdict is appended to $RESULTS.
+# Programs of every day, as cases.sh runs them.
 
 # Waits until a command succeeds: servers take a while to be there.
 until_it() {
@@ -242,13 +241,3 @@ case_top() {
     kill $!
     return $status
 }
-
-for name in ${CASES:-$(compgen -A function case_)}; do
-    name=${name#case_}
-    [[ " $WITHOUT " == *" $name "* ]] && continue
-    printf 'began\t%s\t\n' "$name" >> "$RESULTS"
-    mkdir -p "$TMPDIR/$name"
-    (cd "$TMPDIR/$name" && HOME=$PWD && "case_$name") > "$TMPDIR/said" 2>&1 && verdict=ok || verdict=failed
-    cat "$TMPDIR/said"
-    printf '%s\t%s\t%s\n' $verdict "$name" "$(tail -n 3 "$TMPDIR/said" | tr '\n\t' '  ')" >> "$RESULTS"
-done

@@ -12,11 +12,13 @@
 mod cpython;
 mod daily;
 mod debian;
+mod files;
 mod golang;
 mod native;
 mod results;
 mod shells;
 mod stress;
+mod volume;
 
 use crate::{
     fabric::Fabric,
@@ -34,6 +36,7 @@ use std::{
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
+use volume::Volume;
 
 /// Further native runs of a case that differs.
 const TRIES: usize = 5;
@@ -66,12 +69,13 @@ struct Suite {
     prepare: fn(&Path) -> Result<Vec<Module>>,
 }
 
-const SUITES: [Suite; 5] = [
+const SUITES: [Suite; 6] = [
     Suite { name: "python", prefix: "test_", prepare: cpython::prepare },
     Suite { name: "go", prefix: "go-", prepare: golang::prepare },
     Suite { name: "stress", prefix: "stress-", prepare: stress::prepare },
     Suite { name: "shells", prefix: "shells-", prepare: shells::prepare },
     Suite { name: "daily", prefix: "daily", prepare: daily::prepare },
+    Suite { name: "files", prefix: "files", prepare: files::prepare },
 ];
 
 /// Where modules run in the fabric.
@@ -130,10 +134,11 @@ struct Line {
 
 /// Runs suites or modules, all if none is named; `--local`, `--spread` and `--storm` choose places
 /// (the first two if none is chosen). `--storm=20ms` says how often each process is moved, and `--seeds=N` has as many storms.
+/// `--volume=KIND` has them work on a volume of the last node.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let (flags, names): (Vec<&str>, Vec<&str>) =
         arguments.iter().partition(|argument| argument.starts_with("--"));
-    let places = places(&flags)?;
+    let (places, volume) = (places(&flags)?, Volume::of(&flags)?);
     let binaries = workspace::build(&["dunix"])?;
     packages::ensure(&[packages::IP, Tool { program: "setpriv", package: "util-linux" }])?;
     let scratch = Scratch::new("compat")?;
@@ -142,7 +147,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     for module in &modules {
         let native = run_natively(module, &[], scratch.path())?;
         for place in &places {
-            let line = compare(module, place, &native, &binaries, scratch.path())?;
+            let line = compare(module, (place, volume), &native, &binaries, scratch.path())?;
             println!("{line}");
             lines.push(line);
         }
@@ -158,6 +163,7 @@ fn places(flags: &[&str]) -> Result<Vec<Place>> {
             ("--spread", "") => places.push(Place::Spread),
             ("--storm", every) => storm = Some(Some(every.to_owned()).filter(|e| !e.is_empty())),
             ("--seeds", count) => seeds = Some(count.parse::<u64>().context("--seeds")?),
+            ("--volume", kind) if !kind.is_empty() => {}
             _ => bail!("{flag}: unknown option"),
         }
     }
@@ -191,15 +197,17 @@ fn modules(names: &[&str], folder: &Path) -> Result<Vec<Module>> {
 /// Runs a module in a lab of its own and compares.
 fn compare(
     module: &Module,
-    place: &Place,
+    (place, volume): (&Place, Volume),
     native: &Results,
     binaries: &Path,
     folder: &Path,
 ) -> Result<Line> {
     let options = place.options(module);
     let options: Vec<&str> = options.iter().map(String::as_str).collect();
+    let shared = Scratch::new("compat-volume")?;
     let fabric = Fabric::start(binaries, "compat", place.nodes(), &options)?;
     let mut command = fabric.dunix(&["run", "--cwd", "/", "--", "bash", "-c", WRAPPER]);
+    command.env("COMPAT_FILES", volume.mount(&fabric, place.nodes(), &shared)?);
     let found = run_one(&mut command, module, &[], folder)?;
     drop(fabric);
     let mut line = Line {
@@ -249,7 +257,7 @@ fn run_natively(module: &Module, cases: &[&str], folder: &Path) -> Result<Result
 
 /// Runs a module in a folder of its own, within its time, and shows what came of it.
 const WRAPPER: &str = r#"
-folder=$(mktemp -d /var/tmp/compat-XXXXXX) && mkdir "$folder/work" && cd "$folder/work" || exit
+folder=$(mktemp -d ${COMPAT_FILES:-/var/tmp}/compat-XXXXXX) && mkdir "$folder/work" && cd "$folder/work" || exit
 export TMPDIR=$PWD RESULTS=$folder/results HOME=$PWD
 : > "$RESULTS"
 timeout --signal ABRT --kill-after 10 "$LIMIT" bash -c "$SCRIPT" > ../log 2>&1 < /dev/null
