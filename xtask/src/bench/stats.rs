@@ -69,7 +69,7 @@ impl fmt::Display for Series {
 
 /// A figure divided by its peer's of the same run.
 pub(super) struct Ratio {
-    what: &'static str,
+    what: String,
     value: f64,
     /// The most that it may be.
     bound: Option<f64>,
@@ -77,13 +77,13 @@ pub(super) struct Ratio {
 
 impl Ratio {
     /// Divides the medians.
-    pub(super) fn new(what: &'static str, figure: &Series, peer: &Series) -> Ratio {
-        Ratio { what, value: figure.median() / peer.median(), bound: None }
+    pub(super) fn new(what: &str, figure: &Series, peer: &Series) -> Ratio {
+        Ratio::of(what, figure.median() / peer.median())
     }
 
     /// A ratio that is known.
-    pub(super) fn of(what: &'static str, value: f64) -> Ratio {
-        Ratio { what, value, bound: None }
+    pub(super) fn of(what: &str, value: f64) -> Ratio {
+        Ratio { what: what.to_owned(), value, bound: None }
     }
 
     /// With a bound to keep.

@@ -4,6 +4,7 @@ use super::{
     calls::compile,
     script::{Times, natively, timed, times},
     stats::{Ratio, Series},
+    stream::{BYTES, Peers},
 };
 use crate::{
     fabric::Fabric,
@@ -11,7 +12,7 @@ use crate::{
     packages::{self, GIT, MAKE},
     source::{self, Scratch},
 };
-use anyhow::Result;
+use anyhow::{Context, Result};
 use std::{path::Path, process::Command};
 
 const RUNS: usize = 7;
@@ -21,8 +22,10 @@ struct Work {
     /// Before the time is taken, in the work's own new folder; `$S` is the bench's, see [`SOURCES`].
     prepare: &'static str,
     script: &'static str,
-    /// Ratios: on the node that serves the tree, on the other one.
-    what: [&'static str; 2],
+    /// In its ratios.
+    what: &'static str,
+    /// Of those: on the node that serves the tree, on the other one.
+    bounds: Option<[f64; 2]>,
 }
 
 /// What works find in the bench's folder, made natively.
@@ -33,77 +36,99 @@ tar cf files.tar files
 cd files && git init -q && git add . && git -c user.name=bench -c user.email=bench@localhost commit -qm all
 ";
 
-const WORKS: [Work; 10] = [
+const WORKS: [Work; 13] = [
     Work {
         name: "attributes of one file, 100,000 times",
         prepare: "true",
         script: "$S/looks stat $S/files/1/1 100000",
-        what: ["stat, on the tree's node / native", "stat, on another node / native"],
+        what: "stat",
+        bounds: Some([1.1, 1.1]),
     },
     Work {
         name: "one file opened, read and closed, 20,000 times",
         prepare: "true",
         script: "$S/looks open $S/files/1/1 20000",
-        what: [
-            "open, read, close, on the tree's node / native",
-            "open, read, close, on another node / native",
-        ],
+        what: "open, read, close",
+        bounds: Some([1.5, 1.5]),
     },
     Work {
         name: "4,600 files out of an archive",
         prepare: "true",
         script: "tar xf $S/files.tar",
-        what: ["tar x, on the tree's node / native", "tar x, on another node / native"],
+        what: "tar x",
+        bounds: Some([4.0, 6.0]),
     },
     Work {
         name: "git status of 4,600 files, 5 times",
         // Its index has the attributes of the files, which it would read again if they were others.
         prepare: "cp -r $S/files . && git -C files status --short",
         script: "for i in {1..5}; do git -C files status; done",
-        what: ["git status, on the tree's node / native", "git status, on another node / native"],
+        what: "git status",
+        bounds: Some([1.3, 1.5]),
     },
     Work {
         name: "make of 40 C files",
         prepare: "cp -r $S/libgit2 . && cd libgit2",
         script: "make -s -j2 $(ls src/util/*.c | sed 's/c$/o/')",
-        what: ["make, on the tree's node / native", "make, on another node / native"],
+        what: "make",
+        bounds: Some([1.03, 1.05]),
     },
     Work {
         name: "cc -c, 600 functions",
         prepare: "seq 600 | sed 's/.*/int f&(int a) { char x[9]; snprintf(x, 9, \"%d\", a); return x[1]; }/' \
                   | cat <(echo '#include <stdio.h>') - > b.c",
         script: "cc -c b.c",
-        what: ["cc -c, on the tree's node / native", "cc -c, on another node / native"],
+        what: "cc -c",
+        bounds: None,
     },
     Work {
         name: "attributes of what /usr/share/doc holds",
         prepare: "true",
         script: "ls -l /usr/share/doc/*",
-        what: ["ls -l, on the tree's node / native", "ls -l, on another node / native"],
+        what: "ls -l",
+        bounds: None,
     },
     Work {
         name: "200 MiB written",
         prepare: "true",
         script: "dd if=/dev/zero of=d bs=1M count=200",
-        what: [
-            "writing 200 MiB, on the tree's node / native",
-            "writing 200 MiB, on another node / native",
-        ],
+        what: "writing 200 MiB",
+        bounds: None,
     },
     Work {
         name: "200 MiB read again",
         prepare: "dd if=/dev/zero of=d bs=1M count=200 status=none && cat d > /dev/null",
         script: "dd if=d of=/dev/null bs=1M",
-        what: [
-            "reading 200 MiB, on the tree's node / native",
-            "reading 200 MiB, on another node / native",
-        ],
+        what: "reading 200 MiB",
+        bounds: Some([1.1, 1.2]),
+    },
+    Work {
+        name: "200 MiB read again by a mapping, 5 times",
+        prepare: "dd if=/dev/zero of=d bs=1M count=200 status=none && cat d > /dev/null",
+        script: "$S/looks map d 5",
+        what: "mapping 200 MiB",
+        bounds: Some([1.0, 1.0]),
+    },
+    Work {
+        name: "4 KiB written, 10,000 times",
+        prepare: "true",
+        script: "dd if=/dev/zero of=d bs=4k count=10000",
+        what: "small writes",
+        bounds: None,
+    },
+    Work {
+        name: "a program linked statically",
+        prepare: "echo 'int main(void) {}' > m.c && cc -c m.c",
+        script: "cc -static m.o",
+        what: "ld",
+        bounds: None,
     },
     Work {
         name: "1000 files made and removed",
         prepare: "true",
         script: "mkdir m && (cd m && seq 1000 | xargs touch) && rm -r m",
-        what: ["1000 files, on the tree's node / native", "1000 files, on another node / native"],
+        what: "1000 files",
+        bounds: Some([4.0, 6.0]),
     },
 ];
 
@@ -133,22 +158,78 @@ pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> 
             }
         }
         println!("{native}\n{at_tree}\n{away}");
-        ratios.push(Ratio::new(work.what[0], &at_tree, &native));
-        ratios.push(Ratio::new(work.what[1], &away, &native));
+        for (at, (node, series)) in [("the tree's", at_tree), ("another", away)].iter().enumerate()
+        {
+            let ratio =
+                Ratio::new(&format!("{}, on {node} node / native", work.what), series, &native);
+            ratios.push(match work.bounds {
+                Some(bounds) => ratio.at_most(bounds[at]),
+                None => ratio,
+            });
+        }
     }
+    ratios.push(read_cold(&fabric, &Peers::find(binaries, &fabric)?)?);
+    drop(fabric);
+    ratios.push(make_side_by_side(binaries, scratch)?);
     Ok(ratios)
 }
 
-/// In a new folder, which goes again; whatever it starts stays on its node.
+/// Of a file that only the tree's node has in memory.
+fn read_cold(fabric: &Fabric, peers: &Peers) -> Result<Ratio> {
+    println!(" {} MiB read for the first time", BYTES >> 20);
+    let (mut file, mut tls) =
+        (Series::new("dunix, on another node", "s"), Series::new("TCP with TLS", "s"));
+    on(
+        fabric,
+        "n1",
+        &timed(&format!("dd if=/dev/zero of=/var/tmp/cold bs=1M count={} conv=fsync", BYTES >> 20)),
+    )?;
+    for _ in 0..RUNS {
+        // Any change makes others forget their pages.
+        on(fabric, "n1", &timed("echo 1<> /var/tmp/cold"))?;
+        file.push(on(fabric, "n2", &timed("dd if=/var/tmp/cold of=/dev/null bs=1M"))?.real);
+        tls.push(peers.run("tls")?.seconds);
+    }
+    println!("{file}\n{tls}");
+    Ok(Ratio::new("a first read on another node / TCP with TLS", &file, &tls).at_most(1.0 / 0.7))
+}
+
+/// Six small nodes, each in a folder of its own, beside one of them.
+fn make_side_by_side(binaries: &Path, scratch: &Scratch) -> Result<Ratio> {
+    println!(" 10,000 files made by each node of a quarter of a CPU");
+    let fabric = Fabric::start(binaries, "bench", 6, &["--cpus-per-node", "0.25"])?;
+    let script =
+        timed(&format!("cd $(mktemp -d) && {}/looks make f 10000", scratch.path().display()));
+    let (mut one, mut six) = (Series::new("one node", "s"), Series::new("the slowest of six", "s"));
+    let make = |node: u32| on(&fabric, &node.to_string(), &script).map(|took| took.real);
+    for _ in 0..RUNS {
+        one.push(make(2)?);
+        six.push(std::thread::scope(|scope| {
+            let all = [1, 2, 3, 4, 5, 6].map(|node| scope.spawn(move || make(node)));
+            all.into_iter().try_fold(0.0, |most, took| {
+                anyhow::Ok(took.join().ok().context("a panic")??.max(most))
+            })
+        })?);
+    }
+    println!("{one}\n{six}");
+    // Together 4.5 times as many in the same time.
+    Ok(Ratio::new("files made, by six nodes at once / by one", &six, &one).at_most(6.0 / 4.5))
+}
+
+/// In a new folder, which goes again.
 fn script(work: &Work, scratch: &Scratch) -> String {
     format!(
-        "export DUNIX_PLACE=local S={}; d=$(mktemp -d) && cd $d && {} && {}; s=$?; cd /; rm -rf $d; exit $s",
+        "export S={}; d=$(mktemp -d) && cd $d && {} && {}; s=$?; cd /; rm -rf $d; exit $s",
         scratch.path().display(),
         work.prepare,
         timed(work.script),
     )
 }
 
+/// Whatever it starts stays on its node.
 fn on(fabric: &Fabric, node: &str, script: &str) -> Result<Times> {
-    times(&mut fabric.dunix(&["run", "--node", node, "--", "bash"]), script)
+    times(
+        &mut fabric.dunix(&["run", "--node", node, "--env", "DUNIX_PLACE=local", "--", "bash"]),
+        script,
+    )
 }
