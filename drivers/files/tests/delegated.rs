@@ -57,6 +57,32 @@ fn who_is_alone_with_a_file_asks_little() {
     });
 }
 
+/// Each has the other forget what it knows of the directory above.
+#[test]
+fn nodes_that_make_directories_side_by_side_have_them_to_themselves() {
+    in_private_namespace(
+        "nodes_that_make_directories_side_by_side_have_them_to_themselves",
+        || {
+            let (fabric, together) =
+                (Fabric::start(3, Shared::View, |_| ()), std::sync::Barrier::new(2));
+            let fill = |node| {
+                for round in 0..20 {
+                    let dir = fabric.at(node, &format!("{node}-{round}"));
+                    together.wait();
+                    fs::create_dir(&dir).expect("mkdir");
+                    (0..250).for_each(|number| drop(open(&dir.join(number.to_string()))));
+                }
+            };
+            std::thread::scope(|scope| {
+                scope.spawn(|| fill(1));
+                fill(2);
+            });
+            let calls = fabric.nodes.calls();
+            assert!(calls < 2500, "{calls} calls for 10,000 files");
+        },
+    );
+}
+
 /// POSIX.1-2024, write(): what has returned is what any later read and stat find.
 #[test]
 fn a_name_that_is_new_to_a_node_shows_all_writes() {

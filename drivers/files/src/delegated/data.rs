@@ -100,7 +100,7 @@ impl Delegated {
         Referred { request, wanted, tick: self.tick }
     }
 
-    /// Has the blocks show what the authority has done with a payload, or has read. Returns the part of its `data` that was wanted.
+    /// Takes notice of what the authority has granted, done with a payload, or read. Returns the part of its `data` that was wanted.
     pub(crate) fn answered<'a>(
         &mut self,
         (referred, payload): (&Referred, &[u8]),
@@ -118,6 +118,12 @@ impl Delegated {
                 let before = usize::try_from(wanted.0 - offset).unwrap_or(usize::MAX);
                 let data = data.get(before..).unwrap_or_default();
                 return &data[..data.len().min(wanted.1 as usize)];
+            }
+            (
+                FileRequest::Mkdir { parent, name, .. },
+                &Ok(FileReply::Delegated { attr, numbers, .. }),
+            ) => {
+                self.begin((*parent, name.clone()), attr, numbers, referred.tick);
             }
             // What was appended may have been read by now, with the new end.
             (

@@ -32,10 +32,12 @@ use dunix_wire::files::{
 };
 use file::OpenFile;
 use outlook::Outlook;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 
 /// A further directory is asked about as ever.
 const DIRECTORIES_MAX: usize = 16;
+/// A directory whose grant more recalls have overtaken is taken to be among them.
+const RECALLED_MAX: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct Delegated {
@@ -49,6 +51,9 @@ pub(crate) struct Delegated {
     losses: Losses,
     /// Orders what happens to files.
     tick: u64,
+    /// What was recalled last, with the ticks; and the tick up to which that is not known any more.
+    recalled: VecDeque<(Ino, u64)>,
+    forgotten: u64,
     errands: Errands,
 }
 
@@ -155,8 +160,11 @@ impl Delegated {
         }
     }
 
-    /// Begins with a directory that was just made.
-    pub(crate) fn begin(&mut self, place: (Ino, Name), attr: Attr, numbers: Ino) {
+    /// Begins with a directory that was asked for at a tick, unless its recall has come first.
+    fn begin(&mut self, place: (Ino, Name), attr: Attr, numbers: Ino, asked: u64) {
+        if asked < self.forgotten || self.recalled.iter().any(|(ino, _)| *ino == attr.ino) {
+            return;
+        }
         if self.directories.len() >= DIRECTORIES_MAX {
             // The oldest makes room, for the next one if it has something to tell.
             self.directories[0].end(&self.backlog);
@@ -185,7 +193,13 @@ impl Delegated {
     pub(crate) fn end(&mut self, own: &[Ino]) {
         let ended = self.directories.iter_mut().filter(|dir| own.contains(&dir.ino));
         ended.for_each(|dir| dir.end(&self.backlog));
-        own.iter().for_each(|ino| self.give_up(*ino));
+        for &ino in own {
+            self.give_up(ino);
+            self.recalled.push_back((ino, self.tick));
+        }
+        let excess = self.recalled.len().saturating_sub(RECALLED_MAX);
+        self.forgotten =
+            self.recalled.drain(..excess).fold(self.forgotten, |last, (_, tick)| last.max(tick));
     }
 
     /// Whether this node has an inode to itself.
@@ -220,6 +234,8 @@ impl Delegated {
         self.backlog.written().for_each(|ino| self.losses.note(ino, Errno::EIO));
         self.backlog.settle(self.backlog.last());
         self.directories.clear();
+        self.tick += 1;
+        self.forgotten = self.tick;
         self.files.values_mut().for_each(OpenFile::give_up);
         self.blocks = Blocks::default();
     }

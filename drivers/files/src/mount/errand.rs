@@ -154,10 +154,7 @@ impl Errand {
             if self.changes { self.mount.count_change(true) } else { self.changes_before };
         if let Ok(reply) = &mut result {
             let recalled = *recalls != self.recalls_before;
-            if let FileReply::Delegated { attr, lease, numbers } = *reply {
-                if let (false, Some(place)) = (recalled, self.naming.clone()) {
-                    self.mount.delegated().begin(place, attr, numbers);
-                }
+            if let FileReply::Delegated { attr, lease, .. } = *reply {
                 *reply = FileReply::Entry(attr, lease);
             }
             if recalled {
