@@ -70,6 +70,15 @@ pub fn remove(id: i32) -> Result<()> {
     check(unsafe { libc::shmctl(id, libc::IPC_RMID, std::ptr::null_mut()) }.into()).map(drop)
 }
 
+/// Has the next segment that anybody makes get this number, or the next one that is free.
+///
+/// # Errors
+/// The kernel does not let choose.
+pub fn number_next(id: u32) -> std::io::Result<()> {
+    let _making = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
+    std::fs::write(NEXT_ID, id.to_string())
+}
+
 fn load(id: i32) -> Result<libc::shmid_ds> {
     // SAFETY: a structure of numbers, all of which may be 0.
     let mut found: libc::shmid_ds = unsafe { std::mem::zeroed() };

@@ -14,12 +14,13 @@ use crate::node::Node;
 use dunix_guest_abi::doorbell::{PATH_BYTES, REMOTE_NOT};
 use dunix_ids::{Ino, NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
-use dunix_linux::{Errno, Result};
+use dunix_linux::{Errno, Result, segments};
 use dunix_wire::processes::{CallOutcome, IpcKind, MoveRequest, MoveWish, SharedName};
 use rustix::fs::{fstat, stat};
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
@@ -116,6 +117,17 @@ fn exists(kind: IpcKind, number: i32) -> bool {
     list.is_ok_and(|list| has_in_column(&list, 1, number))
 }
 
+/// A number for a new segment that is likely to be free wherever it moves. Kernels would all begin with 0. They keep a segment at the
+/// place that the lower 15 bits of its number name, or at the next free one; the other bits tell apart those that were there.
+fn segment_number(node: NodeId) -> u32 {
+    /// So many nodes have so many places each; 4,096 are left above them, as many as there are segments (`SHMMNI`).
+    const NODES: u32 = 112;
+    const PLACES: u32 = 256;
+    static MADE: AtomicU32 = AtomicU32::new(0);
+    let made = MADE.fetch_add(1, Ordering::Relaxed);
+    ((made / PLACES) & 0xffff) << 15 | (node.member() % NODES * PLACES + made % PLACES)
+}
+
 fn kind_of(number: u64) -> Result<IpcKind> {
     Ok(match number {
         SHMGET => IpcKind::SharedMemory,
@@ -203,6 +215,12 @@ impl Wanted {
 impl Node {
     /// The process is about to learn the number of an object.
     pub(super) fn note_use(&self, pid: Pid, wanted: &Wanted) {
+        if let Wanted::Object { kind: IpcKind::SharedMemory, key, makes } = *wanted
+            && (makes || key == PRIVATE)
+            && let Err(error) = segments::number_next(segment_number(self.id))
+        {
+            tracing::debug!(%error, "a segment may get a number that another node has, and not move there");
+        }
         if matches!(wanted, Wanted::Object { .. }) {
             self.with(|state, _| {
                 let local = state.locals.get_mut(&pid);

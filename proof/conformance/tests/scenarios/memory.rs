@@ -9,6 +9,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("named_memory_is_one_for_all_nodes", |lab| take_turns(lab, "name")),
     Scenario::new("large_named_memory_is_at_one_node", |lab| take_turns(lab, "large")),
     Scenario::new("large_memory_is_read_at_all_nodes", large_memory_is_read_at_all_nodes),
+    Scenario::new("segments_of_two_nodes_meet", segments_of_two_nodes_meet),
     Scenario::new("a_segment_is_one_for_all_nodes", |lab| take_turns(lab, "key")),
     Scenario::new("a_mapped_file_is_one_for_all_nodes", |lab| take_turns(lab, "file")),
     Scenario::new(
@@ -376,4 +377,20 @@ fn a_message_queue_is_one_for_all_nodes(lab: &Lab) -> Verdict {
             false => Err(format!("{act} at {node}: {said}, not {expected:?}")),
         }
     })
+}
+
+/// shmget(2): no two segments of one machine have the same number, so neither have the first of two nodes, which two databases make.
+fn segments_of_two_nodes_meet(_: &Lab) -> Verdict {
+    const HOLDS: &str = "
+import ctypes, os, sys
+libc = ctypes.CDLL(None)
+libc.shmat(libc.shmget(0, 4096, 0o600), None, 0)
+print(os.getpid(), flush=True)
+sys.stdin.read()";
+    let lab = Lab::start(2)?;
+    let start =
+        |node| Dialogue::start(lab.command(&["run", "--node", node, "--", "python3", "-c", HOLDS]));
+    let ((one, pid), (two, _)) = (start("n1")?, start("n2")?);
+    super::volumes::done(&lab, &["move", pid.trim(), "n2"])?;
+    one.end("").and(two.end(""))
 }
