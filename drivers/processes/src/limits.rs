@@ -49,20 +49,20 @@ impl Limits {
 }
 
 impl State {
-    /// What a user has no room for another process in, and how many there are here.
-    pub(crate) fn lacks_room(&self, user: u32) -> Option<(Subject, u32)> {
+    /// What a user has no room for another process in, and how much is used here.
+    pub(crate) fn lacks_room(&self, user: u32) -> Option<(Subject, i64)> {
         if self.room.is_boundless() {
             return None;
         }
         self.room.lacks(user, |subject| self.count(subject))
     }
 
-    fn count(&self, subject: Subject) -> u32 {
+    fn count(&self, subject: Subject) -> i64 {
         let user = match subject {
             Subject::All => None,
             Subject::User(user) => Some(user),
         };
-        u32::try_from(self.table.count_of(user)).unwrap_or(u32::MAX)
+        self.table.part_of(user)
     }
 }
 
@@ -200,9 +200,13 @@ impl Node {
         }
     }
 
-    /// At the founder: a node is gone with its processes.
-    pub(crate) async fn forget_room(&self, node: NodeId) {
-        self.limits.lender.lock().await.forget(node);
+    /// At the founder: a node is gone with its processes. Those that it has sent to others count there now.
+    pub(crate) async fn forget_room(self: &Arc<Node>, node: NodeId) {
+        let mut lender = self.limits.lender.lock().await;
+        lender.forget(node);
+        if !lender.limits().is_empty() {
+            self.tell_limited(&mut lender, self.everybody()).await;
+        }
     }
 
     fn everybody(&self) -> Vec<NodeId> {
@@ -221,7 +225,7 @@ impl Node {
         }
     }
 
-    async fn lend(self: &Arc<Node>, to: NodeId, subject: Subject, used: u32) -> LimitsAnswer {
+    async fn lend(self: &Arc<Node>, to: NodeId, subject: Subject, used: i64) -> LimitsAnswer {
         let mut lender = self.limits.lender.lock().await;
         let mut loan = lender.lend(subject, to, used, false);
         if let Loan::Ask { nodes, turn } = loan {
@@ -243,7 +247,7 @@ impl Node {
         self: &Arc<Node>,
         nodes: Vec<NodeId>,
         call: &LimitsCall,
-    ) -> Vec<(NodeId, Vec<u32>)> {
+    ) -> Vec<(NodeId, Vec<i64>)> {
         let mut asked = JoinSet::new();
         for node in nodes {
             let (this, call) = (self.clone(), call.clone());

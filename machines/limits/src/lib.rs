@@ -6,7 +6,8 @@
 //!  node, Room:       makes a process while it has room
 //! ```
 //! So most processes are made without a word to anybody. Nodes have no more room together than the limit allows, but for processes that were
-//! there before it, or have come by a move: these are never refused.
+//! there before it. A process takes room where it is made and leaves room where it ends, wherever it has moved in between; so what a node
+//! uses, and its room, may be less than nothing.
 //!
 //! Words of the founder overtake one another on their way; of two the one of the later turn counts.
 
@@ -21,7 +22,7 @@ use dunix_ids::NodeId;
 use dunix_wire::processes::limits::Subject;
 
 /// A node gets this part of what is left beside what it needs: it may need more soon, and so may others.
-const AHEAD: u32 = 4;
+const AHEAD: i64 = 4;
 /// Most limits; a further one is refused.
 pub const LIMITS_MAX: usize = 4096;
 
@@ -30,7 +31,7 @@ pub const LIMITS_MAX: usize = 4096;
 pub struct Lender {
     limits: BTreeMap<Subject, u32>,
     /// How much room each node has.
-    lent: BTreeMap<(Subject, NodeId), u32>,
+    lent: BTreeMap<(Subject, NodeId), i64>,
     turn: u64,
 }
 
@@ -39,7 +40,7 @@ pub struct Lender {
 pub enum Loan {
     /// It has room for so many processes in all.
     Lent {
-        room: u32,
+        room: i64,
         turn: u64,
     },
     /// First these nodes are to say what they use: they may have room to spare.
@@ -81,18 +82,18 @@ impl Lender {
     }
 
     /// A node has so many processes of a subject and needs room for another one. `has_asked`: the others have given back what they could.
-    pub fn lend(&mut self, subject: Subject, to: NodeId, used: u32, has_asked: bool) -> Loan {
+    pub fn lend(&mut self, subject: Subject, to: NodeId, used: i64, has_asked: bool) -> Loan {
         let turn = self.next_turn();
-        let Some(limit) = self.limits.get(&subject).copied() else {
-            return Loan::Lent { room: u32::MAX, turn };
+        let Some(limit) = self.limits.get(&subject).copied().map(i64::from) else {
+            return Loan::Lent { room: i64::MAX, turn };
         };
         let others = self.lent.range((subject, NodeId(0))..=(subject, NodeId(u32::MAX)));
-        let others = others.filter(|((_, node), room)| *node != to && **room > 0);
-        let others: Vec<(NodeId, u32)> = others.map(|((_, node), room)| (*node, *room)).collect();
-        let taken = others.iter().fold(0_u32, |sum, (_, room)| sum.saturating_add(*room));
+        let others = others.filter(|((_, node), _)| *node != to);
+        let others: Vec<(NodeId, i64)> = others.map(|((_, node), room)| (*node, *room)).collect();
+        let taken = others.iter().fold(0_i64, |sum, (_, room)| sum.saturating_add(*room));
         let mine = limit.saturating_sub(taken);
         if mine > used {
-            let room = used + 1 + (mine - used - 1) / AHEAD;
+            let room = used + 1 + mine.saturating_sub(used + 1) / AHEAD;
             self.lent.insert((subject, to), room);
             return Loan::Lent { room, turn };
         }
@@ -103,7 +104,7 @@ impl Lender {
     }
 
     /// A node has kept room for what it uses, and no more.
-    pub fn note_used(&mut self, subject: Subject, node: NodeId, used: u32) {
+    pub fn note_used(&mut self, subject: Subject, node: NodeId, used: i64) {
         self.lent.insert((subject, node), used);
     }
 
@@ -116,7 +117,7 @@ impl Lender {
 /// A node's part: room for how many processes it has.
 #[derive(Debug, Default)]
 pub struct Room {
-    lent: BTreeMap<Subject, u32>,
+    lent: BTreeMap<Subject, i64>,
     turn: u64,
 }
 
@@ -128,7 +129,7 @@ impl Room {
     }
 
     /// What there is no room for if a user makes another process, and how many there are. `used` counts.
-    pub fn lacks(&self, user: u32, used: impl Fn(Subject) -> u32) -> Option<(Subject, u32)> {
+    pub fn lacks(&self, user: u32, used: impl Fn(Subject) -> i64) -> Option<(Subject, i64)> {
         [Subject::User(user), Subject::All].into_iter().find_map(|subject| {
             let (room, used) = (self.lent.get(&subject)?, used(subject));
             (used >= *room).then_some((subject, used))
@@ -136,12 +137,12 @@ impl Room {
     }
 
     /// These subjects are limited from now on, by the word of a founder that may be another one; each has so many processes here.
-    pub fn limit(&mut self, subjects: impl Iterator<Item = (Subject, u32)>, turn: u64) {
+    pub fn limit(&mut self, subjects: impl Iterator<Item = (Subject, i64)>, turn: u64) {
         (self.lent, self.turn) = (subjects.collect(), turn);
     }
 
     /// Keeps room for the processes that there are.
-    pub fn give_back(&mut self, subject: Subject, used: u32, turn: u64) {
+    pub fn give_back(&mut self, subject: Subject, used: i64, turn: u64) {
         self.turn = self.turn.max(turn);
         if let Some(room) = self.lent.get_mut(&subject) {
             *room = used;
@@ -149,7 +150,7 @@ impl Room {
     }
 
     /// The founder has lent room for so many processes in all. If it has said something since, that word is void.
-    pub fn borrow(&mut self, subject: Subject, room: u32, turn: u64) {
+    pub fn borrow(&mut self, subject: Subject, room: i64, turn: u64) {
         if turn > self.turn {
             self.turn = turn;
             if let Some(its) = self.lent.get_mut(&subject) {

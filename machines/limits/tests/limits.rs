@@ -12,8 +12,8 @@ const SUBJECT: Subject = Subject::User(USER);
 /// A founder and its nodes, and loans that have not arrived.
 struct Fabric {
     lender: Lender,
-    nodes: Vec<(Room, u32)>,
-    loans: VecDeque<(usize, u32, u64)>,
+    nodes: Vec<(Room, i64)>,
+    loans: VecDeque<(usize, i64, u64)>,
 }
 
 fn node(index: usize) -> NodeId {
@@ -24,8 +24,9 @@ impl Fabric {
     fn new(limit: u32) -> Fabric {
         let mut lender = Lender::default();
         assert!(lender.set(SUBJECT, Some(limit)));
-        let mut nodes: Vec<(Room, u32)> = (0..3).map(|_| (Room::default(), 0)).collect();
-        for (room, _) in &mut nodes {
+        let mut nodes: Vec<(Room, i64)> = (0..3).map(|_| (Room::default(), 0)).collect();
+        for (at, (room, _)) in nodes.iter_mut().enumerate() {
+            lender.note_used(SUBJECT, node(at), 0);
             room.limit([(SUBJECT, 0)].into_iter(), lender.next_turn());
         }
         Fabric { lender, nodes, loans: VecDeque::new() }
@@ -63,7 +64,7 @@ impl Fabric {
         }
     }
 
-    fn used(&self) -> u32 {
+    fn used(&self) -> i64 {
         self.nodes.iter().map(|(_, used)| used).sum()
     }
 }
@@ -118,10 +119,11 @@ proptest! {
         for (at, what) in steps {
             match what {
                 0 => fabric.deliver(),
-                1 => fabric.nodes[at].1 = fabric.nodes[at].1.saturating_sub(1),
+                // Wherever it was made.
+                1 => fabric.nodes[at].1 -= i64::from(fabric.used() > 0),
                 _ => drop(fabric.fork(at)),
             }
-            prop_assert!(fabric.used() <= limit);
+            prop_assert!(fabric.used() <= limit.into());
         }
     }
 }

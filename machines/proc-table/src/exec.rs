@@ -64,8 +64,7 @@ impl ProcTable {
         if process.is_in_between() || process.is_joining || is_stopped {
             return Err(Errno::BUSY);
         }
-        process.leaving = Some(to);
-        process.way = Way::Exec;
+        process.begin_leaving(to, Way::Exec);
         let mut record = process.record(pid);
         record.has_execed = true;
         record.lessees = self.lessees_of(&record);
@@ -93,6 +92,7 @@ impl ProcTable {
         let threads = self.threads.forget_all_of(pid);
         let Some(mut process) = self.processes.remove(&pid) else { return };
         self.unbind_host(&process, pid);
+        *self.peers.sent.entry((to, process.leaves_as)).or_default() += 1;
         self.effects.push_back(Effect::Gone { pid });
         let mut held = core::mem::take(&mut process.held);
         if let Stops::Later(Some(request)) = process.stops {
@@ -246,6 +246,7 @@ impl ProcTable {
         }
         self.learn_lessees(&record.lessees);
         let mut process = Process::of_record(record, from);
+        *self.peers.sent.entry((from, process.credentials.uid)).or_default() -= 1;
         process.comm = fork::cut_comm(process.comm);
         let launcher = process.parent.node.filter(|_| process.parent.pid == Pid::INIT);
         if launcher.is_some_and(|node| self.peers.is_buried(node)) {

@@ -112,8 +112,7 @@ impl ProcTable {
     /// Holds what comes for a frozen process from now on; returns what the table knows of it.
     fn hold(&mut self, pid: Pid, to: NodeId, used: Rusage) -> Result<ProcessRecord, Refusal> {
         let process = self.processes.get_mut(&pid).ok_or(Refusal::NoSuchProcess)?;
-        process.leaving = Some(to);
-        process.way = Way::Move;
+        process.begin_leaving(to, Way::Move);
         let mut record = process.record(pid);
         record.threads = process.threads.iter().copied().collect();
         record.used.add(&used);

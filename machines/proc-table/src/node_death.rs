@@ -71,6 +71,7 @@ impl ProcTable {
     pub fn handle_node_down(&mut self, now: Duration, node: NodeId) {
         self.begin(now);
         self.mark_dead(node);
+        self.peers.sent.retain(|(to, _), _| *to != node);
         self.finish();
     }
 

@@ -38,6 +38,8 @@ pub(crate) struct Peers {
     pub(crate) succeeded_at: Option<Duration>,
     /// What was asked here meanwhile about numbers of which nothing is known yet.
     pub(crate) asked_early: Vec<ProcMessage>,
+    /// How many more processes of a real user have left for a node than have come from it.
+    pub(crate) sent: BTreeMap<(NodeId, u32), i64>,
 }
 
 impl Peers {

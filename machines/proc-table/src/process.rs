@@ -82,6 +82,8 @@ pub(crate) struct Process {
     pub(crate) leaving: Option<NodeId>,
     /// How, while it is leaving.
     pub(crate) way: Way,
+    /// The real user as whom its next node takes it in, while it is leaving.
+    pub(crate) leaves_as: u32,
     /// The node that it has moved here from, until that has handed over what it holds for it.
     pub(crate) awaits: Option<NodeId>,
     /// How many of the held things at the front that node has handed over.
@@ -154,6 +156,7 @@ impl Process {
             state: RunState::Starting,
             leaving: None,
             way: Way::Exec,
+            leaves_as: 0,
             awaits: None,
             handed_over: 0,
             host: None,
@@ -221,6 +224,10 @@ impl Process {
             came_from: Some(from),
             ..Process::blank(record.pid)
         }
+    }
+
+    pub(crate) fn begin_leaving(&mut self, to: NodeId, way: Way) {
+        (self.leaving, self.way, self.leaves_as) = (Some(to), way, self.credentials.uid);
     }
 
     pub(crate) fn is_zombie(&self) -> bool {

@@ -195,11 +195,19 @@ impl ProcTable {
         self.processes.keys().filter_map(|pid| self.summary(*pid)).collect()
     }
 
-    /// How many processes are on this node, zombies included: those of a real user, or all.
+    /// This node's part in the fabric's count of processes, zombies included: of a real user's, or of all. Those that were made here add to it
+    /// and those that ended here take from it, so that one on its way counts once; the parts of all nodes add up to how many there are.
     #[must_use]
-    pub fn count_of(&self, user: Option<u32>) -> usize {
+    pub fn part_of(&self, user: Option<u32>) -> i64 {
         let counts = |uid: u32| user.is_none_or(|user| user == uid);
-        self.processes.values().filter(|process| counts(process.credentials.uid)).count()
+        let here =
+            self.processes.values().map(|process| i64::from(counts(process.credentials.uid)));
+        let sent = self
+            .peers
+            .sent
+            .iter()
+            .filter(|((node, uid), _)| counts(*uid) && self.peers.is_heard(*node));
+        here.chain(sent.map(|(_, count)| *count)).sum()
     }
 
     /// One line of [`ProcTable::list`].

@@ -118,6 +118,8 @@ pub(crate) fn wind_up(world: &mut World) {
     assert_eq!(left, [], "somebody is left");
     // What was lost without a claimant goes free in time.
     world.run_until(world.now + dunix_proc_table::limits::CLAIM_WAIT * 2);
+    let counted: i64 = tables(world).map(|(_, table)| table.part_of(None)).sum();
+    assert_eq!(counted, 0, "processes count for limits though they are no more");
     for (node, table) in tables(world) {
         assert_eq!(table.list().len(), 0, "{node} has processes left");
         let used: Vec<(Pid, String)> =

@@ -12,7 +12,7 @@ pub enum Subject {
     User(u32),
 }
 
-/// Between the founder, which has the limits, and the nodes.
+/// Between the founder, which has the limits, and the nodes. A node has the processes that were made there, less those that ended there.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum LimitsCall {
     /// To the founder: what limits are there? Answered `Table`.
@@ -20,7 +20,7 @@ pub enum LimitsCall {
     /// To the founder: so many processes are enough; `None`: there is no limit any more. Answered `Table` when all nodes know.
     Set { subject: Subject, processes: Option<u32> },
     /// To the founder: the sender has so many processes of a subject, and needs room for another one. Answered `Lent`.
-    Borrow { subject: Subject, used: u32 },
+    Borrow { subject: Subject, used: i64 },
     /// From the founder: these are limited from now on. The callee keeps room for the processes that it has. Answered `Used`.
     Limited { subjects: Vec<Subject>, turn: u64 },
     /// From the founder: give back what you have no processes for. Answered `Used`.
@@ -33,9 +33,9 @@ pub enum LimitsAnswer {
     Table(Vec<(Subject, u32)>),
     /// Room for so many processes in all; `None`: there is none for another one.
     Lent {
-        room: Option<u32>,
+        room: Option<i64>,
         turn: u64,
     },
     /// How many processes the answerer has, in the order of the question.
-    Used(Vec<u32>),
+    Used(Vec<i64>),
 }

@@ -130,13 +130,13 @@ for line in sys.stdin:
     word, *count = line.split()
     before = len(children)
     if word == 'fork':
-        while True:
+        for _ in range(100):
             try:
                 child = os.fork()
             except BlockingIOError:
                 break
             if child == 0:
-                signal.pause()
+                os.execve('/bin/sleep', ['sleep', '600'], {'DUNIX_PLACE': 'spread'})
             children.append(child)
     for _ in range(int(count[0]) if count else 0):
         os.kill(children[-1], signal.SIGKILL)
@@ -144,7 +144,7 @@ for line in sys.stdin:
     print(len(children) - before, flush=True)
 ";
 
-/// `dunix limit`: processes of a user are counted on all nodes together, and room that one has no use for is another's.
+/// `dunix limit`: processes of a user are counted on all nodes together, wherever they go, and room that one has no use for is another's.
 fn users_have_so_many_processes(lab: &Lab) -> Verdict {
     let limit = |processes| {
         let set = lab.dunix(&["limit", "4244", "--processes", processes])?;
