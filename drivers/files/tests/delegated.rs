@@ -9,7 +9,7 @@ use std::{
     cell::Cell,
     fs::{self, File},
     io::{ErrorKind, Write},
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, OpenOptionsExt},
     path::Path,
     time::Instant,
 };
@@ -224,6 +224,28 @@ fn a_writer_hears_of_what_a_cut_link_has_lost() {
         match file.sync_all() {
             Ok(()) => assert_eq!(fs::read(fabric.at(2, "f")).expect("read"), b"last"),
             Err(error) => assert_eq!(error.raw_os_error(), Some(EIO)),
+        }
+    });
+}
+
+/// open(2), `O_DSYNC`: as if fdatasync(2) followed each write.
+#[test]
+fn what_is_written_synchronously_is_in_the_store() {
+    in_private_namespace("what_is_written_synchronously_is_in_the_store", || {
+        const O_DSYNC: i32 = 0o10_000;
+        let fabric = Fabric::start(2, Shared::Directory, |_| ());
+        for node in 0..2 {
+            let file = open(&fabric.at(node, "f"));
+            take(&fabric, &file);
+            let synced = File::options()
+                .write(true)
+                .custom_flags(O_DSYNC)
+                .open(fabric.at(node, "f"))
+                .expect("open");
+            for byte in 0..20 {
+                assert_eq!(synced.write_at(&[byte], 0).expect("write"), 1);
+                assert_eq!(fs::read(fabric.lower.join("f")).expect("read"), [byte]);
+            }
         }
     });
 }

@@ -12,6 +12,8 @@ use std::{
 const O_EXCL: i32 = 0o200;
 const O_TRUNC: i32 = 0o1000;
 pub(crate) const O_APPEND: i32 = 0o2000;
+pub(crate) const O_DSYNC: i32 = 0o10_000;
+pub(crate) const O_SYNC: i32 = 0o4_000_000 | O_DSYNC;
 
 /// For how long the kernel keeps what is leased: it is recalled, it does not run out.
 const LEASE: Duration = Duration::from_secs(1 << 30);

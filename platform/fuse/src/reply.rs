@@ -2,7 +2,7 @@
 
 use crate::{ELSEWHERE, Volume, acl, convert};
 use dunix_ids::Ino;
-use dunix_wire::files::{Attr, Dirent, Errno, FileReply, Kind, Lease};
+use dunix_wire::files::{Attr, Dirent, Errno, FileReply, FileRequest, Kind, Lease};
 use fuser::{
     FileHandle, Generation, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
     ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
@@ -46,6 +46,9 @@ pub(crate) enum Form {
     Open(ReplyOpen),
     Statfs(ReplyStatfs),
     Write(ReplyWrite),
+    /// A write that is answered when the volume has done this, too (`O_SYNC`, open(2)); and that, after so many bytes.
+    Unsynced(ReplyWrite, Arc<dyn Volume>, FileRequest),
+    Syncing(ReplyWrite, u32),
     Xattr(ReplyXattr, u32),
 }
 
@@ -56,7 +59,7 @@ impl Reply {
         self.asker
     }
 
-    /// Gives the answer; an answer to another question is EIO.
+    /// Gives the answer; an answer to another question is EIO. One to a write may have the volume asked for more.
     pub fn send(self, answer: Result<FileReply, Errno>, payload: &[u8]) {
         match answer {
             Ok(answer) => self.succeed(answer, payload),
@@ -106,7 +109,11 @@ impl Reply {
                 reply.opened(FileHandle(handle), convert::open_flags(cached));
             }
             (Form::Data(reply), FileReply::Bytes) => reply.data(payload),
-            (Form::Write(reply), FileReply::Written(bytes)) => reply.written(bytes),
+            (Form::Write(reply), FileReply::Written(bytes))
+            | (Form::Syncing(reply, bytes), FileReply::Done) => reply.written(bytes),
+            (Form::Unsynced(reply, volume, sync), FileReply::Written(bytes)) => {
+                volume.ask(sync, &[], Reply { form: Form::Syncing(reply, bytes), ..self });
+            }
             (Form::Lseek(reply), FileReply::Offset(offset)) => {
                 reply.offset(i64::try_from(offset).unwrap_or(i64::MAX));
             }
@@ -146,7 +153,9 @@ impl Reply {
             Form::Lseek(reply) => reply.error(errno),
             Form::Open(reply) => reply.error(errno),
             Form::Statfs(reply) => reply.error(errno),
-            Form::Write(reply) => reply.error(errno),
+            Form::Write(reply) | Form::Unsynced(reply, ..) | Form::Syncing(reply, _) => {
+                reply.error(errno)
+            }
             Form::Acl(reply, _) | Form::Xattr(reply, _) => reply.error(errno),
         }
     }

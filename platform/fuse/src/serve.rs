@@ -2,7 +2,7 @@
 
 use crate::{
     Instead, Requests, Volume, acl,
-    convert::{self, O_APPEND},
+    convert::{self, O_APPEND, O_DSYNC, O_SYNC},
     readers::Readers,
     reply::{Ends, Form, Listing, Reply},
     requests,
@@ -329,7 +329,13 @@ impl Filesystem for Server {
             from_cache,
             unprivileged: write.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID),
         };
-        self.ask(request, ask, data, Form::Write(reply));
+        if flags.0 & O_DSYNC == 0 || from_cache {
+            return self.ask(request, ask, data, Form::Write(reply));
+        }
+        // Of what is written past its pages the kernel leaves that to us.
+        let sync =
+            FileRequest::Fsync { ino: convert::ino(ino), data_only: flags.0 & O_SYNC != O_SYNC };
+        self.ask(request, ask, data, Form::Unsynced(reply, Arc::clone(&self.volume), sync));
     }
 
     /// Nothing is kept back that a close would have to send: the kernel need not ask again.

@@ -181,6 +181,10 @@ impl Errand {
         }
         // Whoever acts on the answer may cause the next recall: it must find this change ended.
         drop(self.changing);
+        if matches!(result, Ok(FileReply::Written(_))) {
+            // It lends nothing, and may be followed by a question.
+            drop(recalls);
+        }
         self.reply.send(result, payload);
     }
 }
