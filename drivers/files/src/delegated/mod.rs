@@ -178,7 +178,11 @@ impl Delegated {
 
     /// A handle is closed. Returns whether the authority is told so with the changes, which it has to know before.
     pub(crate) fn released(&mut self, handle: u64) -> bool {
-        let is_written = self.close(handle).is_some_and(|ino| self.backlog.is_written(ino));
+        let is_written = match self.close(handle) {
+            Some(ino) => self.backlog.is_written(ino),
+            // After a write that comes later than its reader's close, the authority would take this kernel to have no pages.
+            None => self.backlog.written().next().is_some(),
+        };
         let is_own = handle & OWN_HANDLE != 0;
         if is_own {
             self.directories.iter_mut().for_each(|dir| dir.delegation.released(handle));

@@ -96,7 +96,9 @@ impl Errand {
             Turn::Here(answer, payload, None) => self.finish(answer, &payload),
             Turn::Here(answer, payload, Some(call)) => {
                 files.runtime.spawn(async move {
-                    self.mount.tell(call, None).await;
+                    let mount = Arc::clone(&self.mount);
+                    let told = async move { mount.tell(call, None).await };
+                    unless_killed(&self.mount.files, self.reply.asker(), told).await;
                     self.finish(answer, &payload);
                 });
             }
@@ -105,14 +107,18 @@ impl Errand {
                     listener(self.reply.asker(), files.authority_node);
                 }
                 let after_changes = matches!(turn, Turn::AfterChanges);
-                files.runtime.spawn(self.refer(referred, payload.to_vec(), after_changes));
+                files.runtime.spawn(self.refer(
+                    referred,
+                    Bytes::copy_from_slice(payload),
+                    after_changes,
+                ));
             }
         }
     }
 
     /// Has the authority answer.
-    async fn refer(self, referred: Referred, payload: Vec<u8>, after_changes: bool) {
-        let question = (&referred.request, &payload[..]);
+    async fn refer(self, referred: Referred, payload: Bytes, after_changes: bool) {
+        let question = (&referred.request, &payload);
         let (answer, data) =
             answer_of(ask(&self.mount, self.reply.asker(), question, after_changes).await);
         let data = self.mount.delegated().answered((&referred, &payload), &answer, &data);
@@ -191,13 +197,17 @@ impl Errand {
 
 /// Asks the authority's node for a thread; if it matters, after that knows what this node did by itself.
 async fn ask(
-    mount: &Mount,
+    mount: &Arc<Mount>,
     thread: u32,
-    (request, payload): (&FileRequest, &[u8]),
+    (request, payload): (&FileRequest, &Bytes),
     after_changes: bool,
 ) -> Heard {
-    if after_changes && let Some(heard) = mount.tell_before(request, payload).await {
-        return heard;
+    if after_changes {
+        let (teller, request, payload) = (Arc::clone(mount), request.clone(), payload.clone());
+        let told = async move { teller.tell_before(&request, &payload).await };
+        if let Some(heard) = unless_killed(&mount.files, thread, told).await {
+            return heard;
+        }
     }
     let looks_up = matches!(request, FileRequest::Lookup { .. });
     let written = if looks_up { mount.delegated().written() } else { Vec::new() };
@@ -222,6 +232,22 @@ fn note_opened(mount: &Mount, reply: &FileReply, (ino, mode): (Option<Ino>, Open
     let mut delegated = mount.delegated();
     let opens = mount.held().opens.count(file.ino);
     delegated.opened(file, mode, ino.is_none(), opens);
+}
+
+/// Has a thread wait until changes are told. That goes on without one that is [killed](killed_in_vain).
+async fn unless_killed(
+    files: &Files,
+    thread: u32,
+    told: impl Future<Output = Option<Heard>> + Send + 'static,
+) -> Option<Heard> {
+    let mut told = Box::pin(told);
+    tokio::select! {
+        heard = &mut told => heard,
+        () = killed_in_vain(files, thread) => {
+            files.0.runtime.spawn(told);
+            Some(Err(Errno::EINTR))
+        }
+    }
 }
 
 /// Waits until a thread is being killed that still waits for the authority to come back: it ends when it has an answer.
