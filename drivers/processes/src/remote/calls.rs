@@ -9,36 +9,25 @@
 //! `EAGAIN` and waits on his slot, where signals and moves find him. A call whose outcome
 //! is given has its ticket set to 0, so that an `EAGAIN` of the object itself is told apart.
 
-use super::arguments::{
-    self, FCNTL, IOCTL, LSEEK, MMAP, OPENAT, OWN_OFFSET, PREADV2, PWRITEV2, READ, READV, WRITE,
-    WRITEV,
-};
-use super::execute::{BIND, INOTIFY_ADD_WATCH, failed};
-use super::flock::FLOCK;
-use super::going::Wanted;
+use super::arguments::{self, FCNTL, OPENAT};
+use super::execute::failed;
 use super::inside;
-use super::letters::Letter;
-use super::memory::NamedCall;
+use super::turn::{Turn, act_on_name};
 use super::{Mirror, Passed, RemoteFd};
 use crate::call::{Caller, DoorbellCall};
 use crate::host;
-use crate::moving::MapWish;
 use crate::node::{Node, State};
-use crate::terminal::Deaf;
 use dunix_guest_abi::doorbell::{
-    ACCEPTED_RELAYED, CONNECT_NAMED, CONNECTED_ITSELF, IPC_GET, IPC_GOT, MAP_FILE, MEMORY_LINK,
-    MEMORY_LINK_AS, MEMORY_OPEN, MEMORY_UNLINK, ON_THREAD, OPENED_REMOTE, PATH_BYTES,
-    REMOTE_FD_WORDS, REMOTE_NOT, RemoteCall, SEND_NAMED, USE_DEVICE,
+    ACCEPTED_RELAYED, CONNECT_NAMED, CONNECTED_ITSELF, MEMORY_OPEN, OPENED_REMOTE, REMOTE_FD_WORDS,
+    REMOTE_NOT, RemoteCall, SEND_NAMED,
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
-use dunix_linux::guest_memory::GuestMemory;
-use dunix_linux::messages::ADDRESS_BYTES_MAX;
-use dunix_linux::{Errno, Result, plain_calls};
+use dunix_linux::{Errno, Result};
 use dunix_wire::Topic;
 use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind};
 use dunix_wire::processes::{
-    CallArguments, CallExtra, CallOutcome, CallerJob, MemoryAct, Place, ProcessesAnswer,
-    ProcessesCall, ProcessesMessage, RemoteCallRequest, ThreadQuestion,
+    CallArguments, CallExtra, CallOutcome, CallerJob, Place, ProcessesAnswer, ProcessesCall,
+    ProcessesMessage, RemoteCallRequest,
 };
 use rustix::fs::{Mode, OFlags, open};
 use std::os::fd::AsFd;
@@ -91,32 +80,6 @@ struct Beginning {
     call: CallArguments,
     host_pid: u32,
     sent: Vec<i32>,
-}
-
-/// What a ring comes to.
-enum Turn {
-    /// With the descriptors that it sends.
-    Begin(RemoteFd, CallerJob, CallArguments, Vec<i32>),
-    Done(NodeId, CallOutcome, Vec<Passed>),
-    NotYet,
-    /// It opens the FIFO that its descriptor is a handle on, with these flags.
-    Open(i32, u64),
-    /// It connects its socket, which has the second name, to what has this address.
-    Connect(Vec<u8>, Vec<u8>),
-    /// It sends a datagram to a name.
-    Send(Box<Letter>),
-    /// It uses a name of shared memory.
-    Name(NamedCall),
-    /// It is about to use what may be another node's.
-    Go(Wanted),
-    /// It asks about what may be another node's.
-    Ask(ThreadQuestion),
-    /// It maps what another node has.
-    Map(RemoteFd, MapWish),
-    /// It has been mapped: the outcome.
-    Mapped(i64),
-    /// The host's own descriptor does it.
-    Local,
 }
 
 /// A ring whose call is under way.
@@ -175,95 +138,6 @@ impl Node {
         };
         memory.write(at, &ticket.to_ne_bytes())?;
         Err(Errno::AGAIN)
-    }
-
-    fn turn(&self, caller: Caller, memory: &GuestMemory, asked: &RemoteCall) -> Result<Turn> {
-        let Caller { pid, host_pid, .. } = caller;
-        if asked.ticket != 0 {
-            return self.with(|state, _| state.outcome(pid, asked.ticket));
-        }
-        if asked.nr == CONNECT_NAMED {
-            let address = arguments::address(memory, asked.args[0], asked.args[1])?;
-            let own_name = match asked.args[4] {
-                0 => Vec::new(),
-                at => memory.read_string(at, ADDRESS_BYTES_MAX)?,
-            };
-            return Ok(Turn::Connect(address, own_name));
-        }
-        if asked.nr == SEND_NAMED {
-            let job = self.look(|state| state.job_of(pid)).ok_or(Errno::SRCH)?.deaf(asked.marks);
-            return Ok(Turn::Send(Letter::read(memory, host_pid, asked, job)?.into()));
-        }
-        if asked.nr == OPENAT {
-            return Ok(Turn::Open(asked.fd, asked.args[0]));
-        }
-        if asked.nr == IPC_GET {
-            let wanted = match Wanted::queue(memory, asked.args)? {
-                Some(queue) => queue,
-                None => Wanted::object(asked.args)?,
-            };
-            if wanted.is_new() || self.mesh.is_none() {
-                self.note_use(pid, &wanted);
-                return Ok(Turn::Local);
-            }
-            return Ok(Turn::Go(wanted));
-        }
-        if asked.nr == USE_DEVICE {
-            let path = memory.read_string(asked.args[0], PATH_BYTES)?;
-            let node = self.node_of_device(&path, asked.args[1] != 0);
-            return Ok(node.map_or(Turn::Local, |node| Turn::Go(Wanted::Device(node))));
-        }
-        if asked.nr == IPC_GOT {
-            self.note_number(pid, asked.args)?;
-            return Ok(Turn::Local);
-        }
-        let wish = MapWish { fd: asked.fd, args: asked.args };
-        if matches!(asked.nr, MMAP | MAP_FILE)
-            && let Some(outcome) = self.take_mapped(pid, &wish)
-        {
-            return Ok(Turn::Mapped(outcome));
-        }
-        if asked.nr == MAP_FILE {
-            return match self.mesh {
-                Some(_) => Ok(Turn::Go(Wanted::File(host::take_fd(host_pid, asked.fd)?, wish))),
-                None => Ok(Turn::Local),
-            };
-        }
-        if asked.nr & ON_THREAD != 0 {
-            let id = Pid::new(asked.fd.cast_unsigned()).ok_or(Errno::SRCH)?;
-            let (number, arguments) = (asked.nr & !ON_THREAD, asked.args);
-            return Ok(match plain_calls::is_on_thread(number) {
-                true => Turn::Ask(ThreadQuestion { id, number, arguments }),
-                false => Turn::Go(Wanted::Process(id)),
-            });
-        }
-        if let Some(mut act) = act_on_name(asked) {
-            if let MemoryAct::LinkAs(name) = &mut act {
-                let path = memory.read_string(asked.args[1], PATH_BYTES)?;
-                *name = NamedCall::new(&path, MemoryAct::Link).ok_or(Errno::XDEV)?.name;
-            }
-            let path = memory.read_string(asked.args[0], PATH_BYTES)?;
-            let named = NamedCall::new(&path, act).filter(|_| self.mesh.is_some());
-            return Ok(named.map_or(Turn::Local, Turn::Name));
-        }
-        let fd = self.look(|state| state.locals.get(&pid)?.remote.get(asked.fd));
-        let fd = fd.or_else(|| self.connection_of(host_pid, asked));
-        // A move has just brought it to its object's home, or the shim's word is old.
-        let Some(fd) = fd else { return Ok(Turn::Local) };
-        if fd.is_open_here && !is_about_offset(asked) {
-            return Ok(Turn::Local);
-        }
-        if asked.nr == MMAP {
-            return Ok(Turn::Map(fd, wish));
-        }
-        let job = self.look(|state| state.job_of(pid)).ok_or(Errno::SRCH)?.deaf(asked.marks);
-        let sent = arguments::descriptors(memory, asked)?;
-        let mut arguments = arguments::read(memory, asked)?;
-        if names_file(fd.what, &arguments) {
-            let place = self.place_of(host_pid)?;
-            arguments = CallArguments::At { place, call: Box::new(arguments) };
-        }
-        Ok(Turn::Begin(fd, job, arguments, sent))
     }
 
     /// Lets the home make a call, whose caller waits in his ring for now.
@@ -713,7 +587,7 @@ impl State {
         Ok(ticket)
     }
 
-    fn outcome(&mut self, pid: Pid, ticket: u64) -> Result<Turn> {
+    pub(super) fn outcome(&mut self, pid: Pid, ticket: u64) -> Result<Turn> {
         let call = self.in_flight.get_mut(&ticket).filter(|call| call.pid == pid);
         let call = call.ok_or(Errno::INVAL)?;
         match call.outcome.take() {
@@ -742,7 +616,7 @@ impl State {
 
 impl Node {
     /// Where a process of this node looks up names.
-    fn place_of(&self, host_pid: u32) -> Result<Place> {
+    pub(super) fn place_of(&self, host_pid: u32) -> Result<Place> {
         let root = self.below_root(host::link(host_pid, "root")?);
         let cwd = inside(&root, self.below_root(host::link(host_pid, "cwd")?));
         let status = host::Status::of(host_pid, self.ids_base)?;
@@ -752,47 +626,6 @@ impl Node {
 
 fn brings_descriptors(outcome: &CallOutcome) -> bool {
     matches!(&outcome.extra, CallExtra::Message { descriptors, .. } if !descriptors.is_empty())
-}
-
-/// What a call does with a name of shared memory, if it does.
-fn act_on_name(asked: &RemoteCall) -> Option<MemoryAct> {
-    let [_, flags, mode, ..] =
-        asked.args.map(|word| u32::try_from(word & 0xffff_ffff).unwrap_or(0));
-    match asked.nr {
-        MEMORY_OPEN => Some(MemoryAct::Open { flags, mode }),
-        MEMORY_LINK => Some(MemoryAct::Link),
-        // The name is read from the guest.
-        MEMORY_LINK_AS => Some(MemoryAct::LinkAs(Vec::new())),
-        MEMORY_UNLINK => Some(MemoryAct::Unlink),
-        _ => None,
-    }
-}
-
-/// Whether a call names a file (unix(7), inotify(7)): the home must not look where its own daemon is.
-fn names_file(what: RemoteKind, call: &CallArguments) -> bool {
-    const AF_UNIX: [u8; 2] = [1, 0];
-    let address = match call {
-        CallArguments::Connect { address } | CallArguments::Send { address, .. } => address,
-        CallArguments::Plain { number: BIND, input, .. } => input,
-        CallArguments::Plain { number: INOTIFY_ADD_WATCH, .. } => return true,
-        _ => return false,
-    };
-    what == RemoteKind::Socket
-        && address.starts_with(&AF_UNIX)
-        && address.get(2).is_some_and(|first| *first != 0)
-}
-
-/// Whether a call on a file that is open here too is about what its holders share: the offset, and
-/// the flags of the description.
-fn is_about_offset(asked: &RemoteCall) -> bool {
-    /// What is left to read.
-    const FIONREAD: u64 = 0x541b;
-    match asked.nr {
-        IOCTL => asked.args[0] & 0xffff_ffff == FIONREAD,
-        READ | READV | WRITE | WRITEV | LSEEK | FCNTL | FLOCK => true,
-        PREADV2 | PWRITEV2 => asked.args[2] == OWN_OFFSET,
-        _ => false,
-    }
 }
 
 pub(super) fn outcome_of(answer: Option<&[u8]>) -> CallOutcome {

@@ -60,6 +60,7 @@ mod taking;
 mod telling;
 mod timer;
 mod transfer;
+mod turn;
 mod unix;
 mod waiting;
 mod watch;

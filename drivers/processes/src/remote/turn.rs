@@ -1,0 +1,190 @@
+//! What a ring of `OP_REMOTE` asks for: it is read from the guest here, and [carried out](super::calls) there.
+
+use super::arguments::{
+    self, FCNTL, IOCTL, LSEEK, MMAP, OPENAT, OWN_OFFSET, PREADV2, PWRITEV2, READ, READV, WRITE,
+    WRITEV,
+};
+use super::execute::{BIND, INOTIFY_ADD_WATCH};
+use super::flock::FLOCK;
+use super::going::Wanted;
+use super::letters::Letter;
+use super::memory::NamedCall;
+use super::{Passed, RemoteFd};
+use crate::call::Caller;
+use crate::host;
+use crate::moving::MapWish;
+use crate::node::Node;
+use crate::terminal::Deaf;
+use dunix_guest_abi::doorbell::{
+    CONNECT_NAMED, IPC_GET, IPC_GOT, MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_OPEN,
+    MEMORY_UNLINK, ON_THREAD, PATH_BYTES, RemoteCall, SEND_NAMED, USE_DEVICE,
+};
+use dunix_ids::{NodeId, Pid};
+use dunix_linux::guest_memory::GuestMemory;
+use dunix_linux::messages::ADDRESS_BYTES_MAX;
+use dunix_linux::{Errno, Result, plain_calls};
+use dunix_wire::processes::image::RemoteKind;
+use dunix_wire::processes::{CallArguments, CallOutcome, CallerJob, MemoryAct, ThreadQuestion};
+
+/// What a ring comes to.
+pub(super) enum Turn {
+    /// With the descriptors that it sends.
+    Begin(RemoteFd, CallerJob, CallArguments, Vec<i32>),
+    Done(NodeId, CallOutcome, Vec<Passed>),
+    NotYet,
+    /// It opens the FIFO that its descriptor is a handle on, with these flags.
+    Open(i32, u64),
+    /// It connects its socket, which has the second name, to what has this address.
+    Connect(Vec<u8>, Vec<u8>),
+    /// It sends a datagram to a name.
+    Send(Box<Letter>),
+    /// It uses a name of shared memory.
+    Name(NamedCall),
+    /// It is about to use what may be another node's.
+    Go(Wanted),
+    /// It asks about what may be another node's.
+    Ask(ThreadQuestion),
+    /// It maps what another node has.
+    Map(RemoteFd, MapWish),
+    /// It has been mapped: the outcome.
+    Mapped(i64),
+    /// The host's own descriptor does it.
+    Local,
+}
+
+impl Node {
+    pub(super) fn turn(
+        &self,
+        caller: Caller,
+        memory: &GuestMemory,
+        asked: &RemoteCall,
+    ) -> Result<Turn> {
+        let Caller { pid, host_pid, .. } = caller;
+        if asked.ticket != 0 {
+            return self.with(|state, _| state.outcome(pid, asked.ticket));
+        }
+        if asked.nr == CONNECT_NAMED {
+            let address = arguments::address(memory, asked.args[0], asked.args[1])?;
+            let own_name = match asked.args[4] {
+                0 => Vec::new(),
+                at => memory.read_string(at, ADDRESS_BYTES_MAX)?,
+            };
+            return Ok(Turn::Connect(address, own_name));
+        }
+        if asked.nr == SEND_NAMED {
+            let job = self.look(|state| state.job_of(pid)).ok_or(Errno::SRCH)?.deaf(asked.marks);
+            return Ok(Turn::Send(Letter::read(memory, host_pid, asked, job)?.into()));
+        }
+        if asked.nr == OPENAT {
+            return Ok(Turn::Open(asked.fd, asked.args[0]));
+        }
+        if asked.nr == IPC_GET {
+            let wanted = match Wanted::queue(memory, asked.args)? {
+                Some(queue) => queue,
+                None => Wanted::object(asked.args)?,
+            };
+            if wanted.is_new() || self.mesh.is_none() {
+                self.note_use(pid, &wanted);
+                return Ok(Turn::Local);
+            }
+            return Ok(Turn::Go(wanted));
+        }
+        if asked.nr == USE_DEVICE {
+            let path = memory.read_string(asked.args[0], PATH_BYTES)?;
+            let node = self.node_of_device(&path, asked.args[1] != 0);
+            return Ok(node.map_or(Turn::Local, |node| Turn::Go(Wanted::Device(node))));
+        }
+        if asked.nr == IPC_GOT {
+            self.note_number(pid, asked.args)?;
+            return Ok(Turn::Local);
+        }
+        let wish = MapWish { fd: asked.fd, args: asked.args };
+        if matches!(asked.nr, MMAP | MAP_FILE)
+            && let Some(outcome) = self.take_mapped(pid, &wish)
+        {
+            return Ok(Turn::Mapped(outcome));
+        }
+        if asked.nr == MAP_FILE {
+            return match self.mesh {
+                Some(_) => Ok(Turn::Go(Wanted::File(host::take_fd(host_pid, asked.fd)?, wish))),
+                None => Ok(Turn::Local),
+            };
+        }
+        if asked.nr & ON_THREAD != 0 {
+            let id = Pid::new(asked.fd.cast_unsigned()).ok_or(Errno::SRCH)?;
+            let (number, arguments) = (asked.nr & !ON_THREAD, asked.args);
+            return Ok(match plain_calls::is_on_thread(number) {
+                true => Turn::Ask(ThreadQuestion { id, number, arguments }),
+                false => Turn::Go(Wanted::Process(id)),
+            });
+        }
+        if let Some(mut act) = act_on_name(asked) {
+            if let MemoryAct::LinkAs(name) = &mut act {
+                let path = memory.read_string(asked.args[1], PATH_BYTES)?;
+                *name = NamedCall::new(&path, MemoryAct::Link).ok_or(Errno::XDEV)?.name;
+            }
+            let path = memory.read_string(asked.args[0], PATH_BYTES)?;
+            let named = NamedCall::new(&path, act).filter(|_| self.mesh.is_some());
+            return Ok(named.map_or(Turn::Local, Turn::Name));
+        }
+        let fd = self.look(|state| state.locals.get(&pid)?.remote.get(asked.fd));
+        let fd = fd.or_else(|| self.connection_of(host_pid, asked));
+        // A move has just brought it to its object's home, or the shim's word is old.
+        let Some(fd) = fd else { return Ok(Turn::Local) };
+        if fd.is_open_here && !is_about_offset(asked) {
+            return Ok(Turn::Local);
+        }
+        if asked.nr == MMAP {
+            return Ok(Turn::Map(fd, wish));
+        }
+        let job = self.look(|state| state.job_of(pid)).ok_or(Errno::SRCH)?.deaf(asked.marks);
+        let sent = arguments::descriptors(memory, asked)?;
+        let mut arguments = arguments::read(memory, asked)?;
+        if names_file(fd.what, &arguments) {
+            let place = self.place_of(host_pid)?;
+            arguments = CallArguments::At { place, call: Box::new(arguments) };
+        }
+        Ok(Turn::Begin(fd, job, arguments, sent))
+    }
+}
+
+/// What a call does with a name of shared memory, if it does.
+pub(super) fn act_on_name(asked: &RemoteCall) -> Option<MemoryAct> {
+    let [_, flags, mode, ..] =
+        asked.args.map(|word| u32::try_from(word & 0xffff_ffff).unwrap_or(0));
+    match asked.nr {
+        MEMORY_OPEN => Some(MemoryAct::Open { flags, mode }),
+        MEMORY_LINK => Some(MemoryAct::Link),
+        // The name is read from the guest.
+        MEMORY_LINK_AS => Some(MemoryAct::LinkAs(Vec::new())),
+        MEMORY_UNLINK => Some(MemoryAct::Unlink),
+        _ => None,
+    }
+}
+
+/// Whether a call names a file (unix(7), inotify(7)): the home must not look where its own daemon is.
+fn names_file(what: RemoteKind, call: &CallArguments) -> bool {
+    const AF_UNIX: [u8; 2] = [1, 0];
+    let address = match call {
+        CallArguments::Connect { address } | CallArguments::Send { address, .. } => address,
+        CallArguments::Plain { number: BIND, input, .. } => input,
+        CallArguments::Plain { number: INOTIFY_ADD_WATCH, .. } => return true,
+        _ => return false,
+    };
+    what == RemoteKind::Socket
+        && address.starts_with(&AF_UNIX)
+        && address.get(2).is_some_and(|first| *first != 0)
+}
+
+/// Whether a call on a file that is open here too is about what its holders share: the offset, and
+/// the flags of the description.
+fn is_about_offset(asked: &RemoteCall) -> bool {
+    /// What is left to read.
+    const FIONREAD: u64 = 0x541b;
+    match asked.nr {
+        IOCTL => asked.args[0] & 0xffff_ffff == FIONREAD,
+        READ | READV | WRITE | WRITEV | LSEEK | FCNTL | FLOCK => true,
+        PREADV2 | PWRITEV2 => asked.args[2] == OWN_OFFSET,
+        _ => false,
+    }
+}
