@@ -16,6 +16,8 @@ pub struct NodeInfo {
     pub tree_authority: bool,
     /// Address on the fabric's link.
     pub address: String,
+    /// What it exchanges with the answering node is not encrypted: both trust their network.
+    pub plain_text: bool,
     /// CPUs that it may use, in thousandths.
     pub cpus_milli: u32,
     /// Runnable processes, averaged, in thousandths; `None` if unknown.

@@ -48,7 +48,10 @@ pub struct NodeConfig {
     /// Its programs reach other machines.
     #[serde(default)]
     pub outside: bool,
-    /// Where such a node asks for the others: `ADDRESS` or `ADDRESS:PORT` each.
+    /// Networks (`ADDRESS/BITS` each) in which peers are spoken to without encryption, if they trust this node's as well.
+    #[serde(default)]
+    pub trusted: Vec<String>,
+    /// Where a node with a [`NodeConfig::port`] asks for the others: `ADDRESS` or `ADDRESS:PORT` each.
     #[serde(default)]
     pub peers: Vec<String>,
     /// The fabric's certificate authority, this node's certificate and its key, each PEM.

@@ -16,7 +16,7 @@ use dunix_ids::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The version of the protocol between nodes; nodes with different versions refuse each other.
-pub const PROTOCOL_VERSION: u16 = 9;
+pub const PROTOCOL_VERSION: u16 = 10;
 /// Bytes of an encoded [`Header`].
 pub const HEADER_BYTES: usize = 16;
 /// Greatest bytes of stream data in one frame.
@@ -71,6 +71,8 @@ pub enum Kind {
     Join = 16,
     /// What the founder says of itself, or the answer to it; the id is a [`FounderWord`]; no body.
     Founder = 17,
+    /// The end of the connection is meant; what `close_notify` says where there is TLS. No body.
+    Goodbye = 18,
 }
 
 /// What the founder has all others know on each [`Lane`], so that they know what came before it.
@@ -117,7 +119,8 @@ impl Kind {
             | Kind::StreamAbort
             | Kind::StreamStop
             | Kind::Alarm
-            | Kind::Founder => 0,
+            | Kind::Founder
+            | Kind::Goodbye => 0,
         }
     }
 
@@ -148,6 +151,7 @@ impl Kind {
             15 => Kind::Alarm,
             16 => Kind::Join,
             17 => Kind::Founder,
+            18 => Kind::Goodbye,
             _ => return None,
         })
     }
@@ -265,6 +269,8 @@ pub struct Hello {
     /// The link that the connection is a lane of: the dialler's choice, repeated by the other.
     pub link: u64,
     pub lane: Lane,
+    /// The speaker needs no encryption on the way to the other. If both say so, frames follow in plain text.
+    pub trusts: bool,
 }
 
 impl Hello {
@@ -289,7 +295,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn any_kind() -> impl Strategy<Value = Kind> {
-        (1u8..=16).prop_map(|byte| Kind::of_byte(byte).expect("every number below 17 is a kind"))
+        proptest::sample::select((1..=u8::MAX).map_while(Kind::of_byte).collect::<Vec<_>>())
     }
 
     proptest! {

@@ -1,9 +1,12 @@
 //! From a socket to an authenticated lane: TCP, TLS, greeting. A newcomer's question takes the greeting's place.
 //!
+//! Each greeting says whether its speaker trusts the network to the other. If both do, TLS ends there: the dialler
+//! says [`PLAIN_TEXT_BEGINS`], and the other nothing before that, so that no byte of a frame is taken for one of TLS.
+//!
 //! Refuses: certificates of other authorities, other fabrics and versions, earlier lives of the fabric, a node
 //! that claims this node's number, and whoever takes longer than [`HANDSHAKE_TIME_MAX`].
 
-use crate::{MeshConfig, MeshError, Peer, Sockets, lane::Secured, tls};
+use crate::{MeshConfig, MeshError, Peer, Sockets, connection::Connection, tls};
 use dunix_ids::NodeId;
 use dunix_membership::Endpoint;
 use dunix_wire::{
@@ -26,6 +29,9 @@ use tokio_rustls::{TlsConnector, server::TlsStream};
 /// Time for connecting, TLS and greeting together.
 pub(crate) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// The first byte outside of TLS.
+const PLAIN_TEXT_BEGINS: u8 = b'P';
+
 /// Why there is no lane.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectError {
@@ -45,7 +51,7 @@ pub(crate) struct LaneMade {
     pub(crate) peer: Peer,
     pub(crate) link: u64,
     pub(crate) lane: Lane,
-    pub(crate) secured: Secured,
+    pub(crate) connection: Connection,
 }
 
 /// A newcomer's question, whose member is proven.
@@ -165,7 +171,8 @@ impl Greeter {
         let tcp = self.way.connect(endpoint).await?;
         let connector = TlsConnector::from(self.way.tls.client.clone());
         let mut stream = connector.connect(tls::server_name(node)?, tcp).await?;
-        self.greet(&mut stream, node, link, lane).await?;
+        let trusts = self.trusts(endpoint.address);
+        self.greet(&mut stream, node, (link, lane), trusts).await?;
         let (header, body) = hear(&mut stream).await?;
         let hello = self.check_greeting(header, &body, node.member())?;
         if hello.node != node {
@@ -174,9 +181,15 @@ impl Greeter {
         if (hello.link, hello.lane) != (link, lane) {
             return Err(refused("it greeted for another link"));
         }
-        let peer = peer(endpoint.address, &hello);
-        let (tcp, tls) = stream.into_inner();
-        Ok(LaneMade { peer, link, lane, secured: Secured { tcp, tls: tls.into() } })
+        let peer = peer(endpoint.address, &hello, trusts);
+        let (mut tcp, tls) = stream.into_inner();
+        let connection = if peer.is_plain {
+            tcp.write_u8(PLAIN_TEXT_BEGINS).await?;
+            Connection::plain(tcp)
+        } else {
+            Connection::encrypted(tcp, tls.into())
+        };
+        Ok(LaneMade { peer, link, lane, connection })
     }
 
     /// Answers a dialler.
@@ -214,19 +227,31 @@ impl Greeter {
             let (node, own) = (hello.node, self.config.node);
             return Err(refused(format!("{node:?} dialled {own:?}, it should wait")));
         }
-        self.greet(&mut stream, hello.node, hello.link, hello.lane).await?;
-        let peer = peer(address, &hello);
-        let (tcp, tls) = stream.into_inner();
-        let secured = Secured { tcp, tls: tls.into() };
-        Ok(Caller::Peer(Box::new(LaneMade { peer, link: hello.link, lane: hello.lane, secured })))
+        let (link, lane, trusts) = (hello.link, hello.lane, self.trusts(address));
+        self.greet(&mut stream, hello.node, (link, lane), trusts).await?;
+        let peer = peer(address, &hello, trusts);
+        let (mut tcp, tls) = stream.into_inner();
+        let connection = if !peer.is_plain {
+            Connection::encrypted(tcp, tls.into())
+        } else if tcp.read_u8().await? == PLAIN_TEXT_BEGINS {
+            Connection::plain(tcp)
+        } else {
+            return Err(refused("it does not go on in plain text, as it said"));
+        };
+        Ok(Caller::Peer(Box::new(LaneMade { peer, link, lane, connection })))
+    }
+
+    /// Whether this node needs no encryption on the way to an address.
+    fn trusts(&self, address: Ipv6Addr) -> bool {
+        self.config.trusted.iter().any(|network| network.contains(&address.to_canonical()))
     }
 
     async fn greet<S: AsyncWrite + Unpin>(
         &self,
         stream: &mut S,
         to: NodeId,
-        link: u64,
-        lane: Lane,
+        (link, lane): (u64, Lane),
+        trusts: bool,
     ) -> io::Result<()> {
         let hello = Hello {
             version: PROTOCOL_VERSION,
@@ -238,6 +263,7 @@ impl Greeter {
             instance: self.instance,
             link,
             lane,
+            trusts,
         };
         say(stream, Kind::Hello, to.0.into(), &hello.encode()).await
     }
@@ -313,7 +339,7 @@ fn nameless() -> ConnectError {
     refused("its certificate names no node")
 }
 
-fn peer(address: Ipv6Addr, hello: &Hello) -> Peer {
+fn peer(address: Ipv6Addr, hello: &Hello, trusts: bool) -> Peer {
     let (node, name, port) = (hello.node, hello.name.clone(), hello.port);
-    Peer { node, name, address, port, instance: hello.instance }
+    Peer { node, name, address, port, instance: hello.instance, is_plain: trusts && hello.trusts }
 }

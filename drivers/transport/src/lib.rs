@@ -7,6 +7,7 @@
 //! join       a node that starts is admitted, and linked with everyone before it takes part
 //! connect    TCP + TLS + greeting          ->  link: three lanes to one peer
 //! lane       frames on one connection      <-> link: calls, streams, messages of one peer
+//! connection the bytes of a lane: by TLS, or as they are where both nodes trust the network
 //! stream     credit, half-close            <-  streams machine
 //! inbox      what came, until its handler takes it; events: peers come and go
 //! ```
@@ -15,9 +16,11 @@
 //! it after `Down`; a call is answered, refused or fails, within its deadline; every queue is bounded.
 
 mod connect;
+mod connection;
 mod discovery;
 mod events;
 mod founder;
+mod framing;
 mod inbox;
 pub mod invitation;
 mod join;
@@ -44,6 +47,7 @@ pub use stream::{MeshStream, StreamEnd, StreamError, StreamReceiver, StreamSende
 
 use bytes::Bytes;
 use dunix_ids::NodeId;
+use ipnet::IpNet;
 use std::{
     fmt::Debug,
     io,
@@ -66,6 +70,8 @@ pub struct MeshConfig {
     pub rested: Option<Rested>,
     pub name: String,
     pub network: Network,
+    /// Peers with an address in one of these are spoken to in plain text once they are proven, if they trust this node's address, too.
+    pub trusted: Vec<IpNet>,
     /// PEM: the fabric's CA, this node's certificate chain, its key.
     pub ca_pem: String,
     pub cert_pem: String,
@@ -105,6 +111,8 @@ pub struct Peer {
     pub port: u16,
     /// Different after each start of the peer's daemon.
     pub instance: u64,
+    /// What is exchanged with it is not encrypted; see [`MeshConfig::trusted`].
+    pub is_plain: bool,
 }
 
 /// What happened to a peer.

@@ -295,7 +295,7 @@ impl Members {
     fn up(&mut self, node: NodeId, id: u64) {
         let Some(Made { dialled, lanes }) = self.ready.remove(&(node, id)) else { return };
         let Some(peer) = lanes.first().map(|lane| lane.peer.clone()) else { return };
-        tracing::info!(peer = %node, name = peer.name, address = %peer.address, "peer is up");
+        tracing::info!(peer = %node, name = peer.name, address = %peer.address, peer.is_plain, "peer is up");
         let counters = self.core.counters_of(node);
         let link = Link::new(id, peer.clone(), dialled, counters);
         let events = self.core.events.lock().expect("no panic under this lock");
@@ -317,7 +317,7 @@ impl Members {
         let sink = LinkSink { link: link.clone(), lane, core: self.core.clone() };
         let sender = self.sender.clone();
         tokio::spawn(async move {
-            let error = lane::run(made.secured, outbox, sink).await;
+            let error = lane::run(made.connection, outbox, sink).await;
             let _ = sender.send(News::Ended { node, link: id, lane, error }).await;
         });
     }

@@ -187,6 +187,7 @@ impl ByHand {
             instance: 1,
             link: 1,
             lane,
+            trusts: false,
         };
         self.frame(Kind::Hello, &hello.encode()).await;
         let mut head = [0; HEADER_BYTES];

@@ -45,6 +45,9 @@ impl fmt::Debug for Member {
     }
 }
 
+/// The network of all nodes that are on one link, for [`LabConfig::trusted`]: link-local addresses (RFC 4291, 2.5.6).
+pub const LINK_NETWORK: &str = "fe80::/10";
+
 /// What a lab is asked to be.
 #[derive(Clone, Debug)]
 pub struct LabConfig {
@@ -62,6 +65,8 @@ pub struct LabConfig {
     pub root: Root,
     /// Programs reach other machines, as those of this machine do.
     pub outside: bool,
+    /// See [`NodeConfig::trusted`].
+    pub trusted: Vec<String>,
     /// Devices of this machine that programs may use.
     pub devices: Vec<Grant>,
     /// The arguments with which process 1 of a node is started; the program is the caller's own.
@@ -84,6 +89,7 @@ impl LabConfig {
             spread: false,
             root: Root::Cow,
             outside: false,
+            trusted: Vec::new(),
             devices: Vec::new(),
             node_arguments: vec!["node".into(), "--keeper".into()],
             ready_within: Duration::from_secs(60),

@@ -43,7 +43,7 @@ mod switch;
 pub mod traces;
 mod watch;
 
-pub use config::{LabConfig, Member, NODES_MAX, NodeConfig, Root};
+pub use config::{LINK_NETWORK, LabConfig, Member, NODES_MAX, NodeConfig, Root};
 pub use devices::Grant;
 pub use error::LabError;
 pub use kept::{files_directory, kept_fabrics};

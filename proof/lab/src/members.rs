@@ -15,14 +15,15 @@ pub(crate) fn node_configs(config: &LabConfig) -> Result<Vec<NodeConfig>, LabErr
     if let Some(Member { node, .. }) = &config.member {
         let interface = NODE_INTERFACE.to_owned();
         let (cpus, memory) = (config.cpus_per_node.unwrap_or(all_cpus()), config.memory_per_node);
-        let outside = config.outside;
-        let node = NodeConfig { interface, cpus, memory, outside, admits: true, ..node.clone() };
-        return Ok(vec![node]);
+        let (outside, trusted) = (config.outside, config.trusted.clone());
+        let node = NodeConfig { admits: true, ..node.clone() };
+        return Ok(vec![NodeConfig { interface, cpus, memory, outside, trusted, ..node }]);
     }
     let mut nodes = make_members(&config.name, config.nodes)?;
     for node in &mut nodes {
         NODE_INTERFACE.clone_into(&mut node.interface);
         node.root = config.root;
+        node.trusted.clone_from(&config.trusted);
         (node.spread, node.outside) = (config.spread, config.outside);
         node.cpus = config.cpus_per_node.unwrap_or(all_cpus());
         node.memory = config.memory_per_node;
@@ -107,6 +108,7 @@ impl FabricKeys {
             admits: true,
             interface: String::new(),
             outside: false,
+            trusted: Vec::new(),
             port: None,
             peers: self.peers.clone(),
             ca_pem: self.ca_pem.clone(),

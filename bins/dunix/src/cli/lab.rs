@@ -42,6 +42,9 @@ pub struct LabArgs {
     /// Let programs reach other machines, as those of this machine do (needs slirp4netns)
     #[arg(long)]
     pub outside: bool,
+    /// Let nodes speak without encryption once they have proved who they are; see dunix-node(1)
+    #[arg(long)]
+    pub trust_link: bool,
     /// Let programs use a device of this machine, on all nodes or on one, such as n2:/dev/kvm; see dunix-node(1)
     #[arg(long, value_name = "[NODE:]PATH", value_parser = grant)]
     pub device: Vec<Grant>,

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use dunix_transport::invitation::Token;
+use ipnet::IpNet;
 use std::{net::IpAddr, path::PathBuf};
 
 /// Make the keys of a fabric that spans machines: one file for each of its nodes
@@ -54,6 +55,7 @@ Examples:
   dunix node n1.json                          machines anywhere: the first one listens on port 4747
   dunix node n2.json --peer 192.0.2.1         and the others ask it
   dunix node n2.json --cpus 2 --memory 8G     a part of this machine: the rest stays yours
+  dunix node n2.json --interface ib0 --trust-link    a link that nobody else has: no encryption
   dunix node n3.json --port 5000 --peer [2001:db8::1]:4747 --peer office.example.org")]
 pub struct NodeArgs {
     /// The node's file, written by `dunix init`
@@ -81,6 +83,15 @@ pub struct NodePlaceArgs {
     /// A machine with a node of the fabric, besides those in the file; port 4747 unless given
     #[arg(long, value_name = "ADDRESS[:PORT]")]
     pub peer: Vec<String>,
+    /// Speak without encryption to nodes on the link that say so, too
+    ///
+    /// Nodes still prove who they are by TLS. After that whoever can read the link reads all that they exchange, programs' memory and
+    /// files included, and whoever can write to it can act as a node. For a link that nobody else has, or one that is encrypted by other means.
+    #[arg(long, requires = "interface")]
+    pub trust_link: bool,
+    /// The same for nodes whose addresses are in this network, such as 10.1.0.0/16, if they trust this machine's
+    #[arg(long, value_name = "ADDRESS/BITS", conflicts_with = "interface")]
+    pub trust_network: Vec<IpNet>,
     /// CPUs that the fabric may use of this machine, such as 1.5 [default: all]
     #[arg(long, value_name = "F")]
     pub cpus: Option<f64>,

@@ -6,7 +6,7 @@ use crate::{
     cli::{NodeArgs, NodePlaceArgs},
     keeper, node,
 };
-use dunix_lab::{Grant, LabConfig, LabError, Member, NodeConfig, files_directory};
+use dunix_lab::{Grant, LINK_NETWORK, LabConfig, LabError, Member, NodeConfig, files_directory};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::process::ExitCode;
@@ -58,6 +58,8 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
     let mut config = LabConfig::of_member(Member { node, interface: args.interface.clone() });
     (config.cpus_per_node, config.memory_per_node) = (args.cpus, args.memory);
     config.outside = args.outside;
+    config.trusted = args.trust_network.iter().map(ToString::to_string).collect();
+    config.trusted.extend(args.trust_link.then(|| LINK_NETWORK.to_owned()));
     config.devices =
         args.device.iter().map(|path| Grant { node: None, path: path.clone() }).collect();
     let mut early_crashes = 0;

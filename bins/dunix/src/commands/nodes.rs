@@ -53,7 +53,7 @@ fn lay_out(nodes: &[NodeInfo]) -> Table {
             round_trip(node),
             table::bytes(traffic.stream_bytes_sent + traffic.message_bytes_sent),
             table::bytes(traffic.stream_bytes_received + traffic.message_bytes_received),
-            node.address.clone(),
+            format!("{}{}", node.address, if node.plain_text { " (not encrypted)" } else { "" }),
         ]);
     }
     table

@@ -121,6 +121,7 @@ impl Local for ThisNode {
             answering: false,
             tree_authority: self.config.node == self.config.authority,
             address: String::new(),
+            plain_text: false,
             cpus_milli: thousandths(self.config.cpus),
             load_milli: Some(self.load.own().runnable_centi.saturating_mul(10)),
             processes: u32::try_from(self.processes.list().len()).unwrap_or(u32::MAX),

@@ -68,28 +68,22 @@ impl Overview {
 
     /// Lists the nodes that answer, and the founder though it rests.
     pub(super) async fn nodes(&self) -> Vec<NodeInfo> {
-        let mut nodes = Vec::new();
-        for node in self.everyone() {
+        let (mut nodes, everyone, peers) = (Vec::new(), self.everyone(), self.mesh.peers());
+        for node in everyone {
             let asked = std::time::Instant::now();
             let Ok(PeerReply::Node(mut info)) = self.ask(node, &PeerCall::Node).await else {
                 continue;
             };
             info.answering = node == self.me;
-            if node != self.me {
+            if let Some(peer) = peers.iter().find(|peer| peer.node == node) {
                 info.rtt_us = u32::try_from(asked.elapsed().as_micros()).ok();
-                info.address = self.address(node);
+                info.address = IpAddr::from(peer.address).to_canonical().to_string();
+                info.plain_text = peer.is_plain;
             }
             nodes.push(*info);
         }
         nodes.extend(self.mesh.founder_rests().then(|| resting(self.mesh.founder())));
         nodes
-    }
-
-    fn address(&self, node: NodeId) -> String {
-        let peers = self.mesh.peers();
-        let peer = peers.iter().find(|peer| peer.node == node);
-        let address = peer.map(|peer| IpAddr::from(peer.address).to_canonical().to_string());
-        address.unwrap_or_default()
     }
 
     /// Finds a node by its name or its member's number, without asking it; of two lives the later one.
@@ -230,6 +224,7 @@ fn resting(id: NodeId) -> NodeInfo {
         answering: false,
         tree_authority: true,
         address: String::new(),
+        plain_text: false,
         cpus_milli: 0,
         load_milli: None,
         processes: 0,

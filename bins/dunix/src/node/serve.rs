@@ -265,6 +265,7 @@ async fn join_mesh(
                 .collect::<Result<_, _>>()?,
         },
     };
+    let trusted = config.trusted.iter().map(|network| network.parse()).collect::<Result<_, _>>()?;
     let mesh = Mesh::start(MeshConfig {
         fabric: config.fabric.clone(),
         node: config.node,
@@ -273,6 +274,7 @@ async fn join_mesh(
         rested,
         name: config.name.clone(),
         network,
+        trusted,
         ca_pem: config.ca_pem.clone(),
         cert_pem: config.cert_pem.clone(),
         key_pem: config.key_pem.clone(),

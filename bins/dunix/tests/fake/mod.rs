@@ -140,6 +140,7 @@ impl AdminBackend for Fake {
             answering: id == 1,
             tree_authority: id == 1,
             address: "fe80::1".to_owned(),
+            plain_text: false,
             cpus_milli: 2000,
             load_milli: Some(250),
             processes: 1,

@@ -8,11 +8,14 @@
 
 use dunix_ids::NodeId;
 use dunix_transport::{Handler, Mesh, MeshConfig, MeshStream, Network, PeerEvent, Responder, keys};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use rustix::{
+    net,
+    thread::{LinkNameSpaceType, move_into_link_name_space},
+};
 use std::{
     fs::File,
     io::{BufRead, BufReader},
-    os::fd::AsFd,
+    os::fd::{AsFd, OwnedFd},
     process::{Child, Command, Stdio},
     sync::{Arc, Mutex},
     time::Duration,
@@ -108,8 +111,35 @@ impl Segment {
         self.switch.sh(&format!("ip link set v{index} nomaster"));
     }
 
+    /// Reads the packets that come to the first place (packet(7)).
+    pub(crate) fn tap(&self) -> Tap {
+        let file = self.places[0].file();
+        let open = move || {
+            move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?;
+            net::socket(net::AddressFamily::PACKET, net::SocketType::RAW, Some(net::eth::ALL))
+        };
+        Tap(std::thread::spawn(open).join().expect("no panic").expect("root may listen"))
+    }
+
     pub(crate) fn mend(&self, index: usize) {
         self.switch.sh(&format!("ip link set v{index} master br0"));
+    }
+}
+
+/// Somebody who reads what goes by a place's interface.
+pub(crate) struct Tap(OwnedFd);
+
+impl Tap {
+    /// Whether these bytes were in a packet since it began, or was last asked.
+    pub(crate) fn has_seen(&self, bytes: &[u8]) -> bool {
+        let mut packet = vec![0; 1 << 16];
+        let (mut packets, mut has_seen) = (0, false);
+        while let Ok((count, _)) = net::recv(&self.0, &mut packet[..], net::RecvFlags::DONTWAIT) {
+            packets += 1;
+            has_seen |= packet[..count].windows(bytes.len()).any(|window| window == bytes);
+        }
+        assert!(packets > 0, "the tap hears nothing");
+        has_seen
     }
 }
 
@@ -228,6 +258,7 @@ pub(crate) fn config(ca: &keys::Ca, node: u32) -> MeshConfig {
         rested: None,
         name: format!("name{node}"),
         network: Network::Link("fab0".to_owned()),
+        trusted: Vec::new(),
         ca_pem: ca.cert_pem.clone(),
         cert_pem: keys.cert_pem,
         key_pem: keys.key_pem,

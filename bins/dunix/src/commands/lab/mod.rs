@@ -10,7 +10,7 @@ use crate::{
     admin::{client, discovery::Fabric},
     cli::{LabArgs, LabRoot},
 };
-use dunix_lab::{Lab, LabConfig, LabEnd, LabError, NodeHandle, Root};
+use dunix_lab::{LINK_NETWORK, Lab, LabConfig, LabEnd, LabError, NodeHandle, Root};
 use dunix_linux::signal::{take_signal, termination_signals};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
@@ -187,6 +187,7 @@ fn config(args: &LabArgs, name: &str) -> LabConfig {
     let mut config = LabConfig::new(name, args.nodes);
     (config.cpus_per_node, config.memory_per_node) = (args.cpus_per_node, args.memory_per_node);
     (config.spread, config.outside) = (args.spread, args.outside);
+    config.trusted.extend(args.trust_link.then(|| LINK_NETWORK.to_owned()));
     config.devices.clone_from(&args.device);
     config.root = match args.root {
         LabRoot::Cow => Root::Cow,

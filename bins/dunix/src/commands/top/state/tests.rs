@@ -11,6 +11,7 @@ fn node(number: u32) -> NodeInfo {
         answering: number == 1,
         tree_authority: number == 1,
         address: String::new(),
+        plain_text: false,
         cpus_milli: 2000,
         load_milli: Some(1000),
         processes: 2,
