@@ -73,6 +73,8 @@ pub enum Kind {
     Founder = 17,
     /// The end of the connection is meant; what `close_notify` says where there is TLS. No body.
     Goodbye = 18,
+    /// The next frame is sent for the system call that the id names, for logs; no body.
+    Cause = 19,
 }
 
 /// What the founder has all others know on each [`Lane`], so that they know what came before it.
@@ -120,7 +122,8 @@ impl Kind {
             | Kind::StreamStop
             | Kind::Alarm
             | Kind::Founder
-            | Kind::Goodbye => 0,
+            | Kind::Goodbye
+            | Kind::Cause => 0,
         }
     }
 
@@ -152,6 +155,7 @@ impl Kind {
             16 => Kind::Join,
             17 => Kind::Founder,
             18 => Kind::Goodbye,
+            19 => Kind::Cause,
             _ => return None,
         })
     }
@@ -174,7 +178,7 @@ pub struct Header {
     pub topic: Option<Topic>,
     /// Bytes of the body.
     pub length: u32,
-    /// Names the call or stream; in a greeting the node that is greeted; the sender's own choice in a ping; a [`FounderWord`]; else 0.
+    /// Names the call or stream; in a greeting the node that is greeted; the sender's own choice in a ping; a [`FounderWord`]; a cause; else 0.
     pub id: u64,
 }
 

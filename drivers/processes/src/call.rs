@@ -3,13 +3,16 @@
 //! Invariant: every call is answered exactly once. One that is dropped unanswered answers `EIO`,
 //! so that no guest waits for a daemon that forgot it.
 
-use dunix_ids::Pid;
+use crate::counts;
+use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::seccomp::{Listener, Notification};
 use dunix_linux::{Errno, Result};
+use dunix_transport::cause;
 use dunix_wire::processes;
 use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
+use tracing::{Span, span::EnteredSpan};
 
 /// Who rings, once the table knows him.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,15 +32,25 @@ pub struct DoorbellCall {
     notification: Notification,
     caller: Option<Caller>,
     is_answered: bool,
+    /// Has all that is done for it, at any node.
+    span: Span,
 }
 
 impl DoorbellCall {
     pub(crate) fn new(listener: Arc<Listener>, notification: Notification) -> DoorbellCall {
-        DoorbellCall { listener, notification, caller: None, is_answered: false }
+        DoorbellCall { listener, notification, caller: None, is_answered: false, span: Span::none() }
     }
 
     pub(crate) fn set_caller(&mut self, caller: Caller) {
         self.caller = Some(caller);
+    }
+
+    /// Begins the call's span at this node, and enters it.
+    pub(crate) fn enter(&mut self, node: NodeId) -> EnteredSpan {
+        let thread = self.caller.map_or(0, |caller| caller.tid.get());
+        let (name, [_, arguments @ ..]) = (counts::name_of(self.op()), self.notification.args);
+        self.span = cause::begin(node, format_args!("{thread} asks: {name}{arguments:x?}"));
+        self.span.clone().entered()
     }
 
     /// Who rings; [`Errno::SRCH`] before the table knows him.
@@ -149,6 +162,7 @@ impl DoorbellCall {
 
     fn send(&mut self, value: i64) {
         self.is_answered = true;
+        tracing::debug!(target: cause::TARGET, parent: &self.span, value, "returns");
         // A caller that was killed meanwhile needs no answer.
         let _ = self.listener.answer(self.notification.id, value);
     }

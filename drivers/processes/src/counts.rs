@@ -68,6 +68,15 @@ const OPERATIONS: [(u64, &str); 55] = [
 /// What an operation without a name is counted as: a guest may ask anything.
 const OTHER: &str = "other";
 
+/// Returns what an operation is called.
+pub(crate) fn name_of(op: u64) -> &'static str {
+    place_of(op).map_or(OTHER, |at| OPERATIONS[at].1)
+}
+
+fn place_of(op: u64) -> Option<usize> {
+    OPERATIONS.binary_search_by_key(&op, |(known, _)| *known).ok()
+}
+
 /// The figures at one time; each only rises.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Totals {
@@ -130,8 +139,7 @@ impl Counts {
     }
 
     pub(crate) fn count_call(&self, op: u64) {
-        let at = OPERATIONS.binary_search_by_key(&op, |(known, _)| *known).ok();
-        let counter = at.and_then(|at| self.doorbell_calls.0.get(at));
+        let counter = place_of(op).and_then(|at| self.doorbell_calls.0.get(at));
         counter.unwrap_or(&self.doorbell_calls_other).fetch_add(1, Relaxed);
     }
 

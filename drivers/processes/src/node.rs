@@ -24,7 +24,7 @@ use crate::remote::{
 use crate::shared::{Replica, SharedMemory};
 use crate::slots::{SlotArena, SlotIndex, SlotPool};
 use crate::terminal::TerminalState;
-use crate::threads::OwnThreads;
+use crate::threads::{OwnThreads, Tasks};
 use crate::tracing::Tracing;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_keeper::protocol::ChildChange;
@@ -84,7 +84,7 @@ pub(crate) struct Node {
     pub(crate) page_threads: OwnThreads,
     /// Carry the bytes of pipes between nodes. Nothing that may block for longer, as closing a socket may.
     pub(crate) relay_threads: OwnThreads,
-    pub(crate) runtime: Handle,
+    pub(crate) runtime: Tasks,
     pub(crate) events: broadcast::Sender<ProcessEvent>,
     pub(crate) counts: Counts,
     /// Tells the doorbell's thread that [`Node::arrivals`] or a deadline has changed.
@@ -128,7 +128,8 @@ pub(crate) struct Node {
     pub(crate) arrivals: Mutex<Vec<(u64, OwnedFd)>>,
     started: Instant,
     state: Mutex<State>,
-    effects: Mutex<VecDeque<Effect>>,
+    /// Each with the span of the system call that led to it: another thread may carry it out.
+    effects: Mutex<VecDeque<(Effect, tracing::Span)>>,
     /// Held by the thread that carries out effects.
     carrying_out: Mutex<()>,
 }
@@ -316,7 +317,7 @@ impl Node {
             offers: Offers::default(),
             page_threads,
             relay_threads,
-            runtime,
+            runtime: Tasks(runtime),
             events: broadcast::Sender::new(EVENTS_KEPT),
             counts: Counts::default(),
             bell,
@@ -364,7 +365,7 @@ impl Node {
                     // Before anybody can hear of the change in another way and ask.
                     self.arena.note(local.slot);
                 }
-                effects.push_back(effect);
+                effects.push_back((effect, dunix_transport::cause::current()));
             }
             result
         };
@@ -382,8 +383,8 @@ impl Node {
             // Another thread is at it: it looks again after it has let go.
             let Ok(_order) = self.carrying_out.try_lock() else { return };
             loop {
-                let Some(effect) = lock(&self.effects).pop_front() else { break };
-                self.carry_out(effect);
+                let Some((effect, span)) = lock(&self.effects).pop_front() else { break };
+                span.in_scope(|| self.carry_out(effect));
             }
         }
     }

@@ -6,13 +6,17 @@
 
 use crate::remote::watch_fd;
 use dunix_linux::{Errno, Result};
+use dunix_transport::cause;
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
 };
+use std::ops::Deref;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::runtime::{Builder, EnterGuard, Handle, Runtime};
+use tokio::task::JoinHandle;
+use tracing::Instrument;
 
 /// Of each kind: one may work while the other waits.
 const THREADS: usize = 2;
@@ -48,6 +52,37 @@ impl OwnThreads {
     /// Has the calling thread spawn there while the guard lives.
     pub(crate) fn enter(&self) -> EnterGuard<'_> {
         self.handle().enter()
+    }
+}
+
+/// The daemon's runtime. What is spawned by this goes on in the span of the system call that its spawner works for.
+#[derive(Clone, Debug)]
+pub(crate) struct Tasks(pub(crate) Handle);
+
+impl Tasks {
+    /// As [`Handle::spawn`].
+    pub(crate) fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        self.0.spawn(task.instrument(cause::current()))
+    }
+
+    /// As [`Handle::spawn_blocking`].
+    pub(crate) fn spawn_blocking<R: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> JoinHandle<R> {
+        let span = cause::current();
+        self.0.spawn_blocking(move || span.in_scope(work))
+    }
+}
+
+impl Deref for Tasks {
+    type Target = Handle;
+
+    fn deref(&self) -> &Handle {
+        &self.0
     }
 }
 

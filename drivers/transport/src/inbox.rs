@@ -3,7 +3,7 @@
 //! Bounds: with [`WAITING_BYTES_MAX`] waiting the lane reads no further ([`Inbox::poll_ready`]); what
 //! one read has brought is still taken.
 
-use crate::{MeshStream, Responder, link::Answer, mesh::Core};
+use crate::{MeshStream, Responder, cause, link::Answer, mesh::Core};
 use bytes::Bytes;
 use dunix_ids::NodeId;
 use dunix_wire::Topic;
@@ -14,6 +14,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 use tokio::sync::oneshot;
+use tracing::Span;
 
 /// Bytes that may wait, with [`ENTRY_BYTES`] for each delivery.
 const WAITING_BYTES_MAX: usize = 16 << 20;
@@ -70,7 +71,8 @@ impl Delivery {
 
 #[derive(Default)]
 struct State {
-    waiting: VecDeque<Delivery>,
+    /// Each with the span of the system call that it came for.
+    waiting: VecDeque<(Delivery, Span)>,
     bytes: usize,
     is_closed: bool,
     reader: Option<Waker>,
@@ -91,7 +93,7 @@ impl Inbox {
             return false;
         }
         state.bytes += delivery.bytes();
-        state.waiting.push_back(delivery);
+        state.waiting.push_back((delivery, cause::current()));
         wake(state, |state| &mut state.reader);
         true
     }
@@ -126,10 +128,10 @@ impl Inbox {
     }
 
     /// The next delivery; `None` once it is closed and empty.
-    async fn next(&self) -> Option<Delivery> {
+    async fn next(&self) -> Option<(Delivery, Span)> {
         poll_fn(|cx| {
             let mut state = self.lock();
-            let Some(delivery) = state.waiting.pop_front() else {
+            let Some((delivery, span)) = state.waiting.pop_front() else {
                 if state.is_closed {
                     return Poll::Ready(None);
                 }
@@ -138,7 +140,7 @@ impl Inbox {
             };
             state.bytes -= delivery.bytes();
             wake(state, |state| &mut state.writer);
-            Poll::Ready(Some(delivery))
+            Poll::Ready(Some((delivery, span)))
         })
         .await
     }
@@ -160,8 +162,9 @@ fn wake(mut state: MutexGuard<'_, State>, choose: fn(&mut State) -> &mut Option<
 /// Hands over what comes, in order, to the end of the inbox.
 pub(crate) async fn run(core: Arc<Core>, from: NodeId, inbox: Arc<Inbox>) {
     let mut turn = 0;
-    while let Some(delivery) = inbox.next().await {
-        delivery.hand_over(&core, from);
+    while let Some((delivery, span)) = inbox.next().await {
+        span.in_scope(|| delivery.hand_over(&core, from));
+        drop(span);
         turn += 1;
         if turn % TURN == 0 {
             tokio::task::yield_now().await;
@@ -184,7 +187,7 @@ mod tests {
         assert!(inbox.push(message(1)) && inbox.push(message(2)));
         inbox.close();
         assert!(!inbox.push(message(3)));
-        let lengths = [inbox.next().await, inbox.next().await].map(|d| d.map(|d| d.bytes()));
+        let lengths = [inbox.next().await, inbox.next().await].map(|d| d.map(|d| d.0.bytes()));
         assert_eq!(lengths, [Some(1 + ENTRY_BYTES), Some(2 + ENTRY_BYTES)]);
         assert!(inbox.next().await.is_none());
     }

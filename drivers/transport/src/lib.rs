@@ -9,12 +9,14 @@
 //! lane       frames on one connection      <-> link: calls, streams, messages of one peer
 //! connection the bytes of a lane: by TLS, or as they are where both nodes trust the network
 //! stream     credit, half-close            <-  streams machine
+//! cause      the system call that a message is sent for, in the logs of both nodes
 //! inbox      what came, until its handler takes it; events: peers come and go
 //! ```
 //!
 //! Invariants: a handler hears of a peer's `Up` before anything from that peer, and of nothing from
 //! it after `Down`; a call is answered, refused or fails, within its deadline; every queue is bounded.
 
+pub mod cause;
 mod connect;
 mod connection;
 mod discovery;

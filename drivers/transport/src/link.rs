@@ -6,6 +6,7 @@
 
 use crate::{
     MeshError, MeshStream, Peer,
+    cause::{self, Cause},
     founder::OpenCall,
     inbox::{Delivery, Inbox},
     lane::{LaneError, Sink},
@@ -27,6 +28,7 @@ use std::{
     time::Duration,
 };
 use tokio::sync::oneshot;
+use tracing::Span;
 
 /// Greatest number of unanswered calls to one peer.
 const CALLS_MAX: usize = 65_536;
@@ -117,7 +119,7 @@ impl Link {
     /// Opens a stream.
     pub(crate) fn open_stream(&self, topic: Topic, header: Bytes) -> Result<MeshStream, MeshError> {
         let cell = self.streams.open(topic)?;
-        let frame = Frame::new(Kind::StreamOpen, Some(topic), cell.id(), header);
+        let frame = self.frame_for(&cause::current(), (Kind::StreamOpen, topic), cell.id(), header);
         let stream = MeshStream::new(cell);
         let pushed = self.outbox(Lane::Streams).push_always(frame);
         pushed.map_err(|refused| self.error_of(refused))?;
@@ -129,11 +131,21 @@ impl Link {
             return Err(MeshError::TooLong(body.len()));
         }
         let bytes = body.len();
-        let frame = Frame::new(kind, Some(topic), id, body);
+        let frame = self.frame_for(&cause::current(), (kind, topic), id, body);
         let pushed = self.outbox(Lane::of_topic(topic)).push(frame);
         pushed.map_err(|refused| self.error_of(refused))?;
         self.counters.count_message_sent(topic, bytes);
         Ok(())
+    }
+
+    /// Makes a frame that is sent for the system call of a span, if it is of one.
+    fn frame_for(&self, span: &Span, (kind, topic): (Kind, Topic), id: u64, body: Bytes) -> Frame {
+        let cause = Cause::of(span);
+        if cause.is_some() {
+            let (to, bytes) = (self.peer.node, body.len());
+            tracing::debug!(target: cause::TARGET, parent: span, %to, ?topic, ?kind, bytes, "says");
+        }
+        Frame { cause, ..Frame::new(kind, Some(topic), id, body) }
     }
 
     fn error_of(&self, refused: Refused) -> MeshError {
@@ -192,10 +204,21 @@ pub(crate) struct LinkSink {
     pub(crate) link: Arc<Link>,
     pub(crate) lane: Lane,
     pub(crate) core: Arc<Core>,
+    /// What the next frame is sent for.
+    pub(crate) cause: Option<Cause>,
 }
 
 impl Sink for LinkSink {
     fn handle_frame(&mut self, header: Header, body: Bytes) -> Result<(), LaneError> {
+        if header.kind == Kind::Cause {
+            self.cause = Some(Cause(header.id));
+            return Ok(());
+        }
+        let _call = self.cause.take().map(|cause| {
+            let (span, from, kind) = (cause.span(), self.link.peer.node, header.kind);
+            tracing::debug!(target: cause::TARGET, parent: &span, %from, ?kind, "hears");
+            span.entered()
+        });
         let link = &self.link;
         let open = link.open.read().expect("no panic under this lock");
         if !*open {
@@ -302,7 +325,7 @@ pub struct Responder {
 }
 
 enum Way {
-    Remote { link: Weak<Link>, topic: Topic, id: u64 },
+    Remote { link: Weak<Link>, topic: Topic, id: u64, span: Span },
     Local { own: NodeId, sender: oneshot::Sender<Answer> },
 }
 
@@ -313,7 +336,7 @@ impl Responder {
         id: u64,
         open: Option<OpenCall>,
     ) -> Responder {
-        let way = Way::Remote { link: Arc::downgrade(link), topic, id };
+        let way = Way::Remote { link: Arc::downgrade(link), topic, id, span: cause::current() };
         Responder { way: Some(way), _open: open }
     }
 
@@ -333,7 +356,7 @@ impl Responder {
             return;
         }
         match self.way.take() {
-            Some(Way::Remote { link, topic, id }) => answer(&link, Kind::Reply, topic, id, body),
+            Some(Way::Remote { link, topic, id, span }) => answer(&link, &span, (Kind::Reply, topic), id, body),
             Some(Way::Local { sender, .. }) => {
                 let _ = sender.send(Ok(body));
             }
@@ -345,8 +368,8 @@ impl Responder {
 impl Drop for Responder {
     fn drop(&mut self) {
         match self.way.take() {
-            Some(Way::Remote { link, topic, id }) => {
-                answer(&link, Kind::Unanswered, topic, id, Bytes::new());
+            Some(Way::Remote { link, topic, id, span }) => {
+                answer(&link, &span, (Kind::Unanswered, topic), id, Bytes::new());
             }
             Some(Way::Local { own, sender }) => {
                 let _ = sender.send(Err(MeshError::Unanswered(own)));
@@ -358,10 +381,10 @@ impl Drop for Responder {
 
 /// If the link is gone, so is whoever waits for the answer. Answers are never refused for lack of
 /// room: they are bounded by the calls that the peer may have under way.
-fn answer(link: &Weak<Link>, kind: Kind, topic: Topic, id: u64, body: Bytes) {
+fn answer(link: &Weak<Link>, span: &Span, (kind, topic): (Kind, Topic), id: u64, body: Bytes) {
     let Some(link) = link.upgrade() else { return };
     // Before the caller can have it. One for a link that has just closed counts as lost on its way.
     link.counters.count_message_sent(topic, body.len());
-    let frame = Frame::new(kind, Some(topic), id, body);
+    let frame = link.frame_for(span, (kind, topic), id, body);
     let _ = link.outbox(Lane::of_topic(topic)).push_always(frame);
 }

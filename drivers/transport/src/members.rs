@@ -314,7 +314,7 @@ impl Members {
     fn run_lane(&self, link: &Arc<Link>, made: LaneMade) {
         let (lane, node, id) = (made.lane, link.peer.node, link.id);
         let outbox = link.outbox(lane).clone();
-        let sink = LinkSink { link: link.clone(), lane, core: self.core.clone() };
+        let sink = LinkSink { link: link.clone(), lane, core: self.core.clone(), cause: None };
         let sender = self.sender.clone();
         tokio::spawn(async move {
             let error = lane::run(made.connection, outbox, sink).await;

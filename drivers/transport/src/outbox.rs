@@ -5,6 +5,7 @@
 //!
 //! Who queues little while the connection's task sleeps writes it himself: to wake the task would take longer.
 
+use crate::cause::Cause;
 use bytes::Bytes;
 use dunix_wire::{
     Topic,
@@ -25,6 +26,8 @@ const AT_ONCE_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct Frame {
     pub(crate) header: Header,
     pub(crate) body: Bytes,
+    /// Is told in a frame right before it.
+    pub(crate) cause: Option<Cause>,
 }
 
 impl Frame {
@@ -32,7 +35,7 @@ impl Frame {
     pub(crate) fn new(kind: Kind, topic: Option<Topic>, id: u64, body: Bytes) -> Frame {
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
         debug_assert!(body.len() <= kind.body_bytes_max(), "a body beyond its limit");
-        Frame { header: Header { kind, topic, length, id }, body }
+        Frame { header: Header { kind, topic, length, id }, body, cause: None }
     }
 }
 
@@ -91,6 +94,8 @@ impl Outbox {
             return Err(Refused::Full);
         }
         state.bytes = bytes;
+        let cause = frame.cause.map(|cause| Frame::new(Kind::Cause, None, cause.0, Bytes::new()));
+        state.frames.extend(cause);
         state.frames.push_back(frame);
         let Some(task) = state.waker.take() else { return Ok(()) };
         let writer = state.writer.clone().filter(|_| is_little);

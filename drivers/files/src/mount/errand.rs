@@ -14,6 +14,7 @@ use crate::{
 use bytes::Bytes;
 use dunix_fuse::Reply;
 use dunix_ids::Ino;
+use dunix_transport::cause;
 use dunix_wire::files::{
     Errno, FileAnswer, FileReply, FileRequest, Name, OpenMode, OwnFile, Recall,
 };
@@ -21,6 +22,7 @@ use std::{
     sync::{Arc, PoisonError, atomic::Ordering},
     time::Duration,
 };
+use tracing::Instrument;
 
 /// How long a node keeps what it has read of a file that another writes to by a mapping.
 const READ_PAGES_LIVE: Duration = Duration::from_millis(1);
@@ -107,11 +109,9 @@ impl Errand {
                     listener(self.reply.asker(), files.authority_node);
                 }
                 let after_changes = matches!(turn, Turn::AfterChanges);
-                files.runtime.spawn(self.refer(
-                    referred,
-                    Bytes::copy_from_slice(payload),
-                    after_changes,
-                ));
+                let span = cause::begin(files.me, format_args!("a program asks: {:?}", referred.request));
+                let asked = self.refer(referred, Bytes::copy_from_slice(payload), after_changes);
+                files.runtime.spawn(asked.instrument(span));
             }
         }
     }

@@ -27,7 +27,8 @@ use std::sync::Arc;
 
 impl Node {
     /// Handles a call whose caller is known.
-    pub(crate) fn handle_call(self: &Arc<Node>, call: DoorbellCall) {
+    pub(crate) fn handle_call(self: &Arc<Node>, mut call: DoorbellCall) {
+        let _span = call.enter(self.id);
         match call.op() {
             OP_START => self.handle_start(call),
             OP_FORK_PREPARE => self.handle_fork_prepare(call),
