@@ -2,26 +2,33 @@
 //!
 //! ```text
 //! dunix-bench-peer serve tcp|tls                      prints PORT and, for tls, the certificate
-//! dunix-bench-peer send tcp|tls ADDRESS PORT BYTES [CERTIFICATE]
+//! dunix-bench-peer send|relay tcp|tls ADDRESS PORT BYTES [CERTIFICATE]
 //! ```
 //!
 //! Both print `seconds CPU-seconds` at the end. Blocking threads and writes of 64 KiB: the least that
-//! any design can cost. Addresses are link-local: the interface is the one that has one.
+//! any design can cost. With `relay` writer and reader have a pipe each, and a thread on each side does nothing but carry its
+//! bytes (without TLS by splice(2), which `io::copy` uses): the least that a pipe between two machines can cost.
+//! The interface of a link-local address is the one that has one.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use rustls::{
     ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName},
 };
 use std::{
     fs,
-    io::{Read, Write},
+    io::{self, BufReader, BufWriter, PipeReader, PipeWriter, Read, Write},
     net::{Ipv6Addr, SocketAddrV6, TcpListener, TcpStream},
     sync::Arc,
+    thread,
     time::Instant,
 };
 
 const CHUNK_BYTES: usize = 64 << 10;
+/// Of a relay's pipe: the most that Linux gives anybody (`pipe-max-size`).
+const PIPE_BYTES: usize = 1 << 20;
+/// What a relay that encrypts carries at a time.
+const RELAYED_BYTES: usize = 256 << 10;
 /// The name in the certificate, which is made for one run.
 const NAME: &str = "peer";
 /// Clock ticks a second in /proc (proc(5), `sysconf(_SC_CLK_TCK)`): 100 on every Linux.
@@ -33,9 +40,13 @@ fn main() -> Result<()> {
     match *arguments {
         ["serve", "tcp"] => serve(None),
         ["serve", "tls"] => serve(Some(&certificate()?)),
-        ["send", "tcp", address, port, bytes] => send(address, port, bytes, None),
-        ["send", "tls", address, port, bytes, cert] => send(address, port, bytes, Some(cert)),
-        _ => bail!("usage: serve tcp|tls, or send tcp|tls ADDRESS PORT BYTES [CERTIFICATE]"),
+        [how @ ("send" | "relay"), "tcp", address, port, bytes] => {
+            send((address, port), bytes, None, how == "relay")
+        }
+        [how @ ("send" | "relay"), "tls", address, port, bytes, certificate] => {
+            send((address, port), bytes, Some(certificate), how == "relay")
+        }
+        _ => bail!("usage: serve tcp|tls, or send|relay tcp|tls ADDRESS PORT BYTES [CERTIFICATE]"),
     }
 }
 
@@ -48,7 +59,7 @@ fn certificate() -> Result<Identity> {
     let made = rcgen::generate_simple_self_signed([NAME.to_owned()])?;
     let certificate = made.cert.der().clone();
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der())
-        .map_err(|error| anyhow::anyhow!("{error}"))?;
+        .map_err(|error| anyhow!("{error}"))?;
     let config = ServerConfig::builder()
         .with_no_client_auth()
         .with_single_cert(vec![certificate.clone()], key)?;
@@ -71,55 +82,94 @@ fn serve(identity: Option<&Identity>) -> Result<()> {
     report(start)
 }
 
-fn send(address: &str, port: &str, bytes: &str, certificate: Option<&str>) -> Result<()> {
+fn send(
+    (address, port): (&str, &str),
+    bytes: &str,
+    certificate: Option<&str>,
+    is_piped: bool,
+) -> Result<()> {
     let address: Ipv6Addr = address.parse()?;
-    let target = SocketAddrV6::new(address, port.parse()?, 0, interface()?);
+    let scope = if address.is_unicast_link_local() { interface()? } else { 0 };
+    let target = SocketAddrV6::new(address, port.parse()?, 0, scope);
     let bytes = bytes.parse()?;
     let stream = TcpStream::connect(target)?;
     stream.set_nodelay(true)?;
     let start = Instant::now();
     match certificate {
-        None => pour(stream, bytes)?,
+        None => pour(stream, bytes, is_piped)?,
         Some(certificate) => {
             let mut roots = RootCertStore::empty();
             roots.add(CertificateDer::from(from_hex(certificate)?))?;
             let config =
                 ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
             let session = ClientConnection::new(Arc::new(config), ServerName::try_from(NAME)?)?;
-            pour(StreamOwned::new(session, stream), bytes)?;
+            pour(StreamOwned::new(session, stream), bytes, is_piped)?;
         }
     }
     report(start)
 }
 
 /// Sends zeros and waits until the peer has them all.
-fn pour(mut stream: impl Read + Write, bytes: u64) -> Result<()> {
-    let chunk = vec![0; CHUNK_BYTES];
+fn pour(mut stream: impl Read + Write, bytes: u64, is_piped: bool) -> Result<()> {
     stream.write_all(&bytes.to_le_bytes())?;
-    let mut left = bytes;
-    while left > 0 {
-        let length = usize::try_from(left).unwrap_or(usize::MAX).min(CHUNK_BYTES);
-        stream.write_all(&chunk[..length])?;
-        left -= length as u64;
+    stream.write_all(&[is_piped.into()])?;
+    if is_piped {
+        let (from, to) = pipe()?;
+        let writer = thread::spawn(move || write_zeros(to, bytes));
+        io::copy(&mut BufReader::with_capacity(RELAYED_BYTES, from), &mut stream)?;
+        writer.join().map_err(|_| anyhow!("the writer panicked"))??;
+    } else {
+        write_zeros(&mut stream, bytes)?;
     }
     stream.flush()?;
     stream.read_exact(&mut [0]).context("no answer")
 }
 
 fn swallow(mut stream: impl Read + Write) -> Result<()> {
-    let mut chunk = vec![0; CHUNK_BYTES];
-    let mut announced = [0; 8];
+    let mut announced = [0; 9];
     stream.read_exact(&mut announced)?;
-    let mut left = u64::from_le_bytes(announced);
+    let [bytes @ .., is_piped] = announced;
+    let bytes = u64::from_le_bytes(bytes);
+    if is_piped == 1 {
+        let (from, to) = pipe()?;
+        let reader = thread::spawn(move || read_all(from, bytes));
+        let mut to = BufWriter::with_capacity(RELAYED_BYTES, to);
+        io::copy(&mut (&mut stream).take(bytes), &mut to)?;
+        drop(to.into_inner()?);
+        reader.join().map_err(|_| anyhow!("the reader panicked"))??;
+    } else {
+        read_all(&mut stream, bytes)?;
+    }
+    stream.write_all(&[1])?;
+    Ok(stream.flush()?)
+}
+
+fn pipe() -> Result<(PipeReader, PipeWriter)> {
+    let (from, to) = io::pipe()?;
+    rustix::pipe::fcntl_setpipe_size(&to, PIPE_BYTES)?;
+    Ok((from, to))
+}
+
+fn write_zeros(mut to: impl Write, mut left: u64) -> Result<()> {
+    let chunk = vec![0; CHUNK_BYTES];
     while left > 0 {
-        let length = stream.read(&mut chunk)?;
+        let length = usize::try_from(left).unwrap_or(usize::MAX).min(CHUNK_BYTES);
+        to.write_all(&chunk[..length])?;
+        left -= length as u64;
+    }
+    Ok(())
+}
+
+fn read_all(mut from: impl Read, mut left: u64) -> Result<()> {
+    let mut chunk = vec![0; CHUNK_BYTES];
+    while left > 0 {
+        let length = from.read(&mut chunk)?;
         if length == 0 {
             bail!("{left} bytes are missing");
         }
         left = left.saturating_sub(length as u64);
     }
-    stream.write_all(&[1])?;
-    Ok(stream.flush()?)
+    Ok(())
 }
 
 fn report(start: Instant) -> Result<()> {

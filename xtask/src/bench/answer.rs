@@ -1,8 +1,8 @@
 //! How long an answer takes from the other node: of a server by TCP, and of a program to the keys of its terminal.
 
 use super::{
+    peers::Peers,
     stats::{Ratio, Series},
-    stream::Peers,
 };
 use crate::{fabric::Fabric, interrupt};
 use anyhow::{Context, Result};

@@ -1,8 +1,8 @@
 //! What pipes between two nodes take while nothing flows: memory of both daemons.
 
 use super::{
+    peers::daemons,
     stats::{Ratio, Series},
-    stream::daemons,
 };
 use crate::fabric::Fabric;
 use anyhow::{Context, Result, ensure};

@@ -3,7 +3,7 @@
 //! ```text
 //! start   `true` through dunix run, on this node and on another   : fork+exec, ssh
 //! exec    a shell's loop of `true` on one node and over two        : the same natively
-//! stream  a pipe between nodes, GiB/s and CPU seconds a GiB        : TCP, TCP with TLS
+//! stream  pipes and a connection between nodes, with bounds        : TCP with and without TLS, bare relays
 //! answer  a server on the other node, and a program at a terminal  : TCP, a relay, with bounds
 //! idle    memory of pipes between nodes through which nothing flows, with a bound
 //! move    a running process to the other node and back             : waking a CPU, copying memory
@@ -30,6 +30,7 @@ mod limited;
 mod make;
 mod meter;
 mod moves;
+mod peers;
 mod place;
 mod script;
 mod ssh;
@@ -54,7 +55,7 @@ type Measure = fn(&Path, &Scratch) -> Result<Vec<Ratio>>;
 const GROUPS: [(&str, Measure); 12] = [
     ("start", start::measure),
     ("exec", |binaries, _| exec::measure(binaries)),
-    ("stream", |binaries, _| stream::measure(binaries)),
+    ("stream", stream::measure),
     ("answer", |binaries, _| answer::measure(binaries)),
     ("idle", |binaries, _| idle::measure(binaries)),
     ("move", moves::measure),

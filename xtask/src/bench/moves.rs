@@ -5,8 +5,8 @@
 //! memory. Each program checks its own heap as it goes from node to node, and all of it at the end.
 
 use super::{
+    peers::{BYTES, Peers},
     stats::{Ratio, Series},
-    stream::{BYTES, Peers},
 };
 use crate::{
     fabric::Fabric,

@@ -20,11 +20,11 @@ const ALL_CPUS: f64 = 1.5;
 /// The most that a fan-out may take of the native time.
 const BOUND: f64 = 1.15;
 /// Programs of the loop.
-const LOOP: &str = "for i in {1..300}; do /bin/true; done";
+const LOOP: &str = "for i in {1..1000}; do /bin/true; done";
 
 pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> {
     println!(
-        "\n64 programs that compute, on {NODES} nodes of {CPUS} CPUs; a loop of 300 short ones"
+        "\n64 programs that compute, on {NODES} nodes of {CPUS} CPUs; a loop of 1,000 short ones"
     );
     let program = calls::compile(scratch, "computes")?;
     // Where the nodes' tree shows it as it is now.

@@ -71,8 +71,13 @@ impl fmt::Display for Series {
 pub(super) struct Ratio {
     what: String,
     value: f64,
-    /// The most that it may be.
-    bound: Option<f64>,
+    bound: Option<Bound>,
+}
+
+#[derive(Clone, Copy)]
+enum Bound {
+    AtMost(f64),
+    AtLeast(f64),
 }
 
 impl Ratio {
@@ -88,21 +93,30 @@ impl Ratio {
 
     /// With a bound to keep.
     pub(super) fn at_most(self, bound: f64) -> Ratio {
-        Ratio { bound: Some(bound), ..self }
+        Ratio { bound: Some(Bound::AtMost(bound)), ..self }
+    }
+
+    /// With one to reach.
+    pub(super) fn at_least(self, bound: f64) -> Ratio {
+        Ratio { bound: Some(Bound::AtLeast(bound)), ..self }
     }
 
     /// Whether it keeps its bound, if it has one. What is no number keeps none.
     pub(super) fn holds(&self) -> bool {
-        self.bound.is_none_or(|bound| self.value <= bound)
+        self.bound.is_none_or(|bound| match bound {
+            Bound::AtMost(most) => self.value <= most,
+            Bound::AtLeast(least) => self.value >= least,
+        })
     }
 }
 
 impl fmt::Display for Ratio {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:<60} {:>7.2}", self.what, self.value)?;
+        let verdict = if self.holds() { "PASS" } else { "FAIL" };
         match self.bound {
-            Some(bound) if self.holds() => write!(f, "  PASS  at most {bound:.2}"),
-            Some(bound) => write!(f, "  FAIL  at most {bound:.2}"),
+            Some(Bound::AtMost(most)) => write!(f, "  {verdict}  at most {most:.2}"),
+            Some(Bound::AtLeast(least)) => write!(f, "  {verdict}  at least {least:.2}"),
             None => Ok(()),
         }
     }
@@ -118,6 +132,8 @@ mod tests {
         assert!(Ratio::of("x", 1.1).holds() && ratio(1.1).holds());
         assert!(!ratio(1.09).holds() && !ratio(f64::NAN).holds());
         assert!(ratio(1.09).to_string().contains("FAIL"));
+        let ratio = |bound| Ratio::of("x", 1.1).at_least(bound);
+        assert!(ratio(1.1).holds() && !ratio(1.11).holds() && !ratio(f64::NAN).holds());
     }
 
     #[test]

@@ -1,27 +1,22 @@
-//! One pipe between two nodes against TCP, plain and with TLS, between the same namespaces.
+//! Pipes and a connection between two nodes against TCP between the same namespaces: with TLS, and on a trusted link without.
 
 use super::{
     meter::Meter,
+    peers::{self, BYTES, Peers, Run},
     stats::{Ratio, Series},
 };
-use crate::{fabric::Fabric, interrupt};
-use anyhow::{Context, Result, bail};
-use std::{
-    fs,
-    io::{BufRead, BufReader, Read},
-    path::{Path, PathBuf},
-    process::{Command, Stdio},
-    time::Instant,
-};
+use crate::{interrupt, source::Scratch};
+use anyhow::{Result, anyhow, bail};
+use std::{fs, path::Path, thread, time::Instant};
 
 const RUNS: usize = 5;
-pub(super) const BYTES: u64 = 1 << 30;
 const GIB: f64 = (1u64 << 30) as f64;
-
-pub(super) struct Run {
-    pub(super) seconds: f64,
-    cpu_seconds: f64,
-}
+/// Streams at a time that keep the processors busy.
+const MANY: usize = 4;
+/// The least speed of one stream, as a share of TCP's.
+const SPEED_MIN: f64 = 0.8;
+/// The most CPU time of many, in that of as many by TCP.
+const CPU_MAX: f64 = 2.0;
 
 struct Figures {
     speed: Series,
@@ -40,154 +35,104 @@ impl Figures {
     }
 }
 
-pub(super) fn measure(binaries: &Path) -> Result<Vec<Ratio>> {
-    println!("\na stream from node to node, {} MiB", BYTES >> 20);
-    let meter = Meter::start(binaries, "bench", 2, &[])?;
+pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> {
+    // Where programs of the fabric find it.
+    let program = scratch.path().join(peers::PROGRAM);
+    fs::copy(binaries.join(peers::PROGRAM), &program)?;
+    let program = program.to_string_lossy();
+    let mut ratios = over(binaries, &program, ("tls", "TLS"), &[])?;
+    ratios.extend(over(binaries, &program, ("tcp", "TCP, trusted link"), &["--trust-link"])?);
+    Ok(ratios)
+}
+
+/// Measures a lab with these options against peers of a kind.
+fn over(
+    binaries: &Path,
+    program: &str,
+    (kind, name): (&str, &str),
+    options: &[&str],
+) -> Result<Vec<Ratio>> {
+    println!("\nstreams of {} MiB from node to node, against {name}", BYTES >> 20);
+    let meter = Meter::start(binaries, "bench", 2, options)?;
     let peers = Peers::find(binaries, &meter.fabric)?;
-    let mut pipe = Figures::new("pipe of the fabric");
-    let mut tcp = Figures::new("TCP");
-    let mut tls = Figures::new("TCP with TLS");
+    let mut all = [
+        "pipe of the fabric",
+        "connection of the fabric",
+        "without the fabric",
+        "the same from and to a pipe",
+        "many pipes of the fabric",
+        "many without the fabric",
+    ]
+    .map(Figures::new);
+    let [pipe, connection, bare, relayed, pipes, bares] = &mut all;
     for _ in 0..RUNS {
-        pipe.push(&across(&meter)?);
-        tcp.push(&peers.run("tcp")?);
-        tls.push(&peers.run("tls")?);
+        pipe.push(&metered(&meter, 1, || pipe_across(&meter))?);
+        connection.push(&metered(&meter, 1, || connection_across(&meter, program))?);
+        bare.push(&peers.run(kind)?);
+        relayed.push(&peers.relay(kind)?);
+        pipes.push(&metered(&meter, MANY, || pipe_across(&meter))?);
+        let (seconds, runs) = side_by_side(MANY, || peers.run(kind))?;
+        let cpu_seconds = runs.iter().map(|run| run.cpu_seconds).sum::<f64>() / MANY as f64;
+        bares.push(&Run { seconds, cpu_seconds });
     }
-    for figures in [&pipe, &tcp, &tls] {
-        println!("{}\n{}", figures.speed, figures.cpu);
-    }
-    Ok(vec![
-        Ratio::new("GiB/s of a pipe between nodes / TCP with TLS", &pipe.speed, &tls.speed),
-        Ratio::new("GiB/s of a pipe between nodes / TCP", &pipe.speed, &tcp.speed),
-        Ratio::new("CPU of a pipe between nodes / TCP with TLS", &pipe.cpu, &tls.cpu),
-        Ratio::new("CPU of a pipe between nodes / TCP", &pipe.cpu, &tcp.cpu),
-    ])
+    let ratio = |what: &str, figure, peer| Ratio::new(&format!("{what} / {name}"), figure, peer);
+    let ratios = vec![
+        ratio("GiB/s of a pipe", &pipe.speed, &bare.speed).at_least(SPEED_MIN),
+        ratio("GiB/s of a connection", &connection.speed, &bare.speed).at_least(SPEED_MIN),
+        ratio("GiB/s of two bare relays", &relayed.speed, &bare.speed),
+        ratio("CPU of many pipes", &pipes.cpu, &bares.cpu).at_most(CPU_MAX),
+    ];
+    all.iter().for_each(|figures| println!("{}\n{}", figures.speed, figures.cpu));
+    Ok(ratios)
+}
+
+/// What one of so many streams of the fabric takes, of all that is in the lab.
+fn metered(meter: &Meter, count: usize, stream: impl Fn() -> Result<()> + Sync) -> Result<Run> {
+    let before = meter.seconds()?;
+    let (seconds, _) = side_by_side(count, stream)?;
+    Ok(Run { seconds, cpu_seconds: (meter.seconds()? - before) / count as f64 })
+}
+
+/// Does something so many times at once; returns the time that all took, divided among them, and what each came to.
+fn side_by_side<T: Send>(
+    count: usize,
+    work: impl Fn() -> Result<T> + Sync,
+) -> Result<(f64, Vec<T>)> {
+    let start = Instant::now();
+    let results = thread::scope(|scope| {
+        let threads: Vec<_> = (0..count).map(|_| scope.spawn(&work)).collect();
+        let joined = threads.into_iter().map(|thread| thread.join());
+        joined
+            .map(|result| result.map_err(|_| anyhow!("a stream panicked"))?)
+            .collect::<Result<_>>()
+    })?;
+    Ok((start.elapsed().as_secs_f64() / count as f64, results))
 }
 
 /// A writer on one node, a reader on the other; like the peers they use 64 KiB at a time.
-fn across(meter: &Meter) -> Result<Run> {
+fn pipe_across(meter: &Meter) -> Result<()> {
+    let sent = || -> Result<u64> {
+        let nodes = meter.fabric.nodes()?;
+        Ok(nodes.iter().filter_map(|node| node["traffic"]["stream_bytes_sent"].as_u64()).sum())
+    };
     let chunks = BYTES >> 16;
     let script =
         format!("dd if=/dev/zero bs=64k count={chunks} status=none | dd of=/dev/null bs=64k 2>&1");
-    let (before, start) = (meter.seconds()?, Instant::now());
+    let before = sent()?;
     let text =
         interrupt::output(&mut meter.fabric.dunix(&["run", "--spread", "bash", "-c", &script]))?;
-    let run =
-        Run { seconds: start.elapsed().as_secs_f64(), cpu_seconds: meter.seconds()? - before };
     let text = String::from_utf8_lossy(&text).into_owned();
     if !text.contains(&format!("\n{BYTES} bytes")) {
         bail!("the pipe lost bytes: {text}");
     }
-    Ok(run)
+    if sent()? - before < BYTES {
+        bail!("the pipe did not lead from node to node");
+    }
+    Ok(())
 }
 
-/// The plain streams' two ends, in the nodes' network namespaces.
-pub(super) struct Peers {
-    program: PathBuf,
-    /// A process in each node's namespace.
-    from: u32,
-    to: u32,
-    address: String,
-}
-
-impl Peers {
-    pub(super) fn find(binaries: &Path, fabric: &Fabric) -> Result<Peers> {
-        let nodes = fabric.nodes()?;
-        // A node knows the addresses of the others, not its own.
-        let address = nodes.iter().find_map(|node| {
-            node["address"].as_str().filter(|address| !address.is_empty()).map(str::to_owned)
-        });
-        let address = address.context("no node has an address")?;
-        let hex = hex_of(&address).with_context(|| format!("{address} is no address"))?;
-        let (to, from): (Vec<u32>, Vec<u32>) =
-            daemons(fabric.pid()).into_iter().partition(|pid| has_address(*pid, &hex));
-        let (from, to) = from.first().zip(to.first()).context("the nodes are not found")?;
-        let program = binaries.join("dunix-bench-peer");
-        Ok(Peers { program, from: *from, to: *to, address })
-    }
-
-    /// A program's command where streams begin.
-    pub(super) fn here(&self, program: &str) -> Command {
-        within(self.from, Path::new(program))
-    }
-
-    /// The same where they end.
-    pub(super) fn there(&self, program: &str) -> Command {
-        within(self.to, Path::new(program))
-    }
-
-    /// Where they end, with the interface.
-    pub(super) fn address(&self) -> String {
-        self.address.clone()
-    }
-
-    fn command(&self, pid: u32, arguments: &[&str]) -> Command {
-        let mut command = within(pid, &self.program);
-        command.args(arguments);
-        command
-    }
-
-    /// Sends [`BYTES`] once.
-    pub(super) fn run(&self, kind: &str) -> Result<Run> {
-        let mut server = self.command(self.to, &["serve", kind]).stdout(Stdio::piped()).spawn()?;
-        let mut output = BufReader::new(server.stdout.take().context("no output")?);
-        let mut line = String::new();
-        output.read_line(&mut line)?;
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let (port, certificate) = words.split_first().context("the peer did not start")?;
-        let bytes = BYTES.to_string();
-        let address = self.address.split('%').next().unwrap_or_default();
-        let mut arguments = vec!["send", kind, address, port, &bytes];
-        arguments.extend(certificate);
-        let sent = interrupt::output(&mut self.command(self.from, &arguments));
-        if sent.is_err() {
-            // It would wait for ever.
-            let _ = server.kill();
-        }
-        let mut received = String::new();
-        output.read_to_string(&mut received)?;
-        server.wait()?;
-        let (sender, receiver) = (figures(&String::from_utf8(sent?)?)?, figures(&received)?);
-        Ok(Run { seconds: sender.0, cpu_seconds: sender.1 + receiver.1 })
-    }
-}
-
-/// A program's command in the network namespace of a process.
-fn within(pid: u32, program: &Path) -> Command {
-    let mut command = Command::new("nsenter");
-    command.args(["--net", "--target", &pid.to_string()]).arg(program).stdin(Stdio::null());
-    command
-}
-
-fn figures(text: &str) -> Result<(f64, f64)> {
-    let (seconds, cpu) = text.trim().split_once(' ').context("the peer printed no figures")?;
-    Ok((seconds.parse()?, cpu.parse()?))
-}
-
-/// An address as `/proc/net/if_inet6` writes it.
-fn hex_of(address: &str) -> Option<String> {
-    let address: std::net::Ipv6Addr = address.split('%').next()?.parse().ok()?;
-    Some(address.octets().iter().map(|byte| format!("{byte:02x}")).collect())
-}
-
-fn has_address(pid: u32, hex: &str) -> bool {
-    let list = fs::read_to_string(format!("/proc/{pid}/net/if_inet6")).unwrap_or_default();
-    list.lines().any(|line| line.starts_with(hex))
-}
-
-/// Host PIDs of the lab's daemons.
-pub(super) fn daemons(lab: u32) -> Vec<u32> {
-    let mut found = vec![lab];
-    let mut next = 0;
-    while let Some(pid) = found.get(next).copied() {
-        next += 1;
-        for task in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
-            let children = fs::read_to_string(task.path().join("children")).unwrap_or_default();
-            found.extend(children.split_whitespace().filter_map(|child| child.parse::<u32>().ok()));
-        }
-    }
-    found.retain(|pid| {
-        let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        line.split(|byte| *byte == 0).any(|argument| argument == b"--daemon")
-    });
-    found
+/// The same by TCP and the fabric's loopback.
+fn connection_across(meter: &Meter, program: &str) -> Result<()> {
+    let at = |node| meter.fabric.dunix(&["run", "--node", node, "--", program]);
+    peers::transfer((at("n1"), at("n2")), ["send", "tcp", "::1"]).map(drop)
 }

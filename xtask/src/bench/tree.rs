@@ -2,9 +2,9 @@
 
 use super::{
     calls::compile,
+    peers::{BYTES, Peers},
     script::{Times, natively, timed, times},
     stats::{Ratio, Series},
-    stream::{BYTES, Peers},
 };
 use crate::{
     fabric::Fabric,
