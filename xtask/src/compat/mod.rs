@@ -16,6 +16,7 @@ mod files;
 mod golang;
 mod native;
 mod results;
+mod shares;
 mod shells;
 mod stress;
 mod volume;
@@ -29,6 +30,7 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use results::Results;
+use shares::Shares;
 use std::{
     collections::BTreeSet,
     fs::File,
@@ -130,6 +132,8 @@ struct Line {
     differences: Vec<String>,
     /// Cases that fail natively as well, at least at times.
     exempt: Vec<String>,
+    /// Where programs were to be spread.
+    shares: Option<Shares>,
 }
 
 /// Runs suites or modules, all if none is named; `--local`, `--spread` and `--storm` choose places
@@ -209,6 +213,7 @@ fn compare(
     let mut command = fabric.dunix(&["run", "--cwd", "/", "--", "bash", "-c", WRAPPER]);
     command.env("COMPAT_FILES", volume.mount(&fabric, place.nodes(), &shared)?);
     let found = run_one(&mut command, module, &[], folder)?;
+    let shares = matches!(place, Place::Spread).then(|| Shares::of(&fabric)).transpose()?;
     drop(fabric);
     let mut line = Line {
         module: module.name.clone(),
@@ -217,6 +222,7 @@ fn compare(
         passed: found.passed(),
         differences: Vec::new(),
         exempt: native.failed(),
+        shares,
     };
     let suspects = native.differences(&found);
     let cases: Vec<&str> = suspects.iter().map(|(case, _)| *case).collect();
@@ -235,6 +241,9 @@ fn compare(
     if found.status != native.status && !line.differences.is_empty() {
         line.differences.push(format!("status {}, natively {}", found.status, native.status));
         line.differences.extend(found.last_words(LOG_LINES).map(|word| format!("| {word}")));
+    }
+    if line.shares.as_ref().is_some_and(|shares| !shares.are_fair()) {
+        line.differences.push("a node has less than a fifth of the programs".to_owned());
     }
     Ok(line)
 }
@@ -316,6 +325,9 @@ impl Line {
 impl std::fmt::Display for Line {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.row())?;
+        if let Some(shares) = &self.shares {
+            write!(f, "   {shares}")?;
+        }
         for difference in &self.differences {
             write!(f, "\n    {difference}")?;
         }
