@@ -29,6 +29,15 @@ struct Running {
 
 /// Starts a lab, or says why this host cannot.
 fn start(test: &str, program: &str) -> Option<Running> {
+    start_with(test, program, |lab| lab)
+}
+
+/// The same with further options or variables.
+fn start_with(
+    test: &str,
+    program: &str,
+    more: impl FnOnce(&mut Command) -> &mut Command,
+) -> Option<Running> {
     let lacks = dunix_lab::check_host(3, &["cpu"]);
     if !lacks.is_empty() {
         eprintln!("skipped, this host lacks {lacks:?}");
@@ -36,13 +45,14 @@ fn start(test: &str, program: &str) -> Option<Running> {
     }
     let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let name = format!("{test}-{}", std::process::id());
-    let mut owner = Command::new(env!("CARGO_BIN_EXE_dunix"))
-        .args(["lab", "--nodes", "3", "--cpus-per-node", "0.8", "--name", &name, "--"])
-        .args(["sh", "-c", program])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut lab = Command::new(env!("CARGO_BIN_EXE_dunix"));
+    let mut owner =
+        more(lab.args(["lab", "--nodes", "3", "--cpus-per-node", "0.8", "--name", &name]))
+            .args(["--", "sh", "-c", program])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
     let input = owner.stdin.take().unwrap();
     let mut line = String::new();
     BufReader::new(owner.stdout.take().unwrap()).read_line(&mut line).unwrap();
@@ -59,6 +69,14 @@ impl Running {
         let left = self.traces.wait_until_gone(GONE_WITHIN);
         assert!(left.is_empty(), "left after {GONE_WITHIN:?}: {left:#?}");
         status.code().unwrap_or_else(|| 128 + status.signal().unwrap())
+    }
+
+    /// What a command of dunix prints.
+    fn ask(&self, arguments: &[&str]) -> String {
+        let mut dunix = Command::new(env!("CARGO_BIN_EXE_dunix"));
+        let output = dunix.args(["--fabric", &self.name]).args(arguments).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
     }
 
     /// The first process of the lab whose arguments hold a word.
@@ -323,8 +341,7 @@ fn a_login_shell_starts_as_on_one_machine() {
     let script = b"echo \"$0 $PWD $HOME $USER $CALLERS\"; exit 3\n";
     shell.stdin.take().unwrap().write_all(script).unwrap();
     let output = shell.wait_with_output().unwrap();
-    let mut logs = Command::new(env!("CARGO_BIN_EXE_dunix"));
-    let logs = logs.args(["--fabric", &lab.name, "logs", "--json"]).output().unwrap();
+    let logs = lab.ask(&["logs", "--json"]);
     lab.input.write_all(b"0\n").unwrap();
     assert_eq!(lab.end(), 0);
     let passwd = fs::read_to_string("/etc/passwd").unwrap();
@@ -334,11 +351,46 @@ fn a_login_shell_starts_as_on_one_machine() {
     let expected = format!("-{shell} {home} {home} {name} \n");
     assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
     assert_eq!(output.status.code(), Some(3));
-    let logs = String::from_utf8(logs.stdout).unwrap();
     let lines: Vec<serde_json::Value> =
         logs.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(lines.iter().all(|line| line["line"].is_string()), "{logs}");
     assert!(["n1", "n2", "n3"].iter().all(|node| lines.iter().any(|line| line["node"] == *node)));
+}
+
+/// What a system call has another node do is logged there under the id that it has at its own.
+#[test]
+fn a_call_has_one_span_at_all_nodes() {
+    let logged = "warn,dunix::call=debug";
+    let Some(mut lab) = start_with("spans", WAITS, |lab| lab.env("DUNIX_LOG", logged)) else {
+        return;
+    };
+    // The lab's own shell runs on the first node, which has the tree.
+    let processes: serde_json::Value = serde_json::from_str(&lab.ask(&["ps", "--json"])).unwrap();
+    let script = format!("kill -CONT {}; : > /tmp/spanned", processes[0]["pid"]);
+    lab.ask(&["run", "--node", "n2", "--", "sh", "-c", &script]);
+    let logs = lab.ask(&["logs"]);
+    lab.input.write_all(b"0\n").unwrap();
+    assert_eq!(lab.end(), 0);
+    for (what, last) in [("asks: kill", "returns"), ("spanned", "hears")] {
+        let first = logs.lines().find(|line| line.contains(what)).expect(what);
+        let span = first.split(' ').find(|word| word.starts_with("call{id=n2.")).expect(first);
+        let lines: Vec<&str> = logs.lines().filter(|line| line.contains(span)).collect();
+        let is_at =
+            |node, word| lines.iter().any(|line| line.starts_with(node) && line.contains(word));
+        assert!(is_at("n1", "hears") && is_at("n1", "says") && is_at("n2", last), "{lines:#?}");
+    }
+}
+
+#[test]
+fn programs_run_over_a_trusted_link() {
+    let Some(mut lab) = start_with("trusted", WAITS, |lab| lab.arg("--trust-link")) else { return };
+    let nodes = lab.ask(&["nodes"]);
+    let sum = lab.ask(&["run", "--spread", "--", "sh", "-c", "seq 2000000 | cat | cksum"]);
+    lab.input.write_all(b"0\n").unwrap();
+    assert_eq!(lab.end(), 0);
+    assert_eq!(nodes.matches("(not encrypted)").count(), 2, "{nodes}");
+    let native = Command::new("sh").args(["-c", "seq 2000000 | cksum"]).output().unwrap();
+    assert_eq!(sum.as_bytes(), native.stdout);
 }
 
 /// A port of this machine leads to a server of the fabric, wherever it runs, with all bytes and each end of a connection.

@@ -38,7 +38,13 @@ pub struct DoorbellCall {
 
 impl DoorbellCall {
     pub(crate) fn new(listener: Arc<Listener>, notification: Notification) -> DoorbellCall {
-        DoorbellCall { listener, notification, caller: None, is_answered: false, span: Span::none() }
+        DoorbellCall {
+            listener,
+            notification,
+            caller: None,
+            is_answered: false,
+            span: Span::none(),
+        }
     }
 
     pub(crate) fn set_caller(&mut self, caller: Caller) {

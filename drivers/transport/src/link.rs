@@ -356,7 +356,9 @@ impl Responder {
             return;
         }
         match self.way.take() {
-            Some(Way::Remote { link, topic, id, span }) => answer(&link, &span, (Kind::Reply, topic), id, body),
+            Some(Way::Remote { link, topic, id, span }) => {
+                answer(&link, &span, (Kind::Reply, topic), id, body)
+            }
             Some(Way::Local { sender, .. }) => {
                 let _ = sender.send(Ok(body));
             }

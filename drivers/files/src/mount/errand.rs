@@ -109,7 +109,8 @@ impl Errand {
                     listener(self.reply.asker(), files.authority_node);
                 }
                 let after_changes = matches!(turn, Turn::AfterChanges);
-                let span = cause::begin(files.me, format_args!("a program asks: {:?}", referred.request));
+                let span =
+                    cause::begin(files.me, format_args!("a program asks: {:?}", referred.request));
                 let asked = self.refer(referred, Bytes::copy_from_slice(payload), after_changes);
                 files.runtime.spawn(asked.instrument(span));
             }
