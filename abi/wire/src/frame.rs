@@ -20,7 +20,7 @@ pub const PROTOCOL_VERSION: u16 = 10;
 /// Bytes of an encoded [`Header`].
 pub const HEADER_BYTES: usize = 16;
 /// Greatest bytes of stream data in one frame.
-pub const STREAM_CHUNK_BYTES_MAX: usize = 64 << 10;
+pub const STREAM_CHUNK_BYTES_MAX: usize = 256 << 10;
 /// Greatest bytes of the header that opens a stream.
 pub const STREAM_HEADER_BYTES_MAX: usize = 64 << 10;
 /// Bytes that may be under way to a reader that has consumed nothing yet.

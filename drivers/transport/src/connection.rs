@@ -23,6 +23,9 @@ const TLS_BUFFER_BYTES: usize = 256 << 10;
 /// Bytes of plain text that are asked of the socket at once. A body that lacks more is read where it belongs, without a copy.
 const PLAIN_READ_BYTES: usize = 16 << 10;
 
+/// Longest body that is encrypted by who queues it; with more he goes on meanwhile.
+const ENCRYPTED_AT_ONCE_BYTES_MAX: usize = 16 << 10;
+
 /// A connection whose peer is proven.
 pub(crate) struct Connection {
     tcp: TcpStream,
@@ -83,6 +86,11 @@ impl Connection {
             progress = true;
         }
         Ok(progress)
+    }
+
+    /// Whether sending so many bytes takes less than waking another thread for it.
+    pub(crate) fn is_soon_sent(&self, bytes: usize) -> bool {
+        self.tls.is_none() || bytes <= ENCRYPTED_AT_ONCE_BYTES_MAX
     }
 
     /// Whether the socket has all that was taken from the writer.

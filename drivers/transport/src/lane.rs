@@ -101,9 +101,11 @@ impl<S> Shared<S> {
 }
 
 impl<S: Sink> Writer for Shared<S> {
-    fn write_at_once(&self, task: &Waker) -> bool {
+    fn write_at_once(&self, bytes: usize, task: &Waker) -> bool {
         // If it is taken the task has woken, or this is one of its own handlers.
-        self.0.try_lock().is_ok_and(|mut lane| lane.write_for(task))
+        self.0
+            .try_lock()
+            .is_ok_and(|mut lane| lane.connection.is_soon_sent(bytes) && lane.write_for(task))
     }
 }
 

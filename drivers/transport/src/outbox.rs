@@ -19,8 +19,6 @@ use std::{
 
 /// Greatest bytes of messages and calls that wait for a connection.
 const WAITING_BYTES_MAX: usize = 64 << 20;
-/// Longest body that is written by who queues it; more is encrypted while he goes on.
-const AT_ONCE_BYTES_MAX: usize = 16 << 10;
 
 /// A frame on its way out.
 pub(crate) struct Frame {
@@ -48,8 +46,9 @@ pub(crate) enum Refused {
 
 /// What writes a connection's frames.
 pub(crate) trait Writer: Send + Sync {
-    /// Writes what waits, on behalf of the task that `task` wakes and that sleeps; says whether that can sleep on.
-    fn write_at_once(&self, task: &Waker) -> bool;
+    /// Writes the frame of so many bytes that waits, if that is soon done, on behalf of the task that `task` wakes and that sleeps; says whether
+    /// that can sleep on.
+    fn write_at_once(&self, bytes: usize, task: &Waker) -> bool;
 }
 
 #[derive(Default)]
@@ -88,8 +87,8 @@ impl Outbox {
         if state.is_mute {
             return Ok(());
         }
-        let is_little = frame.body.len() <= AT_ONCE_BYTES_MAX;
-        let bytes = state.bytes + frame.body.len();
+        let length = frame.body.len();
+        let bytes = state.bytes + length;
         if bytes > limit {
             return Err(Refused::Full);
         }
@@ -98,10 +97,10 @@ impl Outbox {
         state.frames.extend(cause);
         state.frames.push_back(frame);
         let Some(task) = state.waker.take() else { return Ok(()) };
-        let writer = state.writer.clone().filter(|_| is_little);
+        let writer = state.writer.clone();
         drop(state);
         let writer = writer.and_then(|writer| writer.upgrade());
-        if !writer.is_some_and(|writer| writer.write_at_once(&task)) {
+        if !writer.is_some_and(|writer| writer.write_at_once(length, &task)) {
             task.wake();
         }
         Ok(())

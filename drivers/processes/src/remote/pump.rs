@@ -14,18 +14,26 @@ use super::senders::Writer;
 use bytes::{Buf, Bytes};
 use dunix_linux::messages::{self, Along, Apart};
 use dunix_linux::{Errno, Result};
-use dunix_transport::{StreamEnd, StreamReceiver, StreamSender, Taker, room};
-use dunix_wire::frame::STREAM_WINDOW_BYTES;
+use dunix_transport::{StreamEnd, StreamReceiver, StreamSender, Taker, room::Room};
+use dunix_wire::frame::{STREAM_CHUNK_BYTES_MAX, STREAM_WINDOW_BYTES};
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, Shutdown, sockopt};
+use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 
-/// Bytes read at a time.
-const CHUNK: usize = 64 * 1024;
+/// Bytes read from a socket at a time.
+const SOCKET_CHUNK: usize = 64 * 1024;
+/// Size of a pipe whose other end is elsewhere: so much flows for each time that somebody waits.
+pub(super) const PIPE_BYTES: usize = STREAM_CHUNK_BYTES_MAX;
+/// Size of a pipe that nobody has set (pipe(7)).
+const USUAL_PIPE_BYTES: usize = 64 << 10;
+/// When so many bytes have been carried, a pipe of the usual size gets [`PIPE_BYTES`] at its home, too.
+const BULK_BYTES: usize = 16 << 20;
 /// Bytes that a socket's relay has under way at a time: its process's next node is given what it has not read. Credit comes back by
 /// quarters of the window.
 const UNDER_WAY: u64 = STREAM_WINDOW_BYTES / 2;
@@ -42,6 +50,11 @@ pub(crate) enum End {
 }
 
 impl End {
+    /// Bytes read at a time.
+    fn chunk(self) -> usize {
+        if self == End::Pipe { PIPE_BYTES } else { SOCKET_CHUNK }
+    }
+
     /// What tells that there is something to read, an urgent byte included.
     fn readable(self) -> Interest {
         match self {
@@ -64,6 +77,8 @@ struct Local {
     hands: Option<Arc<Hands>>,
     /// Whom the bytes that are written are from, if that can be asked.
     writer: Option<Writer>,
+    /// Bytes that were read or written.
+    carried: AtomicUsize,
 }
 
 /// What was read.
@@ -92,7 +107,23 @@ impl AsRawFd for Local {
 
 impl Local {
     fn new(fd: OwnedFd, end: End, interest: Interest) -> std::io::Result<Local> {
-        Ok(Local { fd: watch(fd, interest)?, end, hands: None, writer: None })
+        Ok(Local {
+            fd: watch(fd, interest)?,
+            end,
+            hands: None,
+            writer: None,
+            carried: AtomicUsize::new(0),
+        })
+    }
+
+    /// Counts bytes, and widens a pipe that has carried many.
+    fn count(&self, bytes: usize) {
+        let before = self.carried.fetch_add(bytes, Ordering::Relaxed);
+        let is_bulk = self.end == End::Pipe && before < BULK_BYTES && before + bytes >= BULK_BYTES;
+        if is_bulk && fcntl_getpipe_size(self.fd.get_ref()) == Ok(USUAL_PIPE_BYTES) {
+            // A gain, no need: its user may have used up his share of pages.
+            let _ = fcntl_setpipe_size(self.fd.get_ref(), PIPE_BYTES);
+        }
     }
 
     /// Reads at most so many bytes. Room for them is there only meanwhile: most descriptors are idle.
@@ -103,17 +134,15 @@ impl Local {
             let (plain, message, descriptors) = Default::default();
             return Ok(Taken { plain, message, descriptors, in_hand: None, urgent });
         }
-        let mut room = room::of(most);
-        let mut read = || self.try_read_apart(&mut room);
+        let mut room = Room::take();
+        let mut read = || self.try_read_apart(&mut room.as_mut()[..most]);
         let (apart, in_hand) = match &self.hands {
             Some(hands) => hands.receive(read, |apart| !apart.descriptors.is_empty())?,
             None => (read()?, None),
         };
         let Apart { plain, bytes, descriptors } = apart;
-        room.truncate(bytes);
-        // Few bytes shall not keep the room of many.
-        let is_full = bytes >= most / 2;
-        let mut read = if is_full { room.freeze() } else { Bytes::copy_from_slice(&room) };
+        self.count(bytes);
+        let mut read = room.into_bytes(bytes);
         let message = read.split_off(plain);
         Ok(Taken { plain: read, message, descriptors, in_hand, urgent: None })
     }
@@ -145,7 +174,7 @@ impl Local {
                 }
             };
             if result != Err(Errno::INTR) {
-                return result;
+                return result.inspect(|bytes| self.count(*bytes));
             }
         }
     }
@@ -307,8 +336,9 @@ impl Sending {
     async fn read_on_credit(&mut self) -> Option<Taken> {
         // A message with descriptors is not parted for lack of credit.
         let others = usize::try_from(STREAM_WINDOW_BYTES - UNDER_WAY).unwrap_or(usize::MAX);
-        let least = if self.local.end == End::Pipe { 1 } else { others + CHUNK };
-        let credit = self.stream.writable_for(least).await.ok()?.clamp(1, CHUNK);
+        let most = self.local.end.chunk();
+        let least = if self.local.end == End::Pipe { 1 } else { others + most };
+        let credit = self.stream.writable_for(least).await.ok()?.clamp(1, most);
         tokio::select! {
             biased;
             taken = self.local.read(credit) => taken.ok(),
@@ -334,7 +364,7 @@ impl Sending {
     /// Sends all that is there now and waits for its arrival.
     async fn drain_now(&mut self) -> core::result::Result<(), ()> {
         loop {
-            match self.local.try_read(CHUNK) {
+            match self.local.try_read(self.local.end.chunk()) {
                 Err(Errno::AGAIN) => break,
                 Ok(taken) if taken.is_end() => break,
                 Ok(taken) => self.send(taken).await?,

@@ -3,7 +3,7 @@
 
 use super::carried::CarriedEnd;
 use super::late::Late;
-use super::pump::Socket;
+use super::pump::{PIPE_BYTES, Socket};
 use super::relay::{Orders, Relay, StandsFor};
 use super::{Homes, Mirrors, RemoteFd, RemoteTable, restore};
 use crate::moving::Made;
@@ -20,9 +20,6 @@ use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 use rustix::process::{Gid, Uid};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-
-/// Size of a pipe whose other end is elsewhere: so much flows for each time that somebody waits.
-const PIPE_BYTES: usize = 256 << 10;
 
 /// What an arriving process is given.
 #[derive(Default)]
