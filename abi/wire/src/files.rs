@@ -74,8 +74,14 @@ impl Errno {
 }
 
 /// A name that a peer claims to be an entry of a directory.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Name(pub Vec<u8>);
+
+impl core::fmt::Debug for Name {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        write!(f, "\"{}\"", self.0.escape_ascii())
+    }
+}
 
 impl Name {
     /// Returns the name if a directory can have it.
