@@ -26,6 +26,9 @@ const STOP_LIMIT: Duration = Duration::from_secs(30);
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
+/// Has further options for all labs, such as `--latency=1ms`.
+const OPTIONS_VARIABLE: &str = "DUNIX_LAB_OPTIONS";
+
 /// Where labs keep their nodes' logs.
 const LOGS: &str = "/var/lib/dunix";
 /// What a line of a log contains that a lost node may be explained by.
@@ -35,7 +38,7 @@ const LAST_LINES: usize = 5;
 
 static SERIAL: AtomicU32 = AtomicU32::new(0);
 
-/// A running lab; dropped, it is taken down.
+/// A running lab; dropped, it is taken down, and so it is when the thread ends that has started it.
 pub struct Lab {
     pub name: String,
     process: Child,
@@ -88,8 +91,11 @@ impl Lab {
     fn start_with(nodes: usize, options: &[&str], stderr: Stdio) -> Result<Lab, String> {
         let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
         let name = format!("test{}-{serial}", std::process::id());
-        let mut command = Command::new(binary()?);
+        // So that it ends with a test that is killed.
+        let mut command = Command::new("setpriv");
+        command.arg("--pdeathsig=TERM").arg(binary()?);
         command.args(["lab", "--nodes", &nodes.to_string(), "--name", &name]).args(options);
+        command.args(std::env::var(OPTIONS_VARIABLE).unwrap_or_default().split_whitespace());
         command.stdin(Stdio::null()).stderr(stderr).process_group(0);
         let mut process = command.spawn().map_err(|error| error.to_string())?;
         let said = process.stderr.take().map(|mut stderr| {
