@@ -393,6 +393,23 @@ fn programs_run_over_a_trusted_link() {
     assert_eq!(sum.as_bytes(), native.stdout);
 }
 
+#[test]
+fn programs_run_over_a_link_that_delays_and_loses() {
+    let Some(mut lab) = start_with("slow", WAITS, |lab| lab.args(["--latency=2ms", "--loss=1%"]))
+    else {
+        return;
+    };
+    let nodes: Vec<serde_json::Value> =
+        serde_json::from_str(&lab.ask(&["nodes", "--json"])).unwrap();
+    let sum = lab.ask(&["run", "--spread", "--", "sh", "-c", "seq 200000 | cat | cksum"]);
+    lab.input.write_all(b"0\n").unwrap();
+    assert_eq!(lab.end(), 0);
+    let far = nodes.iter().filter(|node| node["rtt_us"].as_u64() >= Some(4000));
+    assert_eq!(far.count(), 2, "{nodes:?}");
+    let native = Command::new("sh").args(["-c", "seq 200000 | cksum"]).output().unwrap();
+    assert_eq!(sum.as_bytes(), native.stdout);
+}
+
 /// A port of this machine leads to a server of the fabric, wherever it runs, with all bytes and each end of a connection.
 #[test]
 fn a_server_is_reached_from_outside() {

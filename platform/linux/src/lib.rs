@@ -35,6 +35,7 @@ pub mod signal;
 pub mod signalfd;
 pub mod socket_pairs;
 pub mod stand_in;
+pub mod tap;
 pub mod terminal;
 pub mod terminal_calls;
 pub mod transparent;

@@ -116,9 +116,16 @@ impl RouteSocket {
     /// # Errors
     /// `ENODEV` if there is no such interface, `EPERM`.
     pub fn set_up(&self, index: u32, up: bool) -> io::Result<()> {
-        let mut request = Request::new_link(index, Some(up));
-        request.message[FLAGS_AT..FLAGS_AT + 2]
-            .copy_from_slice(&flags(libc::NLM_F_REQUEST | libc::NLM_F_ACK).to_ne_bytes());
+        self.perform(Request::change_link(index, up))
+    }
+
+    /// Makes an interface a port of a bridge, and sets it up.
+    ///
+    /// # Errors
+    /// `ENODEV` if there is no such interface, `EPERM`.
+    pub fn add_port(&self, index: u32, bridge: u32) -> io::Result<()> {
+        let mut request = Request::change_link(index, true);
+        request.bytes(libc::IFLA_MASTER, &bridge.to_ne_bytes());
         self.perform(request)
     }
 
@@ -198,6 +205,14 @@ pub(crate) struct Request {
 }
 
 impl Request {
+    /// One about an interface that is there.
+    fn change_link(index: u32, up: bool) -> Request {
+        let mut request = Request::new_link(index, Some(up));
+        request.message[FLAGS_AT..FLAGS_AT + 2]
+            .copy_from_slice(&flags(libc::NLM_F_REQUEST | libc::NLM_F_ACK).to_ne_bytes());
+        request
+    }
+
     /// Starts a request that creates.
     fn new(kind: u16) -> Self {
         let creates = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;

@@ -1,5 +1,6 @@
 //! What a lab is asked to be.
 
+use crate::cable::Impairment;
 use crate::devices::Grant;
 use crate::error::LabError;
 use crate::state::group_name;
@@ -45,6 +46,9 @@ impl fmt::Debug for Member {
     }
 }
 
+/// The greatest share of frames that a link may lose: with more, nodes take each other for dead.
+const LOSS_MAX: f64 = 0.2;
+
 /// The network of all nodes that are on one link, for [`LabConfig::trusted`]: link-local addresses (RFC 4291, 2.5.6).
 pub const LINK_NETWORK: &str = "fe80::/10";
 
@@ -65,6 +69,8 @@ pub struct LabConfig {
     pub root: Root,
     /// Programs reach other machines, as those of this machine do.
     pub outside: bool,
+    /// What the lab's own link does to frames.
+    pub impairment: Impairment,
     /// See [`NodeConfig::trusted`].
     pub trusted: Vec<String>,
     /// Devices of this machine that programs may use.
@@ -89,6 +95,7 @@ impl LabConfig {
             spread: false,
             root: Root::Cow,
             outside: false,
+            impairment: Impairment::default(),
             trusted: Vec::new(),
             devices: Vec::new(),
             node_arguments: vec!["node".into(), "--keeper".into()],
@@ -146,6 +153,9 @@ impl LabConfig {
         let mut named = self.devices.iter().filter_map(|grant| grant.node);
         if let Some(node) = named.find(|node| !(1..=self.nodes).contains(node)) {
             return wrong(format!("--device: there is no node n{node}"));
+        }
+        if !(0.0..=LOSS_MAX).contains(&self.impairment.loss) {
+            return wrong(format!("--loss: 0 to {}%", LOSS_MAX * 100.0));
         }
         if self.root == Root::Host && self.nodes != 1 {
             let nodes = self.nodes;

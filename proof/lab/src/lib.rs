@@ -20,6 +20,7 @@
 //!   listening socket, a pipe with its configuration, the lifeline, doors to its own cgroup, its log; a node of a fabric
 //!   that spans machines may be lent sockets of its machine, and directories that the machine's root shares.
 
+mod cable;
 mod config;
 mod devices;
 mod error;
@@ -43,6 +44,7 @@ mod switch;
 pub mod traces;
 mod watch;
 
+pub use cable::Impairment;
 pub use config::{LINK_NETWORK, LabConfig, Member, NODES_MAX, NodeConfig, Root};
 pub use devices::Grant;
 pub use error::LabError;

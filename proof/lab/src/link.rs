@@ -25,7 +25,7 @@ pub(crate) enum Link {
 impl Link {
     pub(crate) fn start(config: &LabConfig) -> Result<Link, LabError> {
         let Some(Member { node, interface }) = &config.member else {
-            return Switch::start().map(Link::Switch);
+            return Switch::start(config.impairment).map(Link::Switch);
         };
         if let Some(interface) = interface {
             return Ok(Link::Interface(interface.clone()));

@@ -3,13 +3,17 @@
 //! A node's end is `fab0` in the node's network namespace, the other end is the port `n<k>` here.
 //! The bridge floods multicast and the namespace speaks no IPv6 of its own, so the link carries the
 //! nodes' frames only. When the process dies, the namespace goes, and with it every veth pair.
+//! Where frames are to be late or lost, a [cable](crate::cable) takes the place of each pair.
 
+use crate::cable::{self, Impairment};
 use crate::error::LabError;
 use crate::packets::Packets;
 use crate::roles::{Role, start};
 use dunix_linux::clone::{Namespaces, unshare};
 use dunix_linux::rtnetlink::RouteSocket;
+use dunix_linux::tap;
 use rustix::io::Errno;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
@@ -26,7 +30,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
     /// Plugs a node in; its network namespace comes beside.
-    Plug { node: u32 },
+    Plug { node: u32, impairment: Impairment },
     /// Takes a node's port up or down.
     SetPort { node: u32, up: bool },
 }
@@ -38,20 +42,23 @@ type Answer = Result<(), String>;
 pub(crate) struct Switch {
     pub(crate) process: Child,
     socket: Packets,
+    impairment: Impairment,
 }
 
 impl Switch {
-    pub(crate) fn start() -> Result<Switch, LabError> {
+    pub(crate) fn start(impairment: Impairment) -> Result<Switch, LabError> {
         let (process, socket) =
             start(Role::Switch, None).map_err(LabError::step("start the switch"))?;
-        let switch = Switch { process, socket };
+        let switch = Switch { process, socket, impairment };
         switch.answer()?;
         Ok(switch)
     }
 
     /// Connects a node, whose network namespace is given, with the others.
     pub(crate) fn plug(&self, node: u32, namespace: &OwnedFd) -> Result<(), LabError> {
-        let sent = self.socket.send(&Request::Plug { node }, &[namespace.as_fd()]);
+        let sent = self
+            .socket
+            .send(&Request::Plug { node, impairment: self.impairment }, &[namespace.as_fd()]);
         sent.map_err(LabError::step("ask the switch"))?;
         self.answer()
     }
@@ -102,9 +109,14 @@ fn prepare() -> io::Result<RouteSocket> {
 
 fn handle(route: &RouteSocket, request: &Request, descriptors: &[OwnedFd]) -> io::Result<()> {
     match *request {
-        Request::Plug { node } => {
+        Request::Plug { node, impairment } => {
             let namespace = descriptors.first().ok_or(io::ErrorKind::InvalidInput)?;
             let bridge = route.index(BRIDGE)?;
+            if impairment != Impairment::default() {
+                let (end, port_end) = (tap_in(namespace)?, tap::create(&port(node))?);
+                route.add_port(route.index(&port(node))?, bridge)?;
+                return cable::lay(end.into(), port_end.into(), impairment);
+            }
             let made = route.create_port(&port(node), bridge, NODE_INTERFACE, namespace.as_fd());
             match made {
                 Err(Errno::OPNOTSUPP) => {
@@ -114,6 +126,21 @@ fn handle(route: &RouteSocket, request: &Request, descriptors: &[OwnedFd]) -> io
             }
         }
         Request::SetPort { node, up } => Ok(route.set_up(route.index(&port(node))?, up)?),
+    }
+}
+
+/// Makes the node's end of a cable.
+fn tap_in(namespace: &OwnedFd) -> io::Result<OwnedFd> {
+    let make = || {
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+        tap::create(NODE_INTERFACE)
+    };
+    match std::thread::scope(|scope| scope.spawn(make).join()) {
+        Ok(Err(Errno::NOENT | Errno::NODEV)) => {
+            Err(io::Error::other("latency and loss need /dev/net/tun (CONFIG_TUN, module tun)"))
+        }
+        Ok(made) => Ok(made?),
+        Err(panic) => std::panic::resume_unwind(panic),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 use dunix_lab::Grant;
-use std::{ffi::OsString, time::Duration};
+use std::{ffi::OsString, ops::RangeInclusive, time::Duration};
 
 /// Build a throw-away fabric on this machine and run a program in it
 ///
@@ -14,6 +14,7 @@ Examples:
   dunix lab --nodes 3 -- bash                    a shell in a fabric of three nodes
   dunix lab --nodes 3 --spread -- make -j6
   dunix lab --nodes 3 --name demo                keep it until ^C; then: dunix --fabric demo ps
+  dunix lab --latency 1ms --loss 0.1% -- bash    as on a network that is not so good
   dunix lab --storm 50ms --seed 7 -- make -j4    while everything is being moved
 
 The other commands are for outside of the fabric: a second terminal, not a program in the lab.
@@ -48,12 +49,12 @@ pub struct LabArgs {
     /// Let programs use a device of this machine, on all nodes or on one, such as n2:/dev/kvm; see dunix-node(1)
     #[arg(long, value_name = "[NODE:]PATH", value_parser = grant)]
     pub device: Vec<Grant>,
-    /// Delay of the link
-    #[arg(long, value_name = "T", hide = true)]
-    pub latency: Option<String>,
-    /// Share of frames that the link loses
-    #[arg(long, value_name = "P", hide = true)]
-    pub loss: Option<String>,
+    /// How long a frame takes from node to node, one way, such as 200us or 5ms
+    #[arg(long, value_name = "T", value_parser = latency)]
+    pub latency: Option<Duration>,
+    /// Share of frames that the link loses, such as 0.01 or 1%
+    #[arg(long, value_name = "P", value_parser = share)]
+    pub loss: Option<f64>,
     /// Move every process to another node again and again, each after T on average (such as 50ms)
     #[arg(long, value_name = "T", value_parser = short_time)]
     pub storm: Option<Duration>,
@@ -80,15 +81,29 @@ pub enum LabRoot {
 
 /// A time with its unit, between a millisecond and a minute.
 fn short_time(text: &str) -> Result<Duration, String> {
-    let units = [("ms", 0.001), ("s", 1.0)];
-    let parsed = units.iter().find_map(|(unit, seconds)| {
+    let wrong = "expected a time between 1ms and 60s, such as 50ms or 0.5s";
+    time(text, 0.001..=60.0).ok_or_else(|| wrong.to_owned())
+}
+
+/// One that leaves nodes the time to greet each other.
+fn latency(text: &str) -> Result<Duration, String> {
+    let wrong = "expected a time of 250ms at most, such as 200us or 5ms";
+    time(text, 0.0..=0.25).ok_or_else(|| wrong.to_owned())
+}
+
+fn time(text: &str, seconds: RangeInclusive<f64>) -> Option<Duration> {
+    let units = [("us", 1e6), ("ms", 1e3), ("s", 1.0)];
+    let parsed = units.iter().find_map(|(unit, in_a_second)| {
         let number: f64 = text.strip_suffix(unit)?.trim_end().parse().ok()?;
-        Some(number * seconds)
+        Some(number / in_a_second)
     });
-    match parsed {
-        Some(seconds) if (0.001..=60.0).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
-        _ => Err("expected a time between 1ms and 60s, such as 50ms or 0.5s".to_owned()),
-    }
+    parsed.filter(|parsed| seconds.contains(parsed)).map(Duration::from_secs_f64)
+}
+
+fn share(text: &str) -> Result<f64, String> {
+    let (number, whole) = text.strip_suffix('%').map_or((text, 1.0), |number| (number, 100.0));
+    let number = number.parse::<f64>().map_err(|_| "expected a share, such as 0.01 or 1%")?;
+    Ok(number / whole)
 }
 
 fn grant(text: &str) -> Result<Grant, String> {
@@ -108,6 +123,8 @@ mod tests {
     fn times_have_units() {
         assert_eq!(short_time("50ms"), Ok(Duration::from_millis(50)));
         assert_eq!(short_time("0.5s"), Ok(Duration::from_millis(500)));
+        assert_eq!(latency("200us"), Ok(Duration::from_micros(200)));
+        assert!(latency("1s").is_err() && share("1%") == share("0.01"));
         for wrong in ["50", "0ms", "-1s", "61s", "NaNs", "ms", "5 minutes"] {
             assert!(short_time(wrong).is_err(), "{wrong}");
         }

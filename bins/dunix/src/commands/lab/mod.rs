@@ -130,17 +130,12 @@ pub(super) fn report_end(what: &str, end: &LabEnd) {
     }
 }
 
-/// Refuses what makes no sense, and options that are settled but not built yet: an unknown option
-/// would look like a slip.
+/// Refuses what makes no sense.
 fn check(args: &LabArgs) -> Result<(), LabError> {
-    let asked = [("--latency", args.latency.is_some()), ("--loss", args.loss.is_some())];
     if args.storm.is_some() && args.nodes < 2 {
         return Err(LabError::Config("--storm: a lab of one node has nowhere to move to".into()));
     }
-    match asked.into_iter().find(|(_, asked)| *asked) {
-        Some((option, _)) => Err(LabError::Config(format!("{option} is not there yet"))),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Begins the storm that was asked for.
@@ -187,6 +182,8 @@ fn config(args: &LabArgs, name: &str) -> LabConfig {
     let mut config = LabConfig::new(name, args.nodes);
     (config.cpus_per_node, config.memory_per_node) = (args.cpus_per_node, args.memory_per_node);
     (config.spread, config.outside) = (args.spread, args.outside);
+    config.impairment.latency = args.latency.unwrap_or_default();
+    config.impairment.loss = args.loss.unwrap_or_default();
     config.trusted.extend(args.trust_link.then(|| LINK_NETWORK.to_owned()));
     config.devices.clone_from(&args.device);
     config.root = match args.root {
