@@ -203,12 +203,17 @@ fn fresh(place: &PlaceArgs, pty: When, command: Vec<OsString>) -> RunArgs {
 /// Print what the nodes' daemons have logged
 ///
 /// Of a lab on this machine. What `dunix node` says goes to its standard error.
+///
+/// DUNIX_LOG in the environment of a lab or a node says what is logged. With dunix::call=debug each system call that reaches a daemon
+/// gets an id, which is in every line that any node logs about it.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Examples:
   dunix logs                  every node of the lab, by time
   dunix logs --node n2 --follow
-  DUNIX_LOG=debug dunix lab --nodes 3 --name home &    # says more")]
+  DUNIX_LOG=debug dunix lab --nodes 3 --name home &    # says more
+  DUNIX_LOG=info,dunix::call=debug dunix lab --name home &
+  dunix logs | grep -F 'call{id=n2.87}'                # then: one system call, at all nodes that served it")]
 pub struct LogsArgs {
     /// Only this node
     #[arg(long, short = 'n', value_name = "NODE")]
