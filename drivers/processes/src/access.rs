@@ -6,21 +6,25 @@ use crate::node::{Local, Node};
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::Asker;
 
-/// What a process of this node may go by.
-pub(crate) fn asker(host_pid: u32, ids_base: u32) -> Result<Asker> {
-    let status = Status::of(host_pid, ids_base)?;
-    let (uid, gid) = (status.uids[0], status.gids[0]);
-    Ok(Asker { uid, gid, effective: status.capabilities, permitted: status.permitted })
-}
-
 impl Node {
+    /// What a process of this node may go by.
+    pub(crate) fn asker(&self, host_pid: u32) -> Result<Asker> {
+        let Status { uids, gids, capabilities: effective, permitted, .. } =
+            Status::of(host_pid, self.ids_base)?;
+        let own_users = self.own_users(host_pid)?;
+        Ok(Asker { uid: uids[0], gid: gids[0], effective, permitted, own_users })
+    }
+
     /// Checks that an asker, of whichever node, may attach to a process of this one: nobody without the
-    /// capability may to one that is about to get privileges, either.
+    /// capability may to one that is about to get privileges, either, and nobody out of a user namespace of his own.
     ///
     /// # Errors
     /// `EPERM`; `ESRCH` if the process has ended.
     pub(crate) fn check_access(&self, asker: &Asker, host_pid: u32) -> Result<()> {
         let status = Status::of(host_pid, self.ids_base)?;
+        if asker.own_users.is_some() && asker.own_users != self.own_users(host_pid)? {
+            return Err(Errno::PERM);
+        }
         let gets_more = self.look(|state| {
             let process = state.table.from_host(host_pid);
             let local = process.and_then(|pid| state.locals.get(&pid));

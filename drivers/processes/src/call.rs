@@ -4,6 +4,7 @@
 //! so that no guest waits for a daemon that forgot it.
 
 use crate::counts;
+use crate::node::Node;
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::seccomp::{Listener, Notification};
@@ -11,7 +12,7 @@ use dunix_linux::{Errno, Result};
 use dunix_transport::cause;
 use dunix_wire::processes;
 use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tracing::{Span, span::EnteredSpan};
 
 /// Who rings, once the table knows him.
@@ -28,6 +29,7 @@ pub struct Caller {
 /// A guest's call, waiting for its answer. Arguments are allegations.
 #[derive(Debug)]
 pub struct DoorbellCall {
+    node: Weak<Node>,
     listener: Arc<Listener>,
     notification: Notification,
     caller: Option<Caller>,
@@ -37,14 +39,13 @@ pub struct DoorbellCall {
 }
 
 impl DoorbellCall {
-    pub(crate) fn new(listener: Arc<Listener>, notification: Notification) -> DoorbellCall {
-        DoorbellCall {
-            listener,
-            notification,
-            caller: None,
-            is_answered: false,
-            span: Span::none(),
-        }
+    pub(crate) fn new(
+        node: &Arc<Node>,
+        listener: Arc<Listener>,
+        notification: Notification,
+    ) -> DoorbellCall {
+        let (node, span) = (Arc::downgrade(node), Span::none());
+        DoorbellCall { node, listener, notification, caller: None, is_answered: false, span }
     }
 
     pub(crate) fn set_caller(&mut self, caller: Caller) {
@@ -104,11 +105,11 @@ impl DoorbellCall {
         GuestMemory::of(self.notification.tid)
     }
 
-    /// Whether the caller has a capability in effect, by its number (capabilities(7)).
+    /// Whether the caller has a capability in effect, by its number (capabilities(7)), and not only in a namespace of its own.
     #[must_use]
     pub fn has_capability(&self, number: u32) -> bool {
-        let status = crate::host::Status::of(self.notification.tid, 0);
-        status.is_ok_and(|status| status.capabilities >> number & 1 == 1)
+        let status = self.node.upgrade().map(|node| node.rights_of(self.notification.tid, 0));
+        matches!(status, Some(Ok(status)) if status.capabilities >> number & 1 == 1)
     }
 
     /// Takes a duplicate of the caller's descriptor.

@@ -158,12 +158,12 @@ impl Server {
         }
         match listener.receive() {
             Ok(notification) if i64::from(notification.nr) == NR.cast_signed() => {
-                let call = DoorbellCall::new(listener.clone(), notification);
+                let call = DoorbellCall::new(&self.node, listener.clone(), notification);
                 self.node.counts.count_call(call.op());
                 self.hear_call(call);
             }
             Ok(notification) => {
-                DoorbellCall::new(listener.clone(), notification).refuse(Errno::NOSYS);
+                DoorbellCall::new(&self.node, listener.clone(), notification).refuse(Errno::NOSYS);
             }
             // The caller died between the event and the receipt.
             Err(Errno::NOENT | Errno::INTR) => {}

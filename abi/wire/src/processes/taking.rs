@@ -14,6 +14,8 @@ pub struct Asker {
     pub effective: u64,
     /// Its permitted ones.
     pub permitted: u64,
+    /// The number of its user namespace, if it has left that of all guests: its capabilities count there only.
+    pub own_users: Option<u64>,
 }
 
 /// Asks the node of a process for one of its descriptors.

@@ -4,7 +4,6 @@
 //! The daemon makes the calls: a descriptor for a host process is nothing that a guest should see, and the kernel lets only
 //! who has CAP_SYS_NICE on the whole host advise about others. A daemon in a user namespace, as in a lab, has not.
 
-use crate::access;
 use crate::call::DoorbellCall;
 use crate::node::Node;
 use dunix_ids::Pid;
@@ -61,7 +60,7 @@ impl Node {
             return Err(Errno::INVAL);
         }
         let (process, host_pid) = self.open_host(call.pid_arg(1)?)?;
-        let asker = access::asker(caller.host_pid, self.ids_base)?;
+        let asker = self.asker(caller.host_pid)?;
         // As the kernel answers here.
         let denied = |errno| if errno == Errno::PERM { Errno::ACCESS } else { errno };
         self.check_access(&asker, host_pid).map_err(denied)?;

@@ -109,7 +109,7 @@ impl Node {
     fn is_watched(&self, caller: Caller) -> bool {
         let Some(tracer) = self.tracing.tracer_of(caller.pid) else { return false };
         let host = self.look(|state| state.host_pid(tracer));
-        let status = host.and_then(|host| crate::host::Status::of(host, self.ids_base).ok());
+        let status = host.and_then(|host| self.rights_of(host, self.ids_base).ok());
         status.is_none_or(|status| status.capabilities & crate::host::TRACE_ANY == 0)
     }
 

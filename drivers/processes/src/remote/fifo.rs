@@ -80,7 +80,8 @@ impl Node {
         let handle = Arc::new(handle);
         let looked_at = handle.clone();
         // The tree is asked.
-        let checked = self.runtime.spawn_blocking(move || Node::check(host_pid, &looked_at, flags));
+        let node = self.clone();
+        let checked = self.runtime.spawn_blocking(move || node.check(host_pid, &looked_at, flags));
         let ino = checked.await.unwrap_or(Err(Errno::IO))?;
         for _ in 0..TURNS_MAX {
             let copy = rustix::io::fcntl_dupfd_cloexec(&handle, 0)?;
@@ -108,12 +109,12 @@ impl Node {
     }
 
     /// The number of a FIFO of the tree that a process may open so.
-    fn check(host_pid: u32, handle: &OwnedFd, flags: OFlags) -> Result<Ino> {
+    fn check(&self, host_pid: u32, handle: &OwnedFd, flags: OFlags) -> Result<Ino> {
         let stat = fstat(handle)?;
         if FileType::from_raw_mode(stat.st_mode) != FileType::Fifo || !is_trees(handle)? {
             return Err(Errno::PROTO);
         }
-        let status = Status::of(host_pid, 0)?;
+        let status = self.rights_of(host_pid, 0)?;
         let wanted = match flags & OFlags::RWMODE {
             OFlags::RDONLY => 4,
             OFlags::WRONLY => 2,

@@ -88,7 +88,7 @@ impl Node {
     ) -> Result<CallOutcome> {
         let Letter { name, own_name, waits, job, call, sent } = letter;
         let mesh = self.mesh.as_ref().ok_or(Errno::CONNREFUSED)?;
-        let (name, [uid, gid]) = self.look_up_named((host_pid, self.ids_base), name).await?;
+        let (name, [uid, gid]) = self.look_up_named(host_pid, name).await?;
         let keeper = self.find_keeper(name.clone(), false, None).await?;
         let keeper = keeper.ok_or(Errno::CONNREFUSED)?;
         // Of its own: this node may be the keeper.

@@ -184,6 +184,11 @@ impl Handler for MeshFace {
             Ok(ProcessesCall::Terminal { terminal }) => {
                 reply.send(encode(&ProcessesAnswer::Terminal(node.terminal_here(terminal))));
             }
+            // Its namespace is its own kernel's, whatever number one has here.
+            Ok(ProcessesCall::Take(wish)) if wish.asker.own_users.is_some() => {
+                reply
+                    .send(encode(&ProcessesAnswer::Taken(Err(dunix_wire::processes::Errno::PERM))));
+            }
             Ok(ProcessesCall::Take(wish)) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move { node.give_taken(from, wish, reply).await });

@@ -2,7 +2,7 @@
 
 use super::capture::Unmovable;
 use crate::call::{Caller, DoorbellCall};
-use crate::host;
+use crate::host::{self, Status};
 use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::MOUNTED;
 use dunix_linux::{Errno, Result};
@@ -51,14 +51,37 @@ impl Node {
         }
     }
 
+    /// The number of a process's user namespace, unless that is the one in which guests begin. Whoever makes one has all capabilities,
+    /// and none of them outside it (user_namespaces(7)).
+    pub(crate) fn own_users(&self, host_pid: u32) -> Result<Option<u64>> {
+        let its = namespace_of(host_pid, KINDS[0])?;
+        if self.guests_namespaces()?.first() == Some(&its) {
+            return Ok(None);
+        }
+        let digits = its.iter().filter(|byte| byte.is_ascii_digit());
+        Ok(Some(digits.fold(0, |number, digit| number * 10 + u64::from(digit - b'0'))))
+    }
+
+    /// As [`Status::of`], without capabilities that count in a namespace of its own only.
+    pub(crate) fn rights_of(&self, host_pid: u32, ids_base: u32) -> Result<Status> {
+        let status = Status::of(host_pid, ids_base)?;
+        // Asked afterwards: nobody comes back from such a namespace.
+        Ok(match self.own_users(host_pid)? {
+            None => status,
+            Some(_) => Status { capabilities: 0, permitted: 0, ..status },
+        })
+    }
+
+    fn guests_namespaces(&self) -> Result<&[Vec<u8>]> {
+        if let Some(guests) = self.guests_namespaces.get() {
+            return Ok(guests);
+        }
+        let found = self.find_namespaces()?;
+        Ok(self.guests_namespaces.get_or_init(|| found))
+    }
+
     fn check_namespaces_alone(&self, host_pid: u32) -> core::result::Result<(), Unmovable> {
-        let guests = match self.guests_namespaces.get() {
-            Some(guests) => guests,
-            None => {
-                let found = self.find_namespaces()?;
-                self.guests_namespaces.get_or_init(|| found)
-            }
-        };
+        let guests = self.guests_namespaces()?;
         for (kind, guests) in KINDS.into_iter().zip(guests) {
             if namespace_of(host_pid, kind)? != *guests {
                 return Err(Unmovable::Sandbox("a namespace"));

@@ -11,7 +11,6 @@
 
 use super::calls::FOREVER;
 use super::passing::Standing;
-use crate::access;
 use crate::call::{DoorbellCall, errno_of, wire_errno};
 use crate::host;
 use crate::node::{Node, State};
@@ -56,7 +55,7 @@ impl Node {
     }
 
     async fn take(self: &Arc<Node>, call: &DoorbellCall) -> Result<OwnedFd> {
-        let asker = access::asker(call.caller()?.host_pid, self.ids_base)?;
+        let asker = self.asker(call.caller()?.host_pid)?;
         let (pid, number) = (call.pid_arg(1)?.ok_or(Errno::SRCH)?, call.int_arg(2));
         if pid == Pid::INIT {
             // The keeper is nobody's to take from.

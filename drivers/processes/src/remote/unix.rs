@@ -187,9 +187,8 @@ impl Node {
         let cancelled = self.homes.begin_call(self.id, ticket);
         let node = self.clone();
         self.runtime.spawn(async move {
-            let who = (host_pid, node.ids_base);
             let connected = async {
-                let (name, [uid, gid]) = node.look_up_named(who, name).await?;
+                let (name, [uid, gid]) = node.look_up_named(host_pid, name).await?;
                 let wish = ConnectWish {
                     ticket,
                     name,
@@ -267,11 +266,12 @@ impl Node {
 
     /// What a process means, and its user and group as guests number them; it must be allowed to. The tree is asked.
     pub(super) async fn look_up_named(
-        &self,
-        who: (u32, u32),
+        self: &Arc<Node>,
+        host_pid: u32,
         name: Named,
     ) -> Result<(SharedName, [u32; 2])> {
-        let checked = self.runtime.spawn_blocking(move || named(who, name));
+        let node = self.clone();
+        let checked = self.runtime.spawn_blocking(move || named(&node, host_pid, name));
         checked.await.unwrap_or(Err(Errno::IO))
     }
 
@@ -365,20 +365,20 @@ impl Named {
     }
 }
 
-fn named((host_pid, base): (u32, u32), name: Named) -> Result<(SharedName, [u32; 2])> {
+fn named(node: &Node, host_pid: u32, name: Named) -> Result<(SharedName, [u32; 2])> {
     let name = match name {
         Named::Abstract(name) => name,
         Named::File(handle) => {
             let name = socket_of(&handle)?;
             /// To write.
             const WRITE: u32 = 2;
-            if !Status::of(host_pid, 0)?.may(&fstat(&handle)?, WRITE) {
+            if !node.rights_of(host_pid, 0)?.may(&fstat(&handle)?, WRITE) {
                 return Err(Errno::ACCESS);
             }
             name
         }
     };
-    let status = Status::of(host_pid, base)?;
+    let status = Status::of(host_pid, node.ids_base)?;
     Ok((name, [status.uids[1], status.gids[1]]))
 }
 

@@ -154,7 +154,7 @@ impl Tracer {
     }
 
     fn check_permission(&self, caller: Caller, target: u32) -> Result<()> {
-        let asker = crate::access::asker(caller.host_pid, self.node.ids_base)?;
+        let asker = self.node.asker(caller.host_pid)?;
         self.node.check_access(&asker, target)
     }
 
