@@ -33,7 +33,9 @@ pub(crate) fn take_fd_and_users(
     let process = open_process(host_pid)?;
     let id = |id: u32| guest_id(id, base);
     let users = dunix_linux::pidfd::users_of(&process).ok().and_then(|users| {
-        Some(Credentials { uid: id(users.uid)?, euid: id(users.euid)?, suid: id(users.suid)? })
+        // Its capabilities are looked at when it signals.
+        let (uid, suid) = (id(users.uid)?, id(users.suid)?);
+        Some(Credentials { uid, suid, ..Credentials::of_user(id(users.euid)?) })
     });
     Ok((take_fd_by(&process, number)?, users))
 }
@@ -59,6 +61,8 @@ pub(crate) fn has_thread(host_pid: u32, host_tid: u32) -> bool {
 /// [`MOVE_SIGNAL`](dunix_guest_abi::signal::MOVE_SIGNAL) in a set.
 const MOVE_BIT: u64 = 1 << (dunix_guest_abi::signal::MOVE_SIGNAL - 1);
 
+/// CAP_KILL in a set.
+const SIGNAL_ANY: u64 = 1 << 5;
 /// CAP_SYS_PTRACE in a set.
 pub(crate) const TRACE_ANY: u64 = 1 << 19;
 
@@ -135,7 +139,7 @@ impl Status {
     /// The users of the process.
     pub(crate) fn credentials(&self) -> Credentials {
         let [uid, euid, suid] = self.uids;
-        Credentials { uid, euid, suid }
+        Credentials { uid, euid, suid, is_privileged: self.capabilities & SIGNAL_ANY != 0 }
     }
 }
 

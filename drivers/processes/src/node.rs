@@ -594,7 +594,7 @@ pub(crate) fn exit_status(change: ChildChange) -> Option<ExitStatus> {
 }
 
 /// Root of the guests.
-pub(crate) const ROOT: Credentials = Credentials { uid: 0, euid: 0, suid: 0 };
+pub(crate) const ROOT: Credentials = Credentials::of_user(0);
 
 /// The end of a process whose host process is not what ended.
 pub(crate) const KILLED: ExitStatus =

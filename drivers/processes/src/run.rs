@@ -153,7 +153,7 @@ impl Node {
     }
 
     fn begin_root(&self, run: &RunSpec) -> Result<(Pid, oneshot::Receiver<RootEnd>), RunError> {
-        let credentials = Credentials { uid: run.uid, euid: run.uid, suid: run.uid };
+        let credentials = Credentials::of_user(run.uid);
         let name = run.program.rsplit(|&b| b == b'/').next().unwrap_or(&[]);
         let comm = String::from_utf8_lossy(name).chars().take(15).collect();
         let root = RootSpec { credentials, terminal: run.terminal, comm };

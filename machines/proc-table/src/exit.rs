@@ -258,7 +258,7 @@ impl ProcTable {
         status: i32,
     ) {
         let info = SignalInfo::Child { pid, uid, code, status };
-        let sender = Sender { pid: None, uid, euid: 0, sid: None };
+        let sender = Sender { pid: None, uid, euid: 0, is_privileged: true, sid: None };
         let request = SignalRequest { signal, info, sender };
         // A queue that is full loses a SIGCHLD as the kernel's would; the wait finds the child.
         let _ = self.deliver_signal(parent, None, &request);

@@ -35,6 +35,7 @@ impl ProcTable {
                     pid: Some(caller),
                     uid: process.credentials.uid,
                     euid: process.credentials.euid,
+                    is_privileged: process.credentials.is_privileged,
                     sid: Some(process.sid),
                 };
                 let request = SignalRequest { signal, info, sender };
@@ -109,7 +110,7 @@ impl ProcTable {
     /// No program runs as process 1: it may be asked for, and ignores all signals.
     fn kill_init(&mut self, token: Option<Token>, request: SignalRequest) {
         let Some(token) = token else { return };
-        let may = request.sender.pid.is_none() || request.sender.euid == 0;
+        let may = request.sender.is_privileged;
         self.reply_now(token, if may { Ok(Answer::Done) } else { Err(Errno::PERM) });
     }
 
@@ -134,7 +135,8 @@ impl ProcTable {
         let mut result = Err(Errno::SRCH);
         for pid in targets {
             match self.deliver_signal(pid, None, &request) {
-                Ok(()) => result = Ok(Answer::Done),
+                // Linux does not tell that it was not permitted.
+                Ok(()) | Err(Errno::PERM) => result = Ok(Answer::Done),
                 Err(error) if result.is_err() => result = Err(error),
                 Err(_) => {}
             }
@@ -277,8 +279,7 @@ fn check_permission(process: &Process, request: &SignalRequest) -> Result<(), Er
     let (sender, target) = (&request.sender, &process.credentials);
     let same_user =
         [sender.uid, sender.euid].into_iter().any(|user| user == target.uid || user == target.suid);
-    let may = sender.pid.is_none()
-        || sender.euid == 0
+    let may = sender.is_privileged
         || same_user
         || (request.signal == SIGCONT && sender.sid == Some(process.sid));
     if may { Ok(()) } else { Err(Errno::PERM) }

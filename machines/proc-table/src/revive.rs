@@ -194,7 +194,7 @@ impl ProcTable {
     ) {
         let ChildState::Zombie { status, rusage } = child.state else { return };
         let version = self.processes.get(&parent).map_or(0, |parent| parent.version);
-        let users = Credentials { uid: child.uid, euid: child.uid, suid: child.uid };
+        let users = Credentials::of_user(child.uid);
         let zombie = Process {
             version,
             parent: self.link_to(parent),

@@ -31,7 +31,7 @@ fn return_to() -> impl Strategy<Value = ReturnTo> {
 fn request() -> impl Strategy<Value = SignalRequest> {
     (any::<u8>(), proptest::option::of(pid()), 0_u32..3, 0_u32..3).prop_map(
         |(signal, pid, uid, euid)| {
-            let sender = Sender { pid, uid, euid, sid: pid };
+            let sender = Sender { pid, uid, euid, is_privileged: euid == 0, sid: pid };
             SignalRequest { signal, info: SignalInfo::User, sender }
         },
     )

@@ -46,11 +46,27 @@ pub enum ExitStatus {
 }
 
 /// The users of a process, as guests number them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Credentials {
     pub uid: u32,
     pub euid: u32,
     pub suid: u32,
+    /// It may signal everybody (`CAP_KILL`).
+    pub is_privileged: bool,
+}
+
+impl Default for Credentials {
+    fn default() -> Credentials {
+        Credentials::of_user(0)
+    }
+}
+
+impl Credentials {
+    /// Those of who is this user in every way, and has capabilities if that is root.
+    #[must_use]
+    pub const fn of_user(uid: u32) -> Credentials {
+        Credentials { uid, euid: uid, suid: uid, is_privileged: uid == 0 }
+    }
 }
 
 /// Whether a process runs.

@@ -43,6 +43,8 @@ pub struct Sender {
     pub pid: Option<Pid>,
     pub uid: u32,
     pub euid: u32,
+    /// It may signal everybody (`CAP_KILL`).
+    pub is_privileged: bool,
     /// SIGCONT may cross users within a session.
     pub sid: Option<Pid>,
 }
@@ -75,7 +77,7 @@ impl SignalRequest {
     /// A signal that the fabric itself sends.
     #[must_use]
     pub const fn of_fabric(signal: u8) -> SignalRequest {
-        let sender = Sender { pid: None, uid: 0, euid: 0, sid: None };
+        let sender = Sender { pid: None, uid: 0, euid: 0, is_privileged: true, sid: None };
         SignalRequest { signal, info: SignalInfo::Kernel, sender }
     }
 }

@@ -43,15 +43,19 @@ impl Node {
     }
 
     fn kill(&self, call: DoorbellCall, asked: Result<(KillTarget, u8, SignalInfo)>) {
-        let asked = asked.and_then(|asked| Ok((call.caller()?.pid, asked)));
+        let asked = asked.and_then(|asked| Ok((call.caller()?, asked)));
         let (caller, (target, signal, info)) = match asked {
             Ok(asked) => asked,
             Err(errno) => return call.refuse(errno),
         };
+        let own = self.rights_of(caller.host_pid, self.ids_base).map(|own| own.credentials());
+        let (caller, own) = match own {
+            Ok(own) => (caller.pid, own),
+            Err(errno) => return call.refuse(errno),
+        };
         self.with(|state, now| {
-            let own = state.refresh_credentials(caller, self.ids_base);
-            // Root may signal everybody.
-            if own.is_none_or(|own| own.euid != crate::node::ROOT.euid) {
+            state.table.set_credentials(caller, own);
+            if !own.is_privileged {
                 state.refresh_targets(target, self.ids_base);
             }
             let token = state.expect_reply(Pending::Call(call));

@@ -312,8 +312,7 @@ fn checked_target(message: &ProcMessage) -> Option<KillTarget> {
         ProcMessage::SignalAll { request, .. } => (KillTarget::All, request),
         _ => return None,
     };
-    let is_checked = request.sender.pid.is_some() && request.sender.euid != crate::node::ROOT.euid;
-    is_checked.then_some(target)
+    (!request.sender.is_privileged).then_some(target)
 }
 
 fn refusal(error: &LaunchError) -> ProcessesAnswer {

@@ -86,7 +86,7 @@ impl Stage for Fabric {
             }
             ["user", name, uid] => {
                 let uid = uid.parse().expect("a number");
-                let users = dunix_wire::processes::Credentials { uid, euid: uid, suid: uid };
+                let users = dunix_wire::processes::Credentials::of_user(uid);
                 self.of(name, out, |table, _, pid| table.set_credentials(pid, users));
             }
             ["kill", name, target @ .., signal] => self.kill(name, target, signal, out),
