@@ -308,7 +308,8 @@ impl Server {
             Report::Refused { token, errno } => {
                 self.node.launch_refused(token, Errno::from_raw_os_error(errno));
             }
-            Report::Changed { pid, change, usage } => {
+            Report::Changed { pid, uid, change, usage } => {
+                self.note_user(pid, uid);
                 self.handle_change(pid, change, usage);
                 // A child may have been found whose parent has ended.
                 if !self.unbound.is_empty() {
@@ -316,6 +317,16 @@ impl Server {
                 }
             }
         }
+    }
+
+    /// A parent is told who its child is when that ends or stops, not who it was when it executed.
+    fn note_user(&self, host_pid: u32, host_uid: u32) {
+        let Some(uid) = host_uid.checked_sub(self.node.ids_base) else { return };
+        self.node.with(|state, _| {
+            if let Some(pid) = state.table.from_host(host_pid) {
+                state.table.set_real_user(pid, uid);
+            }
+        });
     }
 
     fn handle_change(&mut self, host_pid: u32, change: ChildChange, usage: [u64; 18]) {

@@ -200,11 +200,13 @@ impl ProcTable {
                 self.effects.push_back(Effect::Wake { pid: parent });
             }
             ChildChange::Stopped { signal, uid } => {
+                entry.uid = uid;
                 entry.state = ChildState::Stopped { signal, waited: false };
                 let status = i32::from(signal);
                 self.child_ran(parent, child, uid, crate::CLD_STOPPED, status);
             }
             ChildChange::Continued { uid } => {
+                entry.uid = uid;
                 entry.state = ChildState::Continued;
                 let status = i32::from(crate::SIGCONT);
                 self.child_ran(parent, child, uid, crate::CLD_CONTINUED, status);

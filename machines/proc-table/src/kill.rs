@@ -270,6 +270,13 @@ impl ProcTable {
             process.credentials = credentials;
         }
     }
+
+    /// Sets the user that a parent is told of with the next change of its child (`si_uid`).
+    pub fn set_real_user(&mut self, pid: Pid, uid: u32) {
+        if let Some(process) = self.processes.get_mut(&pid) {
+            process.credentials.uid = uid;
+        }
+    }
 }
 
 fn check_permission(process: &Process, request: &SignalRequest) -> Result<(), Errno> {

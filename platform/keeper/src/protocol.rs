@@ -45,8 +45,8 @@ pub enum Report {
     Spawned { token: u64, pid: u32 },
     /// No process was made.
     Refused { token: u64, errno: i32 },
-    /// A child changed state; an ended one has been reaped.
-    Changed { pid: u32, change: ChildChange, usage: [u64; 18] },
+    /// A child changed state; an ended one has been reaped. `uid`: its real user by now.
+    Changed { pid: u32, uid: u32, change: ChildChange, usage: [u64; 18] },
 }
 
 /// What a child did.

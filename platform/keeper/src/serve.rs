@@ -140,8 +140,9 @@ impl Keeper {
                 self.nursery = self.nursery.take().filter(|_| !ended);
                 continue;
             }
-            let (pid, change, usage) = (report.pid, report.change.into(), report.usage);
-            protocol::say(self.socket.as_fd(), &Report::Changed { pid, change, usage })?;
+            let (pid, uid, change, usage) =
+                (report.pid, report.uid, report.change.into(), report.usage);
+            protocol::say(self.socket.as_fd(), &Report::Changed { pid, uid, change, usage })?;
         }
         Ok(None)
     }

@@ -85,6 +85,8 @@ pub enum Change {
 pub struct Report {
     /// The child's host PID.
     pub pid: u32,
+    /// Its real user by now.
+    pub uid: u32,
     /// What it did.
     pub change: Change,
     /// `struct rusage`, as eighteen words.
@@ -114,7 +116,7 @@ pub fn next_change() -> Result<Option<Report>> {
     // SAFETY: zeroed is valid, and the kernel has filled it in.
     let info = unsafe { info.assume_init() };
     // SAFETY: waitid fills the SIGCHLD members; zero where there was nothing to report.
-    let (pid, status) = unsafe { (info.si_pid(), info.si_status()) };
+    let (pid, uid, status) = unsafe { (info.si_pid(), info.si_uid(), info.si_status()) };
     let change = match info.si_code {
         libc::CLD_EXITED => Change::Exited(status),
         libc::CLD_KILLED => Change::Killed { signal: status, core: false },
@@ -122,7 +124,12 @@ pub fn next_change() -> Result<Option<Report>> {
         libc::CLD_STOPPED | libc::CLD_TRAPPED => Change::Stopped(status),
         _ => Change::Continued,
     };
-    Ok(u32::try_from(pid).ok().filter(|&pid| pid != 0).map(|pid| Report { pid, change, usage }))
+    Ok(u32::try_from(pid).ok().filter(|&pid| pid != 0).map(|pid| Report {
+        pid,
+        uid,
+        change,
+        usage,
+    }))
 }
 
 /// Makes `number` a descriptor of the same description, without `O_CLOEXEC` (dup2(2)).
