@@ -235,6 +235,9 @@ pub const OP_KNOWS_SENDERS: u64 = 55;
 pub const OP_SUBREAPER: u64 = 56;
 /// See [`OP_SUBREAPER`].
 pub const SUBREAPER_ASK: u64 = 2;
+/// `PR_SET_PDEATHSIG` of prctl(2): `a1` = the signal or 0; returns 0 or `-EINVAL`. With `a2` = 1 it is `PR_GET_PDEATHSIG`, and returns
+/// the signal.
+pub const OP_DEATH_SIGNAL: u64 = 58;
 /// After mount(2), move_mount(2) or umount(2): `a1` = [`MOUNTED`] or [`UNMOUNTED`]. The caller's session stays on its node as long as it has
 /// mounts.
 pub const OP_MOUNTED: u64 = 57;

@@ -35,6 +35,10 @@ impl Node {
             Effect::Regrouped { pid } | Effect::Orphaned { pid } | Effect::Adopted { pid } => {
                 self.refresh_slot(pid);
             }
+            Effect::Bereaved { pid, parent, signal } => self.with(|state, now| {
+                state.refresh_credentials(pid, self.ids_base);
+                state.table.signal_bereaved(now, pid, parent, signal);
+            }),
             Effect::TerminalLost { pid } => {
                 self.refresh_slot(pid);
                 self.extension.handle_terminal_lost(pid);

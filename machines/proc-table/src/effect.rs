@@ -51,6 +51,9 @@ pub enum Effect {
     Orphaned { pid: Pid },
     /// The parent of a process here has ended, and a subreaper is its parent now (the slot changes).
     Adopted { pid: Pid },
+    /// The parent of a process has ended, which has asked for a signal then: set its credentials as they are by now, and call
+    /// [`ProcTable::signal_bereaved`](crate::ProcTable::signal_bereaved).
+    Bereaved { pid: Pid, parent: Pid, signal: u8 },
     /// Its controlling terminal was taken from a process here (the slot's flags change).
     TerminalLost { pid: Pid },
     /// The leader of a session has ended: the terminal's home hangs up, sends SIGHUP and SIGCONT

@@ -42,7 +42,7 @@ impl ProcTable {
         let process = self.processes.get_mut(&pid).filter(|p| !p.is_zombie()).ok_or(Errno::SRCH)?;
         process.has_execed = true;
         process.comm = fork::cut_comm(comm);
-        process.credentials = credentials;
+        process.take_credentials(credentials);
         self.drop_threads(pid);
         self.finish();
         Ok(())

@@ -267,7 +267,7 @@ impl ProcTable {
     /// a call or a message that signals the process.
     pub fn set_credentials(&mut self, pid: Pid, credentials: Credentials) {
         if let Some(process) = self.processes.get_mut(&pid) {
-            process.credentials = credentials;
+            process.take_credentials(credentials);
         }
     }
 

@@ -22,6 +22,7 @@ extern crate alloc;
 
 mod blocks;
 mod claim;
+mod death_signal;
 mod effect;
 mod exec;
 mod exit;

@@ -70,6 +70,8 @@ pub(crate) struct Process {
     pub(crate) is_subreaper: bool,
     /// The nearest subreaper above it.
     pub(crate) reaper: Option<Pid>,
+    /// What it is sent when its parent ends; 0 for nothing.
+    pub(crate) death_signal: u8,
     pub(crate) children: BTreeMap<Pid, Child>,
     pub(crate) children_rusage: Rusage,
     /// What it used on the nodes that it was on before.
@@ -147,6 +149,7 @@ impl Process {
             children_reaped: false,
             stops_silent: false,
             is_subreaper: false,
+            death_signal: 0,
             reaper: None,
             children: BTreeMap::new(),
             children_rusage: Rusage::default(),
@@ -186,6 +189,7 @@ impl Process {
             children_reaped: self.children_reaped,
             stops_silent: self.stops_silent,
             is_subreaper: self.is_subreaper,
+            death_signal: self.death_signal,
             reaper: self.reaper,
             children: self.children.iter().map(|(pid, child)| (*pid, child.clone())).collect(),
             children_rusage: self.children_rusage,
@@ -213,6 +217,7 @@ impl Process {
             children_reaped: record.children_reaped,
             stops_silent: record.stops_silent,
             is_subreaper: record.is_subreaper,
+            death_signal: record.death_signal,
             reaper: record.reaper,
             children: record.children.into_iter().collect(),
             children_rusage: record.children_rusage,

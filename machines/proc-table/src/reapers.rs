@@ -174,11 +174,16 @@ impl ProcTable {
         if process.parent.pid != parent || version < process.parent.version {
             return;
         }
+        let signal = process.death_signal;
         let reaper = reaper.or(process.reaper).filter(|reaper| ![parent, pid].contains(reaper));
         self.learn_reaper(pid, reaper);
         match reaper {
             Some(reaper) => self.go_to_reaper(pid, reaper),
             None => self.orphan(pid),
+        }
+        if signal != 0 {
+            // Last: its handler finds who its parent is now.
+            self.effects.push_back(Effect::Bereaved { pid, parent, signal });
         }
     }
 

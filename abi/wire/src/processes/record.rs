@@ -168,6 +168,8 @@ pub struct ProcessRecord {
     pub is_subreaper: bool,
     /// The nearest such process above it.
     pub reaper: Option<Pid>,
+    /// What it is sent when its parent ends (`PR_SET_PDEATHSIG`); 0 for nothing.
+    pub death_signal: u8,
     pub children: Vec<(Pid, Child)>,
     /// Use of the children that were waited for.
     pub children_rusage: Rusage,

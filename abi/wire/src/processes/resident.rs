@@ -143,9 +143,8 @@ pub struct Identity {
     /// Soft and hard limits by `RLIMIT_*` number.
     pub rlimits: Vec<(u64, u64)>,
     pub nice: i8,
-    /// prctl(2): `PR_GET_DUMPABLE`, `PR_GET_PDEATHSIG`, `PR_GET_NO_NEW_PRIVS`, `PR_GET_SECUREBITS`.
+    /// prctl(2): `PR_GET_DUMPABLE`, `PR_GET_NO_NEW_PRIVS`, `PR_GET_SECUREBITS`.
     pub dumpable: u8,
-    pub death_signal: u8,
     pub no_new_privs: bool,
     pub securebits: u32,
     /// Effective, permitted, inheritable, bounding, ambient (capabilities(7)).

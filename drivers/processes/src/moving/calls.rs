@@ -62,8 +62,6 @@ pub(crate) const MREMAP_MAYMOVE_FIXED: u64 = 3;
 /// Of membarrier(2), since Linux 6.3.
 pub(crate) const GET_REGISTRATIONS: u64 = 1 << 9;
 
-pub(crate) const PR_SET_PDEATHSIG: u64 = 1;
-pub(crate) const PR_GET_PDEATHSIG: u64 = 2;
 pub(crate) const PR_GET_DUMPABLE: u64 = 3;
 pub(crate) const PR_SET_DUMPABLE: u64 = 4;
 pub(crate) const PR_CAPBSET_DROP: u64 = 24;

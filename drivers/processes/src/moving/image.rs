@@ -122,7 +122,6 @@ pub(crate) struct Said {
     heap_end: u64,
     monotonic_ns: u64,
     dumpable: u8,
-    death_signal: u8,
     securebits: u32,
     personality: u32,
     barriers: u32,
@@ -132,14 +131,12 @@ pub(crate) struct Said {
 
 pub(crate) async fn ask_kernel(node: &Node, hall: &Hall, pid: Pid) -> Result<Said, Refusal> {
     let mut script = Script::new();
-    let signal = script.put(&[0; 8]);
     let heap = script.must("brk", calls::BRK, [0; 6]);
     let prctl = |script: &mut Script, option, argument| {
         script.must("prctl", calls::PRCTL, [option, argument, 0, 0, 0, 0])
     };
     let dumpable = prctl(&mut script, calls::PR_GET_DUMPABLE, 0);
     let secure = prctl(&mut script, calls::PR_GET_SECUREBITS, 0);
-    prctl(&mut script, calls::PR_GET_PDEATHSIG, signal);
     let personality = script.must("personality", calls::PERSONALITY, [0xffff_ffff, 0, 0, 0, 0, 0]);
     let clock = clocks::read(&mut script);
     let wide = script.may(calls::WIDE_PROBE, [0; 6]);
@@ -152,7 +149,6 @@ pub(crate) async fn ask_kernel(node: &Node, hall: &Hall, pid: Pid) -> Result<Sai
         heap_end: value(heap),
         monotonic_ns: clocks::nanos(done.words(clock)),
         dumpable: small(value(dumpable)),
-        death_signal: done.bytes(signal, 1).first().copied().unwrap_or(0),
         securebits: u32::try_from(value(secure)).unwrap_or(0),
         personality: u32::try_from(value(personality)).unwrap_or(0),
         barriers: u32::try_from(value(barriers)).unwrap_or(0),
@@ -271,7 +267,6 @@ fn identity_of(node: &Node, host_pid: u32, status: &str, said: &Said) -> Result<
         rlimits: identity::limits_of(host_pid)?.to_vec(),
         nice: i8::try_from(nice).unwrap_or(0),
         dumpable: said.dumpable,
-        death_signal: said.death_signal,
         no_new_privs: status.no_new_privs,
         securebits: said.securebits,
         capabilities: [

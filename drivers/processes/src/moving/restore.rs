@@ -505,9 +505,6 @@ pub(crate) fn identity(batch: &mut Batch, image: &ResidentImage, own: u64) {
     }
     // What only root may dump cannot be asked for.
     set(script, "setting dumpable", PR_SET_DUMPABLE, u64::from(identity.dumpable == 1));
-    if identity.death_signal != 0 {
-        set(script, "setting a signal", PR_SET_PDEATHSIG, u64::from(identity.death_signal));
-    }
 }
 
 /// Sets what a process has in files of `/proc`, as far as this node gives it. Nobody is spared when memory is short, whatever an image says:

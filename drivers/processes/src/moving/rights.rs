@@ -94,7 +94,6 @@ mod tests {
             rlimits: Vec::new(),
             nice: 0,
             dumpable: 1,
-            death_signal: 0,
             no_new_privs: false,
             securebits: 0,
             capabilities: [0, 0, 0, u64::MAX, 0],

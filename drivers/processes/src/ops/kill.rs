@@ -1,6 +1,6 @@
-//! `OP_KILL`, `OP_TGKILL`, `OP_BACKGROUND`: signals that guests send.
+//! `OP_KILL`, `OP_TGKILL`, `OP_BACKGROUND`, `OP_DEATH_SIGNAL`: signals that guests send, or ask for.
 
-use crate::call::DoorbellCall;
+use crate::call::{Caller, DoorbellCall, errno_of};
 use crate::node::{Node, Pending};
 use dunix_guest_abi::doorbell::SigInfo;
 use dunix_linux::{Errno, Result};
@@ -40,6 +40,22 @@ impl Node {
                 state.table.background(now, token, pid, signal);
             }),
         }
+    }
+
+    /// A process says which signal it wants when its parent ends, or asks.
+    pub(crate) fn handle_death_signal(&self, call: DoorbellCall) {
+        let result = call.caller().and_then(|Caller { pid, .. }| {
+            self.with(|state, _| {
+                // A change of users before this call does not count against what it sets.
+                state.refresh_credentials(pid, self.ids_base);
+                if call.arg(2) != 0 {
+                    return state.table.death_signal(pid).map(i64::from).ok_or(Errno::SRCH);
+                }
+                let signal = u8::try_from(call.arg(1)).map_err(|_| Errno::INVAL)?;
+                state.table.set_death_signal(pid, signal).map(|()| 0).map_err(errno_of)
+            })
+        });
+        call.conclude(result);
     }
 
     fn kill(&self, call: DoorbellCall, asked: Result<(KillTarget, u8, SignalInfo)>) {

@@ -305,6 +305,7 @@ pub(crate) fn empty_record() -> ProcessRecord {
         children_reaped: false,
         stops_silent: false,
         is_subreaper: false,
+        death_signal: 0,
         reaper: None,
         children: Vec::new(),
         children_rusage: Rusage::default(),

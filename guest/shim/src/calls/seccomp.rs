@@ -11,12 +11,14 @@ use crate::process::has_daemon;
 use crate::rewrite;
 use crate::thread::Thread;
 use crate::{fast, filter, host};
-use dunix_guest_abi::doorbell::{OP_SUBREAPER, SUBREAPER_ASK};
+use dunix_guest_abi::doorbell::{OP_DEATH_SIGNAL, OP_SUBREAPER, SUBREAPER_ASK};
 use dunix_shim_core::bpf::{GUEST_PROLOGUE, INSTRUCTIONS_MAX, Instruction};
 use dunix_shim_core::{Errno, nr, verdict};
 
 const SET_MODE_STRICT: u64 = 0;
 const SET_MODE_FILTER: u64 = 1;
+const PR_SET_PDEATHSIG: u64 = 1;
+const PR_GET_PDEATHSIG: u64 = 2;
 const PR_GET_SECCOMP: u64 = 21;
 const PR_SET_SECCOMP: u64 = 22;
 const SECCOMP_MODE_STRICT: u64 = 1;
@@ -54,6 +56,12 @@ pub(crate) fn prctl(thread: &Thread, args: [u64; 6]) -> Answer {
         }
         PR_GET_CHILD_SUBREAPER if has_daemon() => ring(OP_SUBREAPER, [SUBREAPER_ASK, 0, 0, 0])
             .and_then(|is_one| guest::write(GuestAddr(args[1]), &host::uint_arg(is_one)))
+            .map(|()| 0)
+            .into(),
+        // The host's parent is the keeper.
+        PR_SET_PDEATHSIG if has_daemon() => ring(OP_DEATH_SIGNAL, [args[1], 0, 0, 0]).into(),
+        PR_GET_PDEATHSIG if has_daemon() => ring(OP_DEATH_SIGNAL, [0, 1, 0, 0])
+            .and_then(|signal| guest::write(GuestAddr(args[1]), &host::uint_arg(signal)))
             .map(|()| 0)
             .into(),
         PR_SET_MM => Answer::from(Err(Errno::EPERM)),

@@ -436,6 +436,9 @@ impl Fabric {
             Effect::Regrouped { pid } => format!("{} has a new group", self.name(*pid)),
             Effect::Orphaned { pid } => format!("{} has no parent any more", self.name(*pid)),
             Effect::Adopted { pid } => format!("{} has another parent", self.name(*pid)),
+            Effect::Bereaved { pid, signal, .. } => {
+                format!("{} wants signal {signal}", self.name(*pid))
+            }
             Effect::TerminalLost { pid } => format!("{} lost its terminal", self.name(*pid)),
             Effect::HangUp { session, .. } => format!("hang up session {}", self.name(*session)),
             Effect::Fenced => format!("{node} is fenced"),

@@ -1,0 +1,59 @@
+//! The signal that a process is sent when its parent ends (`PR_SET_PDEATHSIG` of prctl(2)), wherever the two are.
+//!
+//! A child does not inherit it; it is kept over exec and moves, and forgotten when the effective user changes. The parent is the whole
+//! process, not the thread that forked.
+
+use crate::{ProcTable, SIGNAL_MAX, process::Process};
+use core::time::Duration;
+use dunix_ids::Pid;
+use dunix_wire::processes::{Credentials, Errno, ProcessBody, Sender, SignalInfo, SignalRequest};
+
+impl ProcTable {
+    /// Says which signal a process is sent when its parent ends; 0: none.
+    ///
+    /// # Errors
+    /// `EINVAL` for a number that is no signal's, `ESRCH`.
+    pub fn set_death_signal(&mut self, pid: Pid, signal: u8) -> Result<(), Errno> {
+        if signal > SIGNAL_MAX {
+            return Err(Errno::INVAL);
+        }
+        self.processes.get_mut(&pid).ok_or(Errno::SRCH)?.death_signal = signal;
+        Ok(())
+    }
+
+    /// That signal, of a process that is here.
+    #[must_use]
+    pub fn death_signal(&self, pid: Pid) -> Option<u8> {
+        self.processes.get(&pid).map(|process| process.death_signal)
+    }
+
+    /// Sends what [`Effect::Bereaved`](crate::Effect::Bereaved) names, unless the process has forgotten it meanwhile. It shows as
+    /// the parent's, with the process's own user.
+    pub fn signal_bereaved(&mut self, now: Duration, pid: Pid, parent: Pid, signal: u8) {
+        self.begin(now);
+        let process = self.processes.get(&pid);
+        // One that has just left is followed.
+        if process.is_none_or(|process| process.death_signal == signal) {
+            let uid = process.map_or(0, |process| process.credentials.uid);
+            let sender =
+                Sender { pid: Some(parent), uid, euid: uid, is_privileged: true, sid: None };
+            let request = SignalRequest { signal, info: SignalInfo::User, sender };
+            self.send_process(
+                pid,
+                None,
+                ProcessBody::Signal { request, thread: None, reply: None },
+            );
+        }
+        self.finish();
+    }
+}
+
+impl Process {
+    /// It has these users now.
+    pub(crate) fn take_credentials(&mut self, credentials: Credentials) {
+        if credentials.euid != self.credentials.euid {
+            self.death_signal = 0;
+        }
+        self.credentials = credentials;
+    }
+}
