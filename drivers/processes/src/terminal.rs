@@ -22,7 +22,9 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
+pub(crate) const TIOCSCTTY: u32 = 0x540e;
 const TIOCSPGRP: u32 = 0x5410;
+const TIOCNOTTY: u32 = 0x5422;
 
 /// What the processes of a terminal's session go by.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -206,14 +208,28 @@ impl Node {
         let Some((pid, object, job)) = elsewhere.filter(|_| self.mesh.is_some()) else {
             return self.extension.handle_call(call);
         };
-        let arguments = CallArguments::Terminal {
-            request: u32::try_from(call.arg(2)).unwrap_or(0),
-            argument: call.int_arg(3),
-        };
-        let answer = self.run_at_home((pid, job), object, arguments);
+        let request = u32::try_from(call.arg(2)).unwrap_or(0);
+        let arguments = CallArguments::Terminal { request, argument: call.int_arg(3) };
+        let (node, answer) = (self.clone(), self.run_at_home((pid, job), object, arguments));
         self.runtime.spawn(async move {
-            call.answer(answer.await.value);
+            let outcome = answer.await;
+            if outcome.value == 0 && matches!(request, TIOCSCTTY | TIOCNOTTY) {
+                // The home can tell processes of its own node only.
+                let serial = outcome.data.first_chunk().map(|serial| u64::from_le_bytes(*serial));
+                let terminal = serial.map(|serial| ObjectId { serial, ..object });
+                node.with(|state, _| state.table.set_terminal(pid, terminal));
+                node.refresh_slot(pid);
+            }
+            call.answer(outcome.value);
         });
+    }
+
+    /// The serial of the terminal here that controls a session, as the outcome of `TIOCSCTTY` has it.
+    pub(crate) fn terminal_serial(&self, session: Pid) -> Vec<u8> {
+        self.look(|state| {
+            let found = state.terminals.iter().find(|(_, terminal)| terminal.session == session);
+            found.map_or_else(Vec::new, |(object, _)| object.serial.to_le_bytes().to_vec())
+        })
     }
 
     /// Checks a call of a process elsewhere on a terminal whose home is here (POSIX XBD 11.1.4).

@@ -10,7 +10,7 @@ use super::waiting::Waiting;
 use super::watch::ready_now;
 use crate::config::PortCall;
 use crate::node::Node;
-use crate::terminal::{Gate, Job, TerminalCall};
+use crate::terminal::{Gate, Job, TIOCSCTTY, TerminalCall};
 use dunix_guest_abi::doorbell::{
     IS_BOUND, OP_BIND, OP_BOUND, OP_CONNECT, OP_SEND, REMOTE_BACKGROUND,
 };
@@ -311,7 +311,7 @@ impl Node {
     ) -> Result<Done> {
         let (answer, outcome) = tokio::sync::oneshot::channel();
         let fd = object.duplicate()?;
-        let request = request.into();
+        let (controls, request) = (request == TIOCSCTTY, request.into());
         self.extension.handle_terminal_call(TerminalCall {
             pid,
             job,
@@ -321,7 +321,8 @@ impl Node {
             answer,
         });
         let value = outcome.await.unwrap_or(Err(Errno::IO))?;
-        Ok(CallOutcome { value, ..CallOutcome::default() })
+        let data = if controls { self.terminal_serial(job.session) } else { Vec::new() };
+        Ok(CallOutcome { value, data, ..CallOutcome::default() })
     }
 
     async fn plain(
