@@ -140,10 +140,12 @@ pub const OP_PROCESS_ADVISE: u64 = 45;
 /// process_mrelease(2) for a process of this node: `a1` = its PID. Returns 0, `-ESRCH`, `-EREMOTE`, or what the
 /// kernel says.
 pub const OP_PROCESS_RELEASE: u64 = 46;
-/// The threads on this node of a process group: `a1` = the group or 0 (the caller's), `a2` = `*mut [u32]` of the host's
-/// numbers, `a3` = its length, at most [`PROCESSES_MAX`], `a4` = the host's number after which to begin. Returns how many
-/// were written, in order; fewer than asked for: these are the last.
+/// The threads of a process group or a user, on all nodes: `a1` = the group or 0 (the caller's), or [`OF_USER`] with a user;
+/// `a2` = `*mut [u32]`, `a3` = its length, at most [`PROCESSES_MAX`], `a4` = the number after which to begin. The lowest numbers are
+/// written, those of one node side by side. Returns how many; fewer than asked for: these are the last.
 pub const OP_GROUP: u64 = 47;
+/// See [`OP_GROUP`]; alone with all 32 bits below it, the caller's real user.
+pub const OF_USER: u64 = 1 << 32;
 /// The fabric's processes: `a1` = the PID after which to begin, `a2` = `*mut [u32]`, `a3` = its length, at most
 /// [`PROCESSES_MAX`]. Returns how many were written, in order; fewer than asked for: these are the last.
 pub const OP_PROCESSES: u64 = 34;

@@ -140,6 +140,9 @@ pub enum ProcessesCall {
     Expect { id: MoveId, pid: Pid, draft: DraftImage },
     /// What the callee's kernel tells anybody of a process or thread there. Answered `Remote`.
     TellOf(ThreadQuestion),
+    /// The threads of these processes at the callee: the lowest numbers above `after`, as many as a guest is told at a time. Answered
+    /// `Threads`.
+    Threads { of: Kin, after: u32 },
     /// About limits on how many processes users have. Answered `Limits`.
     Limits(LimitsCall),
 }
@@ -171,6 +174,15 @@ pub struct ThreadQuestion {
     pub number: u32,
     /// Those after the one that names the thread.
     pub arguments: [u64; 5],
+}
+
+/// Processes that one call is about, as setpriority(2).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Kin {
+    /// The members of a process group.
+    Group(Pid),
+    /// Those with this real user, as guests number it.
+    User(u32),
 }
 
 /// The step of a start that failed, as far as who asked for the start tells it apart.
@@ -208,6 +220,8 @@ pub enum ProcessesAnswer {
     Names(Vec<SharedName>),
     /// Numbers of processes, zombies included: those here, and those whose number the answerer leases.
     Numbers { here: Vec<Pid>, leased: Vec<Pid> },
+    /// Numbers of threads, in order.
+    Threads(Vec<Pid>),
     /// A file; `ESRCH` if the process is not here, `ENOENT` if it has no such file.
     ProcFile(Result<ProcFile, Errno>),
     /// Its number in the devpts of its home, and its foreground group; `None`: it controls nobody.

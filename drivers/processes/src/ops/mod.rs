@@ -8,6 +8,7 @@ mod exec;
 mod fork;
 mod identity;
 mod kill;
+mod kin;
 mod numbers;
 mod pidfd;
 mod privileges;

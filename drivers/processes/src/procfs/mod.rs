@@ -91,7 +91,7 @@ impl Node {
     }
 
     /// Asks all other nodes at once; returns the answers that come in time.
-    async fn ask_all(&self, call: &ProcessesCall) -> Vec<ProcessesAnswer> {
+    pub(crate) async fn ask_all(&self, call: &ProcessesCall) -> Vec<ProcessesAnswer> {
         let Some(mesh) = &self.mesh else { return Vec::new() };
         let body = dunix_wire::encode(call);
         let others = mesh.peers().into_iter().filter(|peer| peer.node != self.id);

@@ -174,6 +174,13 @@ impl Handler for MeshFace {
                 let (here, leased) = node.look(|state| state.table.known_processes());
                 reply.send(encode(&ProcessesAnswer::Numbers { here, leased }));
             }
+            Ok(ProcessesCall::Threads { of, after }) => {
+                let node = node.clone();
+                node.runtime.clone().spawn(async move {
+                    let threads = node.threads_here(of, after).await;
+                    reply.send(encode(&ProcessesAnswer::Threads(threads)));
+                });
+            }
             Ok(ProcessesCall::ProcFile(question)) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {

@@ -1,53 +1,74 @@
-//! Priorities of a process group (getpriority(2), setpriority(2), ioprio_get(2), ioprio_set(2)): the host's groups mean
-//! nothing, so the members that run on this node are asked one by one.
+//! Priorities of a process group or a user (getpriority(2), setpriority(2), ioprio_get(2), ioprio_set(2)): the host's groups mean
+//! nothing, and it knows one node. So the call is made for each of their threads, wherever that runs.
 
-use super::kill;
+use super::{Answer, other};
+use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::ring;
 use crate::host;
-use dunix_guest_abi::doorbell::OP_GROUP;
+use crate::thread::Thread;
+use dunix_guest_abi::doorbell::{OF_USER, OP_GROUP};
+use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
 
 const PRIO_PROCESS: u64 = 0;
-const PRIO_PGRP: u64 = 1;
+const PRIO_PGRP: u32 = 1;
+const PRIO_USER: u32 = 2;
 const IOPRIO_WHO_PROCESS: u64 = 1;
-const IOPRIO_WHO_PGRP: u64 = 2;
-/// Members that are told at a time.
+const IOPRIO_WHO_PGRP: u32 = 2;
+const IOPRIO_WHO_USER: u32 = 3;
+/// Threads that are told at a time.
 const MEMBERS: usize = 256;
 
-/// What stands for one thread in such a call, if this names a group.
-pub(crate) fn of_one(number: u64, args: &[u64; 6]) -> Option<u64> {
-    match (number, args[0]) {
-        (nr::GETPRIORITY | nr::SETPRIORITY, PRIO_PGRP) => Some(PRIO_PROCESS),
-        (nr::IOPRIO_GET | nr::IOPRIO_SET, IOPRIO_WHO_PGRP) => Some(IOPRIO_WHO_PROCESS),
-        _ => None,
-    }
-}
-
-/// Makes such a call on each member, with `one` in place of the group.
-///
-/// # Errors
-/// The call's; `EREMOTE`: all members are at other nodes.
-pub(crate) fn call(number: u64, one: u64, args: [u64; 6]) -> Result<u64, Errno> {
-    let group = u64::from(host::uint_arg(args[1]));
+/// Handles such a call if it names a group or a user.
+#[inline(never)] // Its list would be on the stack of every call.
+pub(crate) fn try_handle(
+    thread: &Thread,
+    mask: SigSet,
+    number: u64,
+    args: [u64; 6],
+) -> Option<Answer> {
+    let (one, kin) = named(number, host::uint_arg(args[0]), host::uint_arg(args[1]))?;
     let mut members = [0u32; MEMBERS];
     let (mut all, mut after) = (None, 0);
     loop {
-        let ask = [group, members.as_mut_ptr() as u64, MEMBERS as u64, u64::from(after)];
+        let ask = [kin, members.as_mut_ptr() as u64, MEMBERS as u64, u64::from(after)];
         let count = match ring(OP_GROUP, ask) {
-            Ok(count) => usize::try_from(count).unwrap_or(0).min(MEMBERS),
-            Err(error) => return Err(error),
+            Ok(count) => host::to_usize(count).min(MEMBERS),
+            Err(error) => return Some(Answer::from(Err(error))),
         };
         for &member in &members[..count] {
-            let args = [one, u64::from(member), args[2], 0, 0, 0];
-            // SAFETY: the guest's own call for one of the threads; it does not wait.
-            all = joined(number, all, unsafe { host::call(number, args) });
+            let call = || {
+                let args = [one, other::to_host_here(u64::from(member))?, args[2], 0, 0, 0];
+                // SAFETY: the guest's own call for one of the threads; it does not wait.
+                unsafe { host::call(number, args) }
+            };
+            match other::at_its_node(thread, mask, (number, u64::from(member), [0; 2]), call) {
+                Answer::Return(result) if result != NOT_BEGUN => {
+                    all = joined(number, all, Errno::check(result));
+                }
+                // It is made anew after a handler; for those before that changes nothing.
+                interrupted => return Some(interrupted),
+            }
+            after = after.max(member);
         }
-        match members.last() {
-            Some(&last) if count == MEMBERS => after = last,
-            _ => break,
+        if count < MEMBERS {
+            return Some(all.unwrap_or(Err(Errno::ESRCH)).into());
         }
     }
-    all.unwrap_or_else(|| Err(nobody_here(host::int_arg(group))))
+}
+
+/// What stands for one thread in such a call, and whom it names, as [`OP_GROUP`] is told.
+fn named(number: u64, which: u32, who: u32) -> Option<(u64, u64)> {
+    // 0 is the caller's user, but root to ioprio_set(2).
+    let user = if who == 0 && number != nr::IOPRIO_SET { u32::MAX } else { who };
+    let (group, user) = (u64::from(who), OF_USER | u64::from(user));
+    match (number, which) {
+        (nr::GETPRIORITY | nr::SETPRIORITY, PRIO_PGRP) => Some((PRIO_PROCESS, group)),
+        (nr::GETPRIORITY | nr::SETPRIORITY, PRIO_USER) => Some((PRIO_PROCESS, user)),
+        (nr::IOPRIO_GET | nr::IOPRIO_SET, IOPRIO_WHO_PGRP) => Some((IOPRIO_WHO_PROCESS, group)),
+        (nr::IOPRIO_GET | nr::IOPRIO_SET, IOPRIO_WHO_USER) => Some((IOPRIO_WHO_PROCESS, user)),
+        _ => None,
+    }
 }
 
 /// What the call answers for those before and one more: of priorities the strongest, of changes the last failure.
@@ -65,13 +86,5 @@ fn joined(
             Some(Err(error))
         }
         (_, one) => Some(one),
-    }
-}
-
-/// Whether a group without a member here is one of other nodes (`EREMOTE`).
-fn nobody_here(group: i32) -> Errno {
-    match kill::kill_other(group.wrapping_neg().cast_unsigned(), 0, None) {
-        Err(Errno::ESRCH) => Errno::ESRCH,
-        _ => Errno::EREMOTE,
     }
 }

@@ -26,7 +26,7 @@ pub(crate) fn to_host(id: u64) -> Result<u64, Errno> {
 }
 
 /// The same; `EREMOTE`: he is at another node.
-fn to_host_here(id: u64) -> Result<u64, Errno> {
+pub(super) fn to_host_here(id: u64) -> Result<u64, Errno> {
     match host::uint_arg(id) {
         id @ (0 | 1) => Ok(u64::from(id)),
         // Nobody has it; what is wrong then is the kernel's to say.
@@ -98,13 +98,10 @@ pub(crate) fn try_handle(
         nr::UNSHARE if args[0] & (CLONE_NEWPID | CLONE_NEWTIME) != 0 => {
             return Some(Answer::from(Err(Errno::EPERM)));
         }
-        _ => {
-            let one = group::of_one(number, &args)?;
-            let call = || group::call(number, one, args);
-            // Where its leader is. That one's own priority would not be the answer.
-            let leader = (nr::SETPRIORITY, args[1], [0; 2]);
-            return Some(at_its_node(thread, context.mask, leader, call));
+        nr::GETPRIORITY | nr::SETPRIORITY | nr::IOPRIO_GET | nr::IOPRIO_SET => {
+            return group::try_handle(thread, context.mask, number, args);
         }
+        _ => return None,
     };
     let other = args[at[0]];
     let call = || {
