@@ -106,7 +106,7 @@ impl SlotArena {
     }
 
     /// The number of a file system as guests see it; both as stat(2) has them.
-    fn shown_device(&self, own: u64) -> u64 {
+    pub(crate) fn shown_device(&self, own: u64) -> u64 {
         let mut devices = (0..DEVICES_MAX).filter_map(|at| self.device(at));
         let known = devices.find(|(here, _)| {
             let here = here.load(Ordering::Acquire);

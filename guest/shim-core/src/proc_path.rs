@@ -53,8 +53,11 @@ fn is_tasks(rest: &[u8]) -> bool {
     rest.strip_prefix(b"/task").is_some_and(|below| below.is_empty() || below[0] == b'/')
 }
 
+/// The list of a thread's children, of which the host knows nothing.
+pub const CHILDREN: &[u8] = b"/children";
+
 /// Texts of a process that hold nothing which leads to an object of its node. (`oom_score_adj` may be written.)
-const TEXTS: [&[u8]; 18] = [
+const TEXTS: [&[u8]; 20] = [
     b"/stat",
     b"/status",
     b"/cmdline",
@@ -68,6 +71,8 @@ const TEXTS: [&[u8]; 18] = [
     b"/loginuid",
     b"/sessionid",
     b"/cgroup",
+    b"/mountinfo",
+    CHILDREN,
     b"/io",
     b"/environ",
     b"/maps",
@@ -95,6 +100,31 @@ pub fn thread_of(rest: &[u8]) -> Option<(u32, &[u8])> {
     let end = below.iter().position(|&b| b == b'/').unwrap_or(below.len());
     let (name, rest) = below.split_at(end);
     Some((number(name)?, rest))
+}
+
+/// Writes a path of the host's that leads below `/proc/<pid>` with the numbers that `shown` gives for the process and its thread.
+/// Returns the bytes used; `None` if it is no such path, a number has none, or `out` is too short.
+pub fn renumbered(
+    path: &[u8],
+    shown: impl Fn(u32) -> Option<u32>,
+    out: &mut [u8],
+) -> Option<usize> {
+    let below = path.strip_prefix(b"/proc/")?;
+    let (name, rest) = below.split_at(below.iter().position(|&b| b == b'/').unwrap_or(below.len()));
+    let mut used = 0;
+    let mut add = |text: &[u8], id: Option<u32>| {
+        out.get_mut(used..used + text.len())?.copy_from_slice(text);
+        used += text.len();
+        if let Some(id) = id {
+            used += write_number(shown(id)?.into(), &mut out[used..])?;
+        }
+        Some(used)
+    };
+    add(b"/proc/", Some(number(name)?))?;
+    match thread_of(rest) {
+        Some((thread, rest)) => add(b"/task/", Some(thread)).and_then(|_| add(rest, None)),
+        None => add(rest, None),
+    }
 }
 
 /// Reads a path that stands for a descriptor of the caller: `/dev/fd/N`, `/dev/stdin` and kin,
@@ -272,6 +302,20 @@ mod tests {
             assert_eq!(parse(path, 7), None);
         }
         assert_eq!(parse(b"/proc/4294967297/x", 7), None);
+    }
+
+    #[test]
+    fn folders_of_the_host_get_the_fabrics_numbers() {
+        let is = |path: &[u8], wanted: Option<&[u8]>| {
+            let mut out = [0; 24];
+            let used = renumbered(path, |id| (id < 9).then_some(id * 100), &mut out);
+            assert_eq!(used.map(|used| &out[..used]), wanted);
+        };
+        is(b"/proc/7", Some(b"/proc/700"));
+        is(b"/proc/7/task/8/fd", Some(b"/proc/700/task/800/fd"));
+        is(b"/proc/7/task/8/fdinfo", None);
+        is(b"/proc/9", None);
+        is(b"/proc/sys", None);
     }
 
     #[test]

@@ -146,6 +146,13 @@ impl ProcTable {
         core::iter::once(pid).chain(process.threads.iter().copied()).collect()
     }
 
+    /// The children of a process of this node, wherever they are, zombies included.
+    #[must_use]
+    pub fn children_of(&self, pid: Pid) -> Vec<Pid> {
+        let process = self.processes.get(&pid);
+        process.map_or_else(Vec::new, |process| process.children.keys().copied().collect())
+    }
+
     /// The members of a group and their nodes, zombies included, if this node is its home.
     #[must_use]
     pub fn group_members(&self, pgid: Pid) -> Option<Vec<(Pid, NodeId)>> {

@@ -4,7 +4,7 @@ use super::ProcFacts;
 use super::place::{FILES, LINKS};
 use crate::host::link;
 use crate::node::Node;
-use dunix_guest_abi::proc_text::{Names, stat, status};
+use dunix_guest_abi::proc_text::{MOUNT_GROWTH_BYTES, Names, mountinfo, stat, status};
 use dunix_ids::Pid;
 use dunix_linux::Errno;
 use dunix_proc_table::HostTarget;
@@ -191,17 +191,35 @@ impl Node {
                 let threads = self.look(|state| state.table.threads_of(pid));
                 Ok(listed(threads.into_iter().map(|id| id.to_string())))
             }
-            "fd" => numbers_in(&format!("{folder}/fd")),
+            "fd" | "fdinfo" => numbers_in(&format!("{folder}/fd")),
+            "mountinfo" => self.mounts_in(&read(&format!("{folder}/{name}"))?),
+            "children" => {
+                let children = self.look(|state| state.table.children_of(about.id));
+                Ok(children.iter().flat_map(|child| format!("{child} ").into_bytes()).collect())
+            }
             "exe" => self
                 .look(|state| Some(state.locals.get(&pid)?.exe_path.to_vec()))
                 .ok_or(Errno::NOENT),
             _ if LINKS.contains(&name) => link(host, name),
             _ if FILES.iter().any(|(file, _)| *file == name) => read(&format!("{folder}/{name}")),
-            _ => match name.strip_prefix("fd/").and_then(|number| number.parse::<u32>().ok()) {
-                Some(number) => Ok(self.arena.shown_link(link(host, &format!("fd/{number}"))?)),
-                None => Err(Errno::NOENT),
+            _ => match name.split_once('/').map(|(kind, number)| (kind, number.parse::<u32>())) {
+                Some(("fd", Ok(number))) => {
+                    Ok(self.arena.shown_link(link(host, &format!("fd/{number}"))?))
+                }
+                Some(("fdinfo", Ok(number))) => read(&format!("{folder}/fdinfo/{number}")),
+                _ => Err(Errno::NOENT),
             },
         }
+    }
+
+    /// A text of `mountinfo` in which the tree and volumes have the fabric's numbers.
+    fn mounts_in(&self, text: &[u8]) -> Result<Vec<u8>, Errno> {
+        let lines = text.split(|byte| *byte == b'\n').count();
+        let mut out = vec![0; text.len() + lines * MOUNT_GROWTH_BYTES];
+        let shown = |own: u32| u32::try_from(self.arena.shown_device(own.into())).ok();
+        let used = mountinfo(text, shown, &mut out).ok_or(Errno::IO)?;
+        out.truncate(used);
+        Ok(out)
     }
 
     /// Whether a thread sleeps on business that is not its program's: it moves, or waits for this daemon. Natively it would run.
@@ -278,7 +296,7 @@ fn bare(about: &About, question: &ProcQuestion) -> Result<Vec<u8>, Errno> {
         b"statm" => Ok(b"0 0 0 0 0 0 0\n".to_vec()),
         b"cgroup" => Ok(b"0::/\n".to_vec()),
         b"task" => Ok(listed(std::iter::once(about.process.pid.to_string()))),
-        b"cmdline" | b"fd" | b"wchan" => Ok(Vec::new()),
+        b"cmdline" | b"fd" | b"fdinfo" | b"children" | b"wchan" => Ok(Vec::new()),
         _ => Err(Errno::NOENT),
     }
 }

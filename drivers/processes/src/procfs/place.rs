@@ -11,7 +11,7 @@ use dunix_ids::{Ino, Pid};
 use dunix_wire::files::Kind;
 
 /// Files of a process and of its threads, and whether they are its owner's alone.
-pub(super) const FILES: [(&str, bool); 20] = [
+pub(super) const FILES: [(&str, bool); 24] = [
     ("stat", false),
     ("status", false),
     ("cmdline", false),
@@ -26,6 +26,10 @@ pub(super) const FILES: [(&str, bool); 20] = [
     ("loginuid", false),
     ("sessionid", false),
     ("cgroup", false),
+    ("mountinfo", false),
+    ("mounts", false),
+    (CHILDREN, false),
+    ("personality", true),
     ("io", true),
     ("environ", true),
     ("maps", true),
@@ -33,6 +37,8 @@ pub(super) const FILES: [(&str, bool); 20] = [
     ("smaps_rollup", true),
     ("auxv", true),
 ];
+/// The one of them that only threads have.
+const CHILDREN: &str = "children";
 /// Links of a process, which its owner alone may read.
 pub(super) const LINKS: [&str; 3] = ["exe", "cwd", "root"];
 
@@ -45,6 +51,9 @@ pub(super) enum What {
     Tasks,
     Descriptors,
     Descriptor(u32),
+    /// `fdinfo`.
+    Infos,
+    Info(u32),
     Link(usize),
     File(usize),
     ThreadFile(usize),
@@ -78,6 +87,8 @@ impl Place {
             3 => What::Tasks,
             4 => What::Descriptors,
             5 => What::Descriptor(middle),
+            6 => What::Infos,
+            7 => What::Info(middle),
             code => below(code, LINK_CODES, LINKS.len())
                 .map(What::Link)
                 .or_else(|| below(code, FILE_CODES, FILES.len()).map(What::File))
@@ -89,7 +100,7 @@ impl Place {
     /// The inode's number; `serial` tells those of one file apart.
     pub(super) fn ino(self, serial: u64) -> Ino {
         let middle = match self.what {
-            What::Descriptor(number) => u64::from(number),
+            What::Descriptor(number) | What::Info(number) => u64::from(number),
             What::File(_) | What::ThreadFile(_) => serial,
             _ => 0,
         };
@@ -100,6 +111,8 @@ impl Place {
             What::Tasks => 3,
             What::Descriptors => 4,
             What::Descriptor(_) => 5,
+            What::Infos => 6,
+            What::Info(_) => 7,
             What::Link(index) => LINK_CODES + index as u64,
             What::File(index) => FILE_CODES + index as u64,
             What::ThreadFile(index) => THREAD_FILE_CODES + index as u64,
@@ -116,13 +129,14 @@ impl Place {
             let number: u32 = name.parse().ok()?;
             (number.to_string() == name).then_some(number)
         };
+        let descriptor = || number().filter(|number| *number < 1 << MIDDLE_BITS);
         let (what, id) = match self.what {
             What::Root => (What::Process, Pid::new(number()?)?),
             What::Tasks => (What::Thread, Pid::new(number()?)?),
-            What::Descriptors => {
-                let number = number().filter(|number| *number < 1 << MIDDLE_BITS)?;
-                (What::Descriptor(number), self.id)
-            }
+            What::Descriptors => (What::Descriptor(descriptor()?), self.id),
+            What::Infos => (What::Info(descriptor()?), self.id),
+            What::Process if name == CHILDREN => return None,
+            What::Process if name == "fdinfo" => (What::Infos, self.id),
             What::Process if name == "task" => (What::Tasks, self.id),
             What::Process if name == "fd" => (What::Descriptors, self.id),
             What::Process => match LINKS.iter().position(|link| *link == name) {
@@ -130,7 +144,11 @@ impl Place {
                 None => (What::File(file()?), self.id),
             },
             What::Thread => (What::ThreadFile(file()?), self.id),
-            What::Descriptor(_) | What::Link(_) | What::File(_) | What::ThreadFile(_) => {
+            What::Descriptor(_)
+            | What::Info(_)
+            | What::Link(_)
+            | What::File(_)
+            | What::ThreadFile(_) => {
                 return None;
             }
         };
@@ -141,7 +159,8 @@ impl Place {
     pub(super) fn mode(self) -> (Kind, u32) {
         match self.what {
             What::Root | What::Process | What::Thread | What::Tasks => (Kind::Directory, 0o555),
-            What::Descriptors => (Kind::Directory, 0o500),
+            What::Descriptors | What::Infos => (Kind::Directory, 0o500),
+            What::Info(_) => (Kind::File, 0o400),
             What::Descriptor(_) => (Kind::Symlink, 0o700),
             What::Link(_) => (Kind::Symlink, 0o777),
             What::File(index) | What::ThreadFile(index) => {
@@ -158,6 +177,8 @@ impl Place {
             What::Tasks => b"task".to_vec(),
             What::Descriptors => b"fd".to_vec(),
             What::Descriptor(number) => format!("fd/{number}").into_bytes(),
+            What::Infos => b"fdinfo".to_vec(),
+            What::Info(number) => format!("fdinfo/{number}").into_bytes(),
             What::Link(index) => LINKS[index].as_bytes().to_vec(),
             What::File(index) | What::ThreadFile(index) => FILES[index].0.as_bytes().to_vec(),
         }
@@ -189,6 +210,7 @@ mod tests {
             &["7", "root"],
             &["7", "fd"],
             &["7", "fd", "1023"],
+            &["7", "fdinfo", "1023"],
             &["7", "task", "8"],
             &["7", "task", "8", "status"],
         ] {
@@ -207,6 +229,7 @@ mod tests {
             &["1073741824"],
             &["self"],
             &["7", "mem"],
+            &["7", "children"],
             &["7", "stat", "x"],
             &["7", "fd", "99999999"],
             &["7", "task", "8", "fd"],

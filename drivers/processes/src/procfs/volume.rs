@@ -194,8 +194,8 @@ impl Files {
                 mode = file.mode;
                 (file.uid, file.gid)
             }
-            _ => {
-                let file = self.ask(place, false, None).await?;
+            (what, _) => {
+                let file = self.ask(place, matches!(what, What::Info(_)), None).await?;
                 (file.uid, file.gid)
             }
         };
@@ -254,7 +254,8 @@ impl Files {
     async fn entries(&self, folder: Place, ino: Ino) -> Result<Vec<Dirent>, Errno> {
         let mut names: Vec<Vec<u8>> = vec![b".".to_vec(), b"..".to_vec()];
         let static_names = |names: &mut Vec<Vec<u8>>| {
-            names.extend(FILES.iter().map(|(name, _)| name.as_bytes().to_vec()));
+            let all = FILES.iter().map(|(name, _)| name.as_bytes().to_vec());
+            names.extend(all.filter(|name| folder.child(name).is_some()));
         };
         match folder.what {
             What::Root => {
@@ -264,14 +265,14 @@ impl Files {
             What::Process => {
                 self.ask(folder, false, None).await?;
                 names.extend(LINKS.iter().map(|name| name.as_bytes().to_vec()));
-                names.extend([b"task".to_vec(), b"fd".to_vec()]);
+                names.extend([b"task".to_vec(), b"fd".to_vec(), b"fdinfo".to_vec()]);
                 static_names(&mut names);
             }
             What::Thread => {
                 self.ask(folder, false, None).await?;
                 static_names(&mut names);
             }
-            What::Tasks | What::Descriptors => {
+            What::Tasks | What::Descriptors | What::Infos => {
                 let list = self.text(folder).await?;
                 let list = list.split(|byte| *byte == 0).filter(|name| !name.is_empty());
                 names.extend(list.map(<[u8]>::to_vec));

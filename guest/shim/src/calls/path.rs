@@ -271,9 +271,16 @@ fn place_of(own: u32, pid: u32, rest: &[u8]) -> Result<Path, Errno> {
     let is_own = pid == own;
     let is_composed = proc_path::is_composed(rest) && has_process_files();
     // What of itself the caller may write to.
-    let is_hosts = |file: &[u8]| is_own && !file.is_empty() && !proc_text::is_text(file);
+    let is_hosts = |file: &[u8]| {
+        is_own && !file.is_empty() && !proc_text::is_text(file) && file != proc_path::CHILDREN
+    };
     match proc_path::thread_of(rest) {
-        Some((tid, file)) if !is_composed || is_hosts(file) => thread_on_host(pid, tid, file),
+        Some((tid, file)) if !is_composed || is_hosts(file) => match thread_on_host(pid, tid, file)
+        {
+            // A thread has a folder as a process does, which is not listed.
+            Err(_) if has_process_files() => composed(tid, file),
+            place => place,
+        },
         _ if is_composed && (!is_own || rest.starts_with(b"/task")) => composed(pid, rest),
         // `self` alone is a link.
         _ if is_own && rest.is_empty() => Path::join(&[b"/proc/self/."]),
