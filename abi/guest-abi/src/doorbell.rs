@@ -181,7 +181,7 @@ pub const OP_NAME_BOUND: u64 = 43;
 pub const OP_NAME_CLAIM: u64 = 44;
 /// In [`RemoteCall::nr`]: connect the socket `fd`, which this node's kernel has refused, to the address of `args[1]`
 /// bytes at `args[0]`; `args[2]` = a handle on the file (`O_PATH`) or -1 for an abstract name, `args[3]` = `SOCK_*`,
-/// and [`CONNECT_AT_ONCE`], [`CONNECT_WITH_CREDENTIALS`]; `args[4]` = the path that is the socket's own name, or 0. The answer is 0
+/// and [`CONNECT_AT_ONCE`], [`CONNECT_WITH_CREDENTIALS`]; `args[4]` = the address of the socket's own name (`sun_path`) behind a byte that counts it, or 0. The answer is 0
 /// if the descriptor stands for a socket at another node then, 1 if it is another one of this node, or [`CONNECTED_ITSELF`].
 pub const CONNECT_NAMED: u32 = 1 << 16 | 42;
 /// The descriptor is what it was, and connected.

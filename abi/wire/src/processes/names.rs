@@ -76,8 +76,10 @@ pub struct ConnectWish {
     pub is_nonblocking: bool,
     /// `SO_PASSCRED`.
     pub wants_credentials: bool,
-    /// The path that is the asker's own name; empty: it has none.
+    /// The asker's own name: a path, or the byte 0 and an abstract name; empty: it has none.
     pub own_name: Vec<u8>,
+    /// The socket is for one datagram, and the asker keeps its own.
+    pub is_for_letter: bool,
 }
 
 /// Asks the keeper of a name of shared memory to do this with it for a process of the sender.

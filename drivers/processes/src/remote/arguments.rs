@@ -234,6 +234,21 @@ fn plain(memory: &GuestMemory, number: u32, arguments: [u64; 5]) -> Result<CallA
     Ok(CallArguments::Plain { number, arguments, input })
 }
 
+/// Reads the name of a caller's own socket of unix(7), as [`CONNECT_NAMED`](dunix_guest_abi::doorbell::CONNECT_NAMED) has it.
+pub(super) fn own_name(memory: &GuestMemory, at: u64) -> Result<Vec<u8>> {
+    if at == 0 {
+        return Ok(Vec::new());
+    }
+    let mut count = [0];
+    memory.read(at, &mut count)?;
+    let mut name = address(memory, at.wrapping_add(1), count[0].into())?;
+    if let Some(end @ 1..) = name.iter().position(|byte| *byte == 0) {
+        // A path ends there.
+        name.truncate(end);
+    }
+    Ok(name)
+}
+
 pub(super) fn address(memory: &GuestMemory, at: u64, bytes: u64) -> Result<Vec<u8>> {
     let bytes = usize::try_from(bytes & 0xffff_ffff).unwrap_or(usize::MAX);
     if at == 0 || bytes == 0 {

@@ -3,16 +3,15 @@
 //! ```text
 //! sendto --refused by this kernel--> the name's keeper: a socket of its own, connected there, sends it and is closed
 //! ```
-//! That socket shows the path that the sender's is bound to. An answer to it is refused where it is given, and finds its way as the
-//! letter did.
+//! That socket shows the name that the sender's is bound to. An answer to it is refused where it is given, and finds its way as the
+//! letter did. An abstract name cannot be shown without having it: that socket has it for this moment, and takes nothing (`EPIPE`).
 
 use super::arguments::{self, SENDMSG};
-use super::unix::Named;
+use super::unix::{Named, own_abstract_name};
 use crate::node::Node;
 use dunix_guest_abi::doorbell::RemoteCall;
 use dunix_ids::Pid;
 use dunix_linux::guest_memory::GuestMemory;
-use dunix_linux::messages::ADDRESS_BYTES_MAX;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{
     CallArguments, CallExtra, CallOutcome, CallerJob, ConnectWish, ProcessesCall, ProcessesMessage,
@@ -28,7 +27,7 @@ const AT_ONCE: u64 = 0x40;
 /// What a process sends to a name.
 pub(super) struct Letter {
     name: Named,
-    /// The path that is its socket's own name; empty: none.
+    /// Its socket's own name, as in [`ConnectWish`].
     own_name: Vec<u8>,
     waits: bool,
     job: CallerJob,
@@ -48,10 +47,7 @@ impl Letter {
         let [address, bytes, handle, message, own_name] = asked.args;
         let flags = bytes >> 32;
         let address = arguments::address(memory, address, bytes & 0xffff_ffff)?;
-        let own_name = match own_name {
-            0 => Vec::new(),
-            at => memory.read_string(at, ADDRESS_BYTES_MAX)?,
-        };
+        let own_name = arguments::own_name(memory, own_name)?;
         let send = RemoteCall { nr: SENDMSG, args: [message, flags, 0, 0, 0], ..*asked };
         let mut call = arguments::read(memory, &send)?;
         if let CallArguments::Send { address, .. } = &mut call {
@@ -103,7 +99,12 @@ impl Node {
             is_nonblocking: !waits,
             wants_credentials: false,
             own_name,
+            is_for_letter: true,
         };
+        if let Some(own) = own_abstract_name(&wish) {
+            // Nobody knows yet of one that the kernel has chosen. Whether an answer finds its way is not the letter's concern.
+            let _ = self.find_keeper(own, true, None).await;
+        }
         let at = (keeper, ticket);
         let connected =
             self.call_until(mesh, at, &ProcessesCall::ConnectNamed(wish), cancelled).await;

@@ -21,7 +21,6 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
-use dunix_linux::messages::ADDRESS_BYTES_MAX;
 use dunix_linux::{Errno, Result, plain_calls};
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::{CallArguments, CallOutcome, CallerJob, MemoryAct, ThreadQuestion};
@@ -65,10 +64,7 @@ impl Node {
         }
         if asked.nr == CONNECT_NAMED {
             let address = arguments::address(memory, asked.args[0], asked.args[1])?;
-            let own_name = match asked.args[4] {
-                0 => Vec::new(),
-                at => memory.read_string(at, ADDRESS_BYTES_MAX)?,
-            };
+            let own_name = arguments::own_name(memory, asked.args[4])?;
             return Ok(Turn::Connect(address, own_name));
         }
         if asked.nr == SEND_NAMED {

@@ -8,7 +8,7 @@
 //! The client's socket is exchanged. The new one shows the name that the old one has, if that is a path; but nobody finds it by that name,
 //! so datagram sockets with names, which are answered by them, are not: they get a peer that brings what they send
 //! ([`super::correspondents`]). What is sent without a connection has a socket of its own there ([`super::letters`]). Abstract names are the
-//! fabric's: a second bind is refused on every node.
+//! fabric's: a second bind is refused on every node. A client's goes to the new socket, where everybody finds it.
 
 use super::calls::{FOREVER, outcome_of};
 use super::correspondents;
@@ -37,7 +37,8 @@ use dunix_wire::processes::{
 };
 use rustix::fs::{FileType, Mode, OFlags, fcntl_setfl, fstat, open};
 use rustix::net::{
-    AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with, sockopt,
+    AddressFamily, Shutdown, SocketAddrUnix, SocketFlags, SocketType, bind, connect, shutdown,
+    socket_with, sockopt,
 };
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -50,6 +51,8 @@ use tokio::sync::Notify;
 
 /// How long a name counts as bound at most that a program was let to bind and that has not said more.
 const BINDS_WITHIN: Duration = Duration::from_secs(2);
+/// How soon a client's name is tried again, for as long.
+const BINDS_AGAIN_AFTER: Duration = Duration::from_millis(1);
 /// How long a node may take to say whether it has a name; until it is dead it counts as bound.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// `AF_UNIX`, as an address begins.
@@ -63,6 +66,12 @@ pub(crate) struct Binding(Mutex<BTreeMap<SharedName, Instant>>);
 pub(super) fn abstract_name(kind: SocketType, address: &[u8]) -> Option<SharedName> {
     let name = address.strip_prefix(&FAMILY)?.strip_prefix(&[0])?.to_vec();
     Some(SharedName::Abstract { kind: kind.as_raw(), name })
+}
+
+/// The asker's own name, if that is an abstract one.
+pub(super) fn own_abstract_name(wish: &ConnectWish) -> Option<SharedName> {
+    let name = wish.own_name.strip_prefix(&[0])?.to_vec();
+    Some(SharedName::Abstract { kind: wish.kind, name })
 }
 
 /// The path of an address.
@@ -199,9 +208,12 @@ impl Node {
                     is_nonblocking: asked_for & CONNECT_AT_ONCE != 0,
                     wants_credentials: asked_for & CONNECT_WITH_CREDENTIALS != 0,
                     own_name,
+                    is_for_letter: false,
                 };
                 let is_far = is_far == Some(true);
-                if kind == SocketType::DGRAM && !wish.own_name.is_empty() {
+                if kind == SocketType::DGRAM
+                    && wish.own_name.first().is_some_and(|first| *first != 0)
+                {
                     if is_far {
                         return Err(Errno::CONNREFUSED);
                     }
@@ -311,12 +323,18 @@ impl Node {
         let (node, pid) = (self.clone(), wish.pid);
         let begins = move |host| node.with(|state, _| state.table.note_former_host(host, pid));
         let (own_name, to) = (wish.own_name.clone(), handle.clone());
+        let taken = own_abstract_name(&wish).filter(|_| !wish.is_for_letter);
         let connect = move || connect_as(user, &wish, handle.as_deref(), begins);
-        match (until_cancelled(connect, cancelled).await, to) {
+        let socket = match (until_cancelled(connect, cancelled).await, to) {
             // It is connected itself, and takes datagrams of its peer only.
             (Err(Errno::PERM), Some(to)) => self.correspondents.facing(&own_name, &to),
             (connected, _) => connected,
+        }?;
+        if let Some(name) = taken {
+            // The client's socket, which has it so far, is about to be closed.
+            self.take_name(name).await?;
         }
+        Ok(socket)
     }
 }
 
@@ -391,8 +409,10 @@ fn connect_as(
 ) -> Result<OwnedFd> {
     let kind = SocketType::from_raw(wish.kind);
     let socket = socket_with(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
-    if !wish.own_name.is_empty() {
-        place::bind_apart(socket.as_fd(), Path::new(OsStr::from_bytes(&wish.own_name)))?;
+    match &wish.own_name[..] {
+        [] => {}
+        [0, name @ ..] => bind_abstract(&socket, name, wish.is_for_letter)?,
+        path => drop(place::bind_apart(socket.as_fd(), Path::new(OsStr::from_bytes(path)))?),
     }
     place::become_user(user)?;
     let flags = if wish.is_nonblocking { OFlags::NONBLOCK } else { OFlags::empty() };
@@ -409,6 +429,23 @@ fn connect_as(
         _ => connect_as_process(socket.as_fd(), &address, begins)?,
     }
     Ok(socket)
+}
+
+/// Gives a socket the abstract name of a client's. That of the client's last letter may have it still: its end is on its way.
+fn bind_abstract(socket: &OwnedFd, name: &[u8], is_for_letter: bool) -> Result<()> {
+    if is_for_letter {
+        shutdown(socket, Shutdown::Read)?;
+    }
+    let (address, until) =
+        (SocketAddrUnix::new_abstract_name(name)?, Instant::now() + BINDS_WITHIN);
+    loop {
+        match bind(socket, &address) {
+            Err(Errno::ADDRINUSE) if Instant::now() < until => {
+                std::thread::sleep(BINDS_AGAIN_AFTER)
+            }
+            bound => return bound,
+        }
+    }
 }
 
 /// Whether `/proc/net/unix` lists an abstract name.
@@ -437,7 +474,7 @@ fn is_listed(text: &[u8], kind: u32, name: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rustix::net::{bind, listen};
+    use rustix::net::listen;
 
     #[test]
     fn abstract_names_are_found_in_the_kernels_list() {

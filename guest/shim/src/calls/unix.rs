@@ -176,7 +176,11 @@ pub(crate) fn send(
             Some(answer) => return answer,
             None => call(thread, context, number, args),
         };
-        if result != refused {
+        // What has brought a letter of another node's socket shows its abstract name for a moment, and takes nothing.
+        let is_shown_only = result == Errno::EPIPE.as_result()
+            && letter.name.is_abstract()
+            && option(thread, context, args[0], SO_TYPE) == Some(SOCK_DGRAM);
+        if result != refused && !is_shown_only {
             return Answer::Return(result);
         }
         match send_elsewhere(thread, context, number, args, letter) {
@@ -204,8 +208,7 @@ fn send_elsewhere(
     }
     let mut own = [0_u8; ADDRESS_BYTES + 1];
     let named = name_of(thread, context, nr::GETSOCKNAME, args[0], &mut own);
-    let named = named.is_some_and(|bytes| bytes > 0) && own[NAME_AT] != 0;
-    let own = if named { own[NAME_AT..].as_ptr() as u64 } else { 0 };
+    let own = counted(&mut own, named.unwrap_or(0));
     // struct iovec, struct msghdr.
     let piece = [args[1], args[2]];
     let whole = [0, 0, piece.as_ptr() as u64, 1, 0, 0, 0];
@@ -231,6 +234,14 @@ fn send_elsewhere(
         close(handle);
     }
     attempt
+}
+
+/// A socket's own name of so many bytes, as the daemon is told it: the byte before it in its address counts it then. 0: it has none.
+fn counted(address: &mut [u8; ADDRESS_BYTES + 1], bytes: usize) -> u64 {
+    address[NAME_AT - 1] = u8::try_from(bytes).unwrap_or(0);
+    // The daemon reads it.
+    let counted = core::hint::black_box(&address[NAME_AT - 1..]);
+    if bytes == 0 { 0 } else { counted.as_ptr() as u64 }
 }
 
 /// An option of `SOL_SOCKET`.
@@ -272,10 +283,9 @@ fn elsewhere(thread: &Thread, context: &Context, args: [u64; 6], name: &Name) ->
         (0, _) => 0,
         // connect(2) itself gives one that passes credentials an abstract name (unix(7), autobind).
         (AUTOBOUND, _) if own[NAME_AT] == 0 && passes != 0 => 0,
-        // A datagram socket is answered by its name, which has to be a path as its peer's.
-        (_, SOCK_DGRAM) if name.is_abstract() => return refused,
-        _ if own[NAME_AT] != 0 => own[NAME_AT..].as_ptr() as u64,
-        _ => return refused,
+        // A datagram socket that is answered by its path gets a peer here, which only a path can name.
+        (_, SOCK_DGRAM) if name.is_abstract() && own[NAME_AT] != 0 => return refused,
+        _ => counted(&mut own, named),
     };
     let at_once = if is_nonblocking(thread, context, args[0]) { CONNECT_AT_ONCE } else { 0 };
     let credentials = if passes != 0 { CONNECT_WITH_CREDENTIALS } else { 0 };
