@@ -41,7 +41,7 @@ decodable! {
     wire::processes: { ProcessesMessage ProcessesCall HaltedSocket SpreadMemory ThreadQuestion Kin StartStep ProcessesAnswer }
     wire::processes::errno: { Errno }
     wire::processes::image: {
-        ExecImage Treatment DescriptorImage DescriptorKind TimerState EpollMember RemoteKind RemoteCallRequest
+        ExecImage Treatment DescriptorImage Signalling DescriptorKind TimerState EpollMember RemoteKind RemoteCallRequest
         CallerJob CallArguments Place CallOutcome CallExtra Readiness
     }
     wire::processes::limits: { Subject LimitsCall LimitsAnswer }

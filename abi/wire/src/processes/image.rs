@@ -86,6 +86,19 @@ pub struct DescriptorImage {
     /// Index in the image's descriptors of an earlier one with the same open file description.
     pub same_as: Option<u32>,
     pub kind: DescriptorKind,
+    /// Of a process that moves.
+    pub signalling: Signalling,
+}
+
+/// How a pipe, a socket or a terminal tells that it is ready (fcntl(2), 'Managing signals').
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Signalling {
+    /// `O_ASYNC`.
+    pub is_on: bool,
+    /// The process is its owner (`F_SETOWN`).
+    pub is_owner: bool,
+    /// `F_SETSIG`.
+    pub signal: u8,
 }
 
 /// How a descriptor is made at the target.

@@ -296,7 +296,7 @@ impl Maker {
         let own = Facts::of(hall.host_pid)?.capabilities[1];
         let (mut batch, mut opened) = restore::descriptors(&opens);
         restore::layout_of(&mut batch, &image.memory);
-        restore::late_descriptors(&mut batch, &late);
+        restore::late_descriptors(&mut batch, hall.host_pid, &late);
         let mut locks = None;
         if !image.locks.is_empty() {
             let outcomes = self.run_batch(&hall, std::mem::take(&mut batch)).await?;

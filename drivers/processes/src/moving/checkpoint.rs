@@ -393,13 +393,19 @@ fn stand_alone(
             None => place_of(&descriptor, outlet(&descriptor), kept.len())?,
         };
         places.push(place);
-        let DescriptorImage { fd, cloexec, same_as, kind } = descriptor;
+        let DescriptorImage { fd, cloexec, same_as, kind, signalling } = descriptor;
         match place {
             Place::Stream(stream) => {
                 streams.push(StreamImage { fd, stream, cloexec, flags: flags_of(&kind) });
             }
             Place::Kept(at) => {
-                kept.push(DescriptorImage { fd, cloexec, same_as: same_as.map(|_| at), kind });
+                kept.push(DescriptorImage {
+                    fd,
+                    cloexec,
+                    same_as: same_as.map(|_| at),
+                    kind,
+                    signalling,
+                });
             }
         }
     }

@@ -441,11 +441,11 @@ fn open_at(script: &mut Script, open: &OpenSpec) -> (usize, Option<(u64, u64)>) 
 }
 
 /// What the process does with its descriptors once it has all.
-pub(crate) fn late_descriptors(batch: &mut Batch, late: &[Late]) {
+pub(crate) fn late_descriptors(batch: &mut Batch, host_pid: u32, late: &[Late]) {
     for late in late {
         let script = batch.room(1, 32);
         let data = late.structure().map_or(0, |bytes| script.put(&bytes));
-        let (nr, args) = late.call(data);
+        let (nr, args) = late.call(host_pid, data);
         script.must("restoring a descriptor", nr, args);
     }
 }

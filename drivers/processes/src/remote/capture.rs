@@ -18,14 +18,15 @@ use crate::moving::Objects;
 use crate::node::Node;
 use dunix_guest_abi::doorbell::REMOTE_FD_WORDS;
 use dunix_ids::{NodeId, ObjectId};
-use dunix_linux::{Errno, kcmp};
+use dunix_linux::{Errno, descriptors, kcmp};
 use dunix_wire::processes::DescriptorImage;
-use dunix_wire::processes::image::{DESCRIPTORS_MAX, DescriptorKind, RemoteKind};
+use dunix_wire::processes::image::{DESCRIPTORS_MAX, DescriptorKind, RemoteKind, Signalling};
 use rustix::fs::{FileType, OFlags, SeekFrom, Stat, fcntl_getfl, fstat, major, minor};
 use rustix::net::sockopt::{
     socket_acceptconn, socket_domain, socket_oobinline, socket_passcred, socket_type,
 };
 use rustix::net::{AddressFamily, SocketAddrAny, SocketType, getpeername, getsockname};
+use rustix::termios::isatty;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -224,13 +225,29 @@ impl Capture {
                 self.describe_for_move(number, &fd, &stat)?
             }
         };
-        let image = DescriptorImage { fd: number, cloexec, same_as: twin, kind };
+        let is_its_first = twin.is_none() && self.is_move();
+        let signalling =
+            is_its_first.then(|| self.signalling(&fd, &stat)).flatten().unwrap_or_default();
+        let image = DescriptorImage { fd: number, cloexec, same_as: twin, kind, signalling };
         self.offer.descriptors.push(image);
         if twin.is_none() {
             self.ordered.insert(place, self.held.len());
             self.held.push(Held { fd, stat, index });
         }
         Ok(())
+    }
+
+    /// How a description signals, if it is of a kind that can.
+    fn signalling(&self, fd: &OwnedFd, stat: &Stat) -> Option<Signalling> {
+        let kind = FileType::from_raw_mode(stat.st_mode);
+        let is_terminal = kind == FileType::CharacterDevice && isatty(fd);
+        if !matches!(kind, FileType::Fifo | FileType::Socket) && !is_terminal {
+            return None;
+        }
+        let (owner, signal) = descriptors::signals_of(fd.as_fd()).ok()?;
+        let is_on = fcntl_getfl(fd).ok()?.contains(OFlags::ASYNC);
+        let is_owner = owner != 0 && host::has_thread(self.host_pid, owner);
+        Some(Signalling { is_on, is_owner, signal })
     }
 
     /// An earlier descriptor of the same description; at an exec, for pipes, one of the same pipe

@@ -1,9 +1,11 @@
 //! What an arriving process does by itself for its descriptors once it has them.
 
-use dunix_wire::processes::image::{EpollMember, TimerState};
+use dunix_wire::processes::image::{EpollMember, Signalling, TimerState};
 
 const FCNTL: u64 = 72;
 const F_SETFD: u64 = 2;
+const F_SETOWN: u64 = 8;
+const F_SETSIG: u64 = 10;
 const FD_CLOEXEC: u64 = 1;
 const EPOLL_CTL: u64 = 233;
 const EPOLL_CTL_ADD: u64 = 1;
@@ -11,6 +13,7 @@ const TIMERFD_SETTIME: u64 = 286;
 const TFD_TIMER_ABSTIME: u64 = 1;
 const TFD_TIMER_CANCEL_ON_SET: u32 = 2;
 const IOCTL: u64 = 16;
+const FIOASYNC: u64 = 0x5452;
 /// Sets how many expirations nobody has read.
 const TFD_IOC_SET_TICKS: u64 = 0x4008_5400;
 const SECOND_NS: u64 = 1_000_000_000;
@@ -26,6 +29,12 @@ pub(crate) enum Late {
     Arm { fd: i32, flags: u64, due: u64, period: u64 },
     /// Sets what a timerfd has counted.
     Count { fd: i32, ticks: u64 },
+    /// Becomes the one whom a description signals.
+    Own { fd: i32 },
+    /// Says by which signal.
+    Signal { fd: i32, signal: u8 },
+    /// Turns `O_ASYNC` on or off.
+    Async { fd: i32, is_on: bool },
 }
 
 impl Late {
@@ -49,8 +58,21 @@ impl Late {
         }
     }
 
-    /// The call's number and arguments; [`Late::structure`] goes to the address `data`.
-    pub(crate) fn call(&self, data: u64) -> (u64, [u64; 6]) {
+    /// Makes a descriptor signal as the original does.
+    pub(crate) fn set_signals(fd: i32, signalling: Signalling) -> impl Iterator<Item = Late> {
+        let Signalling { is_on, is_owner, signal } = signalling;
+        let calls = [
+            (is_owner, Late::Own { fd }),
+            (signal != 0, Late::Signal { fd, signal }),
+            // A signal names the descriptor by which it was turned on, which may have been a daemon's.
+            (is_on, Late::Async { fd, is_on: false }),
+            (is_on, Late::Async { fd, is_on: true }),
+        ];
+        calls.into_iter().filter_map(|(is_made, call)| is_made.then_some(call))
+    }
+
+    /// The call's number and arguments in the process that the host calls `host_pid`; [`Late::structure`] goes to the address `data`.
+    pub(crate) fn call(&self, host_pid: u32, data: u64) -> (u64, [u64; 6]) {
         let number = |fd: i32| u64::from(fd.cast_unsigned());
         match *self {
             Late::CloseOnExec { fd } => (FCNTL, [number(fd), F_SETFD, FD_CLOEXEC, 0, 0, 0]),
@@ -59,6 +81,9 @@ impl Late {
             }
             Late::Arm { fd, flags, .. } => (TIMERFD_SETTIME, [number(fd), flags, data, 0, 0, 0]),
             Late::Count { fd, .. } => (IOCTL, [number(fd), TFD_IOC_SET_TICKS, data, 0, 0, 0]),
+            Late::Own { fd } => (FCNTL, [number(fd), F_SETOWN, host_pid.into(), 0, 0, 0]),
+            Late::Signal { fd, signal } => (FCNTL, [number(fd), F_SETSIG, signal.into(), 0, 0, 0]),
+            Late::Async { fd, .. } => (IOCTL, [number(fd), FIOASYNC, data, 0, 0, 0]),
         }
     }
 
@@ -66,7 +91,8 @@ impl Late {
     pub(crate) fn structure(&self) -> Option<Vec<u8>> {
         let words = |words: &[u64]| words.iter().flat_map(|word| word.to_ne_bytes()).collect();
         match *self {
-            Late::CloseOnExec { .. } => None,
+            Late::CloseOnExec { .. } | Late::Own { .. } | Late::Signal { .. } => None,
+            Late::Async { is_on, .. } => Some(words(&[is_on.into()])),
             Late::Watch { member, .. } => {
                 Some([&member.events.to_ne_bytes()[..], &member.data.to_ne_bytes()].concat())
             }

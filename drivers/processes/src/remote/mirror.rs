@@ -7,7 +7,7 @@
 //! The placeholder is one end of a pair whose other end this daemon has. A byte in it makes it
 //! readable, a full buffer keeps it from being writable, a closed end is the end. Guests never move
 //! bytes through it: their calls go to the home. Processes of one node that have the same object
-//! have the same placeholder.
+//! have the same placeholder. It is the placeholder, too, that signals its owner (`O_ASYNC`).
 
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, ObjectId};
@@ -17,7 +17,8 @@ use dunix_wire::processes::{ProcessesMessage, Readiness};
 use rustix::fs::{Mode, OFlags, Stat, fstat};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::{
-    AddressFamily, Shutdown, SocketFlags, SocketType, shutdown, socketpair, sockopt,
+    AddressFamily, SendFlags, Shutdown, SocketFlags, SocketType, send, shutdown, socketpair,
+    sockopt,
 };
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::{Arc, Mutex, Weak};
 
 const IN: u16 = 0x1;
+const PRI: u16 = 0x2;
 const OUT: u16 = 0x4;
 const ERR: u16 = 0x8;
 const HUP: u16 = 0x10;
@@ -185,7 +187,12 @@ impl Mirror {
         match self.shape {
             Shape::Socket => {
                 // What has failed is to be asked.
-                self.set_readable(shown, events & (IN | ERR) != 0, is_news)?;
+                let (is_readable, was_readable) = (events & (IN | ERR) != 0, shown.is_readable);
+                let is_anew = is_news || (events ^ before) & PRI != 0;
+                self.set_readable(shown, is_readable, is_anew)?;
+                if events & PRI != 0 && (is_anew || is_readable != was_readable) {
+                    self.set_urgent(shown);
+                }
                 self.set_writable(shown, events & OUT != 0)?;
                 self.set_ends(shown, before, events)
             }
@@ -236,6 +243,15 @@ impl Mirror {
             shown.is_readable = true;
         }
         Ok(())
+    }
+
+    /// Has the placeholder signal its owner (`SIGURG`) and show `POLLPRI`, if its kernel knows urgent bytes of unix(7). Such a byte makes
+    /// it readable, too: so it stays only if it is that anyway.
+    fn set_urgent(&self, shown: &Shown) {
+        let Some(peer) = &shown.peer else { return };
+        if send(peer, &[0], SendFlags::OOB | SendFlags::NOSIGNAL).is_ok() && !shown.is_readable {
+            empty(&self.placeholder);
+        }
     }
 
     fn set_writable(&self, shown: &mut Shown, is_writable: bool) -> Result<()> {

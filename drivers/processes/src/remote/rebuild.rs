@@ -131,6 +131,7 @@ impl Rebuilt {
                 }
                 _ => {}
             }
+            rebuilt.late.extend(Late::set_signals(image.fd, image.signalling));
             places.push((place, remote));
         }
         rebuilt.late.extend(close_on_exec);
@@ -320,7 +321,7 @@ mod tests {
     fn image(fd: i32, same_as: Option<u32>) -> DescriptorImage {
         let kind =
             DescriptorKind::PipeWrite { flags: 1, home: NodeId(2), object: 7, drains: false };
-        DescriptorImage { fd, cloexec: false, same_as, kind }
+        DescriptorImage { fd, cloexec: false, same_as, kind, signalling: Default::default() }
     }
 
     #[test]

@@ -112,6 +112,7 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
         nr::IOCTL if result >= 0 && terminal::opens_peer(args[1]) => {
             return Attempt::Ended(gained(thread, args[2], result));
         }
+        nr::FCNTL if result >= 0 => signal_as_set(args),
         nr::RECVMSG if result >= 0 => {
             let _ = socket::received(thread, GuestAddr(args[1]), args[2], Sender::Elsewhere);
         }
@@ -212,6 +213,17 @@ fn gained(thread: &Thread, flags: u64, answer: i64) -> i64 {
         let _ = unsafe { host::call(nr::FCNTL, [host::fd_arg(fd), F_SETFD, 0, 0, 0, 0]) };
     }
     i64::from(fd)
+}
+
+/// After fcntl(2) at the home: a placeholder becomes ready when its object does, so it is what signals (`O_ASYNC`).
+fn signal_as_set([fd, command, flags, ..]: [u64; 6]) {
+    const F_SETFL: u32 = 4;
+    if host::uint_arg(command) == F_SETFL {
+        let is_on = u32::from(flags & terminal::O_ASYNC != 0);
+        let args = [fd, terminal::FIOASYNC, &raw const is_on as u64, 0, 0, 0];
+        // SAFETY: reads the word. What stands for a file refuses it, as that does.
+        let _ = unsafe { host::call(nr::IOCTL, args) };
+    }
 }
 
 /// How many bytes a call goes on for until all are moved; `None`: any count is its end.

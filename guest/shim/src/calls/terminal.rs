@@ -28,6 +28,9 @@ const TIOCSPGRP: u64 = 0x5410;
 const TIOCNOTTY: u64 = 0x5422;
 const TIOCGSID: u64 = 0x5429;
 const FIONBIO: u64 = 0x5421;
+pub(super) const FIOASYNC: u64 = 0x5452;
+const O_NONBLOCK: u64 = 0o4000;
+pub(super) const O_ASYNC: u64 = 0o20000;
 const F_SETFD: u64 = 2;
 const O_NOCTTY: u64 = 0o400;
 const TIOCGPTN: u64 = 0x8004_5430;
@@ -69,25 +72,25 @@ pub(crate) fn ioctl(thread: &Thread, context: &Context, args: [u64; 6]) -> Answe
             }
             match request {
                 _ if !remote::takes(thread, nr::IOCTL, &args) => Answer::PassOn,
-                FIONBIO => set_nonblocking(thread, context, args).into(),
+                FIONBIO => set_flag(thread, context, args, O_NONBLOCK).into(),
+                FIOASYNC => set_flag(thread, context, args, O_ASYNC).into(),
                 _ => remote::execute(thread, context, nr::IOCTL, args),
             }
         }
     }
 }
 
-/// `FIONBIO` on a descriptor of another node: the flag of the description at its home.
-fn set_nonblocking(thread: &Thread, context: &Context, args: [u64; 6]) -> Result<u64, Errno> {
+/// `FIONBIO` or `FIOASYNC` on a descriptor of another node: a flag of the description at its home.
+fn set_flag(thread: &Thread, context: &Context, args: [u64; 6], flag: u64) -> Result<u64, Errno> {
     const F_GETFL: u64 = 3;
     const F_SETFL: u64 = 4;
-    const O_NONBLOCK: u64 = 0o4000;
     let is_on: i32 = guest::read(GuestAddr(args[2]))?;
     let call = |command, flags| {
         let args = [args[0], command, flags, 0, 0, 0];
         Errno::check(remote::run(thread, context.mask, nr::FCNTL, args))
     };
-    let flags = call(F_GETFL, 0)? & !O_NONBLOCK;
-    call(F_SETFL, if is_on == 0 { flags } else { flags | O_NONBLOCK })
+    let flags = call(F_GETFL, 0)? & !flag;
+    call(F_SETFL, if is_on == 0 { flags } else { flags | flag })
 }
 
 /// open(2) of `/dev/tty`.
