@@ -118,7 +118,7 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
         }
         _ => {}
     }
-    if result == EPIPE && raises_sigpipe(number, &args) {
+    if result == EPIPE && raises_sigpipe(number, &args) && !has_messages(thread, mask, args[0]) {
         broken_pipe(thread);
     }
     Attempt::Ended(result)
@@ -261,6 +261,18 @@ fn raises_sigpipe(number: u64, args: &[u64; 6]) -> bool {
         nr::SENDMSG => args[2] & MSG_NOSIGNAL == 0,
         _ => false,
     }
+}
+
+/// Whether a descriptor is a socket that is no stream: Linux raises no SIGPIPE for those.
+fn has_messages(thread: &Thread, mask: SigSet, fd: u64) -> bool {
+    const SOL_SOCKET: u64 = 1;
+    const SO_TYPE: u64 = 3;
+    const SOCK_STREAM: u32 = 1;
+    let mut told = [SOCK_STREAM, 4];
+    let at = told.as_mut_ptr() as u64;
+    run(thread, mask, nr::GETSOCKOPT, [fd, SOL_SOCKET, SO_TYPE, at, at + 4, 0]);
+    // SAFETY: our own; volatile, because the daemon writes it behind the compiler's back.
+    unsafe { told.as_ptr().read_volatile() != SOCK_STREAM }
 }
 
 /// recvmmsg(2), sendmmsg(2): message by message. An error after the first ends the call with the count.
