@@ -9,6 +9,7 @@
 //! they move with all who have them, as mapped files do. Who has a message queue open stays too.
 
 use super::file_systems::is_trees;
+use super::unix::is_listed;
 use crate::moving::MapWish;
 use crate::node::Node;
 use dunix_guest_abi::doorbell::{PATH_BYTES, REMOTE_NOT};
@@ -17,6 +18,7 @@ use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, Result, segments};
 use dunix_wire::processes::{CallOutcome, IpcKind, MoveRequest, MoveWish, SharedName};
 use rustix::fs::{fstat, stat};
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -348,15 +350,17 @@ impl Node {
     }
 }
 
-/// Those of these names that nothing of this node's kernel has: of objects of System V IPC (`/proc/sysvipc`), of message queues, and of
-/// mapped files.
+/// Those of these names that nothing of this node's kernel has: of objects of System V IPC (`/proc/sysvipc`), of message queues, of
+/// mapped files, and abstract ones of sockets.
 /// Others are not judged.
 pub(super) fn without_object(mut names: Vec<SharedName>) -> Vec<SharedName> {
     let mapped = match names.iter().any(|name| matches!(name, SharedName::Mapped(_))) {
         true => crate::moving::files_mapped_for_writing(),
         false => BTreeSet::new(),
     };
+    let sockets = LazyCell::new(|| std::fs::read("/proc/net/unix").unwrap_or_default());
     names.retain(|name| match name {
+        SharedName::Abstract { kind, name } => !is_listed(&sockets, *kind, name),
         SharedName::Key(kind, key) => {
             let list = std::fs::read_to_string(list_of(*kind)).unwrap_or_default();
             !has_in_column(&list, 0, *key)

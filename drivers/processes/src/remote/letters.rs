@@ -103,6 +103,7 @@ impl Node {
         };
         if let Some(own) = own_abstract_name(&wish) {
             // Nobody knows yet of one that the kernel has chosen. Whether an answer finds its way is not the letter's concern.
+            self.note_name(own.clone(), None);
             let _ = self.find_keeper(own, true, None).await;
         }
         let at = (keeper, ticket);

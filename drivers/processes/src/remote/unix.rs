@@ -137,6 +137,7 @@ impl Node {
             binding.retain(|_, since| since.elapsed() < BINDS_WITHIN);
             binding.insert(name.clone(), Instant::now());
         }
+        self.note_name(name.clone(), None);
         let other = match self.find_keeper(name.clone(), true, None).await? {
             Some(other) if other != self.id => other,
             _ => return Ok(()),
@@ -170,10 +171,7 @@ impl Node {
     pub(super) fn is_bound(&self, name: &SharedName) -> bool {
         let is_new = lock(&self.binding.0).get(name).is_some_and(|t| t.elapsed() < BINDS_WITHIN);
         match name {
-            SharedName::Abstract { kind, name: bound } => {
-                let text = std::fs::read("/proc/net/unix");
-                is_new || text.is_ok_and(|text| is_listed(&text, *kind, bound))
-            }
+            SharedName::Abstract { .. } if is_new => true,
             _ => self.is_being_made(name) || without_object(vec![name.clone()]).is_empty(),
         }
     }
@@ -332,6 +330,7 @@ impl Node {
         }?;
         if let Some(name) = taken {
             // The client's socket, which has it so far, is about to be closed.
+            self.note_name(name.clone(), None);
             self.take_name(name).await?;
         }
         Ok(socket)
@@ -449,7 +448,7 @@ fn bind_abstract(socket: &OwnedFd, name: &[u8], is_for_letter: bool) -> Result<(
 }
 
 /// Whether `/proc/net/unix` lists an abstract name.
-fn is_listed(text: &[u8], kind: u32, name: &[u8]) -> bool {
+pub(super) fn is_listed(text: &[u8], kind: u32, name: &[u8]) -> bool {
     /// Words before the name; the type is one of them.
     const WORDS: usize = 7;
     const TYPE_AT: usize = 4;
