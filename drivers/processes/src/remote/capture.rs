@@ -505,7 +505,8 @@ impl Capture {
             return Err(unmovable("a socket that is not connected"));
         }
         // Names bring credentials with them, and a relay brings none; it reads what somebody else may want.
-        let is_special = socket_passcred(fd)? || socket_oobinline(fd)?;
+        // Newer kernels refuse the question for sockets that cannot tell their senders, as those of TCP.
+        let is_special = socket_passcred(fd).unwrap_or(false) || socket_oobinline(fd)?;
         if is_special || has_unix_name(fd) || !self.is_only_reader(fd, stat) {
             return self.leave_for_calls(fd, stat, RemoteKind::Socket);
         }
