@@ -5,8 +5,8 @@ mod scenarios;
 use dunix_conformance::{Scenario, main as run};
 use scenarios::{
     changes, checkpoints, commands, companions, connections, datagrams, descriptors, devices,
-    drains, faults, limits, memory, moved_locks, named, privileges, processes, quotas, renames,
-    scripts, strict, terminals, tracing, volumes, waits,
+    drains, faults, limits, memory, moved_locks, named, posix, privileges, processes, quotas,
+    renames, scripts, strict, terminals, tracing, volumes, waits,
 };
 use std::process::ExitCode;
 
@@ -18,6 +18,7 @@ fn main() -> ExitCode {
         descriptors::SCENARIOS,
         named::SCENARIOS,
         datagrams::SCENARIOS,
+        posix::SCENARIOS,
         privileges::SCENARIOS,
         processes::SCENARIOS,
         commands::SCENARIOS,

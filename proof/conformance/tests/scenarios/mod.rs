@@ -16,6 +16,7 @@ pub(crate) mod limits;
 pub(crate) mod memory;
 pub(crate) mod moved_locks;
 pub(crate) mod named;
+pub(crate) mod posix;
 pub(crate) mod privileges;
 pub(crate) mod processes;
 pub(crate) mod quotas;
