@@ -120,11 +120,12 @@ impl ProcTable {
         Ok(record)
     }
 
-    /// Whether the frozen process here was killed, which the host has not reported yet.
+    /// Whether the frozen process here was killed, which the host has not reported yet. On a fenced node all were: that has
+    /// told the target that it is dead, and would never be answered.
     #[must_use]
     pub fn is_struck(&self, pid: Pid) -> bool {
         let held = self.processes.get(&pid).map(|process| process.held.as_slice());
-        held.unwrap_or_default().iter().any(|held| matches!(held, Held::Struck(_)))
+        self.is_fenced || held.unwrap_or_default().iter().any(|held| matches!(held, Held::Struck(_)))
     }
 
     /// From now on the process may run at its target, and is lost with it. Returns false if it is not

@@ -105,6 +105,19 @@ fn all_are_adopted_or_none() {
     assert_eq!(pids.map(|pid| target.is_alive(pid)), [true; 2]);
 }
 
+/// Its target has been told that the source is dead, and would neither take the process in nor refuse it.
+#[test]
+fn who_is_frozen_on_a_fenced_node_does_not_go() {
+    let mut source = table(2);
+    let pid = source.spawn_root(NOW, RootSpec::default()).expect("the first");
+    source.bind_host(NOW, pid, 100).expect("it starts");
+    source.begin_move(NOW, pid, NodeId(1), Rusage::default()).expect("it runs");
+    assert!(!source.is_struck(pid));
+    let word = ProcMessage::Settled { dead: NodeId(2), blocks: Vec::new() };
+    source.handle_message(NOW, NodeId(1), word);
+    assert!(source.is_fenced() && source.is_struck(pid));
+}
+
 /// Signals and answers, in their order.
 fn effects(table: &mut ProcTable) -> Vec<&'static str> {
     let mut said = Vec::new();

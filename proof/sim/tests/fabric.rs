@@ -94,6 +94,8 @@ fn seeds_that_failed() {
     let _ = run(2076, Plan { crashes: 5, returns: true, ..Plan::calm(5) });
     // Where a process was came to be told after its end.
     let _ = run(145, Plan { crashes: 5, returns: true, ..Plan::calm(5) });
+    // A node that had just been fenced decided a move, and waited for ever for its target's answer.
+    let _ = run(104, Plan { cuts: 4, crashes: 2, ..Plan::calm(8) });
 }
 
 #[test]
