@@ -263,9 +263,6 @@ impl ProcTable {
         if self.coordinator() != Some(self.config.node) {
             return; // The asker's view is older or newer than ours; it asks again.
         }
-        if !self.blocks.lessees.values().any(|lessee| *lessee == from) {
-            self.tell_of_dead(from);
-        }
         let next = self.blocks.grant_next.map(|next| self.blocks.first_ungranted(next));
         let end = self.blocks.grant_end.unwrap_or(BLOCKS).min(BLOCKS);
         let Some(block) = next.filter(|block| *block < end) else { return };

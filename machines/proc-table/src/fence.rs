@@ -20,7 +20,7 @@
 //! Invariant: a fenced node stays fenced, and declares nobody dead to others but itself.
 
 use crate::{Effect, ProcTable, limits, peers::Peer};
-use alloc::{collections::btree_map::Entry, vec::Vec};
+use alloc::vec::Vec;
 use core::time::Duration;
 use dunix_ids::NodeId;
 use dunix_wire::processes::ProcMessage;
@@ -53,11 +53,7 @@ impl ProcTable {
             self.needed = Needed::Founder(node);
         }
         // Who has come since then never knew the first one, but others may have yet to learn of its death.
-        let first = self.config.founder;
-        if let Entry::Vacant(place) = self.peers.by_node.entry(first) {
-            place.insert(Peer::Buried);
-            self.peers.last_deaths.push((first, Duration::MAX));
-        }
+        self.peers.by_node.entry(self.config.founder).or_insert(Peer::Buried);
     }
 
     pub(crate) fn fence_if_forsaken(&mut self) {

@@ -26,6 +26,8 @@ pub const PARKED_MAX: usize = 4096;
 pub const HELD_MESSAGES_MAX: usize = 131_072;
 /// Most nodes that are remembered, the dead included; further ones are not heard.
 pub const PEERS_MAX: usize = 65536;
+/// Most words of deaths that are kept until those are known here; a further one is waited for in vain, for [`SETTLE_WAIT`].
+pub const EARLY_WORDS_MAX: usize = 1 << 20;
 /// Most members remembered to have left a group; above it the oldest may come back by stale news.
 pub const LEFT_MAX: usize = 1 << 20;
 /// How long a node remembers where a process went, or that it has ended.

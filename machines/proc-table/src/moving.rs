@@ -125,7 +125,8 @@ impl ProcTable {
     #[must_use]
     pub fn is_struck(&self, pid: Pid) -> bool {
         let held = self.processes.get(&pid).map(|process| process.held.as_slice());
-        self.is_fenced || held.unwrap_or_default().iter().any(|held| matches!(held, Held::Struck(_)))
+        self.is_fenced
+            || held.unwrap_or_default().iter().any(|held| matches!(held, Held::Struck(_)))
     }
 
     /// From now on the process may run at its target, and is lost with it. Returns false if it is not

@@ -11,7 +11,7 @@
 //! and then goes wherever it belongs. A dead node never comes back under its number: its member's next life has another one.
 
 use crate::{Effect, ProcTable, limits, peers::Peer};
-use alloc::{collections::BTreeSet, vec::Vec};
+use alloc::vec::Vec;
 use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{MemberState, ParentLink, ProcMessage, RunState};
@@ -31,10 +31,11 @@ impl ProcTable {
                 self.tell_it_is_dead(node);
             }
             if is_new {
-                self.tell_of_last_deaths(node);
+                self.tell_of_dead(node);
             }
             if is_new && self.coordinator() == Some(node) {
                 self.ask_coordinator_now();
+                self.tell_successor_of_all();
             }
         }
         self.finish();
@@ -46,23 +47,13 @@ impl ProcTable {
         self.peers.by_node.values().any(|peer| matches!(peer, Peer::Settling { .. }))
     }
 
-    /// Names the dead to a node that begins: what comes to it may still name them, as the place of a lost child.
-    pub(crate) fn tell_of_dead(&mut self, newcomer: NodeId) {
+    /// Names the dead to a peer that was not there when they died. What comes to it may still name them, as the place of a lost
+    /// child; and whoever names one to it first, it waits for the word of all others.
+    fn tell_of_dead(&mut self, newcomer: NodeId) {
         let blocks: Vec<u32> = self.blocks.leased().collect();
         let known = self.peers.by_node.keys().copied();
         let dead: Vec<NodeId> = known.filter(|node| self.peers.is_dead(*node)).collect();
         for dead in dead {
-            self.send(newcomer, ProcMessage::Settled { dead, blocks: blocks.clone() });
-        }
-    }
-
-    /// A peer that was not there when others died may be about to learn of it, and would wait for this node's word.
-    fn tell_of_last_deaths(&mut self, newcomer: NodeId) {
-        let now = self.now;
-        self.peers.last_deaths.retain(|(_, until)| *until > now);
-        let dead: Vec<NodeId> = self.peers.last_deaths.iter().map(|(dead, _)| *dead).collect();
-        let blocks: Vec<u32> = self.blocks.leased().collect();
-        for dead in dead.into_iter().filter(|dead| *dead != newcomer) {
             self.send(newcomer, ProcMessage::Settled { dead, blocks: blocks.clone() });
         }
     }
@@ -81,22 +72,8 @@ impl ProcTable {
         if dead == self.config.node || self.peers.is_dead(dead) || is_too_many {
             return;
         }
-        let early = &mut self.peers.settled_early;
-        let awaiting: BTreeSet<NodeId> = self
-            .peers
-            .by_node
-            .iter()
-            // What its next life knows is not of this one.
-            .filter(|(node, peer)| node.member() != dead.member() && matches!(peer, Peer::Live))
-            .map(|(node, _)| *node)
-            .filter(|node| !early.remove(&(dead, *node)))
-            .collect();
-        let survivors: Vec<NodeId> = self.peers.live().filter(|node| *node != dead).collect();
-        let until = self.now + limits::SETTLE_WAIT;
-        let (told, parked) = (BTreeSet::new(), Vec::new());
-        let settling = Peer::Settling { awaiting, until, told, parked };
-        self.peers.by_node.insert(dead, settling);
-        self.peers.last_deaths.push((dead, until));
+        self.peers.begin_settling(dead, self.now + limits::SETTLE_WAIT);
+        let survivors: Vec<NodeId> = self.peers.live().collect();
         self.fence_if_cut_off();
         self.forget_replies_of(dead);
         self.tell_what_came_from(dead);
@@ -145,7 +122,7 @@ impl ProcTable {
                 self.peers.settle(dead, from);
             }
             Some(Peer::Live) => {
-                self.peers.settled_early.insert((dead, from));
+                self.peers.settle_early(dead, from);
                 if from < dead && self.config.node < dead {
                     self.tell_it_is_dead(dead);
                 }
@@ -178,7 +155,7 @@ impl ProcTable {
         self.forget_groups_of(dead);
         let coordinator = self.coordinator();
         let was = self.peers.by_node.insert(dead, Peer::Buried);
-        self.peers.settled_early.retain(|(node, survivor)| *node != dead && *survivor != dead);
+        self.peers.settled_early.retain(|(_, survivor), _| *survivor != dead);
         self.succeed_coordinator(dead, coordinator);
         self.lose_numbers_of(dead);
         self.lose_members_of(dead);
@@ -197,7 +174,11 @@ impl ProcTable {
         }
         self.repeat_ends();
         self.finish();
-        self.tell_successor(dead);
+        if coordinator == Some(dead) {
+            self.tell_successor_of_all();
+        } else {
+            self.tell_successor(dead);
+        }
     }
 
     /// Sends what was meant for a dead node to wherever it belongs now. What told it how things are

@@ -26,10 +26,8 @@ pub(crate) enum Peer {
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
     pub(crate) by_node: BTreeMap<NodeId, Peer>,
-    /// The last deaths, and until when others may hear of them and wait for this node's word.
-    pub(crate) last_deaths: Vec<(NodeId, Duration)>,
-    /// `(dead, survivor)` that settled before the death was known here.
-    pub(crate) settled_early: BTreeSet<(NodeId, NodeId)>,
+    /// `(dead, survivor)` that settled before the death was known here, and whether it has told its successor all as well.
+    pub(crate) settled_early: BTreeMap<(NodeId, NodeId), bool>,
     /// `(dead, survivor)` that have yet to tell this node what the dead one kept.
     pub(crate) untold: BTreeSet<(NodeId, NodeId)>,
     /// Deaths after which this node has not told all yet: it asks who stands in for the dead.
@@ -111,6 +109,29 @@ impl Peers {
             })
             .map(|(node, _)| *node)
             .collect()
+    }
+
+    /// Keeps a survivor's word of a death until that is known here.
+    pub(crate) fn settle_early(&mut self, dead: NodeId, survivor: NodeId) {
+        if self.settled_early.len() < limits::EARLY_WORDS_MAX {
+            self.settled_early.entry((dead, survivor)).and_modify(|all| *all = true).or_default();
+        }
+    }
+
+    /// Begins to wait for the word of all survivors that have not said it yet.
+    pub(crate) fn begin_settling(&mut self, dead: NodeId, until: Duration) {
+        // What its next life knows is not of this one.
+        let survivors = self.live().filter(|node| node.member() != dead.member());
+        let (mut awaiting, mut told): (BTreeSet<NodeId>, _) =
+            (survivors.collect(), BTreeSet::new());
+        self.settled_early.retain(|(node, survivor), has_told_all| {
+            if *node == dead {
+                awaiting.remove(survivor);
+                told.extend(has_told_all.then_some(*survivor));
+            }
+            *node != dead
+        });
+        self.by_node.insert(dead, Peer::Settling { awaiting, until, told, parked: Vec::new() });
     }
 
     /// A survivor has settled a death, or died itself.

@@ -44,6 +44,7 @@ impl Stage for Fabric {
                 self.start(count.parse().expect("a number"), out);
             }
             ["join", node] => self.join(node_of(node), out),
+            ["start", node] => self.add(node_of(node)),
             ["root", node, name] => self.root(node_of(node), name, out),
             ["fork", parent, name] => {
                 let parent = self.pid(parent);
@@ -119,6 +120,12 @@ impl Stage for Fabric {
                 self.links.remove(&(node_of(from), node_of(to)));
             }
             ["down", node] => self.down(node_of(node), out),
+            ["dies", node] => drop(self.tables.remove(&node_of(node))),
+            ["misses", node, dead] => {
+                self.on(node_of(node), out, |table, now| {
+                    table.handle_node_down(now, node_of(dead))
+                });
+            }
             ["rests", founder] => {
                 let others: Vec<NodeId> = self.tables.keys().copied().collect();
                 for node in others.into_iter().filter(|node| *node != node_of(founder)) {
@@ -136,6 +143,7 @@ impl Stage for Fabric {
             ["plug", a, b] => self.plug(node_of(a), node_of(b), out),
             ["tick", ms] => self.tick(Duration::from_millis(ms.parse().expect("a number")), out),
             ["show"] => self.show(out),
+            ["remains"] => self.remains(out),
             _ => panic!("no such command: {line}"),
         }
     }
@@ -395,6 +403,16 @@ impl Fabric {
                 )
                 .expect("a string takes it");
             }
+        }
+    }
+
+    /// Who still waits for words of a death, and which numbers are in use.
+    fn remains(&self, out: &mut String) {
+        for (node, table) in &self.tables {
+            let state = if table.is_settling() { "settles" } else { "has settled" };
+            let used = table.numbers_in_use().into_iter().map(|number| self.name(number));
+            let used: Vec<String> = used.collect();
+            writeln!(out, "{node}: {state}, keeps {used:?}").expect("a string takes it");
         }
     }
 
