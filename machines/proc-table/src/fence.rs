@@ -101,6 +101,12 @@ impl ProcTable {
         }
     }
 
+    /// Whether the word that an unknown node is dead may be of one that has only lost its connection to it, and is about to be
+    /// fenced. The founder knows everyone, and whom it takes for dead is.
+    pub(crate) fn is_hearsay(&self, from: NodeId, dead: NodeId) -> bool {
+        matches!(self.needed, Needed::Founder(founder) if ![from, dead, self.config.node].contains(&founder))
+    }
+
     /// A node that was declared dead is there again: it may not know.
     pub(crate) fn tell_it_is_dead(&mut self, dead: NodeId) {
         if !self.is_fenced {

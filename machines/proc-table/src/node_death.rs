@@ -116,6 +116,7 @@ impl ProcTable {
         }
         self.learn_blocks(from, blocks);
         match self.peers.by_node.get(&dead) {
+            None if self.is_hearsay(from, dead) => self.peers.settle_early(dead, from),
             // It died before this node knew it.
             None => {
                 self.mark_dead(dead);
