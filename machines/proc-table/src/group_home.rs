@@ -60,7 +60,6 @@ impl Fan {
 impl ProcTable {
     pub(crate) fn handle_member(
         &mut self,
-        from: NodeId,
         pgid: Pid,
         sid: Pid,
         pid: Pid,
@@ -84,9 +83,7 @@ impl ProcTable {
             return;
         }
         let moved_session = core::mem::replace(&mut group.session, sid);
-        // Directly sent by the member's node, or after a death by way of another one.
-        let node = if self.peers.is_buried(state.node) { from } else { state.node };
-        group.members.insert(pid, MemberState { node, ..state });
+        group.members.insert(pid, state);
         if is_new || moved_session != sid {
             self.tell_session(sid, pgid, true);
         }

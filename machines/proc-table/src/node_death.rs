@@ -198,6 +198,19 @@ impl ProcTable {
         }
     }
 
+    /// Whether a message says that something is at a node whose death has been acted upon. It has waited somewhere, or come by way of
+    /// others; what is there is lost, and so is the word of it.
+    pub(crate) fn is_word_of_buried(&self, message: &ProcMessage) -> bool {
+        use ProcMessage as M;
+        match message {
+            M::Member { state: MemberState { node, .. }, .. }
+            | M::Located { node, .. }
+            | M::ThreadsAt { node: Some(node), .. }
+            | M::SessionGroup { home: node, .. } => self.peers.is_buried(*node),
+            _ => false,
+        }
+    }
+
     /// Keeps a message for a dead node until its death is settled.
     pub(crate) fn park_for_dead(&mut self, node: NodeId, number: Pid, message: ProcMessage) {
         match self.peers.by_node.get_mut(&node) {

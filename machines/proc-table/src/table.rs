@@ -187,7 +187,7 @@ impl ProcTable {
 
     fn dispatch(&mut self, from: NodeId, message: ProcMessage) {
         use ProcMessage as M;
-        if names_init(&message) {
+        if names_init(&message) || self.is_word_of_buried(&message) {
             return;
         }
         match message {
@@ -203,7 +203,7 @@ impl ProcTable {
                 self.handle_handed_over(from, pid, held, is_last);
             }
             M::Member { pgid, sid, pid, state, by_exit } => {
-                self.handle_member(from, pgid, sid, pid, state, by_exit);
+                self.handle_member(pgid, sid, pid, state, by_exit);
             }
             M::MemberLeft { pgid, pid, version } => self.handle_member_left(pgid, pid, version),
             M::MayJoin { pgid, sid, reply } => self.handle_may_join(pgid, sid, reply),
