@@ -64,7 +64,7 @@ pub enum Kind {
     StreamAbort = 13,
     /// The reader is gone, further bytes are dropped; no body.
     StreamStop = 14,
-    /// The sender has found another node silent; no body.
+    /// The sender has found another node's answer late; no body.
     Alarm = 15,
     /// A node that starts asks, or is answered, in place of [`Kind::Hello`]; body: see
     /// [`joining`](crate::joining).

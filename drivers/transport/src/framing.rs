@@ -186,6 +186,7 @@ mod tests {
             Poll::Ready(())
         }
         fn handle_round_trip(&mut self, _time: Duration) {}
+        fn handle_doubt(&mut self) {}
     }
 
     fn message(id: u64, body: &'static [u8]) -> Frame {

@@ -74,6 +74,8 @@ pub(crate) trait Sink: Send + 'static {
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()>;
     /// A round trip was measured.
     fn handle_round_trip(&mut self, time: Duration);
+    /// The answer to a ping is late.
+    fn handle_doubt(&mut self);
 }
 
 /// Runs a connection until it ends.
@@ -222,6 +224,7 @@ impl<S: Sink> Lane<S> {
             self.watch.set_watched(now, self.outbox.is_watched());
             match self.watch.poll_pulse(now) {
                 Pulse::Dead => return Poll::Ready(LaneError::Silent),
+                Pulse::Doubt => self.reader.sink.handle_doubt(),
                 Pulse::Ping => {
                     let id = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
                     self.writer.add(Frame::new(Kind::Ping, None, id, Bytes::new()));

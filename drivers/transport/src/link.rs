@@ -167,7 +167,7 @@ impl Link {
         self.outboxes.iter().for_each(|outbox| outbox.mute());
     }
 
-    /// Tells the peer that somebody was silent.
+    /// Tells the peer that somebody may be dead.
     pub(crate) fn alarm(&self) {
         let frame = Frame::new(Kind::Alarm, None, 0, Bytes::new());
         // A link that is closed needs no alarm.
@@ -251,6 +251,13 @@ impl Sink for LinkSink {
         if self.lane == Lane::Control {
             let us = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
             self.link.counters.set_round_trip_us(us);
+        }
+    }
+
+    fn handle_doubt(&mut self) {
+        // On the other lanes an answer may wait behind many bytes.
+        if self.lane == Lane::Control {
+            self.core.doubt.notify_one();
         }
     }
 }

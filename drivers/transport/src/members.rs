@@ -160,6 +160,7 @@ impl Members {
                 () = sleep_until(self.say_at) => self.say().await,
                 () = sleep_until(deadline) => self.step(Input::Tick),
                 () = core.alarm.notified() => self.step(Input::Alarm),
+                () = core.doubt.notified() => self.step(Input::Doubt),
                 Some(_) = self.tasks.join_next() => {}
             }
             self.partial.retain(|_, (since, _)| since.elapsed() < PARTIAL_AGE_MAX);
@@ -213,10 +214,7 @@ impl Members {
                 if error.is_death() || self.core.founder.rests() {
                     self.look_for_founder(node, link);
                 }
-                self.step(match error {
-                    LaneError::Silent => Input::LinkSilent { node, link },
-                    _ => Input::LinkDown { node, link },
-                });
+                self.step(Input::LinkDown { node, link });
             }
         }
     }

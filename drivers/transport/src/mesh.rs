@@ -307,8 +307,10 @@ pub(crate) struct Core {
     /// Held while [prompt](events::is_prompt) handlers hear of peers that come and go.
     pub(crate) events: Mutex<()>,
     pub(crate) announced: Announced,
-    /// A peer has found another one silent.
+    /// A peer has a doubt of another one.
     pub(crate) alarm: Notify,
+    /// A peer's answer is late.
+    pub(crate) doubt: Notify,
     /// Who is not linked with this node yet and must be before it takes part; `None`: it does.
     pub(crate) unmet: watch::Sender<Option<Vec<NodePlace>>>,
     handlers: RwLock<[Option<Arc<dyn Handler>>; Topic::COUNT]>,
@@ -355,6 +357,7 @@ impl Core {
             events: Mutex::default(),
             announced: Announced::default(),
             alarm: Notify::new(),
+            doubt: Notify::new(),
             unmet: watch::Sender::new(host.map(|host| vec![host])),
             handlers: RwLock::default(),
             counters: Mutex::default(),

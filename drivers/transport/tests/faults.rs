@@ -120,8 +120,7 @@ async fn a_cut_node_is_noticed_by_all() {
         node.until_down(NODES).await;
     }
     let took = start.elapsed();
-    let most = 2 * (KeepAlive::SILENCE_MAX + KeepAlive::INTERVAL);
-    assert!(took < most + Duration::from_secs(2), "noticed only after {took:?}");
+    assert!(took < Duration::from_secs(10), "noticed only after {took:?}");
 }
 
 #[tokio::test]

@@ -1,8 +1,9 @@
 //! When a connection must prove that it lives, and when it has failed to.
 //!
 //! ```text
-//! idle --told to watch, or something is said--> watched --told not to, and nothing said for long--> idle
-//!                                                  `--silence--> dead
+//! idle --told to watch, or something is said--> watched --told not to, nothing said for long, no answer owed--> idle
+//!                                                  `--an answer is late--> doubted --silence--> dead
+//!                                                                             `--something comes--> watched
 //! ```
 //! An idle connection costs nothing: others watch the peer ([`Membership`](crate::Membership) says who). Whoever
 //! speaks to a peer watches it for a while by itself, as something may be wrong with their connection alone.
@@ -16,8 +17,19 @@ pub enum Pulse {
     Wait(Duration),
     /// Say something.
     Ping,
+    /// The answer is late: the peer may be dead. Said once until it is heard again.
+    Doubt,
     /// The peer was silent for too long.
     Dead,
+}
+
+/// The first ping since the peer was heard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Question {
+    None,
+    /// Its answer is late after this much silence.
+    Open(Duration),
+    Late,
 }
 
 /// The watch over one connection. Times are since any fixed instant.
@@ -30,6 +42,7 @@ pub struct KeepAlive {
     looked: Duration,
     silence: Duration,
     said: Duration,
+    question: Question,
     is_watched: bool,
     /// What was said may be answered until then.
     spoken_until: Duration,
@@ -40,6 +53,9 @@ impl KeepAlive {
     pub const INTERVAL: Duration = Duration::from_secs(2);
     /// A peer that is silent for this long is dead.
     pub const SILENCE_MAX: Duration = Duration::from_secs(6);
+    /// An answer that takes this long is late. With [`KeepAlive::INTERVAL`] before it and [`KeepAlive::SILENCE_MAX`] after it,
+    /// everyone knows of a death after 8.75 s: of the 10 s in which it is cleaned up, the process tables need one.
+    pub const ANSWER_WAIT: Duration = Duration::from_millis(750);
     /// Looks are [`KeepAlive::INTERVAL`] apart at most; one that is this late was held up.
     pub const LOOK_MAX: Duration = Duration::from_millis(2500);
 
@@ -56,15 +72,16 @@ impl KeepAlive {
             looked: now,
             silence: Duration::ZERO,
             said: now,
+            question: Question::None,
             is_watched: false,
             spoken_until,
         }
     }
 
-    /// Returns whether nothing is due before it is watched or something is said.
+    /// Returns whether nothing is due before it is watched or something is said. Who was asked is watched until it answers.
     #[must_use]
     pub fn is_idle(&self, now: Duration) -> bool {
-        !self.is_watched && now >= self.spoken_until
+        !self.is_watched && now >= self.spoken_until && self.question == Question::None
     }
 
     /// Watches from now on, or no longer. One that begins to be watched says something at once.
@@ -94,6 +111,7 @@ impl KeepAlive {
     pub fn handle_heard(&mut self, now: Duration) {
         self.looked = self.looked.max(now);
         self.silence = Duration::ZERO;
+        self.question = Question::None;
     }
 
     /// Returns what is due; a [`Pulse::Ping`] counts as said.
@@ -106,17 +124,28 @@ impl KeepAlive {
         if self.silence >= Self::SILENCE_MAX {
             return Pulse::Dead;
         }
+        let borne = match self.question {
+            Question::Open(late) if self.silence >= late => {
+                self.question = Question::Late;
+                return Pulse::Doubt;
+            }
+            Question::Open(late) => late.min(Self::SILENCE_MAX),
+            Question::None | Question::Late => Self::SILENCE_MAX,
+        };
         if now.saturating_sub(self.said) >= Self::INTERVAL {
             self.said = now;
+            if self.question == Question::None {
+                self.question = Question::Open(self.silence + Self::ANSWER_WAIT);
+            }
             return Pulse::Ping;
         }
-        Pulse::Wait((self.said + Self::INTERVAL).min(now + (Self::SILENCE_MAX - self.silence)))
+        Pulse::Wait((self.said + Self::INTERVAL).min(now + (borne - self.silence)))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{Pulse::*, *};
 
     const fn at(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
@@ -129,11 +158,14 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_peer_is_pinged_and_then_dead() {
+    fn a_silent_peer_is_pinged_doubted_and_then_dead() {
         let mut watch = watched(at(10));
         assert_eq!(watch.poll_pulse(at(10)), Pulse::Wait(at(12)));
         assert_eq!(watch.poll_pulse(at(12)), Pulse::Ping);
-        assert_eq!(watch.poll_pulse(at(12)), Pulse::Wait(at(14)));
+        let late = at(12) + KeepAlive::ANSWER_WAIT;
+        assert_eq!(watch.poll_pulse(at(12)), Pulse::Wait(late));
+        assert_eq!(watch.poll_pulse(late), Pulse::Doubt);
+        assert_eq!(watch.poll_pulse(late), Pulse::Wait(at(14)));
         assert_eq!(watch.poll_pulse(at(14)), Pulse::Ping);
         assert_eq!(watch.poll_pulse(at(15)), Pulse::Wait(at(16)));
         assert_eq!(watch.poll_pulse(at(16)), Pulse::Dead);
@@ -144,14 +176,15 @@ mod tests {
         let mut watch = watched(at(0));
         assert_eq!(watch.poll_pulse(at(2)), Pulse::Ping);
         // No processor for a minute: no more than half a second of it counts as silence.
+        assert_eq!(watch.poll_pulse(at(62)), Pulse::Doubt);
         assert_eq!(watch.poll_pulse(at(62)), Pulse::Ping);
         let dead_at = Duration::from_millis(63_500);
         assert_eq!(watch.poll_pulse(at(63)), Pulse::Wait(dead_at));
         watch.handle_heard(at(63));
         assert_eq!(watch.poll_pulse(at(63)), Pulse::Wait(at(64)));
         // Who is silent while it is listened to is dead after as long as ever.
-        for second in [64, 66, 68] {
-            assert_eq!(watch.poll_pulse(at(second)), Pulse::Ping);
+        for (second, due) in [(64, Ping), (65, Doubt), (66, Ping), (68, Ping)] {
+            assert_eq!(watch.poll_pulse(at(second)), due);
         }
         assert_eq!(watch.poll_pulse(at(69)), Pulse::Dead);
     }
@@ -161,7 +194,7 @@ mod tests {
         let mut watch = watched(at(0));
         watch.handle_heard(at(60));
         assert_eq!(watch.poll_pulse(at(60)), Pulse::Ping);
-        assert_eq!(watch.poll_pulse(at(60)), Pulse::Wait(at(62)));
+        assert_eq!(watch.poll_pulse(at(60)), Pulse::Wait(at(60) + KeepAlive::ANSWER_WAIT));
     }
 
     #[test]
@@ -177,10 +210,20 @@ mod tests {
         let mut watch = KeepAlive::new(at(0));
         watch.handle_said(at(100));
         assert_eq!(watch.poll_pulse(at(100)), Pulse::Wait(at(102)));
-        for second in [102, 104] {
-            assert_eq!(watch.poll_pulse(at(second)), Pulse::Ping);
+        for (second, due) in [(102, Ping), (103, Doubt), (104, Ping), (106, Dead)] {
+            assert_eq!(watch.poll_pulse(at(second)), due);
         }
-        assert_eq!(watch.poll_pulse(at(106)), Pulse::Dead);
+    }
+
+    #[test]
+    fn who_was_asked_is_watched_until_it_answers() {
+        let mut watch = KeepAlive::new(at(0));
+        watch.set_watched(at(100), true);
+        assert_eq!(watch.poll_pulse(at(100)), Ping);
+        watch.set_watched(at(100), false);
+        for (second, due) in [(101, Doubt), (102, Ping), (104, Ping), (106, Dead)] {
+            assert_eq!(watch.poll_pulse(at(second)), due);
+        }
     }
 
     #[test]

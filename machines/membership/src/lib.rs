@@ -10,9 +10,9 @@
 //! ```
 //!
 //! Not every node watches every other, which would cost each the more the more there are. Each watches the next
-//! [`WATCHED`] by number, going round, and of the others one after the other for a while. Who finds a peer silent raises an
-//! alarm: then everyone watches everyone for a while, so that all who cannot be reached are found at
-//! once, however many they are.
+//! [`WATCHED`] by number, going round, and of the others one after the other for a while. Who finds an answer late raises an
+//! alarm, long before that peer counts as dead: then everyone watches everyone for a while, so that all who cannot be
+//! reached are found at once, however many they are, and by all at nearly the same time.
 //!
 //! Invariants: at most one link counts for a peer; `Up` and `Down` of a peer alternate, beginning
 //! with `Up`; only the lower number of a pair dials; every table is bounded.
@@ -43,8 +43,10 @@ pub const CLAIMS_MAX: usize = 4;
 pub const CLAIM_AGE_MAX: Duration = Duration::from_secs(60);
 /// Peers that a node watches all the time.
 pub const WATCHED: usize = 4;
-/// How long every peer is watched after one was silent, and how long the one whose turn it is.
+/// How long every peer is watched after an alarm, and how long the one whose turn it is.
 pub const WATCH_TURN: Duration = KeepAlive::SPOKEN;
+/// While an alarm lasts this much longer, everyone will ask everyone once more: a doubt needs no further one.
+const ALARM_LEFT_MIN: Duration = KeepAlive::INTERVAL.saturating_add(KeepAlive::ANSWER_WAIT);
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(8);
 const BEACON_INTERVAL: Duration = Duration::from_secs(1);
@@ -69,9 +71,9 @@ pub enum Input {
     LinkUp { node: NodeId, link: u64 },
     /// A link is gone.
     LinkDown { node: NodeId, link: u64 },
-    /// A link is gone because the peer was silent.
-    LinkSilent { node: NodeId, link: u64 },
-    /// A peer has found another one silent.
+    /// The answer of some peer is late ([`Pulse::Doubt`]).
+    Doubt,
+    /// A peer has such a doubt.
     Alarm,
     /// Time has passed.
     Tick,
@@ -90,7 +92,7 @@ pub enum Effect {
     Refuse { link: u64 },
     /// Watch the peer's link, or no longer: links are not watched when they come up.
     Watch { node: NodeId, link: u64, is_watched: bool },
-    /// Tell the peer that somebody was silent.
+    /// Tell the peer that somebody may be dead.
     Alarm { node: NodeId, link: u64 },
 }
 
@@ -138,12 +140,7 @@ impl Membership {
             Input::DialFailed { node, endpoint } => self.handle_dial_failed(now, node, endpoint),
             Input::LinkUp { node, link } => self.handle_link_up(node, link, &mut effects),
             Input::LinkDown { node, link } => self.handle_link_down(now, node, link, &mut effects),
-            Input::LinkSilent { node, link } => {
-                self.handle_link_down(now, node, link, &mut effects);
-                if !effects.is_empty() {
-                    self.raise_alarm(now, &mut effects);
-                }
-            }
+            Input::Doubt => self.raise_alarm(now, &mut effects),
             Input::Alarm => self.alarmed_until = now + WATCH_TURN,
             Input::Tick => self.forget(now),
         }
@@ -258,13 +255,13 @@ impl Membership {
         effects.push(Effect::Down { node, link });
     }
 
-    /// Tells everyone, unless it is known already.
+    /// Tells everyone, unless all will look anyway.
     fn raise_alarm(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        if now >= self.alarmed_until {
+        if self.alarmed_until < now + ALARM_LEFT_MIN {
             let links = self.peers.iter().filter_map(|(node, entry)| Some((*node, entry.link?)));
             effects.extend(links.map(|(node, link)| Effect::Alarm { node, link }));
+            self.alarmed_until = now + WATCH_TURN;
         }
-        self.alarmed_until = now + WATCH_TURN;
     }
 
     /// Watches whom this node is to watch now, and no others.

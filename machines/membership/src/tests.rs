@@ -135,22 +135,21 @@ fn each_watches_the_next_ones_and_another_in_its_turn() {
 }
 
 #[test]
-fn a_silent_peer_alarms_everyone_once() {
+fn a_doubt_alarms_everyone_who_would_not_look_anyway() {
     let peers: Vec<u32> = (2..20).collect();
     let (mut members, mut watched) = with_peers(1, &peers);
-    let silent = |node: u32| Input::LinkSilent { node: NodeId(node), link: node.into() };
-    let effects = members.step(at(0), silent(2));
-    let told = effects.iter().filter(|effect| matches!(effect, Effect::Alarm { .. })).count();
-    assert_eq!(told, peers.len() - 1);
-    watched.remove(&2);
-    follow(&mut watched, effects);
-    assert_eq!(watched.len(), peers.len() - 1, "all others are watched");
-    let effects = members.step(at(1000), silent(3));
-    assert!(!effects.iter().any(|effect| matches!(effect, Effect::Alarm { .. })), "told before");
-    watched.remove(&3);
-    follow(&mut watched, effects);
+    let mut doubt = |now| {
+        let effects = members.step(now, Input::Doubt);
+        let told = effects.iter().filter(|effect| matches!(effect, Effect::Alarm { .. })).count();
+        follow(&mut watched, effects);
+        assert_eq!(watched.len(), peers.len(), "all are watched");
+        told
+    };
+    assert_eq!(doubt(at(0)), peers.len());
+    assert_eq!(doubt(at(5000)), 0, "told before");
+    assert_eq!(doubt(at(6000)), peers.len(), "the others may have asked for the last time");
     let calm = members.deadline(at(8000));
-    assert_eq!(calm, at(9000), "the second one counts");
+    assert_eq!(calm, at(14_000), "the last alarm counts");
     follow(&mut watched, members.step(calm, Input::Tick));
     assert_eq!(watched.len(), WATCHED + 1);
     // Who is told does not tell others.

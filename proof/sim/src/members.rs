@@ -147,7 +147,11 @@ impl World {
                 self.post(node, peer, Payload::Ping);
                 self.after(Duration::ZERO, node, Event::Pulse { peer, link });
             }
-            Pulse::Dead => self.members(node, Input::LinkSilent { node: peer, link: link as u64 }),
+            Pulse::Doubt => {
+                self.members(node, Input::Doubt);
+                self.after(Duration::ZERO, node, Event::Pulse { peer, link });
+            }
+            Pulse::Dead => self.link_down(node, peer, link),
         }
     }
 }

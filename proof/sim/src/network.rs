@@ -33,7 +33,7 @@ pub(crate) enum Payload {
     Adopted(Pid, bool),
     Ping,
     Pong,
-    /// Somebody was silent.
+    /// Somebody may be dead.
     Alarm,
     /// The sender has closed its end.
     End,

@@ -12,7 +12,7 @@ enum Step {
     DialFailed { node: u8, port: u16 },
     LinkUp { node: u8, link: u64 },
     LinkDown { node: u8, link: u64 },
-    LinkSilent { node: u8, link: u64 },
+    Doubt,
     Alarm,
     Passes { milliseconds: u32 },
 }
@@ -31,7 +31,7 @@ pub(crate) fn run(input: &[u8]) {
             }
             Step::LinkUp { node, link } => Input::LinkUp { node: peer(node), link },
             Step::LinkDown { node, link } => Input::LinkDown { node: peer(node), link },
-            Step::LinkSilent { node, link } => Input::LinkSilent { node: peer(node), link },
+            Step::Doubt => Input::Doubt,
             Step::Alarm => Input::Alarm,
             Step::Passes { milliseconds } => {
                 now += Duration::from_millis(milliseconds.into());
