@@ -24,6 +24,7 @@ pub(crate) fn check_quiet(world: &mut World) {
     world.truths.check_waits();
     world.truths.check_excuses();
     check_answers(world);
+    check_pipes(world);
     let alive = world.truths.alive();
     for pid in &alive {
         check_process(world, *pid);
@@ -42,6 +43,18 @@ pub(crate) fn check_quiet(world: &mut World) {
 fn check_answers(world: &World) {
     let open = world.truths.pending.values().find(|(node, _)| !world.truths.cut_off.contains(node));
     assert!(open.is_none(), "an operation was never answered: {open:?}");
+}
+
+/// Nobody waits at a pipe without a cause.
+fn check_pipes(world: &World) {
+    for ends in world.nodes.values().map(|here| &here.pipes) {
+        for (id, writer) in &ends.writers {
+            world.pipe_truths.check_writer(*id, writer.wants > 0 || writer.drains);
+        }
+        for (id, _) in ends.readers.iter().filter(|(_, reader)| reader.wants > 0) {
+            world.pipe_truths.check_waiting_reader(*id);
+        }
+    }
 }
 
 fn check_process(world: &World, pid: Pid) {
@@ -122,6 +135,8 @@ pub(crate) fn wind_up(world: &mut World) {
     assert_eq!(counted, 0, "processes count for limits though they are no more");
     for (node, table) in tables(world) {
         assert_eq!(table.list().len(), 0, "{node} has processes left");
+        let pipes = &world.nodes[&node].pipes;
+        assert!(pipes.writers.is_empty() && pipes.readers.is_empty(), "{node} has pipes left");
         let used: Vec<(Pid, String)> =
             table.numbers_in_use().into_iter().map(|n| (n, table.describe_number(n))).collect();
         assert_eq!(used, [], "{node} has numbers in use");

@@ -2,7 +2,7 @@
 //! falls apart and whose nodes die. One seed means one run, to the last event.
 //!
 //! ```text
-//! actions --> world: queue of events by time ----> node: membership, process table, moves
+//! actions --> world: queue of events by time ----> node: membership, process table, moves, pipes
 //!               ^                                    |
 //!               |   network: links, partitions <-----+ effects
 //!               |   hosts: processes that start, stop, end
@@ -15,9 +15,12 @@
 mod actions;
 mod checks;
 mod counts;
+mod deaths;
 mod members;
 mod moving;
 mod network;
+mod pipe_truth;
+mod pipes;
 mod processes;
 mod report;
 mod returns;
@@ -26,8 +29,10 @@ mod truth;
 mod world;
 
 pub use counts::{PerNode, Traffic};
+pub use deaths::CLEAN_UP_MAX;
+pub use pipe_truth::Piped;
 pub use report::{Idle, Report};
-pub use run::{idle, run};
+pub use run::{idle, run, run_with};
 
 /// What a run is made of.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,4 +72,19 @@ impl Plan {
             alive_max: if nodes > 60 { 2 * nodes as usize } else { 120 },
         }
     }
+}
+
+/// Something that all nodes do wrong on purpose, to show that a check can fail.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Flaw {
+    /// The bytes of a piece are read from its last to its first.
+    BytesTurn,
+    /// A reader is told of the end when that comes, whatever it has not read.
+    EndOvertakes,
+    /// Bytes count as consumed when they come.
+    CreditComesEarly,
+    /// Pipes are not told that their link is down.
+    PipesOutliveLinks,
+    /// An alarm is raised only when a peer counts as dead.
+    AlarmComesLate,
 }

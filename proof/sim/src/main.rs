@@ -4,7 +4,7 @@ use dunix_sim::{Plan, idle, run};
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-usage: cargo xtask sim --nodes N --seed S [--steps K] [--active A] [--crashes C] [--cuts P] [--returns] [--latency US]
+usage: cargo xtask sim --nodes N --seed S [--steps K] [--active A] [--crashes C] [--cuts P] [--returns] [--latency US] [--pause US]
        cargo xtask sim --idle --nodes N --seed S
 
   --nodes N      so many nodes (default 20)
@@ -15,6 +15,7 @@ usage: cargo xtask sim --nodes N --seed S [--steps K] [--active A] [--crashes C]
   --cuts P       times that the network falls apart or a connection is lost (default 0)
   --returns      nodes that died or were cut off come back as new ones; node 1 says so before
   --latency US   how long a message takes at most, microseconds (default 5000)
+  --pause US     the time between two steps at most, microseconds (default 10000)
   --idle         nothing happens: what does a node cost per second?";
 
 /// Virtual seconds over which an idle fabric is measured.
@@ -47,7 +48,8 @@ fn read(arguments: &[String]) -> Option<(u64, Plan, bool)> {
         let at = rest.iter().position(|argument| *argument == name);
         at.map_or(Some(default), |at| rest.get(at + 1)?.parse().ok())
     };
-    let names = ["--nodes", "--seed", "--steps", "--active", "--crashes", "--cuts", "--latency"];
+    let names =
+        ["--nodes", "--seed", "--steps", "--active", "--crashes", "--cuts", "--latency", "--pause"];
     let is_known = rest.len().is_multiple_of(2)
         && rest.iter().step_by(2).all(|argument| names.contains(&argument.as_str()));
     let small = |name: &str, default: u64| u32::try_from(value(name, default)?).ok();
@@ -60,6 +62,7 @@ fn read(arguments: &[String]) -> Option<(u64, Plan, bool)> {
         cuts: small("--cuts", 0)?,
         returns,
         latency_us_max: value("--latency", calm.latency_us_max)?.max(1),
+        pause_us_max: value("--pause", calm.pause_us_max)?.max(1),
         ..calm
     };
     Some((value("--seed", 0)?, plan, is_idle))

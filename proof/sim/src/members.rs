@@ -1,6 +1,7 @@
 //! What membership asks for: beacons, dials, links that prove that they live.
 
 use crate::{
+    Flaw,
     network::Payload,
     world::{End, Event, World},
 };
@@ -109,6 +110,7 @@ impl World {
             here.ends.remove(&peer);
         }
         self.truths.link_ended(node, peer);
+        self.break_pipes(node, peer);
         self.with(node, |table, now| table.handle_node_down(now, peer));
         self.step(node, MoveInput::NodeDown { node: peer });
     }
@@ -148,10 +150,17 @@ impl World {
                 self.after(Duration::ZERO, node, Event::Pulse { peer, link });
             }
             Pulse::Doubt => {
-                self.members(node, Input::Doubt);
+                if self.flaw != Some(Flaw::AlarmComesLate) {
+                    self.members(node, Input::Doubt);
+                }
                 self.after(Duration::ZERO, node, Event::Pulse { peer, link });
             }
-            Pulse::Dead => self.link_down(node, peer, link),
+            Pulse::Dead => {
+                self.link_down(node, peer, link);
+                if self.flaw == Some(Flaw::AlarmComesLate) {
+                    self.members(node, Input::Doubt);
+                }
+            }
         }
     }
 }

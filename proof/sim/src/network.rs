@@ -7,8 +7,12 @@
 //! What is sent to a part that cannot be reached is held and comes when the network is whole again, if the
 //! ends are still open, as TCP has it. A process that dies closes its ends; a machine that loses power does not.
 
-use crate::world::{Event, World};
+use crate::{
+    pipe_truth::PipeId,
+    world::{Event, World},
+};
 use dunix_ids::{NodeId, Pid};
+use dunix_streams::Tell;
 use dunix_wire::processes::{MoveId, MoveMessage, ProcMessage, ProcessRecord};
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -31,6 +35,14 @@ pub(crate) enum Payload {
     Move(MoveMessage),
     /// The answer to an exec.
     Adopted(Pid, bool),
+    /// Opens a pipe.
+    Pipe {
+        id: PipeId,
+        reader: Pid,
+        window: u64,
+    },
+    /// What one end of a pipe tells the other, and the bytes if it tells of some.
+    Stream(PipeId, Tell, Vec<u8>),
     Ping,
     Pong,
     /// Somebody may be dead.
@@ -170,6 +182,10 @@ impl World {
             Payload::Move(message) => {
                 self.step(node, dunix_migration::Input::Message { from, message });
             }
+            Payload::Pipe { id, reader, window } => {
+                self.pipe_arrives((node, from), id, reader, window);
+            }
+            Payload::Stream(id, tell, bytes) => self.pipe_hears(node, id, tell, bytes),
             Payload::Ping => self.post_on(link, node, from, Payload::Pong),
             Payload::Pong => {}
             Payload::Alarm => self.members(node, dunix_membership::Input::Alarm),
@@ -203,6 +219,7 @@ impl World {
     pub(crate) fn lose_connection(&mut self, a: NodeId, b: NodeId) {
         let Some(end) = self.nodes.get(&a).and_then(|node| node.ends.get(&b)) else { return };
         let link = end.link;
+        self.prolong_inquest();
         for (node, peer) in [(a, b), (b, a)] {
             let ends_at = self.cut(link, node);
             let delay = Duration::from_micros(self.rng.below(300_000));
@@ -237,6 +254,7 @@ impl World {
             }
         }
         self.truths.node_died(dead);
+        self.begin_inquest();
         self.restart(dead);
     }
 

@@ -55,6 +55,7 @@ impl World {
                     self.truths.regrouped(pid, pgid, sid);
                 }
             }
+            Effect::Gone { pid } => self.close_pipes_of(node, pid),
             Effect::Fenced => self.fence(node),
             _ => {}
         }

@@ -1,7 +1,7 @@
 //! What a run says in the end.
 
 use crate::{
-    Plan,
+    Piped, Plan,
     counts::{Counts, PerNode, Traffic},
 };
 use dunix_ids::NodeId;
@@ -28,6 +28,9 @@ pub struct Report {
     /// Nodes that came back.
     pub returned: u64,
     pub answers: u64,
+    pub piped: Piped,
+    /// The longest time from a death until no survivor had anything left of it.
+    pub cleaned_up_after: Duration,
     /// By the name of the message.
     pub kinds: BTreeMap<String, Traffic>,
     pub nodes: BTreeMap<NodeId, PerNode>,
@@ -64,6 +67,8 @@ impl Report {
             fenced: counts.fenced,
             returned: counts.returned,
             answers: 0,
+            piped: Piped::default(),
+            cleaned_up_after: Duration::ZERO,
             kinds: counts.kinds,
             nodes: counts.nodes,
             stood_after: Duration::ZERO,
@@ -103,8 +108,18 @@ impl fmt::Display for Report {
             "  {} forks, {} execs elsewhere, {} moves ({} refused), {} ends, {} waits, {} answers",
             self.forks, self.execs, self.moves, self.refusals, self.exits, self.waits, self.answers
         )?;
+        let Piped { pipes, bytes_read, filled, finished, aborted, broken, stopped } = self.piped;
+        writeln!(
+            f,
+            "  {pipes} pipes, {bytes_read} bytes read, {filled} times full; {finished} finished, \
+             {aborted} aborted, {broken} broken, {stopped} left by their readers"
+        )?;
         let Report { deaths, fenced, returned, .. } = self;
         writeln!(f, "  {deaths} nodes died, {fenced} were fenced, {returned} came back")?;
+        if *deaths > 0 {
+            let seconds = self.cleaned_up_after.as_secs_f64();
+            writeln!(f, "  each death was settled after {seconds:.2} s at most")?;
+        }
         let blocks = self.of_blocks();
         writeln!(f, "  blocks of PIDs: {} messages, {} bytes", blocks.messages, blocks.bytes)?;
         writeln!(f, "  {:>10} {:>12}  message", "count", "bytes")?;

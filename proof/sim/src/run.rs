@@ -1,7 +1,7 @@
 //! A run from beginning to end.
 
 use crate::{
-    Idle, Plan, Report,
+    Flaw, Idle, Plan, Report,
     actions::{act, spawn},
     checks::{check_bystanders, check_quiet, wind_up},
     world::World,
@@ -21,7 +21,17 @@ const APART_US_MAX: u64 = 15_000_000;
 /// If a check fails, or a machine's own. Then the last events are printed, the step, and how to repeat it.
 #[must_use]
 pub fn run(seed: u64, plan: Plan) -> Report {
+    run_with(seed, plan, None)
+}
+
+/// The same with nodes that have a flaw, which a check is to find.
+///
+/// # Panics
+/// As [`run`].
+#[must_use]
+pub fn run_with(seed: u64, plan: Plan, flaw: Option<Flaw>) -> Report {
     let mut world = World::new(seed, plan, repeat(seed, &plan));
+    world.flaw = flaw;
     world.stand();
     let stood_after = world.now;
     let counts_before = world.counts.nodes.clone();
@@ -34,6 +44,7 @@ pub fn run(seed: u64, plan: Plan) -> Report {
         let pause = Duration::from_micros(world.rng.below(plan.pause_us_max));
         world.run_until(world.now + pause);
         act(&mut world);
+        world.use_pipe();
         faults.strike(&mut world);
         if step % STEPS_PER_CHECK == STEPS_PER_CHECK - 1 {
             world.rest();
@@ -46,17 +57,18 @@ pub fn run(seed: u64, plan: Plan) -> Report {
     check_bystanders(&world, &counts_before);
     let deaths = world.truths.dead.len() as u64;
     let answers = world.truths.answers;
+    let (piped, cleaned_up_after) = (world.pipe_truths.seen, world.deaths.took_max);
     let report = Report::of(seed, plan, world.trace.hash(), world.now, world.counts);
-    Report { deaths, answers, stood_after, ..report }
+    Report { deaths, answers, piped, cleaned_up_after, stood_after, ..report }
 }
 
 /// The command that repeats a run.
 fn repeat(seed: u64, plan: &Plan) -> String {
-    let Plan { nodes, active, steps, crashes, cuts, latency_us_max, .. } = plan;
+    let Plan { nodes, active, steps, crashes, cuts, latency_us_max, pause_us_max, .. } = plan;
     let returns = if plan.returns { " --returns" } else { "" };
     format!(
         "cargo xtask sim --nodes {nodes} --active {active} --seed {seed} --steps {steps} \
-         --crashes {crashes} --cuts {cuts} --latency {latency_us_max}{returns}"
+         --crashes {crashes} --cuts {cuts} --latency {latency_us_max} --pause {pause_us_max}{returns}"
     )
 }
 
@@ -82,13 +94,30 @@ impl Faults {
                     world.rest();
                     world.founder_rests();
                 }
-                Some(node) => world.crash(node, lost_power),
+                Some(node) if lost_power => self.lose_power(world, node),
+                Some(node) => world.crash(node, false),
                 None => {}
             }
         }
         if world.network.is_whole() && is_due(world, self.cuts, world.plan.cuts) {
             self.cuts -= 1;
             cut(world);
+        }
+    }
+
+    /// One time in four the nodes before it by number, who watch it, are on the same fuse.
+    fn lose_power(&mut self, world: &mut World, node: NodeId) {
+        world.crash(node, true);
+        if world.rng.below(4) > 0 {
+            return;
+        }
+        let before: Vec<NodeId> = world.nodes.range(..node).rev().map(|(node, _)| *node).collect();
+        for other in before {
+            let is_needed = world.plan.returns && other == world.founder;
+            if self.crashes > 0 && world.nodes.len() > 2 && !is_needed {
+                self.crashes -= 1;
+                world.crash(other, true);
+            }
         }
     }
 }

@@ -1,9 +1,12 @@
 //! The world: nodes, what is to happen, and the order in which it does.
 
 use crate::{
-    Plan,
+    Flaw, Plan,
     counts::Counts,
+    deaths::Deaths,
     network::{Network, Payload},
+    pipe_truth::PipeTruths,
+    pipes::PipeEnds,
     truth::Truths,
 };
 use dunix_ids::{NodeId, Pid};
@@ -79,6 +82,8 @@ pub(crate) enum Event {
     Ready(MoveId),
     /// The network is whole again.
     Heal,
+    /// It is looked whether all deaths are cleaned up.
+    Inquest,
 }
 
 impl Event {
@@ -102,6 +107,7 @@ pub(crate) struct Node {
     pub(crate) members: Membership,
     pub(crate) table: ProcTable,
     pub(crate) moves: Migration,
+    pub(crate) pipes: PipeEnds,
     /// Programs may run there.
     pub(crate) takes_part: bool,
     /// Its end of the link that counts, by peer.
@@ -133,6 +139,7 @@ pub(crate) struct End {
 
 pub(crate) struct World {
     pub(crate) plan: Plan,
+    pub(crate) flaw: Option<Flaw>,
     pub(crate) rng: Rng,
     pub(crate) now: Duration,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
@@ -142,6 +149,8 @@ pub(crate) struct World {
     /// The founder's.
     pub(crate) admissions: Admissions,
     pub(crate) truths: Truths,
+    pub(crate) pipe_truths: PipeTruths,
+    pub(crate) deaths: Deaths,
     /// Of the moves under way.
     pub(crate) records: BTreeMap<MoveId, ProcessRecord>,
     pub(crate) counts: Counts,
@@ -157,6 +166,7 @@ impl World {
     pub(crate) fn new(seed: u64, plan: Plan, repeat: String) -> World {
         let mut world = World {
             plan,
+            flaw: None,
             rng: Rng::new(seed),
             now: Duration::ZERO,
             nodes: BTreeMap::new(),
@@ -164,6 +174,8 @@ impl World {
             founder: FOUNDER,
             admissions: Admissions::default(),
             truths: Truths::default(),
+            pipe_truths: PipeTruths::default(),
+            deaths: Deaths::default(),
             records: BTreeMap::new(),
             counts: Counts::default(),
             trace: Trace::new(repeat),
@@ -228,6 +240,9 @@ impl World {
             self.trace.note(self.now, &event);
             return self.heal();
         }
+        if matches!(event, Event::Inquest) {
+            return self.inquest();
+        }
         if matches!(event, Event::Start) {
             self.trace.note(self.now, &(node, &event));
             return self.start(node);
@@ -271,7 +286,7 @@ impl World {
             Event::Packed(id) => self.step(node, Input::Packed { id }),
             Event::Ready(id) => self.step(node, Input::Ready { id }),
             Event::Arrive { .. } | Event::Pulse { .. } | Event::Tick => {}
-            Event::Start | Event::Return | Event::Heal => {}
+            Event::Start | Event::Return | Event::Heal | Event::Inquest => {}
         }
     }
 
@@ -281,12 +296,17 @@ impl World {
         table.founder_is_back(self.founder);
         let members = Membership::new(node);
         let members_at = members.deadline(self.now);
-        let moves = Migration::new(node);
-        let ends = BTreeMap::new();
-        let (processes_at, tick_at) = (None, None);
-        let takes_part = node.life() == 0;
-        let here =
-            Node { members, table, moves, takes_part, ends, members_at, processes_at, tick_at };
+        let here = Node {
+            members,
+            table,
+            moves: Migration::new(node),
+            pipes: PipeEnds::default(),
+            takes_part: node.life() == 0,
+            ends: BTreeMap::new(),
+            members_at,
+            processes_at: None,
+            tick_at: None,
+        };
         self.nodes.insert(node, here);
         self.with(node, |_, _| {});
         self.after(Duration::ZERO, node, Event::Say);

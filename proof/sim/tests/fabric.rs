@@ -1,7 +1,8 @@
 //! Fabrics of some size: the same seeds on every run. `DUNIX_SEED=n` replays one seed, `DUNIX_SEEDS=n` tries as
 //! many, `DUNIX_WATCH=text` prints the events that contain it.
 
-use dunix_sim::{Plan, Report, idle, run};
+use dunix_membership::KeepAlive;
+use dunix_sim::{CLEAN_UP_MAX, Flaw, Piped, Plan, Report, idle, run, run_with};
 
 /// How much the cost per idle node may differ between fabrics of different size.
 const TOLERANCE: f64 = 1.2;
@@ -67,7 +68,70 @@ fn nodes_that_died_come_back_as_new_ones() {
     reports(8, Plan { cuts: 4, returns: true, ..Plan::calm(5) });
 }
 
-/// Each showed a fault of a machine.
+/// The runs themselves check each byte; here it is seen that all that a pipe can meet was met.
+#[test]
+fn pipes_fill_and_end_in_every_way() {
+    let reports = reports(3, Plan { crashes: 2, cuts: 2, ..Plan::calm(8) });
+    let sum = |part: fn(&Piped) -> u64| reports.iter().map(|it| part(&it.piped)).sum::<u64>();
+    assert!(sum(|it| it.bytes_read) > 1000 && sum(|it| it.filled) > 100, "too little was piped");
+    let ends =
+        [sum(|it| it.finished), sum(|it| it.aborted), sum(|it| it.broken), sum(|it| it.stopped)];
+    assert!(ends.iter().all(|count| *count > 0), "{ends:?}");
+}
+
+/// Programs do little, so that most nodes do not speak to one that dies, and do not watch it.
+fn sleepy(nodes: u32) -> Plan {
+    Plan { crashes: 2, steps: 300, pause_us_max: 500_000, ..Plan::calm(nodes) }
+}
+
+#[test]
+fn a_death_is_cleaned_up_within_ten_seconds() {
+    for (nodes, count) in [(5, 4), (10, 4), (20, 3), (50, 2)] {
+        let reports = reports(count, sleepy(nodes));
+        let longest = reports.iter().map(|report| report.cleaned_up_after).max().expect("a run");
+        println!("{nodes} nodes: {longest:?}");
+        let silence_min = KeepAlive::SILENCE_MAX - KeepAlive::INTERVAL;
+        assert!(longest > silence_min, "no node of {nodes} lost power");
+        assert!(longest <= CLEAN_UP_MAX, "{nodes} nodes: {longest:?}");
+    }
+}
+
+/// Runs until a check finds the flaw.
+fn find(flaw: Flaw, plan: Plan) {
+    (0..8).for_each(|seed| drop(run_with(seed, plan, Some(flaw))));
+}
+
+#[test]
+#[should_panic(expected = "other bytes are read than were written")]
+fn bytes_out_of_order_are_found() {
+    find(Flaw::BytesTurn, Plan::calm(5));
+}
+
+#[test]
+#[should_panic(expected = "an end comes before the last byte")]
+fn an_early_end_of_file_is_found() {
+    find(Flaw::EndOvertakes, Plan::calm(5));
+}
+
+#[test]
+#[should_panic(expected = "a writer is beyond its window")]
+fn a_writer_that_runs_ahead_is_found() {
+    find(Flaw::CreditComesEarly, Plan::calm(5));
+}
+
+#[test]
+#[should_panic(expected = "has a pipe with")]
+fn a_pipe_that_outlives_its_peer_is_found() {
+    find(Flaw::PipesOutliveLinks, Plan { crashes: 2, ..Plan::calm(5) });
+}
+
+#[test]
+#[should_panic(expected = "a death is not cleaned up")]
+fn a_late_alarm_is_found() {
+    find(Flaw::AlarmComesLate, sleepy(20));
+}
+
+/// Each showed a fault of a machine. A seed takes another course when machines or the simulator change: scenarios are what lasts.
 #[test]
 fn seeds_that_failed() {
     // Fenced by one node, and alive for all others.
@@ -95,7 +159,7 @@ fn seeds_that_failed() {
     // Where a process was came to be told after its end.
     let _ = run(145, Plan { crashes: 5, returns: true, ..Plan::calm(5) });
     // A node that had just been fenced decided a move, and waited for ever for its target's answer.
-    let _ = run(104, Plan { cuts: 4, crashes: 2, ..Plan::calm(8) });
+    let _ = run(3, Plan { cuts: 4, crashes: 2, ..Plan::calm(8) });
 }
 
 #[test]
