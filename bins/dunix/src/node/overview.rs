@@ -12,7 +12,7 @@ use dunix_admin_api::{
 use dunix_ids::{NodeId, Pid};
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder, StreamSender};
 use dunix_wire::Topic;
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
 /// How long a peer may take to answer; one that does not is left out.
@@ -99,9 +99,9 @@ impl Overview {
             .or_else(|| latest(&|(node, _)| number == Ok(node.member())))
     }
 
-    /// Lists the processes of all nodes that answer.
+    /// Lists the processes of all nodes that answer. They are asked one after the other: one that moves meanwhile is listed where it was seen first.
     pub(super) async fn processes(&self) -> Vec<ProcessInfo> {
-        let mut all = Vec::new();
+        let (mut all, mut listed) = (Vec::new(), BTreeSet::new());
         for node in self.everyone() {
             let mut after = 0;
             for _ in 0..PAGES_MAX {
@@ -111,7 +111,7 @@ impl Overview {
                 };
                 let Some(last) = page.last() else { break };
                 after = last.pid.get();
-                all.extend(page);
+                all.extend(page.into_iter().filter(|process| listed.insert(process.pid)));
             }
         }
         all
