@@ -179,7 +179,8 @@ pub(crate) fn send(
         // What has brought a letter of another node's socket shows its abstract name for a moment, and takes nothing.
         let is_shown_only = result == Errno::EPIPE.as_result()
             && letter.name.is_abstract()
-            && option(thread, context, args[0], SO_TYPE) == Some(SOCK_DGRAM);
+            && option(thread, context, args[0], SO_TYPE) == Some(SOCK_DGRAM)
+            && !is_shut_down(thread, context, args[0]);
         if result != refused && !is_shown_only {
             return Answer::Return(result);
         }
@@ -242,6 +243,13 @@ fn counted(address: &mut [u8; ADDRESS_BYTES + 1], bytes: usize) -> u64 {
     // The daemon reads it.
     let counted = core::hint::black_box(&address[NAME_AT - 1..]);
     if bytes == 0 { 0 } else { counted.as_ptr() as u64 }
+}
+
+/// Whether a datagram socket sends nothing any more (shutdown(2)). The kernel says so before it looks at the address, here one of no socket.
+fn is_shut_down(thread: &Thread, context: &Context, fd: u64) -> bool {
+    let root = [AF_UNIX, 0, b'/', 0];
+    let args = [fd, 0, 0, MSG_DONTWAIT, root.as_ptr() as u64, root.len() as u64];
+    call(thread, context, nr::SENDTO, args) == Errno::EPIPE.as_result()
 }
 
 /// An option of `SOL_SOCKET`.

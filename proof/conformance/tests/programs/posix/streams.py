@@ -182,6 +182,7 @@ def abstract_names():
         say("connected", a(f"s.connect({name})"), a("s.getpeername()") == name, a("s.send(b'three')"), tried(here.recvfrom, 9) == (b"three", its))
         say("answer", tried(here.sendto, b"four", its), a("s.recvfrom(9)") == (b"four", name))
         say("in use", a(f"socket(AF_UNIX, SOCK_DGRAM).bind({its})"), tried(socket(AF_UNIX, SOCK_DGRAM).bind, its))
+    say("shut down", a(f"(s := socket(AF_UNIX, SOCK_DGRAM)).shutdown(1), s.sendto(b'five', {name})"))
     server = socket(AF_UNIX)
     server.bind(name), server.listen()
     say("a stream", a(f"(s := socket(AF_UNIX)).bind({name} + b'-own'), s.connect({name})"), on(server._accept()[0], "getpeername") == name + b"-own")
