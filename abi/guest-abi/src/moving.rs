@@ -77,6 +77,14 @@ pub const PARK_STRICT: u32 = 1 << 1;
 /// madvise(2), mlock(2) or mmap(2) may have marked its memory in a way that only `/proc/PID/smaps` shows.
 pub const PARK_MARKED: u32 = 1 << 2;
 
+/// mbind(2) may have given a part of its memory a policy.
+pub const PARK_BOUND: u32 = 1 << 3;
+
+/// Words of a mask of NUMA nodes: no kernel has more nodes than they have bits.
+pub const NUMA_MASK_WORDS: usize = 16;
+/// `maxnode` of such a mask (mbind(2)): kernels take one bit less than they are told.
+pub const NUMA_MASK_BITS: u64 = NUMA_MASK_WORDS as u64 * 64 + 1;
+
 /// Head of the script region, at [`SCRIPT_START`](crate::layout::SCRIPT_START).
 #[repr(C)]
 #[derive(Clone, Copy)]

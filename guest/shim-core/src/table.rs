@@ -390,7 +390,7 @@ table! {
     234 TGKILL Trap, "the target is a process of the fabric";
     235 UTIMES Native, "a file operation: interrupted only before any effect";
     236 VSERVER Refuse(Errno::ENOSYS), "obsolete, never implemented on this architecture, or superseded";
-    237 MBIND Native, "cannot block; no name of a process";
+    237 MBIND Trap, "moves ask for policies";
     238 SET_MEMPOLICY Native, "cannot block; no name of a process";
     239 GET_MEMPOLICY Native, "cannot block; no name of a process";
     240 MQ_OPEN Trap, "a message queue is one node's; who uses it goes there";

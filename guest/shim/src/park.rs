@@ -6,6 +6,7 @@
 //! ```
 
 use crate::arch::switch;
+use crate::calls::policy::{self, Policy};
 use crate::calls::{cpu_time, memory};
 use crate::doorbell::{ring_raw, slot};
 use crate::host;
@@ -16,7 +17,9 @@ use crate::thread::Thread;
 use core::sync::atomic::{AtomicU64, Ordering};
 use dunix_guest_abi::arena::SLOT_PARK;
 use dunix_guest_abi::doorbell::{OP_PARKED, OP_SCRIPT_DONE};
-use dunix_guest_abi::moving::{PARK_MARKED, PARK_SHARES_MEMORY, PARK_STRICT, ParkRecord};
+use dunix_guest_abi::moving::{
+    PARK_BOUND, PARK_MARKED, PARK_SHARES_MEMORY, PARK_STRICT, ParkRecord,
+};
 use dunix_shim_core::nr;
 
 /// Parks the thread if its process is asked to; comes back when it goes on, here or elsewhere.
@@ -35,10 +38,12 @@ pub(crate) fn if_asked(thread: &Thread) {
             return;
         }
         let record = describe(thread);
+        let policy = Policy::own();
         cpu_time::note(thread);
         // SAFETY: the thread's own record; `parked` returns when the thread goes on.
         unsafe { switch::park(record, parked) };
         cpu_time::settle(thread);
+        policy.iter().for_each(Policy::set);
         PARKS.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -69,7 +74,8 @@ fn describe(thread: &Thread) -> *mut ParkRecord {
         tid: thread.tid.get(),
         flags: if shares_memory() { PARK_SHARES_MEMORY } else { 0 }
             | if thread.is_strict.get() { PARK_STRICT } else { 0 }
-            | if memory::is_marked() { PARK_MARKED } else { 0 },
+            | if memory::is_marked() { PARK_MARKED } else { 0 }
+            | if policy::is_bound() { PARK_BOUND } else { 0 },
         stack_pointer: 0,
         fs_base,
         clear_tid: thread.clear_tid.get(),

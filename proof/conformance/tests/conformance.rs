@@ -5,8 +5,8 @@ mod scenarios;
 use dunix_conformance::{Scenario, main as run};
 use scenarios::{
     changes, checkpoints, commands, companions, connections, datagrams, descriptors, devices,
-    drains, faults, limits, memory, moved_locks, named, posix, privileges, processes, quotas,
-    renames, scripts, strict, terminals, tracing, volumes, waits,
+    drains, faults, limits, memory, moved, moved_locks, named, posix, privileges, processes,
+    quotas, renames, scripts, strict, terminals, tracing, volumes, waits,
 };
 use std::process::ExitCode;
 
@@ -28,6 +28,7 @@ fn main() -> ExitCode {
         tracing::SCENARIOS,
         renames::SCENARIOS,
         changes::SCENARIOS,
+        moved::SCENARIOS,
         moved_locks::SCENARIOS,
         memory::SCENARIOS,
         companions::SCENARIOS,

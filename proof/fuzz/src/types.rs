@@ -58,7 +58,7 @@ decodable! {
     wire::processes::resident: {
         ResidentImage DraftImage DraftPages HeldLock KernelPages Identity MemoryLayout Mapping Backing MemoryObject Copied PrecopyHeader MemoryKind MemoryFile MemorySegment
         PipeImage PipeRelay PairImage SocketImage ConnectionImage FileImage Common
-        ThreadImage SignalImage Timers Running PosixTimer
+        RangePolicy ThreadImage SignalImage Timers Running PosixTimer
     }
     wire::processes::table: {
         ReturnTo Answer Sender SignalInfo SignalRequest ProcessBody HeldForMove ChildChange Question

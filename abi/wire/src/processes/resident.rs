@@ -63,6 +63,19 @@ pub struct ResidentImage {
     pub segments: Vec<i32>,
     /// What it has locked in files of the tree; at most [`LOCKS_MAX`].
     pub locks: Vec<HeldLock>,
+    /// Of those mappings that have one.
+    pub policies: Vec<RangePolicy>,
+}
+
+/// Where the pages of a mapping are to come from (mbind(2)).
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RangePolicy {
+    pub start: u64,
+    pub end: u64,
+    /// `MPOL_*`, with its flags.
+    pub mode: u64,
+    /// NUMA nodes, a bit each.
+    pub nodes: Vec<u64>,
 }
 
 /// What processes that move as one have, and nobody else.

@@ -277,6 +277,10 @@ impl Maker {
             async { tokio::join!(self.map_memory(&hall, laid), self.rebuild(hall.host_pid)) };
         let (is_mapped, rebuilt) = pages.take_ahead(mapping).await.map_err(not_staged)?;
         is_mapped?;
+        let mut bound = restore::Batch::default();
+        super::policies::set(&mut bound, &image.policies);
+        // Before the pages come.
+        self.run_batch(&hall, bound).await?;
         let fault = if image.late.is_empty() { None } else { Some(shell.userfault()?) };
         let mapped = Instant::now();
         let filling = {

@@ -21,7 +21,7 @@ use super::smaps::Area;
 use crate::config::LocksLeaving;
 use crate::node::Node;
 use crate::remote::Offer;
-use dunix_guest_abi::moving::{PARK_MARKED, PARK_SHARES_MEMORY};
+use dunix_guest_abi::moving::{PARK_BOUND, PARK_MARKED, PARK_SHARES_MEMORY};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
 use dunix_wire::processes::moving::IMAGE_BYTES_MAX;
@@ -58,6 +58,8 @@ pub(crate) struct Frozen {
     areas: Arc<[Area]>,
     /// That is not all that its memory is.
     is_marked: bool,
+    /// Some of it may have a policy (mbind(2)).
+    is_bound: bool,
     since: Instant,
     /// When its threads had parked.
     parked: Instant,
@@ -111,6 +113,7 @@ impl Node {
             records: Vec::new(),
             areas: Arc::default(),
             is_marked: false,
+            is_bound: false,
             since,
             parked: since,
             pending: Pending::default(),
@@ -248,8 +251,9 @@ impl Frozen {
             self.node.runtime.spawn_blocking(move || objects.lacking())
         });
         let taken = self.pending.take(&node, &self.hall, &self.members).await;
+        let bound = if self.is_bound { &self.areas[..] } else { &[] };
         let said = match taken {
-            Ok(()) => image::ask_kernel(&node, &self.hall, self.pid).await,
+            Ok(()) => image::ask_kernel(&node, &self.hall, self.pid, bound).await,
             Err(refusal) => Err(refusal),
         };
         // Whatever went wrong, nobody looks at it any more.
@@ -387,6 +391,7 @@ impl Frozen {
             match (tid, said) {
                 (Some(tid), Some(said)) if said.tid == tid.get() && said.record != 0 => {
                     self.is_marked |= said.flags & u64::from(PARK_MARKED) != 0;
+                    self.is_bound |= said.flags & u64::from(PARK_BOUND) != 0;
                     members.push((Member { tid, host_tid }, said.record));
                 }
                 _ => return Err(self.not_parked(host_tid)),
@@ -438,6 +443,7 @@ impl Drop for Frozen {
             records: Vec::new(),
             areas: self.areas.clone(),
             is_marked: self.is_marked,
+            is_bound: self.is_bound,
             since: self.since,
             parked: self.parked,
             pending: std::mem::take(&mut self.pending),

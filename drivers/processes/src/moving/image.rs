@@ -127,9 +127,17 @@ pub(crate) struct Said {
     barriers: u32,
     /// How many filters of the shim it runs under.
     filters: u32,
+    policies: Vec<RangePolicy>,
 }
 
-pub(crate) async fn ask_kernel(node: &Node, hall: &Hall, pid: Pid) -> Result<Said, Refusal> {
+/// `bound`: those of its mappings that may have a policy.
+pub(crate) async fn ask_kernel(
+    node: &Node,
+    hall: &Hall,
+    pid: Pid,
+    bound: &[Area],
+) -> Result<Said, Refusal> {
+    let policies = super::policies::ask(node, (hall, pid), bound).await?;
     let mut script = Script::new();
     let heap = script.must("brk", calls::BRK, [0; 6]);
     let prctl = |script: &mut Script, option, argument| {
@@ -153,6 +161,7 @@ pub(crate) async fn ask_kernel(node: &Node, hall: &Hall, pid: Pid) -> Result<Sai
         personality: u32::try_from(value(personality)).unwrap_or(0),
         barriers: u32::try_from(value(barriers)).unwrap_or(0),
         filters: if done.value(wide) == Err(Errno::ALREADY) { 2 } else { 1 },
+        policies,
     })
 }
 
@@ -230,6 +239,7 @@ pub(crate) fn describe(
         held_bytes,
         segments: ipc.segments(&attached),
         locks,
+        policies: said.policies.clone(),
     };
     offer.announce();
     Ok(Described { image, is_drafted, offer, source, locks: leaving })

@@ -40,6 +40,7 @@ mod pages;
 mod pairs;
 mod pending;
 mod pipes;
+mod policies;
 mod precopy;
 mod rehearse;
 mod request;

@@ -127,6 +127,8 @@ pub(crate) fn check(
         && image.identity.rlimits.len() <= dunix_linux::identity::LIMITS
         && image.timers.posix.len() <= TIMERS_MAX
         && image.late.len() <= MAPPINGS_MAX
+        && image.policies.len() <= MAPPINGS_MAX
+        && image.policies.iter().all(super::policies::is_sound)
         && image.locks.len() <= LOCKS_MAX
         && image.locks.iter().all(is_lock)
         && image.late.iter().all(|&(start, end)| start < end && is_page(start) && is_page(end))

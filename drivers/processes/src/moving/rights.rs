@@ -126,6 +126,7 @@ mod tests {
             held_bytes: 0,
             segments: Vec::new(),
             locks: Vec::new(),
+            policies: Vec::new(),
         }
     }
 

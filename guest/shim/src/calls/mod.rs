@@ -29,6 +29,7 @@ pub(crate) mod other;
 pub(crate) mod passed;
 mod path;
 mod pidfd;
+pub(crate) mod policy;
 mod poll;
 mod priority;
 mod proc_text;
@@ -173,6 +174,7 @@ fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6])
         nr::RSEQ => rseq(thread, args).into(),
         nr::LANDLOCK_CREATE_RULESET => landlock::create_ruleset(args),
         nr::LANDLOCK_RESTRICT_SELF => landlock::restrict_self(args),
+        nr::MBIND => policy::bind(),
         nr::SECCOMP => seccomp::seccomp(thread, args),
         nr::PRCTL => seccomp::prctl(thread, args),
         nr::ARCH_PRCTL => arch_prctl(args),

@@ -14,6 +14,7 @@ pub(crate) mod drains;
 pub(crate) mod faults;
 pub(crate) mod limits;
 pub(crate) mod memory;
+pub(crate) mod moved;
 pub(crate) mod moved_locks;
 pub(crate) mod named;
 pub(crate) mod posix;
