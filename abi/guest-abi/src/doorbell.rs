@@ -218,6 +218,9 @@ pub const NODE_DEVICES: &str = "/dev/node";
 /// others have the file mapped for writing. The answer is as that of [`IPC_GET`], or the mapping's address: its pages go from node to node.
 /// The same holds for mmap(2) itself on a descriptor whose object is at another node.
 pub const MAP_FILE: u32 = 1 << 16 | 9;
+/// In [`RemoteCall::nr`]: before `F_SETLEASE` (fcntl(2)) of the descriptor `fd`. Goes to the node where its description lives. The answer is as that
+/// of [`IPC_GET`]; `ENOLCK` if it cannot go.
+pub const SET_LEASE: u32 = 1 << 16 | 72;
 /// In [`RemoteCall::nr`], with a system call's number: it is on the process or thread `fd`, which may be another node's, and `args` are those after
 /// that. The answer is its kernel's if that tells anybody; else the caller goes there, and the answer is as that of [`IPC_GET`].
 pub const ON_THREAD: u32 = 1 << 17;

@@ -12,6 +12,8 @@ pub const CODE_BASE: i32 = -0x4400;
 pub const SI_TKILL: i32 = -6;
 /// Sent by the kernel.
 pub const SI_KERNEL: i32 = 128;
+/// Tells that a lease is being broken.
+pub const POLL_MSG: i32 = 3;
 
 /// Turns a real `si_code` that a kernel refuses into the private one.
 #[must_use]

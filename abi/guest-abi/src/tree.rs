@@ -11,6 +11,13 @@ pub const MAPS: &CStr = c"system.dunix.maps";
 /// here report what other nodes do in it.
 pub const WATCHES: &CStr = c"system.dunix.watches";
 
+/// As [`MAPS`], with the number of the caller's descriptor behind it: the kernel has given that a lease (fcntl(2), `F_SETLEASE`) which writers
+/// break. The file system has those of other nodes break it, too; it answers `EAGAIN` if one of them has the file open already.
+pub const READ_LEASE: &[u8] = b"system.dunix.read-lease.";
+
+/// As [`READ_LEASE`], of a lease that readers break as well.
+pub const WRITE_LEASE: &[u8] = b"system.dunix.write-lease.";
+
 /// What the names begin with under which files are made that are to have none (`O_TMPFILE` of open(2)): the fabric's file systems know what is
 /// meant. On others such a name is one, and has to be taken away.
 pub const NAMELESS: &[u8] = b".dunix-nameless-";

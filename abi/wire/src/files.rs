@@ -49,6 +49,7 @@ impl Errno {
     pub const EINTR: Errno = Errno(4);
     pub const EIO: Errno = Errno(5);
     pub const EBADF: Errno = Errno(9);
+    pub const EAGAIN: Errno = Errno(11);
     pub const EACCES: Errno = Errno(13);
     pub const EBUSY: Errno = Errno(16);
     pub const EEXIST: Errno = Errno(17);
@@ -63,6 +64,7 @@ impl Errno {
     pub const EMLINK: Errno = Errno(31);
     pub const ERANGE: Errno = Errno(34);
     pub const ENAMETOOLONG: Errno = Errno(36);
+    pub const ENOLCK: Errno = Errno(37);
     pub const ENOSYS: Errno = Errno(38);
     pub const ENOTEMPTY: Errno = Errno(39);
     pub const ENODATA: Errno = Errno(61);
@@ -305,6 +307,27 @@ pub enum FileRequest {
     Listxattr { ino: Ino },
     /// [`FileReply::Done`].
     Removexattr { ino: Ino, name: Name },
+    /// [`FileReply::Bytes`], none. The asker's kernel has given a lease of the file: others' opens are to [break](FileCall::Break) it.
+    /// `EAGAIN` if another node has the file open in a way that does.
+    Lease { ino: Ino, lease: FileLease },
+}
+
+/// What a node's kernel has given of a file (fcntl(2), "Leases").
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FileLease {
+    /// Readers break it, too (`F_WRLCK`).
+    pub is_exclusive: bool,
+    /// Later ones of the node have greater numbers.
+    pub serial: u64,
+}
+
+/// An open of a file, or a change of its size, as leases see it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Opening {
+    /// The file.
+    pub ino: Ino,
+    /// It breaks every lease; else only exclusive ones.
+    pub writes: bool,
 }
 
 impl FileRequest {
@@ -316,6 +339,18 @@ impl FileRequest {
             | FileRequest::Mkdir { caller, .. }
             | FileRequest::Symlink { caller, .. }
             | FileRequest::Create { caller, .. } => Some(caller),
+            _ => None,
+        }
+    }
+
+    /// What it is to the leases of a file, if it can break any.
+    #[must_use]
+    pub fn opening(&self) -> Option<Opening> {
+        match *self {
+            FileRequest::Open { ino, open } => {
+                Some(Opening { ino, writes: open.write || open.truncate })
+            }
+            FileRequest::Setattr { ino, set } => set.size.map(|_| Opening { ino, writes: true }),
             _ => None,
         }
     }
@@ -342,6 +377,7 @@ impl FileRequest {
             | FileRequest::Readdir { ino, .. }
             | FileRequest::Map { ino }
             | FileRequest::Watch { ino }
+            | FileRequest::Lease { ino, .. }
             | FileRequest::Setxattr { ino, .. }
             | FileRequest::Getxattr { ino, .. }
             | FileRequest::Listxattr { ino }
@@ -565,7 +601,7 @@ pub struct OwnFile {
     pub handle: u64,
 }
 
-/// A call on the files' topic. The answer to `Ask`, `Change`, `Changes`, `Claim` and `Quotas` is a [`FileAnswer`], to the others an empty body.
+/// A call on the files' topic. The answer to `Ask`, `Change`, `Changes`, `Claim`, `Quotas` and `Break` is a [`FileAnswer`], to the others an empty body.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FileCall {
     /// From a node to the authority.
@@ -589,6 +625,9 @@ pub enum FileCall {
     ReclaimOwn(Vec<OwnDirectory>, Vec<OwnFile>),
     /// From an authority that has forgotten everything to a node: answered when the node has reclaimed all that it has.
     Recover,
+    /// From the authority to a node that has a [lease](FileRequest::Lease): its holders are told of another node's open. The answer is
+    /// [`FileReply::Done`] if nothing is in the way of that any more, else `EAGAIN`.
+    Break(Opening),
 }
 
 /// The most recalls in one call.
@@ -647,6 +686,8 @@ pub enum FileNotice {
         /// Its number.
         handle: u64,
     },
+    /// To the authority: the node has closed a file, of which this was its last lease.
+    Unleased(Ino, FileLease),
 }
 
 /// Encodes a header and appends its payload.

@@ -4,7 +4,7 @@
 //! known here. Invariant: nothing is lent beyond [`LEASED_MAX`] and [`NAMES_MAX`]; whoever finds the
 //! record [full](Held::is_full) has everything forgotten.
 
-use crate::opens::Opens;
+use crate::{mount::Leased, opens::Opens};
 use dunix_ids::Ino;
 use dunix_wire::files::{
     Attr, FileReply, FileRequest, Lease, Name, NamePart, OpenMode, RenameMode,
@@ -18,6 +18,8 @@ use std::{
 #[derive(Default)]
 pub(crate) struct Held {
     pub(crate) opens: Opens,
+    /// What it has promised to programs.
+    pub(crate) file_leases: Leased,
     /// Inodes of which it may keep attributes or pages.
     pub(crate) leased: HashMap<Ino, Lent>,
     /// Files that were mapped for writing, some of which are open still.
@@ -183,6 +185,7 @@ pub(crate) fn changes(request: &FileRequest) -> bool {
             | FileRequest::Statfs
             | FileRequest::Map { .. }
             | FileRequest::Watch { .. }
+            | FileRequest::Lease { .. }
             | FileRequest::Getxattr { .. }
             | FileRequest::Listxattr { .. }
     )

@@ -6,7 +6,7 @@
 //!    └──forget─────────┴◄──────────────recall, before a change is acknowledged──────────────────────┘
 //! ```
 //!
-//! Owns: a node's mount, the authority where this node is it, what lasts of the tree, recalls and their acknowledgement.
+//! Owns: a node's mount, the authority where this node is it, what lasts of the tree, recalls and their acknowledgement, leases between nodes.
 //! Refuses: permissions (the kernels check them), locks (each kernel keeps those of its own node; the
 //! fabric's locks are caught by the shim), FIFO and socket data (but for who may open a FIFO here).
 //!
@@ -20,6 +20,7 @@ mod delegated;
 mod held;
 mod host;
 mod journal;
+mod leases;
 mod link;
 pub mod loopback;
 mod lower;
@@ -47,7 +48,8 @@ use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder
 use dunix_wire::{
     Topic,
     files::{
-        CHANGES_MAX, Errno, FileCall, FileNotice, FileRequest, RECLAIMS_MAX, Recall, pack, unpack,
+        CHANGES_MAX, Errno, FileCall, FileNotice, FileRequest, Opening, RECLAIMS_MAX, Recall, pack,
+        unpack,
     },
 };
 use mapped::Fills;
@@ -230,6 +232,12 @@ impl Files {
         self.mounted().is_some_and(|mount| mount.is_bare(ino))
     }
 
+    /// Whether this node's kernel may have given a lease of a file that readers break.
+    #[must_use]
+    pub fn has_write_lease(&self, ino: Ino) -> bool {
+        self.mounted().is_some_and(|mount| mount.has_write_lease(ino))
+    }
+
     fn mounted(&self) -> Option<Arc<Mount>> {
         self.0.mount.get()?.upgrade()
     }
@@ -286,6 +294,12 @@ impl Files {
                     reply(Vec::new());
                 });
             }
+            Ok((FileCall::Break(opening), _)) if self.is_authority(from) => {
+                let files = self.clone();
+                self.0.runtime.spawn(async move {
+                    reply(pack(&files.break_leases(opening).await, &[]));
+                });
+            }
             // Dropping the reply tells the peer that there is no answer.
             _ => tracing::warn!(%from, "a malformed call about files"),
         }
@@ -297,6 +311,11 @@ impl Files {
             Ok((FileNotice::Release { handle }, _)) => {
                 let files = self.clone();
                 self.0.runtime.spawn_blocking(move || files.release_at_authority(from, handle));
+            }
+            Ok((FileNotice::Unleased(ino, lease), _)) => {
+                if let Some(authority) = &self.0.authority {
+                    authority.leases().yielded(from, lease, Opening { ino, writes: true });
+                }
             }
             Ok((FileNotice::Unwatch, _)) => self.0.watches.end(from),
             Ok((FileNotice::Forgotten(life), _)) => {

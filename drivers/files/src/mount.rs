@@ -10,7 +10,10 @@
 //! ```
 
 mod errand;
+mod leased;
 mod telling;
+
+pub(crate) use leased::Leased;
 
 use crate::{
     Files,
@@ -199,11 +202,12 @@ impl Mount {
         self.held().opens.list()
     }
 
-    /// What else than opens the authority has to know of this node: what it has mapped for writing, and what its processes watch.
+    /// What else than opens the authority has to know of this node: what it has mapped for writing, its leases, and what its processes watch.
     pub(crate) fn announcements(&self) -> Vec<FileRequest> {
         let maps = self.held().mapped().into_iter().map(|ino| FileRequest::Map { ino });
         let watched = self.reporter.directories().into_iter();
-        maps.chain(watched.map(|ino| FileRequest::Watch { ino })).collect()
+        let leases: Vec<_> = self.held().file_leases.announcements().collect();
+        maps.chain(leases).chain(watched.map(|ino| FileRequest::Watch { ino })).collect()
     }
 
     /// The file is about to change: opens of it are not shared, and one that nobody uses is closed.
@@ -269,6 +273,11 @@ impl Mount {
     /// Whether the inode is known to have no extended attributes.
     pub(crate) fn is_bare(&self, ino: Ino) -> bool {
         self.held().leased.get(&ino).is_some_and(|lent| lent.bare)
+    }
+
+    /// Whether readers of a file may break a lease here.
+    pub(crate) fn has_write_lease(&self, ino: Ino) -> bool {
+        self.held().file_leases.is_exclusive(ino)
     }
 
     /// This node changes extended attributes: nobody recalls what it knows of them.
@@ -376,11 +385,30 @@ impl Volume for Mount {
     }
 
     fn answer_reporter(&self, thread: u32, request: &FileRequest) -> Option<Instead> {
+        if let FileRequest::Open { ino, .. } = *request
+            && self.held().file_leases.lets_open(ino, thread)
+        {
+            return Some(Instead::Answer(Err(leased::NOT_OPENED)));
+        }
         self.reporter.answer(thread, request)
     }
 
+    fn lease(&self, ino: Ino, descriptor: u32, is_exclusive: bool, reply: Reply) {
+        // Without a mount the reply is dropped, which is `EIO`.
+        if let Some(mount) = self.files.mounted() {
+            let tell = move || mount.tell_lease(ino, descriptor, is_exclusive, reply);
+            self.files.0.runtime.spawn_blocking(tell);
+        }
+    }
+
     fn release(&self, handle: u64) {
-        let unused = self.held().opens.close(handle);
+        let mut held = self.held();
+        let leased = if held.file_leases.is_empty() { None } else { held.opens.file(handle) };
+        let unused = held.opens.close(handle);
+        drop(held);
+        if let Some(ino) = leased {
+            self.end_leases(ino);
+        }
         if let Some(handle) = unused {
             self.give_back(handle);
         }

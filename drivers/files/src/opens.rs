@@ -67,6 +67,17 @@ impl Opens {
         self.counts.get(&ino).copied().unwrap_or_default()
     }
 
+    /// The file of an open.
+    pub(crate) fn file(&self, handle: u64) -> Option<Ino> {
+        self.all.get(&handle).map(|open| open.ino)
+    }
+
+    /// Whether anybody here has a file open.
+    pub(crate) fn is_used(&self, ino: Ino) -> bool {
+        let shared = self.shared.get(&ino).and_then(|handle| self.all.get(handle));
+        self.count(ino) > u32::from(shared.is_some_and(|open| open.users == 0))
+    }
+
     /// Serves another reader of the file, if one is shared.
     pub(crate) fn share(&mut self, ino: Ino) -> Option<u64> {
         let handle = *self.shared.get(&ino)?;

@@ -130,6 +130,16 @@ impl Files {
                     files.ask_authority(Question { from, once, request, payload }, done);
                 });
             }
+            Err(Again::Unleased(opening)) => {
+                let question = Question { from, once, request, payload };
+                self.0.runtime.spawn(self.clone().ask_unleased(opening, question, done));
+            }
+            Err(Again::Closed(ino, lease)) => {
+                let files = self.clone();
+                self.0.runtime.spawn(async move {
+                    done(files.lease_when_closed(from, ino, lease).await, &[]);
+                });
+            }
             // It takes whatever time it needs.
             Err(Again::Elsewhere) => {}
         }

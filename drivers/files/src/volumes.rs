@@ -12,7 +12,7 @@ use crate::{
     authority::{Backing, Served},
 };
 use bytes::Bytes;
-use dunix_ids::{NodeId, VolumeId};
+use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder};
 use dunix_wire::{
     Topic,
@@ -120,6 +120,12 @@ impl Volumes {
     #[must_use]
     pub fn flush(&self) -> Vec<impl Future<Output = ()> + Send + use<>> {
         self.lock().values().filter_map(|part| part.files.flush()).collect()
+    }
+
+    /// [`Files::has_write_lease`] of the file's volume.
+    #[must_use]
+    pub fn has_write_lease(&self, ino: Ino) -> bool {
+        self.lock().get(&ino.volume()).is_some_and(|part| part.files.has_write_lease(ino))
     }
 
     /// Forgets a volume that is no more.

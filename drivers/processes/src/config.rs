@@ -265,6 +265,10 @@ pub trait Extension: Send + Sync + 'static {
     fn may_have_attributes(&self, _ino: u64) -> Option<bool> {
         None
     }
+    /// Whether a file of the tree may have a lease here that readers break (fcntl(2), `F_SETLEASE`): answers at once.
+    fn has_write_lease(&self, _ino: u64) -> bool {
+        false
+    }
     /// Returns what ends when all that was written to files here so far would outlive this node; nothing if it would. Must not block.
     fn flush_files(&self) -> Vec<Boxed<'static, ()>> {
         Vec::new()

@@ -2,12 +2,15 @@
 
 use crate::call::errno_of;
 use crate::node::{Node, Pending, RootEnd};
-use dunix_guest_abi::signal::{SI_KERNEL, SI_TKILL, encode};
+use dunix_guest_abi::signal::{POLL_MSG, SI_KERNEL, SI_TKILL, encode};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::signal::{Payload, queue_to_process, queue_to_thread};
 use dunix_proc_table::{Effect, HostTarget, Note, Token};
 use dunix_wire::processes::{Answer, Errno, ProcMessage, ProcessesMessage, SignalInfo};
 use dunix_wire::{Topic, encode as encode_message};
+
+/// `POLLIN`, `POLLRDNORM` and `POLLMSG`.
+const BAND_OF_LEASES: u32 = 0x441;
 
 impl Node {
     /// Does one thing; never blocks.
@@ -152,6 +155,10 @@ fn payload(info: SignalInfo, pid: u32, uid: u32) -> Payload {
         }
         SignalInfo::Queued { value, .. } => Payload { value, ..plain(0) },
         SignalInfo::Kernel => Payload { pid: 0, uid: 0, ..plain(SI_KERNEL) },
+        // `si_band` lies where senders are, `si_fd` where values do.
+        SignalInfo::Lease { fd } => {
+            Payload { pid: BAND_OF_LEASES, value: fd.cast_unsigned().into(), ..plain(POLL_MSG) }
+        }
         SignalInfo::Child { pid, uid, code, status } => Payload {
             code: encode(code),
             pid: pid.get(),

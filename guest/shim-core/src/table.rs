@@ -96,9 +96,9 @@ pub const WIDE: [u64; 28] = [
 /// argument (the command of fcntl, the request of ioctl).
 #[must_use]
 pub fn is_at_home(number: u64, second: u64) -> bool {
-    /// `F_GETFL`, `F_SETFL`, `F_SETPIPE_SZ` to `F_GET_SEALS`: about the description.
+    /// `F_GETFL`, `F_SETFL`, `F_SETSIG`, `F_GETSIG`, `F_GETLEASE`, `F_SETPIPE_SZ` to `F_GET_SEALS`: about the description.
     const fn is_about_description(command: u64) -> bool {
-        matches!(command & 0xffff_ffff, 3 | 4 | 1031..=1034)
+        matches!(command & 0xffff_ffff, 3 | 4 | 10 | 11 | 1025 | 1031..=1034)
     }
     /// Not `FIOCLEX` and `FIONCLEX`, which are about the descriptor, and not those of `linux/sockios.h` about the node's
     /// interfaces, which any socket answers. `SIOCATMARK` and `SIOCOUTQNSD` are about the socket.
@@ -229,7 +229,7 @@ table! {
     73 FLOCK Trap, "the fabric keeps who may lock a file; waits for other holders";
     74 FSYNC Native, "a file operation: interrupted only before any effect";
     75 FDATASYNC Native, "a file operation: interrupted only before any effect";
-    76 TRUNCATE Trap, "the path may name a process under /proc or be /proc/self/exe";
+    76 TRUNCATE Trap, "the path may name a process under /proc or be /proc/self/exe; waits for leases";
     77 FTRUNCATE Native, "cannot block; no name of a process";
     78 GETDENTS Native, "a file operation: interrupted only before any effect";
     79 GETCWD Trap, "another node may have renamed the directory";

@@ -8,6 +8,7 @@
 //! arrival stack and the arena, because the daemon overwrites the rest. It has no [`Thread`].
 
 use crate::arch::switch::{self, Clone};
+use crate::calls::lease;
 use crate::doorbell::{ring_raw, slot_at};
 use crate::park;
 use crate::process::{Process, set_has_connections};
@@ -114,6 +115,7 @@ fn restore_process(process: &Process) -> Result<(), Errno> {
     let header = script::header();
     process.slot.store(header.slot, Ordering::Relaxed);
     process.children.forget();
+    lease::come_back(process, &header.remote_fds);
     process.remote.set_words(&header.remote_fds);
     if header.flags & HAS_CONNECTIONS != 0 {
         set_has_connections();

@@ -60,6 +60,14 @@ impl ProcTable {
         self.finish();
     }
 
+    /// As [`ProcTable::kill_by_fabric`], with what the signal carries; nobody is answered.
+    pub fn notify(&mut self, now: Duration, pid: Pid, signal: u8, info: SignalInfo) {
+        self.begin(now);
+        let request = SignalRequest { info, ..SignalRequest::of_fabric(signal) };
+        self.kill_as(None, KillTarget::Process(pid), request);
+        self.finish();
+    }
+
     fn kill_as(&mut self, token: Option<Token>, target: KillTarget, request: SignalRequest) {
         if request.signal > SIGNAL_MAX {
             if let Some(token) = token {

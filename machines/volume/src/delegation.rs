@@ -195,6 +195,7 @@ impl Delegation {
             | FileRequest::Lseek { .. }
             | FileRequest::Readdir { .. }
             | FileRequest::Map { .. }
+            | FileRequest::Lease { .. }
             | FileRequest::Getxattr { .. }
             | FileRequest::Listxattr { .. }
             | FileRequest::Statfs => {}

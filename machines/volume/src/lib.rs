@@ -1,6 +1,6 @@
 //! A volume's decisions: what its names lead to ([`tree`], or [`places`] where a directory of the host knows that), which
 //! nodes have to forget what before a change is acknowledged ([`holders`]), and which have a directory to themselves
-//! ([`delegation`]) or a file ([`claims`]); who has how much ([`ledger`]); what lists of access say ([`acl`]); which changes were made that may be asked for again ([`answered`]); and which volumes there are ([`table`]).
+//! ([`delegation`]) or a file ([`claims`]); whose kernels have given leases ([`leases`]); who has how much ([`ledger`]); what lists of access say ([`acl`]); which changes were made that may be asked for again ([`answered`]); and which volumes there are ([`table`]).
 //!
 //! Pure: facts about the lower directory and the present time are handed in, and what has to be read,
 //! deleted or recalled is handed back. File data never come here.
@@ -13,6 +13,7 @@ pub mod answered;
 pub mod claims;
 pub mod delegation;
 pub mod holders;
+pub mod leases;
 pub mod ledger;
 mod names;
 pub mod places;
@@ -23,6 +24,7 @@ pub use answered::{Answered, Appended};
 pub use claims::{Claims, Losses};
 pub use delegation::{Delegation, Delegations};
 pub use holders::{Access, Changed, Holders};
+pub use leases::Leases;
 pub use ledger::{Ledger, Weight};
 pub use places::{HostId, Places};
 pub use table::Volumes;

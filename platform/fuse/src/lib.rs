@@ -76,6 +76,10 @@ pub trait Volume: Send + Sync + 'static {
     fn answer_reporter(&self, _thread: u32, _request: &FileRequest) -> Option<Instead> {
         None
     }
+    /// The kernel has given this descriptor of the asker a lease (fcntl(2)). [`FileReply::Bytes`] if it may keep that.
+    fn lease(&self, _ino: Ino, _descriptor: u32, _is_exclusive: bool, reply: Reply) {
+        reply.send(Ok(FileReply::Bytes), &[]);
+    }
     /// A file is closed for good.
     fn release(&self, handle: u64);
 }

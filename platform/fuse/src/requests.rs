@@ -52,7 +52,9 @@ pub(crate) fn name(request: &FileRequest) -> &'static str {
         FileRequest::Readdir { .. } => "readdir",
         FileRequest::Statfs => "statfs",
         // It comes as one.
-        FileRequest::Map { .. } | FileRequest::Watch { .. } => "getxattr",
+        FileRequest::Map { .. } | FileRequest::Watch { .. } | FileRequest::Lease { .. } => {
+            "getxattr"
+        }
         FileRequest::Setxattr { .. } => "setxattr",
         FileRequest::Getxattr { .. } => "getxattr",
         FileRequest::Listxattr { .. } => "listxattr",

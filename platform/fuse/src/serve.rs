@@ -103,6 +103,13 @@ impl Server {
     }
 }
 
+/// The descriptor whose lease a name tells of ([`tree::READ_LEASE`]), and whether that is exclusive.
+fn lease_of(name: &[u8]) -> Option<(u32, bool)> {
+    let exclusive = name.strip_prefix(tree::WRITE_LEASE);
+    let digits = exclusive.or_else(|| name.strip_prefix(tree::READ_LEASE))?;
+    Some((str::from_utf8(digits).ok()?.parse().ok()?, exclusive.is_some()))
+}
+
 impl Filesystem for Server {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         let features = ask_kernel(config, &*self.volume);
@@ -458,6 +465,9 @@ impl Filesystem for Server {
         if name.0 == tree::NAMED.to_bytes() {
             self.note_named(request.pid(), ino);
             return self.reply(request, form).send(Ok(FileReply::Bytes), &[]);
+        }
+        if let Some((descriptor, is_exclusive)) = lease_of(&name.0) {
+            return self.volume.lease(ino, descriptor, is_exclusive, self.reply(request, form));
         }
         let ask = match &name.0[..] {
             MAPS => FileRequest::Map { ino },

@@ -21,6 +21,7 @@ pub mod kcmp;
 pub mod map_query;
 pub mod messages;
 pub mod mounts;
+pub mod notices;
 pub mod page_scan;
 pub mod pidfd;
 pub mod place;

@@ -126,9 +126,9 @@ fn is_plain_option(args: &[u64; ARGUMENTS]) -> bool {
     }
 }
 
-/// `F_GETFL`, `F_SETFL`, `F_SETPIPE_SZ`, `F_GETPIPE_SZ`, `F_ADD_SEALS`, `F_GET_SEALS`.
+/// `F_GETFL`, `F_SETFL`, `F_SETSIG`, `F_GETSIG`, `F_GETLEASE`, `F_SETPIPE_SZ`, `F_GETPIPE_SZ`, `F_ADD_SEALS`, `F_GET_SEALS`.
 fn is_plain_command(command: u64) -> bool {
-    matches!(command & 0xffff_ffff, 3 | 4 | 1031..=1034)
+    matches!(command & 0xffff_ffff, 3 | 4 | 10 | 11 | 1025 | 1031..=1034)
 }
 
 /// `F_OFD_GETLK`, `F_OFD_SETLK`, `F_OFD_SETLKW`: as for flock(2), who runs them asks the fabric first.

@@ -28,7 +28,7 @@ decodable! {
     wire::files: {
         Errno Name NamePart Kind Time Attr Caller SetTime SetAttr OpenMode RenameMode FileRequest
         Dirent Statfs Lease FileReply FileAnswer Recall Change Reclaim Once OwnDirectory FileCall FileNotice
-        OwnFile Room Spot Happening News
+        OwnFile FileLease Opening Room Spot Happening News
     }
     wire::frame: { Lane Hello }
     wire::joining: { JoinQuestion JoinAnswer NodePlace JoinRefusal GuestRequest }

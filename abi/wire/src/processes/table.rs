@@ -62,6 +62,8 @@ pub enum SignalInfo {
     Kernel,
     /// SIGCHLD about this child; `code` is `CLD_*`.
     Child { pid: Pid, uid: u32, code: i32, status: i32 },
+    /// Somebody breaks the lease of this descriptor (fcntl(2), `F_SETSIG`): `POLL_MSG`.
+    Lease { fd: i32 },
 }
 
 /// A signal on its way.

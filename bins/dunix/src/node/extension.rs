@@ -63,6 +63,11 @@ impl Extension for GuestCalls {
         self.tree.as_ref().map(|tree| !tree.has_no_attributes(Ino(ino)))
     }
 
+    fn has_write_lease(&self, ino: u64) -> bool {
+        self.tree.as_ref().is_some_and(|tree| tree.has_write_lease(Ino(ino)))
+            || self.volumes.has_write_lease(Ino(ino))
+    }
+
     fn flush_files(&self) -> Vec<Boxed<'static, ()>> {
         let tree = self.tree.iter().filter_map(Files::flush).map(|told| Box::pin(told) as _);
         tree.chain(self.volumes.flush().into_iter().map(|told| Box::pin(told) as _)).collect()

@@ -39,8 +39,8 @@ use dunix_volume::{
     claims::Claim, tree::Record,
 };
 use dunix_wire::files::{
-    DELEGATED_INODES, Errno, FileAnswer, FileReply, FileRequest, Lease, OWN_HANDLE, Once, OpenMode,
-    OwnDirectory, OwnFile, PAYLOAD_BYTES_MAX, Recall, Reclaim, Time,
+    DELEGATED_INODES, Errno, FileAnswer, FileLease, FileReply, FileRequest, Lease, OWN_HANDLE,
+    Once, OpenMode, Opening, OwnDirectory, OwnFile, PAYLOAD_BYTES_MAX, Recall, Reclaim, Time,
 };
 use dunix_wire::quotas::Amount;
 use serde::{Deserialize, Serialize};
@@ -114,6 +114,10 @@ pub(crate) enum Again {
     After(NodeId, Ino),
     /// When this file is everybody's again.
     Without(Claim),
+    /// When other nodes have given up the leases that this breaks.
+    Unleased(Opening),
+    /// When other nodes have closed this file, of which the asker wants this lease.
+    Closed(Ino, FileLease),
 }
 
 impl From<Errno> for Fail {
@@ -196,6 +200,11 @@ struct Handle {
 }
 
 impl Handle {
+    /// Its node and whether that may write by it, if it is one of this file.
+    fn of(&self, ino: Ino) -> Option<(NodeId, bool)> {
+        (self.ino == ino).then(|| (self.node, self.writes(self.node, ino)))
+    }
+
     /// Whether a node may write to a file by it.
     fn writes(&self, node: NodeId, ino: Ino) -> bool {
         (self.node, self.ino) == (node, ino) && self.access != Access::Cached
@@ -406,6 +415,10 @@ impl Serve for Authority {
         self.state().tree.path(dir)
     }
 
+    fn opens(&self, ino: Ino) -> Vec<(NodeId, bool)> {
+        self.state().handles.values().filter_map(|open| open.of(ino)).collect()
+    }
+
     fn release(&self, node: NodeId, handle: u64) -> Option<Ino> {
         let mut state = self.state();
         state.handles.get(&handle).filter(|open| open.node == node)?;
@@ -608,7 +621,7 @@ impl Ask<'_> {
                 Ok(Outcome::bytes(Vec::new()).recalling(recalls))
             }
             // Noted by who asks the authority.
-            FileRequest::Watch { .. } => Ok(Outcome::bytes(Vec::new())),
+            FileRequest::Watch { .. } | FileRequest::Lease { .. } => Ok(Outcome::bytes(Vec::new())),
             FileRequest::Setxattr { ino, name, flags } => {
                 self.setxattr(*ino, name.check()?, payload, *flags)
             }

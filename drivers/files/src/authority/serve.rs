@@ -88,6 +88,8 @@ pub(crate) trait Serve: Send + Sync {
     fn count(&self, census: &mut Census<'_>);
     /// The path of a directory from the volume's root, `.` for that itself; `None`: it has none.
     fn path(&self, dir: Ino) -> Option<Vec<u8>>;
+    /// The opens of a file: their nodes, and whether they are for writing.
+    fn opens(&self, ino: Ino) -> Vec<(NodeId, bool)>;
     /// Closes an open of a node; one that it does not have is ignored. Returns the file if it was open for writing.
     fn release(&self, node: NodeId, handle: u64) -> Option<Ino>;
     /// Takes back opens of a node that was taken to be gone. What is no more stays closed.

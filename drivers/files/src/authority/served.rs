@@ -1,16 +1,18 @@
-//! What is the same for all kinds of volumes: files that a node has to itself, quotas, and whether there is room for what it writes to them.
+//! What is the same for all kinds of volumes: files that a node has to itself, leases, quotas, and whether there is room for what it writes to them.
 //!
 //! ```text
-//!  question ──► another node has its file? ──no──► [`Quotas`] ──► [`Serve`]
-//!                          └──yes──► [`Again::Without`]
+//!  question ──► another node has its file? ──no──► or a lease that it breaks? ──no──► [`Quotas`] ──► [`Serve`]
+//!                          └──yes──► [`Again::Without`]        └──yes──► [`Again::Unleased`]
 //! ```
 //!
 //! Invariant: no answer shows a file without what another node has written to it by itself.
 
 use super::{Again, Done, Effort, Outcome, Serve, quotas::Quotas};
 use dunix_ids::{Ino, NodeId};
-use dunix_volume::{Claims, Losses};
-use dunix_wire::files::{Errno, FileReply, FileRequest, Kind, Once, OwnFile, Room};
+use dunix_volume::{Claims, Leases, Losses, leases::NotGranted};
+use dunix_wire::files::{
+    Errno, FileLease, FileReply, FileRequest, Kind, Once, Opening, OwnFile, Room,
+};
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
@@ -29,6 +31,8 @@ pub(crate) struct Served {
     pub(crate) store: Arc<dyn Serve>,
     pub(crate) quotas: Arc<Quotas>,
     claims: Mutex<Claims>,
+    /// Locked before the store's state where both are.
+    leases: Mutex<Leases>,
     losses: Mutex<Losses>,
     /// Whether the store has room, and until when that is taken to be so.
     has_room: Mutex<(bool, Instant)>,
@@ -43,6 +47,7 @@ impl Served {
             store,
             quotas,
             claims: Mutex::default(),
+            leases: Mutex::default(),
             losses: Mutex::default(),
             has_room,
         })
@@ -84,11 +89,13 @@ impl Served {
         claims.enter(from, request).map_err(Again::Without)?;
         let ends = claims.ends();
         drop(claims);
-        let lost = lock(&self.losses).report(request);
-        let outcome = match lost {
-            Some(errno) => Ok(Outcome::failed(errno)),
-            None => self.quotas.guard((from, request, payload), answer),
-        };
+        let outcome = self.unleased(from, request, || {
+            let lost = lock(&self.losses).report(request);
+            match lost {
+                Some(errno) => Ok(Outcome::failed(errno)),
+                None => self.quotas.guard((from, request, payload), answer),
+            }
+        });
         let mut claims = self.claims();
         claims.leave(from, request);
         let mut outcome = outcome?;
@@ -103,6 +110,60 @@ impl Served {
             lease.attr &= claims.ends() == ends;
         }
         Ok(outcome)
+    }
+
+    /// Answers while no other node has a lease that would be broken.
+    fn unleased(
+        &self,
+        from: NodeId,
+        request: &FileRequest,
+        answer: impl FnOnce() -> Result<Outcome, Again>,
+    ) -> Result<Outcome, Again> {
+        if let FileRequest::Lease { ino, lease } = *request {
+            return self.lease(from, ino, lease).map_err(|_| Again::Closed(ino, lease));
+        }
+        let Some(opening) = request.opening() else {
+            return answer().map(|outcome| self.unless_leased(from, request, outcome));
+        };
+        if !self.leases().try_enter(from, opening) {
+            return Err(Again::Unleased(opening));
+        }
+        let outcome = answer();
+        self.leases().leave(from, opening);
+        outcome
+    }
+
+    /// Takes back an open of a file that was to be made, if another node has been faster and has a lease of it already.
+    fn unless_leased(&self, from: NodeId, request: &FileRequest, mut outcome: Outcome) -> Outcome {
+        if let (FileRequest::Create { open, .. }, &Ok(FileReply::Created { attr, handle, .. })) =
+            (request, &outcome.answer.result)
+        {
+            let opening = Opening { ino: attr.ino, writes: open.write || open.truncate };
+            let is_leased = self.leases().against(from, opening).next().is_some();
+            if is_leased {
+                self.store.release(from, handle);
+                outcome.answer.result = Err(Errno::EAGAIN);
+            }
+        }
+        outcome
+    }
+
+    /// Records a lease of a node's kernel.
+    ///
+    /// # Errors
+    /// The nodes whose opens are in its way.
+    pub(crate) fn lease(
+        &self,
+        from: NodeId,
+        ino: Ino,
+        lease: FileLease,
+    ) -> Result<Outcome, Vec<NodeId>> {
+        let mut leases = self.leases();
+        match leases.grant((ino, from), lease, &self.store.opens(ino)) {
+            Ok(()) => Ok(Outcome::bytes(Vec::new())),
+            Err(NotGranted::Full) => Ok(Outcome::failed(Errno::ENOLCK)),
+            Err(NotGranted::Open(nodes)) => Err(nodes),
+        }
     }
 
     /// Gives a node a file to itself, if no other one uses it. May block.
@@ -166,6 +227,11 @@ impl Served {
     pub(crate) fn node_gone(&self, node: NodeId) {
         self.store.node_gone(node);
         self.claims().node_gone(node);
+        self.leases().node_gone(node);
+    }
+
+    pub(crate) fn leases(&self) -> MutexGuard<'_, Leases> {
+        lock(&self.leases)
     }
 
     pub(crate) fn claims(&self) -> MutexGuard<'_, Claims> {

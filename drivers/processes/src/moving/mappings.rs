@@ -220,6 +220,10 @@ impl Describer<'_> {
             return Ok((Backing::Object { object, offset: area.offset, writable }, false));
         }
         let look = || {
+            // To open it elsewhere would break the lease.
+            if self.node.extension.has_write_lease(area.inode) {
+                return None;
+            }
             let name = name_of(self.node, self.host_pid, shown, area.inode)?;
             Some(self.node.below_root(name.to_vec()))
         };

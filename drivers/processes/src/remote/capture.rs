@@ -363,6 +363,9 @@ impl Capture {
         stat: &Stat,
     ) -> Result<DescriptorKind, Unmovable> {
         let unmovable = |what| Unmovable::Descriptor { fd: number, what };
+        if let Some(kind) = self.describe_leased(number, fd, stat)? {
+            return Ok(kind);
+        }
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::CharacterDevice => {
                 self.describe_device(fd, stat)?.ok_or_else(|| unmovable("a device of this node"))

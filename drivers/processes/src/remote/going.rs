@@ -1,5 +1,5 @@
 //! Processes go to what can be used at one node only: objects of System V IPC (svipc(7)), POSIX message queues (mq_overview(7)),
-//! files that others have mapped for writing (mmap(2)), devices, and other processes, of which a kernel is asked.
+//! files that others have mapped for writing (mmap(2)), devices, descriptions that are to have a lease, and other processes, of which a kernel is asked.
 //!
 //! ```text
 //!  shmget(2), semget(2), msgget(2), mq_open(3), mmap(2)
@@ -151,6 +151,8 @@ pub(super) enum Wanted {
     Process(Pid),
     /// A device of this other node.
     Device(NodeId),
+    /// The lease of a description that lives at this other node.
+    Lease(NodeId),
 }
 
 impl Wanted {
@@ -182,7 +184,7 @@ impl Wanted {
             Wanted::Queue { name, .. } => {
                 name.is_empty() || name.len() > QUEUE_NAME_BYTES_MAX || name.contains(&b'/')
             }
-            Wanted::File(..) | Wanted::Process(_) | Wanted::Device(_) => false,
+            Wanted::File(..) | Wanted::Process(_) | Wanted::Device(_) | Wanted::Lease(_) => false,
         }
     }
 
@@ -197,7 +199,7 @@ impl Wanted {
                 let name = SharedName::Mapped(Ino(fstat(file)?.st_ino));
                 Ok(is_trees(file)?.then_some((name, true)))
             }
-            Wanted::Process(_) | Wanted::Device(_) => Ok(None),
+            Wanted::Process(_) | Wanted::Device(_) | Wanted::Lease(_) => Ok(None),
         }
     }
 
@@ -210,6 +212,7 @@ impl Wanted {
             }
             Wanted::File(..) | Wanted::Device(_) => Errno::NODEV,
             Wanted::Process(_) => Errno::PERM,
+            Wanted::Lease(_) => Errno::NOLCK,
         }
     }
 }
@@ -321,7 +324,7 @@ impl Node {
         pid: Pid,
         wanted: &Arc<Wanted>,
     ) -> Result<Option<NodeId>> {
-        if let Wanted::Device(node) = **wanted {
+        if let Wanted::Device(node) | Wanted::Lease(node) = **wanted {
             return Ok(Some(node));
         }
         if let Wanted::Process(other) = &**wanted {

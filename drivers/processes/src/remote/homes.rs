@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 /// Most objects that a node keeps for others; at the limit a remote exec is refused (`ENFILE`).
 const OBJECTS_MAX: usize = 65536;
@@ -49,6 +49,8 @@ pub(crate) struct Object {
     pub(super) turn: Mutex<()>,
     /// A connect was cancelled and went on.
     pub(super) is_connecting: AtomicBool,
+    /// Its lease is [looked at](super::lease) for a holder elsewhere until this is dropped.
+    pub(super) lease_watch: Mutex<Option<oneshot::Sender<()>>>,
 }
 
 /// How an object is used.
@@ -385,7 +387,16 @@ impl Object {
         let (own, turn, is_connecting) = (OnceLock::new(), Mutex::default(), false.into());
         let file = file_of(original.as_fd());
         let original = Aside::from(original);
-        Object { original, file, purpose, relays, own, turn, is_connecting }
+        Object {
+            original,
+            file,
+            purpose,
+            relays,
+            own,
+            turn,
+            is_connecting,
+            lease_watch: Mutex::default(),
+        }
     }
 
     /// A description of our own of a pipe or terminal, which does not wait.

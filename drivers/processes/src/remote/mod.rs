@@ -37,6 +37,7 @@ mod hands;
 mod heirs;
 mod homes;
 mod late;
+mod lease;
 mod letters;
 mod mapping;
 mod memory;

@@ -8,7 +8,7 @@ use super::file_systems::{FileSystems, PROC, QUEUES};
 use super::{name_of, timer};
 use crate::host;
 use crate::node::Node;
-use dunix_linux::Errno;
+use dunix_linux::{Errno, notices};
 use dunix_wire::processes::image::{DescriptorKind, RemoteKind};
 use dunix_wire::processes::resident::{FileImage, HeldLock, LOCKS_MAX};
 use rustix::fs::{FileType, OFlags, SeekFrom, Stat, fcntl_getfl, fstat, major, minor};
@@ -38,6 +38,9 @@ impl Capture {
             && let Some(kind) = objects.describe(fd, stat)?
         {
             return if self.is_locked(number)? { Err(unmovable(LOCKED)) } else { Ok(kind) };
+        }
+        if let Some(kind) = self.describe_leased(number, fd, stat)? {
+            return Ok(kind);
         }
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::CharacterDevice => match self.describe_device(fd, stat)? {
@@ -69,7 +72,9 @@ impl Capture {
                 // A lock of the description stays with it at its home.
                 let is_locked =
                     ["FLOCK", "OFDLCK"].iter().any(|sort| fdinfo::has_lock(&info, sort));
-                let is_private = self.is_alone_with(number, fd) && !is_locked;
+                // So does the signal that it has for a lease to come.
+                let has_signal = notices::signal(fd.as_fd()).is_ok_and(|signal| signal.is_some());
+                let is_private = self.is_alone_with(number, fd) && !is_locked && !has_signal;
                 let kind = self.describe_file(fd, stat, is_private)?;
                 self.take_locks(number, stat, &info, &kind)?;
                 Ok(kind)

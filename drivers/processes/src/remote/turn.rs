@@ -17,7 +17,7 @@ use crate::node::Node;
 use crate::terminal::Deaf;
 use dunix_guest_abi::doorbell::{
     CONNECT_NAMED, IPC_GET, IPC_GOT, MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_OPEN,
-    MEMORY_UNLINK, ON_THREAD, PATH_BYTES, RemoteCall, SEND_NAMED, USE_DEVICE,
+    MEMORY_UNLINK, ON_THREAD, PATH_BYTES, RemoteCall, SEND_NAMED, SET_LEASE, USE_DEVICE,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
@@ -127,6 +127,10 @@ impl Node {
         let fd = fd.or_else(|| self.connection_of(host_pid, asked));
         // A move has just brought it to its object's home, or the shim's word is old.
         let Some(fd) = fd else { return Ok(Turn::Local) };
+        if asked.nr == SET_LEASE {
+            let goes = Turn::Go(Wanted::Lease(fd.object.home));
+            return (fd.what == RemoteKind::File).then_some(goes).ok_or(Errno::INVAL);
+        }
         if fd.is_open_here && !is_about_offset(asked) {
             return Ok(Turn::Local);
         }

@@ -4,14 +4,13 @@
 //! duplicates inside the process, lost by all at fork and when descriptors are sent.
 
 use super::remote::Attempt;
-use super::{Answer, fifo, nameless, terminal};
+use super::{Answer, fifo, lease, nameless, terminal};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
 use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::process::Process;
-use crate::restart;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_REMOTE_FD, REMOTE_FD_WORDS};
 use dunix_shim_core::{Errno, nr, proc_path};
@@ -54,7 +53,7 @@ pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option
 pub(crate) fn opened(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> Answer {
     let request = Request { mask: context.mask, nr: number, args };
     // SAFETY: the guest's own call, its path perhaps in the shim's memory.
-    let mut result = unsafe { restart::here(thread, &request) };
+    let mut result = unsafe { lease::past_leases(thread, &request) };
     for _ in 0..OPENS_MAX {
         if !fifo::is_elsewhere(result) {
             break;

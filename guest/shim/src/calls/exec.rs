@@ -4,7 +4,7 @@
 //! With a daemon the program travels as a ticket (`OP_EXEC`); solo, as a descriptor whose number
 //! is the first of [`SOLO_ARGUMENTS`](crate::boot::SOLO_ARGUMENTS).
 
-use super::{Answer, path};
+use super::{Answer, lease, path};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
 use crate::boot::{MARK, SOLO_ARGUMENTS};
@@ -123,7 +123,18 @@ pub(crate) fn start_solo(thread: &Thread, mask: SigSet, path: u64, argv: u64, en
 }
 
 fn exec(thread: &Thread, mask: SigSet, context: &mut Context, wanted: &Wanted) -> Answer {
-    let outcome = find(wanted).and_then(|target| {
+    let mut tries = 0..lease::TRIES_MAX;
+    let found = loop {
+        let found = find(wanted);
+        // The holder of a lease has been told, and has yet to yield.
+        if !matches!(found, Err(Errno::EAGAIN)) || tries.next().is_none() {
+            break found;
+        }
+        if !lease::pause(thread, mask) {
+            return Answer::Return(gadget::NOT_BEGUN);
+        }
+    };
+    let outcome = found.and_then(|target| {
         let result = match arguments(thread, wanted, &target) {
             Err(error) => Err(error),
             Ok(argv) if has_daemon() => with_ticket(thread, mask, &target, wanted, argv),

@@ -1,8 +1,8 @@
 //! Locks of parts of files, fcntl(2): the fabric is asked first (`OP_LOCK`), then the host locks. A node's
 //! kernel keeps the locks of its processes and ends them at close, exec and exit. Those of a description are kept at its home.
 
-use super::Answer;
 use super::remote::{self, Attempt};
+use super::{Answer, lease};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{NOT_BEGUN, Request};
 use crate::doorbell::{ring, ring_until_done};
@@ -12,8 +12,8 @@ use crate::park;
 use crate::restart::{self, Earlier, End};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
-    LOCK_GRANTED, LOCK_HOST, LOCK_OF_DESCRIPTION, LOCK_OF_FILE, LOCK_TAKEN, LOCK_TEST, LOCK_WAIT,
-    LOCK_WRITE, LockFound, LockWish, OP_LOCK, OP_LOCK_DONE, OP_LOCK_GIVE_UP,
+    LOCK_GRANTED, LOCK_HOST, LOCK_OF_DESCRIPTION, LOCK_TAKEN, LOCK_TEST, LOCK_WAIT, LOCK_WRITE,
+    LockFound, LockWish, OP_LOCK, OP_LOCK_DONE, OP_LOCK_GIVE_UP,
 };
 use dunix_shim_core::lock::{self, F_RDLCK, F_UNLCK, F_WRLCK, Place};
 use dunix_shim_core::signal::SigSet;
@@ -23,7 +23,6 @@ const F_GETFL: u64 = 3;
 const F_GETLK: u64 = 5;
 const F_SETLK: u64 = 6;
 const F_SETLKW: u64 = 7;
-const F_SETLEASE: u64 = 1024;
 const F_OFD_GETLK: u64 = 36;
 const F_OFD_SETLK: u64 = 37;
 const F_OFD_SETLKW: u64 = 38;
@@ -60,7 +59,7 @@ pub(crate) fn try_handle(
     }
     match u64::from(host::uint_arg(args[1])) {
         F_GETLK | F_OFD_GETLK => Some(test(thread, context, args).into()),
-        F_SETLEASE => lease(args),
+        lease::F_SETLEASE => Some(lease::set(thread, context, args)),
         F_SETLK | F_SETLKW | F_OFD_SETLK | F_OFD_SETLKW => Some(set(thread, context, args)),
         _ => None,
     }
@@ -99,22 +98,6 @@ fn at_home(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer>
             Some(guest::write(at, &found).map(|()| 0).into())
         }
         Attempt::Ended(result) => Some(Answer::Return(result)),
-    }
-}
-
-/// F_SETLEASE: who opens a file of the tree at another node would not break it, so there are none, as on file systems
-/// that keep none.
-fn lease(args: [u64; 6]) -> Option<Answer> {
-    const NONE: u64 = 2;
-    if u64::from(host::uint_arg(args[2])) == NONE {
-        return None;
-    }
-    let last = i64::MAX.cast_unsigned();
-    let flags = LOCK_OF_FILE | LOCK_TEST;
-    let wish = LockWish { first: 0, last, flags, reserved: 0 };
-    match ring(OP_LOCK, [args[0], &raw const wish as u64, 0, 0]) {
-        Ok(LOCK_HOST) => None,
-        _ => Some(Answer::from(Err(Errno::EINVAL))),
     }
 }
 

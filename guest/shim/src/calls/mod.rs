@@ -20,6 +20,7 @@ mod ids;
 mod ipc;
 mod kill;
 mod landlock;
+pub(crate) mod lease;
 pub(crate) mod limit;
 mod lock;
 pub(crate) mod memory;
@@ -230,6 +231,7 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         }
         nr::LINKAT => return Some(nameless::link(context, args)),
         nr::FLOCK => return Some(flock::handle(thread, context, args)),
+        nr::TRUNCATE => return Some(lease::truncate(thread, context, args)),
         nr::GETCWD => return Some(getcwd::getcwd(args)),
         nr::RENAME | nr::RENAMEAT | nr::RENAMEAT2 => {
             return Some(rename::rename(context, number, args));

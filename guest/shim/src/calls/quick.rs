@@ -2,7 +2,9 @@
 //!
 //! Each answer is that of [`super::dispatch`], or [`Quick::Trap`], which asks it.
 
-use super::{Answer, descriptor, entries, epoll, fifo, ids, nameless, path, poll, socket, status};
+use super::{
+    Answer, descriptor, entries, epoll, fifo, ids, lease, nameless, path, poll, socket, status,
+};
 use crate::arch::fast;
 use crate::doorbell::slot;
 use crate::fast::{Quick, rt_sigaction, rt_sigprocmask};
@@ -140,7 +142,10 @@ fn open(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
     }
     // SAFETY: the guest's own call.
     let result = unsafe { fast::call(number, args) };
-    if fifo::is_elsewhere(result) || nameless::is_refused(number, args, result) {
+    if fifo::is_elsewhere(result)
+        || lease::is_in_the_way(number, args, result)
+        || nameless::is_refused(number, args, result)
+    {
         return Quick::Trap;
     }
     if let Ok(fd) = i32::try_from(result)

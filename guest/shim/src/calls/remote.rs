@@ -16,7 +16,7 @@ use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL, REMOTE_BACKGROUND, REMOTE_NOT,
-    RemoteCall,
+    RemoteCall, SET_LEASE,
 };
 use dunix_shim_core::signal::{SIGPIPE, SigSet};
 use dunix_shim_core::{Errno, nr, table};
@@ -159,6 +159,12 @@ pub(crate) fn map(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) ->
     let args = [at, bytes, protection, flags, offset];
     let is_there = || number == nr::MMAP && !thread.process().remote.has(fd);
     until(thread, mask, RemoteCall { ticket: 0, nr, fd, args, marks: 0, done: 0 }, is_there)
+}
+
+/// Brings the process to the node of a description whose lease it is about to set.
+pub(crate) fn go_to_lease(thread: &Thread, mask: SigSet, fd: i32) -> Attempt {
+    let call = RemoteCall { ticket: 0, nr: SET_LEASE, fd, args: [0; 5], marks: 0, done: 0 };
+    until(thread, mask, call, || !thread.process().remote.has(fd))
 }
 
 /// Makes a call whose answer depends on where the process is, anew after each move that does not bring it there. No signal

@@ -15,10 +15,12 @@ use dunix_shim_core::{Errno, nr};
 const INFO_BYTES: u64 = 128;
 /// Words of the part of it that is looked at.
 const WORDS: usize = 14;
-/// Words: `ssi_signo`, `ssi_code`, `ssi_pid`, `ssi_status`, `ssi_int`, `ssi_ptr` (two).
+/// Words: `ssi_signo`, `ssi_code`, `ssi_pid`, `ssi_fd`, `ssi_band`, `ssi_status`, `ssi_int`, `ssi_ptr` (two).
 const SIGNAL: usize = 0;
 const CODE: usize = 2;
 const SENDER: usize = 3;
+const DESCRIPTOR: usize = 5;
+const BAND: usize = 7;
 const STATUS: usize = 10;
 const VALUE: usize = 11;
 const POINTER: usize = 12;
@@ -57,8 +59,8 @@ pub(crate) fn read(context: &Context, args: [u64; 6]) -> Answer {
     answer
 }
 
-/// Gives one record its real code, or the notice of a message queue its sender. The host filled it as for a queued signal: the child's status
-/// is in the value.
+/// Gives one record its real code, or the notice of a message queue its sender. The host filled it as for a queued signal: the child's status,
+/// or the descriptor of a lease, is in the value.
 fn restore(at: GuestAddr) -> Result<(), Errno> {
     let mut words = guest::read::<[u32; WORDS]>(at)?;
     if words[CODE].cast_signed() == SI_MESGQ {
@@ -71,6 +73,8 @@ fn restore(at: GuestAddr) -> Result<(), Errno> {
     words[CODE] = real.cast_unsigned();
     if words[SIGNAL] == SIGCHLD {
         words[STATUS] = words[VALUE];
+    } else if real == dunix_guest_abi::signal::POLL_MSG {
+        (words[DESCRIPTOR], words[BAND], words[SENDER]) = (words[VALUE], words[SENDER], 0);
     }
     words[VALUE] = 0;
     words[POINTER] = 0;

@@ -3,8 +3,12 @@
 use super::scripts::same_everywhere;
 use dunix_conformance::{Lab, Scenario, Verdict};
 
-pub(crate) const SCENARIOS: &[Scenario] =
-    &[Scenario::new("memory_policies_move", memory_policies_move)];
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    Scenario::new("memory_policies_move", memory_policies_move),
+    Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
+    Scenario::new("leases_move", |lab| leases(lab, "moved")),
+    Scenario::long("leases_run_out", |lab| leases(lab, "late")),
+];
 
 /// A module for them. `move` takes the caller to another node.
 const MODULE: &str = "
@@ -14,15 +18,21 @@ def next_node():
     here = [line.split()[1] for line in open('/proc/self/status') if line.startswith('Node:')]
     return {'n1': 'n2', 'n2': 'n3', 'n3': 'n1'}[here[0]]
 def move():
-    if IS_FABRIC: subprocess.run(['dunix', 'move', str(os.getpid()), next_node()], stdout=subprocess.DEVNULL, check=True)
+    if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', str(os.getpid()), next_node()], stdout=subprocess.DEVNULL, check=True)
 ";
 
-fn same(lab: &Lab, program: &str) -> Verdict {
+fn same(lab: &Lab, program: &str, case: &str) -> Verdict {
     let files = format!("cat > nodes.py <<'END'{MODULE}END\ncat > p.py <<'END'\n{program}END");
-    same_everywhere(lab, &format!("{files}\npython3 p.py"))
+    let dunix = dunix_conformance::binary()?;
+    same_everywhere(lab, &format!("{files}\nDUNIX={dunix:?} python3 p.py {case}"))
 }
 
 /// set_mempolicy(2), mbind(2): those of each thread and of each range, with their flags.
 fn memory_policies_move(lab: &Lab) -> Verdict {
-    same(lab, include_str!("policies.py"))
+    same(lab, include_str!("policies.py"), "")
+}
+
+/// fcntl(2), "Leases".
+fn leases(lab: &Lab, case: &str) -> Verdict {
+    same(lab, include_str!("leases.py"), case)
 }

@@ -3,13 +3,12 @@
 import errno
 import fcntl
 import os
-import signal
 import struct
 import subprocess
 import sys
 import threading
 
-GETLK, SETLK, SETLKW, F_SETLEASE = 36, 37, 38, 1024
+GETLK, SETLK, SETLKW = 36, 37, 38
 READ, WRITE, UNLOCK = fcntl.F_RDLCK, fcntl.F_WRLCK, fcntl.F_UNLCK
 FLOCK = "hhqqi4x"
 
@@ -102,26 +101,9 @@ def inherits():
     print("closed", lock(third, WRITE, 0, 0))
 
 
-def leases():
-    """A lease (F_SETLEASE) is had only if it tells of every open, wherever that is."""
-    open("leased", "w").close()
-    signal.signal(signal.SIGIO, signal.SIG_IGN)
-    fd = os.open("leased", os.O_RDONLY)
-    try:
-        fcntl.fcntl(fd, F_SETLEASE, READ)
-        is_had = True
-    except OSError as error:
-        is_had = error.errno != errno.EINVAL
-    opens = "import os; os.open('leased', os.O_WRONLY | os.O_NONBLOCK)"
-    is_told = subprocess.run([sys.executable, "-c", opens], stderr=subprocess.DEVNULL).returncode != 0
-    print("a lease tells of opens", is_had == is_told)
-    os.close(fd)
-
-
 if len(sys.argv) > 1:
     {"hold": holder, "inherited": inherited}[sys.argv[1]](sys.argv[2])
 else:
     for how in ["close", "unlock", "exit", "closes another"]:
         meets(how)
     inherits()
-    leases()

@@ -233,6 +233,10 @@ impl<S: Store> Serve for Directory<S> {
         self.state().places.path(dir).ok()
     }
 
+    fn opens(&self, ino: Ino) -> Vec<(NodeId, bool)> {
+        self.state().handles.values().filter_map(|open| open.of(ino)).collect()
+    }
+
     fn release(&self, node: NodeId, handle: u64) -> Option<Ino> {
         let mut state = self.state();
         state.handles.get(&handle).filter(|open| open.node == node)?;
@@ -304,7 +308,7 @@ impl<S: Store> Ask<'_, S> {
                 Ok(Outcome::bytes(Vec::new()).recalling(recalls))
             }
             // Noted by who asks the authority.
-            FileRequest::Watch { .. } => Ok(Outcome::bytes(Vec::new())),
+            FileRequest::Watch { .. } | FileRequest::Lease { .. } => Ok(Outcome::bytes(Vec::new())),
             FileRequest::Getattr { ino } => self.getattr(*ino),
             FileRequest::Setattr { ino, set } => self.setattr(*ino, *set),
             FileRequest::Readlink { ino } => self.readlink(*ino),

@@ -1,0 +1,30 @@
+//! Whom the kernel signals about an open file description, and how (fcntl(2), "Managing signals").
+
+use crate::{Result, check};
+use std::os::fd::{AsRawFd, BorrowedFd};
+
+const F_GETSIG: libc::c_int = 11;
+const F_GETOWN_EX: libc::c_int = 16;
+
+/// The process, thread or group that is signalled, if there is one.
+///
+/// # Errors
+/// Those of `F_GETOWN_EX`.
+pub fn owner(file: BorrowedFd<'_>) -> Result<Option<u32>> {
+    let mut owner = [0_u32; 2];
+    // SAFETY: writes one `struct f_owner_ex`, which is two such words.
+    check(unsafe {
+        libc::syscall(libc::SYS_fcntl, file.as_raw_fd(), F_GETOWN_EX, &raw mut owner)
+    })?;
+    Ok(Some(owner[1]).filter(|id| *id != 0))
+}
+
+/// The signal that was chosen in the place of a plain SIGIO, if one was.
+///
+/// # Errors
+/// Those of `F_GETSIG`.
+pub fn signal(file: BorrowedFd<'_>) -> Result<Option<u8>> {
+    // SAFETY: only asks.
+    let signal = check(unsafe { libc::syscall(libc::SYS_fcntl, file.as_raw_fd(), F_GETSIG) })?;
+    Ok(u8::try_from(signal).ok().filter(|signal| *signal != 0))
+}
