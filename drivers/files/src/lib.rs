@@ -48,8 +48,7 @@ use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder
 use dunix_wire::{
     Topic,
     files::{
-        CHANGES_MAX, Errno, FileCall, FileNotice, FileRequest, Opening, RECLAIMS_MAX, Recall, pack,
-        unpack,
+        CHANGES_MAX, FileCall, FileNotice, FileRequest, Opening, RECLAIMS_MAX, Recall, pack, unpack,
     },
 };
 use mapped::Fills;
@@ -65,7 +64,7 @@ use std::{
 use tokio::{runtime::Handle, task::JoinSet};
 use watches::Watches;
 
-/// How long a request of the kernel may take before it fails with ETIMEDOUT.
+/// How long a request of the kernel may take before it fails with EIO.
 pub const REQUEST_DEADLINE: Duration = Duration::from_secs(30);
 /// How long a node may take to forget something.
 pub const RECALL_DEADLINE: Duration = Duration::from_secs(5);
@@ -536,13 +535,5 @@ impl Handler for Files {
             PeerEvent::Up(peer) => self.node_back(peer.node),
             PeerEvent::Down(node) => self.node_gone(*node),
         }
-    }
-}
-
-/// Says how a failed call shows in the kernel's answer.
-fn errno_of(error: &MeshError) -> Errno {
-    match error {
-        MeshError::TimedOut(_) => Errno::ETIMEDOUT,
-        _ => Errno::EIO,
     }
 }

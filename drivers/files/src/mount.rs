@@ -11,6 +11,7 @@
 
 mod errand;
 mod leased;
+mod patient;
 mod telling;
 
 pub(crate) use leased::Leased;
@@ -30,6 +31,7 @@ use dunix_wire::files::{
     Errno, FileNotice, FileReply, FileRequest, Lease, NamePart, Recall, Reclaim,
 };
 use errand::{Changing, Errand};
+use patient::Patient;
 use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, atomic::AtomicBool},
     time::{Duration, Instant},
@@ -45,6 +47,7 @@ pub(crate) struct Mount {
     delegated: Mutex<Delegated>,
     /// Held by whoever tells the authority changes.
     telling: tokio::sync::Mutex<()>,
+    patient: Mutex<Patient>,
     numbers: Arc<Numbers>,
     pub(crate) reporter: Reporter,
     /// Whether everything is being forgotten because no more can be lent.
@@ -71,6 +74,7 @@ impl Mount {
             held: Mutex::default(),
             delegated: Mutex::default(),
             telling: tokio::sync::Mutex::default(),
+            patient: Mutex::default(),
             numbers: Arc::default(),
             reporter: Reporter::default(),
             emptying: AtomicBool::new(false),

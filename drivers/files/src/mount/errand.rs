@@ -66,10 +66,10 @@ impl Errand {
     pub(super) fn run_here(self, request: FileRequest, payload: &[u8]) {
         let files = self.mount.files.clone();
         let me = files.0.me;
-        let finish = move |answer: FileAnswer, data: &[u8]| self.finish(answer, data);
         if !files.is_settled(me, &request) {
             let payload = Bytes::copy_from_slice(payload);
-            return files.ask_settled(Question { from: me, once: None, request, payload }, finish);
+            return files
+                .ask_settled(Question { from: me, once: None, request, payload }, self.in_time());
         }
         let quick = files
             .0
@@ -77,10 +77,15 @@ impl Errand {
             .as_ref()
             .map(|authority| authority.answer(me, &request, payload, Effort::Prompt));
         match quick {
-            Some(Ok(outcome)) => files.conclude(outcome, finish),
+            Some(Ok(outcome)) => {
+                files.conclude(outcome, move |answer, data| self.finish(answer, data))
+            }
             _ => {
                 let payload = Bytes::copy_from_slice(payload);
-                files.ask_patiently(Question { from: me, once: None, request, payload }, finish);
+                files.ask_patiently(
+                    Question { from: me, once: None, request, payload },
+                    self.in_time(),
+                );
             }
         }
     }
@@ -128,7 +133,7 @@ impl Errand {
 
     /// Passes an answer on, after this node's own pages were dropped if it says so. Those that it reads are locked until then,
     /// and are used before they go; those of a file that it cuts are the kernel's to drop.
-    fn finish(self, answer: FileAnswer, payload: &[u8]) {
+    pub(super) fn finish(self, answer: FileAnswer, payload: &[u8]) {
         let Some(ino) = answer.drop_pages.filter(|_| !self.cuts) else {
             return self.give(answer.result, payload);
         };

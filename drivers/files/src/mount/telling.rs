@@ -12,7 +12,6 @@ use super::Mount;
 use crate::{
     REQUEST_DEADLINE,
     delegated::{Batch, Errands},
-    errno_of,
     once::is_made_once,
 };
 use bytes::Bytes;
@@ -111,7 +110,7 @@ impl Mount {
         let body = self.files.ask_authority_node(pack(call, payload), REQUEST_DEADLINE).await;
         let body = body.map_err(|error| {
             tracing::warn!(%error, "the authority's node gives no answer");
-            errno_of(&error)
+            Errno::EIO
         })?;
         let (answer, at) = unpack::<FileAnswer>(&body).map_err(|_| Errno::EIO)?;
         self.delegated().hear(&answer);

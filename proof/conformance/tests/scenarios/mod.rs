@@ -11,6 +11,7 @@ pub(crate) mod descriptors;
 pub(crate) mod devices;
 mod dialogue;
 pub(crate) mod drains;
+pub(crate) mod extremes;
 pub(crate) mod faults;
 pub(crate) mod limits;
 pub(crate) mod memory;
