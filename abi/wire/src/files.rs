@@ -58,6 +58,7 @@ impl Errno {
     pub const EISDIR: Errno = Errno(21);
     pub const EINVAL: Errno = Errno(22);
     pub const ENFILE: Errno = Errno(23);
+    pub const ETXTBSY: Errno = Errno(26);
     pub const EFBIG: Errno = Errno(27);
     pub const ENOSPC: Errno = Errno(28);
     pub const EROFS: Errno = Errno(30);
@@ -601,7 +602,7 @@ pub struct OwnFile {
     pub handle: u64,
 }
 
-/// A call on the files' topic. The answer to `Ask`, `Change`, `Changes`, `Claim`, `Quotas` and `Break` is a [`FileAnswer`], to the others an empty body.
+/// A call on the files' topic. The answer to `Ask`, `Change`, `Changes`, `Claim`, `Quotas`, `Break` and `Runs` is a [`FileAnswer`], to the others an empty body.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FileCall {
     /// From a node to the authority.
@@ -628,6 +629,9 @@ pub enum FileCall {
     /// From the authority to a node that has a [lease](FileRequest::Lease): its holders are told of another node's open. The answer is
     /// [`FileReply::Done`] if nothing is in the way of that any more, else `EAGAIN`.
     Break(Opening),
+    /// From the authority to a node that has a file open for reading, which somebody is about to change. The answer is `ETXTBSY` if it is the
+    /// program of a process there, else [`FileReply::Done`].
+    Runs(Ino),
 }
 
 /// The most recalls in one call.

@@ -30,6 +30,7 @@ mod objects;
 mod once;
 mod opens;
 mod reporter;
+mod running;
 mod serving;
 mod volumes;
 mod watches;
@@ -54,6 +55,7 @@ use dunix_wire::{
 use mapped::Fills;
 use mount::Mount;
 use reporter::Viewpoint;
+use running::Programs;
 use rustix::fd::OwnedFd;
 use serving::{Question, to_peer};
 use std::{
@@ -90,6 +92,7 @@ struct Inner {
     mount: OnceLock<Weak<Mount>>,
     fifos: OnceLock<FifoGate>,
     questions: OnceLock<Listener>,
+    programs: OnceLock<Programs>,
     fills: Fills,
     watches: Watches,
     viewpoint: OnceLock<Viewpoint>,
@@ -165,6 +168,7 @@ impl Files {
             mount: OnceLock::new(),
             fifos: OnceLock::new(),
             questions: OnceLock::new(),
+            programs: OnceLock::new(),
             fills: Fills::default(),
             watches: Watches::default(),
             viewpoint: OnceLock::new(),
@@ -298,6 +302,10 @@ impl Files {
                 self.0.runtime.spawn(async move {
                     reply(pack(&files.break_leases(opening).await, &[]));
                 });
+            }
+            Ok((FileCall::Runs(ino), _)) if self.is_authority(from) => {
+                let files = self.clone();
+                self.0.runtime.spawn(async move { reply(pack(&files.runs(ino).await, &[])) });
             }
             // Dropping the reply tells the peer that there is no answer.
             _ => tracing::warn!(%from, "a malformed call about files"),

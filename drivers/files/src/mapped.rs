@@ -58,6 +58,7 @@ impl Files {
         let filled = filled_by(request).is_some_and(|ino| self.0.fills.lock().contains_key(&ino));
         !filled
             && self.unwritten(from, request).is_empty()
+            && self.may_run(request).is_none()
             && !self.0.watches.concerns(from, request)
     }
 

@@ -279,6 +279,11 @@ impl Mount {
         self.held().leased.get(&ino).is_some_and(|lent| lent.bare)
     }
 
+    /// Whether anybody here has a file open, or mapped.
+    pub(crate) fn is_open(&self, ino: Ino) -> bool {
+        self.held().opens.is_used(ino)
+    }
+
     /// Whether readers of a file may break a lease here.
     pub(crate) fn has_write_lease(&self, ino: Ino) -> bool {
         self.held().file_leases.is_exclusive(ino)

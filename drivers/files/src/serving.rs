@@ -52,7 +52,8 @@ impl Files {
         self.ask_patiently(question, done);
     }
 
-    /// As [`Files::ask_authority`], when others [have written back](crate::mapped) what they had changed.
+    /// As [`Files::ask_authority`], when others [have written back](crate::mapped) what they had changed, and unless it is about a program that
+    /// [runs](crate::running).
     pub(crate) fn ask_settled(
         &self,
         question: Question,
@@ -60,6 +61,9 @@ impl Files {
     ) {
         let files = self.clone();
         self.0.runtime.spawn(async move {
+            if files.changes_running(&question.request).await {
+                return done(FileAnswer::of(Err(Errno::ETXTBSY)), &[]);
+            }
             let closed = files.settle(question.from, &question.request).await;
             let next = files.clone();
             let ask = move || next.ask_now(closed, question, done);

@@ -212,6 +212,15 @@ impl Processes {
         self.0.lets_open(ino, host_tid)
     }
 
+    /// Whether a file of the tree is the program of a process here. Looks at all of them.
+    #[must_use]
+    pub fn runs(&self, ino: Ino) -> bool {
+        let host_pids: Vec<u32> = self
+            .0
+            .look(|state| state.locals.keys().filter_map(|pid| state.host_pid(*pid)).collect());
+        host_pids.into_iter().any(|host_pid| moving::program_of(host_pid) == Some(ino.0))
+    }
+
     /// A thread of this host waits for an answer of another node, about files.
     pub fn has_asked(&self, host_tid: u32, of: NodeId) {
         self.0.with(|state, _| {

@@ -158,6 +158,13 @@ impl Holders {
         others.map(|&mapper| (mapper, Recall::Pages(ino))).collect()
     }
 
+    /// The nodes that have a file open for reading through their caches.
+    #[must_use]
+    pub fn readers(&self, ino: Ino) -> Vec<NodeId> {
+        let holdings = self.inodes.get(&ino).into_iter().flatten();
+        holdings.filter(|(_, holding)| holding.cached_opens > 0).map(|(node, _)| *node).collect()
+    }
+
     fn unmap(&mut self, ino: Ino, node: NodeId) {
         if let Some(mappers) = self.mapped.get_mut(&ino) {
             mappers.remove(&node);

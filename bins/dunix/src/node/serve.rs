@@ -189,6 +189,8 @@ async fn serve_node(start: Start) -> Result<End> {
         tree.set_fifo_gate(move |ino, thread| openers.lets_open(ino, thread));
         let askers = processes.clone();
         tree.set_listener(move |thread, node| askers.has_asked(thread, node));
+        let runners = processes.clone();
+        tree.set_programs(move |ino| runners.runs(ino));
         tree.set_viewpoint(viewpoint(guests.try_clone()?, PathBuf::from("/")));
     }
     let (served, name, zero) = (processes.clone(), config.name.clone(), config.clock_zero_s);

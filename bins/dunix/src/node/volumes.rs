@@ -143,6 +143,8 @@ impl Site for GuestMounts {
         files.set_fifo_gate(move |ino, thread| openers.lets_open(ino, thread));
         let askers = self.processes.clone();
         files.set_listener(move |thread, node| askers.has_asked(thread, node));
+        let runners = self.processes.clone();
+        files.set_programs(move |ino| runners.runs(ino));
         files.set_viewpoint(viewpoint(self.mounts.try_clone()?, PathBuf::from(path)));
         let (mount, fuse) = ServedMount::make(&volume.name, self.id_first)?;
         files.mount_shifted(fuse, self.id_first)?;

@@ -32,6 +32,7 @@ use crate::{
     journal::Journal,
     lower::{Lower, LowerConfig},
     objects::Objects,
+    running::is_program,
 };
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{
@@ -413,6 +414,12 @@ impl Serve for Authority {
 
     fn path(&self, dir: Ino) -> Option<Vec<u8>> {
         self.state().tree.path(dir)
+    }
+
+    fn readers(&self, ino: Ino) -> Vec<NodeId> {
+        let state = self.state();
+        let is_data = state.tree.attr(ino).is_ok_and(|attr| !is_program(&attr));
+        if is_data { Vec::new() } else { state.holders.readers(ino) }
     }
 
     fn opens(&self, ino: Ino) -> Vec<(NodeId, bool)> {

@@ -88,6 +88,8 @@ pub(crate) trait Serve: Send + Sync {
     fn count(&self, census: &mut Census<'_>);
     /// The path of a directory from the volume's root, `.` for that itself; `None`: it has none.
     fn path(&self, dir: Ino) -> Option<Vec<u8>>;
+    /// [`dunix_volume::Holders::readers`]; none if memory says that nobody may execute the file.
+    fn readers(&self, ino: Ino) -> Vec<NodeId>;
     /// The opens of a file: their nodes, and whether they are for writing.
     fn opens(&self, ino: Ino) -> Vec<(NodeId, bool)>;
     /// Closes an open of a node; one that it does not have is ignored. Returns the file if it was open for writing.

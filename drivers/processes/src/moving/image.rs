@@ -371,6 +371,17 @@ pub(crate) fn treatment_of(host_pid: u32) -> Treatment {
     }
 }
 
+/// The inode of the file that has the code of a process's program, unless that is memory.
+pub(crate) fn program_of(host_pid: u32) -> Option<u64> {
+    /// `startcode`, as the shim has set it.
+    const CODE: usize = 26;
+    let code = stat_field(&crate::host::proc_text(host_pid, "stat").ok()?, CODE)?.cast_unsigned();
+    let mut areas = mappings::areas_of(host_pid, "maps").ok()?.into_iter();
+    let area = areas.find(|area| (area.start..area.end).contains(&code))?;
+    let is_memory = [&b"/memfd:"[..], b"/dev/"].iter().any(|start| area.name.starts_with(start));
+    (!is_memory).then_some(area.inode)
+}
+
 /// The processors that a thread may use; empty if these are `all`.
 fn chosen_processors(thread: u32, all: &Result<Vec<u8>, Errno>) -> Vec<u8> {
     let processors = treatment::processors_of(thread);

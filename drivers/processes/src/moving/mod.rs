@@ -65,7 +65,7 @@ pub(crate) use draft::{Draft, Laid};
 pub(crate) use freeze::Frozen;
 pub(crate) use hall::Halls;
 pub(crate) use handover::Moves;
-pub(crate) use image::treatment_of;
+pub(crate) use image::{program_of, treatment_of};
 pub(crate) use made::Made;
 pub(crate) use named::{Away, Hidden};
 pub(crate) use objects::Objects;

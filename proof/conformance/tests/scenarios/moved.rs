@@ -7,18 +7,19 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("memory_policies_move", memory_policies_move),
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
+    Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
 ];
 
-/// A module for them. `move` takes the caller to another node.
+/// A module for them. `move` takes the caller, or another process, to another node.
 const MODULE: &str = "
 import os, subprocess
 IS_FABRIC = os.path.exists('/dev/dunix')
-def next_node():
-    here = [line.split()[1] for line in open('/proc/self/status') if line.startswith('Node:')]
+def next_node(pid):
+    here = [line.split()[1] for line in open(f'/proc/{pid}/status') if line.startswith('Node:')]
     return {'n1': 'n2', 'n2': 'n3', 'n3': 'n1'}[here[0]]
-def move():
-    if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', str(os.getpid()), next_node()], stdout=subprocess.DEVNULL, check=True)
+def move(pid=os.getpid()):
+    if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', str(pid), next_node(pid)], stdout=subprocess.DEVNULL, check=True)
 ";
 
 fn same(lab: &Lab, program: &str, case: &str) -> Verdict {
@@ -35,4 +36,9 @@ fn memory_policies_move(lab: &Lab) -> Verdict {
 /// fcntl(2), "Leases".
 fn leases(lab: &Lab, case: &str) -> Verdict {
     same(lab, include_str!("leases.py"), case)
+}
+
+/// open(2), truncate(2): `ETXTBSY`, wherever the program runs, and only while it does.
+fn running_programs_are_not_changed(lab: &Lab) -> Verdict {
+    same(lab, include_str!("running.py"), "")
 }

@@ -233,6 +233,10 @@ impl<S: Store> Serve for Directory<S> {
         self.state().places.path(dir).ok()
     }
 
+    fn readers(&self, ino: Ino) -> Vec<NodeId> {
+        self.state().holders.readers(ino)
+    }
+
     fn opens(&self, ino: Ino) -> Vec<(NodeId, bool)> {
         self.state().handles.values().filter_map(|open| open.of(ino)).collect()
     }
