@@ -10,6 +10,10 @@ use std::{
         net::{UnixListener, UnixStream},
     },
     process::{Child, Command, Stdio},
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -23,6 +27,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_server_is_a_volume", a_server_is_a_volume),
     Scenario::new("a_server_of_plan_9_is_a_volume", a_server_of_plan_9_is_a_volume),
     Scenario::new("servers_may_lie_and_go", servers_may_lie_and_go),
+    Scenario::new("servers_may_make_errors_up", servers_may_make_errors_up),
     Scenario::new("volumes_are_used_as_the_tree", volumes_are_used_as_the_tree),
     Scenario::long("volumes_are_used_as_the_tree_for_long", volumes_are_used_as_the_tree_for_long),
 ];
@@ -323,6 +328,54 @@ fn servers_may_lie_and_go(lab: &Lab) -> Verdict {
     let lost = format!("ls {at}/f 2>&1 | sed 's/.*: //'");
     expect(&everywhere(lab, &lost)?, "Input/output error\n")?;
     gone.remove()
+}
+
+/// Whatever number a server gives an error, who asked has an answer, and the volume works on.
+fn servers_may_make_errors_up(lab: &Lab) -> Verdict {
+    let server = Server::start()?;
+    server.shared.script("echo there > files/f")?;
+    let address = server.shared.path().join("liar");
+    let listener = UnixListener::bind(&address).map_err(|error| error.to_string())?;
+    let honest = UnixStream::connect(&server.address).map_err(|error| error.to_string())?;
+    let errno = Arc::new(AtomicU32::new(0));
+    let said = Arc::clone(&errno);
+    // It ends with the server.
+    thread::spawn(move || refuse_opens(listener.accept()?.0, honest, &said));
+    let [kind, _, option, export] = server.source();
+    let source = [&kind, &address.display().to_string(), &option, &export];
+    let volume = Mounted::new(lab, "errors", &source.map(String::as_str))?;
+    let read = format!("cat {}/f 2>&1 | sed 's/.*: //'", volume.path);
+    let lies = [(600, "Input/output error\n"), (38, "Operation not supported\n"), (0, "there\n")];
+    for (number, wanted) in lies {
+        errno.store(number, Ordering::SeqCst);
+        expect(&everywhere(lab, &read)?, wanted)?;
+    }
+    volume.remove()
+}
+
+/// Passes on what a client and a server say, but an error for each open while there is one.
+fn refuse_opens(
+    mut client: UnixStream,
+    mut server: UnixStream,
+    errno: &AtomicU32,
+) -> std::io::Result<()> {
+    const RLERROR: u8 = 7;
+    const RLOPEN: u8 = 13;
+    let (mut from, mut to) = (client.try_clone()?, server.try_clone()?);
+    thread::spawn(move || std::io::copy(&mut from, &mut to));
+    loop {
+        let mut size = [0; 4];
+        server.read_exact(&mut size)?;
+        let mut rest = vec![0; u32::from_le_bytes(size) as usize - size.len()];
+        server.read_exact(&mut rest)?;
+        let message = match (errno.load(Ordering::SeqCst), &rest[..]) {
+            (errno @ 1.., &[RLOPEN, low, high, ..]) => {
+                [&[11, 0, 0, 0, RLERROR, low, high][..], &errno.to_le_bytes()].concat()
+            }
+            _ => [&size[..], &rest].concat(),
+        };
+        client.write_all(&message)?;
+    }
 }
 
 /// A directory that several nodes have is served by any of them, one at a time, with the same numbers.

@@ -10,7 +10,7 @@
 
 use super::wire::{
     Dialect, Fields, HEADER_BYTES, NO_FID, NO_TAG, Question, RERROR, RLERROR, TATTACH, TCLUNK,
-    TFLUSH, TVERSION, errno_of,
+    TFLUSH, TVERSION, errno_numbered, errno_of,
 };
 use crate::host::io_error;
 use dunix_wire::files::{Errno, PAYLOAD_BYTES_MAX};
@@ -169,10 +169,7 @@ impl Client {
         match answer.kind {
             kind if kind == wanted => Ok(answer.fields),
             RERROR => Err(errno_of(Fields(&answer.fields).text()?)),
-            RLERROR => {
-                let errno = Fields(&answer.fields).u32()?;
-                Err(u16::try_from(errno).map_or(Errno::EIO, Errno))
-            }
+            RLERROR => Err(errno_numbered(Fields(&answer.fields).u32()?)),
             _ => Err(Errno::EIO),
         }
     }

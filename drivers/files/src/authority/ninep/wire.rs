@@ -85,6 +85,18 @@ pub(super) fn errno_of(said: &[u8]) -> Errno {
     }
 }
 
+/// What a server's number of an error means here. A kernel takes no answer with a number that is none, so that the asker would wait for ever;
+/// and after `ENOSYS` it never asks such a thing again, whichever file it is about.
+pub(super) fn errno_numbered(said: u32) -> Errno {
+    /// `EHWPOISON`.
+    const LAST: u16 = 133;
+    match u16::try_from(said).map(Errno) {
+        Ok(Errno::ENOSYS) => Errno::EOPNOTSUPP,
+        Ok(errno @ Errno(1..=LAST)) => errno,
+        _ => Errno::EIO,
+    }
+}
+
 /// A question that is being put together. Its answer's type is one more than its own.
 pub(super) struct Question {
     pub(super) kind: u8,
