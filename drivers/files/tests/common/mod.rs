@@ -48,6 +48,8 @@ fn serve(lower: &Path) -> (Backing, Child) {
     let export = lower.to_str().expect("a path in UTF-8").to_owned();
     let mut diod = Command::new("diod");
     diod.args(["--foreground", "--no-auth", "--rfdno", "0", "--wfdno", "0", "--export", &export]);
+    // It dumps core where it works, at times when its client goes.
+    diod.current_dir("/proc");
     let server = diod.stdin(OwnedFd::from(its)).spawn().expect("diod (of the package diod) runs");
     (Backing::Server { connection: ours.into(), export }, server)
 }
