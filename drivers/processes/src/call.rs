@@ -34,8 +34,8 @@ pub struct DoorbellCall {
     notification: Notification,
     caller: Option<Caller>,
     is_answered: bool,
-    /// Has all that is done for it, at any node.
-    span: Span,
+    /// Has all that is done for it, at any node, if that is logged.
+    span: Option<Box<Span>>,
 }
 
 impl DoorbellCall {
@@ -44,8 +44,8 @@ impl DoorbellCall {
         listener: Arc<Listener>,
         notification: Notification,
     ) -> DoorbellCall {
-        let (node, span) = (Arc::downgrade(node), Span::none());
-        DoorbellCall { node, listener, notification, caller: None, is_answered: false, span }
+        let node = Arc::downgrade(node);
+        DoorbellCall { node, listener, notification, caller: None, is_answered: false, span: None }
     }
 
     pub(crate) fn set_caller(&mut self, caller: Caller) {
@@ -56,8 +56,9 @@ impl DoorbellCall {
     pub(crate) fn enter(&mut self, node: NodeId) -> EnteredSpan {
         let thread = self.caller.map_or(0, |caller| caller.tid.get());
         let (name, [_, arguments @ ..]) = (counts::name_of(self.op()), self.notification.args);
-        self.span = cause::begin(node, format_args!("{thread} asks: {name}{arguments:x?}"));
-        self.span.clone().entered()
+        let span = cause::begin(node, format_args!("{thread} asks: {name}{arguments:x?}"));
+        self.span = (!span.is_none()).then(|| Box::new(span.clone()));
+        span.entered()
     }
 
     /// Who rings; [`Errno::SRCH`] before the table knows him.
@@ -169,7 +170,9 @@ impl DoorbellCall {
 
     fn send(&mut self, value: i64) {
         self.is_answered = true;
-        tracing::debug!(target: cause::TARGET, parent: &self.span, value, "returns");
+        if let Some(span) = self.span.as_deref() {
+            tracing::debug!(target: cause::TARGET, parent: span, value, "returns");
+        }
         // A caller that was killed meanwhile needs no answer.
         let _ = self.listener.answer(self.notification.id, value);
     }
