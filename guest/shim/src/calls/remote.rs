@@ -221,15 +221,18 @@ fn gained(thread: &Thread, flags: u64, answer: i64) -> i64 {
     i64::from(fd)
 }
 
-/// After fcntl(2) at the home: a placeholder becomes ready when its object does, so it is what signals (`O_ASYNC`).
-fn signal_as_set([fd, command, flags, ..]: [u64; 6]) {
+/// After fcntl(2) at the home: a placeholder becomes ready when its object does, so it is what signals (`O_ASYNC`, `F_SETSIG`).
+fn signal_as_set([fd, command, value, ..]: [u64; 6]) {
     const F_SETFL: u32 = 4;
-    if host::uint_arg(command) == F_SETFL {
-        let is_on = u32::from(flags & terminal::O_ASYNC != 0);
-        let args = [fd, terminal::FIOASYNC, &raw const is_on as u64, 0, 0, 0];
-        // SAFETY: reads the word. What stands for a file refuses it, as that does.
-        let _ = unsafe { host::call(nr::IOCTL, args) };
-    }
+    const F_SETSIG: u32 = 10;
+    let is_on = u32::from(value & terminal::O_ASYNC != 0);
+    let (number, command, value) = match host::uint_arg(command) {
+        F_SETFL => (nr::IOCTL, terminal::FIOASYNC, &raw const is_on as u64),
+        F_SETSIG => (nr::FCNTL, command, value),
+        _ => return,
+    };
+    // SAFETY: reads the word, or takes a number. What stands for a file refuses the former, as that does.
+    let _ = unsafe { host::call(number, [fd, command, value, 0, 0, 0]) };
 }
 
 /// How many bytes a call goes on for until all are moved; `None`: any count is its end.
