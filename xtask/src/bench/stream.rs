@@ -88,9 +88,17 @@ fn over(
 
 /// What one of so many streams of the fabric takes, of all that is in the lab.
 fn metered(meter: &Meter, count: usize, stream: impl Fn() -> Result<()> + Sync) -> Result<Run> {
-    let before = meter.seconds()?;
+    let sent = || -> Result<u64> {
+        let nodes = meter.fabric.nodes()?;
+        Ok(nodes.iter().filter_map(|node| node["traffic"]["stream_bytes_sent"].as_u64()).sum())
+    };
+    let (sent_before, before) = (sent()?, meter.seconds()?);
     let (seconds, _) = side_by_side(count, stream)?;
-    Ok(Run { seconds, cpu_seconds: (meter.seconds()? - before) / count as f64 })
+    let cpu_seconds = (meter.seconds()? - before) / count as f64;
+    if (sent()? - sent_before) / BYTES != count as u64 {
+        bail!("the bytes have not gone from node to node once");
+    }
+    Ok(Run { seconds, cpu_seconds })
 }
 
 /// Does something so many times at once; returns the time that all took, divided among them, and what each came to.
@@ -111,22 +119,16 @@ fn side_by_side<T: Send>(
 
 /// A writer on one node, a reader on the other; like the peers they use 64 KiB at a time.
 fn pipe_across(meter: &Meter) -> Result<()> {
-    let sent = || -> Result<u64> {
-        let nodes = meter.fabric.nodes()?;
-        Ok(nodes.iter().filter_map(|node| node["traffic"]["stream_bytes_sent"].as_u64()).sum())
-    };
     let chunks = BYTES >> 16;
-    let script =
-        format!("dd if=/dev/zero bs=64k count={chunks} status=none | dd of=/dev/null bs=64k 2>&1");
-    let before = sent()?;
+    // Each program takes the nodes in a turn of its own: so the two are apart, whatever else starts meanwhile.
+    let script = format!(
+        "cp /bin/dd /tmp/dd$$; /tmp/dd$$ if=/dev/zero bs=64k count={chunks} status=none | /tmp/dd$$ of=/dev/null bs=64k 2>&1"
+    );
     let text =
         interrupt::output(&mut meter.fabric.dunix(&["run", "--spread", "bash", "-c", &script]))?;
     let text = String::from_utf8_lossy(&text).into_owned();
     if !text.contains(&format!("\n{BYTES} bytes")) {
         bail!("the pipe lost bytes: {text}");
-    }
-    if sent()? - before < BYTES {
-        bail!("the pipe did not lead from node to node");
     }
     Ok(())
 }
