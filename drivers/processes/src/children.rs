@@ -3,7 +3,8 @@
 //! ```text
 //! made -- the policy sends it away at once --> moves before its first instruction
 //!   |---- executes, ends ------------------> the policy hears of it
-//!   `---- computes for WORKING_TIME -------> the policy is asked again, it moves as it runs
+//!   |---- computes for WORKING_TIME -------> the policy is asked again, it moves as it runs
+//!   `---- none of these until LAST_LOOK ---> it is left to balancing
 //! ```
 //! It is made here, by the host's copy on write, and moved: the parent never waits for it. Most
 //! children execute at once, and are placed then.
@@ -23,7 +24,7 @@ const WORKING_TIME: Duration = Duration::from_millis(20);
 const FIRST_LOOK: Duration = Duration::from_millis(25);
 /// How often children are looked at, at most.
 const ROUND: Duration = Duration::from_millis(10);
-/// A child that has slept until this age is left where it is.
+/// A child that has slept, or waited for a processor, until this age is young no more: it is balanced as any process is.
 const LAST_LOOK: Duration = Duration::from_secs(2);
 
 impl Node {
@@ -50,8 +51,10 @@ impl Node {
         let Some(host_pid) = host else { return };
         if crate::host::processor_time_of(host_pid) >= WORKING_TIME {
             self.child_works(pid);
-        } else {
+        } else if age < LAST_LOOK {
             self.nursery.look_again(pid, age);
+        } else {
+            self.take_young(pid);
         }
     }
 
@@ -195,9 +198,7 @@ impl Nursery {
     }
 
     fn look_again(&self, pid: Pid, age: Duration) {
-        if age < LAST_LOOK {
-            lock(&self.0).due.insert((Instant::now() + age, pid, age * 2));
-        }
+        lock(&self.0).due.insert((Instant::now() + age, pid, age * 2));
     }
 }
 
