@@ -272,6 +272,21 @@ fn what_computes_is_spread_evenly_and_then_stays() {
     assert_eq!((pinned.len(), count(&pinned, 1)), (2, 2), "{pinned:?}");
 }
 
+/// Workers that wait for their first job for longer than their node looks at new children.
+#[test]
+fn children_that_begin_to_compute_late_are_spread_too() {
+    const LATE: &str = "for i in 1 2 3 4 5 6; do (sleep 4; while :; do :; done) & done";
+    let Some(mut lab) = start("late", &format!("{LATE}; {WAITS}")) else { return };
+    let mut placed = BTreeMap::new();
+    let is_spread = wait_until(Duration::from_secs(30), || {
+        placed = nodes_of(&lab.name, LATE);
+        (1..=3).all(|node| count(&placed, node) > 0)
+    });
+    lab.input.write_all(b"0\n").unwrap();
+    assert_eq!(lab.end(), 0);
+    assert!(is_spread, "{placed:?}");
+}
+
 /// Who waits for another node's answers most of the time goes there: for files of a volume, and for a connection.
 #[test]
 fn programs_go_to_what_they_use() {
