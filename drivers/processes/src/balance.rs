@@ -37,7 +37,7 @@ const REFUSED_FOR: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settled {
     pub(crate) since: Instant,
-    /// How often it has been moved.
+    /// How often balancing has sent it away. Its placement as a new child does not count: that knew less.
     pub(crate) moves: u8,
     /// The user has sent it here by name.
     pub(crate) is_pinned: bool,
@@ -51,9 +51,9 @@ impl Settled {
         Settled { since: Instant::now(), moves: 0, is_pinned: false, refused: None }
     }
 
-    /// It has come after so many moves.
-    pub(crate) fn arrived(moves_before: u8, is_pinned: bool) -> Settled {
-        Settled { moves: moves_before.saturating_add(1), is_pinned, ..Settled::now() }
+    /// It has come, with so many such moves.
+    pub(crate) fn arrived(moves: u8, is_pinned: bool) -> Settled {
+        Settled { moves, is_pinned, ..Settled::now() }
     }
 
     /// It could not go to a node, for a reason that stays.
@@ -308,6 +308,11 @@ impl Balance {
 
 /// Moves a process; whether it is not here any more.
 async fn leaves(node: &Arc<Node>, pid: Pid, to: NodeId) -> bool {
+    node.with(|state, _| {
+        if let Some(Local { settled, .. }) = state.locals.get_mut(&pid) {
+            settled.moves = settled.moves.saturating_add(1);
+        }
+    });
     let wish = MoveWish { no_wait: true, if_welcome: true, ..MoveWish::default() };
     let moving = node.move_away(MoveRequest { pid, to, wish });
     let moved = tokio::time::timeout(MOVE_WAIT, moving).await;
