@@ -41,7 +41,7 @@ pub struct Candidate {
     pub resident_mib: u32,
     /// How long it has been on this node.
     pub here_for: Duration,
-    /// How often it has been moved.
+    /// How often it has been sent away by these rules.
     pub moves: u8,
 }
 

@@ -29,7 +29,7 @@ pub struct ResidentImage {
     pub exe_path: Vec<u8>,
     /// What its program's environment asks of placement: flags of an exec request.
     pub place: u32,
-    /// How often it has been moved before.
+    /// How often balancing has sent it away.
     pub moves: u8,
     /// It was sent to its node by name, and the fabric does not move it by itself.
     pub is_pinned: bool,
