@@ -8,7 +8,7 @@ use crate::{fabric::Fabric, interrupt, source::Scratch, workspace};
 use anyhow::{Context, Result, ensure};
 use std::{path::Path, process::Command};
 
-const RUNS: usize = 15;
+const RUNS: usize = 21;
 const CALLS: &str = "20000";
 
 /// A call, and what is said of it.
@@ -17,6 +17,8 @@ struct Figure {
     /// The shim knows the answer.
     is_answered: bool,
     native: Series,
+    /// Under the filter of the bare runtime.
+    filtered: Series,
     trapped: Series,
     rewritten: Series,
     ratios: [&'static str; 2],
@@ -31,6 +33,7 @@ macro_rules! figure {
             name: $name,
             is_answered: $is_answered,
             native: Series::new("native", "ns"),
+            filtered: Series::new("filtered", "ns"),
             trapped: Series::new("trapped", "ns"),
             rewritten: Series::new("rewritten", "ns"),
             ratios: [concat!($name, ", trapped / native"), concat!($name, ", rewritten / native")],
@@ -41,7 +44,7 @@ macro_rules! figure {
 pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> {
     let fabric = Fabric::start(binaries, "bench-calls", 1, &[])?;
     let mut ratios = Vec::new();
-    for figure in figures(&fabric, scratch)? {
+    for figure in figures(&fabric, None, scratch)? {
         ratios.push(Ratio::new(figure.ratios[0], &figure.trapped, &figure.native));
         ratios.push(Ratio::new(figure.ratios[1], &figure.rewritten, &figure.native));
     }
@@ -49,18 +52,22 @@ pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> 
 }
 
 /// What a call from a rewritten site may cost: a passed-on one's native time and 50 ns more; one that the shim answers
-/// less than the kernel's.
-pub(super) fn bounded(fabric: &Fabric, scratch: &Scratch) -> Result<Vec<Ratio>> {
+/// less than the kernel's. `runtime` is the bare one.
+pub(super) fn bounded(fabric: &Fabric, runtime: &str, scratch: &Scratch) -> Result<Vec<Ratio>> {
     const ADDED_NS_MAX: f64 = 50.0;
     let bounded = |figure: Figure| {
         let ratio = Ratio::new(figure.ratios[1], &figure.rewritten, &figure.native);
         let native = figure.native.median();
-        ratio.at_most(if figure.is_answered { 1.0 } else { (native + ADDED_NS_MAX) / native })
+        if figure.is_answered {
+            return ratio.at_most(1.0);
+        }
+        let floor = figure.filtered.median() / native;
+        ratio.at_most((native + ADDED_NS_MAX) / native).with_floor(floor)
     };
-    Ok(figures(fabric, scratch)?.into_iter().map(bounded).collect())
+    Ok(figures(fabric, Some(runtime), scratch)?.into_iter().map(bounded).collect())
 }
 
-fn figures(fabric: &Fabric, scratch: &Scratch) -> Result<[Figure; 7]> {
+fn figures(fabric: &Fabric, runtime: Option<&str>, scratch: &Scratch) -> Result<[Figure; 7]> {
     println!("\nsingle calls, ns each");
     let program = compile(scratch, "calls")?;
     let mut figures = [
@@ -74,6 +81,10 @@ fn figures(fabric: &Fabric, scratch: &Scratch) -> Result<[Figure; 7]> {
     ];
     for _ in 0..RUNS {
         let native = costs(Command::new(&program).arg(CALLS))?;
+        if let Some(runtime) = runtime {
+            let filtered = costs(Command::new(runtime).args(["filter", &program, CALLS]))?;
+            figures.iter_mut().zip(filtered).for_each(|(it, cost)| it.filtered.push(cost.1));
+        }
         let inside = costs(&mut fabric.dunix(&["run", "--", &program, CALLS]))?;
         for ((figure, native), inside) in figures.iter_mut().zip(native).zip(inside) {
             ensure!(
@@ -90,6 +101,10 @@ fn figures(fabric: &Fabric, scratch: &Scratch) -> Result<[Figure; 7]> {
         println!(" {}\n{}\n{}\n{}", figure.name, figure.native, figure.trapped, figure.rewritten);
         let added = figure.rewritten.median() - figure.native.median();
         println!("    rewritten - native {added:>29.1} ns");
+        if runtime.is_some() {
+            let added = figure.filtered.median() - figure.native.median();
+            println!("    filtered - native {added:>30.1} ns");
+        }
     }
     Ok(figures)
 }

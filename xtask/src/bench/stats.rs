@@ -72,6 +72,8 @@ pub(super) struct Ratio {
     what: String,
     value: f64,
     bound: Option<Bound>,
+    /// The same ratio of the least that the design costs.
+    floor: Option<f64>,
 }
 
 #[derive(Clone, Copy)]
@@ -88,7 +90,7 @@ impl Ratio {
 
     /// A ratio that is known.
     pub(super) fn of(what: &str, value: f64) -> Ratio {
-        Ratio { what: what.to_owned(), value, bound: None }
+        Ratio { what: what.to_owned(), value, bound: None, floor: None }
     }
 
     /// With a bound to keep.
@@ -99,6 +101,11 @@ impl Ratio {
     /// With one to reach.
     pub(super) fn at_least(self, bound: f64) -> Ratio {
         Ratio { bound: Some(Bound::AtLeast(bound)), ..self }
+    }
+
+    /// With the least that it could be.
+    pub(super) fn with_floor(self, floor: f64) -> Ratio {
+        Ratio { floor: Some(floor), ..self }
     }
 
     /// Whether it keeps its bound, if it has one. What is no number keeps none.
@@ -118,7 +125,8 @@ impl fmt::Display for Ratio {
             Some(Bound::AtMost(most)) => write!(f, "  {verdict}  at most {most:.2}"),
             Some(Bound::AtLeast(least)) => write!(f, "  {verdict}  at least {least:.2}"),
             None => Ok(()),
-        }
+        }?;
+        self.floor.map_or(Ok(()), |floor| write!(f, "  (bare: {floor:.2})"))
     }
 }
 

@@ -4,7 +4,10 @@
 //! Each pair runs a work natively and in the lab, one after the other, and takes off what an empty script costs there;
 //! what counts is the median of the pairs' ratios. Both see the host's root by an overlay, whose price is the file
 //! tree's and not in the figure; some runs in the host's root itself show it.
+//!
+//! Beside each pair the work runs under the [bare] runtime, which tells what no shim and no daemon can save.
 
+mod bare;
 mod memory;
 mod overlay;
 
@@ -44,15 +47,26 @@ struct Work {
     share_max: f64,
     /// It has preparations.
     is_prepared: bool,
+    /// The bare runtime does it itself; other works run under its filter.
+    is_bare: bool,
 }
 
 const fn work(name: &'static str, what: &'static str, execs: u32) -> Work {
-    Work { name, what, execs, share_max: SHARE_MAX, is_prepared: false }
+    Work { name, what, execs, share_max: SHARE_MAX, is_prepared: false, is_bare: false }
 }
 
 impl Work {
+    /// Its function of `works.sh` that begins so.
+    fn function(&self, kind: &str) -> String {
+        format!("{kind}_{}", self.name)
+    }
+
     const fn prepared(self) -> Work {
         Work { is_prepared: true, ..self }
+    }
+
+    const fn bare(self) -> Work {
+        Work { is_bare: true, ..self }
     }
 
     const fn at_most(self, share_max: f64) -> Work {
@@ -72,8 +86,8 @@ const WORKS: [Work; 13] = [
     work("pgbench", "pgbench -S / native", 8).prepared(),
     work("wrk", "a request of wrk to nginx / native", 0).prepared(),
     work("bash_exec", "fork + exec + wait by bash / native", 0).at_most(1.15),
-    work("spawn", "posix_spawn(3) + wait / native", 0).at_most(1.15),
-    work("fork", "fork + exit + wait / native", 0).at_most(1.10),
+    work("spawn", "posix_spawn(3) + wait / native", 0).at_most(1.15).bare(),
+    work("fork", "fork + exit + wait / native", 0).at_most(1.10).bare(),
 ];
 
 const PROGRAMS: [Tool<'_>; 8] = [
@@ -92,14 +106,15 @@ pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> 
     calls::compile(scratch, "births")?;
     println!(
         "\nCPU time in a lab of one node with the host's root (daemon included), s; {PAIRS} pairs\n\
-         native: in an overlay of the host's root, as in the lab; plain: in the host's root itself"
+         native: in an overlay of the host's root, as in the lab; plain: in the host's root itself\n\
+         bare: natively, with the least that the design costs"
     );
     let bench = Bench::start(binaries, scratch)?;
     let mut ratios = Vec::new();
     for work in &WORKS {
         ratios.push(bench.measure(work)?);
     }
-    ratios.extend(calls::bounded(&bench.lab.fabric, scratch)?);
+    ratios.extend(calls::bounded(&bench.lab.fabric, &bench.runtime, scratch)?);
     ratios.push(memory::measure(&bench.lab.fabric)?);
     Ok(ratios)
 }
@@ -110,6 +125,8 @@ struct Bench {
     overlay: Overlay,
     folder: String,
     script: String,
+    /// The bare runtime.
+    runtime: String,
     port: u16,
 }
 
@@ -127,6 +144,7 @@ impl Bench {
             overlay: Overlay::start(&view)?,
             folder: scratch.path().to_string_lossy().into_owned(),
             script: script.to_string_lossy().into_owned(),
+            runtime: bare::compile(scratch)?,
             port,
         })
     }
@@ -134,14 +152,16 @@ impl Bench {
     fn measure(&self, work: &Work) -> Result<Ratio> {
         println!(" {}", work.name);
         if work.is_prepared {
-            self.script(Command::new("bash"), &format!("prepare_{}", work.name))?;
+            self.script(Command::new("bash"), &work.function("prepare"))?;
         }
         let mut native = Series::new("native", "s");
         let mut inside = Series::new("dunix", "s");
         let mut ratios = Series::new("ratio", "");
+        let mut floors = Series::new("bare / native", "");
         let mut plain = Series::new("plain", "s");
         for pair in 0..=PAIRS {
-            let by_host = self.natively(work)?;
+            let by_bare = self.barely(work)?;
+            let by_host = self.natively(&[], &work.function("work"))?;
             let by_lab = self.inside(work)?;
             if (1..=PLAIN_RUNS).contains(&pair) {
                 plain.push(self.plainly(work)?);
@@ -151,43 +171,53 @@ impl Bench {
                 native.push(by_host);
                 inside.push(by_lab);
                 ratios.push(by_lab / by_host);
+                floors.push(by_bare / by_host);
             }
         }
-        println!("{plain}\n{native}\n{inside}\n{ratios}");
+        println!("{plain}\n{native}\n{inside}\n{ratios}\n{floors}");
         let allowance = f64::from(work.execs) * EXEC_S_MAX / native.median();
-        Ok(Ratio::of(work.what, ratios.median()).at_most(work.share_max + allowance))
+        let ratio = Ratio::of(work.what, ratios.median()).at_most(work.share_max + allowance);
+        Ok(ratio.with_floor(floors.median()))
     }
 
     fn plainly(&self, work: &Work) -> Result<f64> {
-        self.cost(work, || self.host.seconds(), || self.host.command("bash"))
+        self.cost(&work.function("work"), || self.host.seconds(), || self.host.command("bash"))
     }
 
-    fn natively(&self, work: &Work) -> Result<f64> {
+    fn barely(&self, work: &Work) -> Result<f64> {
+        match work.is_bare {
+            true => self.natively(&[], &work.function("bare")),
+            false => self.natively(&[&self.runtime, "filter"], &work.function("work")),
+        }
+    }
+
+    /// In the overlay, started by the command `under`.
+    fn natively(&self, under: &[&str], function: &str) -> Result<f64> {
         let command = || {
             let (program, arguments) = self.overlay.entry();
             let mut command = self.host.command(program);
-            command.args(arguments).arg("bash");
+            command.args(arguments).args(under).arg("bash");
             command
         };
-        self.cost(work, || self.host.seconds(), command)
+        self.cost(function, || self.host.seconds(), command)
     }
 
     fn inside(&self, work: &Work) -> Result<f64> {
         let command = || self.lab.fabric.dunix(&["run", "--", "bash"]);
-        self.cost(work, || self.lab.seconds(), command)
+        self.cost(&work.function("work"), || self.lab.seconds(), command)
     }
 
-    /// CPU seconds of a work (of one of its parts, if it says how many it did), without those of an empty one.
+    /// CPU seconds of a function of the script (of one of its parts, if it says how many it did), without those of an empty one.
     fn cost(
         &self,
-        work: &Work,
+        function: &str,
         seconds: impl Fn() -> Result<f64>,
         command: impl Fn() -> Command,
     ) -> Result<f64> {
         let start = seconds()?;
         self.script(command(), "work_nothing")?;
         let middle = seconds()?;
-        let parts = self.script(command(), &format!("work_{}", work.name))?;
+        let parts = self.script(command(), function)?;
         let end = seconds()?;
         Ok(((end - middle) - (middle - start)) / parts)
     }

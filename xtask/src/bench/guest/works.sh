@@ -96,5 +96,7 @@ work_wrk() {
 work_bash_exec() { for _ in {1..1000}; do /bin/true; done; }
 work_spawn() { ./births spawn 1000; }
 work_fork() { ./births fork 1000; }
+bare_spawn() { ./runtime spawn 1000 "$FOLDER/loader"; }
+bare_fork() { ./runtime fork 1000; }
 
 "$1"
