@@ -27,6 +27,7 @@ pub mod pidfd;
 pub mod place;
 pub mod plain_calls;
 pub mod ptrace;
+pub mod resident;
 pub mod rtnetlink;
 pub mod scm;
 pub mod seccomp;

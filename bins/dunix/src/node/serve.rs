@@ -41,7 +41,7 @@ use std::{
     net::SocketAddr,
     ops::Range,
     os::{
-        fd::OwnedFd,
+        fd::{AsFd, OwnedFd},
         unix::{fs::PermissionsExt, net::UnixListener},
     },
     path::{Path, PathBuf},
@@ -348,7 +348,12 @@ fn listen_inside(guests: &OwnedFd, root: u32) -> std::io::Result<UnixListener> {
 fn install_shim(path: &Path) -> Result<OwnedFd> {
     fs::write(path, dunix_shim_image::SHIM)?;
     fs::set_permissions(path, Permissions::from_mode(0o755))?;
-    Ok(File::open(path)?.into())
+    let shim = File::open(path)?;
+    // Once the kernel has tried to reclaim its pages it maps them one by one: forty faults more for every exec.
+    if let Err(error) = dunix_linux::resident::keep(shim.as_fd(), dunix_shim_image::SHIM.len()) {
+        tracing::debug!(%error, "the shim may be paged out");
+    }
+    Ok(shim.into())
 }
 
 /// Hundredths of a processor; `None` if the configuration sets no limit.
