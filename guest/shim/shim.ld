@@ -10,14 +10,30 @@ PHDRS
 PROVIDE(rust_eh_personality = 0);
 SECTIONS
 {
-  . = 0x700000001000;
-  .text : { KEEP(*(.points)) *(.text .text.*) } :text
+  . = 0x700000000000;
+  .vdso : { KEEP(*(.vdso)) } :text
+  ASSERT(. == 0x700000001000, "the vDSO is one page")
+  .points : { KEEP(*(.points)) } :text
   .rodata : { *(.rodata .rodata.*) *(.got .got.*) *(.data.rel.ro .data.rel.ro.*) } :text
+  /* What every process runs lies together: the kernel maps 64 KiB for a fault, after every exec and in every child. */
+  .text : {
+    *(.text.start .text.gadget .text.fast .text.switch .text.mem .text.copy .text.*dunix_shim6signal* .text.*5calls8dispatch* .text.*5calls6handle*)
+    *(.text.*5calls4fork* .text.*5calls4exit* .text.*5calls6robust* .text.*5calls4wait* .text.*dunix_shim8doorbell* .text.*dunix_shim6thread*)
+    *(.text.*dunix_shim5guest* .text.*dunix_shim7process* .text.*dunix_shim8children* .text.*dunix_shim4fast* .text.*dunix_shim4host*)
+    *(.text.*or_else* .text.*dunix_shim4park* .text.*dunix_shim7restart* .text.*dunix_shim7rewrite* .text.*5calls4exec* .text.*5calls6clone3*)
+    *(.text.*dunix_shim4boot* .text.*dunix_shim4load* .text.*dunix_shim5stack* .text.*core3elf* .text.*core4vdso* .text.*core7rewrite*)
+    *(.text.*5calls5quick* .text.*5calls10descriptor* .text.*5calls6status* .text.*5calls6passed* .text.*5calls5lease* .text.*5calls3ids*)
+    *(.text.*5calls4path10try_handle* .text.*5calls4path8is_plain* .text.*5calls4path13path_argument* .text.*5calls4path8for_exec* .text.*17may_begin_process*)
+    *(.text.*dunix_shim6filter* .text.*5calls7entries* .text.*5calls8terminal* .text.*5calls10renumbered* .text.*5calls8nameless*)
+    *(.text.*10is_at_home*)
+    *(.text .text.*)
+  } :text
   ASSERT(. < 0x700000060000, "the shim's text exceeds its range")
   . = 0x700000060000;
+  /* Each page that is written costs every exec and every fork. First what a fork writes, then what only a start does, and what is long. */
+  .bss : { KEEP(*(.bss.vdso)) *(.bss .bss._*) *(COMMON) *(.bss.steady .bss.dunix_fast_classes) *(SORT(.bss.long.*)) *(.bss.*) } :data
   .data : { *(.data .data.*) } :data
-  /* What every process uses lies together, for each page that is written costs every exec and every fork. */
-  .bss : { *(.bss .bss._* .bss.dunix_fast_classes) *(COMMON) *(.bss.cold.0) *(.bss.cold.1) *(.bss.*) } :data
+  ASSERT(SIZEOF(.data) == 0, "data that is not zero would be a mapping more")
   ASSERT(. < 0x7000000a0000, "the shim's data exceeds its range")
   /DISCARD/ : { *(.eh_frame .eh_frame.* .eh_frame_hdr .gcc_except_table .gcc_except_table.* .note .note.* .comment .interp) }
 }

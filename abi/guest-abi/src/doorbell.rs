@@ -17,7 +17,7 @@ pub const NR: u64 = 0x4d55;
 pub const BOOT_FD: i32 = 1000;
 
 /// First doorbell of every image: after boot and after every host exec.
-/// `a1` = `*mut StartInfo`, `a2` = its size. Returns a descriptor of the arena, read-only, which the shim maps and closes
+/// `a1` = `*mut StartInfo`, `a2` = its size, `a3` = [`ABI_VERSION`](crate::ABI_VERSION). Returns a descriptor of the arena, read-only, which the shim maps and closes
 /// (with [`START_EXECUTE`] 0); `-EPROTO` on a version mismatch.
 pub const OP_START: u64 = 0;
 /// Before a fork: allocates the child's PID. `a1` = clone flags, `a2` = where the child will have its fork word, in the
@@ -323,7 +323,7 @@ pub const REMOTE_FD_WORDS: usize = 16;
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct StartInfo {
-    /// In: the shim's [`ABI_VERSION`](crate::ABI_VERSION). Out: the daemon's.
+    /// The daemon's [`ABI_VERSION`](crate::ABI_VERSION).
     pub version: u32,
     /// The process's PID.
     pub pid: u32,

@@ -1,10 +1,10 @@
 //! The reserved address range of a guest process.
 //!
 //! ```text
-//! 0x7000_0000_0000  shim text (read, execute)   TEXT_START..TEXT_END
+//! 0x7000_0000_0000  vDSO of the fabric          VDSO_START
+//! 0x7000_0000_1000  shim text (read, execute)   TEXT_START..TEXT_END
 //! 0x7000_0006_0000  shim data and bss           DATA_START..
-//! 0x7000_000A_0000  arena (shared, read-only)   ARENA_START..
-//! 0x7000_001D_0000  vDSO of the fabric          VDSO_START
+//! 0x7000_000A_0000  arena (shared, read-only)   ARENA_START..THREADS_START
 //! 0x7000_001E_0000  per-thread states           THREADS_START..THREADS_END
 //! 0x7000_5000_0000  script region               SCRIPT_START..SCRIPT_END
 //! 0x7000_5010_0000  stacks of an arrival        ARRIVAL_STACKS..ARRIVAL_END
@@ -17,21 +17,23 @@
 pub const BASE: u64 = 0x7000_0000_0000;
 /// End of the reserved range. One test of the upper half of an address tells whether it is inside.
 pub const END: u64 = 0x7001_0000_0000;
-/// First address of the shim's text. A call issued from `TEXT_START..TEXT_END` passes the filter.
-pub const TEXT_START: u64 = BASE;
+/// Where the fabric's vDSO is: in one mapping with the shim's text, but the guest's code, which makes no call.
+pub const VDSO_START: u64 = BASE;
+/// First address of the shim's text. A call issued from `BASE..TEXT_END` passes the filter.
+pub const TEXT_START: u64 = BASE + 0x1000;
 /// End of the range that the seccomp filter takes for the shim's text.
 pub const TEXT_END: u64 = BASE + 0x6_0000;
 /// Four addresses for whoever traces: the instruction of the stub that issues a guest's call, the one
 /// behind it, and the first and the last where the shim waits with the guest's signals accepted.
-pub const TRACE_POINTS: u64 = BASE + 0x1000;
+pub const TRACE_POINTS: u64 = TEXT_START;
 /// Where in the state of a thread, which its GS base leads to, the stub's way back is.
 pub const THREAD_PASS_RETURN: u64 = 8;
 /// Where the address of the signal frame's context is that the shim serves, or 0.
 pub const THREAD_CAUGHT: u64 = 24;
 /// Bytes of a thread's place in the range of per-thread states.
 pub const THREAD_BYTES: u64 = 128 * 1024;
-/// Where its state begins there.
-pub const THREAD_STATE: u64 = THREAD_BYTES - 32 * 1024;
+/// Where its state begins there, above its stack: what every call writes of both shares a page.
+pub const THREAD_STATE: u64 = THREAD_BYTES - 32 * 1024 - 1024;
 /// Where in the state the word is that names the child of a fork
 /// ([`OP_FORK_PREPARE`](crate::doorbell::OP_FORK_PREPARE)).
 pub const THREAD_FORK_WORD: u64 = 32;
@@ -44,9 +46,7 @@ pub const THREAD_REGISTERS_WORDS: usize = 19;
 pub const DATA_START: u64 = TEXT_END;
 /// Where the node's arena is mapped.
 pub const ARENA_START: u64 = BASE + 0xA_0000;
-const _: () = assert!(ARENA_START + crate::arena::ARENA_BYTES as u64 <= VDSO_START);
-/// Where the fabric's vDSO is mapped.
-pub const VDSO_START: u64 = BASE + 0x1D_0000;
+const _: () = assert!(ARENA_START + crate::arena::ARENA_BYTES as u64 <= THREADS_START);
 /// First address of the per-thread states.
 pub const THREADS_START: u64 = BASE + 0x1E_0000;
 /// End of the per-thread states.

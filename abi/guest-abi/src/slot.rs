@@ -35,15 +35,10 @@ pub const CALL_BYTES: u64 = 2;
 pub const LOAD_BYTES: u64 = 5;
 /// Where a stub loads the number.
 pub const LOAD_AT: u64 = 7;
-/// First address of the table that sites of the loaded form jump through.
-pub const TABLE_START: u64 = 0x7006_0000;
-/// First address of that form's slots, one for each entry of 8 bytes.
-pub const LOADED_START: u64 = 0x7007_0000;
-
-/// The jump by which a site of the followed form begins, at its call.
-pub const JUMP: [u8; 1] = [0xe9];
-/// The one of the loaded form, [`LOAD_BYTES`] before its call.
-pub const JUMP_BY_TABLE: [u8; 3] = [0xff, 0x24, 0x25];
+/// The opcode of the relative jump that a site becomes: in the place of the load, or of the call and what follows.
+pub const JUMP: u8 = 0xe9;
+/// Bytes of that jump.
+pub const JUMP_BYTES: u64 = 5;
 
 /// What a written slot says of its site.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -107,14 +102,9 @@ impl Site {
     }
 }
 
-/// The slot that a site may lead to whose call is at `call`, by the [`LOAD_BYTES`] before that and as many from there.
+/// Where the bytes at `start` lead, if they are a jump. It is a rewritten site's if a slot is there that says so.
 #[must_use]
-pub fn behind(call: u64, text: &[u8; 10]) -> Option<u64> {
-    let word = |at: usize| i32::from_le_bytes([text[at], text[at + 1], text[at + 2], text[at + 3]]);
-    let (before, from) = text.split_at(5);
-    if from.starts_with(&JUMP) {
-        return Some(call.wrapping_add(5).wrapping_add_signed(i64::from(word(6))));
-    }
-    let entry = u64::from(word(3).cast_unsigned()).checked_sub(TABLE_START)?;
-    before.starts_with(&JUMP_BY_TABLE).then_some(LOADED_START + entry / 8 * SLOT_BYTES)
+pub fn target(start: u64, bytes: [u8; 5]) -> Option<u64> {
+    let [JUMP, distance @ ..] = bytes else { return None };
+    Some(start.wrapping_add(JUMP_BYTES).wrapping_add_signed(i32::from_le_bytes(distance).into()))
 }

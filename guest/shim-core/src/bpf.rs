@@ -11,7 +11,7 @@
 
 use crate::Errno;
 use crate::memory::{MADV_DONTNEED, MADV_FREE, MARKING_FLAGS};
-use crate::table::{Class, ROWS, class, nr};
+use crate::table::{Class, END, class, nr};
 use dunix_guest_abi::{doorbell, layout};
 
 /// One instruction of classic BPF (`struct sock_filter`).
@@ -65,7 +65,7 @@ const RET_ERRNO: u32 = 0x0005_0000;
 /// Upper half of every address in the reserved range.
 const RESERVED_HIGH: u32 = high(layout::BASE);
 const _: () = assert!(high(layout::END) == RESERVED_HIGH + 1 && low(layout::END) == 0);
-const _: () = assert!(low(layout::TEXT_START) == 0 && high(layout::TEXT_END) == RESERVED_HIGH);
+const _: () = assert!(low(layout::BASE) == 0 && high(layout::TEXT_END) == RESERVED_HIGH);
 
 const fn high(address: u64) -> u32 {
     (address >> 32) as u32
@@ -84,6 +84,8 @@ const fn ret_errno(errno: Errno) -> u32 {
 const MMAP_FLAGS: u32 = 3;
 const MAP_SHARED: u32 = 1;
 const MAP_ANONYMOUS: u32 = 0x20;
+/// Of arch_prctl(2).
+const ARCH_SET_FS: u32 = 0x1002;
 
 /// Instructions of [`WIDE`].
 const WIDE_LENGTH: usize = 20 + crate::table::WIDE.len();
@@ -176,8 +178,7 @@ impl Runs {
     /// belongs to the run before it.
     fn collect(simplify: impl Fn(Class) -> Option<Class>) -> Runs {
         let mut all = Runs { runs: [Run { start: 0, class: Class::Trap }; RUNS_MAX], len: 0 };
-        let end = ROWS.last().map_or(0, |row| row.nr + 1);
-        for number in 0..=end {
+        for number in 0..=END {
             let Some(class) = simplify(class(number)) else { continue };
             if all.len == 0 || all.runs[all.len - 1].class != class {
                 all.runs[all.len] = Run { start: number, class };
@@ -312,7 +313,8 @@ impl Program {
             Class::DescriptorFlags => program.descriptor_flags(),
             Class::PeerCredentials => program.allow_unless(2, u32::MAX, 17),
             Class::PassCredentials => program.allow_unless(2, u32::MAX, 16),
-            Class::OtherProcess => program.allow_if_zero(0),
+            Class::OtherProcess => program.allow_if(0, 0),
+            Class::ThreadPointer => program.allow_if(0, ARCH_SET_FS),
             Class::Watch => program.allow_unless(1, u32::MAX, 1),
             Class::Random => program.random(),
             Class::CpuClock => program.cpu_clock(),
@@ -404,9 +406,9 @@ impl Program {
         self.allow_or_trap();
     }
 
-    fn allow_if_zero(&mut self, argument: u32) {
+    fn allow_if(&mut self, argument: u32, value: u32) {
         self.emit(LOAD, 0, 0, at_arg(argument));
-        self.emit(EQUAL, 0, 1, 0);
+        self.emit(EQUAL, 0, 1, value);
         self.allow_or_trap();
     }
 

@@ -139,10 +139,13 @@ pub fn segment(bytes: &[u8]) -> Option<Segment> {
 /// # Errors
 /// `ENOEXEC` if nothing is loaded, or a segment wraps, is not congruent to its file offset, has
 /// more file than memory, overlaps its predecessor, or (for a fixed program) lies in the reserved range.
-pub fn span(segments: &[Segment], is_relocatable: bool) -> Result<Span, Errno> {
+pub fn span(
+    segments: impl IntoIterator<Item = Segment>,
+    is_relocatable: bool,
+) -> Result<Span, Errno> {
     let mut span: Option<Span> = None;
-    for load in segments.iter().filter(|s| s.kind == PT_LOAD && s.bytes_memory > 0) {
-        let end = checked_end(load).ok_or(Errno::ENOEXEC)?;
+    for load in segments.into_iter().filter(|s| s.kind == PT_LOAD && s.bytes_memory > 0) {
+        let end = checked_end(&load).ok_or(Errno::ENOEXEC)?;
         let start = load.address & !(PAGE - 1);
         let align = if load.align.is_power_of_two() { load.align.max(PAGE) } else { PAGE };
         span = Some(match span {
@@ -217,17 +220,17 @@ mod tests {
 
     #[test]
     fn spans_cover_all_pages() {
-        let span = span(&[load(0x10, 0x20), load(0x3008, 0x1000)], true).expect("valid");
+        let span = span([load(0x10, 0x20), load(0x3008, 0x1000)], true).expect("valid");
         assert_eq!((span.start, span.end), (0, 0x5000));
     }
 
     #[test]
     fn hostile_segments_are_refused() {
-        assert!(span(&[], true).is_err());
-        assert!(span(&[load(u64::MAX - 5, 100)], true).is_err());
-        assert!(span(&[load(0x5000, 1), load(0x1000, 1)], true).is_err());
-        assert!(span(&[Segment { offset: 1, ..load(0x1000, 1) }], true).is_err());
-        assert!(span(&[Segment { bytes_file: 9, ..load(0x1000, 1) }], true).is_err());
-        assert!(span(&[load(layout::BASE - PAGE, 2 * PAGE)], false).is_err());
+        assert!(span([], true).is_err());
+        assert!(span([load(u64::MAX - 5, 100)], true).is_err());
+        assert!(span([load(0x5000, 1), load(0x1000, 1)], true).is_err());
+        assert!(span([Segment { offset: 1, ..load(0x1000, 1) }], true).is_err());
+        assert!(span([Segment { bytes_file: 9, ..load(0x1000, 1) }], true).is_err());
+        assert!(span([load(layout::BASE - PAGE, 2 * PAGE)], false).is_err());
     }
 }

@@ -42,6 +42,8 @@ pub enum Class {
     CpuClock,
     /// epoll_ctl(2): trapped for `EPOLL_CTL_ADD`.
     Watch,
+    /// arch_prctl(2): native for `ARCH_SET_FS`, which every start makes.
+    ThreadPointer,
     /// getrandom(2): native for lengths that no signal cuts.
     Random,
 }
@@ -146,11 +148,21 @@ macro_rules! table {
 /// Returns the class of a number; unknown ones are refused.
 #[must_use]
 pub fn class(number: u32) -> Class {
-    match ROWS.binary_search_by_key(&number, |row| row.nr) {
-        Ok(index) => ROWS[index].class,
-        Err(_) => Class::Refuse(Errno::ENOSYS),
-    }
+    CLASSES.get(number as usize).copied().unwrap_or(UNKNOWN)
 }
+
+const UNKNOWN: Class = Class::Refuse(Errno::ENOSYS);
+/// The first number behind all known ones.
+pub const END: u32 = ROWS[ROWS.len() - 1].nr + 1;
+/// The classes by number: all that the shim has of the rows.
+static CLASSES: [Class; END as usize] = {
+    let (mut classes, mut rows) = ([UNKNOWN; _], ROWS);
+    while let [row, rest @ ..] = rows {
+        classes[row.nr as usize] = row.class;
+        rows = rest;
+    }
+    classes
+};
 
 table! {
     0 READ Trap, "may wait with a partial effect; the descriptor may live at another node or be a terminal";
@@ -311,7 +323,7 @@ table! {
     155 PIVOT_ROOT Native, "the namespaces confine it";
     156 SYSCTL Refuse(Errno::ENOSYS), "obsolete, never implemented on this architecture, or superseded";
     157 PRCTL Trap, "some requests would loosen the shim's hold";
-    158 ARCH_PRCTL Trap, "some requests would loosen the shim's hold";
+    158 ARCH_PRCTL ThreadPointer, "the GS base is the shim's";
     159 ADJTIMEX Native, "cannot block; no name of a process";
     160 SETRLIMIT Native, "cannot block; no name of a process";
     161 CHROOT Native, "the namespaces confine it";

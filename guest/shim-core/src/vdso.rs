@@ -1,12 +1,12 @@
 //! The image of the fabric's vDSO: an ELF shared object of one page that C libraries and Go parse.
 //!
-//! Each function is a stub that jumps to an absolute address: the host's own vDSO, or the shim's
+//! Each function is a stub that jumps where a table says: to the host's own vDSO, or the shim's
 //! system call if the host has none. `PT_DYNAMIC` lies in the read-only segment (glibc 2.36
 //! ignores the image otherwise), and symbols carry the version `LINUX_2.6`.
 
 /// Bytes of the image.
 pub const IMAGE_BYTES: usize = 4096;
-/// Functions of the image, in the order of [`Image::build`]'s targets.
+/// Functions of the image, in the order of [`Image::build`]'s table.
 pub const FUNCTIONS: [&str; 5] = [
     "__vdso_clock_gettime",
     "__vdso_gettimeofday",
@@ -47,51 +47,59 @@ pub const fn elf_hash(name: &[u8]) -> u32 {
 }
 
 /// An image being built in one page.
-pub struct Image<'a> {
-    page: &'a mut [u8; IMAGE_BYTES],
-    strings: usize,
+pub struct Image {
+    page: [u8; IMAGE_BYTES],
+    strings: u32,
 }
 
-impl Image<'_> {
-    /// Builds the image in `page`, which must be zero; `targets[i]` is where function `i` goes on.
-    pub fn build(page: &mut [u8; IMAGE_BYTES], targets: [u64; FUNCTIONS.len()]) {
-        let mut image = Image { page, strings: 1 };
+impl Image {
+    /// Builds the image; function `i` goes on where word `i` at the address `table` says.
+    #[must_use]
+    pub const fn build(table: u64) -> [u8; IMAGE_BYTES] {
+        let mut image = Image { page: [0; IMAGE_BYTES], strings: 1 };
         image.header();
         let soname = image.string(SONAME);
         let version = image.string(VERSION);
-        image.symbols(targets);
-        image.hash_table();
-        image.versions(soname, version);
+        image.symbols(table);
+        image.version(1, SONAME_HASH, soname);
+        image.version(2, VERSION_HASH, version);
         image.dynamic(soname);
+        image.page
     }
 
-    fn put16(&mut self, at: usize, value: u16) {
-        self.page[at..at + 2].copy_from_slice(&value.to_le_bytes());
+    const fn put(&mut self, at: usize, bytes: &[u8]) {
+        self.page.split_at_mut(at).1.split_at_mut(bytes.len()).0.copy_from_slice(bytes);
     }
 
-    fn put32(&mut self, at: usize, value: u32) {
-        self.page[at..at + 4].copy_from_slice(&value.to_le_bytes());
+    const fn put16(&mut self, at: usize, value: u16) {
+        self.put(at, &value.to_le_bytes());
     }
 
-    fn put64(&mut self, at: usize, value: u64) {
-        self.page[at..at + 8].copy_from_slice(&value.to_le_bytes());
+    const fn put32(&mut self, at: usize, value: u32) {
+        self.put(at, &value.to_le_bytes());
     }
 
-    fn string(&mut self, text: &str) -> u32 {
+    const fn put64(&mut self, mut at: usize, mut values: &[u64]) {
+        while let [value, rest @ ..] = values {
+            self.put(at, &value.to_le_bytes());
+            (at, values) = (at + 8, rest);
+        }
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "the names are short")]
+    const fn string(&mut self, text: &str) -> u32 {
         let offset = self.strings;
-        let at = AT_STRINGS + offset;
-        self.page[at..at + text.len()].copy_from_slice(text.as_bytes());
-        self.strings += text.len() + 1;
-        u32::try_from(offset).unwrap_or(0)
+        self.put(AT_STRINGS + offset as usize, text.as_bytes());
+        self.strings += text.len() as u32 + 1;
+        offset
     }
 
-    fn header(&mut self) {
-        self.page[..7].copy_from_slice(b"\x7fELF\x02\x01\x01");
+    const fn header(&mut self) {
+        self.put(0, b"\x7fELF\x02\x01\x01");
         self.put16(16, 3);
         self.put16(18, 62);
         self.put32(20, 1);
-        self.put64(24, AT_TEXT as u64);
-        self.put64(32, AT_PROGRAM_HEADERS as u64);
+        self.put64(24, &[AT_TEXT as u64, AT_PROGRAM_HEADERS as u64]);
         self.put16(52, 64);
         self.put16(54, 56);
         self.put16(56, 2);
@@ -100,7 +108,7 @@ impl Image<'_> {
         self.program_header(1, 2, 4, AT_DYNAMIC as u64, (AT_HASH - AT_DYNAMIC) as u64, 8);
     }
 
-    fn program_header(
+    const fn program_header(
         &mut self,
         index: usize,
         kind: u32,
@@ -112,75 +120,61 @@ impl Image<'_> {
         let header = AT_PROGRAM_HEADERS + 56 * index;
         self.put32(header, kind);
         self.put32(header + 4, flags);
-        for (slot, value) in [at, at, at, bytes, bytes, align].into_iter().enumerate() {
-            self.put64(header + 8 + 8 * slot, value);
-        }
+        self.put64(header + 8, &[at, at, at, bytes, bytes, align]);
     }
 
-    /// Writes symbols 1.. and their stubs; symbol 0 is the null symbol.
-    fn symbols(&mut self, targets: [u64; FUNCTIONS.len()]) {
-        for (index, (name, target)) in FUNCTIONS.into_iter().zip(targets).enumerate() {
+    /// Writes symbols 1.. and their stubs, and one bucket that chains them; symbol 0 is the null symbol.
+    const fn symbols(&mut self, table: u64) {
+        let mut number: u32 = 1;
+        while number as usize <= FUNCTIONS.len() {
+            let index = number as usize - 1;
             let text = AT_TEXT + STUB_BYTES * index;
             let symbol = AT_SYMBOLS + 24 * (index + 1);
-            let name = self.string(name);
+            let name = self.string(FUNCTIONS[index]);
             self.put32(symbol, name);
             self.page[symbol + 4] = 0x12;
             self.put16(symbol + 6, 1);
-            self.put64(symbol + 8, text as u64);
-            self.put64(symbol + 16, STUB_BYTES as u64);
+            self.put64(symbol + 8, &[text as u64, STUB_BYTES as u64]);
             self.put16(AT_VERSYM + 2 * (index + 1), 2);
-            // mov rax, imm64; jmp rax
+            // mov rax, imm64; jmp [rax]
             self.put16(text, 0xb848);
-            self.put64(text + 2, target);
-            self.put16(text + 10, 0xe0ff);
+            self.put64(text + 2, &[table + 8 * index as u64]);
+            self.put16(text + 10, 0x20ff);
+            // The bucket, or the link of the symbol before.
+            self.put32(if index == 0 { AT_HASH + 8 } else { AT_HASH + 12 + 4 * index }, number);
+            number += 1;
         }
-    }
-
-    /// One bucket that chains all symbols.
-    fn hash_table(&mut self) {
-        let symbols = u32::try_from(FUNCTIONS.len()).unwrap_or(0);
         self.put32(AT_HASH, 1);
-        self.put32(AT_HASH + 4, symbols + 1);
-        self.put32(AT_HASH + 8, 1);
-        for symbol in 1..=symbols {
-            let next = if symbol == symbols { 0 } else { symbol + 1 };
-            self.put32(AT_HASH + 12 + 4 * symbol as usize, next);
-        }
+        self.put32(AT_HASH + 4, number);
     }
 
-    fn versions(&mut self, soname: u32, version: u32) {
-        for (index, (flags, hash, name)) in
-            [(1, SONAME_HASH, soname), (0, VERSION_HASH, version)].into_iter().enumerate()
-        {
-            let at = AT_VERDEF + 28 * index;
-            self.put16(at, 1);
-            self.put16(at + 2, flags);
-            self.put16(at + 4, u16::try_from(index + 1).unwrap_or(0));
-            self.put16(at + 6, 1);
-            self.put32(at + 8, hash);
-            self.put32(at + 12, 20);
-            self.put32(at + 16, if index == 0 { 28 } else { 0 });
-            self.put32(at + 20, name);
-        }
+    /// Defines version 1, the file's own, or 2, the last.
+    const fn version(&mut self, number: u16, hash: u32, name: u32) {
+        let at = AT_VERDEF + 28 * (number as usize - 1);
+        self.put16(at, 1);
+        self.put16(at + 2, (number == 1) as u16);
+        self.put16(at + 4, number);
+        self.put16(at + 6, 1);
+        self.put32(at + 8, hash);
+        self.put32(at + 12, 20);
+        self.put32(at + 16, if number == 1 { 28 } else { 0 });
+        self.put32(at + 20, name);
     }
 
-    fn dynamic(&mut self, soname: u32) {
+    const fn dynamic(&mut self, soname: u32) {
         let entries = [
-            (14, u64::from(soname)),
-            (4, AT_HASH as u64),
-            (5, AT_STRINGS as u64),
-            (6, AT_SYMBOLS as u64),
-            (10, self.strings as u64),
-            (11, 24),
-            (0x6fff_fff0, AT_VERSYM as u64),
-            (0x6fff_fffc, AT_VERDEF as u64),
-            (0x6fff_fffd, 2),
-            (0, 0),
+            [14, soname as u64],
+            [4, AT_HASH as u64],
+            [5, AT_STRINGS as u64],
+            [6, AT_SYMBOLS as u64],
+            [10, self.strings as u64],
+            [11, 24],
+            [0x6fff_fff0, AT_VERSYM as u64],
+            [0x6fff_fffc, AT_VERDEF as u64],
+            [0x6fff_fffd, 2],
+            [0, 0],
         ];
-        for (index, (tag, value)) in entries.into_iter().enumerate() {
-            self.put64(AT_DYNAMIC + 16 * index, tag);
-            self.put64(AT_DYNAMIC + 16 * index + 8, value);
-        }
+        self.put64(AT_DYNAMIC, entries.as_flattened());
     }
 }
 
@@ -228,21 +222,19 @@ mod tests {
 
     #[test]
     fn the_image_answers_its_own_functions() {
-        let mut page = [0u8; IMAGE_BYTES];
-        Image::build(&mut page, [0x1111, 0x2222, 0x3333, 0x4444, 0x5555]);
+        let page = Image::build(0x1110);
         for (index, name) in FUNCTIONS.into_iter().enumerate() {
             let at = usize::try_from(find(&page, name).expect(name)).expect("small");
             assert_eq!(at, AT_TEXT + STUB_BYTES * index);
             assert_eq!(&page[at..at + 2], &[0x48, 0xb8]);
-            assert_eq!(page[at + 2], 0x11 * u8::try_from(index + 1).expect("small"));
+            assert_eq!(page[at + 2], 0x10 + 8 * u8::try_from(index).expect("small"));
         }
         assert_eq!(find(&page, "__vdso_nothing"), None);
     }
 
     #[test]
     fn tables_beyond_all_addresses_are_not_looked_for() {
-        let mut page = [0u8; IMAGE_BYTES];
-        Image::build(&mut page, [0; 5]);
+        let page = Image::build(0);
         // Where program headers, the dynamic segment, strings and symbols begin.
         for at in [32, AT_PROGRAM_HEADERS + 64, AT_DYNAMIC + 40, AT_DYNAMIC + 56] {
             let mut page = page;
@@ -253,8 +245,7 @@ mod tests {
 
     #[test]
     fn tables_do_not_overlap() {
-        let mut page = [0u8; IMAGE_BYTES];
-        Image::build(&mut page, [0; 5]);
+        let page = Image::build(0);
         const {
             assert!(AT_DYNAMIC + 16 * 10 <= AT_HASH);
             assert!(AT_HASH + 12 + 4 * 6 <= AT_SYMBOLS);

@@ -1,8 +1,9 @@
-//! The decoder of movable instructions and the finder of `cpuid` against a disassembler, over the text of libraries and programs of this machine.
+//! The decoder of movable instructions and the finder of known sites against a disassembler, over the text of libraries and programs of this machine.
 //!
 //! Without `DUNIX_TEST_ALL_TEXT` only a few megabytes are looked at: what every process maps.
 
-use dunix_shim_core::rewrite::{cpuid, decode::movable};
+use dunix_shim_core::rewrite::known::{self, Known};
+use dunix_shim_core::rewrite::{Form, decode::movable};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -77,8 +78,8 @@ fn check(object: &PathBuf) -> u64 {
     moved
 }
 
-/// Whether each that is found is one, behind the load of its leaf; returns how many they are.
-fn check_cpuid(object: &PathBuf) -> usize {
+/// Whether each site that is found is an instruction of its kind, between those that its form needs; returns how many they are.
+fn check_known(object: &PathBuf) -> usize {
     let text = disassembled(object);
     let mut code = Vec::new();
     let mut starts = std::collections::BTreeMap::new();
@@ -87,11 +88,19 @@ fn check_cpuid(object: &PathBuf) -> usize {
         code.extend(bytes);
     }
     let (mut found, mut from) = (0, 0);
-    while let Some((at, leaf)) = cpuid::find(&code, from) {
+    while let Some((at, known)) = known::find(&code, from, |number| number < 512) {
         let place = format!("{} at {at}", object.display());
-        assert_eq!(starts.get(&at).copied(), Some("cpuid"), "{place}");
-        let before = starts.range(..at).next_back().map(|(_, text)| text.replace(' ', ""));
-        assert_eq!(before, Some(format!("mov${leaf:#x},%eax")), "{place}");
+        let name = if matches!(known, Known::Cpuid(_)) { "cpuid" } else { "syscall" };
+        assert_eq!(starts.get(&at).copied(), Some(name), "{place}");
+        match known {
+            Known::Cpuid(loaded) | Known::Call(Form::Loaded(loaded)) => {
+                let before = starts.range(..at).next_back().map(|(_, text)| text.replace(' ', ""));
+                assert_eq!(before, Some(format!("mov${loaded:#x},%eax")), "{place}");
+            }
+            Known::Call(Form::Followed(length)) => {
+                assert_eq!(movable(&code[at + 2..]), Some(length.into()), "{place}");
+            }
+        }
         found += 1;
         from = at + 2;
     }
@@ -99,10 +108,10 @@ fn check_cpuid(object: &PathBuf) -> usize {
 }
 
 #[test]
-fn every_cpuid_that_is_found_is_one_behind_its_load() {
+fn every_site_that_is_known_by_its_bytes_is_one() {
     if has_objdump() {
-        let found: usize = objects().iter().map(check_cpuid).sum();
-        assert!(found >= 10, "{found}");
+        let found: usize = objects().iter().map(check_known).sum();
+        assert!(found >= 300, "{found}");
     }
 }
 

@@ -39,6 +39,7 @@ fn class_of(row: &Row) -> String {
         Class::OtherProcess => "native on the caller; trapped for others".into(),
         Class::CpuClock => "native; trapped for CPU clocks".into(),
         Class::Watch => "native; trapped for additions".into(),
+        Class::ThreadPointer => "trapped; native for ARCH_SET_FS".into(),
         Class::Random => "native; trapped for more than 256 bytes".into(),
     }
 }

@@ -10,7 +10,7 @@
 //! Solo: `shim PROGRAM ARGS...` executes PROGRAM as the guest would; an image after exec finds
 //! `[MARK, descriptor of the program, pad, path for AT_EXECFN]` before its arguments.
 
-use crate::arch::frame::{self, Context, Frame, Registers, Resumable};
+use crate::arch::frame::{self, Context, Frame, Registers};
 use crate::arch::switch;
 use crate::process::{
     EXE_PATH, EXEC_FN, PROCESS, PathRoom, SHIM_PATH, set_has_connections, set_has_daemon,
@@ -42,17 +42,12 @@ pub(crate) const SOLO_ARGUMENTS: usize = 4;
 /// Exit status if the program cannot be started, as shells have it.
 const STATUS_NOT_FOUND: i32 = 127;
 
-/// What [`boot`] uses of its stack.
-const START_STACK_BYTES: u64 = 4 * 4096;
-
 /// Takes the first slot; returns the top of its stack.
 pub(crate) extern "C" fn first_stack() -> u64 {
     match Thread::allocate(&PROCESS) {
         Ok(thread) => {
             let stack = thread.shim_stack();
-            let top = stack.start + stack.bytes;
-            host::populate(top - START_STACK_BYTES, START_STACK_BYTES);
-            top
+            stack.start + stack.bytes
         }
         Err(error) => {
             report::fatal("no memory for the first thread", "errno", u64::from(error.get()))
@@ -63,6 +58,7 @@ pub(crate) extern "C" fn first_stack() -> u64 {
 /// Runs on the first slot's stack; `stack_pointer` is the kernel's initial one.
 pub(crate) extern "C" fn boot(stack_pointer: *mut u64) -> ! {
     let mask = host::set_mask(SHIM_MASK);
+    PROCESS.children.forget();
     let thread = Thread::current();
     let _ = host::set_altstack(&thread.shim_stack());
     thread.install_gs();
@@ -95,6 +91,7 @@ pub(crate) extern "C" fn boot(stack_pointer: *mut u64) -> ! {
         None => start_solo(thread, mask, &mut initial),
     };
     thread.note_slot();
+    initial.replace_vdso();
     if is_rewriting {
         rewrite::start();
     }
@@ -119,7 +116,7 @@ struct Room(UnsafeCell<StartInfo>);
 // SAFETY: used by the only thread, at the start.
 unsafe impl Sync for Room {}
 
-#[unsafe(link_section = ".bss.cold.0")]
+#[unsafe(link_section = ".bss.long.0")]
 static STARTED: Room = Room(UnsafeCell::new(StartInfo {
     version: 0,
     pid: 0,
@@ -137,10 +134,9 @@ static STARTED: Room = Room(UnsafeCell::new(StartInfo {
 fn start() -> Option<&'static StartInfo> {
     // SAFETY: called once, by the only thread.
     let info = unsafe { &mut *STARTED.0.get() };
-    info.version = ABI_VERSION;
     (info.exe_fd, info.arena_fd) = (-1, -1);
-    let bytes = size_of::<StartInfo>() as u64;
-    let mut answer = doorbell::ring(OP_START, [&raw mut *info as u64, bytes, 0, 0]);
+    let question = [&raw mut *info as u64, size_of::<StartInfo>() as u64, ABI_VERSION.into(), 0];
+    let mut answer = doorbell::ring(OP_START, question);
     if answer == Err(Errno::ENOSYS) {
         let has_daemon = filter::has_boot_socket();
         let bell = if has_daemon { Bell::Notify } else { Bell::Solo };
@@ -155,7 +151,7 @@ fn start() -> Option<&'static StartInfo> {
                 }
             }
         }
-        answer = doorbell::ring(OP_START, [&raw mut *info as u64, bytes, 0, 0]);
+        answer = doorbell::ring(OP_START, question);
     }
     match answer {
         Ok(fd) => {
@@ -243,7 +239,7 @@ fn map_arena(info: &StartInfo) {
 }
 
 /// Paths of an image without a daemon.
-#[unsafe(link_section = ".bss.cold.1")]
+#[unsafe(link_section = ".bss.long.2")]
 static SOLO_PATHS: [PathRoom; 3] = [const { PathRoom::new() }; 3];
 
 #[inline(never)] // Its buffers would be on the stack of every start.
@@ -290,11 +286,7 @@ fn enter(thread: &Thread, program: &load::Program, stack_pointer: u64, mask: Sig
     let context =
         Context { flags: 6, link: 0, stack: thread.shim_stack(), regs, mask: mask.for_kernel() };
     let info = frame::SigInfo { signal: 0, errno: 0, code: 0, pad: 0, fields: [0; 14] };
-    let resumable: *mut Resumable = thread.resumable.get();
-    // SAFETY: the first thread's own area; no extended state: the kernel starts a fresh one.
-    unsafe {
-        let kept: *mut Frame = &raw mut (*resumable).frame;
-        kept.write(Frame { restorer: 0, context, info });
-        switch::resume(kept)
-    }
+    let frame = Frame { restorer: 0, context, info };
+    // SAFETY: complete, and without extended state: the kernel starts a fresh one.
+    unsafe { switch::resume(&raw const frame) }
 }

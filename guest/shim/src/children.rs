@@ -44,8 +44,9 @@ pub(crate) enum Foreseen {
 pub(crate) struct Generation(u64);
 
 impl Children {
+    /// All zeros, which need no room in the shim's file; to be [forgotten](Children::forget) before any use.
     pub(crate) const fn new() -> Children {
-        let known = Known { generation: 0, seq: 0, count: WAIT_AGAIN, last: 0 };
+        let known = Known { generation: 0, seq: 0, count: 0, last: 0 };
         Children { lock: Lock::new(), known: UnsafeCell::new(known) }
     }
 

@@ -46,7 +46,7 @@ impl From<Result<u64, Errno>> for Quick {
 }
 
 /// Calls below [`fast::CLASSES`] and how they begin.
-const CLASSES: [(u64, u8); 33] = [
+const CLASSES: [(u64, u8); 34] = [
     (nr::READ, CLASS_TRANSFER),
     (nr::WRITE, CLASS_TRANSFER),
     (nr::READV, CLASS_TRANSFER),
@@ -80,9 +80,10 @@ const CLASSES: [(u64, u8); 33] = [
     (nr::EPOLL_WAIT, CLASS_QUICK),
     (nr::EPOLL_CTL, CLASS_QUICK),
     (nr::SENDFILE, CLASS_QUICK),
+    (nr::SET_TID_ADDRESS, CLASS_QUICK),
 ];
 /// The others.
-const GREATER: [u64; 10] = [
+const GREATER: [u64; 12] = [
     nr::OPENAT,
     nr::NEWFSTATAT,
     nr::READLINKAT,
@@ -93,6 +94,8 @@ const GREATER: [u64; 10] = [
     nr::DUP3,
     nr::EPOLL_PWAIT,
     nr::PPOLL,
+    nr::SET_ROBUST_LIST,
+    nr::RSEQ,
 ];
 
 static IS_ON: AtomicBool = AtomicBool::new(false);

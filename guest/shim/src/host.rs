@@ -49,14 +49,6 @@ pub(crate) unsafe fn call(nr: u64, args: [u64; 6]) -> Result<u64, Errno> {
     Errno::check(unsafe { syscall(nr, args) })
 }
 
-/// Gives memory that is about to be written its pages, which is cheaper than a fault for each; a kernel that cannot
-/// (before Linux 5.14) does it then.
-pub(crate) fn populate(start: u64, bytes: u64) {
-    const MADV_POPULATE_WRITE: u64 = 23;
-    // SAFETY: changes no content.
-    let _ = unsafe { call(nr::MADVISE, [start, bytes, MADV_POPULATE_WRITE, 0, 0, 0]) };
-}
-
 /// Descriptor numbers as system-call arguments (sign-extended).
 pub(crate) fn fd_arg(fd: i32) -> u64 {
     i64::from(fd).cast_unsigned()

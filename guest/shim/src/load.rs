@@ -3,6 +3,7 @@
 use crate::host;
 use crate::rewrite;
 use dunix_guest_abi::doorbell::PATH_BYTES;
+use dunix_guest_abi::layout;
 use dunix_shim_core::elf::{self, Header, PAGE, Segment, Span};
 use dunix_shim_core::{Errno, nr};
 
@@ -35,59 +36,39 @@ pub(crate) struct Program {
     pub(crate) wants_executable_stack: bool,
 }
 
-/// The first bytes of a file: as a rule they hold all of an ELF file's headers, and its interpreter's name.
-pub(crate) struct Start {
-    bytes: [u8; 1024],
-    len: usize,
-}
-
-impl Start {
-    /// Reads them.
-    ///
-    /// # Errors
-    /// What pread(2) reports.
-    pub(crate) fn read(fd: i32) -> Result<Start, Errno> {
-        let mut start = Start { bytes: [0; 1024], len: 0 };
-        start.len = host::pread(fd, &mut start.bytes, 0)?;
-        Ok(start)
-    }
-
-    pub(crate) fn bytes(&self) -> &[u8] {
-        &self.bytes[..self.len]
-    }
-
-    fn part(&self, offset: u64, bytes: usize) -> Option<&[u8]> {
-        let offset = usize::try_from(offset).ok()?;
-        self.bytes().get(offset..offset.checked_add(bytes)?)
-    }
-}
+/// Room for the first bytes of a file: as a rule they hold all of an ELF file's headers, and its interpreter's name.
+pub(crate) type Start = [u8; 1024];
 
 /// An ELF file's checked headers.
-pub(crate) struct Headers {
+pub(crate) struct Headers<'a> {
+    fd: i32,
     header: Header,
-    segments: [Segment; elf::SEGMENTS_MAX],
-    start: Start,
+    span: Span,
+    /// The program headers.
+    table: &'a [u8],
+    start: &'a [u8],
 }
 
-impl Headers {
-    /// Reads and checks the headers of an open file that begins so.
+impl Headers<'_> {
+    /// Does something with the headers of an open file that begins so.
     ///
     /// # Errors
-    /// `ENOEXEC` as in [`elf`].
-    pub(crate) fn read(fd: i32, start: Start) -> Result<Headers, Errno> {
-        let header = elf::header(start.bytes())?;
+    /// What `what` reports; `ENOEXEC` as in [`elf`].
+    pub(crate) fn with<T>(
+        fd: i32,
+        start: &[u8],
+        what: impl Fn(&Headers<'_>) -> Result<T, Errno>,
+    ) -> Result<T, Errno> {
+        let header = elf::header(start)?;
         let bytes = header.segments * elf::PROGRAM_HEADER_BYTES;
-        let segments = match start.part(header.segments_offset, bytes) {
-            Some(table) => segments(table)?,
-            None => segments_behind(fd, header.segments_offset, bytes)?,
-        };
-        let headers = Headers { header, segments, start };
-        elf::span(headers.segments(), headers.header.is_relocatable)?;
-        Ok(headers)
+        with_part(fd, start, header.segments_offset, bytes, &|table| {
+            let span = elf::span(segments(table), header.is_relocatable)?;
+            what(&Headers { fd, header, span, table, start })
+        })
     }
 
-    fn segments(&self) -> &[Segment] {
-        &self.segments[..self.header.segments]
+    fn segments(&self) -> impl Iterator<Item = Segment> {
+        segments(self.table)
     }
 
     /// Does something with the path of the program's interpreter, which ends with its zero; `None` if it names none.
@@ -96,52 +77,54 @@ impl Headers {
     /// What `what` reports; `ENOEXEC` for a name without end.
     pub(crate) fn with_interpreter<T>(
         &self,
-        fd: i32,
-        what: impl FnOnce(&[u8]) -> Result<T, Errno>,
+        what: impl Fn(&[u8]) -> Result<T, Errno>,
     ) -> Result<Option<T>, Errno> {
-        let Some(segment) = self.segments().iter().find(|s| s.kind == elf::PT_INTERP) else {
+        let Some(segment) = self.segments().find(|s| s.kind == elf::PT_INTERP) else {
             return Ok(None);
         };
         let bytes = usize::try_from(segment.bytes_file).map_err(|_| Errno::ENOEXEC)?;
-        let checked = |path: &[u8]| match path {
+        with_part(self.fd, self.start, segment.offset, bytes, &|path| match path {
             [_, .., 0] => what(path).map(Some),
             _ => Err(Errno::ENOEXEC),
-        };
-        match self.start.part(segment.offset, bytes) {
-            Some(path) => checked(path),
-            None => with_bytes(fd, segment.offset, bytes, checked),
-        }
+        })
     }
 }
 
-fn segments(table: &[u8]) -> Result<[Segment; elf::SEGMENTS_MAX], Errno> {
-    let mut segments = [Segment::default(); elf::SEGMENTS_MAX];
-    for (slot, bytes) in segments.iter_mut().zip(table.chunks_exact(elf::PROGRAM_HEADER_BYTES)) {
-        *slot = elf::segment(bytes).ok_or(Errno::ENOEXEC)?;
+fn segments(table: &[u8]) -> impl Iterator<Item = Segment> {
+    table.chunks_exact(elf::PROGRAM_HEADER_BYTES).filter_map(elf::segment)
+}
+
+/// Reads the first bytes of a file.
+///
+/// # Errors
+/// What pread(2) reports.
+pub(crate) fn read_start(fd: i32, room: &mut Start) -> Result<&[u8], Errno> {
+    let bytes = host::pread(fd, room, 0)?;
+    Ok(&room[..bytes])
+}
+
+/// What is done with a part of a file.
+type Use<'a, T> = &'a dyn Fn(&[u8]) -> Result<T, Errno>;
+
+/// Does something with a part of a file that begins so, no longer than a path may be; `ENOEXEC` if it has fewer bytes there.
+fn with_part<T>(
+    fd: i32,
+    start: &[u8],
+    at: u64,
+    bytes: usize,
+    what: Use<'_, T>,
+) -> Result<T, Errno> {
+    match usize::try_from(at).ok().and_then(|at| start.get(at..)?.get(..bytes)) {
+        Some(part) => what(part),
+        None => with_read(fd, at, bytes, what),
     }
-    Ok(segments)
 }
 
 #[inline(never)] // Its buffer would be on the stack of every start.
-fn segments_behind(
-    fd: i32,
-    offset: u64,
-    bytes: usize,
-) -> Result<[Segment; elf::SEGMENTS_MAX], Errno> {
-    with_bytes(fd, offset, bytes, segments)
-}
-
-/// Does something with a part of a file, no longer than a path may be; `ENOEXEC` if it has fewer bytes there.
-#[inline(never)] // As above.
-fn with_bytes<T>(
-    fd: i32,
-    offset: u64,
-    bytes: usize,
-    what: impl FnOnce(&[u8]) -> Result<T, Errno>,
-) -> Result<T, Errno> {
+fn with_read<T>(fd: i32, at: u64, bytes: usize, what: Use<'_, T>) -> Result<T, Errno> {
     let mut buffer = [0u8; PATH_BYTES];
     let part = buffer.get_mut(..bytes).ok_or(Errno::ENOEXEC)?;
-    if host::pread(fd, part, offset)? != bytes {
+    if host::pread(fd, part, at)? != bytes {
         return Err(Errno::ENOEXEC);
     }
     what(part)
@@ -154,26 +137,38 @@ const _: () = assert!(elf::SEGMENTS_MAX * elf::PROGRAM_HEADER_BYTES <= PATH_BYTE
 /// # Errors
 /// What is wrong with the files; nothing can be undone then.
 pub(crate) fn program(fd: i32) -> Result<Program, Errno> {
-    let headers = Headers::read(fd, Start::read(fd)?)?;
-    let random = Random::new();
-    let image = map(fd, &headers, Some(&random), 0)?;
-    let mut program = describe(&headers, &image, &random);
-    let open = |path: &[u8]| host::openat(host::AT_FDCWD, path, host::O_CLOEXEC);
-    if let Some(interpreter) = headers.with_interpreter(fd, open)? {
-        let inner = Start::read(interpreter).and_then(|start| Headers::read(interpreter, start));
-        let inner = inner.map_err(|_| Errno::ELIBBAD)?;
-        // Its text is changed before it runs.
-        let is_changed = rewrite::answers_cpuid();
-        let more = if is_changed { host::PROT_WRITE } else { 0 };
-        let mapped = map(interpreter, &inner, None, more)?;
-        host::close(interpreter);
-        if is_changed {
-            answer_cpuid(&inner, mapped.bias)?;
-        }
-        program.interpreter_base = mapped.bias;
-        program.start = mapped.bias.wrapping_add(inner.header.entry);
+    let mut room: Start = [0; _];
+    let (mut program, interpreter) = Headers::with(fd, read_start(fd, &mut room)?, |headers| {
+        let random = Random::new();
+        let bias = map(headers, Some(&random), 0)?;
+        let open = |path: &[u8]| host::openat(host::AT_FDCWD, path, host::O_CLOEXEC);
+        Ok((describe(headers, bias, &random), headers.with_interpreter(open)?))
+    })?;
+    if let Some(fd) = interpreter {
+        let loaded = read_start(fd, &mut room).and_then(|start| Headers::with(fd, start, linker));
+        (program.interpreter_base, program.start) = loaded.map_err(|error| match error {
+            Errno::ENOEXEC => Errno::ELIBBAD,
+            error => error,
+        })?;
+        host::close(fd);
     }
     Ok(program)
+}
+
+/// Loads an interpreter; returns its bias and its entry.
+fn linker(headers: &Headers<'_>) -> Result<(u64, u64), Errno> {
+    // Its text is changed before it runs.
+    let is_changed = rewrite::is_on();
+    let bias = map(headers, None, if is_changed { host::PROT_WRITE } else { 0 })?;
+    for text in headers.segments().filter(|segment| is_changed && is_text(segment)) {
+        let start = bias.wrapping_add(text.address);
+        // SAFETY: mapped just now, writable, and only the shim runs.
+        unsafe { rewrite::linker(start, text.bytes_file) };
+        let page = start & !(PAGE - 1);
+        // SAFETY: as the file says from now on.
+        unsafe { host::mprotect(page, start + text.bytes_file - page, protection(text.flags)) }?;
+    }
+    Ok((bias, bias.wrapping_add(headers.header.entry)))
 }
 
 /// Whether a segment is text that nobody writes to.
@@ -182,50 +177,39 @@ fn is_text(segment: &Segment) -> bool {
         && segment.flags & (elf::PF_R | elf::PF_W | elf::PF_X) == elf::PF_R | elf::PF_X
 }
 
-fn answer_cpuid(linker: &Headers, bias: u64) -> Result<(), Errno> {
-    for text in linker.segments().iter().filter(|segment| is_text(segment)) {
-        let start = bias.wrapping_add(text.address);
-        // SAFETY: mapped just now, writable, and only the shim runs.
-        unsafe { rewrite::answer_cpuid(start, text.bytes_file) };
-        let page = start & !(PAGE - 1);
-        // SAFETY: as the file says from now on.
-        unsafe { host::mprotect(page, start + text.bytes_file - page, protection(text.flags)) }?;
-    }
-    Ok(())
-}
-
-struct Image {
-    bias: u64,
-    end: u64,
-}
-
-/// Maps all loaded segments; `random` chooses the base of a relocatable program, the kernel that of an interpreter. Text
-/// gets `more` protection for now.
-fn map(fd: i32, headers: &Headers, random: Option<&Random>, more: u64) -> Result<Image, Errno> {
-    let span = elf::span(headers.segments(), headers.header.is_relocatable)?;
-    let base = reserve(&span, headers.header.is_relocatable, random)?;
-    let bias = base.wrapping_sub(span.start);
-    for load in headers.segments().iter().filter(|s| s.kind == elf::PT_LOAD) {
-        let prot = protection(load.flags) | if is_text(load) { more } else { 0 };
-        map_segment(fd, load, bias, prot)?;
-    }
-    Ok(Image { bias, end: bias.wrapping_add(span.end) })
-}
-
-/// Reserves the whole span, so that its parts lie together; returns its start.
-fn reserve(span: &Span, is_relocatable: bool, random: Option<&Random>) -> Result<u64, Errno> {
-    let bytes = span.end - span.start;
-    let flags = host::MAP_PRIVATE | host::MAP_ANONYMOUS | host::MAP_NORESERVE;
-    let (at, flags) = match random {
-        _ if !is_relocatable => (span.start, flags | host::MAP_FIXED_NOREPLACE),
+/// Maps all loaded segments and returns their bias; `random` chooses the base of a relocatable program, the kernel that of an
+/// interpreter. Text gets `more` protection for now.
+fn map(headers: &Headers<'_>, random: Option<&Random>, more: u64) -> Result<u64, Errno> {
+    let span = &headers.span;
+    // A new image has nothing where programs go, but the reserved range.
+    let base = match random {
+        _ if !headers.header.is_relocatable => span.start,
         Some(random) => {
-            let wanted = RELOCATABLE_BASE + random.pages(0, BASE_RANDOM_PAGES) * PAGE;
-            (wanted & !(span.align - 1), flags | host::MAP_FIXED_NOREPLACE)
+            (RELOCATABLE_BASE + random.pages(0, BASE_RANDOM_PAGES) * PAGE) & !(span.align - 1)
         }
-        None => (0, flags),
+        None => free_range(span.end - span.start)?,
     };
-    // SAFETY: never replaces a mapping.
-    unsafe { host::mmap(at, bytes, 0, flags, -1, 0) }
+    let bias = base.wrapping_sub(span.start);
+    let end = base.checked_add(span.end - span.start).ok_or(Errno::ENOMEM)?;
+    if base < layout::END && end > layout::BASE {
+        return Err(Errno::ENOMEM);
+    }
+    for load in headers.segments().filter(|s| s.kind == elf::PT_LOAD && s.bytes_memory > 0) {
+        let prot = protection(load.flags) | if is_text(&load) { more } else { 0 };
+        map_segment(headers.fd, &load, bias, prot)?;
+    }
+    Ok(bias)
+}
+
+/// Where the kernel would map so many bytes. Mapping segments over a reservation would cost a split for each.
+fn free_range(bytes: u64) -> Result<u64, Errno> {
+    let flags = host::MAP_PRIVATE | host::MAP_ANONYMOUS | host::MAP_NORESERVE;
+    // SAFETY: replaces nothing, and nobody else maps anything meanwhile.
+    unsafe {
+        let start = host::mmap(0, bytes, 0, flags, -1, 0)?;
+        host::munmap(start, bytes);
+        Ok(start)
+    }
 }
 
 fn protection(flags: u32) -> u64 {
@@ -249,7 +233,7 @@ fn map_segment(fd: i32, load: &Segment, bias: u64, prot: u64) -> Result<(), Errn
     if load.bytes_file > 0 {
         let offset = load.offset - (start - page);
         let flags = host::MAP_PRIVATE | host::MAP_FIXED;
-        // SAFETY: inside the reserved span.
+        // SAFETY: inside the image's own range.
         unsafe { host::mmap(page, file_end - page, prot, flags, fd, offset) }?;
         anonymous = (file_end + PAGE - 1) & !(PAGE - 1);
         if load.bytes_memory > load.bytes_file && load.flags & elf::PF_W != 0 {
@@ -259,15 +243,15 @@ fn map_segment(fd: i32, load: &Segment, bias: u64, prot: u64) -> Result<(), Errn
     }
     if memory_end > anonymous {
         let flags = host::MAP_PRIVATE | host::MAP_ANONYMOUS | host::MAP_FIXED;
-        // SAFETY: inside the reserved span.
+        // SAFETY: inside the image's own range.
         unsafe { host::mmap(anonymous, memory_end - anonymous, prot, flags, -1, 0) }?;
     }
     Ok(())
 }
 
-fn describe(headers: &Headers, image: &Image, random: &Random) -> Program {
+fn describe(headers: &Headers<'_>, bias: u64, random: &Random) -> Program {
     let header = &headers.header;
-    let at = |address: u64| image.bias.wrapping_add(address);
+    let at = |address: u64| bias.wrapping_add(address);
     let mut program = Program {
         start: at(header.entry),
         entry: at(header.entry),
@@ -276,14 +260,14 @@ fn describe(headers: &Headers, image: &Image, random: &Random) -> Program {
         interpreter_base: 0,
         code: (u64::MAX, 0),
         data: (0, 0),
-        heap: image.end + random.pages(1, HEAP_RANDOM_PAGES) * PAGE,
+        heap: at(headers.span.end) + random.pages(1, HEAP_RANDOM_PAGES) * PAGE,
         wants_executable_stack: false,
     };
     for segment in headers.segments() {
         match segment.kind {
             elf::PT_PHDR => program.headers = at(segment.address),
             elf::PT_GNU_STACK => program.wants_executable_stack = segment.flags & elf::PF_X != 0,
-            elf::PT_LOAD => describe_load(&mut program, header, segment, image.bias),
+            elf::PT_LOAD => describe_load(&mut program, header, &segment, bias),
             _ => {}
         }
     }

@@ -49,21 +49,14 @@ impl Lock {
     }
 }
 
-/// One bit for each of the descriptors 0..1024.
-pub(crate) struct Descriptors {
+/// One bit for each of the descriptors 0..1024. `IS_SPECIAL`: calls on these are not as plain as the fast path takes calls for.
+pub(crate) struct Descriptors<const IS_SPECIAL: bool = false> {
     words: [AtomicU64; REMOTE_FD_WORDS],
-    /// Calls on these are not as plain as the fast path takes calls for.
-    is_special: bool,
 }
 
-impl Descriptors {
-    pub(crate) const fn new() -> Descriptors {
-        Descriptors { words: [const { AtomicU64::new(0) }; REMOTE_FD_WORDS], is_special: false }
-    }
-
-    /// A set of descriptors that the fast path is to look at.
-    pub(crate) const fn special() -> Descriptors {
-        Descriptors { is_special: true, ..Descriptors::new() }
+impl<const IS_SPECIAL: bool> Descriptors<IS_SPECIAL> {
+    pub(crate) const fn new() -> Self {
+        Descriptors { words: [const { AtomicU64::new(0) }; REMOTE_FD_WORDS] }
     }
 
     fn word(&self, fd: i32) -> Option<(&AtomicU64, u64)> {
@@ -77,10 +70,17 @@ impl Descriptors {
 
     pub(crate) fn insert(&self, fd: i32) {
         if let Some((word, bit)) = self.word(fd) {
-            if self.is_special {
+            if IS_SPECIAL {
                 fast::note_special(fd);
             }
             word.fetch_or(bit, Ordering::Relaxed);
+        }
+    }
+
+    /// Gives a duplicate its original's place in the set.
+    pub(crate) fn duplicate(&self, old: i32, new: i32) {
+        if self.has(old) {
+            self.insert(new);
         }
     }
 
@@ -100,7 +100,7 @@ impl Descriptors {
         for (word, value) in self.words.iter().zip(words) {
             word.store(*value, Ordering::Relaxed);
         }
-        if self.is_special && words.iter().any(|word| *word != 0) {
+        if IS_SPECIAL && words.iter().any(|word| *word != 0) {
             (0..)
                 .take(REMOTE_FD_WORDS * 64)
                 .filter(|fd| self.has(*fd))
@@ -128,13 +128,13 @@ pub(crate) struct Process {
     /// What the daemon was told SIGCHLD means ([`OP_CHILD_POLICY`](dunix_guest_abi::doorbell::OP_CHILD_POLICY)).
     pub(crate) child_policy: AtomicU64,
     /// Descriptors whose offset or queue lives at another node.
-    pub(crate) remote: Descriptors,
+    pub(crate) remote: Descriptors<true>,
     /// Descriptors opened since the last fork: their offset is shared with nobody.
     pub(crate) private: Descriptors,
     /// Files that this node's descriptions may lock.
     pub(crate) grants: Grants,
     /// Descriptors of signalfd(2): what is read there names the fabric's codes.
-    pub(crate) signalfds: Descriptors,
+    pub(crate) signalfds: Descriptors<true>,
     /// Descriptors that are no files: an epoll set may have them.
     pub(crate) watchable: Descriptors,
     /// Folders that list neither processes nor threads.
@@ -159,10 +159,10 @@ impl Process {
             actions: UnsafeCell::new([Action::DEFAULT; SIGNAL_MAX as usize + 1]),
             shares_actions: AtomicBool::new(false),
             child_policy: AtomicU64::new(0),
-            remote: Descriptors::special(),
+            remote: Descriptors::new(),
             private: Descriptors::new(),
             grants: Grants::new(),
-            signalfds: Descriptors::special(),
+            signalfds: Descriptors::new(),
             watchable: Descriptors::new(),
             plain_folders: Descriptors::new(),
             spent: Spent::new(),

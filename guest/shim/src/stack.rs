@@ -4,8 +4,9 @@
 //! describe the program.
 
 use crate::arch::start::plain_time_calls;
+use crate::host;
 use crate::load::Program;
-use crate::{host, report};
+use core::sync::atomic::{AtomicU64, Ordering};
 use dunix_guest_abi::layout;
 use dunix_shim_core::elf::{self, PAGE};
 use dunix_shim_core::{nr, vdso};
@@ -127,6 +128,17 @@ impl InitialStack {
         }
     }
 
+    /// Puts the fabric's vDSO in the place of the host's, and leads its functions there.
+    pub(crate) fn replace_vdso(&self) {
+        let Some(at) = self.auxiliary(AT_SYSINFO_EHDR) else { return };
+        // SAFETY: the entry's value; the kernel mapped its image there.
+        let targets = vdso_targets(unsafe { at.replace(layout::VDSO_START) });
+        host::set_clock(targets[0]);
+        for (entry, target) in VDSO_TARGETS.iter().zip(targets) {
+            entry.store(target, Ordering::Relaxed);
+        }
+    }
+
     /// Describes the program, moves the block to make room for `exec_fn`'s text, tells the kernel
     /// where everything is, and returns the guest's stack pointer.
     pub(crate) fn finish(&mut self, program: &Program, exec_fn: &[u8]) -> u64 {
@@ -135,10 +147,6 @@ impl InitialStack {
         self.set_auxiliary(AT_PHNUM, program.headers_count as u64);
         self.set_auxiliary(AT_BASE, program.interpreter_base);
         self.set_auxiliary(AT_ENTRY, program.entry);
-        if let Some(at) = self.auxiliary(AT_SYSINFO_EHDR) {
-            // SAFETY: the entry's value; the kernel mapped its image there.
-            unsafe { at.write(map_vdso(at.read())) };
-        }
         let text = (self.end as u64 - exec_fn.len() as u64 - 1) & !15;
         self.set_auxiliary(AT_EXECFN, text);
         let words = (self.end as usize - self.argv as usize) / 8;
@@ -203,24 +211,14 @@ fn string_at<'a>(address: u64) -> &'a [u8] {
     unsafe { core::ffi::CStr::from_ptr(address as *const core::ffi::c_char) }.to_bytes()
 }
 
-/// Builds the fabric's vDSO over the host's at `host_image`; returns its address.
-fn map_vdso(host_image: u64) -> u64 {
-    let flags = host::MAP_PRIVATE | host::MAP_ANONYMOUS | host::MAP_FIXED;
-    let writable = host::PROT_READ | host::PROT_WRITE;
-    let bytes = vdso::IMAGE_BYTES as u64;
-    // SAFETY: the place is reserved for this page, and free in a new image.
-    if unsafe { host::mmap(layout::VDSO_START, bytes, writable, flags, -1, 0) }.is_err() {
-        report::fatal("cannot map the vDSO", "", 0);
-    }
-    // SAFETY: just mapped, nobody else knows it.
-    let page = unsafe { &mut *(layout::VDSO_START as *mut [u8; vdso::IMAGE_BYTES]) };
-    let targets = vdso_targets(host_image);
-    host::set_clock(targets[0]);
-    vdso::Image::build(page, targets);
-    // SAFETY: the page that was just built.
-    let _ = unsafe { host::mprotect(layout::VDSO_START, bytes, host::PROT_READ | host::PROT_EXEC) };
-    layout::VDSO_START
-}
+/// The fabric's vDSO, which the linker puts at [`layout::VDSO_START`].
+#[used]
+#[unsafe(link_section = ".vdso")]
+static VDSO: [u8; vdso::IMAGE_BYTES] = vdso::Image::build(layout::DATA_START);
+/// Where its functions go on; the first of the shim's data.
+#[used]
+#[unsafe(link_section = ".bss.vdso")]
+static VDSO_TARGETS: [AtomicU64; vdso::FUNCTIONS.len()] = [const { AtomicU64::new(0) }; _];
 
 fn vdso_targets(host_image: u64) -> [u64; vdso::FUNCTIONS.len()] {
     let mut targets = plain_time_calls();

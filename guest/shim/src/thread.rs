@@ -84,7 +84,6 @@ pub(crate) struct Thread {
     pub(crate) altstack: Cell<AltStack>,
     /// The mask to restore if a call ran under a mask of its own.
     pub(crate) saved_mask: Cell<Option<SigSet>>,
-    pending: UnsafeCell<[Option<SigInfo>; PENDING_MAX]>,
     /// The guest's robust list and the length it gave.
     pub(crate) robust: Cell<(u64, u64)>,
     /// The guest's word that the kernel clears when the thread ends, or 0.
@@ -93,8 +92,6 @@ pub(crate) struct Thread {
     pub(crate) rseq: Cell<(u64, u32, u32)>,
     /// CPU time that it used at other nodes.
     pub(crate) spent: Spent,
-    /// What the daemon reads of the thread while it is parked.
-    pub(crate) park_record: UnsafeCell<ParkRecord>,
     /// The guest has put the thread into strict mode (seccomp(2)).
     pub(crate) is_strict: Cell<bool>,
     /// The guest has taken the time stamp counter away from the thread (prctl(2)).
@@ -105,6 +102,11 @@ pub(crate) struct Thread {
     pub(crate) is_vfork_child: Cell<bool>,
     /// Nobody waits until such a child has left the memory: its slot is free once the kernel has cleared the word.
     pub(crate) is_left: AtomicBool,
+    /// How many of `pending` are noted.
+    noted: Cell<usize>,
+    pending: UnsafeCell<[SigInfo; PENDING_MAX]>,
+    /// What the daemon reads of the thread while it is parked.
+    pub(crate) park_record: UnsafeCell<ParkRecord>,
     /// A context to resume: a new thread's first, or that of a guest's rt_sigreturn.
     pub(crate) resumable: UnsafeCell<Resumable>,
     own_process: UnsafeCell<Process>,
@@ -119,8 +121,20 @@ const REGISTERS_AT: usize = core::mem::offset_of!(Thread, traced_registers);
 const _: () = assert!(REGISTERS_AT as u64 == layout::THREAD_REGISTERS);
 
 static SHARES_FILES: AtomicBool = AtomicBool::new(false);
-static USED: [AtomicU64; SLOTS / 64] = [const { AtomicU64::new(0) }; SLOTS / 64];
-static MAPPED: [AtomicU64; SLOTS / 64] = [const { AtomicU64::new(0) }; SLOTS / 64];
+
+/// A bit for each of 64 slots.
+struct Bits {
+    used: AtomicU64,
+    mapped: AtomicU64,
+}
+
+#[unsafe(link_section = ".bss.steady")]
+static BITS: [Bits; SLOTS / 64] =
+    [const { Bits { used: AtomicU64::new(0), mapped: AtomicU64::new(0) } }; _];
+
+fn used() -> impl Iterator<Item = &'static AtomicU64> {
+    BITS.iter().map(|bits| &bits.used)
+}
 
 const fn slot_start(index: usize) -> u64 {
     layout::THREADS_START + index as u64 * SLOT_BYTES
@@ -203,8 +217,7 @@ impl Thread {
         thread.hides_counter.set(false);
         thread.is_vfork_child.set(false);
         thread.is_left.store(false, Ordering::Relaxed);
-        // SAFETY: ours alone.
-        unsafe { thread.pending.get().write([None; PENDING_MAX]) };
+        thread.noted.set(0);
         Ok(thread)
     }
 
@@ -270,15 +283,20 @@ impl Thread {
     pub(crate) fn note(&self, info: SigInfo) {
         // SAFETY: only the thread itself, and nested handlers run to their end.
         let pending = unsafe { &mut *self.pending.get() };
-        if let Some(free) = pending.iter_mut().find(|entry| entry.is_none()) {
-            *free = Some(info);
+        if let Some(free) = pending.get_mut(self.noted.get()) {
+            self.noted.set(self.noted.get() + 1);
+            *free = info;
         }
     }
 
     /// The noted signal that comes first.
     pub(crate) fn first_noted(&self) -> Option<SigInfo> {
+        self.noted_at(0)
+    }
+
+    fn noted_at(&self, index: usize) -> Option<SigInfo> {
         // SAFETY: as for `note`.
-        unsafe { (*self.pending.get())[0] }
+        (index < self.noted.get()).then(|| unsafe { (*self.pending.get())[index] })
     }
 
     /// Whether a tracer has set the guest's registers: the call is given up, and its result is nobody's.
@@ -297,8 +315,9 @@ impl Thread {
 
     /// Takes the noted signals in the order of their arrival.
     pub(crate) fn take_noted(&self) -> [Option<SigInfo>; PENDING_MAX] {
-        // SAFETY: as for `note`.
-        unsafe { core::mem::replace(&mut *self.pending.get(), [None; PENDING_MAX]) }
+        let noted = core::array::from_fn(|index| self.noted_at(index));
+        self.noted.set(0);
+        noted
     }
 
     /// Frees the slots of children that shared this memory, had nobody wait for that, and have left it.
@@ -330,21 +349,24 @@ impl Thread {
         let index = self.index();
         let keep = !(1u64 << (index % 64));
         // SAFETY: the mask keeps all other slots; the shim runs with signals blocked.
-        unsafe { crate::arch::switch::release_and_exit(&USED[index / 64], keep, status) }
+        unsafe { crate::arch::switch::release_and_exit(&BITS[index / 64].used, keep, status) }
     }
 
     /// In the child of a fork: all other threads are gone.
     pub(crate) fn forget_others(&self) {
-        for word in &USED {
-            word.store(0, Ordering::Relaxed);
-        }
         let index = self.index();
-        USED[index / 64].store(1 << (index % 64), Ordering::Relaxed);
+        for (at, word) in used().enumerate() {
+            let own = u64::from(at == index / 64) << (index % 64);
+            // A page that is not written is not copied.
+            if word.load(Ordering::Relaxed) != own {
+                word.store(own, Ordering::Relaxed);
+            }
+        }
     }
 
     /// Whether nobody else uses its table of descriptors.
     pub(crate) fn has_own_files(&self) -> bool {
-        let threads: u32 = USED.iter().map(|word| word.load(Ordering::Relaxed).count_ones()).sum();
+        let threads: u32 = used().map(|word| word.load(Ordering::Relaxed).count_ones()).sum();
         !SHARES_FILES.load(Ordering::Relaxed) && (self.is_vfork_child.get() || threads == 1)
     }
 
@@ -355,9 +377,9 @@ impl Thread {
 
     /// Calls `visit` for every live thread of this address space.
     pub(crate) fn for_each(mut visit: impl FnMut(&Thread)) {
-        for (word_index, word) in USED.iter().enumerate() {
+        for (word_index, word) in used().enumerate() {
             // One that was just taken may not be mapped yet.
-            let mapped = MAPPED[word_index].load(Ordering::Acquire);
+            let mapped = BITS[word_index].mapped.load(Ordering::Acquire);
             let mut bits = word.load(Ordering::Relaxed) & mapped;
             while bits != 0 {
                 let index = word_index * 64 + bits.trailing_zeros() as usize;
@@ -371,8 +393,9 @@ impl Thread {
 }
 
 fn take_slot() -> Option<usize> {
-    for (word_index, word) in USED.iter().enumerate() {
-        let mut bits = word.load(Ordering::Relaxed);
+    for (word_index, word) in used().enumerate() {
+        // A guess: a fresh page that is read before it is written faults twice.
+        let mut bits = 0;
         while bits != u64::MAX {
             let bit = (!bits).trailing_zeros();
             match word.compare_exchange(bits, bits | 1 << bit, Ordering::AcqRel, Ordering::Relaxed)
@@ -386,11 +409,11 @@ fn take_slot() -> Option<usize> {
 }
 
 fn free_slot(index: usize) {
-    USED[index / 64].fetch_and(!(1 << (index % 64)), Ordering::AcqRel);
+    BITS[index / 64].used.fetch_and(!(1 << (index % 64)), Ordering::AcqRel);
 }
 
 fn map_slot(index: usize) -> Result<(), Errno> {
-    let (word, bit) = (&MAPPED[index / 64], 1u64 << (index % 64));
+    let (word, bit) = (&BITS[index / 64].mapped, 1u64 << (index % 64));
     if word.load(Ordering::Relaxed) & bit != 0 {
         return Ok(());
     }

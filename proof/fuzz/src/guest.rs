@@ -5,7 +5,7 @@ use dunix_guest_abi::{layout, proc_text};
 use dunix_shim_core::{
     bpf::Instruction,
     elf, entries, lock, memory, proc_path,
-    rewrite::{self, Form, Site, cpuid, decode},
+    rewrite::{self, Form, Site, cpuid, decode, known},
     script, table,
     time::{Time, standing},
     vdso, verdict, wait,
@@ -32,8 +32,8 @@ fn read_file(input: &[u8]) {
     if let Ok(header) = elf::header(input) {
         let headers = input.get(elf::HEADER_BYTES..).unwrap_or_default();
         let segments = headers.chunks(elf::PROGRAM_HEADER_BYTES).take(header.segments);
-        let segments: Vec<_> = segments.filter_map(elf::segment).collect();
-        if let Ok(span) = elf::span(&segments, header.is_relocatable) {
+        let segments = segments.filter_map(elf::segment);
+        if let Ok(span) = elf::span(segments, header.is_relocatable) {
             let is_reserved = span.start < layout::END && span.end > layout::BASE;
             assert!(span.start < span.end && span.end <= elf::USER_END, "{span:x?}");
             assert!(header.is_relocatable || !is_reserved, "{span:x?} lies on the shim");
@@ -54,8 +54,9 @@ pub(crate) fn read_code(input: &[u8]) {
     let number = u64::from(u16::from_le_bytes([n0, n1]));
     let call = u64::from_le_bytes(address) % ADDRESSES;
     let mut from = 0;
-    while let Some((at, _)) = cpuid::find(text, from) {
-        assert!(at >= from && text[at..].starts_with(&[0x0f, 0xa2]), "no cpuid at {at}");
+    while let Some((at, _)) = known::find(text, from, |_| true) {
+        let is_one = matches!(text[at..], [0x0f, 0x05 | 0xa2, ..]);
+        assert!(at >= from && is_one, "neither a call nor cpuid at {at}");
         let _ = cpuid::slot(call, call ^ number);
         from = at + 1;
     }
@@ -72,10 +73,7 @@ pub(crate) fn read_code(input: &[u8]) {
 
 /// What is written for a call says where that was, and jumps to where it says.
 fn rewrite_call(form: Form, call: u64, code: &[u8]) {
-    let slot = match form {
-        Form::Followed(_) => (call ^ 0x0600_0000) & !(rewrite::SLOT_BYTES - 1),
-        Form::Loaded(_) => rewrite::LOADED_START + call % rewrite::ARENA_BYTES / 64 * 64,
-    };
+    let slot = (call ^ 0x0600_0000) & !(rewrite::SLOT_BYTES - 1);
     let _ = rewrite::jump(form, call, slot);
     if let Some(stub) = rewrite::stub(form, call, slot, code, 0x20) {
         let site = Site::of(&stub);

@@ -216,8 +216,7 @@ impl Node {
     }
 
     fn start_arrival(&self, hall: &Hall, call: &DoorbellCall) -> Result<()> {
-        let version: u32 = call.memory().read_plain(call.arg(1))?;
-        if version != ABI_VERSION || call.arg(2) < size_of::<StartInfo>() as u64 {
+        if call.arg(3) != u64::from(ABI_VERSION) || call.arg(2) < size_of::<StartInfo>() as u64 {
             return Err(Errno::PROTO);
         }
         let info = StartInfo {

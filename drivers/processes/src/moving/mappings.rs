@@ -41,8 +41,8 @@ pub(crate) struct Look {
 
 /// Mappings that are every process's own and never travel as such.
 pub(crate) const OWN: [Range<u64>; 3] = [
-    layout::TEXT_START..layout::DATA_START,
-    layout::ARENA_START..layout::VDSO_START,
+    layout::BASE..layout::DATA_START,
+    layout::ARENA_START..layout::THREADS_START,
     layout::SCRIPT_START..layout::ARRIVAL_END,
 ];
 /// The shim's data.

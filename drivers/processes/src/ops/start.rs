@@ -54,8 +54,7 @@ impl Node {
     /// privileges.
     fn take_ticket(&self, call: &DoorbellCall) -> Result<(Ticket, Option<OwnedFd>)> {
         let caller = call.caller()?;
-        let version: u32 = call.memory().read_plain(call.arg(1))?;
-        if version != ABI_VERSION || call.arg(2) < size_of::<StartInfo>() as u64 {
+        if call.arg(3) != u64::from(ABI_VERSION) || call.arg(2) < size_of::<StartInfo>() as u64 {
             return Err(Errno::PROTO);
         }
         let ticket = self.with(|state, _| state.locals.get_mut(&caller.pid)?.ticket.take());

@@ -65,9 +65,8 @@ impl Node {
         // The kernel takes options as an int.
         let flags = call.arg(3) & 0xffff_ffff;
         let options = options(flags)?;
-        // The result's place is tried before a child is reaped for it.
+        // The shim's own stack: who names another place loses his own child.
         let place = call.arg(4);
-        let _: WaitResult = call.memory().read_plain(place)?;
         let which = self.which(call, parent)?;
         // Asked first: a tracee that ends after this has its end reported before it is none any more.
         let has_tracees = self.tracing.expects(parent, which);

@@ -1,6 +1,6 @@
 //! Calls that the shim has rewritten: their tracer sees the guest's own addresses, and may send a thread there.
 
-use dunix_guest_abi::slot::{CALL_BYTES, LOAD_BYTES, SLOT_BYTES, Site, Slot, TRAP_AT, behind};
+use dunix_guest_abi::slot::{CALL_BYTES, LOAD_BYTES, SLOT_BYTES, Site, Slot, TRAP_AT, target};
 use dunix_linux::guest_memory::GuestMemory;
 
 /// What a tracer is to see for an address.
@@ -11,10 +11,11 @@ pub(super) fn shown(tid: u32, rip: u64) -> u64 {
 /// Where a thread goes on that its tracer puts at an address: from there the kernel can make the call before it anew.
 pub(super) fn real(tid: u32, rip: u64) -> u64 {
     let call = rip.wrapping_sub(CALL_BYTES);
-    let mut text = [0; 10];
-    let read = GuestMemory::of(tid).read(call.wrapping_sub(LOAD_BYTES), &mut text);
-    let slot = read.ok().and_then(|()| behind(call, &text));
-    let slot = slot.filter(|slot| site(tid, *slot).is_some_and(|site| site.call == call));
+    let slot = [call, call.wrapping_sub(LOAD_BYTES)].into_iter().find_map(|start| {
+        let mut jump = [0; _];
+        GuestMemory::of(tid).read(start, &mut jump).ok()?;
+        target(start, jump).filter(|slot| site(tid, *slot).is_some_and(|site| site.call == call))
+    });
     slot.map_or(rip, |slot| slot + TRAP_AT + CALL_BYTES)
 }
 

@@ -56,7 +56,7 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
     }
     let class = class(call.nr);
     let native = |is_native| if is_native { RET_ALLOW } else { RET_TRAP };
-    let is_of_the_shim = (layout::TEXT_START..layout::TEXT_END).contains(&call.ip);
+    let is_of_the_shim = (layout::BASE..layout::TEXT_END).contains(&call.ip);
     if class == Class::Native {
         return RET_ALLOW;
     }
@@ -96,13 +96,14 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
         Class::Watch => native(low(second) != 1),
         Class::OtherProcess => native(low(first) == 0),
         Class::CpuClock => native(matches!(low(first), 0 | 1 | 4..0x8000_0000)),
+        Class::ThreadPointer => native(low(first) == 0x1002),
         Class::Random => native(second <= 256),
     }
 }
 
 /// Arguments at which some class decides otherwise, and their neighbours.
 fn telling_arguments() -> Vec<u64> {
-    let mut values: Vec<u64> = (0..24).collect();
+    let mut values: Vec<u64> = (0..24).chain(0x1001..=0x1004).collect();
     values.extend([0x7f, 0x80, 0x81, 0x89, 0x8a, 0xff, 256, 257, 0x53ff, 0x5400, 0x54ff, 0x5500]);
     values.extend([0x2000, 0x4_0000, 0x2_0022]);
     values.extend([0x8912, 0x7fff_ffff, 0x8000_0000, 0xffff_fffe, 0xffff_ffff, 1 << 32, 17 << 32]);
@@ -118,7 +119,7 @@ fn every_call_is_decided_as_its_class_says() {
     let bell = low(doorbell::NR);
     let ends = [0x4000_0000, 0x4000_0001, bell - 1, bell, bell + 1, i32::MAX as u32, 1 << 31];
     let numbers: Vec<u32> = (0..last + 200).chain(ends).chain([u32::MAX]).collect();
-    let edges = [layout::TEXT_START, layout::TEXT_END, layout::END];
+    let edges = [layout::BASE, layout::TEXT_END, layout::END];
     let places = edges.into_iter().flat_map(|at| [at - 1, at]).chain([0, 0x40_0000, u64::MAX]);
     let places: Vec<u64> = places.collect();
     let telling = telling_arguments();
@@ -196,6 +197,7 @@ fn every_number_answers_its_class() {
             Class::OtherProcess | Class::Random => RET_ALLOW,
             Class::CpuClock | Class::Watch | Class::Terminal | Class::Attaching => RET_ALLOW,
             Class::Trap | Class::DescriptorFlags | Class::Advising => RET_TRAP,
+            Class::ThreadPointer => RET_TRAP,
             Class::Refuse(errno) => ret_errno(errno),
         };
         assert_eq!(got, want, "call {nr}");
@@ -215,7 +217,7 @@ fn the_shims_own_calls_pass() {
         assert_eq!(run(&program, &call(nr::EXECVE, layout::TEXT_START)), RET_ALLOW);
         assert_eq!(run(&program, &call(nr::EXECVE, layout::TEXT_END - 1)), RET_ALLOW);
         assert_eq!(run(&program, &call(nr::EXECVE, layout::TEXT_END)), RET_TRAP);
-        assert_eq!(run(&program, &call(nr::EXECVE, layout::TEXT_START - 1)), RET_TRAP);
+        assert_eq!(run(&program, &call(nr::EXECVE, layout::BASE - 1)), RET_TRAP);
         let answer = if bell == Bell::Notify { RET_NOTIFY } else { ret_errno(Errno::EOPNOTSUPP) };
         assert_eq!(run(&program, &call(doorbell::NR, layout::TEXT_START + 9)), answer);
         assert_eq!(run(&program, &call(doorbell::NR, 0x1234)), ret_errno(Errno::ENOSYS));

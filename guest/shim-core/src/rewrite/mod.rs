@@ -1,34 +1,33 @@
 //! Rewriting of system-call sites: which form fits, and the bytes of site and stub.
 //!
 //! ```text
+//! LOADED    b8 imm32, 0f 05                      ->  e9 rel32, 0f 05
 //! FOLLOWED  0f 05, an instruction of >= 3 bytes  ->  e9 rel32            byte 1 of rel32 is 06
-//! LOADED    b8 imm32, 0f 05                      ->  ff 24 25 abs32      abs32 = 7006xxxx
 //! ```
-//! Whoever goes on inside a rewritten site (a thread that was in the call, a signal frame, a jump) meets the
+//! Whoever goes on behind the call of a followed site (a thread that was in the call, a signal frame, a jump) meets the
 //! byte 06, which is no instruction: SIGILL, and the shim puts it right. A stub is a [slot](dunix_guest_abi::slot).
 //!
 //! Invariants: only instructions that [`decode::movable`] knows are moved; a slot is written once.
 
 pub mod cpuid;
 pub mod decode;
+pub mod known;
 
 use decode::{INSTRUCTION_MAX, movable};
-use dunix_guest_abi::slot::{BEGINNING, CALL_AT, FORM_AT, JUMP, JUMP_BY_TABLE, LOAD_AT, TRAP};
+use dunix_guest_abi::slot::{BEGINNING, CALL_AT, FORM_AT, JUMP, LOAD_AT, TRAP};
 pub use dunix_guest_abi::slot::{
-    CALL_BYTES, LOAD_BYTES, LOADED_START, SLOT_BYTES, Site, Slot, TABLE_START, TAIL_AT, TRAP_AT,
+    CALL_BYTES, JUMP_BYTES, LOAD_BYTES, SLOT_BYTES, Site, Slot, TAIL_AT, TRAP_AT,
 };
 
 /// From tail to trap.
 pub const TRAP_FROM_TAIL: u64 = TRAP_AT - TAIL_AT;
 /// An opcode that is none in 64-bit mode.
 pub const INVALID: u8 = 0x06;
-/// Bytes of the longest rewritten site.
-pub const SITE_MAX: usize = 7;
-/// Bytes of that table.
-pub const TABLE_BYTES: u64 = 0x4000;
 /// Bytes of an arena of slots.
 pub const ARENA_BYTES: u64 = 0x2_0000;
-const _: () = assert!(ARENA_BYTES / SLOT_BYTES * 8 == TABLE_BYTES && TABLE_BYTES <= 0x1_0000);
+/// What a site becomes.
+pub type Jump = [u8; 5];
+const _: () = assert!(size_of::<Jump>() as u64 == JUMP_BYTES && JUMP_BYTES == LOAD_BYTES);
 
 const SYSCALL: [u8; 2] = [0x0f, 0x05];
 const LOAD: u8 = 0xb8;
@@ -41,7 +40,7 @@ const _: () = assert!(NUMBER_AT as u64 == LOAD_AT + 1);
 pub enum Form {
     /// The call and a moved instruction of this length become a relative jump.
     Followed(u8),
-    /// The load of the number and the call become a jump through the table.
+    /// The load of the number becomes one; the call stays, for whoever comes with a number of his own.
     Loaded(u32),
 }
 
@@ -66,57 +65,50 @@ impl Form {
             Form::Loaded(u32::from_le_bytes(number))
         }
     }
-
-    /// Bytes of the jump.
-    #[must_use]
-    pub const fn bytes(self) -> usize {
-        match self {
-            Form::Followed(_) => 5,
-            Form::Loaded(_) => 7,
-        }
-    }
 }
 
 /// Chooses the form for a call of `number`, given what lies before the call instruction (its last
-/// bytes, at least six for the loaded form) and what begins with it.
+/// bytes, at least eight for the loaded form) and what begins with it.
 #[must_use]
 pub fn choose(before: &[u8], from: &[u8], number: u64) -> Option<Form> {
     let after = from.strip_prefix(&SYSCALL)?;
-    if let Some(length) = movable(&after[..after.len().min(INSTRUCTION_MAX)])
-        && length >= 3
-    {
-        return Some(Form::Followed(u8::try_from(length).ok()?));
+    // What only looks like a load has not loaded the number.
+    if let Some(loaded) = loaded_by(before).filter(|loaded| u64::from(*loaded) == number) {
+        return Some(Form::Loaded(loaded));
     }
-    let [.., prefix, LOAD, a, b, c, d] = *before else { return None };
-    let immediate = u32::from_le_bytes([a, b, c, d]);
-    // With a REX prefix it loads another register; and what only looks like a load has not
-    // loaded the number.
-    let is_load = prefix & 0xf0 != 0x40 && u64::from(immediate) == number;
-    is_load.then_some(Form::Loaded(immediate))
+    let length = movable(&after[..after.len().min(INSTRUCTION_MAX)]).filter(|it| *it >= 3)?;
+    Some(Form::Followed(u8::try_from(length).ok()?))
+}
+
+/// What the last instruction of a text loads into eax, if it is such a load.
+fn loaded_by(text: &[u8]) -> Option<u32> {
+    /// Its opcode could be the displacement of one of these, before their immediate.
+    const WITH_IMMEDIATE: [u8; 4] = [0x69, 0x81, 0xc7, 0xf7];
+    let [.., a, b, prefix, LOAD, i, j, k, l] = *text else { return None };
+    // Of the prefixes that make another register of it, assemblers write these only.
+    let is_load = !matches!(prefix, 0x41 | 0x48 | 0x49 | 0x66)
+        && !WITH_IMMEDIATE.contains(&a)
+        && !WITH_IMMEDIATE.contains(&b);
+    is_load.then_some(u32::from_le_bytes([i, j, k, l]))
 }
 
 /// The jump that a site becomes; `None` if `slot` is not where the form needs it.
 #[must_use]
-pub fn jump(form: Form, call: u64, slot: u64) -> Option<[u8; SITE_MAX]> {
-    let mut bytes = [0; SITE_MAX];
-    match form {
-        Form::Followed(_) => {
-            let distance = slot.wrapping_sub(call + 5).cast_signed();
-            let distance = i32::try_from(distance).ok()?.to_le_bytes();
-            if distance[1] != INVALID {
-                return None;
-            }
-            bytes[..1].copy_from_slice(&JUMP);
-            bytes[1..5].copy_from_slice(&distance);
-        }
-        Form::Loaded(_) => {
-            let entry = TABLE_START + slot.checked_sub(LOADED_START)? / SLOT_BYTES * 8;
-            let entry = u32::try_from(entry).ok().filter(|_| slot < LOADED_START + ARENA_BYTES)?;
-            bytes[..3].copy_from_slice(&JUMP_BY_TABLE);
-            bytes[3..].copy_from_slice(&entry.to_le_bytes());
-        }
-    }
-    Some(bytes)
+pub fn jump(form: Form, call: u64, slot: u64) -> Option<Jump> {
+    let end = call.wrapping_sub(form.bytes_before()).wrapping_add(JUMP_BYTES);
+    let [a, b, c, d] = i32::try_from(slot.wrapping_sub(end).cast_signed()).ok()?.to_le_bytes();
+    (matches!(form, Form::Loaded(_)) || b == INVALID).then_some([JUMP, a, b, c, d])
+}
+
+/// The few slots of an arena whose distance from a followed site has the byte that its jump needs.
+pub fn slots_of_followed(call: u64, arena: u64) -> impl Iterator<Item = u64> {
+    const PERIOD: u64 = 0x1_0000;
+    const RUN_BYTES: u64 = 0x100;
+    let first = call.wrapping_add(JUMP_BYTES + u64::from(INVALID) * RUN_BYTES).wrapping_sub(arena);
+    let first = (first % PERIOD).next_multiple_of(SLOT_BYTES);
+    let in_period = (0..RUN_BYTES / SLOT_BYTES).map(move |it| (first + it * SLOT_BYTES) % PERIOD);
+    (0..ARENA_BYTES / PERIOD)
+        .flat_map(move |period| in_period.clone().map(move |at| arena + period * PERIOD + at))
 }
 
 /// The stub of a site whose call instruction lies at `call`, for the slot at `slot`. `from` begins with
@@ -176,55 +168,56 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunix_guest_abi::slot::behind;
+    use dunix_guest_abi::slot::target;
+    use std::vec::Vec;
 
     const CALL: u64 = 0x7f12_3456_7890;
     const FOLLOWED: [u8; 8] = [0x0f, 0x05, 0x48, 0x3d, 0x00, 0xf0, 0xff, 0xff];
 
+    fn load(prefix: u8) -> [u8; 8] {
+        [0x90, 0x90, prefix, 0xb8, 1, 1, 0, 0]
+    }
+
     #[test]
-    fn a_long_instruction_behind_the_call_is_moved() {
-        assert_eq!(choose(&[], &FOLLOWED, 1), Some(Form::Followed(6)));
+    fn the_load_before_the_call_is_used_if_it_is_one() {
+        let from = [0x0f, 0x05, 0xc3, 0, 0, 0];
+        assert_eq!(choose(&load(0xc0), &FOLLOWED, 257), Some(Form::Loaded(257)));
+        assert_eq!(choose(&load(0xc0), &from, 1), None);
+        assert_eq!(choose(&load(0x41), &from, 257), None);
+        assert_eq!(choose(&load(0xc0)[1..], &from, 257), None);
+    }
+
+    #[test]
+    fn else_a_long_instruction_behind_it_is_moved() {
+        assert_eq!(choose(&load(0xc0), &FOLLOWED, 1), Some(Form::Followed(6)));
         assert_eq!(choose(&[], &FOLLOWED[..7], 1), None);
     }
 
     #[test]
-    fn else_the_load_before_it_is_used_if_it_is_one() {
-        let from = [0x0f, 0x05, 0xc3, 0, 0, 0];
-        assert_eq!(choose(&[0xc0, 0xb8, 1, 1, 0, 0], &from, 257), Some(Form::Loaded(257)));
-        assert_eq!(choose(&[0xc0, 0xb8, 1, 1, 0, 0], &from, 1), None);
-        assert_eq!(choose(&[0x41, 0xb8, 1, 1, 0, 0], &from, 257), None);
-        assert_eq!(choose(&[0xb8, 1, 1, 0, 0], &from, 257), None);
-    }
-
-    #[test]
     fn the_jump_hides_the_end_of_the_call() {
-        let slot = (CALL - 0x1000_0000) & !0xffff;
-        let slots = (slot..slot + ARENA_BYTES).step_by(64);
-        let fitting: std::vec::Vec<_> =
-            slots.filter_map(|slot| jump(Form::Followed(6), CALL, slot)).collect();
-        assert_eq!(fitting.len(), 8);
-        assert!(fitting.iter().all(|jump| jump[0] == 0xe9 && jump[2] == INVALID));
-        let last = LOADED_START + ARENA_BYTES - SLOT_BYTES;
-        let jump = jump(Form::Loaded(1), CALL, last).expect("the last slot has an entry");
-        assert_eq!(jump, [0xff, 0x24, 0x25, 0xf8, 0x3f, 0x06, 0x70]);
+        let arena = (CALL - 0x1000_0000) & !0xfff;
+        for call in (CALL..CALL + 0x1_0000).step_by(37) {
+            let all = (arena..arena + ARENA_BYTES).step_by(64);
+            let fitting: Vec<_> =
+                all.filter(|slot| jump(Form::Followed(6), call, *slot).is_some()).collect();
+            let mut named: Vec<_> = slots_of_followed(call, arena).collect();
+            named.sort_unstable();
+            assert_eq!((named.len(), &named), (8, &fitting));
+            assert_eq!(jump(Form::Followed(6), call, named[0]).map(|it| it[2]), Some(INVALID));
+        }
     }
 
     #[test]
     fn a_jump_leads_back_to_its_slot() {
-        let near = (CALL - 0x1000_0000) & !0xffff;
-        let near = (near..near + ARENA_BYTES).step_by(64);
-        let followed = near.map(|slot| (Form::Followed(6), slot));
-        let loaded = (LOADED_START..LOADED_START + ARENA_BYTES).step_by(64);
-        let mut sites = 0;
-        for (form, slot) in followed.chain(loaded.map(|slot| (Form::Loaded(1), slot))) {
-            let Some(jump) = jump(form, CALL, slot) else { continue };
-            let (mut text, start) = ([0x90; 10], if let Form::Loaded(_) = form { 0 } else { 5 });
-            text[start..start + form.bytes()].copy_from_slice(&jump[..form.bytes()]);
-            assert_eq!(behind(CALL, &text), Some(slot));
-            sites += 1;
+        let arena = (CALL - 0x1000_0000) & !0xffff;
+        let followed = slots_of_followed(CALL, arena).map(|slot| (Form::Followed(6), slot));
+        let loaded = (arena..arena + ARENA_BYTES).step_by(64).map(|slot| (Form::Loaded(1), slot));
+        for (form, slot) in followed.chain(loaded) {
+            let jump = jump(form, CALL, slot).expect("it is near");
+            assert_eq!(target(CALL - form.bytes_before(), jump), Some(slot));
         }
-        assert!(sites > 2000);
-        assert_eq!(behind(CALL, &[0x90; 10]), None);
+        assert_eq!(target(CALL, [0x90; 5]), None);
+        assert_eq!(jump(Form::Loaded(1), CALL, CALL - (1 << 32)), None);
     }
 
     #[test]

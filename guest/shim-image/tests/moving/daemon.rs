@@ -367,7 +367,7 @@ fn is_over(listener: &Listener) -> bool {
 /// The reserved range, of which only a part moves.
 pub(crate) fn stays(start: u64) -> bool {
     let ranges = [
-        layout::TEXT_START..layout::TEXT_END,
+        layout::BASE..layout::TEXT_END,
         layout::ARENA_START..layout::ARENA_START + ARENA_BYTES as u64,
         layout::SCRIPT_START..layout::ARRIVAL_END,
     ];

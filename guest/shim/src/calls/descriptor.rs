@@ -142,11 +142,9 @@ pub(crate) fn reopen(thread: &Thread, fd: i32, flags: u64) -> Answer {
 
 fn record_duplicate(process: &Process, old: i32, new: i32) {
     forget(process, new);
-    let sets = [&process.private, &process.signalfds, &process.watchable, &process.plain_folders];
-    for known in sets {
-        if known.has(old) {
-            known.insert(new);
-        }
+    process.signalfds.duplicate(old, new);
+    for known in [&process.private, &process.watchable, &process.plain_folders] {
+        known.duplicate(old, new);
     }
     if process.remote.has(old) {
         let _ = ring(OP_REMOTE_FD, [host::fd_arg(old), host::fd_arg(new), 0, 0]);

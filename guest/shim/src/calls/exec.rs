@@ -12,7 +12,7 @@ use crate::doorbell::ring;
 use crate::filter;
 use crate::guest::{self, GuestAddr};
 use crate::host;
-use crate::load::{Headers, Start};
+use crate::load::{self, Headers, Start};
 use crate::process::{SHIM_PATH, has_daemon};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
@@ -35,9 +35,10 @@ const AT_EACCESS: u64 = 0x200;
 const MAY_EXECUTE: u64 = 1;
 
 /// What an exec was asked for.
-struct Wanted {
+struct Wanted<'a> {
     dir: u64,
-    path: path::Path,
+    /// With its zero.
+    path: &'a [u8],
     flags: u64,
     argv: u64,
     envp: u64,
@@ -60,6 +61,7 @@ impl Interpreter {
     };
 
     fn set(&mut self, script: &script::Script<'_>) {
+        *self = Interpreter::NONE;
         self.name[..script.interpreter.len()].copy_from_slice(script.interpreter);
         self.name_len = script.interpreter.len();
         if let Some(argument) = script.argument {
@@ -70,62 +72,40 @@ impl Interpreter {
 }
 
 /// A program that may be executed: the open file, and the interpreters that lead to it.
-struct Target {
+struct Target<'a> {
     fd: i32,
-    interpreters: [Interpreter; script::DEPTH_MAX],
-    depth: usize,
+    interpreters: &'a [Interpreter],
 }
 
 /// execve(2).
-#[inline(never)] // Its path would be on the stack of every call.
-pub(crate) fn execve(thread: &Thread, context: &mut Context, args: [u64; 6]) -> Answer {
-    match path::for_exec(thread, GuestAddr(args[0])) {
-        Ok(path) => {
-            let wanted =
-                Wanted { dir: host::AT_FDCWD, path, flags: 0, argv: args[1], envp: args[2] };
-            exec(thread, context.mask, context, &wanted)
-        }
-        Err(error) => Answer::from(Err(error)),
-    }
+pub(crate) fn execve(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
+    execveat(thread, context.mask, [host::AT_FDCWD, args[0], args[1], args[2], 0, 0])
 }
 
-/// execveat(2).
+/// execveat(2), by a guest with this mask.
 #[inline(never)] // Its path would be on the stack of every call.
-pub(crate) fn execveat(thread: &Thread, context: &mut Context, args: [u64; 6]) -> Answer {
-    if args[4] & !(host::AT_EMPTY_PATH | AT_SYMLINK_NOFOLLOW) != 0 {
+pub(crate) fn execveat(thread: &Thread, mask: SigSet, args: [u64; 6]) -> Answer {
+    let [dir, path, argv, envp, flags, _] = args;
+    if flags & !(host::AT_EMPTY_PATH | AT_SYMLINK_NOFOLLOW) != 0 {
         return Answer::from(Err(Errno::EINVAL));
     }
-    match path::for_exec(thread, GuestAddr(args[1])) {
-        Ok(path) => {
-            let wanted =
-                Wanted { dir: args[0], path, flags: args[4], argv: args[2], envp: args[3] };
-            exec(thread, context.mask, context, &wanted)
-        }
-        Err(error) => Answer::from(Err(error)),
-    }
+    let mut exec = |path: &[u8]| exec(thread, mask, &Wanted { dir, path, flags, argv, envp });
+    path::for_exec(thread, GuestAddr(path), &mut exec).unwrap_or_else(|error| Err(error).into())
 }
 
 /// The first program of a solo tree; comes back only with an error.
 pub(crate) fn start_solo(thread: &Thread, mask: SigSet, path: u64, argv: u64, envp: u64) -> Errno {
-    // SAFETY: plain integers; only the mask is read.
-    let mut context: Context = unsafe { core::mem::zeroed() };
-    context.mask = mask.for_kernel();
-    match path::for_exec(thread, GuestAddr(path)) {
-        Err(error) => error,
-        Ok(path) => {
-            let wanted = Wanted { dir: host::AT_FDCWD, path, flags: 0, argv, envp };
-            match exec(thread, mask, &mut context, &wanted) {
-                Answer::Return(result) => Errno::check(result).err().unwrap_or(Errno::EIO),
-                _ => Errno::EIO,
-            }
-        }
+    match execveat(thread, mask.for_kernel(), [host::AT_FDCWD, path, argv, envp, 0, 0]) {
+        Answer::Return(result) => Errno::check(result).err().unwrap_or(Errno::EIO),
+        _ => Errno::EIO,
     }
 }
 
-fn exec(thread: &Thread, mask: SigSet, context: &mut Context, wanted: &Wanted) -> Answer {
+fn exec(thread: &Thread, mask: SigSet, wanted: &Wanted) -> Answer {
+    let mut interpreters = [const { Interpreter::NONE }; script::DEPTH_MAX];
     let mut tries = 0..lease::TRIES_MAX;
     let found = loop {
-        let found = find(wanted);
+        let found = find(wanted, &mut interpreters);
         // The holder of a lease has been told, and has yet to yield.
         if !matches!(found, Err(Errno::EAGAIN)) || tries.next().is_none() {
             break found;
@@ -134,11 +114,12 @@ fn exec(thread: &Thread, mask: SigSet, context: &mut Context, wanted: &Wanted) -
             return Answer::Return(gadget::NOT_BEGUN);
         }
     };
-    let outcome = found.and_then(|target| {
+    let outcome = found.and_then(|(fd, depth)| {
+        let target = Target { fd, interpreters: &interpreters[..depth] };
         let result = match arguments(thread, wanted, &target) {
             Err(error) => Err(error),
             Ok(argv) if has_daemon() => with_ticket(thread, mask, &target, wanted, argv),
-            Ok(argv) => solo(context, &target, wanted, argv),
+            Ok(argv) => solo(mask, &target, wanted, argv),
         };
         host::close(target.fd);
         thread.free_scratch();
@@ -150,37 +131,24 @@ fn exec(thread: &Thread, mask: SigSet, context: &mut Context, wanted: &Wanted) -
     }
 }
 
-/// Opens and checks the program, following `#!` lines.
-fn find(wanted: &Wanted) -> Result<Target, Errno> {
-    let mut target = Target {
-        fd: open(wanted)?,
-        interpreters: [const { Interpreter::NONE }; script::DEPTH_MAX],
-        depth: 0,
-    };
+/// Opens and checks the program, following `#!` lines; returns it, and how many of those there were.
+fn find(wanted: &Wanted, interpreters: &mut [Interpreter]) -> Result<(i32, usize), Errno> {
+    let (mut fd, mut depth) = (open(wanted)?, 0);
     loop {
-        match check(target.fd) {
-            Ok(None) => return Ok(target),
-            Ok(Some(_)) if target.depth == script::DEPTH_MAX => {
-                host::close(target.fd);
-                return Err(Errno::ELOOP);
-            }
-            Ok(Some(next)) => {
-                host::close(target.fd);
-                target.fd =
-                    host::openat(host::AT_FDCWD, &next.name[..=next.name_len], host::O_CLOEXEC)?;
-                target.interpreters[target.depth] = next;
-                target.depth += 1;
-            }
-            Err(error) => {
-                host::close(target.fd);
-                return Err(error);
-            }
+        let is_script = check(fd, interpreters.get_mut(depth));
+        if is_script == Ok(false) {
+            return Ok((fd, depth));
         }
+        host::close(fd);
+        is_script?;
+        let next = &interpreters[depth];
+        fd = host::openat(host::AT_FDCWD, &next.name[..=next.name_len], host::O_CLOEXEC)?;
+        depth += 1;
     }
 }
 
 fn open(wanted: &Wanted) -> Result<i32, Errno> {
-    let path = wanted.path.with_zero();
+    let path = wanted.path;
     if path.len() == 1 {
         if wanted.flags & host::AT_EMPTY_PATH == 0 {
             return Err(Errno::ENOENT);
@@ -201,8 +169,9 @@ fn open(wanted: &Wanted) -> Result<i32, Errno> {
 
 const O_NONBLOCK: u64 = 0o4000;
 
-/// Checks that the file may be executed; returns its interpreter if it is a script.
-fn check(fd: i32) -> Result<Option<Interpreter>, Errno> {
+/// Checks that the file may be executed, and tells whether it is a script; `ELOOP` if there is no room for its interpreter.
+#[inline(never)] // Its buffer would lie below the rest of an exec.
+fn check(fd: i32, interpreter: Option<&mut Interpreter>) -> Result<bool, Errno> {
     // st_mode is the 32-bit word at offset 24 of `struct stat`.
     let mut stat = [0u64; 18];
     // SAFETY: writes the structure only.
@@ -215,26 +184,26 @@ fn check(fd: i32) -> Result<Option<Interpreter>, Errno> {
     let args = [host::fd_arg(fd), &raw const empty as u64, MAY_EXECUTE, flags, 0, 0];
     // SAFETY: reads an empty path.
     unsafe { host::call(nr::FACCESSAT2, args) }?;
-    let start = Start::read(fd)?;
-    if start.bytes().starts_with(b"#!") {
-        let line = script::parse(start.bytes()).ok_or(Errno::ENOEXEC)?;
-        let mut interpreter = Interpreter::NONE;
-        interpreter.set(&line);
-        return Ok(Some(interpreter));
+    let mut room: Start = [0; _];
+    let start = load::read_start(fd, &mut room)?;
+    if start.starts_with(b"#!") {
+        let line = script::parse(start).ok_or(Errno::ENOEXEC)?;
+        interpreter.ok_or(Errno::ELOOP)?.set(&line);
+        return Ok(true);
     }
     let may_execute = |path: &[u8]| {
         let args = [host::AT_FDCWD, path.as_ptr() as u64, MAY_EXECUTE, AT_EACCESS, 0, 0];
         // SAFETY: only asks.
         unsafe { host::call(nr::FACCESSAT2, args) }
     };
-    Headers::read(fd, start)?.with_interpreter(fd, may_execute)?;
-    Ok(None)
+    Headers::with(fd, start, |headers| headers.with_interpreter(may_execute))?;
+    Ok(false)
 }
 
 /// Returns the address of the argument list that the host's exec gets: solo's own words, the
 /// interpreters', the guest's.
 fn arguments(thread: &Thread, wanted: &Wanted, target: &Target) -> Result<u64, Errno> {
-    if has_daemon() && target.depth == 0 && wanted.argv != 0 {
+    if has_daemon() && target.interpreters.is_empty() && wanted.argv != 0 {
         return Ok(wanted.argv);
     }
     let count = count(wanted.argv)?;
@@ -246,7 +215,7 @@ fn arguments(thread: &Thread, wanted: &Wanted, target: &Target) -> Result<u64, E
     // SAFETY: the new mapping holds this many words.
     let list = unsafe { core::slice::from_raw_parts_mut(list as *mut u64, count + PREFIX_MAX + 2) };
     let mut at = if has_daemon() { 0 } else { SOLO_ARGUMENTS };
-    for interpreter in target.interpreters[..target.depth].iter().rev() {
+    for interpreter in target.interpreters.iter().rev() {
         list[at] = interpreter.name.as_ptr() as u64;
         at += 1;
         if interpreter.has_argument {
@@ -254,9 +223,9 @@ fn arguments(thread: &Thread, wanted: &Wanted, target: &Target) -> Result<u64, E
             at += 1;
         }
     }
-    let skipped = usize::from(target.depth > 0);
+    let skipped = usize::from(!target.interpreters.is_empty());
     if skipped == 1 {
-        list[at] = wanted.path.with_zero().as_ptr() as u64;
+        list[at] = wanted.path.as_ptr() as u64;
         at += 1;
     }
     for index in skipped..count {
@@ -286,7 +255,7 @@ fn count(list: u64) -> Result<usize, Errno> {
 }
 
 /// Executes the shim by its path, with the program's descriptor left open.
-fn solo(context: &Context, target: &Target, wanted: &Wanted, argv: u64) -> Result<i64, Errno> {
+fn solo(mask: SigSet, target: &Target, wanted: &Wanted, argv: u64) -> Result<i64, Errno> {
     let mut number = [0u8; 12];
     let _ = proc_path::write_number(u64::from(target.fd.unsigned_abs()), &mut number);
     // SAFETY: `arguments` left room for these words at the start of its list.
@@ -294,12 +263,12 @@ fn solo(context: &Context, target: &Target, wanted: &Wanted, argv: u64) -> Resul
     list[0] = MARK.as_ptr() as u64;
     list[1] = number.as_ptr() as u64;
     list[2] = EMPTY.as_ptr() as u64;
-    list[3] = wanted.path.with_zero().as_ptr() as u64;
+    list[3] = wanted.path.as_ptr() as u64;
     // SAFETY: a flag of the shim's own descriptor.
     unsafe { host::call(nr::FCNTL, [host::fd_arg(target.fd), F_SETFD, 0, 0, 0, 0]) }?;
     let shim = SHIM_PATH.with_zero().as_ptr() as u64;
     // SAFETY: replaces the image, or fails without effect.
-    Ok(unsafe { issue(context.mask, nr::EXECVE, [shim, argv, wanted.envp, 0, 0, 0]) })
+    Ok(unsafe { issue(mask, nr::EXECVE, [shim, argv, wanted.envp, 0, 0, 0]) })
 }
 
 /// Executes the descriptor that the daemon gives for the program.
@@ -317,7 +286,7 @@ fn with_ticket(
         flags: placement(wanted.envp)
             | flag(keeps, EXEC_KEEPS_PROGRAM)
             | flag(filter::has_guests_filter(), EXEC_FILTERED),
-        exec_fn: wanted.path.with_zero().as_ptr() as u64,
+        exec_fn: wanted.path.as_ptr() as u64,
         argv,
         envp: wanted.envp,
         signals_ignored: ignored_and_caught(thread)[0].0,

@@ -275,6 +275,7 @@ fn stack_top(child: &Thread) -> u64 {
 }
 
 /// A process that shares memory: vfork(2) and posix_spawn(3).
+#[inline(never)] // The state of a process would be on the stack of every fork.
 fn sharing_child(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<u64, Errno> {
     Thread::free_left();
     let child = Thread::allocate(parent.process())?;

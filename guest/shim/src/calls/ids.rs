@@ -43,13 +43,16 @@ pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option
         nr::GETSID => ring(OP_GETSID, [pid_arg(0), 0, 0, 0]),
         nr::SETPGID => ring(OP_SETPGID, [pid_arg(0), pid_arg(1), 0, 0]),
         nr::SETSID => ring(OP_SETSID, [0; 4]),
-        nr::SET_TID_ADDRESS => {
-            thread.clear_tid.set(args[0]);
-            // SAFETY: the kernel clears the guest's word at the thread's end, as without the shim.
-            let _ = unsafe { host::call(number, args) };
-            Ok(u64::from(thread.tid.get()))
-        }
+        nr::SET_TID_ADDRESS => Ok(set_tid_address(thread, args)),
         _ => return None,
     };
     Some(result.into())
+}
+
+/// set_tid_address(2).
+pub(crate) fn set_tid_address(thread: &Thread, args: [u64; 6]) -> u64 {
+    thread.clear_tid.set(args[0]);
+    // SAFETY: the kernel clears the guest's word at the thread's end, as without the shim.
+    let _ = unsafe { host::call(nr::SET_TID_ADDRESS, args) };
+    u64::from(thread.tid.get())
 }

@@ -166,7 +166,7 @@ fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6])
         nr::FORK => fork::clone(thread, context, [fork::SIGCHLD, 0, 0, 0, 0, 0]).into(),
         nr::VFORK => fork::clone(thread, context, [fork::VFORK_FLAGS, 0, 0, 0, 0, 0]).into(),
         nr::EXECVE => exec::execve(thread, context, args),
-        nr::EXECVEAT => exec::execveat(thread, context, args),
+        nr::EXECVEAT => exec::execveat(thread, context.mask, args),
         nr::EXIT => exit::exit(thread, args[0]),
         nr::EXIT_GROUP => exit::exit_group(thread, args[0]),
         nr::GETPID => Answer::Return(i64::from(thread.process().pid())),

@@ -19,7 +19,7 @@ const O_NOFOLLOW: u64 = 0o400_000;
 const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
 
 /// A path of the shim's, zero-terminated.
-pub(crate) struct Path {
+struct Path {
     bytes: [u8; PATH_BYTES],
     len: usize,
 }
@@ -39,7 +39,7 @@ impl Path {
     }
 
     /// The path with its zero.
-    pub(crate) fn with_zero(&self) -> &[u8] {
+    fn with_zero(&self) -> &[u8] {
         &self.bytes[..=self.len]
     }
 
@@ -453,16 +453,35 @@ fn meaning(thread: &Thread, path: &[u8], is_followed: bool) -> Result<Meaning, E
     }
 }
 
-/// Reads a path for execve: `/proc/self/exe` becomes the program's own path.
+/// Does something with the path of an execve(2), which ends with its zero: `/proc/self/exe` is the program's own.
 ///
 /// # Errors
 /// `EFAULT`, `ENAMETOOLONG`.
-pub(crate) fn for_exec(thread: &Thread, address: GuestAddr) -> Result<Path, Errno> {
+pub(crate) fn for_exec<T>(
+    thread: &Thread,
+    address: GuestAddr,
+    what: &mut dyn FnMut(&[u8]) -> T,
+) -> Result<T, Errno> {
+    let mut short = [0; 256];
+    match guest::read_str(address, &mut short) {
+        Ok(path) if !path.starts_with(b"/proc/") => {
+            let end = path.len();
+            Ok(what(&short[..=end]))
+        }
+        _ => for_special_exec(thread, address, what),
+    }
+}
+
+#[inline(never)] // Its paths would be on the stack of every exec.
+fn for_special_exec<T>(
+    thread: &Thread,
+    address: GuestAddr,
+    what: &mut dyn FnMut(&[u8]) -> T,
+) -> Result<T, Errno> {
     let mut path = Path { bytes: [0; PATH_BYTES], len: 0 };
     path.len = guest::read_str(address, &mut path.bytes)?.len();
-    path.bytes[path.len..].fill(0);
-    match meaning(thread, &path.bytes[..path.len], true)? {
-        Meaning::Other(other) => Ok(other),
-        _ => Ok(path),
-    }
+    Ok(match &meaning(thread, &path.bytes[..path.len], true)? {
+        Meaning::Other(other) => what(other.with_zero()),
+        _ => what(path.with_zero()),
+    })
 }

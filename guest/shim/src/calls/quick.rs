@@ -3,7 +3,8 @@
 //! Each answer is that of [`super::dispatch`], or [`Quick::Trap`], which asks it.
 
 use super::{
-    Answer, descriptor, entries, epoll, fifo, ids, lease, nameless, path, poll, socket, status,
+    Answer, descriptor, entries, epoll, fifo, ids, lease, nameless, path, poll, robust, socket,
+    status,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -70,6 +71,10 @@ pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
                 None => Quick::Pass,
             }
         }
+        nr::SET_TID_ADDRESS if has_daemon() => Ok(ids::set_tid_address(thread, args)).into(),
+        nr::SET_ROBUST_LIST if has_daemon() => robust::set_robust_list(thread, args).into(),
+        nr::SET_TID_ADDRESS | nr::SET_ROBUST_LIST => Quick::Pass,
+        nr::RSEQ => super::rseq(thread, args).into(),
         nr::GETDENTS64 => list(thread, args),
         nr::SENDFILE => match transfer(thread, host::int_arg(args[0])) {
             Quick::Pass => if_near(thread, host::int_arg(args[1])),

@@ -1,190 +1,158 @@
 //! Arenas of slots: executable memory near the text whose sites lead there.
 //!
-//! An arena lies less than 2 GiB from its sites. A slot suits a site if the distance has the byte that the jump needs
-//! ([`jump`]); two slots in a hundred do. Sites of the loaded form have an arena of their own, which
-//! their table leads to.
+//! An arena lies less than 2 GiB from its sites. Any slot suits a site of the loaded form; one of the followed form needs
+//! a distance with a certain byte, which eight slots of an arena have. The first arena lies beside the dynamic linker, and so
+//! near the libraries, with which it shares the kernel's page tables.
 
 use crate::host;
 use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use dunix_shim_core::Errno;
 use dunix_shim_core::rewrite::{
-    ARENA_BYTES, Form, LOADED_START, SLOT_BYTES, Site, Slot, TABLE_BYTES, TABLE_START, jump,
+    ARENA_BYTES, Form, SLOT_BYTES, Site, Slot, jump, slots_of_followed,
 };
 
 /// Most arenas of a process.
 const ARENAS: usize = 24;
-const SLOTS: usize = host::to_usize(ARENA_BYTES / SLOT_BYTES);
 /// Places that are tried for a new arena.
 const PLACES: u64 = 48;
 const PLACE_STEP: u64 = 0x0200_0000;
 const PAGE: u64 = 4096;
+const PAGES: usize = host::to_usize(ARENA_BYTES / PAGE);
+const _: () = assert!(PAGE / SLOT_BYTES == u64::BITS as u64);
+const SHUT: u64 = host::PROT_READ | host::PROT_EXEC;
+/// It stays executable for those who are in other slots.
+const OPEN: u64 = SHUT | host::PROT_WRITE;
 
-/// Where each is; filled in order, under the lock.
-static STARTS: [AtomicU64; ARENAS] = [const { AtomicU64::new(0) }; ARENAS];
+struct Arena {
+    start: AtomicU64,
+    /// Which slots are written, a word for each page.
+    used: [AtomicU64; PAGES],
+}
+
+/// Filled in order, under the lock.
+#[unsafe(link_section = ".bss.long.1")]
+static ALL: [Arena; ARENAS] =
+    [const { Arena { start: AtomicU64::new(0), used: [const { AtomicU64::new(0) }; _] } }; _];
 static COUNT: AtomicUsize = AtomicUsize::new(0);
-/// The pages of the table that are written, a bit each.
-static WRITTEN: AtomicU64 = AtomicU64::new(0);
-/// Which slots are written.
-#[unsafe(link_section = ".bss.cold.1")]
-static USED: [[AtomicU64; SLOTS / 64]; ARENAS] =
-    [const { [const { AtomicU64::new(0) }; SLOTS / 64] }; ARENAS];
 
-fn all() -> impl Iterator<Item = (usize, u64)> {
-    let count = COUNT.load(Ordering::Acquire);
-    (0..count.min(ARENAS)).map(|index| (index, STARTS[index].load(Ordering::Relaxed)))
+fn all() -> &'static [Arena] {
+    &ALL[..COUNT.load(Ordering::Acquire).min(ARENAS)]
 }
 
-/// The written slot that an address lies in.
-pub(super) fn slot_of(address: u64) -> Option<u64> {
-    let slot = address & !(SLOT_BYTES - 1);
-    let (index, start) = all().find(|(_, start)| slot.wrapping_sub(*start) < ARENA_BYTES)?;
-    let number = host::to_usize((slot - start) / SLOT_BYTES);
-    is_used(index, number).then_some(slot)
-}
-
-fn is_used(arena: usize, slot: usize) -> bool {
-    USED[arena][slot / 64].load(Ordering::Acquire) >> (slot % 64) & 1 == 1
-}
-
-/// What a written slot says of its site.
-pub(super) fn read(slot: u64) -> Option<(Form, Site)> {
-    slot_of(slot)?;
-    // SAFETY: a written slot is readable and never changes again.
-    let bytes = unsafe { &*(slot as *const Slot) };
-    Some((Form::of(bytes), Site::of(bytes)))
-}
-
-/// A free slot for a site, in a new arena if need be. Under the lock.
-pub(super) fn find(form: Form, call: u64) -> Option<u64> {
-    let slot = search(form, call).or_else(|| {
-        grow(form, call).ok()?;
-        search(form, call)
-    })?;
-    if let Form::Loaded(_) = form {
-        write_table(slot).ok()?;
+impl Arena {
+    fn start(&self) -> u64 {
+        self.start.load(Ordering::Relaxed)
     }
-    Some(slot)
-}
 
-fn search(form: Form, call: u64) -> Option<u64> {
-    all().find_map(|(index, start)| {
-        (0..SLOTS).find_map(|number| {
-            let slot = start + number as u64 * SLOT_BYTES;
-            (!is_used(index, number) && jump(form, call, slot).is_some()).then_some(slot)
-        })
-    })
-}
-
-/// Maps another arena.
-fn grow(form: Form, call: u64) -> Result<(), Errno> {
-    let index = COUNT.load(Ordering::Relaxed);
-    if index >= ARENAS {
-        return Err(Errno::ENOMEM);
+    /// The word and the bit that say whether a slot is written; `None` if it is not this arena's.
+    fn mark(&self, slot: u64) -> Option<(&AtomicU64, u64)> {
+        let at = slot.checked_sub(self.start())?;
+        Some((self.used.get(host::to_usize(at / PAGE))?, 1 << (at % PAGE / SLOT_BYTES)))
     }
-    let start = match form {
-        Form::Loaded(_) => {
-            if all().any(|(_, start)| start == LOADED_START) {
-                return Err(Errno::ENOMEM);
+
+    fn is_used(&self, slot: u64) -> bool {
+        self.mark(slot).is_some_and(|(word, bit)| word.load(Ordering::Acquire) & bit != 0)
+    }
+
+    /// A free slot that suits a site; in a page that has others, if there is a choice.
+    fn find(&self, form: Form, call: u64) -> Option<u64> {
+        let slot = match form {
+            Form::Followed(_) => {
+                slots_of_followed(call, self.start()).find(|it| !self.is_used(*it))
             }
-            map(TABLE_START, TABLE_BYTES, host::PROT_READ | host::PROT_WRITE)?;
-            fill_table(0);
-            // SAFETY: mapped just now.
-            unsafe { host::mprotect(TABLE_START, TABLE_BYTES, host::PROT_READ) }?;
-            map(LOADED_START, ARENA_BYTES, host::PROT_READ | host::PROT_EXEC)?
+            Form::Loaded(_) => {
+                let mut pages =
+                    (0..).zip(&self.used).map(|(at, it)| (at, it.load(Ordering::Relaxed)));
+                let begun = pages.clone().find(|(_, used)| (1..u64::MAX).contains(used));
+                let (page, used) = begun.or_else(|| pages.find(|(_, used)| *used == 0))?;
+                Some(self.start() + page * PAGE + u64::from(used.trailing_ones()) * SLOT_BYTES)
+            }
+        };
+        slot.filter(|slot| jump(form, call, *slot).is_some())
+    }
+}
+
+/// Whether a site at an address could lead to an arena.
+pub(super) fn is_near(address: u64) -> bool {
+    all().iter().any(|arena| arena.start().abs_diff(address) <= (1 << 31) + ARENA_BYTES)
+}
+
+/// The written slot that an address lies in, and what it says of its site.
+pub(super) fn slot_of(address: u64) -> Option<(u64, Site)> {
+    let slot = address & !(SLOT_BYTES - 1);
+    // SAFETY: a written slot is readable and never changes again.
+    let site = || Site::of(unsafe { &*(slot as *const Slot) });
+    all().iter().any(|arena| arena.is_used(slot)).then(|| (slot, site()))
+}
+
+/// Writes slots, under the lock. Arenas are writable until it is dropped.
+#[derive(Default)]
+pub(super) struct Writer {
+    /// A bit for each arena.
+    open: u32,
+}
+
+impl Writer {
+    /// Begins with an arena where the kernel puts the next library. Only before the guest runs: later it may count on
+    /// finding a range again that it has just unmapped.
+    pub(super) fn beside_linker() -> Result<Writer, Errno> {
+        let mut writer = Writer::default();
+        writer.grow(|| map(0))?;
+        Ok(writer)
+    }
+
+    /// Writes the `stub` for a free slot that suits a site, in a new arena if need be, and returns the slot.
+    pub(super) fn write(
+        &mut self,
+        form: Form,
+        call: u64,
+        stub: impl FnOnce(u64) -> Option<Slot>,
+    ) -> Result<u64, Errno> {
+        let find = || (0..).zip(all()).find_map(|(at, it)| Some((at, it, it.find(form, call)?)));
+        let found = find().or_else(|| self.grow(|| near(call)).ok().and_then(|()| find()));
+        let (index, arena, slot) = found.ok_or(Errno::ENOMEM)?;
+        let (stub, (word, bit)) = stub(slot).zip(arena.mark(slot)).ok_or(Errno::EINVAL)?;
+        if self.open & 1 << index == 0 {
+            // SAFETY: the shim's own mapping; as a whole, so that the kernel keeps it in one piece.
+            unsafe { host::mprotect(arena.start(), ARENA_BYTES, OPEN) }?;
+            self.open |= 1 << index;
         }
-        Form::Followed(_) => near(call)?,
-    };
-    STARTS[index].store(start, Ordering::Relaxed);
-    COUNT.store(index + 1, Ordering::Release);
-    Ok(())
-}
-
-/// A place that all text around a site reaches: below it, or above what has little below.
-fn near(call: u64) -> Result<u64, Errno> {
-    let call = call & !(ARENA_BYTES - 1);
-    for step in 1..=PLACES {
-        let distance = step * PLACE_STEP + 0x1000_0000;
-        let place = if call > 0x1_0000_0000 { call - distance } else { call + distance };
-        if let Ok(start) = map(place, ARENA_BYTES, host::PROT_READ | host::PROT_EXEC) {
-            return Ok(start);
-        }
-    }
-    Err(Errno::ENOMEM)
-}
-
-fn map(at: u64, bytes: u64, prot: u64) -> Result<u64, Errno> {
-    let flags = host::MAP_PRIVATE | host::MAP_ANONYMOUS | host::MAP_FIXED_NOREPLACE;
-    // SAFETY: replaces nothing.
-    let start = unsafe { host::mmap(at, bytes, prot, flags | host::MAP_NORESERVE, -1, 0) }?;
-    if start == at {
-        return Ok(start);
-    }
-    // SAFETY: a kernel that does not know the flag mapped it elsewhere, just now.
-    unsafe { host::munmap(start, bytes) };
-    Err(Errno::EEXIST)
-}
-
-/// Makes the table lead the entry of a slot there for good, and the others of its page. Under the lock.
-fn write_table(slot: u64) -> Result<(), Errno> {
-    let number = (slot - LOADED_START) / SLOT_BYTES / ENTRIES;
-    if WRITTEN.load(Ordering::Relaxed) & 1 << number != 0 {
-        return Ok(());
-    }
-    let page = TABLE_START + number * PAGE;
-    // SAFETY: the shim's own mapping, of which nobody uses this page yet.
-    unsafe { host::mprotect(page, PAGE, host::PROT_READ | host::PROT_WRITE) }?;
-    fill_table(number);
-    // SAFETY: as above.
-    unsafe { host::mprotect(page, PAGE, host::PROT_READ) }.map(|_| ())
-}
-
-/// Entries of a page of the table.
-const ENTRIES: u64 = PAGE / 8;
-
-/// Writes a page of the table, which is writable.
-fn fill_table(number: u64) {
-    for index in number * ENTRIES..(number + 1) * ENTRIES {
-        // SAFETY: inside the page.
-        unsafe { ((TABLE_START + index * 8) as *mut u64).write(LOADED_START + index * SLOT_BYTES) };
-    }
-    WRITTEN.fetch_or(1 << number, Ordering::Relaxed);
-}
-
-/// A page of slots that may be written. Under the lock.
-pub(super) struct Open {
-    index: usize,
-    start: u64,
-    page: u64,
-}
-
-impl Open {
-    /// Opens the page of a free slot; it stays executable for those who are in other slots.
-    pub(super) fn around(slot: u64) -> Result<Open, Errno> {
-        let found = all().find(|(_, start)| slot.wrapping_sub(*start) < ARENA_BYTES);
-        let (index, start) = found.ok_or(Errno::EINVAL)?;
-        let page = slot & !(PAGE - 1);
-        let open = host::PROT_READ | host::PROT_WRITE | host::PROT_EXEC;
-        // SAFETY: a page of an arena.
-        unsafe { host::mprotect(page, PAGE, open) }?;
-        Ok(Open { index, start, page })
+        // SAFETY: the arena is writable, and nobody knows the slot yet.
+        unsafe { (slot as *mut Slot).write(stub) };
+        word.fetch_or(bit, Ordering::AcqRel);
+        Ok(slot)
     }
 
-    /// Writes a free slot of the page.
-    pub(super) fn write(&self, slot: u64, stub: &Slot) -> Result<(), Errno> {
-        if slot & !(PAGE - 1) != self.page {
-            return Err(Errno::EINVAL);
-        }
-        // SAFETY: the page is writable, and nobody knows the slot yet.
-        unsafe { (slot as *mut Slot).write(*stub) };
-        let number = host::to_usize((slot - self.start) / SLOT_BYTES);
-        USED[self.index][number / 64].fetch_or(1 << (number % 64), Ordering::AcqRel);
+    fn grow(&mut self, map: impl FnOnce() -> Result<u64, Errno>) -> Result<(), Errno> {
+        let index = all().len();
+        ALL.get(index).ok_or(Errno::ENOMEM)?.start.store(map()?, Ordering::Relaxed);
+        COUNT.store(index + 1, Ordering::Release);
+        self.open |= 1 << index;
         Ok(())
     }
 }
 
-impl Drop for Open {
+impl Drop for Writer {
     fn drop(&mut self) {
-        // SAFETY: as at its opening.
-        let _ = unsafe { host::mprotect(self.page, PAGE, host::PROT_READ | host::PROT_EXEC) };
+        for (_, arena) in (0..).zip(all()).filter(|(index, _)| self.open & 1 << index != 0) {
+            // SAFETY: as at its opening.
+            let _ = unsafe { host::mprotect(arena.start(), ARENA_BYTES, SHUT) };
+        }
     }
+}
+
+/// Maps an arena that all text around a site reaches: below it, or above what has little below.
+fn near(call: u64) -> Result<u64, Errno> {
+    let call = call & !(ARENA_BYTES - 1);
+    let distances = (1..=PLACES).map(|step| step * PLACE_STEP + 0x1000_0000);
+    let mut places = distances.map(|by| if call > 0x1_0000_0000 { call - by } else { call + by });
+    places.find_map(|place| map(place).ok()).ok_or(Errno::ENOMEM)
+}
+
+/// Maps an open arena at an address; 0: anywhere.
+fn map(at: u64) -> Result<u64, Errno> {
+    let place = if at == 0 { 0 } else { host::MAP_FIXED_NOREPLACE };
+    let flags = host::MAP_PRIVATE | host::MAP_ANONYMOUS | host::MAP_NORESERVE | place;
+    // SAFETY: replaces nothing.
+    unsafe { host::mmap(at, ARENA_BYTES, OPEN, flags, -1, 0) }
 }

@@ -1,24 +1,33 @@
-//! Writing the jump: whether the text may be changed, and how, while other threads run it.
+//! Writing jumps: whether the text may be changed, and how, while other threads run it.
 //!
 //! ```text
-//! several threads:  first byte and the one behind the call := 06 | barrier | the rest | barrier | first byte
-//! one thread:       all at once
+//! one thread:       the site, and all that are known in its page, at once
+//! several threads:  the site alone: first byte and the one behind the call := 06 | barrier | the rest | barrier | first byte
 //! ```
 //! Whoever comes by in between meets 06 and waits in SIGILL ([`super::repair`]). The barriers are
 //! membarrier(2)'s, which make all processors fetch anew; without them only one thread's text is written.
 
-use super::{arena, sites};
-use crate::arch::fast;
+use super::arena::Writer;
+use crate::arch::fast::ENTRY_OFFSET;
+use crate::fast::is_hot;
 use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::process::has_daemon;
 use crate::thread::Thread;
-use core::sync::atomic::{AtomicU8, Ordering};
-use dunix_shim_core::rewrite::{Form, INVALID, SITE_MAX, choose, jump, stub};
+use core::mem::offset_of;
+use core::ops::Range;
+use core::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use dunix_guest_abi::arena::{CpuidAnswer, FACTS_AT, NodeFacts, STEADY_LEAVES};
+use dunix_guest_abi::layout;
+use dunix_shim_core::rewrite::known::{self, Known};
+use dunix_shim_core::rewrite::{
+    CALL_BYTES, Form, INVALID, JUMP_BYTES, Jump, choose, cpuid, jump, stub,
+};
 use dunix_shim_core::{Errno, nr};
 
 const PAGE: u64 = 4096;
 /// What is looked at before and from the call on.
-const BEFORE: usize = 6;
+const BEFORE: usize = 8;
 const FROM: usize = 17;
 const MADV_WIPEONFORK: u64 = 18;
 const MADV_KEEPONFORK: u64 = 19;
@@ -26,53 +35,139 @@ const MREMAP_MAYMOVE: u64 = 1;
 const BARRIER_SYNC_CORE: u64 = 1 << 5;
 const BARRIER_REGISTER_SYNC_CORE: u64 = 1 << 6;
 
-/// Rewrites the site whose call instruction lies at `call`. Under the lock; `false` leaves it as it is.
-pub(super) fn try_site(call: u64, number: u64) -> bool {
-    if !sites::claim(call) {
-        return false;
-    }
-    let slot = make(call, number).ok();
-    sites::settle(call, slot);
-    slot.is_some()
+/// The call of the site that is being written while other threads run, or 0.
+static CHANGED: AtomicU64 = AtomicU64::new(0);
+
+/// Whether an address lies in the site that is being written.
+pub(super) fn is_changing(rip: u64) -> bool {
+    let call = CHANGED.load(Ordering::SeqCst);
+    call != 0 && rip.abs_diff(call) <= JUMP_BYTES
 }
 
-fn make(call: u64, number: u64) -> Result<u64, Errno> {
-    let mut before = [0u8; BEFORE];
-    let has_before = guest::read_bytes(GuestAddr(call - BEFORE as u64), &mut before).is_ok();
-    let before = if has_before { &before[..] } else { &[] };
-    let mut from = [0u8; FROM];
-    // The text may end with its page.
-    let room = if guest::read_bytes(GuestAddr(call), &mut from).is_ok() {
-        FROM
-    } else {
-        let room = host::to_usize(PAGE - call % PAGE).min(FROM);
-        guest::read_bytes(GuestAddr(call), &mut from[..room])?;
-        room
-    };
-    let from = &from[..room];
-    let form = choose(before, from, number).ok_or(Errno::EINVAL)?;
-    let start = call - form.bytes_before();
-    let (first, end) = (start & !(PAGE - 1), start + form.bytes() as u64);
-    let bytes = ((end - 1) & !(PAGE - 1)) + PAGE - first;
-    for page in (first..first + bytes).step_by(host::to_usize(PAGE)) {
-        check_text(page)?;
+/// A call that has trapped, and that one of the forms fits.
+pub(super) struct Trapped {
+    call: u64,
+    form: Form,
+    /// The text from the call on.
+    from: [u8; FROM],
+}
+
+impl Trapped {
+    /// Looks at the text around a call of `number`.
+    pub(super) fn at(call: u64, number: u64) -> Option<Trapped> {
+        let (mut before, mut from) = ([0u8; BEFORE], [0u8; FROM]);
+        let has_before = guest::read_bytes(GuestAddr(call - BEFORE as u64), &mut before).is_ok();
+        let before = if has_before { &before[..] } else { &[] };
+        // The text may end with its page.
+        let room = [FROM, host::to_usize(PAGE - call % PAGE).min(FROM)]
+            .into_iter()
+            .find(|room| guest::read_bytes(GuestAddr(call), &mut from[..*room]).is_ok())?;
+        Some(Trapped { call, form: choose(before, &from[..room], number)?, from })
     }
-    let is_alone = is_alone();
-    if !is_alone {
-        barrier(BARRIER_REGISTER_SYNC_CORE)?;
+
+    /// Rewrites it, under the lock.
+    ///
+    /// # Errors
+    /// Its text is not to be written, or there is no slot: it stays as it is.
+    pub(super) fn rewrite(&self) -> Result<(), Errno> {
+        let Trapped { call, form, ref from } = *self;
+        let start = call - form.bytes_before();
+        let pages = start & !(PAGE - 1)..(start + JUMP_BYTES).next_multiple_of(PAGE);
+        pages.clone().step_by(host::to_usize(PAGE)).try_for_each(check_text)?;
+        let is_alone = is_alone();
+        if !is_alone {
+            barrier(BARRIER_REGISTER_SYNC_CORE)?;
+        }
+        let mut slots = Writer::default();
+        let slot = slots.write(form, call, |slot| stub(form, call, slot, from, ENTRY_OFFSET))?;
+        let jump = jump(form, call, slot).ok_or(Errno::EINVAL)?;
+        let (text, bytes) = (host::PROT_READ | host::PROT_EXEC, pages.end - pages.start);
+        // SAFETY: private text of a file, which stays executable for those who are in it.
+        unsafe { host::mprotect(pages.start, bytes, text | host::PROT_WRITE) }?;
+        if is_alone {
+            // SAFETY: writable now, and nobody else runs.
+            unsafe {
+                (start as *mut Jump).write(jump);
+                rewrite_known(&mut slots, pages.clone(), false);
+            }
+        } else {
+            write_among_threads(form, call, jump);
+        }
+        // SAFETY: as above.
+        let _ = unsafe { host::mprotect(pages.start, bytes, text) };
+        Ok(())
     }
-    let slot = arena::find(form, call).ok_or(Errno::ENOMEM)?;
-    let jump = jump(form, call, slot).ok_or(Errno::EINVAL)?;
-    let stub = stub(form, call, slot, from, fast::ENTRY_OFFSET).ok_or(Errno::EINVAL)?;
-    let text = host::PROT_READ | host::PROT_EXEC;
-    arena::Open::around(slot)?.write(slot, &stub)?;
-    // SAFETY: private text of a file, which stays executable for those who are in it.
-    unsafe { host::mprotect(first, bytes, text | host::PROT_WRITE) }?;
-    sites::change(call);
-    write(form, start, call, &jump, is_alone);
-    // SAFETY: as above.
-    let _ = unsafe { host::mprotect(first, bytes, text) };
-    Ok(slot)
+}
+
+/// Rewrites what is known in a dynamic linker's text, under the lock: its pages that have more than one site, which pay for their copy.
+///
+/// # Safety
+/// The text is mapped privately, readable and writable, and nobody executes it yet.
+pub(super) unsafe fn rewrite_linker(text: Range<u64>) -> Result<(), Errno> {
+    let mut slots = Writer::beside_linker()?;
+    let mut from = text.start;
+    // SAFETY: forwarded from the caller, for parts of the text.
+    unsafe {
+        while let Some((first, _)) = next_known(from..text.end, from) {
+            let page =
+                (first & !(PAGE - 1)).max(text.start)..((first | (PAGE - 1)) + 1).min(text.end);
+            from = page.end;
+            if next_known(page.clone(), first + CALL_BYTES).is_some() {
+                rewrite_known(&mut slots, page, has_daemon());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The first site of a text at or behind `from`.
+///
+/// # Safety
+/// The text is readable.
+unsafe fn next_known(text: Range<u64>, from: u64) -> Option<(u64, Known)> {
+    let bytes = host::to_usize(text.end - text.start);
+    // SAFETY: forwarded from the caller; nothing is written while the slice lives.
+    let bytes = unsafe { core::slice::from_raw_parts(text.start as *const u8, bytes) };
+    let (at, known) = known::find(bytes, host::to_usize(from - text.start), is_hot)?;
+    Some((text.start + at as u64, known))
+}
+
+/// Rewrites the known sites of a text, as far as there are slots.
+///
+/// # Safety
+/// The text is readable and writable, and nobody else runs.
+unsafe fn rewrite_known(slots: &mut Writer, text: Range<u64>, answers_cpuid: bool) {
+    let mut from = text.start;
+    // SAFETY: forwarded from the caller.
+    while let Some((call, known)) = unsafe { next_known(text.clone(), from) } {
+        from = call + CALL_BYTES;
+        let (form, slot) = match known {
+            Known::Call(_) if super::is_call(call) => continue,
+            Known::Call(form) => {
+                let moved = if let Form::Followed(moved) = form { moved } else { 0 };
+                // SAFETY: the call and the instruction by which it is known.
+                let code =
+                    unsafe { &*core::ptr::slice_from_raw_parts(call as _, 2 + moved as usize) };
+                (form, slots.write(form, call, |slot| stub(form, call, slot, code, ENTRY_OFFSET)))
+            }
+            Known::Cpuid(leaf) => {
+                let Some(answer) = answer_to(leaf).filter(|_| answers_cpuid) else { continue };
+                let form = Form::Loaded(leaf);
+                (form, slots.write(form, call, |_| cpuid::slot(call, answer)))
+            }
+        };
+        if let Some(jump) = slot.ok().and_then(|slot| jump(form, call, slot)) {
+            // SAFETY: the site lies in the text.
+            unsafe { ((call - form.bytes_before()) as *mut Jump).write(jump) };
+        }
+    }
+}
+
+/// Where the node's table has the answer to a leaf of `cpuid`.
+fn answer_to(leaf: u32) -> Option<u64> {
+    let index = STEADY_LEAVES.iter().position(|steady| *steady == leaf)?;
+    let at = FACTS_AT + offset_of!(NodeFacts, answers) + index * size_of::<CpuidAnswer>();
+    Some(layout::ARENA_START + at as u64)
 }
 
 /// Whether a page is text that a private mapping of a file holds, and that cannot be written.
@@ -127,31 +222,22 @@ fn barrier(command: u64) -> Result<(), Errno> {
     unsafe { host::call(nr::MEMBARRIER, [command, 0, 0, 0, 0, 0]) }.map(|_| ())
 }
 
-fn write(form: Form, start: u64, call: u64, jump: &[u8; SITE_MAX], is_alone: bool) {
+fn write_among_threads(form: Form, call: u64, jump: Jump) {
+    let start = call - form.bytes_before();
     let store = |at: u64, byte: u8| {
         // SAFETY: inside the site, which is writable now.
         unsafe { &*(at as *const AtomicU8) }.store(byte, Ordering::SeqCst);
     };
-    // The byte that keeps its value from the first moment on: behind the call, or the call itself.
-    let hidden = match form {
-        Form::Followed(_) => call + 2,
-        Form::Loaded(_) => call,
-    };
-    let rest = |at: u64| at != start && at != hidden;
-    if !is_alone {
-        store(start, INVALID);
-        store(hidden, INVALID);
-        let _ = barrier(BARRIER_SYNC_CORE);
+    CHANGED.store(call, Ordering::SeqCst);
+    store(start, INVALID);
+    if let Form::Followed(_) = form {
+        // It keeps this value in the jump.
+        store(call + CALL_BYTES, INVALID);
     }
-    for (at, byte) in (start..).zip(&jump[..form.bytes()]).filter(|(at, _)| rest(*at)) {
-        store(at, *byte);
-    }
-    store(hidden, INVALID);
-    if !is_alone {
-        let _ = barrier(BARRIER_SYNC_CORE);
-    }
+    let _ = barrier(BARRIER_SYNC_CORE);
+    (start..).zip(jump).skip(1).for_each(|(at, byte)| store(at, byte));
+    let _ = barrier(BARRIER_SYNC_CORE);
     store(start, jump[0]);
-    if !is_alone {
-        let _ = barrier(BARRIER_SYNC_CORE);
-    }
+    let _ = barrier(BARRIER_SYNC_CORE);
+    CHANGED.store(0, Ordering::SeqCst);
 }

@@ -106,6 +106,13 @@ fn overflow(thread: &Thread, context: &mut Context, number: u32) {
 /// Ends an emulated or gadget call: its result, then the signals that were noted meanwhile. Those that the guest blocks by now are the
 /// kernel's to hold.
 pub(crate) fn finish(thread: &Thread, context: &mut Context) {
+    if thread.first_noted().is_some() || thread.has_traced_registers() {
+        deliver_noted(thread, context);
+    }
+}
+
+#[inline(never)] // The signals would be on the stack of every call.
+fn deliver_noted(thread: &Thread, context: &mut Context) {
     let mut noted = thread.take_noted();
     if let Some(registers) = thread.take_traced_registers() {
         context.set_registers(registers);

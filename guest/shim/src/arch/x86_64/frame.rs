@@ -195,8 +195,8 @@ pub(crate) struct FpArea([u8; FP_BYTES_MAX]);
 /// A context kept by the shim, to be resumed by rt_sigreturn.
 #[repr(C)]
 pub(crate) struct Resumable {
-    pub(crate) fp: FpArea,
     pub(crate) frame: Frame,
+    pub(crate) fp: FpArea,
 }
 
 /// What a handler is entered with.
