@@ -14,10 +14,10 @@ impl Load {
         if !may {
             return None;
         }
-        let placed = self.decide_now(wish, program).ok()?;
-        // One that stays is counted as any that runs here.
-        let goes = placed.node != self.shared.mesh.node();
-        Some(if goes { self.placed(placed.node, placed.why) } else { placed })
+        let placed = self.decide_now(wish, program, is_working).ok()?;
+        // The last sample may not show one that is just made. One that goes is [underway](Load::departs).
+        let is_new_here = !is_working && placed.node == self.shared.mesh.node();
+        Some(if is_new_here { self.placed(placed.node, placed.why) } else { placed })
     }
 
     /// Whether [`Load::place_child`] may send one away that has run nothing.

@@ -1,6 +1,6 @@
 //! Measures this node's load, exchanges it, and decides where programs are placed.
 //!
-//! Owns: sampling ([`Sampler`]), the window of what is known of others, reservations, the spread's
+//! Owns: sampling ([`Sampler`]), the window of what is known of others, reservations, who is on its way, the spread's
 //! turns. The policy is the `placement` machine's.
 //!
 //! ```text
@@ -15,12 +15,14 @@ mod place;
 mod reservations;
 mod sample;
 mod turns;
+mod underway;
 mod window;
 
 pub use dunix_placement::{ChildDid, NodeLoad, Reason, Wish};
 pub use memory::{Memory, MemoryLimit};
 pub use place::{PlaceError, Placed};
 pub use sample::SampleConfig;
+pub use underway::Underway;
 
 use bytes::Bytes;
 use dunix_ids::NodeId;
@@ -37,6 +39,7 @@ use std::{
     time::{Duration, Instant},
 };
 use turns::Turns;
+use underway::Departures;
 use window::Window;
 
 /// Time between two windows sent.
@@ -62,6 +65,7 @@ struct State {
     sampler: Sampler,
     window: Window,
     reservations: Reservations,
+    departures: Departures,
     turns: Turns,
     habits: Habits,
     /// Programs placed here since the last sample, which does not show them.
@@ -81,6 +85,7 @@ impl Load {
             sampler: Sampler::new(config),
             window: Window::default(),
             reservations: Reservations::default(),
+            departures: Departures::default(),
             turns: Turns::default(),
             habits: Habits::default(),
             unseen: 0,
@@ -223,8 +228,9 @@ impl State {
             self.unseen = 0;
         }
         let expected = self.reservations.count(now).saturating_add(self.unseen);
-        let young = sample.young.saturating_sub(leaving);
-        let runnable = sample.running.saturating_add(young).saturating_add(expected);
+        let (running, young) = self.sampler.runnable(|host_pid| !self.departures.has(host_pid));
+        let young = young.saturating_sub(leaving);
+        let runnable = running.saturating_add(young).saturating_add(expected);
         LoadEntry {
             node: own,
             runnable_centi: runnable.saturating_mul(100),

@@ -65,13 +65,21 @@ impl Load {
     /// # Errors
     /// As [`Load::place`].
     pub fn place_now(&self, wish: Wish, program: &[u8]) -> Result<Placed, PlaceError> {
-        self.decide_now(wish, program).map(|placed| self.placed(placed.node, placed.why))
+        self.decide_now(wish, program, false).map(|placed| self.placed(placed.node, placed.why))
     }
 
-    /// As [`Load::place_now`] for what runs already, and is counted here if it stays.
-    pub(crate) fn decide_now(&self, wish: Wish, program: &[u8]) -> Result<Placed, PlaceError> {
+    /// As [`Load::place_now`], but that it is counted nowhere; `is_running`: it is a part of this node's load.
+    pub(crate) fn decide_now(
+        &self,
+        wish: Wish,
+        program: &[u8],
+        is_running: bool,
+    ) -> Result<Placed, PlaceError> {
         let peers = self.peers();
-        let input = self.input(wish, program, &peers);
+        let mut input = self.input(wish, program, &peers);
+        if is_running {
+            input.own_load = without(input.own_load, input.weights, 0);
+        }
         match place(&input) {
             Placement::On { node, why } => Ok(Placed { node, why }),
             Placement::Nowhere(node) => Err(PlaceError::NotUp(node)),
@@ -83,7 +91,7 @@ impl Load {
                 let loads: Vec<_> = known
                     .iter()
                     .filter(useful)
-                    .map(|entry| (entry.node, Some(node_load(entry))))
+                    .map(|entry| (entry.node, Some(self.peer_load(*entry))))
                     .collect();
                 let (node, why) = settle(&input, &loads);
                 Ok(Placed { node, why })
@@ -101,13 +109,17 @@ impl Load {
         input.own_load = without(self.own_load(), input.weights, memory_mib);
         let Placement::Ask(asked) = place(&input) else { return None };
         let (node, why) = self.ask(&input, asked).await;
-        (node != input.own).then(|| self.placed(node, why))
+        (node != input.own).then_some(Placed { node, why })
     }
 
     /// How busy this node is now.
     #[must_use]
     pub fn own_load(&self) -> NodeLoad {
         node_load(&self.own())
+    }
+
+    fn peer_load(&self, entry: LoadEntry) -> NodeLoad {
+        node_load(&self.shared.lock().departures.added_to(entry))
     }
 
     /// The peers that take programs.
@@ -166,7 +178,7 @@ impl Load {
         }
         let loads: Vec<_> = answers
             .iter()
-            .map(|(node, probed)| (*node, probed.map(|probed| node_load(&probed.load))))
+            .map(|(node, probed)| (*node, probed.map(|probed| self.peer_load(probed.load))))
             .collect();
         let (chosen, why) = settle(input, &loads);
         for (node, probed) in answers {

@@ -40,10 +40,6 @@ pub struct SampleConfig {
 /// One measurement; units as in the wire's `LoadEntry`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Sample {
-    /// Running or waiting for a CPU.
-    pub(crate) running: u32,
-    /// Just started, and waiting for something else.
-    pub(crate) young: u32,
     pub(crate) cpus_centi: u32,
     pub(crate) pressure: u16,
     pub(crate) memory: Memory,
@@ -57,6 +53,8 @@ pub(crate) struct Sampler {
     cpus_centi: u32,
     memory: Option<MemoryLimit>,
     last: Option<Taken>,
+    /// The processes that count in the last sample, with their threads that run or wait for a CPU; none: it is young.
+    counted: Vec<(u32, u32)>,
 }
 
 impl Sampler {
@@ -68,6 +66,7 @@ impl Sampler {
             cpus_centi: config.cpus_centi.unwrap_or_else(all_cpus).max(1),
             memory: config.memory,
             last: None,
+            counted: Vec::new(),
         }
     }
 
@@ -79,10 +78,8 @@ impl Sampler {
             return (sample, false);
         }
         let start = Instant::now();
-        let (running, young) = self.runnable();
+        self.counted = self.count();
         let sample = Sample {
-            running,
-            young,
             cpus_centi: self.cpus_centi,
             pressure: self.pressure(),
             memory: self.memory(),
@@ -92,21 +89,35 @@ impl Sampler {
         (sample, true)
     }
 
-    /// Counts threads that run or wait for a CPU, and young processes that do not; all but this one.
-    fn runnable(&self) -> (u32, u32) {
+    /// Of the last sample's processes that `counts`: the threads that run or wait for a CPU, and the young processes that do not.
+    pub(crate) fn runnable(&self, counts: impl Fn(u32) -> bool) -> (u32, u32) {
+        let counted = self.counted.iter().filter(|(pid, _)| counts(*pid));
+        counted.fold((0, 0), |(running, young), (_, threads)| {
+            (threads.saturating_add(running), young + u32::from(*threads == 0))
+        })
+    }
+
+    /// A process has left since the last sample.
+    pub(crate) fn forget(&mut self, pid: u32) {
+        self.counted.retain(|(counted, _)| *counted != pid);
+    }
+
+    /// Looks at all processes but this one.
+    fn count(&self) -> Vec<(u32, u32)> {
         let uptime = fs::read_to_string(self.proc.join("uptime"));
         let uptime = uptime.ok().as_deref().and_then(ticks_of);
-        let (mut running, mut young) = (0u32, 0u32);
+        let mut counted = Vec::new();
         for pid in numbers(&self.proc).filter(|pid| *pid != self.own_pid) {
             let process = self.proc.join(pid.to_string());
             let Some(stat) = stat_of(&process) else { continue };
             let runs = self.running_threads(&process, stat);
-            running = running.saturating_add(runs);
             let age = uptime.map(|uptime| uptime.saturating_sub(stat.started_ticks));
             let is_young = age.is_some_and(|age| age < YOUNG_TICKS);
-            young += u32::from(runs == 0 && stat.state == State::Waits && is_young);
+            if runs > 0 || stat.state == State::Waits && is_young {
+                counted.push((pid, runs));
+            }
         }
-        (running, young)
+        counted
     }
 
     fn running_threads(&self, process: &Path, stat: Stat) -> u32 {
@@ -234,10 +245,14 @@ mod tests {
         }
         fs::write(proc.join("uptime"), "1.00 1.00\n").expect("writable");
         let config = SampleConfig { proc: Some(proc.clone()), ..SampleConfig::default() };
-        let (sample, is_new) = Sampler::new(config).fresh(Instant::now());
+        let mut sampler = Sampler::new(config);
+        let (_, is_new) = sampler.fresh(Instant::now());
         fs::remove_dir_all(&proc).expect("ours");
         assert!(is_new);
-        assert_eq!((sample.running, sample.young), (2, 1));
+        assert_eq!(sampler.runnable(|_| true), (2, 1));
+        assert_eq!(sampler.runnable(|pid| pid != 1_000_002), (2, 0));
+        sampler.forget(1_000_004);
+        assert_eq!(sampler.runnable(|_| true), (1, 1));
     }
 
     #[test]

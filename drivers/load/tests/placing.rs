@@ -108,6 +108,15 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     let idle = loads[1].1.place(Wish::Best, b"/bin/program").await.expect("placed");
     assert!(matches!(idle.why, Reason::Room { .. }));
 
+    // Who is on his way counts there, whatever that node says meanwhile, and not here.
+    let working = || load.place_child(Wish::Best, b"/bin/program", true).expect("placed").node;
+    until("node 2 idle again", || load.peers_load()[0].runnable_centi == 0).await;
+    assert_eq!((load.own().runnable_centi, working()), (300, NodeId(2)));
+    let underway = load.departs(1_000_001, NodeId(2));
+    assert_eq!((load.own().runnable_centi, working()), (200, NodeId(1)));
+    drop(underway);
+    assert_eq!(load.peers_load()[0].runnable_centi, 100);
+
     // A node that goes down is not chosen and not listed.
     loads[1].0.stop().await;
     until("node 2 gone", || load.peers_load().iter().all(|entry| entry.node != NodeId(2))).await;

@@ -6,12 +6,12 @@
 //!   does anything here wait for a CPU? --no--> nothing is measured
 //!   twice in a row --> what computes, by the kernel's count --> the policy's leavers, one by one:
 //!     two peers are asked --no better--> the round ends
-//!                         --better-----> it moves; one that cannot is let alone for a while
+//!                         --better-----> it moves while the next is looked at; one that cannot is let alone for a while
 //! ```
 //! Which leave is the `placement` machine's to say ([`dunix_placement::leavers`], [`dunix_placement::heavy_leavers`]), whom to ask
 //! the [`Policy`](crate::Policy)'s.
 
-use crate::config::{PlaceWish, Relief};
+use crate::config::{Departure, PlaceWish, Relief};
 use crate::node::{Local, Node, State};
 use dunix_ids::{NodeId, Pid};
 use dunix_placement::{
@@ -22,6 +22,7 @@ use dunix_wire::processes::{MoveRequest, MoveWish, Refusal};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
 
 /// Most processes that are looked at in a round: reading about each takes the kernel 10 us.
 const LOOKED_AT_MAX: usize = 1024;
@@ -30,6 +31,8 @@ const LET_ALONE: Duration = Duration::from_secs(5);
 const LET_ALONE_MAX: Duration = Duration::from_secs(300);
 /// How long a round waits for one move to end, well or not.
 const MOVE_WAIT: Duration = Duration::from_secs(10);
+/// Most moves of a round at a time: on a busy node each of their steps waits for a CPU.
+const MOVES_AT_ONCE: usize = 8;
 /// How long a refusal answers who asked for a move, and asks again because that parked him.
 const REFUSED_FOR: Duration = Duration::from_secs(1);
 
@@ -88,6 +91,11 @@ impl Node {
 }
 
 impl Node {
+    /// Tells the policy of a move that it has asked for; `None`: the process is not here.
+    pub(crate) fn departs(&self, pid: Pid, to: NodeId) -> Option<Departure> {
+        Some(self.policy.departs(self.look(|state| state.host_pid(pid))?, to))
+    }
+
     /// A thread of a host process has waited for another node.
     pub(crate) fn has_waited(&self, host_tid: u32, of: NodeId, waited: Duration) {
         self.with(|state, _| {
@@ -127,6 +135,8 @@ struct Balance {
     waited: BTreeMap<(Pid, NodeId), Duration>,
     /// Who could not move: until when it is let alone, and for how long that is.
     alone: BTreeMap<Pid, (Instant, Duration)>,
+    /// The round's moves; each ends with who has had to stay.
+    moves: JoinSet<Option<Pid>>,
 }
 
 /// Balances until the node is gone.
@@ -148,12 +158,13 @@ pub(crate) async fn run(node: Weak<Node>) {
             // What was found is of another time when there is something to do again.
             _ => balance.wanted.clear(),
         }
+        balance.await_moves(0).await;
     }
 }
 
 /// What came of the wish to send somebody away.
 enum Sent {
-    Gone,
+    Goes,
     /// It cannot move now.
     Stays,
     /// None of those asked is better.
@@ -188,7 +199,9 @@ impl Balance {
         for pid in heavy_leavers(&load, Weights::DEFAULT, &candidates) {
             let programs = |all: &[Candidate]| u32::try_from(all.len()).ok();
             let doing = "needs memory, and goes to";
-            if let Sent::Gone = self.send_away(node, pid, &candidates, programs, doing).await {
+            let sent = self.send_away(node, pid, &candidates, programs, doing).await;
+            self.await_moves(0).await;
+            if matches!(sent, Sent::Goes) && !self.is_let_alone(pid, Instant::now()) {
                 return;
             }
         }
@@ -217,11 +230,19 @@ impl Balance {
             return Sent::Nowhere;
         };
         node.explain_move(pid, to, doing, &why);
-        if leaves(node, pid, to).await {
-            return Sent::Gone;
+        self.moves.spawn(leave(node, pid, to));
+        // Those who go with it may be the next.
+        self.await_moves(if all.len() == 1 { MOVES_AT_ONCE - 1 } else { 0 }).await;
+        Sent::Goes
+    }
+
+    /// Waits until so many moves are left, at most.
+    async fn await_moves(&mut self, left: usize) {
+        while self.moves.len() > left {
+            if let Some(Ok(Some(stays))) = self.moves.join_next().await {
+                self.let_alone(stays, Instant::now());
+            }
         }
-        self.let_alone(pid, now);
-        Sent::Stays
     }
 
     /// Sends processes to nodes that they ask most of the time: about files, or about descriptors that live there. How busy those are does
@@ -258,12 +279,12 @@ impl Balance {
         let is_free = sharers.is_ok_and(|sharers| {
             !sharers.into_iter().chain([pid]).any(|pid| node.holds_to_here(pid))
         });
-        if is_free {
-            node.explain_move(pid, to, "waits for answers, and goes to", why);
+        if !is_free {
+            return self.let_alone(pid, Instant::now());
         }
-        if !is_free || !leaves(node, pid, to).await {
-            self.let_alone(pid, Instant::now());
-        }
+        node.explain_move(pid, to, "waits for answers, and goes to", why);
+        self.moves.spawn(leave(node, pid, to));
+        self.await_moves(0).await;
     }
 
     /// Measures what may be moved, and remembers it for the next round.
@@ -296,7 +317,11 @@ impl Balance {
             && !local.is_young
             && !local.is_ending
             && local.paging.is_none()
-            && self.alone.get(&pid).is_none_or(|(until, _)| *until <= now)
+            && !self.is_let_alone(pid, now)
+    }
+
+    fn is_let_alone(&self, pid: Pid, now: Instant) -> bool {
+        self.alone.get(&pid).is_some_and(|(until, _)| *until > now)
     }
 
     fn let_alone(&mut self, pid: Pid, now: Instant) {
@@ -306,17 +331,21 @@ impl Balance {
     }
 }
 
-/// Moves a process; whether it is not here any more.
-async fn leaves(node: &Arc<Node>, pid: Pid, to: NodeId) -> bool {
+/// Moves a process, which counts at the other node from now on; ends with it if it has to stay.
+fn leave(node: &Arc<Node>, pid: Pid, to: NodeId) -> impl Future<Output = Option<Pid>> + use<> {
     node.with(|state, _| {
         if let Some(Local { settled, .. }) = state.locals.get_mut(&pid) {
             settled.moves = settled.moves.saturating_add(1);
         }
     });
-    let wish = MoveWish { no_wait: true, if_welcome: true, ..MoveWish::default() };
-    let moving = node.move_away(MoveRequest { pid, to, wish });
-    let moved = tokio::time::timeout(MOVE_WAIT, moving).await;
-    matches!(moved, Ok(None | Some(Ok(_) | Err(Refusal::Ended))))
+    let (node, departure) = (node.clone(), node.departs(pid, to));
+    async move {
+        let wish = MoveWish { no_wait: true, if_welcome: true, ..MoveWish::default() };
+        let moving = node.move_away(MoveRequest { pid, to, wish });
+        let moved = tokio::time::timeout(MOVE_WAIT, moving).await;
+        drop(departure);
+        (!matches!(moved, Ok(None | Some(Ok(_) | Err(Refusal::Ended))))).then_some(pid)
+    }
 }
 
 /// A process that has wanted something for so long, in all and in the last round.

@@ -9,7 +9,7 @@
 //! It is made here, by the host's copy on write, and moved: the parent never waits for it. Most
 //! children execute at once, and are placed then.
 
-use crate::config::{ChildQuestion, Decision, Placement};
+use crate::config::{ChildQuestion, Decision, Departure, Placement};
 use crate::node::{Local, Node, lock};
 use dunix_ids::{NodeId, Pid};
 use dunix_placement::ChildDid;
@@ -115,8 +115,9 @@ impl Node {
             _ => "works, and goes to",
         };
         self.explain_move(pid, to, story, &why);
+        let departure = self.departs(pid, to);
         if !self.has_shared_memory(pid) {
-            return self.send_child(pid, to, program, refused);
+            return self.send_child(pid, (to, departure), program, refused);
         }
         let node = self.clone();
         self.runtime.spawn(async move {
@@ -124,7 +125,7 @@ impl Node {
             if let Err(refusal) = node.spread_memory(pid).await {
                 tracing::debug!(%pid, %refusal, "memory is not spread");
             }
-            node.send_child(pid, to, program, refused);
+            node.send_child(pid, (to, departure), program, refused);
         });
     }
 
@@ -133,15 +134,16 @@ impl Node {
     fn send_child(
         self: &Arc<Node>,
         pid: Pid,
-        to: NodeId,
+        (to, departure): (NodeId, Option<Departure>),
         program: Option<Arc<[u8]>>,
         refused: ChildDid,
     ) {
-        let answer = self.move_child(pid, to);
-        let (Some(program), Ok(answer)) = (program, answer) else { return };
+        let Ok(answer) = self.move_child(pid, to) else { return };
         let node = Arc::downgrade(self);
         self.runtime.spawn(async move {
-            let Ok(Err(refusal)) = answer.await else { return };
+            let answer = answer.await;
+            drop(departure);
+            let (Ok(Err(refusal)), Some(program)) = (answer, program) else { return };
             let Some(node) = node.upgrade() else { return };
             if is_lasting(&refusal) {
                 node.policy.child_did(&program, refused);

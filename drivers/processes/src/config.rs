@@ -71,6 +71,10 @@ pub trait Policy: Send + Sync + 'static {
     fn may_send_child(&self, _program: &[u8]) -> bool {
         true
     }
+    /// Hears that a process, by its host PID, begins to move where the policy has said.
+    fn departs(&self, _host_pid: u32, _to: NodeId) -> Departure {
+        Box::new(())
+    }
     /// Hears what children of a program come to.
     fn child_did(&self, _program: &[u8], _what: ChildDid) {}
     /// How busy this node is; `None`: what runs here stays however busy it is.
@@ -91,6 +95,9 @@ pub trait Policy: Send + Sync + 'static {
         Box::pin(std::future::ready(None))
     }
 }
+
+/// What the policy has of a move: it is dropped when the last page has arrived, or the process stays.
+pub type Departure = Box<dyn Send + Sync>;
 
 /// Where a program is to go that computes on a busy node.
 #[derive(Clone, PartialEq, Eq, Debug)]

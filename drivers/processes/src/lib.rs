@@ -40,9 +40,9 @@ mod tracing;
 
 pub use call::{Caller, DoorbellCall};
 pub use config::{
-    ChildQuestion, Decision, Extension, Keepers, LockCall, LocksAnswer, LocksComing, LocksLeaving,
-    NoExtension, PlaceQuestion, PlaceWish, Placement, Policy, PortCall, ProcessesConfig, Relief,
-    StayHere,
+    ChildQuestion, Decision, Departure, Extension, Keepers, LockCall, LocksAnswer, LocksComing,
+    LocksLeaving, NoExtension, PlaceQuestion, PlaceWish, Placement, Policy, PortCall,
+    ProcessesConfig, Relief, StayHere,
 };
 pub use counts::Totals;
 pub use dunix_placement::{ChildDid, NodeLoad};

@@ -3,8 +3,8 @@
 use dunix_ids::NodeId;
 use dunix_load::{Load, Wish};
 use dunix_processes::{
-    Boxed, ChildDid, ChildQuestion, Decision, NodeLoad, PlaceQuestion, PlaceWish, Placement,
-    Policy, Relief,
+    Boxed, ChildDid, ChildQuestion, Decision, Departure, NodeLoad, PlaceQuestion, PlaceWish,
+    Placement, Policy, Relief,
 };
 
 /// Places by load, or in turn if the fabric or the process tree asks for it.
@@ -68,6 +68,10 @@ impl Policy for ByLoad {
 
     fn may_send_child(&self, program: &[u8]) -> bool {
         self.load.may_send_child(program)
+    }
+
+    fn departs(&self, host_pid: u32, to: NodeId) -> Departure {
+        Box::new(self.load.departs(host_pid, to))
     }
 
     fn child_did(&self, program: &[u8], what: ChildDid) {

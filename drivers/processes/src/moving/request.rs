@@ -208,7 +208,7 @@ impl Node {
     }
 
     /// Moves a child of this node's that fork(2) made, if it shares memory with nobody. Its threads have been asked to park when this
-    /// returns; how it goes comes later, or not at all if the node ends.
+    /// returns; how it goes comes with its last page, or not at all if the node ends.
     ///
     /// # Errors
     /// Why it cannot begin to move now.
@@ -217,7 +217,7 @@ impl Node {
         pid: Pid,
         to: NodeId,
     ) -> Result<oneshot::Receiver<Result<MoveReport, Refusal>>, Refusal> {
-        let wish = MoveWish { no_wait: true, if_welcome: true, ..MoveWish::default() };
+        let wish = MoveWish { if_welcome: true, ..MoveWish::default() };
         let (id, orders) = self.start_move(pid, &[], to)?;
         let begun = self.begin_freeze(pid);
         let family = Family { is_alone: true, ..Family::default() };
