@@ -14,6 +14,7 @@ pub mod bpf;
 pub mod elf;
 pub mod entries;
 pub mod errno;
+pub mod fcntl;
 pub mod lock;
 pub mod memory;
 pub mod proc_path;

@@ -26,18 +26,6 @@ pub fn keep_only(descriptors: &[OwnedFd]) -> io::Result<()> {
     close_on_exec_from(count)
 }
 
-/// Whom a description signals (a thread or process; 0 for nobody or a group) and by which signal (fcntl(2), `F_GETOWN`, `F_GETSIG`).
-///
-/// # Errors
-/// `EBADF` for a handle (`O_PATH`).
-pub fn signals_of(fd: BorrowedFd<'_>) -> io::Result<(u32, u8)> {
-    const F_GETSIG: libc::c_int = 11;
-    // SAFETY: both commands take no argument, and change nothing.
-    let ask = |command| unsafe { libc::fcntl(fd.as_raw_fd(), command) };
-    let signal = crate::check(ask(F_GETSIG).into())?;
-    Ok((u32::try_from(ask(libc::F_GETOWN)).unwrap_or(0), u8::try_from(signal).unwrap_or(0)))
-}
-
 /// Marks every descriptor from `first` on close-on-exec.
 ///
 /// # Errors

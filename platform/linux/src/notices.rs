@@ -5,8 +5,9 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 
 const F_GETSIG: libc::c_int = 11;
 const F_GETOWN_EX: libc::c_int = 16;
+const F_OWNER_PGRP: u32 = 2;
 
-/// The process, thread or group that is signalled, if there is one.
+/// The process or thread that is signalled; `None` for nobody, and for a group.
 ///
 /// # Errors
 /// Those of `F_GETOWN_EX`.
@@ -16,7 +17,8 @@ pub fn owner(file: BorrowedFd<'_>) -> Result<Option<u32>> {
     check(unsafe {
         libc::syscall(libc::SYS_fcntl, file.as_raw_fd(), F_GETOWN_EX, &raw mut owner)
     })?;
-    Ok(Some(owner[1]).filter(|id| *id != 0))
+    let [kind, id] = owner;
+    Ok((kind != F_OWNER_PGRP && id != 0).then_some(id))
 }
 
 /// The signal that was chosen in the place of a plain SIGIO, if one was.

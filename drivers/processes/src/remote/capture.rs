@@ -18,7 +18,7 @@ use crate::moving::Objects;
 use crate::node::Node;
 use dunix_guest_abi::doorbell::REMOTE_FD_WORDS;
 use dunix_ids::{NodeId, ObjectId};
-use dunix_linux::{Errno, descriptors, kcmp};
+use dunix_linux::{Errno, kcmp, notices};
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::{DESCRIPTORS_MAX, DescriptorKind, RemoteKind, Signalling};
 use rustix::fs::{FileType, OFlags, SeekFrom, Stat, fcntl_getfl, fstat, major, minor};
@@ -244,9 +244,10 @@ impl Capture {
         if !matches!(kind, FileType::Fifo | FileType::Socket) && !is_terminal {
             return None;
         }
-        let (owner, signal) = descriptors::signals_of(fd.as_fd()).ok()?;
+        let owner = notices::owner(fd.as_fd()).ok()?;
+        let signal = notices::signal(fd.as_fd()).ok()?.unwrap_or(0);
         let is_on = fcntl_getfl(fd).ok()?.contains(OFlags::ASYNC);
-        let is_owner = owner != 0 && host::has_thread(self.host_pid, owner);
+        let is_owner = owner.is_some_and(|owner| host::has_thread(self.host_pid, owner));
         Some(Signalling { is_on, is_owner, signal })
     }
 

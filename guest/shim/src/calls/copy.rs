@@ -13,6 +13,7 @@ use crate::host;
 use crate::restart::{self, End};
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
+use dunix_shim_core::fcntl::{F_GETFL, F_GETPIPE_SZ};
 use dunix_shim_core::signal::{SHIM_MASK, SigSet};
 use dunix_shim_core::{Errno, nr};
 
@@ -22,8 +23,6 @@ const CHUNK: usize = 8192;
 const UNDISTURBED: SigSet = SHIM_MASK.for_kernel();
 const SEEK_SET: u64 = 0;
 const SEEK_CUR: u64 = 1;
-const F_GETFL: u64 = 3;
-const F_GETPIPE_SZ: u64 = 1032;
 /// For so much there is room in a pipe that can be written to (pipe(7)).
 const PIPE_BUF: usize = 4096;
 const O_ACCMODE: i64 = 3;

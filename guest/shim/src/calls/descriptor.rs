@@ -13,14 +13,11 @@ use crate::host;
 use crate::process::Process;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_REMOTE_FD, REMOTE_FD_WORDS};
+use dunix_shim_core::fcntl::{
+    F_DUPFD, F_DUPFD_CLOEXEC, F_GETOWN, F_GETOWN_EX, F_SETOWN, F_SETOWN_EX,
+};
 use dunix_shim_core::{Errno, nr, proc_path};
 
-const F_DUPFD: u64 = 0;
-const F_SETOWN: u64 = 8;
-const F_GETOWN: u64 = 9;
-const F_SETOWN_EX: u64 = 15;
-const F_GETOWN_EX: u64 = 16;
-const F_DUPFD_CLOEXEC: u64 = 1030;
 const CLOSE_RANGE_CLOEXEC: u64 = 4;
 /// How often a FIFO is opened that a move or its deletion brings elsewhere each time; then it is `EREMOTE`.
 const OPENS_MAX: u32 = 64;

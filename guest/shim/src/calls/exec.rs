@@ -20,6 +20,7 @@ use dunix_guest_abi::doorbell::{
     ExecRequest, OP_EXEC, OP_EXEC_FAILED,
 };
 use dunix_guest_abi::signal::MOVE_SIGNAL;
+use dunix_shim_core::fcntl::F_SETFD;
 use dunix_shim_core::signal::{SIGNAL_MAX, SigSet};
 use dunix_shim_core::{Errno, nr, proc_path, script};
 
@@ -27,7 +28,6 @@ use dunix_shim_core::{Errno, nr, proc_path, script};
 const ARGUMENTS_MAX: usize = 1 << 20;
 /// Words added before the guest's arguments: solo's own, and two for each interpreter.
 const PREFIX_MAX: usize = SOLO_ARGUMENTS + 2 * script::DEPTH_MAX + 1;
-const F_SETFD: u64 = 2;
 const O_NOFOLLOW: u64 = 0o400_000;
 const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
 const AT_EACCESS: u64 = 0x200;

@@ -6,12 +6,12 @@ use crate::arch::frame::Context;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::thread::Thread;
+use dunix_shim_core::fcntl::F_SETFD;
 use dunix_shim_core::{Errno, nr};
 
 const O_WRONLY: u64 = 1;
 const O_NOFOLLOW: u64 = 0o400_000;
 const O_PATH: u64 = 0o10_000_000;
-const F_SETFD: u64 = 2;
 const FD_CLOEXEC: u64 = 1;
 
 /// Whether an open ended because it was of a FIFO that is not known to be this node's.

@@ -13,17 +13,13 @@ use crate::thread::Thread;
 use core::sync::atomic::{AtomicU32, Ordering};
 use dunix_guest_abi::doorbell::REMOTE_FD_WORDS;
 use dunix_guest_abi::tree;
+use dunix_shim_core::fcntl::{
+    F_GETFL, F_GETLEASE, F_GETOWN, F_GETSIG, F_SETLEASE, F_SETOWN, F_SETSIG,
+};
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr, proc_path};
 
-pub(super) const F_SETLEASE: u64 = 1024;
-const F_GETLEASE: u64 = 1025;
-const F_GETFL: u64 = 3;
-const F_SETOWN: u64 = 8;
-const F_GETOWN: u64 = 9;
-const F_SETSIG: u64 = 10;
-const F_GETSIG: u64 = 11;
 const F_WRLCK: u64 = 1;
 const F_UNLCK: u64 = 2;
 const O_NONBLOCK: u64 = 0o4000;

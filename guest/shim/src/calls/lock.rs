@@ -15,17 +15,12 @@ use dunix_guest_abi::doorbell::{
     LOCK_GRANTED, LOCK_HOST, LOCK_OF_DESCRIPTION, LOCK_TAKEN, LOCK_TEST, LOCK_WAIT, LOCK_WRITE,
     LockFound, LockWish, OP_LOCK, OP_LOCK_DONE, OP_LOCK_GIVE_UP,
 };
+use dunix_shim_core::fcntl::{
+    F_GETFL, F_GETLK, F_OFD_GETLK, F_OFD_SETLK, F_OFD_SETLKW, F_SETLEASE, F_SETLK, F_SETLKW,
+};
 use dunix_shim_core::lock::{self, F_RDLCK, F_UNLCK, F_WRLCK, Place};
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
-
-const F_GETFL: u64 = 3;
-const F_GETLK: u64 = 5;
-const F_SETLK: u64 = 6;
-const F_SETLKW: u64 = 7;
-const F_OFD_GETLK: u64 = 36;
-const F_OFD_SETLK: u64 = 37;
-const F_OFD_SETLKW: u64 = 38;
 
 /// `struct flock`, with its padding.
 #[repr(C)]
@@ -59,7 +54,7 @@ pub(crate) fn try_handle(
     }
     match u64::from(host::uint_arg(args[1])) {
         F_GETLK | F_OFD_GETLK => Some(test(thread, context, args).into()),
-        lease::F_SETLEASE => Some(lease::set(thread, context, args)),
+        F_SETLEASE => Some(lease::set(thread, context, args)),
         F_SETLK | F_SETLKW | F_OFD_SETLK | F_OFD_SETLKW => Some(set(thread, context, args)),
         _ => None,
     }

@@ -14,13 +14,12 @@ use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_PARK};
+use dunix_shim_core::fcntl::{F_DUPFD, F_DUPFD_CLOEXEC};
 use dunix_shim_core::nr;
 
 const TCGETS: u32 = 0x5401;
 const TIOCGWINSZ: u32 = 0x5413;
 const FIONREAD: u32 = 0x541b;
-const F_DUPFD: u32 = 0;
-const F_DUPFD_CLOEXEC: u32 = 1030;
 
 /// Decides what becomes of a call; it may have been issued already.
 pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
@@ -58,7 +57,7 @@ pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
         },
         nr::CLOSE => close(thread, host::int_arg(args[0])),
         nr::DUP | nr::DUP2 | nr::DUP3 => duplicate(thread, number, args),
-        nr::FCNTL if matches!(host::uint_arg(args[1]), F_DUPFD | F_DUPFD_CLOEXEC) => {
+        nr::FCNTL if matches!(host::uint_arg(args[1]).into(), F_DUPFD | F_DUPFD_CLOEXEC) => {
             duplicate(thread, number, args)
         }
         nr::IOCTL if matches!(host::uint_arg(args[1]), TCGETS | TIOCGWINSZ | FIONREAD) => {

@@ -18,6 +18,7 @@ use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL, REMOTE_BACKGROUND, REMOTE_NOT,
     RemoteCall, SET_LEASE,
 };
+use dunix_shim_core::fcntl::{F_SETFD, F_SETFL, F_SETSIG};
 use dunix_shim_core::signal::{SIGPIPE, SigSet};
 use dunix_shim_core::{Errno, nr, table};
 
@@ -207,7 +208,6 @@ fn about_place(thread: &Thread, mask: SigSet, call: RemoteCall) -> Attempt {
 /// A connection that was accepted lives where its listener does, and a terminal where its master does. The daemon gives
 /// descriptors with `FD_CLOEXEC`, and tells if one only brings the connection's bytes. `SOCK_CLOEXEC` is `O_CLOEXEC`.
 fn gained(thread: &Thread, flags: u64, answer: i64) -> i64 {
-    const F_SETFD: u64 = 2;
     let fd = host::int_arg(answer.unsigned_abs() & !ACCEPTED_RELAYED);
     if answer.unsigned_abs() & ACCEPTED_RELAYED == 0 {
         thread.process().remote.insert(fd);
@@ -223,10 +223,8 @@ fn gained(thread: &Thread, flags: u64, answer: i64) -> i64 {
 
 /// After fcntl(2) at the home: a placeholder becomes ready when its object does, so it is what signals (`O_ASYNC`, `F_SETSIG`).
 fn signal_as_set([fd, command, value, ..]: [u64; 6]) {
-    const F_SETFL: u32 = 4;
-    const F_SETSIG: u32 = 10;
     let is_on = u32::from(value & terminal::O_ASYNC != 0);
-    let (number, command, value) = match host::uint_arg(command) {
+    let (number, command, value) = match host::uint_arg(command).into() {
         F_SETFL => (nr::IOCTL, terminal::FIOASYNC, &raw const is_on as u64),
         F_SETSIG => (nr::FCNTL, command, value),
         _ => return,

@@ -15,6 +15,7 @@ use dunix_guest_abi::doorbell::{
     MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_OPEN, MEMORY_UNLINK,
 };
 use dunix_guest_abi::tree;
+use dunix_shim_core::fcntl::F_SETFD;
 use dunix_shim_core::{Errno, nr};
 
 const FOLDER: [u8; 9] = *b"/dev/shm/";
@@ -27,7 +28,6 @@ const O_PATH: u64 = 0o10_000_000;
 const READ_OK: u64 = 4;
 const WRITE_OK: u64 = 2;
 const EXECUTE_OK: u64 = 1;
-const F_SETFD: u64 = 2;
 /// `O_WRONLY | O_CREAT | O_TRUNC`.
 const CREAT_FLAGS: u64 = 0o1101;
 

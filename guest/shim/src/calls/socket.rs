@@ -14,6 +14,7 @@ use dunix_guest_abi::doorbell::{
     OP_BIND, OP_BOUND, OP_CONNECT, OP_KNOWS_SENDERS, OP_PASS, OP_RECEIVED, OP_SEND, OP_SENT,
     REMOTE_FD_WORDS,
 };
+use dunix_shim_core::fcntl::F_SETFD;
 use dunix_shim_core::{Errno, nr};
 
 const AF_INET: u8 = 2;
@@ -479,7 +480,6 @@ fn adopt_all(
     is_cloexec: bool,
     sender: Sender,
 ) -> Result<(), Errno> {
-    const F_SETFD: u64 = 2;
     for fd in &*list {
         thread.process().private.remove(*fd);
     }

@@ -17,6 +17,7 @@ use dunix_guest_abi::doorbell::{
     DEAF_TO_TTIN, DEAF_TO_TTOU, OP_BACKGROUND, OP_OPEN_TERMINAL, OP_TERMINAL, OPENED_REMOTE,
     REMOTE_BACKGROUND, REMOTE_FD_WORDS,
 };
+use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL};
 use dunix_shim_core::signal::{SIGTTIN, SIGTTOU, SigSet};
 use dunix_shim_core::{Errno, nr};
 
@@ -31,7 +32,6 @@ const FIONBIO: u64 = 0x5421;
 pub(super) const FIOASYNC: u64 = 0x5452;
 const O_NONBLOCK: u64 = 0o4000;
 pub(super) const O_ASYNC: u64 = 0o20000;
-const F_SETFD: u64 = 2;
 const O_NOCTTY: u64 = 0o400;
 const TIOCGPTN: u64 = 0x8004_5430;
 /// Opens the other side of a terminal by its master.
@@ -82,8 +82,6 @@ pub(crate) fn ioctl(thread: &Thread, context: &Context, args: [u64; 6]) -> Answe
 
 /// `FIONBIO` or `FIOASYNC` on a descriptor of another node: a flag of the description at its home.
 fn set_flag(thread: &Thread, context: &Context, args: [u64; 6], flag: u64) -> Result<u64, Errno> {
-    const F_GETFL: u64 = 3;
-    const F_SETFL: u64 = 4;
     let is_on: i32 = guest::read(GuestAddr(args[2]))?;
     let call = |command, flags| {
         let args = [args[0], command, flags, 0, 0, 0];

@@ -16,6 +16,7 @@ use dunix_guest_abi::doorbell::{
     CONNECT_AT_ONCE, CONNECT_NAMED, CONNECT_WITH_CREDENTIALS, CONNECTED_ITSELF, OP_NAME_BOUND,
     OP_NAME_CLAIM, SEND_NAMED,
 };
+use dunix_shim_core::fcntl::{F_GETFD, F_GETFL, F_SETFD};
 use dunix_shim_core::{Errno, nr};
 
 const AF_UNIX: u8 = 1;
@@ -29,9 +30,6 @@ const SOCK_DGRAM: u32 = 2;
 /// Bytes of a name that the kernel gives: a zero and five digits.
 const AUTOBOUND: usize = 6;
 const SO_PASSCRED: u64 = 16;
-const F_GETFD: u64 = 1;
-const F_SETFD: u64 = 2;
-const F_GETFL: u64 = 3;
 const O_NONBLOCK: u64 = 0o4000;
 const MSG_DONTWAIT: u64 = 0x40;
 const O_NOFOLLOW: u64 = 0o400_000;
