@@ -36,6 +36,8 @@ pub const SLOT_BACKGROUND: u32 = 1 << 1;
 pub const SLOT_TOSTOP: u32 = 1 << 2;
 /// All threads must park, and stay parked: see [`moving`](crate::moving).
 pub const SLOT_PARK: u32 = 1 << 3;
+/// One of its threads is traced: calls of rewritten sites trap, so that the tracer sees them.
+pub const SLOT_TRACED: u32 = 1 << 4;
 
 /// What is the same for all processes of the node, behind the slots.
 #[repr(C, align(4096))]

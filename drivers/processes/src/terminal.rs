@@ -12,7 +12,7 @@
 use crate::Processes;
 use crate::call::DoorbellCall;
 use crate::node::{Node, Pending, State};
-use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_HAS_TERMINAL, SLOT_TOSTOP};
+use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_HAS_TERMINAL, SLOT_TOSTOP, SLOT_TRACED};
 use dunix_guest_abi::doorbell::{DEAF_TO_TTIN, DEAF_TO_TTOU};
 use dunix_ids::{ObjectId, Pid};
 use dunix_linux::Errno;
@@ -183,14 +183,15 @@ impl Node {
         }
     }
 
-    /// Publishes what a process's shim must know of its place among processes and of its terminal.
+    /// Publishes what a process's shim must know of its place among processes, its terminal and its tracer.
     pub(crate) fn refresh_slot(&self, pid: Pid) {
         self.look(|state| {
             if let Some(local) = state.locals.get(&pid) {
                 let table = &state.table;
                 let identity = [table.parent(pid), table.group(pid), table.session(pid)];
                 self.arena.set_identity(local.slot, identity);
-                self.arena.set_flags(local.slot, state.slot_flags(pid));
+                let traced = self.tracing.tracer_of(pid).map_or(0, |_| SLOT_TRACED);
+                self.arena.set_flags(local.slot, state.slot_flags(pid) | traced);
             }
         });
     }

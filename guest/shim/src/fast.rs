@@ -15,12 +15,14 @@ use crate::arch::fast::{
 use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget::{self, NOT_BEGUN};
 use crate::calls::{self, Answer, passed};
+use crate::doorbell::slot;
 use crate::host;
 use crate::park;
 use crate::process::has_daemon;
 use crate::signal::{action, deliver, mask};
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use dunix_guest_abi::arena::SLOT_TRACED;
 use dunix_shim_core::rewrite::TRAP_FROM_TAIL;
 use dunix_shim_core::signal::{SHIM_MASK, SIGCHLD};
 use dunix_shim_core::time::Time;
@@ -52,7 +54,6 @@ const CLASSES: [(u64, u8); 34] = [
     (nr::READV, CLASS_TRANSFER),
     (nr::WRITEV, CLASS_TRANSFER),
     (nr::RECVFROM, CLASS_TRANSFER),
-    (nr::SENDTO, CLASS_TRANSFER),
     (nr::LSEEK, CLASS_TRANSFER),
     (nr::GETPID, CLASS_PID),
     (nr::GETTID, CLASS_TID),
@@ -80,6 +81,7 @@ const CLASSES: [(u64, u8); 34] = [
     (nr::EPOLL_WAIT, CLASS_QUICK),
     (nr::EPOLL_CTL, CLASS_QUICK),
     (nr::SENDFILE, CLASS_QUICK),
+    (nr::SENDTO, CLASS_QUICK),
     (nr::SET_TID_ADDRESS, CLASS_QUICK),
 ];
 /// The others.
@@ -121,6 +123,11 @@ pub(crate) fn shut() {
 pub(crate) fn is_hot(number: u64) -> bool {
     IS_ON.load(Ordering::Relaxed)
         && (CLASSES.iter().any(|(hot, _)| *hot == number) || GREATER.contains(&number))
+}
+
+/// Whether a tracer is to be shown this process's calls, which it is only of those that trap.
+pub(crate) fn is_traced(thread: &Thread) -> bool {
+    has_daemon() && slot(thread.process()).flags.load(Ordering::Relaxed) & SLOT_TRACED != 0
 }
 
 /// Time stamp and time of one instant.
@@ -175,7 +182,7 @@ pub(crate) extern "C" fn quick(frame: &mut Frame) {
         (u64::from(host::uint_arg(r.rax)), [r.rdi, r.rsi, r.rdx, r.r10, r.r8, r.r9]);
     let tail = thread.pass_return.get();
     thread.fast_result.set(None);
-    let decision = if IS_ON.load(Ordering::Relaxed) {
+    let decision = if IS_ON.load(Ordering::Relaxed) && !is_traced(thread) {
         calls::quick::decide(thread, number, args)
     } else {
         Quick::Trap

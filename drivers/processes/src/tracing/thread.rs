@@ -113,7 +113,15 @@ impl Tracer {
             waiter,
         };
         self.tracees.insert(host, record);
+        self.publish(name);
         Ok(())
+    }
+
+    /// Lets the shim of a thread's process know whether it is traced.
+    fn publish(&self, name: Option<(Pid, Pid)>) {
+        if let Some((_, process)) = name {
+            self.node.refresh_slot(process);
+        }
     }
 
     /// Thread and process of a host thread, if the table knows them yet.
@@ -129,6 +137,7 @@ impl Tracer {
         }
         let name = self.name_of(host)?;
         self.node.tracing.set_name(host, name);
+        self.publish(Some(name));
         let is_child = self.is_child(Some(name), self.tracees.get(&host)?.tracer);
         let record = self.tracees.get_mut(&host)?;
         (record.name, record.is_child) = (Some(name), is_child);
@@ -226,6 +235,7 @@ impl Tracer {
         self.tell(tracer, Report { tid, process, code, status });
         self.tracees.remove(&host);
         self.node.tracing.remove(host);
+        self.publish(told);
         // One that had found the end by then waits for a tracee that is none any more.
         self.node.wake(tracer);
     }
@@ -235,6 +245,7 @@ impl Tracer {
         self.send_again(host);
         let record = self.tracees.remove(&host)?;
         self.node.tracing.remove(host);
+        self.publish(record.name);
         if let Some((tid, _)) = record.name {
             self.node.tracing.withdraw(record.tracer, tid);
         }

@@ -1,6 +1,7 @@
 //! The programs, run by an interpreter of classic BPF.
 
 use super::*;
+use crate::table::ROWS;
 use crate::table::nr;
 use std::vec::Vec;
 

@@ -66,7 +66,7 @@ pub(crate) unsafe fn linker(start: u64, bytes: u64) {
 /// Counts a trap; rewrites the site if its page is hot. The context then goes on behind the jump.
 pub(crate) fn trapped(thread: &Thread, context: &mut Context) {
     let number = context.call().0;
-    if !is_on() || !fast::is_hot(number) {
+    if !is_on() || !fast::is_hot(number) || fast::is_traced(thread) {
         return;
     }
     let call = context.regs.rip.wrapping_sub(CALL_BYTES);
