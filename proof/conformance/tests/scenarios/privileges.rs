@@ -46,6 +46,23 @@ scripts! {
 give root 0:0 4755; give group 0:5 2755; give both 7:8 6755; give weak 0:5 2745; give own 1000:1000 6755
 for p in p root group both weak own; do echo - $p; $user ./$p; done
 ./both; $as --groups 5,6 ./root");
+    /// user_namespaces(7): the capabilities of a namespace's root count for nothing outside, be it a port, a FIFO or a socket's name.
+    namespaces_give_no_rights = with_program!(r#"
+cat > roots.py <<'END'
+import os, socket, subprocess, sys
+def attempt(act):
+    try: act(); return "done"
+    except OSError as error: return error.strerror
+if sys.argv[1] == "tries":
+    print(attempt(lambda: socket.socket().bind(("127.0.0.1", 81))), attempt(lambda: os.open("fifo", os.O_RDWR)),
+          attempt(lambda: socket.socket(socket.AF_UNIX).connect("socket")), sep=", ")
+    sys.exit()
+os.umask(0o77); os.mkfifo("fifo"); fifo = os.open("fifo", os.O_RDWR)
+server = socket.socket(socket.AF_UNIX); server.bind("socket"); server.listen()
+for _ in range(4): subprocess.run(sys.argv[1:] + ["/usr/bin/python3", "roots.py", "tries"], check=True)
+END
+chmod 644 roots.py
+/usr/bin/python3 roots.py $user unshare --map-root-user"#);
     /// unshare(2), seccomp(2): what a program puts itself in holds for all that it starts.
     sandboxes_hold = r#"
 unshare -m sh -c 'mount -t tmpfs x /mnt; echo inside > /mnt/a; for i in 1 2 3 4; do cat /mnt/a; done'
