@@ -36,10 +36,13 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
+mod compression;
 #[cfg(test)]
 mod model;
 mod source;
 mod target;
+
+pub use compression::Compression;
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},

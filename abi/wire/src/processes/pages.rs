@@ -13,7 +13,8 @@
 //! ```
 //!
 //! Frames are [`FRAME_BYTES`] bytes, in order: an address (a multiple of [`PAGE_BYTES`]) with the
-//! kind in its low bits, then a number of pages, both little-endian.
+//! kind in its low bits, then a number of pages, and that of their bytes if they are compressed, in 32 bits each; all little-endian.
+//! A run of zeros has all 64 bits for its pages.
 
 use super::MoveId;
 use crate::Malformed;
@@ -47,6 +48,8 @@ pub struct PagesHeader {
 pub enum PageFrame {
     /// To the target: the bytes of these pages follow; 1 to [`WINDOW_PAGES`] pages.
     Pages(Range<u64>),
+    /// To the target: the same as one block of LZ4 of so many bytes, fewer than the pages have, and zeros up to [`padded`].
+    Compressed(Range<u64>, u32),
     /// To the target: the source has nothing there, they read as zeros.
     Zeros(Range<u64>),
     /// To the target: what must be there before the process runs has been sent.
@@ -62,6 +65,13 @@ const ZEROS: u64 = 2;
 const WANT: u64 = 3;
 const STAGED: u64 = 4;
 const RUNNING: u64 = 5;
+const COMPRESSED: u64 = 6;
+
+/// Bytes that follow a [`PageFrame::Compressed`]: a sixteenth of its pages at least, so that a stream's window bounds what a target holds.
+#[must_use]
+pub fn padded(pages: &Range<u64>, bytes: u32) -> u64 {
+    u64::from(bytes).max((pages.end - pages.start) / 16)
+}
 
 impl PageFrame {
     /// The bytes that travel.
@@ -69,6 +79,7 @@ impl PageFrame {
     pub fn encode(&self) -> [u8; FRAME_BYTES] {
         let (kind, range) = match self {
             PageFrame::Pages(range) => (PAGES, range),
+            PageFrame::Compressed(range, _) => (COMPRESSED, range),
             PageFrame::Zeros(range) => (ZEROS, range),
             PageFrame::Want(range) => (WANT, range),
             PageFrame::Staged => (STAGED, &(0..0)),
@@ -78,6 +89,9 @@ impl PageFrame {
         let (address, pages) = bytes.split_at_mut(8);
         address.copy_from_slice(&(range.start | kind).to_le_bytes());
         pages.copy_from_slice(&((range.end - range.start) / PAGE_BYTES).to_le_bytes());
+        if let PageFrame::Compressed(_, block) = self {
+            pages[4..].copy_from_slice(&block.to_le_bytes());
+        }
         bytes
     }
 
@@ -90,12 +104,17 @@ impl PageFrame {
             bytes.as_chunks::<8>().0.get(half).map_or(0, |bytes| u64::from_le_bytes(*bytes))
         };
         let (start, kind) = (word(0) & !(PAGE_BYTES - 1), word(0) & (PAGE_BYTES - 1));
-        let length = word(1).checked_mul(PAGE_BYTES).ok_or(Malformed)?;
+        let block = if kind == COMPRESSED { (word(1) >> 32) as u32 } else { 0 };
+        let pages = word(1) - (u64::from(block) << 32);
+        let length = pages.checked_mul(PAGE_BYTES).ok_or(Malformed)?;
         let end = start.checked_add(length).ok_or(Malformed)?;
         let is_range = length > 0 && end <= ADDRESS_END;
         let is_short = is_range && length <= WINDOW_BYTES;
         match kind {
             PAGES if is_short => Ok(PageFrame::Pages(start..end)),
+            COMPRESSED if is_short && (1..length).contains(&block.into()) => {
+                Ok(PageFrame::Compressed(start..end, block))
+            }
             ZEROS if is_range => Ok(PageFrame::Zeros(start..end)),
             WANT if is_short => Ok(PageFrame::Want(start..end)),
             STAGED if end == 0 => Ok(PageFrame::Staged),
@@ -133,6 +152,8 @@ mod tests {
         #[test]
         fn frames_travel(start in 0..ADDRESS_END / PAGE_BYTES - 16, pages in 1..=WINDOW_PAGES) {
             let range = start * PAGE_BYTES..(start + pages) * PAGE_BYTES;
+            let compressed = PageFrame::Compressed(range.clone(), 4095);
+            prop_assert_eq!(PageFrame::try_decode(&compressed.encode()), Ok(compressed));
             for frame in
                 [PageFrame::Pages(range.clone()), PageFrame::Zeros(range.clone()), PageFrame::Want(range)]
             {
@@ -154,6 +175,9 @@ mod tests {
         assert!(PageFrame::try_decode(&PageFrame::Zeros(long.clone()).encode()).is_ok());
         for refused in [
             PageFrame::Pages(long.clone()),
+            PageFrame::Compressed(long.clone(), 1),
+            PageFrame::Compressed(0..PAGE_BYTES, 0),
+            PageFrame::Compressed(0..PAGE_BYTES, 4096),
             PageFrame::Want(long),
             PageFrame::Zeros(0..0),
             PageFrame::Zeros(ADDRESS_END - PAGE_BYTES..ADDRESS_END + PAGE_BYTES),

@@ -6,7 +6,7 @@
 use bytes::{Bytes, BytesMut};
 use dunix_wire::Malformed;
 use dunix_wire::processes::PageFrame;
-use dunix_wire::processes::pages::FRAME_BYTES;
+use dunix_wire::processes::pages::{FRAME_BYTES, padded};
 use std::ops::Range;
 
 /// What a source sends.
@@ -20,13 +20,20 @@ pub(crate) enum Item {
     Staged,
 }
 
+impl Item {
+    /// Bytes of its pages.
+    pub(super) fn bytes(&self) -> usize {
+        if let Item::Pages(_, bytes) = self { bytes.len() } else { 0 }
+    }
+}
+
 /// The beginning of a frame whose rest has not come.
 #[derive(Default, Debug)]
 pub(crate) struct Frames {
     /// Bytes of an incomplete header, or of incomplete pages.
     carried: BytesMut,
-    /// The pages that the carried and next bytes are.
-    pages: Option<Range<u64>>,
+    /// The pages that the carried and next bytes are, and the bytes of their block if they are compressed.
+    pages: Option<(Range<u64>, Option<u32>)>,
 }
 
 impl Frames {
@@ -41,12 +48,18 @@ impl Frames {
     ) -> Result<(), Malformed> {
         loop {
             let wanted = match &self.pages {
-                Some(range) => usize::try_from(range.end - range.start).map_err(|_| Malformed)?,
-                None => FRAME_BYTES,
+                Some((range, None)) => range.end - range.start,
+                Some((range, Some(block))) => padded(range, *block),
+                None => FRAME_BYTES as u64,
             };
+            let wanted = usize::try_from(wanted).map_err(|_| Malformed)?;
             let Some(whole) = self.complete(&mut chunk, wanted) else { return Ok(()) };
             match self.pages.take() {
-                Some(range) => items.push(Item::Pages(range.start, whole)),
+                Some((range, None)) => items.push(Item::Pages(range.start, whole)),
+                Some((range, Some(block))) => {
+                    let pages = decompress(&range, &whole[..block as usize])?;
+                    items.push(Item::Pages(range.start, pages));
+                }
                 None => self.begin(&whole, items)?,
             }
         }
@@ -65,7 +78,8 @@ impl Frames {
     fn begin(&mut self, header: &Bytes, items: &mut Vec<Item>) -> Result<(), Malformed> {
         let header = header.as_ref().try_into().map_err(|_| Malformed)?;
         match PageFrame::try_decode(header)? {
-            PageFrame::Pages(range) => self.pages = Some(range),
+            PageFrame::Pages(range) => self.pages = Some((range, None)),
+            PageFrame::Compressed(range, block) => self.pages = Some((range, Some(block))),
             PageFrame::Zeros(range) => items.push(Item::Zeros(range)),
             PageFrame::Staged => items.push(Item::Staged),
             PageFrame::Want(_) | PageFrame::Running => return Err(Malformed),
@@ -85,6 +99,20 @@ impl Frames {
     }
 }
 
+/// The frame and the bytes of these pages compressed, if that makes them fewer.
+pub(super) fn compress(range: &Range<u64>, pages: &[u8]) -> Option<(PageFrame, Bytes)> {
+    let mut block = lz4_flex::block::compress(pages);
+    let bytes = u32::try_from(block.len()).ok().filter(|_| block.len() < pages.len())?;
+    block.resize(usize::try_from(padded(range, bytes)).ok()?, 0);
+    Some((PageFrame::Compressed(range.clone(), bytes), block.into()))
+}
+
+fn decompress(range: &Range<u64>, block: &[u8]) -> Result<Bytes, Malformed> {
+    let mut pages = vec![0; usize::try_from(range.end - range.start).map_err(|_| Malformed)?];
+    let written = lz4_flex::block::decompress_into(block, &mut pages).map_err(|_| Malformed)?;
+    if written == pages.len() { Ok(pages.into()) } else { Err(Malformed) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -99,11 +127,15 @@ mod tests {
         stream.extend(PageFrame::Staged.encode());
         stream.extend(PageFrame::Pages(4096..8192).encode());
         stream.extend(&pages[..4096]);
+        let (frame, block) = compress(&(16384..24576), &pages).unwrap();
+        assert_eq!(block.len(), pages.len() / 16);
+        stream.extend(frame.encode().iter().chain(&block));
         let expected = [
             Item::Zeros(0..4096),
             Item::Pages(8192, pages.clone().into()),
             Item::Staged,
             Item::Pages(4096, pages[..4096].to_vec().into()),
+            Item::Pages(16384, pages.clone().into()),
         ];
         for size in [1, 7, 16, 17, 4096, 5000, stream.len()] {
             let (mut frames, mut items) = (Frames::default(), Vec::new());
@@ -115,6 +147,15 @@ mod tests {
             frames.take(Bytes::from_static(&[1]), &mut items).unwrap();
             assert!(!frames.is_between_frames());
         }
+    }
+
+    #[test]
+    fn a_block_has_its_pages_and_no_more() {
+        for bytes in [4095, 4097] {
+            let block = lz4_flex::block::compress(&vec![7; bytes]);
+            assert_eq!(decompress(&(0..4096), &block), Err(Malformed), "{bytes}");
+        }
+        assert_eq!(decompress(&(0..4096), &[0xff; 300]), Err(Malformed));
     }
 
     #[test]

@@ -152,7 +152,7 @@ impl Incoming {
         }
     }
 
-    /// Returns how many bytes came. Nothing is lost if it is dropped before.
+    /// Returns how many bytes came, or those of its pages if they are more. Nothing is lost if it is dropped before.
     async fn receive(&mut self) -> Result<usize, StageError> {
         let Some(chunk) = self.receiver.recv().await else { return Err(StageError::SourceLeft) };
         // The next chunks may come while these are written; they are in memory either way.
@@ -160,8 +160,9 @@ impl Incoming {
         self.receiver.consumed(bytes);
         let mut items = Vec::new();
         self.frames.take(chunk, &mut items).map_err(|_| StageError::Protocol)?;
+        let pages = items.iter().map(Item::bytes).sum();
         self.items.extend(items);
-        Ok(bytes)
+        Ok(bytes.max(pages))
     }
 
     /// Everything is here: tells the source so.
@@ -278,7 +279,8 @@ async fn hear_source(mut receiver: StreamReceiver, mut frames: Frames, shared: A
             return;
         }
         let held = frames.carried() + shared.lock().unplaced_bytes;
-        let done = received.saturating_sub(held);
+        // Pages that came compressed are more than what was received.
+        let done = received.saturating_sub(held).max(consumed);
         receiver.consumed(done - consumed);
         consumed = done;
     }

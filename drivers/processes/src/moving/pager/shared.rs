@@ -143,8 +143,7 @@ impl Shared {
     /// Hands over what came; wakes the pager's thread.
     pub(super) fn deliver(&self, items: Vec<Item>, end: Option<StreamEnd>) {
         let mut inner = self.lock();
-        let pages = items.iter().map(|item| if let Item::Pages(_, b) = item { b.len() } else { 0 });
-        inner.unplaced_bytes += pages.sum::<usize>();
+        inner.unplaced_bytes += items.iter().map(Item::bytes).sum::<usize>();
         inner.inbox.extend(items);
         inner.source_end = inner.source_end.or(end);
         drop(inner);

@@ -1,14 +1,17 @@
 //! The source's end of a move's stream: reads the frozen process's pages and sends each once, those
 //! that are asked for first.
 //!
-//! What the process does not have is found out on the way, so that a freeze need not wait for it.
+//! What the process does not have is found out on the way, so that a freeze need not wait for it. Pages are compressed where
+//! that is quicker ([`Compression`]).
 
+use super::frames::compress;
 use super::pending::Pending;
 use crate::moving::objects::{Found, Objects};
 use bytes::{Bytes, BytesMut};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::page_scan::PageScan;
 use dunix_linux::{Errno, Result};
+use dunix_migration::Compression;
 use dunix_transport::{StreamEnd, StreamError, StreamReceiver, StreamSender};
 use dunix_wire::processes::PageFrame;
 use dunix_wire::processes::pages::{FRAME_BYTES, OBJECTS_START, WINDOW_BYTES, WINDOW_PAGES};
@@ -18,6 +21,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// Most windows that are asked for and not yet served; a target that asks for more is cut off.
 const WANTS_MAX: usize = 1 << 16;
@@ -145,6 +149,8 @@ struct Server {
     is_safe: bool,
     /// Frames, and pages of them, that wait for more: each message costs as much as some pages.
     together: BytesMut,
+    compression: Compression,
+    began: Instant,
     sender: StreamSender,
     asked: Arc<Asked>,
     sent: Arc<Mutex<Sent>>,
@@ -171,7 +177,21 @@ impl Server {
         needed.iter().for_each(|range| left.forget(range.clone()));
         let (memory, scan) = (Memory::of(process, objects)?, PageScan::of(process)?);
         let (first, together) = (first.into(), BytesMut::new());
-        Ok(Server { memory, scan, needed, left, first, is_safe, together, sender, asked, sent })
+        let (compression, began) = (Compression::default(), Instant::now());
+        Ok(Server {
+            memory,
+            scan,
+            needed,
+            left,
+            first,
+            is_safe,
+            together,
+            compression,
+            began,
+            sender,
+            asked,
+            sent,
+        })
     }
 
     async fn run(mut self) -> core::result::Result<(), ServeError> {
@@ -197,6 +217,8 @@ impl Server {
         }
         self.put(PageFrame::Staged, Bytes::new()).await?;
         self.flush().await?;
+        // The wait until it runs would spoil a trial.
+        self.compression = Compression::default();
         loop {
             match self.next() {
                 Next::Serve(window) => {
@@ -336,6 +358,12 @@ impl Server {
         pages: Bytes,
     ) -> core::result::Result<(), ServeError> {
         self.note_sent(pages.len());
+        self.compression.note(self.began.elapsed(), pages.len() as u64);
+        let compressed = match &frame {
+            PageFrame::Pages(range) if self.compression.is_on() => compress(range, &pages),
+            _ => None,
+        };
+        let (frame, pages) = compressed.unwrap_or((frame, pages));
         self.together.extend_from_slice(&frame.encode());
         if pages.len() < LONG_BYTES {
             self.together.extend_from_slice(&pages);
@@ -429,5 +457,56 @@ impl Memory {
             }
         }
         Ok(bytes.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::frames::{Frames, Item};
+    use super::*;
+    use dunix_ids::NodeId;
+    use dunix_transport::MeshStream;
+    use dunix_wire::Topic;
+    use std::time::Duration;
+
+    /// Sends a text of this process over a link of so many bytes a millisecond; returns how many bytes that has carried, in
+    /// hundredths of the text.
+    async fn carried(pace: u32) -> usize {
+        let text: Vec<u8> =
+            (0..1_500_000).flat_map(|n| format!("line {:4}\n", n / 9 % 999).into_bytes()).collect();
+        let skipped = text.as_ptr().align_offset(PAGE);
+        let text = &text[skipped..][..(text.len() - skipped) / PAGE * PAGE];
+        let start = text.as_ptr() as u64;
+        let needed = std::iter::once(start..start + text.len() as u64).collect();
+        let (process, rest, first) = (std::process::id(), Vec::new(), Vec::new());
+        let source = PageSource { process, needed, rest, first, objects: None, is_safe: true };
+        let [near, mut far] = MeshStream::pair(NodeId(2), Topic::Processes);
+        let (sender, receiver) = near.split();
+        let serving = tokio::spawn(serve(source, sender, receiver, Arc::default()));
+        let (mut frames, mut items, mut carried) = (Frames::default(), Vec::new(), 0);
+        let began = Instant::now();
+        while items.last() != Some(&Item::Staged) {
+            let chunk = far.recv().await.unwrap();
+            carried += chunk.len();
+            tokio::time::sleep_until(began + Duration::from_millis(carried as u64) / pace).await;
+            far.consumed(chunk.len());
+            frames.take(chunk, &mut items).unwrap();
+        }
+        far.finish();
+        assert_eq!(serving.await.unwrap(), Ok(()));
+        let mut arrived = Vec::new();
+        for item in items {
+            let Item::Pages(address, bytes) = item else { continue };
+            assert_eq!(address, start + arrived.len() as u64);
+            arrived.extend(bytes);
+        }
+        assert!(arrived == text);
+        carried * 100 / text.len()
+    }
+
+    #[tokio::test]
+    async fn pages_are_compressed_for_a_slow_link() {
+        let share = carried(5000).await;
+        assert!(share < 40, "{share}");
     }
 }
