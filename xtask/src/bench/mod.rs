@@ -6,7 +6,8 @@
 //! stream  pipes and a connection between nodes, with bounds        : TCP with and without TLS, bare relays
 //! answer  a server on the other node, and a program at a terminal  : TCP, a relay, with bounds
 //! idle    memory of pipes between nodes through which nothing flows, with a bound
-//! move    a running process to the other node and back             : waking a CPU, copying memory
+//! move    a running process to the other node and back, with bounds : waking a CPU, copying memory
+//! fork    children that begin on the other node, with bounds
 //! place   64 programs that compute, on six small nodes              : the same natively under equal quotas
 //! make    a build on six small nodes, with bounds                  : one of them, distcc on six as small
 //! tree    looking at, unpacking, compiling, reading and writing files, with bounds : the same natively
@@ -24,6 +25,7 @@ mod calls;
 mod cpu;
 mod distcc;
 mod exec;
+mod forks;
 mod guest;
 mod idle;
 mod limited;
@@ -52,13 +54,14 @@ use stats::Ratio;
 type Measure = fn(&Path, &Scratch) -> Result<Vec<Ratio>>;
 
 /// What is measured together, in the order of a run of all.
-const GROUPS: [(&str, Measure); 12] = [
+const GROUPS: [(&str, Measure); 13] = [
     ("start", start::measure),
     ("exec", |binaries, _| exec::measure(binaries)),
     ("stream", stream::measure),
     ("answer", |binaries, _| answer::measure(binaries)),
     ("idle", |binaries, _| idle::measure(binaries)),
     ("move", moves::measure),
+    ("fork", forks::measure),
     ("place", place::measure),
     ("make", make::measure),
     ("tree", tree::measure),

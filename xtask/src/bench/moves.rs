@@ -23,7 +23,7 @@ use rustix::{
 use serde_json::Value;
 use std::{
     hint::black_box,
-    io::{BufRead, BufReader, Read},
+    io::{BufRead, BufReader, Read, Write},
     path::Path,
     process::{Child, ChildStdout, Stdio},
     thread,
@@ -46,6 +46,15 @@ const ROUND_TRIPS: usize = 3000;
 /// Bytes and times of the copies.
 const COPY_BYTES: usize = 64 << 20;
 const COPIES: usize = 15;
+
+/// How long each program may stand still, in ms, where waking another CPU takes so many us at most; longer in proportion.
+const FROZEN_MAX: [f64; 4] = [1.5, 3.0, 10.0, 50.0];
+const WAKE_UP_MAX: f64 = 60.0;
+/// The least of TCP's speed that a move has which sends all first, and of its own that a process has afterwards.
+const EAGER_MIN: f64 = 0.7;
+const AFTERWARDS_MIN: f64 = 0.99;
+/// Passes of a process that has moved, and of one that has not.
+const PASSES: usize = 101;
 
 const MEBIBYTE: f64 = (1 << 20) as f64;
 
@@ -124,6 +133,27 @@ int main(int argc, char **argv) {
 }
 "#;
 
+/// Goes through a heap of 64 MiB for each line of its input, and says how many us of CPU time that took.
+const PASSING: &str = r#"
+#include <stdio.h>
+#include <stdlib.h>
+#include <time.h>
+#include <unistd.h>
+enum { WORDS = 8 << 20 };
+int main(void) {
+    volatile unsigned long *heap = malloc(WORDS * sizeof *heap);
+    for (long i = 0; i < WORDS; i++) heap[i] = i;
+    printf("%d\n", getpid());
+    for (fflush(stdout); getchar() != EOF; fflush(stdout)) {
+        clock_t start = clock();
+        for (long i = 0; i < WORDS; i++) if ((heap[i] ^= 1L << 40) % WORDS != i) return 1;
+        printf("%ld\n", clock() - start);
+    }
+    puts("fine");
+    return 0;
+}
+"#;
+
 /// What one program's moves cost.
 struct Costs {
     name: &'static str,
@@ -138,6 +168,7 @@ pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> 
     packages::ensure(&[CC])?;
     println!("\na running process from node to node and back, {} moves each", MOVES - 1);
     let (small, busy) = (compile(scratch, "small", SMALL)?, compile(scratch, "busy", BUSY)?);
+    let passing = compile(scratch, "passing", PASSING)?;
     let fabric = Fabric::start(binaries, "bench-move", 2, &[])?;
     let programs: [(&'static str, usize, Vec<&str>); 4] = [
         ("C, 2 threads", MOVES, vec![&small]),
@@ -159,7 +190,8 @@ pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> 
     let (wake_up, copy) = (wake_up()?, copy()?);
     println!("{wake_up}\n{copy}");
     let mut ratios = ratios(&all, &wake_up, &copy)?;
-    ratios.push(eager);
+    ratios.push(eager.at_least(EAGER_MIN));
+    ratios.push(afterwards(&fabric, &passing)?.at_least(AFTERWARDS_MIN));
     Ok(ratios)
 }
 
@@ -191,19 +223,37 @@ fn eager(fabric: &Fabric, peers: &Peers, busy: &str) -> Result<Ratio> {
     Ok(Ratio::new("GiB/s of a move that sends all first / TCP with TLS", &moved, &tls))
 }
 
+/// The speed of a process that has gone to the other node and come back, by turns with one that has stayed.
+fn afterwards(fabric: &Fabric, passing: &str) -> Result<Ratio> {
+    let [mut moved, mut stayed] =
+        [Guest::start(fabric, &[passing])?, Guest::start(fabric, &[passing])?];
+    for to in ["n2", "n1"] {
+        move_to(fabric, &moved.pid, &[to], &mut 0)?;
+    }
+    let mut speeds = Series::new(" speed after moves / without", "");
+    for _ in 0..PASSES {
+        speeds.push(stayed.pass()? / moved.pass()?);
+    }
+    moved.finish()?;
+    stayed.finish()?;
+    println!("{speeds}");
+    Ok(Ratio::of("speed of a process that has moved / of one that has not", speeds.median()))
+}
+
 fn ratios(all: &[Costs], wake_up: &Series, copy: &Series) -> Result<Vec<Ratio>> {
-    let [small, python, large, ..] = all else { bail!("three programs") };
-    let wake_ups =
-        |what, costs: &Costs| Ratio::of(what, costs.frozen.median() * 1e3 / wake_up.median());
+    let [_, python, large, ..] = all else { bail!("three programs") };
+    let slowness = (wake_up.median() / WAKE_UP_MAX).max(1.0);
+    let frozen = all.iter().zip(FROZEN_MAX).map(|(costs, bound)| {
+        let what = format!("ms that it stands still: {}", costs.name);
+        Ratio::of(&what, costs.frozen.median()).at_most(bound * slowness)
+    });
     let speed =
         (large.before.median() + large.after.median()) / 1024.0 / (large.last_page.median() / 1e3);
-    Ok(vec![
-        wake_ups("freeze of a small C program / waking another CPU", small),
-        wake_ups("freeze of python3, 10 MB / waking another CPU", python),
-        wake_ups("freeze of python3, 256 MB / waking another CPU", large),
+    let others = [
         Ratio::new("freeze of python3, 256 MB / 10 MB", &large.frozen, &python.frozen),
         Ratio::of("pages of 256 MB, GiB/s / copying memory", speed / copy.median()),
-    ])
+    ];
+    Ok(frozen.chain(others).collect())
 }
 
 impl Costs {
@@ -266,6 +316,14 @@ impl Guest {
         guest.pid = line.trim().to_owned();
         ensure!(guest.pid.parse::<u32>().is_ok(), "the program did not start: {line}");
         Ok(guest)
+    }
+
+    /// Has [`PASSING`] make a pass; returns its microseconds.
+    fn pass(&mut self) -> Result<f64> {
+        self.client.stdin.as_mut().context("its input is piped")?.write_all(b"\n")?;
+        let mut line = String::new();
+        self.output.read_line(&mut line)?;
+        line.trim().parse().with_context(|| format!("a pass: {line:?}"))
     }
 
     /// Ends its input; it says whether its heap is what it was.

@@ -19,12 +19,12 @@ const CPUS: &str = "0.25";
 const ALL_CPUS: f64 = 1.5;
 /// The most that a fan-out may take of the native time.
 const BOUND: f64 = 1.15;
-/// Programs of the loop.
-const LOOP: &str = "for i in {1..1000}; do /bin/true; done";
+/// A loop of 10,000 programs is measured in as many parts as there are runs.
+const LOOP: &str = "for i in {1..2000}; do /bin/true; done";
 
 pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> {
     println!(
-        "\n64 programs that compute, on {NODES} nodes of {CPUS} CPUs; a loop of 1,000 short ones"
+        "\n64 programs that compute, on {NODES} nodes of {CPUS} CPUs; 10,000 short ones in a loop"
     );
     let program = calls::compile(scratch, "computes")?;
     // Where the nodes' tree shows it as it is now.
@@ -59,7 +59,8 @@ pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> 
         ratios.push(Ratio::new(what, dunix, native).at_most(BOUND));
     }
     println!("{}\n{}", loops[0], loops[1]);
-    ratios.push(Ratio::new("a loop of short programs, 6 nodes / one node", &loops[1], &loops[0]));
+    let short = Ratio::new("a loop of short programs, 6 nodes / one node", &loops[1], &loops[0]);
+    ratios.push(short.at_most(1.0));
     Ok(ratios)
 }
 
