@@ -17,6 +17,14 @@ pub(crate) const PYTHON: Tool<'_> = Tool { program: "/usr/bin/python3", package:
 pub(crate) const GIT: Tool<'_> = Tool { program: "git", package: "git" };
 pub(crate) const IP: Tool<'_> = Tool { program: "ip", package: "iproute2" };
 pub(crate) const DIOD: Tool<'_> = Tool { program: "diod", package: "diod" };
+pub(crate) const CEPH: [Tool<'_>; 6] = [
+    Tool { program: "ceph", package: "ceph-common" },
+    Tool { program: "ceph-mon", package: "ceph-mon" },
+    Tool { program: "ceph-mgr", package: "ceph-mgr" },
+    Tool { program: "ceph-osd", package: "ceph-osd" },
+    Tool { program: "ceph-mds", package: "ceph-mds" },
+    Tool { program: "ceph-fuse", package: "ceph-fuse" },
+];
 pub(crate) const SLIRP: Tool<'_> = Tool { program: "slirp4netns", package: "slirp4netns" };
 pub(crate) const STRACE: Tool<'_> = Tool { program: "strace", package: "strace" };
 pub(crate) const GDB: Tool<'_> = Tool { program: "gdb", package: "gdb" };

@@ -4,7 +4,7 @@
 
 use crate::{
     interrupt,
-    packages::{self, CC, DIOD, GDB, IP, MAKE, SLIRP, STRACE},
+    packages::{self, CC, CEPH, DIOD, GDB, IP, MAKE, SLIRP, STRACE},
     watched,
     workspace::{announce_build, cargo},
 };
@@ -26,6 +26,9 @@ struct Figures {
 /// Runs the tests; `full` includes the long ones.
 pub(crate) fn run(full: bool) -> Result<()> {
     packages::ensure(&[MAKE, CC, IP, STRACE, GDB, DIOD, SLIRP])?;
+    if full {
+        packages::ensure(&CEPH)?;
+    }
     let mut arguments = vec!["test", "--release", "--workspace", "--no-fail-fast", "--color=never"];
     let mut build = cargo(&arguments);
     announce_build("everything", &mut build);

@@ -35,7 +35,7 @@ mod serving;
 mod volumes;
 mod watches;
 
-pub use authority::{Authority, Backing, Earlier, HANDLES_MAX, VolumeConfig};
+pub use authority::{Authority, Backing, Earlier, HANDLES_MAX, VolumeConfig, mark, steward};
 pub use check::{Checked, check};
 pub use link::Link;
 pub use lower::{LowerConfig, SetIdProgram};

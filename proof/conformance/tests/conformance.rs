@@ -6,7 +6,7 @@ use dunix_conformance::{Scenario, main as run};
 use scenarios::{
     changes, checkpoints, commands, companions, connections, datagrams, descriptors, devices,
     drains, extremes, faults, limits, memory, moved, moved_locks, named, posix, privileges,
-    processes, quotas, renames, scripts, strict, terminals, tracing, volumes, waits,
+    processes, quotas, renames, scripts, stewards, strict, terminals, tracing, volumes, waits,
 };
 use std::process::ExitCode;
 
@@ -35,6 +35,7 @@ fn main() -> ExitCode {
         connections::SCENARIOS,
         drains::SCENARIOS,
         volumes::SCENARIOS,
+        stewards::SCENARIOS,
         extremes::SCENARIOS,
         quotas::SCENARIOS,
         devices::SCENARIOS,

@@ -34,6 +34,7 @@ use rustix::pipe::PipeFlags;
 use rustix::process::{Pid, Signal, WaitOptions, set_parent_process_death_signal, setsid, waitpid};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::io;
@@ -62,12 +63,13 @@ pub(crate) struct Plan {
     pub(crate) arguments: Vec<OsString>,
 }
 
-/// What an installer answers; the node's network namespace comes beside.
+/// What an installer answers; the node's network namespace comes beside, and then what it may share.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Outcome {
-    /// Process 1 waits; its number as the owner sees it, and what the node does not have, for people.
+    /// Process 1 waits; its number as the owner sees it, the volumes of what it may share, and what it does not have, for people.
     Waits {
         pid: i32,
+        volumes: Vec<String>,
         lacks: Vec<String>,
     },
     Failed(String),
@@ -77,8 +79,11 @@ pub(crate) enum Outcome {
 pub(crate) fn run(owner: &Packets) -> io::Result<()> {
     let Some((plan, descriptors)) = owner.receive::<Plan>()? else { return Ok(()) };
     match install(plan, descriptors) {
-        Ok(Installed { pid, network, lacks }) => {
-            owner.send(&Outcome::Waits { pid, lacks }, &[network.as_fd()])
+        Ok(Installed { pid, network, shared, lacks }) => {
+            let descriptors: Vec<_> =
+                [&network].into_iter().chain(shared.values()).map(AsFd::as_fd).collect();
+            let volumes = shared.keys().cloned().collect();
+            owner.send(&Outcome::Waits { pid, volumes, lacks }, &descriptors)
         }
         Err(error) => owner.send(&Outcome::Failed(error.to_string()), &[]),
     }
@@ -87,6 +92,7 @@ pub(crate) fn run(owner: &Packets) -> io::Result<()> {
 struct Installed {
     pid: i32,
     network: OwnedFd,
+    shared: BTreeMap<String, OwnedFd>,
     lacks: Vec<String>,
 }
 
@@ -125,16 +131,16 @@ fn install(plan: Plan, descriptors: Vec<OwnedFd>) -> Result<Installed, LabError>
         .and_then(|()| move_into_link_name_space(ipc.as_fd(), None))
         .map_err(io::Error::from)
         .map_err(LabError::step("join the mounts"))?;
-    node_root::prepare(&plan, &programs, host, &shared)?;
-    Ok(Installed { pid: pid.as_raw_nonzero().get(), network, lacks })
+    node_root::prepare(&plan, &programs, host)?;
+    Ok(Installed { pid: pid.as_raw_nonzero().get(), network, shared, lacks })
 }
 
 /// Opens what the node may share; and says what there is not, without which it starts all the same.
-fn open_shares(plan: &Plan) -> (Vec<(&str, OwnedFd)>, Vec<String>) {
-    let (mut shared, mut lacks) = (Vec::new(), Vec::new());
+fn open_shares(plan: &Plan) -> (BTreeMap<String, OwnedFd>, Vec<String>) {
+    let (mut shared, mut lacks) = (BTreeMap::new(), Vec::new());
     for (volume, share) in &plan.shares {
         match share.open(plan.node) {
-            Ok(directory) => shared.push((volume.as_str(), directory)),
+            Ok(directory) => drop(shared.insert(volume.clone(), directory)),
             Err(error) => lacks.push(format!(
                 "volume {volume} is not shared: {error}; to share it again: dunix volume create {volume} --path {}",
                 share.path.display()

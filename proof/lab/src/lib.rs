@@ -56,7 +56,7 @@ pub use owner::{Lab, NodeHandle};
 pub use preflight::{Finding, check_host};
 pub use roles::run_role;
 pub use set_ids::{SET_IDS_FILE, SetIdProgram};
-pub use shared::{SHARED_DIRECTORY, open_for_node, share_lastingly};
+pub use shared::{open_for_node, share_lastingly};
 pub use state::STORE_DIRECTORY;
 pub use state::sweep;
 pub use watch::LabEnd;

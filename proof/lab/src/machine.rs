@@ -1,5 +1,5 @@
-//! What a node asks of its machine: sockets, if it has no interface on a link to the others (its own network reaches nobody); and to
-//! share a directory no longer.
+//! What a node asks of its machine: sockets, if it has no interface on a link to the others (its own network reaches nobody); the
+//! directories that it may share; and to share one no longer.
 //!
 //! ```text
 //! owner, in the machine's network: listens; a thread lends --the listener, sockets to connect--> the node's daemon
@@ -11,10 +11,11 @@ use crate::shared::Shares;
 use dunix_transport::Sockets;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv6Addr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -27,11 +28,17 @@ enum Wish {
     Listener,
     /// One that is connected to nobody yet.
     Stream,
+    /// The directories that were opened for this life of the node, once.
+    Shared,
     /// The directory of this volume is not to be shared when the node comes back.
     Forget(String),
 }
 
-type Answer = Result<(), String>;
+/// With [`Wish::Shared`], the volumes of the descriptors that come beside.
+type Answer = Result<Vec<String>, String>;
+
+/// Directories by volume, until the node takes them.
+pub(crate) type Opened = Arc<Mutex<BTreeMap<String, OwnedFd>>>;
 
 /// Listens on a port of the machine, by IPv6 and IPv4.
 pub(crate) fn listen(port: u16) -> io::Result<TcpListener> {
@@ -43,22 +50,28 @@ pub(crate) fn serve(
     node: OwnedFd,
     listener: Option<TcpListener>,
     shares: Shares,
+    opened: Opened,
 ) -> io::Result<JoinHandle<()>> {
     let node = Packets::of(node);
     let run = move || {
         while let Ok(Some((wish, _))) = node.receive::<Wish>() {
+            let nameless = |descriptor| (Vec::new(), vec![descriptor]);
             let lent = match wish {
                 Wish::Listener => match &listener {
-                    Some(listener) => listener.as_fd().try_clone_to_owned().map(Some),
+                    Some(listener) => listener.as_fd().try_clone_to_owned().map(nameless),
                     None => Err(io::ErrorKind::Unsupported.into()),
                 },
-                Wish::Stream => connectable().map(Some),
-                Wish::Forget(volume) => shares.forget(&volume).map(|()| None),
+                Wish::Stream => connectable().map(nameless),
+                Wish::Shared => {
+                    let mut opened = opened.lock().unwrap_or_else(PoisonError::into_inner);
+                    Ok(std::mem::take(&mut *opened).into_iter().unzip())
+                }
+                Wish::Forget(volume) => shares.forget(&volume).map(|()| (Vec::new(), Vec::new())),
             };
             let sent = match lent {
-                Ok(lent) => {
+                Ok((volumes, lent)) => {
                     let lent: Vec<_> = lent.iter().map(AsFd::as_fd).collect();
-                    node.send::<Answer>(&Ok(()), &lent)
+                    node.send::<Answer>(&Ok(volumes), &lent)
                 }
                 Err(error) => node.send::<Answer>(&Err(error.to_string()), &[]),
             };
@@ -87,6 +100,15 @@ impl Machine {
         Machine(Mutex::new(Packets::of(socket)))
     }
 
+    /// Takes the directories that the machine lets this node share, by volume: they are free when nobody has them open.
+    ///
+    /// # Errors
+    /// The machine does not answer.
+    pub fn take_shared(&self) -> io::Result<BTreeMap<String, OwnedFd>> {
+        let (volumes, directories) = self.ask(&Wish::Shared)?;
+        Ok(volumes.into_iter().zip(directories).collect())
+    }
+
     /// Has the machine share the directory of a volume no longer when the node comes back.
     ///
     /// # Errors
@@ -96,15 +118,14 @@ impl Machine {
     }
 
     fn borrow(&self, wish: &Wish) -> io::Result<OwnedFd> {
-        self.ask(wish)?.into_iter().next().ok_or_else(|| io::Error::other("no socket came"))
+        self.ask(wish)?.1.into_iter().next().ok_or_else(|| io::Error::other("no socket came"))
     }
 
-    fn ask(&self, wish: &Wish) -> io::Result<Vec<OwnedFd>> {
+    fn ask(&self, wish: &Wish) -> io::Result<(Vec<String>, Vec<OwnedFd>)> {
         let machine = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         machine.send(wish, &[])?;
         let (answer, lent) = machine.receive_all_within::<Answer>(LENT_WITHIN)?;
-        answer.map_err(io::Error::other)?;
-        Ok(lent)
+        Ok((answer.map_err(io::Error::other)?, lent))
     }
 }
 
@@ -130,7 +151,7 @@ mod tests {
         let listener = listen(0).unwrap();
         let port = listener.local_addr().unwrap().port();
         let (ours, theirs) = dunix_linux::scm::packet_pair().unwrap();
-        serve(ours, Some(listener), Shares::default()).unwrap();
+        serve(ours, Some(listener), Shares::default(), Opened::default()).unwrap();
         let node = Machine::of(theirs);
         let lent = node.listener().unwrap();
         assert_eq!(lent.local_addr().unwrap().port(), port);

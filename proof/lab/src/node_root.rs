@@ -10,7 +10,6 @@
 //! /host /upper         at the tree's authority only: the host's tree, read-only; where changes go
 //! /hosts               there, too: the host's /etc/hosts and the fabric's own name, shown in its place
 //! /set-ids             there, too: the host's set-id programs and whose they are
-//! /shared              directories of the machine that its root lets the node share, by volume
 //! ```
 //!
 //! `/host` lacks the host's /proc, /sys and /dev; what belongs to labs and fabrics is hidden by empty
@@ -21,7 +20,6 @@ use crate::devices::Device;
 use crate::error::LabError;
 use crate::install::Plan;
 use crate::set_ids::{self, SetIdProgram};
-use crate::shared::SHARED_DIRECTORY;
 use crate::state::{RUN_DIRECTORY, STORE_DIRECTORY};
 use dunix_linux::mounts::{make_private_recursively, map_ids_recursively, restrict_recursively};
 use rustix::fs::{AtFlags, OFlags, fchmod, open};
@@ -109,7 +107,6 @@ pub(crate) fn prepare(
     plan: &Plan,
     programs: &[(PathBuf, File)],
     host: Option<HostMounts>,
-    shared: &[(&str, OwnedFd)],
 ) -> Result<(), LabError> {
     let private = MountPropagationFlags::REC | MountPropagationFlags::PRIVATE;
     step("make mounts private", mount_change("/", private))?;
@@ -128,9 +125,6 @@ pub(crate) fn prepare(
     make_devices(plan, root)?;
     for (path, file) in programs {
         copy_program(&inside(root, path), file)?;
-    }
-    for (volume, directory) in shared {
-        attach(&format!("{root}{SHARED_DIRECTORY}/{volume}"), directory)?;
     }
     let Some(host) = host else { return Ok(()) };
     attach_host(root, &host)?;

@@ -7,7 +7,7 @@ use crate::install::{Outcome, Plan};
 use crate::janitor::Janitor;
 use crate::kept;
 use crate::link::Link;
-use crate::machine;
+use crate::machine::{self, Opened};
 use crate::members::{AUTHORITY, node_configs};
 use crate::outside::Outside;
 use crate::packets::Packets;
@@ -303,7 +303,8 @@ impl Parts {
             filled_pipe(config_json).map_err(LabError::step("pass the configuration"))?;
         let (lifeline_end, lifeline) = io::pipe().map_err(LabError::step("make the lifeline"))?;
         let upper = (node == AUTHORITY).then(|| self.make_upper(config)).transpose()?;
-        let machine = self.serve().map_err(LabError::step("serve the node"))?;
+        let opened = Opened::default();
+        let machine = self.serve(opened.clone()).map_err(LabError::step("serve the node"))?;
         let mut descriptors: Vec<OwnedFd> =
             vec![admin.into(), configuration.into(), lifeline_end.into(), machine, memory];
         descriptors.extend(doors);
@@ -320,19 +321,23 @@ impl Parts {
         };
         let borrowed: Vec<BorrowedFd<'_>> = descriptors.iter().map(AsFd::as_fd).collect();
         socket.send(&plan, &borrowed).map_err(LabError::step("instruct the installer"))?;
-        Ok(Installation { node, socket, lifeline: lifeline.into() })
+        Ok(Installation { node, socket, lifeline: lifeline.into(), opened })
     }
 
     /// Waits for an installer, plugs the node in and lets it go.
     fn finish_node(&mut self, installation: Installation, outside: bool) -> Result<(), LabError> {
-        let Installation { node, socket, lifeline } = installation;
+        let Installation { node, socket, lifeline, opened } = installation;
         let failed =
             |reason: String| LabError::Node { node, reason, log: tail(&self.state.log(node)) };
         let (outcome, descriptors) = socket
             .receive_all_within::<Outcome>(INSTALLED_WITHIN)
             .map_err(|error| failed(format!("its installer: {error}")))?;
+        let mut descriptors = descriptors.into_iter();
+        let network = descriptors.next();
         let pid = match outcome {
-            Outcome::Waits { pid, lacks } => {
+            Outcome::Waits { pid, volumes, lacks } => {
+                *opened.lock().unwrap_or_else(PoisonError::into_inner) =
+                    volumes.into_iter().zip(descriptors).collect();
                 lacks.iter().for_each(|what| eprintln!("dunix: {what}"));
                 Pid::from_raw(pid)
             }
@@ -342,7 +347,7 @@ impl Parts {
         // The owner is the parent and has not reaped: the number is that process's.
         let pidfd = pidfd_open(keeper, PidfdFlags::empty())
             .map_err(|error| failed(format!("pidfd_open: {error}")))?;
-        let network = descriptors.first().ok_or_else(|| failed("no network".into()))?;
+        let network = &network.ok_or_else(|| failed("no network".into()))?;
         let handle = NodeHandle {
             number: node,
             keeper,
@@ -369,14 +374,14 @@ impl Parts {
     }
 
     /// The node's end of a socket on which it asks its machine; nobody answers a lab's.
-    fn serve(&mut self) -> io::Result<OwnedFd> {
+    fn serve(&mut self, opened: Opened) -> io::Result<OwnedFd> {
         let (ours, theirs) = scm::packet_pair()?;
         if let Some(shares) = &self.state.manifest.shares {
             let listener = match &self.link {
                 Link::Sockets(listener) => Some(listener.try_clone()?),
                 Link::Switch(_) | Link::Interface(_) => None,
             };
-            self.machine = Some(machine::serve(ours, listener, shares.clone())?);
+            self.machine = Some(machine::serve(ours, listener, shares.clone(), opened)?);
         }
         Ok(theirs)
     }
@@ -462,6 +467,8 @@ struct Installation {
     node: u32,
     socket: Packets,
     lifeline: OwnedFd,
+    /// Where its daemon looks for what it may share.
+    opened: Opened,
 }
 
 /// Makes a node's groups: one for its own processes, and one, limited, for its guests, of which it returns the file that tells

@@ -1,7 +1,7 @@
 //! The helper processes of a lab are this same program, started with a reserved first argument.
 
 use crate::packets::Packets;
-use crate::{install, janitor, outside, switch};
+use crate::{install, janitor, outside, shared, switch};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -19,10 +19,13 @@ pub(crate) enum Role {
     Janitor,
     /// Connects a node with other machines.
     Outside,
+    /// Does for a node what needs rights in a shared directory.
+    Steward,
 }
 
 impl Role {
-    const ALL: [Role; 4] = [Role::Switch, Role::Installer, Role::Janitor, Role::Outside];
+    const ALL: [Role; 5] =
+        [Role::Switch, Role::Installer, Role::Janitor, Role::Outside, Role::Steward];
 
     pub(crate) fn argument(self) -> &'static str {
         match self {
@@ -30,6 +33,7 @@ impl Role {
             Role::Installer => "__lab-install",
             Role::Janitor => "__lab-janitor",
             Role::Outside => "__lab-outside",
+            Role::Steward => "__lab-steward",
         }
     }
 }
@@ -50,9 +54,9 @@ pub fn run_role() -> Option<ExitCode> {
 }
 
 fn run(role: Role) -> io::Result<()> {
-    // The janitor outlives the owner; the others must not. An owner that died before this call is
+    // Janitor and steward outlive who starts them; the others must not. An owner that died before this call is
     // noticed by its end of the socket.
-    if role != Role::Janitor {
+    if !matches!(role, Role::Janitor | Role::Steward) {
         set_parent_process_death_signal(Some(Signal::KILL))?;
     }
     let owner = Packets::of(rustix::io::fcntl_dupfd_cloexec(io::stdin(), 3)?);
@@ -61,6 +65,7 @@ fn run(role: Role) -> io::Result<()> {
         Role::Installer => install::run(&owner),
         Role::Janitor => janitor::run(&owner),
         Role::Outside => outside::run(&owner),
+        Role::Steward => shared::run_steward(owner),
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! /var/lib/dunix/<fabric>.<node>.shared/<volume>     which directory, and for which fabric
-//!            ──at the node's start──►  /shared/<volume> in the node's private root
+//!            ──at the node's start──►  a descriptor, which its daemon takes from the machine
 //! ```
 //!
 //! Invariant: only the machine's root makes such a file. A node can have one removed, nothing else; what peers say counts for nothing
@@ -13,12 +13,16 @@ use crate::{
     error::LabError,
     install::users_from,
     owner::id_first,
+    packets::Packets,
+    roles::{Role, start},
     state::{STORE_DIRECTORY, make_private, manifest_of},
 };
 use dunix_linux::mounts::map_ids_recursively;
 use rustix::{
     fs::{CWD, Mode, OFlags, ResolveFlags, fstat, openat2},
+    io::Errno,
     mount::{OpenTreeFlags, open_tree},
+    thread::{CapabilitySet, CapabilitySets, set_capabilities, set_no_new_privs},
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -26,18 +30,19 @@ use std::{
     io::{self, Write},
     os::fd::{AsFd, OwnedFd},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
-/// Where a node finds the directories that its machine shares, each by the name of its volume.
-pub const SHARED_DIRECTORY: &str = "/shared";
+/// How long a steward may take until it is ready.
+const STEWARD_WITHIN: Duration = Duration::from_secs(30);
 
 /// Opens a directory of this machine for a node: whoever has the descriptor can use what lies beneath the directory, and nothing
 /// else. Files there have the ids for the node that they have on the disk, and those that it makes have the node's there.
+/// Where the file system has no idmapped mounts (mount_setattr(2)) it is a socket, which leads to a [steward](dunix_files::steward).
 /// To be called by the host's root, in a process of one thread.
 ///
 /// # Errors
-/// The host's; `ELOOP` if a symbolic link leads there, `EINVAL` for a file system that cannot be mounted with other ids
-/// (mount_setattr(2)).
+/// The host's; `ELOOP` if a symbolic link leads there.
 pub fn open_for_node(node: u32, directory: &Path) -> Result<OwnedFd, LabError> {
     let path = directory.display();
     let users = users_from(id_first(node)).map_err(LabError::step("map the node's ids"))?;
@@ -49,9 +54,48 @@ pub fn open_for_node(node: u32, directory: &Path) -> Result<OwnedFd, LabError> {
         open_tree(found, "", copy | OpenTreeFlags::AT_EMPTY_PATH)
     };
     let tree = open().map_err(io::Error::from).map_err(LabError::step(format!("open {path}")))?;
-    let mapped = map_ids_recursively(tree.as_fd(), users.as_fd()).map_err(io::Error::from);
-    mapped.map_err(LabError::step(format!("show {path} with the node's ids (idmapped mount)")))?;
-    Ok(tree)
+    match map_ids_recursively(tree.as_fd(), users.as_fd()) {
+        Ok(()) => Ok(tree),
+        Err(Errno::INVAL) => {
+            start_steward(&tree).map_err(LabError::step(format!("start a steward for {path}")))
+        }
+        Err(error) => {
+            let step = format!("show {path} with the node's ids (idmapped mount)");
+            Err(LabError::step(step)(error.into()))
+        }
+    }
+}
+
+/// Returns the connection to a new steward of a directory, which ends when that is closed.
+fn start_steward(tree: &OwnedFd) -> io::Result<OwnedFd> {
+    // Whoever reads this process's errors does not wait for the steward's.
+    let nowhere = File::options().write(true).open("/dev/null")?;
+    let (_, steward) = start(Role::Steward, Some(nowhere.into()))?;
+    steward.send(&(), &[tree.as_fd()])?;
+    steward.receive_within::<Result<(), String>>(STEWARD_WITHIN)?.map_err(io::Error::other)?;
+    Ok(steward.into())
+}
+
+/// A steward's whole life.
+pub(crate) fn run_steward(node: Packets) -> io::Result<()> {
+    let tree = node.receive::<()>()?.and_then(|((), trees)| trees.into_iter().next());
+    let Some(tree) = tree else { return Ok(()) };
+    let confined = confine();
+    node.send(&confined.map_err(|error| error.to_string()), &[])?;
+    confined?;
+    dunix_files::steward(tree, node.into())
+}
+
+/// Keeps of root's rights those over files, and no folder busy.
+fn confine() -> rustix::io::Result<()> {
+    rustix::process::chdir("/")?;
+    set_no_new_privs(true)?;
+    let kept = CapabilitySet::CHOWN
+        | CapabilitySet::DAC_OVERRIDE
+        | CapabilitySet::FOWNER
+        | CapabilitySet::FSETID;
+    let inheritable = CapabilitySet::empty();
+    set_capabilities(None, CapabilitySets { effective: kept, permitted: kept, inheritable })
 }
 
 /// Notes that this machine's node of a fabric is to have a directory again for a volume when it comes back. Labs do not.
@@ -149,8 +193,8 @@ impl Share {
     pub(crate) fn open(&self, node: u32) -> Result<OwnedFd, LabError> {
         let tree = open_for_node(node, &self.path)?;
         let path = self.path.display();
-        let found = fstat(&tree).map_err(io::Error::from);
-        if found.map_err(LabError::step(format!("look at {path}")))?.st_ino == self.inode {
+        let found = dunix_files::mark(&tree).map_err(LabError::step(format!("look at {path}")))?;
+        if found.inode == self.inode {
             return Ok(tree);
         }
         Err(LabError::Config(format!("{path} is not the directory that was shared")))

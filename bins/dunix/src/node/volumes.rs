@@ -3,7 +3,7 @@
 use dunix_admin_api::{AdminError, ErrorKind, NodeInfo, NodeState, VolumeInfo, VolumeSource};
 use dunix_files::{Backing, Volumes};
 use dunix_ids::{NodeId, VolumeId};
-use dunix_lab::{Machine, SHARED_DIRECTORY};
+use dunix_lab::Machine;
 use dunix_linux::{
     mounts::make_memory,
     place,
@@ -11,14 +11,10 @@ use dunix_linux::{
 };
 use dunix_mounts::{Duty, Mounts, MountsError, Site};
 use dunix_processes::Processes;
-use dunix_wire::mounts::{Mark, Source, Volume, VolumeRefusal};
-use rustix::{
-    fs::{Mode, OFlags},
-    mount::{UnmountFlags, unmount},
-};
+use dunix_wire::mounts::{Source, Volume, VolumeRefusal};
 use std::{
     collections::BTreeMap,
-    fs, io,
+    io,
     os::fd::{AsFd, OwnedFd},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -182,7 +178,9 @@ impl Site for GuestMounts {
     }
 
     fn serve_again(&self, volumes: &[Volume]) -> Vec<VolumeId> {
-        let mut shared = take_shared();
+        let shared = self.machine.as_ref().map(|machine| machine.take_shared()).transpose();
+        let shared = shared.inspect_err(|error| tracing::error!(%error, "no shared directories"));
+        let mut shared = shared.ok().flatten().unwrap_or_default();
         let mut served = Vec::new();
         for volume in volumes {
             match self.serve_one(volume, &mut shared) {
@@ -220,27 +218,6 @@ pub(super) fn viewpoint(
         place::leave_descriptors()?;
         Ok(path.clone())
     }
-}
-
-/// Takes the directories that the machine lets this node share, by volume, out of the node's root: they are free when nobody has them open.
-fn take_shared() -> BTreeMap<String, OwnedFd> {
-    let entries = fs::read_dir(SHARED_DIRECTORY).into_iter().flatten().flatten();
-    let take = |entry: fs::DirEntry| {
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let directory = rustix::fs::open(entry.path(), flags, Mode::empty());
-        let taken = directory.and_then(|directory| {
-            unmount(entry.path(), UnmountFlags::DETACH)?;
-            Ok(directory)
-        });
-        match (taken, entry.file_name().into_string()) {
-            (Ok(directory), Ok(volume)) => Some((volume, directory)),
-            (taken, volume) => {
-                tracing::error!(?volume, error = ?taken.err(), "a shared directory cannot be used");
-                None
-            }
-        }
-    };
-    entries.filter_map(take).collect()
 }
 
 /// Lists all volumes, with what their nodes say of their sizes.
@@ -290,7 +267,8 @@ pub(super) async fn share(
 ) -> Result<(), AdminError> {
     let (source, backing) = match source {
         VolumeSource::Shared(path) => {
-            let mark = mark(&shared).map_err(|error| explain(&error.into()))?;
+            let mark = tokio::task::block_in_place(|| dunix_files::mark(&shared));
+            let mark = mark.map_err(|error| explain(&error.into()))?;
             let serve = |volume, duty| {
                 volumes.stand_by(volume, shared);
                 if duty == Duty::Serve { volumes.take_over(volume) } else { Ok(()) }
@@ -310,16 +288,6 @@ pub(super) async fn share(
     // A server may take its time.
     let serve = |volume, _| tokio::task::block_in_place(|| volumes.serve(volume, backing));
     mounts.create(name, source, serve).await.map_err(|error| explain(&error))
-}
-
-fn mark(directory: &OwnedFd) -> io::Result<Mark> {
-    let (stat, sizes) = (rustix::fs::fstat(directory)?, rustix::fs::fstatfs(directory)?);
-    let block_bytes = u64::try_from(sizes.f_bsize).unwrap_or(0);
-    Ok(Mark {
-        inode: stat.st_ino,
-        file_system: sizes.f_type.cast_unsigned(),
-        bytes: sizes.f_blocks.saturating_mul(block_bytes),
-    })
 }
 
 /// Says why a volume is not made or changed.

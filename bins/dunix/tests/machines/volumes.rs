@@ -2,6 +2,7 @@
 
 use crate::rig::{Keys, Link, Machine, disk};
 use crate::{UP, nodes_of, start, up};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use std::time::Instant;
 
 /// A volume's node ends: calls on its files fail at once, all else goes on.
@@ -115,12 +116,31 @@ fn volumes_come_back_with_their_machines() {
     one.end();
 }
 
+/// A file system in memory, until this is dropped.
+struct Ramfs<'a>(&'a str);
+
+impl Ramfs<'_> {
+    fn on(path: &str) -> Ramfs<'_> {
+        mount("files", path, "ramfs", MountFlags::empty(), None).expect("mounted");
+        Ramfs(path)
+    }
+}
+
+impl Drop for Ramfs<'_> {
+    fn drop(&mut self) {
+        let _ = unmount(self.0, UnmountFlags::DETACH);
+    }
+}
+
 /// Two machines have one directory, as on a file system that they share: when the node goes that serves it, the other one does.
 #[test]
 fn a_shared_directory_outlives_its_node() {
     let link = Link::new(2);
     let keys = Keys::new("failover", 2);
     let path = to_share(&keys, "data");
+    // Like most that machines share, it has no idmapped mounts.
+    let _mounted = Ramfs::on(&path);
+    std::fs::write(format!("{path}/f"), "of both\n").expect("written");
     let mut machines = [1, 2].map(|node| start(&link, &keys, node));
     machines.iter_mut().for_each(|machine| machine.wait_until_says(UP));
     let [one, two] = machines;

@@ -21,8 +21,9 @@ mod quotas;
 mod serve;
 mod served;
 
+pub use directory::steward;
 use directory::{Directory, Host};
-pub use serve::Backing;
+pub use serve::{Backing, mark};
 pub(crate) use serve::{Census, Done, Serve};
 pub(crate) use served::Served;
 

@@ -1,17 +1,20 @@
 //! What every authority does, whatever its volume's files are.
 
-use super::{Again, Directory, Effort, Host, Outcome, Served, ninep};
+use super::{Again, Directory, Effort, Host, Outcome, Served, directory::Remote, ninep};
+use crate::host::io_error;
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::Weight;
 use dunix_wire::files::{
     Attr, FileReply, FileRequest, Name, Once, OwnDirectory, OwnFile, Recall, Reclaim, Time,
 };
+use dunix_wire::mounts::Mark;
+use rustix::fs::{FileType, fstat};
 use std::{io, os::fd::OwnedFd, sync::Arc};
 
 /// Where the files of a volume are that a node serves.
 #[derive(Debug)]
 pub enum Backing {
-    /// Beneath an open directory of this host.
+    /// Beneath a directory of this host: the open directory, or a socket that leads to its [steward](crate::steward).
     Directory(OwnedFd),
     /// At a server that speaks 9P2000.L or 9P2000.
     Server {
@@ -29,11 +32,28 @@ impl Backing {
     /// Those of the host or the server; `ENOTDIR`.
     pub(crate) fn open(self, volume: VolumeId, me: NodeId) -> io::Result<Arc<Served>> {
         let store = match self {
+            Backing::Directory(root) if is_socket(&root)? => {
+                Directory::serve(volume, Remote::new(root))?
+            }
             Backing::Directory(root) => Directory::serve(volume, Host::new(root))?,
             Backing::Server { connection, export } => ninep::attach(volume, connection, &export)?,
         };
         Ok(Served::new(me, store))
     }
+}
+
+/// What tells a [directory](Backing::Directory) from others, on any machine that has it. May block.
+///
+/// # Errors
+/// The host's.
+pub fn mark(directory: &OwnedFd) -> io::Result<Mark> {
+    let copy = directory.try_clone()?;
+    let mark = if is_socket(&copy)? { Remote::new(copy).mark() } else { Host::new(copy).mark() };
+    mark.map_err(io_error)
+}
+
+fn is_socket(descriptor: &OwnedFd) -> io::Result<bool> {
+    Ok(FileType::from_raw_mode(fstat(descriptor)?.st_mode) == FileType::Socket)
 }
 
 /// What a node has answered by itself.

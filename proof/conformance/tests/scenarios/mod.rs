@@ -24,6 +24,7 @@ pub(crate) mod processes;
 pub(crate) mod quotas;
 pub(crate) mod renames;
 pub(crate) mod scripts;
+pub(crate) mod stewards;
 pub(crate) mod strict;
 pub(crate) mod terminals;
 pub(crate) mod tracing;

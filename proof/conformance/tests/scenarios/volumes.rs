@@ -58,7 +58,7 @@ const ABOUT_FILES: [&str; 19] = [
 ];
 
 /// Scenarios about files that take several seconds each.
-const LONG: [&str; 8] = [
+pub(super) const LONG: [&str; 8] = [
     "one_number_of_the_tree",
     "parts_are_locked",
     "files_are_locked",
@@ -98,9 +98,13 @@ impl<'a> Mounted<'a> {
         name: &'static str,
         source: &[&str],
     ) -> Result<Mounted<'a>, String> {
-        let path = format!("/{name}-{}", lab.name);
         done(lab, &[&["volume", "create", name], source].concat())?;
-        let volume = Mounted { lab, name, path };
+        Mounted::of(lab, name)
+    }
+
+    /// Mounts a volume on a new directory.
+    pub(super) fn of(lab: &'a Lab, name: &'static str) -> Result<Mounted<'a>, String> {
+        let volume = Mounted { lab, name, path: format!("/{name}-{}", lab.name) };
         done(lab, &["run", "--node", "n3", "--", "mkdir", &volume.path])?;
         done(lab, &["volume", "mount", name, &volume.path])?;
         Ok(volume)
@@ -462,7 +466,11 @@ fn use_a_directory_as_the_tree(lab: &Lab, is_chosen: fn(&str) -> bool) -> Verdic
 }
 
 /// Runs the scenarios about files whose names are chosen, on a volume.
-fn use_as_the_tree(lab: &Lab, volume: &Mounted<'_>, is_chosen: fn(&str) -> bool) -> Verdict {
+pub(super) fn use_as_the_tree(
+    lab: &Lab,
+    volume: &Mounted<'_>,
+    is_chosen: fn(&str) -> bool,
+) -> Verdict {
     let is_about_files = |scenario: &&Scenario| ABOUT_FILES.contains(&scenario.name);
     let scripts: Vec<&Scenario> = scripts::SCENARIOS.iter().filter(is_about_files).collect();
     let others = [named::SCENARIOS, renames::SCENARIOS, moved_locks::SCENARIOS, changes::SCENARIOS];
@@ -478,7 +486,7 @@ fn use_as_the_tree(lab: &Lab, volume: &Mounted<'_>, is_chosen: fn(&str) -> bool)
     })
 }
 
-fn use_git(lab: &Lab, at: &str) -> Verdict {
+pub(super) fn use_git(lab: &Lab, at: &str) -> Verdict {
     let commit = "git init -q r; cd r; seq 3 > f; git add f; git -c user.name=a -c user.email=a@b commit -qm one";
     done(lab, &["run", "--node", "n2", "--", "sh", "-euc", &format!("cd {at}; {commit}")])?;
     let found = everywhere(

@@ -13,7 +13,10 @@ use crate::{
     lower::{kind_at, shown},
 };
 use dunix_volume::HostId;
-use dunix_wire::files::{Attr, Errno, Kind, RenameMode, SetAttr, SetTime, Statfs, Time};
+use dunix_wire::{
+    files::{Attr, Errno, Kind, RenameMode, SetAttr, SetTime, Statfs, Time},
+    mounts::Mark,
+};
 use rustix::{
     fd::{AsRawFd, OwnedFd},
     fs::{
@@ -29,6 +32,18 @@ pub(crate) struct Host(OwnedFd);
 impl Host {
     pub(crate) fn new(root: OwnedFd) -> Host {
         Host(root)
+    }
+
+    /// What tells the directory from others.
+    pub(crate) fn mark(&self) -> Result<Mark, Errno> {
+        let stat = rustix::fs::fstat(&self.0).map_err(errno)?;
+        let sizes = rustix::fs::fstatfs(&self.0).map_err(errno)?;
+        let block_bytes = u64::try_from(sizes.f_bsize).unwrap_or(0);
+        Ok(Mark {
+            inode: stat.st_ino,
+            file_system: sizes.f_type.cast_unsigned(),
+            bytes: sizes.f_blocks.saturating_mul(block_bytes),
+        })
     }
 }
 
@@ -90,18 +105,9 @@ impl Store for Host {
 
     fn list(&self, dir: &File) -> Result<Vec<Listed>, Errno> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let dir = rustix::fs::openat(dir, ".", flags, Mode::empty()).map_err(errno)?;
-        let device = host_id(&rustix::fs::fstat(&dir).map_err(errno)?).0;
-        let mut found = Vec::new();
-        for entry in Dir::read_from(&dir).map_err(errno)? {
-            let entry = entry.map_err(errno)?;
-            let name = entry.file_name().to_bytes();
-            let kind = kind_of(entry.file_type()).or_else(|| kind_at(&dir, name));
-            if let (false, Some(kind)) = (name == b"." || name == b"..", kind) {
-                found.push(Listed { name: name.to_vec(), id: (device, entry.ino()), kind });
-            }
-        }
-        Ok(found)
+        let open = rustix::fs::openat(dir, ".", flags, Mode::empty()).map_err(errno)?;
+        let device = host_id(&rustix::fs::fstat(dir).map_err(errno)?).0;
+        entries(open, device, |name| kind_at(dir, name))
     }
 
     fn make(&self, at: At<'_, File>, new: &New<'_>) -> Result<File, Errno> {
@@ -194,14 +200,11 @@ impl Store for Host {
     }
 
     fn read(&self, data: &File, offset: u64, size: usize, effort: Effort) -> Result<Vec<u8>, Fail> {
-        read(data, offset, size, effort)
+        Data(data).read(offset, size, effort)
     }
 
     fn write(&self, data: &File, offset: Option<u64>, bytes: &[u8]) -> Result<usize, Errno> {
-        match offset {
-            Some(offset) => data.write_at(bytes, offset).map_err(|error| io_errno(&error)),
-            None => write_at_end(data, bytes),
-        }
+        Data(data).write(offset, bytes)
     }
 
     fn resize(&self, data: &File, size: u64) -> Result<(), Errno> {
@@ -209,30 +212,87 @@ impl Store for Host {
     }
 
     fn sync(&self, data: &File, data_only: bool) -> Result<(), Errno> {
-        let synced = if data_only { data.sync_data() } else { data.sync_all() };
-        synced.map_err(|error| io_errno(&error))
+        Data(data).sync(data_only)
     }
 
-    fn allocate(&self, data: &File, (offset, length): (u64, u64), mode: i32) -> Result<(), Errno> {
-        let flags = u32::try_from(mode).ok().and_then(FallocateFlags::from_bits);
-        let flags = flags.ok_or(Errno::EOPNOTSUPP)?;
-        rustix::fs::fallocate(data, flags, offset, length).map_err(errno)
+    fn allocate(&self, data: &File, part: (u64, u64), mode: i32) -> Result<(), Errno> {
+        Data(data).allocate(part, mode)
     }
 
     fn seek(&self, data: &File, offset: u64, hole: bool) -> Result<u64, Errno> {
-        let to = if hole { SeekFrom::Hole(offset) } else { SeekFrom::Data(offset) };
-        rustix::fs::seek(data, to).map_err(errno)
+        Data(data).seek(offset, hole)
     }
 
     fn copy(&self, from: (&File, u64), to: (&File, u64), length: usize) -> Result<usize, Errno> {
-        let (mut from_offset, mut to_offset) = (from.1, to.1);
-        let offsets = (Some(&mut from_offset), Some(&mut to_offset));
-        rustix::fs::copy_file_range(from.0, offsets.0, to.0, offsets.1, length).map_err(errno)
+        Data(from.0).copy(from.1, to, length)
     }
 
     fn sizes(&self) -> Result<Statfs, Errno> {
         crate::objects::sizes(&self.0)
     }
+}
+
+/// An open file, with the methods of [`Store`] that need no right but its descriptor.
+#[derive(Clone, Copy)]
+pub(super) struct Data<'a>(pub(super) &'a File);
+
+impl Data<'_> {
+    pub(super) fn read(self, offset: u64, size: usize, effort: Effort) -> Result<Vec<u8>, Fail> {
+        read(self.0, offset, size, effort)
+    }
+
+    pub(super) fn write(self, offset: Option<u64>, bytes: &[u8]) -> Result<usize, Errno> {
+        match offset {
+            Some(offset) => self.0.write_at(bytes, offset).map_err(|error| io_errno(&error)),
+            None => write_at_end(self.0, bytes),
+        }
+    }
+
+    pub(super) fn sync(self, data_only: bool) -> Result<(), Errno> {
+        let synced = if data_only { self.0.sync_data() } else { self.0.sync_all() };
+        synced.map_err(|error| io_errno(&error))
+    }
+
+    pub(super) fn allocate(self, (offset, length): (u64, u64), mode: i32) -> Result<(), Errno> {
+        let flags = u32::try_from(mode).ok().and_then(FallocateFlags::from_bits);
+        let flags = flags.ok_or(Errno::EOPNOTSUPP)?;
+        rustix::fs::fallocate(self.0, flags, offset, length).map_err(errno)
+    }
+
+    pub(super) fn seek(self, offset: u64, hole: bool) -> Result<u64, Errno> {
+        let to = if hole { SeekFrom::Hole(offset) } else { SeekFrom::Data(offset) };
+        rustix::fs::seek(self.0, to).map_err(errno)
+    }
+
+    pub(super) fn copy(
+        self,
+        mut offset: u64,
+        (to, mut to_offset): (&File, u64),
+        length: usize,
+    ) -> Result<usize, Errno> {
+        rustix::fs::copy_file_range(self.0, Some(&mut offset), to, Some(&mut to_offset), length)
+            .map_err(errno)
+    }
+}
+
+/// What a directory of a device has that was just opened. `kind_at` is asked about names where the file system does not tell.
+pub(super) fn entries(
+    dir: OwnedFd,
+    device: u64,
+    kind_at: impl Fn(&[u8]) -> Option<Kind>,
+) -> Result<Vec<Listed>, Errno> {
+    let mut found = Vec::new();
+    for entry in Dir::new(dir).map_err(errno)? {
+        let entry = entry.map_err(errno)?;
+        let name = entry.file_name().to_bytes();
+        if name != b"."
+            && name != b".."
+            && let Some(kind) = kind_of(entry.file_type()).or_else(|| kind_at(name))
+        {
+            found.push(Listed { name: name.to_vec(), id: (device, entry.ino()), kind });
+        }
+    }
+    Ok(found)
 }
 
 /// Gives a new file its owner and its mode.

@@ -17,9 +17,12 @@ mod host;
 mod listing;
 mod nameless;
 mod names;
+mod steward;
 mod store;
 
 pub(crate) use host::Host;
+pub(crate) use steward::Remote;
+pub use steward::serve as steward;
 pub(crate) use store::{At, Listed, New, Store, harmless, own};
 
 use super::{Again, Census, Done, Effort, Fail, Handle, Outcome, Serve, Verdict};

@@ -1,0 +1,173 @@
+//! Volumes on file systems without idmapped mounts, as most are that several machines share.
+
+use super::volumes::{LONG, Mounted, done, everywhere, expect, use_as_the_tree, use_git};
+use dunix_conformance::{Lab, Scenario, Scratch, Verdict, run_within};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use std::{
+    fs,
+    io::{BufRead, BufReader},
+    os::fd::OwnedFd,
+    process::{Child, Command, Stdio},
+    time::Duration,
+};
+
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    Scenario::new("stewards_serve_what_has_no_idmap", stewards_serve_what_has_no_idmap),
+    Scenario::new("a_volume_fails_without_its_steward", a_volume_fails_without_its_steward),
+    Scenario::long("cephfs_is_a_shared_volume", cephfs_is_a_shared_volume),
+];
+
+const LIMIT: Duration = Duration::from_secs(60);
+/// What `programs/ceph.sh` does, with the simplest file system that has no idmapped mounts.
+const RAMFS: &str =
+    "set -e; mkdir one other; mount -t ramfs files one; mount --bind one other; echo up; read _";
+
+/// One file system that is mounted twice, in namespaces that end when this is dropped.
+struct Twice {
+    holder: Child,
+    folder: Scratch,
+}
+
+impl Twice {
+    fn start(script: &str) -> Result<Twice, String> {
+        let folder = Scratch::new()?;
+        let log = fs::File::create(folder.path().join("log")).map_err(|error| error.to_string())?;
+        let mut holder = Command::new("unshare");
+        holder.args([
+            "--mount",
+            "--net",
+            "--pid",
+            "--kill-child",
+            "timeout",
+            "900",
+            "sh",
+            "-c",
+            script,
+        ]);
+        holder.current_dir(folder.path()).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log);
+        let mut twice =
+            Twice { holder: holder.spawn().map_err(|error| error.to_string())?, folder };
+        let (output, mut said) = (twice.holder.stdout.take().ok_or("no output")?, String::new());
+        BufReader::new(output).read_line(&mut said).map_err(|error| error.to_string())?;
+        if said != "up\n" {
+            return Err(fs::read_to_string(twice.folder.path().join("log")).unwrap_or_default());
+        }
+        Ok(twice)
+    }
+
+    /// What a command prints that the machine's root runs where the mounts are.
+    fn run(&self, command: &Command) -> Result<String, String> {
+        let mut entered = Command::new("nsenter");
+        entered.args(["--mount", "--wd", "--target", &self.holder.id().to_string()]);
+        entered.arg(command.get_program()).args(command.get_args()).stdin(Stdio::null());
+        let outcome = run_within(&mut entered, LIMIT)?;
+        if outcome.status == 0 {
+            Ok(outcome.stdout)
+        } else {
+            Err(format!("{command:?}: {outcome}"))
+        }
+    }
+
+    fn script(&self, script: &str) -> Result<String, String> {
+        self.run(Command::new("sh").args(["-euc", script]))
+    }
+
+    /// Makes it a volume that n2 serves by one mount, and n3 can by the other.
+    fn share<'a>(&self, lab: &'a Lab, name: &'static str) -> Result<Mounted<'a>, String> {
+        for (node, path) in [("n2", "one"), ("n3", "other")] {
+            let create = ["volume", "create", name, "--shared", "--node", node, "--path", path];
+            self.run(&lab.command(&create))?;
+        }
+        Mounted::of(lab, name)
+    }
+
+    /// Those that were started for it, as pidfds.
+    fn stewards(&self) -> Result<Vec<OwnedFd>, String> {
+        let holder = self.holder.id().to_string();
+        let listed = self.run(Command::new("pgrep").args([
+            "--ns",
+            &holder,
+            "--nslist",
+            "mnt",
+            "--full",
+            "^dunix __lab-steward",
+        ]))?;
+        let pids = listed.lines().filter_map(|pid| Pid::from_raw(pid.parse().ok()?));
+        let found = pids.map(|pid| pidfd_open(pid, PidfdFlags::empty()));
+        found.collect::<Result<_, _>>().map_err(|error| error.to_string())
+    }
+}
+
+impl Drop for Twice {
+    /// The end of its input ends it.
+    fn drop(&mut self) {
+        let _ = self.holder.wait();
+    }
+}
+
+fn wait_for_end(process: &OwnedFd) -> Verdict {
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+    let limit = Timespec::try_from(LIMIT).map_err(|error| error.to_string())?;
+    match poll(&mut [PollFd::new(process, PollFlags::IN)], Some(&limit)) {
+        Ok(1) => Ok(()),
+        other => Err(format!("a steward goes on: {other:?}")),
+    }
+}
+
+fn stewards_serve_what_has_no_idmap(lab: &Lab) -> Verdict {
+    let some = |name: &str| name.starts_with("shared_offset") || name == "unlinked_files_live_on";
+    use_shared(lab, &Twice::start(RAMFS)?, some)
+}
+
+fn cephfs_is_a_shared_volume(lab: &Lab) -> Verdict {
+    let ceph = Twice::start(include_str!("../programs/ceph.sh"))?;
+    use_shared(lab, &ceph, |name| !LONG.contains(&name) || name == "databases_lose_nothing")
+}
+
+/// Owners are the same on both sides, no set-id program is made, and either node serves what the other one has written.
+fn use_shared(lab: &Lab, twice: &Twice, is_chosen: fn(&str) -> bool) -> Verdict {
+    twice.script(
+        "cd one; mkdir -m 700 hers; echo one > hers/f; chmod 600 hers/f; chown -R 1234:56 hers",
+    )?;
+    let volume = twice.share(lab, "twice")?;
+    let (at, stewards) = (volume.path.clone(), twice.stewards()?);
+    expect(&stewards.len().to_string(), "2")?;
+    let as_her = "setpriv --reuid 1234 --regid 56 --clear-groups";
+    let makes = format!("cd {at}/hers; seq 100000 > g; truncate -s 4 g; chmod 4751 g; ln -s g l");
+    let words = ["run", "--node", "n1", "--"].into_iter().chain(as_her.split(' '));
+    done(lab, &words.chain(["sh", "-euc", &makes]).collect::<Vec<_>>())?;
+    let look = "stat -c '%n %u:%g %a %s' hers/*";
+    let wanted = "hers/f 1234:56 600 4\nhers/g 1234:56 751 4\nhers/l 1234:56 777 1\n";
+    expect(&everywhere(lab, &format!("cd {at}; {look}"))?, wanted)?;
+    expect(&twice.script(&format!("cd other; {look}"))?, wanted)?;
+    use_git(lab, &at)?;
+    use_as_the_tree(lab, &volume, is_chosen)?;
+    let (numbers, mut lines) = (format!("stat -c '%d %i' {at} {at}/hers/f"), "one\n".to_owned());
+    let before = everywhere(lab, &numbers)?;
+    for node in ["n3", "n2", "n3"] {
+        done(
+            lab,
+            &["run", "--node", "n1", "--", "sh", "-c", &format!("echo {node} >> {at}/hers/f")],
+        )?;
+        done(lab, &["volume", "move", "twice", "--node", node])?;
+        lines += &format!("{node}\n");
+        expect(
+            &everywhere(lab, &format!("{numbers}; cat {at}/hers/f"))?,
+            &(before.clone() + &lines),
+        )?;
+    }
+    volume.remove()?;
+    stewards.iter().try_for_each(wait_for_end)
+}
+
+fn a_volume_fails_without_its_steward(lab: &Lab) -> Verdict {
+    let twice = Twice::start(RAMFS)?;
+    let volume = twice.share(lab, "orphan")?;
+    for steward in twice.stewards()? {
+        pidfd_send_signal(&steward, Signal::KILL).map_err(|error| error.to_string())?;
+        wait_for_end(&steward)?;
+    }
+    let said = everywhere(lab, &format!("mkdir {}/d 2>&1 | sed 's/.*: //'", volume.path))?;
+    expect(&said, "Input/output error\n")?;
+    volume.remove()
+}
