@@ -40,7 +40,7 @@ pub struct Moved {
     /// From the request to the last byte of its memory, in microseconds; to its start at the
     /// target if that was not waited for.
     pub total_us: u64,
-    /// Bytes of shared memory that were copied before it stood still.
+    /// Bytes of memory that were copied before it stood still.
     pub bytes_ahead: u64,
     /// Bytes of its memory that were sent before it ran again.
     pub bytes_before: u64,

@@ -346,9 +346,9 @@ pub struct KillArgs {
 
 /// Move a running process to another node
 ///
-/// Its threads, memory, descriptors and PID go with it, and it cannot tell. Unless --safe is given,
-/// it runs at the target before all of its memory is there: until the last page has come, the end of
-/// either node ends the process. A process that cannot move goes on where it is. Processes that share writable memory with
+/// Its threads, memory, descriptors and PID go with it, and it cannot tell. Mostly it runs at the target before all of its memory is
+/// there: until the last page has come, the end of either node ends the process. Memory is copied ahead instead, while it runs, with
+/// --safe, or if it has 512 MiB and writes little. A process that cannot move goes on where it is. Processes that share writable memory with
 /// it move at the same instant, all or none.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
@@ -368,7 +368,7 @@ pub struct MoveArgs {
     pub pid: Pid,
     /// Where to (a name or number of `dunix nodes`)
     pub node: String,
-    /// Send all memory before it runs there: a longer stop, no time in which two nodes are needed
+    /// Send all memory before it runs there (pre-copy): a longer stop if it writes much, no time in which two nodes are needed
     #[arg(long)]
     pub safe: bool,
     /// Move its children as well, their children, and what they fork meanwhile; what cannot move stays, and is told
@@ -377,7 +377,7 @@ pub struct MoveArgs {
     /// Leave those behind with whom it shares memory, if that is little: its pages go to whoever uses them
     #[arg(long, conflicts_with = "with_children")]
     pub alone: bool,
-    /// Return as soon as it runs there, while memory still follows
+    /// Have it run there at once and return then, while its memory follows (post-copy)
     #[arg(long)]
     pub no_wait: bool,
     /// Print JSON

@@ -39,10 +39,12 @@ extern crate std;
 mod compression;
 #[cfg(test)]
 mod model;
+mod rounds;
 mod source;
 mod target;
 
 pub use compression::Compression;
+pub use rounds::{After, Rounds};
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},

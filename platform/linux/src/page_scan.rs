@@ -40,6 +40,15 @@ pub struct PageScan {
     zero_frame: Option<u64>,
 }
 
+/// What a request asks of a page that is there.
+#[derive(Clone, Copy)]
+struct Wanted {
+    flags: u64,
+    /// Categories that a page has, and that it has not.
+    with: u64,
+    without: u64,
+}
+
 /// Struct `pm_scan_arg`.
 #[repr(C)]
 #[derive(Default)]
@@ -69,7 +78,11 @@ struct Region {
 
 /// `PAGEMAP_SCAN`.
 const SCAN: u64 = (3 << 30) | ((size_of::<Argument>() as u64) << 16) | ((b'f' as u64) << 8) | 16;
-/// `PAGE_IS_FILE`, `_PRESENT`, `_SWAPPED`, `_PFNZERO`.
+/// `PM_SCAN_WP_MATCHING`.
+const PROTECT_FOUND: u64 = 1;
+/// `PAGE_IS_WPALLOWED`, `_WRITTEN`, `_FILE`, `_PRESENT`, `_SWAPPED`, `_PFNZERO`.
+const IS_TRACKED: u64 = 1;
+const IS_WRITTEN: u64 = 1 << 1;
 const IS_FILE: u64 = 1 << 2;
 const IS_PRESENT: u64 = 1 << 3;
 const IS_SWAPPED: u64 = 1 << 4;
@@ -88,7 +101,7 @@ impl PageScan {
     /// [`Errno::NOENT`] if there is no such process, [`Errno::ACCESS`] without the right to trace it.
     pub fn of(process: u32) -> Result<PageScan> {
         let scan = PageScan::with(process, Method::Request)?;
-        match scan.request(0..PAGE, 1, &mut Vec::new()) {
+        match scan.request(0..PAGE, 1, scan.own(), &mut Vec::new()) {
             Err(Errno::NOTTY) => PageScan::with(process, Method::Words),
             // Whatever else is wrong shows when it is used.
             _ => Ok(scan),
@@ -129,6 +142,43 @@ impl PageScan {
         Ok(())
     }
 
+    /// The same of [tracked](crate::userfault::Userfault::take_tracking) pages that are not protected. Each is so from the instant
+    /// at which it is found, until it is written.
+    ///
+    /// # Errors
+    /// [`Errno::NOTTY`] without [`Method::Request`].
+    pub fn protect_written(&self, range: Range<u64>, runs: &mut Vec<Range<u64>>) -> Result<()> {
+        let wanted = Wanted { flags: PROTECT_FOUND, with: IS_TRACKED | IS_WRITTEN, ..self.own() };
+        self.request_all(range, wanted, runs)
+    }
+
+    /// Appends the runs of tracked pages that are protected. The kernel looks at page tables alone for that, which is quicker.
+    ///
+    /// # Errors
+    /// [`Errno::NOTTY`] without [`Method::Request`].
+    pub fn unwritten_pages(&self, range: Range<u64>, runs: &mut Vec<Range<u64>>) -> Result<()> {
+        self.request_all(range, Wanted { flags: 0, with: IS_TRACKED, without: IS_WRITTEN }, runs)
+    }
+
+    /// Pages that count.
+    fn own(&self) -> Wanted {
+        let without = if self.are_files_wanted { IS_ZERO_FRAME } else { IS_FILE | IS_ZERO_FRAME };
+        Wanted { flags: 0, with: 0, without }
+    }
+
+    fn request_all(
+        &self,
+        mut range: Range<u64>,
+        wanted: Wanted,
+        runs: &mut Vec<Range<u64>>,
+    ) -> Result<()> {
+        while !range.is_empty() {
+            let next = self.request(range.clone(), u64::MAX, wanted, runs)?;
+            range.start = Some(next).filter(|next| *next > range.start).ok_or(Errno::IO)?;
+        }
+        Ok(())
+    }
+
     /// The first run of such pages between two addresses, of at most `pages_max` pages.
     pub fn first_run(&self, range: Range<u64>, pages_max: u64) -> Result<Option<Range<u64>>> {
         let (mut at, mut runs) = (range.start, Vec::new());
@@ -159,16 +209,21 @@ impl PageScan {
     /// Asks the kernel once, for at least one page; returns where the next has to start.
     fn step(&self, range: Range<u64>, pages: u64, runs: &mut Vec<Range<u64>>) -> Result<u64> {
         let next = match self.method {
-            Method::Request => self.request(range.clone(), pages, runs)?,
+            Method::Request => self.request(range.clone(), pages, self.own(), runs)?,
             Method::Words => self.words(range.start, range.end, runs)?,
         };
         if next > range.start { Ok(next) } else { Err(Errno::IO) }
     }
 
     /// One request; returns where the next has to start.
-    fn request(&self, range: Range<u64>, pages: u64, runs: &mut Vec<Range<u64>>) -> Result<u64> {
+    fn request(
+        &self,
+        range: Range<u64>,
+        pages: u64,
+        wanted: Wanted,
+        runs: &mut Vec<Range<u64>>,
+    ) -> Result<u64> {
         let mut regions = [Region::default(); REGIONS_PER_REQUEST];
-        let unwanted = if self.are_files_wanted { IS_ZERO_FRAME } else { IS_FILE | IS_ZERO_FRAME };
         let mut argument = Argument {
             size: size_of::<Argument>() as u64,
             start: range.start,
@@ -177,10 +232,11 @@ impl PageScan {
             pages_max: if pages == u64::MAX { 0 } else { pages },
             regions: regions.as_mut_ptr() as u64,
             regions_max: REGIONS_PER_REQUEST as u64,
-            inverted: unwanted,
-            all_of: unwanted,
+            flags: wanted.flags,
+            inverted: wanted.without,
+            all_of: wanted.without | wanted.with,
             any_of: IS_PRESENT | IS_SWAPPED,
-            reported: IS_FILE,
+            reported: IS_TRACKED,
             ..Argument::default()
         };
         // SAFETY: `argument` has the layout and size that SCAN encodes and names room for as many

@@ -134,6 +134,8 @@ const EVENT_FORK: u64 = 1 << 1;
 /// What [`Userfault::take_of_shared`] needs: `UFFD_FEATURE_PAGEFAULT_FLAG_WP`, `_EVENT_REMAP`, `_MISSING_SHMEM`, `_EVENT_UNMAP` and
 /// `_WP_HUGETLBFS_SHMEM` (since Linux 5.19).
 const SHARED_FEATURES: u64 = 1 | (1 << 2) | (1 << 5) | (1 << 6) | (1 << 12);
+/// What [`Userfault::take_tracking`] needs: `UFFD_FEATURE_WP_UNPOPULATED` and `_WP_ASYNC` (since Linux 6.7).
+const TRACKING_FEATURES: u64 = (1 << 13) | (1 << 15);
 /// `UFFD_PAGEFAULT_FLAG_WRITE`.
 const FAULT_IS_WRITE: u64 = 1;
 
@@ -170,6 +172,17 @@ impl Userfault {
         fault.ask(SHARED_FEATURES).map(|()| fault)
     }
 
+    /// The same for memory whose writes are only to be [found](crate::page_scan::PageScan::protect_written): nothing is an event,
+    /// and nobody ever waits.
+    ///
+    /// # Errors
+    /// As [`Userfault::take`]; [`Errno::INVAL`] also if the kernel cannot do that.
+    pub fn take_tracking(process: u32, number: RawFd) -> Result<Userfault> {
+        let mut fault = Userfault::take_unused(process, number)?;
+        fault.hears_forks = false;
+        fault.ask(TRACKING_FEATURES).map(|()| fault)
+    }
+
     fn take_unused(process: u32, number: RawFd) -> Result<Userfault> {
         if process == std::process::id() {
             return Err(Errno::INVAL);
@@ -203,6 +216,11 @@ impl Userfault {
     /// Asks for the faults of a range of shared memory, also for those of writes where it is [protected](Userfault::protect).
     pub fn register_shared(&self, start: u64, bytes: u64) -> Result<()> {
         self.register_as(MODE_MISSING | MODE_PROTECTED, start, bytes)
+    }
+
+    /// Has writes to a range be [tracked](Userfault::take_tracking).
+    pub fn register_tracking(&self, start: u64, bytes: u64) -> Result<()> {
+        self.register_as(MODE_PROTECTED, start, bytes)
     }
 
     fn register_as(&self, mode: u64, start: u64, bytes: u64) -> Result<()> {

@@ -4,9 +4,10 @@ mod scenarios;
 
 use dunix_conformance::{Scenario, main as run};
 use scenarios::{
-    changes, checkpoints, commands, companions, connections, datagrams, descriptors, devices,
-    drains, extremes, faults, limits, memory, moved, moved_locks, named, posix, privileges,
-    processes, quotas, renames, scripts, stewards, strict, terminals, tracing, volumes, waits,
+    ahead, changes, checkpoints, commands, companions, connections, datagrams, descriptors,
+    devices, drains, extremes, faults, limits, memory, moved, moved_locks, named, posix,
+    privileges, processes, quotas, renames, scripts, stewards, strict, terminals, tracing, volumes,
+    waits,
 };
 use std::process::ExitCode;
 
@@ -31,6 +32,7 @@ fn main() -> ExitCode {
         moved::SCENARIOS,
         moved_locks::SCENARIOS,
         memory::SCENARIOS,
+        ahead::SCENARIOS,
         companions::SCENARIOS,
         connections::SCENARIOS,
         drains::SCENARIOS,

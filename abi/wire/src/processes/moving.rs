@@ -114,7 +114,7 @@ pub struct MoveReport {
     pub target: NodeId,
     /// From the first thread asked to park to the target's word that it runs, in microseconds.
     pub frozen_micros: u64,
-    /// Bytes of shared memory that were copied before it stood still.
+    /// Bytes of memory that were copied before it stood still.
     pub bytes_ahead: u64,
     /// Bytes of pages that went before it ran again.
     pub bytes_before: u64,

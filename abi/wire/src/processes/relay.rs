@@ -1,7 +1,7 @@
 //! Headers of byte streams: of those that carry the descriptors of a process that runs elsewhere,
 //! and of those that carry its pages.
 
-use super::resident::PrecopyHeader;
+use super::resident::{PrecopyHeader, SliceHeader};
 use super::{DescriptorImage, PagesHeader};
 use crate::checkpoint::CheckpointWish;
 use alloc::vec::Vec;
@@ -19,6 +19,8 @@ pub enum StreamOpening {
     Precopy(PrecopyHeader),
     /// The image of a process, opened by who wants it.
     Checkpoint(CheckpointWish),
+    /// Pages of a process that still runs, for its draft; opened by its node.
+    Slice(SliceHeader),
 }
 
 /// A descriptor's stream, opened by the node that adopted the process towards the object's home.

@@ -386,6 +386,16 @@ pub struct PrecopyHeader {
     pub objects: Vec<MemoryObject>,
 }
 
+/// First bytes of a stream of [`PageFrame`](super::PageFrame)s, up to `Staged`, that go into the [`DraftImage`] of a process. The target
+/// finishes the stream when they are in place.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SliceHeader {
+    pub id: super::MoveId,
+    pub pid: Pid,
+    /// Bytes of pages that the target has not had yet, these among them.
+    pub bytes_lacking: u64,
+}
+
 impl MemoryObject {
     /// Whether it is a segment of System V's shared memory.
     #[must_use]

@@ -5,7 +5,7 @@
 //!       -> threads are made -> each resumes -> bind (the table has it) -> release
 //! ```
 
-use super::draft::{Laid, is_among};
+use super::draft::{Laid, kept, not_kept};
 use super::hall::{Hall, Parked};
 use super::image::Facts;
 use super::late::{self, Unreleased};
@@ -18,6 +18,7 @@ use super::restoring::Given;
 use super::room::Room;
 use super::script::{Outcome, Particulars, Script, host};
 use super::shell::{FIRST, Shell};
+use super::tracked::held_by;
 use super::{clocks, mappings, timers};
 use crate::balance::Settled;
 use crate::config::{LocksAnswer, LocksComing, PlaceWish};
@@ -260,10 +261,12 @@ impl Maker {
         let started = Instant::now();
         // The objects are the first one's.
         let copied = if image.common.objects.is_empty() { 0 } else { self.objects.copied_bytes() };
-        let room = node.hold_room(image.held_bytes.saturating_sub(copied))?;
+        let filled = laid.as_ref().filter(|laid| laid.is_filled);
+        let filled = filled.and_then(|laid| held_by(laid.shell.hall.host_pid)).unwrap_or(0);
+        let room = node.hold_room(image.held_bytes.saturating_sub(copied + filled))?;
         let shell = async {
             match laid {
-                Some(Laid { shell, mappings, bytes }) => Ok((shell, Some(mappings), bytes)),
+                Some(Laid { shell, mappings, bytes, .. }) => Ok((shell, Some(mappings), bytes)),
                 None => Ok((node.take_shell().await?, None, 0)),
             }
         };
@@ -400,8 +403,9 @@ impl Maker {
         let image = &self.image;
         let mut batch = Batch::default();
         let there = laid.as_deref().unwrap_or_default();
-        let is_new = |mapping: &&Mapping| !is_among(mapping, there);
-        let new: Vec<&Mapping> = image.mappings.iter().filter(is_new).collect();
+        let kept = kept(there, &image.mappings);
+        let new = not_kept(&image.mappings, &kept);
+        let new: Vec<&Mapping> = new.iter().collect();
         let mut areas = Vec::new();
         if laid.is_none() || new.iter().any(|mapping| mapping.backing == Backing::Shim) {
             areas = mappings::areas_of(hall.host_pid, "maps")
@@ -410,8 +414,7 @@ impl Maker {
         if laid.is_none() {
             restore::clear(&mut batch, &image.kernel, &areas)?;
         }
-        let is_gone = |mapping: &&Mapping| !is_among(mapping, &image.mappings);
-        restore::unmap(&mut batch, there.iter().filter(is_gone));
+        restore::unmap(&mut batch, not_kept(there, &kept).iter());
         let shared = restore::Shared::of(image, |object| self.objects.segment(object));
         let opened = (1..).zip(&shared.files).map(|(number, &(object, is_writable))| {
             let opened = self.objects.open(object, is_writable);

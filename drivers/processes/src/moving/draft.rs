@@ -1,5 +1,5 @@
 //! What a process's next node makes ready while the process still runs: its memory, with the pages of files that it has
-//! changed. Once it stands still, only what is different is made anew.
+//! changed, and [perhaps](super::tracked) all others. Once it stands still, only what is different is made anew.
 //!
 //! ```text
 //! source: Node::foretell --- DraftImage ---> target: Node::lay: a shell with that memory, for each process of a move
@@ -12,22 +12,25 @@ use super::pager::{Content, PageSource, without};
 use super::pages::{self, Sink, is_shims};
 use super::restore::{self, Batch};
 use super::script::{Particulars, host};
-use super::shell::{FIRST, Shell};
+use super::shell::{FIRST, READY_LIFETIME, Shell};
 use super::smaps::Area;
+use super::tracked::{Copied, NotCopied, Pages, Tracked, held_by, outside};
 use super::{Made, freeze::host_or_end};
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
 use dunix_linux::guest_memory::GuestMemory;
+use dunix_migration::Rounds;
 use dunix_wire::Topic;
 use dunix_wire::processes::resident::{
-    Backing, DRAFT_BYTES_MAX, DraftImage, DraftPages, KernelPages, Mapping,
+    Backing, DRAFT_BYTES_MAX, DraftImage, DraftPages, KernelPages, MAPPING_GROWS_DOWN,
+    MAPPING_LOCKED, MAPPING_WIPE_ON_FORK, Mapping,
 };
-use dunix_wire::processes::{MoveId, ProcessesAnswer, ProcessesCall, Refusal};
+use dunix_wire::processes::{MoveId, MoveWish, ProcessesAnswer, ProcessesCall, Refusal};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 /// Longest wait for the target to make ready; that only shortens the time that the process stands still.
@@ -43,6 +46,8 @@ pub(crate) struct Draft {
     /// What it had mapped, by address.
     known: Vec<Known>,
     image: DraftImage,
+    /// Its own memory has been copied, too: no pages can follow it then.
+    pub(super) tracked: Option<Tracked>,
 }
 
 impl Draft {
@@ -75,13 +80,24 @@ impl Draft {
             image.inodes.push(if has_file { area.inode } else { 0 });
             image.mappings.push(mapping.clone());
         }
-        Ok(Draft { known, image })
+        Ok(Draft { known, image, tracked: None })
     }
 
     /// What is known of a mapping that is shown as it was.
     pub(super) fn known(&self, area: &Area) -> Option<&Known> {
         let at = self.known.binary_search_by_key(&area.start, |known| known.area.start).ok()?;
         self.known.get(at).filter(|known| area.is_still(&known.area))
+    }
+
+    /// The flags of memory that has grown or shrunk since, by what most of it was. Nobody has marked it.
+    pub(super) fn flags_of(&self, now: &Mapping) -> Option<u32> {
+        let before = self.image.mappings.iter().filter(|then| is_plain(then) && is_plain(now));
+        let shared =
+            |then: &Mapping| then.end.min(now.end).saturating_sub(then.start.max(now.start));
+        before
+            .max_by_key(|then| shared(then))
+            .filter(|then| 2 * shared(then) > now.end - now.start)
+            .map(|then| then.flags)
     }
 
     /// Looks which of the target's pages the frozen process still has as they are there. Those of the shim are not among them: it
@@ -120,14 +136,16 @@ impl Draft {
             return false;
         }
         let of_shim = self.compare_some(source.process, is_shims);
-        let before = self.image.mappings.as_slice();
-        let kept = move |range| kept_parts(range, before, mappings);
-        let all = compared.all.into_iter().chain(of_shim.all);
-        let there: Vec<Range<u64>> = all.flat_map(kept).collect();
+        let kept = kept(&self.image.mappings, mappings);
+        let kept = |pages: Pages| kept.intersection(&pages).collect::<Vec<_>>();
+        let there = kept(compared.all.into_iter().chain(of_shim.all).collect());
         let needed = std::mem::take(&mut source.needed).into_iter();
         let needed = needed.flat_map(|range| without(range, &there));
-        let changed = compared.changed.into_iter().chain(of_shim.changed).flat_map(kept);
+        let Copied { sent, unchanged } = compared.copied;
+        let changed = compared.changed.into_iter().chain(of_shim.changed);
+        let changed = kept(changed.chain(outside(sent.iter(), &unchanged)).collect());
         source.needed = needed.chain(changed).collect();
+        source.rest = outside(&source.rest, &kept(unchanged).into_iter().collect());
         true
     }
 }
@@ -138,36 +156,47 @@ pub(crate) struct Compared {
     /// Those that were compared.
     all: Vec<Range<u64>>,
     changed: Vec<Range<u64>>,
+    /// Those that were tracked instead.
+    pub(super) copied: Copied,
 }
 
 fn bytes_of(range: &Range<u64>) -> usize {
     usize::try_from(range.end - range.start).unwrap_or(usize::MAX)
 }
 
-fn mapping_at(mappings: &[Mapping], address: u64) -> Option<&Mapping> {
-    let after = mappings.partition_point(|mapping| mapping.start <= address);
-    mappings.get(after.checked_sub(1)?)
+/// Whether a mapping is memory of no file, of which a draft has no pages but those that are tracked.
+pub(super) fn is_plain(mapping: &Mapping) -> bool {
+    let special = MAPPING_GROWS_DOWN | MAPPING_LOCKED | MAPPING_WIPE_ON_FORK;
+    mapping.backing == Backing::Anonymous
+        && mapping.flags & special == 0
+        && !is_shims(mapping.start)
 }
 
-/// Whether a mapping is among others, which are in their order: then the target keeps it as it is.
-pub(super) fn is_among(mapping: &Mapping, others: &[Mapping]) -> bool {
-    mapping_at(others, mapping.start) == Some(mapping)
+/// What the target keeps of a draft's mappings, with their pages, when the process has others by now: those that are the same, and of
+/// plain memory that has grown or shrunk, what was there before. Both are in their order.
+pub(super) fn kept(before: &[Mapping], after: &[Mapping]) -> Pages {
+    let of_one = |now: &Mapping| {
+        let first = before.partition_point(|then| then.end <= now.start);
+        let there = before[first..].iter().take_while(|then| then.start < now.end);
+        let is_like = |then: &&Mapping| {
+            let is_same_kind = (then.protection, then.flags) == (now.protection, now.flags);
+            *then == now || is_same_kind && is_plain(then) && is_plain(now)
+        };
+        let parts =
+            there.filter(is_like).map(|then| then.start.max(now.start)..then.end.min(now.end));
+        // The kernel would not make one mapping of two that have pages.
+        parts.max_by_key(|part| part.end - part.start)
+    };
+    after.iter().filter_map(of_one).collect()
 }
 
-/// The parts of a range that lie in mappings which are among others: a run of pages may reach over several, and the target
-/// makes anew what is not as it was.
-fn kept_parts<'a>(
-    range: Range<u64>,
-    before: &'a [Mapping],
-    others: &'a [Mapping],
-) -> impl Iterator<Item = Range<u64>> + 'a {
-    let Range { start, end } = range;
-    let first = before.partition_point(|mapping| mapping.end <= start);
-    before[first..]
-        .iter()
-        .take_while(move |mapping| mapping.start < end)
-        .filter(|mapping| is_among(mapping, others))
-        .map(move |mapping| mapping.start.max(start)..mapping.end.min(end))
+/// The parts of mappings that are not [`kept`].
+pub(super) fn not_kept(mappings: &[Mapping], kept: &Pages) -> Vec<Mapping> {
+    let parts = mappings.iter().flat_map(|mapping| {
+        let parts = outside([&(mapping.start..mapping.end)], kept).into_iter();
+        parts.map(|Range { start, end }| Mapping { start, end, ..mapping.clone() })
+    });
+    parts.collect()
 }
 
 /// A shell with the memory of a process that runs elsewhere.
@@ -177,6 +206,10 @@ pub(crate) struct Laid {
     pub(super) mappings: Vec<Mapping>,
     /// Of pages that have come.
     pub(super) bytes: u64,
+    /// Slices of the process's own memory have come, too.
+    pub(super) is_filled: bool,
+    /// When its node was last heard of it.
+    since: Instant,
 }
 
 impl Node {
@@ -185,12 +218,13 @@ impl Node {
         self: &Arc<Node>,
         id: MoveId,
         pids: impl Iterator<Item = Pid>,
-        to: NodeId,
+        (to, wish): (NodeId, MoveWish),
     ) -> BTreeMap<Pid, Arc<Draft>> {
         let mut foretelling = JoinSet::new();
         for pid in pids {
             let node = self.clone();
-            let foretold = async move { Some((pid, node.foretell(id, pid, to).await?)) };
+            let foretold =
+                async move { Some((pid, Arc::new(node.foretell(id, pid, (to, wish)).await?))) };
             foretelling.spawn_on(foretold, &self.runtime);
         }
         let mut drafts = BTreeMap::new();
@@ -200,9 +234,28 @@ impl Node {
         drafts
     }
 
-    async fn foretell(self: &Arc<Node>, id: MoveId, pid: Pid, to: NodeId) -> Option<Arc<Draft>> {
+    async fn foretell(
+        self: &Arc<Node>,
+        id: MoveId,
+        pid: Pid,
+        (to, wish): (NodeId, MoveWish),
+    ) -> Option<Draft> {
+        let whom = (pid, self.look(|state| state.host_pid(pid))?);
+        let draft = self.send_draft((id, to), whom).await?;
+        let Some(rounds) = Rounds::of(held_by(whom.1)?, wish) else { return Some(draft) };
+        match self.copy_ahead((id, to), whom, &draft.image.mappings, rounds).await {
+            Ok(tracked) => Some(Draft { tracked: Some(tracked), ..draft }),
+            Err(NotCopied::NotBegun) => Some(draft),
+            Err(NotCopied::GivenUp) => self.send_draft((id, to), whom).await,
+        }
+    }
+
+    async fn send_draft(
+        self: &Arc<Node>,
+        (id, to): (MoveId, NodeId),
+        (pid, host_pid): (Pid, u32),
+    ) -> Option<Draft> {
         let mesh = self.mesh.as_ref()?;
-        let host_pid = self.look(|state| state.host_pid(pid))?;
         let node = self.clone();
         let described = self.runtime.spawn_blocking(move || Draft::of(&node, host_pid));
         let draft = described.await.ok()?.ok()?;
@@ -211,7 +264,7 @@ impl Node {
         // What is wrong with the node shows when the process is to come.
         let answer = mesh.call(to, Topic::Processes, body, READY_WAIT).await.ok()?;
         let is_laid = dunix_wire::decode(&answer) == Ok(ProcessesAnswer::Ready { is_laid: true });
-        is_laid.then(|| Arc::new(draft))
+        is_laid.then_some(draft)
     }
 
     /// Lays a shell's memory out for a process that may come.
@@ -242,12 +295,24 @@ impl Node {
                 let put = sink.put(address, Content::Bytes(&bytes));
                 put.map_err(|errno| host(errno, "writing pages"))?;
             }
-            Ok(Laid { shell, mappings, bytes })
+            Ok(Laid { shell, mappings, bytes, is_filled: false, since: Instant::now() })
         });
         let laid = laid.await.unwrap_or(Err(Refusal::ShuttingDown))?;
         lock(&self.laid).insert((id, pid), laid);
-        self.give_up_later(move |node| drop(node.take_laid(id, pid)));
+        self.give_laid_up_later();
         Ok(())
+    }
+
+    /// Keeps again what was taken, unless a new draft has come meanwhile.
+    pub(super) fn give_laid_back(self: &Arc<Node>, whose: (MoveId, Pid), laid: Laid) {
+        lock(&self.laid).entry(whose).or_insert(Laid { since: Instant::now(), ..laid });
+        self.give_laid_up_later();
+    }
+
+    fn give_laid_up_later(self: &Arc<Node>) {
+        self.give_up_later(|node| {
+            node.forget_laid_if(|_, laid| laid.since.elapsed() >= READY_LIFETIME);
+        });
     }
 
     /// What a peer says can be tried here.
@@ -298,9 +363,13 @@ impl Node {
 
     /// What was made ready for a move, and is not taken, is no more.
     pub(super) fn forget_laid(&self, id: MoveId) {
+        self.forget_laid_if(|of, _| of == id);
+    }
+
+    fn forget_laid_if(&self, is_meant: impl Fn(MoveId, &Laid) -> bool) {
         let mut laid = lock(&self.laid);
         let (forgotten, kept) =
-            std::mem::take(&mut *laid).into_iter().partition(|(of, _)| of.0 == id);
+            std::mem::take(&mut *laid).into_iter().partition(|(of, laid)| is_meant(of.0, laid));
         *laid = kept;
         drop(laid);
         drop::<BTreeMap<_, _>>(forgotten);
@@ -315,22 +384,26 @@ mod tests {
         Mapping { start, end, protection, flags: 0, backing: Backing::Anonymous }
     }
 
-    #[test]
-    fn only_what_is_the_same_is_kept() {
-        let before = [mapping(1, 2, 3), mapping(4, 6, 3), mapping(8, 9, 1)];
-        let after = [mapping(1, 2, 3), mapping(4, 7, 3), mapping(8, 9, 3)];
-        let kept: Vec<bool> = before.iter().map(|mapping| is_among(mapping, &after)).collect();
-        assert_eq!(kept, [true, false, false]);
-        assert!(!is_among(&before[0], &[]));
+    fn parts(mappings: &[Mapping], kept: &Pages) -> Vec<Range<u64>> {
+        not_kept(mappings, kept).iter().map(|part| part.start..part.end).collect()
     }
 
     #[test]
-    fn a_run_over_several_mappings_is_kept_in_those_that_are_the_same() {
-        let before = [mapping(1, 4, 5), mapping(4, 6, 5), mapping(6, 9, 5)];
-        let after = [mapping(1, 4, 5), mapping(4, 5, 5), mapping(5, 6, 7), mapping(6, 9, 5)];
-        let kept = |range| kept_parts(range, &before, &after).collect::<Vec<_>>();
-        assert_eq!(kept(2..8), [2..4, 6..8]);
-        assert_eq!(kept(4..6), []);
-        assert_eq!(kept(3..20), [3..4, 6..9]);
+    fn of_files_only_what_is_the_same_is_kept() {
+        let backing = Backing::Private { path: b"/f".to_vec(), offset: 0 };
+        let file = |start, end| Mapping { backing: backing.clone(), ..mapping(start, end, 5) };
+        let (before, after) = ([file(1, 4), file(4, 6), file(6, 9)], [file(1, 4), file(4, 7)]);
+        let kept = kept(&before, &after);
+        assert_eq!(parts(&before, &kept), [4..6, 6..9]);
+        assert_eq!(not_kept(&after, &kept), [file(4, 7)]);
+    }
+
+    #[test]
+    fn plain_memory_keeps_its_greatest_part_of_the_same_kind() {
+        let before = [mapping(2, 4, 3), mapping(10, 12, 3), mapping(13, 18, 3), mapping(20, 26, 3)];
+        let after = [mapping(1, 6, 3), mapping(10, 18, 3), mapping(20, 22, 1), mapping(22, 25, 3)];
+        let kept = kept(&before, &after);
+        assert_eq!(parts(&before, &kept), [10..12, 20..22, 25..26]);
+        assert_eq!(parts(&after, &kept), [1..2, 4..6, 10..13, 20..22]);
     }
 }

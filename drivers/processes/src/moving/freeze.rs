@@ -18,6 +18,7 @@ use super::pager::{PagingEnd, Serving};
 use super::pending::{Member, Pending};
 use super::script::{Outcome, Particulars, Script, host};
 use super::smaps::Area;
+use super::tracked::Copied;
 use crate::config::LocksLeaving;
 use crate::node::Node;
 use crate::remote::Offer;
@@ -228,6 +229,8 @@ impl Frozen {
         draft: Option<Arc<Draft>>,
     ) -> Result<(Vec<u8>, bool), Refusal> {
         let node = self.node.clone();
+        let (draft, copied) = self.look_at_tracked(draft).await;
+        let is_safe = is_safe || draft.as_ref().is_some_and(|draft| draft.tracked.is_some());
         let looking = {
             let (node, objects) = (node.clone(), objects.clone());
             let whom = (self.pid, self.hall.host_pid);
@@ -259,10 +262,11 @@ impl Frozen {
         // Whatever went wrong, nobody looks at it any more.
         let looked = looking.await.unwrap_or(Err(Refusal::ShuttingDown));
         let memory = looking_at_memory.await.unwrap_or(Err(Refusal::ShuttingDown));
-        let compared = match comparing {
+        let mut compared = match comparing {
             Some(comparing) => comparing.await.unwrap_or_default(),
             None => Compared::default(),
         };
+        compared.copied = copied;
         let shared = match comparing_shared {
             Some(comparing) => Some(comparing.await.map_err(|_| Refusal::ShuttingDown)?),
             None => None,
@@ -298,6 +302,27 @@ impl Frozen {
         self.locks = locks;
         self.serving = Some(node.offers.offer(pages, to, source));
         Ok((body, is_drafted))
+    }
+
+    /// The draft, unless too much has changed since its pages were copied; and what has not.
+    async fn look_at_tracked(&self, draft: Option<Arc<Draft>>) -> (Option<Arc<Draft>>, Copied) {
+        let Some(filled) = draft.clone().filter(|draft| draft.tracked.is_some()) else {
+            return (draft, Copied::default());
+        };
+        let (host_pid, is_marked) = (self.hall.host_pid, self.is_marked);
+        let looking = self.node.runtime.spawn_blocking(move || {
+            let tracked = filled.tracked.as_ref()?;
+            let copied = tracked.copied(host_pid);
+            // Its mappings are described without the draft then.
+            if copied.is_none() || is_marked {
+                tracked.end();
+            }
+            copied
+        });
+        match looking.await {
+            Ok(Some(copied)) => (draft, copied),
+            _ => (None, Copied::default()),
+        }
     }
 
     /// It goes on here. The table must have it as a process of this node again

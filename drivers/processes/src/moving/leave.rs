@@ -230,11 +230,13 @@ impl Leaving {
     async fn donate(mut self, frozen: Vec<Frozen>, bytes_before: u64, heard: Instant) {
         self.node.runtime.spawn(std::mem::take(&mut self.hidden).hand_over(self.to));
         let frozen_for = frozen.first().map_or(Duration::ZERO, |frozen| heard - frozen.since());
+        let tracked = self.drafts.values().filter_map(|draft| draft.tracked.as_ref());
+        let own: u64 = tracked.map(|tracked| tracked.bytes).sum();
         let report = MoveReport {
             source: self.node.id,
             target: self.to,
             frozen_micros: micros(frozen_for),
-            bytes_ahead: self.precopy.as_ref().map_or(0, |precopy| precopy.bytes),
+            bytes_ahead: own + self.precopy.as_ref().map_or(0, |precopy| precopy.bytes),
             bytes_before,
             bytes_after: None,
             companions: self.companions.clone(),

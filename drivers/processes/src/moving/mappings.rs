@@ -97,6 +97,7 @@ pub(crate) fn describe(
     let reading = |errno| host_or_end(errno, "reading mappings");
     let scan = PageScan::of(host_pid).map_err(reading)?;
     let is_plain = |area: &Area| !area.is_shared && !area.name.starts_with(b"/dev/");
+    let tracked = draft.and_then(|draft| draft.tracked.as_ref());
     let draft = draft.filter(|draft| {
         let is_told = |area| is_everybodys(area) || is_plain(area) || draft.known(area).is_some();
         scan.method() == Method::Request && areas.iter().all(is_told)
@@ -105,6 +106,7 @@ pub(crate) fn describe(
     let areas = match draft {
         Some(_) => areas,
         None => {
+            tracked.inspect(|tracked| tracked.end());
             detailed = areas_of(host_pid, "smaps").map_err(reading)?;
             &detailed
         }
@@ -125,7 +127,11 @@ pub(crate) fn describe(
         let (mapping, is_whole) = match draft.and_then(|draft| draft.known(area)) {
             Some(Known { mapping: Some(mapping), .. }) => (mapping.clone(), false),
             Some(Known { area, .. }) => describer.describe(area)?,
-            None => describer.describe(area)?,
+            None => {
+                let (mapping, is_whole) = describer.describe(area)?;
+                let flags = draft.and_then(|draft| draft.flags_of(&mapping));
+                (Mapping { flags: flags.unwrap_or(mapping.flags), ..mapping }, is_whole)
+            }
         };
         mapped.looks.extend(describer.look(area, &mapping, is_whole)?);
         mapped.mappings.push(mapping);

@@ -56,6 +56,7 @@ mod smaps;
 mod spread;
 mod spread_file;
 mod timers;
+mod tracked;
 
 pub(crate) use arrive::{Arrival, Arriving};
 pub use checkpoint::Checkpoint;

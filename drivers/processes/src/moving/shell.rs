@@ -18,7 +18,7 @@ const READY_MAX: usize = 2;
 /// How long making one ready may take.
 const READY_WAIT: Duration = Duration::from_secs(10);
 /// How long one waits before it is given up.
-const READY_LIFETIME: Duration = Duration::from_secs(30);
+pub(super) const READY_LIFETIME: Duration = Duration::from_secs(30);
 
 /// A spawn that the keeper has not answered yet.
 pub(crate) struct Spawning {

@@ -95,7 +95,10 @@ impl Node {
         for one in &frozen {
             faults.push(match self.shared.is_served(one.host_pid()) {
                 true => None,
-                false => Some(userfault_of(self, one.hall(), one.pid().get()).await?),
+                false => Some(
+                    userfault_of(self, one.hall(), one.pid().get(), Userfault::take_of_shared)
+                        .await?,
+                ),
             });
         }
         let looking = |errno| host(errno, "making memory for several nodes");
@@ -243,7 +246,7 @@ impl Node {
         if shown.is_empty() || self.shared.show(hall.host_pid, &shown).map_err(looking)? {
             return Ok(());
         }
-        let fault = userfault_of(self, hall, owner).await?;
+        let fault = userfault_of(self, hall, owner, Userfault::take_of_shared).await?;
         self.shared.serve(hall.host_pid, fault, shown).map_err(looking)
     }
 
@@ -328,15 +331,20 @@ fn shown_in(areas: &[Area], replicas: &BTreeMap<FileKey, Arc<Replica>>) -> Vec<S
     shown.collect()
 }
 
-/// Has a thread that waits for scripts make a userfaultfd for shared memory, and takes it.
-async fn userfault_of(node: &Node, hall: &Hall, owner: u32) -> Result<Userfault, Refusal> {
+/// Has a thread that waits for scripts make a userfaultfd, and takes it in one of the ways of [`Userfault`].
+pub(super) async fn userfault_of(
+    node: &Node,
+    hall: &Hall,
+    owner: u32,
+    take: fn(u32, i32) -> Result<Userfault, Errno>,
+) -> Result<Userfault, Refusal> {
     let number = free_numbers(hall.host_pid, 1)?[0];
     let made = make_userfault(node, hall, owner, number).await?;
-    let taken = Userfault::take_of_shared(hall.host_pid, made);
+    let taken = take(hall.host_pid, made);
     let mut script = Script::new();
     script.must("closing a userfaultfd", CLOSE, [made.cast_unsigned().into(), 0, 0, 0, 0, 0]);
     node.run_script(hall, owner, &script, &Particulars::default()).await?;
-    taken.map_err(|errno| host(errno, "watching shared memory"))
+    taken.map_err(|errno| host(errno, "watching its memory"))
 }
 
 /// Numbers of descriptors that a process that stands still does not use.

@@ -221,6 +221,9 @@ impl Handler for MeshFace {
                 let _threads = self.0.page_threads.enter();
                 tokio::spawn(self.0.clone().keep_precopy(from, header, stream));
             }
+            Ok(StreamOpening::Slice(header)) => {
+                self.0.runtime.spawn(self.0.clone().take_slice(from, header, stream));
+            }
             Ok(StreamOpening::Checkpoint(wish)) => {
                 self.0.runtime.spawn(self.0.clone().give_image(wish, stream));
             }

@@ -1,5 +1,6 @@
 //! Scenarios by subject.
 
+pub(crate) mod ahead;
 pub(crate) mod changes;
 pub(crate) mod checkpoints;
 pub(crate) mod commands;

@@ -32,7 +32,7 @@ pub(crate) use frames::{Frames, Item};
 pub(crate) use incoming::{Content, Incoming, StageError};
 pub(crate) use offers::{Offers, Serving};
 pub(crate) use shared::{Paging, PagingEnd};
-pub(crate) use source::{PageSource, ServeError};
+pub(crate) use source::{PageSource, ServeError, send};
 pub(super) use space::without;
 
 /// Most address spaces (a process and its children by fork) that wait for the pages of one move.

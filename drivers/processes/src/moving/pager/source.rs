@@ -12,7 +12,7 @@ use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::page_scan::PageScan;
 use dunix_linux::{Errno, Result};
 use dunix_migration::Compression;
-use dunix_transport::{StreamEnd, StreamError, StreamReceiver, StreamSender};
+use dunix_transport::{MeshStream, StreamEnd, StreamError, StreamReceiver, StreamSender};
 use dunix_wire::processes::PageFrame;
 use dunix_wire::processes::pages::{FRAME_BYTES, OBJECTS_START, WINDOW_BYTES, WINDOW_PAGES};
 use std::collections::VecDeque;
@@ -91,6 +91,16 @@ pub(super) async fn serve(
     };
     listening.abort();
     result
+}
+
+/// Sends pages of a process that runs on; they may be of any instant until the target says that all is in place. Returns their bytes.
+pub(crate) async fn send(
+    source: PageSource,
+    stream: MeshStream,
+) -> core::result::Result<u64, ServeError> {
+    let ((sender, receiver), sent) = (stream.split(), Arc::<Mutex<Sent>>::default());
+    serve(source, sender, receiver, sent.clone()).await?;
+    Ok(sent.lock().unwrap_or_else(PoisonError::into_inner).before)
 }
 
 /// What the target has said.
@@ -465,7 +475,6 @@ mod tests {
     use super::super::frames::{Frames, Item};
     use super::*;
     use dunix_ids::NodeId;
-    use dunix_transport::MeshStream;
     use dunix_wire::Topic;
     use std::time::Duration;
 

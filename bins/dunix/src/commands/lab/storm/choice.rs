@@ -49,6 +49,11 @@ impl Choices {
         others.get(usize::try_from(index).ok()?).copied()
     }
 
+    /// Whether all memory goes first: one time in eight.
+    pub(super) fn is_safe(&mut self) -> bool {
+        self.next().is_multiple_of(8)
+    }
+
     /// Who goes along: one time in four all that descends from it, and as often as few as possible.
     pub(super) fn company(&mut self) -> Company {
         match self.next() % 4 {

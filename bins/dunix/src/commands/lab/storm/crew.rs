@@ -25,6 +25,7 @@ pub(super) struct Move {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
     pub(super) company: Company,
+    pub(super) safe: bool,
 }
 
 /// The processes of the fabric, as far as the storm knows.
@@ -106,10 +107,10 @@ impl Crew {
         let (pid, due) = self.first()?;
         let member = self.members.get_mut(&pid).filter(|_| due <= now)?;
         let to = member.choices.target(&self.nodes, member.node)?;
-        let company = member.choices.company();
+        let (company, safe) = (member.choices.company(), member.choices.is_safe());
         member.due = None;
         self.under_way += 1;
-        Some(Move { pid, from: member.node, to, company })
+        Some(Move { pid, from: member.node, to, company, safe })
     }
 
     /// When [`Crew::poll_move`] has something next, if nothing happens before.

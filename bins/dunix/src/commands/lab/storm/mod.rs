@@ -172,8 +172,8 @@ impl Driver {
     fn ask(&mut self, due: Move) {
         let fabric = self.fabric(Some(due.from)).clone();
         let node = due.to.0.to_string();
-        let Move { pid, company, .. } = due;
-        let request = MoveRequest { pid, node, safe: false, wait: true, company };
+        let Move { pid, company, safe, .. } = due;
+        let request = MoveRequest { pid, node, safe, wait: true, company };
         self.answers.spawn(async move {
             let answer = timeout(ANSWER_WITHIN, client::move_process(&fabric, request)).await;
             let late = || ClientError::Connection("a move took too long".to_owned());

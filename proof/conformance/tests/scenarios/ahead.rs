@@ -1,0 +1,77 @@
+//! Memory that is copied while its process runs, and changes it.
+
+use super::dialogue::Dialogue;
+use dunix_conformance::{Lab, Scenario, Verdict};
+
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    Scenario { lacks, ..Scenario::new("safe_moves_copy_ahead", safe_moves_copy_ahead) },
+    Scenario { lacks, ..Scenario::new("large_memory_goes_ahead", large_memory_goes_ahead) },
+    Scenario::new("who_writes_much_is_followed", who_writes_much_is_followed),
+];
+
+const MIB: u64 = 1 << 20;
+const CHURNS: &str = concat!(
+    "cd $(mktemp -d /var/tmp/XXXXXX); cat > p.c <<'END'\n",
+    include_str!("../programs/churns.c"),
+    "END\ncc -O1 -o p p.c && exec ./p \"$@\""
+);
+/// Writes to each page of 600 MiB, again and again.
+const WRITES: &str = "
+import os, select
+memory, count = bytearray(600 << 20), 0
+def write(): memory[::4096] = bytes([count % 251 + 1]) * (len(memory) // 4096)
+write(); print(os.getpid(), flush=True)
+while not select.select([0], [], [], 0)[0]:
+    assert set(memory[::4096]) == {count % 251 + 1}
+    count += 1; write()
+print('nothing was lost')
+";
+
+fn lacks() -> Option<&'static str> {
+    let release = rustix::system::uname().release().to_string_lossy().into_owned();
+    let version: Vec<u32> = release.split(['.', '-']).map_while(|n| n.parse().ok()).collect();
+    (version < vec![6, 7]).then_some("kernels before 6.7 do not track writes")
+}
+
+/// Moves a program around; the bytes that went ahead, while it stood still, and afterwards have to be as wanted each time.
+fn move_around(
+    lab: &Lab,
+    program: &[&str],
+    (how, moves): (&[&str], usize),
+    is_wanted: impl Fn([u64; 3]) -> bool,
+) -> Verdict {
+    let place = ["run", "--node", "n1", "--env", "DUNIX_PLACE=local", "--"];
+    let (dialogue, pid) = Dialogue::start(lab.command(&[&place[..], program].concat()))?;
+    for node in ["n2", "n3", "n1"].into_iter().cycle().take(moves) {
+        let moved = lab.dunix(&[&["move", "--json", pid.trim(), node], how].concat())?;
+        let told: serde_json::Value =
+            serde_json::from_str(&moved.stdout).map_err(|error| format!("{error}: {moved}"))?;
+        let bytes = ["bytes_ahead", "bytes_before", "bytes_after"];
+        let bytes = bytes.map(|name| told["Moved"][name].as_u64().unwrap_or(u64::MAX));
+        if moved.status != 0 || !is_wanted(bytes) {
+            return Err(moved.to_string());
+        }
+    }
+    dialogue.end("nothing was lost\n")
+}
+
+/// What it leaves alone does not travel while it stands still; the rest is 48 MiB at most.
+fn safe_moves_copy_ahead(lab: &Lab) -> Verdict {
+    let program = ["bash", "-c", CHURNS, "churns", "64", "100"];
+    move_around(lab, &program, (&["--safe"], 9), |[ahead, before, after]| {
+        ahead >= 64 * MIB && before < 64 * MIB && after == 0
+    })
+}
+
+fn large_memory_goes_ahead(lab: &Lab) -> Verdict {
+    let program = ["bash", "-c", CHURNS, "churns", "600", "50000"];
+    move_around(lab, &program, (&[], 2), |[ahead, before, after]| {
+        ahead >= 600 * MIB && before < 64 * MIB && after == 0
+    })
+}
+
+fn who_writes_much_is_followed(lab: &Lab) -> Verdict {
+    move_around(lab, &["python3", "-c", WRITES], (&[], 2), |[_, before, after]| {
+        before < 8 * MIB && after >= 600 * MIB
+    })
+}
