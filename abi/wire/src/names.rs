@@ -89,6 +89,8 @@ pub struct Datagram {
     pub from: SocketAddr,
     /// The receiver's loopback address at its node.
     pub to: SocketAddr,
+    /// Its hop limit and its traffic class.
+    pub marks: [u8; 2],
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
 }

@@ -17,7 +17,7 @@ use crate::sockets::Kind;
 use crate::stand_ins::{Original, Removed, StandIns};
 use crate::{Names, NamesError, is_own, lock, refusal};
 use dunix_ids::NodeId;
-use dunix_linux::datagrams as refused;
+use dunix_linux::datagrams::{self as host, Marks};
 use dunix_registry::{Reservation, WatchedPorts};
 use dunix_transport::MeshError;
 use dunix_wire::Topic;
@@ -236,7 +236,7 @@ impl Names {
 
     /// Sends a peer's datagram to the program that it is for, from the sender's stand-in.
     pub(crate) fn deliver(&self, node: NodeId, datagram: Datagram) {
-        let Datagram { from, to, bytes } = datagram;
+        let Datagram { from, to, marks, bytes } = datagram;
         if !to.ip().is_loopback() || from.is_ipv4() != to.is_ipv4() {
             tracing::warn!(%node, %to, "a datagram for no loopback address");
             return;
@@ -261,7 +261,7 @@ impl Names {
             let names = self.clone();
             tokio::spawn(async move { names.watch(at.port()).await });
         }
-        let sent = socket.and_then(|socket| send(&socket, &bytes, to));
+        let sent = socket.and_then(|socket| send(&socket, &bytes, to, marks));
         if let Err(error) = sent {
             tracing::debug!(%from, %to, %error, "a datagram is lost");
         }
@@ -279,8 +279,11 @@ impl Names {
                 if ready.is_error() {
                     names.pass_refusals(&socket, at);
                 }
-                match socket.try_recv_from(&mut buffer) {
-                    Ok((bytes, from)) => names.pass_on(at, from, &buffer[..bytes]).await,
+                let receive = || Ok(host::receive(socket.as_fd(), &mut buffer)?);
+                match socket.try_io(Interest::READABLE, receive) {
+                    Ok((bytes, from, marks)) => {
+                        names.pass_on(at, from, marks, &buffer[..bytes]).await
+                    }
                     // Nothing there, or a refusal, whose destination the kernel keeps as well.
                     Err(_) => tokio::task::yield_now().await,
                 }
@@ -288,10 +291,10 @@ impl Names {
         })
     }
 
-    async fn pass_on(&self, at: SocketAddr, from: SocketAddr, bytes: &[u8]) {
+    async fn pass_on(&self, at: SocketAddr, from: SocketAddr, marks: Marks, bytes: &[u8]) {
         let original = lock(&self.0.datagrams.known).stand_ins.used_at(at);
         let Some(Original { node, address: to }) = original else { return };
-        let message = NameMessage::Datagram(Datagram { from, to, bytes: bytes.to_vec() });
+        let message = NameMessage::Datagram(Datagram { from, to, marks, bytes: bytes.to_vec() });
         let message = dunix_wire::encode(&message);
         for _ in 0..ROOM_TURNS_MAX {
             match self.0.mesh.send(node, Topic::Names, message.clone()) {
@@ -308,7 +311,7 @@ impl Names {
 
     /// Tells the original of a stand-in which of its datagrams nobody received.
     fn pass_refusals(&self, socket: &UdpSocket, at: SocketAddr) {
-        let take = || Ok(refused::take_refused(socket.as_fd())?);
+        let take = || Ok(host::take_refused(socket.as_fd())?);
         while let Ok(to) = socket.try_io(Interest::ERROR, take) {
             let sender = lock(&self.0.datagrams.known).stand_ins.original_at(at);
             if let Some(sender) = sender {
@@ -340,11 +343,8 @@ fn news_of(port: u16, (holder, version): (Option<NodeId>, u64)) -> PortNews {
 }
 
 /// sendto(2), again if the first reports an earlier datagram's refusal.
-fn send(socket: &UdpSocket, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
-    let send = || -> io::Result<usize> {
-        let flags = rustix::net::SendFlags::DONTWAIT;
-        Ok(rustix::net::sendto(socket, bytes, flags, &to)?)
-    };
+fn send(socket: &UdpSocket, bytes: &[u8], to: SocketAddr, marks: Marks) -> io::Result<()> {
+    let send = || -> io::Result<usize> { Ok(host::send(socket.as_fd(), bytes, to, marks)?) };
     match send() {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => send(),
         other => other,

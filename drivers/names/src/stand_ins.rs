@@ -204,6 +204,7 @@ fn socket_at(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = std::net::UdpSocket::bind(address)?;
     socket.set_nonblocking(true)?;
     datagrams::keep_refusals(socket.as_fd(), address.is_ipv6())?;
+    datagrams::ask_for_marks(socket.as_fd(), address.is_ipv6())?;
     // With less it serves, too.
     let _ = rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, WAITING_BYTES);
     UdpSocket::from_std(socket)

@@ -1,4 +1,5 @@
-//! Datagrams that nobody received: the kernel keeps for their sender where they went (ip(7), `IP_RECVERR`).
+//! What the kernel tells of datagrams beside their bytes (ip(7), ipv6(7)): hop limit and traffic class; and of those that nobody
+//! received, where they went (`IP_RECVERR`).
 
 use crate::{Errno, Result, check, messages};
 use std::net::{Ipv6Addr, SocketAddr};
@@ -14,6 +15,71 @@ pub fn keep_refusals(socket: BorrowedFd<'_>, is_ipv6: bool) -> Result<()> {
         false => (libc::IPPROTO_IP, libc::IP_RECVERR),
     };
     set_option(socket, level, option)
+}
+
+/// Hop limit (time to live) and traffic class (type of service) of a datagram.
+pub type Marks = [u8; 2];
+
+/// The level of a family's options, and for each of the [`Marks`] the option that asks for it and the one that has it.
+fn options_of(is_ipv6: bool) -> (i32, [(i32, i32); 2]) {
+    use libc::{IPV6_HOPLIMIT, IPV6_RECVHOPLIMIT, IPV6_RECVTCLASS, IPV6_TCLASS};
+    match is_ipv6 {
+        true => (
+            libc::IPPROTO_IPV6,
+            [(IPV6_RECVHOPLIMIT, IPV6_HOPLIMIT), (IPV6_RECVTCLASS, IPV6_TCLASS)],
+        ),
+        false => {
+            (libc::IPPROTO_IP, [(libc::IP_RECVTTL, libc::IP_TTL), (libc::IP_RECVTOS, libc::IP_TOS)])
+        }
+    }
+}
+
+/// Has [`receive`] tell the marks of what comes to a socket.
+///
+/// # Errors
+/// What setsockopt(2) reports.
+pub fn ask_for_marks(socket: BorrowedFd<'_>, is_ipv6: bool) -> Result<()> {
+    let (level, options) = options_of(is_ipv6);
+    options.into_iter().try_for_each(|(asks, _)| set_option(socket, level, asks))
+}
+
+/// Takes a datagram without waiting: its length, its sender, and its marks.
+///
+/// # Errors
+/// What recvmsg(2) reports.
+pub fn receive(socket: BorrowedFd<'_>, body: &mut [u8]) -> Result<(usize, SocketAddr, Marks)> {
+    /// Where `struct cmsghdr` has its type and its data, and how long it is with a number.
+    const KIND: usize = 12;
+    const DATA: usize = 16;
+    const BYTES: usize = 24;
+    let message = messages::receive(socket, body, libc::MSG_DONTWAIT)?;
+    let from = parse(&message.address).ok_or(Errno::PROTO)?;
+    let told = |(_, kind): (i32, i32)| {
+        let mut parts = message.control.chunks(BYTES);
+        let part = parts.find(|part| part.get(KIND..DATA) == Some(&kind.to_ne_bytes()))?;
+        // A byte, or a number whose lowest comes first.
+        part.get(DATA).copied()
+    };
+    let [Some(hops), Some(class)] = options_of(from.is_ipv6()).1.map(told) else {
+        return Err(Errno::PROTO);
+    };
+    Ok((message.bytes, from, [hops, class]))
+}
+
+/// Sends a datagram with these marks, without waiting.
+///
+/// # Errors
+/// What sendmsg(2) reports.
+pub fn send(socket: BorrowedFd<'_>, body: &[u8], to: SocketAddr, marks: Marks) -> Result<usize> {
+    let (level, [(_, hops), (_, class)]) = options_of(to.is_ipv6());
+    let numbers = &[(level, hops, marks[0].into()), (level, class, marks[1].into())];
+    let address = rustix::net::SocketAddrAny::from(to);
+    // SAFETY: so many bytes of the address are set.
+    let address = unsafe {
+        core::slice::from_raw_parts(address.as_ptr().cast(), address.addr_len() as usize)
+    };
+    let along = messages::Along { numbers, ..messages::Along::default() };
+    messages::send_with(socket, body, address, along, libc::MSG_DONTWAIT)
 }
 
 /// Switches an option of a socket on.

@@ -36,12 +36,14 @@ pub struct Sender {
     pub gid: u32,
 }
 
-/// What goes along with a message over a Unix socket.
+/// What goes along with a message.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Along<'a> {
     pub descriptors: &'a [BorrowedFd<'a>],
     /// `None`: whoever makes the call.
     pub sender: Option<Sender>,
+    /// Control data that is one number: level, type, value.
+    pub numbers: &'a [(i32, i32, i32)],
 }
 
 /// sendmsg(2) without control data; an empty `address` is none. SIGPIPE is never raised.
@@ -84,21 +86,27 @@ pub fn send_with(
 }
 
 /// Control data, in words for its alignment, and how many bytes it is.
-fn control_of(Along { descriptors, sender }: Along<'_>) -> (Vec<u64>, usize) {
+fn control_of(Along { descriptors, sender, numbers }: Along<'_>) -> (Vec<u64>, usize) {
     let mut bytes = Vec::new();
-    let mut add = |kind: i32, words: &mut dyn Iterator<Item = [u8; 4]>| {
+    let mut add = |(level, kind): (i32, i32), words: &mut dyn Iterator<Item = [u8; 4]>| {
         let payload: Vec<u8> = words.flatten().collect();
         bytes.resize(bytes.len().next_multiple_of(8), 0);
         bytes.extend((HEADER_BYTES + payload.len()).to_ne_bytes());
-        bytes.extend([libc::SOL_SOCKET, kind].into_iter().flat_map(i32::to_ne_bytes));
+        bytes.extend([level, kind].into_iter().flat_map(i32::to_ne_bytes));
         bytes.extend(payload);
     };
     if let Some(Sender { pid, uid, gid }) = sender {
-        add(libc::SCM_CREDENTIALS, &mut [pid, uid, gid].into_iter().map(u32::to_ne_bytes));
+        add(
+            (libc::SOL_SOCKET, libc::SCM_CREDENTIALS),
+            &mut [pid, uid, gid].into_iter().map(u32::to_ne_bytes),
+        );
     }
     if !descriptors.is_empty() {
         let numbers = descriptors.iter().map(AsRawFd::as_raw_fd);
-        add(libc::SCM_RIGHTS, &mut numbers.map(i32::to_ne_bytes));
+        add((libc::SOL_SOCKET, libc::SCM_RIGHTS), &mut numbers.map(i32::to_ne_bytes));
+    }
+    for &(level, kind, value) in numbers {
+        add((level, kind), &mut [value.to_ne_bytes()].into_iter());
     }
     let length = bytes.len();
     bytes.resize(length.next_multiple_of(8), 0);
@@ -263,7 +271,7 @@ mod tests {
         let kind = SocketType::SEQPACKET;
         let (a, b) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None).unwrap();
         assert_eq!(send(a.as_fd(), b"one", &[], 0), Ok(3));
-        let along = Along { descriptors: &[b.as_fd(), a.as_fd()], sender: None };
+        let along = Along { descriptors: &[b.as_fd(), a.as_fd()], sender: None, numbers: &[] };
         assert_eq!(send_with(a.as_fd(), b"two", &[], along, 0), Ok(3));
         let mut body = [0; 2];
         let first = receive(b.as_fd(), &mut body, 0).unwrap();
@@ -313,7 +321,7 @@ mod tests {
         let mut body = [0; 64];
         assert_eq!(read_apart(b.as_fd(), &mut body).unwrap_err(), Errno::AGAIN);
         for (bytes, count) in [(7, 0), (6, 0), (3, 1), (2, 2), (5, 0)] {
-            let along = Along { descriptors: &vec![a.as_fd(); count], sender: None };
+            let along = Along { descriptors: &vec![a.as_fd(); count], sender: None, numbers: &[] };
             let sent = send_with(a.as_fd(), &[b'x'; 64][..bytes], &[], along, 0);
             assert_eq!(sent, Ok(bytes));
         }

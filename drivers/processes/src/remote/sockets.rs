@@ -77,7 +77,8 @@ impl Node {
     ) -> Result<Done> {
         let is_unix = || sockopt::socket_domain(&object.original) == Ok(AddressFamily::UNIX);
         let known = if is_unix() { self.sender(pid).await } else { None };
-        let along = Along { descriptors: &[], sender: known.as_ref().map(Known::sender) };
+        let along =
+            Along { descriptors: &[], sender: known.as_ref().map(Known::sender), numbers: &[] };
         if descriptors.is_empty() {
             return send(object, message, along, cancelled).await;
         }

@@ -81,6 +81,8 @@ def child():
             say("made")
         elif word == "bind":
             say(name_of(sock.bind, at(rest[0])))
+        elif word == "option":
+            say(name_of(sock.setsockopt, *map(int, rest)))
         elif word == "port":
             say(sock.getsockname()[1])
         elif word == "connect":
@@ -247,6 +249,22 @@ def udp_any():
             data, sender = here.recvfrom(9)[:2]
             say(data, sender[0], here.sendto(b"back", sender), other.ask("receive", name))
         here.close()
+        say(other.end())
+
+
+@case
+def udp_marks():
+    """ip(7), ipv6(7): hop limit and traffic class, the usual ones and others."""
+    v4 = socket.IPPROTO_IP, (12, socket.IP_RECVTOS), (socket.IP_TTL, socket.IP_TOS)
+    v6 = socket.IPPROTO_IPV6, (socket.IPV6_RECVHOPLIMIT, socket.IPV6_RECVTCLASS), (socket.IPV6_UNICAST_HOPS, socket.IPV6_TCLASS)
+    for family, (level, asks, sets) in ("4", v4), ("6", v6):
+        (here, port), other = bound(family), Other()
+        for option in asks:
+            here.setsockopt(level, option, 1)
+        other.ask("make", "s", family)
+        for values in (), (3, 0x48), (255, 0):
+            say([other.ask("option", "s", level, *setting) for setting in zip(sets, values)], other.ask("to", "s", port, "x"))
+            say(here.recvmsg(9, 99)[:2] if ready(here) else "nothing")
         say(other.end())
 
 

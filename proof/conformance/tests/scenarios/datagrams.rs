@@ -36,6 +36,8 @@ cases! {
     udp_refused;
     /// ip(7), ipv6(7): `INADDR_ANY`, mapped addresses.
     udp_any;
+    /// ip(7), ipv6(7): hop limit and traffic class are the sender's.
+    udp_marks;
     /// socket(7): `SO_RCVTIMEO` and waits.
     udp_waits;
 }
