@@ -17,7 +17,7 @@ pub const NR: u64 = 0x4d55;
 pub const BOOT_FD: i32 = 1000;
 
 /// First doorbell of every image: after boot and after every host exec.
-/// `a1` = `*mut StartInfo`, `a2` = its size, `a3` = [`ABI_VERSION`](crate::ABI_VERSION). Returns a descriptor of the arena, read-only, which the shim maps and closes
+/// `a1` = `*mut StartInfo`, `a2` = its size, `a3` = [`ABI_VERSION`](crate::ABI_VERSION), `a4` = room for [`HIGH_FD_WORDS`] ([`START_HIGH_FDS`]). Returns a descriptor of the arena, read-only, which the shim maps and closes
 /// (with [`START_EXECUTE`] 0); `-EPROTO` on a version mismatch.
 pub const OP_START: u64 = 0;
 /// Before a fork: allocates the child's PID. `a1` = clone flags, `a2` = where the child will have its fork word, in the
@@ -284,6 +284,8 @@ pub const START_SIGNALS: u32 = 1 << 4;
 /// [`StartInfo::arena_fd`] and executes another shim, [`StartInfo::exe_fd`], with its own arguments and
 /// environment; that starts the program.
 pub const START_EXECUTE: u32 = 1 << 3;
+/// In [`StartInfo::flags`]: remote descriptors from 1024 on have been written to where [`OP_START`] says.
+pub const START_HIGH_FDS: u32 = 1 << 6;
 
 /// Children leave no zombies: SIGCHLD is ignored or has `SA_NOCLDWAIT`.
 pub const CHILDREN_REAPED: u64 = 1 << 0;
@@ -316,8 +318,12 @@ pub const EXEC_KEEPS_PROGRAM: u32 = 1 << 2;
 pub const EXEC_FILTERED: u32 = 1 << 5;
 /// Greatest bytes of a path, terminating zero included (`PATH_MAX`).
 pub const PATH_BYTES: usize = 4096;
-/// Bitmap words of [`StartInfo::remote_fds`]: descriptors 0..1024 can be remote.
+/// Bitmap words of [`StartInfo::remote_fds`], for the descriptors 0..1024.
 pub const REMOTE_FD_WORDS: usize = 16;
+/// Descriptors below this number can be remote.
+pub const REMOTE_FDS: i32 = 1 << 16;
+/// Bitmap words for those from 1024 on, which few processes have: they are told apart, and only if there are any.
+pub const HIGH_FD_WORDS: usize = REMOTE_FDS as usize / 64 - REMOTE_FD_WORDS;
 
 /// What an image learns at its start.
 #[repr(C)]

@@ -142,7 +142,8 @@ pub const CALL_STOP_ON_SUCCESS: u64 = 1 << 1;
 pub const SCRIPT_CLONE: u64 = 1 << 32;
 /// Makes the calling thread, which is in arrival mode, the parked one whose [`ParkRecord`] is at
 /// `args[0]`: FS and GS bases, the word cleared at its end, rseq, signal stack; then it leaves the
-/// arrival stack. `args[1]` = `RESUME_*` bits. Must be the script's last call. If it fails, the
+/// arrival stack. `args[1]` = `RESUME_*` bits, `args[2]` = where the
+/// [`HIGH_FD_WORDS`](crate::doorbell::HIGH_FD_WORDS) are that go with the header's `remote_fds`, or 0. Must be the script's last call. If it fails, the
 /// thread stays in arrival mode.
 pub const SCRIPT_RESUME: u64 = (1 << 32) + 1;
 /// Starts the timer `ITIMER_REAL` (setitimer(2)) so that it expires at an instant: `args[0]` = nanoseconds

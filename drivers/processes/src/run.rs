@@ -254,7 +254,8 @@ fn program_of(run: &RunSpec) -> Program {
 }
 
 fn root_image(run: &RunSpec) -> ExecImage {
-    let limits = dunix_linux::identity::limits_of(0).map_or(Vec::new(), |limits| limits.to_vec());
+    // The keeper's, as for who starts here: the daemon has raised its own.
+    let limits = dunix_linux::identity::limits_of(1).map_or(Vec::new(), |limits| limits.to_vec());
     ExecImage {
         record: empty_record(),
         must: true,

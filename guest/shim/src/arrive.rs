@@ -12,6 +12,7 @@ use crate::calls::lease;
 use crate::doorbell::{ring_raw, slot_at};
 use crate::park;
 use crate::process::{Process, set_has_connections};
+use crate::remote_fds::High;
 use crate::script::{self, Role};
 use crate::signal::{self, action};
 use crate::thread::Thread;
@@ -72,8 +73,10 @@ pub(crate) fn resume(args: [u64; 6], finish: impl FnOnce(i64)) -> i64 {
     let Some(thread) = park::thread_of(args[0]) else { return Errno::EINVAL.as_result() };
     // SAFETY: the record of a thread state that the daemon has brought here.
     let record = unsafe { &*(args[0] as *const ParkRecord) };
+    // SAFETY: null, or words among the script's data.
+    let high = unsafe { (args[2] as *const High).as_ref() };
     let outcome = restore_thread(thread, record).and_then(|()| {
-        if args[1] & RESUME_PROCESS == 0 { Ok(()) } else { restore_process(thread.process()) }
+        if args[1] & RESUME_PROCESS == 0 { Ok(()) } else { restore_process(thread.process(), high) }
     });
     if let Err(error) = outcome {
         return error.as_result();
@@ -111,12 +114,12 @@ fn restore_thread(thread: &Thread, record: &ParkRecord) -> Result<(), Errno> {
 }
 
 /// What the node and the kernel keep of the process for the shim.
-fn restore_process(process: &Process) -> Result<(), Errno> {
+fn restore_process(process: &Process, high: Option<&High>) -> Result<(), Errno> {
     let header = script::header();
     process.slot.store(header.slot, Ordering::Relaxed);
     process.children.forget();
     lease::come_back(process, &header.remote_fds);
-    process.remote.set_words(&header.remote_fds);
+    process.remote.set(&header.remote_fds, high);
     if header.flags & HAS_CONNECTIONS != 0 {
         set_has_connections();
     }

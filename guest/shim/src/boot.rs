@@ -16,6 +16,7 @@ use crate::process::{
     EXE_PATH, EXEC_FN, PROCESS, PathRoom, SHIM_PATH, set_has_connections, set_has_daemon,
     set_has_process_files,
 };
+use crate::remote_fds::HIGH;
 use crate::stack::InitialStack;
 use crate::thread::Thread;
 use crate::{arrive, calls, doorbell, filter, host, load, report, rewrite, signal, stack};
@@ -25,7 +26,7 @@ use core::sync::atomic::Ordering;
 use dunix_guest_abi::arena::ARENA_BYTES;
 use dunix_guest_abi::doorbell::{
     OP_START, PATH_BYTES, REMOTE_FD_WORDS, START_ARRIVAL, START_CONNECTIONS, START_EXECUTE,
-    START_PROCESS_FILES, START_REWRITE, START_SIGNALS, StartInfo,
+    START_HIGH_FDS, START_PROCESS_FILES, START_REWRITE, START_SIGNALS, StartInfo,
 };
 use dunix_guest_abi::{ABI_VERSION, layout};
 use dunix_shim_core::Errno;
@@ -135,7 +136,12 @@ fn start() -> Option<&'static StartInfo> {
     // SAFETY: called once, by the only thread.
     let info = unsafe { &mut *STARTED.0.get() };
     (info.exe_fd, info.arena_fd) = (-1, -1);
-    let question = [&raw mut *info as u64, size_of::<StartInfo>() as u64, ABI_VERSION.into(), 0];
+    let question = [
+        &raw mut *info as u64,
+        size_of::<StartInfo>() as u64,
+        ABI_VERSION.into(),
+        HIGH.as_ptr() as u64,
+    ];
     let mut answer = doorbell::ring(OP_START, question);
     if answer == Err(Errno::ENOSYS) {
         let has_daemon = filter::has_boot_socket();
@@ -171,7 +177,7 @@ fn start_with_daemon(thread: &Thread, info: &'static StartInfo) -> i32 {
     set_has_daemon();
     PROCESS.pid.store(info.pid, Ordering::Relaxed);
     PROCESS.slot.store(info.slot, Ordering::Relaxed);
-    PROCESS.remote.set_words(&info.remote_fds);
+    PROCESS.remote.set(&info.remote_fds, (info.flags & START_HIGH_FDS != 0).then_some(&HIGH));
     thread.tid.set(info.pid);
     let path = CStr::from_bytes_until_nul(&info.paths).unwrap_or_default();
     let behind = info.paths.get(path.count_bytes() + 1..).unwrap_or_default();
@@ -203,7 +209,8 @@ fn execute(info: &StartInfo, mask: SigSet, initial: &InitialStack) -> ! {
 
 /// Whether calls on descriptors may be another node's to answer.
 fn asks_other_nodes(info: &StartInfo) -> bool {
-    info.flags & START_CONNECTIONS != 0 || info.remote_fds.iter().any(|word| *word != 0)
+    info.flags & (START_CONNECTIONS | START_HIGH_FDS) != 0
+        || info.remote_fds.iter().any(|word| *word != 0)
 }
 
 /// Gives back what the keeper has lent for the filters.

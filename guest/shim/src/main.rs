@@ -30,6 +30,7 @@ mod interval;
 mod load;
 mod park;
 mod process;
+mod remote_fds;
 mod report;
 mod restart;
 mod rewrite;

@@ -9,6 +9,7 @@ use crate::calls::cpu_time::Spent;
 use crate::calls::flock::Grants;
 use crate::children::Children;
 use crate::host;
+use crate::remote_fds::{High, RemoteFds};
 use core::cell::UnsafeCell;
 use core::ffi::CStr;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -128,7 +129,7 @@ pub(crate) struct Process {
     /// What the daemon was told SIGCHLD means ([`OP_CHILD_POLICY`](dunix_guest_abi::doorbell::OP_CHILD_POLICY)).
     pub(crate) child_policy: AtomicU64,
     /// Descriptors whose offset or queue lives at another node.
-    pub(crate) remote: Descriptors<true>,
+    pub(crate) remote: RemoteFds,
     /// Descriptors opened since the last fork: their offset is shared with nobody.
     pub(crate) private: Descriptors,
     /// Files that this node's descriptions may lock.
@@ -159,7 +160,7 @@ impl Process {
             actions: UnsafeCell::new([Action::DEFAULT; SIGNAL_MAX as usize + 1]),
             shares_actions: AtomicBool::new(false),
             child_policy: AtomicU64::new(0),
-            remote: Descriptors::new(),
+            remote: RemoteFds::new(),
             private: Descriptors::new(),
             grants: Grants::new(),
             signalfds: Descriptors::new(),
@@ -198,7 +199,7 @@ impl Process {
 
     /// Makes `self` a copy of `parent` for a child that shares its memory, and perhaps its actions. A copy of
     /// them it gets from a parent whose own may end before it does.
-    pub(crate) fn copy_from(&self, parent: &Process, shares_actions: bool) {
+    pub(crate) fn copy_from(&self, parent: &Process, shares_actions: bool, room: &'static High) {
         for signal in 1..=SIGNAL_MAX {
             let action = parent.action(signal);
             self.with_action(signal, |own| *own = action);
@@ -207,7 +208,7 @@ impl Process {
         self.shares_actions.store(shares_actions && is_first, Ordering::Relaxed);
         self.slot.store(parent.slot.load(Ordering::Relaxed), Ordering::Relaxed);
         self.child_policy.store(parent.child_policy.load(Ordering::Relaxed), Ordering::Relaxed);
-        self.remote.set_words(&parent.remote.words());
+        self.remote.copy_from(&parent.remote, room);
         self.private.set_words(&[0; REMOTE_FD_WORDS]);
         self.grants.forget_all();
         self.signalfds.set_words(&parent.signalfds.words());

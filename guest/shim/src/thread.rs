@@ -13,6 +13,7 @@ use crate::calls::cpu_time::Spent;
 use crate::doorbell::slot;
 use crate::host;
 use crate::process::{Process, has_daemon};
+use crate::remote_fds::High;
 use core::cell::{Cell, UnsafeCell};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::layout;
@@ -110,6 +111,7 @@ pub(crate) struct Thread {
     /// A context to resume: a new thread's first, or that of a guest's rt_sigreturn.
     pub(crate) resumable: UnsafeCell<Resumable>,
     own_process: UnsafeCell<Process>,
+    own_remote_fds: High,
 }
 
 const _: () = assert!(size_of::<Thread>() as u64 <= THREAD_BYTES);
@@ -253,12 +255,12 @@ impl Thread {
     }
 
     /// Gives a child that shares memory a process state of its own, copied from `parent`'s.
-    pub(crate) fn detach_process(&self, parent: &Process, shares_actions: bool) {
+    pub(crate) fn detach_process(&'static self, parent: &Process, shares_actions: bool) {
         // SAFETY: the slot is ours alone until the child starts.
         unsafe { self.own_process.get().write(Process::new()) };
         // SAFETY: just written.
         let own = unsafe { &*self.own_process.get() };
-        own.copy_from(parent, shares_actions);
+        own.copy_from(parent, shares_actions, &self.own_remote_fds);
         self.process.set(own);
         self.note_slot();
         self.is_vfork_child.set(true);

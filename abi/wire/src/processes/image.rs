@@ -7,7 +7,7 @@ use dunix_ids::{NodeId, ObjectId, Pid};
 use serde::{Deserialize, Serialize};
 
 /// Most descriptors of an image.
-pub const DESCRIPTORS_MAX: usize = 1024;
+pub const DESCRIPTORS_MAX: usize = 16384;
 /// Most places where what a process wrote may be on its way; what is at further ones is not waited for.
 pub const UNDRAINED_MAX: usize = 1024;
 /// Most bytes of argv and envp together (a remote exec answers `E2BIG` above it).

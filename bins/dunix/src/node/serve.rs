@@ -35,6 +35,7 @@ use dunix_mounts::{Kept, Mounts};
 use dunix_names::Names;
 use dunix_processes::{FilePrivileges, Keepers, Processes, ProcessesConfig};
 use dunix_transport::{Mesh, MeshConfig, Network, Rested};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
     fs::{self, File, Permissions},
     io::Read,
@@ -99,6 +100,9 @@ fn start() -> Result<End> {
     let memory = config.memory.map(|total| MemoryLimit { total, statistics });
     // The keeper ends the node when its socket closes: not before this process has said why.
     std::mem::forget(keeper.try_clone()?);
+    // It has some for each stream between nodes; the usual soft limit is for programs that call select(2).
+    let most = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most })?;
     let space = GuestSpaceConfig {
         clock_zero_s: config.clock_zero_s,
         source: tree::source(&config),

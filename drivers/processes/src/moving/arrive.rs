@@ -23,7 +23,7 @@ use super::{clocks, mappings, timers};
 use crate::balance::Settled;
 use crate::config::{LocksAnswer, LocksComing, PlaceWish};
 use crate::node::{Local, Node, State};
-use crate::ops::bits;
+use crate::ops::{bits, high_bits};
 use crate::remote::{IpcUse, Owner, PendingRelay, Rebuilt, RemoteTable};
 use dunix_guest_abi::layout::ARRIVAL_STACKS;
 use dunix_guest_abi::moving::{
@@ -224,6 +224,8 @@ struct Maker {
     node: Arc<Node>,
     image: Arc<ResidentImage>,
     particulars: Particulars,
+    /// The words of remote descriptors that the particulars have no room for, if there are any.
+    high_fds: Vec<u64>,
     /// Memory that it shares.
     objects: Arc<Made>,
     /// What an image does not hold.
@@ -248,7 +250,14 @@ impl Maker {
             return Err(Refusal::BuildDiffers);
         }
         let (node, image) = (node.clone(), Arc::new(image));
-        Ok(Maker { node, image, particulars: Particulars::default(), objects, given })
+        Ok(Maker {
+            node,
+            image,
+            particulars: Particulars::default(),
+            high_fds: Vec::new(),
+            objects,
+            given,
+        })
     }
 
     async fn make(
@@ -297,7 +306,9 @@ impl Maker {
             })
         };
         let Rebuilt { descriptors, numbers, opens, table, relays, late } = rebuilt?;
-        self.particulars.remote_fds = bits(&table.descriptors());
+        let remote = table.descriptors();
+        (self.particulars.remote_fds, self.high_fds) =
+            (bits(&remote), high_bits(&remote).map_or(Vec::new(), Vec::from));
         self.particulars.flags = if table.has_connections() { HAS_CONNECTIONS } else { 0 };
         hall.offer_descriptors(descriptors.into_iter().zip(numbers).collect());
         let own = Facts::of(hall.host_pid)?.capabilities[1];
@@ -514,7 +525,7 @@ impl Maker {
         if self.pending().is_empty() {
             restore::limits(&mut batch, &self.image);
         }
-        self.resume(batch.room(1, 0), first, members.len() == 1);
+        self.resume(batch.room(1, 8 * self.high_fds.len()), first, members.len() == 1);
         self.run_batch(hall, batch).await?;
         Ok(members)
     }
@@ -558,7 +569,9 @@ impl Maker {
 
     fn resume(&self, script: &mut Script, thread: &ThreadImage, is_first_to_resume: bool) {
         let flags = if is_first_to_resume { RESUME_PROCESS } else { 0 };
-        script.must("resuming a thread", SCRIPT_RESUME, [thread.record, flags, 0, 0, 0, 0]);
+        let has_high = is_first_to_resume && !self.high_fds.is_empty();
+        let high = if has_high { script.put_words(&self.high_fds) } else { 0 };
+        script.must("resuming a thread", SCRIPT_RESUME, [thread.record, flags, high, 0, 0, 0]);
     }
 
     async fn clone_threads(

@@ -25,6 +25,8 @@ use tokio::task::JoinSet;
 
 /// How often it is looked for further companions: each look finds what was forked since the last.
 const LOOKS_MAX: usize = 16;
+/// Who has more stands still for too long, and leaves too much behind, to be moved for a node's load.
+const UNASKED_DESCRIPTORS_MAX: usize = 1024;
 
 /// A move that leaves this node.
 pub(super) struct Leaving {
@@ -160,6 +162,10 @@ impl Leaving {
     /// Makes the table hold what comes for the processes from now on, then describes them.
     async fn pack(&mut self, frozen: &mut Vec<Frozen>) -> Result<(), Refusal> {
         let (node, id, to) = (&self.node, self.id, self.to);
+        if self.wish.if_welcome && frozen.iter().any(|one| has_many_descriptors(one.host_pid())) {
+            let what = "descriptors, for a move that nobody has asked for".into();
+            return Err(Refusal::TooLarge { what });
+        }
         let records = node.with(|state, now| {
             let hold = |frozen: &Frozen| {
                 let pid = frozen.pid();
@@ -326,6 +332,11 @@ impl Leaving {
             let _ = asker.send(result);
         }
     }
+}
+
+fn has_many_descriptors(host_pid: u32) -> bool {
+    let all = std::fs::read_dir(format!("/proc/{host_pid}/fd"));
+    all.is_ok_and(|mut all| all.nth(UNASKED_DESCRIPTORS_MAX).is_some())
 }
 
 /// What the host does not find any more has ended, whatever was tried with it.

@@ -9,6 +9,7 @@ use dunix_keeper::protocol::SpawnSpec;
 use dunix_linux::userfault::Userfault;
 use dunix_linux::{Errno, scm};
 use dunix_wire::processes::Refusal;
+use rustix::process::{Resource, getrlimit};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -128,12 +129,15 @@ impl Node {
         lock(&self.spawning).insert(token, Spawning { slot, done });
         lock(&self.arrivals).push((token, daemon_end));
         self.ring_bell();
+        let most = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
         let spec = SpawnSpec {
             root: self.root.clone(),
             cwd: b"/".to_vec(),
             groups: Some(Vec::new()),
             umask: 0o22,
             is_arrival: true,
+            // Until it gets those of the process, whose descriptors may have any number.
+            limits: vec![(Resource::Nofile as u32, most, most)],
             ..SpawnSpec::default()
         };
         if let Err(error) = self.ask_spawn(token, spec, guest_end, Vec::new()).await {

@@ -19,7 +19,7 @@ mod wait;
 pub(crate) use pidfd::Pidfds;
 pub use privileges::FilePrivileges;
 pub(crate) use privileges::PrivilegedShim;
-pub(crate) use start::bits;
+pub(crate) use start::{bits, high_bits};
 
 use crate::call::DoorbellCall;
 use crate::node::Node;

@@ -6,8 +6,8 @@ use crate::node::{Local, Node, Ticket, TicketExe};
 use crate::remote::{IpcUse, RemoteTable};
 use dunix_guest_abi::ABI_VERSION;
 use dunix_guest_abi::doorbell::{
-    PATH_BYTES, REMOTE_FD_WORDS, START_CONNECTIONS, START_EXECUTE, START_PROCESS_FILES,
-    START_REWRITE, START_SIGNALS, StartInfo,
+    HIGH_FD_WORDS, PATH_BYTES, REMOTE_FD_WORDS, START_CONNECTIONS, START_EXECUTE, START_HIGH_FDS,
+    START_PROCESS_FILES, START_REWRITE, START_SIGNALS, StartInfo,
 };
 use dunix_ids::Pid;
 use dunix_keeper::protocol::EXE_FD;
@@ -88,7 +88,7 @@ impl Node {
         });
         let (remote, connections) = held.ok_or(Errno::SRCH)?;
         let info = StartInfo {
-            flags: START_EXECUTE | connections,
+            flags: START_EXECUTE | connections | tell_high(call, &remote)?,
             exe_fd: call.add_fd(shim.as_fd())?,
             arena_fd: EXE_FD,
             // Filters are installed while that needs no `no_new_privs`.
@@ -131,7 +131,10 @@ impl Node {
         let signals = if ticket.ignored.is_some() { START_SIGNALS } else { 0 };
         let mut info = StartInfo {
             slot: slot.get(),
-            flags: self.start_flags(caller.host_pid) | signals | connections,
+            flags: self.start_flags(caller.host_pid)
+                | signals
+                | connections
+                | tell_high(call, &kept)?,
             signals_ignored: ticket.ignored.unwrap_or(0),
             exe_fd,
             remote_fds: bits(&kept),
@@ -231,12 +234,29 @@ fn fill(into: &mut [u8; 2 * PATH_BYTES], path: &[u8], name: &[u8]) -> Result<usi
     Ok(at + name.len() + 1)
 }
 
-/// A bit for each descriptor.
+/// Writes the remote descriptors from 1024 on to an image that starts; returns the flag that says so, if there are any.
+fn tell_high(call: &DoorbellCall, remote: &[i32]) -> Result<u32> {
+    let Some(words) = high_bits(remote) else { return Ok(0) };
+    let bytes: Vec<u8> = words.into_iter().flat_map(u64::to_ne_bytes).collect();
+    call.memory().write(call.arg(4), &bytes).map(|()| START_HIGH_FDS)
+}
+
+/// A bit for each descriptor below 1024.
 pub(crate) fn bits(numbers: &[i32]) -> [u64; REMOTE_FD_WORDS] {
-    let mut words = [0; REMOTE_FD_WORDS];
+    bits_from(0, numbers)
+}
+
+/// A bit for each from there on, if there is one.
+pub(crate) fn high_bits(numbers: &[i32]) -> Option<[u64; HIGH_FD_WORDS]> {
+    let is_high = |number: &i32| number.cast_unsigned() as usize >= 64 * REMOTE_FD_WORDS;
+    numbers.iter().any(is_high).then(|| bits_from(REMOTE_FD_WORDS, numbers))
+}
+
+fn bits_from<const WORDS: usize>(first_word: usize, numbers: &[i32]) -> [u64; WORDS] {
+    let mut words = [0; WORDS];
     for number in numbers {
         let number = usize::try_from(*number).unwrap_or(usize::MAX);
-        if let Some(word) = words.get_mut(number / 64) {
+        if let Some(word) = words.get_mut((number / 64).wrapping_sub(first_word)) {
             *word |= 1 << (number % 64);
         }
     }
@@ -251,6 +271,9 @@ mod tests {
     fn bits_ignore_what_is_out_of_range() {
         let words = bits(&[0, 64, 1023, 1024, -1]);
         assert_eq!((words[0], words[1], words[15]), (1, 1, 1 << 63));
+        assert_eq!(high_bits(&[0, 1023]), None);
+        let words = high_bits(&[0, 1025, 65535, 65536]).unwrap();
+        assert_eq!((words[0], words[1], words[HIGH_FD_WORDS - 1]), (2, 0, 1 << 63));
     }
 
     #[test]

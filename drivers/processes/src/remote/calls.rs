@@ -18,7 +18,7 @@ use crate::call::{Caller, DoorbellCall};
 use crate::host;
 use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::{
-    ACCEPTED_RELAYED, CONNECT_NAMED, CONNECTED_ITSELF, MEMORY_OPEN, OPENED_REMOTE, REMOTE_FD_WORDS,
+    ACCEPTED_RELAYED, CONNECT_NAMED, CONNECTED_ITSELF, MEMORY_OPEN, OPENED_REMOTE, REMOTE_FDS,
     REMOTE_NOT, RemoteCall, SEND_NAMED,
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -37,9 +37,6 @@ use tokio::sync::Notify;
 
 /// Most calls of one node in flight; at the limit a new one answers `ENOMEM`.
 const IN_FLIGHT_MAX: usize = 65536;
-/// First number that no remote descriptor may have.
-const REMOTE_FDS: i32 = 1024;
-const _: () = assert!(REMOTE_FD_WORDS == 1024 / 64);
 /// How long the home of a terminal may take to open it; then it answers `ENXIO`.
 const HOME_WAIT: Duration = Duration::from_secs(5);
 /// How long a caller waits in his ring. No signal or move reaches him there.

@@ -16,7 +16,7 @@ use super::{RemoteFd, RemoteTable};
 use crate::host;
 use crate::moving::Objects;
 use crate::node::Node;
-use dunix_guest_abi::doorbell::REMOTE_FD_WORDS;
+use dunix_guest_abi::doorbell::{REMOTE_FD_WORDS, REMOTE_FDS};
 use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::{Errno, kcmp, notices};
 use dunix_wire::processes::DescriptorImage;
@@ -36,7 +36,9 @@ use std::time::Duration;
 pub(crate) enum Unmovable {
     #[error("descriptor {fd} is {what}")]
     Descriptor { fd: i32, what: &'static str },
-    #[error("it has more than {DESCRIPTORS_MAX} descriptors, or one above {NUMBERS_END}")]
+    #[error(
+        "it has more than {DESCRIPTORS_MAX} descriptors, or one from {REMOTE_FDS} on (at an exec, {NUMBERS_END})"
+    )]
     TooMany,
     #[error("it has capabilities or secure bits of its own")]
     Capabilities,
@@ -204,7 +206,11 @@ impl Capture {
     }
 
     fn add(&mut self, number: i32, cloexec: bool, fd: OwnedFd) -> Result<(), Unmovable> {
-        let is_too_high = number >= NUMBERS_END && self.reason != Reason::Message;
+        let is_too_high = match self.reason {
+            Reason::Exec { .. } => number >= NUMBERS_END,
+            Reason::Move => number >= REMOTE_FDS,
+            Reason::Message => false,
+        };
         if self.offer.descriptors.len() >= DESCRIPTORS_MAX || is_too_high {
             return Err(Unmovable::TooMany);
         }

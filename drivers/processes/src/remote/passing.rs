@@ -17,7 +17,7 @@ use super::rebuild::{Owner, Rebuilt};
 use super::{Mirror, RemoteFd, RemoteTable};
 use crate::call::DoorbellCall;
 use crate::node::{Node, lock};
-use dunix_guest_abi::doorbell::REMOTE_FD_WORDS;
+use dunix_guest_abi::doorbell::REMOTE_FDS;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::messages::DESCRIPTORS_MAX;
 use dunix_linux::{Errno, Result};
@@ -33,9 +33,6 @@ use tokio::io::Interest;
 
 /// Most tokens of a node; at the limit descriptors are not sent (`ETOOMANYREFS`).
 const TOKENS_MAX: usize = 4096;
-/// First number that no remote descriptor may have.
-const REMOTE_FDS: i32 = 64 * 16;
-const _: () = assert!(REMOTE_FD_WORDS == 16);
 
 /// What messages of this node hold of other nodes' objects.
 #[derive(Debug, Default)]

@@ -21,8 +21,8 @@ use dunix_shim_core::{Errno, nr, proc_path};
 const CLOSE_RANGE_CLOEXEC: u64 = 4;
 /// How often a FIFO is opened that a move or its deletion brings elsewhere each time; then it is `EREMOTE`.
 const OPENS_MAX: u32 = 64;
-/// Descriptors that the bitmaps cover.
-const TRACKED: u32 = 1024;
+/// Descriptors that the bitmaps cover, but that of remote ones.
+pub(super) const TRACKED: u32 = 1024;
 const _: () = assert!(TRACKED as usize == 64 * REMOTE_FD_WORDS);
 
 /// Handles a call on the descriptor table.
@@ -38,6 +38,9 @@ pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option
             for fd in host::uint_arg(args[0])..=last {
                 forget(process, fd.cast_signed());
             }
+            let range = host::uint_arg(args[0])..=host::uint_arg(args[1]);
+            let others = process.remote.all().filter(|fd| range.contains(&fd.cast_unsigned()));
+            others.for_each(|fd| forget(process, fd));
             Some(Answer::PassOn)
         }
         nr::DUP | nr::DUP2 | nr::DUP3 => Some(duplicate(process, number, args)),

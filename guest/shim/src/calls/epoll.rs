@@ -27,7 +27,7 @@ impl Watches {
     #[inline(never)] // Its buffers would be on the stack of every call.
     pub(crate) fn of(thread: &Thread, fd: i32) -> Watches {
         let mut watches = Watches { fd, sets: [None; SETS_MAX] };
-        if !thread.process().watchable.has(fd) {
+        if fd.cast_unsigned() < super::descriptor::TRACKED && !thread.process().watchable.has(fd) {
             return watches;
         }
         let sets = (0..64 * REMOTE_FD_WORDS as u64).filter(|&set| may_be_set(set));

@@ -166,7 +166,7 @@ impl Set {
                 .map_while(|index| guest::read(GuestAddr(*at).plus(index * MEMBER_BYTES)).ok())
                 .any(|fd: i32| remote.has(fd)),
             Set::Select(_, _, asked) => {
-                let remote = remote.words();
+                let remote = remote.low();
                 asked.iter().any(|bits| bits.iter().zip(remote).any(|(asked, is)| asked & is != 0))
             }
         }

@@ -15,7 +15,7 @@ use core::sync::atomic::Ordering;
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_HAS_TERMINAL, SLOT_TOSTOP};
 use dunix_guest_abi::doorbell::{
     DEAF_TO_TTIN, DEAF_TO_TTOU, OP_BACKGROUND, OP_OPEN_TERMINAL, OP_TERMINAL, OPENED_REMOTE,
-    REMOTE_BACKGROUND, REMOTE_FD_WORDS,
+    REMOTE_BACKGROUND,
 };
 use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL};
 use dunix_shim_core::signal::{SIGTTIN, SIGTTOU, SigSet};
@@ -125,7 +125,7 @@ pub(crate) fn open_by_master(
         remote::run(thread, context.mask, nr::IOCTL, args)
     };
     let parks = park::count();
-    for fd in (0..).take(64 * REMOTE_FD_WORDS).filter(|fd| thread.process().remote.has(*fd)) {
+    for fd in thread.process().remote.all() {
         let mut slave = 0_u32;
         match ask(fd, TIOCGPTN, &raw mut slave as u64) {
             0 if slave == number => return Some(Answer::Return(ask(fd, TIOCGPTPEER, flags))),

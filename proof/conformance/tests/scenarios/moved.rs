@@ -8,6 +8,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
     Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
+    Scenario::new("thousands_of_descriptors_move", thousands_of_descriptors_move),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
 ];
 
@@ -31,6 +32,11 @@ fn same(lab: &Lab, program: &str, case: &str) -> Verdict {
 /// set_mempolicy(2), mbind(2): those of each thread and of each range, with their flags.
 fn memory_policies_move(lab: &Lab) -> Verdict {
     same(lab, include_str!("policies.py"), "")
+}
+
+/// Numbers far above 1024: of files, of connections in an epoll set, of what stays at its home; over vfork(2) and execve(2).
+fn thousands_of_descriptors_move(lab: &Lab) -> Verdict {
+    same(lab, include_str!("thousands.py"), "")
 }
 
 /// fcntl(2), "Leases".

@@ -1,0 +1,106 @@
+//! Which descriptors of a process stand for objects of other nodes.
+//!
+//! Those below 1024 are noted among the process's state. The others have pages of their own, which a process never touches that has none.
+
+use crate::arch::fast;
+use crate::process::Descriptors;
+use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
+use dunix_guest_abi::doorbell::{HIGH_FD_WORDS, REMOTE_FD_WORDS};
+
+/// A bit for each descriptor from 1024 on.
+pub(crate) type High = [AtomicU64; HIGH_FD_WORDS];
+
+/// Those of the first thread's process.
+#[unsafe(link_section = ".bss.long.9")]
+pub(crate) static HIGH: High = [const { AtomicU64::new(0) }; HIGH_FD_WORDS];
+
+pub(crate) struct RemoteFds {
+    low: Descriptors<true>,
+    /// Where the others are noted; null: in [`HIGH`].
+    high: AtomicPtr<High>,
+    /// Something has been; until then what is there means nothing.
+    has_high: AtomicBool,
+}
+
+impl RemoteFds {
+    pub(crate) const fn new() -> RemoteFds {
+        let high = AtomicPtr::new(core::ptr::null_mut());
+        RemoteFds { low: Descriptors::new(), high, has_high: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn has(&self, fd: i32) -> bool {
+        let is_set = |(word, bit): (&AtomicU64, u64)| word.load(Ordering::Relaxed) & bit != 0;
+        self.low.has(fd) || self.has_high() && self.place(fd).is_some_and(is_set)
+    }
+
+    pub(crate) fn insert(&self, fd: i32) {
+        let Some((word, bit)) = self.place(fd) else { return self.low.insert(fd) };
+        // Only a child that shares memory has had others' there, and it has one thread.
+        if !self.has_high() && !self.high.load(Ordering::Relaxed).is_null() {
+            self.room().iter().for_each(|word| word.store(0, Ordering::Relaxed));
+        }
+        self.has_high.store(true, Ordering::Relaxed);
+        fast::note_special(fd);
+        word.fetch_or(bit, Ordering::Relaxed);
+    }
+
+    /// Removes `fd` and tells whether it was there.
+    pub(crate) fn remove(&self, fd: i32) -> bool {
+        match self.place(fd) {
+            Some((word, bit)) => self.has(fd) && word.fetch_and(!bit, Ordering::Relaxed) & bit != 0,
+            None => self.low.remove(fd),
+        }
+    }
+
+    /// `false` may be wrong.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.low.is_empty() && !self.has_high()
+    }
+
+    /// All of them, ascending.
+    pub(crate) fn all(&self) -> impl Iterator<Item = i32> {
+        let words = REMOTE_FD_WORDS + if self.has_high() { HIGH_FD_WORDS } else { 0 };
+        (0..).take(64 * words).filter(|fd| self.has(*fd))
+    }
+
+    /// Those below 1024.
+    pub(crate) fn low(&self) -> [u64; REMOTE_FD_WORDS] {
+        self.low.words()
+    }
+
+    /// Replaces all, while no other thread runs.
+    pub(crate) fn set(&self, low: &[u64; REMOTE_FD_WORDS], high: Option<&High>) {
+        self.low.set_words(low);
+        if high.is_some() || self.has_high() {
+            for (at, word) in self.room().iter().enumerate() {
+                word.store(
+                    high.map_or(0, |high| high[at].load(Ordering::Relaxed)),
+                    Ordering::Relaxed,
+                );
+            }
+            self.has_high.store(high.is_some(), Ordering::Relaxed);
+            self.all().for_each(fast::note_special);
+        }
+    }
+
+    /// Makes it a copy of a parent's, for a child that shares memory and has `room` of its own.
+    pub(crate) fn copy_from(&self, parent: &RemoteFds, room: &'static High) {
+        self.high.store(core::ptr::from_ref(room).cast_mut(), Ordering::Relaxed);
+        self.set(&parent.low(), parent.has_high().then(|| parent.room()));
+    }
+
+    fn has_high(&self) -> bool {
+        self.has_high.load(Ordering::Relaxed)
+    }
+
+    fn room(&self) -> &High {
+        // SAFETY: null, or a reference that lives for ever.
+        unsafe { self.high.load(Ordering::Relaxed).as_ref() }.unwrap_or(&HIGH)
+    }
+
+    /// Where a descriptor from 1024 on is noted.
+    fn place(&self, fd: i32) -> Option<(&AtomicU64, u64)> {
+        let fd = usize::try_from(fd).ok()?;
+        Some((self.room().get((fd / 64).checked_sub(REMOTE_FD_WORDS)?)?, 1 << (fd % 64)))
+    }
+}
