@@ -6,8 +6,8 @@
 //! 31 c0, 0f 05, 48 3d 00 f0 ff ff     read(2), and the test for an error that C libraries make
 //! b8 number .. 0f 05, 48 3d 00 f0 ff ff   a hot call whose load is a few instructions away
 //! ```
-//! Nothing proves that such bytes begin an instruction but that there are seven or more of them; a disassembler agrees in
-//! all text of a machine (`tests/disassembler.rs`). They are looked for only in a dynamic linker, and in a page of text where
+//! Nothing proves that such bytes begin an instruction but that there are seven or more of them; a disassembler is asked about
+//! a machine's text (`tests/disassembler.rs`). They are looked for only in a dynamic linker, and in a page of text where
 //! calls have trapped. A wrong guess of a number does no harm: the shim goes by the one that the call is made with.
 
 use super::{Form, SYSCALL, loaded_by};
