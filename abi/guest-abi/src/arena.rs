@@ -79,8 +79,8 @@ pub struct Renumbered {
     pub shown: AtomicU32,
 }
 
-/// Most of them that a node has at a time.
-pub const RENUMBERED_MAX: usize = 1024;
+/// Most of them that a node has at a time: the connections of eight processes that bring as many as they may.
+pub const RENUMBERED_MAX: usize = 4096;
 
 /// A file system that has another number (`st_dev`, stat(2)) at each node, and one of the fabric's.
 #[repr(C)]
