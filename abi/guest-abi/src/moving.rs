@@ -65,7 +65,9 @@ pub struct ParkRecord {
     /// Its bytes.
     pub altstack_bytes: u64,
     /// Its flags.
-    pub altstack_flags: u64,
+    pub altstack_flags: u32,
+    /// Its secure bits (capabilities(7)), which only a thread itself can ask for.
+    pub securebits: u32,
 }
 
 /// The thread's memory is shared with another process (`CLONE_VM`): it must not move.

@@ -7,11 +7,11 @@ use dunix_linux::{Errno, Result};
 use dunix_wire::processes::Asker;
 
 impl Node {
-    /// What a process of this node may go by.
-    pub(crate) fn asker(&self, host_pid: u32) -> Result<Asker> {
+    /// What a thread of this node may go by.
+    pub(crate) fn asker(&self, host_tid: u32) -> Result<Asker> {
         let Status { uids, gids, capabilities: effective, permitted, .. } =
-            Status::of(host_pid, self.ids_base)?;
-        let own_users = self.own_users(host_pid)?;
+            Status::of(host_tid, self.ids_base)?;
+        let own_users = self.own_users(host_tid)?;
         Ok(Asker { uid: uids[0], gid: gids[0], effective, permitted, own_users })
     }
 

@@ -24,6 +24,8 @@ pub struct Caller {
     pub tid: Pid,
     /// The process's number on this host.
     pub host_pid: u32,
+    /// The calling thread's. Users, capabilities, directories and namespaces are a thread's, so that rights go by this one.
+    pub host_tid: u32,
 }
 
 /// A guest's call, waiting for its answer. Arguments are allegations.

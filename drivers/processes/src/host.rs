@@ -4,6 +4,7 @@ use dunix_guest_abi::signal::{MOVE_CODE, MOVE_SIGNAL};
 use dunix_linux::signal::{Payload, queue_to_thread};
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{Credentials, Rusage};
+use rustix::fs::OFlags;
 use rustix::process::{Pid as HostPid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -20,7 +21,7 @@ pub(crate) fn poke(host_pid: u32, tid: u32) -> Result<()> {
 
 /// Takes a duplicate of a process's descriptor; the number is its allegation.
 pub(crate) fn take_fd(host_pid: u32, number: RawFd) -> Result<OwnedFd> {
-    take_fd_by(&open_process(host_pid)?, number)
+    take_fd_by((host_pid, &open_process(host_pid)?), number)
 }
 
 /// The same with the process's users, its ids as guests number them (`base` is their 0), if the kernel tells them by a
@@ -37,7 +38,7 @@ pub(crate) fn take_fd_and_users(
         let (uid, suid) = (id(users.uid)?, id(users.suid)?);
         Some(Credentials { uid, suid, ..Credentials::of_user(id(users.euid)?) })
     });
-    Ok((take_fd_by(&process, number)?, users))
+    Ok((take_fd_by((host_pid, &process), number)?, users))
 }
 
 fn open_process(host_pid: u32) -> Result<OwnedFd> {
@@ -45,12 +46,23 @@ fn open_process(host_pid: u32) -> Result<OwnedFd> {
     pidfd_open(pid, PidfdFlags::empty())
 }
 
-fn take_fd_by(process: &OwnedFd, number: RawFd) -> Result<OwnedFd> {
+fn take_fd_by((host_pid, process): (u32, &OwnedFd), number: RawFd) -> Result<OwnedFd> {
     if number < 0 {
         // The library asserts that there is none.
         return Err(Errno::BADF);
     }
-    pidfd_getfd(process, number, PidfdGetfdFlags::empty())
+    let take = |thread: &OwnedFd| pidfd_getfd(thread, number, PidfdGetfdFlags::empty());
+    match take(process) {
+        // Its first thread has ended, and has none. Others are named by `PIDFD_THREAD`, since Linux 6.9.
+        Err(Errno::SRCH) => {
+            let flags = PidfdFlags::from_bits_retain(OFlags::EXCL.bits());
+            let threads = threads_of(host_pid).into_iter();
+            let threads = threads.filter_map(|tid| HostPid::from_raw(tid.cast_signed()));
+            let mut taken = threads.filter_map(|tid| Some(take(&pidfd_open(tid, flags).ok()?)));
+            taken.find(|taken| !matches!(taken, Err(Errno::SRCH))).unwrap_or(Err(Errno::SRCH))
+        }
+        taken => taken,
+    }
 }
 
 /// Whether a host thread belongs to a host process.
@@ -278,7 +290,16 @@ fn usage(stat: &str, status: &str) -> Rusage {
 
 /// The processes that this one sees.
 pub(crate) fn all_processes() -> Vec<u32> {
-    let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
+    numbers_in("/proc")
+}
+
+/// The threads of a process; none if it has ended.
+pub(crate) fn threads_of(host_pid: u32) -> Vec<u32> {
+    numbers_in(&format!("/proc/{host_pid}/task"))
+}
+
+fn numbers_in(folder: &str) -> Vec<u32> {
+    let Ok(entries) = std::fs::read_dir(folder) else { return Vec::new() };
     entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect()
 }
 

@@ -449,7 +449,7 @@ impl State {
         let tid = self.table.from_host(host_tid)?;
         let pid = self.table.process_of(tid)?;
         match self.table.to_host(pid)? {
-            HostTarget::Process(host_pid) => Some(Caller { pid, tid, host_pid }),
+            HostTarget::Process(host_pid) => Some(Caller { pid, tid, host_pid, host_tid }),
             HostTarget::Thread { .. } => None,
         }
     }

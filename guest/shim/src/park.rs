@@ -7,7 +7,7 @@
 
 use crate::arch::switch;
 use crate::calls::policy::{self, Policy};
-use crate::calls::{cpu_time, memory};
+use crate::calls::{cpu_time, exec, memory};
 use crate::doorbell::{ring_raw, slot};
 use crate::host;
 use crate::process::has_daemon;
@@ -85,7 +85,8 @@ fn describe(thread: &Thread) -> *mut ParkRecord {
         robust_head: thread.robust.get().0,
         altstack_start: altstack.start,
         altstack_bytes: altstack.bytes,
-        altstack_flags: u64::from(altstack.flags),
+        altstack_flags: altstack.flags,
+        securebits: exec::securebits(),
     };
     let at = thread.park_record.get();
     // SAFETY: only the thread itself writes its record.

@@ -28,16 +28,26 @@ impl ProcTable {
         signal: u8,
         info: SignalInfo,
     ) {
+        // Of nobody it does not matter.
+        let own = self.processes.get(&caller).map_or(Credentials::of_user(0), |it| it.credentials);
+        self.kill_with(now, token, (caller, own), target, signal, info);
+    }
+
+    /// As [`ProcTable::kill`], by a thread with these credentials.
+    pub fn kill_with(
+        &mut self,
+        now: Duration,
+        token: Token,
+        (caller, Credentials { uid, euid, is_privileged, .. }): (Pid, Credentials),
+        target: KillTarget,
+        signal: u8,
+        info: SignalInfo,
+    ) {
         self.begin(now);
         match self.processes.get(&caller) {
             Some(process) => {
-                let sender = Sender {
-                    pid: Some(caller),
-                    uid: process.credentials.uid,
-                    euid: process.credentials.euid,
-                    is_privileged: process.credentials.is_privileged,
-                    sid: Some(process.sid),
-                };
+                let (pid, sid) = (Some(caller), Some(process.sid));
+                let sender = Sender { pid, uid, euid, is_privileged, sid };
                 let request = SignalRequest { signal, info, sender };
                 self.kill_as(Some(token), target, request);
             }
@@ -164,7 +174,7 @@ impl ProcTable {
         request: &SignalRequest,
     ) -> Result<(), Errno> {
         let process = self.processes.get_mut(&pid).ok_or(Errno::SRCH)?;
-        check_permission(process, request)?;
+        check_permission((pid, process), request)?;
         let whom = thread;
         let thread = thread.filter(|thread| *thread != pid);
         if thread.is_some_and(|thread| !process.threads.contains(&thread)) {
@@ -287,7 +297,7 @@ impl ProcTable {
     }
 }
 
-fn check_permission(process: &Process, request: &SignalRequest) -> Result<(), Errno> {
+fn check_permission((pid, process): (Pid, &Process), request: &SignalRequest) -> Result<(), Errno> {
     if request.signal > SIGNAL_MAX {
         return Err(Errno::INVAL);
     }
@@ -296,6 +306,8 @@ fn check_permission(process: &Process, request: &SignalRequest) -> Result<(), Er
         [sender.uid, sender.euid].into_iter().any(|user| user == target.uid || user == target.suid);
     let may = sender.is_privileged
         || same_user
+        // Its threads may be different users.
+        || sender.pid == Some(pid)
         || (request.signal == SIGCONT && sender.sid == Some(process.sid));
     if may { Ok(()) } else { Err(Errno::PERM) }
 }

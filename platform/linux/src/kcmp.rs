@@ -57,9 +57,23 @@ pub fn same_description_of(a: (u32, i32), b: (u32, i32)) -> Result<bool> {
 /// As [`same_description_of`].
 pub fn same_memory(a: u32, b: u32) -> Result<bool> {
     const KCMP_VM: libc::c_long = 1;
+    same(a, b, KCMP_VM)
+}
+
+/// Tells whether two threads have one table of descriptors, and one root, working directory and umask.
+///
+/// # Errors
+/// As [`same_description_of`].
+pub fn same_files_and_directories(a: u32, b: u32) -> Result<bool> {
+    const KCMP_FILES: libc::c_long = 2;
+    const KCMP_FS: libc::c_long = 3;
+    Ok(same(a, b, KCMP_FILES)? && same(a, b, KCMP_FS)?)
+}
+
+fn same(a: u32, b: u32, kind: libc::c_long) -> Result<bool> {
     let (a, b) = (i64::from(a), i64::from(b));
     // SAFETY: kcmp takes plain numbers only.
-    let order = check(unsafe { libc::syscall(libc::SYS_kcmp, a, b, KCMP_VM, 0_i64, 0_i64) })?;
+    let order = check(unsafe { libc::syscall(libc::SYS_kcmp, a, b, kind, 0_i64, 0_i64) })?;
     Ok(order == 0)
 }
 

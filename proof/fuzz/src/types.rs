@@ -56,7 +56,7 @@ decodable! {
     wire::processes::refusal: { Refusal }
     wire::processes::relay: { StreamOpening StreamHeader Direction BorneMessage }
     wire::processes::resident: {
-        ResidentImage DraftImage DraftPages HeldLock KernelPages Identity MemoryLayout Mapping Backing MemoryObject Copied PrecopyHeader SliceHeader MemoryKind MemoryFile MemorySegment
+        ResidentImage DraftImage DraftPages HeldLock KernelPages Identity Rights MemoryLayout Mapping Backing MemoryObject Copied PrecopyHeader SliceHeader MemoryKind MemoryFile MemorySegment
         PipeImage PipeRelay PairImage SocketImage ConnectionImage FileImage Common
         RangePolicy ThreadImage SignalImage Timers Running PosixTimer
     }

@@ -146,28 +146,44 @@ pub struct KernelPages {
 /// Who the process is to its kernel, in guests' numbers.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Identity {
-    /// Real, effective, saved.
-    pub uids: [u32; 3],
-    pub gids: [u32; 3],
-    /// User and group for access to files (setfsuid(2)).
-    pub fs_ids: [u32; 2],
-    pub groups: Vec<u32>,
+    /// Those of its first thread.
+    pub rights: Rights,
     pub umask: u32,
     /// Soft and hard limits by `RLIMIT_*` number.
     pub rlimits: Vec<(u64, u64)>,
     pub nice: i8,
-    /// prctl(2): `PR_GET_DUMPABLE`, `PR_GET_NO_NEW_PRIVS`, `PR_GET_SECUREBITS`.
+    /// prctl(2): `PR_GET_DUMPABLE`.
     pub dumpable: u8,
-    pub no_new_privs: bool,
-    pub securebits: u32,
-    /// Effective, permitted, inheritable, bounding, ambient (capabilities(7)).
-    pub capabilities: [u64; 5],
     pub personality: u32,
     /// `/proc/PID/oom_score_adj`, and `coredump_filter` (core(5)); 0 if the host does not tell.
     pub oom_score: i16,
     pub core_filter: u32,
     /// The commands of membarrier(2) that it has registered for; 0 if its kernel does not tell.
     pub barriers: u32,
+}
+
+/// What a thread may do (credentials(7)), in guests' numbers.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Rights {
+    /// Real, effective, saved.
+    pub uids: [u32; 3],
+    pub gids: [u32; 3],
+    /// User and group for access to files (setfsuid(2)).
+    pub fs_ids: [u32; 2],
+    pub groups: Vec<u32>,
+    /// prctl(2): `PR_GET_NO_NEW_PRIVS`, `PR_GET_SECUREBITS`.
+    pub no_new_privs: bool,
+    pub securebits: u32,
+    /// Effective, permitted, inheritable, bounding, ambient (capabilities(7)).
+    pub capabilities: [u64; 5],
+}
+
+impl ResidentImage {
+    /// The rights of its first thread, and of those that have others.
+    pub fn all_rights(&self) -> impl Iterator<Item = &Rights> {
+        let others = self.threads.iter().filter_map(|thread| thread.rights.as_ref());
+        [&self.identity.rights].into_iter().chain(others)
+    }
 }
 
 /// `struct prctl_mm_map` (prctl(2), `PR_SET_MM_MAP`).
@@ -491,6 +507,8 @@ pub struct ThreadImage {
     pub io_priority: u16,
     /// Processors that it may use, a bit each; empty: all that its node gives.
     pub processors: Vec<u8>,
+    /// Unless they are the first thread's.
+    pub rights: Option<Rights>,
 }
 
 /// Most bytes of [`ThreadImage::processors`].

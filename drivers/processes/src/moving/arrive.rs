@@ -33,7 +33,7 @@ use dunix_guest_abi::moving::{
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
 use dunix_wire::processes::image::UNDRAINED_MAX;
-use dunix_wire::processes::resident::{Backing, Mapping, ResidentImage, ThreadImage};
+use dunix_wire::processes::resident::{Backing, Mapping, ResidentImage, Rights, ThreadImage};
 use dunix_wire::processes::{PagesHeader, ProcessRecord, Refusal};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -232,6 +232,16 @@ struct Maker {
     given: Option<Arc<Given>>,
 }
 
+/// A thread that has given rights up must not get them back, nor lose any.
+fn compare_capabilities(host_tid: u32, wanted: &Rights) -> Result<(), Refusal> {
+    let (ours, wanted) = (Facts::of(host_tid)?.capabilities, wanted.capabilities);
+    if ours == wanted {
+        return Ok(());
+    }
+    tracing::debug!(?ours, ?wanted, "capabilities differ");
+    Err(Refusal::KernelState { what: "capabilities of its own".into() })
+}
+
 async fn open_pages(node: &Node, from: NodeId, pages: PagesHeader) -> Result<Incoming, Refusal> {
     let mesh = node.mesh.as_ref().ok_or(Refusal::NodeNotLive)?;
     Incoming::open(mesh, from, pages).await.map_err(not_staged)
@@ -321,11 +331,18 @@ impl Maker {
             restore::check_opened(&std::mem::take(&mut opened), &outcomes)?;
             locks = self.take_locks(&hall).await?;
         }
-        restore::identity(&mut batch, &image, own);
+        restore::surroundings(&mut batch, &image);
+        // Threads begin with the rights of the first one, which therefore keeps the shell's for now if theirs differ.
+        let are_alike = image.all_rights().count() == 1;
+        if are_alike {
+            restore::rights(&mut batch, &image, &image.identity.rights, own);
+        }
         let clock = clocks::read(batch.room(1, 16));
         let outcomes = self.run_batch(&hall, batch).await?;
         restore::check_opened(&opened, &outcomes)?;
-        self.compare_capabilities(&hall)?;
+        if are_alike {
+            compare_capabilities(hall.host_pid, &image.identity.rights)?;
+        }
         restore::files_about(hall.host_pid, &image.identity);
         self.await_clock(outcomes.last().map_or(0, |last| clocks::nanos(last.words(clock))))
             .await?;
@@ -340,7 +357,7 @@ impl Maker {
                 Unreleased::default()
             }
         };
-        let members = self.resume_threads(&hall).await?;
+        let members = self.resume_threads(&hall, (!are_alike).then_some(own)).await?;
         self.give_pending(&hall, &members).await?;
         tracing::info!(
             pid = %members[0].tid, %from, bytes, shell = ?(spawned - started),
@@ -442,8 +459,8 @@ impl Maker {
         let node = &self.node;
         self.objects.files.open_for(&self.image.descriptors, host_pid).await?;
         let id = |id: u32| node.ids_base.checked_add(id).ok_or(Refusal::Protocol);
-        let identity = &self.image.identity;
-        let owner = Owner { uid: id(identity.uids[1])?, gid: id(identity.gids[1])? };
+        let rights = &self.image.identity.rights;
+        let owner = Owner { uid: id(rights.uids[1])?, gid: id(rights.gids[1])? };
         let undrained = self.image.undrained.clone();
         if undrained.len() > UNDRAINED_MAX {
             return Err(Refusal::Protocol);
@@ -491,24 +508,34 @@ impl Maker {
         Ok(())
     }
 
-    /// A process that has given rights up must not get them back, nor lose any.
-    fn compare_capabilities(&self, hall: &Hall) -> Result<(), Refusal> {
-        let facts = Facts::of(hall.host_pid)?;
-        if facts.capabilities == self.image.identity.capabilities {
-            return Ok(());
+    /// Has a thread that still has `own`, the capabilities of the shell, take its rights.
+    async fn take_rights(
+        &self,
+        hall: &Hall,
+        (owner, host_tid): (u32, u32),
+        thread: &ThreadImage,
+        own: Option<u64>,
+    ) -> Result<(), Refusal> {
+        let Some(own) = own else { return Ok(()) };
+        let rights = thread.rights.as_ref().unwrap_or(&self.image.identity.rights);
+        let mut batch = Batch::default();
+        restore::rights(&mut batch, &self.image, rights, own);
+        for script in &batch.0 {
+            self.run(hall, owner, script).await?;
         }
-        tracing::debug!(ours = ?facts.capabilities, wanted = ?self.image.identity.capabilities, "capabilities differ");
-        Err(Refusal::KernelState { what: "capabilities of its own".into() })
+        compare_capabilities(host_tid, rights)
     }
 
-    /// Makes the further threads and lets all resume, the first one last: it makes the others.
-    async fn resume_threads(&self, hall: &Hall) -> Result<Vec<Member>, Refusal> {
+    /// Makes the further threads and lets all resume, the first one last: it makes the others. `own`: the capabilities of the shell, if
+    /// the first one has them still.
+    async fn resume_threads(&self, hall: &Hall, own: Option<u64>) -> Result<Vec<Member>, Refusal> {
         let threads = &self.image.threads;
         let Some((first, further)) = threads.split_first() else { return Err(Refusal::Protocol) };
         let mut members = vec![Member { tid: first.tid, host_tid: hall.host_pid }];
         let at_once = usize::try_from(ARRIVAL_STACKS_MAX - 1).unwrap_or(1);
         for group in further.chunks(at_once) {
             for (thread, host_tid) in group.iter().zip(self.clone_threads(hall, group).await?) {
+                self.take_rights(hall, (thread.tid.get(), host_tid), thread, own).await?;
                 let mut script = Script::new();
                 restore::thread(&mut script, &self.image, thread);
                 self.resume(&mut script, thread, members.len() == 1);
@@ -516,6 +543,7 @@ impl Maker {
                 members.push(Member { tid: thread.tid, host_tid });
             }
         }
+        self.take_rights(hall, (FIRST, hall.host_pid), first, own).await?;
         let mut batch = Batch::default();
         restore::thread(batch.room(8, 2048), &self.image, first);
         let host_tid =

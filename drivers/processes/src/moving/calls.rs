@@ -67,7 +67,6 @@ pub(crate) const GET_REGISTRATIONS: u64 = 1 << 9;
 pub(crate) const PR_GET_DUMPABLE: u64 = 3;
 pub(crate) const PR_SET_DUMPABLE: u64 = 4;
 pub(crate) const PR_CAPBSET_DROP: u64 = 24;
-pub(crate) const PR_GET_SECUREBITS: u64 = 27;
 pub(crate) const PR_SET_SECUREBITS: u64 = 28;
 pub(crate) const PR_CAP_AMBIENT: u64 = 47;
 pub(crate) const PR_CAP_AMBIENT_RAISE: u64 = 2;

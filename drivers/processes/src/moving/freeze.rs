@@ -233,8 +233,8 @@ impl Frozen {
         let is_safe = is_safe || draft.as_ref().is_some_and(|draft| draft.tracked.is_some());
         let looking = {
             let (node, objects) = (node.clone(), objects.clone());
-            let whom = (self.pid, self.hall.host_pid);
-            self.node.runtime.spawn_blocking(move || image::look(&node, whom, to, &objects))
+            let members = self.members.clone();
+            self.node.runtime.spawn_blocking(move || image::look(&node, &members, to, &objects))
         };
         let looking_at_memory = {
             let (node, objects) = (node.clone(), objects.clone());
@@ -495,9 +495,7 @@ fn refuse_stopped(host_pid: u32) -> Result<(), Refusal> {
 }
 
 fn tasks_of(host_pid: u32) -> Result<BTreeSet<u32>, Refusal> {
-    let tasks = std::fs::read_dir(format!("/proc/{host_pid}/task")).map_err(|_| Refusal::Ended)?;
-    let tasks: BTreeSet<u32> =
-        tasks.flatten().filter_map(|task| task.file_name().to_str()?.parse().ok()).collect();
+    let tasks = BTreeSet::from_iter(crate::host::threads_of(host_pid));
     if tasks.is_empty() { Err(Refusal::Ended) } else { Ok(tasks) }
 }
 

@@ -11,6 +11,7 @@ use super::script::{Particulars, Script};
 use super::smaps::Area;
 use super::{calls, clocks};
 use crate::config::LocksLeaving;
+use crate::host::Status;
 use crate::node::{Node, State};
 use crate::remote::{Capture, Offer, Unmovable, directory, inside, shortened};
 use dunix_guest_abi::moving::{PARK_STRICT, ParkRecord};
@@ -47,17 +48,22 @@ pub(crate) struct Looked {
     cwd: Vec<u8>,
 }
 
-/// Looks at the descriptors and directories of a frozen process for a node. Blocks on the tree.
+/// Looks at the descriptors and directories of a frozen process, given by its threads, for a node. Blocks on the tree.
 ///
 /// # Errors
 /// Why it cannot move there.
 pub(crate) fn look(
     node: &Arc<Node>,
-    (pid, host_pid): (Pid, u32),
+    members: &[Member],
     to: NodeId,
     objects: &Arc<Objects>,
 ) -> Result<Looked, Refusal> {
+    let (&Member { tid: pid, host_tid: host_pid }, further) =
+        members.split_first().ok_or(Refusal::Ended)?;
     node.check_namespaces(host_pid).map_err(refusal_of)?;
+    for member in further {
+        node.check_thread(host_pid, member.host_tid).map_err(refusal_of)?;
+    }
     let remote = node.look(|state| state.locals.get(&pid).map(|l| l.remote.for_child()));
     let remote = remote.unwrap_or_default();
     let undrained = remote.undrained(&node.homes, node.id);
@@ -122,7 +128,6 @@ pub(crate) struct Said {
     heap_end: u64,
     monotonic_ns: u64,
     dumpable: u8,
-    securebits: u32,
     personality: u32,
     barriers: u32,
     /// How many filters of the shim it runs under.
@@ -140,11 +145,7 @@ pub(crate) async fn ask_kernel(
     let policies = super::policies::ask(node, (hall, pid), bound).await?;
     let mut script = Script::new();
     let heap = script.must("brk", calls::BRK, [0; 6]);
-    let prctl = |script: &mut Script, option, argument| {
-        script.must("prctl", calls::PRCTL, [option, argument, 0, 0, 0, 0])
-    };
-    let dumpable = prctl(&mut script, calls::PR_GET_DUMPABLE, 0);
-    let secure = prctl(&mut script, calls::PR_GET_SECUREBITS, 0);
+    let dumpable = script.must("prctl", calls::PRCTL, [calls::PR_GET_DUMPABLE, 0, 0, 0, 0, 0]);
     let personality = script.must("personality", calls::PERSONALITY, [0xffff_ffff, 0, 0, 0, 0, 0]);
     let clock = clocks::read(&mut script);
     let wide = script.may(calls::WIDE_PROBE, [0; 6]);
@@ -157,7 +158,6 @@ pub(crate) async fn ask_kernel(
         heap_end: value(heap),
         monotonic_ns: clocks::nanos(done.words(clock)),
         dumpable: small(value(dumpable)),
-        securebits: u32::try_from(value(secure)).unwrap_or(0),
         personality: u32::try_from(value(personality)).unwrap_or(0),
         barriers: u32::try_from(value(barriers)).unwrap_or(0),
         filters: if done.value(wide) == Err(Errno::ALREADY) { 2 } else { 1 },
@@ -176,7 +176,6 @@ pub(crate) fn describe(
     let reading = |errno| super::freeze::host_or_end(errno, "reading about it");
     let Looked { mut offer, undrained, root, cwd } = looked;
     let Memory { mapped, mut source } = memory;
-    // Of the first thread, for the whole process.
     let status = crate::host::proc_text(host_pid, "status").map_err(|_| Refusal::Ended)?;
     let Mapped { mappings, kernel, looks } = mapped;
     let ipc = node.look(|state| Some(state.locals.get(&subject.pid)?.ipc.clone()));
@@ -215,6 +214,9 @@ pub(crate) fn describe(
         std::mem::take(&mut offer.locks).into_iter().unzip();
     locked.dedup();
     let leaving = (!locked.is_empty()).then(|| node.extension.handle_locks_leaving(locked));
+    let first = (status.as_str(), parked.first().ok_or(Refusal::Ended)?);
+    let identity = identity_of(node, host_pid, first, said).map_err(reading)?;
+    let threads = threads_of(node, &subject, &parked, (&status, &identity.rights), said.filters)?;
     let image = ResidentImage {
         shim: node.shim_fingerprint(),
         kernel: KernelPages { fingerprint: node.kernel_fingerprint(), ranges: kernel },
@@ -225,12 +227,12 @@ pub(crate) fn describe(
         reason: shortened(why.as_deref().unwrap_or("it was moved here")),
         cwd,
         root,
-        identity: identity_of(node, host_pid, &status, said).map_err(reading)?,
+        identity,
         monotonic_ns: said.monotonic_ns,
         memory,
         mappings,
         common,
-        threads: threads_of(&subject, &parked, &status, said.filters)?,
+        threads,
         descriptors: std::mem::take(&mut offer.descriptors),
         undrained,
         signals: subject.signals,
@@ -265,32 +267,33 @@ fn existing(node: &Node, host_pid: u32, name: &str) -> Result<Vec<u8>, Refusal> 
     })
 }
 
-fn identity_of(node: &Node, host_pid: u32, status: &str, said: &Said) -> Result<Identity, Errno> {
-    let status = crate::host::Status::parse(status, node.ids_base);
+/// `status`, `parked`: of its first thread.
+fn identity_of(
+    node: &Node,
+    host_pid: u32,
+    (status, parked): (&str, &ParkRecord),
+    said: &Said,
+) -> Result<Identity, Errno> {
+    let status = Status::parse(status, node.ids_base);
     let nice = crate::host::Times::of(host_pid).map_or(0, |times| times.nice);
     Ok(Identity {
-        uids: status.uids,
-        gids: status.gids,
-        fs_ids: status.fs_ids,
-        groups: status.groups,
         umask: status.umask,
+        rights: rights_of(status, parked),
         rlimits: identity::limits_of(host_pid)?.to_vec(),
         nice: i8::try_from(nice).unwrap_or(0),
         dumpable: said.dumpable,
-        no_new_privs: status.no_new_privs,
-        securebits: said.securebits,
-        capabilities: [
-            status.capabilities,
-            status.permitted,
-            status.inheritable,
-            status.bounding,
-            status.ambient,
-        ],
         personality: said.personality,
         oom_score: number_in(host_pid, "oom_score_adj"),
         core_filter: core_filter_of(host_pid),
         barriers: said.barriers,
     })
+}
+
+fn rights_of(status: Status, parked: &ParkRecord) -> Rights {
+    let Status { uids, gids, fs_ids, groups, no_new_privs, .. } = status;
+    let Status { capabilities, permitted, inheritable, bounding, ambient, .. } = status;
+    let capabilities = [capabilities, permitted, inheritable, bounding, ambient];
+    Rights { uids, gids, fs_ids, groups, no_new_privs, securebits: parked.securebits, capabilities }
 }
 
 fn records_of(subject: &Subject) -> Result<Vec<ParkRecord>, Errno> {
@@ -299,11 +302,12 @@ fn records_of(subject: &Subject) -> Result<Vec<ParkRecord>, Errno> {
 }
 
 /// Describes the threads, of which each may have `filters` filters for system calls more than this daemon; `first`: the
-/// status of the first one.
+/// status of the first one, and its rights.
 fn threads_of(
+    node: &Node,
     subject: &Subject,
     parked: &[ParkRecord],
-    first: &str,
+    (first, its_rights): (&str, &Rights),
     filters: u32,
 ) -> Result<Vec<ThreadImage>, Refusal> {
     let host_pid = subject.hall.host_pid;
@@ -337,6 +341,7 @@ fn threads_of(
                 what: "deadlines that its node has promised".into(),
             });
         }
+        let rights = rights_of(Status::parse(status, node.ids_base), parked);
         threads.push(ThreadImage {
             tid: member.tid,
             record,
@@ -348,6 +353,7 @@ fn threads_of(
             priority: small(40).unwrap_or(0),
             io_priority: treatment::io_priority_of(member.host_tid).unwrap_or(0),
             processors: chosen_processors(member.host_tid, &all),
+            rights: Some(rights).filter(|rights| rights != its_rights),
         });
     }
     Ok(threads)

@@ -205,6 +205,7 @@ mod tests {
             altstack_start: 0,
             altstack_bytes: 0,
             altstack_flags: 0,
+            securebits: 0,
         };
         let looks = [look(0x10_000..0x20_000, true), look(0x30_000..0x40_000, false)];
         assert!(touched_at_once(&[zero], &(0..0), &looks).is_empty());

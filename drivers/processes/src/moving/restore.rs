@@ -123,7 +123,7 @@ pub(crate) fn check(
         && signals.count() <= SIGNALS_MAX
         && image.descriptors.len() <= DESCRIPTORS_MAX
         && image.reason.len() <= REASON_BYTES_MAX
-        && image.identity.groups.len() <= GROUPS_MAX
+        && image.all_rights().all(|rights| rights.groups.len() <= GROUPS_MAX)
         && image.identity.rlimits.len() <= dunix_linux::identity::LIMITS
         && image.timers.posix.len() <= TIMERS_MAX
         && image.late.len() <= MAPPINGS_MAX
@@ -141,7 +141,7 @@ pub(crate) fn check(
 }
 
 /// Has all that follows be opened as a user: with another user for files than root go the rights to pass over
-/// permissions (capabilities(7)), until [`identity`] sets all.
+/// permissions (capabilities(7)), until [`rights`] sets all.
 pub(crate) fn access_of(asker: &Asker) -> Script {
     let mut script = Script::new();
     let groups: Vec<u8> = asker.groups.iter().flat_map(|group| group.to_ne_bytes()).collect();
@@ -469,12 +469,10 @@ pub(crate) fn locks(locks: &[HeldLock]) -> Batch {
     batch
 }
 
-/// Makes the first thread, which is the only one, who the image says; `own` is what the shell may
-/// have (its permitted capabilities).
-pub(crate) fn identity(batch: &mut Batch, image: &ResidentImage, own: u64) {
+/// Gives the first thread, which is the only one, the directories of the image, and what else its threads have in common.
+pub(crate) fn surroundings(batch: &mut Batch, image: &ResidentImage) {
     let identity = &image.identity;
-    let groups_bytes = identity.groups.len() * 4;
-    let script = batch.room(64, image.root.len() + image.cwd.len() + groups_bytes + 64);
+    let script = batch.room(40, image.root.len() + image.cwd.len() + 64);
     if image.root != b"/" {
         let root = script.put_path(&image.root);
         script.must("chroot", CHROOT, [root, 0, 0, 0, 0, 0]);
@@ -487,26 +485,31 @@ pub(crate) fn identity(batch: &mut Batch, image: &ResidentImage, own: u64) {
     for command in (0..u32::BITS).map(|bit| identity.barriers & 1 << bit).filter(|c| *c != 0) {
         script.may(MEMBARRIER, [u64::from(command), 0, 0, 0, 0, 0]);
     }
+}
+
+/// Makes a thread of the image who it is; `own` is what the shell may have (its permitted capabilities).
+pub(crate) fn rights(batch: &mut Batch, image: &ResidentImage, rights: &Rights, own: u64) {
+    let script = batch.room(6, rights.groups.len() * 4 + 8);
     // A change of users takes none of the rights that are still needed.
     set(script, "setting secure bits", PR_SET_SECUREBITS, NO_SETUID_FIXUP);
-    let groups: Vec<u8> = identity.groups.iter().flat_map(|group| group.to_ne_bytes()).collect();
+    let groups: Vec<u8> = rights.groups.iter().flat_map(|group| group.to_ne_bytes()).collect();
     let at = script.put(&groups);
-    let count = identity.groups.len() as u64;
+    let count = rights.groups.len() as u64;
     script.must("setgroups", SETGROUPS, [count, at, 0, 0, 0, 0]);
-    let [real, effective, saved] = identity.gids.map(u64::from);
+    let [real, effective, saved] = rights.gids.map(u64::from);
     script.must("setresgid", SETRESGID, [real, effective, saved, 0, 0, 0]);
-    let [real, effective, saved] = identity.uids.map(u64::from);
+    let [real, effective, saved] = rights.uids.map(u64::from);
     script.must("setresuid", SETRESUID, [real, effective, saved, 0, 0, 0]);
-    let [user, group] = identity.fs_ids.map(u64::from);
+    let [user, group] = rights.fs_ids.map(u64::from);
     script.may(SETFSGID, [group, 0, 0, 0, 0, 0]);
     script.may(SETFSUID, [user, 0, 0, 0, 0, 0]);
-    capabilities(batch, identity, own);
+    capabilities(batch, rights, own);
     let script = batch.room(3, 0);
-    if identity.no_new_privs {
+    if rights.no_new_privs {
         set(script, "setting no_new_privs", PR_SET_NO_NEW_PRIVS, 1);
     }
     // What only root may dump cannot be asked for.
-    set(script, "setting dumpable", PR_SET_DUMPABLE, u64::from(identity.dumpable == 1));
+    set(script, "setting dumpable", PR_SET_DUMPABLE, u64::from(image.identity.dumpable == 1));
 }
 
 /// Sets what a process has in files of `/proc`, as far as this node gives it. Nobody is spared when memory is short, whatever an image says:
@@ -534,8 +537,8 @@ fn set(script: &mut Script, doing: &'static str, option: u64, value: u64) {
 
 /// Takes what the process does not have of all that the shell has: what needs a right comes before
 /// that is gone.
-fn capabilities(batch: &mut Batch, identity: &Identity, own: u64) {
-    let [effective, permitted, inheritable, bounding, ambient] = identity.capabilities;
+fn capabilities(batch: &mut Batch, rights: &Rights, own: u64) {
+    let [effective, permitted, inheritable, bounding, ambient] = rights.capabilities;
     let bits = |set: u64| (0..u64::from(u64::BITS)).filter(move |bit| set & 1 << bit != 0);
     // Before the bounding set is lowered, above which it cannot be raised.
     set_capabilities(batch.room(1, 64), [own, own, inheritable]);
@@ -546,7 +549,7 @@ fn capabilities(batch: &mut Batch, identity: &Identity, own: u64) {
         let args = [PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, bit, 0, 0, 0];
         batch.room(1, 0).must("raising a capability", PRCTL, args);
     }
-    let secure = u64::from(identity.securebits);
+    let secure = u64::from(rights.securebits);
     set(batch.room(1, 0), "setting secure bits", PR_SET_SECUREBITS, secure);
     set_capabilities(batch.room(1, 64), [effective, permitted, inheritable]);
 }

@@ -244,7 +244,7 @@ async fn send_pages(sender: &mut StreamSender, address: u64, bytes: Vec<u8>) -> 
 /// What the table is to know of a process of an image.
 fn record_of(description: &Description, resident: &ResidentImage) -> ProcessRecord {
     let mut record = description.record.clone();
-    let [uid, euid, suid] = resident.identity.uids;
+    let [uid, euid, suid] = resident.identity.rights.uids;
     record.credentials = Credentials { uid, suid, ..Credentials::of_user(euid) };
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     record.version = record.version.max(seconds.saturating_mul(VERSIONS_PER_SECOND));

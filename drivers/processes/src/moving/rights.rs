@@ -4,7 +4,7 @@
 //! have one that is his in every respect; its files are opened with his rights besides.
 
 use dunix_wire::processes::Refusal;
-use dunix_wire::processes::resident::ResidentImage;
+use dunix_wire::processes::resident::{ResidentImage, Rights};
 
 /// Policies of sched(7) that everybody may have: `SCHED_OTHER`, `SCHED_BATCH`, `SCHED_IDLE`.
 const EVERYBODYS_POLICIES: [u8; 3] = [0, 3, 5];
@@ -37,19 +37,23 @@ pub(super) fn check(asker: &Asker, image: &ResidentImage) -> Result<(), Refusal>
     }
 }
 
-fn lacking(asker: &Asker, image: &ResidentImage) -> Option<String> {
-    let identity = &image.identity;
-    let [user, group] = identity.fs_ids;
-    if let Some(uid) = identity.uids.iter().chain([&user]).find(|uid| **uid != asker.uid) {
+fn lacking_for(asker: &Asker, rights: &Rights) -> Option<String> {
+    let [user, group] = rights.fs_ids;
+    if let Some(uid) = rights.uids.iter().chain([&user]).find(|uid| **uid != asker.uid) {
         return Some(format!("it ran as user {uid}, and user {} asks for it", asker.uid));
     }
-    let mut groups = identity.gids.iter().chain([&group]).chain(&identity.groups);
+    let mut groups = rights.gids.iter().chain([&group]).chain(&rights.groups);
     if let Some(gid) = groups.find(|gid| !asker.is_in(**gid)) {
         return Some(format!("it ran in group {gid}, and user {} is not in it", asker.uid));
     }
-    let [effective, permitted, inheritable, _, ambient] = identity.capabilities;
-    if effective | permitted | inheritable | ambient != 0 {
-        return Some("it had capabilities, which only root gives".into());
+    let [effective, permitted, inheritable, _, ambient] = rights.capabilities;
+    let has_any = effective | permitted | inheritable | ambient != 0;
+    has_any.then(|| "it had capabilities, which only root gives".into())
+}
+
+fn lacking(asker: &Asker, image: &ResidentImage) -> Option<String> {
+    if let Some(what) = image.all_rights().find_map(|rights| lacking_for(asker, rights)) {
+        return Some(what);
     }
     if !image.common.files.is_empty() {
         return Some("its processes shared open files, which only root opens again".into());
@@ -57,7 +61,7 @@ fn lacking(asker: &Asker, image: &ResidentImage) -> Option<String> {
     if image.root != b"/" {
         return Some("it had a root directory of its own".into());
     }
-    let is_preferred = identity.nice < 0
+    let is_preferred = image.identity.nice < 0
         || image.threads.iter().any(|thread| {
             thread.nice < 0 || thread.priority > 0 || !EVERYBODYS_POLICIES.contains(&thread.policy)
         });
@@ -84,19 +88,23 @@ mod tests {
             priority: 0,
             io_priority: 0,
             processors: Vec::new(),
+            rights: None,
         };
-        let identity = Identity {
+        let rights = Rights {
             uids: [1000; 3],
             gids: [100; 3],
             fs_ids: [1000, 100],
             groups: vec![100, 27],
+            no_new_privs: false,
+            securebits: 0,
+            capabilities: [0, 0, 0, u64::MAX, 0],
+        };
+        let identity = Identity {
+            rights,
             umask: 0,
             rlimits: Vec::new(),
             nice: 0,
             dumpable: 1,
-            no_new_privs: false,
-            securebits: 0,
-            capabilities: [0, 0, 0, u64::MAX, 0],
             personality: 0,
             oom_score: 0,
             core_filter: 0,
@@ -140,26 +148,28 @@ mod tests {
     fn a_user_gets_what_is_hers_and_nothing_more() {
         let alice = Asker { uid: 1000, gid: 100, groups: vec![27] };
         assert!(!is_refused(&alice, |_| {}));
-        assert!(is_refused(&alice, |image| image.identity.uids = [0; 3]));
+        assert!(is_refused(&alice, |image| image.identity.rights.uids = [0; 3]));
         for number in 0..3 {
-            assert!(is_refused(&alice, |image| image.identity.uids[number] = 0));
-            assert!(is_refused(&alice, |image| image.identity.gids[number] = 0));
+            assert!(is_refused(&alice, |image| image.identity.rights.uids[number] = 0));
+            assert!(is_refused(&alice, |image| image.identity.rights.gids[number] = 0));
         }
         for set in [0, 1, 2, 4] {
-            assert!(is_refused(&alice, |image| image.identity.capabilities[set] = 1));
+            assert!(is_refused(&alice, |image| image.identity.rights.capabilities[set] = 1));
         }
-        assert!(is_refused(&alice, |image| image.identity.fs_ids[0] = 0));
-        assert!(is_refused(&alice, |image| image.identity.fs_ids[1] = 0));
-        assert!(is_refused(&alice, |image| image.identity.groups.push(0)));
+        assert!(is_refused(&alice, |image| image.identity.rights.fs_ids[0] = 0));
+        assert!(is_refused(&alice, |image| image.identity.rights.fs_ids[1] = 0));
+        assert!(is_refused(&alice, |image| image.identity.rights.groups.push(0)));
         assert!(is_refused(&alice, |image| image.root = b"/jail".to_vec()));
         assert!(is_refused(&alice, |image| image.identity.nice = -1));
         assert!(is_refused(&alice, |image| image.threads[0].policy = 1));
+        let roots = Rights { uids: [0; 3], ..alices().identity.rights };
+        assert!(is_refused(&alice, |image| image.threads[0].rights = Some(roots.clone())));
         let bob = Asker { uid: 1001, gid: 100, groups: vec![27] };
         assert!(is_refused(&bob, |_| {}));
     }
 
     #[test]
     fn root_gets_anything() {
-        assert!(!is_refused(&Asker::default(), |image| image.identity.uids = [5, 0, 0]));
+        assert!(!is_refused(&Asker::default(), |image| image.identity.rights.uids = [5, 0, 0]));
     }
 }

@@ -60,7 +60,7 @@ impl Node {
             return Err(Errno::INVAL);
         }
         let (process, host_pid) = self.open_host(call.pid_arg(1)?)?;
-        let asker = self.asker(caller.host_pid)?;
+        let asker = self.asker(caller.host_tid)?;
         // As the kernel answers here.
         let denied = |errno| if errno == Errno::PERM { Errno::ACCESS } else { errno };
         self.check_access(&asker, host_pid).map_err(denied)?;

@@ -64,18 +64,16 @@ impl Node {
             Ok(asked) => asked,
             Err(errno) => return call.refuse(errno),
         };
-        let own = self.rights_of(caller.host_pid, self.ids_base).map(|own| own.credentials());
-        let (caller, own) = match own {
-            Ok(own) => (caller.pid, own),
+        let own = match self.rights_of(caller.host_tid, self.ids_base) {
+            Ok(own) => own.credentials(),
             Err(errno) => return call.refuse(errno),
         };
         self.with(|state, now| {
-            state.table.set_credentials(caller, own);
             if !own.is_privileged {
                 state.refresh_targets(target, self.ids_base);
             }
             let token = state.expect_reply(Pending::Call(call));
-            state.table.kill(now, token, caller, target, signal, info);
+            state.table.kill_with(now, token, (caller.pid, own), target, signal, info);
         });
     }
 

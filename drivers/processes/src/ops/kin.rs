@@ -64,7 +64,7 @@ impl Node {
             return call.pid_arg(1)?.or_else(own).map(Kin::Group).ok_or(Errno::SRCH);
         }
         Ok(Kin::User(match call.int_arg(1) {
-            -1 => Status::of(caller.host_pid, self.ids_base)?.uids[0],
+            -1 => Status::of(caller.host_tid, self.ids_base)?.uids[0],
             user => user.cast_unsigned(),
         }))
     }

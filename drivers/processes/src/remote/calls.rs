@@ -119,12 +119,12 @@ impl Node {
             Turn::Done(home, outcome, passed) => {
                 return self.give(call, &asked, home, outcome, passed).map(Answer::Now);
             }
-            Turn::Open(number, flags) => self.begin_open((pid, host_pid), number, flags)?,
+            Turn::Open(number, flags) => self.begin_open(caller, number, flags)?,
             Turn::Connect(address, own_name) => {
-                self.begin_connect((pid, host_pid), &asked, &address, own_name)?
+                self.begin_connect(caller, &asked, &address, own_name)?
             }
-            Turn::Send(letter) => self.begin_letter((pid, host_pid), *letter)?,
-            Turn::Name(named) => self.begin_named((pid, host_pid), named)?,
+            Turn::Send(letter) => self.begin_letter(caller, *letter)?,
+            Turn::Name(named) => self.begin_named(caller, named)?,
             Turn::Go(wanted) => self.begin_going(pid, wanted)?,
             Turn::Ask(question) => self.begin_telling(pid, question)?,
             Turn::Map(fd, wish) => self.begin_mapping(pid, fd, wish)?,
@@ -612,11 +612,11 @@ impl State {
 }
 
 impl Node {
-    /// Where a process of this node looks up names.
-    pub(super) fn place_of(&self, host_pid: u32) -> Result<Place> {
-        let root = self.below_root(host::link(host_pid, "root")?);
-        let cwd = inside(&root, self.below_root(host::link(host_pid, "cwd")?));
-        let status = host::Status::of(host_pid, self.ids_base)?;
+    /// Where a thread of this node looks up names.
+    pub(super) fn place_of(&self, host_tid: u32) -> Result<Place> {
+        let root = self.below_root(host::link(host_tid, "root")?);
+        let cwd = inside(&root, self.below_root(host::link(host_tid, "cwd")?));
+        let status = host::Status::of(host_tid, self.ids_base)?;
         Ok(Place { root, cwd, uid: status.uids[1], gid: status.gids[1] })
     }
 }

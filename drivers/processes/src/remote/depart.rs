@@ -143,8 +143,8 @@ impl Node {
         request: &ExecRequest,
         ticket: &Ticket,
     ) -> Result<(), NotGone> {
-        let (to, pid, host_pid) = (destination.node, caller.pid, caller.host_pid);
-        let must = destination.must;
+        let Caller { pid, host_pid, host_tid, .. } = caller;
+        let (to, must) = (destination.node, destination.must);
         let found = self.look(|state| {
             let local = state.locals.get(&pid)?;
             Some((local.remote.for_child(), local.was_taken_from))
@@ -157,7 +157,11 @@ impl Node {
         // Looks into the tree and the guest's memory, which may wait for this runtime's threads.
         let described = self.runtime.spawn_blocking(move || {
             let capture = Capture::new(node.clone(), to, host_pid, remote, private).must_go(must);
-            let image = image_of(host_pid, &memory, &request, exe_path, exec_fn, &node)?;
+            node.check_namespaces(host_pid)?;
+            if host_tid != host_pid {
+                node.check_thread(host_pid, host_tid)?;
+            }
+            let image = image_of(host_tid, &memory, &request, exe_path, exec_fn, &node)?;
             Ok::<_, NotGone>((capture.run()?, image))
         });
         let (offer, mut image) = described.await.unwrap_or(Err(Errno::IO.into()))?;
@@ -167,8 +171,9 @@ impl Node {
         let last_look = |image: &mut ExecImage| {
             // What was read is the caller's only if he still waits.
             let is_waiting = call.is_pending();
-            let status = Status::of(host_pid, self.ids_base)?;
+            let status = Status::of(host_tid, self.ids_base)?;
             image.signals_pending = status.signals_pending;
+            image.record.credentials = status.credentials();
             let is_dying = status.signals_pending & SIGKILL_BIT != 0;
             if is_waiting && !is_dying { Ok(()) } else { Err(Errno::SRCH) }
         };
@@ -228,9 +233,10 @@ fn settle(answer: Result<bytes::Bytes, dunix_transport::MeshError>) -> Result<()
     }
 }
 
-/// All of a process but its record and descriptors.
+/// All of a process but its record and descriptors, as the thread that executes has it: what only the others have ends with
+/// them (execve(2)), like the SIGSYS of a call that one of them is making.
 fn image_of(
-    host_pid: u32,
+    host_tid: u32,
     memory: &GuestMemory,
     request: &ExecRequest,
     exe_path: Vec<u8>,
@@ -240,8 +246,7 @@ fn image_of(
     if request.flags & EXEC_FILTERED != 0 {
         return Err(Unmovable::Sandbox("a filter for system calls").into());
     }
-    node.check_namespaces(host_pid)?;
-    let status = Status::of(host_pid, node.ids_base)?;
+    let status = Status::of(host_tid, node.ids_base)?;
     // What an exec makes of these the other node would have to be told.
     if request.securebits & !KEEP_CAPABILITIES != 0 || status.inheritable | status.ambient != 0 {
         return Err(NotGone::Unmovable(Unmovable::Capabilities));
@@ -251,8 +256,8 @@ fn image_of(
     let room = ARGUMENT_BYTES_MAX.checked_sub(bytes).ok_or(Errno::TOOBIG)?;
     let envp = memory.read_strings(request.envp, room)?;
     let [gid, egid, sgid] = status.gids;
-    let root = directory(node, host_pid, "root")?;
-    let cwd = directory(node, host_pid, "cwd")?;
+    let root = directory(node, host_tid, "root")?;
+    let cwd = directory(node, host_tid, "cwd")?;
     Ok(ExecImage {
         record: empty_record(),
         must: false,
@@ -269,8 +274,8 @@ fn image_of(
         groups: status.groups,
         bounding: status.bounding,
         no_new_privs: status.no_new_privs,
-        rlimits: identity::limits_of(host_pid)?.to_vec(),
-        treatment: treatment_of(host_pid),
+        rlimits: identity::limits_of(host_tid)?.to_vec(),
+        treatment: treatment_of(host_tid),
         signals_ignored: request.signals_ignored,
         signals_blocked: request.signals_blocked,
         signals_pending: status.signals_pending,

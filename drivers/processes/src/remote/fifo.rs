@@ -15,10 +15,11 @@ use super::file_systems::is_trees;
 use super::homes::{Object, Purpose};
 use super::waiting::until_cancelled;
 use super::watch::ready_now;
+use crate::call::Caller;
 use crate::host::{self, Status};
 use crate::node::Node;
 use dunix_guest_abi::doorbell::REMOTE_NOT;
-use dunix_ids::{Ino, NodeId, Pid};
+use dunix_ids::{Ino, NodeId};
 use dunix_linux::{Errno, Result};
 use dunix_wire::Topic;
 use dunix_wire::processes::image::RemoteKind;
@@ -52,7 +53,7 @@ impl Node {
     /// Begins to open the FIFO that a process has a handle on; the ticket of the call.
     pub(super) fn begin_open(
         self: &Arc<Node>,
-        (pid, host_pid): (Pid, u32),
+        Caller { pid, host_pid, host_tid, .. }: Caller,
         number: i32,
         flags: u64,
     ) -> Result<u64> {
@@ -62,7 +63,7 @@ impl Node {
         let cancelled = self.homes.begin_call(self.id, ticket);
         let node = self.clone();
         self.runtime.spawn(async move {
-            let opened = node.open_fifo((ticket, host_pid), handle, flags, &cancelled).await;
+            let opened = node.open_fifo((ticket, host_tid), handle, flags, &cancelled).await;
             node.homes.end_call(node.id, ticket);
             let (home, outcome) = opened.unwrap_or_else(|errno| (node.id, failed(errno)));
             node.conclude_call(pid, home, ticket, outcome).await;
@@ -72,7 +73,7 @@ impl Node {
 
     async fn open_fifo(
         self: &Arc<Node>,
-        (ticket, host_pid): (u64, u32),
+        (ticket, host_tid): (u64, u32),
         handle: OwnedFd,
         flags: OFlags,
         cancelled: &Notify,
@@ -81,7 +82,7 @@ impl Node {
         let looked_at = handle.clone();
         // The tree is asked.
         let node = self.clone();
-        let checked = self.runtime.spawn_blocking(move || node.check(host_pid, &looked_at, flags));
+        let checked = self.runtime.spawn_blocking(move || node.check(host_tid, &looked_at, flags));
         let ino = checked.await.unwrap_or(Err(Errno::IO))?;
         for _ in 0..TURNS_MAX {
             let copy = rustix::io::fcntl_dupfd_cloexec(&handle, 0)?;
@@ -108,13 +109,13 @@ impl Node {
         Err(Errno::NXIO)
     }
 
-    /// The number of a FIFO of the tree that a process may open so.
-    fn check(&self, host_pid: u32, handle: &OwnedFd, flags: OFlags) -> Result<Ino> {
+    /// The number of a FIFO of the tree that a thread may open so.
+    fn check(&self, host_tid: u32, handle: &OwnedFd, flags: OFlags) -> Result<Ino> {
         let stat = fstat(handle)?;
         if FileType::from_raw_mode(stat.st_mode) != FileType::Fifo || !is_trees(handle)? {
             return Err(Errno::PROTO);
         }
-        let status = self.rights_of(host_pid, 0)?;
+        let status = self.rights_of(host_tid, 0)?;
         let wanted = match flags & OFlags::RWMODE {
             OFlags::RDONLY => 4,
             OFlags::WRONLY => 2,

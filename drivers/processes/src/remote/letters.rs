@@ -8,9 +8,9 @@
 
 use super::arguments::{self, SENDMSG};
 use super::unix::{Named, own_abstract_name};
+use crate::call::Caller;
 use crate::node::Node;
 use dunix_guest_abi::doorbell::RemoteCall;
-use dunix_ids::Pid;
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{
@@ -66,25 +66,21 @@ impl Letter {
 
 impl Node {
     /// Begins to send a process's letter; the ticket.
-    pub(super) fn begin_letter(
-        self: &Arc<Node>,
-        (pid, host_pid): (Pid, u32),
-        letter: Letter,
-    ) -> Result<u64> {
-        self.begin_own(pid, |node, cancelled| async move {
-            node.send_letter((pid, host_pid), letter, &cancelled).await
+    pub(super) fn begin_letter(self: &Arc<Node>, caller: Caller, letter: Letter) -> Result<u64> {
+        self.begin_own(caller.pid, |node, cancelled| async move {
+            node.send_letter(caller, letter, &cancelled).await
         })
     }
 
     async fn send_letter(
         self: &Arc<Node>,
-        (pid, host_pid): (Pid, u32),
+        Caller { pid, host_pid, host_tid, .. }: Caller,
         letter: Letter,
         cancelled: &Notify,
     ) -> Result<CallOutcome> {
         let Letter { name, own_name, waits, job, call, sent } = letter;
         let mesh = self.mesh.as_ref().ok_or(Errno::CONNREFUSED)?;
-        let (name, [uid, gid]) = self.look_up_named(host_pid, name).await?;
+        let (name, [uid, gid]) = self.look_up_named(host_tid, name).await?;
         let keeper = self.find_keeper(name.clone(), false, None).await?;
         let keeper = keeper.ok_or(Errno::CONNREFUSED)?;
         // Of its own: this node may be the keeper.

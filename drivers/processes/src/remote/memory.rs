@@ -11,6 +11,7 @@ use super::calls::outcome_of;
 use super::execute::failed;
 use super::going::without_object;
 use super::homes::{Object, Purpose};
+use crate::call::Caller;
 use crate::host::Status;
 use crate::moving::key_of_file;
 use crate::node::{Node, lock};
@@ -130,10 +131,10 @@ impl Node {
     /// Begins what a process does with a name; the ticket of the call, whose outcome is [`REMOTE_NOT`] if the host is to do it.
     pub(super) fn begin_named(
         self: &Arc<Node>,
-        (pid, host_pid): (Pid, u32),
+        Caller { pid, host_tid, .. }: Caller,
         call: NamedCall,
     ) -> Result<u64> {
-        let status = Status::of(host_pid, self.ids_base)?;
+        let status = Status::of(host_tid, self.ids_base)?;
         let ticket = self.with(|state, _| state.begin_call(pid, self.id))?;
         let node = self.clone();
         self.runtime.spawn(async move {

@@ -5,7 +5,7 @@ use crate::call::{Caller, DoorbellCall};
 use crate::host::{self, Status};
 use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::MOUNTED;
-use dunix_linux::{Errno, Result};
+use dunix_linux::{Errno, Result, kcmp};
 use std::os::fd::AsRawFd;
 
 const KINDS: [&str; 8] = ["user", "mnt", "net", "uts", "ipc", "cgroup", "pid", "time"];
@@ -16,8 +16,8 @@ const MOUNTERS_MAX: usize = 1024;
 impl Node {
     /// `OP_MOUNTED`: the caller's session has another mount, or one less, which other nodes do not have.
     pub(crate) fn handle_mounted(&self, call: DoorbellCall) {
-        let noted = call.caller().map(|Caller { pid, host_pid, .. }| {
-            let is_apart = self.check_namespaces_alone(host_pid).is_err();
+        let noted = call.caller().map(|Caller { pid, host_tid, .. }| {
+            let is_apart = self.check_namespaces_alone(host_tid).is_err();
             self.with(|state, _| {
                 let State { table, mounters, .. } = state;
                 let Some(session) = table.session(pid).filter(|_| !is_apart) else { return };
@@ -48,6 +48,19 @@ impl Node {
         match has_mounts {
             Some(()) => Err(Unmovable::Sandbox("mounts")),
             None => self.check_namespaces_alone(host_pid),
+        }
+    }
+
+    /// Refuses a further thread of a process that has namespaces, directories or descriptors of its own (unshare(2)), or has outlived
+    /// the first one: a process is described by that.
+    pub(crate) fn check_thread(
+        &self,
+        host_pid: u32,
+        host_tid: u32,
+    ) -> core::result::Result<(), Unmovable> {
+        match kcmp::same_files_and_directories(host_pid, host_tid)? {
+            true => self.check_namespaces_alone(host_tid),
+            false => Err(Unmovable::Sandbox("a thread with directories or descriptors")),
         }
     }
 

@@ -145,7 +145,7 @@ impl Node {
         mut socket: SocketImage,
     ) -> Result<i32> {
         let caller = call.caller()?;
-        let made = Status::of(caller.host_pid, self.ids_base).and_then(|status| {
+        let made = Status::of(caller.host_tid, self.ids_base).and_then(|status| {
             [socket.uid, socket.gid] = [status.uids[1], status.gids[1]];
             let (ObjectId { home, serial: object }, inherits) = (object, false);
             let (waiting, unsent) = (Vec::new(), Vec::new());

@@ -19,7 +19,7 @@ impl Node {
     pub(crate) fn handle_learn_cwd(self: &Arc<Node>, call: DoorbellCall) {
         let Ok(caller) = call.caller() else { return call.refuse(Errno::SRCH) };
         self.runtime.spawn_blocking(move || {
-            learn_names(caller.host_pid, "cwd");
+            learn_names(caller.host_tid, "cwd");
             call.answer(0);
         });
     }

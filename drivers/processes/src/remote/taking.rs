@@ -55,7 +55,7 @@ impl Node {
     }
 
     async fn take(self: &Arc<Node>, call: &DoorbellCall) -> Result<OwnedFd> {
-        let asker = self.asker(call.caller()?.host_pid)?;
+        let asker = self.asker(call.caller()?.host_tid)?;
         let (pid, number) = (call.pid_arg(1)?.ok_or(Errno::SRCH)?, call.int_arg(2));
         if pid == Pid::INIT {
             // The keeper is nobody's to take from.

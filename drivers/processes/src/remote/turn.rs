@@ -141,7 +141,7 @@ impl Node {
         let sent = arguments::descriptors(memory, asked)?;
         let mut arguments = arguments::read(memory, asked)?;
         if names_file(fd.what, &arguments) {
-            let place = self.place_of(host_pid)?;
+            let place = self.place_of(caller.host_tid)?;
             arguments = CallArguments::At { place, call: Box::new(arguments) };
         }
         Ok(Turn::Begin(fd, job, arguments, sent))

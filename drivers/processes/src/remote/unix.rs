@@ -19,13 +19,14 @@ use super::homes::{Object, Purpose};
 use super::passing::Passed;
 use super::waiting::until_cancelled;
 use super::watch::ready_now;
+use crate::call::Caller;
 use crate::call::DoorbellCall;
 use crate::host::{self, Status};
 use crate::node::{Node, lock};
 use dunix_guest_abi::doorbell::{
     CONNECT_AT_ONCE, CONNECT_WITH_CREDENTIALS, CONNECTED_ITSELF, RemoteCall,
 };
-use dunix_ids::{Ino, NodeId, Pid};
+use dunix_ids::{Ino, NodeId};
 use dunix_linux::stand_in::connect_as_process;
 use dunix_linux::{Errno, Result, messages, place};
 use dunix_transport::Mesh;
@@ -179,7 +180,7 @@ impl Node {
     /// Begins to connect a process's socket, which this node's kernel has refused; the ticket.
     pub(super) fn begin_connect(
         self: &Arc<Node>,
-        (pid, host_pid): (Pid, u32),
+        Caller { pid, host_pid, host_tid, .. }: Caller,
         asked: &RemoteCall,
         address: &[u8],
         own_name: Vec<u8>,
@@ -195,7 +196,7 @@ impl Node {
         let node = self.clone();
         self.runtime.spawn(async move {
             let connected = async {
-                let (name, [uid, gid]) = node.look_up_named(host_pid, name).await?;
+                let (name, [uid, gid]) = node.look_up_named(host_tid, name).await?;
                 let wish = ConnectWish {
                     ticket,
                     name,
@@ -277,11 +278,11 @@ impl Node {
     /// What a process means, and its user and group as guests number them; it must be allowed to. The tree is asked.
     pub(super) async fn look_up_named(
         self: &Arc<Node>,
-        host_pid: u32,
+        host_tid: u32,
         name: Named,
     ) -> Result<(SharedName, [u32; 2])> {
         let node = self.clone();
-        let checked = self.runtime.spawn_blocking(move || named(&node, host_pid, name));
+        let checked = self.runtime.spawn_blocking(move || named(&node, host_tid, name));
         checked.await.unwrap_or(Err(Errno::IO))
     }
 
@@ -382,20 +383,20 @@ impl Named {
     }
 }
 
-fn named(node: &Node, host_pid: u32, name: Named) -> Result<(SharedName, [u32; 2])> {
+fn named(node: &Node, host_tid: u32, name: Named) -> Result<(SharedName, [u32; 2])> {
     let name = match name {
         Named::Abstract(name) => name,
         Named::File(handle) => {
             let name = socket_of(&handle)?;
             /// To write.
             const WRITE: u32 = 2;
-            if !node.rights_of(host_pid, 0)?.may(&fstat(&handle)?, WRITE) {
+            if !node.rights_of(host_tid, 0)?.may(&fstat(&handle)?, WRITE) {
                 return Err(Errno::ACCESS);
             }
             name
         }
     };
-    let status = Status::of(host_pid, node.ids_base)?;
+    let status = Status::of(host_tid, node.ids_base)?;
     Ok((name, [status.uids[1], status.gids[1]]))
 }
 

@@ -154,7 +154,7 @@ impl Tracer {
     }
 
     fn check_permission(&self, caller: Caller, target: u32) -> Result<()> {
-        let asker = self.node.asker(caller.host_pid)?;
+        let asker = self.node.asker(caller.host_tid)?;
         self.node.check_access(&asker, target)
     }
 

@@ -336,8 +336,8 @@ unsafe fn issue(mask: SigSet, nr: u64, args: [u64; 6]) -> i64 {
     result
 }
 
-/// What root and changes of users mean for the process's capabilities (capabilities(7)).
-fn securebits() -> u32 {
+/// What root and changes of users mean for the thread's capabilities (capabilities(7)).
+pub(crate) fn securebits() -> u32 {
     const PR_GET_SECUREBITS: u64 = 27;
     // SAFETY: only asks.
     let bits = unsafe { host::call(nr::PRCTL, [PR_GET_SECUREBITS, 0, 0, 0, 0, 0]) };

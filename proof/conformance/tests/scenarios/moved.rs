@@ -9,6 +9,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
     Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
     Scenario::new("thousands_of_descriptors_move", thousands_of_descriptors_move),
+    Scenario::new("rights_of_threads_move", |lab| threads(lab, "moved")),
+    Scenario::new("rights_of_threads_count", |lab| threads(lab, "calls")),
+    Scenario::new("threads_keep_what_they_unshare", |lab| threads(lab, "apart")),
+    Scenario::new("threads_outlive_the_first", |lab| threads(lab, "alone")),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
 ];
 
@@ -37,6 +41,11 @@ fn memory_policies_move(lab: &Lab) -> Verdict {
 /// Numbers far above 1024: of files, of connections in an epoll set, of what stays at its home; over vfork(2) and execve(2).
 fn thousands_of_descriptors_move(lab: &Lab) -> Verdict {
     same(lab, include_str!("thousands.py"), "")
+}
+
+/// credentials(7), unshare(2): what the kernel keeps for each thread.
+fn threads(lab: &Lab, case: &str) -> Verdict {
+    same(lab, include_str!("threads.py"), case)
 }
 
 /// fcntl(2), "Leases".

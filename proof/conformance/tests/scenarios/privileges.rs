@@ -46,6 +46,46 @@ scripts! {
 give root 0:0 4755; give group 0:5 2755; give both 7:8 6755; give weak 0:5 2745; give own 1000:1000 6755
 for p in p root group both weak own; do echo - $p; $user ./$p; done
 ./both; $as --groups 5,6 ./root");
+    /// execve(2): a program has the user, niceness and pending signals of the thread that executed it, whatever the first one has or does.
+    the_thread_that_executes_counts = r#"
+cat > threads.c <<'END'
+#define _GNU_SOURCE
+#include <pthread.h>
+#include <signal.h>
+#include <stdio.h>
+#include <sys/syscall.h>
+#include <sys/wait.h>
+#include <unistd.h>
+static void *second(void *program) {
+    raise(SIGUSR2);
+    nice(3);
+    syscall(SYS_setresuid, 7, 7, 7);
+    execl(program, program, "shows", NULL);
+    _exit(1);
+}
+int main(int count, char **words) {
+    sigset_t set;
+    if (count > 1) {
+        sigpending(&set);
+        printf("%d %d %d %d\n", sigismember(&set, SIGUSR1), sigismember(&set, SIGUSR2), nice(0), getuid());
+        return 0;
+    }
+    sigemptyset(&set), sigaddset(&set, SIGUSR1), sigaddset(&set, SIGUSR2);
+    sigprocmask(SIG_BLOCK, &set, NULL);
+    for (int round = 0, status; round < 60; round++) {
+        if (fork() == 0) {
+            pthread_t thread;
+            stack_t stack;
+            raise(SIGUSR1);
+            pthread_create(&thread, NULL, second, words[0]);
+            for (;;) sigaltstack(NULL, &stack);
+        }
+        wait(&status);
+        if (status != 0) return 1;
+    }
+}
+END
+cc -w -pthread -o threads threads.c && ./threads"#;
     /// user_namespaces(7): the capabilities of a namespace's root count for nothing outside, be it a port, a FIFO or a socket's name.
     namespaces_give_no_rights = with_program!(r#"
 cat > roots.py <<'END'

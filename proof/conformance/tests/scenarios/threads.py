@@ -1,0 +1,126 @@
+import ctypes, errno, os, queue, signal, socket, struct, subprocess, sys, threading, time
+from nodes import IS_FABRIC, move, next_node
+
+LIBC = ctypes.CDLL(None, use_errno=True)
+EXIT, SETGROUPS, SETRESUID, SETRESGID, PRCTL, UNSHARE, PIDFD_GETFD = 60, 116, 117, 119, 157, 272, 438
+KEEP_CAPABILITIES, SECURE_BITS, NO_NEW_PRIVS = 8, 27, 38
+CLONE_FS, CLONE_FILES, CLONE_NEWUTS = 0x200, 0x400, 0x400_0000
+
+def call(number, *arguments):
+    """For the calling thread alone, which the C library's functions are not."""
+    result = LIBC.syscall(number, *(ctypes.c_long(a) if isinstance(a, int) else a for a in arguments))
+    if result < 0: raise OSError(ctypes.get_errno(), 'call')
+    return result
+
+class Second:
+    """A thread that does what it is told."""
+    def __init__(self):
+        self.acts, self.results = queue.Queue(), queue.Queue()
+        threading.Thread(target=self.serve, daemon=True).start()
+    def serve(self):
+        while True: self.results.put(attempt(self.acts.get()))
+    def __call__(self, act):
+        self.acts.put(act)
+        return self.results.get()
+
+def attempt(act):
+    try: return act()
+    except OSError as error: return errno.errorcode[error.errno]
+
+def become(user):
+    call(SETGROUPS, 1, (ctypes.c_int * 1)(user + 1))
+    call(SETRESGID, user, user, user)
+    call(SETRESUID, user, user, user)
+
+def rights():
+    status = dict(line.split(':', 1) for line in open('/proc/thread-self/status'))
+    has = [int(status[name], 16) != 0 for name in ('CapEff', 'CapPrm')]
+    return os.getresuid(), os.getresgid(), os.getgroups(), has, status['NoNewPrivs'].strip(), call(PRCTL, SECURE_BITS)
+
+def moved():
+    call(SETGROUPS, 0, 0)
+    same, lower, keeping, root = Second(), Second(), Second(), Second()
+    lower(lambda: (become(7), call(PRCTL, NO_NEW_PRIVS, 1, 0, 0, 0)))
+    keeping(lambda: (call(PRCTL, KEEP_CAPABILITIES, 1), become(9)))
+    for turn in range(4):
+        if turn == 2: become(11)
+        assert root(move) is None
+        print(rights(), *(thread(rights) for thread in (same, lower, keeping)), sep='\n')
+
+def calls():
+    os.chmod('.', 0o755), os.umask(0o77), os.mkfifo('fifo')
+    name = f'/dev/shm/threads-{os.urandom(8).hex()}'
+    other = subprocess.Popen([sys.executable, '-c', f'''
+import os, socket, struct, sys
+fifo, memory = os.open('fifo', os.O_RDWR), os.open('{name}', os.O_RDWR | os.O_CREAT)
+closed, anybodys = socket.socket(socket.AF_UNIX), socket.socket(socket.AF_UNIX)
+closed.bind('closed'), closed.listen(), anybodys.bind('open'), anybodys.listen(), os.chmod('open', 0o777)
+letters = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+letters.bind('letters')
+print(flush=True)
+for _ in range(2):
+    client = anybodys.accept()[0]
+    client.send(client.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)[4:])
+sys.stdin.read()
+os.unlink('{name}')'''], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    other.stdout.readline()
+    def seen_as():
+        client = socket.socket(socket.AF_UNIX)
+        client.connect('open')
+        return struct.unpack('2I', client.recv(8))
+    acts = [
+        lambda: os.kill(other.pid, 0),
+        lambda: os.kill(os.getpid(), 0),
+        lambda: signal.pthread_kill(threading.main_thread().ident, 0),
+        lambda: os.close(os.open('fifo', os.O_RDWR)),
+        lambda: os.close(os.open(name, os.O_RDWR)),
+        lambda: socket.socket(socket.AF_UNIX).connect('closed'),
+        lambda: socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(b'x', 'letters'),
+        lambda: os.close(call(PIDFD_GETFD, os.pidfd_open(other.pid), 0, 0)),
+        seen_as,
+    ]
+    lower, root = Second(), Second()
+    lower(lambda: become(7))
+    print(*map(lower, acts))
+    become(9)
+    print(*map(root, acts))
+    other.stdin.close()
+    other.wait()
+
+def apart():
+    """What a thread has of its own it keeps, whether or not its process can move with that."""
+    os.mkdir('below')
+    def closing():
+        call(UNSHARE, CLONE_FILES)
+        os.close(both)
+    both = os.open('.', os.O_RDONLY)
+    for leave, look in [
+        (lambda: (call(UNSHARE, CLONE_FS), os.chdir('below')), lambda: os.getcwd().endswith('below')),
+        (closing, lambda: os.lseek(both, 0, os.SEEK_SET)),
+        (lambda: (call(UNSHARE, CLONE_NEWUTS), socket.sethostname('apart')), lambda: socket.gethostname() == 'apart'),
+    ]:
+        if (child := os.fork()) == 0:
+            second = Second()
+            second(leave)
+            if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', str(os.getpid()), next_node(os.getpid())], capture_output=True)
+            print(look(), second(look), flush=True)
+            os._exit(0)
+        os.waitpid(child, 0)
+
+def alone():
+    """The first thread ends, and another does the work."""
+    def work():
+        while open(f'/proc/{os.getpid()}/stat').read().rsplit(')')[1].split()[0] != 'Z': time.sleep(0.01)
+        os.mkfifo('fifo')
+        for _ in range(3):
+            writer = subprocess.Popen('echo by a FIFO > fifo', shell=True)
+            print(open('fifo').read(), writer.wait(), flush=True)
+        server = socket.create_server(('127.0.0.1', 0))
+        client = socket.create_connection(server.getsockname())
+        client.send(b'by TCP')
+        print(server.accept()[0].recv(9), flush=True)
+        os.execvp('echo', ['echo', 'executed'])
+    threading.Thread(target=work).start()
+    call(EXIT, 0)
+
+globals()[sys.argv[1]]()
