@@ -4,7 +4,7 @@
 //! ```text
 //! little, or in a hurry --> not at all
 //! a sample --> a round of all --> rounds of what was written meanwhile --> it stands still for the rest
-//!     `------------------------------`--> it writes too much: its pages follow it instead (post-copy), unless they must not
+//!     `------------------------------`--> it writes too much: its pages follow it instead (post-copy), or it stands still at once
 //! ```
 //! Source: Clark et al., "Live Migration of Virtual Machines", NSDI 2005.
 
@@ -59,17 +59,25 @@ impl Rounds {
         is_worth.then_some(Rounds { is_safe: wish.safe, count: 1, last: bytes, sent: 0, taken })
     }
 
-    /// So many bytes have been sent in this time. Returns whether that ends the sample.
+    /// So many bytes have been sent in this time. Returns whether that ends a sample: for a safe move, each time that the first round has
+    /// sent twice as much.
     pub fn note(&mut self, bytes: u64, taken: Duration) -> bool {
         let before = self.sent;
         (self.sent, self.taken) = (before + bytes, self.taken + taken);
-        !self.is_safe && (before + 1..=self.sent).contains(&SAMPLE_BYTES)
+        match self.is_safe {
+            true => self.count == 1 && before.checked_ilog2() < self.sent.checked_ilog2(),
+            false => (before + 1..=self.sent).contains(&SAMPLE_BYTES),
+        }
     }
 
-    /// Whether the copying will catch up with a process that has written so many bytes during the sample.
+    /// What ends the copying, if it will not catch up with a process that has written so many bytes during a sample. One whose pages
+    /// must not follow it is not given up while it gains by what it leaves alone.
     #[must_use]
-    pub fn keeps_up(&self, written: u64) -> bool {
-        written <= self.sent / 4
+    pub fn end_sample(&self, written: u64) -> Option<After> {
+        match self.is_safe {
+            true => (written >= self.sent.max(self.last / 2)).then_some(After::Freeze),
+            false => (written > self.sent / 4).then_some(After::GiveUp),
+        }
     }
 
     /// A round is over, during which so many bytes have been written.
@@ -109,9 +117,9 @@ mod tests {
             for _ in 0..left {
                 all += 1;
                 if rounds.note(MIB, Duration::from_millis(1))
-                    && !rounds.keeps_up(written(all) * MIB)
+                    && let Some(end) = rounds.end_sample(written(all) * MIB)
                 {
-                    return (After::GiveUp, all);
+                    return (end, all);
                 }
             }
             left = written(left).min(1024);
@@ -133,7 +141,8 @@ mod tests {
     fn who_writes_much_is_followed_by_his_pages_unless_they_must_not() {
         assert_eq!(course(false, |sent| sent), (After::GiveUp, 64));
         assert_eq!(course(false, |sent| if sent > 64 { 200 } else { 0 }), (After::GiveUp, 1224));
-        assert_eq!(course(true, |sent| sent * 2), (After::Freeze, 1024));
+        assert_eq!(course(true, |sent| sent * 16), (After::Freeze, 32));
+        assert_eq!(course(true, |_| 300), (After::Freeze, 1024 + 300));
         assert_eq!(course(true, |sent| sent / 2), (After::Freeze, 2040));
     }
 

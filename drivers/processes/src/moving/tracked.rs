@@ -223,8 +223,8 @@ impl Copying<'_> {
                 lacking -= self.send(&slice, lacking).await?;
                 if self.tracked.rounds.note(bytes_of(&slice), began.elapsed()) {
                     let written = self.bytes_changed().await?;
-                    if !self.tracked.rounds.keeps_up(written) {
-                        return Ok(After::GiveUp);
+                    if let Some(end) = self.tracked.rounds.end_sample(written) {
+                        return Ok(end);
                     }
                 }
             }
