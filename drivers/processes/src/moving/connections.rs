@@ -137,38 +137,42 @@ impl Connections {
         let (mut connections, mut bytes) = (Connections::default(), 0);
         let mut offer = lock(&departing.offer);
         let Some(offer) = offer.as_mut() else { return connections };
-        for (side, socket) in departing.halted.called().take(CONNECTIONS_MAX) {
+        let numbers = opened.sockets().filter_map(|link| number_of(link));
+        let look = |number| Some((number, look_at(node, host_pids, opened, number)?));
+        let candidates: Candidates = numbers.filter_map(look).collect();
+        let halted = departing.halted.numbers();
+        let is_relayed = |(number, _): &(&u32, &Candidate)| halted.contains(&u64::from(**number));
+        let (relayed, fresh): (Vec<_>, Vec<_>) = candidates.all.iter().partition(is_relayed);
+        let mut take = |connections: &mut Connections, (number, candidate): (&u32, &Candidate)| {
+            if connections.is_full() || candidates.have_both_ends(candidate) {
+                return;
+            }
+            let room = CONNECTION_BYTES_MAX - bytes;
+            // One that cannot be looked at stays.
+            if let Ok(Some(image)) = describe(node, candidate, &departing.halted, offer, room) {
+                bytes += bytes_of(&image);
+                let at = connections.add(image);
+                connections.by_inode.insert((*number).into(), at);
+            }
+        };
+        // First those that have a relay: one that stays would get a further one behind it with each move.
+        relayed.into_iter().for_each(|socket| take(&mut connections, socket));
+        let room = CONNECTIONS_MAX - connections.described.len();
+        for (side, socket) in departing.halted.called().take(room) {
             let ObjectId { home, serial: object } = side.object();
             let (inherits, socket) = (true, socket.clone());
             let (waiting, unsent) = (Vec::new(), Vec::new());
             side.take_along();
-            let at = connections.add(ConnectionImage {
-                home,
-                object,
-                inherits,
-                socket,
-                waiting,
-                unsent,
-            });
+            let image = ConnectionImage { home, object, inherits, socket, waiting, unsent };
+            let at = connections.add(image);
             connections.by_object.insert(side.object(), at);
         }
-        let numbers = opened.sockets().filter_map(|link| number_of(link));
-        let look = |number| Some((number, look_at(node, host_pids, opened, number)?));
-        let candidates: Candidates = numbers.filter_map(look).collect();
-        for (number, candidate) in &candidates.all {
-            let is_full = connections.described.len() == CONNECTIONS_MAX;
-            if is_full || candidates.have_both_ends(candidate) {
-                continue;
-            }
-            let room = CONNECTION_BYTES_MAX - bytes;
-            // One that cannot be looked at stays.
-            let described = describe(node, candidate, &departing.halted, offer, room);
-            let Ok(Some(image)) = described else { continue };
-            bytes += bytes_of(&image);
-            let at = connections.add(image);
-            connections.by_inode.insert((*number).into(), at);
-        }
+        fresh.into_iter().for_each(|socket| take(&mut connections, socket));
         connections
+    }
+
+    fn is_full(&self) -> bool {
+        self.described.len() == CONNECTIONS_MAX
     }
 
     fn add(&mut self, image: ConnectionImage) -> u32 {

@@ -20,7 +20,7 @@ use dunix_linux::{Errno, Result, messages};
 use dunix_wire::Topic;
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::relay::Direction;
-use dunix_wire::processes::resident::{ConnectionImage, SocketImage};
+use dunix_wire::processes::resident::{CONNECTIONS_MAX, ConnectionImage, SocketImage};
 use dunix_wire::processes::{HaltedSocket, ProcessesAnswer, ProcessesCall, ProcessesMessage};
 use rustix::fs::fstat;
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,6 +89,15 @@ impl HaltedRelays {
         self.all
             .iter()
             .find(|side| matches!(&side.had, Had::Relay(relay, _) if relay.is_of(socket)))
+    }
+
+    /// The inodes of the sockets that have one.
+    pub(crate) fn numbers(&self) -> BTreeSet<u64> {
+        let number = |side: &HaltedSide| match &side.had {
+            Had::Relay(relay, _) => Some(relay.file().1),
+            Had::Calls(_) => None,
+        };
+        self.all.iter().filter_map(number).collect()
     }
 
     /// The sockets that had none, and how they are.
@@ -303,10 +312,10 @@ impl State {
         let is_socket = |fd: &&RemoteFd| fd.what == RemoteKind::Socket && fd.object.home != to;
         let called = theirs.iter().flat_map(|(_, local)| local.remote.fds.values());
         let called: BTreeSet<ObjectId> = called.filter(is_socket).map(|fd| fd.object).collect();
-        for object in called {
-            if !others.iter().any(|(_, local)| local.remote.holds(object)) {
-                sockets.entry(object.home).or_default().called.push(object.serial);
-            }
+        let is_theirs = |it: &ObjectId| !others.iter().any(|(_, local)| local.remote.holds(*it));
+        let room = CONNECTIONS_MAX.saturating_sub(relays.len());
+        for object in called.into_iter().filter(is_theirs).take(room) {
+            sockets.entry(object.home).or_default().called.push(object.serial);
         }
         (sockets, suspects)
     }
