@@ -386,6 +386,10 @@ pub struct ExecRequest {
     pub securebits: u32,
     /// Padding.
     pub reserved: u32,
+    /// What the calling thread has set by prctl(2).
+    pub settings: crate::settings::Settings,
+    /// Its interval timers, which an exec keeps (getitimer(2)): `struct itimerval` by `ITIMER_*` number.
+    pub timers: [[u64; 4]; 3],
 }
 
 /// What [`OP_WAIT`] found.

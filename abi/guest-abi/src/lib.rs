@@ -11,6 +11,7 @@ pub mod doorbell;
 pub mod layout;
 pub mod moving;
 pub mod proc_text;
+pub mod settings;
 pub mod signal;
 pub mod slot;
 pub mod tree;

@@ -40,7 +40,7 @@ pub const ARRIVAL_STACKS_MAX: u64 = 64;
 /// What a parked thread says of itself, at the address that `OP_PARKED` names (in its thread
 /// state). Valid until it is thawed.
 #[repr(C)]
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub struct ParkRecord {
     /// Its TID in the fabric (the PID for the first thread, unless that ended).
     pub tid: u32,
@@ -68,7 +68,16 @@ pub struct ParkRecord {
     pub altstack_flags: u32,
     /// Its secure bits (capabilities(7)), which only a thread itself can ask for.
     pub securebits: u32,
+    /// What it has set by prctl(2).
+    pub settings: crate::settings::Settings,
+    /// The protection keys of its process, a bit each.
+    pub keys: u32,
+    /// How mlockall(2) has its process's future mappings locked: `MCL_*`, or 0.
+    pub future_locks: u32,
 }
+
+/// Protection keys that a processor has (pkeys(7)); the first is that of all other memory.
+pub const KEYS: u32 = 16;
 
 /// The thread's memory is shared with another process (`CLONE_VM`): it must not move.
 pub const PARK_SHARES_MEMORY: u32 = 1 << 0;
@@ -81,6 +90,9 @@ pub const PARK_MARKED: u32 = 1 << 2;
 
 /// mbind(2) may have given a part of its memory a policy.
 pub const PARK_BOUND: u32 = 1 << 3;
+
+/// madvise(2) may have put guard regions into its memory.
+pub const PARK_GUARDED: u32 = 1 << 4;
 
 /// Words of a mask of NUMA nodes: no kernel has more nodes than they have bits.
 pub const NUMA_MASK_WORDS: usize = 16;

@@ -277,6 +277,7 @@ fn root_image(run: &RunSpec) -> ExecImage {
         signals_ignored: 0,
         signals_blocked: 0,
         signals_pending: 0,
+        timers: Default::default(),
         descriptors: Vec::new(),
         undrained: Vec::new(),
         is_pinned: true,

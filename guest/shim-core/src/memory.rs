@@ -8,6 +8,8 @@ use dunix_guest_abi::layout::{BASE, END};
 pub const MADV_DONTNEED: u32 = 4;
 /// `MADV_FREE`.
 pub const MADV_FREE: u32 = 8;
+/// `MADV_GUARD_INSTALL`.
+pub const MADV_GUARD_INSTALL: u32 = 102;
 /// `MAP_GROWSDOWN`, `MAP_LOCKED`, `MAP_HUGETLB`.
 pub const MARKING_FLAGS: u32 = 0x100 | 0x2000 | 0x4_0000;
 
@@ -15,14 +17,14 @@ pub const MARKING_FLAGS: u32 = 0x100 | 0x2000 | 0x4_0000;
 /// hints for the kernel besides.
 #[must_use]
 pub fn leaves_mark(number: u64, args: &[u64; 6]) -> bool {
-    /// `MADV_NORMAL`, `_WILLNEED`, `_DONTNEED`, `_FREE`, `_REMOVE`, and `_COLD` to `_COLLAPSE`.
+    /// `MADV_NORMAL`, `_WILLNEED`, `_DONTNEED`, `_FREE`, `_REMOVE`, `_COLD` to `_COLLAPSE`, and those of guard regions.
     const fn is_about_pages(advice: u64) -> bool {
-        matches!(advice & 0xffff_ffff, 0 | 3 | 4 | 8 | 9 | 20..=25)
+        matches!(advice & 0xffff_ffff, 0 | 3 | 4 | 8 | 9 | 20..=25 | 102 | 103)
     }
     match number {
         nr::MMAP => args[3] & u64::from(MARKING_FLAGS) != 0,
         nr::MADVISE => !is_about_pages(args[2]),
-        nr::MLOCK | nr::MLOCK2 | nr::MLOCKALL => true,
+        nr::MLOCK | nr::MLOCK2 | nr::MLOCKALL | nr::PKEY_ALLOC => true,
         _ => false,
     }
 }

@@ -317,7 +317,7 @@ table! {
     149 MLOCK Trap, "moves ask for marks";
     150 MUNLOCK Native, "cannot block; no name of a process";
     151 MLOCKALL Trap, "moves ask for marks";
-    152 MUNLOCKALL Native, "cannot block; no name of a process";
+    152 MUNLOCKALL Trap, "moves ask how future mappings are locked";
     153 VHANGUP Native, "cannot block; no name of a process";
     154 MODIFY_LDT Refuse(Errno::ENOSYS), "obsolete, never implemented on this architecture, or superseded";
     155 PIVOT_ROOT Native, "the namespaces confine it";
@@ -495,7 +495,7 @@ table! {
     327 PREADV2 Trap, "at offset -1 as readv: may wait with a partial effect";
     328 PWRITEV2 Trap, "at offset -1 as writev: may wait with a partial effect";
     329 PKEY_MPROTECT Mapping, "the reserved range is not the guest's";
-    330 PKEY_ALLOC Native, "cannot block; no name of a process";
+    330 PKEY_ALLOC Trap, "moves ask for keys; the shim takes its caller's rights from then on";
     331 PKEY_FREE Native, "cannot block; no name of a process";
     332 STATX Trap, "the path may name a process under /proc or be /proc/self/exe";
     333 IO_PGETEVENTS Refuse(Errno::ENOSYS), "waits under a mask in a structure; rarely used";

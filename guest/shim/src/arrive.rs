@@ -8,7 +8,7 @@
 //! arrival stack and the arena, because the daemon overwrites the rest. It has no [`Thread`].
 
 use crate::arch::switch::{self, Clone};
-use crate::calls::lease;
+use crate::calls::{lease, memory};
 use crate::doorbell::{ring_raw, slot_at};
 use crate::park;
 use crate::process::{Process, set_has_connections};
@@ -23,6 +23,7 @@ use dunix_guest_abi::layout::{ARRIVAL_END, ARRIVAL_STACKS};
 use dunix_guest_abi::moving::{
     ARRIVAL_STACK_BYTES, HAS_CONNECTIONS, PARK_STRICT, ParkRecord, RESUME_PROCESS,
 };
+use dunix_guest_abi::settings;
 use dunix_shim_core::signal::SIGNAL_MAX;
 use dunix_shim_core::{Errno, nr};
 
@@ -104,6 +105,8 @@ fn restore_thread(thread: &Thread, record: &ParkRecord) -> Result<(), Errno> {
         // SAFETY: the guest's own area, registered again as it was.
         unsafe { host::call(nr::RSEQ, args) }?;
     }
+    settings::set(&record.settings, host::setting);
+    memory::lock_future(record.future_locks);
     if thread.hides_counter.get() {
         host::set_counter(false);
     }

@@ -267,3 +267,9 @@ pub(crate) fn yield_now() {
     // SAFETY: no effect on memory.
     let _ = unsafe { call(nr::SCHED_YIELD, [0; 6]) };
 }
+
+/// prctl(2) of a [setting](dunix_guest_abi::settings): its value, or a negative errno.
+pub(crate) fn setting([option, first, second]: dunix_guest_abi::settings::Arguments) -> i64 {
+    // SAFETY: these take numbers only.
+    unsafe { syscall(nr::PRCTL, [option, first, second, 0, 0, 0]) }
+}

@@ -7,7 +7,7 @@
 
 use crate::arch::switch;
 use crate::calls::policy::{self, Policy};
-use crate::calls::{cpu_time, exec, memory};
+use crate::calls::{cpu_time, exec, keys, memory};
 use crate::doorbell::{ring_raw, slot};
 use crate::host;
 use crate::process::has_daemon;
@@ -18,8 +18,9 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use dunix_guest_abi::arena::SLOT_PARK;
 use dunix_guest_abi::doorbell::{OP_PARKED, OP_SCRIPT_DONE};
 use dunix_guest_abi::moving::{
-    PARK_BOUND, PARK_MARKED, PARK_SHARES_MEMORY, PARK_STRICT, ParkRecord,
+    PARK_BOUND, PARK_GUARDED, PARK_MARKED, PARK_SHARES_MEMORY, PARK_STRICT, ParkRecord,
 };
+use dunix_guest_abi::settings;
 use dunix_shim_core::nr;
 
 /// Parks the thread if its process is asked to; comes back when it goes on, here or elsewhere.
@@ -75,6 +76,7 @@ fn describe(thread: &Thread) -> *mut ParkRecord {
         flags: if shares_memory() { PARK_SHARES_MEMORY } else { 0 }
             | if thread.is_strict.get() { PARK_STRICT } else { 0 }
             | if memory::is_marked() { PARK_MARKED } else { 0 }
+            | if memory::is_guarded() { PARK_GUARDED } else { 0 }
             | if policy::is_bound() { PARK_BOUND } else { 0 },
         stack_pointer: 0,
         fs_base,
@@ -87,6 +89,9 @@ fn describe(thread: &Thread) -> *mut ParkRecord {
         altstack_bytes: altstack.bytes,
         altstack_flags: altstack.flags,
         securebits: exec::securebits(),
+        settings: settings::ask(host::setting),
+        keys: keys::allocated(),
+        future_locks: memory::future_locks(),
     };
     let at = thread.park_record.get();
     // SAFETY: only the thread itself writes its record.

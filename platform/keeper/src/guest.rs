@@ -81,6 +81,7 @@ fn set_up_and_exec(spec: &SpawnSpec, fds: GuestFds, group: Option<u32>) -> Step<
     // The move signal waits until the shim has its handlers, which takes it out of the mask again.
     signal::set_mask(spec.signals_blocked | MOVE_BIT).map_err(at(SetUpStep::Exec))?;
     signal::raise(spec.signals_pending);
+    signal::set_timers(&spec.timers).map_err(at(SetUpStep::Exec))?;
     Err((SetUpStep::Exec, child::exec_fd(own.shim.as_fd(), &argv, &envp)))
 }
 
@@ -218,6 +219,7 @@ fn set_treatment(wanted: &Treatment) {
     if wanted.personality != 0 {
         let _ = treatment::set_personality(wanted.personality);
     }
+    treatment::set_settings(&wanted.settings);
 }
 
 /// The same for what is set by a file of `/proc`: these are somebody else's once the credentials have changed. Nobody is spared when

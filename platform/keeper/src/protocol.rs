@@ -104,6 +104,8 @@ pub struct SpawnSpec {
     /// What the child sends to itself before its program runs: signals that were pending where it
     /// comes from.
     pub signals_pending: u64,
+    /// `struct itimerval` by `ITIMER_*` number (setitimer(2)).
+    pub timers: [[u64; 4]; 3],
     /// How many namespaces come with the message; joined in order.
     pub namespaces: u16,
     /// Numbers that the descriptors which come with the message get; one descriptor may get several.

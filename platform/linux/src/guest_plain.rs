@@ -7,15 +7,16 @@ use dunix_guest_abi::doorbell::{
     ChildInfo, ExecRequest, PATH_BYTES, REMOTE_FD_WORDS, RemoteCall, SigInfo, StartInfo, WaitResult,
 };
 use dunix_guest_abi::moving::{ParkRecord, ScriptCall, ScriptHeader};
+use dunix_guest_abi::settings::SETTINGS;
 
 const _: () = {
     assert!(size_of::<StartInfo>() == 6 * 4 + 8 * REMOTE_FD_WORDS + 8 + 2 * PATH_BYTES);
     assert!(size_of::<ChildInfo>() == 2 * 4);
-    assert!(size_of::<ExecRequest>() == 4 * 4 + 5 * 8 + 8 * REMOTE_FD_WORDS);
+    assert!(size_of::<ExecRequest>() == 4 * 4 + 8 * (5 + REMOTE_FD_WORDS + SETTINGS + 3 * 4));
     assert!(size_of::<WaitResult>() == 6 * 4 + 18 * 8);
     assert!(size_of::<SigInfo>() == 4 * 4 + 8);
     assert!(size_of::<RemoteCall>() == 8 + 2 * 4 + 7 * 8);
-    assert!(size_of::<ParkRecord>() == 2 * 4 + 4 * 8 + 2 * 4 + 4 * 8);
+    assert!(size_of::<ParkRecord>() == 8 * 4 + 8 * (7 + SETTINGS));
     assert!(size_of::<ScriptHeader>() == 8 * 4 + 8 * REMOTE_FD_WORDS);
     assert!(size_of::<ScriptCall>() == 9 * 8);
 };

@@ -36,6 +36,8 @@ pub struct PageScan {
     method: Method,
     /// Pages of files, which shared memory is to the kernel, count as well.
     are_files_wanted: bool,
+    /// [`IS_GUARD`] if the kernel knows it (Linux 6.15), else 0. Guard regions pass for swapped out.
+    guard: u64,
     /// The number of the kernel's page of zeros, for [`Method::Words`].
     zero_frame: Option<u64>,
 }
@@ -80,13 +82,14 @@ struct Region {
 const SCAN: u64 = (3 << 30) | ((size_of::<Argument>() as u64) << 16) | ((b'f' as u64) << 8) | 16;
 /// `PM_SCAN_WP_MATCHING`.
 const PROTECT_FOUND: u64 = 1;
-/// `PAGE_IS_WPALLOWED`, `_WRITTEN`, `_FILE`, `_PRESENT`, `_SWAPPED`, `_PFNZERO`.
+/// `PAGE_IS_WPALLOWED`, `_WRITTEN`, `_FILE`, `_PRESENT`, `_SWAPPED`, `_PFNZERO`, `_GUARD`.
 const IS_TRACKED: u64 = 1;
 const IS_WRITTEN: u64 = 1 << 1;
 const IS_FILE: u64 = 1 << 2;
 const IS_PRESENT: u64 = 1 << 3;
 const IS_SWAPPED: u64 = 1 << 4;
 const IS_ZERO_FRAME: u64 = 1 << 5;
+const IS_GUARD: u64 = 1 << 8;
 
 /// Bits of a word of `/proc/PID/pagemap`.
 const WORD_PRESENT: u64 = 1 << 63;
@@ -100,9 +103,10 @@ impl PageScan {
     /// # Errors
     /// [`Errno::NOENT`] if there is no such process, [`Errno::ACCESS`] without the right to trace it.
     pub fn of(process: u32) -> Result<PageScan> {
-        let scan = PageScan::with(process, Method::Request)?;
+        let scan = PageScan { guard: IS_GUARD, ..PageScan::with(process, Method::Request)? };
         match scan.request(0..PAGE, 1, scan.own(), &mut Vec::new()) {
             Err(Errno::NOTTY) => PageScan::with(process, Method::Words),
+            Err(Errno::INVAL) => Ok(PageScan { guard: 0, ..scan }),
             // Whatever else is wrong shows when it is used.
             _ => Ok(scan),
         }
@@ -118,7 +122,7 @@ impl PageScan {
             Method::Request => None,
             Method::Words => zero_frame(),
         };
-        Ok(PageScan { file, method, are_files_wanted: false, zero_frame })
+        Ok(PageScan { file, method, are_files_wanted: false, guard: 0, zero_frame })
     }
 
     /// Returns how the kernel is asked.
@@ -160,10 +164,18 @@ impl PageScan {
         self.request_all(range, Wanted { flags: 0, with: IS_TRACKED, without: IS_WRITTEN }, runs)
     }
 
+    /// Appends the guard regions (madvise(2), `MADV_GUARD_INSTALL`).
+    ///
+    /// # Errors
+    /// [`Errno::INVAL`] or [`Errno::NOTTY`] before Linux 6.15.
+    pub fn guards(&self, range: Range<u64>, runs: &mut Vec<Range<u64>>) -> Result<()> {
+        self.request_all(range, Wanted { flags: 0, with: IS_GUARD, without: 0 }, runs)
+    }
+
     /// Pages that count.
     fn own(&self) -> Wanted {
         let without = if self.are_files_wanted { IS_ZERO_FRAME } else { IS_FILE | IS_ZERO_FRAME };
-        Wanted { flags: 0, with: 0, without }
+        Wanted { flags: 0, with: 0, without: without | self.guard }
     }
 
     fn request_all(

@@ -95,6 +95,15 @@ pub fn raise(signals: u64) {
     }
 }
 
+/// Starts those interval timers of this process that run: `struct itimerval` by `ITIMER_*` number (setitimer(2)).
+pub fn set_timers(timers: &[[u64; 4]; 3]) -> Result<()> {
+    for (which, timer) in (0_i64..).zip(timers).filter(|(_, timer)| timer[2..] != [0; 2]) {
+        // SAFETY: reads the structure only.
+        check(unsafe { libc::syscall(libc::SYS_setitimer, which, timer.as_ptr(), 0_i64) })?;
+    }
+    Ok(())
+}
+
 /// Sets the calling thread's signal mask, bit `n - 1` for signal `n`.
 pub fn set_mask(mask: u64) -> Result<()> {
     // The raw call: the C library would leave its own signals out.

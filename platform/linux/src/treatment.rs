@@ -54,6 +54,14 @@ fn ask(
     plain_calls::run_on_thread(thread, number, args)
 }
 
+/// Gives it [settings](dunix_guest_abi::settings), as far as the kernel knows and allows them.
+pub fn set_settings(settings: &[i64]) {
+    dunix_guest_abi::settings::set(settings, |[option, first, second]| {
+        // SAFETY: these take numbers only.
+        unsafe { libc::syscall(libc::SYS_prctl, option, first, second, 0_u64, 0_u64) }
+    });
+}
+
 /// Sets its personality, which the programs that it executes keep.
 pub fn set_personality(personality: u32) -> Result<()> {
     // SAFETY: takes a number only.

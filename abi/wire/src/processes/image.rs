@@ -49,6 +49,8 @@ pub struct ExecImage {
     pub signals_blocked: u64,
     /// Signals that were pending at the process when it left; bit `n - 1` for signal `n`.
     pub signals_pending: u64,
+    /// `struct itimerval` by `ITIMER_*` number (setitimer(2)).
+    pub timers: [[u64; 4]; 3],
     pub descriptors: Vec<DescriptorImage>,
     /// Where what it has written may still be on its way; at most [`UNDRAINED_MAX`].
     pub undrained: Vec<ObjectId>,
@@ -75,6 +77,8 @@ pub struct Treatment {
     pub oom_score: i16,
     /// `/proc/PID/coredump_filter` (core(5)); 0 if the host does not tell.
     pub core_filter: u32,
+    /// What it has set by prctl(2), in the shim's order; empty: it has what its node gives.
+    pub settings: Vec<i64>,
 }
 
 /// One open descriptor.

@@ -65,6 +65,10 @@ pub struct ResidentImage {
     pub locks: Vec<HeldLock>,
     /// Of those mappings that have one.
     pub policies: Vec<RangePolicy>,
+    /// Guard regions (madvise(2)): start, end; at most [`MAPPINGS_MAX`].
+    pub guards: Vec<(u64, u64)>,
+    /// The protection keys that it has, a bit each.
+    pub keys: u32,
 }
 
 /// Where the pages of a mapping are to come from (mbind(2)).
@@ -210,6 +214,8 @@ pub struct Mapping {
     pub end: u64,
     /// `PROT_*` bits.
     pub protection: u8,
+    /// Its protection key (pkeys(7)).
+    pub key: u8,
     /// `MAPPING_*` bits.
     pub flags: u32,
     pub backing: Backing,
@@ -498,8 +504,6 @@ pub struct ThreadImage {
     /// Signals that wait for this thread alone, in their order.
     pub signals: Vec<SignalImage>,
     pub nice: i8,
-    /// `PR_SET_TIMERSLACK`, nanoseconds; 0 if the host does not tell.
-    pub timer_slack: u64,
     /// `SCHED_*` (sched(7)), and the priority of those that have one.
     pub policy: u8,
     pub priority: u8,

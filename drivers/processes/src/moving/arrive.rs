@@ -357,6 +357,9 @@ impl Maker {
                 Unreleased::default()
             }
         };
+        let mut closing = Batch::default();
+        super::protections::set(&mut closing, &image);
+        self.run_batch(&hall, closing).await?;
         let members = self.resume_threads(&hall, (!are_alike).then_some(own)).await?;
         self.give_pending(&hall, &members).await?;
         tracing::info!(

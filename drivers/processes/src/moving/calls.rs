@@ -46,6 +46,9 @@ pub(crate) const RT_TGSIGQUEUEINFO: u64 = 297;
 pub(crate) const PRLIMIT64: u64 = 302;
 pub(crate) const MEMBARRIER: u64 = 324;
 pub(crate) const MLOCK2: u64 = 325;
+pub(crate) const PKEY_MPROTECT: u64 = 329;
+pub(crate) const PKEY_ALLOC: u64 = 330;
+pub(crate) const PKEY_FREE: u64 = 331;
 pub(crate) const CLOSE_RANGE: u64 = 436;
 
 pub(crate) const AT_FDCWD: u64 = (-100_i64).cast_unsigned();
@@ -71,7 +74,6 @@ pub(crate) const PR_SET_SECUREBITS: u64 = 28;
 pub(crate) const PR_CAP_AMBIENT: u64 = 47;
 pub(crate) const PR_CAP_AMBIENT_RAISE: u64 = 2;
 pub(crate) const PR_SET_NAME: u64 = 15;
-pub(crate) const PR_SET_TIMERSLACK: u64 = 29;
 pub(crate) const PR_SET_MM: u64 = 35;
 pub(crate) const PR_SET_MM_MAP: u64 = 14;
 pub(crate) const PR_SET_NO_NEW_PRIVS: u64 = 38;

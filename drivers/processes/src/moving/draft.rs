@@ -381,7 +381,7 @@ mod tests {
     use super::*;
 
     fn mapping(start: u64, end: u64, protection: u8) -> Mapping {
-        Mapping { start, end, protection, flags: 0, backing: Backing::Anonymous }
+        Mapping { key: 0, start, end, protection, flags: 0, backing: Backing::Anonymous }
     }
 
     fn parts(mappings: &[Mapping], kept: &Pages) -> Vec<Range<u64>> {

@@ -214,8 +214,8 @@ pub(crate) fn describe(
         std::mem::take(&mut offer.locks).into_iter().unzip();
     locked.dedup();
     let leaving = (!locked.is_empty()).then(|| node.extension.handle_locks_leaving(locked));
-    let first = (status.as_str(), parked.first().ok_or(Refusal::Ended)?);
-    let identity = identity_of(node, host_pid, first, said).map_err(reading)?;
+    let first = parked.first().ok_or(Refusal::Ended)?;
+    let identity = identity_of(node, host_pid, (&status, first), said).map_err(reading)?;
     let threads = threads_of(node, &subject, &parked, (&status, &identity.rights), said.filters)?;
     let image = ResidentImage {
         shim: node.shim_fingerprint(),
@@ -242,6 +242,8 @@ pub(crate) fn describe(
         segments: ipc.segments(&attached),
         locks,
         policies: said.policies.clone(),
+        guards: super::protections::guards_of(host_pid, &parked)?,
+        keys: parked.iter().fold(0, |keys, thread| keys | thread.keys),
     };
     offer.announce();
     Ok(Described { image, is_drafted, offer, source, locks: leaving })
@@ -250,7 +252,7 @@ pub(crate) fn describe(
 fn refusal_of(error: Unmovable) -> Refusal {
     match error {
         Unmovable::Descriptor { fd, what } => Refusal::Descriptor { fd, what: what.into() },
-        Unmovable::Capabilities | Unmovable::Sandbox(_) => {
+        Unmovable::Capabilities | Unmovable::QueuedSignals | Unmovable::Sandbox(_) => {
             Refusal::KernelState { what: error.to_string() }
         }
         Unmovable::TooMany => Refusal::TooLarge { what: error.to_string() },
@@ -333,7 +335,6 @@ fn threads_of(
         let name = std::fs::read(format!("{directory}/comm")).map_err(|_| Refusal::Ended)?;
         let times = std::fs::read_to_string(format!("{directory}/stat")).unwrap_or_default();
         let nice = stat_field(&times, 19).unwrap_or(0);
-        let slack = std::fs::read_to_string(format!("/proc/{}/timerslack_ns", member.host_tid));
         let small = |number| stat_field(&times, number).and_then(|field| u8::try_from(field).ok());
         let policy = small(41).unwrap_or(0);
         if policy == SCHED_DEADLINE {
@@ -348,7 +349,6 @@ fn threads_of(
             name: name.strip_suffix(b"\n").unwrap_or(&name).to_vec(),
             signals: subject.of_threads.get(&member.tid.get()).cloned().unwrap_or_default(),
             nice: i8::try_from(nice).unwrap_or(0),
-            timer_slack: slack.ok().and_then(|slack| slack.trim().parse().ok()).unwrap_or(0),
             policy,
             priority: small(40).unwrap_or(0),
             io_priority: treatment::io_priority_of(member.host_tid).unwrap_or(0),
@@ -374,6 +374,7 @@ pub(crate) fn treatment_of(host_pid: u32) -> Treatment {
         personality: u32::from_str_radix(text("personality").trim(), 16).unwrap_or(0),
         oom_score: number_in(host_pid, "oom_score_adj"),
         core_filter: core_filter_of(host_pid),
+        settings: Vec::new(),
     }
 }
 

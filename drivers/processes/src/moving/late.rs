@@ -192,21 +192,7 @@ mod tests {
 
     #[test]
     fn what_is_touched_at_once_lies_in_what_may_follow() {
-        let zero = ParkRecord {
-            tid: 1,
-            flags: 0,
-            stack_pointer: 0,
-            fs_base: 0,
-            clear_tid: 0,
-            rseq_area: 0,
-            rseq_bytes: 0,
-            rseq_signature: 0,
-            robust_head: 0,
-            altstack_start: 0,
-            altstack_bytes: 0,
-            altstack_flags: 0,
-            securebits: 0,
-        };
+        let zero = ParkRecord::default();
         let looks = [look(0x10_000..0x20_000, true), look(0x30_000..0x40_000, false)];
         assert!(touched_at_once(&[zero], &(0..0), &looks).is_empty());
         let inside = ParkRecord { fs_base: 0x15_740, rseq_area: 0x15_fe0, ..zero };

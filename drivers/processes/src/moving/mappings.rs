@@ -206,7 +206,8 @@ impl Describer<'_> {
             None => usual_flags(area),
         };
         let (start, end, protection) = (area.start, area.end, area.protection);
-        Ok((Mapping { start, end, protection, flags, backing }, is_whole))
+        let key = area.details.as_ref().map_or(0, |details| details.key);
+        Ok((Mapping { start, end, protection, key, flags, backing }, is_whole))
     }
 
     /// What the mapping shows, and whether all of its pages have to travel.

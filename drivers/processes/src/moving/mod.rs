@@ -42,6 +42,7 @@ mod pending;
 mod pipes;
 mod policies;
 mod precopy;
+mod protections;
 mod rehearse;
 mod request;
 mod restore;

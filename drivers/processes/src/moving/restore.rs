@@ -115,6 +115,7 @@ pub(crate) fn check(
         && image.threads.first().is_some_and(|first| first.tid == record.pid)
         && tids.collect::<std::collections::BTreeSet<_>>()
             == record.threads.iter().copied().collect();
+    let is_run = |&(start, end): &(u64, u64)| start < end && is_page(start) && is_page(end);
     let is_lock = |lock: &HeldLock| lock.first <= lock.last && i64::try_from(lock.last).is_ok();
     let signals = image.threads.iter().flat_map(|thread| &thread.signals).chain(&image.signals);
     let sound = paths
@@ -131,7 +132,8 @@ pub(crate) fn check(
         && image.policies.iter().all(super::policies::is_sound)
         && image.locks.len() <= LOCKS_MAX
         && image.locks.iter().all(is_lock)
-        && image.late.iter().all(|&(start, end)| start < end && is_page(start) && is_page(end))
+        && image.guards.len() <= MAPPINGS_MAX
+        && image.late.iter().chain(&image.guards).all(is_run)
         && image.memory.auxv.len() <= 1024
         && image.exe_path.len() < dunix_guest_abi::doorbell::PATH_BYTES
         && image.threads.iter().all(|thread| {
@@ -586,9 +588,6 @@ pub(crate) fn thread(script: &mut Script, image: &ResidentImage, thread: &Thread
         /// `IOPRIO_WHO_PROCESS`.
         const WHO_PROCESS: u64 = 1;
         script.may(IOPRIO_SET, [WHO_PROCESS, 0, u64::from(thread.io_priority), 0, 0, 0]);
-    }
-    if thread.timer_slack != 0 {
-        script.may(PRCTL, [PR_SET_TIMERSLACK, thread.timer_slack, 0, 0, 0, 0]);
     }
 }
 

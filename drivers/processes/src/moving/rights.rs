@@ -83,7 +83,6 @@ mod tests {
             name: Vec::new(),
             signals: Vec::new(),
             nice: 0,
-            timer_slack: 0,
             policy: 0,
             priority: 0,
             io_priority: 0,
@@ -135,6 +134,8 @@ mod tests {
             segments: Vec::new(),
             locks: Vec::new(),
             policies: Vec::new(),
+            guards: Vec::new(),
+            keys: 0,
         }
     }
 

@@ -28,6 +28,8 @@ pub(crate) struct Area {
 pub(crate) struct Details {
     /// `VmFlags`, two letters each.
     pub(crate) flags: Vec<[u8; 2]>,
+    /// `ProtectionKey`.
+    pub(crate) key: u8,
     /// Bytes present in memory.
     pub(crate) resident: u64,
     /// Bytes swapped out.
@@ -160,6 +162,10 @@ fn detail(of: &mut Details, line: &[u8]) {
     if let Some(flags) = line.strip_prefix(b"VmFlags:") {
         let words = flags.split(|&byte| byte == b' ');
         of.flags = words.filter_map(|word| word.try_into().ok()).collect();
+        return;
+    }
+    if let Some(key) = line.strip_prefix(b"ProtectionKey:") {
+        of.key = String::from_utf8_lossy(key).trim().parse().unwrap_or(0);
         return;
     }
     let details: [(&[u8], &mut u64); 3] = [

@@ -61,6 +61,7 @@ impl Node {
             signals_ignored: image.signals_ignored,
             signals_blocked: image.signals_blocked,
             signals_pending: image.signals_pending,
+            timers: image.timers,
             descriptors: numbers,
             opens,
             ..SpawnSpec::default()

@@ -42,6 +42,8 @@ pub(crate) enum Unmovable {
     TooMany,
     #[error("it has capabilities or secure bits of its own")]
     Capabilities,
+    #[error("real-time signals wait for it")]
+    QueuedSignals,
     /// It would run elsewhere without what keeps it in.
     #[error("it has {0} of its own")]
     Sandbox(&'static str),
@@ -215,6 +217,11 @@ impl Capture {
             return Err(Unmovable::TooMany);
         }
         let stat = fstat(&fd)?;
+        let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
+        if is_directory && matches!(notices::owner(fd.as_fd()), Ok(Some(_))) {
+            let what = "a directory that is watched (F_NOTIFY)";
+            return Err(Unmovable::Descriptor { fd: number, what });
+        }
         let index = u32::try_from(self.offer.descriptors.len()).map_err(|_| Unmovable::TooMany)?;
         let (twin, place) = match self.twin(&fd, &stat) {
             Ok(twin) => (Some(twin), 0),

@@ -13,7 +13,7 @@ use dunix_linux::{Errno, identity};
 use dunix_wire::Topic;
 use dunix_wire::processes::image::{ARGUMENT_BYTES_MAX, REASON_BYTES_MAX};
 use dunix_wire::processes::{
-    ExecImage, ProcessRecord, ProcessesAnswer, ProcessesCall, Rusage, StartStep,
+    ExecImage, ProcessRecord, ProcessesAnswer, ProcessesCall, Rusage, StartStep, Treatment,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +26,9 @@ const KEEP_CAPABILITIES: u32 = 1 << 4;
 
 /// SIGKILL in a signal set; a thread has it pending when its process is being killed.
 const SIGKILL_BIT: u64 = 1 << (dunix_proc_table::SIGKILL - 1);
+
+/// The signals of which several may wait, each with a value.
+const REAL_TIME_BITS: u64 = !0 << 31;
 
 /// Why a process did not go.
 #[derive(Debug, thiserror::Error)]
@@ -251,6 +254,9 @@ fn image_of(
     if request.securebits & !KEEP_CAPABILITIES != 0 || status.inheritable | status.ambient != 0 {
         return Err(NotGone::Unmovable(Unmovable::Capabilities));
     }
+    if status.signals_pending & REAL_TIME_BITS != 0 {
+        return Err(Unmovable::QueuedSignals.into());
+    }
     let argv = memory.read_strings(request.argv, ARGUMENT_BYTES_MAX)?;
     let bytes: usize = argv.iter().map(|s| s.len() + 9).sum();
     let room = ARGUMENT_BYTES_MAX.checked_sub(bytes).ok_or(Errno::TOOBIG)?;
@@ -275,10 +281,11 @@ fn image_of(
         bounding: status.bounding,
         no_new_privs: status.no_new_privs,
         rlimits: identity::limits_of(host_tid)?.to_vec(),
-        treatment: treatment_of(host_tid),
+        treatment: Treatment { settings: request.settings.into(), ..treatment_of(host_tid) },
         signals_ignored: request.signals_ignored,
         signals_blocked: request.signals_blocked,
         signals_pending: status.signals_pending,
+        timers: request.timers,
         descriptors: Vec::new(),
         undrained: Vec::new(),
         is_pinned: false,

@@ -295,9 +295,10 @@ impl Node {
         match error {
             Unmovable::Host(errno) => *errno,
             Unmovable::TooMany => Errno::TOOMANYREFS,
-            Unmovable::Descriptor { .. } | Unmovable::Capabilities | Unmovable::Sandbox(_) => {
-                Errno::OPNOTSUPP
-            }
+            Unmovable::Descriptor { .. }
+            | Unmovable::Capabilities
+            | Unmovable::QueuedSignals
+            | Unmovable::Sandbox(_) => Errno::OPNOTSUPP,
         }
     }
 

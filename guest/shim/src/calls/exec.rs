@@ -19,6 +19,7 @@ use dunix_guest_abi::doorbell::{
     EXEC_FILTERED, EXEC_KEEPS_PROGRAM, EXEC_PLACE_LOCAL, EXEC_PLACE_PIN, EXEC_PLACE_SPREAD,
     ExecRequest, OP_EXEC, OP_EXEC_FAILED,
 };
+use dunix_guest_abi::settings;
 use dunix_guest_abi::signal::MOVE_SIGNAL;
 use dunix_shim_core::fcntl::F_SETFD;
 use dunix_shim_core::signal::{SIGNAL_MAX, SigSet};
@@ -294,6 +295,8 @@ fn with_ticket(
         private_fds: thread.process().private.words(),
         securebits: securebits(),
         reserved: 0,
+        settings: settings::ask(host::setting),
+        timers: [0, 1, 2].map(timer),
     };
     let granted = ring(OP_EXEC, [&raw const request as u64, 0, 0, 0])?;
     let granted = host::int_arg(granted);
@@ -342,6 +345,14 @@ pub(crate) fn securebits() -> u32 {
     // SAFETY: only asks.
     let bits = unsafe { host::call(nr::PRCTL, [PR_GET_SECUREBITS, 0, 0, 0, 0, 0]) };
     bits.map_or(0, host::uint_arg)
+}
+
+/// getitimer(2).
+fn timer(which: u64) -> [u64; 4] {
+    let mut timer = [0; 4];
+    // SAFETY: writes the structure only.
+    let _ = unsafe { host::call(nr::GETITIMER, [which, timer.as_mut_ptr() as u64, 0, 0, 0, 0]) };
+    timer
 }
 
 /// What the new environment says of the program's place, as bits of the request.

@@ -165,6 +165,7 @@ fn fork(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result<u64, 
         return finish_parent(thread, wanted, &birth, named.pid, result);
     }
     thread.forget_others();
+    super::memory::forget_future_locks();
     thread.spent.reset();
     process.spent.reset();
     thread.clear_tid.set(wanted.cleared_tid());

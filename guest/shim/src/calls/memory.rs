@@ -4,8 +4,8 @@
 use super::Answer;
 use crate::guest::{self, GuestAddr};
 use crate::host;
-use core::sync::atomic::{AtomicBool, Ordering};
-use dunix_shim_core::memory::{leaves_mark, outside};
+use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use dunix_shim_core::memory::{MADV_GUARD_INSTALL, leaves_mark, outside};
 use dunix_shim_core::{Errno, nr};
 
 /// Some memory has a mark, or had one. Who shares the memory shares this.
@@ -16,6 +16,50 @@ pub(crate) fn is_marked() -> bool {
     IS_MARKED.load(Ordering::Relaxed)
 }
 
+/// Some memory has a guard region, or had one.
+static IS_GUARDED: AtomicBool = AtomicBool::new(false);
+
+/// Whether the process may have guard regions.
+pub(crate) fn is_guarded() -> bool {
+    IS_GUARDED.load(Ordering::Relaxed)
+}
+
+/// `MCL_*` of the last mlockall(2), if they are for the future. A fork ends them, as does munlockall(2).
+static FUTURE_LOCKS: AtomicU32 = AtomicU32::new(0);
+
+/// How future mappings are locked, as [`lock_future`] takes it.
+pub(crate) fn future_locks() -> u32 {
+    FUTURE_LOCKS.load(Ordering::Relaxed)
+}
+
+/// Notes that they are not.
+pub(crate) fn forget_future_locks() {
+    // Not written without need: that would cost a child a copy of the page.
+    if future_locks() != 0 {
+        FUTURE_LOCKS.store(0, Ordering::Relaxed);
+    }
+}
+
+/// Has future mappings locked, as far as this node allows it; those that are there stay as they are.
+pub(crate) fn lock_future(flags: u32) {
+    if flags != 0 {
+        // SAFETY: takes flags only.
+        let _ = unsafe { host::call(nr::MLOCKALL, [flags.into(), 0, 0, 0, 0, 0]) };
+    }
+}
+
+/// mlockall(2) and munlockall(2).
+fn lock_all(number: u64, args: [u64; 6]) -> Result<u64, Errno> {
+    const MCL_CURRENT: u32 = 1;
+    const MCL_FUTURE: u32 = 2;
+    // SAFETY: the guest's own call, which changes no content.
+    let result = unsafe { host::call(number, args) }?;
+    let flags = host::uint_arg(args[0]);
+    let is_for_future = number == nr::MLOCKALL && flags & MCL_FUTURE != 0;
+    FUTURE_LOCKS.store(if is_for_future { flags & !MCL_CURRENT } else { 0 }, Ordering::Relaxed);
+    Ok(result)
+}
+
 /// Handles a call of [`Class::Mapping`](dunix_shim_core::table::Class::Mapping),
 /// [`Class::Remapping`](dunix_shim_core::table::Class::Remapping) or
 /// [`Class::Attaching`](dunix_shim_core::table::Class::Attaching), or one that [`leaves_mark`]s.
@@ -23,7 +67,12 @@ pub(crate) fn try_handle(number: u64, args: [u64; 6]) -> Option<Answer> {
     if leaves_mark(number, &args) {
         IS_MARKED.store(true, Ordering::Relaxed);
     }
+    if number == nr::MADVISE && host::uint_arg(args[2]) == MADV_GUARD_INSTALL {
+        IS_GUARDED.store(true, Ordering::Relaxed);
+    }
     let result = match number {
+        nr::MLOCKALL | nr::MUNLOCKALL => lock_all(number, args),
+        nr::PKEY_ALLOC => return Some(super::keys::allocate()),
         nr::MMAP => outside(args[0] & !0xfff, args[1]).map(|_| map(args))?,
         nr::MUNMAP => on_parts(number, args, outside(args[0], args[1])?),
         nr::MPROTECT | nr::PKEY_MPROTECT | nr::MADVISE => {

@@ -18,6 +18,7 @@ mod getcwd;
 mod group;
 mod ids;
 mod ipc;
+pub(crate) mod keys;
 mod kill;
 mod landlock;
 pub(crate) mod lease;
@@ -192,6 +193,8 @@ fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6])
         | nr::MLOCK
         | nr::MLOCK2
         | nr::MLOCKALL
+        | nr::MUNLOCKALL
+        | nr::PKEY_ALLOC
         | nr::MREMAP
         | nr::REMAP_FILE_PAGES
         | nr::SHMAT => memory::try_handle(number, args).unwrap_or(Answer::PassOn),

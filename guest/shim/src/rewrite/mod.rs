@@ -23,6 +23,7 @@ use crate::process::Lock;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use dunix_guest_abi::layout;
+use dunix_guest_abi::settings::ASK_DENIES_WRITE_EXECUTE;
 use dunix_guest_abi::slot::target;
 use dunix_shim_core::rewrite::{CALL_BYTES, LOAD_BYTES, SLOT_BYTES, Site, TAIL_AT, TRAP_AT};
 use dunix_shim_core::signal::SIGILL;
@@ -32,9 +33,9 @@ use patch::Trapped;
 pub(crate) static LOCK: Lock = Lock::new();
 static IS_ON: AtomicBool = AtomicBool::new(false);
 
-/// Lets sites be rewritten from now on.
+/// Lets sites be rewritten from now on, unless a filter of the guest's is to see all calls, or no text may be written.
 pub(crate) fn start() {
-    if crate::filter::has_guests_filter() {
+    if crate::filter::has_guests_filter() || host::setting(ASK_DENIES_WRITE_EXECUTE) > 0 {
         return;
     }
     IS_ON.store(true, Ordering::Relaxed);

@@ -82,6 +82,7 @@ extern "C" fn entry(signal: i32, info: *mut SigInfo, context: *mut Context) {
     let thread = Thread::current();
     // SAFETY: the kernel made both for this handler, on this stack.
     let (info, context) = unsafe { (&mut *info, &mut *context) };
+    crate::calls::keys::take_rights(context);
     // The handler's mask is added to the one that it interrupts, and taken off at its end.
     thread.note_mask(context.mask);
     // A handler within another serves the same guest.

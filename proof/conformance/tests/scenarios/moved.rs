@@ -13,6 +13,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("rights_of_threads_count", |lab| threads(lab, "calls")),
     Scenario::new("threads_keep_what_they_unshare", |lab| threads(lab, "apart")),
     Scenario::new("threads_outlive_the_first", |lab| threads(lab, "alone")),
+    Scenario::new("settings_move", |lab| settings(lab, "moved")),
+    Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
 ];
 
@@ -46,6 +48,11 @@ fn thousands_of_descriptors_move(lab: &Lab) -> Verdict {
 /// credentials(7), unshare(2): what the kernel keeps for each thread.
 fn threads(lab: &Lab, case: &str) -> Verdict {
     same(lab, include_str!("threads.py"), case)
+}
+
+/// prctl(2), setitimer(2), mlockall(2), madvise(2), pkeys(7): what `/proc/PID/status` and `maps` do not show.
+fn settings(lab: &Lab, case: &str) -> Verdict {
+    same(lab, include_str!("settings.py"), case)
 }
 
 /// fcntl(2), "Leases".

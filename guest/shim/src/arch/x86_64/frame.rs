@@ -1,5 +1,7 @@
 //! Signal frames as the kernel lays them out (`arch/x86/kernel/signal_64.c`), and the registers in them.
 
+use super::keys;
+use crate::calls::keys::rights_at;
 use crate::guest::{self, GuestAddr};
 use dunix_shim_core::Errno;
 use dunix_shim_core::signal::SigSet;
@@ -166,6 +168,20 @@ impl Context {
             area.add(24).cast::<u32>().write_unaligned(MXCSR_INITIAL);
             area.add(LEGACY_FP_BYTES).cast::<u64>().write_unaligned(0);
         }
+        if let Some(at) = rights_at().filter(|at| at + 4 <= bytes) {
+            // SAFETY: as above, and within its bytes.
+            unsafe {
+                area.add(LEGACY_FP_BYTES).cast::<u64>().write_unaligned(1 << keys::PART);
+                area.add(at).cast::<u32>().write_unaligned(keys::INITIAL);
+            }
+        }
+    }
+
+    /// The rights by protection keys, which its extended state has at this offset if there are any.
+    pub(crate) fn key_rights(&self, at: usize) -> Option<u32> {
+        let area = self.regs.fpstate as *const u8;
+        // SAFETY: within its bytes, which the kernel wrote on the shim's stack.
+        (at + 4 <= self.fp_bytes()).then(|| unsafe { area.add(at).cast::<u32>().read_unaligned() })
     }
 
     /// Copies the context and its extended state to a place of the shim's own.

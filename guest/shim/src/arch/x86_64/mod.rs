@@ -4,6 +4,7 @@ pub(crate) mod copy;
 pub(crate) mod fast;
 pub(crate) mod frame;
 pub(crate) mod gadget;
+pub(crate) mod keys;
 mod mem;
 pub(crate) mod start;
 pub(crate) mod switch;
