@@ -19,6 +19,7 @@ mod call;
 mod children;
 mod config;
 mod counts;
+mod cpu_limit;
 mod effects;
 mod host;
 mod inspect;
@@ -128,6 +129,7 @@ impl Processes {
             mesh.register(Topic::Processes, Arc::new(remote::MeshFace(node.clone())));
             mesh.register(Topic::Memory, Arc::new(MemoryFace(node.shared.clone())));
             node.runtime.spawn(balance::run(Arc::downgrade(&node)));
+            node.runtime.spawn(cpu_limit::run(Arc::downgrade(&node)));
         }
         // The founder's first block is granted by its own clock.
         node.with(|state, now| state.table.handle_timeout(now));

@@ -17,9 +17,19 @@ pub fn limits_of(pid: u32) -> Result<[Limit; LIMITS]> {
     Ok(all)
 }
 
+/// Returns one of them.
+pub fn limit_of(pid: u32, resource: u32) -> Result<Limit> {
+    prlimit(pid, resource, None)
+}
+
 /// Sets one resource limit of this process.
 pub fn set_limit(resource: u32, limit: Limit) -> Result<()> {
-    prlimit(0, resource, Some(limit)).map(drop)
+    set_limit_of(0, resource, limit)
+}
+
+/// Sets one of another process.
+pub fn set_limit_of(pid: u32, resource: u32, limit: Limit) -> Result<()> {
+    prlimit(pid, resource, Some(limit)).map(drop)
 }
 
 fn prlimit(pid: u32, resource: u32, new: Option<Limit>) -> Result<Limit> {

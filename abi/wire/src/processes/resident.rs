@@ -550,7 +550,11 @@ pub struct Running {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PosixTimer {
     pub id: u32,
+    /// Negative: one of CPU time, as it is named with the number 0 (clock_getcpuclockid(3)). Such a timer is due after a span, since
+    /// these clocks begin anew.
     pub clock: i32,
+    /// The thread whose CPU time that counts, unless it is the process's.
+    pub counted: Option<Pid>,
     /// `SIGEV_*`.
     pub notify: u32,
     pub signal: u32,

@@ -433,7 +433,16 @@ mod tests {
     }
 
     fn timer(id: u32, running: Option<Running>) -> PosixTimer {
-        PosixTimer { id, clock: 1, notify: 0, signal: 40, value: 0, thread: None, running }
+        PosixTimer {
+            id,
+            clock: 1,
+            counted: None,
+            notify: 0,
+            signal: 40,
+            value: 0,
+            thread: None,
+            running,
+        }
     }
 
     #[test]

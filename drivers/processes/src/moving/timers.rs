@@ -35,6 +35,9 @@ const SIGEV_NONE: u32 = 1;
 const SIGEV_THREAD_ID: u32 = 4;
 const TIMER_ABSTIME: u64 = 1;
 const CLOCK_MONOTONIC: i32 = 1;
+/// Bits of a clock of CPU time beside its subject, and the one among them that makes this a thread.
+const CLOCK_KIND_BITS: u32 = 3;
+const PER_THREAD: i32 = 4;
 const ITIMER_REAL: u64 = 0;
 
 /// A question in a script: where the answers will be.
@@ -70,7 +73,8 @@ impl Asked {
         if is_all {
             await_interrupt(script, GETITIMER, ITIMER_REAL);
         }
-        for timer in timers {
+        // Nothing interrupts for the CPU time of a thread that is parked.
+        for timer in timers.iter().filter(|timer| timer.clock >= 0) {
             await_interrupt(script, TIMER_GETTIME, u64::from(timer.id));
         }
         for _ in 0..LOOKS {
@@ -121,15 +125,21 @@ fn await_interrupt(script: &mut Script, nr: u64, which: u64) {
 
 fn look(script: &mut Script, clock: i32, nr: u64, which: u64) -> Look {
     // The alarm clocks show the same time, but need not be there to be read.
-    let clock = int(match clock {
+    let clock = match clock {
         8 => 0,
         9 => 7,
         clock => clock,
-    });
+    };
     let [before, setting, after] = [16, 32, 16].map(|bytes| script.put(&[0; 32][..bytes]));
-    script.must("clock_gettime", CLOCK_GETTIME, [clock, before, 0, 0, 0, 0]);
+    // One of CPU time stays at 0.
+    let read_clock = |script: &mut Script, at| {
+        if clock >= 0 {
+            script.must("clock_gettime", CLOCK_GETTIME, [int(clock), at, 0, 0, 0, 0]);
+        }
+    };
+    read_clock(script, before);
     script.must("looking at a timer", nr, [which, setting, 0, 0, 0, 0]);
-    script.must("clock_gettime", CLOCK_GETTIME, [clock, after, 0, 0, 0, 0]);
+    read_clock(script, after);
     Look { before, setting, after }
 }
 
@@ -177,8 +187,8 @@ pub(super) fn start_intervals(script: &mut Script, timers: &Timers) {
 pub(super) fn start_posix(script: &mut Script, timer: &PosixTimer) {
     let Some(Running { due, period }) = timer.running else { return };
     let at = script.put_words(&[period / NANOS, period % NANOS, due / NANOS, due % NANOS]);
-    let id = u64::from(timer.id);
-    script.must("timer_settime", TIMER_SETTIME, [id, TIMER_ABSTIME, at, 0, 0, 0]);
+    let (id, flags) = (u64::from(timer.id), if timer.clock >= 0 { TIMER_ABSTIME } else { 0 });
+    script.must("timer_settime", TIMER_SETTIME, [id, flags, at, 0, 0, 0]);
 }
 
 /// How timers get their ids back.
@@ -217,12 +227,11 @@ pub(super) fn create_posix(
             }
             next = timer.id + 1;
         }
-        let thread = match timer.thread {
-            Some(tid) => host_tid(tid).ok_or(Refusal::Protocol)?,
-            None => 0,
-        };
-        let script = batch.room(1, 128);
-        let at = create(script, timer.clock, event(timer, thread), timer.id);
+        let on_host = |tid: Option<Pid>| tid.map_or(Some(0), &host_tid).ok_or(Refusal::Protocol);
+        let (thread, counted) = (on_host(timer.thread)?, on_host(timer.counted)?);
+        // Such a clock has the complement of the number.
+        let clock = timer.clock ^ (counted << CLOCK_KIND_BITS).cast_signed();
+        let at = create(batch.room(1, 128), clock, event(timer, thread), timer.id);
         created.push(Created { script: batch.0.len() - 1, at, id: timer.id });
     }
     if ids == Ids::Told {
@@ -271,8 +280,9 @@ fn make_and_delete(script: &mut Script, id: u32) {
 pub(super) fn posix_timers(host_pid: u32, members: &[Member]) -> Result<Vec<PosixTimer>, Refusal> {
     let text = std::fs::read_to_string(format!("/proc/{host_pid}/timers"))
         .map_err(|e| host_or_end(crate::host::proc_errno(&e), "reading timers"))?;
-    let timers = parse_timers(&text, members)
-        .ok_or(Refusal::KernelState { what: "a timer of timer_create(2)".into() })?;
+    let timers = parse_timers(&text, members).ok_or(Refusal::KernelState {
+        what: "a timer of timer_create(2) for another process or a thread that has ended".into(),
+    })?;
     if timers.len() > TIMERS_MAX {
         return Err(Refusal::TooLarge { what: "its timers are too many".into() });
     }
@@ -288,9 +298,9 @@ fn parse_timers(text: &str, members: &[Member]) -> Option<Vec<PosixTimer>> {
         if name == "ID" {
             let id = value;
             let (clock, notify, signal, value) = (0, SIGEV_NONE, 0, 0);
-            let (thread, running) = (None, None);
+            let (counted, thread, running) = (None, None, None);
             let id = id.parse().ok()?;
-            timers.push(PosixTimer { id, clock, notify, signal, value, thread, running });
+            timers.push(PosixTimer { id, clock, counted, notify, signal, value, thread, running });
             continue;
         }
         let timer = timers.last_mut()?;
@@ -311,12 +321,24 @@ fn parse_timers(text: &str, members: &[Member]) -> Option<Vec<PosixTimer>> {
                     timer.thread = Some(member.tid);
                 }
             }
-            // Negative: the CPU clock of some process or thread.
-            "ClockID" => timer.clock = value.parse().ok().filter(|clock| *clock >= 0)?,
+            "ClockID" => (timer.clock, timer.counted) = clock_of(value.parse().ok()?, members)?,
             _ => {}
         }
     }
     Some(timers)
+}
+
+/// A clock as an image has it; `None` if it is the CPU time of who is not among the threads, of which the first is the process's.
+fn clock_of(clock: i32, members: &[Member]) -> Option<(i32, Option<Pid>)> {
+    if clock >= 0 {
+        return Some((clock, None));
+    }
+    let (subject, own) = (!(clock >> CLOCK_KIND_BITS), clock | !0 << CLOCK_KIND_BITS);
+    let is_it = |member: &&Member| member.host_tid == subject.cast_unsigned();
+    match clock & PER_THREAD {
+        0 => (subject == 0 || members.first().filter(is_it).is_some()).then_some((own, None)),
+        _ => Some((own, Some(members.iter().find(is_it)?.tid))),
+    }
 }
 
 #[cfg(test)]
@@ -342,6 +364,7 @@ mod tests {
     #[test]
     fn a_kernel_that_counts_is_led_to_each_id() {
         let timer = |id| PosixTimer {
+            counted: None,
             id,
             clock: 1,
             notify: 0,

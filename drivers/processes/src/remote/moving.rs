@@ -110,6 +110,14 @@ impl Capture {
             let flags = fcntl_getfl(fd)?.bits();
             return Ok(DescriptorKind::File { path, flags, offset, inode: None });
         }
+        let of_threads = || format!("/proc/{}/task/", self.host_pid);
+        if file_system == PROC
+            && self.is_move()
+            && path_of(fd.as_fd())?.starts_with(of_threads().as_bytes())
+        {
+            let what = "a file of /proc about one of its threads";
+            return Err(Unmovable::Descriptor { fd: number, what });
+        }
         let what = if is_directory { RemoteKind::Directory } else { RemoteKind::File };
         self.leave_for_calls(fd, stat, what)
     }

@@ -26,40 +26,52 @@ const NSEC_PER_SEC: u64 = 1_000_000_000;
 /// Ticks of times(2): `USER_HZ` is 100.
 const USEC_PER_TICK: u64 = 10_000;
 
-/// CPU time of a process or thread: by its clock in ns, as user and as system in us.
-type Counts = [u64; 3];
+/// Places in `struct rusage`: of the greatest resident set; of what is counted beside time (faults, blocks, switches).
+const RESIDENT_AT: usize = 4;
+const COUNTED_AT: [usize; 6] = [8, 9, 11, 12, 16, 17];
+const COUNTS: usize = 3 + COUNTED_AT.len();
+
+/// CPU time of a process or thread: by its clock in ns, as user and as system in us; then what else is counted.
+type Counts = [u64; COUNTS];
 
 /// What was used elsewhere.
 pub(crate) struct Spent {
-    before: [AtomicU64; 3],
+    before: [AtomicU64; COUNTS],
     /// All that was used when it parked last.
-    total: [AtomicU64; 3],
+    total: [AtomicU64; COUNTS],
+    /// The greatest resident set then, in KiB.
+    resident: AtomicU64,
 }
 
 impl Spent {
     pub(crate) const fn new() -> Spent {
-        Spent { before: [const { AtomicU64::new(0) }; 3], total: [const { AtomicU64::new(0) }; 3] }
+        Spent {
+            before: [const { AtomicU64::new(0) }; COUNTS],
+            total: [const { AtomicU64::new(0) }; COUNTS],
+            resident: AtomicU64::new(0),
+        }
     }
 
     /// A new process or thread has used nothing.
     pub(crate) fn reset(&self) {
-        for word in self.before.iter().chain(&self.total) {
+        for word in self.before.iter().chain(&self.total).chain([&self.resident]) {
             word.store(0, Ordering::Relaxed);
         }
     }
 
     fn before(&self) -> Counts {
-        [0, 1, 2].map(|at| self.before[at].load(Ordering::Relaxed))
+        self.before.each_ref().map(|word| word.load(Ordering::Relaxed))
     }
 
-    fn note(&self, count: Counts) {
+    fn note(&self, (count, resident): (Counts, u64)) {
+        self.resident.fetch_max(resident, Ordering::Relaxed);
         for ((total, before), count) in self.total.iter().zip(self.before()).zip(count) {
             total.fetch_max(before.wrapping_add(count), Ordering::Relaxed);
         }
     }
 
     /// Several threads may settle their process: the first has the most to add.
-    fn settle(&self, count: Counts) {
+    fn settle(&self, (count, _): (Counts, u64)) {
         for ((before, total), count) in self.before.iter().zip(&self.total).zip(count) {
             let missing = total.load(Ordering::Relaxed).saturating_sub(count);
             before.fetch_max(missing, Ordering::Relaxed);
@@ -79,11 +91,15 @@ pub(crate) fn settle(thread: &Thread) {
     thread.process().spent.settle(counted(CLOCK_PROCESS, RUSAGE_SELF));
 }
 
-/// What this node's kernel has counted.
-fn counted(clock: u64, who: i32) -> Counts {
+/// What this node's kernel has counted, and the greatest resident set.
+fn counted(clock: u64, who: i32) -> (Counts, u64) {
     let usage = usage(who).unwrap_or([0; 18]);
     let nanos = read_clock(clock).map_or(0, |[seconds, nanos]| seconds * NSEC_PER_SEC + nanos);
-    [nanos, usage[0] * USEC_PER_SEC + usage[1], usage[2] * USEC_PER_SEC + usage[3]]
+    let micros = |at: usize| usage[at] * USEC_PER_SEC + usage[at + 1];
+    let mut counts = [0; COUNTS];
+    counts[..3].copy_from_slice(&[nanos, micros(0), micros(2)]);
+    counts[3..].copy_from_slice(&COUNTED_AT.map(|at| usage[at]));
+    (counts, usage[RESIDENT_AT])
 }
 
 fn read_clock(clock: u64) -> Result<[u64; 2], Errno> {
@@ -148,6 +164,18 @@ fn to_host_clock(clock: u32) -> Result<u64, Errno> {
     Ok(u64::from(!host::uint_arg(host_id) << CLOCK_KIND_BITS | kind))
 }
 
+/// The host's clock for a timer. That of the calling thread gets its number, which alone tells a move whose it is.
+pub(super) fn clock_of_timer(clock: u32) -> Result<u64, Errno> {
+    /// `CPUCLOCK_SCHED`, which `CLOCK_THREAD_CPUTIME_ID` stands for.
+    const EXACT: u32 = 2;
+    let kind = match clock {
+        _ if u64::from(clock) == CLOCK_THREAD => PER_THREAD | EXACT,
+        _ if subject(clock) == 0 && clock & PER_THREAD != 0 => clock & ((1 << CLOCK_KIND_BITS) - 1),
+        _ => return to_host_clock(clock),
+    };
+    Ok(u64::from(!host::gettid() << CLOCK_KIND_BITS | kind))
+}
+
 /// What was used elsewhere by a thread of this process, or the process itself; of others it is unknown.
 fn spent_by(thread: &Thread, id: u32, is_thread: bool) -> u64 {
     let mut before = 0;
@@ -171,7 +199,9 @@ fn getrusage(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
 }
 
 fn with(mut usage: [u64; 18], spent: &Spent) -> [u64; 18] {
-    let [_, user, system] = spent.before();
+    let [_, user, system, others @ ..] = spent.before();
+    usage[RESIDENT_AT] = usage[RESIDENT_AT].max(spent.resident.load(Ordering::Relaxed));
+    COUNTED_AT.into_iter().zip(others).for_each(|(at, more)| usage[at] += more);
     for (at, more) in [(0, user), (2, system)] {
         let micros = usage[at + 1] + more;
         usage[at] += micros / USEC_PER_SEC;

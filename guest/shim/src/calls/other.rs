@@ -93,7 +93,7 @@ pub(crate) fn try_handle(
         nr::GETPRIORITY | nr::SETPRIORITY if args[0] == PRIO_PROCESS => &[1],
         nr::IOPRIO_GET | nr::IOPRIO_SET if args[0] == IOPRIO_WHO_PROCESS => &[1],
         nr::CAPGET | nr::CAPSET => return capabilities(thread, context, number, args),
-        nr::TIMER_CREATE => return timer_create(args),
+        nr::TIMER_CREATE => return Some(timer_create(args).into()),
         nr::GET_ROBUST_LIST => return Some(get_robust_list(thread, args).into()),
         nr::UNSHARE if args[0] & (CLONE_NEWPID | CLONE_NEWTIME) != 0 => {
             return Some(Answer::from(Err(Errno::EPERM)));
@@ -143,22 +143,20 @@ fn capabilities(
 }
 
 /// timer_create(2): `SIGEV_THREAD_ID` names a thread.
-fn timer_create(mut args: [u64; 6]) -> Option<Answer> {
+fn timer_create(mut args: [u64; 6]) -> Result<u64, Errno> {
     const SIGEV_THREAD_ID: u32 = 4;
     /// `struct sigevent`: value, signal and kind, thread.
     const KIND_AT: usize = 3;
     const THREAD_AT: usize = 4;
-    let mut event: [u32; 16] = guest::read(GuestAddr(args[1])).ok()?;
-    if event[KIND_AT] != SIGEV_THREAD_ID {
-        return None;
+    let mut event = guest::read::<[u32; 16]>(GuestAddr(args[1])).ok();
+    if let Some(event) = event.as_mut().filter(|event| event[KIND_AT] == SIGEV_THREAD_ID) {
+        let host = to_host(u64::from(event[THREAD_AT])).map_err(|_| Errno::EINVAL)?;
+        event[THREAD_AT] = host::uint_arg(host);
+        args[1] = event.as_ptr() as u64;
     }
-    match to_host(u64::from(event[THREAD_AT])) {
-        Ok(host) => event[THREAD_AT] = host::uint_arg(host),
-        Err(_) => return Some(Answer::from(Err(Errno::EINVAL))),
-    }
-    args[1] = event.as_ptr() as u64;
+    args[0] = super::cpu_time::clock_of_timer(host::uint_arg(args[0]))?;
     // SAFETY: reads the structure, writes the guest's timer id.
-    Some(unsafe { host::call(nr::TIMER_CREATE, args) }.into())
+    unsafe { host::call(nr::TIMER_CREATE, args) }
 }
 
 fn get_robust_list(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {

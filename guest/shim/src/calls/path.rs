@@ -10,6 +10,7 @@ use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::process::{EXE_PATH, has_daemon, has_process_files};
 use crate::thread::Thread;
+use core::ffi::CStr;
 use dunix_guest_abi::doorbell::{OP_EXE_PATH, OP_TO_HOST, PATH_BYTES, PROCESS_FILES};
 use dunix_shim_core::proc_path::{self, ProcPath};
 use dunix_shim_core::signal::SigSet;
@@ -91,37 +92,45 @@ pub(crate) fn try_handle(
     match guest::read::<[u8; 6]>(GuestAddr(args[at])) {
         Ok(start) if start == *b"/proc/" => {}
         Ok(start) if start.starts_with(b"/dev/") && has_daemon() => {}
-        Ok(start) if proc_path::may_begin_process(start) => {
-            return handle_relative(thread, context, number, args, at, is_followed);
+        Ok(start) => {
+            let folder = folder_in_proc(start, args, at)?;
+            return handle_relative(thread, context, (number, args), at, is_followed, folder);
         }
-        _ => return None,
+        Err(_) => return None,
     }
     handle_special(thread, context, number, args, at, is_followed)
 }
 
-/// The same for a path that is a process's if it is looked up in `/proc`.
+/// The same for a path that is looked up in a folder of proc(5).
 #[inline(never)] // Its path would be on the stack of every call.
 fn handle_relative(
     thread: &Thread,
     context: &Context,
-    number: u64,
-    args: [u64; 6],
+    (number, args): (u64, [u64; 6]),
     at: usize,
     is_followed: bool,
+    folder: &CStr,
 ) -> Option<Answer> {
-    if !is_in_proc(args, at) {
-        return None;
-    }
     let mut buffer = [0u8; 64];
     let path = guest::read_str(GuestAddr(args[at]), &mut buffer).ok()?;
-    let path = Path::join(&[b"/proc/", path]).ok()?;
+    let path = Path::join(&[folder.to_bytes(), path]).ok()?;
     handle_named(thread, context, (number, args), at, is_followed, &path.bytes[..path.len])
 }
 
-/// Whether the relative path at `args[at]` is looked up in the folder that is `/proc`.
-fn is_in_proc(args: [u64; 6], at: usize) -> bool {
+/// `/proc/` or `/proc/self/`, if the path at `args[at]`, which begins like this, is looked up there and needs care then.
+fn folder_in_proc(start: [u8; 6], args: [u64; 6], at: usize) -> Option<&'static CStr> {
+    let folder = match start {
+        _ if proc_path::may_begin_process(start) => c"/proc/",
+        _ if proc_path::may_begin_own(start) => c"/proc/self/",
+        _ => return None,
+    };
+    is_in(folder, args, at).then_some(folder)
+}
+
+/// Whether the relative path at `args[at]` is looked up in a folder.
+fn is_in(wanted: &CStr, args: [u64; 6], at: usize) -> bool {
     let folder = if at == 0 { host::AT_FDCWD } else { host::fd_arg(host::int_arg(args[0])) };
-    let place = |folder: u64, path: &core::ffi::CStr| {
+    let place = |folder: u64, path: &CStr| {
         let mut stat = [0u64; 18];
         let to = stat.as_mut_ptr() as u64;
         let args = [folder, path.as_ptr() as u64, to, host::AT_EMPTY_PATH, 0, 0];
@@ -130,7 +139,7 @@ fn is_in_proc(args: [u64; 6], at: usize) -> bool {
         described.ok().map(|_| [stat[0], stat[1]])
     };
     let here = place(folder, c"");
-    here.is_some() && here == place(host::AT_FDCWD, c"/proc")
+    here.is_some() && here == place(host::AT_FDCWD, wanted)
 }
 
 /// The same for a path at `args[at]` that is below `/proc` or a device.
@@ -228,7 +237,7 @@ pub(crate) fn is_plain(number: u64, args: [u64; 6]) -> bool {
         Ok(start) => {
             start != *b"/proc/"
                 && !start.starts_with(b"/dev/")
-                && !(proc_path::may_begin_process(start) && is_in_proc(args, at))
+                && folder_in_proc(start, args, at).is_none()
         }
         Err(_) => false,
     }

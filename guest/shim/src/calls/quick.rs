@@ -27,7 +27,7 @@ pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
         nr::RT_SIGACTION => rt_sigaction(thread, args),
         nr::RT_SIGPROCMASK => rt_sigprocmask(thread, args),
         nr::READ | nr::WRITE | nr::READV | nr::WRITEV => transfer(thread, host::int_arg(args[0])),
-        nr::SENDTO if args[4] != 0 && !socket::goes_at_once(args[4], args[5]) => Quick::Trap,
+        nr::SENDTO if args[4] != 0 && !socket::goes_at_once(args) => Quick::Trap,
         nr::LSEEK | nr::RECVFROM | nr::SENDTO => if_near(thread, host::int_arg(args[0])),
         nr::OPEN | nr::OPENAT => open(thread, number, args),
         nr::STAT | nr::LSTAT | nr::NEWFSTATAT | nr::STATX => {

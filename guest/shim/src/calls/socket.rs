@@ -55,6 +55,12 @@ pub(crate) fn try_handle(
         nr::CONNECT => connect(thread, context, args),
         nr::GETSOCKOPT => Some(peer_credentials(args).into()),
         nr::SETSOCKOPT => Some(pass_credentials(args).into()),
+        nr::SENDTO if is_address_in_vain(args) => {
+            let args = [args[0], args[1], args[2], args[3], 0, 0];
+            let transfer = Transfer::new(thread, context.mask, number, args, host::now());
+            // SAFETY: the guest's own call.
+            Some(Answer::Return(unsafe { transfer.complete(NOT_BEGUN) }))
+        }
         nr::SENDTO => prepare_send(thread, context, number, args),
         nr::SENDMMSG => prepare_send(thread, context, number, args)
             .or_else(|| send_messages(thread, context, args)),
@@ -92,11 +98,21 @@ fn unsettled_port(at: GuestAddr, bytes: u64) -> Option<u16> {
     own_port(at, bytes).filter(|port| *port != 0 && !doorbell::is_settled(*port))
 }
 
-/// Whether a sendto(2) with this address is the kernel's alone.
-pub(crate) fn goes_at_once(address: u64, bytes: u64) -> bool {
+/// Whether a sendto(2) names an address for a relayed connection: tcp(7) does not look at it, but the socket that brings the bytes would.
+fn is_address_in_vain([fd, .., address, _]: [u64; 6]) -> bool {
+    address != 0
+        && has_connections()
+        && matches!(guest::read::<u8>(GuestAddr(address)), Ok(AF_INET | AF_INET6))
+        && domain_of(fd) == Ok(AF_UNIX)
+}
+
+/// Whether a sendto(2) with an address is the kernel's alone.
+pub(crate) fn goes_at_once(args: [u64; 6]) -> bool {
+    let [.., address, bytes] = args;
     !has_daemon()
         || (unsettled_port(GuestAddr(address), bytes).is_none()
-            && unix::Name::at(address, bytes).is_none())
+            && unix::Name::at(address, bytes).is_none()
+            && !is_address_in_vain(args))
 }
 
 /// Before sendto(2), sendmsg(2) or sendmmsg(2): has datagrams get to receivers at other nodes. An answer ends

@@ -8,7 +8,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
     Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
-    Scenario::new("thousands_of_descriptors_move", thousands_of_descriptors_move),
+    Scenario::new("thousands_of_descriptors_move", |lab| thousands_move(lab, "4")),
+    // So often that the daemons run out of descriptors if each move leaves relays behind.
+    Scenario::long("thousands_of_descriptors_move_on", |lab| thousands_move(lab, "12")),
     Scenario::new("rights_of_threads_move", |lab| threads(lab, "moved")),
     Scenario::new("rights_of_threads_count", |lab| threads(lab, "calls")),
     Scenario::new("threads_keep_what_they_unshare", |lab| threads(lab, "apart")),
@@ -41,8 +43,8 @@ fn memory_policies_move(lab: &Lab) -> Verdict {
 }
 
 /// Numbers far above 1024: of files, of connections in an epoll set, of what stays at its home; over vfork(2) and execve(2).
-fn thousands_of_descriptors_move(lab: &Lab) -> Verdict {
-    same(lab, include_str!("thousands.py"), "")
+fn thousands_move(lab: &Lab, times: &str) -> Verdict {
+    same(lab, include_str!("thousands.py"), times)
 }
 
 /// credentials(7), unshare(2): what the kernel keeps for each thread.

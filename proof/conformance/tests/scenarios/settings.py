@@ -1,10 +1,10 @@
-import ctypes, errno, fcntl, os, signal, subprocess, sys, time
+import ctypes, errno, fcntl, os, resource, signal, socket, struct, subprocess, sys, threading, time
 from nodes import IS_FABRIC, move, next_node
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.syscall.restype = ctypes.c_long
 WRITE, STAT, MMAP, MSYNC, MADVISE, MLOCKALL, MUNLOCKALL, PRCTL = 1, 4, 9, 26, 28, 151, 152, 157
-PKEY_MPROTECT, PKEY_ALLOC, PKEY_FREE = 329, 330, 331
+TIMER_CREATE, TIMER_SETTIME, PKEY_MPROTECT, PKEY_ALLOC, PKEY_FREE = 222, 223, 329, 330, 331
 PAGE, REAL_TIME = 4096, 40
 
 def call(number, *arguments):
@@ -47,6 +47,65 @@ def is_told():
 def timer(which):
     return lambda: signal.setitimer(which, 500, 7), lambda: [(400 < left < 501, period) for left, period in [signal.getitimer(which)]]
 
+def compute_until(number):
+    signal.pthread_sigmask(signal.SIG_BLOCK, [number])
+    while number not in signal.sigpending() and time.process_time() < 5: pass
+
+def compute_for(seconds):
+    while time.process_time() < seconds: pass
+
+def count(clock, number, seconds):
+    """Has a signal come when a clock of CPU time has gone on so long."""
+    timer, event = ctypes.c_int(), struct.pack('Qii48x', 0, number, 0)
+    call(TIMER_CREATE, clock, event, ctypes.byref(timer))
+    return call(TIMER_SETTIME, timer.value, 0, struct.pack('4q', 0, 0, 0, int(seconds * 1e9)))
+
+def count_all():
+    signal.pthread_sigmask(signal.SIG_BLOCK, range(41, 44))
+    idle = threading.Thread(target=time.sleep, args=[99], daemon=True)
+    idle.start()
+    clocks = [time.CLOCK_PROCESS_CPUTIME_ID, time.CLOCK_THREAD_CPUTIME_ID, time.pthread_getcpuclockid(idle.ident)]
+    counting = list(map(count, clocks, range(41, 44), [0.6, 0.8, 0.3]))
+    compute_for(0.5)
+    return counting
+
+def wait_for_counts():
+    before = sorted(map(int, signal.sigpending()))
+    compute_until(42)
+    return before, sorted(map(int, signal.sigpending())), 0.8 <= time.process_time() < 1.25
+
+def limit():
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGXCPU])
+    resource.setrlimit(resource.RLIMIT_CPU, (1, 9))
+    compute_for(0.9)
+
+def meet_limit():
+    compute_until(signal.SIGXCPU)
+    return 0.95 < time.process_time() < 1.8, resource.getrlimit(resource.RLIMIT_CPU)
+
+KEPT = {}
+def use():
+    len(b'x' * (80 << 20))
+    KEPT['used'] = resource.getrusage(resource.RUSAGE_SELF)
+
+def connect():
+    server = socket.create_server(('127.0.0.1', 0))
+    if os.fork() == 0:
+        client = server.accept()[0]
+        client.send(client.recv(9))
+        os._exit(0)
+    KEPT['client'] = socket.create_connection(server.getsockname())
+
+def open_own():
+    KEPT['folder'] = os.open('/proc/self', os.O_RDONLY)
+
+def look_at_own():
+    number = os.read(os.open('stat', os.O_RDONLY, dir_fd=KEPT['folder']), 99).split()[0]
+    return int(number) == os.getpid(), os.readlink('exe', dir_fd=KEPT['folder']) == os.readlink('/proc/self/exe')
+
+def open_threads():
+    KEPT['name'] = os.open('/proc/thread-self/comm', os.O_RDONLY)
+
 # How each is set and asked for.
 KEPT_BY_EXEC = {
     'slack': prctl((29, 777), (30,)),
@@ -61,15 +120,23 @@ KEPT_BY_EXEC = {
     'queued': (queue, lambda: [signal.sigtimedwait([REAL_TIME], 10).si_status for _ in range(3)]),
     'watched': (watch, is_told),
 }
-OF_MEMORY = {
+KEPT_BY_MOVES = {
     'locked': (lambda: call(MLOCKALL, 2), is_future_locked),
     'unlocked': (lambda: (call(MLOCKALL, 2), call(MUNLOCKALL)), is_future_locked),
     'guarded': (lambda: call(MADVISE, MEMORY + PAGE, PAGE, 102), lambda: [is_read(MEMORY + page * PAGE) for page in range(3)]),
     'keys': (give_keys, look_at_keys),
+    'counted': (count_all, wait_for_counts),
+    'limited': (limit, meet_limit),
+    'used': (use, lambda: [now >= then for now, then in zip(resource.getrusage(resource.RUSAGE_SELF), KEPT['used'])]),
+    'addressed': (connect, lambda: (KEPT['client'].sendto(b'x', ('127.0.0.1', 9)), KEPT['client'].recv(9))),
+    'own folder': (open_own, look_at_own),
+    'file of a thread': (open_threads, lambda: os.read(KEPT['name'], 99)),
 }
+# These keep their process where it is.
+STAYING = ['watched', 'file of a thread']
 
 def moved(name, ask):
-    if name != 'watched': move(os.getpid())
+    if name not in STAYING: move(os.getpid())
     elif IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', str(os.getpid()), next_node(os.getpid())], capture_output=True)
     print(name, ask(), flush=True)
 
@@ -81,7 +148,7 @@ def executed(name, ask, times=2):
 if sys.argv[1] == 'again':
     executed(sys.argv[2], KEPT_BY_EXEC[sys.argv[2]][1], int(sys.argv[3]))
     sys.exit()
-for name, (put, ask) in (KEPT_BY_EXEC | OF_MEMORY if sys.argv[1] == 'moved' else KEPT_BY_EXEC).items():
+for name, (put, ask) in (KEPT_BY_EXEC | KEPT_BY_MOVES if sys.argv[1] == 'moved' else KEPT_BY_EXEC).items():
     if os.fork() == 0:
         print(put(), end=' ', flush=True)
         globals()[sys.argv[1]](name, ask)

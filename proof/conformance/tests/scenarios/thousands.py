@@ -22,8 +22,7 @@ named = high(os.open('named', os.O_RDWR | os.O_CREAT), HIGH)
 nameless = high(os.open('nameless', os.O_RDWR | os.O_CREAT), HIGH + 1)
 os.unlink('nameless')
 resource.setrlimit(resource.RLIMIT_NOFILE, (HIGH + 9, 4096))
-# Often enough that the daemons run out of descriptors if each move leaves a relay behind.
-for turn in range(9):
+for turn in range(int(sys.argv[1])):
     for number, sock in socks.items(): sock.send(b'%x' % number)
     move()
     waiting = set(socks)

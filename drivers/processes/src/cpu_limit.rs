@@ -1,0 +1,56 @@
+//! `RLIMIT_CPU` (getrlimit(2)) of processes that have run at other nodes before. Each kernel counts from their arrival, so the daemon does
+//! for the sum what a kernel would: SIGXCPU each second from the soft limit on, which rises with it, and SIGKILL at the hard one.
+
+use crate::host::Times;
+use crate::node::Node;
+use dunix_ids::Pid;
+use dunix_linux::identity;
+use dunix_proc_table::SIGKILL;
+use dunix_wire::processes::{Rusage, SignalInfo};
+use std::sync::Weak;
+use std::time::Duration;
+
+/// How late a signal may come.
+const ROUND: Duration = Duration::from_millis(250);
+const RLIMIT_CPU: u32 = 0;
+const UNLIMITED: u64 = u64::MAX;
+const SIGXCPU: u8 = 24;
+const MICROS: u64 = 1_000_000;
+
+/// Looks at them until the node is gone.
+pub(crate) async fn run(node: Weak<Node>) {
+    loop {
+        tokio::time::sleep(ROUND).await;
+        let Some(node) = node.upgrade() else { return };
+        let come: Vec<(Pid, u32, u64)> = node.look(|state| {
+            let used = |pid: &Pid| {
+                let (Rusage([user, user_micros, system, system_micros, ..]), _) =
+                    state.table.used_beside(*pid)?;
+                let seconds = user.saturating_add(system).saturating_mul(MICROS);
+                let micros = seconds.saturating_add(user_micros).saturating_add(system_micros);
+                Some((*pid, state.host_pid(*pid)?, micros)).filter(|_| micros > 0)
+            };
+            state.locals.keys().filter_map(used).collect()
+        });
+        for (pid, host_pid, before) in come {
+            if let Some(signal) = due(host_pid, before) {
+                node.with(|state, now| state.table.notify(now, pid, signal, SignalInfo::Kernel));
+            }
+        }
+    }
+}
+
+/// The signal that is due to a process which has used so many microseconds elsewhere.
+fn due(host_pid: u32, before: u64) -> Option<u8> {
+    let limit = identity::limit_of(host_pid, RLIMIT_CPU).ok();
+    let (soft, hard) = limit.filter(|(soft, _)| *soft != UNLIMITED)?;
+    let seconds = before.saturating_add(Times::of(host_pid)?.cpu_micros) / MICROS;
+    if seconds >= hard {
+        return Some(SIGKILL);
+    }
+    (seconds >= soft).then(|| {
+        // Where that is not allowed the signal comes more often.
+        let _ = identity::set_limit_of(host_pid, RLIMIT_CPU, (soft + 1, hard));
+        SIGXCPU
+    })
+}
