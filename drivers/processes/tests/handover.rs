@@ -284,20 +284,6 @@ async fn refusals_say_why(places: &[Place]) {
     let (one, two) = tokio::join!(one, two);
     assert!(one.is_ok() || two.is_ok(), "{one:?} {two:?}");
     assert_eq!(guest.ask("kill 0 0").await, "0");
-    node.signal(KillTarget::Process(pid), 19).await.unwrap();
-    let stopped = async {
-        loop {
-            match node.move_to(pid, places[0].mesh.node(), wish).await {
-                Err(Refusal::Stopped { signal: 19 }) => return,
-                // It had not stopped yet.
-                Ok(_) => drop(node.move_to(pid, places[1].mesh.node(), wish).await),
-                Err(Refusal::NotParked { .. } | Refusal::StillArriving) => {}
-                Err(refusal) => panic!("{refusal}"),
-            }
-        }
-    };
-    tokio::time::timeout(PATIENCE, stopped).await.unwrap();
-    node.signal(KillTarget::Process(pid), 18).await.unwrap();
     guest.tell("exit 0");
     assert_eq!(guest.ends().await, ExitStatus::Exited(0));
     println!("ok: refusals");

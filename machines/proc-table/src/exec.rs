@@ -228,6 +228,7 @@ impl ProcTable {
             && record.version < u64::MAX / 2
             && !self.processes.contains_key(&pid)
             && ![pid, record.pgid, record.sid].contains(&Pid::INIT)
+            && record.stopped_by.is_none_or(|signal| signal <= crate::SIGNAL_MAX)
             && !record.children.iter().any(|(child, _)| *child == pid || *child == Pid::INIT);
         if !sound {
             return Err(Errno::PROTO);

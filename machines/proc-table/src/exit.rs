@@ -46,6 +46,9 @@ impl ProcTable {
 
     pub(crate) fn stop(&mut self, pid: Pid, signal: u8) {
         let Some(process) = self.processes.get_mut(&pid) else { return };
+        if process.roused.is_some() {
+            return self.settle_roused(pid);
+        }
         if process.leaving.is_some() {
             return hold_run_change(&mut process.held, Held::Stopped(signal));
         }
@@ -60,6 +63,9 @@ impl ProcTable {
 
     pub(crate) fn go_on(&mut self, pid: Pid) {
         let Some(process) = self.processes.get_mut(&pid) else { return };
+        if process.roused.is_some() {
+            return;
+        }
         if process.leaving.is_some() {
             return hold_run_change(&mut process.held, Held::Continued);
         }

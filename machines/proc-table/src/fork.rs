@@ -130,7 +130,7 @@ impl ProcTable {
         if process.state != RunState::Starting {
             return Err(Errno::PROTO);
         }
-        process.state = RunState::Running;
+        process.state = process.roused.map_or(RunState::Running, |it| RunState::Stopped(it.signal));
         process.host = Some(host_pid);
         if let Some(stale) = self.hosts.insert(host_pid, pid)
             && stale != pid

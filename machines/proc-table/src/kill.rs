@@ -183,7 +183,8 @@ impl ProcTable {
         if request.signal == 0 || process.is_zombie() {
             return Ok(());
         }
-        if process.is_in_between() && !process.has_at_once(pid, &request.sender) {
+        let is_in_between = process.is_in_between() && !process.has_at_once(pid, &request.sender);
+        if is_in_between || process.waits_for_its_stop(request.signal) {
             return self.hold_signal(pid, whom, request);
         }
         if let Stops::Later(waiting) = &mut process.stops {

@@ -44,6 +44,7 @@ mod query;
 mod reapers;
 mod request;
 mod revive;
+mod rouse;
 mod session;
 mod successor;
 mod table;

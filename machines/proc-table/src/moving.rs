@@ -42,15 +42,14 @@ impl ProcTable {
     /// Says whether a process of this node could begin to move now.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchProcess`], `Ended`, `Starting`, `Stopped`, `AlreadyMoving`, `StillArriving`,
+    /// [`Refusal::NoSuchProcess`], `Ended`, `Starting`, `AlreadyMoving`, `StillArriving`,
     /// `Regrouping`, `TooLarge`.
     pub fn check_move(&self, pid: Pid) -> Result<(), Refusal> {
         let process = self.processes.get(&pid).ok_or(Refusal::NoSuchProcess)?;
         match process.state {
             RunState::Zombie => return Err(Refusal::Ended),
             RunState::Starting => return Err(Refusal::Starting),
-            RunState::Stopped(signal) => return Err(Refusal::Stopped { signal }),
-            RunState::Running | RunState::Leaving(_) => {}
+            RunState::Running | RunState::Stopped(_) | RunState::Leaving(_) => {}
         }
         if process.leaving.is_some() {
             return Err(Refusal::AlreadyMoving);
@@ -72,7 +71,7 @@ impl ProcTable {
     /// by [`ProcTable::departed`].
     ///
     /// # Errors
-    /// As [`ProcTable::check_move`]; [`Refusal::NodeNotLive`].
+    /// As [`ProcTable::check_move`]; [`Refusal::NodeNotLive`]; [`Refusal::Stopped`] unless it has been [roused](ProcTable::rouse).
     pub fn begin_move(
         &mut self,
         now: Duration,
@@ -82,6 +81,9 @@ impl ProcTable {
     ) -> Result<ProcessRecord, Refusal> {
         self.begin(now);
         self.check_move(pid)?;
+        if self.processes.get(&pid).is_some_and(|process| process.roused.is_none()) {
+            self.refuse_stopped(pid)?;
+        }
         if to == self.config.node || !self.is_live(to) {
             return Err(Refusal::NodeNotLive);
         }
@@ -92,7 +94,7 @@ impl ProcTable {
     /// each that always ends by [`ProcTable::gave_up_move`].
     ///
     /// # Errors
-    /// As [`ProcTable::check_move`]; [`Refusal::HasChildren`], [`Refusal::KernelState`]: they need somebody else.
+    /// As [`ProcTable::check_move`]; [`Refusal::Stopped`]; [`Refusal::HasChildren`], [`Refusal::KernelState`]: they need somebody else.
     pub fn begin_checkpoint(
         &mut self,
         now: Duration,
@@ -102,11 +104,19 @@ impl ProcTable {
         let mut records = Vec::new();
         for &(pid, _) in members {
             let first = members.first().map_or(pid, |(first, _)| *first);
-            self.check_move(pid).map_err(|refusal| refusal.about(pid, first))?;
+            let checked = self.check_move(pid).and_then(|()| self.refuse_stopped(pid));
+            checked.map_err(|refusal| refusal.about(pid, first))?;
             records.extend(self.processes.get(&pid).map(|process| process.record(pid)));
         }
         check_family(&records)?;
         members.iter().map(|&(pid, used)| self.hold(pid, self.config.node, used)).collect()
+    }
+
+    fn refuse_stopped(&self, pid: Pid) -> Result<(), Refusal> {
+        match self.processes.get(&pid).map(|process| process.state) {
+            Some(RunState::Stopped(signal)) => Err(Refusal::Stopped { signal }),
+            _ => Ok(()),
+        }
     }
 
     /// Holds what comes for a frozen process from now on; returns what the table knows of it.

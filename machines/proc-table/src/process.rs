@@ -1,5 +1,6 @@
 //! One process (or zombie) of this node.
 
+use crate::rouse::Roused;
 use alloc::{
     boxed::Box,
     collections::{BTreeMap, BTreeSet},
@@ -103,6 +104,7 @@ pub(crate) struct Process {
     pub(crate) came_from: Option<NodeId>,
     pub(crate) held: Vec<Held>,
     pub(crate) stops: Stops,
+    pub(crate) roused: Option<Roused>,
     /// They ask anew where it goes.
     pub(crate) watchers: Watchers,
     /// How it ended: of a zombie, or of one whose host process ended while it was leaving.
@@ -170,6 +172,7 @@ impl Process {
             came_from: None,
             held: Vec::new(),
             stops: Stops::AtOnce,
+            roused: None,
             watchers: Watchers::new(),
             end: None,
         }
@@ -199,6 +202,7 @@ impl Process {
             has_execed: self.has_execed,
             threads: Vec::new(),
             used: self.used,
+            stopped_by: self.roused.map(|roused| roused.signal),
             lessees: Vec::new(),
         }
     }
@@ -226,6 +230,7 @@ impl Process {
             started_seconds: record.started_seconds,
             has_execed: record.has_execed,
             used: record.used,
+            roused: record.stopped_by.map(Roused::from),
             came_from: Some(from),
             ..Process::blank(record.pid)
         }
@@ -279,7 +284,10 @@ impl Process {
             node,
             version: self.version,
             anchored: self.is_anchored(),
-            stopped: matches!(self.state, RunState::Stopped(_)),
+            stopped: match self.state {
+                RunState::Starting => self.roused.is_some(),
+                state => matches!(state, RunState::Stopped(_)),
+            },
             zombie: self.is_zombie(),
         }
     }

@@ -6,7 +6,7 @@ use dunix_proc_table::{
     Effect, KillTarget, ProcTable, RootSpec, SIGCONT, SIGSTOP, TableConfig, Token,
 };
 use dunix_wire::processes::{
-    ProcMessage, ProcessBody, ProcessRecord, Rusage, SignalInfo, table::HeldForMove,
+    ProcMessage, ProcessBody, ProcessRecord, Refusal, Rusage, SignalInfo, table::HeldForMove,
 };
 
 const NOW: Duration = Duration::ZERO;
@@ -35,6 +35,55 @@ fn moved() -> (ProcTable, Pid) {
     (target, pid)
 }
 
+/// Its parent hears nothing of the host's continuation and stop, and a SIGCONT comes after these, at whichever node.
+#[test]
+fn who_is_stopped_moves_so() {
+    const SIGTSTP: u8 = 20;
+    let (mut source, mut target) = (table(2), table(1));
+    let pid = source.spawn_root(NOW, RootSpec::default()).expect("the first");
+    source.bind_host(NOW, pid, 100).expect("it starts");
+    assert!(!source.rouse(pid) && !source.stop_again(pid));
+    source.stopped(NOW, pid, SIGTSTP);
+    let refused = source.begin_move(NOW, pid, NodeId(1), Rusage::default());
+    assert_eq!(refused, Err(Refusal::Stopped { signal: SIGTSTP }));
+    assert!(source.rouse(pid) && !source.rouse(pid));
+    source.continued(NOW, pid);
+    source.kill_by_fabric(NOW, None, KillTarget::Process(pid), SIGCONT);
+    // One from before it was roused.
+    source.stopped(NOW, pid, SIGTSTP);
+    assert_eq!(reached(&mut source), []);
+
+    let record = source.begin_move(NOW, pid, NodeId(1), Rusage::default()).expect("it is roused");
+    target.adopt_moving(NOW, NodeId(2), vec![record]).expect("nobody else has its number");
+    target.bind_host(NOW, pid, 200).expect("it is free");
+    assert!(source.commit_move(pid) && source.departed(NOW, pid));
+    while let Some(effect) = source.poll_effect() {
+        if let Effect::Send { message: message @ ProcMessage::HandedOver { .. }, .. } = effect {
+            target.handle_message(NOW, NodeId(2), message);
+        }
+    }
+    assert_eq!(reached(&mut target), []);
+    assert!(target.stop_again(pid));
+    target.stopped(NOW, pid, SIGSTOP);
+    assert_eq!(reached(&mut target), [SIGCONT]);
+    assert!(!target.stop_again(pid));
+    let refused = target.begin_move(NOW, pid, NodeId(2), Rusage::default());
+    assert_eq!(
+        refused,
+        Err(Refusal::Stopped { signal: SIGTSTP }),
+        "until the host says that it goes on"
+    );
+}
+
+/// The signals that a table has had its host send.
+fn reached(table: &mut ProcTable) -> Vec<u8> {
+    let signal = |effect| match effect {
+        Effect::Signal { signal, .. } => Some(signal),
+        _ => None,
+    };
+    core::iter::from_fn(|| table.poll_effect()).filter_map(signal).collect()
+}
+
 /// While the shim works for the daemon a SIGSTOP waits. It is the first to follow a process that goes, and comes late to one that stays.
 #[test]
 fn stops_wait_for_the_shim() {
@@ -43,13 +92,6 @@ fn stops_wait_for_the_shim() {
     source.bind_host(NOW, pid, 100).expect("it starts");
     let send = |source: &mut ProcTable, signal| {
         source.kill_by_fabric(NOW, None, KillTarget::Process(pid), signal);
-    };
-    let reached = |table: &mut ProcTable| {
-        let signal = |effect| match effect {
-            Effect::Signal { signal, .. } => Some(signal),
-            _ => None,
-        };
-        core::iter::from_fn(|| table.poll_effect()).filter_map(signal).collect::<Vec<u8>>()
     };
     source.delay_stops(pid);
     send(&mut source, SIGSTOP);

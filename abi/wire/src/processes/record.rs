@@ -185,6 +185,8 @@ pub struct ProcessRecord {
     pub threads: Vec<Pid>,
     /// What it has used on the nodes that it was on before.
     pub used: Rusage,
+    /// The signal by which it is stopped, of one that moves so.
+    pub stopped_by: Option<u8>,
     /// Who leases the blocks of the numbers above, as far as the source knows: at most
     /// [`LESSEES_MAX`]. So the target need not ask before it can tell them.
     pub lessees: Vec<(u32, NodeId)>,

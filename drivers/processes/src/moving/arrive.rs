@@ -173,8 +173,7 @@ impl Arrival {
         let hall = shell.hall.clone();
         shell.settle();
         node.refresh_slot(pid);
-        node.arena.end_park(hall.slot);
-        node.halls.close(&hall);
+        node.let_run(pid, hall.clone());
         node.ready_a_shell();
         for relay in relays {
             node.start_relay(pid, relay);

@@ -74,14 +74,18 @@ pub(crate) struct Frozen {
 impl Node {
     /// Freezes a process that runs here: its threads park, or after
     /// [`FREEZE_WAIT`] it goes on and the refusal names the thread that did not. One whose memory a
-    /// child made by vfork(2) uses is asked again for a while: it is lent only until the child's exec.
+    /// child made by vfork(2) uses is asked again for a while: it is lent only until the child's exec. So is
+    /// one that is just stopping, or [stopping again](super::stopped).
     pub(crate) async fn freeze(self: &Arc<Node>, pid: Pid) -> Result<Frozen, Refusal> {
         self.wait_for_pages(pid).await?;
         for pause in LENT_PAUSES_MS.map(Duration::from_millis) {
-            match self.begin_freeze(pid)?.parked().await {
-                Err(Refusal::SharedMemory { .. }) => tokio::time::sleep(pause).await,
+            let frozen = async { self.begin_freeze(pid)?.parked().await };
+            match frozen.await {
+                Err(Refusal::SharedMemory { .. } | Refusal::Stopped { .. }) => {}
+                Err(Refusal::AlreadyMoving) if self.look(|state| state.table.is_stopped(pid)) => {}
                 other => return other,
             }
+            tokio::time::sleep(pause).await;
         }
         self.begin_freeze(pid)?.parked().await
     }
@@ -126,10 +130,17 @@ impl Node {
         self.with(|state, _| state.table.delay_stops(pid));
         // A SIGSTOP from before is the host's by now.
         self.settle_effects();
-        refuse_stopped(host_pid)?;
+        let is_stopped = is_stopped(host_pid)?;
+        // The table has yet to hear of it otherwise.
+        if is_stopped && !self.with(|state, _| state.table.rouse(pid)) {
+            return Err(Refusal::Stopped { signal: SIGSTOP });
+        }
         let epoch = self.arena.begin_park(slot);
         let mut freezing = Freezing { frozen, epoch, asked: BTreeSet::new() };
         freezing.ask(&tasks_of(host_pid)?);
+        if is_stopped {
+            super::stopped::rouse(host_pid);
+        }
         Ok(freezing)
     }
 
@@ -399,11 +410,7 @@ impl Frozen {
 
     fn let_go(&mut self) {
         self.is_settled = true;
-        self.node.arena.end_park(self.hall.slot);
-        self.node.with(|state, now| state.table.allow_stops(now, self.pid));
-        // Last: it may be frozen anew from here on.
-        self.node.halls.close(&self.hall);
-        self.node.refresh_slot(self.pid);
+        self.node.let_run(self.pid, self.hall.clone());
     }
 
     /// Notes who the parked threads are, the first one first.
@@ -482,15 +489,14 @@ impl Drop for Frozen {
     }
 }
 
-fn refuse_stopped(host_pid: u32) -> Result<(), Refusal> {
+fn is_stopped(host_pid: u32) -> Result<bool, Refusal> {
     let facts = image::Facts::of(host_pid)?;
     if facts.tracer != 0 {
         return Err(Refusal::Traced);
     }
     match facts.state {
-        b'T' => Err(Refusal::Stopped { signal: SIGSTOP }),
         b'Z' | b'X' => Err(Refusal::Ended),
-        _ => Ok(()),
+        state => Ok(state == b'T'),
     }
 }
 

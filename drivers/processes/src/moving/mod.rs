@@ -56,6 +56,7 @@ mod shell;
 mod smaps;
 mod spread;
 mod spread_file;
+mod stopped;
 mod timers;
 mod tracked;
 

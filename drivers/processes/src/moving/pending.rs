@@ -12,6 +12,7 @@ use super::timers::{self, Asked, TIMERS_PER_SCRIPT};
 use crate::node::Node;
 use dunix_guest_abi::signal::{MOVE_CODE, MOVE_SIGNAL, SI_KERNEL};
 use dunix_ids::Pid;
+use dunix_proc_table::SIGCONT;
 use dunix_wire::processes::Refusal;
 use dunix_wire::processes::resident::{
     PosixTimer, Running, SIGNAL_BYTES, SIGNALS_MAX, SignalImage, Timers,
@@ -400,9 +401,9 @@ fn code_of(signal: &SignalImage) -> i32 {
     word(signal, 8).cast_signed()
 }
 
-/// Whether it is the daemon's own signal that came late.
+/// Whether it is the daemon's own signal that came late, or the one by which it has [roused](super::stopped) the process.
 fn is_ours(signal: &SignalImage) -> bool {
-    number_of(signal) == MOVE_SIGNAL && code_of(signal) == MOVE_CODE
+    [MOVE_SIGNAL, SIGCONT.into()].contains(&number_of(signal)) && code_of(signal) == MOVE_CODE
 }
 
 /// The signals that wait for a thread and for its process, bit `n - 1` for signal `n`.

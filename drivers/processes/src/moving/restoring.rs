@@ -246,6 +246,7 @@ fn record_of(description: &Description, resident: &ResidentImage) -> ProcessReco
     let mut record = description.record.clone();
     let [uid, euid, suid] = resident.identity.rights.uids;
     record.credentials = Credentials { uid, suid, ..Credentials::of_user(euid) };
+    record.stopped_by = None;
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     record.version = record.version.max(seconds.saturating_mul(VERSIONS_PER_SECOND));
     record

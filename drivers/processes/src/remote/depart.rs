@@ -326,6 +326,7 @@ pub(crate) fn empty_record() -> ProcessRecord {
         has_execed: false,
         threads: Vec::new(),
         used: Rusage::default(),
+        stopped_by: None,
         lessees: Vec::new(),
         comm: String::new(),
     }

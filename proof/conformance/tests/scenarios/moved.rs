@@ -17,6 +17,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("threads_outlive_the_first", |lab| threads(lab, "alone")),
     Scenario::new("settings_move", |lab| settings(lab, "moved")),
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
+    Scenario::new("who_is_stopped_moves_so", who_is_stopped_moves_so),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
 ];
 
@@ -55,6 +56,11 @@ fn threads(lab: &Lab, case: &str) -> Verdict {
 /// prctl(2), setitimer(2), mlockall(2), madvise(2), pkeys(7): what `/proc/PID/status` and `maps` do not show.
 fn settings(lab: &Lab, case: &str) -> Verdict {
     same(lab, include_str!("settings.py"), case)
+}
+
+/// signal(7), wait(2): it does nothing, and nobody hears anything, until it is continued.
+fn who_is_stopped_moves_so(lab: &Lab) -> Verdict {
+    same(lab, include_str!("stopped.py"), "")
 }
 
 /// fcntl(2), "Leases".
