@@ -27,6 +27,8 @@ pub enum NameCall {
     Changed(PortNews),
     /// From a coordinator that has forgotten everything: which ports does the node hold or watch?
     All,
+    /// To the other side of a connection that is led, when it has written all that came before: this byte is urgent (tcp(7)).
+    Urgent(Connection, u8),
 }
 
 /// What a node knows of its ports.
@@ -96,7 +98,7 @@ pub struct Datagram {
 }
 
 /// Opens a stream that leads a loopback connection to the listener's node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Connection {
     /// Where the client connected to, a loopback address.
     pub server: SocketAddr,

@@ -1,36 +1,50 @@
 //! Leads one loopback connection between the client's node and the listener's.
 
-use crate::sockets;
+use crate::{Names, lock, sockets};
 use bytes::BytesMut;
 use dunix_ids::NodeId;
-use dunix_transport::{Mesh, MeshStream, StreamEnd, StreamReceiver, StreamSender};
-use dunix_wire::{Topic, names::Connection};
+use dunix_linux::messages;
+use dunix_transport::{MeshStream, StreamEnd, StreamReceiver, StreamSender};
+use dunix_wire::{
+    Topic,
+    names::{Connection, NameCall},
+};
 use rustix::{
     io::fcntl_dupfd_cloexec,
-    net::{SendFlags, send},
+    net::{RecvFlags, SendFlags, recv, send, sockopt},
 };
-use std::{io, net::SocketAddr, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    os::fd::AsFd,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::{
-        TcpListener, TcpStream,
-        tcp::{OwnedReadHalf, OwnedWriteHalf},
-    },
+    io::{AsyncWriteExt, Interest},
+    net::{TcpListener, TcpStream, tcp::WriteHalf},
+    sync::oneshot,
     time,
 };
 
+const AT_ONCE: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 /// Bytes read from a socket at a time.
 const CHUNK_BYTES: usize = 64 << 10;
 /// How long to wait before accepting again when descriptors have run out.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Accepts connections for a listener on `holder` until the task is aborted.
-pub(crate) async fn accept(mesh: Mesh, listener: TcpListener, server: SocketAddr, holder: NodeId) {
+pub(crate) async fn accept(
+    names: Names,
+    listener: TcpListener,
+    server: SocketAddr,
+    holder: NodeId,
+) {
     loop {
         match listener.accept().await {
             Ok((socket, client)) => {
                 let connection = Connection { server, client };
-                tokio::spawn(depart(mesh.clone(), socket, connection, holder));
+                tokio::spawn(depart(names.clone(), socket, connection, holder));
             }
             Err(error) => {
                 tracing::warn!(%server, %error, "cannot accept in a peer's place");
@@ -41,10 +55,15 @@ pub(crate) async fn accept(mesh: Mesh, listener: TcpListener, server: SocketAddr
 }
 
 /// The client's side: carries an accepted connection to the listener's node.
-pub(crate) async fn depart(mesh: Mesh, socket: TcpStream, connection: Connection, holder: NodeId) {
+pub(crate) async fn depart(
+    names: Names,
+    socket: TcpStream,
+    connection: Connection,
+    holder: NodeId,
+) {
     let header = dunix_wire::encode(&connection);
-    match mesh.open_stream(holder, Topic::Names, header).await {
-        Ok(stream) => relay(socket, stream).await,
+    match names.0.mesh.open_stream(holder, Topic::Names, header).await {
+        Ok(stream) => relay(&names, connection, socket, stream).await,
         Err(error) => {
             tracing::debug!(?connection, %error, "the listener's node cannot be reached");
             reset(&socket);
@@ -53,9 +72,9 @@ pub(crate) async fn depart(mesh: Mesh, socket: TcpStream, connection: Connection
 }
 
 /// The listener's side: connects to the program; dropping the stream tells the client's side.
-pub(crate) async fn arrive(connection: Connection, stream: MeshStream) {
+pub(crate) async fn arrive(names: Names, connection: Connection, stream: MeshStream) {
     match connect(&connection).await {
-        Ok(socket) => relay(socket, stream).await,
+        Ok(socket) => relay(&names, connection, socket, stream).await,
         Err(error) => tracing::debug!(?connection, %error, "the listener refuses"),
     }
 }
@@ -75,20 +94,54 @@ pub(crate) async fn connect(connection: &Connection) -> io::Result<TcpStream> {
 }
 
 /// Carries bytes both ways, each direction with its own end; a failure of one ends both by a reset.
-async fn relay(socket: TcpStream, stream: MeshStream) {
-    // Small replies must not wait for more.
+async fn relay(names: &Names, connection: Connection, mut socket: TcpStream, stream: MeshStream) {
+    // Small replies must not wait for more. An urgent byte is not waited for unless it is among the others.
     let _ = socket.set_nodelay(true);
+    let _ = sockopt::set_socket_oobinline(&socket, true);
+    let side = Side { names, name: (stream.peer(), connection) };
     let (sender, mut receiver) = stream.split();
-    if let Ok(own) = fcntl_dupfd_cloexec(&socket, 0) {
+    if let Ok(own) = fcntl_dupfd_cloexec(&socket, 0).map(Arc::new) {
+        lock(&names.0.relayed).insert(side.name, Arc::downgrade(&own));
         // What fails is tried again where errors are told.
-        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-        receiver.set_taker(Box::new(move |bytes| send(&own, bytes, flags).unwrap_or(0)));
+        receiver.set_taker(Box::new(move |bytes| send(&own, bytes, AT_ONCE).unwrap_or(0)));
     }
-    let (read, write) = socket.into_split();
-    match tokio::try_join!(outwards(read, sender), inwards(receiver, write)) {
+    // Borrowed halves: one that is owned says when it is dropped that the stream has ended, which would come before a reset.
+    let (read, write) = socket.split();
+    let (writing, has_written) = oneshot::channel();
+    let outwards = outwards(&side, read.as_ref(), sender, has_written);
+    match tokio::try_join!(outwards, inwards(receiver, write, writing)) {
         Ok(_) => {}
         Err(Failure::Socket(error)) => tracing::debug!(%error, "a led connection broke"),
-        Err(Failure::Peer) => tracing::debug!("a led connection lost its peer"),
+        Err(Failure::Peer) => {
+            reset(&socket);
+            tracing::debug!("a led connection lost its peer");
+        }
+    }
+}
+
+/// This node's side of a connection, while it is relayed.
+struct Side<'a> {
+    names: &'a Names,
+    /// The node of the other side, and which it is.
+    name: (NodeId, Connection),
+}
+
+impl Drop for Side<'_> {
+    fn drop(&mut self) {
+        let mut relayed = lock(&self.names.0.relayed);
+        // The next connection of the same ports may have begun.
+        if relayed.get(&self.name).is_some_and(|socket| socket.strong_count() == 0) {
+            relayed.remove(&self.name);
+        }
+    }
+}
+
+/// Sends an urgent byte (tcp(7), `MSG_OOB`) that the other side of a connection has read. All before it has been written.
+pub(crate) fn pass_urgent(names: &Names, name: (NodeId, Connection), byte: u8) {
+    let socket = lock(&names.0.relayed).get(&name).and_then(Weak::upgrade);
+    if let Some(Err(error)) = socket.map(|socket| send(&socket, &[byte], AT_ONCE | SendFlags::OOB))
+    {
+        tracing::debug!(%error, "an urgent byte is lost");
     }
 }
 
@@ -97,32 +150,81 @@ enum Failure {
     Peer,
 }
 
-async fn outwards(mut read: OwnedReadHalf, mut sender: StreamSender) -> Result<(), Failure> {
+/// `has_written`: ends with the other direction.
+async fn outwards(
+    side: &Side<'_>,
+    socket: &TcpStream,
+    mut sender: StreamSender,
+    has_written: oneshot::Receiver<()>,
+) -> Result<(), Failure> {
     let mut buffer = BytesMut::new();
-    loop {
-        buffer.reserve(CHUNK_BYTES);
-        if read.read_buf(&mut buffer).await.map_err(Failure::Socket)? == 0 {
-            sender.finish();
-            return Ok(());
+    let error = loop {
+        let read = socket.async_io(Interest::READABLE, || read(socket, &mut buffer));
+        let read = tokio::select! {
+            read = read => read,
+            _ = sender.closed() => return Err(Failure::Peer),
+        };
+        match read {
+            Ok(Read::Bytes) => {
+                sender.send(buffer.split().freeze()).await.map_err(|_| Failure::Peer)?;
+            }
+            Ok(Read::Urgent(byte)) => {
+                sender.drained().await.map_err(|_| Failure::Peer)?;
+                let (peer, connection) = side.name;
+                let passed = side.names.ask(peer, NameCall::Urgent(connection, byte)).await;
+                passed.map_err(|_| Failure::Peer)?;
+            }
+            Ok(Read::End) => {
+                sender.finish();
+                // Who has closed his socket answers what is still written with a reset.
+                tokio::select! {
+                    _ = has_written => return Ok(()),
+                    _ = socket.ready(Interest::ERROR) => break io::ErrorKind::BrokenPipe.into(),
+                }
+            }
+            Err(error) => break error,
         }
-        if sender.send(buffer.split().freeze()).await.is_err() {
-            reset(read.as_ref());
-            return Err(Failure::Peer);
-        }
-    }
+    };
+    // What he has sent before is read before the reset.
+    let _ = sender.drained().await;
+    Err(Failure::Socket(error))
 }
 
-async fn inwards(mut receiver: StreamReceiver, mut write: OwnedWriteHalf) -> Result<(), Failure> {
-    loop {
-        if let Some(bytes) = receiver.recv().await {
-            write.write_all(&bytes).await.map_err(Failure::Socket)?;
-            receiver.consumed(bytes.len());
-        } else if receiver.end() == Some(StreamEnd::Finished) {
-            return write.shutdown().await.map_err(Failure::Socket);
-        } else {
-            reset(write.as_ref());
-            return Err(Failure::Peer);
-        }
+/// What comes next from a socket.
+enum Read {
+    /// They are in the buffer.
+    Bytes,
+    Urgent(u8),
+    End,
+}
+
+/// Reads without waiting. The kernel ends a read before an urgent byte, and tells of one that is next only when that has come.
+fn read(socket: &TcpStream, buffer: &mut BytesMut) -> io::Result<Read> {
+    let mut next = [0];
+    if recv(socket, &mut next, RecvFlags::PEEK | RecvFlags::DONTWAIT)?.0 == 0 {
+        return Ok(Read::End);
+    }
+    if messages::is_at_mark(socket.as_fd())? {
+        recv(socket, &mut next, RecvFlags::DONTWAIT)?;
+        return Ok(Read::Urgent(next[0]));
+    }
+    buffer.reserve(CHUNK_BYTES);
+    socket.try_read_buf(buffer).map(|_| Read::Bytes)
+}
+
+/// `_writing`: lasts as long as this.
+async fn inwards(
+    mut receiver: StreamReceiver,
+    mut write: WriteHalf<'_>,
+    _writing: oneshot::Sender<()>,
+) -> Result<(), Failure> {
+    while let Some(bytes) = receiver.recv().await {
+        write.write_all(&bytes).await.map_err(Failure::Socket)?;
+        receiver.consumed(bytes.len());
+    }
+    match receiver.end() {
+        Some(StreamEnd::Finished) => write.shutdown().await.map_err(Failure::Socket),
+        _ => Err(Failure::Peer),
     }
 }
 

@@ -39,7 +39,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    os::fd::OwnedFd,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 use tokio::task::{JoinHandle, JoinSet};
@@ -84,6 +85,8 @@ struct Inner {
     table: Mutex<PortTable>,
     /// Listeners of this driver, by the address that clients connect to.
     led: Mutex<BTreeMap<SocketAddr, Led>>,
+    /// The sockets of connections that are led, by the node of their other side.
+    relayed: Mutex<BTreeMap<(NodeId, Connection), Weak<OwnedFd>>>,
     datagrams: datagrams::Datagrams,
     /// Ports that this node was ever granted.
     held: Mutex<BTreeSet<(Kind, u16)>>,
@@ -115,6 +118,7 @@ impl Names {
             me,
             table: Mutex::new(ports.streams),
             led: Mutex::default(),
+            relayed: Mutex::default(),
             datagrams: datagrams::Datagrams::new(ports.datagrams),
             held: Mutex::default(),
             about_to_bind: Mutex::default(),
@@ -253,8 +257,7 @@ impl Names {
         }
         match sockets::listen(address) {
             Ok(listener) => {
-                let mesh = self.0.mesh.clone();
-                let task = tokio::spawn(lead::accept(mesh, listener, address, holder));
+                let task = tokio::spawn(lead::accept(self.clone(), listener, address, holder));
                 led.insert(address, Led { holder, task });
             }
             Err(error) => tracing::warn!(%address, %error, "cannot listen in a peer's place"),
@@ -286,6 +289,10 @@ impl Names {
             NameCall::All => NameReply::Ports(self.own_ports()),
             NameCall::Changed(news) => {
                 self.heed(news).await;
+                NameReply::Done
+            }
+            NameCall::Urgent(connection, byte) => {
+                lead::pass_urgent(self, (from, connection), byte);
                 NameReply::Done
             }
             NameCall::Reserve(port) => NameReply::Reserved(self.reserve(from, port).await),
@@ -400,7 +407,7 @@ impl Handler for Names {
     fn handle_stream(&self, from: NodeId, header: Bytes, stream: MeshStream) {
         match dunix_wire::decode::<Connection>(&header) {
             Ok(connection) if is_loopback(connection.server.ip()) => {
-                tokio::spawn(lead::arrive(connection, stream));
+                tokio::spawn(lead::arrive(self.clone(), connection, stream));
             }
             _ => tracing::warn!(%from, "a malformed connection header"),
         }

@@ -144,17 +144,25 @@ pub fn receive(socket: BorrowedFd<'_>, body: &mut [u8], flags: i32) -> Result<Me
     })
 }
 
-/// Takes the urgent byte of a connection (tcp(7), `MSG_OOB`) if all that was sent before it has been read.
+/// Whether all that was sent before the urgent byte of a connection has been read (sockatmark(3)).
 ///
 /// # Errors
-/// What ioctl(2) and recv(2) report.
-pub fn receive_urgent(socket: BorrowedFd<'_>) -> Result<Option<u8>> {
+/// What ioctl(2) reports.
+pub fn is_at_mark(socket: BorrowedFd<'_>) -> Result<bool> {
     /// `SIOCATMARK`
     const IS_NEXT: libc::c_ulong = 0x8905;
     let mut is_next: libc::c_int = 0;
     // SAFETY: the kernel writes the one word.
     check(unsafe { libc::ioctl(socket.as_raw_fd(), IS_NEXT, &raw mut is_next) }.into())?;
-    if is_next == 0 {
+    Ok(is_next != 0)
+}
+
+/// Takes the urgent byte of a connection (tcp(7), `MSG_OOB`) if it [is next](is_at_mark).
+///
+/// # Errors
+/// What ioctl(2) and recv(2) report.
+pub fn receive_urgent(socket: BorrowedFd<'_>) -> Result<Option<u8>> {
+    if !is_at_mark(socket)? {
         return Ok(None);
     }
     let mut byte = [0];

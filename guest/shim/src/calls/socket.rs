@@ -27,6 +27,8 @@ const SOL_SOCKET: u32 = 1;
 const SO_PASSCRED: u32 = 16;
 const SO_PEERCRED: u32 = 17;
 const SO_DOMAIN: u32 = 39;
+/// Of sendto(2): it connects, too.
+const MSG_FASTOPEN: u64 = 0x2000_0000;
 const AF_UNIX: u32 = 1;
 const SCM_RIGHTS: u32 = 1;
 const SCM_CREDENTIALS: u32 = 2;
@@ -55,6 +57,9 @@ pub(crate) fn try_handle(
         nr::CONNECT => connect(thread, context, args),
         nr::GETSOCKOPT => Some(peer_credentials(args).into()),
         nr::SETSOCKOPT => Some(pass_credentials(args).into()),
+        nr::SENDTO if args[3] & MSG_FASTOPEN != 0 => {
+            connect(thread, context, [args[0], args[4], args[5], 0, 0, 0])
+        }
         nr::SENDTO if is_address_in_vain(args) => {
             let args = [args[0], args[1], args[2], args[3], 0, 0];
             let transfer = Transfer::new(thread, context.mask, number, args, host::now());
@@ -112,6 +117,7 @@ pub(crate) fn goes_at_once(args: [u64; 6]) -> bool {
     !has_daemon()
         || (unsettled_port(GuestAddr(address), bytes).is_none()
             && unix::Name::at(address, bytes).is_none()
+            && args[3] & MSG_FASTOPEN == 0
             && !is_address_in_vain(args))
 }
 
