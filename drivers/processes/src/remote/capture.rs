@@ -222,6 +222,14 @@ impl Capture {
             let what = "a directory that is watched (F_NOTIFY)";
             return Err(Unmovable::Descriptor { fd: number, what });
         }
+        if self.reason == (Reason::Exec { must: false })
+            && self.signalling(&fd, &stat).is_some_and(|signalling| signalling.is_owner)
+        {
+            return Err(Unmovable::Descriptor {
+                fd: number,
+                what: "one that signals it (F_SETOWN)",
+            });
+        }
         let index = u32::try_from(self.offer.descriptors.len()).map_err(|_| Unmovable::TooMany)?;
         let (twin, place) = match self.twin(&fd, &stat) {
             Ok(twin) => (Some(twin), 0),

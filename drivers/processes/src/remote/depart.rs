@@ -6,7 +6,7 @@ use crate::call::{Caller, DoorbellCall, errno_of};
 use crate::host::Status;
 use crate::moving::treatment_of;
 use crate::node::{Node, Ticket};
-use dunix_guest_abi::doorbell::{EXEC_FILTERED, ExecRequest, REMOTE_FD_WORDS};
+use dunix_guest_abi::doorbell::{EXEC_FILTERED, ExecRequest, PATH_BYTES, REMOTE_FD_WORDS};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, identity};
@@ -20,6 +20,8 @@ use std::time::Duration;
 
 /// How long the other node may take to become the process's node.
 const ADOPTION_WAIT: Duration = Duration::from_secs(30);
+
+const RLIMIT_STACK: usize = 3;
 
 /// `SECBIT_KEEP_CAPS`, which an exec clears.
 const KEEP_CAPABILITIES: u32 = 1 << 4;
@@ -177,6 +179,7 @@ impl Node {
             let status = Status::of(host_tid, self.ids_base)?;
             image.signals_pending = status.signals_pending;
             image.record.credentials = status.credentials();
+            image.record.used.add(&crate::host::usage_of(host_pid));
             let is_dying = status.signals_pending & SIGKILL_BIT != 0;
             if is_waiting && !is_dying { Ok(()) } else { Err(Errno::SRCH) }
         };
@@ -257,10 +260,8 @@ fn image_of(
     if status.signals_pending & REAL_TIME_BITS != 0 {
         return Err(Unmovable::QueuedSignals.into());
     }
-    let argv = memory.read_strings(request.argv, ARGUMENT_BYTES_MAX)?;
-    let bytes: usize = argv.iter().map(|s| s.len() + 9).sum();
-    let room = ARGUMENT_BYTES_MAX.checked_sub(bytes).ok_or(Errno::TOOBIG)?;
-    let envp = memory.read_strings(request.envp, room)?;
+    let rlimits = identity::limits_of(host_tid)?;
+    let [argv, envp] = arguments_of(memory, request, rlimits[RLIMIT_STACK].0)?;
     let [gid, egid, sgid] = status.gids;
     let root = directory(node, host_tid, "root")?;
     let cwd = directory(node, host_tid, "cwd")?;
@@ -280,7 +281,7 @@ fn image_of(
         groups: status.groups,
         bounding: status.bounding,
         no_new_privs: status.no_new_privs,
-        rlimits: identity::limits_of(host_tid)?.to_vec(),
+        rlimits: rlimits.to_vec(),
         treatment: Treatment { settings: request.settings.into(), ..treatment_of(host_tid) },
         signals_ignored: request.signals_ignored,
         signals_blocked: request.signals_blocked,
@@ -291,6 +292,32 @@ fn image_of(
         is_pinned: false,
         reason: String::new(),
     })
+}
+
+/// The arguments and the environment of an exec by who may have a stack of so many bytes.
+///
+/// # Errors
+/// `E2BIG` if a kernel may say so (execve(2)): the caller hears that only from his own.
+fn arguments_of(
+    memory: &GuestMemory,
+    request: &ExecRequest,
+    stack_bytes: u64,
+) -> Result<[Vec<Vec<u8>>; 2], Errno> {
+    /// `MAX_ARG_STRLEN`, and what all may have together in any case.
+    const STRING_BYTES_MAX: usize = 128 << 10;
+    /// For what the kernel and the shim add.
+    const MARGIN: usize = 2 * PATH_BYTES;
+    let allowed = usize::try_from(stack_bytes / 4).unwrap_or(usize::MAX);
+    let mut room = allowed.clamp(STRING_BYTES_MAX, ARGUMENT_BYTES_MAX) - MARGIN;
+    let mut read = |list| {
+        let strings = memory.read_strings(list, room)?;
+        // Each with its zero and its pointer.
+        let bytes = strings.iter().map(|string| string.len() + 9).sum();
+        room = room.checked_sub(bytes).ok_or(Errno::TOOBIG)?;
+        let are_short = strings.iter().all(|string| string.len() < STRING_BYTES_MAX);
+        if are_short { Ok(strings) } else { Err(Errno::TOOBIG) }
+    };
+    Ok([read(request.argv)?, read(request.envp)?])
 }
 
 /// As much of a reason as travels.

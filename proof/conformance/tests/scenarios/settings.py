@@ -44,6 +44,21 @@ def is_told():
     os.mkdir('watched/new')
     return signal.sigtimedwait([signal.SIGIO], 10) is not None
 
+def own():
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
+    for end, number in zip(os.pipe(), (51, 52)): os.dup2(end, number)
+    fcntl.fcntl(51, fcntl.F_SETOWN, os.getpid()), fcntl.fcntl(51, fcntl.F_SETFL, os.O_ASYNC)
+
+def is_signalled():
+    os.write(52, b'x')
+    return signal.sigtimedwait([signal.SIGIO], 10) is not None
+
+def ask_too_much():
+    def error_of(arguments):
+        try: os.execv('/bin/true', arguments)
+        except OSError as error: return error.strerror
+    return [error_of(arguments) for arguments in [['x' * 140_000], ['x' * 100_000] * 3] for _ in range(2)]
+
 def timer(which):
     return lambda: signal.setitimer(which, 500, 7), lambda: [(400 < left < 501, period) for left, period in [signal.getitimer(which)]]
 
@@ -119,6 +134,8 @@ KEPT_BY_EXEC = {
     'profiling': timer(signal.ITIMER_PROF),
     'queued': (queue, lambda: [signal.sigtimedwait([REAL_TIME], 10).si_status for _ in range(3)]),
     'watched': (watch, is_told),
+    'signalled': (own, is_signalled),
+    'refused': (lambda: resource.setrlimit(resource.RLIMIT_STACK, (1 << 20, 1 << 20)), ask_too_much),
 }
 KEPT_BY_MOVES = {
     'locked': (lambda: call(MLOCKALL, 2), is_future_locked),
