@@ -209,6 +209,9 @@ pub const IPC_GET: u32 = 1 << 16 | 29;
 /// In [`RemoteCall::nr`]: after shmget(2), semget(2) or msgget(2) at this node, whose number is `args[0]`: `args[1]` = what it returned. The answer is
 /// [`REMOTE_NOT`].
 pub const IPC_GOT: u32 = 1 << 16 | 30;
+/// In [`RemoteCall::nr`]: before a call on an object of System V IPC that this node does not have: `args[0]` as for [`IPC_GOT`], `args[1]` = the
+/// object's number. Goes to the node that has it. The answer is as that of [`IPC_GET`].
+pub const IPC_USE: u32 = 1 << 16 | 31;
 /// In [`RemoteCall::nr`]: before a call on a path that begins with [`NODE_DEVICES`], at `args[0]`; `args[1]` is 1 if the call looks into
 /// what that names. Goes to the node whose devices are meant. The answer is as that of [`IPC_GET`].
 pub const USE_DEVICE: u32 = 1 << 16 | 133;

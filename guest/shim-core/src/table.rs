@@ -24,8 +24,6 @@ pub enum Class {
     Advising,
     /// mremap(2): as for `Mapping`, and trapped if it says where to.
     Remapping,
-    /// shmat(2): trapped if it says where to.
-    Attaching,
     /// futex(2): native without a deadline; locks that inherit priority are trapped.
     Futex,
     /// ioctl(2): trapped if the request is one of terminals.
@@ -195,7 +193,7 @@ table! {
     27 MINCORE Native, "cannot block; no name of a process";
     28 MADVISE Advising, "the reserved range is not the guest's; moves ask for marks";
     29 SHMGET Trap, "keys are the fabric's, objects a node's";
-    30 SHMAT Attaching, "the reserved range is not the guest's";
+    30 SHMAT Trap, "the reserved range is not the guest's; the segment may be another node's";
     31 SHMCTL Trap, "names processes";
     32 DUP Trap, "the shim tracks which descriptors are private or remote";
     33 DUP2 Trap, "the shim tracks which descriptors are private or remote";

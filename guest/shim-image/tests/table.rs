@@ -30,7 +30,6 @@ fn class_of(row: &Row) -> String {
             "native for MADV_DONTNEED and MADV_FREE; trapped in the reserved range".into()
         }
         Class::Remapping => "native; trapped in the reserved range, and if it says where to".into(),
-        Class::Attaching => "native; trapped if it says where to".into(),
         Class::Futex => "native; trapped with a deadline and for priority inheritance".into(),
         Class::Terminal => "native; trapped for terminals".into(),
         Class::DescriptorFlags => "trapped; flags native".into(),

@@ -79,6 +79,22 @@ pub fn number_next(id: u32) -> std::io::Result<()> {
     std::fs::write(NEXT_ID, id.to_string())
 }
 
+/// The same for the next set of semaphores.
+///
+/// # Errors
+/// As [`number_next`].
+pub fn number_next_semaphores(id: u32) -> std::io::Result<()> {
+    std::fs::write("/proc/sys/kernel/sem_next_id", id.to_string())
+}
+
+/// The same for the next message queue.
+///
+/// # Errors
+/// As [`number_next`].
+pub fn number_next_queue(id: u32) -> std::io::Result<()> {
+    std::fs::write("/proc/sys/kernel/msg_next_id", id.to_string())
+}
+
 fn load(id: i32) -> Result<libc::shmid_ds> {
     // SAFETY: a structure of numbers, all of which may be 0.
     let mut found: libc::shmid_ds = unsafe { std::mem::zeroed() };

@@ -23,6 +23,8 @@ pub enum SharedName {
     Key(IpcKind, i32),
     /// A POSIX message queue, by its name without the slash (mq_overview(7)).
     Queue(Vec<u8>),
+    /// An object of System V IPC, by its number. Nobody keeps a list of these.
+    Number(IpcKind, i32),
 }
 
 /// The kinds of System V IPC.
@@ -44,6 +46,7 @@ impl SharedName {
             SharedName::Abstract { .. }
             | SharedName::Memory(_)
             | SharedName::Key(..)
+            | SharedName::Number(..)
             | SharedName::Queue(_) => None,
         }
     }

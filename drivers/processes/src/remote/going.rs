@@ -5,7 +5,7 @@
 //!  shmget(2), semget(2), msgget(2), mq_open(3), mmap(2)
 //!       --> founder: who keeps it? --another node--> the process moves, and makes its call there
 //! ```
-//! The numbers of System V objects mean nothing elsewhere. So who has one stays at its node, but for segments that are attached:
+//! The number of a System V object tells at which node it was made, and who uses one goes there. He stays from then on, but for segments that are attached:
 //! they move with all who have them, as mapped files do. Who has a message queue open stays too.
 
 use super::file_systems::is_trees;
@@ -119,15 +119,28 @@ fn exists(kind: IpcKind, number: i32) -> bool {
     list.is_ok_and(|list| has_in_column(&list, 1, number))
 }
 
-/// A number for a new segment that is likely to be free wherever it moves. Kernels would all begin with 0. They keep a segment at the
-/// place that the lower 15 bits of its number name, or at the next free one; the other bits tell apart those that were there.
-fn segment_number(node: NodeId) -> u32 {
-    /// So many nodes have so many places each; 4,096 are left above them, as many as there are segments (`SHMMNI`).
-    const NODES: u32 = 112;
-    const PLACES: u32 = 256;
-    static MADE: AtomicU32 = AtomicU32::new(0);
-    let made = MADE.fetch_add(1, Ordering::Relaxed);
-    ((made / PLACES) & 0xffff) << 15 | (node.member() % NODES * PLACES + made % PLACES)
+/// Kernels keep an object at the place that the lower bits of its number name, or at the next free one; the other bits tell apart those
+/// that were there. So many nodes have so many places each; 4,096 are left above them, as many as there are segments (`SHMMNI`).
+const PLACE_BITS: u32 = 15;
+const NODES: u32 = 112;
+const PLACES: u32 = 256;
+
+/// Has the next object of a kind get a number among this node's: kernels would all begin with 0.
+fn number_next(kind: IpcKind, node: NodeId) -> std::io::Result<()> {
+    static MADE: [AtomicU32; 3] = [const { AtomicU32::new(0) }; 3];
+    let made = MADE[kind as usize].fetch_add(1, Ordering::Relaxed);
+    let place = node.member() % NODES * PLACES + made % PLACES;
+    let number = ((made / PLACES) & 0xffff) << PLACE_BITS | place;
+    match kind {
+        IpcKind::SharedMemory => segments::number_next(number),
+        IpcKind::Semaphores => segments::number_next_semaphores(number),
+        IpcKind::Queue => segments::number_next_queue(number),
+    }
+}
+
+/// Whether a number is among those of a node.
+fn is_number_of(node: NodeId, number: i32) -> bool {
+    u32::try_from(number).is_ok_and(|it| it % (1 << PLACE_BITS) / PLACES == node.member() % NODES)
 }
 
 fn kind_of(number: u64) -> Result<IpcKind> {
@@ -143,6 +156,8 @@ fn kind_of(number: u64) -> Result<IpcKind> {
 pub(super) enum Wanted {
     /// An object of System V IPC. `makes`: it is made if there is none.
     Object { kind: IpcKind, key: i32, makes: bool },
+    /// The same by a number that nothing has here.
+    Numbered(IpcKind, i32),
     /// A POSIX message queue, to open or to remove.
     Queue { name: Vec<u8>, makes: bool },
     /// A file that it maps with `MAP_SHARED`.
@@ -162,6 +177,11 @@ impl Wanted {
         let kind = kind_of(number)?;
         let key = u32::try_from(key & 0xffff_ffff).unwrap_or(0).cast_signed();
         Ok(Wanted::Object { kind, key, makes: flags & CREATE != 0 })
+    }
+
+    /// `args`: the number of the system call that makes such objects, and the object's.
+    pub(super) fn numbered(args: [u64; 5]) -> Result<Wanted> {
+        Ok(Wanted::Numbered(kind_of(args[0])?, i32::try_from(args[1]).map_err(|_| Errno::INVAL)?))
     }
 
     /// `args`: the number of the system call, the address of the name, the flags; `None` for a call about something else.
@@ -184,7 +204,7 @@ impl Wanted {
             Wanted::Queue { name, .. } => {
                 name.is_empty() || name.len() > QUEUE_NAME_BYTES_MAX || name.contains(&b'/')
             }
-            Wanted::File(..) | Wanted::Process(_) | Wanted::Device(_) | Wanted::Lease(_) => false,
+            _ => false,
         }
     }
 
@@ -199,7 +219,9 @@ impl Wanted {
                 let name = SharedName::Mapped(Ino(fstat(file)?.st_ino));
                 Ok(is_trees(file)?.then_some((name, true)))
             }
-            Wanted::Process(_) | Wanted::Device(_) | Wanted::Lease(_) => Ok(None),
+            Wanted::Numbered(..) | Wanted::Process(_) | Wanted::Device(_) | Wanted::Lease(_) => {
+                Ok(None)
+            }
         }
     }
 
@@ -211,6 +233,7 @@ impl Wanted {
                 Errno::NOENT
             }
             Wanted::File(..) | Wanted::Device(_) => Errno::NODEV,
+            Wanted::Numbered(..) => Errno::INVAL,
             Wanted::Process(_) => Errno::PERM,
             Wanted::Lease(_) => Errno::NOLCK,
         }
@@ -220,11 +243,11 @@ impl Wanted {
 impl Node {
     /// The process is about to learn the number of an object.
     pub(super) fn note_use(&self, pid: Pid, wanted: &Wanted) {
-        if let Wanted::Object { kind: IpcKind::SharedMemory, key, makes } = *wanted
+        if let Wanted::Object { kind, key, makes } = *wanted
             && (makes || key == PRIVATE)
-            && let Err(error) = segments::number_next(segment_number(self.id))
+            && let Err(error) = number_next(kind, self.id)
         {
-            tracing::debug!(%error, "a segment may get a number that another node has, and not move there");
+            tracing::debug!(%error, "an object may get a number that another node has");
         }
         if matches!(wanted, Wanted::Object { .. }) {
             self.with(|state, _| {
@@ -330,6 +353,16 @@ impl Node {
         if let Wanted::Process(other) = &**wanted {
             return Ok(self.node_of(*other).await.filter(|node| *node != self.id));
         }
+        if let Wanted::Numbered(kind, number) = **wanted {
+            let peers = self.mesh.iter().flat_map(|mesh| mesh.peers()).map(|peer| peer.node);
+            let makers: Vec<NodeId> = peers.filter(|node| is_number_of(*node, number)).collect();
+            for maker in makers {
+                if self.is_bound_at(maker, SharedName::Number(kind, number)).await {
+                    return Ok(Some(maker));
+                }
+            }
+            return Ok(None);
+        }
         // The tree may be asked.
         let asked = wanted.clone();
         let named = self.runtime.spawn_blocking(move || asked.name());
@@ -368,6 +401,7 @@ pub(super) fn without_object(mut names: Vec<SharedName>) -> Vec<SharedName> {
             let list = std::fs::read_to_string(list_of(*kind)).unwrap_or_default();
             !has_in_column(&list, 0, *key)
         }
+        SharedName::Number(kind, number) => !exists(*kind, *number),
         SharedName::Queue(name) => {
             let path = [QUEUES.as_bytes(), b"/", name].concat();
             stat(path).err() == Some(Errno::NOENT)

@@ -16,7 +16,7 @@ use crate::moving::MapWish;
 use crate::node::Node;
 use crate::terminal::Deaf;
 use dunix_guest_abi::doorbell::{
-    CONNECT_NAMED, IPC_GET, IPC_GOT, MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_OPEN,
+    CONNECT_NAMED, IPC_GET, IPC_GOT, IPC_USE, MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_OPEN,
     MEMORY_UNLINK, ON_THREAD, PATH_BYTES, RemoteCall, SEND_NAMED, SET_LEASE, USE_DEVICE,
 };
 use dunix_ids::{NodeId, Pid};
@@ -89,6 +89,10 @@ impl Node {
             let path = memory.read_string(asked.args[0], PATH_BYTES)?;
             let node = self.node_of_device(&path, asked.args[1] != 0);
             return Ok(node.map_or(Turn::Local, |node| Turn::Go(Wanted::Device(node))));
+        }
+        if asked.nr == IPC_USE {
+            let wanted = Wanted::numbered(asked.args)?;
+            return Ok(if self.mesh.is_some() { Turn::Go(wanted) } else { Turn::Local });
         }
         if asked.nr == IPC_GOT {
             self.note_number(pid, asked.args)?;

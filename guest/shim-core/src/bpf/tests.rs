@@ -83,7 +83,6 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
             let before = layout::BASE - (1 << 32);
             native(!is_long && !(before..layout::END).contains(&first))
         }
-        Class::Attaching => native(second == 0),
         Class::Futex => match low(second) & 0x7f {
             0 | 9 => native(fourth == 0),
             1..=5 | 10 => RET_ALLOW,
@@ -196,7 +195,7 @@ fn every_number_answers_its_class() {
             }
             Class::PeerCredentials | Class::PassCredentials => RET_ALLOW,
             Class::OtherProcess | Class::Random => RET_ALLOW,
-            Class::CpuClock | Class::Watch | Class::Terminal | Class::Attaching => RET_ALLOW,
+            Class::CpuClock | Class::Watch | Class::Terminal => RET_ALLOW,
             Class::Trap | Class::DescriptorFlags | Class::Advising => RET_TRAP,
             Class::ThreadPointer => RET_TRAP,
             Class::Refuse(errno) => ret_errno(errno),

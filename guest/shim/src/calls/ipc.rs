@@ -1,4 +1,4 @@
-//! System V IPC (svipc(7)): what the node's kernel says of who used an object is said in the fabric's numbers.
+//! System V IPC (svipc(7)): who uses an object goes to its node, and what the kernel says of who has used it is said in the fabric's numbers.
 
 use super::other::from_host;
 use super::proc_text::{self, memory_file};
@@ -7,16 +7,21 @@ use super::{Answer, blocking_here};
 use crate::arch::frame::Context;
 use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::process::has_daemon;
 use crate::thread::Thread;
-use dunix_guest_abi::doorbell::{IPC_GET, IPC_GOT};
+use core::sync::atomic::{AtomicU64, Ordering};
+use dunix_guest_abi::doorbell::{IPC_GET, IPC_GOT, IPC_USE};
 use dunix_guest_abi::proc_text::{IPC_LINE_BYTES, ipc_line};
 use dunix_shim_core::{Errno, nr};
 
 /// Commands that all three kinds of objects have.
 const IPC_64: u64 = 0x100;
 const IPC_STAT: u64 = 2;
+const IPC_INFO: u64 = 3;
 /// semctl(2): who changed a semaphore last.
 const GETPID: u64 = 11;
+/// semctl(2): objects by index.
+const SEM_STAT: u64 = 18;
 /// shmctl(2): objects by index.
 const SHM_STAT: u64 = 13;
 const SHM_STAT_ANY: u64 = 15;
@@ -55,6 +60,65 @@ pub(crate) fn get(thread: &Thread, context: &Context, number: u64, args: [u64; 6
         }
         Attempt::Ended(result) => Answer::Return(result),
     }
+}
+
+/// Numbers that the daemon has been told of, each with the call that gives such, at a place by the number. A child has them as its parent.
+static TOLD: [AtomicU64; 16] = [const { AtomicU64::new(0) }; 16];
+
+/// The call that gives the number which a call takes first; `None` if that is no object's.
+fn giver_of(number: u64, args: [u64; 6]) -> Option<u64> {
+    /// Commands that take an index or nothing: `IPC_INFO`, and each kind's `_STAT`, `_INFO` and `_STAT_ANY`.
+    fn names_one(command: u64, first_of_kind: u64) -> bool {
+        let command = u64::from(host::uint_arg(command)) & !IPC_64;
+        command != IPC_INFO && !(first_of_kind..first_of_kind + 3).contains(&command)
+    }
+    match number {
+        nr::SHMAT => Some(nr::SHMGET),
+        nr::SEMOP | nr::SEMTIMEDOP => Some(nr::SEMGET),
+        nr::MSGSND | nr::MSGRCV => Some(nr::MSGGET),
+        nr::SHMCTL => names_one(args[1], SHM_STAT).then_some(nr::SHMGET),
+        nr::SEMCTL => names_one(args[2], SEM_STAT).then_some(nr::SEMGET),
+        nr::MSGCTL => names_one(args[1], MSG_STAT).then_some(nr::MSGGET),
+        _ => None,
+    }
+}
+
+/// Whether this node's kernel has an object, of which it would tell: it is given no place for that.
+fn is_here(giver: u64, id: u64) -> bool {
+    let (number, args) = match giver {
+        nr::SHMGET => (nr::SHMCTL, [id, IPC_STAT, 0, 0, 0, 0]),
+        nr::SEMGET => (nr::SEMCTL, [id, 0, IPC_STAT, 0, 0, 0]),
+        _ => (nr::MSGCTL, [id, IPC_STAT, 0, 0, 0, 0]),
+    };
+    // SAFETY: fails either way.
+    unsafe { host::call(number, args) != Err(Errno::EINVAL) }
+}
+
+/// Before a call on an object whose number the process may have from anybody: goes to its node, and stays there from then on. An answer
+/// ends the call.
+pub(crate) fn follow(
+    thread: &Thread,
+    context: &Context,
+    number: u64,
+    args: [u64; 6],
+) -> Option<Answer> {
+    let giver = giver_of(number, args).filter(|_| has_daemon())?;
+    let id = u64::from(host::uint_arg(args[0]));
+    let (told, entry) = (&TOLD[host::to_usize(id) % TOLD.len()], giver << 32 | id);
+    if told.load(Ordering::Relaxed) == entry {
+        return None;
+    }
+    let say = |wish| remote::use_name(thread, context.mask, wish, [giver, id, 0, 0, 0]);
+    if !is_here(giver, id)
+        && let Attempt::Ended(result) = say(IPC_USE)
+    {
+        return Some(Answer::Return(result));
+    }
+    // It may have moved meanwhile.
+    if is_here(giver, id) && matches!(say(IPC_GOT), Attempt::Here(_)) {
+        told.store(entry, Ordering::Relaxed);
+    }
+    None
 }
 
 /// Handles a call whose answer names processes.

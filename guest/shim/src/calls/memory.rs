@@ -60,9 +60,8 @@ fn lock_all(number: u64, args: [u64; 6]) -> Result<u64, Errno> {
     Ok(result)
 }
 
-/// Handles a call of [`Class::Mapping`](dunix_shim_core::table::Class::Mapping),
-/// [`Class::Remapping`](dunix_shim_core::table::Class::Remapping) or
-/// [`Class::Attaching`](dunix_shim_core::table::Class::Attaching), or one that [`leaves_mark`]s.
+/// Handles a call of [`Class::Mapping`](dunix_shim_core::table::Class::Mapping) or
+/// [`Class::Remapping`](dunix_shim_core::table::Class::Remapping), shmat(2), or one that [`leaves_mark`]s.
 pub(crate) fn try_handle(number: u64, args: [u64; 6]) -> Option<Answer> {
     if leaves_mark(number, &args) {
         IS_MARKED.store(true, Ordering::Relaxed);

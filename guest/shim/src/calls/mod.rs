@@ -132,6 +132,9 @@ pub(crate) unsafe fn blocking_here(context: &Context, nr: u64, args: [u64; 6]) -
 }
 
 fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6]) -> Answer {
+    if let Some(answer) = ipc::follow(thread, context, number, args) {
+        return answer;
+    }
     match number {
         nr::RT_SIGACTION => action::rt_sigaction(thread, args).into(),
         nr::RT_SIGPROCMASK => mask::rt_sigprocmask(context, args).into(),

@@ -18,6 +18,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("settings_move", |lab| settings(lab, "moved")),
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
     Scenario::new("who_is_stopped_moves_so", who_is_stopped_moves_so),
+    Scenario::new("numbers_of_ipc_count_everywhere", |lab| apart(lab, "numbers")),
+    Scenario::new("connections_end_and_urge", |lab| apart(lab, "connections")),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
 ];
 
@@ -61,6 +63,11 @@ fn settings(lab: &Lab, case: &str) -> Verdict {
 /// signal(7), wait(2): it does nothing, and nobody hears anything, until it is continued.
 fn who_is_stopped_moves_so(lab: &Lab) -> Verdict {
     same(lab, include_str!("stopped.py"), "")
+}
+
+/// svipc(7), tcp(7): between processes that know of each other's objects only what they are told.
+fn apart(lab: &Lab, case: &str) -> Verdict {
+    same(lab, include_str!("apart.py"), case)
 }
 
 /// fcntl(2), "Leases".

@@ -1,0 +1,71 @@
+import ctypes, os, select, socket, struct, sys
+from nodes import move
+
+LIBC = ctypes.CDLL(None, use_errno=True)
+LIBC.shmat.restype = ctypes.c_void_p
+IPC_PRIVATE, IPC_RMID, GETVAL = 0, 0, 12
+
+def elsewhere(act):
+    """Forks a child that goes to the next node; what is returned has it act on some numbers, and waits for that."""
+    told, telling = os.pipe()
+    if (child := os.fork()) == 0:
+        move(os.getpid())
+        print(act(*map(int, os.read(told, 99).split())), flush=True)
+        os._exit(0)
+    def tell(*numbers):
+        os.write(telling, ' '.join(map(str, numbers)).encode())
+        return lambda: os.waitpid(child, 0)[1]
+    return tell
+
+def numbers():
+    def write(segment): return ctypes.memmove(LIBC.shmat(segment, None, 0), b'there', 5) != 0
+    raises = elsewhere(lambda semaphores: LIBC.semop(semaphores, struct.pack('Hhh', 0, 3, 0), 1))
+    sends = elsewhere(lambda queue: LIBC.msgsnd(queue, struct.pack('q4s', 1, b'sent'), 4, 0))
+    writes, removes = elsewhere(write), elsewhere(lambda queue: [LIBC.msgctl(queue, IPC_RMID, None) for _ in range(2)])
+    semaphores, queue, segment = LIBC.semget(IPC_PRIVATE, 1, 0o600), LIBC.msgget(IPC_PRIVATE, 0o600), LIBC.shmget(IPC_PRIVATE, 4096, 0o600)
+    print([raises(semaphores)(), sends(queue)(), writes(segment)()], flush=True)
+    message = ctypes.create_string_buffer(12)
+    print(LIBC.semctl(semaphores, 0, GETVAL), LIBC.msgrcv(queue, message, 4, 0, 0o4000), message.raw[8:], ctypes.string_at(LIBC.shmat(segment, None, 0)), flush=True)
+    print(removes(queue)(), LIBC.msgctl(queue, IPC_RMID, None), LIBC.semctl(semaphores, 0, IPC_RMID), LIBC.shmctl(segment, IPC_RMID, None))
+
+def attempt(act, *arguments):
+    try: return act(*arguments)
+    except OSError as error: return error.strerror
+
+def talk(client, server):
+    """The client gets the address."""
+    calls = elsewhere(lambda port: client(socket.socket(), ('127.0.0.1', port)))
+    listener = socket.create_server(('127.0.0.1', 0))
+    ended = calls(listener.getsockname()[1])
+    said = server(listener.accept()[0])
+    print(ended(), said, flush=True)
+
+def connections():
+    def ask(end, address):
+        end.connect(address), end.send(b'xy')
+        # Until the server has gone.
+        watched = select.poll()
+        watched.register(end, select.POLLRDHUP), watched.poll()
+        return attempt(end.recv, 9), attempt(end.recv, 9)
+    def abort(end):
+        end.recv(9), end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack('ii', 1, 0)), end.close()
+    talk(ask, abort)
+    talk(ask, lambda end: (end.recv(1), end.send(b'answer'), end.close()))
+
+    def write_late(end, address):
+        end.connect(address), end.recv(1), end.send(b'x')
+        watched = select.poll()
+        watched.register(end, 0)
+        return bool(watched.poll(10_000)), attempt(end.send, b'x')
+    talk(write_late, lambda end: end.close())
+
+    def urge(end, address):
+        end.connect(address), end.send(b'ab'), end.send(b'!', socket.MSG_OOB), end.send(b'cd')
+        return end.recv(9)
+    def be_urged(end):
+        select.select([], [], [end], 10)
+        return attempt(end.recv, 1, socket.MSG_OOB), end.recv(9), end.recv(9), end.send(b'heard')
+    talk(urge, be_urged)
+    talk(lambda end, address: attempt(end.sendto, b'x', socket.MSG_FASTOPEN, address), lambda end: end.recv(1))
+
+globals()[sys.argv[1]]()
