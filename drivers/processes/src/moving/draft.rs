@@ -35,6 +35,10 @@ use tokio::task::JoinSet;
 
 /// Longest wait for the target to make ready; that only shortens the time that the process stands still.
 const READY_WAIT: Duration = Duration::from_millis(200);
+/// The same if memory is to be copied into the draft, without which the process may stand still for all of it; and how often that is tried:
+/// what is read of a process that changes its mappings need not fit together.
+const COPY_READY_WAIT: Duration = Duration::from_secs(1);
+const TRIES_MAX: usize = 3;
 /// Most processes that a node makes ready for without having them.
 const LAID_MAX: usize = 64;
 const PAGE: usize = 4096;
@@ -241,12 +245,20 @@ impl Node {
         (to, wish): (NodeId, MoveWish),
     ) -> Option<Draft> {
         let whom = (pid, self.look(|state| state.host_pid(pid))?);
-        let draft = self.send_draft((id, to), whom).await?;
-        let Some(rounds) = Rounds::of(held_by(whom.1)?, wish) else { return Some(draft) };
+        let Some(rounds) = Rounds::of(held_by(whom.1)?, wish) else {
+            return self.send_draft((id, to), whom, READY_WAIT).await;
+        };
+        let mut tries = 0..TRIES_MAX;
+        let draft = loop {
+            tries.next()?;
+            if let Some(draft) = self.send_draft((id, to), whom, COPY_READY_WAIT).await {
+                break draft;
+            }
+        };
         match self.copy_ahead((id, to), whom, &draft.image.mappings, rounds).await {
             Ok(tracked) => Some(Draft { tracked: Some(tracked), ..draft }),
             Err(NotCopied::NotBegun) => Some(draft),
-            Err(NotCopied::GivenUp) => self.send_draft((id, to), whom).await,
+            Err(NotCopied::GivenUp) => self.send_draft((id, to), whom, READY_WAIT).await,
         }
     }
 
@@ -254,6 +266,7 @@ impl Node {
         self: &Arc<Node>,
         (id, to): (MoveId, NodeId),
         (pid, host_pid): (Pid, u32),
+        within: Duration,
     ) -> Option<Draft> {
         let mesh = self.mesh.as_ref()?;
         let node = self.clone();
@@ -262,7 +275,7 @@ impl Node {
         let expect = ProcessesCall::Expect { id, pid, draft: draft.image.clone() };
         let body = dunix_wire::encode(&expect);
         // What is wrong with the node shows when the process is to come.
-        let answer = mesh.call(to, Topic::Processes, body, READY_WAIT).await.ok()?;
+        let answer = mesh.call(to, Topic::Processes, body, within).await.ok()?;
         let is_laid = dunix_wire::decode(&answer) == Ok(ProcessesAnswer::Ready { is_laid: true });
         is_laid.then_some(draft)
     }
