@@ -20,8 +20,8 @@ pub const fn structure_bytes(request: u32) -> Option<usize> {
         // TCGETS, TCSETS, TCSETSW, TCSETSF: struct termios of the kernel.
         0x5401..=0x5404 => 36,
         TCGETS2 | TCSETS2 | TCSETSW2 | TCSETSF2 => 44,
-        // TCSBRK, TCXONC, TCFLSH, TCSBRKP: a value.
-        0x5409 | 0x540a | 0x540b | 0x5425 => 0,
+        // TCSBRK, TCXONC, TCFLSH, TCSBRKP, TIOCSIG: a value.
+        0x5409 | 0x540a | 0x540b | 0x5425 | 0x4004_5436 => 0,
         // TIOCEXCL, TIOCNXCL, TIOCSBRK, TIOCCBRK: nothing.
         0x540c | 0x540d | 0x5427 | 0x5428 => 0,
         // TIOCOUTQ, FIONREAD, TIOCSETD, TIOCGETD, TIOCGEXCL: an int.

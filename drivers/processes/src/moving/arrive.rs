@@ -510,34 +510,54 @@ impl Maker {
         Ok(())
     }
 
-    /// Has a thread that still has `own`, the capabilities of the shell, take its rights.
+    /// Has threads that still have `own`, the capabilities of the shell, take their rights: the first one and these, each with its host
+    /// number.
     async fn take_rights(
         &self,
         hall: &Hall,
-        (owner, host_tid): (u32, u32),
-        thread: &ThreadImage,
-        own: Option<u64>,
+        further: &[(&ThreadImage, u32)],
+        own: u64,
     ) -> Result<(), Refusal> {
-        let Some(own) = own else { return Ok(()) };
-        let rights = thread.rights.as_ref().unwrap_or(&self.image.identity.rights);
-        let mut batch = Batch::default();
-        restore::rights(&mut batch, &self.image, rights, own);
-        for script in &batch.0 {
-            self.run(hall, owner, script).await?;
+        let firsts = &self.image.identity.rights;
+        let further = further.iter().map(|&(thread, host_tid)| {
+            (thread.tid.get(), host_tid, thread.rights.as_ref().unwrap_or(firsts))
+        });
+        let all: Vec<_> = further.chain([(FIRST, hall.host_pid, firsts)]).collect();
+        for (owner, host_tid, rights) in all {
+            let mut batch = Batch::default();
+            restore::rights(&mut batch, &self.image, rights, own);
+            for script in &batch.0 {
+                self.run(hall, owner, script).await?;
+            }
+            compare_capabilities(host_tid, rights)?;
         }
-        compare_capabilities(host_tid, rights)
+        Ok(())
     }
 
     /// Makes the further threads and lets all resume, the first one last: it makes the others. `own`: the capabilities of the shell, if
-    /// the first one has them still.
-    async fn resume_threads(&self, hall: &Hall, own: Option<u64>) -> Result<Vec<Member>, Refusal> {
+    /// the first one has them still. No thread has them when any resumes: that goes by the process's memory, and could write scripts.
+    async fn resume_threads(
+        &self,
+        hall: &Hall,
+        mut own: Option<u64>,
+    ) -> Result<Vec<Member>, Refusal> {
         let threads = &self.image.threads;
         let Some((first, further)) = threads.split_first() else { return Err(Refusal::Protocol) };
         let mut members = vec![Member { tid: first.tid, host_tid: hall.host_pid }];
         let at_once = usize::try_from(ARRIVAL_STACKS_MAX - 1).unwrap_or(1);
+        let mut further: Vec<&ThreadImage> = further.iter().collect();
+        further.sort_by_key(|thread| thread.rights.is_none());
+        if further.get(at_once).is_some_and(|thread| thread.rights.is_some()) {
+            let what = format!("more than {at_once} threads have other rights than the first");
+            return Err(Refusal::TooLarge { what });
+        }
         for group in further.chunks(at_once) {
-            for (thread, host_tid) in group.iter().zip(self.clone_threads(hall, group).await?) {
-                self.take_rights(hall, (thread.tid.get(), host_tid), thread, own).await?;
+            let host_tids = self.clone_threads(hall, group).await?;
+            let made: Vec<_> = group.iter().copied().zip(host_tids).collect();
+            if let Some(own) = own.take() {
+                self.take_rights(hall, &made, own).await?;
+            }
+            for (thread, host_tid) in made {
                 let mut script = Script::new();
                 restore::thread(&mut script, &self.image, thread);
                 self.resume(&mut script, thread, members.len() == 1);
@@ -545,7 +565,6 @@ impl Maker {
                 members.push(Member { tid: thread.tid, host_tid });
             }
         }
-        self.take_rights(hall, (FIRST, hall.host_pid), first, own).await?;
         let mut batch = Batch::default();
         restore::thread(batch.room(8, 2048), &self.image, first);
         let host_tid =
@@ -607,7 +626,7 @@ impl Maker {
     async fn clone_threads(
         &self,
         hall: &Hall,
-        threads: &[ThreadImage],
+        threads: &[&ThreadImage],
     ) -> Result<Vec<u32>, Refusal> {
         let mut script = Script::new();
         let calls: Vec<usize> = (2_u64..)
@@ -629,7 +648,7 @@ impl Maker {
         let made: Vec<u32> = made.collect::<Result<_, _>>()?;
         loop {
             let parked = hall.parked();
-            let is_there = |(tid, thread): (&u32, &ThreadImage)| {
+            let is_there = |(tid, thread): (&u32, &&ThreadImage)| {
                 parked.get(tid).is_some_and(|parked: &Parked| parked.tid == thread.tid.get())
             };
             if made.iter().zip(threads).all(is_there) {

@@ -112,7 +112,10 @@ pub(crate) fn check(
     let paths = [&image.cwd, &image.root].into_iter().all(|path| is_path(path));
     let tids = image.threads.iter().map(|thread| thread.tid).skip(1);
     let threads = image.threads.len() <= THREADS_MAX + 1
-        && image.threads.first().is_some_and(|first| first.tid == record.pid)
+        && image
+            .threads
+            .first()
+            .is_some_and(|first| first.tid == record.pid && first.rights.is_none())
         && tids.collect::<std::collections::BTreeSet<_>>()
             == record.threads.iter().copied().collect();
     let is_run = |&(start, end): &(u64, u64)| start < end && is_page(start) && is_page(end);

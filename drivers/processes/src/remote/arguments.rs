@@ -96,6 +96,8 @@ pub(super) fn read(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArgum
         ACCEPT => Ok(CallArguments::Accept { flags: 0 }),
         ACCEPT4 => Ok(CallArguments::Accept { flags: int(third) }),
         CONNECT => Ok(CallArguments::Connect { address: address(memory, first, second)? }),
+        // Any call at a home waits.
+        PREADV2 | PWRITEV2 if asked.args[4] & RWF_NOWAIT != 0 => Err(Errno::OPNOTSUPP),
         PREADV2 if third == OWN_OFFSET => {
             Ok(CallArguments::Read { bytes: total(&pieces(memory, first, second)?) })
         }
@@ -128,6 +130,9 @@ pub(super) fn read(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArgum
         number => plain(memory, number, asked.args),
     }
 }
+
+/// Among the flags of preadv2(2) and pwritev2(2).
+const RWF_NOWAIT: u64 = 8;
 
 /// Bytes of `struct cmsghdr`.
 const CONTROL_HEADER_BYTES: usize = 16;

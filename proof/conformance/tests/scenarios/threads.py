@@ -39,13 +39,16 @@ def rights():
 
 def moved():
     call(SETGROUPS, 0, 0)
-    same, lower, keeping, root = Second(), Second(), Second(), Second()
+    same, root = Second(), Second()
+    # More than arrive at once.
+    crowd = [Second() for _ in range(70)]
+    lower, keeping = Second(), Second()
     lower(lambda: (become(7), call(PRCTL, NO_NEW_PRIVS, 1, 0, 0, 0)))
     keeping(lambda: (call(PRCTL, KEEP_CAPABILITIES, 1), become(9)))
     for turn in range(4):
-        if turn == 2: become(11)
+        if turn == 2: print([thread(lambda: become(11)) for thread in crowd] == [become(11)] * 70)
         assert root(move) is None
-        print(rights(), *(thread(rights) for thread in (same, lower, keeping)), sep='\n')
+        print(rights(), *(thread(rights) for thread in (same, lower, keeping, crowd[-1])), sep='\n')
 
 def calls():
     os.chmod('.', 0o755), os.umask(0o77), os.mkfifo('fifo')
