@@ -149,6 +149,15 @@ fn ends_with_a_daemon() {
     assert!(matches!(status, None | Some(125)), "{status:?}");
 }
 
+/// A full disk costs a daemon its log and nothing else: this one gets as far as to find that nobody has given it a socket.
+#[test]
+fn a_daemon_outlives_its_log() {
+    let full = fs::File::options().write(true).open("/dev/full").unwrap();
+    let mut daemon = Command::new(env!("CARGO_BIN_EXE_dunix"));
+    let status = daemon.args(["node", "--daemon"]).stderr(full).status().unwrap();
+    assert_eq!(status.code(), Some(1), "{status}");
+}
+
 #[test]
 fn ends_with_its_switch() {
     let status = status_after("switch", |lab| lab.with_argument("__lab-switch"));

@@ -73,6 +73,8 @@ pub fn run_daemon() -> ExitCode {
         .with_env_filter(filter)
         .with_ansi(false)
         .with_writer(std::io::stderr)
+        // It would say so in the log, and panic when that fails too.
+        .log_internal_errors(false)
         .init();
     match start() {
         Ok(End::Asked) => ExitCode::SUCCESS,
