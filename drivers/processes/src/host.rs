@@ -15,8 +15,12 @@ use std::time::Duration;
 
 /// Has a thread of a guest look at what this daemon wants of it: the call that it waits in goes on afterwards.
 pub(crate) fn poke(host_pid: u32, tid: u32) -> Result<()> {
-    let ours = Payload { code: MOVE_CODE, ..Payload::default() };
-    queue_to_thread(host_pid, tid, MOVE_SIGNAL.cast_signed(), &ours)
+    queue_to_thread(host_pid, tid, MOVE_SIGNAL.cast_signed(), &own_mark())
+}
+
+/// What a signal carries that is this daemon's own, and not the guest's to have.
+pub(crate) fn own_mark() -> Payload {
+    Payload { code: MOVE_CODE, ..Payload::default() }
 }
 
 /// Takes a duplicate of a process's descriptor; the number is its allegation.

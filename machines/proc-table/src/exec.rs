@@ -95,7 +95,7 @@ impl ProcTable {
         *self.peers.sent.entry((to, process.leaves_as)).or_default() += 1;
         self.effects.push_back(Effect::Gone { pid });
         let mut held = core::mem::take(&mut process.held);
-        if let Stops::Later(Some(request)) = process.stops {
+        if let Stops::Later { waiting: Some(request), .. } = process.stops {
             // It came before all that was held.
             held.insert(0, Held::Body(ProcessBody::Signal { request, thread: None, reply: None }));
         }

@@ -187,7 +187,7 @@ impl ProcTable {
         if is_in_between || process.waits_for_its_stop(request.signal) {
             return self.hold_signal(pid, whom, request);
         }
-        if let Stops::Later(waiting) = &mut process.stops {
+        if let Stops::Later { waiting, was_continued } = &mut process.stops {
             match request.signal {
                 // Who stops itself has not parked, and does not.
                 SIGSTOP if request.sender.pid != Some(pid) => {
@@ -195,7 +195,7 @@ impl ProcTable {
                     return Ok(());
                 }
                 // It takes back what has not stopped the process yet.
-                SIGCONT => *waiting = None,
+                SIGCONT => (*waiting, *was_continued) = (None, true),
                 _ => {}
             }
         }
@@ -213,6 +213,10 @@ impl ProcTable {
             target => target,
         };
         self.signal_host(pid, target, request);
+        if request.signal == SIGCONT {
+            // As in the kernel, by the sending: the host's report may come when the process is stopped anew.
+            self.go_on(pid);
+        }
         Ok(())
     }
 
@@ -220,7 +224,7 @@ impl ProcTable {
     /// waits for [`ProcTable::allow_stops`], or goes along if the process leaves.
     pub fn delay_stops(&mut self, pid: Pid) {
         if let Some(process) = self.processes.get_mut(&pid) {
-            process.stops = Stops::Later(None);
+            process.stops = Stops::Later { waiting: None, was_continued: false };
         }
     }
 
@@ -228,7 +232,7 @@ impl ProcTable {
     pub fn allow_stops(&mut self, now: Duration, pid: Pid) {
         self.begin(now);
         let stops = self.processes.get_mut(&pid).map(|process| core::mem::take(&mut process.stops));
-        if let Some(Stops::Later(Some(request))) = stops {
+        if let Some(Stops::Later { waiting: Some(request), .. }) = stops {
             // Its sender was permitted to; the process may have ended since.
             let _ = self.deliver_signal(pid, None, &request);
         }

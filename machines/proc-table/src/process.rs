@@ -50,8 +50,13 @@ pub(crate) enum Way {
 pub(crate) enum Stops {
     #[default]
     AtOnce,
-    /// When the shim has done what the daemon wants of it; what has come so far.
-    Later(Option<SignalRequest>),
+    /// When the shim has done what the daemon wants of it.
+    Later {
+        /// What has come so far.
+        waiting: Option<SignalRequest>,
+        /// The host has been given a SIGCONT meanwhile: what the driver has seen of a stop may be over.
+        was_continued: bool,
+    },
 }
 
 /// Versions that are left to the source of a move while it waits for the target's answer.

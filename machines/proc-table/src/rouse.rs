@@ -6,7 +6,7 @@
 //! ```
 //! Invariant: what the host reports in between is nobody's news, and signals that stop or continue it are held.
 
-use crate::{ProcTable, SIGCONT, process::Process};
+use crate::{ProcTable, SIGCONT, process::{Process, Stops}};
 use dunix_ids::Pid;
 use dunix_wire::processes::RunState;
 
@@ -43,12 +43,15 @@ impl ProcTable {
     }
 
     /// The driver is about to continue the host process of a stopped process. Returns false, and nothing is noted, if the table does not
-    /// know it as stopped, or it has been roused already.
+    /// know it as stopped, it has been roused already, or it has had a SIGCONT since [`ProcTable::delay_stops`].
     pub fn rouse(&mut self, pid: Pid) -> bool {
         let Some(process) = self.processes.get_mut(&pid) else { return false };
         let (RunState::Stopped(signal), None) = (process.state, process.roused) else {
             return false;
         };
+        if matches!(process.stops, Stops::Later { was_continued: true, .. }) {
+            return false;
+        }
         process.roused = Some(Roused::from(signal));
         true
     }

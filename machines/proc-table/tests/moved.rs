@@ -67,12 +67,28 @@ fn who_is_stopped_moves_so() {
     target.stopped(NOW, pid, SIGSTOP);
     assert_eq!(reached(&mut target), [SIGCONT]);
     assert!(!target.stop_again(pid));
-    let refused = target.begin_move(NOW, pid, NodeId(2), Rusage::default());
-    assert_eq!(
-        refused,
-        Err(Refusal::Stopped { signal: SIGTSTP }),
-        "until the host says that it goes on"
-    );
+    assert!(!target.is_stopped(pid));
+}
+
+/// The driver has seen the host process stopped, but that is over: a move would stop it again for good.
+#[test]
+fn who_is_continued_is_not_roused() {
+    for is_reported_late in [false, true] {
+        let mut table = table(2);
+        let pid = table.spawn_root(NOW, RootSpec::default()).expect("the first");
+        table.bind_host(NOW, pid, 100).expect("it starts");
+        if !is_reported_late {
+            table.stopped(NOW, pid, SIGSTOP);
+        }
+        table.delay_stops(pid);
+        table.kill_by_fabric(NOW, None, KillTarget::Process(pid), SIGCONT);
+        assert_eq!(reached(&mut table), [SIGCONT]);
+        assert!(!table.is_stopped(pid));
+        if is_reported_late {
+            table.stopped(NOW, pid, SIGSTOP);
+        }
+        assert!(!table.rouse(pid));
+    }
 }
 
 /// The signals that a table has had its host send.

@@ -131,7 +131,7 @@ impl Node {
         // A SIGSTOP from before is the host's by now.
         self.settle_effects();
         let is_stopped = is_stopped(host_pid)?;
-        // The table has yet to hear of it otherwise.
+        // Otherwise the table has yet to hear of it, or it is over.
         if is_stopped && !self.with(|state, _| state.table.rouse(pid)) {
             return Err(Refusal::Stopped { signal: SIGSTOP });
         }

@@ -5,9 +5,8 @@
 
 use super::hall::Hall;
 use crate::node::Node;
-use dunix_guest_abi::signal::MOVE_CODE;
 use dunix_ids::Pid;
-use dunix_linux::signal::{Payload, queue_to_process};
+use dunix_linux::signal::queue_to_process;
 use dunix_proc_table::{SIGCONT, SIGSTOP};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,9 +21,8 @@ pub(super) fn rouse(host_pid: u32) {
 }
 
 fn send(host_pid: u32, signal: u8) {
-    let ours = Payload { code: MOVE_CODE, ..Payload::default() };
     // One that has ended is found out by who waits for it.
-    let _ = queue_to_process(host_pid, signal.into(), &ours);
+    let _ = queue_to_process(host_pid, signal.into(), &crate::host::own_mark());
 }
 
 impl Node {
