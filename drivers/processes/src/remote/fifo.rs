@@ -9,7 +9,6 @@
 //! Whoever opens it first keeps it. An open that waits for its other end waits in the keeper's kernel,
 //! so that both ends meet there wherever they are.
 
-use super::calls::{FOREVER, outcome_of};
 use super::execute::failed;
 use super::file_systems::is_trees;
 use super::homes::{Object, Purpose};
@@ -21,11 +20,8 @@ use crate::node::Node;
 use dunix_guest_abi::doorbell::REMOTE_NOT;
 use dunix_ids::{Ino, NodeId};
 use dunix_linux::{Errno, Result};
-use dunix_wire::Topic;
 use dunix_wire::processes::image::RemoteKind;
-use dunix_wire::processes::{
-    CallExtra, CallOutcome, FifoWish, ProcessesCall, ProcessesMessage, SharedName,
-};
+use dunix_wire::processes::{CallExtra, CallOutcome, FifoWish, ProcessesCall, SharedName};
 use rustix::fs::{FileType, Mode, OFlags, Stat, fstat, open};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
@@ -91,17 +87,8 @@ impl Node {
                 return Ok((self.id, CallOutcome { value: REMOTE_NOT, ..CallOutcome::default() }));
             };
             let wish = FifoWish { ticket, ino, flags: (flags & FLAGS).bits() };
-            let body = dunix_wire::encode(&ProcessesCall::OpenFifo(wish));
-            let answer = mesh.call(keeper, Topic::Processes, body, FOREVER);
-            tokio::pin!(answer);
-            let answer = tokio::select! {
-                answer = &mut answer => answer,
-                () = cancelled.notified() => {
-                    self.tell(keeper, &ProcessesMessage::CancelRemoteCall { ticket });
-                    answer.await
-                }
-            };
-            let outcome = outcome_of(answer.ok().as_deref());
+            let call = ProcessesCall::OpenFifo(wish);
+            let outcome = self.call_until(mesh, (keeper, ticket), &call, cancelled).await;
             if outcome.value != failed(Errno::STALE).value {
                 return Ok((keeper, outcome));
             }

@@ -4,7 +4,7 @@ use super::execute::{Done, value};
 use super::hands::{Hands, InHand};
 use super::homes::Object;
 use super::senders::Known;
-use super::waiting::Waiting;
+use super::waiting::{Waiting, until_cancelled};
 use super::watch::ready_now;
 use crate::node::Node;
 use dunix_ids::{NodeId, Pid};
@@ -251,9 +251,12 @@ pub(super) async fn connect(
     let waiting = Waiting::to_write(object, cancelled).for_socket();
     let socket = &object.original;
     if sockopt::socket_domain(socket)? == AddressFamily::UNIX {
-        // Its peer is of this node, and takes it or does not at once.
-        messages::connect(socket.as_fd(), address)?;
-        return Ok(value(0));
+        // It waits while the listener's queue is full, and no event tells when that is over. The thread looks names up as this one.
+        let (object, address) = (object.clone(), address.to_vec());
+        let connect = move || messages::connect(object.original.as_fd(), &address);
+        let done =
+            if waiting.waits() { until_cancelled(connect, cancelled).await } else { connect() };
+        return done.map(|()| value(0));
     }
     let begun = begin_connect(object, waiting.waits(), address);
     match begun {

@@ -269,6 +269,8 @@ impl Node {
             answer = &mut answer => answer,
             () = cancelled.notified() => {
                 self.tell(to, &ProcessesMessage::CancelRemoteCall { ticket });
+                // For a call that follows if this one has come to the wrong node.
+                cancelled.notify_one();
                 answer.await
             }
         };
