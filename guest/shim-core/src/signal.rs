@@ -34,6 +34,8 @@ pub const SYNCHRONOUS: SigSet =
 
 /// Everything that is blocked while the shim runs.
 pub const SHIM_MASK: SigSet = SigSet(!SYNCHRONOUS.0);
+/// The mask of a call that the shim makes for itself: a move may come, but no signal of the guest's.
+pub const DEAF: SigSet = SigSet(u64::MAX).for_kernel();
 
 /// Never blocked, whatever the guest asks for.
 pub const UNMASKABLE: SigSet =

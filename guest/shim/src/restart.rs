@@ -9,7 +9,8 @@
 //! ```
 //! The move signal restarts what can be restarted, so it tells the second row from the third. A
 //! guest signal that comes after a move signal finds the gadget shut; it is accepted when the call is
-//! issued again, and [`Earlier`] remembers that the call had begun. No loop here has a limit of its
+//! issued again, and [`Earlier`] remembers that the call had begun; [`Thread::has_waited`] does where it goes on in another way, as at its
+//! home instead of here. No loop here has a limit of its
 //! own: each turn takes one signal of the daemon's.
 
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN, Request};
@@ -108,12 +109,14 @@ pub(crate) unsafe fn keep_after(
 ) -> End {
     loop {
         if let Some(end) = copy::left_behind(thread, &request) {
-            return end;
+            return End { result: earlier.ends(thread, end.result), ..end };
         }
         if remote::takes(thread, request.nr, &request.args) {
             // By a move since it was issued first: the object has stayed behind.
             match remote::attempt(thread, request.mask, request.nr, request.args) {
-                Attempt::Ended(result) => return End { result, is_cut: false },
+                Attempt::Ended(result) => {
+                    return End { result: earlier.ends(thread, result), is_cut: false };
+                }
                 // The kernel would count the object's own limit anew at each turn.
                 Attempt::Here(0) => {
                     let fd = host::int_arg(request.args[0]);

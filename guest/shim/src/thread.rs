@@ -76,6 +76,8 @@ pub(crate) struct Thread {
     pub(crate) slot_flags: Cell<u64>,
     /// A move signal ended the gadget; [`crate::restart`] takes it back.
     pub(crate) poked: Cell<bool>,
+    /// The guest's call has waited, and a move has it begin anew in another way: a signal ends it all the same.
+    pub(crate) has_waited: Cell<bool>,
     process: Cell<*const Process>,
     /// TID of the fabric (of the host when solo).
     pub(crate) tid: Cell<u32>,
@@ -210,6 +212,7 @@ impl Thread {
         thread.altstack.set(AltStack::NONE);
         thread.saved_mask.set(None);
         thread.poked.set(false);
+        thread.has_waited.set(false);
         thread.robust.set((0, 0));
         thread.clear_tid.set(0);
         thread.rseq.set((0, 0, 0));

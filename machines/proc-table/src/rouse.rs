@@ -6,7 +6,10 @@
 //! ```
 //! Invariant: what the host reports in between is nobody's news, and signals that stop or continue it are held.
 
-use crate::{ProcTable, SIGCONT, process::{Process, Stops}};
+use crate::{
+    ProcTable, SIGCONT,
+    process::{Process, Stops},
+};
 use dunix_ids::Pid;
 use dunix_wire::processes::RunState;
 

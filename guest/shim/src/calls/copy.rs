@@ -14,13 +14,11 @@ use crate::restart::{self, End};
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
 use dunix_shim_core::fcntl::{F_GETFL, F_GETPIPE_SZ};
-use dunix_shim_core::signal::{SHIM_MASK, SigSet};
+use dunix_shim_core::signal::{DEAF, SigSet};
 use dunix_shim_core::{Errno, nr};
 
 /// Bytes that go at a time.
 const CHUNK: usize = 8192;
-/// No signal of the guest's.
-const UNDISTURBED: SigSet = SHIM_MASK.for_kernel();
 const SEEK_SET: u64 = 0;
 const SEEK_CUR: u64 = 1;
 /// For so much there is room in a pipe that can be written to (pipe(7)).
@@ -219,9 +217,9 @@ fn pour(thread: &Thread, mask: SigSet, [from, to]: [Place; 2], count: u64) -> i6
     let mut done = 0;
     while done < got {
         let rest = [at + done.unsigned_abs(), (got - done).unsigned_abs()];
-        match to.write(thread, UNDISTURBED, rest, done.unsigned_abs()) {
+        match to.write(thread, DEAF, rest, done.unsigned_abs()) {
             EAGAIN => {
-                poll::wait_for(thread, UNDISTURBED, host::int_arg(to.fd), poll::POLLOUT, true);
+                poll::wait_for(thread, DEAF, host::int_arg(to.fd), poll::POLLOUT, true);
             }
             put @ 1.. => done += put,
             error if done == 0 => return error,

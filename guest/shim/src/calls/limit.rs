@@ -33,20 +33,31 @@ pub(crate) enum Limit {
 
 /// The limit of a call on `fd`.
 pub(crate) fn of(number: u64, fd: i32) -> Limit {
-    let option = match number {
-        nr::READ | nr::READV => match terminal_span(fd) {
-            Some(span) => return Limit::Some(span),
-            None => SO_RCVTIMEO,
-        },
-        nr::RECVFROM | nr::RECVMSG | nr::RECVMMSG | nr::ACCEPT | nr::ACCEPT4 => SO_RCVTIMEO,
-        nr::WRITE | nr::WRITEV | nr::SENDTO | nr::SENDMSG | nr::SENDMMSG | nr::CONNECT => {
-            SO_SNDTIMEO
-        }
-        _ => return Limit::None,
-    };
-    match socket_span(fd, option) {
+    if matches!(number, nr::READ | nr::READV)
+        && let Some(span) = terminal_span(fd)
+    {
+        return Limit::Some(span);
+    }
+    match option_of(number).and_then(|option| socket_span(fd, option)) {
         Some(span) if !span.is_zero() => Limit::Some(span),
         _ => Limit::None,
+    }
+}
+
+/// The option of a socket that limits a call.
+pub(super) fn option_of(number: u64) -> Option<u64> {
+    match number {
+        nr::READ
+        | nr::READV
+        | nr::RECVFROM
+        | nr::RECVMSG
+        | nr::RECVMMSG
+        | nr::ACCEPT
+        | nr::ACCEPT4 => Some(SO_RCVTIMEO),
+        nr::WRITE | nr::WRITEV | nr::SENDTO | nr::SENDMSG | nr::SENDMMSG | nr::CONNECT => {
+            Some(SO_SNDTIMEO)
+        }
+        _ => None,
     }
 }
 

@@ -19,7 +19,7 @@ use dunix_shim_core::fcntl::{
     F_GETFL, F_GETLK, F_OFD_GETLK, F_OFD_SETLK, F_OFD_SETLKW, F_SETLEASE, F_SETLK, F_SETLKW,
 };
 use dunix_shim_core::lock::{self, F_RDLCK, F_UNLCK, F_WRLCK, Place};
-use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::signal::{DEAF, SigSet};
 use dunix_shim_core::{Errno, nr};
 
 /// `struct flock`, with its padding.
@@ -72,9 +72,8 @@ fn at_home(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer>
     let asked: Flock = guest::read(at).ok()?;
     let mut flock = asked;
     // Only a wait is for a signal to end.
-    let deaf = SigSet(u64::MAX).for_kernel();
-    place(thread, deaf, args[0], &mut flock)?;
-    let mask = if command == F_OFD_SETLKW { context.mask } else { deaf };
+    place(thread, DEAF, args[0], &mut flock)?;
+    let mask = if command == F_OFD_SETLKW { context.mask } else { DEAF };
     let own = &raw mut flock;
     let call = [command, own as u64, if command == F_OFD_GETLK { own as u64 } else { 0 }, 0, 0];
     match remote::ask_elsewhere(
@@ -127,10 +126,14 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     let mut earlier = Earlier::Nothing;
     let parks = park::count();
     let has_left = || park::count() != parks && is_far(thread, args);
+    let anew = || {
+        thread.has_waited.set(flags & LOCK_WAIT != 0);
+        Answer::Return(NOT_BEGUN)
+    };
     loop {
         match ring_until_done(thread, context.mask, OP_LOCK, ask) {
             Ok(LOCK_GRANTED) => {}
-            Ok(_) if has_left() => return Answer::Return(NOT_BEGUN),
+            Ok(_) if has_left() => return anew(),
             Ok(LOCK_TAKEN) => return Answer::from(Err(Errno::EAGAIN)),
             Ok(_) => return Answer::PassOn,
             Err(Some(error)) => return Answer::from(Err(error)),
@@ -149,7 +152,7 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
         }
         // What was granted is the node's that the process may have left.
         if has_left() {
-            return Answer::Return(NOT_BEGUN);
+            return anew();
         }
     }
 }

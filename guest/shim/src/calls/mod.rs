@@ -67,6 +67,7 @@ use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
 
 /// How a trapped call ends.
+#[derive(Clone, Copy)]
 pub(crate) enum Answer {
     /// The guest sees this result; [`gadget::NOT_BEGUN`] makes the call anew after the handler.
     Return(i64),
@@ -90,8 +91,35 @@ impl From<Result<u64, Errno>> for Answer {
 /// Handles the call that trapped in `context`.
 pub(crate) fn handle(thread: &Thread, context: &mut Context) {
     let (number, args) = context.call();
-    let parks = park::count();
-    match dispatch(thread, context, number, args) {
+    let (answer, parks) = loop {
+        let parks = park::count();
+        let answer = dispatch(thread, context, number, args);
+        // A signal that met the guest before its call would not end the wait.
+        let goes_on = matches!(answer, Answer::Return(gadget::NOT_BEGUN))
+            && thread.has_waited.get()
+            && thread.first_noted().is_none()
+            && park::count() != parks;
+        if !goes_on {
+            break (answer, parks);
+        }
+    };
+    conclude(thread, context, answer);
+    // The move signal may have come where it ended nothing.
+    park::if_asked(thread);
+    passed::leave_if_remote(thread, context, parks);
+    deliver::finish(thread, context);
+    if let Some(original) = thread.saved_mask.take() {
+        context.mask = original;
+    }
+}
+
+/// Gives a context behind its call the answer.
+fn conclude(thread: &Thread, context: &mut Context, answer: Answer) {
+    let is_interrupted = || thread.has_waited.get() && !deliver::restarts(thread);
+    match answer {
+        Answer::Return(gadget::NOT_BEGUN) if is_interrupted() => {
+            context.set_result(deliver::INTERRUPTED);
+        }
         Answer::PassOn => passed::pass_on(thread, context),
         Answer::Return(gadget::NOT_BEGUN) => context.rewind_call(),
         Answer::Return(result) => context.set_result(result),
@@ -102,13 +130,7 @@ pub(crate) fn handle(thread: &Thread, context: &mut Context) {
             context.mask = mask;
         }
     }
-    // The move signal may have come where it ended nothing.
-    park::if_asked(thread);
-    passed::leave_if_remote(thread, context, parks);
-    deliver::finish(thread, context);
-    if let Some(original) = thread.saved_mask.take() {
-        context.mask = original;
-    }
+    thread.has_waited.set(false);
 }
 
 /// Issues a call with the guest's signals accepted, and changed arguments.

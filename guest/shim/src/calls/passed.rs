@@ -7,7 +7,7 @@
 //! ```
 
 use super::rest::{Transfer, is_timed_by_terminal};
-use super::{shared_memory, socket, timed};
+use super::{Answer, conclude, shared_memory, socket, timed};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN};
 use crate::fast;
@@ -28,6 +28,9 @@ pub(crate) fn pass_on(thread: &Thread, context: &mut Context) {
     thread.pass_start.set(if may_have_limit(number) { host::now() } else { Time::ZERO });
     thread.pass_return.set(context.regs.rip);
     context.regs.rip = gadget::pass_stub();
+    if thread.has_waited.get() {
+        gadget::set_waited(context);
+    }
 }
 
 /// Notes when a call of the fast path begins, as a time stamp: it costs less.
@@ -143,10 +146,6 @@ fn go_on(thread: &Thread, context: &mut Context, result: i64) {
         })
     };
     context.regs.rip = thread.pass_return.get();
-    if result == NOT_BEGUN {
-        context.rewind_call();
-    } else {
-        context.set_result(result);
-    }
+    conclude(thread, context, Answer::Return(result));
     deliver::finish(thread, context);
 }

@@ -13,7 +13,7 @@ use dunix_guest_abi::doorbell::{
     OP_PIDFD, OP_PIDFD_GETFD, OP_PIDFD_OPEN, OP_PROCESS_ADVISE, OP_PROCESS_RELEASE, PIDFD_ENDED,
     PIDFD_NONBLOCK, PROCESS_FILES,
 };
-use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::signal::DEAF;
 use dunix_shim_core::{Errno, nr, proc_path};
 
 /// A process that a descriptor is about.
@@ -64,7 +64,7 @@ pub(crate) fn subject(thread: &Thread, fd: u64) -> Result<Subject, Errno> {
     let mut answer = None;
     if thread.process().remote.has(fd) {
         // Its home knows.
-        let (mask, args) = (SigSet(u64::MAX).for_kernel(), [number, 0, 0, 0, 0, 0]);
+        let (mask, args) = (DEAF, [number, 0, 0, 0, 0, 0]);
         if let Attempt::Ended(result) = remote::attempt(thread, mask, nr::PIDFD_OPEN, args) {
             answer = Some(Errno::check(result));
         }

@@ -2,7 +2,7 @@
 
 use super::rest::Transfer;
 use super::socket::{self, Sender};
-use super::{Answer, status, terminal};
+use super::{Answer, limit, status, terminal};
 use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget;
 use crate::doorbell::{Wake, ring_raw, slot, wait_event};
@@ -19,7 +19,7 @@ use dunix_guest_abi::doorbell::{
     RemoteCall, SET_LEASE,
 };
 use dunix_shim_core::fcntl::{F_SETFD, F_SETFL, F_SETSIG};
-use dunix_shim_core::signal::{SIGPIPE, SigSet};
+use dunix_shim_core::signal::{DEAF, SIGPIPE, SigSet};
 use dunix_shim_core::{Errno, nr, table};
 
 /// `EPIPE`, after which a writer also gets SIGPIPE.
@@ -88,8 +88,8 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
         let result = match call.ask_home(thread, mask) {
             Outcome::Done(result) => result,
             Outcome::Interrupted if done > 0 => break done.cast_signed(),
-            Outcome::Interrupted => break restart::anew_or_interrupted(thread),
-            Outcome::Here => return Attempt::Here(done),
+            Outcome::Interrupted => break interrupted(thread, number, args[0]),
+            Outcome::Here => return came_home(thread, done),
         };
         match result {
             REMOTE_NOT => return Attempt::Here(done),
@@ -119,10 +119,38 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
         }
         _ => {}
     }
-    if result == EPIPE && raises_sigpipe(number, &args) && !has_messages(thread, mask, args[0]) {
+    if result == EPIPE && raises_sigpipe(number, &args) && !has_messages(thread, args[0]) {
         broken_pipe(thread);
     }
     Attempt::Ended(result)
+}
+
+/// A call has waited at the home, and a move has brought the process there.
+fn came_home(thread: &Thread, done: u64) -> Attempt {
+    thread.has_waited.set(true);
+    Attempt::Here(done)
+}
+
+/// How a call ends that waited at the home when a signal came: on a socket with a time limit it never begins anew (signal(7)).
+#[inline(never)] // It asks the home in turn.
+fn interrupted(thread: &Thread, number: u64, fd: u64) -> i64 {
+    let has_limit = |name| option(thread, fd, name, [0_i64; 2]) != [0, 0];
+    match restart::anew_or_interrupted(thread) {
+        gadget::NOT_BEGUN if limit::option_of(number).is_some_and(has_limit) => {
+            deliver::INTERRUPTED
+        }
+        result => result,
+    }
+}
+
+/// An option of `SOL_SOCKET`, wherever the socket is; `otherwise` if it is none.
+pub(super) fn option<T: Copy>(thread: &Thread, fd: u64, name: u64, otherwise: T) -> T {
+    const SOL_SOCKET: u64 = 1;
+    let (mut value, mut bytes) = (otherwise, u32::try_from(size_of::<T>()).unwrap_or(0));
+    let at = [&raw mut value as u64, &raw mut bytes as u64];
+    run(thread, DEAF, nr::GETSOCKOPT, [fd, SOL_SOCKET, name, at[0], at[1], 0]);
+    // SAFETY: our own; volatile, because the daemon writes it behind the compiler's back.
+    unsafe { (&raw const value).read_volatile() }
 }
 
 /// Opens the FIFO that `handle` stands for, which may be at another node: then the descriptor is the
@@ -199,7 +227,8 @@ pub(crate) fn ask_elsewhere(
 /// Makes a call whose answer depends on where the process is.
 fn about_place(thread: &Thread, mask: SigSet, call: RemoteCall) -> Attempt {
     match ask_home(thread, mask, call) {
-        Outcome::Here | Outcome::Done(REMOTE_NOT) => Attempt::Here(0),
+        Outcome::Here => came_home(thread, 0),
+        Outcome::Done(REMOTE_NOT) => Attempt::Here(0),
         Outcome::Interrupted => Attempt::Ended(restart::anew_or_interrupted(thread)),
         Outcome::Done(result) => Attempt::Ended(result),
     }
@@ -271,15 +300,10 @@ fn raises_sigpipe(number: u64, args: &[u64; 6]) -> bool {
 }
 
 /// Whether a descriptor is a socket that is no stream: Linux raises no SIGPIPE for those.
-fn has_messages(thread: &Thread, mask: SigSet, fd: u64) -> bool {
-    const SOL_SOCKET: u64 = 1;
+fn has_messages(thread: &Thread, fd: u64) -> bool {
     const SO_TYPE: u64 = 3;
     const SOCK_STREAM: u32 = 1;
-    let mut told = [SOCK_STREAM, 4];
-    let at = told.as_mut_ptr() as u64;
-    run(thread, mask, nr::GETSOCKOPT, [fd, SOL_SOCKET, SO_TYPE, at, at + 4, 0]);
-    // SAFETY: our own; volatile, because the daemon writes it behind the compiler's back.
-    unsafe { told.as_ptr().read_volatile() != SOCK_STREAM }
+    option(thread, fd, SO_TYPE, SOCK_STREAM) != SOCK_STREAM
 }
 
 /// recvmmsg(2), sendmmsg(2): message by message. An error after the first ends the call with the count.

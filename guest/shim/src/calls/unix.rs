@@ -3,10 +3,8 @@
 
 use super::epoll::Watches;
 use super::remote::{self, Attempt};
-use super::rest::Transfer;
 use super::{Answer, socket};
 use crate::arch::frame::Context;
-use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::{ring, ring_until_done};
 use crate::guest::{self, GuestAddr};
 use crate::host;
@@ -17,6 +15,7 @@ use dunix_guest_abi::doorbell::{
     OP_NAME_CLAIM, SEND_NAMED,
 };
 use dunix_shim_core::fcntl::{F_GETFD, F_GETFL, F_SETFD};
+use dunix_shim_core::signal::DEAF;
 use dunix_shim_core::{Errno, nr};
 
 const AF_UNIX: u8 = 1;
@@ -24,7 +23,6 @@ const AF_UNIX: u8 = 1;
 const ADDRESS_BYTES: usize = 110;
 /// Where the name begins.
 const NAME_AT: usize = 2;
-const SOL_SOCKET: u64 = 1;
 const SO_TYPE: u64 = 3;
 const SOCK_DGRAM: u32 = 2;
 /// Bytes of a name that the kernel gives: a zero and five digits.
@@ -119,7 +117,7 @@ pub(crate) fn connect(thread: &Thread, context: &Context, args: [u64; 6]) -> Ans
     let Some(name) = Name::of(args) else { return Answer::PassOn };
     for _ in 0..TURNS_MAX {
         let parks = park::count();
-        let result = call(thread, context, nr::CONNECT, args);
+        let result = remote::run(thread, context.mask, nr::CONNECT, args);
         if result != refused {
             return Answer::Return(result);
         }
@@ -172,13 +170,13 @@ pub(crate) fn send(
         let result = match changed {
             Some(Answer::Return(result)) => result,
             Some(answer) => return answer,
-            None => call(thread, context, number, args),
+            None => remote::run(thread, context.mask, number, args),
         };
         // What has brought a letter of another node's socket shows its abstract name for a moment, and takes nothing.
         let is_shown_only = result == Errno::EPIPE.as_result()
             && letter.name.is_abstract()
-            && option(thread, context, args[0], SO_TYPE) == Some(SOCK_DGRAM)
-            && !is_shut_down(thread, context, args[0]);
+            && option(thread, args[0], SO_TYPE) == Some(SOCK_DGRAM)
+            && !is_shut_down(thread, args[0]);
         if result != refused && !is_shown_only {
             return Answer::Return(result);
         }
@@ -202,11 +200,11 @@ fn send_elsewhere(
     letter: &Letter,
 ) -> Attempt {
     let refused = Attempt::Ended(Errno::ECONNREFUSED.as_result());
-    if option(thread, context, args[0], SO_TYPE) != Some(SOCK_DGRAM) {
+    if option(thread, args[0], SO_TYPE) != Some(SOCK_DGRAM) {
         return refused;
     }
     let mut own = [0_u8; ADDRESS_BYTES + 1];
-    let named = name_of(thread, context, nr::GETSOCKNAME, args[0], &mut own);
+    let named = name_of(thread, nr::GETSOCKNAME, args[0], &mut own);
     let own = counted(&mut own, named.unwrap_or(0));
     // struct iovec, struct msghdr.
     let piece = [args[1], args[2]];
@@ -218,7 +216,7 @@ fn send_elsewhere(
             (args[1], args[2])
         }
     };
-    let at_once = if is_nonblocking(thread, context, args[0]) { MSG_DONTWAIT } else { 0 };
+    let at_once = if is_nonblocking(thread, args[0]) { MSG_DONTWAIT } else { 0 };
     let bytes = letter.address[1] | (u64::from(host::uint_arg(flags)) | at_once) << 32;
     let handle = match letter.name.handle_if_path() {
         Ok(handle) => handle,
@@ -244,47 +242,32 @@ fn counted(address: &mut [u8; ADDRESS_BYTES + 1], bytes: usize) -> u64 {
 }
 
 /// Whether a datagram socket sends nothing any more (shutdown(2)). The kernel says so before it looks at the address, here one of no socket.
-fn is_shut_down(thread: &Thread, context: &Context, fd: u64) -> bool {
+fn is_shut_down(thread: &Thread, fd: u64) -> bool {
     let root = [AF_UNIX, 0, b'/', 0];
     let args = [fd, 0, 0, MSG_DONTWAIT, root.as_ptr() as u64, root.len() as u64];
-    call(thread, context, nr::SENDTO, args) == Errno::EPIPE.as_result()
+    remote::run(thread, DEAF, nr::SENDTO, args) == Errno::EPIPE.as_result()
 }
 
-/// An option of `SOL_SOCKET`.
-fn option(thread: &Thread, context: &Context, fd: u64, option: u64) -> Option<u32> {
-    let (mut value, mut bytes) = (0_u32, 4_u32);
-    let at = [&raw mut value as u64, &raw mut bytes as u64];
-    let result = call(thread, context, nr::GETSOCKOPT, [fd, SOL_SOCKET, option, at[0], at[1], 0]);
-    // SAFETY: our own; volatile, because the daemon writes it behind the compiler's back.
-    (result == 0).then(|| unsafe { (&raw const value).read_volatile() })
+/// An option of `SOL_SOCKET` that is not -1.
+fn option(thread: &Thread, fd: u64, option: u64) -> Option<u32> {
+    Some(remote::option(thread, fd, option, u32::MAX)).filter(|value| *value != u32::MAX)
 }
 
-fn is_nonblocking(thread: &Thread, context: &Context, fd: u64) -> bool {
-    let flags = call(thread, context, nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0]);
+fn is_nonblocking(thread: &Thread, fd: u64) -> bool {
+    let flags = remote::run(thread, DEAF, nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0]);
     flags.unsigned_abs() & O_NONBLOCK != 0
-}
-
-/// Issues a call on a socket, wherever that is.
-fn call(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> i64 {
-    if remote::takes(thread, number, &args) {
-        return remote::run(thread, context.mask, number, args);
-    }
-    let transfer = Transfer::new(thread, context.mask, number, args, host::now());
-    // SAFETY: the guest's own call, or one that asks about its socket.
-    unsafe { transfer.complete(NOT_BEGUN) }
 }
 
 /// Lets the node connect the socket that has the name.
 fn elsewhere(thread: &Thread, context: &Context, args: [u64; 6], name: &Name) -> Attempt {
     let refused = Attempt::Ended(Errno::ECONNREFUSED.as_result());
-    let option = |wanted: u64| option(thread, context, args[0], wanted);
+    let option = |wanted: u64| option(thread, args[0], wanted);
     let (Some(kind), Some(passes)) = (option(SO_TYPE), option(SO_PASSCRED)) else { return refused };
     let mut own = [0_u8; ADDRESS_BYTES + 1];
-    if kind != SOCK_DGRAM && name_of(thread, context, nr::GETPEERNAME, args[0], &mut own).is_some()
-    {
+    if kind != SOCK_DGRAM && name_of(thread, nr::GETPEERNAME, args[0], &mut own).is_some() {
         return Attempt::Ended(Errno::EISCONN.as_result());
     }
-    let named = name_of(thread, context, nr::GETSOCKNAME, args[0], &mut own).unwrap_or(0);
+    let named = name_of(thread, nr::GETSOCKNAME, args[0], &mut own).unwrap_or(0);
     let own = match (named, kind) {
         (0, _) => 0,
         // connect(2) itself gives one that passes credentials an abstract name (unix(7), autobind).
@@ -293,7 +276,7 @@ fn elsewhere(thread: &Thread, context: &Context, args: [u64; 6], name: &Name) ->
         (_, SOCK_DGRAM) if name.is_abstract() && own[NAME_AT] != 0 => return refused,
         _ => counted(&mut own, named),
     };
-    let at_once = if is_nonblocking(thread, context, args[0]) { CONNECT_AT_ONCE } else { 0 };
+    let at_once = if is_nonblocking(thread, args[0]) { CONNECT_AT_ONCE } else { 0 };
     let credentials = if passes != 0 { CONNECT_WITH_CREDENTIALS } else { 0 };
     let handle = match name.handle_if_path() {
         Ok(handle) => handle,
@@ -339,14 +322,13 @@ fn elsewhere(thread: &Thread, context: &Context, args: [u64; 6], name: &Name) ->
 /// Writes the address that a socket or its peer has (getsockname(2), getpeername(2)), and tells how many bytes its name has.
 fn name_of(
     thread: &Thread,
-    context: &Context,
     number: u64,
     fd: u64,
     address: &mut [u8; ADDRESS_BYTES + 1],
 ) -> Option<usize> {
     let mut bytes = 110_u32;
     let at = [address.as_mut_ptr() as u64, &raw mut bytes as u64];
-    let result = call(thread, context, number, [fd, at[0], at[1], 0, 0, 0]);
+    let result = remote::run(thread, DEAF, number, [fd, at[0], at[1], 0, 0, 0]);
     // What was written there is not the compiler's to guess.
     core::hint::black_box(address);
     // SAFETY: our own; volatile, because the daemon writes it behind the compiler's back.

@@ -1,6 +1,6 @@
 //! Programs that move themselves from node to node between their steps, and say what they say on the host, where they stay.
 
-use super::scripts::same_everywhere;
+use super::scripts::{same_everywhere, same_with};
 use dunix_conformance::{Lab, Scenario, Verdict};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
@@ -18,6 +18,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("settings_move", |lab| settings(lab, "moved")),
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
     Scenario::new("who_is_stopped_moves_so", who_is_stopped_moves_so),
+    Scenario::new("signals_end_waits_that_move", |lab| interrupted(lab, "n1,n2 n2,n1 n2,n3")),
+    Scenario::long("signals_end_waits_that_move_on", |lab| {
+        interrupted(lab, "n1,n2,n1 n2,n1,n2 n1,n2,n3")
+    }),
     Scenario::new("numbers_of_ipc_count_everywhere", |lab| apart(lab, "numbers")),
     Scenario::new("connections_end_and_urge", |lab| apart(lab, "connections")),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
@@ -35,9 +39,13 @@ def move(pid=os.getpid()):
 ";
 
 fn same(lab: &Lab, program: &str, case: &str) -> Verdict {
+    same_everywhere(lab, &script(program, case)?)
+}
+
+fn script(program: &str, case: &str) -> Result<String, String> {
     let files = format!("cat > nodes.py <<'END'{MODULE}END\ncat > p.py <<'END'\n{program}END");
     let dunix = dunix_conformance::binary()?;
-    same_everywhere(lab, &format!("{files}\nDUNIX={dunix:?} python3 p.py {case}"))
+    Ok(format!("{files}\nDUNIX={dunix:?} python3 p.py {case}"))
 }
 
 /// set_mempolicy(2), mbind(2): those of each thread and of each range, with their flags.
@@ -63,6 +71,11 @@ fn settings(lab: &Lab, case: &str) -> Verdict {
 /// signal(7), wait(2): it does nothing, and nobody hears anything, until it is continued.
 fn who_is_stopped_moves_so(lab: &Lab) -> Verdict {
     same(lab, include_str!("stopped.py"), "")
+}
+
+/// signal(7): a call that has waited ends with `EINTR`, whether its object stays behind or its process comes to it.
+fn interrupted(lab: &Lab, routes: &str) -> Verdict {
+    same_with(lab, &script(include_str!("interrupted.py"), routes)?, &["--local"])
 }
 
 /// svipc(7), tcp(7): between processes that know of each other's objects only what they are told.

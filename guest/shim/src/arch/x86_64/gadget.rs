@@ -174,6 +174,11 @@ pub(crate) fn has_waited(context: &Context) -> bool {
     context.regs.rcx == after && place(context.regs.rip) != Place::Guest
 }
 
+/// Lets a context before the stub's call look as if it [had been in it](has_waited).
+pub(crate) fn set_waited(context: &mut Context) {
+    context.regs.rcx = context.regs.rip + CALL_BYTES;
+}
+
 /// The kernel wants to go on with a call whose rest it keeps itself (poll, nanosleep after a stop).
 pub(crate) fn wants_rest(context: &Context) -> bool {
     context.regs.rax == nr::RESTART_SYSCALL

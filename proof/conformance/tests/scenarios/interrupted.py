@@ -1,0 +1,147 @@
+"""Calls that wait, for objects which the parent has, too. Each is sent a signal while it stands still in a move."""
+import ctypes, errno, fcntl, os, select, signal, socket, struct, subprocess, sys, time
+from nodes import IS_FABRIC
+
+libc = ctypes.CDLL(None, use_errno=True)
+room = ctypes.create_string_buffer(1 << 12)
+WHOLE = struct.pack('hhqqi', fcntl.F_WRLCK, 0, 0, 0, 0)
+kept = []
+
+def keep(thing):
+    kept.append(thing)
+    return thing
+
+def full():
+    _, end = os.pipe2(os.O_NONBLOCK)
+    os.write(end, bytes(1 << 20))
+    os.set_blocking(end, True)
+    return end
+
+def pair(limit=0):
+    end = keep(socket.socketpair())[0]
+    end.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack('qq', limit, 0))
+    return end.fileno()
+
+def listener():
+    return keep(socket.create_server(('127.0.0.1', 0)))
+
+def connection():
+    server = listener()
+    keep(socket.create_connection(server.getsockname()))
+    return keep(server.accept()[0]).fileno()
+
+def datagrams():
+    end = keep(socket.socket(type=socket.SOCK_DGRAM))
+    end.bind(('127.0.0.1', 0))
+    return end.fileno()
+
+def name():
+    return f'file{len(keep(kept))}'.encode()
+
+def locked(lock):
+    path = name()
+    lock(os.open(path, os.O_RDWR | os.O_CREAT))
+    return os.open(path, os.O_RDWR)
+
+def fifo():
+    os.mkfifo(path := name())
+    return path
+
+def crowded():
+    server = keep(socket.socket(socket.AF_UNIX))
+    server.bind(path := name())
+    server.listen(0)
+    keep(socket.socket(socket.AF_UNIX)).connect(path)
+    return struct.pack('H108s', socket.AF_UNIX, path)
+
+def read(fd): return libc.read(fd, room, 8)
+def receive(fd): return libc.recv(fd, room, 8, 0)
+def receive_message(fd):
+    vector = keep((ctypes.c_size_t * 2)(ctypes.addressof(room), 8))
+    return libc.recvmsg(fd, (ctypes.c_size_t * 7)(0, 0, ctypes.addressof(vector), 1), 0)
+def wait_for_events(fd):
+    poller = select.epoll()
+    poller.register(fd, select.EPOLLIN)
+    return libc.epoll_wait(poller.fileno(), room, 1, -1)
+def wait_for_child(_):
+    return libc.waitpid(subprocess.Popen(['cat'], stdin=subprocess.PIPE).pid, None, 0)
+
+# What the parent makes, and the child's call. A handler with SA_RESTART would not end these.
+RESTARTABLE = {
+    'read': (lambda: os.pipe()[0], read),
+    'write': (full, lambda fd: libc.write(fd, room, 8)),
+    'eventfd': (lambda: os.eventfd(0), read),
+    'terminal': (lambda: os.openpty()[1], read),
+    'recv': (pair, receive),
+    'recvmsg': (pair, receive_message),
+    'tcp': (connection, receive),
+    'udp': (datagrams, receive),
+    'accept': (lambda: listener().fileno(), lambda fd: libc.accept(fd, None, None)),
+    'connect': (crowded, lambda to: libc.connect(libc.socket(socket.AF_UNIX, socket.SOCK_STREAM, 0), to, len(to))),
+    'splice': (lambda: (os.pipe()[0], os.pipe()[1]), lambda ends: libc.splice(ends[0], None, ends[1], None, 8, 0)),
+    'fifo': (fifo, lambda path: libc.open(path, os.O_RDONLY)),
+    'flock': (lambda: locked(lambda fd: fcntl.flock(fd, fcntl.LOCK_EX)), lambda fd: libc.flock(fd, fcntl.LOCK_EX)),
+    'lockf': (lambda: locked(lambda fd: fcntl.lockf(fd, fcntl.LOCK_EX)), lambda fd: libc.fcntl(fd, fcntl.F_SETLKW, WHOLE)),
+    'ofd': (lambda: locked(lambda fd: fcntl.fcntl(fd, fcntl.F_OFD_SETLK, WHOLE)), lambda fd: libc.fcntl(fd, fcntl.F_OFD_SETLKW, WHOLE)),
+    'waitpid': (lambda: None, wait_for_child),
+}
+# Any handler ends these.
+FINAL = {
+    'limited recv': (lambda: pair(600), receive),
+    'poll': (lambda: os.pipe()[0], lambda fd: libc.poll(struct.pack('ihh', fd, select.POLLIN, 0), 1, -1)),
+    'select': (lambda: os.pipe()[0], lambda fd: libc.select(fd + 1, (1 << fd).to_bytes(128, 'little'), None, None, None)),
+    'epoll_wait': (lambda: os.pipe()[0], wait_for_events),
+    'nanosleep': (lambda: None, lambda _: libc.nanosleep(struct.pack('qq', 600, 0), None)),
+    'pause': (lambda: None, lambda _: libc.pause()),
+}
+
+def move(pid, node):
+    if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', '--safe', str(pid), node], stdout=subprocess.DEVNULL, check=True)
+
+def status(pid):
+    facts = dict(line.split(':', 1) for line in open(f'/proc/{pid}/status'))
+    return facts['Name'].strip(), facts['State'].split()[0], facts['voluntary_ctxt_switches']
+
+def start(kind, first):
+    make, call = (RESTARTABLE | FINAL)[kind]
+    thing = make()
+    if child := os.fork(): return child
+    signal.signal(signal.SIGUSR1, lambda *_: None)
+    signal.siginterrupt(signal.SIGUSR1, kind in RESTARTABLE)
+    if first != home: move(os.getpid(), first)
+    PR_SET_NAME = 15
+    libc.prctl(PR_SET_NAME, b'calling')
+    os._exit(ctypes.get_errno() if call(thing) < 0 else 0)
+
+def until_asleep(children):
+    """In their calls: nothing else takes them so long."""
+    before = None
+    while (now := [status(child) for child in children]) != before or any(it[:2] != ('calling', 'S') for it in now):
+        before = now
+        time.sleep(0.2)
+
+def end(child, late):
+    while not (found := os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG)):
+        if time.monotonic() > late:
+            os.kill(child, signal.SIGKILL)
+            os.waitpid(child, 0)
+            return 'waits on'
+        time.sleep(0.005)
+    return errno.errorcode.get(found.si_status, 'returned')
+
+home = 'n1'
+if IS_FABRIC and 'Node:\tn1' not in open('/proc/self/status').read(): move(os.getpid(), home)
+# Where the call begins, where it goes by, and where the signal finds it.
+for route in sys.argv[1:]:
+    first, *by, last = route.split(',')
+    children = {kind: start(kind, first) for kind in RESTARTABLE | FINAL}
+    until_asleep(children.values())
+    for child in children.values():
+        for node in by: move(child, node)
+        os.kill(child, signal.SIGSTOP)
+        os.waitid(os.P_PID, child, os.WSTOPPED)
+        os.kill(child, signal.SIGUSR1)
+        move(child, last)
+        os.kill(child, signal.SIGCONT)
+    late = time.monotonic() + 20
+    print(route, {kind: result for kind, child in children.items() if (result := end(child, late)) != 'EINTR'})
