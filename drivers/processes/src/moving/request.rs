@@ -154,8 +154,18 @@ impl Node {
         }
     }
 
-    /// Moves a process of this node; `None` if it is not (any more).
+    /// Moves a process of this node; `None` if it is not (any more). Dropping the future stops nothing: a move that was left half begun
+    /// would be in the way of all others.
     pub(crate) async fn move_away(
+        self: &Arc<Node>,
+        request: MoveRequest,
+    ) -> Option<Result<MoveReport, Refusal>> {
+        let node = self.clone();
+        let moving = self.runtime.spawn(async move { node.move_in_tries(request).await });
+        moving.await.unwrap_or(Some(Err(Refusal::ShuttingDown)))
+    }
+
+    async fn move_in_tries(
         self: &Arc<Node>,
         request: MoveRequest,
     ) -> Option<Result<MoveReport, Refusal>> {
