@@ -325,8 +325,18 @@ impl Node {
         let begins = move |host| node.with(|state, _| state.table.note_former_host(host, pid));
         let (own_name, to) = (wish.own_name.clone(), handle.clone());
         let taken = own_abstract_name(&wish).filter(|_| !wish.is_for_letter);
-        let connect = move || connect_as(user, &wish, handle.as_deref(), begins);
-        let socket = match (until_cancelled(connect, cancelled).await, to) {
+        let connect = |waits| {
+            let (wish, handle, begins) = (wish.clone(), handle.clone(), begins.clone());
+            move || connect_as(user, &wish, (handle.as_deref(), waits), begins)
+        };
+        // Only a wait is for a signal to end.
+        let connected = match until_cancelled(connect(false), &Notify::new()).await {
+            Err(Errno::AGAIN) if !wish.is_nonblocking => {
+                until_cancelled(connect(true), cancelled).await
+            }
+            connected => connected,
+        };
+        let socket = match (connected, to) {
             // It is connected itself, and takes datagrams of its peer only.
             (Err(Errno::PERM), Some(to)) => self.correspondents.facing(&own_name, &to),
             (connected, _) => connected,
@@ -406,7 +416,7 @@ fn named(node: &Node, host_tid: u32, name: Named) -> Result<(SharedName, [u32; 2
 fn connect_as(
     user: (u32, u32),
     wish: &ConnectWish,
-    handle: Option<&OwnedFd>,
+    (handle, waits): (Option<&OwnedFd>, bool),
     begins: impl FnOnce(u32),
 ) -> Result<OwnedFd> {
     let kind = SocketType::from_raw(wish.kind);
@@ -417,8 +427,8 @@ fn connect_as(
         path => drop(place::bind_apart(socket.as_fd(), Path::new(OsStr::from_bytes(path)))?),
     }
     place::become_user(user)?;
-    let flags = if wish.is_nonblocking { OFlags::NONBLOCK } else { OFlags::empty() };
-    fcntl_setfl(&socket, flags)?;
+    let flags = |waits| if waits { OFlags::empty() } else { OFlags::NONBLOCK };
+    fcntl_setfl(&socket, flags(waits))?;
     sockopt::set_socket_passcred(&socket, wish.wants_credentials)?;
     let address = match (&wish.name, handle) {
         (SharedName::Abstract { name, .. }, _) => SocketAddrUnix::new_abstract_name(name)?,
@@ -430,6 +440,7 @@ fn connect_as(
         SocketType::DGRAM => connect(&socket, &address)?,
         _ => connect_as_process(socket.as_fd(), &address, begins)?,
     }
+    fcntl_setfl(&socket, flags(!wish.is_nonblocking))?;
     Ok(socket)
 }
 
