@@ -107,28 +107,8 @@ pub(crate) unsafe fn keep_after(
     mut timeout: Option<Timeout>,
     mut earlier: Earlier,
 ) -> End {
+    let start = limit::option_of(request.nr).map(|_| host::now());
     loop {
-        if let Some(end) = copy::left_behind(thread, &request) {
-            return End { result: earlier.ends(thread, end.result), ..end };
-        }
-        if remote::takes(thread, request.nr, &request.args) {
-            // By a move since it was issued first: the object has stayed behind.
-            match remote::attempt(thread, request.mask, request.nr, request.args) {
-                Attempt::Ended(result) => {
-                    return End { result: earlier.ends(thread, result), is_cut: false };
-                }
-                // The kernel would count the object's own limit anew at each turn.
-                Attempt::Here(0) => {
-                    let fd = host::int_arg(request.args[0]);
-                    if let (None, Limit::Some(span)) = (&timeout, limit::of(request.nr, fd)) {
-                        let end = host::now().plus(span);
-                        // SAFETY: forwarded from the caller.
-                        return unsafe { limit::issue(thread, request, end, earlier) };
-                    }
-                }
-                Attempt::Here(done) => return End { result: done.cast_signed(), is_cut: true },
-            }
-        }
         if let Some(timeout) = &mut timeout {
             if earlier != Earlier::Nothing {
                 timeout.left = timeout.left();
@@ -136,10 +116,42 @@ pub(crate) unsafe fn keep_after(
             request.args[timeout.argument] = &raw const timeout.left as u64;
         }
         // SAFETY: forwarded from the caller; the span lives until the call's end.
-        if let Some(end) = unsafe { turn(thread, &request, &mut earlier) } {
+        if let Some(end) = unsafe { step(thread, &request, &mut earlier) } {
             return end;
         }
+        // The kernel would count the object's own limit anew at each turn.
+        if let (Some(start), Limit::Some(span)) = (start, limit::of(thread, &request)) {
+            // SAFETY: forwarded from the caller.
+            return unsafe { limit::issue(thread, request, start.plus(span), earlier) };
+        }
     }
+}
+
+/// Issues a call once, wherever its object is by now; `None` as for [`turn`].
+///
+/// # Safety
+/// As for [`gadget::once`].
+pub(crate) unsafe fn step(
+    thread: &Thread,
+    request: &Request,
+    earlier: &mut Earlier,
+) -> Option<End> {
+    if let Some(end) = copy::left_behind(thread, request) {
+        return Some(End { result: earlier.ends(thread, end.result), ..end });
+    }
+    if remote::takes(thread, request.nr, &request.args) {
+        let parks = park::count();
+        match remote::attempt(thread, request.mask, request.nr, request.args) {
+            Attempt::Ended(result) => {
+                return Some(End { result: earlier.ends(thread, result), is_cut: false });
+            }
+            Attempt::Here(0) if park::count() != parks => return None,
+            Attempt::Here(0) => {}
+            Attempt::Here(done) => return Some(End { result: done.cast_signed(), is_cut: true }),
+        }
+    }
+    // SAFETY: forwarded from the caller.
+    unsafe { turn(thread, request, earlier) }
 }
 
 /// Issues a call that may mean something else at another node, by its path: if a move comes before it, the result is

@@ -2,13 +2,17 @@
 //! `SO_SNDTIMEO` (socket(7)), a terminal's `VTIME` (termios(3)).
 //!
 //! The kernel starts the limit anew with each call, so a call that is issued again waits by ppoll(2) for what is
-//! left, and is then issued so that it does not wait.
+//! left, and is then issued so that it does not wait. The object may be at any node.
 
+use super::remote;
 use crate::arch::gadget::{NOT_BEGUN, Request};
+use crate::arch::syscall;
 use crate::host;
 use crate::restart::{self, Earlier, End, Timeout};
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
+use dunix_shim_core::fcntl::F_GETFL;
+use dunix_shim_core::signal::DEAF;
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
@@ -31,21 +35,37 @@ pub(crate) enum Limit {
     Some(Time),
 }
 
-/// The limit of a call on `fd`.
-pub(crate) fn of(number: u64, fd: i32) -> Limit {
-    if matches!(number, nr::READ | nr::READV)
-        && let Some(span) = terminal_span(fd)
-    {
-        return Limit::Some(span);
-    }
-    match option_of(number).and_then(|option| socket_span(fd, option)) {
-        Some(span) if !span.is_zero() => Limit::Some(span),
+/// The limit of a call that may wait.
+pub(crate) fn of(thread: &Thread, request: &Request) -> Limit {
+    let fd = request.args[0];
+    let is_read = matches!(request.nr, nr::READ | nr::READV);
+    let span = is_read.then(|| terminal_span(thread, fd)).flatten();
+    match span.or_else(|| socket_span(thread, request.nr, fd)) {
+        Some(span) if may_wait(thread, request) => Limit::Some(span),
         _ => Limit::None,
     }
 }
 
+/// Whether neither its own flags nor its descriptor's keep a call from waiting.
+fn may_wait(thread: &Thread, request: &Request) -> bool {
+    const O_NONBLOCK: i64 = 0o4000;
+    let flags = flags_at(request.nr).map_or(0, |at| request.args[at]);
+    // SAFETY: asks only.
+    let status = unsafe { ask(thread, nr::FCNTL, [request.args[0], F_GETFL, 0, 0, 0, 0]) };
+    flags & MSG_DONTWAIT == 0 && status & O_NONBLOCK == 0
+}
+
+/// Which argument of a call has its `MSG_*` flags.
+fn flags_at(number: u64) -> Option<usize> {
+    match number {
+        nr::RECVFROM | nr::SENDTO | nr::RECVMMSG | nr::SENDMMSG => Some(3),
+        nr::RECVMSG | nr::SENDMSG => Some(2),
+        _ => None,
+    }
+}
+
 /// The option of a socket that limits a call.
-pub(super) fn option_of(number: u64) -> Option<u64> {
+pub(crate) fn option_of(number: u64) -> Option<u64> {
     match number {
         nr::READ
         | nr::READV
@@ -61,37 +81,48 @@ pub(super) fn option_of(number: u64) -> Option<u64> {
     }
 }
 
-fn option<T: Copy>(fd: i32, name: u64, mut value: T) -> Option<T> {
-    let mut bytes = u32::try_from(size_of::<T>()).unwrap_or(0);
-    let (at, bytes) = (&raw mut value as u64, &raw mut bytes as u64);
-    // SAFETY: writes the value only.
-    unsafe { host::call(nr::GETSOCKOPT, [host::fd_arg(fd), SOL_SOCKET, name, at, bytes, 0]) }
-        .ok()?;
-    Some(value)
+/// Asks the object of a descriptor about itself; the raw result.
+///
+/// # Safety
+/// As for [`syscall`]. The daemon may write behind the compiler's back.
+unsafe fn ask(thread: &Thread, number: u64, args: [u64; 6]) -> i64 {
+    if remote::takes(thread, number, &args) {
+        return remote::run(thread, DEAF, number, args);
+    }
+    // SAFETY: forwarded from the caller.
+    unsafe { syscall(number, args) }
 }
 
-fn socket_span(fd: i32, name: u64) -> Option<Time> {
-    Time::of_timeval(option(fd, name, [0i64; 2])?)
+/// An option of `SOL_SOCKET`, if `fd` is a socket.
+pub(super) fn option<T: Copy + Default>(thread: &Thread, fd: u64, name: u64) -> Option<T> {
+    let (mut value, mut bytes) = (T::default(), u32::try_from(size_of::<T>()).unwrap_or(0));
+    let args = [fd, SOL_SOCKET, name, &raw mut value as u64, &raw mut bytes as u64, 0];
+    // SAFETY: writes the value only, which is our own.
+    unsafe { (ask(thread, nr::GETSOCKOPT, args) == 0).then(|| (&raw const value).read_volatile()) }
+}
+
+/// How long a socket lets a call wait, if it has a limit.
+pub(super) fn socket_span(thread: &Thread, number: u64, fd: u64) -> Option<Time> {
+    Time::of_timeval(option(thread, fd, option_of(number)?)?).filter(|span| !span.is_zero())
 }
 
 /// Whether `fd` is a socket that carries a stream of bytes.
-pub(crate) fn is_stream(fd: i32) -> bool {
-    option(fd, SO_TYPE, 0u32) == Some(SOCK_STREAM)
+pub(crate) fn is_stream(thread: &Thread, fd: u64) -> bool {
+    option(thread, fd, SO_TYPE) == Some(SOCK_STREAM)
 }
 
 /// `VTIME` of a terminal that lets reads wait for it (termios(3): `MIN` is 0, `TIME` is not).
-fn terminal_span(fd: i32) -> Option<Time> {
+fn terminal_span(thread: &Thread, fd: u64) -> Option<Time> {
     /// `struct termios` of the kernel: four words of flags, the line, the characters.
     const LOCAL_AT: usize = 3;
     const CHARACTERS_AT: usize = 17;
     const VTIME: usize = 5;
     const VMIN: usize = 6;
     let mut words = [0u32; 16];
-    // SAFETY: writes the structure, which is shorter.
-    unsafe {
-        host::call(nr::IOCTL, [host::fd_arg(fd), TCGETS, words.as_mut_ptr() as u64, 0, 0, 0])
-    }
-    .ok()?;
+    let args = [fd, TCGETS, words.as_mut_ptr() as u64, 0, 0, 0];
+    // SAFETY: writes the structure, which is shorter and our own.
+    let words =
+        unsafe { (ask(thread, nr::IOCTL, args) == 0).then(|| (&raw const words).read_volatile()) }?;
     let character = |index: usize| {
         let at = CHARACTERS_AT + index;
         words[at / 4].to_le_bytes()[at % 4]
@@ -101,53 +132,65 @@ fn terminal_span(fd: i32) -> Option<Time> {
 }
 
 /// Whether a read of `fd` waits for the terminal's `VTIME`.
-pub(crate) fn is_timed_by_terminal(fd: i32) -> bool {
-    terminal_span(fd).is_some()
+pub(crate) fn is_timed_by_terminal(thread: &Thread, fd: u64) -> bool {
+    terminal_span(thread, fd).is_some()
 }
 
 /// Issues a call again that may wait until `end`.
 ///
 /// # Safety
 /// The call is the guest's own.
-pub(crate) unsafe fn issue(thread: &Thread, request: Request, end: Time, earlier: Earlier) -> End {
+pub(crate) unsafe fn issue(
+    thread: &Thread,
+    request: Request,
+    end: Time,
+    mut earlier: Earlier,
+) -> End {
     let whole = |result| End { result, is_cut: false };
-    let now = host::now();
-    if now >= end {
-        return whole(when_over(&request));
-    }
-    let ready = wait_ready(thread, &request, end.since(now), earlier);
-    match ready.result {
-        0 => return whole(when_over(&request)),
-        NOT_BEGUN => return whole(INTERRUPTED),
-        1.. => {}
-        error => return whole(error),
-    }
     let mut direct = Direct { request, vector: [0; 2], message: [0; 7] };
-    let request = direct.without_waiting();
-    // SAFETY: forwarded from the caller; what the request points to outlives the call.
-    let done = unsafe { restart::keep_after(thread, request, None, earlier) };
-    match done.result {
-        result if result == EALREADY && request.nr == nr::CONNECT => whole(when_over(&request)),
-        result if result == Errno::EAGAIN.as_result() => {
+    loop {
+        let now = host::now();
+        if now >= end {
+            return whole(when_over(thread, &request));
+        }
+        match wait_ready(thread, &request, end.since(now), earlier).result {
+            0 => return whole(when_over(thread, &request)),
+            NOT_BEGUN => return whole(INTERRUPTED),
+            1.. => {}
+            error => return whole(error),
+        }
+        // SAFETY: forwarded from the caller; what the request points to outlives the call.
+        let done = unsafe { restart::step(thread, &direct.without_waiting(thread), &mut earlier) };
+        let Some(done) = done else { continue };
+        match done.result {
+            EALREADY if request.nr == nr::CONNECT => return whole(EINPROGRESS),
             // Ready, and yet not for this caller: another was faster, or poll cannot tell (a full
             // queue of datagrams). The kernel's own wait is the better one then.
-            // SAFETY: forwarded from the caller.
-            unsafe { restart::keep_after(thread, direct.request, None, earlier) }
+            EAGAIN if request.nr != nr::CONNECT => {
+                // SAFETY: forwarded from the caller.
+                if let Some(done) = unsafe { restart::step(thread, &request, &mut earlier) } {
+                    return done;
+                }
+            }
+            // Not waiting may have cut it: the caller looks whether there is a rest.
+            result => return End { result, is_cut: done.is_cut || result > 0 },
         }
-        // Not waiting may have cut it: the caller looks whether there is a rest.
-        result => End { result, is_cut: done.is_cut || result > 0 },
     }
 }
 
+const EAGAIN: i64 = Errno::EAGAIN.as_result();
 const EALREADY: i64 = -114;
 const EINPROGRESS: i64 = -115;
 
 /// What the call answers when its time is over.
-fn when_over(request: &Request) -> i64 {
+fn when_over(thread: &Thread, request: &Request) -> i64 {
+    const SO_DOMAIN: u64 = 39;
+    const AF_UNIX: u32 = 1;
+    let fd = request.args[0];
     match request.nr {
-        nr::CONNECT => EINPROGRESS,
-        nr::READ | nr::READV if is_timed_by_terminal(host::int_arg(request.args[0])) => 0,
-        _ => Errno::EAGAIN.as_result(),
+        nr::CONNECT if option(thread, fd, SO_DOMAIN) != Some(AF_UNIX) => EINPROGRESS,
+        nr::READ | nr::READV if is_timed_by_terminal(thread, fd) => 0,
+        _ => EAGAIN,
     }
 }
 
@@ -172,20 +215,19 @@ struct Direct {
 
 impl Direct {
     /// The same call with `MSG_DONTWAIT`; calls without such a form stay as they are.
-    fn without_waiting(&mut self) -> Request {
+    fn without_waiting(&mut self, thread: &Thread) -> Request {
         let mut request = self.request;
-        let [fd, at, length, flags, ..] = request.args;
-        let is_socket = option(host::int_arg(fd), SO_TYPE, 0u32).is_some();
+        if let Some(flags) = flags_at(request.nr) {
+            request.args[flags] |= MSG_DONTWAIT;
+        }
+        let [fd, at, length, ..] = request.args;
+        let is_socket = || option::<u32>(thread, fd, SO_TYPE).is_some();
         match request.nr {
-            nr::RECVFROM | nr::SENDTO | nr::RECVMMSG | nr::SENDMMSG => {
-                request.args[3] = flags | MSG_DONTWAIT;
-            }
-            nr::RECVMSG | nr::SENDMSG => request.args[2] = length | MSG_DONTWAIT,
-            nr::READ | nr::WRITE if is_socket => {
+            nr::READ | nr::WRITE if is_socket() => {
                 self.vector = [at, length];
                 request = self.as_message(fd, self.vector.as_ptr() as u64, 1);
             }
-            nr::READV | nr::WRITEV if is_socket => request = self.as_message(fd, at, length),
+            nr::READV | nr::WRITEV if is_socket() => request = self.as_message(fd, at, length),
             _ => {}
         }
         request

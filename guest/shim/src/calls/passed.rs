@@ -6,8 +6,8 @@
 //!                       EINTR, or a count cut short:          the gadget does the rest (`rest`)
 //! ```
 
-use super::rest::{Transfer, is_timed_by_terminal};
-use super::{Answer, conclude, shared_memory, socket, timed};
+use super::rest::Transfer;
+use super::{Answer, conclude, limit, shared_memory, socket, timed};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN};
 use crate::fast;
@@ -45,22 +45,7 @@ pub(crate) fn note_stamp(thread: &Thread, number: u64) {
 
 /// Whether the object of a call may limit how long it waits: `SO_RCVTIMEO`, `SO_SNDTIMEO`, `VTIME`.
 fn may_have_limit(number: u64) -> bool {
-    matches!(
-        number,
-        nr::READ
-            | nr::READV
-            | nr::WRITE
-            | nr::WRITEV
-            | nr::RECVFROM
-            | nr::RECVMSG
-            | nr::RECVMMSG
-            | nr::SENDTO
-            | nr::SENDMSG
-            | nr::SENDMMSG
-            | nr::ACCEPT
-            | nr::ACCEPT4
-            | nr::CONNECT
-    )
+    limit::option_of(number).is_some()
 }
 
 /// The fast path notes a time stamp instead of the time, which is of use on this machine only.
@@ -93,7 +78,7 @@ pub(crate) fn before(thread: &Thread, context: &mut Context) {
     let is_read = matches!(number, nr::READ | nr::READV);
     // A signal that came while the thread was parked ends what had waited before, wherever the object is now.
     if has_waited
-        && (has_parked || is_read && is_timed_by_terminal(host::int_arg(context.regs.rdi)))
+        && (has_parked || is_read && limit::is_timed_by_terminal(thread, context.regs.rdi))
     {
         go_on(thread, context, ANEW);
         return;

@@ -75,7 +75,7 @@ pub(crate) unsafe fn message(thread: &Thread, mask: SigSet, args: [u64; 6]) -> O
     let at = GuestAddr(args[1]);
     let before: [u64; 7] = guest::read(at).ok()?;
     let mut done = issue(thread, mask, nr::RECVMSG, args);
-    if done <= 0 || !wants_all(args[2]) || !super::limit::is_stream(host::int_arg(args[0])) {
+    if done <= 0 || !wants_all(args[2]) || !super::limit::is_stream(thread, args[0]) {
         return Some(done);
     }
     let mut skip = done.unsigned_abs();

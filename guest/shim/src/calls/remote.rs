@@ -19,7 +19,7 @@ use dunix_guest_abi::doorbell::{
     RemoteCall, SET_LEASE,
 };
 use dunix_shim_core::fcntl::{F_SETFD, F_SETFL, F_SETSIG};
-use dunix_shim_core::signal::{DEAF, SIGPIPE, SigSet};
+use dunix_shim_core::signal::{SIGPIPE, SigSet};
 use dunix_shim_core::{Errno, nr, table};
 
 /// `EPIPE`, after which a writer also gets SIGPIPE.
@@ -37,7 +37,8 @@ enum Outcome {
     Done(i64),
     /// A signal came before it had any effect.
     Interrupted,
-    /// It had no effect, and a move has brought the process to the object: the call is the host's.
+    /// It had no effect, and after a move it is not to be made in the same way: the process has come to the object, or that may limit
+    /// how long calls wait.
     Here,
 }
 
@@ -49,12 +50,13 @@ pub(crate) fn execute(thread: &Thread, context: &Context, number: u64, args: [u6
 /// Lets the home execute a call, or the host what remains of it: the result for the guest, or
 /// [`gadget::NOT_BEGUN`] if the guest is to make it anew after its handler.
 pub(crate) fn run(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) -> i64 {
+    let start = host::now();
     let done = match takes(thread, number, &args).then(|| attempt(thread, mask, number, args)) {
         Some(Attempt::Ended(result)) => return result,
         Some(Attempt::Here(done)) => done,
         None => 0,
     };
-    let transfer = Transfer::new(thread, mask, number, args, host::now());
+    let transfer = Transfer::new(thread, mask, number, args, start);
     // SAFETY: the guest's own call.
     unsafe { transfer.complete(if done > 0 { done.cast_signed() } else { gadget::NOT_BEGUN }) }
 }
@@ -63,7 +65,7 @@ pub(crate) fn run(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) ->
 pub(crate) enum Attempt {
     /// It ended, with the result for the guest or [`gadget::NOT_BEGUN`].
     Ended(i64),
-    /// The object is here: what remains after so many bytes is the host's to do.
+    /// What remains after so many bytes is to be issued anew: the object is here, or a move has come between.
     Here(u64),
 }
 
@@ -89,7 +91,7 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
             Outcome::Done(result) => result,
             Outcome::Interrupted if done > 0 => break done.cast_signed(),
             Outcome::Interrupted => break interrupted(thread, number, args[0]),
-            Outcome::Here => return came_home(thread, done),
+            Outcome::Here => return goes_on(thread, done),
         };
         match result {
             REMOTE_NOT => return Attempt::Here(done),
@@ -125,8 +127,8 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
     Attempt::Ended(result)
 }
 
-/// A call has waited at the home, and a move has brought the process there.
-fn came_home(thread: &Thread, done: u64) -> Attempt {
+/// A call has waited at the home, and goes on in another way after a move.
+fn goes_on(thread: &Thread, done: u64) -> Attempt {
     thread.has_waited.set(true);
     Attempt::Here(done)
 }
@@ -134,23 +136,12 @@ fn came_home(thread: &Thread, done: u64) -> Attempt {
 /// How a call ends that waited at the home when a signal came: on a socket with a time limit it never begins anew (signal(7)).
 #[inline(never)] // It asks the home in turn.
 fn interrupted(thread: &Thread, number: u64, fd: u64) -> i64 {
-    let has_limit = |name| option(thread, fd, name, [0_i64; 2]) != [0, 0];
     match restart::anew_or_interrupted(thread) {
-        gadget::NOT_BEGUN if limit::option_of(number).is_some_and(has_limit) => {
+        gadget::NOT_BEGUN if limit::socket_span(thread, number, fd).is_some() => {
             deliver::INTERRUPTED
         }
         result => result,
     }
-}
-
-/// An option of `SOL_SOCKET`, wherever the socket is; `otherwise` if it is none.
-pub(super) fn option<T: Copy>(thread: &Thread, fd: u64, name: u64, otherwise: T) -> T {
-    const SOL_SOCKET: u64 = 1;
-    let (mut value, mut bytes) = (otherwise, u32::try_from(size_of::<T>()).unwrap_or(0));
-    let at = [&raw mut value as u64, &raw mut bytes as u64];
-    run(thread, DEAF, nr::GETSOCKOPT, [fd, SOL_SOCKET, name, at[0], at[1], 0]);
-    // SAFETY: our own; volatile, because the daemon writes it behind the compiler's back.
-    unsafe { (&raw const value).read_volatile() }
 }
 
 /// Opens the FIFO that `handle` stands for, which may be at another node: then the descriptor is the
@@ -227,7 +218,7 @@ pub(crate) fn ask_elsewhere(
 /// Makes a call whose answer depends on where the process is.
 fn about_place(thread: &Thread, mask: SigSet, call: RemoteCall) -> Attempt {
     match ask_home(thread, mask, call) {
-        Outcome::Here => came_home(thread, 0),
+        Outcome::Here => goes_on(thread, 0),
         Outcome::Done(REMOTE_NOT) => Attempt::Here(0),
         Outcome::Interrupted => Attempt::Ended(restart::anew_or_interrupted(thread)),
         Outcome::Done(result) => Attempt::Ended(result),
@@ -303,7 +294,7 @@ fn raises_sigpipe(number: u64, args: &[u64; 6]) -> bool {
 fn has_messages(thread: &Thread, fd: u64) -> bool {
     const SO_TYPE: u64 = 3;
     const SOCK_STREAM: u32 = 1;
-    option(thread, fd, SO_TYPE, SOCK_STREAM) != SOCK_STREAM
+    limit::option(thread, fd, SO_TYPE).is_some_and(|kind: u32| kind != SOCK_STREAM)
 }
 
 /// recvmmsg(2), sendmmsg(2): message by message. An error after the first ends the call with the count.
@@ -365,6 +356,8 @@ fn ask_home(thread: &Thread, mask: SigSet, mut call: RemoteCall) -> Outcome {
     let fd = call.fd;
     // Where it is then it may find the name itself, or map the object.
     let is_about_place = call.nr > u32::from(u16::MAX) || call.nr == host::uint_arg(nr::MMAP);
+    // The home would count a limit from its beginning again.
+    let may_have_limit = call.done == 0 && limit::option_of(call.nr.into()).is_some();
     let call = &raw mut call;
     let at = [call as u64, 0, 0, 0];
     loop {
@@ -383,7 +376,7 @@ fn ask_home(thread: &Thread, mask: SigSet, mut call: RemoteCall) -> Outcome {
                     park::if_asked(thread);
                     // SAFETY: our structure, of which the daemon knows nothing any more.
                     unsafe { (&raw mut (*call).ticket).write_volatile(0) };
-                    if is_about_place || !thread.process().remote.has(fd) {
+                    if is_about_place || may_have_limit || !thread.process().remote.has(fd) {
                         return Outcome::Here;
                     }
                 }

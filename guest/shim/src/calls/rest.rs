@@ -15,8 +15,6 @@ use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
-pub(crate) use super::limit::is_timed_by_terminal;
-
 const MSG_PEEK: u64 = 2;
 const MSG_WAITALL: u64 = 0x100;
 /// Bytes of `struct mmsghdr`, and where the kernel counts a message's bytes.
@@ -130,7 +128,7 @@ impl<'a> Transfer<'a> {
     /// As for [`Transfer::complete`].
     unsafe fn issue(&self, earlier: Earlier) -> End {
         let request = Request { mask: self.mask, nr: self.number, args: self.args };
-        match limit::of(self.number, self.fd()) {
+        match limit::of(self.thread, &request) {
             Limit::None => {
                 // SAFETY: forwarded from the caller.
                 unsafe { restart::keep_after(self.thread, request, None, earlier) }
@@ -158,7 +156,9 @@ impl<'a> Transfer<'a> {
             nr::READ if gives_all(self.fd()) => Rest::Onward(Some(1), 2),
             nr::READV | nr::PREADV2 if gives_all(self.fd()) => Rest::Parts(second, third),
             nr::GETRANDOM => Rest::Onward(Some(0), 1),
-            nr::RECVFROM if fourth & MSG_WAITALL != 0 && limit::is_stream(self.fd()) => {
+            nr::RECVFROM
+                if fourth & MSG_WAITALL != 0 && limit::is_stream(self.thread, self.args[0]) =>
+            {
                 if fourth & MSG_PEEK == 0 {
                     Rest::Onward(Some(1), 2)
                 } else if count < third {

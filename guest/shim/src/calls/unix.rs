@@ -2,9 +2,11 @@
 //! daemon finds. Abstract names are the fabric's, too.
 
 use super::epoll::Watches;
+use super::limit::option;
 use super::remote::{self, Attempt};
 use super::{Answer, socket};
 use crate::arch::frame::Context;
+use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::{ring, ring_until_done};
 use crate::guest::{self, GuestAddr};
 use crate::host;
@@ -126,6 +128,7 @@ pub(crate) fn connect(thread: &Thread, context: &Context, args: [u64; 6]) -> Ans
             Attempt::Ended(result) if result != refused || park::count() == parks => {
                 return Answer::Return(result);
             }
+            _ if thread.first_noted().is_some() => return Answer::Return(NOT_BEGUN),
             Attempt::Ended(_) | Attempt::Here(_) => {}
         }
     }
@@ -185,6 +188,7 @@ pub(crate) fn send(
             Attempt::Ended(result) if result != refused || park::count() == parks => {
                 return Answer::Return(result);
             }
+            _ if thread.first_noted().is_some() => return Answer::Return(NOT_BEGUN),
             Attempt::Ended(_) | Attempt::Here(_) => {}
         }
     }
@@ -248,11 +252,6 @@ fn is_shut_down(thread: &Thread, fd: u64) -> bool {
     remote::run(thread, DEAF, nr::SENDTO, args) == Errno::EPIPE.as_result()
 }
 
-/// An option of `SOL_SOCKET` that is not -1.
-fn option(thread: &Thread, fd: u64, option: u64) -> Option<u32> {
-    Some(remote::option(thread, fd, option, u32::MAX)).filter(|value| *value != u32::MAX)
-}
-
 fn is_nonblocking(thread: &Thread, fd: u64) -> bool {
     let flags = remote::run(thread, DEAF, nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0]);
     flags.unsigned_abs() & O_NONBLOCK != 0
@@ -261,7 +260,7 @@ fn is_nonblocking(thread: &Thread, fd: u64) -> bool {
 /// Lets the node connect the socket that has the name.
 fn elsewhere(thread: &Thread, context: &Context, args: [u64; 6], name: &Name) -> Attempt {
     let refused = Attempt::Ended(Errno::ECONNREFUSED.as_result());
-    let option = |wanted: u64| option(thread, args[0], wanted);
+    let option = |wanted: u64| option::<u32>(thread, args[0], wanted);
     let (Some(kind), Some(passes)) = (option(SO_TYPE), option(SO_PASSCRED)) else { return refused };
     let mut own = [0_u8; ADDRESS_BYTES + 1];
     if kind != SOCK_DGRAM && name_of(thread, nr::GETPEERNAME, args[0], &mut own).is_some() {

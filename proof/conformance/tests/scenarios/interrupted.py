@@ -1,5 +1,5 @@
-"""Calls that wait, for objects which the parent has, too. Each is sent a signal while it stands still in a move."""
-import ctypes, errno, fcntl, os, select, signal, socket, struct, subprocess, sys, time
+"""Calls on objects which the parent has, too, between moves and signals. Each case prints what has gone wrong."""
+import ctypes, errno, fcntl, mmap, os, select, signal, socket, struct, subprocess, sys, termios, time
 from nodes import IS_FABRIC
 
 libc = ctypes.CDLL(None, use_errno=True)
@@ -17,10 +17,25 @@ def full():
     os.set_blocking(end, True)
     return end
 
-def pair(limit=0):
-    end = keep(socket.socketpair())[0]
-    end.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack('qq', limit, 0))
-    return end.fileno()
+def pair():
+    return keep(socket.socketpair())[0].fileno()
+
+def limited(fd, seconds):
+    for option in socket.SO_RCVTIMEO, socket.SO_SNDTIMEO:
+        libc.setsockopt(fd, socket.SOL_SOCKET, option, struct.pack('qq', seconds, 0), 16)
+    return fd
+
+def stuffed():
+    fd = pair()
+    while libc.send(fd, room, len(room), socket.MSG_DONTWAIT) > 0: pass
+    return fd
+
+def timed_terminal(seconds):
+    modes = termios.tcgetattr(fd := os.openpty()[1])
+    modes[3] &= ~termios.ICANON
+    modes[6][termios.VMIN], modes[6][termios.VTIME] = 0, seconds * 10
+    termios.tcsetattr(fd, termios.TCSANOW, modes)
+    return fd
 
 def listener():
     return keep(socket.create_server(('127.0.0.1', 0)))
@@ -56,9 +71,9 @@ def crowded():
 
 def read(fd): return libc.read(fd, room, 8)
 def receive(fd): return libc.recv(fd, room, 8, 0)
-def receive_message(fd):
+def receive_message(fd, flags=0):
     vector = keep((ctypes.c_size_t * 2)(ctypes.addressof(room), 8))
-    return libc.recvmsg(fd, (ctypes.c_size_t * 7)(0, 0, ctypes.addressof(vector), 1), 0)
+    return libc.recvmsg(fd, (ctypes.c_size_t * 7)(0, 0, ctypes.addressof(vector), 1), flags)
 def wait_for_events(fd):
     poller = select.epoll()
     poller.register(fd, select.EPOLLIN)
@@ -87,7 +102,7 @@ RESTARTABLE = {
 }
 # Any handler ends these.
 FINAL = {
-    'limited recv': (lambda: pair(600), receive),
+    'limited recv': (lambda: limited(pair(), 600), receive),
     'poll': (lambda: os.pipe()[0], lambda fd: libc.poll(struct.pack('ihh', fd, select.POLLIN, 0), 1, -1)),
     'select': (lambda: os.pipe()[0], lambda fd: libc.select(fd + 1, (1 << fd).to_bytes(128, 'little'), None, None, None)),
     'epoll_wait': (lambda: os.pipe()[0], wait_for_events),
@@ -95,8 +110,18 @@ FINAL = {
     'pause': (lambda: None, lambda _: libc.pause()),
 }
 
-def move(pid, node):
-    if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', '--safe', str(pid), node], stdout=subprocess.DEVNULL, check=True)
+# These wait for two seconds, but the last one not at all.
+LIMITED = {
+    'read': (lambda: limited(pair(), 2), read),
+    'send': (lambda: limited(stuffed(), 2), lambda fd: libc.send(fd, room, 8, 0)),
+    'tcp': (lambda: limited(connection(), 2), receive),
+    'accept': (lambda: limited(listener().fileno(), 2), RESTARTABLE['accept'][1]),
+    'terminal': (lambda: timed_terminal(2), read),
+    'hasty': (lambda: limited(pair(), 600), lambda fd: receive_message(fd, socket.MSG_DONTWAIT)),
+}
+
+def move(pid, node, check=True):
+    if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', '--safe', str(pid), node], stdout=subprocess.DEVNULL, stderr=None if check else subprocess.DEVNULL, check=check)
 
 def status(pid):
     facts = dict(line.split(':', 1) for line in open(f'/proc/{pid}/status'))
@@ -129,19 +154,63 @@ def end(child, late):
         time.sleep(0.005)
     return errno.errorcode.get(found.si_status, 'returned')
 
+def signals(*routes):
+    """Each is sent one while it stands still. A route: where the call begins, where it goes by, where it is moved with the signal."""
+    for route in routes:
+        first, *by, last = route.split(',')
+        children = {kind: start(kind, first) for kind in RESTARTABLE | FINAL}
+        until_asleep(children.values())
+        for child in children.values():
+            for node in by: move(child, node)
+            os.kill(child, signal.SIGSTOP)
+            os.waitid(os.P_PID, child, os.WSTOPPED)
+            os.kill(child, signal.SIGUSR1)
+            move(child, last)
+            os.kill(child, signal.SIGCONT)
+        late = time.monotonic() + 20
+        print(route, {kind: result for kind, child in children.items() if (result := end(child, late)) != 'EINTR'})
+
+def limits():
+    """They end, and not early, although they are moved more often than that and never to their objects."""
+    children = {}
+    for kind, (make, call) in LIMITED.items():
+        thing = make()
+        if (child := os.fork()) == 0:
+            move(os.getpid(), 'n2', check=False)
+            begin = time.monotonic()
+            has_failed = call(thing) < 0
+            is_early = kind != 'hasty' and time.monotonic() - begin < 1.99
+            os._exit(errno.ETIME if is_early else ctypes.get_errno() if has_failed else 0)
+        children[kind] = child
+    late, node = time.monotonic() + 20, 'n2'
+    while time.monotonic() < late:
+        waiting = [child for child in children.values() if not os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT)]
+        if not waiting: break
+        node = 'n3' if node == 'n2' else 'n2'
+        for child in waiting: move(child, node, check=False)
+        time.sleep(0.1)
+    print({kind: end(child, late) for kind, child in children.items()})
+
+def rain():
+    """What does not wait comes to its end between 2,000 signals a second, and is not interrupted."""
+    nameless = os.open('.', os.O_TMPFILE | os.O_RDWR)
+    os.write(nameless, b'x' * (2 << 20))
+    server = socket.socket(socket.AF_UNIX)
+    server.bind(path := name())
+    server.listen(256)
+    def work():
+        move(os.getpid(), 'n2')
+        signal.signal(signal.SIGALRM, lambda *_: None)
+        signal.siginterrupt(signal.SIGALRM, True)
+        signal.setitimer(signal.ITIMER_REAL, 0.0005, 0.0005)
+        for _ in range(200):
+            with socket.socket(socket.AF_UNIX) as client:
+                if libc.connect(client.fileno(), struct.pack('H108s', socket.AF_UNIX, path), 110) < 0: return ctypes.get_errno()
+        # For this the process goes to the file.
+        return 0 if mmap.mmap(nameless, 0, mmap.MAP_PRIVATE)[-1:] == b'x' else errno.EIO
+    if (child := os.fork()) == 0: os._exit(work())
+    print(end(child, time.monotonic() + 20))
+
 home = 'n1'
 if IS_FABRIC and 'Node:\tn1' not in open('/proc/self/status').read(): move(os.getpid(), home)
-# Where the call begins, where it goes by, and where the signal finds it.
-for route in sys.argv[1:]:
-    first, *by, last = route.split(',')
-    children = {kind: start(kind, first) for kind in RESTARTABLE | FINAL}
-    until_asleep(children.values())
-    for child in children.values():
-        for node in by: move(child, node)
-        os.kill(child, signal.SIGSTOP)
-        os.waitid(os.P_PID, child, os.WSTOPPED)
-        os.kill(child, signal.SIGUSR1)
-        move(child, last)
-        os.kill(child, signal.SIGCONT)
-    late = time.monotonic() + 20
-    print(route, {kind: result for kind, child in children.items() if (result := end(child, late)) != 'EINTR'})
+globals()[sys.argv[1]](*sys.argv[2:])

@@ -18,10 +18,14 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("settings_move", |lab| settings(lab, "moved")),
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
     Scenario::new("who_is_stopped_moves_so", who_is_stopped_moves_so),
-    Scenario::new("signals_end_waits_that_move", |lab| interrupted(lab, "n1,n2 n2,n1 n2,n3")),
-    Scenario::long("signals_end_waits_that_move_on", |lab| {
-        interrupted(lab, "n1,n2,n1 n2,n1,n2 n1,n2,n3")
+    Scenario::new("signals_end_waits_that_move", |lab| {
+        interrupted(lab, "signals n1,n2 n2,n1 n2,n3")
     }),
+    Scenario::long("signals_end_waits_that_move_on", |lab| {
+        interrupted(lab, "signals n1,n2,n1 n2,n1,n2 n1,n2,n3")
+    }),
+    Scenario::new("time_limits_outlast_moves", |lab| interrupted(lab, "limits")),
+    Scenario::new("signals_end_only_waits", |lab| interrupted(lab, "rain")),
     Scenario::new("numbers_of_ipc_count_everywhere", |lab| apart(lab, "numbers")),
     Scenario::new("connections_end_and_urge", |lab| apart(lab, "connections")),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
@@ -73,9 +77,9 @@ fn who_is_stopped_moves_so(lab: &Lab) -> Verdict {
     same(lab, include_str!("stopped.py"), "")
 }
 
-/// signal(7): a call that has waited ends with `EINTR`, whether its object stays behind or its process comes to it.
-fn interrupted(lab: &Lab, routes: &str) -> Verdict {
-    same_with(lab, &script(include_str!("interrupted.py"), routes)?, &["--local"])
+/// signal(7), socket(7): a call ends by a signal or its time limit, whether its object stays behind or its process comes to it.
+fn interrupted(lab: &Lab, case: &str) -> Verdict {
+    same_with(lab, &script(include_str!("interrupted.py"), case)?, &["--local"])
 }
 
 /// svipc(7), tcp(7): between processes that know of each other's objects only what they are told.
