@@ -42,6 +42,8 @@ use volume::Volume;
 
 /// Further native runs of a case that differs.
 const TRIES: usize = 5;
+/// Most cases that are named to a run.
+const NAMED_MAX: usize = 500;
 /// Lines of a run's own output that are shown when it did not end as natively.
 const LOG_LINES: usize = 15;
 /// How long after its own limit a run may take to be over.
@@ -251,8 +253,10 @@ fn compare(
 /// Which of the cases that passed natively fail there as well when they are tried again.
 fn unsteady(module: &Module, cases: &[&str], folder: &Path) -> Result<BTreeSet<String>> {
     let mut failed = BTreeSet::new();
+    // After a run that has broken off they are too many for one variable: then all are run.
+    let named = if cases.len() > NAMED_MAX { &[] } else { cases };
     for _ in 0..TRIES {
-        let again = run_natively(module, cases, folder)?;
+        let again = run_natively(module, named, folder)?;
         failed.extend(cases.iter().filter(|case| !again.has_passed(case)).map(ToString::to_string));
     }
     Ok(failed)
