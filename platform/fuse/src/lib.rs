@@ -25,7 +25,7 @@ mod serve;
 mod session;
 
 use dunix_ids::Ino;
-pub use dunix_wire::files::{Caller, Errno, FileReply, FileRequest};
+pub use dunix_wire::files::{Errno, FileReply, FileRequest};
 pub use mount::{MAX_READ_BYTES, mount_at, mount_options};
 pub use reply::Reply;
 pub use requests::Requests;
@@ -55,8 +55,8 @@ pub trait Volume: Send + Sync + 'static {
     fn look_at_fifo(&self, _ino: Ino, _thread: u32, answer: Box<dyn FnOnce(bool) + Send>) {
         answer(true);
     }
-    /// Reads a link on somebody's behalf, whom the kernel does not check.
-    fn read_link(&self, ino: Ino, _caller: Caller, reply: Reply) {
+    /// Reads a link on [somebody's](Reply::user) behalf, whom the kernel does not check.
+    fn read_link(&self, ino: Ino, reply: Reply) {
         self.ask(FileRequest::Readlink { ino }, &[], reply);
     }
     /// Whether a link always says the same, to everybody. The kernel asks once then.

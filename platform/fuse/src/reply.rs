@@ -29,6 +29,8 @@ pub struct Reply {
     pub(crate) root: Ino,
     /// The thread of the host that asks.
     pub(crate) asker: u32,
+    /// Its user, as guests number them.
+    pub(crate) user: u32,
     /// Says whether who looks at attributes may go on: the kernel asks for a FIFO's each time that somebody opens it.
     pub(crate) volume: Option<Arc<dyn Volume>>,
 }
@@ -57,6 +59,12 @@ impl Reply {
     #[must_use]
     pub fn asker(&self) -> u32 {
         self.asker
+    }
+
+    /// Whose rights that thread has for files, as guests number users.
+    #[must_use]
+    pub fn user(&self) -> u32 {
+        self.user
     }
 
     /// Gives the answer; an answer to another question is EIO. One to a write may have the volume asked for more.

@@ -77,8 +77,8 @@ impl Server {
     fn reply(&self, who: &Request, form: Form) -> Reply {
         let names_can_be_recalled = self.features().recall_names;
         let root = self.volume.root();
-        let (id_first, asker) = (self.id_first, who.pid());
-        Reply { form, names_can_be_recalled, id_first, root, asker, volume: None }
+        let (id_first, asker, user) = (self.id_first, who.pid(), self.id(who.uid()));
+        Reply { form, names_can_be_recalled, id_first, root, asker, user, volume: None }
     }
 
     /// A thread has a file open that it is about to give a name.
@@ -164,7 +164,7 @@ impl Filesystem for Server {
         let _answering = self.readers.answering();
         self.requests.count("readlink");
         let reply = self.reply(request, Form::Data(reply));
-        self.volume.read_link(convert::ino(ino), self.caller(request, 0), reply);
+        self.volume.read_link(convert::ino(ino), reply);
     }
 
     fn mknod(

@@ -5,7 +5,7 @@
 
 use super::place::{FILES, LINKS, Place, What};
 use crate::node::{Node, lock};
-use dunix_fuse::{Caller, Errno, FileReply, FileRequest, Reply, Volume};
+use dunix_fuse::{Errno, FileReply, FileRequest, Reply, Volume};
 use dunix_ids::{Ino, NodeId, Pid};
 use dunix_wire::files::{Attr, Dirent, Lease, Name, Statfs, Time};
 use dunix_wire::processes::{ProcFile, ProcQuestion};
@@ -72,13 +72,13 @@ impl ProcVolume {
 
 impl Volume for ProcVolume {
     fn ask(&self, request: FileRequest, _payload: &[u8], reply: Reply) {
-        let files = self.0.clone();
-        self.0.node.runtime.spawn(async move { send(reply, files.answer(request).await) });
+        let (files, user) = (self.0.clone(), reply.user());
+        self.0.node.runtime.spawn(async move { send(reply, files.answer(request, user).await) });
     }
 
-    fn read_link(&self, ino: Ino, caller: Caller, reply: Reply) {
-        let files = self.0.clone();
-        self.0.node.runtime.spawn(async move { send(reply, files.link(ino, caller).await) });
+    fn read_link(&self, ino: Ino, reply: Reply) {
+        let (files, user) = (self.0.clone(), reply.user());
+        self.0.node.runtime.spawn(async move { send(reply, files.link(ino, user).await) });
     }
 
     fn has_lasting_links(&self) -> bool {
@@ -98,7 +98,7 @@ fn send(reply: Reply, answer: Answer) {
 }
 
 impl Files {
-    async fn answer(self: &Arc<Files>, request: FileRequest) -> Answer {
+    async fn answer(self: &Arc<Files>, request: FileRequest, user: u32) -> Answer {
         let plain = |reply| Ok((reply, Vec::new()));
         match request {
             FileRequest::Lookup { parent, name } => {
@@ -119,13 +119,13 @@ impl Files {
             }
             FileRequest::Open { open, .. } if open.write => Err(Errno::EACCES),
             FileRequest::Open { ino, .. } => {
-                let text = self.text(place(ino)?).await?;
+                let text = self.text_for(place(ino)?, user).await?;
                 let handle = self.fresh_serial();
                 lock(&self.open).open(handle, ino, text)?;
                 plain(FileReply::Opened { handle, cached: false })
             }
             FileRequest::Read { ino, offset, size } => {
-                Ok((FileReply::Bytes, self.read(ino, offset, size).await?))
+                Ok((FileReply::Bytes, self.read(ino, offset, size, user).await?))
             }
             FileRequest::Readdir { ino, after, .. } => {
                 let mut entries = self.entries(place(ino)?, ino).await?;
@@ -221,15 +221,26 @@ impl Files {
         })
     }
 
-    async fn text(&self, place: Place) -> Result<Vec<u8>, Errno> {
+    async fn text(&self, place: Place) -> Result<ProcFile, Errno> {
         let near = self.owner(place.id).map(|owner| owner.node);
-        Ok(self.ask(place, true, near).await?.contents)
+        self.ask(place, true, near).await
     }
 
-    async fn read(&self, ino: Ino, offset: u64, size: u32) -> Result<Vec<u8>, Errno> {
+    /// The text of a file as this user is to see it.
+    async fn text_for(&self, place: Place, user: u32) -> Result<Vec<u8>, Errno> {
+        let file = self.text(place).await?;
+        Ok(match &place.path()[..] {
+            _ if may_look_into(&file, user) => file.contents,
+            b"stat" => without_addresses(&file.contents),
+            b"wchan" => b"0".to_vec(),
+            _ => file.contents,
+        })
+    }
+
+    async fn read(&self, ino: Ino, offset: u64, size: u32, user: u32) -> Result<Vec<u8>, Errno> {
         let is_stale = offset == 0 && lock(&self.open).is_read_again(ino);
         if is_stale {
-            let text = self.text(place(ino)?).await?;
+            let text = self.text_for(place(ino)?, user).await?;
             lock(&self.open).renew(ino, text)?;
         }
         let text = lock(&self.open).texts.get(&ino).map(|text| text.bytes.clone());
@@ -239,13 +250,13 @@ impl Files {
         Ok(text[from..to].to_vec())
     }
 
-    async fn link(&self, ino: Ino, caller: Caller) -> Answer {
+    async fn link(&self, ino: Ino, user: u32) -> Answer {
         let place = place(ino)?;
         let file = self.ask(place, true, None).await.map_err(|errno| match errno {
             ESRCH => Errno::ENOENT,
             errno => errno,
         })?;
-        if caller.uid != 0 && caller.uid != file.uid {
+        if !may_look_into(&file, user) {
             return Err(Errno::EACCES);
         }
         Ok((FileReply::Bytes, file.contents))
@@ -273,7 +284,7 @@ impl Files {
                 static_names(&mut names);
             }
             What::Tasks | What::Descriptors | What::Infos => {
-                let list = self.text(folder).await?;
+                let list = self.text(folder).await?.contents;
                 let list = list.split(|byte| *byte == 0).filter(|name| !name.is_empty());
                 names.extend(list.map(<[u8]>::to_vec));
             }
@@ -294,6 +305,25 @@ impl Files {
 
 fn place(ino: Ino) -> Result<Place, Errno> {
     Place::of_ino(ino).ok_or(Errno::ESTALE)
+}
+
+/// Whether a user may know what goes on inside a process. The files of one that is not its user's to look into are root's (proc(5)).
+fn may_look_into(file: &ProcFile, user: u32) -> bool {
+    user == 0 || user == file.uid
+}
+
+/// `stat` for those who may not: without the fields that `proc_pid_stat(5)` marks with `[PT]`.
+fn without_addresses(stat: &[u8]) -> Vec<u8> {
+    // The command, the second field, may hold anything.
+    let behind = stat.iter().rposition(|byte| *byte == b')').unwrap_or(0);
+    let (command, rest) = stat.split_at(behind);
+    let fields = rest.trim_ascii_end().split(|byte| *byte == b' ').zip(2..);
+    let shown = fields.map(|(field, number)| match number {
+        26 | 27 if field != b"0" => &b"1"[..],
+        28..=30 | 35 | 45..=52 => b"0",
+        _ => field,
+    });
+    [command, &shown.collect::<Vec<_>>().join(&b' '), b"\n"].concat()
 }
 
 impl Open {

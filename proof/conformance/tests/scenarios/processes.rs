@@ -124,12 +124,13 @@ os.execvp(sys.argv[1], sys.argv[1:])
 END
 for p in $(jobs -p); do python3 as.py sh -c '
 cd /proc/$0
-head -c 0 stat && echo public
+cut -d\" \" -f26-28,45-51 stat task/$0/stat; cat wchan; echo
 for f in environ io maps; do head -c 1 $f > /dev/null 2>&1 && echo $f is open; done
 ls fd > /dev/null 2>&1 && echo descriptors are open
 readlink exe; readlink cwd; stat -c %u .' $p 2> /dev/null
-head -c 0 /proc/$p/environ && readlink /proc/$p/exe; done; kill $(jobs -p)";
-    shows(lab, script, &"public\n0\n/usr/bin/sleep\n".repeat(3))
+[ $(cut -d' ' -f28 /proc/$p/stat) -gt 1 ] && head -c 0 /proc/$p/environ && readlink /proc/$p/exe; done; kill $(jobs -p)";
+    let stat = "1 1 0 0 0 0 0 0 0 0\n";
+    shows(lab, script, &format!("{stat}{stat}0\n0\n/usr/bin/sleep\n").repeat(3))
 }
 
 /// No guest sees a process of the host: not the daemon's and the keeper's, which its node's PID namespace has.
