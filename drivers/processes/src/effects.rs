@@ -125,9 +125,7 @@ impl Node {
             state.abandon_unnamed(now, pid);
             (state.forget(pid), state.forget_calls(pid))
         });
-        for (home, ticket) in abandoned {
-            self.tell(home, &ProcessesMessage::CancelRemoteCall { ticket });
-        }
+        self.cancel_calls(abandoned);
         if let Some(local) = local {
             self.child_ended(&local);
             self.release_remote(pid, local.remote);

@@ -330,6 +330,12 @@ impl Server {
     }
 
     fn handle_change(&mut self, host_pid: u32, change: ChildChange, usage: [u64; 18]) {
+        if matches!(change, ChildChange::Stopped(_)) {
+            // Before anybody hears of it: who is stopped reads nothing. Its shim asks anew when it goes on.
+            let waiting =
+                self.node.look(|state| Some(state.waiting_calls(state.table.from_host(host_pid)?)));
+            self.node.cancel_calls(waiting.unwrap_or_default());
+        }
         match exit_status(change) {
             Some(status) => self.node.host_ended(host_pid, status, Rusage(usage)),
             None => self.node.with(|state, now| state.host_stopped(now, host_pid, change)),

@@ -113,9 +113,15 @@ impl Node {
             local.paging = None;
             local.ipc = IpcUse::default();
             let connections = connections_flag(&local.remote);
-            Some((local.slot, local.remote.descriptors(), connections))
+            Some((
+                local.slot,
+                local.remote.descriptors(),
+                connections,
+                state.forget_calls(caller.pid),
+            ))
         });
-        let (slot, remote, connections) = begun.ok_or(Errno::SRCH)?;
+        let (slot, remote, connections, of_other_threads) = begun.ok_or(Errno::SRCH)?;
+        self.cancel_calls(of_other_threads);
         drop(self.shared.forget(caller.host_pid));
         self.refresh_slot(caller.pid);
         let open =

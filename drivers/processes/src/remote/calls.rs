@@ -597,21 +597,29 @@ impl State {
         }
     }
 
-    /// A process has gone: nobody will ask for these outcomes.
+    /// A process has gone, or its threads have: nobody will ask for these outcomes. Returns [the calls that wait](State::waiting_calls).
     pub(crate) fn forget_calls(&mut self, pid: Pid) -> Vec<(NodeId, u64)> {
-        let mut abandoned = Vec::new();
-        self.in_flight.retain(|ticket, call| {
-            let is_its = call.pid == pid;
-            if is_its && call.outcome.is_none() {
-                abandoned.push((call.home, *ticket));
-            }
-            !is_its
-        });
+        let abandoned = self.waiting_calls(pid);
+        self.in_flight.retain(|_, call| call.pid != pid);
         abandoned
+    }
+
+    /// Homes and tickets of the calls of a process that have no outcome yet.
+    pub(crate) fn waiting_calls(&self, pid: Pid) -> Vec<(NodeId, u64)> {
+        let waiting =
+            self.in_flight.iter().filter(|(_, call)| call.pid == pid && call.outcome.is_none());
+        waiting.map(|(ticket, call)| (call.home, *ticket)).collect()
     }
 }
 
 impl Node {
+    /// Has calls that wait end with `EINTR` at their homes, so that they take nothing which comes from now on.
+    pub(crate) fn cancel_calls(&self, calls: Vec<(NodeId, u64)>) {
+        for (home, ticket) in calls {
+            self.tell(home, &ProcessesMessage::CancelRemoteCall { ticket });
+        }
+    }
+
     /// Where a thread of this node looks up names.
     pub(super) fn place_of(&self, host_tid: u32) -> Result<Place> {
         let root = self.below_root(host::link(host_tid, "root")?);

@@ -138,8 +138,9 @@ impl<'a> Waiting<'a> {
         let deadline = self.deadline.unwrap_or_else(|| Instant::now() + FOREVER);
         tokio::select! {
             biased;
-            outcome = wait => outcome,
+            // First: what comes after its caller has been stopped is not his.
             () = self.cancelled.notified() => Err(Errno::INTR),
+            outcome = wait => outcome,
             () = tokio::time::sleep_until(deadline) => Err(Errno::AGAIN),
         }
     }

@@ -221,6 +221,8 @@ fn pour(thread: &Thread, mask: SigSet, [from, to]: [Place; 2], count: u64) -> i6
             EAGAIN => {
                 poll::wait_for(thread, DEAF, host::int_arg(to.fd), poll::POLLOUT, true);
             }
+            // By a stop.
+            gadget::NOT_BEGUN | INTERRUPTED => {}
             put @ 1.. => done += put,
             error if done == 0 => return error,
             _ => break,

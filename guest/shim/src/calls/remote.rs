@@ -35,7 +35,7 @@ pub(crate) fn takes(thread: &Thread, number: u64, args: &[u64; 6]) -> bool {
 enum Outcome {
     /// With this raw result.
     Done(i64),
-    /// A signal came before it had any effect.
+    /// A signal or a stop came before it had any effect.
     Interrupted,
     /// It had no effect, and after a move it is not to be made in the same way: the process has come to the object, or that may limit
     /// how long calls wait.
@@ -363,6 +363,10 @@ fn ask_home(thread: &Thread, mask: SigSet, mut call: RemoteCall) -> Outcome {
     loop {
         let seen = event(thread);
         let result = ring_raw(OP_REMOTE, at);
+        if result == deliver::INTERRUPTED {
+            // The daemon has given it up while the process was stopped.
+            return Outcome::Interrupted;
+        }
         if result != Errno::EAGAIN.as_result() || !is_in_flight(call) {
             return Outcome::Done(result);
         }

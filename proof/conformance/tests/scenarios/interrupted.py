@@ -1,10 +1,11 @@
 """Calls on objects which the parent has, too, between moves and signals. Each case prints what has gone wrong."""
-import ctypes, errno, fcntl, mmap, os, select, signal, socket, struct, subprocess, sys, termios, time
+import ctypes, errno, fcntl, mmap, os, select, signal, socket, struct, subprocess, sys, termios, threading, time
 from nodes import IS_FABRIC
 
 libc = ctypes.CDLL(None, use_errno=True)
 room = ctypes.create_string_buffer(1 << 12)
 WHOLE = struct.pack('hhqqi', fcntl.F_WRLCK, 0, 0, 0, 0)
+PR_SET_NAME = 15
 kept = []
 
 def keep(thing):
@@ -134,7 +135,6 @@ def start(kind, first):
     signal.signal(signal.SIGUSR1, lambda *_: None)
     signal.siginterrupt(signal.SIGUSR1, kind in RESTARTABLE)
     if first != home: move(os.getpid(), first)
-    PR_SET_NAME = 15
     libc.prctl(PR_SET_NAME, b'calling')
     os._exit(ctypes.get_errno() if call(thing) < 0 else 0)
 
@@ -210,6 +210,35 @@ def rain():
         return 0 if mmap.mmap(nameless, 0, mmap.MAP_PRIVATE)[-1:] == b'x' else errno.EIO
     if (child := os.fork()) == 0: os._exit(work())
     print(end(child, time.monotonic() + 20))
+
+def ghosts():
+    """A read(2) at another node takes nothing when its thread is stopped, or is gone by another one's exec."""
+    for how in 'stopped', 'executed':
+        (source, sink), (told, telling) = os.pipe(), os.pipe()
+        if (child := os.fork()) == 0:
+            move(os.getpid(), 'n2')
+            os.dup2(telling, 1)
+            if how == 'executed': signal.signal(signal.SIGUSR1, lambda *_: os.execvp('sh', ['sh', '-c', 'echo; exec sleep 60']))
+            threading.Thread(target=lambda: os.write(1, os.read(source, 8))).start()
+            libc.prctl(PR_SET_NAME, b'calling')
+            while True: signal.pause()
+        until_asleep([child])
+        if how == 'stopped':
+            os.kill(child, signal.SIGSTOP)
+            os.waitid(os.P_PID, child, os.WSTOPPED)
+        else:
+            os.kill(child, signal.SIGUSR1)
+            os.read(told, 1)
+        # There is nothing to wait for but that nothing happens.
+        time.sleep(0.3)
+        os.write(sink, b'left')
+        time.sleep(0.3)
+        print(how, select.select([source], [], [], 0)[0] == [source])
+        if how == 'stopped':
+            os.kill(child, signal.SIGCONT)
+            print(os.read(told, 8))
+        os.kill(child, signal.SIGKILL)
+        os.waitpid(child, 0)
 
 home = 'n1'
 if IS_FABRIC and 'Node:\tn1' not in open('/proc/self/status').read(): move(os.getpid(), home)

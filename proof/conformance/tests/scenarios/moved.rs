@@ -26,6 +26,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("time_limits_outlast_moves", |lab| interrupted(lab, "limits")),
     Scenario::new("signals_end_only_waits", |lab| interrupted(lab, "rain")),
+    Scenario::new("who_cannot_read_takes_nothing", |lab| interrupted(lab, "ghosts")),
     Scenario::new("numbers_of_ipc_count_everywhere", |lab| apart(lab, "numbers")),
     Scenario::new("connections_end_and_urge", |lab| apart(lab, "connections")),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
