@@ -14,14 +14,16 @@ use dunix_admin_api::{
     CheckpointOutcome, CheckpointRequest, Checkpointed, ClientFrame, Request, ServerFrame,
 };
 use dunix_ids::Pid;
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat};
 use std::{
     ffi::OsString,
     fs::File,
     io::{IsTerminal, Write},
+    os::fd::AsRawFd,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
-use tempfile::NamedTempFile;
+use tempfile::{Builder, NamedTempFile};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// How often a tree is tried whose processes start others elsewhere.
@@ -131,8 +133,18 @@ fn in_words(pid: Pid, taken: &Checkpointed) -> String {
 struct Image {
     place: PathBuf,
     directory: PathBuf,
-    part: Option<NamedTempFile>,
+    /// How its name begins until it is in its place.
+    prefix: OsString,
+    part: Option<Part>,
     bytes: u64,
+}
+
+/// An image that is not whole.
+enum Part {
+    /// It is gone even if this process is killed (`O_TMPFILE`).
+    Nameless(File),
+    /// On a file system that has no such files.
+    Hidden(NamedTempFile),
 }
 
 impl Image {
@@ -145,17 +157,24 @@ impl Image {
         let name = place.file_name().ok_or_else(|| failed(place, "not the name of a file"))?;
         let mut prefix = OsString::from(".");
         prefix.extend([name, ".".as_ref()]);
-        let part = tempfile::Builder::new()
-            .prefix(&prefix)
-            .tempfile_in(directory)
-            .map_err(|error| failed(place, &error.to_string()))?;
-        let (place, directory) = (place.to_owned(), directory.to_owned());
-        Ok(Image { place, directory, part: Some(part), bytes: 0 })
+        let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+        let part = match rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR) {
+            Ok(file) => Ok(Part::Nameless(file.into())),
+            Err(_) => Builder::new().prefix(&prefix).tempfile_in(directory).map(Part::Hidden),
+        };
+        let part = Some(part.map_err(|error| failed(place, &error.to_string()))?);
+        Ok(Image {
+            place: place.to_owned(),
+            directory: directory.to_owned(),
+            prefix,
+            part,
+            bytes: 0,
+        })
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        let Some(part) = &mut self.part else { return Err(client::unexpected().into()) };
-        part.write_all(bytes).map_err(|error| failed(&self.place, &error.to_string()))?;
+        let Some(part) = &self.part else { return Err(client::unexpected().into()) };
+        part.file().write_all(bytes).map_err(|error| failed(&self.place, &error.to_string()))?;
         self.bytes += bytes.len() as u64;
         Ok(())
     }
@@ -163,12 +182,31 @@ impl Image {
     /// Puts it in its place, for good.
     fn finish(&mut self) -> Result<(), Failure> {
         let Some(part) = self.part.take() else { return Err(client::unexpected().into()) };
-        let placed = part
-            .as_file()
-            .sync_all()
-            .and_then(|()| part.persist(&self.place).map_err(|error| error.error))
-            .and_then(|_| File::open(&self.directory)?.sync_all());
-        placed.map_err(|error| failed(&self.place, &error.to_string()))
+        self.put_in_place(part).map_err(|error| failed(&self.place, &error.to_string()))
+    }
+
+    fn put_in_place(&self, part: Part) -> std::io::Result<()> {
+        part.file().sync_all()?;
+        let hidden = match part {
+            Part::Hidden(file) => file.into_temp_path(),
+            // link(2) replaces nothing.
+            Part::Nameless(file) => {
+                let own = format!("/proc/self/fd/{}", file.as_raw_fd());
+                let link = |to: &Path| Ok(linkat(CWD, &own, CWD, to, AtFlags::SYMLINK_FOLLOW)?);
+                Builder::new().prefix(&self.prefix).make_in(&self.directory, link)?.into_temp_path()
+            }
+        };
+        hidden.persist(&self.place)?;
+        File::open(&self.directory)?.sync_all()
+    }
+}
+
+impl Part {
+    fn file(&self) -> &File {
+        match self {
+            Part::Nameless(file) => file,
+            Part::Hidden(file) => file.as_file(),
+        }
     }
 }
 
@@ -201,5 +239,24 @@ impl Drop for Progress {
         if self.is_shown {
             eprint!("\r        \r");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Else SIGKILL would leave it behind.
+    #[test]
+    fn an_image_has_no_name_until_it_is_whole() {
+        let directory = tempfile::tempdir().unwrap();
+        let place = directory.path().join("job.image");
+        let count = || std::fs::read_dir(directory.path()).unwrap().count();
+        std::fs::write(&place, "old").unwrap();
+        let mut image = Image::begin(&place).unwrap();
+        image.write(b"new").unwrap();
+        assert_eq!((count(), std::fs::read(&place).unwrap()), (1, b"old".to_vec()));
+        image.finish().unwrap();
+        assert_eq!((count(), std::fs::read(&place).unwrap()), (1, b"new".to_vec()));
     }
 }
