@@ -6,7 +6,7 @@ use super::flock::{self, FLOCK};
 use super::homes::{Object, Purpose};
 use super::sockets;
 use super::unix;
-use super::waiting::Waiting;
+use super::waiting::{Waiting, until_cancelled};
 use super::watch::ready_now;
 use crate::config::PortCall;
 use crate::node::Node;
@@ -462,7 +462,7 @@ fn ioctl(
 enum Rule {
     /// `MIN` is 0: it ends with nothing after `TIME`.
     Within(Duration),
-    /// `MIN` is more than 1, and there is no `TIME`.
+    /// `MIN` is more than 1: poll(2) does not tell when a read would end.
     AtLeast,
 }
 
@@ -478,7 +478,7 @@ impl Rule {
         let codes = &settings.special_codes;
         match (codes[SpecialCodeIndex::VMIN], codes[SpecialCodeIndex::VTIME]) {
             (0, tenths) if tenths > 0 => Some(Rule::Within(TENTH * u32::from(tenths))),
-            (2.., 0) => Some(Rule::AtLeast),
+            (2.., _) => Some(Rule::AtLeast),
             _ => None,
         }
     }
@@ -501,24 +501,34 @@ async fn read(
             || object.in_turn(waiting.waits(), READABLE, |fd| rustix::io::read(fd, &mut data));
         waiting.until_done(attempt).await?
     } else {
-        let own = object.nonblocking()?;
         let rule = Rule::of(object, what).filter(|_| waiting.waits());
         let waiting = match rule {
             Some(Rule::Within(span)) => waiting.within(span),
-            _ => waiting,
+            Some(Rule::AtLeast) => return read_in_kernel(object.clone(), data, cancelled).await,
+            None => waiting,
         };
-        let attempt = || match rule {
-            // poll(2) tells when there are so many.
-            Some(Rule::AtLeast) if ready_now(&object.original) & READABLE == 0 => Err(Errno::AGAIN),
-            _ => rustix::io::read(own, &mut data),
-        };
-        match waiting.until_done(attempt).await {
+        let own = object.nonblocking()?;
+        match waiting.until_done(|| rustix::io::read(own, &mut data)).await {
             Err(Errno::AGAIN) if matches!(rule, Some(Rule::Within(_))) => 0,
             other => other?,
         }
     };
     data.truncate(got);
     Ok(CallOutcome { data, ..value(got) })
+}
+
+/// Lets the kernel wait.
+async fn read_in_kernel(
+    object: Arc<Object>,
+    mut data: Vec<u8>,
+    cancelled: &Notify,
+) -> Result<Done> {
+    let read = move || {
+        let got = rustix::io::read(&object.original, &mut data)?;
+        data.truncate(got);
+        Ok(CallOutcome { data, ..value(got) })
+    };
+    until_cancelled(read, cancelled).await
 }
 
 async fn write(

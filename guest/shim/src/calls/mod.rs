@@ -249,7 +249,8 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
             return Some(unix::send(thread, context, number, args, &letter));
         }
         _ if remote::takes(thread, number, &args) => {
-            return Some(remote::execute(thread, context, number, args));
+            let whole = receive::try_handle(thread, context, number, args);
+            return Some(whole.unwrap_or_else(|| remote::execute(thread, context, number, args)));
         }
         nr::SHMGET | nr::SEMGET | nr::MSGGET | nr::MQ_OPEN | nr::MQ_UNLINK => {
             return Some(ipc::get(thread, context, number, args));

@@ -31,12 +31,13 @@ def stuffed():
     while libc.send(fd, room, len(room), socket.MSG_DONTWAIT) > 0: pass
     return fd
 
-def timed_terminal(seconds):
-    modes = termios.tcgetattr(fd := os.openpty()[1])
+def terminal(least, seconds):
+    ends = os.openpty()
+    modes = termios.tcgetattr(ends[1])
     modes[3] &= ~termios.ICANON
-    modes[6][termios.VMIN], modes[6][termios.VTIME] = 0, seconds * 10
-    termios.tcsetattr(fd, termios.TCSANOW, modes)
-    return fd
+    modes[6][termios.VMIN], modes[6][termios.VTIME] = least, seconds * 10
+    termios.tcsetattr(ends[1], termios.TCSANOW, modes)
+    return ends
 
 def listener():
     return keep(socket.create_server(('127.0.0.1', 0)))
@@ -117,7 +118,7 @@ LIMITED = {
     'send': (lambda: limited(stuffed(), 2), lambda fd: libc.send(fd, room, 8, 0)),
     'tcp': (lambda: limited(connection(), 2), receive),
     'accept': (lambda: limited(listener().fileno(), 2), RESTARTABLE['accept'][1]),
-    'terminal': (lambda: timed_terminal(2), read),
+    'terminal': (lambda: terminal(0, 2)[1], read),
     'hasty': (lambda: limited(pair(), 600), lambda fd: receive_message(fd, socket.MSG_DONTWAIT)),
 }
 
@@ -126,7 +127,7 @@ def move(pid, node, check=True):
 
 def status(pid):
     facts = dict(line.split(':', 1) for line in open(f'/proc/{pid}/status'))
-    return facts['Name'].strip(), facts['State'].split()[0], facts['voluntary_ctxt_switches']
+    return facts['Name'].strip(), facts['State'].split()[0], facts.get('voluntary_ctxt_switches')
 
 def start(kind, first):
     make, call = (RESTARTABLE | FINAL)[kind]
@@ -139,9 +140,9 @@ def start(kind, first):
     os._exit(ctypes.get_errno() if call(thing) < 0 else 0)
 
 def until_asleep(children):
-    """In their calls: nothing else takes them so long."""
+    """In their calls, or ended: nothing else takes them so long."""
     before = None
-    while (now := [status(child) for child in children]) != before or any(it[:2] != ('calling', 'S') for it in now):
+    while (now := [status(child) for child in children]) != before or any(it[0] != 'calling' or it[1] not in 'SZ' for it in now):
         before = now
         time.sleep(0.2)
 
@@ -239,6 +240,32 @@ def ghosts():
             print(os.read(told, 8))
         os.kill(child, signal.SIGKILL)
         os.waitpid(child, 0)
+
+def parts():
+    """Calls that are content with less than would make their object ready, or with more only."""
+    def pair(kind): return [end.fileno() for end in keep(socket.socketpair(type=kind))]
+    def messages(fd):
+        vector = (ctypes.c_size_t * 2)(ctypes.addressof(room), 8)
+        three = (ctypes.c_size_t * 24)(*[0, 0, ctypes.addressof(vector), 1, 0, 0, 0, 0] * 3)
+        return libc.recvmmsg(fd, three, 3, 0, (ctypes.c_long * 2)(0, 1))
+    for kind, (sink, source), call, sent in [
+        ('short read', terminal(6, 0), lambda fd: len(os.read(fd, 2)), [b'ab']),
+        ('long read', terminal(4, 20), read, [b'ab', b'cd']),
+        ('all bytes', pair(socket.SOCK_STREAM), lambda fd: receive_message(fd, socket.MSG_WAITALL), [b'abcd', b'efgh']),
+        ('late message', pair(socket.SOCK_DGRAM), messages, [b'ab']),
+    ]:
+        if (child := os.fork()) == 0:
+            move(os.getpid(), 'n2')
+            libc.prctl(PR_SET_NAME, b'calling')
+            print(kind, call(source), flush=True)
+            os._exit(0)
+        until_asleep([child])
+        os.write(sink, sent[0])
+        for part in sent[1:]:
+            until_asleep([child])
+            if kind == 'all bytes': move(child, 'n3')
+            os.write(sink, part)
+        print(end(child, time.monotonic() + 20), flush=True)
 
 home = 'n1'
 if IS_FABRIC and 'Node:\tn1' not in open('/proc/self/status').read(): move(os.getpid(), home)
