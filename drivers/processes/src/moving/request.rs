@@ -24,14 +24,16 @@ const LOOKS_MAX: usize = 8;
 const TRIES_MAX: usize = 8;
 /// The names of such ends.
 const GONE: [&str; 2] = ["ended", "no-such-process"];
-/// How long a move waits for what the process's last node has of it, messages and pages, and for an
-/// image to begin.
+/// How long a move waits for what the process's last node has of it, messages and pages, for an
+/// image to begin, and for the end of another move.
 const ARRIVAL_WAIT: Duration = Duration::from_secs(5);
+/// The pause before a process is looked for again that is on its way.
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(5);
 /// Longest wait for a move at another node: all its phases, and the pages of a large process.
 const MOVE_WAIT: Duration = Duration::from_secs(600);
 
 impl Processes {
-    /// Moves a running process to a node, from wherever it runs. Answers when its last page has
+    /// Moves a running process to a node, from wherever it runs or is going. Answers when its last page has
     /// arrived, or with [`MoveWish::no_wait`] when it runs there. Dropping the future stops nothing.
     ///
     /// # Errors
@@ -44,13 +46,15 @@ impl Processes {
     ) -> Boxed<'_, Result<MoveReport, Refusal>> {
         Box::pin(async move {
             let request = MoveRequest { pid, to, wish };
-            for _ in 0..LOOKS_MAX {
-                let at = self.0.locate(pid).await.ok_or(Refusal::NoSuchProcess)?;
-                if let Some(result) = self.0.move_at(at, request).await {
-                    return result;
+            let deadline = Instant::now() + ARRIVAL_WAIT;
+            loop {
+                match self.0.find_and_move(request).await {
+                    Err(Refusal::AlreadyMoving) if Instant::now() < deadline => {
+                        tokio::time::sleep(ASK_AGAIN_AFTER).await;
+                    }
+                    result => return result,
                 }
             }
-            Err(Refusal::NotFound)
         })
     }
 
@@ -76,6 +80,16 @@ impl Node {
             Ok(Ok(Answer::Node(node))) => Some(node),
             _ => None,
         }
+    }
+
+    async fn find_and_move(self: &Arc<Node>, request: MoveRequest) -> Result<MoveReport, Refusal> {
+        for _ in 0..LOOKS_MAX {
+            let at = self.locate(request.pid).await.ok_or(Refusal::NoSuchProcess)?;
+            if let Some(result) = self.move_at(at, request).await {
+                return result;
+            }
+        }
+        Err(Refusal::NotFound)
     }
 
     async fn move_at(

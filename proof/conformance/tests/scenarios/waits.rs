@@ -6,6 +6,7 @@ use dunix_conformance::{Lab, Scenario, Verdict};
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("alarms_end_waits_of_who_moves", alarms_end_waits_of_who_moves),
     Scenario::new("children_stop_on_their_way", children_stop_on_their_way),
+    Scenario::new("moves_wait_for_each_other", moves_wait_for_each_other),
     Scenario::new("who_moves_stops_and_goes_on", who_moves_stops_and_goes_on),
 ];
 
@@ -112,4 +113,22 @@ fn alarms_end_waits_of_who_moves(lab: &Lab) -> Verdict {
         }
     }
     dialogue.end("in time\n")
+}
+
+/// One that is asked for while the process is on its way follows it.
+fn moves_wait_for_each_other(lab: &Lab) -> Verdict {
+    let run = ["run", "--node", "n1", "--", "sh", "-c", "echo $$; read line; echo ended"];
+    let (dialogue, pid) = Dialogue::start(lab.command(&run))?;
+    let go = |node| {
+        let moved = lab.dunix(&["move", pid.trim(), node])?;
+        if moved.status == 0 { Ok(()) } else { Err(format!("dunix move to {node}: {moved}")) }
+    };
+    for _ in 0..10 {
+        std::thread::scope(|scope| {
+            let other = scope.spawn(|| go("n2"));
+            go("n3").and(other.join().unwrap_or(Err("it panicked".into())))
+        })?;
+        go("n1")?;
+    }
+    dialogue.end("ended\n")
 }
