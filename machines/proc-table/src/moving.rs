@@ -94,7 +94,7 @@ impl ProcTable {
     /// each that always ends by [`ProcTable::gave_up_move`].
     ///
     /// # Errors
-    /// As [`ProcTable::check_move`]; [`Refusal::Stopped`]; [`Refusal::HasChildren`], [`Refusal::KernelState`]: they need somebody else.
+    /// As [`ProcTable::check_move`]; [`Refusal::Stopped`] unless the first one is, too; [`Refusal::HasChildren`], [`Refusal::KernelState`]: they need somebody else.
     pub fn begin_checkpoint(
         &mut self,
         now: Duration,
@@ -104,7 +104,12 @@ impl ProcTable {
         let mut records = Vec::new();
         for &(pid, _) in members {
             let first = members.first().map_or(pid, |(first, _)| *first);
-            let checked = self.check_move(pid).and_then(|()| self.refuse_stopped(pid));
+            let is_roused = |pid| self.processes.get(&pid).is_some_and(|it| it.roused.is_some());
+            let checked = match self.check_move(pid) {
+                // A job that is stopped comes back continued. What it has stopped itself would not expect that.
+                Ok(()) if is_roused(first) && is_roused(pid) => Ok(()),
+                checked => checked.and_then(|()| self.refuse_stopped(pid)),
+            };
             checked.map_err(|refusal| refusal.about(pid, first))?;
             records.extend(self.processes.get(&pid).map(|process| process.record(pid)));
         }

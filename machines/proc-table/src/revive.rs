@@ -91,7 +91,7 @@ pub(crate) fn check_family(records: &[ProcessRecord]) -> Result<(), Refusal> {
 impl ProcTable {
     /// Takes in processes of an image, whose numbers are claimed: the first is a root of this node, which leads a session and
     /// a group of its own, and each other one a child of one before it. Give them and their threads their host
-    /// numbers next, then let them run. `terminal` is that of the first one's session.
+    /// numbers next, then let them run. `terminal` is that of the first one's session. Those that were stopped run, too: send them SIGCONT.
     ///
     /// # Errors
     /// `EPROTO` if the records are not sound or one of their numbers is here; `EAGAIN` if the table is full.
@@ -160,6 +160,7 @@ impl ProcTable {
             false => self.link_to(record.parent.pid),
         };
         let mut process = Process::of_record(record, node);
+        process.roused = None;
         process.came_from = None;
         process.parent = parent;
         if is_root {
@@ -170,6 +171,9 @@ impl ProcTable {
         process.children.retain(|child, _| family.members.contains(child));
         for (child, entry) in &mut process.children {
             (entry.node, entry.pgid) = (node, family.group(entry.pgid).unwrap_or(*child));
+            if matches!(entry.state, ChildState::Stopped { .. }) {
+                entry.state = ChildState::Continued;
+            }
         }
         process.serials.clear();
         process.comm = crate::fork::cut_comm(process.comm);

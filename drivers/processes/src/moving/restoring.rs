@@ -17,6 +17,7 @@ use crate::run::RunHandle;
 use crate::{Boxed, Processes};
 use bytes::Bytes;
 use dunix_ids::{Company, NodeId, ObjectId, Pid};
+use dunix_proc_table::{KillTarget, SIGCONT};
 use dunix_transport::{MeshStream, StreamSender};
 use dunix_wire::Topic;
 use dunix_wire::checkpoint::{
@@ -246,7 +247,6 @@ fn record_of(description: &Description, resident: &ResidentImage) -> ProcessReco
     let mut record = description.record.clone();
     let [uid, euid, suid] = resident.identity.rights.uids;
     record.credentials = Credentials { uid, suid, ..Credentials::of_user(euid) };
-    record.stopped_by = None;
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     record.version = record.version.max(seconds.saturating_mul(VERSIONS_PER_SECOND));
     record
@@ -403,6 +403,8 @@ impl Node {
                     let (pid, errno) = (record.pid, wire_errno(errno));
                     tracing::error!(node = %self.id, %pid, ?errno, "a process is lost at its arrival");
                     state.table.exited(now, pid, KILLED, Rusage::default());
+                } else if record.stopped_by.is_some() {
+                    state.table.kill_by_fabric(now, None, KillTarget::Process(record.pid), SIGCONT);
                 }
             }
             Ok(())

@@ -89,6 +89,8 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
         call.done = done;
         let result = match call.ask_home(thread, mask) {
             Outcome::Done(result) => result,
+            // By a stop, of which the daemon may have heard late.
+            Outcome::Interrupted if done > 0 && thread.first_noted().is_none() => continue,
             Outcome::Interrupted if done > 0 => break done.cast_signed(),
             Outcome::Interrupted => break interrupted(thread, number, args[0]),
             Outcome::Here => return goes_on(thread, done),

@@ -2,19 +2,21 @@
 
 use super::damage;
 use dunix_conformance::{Lab, Outcome, Scenario, Verdict, run_within, wait_within};
+use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_process_comes_back_as_it_was", a_process_comes_back_as_it_was),
     Scenario::new("a_stopped_process_comes_back_with_its_threads", stopped_with_threads),
     Scenario::new("its_own_pipe_comes_back", its_own_pipe_comes_back),
     Scenario::new("a_tree_comes_back_with_its_pipes", a_tree_comes_back_with_its_pipes),
+    Scenario::new("a_job_that_is_stopped_comes_back_continued", job_comes_back_continued),
     Scenario::new("what_an_image_cannot_hold_is_refused", what_an_image_cannot_hold_is_refused),
     Scenario::new("damaged_images_are_refused", damaged_images_are_refused),
     Scenario::new("an_image_gives_no_rights", an_image_gives_no_rights),
@@ -213,6 +215,43 @@ print(*[os.read(r, 9) for r, w in kinds.values()], same, links, flush=True)
         expect("its status", back.end()?, 0)?;
     }
     Ok(())
+}
+
+/// Says its number; when it is continued, what it hears of its child; and ends with a line.
+const JOB: &str = "
+import os, signal, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCONT])
+child = os.fork()
+while not child: signal.pause()
+print(os.getpid(), flush=True)
+signal.sigwait([signal.SIGCONT])
+print(os.WIFCONTINUED(os.waitpid(child, os.WCONTINUED)[1]), flush=True)
+os.kill(child, signal.SIGKILL)
+sys.exit(len(input()))
+";
+
+/// It stays stopped where it is.
+fn job_comes_back_continued(lab: &Lab) -> Verdict {
+    const STOPS_WITHIN: Duration = Duration::from_secs(20);
+    let image = Image::new(lab, "job");
+    let run = Run::start(lab, &["run", "--local", "--", "python3", "-c", JOB])?;
+    let pid = run.pid.clone();
+    done("dunix kill", lab.dunix(&["kill", "-s", "STOP", "--", &format!("-{pid}")])?)?;
+    let stopped = || -> Result<usize, String> {
+        let is_its = |one: &Value| one["pgid"].as_u64() == pid.parse().ok();
+        Ok(lab.list("ps")?.iter().filter(|one| is_its(one) && one["state"] == "stopped").count())
+    };
+    // A signal is sent before it has its effect.
+    let late = Instant::now() + STOPS_WITHIN;
+    while stopped()? < 2 && Instant::now() < late {}
+    let take = ["checkpoint", "--with-children", &pid, image.path()];
+    done("dunix checkpoint", lab.dunix(&take)?)?;
+    expect("stopped processes", stopped()?, 2)?;
+    done("dunix checkpoint --stop", lab.dunix(&[&take[..], &["--stop"]].concat())?)?;
+    expect("its status", run.end()?, 137)?;
+    let mut back = Run::spawn(lab, &["restore", image.path()])?;
+    expect("from the image", back.ask("abc")?, "True".to_owned())?;
+    expect("its status", back.end()?, 3)
 }
 
 /// A process with a child that counts what comes by a pipe, and one that it has not waited for. The first may be at another node when
