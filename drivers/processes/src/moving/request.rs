@@ -49,7 +49,9 @@ impl Processes {
             let deadline = Instant::now() + ARRIVAL_WAIT;
             loop {
                 match self.0.find_and_move(request).await {
-                    Err(refusal) if refusal.name() == "already-moving" && Instant::now() < deadline => {
+                    Err(refusal)
+                        if refusal.name() == "already-moving" && Instant::now() < deadline =>
+                    {
                         tokio::time::sleep(ASK_AGAIN_AFTER).await;
                     }
                     result => return result,

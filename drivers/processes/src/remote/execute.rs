@@ -16,6 +16,7 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_guest_abi::tree;
 use dunix_ids::NodeId;
+use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result, plain_calls, terminal_calls};
 use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind};
 use dunix_wire::processes::{
@@ -452,7 +453,9 @@ fn ioctl(
 ) -> Result<Done> {
     let answer_bytes = (answer_bytes as usize).min(CALL_BYTES_MAX);
     data.resize(data.len().max(answer_bytes), 0);
-    let result = terminal_calls::ioctl(object.original.as_fd(), request, argument, &mut data)?;
+    // Some wait for a writer of this node. Their caller asks again then.
+    let result =
+        briefly(|| terminal_calls::ioctl(object.original.as_fd(), request, argument, &mut data))?;
     data.truncate(answer_bytes);
     Ok(CallOutcome { value: i64::from(result), data, ..CallOutcome::default() })
 }

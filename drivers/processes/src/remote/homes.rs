@@ -16,6 +16,7 @@ use super::relay::Relay;
 use super::watch::{Watches, ready_now};
 use crate::node::lock;
 use dunix_ids::{NodeId, ObjectId};
+use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result, kcmp};
 use dunix_wire::processes::image::RemoteKind;
 use rustix::fs::{Mode, OFlags, fcntl_getfl, fstat, open};
@@ -413,7 +414,8 @@ impl Object {
         Ok(self.own.get_or_init(|| own.into()))
     }
 
-    /// Makes a call that would wait only if some of `events` hold; one caller at a time.
+    /// Makes a call that would wait only if some of `events` hold; one caller at a time. `EINTR` if it waits all the same: a process of
+    /// this node has been faster, or there is less room than it needs.
     pub(super) fn in_turn<T>(
         &self,
         waits: bool,
@@ -424,7 +426,7 @@ impl Object {
         if waits && ready_now(&self.original) & events == 0 {
             return Err(Errno::AGAIN);
         }
-        call(&self.original)
+        briefly(|| call(&self.original))
     }
 
     /// The connection that it only brings the bytes of.

@@ -109,19 +109,13 @@ impl<'a> Waiting<'a> {
         Waiting { deadline: timeout.map(|timeout| Instant::now() + timeout), ..self }
     }
 
-    /// Makes attempts, which answer `EAGAIN` while it is too early, until one has an outcome.
+    /// Makes attempts, which answer `EAGAIN` while it is too early and `EINTR` if they have had to wait, until one has an outcome.
     ///
     /// # Errors
     /// The attempt's, `EINTR` if it is cancelled, `EAGAIN` if it must not wait or its time is over.
     pub(super) async fn until_done<T>(&self, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-        let mut attempt = || loop {
-            match attempt() {
-                Err(Errno::INTR) => {}
-                other => return other,
-            }
-        };
         match attempt() {
-            Err(Errno::AGAIN) if self.waits => {}
+            Err(Errno::AGAIN | Errno::INTR) if self.waits => {}
             other => return other,
         }
         let copy = rustix::io::fcntl_dupfd_cloexec(&self.object.original, 0)?;
@@ -131,6 +125,7 @@ impl<'a> Waiting<'a> {
                 let Ok(mut ready) = queue.ready(self.interest).await else { return Err(Errno::IO) };
                 match attempt() {
                     Err(Errno::AGAIN) => ready.clear_ready(),
+                    Err(Errno::INTR) => tokio::task::yield_now().await,
                     other => return other,
                 }
             }

@@ -34,7 +34,7 @@ def stuffed():
 def terminal(least, seconds):
     ends = os.openpty()
     modes = termios.tcgetattr(ends[1])
-    modes[3] &= ~termios.ICANON
+    modes[3] &= ~(termios.ICANON | termios.ECHO)
     modes[6][termios.VMIN], modes[6][termios.VTIME] = least, seconds * 10
     termios.tcsetattr(ends[1], termios.TCSANOW, modes)
     return ends
@@ -266,6 +266,22 @@ def parts():
             if kind == 'all bytes': move(child, 'n3')
             os.write(sink, part)
         print(end(child, time.monotonic() + 20), flush=True)
+
+def floods():
+    """Writes to masters of terminals that nobody reads yet, more of them than the daemon at their home has threads."""
+    ends, size = [terminal(1, 0) for _ in range(min(os.cpu_count(), 16) + 2)], 1 << 18
+    children = []
+    for master, _ in ends:
+        if (child := os.fork()) == 0:
+            move(os.getpid(), 'n2')
+            libc.prctl(PR_SET_NAME, b'calling')
+            os._exit(0 if os.write(master, b'x' * size) == size else errno.EIO)
+        children.append(child)
+    until_asleep(children)
+    for master, slave in ends:
+        count = 0
+        while count < size: count += len(os.read(slave, size))
+    print({end(child, time.monotonic() + 20) for child in children})
 
 home = 'n1'
 if IS_FABRIC and 'Node:\tn1' not in open('/proc/self/status').read(): move(os.getpid(), home)
