@@ -96,7 +96,7 @@ pub const OP_CONNECT: u64 = 24;
 pub const OP_SEND: u64 = 52;
 /// A call on a descriptor whose file offset or queue lives at another node (see [`OP_START`]'s
 /// `remote_fds`). `a1` = `*mut RemoteCall`. Returns as the call does, or `-EAGAIN` (in flight:
-/// wait on the slot, ask again with the same `RemoteCall`).
+/// wait on the slot, ask again with the same `RemoteCall`), or `-EINTR` (given up without effect, as when the process was stopped).
 pub const OP_REMOTE: u64 = 25;
 /// A [`RemoteCall`] in flight is given up because a signal came: `a1` = `*mut RemoteCall`. Returns
 /// the call's result if it took effect after all, else `-EINTR`.

@@ -9,9 +9,8 @@
 //! ```
 //! The move signal restarts what can be restarted, so it tells the second row from the third. A
 //! guest signal that comes after a move signal finds the gadget shut; it is accepted when the call is
-//! issued again, and [`Earlier`] remembers that the call had begun; [`Thread::has_waited`] does where it goes on in another way, as at its
-//! home instead of here. No loop here has a limit of its
-//! own: each turn takes one signal of the daemon's.
+//! issued again, and [`Earlier`] remembers that the call had begun; [`Thread::has_waited`] does where it goes on in
+//! another way, as here instead of at its home. No loop here has a limit of its own: each turn takes one signal of the daemon's.
 
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN, Request};
 use crate::calls::copy;

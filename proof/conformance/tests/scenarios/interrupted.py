@@ -283,6 +283,19 @@ def floods():
         while count < size: count += len(os.read(slave, size))
     print({end(child, time.monotonic() + 20) for child in children})
 
+def masters():
+    """The master of a terminal signals its foreground (ioctl_tty(2), TIOCSIG) from any node."""
+    TIOCSIG = 0x40045436
+    child, master = os.forkpty()
+    if child == 0:
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        print(flush=True)
+        signal.pause()
+    os.read(master, 8)
+    move(os.getpid(), 'n2')
+    fcntl.ioctl(master, TIOCSIG, signal.SIGINT)
+    print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+
 home = 'n1'
 if IS_FABRIC and 'Node:\tn1' not in open('/proc/self/status').read(): move(os.getpid(), home)
 globals()[sys.argv[1]](*sys.argv[2:])

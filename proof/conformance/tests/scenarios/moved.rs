@@ -29,6 +29,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("who_cannot_read_takes_nothing", |lab| interrupted(lab, "ghosts")),
     Scenario::new("reads_wait_for_what_they_want", |lab| interrupted(lab, "parts")),
     Scenario::new("full_terminals_hold_up_no_node", |lab| interrupted(lab, "floods")),
+    Scenario::new("masters_signal_from_afar", |lab| interrupted(lab, "masters")),
     Scenario::new("numbers_of_ipc_count_everywhere", |lab| apart(lab, "numbers")),
     Scenario::new("connections_end_and_urge", |lab| apart(lab, "connections")),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
