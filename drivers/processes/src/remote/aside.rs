@@ -2,8 +2,10 @@
 //!
 //! A pipe is locked as long as somebody waits in splice(2) for what is to go into it, and close(2) waits for the lock: perhaps for a word
 //! that only this node's next message brings. A file of the tree is locked by who writes to it, until this very daemon has served him.
+//! A socket may linger until its peer has read (socket(7), `SO_LINGER`).
 
 use rustix::fs::{FileType, fstat, readlink};
+use rustix::net::sockopt::socket_linger;
 use std::ops::Deref;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::mpsc;
@@ -50,7 +52,8 @@ impl Drop for Aside {
         // Its name says what it is without asking the tree.
         let name = readlink(format!("/proc/self/fd/{}", fd.as_raw_fd()), Vec::new());
         let may_wait = |name: &[u8]| name.starts_with(b"pipe:") || name.starts_with(b"/");
-        if !name.is_ok_and(|name| may_wait(name.as_bytes())) {
+        let lingers = || socket_linger(&fd).is_ok_and(|span| span.is_some_and(|it| !it.is_zero()));
+        if !name.is_ok_and(|name| may_wait(name.as_bytes())) && !lingers() {
             return;
         }
         let Ok(runtime) = Handle::try_current() else { return };
@@ -76,7 +79,8 @@ fn is_file(fd: &OwnedFd) -> bool {
 mod tests {
     use super::*;
     use rustix::io::read;
-    use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
+    use rustix::net::sockopt::set_socket_linger;
+    use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, send, socketpair};
     use rustix::pipe::{SpliceFlags, pipe, splice};
     use std::time::Instant;
 
@@ -100,6 +104,22 @@ mod tests {
         rustix::io::write(&far, b"x").unwrap();
         assert_eq!(splicing.join().unwrap(), 1);
         assert_eq!((read(&reader, &mut [0; 2]), read(&reader, &mut [0])), (Ok(1), Ok(0)));
+    }
+
+    #[test]
+    fn a_socket_that_lingers_keeps_nobody_waiting() {
+        const LINGERS: Duration = Duration::from_secs(30);
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let _inside = runtime.enter();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let near = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let far = listener.accept().unwrap();
+        while send(&near, &[0; 1 << 16], SendFlags::DONTWAIT).is_ok() {}
+        set_socket_linger(&near, Some(LINGERS)).unwrap();
+        let before = Instant::now();
+        drop(Aside::from(OwnedFd::from(near)));
+        assert!(before.elapsed() < LINGERS / 2);
+        drop(far);
     }
 
     /// Asked by a thread that may wait for the answer as long as the lock is held.
