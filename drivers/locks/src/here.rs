@@ -55,7 +55,7 @@ impl Locks {
         let (Some((device, ino)), Some(is_exclusive)) = (lock.file, is_exclusive) else {
             return run(lock.act);
         };
-        self.local().know(device);
+        self.local().know(device, ino);
         let (owner, how) = match lock.act {
             LockAct::Whole(_) => (LockOwner::Flocks(self.0.me), How::Try),
             LockAct::Set(_) => (LockOwner::Descriptions(self.0.me), How::Try),

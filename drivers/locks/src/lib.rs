@@ -25,7 +25,7 @@ mod list;
 mod moving;
 
 use bytes::Bytes;
-use dunix_ids::{Ino, NodeId, Pid};
+use dunix_ids::{Ino, NodeId, Pid, VolumeId};
 pub use dunix_locks_table::LockTable;
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder};
 use dunix_wire::{
@@ -87,15 +87,15 @@ struct Local {
     flocked: Flocked,
     /// Files with locks of processes that may be about to leave, by the number of the move.
     leaving: BTreeMap<u64, Vec<Ino>>,
-    /// The numbers under which the kernel lists the tree.
-    devices: BTreeSet<Device>,
+    /// The numbers under which the kernel lists this node's mounts. It gives them again, also to other nodes of the same machine.
+    devices: BTreeSet<(VolumeId, Device)>,
 }
 
 impl Local {
-    /// Notes a number of the tree.
-    fn know(&mut self, device: Device) {
+    /// Notes the number of the mount that a file is on.
+    fn know(&mut self, device: Device, ino: Ino) {
         if self.devices.len() < DEVICES_MAX {
-            self.devices.insert(device);
+            self.devices.insert((ino.volume(), device));
         }
     }
 }
@@ -236,7 +236,7 @@ impl Locks {
         };
         let Wish { kind, first, last, .. } = wish;
         let lock = Lock { owner, kind, first, last };
-        self.local().know(device);
+        self.local().know(device, ino);
         if wish.by != By::File {
             self.wait_for_leavers(ino).await;
         }
@@ -320,6 +320,11 @@ impl Locks {
         }
     }
 
+    /// A volume is not mounted at this node any more.
+    pub fn forget_volume(&self, volume: VolumeId) {
+        self.local().devices.retain(|(of, _)| *of != volume);
+    }
+
     /// Has a process ask again for what it waits for.
     fn wake(&self, pid: Pid) {
         if let Some(wake) = self.0.wake.get() {
@@ -337,7 +342,7 @@ impl Locks {
         match list::read(self.0.lists_ended) {
             Ok(text) => {
                 let devices = self.local().devices.clone();
-                let ours = list::entries(&text).filter(|entry| devices.contains(&entry.device));
+                let ours = list::entries(&text).filter(|entry| devices.contains(&entry.mount()));
                 files.extend(ours.map(|entry| entry.ino));
             }
             Err(error) => tracing::error!(%error, "/proc/locks cannot be read"),
@@ -373,7 +378,7 @@ impl Locks {
                 Holder::Description => LockOwner::Descriptions(self.0.me),
                 Holder::Flock => LockOwner::Flocks(self.0.me),
             };
-            let is_asked = inos.contains(&entry.ino) && devices.contains(&entry.device);
+            let is_asked = inos.contains(&entry.ino) && devices.contains(&entry.mount());
             let Entry { kind, first, last, .. } = entry;
             is_asked.then_some((entry.ino, Lock { owner, kind, first, last }))
         }));

@@ -1,6 +1,6 @@
 //! What the kernel tells of locks and of the files that descriptors are open on (proc(5)).
 
-use dunix_ids::Ino;
+use dunix_ids::{Ino, VolumeId};
 use dunix_wire::locks::LockKind;
 use std::{
     fs::File,
@@ -35,6 +35,13 @@ pub(crate) struct Entry {
     pub(crate) ino: Ino,
     pub(crate) first: u64,
     pub(crate) last: u64,
+}
+
+impl Entry {
+    /// The volume of its file, and the number of its mount.
+    pub(crate) fn mount(&self) -> (VolumeId, Device) {
+        (self.ino.volume(), self.device)
+    }
 }
 
 /// The locks in `/proc/locks`; those that somebody waits for are not among them.

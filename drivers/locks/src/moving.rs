@@ -68,7 +68,7 @@ impl Locks {
             let lock = Lock { owner: LockOwner::Process(pid), kind, first, last };
             {
                 let mut local = self.local();
-                local.know(device);
+                local.know(device, ino);
                 local.users.insert(host_pid, pid);
                 local.pending.insert(call, (ino, lock));
             }

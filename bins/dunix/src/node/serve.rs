@@ -215,7 +215,8 @@ async fn serve_node(start: Start) -> Result<End> {
         tokio::task::spawn_blocking(move || listen_inside(&guests, root)).await??
     };
     let tree_users = guests.try_clone()?;
-    let site = GuestMounts::new(own, volumes.clone(), processes.clone(), guests, space.id_first);
+    let users = (processes.clone(), locks.clone());
+    let site = GuestMounts::new(own, volumes.clone(), users, guests, space.id_first);
     let founder = diary.zip(tree.clone()).map(|(diary, tree)| {
         Founder::new(mesh.clone(), tree, (locks, names.clone()), processes.clone(), diary)
     });

@@ -9,6 +9,7 @@ use dunix_linux::{
     place,
     served_mount::{ServedMount, abandon, detach, is_used},
 };
+use dunix_locks::Locks;
 use dunix_mounts::{Duty, Mounts, MountsError, Site};
 use dunix_processes::Processes;
 use dunix_wire::mounts::{Source, Volume, VolumeRefusal};
@@ -33,6 +34,7 @@ pub(super) struct GuestMounts {
     machine: Option<Arc<Machine>>,
     volumes: Volumes,
     processes: Processes,
+    locks: Locks,
     /// The guests' mount namespace.
     mounts: OwnedFd,
     /// This node's id for the guests' id 0.
@@ -50,12 +52,12 @@ impl GuestMounts {
     pub(super) fn new(
         (me, machine): (NodeId, Option<Arc<Machine>>),
         volumes: Volumes,
-        processes: Processes,
+        (processes, locks): (Processes, Locks),
         mounts: OwnedFd,
         id_first: u32,
     ) -> GuestMounts {
         let mounted = Mutex::default();
-        GuestMounts { me, machine, volumes, processes, mounts, id_first, mounted }
+        GuestMounts { me, machine, volumes, processes, locks, mounts, id_first, mounted }
     }
 
     fn mounted(&self) -> MutexGuard<'_, BTreeMap<VolumeId, Mounted>> {
@@ -102,6 +104,7 @@ impl GuestMounts {
 
     fn forget_mount(&self, volume: VolumeId) {
         self.mounted().remove(&volume);
+        self.locks.forget_volume(volume);
         self.processes.forget_volume(volume);
     }
 

@@ -28,6 +28,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_server_of_plan_9_is_a_volume", a_server_of_plan_9_is_a_volume),
     Scenario::new("servers_may_lie_and_go", servers_may_lie_and_go),
     Scenario::new("servers_may_make_errors_up", servers_may_make_errors_up),
+    Scenario::new("locks_know_which_mount_is_whose", locks_know_which_mount_is_whose),
     Scenario::new("volumes_are_used_as_the_tree", volumes_are_used_as_the_tree),
     Scenario::long("volumes_are_used_as_the_tree_for_long", volumes_are_used_as_the_tree_for_long),
 ];
@@ -455,6 +456,18 @@ fn volumes_are_used_as_the_tree(lab: &Lab) -> Verdict {
 
 fn volumes_are_used_as_the_tree_for_long(lab: &Lab) -> Verdict {
     use_a_directory_as_the_tree(lab, |name| LONG.contains(&name))
+}
+
+/// The kernel gives the numbers of file systems again, and the nodes of a lab have one kernel.
+fn locks_know_which_mount_is_whose(lab: &Lab) -> Verdict {
+    let volume = Mounted::new(lab, "again", &["--node", "n2", "--size", "16M"])?;
+    for _ in 0..3 {
+        everywhere(lab, &format!("flock {}/file true", volume.path))?;
+        done(lab, &["volume", "umount", volume.name])?;
+        done(lab, &["volume", "mount", volume.name, &volume.path])?;
+    }
+    use_as_the_tree(lab, &volume, |name| name == "parts_are_locked_for_descriptions")?;
+    volume.remove()
 }
 
 fn use_a_directory_as_the_tree(lab: &Lab, is_chosen: fn(&str) -> bool) -> Verdict {
