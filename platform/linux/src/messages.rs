@@ -1,6 +1,7 @@
 //! Socket calls whose addresses and control data are taken as they are (socket(7)).
 
 use crate::{Errno, Result, check};
+use rustix::net::RecvFlags;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
@@ -157,21 +158,24 @@ pub fn is_at_mark(socket: BorrowedFd<'_>) -> Result<bool> {
     Ok(is_next != 0)
 }
 
-/// Takes the urgent byte of a connection (tcp(7), `MSG_OOB`) if it [is next](is_at_mark).
+/// Takes the urgent byte of a connection (tcp(7), `MSG_OOB`) if it [is next](is_at_mark). `None`: other bytes are, or the end.
 ///
 /// # Errors
-/// What ioctl(2) and recv(2) report.
+/// `EAGAIN` if there is nothing: a read must not follow then, as it would drop an urgent byte that has come meanwhile. Else what ioctl(2) and
+/// recv(2) report.
 pub fn receive_urgent(socket: BorrowedFd<'_>) -> Result<Option<u8>> {
-    if !is_at_mark(socket)? {
-        return Ok(None);
-    }
     let mut byte = [0];
-    match receive(socket, &mut byte, libc::MSG_OOB | libc::MSG_DONTWAIT) {
-        Ok(message) => Ok((message.bytes == 1).then_some(byte[0])),
-        // It has been taken, or has not come yet.
-        Err(Errno::INVAL | Errno::AGAIN) => Ok(None),
-        Err(errno) => Err(errno),
+    // First: what this sees lies before any urgent byte that comes later.
+    let seen = rustix::net::recv(socket, &mut byte, RecvFlags::PEEK | RecvFlags::DONTWAIT);
+    if matches!(seen, Ok(_) | Err(Errno::AGAIN)) && is_at_mark(socket)? {
+        match receive(socket, &mut byte, libc::MSG_OOB | libc::MSG_DONTWAIT) {
+            Ok(message) if message.bytes == 1 => return Ok(Some(byte[0])),
+            // It has been taken, or has not come yet.
+            Ok(_) | Err(Errno::INVAL | Errno::AGAIN) => {}
+            Err(errno) => return Err(errno),
+        }
     }
+    seen.map(|_| None)
 }
 
 /// What [`read_apart`] has taken: so many bytes, and the first message with descriptors behind them.
@@ -311,6 +315,7 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let a = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (b, _) = listener.accept().unwrap();
+        assert_eq!(receive_urgent(b.as_fd()), Err(Errno::AGAIN));
         for (bytes, flags) in [(&b"one"[..], 0), (b"!", libc::MSG_OOB), (b"two", 0)] {
             assert_eq!(send(a.as_fd(), bytes, &[], flags), Ok(bytes.len()));
         }
