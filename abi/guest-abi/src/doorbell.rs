@@ -190,6 +190,9 @@ pub const CONNECTED_ITSELF: i64 = 2;
 pub const CONNECT_AT_ONCE: u64 = 1 << 32;
 /// The socket has `SO_PASSCRED`.
 pub const CONNECT_WITH_CREDENTIALS: u64 = 1 << 33;
+/// In [`RemoteCall::nr`]: bind the socket `fd`, which has been refused a port, to the address of `args[1]` bytes at `args[0]`, at the node
+/// that has the port. The answer is 0 or 1 as for [`CONNECT_NAMED`], or an errno of bind(2).
+pub const BIND_SHARED: u32 = 1 << 16 | 49;
 /// In [`RemoteCall::nr`]: send a datagram of the socket `fd`, which this node's kernel has refused. `args[0]`, `args[2]` and `args[4]`
 /// are as for [`CONNECT_NAMED`]; `args[1]` = the address's bytes, and from bit 32 on the flags of sendmsg(2); `args[3]` = its
 /// `*const msghdr`, of which the name does not count. The answer is that of sendmsg(2).

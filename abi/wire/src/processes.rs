@@ -30,7 +30,7 @@ pub use image::{
     RemoteCallRequest, Treatment,
 };
 pub use moving::{Member, MoveId, MoveMessage, MoveReport, MoveRequest, MoveWish, Package};
-pub use names::{ConnectWish, FifoWish, IpcKind, MemoryAct, MemoryWish, SharedName};
+pub use names::{ConnectWish, FifoWish, IpcKind, MemoryAct, MemoryWish, SharedName, UnboundSocket};
 pub use pages::{PageFrame, PagesHeader};
 pub use procfs::{ProcFile, ProcQuestion};
 pub use record::{
@@ -145,6 +145,8 @@ pub enum ProcessesCall {
     Threads { of: Kin, after: u32 },
     /// About limits on how many processes users have. Answered `Limits`.
     Limits(LimitsCall),
+    /// Make such a socket for a process of the sender, and bind it to an address (`struct sockaddr`) whose port the callee has. Answered `Remote`.
+    Bind { socket: UnboundSocket, address: Vec<u8> },
 }
 
 /// A socket that is about to have another relay.

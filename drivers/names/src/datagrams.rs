@@ -137,19 +137,21 @@ impl Names {
             tokio::spawn(async move { names.watch(port).await });
             return Ok(());
         }
-        self.watch(port).await
+        self.watch(port).await.map(drop)
     }
 
-    async fn watch(&self, port: u16) -> Result<(), NamesError> {
-        match self.ask_coordinator(NameCall::Watch(port)).await? {
-            NameReply::News(news) if news.port == port => self.heed(news).await,
+    /// Has this node told of a port from now on; returns who holds it.
+    pub(crate) async fn watch(&self, port: u16) -> Result<Option<NodeId>, NamesError> {
+        let news = match self.ask_coordinator(NameCall::Watch(port)).await? {
+            NameReply::News(news) if news.port == port => news,
             _ => return Err(NamesError::Malformed(self.0.mesh.founder())),
-        }
+        };
+        self.heed(news).await;
         let is_new = lock(&self.0.datagrams.known).settled.insert(port);
         if is_new && let Some(settled) = self.0.datagrams.settled.get() {
             settled(port, true);
         }
-        Ok(())
+        Ok(news.holder)
     }
 
     /// Makes a UDP port this node's.

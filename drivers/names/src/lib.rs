@@ -218,13 +218,24 @@ impl Names {
         if !self.is_led(address) && sockets::is_listening(address) {
             return Ok(Some(self.0.me));
         }
-        let holder = match self.ask_coordinator(NameCall::Holder(address.port())).await? {
-            NameReply::Holder(holder) => holder.filter(|holder| *holder != self.0.me),
-            _ => return Err(NamesError::Malformed(self.0.mesh.founder())),
-        };
-        match holder {
+        let holder = self.holder(Kind::Stream, address.port()).await?;
+        match holder.filter(|holder| *holder != self.0.me) {
             Some(holder) if self.listens(holder, address).await? => Ok(Some(holder)),
             _ => Ok(None),
+        }
+    }
+
+    /// The node that was granted a port last; it may have no socket there any more.
+    ///
+    /// # Errors
+    /// The coordinator does not answer.
+    pub async fn holder(&self, kind: Kind, port: u16) -> Result<Option<NodeId>, NamesError> {
+        if kind == Kind::Datagram {
+            return self.watch(port).await;
+        }
+        match self.ask_coordinator(NameCall::Holder(port)).await? {
+            NameReply::Holder(holder) => Ok(holder),
+            _ => Err(NamesError::Malformed(self.0.mesh.founder())),
         }
     }
 

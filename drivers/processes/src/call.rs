@@ -108,11 +108,12 @@ impl DoorbellCall {
         GuestMemory::of(self.notification.tid)
     }
 
-    /// Whether the caller has a capability in effect, by its number (capabilities(7)), and not only in a namespace of its own.
-    #[must_use]
-    pub fn has_capability(&self, number: u32) -> bool {
-        let status = self.node.upgrade().map(|node| node.rights_of(self.notification.tid, 0));
-        matches!(status, Some(Ok(status)) if status.capabilities >> number & 1 == 1)
+    /// Whether the caller may bind a socket to an address (`struct sockaddr`): ports below 1024 need their capability (ip(7)).
+    ///
+    /// # Errors
+    /// `EACCES`.
+    pub fn check_port(&self, address: &[u8]) -> Result<()> {
+        self.node.upgrade().ok_or(Errno::SRCH)?.check_port(self.notification.tid, address)
     }
 
     /// Takes a duplicate of the caller's descriptor.

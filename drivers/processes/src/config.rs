@@ -239,6 +239,10 @@ pub trait Extension: Send + Sync + 'static {
     fn handle_port_call(&self, call: PortCall) {
         call.conclude(Ok(0));
     }
+    /// Which node has a port of TCP or UDP, if one is known to.
+    fn port_holder(&self, _port: u16, _is_datagram: bool) -> Boxed<'_, Option<NodeId>> {
+        Box::pin(std::future::ready(None))
+    }
     /// Answers as [`LockAct::run`] does, for all nodes. What is dropped before its end has locked nothing.
     fn handle_lock_call(&self, call: LockCall) -> Boxed<'_, Result<Option<PartLock>, Errno>> {
         Box::pin(async move {

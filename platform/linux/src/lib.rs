@@ -35,6 +35,7 @@ pub mod segments;
 pub mod served_mount;
 pub mod signal;
 pub mod signalfd;
+pub mod socket_options;
 pub mod socket_pairs;
 pub mod stand_in;
 pub mod tap;

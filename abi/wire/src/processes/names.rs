@@ -85,6 +85,20 @@ pub struct ConnectWish {
     pub is_for_letter: bool,
 }
 
+/// A TCP or UDP socket that has no address yet.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct UnboundSocket {
+    pub is_ipv6: bool,
+    pub is_datagram: bool,
+    /// `O_NONBLOCK`.
+    pub is_nonblocking: bool,
+    /// Whose it is, as guests number them.
+    pub uid: u32,
+    pub gid: u32,
+    /// Level, name and value of the options that were set (setsockopt(2)).
+    pub settings: Vec<(i32, i32, Vec<u8>)>,
+}
+
 /// Asks the keeper of a name of shared memory to do this with it for a process of the sender.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MemoryWish {

@@ -2,10 +2,10 @@
 
 use super::{locks, ports, terminals::NodeTerminals};
 use dunix_files::{Files, Volumes};
-use dunix_ids::{Ino, ObjectId, Pid};
+use dunix_ids::{Ino, NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, description_locks::PartLock};
 use dunix_locks::{FileLock, Locks};
-use dunix_names::Names;
+use dunix_names::{Kind, Names};
 use dunix_processes::{
     Boxed, DoorbellCall, Extension, Job, LockCall, LocksAnswer, LocksLeaving, PortCall,
     TerminalCall,
@@ -88,6 +88,11 @@ impl Extension for GuestCalls {
 
     fn handle_port_call(&self, call: PortCall) {
         ports::handle_from_elsewhere(&self.names, &self.runtime, call);
+    }
+
+    fn port_holder(&self, port: u16, is_datagram: bool) -> Boxed<'_, Option<NodeId>> {
+        let kind = if is_datagram { Kind::Datagram } else { Kind::Stream };
+        Box::pin(async move { self.names.holder(kind, port).await.ok().flatten() })
     }
 
     fn handle_lock_call(&self, call: LockCall) -> Boxed<'_, Result<Option<PartLock>, Errno>> {

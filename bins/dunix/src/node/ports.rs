@@ -3,16 +3,13 @@
 //! A caller's socket is closed here before the caller goes on: what it closes then is closed.
 
 use dunix_guest_abi::doorbell::{IS_BOUND, OP_BIND, OP_BOUND, OP_CONNECT, OP_SEND};
-use dunix_linux::{Errno, Result, plain_calls};
+use dunix_linux::{Errno, Result, plain_calls, socket_options};
 use dunix_names::{Kind, Names, NamesError, is_own};
 use dunix_processes::{DoorbellCall, PortCall};
 use rustix::net::{AddressFamily, SocketType, ipproto, sockopt};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 
-/// Ports for which a right is wanted, and its number (ip(7), capabilities(7)).
-const PRIVILEGED_PORTS: std::ops::Range<u16> = 1..1024;
-const NET_BIND_SERVICE: u32 = 10;
 /// Bytes of the greatest address that matters here (`struct sockaddr_in6`).
 const ADDRESS_BYTES_MAX: usize = 28;
 
@@ -43,14 +40,11 @@ pub(super) fn handle(
             });
         }
         OP_BIND | OP_CONNECT => match port_socket(&call) {
-            // The node's kernel lets everybody have them: the guests' root has no rights in its network.
             Ok(Some((_, _, address)))
                 if call.op() == OP_BIND
-                    && parse(&address)
-                        .is_some_and(|own| PRIVILEGED_PORTS.contains(&own.port()))
-                    && !call.has_capability(NET_BIND_SERVICE) =>
+                    && let Err(errno) = call.check_port(&address) =>
             {
-                call.refuse(Errno::ACCESS);
+                call.refuse(errno);
             }
             Ok(Some((socket, kind, address))) => {
                 let names = names.clone();
@@ -163,10 +157,11 @@ pub(super) fn handle_from_elsewhere(
     });
 }
 
-/// Whose ports a socket names, if it names any.
+/// Whose ports a socket names, if it names any of the fabric's.
 fn kind_of(socket: &OwnedFd) -> Result<Option<Kind>> {
     let domain = sockopt::socket_domain(socket)?;
-    if domain != AddressFamily::INET && domain != AddressFamily::INET6 {
+    let is_internet = domain == AddressFamily::INET || domain == AddressFamily::INET6;
+    if !is_internet || socket_options::is_of_another_network(socket.as_fd()) {
         return Ok(None);
     }
     Ok(match sockopt::socket_type(socket)? {

@@ -18,8 +18,8 @@ use crate::call::{Caller, DoorbellCall};
 use crate::host;
 use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::{
-    ACCEPTED_RELAYED, CONNECT_NAMED, CONNECTED_ITSELF, MEMORY_OPEN, OPENED_REMOTE, REMOTE_FDS,
-    REMOTE_NOT, RemoteCall, SEND_NAMED,
+    ACCEPTED_RELAYED, BIND_SHARED, CONNECT_NAMED, CONNECTED_ITSELF, MEMORY_OPEN, OPENED_REMOTE,
+    REMOTE_FDS, REMOTE_NOT, RemoteCall, SEND_NAMED,
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, Result};
@@ -60,6 +60,9 @@ impl InFlight {
         self.pid
     }
 }
+
+/// What a call has come to that may give its caller another socket: the node of that, the outcome, and the socket if it is of this node.
+pub(super) type Exchanged = (NodeId, CallOutcome, Vec<Passed>);
 
 /// What a ring is told.
 enum Answer {
@@ -123,6 +126,7 @@ impl Node {
             Turn::Connect(address, own_name) => {
                 self.begin_connect(caller, &asked, &address, own_name)?
             }
+            Turn::Bind(address) => self.begin_bind(caller, asked.fd, address)?,
             Turn::Send(letter) => self.begin_letter(caller, *letter)?,
             Turn::Name(named) => self.begin_named(caller, named)?,
             Turn::Go(wanted) => self.begin_going(pid, wanted)?,
@@ -214,13 +218,29 @@ impl Node {
     where
         W: Future<Output = Result<CallOutcome>> + Send + 'static,
     {
+        self.begin_exchange(pid, |node, _, cancelled| {
+            let (own, work) = (node.id, work(node, cancelled));
+            async move { Ok((own, work.await?, Vec::new())) }
+        })
+    }
+
+    /// The same for a call whose outcome may be another node's; `work` is made of the ticket, too.
+    pub(super) fn begin_exchange<W>(
+        self: &Arc<Node>,
+        pid: Pid,
+        work: impl FnOnce(Arc<Node>, u64, Arc<Notify>) -> W,
+    ) -> Result<u64>
+    where
+        W: Future<Output = Result<Exchanged>> + Send + 'static,
+    {
         let ticket = self.with(|state, _| state.begin_call(pid, self.id))?;
         let cancelled = self.homes.begin_call(self.id, ticket);
-        let (node, work) = (self.clone(), work(self.clone(), cancelled));
+        let (node, work) = (self.clone(), work(self.clone(), ticket, cancelled));
         self.runtime.spawn(async move {
-            let outcome = work.await.unwrap_or_else(failed);
+            let (home, outcome, passed) =
+                work.await.unwrap_or_else(|errno| (node.id, failed(errno), Vec::new()));
             node.homes.end_call(node.id, ticket);
-            node.settle_call(pid, node.id, ticket, outcome, Vec::new());
+            node.settle_call(pid, home, ticket, outcome, passed);
         });
         Ok(ticket)
     }
@@ -378,8 +398,8 @@ impl Node {
         if asked.nr == CONNECT_NAMED && outcome.value == CONNECTED_ITSELF {
             return Ok(outcome.value);
         }
-        if asked.nr == CONNECT_NAMED {
-            return self.give_connected(call, asked.fd, home, &outcome.extra, &passed);
+        if matches!(asked.nr, CONNECT_NAMED | BIND_SHARED) {
+            return self.give_socket(call, asked.fd, home, &outcome.extra, &passed);
         }
         if !passed.is_empty() {
             let room = arguments::descriptors_room(&memory, asked, &outcome.extra)?;
@@ -439,8 +459,8 @@ impl Node {
         self.note_object(call, object, what, placed)
     }
 
-    /// Gives the caller a connected socket in the place of its own: 1 if it is of this node, else 0.
-    fn give_connected(
+    /// Gives the caller a socket in the place of its own: 1 if it is of this node, else 0.
+    fn give_socket(
         &self,
         call: &DoorbellCall,
         number: i32,

@@ -4,6 +4,7 @@ use super::arguments::FCNTL;
 use super::arguments::TIOCGPTPEER;
 use super::flock::{self, FLOCK};
 use super::homes::{Object, Purpose};
+use super::ports::SOCKET;
 use super::sockets;
 use super::unix;
 use super::waiting::{Waiting, until_cancelled};
@@ -212,6 +213,7 @@ impl Node {
                 let value = self.look(|state| state.pidfd_value(&stat)).ok_or(Errno::BADF)?;
                 Ok(CallOutcome { value, ..CallOutcome::default() })
             }
+            CallArguments::Plain { number: SOCKET, .. } => self.tell_socket(&object),
             CallArguments::Plain { number: READLINK, arguments, .. } => {
                 self.link(&object, arguments[1])
             }
@@ -298,7 +300,12 @@ impl Node {
     }
 
     /// Lets the driver of ports prepare what the caller's own node could not: the port is used here.
-    async fn prepare_port(&self, object: &Object, operation: u64, address: &[u8]) -> Result<u32> {
+    pub(super) async fn prepare_port(
+        &self,
+        object: &Object,
+        operation: u64,
+        address: &[u8],
+    ) -> Result<u32> {
         let (answer, outcome) = tokio::sync::oneshot::channel();
         let (socket, address) = (object.duplicate()?, address.to_vec());
         self.extension.handle_port_call(PortCall { operation, socket, address, answer });

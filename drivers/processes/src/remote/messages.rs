@@ -1,5 +1,6 @@
 //! What peers say about processes.
 
+use super::execute::failed;
 use crate::launch::LaunchError;
 use crate::node::Node;
 use bytes::Bytes;
@@ -89,6 +90,13 @@ impl Handler for MeshFace {
                 node.runtime.clone().spawn(async move {
                     let outcome = node.connect_for(from, wish, cancelled).await;
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
+                });
+            }
+            Ok(ProcessesCall::Bind { socket, address }) => {
+                let node = node.clone();
+                node.runtime.clone().spawn(async move {
+                    let outcome = node.bind_for(from, &socket, &address).await;
+                    reply.send(encode(&ProcessesAnswer::Remote(outcome.unwrap_or_else(failed))));
                 });
             }
             Ok(ProcessesCall::NamedMemory(wish)) => {

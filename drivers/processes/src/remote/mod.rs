@@ -49,6 +49,7 @@ mod namespaces;
 mod offer;
 mod passing;
 mod past;
+mod ports;
 mod pump;
 mod rebuild;
 mod relay;

@@ -16,8 +16,9 @@ use crate::moving::MapWish;
 use crate::node::Node;
 use crate::terminal::Deaf;
 use dunix_guest_abi::doorbell::{
-    CONNECT_NAMED, IPC_GET, IPC_GOT, IPC_USE, MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_OPEN,
-    MEMORY_UNLINK, ON_THREAD, PATH_BYTES, RemoteCall, SEND_NAMED, SET_LEASE, USE_DEVICE,
+    BIND_SHARED, CONNECT_NAMED, IPC_GET, IPC_GOT, IPC_USE, MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS,
+    MEMORY_OPEN, MEMORY_UNLINK, ON_THREAD, PATH_BYTES, RemoteCall, SEND_NAMED, SET_LEASE,
+    USE_DEVICE,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
@@ -35,6 +36,8 @@ pub(super) enum Turn {
     Open(i32, u64),
     /// It connects its socket, which has the second name, to what has this address.
     Connect(Vec<u8>, Vec<u8>),
+    /// It binds its socket to an address whose port another node may have.
+    Bind(Vec<u8>),
     /// It sends a datagram to a name.
     Send(Box<Letter>),
     /// It uses a name of shared memory.
@@ -66,6 +69,9 @@ impl Node {
             let address = arguments::address(memory, asked.args[0], asked.args[1])?;
             let own_name = arguments::own_name(memory, asked.args[4])?;
             return Ok(Turn::Connect(address, own_name));
+        }
+        if asked.nr == BIND_SHARED {
+            return Ok(Turn::Bind(arguments::address(memory, asked.args[0], asked.args[1])?));
         }
         if asked.nr == SEND_NAMED {
             let job = self.look(|state| state.job_of(pid)).ok_or(Errno::SRCH)?.deaf(asked.marks);
@@ -144,6 +150,9 @@ impl Node {
         let job = self.look(|state| state.job_of(pid)).ok_or(Errno::SRCH)?.deaf(asked.marks);
         let sent = arguments::descriptors(memory, asked)?;
         let mut arguments = arguments::read(memory, asked)?;
+        if let CallArguments::Plain { number: BIND, input, .. } = &arguments {
+            self.check_port(caller.host_tid, input)?;
+        }
         if names_file(fd.what, &arguments) {
             let place = self.place_of(caller.host_tid)?;
             arguments = CallArguments::At { place, call: Box::new(arguments) };

@@ -10,7 +10,7 @@
 //! ([`super::correspondents`]). What is sent without a connection has a socket of its own there ([`super::letters`]). Abstract names are the
 //! fabric's: a second bind is refused on every node. A client's goes to the new socket, where everybody finds it.
 
-use super::calls::{FOREVER, outcome_of};
+use super::calls::{Exchanged, FOREVER, outcome_of};
 use super::correspondents;
 use super::execute::failed;
 use super::file_systems::is_trees;
@@ -191,44 +191,31 @@ impl Node {
         let name = Named::of(host_pid, handle, kind, address)?;
         let is_far =
             self.look(|state| Some(state.locals.get(&pid)?.remote.get(asked.fd).is_some()));
-        let ticket = self.with(|state, _| state.begin_call(pid, self.id))?;
-        let cancelled = self.homes.begin_call(self.id, ticket);
-        let node = self.clone();
-        self.runtime.spawn(async move {
-            let connected = async {
-                let (name, [uid, gid]) = node.look_up_named(host_tid, name).await?;
-                let wish = ConnectWish {
-                    ticket,
-                    name,
-                    kind: kind.as_raw(),
-                    pid,
-                    uid,
-                    gid,
-                    is_nonblocking: asked_for & CONNECT_AT_ONCE != 0,
-                    wants_credentials: asked_for & CONNECT_WITH_CREDENTIALS != 0,
-                    own_name,
-                    is_for_letter: false,
-                };
-                let is_far = is_far == Some(true);
-                if kind == SocketType::DGRAM
-                    && wish.own_name.first().is_some_and(|first| *first != 0)
-                {
-                    if is_far {
-                        return Err(Errno::CONNREFUSED);
-                    }
-                    node.correspond(host::take_fd(host_pid, number)?, wish, &cancelled).await?;
-                    let outcome = CallOutcome { value: CONNECTED_ITSELF, ..CallOutcome::default() };
-                    return Ok((node.id, outcome, Vec::new()));
-                }
-                node.connect_named(wish, is_far, &cancelled).await
+        self.begin_exchange(pid, move |node, ticket, cancelled| async move {
+            let (name, [uid, gid]) = node.look_up_named(host_tid, name).await?;
+            let wish = ConnectWish {
+                ticket,
+                name,
+                kind: kind.as_raw(),
+                pid,
+                uid,
+                gid,
+                is_nonblocking: asked_for & CONNECT_AT_ONCE != 0,
+                wants_credentials: asked_for & CONNECT_WITH_CREDENTIALS != 0,
+                own_name,
+                is_for_letter: false,
             };
-            let connected = connected.await;
-            node.homes.end_call(node.id, ticket);
-            let (home, outcome, passed) =
-                connected.unwrap_or_else(|errno| (node.id, failed(errno), Vec::new()));
-            node.settle_call(pid, home, ticket, outcome, passed);
-        });
-        Ok(ticket)
+            let is_far = is_far == Some(true);
+            if kind == SocketType::DGRAM && wish.own_name.first().is_some_and(|first| *first != 0) {
+                if is_far {
+                    return Err(Errno::CONNREFUSED);
+                }
+                node.correspond(host::take_fd(host_pid, number)?, wish, &cancelled).await?;
+                let outcome = CallOutcome { value: CONNECTED_ITSELF, ..CallOutcome::default() };
+                return Ok((node.id, outcome, Vec::new()));
+            }
+            node.connect_named(wish, is_far, &cancelled).await
+        })
     }
 
     /// Lets the keeper of a name connect a socket. If that is this node, the caller's is `far`: the socket
@@ -238,7 +225,7 @@ impl Node {
         wish: ConnectWish,
         is_far: bool,
         cancelled: &Notify,
-    ) -> Result<(NodeId, CallOutcome, Vec<Passed>)> {
+    ) -> Result<Exchanged> {
         let ticket = wish.ticket;
         let keeper = self.find_keeper(wish.name.clone(), false, None).await?;
         let keeper = keeper.ok_or(Errno::CONNREFUSED)?;

@@ -245,6 +245,9 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         nr::CONNECT if unix::Name::of(args).is_some() => {
             return Some(unix::connect(thread, context, args));
         }
+        nr::BIND if socket::names_own_port(args) => {
+            return Some(socket::bind_port(thread, context, args));
+        }
         nr::SENDTO | nr::SENDMSG if let Some(letter) = unix::Letter::of(number, args) => {
             return Some(unix::send(thread, context, number, args, &letter));
         }

@@ -1,5 +1,6 @@
 //! Calls on descriptors whose object lives at another node: the home executes them (`OP_REMOTE`).
 
+use super::epoll::Watches;
 use super::rest::Transfer;
 use super::socket::{self, Sender};
 use super::{Answer, limit, status, terminal};
@@ -15,10 +16,10 @@ use crate::signal::deliver;
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
-    ACCEPTED_RELAYED, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL, REMOTE_BACKGROUND, REMOTE_NOT,
-    RemoteCall, SET_LEASE,
+    ACCEPTED_RELAYED, CONNECTED_ITSELF, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL, REMOTE_BACKGROUND,
+    REMOTE_NOT, RemoteCall, SET_LEASE,
 };
-use dunix_shim_core::fcntl::{F_SETFD, F_SETFL, F_SETSIG};
+use dunix_shim_core::fcntl::{F_GETFD, F_SETFD, F_SETFL, F_SETSIG};
 use dunix_shim_core::signal::{SIGPIPE, SigSet};
 use dunix_shim_core::{Errno, nr, table};
 
@@ -215,6 +216,38 @@ pub(crate) fn ask_elsewhere(
     args: [u64; 5],
 ) -> Attempt {
     about_place(thread, mask, RemoteCall { ticket: 0, nr, fd, args, marks: 0, done: 0 })
+}
+
+/// The same for a call after which the descriptor may be another socket, of any node. It ends with 0 or an errno.
+pub(crate) fn exchange(
+    thread: &Thread,
+    mask: SigSet,
+    wish: u32,
+    fd: u64,
+    args: [u64; 5],
+) -> Attempt {
+    let number = host::int_arg(fd);
+    // SAFETY: asks for the flag only.
+    let close_on_exec = unsafe { host::call(nr::FCNTL, [fd, F_GETFD, 0, 0, 0, 0]) };
+    // The kernel forgets them with the socket that is exchanged.
+    let watches = Watches::of(thread, number);
+    let is_far = match ask_elsewhere(thread, mask, wish, number, args) {
+        Attempt::Ended(CONNECTED_ITSELF) => return Attempt::Ended(0),
+        Attempt::Ended(result @ 0..) => result == 0,
+        attempt => return attempt,
+    };
+    watches.renew(thread);
+    if is_far {
+        thread.process().remote.insert(number);
+        // Without it, calls that are native otherwise meet the placeholder.
+        let _ = crate::filter::widen();
+    } else {
+        thread.process().remote.remove(number);
+    }
+    let args = [fd, F_SETFD, close_on_exec.unwrap_or(0), 0, 0, 0];
+    // SAFETY: sets the flag only.
+    let _ = unsafe { host::call(nr::FCNTL, args) };
+    Attempt::Ended(0)
 }
 
 /// Makes a call whose answer depends on where the process is.

@@ -11,8 +11,8 @@ use crate::host;
 use crate::process::{has_connections, has_daemon};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
-    OP_BIND, OP_BOUND, OP_CONNECT, OP_KNOWS_SENDERS, OP_PASS, OP_RECEIVED, OP_SEND, OP_SENT,
-    REMOTE_FD_WORDS,
+    BIND_SHARED, OP_BIND, OP_BOUND, OP_CONNECT, OP_KNOWS_SENDERS, OP_PASS, OP_RECEIVED, OP_SEND,
+    OP_SENT, REMOTE_FD_WORDS,
 };
 use dunix_shim_core::fcntl::F_SETFD;
 use dunix_shim_core::{Errno, nr};
@@ -45,7 +45,7 @@ pub(crate) fn try_handle(
         return Some(answer);
     }
     match number {
-        nr::BIND => bind(thread, context, args),
+        nr::BIND => unix::Name::of(args).map(|name| unix::bind(thread, context, args, &name)),
         nr::LISTEN => {
             // SAFETY: does not wait.
             let result = unsafe { host::call(number, args) };
@@ -170,22 +170,40 @@ fn ask(thread: &Thread, context: &Context, op: u64, args: [u64; 6]) -> Result<u6
     }
 }
 
-fn bind(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {
-    if let Some(name) = unix::Name::of(args) {
-        return Some(unix::bind(thread, context, args, &name));
+/// Whether a bind(2) is to one of the machine's own addresses.
+pub(super) fn names_own_port(args: [u64; 6]) -> bool {
+    own_port(GuestAddr(args[1]), args[2]).is_some()
+}
+
+/// bind(2) to such an address. The kernel of the node that has its port decides whether it may be shared.
+pub(super) fn bind_port(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
+    let [fd, wish @ ..] = args;
+    match bind_at_home(thread, context, args) {
+        Answer::Return(result) if result == Errno::EADDRINUSE.as_result() => {
+            match remote::exchange(thread, context.mask, BIND_SHARED, fd, wish) {
+                remote::Attempt::Ended(result) => Answer::Return(result),
+                remote::Attempt::Here(_) => Answer::Return(result),
+            }
+        }
+        answer => answer,
     }
-    own_port(GuestAddr(args[1]), args[2])?;
-    match ask(thread, context, OP_BIND, args) {
-        Ok(0) => {}
-        Ok(_) => return Some(Answer::Return(0)),
-        Err(answer) => return Some(answer),
+}
+
+/// Binds a socket at its own node.
+fn bind_at_home(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
+    if !remote::takes(thread, nr::BIND, &args) {
+        match ask(thread, context, OP_BIND, args) {
+            Ok(0) => {}
+            Ok(_) => return Answer::Return(0),
+            Err(answer) => return answer,
+        }
     }
+    // Also by a move while the registry was asked.
     if remote::takes(thread, nr::BIND, &args) {
-        // By a move while the registry was asked.
-        return Some(remote::execute(thread, context, nr::BIND, args));
+        return remote::execute(thread, context, nr::BIND, args);
     }
     // SAFETY: does not wait.
-    Some(unsafe { host::call(nr::BIND, args) }.into())
+    unsafe { host::call(nr::BIND, args) }.into()
 }
 
 fn connect(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {

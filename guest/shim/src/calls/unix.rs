@@ -1,7 +1,6 @@
 //! Unix sockets by name (unix(7)): the file is the fabric's, the socket behind it one node's, which the
 //! daemon finds. Abstract names are the fabric's, too.
 
-use super::epoll::Watches;
 use super::limit::option;
 use super::remote::{self, Attempt};
 use super::{Answer, socket};
@@ -13,10 +12,10 @@ use crate::host;
 use crate::park;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
-    CONNECT_AT_ONCE, CONNECT_NAMED, CONNECT_WITH_CREDENTIALS, CONNECTED_ITSELF, OP_NAME_BOUND,
-    OP_NAME_CLAIM, SEND_NAMED,
+    CONNECT_AT_ONCE, CONNECT_NAMED, CONNECT_WITH_CREDENTIALS, OP_NAME_BOUND, OP_NAME_CLAIM,
+    SEND_NAMED,
 };
-use dunix_shim_core::fcntl::{F_GETFD, F_GETFL, F_SETFD};
+use dunix_shim_core::fcntl::F_GETFL;
 use dunix_shim_core::signal::DEAF;
 use dunix_shim_core::{Errno, nr};
 
@@ -281,9 +280,6 @@ fn elsewhere(thread: &Thread, context: &Context, args: [u64; 6], name: &Name) ->
         Ok(handle) => handle,
         Err(error) => return Attempt::Ended(error.as_result()),
     };
-    let fd = host::int_arg(args[0]);
-    // SAFETY: asks for the flag only.
-    let close_on_exec = unsafe { host::call(nr::FCNTL, [args[0], F_GETFD, 0, 0, 0, 0]) };
     let wish = [
         args[1],
         args[2],
@@ -291,31 +287,11 @@ fn elsewhere(thread: &Thread, context: &Context, args: [u64; 6], name: &Name) ->
         u64::from(kind) | at_once | credentials,
         own,
     ];
-    // The kernel forgets them with the socket that is exchanged.
-    let watches = Watches::of(thread, fd);
-    let attempt = remote::ask_elsewhere(thread, context.mask, CONNECT_NAMED, fd, wish);
+    let attempt = remote::exchange(thread, context.mask, CONNECT_NAMED, args[0], wish);
     if let Some(handle) = handle {
         close(handle);
     }
-    let Attempt::Ended(result) = attempt else { return attempt };
-    if result < 0 {
-        return attempt;
-    }
-    if result == CONNECTED_ITSELF {
-        return Attempt::Ended(0);
-    }
-    watches.renew(thread);
-    if result == 0 {
-        thread.process().remote.insert(fd);
-        // Without it, calls that are native otherwise meet the placeholder.
-        let _ = crate::filter::widen();
-    } else {
-        thread.process().remote.remove(fd);
-    }
-    let args = [args[0], F_SETFD, close_on_exec.unwrap_or(0), 0, 0, 0];
-    // SAFETY: sets the flag only.
-    let _ = unsafe { host::call(nr::FCNTL, args) };
-    Attempt::Ended(0)
+    attempt
 }
 
 /// Writes the address that a socket or its peer has (getsockname(2), getpeername(2)), and tells how many bytes its name has.

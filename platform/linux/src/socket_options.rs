@@ -1,0 +1,182 @@
+//! What a program can have set of a TCP or UDP socket before it binds it (socket(7), ip(7), ipv6(7), tcp(7), udp(7)), so that another
+//! socket can take its place.
+//!
+//! Listed is what can be asked back, needs no right, and is a plain value.
+
+use crate::{Errno, Result, check};
+use libc::{IPPROTO_IP, IPPROTO_IPV6, IPPROTO_TCP, IPPROTO_UDP, SOL_SOCKET};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with, sockopt};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::sync::LazyLock;
+
+/// An option's level, its name and its value, as setsockopt(2) takes them.
+pub type Setting = (i32, i32, Vec<u8>);
+
+/// Most bytes of a listed option (`struct timeval`, `TCP_CA_NAME_MAX`).
+const VALUE_BYTES_MAX: usize = 16;
+
+const LISTED: [(i32, &[i32]); 5] = [
+    (
+        SOL_SOCKET,
+        &[
+            libc::SO_REUSEADDR,
+            libc::SO_REUSEPORT,
+            libc::SO_KEEPALIVE,
+            libc::SO_BROADCAST,
+            libc::SO_OOBINLINE,
+            libc::SO_LINGER,
+            libc::SO_RCVBUF,
+            libc::SO_SNDBUF,
+            libc::SO_RCVLOWAT,
+            libc::SO_RCVTIMEO,
+            libc::SO_SNDTIMEO,
+            libc::SO_TIMESTAMP,
+            libc::SO_TIMESTAMPNS,
+        ],
+    ),
+    (
+        IPPROTO_IP,
+        &[
+            libc::IP_TOS,
+            libc::IP_TTL,
+            libc::IP_PKTINFO,
+            libc::IP_MTU_DISCOVER,
+            libc::IP_RECVERR,
+            libc::IP_RECVTTL,
+            libc::IP_RECVTOS,
+            libc::IP_FREEBIND,
+            libc::IP_MULTICAST_TTL,
+            libc::IP_MULTICAST_LOOP,
+        ],
+    ),
+    (
+        IPPROTO_IPV6,
+        &[
+            libc::IPV6_V6ONLY,
+            libc::IPV6_TCLASS,
+            libc::IPV6_UNICAST_HOPS,
+            libc::IPV6_RECVPKTINFO,
+            libc::IPV6_MTU_DISCOVER,
+            libc::IPV6_RECVERR,
+            libc::IPV6_RECVHOPLIMIT,
+            libc::IPV6_RECVTCLASS,
+        ],
+    ),
+    (
+        IPPROTO_TCP,
+        &[
+            libc::TCP_NODELAY,
+            libc::TCP_MAXSEG,
+            libc::TCP_CORK,
+            libc::TCP_KEEPIDLE,
+            libc::TCP_KEEPINTVL,
+            libc::TCP_KEEPCNT,
+            libc::TCP_DEFER_ACCEPT,
+            libc::TCP_CONGESTION,
+            libc::TCP_USER_TIMEOUT,
+            libc::TCP_FASTOPEN,
+            libc::TCP_NOTSENT_LOWAT,
+        ],
+    ),
+    (IPPROTO_UDP, &[libc::UDP_SEGMENT, libc::UDP_GRO]),
+];
+
+/// The listed options in which a socket differs from a new one of its kind.
+///
+/// # Errors
+/// What getsockopt(2) reports of what is no socket; what socket(2) reports.
+pub fn settings_of(socket: BorrowedFd<'_>) -> Result<Vec<Setting>> {
+    let (family, kind) = (sockopt::socket_domain(socket)?, sockopt::socket_type(socket)?);
+    let new = socket_with(family, kind, SocketFlags::CLOEXEC, None)?;
+    let differs = |(level, name)| {
+        let value = get(socket, level, name).ok()?;
+        let is_set = get(new.as_fd(), level, name).as_ref() != Ok(&value);
+        is_set.then(|| (level, name, as_it_was_set((level, name), value)))
+    };
+    Ok(listed().filter_map(differs).collect())
+}
+
+/// Sets an option.
+///
+/// # Errors
+/// `ENOPROTOOPT` if it is not listed, else what setsockopt(2) reports.
+pub fn set(socket: BorrowedFd<'_>, (level, name, value): &Setting) -> Result<()> {
+    if !listed().any(|option| option == (*level, *name)) {
+        return Err(Errno::NOPROTOOPT);
+    }
+    let bytes = libc::socklen_t::try_from(value.len()).map_err(|_| Errno::INVAL)?;
+    let (raw, at) = (socket.as_raw_fd(), value.as_ptr().cast());
+    // SAFETY: the kernel reads the value, of the length given; no listed one holds an address.
+    check(unsafe { libc::setsockopt(raw, *level, *name, at, bytes) }.into()).map(drop)
+}
+
+/// Whether a socket was made in another network namespace than this process's. Before Linux 5.14 that is not known: it is not.
+#[must_use]
+pub fn is_of_another_network(socket: BorrowedFd<'_>) -> bool {
+    fn network(socket: BorrowedFd<'_>) -> Option<Vec<u8>> {
+        get(socket, SOL_SOCKET, libc::SO_NETNS_COOKIE).ok()
+    }
+    static OWN: LazyLock<Option<Vec<u8>>> = LazyLock::new(|| {
+        let own = socket_with(AddressFamily::UNIX, SocketType::DGRAM, SocketFlags::CLOEXEC, None);
+        network(own.ok()?.as_fd())
+    });
+    OWN.is_some() && network(socket) != *OWN
+}
+
+fn listed() -> impl Iterator<Item = (i32, i32)> {
+    LISTED.into_iter().flat_map(|(level, names)| names.iter().map(move |name| (level, *name)))
+}
+
+/// The kernel doubles the sizes of buffers.
+fn as_it_was_set(option: (i32, i32), value: Vec<u8>) -> Vec<u8> {
+    match (option, value.first_chunk()) {
+        ((SOL_SOCKET, libc::SO_RCVBUF | libc::SO_SNDBUF), Some(bytes)) => {
+            (i32::from_ne_bytes(*bytes) / 2).to_ne_bytes().to_vec()
+        }
+        _ => value,
+    }
+}
+
+fn get(socket: BorrowedFd<'_>, level: i32, name: i32) -> Result<Vec<u8>> {
+    // Of this one the kernel tells nothing to who has more room.
+    let is_exact = (level, name) == (SOL_SOCKET, libc::SO_NETNS_COOKIE);
+    let mut value = vec![0; if is_exact { size_of::<u64>() } else { VALUE_BYTES_MAX }];
+    let mut bytes = libc::socklen_t::try_from(value.len()).map_err(|_| Errno::INVAL)?;
+    let (raw, at) = (socket.as_raw_fd(), value.as_mut_ptr().cast());
+    // SAFETY: the kernel writes the value, of the length given at most, and that length.
+    check(unsafe { libc::getsockopt(raw, level, name, at, &raw mut bytes) }.into())?;
+    value.truncate(bytes as usize);
+    Ok(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::fd::OwnedFd;
+    use std::time::Duration;
+
+    fn tcp() -> OwnedFd {
+        rustix::net::socket(AddressFamily::INET6, SocketType::STREAM, None).unwrap()
+    }
+
+    #[test]
+    fn a_socket_gets_what_was_set_of_another() {
+        let (first, second) = (tcp(), tcp());
+        assert_eq!(settings_of(first.as_fd()), Ok(Vec::new()));
+        sockopt::set_socket_reuseport(&first, true).unwrap();
+        sockopt::set_socket_recv_buffer_size(&first, 20_000).unwrap();
+        sockopt::set_socket_linger(&first, Some(Duration::from_secs(3))).unwrap();
+        sockopt::set_tcp_nodelay(&first, true).unwrap();
+        let settings = settings_of(first.as_fd()).unwrap();
+        assert_eq!(settings.len(), 4);
+        settings.iter().for_each(|setting| set(second.as_fd(), setting).unwrap());
+        assert_eq!(settings_of(second.as_fd()), Ok(settings));
+        assert_eq!(sockopt::socket_recv_buffer_size(&second), Ok(40_000));
+    }
+
+    #[test]
+    fn what_needs_a_right_is_not_set() {
+        let mark = (SOL_SOCKET, libc::SO_MARK, 1_i32.to_ne_bytes().to_vec());
+        assert_eq!(set(tcp().as_fd(), &mark), Err(Errno::NOPROTOOPT));
+    }
+}

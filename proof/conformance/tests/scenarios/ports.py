@@ -1,0 +1,119 @@
+"""Sockets of processes on several nodes that have one port (socket(7), ip(7), ipv6(7))."""
+import ctypes, errno, fcntl, os, select, socket, struct
+from socket import AF_INET, AF_INET6, SOCK_DGRAM, SOCK_STREAM, SOL_SOCKET, SO_REUSEADDR, SO_REUSEPORT
+from nodes import move
+
+NOBODY = 65534
+
+def made(kind=SOCK_STREAM, *options, family=AF_INET):
+    end = socket.socket(family, kind)
+    for option in options: end.setsockopt(SOL_SOCKET, option, 1)
+    return end
+
+def bind(end, *address):
+    try: return end.bind(address) or end.getsockname()[:2] == address
+    except OSError as error: return errno.errorcode[error.errno]
+
+class Child:
+    """Goes some nodes further, where `act` gets a port; says what that yields, one by one."""
+    def __init__(self, act, moves=1):
+        (told, self.telling), (heard, saying) = os.pipe(), os.pipe()
+        self.pid = os.fork()
+        if self.pid == 0:
+            for _ in range(moves): move(os.getpid())
+            for word in act(int(os.read(told, 99))): os.write(saying, f'{word}\n'.encode())
+            os._exit(0)
+        os.close(told), os.close(saying)
+        self.heard = open(heard)
+    def tell(self, port): return os.write(self.telling, b'%d' % port) and self.hear()
+    def hear(self): return self.heard.readline().strip()
+    def end(self): return os.kill(self.pid, 9) or os.waitpid(self.pid, 0)
+
+def first(kind, *options, host='127.0.0.1'):
+    end = made(kind, *options)
+    end.bind((host, 0))
+    return end, end.getsockname()[1]
+
+def serve(end, name):
+    while True:
+        if end.type == SOCK_DGRAM: end.sendto(name, end.recvfrom(9)[1])
+        else: end.accept()[0].send(name)
+
+def ask(kind, *address):
+    with made(kind, family=AF_INET6 if ':' in address[0] else AF_INET) as end:
+        end.settimeout(10), end.connect(address)
+        if kind == SOCK_DGRAM: end.send(b'?')
+        return end.recv(9)
+
+def workers(kind):
+    """The kernel deals out what comes, and those that remain get all."""
+    def worker(name):
+        def act(port):
+            end = made(kind, SO_REUSEPORT)
+            yield bind(end, '127.0.0.1', port), kind == SOCK_DGRAM or end.listen()
+            serve(end, name)
+        return act
+    children = [Child(worker(b'%d' % moves), moves) for moves in range(3)]
+    held, port = first(kind, SO_REUSEPORT)
+    print([child.tell(port) for child in children])
+    held.close()
+    while children:
+        print(sorted({ask(kind, '127.0.0.1', port) for _ in range(60)}))
+        children.pop(0).end()
+
+def addresses():
+    def act(port):
+        ends = made(), made(family=AF_INET6)
+        ends[1].setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        yield bind(ends[0], '127.0.0.2', port), bind(ends[1], '::', port), [end.listen() for end in ends]
+        while True:
+            for end in select.select(ends, [], [])[0]: end.accept()[0].send(b'%d' % ends.index(end))
+    def client(port): yield ask(SOCK_STREAM, '127.0.0.2', port), ask(SOCK_STREAM, '::1', port)
+    child, third = Child(act), Child(client, 2)
+    held, port = first(SOCK_STREAM)
+    print(child.tell(port), *client(port), third.tell(port))
+    child.end(), third.end()
+
+def refusals():
+    def act(port):
+        bound = first(SOCK_STREAM, SO_REUSEPORT)[0]
+        yield [bind(made(SOCK_STREAM, *options), host, port) for options in ([], [SO_REUSEADDR]) for host in ('127.0.0.1', '0.0.0.0')]
+        yield bind(bound, '127.0.0.1', port)
+        low = made()
+        move(os.getpid())
+        os.setuid(NOBODY)
+        yield bind(made(SOCK_STREAM, SO_REUSEPORT), '127.0.0.1', port), bind(low, '127.0.0.1', 1)
+    def apart(port):
+        """With a network of its own."""
+        CLONE_NEWUSER, CLONE_NEWNET, SIOCSIFFLAGS, IFF_UP = 0x10000000, 0x40000000, 0x8914, 1
+        assert ctypes.CDLL(None).unshare(CLONE_NEWUSER | CLONE_NEWNET) == 0
+        fcntl.ioctl(made(), SIOCSIFFLAGS, struct.pack('16sh22x', b'lo', IFF_UP))
+        own = made(SOCK_STREAM, SO_REUSEPORT)
+        yield bind(own, '127.0.0.1', port), own.listen(), made().connect_ex(('127.0.0.1', port)), bool(select.select([own], [], [], 10)[0])
+    child, other = Child(act), Child(apart)
+    held, port = first(SOCK_STREAM, SO_REUSEPORT)
+    held.listen()
+    print(child.tell(port), child.hear(), child.hear(), other.tell(port))
+    child.end(), other.end()
+
+def kept(moves):
+    """What was set before is as it was; also of a socket that was made at another node."""
+    OPTIONS = [(SOL_SOCKET, socket.SO_RCVBUF, 20000), (SOL_SOCKET, socket.SO_KEEPALIVE, 1), (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 77)]
+    def act(port):
+        end, watched = made(SOCK_STREAM, SO_REUSEPORT), select.epoll()
+        for option in OPTIONS: end.setsockopt(*option)
+        end.setblocking(False), watched.register(end, select.EPOLLIN)
+        for _ in range(moves): move(os.getpid())
+        said = bind(end, '127.0.0.3', port), end.listen()
+        yield said, [end.getsockopt(*option[:2]) for option in OPTIONS], os.get_blocking(end.fileno()), end.get_inheritable()
+        while (end.fileno(), select.EPOLLIN) not in watched.poll(): pass
+        end.accept()[0].send(b'here')
+        yield 'served'
+    child = Child(act)
+    held, port = first(SOCK_STREAM)
+    print(child.tell(port), ask(SOCK_STREAM, '127.0.0.3', port), child.hear())
+    child.end()
+
+for kind in SOCK_STREAM, SOCK_DGRAM: workers(kind)
+addresses(), refusals()
+for moves in range(3): kept(moves)
