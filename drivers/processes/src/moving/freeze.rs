@@ -431,7 +431,7 @@ impl Frozen {
         }
         members.sort_by_key(|(member, _)| (member.tid != self.pid, member.tid));
         if members.first().is_none_or(|(first, _)| first.tid != self.pid) {
-            return Err(Refusal::KernelState { what: "its first thread has ended".into() });
+            return Err(without_first());
         }
         (self.members, self.records) = members.into_iter().unzip();
         Ok(())
@@ -495,9 +495,16 @@ fn is_stopped(host_pid: u32) -> Result<bool, Refusal> {
         return Err(Refusal::Traced);
     }
     match facts.state {
+        b'Z' if tasks_of(host_pid)?.iter().any(|task| image::goes_on(*task)) => {
+            Err(without_first())
+        }
         b'Z' | b'X' => Err(Refusal::Ended),
         state => Ok(state == b'T'),
     }
+}
+
+fn without_first() -> Refusal {
+    Refusal::KernelState { what: "its first thread has ended".into() }
 }
 
 fn tasks_of(host_pid: u32) -> Result<BTreeSet<u32>, Refusal> {

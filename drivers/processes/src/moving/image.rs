@@ -389,6 +389,15 @@ pub(crate) fn program_of(host_pid: u32) -> Option<u64> {
     (!is_memory).then_some(area.inode)
 }
 
+/// Whether a thread has neither ended nor is about to.
+pub(super) fn goes_on(host_tid: u32) -> bool {
+    /// `PF_EXITING` and `PF_SIGNALED` among its flags; SIGKILL among its signals.
+    const ENDS: [(usize, i64); 2] = [(9, 0x4 | 0x400), (31, 1 << 8)];
+    let stat =
+        crate::host::proc_text(host_tid, &format!("task/{host_tid}/stat")).unwrap_or_default();
+    ENDS.iter().all(|(field, bits)| stat_field(&stat, *field).is_some_and(|its| its & bits == 0))
+}
+
 /// The processors that a thread may use; empty if these are `all`.
 fn chosen_processors(thread: u32, all: &Result<Vec<u8>, Errno>) -> Vec<u8> {
     let processors = treatment::processors_of(thread);

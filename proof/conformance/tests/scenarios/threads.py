@@ -114,6 +114,9 @@ def alone():
     """The first thread ends, and another does the work."""
     def work():
         while open(f'/proc/{os.getpid()}/stat').read().rsplit(')')[1].split()[0] != 'Z': time.sleep(0.01)
+        if IS_FABRIC:
+            moving = subprocess.run([os.environ['DUNIX'], 'move', str(os.getpid()), next_node(os.getpid())], capture_output=True, text=True)
+            assert 'its first thread has ended' in moving.stderr, moving
         os.mkfifo('fifo')
         for _ in range(3):
             writer = subprocess.Popen('echo by a FIFO > fifo', shell=True)
