@@ -1,6 +1,7 @@
 //! Tells a sender of this node that nobody received its datagram, as the kernel would: by ICMP
 //! (RFC 792, RFC 4443), from which udp(7) makes `ECONNREFUSED` for a connected socket.
 
+use dunix_linux::capabilities::{self, CapabilitySet};
 use rustix::net::SendFlags;
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, ipproto, sendto, socket_with};
 use std::io;
@@ -25,7 +26,8 @@ pub(crate) fn tell(from: SocketAddr, to: SocketAddr) -> io::Result<()> {
         _ => return Err(io::ErrorKind::InvalidInput.into()),
     };
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket = socket_with(family, SocketType::RAW, flags, Some(protocol))?;
+    let make = || socket_with(family, SocketType::RAW, flags, Some(protocol));
+    let socket = capabilities::with(CapabilitySet::NET_RAW, make)?;
     sendto(&socket, &message, SendFlags::empty(), &SocketAddr::new(from.ip(), 0))?;
     Ok(())
 }

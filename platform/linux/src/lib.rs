@@ -6,6 +6,7 @@
 
 pub mod advise;
 pub mod arena;
+pub mod capabilities;
 pub mod cgroup;
 pub mod child;
 pub mod clock;

@@ -1,5 +1,6 @@
 //! Where a thread looks up names: a root, a directory and a user of its own.
 
+use crate::capabilities::use_files_as;
 use crate::{Errno, Result, check};
 use rustix::fs::{Mode, OFlags, open};
 use rustix::net::{SocketAddrUnix, bind};
@@ -15,12 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 ///
 /// # Errors
 /// What unshare(2), setns(2), chroot(2) and chdir(2) report, `EPERM` if the user cannot be taken.
-pub fn enter(
-    mounts: BorrowedFd<'_>,
-    root: &Path,
-    cwd: &Path,
-    (uid, gid): (u32, u32),
-) -> Result<()> {
+pub fn enter(mounts: BorrowedFd<'_>, root: &Path, cwd: &Path, user: (u32, u32)) -> Result<()> {
     let path = |path: &Path| {
         let bytes = std::os::unix::ffi::OsStrExt::as_bytes(path.as_os_str());
         CString::new(bytes).map_err(|_| Errno::INVAL)
@@ -34,15 +30,7 @@ pub fn enter(
         check(libc::chroot(root.as_ptr()).into())?;
         check(libc::chdir(cwd.as_ptr()).into())?;
     }
-    // What these return is the id before; the second call tells whether the first had an effect.
-    // SAFETY: numbers only; they change the calling thread alone.
-    let is_taken = unsafe {
-        libc::setfsgid(gid);
-        libc::setfsuid(uid);
-        let (gid_now, uid_now) = (libc::setfsgid(gid), libc::setfsuid(uid));
-        (uid_now.cast_unsigned(), gid_now.cast_unsigned()) == (uid, gid)
-    };
-    if is_taken { Ok(()) } else { Err(Errno::PERM) }
+    use_files_as(user)
 }
 
 /// Gives the calling thread a table of descriptors of its own, with the first three alone. A process that is killed ends with its last

@@ -1,6 +1,7 @@
 //! Sockets with the address of somebody elsewhere (ip(7), `IP_TRANSPARENT`), on the loopback of a network namespace.
 
 use crate::Result;
+use crate::capabilities::{self, CapabilitySet};
 use crate::datagrams::set_option;
 use crate::rtnetlink::RouteSocket;
 use std::os::fd::BorrowedFd;
@@ -17,10 +18,12 @@ pub fn allow(socket: BorrowedFd<'_>, is_ipv6: bool) -> Result<()> {
         let socket = RouteSocket::open()?;
         socket.answer_on_loopback(socket.index("lo")?)
     };
-    (*ROUTED.get_or_init(route))?;
     let (level, option) = match is_ipv6 {
         true => (libc::IPPROTO_IPV6, libc::IPV6_TRANSPARENT),
         false => (libc::IPPROTO_IP, libc::IP_TRANSPARENT),
     };
-    set_option(socket, level, option)
+    capabilities::with(CapabilitySet::NET_ADMIN, || {
+        (*ROUTED.get_or_init(route))?;
+        set_option(socket, level, option)
+    })
 }

@@ -25,6 +25,7 @@ use dunix_guest_abi::doorbell::PROCESS_FILES;
 use dunix_ids::VolumeId;
 use dunix_keeper::KEEPER_FD;
 use dunix_lab::{Machine, files_directory};
+use dunix_linux::capabilities::{self, CapabilitySet};
 use dunix_linux::{
     descriptors::inherited,
     guest_space::{GuestNamespaces, GuestSpaceConfig, UnservedGuestNamespaces},
@@ -113,6 +114,8 @@ fn start() -> Result<End> {
         ..GuestSpaceConfig::default()
     };
     let (unserved, fuse) = UnservedGuestNamespaces::create(&space)?;
+    // It makes calls on sockets of guests, who have no rights in the node's network.
+    capabilities::put_aside(CapabilitySet::NET_ADMIN | CapabilitySet::NET_RAW)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(RUNTIME_THREADS)
         .enable_all()

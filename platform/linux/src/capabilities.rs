@@ -1,0 +1,55 @@
+//! Capabilities that a process has and seldom uses (capabilities(7)), and threads that act with somebody else's rights.
+//!
+//! A daemon makes calls for programs. The kernel judges them by the daemon's capabilities, so those that no program may use are not in effect.
+
+use crate::{Errno, Result};
+use rustix::process::Gid;
+pub use rustix::thread::CapabilitySet;
+use rustix::thread::{CapabilitySets, capabilities, set_capabilities, set_thread_groups};
+
+/// Takes capabilities out of effect for the calling thread, and for those that it makes from now on.
+///
+/// # Errors
+/// What capset(2) reports.
+pub fn put_aside(unused: CapabilitySet) -> Result<()> {
+    let own = capabilities(None)?;
+    set_capabilities(None, CapabilitySets { effective: own.effective - unused, ..own })
+}
+
+/// Does something with capabilities in effect, as far as the calling thread has them.
+///
+/// # Errors
+/// What capset(2) reports, and `work`'s.
+pub fn with<T>(needed: CapabilitySet, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let own = capabilities(None)?;
+    let effective = own.effective | needed & own.permitted;
+    set_capabilities(None, CapabilitySets { effective, ..own })?;
+    let done = work();
+    set_capabilities(None, own).and(done)
+}
+
+/// Has the kernel judge what the calling thread does with files as it would for this user and his groups,
+/// with these capabilities at most. For good: the thread is to end soon.
+///
+/// # Errors
+/// `EPERM` if they cannot be taken.
+pub fn act_as(uid: u32, (gid, groups): (u32, &[u32]), his: CapabilitySet) -> Result<()> {
+    let groups: Vec<Gid> = groups.iter().map(|group| Gid::from_raw(*group)).collect();
+    set_thread_groups(&groups)?;
+    use_files_as((uid, gid))?;
+    let own = capabilities(None)?;
+    set_capabilities(None, CapabilitySets { effective: his & own.permitted, ..own })
+}
+
+/// setfsuid(2), setfsgid(2).
+pub(crate) fn use_files_as((uid, gid): (u32, u32)) -> Result<()> {
+    // What these return is the id before; the second call tells whether the first had an effect.
+    // SAFETY: numbers only; they change the calling thread alone.
+    let is_taken = unsafe {
+        libc::setfsgid(gid);
+        libc::setfsuid(uid);
+        let (gid_now, uid_now) = (libc::setfsgid(gid), libc::setfsuid(uid));
+        (uid_now.cast_unsigned(), gid_now.cast_unsigned()) == (uid, gid)
+    };
+    if is_taken { Ok(()) } else { Err(Errno::PERM) }
+}
