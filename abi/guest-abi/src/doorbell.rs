@@ -200,12 +200,22 @@ pub const SEND_NAMED: u32 = 1 << 16 | 46;
 /// In [`RemoteCall::nr`]: open(2) of a name of shared memory that this node may not have: `args[0]` = the path, `args[1]` = flags,
 /// `args[2]` = mode. The answer is [`REMOTE_NOT`] if the host is to open it, else a descriptor, `O_CLOEXEC`, for memory of another node.
 pub const MEMORY_OPEN: u32 = 1 << 16 | 2;
-/// The same before link(2) to such a name: [`REMOTE_NOT`], or `-EEXIST`.
+/// The same for stat(2): `args[1]` = 1 if a link is followed; `struct stat` goes to `args[2]`.
+pub const MEMORY_LOOK: u32 = 1 << 16 | 4;
+/// The same before link(2) to such a name: [`REMOTE_NOT`], or `-EEXIST`. `args[1]` = 1 before rename(2): another node's file of that name is removed.
 pub const MEMORY_LINK: u32 = 1 << 16 | 86;
 /// link(2) of such a name of another node, at `args[0]`, to one that is claimed, at `args[1]`. The answer is that of [`MEMORY_OPEN`], or 0.
 pub const MEMORY_LINK_AS: u32 = 1 << 16 | 265;
 /// The same for unlink(2).
 pub const MEMORY_UNLINK: u32 = 1 << 16 | 87;
+/// Before a call on a path below `/dev/shm`, at `args[0]`, that only the node of its first name there can make; `args[1]` = 1 if it makes that name. Goes to
+/// that node. The answer is [`REMOTE_NOT`], or `-EREMOTE` if it cannot.
+pub const MEMORY_REACH: u32 = 1 << 16 | 80;
+/// In [`RemoteCall::nr`]: getdents64(2) of `/dev/shm` on all nodes, from the position `args[0]`. At `args[2]` go the next position, as a word, and entries of at most
+/// `args[1]` bytes, which is [`MEMORY_LIST_BYTES`] at most. The answer counts these bytes, or is [`REMOTE_NOT`] if there are no other nodes.
+pub const MEMORY_LIST: u32 = 1 << 16 | 217;
+/// See [`MEMORY_LIST`].
+pub const MEMORY_LIST_BYTES: usize = 8192;
 /// In [`RemoteCall::nr`]: before shmget(2), semget(2), msgget(2), mq_open(2) or mq_unlink(2), whose number is `args[0]`: `args[1]` =
 /// key or address of the name, `args[2]` = flags. Goes to the node that has the object. The answer is [`REMOTE_NOT`], or an errno if it cannot.
 pub const IPC_GET: u32 = 1 << 16 | 29;

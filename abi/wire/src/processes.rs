@@ -30,7 +30,9 @@ pub use image::{
     RemoteCallRequest, Treatment,
 };
 pub use moving::{Member, MoveId, MoveMessage, MoveReport, MoveRequest, MoveWish, Package};
-pub use names::{ConnectWish, FifoWish, IpcKind, MemoryAct, MemoryWish, SharedName, UnboundSocket};
+pub use names::{
+    ConnectWish, FifoWish, IpcKind, MemoryAct, MemoryEntry, MemoryWish, SharedName, UnboundSocket,
+};
 pub use pages::{PageFrame, PagesHeader};
 pub use procfs::{ProcFile, ProcQuestion};
 pub use record::{
@@ -147,6 +149,10 @@ pub enum ProcessesCall {
     Limits(LimitsCall),
     /// Make such a socket for a process of the sender, and bind it to an address (`struct sockaddr`) whose port the callee has. Answered `Remote`.
     Bind { socket: UnboundSocket, address: Vec<u8> },
+    /// To the founder: which nodes keep names of `/dev/shm`. Answered `Nodes`.
+    MemoryKeepers,
+    /// The callee's next names of `/dev/shm` behind a place. Answered `Entries`.
+    ListMemory { after: u32 },
 }
 
 /// A socket that is about to have another relay.
@@ -236,4 +242,8 @@ pub enum ProcessesAnswer {
     Shared(Result<SpreadMemory, Errno>),
     /// `None`: the question is not the asker's to ask, or not the answerer's to answer; or a limit cannot be set.
     Limits(Option<LimitsAnswer>),
+    /// Some nodes.
+    Nodes(Vec<NodeId>),
+    /// Names of `/dev/shm`, by their places.
+    Entries(Vec<MemoryEntry>),
 }

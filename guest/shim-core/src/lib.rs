@@ -17,6 +17,7 @@ pub mod errno;
 pub mod fcntl;
 pub mod lock;
 pub mod memory;
+pub mod memory_path;
 pub mod proc_path;
 pub mod rewrite;
 pub mod script;

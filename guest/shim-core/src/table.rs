@@ -61,7 +61,7 @@ pub struct Row {
 
 /// Calls on a descriptor that only differ if it lives at another node. They are native; in a process that
 /// may have such descriptors a second filter traps them ([`crate::bpf::WIDE`]).
-pub const WIDE: [u64; 28] = [
+pub const WIDE: [u64; 33] = [
     nr::PREAD64,
     nr::PWRITE64,
     nr::IOCTL,
@@ -77,7 +77,12 @@ pub const WIDE: [u64; 28] = [
     nr::FTRUNCATE,
     nr::GETDENTS,
     nr::FCHMOD,
+    nr::FCHOWN,
     nr::FSTATFS,
+    nr::FSETXATTR,
+    nr::FGETXATTR,
+    nr::FLISTXATTR,
+    nr::FREMOVEXATTR,
     nr::FADVISE64,
     nr::INOTIFY_RM_WATCH,
     nr::SYNC_FILE_RANGE,
@@ -93,7 +98,7 @@ pub const WIDE: [u64; 28] = [
 ];
 
 /// Whether a call on a descriptor of another node is executed at its home. `second` is its second
-/// argument (the command of fcntl, the request of ioctl).
+/// argument (the command of fcntl, the request of ioctl, the path of utimensat).
 #[must_use]
 pub fn is_at_home(number: u64, second: u64) -> bool {
     /// `F_GETFL`, `F_SETFL`, `F_SETSIG`, `F_GETSIG`, `F_GETLEASE`, `F_SETPIPE_SZ` to `F_GET_SEALS`: about the description.
@@ -108,6 +113,7 @@ pub fn is_at_home(number: u64, second: u64) -> bool {
     match number {
         nr::FCNTL => is_about_description(second),
         nr::IOCTL => is_about_object(second),
+        nr::UTIMENSAT => second == 0,
         nr::READ
         | nr::WRITE
         | nr::READV
@@ -246,18 +252,18 @@ table! {
     80 CHDIR Trap, "the path may name a process under /proc or be /proc/self/exe";
     81 FCHDIR Native, "cannot block; no name of a process";
     82 RENAME Trap, "another node may have moved the directory";
-    83 MKDIR Native, "a file operation: interrupted only before any effect";
-    84 RMDIR Native, "a file operation: interrupted only before any effect";
+    83 MKDIR Trap, "the path may be below /dev/shm, where another node may have it";
+    84 RMDIR Trap, "the path may be below /dev/shm, where another node may have it";
     85 CREAT Trap, "the path may name a process under /proc or be /proc/self/exe";
     86 LINK Trap, "the name may be one of shared memory, which is the fabric's";
     87 UNLINK Trap, "the name may be one of shared memory, which is the fabric's";
-    88 SYMLINK Native, "a file operation: interrupted only before any effect";
+    88 SYMLINK Trap, "the path may be below /dev/shm, where another node may have it";
     89 READLINK Trap, "the path may name a process under /proc or be /proc/self/exe";
-    90 CHMOD Native, "a file operation: interrupted only before any effect";
+    90 CHMOD Trap, "the path may be below /dev/shm, where another node may have it";
     91 FCHMOD Native, "a file operation: interrupted only before any effect";
-    92 CHOWN Native, "a file operation: interrupted only before any effect";
+    92 CHOWN Trap, "the path may be below /dev/shm, where another node may have it";
     93 FCHOWN Native, "a file operation: interrupted only before any effect";
-    94 LCHOWN Native, "a file operation: interrupted only before any effect";
+    94 LCHOWN Trap, "the path may be below /dev/shm, where another node may have it";
     95 UMASK Native, "cannot block; no name of a process";
     96 GETTIMEOFDAY Native, "cannot block; no name of a process";
     97 GETRLIMIT Native, "cannot block; no name of a process";
@@ -295,8 +301,8 @@ table! {
     129 RT_SIGQUEUEINFO Trap, "the target is a process of the fabric";
     130 RT_SIGSUSPEND Trap, "waits under a mask of its own";
     131 SIGALTSTACK Trap, "the shim owns handlers, masks and signal stacks";
-    132 UTIME Native, "a file operation: interrupted only before any effect";
-    133 MKNOD Native, "a file operation: interrupted only before any effect";
+    132 UTIME Trap, "the path may be below /dev/shm, where another node may have it";
+    133 MKNOD Trap, "the path may be below /dev/shm, where another node may have it";
     134 USELIB Refuse(Errno::ENOSYS), "obsolete, never implemented on this architecture, or superseded";
     135 PERSONALITY Native, "cannot block; no name of a process";
     136 USTAT Native, "cannot block; no name of a process";
@@ -351,17 +357,17 @@ table! {
     185 SECURITY Refuse(Errno::ENOSYS), "obsolete, never implemented on this architecture, or superseded";
     186 GETTID Trap, "a name of the fabric, not of the host";
     187 READAHEAD Native, "cannot block; no name of a process";
-    188 SETXATTR Native, "a file operation: interrupted only before any effect";
-    189 LSETXATTR Native, "a file operation: interrupted only before any effect";
+    188 SETXATTR Trap, "the path may be below /dev/shm, where another node may have it";
+    189 LSETXATTR Trap, "the path may be below /dev/shm, where another node may have it";
     190 FSETXATTR Native, "a file operation: interrupted only before any effect";
-    191 GETXATTR Native, "a file operation: interrupted only before any effect";
-    192 LGETXATTR Native, "a file operation: interrupted only before any effect";
+    191 GETXATTR Trap, "the path may be below /dev/shm, where another node may have it";
+    192 LGETXATTR Trap, "the path may be below /dev/shm, where another node may have it";
     193 FGETXATTR Native, "a file operation: interrupted only before any effect";
-    194 LISTXATTR Native, "a file operation: interrupted only before any effect";
-    195 LLISTXATTR Native, "a file operation: interrupted only before any effect";
+    194 LISTXATTR Trap, "the path may be below /dev/shm, where another node may have it";
+    195 LLISTXATTR Trap, "the path may be below /dev/shm, where another node may have it";
     196 FLISTXATTR Native, "a file operation: interrupted only before any effect";
-    197 REMOVEXATTR Native, "a file operation: interrupted only before any effect";
-    198 LREMOVEXATTR Native, "a file operation: interrupted only before any effect";
+    197 REMOVEXATTR Trap, "the path may be below /dev/shm, where another node may have it";
+    198 LREMOVEXATTR Trap, "the path may be below /dev/shm, where another node may have it";
     199 FREMOVEXATTR Native, "a file operation: interrupted only before any effect";
     200 TKILL Trap, "the target is a process of the fabric";
     201 TIME Native, "cannot block; no name of a process";
@@ -380,7 +386,7 @@ table! {
     214 EPOLL_CTL_OLD Refuse(Errno::ENOSYS), "obsolete, never implemented on this architecture, or superseded";
     215 EPOLL_WAIT_OLD Refuse(Errno::ENOSYS), "obsolete, never implemented on this architecture, or superseded";
     216 REMAP_FILE_PAGES Mapping, "the reserved range is not the guest's";
-    217 GETDENTS64 Trap, "the processes listed below /proc are the fabric's";
+    217 GETDENTS64 Trap, "the processes listed below /proc, and the names in /dev/shm, are the fabric's";
     218 SET_TID_ADDRESS Trap, "a name of the fabric, not of the host";
     219 RESTART_SYSCALL Native, "the kernel itself issues it after a stop";
     220 SEMTIMEDOP Trap, "waits with a deadline";
@@ -398,7 +404,7 @@ table! {
     232 EPOLL_WAIT Trap, "waits with a deadline";
     233 EPOLL_CTL Watch, "the host would watch files of the tree, which no kernel watches";
     234 TGKILL Trap, "the target is a process of the fabric";
-    235 UTIMES Native, "a file operation: interrupted only before any effect";
+    235 UTIMES Trap, "the path may be below /dev/shm, where another node may have it";
     236 VSERVER Refuse(Errno::ENOSYS), "obsolete, never implemented on this architecture, or superseded";
     237 MBIND Trap, "moves ask for policies";
     238 SET_MEMPOLICY Native, "cannot block; no name of a process";
@@ -421,17 +427,17 @@ table! {
     255 INOTIFY_RM_WATCH Native, "cannot block; no name of a process";
     256 MIGRATE_PAGES Refuse(Errno::EPERM), "belongs to the host's administrator";
     257 OPENAT Trap, "the path may name a process under /proc or be /proc/self/exe";
-    258 MKDIRAT Native, "a file operation: interrupted only before any effect";
-    259 MKNODAT Native, "a file operation: interrupted only before any effect";
-    260 FCHOWNAT Native, "a file operation: interrupted only before any effect";
-    261 FUTIMESAT Native, "a file operation: interrupted only before any effect";
+    258 MKDIRAT Trap, "the path may be below /dev/shm, where another node may have it";
+    259 MKNODAT Trap, "the path may be below /dev/shm, where another node may have it";
+    260 FCHOWNAT Trap, "the path may be below /dev/shm, where another node may have it";
+    261 FUTIMESAT Trap, "the path may be below /dev/shm, where another node may have it";
     262 NEWFSTATAT Trap, "the path may name a process under /proc or be /proc/self/exe";
     263 UNLINKAT Trap, "the name may be one of shared memory, which is the fabric's";
     264 RENAMEAT Trap, "another node may have moved the directory";
     265 LINKAT Trap, "a file without a name gets one";
-    266 SYMLINKAT Native, "a file operation: interrupted only before any effect";
+    266 SYMLINKAT Trap, "the path may be below /dev/shm, where another node may have it";
     267 READLINKAT Trap, "the path may name a process under /proc or be /proc/self/exe";
-    268 FCHMODAT Native, "a file operation: interrupted only before any effect";
+    268 FCHMODAT Trap, "the path may be below /dev/shm, where another node may have it";
     269 FACCESSAT Trap, "the path may name a process under /proc or be /proc/self/exe";
     270 PSELECT6 Trap, "waits under a mask of its own";
     271 PPOLL Trap, "waits under a mask of its own";
@@ -443,7 +449,7 @@ table! {
     277 SYNC_FILE_RANGE Native, "a file operation: interrupted only before any effect";
     278 VMSPLICE Trap, "may wait with a partial effect";
     279 MOVE_PAGES OtherProcess, "native on the caller itself, else the target is a process of the fabric";
-    280 UTIMENSAT Native, "a file operation: interrupted only before any effect";
+    280 UTIMENSAT Trap, "the path may be below /dev/shm, where another node may have it";
     281 EPOLL_PWAIT Trap, "waits under a mask of its own";
     282 SIGNALFD Trap, "the mask must not hold the shim's signals";
     283 TIMERFD_CREATE Native, "cannot block; no name of a process";
@@ -526,7 +532,7 @@ table! {
     449 FUTEX_WAITV Trap, "waits with a deadline";
     450 SET_MEMPOLICY_HOME_NODE Native, "cannot block; no name of a process";
     451 CACHESTAT Native, "cannot block; no name of a process";
-    452 FCHMODAT2 Native, "a file operation: interrupted only before any effect";
+    452 FCHMODAT2 Trap, "the path may be below /dev/shm, where another node may have it";
     453 MAP_SHADOW_STACK Refuse(Errno::ENOSYS), "newer than what the shim understands";
     454 FUTEX_WAKE Refuse(Errno::ENOSYS), "newer than what the shim understands";
     455 FUTEX_WAIT Refuse(Errno::ENOSYS), "newer than what the shim understands";

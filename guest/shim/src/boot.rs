@@ -184,6 +184,7 @@ fn start_with_daemon(thread: &Thread, info: &'static StartInfo) -> i32 {
     EXE_PATH.set(path);
     EXEC_FN.set(CStr::from_bytes_until_nul(behind).unwrap_or_default());
     map_arena(info);
+    crate::calls::memory_names::note_directory();
     if asks_other_nodes(info) {
         widen();
     } else {

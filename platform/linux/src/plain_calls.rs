@@ -13,6 +13,8 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 pub const ARGUMENTS: usize = 5;
 /// Most bytes that one call takes or gives.
 pub const BYTES_MAX: usize = 256 * 1024;
+/// Most bytes of a [`Size::Name`], with its zero (xattr(7)).
+const NAME_BYTES: usize = 256;
 /// Most bytes of a socket option or address.
 const OPTION_BYTES_MAX: u32 = 4096;
 
@@ -36,6 +38,8 @@ pub enum Size {
     Bytes(usize),
     /// As many as another argument says; of an `Out`, as many as the call returns are meaningful.
     Argument(usize),
+    /// The name of an extended attribute, filled up with zeros.
+    Name,
     /// As the `Length` that follows says.
     Length,
 }
@@ -58,11 +62,20 @@ pub fn roles(number: u32, args: &[u64; ARGUMENTS]) -> Option<[Role; ARGUMENTS]> 
         | libc::SYS_fallocate
         | libc::SYS_fadvise64
         | libc::SYS_fchmod
+        | libc::SYS_fchown
         | libc::SYS_sync_file_range
         | libc::SYS_syncfs
         | libc::SYS_inotify_rm_watch => [Value, Value, Value],
         // The kernel does not see the third: how long the path is.
         libc::SYS_inotify_add_watch => [In(Size::Argument(2)), Value, Value],
+        // Without a path it is futimens(3).
+        libc::SYS_utimensat if args[0] == 0 => [Value, In(spec), Value],
+        libc::SYS_fsetxattr => {
+            return Some([In(Size::Name), In(Size::Argument(2)), Value, Value, Value]);
+        }
+        libc::SYS_fgetxattr => [In(Size::Name), Out(Size::Argument(2)), Value],
+        libc::SYS_flistxattr => [Out(Size::Argument(1)), Value, Value],
+        libc::SYS_fremovexattr => [In(Size::Name), Value, Value],
         libc::SYS_bind => [In(Size::Argument(1)), Value, Value],
         libc::SYS_getsockname | libc::SYS_getpeername => [Out(Size::Length), Length, Value],
         libc::SYS_setsockopt if is_plain_option(args) => {
@@ -91,6 +104,21 @@ pub fn roles(number: u32, args: &[u64; ARGUMENTS]) -> Option<[Role; ARGUMENTS]> 
         _ => return None,
     };
     Some([a, b, c, Value, Value])
+}
+
+/// Whether the kernel judges a listed call by who makes it, and not by how the file was opened.
+#[must_use]
+pub fn is_by_rights(number: u32) -> bool {
+    matches!(
+        libc::c_long::from(number),
+        libc::SYS_fchmod
+            | libc::SYS_fchown
+            | libc::SYS_utimensat
+            | libc::SYS_fsetxattr
+            | libc::SYS_fgetxattr
+            | libc::SYS_flistxattr
+            | libc::SYS_fremovexattr
+    )
 }
 
 /// Whether a listed call is on a process or thread, and not on a descriptor.
@@ -146,6 +174,7 @@ pub fn bytes_of(size: Size, args: &[u64; ARGUMENTS]) -> usize {
         Size::Argument(at) => {
             usize::try_from(args.get(at).copied().unwrap_or(0)).unwrap_or(BYTES_MAX)
         }
+        Size::Name => NAME_BYTES,
         Size::Length => 0,
     };
     bytes.min(BYTES_MAX)

@@ -42,11 +42,11 @@ decodable! {
     wire::processes::errno: { Errno }
     wire::processes::image: {
         ExecImage Treatment DescriptorImage Signalling DescriptorKind TimerState EpollMember RemoteKind RemoteCallRequest
-        CallerJob CallArguments Place CallOutcome CallExtra Readiness
+        CallerJob CallArguments FileRights Place CallOutcome CallExtra Readiness
     }
     wire::processes::limits: { Subject LimitsCall LimitsAnswer }
     wire::processes::moving: { MoveId MoveMessage Package Member MoveWish MoveReport MoveRequest }
-    wire::processes::names: { SharedName FifoWish ConnectWish UnboundSocket MemoryWish MemoryAct IpcKind }
+    wire::processes::names: { SharedName FifoWish ConnectWish UnboundSocket MemoryWish MemoryAct MemoryEntry IpcKind }
     wire::processes::pages: { PagesHeader }
     wire::processes::procfs: { ProcQuestion ProcFile }
     wire::processes::record: {

@@ -280,6 +280,23 @@ pub enum CallArguments {
         place: Place,
         call: Box<CallArguments>,
     },
+    /// A plain call that depends on who makes it: fchmod(2), fchown(2), futimens(3), fsetxattr(2) and its kin.
+    ByRights {
+        rights: FileRights,
+        number: u32,
+        arguments: [u64; 5],
+        input: Vec<u8>,
+    },
+}
+
+/// By what a kernel judges what a thread does with files; numbers are the guests'.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FileRights {
+    pub uid: u32,
+    pub gid: u32,
+    pub groups: Vec<u32>,
+    /// The effective ones, a bit each (capabilities(7)).
+    pub capabilities: u64,
 }
 
 /// Where a process looks up names: paths in the tree, the directory as seen below the root.

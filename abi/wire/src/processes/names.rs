@@ -2,6 +2,7 @@
 //!
 //! The founder of the fabric knows who keeps what, from the first use on.
 
+use super::image::FileRights;
 use alloc::vec::Vec;
 use dunix_ids::{Ino, Pid, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -105,9 +106,8 @@ pub struct MemoryWish {
     /// In `/dev/shm`.
     pub name: Vec<u8>,
     pub act: MemoryAct,
-    /// As whom, as guests number them.
-    pub uid: u32,
-    pub gid: u32,
+    /// As whom.
+    pub rights: FileRights,
 }
 
 /// What a process does with a name of shared memory.
@@ -115,10 +115,28 @@ pub struct MemoryWish {
 pub enum MemoryAct {
     /// open(2): the answer has an object for calls.
     Open { flags: u32, mode: u32 },
+    /// stat(2), or lstat(2): the answer has `struct stat`.
+    Look { follows: bool },
     /// link(2) to this name: whether it is free.
     Link,
+    /// rename(2) to this name: the file that has it is removed, and the asker's node is to keep it.
+    Replace,
     /// link(2) of this name: it gets another one, too.
     LinkAs(Vec<u8>),
     /// unlink(2).
     Unlink,
+    /// What only its own node can do with it: `EREMOTE` if the callee has it. `makes`: the asker's node is to, if none does.
+    Reach { makes: bool },
+}
+
+/// A name in `/dev/shm` itself.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct MemoryEntry {
+    /// Where it stands in a listing: a function of the name, the same at every node.
+    pub place: u32,
+    pub name: Vec<u8>,
+    /// As guests see it.
+    pub inode: u64,
+    /// `DT_*` of getdents(2).
+    pub kind: u8,
 }

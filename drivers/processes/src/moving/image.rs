@@ -252,9 +252,10 @@ pub(crate) fn describe(
 fn refusal_of(error: Unmovable) -> Refusal {
     match error {
         Unmovable::Descriptor { fd, what } => Refusal::Descriptor { fd, what: what.into() },
-        Unmovable::Capabilities | Unmovable::QueuedSignals | Unmovable::Sandbox(_) => {
-            Refusal::KernelState { what: error.to_string() }
-        }
+        Unmovable::Capabilities
+        | Unmovable::QueuedSignals
+        | Unmovable::Sandbox(_)
+        | Unmovable::InMemory => Refusal::KernelState { what: error.to_string() },
         Unmovable::TooMany => Refusal::TooLarge { what: error.to_string() },
         Unmovable::Host(errno) => super::freeze::host_or_end(errno, "looking at its descriptors"),
     }

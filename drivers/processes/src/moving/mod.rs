@@ -70,7 +70,7 @@ pub(crate) use hall::Halls;
 pub(crate) use handover::Moves;
 pub(crate) use image::{program_of, treatment_of};
 pub(crate) use made::Made;
-pub(crate) use named::{Away, Hidden};
+pub(crate) use named::{Away, Hidden, is_hidden_name};
 pub(crate) use objects::Objects;
 pub use restoring::{RestoreError, RestoreSpec};
 pub use rights::Asker;

@@ -40,6 +40,11 @@ fn new_place() -> Vec<u8> {
     [PLACE, PLACES.fetch_add(1, Ordering::Relaxed).to_string().as_bytes()].concat()
 }
 
+/// Whether a name is one of memory that is on its way.
+pub(crate) fn is_hidden_name(name: &[u8]) -> bool {
+    name.starts_with(PLACE)
+}
+
 pub(super) fn path_of(name: &[u8]) -> Vec<u8> {
     [MEMORY_FOLDER, name].concat()
 }

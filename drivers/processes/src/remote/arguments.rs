@@ -228,6 +228,11 @@ fn plain(memory: &GuestMemory, number: u32, arguments: [u64; 5]) -> Result<CallA
     let mut input = Vec::new();
     for (at, role) in roles.iter().enumerate().filter(|(at, _)| arguments[*at] != 0) {
         let bytes = match role {
+            Role::In(Size::Name) => {
+                let bytes = plain_calls::bytes_of(Size::Name, &arguments);
+                input.extend(attribute(memory, arguments[at], bytes)?);
+                continue;
+            }
             Role::In(size) => plain_calls::bytes_of(*size, &arguments),
             Role::Length => 4,
             Role::Value | Role::Out(_) => continue,
@@ -237,6 +242,15 @@ fn plain(memory: &GuestMemory, number: u32, arguments: [u64; 5]) -> Result<CallA
         memory.read(arguments[at], &mut input[start..])?;
     }
     Ok(CallArguments::Plain { number, arguments, input })
+}
+
+/// Reads the name of an extended attribute, in so many bytes. Only users' are known from afar: the others hold numbers of users, which differ for
+/// the home's daemon.
+fn attribute(memory: &GuestMemory, at: u64, bytes: usize) -> Result<Vec<u8>> {
+    let too_long = |errno| if errno == Errno::NAMETOOLONG { Errno::RANGE } else { errno };
+    let mut name = memory.read_string(at, bytes).map_err(too_long)?;
+    name.resize(bytes, 0);
+    name.starts_with(b"user.").then_some(name).ok_or(Errno::OPNOTSUPP)
 }
 
 /// Reads the name of a caller's own socket of unix(7), as [`CONNECT_NAMED`](dunix_guest_abi::doorbell::CONNECT_NAMED) has it.
@@ -426,7 +440,7 @@ fn give_plain(
             Role::Out(Size::Argument(_)) => data.len(),
             Role::Out(Size::Bytes(bytes)) => *bytes,
             Role::Length => 4,
-            Role::Value | Role::In(_) => continue,
+            Role::Value | Role::In(_) | Role::Out(Size::Name) => continue,
         };
         let (now, later) = data.split_at_checked(bytes).ok_or(Errno::IO)?;
         memory.write(arguments[at], now)?;

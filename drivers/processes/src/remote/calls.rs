@@ -18,8 +18,8 @@ use crate::call::{Caller, DoorbellCall};
 use crate::host;
 use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::{
-    ACCEPTED_RELAYED, BIND_SHARED, CONNECT_NAMED, CONNECTED_ITSELF, MEMORY_OPEN, OPENED_REMOTE,
-    REMOTE_FDS, REMOTE_NOT, RemoteCall, SEND_NAMED,
+    ACCEPTED_RELAYED, BIND_SHARED, CONNECT_NAMED, CONNECTED_ITSELF, MEMORY_LIST, MEMORY_LOOK,
+    MEMORY_OPEN, OPENED_REMOTE, REMOTE_FDS, REMOTE_NOT, RemoteCall, SEND_NAMED,
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, Result};
@@ -129,6 +129,7 @@ impl Node {
             Turn::Bind(address) => self.begin_bind(caller, asked.fd, address)?,
             Turn::Send(letter) => self.begin_letter(caller, *letter)?,
             Turn::Name(named) => self.begin_named(caller, named)?,
+            Turn::List(after, room) => self.begin_listing(pid, after, room)?,
             Turn::Go(wanted) => self.begin_going(pid, wanted)?,
             Turn::Ask(question) => self.begin_telling(pid, question)?,
             Turn::Map(fd, wish) => self.begin_mapping(pid, fd, wish)?,
@@ -417,6 +418,9 @@ impl Node {
         if let (MEMORY_OPEN, CallExtra::Opened { object, ready, .. }) = (asked.nr, &outcome.extra) {
             let object = ObjectId { home, serial: *object };
             return self.give_object(call, object, RemoteKind::File, *ready);
+        }
+        if matches!(asked.nr, MEMORY_LIST | MEMORY_LOOK) {
+            return memory.write(asked.args[2], &outcome.data).map(|()| outcome.value);
         }
         if act_on_name(asked).is_some() || asked.nr == SEND_NAMED {
             return Ok(outcome.value);

@@ -47,6 +47,8 @@ pub(crate) enum Unmovable {
     /// It would run elsewhere without what keeps it in.
     #[error("it has {0} of its own")]
     Sandbox(&'static str),
+    #[error("it works in a folder of /dev/shm, which is this node's")]
+    InMemory,
     #[error("the host says: {0}")]
     Host(#[from] Errno),
 }

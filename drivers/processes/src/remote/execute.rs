@@ -138,7 +138,7 @@ impl Node {
 
     /// Describes the object as fstat(2) does: the words of x86-64's `struct stat`, owners as guests
     /// see them.
-    fn status(&self, object: &Object) -> Result<Done> {
+    pub(super) fn status(&self, object: &Object) -> Result<Done> {
         /// Who has no number in a user namespace (`/proc/sys/kernel/overflowuid`).
         const NOBODY: u32 = 65534;
         let stat = rustix::fs::fstat(&object.original)?;
@@ -194,6 +194,12 @@ impl Node {
         }
         match request.call {
             CallArguments::At { .. } => Err(Errno::PROTO),
+            CallArguments::ByRights { rights, number, arguments, input } => {
+                self.run_by_rights(object, &rights, (number, arguments, input)).await
+            }
+            CallArguments::Plain { number, .. } if plain_calls::is_by_rights(number) => {
+                Err(Errno::PROTO)
+            }
             CallArguments::Status => self.status(&object),
             CallArguments::Poll { events } => Ok(value(usize::from(ready_among(&object, events)))),
             CallArguments::Terminal { request: number, argument } => {

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  open(2) below /dev/shm --not here--> founder: who keeps the name? --> the keeper opens it, an object for calls
+//!  what cannot be done from afar, as with folders --> the process goes to the keeper
 //!  mmap(2) of such an object --> super::mapping
 //! ```
 //! A name is claimed before it is made here; what has been removed since is noticed when another node asks for it, or when claims have
@@ -9,7 +10,7 @@
 
 use super::calls::outcome_of;
 use super::execute::failed;
-use super::going::without_object;
+use super::going::{GOES_WITHIN, without_object};
 use super::homes::{Object, Purpose};
 use crate::call::Caller;
 use crate::host::Status;
@@ -21,15 +22,19 @@ use dunix_ids::{NodeId, Pid};
 use dunix_linux::{Errno, Result};
 use dunix_wire::Topic;
 use dunix_wire::memory::OBJECT_BYTES_MAX;
-use dunix_wire::processes::image::RemoteKind;
+use dunix_wire::processes::image::{FileRights, RemoteKind};
 use dunix_wire::processes::{
     CallExtra, CallOutcome, MemoryAct, MemoryWish, ProcessesCall, ProcessesMessage, SharedName,
 };
-use rustix::fs::{Mode, OFlags, ResolveFlags, link, open, openat2, stat, unlink};
+use rustix::fs::{
+    AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat, fstat, linkat, lstat, open, openat2, stat,
+    unlinkat,
+};
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
 /// Where the names are, on every node.
 pub(crate) const FOLDER: &[u8] = b"/dev/shm/";
@@ -106,6 +111,13 @@ impl NamedCall {
         are_names.then(|| NamedCall { name: name.to_vec(), act })
     }
 
+    /// The same of any path below a name: only that name's node can follow one with dots or further slashes.
+    pub(super) fn on_any(path: &[u8], act: MemoryAct) -> Option<NamedCall> {
+        let reach = MemoryAct::Reach { makes: act == MemoryAct::Reach { makes: true } };
+        let top = [FOLDER, top_of(path.strip_prefix(FOLDER)?)].concat();
+        NamedCall::new(path, act).or_else(|| NamedCall::new(&top, reach))
+    }
+
     /// What is claimed: all of a folder is one node's.
     fn claimed(&self) -> SharedName {
         SharedName::Memory(self.top().to_vec())
@@ -121,8 +133,9 @@ impl NamedCall {
             MemoryAct::Open { flags, .. } => {
                 OFlags::from_bits_retain(flags).contains(OFlags::CREATE)
             }
-            MemoryAct::Link => true,
-            MemoryAct::LinkAs(_) | MemoryAct::Unlink => false,
+            MemoryAct::Link | MemoryAct::Replace => true,
+            MemoryAct::Reach { makes } => makes,
+            MemoryAct::Look { .. } | MemoryAct::LinkAs(_) | MemoryAct::Unlink => false,
         }
     }
 }
@@ -132,41 +145,35 @@ impl Node {
     pub(super) fn begin_named(
         self: &Arc<Node>,
         Caller { pid, host_tid, .. }: Caller,
-        call: NamedCall,
+        mut call: NamedCall,
     ) -> Result<u64> {
-        let status = Status::of(host_tid, self.ids_base)?;
-        let ticket = self.with(|state, _| state.begin_call(pid, self.id))?;
-        let node = self.clone();
-        self.runtime.spawn(async move {
-            let (home, outcome) = node
-                .use_name(pid, call, &status)
-                .await
-                .unwrap_or_else(|errno| (node.id, failed(errno)));
-            node.settle_call(pid, home, ticket, outcome, Vec::new());
-        });
-        Ok(ticket)
+        if let MemoryAct::Open { mode, .. } = &mut call.act {
+            *mode &= !Status::of(host_tid, self.ids_base)?.umask;
+        }
+        let rights = self.file_rights(host_tid)?;
+        self.begin_exchange(pid, |node, _, cancelled| async move {
+            let (home, outcome) = node.use_name(pid, call, rights, &cancelled).await?;
+            Ok((home, outcome, Vec::new()))
+        })
     }
 
     async fn use_name(
         self: &Arc<Node>,
         pid: Pid,
         call: NamedCall,
-        status: &Status,
+        rights: FileRights,
+        cancelled: &Notify,
     ) -> Result<(NodeId, CallOutcome)> {
         let (makes, shared) = (call.makes(), call.claimed());
-        let NamedCall { name, mut act } = call;
+        let NamedCall { name, act } = call;
         if makes {
             self.note_name(shared.clone(), Some(pid));
         }
         self.away.settled(&shared).await;
-        if let MemoryAct::Open { mode, .. } = &mut act {
-            *mode &= !status.umask;
-        }
-        let (uid, gid) = (status.uids[1], status.gids[1]);
         self.gather_for(&name, &act).await;
-        let wish = MemoryWish { name, act, uid, gid };
-        let mut not = None;
-        for _ in 0..TURNS_MAX {
+        let wish = MemoryWish { name, act, rights };
+        let (mut not, mut turns, deadline) = (None, 0, Instant::now() + GOES_WITHIN);
+        while turns < TURNS_MAX {
             let keeper = self.find_keeper(shared.clone(), makes, not).await?;
             let Some((keeper, mesh)) = keeper.filter(|it| *it != self.id).zip(self.mesh.as_ref())
             else {
@@ -176,10 +183,12 @@ impl Node {
             let body = dunix_wire::encode(&ProcessesCall::NamedMemory(wish.clone()));
             let answer = mesh.call(keeper, Topic::Processes, body, ANSWER_WITHIN).await;
             let outcome = outcome_of(answer.ok().as_deref());
-            if outcome.value != failed(Errno::STALE).value {
+            let is = |errno| outcome.value == failed(errno).value;
+            if is(Errno::STALE) {
+                (not, turns) = (Some(keeper), turns + 1);
+            } else if !is(Errno::REMOTE) || !self.go_to(pid, keeper, deadline, cancelled).await? {
                 return Ok((keeper, outcome));
             }
-            not = Some(keeper);
         }
         Err(Errno::NOENT)
     }
@@ -223,9 +232,14 @@ impl Node {
                 // In this order: a name may be hidden as soon as it was seen to be settled.
                 let (since, call) = (self.arena.memory_left(), call.clone());
                 self.away.settled(&name).await;
-                let is_new = self.is_being_made(&name);
-                let user = (wish.uid, wish.gid);
-                opened = self.at_memory(user, move || use_here(&call, is_new)).await;
+                let (is_new, is_link) = (self.is_being_made(&name), call.act == MemoryAct::Link);
+                opened = self.run_as(&wish.rights, move || use_here(&call, is_new)).await;
+                if is_link && is_new && matches!(opened, Err(Errno::NOENT)) {
+                    // About to be made, or made and removed since: only time tells.
+                    tokio::time::sleep(MADE_WITHIN / 32).await;
+                    opened = Err(Errno::EXIST);
+                    continue;
+                }
                 // It may have left just now: then who asks is to follow it.
                 let is_missing = matches!(opened, Err(Errno::NOENT | Errno::STALE));
                 if !is_missing || self.arena.memory_left() == since {
@@ -240,7 +254,11 @@ impl Node {
             }
             let Some(file) = opened else { return Ok(CallOutcome::default()) };
             let purpose = Purpose::Calls(RemoteKind::File);
-            let object = self.homes.keep(Object::new(file, purpose, Vec::new()), from)?;
+            let object = Object::new(file, purpose, Vec::new());
+            if let MemoryAct::Look { .. } = call.act {
+                return self.status(&object);
+            }
+            let object = self.homes.keep(object, from)?;
             let extra = CallExtra::Opened { object, pts: 0, ready: 0 };
             Ok(CallOutcome { extra, ..CallOutcome::default() })
         };
@@ -291,7 +309,7 @@ impl Node {
         let look = move || {
             files.retain(|name| match name {
                 SharedName::Memory(name) => {
-                    stat([FOLDER, name].concat()).err() == Some(Errno::NOENT)
+                    lstat([FOLDER, name].concat()).err() == Some(Errno::NOENT)
                 }
                 _ => false,
             });
@@ -312,36 +330,63 @@ fn top_of(path: &[u8]) -> &[u8] {
 
 /// Does what is wished on this node; `is_new`: the name may be made here just now, so it is made if it is missing.
 fn use_here(call: &NamedCall, is_new: bool) -> Result<Option<OwnedFd>> {
-    let path = [FOLDER, &call.name].concat();
+    let look = |name: &[u8]| open_beneath(name, OFlags::PATH | OFlags::NOFOLLOW, 0);
+    let name = &call.name[..];
+    let unlink =
+        || in_folder(name).and_then(|(folder, name)| unlinkat(folder, name, AtFlags::empty()));
     // What is missing in a folder that is here is nowhere.
-    let is_inside = call.top() != call.name && stat([FOLDER, call.top()].concat()).is_ok();
+    let is_inside = call.top() != name && look(call.top()).is_ok();
     let done = match &call.act {
         &MemoryAct::Open { flags, mode } => {
-            let mut flags = OFlags::from_bits_retain(flags) | OFlags::CLOEXEC;
-            // What is only looked at can be no terminal, and the kernel says so.
-            flags.set(OFlags::NOCTTY, !flags.contains(OFlags::PATH));
-            if flags.contains(OFlags::CREATE | OFlags::EXCL) && stat(&*path).is_ok() {
+            let mut flags = OFlags::from_bits_retain(flags) | OFlags::NOCTTY;
+            let there = open_beneath(name, OFlags::PATH, 0).and_then(fstat);
+            let is_file = |there: Stat| FileType::from_raw_mode(there.st_mode).is_file();
+            if flags.contains(OFlags::CREATE | OFlags::EXCL) && there.is_ok() {
                 return Err(Errno::EXIST);
             }
-            if !is_new && !is_inside {
-                flags.remove(OFlags::CREATE | OFlags::EXCL);
+            // A kernel gives a process no handle that another one has opened.
+            if there.is_ok_and(|there| !is_file(there)) || flags.contains(OFlags::PATH) {
+                look(name).and(Err(Errno::REMOTE))
+            } else {
+                if !is_new && !is_inside {
+                    flags.remove(OFlags::CREATE | OFlags::EXCL);
+                }
+                open_beneath(name, flags, mode).map(Some)
             }
-            // Links must not lead to what is this daemon's.
-            let folder = open(FOLDER, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-            let mode = if flags.contains(OFlags::CREATE) { mode } else { 0 };
-            let ways = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-            openat2(folder, &*call.name, flags, Mode::from_raw_mode(mode), ways).map(Some)
         }
-        MemoryAct::Link => stat(&*path).and(Err(Errno::EXIST)),
-        MemoryAct::LinkAs(name) => {
-            let new =
-                NamedCall::new(&[FOLDER, name].concat(), MemoryAct::Link).ok_or(Errno::PROTO)?;
-            link(&*path, [FOLDER, &new.name].concat()).map(|()| None)
-        }
-        MemoryAct::Unlink => unlink(&*path).map(|()| None),
+        MemoryAct::Look { follows: true } => open_beneath(name, OFlags::PATH, 0).map(Some),
+        MemoryAct::Look { follows: false } => look(name).map(Some),
+        MemoryAct::Link => look(name).and(Err(Errno::EXIST)),
+        MemoryAct::LinkAs(new) => in_folder(name).and_then(|(folder, name)| {
+            let (to, new) = in_folder(new)?;
+            linkat(folder, name, to, new, AtFlags::empty()).map(|()| None)
+        }),
+        MemoryAct::Unlink => unlink().map(|()| None),
+        MemoryAct::Replace => match unlink() {
+            Ok(()) | Err(Errno::NOENT) => Err(Errno::STALE),
+            Err(errno) => Err(errno),
+        },
+        &MemoryAct::Reach { makes } if makes && is_new => Err(Errno::REMOTE),
+        MemoryAct::Reach { .. } => look(call.top()).and(Err(Errno::REMOTE)),
     };
     let is_elsewhere = |errno| errno == Errno::NOENT && !is_new && !is_inside;
     done.map_err(|errno| if is_elsewhere(errno) { Errno::STALE } else { errno })
+}
+
+/// Opens what is below [`FOLDER`]. `EREMOTE` if a link or a mount leads out of it: that could be to what is this daemon's.
+fn open_beneath(name: &[u8], flags: OFlags, mode: u32) -> Result<OwnedFd> {
+    let folder = open(FOLDER, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+    let mode = Mode::from_raw_mode(if flags.contains(OFlags::CREATE) { mode } else { 0 });
+    let ways = ResolveFlags::BENEATH | ResolveFlags::NO_XDEV | ResolveFlags::NO_MAGICLINKS;
+    let opened = openat2(folder, name, flags | OFlags::CLOEXEC, mode, ways);
+    opened.map_err(|errno| if errno == Errno::XDEV { Errno::REMOTE } else { errno })
+}
+
+/// The last name of a path below [`FOLDER`], and the folder that it is in.
+fn in_folder(path: &[u8]) -> Result<(OwnedFd, &[u8])> {
+    let slash = path.iter().rposition(|byte| *byte == b'/');
+    let (folder, name) = slash.map_or((&b"."[..], path), |at| (&path[..at], &path[at + 1..]));
+    Ok((open_beneath(folder, OFlags::PATH | OFlags::DIRECTORY, 0)?, name))
 }
 
 #[cfg(test)]
@@ -359,6 +404,16 @@ mod tests {
             assert_eq!(name(other.as_bytes()), None);
         }
         assert_eq!(name(&[FOLDER, &[b'x'; 256]].concat()), None);
+    }
+
+    #[test]
+    fn a_path_that_is_no_name_leads_to_the_node_of_its_first() {
+        let call = |path: &str, act| NamedCall::on_any(path.as_bytes(), act);
+        let made = |path, act| call(path, act).map(|call| (call.name, call.act));
+        let reach = |makes| MemoryAct::Reach { makes };
+        assert_eq!(made("/dev/shm/a/./b", MemoryAct::Unlink), Some((b"a".to_vec(), reach(false))));
+        assert_eq!(made("/dev/shm/a/", reach(true)), Some((b"a".to_vec(), reach(true))));
+        assert_eq!(made("/dev/shm/../a", reach(true)), None);
     }
 
     #[test]

@@ -99,6 +99,18 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Remote(outcome.unwrap_or_else(failed))));
                 });
             }
+            Ok(ProcessesCall::MemoryKeepers) => {
+                reply.send(encode(&ProcessesAnswer::Nodes(node.names.memory_keepers())));
+            }
+            Ok(ProcessesCall::ListMemory { after }) => {
+                let node = node.clone();
+                node.runtime.clone().spawn(async move {
+                    // Dropping the reply tells the peer that there is no answer.
+                    if let Ok(entries) = node.names_here(after).await {
+                        reply.send(encode(&ProcessesAnswer::Entries(entries)));
+                    }
+                });
+            }
             Ok(ProcessesCall::NamedMemory(wish)) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {

@@ -5,7 +5,7 @@
 use super::capture::{Capture, LOCKED, Unmovable, is_handle, path_of};
 use super::fdinfo::{self, PartLock};
 use super::file_systems::{FileSystems, PROC, QUEUES};
-use super::{name_of, timer};
+use super::{MEMORY_FOLDER, name_of, timer};
 use crate::host;
 use crate::node::Node;
 use dunix_linux::{Errno, notices};
@@ -117,6 +117,19 @@ impl Capture {
         {
             let what = "a file of /proc about one of its threads";
             return Err(Unmovable::Descriptor { fd: number, what });
+        }
+        if is_directory && self.is_move() {
+            let path = path_of(fd.as_fd())?;
+            let inside = self.offer.node.below_root(path.clone());
+            if inside.starts_with(MEMORY_FOLDER) {
+                return Err(Unmovable::Descriptor { fd: number, what: "a folder of /dev/shm" });
+            }
+            // It lists the same names at every node, from the same positions.
+            if MEMORY_FOLDER.strip_suffix(b"/") == Some(&inside) {
+                let offset = rustix::fs::seek(fd, SeekFrom::Current(0)).unwrap_or(0);
+                let flags = fcntl_getfl(fd)?.bits();
+                return Ok(DescriptorKind::File { path, flags, offset, inode: None });
+            }
         }
         let what = if is_directory { RemoteKind::Directory } else { RemoteKind::File };
         self.leave_for_calls(fd, stat, what)

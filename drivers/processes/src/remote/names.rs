@@ -16,7 +16,7 @@ use dunix_wire::Topic;
 use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, ProcessesMessage, SharedName};
 use rustix::fs::fstat;
 use rustix::mount::{OpenTreeFlags, open_tree};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -80,6 +80,13 @@ impl Names {
     pub(super) fn own(&self) -> Vec<SharedName> {
         let here = lock(&self.here);
         here.names.iter().filter(|(_, kept)| kept.is_here).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// At the founder: the nodes that keep names of `/dev/shm`, or did.
+    pub(super) fn memory_keepers(&self) -> Vec<NodeId> {
+        let keepers = lock(&self.keepers);
+        let of_memory = keepers.iter().filter(|(name, _)| matches!(name, SharedName::Memory(_)));
+        Vec::from_iter(of_memory.map(|(_, keeper)| *keeper).collect::<BTreeSet<_>>())
     }
 
     /// At the founder: who keeps a name. `not` does no more.

@@ -1,5 +1,6 @@
 //! Who has left the namespaces in which guests begin (namespaces(7)) stays where it is: no other node has its own.
 
+use super::MEMORY_FOLDER;
 use super::capture::Unmovable;
 use crate::call::{Caller, DoorbellCall};
 use crate::host::{self, Status};
@@ -39,13 +40,17 @@ impl Node {
         call.conclude(noted);
     }
 
-    /// Refuses a process that is in a namespace of its own, or whose session has mounts that are there on this node only.
+    /// Refuses a process that is in a namespace of its own, works in a folder of `/dev/shm`, or whose session has mounts: these are there on this node only.
     pub(crate) fn check_namespaces(&self, host_pid: u32) -> core::result::Result<(), Unmovable> {
         let has_mounts = self.look(|state| {
             let session = state.table.session(state.table.from_host(host_pid)?)?;
             state.mounters.contains_key(&session).then_some(())
         });
+        let works_in = host::link(host_pid, "cwd").map(|path| self.below_root(path));
         match has_mounts {
+            _ if works_in.is_ok_and(|path| path.starts_with(MEMORY_FOLDER)) => {
+                Err(Unmovable::InMemory)
+            }
             Some(()) => Err(Unmovable::Sandbox("mounts")),
             None => self.check_namespaces_alone(host_pid),
         }

@@ -298,7 +298,8 @@ impl Node {
             Unmovable::Descriptor { .. }
             | Unmovable::Capabilities
             | Unmovable::QueuedSignals
-            | Unmovable::Sandbox(_) => Errno::OPNOTSUPP,
+            | Unmovable::Sandbox(_)
+            | Unmovable::InMemory => Errno::OPNOTSUPP,
         }
     }
 
@@ -446,7 +447,8 @@ fn is_socket(stat: &Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::Socket
 }
 
-fn nothing() -> Result<OwnedFd> {
+/// What holds the number of a descriptor whose object is elsewhere. It is not the guests' `/dev/null`, which their root could change through it.
+pub(super) fn nothing() -> Result<OwnedFd> {
     open("/dev/null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())
 }
 

@@ -17,8 +17,8 @@ use crate::node::Node;
 use crate::terminal::Deaf;
 use dunix_guest_abi::doorbell::{
     BIND_SHARED, CONNECT_NAMED, IPC_GET, IPC_GOT, IPC_USE, MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS,
-    MEMORY_OPEN, MEMORY_UNLINK, ON_THREAD, PATH_BYTES, RemoteCall, SEND_NAMED, SET_LEASE,
-    USE_DEVICE,
+    MEMORY_LIST, MEMORY_LOOK, MEMORY_OPEN, MEMORY_REACH, MEMORY_UNLINK, ON_THREAD, PATH_BYTES,
+    RemoteCall, SEND_NAMED, SET_LEASE, USE_DEVICE,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
@@ -42,6 +42,8 @@ pub(super) enum Turn {
     Send(Box<Letter>),
     /// It uses a name of shared memory.
     Name(NamedCall),
+    /// It lists these names, behind a position, in so many bytes.
+    List(u64, u64),
     /// It is about to use what may be another node's.
     Go(Wanted),
     /// It asks about what may be another node's.
@@ -124,13 +126,17 @@ impl Node {
                 false => Turn::Go(Wanted::Process(id)),
             });
         }
+        if asked.nr == MEMORY_LIST {
+            let lists = Turn::List(asked.args[0], asked.args[1]);
+            return Ok(if self.mesh.is_some() { lists } else { Turn::Local });
+        }
         if let Some(mut act) = act_on_name(asked) {
             if let MemoryAct::LinkAs(name) = &mut act {
                 let path = memory.read_string(asked.args[1], PATH_BYTES)?;
                 *name = NamedCall::new(&path, MemoryAct::Link).ok_or(Errno::XDEV)?.name;
             }
             let path = memory.read_string(asked.args[0], PATH_BYTES)?;
-            let named = NamedCall::new(&path, act).filter(|_| self.mesh.is_some());
+            let named = NamedCall::on_any(&path, act).filter(|_| self.mesh.is_some());
             return Ok(named.map_or(Turn::Local, Turn::Name));
         }
         let fd = self.look(|state| state.locals.get(&pid)?.remote.get(asked.fd));
@@ -149,7 +155,15 @@ impl Node {
         }
         let job = self.look(|state| state.job_of(pid)).ok_or(Errno::SRCH)?.deaf(asked.marks);
         let sent = arguments::descriptors(memory, asked)?;
-        let mut arguments = arguments::read(memory, asked)?;
+        let mut arguments = match arguments::read(memory, asked)? {
+            CallArguments::Plain { number, arguments, input }
+                if plain_calls::is_by_rights(number) =>
+            {
+                let rights = self.file_rights(caller.host_tid)?;
+                CallArguments::ByRights { rights, number, arguments, input }
+            }
+            arguments => arguments,
+        };
         if let CallArguments::Plain { number: BIND, input, .. } = &arguments {
             self.check_port(caller.host_tid, input)?;
         }
@@ -167,10 +181,13 @@ pub(super) fn act_on_name(asked: &RemoteCall) -> Option<MemoryAct> {
         asked.args.map(|word| u32::try_from(word & 0xffff_ffff).unwrap_or(0));
     match asked.nr {
         MEMORY_OPEN => Some(MemoryAct::Open { flags, mode }),
+        MEMORY_LOOK => Some(MemoryAct::Look { follows: asked.args[1] != 0 }),
+        MEMORY_LINK if asked.args[1] != 0 => Some(MemoryAct::Replace),
         MEMORY_LINK => Some(MemoryAct::Link),
         // The name is read from the guest.
         MEMORY_LINK_AS => Some(MemoryAct::LinkAs(Vec::new())),
         MEMORY_UNLINK => Some(MemoryAct::Unlink),
+        MEMORY_REACH => Some(MemoryAct::Reach { makes: asked.args[1] != 0 }),
         _ => None,
     }
 }

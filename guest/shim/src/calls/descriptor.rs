@@ -11,6 +11,7 @@ use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::process::Process;
+use crate::restart::{self, Earlier};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_REMOTE_FD, REMOTE_FD_WORDS};
 use dunix_shim_core::fcntl::{
@@ -53,15 +54,38 @@ pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option
 pub(crate) fn opened(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> Answer {
     let request = Request { mask: context.mask, nr: number, args };
     // SAFETY: the guest's own call, its path perhaps in the shim's memory.
-    let mut result = unsafe { lease::past_leases(thread, &request) };
+    let result = unsafe { lease::past_leases(thread, &request) };
+    end_open(thread, context, &request, result)
+}
+
+/// The same for a path that means something else at another node: after a move the guest makes the call anew, also one that has waited.
+pub(crate) fn opened_here(
+    thread: &Thread,
+    context: &Context,
+    number: u64,
+    args: [u64; 6],
+) -> Answer {
+    let (request, mut earlier) =
+        (Request { mask: context.mask, nr: number, args }, Earlier::Nothing);
+    // SAFETY: the guest's own call.
+    let Some(end) = (unsafe { restart::turn(thread, &request, &mut earlier) }) else {
+        thread.has_waited.set(earlier != Earlier::Nothing);
+        return Answer::Return(gadget::NOT_BEGUN);
+    };
+    end_open(thread, context, &request, end.result)
+}
+
+/// Does what the host could not, by its result.
+fn end_open(thread: &Thread, context: &Context, request: &Request, mut result: i64) -> Answer {
+    let (number, args) = (request.nr, request.args);
     for _ in 0..OPENS_MAX {
         if !fifo::is_elsewhere(result) {
             break;
         }
         match fifo::open(thread, context, number, args) {
             Attempt::Ended(result) => return Answer::Return(result),
-            // SAFETY: as before.
-            Attempt::Here(_) => result = unsafe { gadget::interruptible(&request) },
+            // SAFETY: the guest's own call, its path perhaps in the shim's memory.
+            Attempt::Here(_) => result = unsafe { gadget::interruptible(request) },
         }
     }
     if nameless::is_refused(number, args, result) {

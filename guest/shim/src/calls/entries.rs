@@ -1,20 +1,24 @@
-//! getdents64(2) on `/proc` and on a process's `task`: the numbers are the fabric's.
+//! getdents64(2) on `/proc` and on a process's `task`, whose numbers are the fabric's, and on `/dev/shm`, whose names are.
 
-use super::{Answer, other};
+use super::remote::{self, Attempt};
+use super::{Answer, memory_names, other};
+use crate::arch::frame::Context;
 use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::process::Process;
-use dunix_guest_abi::doorbell::OP_PROCESSES;
+use crate::thread::Thread;
+use dunix_guest_abi::doorbell::{MEMORY_LIST, MEMORY_LIST_BYTES, OP_PROCESSES};
 use dunix_shim_core::entries::{
     PROCESS_BYTES, process_entry, rename_processes, room_for_rewriting,
 };
 use dunix_shim_core::proc_path::write_number;
 use dunix_shim_core::{Errno, nr};
 
-/// `f_type` of procfs.
+/// `f_type` of procfs and of tmpfs.
 const PROC_SUPER_MAGIC: u64 = 0x9fa0;
-/// Inode of procfs's root.
+const TMPFS_MAGIC: u64 = 0x0102_1994;
+/// Inode of their roots.
 const PROC_ROOT_INO: u64 = 1;
 /// Type and mode of procfs's other folders that list threads.
 const TASK_MODE: u64 = 0o040_555;
@@ -31,24 +35,24 @@ const LAST: u64 = (1 << 30) - 1;
 const SEEK_SET: u64 = 0;
 const SEEK_CUR: u64 = 1;
 
-/// Lists processes or threads, if that is what the descriptor's folder has.
-pub(crate) fn getdents64(args: [u64; 6]) -> Answer {
+/// Lists processes, threads or shared memory, if that is what the descriptor's folder has.
+pub(crate) fn getdents64(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     match folder(args[0]) {
+        Some(Folder::Memory) => list_memory(thread, context, args),
         Some(Folder::Root) => list(args).into(),
         Some(Folder::Other) if is_named_task(args[0]) => list_threads(args).into(),
         _ => Answer::PassOn,
     }
 }
 
-/// Whether a descriptor is `/proc` itself, or a folder of the threads of a process. What is neither is remembered until it
-/// is closed.
-pub(crate) fn lists_numbers(process: &Process, fd: u64) -> bool {
+/// Whether a descriptor is one of these. What is not is remembered until it is closed.
+pub(crate) fn is_the_fabrics(process: &Process, fd: u64) -> bool {
     let (plain, number) = (&process.plain_folders, host::int_arg(fd));
     if plain.has(number) {
         return false;
     }
     let lists = match folder(fd) {
-        Some(Folder::Root) => true,
+        Some(Folder::Root | Folder::Memory) => true,
         Some(Folder::Other) => is_named_task(fd),
         None => false,
     };
@@ -76,8 +80,9 @@ fn kind_of(inode: u64, mode: u64) -> Option<Folder> {
     (mode & 0xffff_ffff == TASK_MODE).then_some(Folder::Other)
 }
 
-/// A folder of procfs that may list processes or threads.
+/// A folder of procfs that may list processes or threads, or `/dev/shm`.
 enum Folder {
+    Memory,
     Root,
     Other,
 }
@@ -90,7 +95,32 @@ fn folder(fd: u64) -> Option<Folder> {
     let mut statfs = [0u64; 15];
     // SAFETY: as above.
     unsafe { host::call(nr::FSTATFS, [fd, statfs.as_mut_ptr() as u64, 0, 0, 0, 0]) }.ok()?;
-    (statfs[0] == PROC_SUPER_MAGIC).then_some(folder)
+    match statfs[0] {
+        PROC_SUPER_MAGIC => Some(folder),
+        TMPFS_MAGIC if memory_names::is_itself(fd) => Some(Folder::Memory),
+        _ => None,
+    }
+}
+
+/// The names of all nodes; the descriptor's position is the daemon's to say.
+#[inline(never)] // Its buffer would be on the stack of every call.
+fn list_memory(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
+    const WORD: usize = size_of::<u64>();
+    let mut told = [0u8; WORD + MEMORY_LIST_BYTES];
+    let room = host::to_usize(host::uint_arg(args[2]).into()).min(MEMORY_LIST_BYTES);
+    // One that cannot be asked the host refuses to list.
+    let Ok(after) = seek(args[0], 0, SEEK_CUR) else { return Answer::PassOn };
+    let asked = [after, room as u64, told.as_mut_ptr() as u64, 0, 0];
+    let bytes = match remote::use_name(thread, context.mask, MEMORY_LIST, asked) {
+        Attempt::Here(_) => return Answer::PassOn,
+        Attempt::Ended(bytes @ 1..) => host::to_usize(bytes.unsigned_abs()).min(room),
+        Attempt::Ended(result) => return Answer::Return(result),
+    };
+    // The daemon has written it.
+    let (next, entries) = core::hint::black_box(&told).split_at(WORD);
+    let next = next.first_chunk().map_or(after, |word| u64::from_ne_bytes(*word));
+    let given = guest::write_bytes(GuestAddr(args[1]), &entries[..bytes]);
+    given.and_then(|()| seek(args[0], next, SEEK_SET)).map(|_| bytes as u64).into()
 }
 
 /// Whether a folder of procfs is called as those of threads are.

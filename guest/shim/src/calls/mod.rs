@@ -25,6 +25,7 @@ pub(crate) mod lease;
 pub(crate) mod limit;
 mod lock;
 pub(crate) mod memory;
+pub(crate) mod memory_names;
 mod mount;
 mod nameless;
 pub(crate) mod other;
@@ -154,6 +155,15 @@ pub(crate) unsafe fn blocking_here(context: &Context, nr: u64, args: [u64; 6]) -
 }
 
 fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6]) -> Answer {
+    if has_daemon() && memory_names::may_concern(number, args) {
+        let here = |context: &mut Context| dispatch_here(thread, context, number, args);
+        return memory_names::handle(thread, context, (number, args), here);
+    }
+    dispatch_here(thread, context, number, args)
+}
+
+/// The same for a call whose paths mean at this node what they do in the fabric.
+fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6]) -> Answer {
     if let Some(answer) = ipc::follow(thread, context, number, args) {
         return answer;
     }
@@ -264,13 +274,19 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         nr::LINKAT => return Some(nameless::link(context, args)),
         nr::FLOCK => return Some(flock::handle(thread, context, args)),
         nr::TRUNCATE => return Some(lease::truncate(thread, context, args)),
+        nr::CHDIR => {
+            // SAFETY: the guest's own call.
+            let answer = unsafe { blocking_here(context, number, args) };
+            memory_names::note_directory();
+            return Some(answer);
+        }
         nr::GETCWD => return Some(getcwd::getcwd(args)),
         nr::RENAME | nr::RENAMEAT | nr::RENAMEAT2 => {
             return Some(rename::rename(context, number, args));
         }
         nr::INOTIFY_ADD_WATCH => return Some(watch::add(GuestAddr(args[1]))),
         nr::EPOLL_CTL => return epoll::refused(thread, args).map(|error| Answer::from(Err(error))),
-        nr::GETDENTS64 => return Some(entries::getdents64(args)),
+        nr::GETDENTS64 => return Some(entries::getdents64(thread, context, args)),
         nr::SET_ROBUST_LIST => return Some(robust::set_robust_list(thread, args).into()),
         _ if descriptor::is_open(number) => {
             return Some(descriptor::opened(thread, context, number, args));

@@ -1,8 +1,8 @@
 //! Calls that take a path: `/proc/self/exe` and the processes below `/proc`.
 
 use super::{
-    Answer, blocking_here, descriptor, device, exec, ipc, proc_text, remote, renumbered,
-    shared_memory, status, terminal,
+    Answer, blocking_here, descriptor, device, exec, ipc, memory_names, proc_text, remote,
+    renumbered, status, terminal,
 };
 use crate::arch::frame::Context;
 use crate::doorbell::ring;
@@ -130,6 +130,11 @@ fn folder_in_proc(start: [u8; 6], args: [u64; 6], at: usize) -> Option<&'static 
 /// Whether the relative path at `args[at]` is looked up in a folder.
 fn is_in(wanted: &CStr, args: [u64; 6], at: usize) -> bool {
     let folder = if at == 0 { host::AT_FDCWD } else { host::fd_arg(host::int_arg(args[0])) };
+    is_folder(folder, wanted)
+}
+
+/// Whether a descriptor, or `AT_FDCWD`, is the folder that has a path.
+pub(super) fn is_folder(folder: u64, wanted: &CStr) -> bool {
     let place = |folder: u64, path: &CStr| {
         let mut stat = [0u64; 18];
         let to = stat.as_mut_ptr() as u64;
@@ -154,9 +159,6 @@ fn handle_special(
 ) -> Option<Answer> {
     if has_daemon() && device::has_name(GuestAddr(args[at])) {
         return Some(device::handle(thread, context, number, args, at));
-    }
-    if has_daemon() && shared_memory::has_name(GuestAddr(args[at])) {
-        return shared_memory::try_handle(thread, context, number, args, at);
     }
     let mut buffer = [0u8; 64];
     let path = guest::read_str(GuestAddr(args[at]), &mut buffer).ok()?;
@@ -237,6 +239,7 @@ pub(crate) fn is_plain(number: u64, args: [u64; 6]) -> bool {
         Ok(start) => {
             start != *b"/proc/"
                 && !start.starts_with(b"/dev/")
+                && (start[0] == b'/' || !memory_names::is_near())
                 && folder_in_proc(start, args, at).is_none()
         }
         Err(_) => false,

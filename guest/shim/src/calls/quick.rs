@@ -3,8 +3,8 @@
 //! Each answer is that of [`super::dispatch`], or [`Quick::Trap`], which asks it.
 
 use super::{
-    Answer, descriptor, entries, epoll, fifo, ids, lease, nameless, path, poll, robust, socket,
-    status,
+    Answer, descriptor, entries, epoll, fifo, ids, lease, memory_names, nameless, path, poll,
+    robust, socket, status,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -37,8 +37,30 @@ pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
                 describe(thread, number, args)
             }
         }
+        nr::UTIMENSAT if args[1] == 0 => if_near(thread, host::int_arg(args[0])),
         nr::LINK
-        | nr::UNLINK
+        | nr::MKDIR
+        | nr::MKDIRAT
+        | nr::RMDIR
+        | nr::SYMLINK
+        | nr::SYMLINKAT
+        | nr::CHMOD
+        | nr::FCHMODAT
+        | nr::CHOWN
+        | nr::LCHOWN
+        | nr::FCHOWNAT
+        | nr::UTIMENSAT
+        | nr::GETXATTR
+        | nr::LGETXATTR
+        | nr::LISTXATTR
+        | nr::LLISTXATTR => {
+            if memory_names::may_concern(number, args) {
+                Quick::Trap
+            } else {
+                Quick::Pass
+            }
+        }
+        nr::UNLINK
         | nr::UNLINKAT
         | nr::ACCESS
         | nr::FACCESSAT
@@ -187,7 +209,7 @@ fn duplicate(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
 
 fn list(thread: &Thread, args: [u64; 6]) -> Quick {
     match if_near(thread, host::int_arg(args[0])) {
-        Quick::Pass if has_daemon() && entries::lists_numbers(thread.process(), args[0]) => {
+        Quick::Pass if has_daemon() && entries::is_the_fabrics(thread.process(), args[0]) => {
             Quick::Trap
         }
         quick => quick,

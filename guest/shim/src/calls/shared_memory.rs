@@ -5,20 +5,19 @@ use super::remote::{self, Attempt};
 use super::{Answer, blocking, descriptor};
 use crate::arch::frame::Context;
 use crate::doorbell::node_facts;
-use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
 use crate::thread::Thread;
 use core::cell::Cell;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
-    MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_OPEN, MEMORY_UNLINK,
+    MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_LOOK, MEMORY_OPEN, MEMORY_UNLINK,
 };
 use dunix_guest_abi::tree;
 use dunix_shim_core::fcntl::F_SETFD;
+use dunix_shim_core::memory_path::MemoryPath;
 use dunix_shim_core::{Errno, nr};
 
-const FOLDER: [u8; 9] = *b"/dev/shm/";
 const O_RDONLY: u64 = 0;
 const O_WRONLY: u64 = 1;
 const O_RDWR: u64 = 2;
@@ -31,73 +30,60 @@ const EXECUTE_OK: u64 = 1;
 /// `O_WRONLY | O_CREAT | O_TRUNC`.
 const CREAT_FLAGS: u64 = 0o1101;
 
-/// Whether a path is that of a name of shared memory, or below it.
-pub(crate) fn has_name(path: GuestAddr) -> bool {
-    guest::read(path) == Ok(FOLDER)
-}
-
-/// Handles a call on a [name](has_name) at `args[at]` that the host alone could have wrong.
-pub(crate) fn try_handle(
+/// Opens, looks at (access(2)) or removes what has this path, which is at `args[at]`.
+pub(super) fn handle(
     thread: &Thread,
     context: &Context,
-    number: u64,
-    args: [u64; 6],
+    (number, args): (u64, [u64; 6]),
     at: usize,
-) -> Option<Answer> {
-    let path = args[at];
+    path: &MemoryPath,
+) -> Answer {
     match number {
         nr::OPEN | nr::OPENAT => {
-            Some(open(thread, context, (number, args), [path, args[at + 1], args[at + 2], 0, 0]))
+            open(thread, context, (number, args), path, [args[at + 1], args[at + 2]])
         }
-        nr::CREAT => {
-            Some(open(thread, context, (number, args), [path, CREAT_FLAGS, args[1], 0, 0]))
-        }
-        nr::LINK => {
-            if let Some(answer) = claim(thread, context, path) {
-                return Some(answer);
-            }
-            let (parks, is_elsewhere) = (park::count(), Cell::new(false));
-            // SAFETY: the guest's own call.
-            let link = || unsafe { blocking(context, number, args) };
-            let names = [args[0], path, 0, 0, 0];
-            let ask = || {
-                let there = remote::use_name(thread, context.mask, MEMORY_LINK_AS, names);
-                is_elsewhere.set(matches!(there, Attempt::Ended(_)));
-                there
-            };
-            let answer = wherever_it_is(link, ask);
-            if park::count() != parks && !is_elsewhere.get() {
-                // The node where it has been made is to keep the name.
-                let _ = claim(thread, context, path);
-            }
-            Some(answer)
-        }
+        nr::CREAT => open(thread, context, (number, args), path, [CREAT_FLAGS, args[1]]),
         nr::ACCESS | nr::FACCESSAT | nr::FACCESSAT2 => {
             // SAFETY: the guest's own call.
             let look = || unsafe { blocking(context, number, args) };
-            let wanted = args[at + 1];
-            let flags = match wanted & (READ_OK | WRITE_OK) {
-                READ_OK => O_RDONLY,
-                WRITE_OK => O_WRONLY,
-                0 => O_PATH,
-                _ => O_RDWR,
-            };
-            let may_execute = |fd| match remote::status(thread, context.mask, fd) {
-                Ok(words) if words[3] & 0o111 != 0 => 0,
-                Ok(_) => Errno::EACCES.as_result(),
-                Err(error) => error.as_result(),
-            };
-            let judge = |fd| if wanted & EXECUTE_OK == 0 { 0 } else { may_execute(fd) };
-            Some(wherever_it_is(look, || elsewhere(thread, context, path, flags, judge)))
+            wherever_it_is(look, || may_use(thread, context, path, args[at + 1]))
         }
-        nr::UNLINK | nr::UNLINKAT => {
+        _ => {
             // SAFETY: the guest's own call.
             let remove = || unsafe { blocking(context, number, args) };
-            let ask = || remote::use_name(thread, context.mask, MEMORY_UNLINK, [path, 0, 0, 0, 0]);
-            Some(wherever_it_is(remove, ask))
+            let ask = || {
+                remote::use_name(thread, context.mask, MEMORY_UNLINK, [path.address(), 0, 0, 0, 0])
+            };
+            wherever_it_is(remove, ask)
         }
-        _ => None,
     }
+}
+
+/// link(2) of the first path to the second, which is one name.
+pub(super) fn link(
+    thread: &Thread,
+    context: &Context,
+    args: [u64; 6],
+    [old, new]: [&MemoryPath; 2],
+) -> Answer {
+    if let Err(result) = claim(thread, context, new) {
+        return Answer::Return(result);
+    }
+    let (parks, is_elsewhere) = (park::count(), Cell::new(false));
+    // SAFETY: the guest's own call.
+    let link = || unsafe { blocking(context, nr::LINK, args) };
+    let names = [old.address(), new.address(), 0, 0, 0];
+    let ask = || {
+        let there = remote::use_name(thread, context.mask, MEMORY_LINK_AS, names);
+        is_elsewhere.set(matches!(there, Attempt::Ended(_)));
+        there
+    };
+    let answer = wherever_it_is(link, ask);
+    if park::count() != parks && !is_elsewhere.get() {
+        // The node where it has been made is to keep the name.
+        let _ = claim(thread, context, new);
+    }
+    answer
 }
 
 /// Opens what has the name: what is here, else what another node has, else what the call makes.
@@ -105,10 +91,11 @@ fn open(
     thread: &Thread,
     context: &Context,
     (number, args): (u64, [u64; 6]),
-    wish: [u64; 5],
+    path: &MemoryPath,
+    [flags, mode]: [u64; 2],
 ) -> Answer {
-    let flags = wish[1];
-    let open = || descriptor::opened(thread, context, number, args);
+    let wish = [path.address(), flags, mode, 0, 0];
+    let open = || descriptor::opened_here(thread, context, number, args);
     let ask = || {
         let there = remote::use_name(thread, context.mask, MEMORY_OPEN, wish);
         if let Attempt::Ended(fd @ 0..) = there {
@@ -117,59 +104,71 @@ fn open(
         there
     };
     if flags & O_CREAT != 0 {
-        return unless_here(ask()).unwrap_or_else(|| {
-            let parks = park::count();
-            let answer = open();
-            if park::count() != parks {
-                let _ = claim(thread, context, wish[0]);
-            }
-            answer
-        });
+        return unless_here(ask()).unwrap_or_else(open);
     }
     // What other nodes have written comes home before it is read.
     let found = if may_be_spread() { unless_here(ask()) } else { None };
     found.unwrap_or_else(|| wherever_it_is(open, ask))
 }
 
-/// Says how a file is whose [name](has_name) is another node's.
-pub(crate) fn status_elsewhere(
+/// `struct stat` of what another node has by a path; `follows`: of what it leads to, if it is a link.
+///
+/// # Errors
+/// The call is the host's, or has ended.
+pub(super) fn status_elsewhere(
     thread: &Thread,
     context: &Context,
-    path: GuestAddr,
-    take: impl FnOnce(&[u64; 18]) -> Result<(), Errno>,
-) -> Option<Answer> {
-    let mut take = Some(take);
-    unless_here(elsewhere(thread, context, path.0, O_PATH, |fd| {
-        let told = remote::status(thread, context.mask, fd);
-        let told = told.and_then(|words| take.take().map_or(Ok(()), |take| take(&words)));
-        told.map_or_else(Errno::as_result, |()| 0)
-    }))
+    path: &MemoryPath,
+    follows: bool,
+) -> Result<[u64; 18], Attempt> {
+    let mut words = [0; 18];
+    let args = [path.address(), follows.into(), words.as_mut_ptr() as u64, 0, 0];
+    match remote::use_name(thread, context.mask, MEMORY_LOOK, args) {
+        // The daemon has written them.
+        Attempt::Ended(0) => Ok(core::hint::black_box(words)),
+        attempt => Err(attempt),
+    }
 }
 
-/// Opens what another node has by a name for as long as it is looked at.
-fn elsewhere(
-    thread: &Thread,
-    context: &Context,
-    path: u64,
-    flags: u64,
-    look: impl FnOnce(i32) -> i64,
-) -> Attempt {
-    let flags = flags | host::O_CLOEXEC;
-    match remote::use_name(thread, context.mask, MEMORY_OPEN, [path, flags, 0, 0, 0]) {
+/// access(2) of what another node has. To read or write it, it is opened there for a moment.
+fn may_use(thread: &Thread, context: &Context, path: &MemoryPath, wanted: u64) -> Attempt {
+    const TYPE: u64 = 0o170_000;
+    const FILE: u64 = 0o100_000;
+    let mode = match status_elsewhere(thread, context, path, true) {
+        Ok(words) => words[3],
+        Err(attempt) => return attempt,
+    };
+    let flags = match wanted & (READ_OK | WRITE_OK) {
+        _ if wanted & EXECUTE_OK != 0 && mode & 0o111 == 0 => {
+            return Attempt::Ended(Errno::EACCES.as_result());
+        }
+        0 => return Attempt::Ended(0),
+        // Only its own node can tell.
+        _ if mode & TYPE != FILE => O_PATH,
+        READ_OK => O_RDONLY,
+        WRITE_OK => O_WRONLY,
+        _ => O_RDWR,
+    } | host::O_CLOEXEC;
+    match remote::use_name(thread, context.mask, MEMORY_OPEN, [path.address(), flags, 0, 0, 0]) {
         Attempt::Ended(fd @ 0..) => {
             let fd = host::int_arg(fd.cast_unsigned());
             note_opened(thread, fd, flags);
-            let found = look(fd);
             descriptor::close(thread.process(), fd);
-            Attempt::Ended(found)
+            Attempt::Ended(0)
         }
         there => there,
     }
 }
 
 /// Has this node keep a name, unless another one has what it is of.
-fn claim(thread: &Thread, context: &Context, path: u64) -> Option<Answer> {
-    unless_here(remote::use_name(thread, context.mask, MEMORY_LINK, [path, 0, 0, 0, 0]))
+///
+/// # Errors
+/// The call's result: `-EEXIST`.
+pub(super) fn claim(thread: &Thread, context: &Context, path: &MemoryPath) -> Result<(), i64> {
+    match remote::use_name(thread, context.mask, MEMORY_LINK, [path.address(), 0, 0, 0, 0]) {
+        Attempt::Ended(result) => Err(result),
+        Attempt::Here(_) => Ok(()),
+    }
 }
 
 /// Makes a call on what has a name already: on what is here, or by `ask` on what another node has. It may move from node to node
@@ -200,7 +199,7 @@ fn may_be_spread() -> bool {
 }
 
 /// Differs from an earlier answer if shared memory may have left the caller's node since, or the caller.
-fn departures() -> (u64, u32) {
+pub(super) fn departures() -> (u64, u32) {
     (park::count(), node_facts().memory_left.load(Ordering::Acquire))
 }
 

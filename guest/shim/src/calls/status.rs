@@ -1,6 +1,9 @@
 //! stat(2) and kin: the numbers of the tree, of volumes, of pipes and of sockets are the fabric's; descriptors of another node, by number or by their names in `/dev/fd`.
 
-use super::{Answer, blocking_here, entries, path, remote, renumbered, shared_memory};
+use super::remote::Attempt;
+use super::{
+    Answer, blocking_here, entries, memory_names, path, remote, renumbered, shared_memory,
+};
 use crate::arch::frame::Context;
 use crate::arch::gadget;
 use crate::doorbell::node_facts;
@@ -115,20 +118,18 @@ pub(crate) fn handle(thread: &Thread, context: &Context, number: u64, args: [u64
     if let Some(answer) = try_handle(thread, context, number, args) {
         return answer;
     }
-    let parks = park::count();
+    let (parks, since) = (park::count(), shared_memory::departures());
     let answer = path::try_handle(thread, context, number, args)
         // SAFETY: the guest's own call.
         .unwrap_or_else(|| unsafe { blocking_here(context, number, args) });
-    if has_daemon()
-        && shared_memory::is_missing(&answer)
-        && let Some(Asked { path: Some(path), to, .. }) = asked(number, args)
-        && shared_memory::has_name(path)
+    if shared_memory::is_missing(&answer)
+        && let Some(asked) = asked(number, args)
+        && asked.path.is_some_and(memory_names::may_lead_there)
     {
-        let tell = |words: &[u64; 18]| match number {
-            nr::STATX => guest::write(to, &extended(words)),
-            _ => guest::write(to, words),
-        };
-        return shared_memory::status_elsewhere(thread, context, path, tell).unwrap_or(answer);
+        // The process may have come to its node meanwhile, or it to the process's.
+        let anew =
+            || (shared_memory::departures() != since).then_some(Answer::Return(gadget::NOT_BEGUN));
+        return of_memory(thread, context, number, &asked).or_else(anew).unwrap_or(answer);
     }
     if !matches!(answer, Answer::Return(0)) {
         return answer;
@@ -139,6 +140,27 @@ pub(crate) fn handle(thread: &Thread, context: &Context, number: u64, args: [u64
     }
     translate(thread, number, args);
     answer
+}
+
+/// Answers a call about what another node has below `/dev/shm`.
+#[inline(never)] // Its path would be on the stack of every call.
+fn of_memory(thread: &Thread, context: &Context, number: u64, asked: &Asked) -> Option<Answer> {
+    let path = memory_names::path_of(host::fd_arg(asked.fd), asked.path?)?;
+    let follows = asked.flags & AT_SYMLINK_NOFOLLOW == 0;
+    match shared_memory::status_elsewhere(thread, context, &path, follows) {
+        Ok(words) => Some(tell(number, asked, &words)),
+        Err(Attempt::Ended(result)) => Some(Answer::Return(result)),
+        Err(Attempt::Here(_)) => None,
+    }
+}
+
+/// Ends a call with what another node says of a file.
+fn tell(number: u64, asked: &Asked, words: &[u64; 18]) -> Answer {
+    let told = match number {
+        nr::STATX => guest::write(asked.to, &extended(words)),
+        _ => guest::write(asked.to, words),
+    };
+    told.map(|()| 0).into()
 }
 
 /// Answers a call that describes a remote object.
@@ -153,10 +175,7 @@ fn try_handle(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -
     };
     Some(match remote::status(thread, context.mask, fd) {
         Err(error) => failed(error),
-        Ok(words) if number == nr::STATX => {
-            guest::write(asked.to, &extended(&words)).map(|()| 0).into()
-        }
-        Ok(words) => guest::write(asked.to, &words).map(|()| 0).into(),
+        Ok(words) => tell(number, &asked, &words),
     })
 }
 

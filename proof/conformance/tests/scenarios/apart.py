@@ -68,4 +68,29 @@ def connections():
     talk(urge, be_urged)
     talk(lambda end, address: attempt(end.sendto, b'x', socket.MSG_FASTOPEN, address), lambda end: end.recv(1))
 
+def rights():
+    """What is at another node is not changed by its daemon's rights."""
+    NOBODY, GROUP, SO_MARK, IP_TRANSPARENT, RTM_NEWLINK, REQUEST_WITH_ANSWER = 65534, 7, 36, 19, 16, 5
+    path = f'/dev/shm/rights-{os.urandom(8).hex()}'
+    os.close(os.open(path, os.O_CREAT, 0o644))
+    tcp, routes = socket.socket(), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)
+    def mark(fd): return attempt(os.setxattr, fd, 'user.a', b'b'), attempt(os.getxattr, fd, 'user.a'), attempt(os.listxattr, fd), attempt(os.removexattr, fd, 'user.a')
+    def change(fd): return [attempt(os.fchmod, fd, 0o664), attempt(os.fchown, fd, -1, GROUP), attempt(os.utime, fd, (1, 2)), attempt(os.utime, fd), mark(fd)]
+    def by_others(fd):
+        os.setgroups([GROUP]), os.setgid(NOBODY), os.setuid(NOBODY)
+        # About an interface that there is not, for whoever may ask.
+        routes.sendto(struct.pack('IHHII4xi8x', 32, RTM_NEWLINK, REQUEST_WITH_ANSWER, 1, 0, 9999), (0, 0))
+        options = [attempt(tcp.setsockopt, *option, 1) for option in ((socket.SOL_SOCKET, SO_MARK), (socket.IPPROTO_IP, IP_TRANSPARENT))]
+        return change(fd), options, struct.unpack_from('i', routes.recv(999), 16)
+    def by_root(fd): return change(fd), attempt(os.fchown, fd, NOBODY, -1), attempt(os.utime, fd, (3, 4))
+    for act in by_others, by_root, by_others:
+        elsewhere(lambda _: act(os.open(path, os.O_RDONLY)))(0)()
+        status = os.stat(path)
+        print(oct(status.st_mode), status.st_uid, status.st_gid, status.st_mtime == 4, flush=True)
+    os.unlink(path)
+    # Nor does it withhold any.
+    client, server = socket.socket(socket.AF_UNIX), socket.socket(socket.AF_UNIX)
+    server.bind('server'), server.listen(), os.chown('server', NOBODY, NOBODY), os.chmod('server', 0o600)
+    elsewhere(lambda _: attempt(client.connect, 'server'))(0)()
+
 globals()[sys.argv[1]]()

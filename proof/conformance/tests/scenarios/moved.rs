@@ -32,6 +32,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("masters_signal_from_afar", |lab| interrupted(lab, "masters")),
     Scenario::new("numbers_of_ipc_count_everywhere", |lab| apart(lab, "numbers")),
     Scenario::new("connections_end_and_urge", |lab| apart(lab, "connections")),
+    Scenario::new("homes_lend_no_rights", |lab| apart(lab, "rights")),
     Scenario::new("ports_are_shared", |lab| same(lab, include_str!("ports.py"), "")),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
 ];

@@ -72,6 +72,8 @@ END
     /// mount(2): what a session has mounted its programs see, wherever they would run otherwise.
     own_mounts_are_seen = "mkdir m; mount -t tmpfs -o size=1M mine m && for i in 1 2 3; do
         echo $i | tee m/$i; cat m/*; stat -f -c '%T %b' m; done; mount --bind m/1 m/2; cat m/2; umount m/2; cat m/2; umount m; ls m; echo $?";
+    /// shm_overview(7): /dev/shm is a folder as any other.
+    memory_is_a_folder = include_str!("memory.sh");
     /// stat(2), access(2): files of /dev/shm are seen from all nodes.
     named_memory_is_seen = "f=/dev/shm/seen.$$; umask 027; printf 12345 > $f; stat -c '%s %a' $f; cat $f; echo
         for how in -e -r -w -x -d; do env test $how $f; echo $?; done; env test -e $f.x; echo $?

@@ -1,0 +1,73 @@
+//! Calls at a home that the kernel judges by who makes them: fchmod(2), fchown(2), futimens(3), those on extended attributes and on names. A thread of their own makes them with the rights of
+//! the caller's.
+
+use super::execute::Done;
+use super::homes::Object;
+use crate::node::Node;
+use dunix_linux::capabilities::{CapabilitySet, act_as};
+use dunix_linux::{Errno, Result, plain_calls};
+use dunix_wire::processes::CallOutcome;
+use dunix_wire::processes::image::FileRights;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+
+const FCHOWN: u32 = 93;
+/// The greatest number of a guests' user or group.
+const IDS_LAST: u32 = 65535;
+const OVER_FILES: CapabilitySet = CapabilitySet::CHOWN
+    .union(CapabilitySet::DAC_OVERRIDE)
+    .union(CapabilitySet::DAC_READ_SEARCH)
+    .union(CapabilitySet::FOWNER)
+    .union(CapabilitySet::FSETID);
+/// In the place of an owner or a group: it stays.
+const SAME: u32 = u32::MAX;
+
+impl Node {
+    /// The rights of a thread of this node.
+    pub(super) fn file_rights(&self, host_tid: u32) -> Result<FileRights> {
+        let status = self.rights_of(host_tid, self.ids_base)?;
+        let [uid, gid] = status.fs_ids;
+        Ok(FileRights { uid, gid, groups: status.groups, capabilities: status.capabilities })
+    }
+
+    /// Makes such a call on an object of this node.
+    pub(super) async fn run_by_rights(
+        &self,
+        object: Arc<Object>,
+        rights: &FileRights,
+        (number, mut arguments, input): (u32, [u64; 5], Vec<u8>),
+    ) -> Result<Done> {
+        if number == FCHOWN {
+            for argument in &mut arguments[..2] {
+                let id = u32::try_from(*argument & u64::from(SAME)).unwrap_or(SAME);
+                *argument = if id == SAME { id } else { self.own_id(id)? }.into();
+            }
+        }
+        let call = move || plain_calls::run(object.original.as_fd(), number, arguments, &input);
+        let (value, data) = self.run_as(rights, call).await?;
+        Ok(CallOutcome { value, data, ..CallOutcome::default() })
+    }
+
+    /// Runs `work` on a thread of its own that has these rights over files, and looks names up from the guests' root. Its capabilities count for
+    /// this daemon's files, too: it must follow no link that leads there.
+    pub(super) async fn run_as<T: Send + 'static>(
+        &self,
+        rights: &FileRights,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (uid, gid) = (self.own_id(rights.uid)?, self.own_id(rights.gid)?);
+        let groups = rights.groups.iter().map(|group| self.own_id(*group));
+        let groups: Vec<u32> = groups.collect::<Result<_>>()?;
+        let his = CapabilitySet::from_bits_retain(rights.capabilities) & OVER_FILES;
+        let done = self.run_at_root((0, 0), move || {
+            act_as(uid, (gid, &groups), his)?;
+            work()
+        });
+        done?.await.unwrap_or(Err(Errno::IO))
+    }
+
+    /// This daemon's number for a user or group of the guests.
+    fn own_id(&self, id: u32) -> Result<u32> {
+        (id <= IDS_LAST).then(|| self.ids_base + id).ok_or(Errno::INVAL)
+    }
+}
