@@ -447,8 +447,7 @@ fn is_socket(stat: &Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::Socket
 }
 
-/// What holds the number of a descriptor whose object is elsewhere. It is not the guests' `/dev/null`, which their root could change through it.
-pub(super) fn nothing() -> Result<OwnedFd> {
+fn nothing() -> Result<OwnedFd> {
     open("/dev/null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())
 }
 

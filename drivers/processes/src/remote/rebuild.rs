@@ -3,7 +3,6 @@
 
 use super::carried::CarriedEnd;
 use super::late::Late;
-use super::passing::nothing;
 use super::pump::{PIPE_BYTES, Socket};
 use super::relay::{Orders, Relay, StandsFor};
 use super::{Homes, Mirrors, RemoteFd, RemoteTable, restore};
@@ -178,7 +177,7 @@ impl Rebuilt {
                         self.table.keep_mirror(object, mirror);
                         self.hand_over(placeholder)
                     }
-                    None => self.hand_over(nothing()?),
+                    None => self.open(b"/dev/null", OFlags::RDWR.bits(), None, None),
                 };
                 Ok((place, Some(RemoteFd { object, what, is_open_here: false, drains })))
             }

@@ -2,6 +2,7 @@
 //!
 //! What is not named here is passed on: issued unchanged in the guest's own context.
 
+mod by_name;
 mod clone3;
 pub(crate) mod copy;
 pub(crate) mod cpu_time;
@@ -236,7 +237,8 @@ fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64
         nr::FSTAT | nr::STAT | nr::LSTAT | nr::NEWFSTATAT | nr::STATX if has_daemon() => {
             status::handle(thread, context, number, args)
         }
-        _ => path::try_handle(thread, context, number, args)
+        _ => by_name::try_handle(thread, context, number, args)
+            .or_else(|| path::try_handle(thread, context, number, args))
             .or_else(|| has_daemon().then(|| with_daemon(thread, context, number, args))?)
             .unwrap_or(Answer::PassOn),
     }

@@ -3,8 +3,8 @@
 //! Each answer is that of [`super::dispatch`], or [`Quick::Trap`], which asks it.
 
 use super::{
-    Answer, descriptor, entries, epoll, fifo, ids, lease, memory_names, nameless, path, poll,
-    robust, socket, status,
+    Answer, by_name, descriptor, entries, epoll, fifo, ids, lease, memory_names, nameless, path,
+    poll, robust, socket, status,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -54,7 +54,9 @@ pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
         | nr::LGETXATTR
         | nr::LISTXATTR
         | nr::LLISTXATTR => {
-            if memory_names::may_concern(number, args) {
+            if memory_names::may_concern(number, args)
+                || by_name::far(thread, number, args).is_some()
+            {
                 Quick::Trap
             } else {
                 Quick::Pass

@@ -93,4 +93,22 @@ def rights():
     server.bind('server'), server.listen(), os.chown('server', NOBODY, NOBODY), os.chmod('server', 0o600)
     elsewhere(lambda _: attempt(client.connect, 'server'))(0)()
 
+def names():
+    """A descriptor's name, or an empty one, means its object."""
+    FCHOWNAT, AT_EMPTY_PATH, NOBODY = 260, 0x1000, 65534
+    def change(fd):
+        name = f'/dev/fd/{fd}'
+        done = [attempt(os.chmod, name, 0o641), attempt(os.chown, name, 7, 8), attempt(os.truncate, name, 3), attempt(os.utime, name, (1, 2))]
+        done.append(LIBC.syscall(FCHOWNAT, fd, b'', 9, -1, AT_EMPTY_PATH))
+        def may(user, groups):
+            os.setgroups(groups), os.seteuid(user)
+            told = [os.access(name, how, effective_ids=True) for how in (os.R_OK, os.W_OK, os.X_OK)]
+            os.seteuid(0)
+            return told
+        return done, [may(*who) for who in ((0, []), (9, []), (NOBODY, [8]), (NOBODY, []))], oct(os.stat('/dev/null').st_mode)
+    for fd in os.memfd_create('m'), os.pipe()[1]:
+        elsewhere(change)(fd)()
+        status = os.fstat(fd)
+        print(oct(status.st_mode), status.st_uid, status.st_gid, status.st_size, status.st_mtime, flush=True)
+
 globals()[sys.argv[1]]()
