@@ -34,8 +34,10 @@ struct Pipe {
     end: Weak<End>,
     /// The nodes whose relays write.
     carriers: Vec<NodeId>,
-    /// Those that are to, and have not come.
-    promised: Vec<(NodeId, Arc<End>)>,
+    /// Those that are to, and have not come, by the numbers of the promises.
+    promised: Vec<(NodeId, Arc<End>, u64)>,
+    /// How many there have been.
+    promises: u64,
     /// Those that have come, and are not promised yet.
     waiting: Vec<(NodeId, oneshot::Sender<Arc<End>>)>,
 }
@@ -50,35 +52,40 @@ impl Heirs {
     ) -> Arc<End> {
         let end = Arc::new(End { fd, _carried: end });
         let (promised, waiting) = (Vec::new(), Vec::new());
-        let pipe = Pipe { end: Arc::downgrade(&end), carriers: vec![carrier], promised, waiting };
+        let pipe = Pipe {
+            end: Arc::downgrade(&end),
+            carriers: vec![carrier],
+            promised,
+            promises: 0,
+            waiting,
+        };
         lock(&self.0).insert(object, pipe);
         end
     }
 
-    /// A node whose relay writes says that another one's goes on. Returns whether that is waited for now.
-    pub(super) fn pass(&self, object: u64, carrier: NodeId, heir: NodeId) -> bool {
+    /// A node whose relay writes says that another one's goes on. Returns the number of a promise, if that is waited for now.
+    pub(super) fn pass(&self, object: u64, carrier: NodeId, heir: NodeId) -> Option<u64> {
         let mut pipes = lock(&self.0);
-        let Some(pipe) = pipes.get_mut(&object) else { return false };
-        let Some(mut end) = pipe.end.upgrade().filter(|_| pipe.carriers.contains(&carrier)) else {
-            return false;
-        };
+        let pipe = pipes.get_mut(&object)?;
+        let mut end = pipe.end.upgrade().filter(|_| pipe.carriers.contains(&carrier))?;
         while let Some(at) = pipe.waiting.iter().position(|(node, _)| *node == heir) {
             // One that waits no more gives it back.
             let Err(back) = pipe.waiting.remove(at).1.send(end) else {
                 pipe.carriers.push(heir);
-                return false;
+                return None;
             };
             end = back;
         }
-        pipe.promised.push((heir, end));
-        true
+        pipe.promises += 1;
+        pipe.promised.push((heir, end, pipe.promises));
+        Some(pipe.promises)
     }
 
-    /// A relay that was promised has not come for long.
-    pub(super) fn give_up(&self, object: u64, heir: NodeId) {
+    /// A promise is old: if its relay has not come, it will not.
+    pub(super) fn give_up(&self, object: u64, promise: u64) {
         let mut pipes = lock(&self.0);
         let Some(pipe) = pipes.get_mut(&object) else { return };
-        let promise = pipe.promised.iter().position(|(node, _)| *node == heir);
+        let promise = pipe.promised.iter().position(|(.., number)| *number == promise);
         let promise = promise.map(|at| pipe.promised.remove(at));
         drop(pipes);
         drop(promise);
@@ -90,7 +97,7 @@ impl Heirs {
         let waiting = {
             let mut pipes = lock(&self.0);
             let pipe = pipes.get_mut(&object)?;
-            if let Some(at) = pipe.promised.iter().position(|(heir, _)| *heir == node) {
+            if let Some(at) = pipe.promised.iter().position(|(heir, ..)| *heir == node) {
                 pipe.carriers.push(node);
                 return Some(pipe.promised.remove(at).1);
             }
@@ -157,12 +164,12 @@ mod tests {
         };
         let last = claim(three);
         tokio::task::yield_now().await;
-        assert!(!heirs.pass(PIPE, three, three), "it does not write");
-        assert!(heirs.pass(PIPE, one, two), "it has not come yet");
+        assert!(heirs.pass(PIPE, three, three).is_none(), "it does not write");
+        assert!(heirs.pass(PIPE, one, two).is_some(), "it has not come yet");
         heirs.end(PIPE, one, first);
         assert!(!has_ended(&read));
         let second = claim(two).await.unwrap().expect("it was named");
-        assert!(!heirs.pass(PIPE, two, three), "it waits already");
+        assert!(heirs.pass(PIPE, two, three).is_none(), "it waits already");
         heirs.end(PIPE, two, second);
         let third = last.await.unwrap().expect("it was named");
         assert!(!has_ended(&read));
@@ -175,10 +182,14 @@ mod tests {
     async fn who_does_not_come_is_given_up() {
         let heirs = Heirs::default();
         let (read, first) = begin(&heirs);
-        assert!(heirs.pass(PIPE, NODES[0], NODES[1]));
+        let kept = heirs.pass(PIPE, NODES[0], NODES[1]).unwrap();
+        let second = heirs.claim(PIPE, NODES[1]).await.unwrap();
+        heirs.end(PIPE, NODES[1], second);
+        let broken = heirs.pass(PIPE, NODES[0], NODES[1]).unwrap();
         heirs.end(PIPE, NODES[0], first);
-        assert!(!has_ended(&read));
-        heirs.give_up(PIPE, NODES[1]);
+        heirs.give_up(PIPE, kept);
+        assert!(!has_ended(&read), "a later promise to the same node holds");
+        heirs.give_up(PIPE, broken);
         assert!(has_ended(&read) && lock(&heirs.0).is_empty());
     }
 }

@@ -33,6 +33,8 @@ pub(crate) struct Relay {
     beyond: Option<ObjectId>,
     stands_for: StandsFor,
     passing: watch::Sender<Passing>,
+    /// Whether the home of a pipe has taken this relay for one of its own, or never will.
+    is_admitted: watch::Sender<bool>,
     course: watch::Sender<Course>,
     /// Whether something has been sent since something came, and how often something came after that.
     is_asking: AtomicBool,
@@ -112,6 +114,7 @@ impl Relay {
             beyond,
             stands_for,
             passing,
+            is_admitted: watch::Sender::new(false),
             course,
             is_asking,
             answers,
@@ -154,8 +157,15 @@ impl Relay {
         self.passing.send_replace(Passing::Begun);
     }
 
-    /// Waits until all that they wrote has arrived.
+    /// The home has answered its stream.
+    pub(super) fn note_admitted(&self) {
+        self.is_admitted.send_replace(true);
+    }
+
+    /// Waits until all that they wrote has arrived, and the home knows this relay: if they wrote nothing it may not yet, and would not heed
+    /// whom it names.
     pub(super) async fn gone_written(&self) {
+        let _ = self.is_admitted.subscribe().wait_for(|is_admitted| *is_admitted).await;
         let mut passing = self.passing.subscribe();
         tokio::select! {
             () = self.drain() => {}
@@ -268,6 +278,7 @@ impl Relay {
 
     pub(crate) fn set_done(&self) {
         self.is_done.store(true, Ordering::Release);
+        self.note_admitted();
         drop(lock(&self.ended).take());
     }
 
@@ -340,6 +351,16 @@ mod tests {
             assert!(drained.is_ok(), "the drain outlives its pump");
             pump.await.unwrap();
         }
+    }
+
+    #[tokio::test]
+    async fn a_relay_that_has_carried_nothing_passes_only_once_its_home_knows_it() {
+        let (relay, orders) = Relay::new((0, 0), None, StandsFor::Itself);
+        drop(orders);
+        let mut gone = std::pin::pin!(relay.gone_written());
+        assert!(tokio::time::timeout(Duration::ZERO, &mut gone).await.is_err());
+        relay.note_admitted();
+        gone.await;
     }
 
     #[tokio::test]

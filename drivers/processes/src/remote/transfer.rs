@@ -99,11 +99,11 @@ impl Node {
 
     /// Home: a relay goes on where that of `from` is.
     pub(super) fn expect_heir(self: &Arc<Node>, object: u64, from: NodeId, heir: NodeId) {
-        if self.homes.heirs.pass(object, from, heir) {
+        if let Some(promise) = self.homes.heirs.pass(object, from, heir) {
             let node = self.clone();
             self.runtime.spawn(async move {
                 tokio::time::sleep(CLAIMED_WITHIN).await;
-                node.homes.heirs.give_up(object, heir);
+                node.homes.heirs.give_up(object, promise);
             });
         }
     }
@@ -130,9 +130,19 @@ impl Node {
                     }
                 }
                 Ok(stream) if direction == Direction::Write => {
-                    let (sender, _) = stream.split();
-                    let relay = Some(relay.clone());
-                    send_from(socket.fd, End::Pipe, sender, orders, None, relay).await;
+                    let (sender, mut receiver) = stream.split();
+                    let known = Some(relay.clone());
+                    let sending = send_from(socket.fd, End::Pipe, sender, orders, None, known);
+                    let admitted = async {
+                        // The home ends its direction when it begins to take this one's bytes.
+                        receiver.recv().await;
+                        relay.note_admitted();
+                        std::future::pending().await
+                    };
+                    tokio::select! {
+                        () = sending => {}
+                        () = admitted => {}
+                    }
                 }
                 Ok(stream) => {
                     let (mut sender, mut receiver) = stream.split();

@@ -60,6 +60,7 @@ impl Programs {
             (COUNTS, COUNTING),
             (MAPS, MAPPING),
             (WRITERS, WRITING),
+            ("pausers", PAUSING),
             ("semaphores", OPENING),
             ("senders", SENDING),
             ("make", BUILD),
@@ -166,6 +167,9 @@ for n in range(25):
         at += os.write(1, memoryview(made)[at:])
 END
 for i in 1 2 3 4; do python3 w.py | cksum & done; wait";
+/// Writers that move again and again with nothing to write: their pipes stay open.
+const PAUSING: &str = "for i in 1 2 3 4 5 6; do
+python3 -uc 'import time; [print(time.sleep(0.6), n) for n in range(5)]' | cksum & done; wait";
 /// Who sends descriptors waits, most of the time, until there is room for his message: moves find him with it in hand.
 const SENDING: &str = "cat > s.py <<'END'
 import collections, os, socket, time
