@@ -272,7 +272,7 @@ impl ProcTable {
         let (pgid, pid, version) =
             (tombstone.pgid, record.pid, tombstone.version.saturating_add(1));
         if pgid != record.pgid {
-            self.send_owner(pgid, ProcMessage::MemberLeft { pgid, pid, version });
+            self.send_owner(pgid, ProcMessage::MemberLeft { pgid, pid, version, by_exit: false });
         }
     }
 
@@ -298,7 +298,7 @@ impl ProcTable {
     pub(crate) fn mourn(&mut self, pid: Pid, tombstone: &Tombstone) {
         let version = tombstone.version.saturating_add(1);
         self.send_owner(pid, ProcMessage::LostOnTheWay { pid, version });
-        let left = ProcMessage::MemberLeft { pgid: tombstone.pgid, pid, version };
+        let left = ProcMessage::MemberLeft { pgid: tombstone.pgid, pid, version, by_exit: false };
         self.send_owner(tombstone.pgid, left);
         self.send_threads(pid, None, version, &tombstone.threads);
         let parent = tombstone.parent;

@@ -12,8 +12,8 @@ use crate::{
 use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{
-    Answer, ChildState, Errno, ExitStatus, ParentLink, ProcMessage, ProcessBody, RunState, Rusage,
-    Sender, SignalInfo, SignalRequest,
+    Answer, Child, ChildState, Errno, ExitStatus, ParentLink, ProcMessage, ProcessBody, RunState,
+    Rusage, Sender, SignalInfo, SignalRequest,
     table::{ChildChange, Question},
 };
 
@@ -241,13 +241,11 @@ impl ProcTable {
     }
 
     pub(crate) fn child_ended(&mut self, parent: Pid, child: Pid, status: ExitStatus, uid: u32) {
-        let Some(process) = self.processes.get_mut(&parent) else { return };
+        let Some(process) = self.processes.get(&parent) else { return };
         let Some(entry) = process.children.get(&child) else { return };
         let exit_signal = entry.exit_signal;
         if process.children_reaped && exit_signal == crate::SIGCHLD {
-            let node = entry.node;
-            process.children.remove(&child);
-            self.send_reaped(child, node);
+            self.reap(parent, child);
         }
         if exit_signal != 0 {
             let (code, number) = cld_of(status);
@@ -296,6 +294,19 @@ impl ProcTable {
         }
     }
 
+    /// A parent is done with a child that has ended. If that was elsewhere, its group's home is told from here, too: the parent's next
+    /// question would be there before the word of the child's node.
+    pub(crate) fn reap(&mut self, parent: Pid, pid: Pid) {
+        let entry = self.processes.get_mut(&parent).and_then(|it| it.children.remove(&pid));
+        let Some(Child { node, pgid, version, .. }) = entry else { return };
+        self.send_reaped(pid, node);
+        if node != self.config.node && !self.peers.is_dead(node) {
+            // The next one is that with which the home is told of the end.
+            let version = version.saturating_add(2);
+            self.send_owner(pgid, ProcMessage::MemberLeft { pgid, pid, version, by_exit: true });
+        }
+    }
+
     /// Lets a zombie go: its own node does it, or this one if that node is dead.
     pub(crate) fn send_reaped(&mut self, child: Pid, node: NodeId) {
         if self.peers.is_dead(node) {
@@ -315,7 +326,8 @@ impl ProcTable {
     pub(crate) fn bury_zombie(&mut self, pid: Pid) {
         let Some(process) = self.processes.remove(&pid) else { return };
         let version = process.version.saturating_add(1);
-        self.send_owner(process.pgid, ProcMessage::MemberLeft { pgid: process.pgid, pid, version });
+        let pgid = process.pgid;
+        self.send_owner(pgid, ProcMessage::MemberLeft { pgid, pid, version, by_exit: false });
         let node = self.config.node;
         self.send_owner(pid, ProcMessage::Released { pid, node, version });
     }

@@ -176,7 +176,10 @@ impl ProcTable {
         // First in, then out: the session must not seem to have ended in between.
         self.announce_member(pid, false);
         if old != pgid {
-            self.send_owner(old, ProcMessage::MemberLeft { pgid: old, pid, version });
+            self.send_owner(
+                old,
+                ProcMessage::MemberLeft { pgid: old, pid, version, by_exit: false },
+            );
         }
         self.tell_parent(pid, ChildChange::Group(pgid));
         self.tell_children_of_parent(pid);

@@ -98,15 +98,15 @@ impl ProcTable {
         self.send_owner(sid, ProcMessage::SessionGroup { sid, pgid, home, exists });
     }
 
-    pub(crate) fn handle_member_left(&mut self, pgid: Pid, pid: Pid, version: u64) {
+    pub(crate) fn handle_member_left(&mut self, pgid: Pid, pid: Pid, version: u64, by_exit: bool) {
         if !self.owns(pgid) {
-            return self.send_owner(pgid, ProcMessage::MemberLeft { pgid, pid, version });
+            return self.send_owner(pgid, ProcMessage::MemberLeft { pgid, pid, version, by_exit });
         }
         self.numbers.remember_left(self.now, pgid, pid, version);
         let Some(group) = self.numbers.group_mut(pgid) else { return };
         if group.members.get(&pid).is_some_and(|member| member.version < version) {
             group.members.remove(&pid);
-            self.review_group(pgid, false);
+            self.review_group(pgid, by_exit);
         }
     }
 

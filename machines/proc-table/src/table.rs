@@ -205,7 +205,9 @@ impl ProcTable {
             M::Member { pgid, sid, pid, state, by_exit } => {
                 self.handle_member(pgid, sid, pid, state, by_exit);
             }
-            M::MemberLeft { pgid, pid, version } => self.handle_member_left(pgid, pid, version),
+            M::MemberLeft { pgid, pid, version, by_exit } => {
+                self.handle_member_left(pgid, pid, version, by_exit);
+            }
             M::MayJoin { pgid, sid, reply } => self.handle_may_join(pgid, sid, reply),
             M::MayLead { pid, reply } => self.handle_may_lead(pid, reply),
             M::AskSession { pgid, reply } => self.handle_ask_session(pgid, reply),

@@ -103,10 +103,8 @@ impl ProcTable {
         let Some(entry) = process.children.get_mut(&child) else { return };
         match entry.state {
             ChildState::Zombie { rusage, .. } => {
-                let node = entry.node;
                 process.children_rusage.add(&rusage);
-                process.children.remove(&child);
-                self.send_reaped(child, node);
+                self.reap(parent, child);
             }
             ChildState::Stopped { signal, .. } => {
                 entry.state = ChildState::Stopped { signal, waited: true };

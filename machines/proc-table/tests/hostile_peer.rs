@@ -137,10 +137,8 @@ fn to_home() -> impl Strategy<Value = ProcMessage> {
                 ProcMessage::Member { pgid, sid, pid, state, by_exit }
             }
         ),
-        (pid(), pid(), version()).prop_map(|(pgid, pid, version)| ProcMessage::MemberLeft {
-            pgid,
-            pid,
-            version
+        (pid(), pid(), version(), any::<bool>()).prop_map(|(pgid, pid, version, by_exit)| {
+            ProcMessage::MemberLeft { pgid, pid, version, by_exit }
         }),
         (pid(), pid(), return_to()).prop_map(|(pgid, sid, reply)| ProcMessage::MayJoin {
             pgid,

@@ -238,11 +238,12 @@ pub enum ProcMessage {
         state: MemberState,
         by_exit: bool,
     },
-    /// To the group's home: a member left, or ended and was waited for.
+    /// To the group's home: a member left, or ended and was waited for. `by_exit`: the word of its end may still be on its way.
     MemberLeft {
         pgid: Pid,
         pid: Pid,
         version: u64,
+        by_exit: bool,
     },
     /// To the group's home: may the process join? Answered `Done` or `EPERM`.
     MayJoin {
