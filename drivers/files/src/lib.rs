@@ -63,7 +63,10 @@ use std::{
     sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
-use tokio::{runtime::Handle, task::JoinSet};
+use tokio::{
+    runtime::Handle,
+    task::{JoinHandle, JoinSet},
+};
 use watches::Watches;
 
 /// How long a request of the kernel may take before it fails with EIO.
@@ -340,8 +343,8 @@ impl Files {
     }
 
     /// A node is gone: what it had open is closed. If it is the authority, nothing can be recalled
-    /// any more, so that nothing stays cached, unless it comes back: nobody changes anything before.
-    pub fn node_gone(&self, node: NodeId) {
+    /// any more, so that nothing stays cached, unless it comes back: nobody changes anything before. It is so when the task has ended.
+    pub fn node_gone(&self, node: NodeId) -> JoinHandle<()> {
         let files = self.clone();
         self.0.runtime.spawn_blocking(move || {
             if let Some(authority) = &files.0.authority {
@@ -353,7 +356,7 @@ impl Files {
             {
                 mount.lose_authority();
             }
-        });
+        })
     }
 
     /// Nothing can be recalled by the authority any more, nor told to it.
@@ -363,14 +366,15 @@ impl Files {
         }
     }
 
-    /// A node is there, perhaps again: to the authority this node says what it has open still, unless it knows.
-    pub fn node_back(&self, node: NodeId) {
-        let Some(mount) = self.mounted() else { return };
+    /// A node is there, perhaps again: to the authority this node says what it has open still, unless it knows. A file
+    /// that loses its last name before the task has ended may be gone.
+    pub fn node_back(&self, node: NodeId) -> Option<JoinHandle<()>> {
+        let mount = self.mounted()?;
         if !self.is_authority(node) || self.0.authority.is_some() {
-            return;
+            return None;
         }
         let (files, knows) = (self.clone(), self.0.link.awaits_authority());
-        self.0.runtime.spawn(async move {
+        Some(self.0.runtime.spawn(async move {
             let opens = if knows { Vec::new() } else { mount.opens() };
             for opens in opens.chunks(RECLAIMS_MAX) {
                 let call = pack(&FileCall::Reclaim(opens.to_vec()), &[]);
@@ -388,7 +392,7 @@ impl Files {
                 // What was cached before the authority knew of these opens would not be recalled.
                 let _ = files.0.runtime.spawn_blocking(move || mount.forget_all()).await;
             }
-        });
+        }))
     }
 
     async fn ask_authority_node(
@@ -540,8 +544,8 @@ impl Handler for Files {
 
     fn handle_peer(&self, event: &PeerEvent) {
         match event {
-            PeerEvent::Up(peer) => self.node_back(peer.node),
-            PeerEvent::Down(node) => self.node_gone(*node),
+            PeerEvent::Up(peer) => drop(self.node_back(peer.node)),
+            PeerEvent::Down(node) => drop(self.node_gone(*node)),
         }
     }
 }

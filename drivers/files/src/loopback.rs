@@ -14,7 +14,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, task::JoinHandle};
 
 /// Joins nodes of this process. Cheap to clone.
 #[derive(Clone, Default)]
@@ -30,24 +30,24 @@ impl Loopback {
         Arc::new(NodeLink { me, nodes: self.clone() })
     }
 
-    /// Makes a node reachable, perhaps again.
+    /// Makes a node reachable, perhaps again; blocks until the authority knows what is open.
     pub fn join(&self, node: NodeId, files: Files) {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        for (&other, theirs) in nodes.iter() {
-            theirs.node_back(node);
-            files.node_back(other);
-        }
-        nodes.insert(node, files);
+        let both = |(&other, theirs): (_, &Files)| [theirs.node_back(node), files.node_back(other)];
+        let tasks = nodes.iter().flat_map(both).flatten().collect();
+        nodes.insert(node, files.clone());
+        drop(nodes);
+        wait_for(&files, tasks);
     }
 
-    /// Takes a node away, as if its link were cut. Returns it.
+    /// Takes a node away, as if its link were cut; blocks until all have dealt with that. Returns it.
     pub fn leave(&self, node: NodeId) -> Option<Files> {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let left = nodes.remove(&node)?;
-        for (&other, theirs) in nodes.iter() {
-            theirs.node_gone(node);
-            left.node_gone(other);
-        }
+        let both = |(&other, theirs): (_, &Files)| [theirs.node_gone(node), left.node_gone(other)];
+        let tasks = nodes.iter().flat_map(both).collect();
+        drop(nodes);
+        wait_for(&left, tasks);
         Some(left)
     }
 
@@ -60,6 +60,13 @@ impl Loopback {
     fn node(&self, node: NodeId) -> Result<Files, MeshError> {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         nodes.get(&node).cloned().ok_or(MeshError::Unreachable(node))
+    }
+}
+
+fn wait_for(files: &Files, tasks: Vec<JoinHandle<()>>) {
+    for task in tasks {
+        // A panic there was reported when it happened.
+        let _ = files.0.runtime.block_on(task);
     }
 }
 

@@ -609,12 +609,9 @@ fn a_node_that_was_cut_off_shows_nothing_old() {
         fs::write(fabric.at(0, "f"), "while away").expect("write");
         fs::write(fabric.at(0, "d/n"), "n").expect("write");
         fabric.nodes.join(node, cut);
-        let deadline = Instant::now() + Duration::from_secs(10);
         let mut data = [0; 10];
-        while !matches!(open.read_at(&mut data, 0), Ok(10)) || &data != b"while away" {
-            assert!(Instant::now() < deadline, "the open file shows {data:?}");
-            thread::yield_now();
-        }
+        assert_eq!(open.read_at(&mut data, 0).expect("it is open again"), 10);
+        assert_eq!(&data, b"while away");
         assert_eq!(text(&fabric.at(1, "f")), "while away");
         assert_eq!(text(&fabric.at(1, "d/n")), "n");
         fs::remove_file(fabric.at(0, "f")).expect("unlink");
