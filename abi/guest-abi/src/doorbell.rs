@@ -234,9 +234,19 @@ pub const NODE_DEVICES: &str = "/dev/node";
 /// others have the file mapped for writing. The answer is as that of [`IPC_GET`], or the mapping's address: its pages go from node to node.
 /// The same holds for mmap(2) itself on a descriptor whose object is at another node.
 pub const MAP_FILE: u32 = 1 << 16 | 9;
-/// In [`RemoteCall::nr`]: before `F_SETLEASE` (fcntl(2)) of the descriptor `fd`. Goes to the node where its description lives. The answer is as that
-/// of [`IPC_GET`]; `ENOLCK` if it cannot go.
-pub const SET_LEASE: u32 = 1 << 16 | 72;
+/// In [`RemoteCall::nr`]: before a call on the file `fd` that only its own kernel can make, such as `F_SETLEASE` (fcntl(2)). Goes to the node where its
+/// description lives. The answer is as that of [`IPC_GET`]: `EREMOTE` if it cannot go, `EINVAL` for what is no file.
+pub const GO_HOME: u32 = 1 << 16 | 72;
+/// In [`RemoteCall::nr`]: `fd` is the master of a new pseudo-terminal (pts(4)). The answer is [`REMOTE_NOT`] if no other node has one of its number,
+/// else 1: the descriptor is another one's now, without `O_CLOEXEC`.
+pub const TERMINAL_MADE: u32 = 1 << 16 | 16;
+/// In [`RemoteCall::nr`]: open(2) of `/dev/pts/N`: `args[0]` = N, `args[1]` = flags. The answer is [`REMOTE_NOT`] if no other node has it, else a
+/// descriptor, `O_CLOEXEC`.
+pub const TERMINAL_OPEN: u32 = 1 << 16 | 257;
+/// The same for stat(2): `struct stat` goes to `args[2]`.
+pub const TERMINAL_LOOK: u32 = 1 << 16 | 262;
+/// The same before any other call: goes to the node that has it. The answer is as that of [`IPC_GET`].
+pub const TERMINAL_REACH: u32 = 1 << 16 | 90;
 /// In [`RemoteCall::nr`], with a system call's number: it is on the process or thread `fd`, which may be another node's, and `args` are those after
 /// that. The answer is its kernel's if that tells anybody; else the caller goes there, and the answer is as that of [`IPC_GET`].
 pub const ON_THREAD: u32 = 1 << 17;

@@ -31,7 +31,8 @@ pub use image::{
 };
 pub use moving::{Member, MoveId, MoveMessage, MoveReport, MoveRequest, MoveWish, Package};
 pub use names::{
-    ConnectWish, FifoWish, IpcKind, MemoryAct, MemoryEntry, MemoryWish, SharedName, UnboundSocket,
+    ConnectWish, FifoWish, IpcKind, MemoryAct, MemoryEntry, MemoryWish, SharedName, TerminalWish,
+    UnboundSocket,
 };
 pub use pages::{PageFrame, PagesHeader};
 pub use procfs::{ProcFile, ProcQuestion};
@@ -153,6 +154,10 @@ pub enum ProcessesCall {
     MemoryKeepers,
     /// The callee's next names of `/dev/shm` behind a place. Answered `Entries`.
     ListMemory { after: u32 },
+    /// To the founder: the sender is to keep the lowest number of a terminal, from this one on, that no other node does. Answered `Number`.
+    ClaimTerminal { from: u32 },
+    /// Use a terminal of the callee by its name. Answered `Remote`.
+    NamedTerminal(TerminalWish),
 }
 
 /// A socket that is about to have another relay.
@@ -246,4 +251,6 @@ pub enum ProcessesAnswer {
     Nodes(Vec<NodeId>),
     /// Names of `/dev/shm`, by their places.
     Entries(Vec<MemoryEntry>),
+    /// That of a terminal; `None`: there is no further one.
+    Number(Option<u32>),
 }

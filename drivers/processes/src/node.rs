@@ -66,6 +66,7 @@ pub(crate) struct Node {
     pub(crate) homes: Homes,
     pub(crate) mirrors: Mirrors,
     pub(crate) names: Names,
+    pub(crate) terminal_numbers: crate::remote::TerminalNumbers,
     /// Names of sockets that are about to be bound.
     pub(crate) binding: Binding,
     pub(crate) claims: Claims,
@@ -307,6 +308,7 @@ impl Node {
             homes,
             mirrors: Mirrors::default(),
             names: Names::new(config.keepers),
+            terminal_numbers: Default::default(),
             binding: Binding::default(),
             claims: Claims::default(),
             away: Away::default(),

@@ -172,17 +172,25 @@ impl Terminals {
     }
 
     /// Makes a new terminal in this devpts for a user outside the fabric (`dunix run`): the
-    /// non-blocking master, whose closing hangs the terminal up, and the slave, which `owner` (user
-    /// and group on this node) owns if the host allows it.
+    /// non-blocking master, whose closing hangs the terminal up.
     ///
     /// # Errors
     /// What the host reports.
-    pub fn open(
+    pub fn new_master(&self) -> Result<OwnedFd, Errno> {
+        self.shared.devpts.new_master()
+    }
+
+    /// Opens the slave of such a master, which `owner` (user and group on this node) owns if the host allows it.
+    ///
+    /// # Errors
+    /// What the host reports.
+    pub fn new_slave(
         &self,
+        master: BorrowedFd<'_>,
         size: Winsize,
         owner: Option<(u32, u32)>,
-    ) -> Result<(OwnedFd, OwnedFd), Errno> {
-        self.shared.devpts.new_pair(size, owner)
+    ) -> Result<OwnedFd, Errno> {
+        self.shared.devpts.new_slave(master, size, owner)
     }
 
     /// Tells which terminal a descriptor belongs to.

@@ -54,26 +54,30 @@ impl Devpts {
         rustix::fs::openat(CWD, path, flags | OFlags::NOCTTY | OFlags::CLOEXEC, Mode::empty())
     }
 
-    /// Makes a new pair, master first, with the slave owned by `owner`.
-    pub(crate) fn new_pair(
+    pub(crate) fn new_master(&self) -> Result<OwnedFd, Errno> {
+        let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC | OFlags::NONBLOCK;
+        rustix::fs::openat(CWD, self.directory.join("ptmx"), flags, Mode::empty())
+    }
+
+    /// Opens the slave of a new master, which `owner` is to own.
+    pub(crate) fn new_slave(
         &self,
+        master: BorrowedFd<'_>,
         size: Winsize,
         owner: Option<(u32, u32)>,
-    ) -> Result<(OwnedFd, OwnedFd), Errno> {
-        let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC | OFlags::NONBLOCK;
-        let master = rustix::fs::openat(CWD, self.directory.join("ptmx"), flags, Mode::empty())?;
-        grantpt(&master)?;
-        unlockpt(&master)?;
+    ) -> Result<OwnedFd, Errno> {
+        grantpt(master)?;
+        unlockpt(master)?;
         // By name: TIOCGPTPEER would leave O_CLOEXEC among the flags of the description, where
         // `/proc/<pid>/fdinfo` shows it for descriptors that are kept at an exec.
-        let slave = self.open_slave(master_number(master.as_fd())?, OFlags::RDWR)?;
+        let slave = self.open_slave(master_number(master)?, OFlags::RDWR)?;
         if let Some((uid, gid)) = owner
             && let Err(error) = fchown(&slave, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
         {
             tracing::warn!(uid, gid, %error, "a new terminal keeps the daemon for owner");
         }
-        tcsetwinsize(&master, size)?;
-        Ok((master, slave))
+        tcsetwinsize(master, size)?;
+        Ok(slave)
     }
 
     /// Returns a descriptor of the slave that TIOCSCTTY accepts: open for reading and writing.

@@ -73,7 +73,8 @@ impl Rig {
 
     /// A new terminal that controls session 100.
     fn open(&self) -> (OwnedFd, OwnedFd) {
-        let (host, slave) = self.terminals.open(size(80), None).unwrap();
+        let host = self.terminals.new_master().unwrap();
+        let slave = self.terminals.new_slave(host.as_fd(), size(80), None).unwrap();
         self.attach(member(100, 100), &slave).unwrap();
         self.expect(Seen::View(100, Some((100, false))));
         (host, slave)
@@ -207,7 +208,8 @@ fn a_number_used_again_is_a_new_terminal() {
     let rig = Rig::start();
     for round in 0..50 {
         let leader = member(100 + 100 * round, 100 + 100 * round);
-        let (host, slave) = rig.terminals.open(size(80), None).unwrap();
+        let host = rig.terminals.new_master().unwrap();
+        let slave = rig.terminals.new_slave(host.as_fd(), size(80), None).unwrap();
         rig.attach(leader, &slave).unwrap();
         drop((host, slave));
     }

@@ -18,6 +18,7 @@ pub mod fcntl;
 pub mod lock;
 pub mod memory;
 pub mod memory_path;
+pub mod paths;
 pub mod proc_path;
 pub mod rewrite;
 pub mod script;

@@ -46,7 +46,7 @@ decodable! {
     }
     wire::processes::limits: { Subject LimitsCall LimitsAnswer }
     wire::processes::moving: { MoveId MoveMessage Package Member MoveWish MoveReport MoveRequest }
-    wire::processes::names: { SharedName FifoWish ConnectWish UnboundSocket MemoryWish MemoryAct MemoryEntry IpcKind }
+    wire::processes::names: { SharedName FifoWish ConnectWish UnboundSocket TerminalWish MemoryWish MemoryAct MemoryEntry IpcKind }
     wire::processes::pages: { PagesHeader }
     wire::processes::procfs: { ProcQuestion ProcFile }
     wire::processes::record: {

@@ -26,6 +26,8 @@ pub enum SharedName {
     Queue(Vec<u8>),
     /// An object of System V IPC, by its number. Nobody keeps a list of these.
     Number(IpcKind, i32),
+    /// A pseudo-terminal, by its number in `/dev/pts` (pts(4)).
+    Terminal(u32),
 }
 
 /// The kinds of System V IPC.
@@ -48,6 +50,7 @@ impl SharedName {
             | SharedName::Memory(_)
             | SharedName::Key(..)
             | SharedName::Number(..)
+            | SharedName::Terminal(_)
             | SharedName::Queue(_) => None,
         }
     }
@@ -98,6 +101,16 @@ pub struct UnboundSocket {
     pub gid: u32,
     /// Level, name and value of the options that were set (setsockopt(2)).
     pub settings: Vec<(i32, i32, Vec<u8>)>,
+}
+
+/// Asks the keeper of a terminal's number to open it, or to describe it, for a process of the sender.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct TerminalWish {
+    pub number: u32,
+    /// As in open(2); without them the answer has `struct stat`.
+    pub flags: Option<u32>,
+    /// As whom.
+    pub rights: FileRights,
 }
 
 /// Asks the keeper of a name of shared memory to do this with it for a process of the sender.

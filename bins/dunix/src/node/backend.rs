@@ -136,7 +136,7 @@ impl Backend {
         node: Option<NodeId>,
         size: TerminalSize,
     ) -> Result<Running, AdminError> {
-        let Ends { theirs: [slave, ..], terminal, ours } = self.terminal_ends(size)?;
+        let Ends { theirs: [slave, ..], terminal, ours } = self.terminal_ends(size).await?;
         let handle = self.start(request, node, vec![(slave, vec![0, 1, 2])], terminal).await?;
         Ok(self.running(handle, ours))
     }
@@ -149,9 +149,9 @@ impl Backend {
         Ok(Ends { theirs: [in_read, out_write, err_write], terminal: None, ours })
     }
 
-    fn terminal_ends(&self, size: TerminalSize) -> Result<Ends, AdminError> {
+    async fn terminal_ends(&self, size: TerminalSize) -> Result<Ends, AdminError> {
         let broke = |errno| broke("a terminal", errno);
-        let opened = self.terminals.open(winsize(size), 0);
+        let opened = self.terminals.open(winsize(size), 0).await;
         let NewTerminal { master, slave, object } = opened.map_err(broke)?;
         let copy = |fd: &OwnedFd| fcntl_dupfd_cloexec(fd, 0).map_err(broke);
         let (stdin, resized) = (copy(&master)?, copy(&master)?);
@@ -355,7 +355,7 @@ impl AdminBackend for Backend {
         };
         let ends = match request.terminal {
             None => self.pipe_ends()?,
-            Some(size) => self.terminal_ends(size)?,
+            Some(size) => self.terminal_ends(size).await?,
         };
         let Ends { theirs, terminal, ours } = ends;
         let asker = Asker { uid: request.uid, gid: request.gid, groups: request.groups };

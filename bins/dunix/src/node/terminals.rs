@@ -145,9 +145,10 @@ impl NodeTerminals {
     }
 
     /// Makes a terminal for a program of `dunix run` with the given user of the fabric.
-    pub(super) fn open(&self, size: Winsize, uid: u32) -> Result<NewTerminal, Errno> {
+    pub(super) async fn open(&self, size: Winsize, uid: u32) -> Result<NewTerminal, Errno> {
         let owner = (self.ids_base.saturating_add(uid), self.ids_base.saturating_add(TTY_GROUP));
-        let (master, slave) = self.terminals.open(size, Some(owner))?;
+        let master = self.jobs.processes.number_terminal(self.terminals.new_master()?).await?;
+        let slave = self.terminals.new_slave(master.as_fd(), size, Some(owner))?;
         let terminal = self.terminals.identify(slave.as_fd())?;
         let mut objects = self.jobs.objects();
         let object = objects.fresh(self.jobs.node);

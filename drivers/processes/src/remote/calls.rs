@@ -19,7 +19,8 @@ use crate::host;
 use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, BIND_SHARED, CONNECT_NAMED, CONNECTED_ITSELF, MEMORY_LIST, MEMORY_LOOK,
-    MEMORY_OPEN, OPENED_REMOTE, REMOTE_FDS, REMOTE_NOT, RemoteCall, SEND_NAMED,
+    MEMORY_OPEN, OPENED_REMOTE, REMOTE_FDS, REMOTE_NOT, RemoteCall, SEND_NAMED, TERMINAL_LOOK,
+    TERMINAL_MADE, TERMINAL_OPEN,
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, Result};
@@ -130,6 +131,8 @@ impl Node {
             Turn::Send(letter) => self.begin_letter(caller, *letter)?,
             Turn::Name(named) => self.begin_named(caller, named)?,
             Turn::List(after, room) => self.begin_listing(pid, after, room)?,
+            Turn::Number => self.begin_numbering(caller, asked.fd)?,
+            Turn::Terminal(number, flags) => self.begin_named_terminal(caller, number, flags)?,
             Turn::Go(wanted) => self.begin_going(pid, wanted)?,
             Turn::Ask(question) => self.begin_telling(pid, question)?,
             Turn::Map(fd, wish) => self.begin_mapping(pid, fd, wish)?,
@@ -399,8 +402,8 @@ impl Node {
         if asked.nr == CONNECT_NAMED && outcome.value == CONNECTED_ITSELF {
             return Ok(outcome.value);
         }
-        if matches!(asked.nr, CONNECT_NAMED | BIND_SHARED) {
-            return self.give_socket(call, asked.fd, home, &outcome.extra, &passed);
+        if matches!(asked.nr, CONNECT_NAMED | BIND_SHARED | TERMINAL_MADE) {
+            return self.give_instead(call, asked.fd, home, &outcome.extra, &passed);
         }
         if !passed.is_empty() {
             let room = arguments::descriptors_room(&memory, asked, &outcome.extra)?;
@@ -419,13 +422,15 @@ impl Node {
             let object = ObjectId { home, serial: *object };
             return self.give_object(call, object, RemoteKind::File, *ready);
         }
-        if matches!(asked.nr, MEMORY_LIST | MEMORY_LOOK) {
+        if matches!(asked.nr, MEMORY_LIST | MEMORY_LOOK | TERMINAL_LOOK) {
             return memory.write(asked.args[2], &outcome.data).map(|()| outcome.value);
         }
         if act_on_name(asked).is_some() || asked.nr == SEND_NAMED {
             return Ok(outcome.value);
         }
-        arguments::write(&memory, asked, &outcome.data, &outcome.extra)?;
+        if asked.nr != TERMINAL_OPEN {
+            arguments::write(&memory, asked, &outcome.data, &outcome.extra)?;
+        }
         match outcome.extra {
             CallExtra::Accepted { object, image: Some(image), .. } => {
                 let object = ObjectId { home, serial: object };
@@ -463,8 +468,8 @@ impl Node {
         self.note_object(call, object, what, placed)
     }
 
-    /// Gives the caller a socket in the place of its own: 1 if it is of this node, else 0.
-    fn give_socket(
+    /// Gives the caller a socket, or a master, in the place of its own: 1 if it is of this node, else 0.
+    fn give_instead(
         &self,
         call: &DoorbellCall,
         number: i32,

@@ -393,7 +393,7 @@ impl Node {
         self.keep_terminal(from, rustix::fs::open(path, flags, Mode::empty())?)
     }
 
-    fn keep_terminal(&self, from: NodeId, terminal: OwnedFd) -> Result<Done> {
+    pub(super) fn keep_terminal(&self, from: NodeId, terminal: OwnedFd) -> Result<Done> {
         let device = rustix::fs::fstat(&terminal)?.st_rdev;
         let pts = major(device).saturating_sub(FIRST_MAJOR) * 256 + minor(device);
         let (ready, what) = (ready_now(&terminal), RemoteKind::Terminal { pts });

@@ -1,5 +1,5 @@
 //! Processes go to what can be used at one node only: objects of System V IPC (svipc(7)), POSIX message queues (mq_overview(7)),
-//! files that others have mapped for writing (mmap(2)), devices, descriptions that are to have a lease, and other processes, of which a kernel is asked.
+//! files that others have mapped for writing (mmap(2)), devices, files that are to have a lease or a name, and other processes, of which a kernel is asked.
 //!
 //! ```text
 //!  shmget(2), semget(2), msgget(2), mq_open(3), mmap(2)
@@ -166,8 +166,10 @@ pub(super) enum Wanted {
     Process(Pid),
     /// A device of this other node.
     Device(NodeId),
-    /// The lease of a description that lives at this other node.
-    Lease(NodeId),
+    /// A description that lives at this other node.
+    Home(NodeId),
+    /// The name of the terminal with this number.
+    Terminal(u32),
 }
 
 impl Wanted {
@@ -219,9 +221,11 @@ impl Wanted {
                 let name = SharedName::Mapped(Ino(fstat(file)?.st_ino));
                 Ok(is_trees(file)?.then_some((name, true)))
             }
-            Wanted::Numbered(..) | Wanted::Process(_) | Wanted::Device(_) | Wanted::Lease(_) => {
-                Ok(None)
-            }
+            Wanted::Numbered(..)
+            | Wanted::Process(_)
+            | Wanted::Device(_)
+            | Wanted::Home(_)
+            | Wanted::Terminal(_) => Ok(None),
         }
     }
 
@@ -235,7 +239,7 @@ impl Wanted {
             Wanted::File(..) | Wanted::Device(_) => Errno::NODEV,
             Wanted::Numbered(..) => Errno::INVAL,
             Wanted::Process(_) => Errno::PERM,
-            Wanted::Lease(_) => Errno::NOLCK,
+            Wanted::Home(_) | Wanted::Terminal(_) => Errno::REMOTE,
         }
     }
 }
@@ -347,8 +351,11 @@ impl Node {
         pid: Pid,
         wanted: &Arc<Wanted>,
     ) -> Result<Option<NodeId>> {
-        if let Wanted::Device(node) | Wanted::Lease(node) = **wanted {
+        if let Wanted::Device(node) | Wanted::Home(node) = **wanted {
             return Ok(Some(node));
+        }
+        if let Wanted::Terminal(number) = **wanted {
+            return self.keeper_of_terminal(number).await;
         }
         if let Wanted::Process(other) = &**wanted {
             return Ok(self.node_of(*other).await.filter(|node| *node != self.id));

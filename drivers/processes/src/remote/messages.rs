@@ -74,7 +74,19 @@ impl Handler for MeshFace {
                 reply.send(encode(&ProcessesAnswer::Keeper(Some(to))));
             }
             Ok(ProcessesCall::Names) => {
-                reply.send(encode(&ProcessesAnswer::Names(node.names.own())));
+                let names = [node.names.own(), node.terminal_numbers.names()].concat();
+                reply.send(encode(&ProcessesAnswer::Names(names)));
+            }
+            Ok(ProcessesCall::ClaimTerminal { from: lowest }) => {
+                let number = node.is_founder().then(|| node.names.claim_terminal(lowest, from));
+                reply.send(encode(&ProcessesAnswer::Number(number.flatten())));
+            }
+            Ok(ProcessesCall::NamedTerminal(wish)) => {
+                let node = node.clone();
+                node.runtime.clone().spawn(async move {
+                    let outcome = node.use_terminal_for(from, wish).await;
+                    reply.send(encode(&ProcessesAnswer::Remote(outcome)));
+                });
             }
             Ok(ProcessesCall::IsBound(name)) => {
                 let node = node.clone();

@@ -62,6 +62,7 @@ mod senders;
 mod sockets;
 mod taking;
 mod telling;
+mod terminals;
 mod timer;
 mod transfer;
 mod turn;
@@ -94,6 +95,7 @@ pub(crate) use pump::{Socket, watch as watch_fd};
 pub(crate) use relay::{Relay, StandsFor};
 pub(crate) use relayed::HaltedRelays;
 pub(crate) use senders::Senders;
+pub(crate) use terminals::Numbers as TerminalNumbers;
 pub(crate) use watch::{ready_now, tell_readiness};
 pub(crate) use {
     capture::Unmovable,

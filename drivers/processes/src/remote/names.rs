@@ -26,6 +26,8 @@ use tokio::task::JoinSet;
 const NAMES_MAX: usize = 65536;
 /// Most names that one node keeps; at the limit it keeps no further one (`ENFILE`).
 const KEPT_MAX: usize = 4096;
+/// Most terminals of the fabric, as of a machine (`kernel.pty.max`); a further one is `ENOSPC`.
+const TERMINALS_MAX: u32 = 4096;
 /// So many names are kept before it is looked for the first time whether the tree still has them.
 const LOOK_AT: usize = 64;
 /// How long the founder may take for an answer; then it is `EIO`.
@@ -103,6 +105,14 @@ impl Names {
         let claimer = claimed_by.filter(|_| keepers.len() < NAMES_MAX)?;
         keepers.insert(name, claimer);
         Some(claimer)
+    }
+
+    /// At the founder: has a node keep the lowest number of a terminal, from this one on, that no other does.
+    pub(super) fn claim_terminal(&self, from: u32, node: NodeId) -> Option<u32> {
+        let claims = |number: &u32| {
+            self.keeper(SharedName::Terminal(*number), Some(node), None) == Some(node)
+        };
+        (from..TERMINALS_MAX).find(claims)
     }
 
     /// At the founder: a node has given what has a name to another.
@@ -352,6 +362,19 @@ mod tests {
         assert_eq!(names.keeper(NAME, Some(NodeId(4)), Some(NodeId(3))), Some(NodeId(4)));
         names.gone(NodeId(4), &NAME);
         assert_eq!(names.keeper(NAME, None, None), None);
+    }
+
+    #[test]
+    fn a_terminal_gets_the_lowest_number_that_no_other_node_keeps() {
+        let names = Names::default();
+        let claim = |from, node| names.claim_terminal(from, NodeId(node));
+        assert_eq!([claim(0, 1), claim(0, 2), claim(0, 2), claim(1, 1)], [0, 1, 1, 2].map(Some));
+        names.gone(NodeId(1), &SharedName::Terminal(0));
+        assert_eq!([claim(0, 3), claim(1, 3)], [0, 3].map(Some));
+        assert_eq!(
+            [claim(TERMINALS_MAX - 1, 1), claim(TERMINALS_MAX - 1, 2)],
+            [Some(TERMINALS_MAX - 1), None]
+        );
     }
 
     #[test]

@@ -16,9 +16,10 @@ use crate::moving::MapWish;
 use crate::node::Node;
 use crate::terminal::Deaf;
 use dunix_guest_abi::doorbell::{
-    BIND_SHARED, CONNECT_NAMED, IPC_GET, IPC_GOT, IPC_USE, MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS,
-    MEMORY_LIST, MEMORY_LOOK, MEMORY_OPEN, MEMORY_REACH, MEMORY_UNLINK, ON_THREAD, PATH_BYTES,
-    RemoteCall, SEND_NAMED, SET_LEASE, USE_DEVICE,
+    BIND_SHARED, CONNECT_NAMED, GO_HOME, IPC_GET, IPC_GOT, IPC_USE, MAP_FILE, MEMORY_LINK,
+    MEMORY_LINK_AS, MEMORY_LIST, MEMORY_LOOK, MEMORY_OPEN, MEMORY_REACH, MEMORY_UNLINK, ON_THREAD,
+    PATH_BYTES, RemoteCall, SEND_NAMED, TERMINAL_LOOK, TERMINAL_MADE, TERMINAL_OPEN,
+    TERMINAL_REACH, USE_DEVICE,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
@@ -44,6 +45,10 @@ pub(super) enum Turn {
     Name(NamedCall),
     /// It lists these names, behind a position, in so many bytes.
     List(u64, u64),
+    /// It has made a terminal.
+    Number,
+    /// It opens the terminal of this number with these flags, or else describes it.
+    Terminal(u32, Option<u32>),
     /// It is about to use what may be another node's.
     Go(Wanted),
     /// It asks about what may be another node's.
@@ -98,6 +103,17 @@ impl Node {
             let node = self.node_of_device(&path, asked.args[1] != 0);
             return Ok(node.map_or(Turn::Local, |node| Turn::Go(Wanted::Device(node))));
         }
+        if asked.nr == TERMINAL_MADE {
+            return Ok(Turn::Number);
+        }
+        if matches!(asked.nr, TERMINAL_OPEN | TERMINAL_LOOK | TERMINAL_REACH) {
+            let [number, flags, ..] = asked.args.map(low_half);
+            return Ok(match asked.nr {
+                _ if self.terminal_numbers.has(number) => Turn::Local,
+                TERMINAL_REACH => Turn::Go(Wanted::Terminal(number)),
+                _ => Turn::Terminal(number, (asked.nr == TERMINAL_OPEN).then_some(flags)),
+            });
+        }
         if asked.nr == IPC_USE {
             let wanted = Wanted::numbered(asked.args)?;
             return Ok(if self.mesh.is_some() { Turn::Go(wanted) } else { Turn::Local });
@@ -143,8 +159,8 @@ impl Node {
         let fd = fd.or_else(|| self.connection_of(host_pid, asked));
         // A move has just brought it to its object's home, or the shim's word is old.
         let Some(fd) = fd else { return Ok(Turn::Local) };
-        if asked.nr == SET_LEASE {
-            let goes = Turn::Go(Wanted::Lease(fd.object.home));
+        if asked.nr == GO_HOME {
+            let goes = Turn::Go(Wanted::Home(fd.object.home));
             return (fd.what == RemoteKind::File).then_some(goes).ok_or(Errno::INVAL);
         }
         if fd.is_open_here && !is_about_offset(asked) {
@@ -177,8 +193,7 @@ impl Node {
 
 /// What a call does with a name of shared memory, if it does.
 pub(super) fn act_on_name(asked: &RemoteCall) -> Option<MemoryAct> {
-    let [_, flags, mode, ..] =
-        asked.args.map(|word| u32::try_from(word & 0xffff_ffff).unwrap_or(0));
+    let [_, flags, mode, ..] = asked.args.map(low_half);
     match asked.nr {
         MEMORY_OPEN => Some(MemoryAct::Open { flags, mode }),
         MEMORY_LOOK => Some(MemoryAct::Look { follows: asked.args[1] != 0 }),
@@ -190,6 +205,10 @@ pub(super) fn act_on_name(asked: &RemoteCall) -> Option<MemoryAct> {
         MEMORY_REACH => Some(MemoryAct::Reach { makes: asked.args[1] != 0 }),
         _ => None,
     }
+}
+
+fn low_half(word: u64) -> u32 {
+    u32::try_from(word & 0xffff_ffff).unwrap_or(0)
 }
 
 /// Whether a call names a file (unix(7), inotify(7)): the home must not look where its own daemon is.

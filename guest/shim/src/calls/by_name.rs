@@ -4,56 +4,48 @@
 use super::remote::{self, Attempt};
 use super::{Answer, status};
 use crate::arch::frame::Context;
+use crate::arch::gadget::NOT_BEGUN;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::process::has_daemon;
 use crate::thread::Thread;
+use dunix_shim_core::paths::{self, Paths, Place};
 use dunix_shim_core::{Errno, nr, proc_path};
 
-const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
 const AT_EACCESS: u64 = 0x200;
 
-/// Such a call.
-pub(super) struct Named {
-    fd: i32,
-    /// What does the same with a descriptor; access(2) has none.
-    number: u64,
-    /// The arguments behind the path.
-    rest: [u64; 4],
-    flags: u64,
+/// What does the same as a call with a descriptor; for access(2) and its kin that is access(2).
+pub(super) fn twin_of(number: u64) -> Option<u64> {
+    Some(match number {
+        nr::CHMOD | nr::FCHMODAT | nr::FCHMODAT2 => nr::FCHMOD,
+        nr::CHOWN | nr::FCHOWNAT => nr::FCHOWN,
+        nr::UTIME | nr::UTIMES | nr::FUTIMESAT | nr::UTIMENSAT => nr::UTIMENSAT,
+        nr::TRUNCATE => nr::FTRUNCATE,
+        nr::SETXATTR => nr::FSETXATTR,
+        nr::GETXATTR => nr::FGETXATTR,
+        nr::LISTXATTR => nr::FLISTXATTR,
+        nr::REMOVEXATTR => nr::FREMOVEXATTR,
+        nr::ACCESS | nr::FACCESSAT | nr::FACCESSAT2 => nr::ACCESS,
+        _ => return None,
+    })
 }
 
-/// The call, if it names a descriptor that may be of another node.
-pub(super) fn far(thread: &Thread, number: u64, args: [u64; 6]) -> Option<Named> {
-    let (at, flags, number) = match number {
-        nr::CHMOD => (0, 0, nr::FCHMOD),
-        nr::FCHMODAT => (1, 0, nr::FCHMOD),
-        nr::FCHMODAT2 => (1, args[3], nr::FCHMOD),
-        nr::CHOWN => (0, 0, nr::FCHOWN),
-        nr::FCHOWNAT => (1, args[4], nr::FCHOWN),
-        nr::UTIMENSAT => (1, args[3], nr::UTIMENSAT),
-        nr::TRUNCATE => (0, 0, nr::FTRUNCATE),
-        nr::SETXATTR => (0, 0, nr::FSETXATTR),
-        nr::GETXATTR => (0, 0, nr::FGETXATTR),
-        nr::LISTXATTR => (0, 0, nr::FLISTXATTR),
-        nr::REMOVEXATTR => (0, 0, nr::FREMOVEXATTR),
-        nr::ACCESS => (0, 0, nr::ACCESS),
-        nr::FACCESSAT => (1, 0, nr::ACCESS),
-        nr::FACCESSAT2 => (1, args[3], nr::ACCESS),
-        _ => return None,
-    };
+/// The descriptor that a path of a call names, if it may be of another node.
+fn far(thread: &Thread, number: u64, args: [u64; 6], place: Place) -> Option<i32> {
     let remote = &thread.process().remote;
-    if !has_daemon() || remote.is_empty() || args[at] == 0 {
+    if !has_daemon() || remote.is_empty() {
         return None;
     }
     let mut buffer = [0; 32];
-    let fd = match guest::read_str(GuestAddr(args[at]), &mut buffer).ok()? {
-        b"" if flags & host::AT_EMPTY_PATH != 0 => host::int_arg(args[0]),
-        _ if flags & AT_SYMLINK_NOFOLLOW != 0 => return None,
-        path => i32::try_from(proc_path::own_descriptor(path)?).ok()?,
+    let fd = match args[place.at] {
+        0 => (number == nr::FUTIMESAT).then(|| host::int_arg(args[0]))?,
+        path => match guest::read_str(GuestAddr(path), &mut buffer).ok()? {
+            b"" if place.flags & host::AT_EMPTY_PATH != 0 => host::int_arg(args[0]),
+            _ if !place.follows() => return None,
+            path => i32::try_from(proc_path::own_descriptor(path)?).ok()?,
+        },
     };
-    let rest = [args[at + 1], args[at + 2], args[at + 3], args[at + 4]];
-    remote.has(fd).then_some(Named { fd, number, rest, flags })
+    remote.has(fd).then_some(fd)
 }
 
 /// Has the home make it, unless the host has the object, too.
@@ -63,21 +55,61 @@ pub(super) fn try_handle(
     number: u64,
     args: [u64; 6],
 ) -> Option<Answer> {
-    let Named { fd, number, rest: [a, b, c, d], flags } = far(thread, number, args)?;
-    if number == nr::ACCESS {
+    let twin = twin_of(number)?;
+    let Paths::Uses(place) = paths::of(number, &args)? else { return None };
+    let fd = far(thread, number, args, place)?;
+    let [a, b, c, d] = [1, 2, 3, 4].map(|behind| args[place.at + behind]);
+    if twin == nr::ACCESS {
         let told = remote::status_at_home(thread, context.mask, fd).transpose()?;
-        return Some(told.map_or_else(status::failed, |words| may_use(&words, a, flags).into()));
+        let judge = |words| may_use(&words, a, place.flags).into();
+        return Some(told.map_or_else(status::failed, judge));
     }
     let fd = host::fd_arg(fd);
-    let args = if number == nr::UTIMENSAT { [fd, 0, a, 0, 0, 0] } else { [fd, a, b, c, d, 0] };
-    match remote::attempt(thread, context.mask, number, args) {
+    let times;
+    let args = match number {
+        nr::UTIME | nr::UTIMES | nr::FUTIMESAT if a != 0 => {
+            times = match times_of(number, GuestAddr(a)) {
+                Ok(times) => times,
+                Err(error) => return Some(Answer::from(Err(error))),
+            };
+            [fd, 0, times.as_ptr() as u64, 0, 0, 0]
+        }
+        _ if twin == nr::UTIMENSAT => [fd, 0, a, 0, 0, 0],
+        _ => [fd, a, b, c, d, 0],
+    };
+    match remote::attempt(thread, context.mask, twin, args) {
         Attempt::Ended(result) => Some(Answer::Return(result)),
         Attempt::Here(_) => None,
     }
 }
 
+/// The times of utime(2) or utimes(2), as utimensat(2) takes them.
+fn times_of(number: u64, at: GuestAddr) -> Result<[u64; 4], Errno> {
+    if number == nr::UTIME {
+        return guest::read::<[u64; 2]>(at).map(|[used, changed]| [used, 0, changed, 0]);
+    }
+    let nanos = |micros: u64| (micros < 1_000_000).then(|| micros * 1000).ok_or(Errno::EINVAL);
+    let [used, used_micros, changed, changed_micros] = guest::read::<[u64; 4]>(at)?;
+    Ok([used, nanos(used_micros)?, changed, nanos(changed_micros)?])
+}
+
+/// Before linkat(2) of a descriptor whose file is at another node only: that node's kernel has to do it, so the process goes there. `None`:
+/// it is where it has to be.
+pub(super) fn go_to_linked(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {
+    let Paths::Names(old, _) = paths::of(nr::LINKAT, &args)? else { return None };
+    let fd = far(thread, nr::LINKAT, args, old)?;
+    if let Err(error) = remote::status_at_home(thread, context.mask, fd).transpose()? {
+        return Some(status::failed(error));
+    }
+    Some(match remote::go_home(thread, context.mask, fd) {
+        Attempt::Here(_) => return None,
+        Attempt::Ended(NOT_BEGUN) => Answer::Return(NOT_BEGUN),
+        Attempt::Ended(_) => Answer::from(Err(Errno::EXDEV)),
+    })
+}
+
 /// access(2) by `struct stat`, as path_resolution(7) has it. Of a user's further groups none count if he has more than 64.
-fn may_use(status: &[u64; 18], wanted: u64, flags: u64) -> Result<u64, Errno> {
+pub(super) fn may_use(status: &[u64; 18], wanted: u64, flags: u64) -> Result<u64, Errno> {
     let (mode, owner, group) = (status[3], status[3] >> 32, status[4] & 0xffff_ffff);
     let ids =
         if flags & AT_EACCESS == 0 { [nr::GETUID, nr::GETGID] } else { [nr::GETEUID, nr::GETEGID] };

@@ -15,10 +15,11 @@ use crate::restart::{self, Earlier};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_REMOTE_FD, REMOTE_FD_WORDS};
 use dunix_shim_core::fcntl::{
-    F_DUPFD, F_DUPFD_CLOEXEC, F_GETOWN, F_GETOWN_EX, F_SETOWN, F_SETOWN_EX,
+    F_DUPFD, F_DUPFD_CLOEXEC, F_GETOWN, F_GETOWN_EX, F_SETFD, F_SETOWN, F_SETOWN_EX,
 };
 use dunix_shim_core::{Errno, nr, proc_path};
 
+pub(super) const O_PATH: u64 = 0o10_000_000;
 const CLOSE_RANGE_CLOEXEC: u64 = 4;
 /// How often a FIFO is opened that a move or its deletion brings elsewhere each time; then it is `EREMOTE`.
 const OPENS_MAX: u32 = 64;
@@ -107,6 +108,18 @@ fn end_open(thread: &Thread, context: &Context, request: &Request, mut result: i
 pub(crate) fn note_opened(thread: &Thread, fd: i32) {
     note_closed(thread.process(), fd);
     thread.process().private.insert(fd);
+}
+
+/// The daemon has given a descriptor for what another node has opened with these flags.
+pub(super) fn note_given(thread: &Thread, fd: i32, flags: u64) {
+    note_closed(thread.process(), fd);
+    thread.process().remote.insert(fd);
+    // Without it, calls that are native otherwise meet the placeholder.
+    let _ = crate::filter::widen();
+    if flags & host::O_CLOEXEC == 0 {
+        // SAFETY: sets the flag only.
+        let _ = unsafe { host::call(nr::FCNTL, [host::fd_arg(fd), F_SETFD, 0, 0, 0, 0]) };
+    }
 }
 
 /// What was known of a number's descriptor, if that lives here, is nothing of the next one's.

@@ -30,7 +30,6 @@ const ARGUMENTS_MAX: usize = 1 << 20;
 /// Words added before the guest's arguments: solo's own, and two for each interpreter.
 const PREFIX_MAX: usize = SOLO_ARGUMENTS + 2 * script::DEPTH_MAX + 1;
 const O_NOFOLLOW: u64 = 0o400_000;
-const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
 const AT_EACCESS: u64 = 0x200;
 /// `X_OK` of access(2).
 const MAY_EXECUTE: u64 = 1;
@@ -87,7 +86,7 @@ pub(crate) fn execve(thread: &Thread, context: &Context, args: [u64; 6]) -> Answ
 #[inline(never)] // Its path would be on the stack of every call.
 pub(crate) fn execveat(thread: &Thread, mask: SigSet, args: [u64; 6]) -> Answer {
     let [dir, path, argv, envp, flags, _] = args;
-    if flags & !(host::AT_EMPTY_PATH | AT_SYMLINK_NOFOLLOW) != 0 {
+    if flags & !(host::AT_EMPTY_PATH | host::AT_SYMLINK_NOFOLLOW) != 0 {
         return Answer::from(Err(Errno::EINVAL));
     }
     let mut exec = |path: &[u8]| exec(thread, mask, &Wanted { dir, path, flags, argv, envp });
@@ -163,7 +162,7 @@ fn open(wanted: &Wanted) -> Result<i32, Errno> {
             error => error,
         });
     }
-    let follow = if wanted.flags & AT_SYMLINK_NOFOLLOW == 0 { 0 } else { O_NOFOLLOW };
+    let follow = if wanted.flags & host::AT_SYMLINK_NOFOLLOW == 0 { 0 } else { O_NOFOLLOW };
     // O_NONBLOCK: a FIFO must be refused, not waited for.
     host::openat(wanted.dir, path, host::O_CLOEXEC | follow | O_NONBLOCK)
 }

@@ -38,9 +38,10 @@ static HOLDER: AtomicU32 = AtomicU32::new(0);
 pub(super) fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     let fd = host::int_arg(args[0]);
     if thread.process().remote.has(fd)
-        && let Attempt::Ended(result) = remote::go_to_lease(thread, context.mask, fd)
+        && let Attempt::Ended(result) = remote::go_home(thread, context.mask, fd)
     {
-        return Answer::Return(result);
+        let stays = result == Errno::EREMOTE.as_result();
+        return Answer::Return(if stays { Errno::ENOLCK.as_result() } else { result });
     }
     set_here(thread.process(), fd, u64::from(host::uint_arg(args[2]))).into()
 }

@@ -19,19 +19,14 @@ use core::ffi::CStr;
 use core::sync::atomic::{AtomicBool, Ordering};
 use dunix_guest_abi::doorbell::{MEMORY_LINK, MEMORY_REACH};
 use dunix_shim_core::memory_path::{FOLDER, MemoryPath};
+use dunix_shim_core::paths::{self, Paths, Place};
 use dunix_shim_core::{Errno, nr};
 
 const ITSELF: &CStr = c"/dev/shm";
-const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
 const AT_REMOVEDIR: u64 = 0x200;
-const AT_SYMLINK_FOLLOW: u64 = 0x400;
 
 /// The process has worked in `/dev/shm` itself, or had it open: its relative paths are looked at from then on.
 static IS_NEAR: AtomicBool = AtomicBool::new(false);
-
-/// Where a call has a path: which argument it is, and whether the one before is its folder.
-#[derive(Clone, Copy)]
-struct Place(usize, bool);
 
 /// What a call does with its paths.
 #[derive(Clone, Copy)]
@@ -47,36 +42,23 @@ enum Use {
 
 /// stat(2) and its kin [ask afterwards](super::status).
 fn use_of(number: u64, args: [u64; 6]) -> Option<Use> {
-    const FIRST: Place = Place(0, false);
-    const IN_FOLDER: Place = Place(1, true);
-    Some(match number {
-        nr::UNLINKAT if args[2] & AT_REMOVEDIR != 0 => Use::Near(IN_FOLDER),
-        nr::OPEN | nr::CREAT | nr::ACCESS | nr::UNLINK => Use::Far(FIRST),
-        nr::OPENAT | nr::FACCESSAT | nr::FACCESSAT2 | nr::UNLINKAT => Use::Far(IN_FOLDER),
-        nr::RMDIR | nr::CHDIR | nr::TRUNCATE | nr::READLINK | nr::EXECVE => Use::Near(FIRST),
-        nr::CHMOD | nr::CHOWN | nr::LCHOWN | nr::UTIME | nr::UTIMES => Use::Near(FIRST),
-        nr::SETXATTR | nr::GETXATTR | nr::LISTXATTR | nr::REMOVEXATTR => Use::Near(FIRST),
-        nr::LSETXATTR | nr::LGETXATTR | nr::LLISTXATTR | nr::LREMOVEXATTR => Use::Near(FIRST),
-        nr::OPENAT2 | nr::READLINKAT | nr::EXECVEAT | nr::FUTIMESAT => Use::Near(IN_FOLDER),
-        nr::FCHMODAT | nr::FCHMODAT2 | nr::FCHOWNAT | nr::UTIMENSAT => Use::Near(IN_FOLDER),
-        nr::MKDIR | nr::MKNOD => Use::Makes(FIRST),
-        nr::MKDIRAT | nr::MKNODAT => Use::Makes(IN_FOLDER),
-        nr::SYMLINK => Use::Makes(Place(1, false)),
-        nr::SYMLINKAT => Use::Makes(Place(2, true)),
-        nr::RENAME | nr::LINK => Use::Names(FIRST, Place(1, false)),
-        nr::RENAMEAT | nr::RENAMEAT2 | nr::LINKAT => Use::Names(IN_FOLDER, Place(3, true)),
-        _ => return None,
+    Some(match (paths::of(number, &args)?, number) {
+        (_, nr::STAT | nr::LSTAT | nr::NEWFSTATAT | nr::STATX) => return None,
+        (Paths::Uses(place), nr::UNLINKAT) if args[2] & AT_REMOVEDIR != 0 => Use::Near(place),
+        (Paths::Uses(place), nr::OPEN | nr::OPENAT | nr::CREAT | nr::UNLINK | nr::UNLINKAT)
+        | (Paths::Uses(place), nr::ACCESS | nr::FACCESSAT | nr::FACCESSAT2) => Use::Far(place),
+        (Paths::Uses(place), _) => Use::Near(place),
+        (Paths::Makes(place), _) => Use::Makes(place),
+        (Paths::Names(old, new), _) => Use::Names(old, new),
     })
 }
 
-impl Place {
-    fn folder(self, args: [u64; 6]) -> u64 {
-        if self.1 { host::fd_arg(host::int_arg(args[self.0 - 1])) } else { host::AT_FDCWD }
-    }
+fn folder_at(place: Place, args: [u64; 6]) -> u64 {
+    if place.has_folder { host::fd_arg(host::int_arg(args[place.at - 1])) } else { host::AT_FDCWD }
+}
 
-    fn path(self, args: [u64; 6]) -> Option<MemoryPath> {
-        path_of(self.folder(args), GuestAddr(args[self.0]))
-    }
+fn path_at(place: Place, args: [u64; 6]) -> Option<MemoryPath> {
+    path_of(folder_at(place, args), GuestAddr(args[place.at]))
 }
 
 /// Whether a path may lead there, by a look at its first bytes.
@@ -93,7 +75,7 @@ pub(super) fn is_near() -> bool {
 
 /// Whether a call has a path that may.
 pub(super) fn may_concern(number: u64, args: [u64; 6]) -> bool {
-    let leads = |Place(at, _)| may_lead_there(GuestAddr(args[at]));
+    let leads = |place: Place| may_lead_there(GuestAddr(args[place.at]));
     match use_of(number, args) {
         Some(Use::Far(place) | Use::Near(place) | Use::Makes(place)) => leads(place),
         Some(Use::Names(old, new)) => leads(old) || leads(new),
@@ -154,7 +136,7 @@ fn status_of(folder: u64, path: u64, flags: u64) -> Option<[u64; 18]> {
 /// Whether the first name of a path is at this node, or no other can have it.
 fn is_here(path: &MemoryPath) -> bool {
     let top = path.top();
-    status_of(host::AT_FDCWD, top.address(), AT_SYMLINK_NOFOLLOW).is_some()
+    status_of(host::AT_FDCWD, top.address(), host::AT_SYMLINK_NOFOLLOW).is_some()
         || own_device().is_none()
 }
 
@@ -169,19 +151,21 @@ pub(super) fn handle(
     let since = departures();
     let went = match use_of(number, args) {
         Some(Use::Far(place)) => {
-            let path = place.path(args);
+            let path = path_at(place, args);
             let handle =
-                |path| shared_memory::handle(thread, context, (number, args), place.0, &path);
+                |path| shared_memory::handle(thread, context, (number, args), place.at, &path);
             return path.map(handle).unwrap_or_else(|| here(context));
         }
         Some(Use::Near(place)) if number == nr::CHDIR => {
-            place.path(args).map(|path| enter(thread, context, &path))
+            path_at(place, args).map(|path| enter(thread, context, &path))
         }
-        Some(Use::Near(place)) => place.path(args).map(|path| reach(thread, context, &path, false)),
+        Some(Use::Near(place)) => {
+            path_at(place, args).map(|path| reach(thread, context, &path, false))
+        }
         Some(Use::Makes(place)) => {
-            place.path(args).map(|path| reach(thread, context, &path, path.is_top()))
+            path_at(place, args).map(|path| reach(thread, context, &path, path.is_top()))
         }
-        Some(Use::Names(old, new)) => match (old.path(args), new.path(args)) {
+        Some(Use::Names(old, new)) => match (path_at(old, args), path_at(new, args)) {
             (None, None) => None,
             (Some(old), Some(new)) if number == nr::LINK && new.is_top() => {
                 return shared_memory::link(thread, context, args, [&old, &new]);
@@ -258,17 +242,15 @@ fn prepare_naming(
         went => went?,
     }
     let Some(new) = new.filter(|new| !is_here(new)) else { return Ok(()) };
-    let (flags, how) = match number {
-        nr::LINK => (AT_SYMLINK_NOFOLLOW, RENAME_NOREPLACE),
-        nr::LINKAT if args[4] & AT_SYMLINK_FOLLOW != 0 => {
-            (args[4] & host::AT_EMPTY_PATH, RENAME_NOREPLACE)
-        }
-        nr::LINKAT => (args[4] & host::AT_EMPTY_PATH | AT_SYMLINK_NOFOLLOW, RENAME_NOREPLACE),
-        nr::RENAMEAT2 => (AT_SYMLINK_NOFOLLOW, args[4]),
-        _ => (AT_SYMLINK_NOFOLLOW, 0),
+    let how = match number {
+        nr::LINK | nr::LINKAT => RENAME_NOREPLACE,
+        nr::RENAMEAT2 => args[4],
+        _ => 0,
     };
     // What is wrong with it, the host finds out.
-    let Some(status) = status_of(source.folder(args), args[source.0], flags) else { return Ok(()) };
+    let Some(status) = status_of(folder_at(source, args), args[source.at], source.flags) else {
+        return Ok(());
+    };
     let top = new.top();
     if !new.is_top() || own_device() != Some(status[0]) {
         return if status_elsewhere(thread, context, &top, false).is_ok() {

@@ -50,6 +50,7 @@ mod signalfd;
 pub(crate) mod socket;
 mod status;
 mod terminal;
+mod terminal_names;
 mod timed;
 mod trace;
 mod unix;
@@ -156,6 +157,11 @@ pub(crate) unsafe fn blocking_here(context: &Context, nr: u64, args: [u64; 6]) -
 }
 
 fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6]) -> Answer {
+    if number == nr::LINKAT
+        && let Some(answer) = by_name::go_to_linked(thread, context, args)
+    {
+        return answer;
+    }
     if has_daemon() && memory_names::may_concern(number, args) {
         let here = |context: &mut Context| dispatch_here(thread, context, number, args);
         return memory_names::handle(thread, context, (number, args), here);

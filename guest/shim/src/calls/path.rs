@@ -1,8 +1,8 @@
 //! Calls that take a path: `/proc/self/exe` and the processes below `/proc`.
 
 use super::{
-    Answer, blocking_here, descriptor, device, exec, ipc, memory_names, proc_text, remote,
-    renumbered, status, terminal,
+    Answer, blocking_here, by_name, descriptor, device, exec, ipc, memory_names, proc_text, remote,
+    renumbered, status, terminal, terminal_names,
 };
 use crate::arch::frame::Context;
 use crate::doorbell::ring;
@@ -12,12 +12,10 @@ use crate::process::{EXE_PATH, has_daemon, has_process_files};
 use crate::thread::Thread;
 use core::ffi::CStr;
 use dunix_guest_abi::doorbell::{OP_EXE_PATH, OP_TO_HOST, PATH_BYTES, PROCESS_FILES};
+use dunix_shim_core::paths::{self, Paths};
 use dunix_shim_core::proc_path::{self, ProcPath};
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
-
-const O_NOFOLLOW: u64 = 0o400_000;
-const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
 
 /// A path of the shim's, zero-terminated.
 struct Path {
@@ -65,19 +63,10 @@ enum Meaning {
 
 /// Which argument is the path, and whether a final link is followed.
 fn path_argument(number: u64, args: [u64; 6]) -> Option<(usize, bool)> {
-    Some(match number {
-        nr::OPEN | nr::CREAT => (0, args[1] & O_NOFOLLOW == 0 || number == nr::CREAT),
-        nr::STAT | nr::ACCESS | nr::CHDIR | nr::TRUNCATE => (0, true),
-        nr::LSTAT | nr::READLINK | nr::UNLINK => (0, false),
-        nr::OPENAT => (1, args[2] & O_NOFOLLOW == 0),
-        nr::OPENAT2 => (1, true),
-        nr::NEWFSTATAT => (1, args[3] & AT_SYMLINK_NOFOLLOW == 0),
-        nr::STATX => (1, args[2] & AT_SYMLINK_NOFOLLOW == 0),
-        nr::READLINKAT | nr::LINK | nr::UNLINKAT => (1, false),
-        nr::FACCESSAT => (1, true),
-        nr::FACCESSAT2 => (1, args[3] & AT_SYMLINK_NOFOLLOW == 0),
-        _ => return None,
-    })
+    match paths::of(number, &args)? {
+        Paths::Uses(place) if args[place.at] != 0 => Some((place.at, place.follows())),
+        _ => None,
+    }
 }
 
 /// Handles a call if it takes a path that needs care.
@@ -177,6 +166,11 @@ fn handle_named(
         return Some(terminal::open_controlling(thread, args[at + 1]).into());
     }
     if has_daemon()
+        && let Some(answer) = terminal_names::try_handle(thread, context, (number, args), path)
+    {
+        return Some(answer);
+    }
+    if has_daemon()
         && (is_readlink(number) || !thread.process().remote.is_empty())
         && let Some(answer) = with_remote(thread, context, number, path, args, at)
     {
@@ -197,6 +191,10 @@ fn handle_named(
     };
     let (result, args) = match meant {
         Err(error) => return Some(Answer::from(Err(error))),
+        Ok(Meaning::Plain) if changes_descriptor(number, path) => {
+            // SAFETY: the guest's own call. After a move it would meet a placeholder.
+            return Some(unsafe { blocking_here(context, number, args) });
+        }
         Ok(Meaning::Plain) => return None,
         Ok(_) if number == nr::OPENAT2 && path.ends_with(b"/exe") && refuses_links(args) => {
             return Some(Answer::from(Err(Errno::ELOOP)));
@@ -221,6 +219,10 @@ fn handle_named(
         }
     };
     Some(Answer::from(give_text(result, args, at)))
+}
+
+fn changes_descriptor(number: u64, path: &[u8]) -> bool {
+    by_name::twin_of(number).is_some() && proc_path::own_descriptor(path).is_some()
 }
 
 /// Whether openat2(2) is not to follow links like that of a program.
@@ -354,22 +356,7 @@ fn with_remote(
 ) -> Option<Answer> {
     match number {
         nr::OPEN | nr::OPENAT => {
-            let fd = match proc_path::pseudo_terminal(path) {
-                Some(terminal) => status::terminal_named(thread, context, terminal),
-                None => Ok(remote_descriptor(thread, path)),
-            };
-            let fd = match fd {
-                Ok(Some(fd)) => fd,
-                Ok(None) => {
-                    let terminal = proc_path::pseudo_terminal(path)?;
-                    let answer = terminal::open_by_master(thread, context, terminal, args[at + 1])?;
-                    if let Answer::Return(fd @ 0..) = answer {
-                        terminal::opened(thread, number, args, host::int_arg(fd.unsigned_abs()));
-                    }
-                    return Some(answer);
-                }
-                Err(error) => return Some(status::failed(error)),
-            };
+            let fd = remote_descriptor(thread, path)?;
             Some(match status::opens_at_home(thread, context, fd) {
                 Ok(true) => descriptor::reopen(thread, fd, args[at + 1]),
                 Ok(false) => return None,

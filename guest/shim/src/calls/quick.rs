@@ -3,8 +3,8 @@
 //! Each answer is that of [`super::dispatch`], or [`Quick::Trap`], which asks it.
 
 use super::{
-    Answer, by_name, descriptor, entries, epoll, fifo, ids, lease, memory_names, nameless, path,
-    poll, robust, socket, status,
+    Answer, descriptor, entries, epoll, fifo, ids, lease, memory_names, nameless, path, poll,
+    robust, socket, status,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -16,6 +16,7 @@ use core::sync::atomic::Ordering;
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_PARK};
 use dunix_shim_core::fcntl::{F_DUPFD, F_DUPFD_CLOEXEC};
 use dunix_shim_core::nr;
+use dunix_shim_core::paths::{self, Paths};
 
 const TCGETS: u32 = 0x5401;
 const TIOCGWINSZ: u32 = 0x5413;
@@ -38,12 +39,21 @@ pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
             }
         }
         nr::UTIMENSAT if args[1] == 0 => if_near(thread, host::int_arg(args[0])),
-        nr::LINK
-        | nr::MKDIR
-        | nr::MKDIRAT
+        nr::LINK | nr::MKDIR | nr::MKDIRAT | nr::SYMLINK | nr::SYMLINKAT => {
+            if memory_names::may_concern(number, args) {
+                Quick::Trap
+            } else {
+                Quick::Pass
+            }
+        }
+        nr::UNLINK
+        | nr::UNLINKAT
         | nr::RMDIR
-        | nr::SYMLINK
-        | nr::SYMLINKAT
+        | nr::ACCESS
+        | nr::FACCESSAT
+        | nr::FACCESSAT2
+        | nr::READLINK
+        | nr::READLINKAT
         | nr::CHMOD
         | nr::FCHMODAT
         | nr::CHOWN
@@ -54,21 +64,6 @@ pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
         | nr::LGETXATTR
         | nr::LISTXATTR
         | nr::LLISTXATTR => {
-            if memory_names::may_concern(number, args)
-                || by_name::far(thread, number, args).is_some()
-            {
-                Quick::Trap
-            } else {
-                Quick::Pass
-            }
-        }
-        nr::UNLINK
-        | nr::UNLINKAT
-        | nr::ACCESS
-        | nr::FACCESSAT
-        | nr::FACCESSAT2
-        | nr::READLINK
-        | nr::READLINKAT => {
             if is_about_far(thread, number, args) || !path::is_plain(number, args) {
                 Quick::Trap
             } else {
@@ -121,10 +116,8 @@ pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
 /// Whether a call with a path names an object of another node by its descriptor. Those with names, such as
 /// `/dev/stdin`, are not plain.
 fn is_about_far(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
-    let has_folder = matches!(
-        number,
-        nr::NEWFSTATAT | nr::STATX | nr::UNLINKAT | nr::FACCESSAT | nr::FACCESSAT2 | nr::READLINKAT
-    );
+    let has_folder =
+        matches!(paths::of(number, &args), Some(Paths::Uses(place)) if place.has_folder);
     has_folder && has_daemon() && thread.process().remote.has(host::int_arg(args[0]))
 }
 

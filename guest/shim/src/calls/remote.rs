@@ -16,8 +16,8 @@ use crate::signal::deliver;
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
-    ACCEPTED_RELAYED, CONNECTED_ITSELF, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL, REMOTE_BACKGROUND,
-    REMOTE_NOT, RemoteCall, SET_LEASE,
+    ACCEPTED_RELAYED, CONNECTED_ITSELF, GO_HOME, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL,
+    REMOTE_BACKGROUND, REMOTE_NOT, RemoteCall,
 };
 use dunix_shim_core::fcntl::{F_GETFD, F_SETFD, F_SETFL, F_SETSIG};
 use dunix_shim_core::signal::{SIGPIPE, SigSet};
@@ -184,9 +184,9 @@ pub(crate) fn map(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) ->
     until(thread, mask, RemoteCall { ticket: 0, nr, fd, args, marks: 0, done: 0 }, is_there)
 }
 
-/// Brings the process to the node of a description whose lease it is about to set.
-pub(crate) fn go_to_lease(thread: &Thread, mask: SigSet, fd: i32) -> Attempt {
-    let call = RemoteCall { ticket: 0, nr: SET_LEASE, fd, args: [0; 5], marks: 0, done: 0 };
+/// Brings the process to the node of a file that it has open.
+pub(crate) fn go_home(thread: &Thread, mask: SigSet, fd: i32) -> Attempt {
+    let call = RemoteCall { ticket: 0, nr: GO_HOME, fd, args: [0; 5], marks: 0, done: 0 };
     until(thread, mask, call, || !thread.process().remote.has(fd))
 }
 
@@ -218,7 +218,7 @@ pub(crate) fn ask_elsewhere(
     about_place(thread, mask, RemoteCall { ticket: 0, nr, fd, args, marks: 0, done: 0 })
 }
 
-/// The same for a call after which the descriptor may be another socket, of any node. It ends with 0 or an errno.
+/// The same for a call after which the descriptor may be another object, of any node. It ends with 0 or an errno.
 pub(crate) fn exchange(
     thread: &Thread,
     mask: SigSet,

@@ -11,7 +11,6 @@ use dunix_shim_core::{Errno, nr};
 /// How often another node may be faster.
 const TRIES_MAX: u32 = 16;
 const AT_FDCWD: u64 = (-100_i64).cast_unsigned();
-const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
 
 /// Renames; `args` are those of the call.
 pub(crate) fn rename(context: &Context, number: u64, args: [u64; 6]) -> Answer {
@@ -33,7 +32,7 @@ pub(crate) fn rename(context: &Context, number: u64, args: [u64; 6]) -> Answer {
 /// Has the kernel look a name up. What is wrong with it the call itself says.
 fn look((folder, name): (u64, u64)) {
     let mut status = [0_u64; 18];
-    let args = [folder, name, status.as_mut_ptr() as u64, AT_SYMLINK_NOFOLLOW, 0, 0];
+    let args = [folder, name, status.as_mut_ptr() as u64, host::AT_SYMLINK_NOFOLLOW, 0, 0];
     // SAFETY: reads the guest's string as the kernel does, and writes the structure only.
     let _ = unsafe { host::call(nr::NEWFSTATAT, args) };
 }

@@ -14,7 +14,6 @@ use dunix_guest_abi::doorbell::{
     MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_LOOK, MEMORY_OPEN, MEMORY_UNLINK,
 };
 use dunix_guest_abi::tree;
-use dunix_shim_core::fcntl::F_SETFD;
 use dunix_shim_core::memory_path::MemoryPath;
 use dunix_shim_core::{Errno, nr};
 
@@ -22,7 +21,6 @@ const O_RDONLY: u64 = 0;
 const O_WRONLY: u64 = 1;
 const O_RDWR: u64 = 2;
 const O_CREAT: u64 = 0o100;
-const O_PATH: u64 = 0o10_000_000;
 /// Of access(2).
 const READ_OK: u64 = 4;
 const WRITE_OK: u64 = 2;
@@ -46,7 +44,7 @@ pub(super) fn handle(
         nr::ACCESS | nr::FACCESSAT | nr::FACCESSAT2 => {
             // SAFETY: the guest's own call.
             let look = || unsafe { blocking(context, number, args) };
-            wherever_it_is(look, || may_use(thread, context, path, args[at + 1]))
+            wherever_it_is(look, || access_elsewhere(thread, context, path, args[at + 1]))
         }
         _ => {
             // SAFETY: the guest's own call.
@@ -99,7 +97,7 @@ fn open(
     let ask = || {
         let there = remote::use_name(thread, context.mask, MEMORY_OPEN, wish);
         if let Attempt::Ended(fd @ 0..) = there {
-            note_opened(thread, host::int_arg(fd.cast_unsigned()), flags);
+            descriptor::note_given(thread, host::int_arg(fd.cast_unsigned()), flags);
         }
         there
     };
@@ -131,7 +129,7 @@ pub(super) fn status_elsewhere(
 }
 
 /// access(2) of what another node has. To read or write it, it is opened there for a moment.
-fn may_use(thread: &Thread, context: &Context, path: &MemoryPath, wanted: u64) -> Attempt {
+fn access_elsewhere(thread: &Thread, context: &Context, path: &MemoryPath, wanted: u64) -> Attempt {
     const TYPE: u64 = 0o170_000;
     const FILE: u64 = 0o100_000;
     let mode = match status_elsewhere(thread, context, path, true) {
@@ -144,7 +142,7 @@ fn may_use(thread: &Thread, context: &Context, path: &MemoryPath, wanted: u64) -
         }
         0 => return Attempt::Ended(0),
         // Only its own node can tell.
-        _ if mode & TYPE != FILE => O_PATH,
+        _ if mode & TYPE != FILE => descriptor::O_PATH,
         READ_OK => O_RDONLY,
         WRITE_OK => O_WRONLY,
         _ => O_RDWR,
@@ -152,7 +150,7 @@ fn may_use(thread: &Thread, context: &Context, path: &MemoryPath, wanted: u64) -
     match remote::use_name(thread, context.mask, MEMORY_OPEN, [path.address(), flags, 0, 0, 0]) {
         Attempt::Ended(fd @ 0..) => {
             let fd = host::int_arg(fd.cast_unsigned());
-            note_opened(thread, fd, flags);
+            descriptor::note_given(thread, fd, flags);
             descriptor::close(thread.process(), fd);
             Attempt::Ended(0)
         }
@@ -201,18 +199,6 @@ fn may_be_spread() -> bool {
 /// Differs from an earlier answer if shared memory may have left the caller's node since, or the caller.
 pub(super) fn departures() -> (u64, u32) {
     (park::count(), node_facts().memory_left.load(Ordering::Acquire))
-}
-
-/// A descriptor that the daemon has given, for what another node has.
-fn note_opened(thread: &Thread, fd: i32, flags: u64) {
-    descriptor::note_closed(thread.process(), fd);
-    thread.process().remote.insert(fd);
-    // Without it, calls that are native otherwise meet the placeholder.
-    let _ = crate::filter::widen();
-    if flags & host::O_CLOEXEC == 0 {
-        // SAFETY: sets the flag only.
-        let _ = unsafe { host::call(nr::FCNTL, [host::fd_arg(fd), F_SETFD, 0, 0, 0, 0]) };
-    }
 }
 
 fn unless_here(attempt: Attempt) -> Option<Answer> {

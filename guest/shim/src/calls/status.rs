@@ -14,10 +14,8 @@ use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicU32, Ordering};
 use dunix_guest_abi::arena::{join_device, shown_file, split_device};
-use dunix_guest_abi::doorbell::REMOTE_FD_WORDS;
 use dunix_shim_core::{Errno, nr, proc_path};
 
-const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
 /// `STATX_BASIC_STATS`.
 const BASIC: u32 = 0x7ff;
 /// Where `struct statx` has the device's numbers, and where the inode's is.
@@ -41,7 +39,7 @@ fn asked(number: u64, args: [u64; 6]) -> Option<Asked> {
     let (fd, path, flags, to) = match number {
         nr::FSTAT => (first, None, host::AT_EMPTY_PATH, second),
         nr::STAT => (host::AT_FDCWD, Some(first), 0, second),
-        nr::LSTAT => (host::AT_FDCWD, Some(first), AT_SYMLINK_NOFOLLOW, second),
+        nr::LSTAT => (host::AT_FDCWD, Some(first), host::AT_SYMLINK_NOFOLLOW, second),
         nr::NEWFSTATAT => (first, Some(second), fourth, third),
         nr::STATX => (first, Some(second), third, fifth),
         _ => return None,
@@ -146,7 +144,7 @@ pub(crate) fn handle(thread: &Thread, context: &Context, number: u64, args: [u64
 #[inline(never)] // Its path would be on the stack of every call.
 fn of_memory(thread: &Thread, context: &Context, number: u64, asked: &Asked) -> Option<Answer> {
     let path = memory_names::path_of(host::fd_arg(asked.fd), asked.path?)?;
-    let follows = asked.flags & AT_SYMLINK_NOFOLLOW == 0;
+    let follows = asked.flags & host::AT_SYMLINK_NOFOLLOW == 0;
     match shared_memory::status_elsewhere(thread, context, &path, follows) {
         Ok(words) => Some(tell(number, asked, &words)),
         Err(Attempt::Ended(result)) => Some(Answer::Return(result)),
@@ -163,16 +161,18 @@ fn tell(number: u64, asked: &Asked, words: &[u64; 18]) -> Answer {
     told.map(|()| 0).into()
 }
 
+/// The same for any call; `None`: it describes nothing.
+pub(super) fn tell_call(number: u64, args: [u64; 6], words: &[u64; 18]) -> Option<Answer> {
+    Some(tell(number, &asked(number, args)?, words))
+}
+
 /// Answers a call that describes a remote object.
 fn try_handle(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> Option<Answer> {
     if thread.process().remote.is_empty() {
         return None;
     }
     let asked = asked(number, args)?;
-    let fd = match described(thread, context, &asked) {
-        Ok(fd) => fd.filter(|fd| thread.process().remote.has(*fd))?,
-        Err(error) => return Some(failed(error)),
-    };
+    let fd = described(&asked).filter(|fd| thread.process().remote.has(*fd))?;
     Some(match remote::status(thread, context.mask, fd) {
         Err(error) => failed(error),
         Ok(words) => tell(number, &asked, &words),
@@ -188,42 +188,14 @@ pub(super) fn failed(error: Errno) -> Answer {
 }
 
 /// The descriptor that is described, by number or by name.
-///
-/// # Errors
-/// As [`terminal_number`].
-fn described(thread: &Thread, context: &Context, asked: &Asked) -> Result<Option<i32>, Errno> {
-    let Some(path) = asked.path else { return Ok(Some(asked.fd)) };
+fn described(asked: &Asked) -> Option<i32> {
+    let Some(path) = asked.path else { return Some(asked.fd) };
     let mut buffer = [0u8; 32];
-    let Ok(name) = guest::read_str(path, &mut buffer) else { return Ok(None) };
-    if name.is_empty() && asked.flags & host::AT_EMPTY_PATH != 0 {
-        return Ok(Some(asked.fd));
+    match guest::read_str(path, &mut buffer).ok()? {
+        b"" if asked.flags & host::AT_EMPTY_PATH != 0 => Some(asked.fd),
+        _ if asked.flags & host::AT_SYMLINK_NOFOLLOW != 0 => None,
+        name => i32::try_from(proc_path::own_descriptor(name)?).ok(),
     }
-    if asked.flags & AT_SYMLINK_NOFOLLOW != 0 {
-        return Ok(None);
-    }
-    match proc_path::pseudo_terminal(name) {
-        Some(number) => terminal_named(thread, context, number),
-        None => Ok(proc_path::own_descriptor(name).and_then(|fd| i32::try_from(fd).ok())),
-    }
-}
-
-/// The descriptor, if any, that is pseudo-terminal `number` of another node.
-///
-/// # Errors
-/// As [`terminal_number`].
-pub(super) fn terminal_named(
-    thread: &Thread,
-    context: &Context,
-    number: u32,
-) -> Result<Option<i32>, Errno> {
-    let parks = park::count();
-    for fd in (0..).take(64 * REMOTE_FD_WORDS) {
-        if terminal_number(thread, context, fd)? == Some(number) {
-            return Ok(Some(fd));
-        }
-    }
-    // What was this node's when it was looked at may be another's by now.
-    if park::count() == parks { Ok(None) } else { Err(Errno::EINTR) }
 }
 
 /// Whether what a remote descriptor is has to be opened by its name at its home; else the host can do it here.

@@ -6,7 +6,6 @@ use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::{ring, ring_raw, slot};
 use crate::guest::{self, GuestAddr};
 use crate::host;
-use crate::park;
 use crate::process::has_daemon;
 use crate::signal::SA_RESTART;
 use crate::signal::deliver;
@@ -33,7 +32,6 @@ pub(super) const FIOASYNC: u64 = 0x5452;
 const O_NONBLOCK: u64 = 0o4000;
 pub(super) const O_ASYNC: u64 = 0o20000;
 const O_NOCTTY: u64 = 0o400;
-const TIOCGPTN: u64 = 0x8004_5430;
 /// Opens the other side of a terminal by its master.
 const TIOCGPTPEER: u64 = 0x5441;
 
@@ -110,31 +108,6 @@ pub(crate) fn open_controlling(thread: &Thread, flags: u64) -> Result<u64, Errno
 /// Whether a request returns a descriptor.
 pub(crate) fn opens_peer(request: u64) -> bool {
     u64::from(host::uint_arg(request)) == TIOCGPTPEER
-}
-
-/// Opens pseudo-terminal `number` of another node by its master, if the process has that: who makes a terminal opens it by name
-/// afterwards, wherever he is then (pts(4)).
-pub(crate) fn open_by_master(
-    thread: &Thread,
-    context: &Context,
-    number: u32,
-    flags: u64,
-) -> Option<Answer> {
-    let ask = |fd, request, argument| {
-        let args = [host::fd_arg(fd), request, argument, 0, 0, 0];
-        remote::run(thread, context.mask, nr::IOCTL, args)
-    };
-    let parks = park::count();
-    for fd in thread.process().remote.all() {
-        let mut slave = 0_u32;
-        match ask(fd, TIOCGPTN, &raw mut slave as u64) {
-            0 if slave == number => return Some(Answer::Return(ask(fd, TIOCGPTPEER, flags))),
-            NOT_BEGUN => return Some(Answer::Return(NOT_BEGUN)),
-            _ => {}
-        }
-    }
-    // A master that was this node's when it was looked at may be another's by now.
-    (park::count() != parks).then_some(Answer::Return(NOT_BEGUN))
 }
 
 /// A terminal opened without `O_NOCTTY` becomes the controlling terminal of a leader that has none

@@ -2,6 +2,7 @@
 # A user that nobody else on the host is.
 USER = 20000 + os.getpid() % 20000
 SYS_TGKILL, SYS_IOPRIO_SET, SYS_IOPRIO_GET, SYS_RT_TGSIGQUEUEINFO = 234, 251, 252, 297
+SYS_UTIME, SYS_UTIMES = 132, 235
 BEST_EFFORT = 2 << 13
 
 
@@ -256,6 +257,43 @@ def terminal():
     say("^Z", a("os.waitpid(b.pid, os.WUNTRACED)[1] >> 8"), a("b.end()"))
     os.close(master), os.close(tty)
     say("hang-up", a(f"caught(SIGHUP), tried(os.write, {tty}, b'x')"))
+
+
+@case
+def terminal_names():
+    """pts(4), ttyname(3): terminals have numbers of their own, and anybody finds them by these."""
+    a = Party()
+    b = Party(beside=[a])
+    master, tty = os.openpty()
+    names = [os.ttyname(tty), *(p("os.ttyname((pair := os.openpty())[1])") for p in (a, b))]
+    mine, its = map(repr, names[:2])
+    say("apart", len(set(names)), a("fcntl.fcntl(pair[0], fcntl.F_GETFD), os.get_blocking(pair[0])"))
+    say("written", b(f"os.write(fd := os.open({its}, os.O_WRONLY | os.O_NOCTTY), b'hello')"), a("os.read(pair[0], 9)"))
+    say("opened", b(f"os.ttyname(fd) == {its}, os.fstat(fd)[:6] == os.lstat({its})[:6], tried(os.read, fd, 1)"))
+    say("not made", b(f"tried(os.open, {its}, os.O_CREAT | os.O_EXCL), tried(os.readlink, {its})"))
+    leader = Party(setsid=True)
+    say("controls", leader(f"os.tcgetpgrp(os.open({mine}, os.O_RDWR))") == os.tcgetpgrp(master) == leader.pid)
+    b(f"become({USER})")
+    may = f"os.access({its}, os.W_OK), tried(lambda: os.close(os.open({its}, os.O_WRONLY)))"
+    say("another user's", b(may), b(f"tried(os.chmod, {its}, 0o666)"))
+    leader(f"os.chmod({its}, 0o622)"), b.leave(a)
+    say("allowed", b(may))
+    a("[os.close(fd) for fd in pair]")
+    say("gone", b(f"tried(os.stat, {its}), tried(os.open, {its}, os.O_RDONLY)"))
+    os.close(master), os.close(tty)
+
+
+@case
+def descriptor_names():
+    """linkat(2), utimes(2): a file without a name, by the name of its descriptor."""
+    fd = os.open(".", os.O_TMPFILE | os.O_RDWR, 0o600)
+    a, name = Party(fd), f"/proc/self/fd/{fd}".encode()
+    before = a("os.stat('/dev/null').st_mtime")
+    for number, words in (SYS_UTIMES, (name, struct.pack("4q", 1, 2, 3, 4))), (SYS_UTIME, (name, struct.pack("2q", 5, 6))):
+        say("times", a(f"c('syscall', {number}, *{words})"), os.fstat(fd).st_atime_ns, os.fstat(fd).st_mtime_ns)
+    say("no others", a("os.stat('/dev/null').st_mtime") == before)
+    say("named", a(f"os.write({fd}, b'kept'), c('linkat', -100, {name}, -100, b'named', 0x400)"), tried(lambda: open("named").read()))
+    os.close(fd), tried(os.unlink, "named")
 
 
 @case
