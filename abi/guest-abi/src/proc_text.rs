@@ -28,6 +28,8 @@ pub struct Names<'a> {
     pub ids_base: u32,
     /// The signals that it blocks, ignores and catches, bit `n - 1` for signal `n`, if the host shows its shim's.
     pub signals: Option<[u64; 3]>,
+    /// It is a zombie, whatever the host says.
+    pub has_ended: bool,
     /// The name of its node.
     pub node: &'a [u8],
 }
@@ -101,6 +103,7 @@ pub fn stat(text: &[u8], names: &Names<'_>, to: &mut [u8]) -> Option<usize> {
         count += 1;
         out.add(b" ")?;
         match count {
+            3 if names.has_ended => out.add(b"Z")?,
             4 => out.add_number(u64::from(names.parent))?,
             5 => out.add_number(u64::from(names.group))?,
             6 => out.add_number(u64::from(names.session))?,
@@ -129,6 +132,10 @@ pub fn status(text: &[u8], names: &Names<'_>, to: &mut [u8]) -> Option<usize> {
             b"TracerPid:" => 0,
             b"NSpgid:" => names.group,
             b"NSsid:" => names.session,
+            b"State:" if names.has_ended => {
+                out.add(b"State:\tZ (zombie)\n")?;
+                continue;
+            }
             b"Uid:" | b"Gid:" | b"Groups:" if names.ids_base > 0 => {
                 add_ids(&mut out, line, end, names.ids_base)?;
                 continue;
@@ -265,6 +272,7 @@ mod tests {
     use crate::arena::volume_device;
 
     const NAMES: Names<'_> = Names {
+        has_ended: false,
         id: 70,
         pid: 70,
         parent: 60,

@@ -418,6 +418,7 @@ impl State {
                 leaves_for: None,
                 remote,
                 paging: None,
+                lacks_first_thread: false,
                 is_ending: false,
             },
         );

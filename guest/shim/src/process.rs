@@ -6,6 +6,7 @@
 
 use crate::arch::fast;
 use crate::calls::cpu_time::Spent;
+use crate::calls::first_thread::Others;
 use crate::calls::flock::Grants;
 use crate::children::Children;
 use crate::host;
@@ -144,6 +145,8 @@ pub(crate) struct Process {
     pub(crate) spent: Spent,
     /// What waits would find.
     pub(crate) children: Children,
+    /// Its threads but the first (with a daemon).
+    pub(crate) others: Others,
     /// `struct rusage` of waited-for children, summed by the shim (with a daemon).
     pub(crate) children_usage: UnsafeCell<[u64; 18]>,
 }
@@ -168,6 +171,7 @@ impl Process {
             plain_folders: Descriptors::new(),
             spent: Spent::new(),
             children: Children::new(),
+            others: Others::new(),
             children_usage: UnsafeCell::new([0; 18]),
         }
     }

@@ -156,6 +156,7 @@ impl Arrival {
             leaves_for: None,
             remote,
             paging: self.paging.get(),
+            lacks_first_thread: false,
             is_ending: false,
         };
         state.locals.insert(self.pid, local);

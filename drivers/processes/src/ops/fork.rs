@@ -302,6 +302,7 @@ impl State {
                     leaves_for: None,
                     remote,
                     paging,
+                    lacks_first_thread: false,
                     is_ending: false,
                 };
                 self.locals.insert(pid, local);

@@ -111,6 +111,7 @@ impl Node {
             local.exe_path = ticket.exe_path.as_slice().into();
             local.wish = ticket.wish;
             local.paging = None;
+            local.lacks_first_thread = false;
             local.ipc = IpcUse::default();
             let connections = connections_flag(&local.remote);
             Some((

@@ -44,10 +44,13 @@ impl Node {
         let result = call.caller().and_then(|caller| {
             let tid = call.pid_arg(1)?.ok_or(Errno::INVAL)?;
             self.with(|state, now| {
-                if state.table.process_of(tid) != Some(caller.pid) || tid == caller.pid {
+                if tid == caller.pid {
+                    state.locals.get_mut(&tid).ok_or(Errno::SRCH)?.lacks_first_thread = true;
+                } else if state.table.process_of(tid) == Some(caller.pid) {
+                    state.table.thread_exited(now, tid);
+                } else {
                     return Err(Errno::SRCH);
                 }
-                state.table.thread_exited(now, tid);
                 Ok(0)
             })
         });

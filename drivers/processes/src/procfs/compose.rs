@@ -29,6 +29,8 @@ pub(super) struct About {
     process: ProcessSummary,
     terminal: Option<(u32, Pid)>,
     used: (Rusage, Rusage),
+    /// It is the first thread, which has ended before the others.
+    has_ended: bool,
     ids_base: u32,
     facts: ProcFacts,
 }
@@ -63,6 +65,7 @@ impl About {
             ],
             ids_base: 0,
             signals: None,
+            has_ended: self.has_ended,
             node: &self.facts.node_name,
         }
     }
@@ -126,7 +129,9 @@ impl Node {
             .look(|state| Some((state.table.summary(pid)?, state.table.used_beside(pid)?)))
             .ok_or(Errno::SRCH)?;
         let (ids_base, facts) = (self.ids_base, self.proc_facts());
-        Ok(About { id, process, terminal, used, ids_base, facts })
+        let has_ended =
+            self.look(|state| state.locals.get(&id).is_some_and(|it| it.lacks_first_thread));
+        Ok(About { id, process, terminal, used, has_ended, ids_base, facts })
     }
 
     fn compose(
@@ -251,7 +256,15 @@ impl Node {
         };
         let (ids_base, facts) = (self.ids_base, self.proc_facts());
         let used = Default::default();
-        let about = About { id: Pid::INIT, process, terminal: None, used, ids_base, facts };
+        let about = About {
+            id: Pid::INIT,
+            process,
+            terminal: None,
+            used,
+            has_ended: false,
+            ids_base,
+            facts,
+        };
         let contents = match question.path.as_slice() {
             _ if !question.contents => Vec::new(),
             b"cmdline" => b"dunix\0".to_vec(),

@@ -238,7 +238,8 @@ impl Node {
         );
         words[4] = i64::from(names.foreground).cast_unsigned();
         words[5] = names.start_ticks;
-        words[6..PROC_NODE_AT].copy_from_slice(&names.used_ticks);
+        words[6..10].copy_from_slice(&names.used_ticks);
+        words[10] = names.has_ended.into();
         for (word, bytes) in words[PROC_NODE_AT..].iter_mut().zip(names.node.chunks(8)) {
             let mut padded = [0; 8];
             padded[..bytes.len()].copy_from_slice(bytes);

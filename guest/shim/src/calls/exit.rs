@@ -1,6 +1,6 @@
 //! exit(2) and exit_group(2).
 
-use super::robust;
+use super::{first_thread, robust};
 use crate::arch::syscall;
 use crate::doorbell::ring;
 use crate::host;
@@ -18,8 +18,11 @@ pub(crate) fn exit(thread: &Thread, status: u64) -> ! {
     }
     if has_daemon() {
         robust::release(thread);
-        if thread.tid.get() != thread.process().pid() {
+        if thread.tid.get() == thread.process().pid() {
+            first_thread::linger(thread);
+        } else {
             let _ = ring(OP_THREAD_EXIT, [u64::from(thread.tid.get()), 0, 0, 0]);
+            thread.process().others.remove(status);
         }
     }
     thread.exit(status)

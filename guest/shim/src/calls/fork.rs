@@ -165,6 +165,7 @@ fn fork(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result<u64, 
         return finish_parent(thread, wanted, &birth, named.pid, result);
     }
     thread.forget_others();
+    process.others.forget();
     super::memory::forget_future_locks();
     thread.spent.reset();
     process.spent.reset();
@@ -388,6 +389,7 @@ fn new_thread(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<u64
         child_tid: wanted.child_tid.0,
         tls: wanted.tls,
     };
+    parent.process().others.add();
     // SAFETY: the child's stack is unused, and its slot is its own until it exits.
     let result = unsafe {
         switch::clone_onto(&clone, stack_top(child), thread_main, &raw const *child as u64)
@@ -395,6 +397,7 @@ fn new_thread(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<u64
     let outcome = Errno::check(result);
     if outcome.is_err() {
         child.free();
+        parent.process().others.remove(0);
     }
     if !has_daemon() {
         return outcome;

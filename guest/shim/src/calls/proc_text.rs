@@ -5,6 +5,7 @@
 use super::status;
 use crate::doorbell::ring;
 use crate::host;
+use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_PROC_NAMES, PROC_NODE_AT, PROC_WORDS};
 use dunix_guest_abi::proc_text::{
     MOUNT_GROWTH_BYTES, Names, mountinfo, stat, status as status_text,
@@ -55,6 +56,9 @@ pub(crate) fn open(
         start_ticks: words[5],
         used_ticks: [words[6], words[7], words[8], words[9]],
         ids_base: 0,
+        // Its own may have moved just now, and not have told yet.
+        has_ended: words[10] != 0
+            || signals.is_some() && Thread::current().process().others.are_alone(),
         signals,
         node: &node[..node.iter().position(|&b| b == 0).unwrap_or(node.len())],
     };

@@ -114,9 +114,11 @@ def alone():
     """The first thread ends, and another does the work."""
     def work():
         while open(f'/proc/{os.getpid()}/stat').read().rsplit(')')[1].split()[0] != 'Z': time.sleep(0.01)
-        if IS_FABRIC:
-            moving = subprocess.run([os.environ['DUNIX'], 'move', str(os.getpid()), next_node(os.getpid())], capture_output=True, text=True)
-            assert 'its first thread has ended' in moving.stderr, moving
+        print(LIBC.pthread_join(ctypes.c_ulong(threading.main_thread().ident), None), flush=True)
+        for _ in range(2):
+            move(os.getpid())
+            print([line for line in open('/proc/self/status') if line.startswith(('State', 'Threads'))], flush=True)
+        subprocess.run(['ps', '-o', 'state=', str(os.getpid())])
         os.mkfifo('fifo')
         for _ in range(3):
             writer = subprocess.Popen('echo by a FIFO > fifo', shell=True)
@@ -126,6 +128,16 @@ def alone():
         client.send(b'by TCP')
         print(server.accept()[0].recv(9), flush=True)
         os.execvp('echo', ['echo', 'executed'])
+    def last(end):
+        LIBC.pthread_join(ctypes.c_ulong(threading.main_thread().ident), None)
+        move(os.getpid())
+        end()
+    def by_signal(number): os.kill(os.getpid(), number), time.sleep(60)
+    for end in lambda: call(EXIT, 7), lambda: by_signal(signal.SIGTERM), lambda: by_signal(signal.SIGSTKFLT):
+        if (child := os.fork()) == 0:
+            threading.Thread(target=last, args=[end]).start()
+            call(EXIT, 3)
+        print(os.waitpid(child, 0)[1], flush=True)
     threading.Thread(target=work).start()
     call(EXIT, 0)
 
