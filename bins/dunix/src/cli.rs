@@ -533,6 +533,7 @@ pub enum VolumeCommand {
     Move(VolumeMoveArgs),
     Rm(VolumeRemoveArgs),
     Fsck(VolumeFsckArgs),
+    Enter(VolumeEnterArgs),
 }
 
 /// Make a volume; `dunix volume mount` shows it to programs
@@ -598,6 +599,33 @@ pub struct VolumeMountArgs {
     pub name: String,
     /// A directory of the fabric
     pub path: String,
+}
+
+/// Run a program that has the files of a 9P server at a directory, which nobody else sees
+///
+/// For any user of the fabric. The server, which may run on any node, is asked in his name and decides what he may do; all its files
+/// seem to be his. Set-id bits and devices have no effect there.
+///
+/// The program and all that it starts are in a namespace of their own: they stay on this node, and unless root runs them set-id programs
+/// give them no rights. The files are there until the program ends; its exit status is this command's.
+#[derive(Debug, Args)]
+#[command(after_long_help = "\
+Example:
+  diod --no-auth --listen ~/notes.sock --export ~/notes
+  dunix volume enter --9p ~/notes.sock --export ~/notes ~/mnt git -C ~/mnt log")]
+pub struct VolumeEnterArgs {
+    /// Where the server listens: the path of a Unix socket, or host:port
+    #[arg(long = "9p", value_name = "ADDRESS")]
+    pub server: String,
+    /// What of the server is wanted, as it names that (aname); of diod, the directory
+    #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
+    pub export: String,
+    /// Where it is mounted
+    #[arg(value_name = "DIR")]
+    pub path: PathBuf,
+    /// The program and its arguments [default: $SHELL]
+    #[arg(trailing_var_arg = true, value_name = "CMD")]
+    pub command: Vec<OsString>,
 }
 
 /// Take a volume away from all nodes, unless a program uses it

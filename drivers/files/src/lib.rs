@@ -29,16 +29,18 @@ mod mount;
 mod objects;
 mod once;
 mod opens;
+mod own;
 mod reporter;
 mod running;
 mod serving;
 mod volumes;
 mod watches;
 
-pub use authority::{Authority, Backing, Earlier, HANDLES_MAX, VolumeConfig, mark, steward};
+pub use authority::{Authority, Backing, Earlier, HANDLES_MAX, User, VolumeConfig, mark, steward};
 pub use check::{Checked, check};
 pub use link::Link;
 pub use lower::{LowerConfig, SetIdProgram};
+pub use own::mount_alone;
 pub use volumes::Volumes;
 
 use authority::Served;

@@ -1,4 +1,4 @@
-//! A link between nodes of one process, for tests and measurements without a mesh.
+//! A link between nodes of one process, for tests, measurements and mounts without a mesh.
 
 use crate::{Files, Link};
 use bytes::Bytes;

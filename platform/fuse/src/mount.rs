@@ -1,10 +1,11 @@
 //! Making a mount, for whoever sets a node up.
 
 use rustix::{
-    fd::{AsRawFd, BorrowedFd, OwnedFd},
+    fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
     fs::{Mode, OFlags},
     io,
     mount::{MountFlags, mount},
+    process::{getegid, geteuid},
 };
 use std::{ffi::CString, path::Path};
 
@@ -15,9 +16,14 @@ pub const MAX_READ_BYTES: u32 = 1 << 20;
 /// whose permissions the kernel checks.
 #[must_use]
 pub fn mount_options(device: BorrowedFd<'_>) -> String {
+    options_of(device, (0, 0))
+}
+
+/// The same for a mount by this user and group, which its namespace has to have.
+fn options_of(device: BorrowedFd<'_>, (uid, gid): (u32, u32)) -> String {
     let fd = device.as_raw_fd();
     format!(
-        "fd={fd},rootmode=40000,user_id=0,group_id=0,default_permissions,allow_other,\
+        "fd={fd},rootmode=40000,user_id={uid},group_id={gid},default_permissions,allow_other,\
          max_read={MAX_READ_BYTES}"
     )
 }
@@ -28,10 +34,8 @@ pub fn mount_options(device: BorrowedFd<'_>) -> String {
 /// The host's: no permission to mount, no `/dev/fuse`.
 pub fn mount_at(path: &Path, source: &str) -> io::Result<OwnedFd> {
     let device = rustix::fs::open("/dev/fuse", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())?;
-    let options = {
-        use rustix::fd::AsFd;
-        CString::new(mount_options(device.as_fd())).map_err(|_| io::Errno::INVAL)?
-    };
+    let options = options_of(device.as_fd(), (geteuid().as_raw(), getegid().as_raw()));
+    let options = CString::new(options).map_err(|_| io::Errno::INVAL)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
     mount(source, path, "fuse.dunix", flags, Some(options.as_c_str()))?;
     Ok(device)

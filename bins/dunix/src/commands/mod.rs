@@ -33,7 +33,7 @@ use crate::{
     },
     cli::{Cli, Command},
 };
-use std::{future::Future, process::ExitCode};
+use std::{ffi::OsStr, future::Future, process::ExitCode};
 
 /// The request failed.
 pub const EXIT_FAILED: u8 = 1;
@@ -116,6 +116,15 @@ impl Failure {
             eprintln!("dunix: {}", self.message);
         }
         ExitCode::from(self.status)
+    }
+
+    /// A program does not start.
+    fn of_exec(program: &OsStr, error: &std::io::Error) -> Failure {
+        let (status, why) = match error.kind() {
+            std::io::ErrorKind::NotFound => (EXIT_NOT_FOUND, "command not found".to_owned()),
+            _ => (EXIT_NOT_EXECUTABLE, format!("cannot execute: {error}")),
+        };
+        Failure { message: format!("{}: {why}", program.display()), status }
     }
 
     fn failed(message: impl Into<String>) -> Failure {

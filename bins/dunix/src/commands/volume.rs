@@ -1,6 +1,7 @@
 //! `dunix volume`: parts of the tree with files of their own.
 
 mod check;
+mod enter;
 
 use super::{
     Failure, find_fabric, nodes, runtime,
@@ -27,6 +28,7 @@ pub fn run(fabric: Option<&str>, args: &VolumeArgs) -> Result<(), Failure> {
     let running = || find_fabric(fabric);
     let request = match &args.command {
         VolumeCommand::Fsck(args) => return check::run(fabric, args),
+        VolumeCommand::Enter(args) => return enter::run(args),
         VolumeCommand::Create(args) => return create(running()?, args),
         VolumeCommand::Ls(args) => return runtime()?.block_on(list(&running()?, &args.list)),
         VolumeCommand::Status(args) => return runtime()?.block_on(status(&running()?, args)),

@@ -281,7 +281,8 @@ pub(super) async fn share(
         }
         VolumeSource::Directory(path) => (Source::Directory(path), Backing::Directory(shared)),
         VolumeSource::Server { address, export } => {
-            let backing = Backing::Server { connection: shared, export: export.clone() };
+            let backing =
+                Backing::Server { connection: shared, export: export.clone(), user: None };
             (Source::Server { address, export }, backing)
         }
         VolumeSource::Memory(_) => {

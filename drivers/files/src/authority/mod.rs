@@ -23,7 +23,7 @@ mod served;
 
 pub use directory::steward;
 use directory::{Directory, Host};
-pub use serve::{Backing, mark};
+pub use serve::{Backing, User, mark};
 pub(crate) use serve::{Census, Done, Serve};
 pub(crate) use served::Served;
 

@@ -22,7 +22,20 @@ pub enum Backing {
         connection: OwnedFd,
         /// What of it is wanted, as the server names it (`aname` of attach(5)).
         export: String,
+        /// Whose all of its files seem to be, and as whom it is asked; without one it is asked as root, and files have their owners.
+        user: Option<User>,
     },
+}
+
+/// Who has mounted a server for himself.
+#[derive(Clone, Debug)]
+pub struct User {
+    /// His login name.
+    pub name: String,
+    /// His number.
+    pub uid: u32,
+    /// That of his group.
+    pub gid: u32,
 }
 
 impl Backing {
@@ -36,7 +49,9 @@ impl Backing {
                 Directory::serve(volume, Remote::new(root))?
             }
             Backing::Directory(root) => Directory::serve(volume, Host::new(root))?,
-            Backing::Server { connection, export } => ninep::attach(volume, connection, &export)?,
+            Backing::Server { connection, export, user } => {
+                ninep::attach(volume, connection, &export, user)?
+            }
         };
         Ok(Served::new(me, store))
     }

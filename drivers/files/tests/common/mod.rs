@@ -51,7 +51,7 @@ fn serve(lower: &Path) -> (Backing, Child) {
     // It dumps core where it works, at times when its client goes.
     diod.current_dir("/proc");
     let server = diod.stdin(OwnedFd::from(its)).spawn().expect("diod (of the package diod) runs");
-    (Backing::Server { connection: ours.into(), export }, server)
+    (Backing::Server { connection: ours.into(), export, user: None }, server)
 }
 
 /// Nodes that share one volume.

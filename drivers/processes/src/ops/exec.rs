@@ -111,9 +111,11 @@ fn read_request(call: &DoorbellCall, ids_base: u32) -> Result<(ExecRequest, Tick
     let users = users.filter(|_| caller.tid == caller.pid);
     // What the kernel knows already: this thread does not wait for the tree.
     let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-    let stat = statx(&exe, c"", flags, StatxFlags::TYPE)?;
-    if FileType::from_raw_mode(stat.stx_mode.into()) != FileType::RegularFile {
-        return Err(Errno::ACCESS);
+    match statx(&exe, c"", flags, StatxFlags::TYPE) {
+        Ok(stat) if FileType::from_raw_mode(stat.stx_mode.into()).is_file() => {}
+        // What a user has mounted (fuse(4)) shows only in his own namespace, which he does not leave.
+        Err(Errno::ACCESS) => {}
+        other => return other.and(Err(Errno::ACCESS)),
     }
     let link = format!("/proc/self/fd/{}", exe.as_raw_fd());
     let exe_path = rustix::fs::readlink(link, Vec::new())?.into_bytes();

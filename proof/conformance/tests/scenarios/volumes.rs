@@ -26,6 +26,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("shared_volumes_move", shared_volumes_move),
     Scenario::new("a_server_is_a_volume", a_server_is_a_volume),
     Scenario::new("a_server_of_plan_9_is_a_volume", a_server_of_plan_9_is_a_volume),
+    Scenario::new("a_user_mounts_a_server_for_himself", a_user_mounts_a_server_for_himself),
     Scenario::new("servers_may_lie_and_go", servers_may_lie_and_go),
     Scenario::new("servers_may_make_errors_up", servers_may_make_errors_up),
     Scenario::new("locks_know_which_mount_is_whose", locks_know_which_mount_is_whose),
@@ -292,6 +293,15 @@ fn a_server_is_a_volume(lab: &Lab) -> Verdict {
     expect(&everywhere(lab, &format!("cat {at}/r/f"))?, "changed\n")?;
     use_as_the_tree(lab, &notes, |name| ON_SERVERS.contains(&name))?;
     notes.remove()
+}
+
+/// user_namespaces(7): a user's server on one node, and his program on another; nobody else sees the mount.
+fn a_user_mounts_a_server_for_himself(lab: &Lab) -> Verdict {
+    let script =
+        format!("DUNIX={:?}\n{}", dunix_conformance::binary()?, include_str!("entered.sh"));
+    let found = dunix(lab, &["run", "--node", "n1", "--", "bash", "-euc", &script])?;
+    let wanted = "one\n1000 1000\nnosuid,nodev\nrun\noutside: 0\nstatus 7\nstatus 143\n3\n";
+    expect(&found.stdout, wanted).map_err(|differs| format!("{differs}: {}", found.stderr))
 }
 
 /// A server that speaks something else is refused, with a reason; without its server a volume has errors, and can be taken away.

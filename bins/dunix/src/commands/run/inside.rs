@@ -1,6 +1,6 @@
 //! `dunix run` of a program of the fabric: it goes where the other one is to run, and becomes that.
 
-use super::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, Failure, dunix_failed, failure};
+use super::{Failure, dunix_failed, failure};
 use crate::admin::{
     client::{self, ClientError},
     discovery::Fabric,
@@ -9,7 +9,6 @@ use dunix_admin_api::{AdminError, ErrorKind, MoveOutcome, MoveRequest, Placement
 use dunix_ids::{Company, Pid};
 use std::{
     ffi::OsStr,
-    io,
     os::unix::{ffi::OsStrExt, process::CommandExt},
     process::Command,
 };
@@ -31,12 +30,7 @@ pub(super) fn run(fabric: &Fabric, request: RunRequest) -> Failure {
     let mut command = Command::new(text(program));
     command.args(arguments.iter().map(|argument| text(argument)));
     command.env_clear().envs(variables).current_dir(text(&request.cwd));
-    let error = command.exec();
-    let (status, why) = match error.kind() {
-        io::ErrorKind::NotFound => (EXIT_NOT_FOUND, "command not found".to_owned()),
-        _ => (EXIT_NOT_EXECUTABLE, format!("cannot execute: {error}")),
-    };
-    Failure { message: format!("{}: {why}", text(program).display()), status }
+    Failure::of_exec(text(program), &command.exec())
 }
 
 /// Has this process moved to a certain node, if one is wished for.

@@ -12,6 +12,7 @@ use super::wire::{
     Dialect, Fields, HEADER_BYTES, NO_FID, NO_TAG, Question, RERROR, RLERROR, TATTACH, TCLUNK,
     TFLUSH, TVERSION, errno_numbered, errno_of,
 };
+use crate::authority::User;
 use crate::host::io_error;
 use dunix_wire::files::{Errno, PAYLOAD_BYTES_MAX};
 use std::{
@@ -45,6 +46,7 @@ pub(crate) struct Client(Arc<Connection>);
 struct Connection {
     /// Any stream socket: what is used of it is the same for all.
     socket: UnixStream,
+    user: Option<User>,
     /// Held while a question is sent.
     sending: Mutex<()>,
     /// The longest message that the server takes.
@@ -89,13 +91,18 @@ impl Client {
     ///
     /// # Errors
     /// The server's; `InvalidData` if it speaks neither dialect.
-    pub(super) fn attach(socket: OwnedFd, export: &[u8]) -> io::Result<(Fid, Dialect)> {
+    pub(super) fn attach(
+        socket: OwnedFd,
+        export: &[u8],
+        user: Option<User>,
+    ) -> io::Result<(Fid, Dialect)> {
         let socket = UnixStream::from(socket);
         socket.set_nonblocking(false)?;
         socket.set_write_timeout(Some(ANSWER_WITHIN))?;
         let mut input = socket.try_clone()?;
         let client = Client(Arc::new(Connection {
             socket,
+            user,
             sending: Mutex::default(),
             message_bytes_max: AtomicUsize::new(MESSAGE_BYTES_MAX),
             pending: Mutex::default(),
@@ -107,13 +114,19 @@ impl Client {
         let dialect = client.greet()?;
         let root = client.new_fid();
         let attach = Question::new(TATTACH).u32(root).u32(NO_FID);
-        // As root, by name and by number: the nodes' kernels check what others may do.
-        let attach = attach.text(b"root").text(export);
-        let attached = client.ask(if dialect == Dialect::Linux { attach.u32(0) } else { attach });
+        // By name and by number. For all, as root: the nodes' kernels check what others may do.
+        let (name, uid) = client.0.user.as_ref().map_or(("root", 0), |user| (&user.name, user.uid));
+        let attach = attach.text(name.as_bytes()).text(export);
+        let attached = client.ask(if dialect == Dialect::Linux { attach.u32(uid) } else { attach });
         client.bind(root, attached.map(drop)).map(|root| (root, dialect)).map_err(|error| {
             let (error, export) = (io_error(error), String::from_utf8_lossy(export));
             io::Error::new(error.kind(), format!("the server does not show {export:?}: {error}"))
         })
+    }
+
+    /// The owner and the group that show for those which the server has told.
+    pub(super) fn owners(&self, told: [u32; 2]) -> [u32; 2] {
+        self.0.user.as_ref().map_or(told, |user| [user.uid, user.gid])
     }
 
     /// Agrees on a dialect. A server that does not know the one that is offered should name its own; some only refuse (version(5)).

@@ -60,11 +60,13 @@ pub(crate) struct Server {
     root: Fid,
     /// Held while something is written at the end of a file: the server knows offsets only.
     appending: Mutex<()>,
+    /// The file that was made last, as that has opened it: its mode may forbid to open it again.
+    made: Mutex<Option<(HostId, Fid)>>,
 }
 
 impl Server {
     pub(super) fn new(root: Fid) -> Server {
-        Server { root, appending: Mutex::default() }
+        Server { root, appending: Mutex::default(), made: Mutex::default() }
     }
 
     fn ask(&self, question: Question) -> Result<Vec<u8>, Errno> {
@@ -89,7 +91,8 @@ impl Server {
         let mut fields = Fields(&answer);
         fields.u64()?;
         let Qid { path, .. } = fields.qid()?;
-        let (mode, uid, gid) = (fields.u32()?, fields.u32()?, fields.u32()?);
+        let mode = fields.u32()?;
+        let [uid, gid] = file.client().owners([fields.u32()?, fields.u32()?]);
         let (nlink, _, size) = (fields.u64()?, fields.u64()?, fields.u64()?);
         let (_, blocks) = (fields.u64()?, fields.u64()?);
         let (atime, mtime, ctime) = (time(&mut fields)?, time(&mut fields)?, time(&mut fields)?);
@@ -222,8 +225,13 @@ impl Store for Server {
     }
 
     fn make(&self, at: At<'_, Found>, new: &New<'_>) -> Result<Found, Errno> {
-        let made = self.enter(at, new)?;
-        let settled = self.settle(&made, new).and_then(|()| self.found(made));
+        let opened = self.enter(at, new)?;
+        let settled = at.0.fid.walk(&[at.1]).and_then(|(made, _)| {
+            self.settle(&made, new)?;
+            let found = self.found(made)?;
+            *self.made() = opened.map(|opened| (found.id, opened));
+            Ok(found)
+        });
         settled.inspect_err(|_| {
             // What is said is why there is no file; this can only fail for the same reason.
             let _ = self.remove(at, new.kind == Kind::Directory);
@@ -307,7 +315,13 @@ impl Store for Server {
     }
 
     fn open(&self, file: &Found, writes: bool) -> Result<Found, Errno> {
-        self.open_as(file, if writes { O_RDWR } else { 0 })
+        let made = self.made().take_if(|(id, _)| *id == file.id);
+        match made {
+            Some((id, fid)) => {
+                Ok(Found { fid, id, kind: file.kind, last: Mutex::new(*file.last()) })
+            }
+            None => self.open_as(file, if writes { O_RDWR } else { 0 }),
+        }
     }
 
     fn read(
@@ -366,7 +380,12 @@ impl Store for Server {
 }
 
 impl Server {
-    fn enter(&self, (dir, name): At<'_, Found>, new: &New<'_>) -> Result<Fid, Errno> {
+    fn made(&self) -> MutexGuard<'_, Option<(HostId, Fid)>> {
+        self.made.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes a name. Returns the open file, if it is a plain one.
+    fn enter(&self, (dir, name): At<'_, Found>, new: &New<'_>) -> Result<Option<Fid>, Errno> {
         let (kind, mode, gid) = (new.kind, new.mode, new.gid);
         let question = match kind {
             Kind::File => {
@@ -374,7 +393,7 @@ impl Server {
                 let made = dir.fid.walk(&[])?.0;
                 let create = Question::new(TLCREATE).u32(made.number).text(name);
                 let flags = O_RDWR | O_CREAT | O_EXCL;
-                return self.ask(create.u32(flags).u32(mode).u32(gid)).map(|_| made);
+                return self.ask(create.u32(flags).u32(mode).u32(gid)).map(|_| Some(made));
             }
             Kind::Directory => {
                 Question::new(TMKDIR).u32(dir.fid.number).text(name).u32(mode).u32(gid)
@@ -389,8 +408,7 @@ impl Server {
             }
             Kind::CharDevice | Kind::BlockDevice => return Err(Errno::EPERM),
         };
-        self.ask(question)?;
-        Ok(dir.fid.walk(&[name])?.0)
+        self.ask(question).map(|_| None)
     }
 
     /// Gives a new file to its maker. Where only root may give files away, others' servers keep theirs.

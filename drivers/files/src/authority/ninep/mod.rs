@@ -1,6 +1,6 @@
 //! Files of a server that speaks 9P: a program of anybody's that shows something as files. Here is what both dialects have in common.
 //!
-//! Refuses: keeping what it was told, since such files may change by themselves. The server is asked as root; it decides what that
+//! Refuses: keeping what it was told, since such files may change by themselves. The server is asked as one user, root for a volume; it decides what that
 //! may do. It may rename directories: each question walks there from the root.
 
 mod client;
@@ -8,7 +8,7 @@ mod linux;
 mod plain;
 mod wire;
 
-use super::{Directory, Serve};
+use super::{Directory, Serve, User};
 use client::{Client, Fid};
 use dunix_ids::VolumeId;
 use dunix_wire::files::Errno;
@@ -28,8 +28,9 @@ pub(super) fn attach(
     volume: VolumeId,
     socket: OwnedFd,
     export: &str,
+    user: Option<User>,
 ) -> io::Result<Arc<dyn Serve>> {
-    match Client::attach(socket, export.as_bytes())? {
+    match Client::attach(socket, export.as_bytes(), user)? {
         (root, Dialect::Linux) => Directory::serve(volume, linux::Server::new(root)),
         (root, Dialect::Plain) => Directory::serve(volume, plain::Server::new(root)),
     }
@@ -146,7 +147,7 @@ mod tests {
                 std::thread::scope(|scope| {
                     // It ends with the connection.
                     scope.spawn(|| drop(lie(its, dialect, &answers)));
-                    match Client::attach(ours.into(), b"x").unwrap() {
+                    match Client::attach(ours.into(), b"x", None).unwrap() {
                         (root, Dialect::Linux) => ask_all(&linux::Server::new(root)),
                         (root, Dialect::Plain) => ask_all(&plain::Server::new(root)),
                     }

@@ -285,7 +285,9 @@ fn missing(errno: Errno) -> Errno {
 
 fn stat(fid: &Fid) -> Result<Entry, Errno> {
     let answer = fid.client().ask(Question::new(TSTAT).u32(fid.number))?;
-    Ok(entry(&mut Fields(Fields(&answer).text()?))?.0)
+    let (mut entry, _) = entry(&mut Fields(Fields(&answer).text()?))?;
+    [entry.attr.uid, entry.attr.gid] = fid.client().owners([entry.attr.uid, entry.attr.gid]);
+    Ok(entry)
 }
 
 /// Reads an entry, and its name.
