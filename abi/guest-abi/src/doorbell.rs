@@ -256,6 +256,8 @@ pub const OP_PTRACE: u64 = 50;
 /// `/proc/PID/exe` of a process of this node: `a1` = pid, `a2` = `*mut u8`, `a3` = bytes there. Returns the bytes
 /// written (without a zero), or `-ESRCH`.
 pub const OP_EXE_PATH: u64 = 51;
+/// Returns a descriptor of the caller's program, `O_CLOEXEC`, or `-ENOENT` if the daemon has none: the process has moved since its exec.
+pub const OP_EXE_OPEN: u64 = 59;
 /// Has the host learn the names that the caller's working directory and those above have now: other nodes may have renamed them.
 pub const OP_LEARN_CWD: u64 = 53;
 /// Before sendmsg(2) of a descriptor of a regular file: `a1` = fd. Shared memory stays then where who receives it looks for it.

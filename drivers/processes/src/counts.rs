@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 /// The doorbell's operations, and what they are called in counts.
-const OPERATIONS: [(u64, &str); 56] = [
+const OPERATIONS: [(u64, &str); 57] = [
     (OP_START, "start"),
     (OP_FORK_PREPARE, "fork_prepare"),
     (OP_FORK_DONE, "fork_done"),
@@ -58,6 +58,7 @@ const OPERATIONS: [(u64, &str); 56] = [
     (OP_GROUP, "group"),
     (OP_PTRACE, "ptrace"),
     (OP_EXE_PATH, "exe_path"),
+    (OP_EXE_OPEN, "exe_open"),
     (OP_SEND, "send"),
     (OP_LEARN_CWD, "learn_cwd"),
     (OP_SENT, "sent"),

@@ -419,6 +419,7 @@ impl State {
                 remote,
                 paging: None,
                 lacks_first_thread: false,
+                exe: None,
                 is_ending: false,
             },
         );

@@ -187,6 +187,8 @@ pub(crate) struct Local {
     pub(crate) fork_word: Option<u64>,
     pub(crate) ticket: Option<Ticket>,
     pub(crate) exe_path: Arc<[u8]>,
+    /// Its program, if that was started at this node.
+    pub(crate) exe: Option<Arc<OwnedFd>>,
     /// What the environment of its program asked for.
     pub(crate) wish: PlaceWish,
     /// It was made here by fork(2), has executed nothing since and been asked nowhere.

@@ -185,6 +185,7 @@ fn start_with_daemon(thread: &Thread, info: &'static StartInfo) -> i32 {
     EXEC_FN.set(CStr::from_bytes_until_nul(behind).unwrap_or_default());
     map_arena(info);
     crate::calls::memory_names::note_directory();
+    crate::calls::program::note(info.exe_fd);
     if asks_other_nodes(info) {
         widen();
     } else {

@@ -157,6 +157,7 @@ impl Arrival {
             remote,
             paging: self.paging.get(),
             lacks_first_thread: false,
+            exe: None,
             is_ending: false,
         };
         state.locals.insert(self.pid, local);

@@ -272,7 +272,7 @@ impl State {
         }
         let local = self.locals.get(&parent).ok_or(Errno::SRCH)?;
         let (exe_path, remote) = (local.exe_path.clone(), local.remote.for_child());
-        let (wish, ipc) = (local.wish, local.ipc.for_child());
+        let (exe, wish, ipc) = (local.exe.clone(), local.wish, local.ipc.for_child());
         let placed = "its parent made it here by fork".into();
         let paging = self.paging_of(parent);
         let slot = self.slots.take().ok_or(Errno::AGAIN)?;
@@ -295,6 +295,7 @@ impl State {
                     fork_word,
                     ticket: None,
                     exe_path,
+                    exe,
                     wish,
                     is_young: true,
                     settled: Settled::now(),

@@ -6,6 +6,7 @@ use dunix_guest_abi::doorbell::OP_FROM_HOST;
 use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
 use dunix_proc_table::{HostTarget, Token};
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 impl Node {
@@ -22,6 +23,14 @@ impl Node {
             i64::try_from(path.len()).map_err(|_| Errno::INVAL)
         });
         call.conclude(result);
+    }
+
+    pub(crate) fn handle_exe_open(&self, call: DoorbellCall) {
+        let pid = call.caller().map(|caller| caller.pid);
+        match self.look(|state| state.locals.get(&pid.ok()?)?.exe.clone()) {
+            Some(exe) => call.answer_fd(exe.as_fd()),
+            None => call.refuse(Errno::NOENT),
+        }
     }
 
     pub(crate) fn handle_getppid(&self, call: DoorbellCall) {

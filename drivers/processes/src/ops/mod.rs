@@ -59,6 +59,7 @@ impl Node {
             OP_PIDFD_GETFD => self.handle_take(call),
             OP_PROCESS_ADVISE => self.handle_process_advise(call),
             OP_PROCESS_RELEASE => self.handle_process_release(call),
+            OP_EXE_OPEN => self.handle_exe_open(call),
             OP_EXE_PATH => self.handle_exe_path(call),
             OP_LEARN_CWD => self.handle_learn_cwd(call),
             OP_SENT => self.handle_sent(call),

@@ -13,6 +13,7 @@ use dunix_ids::Pid;
 use dunix_keeper::protocol::EXE_FD;
 use dunix_linux::guest_memory::plain_bytes;
 use dunix_linux::{Errno, Result};
+use rustix::fs::{AtFlags, StatxFlags, makedev, statx};
 use std::mem::offset_of;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, OnceLock};
@@ -155,7 +156,26 @@ impl Node {
         for number in closed {
             self.close_remote(caller.pid, number);
         }
+        self.keep_program(call, caller.pid, ticket.exe);
         Ok(Begun::Program)
+    }
+
+    /// Keeps a program open, which may lose its name. Not that of a file system which a guest serves: to close it could take for ever.
+    fn keep_program(&self, call: &DoorbellCall, pid: Pid, exe: TicketExe) {
+        let exe = match exe {
+            TicketExe::Held(exe) | TicketExe::Kept(exe, _) => Some(exe),
+            TicketExe::AtGuest => call.take_fd(EXE_FD).ok(),
+        };
+        let is_the_fabrics = |exe: &OwnedFd| {
+            let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+            let stat = statx(exe, c"", flags, StatxFlags::empty());
+            let device = stat.map(|stat| makedev(stat.stx_dev_major, stat.stx_dev_minor));
+            device.is_ok_and(|device| self.arena.shown_device(device) != device)
+        };
+        let exe = exe.filter(is_the_fabrics).map(Arc::new);
+        let former = self
+            .with(|state, _| Some(std::mem::replace(&mut state.locals.get_mut(&pid)?.exe, exe)));
+        drop(former);
     }
 
     fn start_flags(&self, host_pid: u32) -> u32 {

@@ -12,6 +12,7 @@ use dunix_wire::processes::procfs::{PROC_PATH_BYTES_MAX, PROC_TEXT_BYTES_MAX};
 use dunix_wire::processes::{ProcFile, ProcQuestion, ProcessSummary, RunState, Rusage};
 use std::fmt::Write;
 use std::io::Read;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
@@ -202,9 +203,7 @@ impl Node {
                 let children = self.look(|state| state.table.children_of(about.id));
                 Ok(children.iter().flat_map(|child| format!("{child} ").into_bytes()).collect())
             }
-            "exe" => self
-                .look(|state| Some(state.locals.get(&pid)?.exe_path.to_vec()))
-                .ok_or(Errno::NOENT),
+            "exe" => self.program_link(pid),
             _ if LINKS.contains(&name) => link(host, name),
             _ if FILES.iter().any(|(file, _)| *file == name) => read(&format!("{folder}/{name}")),
             _ => match name.split_once('/').map(|(kind, number)| (kind, number.parse::<u32>())) {
@@ -215,6 +214,22 @@ impl Node {
                 _ => Err(Errno::NOENT),
             },
         }
+    }
+
+    /// The name that a process's program has, or had.
+    fn program_link(&self, pid: Pid) -> Result<Vec<u8>, Errno> {
+        const DELETED: &[u8] = b" (deleted)";
+        let known = self
+            .look(|state| state.locals.get(&pid).map(|it| (it.exe.clone(), it.exe_path.clone())));
+        let (exe, started_by) = known.ok_or(Errno::NOENT)?;
+        let Some(exe) = exe else { return Ok(started_by.to_vec()) };
+        let link = format!("/proc/self/fd/{}", exe.as_raw_fd());
+        let mut name = rustix::fs::readlink(link, Vec::new())?.into_bytes();
+        // The kernel does not know what other nodes have removed.
+        if !name.ends_with(DELETED) && rustix::fs::fstat(&exe).is_ok_and(|it| it.st_nlink == 0) {
+            name.extend(DELETED);
+        }
+        Ok(name)
     }
 
     /// A text of `mountinfo` in which the tree and volumes have the fabric's numbers.

@@ -38,6 +38,7 @@ pub(crate) mod policy;
 mod poll;
 mod priority;
 mod proc_text;
+pub(crate) mod program;
 pub(crate) mod quick;
 mod receive;
 pub(crate) mod remote;

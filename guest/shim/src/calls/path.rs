@@ -1,8 +1,9 @@
 //! Calls that take a path: `/proc/self/exe` and the processes below `/proc`.
 
+use super::program::Way;
 use super::{
-    Answer, blocking_here, by_name, descriptor, device, exec, ipc, memory_names, proc_text, remote,
-    renumbered, status, terminal, terminal_names,
+    Answer, blocking_here, by_name, descriptor, device, exec, ipc, memory_names, proc_text,
+    program, remote, renumbered, status, terminal, terminal_names,
 };
 use crate::arch::frame::Context;
 use crate::doorbell::ring;
@@ -41,10 +42,6 @@ impl Path {
     fn with_zero(&self) -> &[u8] {
         &self.bytes[..=self.len]
     }
-
-    fn address(&self) -> u64 {
-        self.bytes.as_ptr() as u64
-    }
 }
 
 /// What the path means to the host.
@@ -55,6 +52,8 @@ enum Meaning {
     Other(Path),
     /// `exe` of the caller, as a link.
     OwnExe,
+    /// What that leads to.
+    OwnProgram,
     /// `exe` of another process, as a link to this.
     Exe(Path),
     /// `/proc/self` as a link.
@@ -189,36 +188,53 @@ fn handle_named(
         }
         meant => meant,
     };
-    let (result, args) = match meant {
-        Err(error) => return Some(Answer::from(Err(error))),
-        Ok(Meaning::Plain) if changes_descriptor(number, path) => {
-            // SAFETY: the guest's own call. After a move it would meet a placeholder.
-            return Some(unsafe { blocking_here(context, number, args) });
+    let by_path = |path: &[u8]| {
+        let mut args = args;
+        args[at] = path.as_ptr() as u64;
+        if descriptor::is_open(number) {
+            return descriptor::opened(thread, context, number, args);
         }
+        // SAFETY: the guest's own call with a path in the shim's memory.
+        unsafe { blocking_here(context, number, args) }
+    };
+    Some(match meant {
+        Err(error) => Answer::from(Err(error)),
+        // SAFETY: the guest's own call. After a move it would meet a placeholder.
+        Ok(Meaning::Plain) if changes_descriptor(number, path) => unsafe {
+            blocking_here(context, number, args)
+        },
         Ok(Meaning::Plain) => return None,
         Ok(_) if number == nr::OPENAT2 && path.ends_with(b"/exe") && refuses_links(args) => {
-            return Some(Answer::from(Err(Errno::ELOOP)));
+            Answer::from(Err(Errno::ELOOP))
         }
-        Ok(Meaning::OwnExe) => (EXE_PATH.get(), args),
+        Ok(Meaning::OwnExe) => program::with(thread, |way| program_link(&way, args, at)).into(),
+        Ok(Meaning::OwnProgram) => {
+            program::with(thread, |way| way.path().map_or_else(status::failed, by_path))
+        }
         Ok(Meaning::Exe(exe)) if is_readlink(number) => {
-            return Some(give_text(&exe.bytes[..exe.len], args, at).into());
+            give_text(&exe.bytes[..exe.len], args, at).into()
         }
-        Ok(Meaning::Exe(_)) => return None,
         Ok(Meaning::SelfLink { of_thread }) if is_readlink(number) => {
-            return Some(self_link(thread, of_thread, args, at));
+            self_link(thread, of_thread, args, at)
         }
-        Ok(Meaning::SelfLink { .. }) => return None,
-        Ok(Meaning::Other(other)) => {
-            let mut args = args;
-            args[at] = other.address();
-            if descriptor::is_open(number) {
-                return Some(descriptor::opened(thread, context, number, args));
-            }
-            // SAFETY: the guest's own call with a path in the shim's memory.
-            return Some(unsafe { blocking_here(context, number, args) });
-        }
+        Ok(Meaning::Exe(_) | Meaning::SelfLink { .. }) => return None,
+        Ok(Meaning::Other(other)) => by_path(other.with_zero()),
+    })
+}
+
+/// readlink(2) of `/proc/self/exe`.
+#[inline(never)] // Its path would be on the stack of every call.
+fn program_link(way: &Way<'_>, args: [u64; 6], at: usize) -> Result<u64, Errno> {
+    let mut buffer = [0; PATH_BYTES];
+    let (name, is_deleted) = match way {
+        Way::Name => (EXE_PATH.get(), false),
+        // The kernel does not know what other nodes have removed.
+        Way::Link(link) => (host::readlink(link, &mut buffer)?, program::has_no_name(link)),
+        Way::Lost => (EXE_PATH.get(), true),
     };
-    Some(Answer::from(give_text(result, args, at)))
+    let is_told = !is_deleted || name.ends_with(program::DELETED);
+    let text = Path::join(&[name, if is_told { b"" } else { program::DELETED }])?;
+    give_text(&text.bytes[..text.len], args, at)
 }
 
 fn changes_descriptor(number: u64, path: &[u8]) -> bool {
@@ -438,7 +454,7 @@ fn self_link(thread: &Thread, of_thread: bool, args: [u64; 6], at: usize) -> Ans
 fn meaning(thread: &Thread, path: &[u8], is_followed: bool) -> Result<Meaning, Errno> {
     match proc_path::parse(path, thread.process().pid()) {
         None => Ok(Meaning::Plain),
-        Some(ProcPath::OwnExe) if is_followed => Path::join(&[EXE_PATH.get()]).map(Meaning::Other),
+        Some(ProcPath::OwnExe) if is_followed => Ok(Meaning::OwnProgram),
         Some(ProcPath::OwnExe) => Ok(Meaning::OwnExe),
         Some(ProcPath::SelfLink { of_thread }) => Ok(Meaning::SelfLink { of_thread }),
         Some(ProcPath::Process { .. }) if !has_daemon() => Ok(Meaning::Plain),
@@ -481,6 +497,7 @@ fn for_special_exec<T>(
     path.len = guest::read_str(address, &mut path.bytes)?.len();
     Ok(match &meaning(thread, &path.bytes[..path.len], true)? {
         Meaning::Other(other) => what(other.with_zero()),
+        Meaning::OwnProgram => program::with(thread, |way| way.path().map(what))?,
         _ => what(path.with_zero()),
     })
 }

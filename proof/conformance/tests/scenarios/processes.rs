@@ -7,6 +7,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("programs_list_the_fabric", programs_list_the_fabric),
     Scenario::new("files_of_processes_elsewhere", files_of_processes_elsewhere),
     Scenario::new("a_process_finds_itself", a_process_finds_itself),
+    Scenario::new("a_program_outlives_its_name", a_program_outlives_its_name),
     Scenario::new("links_of_processes_are_of_the_moment", links_of_processes_are_of_the_moment),
     Scenario::new("processes_that_end_leave_the_list", processes_that_end_leave_the_list),
     Scenario::new("files_of_others_are_theirs", files_of_others_are_theirs),
@@ -74,6 +75,29 @@ try: os.readlink(me)
 except OSError as error: print(error.errno)
 '";
     same_with(lab, script, &["--spread"])
+}
+
+/// proc(5), `/proc/self/exe`: a program that is renamed, replaced, or has never had a name finds itself, and executes itself again.
+fn a_program_outlives_its_name(lab: &Lab) -> Verdict {
+    let script = r#"cat > again <<'END'
+link() { readlink /proc/$$/exe | sed "s|$PWD||"; }
+link; DUNIX_PLACE=local mv first second; link
+cp /bin/true new; mv new second; link
+exec 3< /proc/self/exe; cmp - /bin/bash <&3 && exec /proc/self/exe -c 'echo again'
+END
+cp /bin/bash first; ./first again
+cat > itself.py <<'END'
+import os, sys
+lowest = os.dup(0); os.close(lowest)
+print(os.readlink('/proc/self/exe'), os.open('/proc/self/exe', os.O_RDONLY) == lowest, os.stat('/proc/self/exe').st_nlink, flush=True)
+if len(sys.argv) > 1: os.execv('/proc/self/exe', ['/usr/bin/python3', 'itself.py'])
+END
+/usr/bin/python3 -c '
+import os
+program = os.memfd_create("program")
+os.write(program, open("/proc/self/exe", "rb").read())
+os.execve(program, ["/usr/bin/python3", "itself.py", "again"], os.environ)'"#;
+    same_everywhere(lab, script)
 }
 
 /// proc(5): each look from a node finds what the process runs, where it is and what it has open now.

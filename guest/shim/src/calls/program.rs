@@ -1,0 +1,89 @@
+//! `/proc/self/exe` (proc(5)), which to the host is the shim. The program is found by its name as long as it has that; else the daemon has it
+//! open.
+//!
+//! Refuses: to lead to a program that has lost its name, once the process has moved.
+
+use super::descriptor;
+use crate::doorbell::ring;
+use crate::host;
+use crate::process::{EXE_PATH, has_daemon};
+use crate::thread::Thread;
+use core::sync::atomic::{AtomicU64, Ordering};
+use dunix_guest_abi::doorbell::OP_EXE_OPEN;
+use dunix_shim_core::fcntl::F_DUPFD_CLOEXEC;
+use dunix_shim_core::{Errno, nr, proc_path};
+
+/// What the kernel puts behind the name that a file has had.
+pub(super) const DELETED: &[u8] = b" (deleted)";
+
+/// The program's number, which is the same at all nodes.
+static INODE: AtomicU64 = AtomicU64::new(0);
+
+/// Notes the program of a new image.
+pub(crate) fn note(fd: i32) {
+    INODE.store(inode_of(nr::FSTAT, host::fd_arg(fd)).unwrap_or(0), Ordering::Relaxed);
+}
+
+/// Whether the file behind a link, with its zero, has lost its last name.
+pub(super) fn has_no_name(link: &[u8]) -> bool {
+    status_of(nr::STAT, link.as_ptr() as u64).is_ok_and(|[_, _, links, ..]| links == 0)
+}
+
+fn inode_of(number: u64, file: u64) -> Result<u64, Errno> {
+    status_of(number, file).map(|[_, inode, ..]| inode)
+}
+
+fn status_of(number: u64, file: u64) -> Result<[u64; 18], Errno> {
+    let mut words = [0_u64; 18];
+    // SAFETY: reads a string of the shim's at most, and writes the structure only.
+    unsafe { host::call(number, [file, words.as_mut_ptr() as u64, 0, 0, 0, 0]) }?;
+    Ok(core::hint::black_box(words))
+}
+
+/// How the host gets to the program.
+pub(super) enum Way<'a> {
+    /// By the name that it was started by.
+    Name,
+    /// By this name of a descriptor, with its zero.
+    Link(&'a [u8]),
+    Lost,
+}
+
+impl Way<'_> {
+    /// With its zero.
+    pub(super) fn path(&self) -> Result<&[u8], Errno> {
+        match self {
+            Way::Name => Ok(EXE_PATH.with_zero()),
+            Way::Link(link) => Ok(link),
+            Way::Lost => Err(Errno::ENOENT),
+        }
+    }
+}
+
+/// Does something with the program.
+pub(super) fn with<T>(thread: &Thread, what: impl FnOnce(Way<'_>) -> T) -> T {
+    const FOLDER: &[u8] = b"/proc/self/fd/";
+    let named = || inode_of(nr::LSTAT, EXE_PATH.with_zero().as_ptr() as u64);
+    if !has_daemon() || named() == Ok(INODE.load(Ordering::Relaxed)) {
+        return what(Way::Name);
+    }
+    let Ok(fd) = open() else {
+        // Who may not look there is told so by the host.
+        return what(if named() == Err(Errno::EACCES) { Way::Name } else { Way::Lost });
+    };
+    let mut link = [0_u8; 32];
+    link[..FOLDER.len()].copy_from_slice(FOLDER);
+    let used = proc_path::write_number(fd, &mut link[FOLDER.len()..31]).unwrap_or(0);
+    let done = what(Way::Link(&link[..=FOLDER.len() + used]));
+    descriptor::close(thread.process(), host::int_arg(fd));
+    done
+}
+
+/// A descriptor of the program that leaves the lowest number to the guest.
+fn open() -> Result<u64, Errno> {
+    let lowest = ring(OP_EXE_OPEN, [0; 4])?;
+    // SAFETY: duplicates a descriptor of the shim's own.
+    let next = unsafe { host::call(nr::FCNTL, [lowest, F_DUPFD_CLOEXEC, 0, 0, 0, 0]) };
+    host::close(host::int_arg(lowest));
+    next
+}
