@@ -14,6 +14,7 @@ mod daily;
 mod debian;
 mod files;
 mod golang;
+mod loads;
 mod native;
 mod results;
 mod shares;
@@ -73,12 +74,13 @@ struct Suite {
     prepare: fn(&Path) -> Result<Vec<Module>>,
 }
 
-const SUITES: [Suite; 6] = [
+const SUITES: [Suite; 7] = [
     Suite { name: "python", prefix: "test_", prepare: cpython::prepare },
     Suite { name: "go", prefix: "go-", prepare: golang::prepare },
     Suite { name: "stress", prefix: "stress-", prepare: stress::prepare },
     Suite { name: "shells", prefix: "shells-", prepare: shells::prepare },
     Suite { name: "daily", prefix: "daily", prepare: daily::prepare },
+    Suite { name: "loads", prefix: "loads-", prepare: loads::prepare },
     Suite { name: "files", prefix: "files", prepare: files::prepare },
 ];
 
