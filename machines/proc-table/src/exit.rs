@@ -304,6 +304,8 @@ impl ProcTable {
             // The next one is that with which the home is told of the end.
             let version = version.saturating_add(2);
             self.send_owner(pgid, ProcMessage::MemberLeft { pgid, pid, version, by_exit: true });
+            self.reaped.push_front((pid, node));
+            self.reaped.truncate(crate::limits::REAPED_MAX);
         }
     }
 

@@ -53,3 +53,6 @@ pub const TAKEOVER_GAP: u32 = 64;
 /// How long the successor of a dead leaser waits at least for what that one knew, before it answers that there is nothing: some of
 /// it is with processes that are on their way. As long as others have not told all, it waits up to [`SETTLE_WAIT`].
 pub const REBUILD_WAIT: Duration = Duration::from_secs(1);
+/// Of so many children that were waited for it is remembered where they had ended. A signal for an earlier one goes by its leaser, and may be there
+/// before the word of the wait.
+pub const REAPED_MAX: usize = 64;

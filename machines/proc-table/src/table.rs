@@ -65,6 +65,8 @@ pub struct ProcTable {
     pub(crate) operations: Operations,
     /// Group signals whose members are being counted, by serial.
     pub(crate) fans: BTreeMap<u64, Fan>,
+    /// The last children of other nodes that were waited for here, and those nodes.
+    pub(crate) reaped: VecDeque<(Pid, NodeId)>,
     pub(crate) serial_next: u64,
     pub(crate) regroupings: Vec<Regrouping>,
     pub(crate) is_fenced: bool,
@@ -91,6 +93,7 @@ impl ProcTable {
             peers: Peers::default(),
             operations: Operations::default(),
             fans: BTreeMap::new(),
+            reaped: VecDeque::new(),
             serial_next: 1,
             regroupings: Vec::new(),
             is_fenced: false,
