@@ -56,8 +56,8 @@ impl Node {
         }
     }
 
-    /// Refuses a further thread of a process that has namespaces, directories or descriptors of its own (unshare(2)), or has outlived
-    /// the first one: a process is described by that.
+    /// Refuses a further thread of a process that has namespaces, directories or descriptors of its own (unshare(2)): a process is
+    /// described by its first one.
     pub(crate) fn check_thread(
         &self,
         host_pid: u32,

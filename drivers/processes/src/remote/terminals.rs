@@ -85,10 +85,10 @@ impl Node {
         first: &OwnedFd,
         rights: &FileRights,
     ) -> Result<Option<OwnedFd>> {
-        if self.mesh.is_none() || !is_of_this_node(first) {
-            return Ok(None);
-        }
-        let (mut number, flags) = (number_of(first)?, fcntl_getfl(first)?);
+        let is_common = self.mesh.is_some() && is_of_this_node(first);
+        // A handle (`O_PATH`) is no terminal.
+        let Some(mut number) = number_of(first).ok().filter(|_| is_common) else { return Ok(None) };
+        let flags = fcntl_getfl(first)?;
         let deadline = tokio::time::Instant::now() + ANSWER_WITHIN;
         let _turn = self.terminal_numbers.turn.lock().await;
         let mut master = None;

@@ -188,11 +188,11 @@ fn handle_named(
         }
         meant => meant,
     };
-    let by_path = |path: &[u8]| {
+    let by_path = |path: &[u8], open: fn(&Thread, &Context, u64, [u64; 6]) -> Answer| {
         let mut args = args;
         args[at] = path.as_ptr() as u64;
         if descriptor::is_open(number) {
-            return descriptor::opened(thread, context, number, args);
+            return open(thread, context, number, args);
         }
         // SAFETY: the guest's own call with a path in the shim's memory.
         unsafe { blocking_here(context, number, args) }
@@ -209,6 +209,7 @@ fn handle_named(
         }
         Ok(Meaning::OwnExe) => program::with(thread, |way| program_link(&way, args, at)).into(),
         Ok(Meaning::OwnProgram) => {
+            let by_path = |path: &[u8]| by_path(path, descriptor::opened_here);
             program::with(thread, |way| way.path().map_or_else(status::failed, by_path))
         }
         Ok(Meaning::Exe(exe)) if is_readlink(number) => {
@@ -218,7 +219,7 @@ fn handle_named(
             self_link(thread, of_thread, args, at)
         }
         Ok(Meaning::Exe(_) | Meaning::SelfLink { .. }) => return None,
-        Ok(Meaning::Other(other)) => by_path(other.with_zero()),
+        Ok(Meaning::Other(other)) => by_path(other.with_zero(), descriptor::opened),
     })
 }
 
