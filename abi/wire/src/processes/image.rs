@@ -112,8 +112,15 @@ pub enum DescriptorKind {
     /// may be another file's by then.
     File { path: Vec<u8>, flags: u32, offset: u64, inode: Option<u64> },
     /// Opened again in the tree for mmap, fstat and locks, but offset and data calls run at the
-    /// home: other holders may share the offset.
-    SharedFile { path: Vec<u8>, inode: u64, flags: u32, home: NodeId, object: u64 },
+    /// home: other holders may share the offset. Of a directory only the lock (flock(2)) is there; `listed` is its offset.
+    SharedFile {
+        path: Vec<u8>,
+        inode: u64,
+        flags: u32,
+        home: NodeId,
+        object: u64,
+        listed: Option<u64>,
+    },
     /// A device that every node has alike (`/dev/null`, `/dev/zero`, ...).
     Device { path: Vec<u8>, flags: u32 },
     /// The end of a pipe that the process writes: a pipe there, pumped to the home. `drains`: a

@@ -371,7 +371,8 @@ impl Capture {
         let inode = stat.st_ino;
         let kind = match name_of(&self.offer.node, self.host_pid, &shown, inode) {
             Some(path) => {
-                DescriptorKind::SharedFile { path: path.to_vec(), inode, flags, home, object }
+                let (path, listed) = (path.to_vec(), listed(fd, what)?);
+                DescriptorKind::SharedFile { path, inode, flags, home, object, listed }
             }
             None => nameless,
         };
@@ -409,11 +410,11 @@ impl Capture {
                 }
                 let is_locked = self.is_locked(number)?;
                 let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-                if is_locked && (is_directory || self.has_locked(number)?) {
+                if is_locked && self.has_locked(number)? {
                     return Err(unmovable(LOCKED));
                 }
                 // A lock of the description is not had by one that is opened again.
-                let is_private = self.is_private(number) && !is_locked;
+                let is_private = (is_directory || self.is_private(number)) && !is_locked;
                 self.describe_file(fd, stat, is_private)
             }
             FileType::BlockDevice => Err(unmovable("a block device")),
@@ -563,7 +564,7 @@ impl Capture {
             return self.leave_for_calls(fd, stat, what);
         };
         let path = path.to_vec();
-        if flags.contains(OFlags::PATH) || is_directory || is_private {
+        if flags.contains(OFlags::PATH) || is_private {
             let offset = match flags.contains(OFlags::PATH) {
                 true => 0,
                 false => rustix::fs::seek(fd, SeekFrom::Current(0))?,
@@ -572,10 +573,9 @@ impl Capture {
             return Ok(DescriptorKind::File { path, flags, offset, inode });
         }
         let copy = rustix::io::fcntl_dupfd_cloexec(fd, 0)?;
-        let purpose = Purpose::Calls(RemoteKind::File);
-        let object = self.offer.keep(Object::new(copy, purpose, Vec::new()))?;
-        let home = self.offer.node.id;
-        Ok(DescriptorKind::SharedFile { path, inode, flags: flags.bits(), home, object })
+        let object = self.offer.keep(Object::new(copy, Purpose::Calls(what), Vec::new()))?;
+        let (home, listed) = (self.offer.node.id, listed(fd, what)?);
+        Ok(DescriptorKind::SharedFile { path, inode, flags: flags.bits(), home, object, listed })
     }
 
     fn is_private(&self, number: i32) -> bool {
@@ -638,6 +638,11 @@ pub(super) fn is_handle(fd: &OwnedFd) -> bool {
 /// end is one for good.
 fn is_anonymous(fd: &OwnedFd) -> bool {
     path_of(fd.as_fd()).is_ok_and(|path| path.starts_with(b"pipe:["))
+}
+
+/// The offset of a directory, which goes with its process.
+fn listed(fd: &OwnedFd, what: RemoteKind) -> Result<Option<u64>, Errno> {
+    (what == RemoteKind::Directory).then(|| rustix::fs::seek(fd, SeekFrom::Current(0))).transpose()
 }
 
 /// Why a file with a lock stays: the kernel of the node has it.

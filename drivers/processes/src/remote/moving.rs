@@ -66,7 +66,7 @@ impl Capture {
             {
                 self.describe_own_file(number, fd, stat)
             }
-            FileType::Directory if self.is_locked(number)? => Err(unmovable(LOCKED)),
+            FileType::Directory if self.has_locked(number)? => Err(unmovable(LOCKED)),
             FileType::RegularFile => {
                 let info = self.locks_by(number)?;
                 // A lock of the description stays with it at its home.
@@ -79,7 +79,7 @@ impl Capture {
                 self.take_locks(number, stat, &info, &kind)?;
                 Ok(kind)
             }
-            FileType::Directory => self.describe_file(fd, stat, true),
+            FileType::Directory => self.describe_file(fd, stat, !self.is_locked(number)?),
             FileType::Symlink => {
                 let (path, flags) = (path_of(fd.as_fd())?, fcntl_getfl(fd)? | OFlags::NOFOLLOW);
                 let inode = Some(stat.st_ino);

@@ -160,12 +160,16 @@ impl Rebuilt {
                 for relay in here.homes.relays(*object) {
                     self.table.add_relay(relay);
                 }
-                Ok((self.hand_over(description.duplicate()?), None))
+                let description = description.duplicate()?;
+                if let DescriptorKind::SharedFile { listed: Some(offset), .. } = kind {
+                    rustix::fs::seek(&description, rustix::fs::SeekFrom::Start(*offset))?;
+                }
+                Ok((self.hand_over(description), None))
             }
-            DescriptorKind::SharedFile { path, inode, flags, home, object } => {
+            DescriptorKind::SharedFile { path, inode, flags, home, object, listed } => {
                 let object = ObjectId { home: *home, serial: *object };
-                let what = RemoteKind::File;
-                let place = self.open(path, *flags, None, Some(*inode));
+                let what = if listed.is_some() { RemoteKind::Directory } else { RemoteKind::File };
+                let place = self.open(path, *flags, *listed, Some(*inode));
                 Ok((place, Some(RemoteFd { object, what, is_open_here: true, drains: false })))
             }
             DescriptorKind::Remote { flags, home, object, what, drains, ready } => {

@@ -163,7 +163,7 @@ impl Node {
             let goes = Turn::Go(Wanted::Home(fd.object.home));
             return (fd.what == RemoteKind::File).then_some(goes).ok_or(Errno::INVAL);
         }
-        if fd.is_open_here && !is_about_offset(asked) {
+        if fd.is_open_here && !is_about_description(asked, fd.what) {
             return Ok(Turn::Local);
         }
         if asked.nr == MMAP {
@@ -225,14 +225,16 @@ fn names_file(what: RemoteKind, call: &CallArguments) -> bool {
         && address.get(2).is_some_and(|first| *first != 0)
 }
 
-/// Whether a call on a file that is open here too is about what its holders share: the offset, and
-/// the flags of the description.
-fn is_about_offset(asked: &RemoteCall) -> bool {
+/// Whether a call on a file that is open here too is about what its holders share: flags and locks
+/// of the description, and but for a directory the offset.
+fn is_about_description(asked: &RemoteCall, what: RemoteKind) -> bool {
     /// What is left to read.
     const FIONREAD: u64 = 0x541b;
     match asked.nr {
+        FCNTL | FLOCK => true,
+        _ if what == RemoteKind::Directory => false,
         IOCTL => asked.args[0] & 0xffff_ffff == FIONREAD,
-        READ | READV | WRITE | WRITEV | LSEEK | FCNTL | FLOCK => true,
+        READ | READV | WRITE | WRITEV | LSEEK => true,
         PREADV2 | PWRITEV2 => asked.args[2] == OWN_OFFSET,
         _ => false,
     }

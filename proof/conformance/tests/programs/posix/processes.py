@@ -2,7 +2,7 @@
 # A user that nobody else on the host is.
 USER = 20000 + os.getpid() % 20000
 SYS_TGKILL, SYS_IOPRIO_SET, SYS_IOPRIO_GET, SYS_RT_TGSIGQUEUEINFO = 234, 251, 252, 297
-SYS_UTIME, SYS_UTIMES = 132, 235
+SYS_UTIME, SYS_GETDENTS64, SYS_UTIMES = 132, 217, 235
 BEST_EFFORT = 2 << 13
 
 
@@ -294,6 +294,24 @@ def descriptor_names():
     say("no others", a("os.stat('/dev/null').st_mtime") == before)
     say("named", a(f"os.write({fd}, b'kept'), c('linkat', -100, {name}, -100, b'named', 0x400)"), tried(lambda: open("named").read()))
     os.close(fd), tried(os.unlink, "named")
+
+
+@case
+def locked_folder():
+    """flock(2), readdir(3): a directory that is locked is one as any other, wherever its holder goes."""
+    os.mkdir("locked"), [open(f"locked/{name}", "w").close() for name in "abc"]
+    a, other = Party(), os.open("locked", os.O_RDONLY)
+    taken = lambda: tried(fcntl.flock, other, fcntl.LOCK_EX | fcntl.LOCK_NB) or fcntl.flock(other, fcntl.LOCK_UN)
+    a("fcntl.flock(fd := os.open('locked', os.O_RDONLY), fcntl.LOCK_SH)")
+    names, home = [], node_of(a.pid)
+    for node in *NODES, home, node_of(os.getpid()):
+        assert PLACING == "host" or node == node_of(a.pid) or dunix("move", a.pid, node) == 0
+        names.append(a(f"c('syscall', {SYS_GETDENTS64}, fd, entry := bytes(24), 24) and entry[19:21].strip(bytes(1))"))
+        say("held", taken(), a("os.stat('a', dir_fd=fd).st_size"))
+    say("listed", sorted(names), a("os.lseek(fd, 0, os.SEEK_SET), sorted(os.listdir(fd))"))
+    say("given up", a("fcntl.flock(fd, fcntl.LOCK_UN)"), taken(), a("fcntl.flock(fd, fcntl.LOCK_EX)"), taken())
+    say("closed", a("os.close(fd)"), taken())
+    os.close(other)
 
 
 @case
