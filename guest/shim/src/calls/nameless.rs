@@ -3,8 +3,10 @@
 
 use super::{Answer, blocking_here, descriptor, shared_memory};
 use crate::arch::frame::Context;
+use crate::arch::gadget::NOT_BEGUN;
 use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::park;
 use dunix_guest_abi::tree;
 use dunix_shim_core::{Errno, nr, proc_path};
 
@@ -58,10 +60,15 @@ fn make(folder: u64, flags: u64, mode: u64) -> Result<u64, Errno> {
 
 /// linkat(2): the host's, but for files that were made so: kernels link nothing that has no name.
 pub(crate) fn link(context: &Context, args: [u64; 6]) -> Answer {
+    let parks = park::count();
     // SAFETY: the guest's own call.
     let answer = unsafe { blocking_here(context, nr::LINKAT, args) };
     if !shared_memory::is_missing(&answer) {
         return answer;
+    }
+    if park::count() != parks {
+        // The file may have stayed behind.
+        return Answer::Return(NOT_BEGUN);
     }
     named(args).map_or(answer, |result| result.map(|_| 0).into())
 }

@@ -63,6 +63,7 @@ impl Programs {
             ("pausers", PAUSING),
             ("semaphores", OPENING),
             ("senders", SENDING),
+            ("namers", NAMING),
             ("make", BUILD),
             ("privileges", PRIVILEGES),
             // Processes that count in memory that they share: they move as one.
@@ -219,6 +220,29 @@ print([opener.wait() for opener in openers])
 sem_unlink(name)
 END
 python3 n.py";
+/// Calls by names of what stays behind: terminals, files that have none yet, a directory that is locked. The first thread has ended.
+const NAMING: &str = "mkdir namers; cd namers; cat > ../t.py <<'END'
+import ctypes, fcntl, os, threading, time
+def work():
+    folder = os.open('.', os.O_RDONLY)
+    fcntl.flock(folder, fcntl.LOCK_EX)
+    pairs = [os.openpty() for _ in range(3)]
+    for n in range(100):
+        pairs.append(os.openpty())
+        assert len({os.ttyname(tty) for _, tty in pairs}) == 4
+        master, tty = pairs.pop(0)
+        named = os.open(os.ttyname(tty), os.O_WRONLY | os.O_NOCTTY)
+        os.write(named, b'%d' % n)
+        nameless = os.open('.', os.O_TMPFILE | os.O_RDWR)
+        os.write(nameless, os.read(master, 9))
+        time.sleep(0.01)
+        os.link(f'/proc/thread-self/fd/{nameless}', str(n), dst_dir_fd=folder)
+        for fd in master, tty, named, nameless: os.close(fd)
+    print(sum(open(name).read() == name for name in os.listdir(folder)), os.system('flock -n . true'), flush=True)
+threading.Thread(target=work).start()
+ctypes.CDLL(None).pthread_exit(None)
+END
+python3 ../t.py 2>&1";
 /// The program that makes TCP connections to itself.
 const CONNECTIONS: &str = "sockets";
 /// Programs that have more than who executes them, and others that they execute.
