@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! /dunix               a copy, with its libraries, so that no two nodes map one inode
-//! /dev /dev/pts        the usual devices, fuse and userfaultfd for all, terminals of the node's own
+//! /dev /dev/pts        the usual devices and fuse for all, userfaultfd for the daemon, terminals of the node's own
 //! /dev/node/NAME       what the machine's root has granted besides, which is in /dev, too
 //! /proc /sys           of the node's namespaces; /sys read-only
 //! /run /tmp            empty
@@ -150,9 +150,6 @@ fn make_devices(plan: &Plan, root: &str) -> Result<(), LabError> {
     for (name, major, minor) in DEVICES {
         make_common(root, name, makedev(major, minor), guest_root)?;
     }
-    if let Some(device) = userfaultfd_device() {
-        make_common(root, "userfaultfd", device, guest_root)?;
-    }
     for (name, target) in LINKS {
         let link = format!("{root}/dev/{name}");
         std::os::unix::fs::symlink(target, &link).map_err(LabError::state(&link))?;
@@ -164,6 +161,12 @@ fn make_devices(plan: &Plan, root: &str) -> Result<(), LabError> {
     for device in &plan.devices {
         make_device(&dev, device, guest_root)?;
         make_device(&granted, device, guest_root)?;
+    }
+    if let Some(number) = userfaultfd_device() {
+        // Unless it is granted. With it a guest could have any kernel code wait for his memory, and the daemon.
+        let mode = FileType::CharacterDevice.as_raw_mode() | 0o600;
+        let device = Device { name: "userfaultfd".into(), mode, number, owner: (0, 0) };
+        make_device(&dev, &device, plan.id_first)?;
     }
     step("own /dev", own(&dev, guest_root))?;
     let options = format!("newinstance,ptmxmode=0666,mode=0620,gid={}", guest_root + TTY_GROUP);
@@ -182,14 +185,14 @@ fn make_common(root: &str, name: &str, number: Dev, guest_root: u32) -> Result<(
     make_device(&format!("{root}/dev"), &device, guest_root)
 }
 
-/// Makes one below a folder, unless that has something of its name.
-fn make_device(folder: &str, device: &Device, guest_root: u32) -> Result<(), LabError> {
+/// Makes one below a folder, unless that has something of its name. Its owners are counted from `id_first`.
+fn make_device(folder: &str, device: &Device, id_first: u32) -> Result<(), LabError> {
     let (path, mode) = (Path::new(folder).join(&device.name), Mode::from_raw_mode(device.mode));
     // What no guest can have is their root's.
-    let id = |id| guest_root + if id < GUEST_IDS { id } else { 0 };
+    let id = |id| id_first + if id < GUEST_IDS { id } else { 0 };
     let (uid, gid) = (Uid::from_raw(id(device.owner.0)), Gid::from_raw(id(device.owner.1)));
     let make = || {
-        path.parent().map_or(Ok(()), |above| make_folder(above, guest_root))?;
+        path.parent().map_or(Ok(()), |above| make_folder(above, id_first))?;
         match mknodat(CWD, &path, FileType::from_raw_mode(device.mode), mode, device.number) {
             Err(rustix::io::Errno::EXIST) => return Ok(()),
             made => made?,

@@ -11,10 +11,9 @@ use crate::node::{Local, Node, State};
 use dunix_guest_abi::doorbell::{NR, OP_MOVE_DESCRIPTORS};
 use dunix_guest_abi::moving::ParkRecord;
 use dunix_ids::Pid;
-use dunix_linux::Errno;
 use dunix_linux::userfault::{DEVICE, MAKE, MAKE_FLAGS, PAGE, Userfault};
 use dunix_wire::processes::Refusal;
-use std::fs::File;
+use rustix::fs::{Mode, OFlags, open};
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -78,9 +77,10 @@ pub(super) async fn make_userfault(
     free: i32,
 ) -> Result<i32, Refusal> {
     let doing = "preparing for pages that follow";
-    let device = File::options().read(true).write(true).open(DEVICE);
-    let device = device.map_err(|e| host(Errno::from_io_error(&e).unwrap_or(Errno::IO), doing))?;
-    hall.offer_descriptors(vec![(device.into(), vec![free])]);
+    // The guests' root may have put a link or a FIFO there.
+    let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let device = open(DEVICE, flags, Mode::empty()).map_err(|errno| host(errno, doing))?;
+    hall.offer_descriptors(vec![(device, vec![free])]);
     let mut script = Script::new();
     script.must("taking a device", NR, TAKE);
     let device = u64::from(free.cast_unsigned());

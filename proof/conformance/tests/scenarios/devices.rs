@@ -20,6 +20,7 @@ test -c /dev/gear/own
 $DUNIX move $$ n1 2>&1 | grep -o 'a device of this node'
 exec 3<&-
 $DUNIX move $$ n1 > /dev/null
+test -r /dev/userfaultfd || echo not granted
 test ! -e /dev/gear/own && test ! -e /dev/node/n4/gear/own
 "#;
 
@@ -32,5 +33,8 @@ fn who_uses_a_device_goes_to_it(_: &Lab) -> Verdict {
         "/dev/node/n1 /dev/node/n2 /dev/node/n3 /dev/node/n2/gear: own zeros /dev/node/n3:";
     let found =
         everywhere(&lab, &format!("DUNIX={}\n{USES}", dunix_conformance::binary()?.display()))?;
-    expect(&found, &format!("{listed} crw-r----- 0:44\n3\n0\nNode:\tn2\na device of this node\n"))
+    expect(
+        &found,
+        &format!("{listed} crw-r----- 0:44\n3\n0\nNode:\tn2\na device of this node\nnot granted\n"),
+    )
 }
