@@ -1,5 +1,6 @@
 //! What the host knows of a guest: `/proc` and descriptors, read as root of the node.
 
+use crate::taken::Taken;
 use dunix_guest_abi::signal::{MOVE_CODE, MOVE_SIGNAL};
 use dunix_linux::signal::{Payload, queue_to_thread};
 use dunix_linux::{Errno, Result};
@@ -23,18 +24,18 @@ pub(crate) fn own_mark() -> Payload {
     Payload { code: MOVE_CODE, ..Payload::default() }
 }
 
-/// Takes a duplicate of a process's descriptor; the number is its allegation.
+/// Takes a duplicate of a process's descriptor; the number is its allegation. `EACCES` for a file that a guest [serves](crate::taken).
 pub(crate) fn take_fd(host_pid: u32, number: RawFd) -> Result<OwnedFd> {
-    take_fd_by((host_pid, &open_process(host_pid)?), number)
+    Taken::new(take_fd_by((host_pid, &open_process(host_pid)?), number)?).harmless()
 }
 
-/// The same with the process's users, its ids as guests number them (`base` is their 0), if the kernel tells them by a
+/// The same of any file, with the process's users, its ids as guests number them (`base` is their 0), if the kernel tells them by a
 /// pidfd.
 pub(crate) fn take_fd_and_users(
     host_pid: u32,
     number: RawFd,
     base: u32,
-) -> Result<(OwnedFd, Option<Credentials>)> {
+) -> Result<(Taken, Option<Credentials>)> {
     let process = open_process(host_pid)?;
     let id = |id: u32| guest_id(id, base);
     let users = dunix_linux::pidfd::users_of(&process).ok().and_then(|users| {
@@ -42,7 +43,7 @@ pub(crate) fn take_fd_and_users(
         let (uid, suid) = (id(users.uid)?, id(users.suid)?);
         Some(Credentials { uid, suid, ..Credentials::of_user(id(users.euid)?) })
     });
-    Ok((take_fd_by((host_pid, &process), number)?, users))
+    Ok((Taken::new(take_fd_by((host_pid, &process), number)?), users))
 }
 
 fn open_process(host_pid: u32) -> Result<OwnedFd> {

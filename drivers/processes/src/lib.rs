@@ -35,6 +35,7 @@ mod run;
 mod server;
 mod shared;
 mod slots;
+mod taken;
 mod terminal;
 mod threads;
 mod tracing;

@@ -23,6 +23,7 @@ use crate::remote::{
 };
 use crate::shared::{Replica, SharedMemory};
 use crate::slots::{SlotArena, SlotIndex, SlotPool};
+use crate::taken::Taken;
 use crate::terminal::TerminalState;
 use crate::threads::{OwnThreads, Tasks};
 use crate::tracing::Tracing;
@@ -237,9 +238,9 @@ pub(crate) struct Ticket {
 #[derive(Debug)]
 pub(crate) enum TicketExe {
     /// With the daemon.
-    Held(OwnedFd),
+    Held(Taken),
     /// With the daemon, and open in the guest at this number.
-    Kept(OwnedFd, i32),
+    Kept(Taken, i32),
     /// Already open in the guest at [`dunix_keeper::protocol::EXE_FD`].
     AtGuest,
 }

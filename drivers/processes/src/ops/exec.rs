@@ -8,7 +8,6 @@ use crate::ops::PrivilegedShim;
 use crate::remote::Destination;
 use dunix_guest_abi::doorbell::{EXEC_KEEPS_PROGRAM, ExecRequest, PATH_BYTES};
 use dunix_linux::{Errno, Result};
-use rustix::fs::{AtFlags, FileType, StatxFlags, statx};
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::Arc;
 
@@ -109,15 +108,10 @@ fn read_request(call: &DoorbellCall, ids_base: u32) -> Result<(ExecRequest, Tick
     let (exe, users) = host::take_fd_and_users(caller.host_pid, request.exe_fd, ids_base)?;
     // Other threads may have others.
     let users = users.filter(|_| caller.tid == caller.pid);
-    // What the kernel knows already: this thread does not wait for the tree.
-    let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-    match statx(&exe, c"", flags, StatxFlags::TYPE) {
-        Ok(stat) if FileType::from_raw_mode(stat.stx_mode.into()).is_file() => {}
-        // What a user has mounted (fuse(4)) shows only in his own namespace, which he does not leave.
-        Err(Errno::ACCESS) => {}
-        other => return other.and(Err(Errno::ACCESS)),
+    if !exe.may_be_file() {
+        return Err(Errno::ACCESS);
     }
-    let link = format!("/proc/self/fd/{}", exe.as_raw_fd());
+    let link = format!("/proc/self/fd/{}", exe.as_fd().as_raw_fd());
     let exe_path = rustix::fs::readlink(link, Vec::new())?.into_bytes();
     let exe_path = if exe_path.len() < PATH_BYTES { exe_path } else { exec_fn.clone() };
     // What was read belongs to this caller only if he still waits.

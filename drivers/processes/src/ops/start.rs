@@ -4,6 +4,7 @@ use crate::call::DoorbellCall;
 use crate::inspect::ProcessEvent;
 use crate::node::{Local, Node, Ticket, TicketExe};
 use crate::remote::{IpcUse, RemoteTable};
+use crate::taken::Taken;
 use dunix_guest_abi::ABI_VERSION;
 use dunix_guest_abi::doorbell::{
     HIGH_FD_WORDS, PATH_BYTES, REMOTE_FD_WORDS, START_CONNECTIONS, START_EXECUTE, START_HIGH_FDS,
@@ -66,9 +67,12 @@ impl Node {
         if self.privileges.is_none() || !matches!(ticket.exe, TicketExe::AtGuest) {
             return Ok((ticket, None));
         }
-        let exe = call.take_fd(EXE_FD)?;
-        let may = self.may_give_privileges(exe.as_fd());
-        Ok((ticket, may.then_some(exe)))
+        let exe = match call.take_fd(EXE_FD) {
+            // What a guest serves gives none.
+            Err(Errno::ACCESS) => None,
+            exe => Some(exe?),
+        };
+        Ok((ticket, exe.filter(|exe| self.may_give_privileges(exe.as_fd()))))
     }
 
     /// A program that was found on this node by somebody without its privileges: if it gives some, it is
@@ -97,7 +101,7 @@ impl Node {
             ..empty_info(caller.pid)
         };
         call.memory().write_plain(call.arg(1), &info)?;
-        let ticket = Ticket { exe: TicketExe::Held(exe), shim: Some(shim), ..ticket };
+        let ticket = Ticket { exe: TicketExe::Held(Taken::new(exe)), shim: Some(shim), ..ticket };
         self.with(|state, _| {
             let local = state.locals.get_mut(&caller.pid).ok_or(Errno::SRCH)?;
             local.ticket = Some(ticket);
@@ -160,10 +164,10 @@ impl Node {
         Ok(Begun::Program)
     }
 
-    /// Keeps a program open, which may lose its name. Not that of a file system which a guest serves: to close it could take for ever.
+    /// Keeps a program open, which may lose its name. Not that of a file system which a guest has mounted.
     fn keep_program(&self, call: &DoorbellCall, pid: Pid, exe: TicketExe) {
         let exe = match exe {
-            TicketExe::Held(exe) | TicketExe::Kept(exe, _) => Some(exe),
+            TicketExe::Held(exe) | TicketExe::Kept(exe, _) => exe.harmless().ok(),
             TicketExe::AtGuest => call.take_fd(EXE_FD).ok(),
         };
         let is_the_fabrics = |exe: &OwnedFd| {

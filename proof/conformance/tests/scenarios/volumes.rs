@@ -27,6 +27,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_server_is_a_volume", a_server_is_a_volume),
     Scenario::new("a_server_of_plan_9_is_a_volume", a_server_of_plan_9_is_a_volume),
     Scenario::new("a_user_mounts_a_server_for_himself", a_user_mounts_a_server_for_himself),
+    Scenario::new("a_silent_file_system_holds_up_no_node", a_silent_file_system_holds_up_no_node),
     Scenario::new("servers_may_lie_and_go", servers_may_lie_and_go),
     Scenario::new("servers_may_make_errors_up", servers_may_make_errors_up),
     Scenario::new("locks_know_which_mount_is_whose", locks_know_which_mount_is_whose),
@@ -302,6 +303,15 @@ fn a_user_mounts_a_server_for_himself(lab: &Lab) -> Verdict {
     let found = dunix(lab, &["run", "--node", "n1", "--", "bash", "-euc", &script])?;
     let wanted = "one\n1000 1000\nnosuid,nodev\nrun\noutside: 0\nstatus 7\nstatus 143\n3\n";
     expect(&found.stdout, wanted).map_err(|differs| format!("{differs}: {}", found.stderr))
+}
+
+fn a_silent_file_system_holds_up_no_node(lab: &Lab) -> Verdict {
+    let user =
+        ["setpriv", "--reuid", "1000", "--regid", "1000", "--clear-groups", "unshare", "-Urm"];
+    let program = ["/usr/bin/python3", "-c", include_str!("silent.py")];
+    let found = dunix(lab, &[&["run", "--node", "n2", "--"], &user[..], &program].concat())?;
+    let wanted = "no terminal\n".repeat(3) + "9\n";
+    expect(&found.stdout, &wanted).map_err(|differs| format!("{differs}: {}", found.stderr))
 }
 
 /// A server that speaks something else is refused, with a reason; without its server a volume has errors, and can be taken away.
