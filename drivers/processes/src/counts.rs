@@ -58,7 +58,6 @@ const OPERATIONS: [(u64, &str); 57] = [
     (OP_GROUP, "group"),
     (OP_PTRACE, "ptrace"),
     (OP_EXE_PATH, "exe_path"),
-    (OP_EXE_OPEN, "exe_open"),
     (OP_SEND, "send"),
     (OP_LEARN_CWD, "learn_cwd"),
     (OP_SENT, "sent"),
@@ -66,6 +65,7 @@ const OPERATIONS: [(u64, &str); 57] = [
     (OP_SUBREAPER, "subreaper"),
     (OP_MOUNTED, "mounted"),
     (OP_DEATH_SIGNAL, "death_signal"),
+    (OP_EXE_OPEN, "exe_open"),
 ];
 /// What an operation without a name is counted as: a guest may ask anything.
 const OTHER: &str = "other";

@@ -29,14 +29,14 @@ const COMPILE: &str = concat!(
     "\nEND\ncc -w -O1 -pthread -o p p.c || exit\n"
 );
 
-/// Processes that count under the lock of a shared value; the last of them has a folder locked if it is told so, which keeps a
+/// Processes that count under the lock of a shared value; the last of them has a folder locked (`F_SETLK`) if it is told so, which keeps a
 /// process where it is.
 const VALUES: &str = "
 import fcntl, multiprocessing as mp, os, sys
 count, stop, done = mp.Value('q', 0), mp.Value('b', 0, lock=False), mp.Queue()
 begun = mp.Semaphore(0)
 def work(locks):
-    if locks: fcntl.flock(os.open('/tmp', os.O_RDONLY), fcntl.LOCK_SH)
+    if locks: fcntl.lockf(os.open('/tmp', os.O_RDONLY), fcntl.LOCK_SH)
     begun.release()
     own = 0
     while not stop.value:
