@@ -72,7 +72,7 @@ pub const OP_FROM_HOST: u64 = 18;
 /// Terminal calls on the caller's descriptor `a1`: `a2` = the ioctl's request (`TIOCGPGRP`,
 /// `TIOCSPGRP`, `TIOCGSID`, `TIOCSCTTY`, `TIOCNOTTY`), `a3` = its argument by value (a PID of the
 /// fabric for `TIOCSPGRP`), `a4` = `DEAF_*`. Returns the PID for the reading ones, else 0, an errno,
-/// or [`REMOTE_BACKGROUND`].
+/// or [`REMOTE_BACKGROUND`]. `TIOCSWINSZ` changes nothing: it returns when the signals that the terminal has raised so far have arrived.
 pub const OP_TERMINAL: u64 = 19;
 /// Opens the controlling terminal (`/dev/tty`). `a1` = open flags. Returns a descriptor, with
 /// [`OPENED_REMOTE`] added if the terminal lives at another node, or `-ENXIO`.

@@ -149,6 +149,21 @@ impl Processes {
         self.signal_by_fabric(KillTarget::Group(group), signal);
     }
 
+    /// Calls `then` when the members of a group have what [`Processes::signal_group`] has sent them so far.
+    pub fn after_signals(&self, group: Pid, then: impl FnOnce() + Send + 'static) {
+        let (sender, answer) = oneshot::channel();
+        self.0.with(|state, now| {
+            // The null signal goes their way, and is answered.
+            let token = state.expect_reply(Pending::Daemon(sender));
+            state.table.kill_by_fabric(now, Some(token), KillTarget::Group(group), 0);
+        });
+        self.0.runtime.spawn(async move {
+            // A group that has ended has nothing to wait for.
+            let _ = answer.await;
+            then();
+        });
+    }
+
     /// Signals a process, as the kernel would for a terminal.
     pub fn signal_process(&self, pid: Pid, signal: u8) {
         self.signal_by_fabric(KillTarget::Process(pid), signal);

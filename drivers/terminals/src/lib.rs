@@ -44,6 +44,8 @@ pub const TIOCSCTTY: u64 = 0x540E;
 pub const TIOCGPGRP: u64 = 0x540F;
 /// `ioctl` request: set the foreground process group.
 pub const TIOCSPGRP: u64 = 0x5410;
+/// `ioctl` request: set the window's size.
+pub const TIOCSWINSZ: u64 = 0x5414;
 /// `ioctl` request: give the controlling terminal up.
 pub const TIOCNOTTY: u64 = 0x5422;
 /// `ioctl` request: the session.
@@ -148,6 +150,15 @@ impl Terminals {
             _ => return Err(Errno::INVAL),
         };
         self.shared.request(caller, terminal, side, fd, request)
+    }
+
+    /// Hands the signals that a terminal has raised so far to the [`Fabric`]. Returns its foreground group, if it has one.
+    /// Not for the [`Fabric`]'s own calls to make: it waits for them.
+    ///
+    /// # Errors
+    /// `ENOTTY` if the descriptor is of none of this home's.
+    pub fn flush_signals(&self, fd: BorrowedFd<'_>) -> Result<Option<Pid>, Errno> {
+        self.identify(fd).map(|terminal| self.shared.flush_signals(terminal))
     }
 
     /// Opens the caller's controlling terminal, `/dev/tty`.

@@ -11,7 +11,7 @@ use rustix::event::{EventfdFlags, epoll, eventfd};
 use rustix::io::Errno;
 use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 /// The line's hang-up signal, as an anchor that ended stands for.
 const SIGHUP: u8 = dunix_job_control::signal::SIGHUP;
@@ -27,6 +27,8 @@ pub(crate) struct Shared {
     readable: OwnedFd,
     wake: OwnedFd,
     state: Mutex<State>,
+    /// The outbox is empty, and nobody hands over what was in it.
+    delivered: Condvar,
 }
 
 #[derive(Default)]
@@ -53,7 +55,7 @@ impl Shared {
         epoll::add(&readable, &wake, epoll::EventData::new_u64(WAKE), epoll::EventFlags::IN)?;
         let spare = Some(Anchor::start(&program)?);
         let state = Mutex::new(State { spare, ..State::default() });
-        Ok(Self { devpts, fabric, program, readable, wake, state })
+        Ok(Self { devpts, fabric, program, readable, wake, state, delivered: Condvar::new() })
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -91,6 +93,17 @@ impl Shared {
         let Some(anchor) = state.anchors.get(&terminal) else { return };
         let signals = anchor.sync().unwrap_or_else(|_| vec![SIGHUP]);
         self.handle_signals(state, terminal, &signals);
+    }
+
+    pub(crate) fn flush_signals(&self, terminal: TerminalId) -> Option<Pid> {
+        let state = self.delivered.wait_while(self.lock(), |state| state.delivering);
+        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        // An anchor that does not answer is replaced by who reads its reports.
+        let signals = state.anchors.get(&terminal)?.sync().unwrap_or_default();
+        self.handle_signals(&mut state, terminal, &signals);
+        let view = state.control.session_of(terminal).and_then(|it| state.control.view(it));
+        self.deliver(state);
+        view.map(|view| view.foreground)
     }
 
     pub(crate) fn access(&self, caller: Caller, access: Access) -> Verdict {
@@ -226,6 +239,7 @@ impl Shared {
             state = self.lock();
         }
         state.delivering = false;
+        self.delivered.notify_all();
     }
 
     fn hand_over(&self, effect: Effect) {

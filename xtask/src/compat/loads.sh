@@ -44,8 +44,10 @@ send ":1,500!sort -rn\r"
 ask "getline(1)" 500
 send ":autocmd VimResized * set statusline=%{&lines}x%{&columns} laststatus=2\r"
 ask 1 1
-stty rows 31 columns 101 < $spawn_out(slave,name)
-see 31x101
+# vim overlooks a SIGWINCH that comes just before its select(2), or while it redraws for another, also on a plain Linux: one change, then a key.
+stty rows 31 < $spawn_out(slave,name)
+send 0
+see 31x80
 send "\032"
 see Stopped
 send "fg\r"

@@ -7,8 +7,8 @@ use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::Errno;
 use dunix_processes::{self as elsewhere, DoorbellCall, Processes, TerminalState};
 use dunix_terminals::{
-    AnchorProgram, Caller, Fabric, TIOCSPGRP, TerminalCall, TerminalId, Terminals, TerminalsConfig,
-    View, Winsize,
+    AnchorProgram, Caller, Fabric, TIOCSPGRP, TIOCSWINSZ, TerminalCall, TerminalId, Terminals,
+    TerminalsConfig, View, Winsize,
 };
 use rustix::fs::OFlags;
 use std::{
@@ -102,8 +102,16 @@ impl NodeTerminals {
         self.ask(ask, move |result| call.conclude(result));
     }
 
-    /// Answers at once, or when a group's home has told the group's session.
+    /// Answers at once, or when a group has: with its session, or that it has its signals.
     fn ask(self: &Arc<Self>, ask: Ask, then: impl FnOnce(Result<i64, Errno>) + Send + 'static) {
+        if ask.request == TIOCSWINSZ {
+            let foreground = self.terminals.flush_signals(ask.fd.as_fd());
+            drop(ask);
+            return match foreground {
+                Ok(Some(group)) => self.jobs.processes.after_signals(group, || then(Ok(0))),
+                other => then(other.map(|_| 0)),
+            };
+        }
         let group = u32::try_from(ask.argument).ok().and_then(Pid::new);
         let Some(group) = group.filter(|_| ask.request == TIOCSPGRP) else {
             return then(self.control(ask, None));

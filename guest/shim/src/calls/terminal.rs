@@ -1,6 +1,6 @@
 //! Terminals: requests that name groups, and background reads and writes (POSIX.1 11.1.4).
 
-use super::{Answer, remote};
+use super::{Answer, blocking, remote};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::{ring, ring_raw, slot};
@@ -25,6 +25,8 @@ const TCFLSH: u64 = 0x540b;
 const TIOCSCTTY: u64 = 0x540e;
 const TIOCGPGRP: u64 = 0x540f;
 const TIOCSPGRP: u64 = 0x5410;
+const TIOCSWINSZ: u64 = 0x5414;
+const TIOCSIG: u64 = 0x4004_5436;
 const TIOCNOTTY: u64 = 0x5422;
 const TIOCGSID: u64 = 0x5429;
 const FIONBIO: u64 = 0x5421;
@@ -62,6 +64,7 @@ pub(crate) fn ioctl(thread: &Thread, context: &Context, args: [u64; 6]) -> Answe
             }
         }
         TIOCSCTTY | TIOCNOTTY => ring(OP_TERMINAL, [host::fd_arg(fd), request, args[2], 0]).into(),
+        TIOCSWINSZ | TIOCSIG if has_daemon() => raise(thread, context, args),
         _ => {
             if (TCSETS..=TCFLSH).contains(&request)
                 && let Some(answer) = stopped_change(thread, context, fd)
@@ -76,6 +79,21 @@ pub(crate) fn ioctl(thread: &Thread, context: &Context, args: [u64; 6]) -> Answe
             }
         }
     }
+}
+
+/// A request that signals the foreground group, which has the signal when it returns.
+fn raise(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
+    let answer = if remote::takes(thread, nr::IOCTL, &args) {
+        remote::execute(thread, context, nr::IOCTL, args)
+    } else {
+        // SAFETY: the guest's own call.
+        unsafe { blocking(context, nr::IOCTL, args) }
+    };
+    if matches!(answer, Answer::Return(0)) {
+        // A terminal that is not the fabric's signals none of its groups.
+        let _ = ring(OP_TERMINAL, [host::fd_arg(host::int_arg(args[0])), TIOCSWINSZ, 0, 0]);
+    }
+    answer
 }
 
 /// `FIONBIO` or `FIOASYNC` on a descriptor of another node: a flag of the description at its home.

@@ -253,6 +253,8 @@ def terminal():
     say("foreground", a("b.hear()"), os.tcgetpgrp(master) == b)
     os.write(master, b"\3"), termios.tcsetwinsize(master, (11, 77))
     say("^C, size", a(f"b('caught(SIGINT), caught(SIGWINCH), termios.tcgetwinsize({tty})')"), a("caught(SIGINT, 0)"))
+    a(f"b.tell('sum(bool(termios.tcsetwinsize({tty}, (12, n)) or caught(SIGWINCH, 0)) for n in range(20))')")
+    say("the signal is there when the call returns", a("b.hear()"))
     os.write(master, b"\x1a")
     say("^Z", a("os.waitpid(b.pid, os.WUNTRACED)[1] >> 8"), a("b.end()"))
     os.close(master), os.close(tty)
