@@ -246,7 +246,7 @@ fn nodes_share_nothing_while_guests_run() {
 }
 
 /// What computes on one node goes to the others until all have the same to do, and then stays; what was started on a
-/// node by name stays there.
+/// node by name stays there. When that ends, one that has moved goes back.
 #[test]
 fn what_computes_is_spread_evenly_and_then_stays() {
     const COMPUTES: &str = "while :; do :; done";
@@ -270,6 +270,14 @@ fn what_computes_is_spread_evenly_and_then_stays() {
     });
     std::thread::sleep(Duration::from_secs(3));
     let (later, pinned) = (nodes_of(&lab.name, COMPUTES), nodes_of(&lab.name, PINNED));
+    for mut guest in guests.split_off(7) {
+        guest.kill().unwrap();
+        guest.wait().unwrap();
+    }
+    let is_even_again = wait_until(Duration::from_secs(30), || {
+        let placed = nodes_of(&lab.name, COMPUTES);
+        placed.len() == 7 && (1..=3).all(|node| count(&placed, node) >= 2)
+    });
     for guest in &mut guests {
         guest.kill().unwrap();
         guest.wait().unwrap();
@@ -279,6 +287,7 @@ fn what_computes_is_spread_evenly_and_then_stays() {
     assert!(even, "{placed:?}");
     assert_eq!(placed, later);
     assert_eq!((pinned.len(), count(&pinned, 1)), (2, 2), "{pinned:?}");
+    assert!(is_even_again);
 }
 
 /// Workers that wait for their first job for longer than their node looks at new children.

@@ -316,7 +316,7 @@ impl Balance {
             && !local.settled.is_pinned
             && !local.is_young
             && !local.is_ending
-            && local.paging.is_none()
+            && !local.lacks_pages()
             && !self.is_let_alone(pid, now)
     }
 

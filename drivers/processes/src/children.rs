@@ -96,8 +96,7 @@ impl Node {
             let local = state.locals.get(&pid)?;
             let (program, wish) = (local.exe_path.clone(), local.wish);
             // Nothing is copied from a process that lacks pages itself.
-            let is_whole = local.paging.is_none();
-            is_whole.then_some(ChildQuestion { pid, program, wish, is_working })
+            (!local.lacks_pages()).then_some(ChildQuestion { pid, program, wish, is_working })
         })?;
         self.policy.place_child(&question)
     }

@@ -126,7 +126,8 @@ impl Node {
             (state.forget(pid), state.forget_calls(pid))
         });
         self.cancel_calls(abandoned);
-        if let Some(local) = local {
+        if let Some(mut local) = local {
+            local.give_up_pages();
             self.child_ended(&local);
             self.release_remote(pid, local.remote);
             self.extension.handle_gone(pid);

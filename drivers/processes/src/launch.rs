@@ -11,6 +11,7 @@
 use crate::balance::Settled;
 use crate::call::wire_errno;
 use crate::config::PlaceWish;
+use crate::moving::pager::WorkingSet;
 use crate::node::{Local, Node, State, Ticket, TicketExe, lock};
 use crate::remote::{IpcUse, RemoteTable};
 use dunix_ids::{NodeId, Pid};
@@ -418,6 +419,7 @@ impl State {
                 leaves_for: None,
                 remote,
                 paging: None,
+                working_set: WorkingSet::default(),
                 lacks_first_thread: false,
                 exe: None,
                 is_ending: false,

@@ -13,7 +13,7 @@ use crate::inspect::{EVENTS_KEPT, ProcessEvent};
 use crate::launch::Launching;
 use crate::limits::Limits;
 use crate::list::Stories;
-use crate::moving::pager::{Offers, Paging};
+use crate::moving::pager::{Offers, Paging, WorkingSet};
 use crate::moving::{Away, Halls, Laid, Made, Moves, Promised, Shell, Spawning};
 use crate::ops::{FilePrivileges, Pidfds, PrivilegedShim};
 use crate::procfs::ProcFacts;
@@ -33,7 +33,7 @@ use dunix_limits::Room;
 use dunix_proc_table::{Effect, HostTarget, KillTarget, ProcTable, Token};
 use dunix_transport::Mesh;
 use dunix_wire::processes::{Answer, Credentials, Errno, ExitStatus, MoveId, Rusage};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -148,6 +148,8 @@ pub(crate) struct State {
     pub(crate) slots: SlotPool,
     /// Host PIDs that a forking parent has named for its child, until the child rings.
     pub(crate) claims: BTreeMap<u32, Pid>,
+    /// Those with [`Local::forked_by`].
+    pub(crate) unbound: BTreeSet<Pid>,
     pub(crate) launches: BTreeMap<u64, Launching>,
     pub(crate) roots: BTreeMap<Pid, tokio::sync::oneshot::Sender<RootEnd>>,
     pub(crate) stories: Stories,
@@ -203,6 +205,7 @@ pub(crate) struct Local {
     pub(crate) remote: RemoteTable,
     /// Pages that it, or whom it was forked from, has not got yet from its last node.
     pub(crate) paging: Option<Paging>,
+    pub(crate) working_set: WorkingSet,
     /// What it has asked System V IPC for.
     pub(crate) ipc: IpcUse,
     /// Calls of mmap(2) whose outcome is still to be heard, or to be found.
@@ -417,6 +420,7 @@ impl State {
             terminals: BTreeMap::new(),
             slots: SlotPool::new(),
             claims: BTreeMap::new(),
+            unbound: BTreeSet::new(),
             launches: BTreeMap::new(),
             roots: BTreeMap::new(),
             stories: Stories::default(),
@@ -534,8 +538,13 @@ impl State {
 
     /// Whether there is a child, perhaps, that does not ring and whose parent has not spoken yet.
     pub(crate) fn awaits_word(&self) -> bool {
-        let mut locals = self.locals.iter();
-        locals.any(|(pid, local)| local.fork_word.is_some() && self.is_unnamed(*pid, local))
+        self.all_unnamed().any(|(_, local)| local.fork_word.is_some())
+    }
+
+    /// The children that their parents have asked for and not named.
+    pub(crate) fn all_unnamed(&self) -> impl Iterator<Item = (Pid, &Local)> {
+        let unbound = self.unbound.iter().filter_map(|pid| Some((*pid, self.locals.get(pid)?)));
+        unbound.filter(|(pid, local)| self.is_unnamed(*pid, local))
     }
 
     /// Whether a process is a child that its parent has asked for and not named.
@@ -550,6 +559,7 @@ impl State {
             self.slots.give_back(local.slot);
         }
         self.claims.retain(|_, claimed| *claimed != pid);
+        self.unbound.remove(&pid);
         Some(local)
     }
 

@@ -131,8 +131,7 @@ impl ProcTable {
         let was_orphaned = group.is_orphaned;
         let is_orphaned = !group.lives().any(|member| member.anchored);
         group.is_orphaned = is_orphaned;
-        let has_stopped = group.lives().any(|member| member.stopped);
-        if by_exit && !was_orphaned && is_orphaned && has_stopped {
+        if by_exit && !was_orphaned && is_orphaned && group.lives().any(|member| member.stopped) {
             self.note(Note::OrphanedGroup { pgid });
             for signal in [SIGHUP, SIGCONT] {
                 self.fan_out(pgid, SignalRequest::of_fabric(signal), None);

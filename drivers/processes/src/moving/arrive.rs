@@ -10,7 +10,7 @@ use super::hall::{Hall, Parked};
 use super::image::Facts;
 use super::late::{self, Unreleased};
 use super::made::Made;
-use super::pager::{Incoming, Paging, PagingEnd, StageError};
+use super::pager::{Incoming, Paging, PagingEnd, StageError, WorkingSet};
 use super::pages::Sink;
 use super::pending::{Member, Pending};
 use super::restore::{self, Batch};
@@ -156,6 +156,7 @@ impl Arrival {
             leaves_for: None,
             remote,
             paging: self.paging.get(),
+            working_set: WorkingSet::default(),
             lacks_first_thread: false,
             exe: None,
             is_ending: false,

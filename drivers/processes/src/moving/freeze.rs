@@ -14,13 +14,13 @@ use super::image::Described;
 use super::late::ARRIVING_WAIT;
 use super::mappings::areas_of;
 use super::objects::Objects;
-use super::pager::{PagingEnd, Serving};
+use super::pager::{PageSource, PagingEnd, Serving, WorkingSet};
 use super::pending::{Member, Pending};
 use super::script::{Outcome, Particulars, Script, host};
 use super::smaps::Area;
 use super::tracked::Copied;
 use crate::config::LocksLeaving;
-use crate::node::Node;
+use crate::node::{Node, State};
 use crate::remote::Offer;
 use dunix_guest_abi::moving::{PARK_BOUND, PARK_MARKED, PARK_SHARES_MEMORY};
 use dunix_ids::{NodeId, Pid};
@@ -67,6 +67,8 @@ pub(crate) struct Frozen {
     pending: Pending,
     offer: Option<Offer>,
     serving: Option<Serving>,
+    /// Its parent's, if it leaves as a child that fork(2) has made.
+    working_set: Option<WorkingSet>,
     locks: Option<LocksLeaving>,
     is_settled: bool,
 }
@@ -124,6 +126,7 @@ impl Node {
             pending: Pending::default(),
             offer: None,
             serving: None,
+            working_set: None,
             locks: None,
             is_settled: false,
         };
@@ -227,6 +230,12 @@ impl Frozen {
         self.since
     }
 
+    /// It leaves as a child that fork(2) has made, and will want the pages that its siblings have wanted.
+    pub(super) fn follow_siblings(&mut self) {
+        let of = |state: &State| Some(state.locals.get(&self.pid)?.working_set.clone());
+        self.working_set = self.node.look(of);
+    }
+
     /// Describes it for a node, as [`Member::image`](dunix_wire::processes::Member) wants it, and
     /// from then on serves its pages to that node. Once for each `Frozen`. `is_safe`: all pages go
     /// before it runs there. `objects`: what it shares with the others that `pages` names with it. `draft`: what that node has of it;
@@ -311,6 +320,7 @@ impl Frozen {
         );
         self.offer = Some(offer);
         self.locks = locks;
+        let source = PageSource { working_set: self.working_set.take(), ..source };
         self.serving = Some(node.offers.offer(pages, to, source));
         Ok((body, is_drafted))
     }
@@ -481,6 +491,7 @@ impl Drop for Frozen {
             pending: std::mem::take(&mut self.pending),
             offer: self.offer.take(),
             serving: None,
+            working_set: None,
             locks: None,
             is_settled: false,
         };

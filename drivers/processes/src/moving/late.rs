@@ -168,11 +168,22 @@ impl Node {
     }
 }
 
+impl Local {
+    /// Whether pages of its last move, or of its parent's, have not come.
+    pub(crate) fn lacks_pages(&self) -> bool {
+        self.paging.as_ref().is_some_and(|paging| paging.end() != Some(PagingEnd::Complete))
+    }
+
+    /// It has ended or executed: the rest need not come for it.
+    pub(crate) fn give_up_pages(&mut self) {
+        self.paging.take().inspect(Paging::note_end_of_space);
+    }
+}
+
 impl State {
     /// The pages that a process and what it forks still lack.
     pub(crate) fn paging_of(&self, pid: Pid) -> Option<Paging> {
-        let paging = self.locals.get(&pid)?.paging.clone()?;
-        (paging.end() != Some(PagingEnd::Complete)).then_some(paging)
+        self.locals.get(&pid).filter(|local| local.lacks_pages())?.paging.clone()
     }
 
     /// Whether a process lacks pages that will not come: it must not run.

@@ -216,6 +216,9 @@ impl Leaving {
             let pages = PagesHeader { id: self.id, member };
             let (to, is_safe, objects) = (self.to, self.wish.safe, objects.clone());
             let draft = self.drafts.get(&frozen.pid()).cloned();
+            if self.is_alone {
+                frozen.follow_siblings();
+            }
             let described = async move {
                 let image = frozen.image(pages, to, is_safe, &objects, draft).await;
                 (member, frozen, image)

@@ -38,7 +38,7 @@ pub(crate) fn source_of<'a>(
             scan.own_pages(range, &mut needed)?;
         }
     }
-    Ok(PageSource { process, needed, rest, first: Vec::new(), objects: None, is_safe })
+    Ok(PageSource { process, needed, rest, working_set: None, objects: None, is_safe })
 }
 
 /// Where arriving pages go.

@@ -274,8 +274,9 @@ impl Copying<'_> {
         let rest = outside(slice.iter(), &self.tracked.sent);
         let new = rest.iter().map(|run| run.end - run.start).sum();
         let needed = slice.intersection(&self.tracked.sent).collect();
-        let (process, first) = (self.host_pid, Vec::new());
-        let source = PageSource { process, needed, rest, first, objects: None, is_safe: true };
+        let (process, working_set) = (self.host_pid, None);
+        let source =
+            PageSource { process, needed, rest, working_set, objects: None, is_safe: true };
         self.tracked.sent.extend(slice.iter().cloned());
         let opening = StreamOpening::Slice(SliceHeader { id, pid, bytes_lacking });
         let mesh = node.mesh.as_ref().ok_or(Refusal::NodeNotLive)?;

@@ -245,9 +245,7 @@ impl State {
     }
 
     fn unnamed_children(&self, parent: Pid) -> impl Iterator<Item = (Pid, &Local)> {
-        let its = self.locals.iter().filter(move |(_, local)| local.forked_by == Some(parent));
-        its.filter(|(child, local)| self.is_unnamed(**child, local))
-            .map(|(child, local)| (*child, local))
+        self.all_unnamed().filter(move |(_, local)| local.forked_by == Some(parent))
     }
 
     /// Gives up the children that a process has asked for and not named: it cannot any more.
@@ -273,6 +271,7 @@ impl State {
         let local = self.locals.get(&parent).ok_or(Errno::SRCH)?;
         let (exe_path, remote) = (local.exe_path.clone(), local.remote.for_child());
         let (exe, wish, ipc) = (local.exe.clone(), local.wish, local.ipc.for_child());
+        let working_set = local.working_set.clone();
         let placed = "its parent made it here by fork".into();
         let paging = self.paging_of(parent);
         let slot = self.slots.take().ok_or(Errno::AGAIN)?;
@@ -303,10 +302,12 @@ impl State {
                     leaves_for: None,
                     remote,
                     paging,
+                    working_set,
                     lacks_first_thread: false,
                     is_ending: false,
                 };
                 self.locals.insert(pid, local);
+                self.unbound.insert(pid);
                 Ok((pid, slot))
             }
             Err(errno) => {
@@ -322,6 +323,7 @@ impl State {
         self.note_early_stops(now, pid, host_pid);
         let local = self.locals.get_mut(&pid).ok_or(Errno::SRCH)?;
         local.forked_by = None;
+        self.unbound.remove(&pid);
         Ok(ChildInfo { slot: local.slot.get(), flags: 0 })
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::call::DoorbellCall;
 use crate::inspect::ProcessEvent;
+use crate::moving::pager::WorkingSet;
 use crate::node::{Local, Node, Ticket, TicketExe};
 use crate::remote::{IpcUse, RemoteTable};
 use crate::taken::Taken;
@@ -115,7 +116,8 @@ impl Node {
             let local = state.locals.get_mut(&caller.pid)?;
             local.exe_path = ticket.exe_path.as_slice().into();
             local.wish = ticket.wish;
-            local.paging = None;
+            local.give_up_pages();
+            local.working_set = WorkingSet::default();
             local.lacks_first_thread = false;
             local.ipc = IpcUse::default();
             let connections = connections_flag(&local.remote);

@@ -27,6 +27,7 @@ mod space;
 #[cfg(test)]
 mod tests;
 mod thread;
+mod working_set;
 
 pub(crate) use frames::{Frames, Item};
 pub(crate) use incoming::{Content, Incoming, StageError};
@@ -34,6 +35,7 @@ pub(crate) use offers::{Offers, Serving};
 pub(crate) use shared::{Paging, PagingEnd};
 pub(crate) use source::{PageSource, ServeError, send};
 pub(super) use space::without;
+pub(crate) use working_set::WorkingSet;
 
 /// Most address spaces (a process and its children by fork) that wait for the pages of one move.
 /// Beyond it all of them are killed: a fork cannot be refused once the kernel has done it.

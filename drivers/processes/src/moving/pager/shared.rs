@@ -55,6 +55,12 @@ impl Paging {
         self.0.deliver(Vec::new(), Some(StreamEnd::Aborted));
     }
 
+    /// One of those who lack pages has ended or executed, which the kernel does not tell.
+    pub(crate) fn note_end_of_space(&self) {
+        self.0.lock().may_have_fewer_spaces = true;
+        self.0.deliver(Vec::new(), None);
+    }
+
     /// How it ended, if it has.
     pub(crate) fn end(&self) -> Option<PagingEnd> {
         self.0.end.borrow().clone()
@@ -121,6 +127,7 @@ pub(super) struct Inner {
     /// Bytes dealt with since the stream's task was told.
     pub(super) untold_bytes: usize,
     pub(super) is_running: bool,
+    pub(super) may_have_fewer_spaces: bool,
     pub(super) figures: PagingFigures,
 }
 

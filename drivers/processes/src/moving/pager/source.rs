@@ -6,6 +6,7 @@
 
 use super::frames::compress;
 use super::pending::Pending;
+use super::working_set::WorkingSet;
 use crate::moving::objects::{Found, Objects};
 use bytes::{Bytes, BytesMut};
 use dunix_linux::guest_memory::GuestMemory;
@@ -20,6 +21,7 @@ use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -34,6 +36,8 @@ const LOOKS_PER_PUSH: usize = 32;
 /// Room that the stream must have for pages that nobody waits for: half its window, so that pages
 /// that somebody waits for never queue behind more than the other half.
 const PUSH_ROOM: usize = 512 << 10;
+/// For so long a child that fork(2) has made gets only what it asks for: it may end or execute by then, and what it wants shows.
+const DEMAND_TIME: Duration = Duration::from_millis(20);
 
 /// The memory of a frozen process.
 #[derive(Clone, Debug)]
@@ -45,8 +49,8 @@ pub(crate) struct PageSource {
     /// Ranges of private anonymous memory whose pages follow. May contain what is needed and what
     /// the process never touched.
     pub(crate) rest: Vec<Range<u64>>,
-    /// Parts of the rest that are probably touched soon; they go first.
-    pub(crate) first: Vec<Range<u64>>,
+    /// Of a child that fork(2) has made: the part of the rest that goes before it runs, too. It learns from this one.
+    pub(crate) working_set: Option<WorkingSet>,
     /// The shared memory among what it needs.
     pub(crate) objects: Option<Arc<Objects>>,
     /// Everything goes before it runs.
@@ -155,7 +159,7 @@ struct Server {
     needed: Vec<Range<u64>>,
     /// What has not been sent, or found not to exist; places and sources are the same.
     left: Pending,
-    first: VecDeque<Range<u64>>,
+    working_set: Option<WorkingSet>,
     is_safe: bool,
     /// Frames, and pages of them, that wait for more: each message costs as much as some pages.
     together: BytesMut,
@@ -181,19 +185,20 @@ impl Server {
         asked: Arc<Asked>,
         sent: Arc<Mutex<Sent>>,
     ) -> Result<Server> {
-        let PageSource { process, needed, rest, first, objects, is_safe } = source;
+        let PageSource { process, needed, rest, working_set, objects, is_safe } = source;
         let mut left = Pending::default();
         rest.into_iter().for_each(|range| left.add(range));
         needed.iter().for_each(|range| left.forget(range.clone()));
-        let (memory, scan) = (Memory::of(process, objects)?, PageScan::of(process)?);
-        let (first, together) = (first.into(), BytesMut::new());
+        let memory = Memory { is_forked: working_set.is_some(), ..Memory::of(process, objects)? };
+        let scan = PageScan::of(process)?;
+        let together = BytesMut::new();
         let (compression, began) = (Compression::default(), Instant::now());
         Ok(Server {
             memory,
             scan,
             needed,
             left,
-            first,
+            working_set,
             is_safe,
             together,
             compression,
@@ -222,6 +227,9 @@ impl Server {
 
     async fn run_to_finish(&mut self) -> core::result::Result<(), ServeError> {
         self.send_needed().await?;
+        for window in self.working_set.as_ref().map(WorkingSet::windows).unwrap_or_default() {
+            self.settle(window..window.saturating_add(WINDOW_BYTES)).await?;
+        }
         while self.is_safe && !self.left.is_empty() {
             self.push().await?;
         }
@@ -229,13 +237,24 @@ impl Server {
         self.flush().await?;
         // The wait until it runs would spoil a trial.
         self.compression = Compression::default();
+        let mut pushing_from = None;
         loop {
             match self.next() {
                 Next::Serve(window) => {
+                    if let Some(working_set) = &self.working_set {
+                        working_set.note(window.start);
+                    }
                     self.settle(window).await?;
                     self.flush().await?;
                 }
                 Next::Wait => self.asked.changed.notified().await,
+                Next::Push if self.working_set.is_some() => {
+                    let end = *pushing_from.get_or_insert_with(|| Instant::now() + DEMAND_TIME);
+                    let asked = tokio::time::timeout_at(end, self.asked.changed.notified()).await;
+                    if asked.is_err() || Instant::now() >= end {
+                        self.working_set = None;
+                    }
+                }
                 Next::Push => self.push_when_there_is_room().await?,
                 Next::Stop(result) => {
                     self.sender.finish();
@@ -274,21 +293,10 @@ impl Server {
     async fn push(&mut self) -> core::result::Result<(), ServeError> {
         let mut bytes = 0;
         for _ in 0..LOOKS_PER_PUSH {
-            let Some(range) = self.next_range().filter(|_| bytes < WINDOW_BYTES) else { break };
+            let Some(range) = self.left.first().filter(|_| bytes < WINDOW_BYTES) else { break };
             bytes += self.settle_start(range).await?;
         }
         self.flush().await
-    }
-
-    /// What nobody asked for and goes next.
-    fn next_range(&mut self) -> Option<Range<u64>> {
-        while let Some(first) = self.first.front().cloned() {
-            match self.left.pieces_of(first).first() {
-                Some(piece) => return Some(piece.places()),
-                None => drop(self.first.pop_front()),
-            }
-        }
-        self.left.first()
     }
 
     /// Sends all that is left of a range.
@@ -429,13 +437,15 @@ struct Memory {
     /// `/proc/PID/mem`, which also reads what the process itself may not.
     any: File,
     objects: Option<Arc<Objects>>,
+    /// Its parent has the same pages. process_vm_readv(2) pins what it reads, for which the kernel would copy each.
+    is_forked: bool,
 }
 
 impl Memory {
     fn of(process: u32, objects: Option<Arc<Objects>>) -> Result<Memory> {
         let any = File::open(format!("/proc/{process}/mem"));
         let any = any.map_err(|e| Errno::from_io_error(&e).unwrap_or(Errno::IO))?;
-        Ok(Memory { fast: GuestMemory::of(process), any, objects })
+        Ok(Memory { fast: GuestMemory::of(process), any, objects, is_forked: false })
     }
 
     /// Whether the process still has its memory (proc_pid_mem(5)).
@@ -453,7 +463,9 @@ impl Memory {
         if let Some(objects) = self.objects.as_ref().filter(|_| range.start >= OBJECTS_START) {
             return read_object(objects, range.start, bytes);
         }
-        let mut done = match self.fast.read_some(range.start, &mut bytes) {
+        let read =
+            if self.is_forked { Ok(0) } else { self.fast.read_some(range.start, &mut bytes) };
+        let mut done = match read {
             Ok(done) => done,
             Err(Errno::FAULT) => 0,
             Err(error) => return Err(ServeError::Host(error)),
@@ -476,7 +488,6 @@ mod tests {
     use super::*;
     use dunix_ids::NodeId;
     use dunix_wire::Topic;
-    use std::time::Duration;
 
     /// Sends a text of this process over a link of so many bytes a millisecond; returns how many bytes that has carried, in
     /// hundredths of the text.
@@ -487,8 +498,9 @@ mod tests {
         let text = &text[skipped..][..(text.len() - skipped) / PAGE * PAGE];
         let start = text.as_ptr() as u64;
         let needed = std::iter::once(start..start + text.len() as u64).collect();
-        let (process, rest, first) = (std::process::id(), Vec::new(), Vec::new());
-        let source = PageSource { process, needed, rest, first, objects: None, is_safe: true };
+        let (process, rest, working_set) = (std::process::id(), Vec::new(), None);
+        let source =
+            PageSource { process, needed, rest, working_set, objects: None, is_safe: true };
         let [near, mut far] = MeshStream::pair(NodeId(2), Topic::Processes);
         let (sender, receiver) = near.split();
         let serving = tokio::spawn(serve(source, sender, receiver, Arc::default()));

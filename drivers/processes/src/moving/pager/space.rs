@@ -52,6 +52,13 @@ impl Space {
         self.look_again(start, end.saturating_sub(start));
     }
 
+    /// Whether no process has this memory any more.
+    pub(super) fn is_gone(&self) -> bool {
+        // No page of it is protected: the request changes nothing.
+        let ask = |lacking: Range<u64>| self.fault.protect(lacking.start, PAGE, false);
+        self.pending.first().map(ask) == Some(Err(Errno::SRCH))
+    }
+
     /// Makes threads that wait for pages of a range fault again.
     pub(super) fn look_again(&self, start: u64, bytes: u64) {
         // Fails for an empty range, where nobody waits.

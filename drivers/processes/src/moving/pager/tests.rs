@@ -12,7 +12,8 @@ use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::userfault::Userfault;
 use dunix_transport::MeshStream;
 use dunix_wire::Topic;
-use dunix_wire::processes::{MoveId, PagesHeader};
+use dunix_wire::processes::pages::WINDOW_BYTES;
+use dunix_wire::processes::{MoveId, PageFrame, PagesHeader};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, waitpid};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -116,7 +117,7 @@ async fn start(mebibytes: u64, scenario: &str) -> Option<Move> {
         process: source.child.id(),
         needed: vec![HEAP + (5 << 16)..HEAP + (7 << 16), HEAP + (9 << 19)..HEAP + (9 << 19) + 4096],
         rest: vec![heap(mebibytes)],
-        first: vec![HEAP + (3 << 19)..HEAP + (4 << 19), HEAP..HEAP + (1 << 19)],
+        working_set: None,
         objects: None,
         is_safe: false,
     };
@@ -278,7 +279,7 @@ async fn everything_comes_first_if_it_has_to_be_safe() {
         process: source.child.id(),
         needed: vec![needed.clone()],
         rest: vec![heap(4)],
-        first: Vec::new(),
+        working_set: None,
         objects: None,
         is_safe: true,
     };
@@ -309,6 +310,49 @@ async fn everything_comes_first_if_it_has_to_be_safe() {
     assert_eq!((sent.before, sent.after), (staged, 0));
 }
 
+/// Has the source's guest offered as a child that asks for a window; returns the addresses of the pages that came before.
+async fn child_asks(source: &Guest, working_set: &WorkingSet, window: u64) -> Vec<u64> {
+    let offers = Offers::default();
+    let offer = PageSource {
+        process: source.child.id(),
+        needed: Vec::new(),
+        rest: vec![heap(4)],
+        working_set: Some(working_set.clone()),
+        objects: None,
+        is_safe: false,
+    };
+    let _serving = offers.offer(PAGES, NodeId(2), offer);
+    let [mut near, far] = MeshStream::pair(SOURCE, Topic::Processes);
+    offers.serve(NodeId(2), PAGES, far);
+    let want = PageFrame::Want(window..window + WINDOW_BYTES).encode();
+    near.send(want.to_vec().into()).await.unwrap();
+    let (mut frames, mut items) = (Frames::default(), Vec::new());
+    // Until it has been answered.
+    while items.iter().skip_while(|item| **item != Item::Staged).count() < 2 {
+        frames.take(near.recv().await.unwrap(), &mut items).unwrap();
+    }
+    let before = items.iter().take_while(|item| **item != Item::Staged);
+    let address = |item: &Item| match item {
+        Item::Pages(address, _) => *address,
+        Item::Zeros(range) => range.start,
+        Item::Staged => unreachable!(),
+    };
+    before.map(address).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_child_gets_first_what_its_siblings_have_waited_for() {
+    let Some(mut source) = Guest::start(&["source", "4", "3"]) else { return };
+    assert_eq!(source.line(), "ready");
+    let (working_set, common) = (WorkingSet::default(), HEAP + 3 * WINDOW_BYTES);
+    for window in [common, HEAP, common] {
+        assert_eq!(child_asks(&source, &working_set, window).await, []);
+    }
+    let before = child_asks(&source, &working_set, HEAP + WINDOW_BYTES).await;
+    assert_eq!(before.first(), Some(&common));
+    assert!(before.iter().all(|at| (common..common + WINDOW_BYTES).contains(at)), "{before:x?}");
+}
+
 #[tokio::test]
 async fn what_is_not_offered_is_not_served() {
     let offers = Offers::default();
@@ -316,7 +360,7 @@ async fn what_is_not_offered_is_not_served() {
         process: std::process::id(),
         needed: Vec::new(),
         rest: Vec::new(),
-        first: Vec::new(),
+        working_set: None,
         objects: None,
         is_safe: false,
     };

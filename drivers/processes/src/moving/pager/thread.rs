@@ -100,7 +100,8 @@ impl Pager {
         }
         self.retry()?;
         self.take_inbox()?;
-        self.spaces.retain(|_, space| !space.pending.is_empty());
+        let is_to_look = std::mem::take(&mut self.shared.lock().may_have_fewer_spaces);
+        self.spaces.retain(|_, space| !(space.pending.is_empty() || is_to_look && space.is_gone()));
         let is_complete = self.spaces.is_empty();
         if !is_complete && self.refused.is_empty() {
             self.check_source()?;
