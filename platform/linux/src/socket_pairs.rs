@@ -35,6 +35,8 @@ const NAME: u16 = 0;
 const PEER: u16 = 2;
 const QUEUE: u16 = 4;
 const SHUTDOWN: u16 = 6;
+/// `SOCK_DGRAM`
+const DATAGRAM: u8 = 2;
 
 impl SocketDiag {
     /// # Errors
@@ -45,7 +47,7 @@ impl SocketDiag {
         Ok(SocketDiag(socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?))
     }
 
-    /// How a socket, given by its number, stands to its peer; none if it had none at any time.
+    /// How a socket, given by its number, stands to its peer; none if it had none at any time, or has one that nobody has accepted yet.
     ///
     /// # Errors
     /// `ENOENT` if there is no such socket of unix(7) in the namespace; what the kernel reports that lacks this (`CONFIG_UNIX_DIAG`).
@@ -85,7 +87,11 @@ fn read(answer: &[u8]) -> Result<Option<PairedSocket>> {
         }
         at += usize::from(length).next_multiple_of(4);
     }
-    Ok(found.map(|peer| PairedSocket { peer, ..socket }))
+    // A peer has no number before it is accepted, either. One that was closed has shut a connection down.
+    let is_connection = answer.get(HEADER_BYTES + 1).is_some_and(|kind| *kind != DATAGRAM);
+    let is_shut = socket.is_read_shut && socket.is_write_shut;
+    let peer = found.filter(|peer| *peer != 0 || is_shut || !is_connection);
+    Ok(peer.map(|peer| PairedSocket { peer, ..socket }))
 }
 
 #[cfg(test)]
@@ -119,6 +125,16 @@ mod tests {
         let name = rustix::net::SocketAddrUnix::new_abstract_name(name.as_bytes()).unwrap();
         bind(&a, &name).unwrap();
         assert!(look(&a).unwrap().has_name && !look(&b).unwrap().has_name);
+        // One that waits to be accepted.
+        let listener = rustix::net::socket(AddressFamily::UNIX, kind, None).unwrap();
+        let name = format!("dunix-listener-{}", std::process::id());
+        let name = rustix::net::SocketAddrUnix::new_abstract_name(name.as_bytes()).unwrap();
+        bind(&listener, &name).unwrap();
+        rustix::net::listen(&listener, 1).unwrap();
+        rustix::net::connect(&lone, &name).unwrap();
+        assert_eq!(look(&lone), None);
+        let accepted = rustix::net::accept(&listener).unwrap();
+        assert_eq!(look(&lone).unwrap().peer, number(&accepted));
     }
 
     #[test]

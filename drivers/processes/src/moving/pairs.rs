@@ -22,8 +22,8 @@ use dunix_wire::processes::resident::{PAIR_BYTES_MAX, PAIRS_MAX, PairImage, Sock
 use rustix::event::PollFlags;
 use rustix::fs::{OFlags, fcntl_getfl, fstat};
 use rustix::net::{
-    AddressFamily, RecvFlags, SendFlags, Shutdown, SocketFlags, SocketType, recv, send, shutdown,
-    socketpair, sockopt,
+    AddressFamily, RecvFlags, SendFlags, Shutdown, SocketAddrUnix, SocketFlags, SocketType,
+    getpeername, recv, send, shutdown, socketpair, sockopt,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, OwnedFd};
@@ -152,7 +152,10 @@ fn describe(
     let mut images = [None, None];
     for ((image, (number, state)), socket) in images.iter_mut().zip(ends).zip(taken) {
         let flags = fcntl_getfl(socket)?;
-        if flags.contains(OFlags::ASYNC) || sockopt::socket_passcred(socket)? {
+        if flags.contains(OFlags::ASYNC)
+            || sockopt::socket_passcred(socket)?
+            || peer_has_name(socket)
+        {
             return Ok(None);
         }
         let Some(content) = content_of(socket, kind, state)? else { return Ok(None) };
@@ -171,6 +174,12 @@ fn describe(
         });
     }
     Ok(Some(PairImage { kind: kind.as_raw(), maker: maker_of(node, first)?, ends: images }))
+}
+
+/// Also one that has been closed is still called so.
+fn peer_has_name(socket: &OwnedFd) -> bool {
+    let name = getpeername(socket).ok().flatten().map(SocketAddrUnix::try_from);
+    matches!(name, Some(Ok(name)) if !name.is_unnamed())
 }
 
 /// Who has made a pair, as guests know him.

@@ -17,6 +17,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("threads_outlive_the_first", |lab| threads(lab, "alone")),
     Scenario::new("settings_move", |lab| settings(lab, "moved")),
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
+    Scenario::new("who_is_not_accepted_yet_moves", |lab| overlooked(lab, "unaccepted")),
+    Scenario::new("offsets_are_shared_with_sleepers", |lab| overlooked(lab, "sleeper")),
     Scenario::new("who_is_stopped_moves_so", who_is_stopped_moves_so),
     Scenario::new("signals_end_waits_that_move", |lab| {
         interrupted(lab, "signals n1,n2 n2,n1 n2,n3")
@@ -77,6 +79,11 @@ fn threads(lab: &Lab, case: &str) -> Verdict {
 /// prctl(2), setitimer(2), mlockall(2), madvise(2), pkeys(7): what `/proc/PID/status` and `maps` do not show.
 fn settings(lab: &Lab, case: &str) -> Verdict {
     same(lab, include_str!("settings.py"), case)
+}
+
+/// Descriptors whose sharers are easily overlooked.
+fn overlooked(lab: &Lab, case: &str) -> Verdict {
+    same(lab, include_str!("overlooked.py"), case)
 }
 
 /// signal(7), wait(2): it does nothing, and nobody hears anything, until it is continued.
