@@ -45,9 +45,9 @@ ask "getline(1)" 500
 send ":autocmd VimResized * set statusline=%{&lines}x%{&columns} laststatus=2\r"
 ask 1 1
 # vim overlooks a SIGWINCH that comes just before its select(2), or while it redraws for another, also on a plain Linux: one change, then a key.
-stty rows 31 < $spawn_out(slave,name)
+stty columns 101 < $spawn_out(slave,name)
 send 0
-see 31x80
+see 24x101
 send "\032"
 see Stopped
 send "fg\r"

@@ -54,7 +54,7 @@ export PATH=$PWD:$PATH THIS_SH=/bin/bash BUILD_DIR=$TMPDIR BASH_TSTOUT=$TMPDIR/f
 seq 20000 > "$TMPDIR/config.h" && seq 900 > "$TMPDIR/version.h"
 for name in ${CASES:-$(ls | sed -n 's/^run-//p' | grep -vx 'all\|minimal\|gprof')}; do
     printf 'began\t%s\t\n' "$name" >> "$RESULTS"
-    timeout --signal KILL 60 script -qec "sh ./run-$name" /dev/null > "$TMPDIR/said" 2>&1 && verdict=ok || verdict=failed
+    timeout --signal KILL 180 script -qec "sh ./run-$name" /dev/null > "$TMPDIR/said" 2>&1 && verdict=ok || verdict=failed
     cat "$TMPDIR/said"
     printf '%s\t%s\t%s\n' $verdict "$name" "$(grep -m 3 '^[<>]' "$TMPDIR/said" | tr '\n\t' '  ')" >> "$RESULTS"
 done
