@@ -9,6 +9,7 @@
 //! memory there could be: a node that cannot measure itself still takes work.
 
 use crate::memory::{Memory, MemoryLimit};
+use dunix_linux::idlers::Idlers;
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -55,11 +56,14 @@ pub(crate) struct Sampler {
     last: Option<Taken>,
     /// The processes that count in the last sample, with their threads that run or wait for a CPU; none: it is young.
     counted: Vec<(u32, u32)>,
+    /// Those that did not count; none if `proc` is not this process's own.
+    idlers: Option<Idlers<()>>,
 }
 
 impl Sampler {
     pub(crate) fn new(config: SampleConfig) -> Sampler {
         Sampler {
+            idlers: config.proc.is_none().then(Idlers::default),
             proc: config.proc.unwrap_or_else(|| PathBuf::from("/proc")),
             pressure: config.cgroup.map(|cgroup| cgroup.join("cpu.pressure")),
             own_pid: std::process::id(),
@@ -78,7 +82,7 @@ impl Sampler {
             return (sample, false);
         }
         let start = Instant::now();
-        self.counted = self.count();
+        self.counted = self.count(start);
         let sample = Sample {
             cpus_centi: self.cpus_centi,
             pressure: self.pressure(),
@@ -102,12 +106,17 @@ impl Sampler {
         self.counted.retain(|(counted, _)| *counted != pid);
     }
 
-    /// Looks at all processes but this one.
-    fn count(&self) -> Vec<(u32, u32)> {
+    /// Looks at all processes but this one. Who has slept for long counts again when it has had a CPU.
+    fn count(&mut self, now: Instant) -> Vec<(u32, u32)> {
         let uptime = fs::read_to_string(self.proc.join("uptime"));
         let uptime = uptime.ok().as_deref().and_then(ticks_of);
         let mut counted = Vec::new();
-        for pid in numbers(&self.proc).filter(|pid| *pid != self.own_pid) {
+        let all: Vec<u32> = numbers(&self.proc).filter(|pid| *pid != self.own_pid).collect();
+        self.idlers.iter_mut().for_each(|idlers| idlers.retain(&all));
+        for pid in all {
+            if self.idlers.as_mut().is_some_and(|idlers| idlers.known(pid, now).is_some()) {
+                continue;
+            }
             let process = self.proc.join(pid.to_string());
             let Some(stat) = stat_of(&process) else { continue };
             let runs = self.running_threads(&process, stat);
@@ -115,6 +124,8 @@ impl Sampler {
             let is_young = age.is_some_and(|age| age < YOUNG_TICKS);
             if runs > 0 || stat.state == State::Waits && is_young {
                 counted.push((pid, runs));
+            } else if let Some(idlers) = &mut self.idlers {
+                idlers.keep(pid, now, ());
             }
         }
         counted

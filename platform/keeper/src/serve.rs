@@ -8,10 +8,17 @@ use dunix_linux::served_mount::let_go;
 use dunix_linux::{Errno, scm, signal};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+use rustix::time::{ClockId, clock_gettime};
 use std::os::fd::{AsFd, OwnedFd};
+use std::time::{Duration, Instant};
 
 /// How often the keeper looks whether the daemon lives if nothing happens.
-const LOOK_AFTER: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
+const LOOK_AFTER: Duration = Duration::from_secs(1);
+/// No more than this share of the time (one in so many) goes to sweeps that find nothing: with 5,000 children each takes 0.2 ms.
+const SWEEP_EFFORT: u32 = 10;
+/// Bytes of `struct signalfd_siginfo`, and where its `ssi_pid` is.
+const SIGNAL_BYTES: usize = 128;
+const SENDER_AT: usize = 12;
 
 /// Why a keeper ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +38,10 @@ pub struct Keeper {
     lifeline: Option<OwnedFd>,
     daemon: Option<u32>,
     children: OwnedFd,
+    /// A SIGCHLD has come since all children were asked about, and others may have merged with it.
+    owes_sweep: bool,
+    /// They are not asked about before this.
+    next_sweep: Instant,
     /// Descriptors that came ahead of their spawn; at most [`SPAWN_FDS_MAX`].
     ahead: Vec<OwnedFd>,
     /// The host group that guests join while it exists.
@@ -57,6 +68,8 @@ impl Keeper {
             lifeline,
             daemon,
             children,
+            owes_sweep: false,
+            next_sweep: Instant::now(),
             ahead: Vec::new(),
             group: None,
             doors: Vec::new(),
@@ -92,7 +105,13 @@ impl Keeper {
             return Ok(Some(Ending::LifelineClosed));
         }
         // Reports first: a spawn must not be confused by a PID that was free already.
-        if children && let Some(ending) = self.report_changes()? {
+        if children && let Some(ending) = self.report_signalled()? {
+            return Ok(Some(ending));
+        }
+        if self.owes_sweep
+            && Instant::now() >= self.next_sweep
+            && let Some(ending) = self.sweep()?
+        {
             return Ok(Some(ending));
         }
         if socket {
@@ -101,7 +120,7 @@ impl Keeper {
         Ok(None)
     }
 
-    /// Waits for (socket, children, lifeline).
+    /// Waits for (socket, children, lifeline), or until a sweep is due.
     fn wait(&self) -> Result<(bool, bool, bool), Errno> {
         let mut polled = vec![
             PollFd::new(&self.socket, PollFlags::IN),
@@ -111,8 +130,11 @@ impl Keeper {
             polled.push(PollFd::new(lifeline, PollFlags::IN));
         }
         loop {
-            match poll(&mut polled, Some(&LOOK_AFTER)) {
+            let until_sweep = self.next_sweep.saturating_duration_since(Instant::now());
+            let longest = if self.owes_sweep { until_sweep } else { LOOK_AFTER };
+            match poll(&mut polled, Some(&Timespec::try_from(longest).unwrap_or_default())) {
                 Err(Errno::INTR) => {}
+                Ok(0) if self.owes_sweep => break,
                 // Nothing tells of one that has died but for a thread that waits for its tree, which it served itself.
                 Ok(0) if self.daemon.is_some_and(is_dead) => let_go(),
                 Ok(0) => {}
@@ -124,26 +146,55 @@ impl Keeper {
         Ok((ready(0), ready(1), ready(2)))
     }
 
-    fn report_changes(&mut self) -> Result<Option<Ending>, ProtocolError> {
-        let mut drained = [0; 1024];
-        while rustix::io::read(&self.children, &mut drained).is_ok() {}
-        while let Some(report) = child::next_change().map_err(std::io::Error::from)? {
-            let ended = matches!(report.change, Change::Exited(_) | Change::Killed { .. });
-            if ended && self.daemon == Some(report.pid) {
-                self.daemon = None;
-                return Ok(Some(match report.change {
-                    Change::Exited(0) => Ending::Asked,
-                    change => Ending::DaemonDied(change),
-                }));
-            }
-            if self.nursery.as_ref().is_some_and(|nursery| nursery.pid() == report.pid) {
-                self.nursery = self.nursery.take().filter(|_| !ended);
-                continue;
-            }
-            let (pid, uid, change, usage) =
-                (report.pid, report.uid, report.change.into(), report.usage);
-            protocol::say(self.socket.as_fd(), &Report::Changed { pid, uid, change, usage })?;
+    /// Reports the child that a SIGCHLD names.
+    fn report_signalled(&mut self) -> Result<Option<Ending>, ProtocolError> {
+        let mut info = [0; SIGNAL_BYTES];
+        if rustix::io::read(&self.children, &mut info).is_err() {
+            return Ok(None);
         }
+        self.owes_sweep = true;
+        let sender = info[SENDER_AT..].first_chunk().map(|pid| u32::from_ne_bytes(*pid));
+        // Who sends one from outside the namespace has no number.
+        let Some(pid) = sender.filter(|pid| *pid != 0) else { return Ok(None) };
+        match child::next_change(Some(pid)) {
+            Ok(Some(report)) => self.report(&report),
+            // A sweep has found it, or the sender is no child.
+            _ => Ok(None),
+        }
+    }
+
+    /// Reports all children that have changed.
+    fn sweep(&mut self) -> Result<Option<Ending>, ProtocolError> {
+        let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+        loop {
+            let before = used();
+            let Some(report) = child::next_change(None).map_err(std::io::Error::from)? else {
+                self.next_sweep = Instant::now() + used().saturating_sub(before) * SWEEP_EFFORT;
+                self.owes_sweep = false;
+                return Ok(None);
+            };
+            if let Some(ending) = self.report(&report)? {
+                return Ok(Some(ending));
+            }
+        }
+    }
+
+    fn report(&mut self, report: &child::Report) -> Result<Option<Ending>, ProtocolError> {
+        let child::Report { pid, uid, change, usage } = *report;
+        let ended = matches!(change, Change::Exited(_) | Change::Killed { .. });
+        if ended && self.daemon == Some(pid) {
+            self.daemon = None;
+            return Ok(Some(match change {
+                Change::Exited(0) => Ending::Asked,
+                change => Ending::DaemonDied(change),
+            }));
+        }
+        if self.nursery.as_ref().is_some_and(|nursery| nursery.pid() == pid) {
+            self.nursery = self.nursery.take().filter(|_| !ended);
+            return Ok(None);
+        }
+        let change = change.into();
+        protocol::say(self.socket.as_fd(), &Report::Changed { pid, uid, change, usage })?;
         Ok(None)
     }
 

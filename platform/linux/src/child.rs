@@ -93,8 +93,10 @@ pub struct Report {
     pub usage: [u64; 18],
 }
 
-/// Takes the next change of any child, reaping it if it has ended; `None` if there is none now.
-pub fn next_change() -> Result<Option<Report>> {
+/// Takes the next change of a child, reaping it if it has ended; `None` if there is none now. Without a number the kernel goes through all
+/// children.
+pub fn next_change(of: Option<u32>) -> Result<Option<Report>> {
+    let kind = if of.is_some() { libc::P_PID } else { libc::P_ALL };
     let mut info = core::mem::MaybeUninit::<libc::siginfo_t>::zeroed();
     let mut usage = [0_u64; 18];
     let options = libc::WEXITED | libc::WSTOPPED | libc::WCONTINUED | libc::WNOHANG | libc::__WALL;
@@ -102,8 +104,8 @@ pub fn next_change() -> Result<Option<Report>> {
     let result = check(unsafe {
         libc::syscall(
             libc::SYS_waitid,
-            i64::from(libc::P_ALL),
-            0_i64,
+            i64::from(kind),
+            i64::from(of.unwrap_or(0)),
             info.as_mut_ptr(),
             i64::from(options),
             usage.as_mut_ptr(),

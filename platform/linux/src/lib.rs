@@ -18,6 +18,7 @@ pub mod guest_memory;
 mod guest_plain;
 pub mod guest_space;
 pub mod identity;
+pub mod idlers;
 pub mod kcmp;
 pub mod map_query;
 pub mod messages;

@@ -29,6 +29,8 @@ use std::time::Duration;
 
 /// clone(2): the child is its maker's sibling.
 const CLONE_PARENT: u64 = 0x8000;
+/// The child has its maker's table of descriptors.
+const CLONE_FILES: u64 = 0x400;
 
 impl Node {
     pub(crate) fn handle_fork_prepare(self: &Arc<Node>, call: DoorbellCall) {
@@ -50,6 +52,9 @@ impl Node {
         let exit_signal = u8::try_from(call.arg(1) & 0xff).ok();
         let exit_signal = exit_signal.filter(|_| call.arg(1) & CLONE_PARENT == 0);
         let Caller { pid: parent, host_pid, .. } = call.caller()?;
+        if call.arg(1) & CLONE_FILES != 0 {
+            self.tables.note_shared();
+        }
         let inherited = self.shared.replicas_of(host_pid);
         let rings = || !inherited.is_empty() || self.rings(parent);
         let word = Some(call.arg(2)).filter(|word| is_fork_word(*word) && !rings());

@@ -4,17 +4,67 @@
 //! daemon's hands, are no process's: while there may be any, nothing counts as alone. What goes to another node is kept for it
 //! before its process here has it no more, and what comes from there until a process here has it: so whoever asks about one has to
 //! ask whether it is kept, and then whether it was since the processes were looked at.
+//!
+//! A process that sleeps has what it had, and is not read again; but one with a socket is, for what may have come for it.
 
 use super::hands::has_passengers;
 use super::past::Instant;
 use crate::host;
-use crate::node::Node;
+use crate::node::{Node, lock};
+use dunix_linux::idlers::Idlers;
 use dunix_linux::kcmp;
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
+use std::sync::Mutex;
 
 /// How often it is looked who was made meanwhile, while others fork.
 const LOOKS_MAX: usize = 8;
+
+/// The descriptors of a process with the texts of their links.
+type Table = Vec<(i32, Vec<u8>)>;
+
+/// The tables of processes that sleep; none if nothing is kept any more.
+#[derive(Debug)]
+pub(crate) struct Tables(Mutex<Option<Idlers<Table>>>);
+
+impl Default for Tables {
+    fn default() -> Tables {
+        Tables(Mutex::new(Some(Idlers::default())))
+    }
+}
+
+impl Tables {
+    /// Two processes have one table (`CLONE_FILES`), so that one may change what the other has while that sleeps.
+    pub(crate) fn note_shared(&self) {
+        *lock(&self.0) = None;
+    }
+
+    fn of(&self, pid: u32) -> Table {
+        let now = std::time::Instant::now();
+        let known = lock(&self.0).as_mut().and_then(|idlers| idlers.known(pid, now).cloned());
+        let read = |number| Some((number, host::link(pid, &format!("fd/{number}")).ok()?));
+        if let Some(table) = known {
+            let now = |(number, link): (i32, Vec<u8>)| match may_be_renamed(&link) {
+                true => read(number),
+                false => Some((number, link)),
+            };
+            return table.into_iter().filter_map(now).collect();
+        }
+        let entries = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten();
+        let numbers = entries.flatten().filter_map(|e| e.file_name().to_str()?.parse().ok());
+        let table: Table = numbers.filter_map(read).collect();
+        // An empty one may be one that could not be read.
+        if !table.is_empty() && !table.iter().any(|(_, link)| link.starts_with(b"socket:")) {
+            lock(&self.0).iter_mut().for_each(|idlers| idlers.keep(pid, now, table.clone()));
+        }
+        table
+    }
+}
+
+/// Whether the text of a link may change while its process sleeps; who has a terminal, nobody asks.
+fn may_be_renamed(link: &[u8]) -> bool {
+    link.starts_with(b"/") && link != b"/dev/null" && !link.starts_with(b"/dev/pts/")
+}
 
 /// Who has what open, by the text of the links in `/proc/PID/fd`.
 #[derive(Debug, Default)]
@@ -37,13 +87,14 @@ impl Holders {
         // meanwhile: another one may have given it what it had closed itself when it was looked at.
         let mut are_all_known = false;
         for _ in 0..LOOKS_MAX {
-            let new = host::all_processes().into_iter().filter(|pid| known.insert(*pid));
-            let new: Vec<u32> = new.collect();
+            let all = host::all_processes();
+            lock(&node.tables.0).iter_mut().for_each(|idlers| idlers.retain(&all));
+            let new: Vec<u32> = all.into_iter().filter(|pid| known.insert(*pid)).collect();
             are_all_known = new.is_empty();
             if are_all_known {
                 break;
             }
-            new.into_iter().for_each(|pid| holders.look_at(pid));
+            new.into_iter().for_each(|pid| holders.look_at(pid, node.tables.of(pid)));
         }
         // The last question covers all that this daemon took out of queues meanwhile.
         holders.is_certain &= are_all_known
@@ -53,11 +104,8 @@ impl Holders {
         holders
     }
 
-    fn look_at(&mut self, pid: u32) {
-        let Ok(entries) = std::fs::read_dir(format!("/proc/{pid}/fd")) else { return };
-        let numbers = entries.flatten().filter_map(|e| e.file_name().to_str()?.parse().ok());
-        for number in numbers {
-            let Ok(link) = host::link(pid, &format!("fd/{number}")) else { continue };
+    fn look_at(&mut self, pid: u32, table: Table) {
+        for (number, link) in table {
             if self.is_certain && link.starts_with(b"socket:") {
                 self.is_certain = !has_passengers(pid, number);
             }

@@ -331,11 +331,21 @@ impl Capture {
 
     /// Whether nobody else has the description of the process's descriptor `number`.
     pub(super) fn is_alone_with(&mut self, number: i32, fd: &OwnedFd) -> bool {
-        if self.reason == Reason::Message {
+        if self.reason == Reason::Message || self.parent_has(number) {
             return false;
         }
         let (node, own) = (self.offer.node.clone(), (self.host_pid, number));
         self.holders().is_alone(&node, own, fd.as_fd())
+    }
+
+    /// Whether its parent runs here and has the same description by the same number, which spares a look at all processes.
+    fn parent_has(&self, number: i32) -> bool {
+        let parent = self
+            .offer
+            .node
+            .look(|state| state.host_pid(state.table.parent(state.caller(self.host_pid)?.pid)?));
+        let has = |parent| kcmp::same_description_of((self.host_pid, number), (parent, number));
+        parent.map(has) == Some(Ok(true))
     }
 
     fn holders(&mut self) -> &Holders {
@@ -505,6 +515,9 @@ impl Capture {
             return Readers::Staying;
         }
         let link = path_of(fd.as_fd()).unwrap_or_default();
+        if host::link(own, "fd/0").as_ref() == Ok(&link) && can_read(own, 0) && self.parent_has(0) {
+            return Readers::Staying;
+        }
         let holders = self.holders();
         let Some(all) = holders.of_link(&link) else { return Readers::Passing };
         let others = all.iter().filter(|(pid, number)| *pid != own && can_read(*pid, *number));

@@ -70,7 +70,7 @@ mod unix;
 mod waiting;
 mod watch;
 
-pub(crate) use alone::Holders;
+pub(crate) use alone::{Holders, Tables};
 pub(crate) use aside::Aside;
 pub(crate) use bearing::Bearings;
 pub(crate) use calls::InFlight;
