@@ -72,13 +72,14 @@ pub fn receive(socket: BorrowedFd<'_>, body: &mut [u8]) -> Result<(usize, Socket
 /// What sendmsg(2) reports.
 pub fn send(socket: BorrowedFd<'_>, body: &[u8], to: SocketAddr, marks: Marks) -> Result<usize> {
     let (level, [(_, hops), (_, class)]) = options_of(to.is_ipv6());
-    let numbers = &[(level, hops, marks[0].into()), (level, class, marks[1].into())];
+    let number = |mark: u8| i32::from(mark).to_ne_bytes().to_vec();
+    let control = &[(level, hops, number(marks[0])), (level, class, number(marks[1]))];
     let address = rustix::net::SocketAddrAny::from(to);
     // SAFETY: so many bytes of the address are set.
     let address = unsafe {
         core::slice::from_raw_parts(address.as_ptr().cast(), address.addr_len() as usize)
     };
-    let along = messages::Along { numbers, ..messages::Along::default() };
+    let along = messages::Along { control, ..messages::Along::default() };
     messages::send_with(socket, body, address, along, libc::MSG_DONTWAIT)
 }
 

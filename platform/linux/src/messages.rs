@@ -37,14 +37,17 @@ pub struct Sender {
     pub gid: u32,
 }
 
+/// A control message (cmsg(3)): level, type, data.
+pub type Control = (i32, i32, Vec<u8>);
+
 /// What goes along with a message.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Along<'a> {
     pub descriptors: &'a [BorrowedFd<'a>],
     /// `None`: whoever makes the call.
     pub sender: Option<Sender>,
-    /// Control data that is one number: level, type, value.
-    pub numbers: &'a [(i32, i32, i32)],
+    /// Control data for the protocol, such as `IP_PKTINFO`; none of `SOL_SOCKET`.
+    pub control: &'a [Control],
 }
 
 /// sendmsg(2) without control data; an empty `address` is none. SIGPIPE is never raised.
@@ -55,7 +58,7 @@ pub fn send(socket: BorrowedFd<'_>, body: &[u8], address: &[u8], flags: i32) -> 
 /// sendmsg(2) with control data.
 ///
 /// # Errors
-/// `EINVAL` beyond [`DESCRIPTORS_MAX`], else the call's.
+/// `EINVAL` beyond [`DESCRIPTORS_MAX`], or for control data of `SOL_SOCKET`, which could name descriptors; else the call's.
 pub fn send_with(
     socket: BorrowedFd<'_>,
     body: &[u8],
@@ -63,7 +66,8 @@ pub fn send_with(
     along: Along<'_>,
     flags: i32,
 ) -> Result<usize> {
-    if along.descriptors.len() > DESCRIPTORS_MAX {
+    let is_of_socket = |(level, ..): &Control| *level == libc::SOL_SOCKET;
+    if along.descriptors.len() > DESCRIPTORS_MAX || along.control.iter().any(is_of_socket) {
         return Err(Errno::INVAL);
     }
     let (mut control, control_bytes) = control_of(along);
@@ -87,28 +91,24 @@ pub fn send_with(
 }
 
 /// Control data, in words for its alignment, and how many bytes it is.
-fn control_of(Along { descriptors, sender, numbers }: Along<'_>) -> (Vec<u64>, usize) {
+fn control_of(Along { descriptors, sender, control }: Along<'_>) -> (Vec<u64>, usize) {
     let mut bytes = Vec::new();
-    let mut add = |(level, kind): (i32, i32), words: &mut dyn Iterator<Item = [u8; 4]>| {
-        let payload: Vec<u8> = words.flatten().collect();
+    let mut add = |level: i32, kind: i32, payload: &[u8]| {
         bytes.resize(bytes.len().next_multiple_of(8), 0);
         bytes.extend((HEADER_BYTES + payload.len()).to_ne_bytes());
         bytes.extend([level, kind].into_iter().flat_map(i32::to_ne_bytes));
         bytes.extend(payload);
     };
     if let Some(Sender { pid, uid, gid }) = sender {
-        add(
-            (libc::SOL_SOCKET, libc::SCM_CREDENTIALS),
-            &mut [pid, uid, gid].into_iter().map(u32::to_ne_bytes),
-        );
+        let words = [pid, uid, gid].map(u32::to_ne_bytes);
+        add(libc::SOL_SOCKET, libc::SCM_CREDENTIALS, words.as_flattened());
     }
     if !descriptors.is_empty() {
-        let numbers = descriptors.iter().map(AsRawFd::as_raw_fd);
-        add((libc::SOL_SOCKET, libc::SCM_RIGHTS), &mut numbers.map(i32::to_ne_bytes));
+        let numbers: Vec<u8> =
+            descriptors.iter().flat_map(|fd| fd.as_raw_fd().to_ne_bytes()).collect();
+        add(libc::SOL_SOCKET, libc::SCM_RIGHTS, &numbers);
     }
-    for &(level, kind, value) in numbers {
-        add((level, kind), &mut [value.to_ne_bytes()].into_iter());
-    }
+    control.iter().for_each(|(level, kind, payload)| add(*level, *kind, payload));
     let length = bytes.len();
     bytes.resize(length.next_multiple_of(8), 0);
     let words = bytes.chunks_exact(8);
@@ -283,7 +283,7 @@ mod tests {
         let kind = SocketType::SEQPACKET;
         let (a, b) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None).unwrap();
         assert_eq!(send(a.as_fd(), b"one", &[], 0), Ok(3));
-        let along = Along { descriptors: &[b.as_fd(), a.as_fd()], sender: None, numbers: &[] };
+        let along = Along { descriptors: &[b.as_fd(), a.as_fd()], sender: None, control: &[] };
         assert_eq!(send_with(a.as_fd(), b"two", &[], along, 0), Ok(3));
         let mut body = [0; 2];
         let first = receive(b.as_fd(), &mut body, 0).unwrap();
@@ -334,7 +334,7 @@ mod tests {
         let mut body = [0; 64];
         assert_eq!(read_apart(b.as_fd(), &mut body).unwrap_err(), Errno::AGAIN);
         for (bytes, count) in [(7, 0), (6, 0), (3, 1), (2, 2), (5, 0)] {
-            let along = Along { descriptors: &vec![a.as_fd(); count], sender: None, numbers: &[] };
+            let along = Along { descriptors: &vec![a.as_fd(); count], sender: None, control: &[] };
             let sent = send_with(a.as_fd(), &[b'x'; 64][..bytes], &[], along, 0);
             assert_eq!(sent, Ok(bytes));
         }

@@ -188,7 +188,7 @@ mod tests {
         let ended = Ended::new().unwrap();
         let sender = Sender { pid: ended.pid(), uid: 7, gid: 8 };
         let send = || {
-            let along = Along { descriptors: &[a.as_fd()], sender: Some(sender), numbers: &[] };
+            let along = Along { descriptors: &[a.as_fd()], sender: Some(sender), control: &[] };
             messages::send_with(a.as_fd(), b"x", &[], along, 0)
         };
         assert_eq!(send(), Ok(1));

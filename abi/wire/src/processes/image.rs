@@ -269,6 +269,8 @@ pub enum CallArguments {
         address: Vec<u8>,
         flags: i32,
         descriptors: Vec<DescriptorImage>,
+        /// Control messages for the protocol (cmsg(3)): level, type, data.
+        control: Vec<(i32, i32, Vec<u8>)>,
     },
     /// recvmsg(2) with `MSG_*` flags.
     Receive {

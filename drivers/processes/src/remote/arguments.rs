@@ -3,7 +3,7 @@
 use super::execute::{INOTIFY_ADD_WATCH, PIDFD_OPEN, READLINK};
 use dunix_guest_abi::doorbell::{ON_THREAD, PATH_BYTES, RemoteCall};
 use dunix_linux::guest_memory::GuestMemory;
-use dunix_linux::messages::{ADDRESS_BYTES_MAX, CONTROL_BYTES_MAX};
+use dunix_linux::messages::{ADDRESS_BYTES_MAX, CONTROL_BYTES_MAX, Control};
 use dunix_linux::plain_calls::{self, Role, Size};
 use dunix_linux::{Errno, Result, terminal_calls};
 use dunix_wire::processes::image::CALL_BYTES_MAX;
@@ -74,15 +74,16 @@ pub(super) fn read(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArgum
         SENDTO => {
             let data = gather(memory, &rest(vec![[first, second]]))?;
             let address = address(memory, fourth, fifth)?;
-            let descriptors = Vec::new();
-            Ok(CallArguments::Send { data, address, flags: int(third), descriptors })
+            let (descriptors, control) = (Vec::new(), Vec::new());
+            Ok(CallArguments::Send { data, address, flags: int(third), descriptors, control })
         }
         SENDMSG => {
             let header: Header = memory.read_plain(first)?;
             let data = gather(memory, &rest(pieces(memory, header[2], header[3])?))?;
             let address = address(memory, header[0], header[1])?;
-            let descriptors = Vec::new();
-            Ok(CallArguments::Send { data, address, flags: int(second), descriptors })
+            let (descriptors, mut control) = (Vec::new(), control_of(memory, &header)?);
+            control.retain(|(level, ..)| *level != SOL_SOCKET);
+            Ok(CallArguments::Send { data, address, flags: int(second), descriptors, control })
         }
         RECVFROM => {
             let bytes = total(&rest(vec![[first, second]]));
@@ -144,7 +145,11 @@ pub(super) fn descriptors(memory: &GuestMemory, asked: &RemoteCall) -> Result<Ve
     if asked.nr != SENDMSG || asked.done > 0 {
         return Ok(Vec::new());
     }
-    let header: Header = memory.read_plain(asked.args[0])?;
+    Ok(descriptors_in(&control_of(memory, &memory.read_plain(asked.args[0])?)?))
+}
+
+/// The control messages that the guest sends.
+fn control_of(memory: &GuestMemory, header: &Header) -> Result<Vec<Control>> {
     if header[4] == 0 {
         return Ok(Vec::new());
     }
@@ -154,26 +159,31 @@ pub(super) fn descriptors(memory: &GuestMemory, asked: &RemoteCall) -> Result<Ve
     }
     let mut control = vec![0; bytes];
     memory.read(header[4], &mut control)?;
-    descriptors_in(&control)
+    messages_in(&control)
 }
 
-/// cmsg(3): the numbers in `SCM_RIGHTS` messages; a length that cannot be is `EINVAL`.
-fn descriptors_in(control: &[u8]) -> Result<Vec<i32>> {
+/// cmsg(3); a length that cannot be is `EINVAL`.
+fn messages_in(control: &[u8]) -> Result<Vec<Control>> {
     let word = |at: usize| {
         control.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |w| i32::from_ne_bytes(*w))
     };
-    let (mut numbers, mut at) = (Vec::new(), 0);
+    let (mut messages, mut at) = (Vec::new(), 0);
     while at + CONTROL_HEADER_BYTES <= control.len() {
         let length = word(at).unsigned_abs() as usize;
         let whole = control.get(at..at.saturating_add(length)).ok_or(Errno::INVAL)?;
         let payload = whole.get(CONTROL_HEADER_BYTES..).ok_or(Errno::INVAL)?;
-        if (word(at + 8), word(at + 12)) == (SOL_SOCKET, SCM_RIGHTS) {
-            let words = payload.chunks_exact(4).filter_map(<[u8]>::first_chunk);
-            numbers.extend(words.map(|word| i32::from_ne_bytes(*word)));
-        }
+        messages.push((word(at + 8), word(at + 12), payload.to_vec()));
         at += length.next_multiple_of(8);
     }
-    Ok(numbers)
+    Ok(messages)
+}
+
+/// The numbers in `SCM_RIGHTS` messages.
+fn descriptors_in(messages: &[Control]) -> Vec<i32> {
+    let rights =
+        messages.iter().filter(|(level, kind, _)| (*level, *kind) == (SOL_SOCKET, SCM_RIGHTS));
+    let words = rights.flat_map(|(.., payload)| payload.as_chunks().0);
+    words.map(|word| i32::from_ne_bytes(*word)).collect()
 }
 
 /// How many descriptors fit behind other control data where the guest receives a message.
@@ -512,6 +522,7 @@ mod tests {
 
     #[test]
     fn descriptors_are_found_behind_other_control_data() {
+        let descriptors_in = |control: &[u8]| messages_in(control).map(|all| descriptors_in(&all));
         let mut control = vec![0; 28];
         control[0] = 28;
         control[8..16].copy_from_slice(&[1, 0, 0, 0, 2, 0, 0, 0]);

@@ -265,12 +265,12 @@ impl Node {
                 }
                 Ok(done)
             }
-            CallArguments::Send { data, address, flags, descriptors } => {
+            CallArguments::Send { data, address, flags, descriptors, control } => {
                 if !address.is_empty() {
                     self.prepare_port(&object, OP_SEND, &address).await?;
                 }
                 let message = (&data[..], &address[..], flags);
-                self.send((request.pid, &object), message, descriptors, cancelled).await
+                self.send((request.pid, &object), message, (descriptors, &control), cancelled).await
             }
             CallArguments::Receive { bytes, flags } => {
                 self.receive(from, &object, (bytes, flags), cancelled).await
@@ -293,7 +293,7 @@ impl Node {
             }
             CallArguments::Write { data } if what == RemoteKind::Socket => {
                 let message = (&data[..], &[][..], 0);
-                self.send((request.pid, &object), message, Vec::new(), cancelled).await
+                self.send((request.pid, &object), message, (Vec::new(), &[]), cancelled).await
             }
             call if matches!(what, RemoteKind::File | RemoteKind::Directory) => {
                 let done = self.runtime.spawn_blocking(move || on_file(&object, call)).await;

@@ -125,7 +125,7 @@ mod tests {
         let (hands, relay) = (Hands::default(), Arc::new(relay));
         hands.note_relay(&relay);
         assert!(!hands.have_passengers());
-        let along = Along { descriptors: &[sender.as_fd()], sender: None, numbers: &[] };
+        let along = Along { descriptors: &[sender.as_fd()], sender: None, control: &[] };
         messages::send_with(sender.as_fd(), b"x", &[], along, 0).unwrap();
         assert!(hands.have_passengers());
         drop(relay);

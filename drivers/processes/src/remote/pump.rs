@@ -197,7 +197,7 @@ impl Local {
             Some(writer) => writer.sender().await,
             None => None,
         };
-        let along = Along { descriptors, sender, numbers: &[] };
+        let along = Along { descriptors, sender, control: &[] };
         loop {
             let mut ready = self.fd.writable().await.map_err(|_| Errno::IO)?;
             match self.try_write(from, along) {

@@ -72,13 +72,12 @@ impl Node {
         self: &Arc<Node>,
         (pid, object): (Pid, &Arc<Object>),
         message: (&[u8], &[u8], i32),
-        descriptors: Vec<DescriptorImage>,
+        (descriptors, control): (Vec<DescriptorImage>, &[messages::Control]),
         cancelled: &Notify,
     ) -> Result<Done> {
         let is_unix = || sockopt::socket_domain(&object.original) == Ok(AddressFamily::UNIX);
         let known = if is_unix() { self.sender(pid).await } else { None };
-        let along =
-            Along { descriptors: &[], sender: known.as_ref().map(Known::sender), numbers: &[] };
+        let along = Along { descriptors: &[], sender: known.as_ref().map(Known::sender), control };
         if descriptors.is_empty() {
             return send(object, message, along, cancelled).await;
         }

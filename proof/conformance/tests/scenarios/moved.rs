@@ -18,6 +18,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("settings_move", |lab| settings(lab, "moved")),
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
     Scenario::new("who_is_not_accepted_yet_moves", |lab| overlooked(lab, "unaccepted")),
+    Scenario::new("control_data_is_sent_from_afar", |lab| overlooked(lab, "control")),
     Scenario::new("offsets_are_shared_with_sleepers", |lab| overlooked(lab, "sleeper")),
     Scenario::new("who_is_stopped_moves_so", who_is_stopped_moves_so),
     Scenario::new("signals_end_waits_that_move", |lab| {
@@ -81,7 +82,7 @@ fn settings(lab: &Lab, case: &str) -> Verdict {
     same(lab, include_str!("settings.py"), case)
 }
 
-/// Descriptors whose sharers are easily overlooked.
+/// What of descriptors is easily overlooked.
 fn overlooked(lab: &Lab, case: &str) -> Verdict {
     same(lab, include_str!("overlooked.py"), case)
 }

@@ -1,5 +1,5 @@
-# Descriptors whose sharers are easily overlooked when a process moves.
-import os, socket, sys, time
+# What of descriptors is easily overlooked when a process moves.
+import os, socket, struct, sys, time
 from nodes import move
 
 
@@ -16,6 +16,19 @@ def unaccepted():
         listener.bind("closed"), listener.listen(), client.connect("closed"), listener.accept()[0].close()
         move()
         print(client.recv(1), client.getpeername())
+
+
+def control():
+    """ip(7), udp(7): a datagram's source, time to live and segments, by a socket that has stayed behind."""
+    IP_PKTINFO, IP_RECVTTL, UDP_SEGMENT = 8, 12, 103
+    server, client = (socket.socket(type=socket.SOCK_DGRAM) for _ in range(2))
+    server.bind(("127.0.0.1", 0)), server.setsockopt(socket.SOL_IP, IP_RECVTTL, 1)
+    move()
+    source = struct.pack("i4s4x", 0, socket.inet_aton("127.0.0.9"))
+    along = [(socket.SOL_IP, IP_PKTINFO, source), (socket.SOL_IP, socket.IP_TTL, struct.pack("i", 3)), (socket.SOL_UDP, UDP_SEGMENT, struct.pack("H", 4))]
+    client.sendmsg([b"one two"], along, 0, server.getsockname())
+    data, told, _, (sender, _) = server.recvmsg(99, 99)
+    print(data, told, sender)
 
 
 def sleeper():
