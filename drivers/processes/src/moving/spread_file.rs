@@ -4,7 +4,7 @@
 //! this node:  the file is the replica of its home ─► who has it mapped stands still once ─► his faults are served
 //! any node:   mmap(2) ─► the process stands still, and this node's replica is mapped for it ─► the call, made anew, has its outcome
 //! ```
-//! Calls on the file itself, as read(2), find what its pages held when they were here last.
+//! Calls of this node's processes on the file itself, as read(2), find what its pages held when they were here last.
 
 use super::calls::{CLOSE, MMAP};
 use super::freeze::Frozen;

@@ -32,8 +32,8 @@ const PREADV: u32 = 295;
 const PWRITEV: u32 = 296;
 pub(super) const PREADV2: u32 = 327;
 pub(super) const PWRITEV2: u32 = 328;
-const PREAD64: u32 = 17;
-const PWRITE64: u32 = 18;
+pub(super) const PREAD64: u32 = 17;
+pub(super) const PWRITE64: u32 = 18;
 
 /// Opens the other side of a pseudo-terminal by its master; its argument is open flags (tty_ioctl(4)).
 pub(super) const TIOCGPTPEER: u32 = 0x5441;

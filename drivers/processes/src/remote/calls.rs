@@ -178,9 +178,10 @@ impl Node {
             let body = dunix_wire::encode(&ProcessesCall::Remote(request));
             mesh.call(home, Topic::Processes, body, within)
         });
+        let mirrors = self.mirrors.clone();
         async move {
             match answer {
-                Some(answer) => outcome_of(answer.await.ok().as_deref()),
+                Some(answer) => mirrors.hear(home, outcome_of(answer.await.ok().as_deref())),
                 None => outcome_of(None),
             }
         }
@@ -317,11 +318,9 @@ impl Node {
         self: &Arc<Node>,
         pid: Pid,
         home: NodeId,
-        mut outcome: CallOutcome,
+        outcome: CallOutcome,
     ) -> (CallOutcome, Vec<Passed>) {
-        for readiness in &outcome.ready {
-            self.mirrors.set(home, *readiness, false);
-        }
+        let mut outcome = self.mirrors.hear(home, outcome);
         let mut passed = Vec::new();
         if let CallExtra::Message { descriptors, flags, .. } = &mut outcome.extra
             && !descriptors.is_empty()

@@ -463,8 +463,8 @@ impl Capture {
 
     fn describe_pipe(&mut self, fd: &OwnedFd, stat: &Stat) -> Result<DescriptorKind, Unmovable> {
         let (flags, home) = (fcntl_getfl(fd)?.bits(), self.offer.node.id);
-        if self.has_both_ends(fd) {
-            // What it has written it can read at once.
+        if self.has_both_ends(fd) || flags & OFlags::DIRECT.bits() != 0 {
+            // What it has written it can read at once; a relay would join packets.
             return self.leave_for_calls(fd, stat, RemoteKind::Pipe);
         }
         match access(fd.as_fd()) {

@@ -16,8 +16,10 @@ use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 
-/// The numbers of getsockname(2), getpeername(2), setsockopt(2) and getsockopt(2).
-const QUESTIONS: [u32; 4] = [51, 52, 54, 55];
+/// The number of connect(2), by which some ask how one that did not wait has ended.
+const CONNECT: u32 = 42;
+/// With it those of getsockname(2), getpeername(2), setsockopt(2) and getsockopt(2).
+const QUESTIONS: [u32; 5] = [CONNECT, 51, 52, 54, 55];
 
 /// The connections, by the numbers that their objects had.
 #[derive(Clone, Debug, Default)]
@@ -75,22 +77,25 @@ fn is_question(number: u32) -> bool {
     QUESTIONS.contains(&number)
 }
 
+fn asks_question(call: &CallArguments) -> bool {
+    match call {
+        CallArguments::Plain { number, .. } => is_question(*number),
+        call => matches!(call, CallArguments::Connect { .. }),
+    }
+}
+
 impl Object {
     /// What it is to a call. One that is about to be relayed answers questions already.
     pub(super) fn called_as(&self, call: &CallArguments) -> Option<RemoteKind> {
-        match (self.purpose, call) {
-            (Purpose::Calls(what), _) => Some(what),
-            (Purpose::Relay, CallArguments::Plain { number, .. }) => {
-                is_question(*number).then_some(RemoteKind::Socket)
-            }
-            (Purpose::Relay, _) => None,
+        match self.purpose {
+            Purpose::Calls(what) => Some(what),
+            Purpose::Relay => asks_question(call).then_some(RemoteKind::Socket),
         }
     }
 
     /// The connection that a call is to be asked of, if this is only where its bytes come.
     pub(super) fn asks(&self, call: &CallArguments) -> Option<ObjectId> {
-        let CallArguments::Plain { number, .. } = call else { return None };
-        self.connection().filter(|_| is_question(*number))
+        self.connection().filter(|_| asks_question(call))
     }
 }
 

@@ -1,7 +1,6 @@
 //! Running a holder's call on an object that has its home here.
 
-use super::arguments::FCNTL;
-use super::arguments::TIOCGPTPEER;
+use super::arguments::{FCNTL, PREAD64, PWRITE64, TIOCGPTPEER};
 use super::flock::{self, FLOCK};
 use super::homes::{Object, Purpose};
 use super::ports::SOCKET;
@@ -10,6 +9,7 @@ use super::unix;
 use super::waiting::{Waiting, until_cancelled};
 use super::watch::ready_now;
 use crate::config::PortCall;
+use crate::moving::{key_of_file, memory_name};
 use crate::node::Node;
 use crate::terminal::{Gate, Job, TIOCSCTTY, TerminalCall};
 use dunix_guest_abi::doorbell::{
@@ -38,6 +38,8 @@ use tokio::sync::Notify;
 pub(super) const BIND: u32 = 49;
 pub(super) const INOTIFY_ADD_WATCH: u32 = 254;
 const LISTEN: u32 = 50;
+/// Among the commands of fcntl(2).
+const F_ADD_SEALS: u64 = 1033;
 /// The number of readlink(2): asks for the text of a descriptor's link in `/proc/self/fd`, of at most so many bytes.
 pub(super) const READLINK: u32 = 89;
 /// The number of pidfd_open(2): asks which process a descriptor is about.
@@ -192,6 +194,9 @@ impl Node {
                 Gate::Closed => return Err(Errno::IO),
             }
         }
+        if what == RemoteKind::File && self.shared.has_files() {
+            self.gather_for_call(&object, &request.call).await;
+        }
         match request.call {
             CallArguments::At { .. } => Err(Errno::PROTO),
             CallArguments::ByRights { rights, number, arguments, input } => {
@@ -252,6 +257,9 @@ impl Node {
                 if (number, arguments[0], arguments[1]) == PASS_CREDENTIALS {
                     self.senders.ask();
                 }
+                if address == unix::FAMILY {
+                    self.note_autobound(&object.original).await;
+                }
                 if let Some(path) = unix::path(&address) {
                     self.note_bound_at(path).await;
                 }
@@ -302,6 +310,20 @@ impl Node {
             CallArguments::Read { bytes } => read(&object, what, bytes, cancelled).await,
             CallArguments::Write { data } => write(&object, what, &data, cancelled).await,
             CallArguments::Seek { offset, whence } => seek(&object, offset, whence),
+        }
+    }
+
+    /// Has a file of memory hold what other nodes have written to their mappings of it, before it is read, written or sealed.
+    async fn gather_for_call(&self, object: &Object, call: &CallArguments) {
+        let writes = match call {
+            CallArguments::Read { .. } | CallArguments::Plain { number: PREAD64, .. } => false,
+            CallArguments::Write { .. } | CallArguments::Plain { number: PWRITE64, .. } => true,
+            CallArguments::Plain { number: FCNTL, arguments: [F_ADD_SEALS, ..], .. } => true,
+            _ => return,
+        };
+        let key = memory_name(&object.original).and_then(|_| fstat(&object.original).ok());
+        if let Some(replica) = key.and_then(|stat| self.shared.replica_of(&key_of_file(&stat))) {
+            self.shared.gather(&replica, writes).await;
         }
     }
 

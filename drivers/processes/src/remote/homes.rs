@@ -405,12 +405,17 @@ impl Object {
         if let Some(own) = self.own.get() {
             return Ok(own);
         }
-        let access = fcntl_getfl(&self.original)? & OFlags::RWMODE;
-        let own = reopen(self.original.as_fd(), access).map_err(|errno| match errno {
-            // A FIFO that nobody reads (fifo(7)): who has it open is told so by a write.
-            Errno::NXIO => Errno::PIPE,
-            other => other,
-        })?;
+        let flags = fcntl_getfl(&self.original)?;
+        let own =
+            reopen(self.original.as_fd(), flags & OFlags::RWMODE).map_err(|errno| match errno {
+                // A FIFO that nobody reads (fifo(7)): who has it open is told so by a write.
+                Errno::NXIO => Errno::PIPE,
+                other => other,
+            })?;
+        if flags.contains(OFlags::DIRECT) {
+            // It writes packets (pipe(2)).
+            rustix::fs::fcntl_setfl(&own, OFlags::NONBLOCK | OFlags::DIRECT)?;
+        }
         Ok(self.own.get_or_init(|| own.into()))
     }
 

@@ -112,7 +112,6 @@ impl Node {
             false => self.send_descriptors(keeper, request, host_pid, sent).await,
         };
         self.tell(keeper, &ProcessesMessage::RemoteClosed { object, pid, times: 1 });
-        // What became ready is about a socket that is gone.
-        Ok(CallOutcome { ready: Vec::new(), ..outcome })
+        Ok(self.mirrors.hear(keeper, outcome))
     }
 }

@@ -13,7 +13,7 @@ use crate::node::{Node, lock};
 use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::image::RemoteKind;
-use dunix_wire::processes::{ProcessesMessage, Readiness};
+use dunix_wire::processes::{CallOutcome, ProcessesMessage, Readiness};
 use rustix::fs::{Mode, OFlags, Stat, fstat};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::{
@@ -38,8 +38,8 @@ const BUFFER_BYTES: usize = 4096;
 const WRITES_MAX: usize = 64;
 
 /// The placeholders of a node, by what they stand for; each lives as long as a table names it.
-#[derive(Debug, Default)]
-pub(crate) struct Mirrors(Mutex<BTreeMap<ObjectId, Weak<Mirror>>>);
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Mirrors(Arc<Mutex<BTreeMap<ObjectId, Weak<Mirror>>>>);
 
 /// What stands for one object.
 #[derive(Debug)]
@@ -113,6 +113,12 @@ impl Mirrors {
         let wanted = file(fstat(fd)?);
         let mirrors: Vec<_> = lock(&self.0).values().filter_map(Weak::upgrade).collect();
         Ok(mirrors.iter().any(|mirror| fstat(&mirror.placeholder).map(file) == Ok(wanted)))
+    }
+
+    /// Takes out of the outcome of a call what has changed at any object of its home. Whoever has made the call must: it is told once.
+    pub(super) fn hear(&self, home: NodeId, mut outcome: CallOutcome) -> CallOutcome {
+        outcome.ready.drain(..).for_each(|readiness| self.set(home, readiness, false));
+        outcome
     }
 
     /// The home says what is ready; `is_news`: something has just become so.

@@ -38,8 +38,8 @@ use dunix_wire::processes::{
 };
 use rustix::fs::{FileType, Mode, OFlags, fcntl_setfl, fstat, open};
 use rustix::net::{
-    AddressFamily, Shutdown, SocketAddrUnix, SocketFlags, SocketType, bind, connect, shutdown,
-    socket_with, sockopt,
+    AddressFamily, Shutdown, SocketAddrUnix, SocketFlags, SocketType, bind, connect, getsockname,
+    shutdown, socket_with, sockopt,
 };
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -152,6 +152,16 @@ impl Node {
             return Err(Errno::ADDRINUSE);
         }
         Ok(())
+    }
+
+    /// Claims the name that the kernel has chosen for a socket; one that another node has, too, is this node's alone.
+    pub(super) async fn note_autobound(self: &Arc<Node>, socket: &OwnedFd) {
+        let own = getsockname(socket).ok().and_then(|own| SocketAddrUnix::try_from(own).ok());
+        let name = own.as_ref().and_then(SocketAddrUnix::abstract_name).map(<[u8]>::to_vec);
+        let (Some(name), Ok(kind)) = (name, sockopt::socket_type(socket)) else { return };
+        let name = SharedName::Abstract { kind: kind.as_raw(), name };
+        let _ = self.claim(name.clone()).await;
+        self.settle_claim(&name);
     }
 
     /// The bind(2) for which a name was claimed has been made, or never will.

@@ -45,6 +45,7 @@ pub(crate) fn try_handle(
         return Some(answer);
     }
     match number {
+        nr::BIND if unix::is_autobind(args) => Some(unix::autobind(thread, args).into()),
         nr::BIND => unix::Name::of(args).map(|name| unix::bind(thread, context, args, &name)),
         nr::LISTEN => {
             // SAFETY: does not wait.
@@ -224,7 +225,7 @@ fn ask_connection(
     let [fd, rest @ ..] = args;
     let [level, option] = [rest[0], rest[1]].map(host::uint_arg);
     let is_asked = match number {
-        nr::GETSOCKNAME | nr::GETPEERNAME => true,
+        nr::GETSOCKNAME | nr::GETPEERNAME | nr::CONNECT => true,
         nr::GETSOCKOPT | nr::SETSOCKOPT => level != SOL_SOCKET || !OF_THE_SOCKET.contains(&option),
         _ => false,
     };

@@ -112,6 +112,26 @@ pub(crate) fn bind(thread: &Thread, context: &Context, args: [u64; 6], name: &Na
     Answer::from(result)
 }
 
+/// Whether a bind(2) has the kernel choose an abstract name.
+pub(crate) fn is_autobind(args: [u64; 6]) -> bool {
+    host::uint_arg(args[2]) as usize == NAME_AT
+        && guest::read(GuestAddr(args[1])) == Ok([AF_UNIX, 0])
+}
+
+/// Such a bind(2) of a socket of this node.
+pub(crate) fn autobind(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
+    // SAFETY: the guest's own call; does not wait.
+    unsafe { host::call(nr::BIND, args) }?;
+    let mut address = [0; ADDRESS_BYTES + 1];
+    if let Some(bytes) = name_of(thread, nr::GETSOCKNAME, args[0], &mut address) {
+        let ask = |done| [args[0], address.as_ptr() as u64, (NAME_AT + bytes) as u64, done];
+        // A name that another node has chosen, too, is this node's alone.
+        let _ = ring_until_done(thread, DEAF, OP_NAME_CLAIM, ask(0));
+        let _ = ring(OP_NAME_CLAIM, ask(1));
+    }
+    Ok(0)
+}
+
 /// connect(2).
 pub(crate) fn connect(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     let refused = Errno::ECONNREFUSED.as_result();

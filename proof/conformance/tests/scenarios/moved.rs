@@ -19,6 +19,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
     Scenario::new("who_is_not_accepted_yet_moves", |lab| overlooked(lab, "unaccepted")),
     Scenario::new("control_data_is_sent_from_afar", |lab| overlooked(lab, "control")),
+    Scenario::new("no_readiness_is_lost", |lab| overlooked(lab, "woken")),
+    Scenario::new("rare_calls_work_from_afar", |lab| overlooked(lab, "rare")),
     Scenario::new("offsets_are_shared_with_sleepers", |lab| overlooked(lab, "sleeper")),
     Scenario::new("who_is_stopped_moves_so", who_is_stopped_moves_so),
     Scenario::new("signals_end_waits_that_move", |lab| {

@@ -1,5 +1,5 @@
 # What of descriptors is easily overlooked when a process moves.
-import os, socket, struct, sys, time
+import errno, fcntl, mmap, os, select, socket, struct, sys, time
 from nodes import move
 
 
@@ -29,6 +29,39 @@ def control():
     client.sendmsg([b"one two"], along, 0, server.getsockname())
     data, told, _, (sender, _) = server.recvmsg(99, 99)
     print(data, told, sender)
+
+
+def woken():
+    """poll(2): of a socket that has stayed behind, while daemons make calls of their own at its home."""
+    server = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    server.bind("server")
+    move()
+    client, stranger = (socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) for _ in range(2))
+    client.bind("client"), client.connect("server")
+    for send in [lambda: client.send(b"x"), lambda: stranger.sendto(b"y", "server")] * 20:
+        send()
+        assert select.select([server], [], [], 10)[0]
+        print(server.recv(1))
+
+
+def rare():
+    """connect(2) a second time, names that the kernel chooses, packets in a pipe, a memfd that is mapped elsewhere and then sealed."""
+    listener, client = socket.create_server(("127.0.0.1", 0)), socket.socket()
+    client.setblocking(False), client.connect_ex(listener.getsockname()), select.select([], [client], [])
+    behind, here, (read, write), memory = socket.socket(socket.AF_UNIX), socket.socket(socket.AF_UNIX), os.pipe2(os.O_DIRECT), os.memfd_create("m", os.MFD_ALLOW_SEALING)
+    here.bind(""), here.listen(), os.write(memory, b"abc")
+    move()
+    print([errno.errorcode.get(client.connect_ex(listener.getsockname())) for _ in range(2)])
+    behind.bind(""), behind.listen()
+    print([socket.socket(socket.AF_UNIX).connect_ex(server.getsockname()) for server in (here, behind)])
+    os.write(write, b"ab"), os.write(write, b"cd")
+    print(os.read(read, 9))
+    with mmap.mmap(memory, 3) as mapped:
+        mapped[0] = ord("A")
+        print(os.pread(memory, 3, 0), os.pwrite(memory, b"B", 1), mapped[:])
+        mapped[2] = ord("C")
+    fcntl.fcntl(memory, fcntl.F_ADD_SEALS, fcntl.F_SEAL_WRITE)
+    print(os.pread(memory, 3, 0))
 
 
 def sleeper():
