@@ -405,6 +405,12 @@ impl Object {
         if let Some(own) = self.own.get() {
             return Ok(own);
         }
+        /// `POLLIN`, `POLLOUT`, `POLLERR` and `POLLHUP` at once.
+        const HUNG_UP: u16 = 0x1d;
+        if super::ready_now(&self.original) & HUNG_UP == HUNG_UP {
+            // Such a description of a terminal never waits, and does not come to life again as a new one might.
+            return Ok(&self.original);
+        }
         let flags = fcntl_getfl(&self.original)?;
         let own =
             reopen(self.original.as_fd(), flags & OFlags::RWMODE).map_err(|errno| match errno {

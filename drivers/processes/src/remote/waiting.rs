@@ -119,10 +119,12 @@ impl<'a> Waiting<'a> {
             other => return other,
         }
         let copy = rustix::io::fcntl_dupfd_cloexec(&self.object.original, 0)?;
-        let queue = watch(copy, self.interest).map_err(|_| Errno::IO)?;
+        // A datagram that is refused makes its socket neither readable nor writable.
+        let interest = self.interest | Interest::ERROR;
+        let queue = watch(copy, interest).map_err(|_| Errno::IO)?;
         let wait = async {
             loop {
-                let Ok(mut ready) = queue.ready(self.interest).await else { return Err(Errno::IO) };
+                let Ok(mut ready) = queue.ready(interest).await else { return Err(Errno::IO) };
                 match attempt() {
                     Err(Errno::AGAIN) => ready.clear_ready(),
                     Err(Errno::INTR) => tokio::task::yield_now().await,

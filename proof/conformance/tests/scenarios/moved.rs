@@ -19,7 +19,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
     Scenario::new("who_is_not_accepted_yet_moves", |lab| overlooked(lab, "unaccepted")),
     Scenario::new("control_data_is_sent_from_afar", |lab| overlooked(lab, "control")),
+    Scenario::long("any_step_with_sockets_moves", |lab| steps(lab, "sockets")),
+    Scenario::long("any_step_with_pairs_moves", |lab| steps(lab, "pairs")),
+    Scenario::long("any_step_with_files_moves", |lab| steps(lab, "files")),
     Scenario::new("no_readiness_is_lost", |lab| overlooked(lab, "woken")),
+    Scenario::new("refusals_end_waits_from_afar", |lab| overlooked(lab, "refused")),
     Scenario::new("rare_calls_work_from_afar", |lab| overlooked(lab, "rare")),
     Scenario::new("offsets_are_shared_with_sleepers", |lab| overlooked(lab, "sleeper")),
     Scenario::new("who_is_stopped_moves_so", who_is_stopped_moves_so),
@@ -82,6 +86,11 @@ fn threads(lab: &Lab, case: &str) -> Verdict {
 /// prctl(2), setitimer(2), mlockall(2), madvise(2), pkeys(7): what `/proc/PID/status` and `maps` do not show.
 fn settings(lab: &Lab, case: &str) -> Verdict {
     same(lab, include_str!("settings.py"), case)
+}
+
+/// Short programs, with a move before each of their lines in turn.
+fn steps(lab: &Lab, group: &str) -> Verdict {
+    same_with(lab, &script(include_str!("steps.py"), group)?, &["--local"])
 }
 
 /// What of descriptors is easily overlooked.

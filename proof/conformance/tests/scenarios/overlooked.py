@@ -1,5 +1,5 @@
 # What of descriptors is easily overlooked when a process moves.
-import errno, fcntl, mmap, os, select, socket, struct, sys, time
+import errno, fcntl, mmap, os, select, socket, struct, sys, threading, time
 from nodes import move
 
 
@@ -42,6 +42,20 @@ def woken():
         send()
         assert select.select([server], [], [], 10)[0]
         print(server.recv(1))
+
+
+def refused():
+    """udp(7): who waits for a datagram hears that his own was refused."""
+    with socket.socket(type=socket.SOCK_DGRAM) as gone:
+        gone.bind(("127.0.0.1", 0))
+        (client := socket.socket(type=socket.SOCK_DGRAM)).connect(gone.getsockname())
+    move()
+    # The same is said if this comes before the wait.
+    threading.Timer(0.2, client.send, [b"x"]).start()
+    try:
+        client.recv(1)
+    except OSError as error:
+        print(error)
 
 
 def rare():
