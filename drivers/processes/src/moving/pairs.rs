@@ -22,8 +22,8 @@ use dunix_wire::processes::resident::{PAIR_BYTES_MAX, PAIRS_MAX, PairImage, Sock
 use rustix::event::PollFlags;
 use rustix::fs::{OFlags, fcntl_getfl, fstat};
 use rustix::net::{
-    AddressFamily, RecvFlags, SendFlags, Shutdown, SocketAddrUnix, SocketFlags, SocketType,
-    getpeername, recv, send, shutdown, socketpair, sockopt,
+    AddressFamily, RecvFlags, SendFlags, Shutdown, SocketFlags, SocketType, getpeername, recv,
+    send, shutdown, socketpair, sockopt,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, OwnedFd};
@@ -178,8 +178,9 @@ fn describe(
 
 /// Also one that has been closed is still called so.
 fn peer_has_name(socket: &OwnedFd) -> bool {
-    let name = getpeername(socket).ok().flatten().map(SocketAddrUnix::try_from);
-    matches!(name, Some(Ok(name)) if !name.is_unnamed())
+    /// Those of an address that has only its family.
+    const UNNAMED_BYTES: u32 = 2;
+    matches!(getpeername(socket), Ok(Some(name)) if name.addr_len() > UNNAMED_BYTES)
 }
 
 /// Who has made a pair, as guests know him.
