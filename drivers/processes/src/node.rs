@@ -257,6 +257,14 @@ impl TicketExe {
             TicketExe::AtGuest => None,
         }
     }
+
+    /// The program's number, if the daemon has it.
+    pub(crate) fn inode(&self) -> Option<u64> {
+        match self {
+            TicketExe::Held(exe) | TicketExe::Kept(exe, _) => exe.inode(),
+            TicketExe::AtGuest => None,
+        }
+    }
 }
 
 /// Who waits for a token.

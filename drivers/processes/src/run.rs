@@ -250,7 +250,8 @@ impl Node {
 
 fn program_of(run: &RunSpec) -> Program {
     let path = run.envp.iter().find_map(|v| v.strip_prefix(b"PATH="));
-    Program { path: run.program.clone(), search: Some(path.unwrap_or(DEFAULT_PATH).to_vec()) }
+    let search = Some(path.unwrap_or(DEFAULT_PATH).to_vec());
+    Program { path: run.program.clone(), search, inode: None }
 }
 
 fn root_image(run: &RunSpec) -> ExecImage {
@@ -262,6 +263,7 @@ fn root_image(run: &RunSpec) -> ExecImage {
         argv: run.argv.clone(),
         envp: run.envp.clone(),
         exe_path: run.program.clone(),
+        exe_inode: None,
         exec_fn: Vec::new(),
         cwd: run.cwd.clone(),
         root: b"/".to_vec(),

@@ -15,14 +15,21 @@ pub(crate) struct Taken {
     /// Until it is dropped.
     fd: Option<OwnedFd>,
     kind: Result<FileType>,
+    inode: Option<u64>,
 }
 
 impl Taken {
     pub(crate) fn new(fd: OwnedFd) -> Taken {
         // What the kernel knows already: nobody waits for the tree.
-        let stat =
-            statx(&fd, c"", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
-        Taken { fd: Some(fd), kind: stat.map(|stat| FileType::from_raw_mode(stat.stx_mode.into())) }
+        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+        let stat = statx(&fd, c"", flags, StatxFlags::TYPE | StatxFlags::INO);
+        let kind = stat.map(|stat| FileType::from_raw_mode(stat.stx_mode.into()));
+        Taken { fd: Some(fd), kind, inode: stat.ok().map(|stat| stat.stx_ino) }
+    }
+
+    /// Its number, unless a guest serves it.
+    pub(crate) fn inode(&self) -> Option<u64> {
+        self.inode
     }
 
     /// Whether it may be a plain file.

@@ -27,8 +27,12 @@ pub(crate) fn find(program: &Program, argv: &[Vec<u8>]) -> Result<Found, Errno> 
     let named = candidate(program)?;
     let mut argv = argv.to_vec();
     let mut path = named.clone();
+    let mut meant = program.inode;
     for _ in 0..=INTERPRETERS_MAX {
         let file = open_executable(&path)?;
+        if meant.take().is_some_and(|inode| fstat(&file).map(|stat| stat.st_ino) != Ok(inode)) {
+            return Err(Errno::NOENT);
+        }
         let mut head = [0; HEAD_BYTES];
         let length = rustix::io::pread(&file, &mut head, 0)?;
         let head = &head[..length];
@@ -122,13 +126,13 @@ mod tests {
     #[test]
     fn programs_are_searched_and_scripts_followed() {
         let search = Some(b"/nonexistent:/usr/bin:/bin".to_vec());
-        let program = Program { path: b"sh".to_vec(), search: search.clone() };
+        let program = Program { path: b"sh".to_vec(), search: search.clone(), inode: None };
         let found = find(&program, &[b"sh".to_vec()]).unwrap();
         assert!(found.path.starts_with(b"/"), "{:?}", found.path);
         assert_eq!(found.argv, [b"sh".to_vec()]);
-        let missing = Program { path: b"no-such-program-here".to_vec(), search };
+        let missing = Program { path: b"no-such-program-here".to_vec(), search, inode: None };
         assert_eq!(find(&missing, &[]).err(), Some(Errno::NOENT));
-        let directory = Program { path: b"/tmp".to_vec(), search: None };
+        let directory = Program { path: b"/tmp".to_vec(), ..Program::default() };
         assert_eq!(find(&directory, &[]).err(), Some(Errno::ACCESS));
     }
 }

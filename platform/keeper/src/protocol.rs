@@ -123,6 +123,8 @@ pub struct Program {
     pub path: Vec<u8>,
     /// `PATH` to search if the path has no slash; `None`: no search.
     pub search: Option<Vec<u8>>,
+    /// The number of the file that is meant, if that is known: with another at the path it is not found.
+    pub inode: Option<u64>,
 }
 
 /// What the child found in the tree, said on the boot socket before the shim runs.

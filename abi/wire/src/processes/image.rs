@@ -27,6 +27,8 @@ pub struct ExecImage {
     pub envp: Vec<Vec<u8>>,
     /// Absolute path of the program in the tree.
     pub exe_path: Vec<u8>,
+    /// The number of the file that the exec has opened: the path may be another's by now. `None` for a root.
+    pub exe_inode: Option<u64>,
     /// For `AT_EXECFN`.
     pub exec_fn: Vec<u8>,
     pub cwd: Vec<u8>,

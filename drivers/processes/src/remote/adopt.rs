@@ -45,7 +45,7 @@ impl Node {
         let path = image.envp.iter().find_map(|v| v.strip_prefix(b"PATH="));
         let search = is_root.then(|| path.unwrap_or(crate::run::DEFAULT_PATH).to_vec());
         let spec = SpawnSpec {
-            program: Program { path: image.exe_path, search },
+            program: Program { path: image.exe_path, search, inode: image.exe_inode },
             argv: image.argv,
             envp: image.envp,
             root: [self.root.as_slice(), root_below(&image.root)].concat(),

@@ -171,6 +171,7 @@ impl Node {
         });
         let (offer, mut image) = described.await.unwrap_or(Err(Errno::IO.into()))?;
         image.must = must;
+        image.exe_inode = ticket.exe.inode();
         image.reason = shortened(&destination.why);
         image.undrained = undrained;
         let last_look = |image: &mut ExecImage| {
@@ -271,6 +272,7 @@ fn image_of(
         argv,
         envp,
         exe_path: inside(&root, node.below_root(exe_path)),
+        exe_inode: None,
         exec_fn,
         cwd: inside(&root, cwd),
         root,

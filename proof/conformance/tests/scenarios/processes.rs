@@ -85,7 +85,8 @@ link; DUNIX_PLACE=local mv first second; link
 cp /bin/true new; mv new second; link
 exec 3< /proc/self/exe; cmp - /bin/bash <&3 && exec /proc/self/exe -c 'echo again'
 END
-cp /bin/bash first; ./first again
+# The last exec goes to each node in turn.
+for turn in 1 2 3 4 5 6; do cp /bin/bash first; ./first again; rm second; for _ in $(seq $turn); do /bin/true; done; done
 cat > itself.py <<'END'
 import os, sys
 lowest = os.dup(0); os.close(lowest)
