@@ -147,6 +147,13 @@ impl MeshStream {
         self.sender.drained().await
     }
 
+    /// Has nothing sent either way until its receiver [admits](StreamReceiver::admit) it. Both ends have to say so, before all else.
+    pub fn hold(&mut self) {
+        let mut state = self.sender.cell.lock();
+        state.sending.hold();
+        state.receiving.hold();
+    }
+
     /// Breaks off what is not finished, both ways.
     pub fn reset(self) {}
 
@@ -264,6 +271,12 @@ impl StreamReceiver {
     /// counts as [consumed](StreamReceiver::consumed).
     pub fn set_taker(&mut self, taker: Taker) {
         self.cell.lock().taker = Some(taker);
+    }
+
+    /// Lets the sender begin, if the stream is [held](MeshStream::hold).
+    pub fn admit(&mut self) {
+        let told = self.cell.lock().receiving.admit();
+        self.cell.tell_plain(told);
     }
 
     /// The next `count` bytes in order are where they belong.

@@ -16,6 +16,8 @@
 //!             (Finished, Aborted -> Stopped as well: the reader may always leave)
 //! ```
 //!
+//! A stream that goes on where another one has ended is held: it has no credit until its reader has got rid of what that one brought.
+//!
 //! Invariants: `consumed <= sent <= consumed + window` at a sender; `consumed <= received` at a
 //! receiver; offsets only grow; nothing is emitted in a direction after its last frame.
 #![no_std]

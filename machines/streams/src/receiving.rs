@@ -24,6 +24,8 @@ pub struct Receiving {
     sync: Option<u64>,
     ended: Option<Ended>,
     stopped: bool,
+    /// The sender waits to be admitted.
+    is_held: bool,
 }
 
 impl Receiving {
@@ -38,7 +40,19 @@ impl Receiving {
             sync: None,
             ended: None,
             stopped: false,
+            is_held: false,
         }
+    }
+
+    /// The sender is [held](crate::Sending::hold).
+    pub fn hold(&mut self) {
+        self.is_held = true;
+    }
+
+    /// The reader has room for a window of bytes: a sender that is held may begin.
+    pub fn admit(&mut self) -> Option<Tell> {
+        let waits = core::mem::take(&mut self.is_held) && !self.stopped && self.ended.is_none();
+        waits.then_some(Tell::Consumed(self.told))
     }
 
     /// Takes bytes from the sender. Returns whether they are wanted; if not, they are to be dropped.

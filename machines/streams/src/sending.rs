@@ -28,13 +28,22 @@ pub struct Sending {
     consumed: u64,
     /// The offset that the receiver was last asked to report.
     synced: Option<u64>,
+    /// There is no credit before the receiver's first report.
+    is_held: bool,
+    has_heard: bool,
 }
 
 impl Sending {
     /// Starts with this many bytes of credit; both ends must use the same window.
     #[must_use]
     pub fn new(window: u64) -> Sending {
-        Sending { state: State::Open, window, sent: 0, consumed: 0, synced: None }
+        let (synced, is_held, has_heard) = (None, false, false);
+        Sending { state: State::Open, window, sent: 0, consumed: 0, synced, is_held, has_heard }
+    }
+
+    /// Sends nothing until the receiver [admits](crate::Receiving::admit) it, which may have happened already.
+    pub fn hold(&mut self) {
+        self.is_held = true;
     }
 
     /// Returns how many bytes may be sent now.
@@ -43,6 +52,7 @@ impl Sending {
     /// Says why none ever will.
     pub fn credit(&self) -> Result<u64, Refusal> {
         match self.state {
+            State::Open if self.is_held && !self.has_heard => Ok(0),
             State::Open => Ok(self.window - (self.sent - self.consumed)),
             State::ReaderGone => Err(Refusal::ReaderGone),
             State::Finished | State::Aborted => Err(Refusal::Ended),
@@ -111,7 +121,7 @@ impl Sending {
         if offset > self.sent || offset < self.consumed {
             return Err(Violation::Offset { offset, sent: self.sent });
         }
-        self.consumed = offset;
+        (self.consumed, self.has_heard) = (offset, true);
         self.check_invariants();
         Ok(())
     }

@@ -216,6 +216,20 @@ fn drained_is_reported_without_waiting_for_a_quarter_of_the_window() {
 }
 
 #[test]
+fn a_held_sender_waits_to_be_admitted() {
+    let (mut sending, mut receiving) = (Sending::new(WINDOW), Receiving::new(WINDOW));
+    assert_eq!(receiving.admit(), None, "nobody waits");
+    let mut late = sending.clone();
+    sending.hold();
+    receiving.hold();
+    assert_eq!(sending.send(1), Ok(None));
+    assert_eq!([receiving.admit(), receiving.admit()], [Some(Tell::Consumed(0)), None]);
+    assert_eq!([sending.handle_consumed(0), late.handle_consumed(0)], [Ok(()); 2]);
+    late.hold();
+    assert_eq!([sending.credit(), late.credit()], [Ok(WINDOW); 2]);
+}
+
+#[test]
 fn bytes_after_the_end_are_a_violation() {
     let mut receiving = Receiving::new(WINDOW);
     let _ = receiving.handle_finish();

@@ -296,7 +296,12 @@ pub struct PipeRelay {
     pub object: ObjectId,
     /// A further relay carries it on from there, which an exit has to wait for.
     pub drains: bool,
+    /// How many earlier relays may still wait for the reader; at most [`PIPE_RELAYS_MAX`].
+    pub behind: u8,
 }
+
+/// Most relays that wait for their turn at a pipe, one behind the other. Each has what its own pipe holds.
+pub const PIPE_RELAYS_MAX: u8 = 4;
 
 /// Most socket pairs that move along.
 pub const PAIRS_MAX: usize = 256;

@@ -318,16 +318,19 @@ fn pair_by(
 
 /// Has a socket's content come by its peer.
 pub(super) fn fill(peer: &OwnedFd, mut content: &[u8]) -> Result<(), Errno> {
-    if !content.is_empty() {
-        // The kernel takes the last piece whole if there is any room: so there may be more than fits at once.
-        sockopt::set_socket_send_buffer_size(peer, END_BYTES_MAX)?;
+    if content.is_empty() {
+        return Ok(());
     }
+    // The kernel takes the last piece whole if there is any room: so there may be more than fits at once.
+    let usual = sockopt::socket_send_buffer_size(peer)?;
+    sockopt::set_socket_send_buffer_size(peer, END_BYTES_MAX)?;
     while !content.is_empty() {
         let sent = send(peer, content, SendFlags::DONTWAIT);
         let sent = sent.map_err(|e| if e == Errno::AGAIN { Errno::NOSPC } else { e })?;
         content = &content[sent..];
     }
-    Ok(())
+    // The kernel doubles what it is told (socket(7)).
+    sockopt::set_socket_send_buffer_size(peer, usual / 2)
 }
 
 /// Sets options and status flags.

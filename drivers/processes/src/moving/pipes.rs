@@ -9,7 +9,7 @@
 //! What others write to it there, from other nodes, goes on to take the old one.
 //!
 //! Refuses: a pipe that others may have an end of. It stays at its home, as does one that sends packets or signals (`O_DIRECT`,
-//! `O_ASYNC`).
+//! `O_ASYNC`), and one whose reader has taken too little for several moves: each would give its writer room anew.
 
 use super::opened::{Ends, Opened, make_known};
 use crate::host;
@@ -18,7 +18,9 @@ use crate::remote::{CarriedEnd, PendingRelay, Relay, StandsFor, ready_now, set_f
 use crate::slots::Numbered;
 use dunix_linux::Errno;
 use dunix_wire::processes::relay::Direction;
-use dunix_wire::processes::resident::{PIPE_BYTES_MAX, PIPES_MAX, PipeImage, PipeRelay};
+use dunix_wire::processes::resident::{
+    PIPE_BYTES_MAX, PIPE_RELAYS_MAX, PIPES_MAX, PipeImage, PipeRelay,
+};
 use rustix::event::PollFlags;
 use rustix::fs::{Mode, OFlags, Stat, fcntl_getfl, fstat, open};
 use rustix::pipe::{
@@ -111,7 +113,7 @@ fn describe(
         }
     }
     let some = match relay {
-        Some(_) if !ends.readers.is_empty() => None,
+        Some(relay) if !ends.readers.is_empty() || relay.behind() >= PIPE_RELAYS_MAX => None,
         Some(_) => ends.writers.first(),
         None => ends.readers.first(),
     };
@@ -130,7 +132,8 @@ fn describe(
     let content = if relay.is_some() { Some(Vec::new()) } else { content_of(&end)? };
     let Some(content) = content else { return Ok(None) };
     let relay = relay.and_then(|relay| {
-        Some(PipeRelay { object: relay.pipe()?, drains: relay.beyond().is_some() })
+        let (drains, behind) = (relay.beyond().is_some(), relay.behind() + 1);
+        Some(PipeRelay { object: relay.pipe()?, drains, behind })
     });
     image_of(node, &end, &stat, content, relay)
 }
@@ -216,13 +219,13 @@ impl MadePipe {
         {
             return Err(Errno::NOSPC);
         }
-        let pending = image.relay.map(|PipeRelay { object, drains }| {
+        let pending = image.relay.map(|PipeRelay { object, drains, behind }| {
             let stat = fstat(&read)?;
             let file = (stat.st_dev, stat.st_ino);
             let (relay, orders) =
                 Relay::new(file, drains.then_some(object), StandsFor::Pipe(object));
             let (direction, end, relay) =
-                (Direction::Write, node.homes.note_end(&read), relay.into());
+                (Direction::Write, node.homes.note_end(&read), relay.after(behind).into());
             let socket = rustix::io::fcntl_dupfd_cloexec(&read, 0)?.into();
             Ok(PendingRelay { object, direction, socket, end, relay, orders, inherits: true })
         });

@@ -22,6 +22,7 @@ use dunix_transport::MeshStream;
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::resident::SocketImage;
 use dunix_wire::processes::{CallExtra, HaltedSocket};
+use rustix::event::PollFlags;
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::sockopt;
 use std::collections::BTreeMap;
@@ -289,10 +290,14 @@ impl Node {
 
     /// Which sockets that are kept for calls can be relayed instead: nobody but processes of one node may have them.
     fn carriable(&self, called: &[u64], by: NodeId) -> Vec<(u64, OwnedFd, SocketImage)> {
+        const IN_AND_OUT: u16 = PollFlags::IN.union(PollFlags::OUT).bits();
         let take = |&object: &u64| {
             let kept = self.homes.get(object).filter(|_| self.homes.has_only(object, by))?;
             let is_socket = kept.purpose == Purpose::Calls(RemoteKind::Socket);
-            is_socket.then(|| kept.duplicate().ok()).flatten().map(|fd| (object, fd))
+            let fd = is_socket.then(|| kept.duplicate().ok()).flatten()?;
+            // One that is itself the end of a relay which is not keeping up would only take in more.
+            let is_idle = || ready_now(&fd) & IN_AND_OUT == PollFlags::OUT.bits();
+            (self.homes.relays(object).is_empty() || is_idle()).then_some((object, fd))
         };
         relayable(self, called.iter().filter_map(take).collect())
     }

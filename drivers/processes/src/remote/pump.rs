@@ -456,6 +456,8 @@ async fn take_in(
         match now {
             Course::Runs if has_ended => return Received::Finished,
             Course::Ends if has_ended => return Received::Halted,
+            // All that an earlier stream has brought is written.
+            Course::Runs => stream.admit(),
             _ => {}
         }
         tokio::select! {

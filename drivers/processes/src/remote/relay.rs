@@ -35,6 +35,8 @@ pub(crate) struct Relay {
     passing: watch::Sender<Passing>,
     /// Whether the home of a pipe has taken this relay for one of its own, or never will.
     is_admitted: watch::Sender<bool>,
+    /// How many earlier relays it waits for until then, at most.
+    behind: u8,
     course: watch::Sender<Course>,
     /// Whether something has been sent since something came, and how often something came after that.
     is_asking: AtomicBool,
@@ -115,12 +117,23 @@ impl Relay {
             stands_for,
             passing,
             is_admitted: watch::Sender::new(false),
+            behind: 0,
             course,
             is_asking,
             answers,
             ended,
         };
         (relay, Orders(asked))
+    }
+
+    /// It goes on where so many earlier ones end.
+    pub(crate) fn after(self, behind: u8) -> Relay {
+        Relay { behind, ..self }
+    }
+
+    /// How many earlier ones it may still be waiting for.
+    pub(crate) fn behind(&self) -> u8 {
+        if *self.is_admitted.borrow() { 0 } else { self.behind }
     }
 
     /// The process's end: device and inode.

@@ -27,9 +27,12 @@ impl Node {
         self: &Arc<Node>,
         from: NodeId,
         header: StreamHeader,
-        stream: MeshStream,
+        mut stream: MeshStream,
     ) {
         let node = self.clone();
+        if header.inherits {
+            stream.hold();
+        }
         match header.direction {
             Direction::Both if header.inherits => {
                 return self
@@ -118,7 +121,10 @@ impl Node {
         self.carriers(direction).spawn(async move {
             let _end = end;
             let header = dunix_wire::encode(&header);
-            match mesh.open_stream(object.home, Topic::Processes, header).await {
+            let mut opened = mesh.open_stream(object.home, Topic::Processes, header).await;
+            // Else each move would let a writer get a further window ahead of a reader who takes nothing.
+            opened.iter_mut().filter(|_| inherits).for_each(MeshStream::hold);
+            match opened {
                 Ok(stream) if direction == Direction::Both => {
                     let bearing = node.bearing(object.home, (object, false));
                     let halted =
