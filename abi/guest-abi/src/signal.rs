@@ -31,6 +31,13 @@ pub const fn decode(code: i32) -> Option<i32> {
     }
 }
 
+/// Whether a signal is one that the host has sent in the name of a process that writes (SIGPIPE, SIGXFSZ), if its `si_pid` is
+/// that one's number at the host.
+#[must_use]
+pub const fn is_writers(signal: u32, code: i32) -> bool {
+    matches!(signal, 13 | 25) && code == 0
+}
+
 /// The signal (SIGSTKFLT) that makes a thread look at its slot: it parks if `SLOT_PARK` is set,
 /// else nothing happens. Queued by the daemon to host threads with [`MOVE_CODE`]; the shim always
 /// catches it and never lets it be blocked. One that a guest sends is the guest's: its `si_code` or

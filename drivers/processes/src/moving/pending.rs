@@ -10,7 +10,7 @@ use super::restore::Batch;
 use super::script::{Outcome, Particulars, Script};
 use super::timers::{self, Asked, TIMERS_PER_SCRIPT};
 use crate::node::Node;
-use dunix_guest_abi::signal::{MOVE_CODE, MOVE_SIGNAL, SI_KERNEL};
+use dunix_guest_abi::signal::{MOVE_CODE, MOVE_SIGNAL, SI_KERNEL, is_writers};
 use dunix_ids::Pid;
 use dunix_proc_table::SIGCONT;
 use dunix_wire::processes::Refusal;
@@ -92,7 +92,19 @@ impl Place<'_> {
         let outcome = self.run(member, &script).await?;
         // One may have come after others found none.
         let got = takes.iter().filter(|(_, call)| outcome.value(*call).is_ok());
-        Ok(got.map(|(at, _)| signal_at(&outcome, *at)).collect())
+        Ok(got.map(|(at, _)| self.with_writer(signal_at(&outcome, *at))).collect())
+    }
+
+    /// A signal that a write has raised names its process by the fabric's number: the next host has another.
+    fn with_writer(&self, mut signal: SignalImage) -> SignalImage {
+        const SENDER: std::ops::Range<usize> = 16..20;
+        if is_writers(number_of(&signal), code_of(&signal))
+            && signal.0[SENDER] == self.hall.host_pid.to_ne_bytes()
+            && let Some(first) = self.members.first()
+        {
+            signal.0[SENDER].copy_from_slice(&first.tid.get().to_ne_bytes());
+        }
+        signal
     }
 }
 

@@ -499,7 +499,9 @@ pub(crate) fn link(thread: &Thread, mask: SigSet, fd: i32, buffer: [u64; 2]) -> 
 /// The kernel would have sent SIGPIPE; it comes when the guest's mask is back.
 fn broken_pipe(thread: &Thread) {
     let mut fields = [0u64; 14];
-    fields[0] = u64::from(thread.process().pid());
+    // SAFETY: no effect.
+    let user = unsafe { host::call(nr::GETUID, [0; 6]) }.unwrap_or(0);
+    fields[0] = u64::from(thread.process().pid()) | user << 32;
     let info = SigInfo { signal: SIGPIPE.cast_signed(), errno: 0, code: 0, pad: 0, fields };
     deliver::send_self(thread, &info);
 }

@@ -67,6 +67,12 @@ fn restore(at: GuestAddr) -> Result<(), Errno> {
         words[SENDER] = from_host(words[SENDER]);
         return guest::write(at, &words);
     }
+    if let Some(own) =
+        crate::signal::writer_of(words[SIGNAL], words[CODE].cast_signed(), words[SENDER])
+    {
+        words[SENDER] = own;
+        return guest::write(at, &words);
+    }
     let Some(real) = dunix_guest_abi::signal::decode(words[CODE].cast_signed()) else {
         return Ok(());
     };

@@ -26,7 +26,7 @@ use crate::park;
 use crate::process::has_daemon;
 use crate::rewrite;
 use crate::thread::Thread;
-use dunix_guest_abi::signal::MOVE_SIGNAL;
+use dunix_guest_abi::signal::{MOVE_SIGNAL, is_writers};
 use dunix_shim_core::signal::{SHIM_MASK, SIGBUS, SIGILL, SIGSEGV, SIGSYS};
 use dunix_shim_core::table::{self, Class};
 use dunix_shim_core::verdict::{self, Verdict};
@@ -260,18 +260,28 @@ fn end_gadget(context: &mut Context, place: Place) {
     context.mask = SHIM_MASK;
 }
 
-/// Shows the real `si_code` of a signal that the daemon sent for somebody.
+/// Shows the real `si_code` of a signal that the daemon sent for somebody, and the sender of one that a write has raised.
 pub(crate) fn restore_code(info: &mut SigInfo) {
+    let [sender, user] = words(info.fields[SENDER]);
     if let Some(real) = dunix_guest_abi::signal::decode(info.code) {
         info.code = real;
+    } else if let Some(own) = writer_of(info.signal.unsigned_abs(), info.code, sender) {
+        info.fields[SENDER] = u64::from(own) | u64::from(user) << 32;
     }
 }
+
+/// This process's number, if a signal is one that the kernel sends in the name of who writes (pipe(7), setrlimit(2)).
+pub(crate) fn writer_of(signal: u32, code: i32, sender: u32) -> Option<u32> {
+    let is_own = is_writers(signal, code) && sender == host::getpid();
+    is_own.then(|| Thread::current().process().pid())
+}
+
+/// `si_pid` is the low half of this word of a signal's fields, `si_uid` the other.
+const SENDER: usize = 0;
 
 /// A message queue's notice (mq_notify(3)) with its sender in the fabric's numbers; `None` of other signals. The kernel names
 /// the process that sent the message.
 pub(crate) fn with_sender(info: &SigInfo) -> Option<SigInfo> {
-    /// `si_pid` is the low half of this word, `si_uid` the other.
-    const SENDER: usize = 0;
     if info.code != SI_MESGQ || !has_daemon() {
         return None;
     }
