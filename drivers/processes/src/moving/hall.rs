@@ -128,6 +128,11 @@ impl Halls {
         }
     }
 
+    /// Whether a host process stands still, or is about to.
+    pub(crate) fn has(&self, host_pid: u32) -> bool {
+        self.of(host_pid).is_some()
+    }
+
     fn of(&self, host_pid: u32) -> Option<Arc<Hall>> {
         lock(&self.0).get(&host_pid).cloned()
     }

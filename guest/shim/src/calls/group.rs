@@ -38,9 +38,10 @@ pub(crate) fn try_handle(
         };
         for &member in &members[..count] {
             let call = || {
-                let args = [one, other::to_host_here(u64::from(member))?, args[2], 0, 0, 0];
-                // SAFETY: the guest's own call for one of the threads; it does not wait.
-                unsafe { host::call(number, args) }
+                other::on_host((number, args), u64::from(member), |host| {
+                    // SAFETY: the guest's own call for one of the threads; it does not wait.
+                    unsafe { host::call(number, [one, host, args[2], 0, 0, 0]) }
+                })
             };
             match other::at_its_node(thread, mask, (number, u64::from(member), [0; 2]), call) {
                 Answer::Return(result) if result != NOT_BEGUN => {

@@ -2,8 +2,9 @@
 //! kernel knows its own, and what the caller may do.
 
 use super::remote::{self, Attempt};
-use super::{Answer, group};
+use super::{Answer, group, lease};
 use crate::arch::frame::Context;
+use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
 use crate::host;
@@ -16,6 +17,8 @@ const PRIO_PROCESS: u64 = 0;
 const IOPRIO_WHO_PROCESS: u64 = 1;
 const CLONE_NEWPID: u64 = 0x2000_0000;
 const CLONE_NEWTIME: u64 = 0x80;
+/// A process is on its way to another node. None of these calls fails so by itself.
+const LEAVING: Errno = Errno::ESTALE;
 
 /// The host's number of a process or thread of the fabric; 0 stays 0 (the caller), and process 1 is each node's own.
 ///
@@ -27,14 +30,51 @@ pub(crate) fn to_host(id: u64) -> Result<u64, Errno> {
 
 /// The same; `EREMOTE`: he is at another node.
 pub(super) fn to_host_here(id: u64) -> Result<u64, Errno> {
+    ask_for_host(id, false)
+}
+
+fn ask_for_host(id: u64, is_changed: bool) -> Result<u64, Errno> {
     match host::uint_arg(id) {
         id @ (0 | 1) => Ok(u64::from(id)),
         // Nobody has it; what is wrong then is the kernel's to say.
         id if id.cast_signed() < 0 => Ok(host::fd_arg(id.cast_signed())),
-        id => ring(OP_TO_HOST, [u64::from(id), 0, 0, 0]).map_err(|error| match error {
-            Errno::EREMOTE => error,
-            _ => Errno::ESRCH,
-        }),
+        id => ring(OP_TO_HOST, [u64::from(id), is_changed.into(), 0, 0]).map_err(
+            |error| match error {
+                Errno::EREMOTE => error,
+                Errno::EBUSY => LEAVING,
+                _ => Errno::ESRCH,
+            },
+        ),
+    }
+}
+
+/// Makes a call with the host's number of a process or thread. What it changes would be lost with one that leaves meanwhile: then it is
+/// [made again](at_its_node).
+pub(super) fn on_host(
+    (number, args): (u64, [u64; 6]),
+    id: u64,
+    call: impl FnOnce(u64) -> Result<u64, Errno>,
+) -> Result<u64, Errno> {
+    let is_changed = match number {
+        nr::PRLIMIT64 => args[2] != 0,
+        nr::SCHED_SETPARAM
+        | nr::SCHED_SETSCHEDULER
+        | nr::SCHED_SETAFFINITY
+        | nr::SCHED_SETATTR
+        | nr::SETPRIORITY
+        | nr::IOPRIO_SET
+        | nr::PROCESS_VM_WRITEV => true,
+        _ => false,
+    };
+    let host = ask_for_host(id, is_changed)?;
+    let result = call(host);
+    if !is_changed && result != Err(Errno::ESRCH) {
+        return result;
+    }
+    match ask_for_host(id, is_changed) {
+        Ok(now) if now != host => Err(LEAVING),
+        Err(error @ (LEAVING | Errno::EREMOTE)) => Err(error),
+        _ => result,
     }
 }
 
@@ -51,6 +91,10 @@ pub(crate) fn at_its_node(
     for _ in 0..TURNS_MAX {
         match call() {
             Err(Errno::EREMOTE) => {}
+            Err(LEAVING) => {
+                lease::pause(thread, mask);
+                return Answer::Return(NOT_BEGUN);
+            }
             answer => return answer.into(),
         }
         if let Attempt::Ended(result) = remote::reach(thread, mask, number, id, [a, b, 0, 0, 0]) {
@@ -105,12 +149,15 @@ pub(crate) fn try_handle(
     };
     let other = args[at[0]];
     let call = || {
-        let mut args = args;
-        for &index in at {
-            args[index] = to_host_here(args[index])?;
-        }
-        // SAFETY: the guest's own call; none of these waits.
-        unsafe { host::call(number, args) }
+        on_host((number, args), other, |host| {
+            let mut args = args;
+            args[at[0]] = host;
+            for &index in &at[1..] {
+                args[index] = to_host_here(args[index])?;
+            }
+            // SAFETY: the guest's own call; none of these waits.
+            unsafe { host::call(number, args) }
+        })
     };
     Some(at_its_node(thread, context.mask, (number, other, [args[1], args[2]]), call))
 }
