@@ -159,17 +159,18 @@ impl Node {
         } else {
             format!("/proc/{thread}")
         };
-        let owner = owner_of(&folder, &question.path)?;
+        let owner = owner_of(&folder, &question.path);
         let guest = |id: u32| id.saturating_sub(self.ids_base);
-        let contents = if question.contents {
-            self.contents(&about, host, &folder, &question.path)?
+        let contents = if question.contents && owner.is_ok() {
+            self.contents(&about, host, &folder, &question.path)
         } else {
-            Vec::new()
+            Ok(Vec::new())
         };
-        // Its number at the host may have become another's while it was read.
+        // It may have left while it was read, and its number at the host have become another's.
         if self.look(|state| state.host_pid(pid)) != Some(host) {
             return Err(Errno::SRCH);
         }
+        let (owner, contents) = (owner?, contents?);
         let (uid, gid) = (guest(owner.uid()), guest(owner.gid()));
         Ok(ProcFile { uid, gid, mode: owner.mode() & 0o777, contents })
     }

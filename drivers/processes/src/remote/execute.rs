@@ -197,6 +197,7 @@ impl Node {
         if what == RemoteKind::File && self.shared.has_files() {
             self.gather_for_call(&object, &request.call).await;
         }
+        let is_file = matches!(what, RemoteKind::File | RemoteKind::Directory);
         match request.call {
             CallArguments::At { .. } => Err(Errno::PROTO),
             CallArguments::ByRights { rights, number, arguments, input } => {
@@ -204,6 +205,12 @@ impl Node {
             }
             CallArguments::Plain { number, .. } if plain_calls::is_by_rights(number) => {
                 Err(Errno::PROTO)
+            }
+            // The kernel may ask this very daemon about a file, whose answer needs the runtime's threads.
+            CallArguments::Status if is_file => {
+                let node = self.clone();
+                let done = self.runtime.spawn_blocking(move || node.status(&object)).await;
+                done.unwrap_or(Err(Errno::IO))
             }
             CallArguments::Status => self.status(&object),
             CallArguments::Poll { events } => Ok(value(usize::from(ready_among(&object, events)))),
@@ -217,7 +224,12 @@ impl Node {
                 self.open_peer(from, &object, value)
             }
             CallArguments::Ioctl { request, value, argument, answer_bytes } => {
-                ioctl(&object, request, value, argument, answer_bytes)
+                let call = move || ioctl(&object, request, value, argument, answer_bytes);
+                if is_file {
+                    self.runtime.spawn_blocking(call).await.unwrap_or(Err(Errno::IO))
+                } else {
+                    call()
+                }
             }
             CallArguments::Plain { number: PIDFD_OPEN, .. } => {
                 let stat = fstat(&object.original)?;
@@ -303,7 +315,7 @@ impl Node {
                 let message = (&data[..], &[][..], 0);
                 self.send((request.pid, &object), message, (Vec::new(), &[]), cancelled).await
             }
-            call if matches!(what, RemoteKind::File | RemoteKind::Directory) => {
+            call if is_file => {
                 let done = self.runtime.spawn_blocking(move || on_file(&object, call)).await;
                 done.unwrap_or(Err(Errno::IO))
             }

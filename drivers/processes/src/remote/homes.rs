@@ -19,7 +19,7 @@ use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result, kcmp};
 use dunix_wire::processes::image::RemoteKind;
-use rustix::fs::{Mode, OFlags, fcntl_getfl, fstat, open};
+use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, fcntl_getfl, makedev, open, statx};
 use rustix::io::fcntl_dupfd_cloexec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
@@ -373,7 +373,10 @@ impl Kept {
 
 /// The file that a descriptor is of: device and inode.
 fn file_of(fd: BorrowedFd<'_>) -> Option<(u64, u64)> {
-    fstat(fd).ok().map(|stat| (stat.st_dev, stat.st_ino))
+    // What the kernel knows already: nobody waits for the tree.
+    let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+    let stat = statx(fd, c"", flags, StatxFlags::INO).ok()?;
+    Some((makedev(stat.stx_dev_major, stat.stx_dev_minor), stat.stx_ino))
 }
 
 /// Opens a pipe or terminal a second time, without blocking: a description of our own, so that
