@@ -124,8 +124,7 @@ impl Capture {
             if inside.starts_with(MEMORY_FOLDER) {
                 return Err(Unmovable::Descriptor { fd: number, what: "a folder of /dev/shm" });
             }
-            // It lists the same names at every node, from the same positions.
-            if MEMORY_FOLDER.strip_suffix(b"/") == Some(&inside) {
+            if is_at_every_node(&inside) && !self.is_locked(number)? {
                 let offset = rustix::fs::seek(fd, SeekFrom::Current(0)).unwrap_or(0);
                 let flags = fcntl_getfl(fd)?.bits();
                 return Ok(DescriptorKind::File { path, flags, offset, inode: None });
@@ -268,6 +267,17 @@ fn own_proc(fd: &OwnedFd, host_pid: u32) -> Result<Option<Vec<u8>>, Errno> {
     let rest = path.strip_prefix(format!("/proc/{host_pid}").as_bytes());
     let is_ours = |rest: &&[u8]| rest.is_empty() || rest[0] == b'/' && !rest.starts_with(b"/task/");
     Ok(rest.filter(is_ours).map(|rest| [b"/proc/self", rest].concat()))
+}
+
+/// Whether a directory of this node's stands for the one that has its path at whichever node its process is. Names can be looked up only in
+/// one that is opened there.
+fn is_at_every_node(path: &[u8]) -> bool {
+    match path.split(|byte| *byte == b'/').skip(1).take(3).collect::<Vec<_>>()[..] {
+        // Numbers are the host's.
+        [b"proc", first, ..] => !first.first().is_some_and(u8::is_ascii_digit),
+        [b"proc" | b"dev"] | [b"dev", b"shm" | b"pts"] | [b"sys", ..] => true,
+        _ => false,
+    }
 }
 
 /// An eventfd's state, if the kernel tells all of it (Linux 6.5 says whether it is a semaphore).
