@@ -501,6 +501,20 @@ impl Filesystem for Server {
         reply.error(convert::errno(ENOTTY));
     }
 
+    /// The kernel asks once: files are always ready.
+    fn poll(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: fuser::PollNotifier,
+        _: fuser::PollEvents,
+        _: fuser::PollFlags,
+        reply: fuser::ReplyPoll,
+    ) {
+        reply.error(fuser::Errno::ENOSYS);
+    }
+
     fn fallocate(
         &self,
         request: &Request,
