@@ -154,8 +154,11 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let mut lines = Vec::new();
     for module in &modules {
         let native = run_natively(module, &[], scratch.path())?;
+        // What is exempt is said once.
+        let mut named = BTreeSet::new();
         for place in &places {
-            let line = compare(module, (place, volume), &native, &binaries, scratch.path())?;
+            let mut line = compare(module, (place, volume), &native, &binaries, scratch.path())?;
+            line.exempt.retain(|case| named.insert(case.clone()));
             println!("{line}");
             lines.push(line);
         }
