@@ -266,6 +266,7 @@ fn root_image(run: &RunSpec) -> ExecImage {
         exe_inode: None,
         exec_fn: Vec::new(),
         cwd: run.cwd.clone(),
+        cwd_inode: None,
         root: b"/".to_vec(),
         umask: run.umask,
         gid: run.gid,

@@ -68,7 +68,7 @@ fn set_up_and_exec(spec: &SpawnSpec, fds: GuestFds, group: Option<u32>) -> Step<
     }
     set_files_about_self(&spec.treatment);
     set_credentials(spec).map_err(at(SetUpStep::Credentials))?;
-    process::chdir(spec.cwd.as_slice()).map_err(at(SetUpStep::WorkingDirectory))?;
+    enter_directory(spec).map_err(at(SetUpStep::WorkingDirectory))?;
     let argv = if spec.is_arrival {
         vec![c"arrival".to_owned()]
     } else {
@@ -105,6 +105,12 @@ fn enter(spec: &SpawnSpec, fds: &GuestFds) -> Step<()> {
         process::chdir("/")
     };
     into_root().map_err(|errno| (SetUpStep::Root, errno))
+}
+
+fn enter_directory(spec: &SpawnSpec) -> Result<(), Errno> {
+    process::chdir(spec.cwd.as_slice())?;
+    let found = || rustix::fs::stat(".").map(|stat| stat.st_ino);
+    if spec.cwd_inode.is_none_or(|inode| found() == Ok(inode)) { Ok(()) } else { Err(Errno::NOENT) }
 }
 
 /// Opens the program at its number, tells the daemon which it is, and returns its arguments.

@@ -85,6 +85,8 @@ pub struct SpawnSpec {
     pub root: Vec<u8>,
     /// Working directory below the root.
     pub cwd: Vec<u8>,
+    /// Its number, if that is known: with another one at the path it is not found.
+    pub cwd_inode: Option<u64>,
     /// Real, effective and saved ids, of the guests' user namespace.
     pub uids: [u32; 3],
     pub gids: [u32; 3],

@@ -57,7 +57,7 @@ decodable! {
     wire::processes::relay: { StreamOpening StreamHeader Direction BorneMessage }
     wire::processes::resident: {
         ResidentImage DraftImage DraftPages HeldLock KernelPages Identity Rights MemoryLayout Mapping Backing MemoryObject Copied PrecopyHeader SliceHeader MemoryKind MemoryFile MemorySegment
-        PipeImage PipeRelay PairImage SocketImage ConnectionImage FileImage Common
+        MappedFile PipeImage PipeRelay PairImage SocketImage ConnectionImage FileImage Common
         RangePolicy ThreadImage SignalImage Timers Running PosixTimer
     }
     wire::processes::table: {

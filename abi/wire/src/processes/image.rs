@@ -32,6 +32,8 @@ pub struct ExecImage {
     /// For `AT_EXECFN`.
     pub exec_fn: Vec<u8>,
     pub cwd: Vec<u8>,
+    /// Its number, if all nodes have the same for it: the path may be another's by now.
+    pub cwd_inode: Option<u64>,
     /// Absolute path of the process's root directory in the tree; `/` unless it called chroot.
     pub root: Vec<u8>,
     pub umask: u32,

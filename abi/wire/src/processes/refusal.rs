@@ -91,6 +91,8 @@ pub enum Refusal {
     ShuttingDown,
     /// A node said what makes no sense.
     Protocol,
+    /// A file or directory that it uses has just lost the name by which the target was to find it.
+    Renamed { what: String },
     /// Another process, which has to move at the same instant, does not; its reason,
     /// by its place in [`Refusal::NAMES`] and in words.
     Companion { pid: Pid, reason: u8, words: String },
@@ -98,7 +100,7 @@ pub enum Refusal {
 
 impl Refusal {
     /// The names of all reasons, in the order of the variants; [`Refusal::Companion`] has that of its reason.
-    pub const NAMES: [&'static str; 34] = [
+    pub const NAMES: [&'static str; 35] = [
         "no-such-process",
         "already-there",
         "node-not-live",
@@ -133,6 +135,7 @@ impl Refusal {
         "lost-with-target",
         "shutting-down",
         "protocol",
+        "renamed",
     ];
 
     /// The reason's name, without details: for counting, `--json` and the manual.
@@ -179,6 +182,7 @@ impl Refusal {
             Refusal::LostWithTarget => 31,
             Refusal::ShuttingDown => 32,
             Refusal::Protocol => 33,
+            Refusal::Renamed { .. } => 34,
             Refusal::Companion { reason, .. } => *reason,
         }
     }
@@ -195,7 +199,7 @@ impl Refusal {
     /// Whether what is in the way is usually over within milliseconds.
     #[must_use]
     pub fn is_passing(&self) -> bool {
-        const PASSING: [&str; 7] = [
+        const PASSING: [&str; 8] = [
             "starting",
             "already-moving",
             "still-arriving",
@@ -203,6 +207,7 @@ impl Refusal {
             "not-parked",
             "too-many-moves",
             "too-slow",
+            "renamed",
         ];
         PASSING.contains(&self.name())
     }
@@ -245,6 +250,7 @@ impl fmt::Display for Refusal {
             Refusal::StillArriving => f.write_str("pages of its last move are on their way"),
             Refusal::Regrouping => f.write_str("it is changing its process group"),
             Refusal::NotParked { thread, state } => write!(f, "thread {thread} is busy: {state}"),
+            Refusal::Renamed { what } => write!(f, "{what} has just been renamed or removed"),
             Refusal::Traced => f.write_str("it is being traced"),
             Refusal::SharedMemory { mapping } => {
                 write!(f, "it shares memory with other processes: {mapping}")
@@ -337,6 +343,7 @@ mod tests {
             Refusal::LostWithTarget,
             Refusal::ShuttingDown,
             Refusal::Protocol,
+            Refusal::Renamed { what: text() },
         ]
     }
 

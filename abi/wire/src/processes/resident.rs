@@ -36,6 +36,8 @@ pub struct ResidentImage {
     /// Why it moves, for people; at most [`REASON_BYTES_MAX`](super::image::REASON_BYTES_MAX).
     pub reason: String,
     pub cwd: Vec<u8>,
+    /// Its number, if all nodes have the same for it: the path may be another's by now.
+    pub cwd_inode: Option<u64>,
     /// Absolute path of the root directory in the tree.
     pub root: Vec<u8>,
     pub identity: Identity,
@@ -105,8 +107,6 @@ pub struct DraftImage {
     pub kernel: KernelPages,
     /// By address, none overlapping, all [unshared](Backing::is_unshared).
     pub mappings: Vec<Mapping>,
-    /// The inode of each one's file, or 0: its name may be another's by now.
-    pub inodes: Vec<u64>,
     /// Some of the pages that have to be there before the process runs; at most [`DRAFT_BYTES_MAX`] in all.
     pub pages: Vec<DraftPages>,
 }
@@ -252,14 +252,31 @@ pub enum Backing {
     /// Zeroes; its pages travel. Also what was a file's that is gone or replaced.
     Anonymous,
     /// A file of the tree, private: pages that the process changed travel.
-    Private { path: Vec<u8>, offset: u64 },
+    Private { file: MappedFile, offset: u64 },
     /// A file of the tree, shared. `writable`: it was opened for writing.
-    Shared { path: Vec<u8>, offset: u64, writable: bool },
+    Shared { file: MappedFile, offset: u64, writable: bool },
     /// A [`MemoryObject`], by its place in the image. `writable`: it may be written by this mapping.
     Object { object: u32, offset: u64, writable: bool },
 }
 
+/// Which file a mapping shows.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct MappedFile {
+    pub path: Vec<u8>,
+    /// Its number: the path may be another's by now. `None` of a device, and in a checkpoint, which tells files apart by itself.
+    pub inode: Option<u64>,
+}
+
 impl Backing {
+    /// The file that it shows, if it is one of the tree.
+    #[must_use]
+    pub const fn file(&self) -> Option<&MappedFile> {
+        match self {
+            Backing::Private { file, .. } | Backing::Shared { file, .. } => Some(file),
+            Backing::Shim | Backing::Anonymous | Backing::Object { .. } => None,
+        }
+    }
+
     /// Whether nobody else sees what the process writes there, if it can.
     #[must_use]
     pub const fn is_unshared(&self) -> bool {

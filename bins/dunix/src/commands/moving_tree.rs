@@ -36,7 +36,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// After so many looks they are moved one by one: what is in the way of all of them together may never end.
 const TOGETHER_MAX: usize = 10;
 /// What is worth asking again (`docs/MOVING.md`).
-const FOR_NOW: [&str; 8] = [
+const FOR_NOW: [&str; 9] = [
     "starting",
     "already-moving",
     "still-arriving",
@@ -45,6 +45,7 @@ const FOR_NOW: [&str; 8] = [
     "not-parked",
     "too-many-moves",
     "too-slow",
+    "renamed",
 ];
 
 /// What came of one process, for `--json`: an object a line.

@@ -342,6 +342,7 @@ impl Maker {
         let clock = clocks::read(batch.room(1, 16));
         let outcomes = self.run_batch(&hall, batch).await?;
         restore::check_opened(&opened, &outcomes)?;
+        restore::check_directory(hall.host_pid, &image)?;
         if are_alike {
             compare_capabilities(hall.host_pid, &image.identity.rights)?;
         }
@@ -456,6 +457,7 @@ impl Maker {
         hall.offer_descriptors(opened.collect::<Result<_, Refusal>>()?);
         restore::map(&mut batch, &new, &areas, &shared)?;
         self.run_batch(hall, batch).await?;
+        mappings::check_mapped(hall.host_pid, &new)?;
         let spread = self.objects.spread_in(&image.mappings);
         self.node.serve_memory((hall, FIRST), spread).await
     }

@@ -386,6 +386,13 @@ fn stand_alone(
         return Err(Refusal::Descriptor { fd: lock.fd, what });
     }
     image.undrained.clear();
+    // Numbers may change when the fabric starts again.
+    image.cwd_inode = None;
+    for mapping in &mut image.mappings {
+        if let Backing::Private { file, .. } | Backing::Shared { file, .. } = &mut mapping.backing {
+            file.inode = None;
+        }
+    }
     let (mut streams, mut kept, mut places) = (Vec::new(), Vec::new(), Vec::new());
     for descriptor in std::mem::take(&mut image.descriptors) {
         let place = match descriptor.same_as {
@@ -500,9 +507,9 @@ struct Counts {
 /// The files that a process has open or mapped.
 fn named_files(image: &ResidentImage) -> BTreeMap<&[u8], Counts> {
     let mapped = image.mappings.iter().filter_map(|mapping| match &mapping.backing {
-        Backing::Private { path, .. } => Some((path.as_slice(), true)),
+        Backing::Private { file, .. } => Some((file.path.as_slice(), true)),
         // What it cannot write it takes as it is, such as caches of libraries.
-        Backing::Shared { path, writable, .. } => Some((path.as_slice(), !*writable)),
+        Backing::Shared { file, writable, .. } => Some((file.path.as_slice(), !*writable)),
         _ => None,
     });
     let open = image.descriptors.iter().filter_map(|descriptor| match &descriptor.kind {

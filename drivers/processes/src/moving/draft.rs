@@ -70,20 +70,8 @@ impl Draft {
             }
         }
         let kernel = KernelPages { fingerprint: node.kernel_fingerprint(), ranges: kernel };
-        let mut image = DraftImage {
-            shim: node.shim_fingerprint(),
-            kernel,
-            mappings: Vec::new(),
-            inodes: Vec::new(),
-            pages,
-        };
-        for Known { area, mapping } in &known {
-            let Some(mapping) = mapping else { continue };
-            let has_file =
-                matches!(mapping.backing, Backing::Private { .. } | Backing::Shared { .. });
-            image.inodes.push(if has_file { area.inode } else { 0 });
-            image.mappings.push(mapping.clone());
-        }
+        let mappings = known.iter().filter_map(|known| known.mapping.clone()).collect();
+        let image = DraftImage { shim: node.shim_fingerprint(), kernel, mappings, pages };
         Ok(Draft { known, image, tracked: None })
     }
 
@@ -331,8 +319,7 @@ impl Node {
     /// What a peer says can be tried here.
     fn check_draft(&self, draft: &DraftImage) -> Result<(), Refusal> {
         restore::check_memory(&draft.mappings, &draft.kernel, 0)?;
-        let has_inodes = draft.inodes.len() == draft.mappings.len();
-        if !has_inodes || !draft.mappings.iter().all(|mapping| mapping.backing.is_unshared()) {
+        if !draft.mappings.iter().all(|mapping| mapping.backing.is_unshared()) {
             return Err(Refusal::Protocol);
         }
         if draft.shim != self.shim_fingerprint() {
@@ -346,27 +333,16 @@ impl Node {
 
     /// Has a shell map what the process has mapped, each file the one that it was.
     async fn map_draft(&self, shell: &Shell, draft: &DraftImage) -> Result<(), Refusal> {
-        let areas = || {
-            let areas = mappings::areas_of(shell.hall.host_pid, "maps");
-            areas.map_err(|errno| host_or_end(errno, "reading mappings"))
-        };
+        let before = mappings::areas_of(shell.hall.host_pid, "maps");
+        let before = before.map_err(|errno| host_or_end(errno, "reading mappings"))?;
         let mut batch = Batch::default();
-        let before = areas()?;
         restore::clear(&mut batch, &draft.kernel, &before)?;
         let mappings: Vec<&Mapping> = draft.mappings.iter().collect();
         restore::map(&mut batch, &mappings, &before, &restore::Shared::default())?;
         for script in &batch.0 {
             self.run_script(&shell.hall, FIRST, script, &Particulars::default()).await?;
         }
-        let after = areas()?;
-        let is_it = |(mapping, inode): (&Mapping, &u64)| {
-            let at = after.partition_point(|area| area.start <= mapping.start).checked_sub(1);
-            *inode == 0 || at.is_some_and(|at| after[at].inode == *inode)
-        };
-        if draft.mappings.iter().zip(&draft.inodes).all(is_it) {
-            return Ok(());
-        }
-        Err(host(Errno::STALE, "mapping a file, which was renamed on the way,"))
+        mappings::check_mapped(shell.hall.host_pid, &mappings)
     }
 
     /// What was made ready for a process; dropped, it is no more.
@@ -392,6 +368,7 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunix_wire::processes::resident::MappedFile;
 
     fn mapping(start: u64, end: u64, protection: u8) -> Mapping {
         Mapping { key: 0, start, end, protection, flags: 0, backing: Backing::Anonymous }
@@ -403,8 +380,13 @@ mod tests {
 
     #[test]
     fn of_files_only_what_is_the_same_is_kept() {
-        let backing = Backing::Private { path: b"/f".to_vec(), offset: 0 };
-        let file = |start, end| Mapping { backing: backing.clone(), ..mapping(start, end, 5) };
+        let of = |inode, start, end| {
+            let file = MappedFile { path: b"/f".to_vec(), inode: Some(inode) };
+            Mapping { backing: Backing::Private { file, offset: 0 }, ..mapping(start, end, 5) }
+        };
+        let file = |start, end| of(7, start, end);
+        let (old, new) = ([file(1, 4)], [of(8, 1, 4)]);
+        assert_eq!(not_kept(&new, &kept(&old, &new)), new, "it has only the name of the other");
         let (before, after) = ([file(1, 4), file(4, 6), file(6, 9)], [file(1, 4), file(4, 7)]);
         let kept = kept(&before, &after);
         assert_eq!(parts(&before, &kept), [4..6, 6..9]);

@@ -106,7 +106,12 @@ impl OpenedFiles {
                 opened.await.unwrap_or(Err(Errno::IO)).map(Aside::from)
             };
             let opened = place.get_or_try_init(opening).await;
-            opened.map_err(|errno| host(errno, "opening a file that several share"))?;
+            opened.map_err(|errno| match errno {
+                Errno::STALE | Errno::NOENT => {
+                    Refusal::Renamed { what: "a file that several share".into() }
+                }
+                errno => host(errno, "opening a file that several share"),
+            })?;
         }
         Ok(())
     }

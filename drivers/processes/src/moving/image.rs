@@ -46,6 +46,7 @@ pub(crate) struct Looked {
     /// Absolute paths in the tree.
     root: Vec<u8>,
     cwd: Vec<u8>,
+    cwd_inode: Option<u64>,
 }
 
 /// Looks at the descriptors and directories of a frozen process, given by its threads, for a node. Blocks on the tree.
@@ -69,10 +70,11 @@ pub(crate) fn look(
     let undrained = remote.undrained(&node.homes, node.id);
     let capture = Capture::for_move(node.clone(), to, host_pid, remote, objects.clone());
     let mut offer = capture.run().map_err(refusal_of)?;
-    let root = existing(node, host_pid, "root")?;
-    let cwd = inside(&root, existing(node, host_pid, "cwd")?);
+    let (root, _) = existing(node, host_pid, "root")?;
+    let (cwd, cwd_inode) = existing(node, host_pid, "cwd")?;
+    let cwd = inside(&root, cwd);
     offer.see_from(&root);
-    Ok(Looked { offer, undrained, root, cwd })
+    Ok(Looked { offer, undrained, root, cwd, cwd_inode })
 }
 
 /// The memory of a process, but for the pages that the shim writes to while it runs scripts.
@@ -174,7 +176,7 @@ pub(crate) fn describe(
 ) -> Result<Described, Refusal> {
     let host_pid = subject.hall.host_pid;
     let reading = |errno| super::freeze::host_or_end(errno, "reading about it");
-    let Looked { mut offer, undrained, root, cwd } = looked;
+    let Looked { mut offer, undrained, root, cwd, cwd_inode } = looked;
     let Memory { mapped, mut source } = memory;
     let status = crate::host::proc_text(host_pid, "status").map_err(|_| Refusal::Ended)?;
     let Mapped { mappings, kernel, looks } = mapped;
@@ -226,6 +228,7 @@ pub(crate) fn describe(
         is_pinned: settled.is_pinned,
         reason: shortened(why.as_deref().unwrap_or("it was moved here")),
         cwd,
+        cwd_inode,
         root,
         identity,
         monotonic_ns: said.monotonic_ns,
@@ -256,16 +259,19 @@ fn refusal_of(error: Unmovable) -> Refusal {
         | Unmovable::QueuedSignals
         | Unmovable::Sandbox(_)
         | Unmovable::InMemory => Refusal::KernelState { what: error.to_string() },
+        Unmovable::Renamed => Refusal::Renamed { what: "a directory that it has open".into() },
         Unmovable::TooMany => Refusal::TooLarge { what: error.to_string() },
         Unmovable::Host(errno) => super::freeze::host_or_end(errno, "looking at its descriptors"),
     }
 }
 
-fn existing(node: &Node, host_pid: u32, name: &str) -> Result<Vec<u8>, Refusal> {
+fn existing(node: &Node, host_pid: u32, name: &str) -> Result<(Vec<u8>, Option<u64>), Refusal> {
     directory(node, host_pid, name).map_err(|errno| match errno {
-        Errno::NOENT if crate::host::link(host_pid, name).is_ok() => {
-            Refusal::KernelState { what: format!("its {name} has been removed or renamed") }
-        }
+        Errno::NOENT => match rustix::fs::stat(format!("/proc/{host_pid}/{name}")) {
+            Ok(stat) if stat.st_nlink > 0 => Refusal::Renamed { what: format!("its {name}") },
+            _ if crate::host::link(host_pid, name).is_err() => Refusal::Ended,
+            _ => Refusal::KernelState { what: format!("its {name} has been removed") },
+        },
         _ => Refusal::Ended,
     })
 }

@@ -8,7 +8,7 @@ use super::objects::Objects;
 use super::sharers::is_memory;
 use super::smaps::{self, Area};
 use crate::node::Node;
-use crate::remote::name_of;
+use crate::remote::{name_of, shared_inode};
 use dunix_guest_abi::layout;
 use dunix_linux::Errno;
 use dunix_linux::guest_memory::GuestMemory;
@@ -72,6 +72,27 @@ const KEPT: [(&[u8; 2], u32); 11] = [
 pub(crate) fn areas_of(host_pid: u32, file: &str) -> Result<Vec<Area>, Errno> {
     let text = std::fs::read(format!("/proc/{host_pid}/{file}"));
     Ok(smaps::parse(&text.map_err(|e| crate::host::proc_errno(&e))?))
+}
+
+/// Makes sure that a shell has mapped the very files that were meant.
+///
+/// # Errors
+/// [`Refusal::Renamed`] if a name has become another file's on the way.
+pub(super) fn check_mapped(host_pid: u32, mappings: &[&Mapping]) -> Result<(), Refusal> {
+    let inode_of = |mapping: &Mapping| Some((mapping.start, mapping.backing.file()?.inode?));
+    let mut meant = mappings.iter().copied().filter_map(inode_of).peekable();
+    if meant.peek().is_none() {
+        return Ok(());
+    }
+    let areas = areas_of(host_pid, "maps").map_err(|e| host_or_end(e, "reading mappings"))?;
+    let is_it = |(start, inode)| {
+        let at = areas.partition_point(|area| area.start <= start).checked_sub(1);
+        at.is_some_and(|at| areas[at].inode == inode)
+    };
+    if meant.all(is_it) {
+        return Ok(());
+    }
+    Err(Refusal::Renamed { what: "a file that it maps".into() })
 }
 
 /// Reads those mappings of a host process that are `MAP_SHARED`.
@@ -232,16 +253,17 @@ impl Describer<'_> {
                 return None;
             }
             let name = name_of(self.node, self.host_pid, shown, area.inode)?;
-            Some(self.node.below_root(name.to_vec()))
+            Some(self.node.below_root(name))
         };
         let path = self.named.entry((shown.to_vec(), area.inode)).or_insert_with(look).clone();
         let offset = area.offset;
-        match (area.is_shared, path) {
-            (false, Some(path)) => Ok((Backing::Private { path, offset }, false)),
+        let file = path.map(|path| MappedFile { inode: shared_inode(&path, area.inode), path });
+        match (area.is_shared, file) {
+            (false, Some(file)) => Ok((Backing::Private { file, offset }, false)),
             // Nobody can map the file again: what it showed goes along.
             (false, None) => Ok((Backing::Anonymous, true)),
-            (true, Some(path)) => {
-                Ok((Backing::Shared { path, offset, writable: area.has(b"mw") }, false))
+            (true, Some(file)) => {
+                Ok((Backing::Shared { file, offset, writable: area.has(b"mw") }, false))
             }
             (true, None) => Err(unmovable(area)),
         }

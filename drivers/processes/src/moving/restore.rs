@@ -12,11 +12,11 @@ use crate::remote::Late;
 use dunix_guest_abi::doorbell::NR;
 use dunix_guest_abi::{layout, tree};
 use dunix_keeper::protocol::OpenSpec;
-use dunix_linux::Errno;
 use dunix_wire::processes::image::{DESCRIPTORS_MAX, REASON_BYTES_MAX};
 use dunix_wire::processes::moving::THREADS_MAX;
 use dunix_wire::processes::resident::*;
 use dunix_wire::processes::{ProcessRecord, Refusal};
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Where the kernel's pages wait until their places are free.
@@ -76,8 +76,8 @@ pub(crate) fn check_memory(
                 Backing::Object { object, offset, .. } => {
                     (object as usize) < objects && offset.is_multiple_of(PAGE)
                 }
-                Backing::Private { ref path, .. } | Backing::Shared { ref path, .. } => {
-                    is_path(path)
+                Backing::Private { ref file, .. } | Backing::Shared { ref file, .. } => {
+                    is_path(&file.path)
                 }
                 Backing::Shim | Backing::Anonymous => true,
             }
@@ -295,7 +295,7 @@ fn map_one<'a>(
     script: &mut Script,
     mapping: &Mapping,
     backing: &'a Backing,
-    open: &mut Option<&'a [u8]>,
+    open: &mut Option<&'a MappedFile>,
 ) {
     let mut flags = MAP_FIXED;
     for (bit, flag) in [(MAPPING_GROWS_DOWN, MAP_GROWSDOWN), (MAPPING_NO_RESERVE, MAP_NORESERVE)] {
@@ -305,10 +305,10 @@ fn map_one<'a>(
     }
     let (start, bytes) = (mapping.start, mapping.end - mapping.start);
     let protection = u64::from(mapping.protection);
-    let (path, offset, access, kind) = match backing {
-        Backing::Private { path, offset } => (path, *offset, 0, MAP_PRIVATE),
-        Backing::Shared { path, offset, writable } => {
-            (path, *offset, if *writable { O_RDWR } else { 0 }, MAP_SHARED)
+    let (file, offset, access, kind) = match backing {
+        Backing::Private { file, offset } => (file, *offset, 0, MAP_PRIVATE),
+        Backing::Shared { file, offset, writable } => {
+            (file, *offset, if *writable { O_RDWR } else { 0 }, MAP_SHARED)
         }
         _ => {
             let flags = flags | MAP_PRIVATE | MAP_ANONYMOUS;
@@ -318,12 +318,12 @@ fn map_one<'a>(
         }
     };
     let may_stay = access == 0;
-    if !may_stay || *open != Some(path) {
+    if !may_stay || *open != Some(file) {
         close(script, open);
-        let name = script.put_path(path);
+        let name = script.put_path(&file.path);
         let access = access | O_NOCTTY | O_CLOEXEC;
         script.must("opening a mapped file", OPENAT, [AT_FDCWD, name, access, 0, 0, 0]);
-        *open = Some(path);
+        *open = Some(file);
     }
     if matches!(backing, Backing::Shared { writable: true, .. }) {
         let name = script.put(tree::MAPS.to_bytes_with_nul());
@@ -336,7 +336,7 @@ fn map_one<'a>(
     }
 }
 
-fn close(script: &mut Script, open: &mut Option<&[u8]>) {
+fn close(script: &mut Script, open: &mut Option<&MappedFile>) {
     if open.take().is_some() {
         script.must("closing a mapped file", CLOSE, [0; 6]);
     }
@@ -379,7 +379,7 @@ pub(crate) struct Opened {
 /// Looks at what the scripts of [`descriptors`] opened.
 ///
 /// # Errors
-/// [`Refusal::Host`] with `ESTALE` if a name has become another file's on the way.
+/// [`Refusal::Renamed`] if a name has become another file's on the way.
 pub(crate) fn check_opened(opened: &[Opened], outcomes: &[Outcome]) -> Result<(), Refusal> {
     opened.iter().zip(outcomes).try_for_each(|(opened, outcome)| opened.check(outcome))
 }
@@ -393,7 +393,7 @@ impl Opened {
         if self.inodes.iter().all(is_it) {
             return Ok(());
         }
-        Err(host(Errno::STALE, "opening a file, which was renamed on the way,"))
+        Err(Refusal::Renamed { what: "a file that it has open".into() })
     }
 }
 
@@ -489,6 +489,21 @@ pub(crate) fn surroundings(batch: &mut Batch, image: &ResidentImage) {
     // Alone it waits for nobody.
     for command in (0..u32::BITS).map(|bit| identity.barriers & 1 << bit).filter(|c| *c != 0) {
         script.may(MEMBARRIER, [u64::from(command), 0, 0, 0, 0, 0]);
+    }
+}
+
+/// Makes sure that [`surroundings`] have led into the very directory that was meant.
+///
+/// # Errors
+/// [`Refusal::Renamed`] if its name has become another's on the way.
+pub(crate) fn check_directory(host_pid: u32, image: &ResidentImage) -> Result<(), Refusal> {
+    let Some(inode) = image.cwd_inode else { return Ok(()) };
+    // What the kernel knows already: nobody waits for the tree.
+    let link = format!("/proc/{host_pid}/cwd");
+    match statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::INO) {
+        Ok(found) if found.stx_ino == inode => Ok(()),
+        Ok(_) => Err(Refusal::Renamed { what: "its directory".into() }),
+        Err(errno) => Err(host(errno, "looking at its directory")),
     }
 }
 

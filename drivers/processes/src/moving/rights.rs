@@ -118,6 +118,7 @@ mod tests {
             is_pinned: false,
             reason: String::new(),
             cwd: b"/".to_vec(),
+            cwd_inode: None,
             root: b"/".to_vec(),
             identity,
             memory: MemoryLayout { addresses: [0; 11], auxv: Vec::new() },

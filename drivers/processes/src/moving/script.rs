@@ -2,6 +2,7 @@
 //!
 //! The protocol is [`dunix_guest_abi::moving`]'s. What comes back is a guest's word.
 
+use super::calls::{CHDIR, CHROOT, OPENAT};
 use super::hall::Hall;
 use crate::node::Node;
 use dunix_guest_abi::doorbell::REMOTE_FD_WORDS;
@@ -209,7 +210,12 @@ fn collect(hall: &Hall, script: &Script) -> Result<Outcome, Refusal> {
     for ((call, result), doing) in script.calls.iter().zip(&results).zip(&script.labels) {
         if call.flags & CALL_STOP_ON_ERROR != 0 && (-4095..0).contains(result) {
             let errno = i32::try_from(-result).unwrap_or(i32::from(EIO));
-            return Err(host(Errno::from_raw_os_error(errno), doing));
+            return Err(match (Errno::from_raw_os_error(errno), call.nr) {
+                (Errno::NOENT, OPENAT | CHDIR | CHROOT) => {
+                    Refusal::Renamed { what: "a file that it uses".into() }
+                }
+                (errno, _) => host(errno, doing),
+            });
         }
     }
     Ok(Outcome { results, data })

@@ -50,6 +50,7 @@ impl Node {
             envp: image.envp,
             root: [self.root.as_slice(), root_below(&image.root)].concat(),
             cwd: image.cwd,
+            cwd_inode: image.cwd_inode,
             uids: [credentials.uid, credentials.euid, credentials.suid],
             gids: [image.gid, image.egid, image.sgid],
             groups: Some(image.groups),

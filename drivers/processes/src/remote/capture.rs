@@ -9,7 +9,8 @@ use super::fdinfo::{self, Descriptor};
 use super::file_systems::FileSystems;
 use super::homes::{Object, Purpose};
 use super::moving::is_opened;
-use super::offer::{Offer, name_of};
+use super::offer::{Offer, name_of, shared_inode};
+use super::renamed::learn_names;
 use super::timer;
 use super::watch::ready_now;
 use super::{RemoteFd, RemoteTable};
@@ -49,6 +50,8 @@ pub(crate) enum Unmovable {
     Sandbox(&'static str),
     #[error("it works in a folder of /dev/shm, which is this node's")]
     InMemory,
+    #[error("a directory that it has open has been renamed")]
+    Renamed,
     #[error("the host says: {0}")]
     Host(#[from] Errno),
 }
@@ -381,7 +384,7 @@ impl Capture {
         let inode = stat.st_ino;
         let kind = match name_of(&self.offer.node, self.host_pid, &shown, inode) {
             Some(path) => {
-                let (path, listed) = (path.to_vec(), listed(fd, what)?);
+                let listed = listed(fd, what)?;
                 DescriptorKind::SharedFile { path, inode, flags, home, object, listed }
             }
             None => nameless,
@@ -572,11 +575,10 @@ impl Capture {
         if stat.st_nlink == 0 {
             return self.leave_for_calls(fd, stat, what);
         }
-        let (shown, inode) = (path_of(fd.as_fd())?, stat.st_ino);
-        let Some(path) = name_of(&self.offer.node, self.host_pid, &shown, inode) else {
+        let inode = stat.st_ino;
+        let Some(path) = self.name_of(fd, stat)? else {
             return self.leave_for_calls(fd, stat, what);
         };
-        let path = path.to_vec();
         if flags.contains(OFlags::PATH) || is_private {
             let offset = match flags.contains(OFlags::PATH) {
                 true => 0,
@@ -589,6 +591,23 @@ impl Capture {
         let object = self.offer.keep(Object::new(copy, Purpose::Calls(what), Vec::new()))?;
         let (home, listed) = (self.offer.node.id, listed(fd, what)?);
         Ok(DescriptorKind::SharedFile { path, inode, flags: flags.bits(), home, object, listed })
+    }
+
+    /// The name of a file that has one; none if that is not found, and it can stay here.
+    fn name_of(&self, fd: &OwnedFd, stat: &Stat) -> Result<Option<Vec<u8>>, Unmovable> {
+        let (node, shown) = (&self.offer.node, path_of(fd.as_fd())?);
+        let name = name_of(node, self.host_pid, &shown, stat.st_ino);
+        let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
+        let is_trees = shared_inode(&node.below_root(shown), stat.st_ino).is_some();
+        if name.is_some() || !is_directory || !is_trees {
+            return Ok(name);
+        }
+        learn_names(std::process::id(), &format!("fd/{}", fd.as_raw_fd()));
+        match name_of(node, self.host_pid, &path_of(fd.as_fd())?, stat.st_ino) {
+            // Nothing can be looked up in a directory that stays.
+            None if !self.is_message() => Err(Unmovable::Renamed),
+            name => Ok(name),
+        }
     }
 
     fn is_private(&self, number: i32) -> bool {

@@ -264,8 +264,8 @@ fn image_of(
     let rlimits = identity::limits_of(host_tid)?;
     let [argv, envp] = arguments_of(memory, request, rlimits[RLIMIT_STACK].0)?;
     let [gid, egid, sgid] = status.gids;
-    let root = directory(node, host_tid, "root")?;
-    let cwd = directory(node, host_tid, "cwd")?;
+    let (root, _) = directory(node, host_tid, "root")?;
+    let (cwd, cwd_inode) = directory(node, host_tid, "cwd")?;
     Ok(ExecImage {
         record: empty_record(),
         must: false,
@@ -275,6 +275,7 @@ fn image_of(
         exe_inode: None,
         exec_fn,
         cwd: inside(&root, cwd),
+        cwd_inode,
         root,
         umask: status.umask,
         gid,

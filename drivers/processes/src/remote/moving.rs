@@ -256,7 +256,7 @@ pub(crate) fn shared_file(
         return Ok(None);
     };
     let offset = rustix::fs::seek(&fd, SeekFrom::Current(0))?;
-    let (path, flags) = (node.below_root(path.to_vec()), flags.bits());
+    let (path, flags) = (node.below_root(path), flags.bits());
     Ok(Some((fd, FileImage { path, inode, flags, offset })))
 }
 

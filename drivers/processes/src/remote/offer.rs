@@ -2,7 +2,7 @@
 
 use super::capture::Unmovable;
 use super::homes::Object;
-use super::renamed::learn_names;
+use super::renamed::{entry_of, learn_names};
 use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::Errno;
@@ -10,6 +10,9 @@ use dunix_wire::processes::image::DescriptorKind;
 use dunix_wire::processes::resident::HeldLock;
 use dunix_wire::processes::{DescriptorImage, ProcessesMessage};
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::sync::Arc;
 
 /// Described descriptors. Dropped, everything is as it was before; [`Offer::was_taken`] ends that.
@@ -118,36 +121,47 @@ const DROPPED: &[u8] = b" (deleted)";
 
 /// Under which name the tree has this very file, given the path that a descriptor or a mapping of a process shows.
 /// What another node has renamed keeps its old name in this node's kernel, and that may be another
-/// file's by now. A name that cannot be looked up from here counts as the file's.
-pub(crate) fn name_of<'a>(
-    node: &Node,
-    host_pid: u32,
-    shown: &'a [u8],
-    inode: u64,
-) -> Option<&'a [u8]> {
-    let names_it = |path: &[u8]| names(node, host_pid, path, inode);
+/// file's by now: it is looked for in its folder. A name that cannot be looked up from here counts as the file's.
+pub(crate) fn name_of(node: &Node, host_pid: u32, shown: &[u8], inode: u64) -> Option<Vec<u8>> {
+    let root = node.below_root(crate::host::link(host_pid, "root").ok()?);
+    // The way there by the root of this process, if there is one.
+    let way = |path: &[u8]| {
+        let path = node.below_root(path.to_vec());
+        let seen = inside(&root, path.clone());
+        let is_inside = root == b"/" || seen != path;
+        is_inside.then(|| [format!("/proc/{host_pid}/root").as_bytes(), &seen].concat())
+    };
+    let names_it = |path: &[u8]| {
+        way(path).map(|way| rustix::fs::stat(way).is_ok_and(|stat| stat.st_ino == inode))
+    };
     let dropped = shown.strip_suffix(DROPPED).filter(|path| names_it(path) == Some(true));
-    dropped.or_else(|| (names_it(shown) != Some(false)).then_some(shown))
+    let known = dropped.or_else(|| (names_it(shown) != Some(false)).then_some(shown));
+    known.map(<[u8]>::to_vec).or_else(|| {
+        let folder = &shown[..=shown.iter().rposition(|byte| *byte == b'/')?];
+        // Numbers of what each node has its own of mean nothing.
+        shared_inode(&node.below_root(folder.to_vec()), inode)?;
+        Some(
+            [folder, entry_of(Path::new(OsStr::from_bytes(&way(folder)?)), inode)?.as_bytes()]
+                .concat(),
+        )
+    })
 }
 
-/// Whether a path of the tree leads to a file; `None`: that cannot be looked up with the root of this process.
-fn names(node: &Node, host_pid: u32, path: &[u8], inode: u64) -> Option<bool> {
-    let path = node.below_root(path.to_vec());
-    let Ok(root) = crate::host::link(host_pid, "root") else { return Some(false) };
-    let root = node.below_root(root);
-    let seen = inside(&root, path.clone());
-    if root != b"/" && seen == path {
-        return None;
-    }
-    let path = [format!("/proc/{host_pid}/root").as_bytes(), &seen].concat();
-    Some(rustix::fs::stat(path).is_ok_and(|stat| stat.st_ino == inode))
+/// The number by which another node can tell that a path of the tree still leads to a file; none of what each node has its own of.
+pub(crate) fn shared_inode(path: &[u8], inode: u64) -> Option<u64> {
+    let first = path.split(|byte| *byte == b'/').nth(1);
+    Some(inode).filter(|_| !matches!(first, Some(b"dev" | b"proc" | b"sys")))
 }
 
-/// The path of a process's `cwd` or `root`, as the host shows it.
+/// The path of a process's `cwd` or `root`, as the host shows it, and its [number](shared_inode).
 ///
 /// # Errors
 /// `ENOENT` if it has been removed, or another node has moved it to another directory; what the host says.
-pub(crate) fn directory(node: &Node, host_pid: u32, name: &str) -> Result<Vec<u8>, Errno> {
+pub(crate) fn directory(
+    node: &Node,
+    host_pid: u32,
+    name: &str,
+) -> Result<(Vec<u8>, Option<u64>), Errno> {
     match known_directory(node, host_pid, name) {
         Err(Errno::NOENT) => {
             learn_names(host_pid, name);
@@ -157,11 +171,17 @@ pub(crate) fn directory(node: &Node, host_pid: u32, name: &str) -> Result<Vec<u8
     }
 }
 
-fn known_directory(node: &Node, host_pid: u32, name: &str) -> Result<Vec<u8>, Errno> {
+fn known_directory(
+    node: &Node,
+    host_pid: u32,
+    name: &str,
+) -> Result<(Vec<u8>, Option<u64>), Errno> {
     let path = crate::host::link(host_pid, name)?;
     let inode = rustix::fs::stat(format!("/proc/{host_pid}/{name}"))?.st_ino;
     let name = name_of(node, host_pid, &path, inode).filter(|name| !name.ends_with(DROPPED));
-    Ok(node.below_root(name.ok_or(Errno::NOENT)?.to_vec()))
+    let path = node.below_root(name.ok_or(Errno::NOENT)?);
+    let inode = shared_inode(&path, inode);
+    Ok((path, inode))
 }
 
 /// A path as the process sees it, if it lies inside of the process's root.

@@ -299,6 +299,7 @@ impl Node {
             | Unmovable::Capabilities
             | Unmovable::QueuedSignals
             | Unmovable::Sandbox(_)
+            | Unmovable::Renamed
             | Unmovable::InMemory => Errno::OPNOTSUPP,
         }
     }

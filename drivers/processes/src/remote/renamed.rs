@@ -8,7 +8,9 @@ use crate::call::DoorbellCall;
 use crate::node::Node;
 use dunix_linux::Errno;
 use rustix::fs::{Stat, stat};
+use std::ffi::OsString;
 use std::os::unix::fs::DirEntryExt;
+use std::path::Path;
 use std::sync::Arc;
 
 /// Most directories that are looked through.
@@ -25,7 +27,7 @@ impl Node {
     }
 }
 
-/// Has the kernel find a process's `cwd` or `root`, and all that is above, by the names that they have now. Blocks on the tree.
+/// Has the kernel find a directory that a process has (`cwd`, `root`, `fd/N`), and all that is above, by the names that they have now. Blocks on the tree.
 pub(super) fn learn_names(host_pid: u32, name: &str) {
     let place = |stat: &Stat| (stat.st_dev, stat.st_ino);
     let mut here = format!("/proc/{host_pid}/{name}");
@@ -35,11 +37,16 @@ pub(super) fn learn_names(host_pid: u32, name: &str) {
         if place(&own) == place(&parent) {
             return;
         }
-        let mut entries = std::fs::read_dir(&above).into_iter().flatten().flatten();
-        if let Some(entry) = entries.find(|entry| entry.ino() == own.st_ino) {
+        if let Some(entry) = entry_of(Path::new(&above), own.st_ino) {
             // Its end is of no interest, its kernel's look at the name is.
-            let _ = stat(entry.path());
+            let _ = stat(Path::new(&above).join(entry));
         }
         here = above;
     }
+}
+
+/// The name that a file has in a folder. Blocks on the tree.
+pub(super) fn entry_of(folder: &Path, inode: u64) -> Option<OsString> {
+    let mut entries = std::fs::read_dir(folder).ok()?.flatten();
+    entries.find(|entry| entry.ino() == inode).map(|entry| entry.file_name())
 }
