@@ -1,6 +1,6 @@
 # What of descriptors is easily overlooked when a process moves.
-import errno, fcntl, mmap, os, select, socket, struct, sys, threading, time
-from nodes import move
+import contextlib, ctypes, errno, fcntl, itertools, mmap, os, resource, select, signal, socket, struct, subprocess, sys, threading, time
+from nodes import IS_FABRIC, move, next_node
 
 
 def unaccepted():
@@ -94,4 +94,104 @@ def sleeper():
     print(open("old").read())
 
 
-globals()[sys.argv[1]]()
+def flood(fd, asks):
+    """Writes what there is room for whenever it is asked, and answers how much that was."""
+    os.set_blocking(fd, False)
+    while os.read(asks, 1):
+        written = 0
+        while select.select([], [fd], [], 0.03)[1]:
+            written += os.write(fd, bytes(4096))
+        os.write(asks, b"%d" % written)
+
+
+def stalled():
+    """pipe(7), socket(7): who is not read from has to wait, however often he or his reader moves."""
+    for kind, mover in ("pipe", "writer"), ("pair", "writer"), ("pair", "reader"):
+        read, write = os.pipe() if kind == "pipe" else (end.detach() for end in socket.socketpair())
+        (asks, asked), (woken, wake) = socket.socketpair(), os.pipe()
+        # Only a program that starts at another node has a pipe of its own there.
+        while True:
+            writer = subprocess.Popen([sys.executable, __file__, "flood", str(write), str(asked.fileno())], pass_fds=[write, asked.fileno()], env={"DUNIX_PLACE": "spread"})
+            if not IS_FABRIC or next_node(writer.pid) != next_node(os.getpid()):
+                break
+            writer.kill(), writer.wait()
+        os.close(write), asked.close()
+        if (reader := os.fork()) == 0:
+            asks.close(), os.read(woken, 1), os.write(wake, b"%d" % len(open(read, "rb").read())), os._exit(0)
+        os.close(read)
+        written = []
+        for _ in range(14):
+            written.append((asks.send(b"?"), int(asks.recv(9)))[1])
+            move(writer.pid if mover == "writer" else reader)
+        os.write(wake, b"x"), asks.close(), writer.wait(), os.waitpid(reader, 0)
+        print(kind, mover, sum(written[8:]) < 1 << 20 or written, int(os.read(woken, 99)) == sum(written))
+
+
+def replaced():
+    """mmap(2), chdir(2), renameat2(2): a mapping shows its file, and a process is in its directory, whichever has the name by the time that it has moved."""
+    HERE, EXCHANGE = -100, 2
+    libc, same, pid, (stopped, stop) = ctypes.CDLL(None), set(), os.getpid(), os.pipe()
+    libc.mmap.restype = ctypes.c_void_p
+    for name in "one", "other":
+        os.mkdir(name), open(f"{name}.txt", "w").write(name)
+    if os.fork() == 0:
+        for first, second in itertools.cycle([(b"one", b"other"), (b"one.txt", b"other.txt")]):
+            libc.renameat2(HERE, first, HERE, second, EXCHANGE)
+            if select.select([stopped], [], [], 0.003)[0]:
+                os._exit(0)
+    if (mover := os.fork()) == 0:
+        # A move is refused if a name changes on the way.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+        for _ in range(60):
+            with contextlib.suppress(subprocess.CalledProcessError):
+                move(pid)
+        os._exit(0)
+    top = os.getcwd()
+    while not same or not os.waitpid(mover, os.WNOHANG)[0]:
+        with open(f"{top}/one.txt", "rb") as file:
+            content, at = file.read(), libc.mmap(None, 4096, mmap.PROT_READ, mmap.MAP_PRIVATE, file.fileno(), 0)
+        os.chdir(f"{top}/one")
+        directory, _ = os.stat(".").st_ino, time.sleep(0.002)
+        same.add((ctypes.string_at(at) == content, os.stat(".").st_ino == directory))
+        libc.munmap(ctypes.c_void_p(at), 4096)
+    os.write(stop, b"x"), os.wait()
+    print(sorted(same))
+
+
+def managed():
+    """prlimit(2), sched_setaffinity(2), process_vm_writev(2): what is done to a process while it moves stays done."""
+    libc, word, same = ctypes.CDLL(None), ctypes.c_long(), set()
+    if (other := os.fork()) == 0:
+        signal.pause()
+    if (mover := os.fork()) == 0:
+        for _ in range(40):
+            move(other)
+        os._exit(0)
+    place, processors = struct.pack("QQ", ctypes.addressof(word), 8), sorted(os.sched_getaffinity(0))
+    for turn in itertools.count(1):
+        word.value, processor = turn, {processors[turn % len(processors)]}
+        resource.prlimit(other, resource.RLIMIT_MSGQUEUE, (turn, 10_000)), os.sched_setaffinity(other, processor)
+        libc.process_vm_writev(other, place, 1, place, 1, 0)
+        word.value, _ = 0, time.sleep(0.004)
+        libc.process_vm_readv(other, place, 1, place, 1, 0)
+        same.add((resource.prlimit(other, resource.RLIMIT_MSGQUEUE)[0] == turn, os.sched_getaffinity(other) == processor, word.value == turn))
+        if os.waitpid(mover, os.WNOHANG)[0]:
+            break
+    os.kill(other, signal.SIGKILL), os.wait()
+    print(sorted(same))
+
+
+def renamed():
+    """rename(2): a directory and a locked, mapped file that somebody has given other names at another node."""
+    os.makedirs("above/folder"), open("above/folder/name", "w").close(), open("old", "w").write("text")
+    folder, file = os.open("above/folder", os.O_RDONLY), os.open("old", os.O_RDWR)
+    mapped, _ = mmap.mmap(file, 0), fcntl.lockf(file, fcntl.LOCK_EX)
+    if os.fork() == 0:
+        mapped.close(), move(os.getpid())
+        os.rename("above", "beside"), os.rename("old", "new"), open("old", "w").write("other"), os._exit(0)
+    os.wait(), move()
+    mapped[0] = ord("n")
+    print(os.stat("name", dir_fd=folder).st_size, open("new").read(), open("old").read())
+
+
+globals()[sys.argv[1]](*map(int, sys.argv[2:]))

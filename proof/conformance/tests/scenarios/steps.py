@@ -1,12 +1,16 @@
 # Short programs, each run once without a move, once for each of its lines with a move before that line, and once with a move before all of them.
 # Prints what the first run says, and whatever another one says otherwise. `python3 p.py sockets`: the cases of one group.
-import errno, fcntl, mmap, os, select, signal, socket, stat, struct, subprocess, sys, tempfile, termios, tty
+import ctypes, errno, fcntl, mmap, os, select, signal, socket, stat, struct, sys, tempfile, termios, threading, time, tty
+from ctypes import create_string_buffer as room
 from select import EPOLLIN, EPOLLONESHOT, POLLIN, POLLOUT
 from socket import AF_UNIX, IPPROTO_TCP, SHUT_RD, SHUT_WR, SOCK_DGRAM, SOL_SOCKET
 from nodes import move
 
 GROUPS, said = {}, []
 WAIT = 10
+MPROTECT, GETDENTS, TIMER_CREATE, TIMER_SETTIME, TIMER_GETTIME, TIMER_GETOVERRUN, TIMER_DELETE = 10, 217, 222, 223, 224, 225, 226
+SET_NAME, SET_CHILD_SUBREAPER, WIPE_ON_FORK = 15, 36, 18
+libc = ctypes.CDLL(None, use_errno=True)
 
 
 def case(group):
@@ -22,6 +26,19 @@ def tried(function, *arguments):
         return function(*arguments)
     except OSError as error:
         return errno.errorcode[error.errno]
+
+
+def call(number, *arguments):
+    found = libc.syscall(number, *(ctypes.c_long(one) if isinstance(one, int) else one for one in arguments))
+    return found if found != -1 else errno.errorcode[ctypes.get_errno()]
+
+
+def block(*signals):
+    signal.pthread_sigmask(signal.SIG_BLOCK, signals)
+
+
+def info(heard):
+    return heard and (heard.si_signo, heard.si_code, heard.si_pid == os.getpid(), heard.si_uid)
 
 
 def ready(fd, events=POLLIN, wait=WAIT):
@@ -272,13 +289,150 @@ def children():
     say(os.waitid(os.P_PIDFD, fd, os.WEXITED).si_status, tried(signal.pidfd_send_signal, fd, 0))
 
 
+@case("signals")
+def pending_kinds():
+    block(signal.SIGUSR1, signal.SIGRTMIN + 1, signal.SIGCHLD, signal.SIGPIPE)
+    signal.pthread_kill(threading.get_ident(), signal.SIGUSR1), os.kill(os.getpid(), signal.SIGUSR1)
+    libc.sigqueue(os.getpid(), signal.SIGRTMIN + 1, 7), libc.sigqueue(os.getpid(), signal.SIGRTMIN + 1, 8)
+    say(sorted(signal.sigpending()), info(signal.sigtimedwait([signal.SIGUSR1], 0)))
+    say(info(signal.sigtimedwait([signal.SIGUSR1], 0)), info(signal.sigtimedwait([signal.SIGUSR1], 0)))
+    fd = libc.signalfd(-1, struct.pack("Q", 1 << signal.SIGRTMIN) + bytes(120), os.O_NONBLOCK)
+    say(struct.unpack_from("IiiI", d := os.read(fd, 128))[3] == os.getpid(), struct.unpack_from("i", d, 44), ready(fd, wait=0))
+    signal.signal(signal.SIGRTMIN + 1, signal.SIG_IGN)
+    say(tried(os.read, fd, 128), sorted(signal.sigpending()))
+
+
+@case("signals")
+def broken_pipe_pending():
+    block(signal.SIGPIPE), signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    read, write = os.pipe()
+    other = child(lambda: (os.close(write), os.read(read, 1)))
+    os.close(read), os.write(write, b"x"), os.waitpid(other, 0)
+    say(tried(os.write, write, b"x"))
+    say(info(signal.sigtimedwait([signal.SIGPIPE], 0)), ready(write, POLLOUT, 0))
+
+
+@case("signals")
+def posix_timer():
+    block(signal.SIGUSR1)
+    timer = ctypes.c_int()
+    say(call(TIMER_CREATE, 1, struct.pack("qii", 99, signal.SIGUSR1, 0) + bytes(48), ctypes.byref(timer)), timer.value)
+    call(TIMER_SETTIME, timer.value, 0, struct.pack("4q", 0, 0, 0, 1000), None)
+    say((i := signal.sigtimedwait([signal.SIGUSR1], WAIT)).si_code, i.si_status, call(TIMER_GETOVERRUN, timer.value))
+    call(TIMER_SETTIME, timer.value, 1, struct.pack("4q", 7, 0, int(time.monotonic()) + 1000, 0), None)
+    say(call(TIMER_GETTIME, timer.value, left := room(32)), struct.unpack("4q", left)[0], 980 < struct.unpack("4q", left)[2] <= 1000)
+    say(call(TIMER_CREATE, 2, None, ctypes.byref(timer)), timer.value, call(TIMER_DELETE, 0))
+    say(call(TIMER_CREATE, 0, None, ctypes.byref(timer)), timer.value, call(TIMER_DELETE, 0))
+
+
+@case("signals")
+def signal_driven():
+    block(signal.SIGIO, signal.SIGRTMIN + 2)
+    read, write = os.pipe()
+    fcntl.fcntl(read, fcntl.F_SETOWN, os.getpid()), fcntl.fcntl(read, fcntl.F_SETFL, os.O_ASYNC)
+    os.write(write, b"x")
+    say(bool(signal.sigtimedwait([signal.SIGIO], WAIT)), fcntl.fcntl(read, fcntl.F_GETOWN) == os.getpid(), os.read(read, 1))
+    fcntl.fcntl(read, fcntl.F_SETSIG, signal.SIGRTMIN + 2)
+    os.write(write, b"x")
+    say((i := signal.sigtimedwait([signal.SIGRTMIN + 2], WAIT)) and (i.si_code, i.si_band), fcntl.fcntl(read, fcntl.F_GETSIG))
+
+
+@case("signals")
+def threads():
+    block(signal.SIGUSR1)
+    named, go, heard = threading.Event(), threading.Event(), []
+    thread = threading.Thread(target=lambda: (libc.prctl(SET_NAME, b"worker"), named.set(), go.wait(), heard.append(info(signal.sigtimedwait([signal.SIGUSR1], 0)))))
+    thread.start(), named.wait()
+    signal.pthread_kill(thread.ident, signal.SIGUSR1), os.setpriority(0, thread.native_id, 3)
+    say(sorted(signal.sigpending()), open(f"/proc/self/task/{thread.native_id}/comm").read(), sorted(map(int, os.listdir("/proc/self/task"))) == sorted([os.getpid(), thread.native_id]))
+    say(os.getpriority(0, thread.native_id), os.getpriority(0, 0), time.clock_gettime(time.pthread_getcpuclockid(thread.ident)) < 1, tried(os.kill, thread.native_id, 0))
+    go.set(), thread.join()
+    say(heard)
+
+
+@case("processes")
+def child_news():
+    block(signal.SIGCHLD)
+    pid = child(lambda: os._exit(5))
+    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+    say((i := signal.sigtimedwait([signal.SIGCHLD], WAIT)).si_pid == pid, i.si_status, i.si_code)
+    say(tried(os.kill, pid, 0), open(f"/proc/{pid}/stat").read().split()[2], tried(os.getsid, pid) == os.getsid(0))
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    say(tried(os.waitpid, pid, 0) == (pid, 5 << 8))
+    pid = child(lambda: 0)
+    say(tried(os.waitpid, pid, 0), tried(os.kill, pid, 0))
+
+
+@case("processes")
+def orphans():
+    libc.prctl(SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    read, write = os.pipe()
+    middle = child(lambda: (child(lambda: (os.close(write), os.read(read, 1), os._exit(7))), os._exit(1)))
+    say(os.waitpid(middle, 0)[1], os.waitpid(-1, os.WNOHANG))
+    say(len(open(f"/proc/self/task/{os.getpid()}/children").read().split()))
+    os.close(write)
+    say(os.wait()[1], tried(os.wait))
+
+
+@case("processes")
+def groups():
+    os.setpgid(0, 0), block(signal.SIGUSR1)
+    pid = child(lambda: os._exit(signal.sigwait([signal.SIGUSR1])))
+    say(tried(os.setsid), tried(os.setpgid, pid, pid), tried(os.killpg, pid, 0))
+    say(tried(os.setpgid, 0, pid), tried(os.waitpid, -os.getpid(), os.WNOHANG))
+    os.kill(0, signal.SIGUSR1)
+    say(os.waitpid(0, 0)[1], sorted(signal.sigpending()))
+
+
+@case("processes")
+def counters():
+    fd = os.eventfd(2, os.EFD_SEMAPHORE | os.EFD_NONBLOCK)
+    read, write = os.pipe()
+    other = child(lambda: (os.read(read, 1), os.eventfd_write(fd, 2**64 - 3)))
+    say(os.eventfd_read(fd), tried(os.read, fd, 4), tried(os.eventfd_write, fd, 2**64 - 1))
+    os.write(write, b"x"), os.waitpid(other, 0)
+    say(ready(fd, POLLIN | POLLOUT), tried(os.eventfd_write, fd, 1), os.eventfd_read(fd), ready(fd, POLLIN | POLLOUT))
+
+
+@case("processes")
+def listing():
+    for n in range(6): os.close(os.open(f"f{n}", os.O_CREAT))
+    fd = os.open(".", os.O_RDONLY)
+    n = call(GETDENTS, fd, b := room(100), 100)
+    place = os.lseek(fd, 0, os.SEEK_CUR)
+    m = call(GETDENTS, fd, c := room(999), 999)
+    os.lseek(fd, place, os.SEEK_SET)
+    say(n + m, call(GETDENTS, fd, d := room(999), 999) == m, c.raw == d.raw, call(GETDENTS, fd, d, 999))
+
+
+@case("processes")
+def folders_of_the_kernel():
+    processes, devices, settings = (os.open(path, os.O_RDONLY) for path in ["/proc", "/dev", "/proc/sys/kernel"])
+    names = os.scandir("/proc")
+    next(names), say(os.stat("null", dir_fd=devices).st_rdev)
+    say({"1", str(os.getpid()), str(os.getppid())} <= {entry.name for entry in names} & set(os.listdir(processes)))
+    say(os.read(os.open(f"{os.getppid()}/comm", os.O_RDONLY, dir_fd=processes), 99), os.read(os.open("ostype", os.O_RDONLY, dir_fd=settings), 99))
+
+
+@case("processes")
+def memory():
+    m = mmap.mmap(-1, 5 * 4096, mmap.MAP_PRIVATE)
+    at = ctypes.addressof(ctypes.c_char.from_buffer(m))
+    m[:] = b"x" * len(m)
+    call(MPROTECT, at, 4096, 0), m.madvise(WIPE_ON_FORK, 4096, 4096), m.madvise(mmap.MADV_DONTFORK, 8192, 4096)
+    say(os.waitpid(child(lambda: os._exit(m[4096])), 0)[1], os.waitpid(child(lambda: os._exit(m[8192])), 0)[1] & 127)
+    m.madvise(mmap.MADV_DONTNEED, 3 * 4096, 4096)
+    say(call(MPROTECT, at, 4096, 3), m[0], m[3 * 4096], m[4 * 4096])
+
+
 def run(function, moves):
     """What a case says in a process and a folder of its own, which moves when it first comes to each of these lines."""
 
     def on_line(frame, event, _):
         if event == "line" and frame.f_lineno in moves:
             moves.remove(frame.f_lineno)
-            move(os.getpid())
+            # By its parent: a child of its own would show.
+            own.send(b"?"), own.recv(1)
         return on_line
 
     def work():
@@ -286,14 +440,16 @@ def run(function, moves):
         sys.settrace(lambda frame, *_: on_line if frame.f_code is function.__code__ else None)
         try:
             function()
-        except (OSError, subprocess.CalledProcessError) as error:
+        except OSError as error:
             said.append(repr(error))
-        os.write(write, "\n".join(said).encode())
+        own.send("\n".join(said).encode())
 
-    read, write = os.pipe()
-    pid, _ = child(work), os.close(write)
-    with open(read) as answer:
-        return answer.read(), os.waitpid(pid, 0)[1]
+    parents, own = socket.socketpair(AF_UNIX, socket.SOCK_SEQPACKET)
+    pid, _ = child(work), own.close()
+    with parents:
+        while (answer := parents.recv(9999)) == b"?":
+            move(pid), parents.send(b"!")
+    return answer.decode(), os.waitpid(pid, 0)[1]
 
 
 for function in GROUPS[sys.argv[1]]:
