@@ -138,12 +138,11 @@ pub(crate) fn name_of(node: &Node, host_pid: u32, shown: &[u8], inode: u64) -> O
     let known = dropped.or_else(|| (names_it(shown) != Some(false)).then_some(shown));
     known.map(<[u8]>::to_vec).or_else(|| {
         let folder = &shown[..=shown.iter().rposition(|byte| *byte == b'/')?];
-        // Numbers of what each node has its own of mean nothing.
-        shared_inode(&node.below_root(folder.to_vec()), inode)?;
-        Some(
-            [folder, entry_of(Path::new(OsStr::from_bytes(&way(folder)?)), inode)?.as_bytes()]
-                .concat(),
-        )
+        // Numbers of what is not the tree's mean nothing there; the kernel shows memory as files of `/`.
+        let seen = node.below_root(folder.to_vec());
+        shared_inode(&seen, inode).filter(|_| seen != b"/")?;
+        let name = entry_of(Path::new(OsStr::from_bytes(&way(folder)?)), inode)?;
+        Some([folder, name.as_bytes()].concat())
     })
 }
 

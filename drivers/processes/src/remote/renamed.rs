@@ -1,4 +1,4 @@
-//! Directories that other nodes have renamed.
+//! Directories and files that other nodes have renamed.
 //!
 //! A kernel keeps the name by which it has found a directory until it finds it by another one: who works there is told the old name
 //! (getcwd(2)), and his children and he himself could go to no other node. So what is above is looked through for the directory, and its
