@@ -275,7 +275,7 @@ fn is_at_every_node(path: &[u8]) -> bool {
     match path.split(|byte| *byte == b'/').skip(1).take(3).collect::<Vec<_>>()[..] {
         // Numbers are the host's.
         [b"proc", first, ..] => !first.first().is_some_and(u8::is_ascii_digit),
-        [b"proc" | b"dev"] | [b"dev", b"shm" | b"pts"] | [b"sys", ..] => true,
+        [b"proc" | b"dev"] | [b"dev", b"shm" | b"pts" | b"mqueue"] | [b"sys", ..] => true,
         _ => false,
     }
 }

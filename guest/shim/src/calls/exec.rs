@@ -4,7 +4,7 @@
 //! With a daemon the program travels as a ticket (`OP_EXEC`); solo, as a descriptor whose number
 //! is the first of [`SOLO_ARGUMENTS`](crate::boot::SOLO_ARGUMENTS).
 
-use super::{Answer, lease, path};
+use super::{Answer, lease, path, remote};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
 use crate::boot::{MARK, SOLO_ARGUMENTS};
@@ -102,6 +102,9 @@ pub(crate) fn start_solo(thread: &Thread, mask: SigSet, path: u64, argv: u64, en
 }
 
 fn exec(thread: &Thread, mask: SigSet, wanted: &Wanted) -> Answer {
+    if descriptor_of(wanted).is_some_and(|fd| remote::go_to_nameless(thread, mask, fd)) {
+        return Answer::Return(gadget::NOT_BEGUN);
+    }
     let mut interpreters = [const { Interpreter::NONE }; script::DEPTH_MAX];
     let mut tries = 0..lease::TRIES_MAX;
     let found = loop {
@@ -128,6 +131,14 @@ fn exec(thread: &Thread, mask: SigSet, wanted: &Wanted) -> Answer {
     match outcome {
         Ok(result) => Answer::Return(result),
         Err(error) => Answer::from(Err(error)),
+    }
+}
+
+/// The descriptor by which the program is named, if it is.
+fn descriptor_of(wanted: &Wanted) -> Option<i32> {
+    match wanted.path.split_last()? {
+        (_, []) => Some(host::int_arg(wanted.dir)),
+        (_, path) => i32::try_from(proc_path::own_descriptor(path)?).ok(),
     }
 }
 

@@ -53,6 +53,11 @@ pub(crate) fn try_handle(
         return Some(answer);
     }
     match u64::from(host::uint_arg(args[1])) {
+        F_GETLK | F_SETLK | F_SETLKW
+            if remote::go_to_nameless(thread, context.mask, host::int_arg(args[0])) =>
+        {
+            Some(Answer::Return(NOT_BEGUN))
+        }
         F_GETLK | F_OFD_GETLK => Some(test(thread, context, args).into()),
         F_SETLEASE => Some(lease::set(thread, context, args)),
         F_SETLK | F_SETLKW | F_OFD_SETLK | F_OFD_SETLKW => Some(set(thread, context, args)),

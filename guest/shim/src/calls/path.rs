@@ -374,6 +374,9 @@ fn with_remote(
     match number {
         nr::OPEN | nr::OPENAT => {
             let fd = remote_descriptor(thread, path)?;
+            if remote::go_to_nameless(thread, context.mask, fd) {
+                return Some(Answer::Return(crate::arch::gadget::NOT_BEGUN));
+            }
             Some(match status::opens_at_home(thread, context, fd) {
                 Ok(true) => descriptor::reopen(thread, fd, args[at + 1]),
                 Ok(false) => return None,

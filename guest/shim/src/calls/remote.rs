@@ -184,6 +184,24 @@ pub(crate) fn map(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) ->
     until(thread, mask, RemoteCall { ticket: 0, nr, fd, args, marks: 0, done: 0 }, is_there)
 }
 
+/// Brings the process to a file without a name that it has left behind: only that node's kernel can open it anew, execute or lock it.
+/// Returns whether the guest's call is to be made anew; else the descriptor is no such, or the process cannot go.
+pub(crate) fn go_to_nameless(thread: &Thread, mask: SigSet, fd: i32) -> bool {
+    const PLAIN_FILE: u64 = 0o100_000;
+    let is_far = || thread.process().remote.has(fd);
+    if !is_far() {
+        return false;
+    }
+    match status_at_home(thread, mask, fd) {
+        Ok(Some([_, _, 0, mode, ..])) if mode & 0o170_000 == PLAIN_FILE => {}
+        status => return status == Err(Errno::EINTR),
+    }
+    match go_home(thread, mask, fd) {
+        Attempt::Here(_) => !is_far(),
+        Attempt::Ended(result) => [gadget::NOT_BEGUN, Errno::EINTR.as_result()].contains(&result),
+    }
+}
+
 /// Brings the process to the node of a file that it has open.
 pub(crate) fn go_home(thread: &Thread, mask: SigSet, fd: i32) -> Attempt {
     let call = RemoteCall { ticket: 0, nr: GO_HOME, fd, args: [0; 5], marks: 0, done: 0 };

@@ -1,5 +1,5 @@
 # What of descriptors is easily overlooked when a process moves.
-import contextlib, ctypes, errno, fcntl, itertools, mmap, os, resource, select, signal, socket, struct, subprocess, sys, threading, time
+import contextlib, ctypes, errno, fcntl, itertools, mmap, os, resource, select, signal, socket, struct, subprocess, sys, tempfile, threading, time
 from nodes import IS_FABRIC, move, next_node
 
 
@@ -192,6 +192,25 @@ def renamed():
     os.wait(), move()
     mapped[0] = ord("n")
     print(os.stat("name", dir_fd=folder).st_size, open("new").read(), open("old").read())
+
+
+def nameless():
+    """proc(5), fexecve(3), fcntl(2): files without a name that have stayed behind are opened anew, executed and locked."""
+    program, text, (woken, wake) = os.memfd_create("program"), tempfile.TemporaryFile(dir=".", buffering=0), os.pipe()
+    os.write(program, open("/bin/false", "rb").read()), text.write(b"text")
+    move()
+    print(open(f"/dev/fd/{text.fileno()}").read(), text.tell())
+    for name in program, f"/proc/self/fd/{program}":
+        if os.fork() == 0:
+            move(os.getpid()), os.execve(name, ["false"], {})
+        print(os.wait()[1])
+    if os.fork() == 0:
+        os.read(woken, 1)
+        with contextlib.suppress(BlockingIOError):
+            fcntl.lockf(text, fcntl.LOCK_EX | fcntl.LOCK_NB), os._exit(1)
+        os._exit(0)
+    move(), fcntl.lockf(text, fcntl.LOCK_EX), os.write(wake, b"x")
+    print(os.wait()[1])
 
 
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
