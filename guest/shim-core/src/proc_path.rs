@@ -128,18 +128,22 @@ pub fn renumbered(
 }
 
 /// Reads a path that stands for a descriptor of the caller: `/dev/fd/N`, `/dev/stdin` and kin,
-/// `/proc/self/fd/N`.
+/// `/proc/self/fd/N`, and the same by `own`, its PID.
 #[must_use]
-pub fn own_descriptor(path: &[u8]) -> Option<u32> {
+pub fn own_descriptor(path: &[u8], own: u32) -> Option<u32> {
     match path {
         b"/dev/stdin" => Some(0),
         b"/dev/stdout" => Some(1),
         b"/dev/stderr" => Some(2),
         _ => {
+            let by_number = || match parse(path, own)? {
+                ProcPath::Process { pid, rest } if pid == own => rest.strip_prefix(b"/fd/"),
+                _ => None,
+            };
             let name = [&b"/dev/fd/"[..], b"/proc/self/fd/", b"/proc/thread-self/fd/"]
                 .into_iter()
-                .find_map(|folder| path.strip_prefix(folder))?;
-            number(name)
+                .find_map(|folder| path.strip_prefix(folder));
+            number(name.or_else(by_number)?)
         }
     }
 }
@@ -335,11 +339,12 @@ mod tests {
 
     #[test]
     fn descriptors_have_names() {
-        assert_eq!(own_descriptor(b"/dev/fd/63"), Some(63));
-        assert_eq!(own_descriptor(b"/proc/self/fd/0"), Some(0));
-        assert_eq!(own_descriptor(b"/dev/stderr"), Some(2));
-        assert_eq!(own_descriptor(b"/dev/fd/6x"), None);
-        assert_eq!(own_descriptor(b"/dev/fd"), None);
+        assert_eq!(own_descriptor(b"/dev/fd/63", 7), Some(63));
+        assert_eq!(own_descriptor(b"/proc/self/fd/0", 7), Some(0));
+        assert_eq!(own_descriptor(b"/dev/stderr", 7), Some(2));
+        assert_eq!(own_descriptor(b"/dev/fd/6x", 7), None);
+        assert_eq!([7, 8].map(|own| own_descriptor(b"/proc/7/fd/3", own)), [Some(3), None]);
+        assert_eq!(own_descriptor(b"/dev/fd", 7), None);
         assert_eq!(pseudo_terminal(b"/dev/pts/12"), Some(12));
         assert_eq!(pseudo_terminal(b"/dev/pts/ptmx"), None);
     }

@@ -92,7 +92,7 @@ pub(crate) fn read_text(input: &[u8]) {
         let _ = proc_path::is_composed(rest);
         let _ = proc_path::thread_of(rest);
     }
-    let _ = proc_path::own_descriptor(input);
+    let _ = proc_path::own_descriptor(input, 7);
     let _ = proc_path::pseudo_terminal(input);
     let mut room = [0; 1024];
     entries::rename_processes(input, &mut room, |pid| pid.checked_mul(3));

@@ -10,7 +10,7 @@ use crate::host;
 use crate::process::has_daemon;
 use crate::thread::Thread;
 use dunix_shim_core::paths::{self, Paths, Place};
-use dunix_shim_core::{Errno, nr, proc_path};
+use dunix_shim_core::{Errno, nr};
 
 const AT_EACCESS: u64 = 0x200;
 
@@ -42,7 +42,7 @@ fn far(thread: &Thread, number: u64, args: [u64; 6], place: Place) -> Option<i32
         path => match guest::read_str(GuestAddr(path), &mut buffer).ok()? {
             b"" if place.flags & host::AT_EMPTY_PATH != 0 => host::int_arg(args[0]),
             _ if !place.follows() => return None,
-            path => i32::try_from(proc_path::own_descriptor(path)?).ok()?,
+            path => i32::try_from(super::path::own_descriptor(path)?).ok()?,
         },
     };
     remote.has(fd).then_some(fd)

@@ -138,7 +138,7 @@ fn exec(thread: &Thread, mask: SigSet, wanted: &Wanted) -> Answer {
 fn descriptor_of(wanted: &Wanted) -> Option<i32> {
     match wanted.path.split_last()? {
         (_, []) => Some(host::int_arg(wanted.dir)),
-        (_, path) => i32::try_from(proc_path::own_descriptor(path)?).ok(),
+        (_, name) => i32::try_from(path::own_descriptor(name)?).ok(),
     }
 }
 

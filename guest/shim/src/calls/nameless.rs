@@ -8,7 +8,7 @@ use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
 use dunix_guest_abi::tree;
-use dunix_shim_core::{Errno, nr, proc_path};
+use dunix_shim_core::{Errno, nr};
 
 const O_CREAT: u64 = 0o100;
 const O_EXCL: u64 = 0o200;
@@ -79,7 +79,7 @@ fn named(args: [u64; 6]) -> Option<Result<u64, Errno>> {
     let mut buffer = [0u8; 32];
     let fd = match guest::read_str(GuestAddr(args[1]), &mut buffer).ok()? {
         b"" if args[4] & host::AT_EMPTY_PATH != 0 => args[0],
-        path => u64::from(proc_path::own_descriptor(path)?),
+        path => u64::from(super::path::own_descriptor(path)?),
     };
     let ask = [fd, tree::NAMED.as_ptr() as u64, 0, 0, 0, 0];
     // SAFETY: reads the name. Only the fabric's file systems know it.

@@ -239,7 +239,7 @@ fn program_link(way: &Way<'_>, args: [u64; 6], at: usize) -> Result<u64, Errno> 
 }
 
 fn changes_descriptor(number: u64, path: &[u8]) -> bool {
-    by_name::twin_of(number).is_some() && proc_path::own_descriptor(path).is_some()
+    by_name::twin_of(number).is_some() && own_descriptor(path).is_some()
 }
 
 /// Whether openat2(2) is not to follow links like that of a program.
@@ -385,7 +385,7 @@ fn with_remote(
         }
         nr::READLINK | nr::READLINKAT => {
             // Names such as `/dev/stdin` are links to this one.
-            proc_path::own_descriptor(path).filter(|_| !path.starts_with(b"/dev/std"))?;
+            own_descriptor(path).filter(|_| !path.starts_with(b"/dev/std"))?;
             let far =
                 remote_descriptor(thread, path).and_then(|fd| {
                     match status::terminal_number(thread, context, fd) {
@@ -418,10 +418,15 @@ fn terminal_link(terminal: u32, args: [u64; 6], at: usize) -> Result<u64, Errno>
     give_text(&name.bytes[..name.len], args, at)
 }
 
+/// The descriptor of the caller that a path stands for.
+pub(super) fn own_descriptor(path: &[u8]) -> Option<u32> {
+    proc_path::own_descriptor(path, Thread::current().process().pid())
+}
+
 /// The descriptor that a path stands for, if its object lives at another node: the local
 /// placeholder cannot be opened in its stead.
 fn remote_descriptor(thread: &Thread, path: &[u8]) -> Option<i32> {
-    let fd = i32::try_from(proc_path::own_descriptor(path)?).ok()?;
+    let fd = i32::try_from(own_descriptor(path)?).ok()?;
     thread.process().remote.has(fd).then_some(fd)
 }
 

@@ -14,7 +14,7 @@ use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicU32, Ordering};
 use dunix_guest_abi::arena::{join_device, shown_file, split_device};
-use dunix_shim_core::{Errno, nr, proc_path};
+use dunix_shim_core::{Errno, nr};
 
 /// `STATX_BASIC_STATS`.
 const BASIC: u32 = 0x7ff;
@@ -194,7 +194,7 @@ fn described(asked: &Asked) -> Option<i32> {
     match guest::read_str(path, &mut buffer).ok()? {
         b"" if asked.flags & host::AT_EMPTY_PATH != 0 => Some(asked.fd),
         _ if asked.flags & host::AT_SYMLINK_NOFOLLOW != 0 => None,
-        name => i32::try_from(proc_path::own_descriptor(name)?).ok(),
+        name => i32::try_from(super::path::own_descriptor(name)?).ok(),
     }
 }
 

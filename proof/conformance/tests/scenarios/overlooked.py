@@ -200,6 +200,8 @@ def nameless():
     os.write(program, open("/bin/false", "rb").read()), text.write(b"text")
     move()
     print(open(f"/dev/fd/{text.fileno()}").read(), text.tell())
+    move()
+    print(open(f"/proc/{os.getpid()}/fd/{text.fileno()}").read())
     for name in program, f"/proc/self/fd/{program}":
         if os.fork() == 0:
             move(os.getpid()), os.execve(name, ["false"], {})
