@@ -87,7 +87,7 @@ fn volumes_come_back_with_their_machines() {
     // Both are killed, and come at the same time.
     drop((one, two));
     let [one, two] = both();
-    assert_eq!(on_both(&one, look), before);
+    assert_eq!(on_both(&one, look), before, "{}", one.dunix(&["volume", "ls"]));
 
     // The first one comes alone. What the second one has fails at once.
     drop((one, two));
