@@ -11,6 +11,7 @@ use super::watch::ready_now;
 use crate::config::PortCall;
 use crate::moving::{key_of_file, memory_name};
 use crate::node::Node;
+use crate::shared::Hold;
 use crate::terminal::{Gate, Job, TIOCSCTTY, TerminalCall};
 use dunix_guest_abi::doorbell::{
     IS_BOUND, OP_BIND, OP_BOUND, OP_CONNECT, OP_SEND, REMOTE_BACKGROUND,
@@ -194,9 +195,10 @@ impl Node {
                 Gate::Closed => return Err(Errno::IO),
             }
         }
-        if what == RemoteKind::File && self.shared.has_files() {
-            self.gather_for_call(&object, &request.call).await;
-        }
+        let _pages = match what == RemoteKind::File && self.shared.has_files() {
+            true => self.gather_for_call(&object, &request.call).await?,
+            false => None,
+        };
         let is_file = matches!(what, RemoteKind::File | RemoteKind::Directory);
         match request.call {
             CallArguments::At { .. } => Err(Errno::PROTO),
@@ -325,17 +327,18 @@ impl Node {
         }
     }
 
-    /// Has a file of memory hold what other nodes have written to their mappings of it, before it is read, written or sealed.
-    async fn gather_for_call(&self, object: &Object, call: &CallArguments) {
+    /// Has a file of memory hold what other nodes have written to their mappings of it, while it is read, written or sealed.
+    async fn gather_for_call(&self, object: &Object, call: &CallArguments) -> Result<Option<Hold>> {
         let writes = match call {
             CallArguments::Read { .. } | CallArguments::Plain { number: PREAD64, .. } => false,
             CallArguments::Write { .. } | CallArguments::Plain { number: PWRITE64, .. } => true,
             CallArguments::Plain { number: FCNTL, arguments: [F_ADD_SEALS, ..], .. } => true,
-            _ => return,
+            _ => return Ok(None),
         };
         let key = memory_name(&object.original).and_then(|_| fstat(&object.original).ok());
-        if let Some(replica) = key.and_then(|stat| self.shared.replica_of(&key_of_file(&stat))) {
-            self.shared.gather(&replica, writes).await;
+        match key.and_then(|stat| self.shared.replica_of(&key_of_file(&stat))) {
+            Some(replica) => self.shared.gather(&replica, writes).await.map(Some),
+            None => Ok(None),
         }
     }
 

@@ -207,7 +207,8 @@ impl Node {
         let is_for_file =
             |it: &Arc<Replica>| mode != OFlags::RDWR || it.bytes() <= OBJECT_BYTES_MAX;
         if let Some(replica) = replica.filter(is_for_file) {
-            self.shared.gather(&replica, mode != OFlags::RDONLY).await;
+            // A call on the file fails if they do not come.
+            let _ = self.shared.gather(&replica, mode != OFlags::RDONLY).await;
         }
     }
 

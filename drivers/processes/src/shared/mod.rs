@@ -21,7 +21,7 @@ mod replica;
 mod sleepers;
 mod space;
 
-pub(crate) use replica::Replica;
+pub(crate) use replica::{Hold, Replica};
 pub(crate) use space::Shown;
 
 use crate::Boxed;
@@ -55,6 +55,8 @@ use tokio::sync::Notify;
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Pause before a page is wanted again that did not come.
 const ASK_AGAIN: Duration = Duration::from_millis(5);
+/// How long a call on a file waits for one of its pages: a node that has it and does not answer is dead by then.
+const GATHERED_WITHIN: Duration = Duration::from_secs(30);
 /// Most files that are known to have been sent.
 const SENT_MAX: usize = 1024;
 /// How long a process may take to map what it has been told to.
@@ -63,7 +65,7 @@ const MAPPED_WITHIN: Duration = Duration::from_secs(2);
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 /// Pages of a large file that are asked for with one that is read.
 const PAGES_AHEAD: usize = 63;
-/// Pauses after which it is looked whether somebody has written to a page that others watch; after the last it is given back in any case.
+/// Pauses after which it is looked whether somebody has written to a page that others watch; after the last it is given back as soon as no call holds it.
 const SETTLES_AFTER: [Duration; 8] = [
     Duration::from_micros(60),
     Duration::from_micros(60),
@@ -384,18 +386,34 @@ impl SharedMemory {
         }
     }
 
-    /// Has a file hold all that is in its pages, wherever they are, and alone if it `writes`: for who uses it without mapping it.
-    pub(crate) async fn gather(self: &Arc<Self>, replica: &Arc<Replica>, writes: bool) {
-        for page in replica.missing(writes) {
+    /// Brings all pages into a file, and takes them from other nodes if it `writes`: for who uses it without mapping it.
+    ///
+    /// # Errors
+    /// `EIO`: one does not come.
+    pub(crate) async fn gather(
+        self: &Arc<Self>,
+        replica: &Arc<Replica>,
+        writes: bool,
+    ) -> Result<Hold> {
+        let hold = replica.begin_to_hold();
+        let mut awaited = None;
+        loop {
+            let granted = replica.next_grant();
+            let Some(page) = replica.hold_on(&hold, writes) else { return Ok(hold) };
+            awaited.take_if(|(awaited, _)| *awaited != page);
+            if awaited.get_or_insert((page, Instant::now())).1.elapsed() > GATHERED_WITHIN {
+                return Err(Errno::IO);
+            }
             self.clone().fetch(replica.clone(), page, writes).await;
+            // Somebody else may be at it.
+            let _ = tokio::time::timeout(ASK_AGAIN, granted).await;
         }
     }
 
     /// The same when the last other node has left.
     async fn gather_at_last(self: Arc<Self>, home: Arc<Mutex<Home>>, replica: Arc<Replica>) {
         while !replica.is_whole() && !lock(&home).has_users_but(self.own) {
-            self.gather(&replica, false).await;
-            tokio::time::sleep(ASK_AGAIN).await;
+            let _ = self.gather(&replica, false).await;
         }
         drop(replica);
         lock(&home).is_gathering = false;
@@ -483,9 +501,10 @@ impl SharedMemory {
 
     /// Tells the home soon what is written to a page, for which others wait.
     async fn settle(self: Arc<Self>, replica: Arc<Replica>, page: u32, turn: u64) {
-        for (at, time) in SETTLES_AFTER.into_iter().enumerate() {
-            pause(time).await;
-            match replica.try_to_settle(page, turn, at + 1 == SETTLES_AFTER.len()) {
+        let last = SETTLES_AFTER.len() - 1;
+        for at in 0.. {
+            pause(SETTLES_AFTER[at.min(last)]).await;
+            match replica.try_to_settle(page, turn, at >= last) {
                 Settling::NotYet => {}
                 Settling::Over => return,
                 Settling::Done(content) => {

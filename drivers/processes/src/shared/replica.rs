@@ -6,7 +6,7 @@
 //!      └────── take ──────┴──── settle ───────┘
 //! ```
 //! Invariants: a page that may only be read is protected in every process here before it is in the file; one that may not be used is a hole, so
-//! that whoever touches it waits.
+//! that whoever touches it waits; one that a call on the file [holds](Hold) stays as it is.
 
 use super::sleepers::{interrupt, sleepers};
 use super::space::Space;
@@ -22,13 +22,15 @@ use rustix::io::fcntl_dupfd_cloexec;
 use std::ffi::CString;
 use std::fmt;
 use std::os::fd::OwnedFd;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 /// How long a page stays at least: who waited for it is to use it.
 const HOLD: Duration = Duration::from_millis(1);
+/// Pause before it is looked again whether a call holds a page.
+const HELD_AGAIN: Duration = Duration::from_micros(100);
 /// How long a grant may take that its end has overtaken.
 const GRANT_WAIT: Duration = Duration::from_millis(50);
 
@@ -48,7 +50,11 @@ pub(crate) struct Replica {
 struct Inside {
     pages: Vec<Page>,
     spaces: Vec<Weak<Space>>,
+    holds: Vec<Weak<AtomicU32>>,
 }
+
+/// So many pages from the first on stay until this is dropped. Who waits for a page holds none behind it, so no two wait for each other.
+pub(crate) struct Hold(Arc<AtomicU32>);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 enum Access {
@@ -133,7 +139,7 @@ impl Replica {
         let stat = fstat(&file)?;
         let (key, bytes) = (key_of_file(&stat), u64::try_from(stat.st_size).unwrap_or(0));
         let pages = vec![Page { access, ..Page::default() }; pages_of(bytes)?];
-        let inside = Mutex::new(Inside { pages, spaces: Vec::new() });
+        let inside = Mutex::new(Inside { pages, spaces: Vec::new(), holds: Vec::new() });
         let (bytes, granted) = (AtomicU64::new(bytes), Notify::new());
         Ok(Replica { object, key, is_theirs: false, bytes, file, inside, granted })
     }
@@ -162,12 +168,27 @@ impl Replica {
         fcntl_dupfd_cloexec(&self.file, 0)
     }
 
-    /// The pages that this node may not read now, or not write.
-    pub(super) fn missing(&self, writes: bool) -> Vec<u32> {
+    /// A hold on no page yet.
+    pub(super) fn begin_to_hold(&self) -> Hold {
+        let (hold, holds) = (Arc::default(), &mut lock(&self.inside).holds);
+        holds.retain(|hold| hold.strong_count() > 0);
+        holds.push(Arc::downgrade(&hold));
+        Hold(hold)
+    }
+
+    /// Holds all pages up to the first that this node may not read now, or not write, and returns that one.
+    pub(super) fn hold_on(&self, hold: &Hold, writes: bool) -> Option<u32> {
         let wanted = if writes { Access::Write } else { Access::Read };
-        let inside = lock(&self.inside);
-        let missing = (0..).zip(&inside.pages).filter(|(_, here)| here.access < wanted);
-        missing.map(|(page, _)| page).collect()
+        let (inside, held) = (lock(&self.inside), hold.0.load(Ordering::Relaxed));
+        let mut rest = (held..).zip(&inside.pages[held as usize..]);
+        let missing = rest.find(|(_, here)| here.access < wanted).map(|(page, _)| page);
+        hold.0.store(missing.unwrap_or(u32::MAX), Ordering::Relaxed);
+        missing
+    }
+
+    /// Is ready when the next page has come.
+    pub(super) fn next_grant(&self) -> impl Future<Output = ()> {
+        self.granted.notified()
     }
 
     /// Whether it may use all.
@@ -268,15 +289,17 @@ impl Replica {
             let granted = self.granted.notified();
             let rest = {
                 let mut inside = lock(&self.inside);
+                let is_held = inside.is_held(page);
                 // What was to be given back by an earlier life has been.
                 let here = inside.pages.get_mut(page as usize).filter(|here| here.turn <= turn);
                 let Some(here) = here else { break };
-                if here.turn < turn && Instant::now() >= deadline {
+                if is_held {
+                    Some(HELD_AGAIN)
+                } else if here.turn < turn && Instant::now() >= deadline {
                     // What it had before that grant ends with it.
                     here.void = turn;
                     return self.give(&mut inside, page, keeps);
-                }
-                if here.turn < turn {
+                } else if here.turn < turn {
                     None
                 } else {
                     let age = here.since.map_or(HOLD, |since| since.elapsed());
@@ -326,7 +349,7 @@ impl Replica {
         if here.turn != turn || here.access != Access::Write {
             return Settling::Over;
         }
-        if !is_late && self.read(page).ok() == here.came {
+        if inside.is_held(page) || !is_late && self.read(page).ok() == here.came {
             return Settling::NotYet;
         }
         inside.protect(self, page, true);
@@ -378,6 +401,10 @@ impl Replica {
 }
 
 impl Inside {
+    fn is_held(&self, page: u32) -> bool {
+        self.holds.iter().filter_map(Weak::upgrade).any(|hold| page < hold.load(Ordering::Relaxed))
+    }
+
     fn spaces(&self) -> impl Iterator<Item = Arc<Space>> {
         self.spaces.iter().filter_map(Weak::upgrade)
     }

@@ -78,6 +78,28 @@ def rare():
     print(os.pread(memory, 3, 0))
 
 
+def gathered():
+    """mmap(2), pread(2), pwrite(2): a memfd holds what was written to a mapping that has just ended, and what is written beside one that is in use."""
+    files, found = [os.memfd_create("m", os.MFD_ALLOW_SEALING) for _ in range(41)], set()
+    for file in files:
+        os.ftruncate(file, 1 << 16)
+    move()
+    busy = files.pop()
+    for file in files:
+        with mmap.mmap(file, 0) as mapped:
+            mapped[:] = b"x" * len(mapped)
+        fcntl.fcntl(file, fcntl.F_ADD_SEALS, fcntl.F_SEAL_WRITE)
+        found.update(os.pread(file, 1 << 16, 0))
+    mapped = mmap.mmap(busy, 0)
+    if (writer := os.fork()) == 0:
+        while not mapped[2]:
+            mapped[:: mmap.PAGESIZE] = bytes(16)
+        os._exit(0)
+    lost = [n for n in range(1, 60) if (os.pwrite(busy, bytes([n]), 1), os.pread(busy, 1, 1)[0]) != (1, n)]
+    mapped[2] = 1
+    print(found, lost, os.waitpid(writer, 0)[1])
+
+
 def sleeper():
     """open(2): an offset is shared with one who has slept through other moves, and while the file got another name."""
     log, (woken, wake) = os.open("log", os.O_WRONLY | os.O_CREAT), os.pipe()
