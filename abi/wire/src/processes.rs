@@ -94,10 +94,6 @@ pub enum ProcessesCall {
     Remote(RemoteCallRequest),
     /// Put a message with descriptors into a relayed socket of the callee. Answered `Remote`.
     Bear(BorneMessage),
-    /// What runs on this node.
-    List,
-    /// Tell one process's story.
-    Explain(Pid),
     /// Move a process that runs here. Answered `Moved`; takes as long as the move.
     Move(MoveRequest),
     /// Open the controlling terminal of the sender's process, which is the callee's. Answered
@@ -217,10 +213,6 @@ pub enum ProcessesAnswer {
     Refused { step: StartStep, errno: Errno, reason: String },
     /// The outcome of a remote call.
     Remote(CallOutcome),
-    /// The processes of a node.
-    Processes { node: NodeId, processes: Vec<ProcessSummary> },
-    /// Readable lines.
-    Lines(Vec<String>),
     /// How a move went. `None`: the process is not here.
     Moved(Option<Result<MoveReport, Refusal>>),
     /// All has arrived, or never will.

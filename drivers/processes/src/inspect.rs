@@ -10,6 +10,7 @@ use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::Errno;
 use dunix_proc_table::KillTarget;
 use dunix_wire::processes::{ExitStatus, ProcessSummary, Refusal};
+use std::collections::BTreeSet;
 use tokio::sync::{broadcast, oneshot};
 
 /// Events that wait for a slow subscriber before the oldest are dropped.
@@ -54,6 +55,13 @@ impl Processes {
     #[must_use]
     pub fn list(&self) -> Vec<ProcessSummary> {
         self.0.list()
+    }
+
+    /// The processes of all nodes that answer, zombies and those on their way included, but for process 1.
+    pub async fn all(&self) -> BTreeSet<Pid> {
+        let mut all = self.0.all_processes().await;
+        all.remove(&Pid::INIT);
+        all
     }
 
     /// Tells all of one process of this node. Reads `/proc`: not for the runtime's threads.

@@ -10,6 +10,7 @@ use dunix_admin_api::{
     SubscribeEvents, Traffic,
 };
 use dunix_ids::{NodeId, Pid};
+use dunix_processes::Processes;
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder, StreamSender};
 use dunix_wire::Topic;
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
@@ -21,6 +22,8 @@ const CALL_DEADLINE: Duration = Duration::from_secs(2);
 const EVENT_BYTES_MAX: usize = 64 << 10;
 /// Events that wait for a slow client before some are dropped (and counted).
 const EVENTS_QUEUED_MAX: usize = 1024;
+/// How often a process is followed that has just left where it was said to be.
+const FOLLOWED_MAX: usize = 8;
 /// Most pages of a node's list: more processes than a node can hold.
 const PAGES_MAX: usize = 1024;
 
@@ -48,12 +51,19 @@ pub(super) struct Overview {
     mesh: Mesh,
     me: NodeId,
     local: Arc<dyn Local>,
+    /// Knows which processes there are, and where.
+    table: Processes,
 }
 
 impl Overview {
     /// Starts to answer peers.
-    pub(super) fn start(mesh: Mesh, me: NodeId, local: Arc<dyn Local>) -> Overview {
-        let overview = Overview { mesh: mesh.clone(), me, local };
+    pub(super) fn start(
+        mesh: Mesh,
+        me: NodeId,
+        local: Arc<dyn Local>,
+        table: Processes,
+    ) -> Overview {
+        let overview = Overview { mesh: mesh.clone(), me, local, table };
         mesh.register(Topic::Administration, Arc::new(overview.clone()));
         overview
     }
@@ -99,8 +109,10 @@ impl Overview {
             .or_else(|| latest(&|(node, _)| number == Ok(node.member())))
     }
 
-    /// Lists the processes of all nodes that answer. They are asked one after the other: one that moves meanwhile is listed where it was seen first.
+    /// Lists the processes of all nodes that answer. They are asked one after the other: one that moves meanwhile is listed where it was seen first,
+    /// and looked for if none had it.
     pub(super) async fn processes(&self) -> Vec<ProcessInfo> {
+        let expected = self.table.all().await;
         let (mut all, mut listed) = (Vec::new(), BTreeSet::new());
         for node in self.everyone() {
             let mut after = 0;
@@ -114,14 +126,18 @@ impl Overview {
                 all.extend(page.into_iter().filter(|process| listed.insert(process.pid)));
             }
         }
+        for pid in expected.difference(&listed) {
+            all.extend(self.explain(*pid).await.map(|found| found.process));
+        }
         all
     }
 
     /// Tells all of a process, wherever it runs; `None` if no node that answers knows it.
     pub(super) async fn explain(&self, pid: Pid) -> Option<Explanation> {
-        for node in self.everyone() {
-            if let Ok(PeerReply::Explained(Some(found))) =
-                self.ask(node, &PeerCall::Explain(pid)).await
+        for _ in 0..FOLLOWED_MAX {
+            let node = self.table.node_of(pid).await?;
+            if let PeerReply::Explained(Some(found)) =
+                self.ask(node, &PeerCall::Explain(pid)).await.ok()?
             {
                 return Some(*found);
             }

@@ -71,7 +71,7 @@ impl Node {
     }
 
     /// The processes of all nodes that answer, zombies included, in order.
-    async fn all_processes(&self) -> BTreeSet<Pid> {
+    pub(crate) async fn all_processes(&self) -> BTreeSet<Pid> {
         let (here, leased) = self.look(|state| state.table.known_processes());
         let mut all: BTreeSet<Pid> = here.into_iter().chain([Pid::INIT]).collect();
         let mut placed: BTreeSet<Pid> = leased.into_iter().collect();

@@ -156,13 +156,6 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Limits(answer)));
                 });
             }
-            Ok(ProcessesCall::List) => {
-                let node = node.clone();
-                node.runtime.clone().spawn_blocking(move || {
-                    let processes = node.list();
-                    reply.send(encode(&ProcessesAnswer::Processes { node: node.id, processes }));
-                });
-            }
             Ok(ProcessesCall::OpenTerminal { pid, job, flags }) => {
                 let node = node.clone();
                 node.runtime.clone().spawn_blocking(move || {
@@ -198,9 +191,6 @@ impl Handler for MeshFace {
                     }
                     reply.send(encode(&ProcessesAnswer::Ready { is_laid: laid.is_ok() }));
                 });
-            }
-            Ok(ProcessesCall::Explain(pid)) => {
-                reply.send(encode(&ProcessesAnswer::Lines(node.explain(pid))));
             }
             Ok(ProcessesCall::Numbers) => {
                 let (here, leased) = node.look(|state| state.table.known_processes());

@@ -20,6 +20,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("node_is_obeyed", node_is_obeyed),
     Scenario::new("own_name_is_known", own_name_is_known),
     Scenario::new("spread_spreads", spread_spreads),
+    Scenario::new("who_moves_is_listed", who_moves_is_listed),
     Scenario::new("kill_from_outside", kill_from_outside),
     Scenario::new("programs_have_commands", programs_have_commands),
     Scenario::new("interrupted_runs_leave_nothing", interrupted_runs_leave_nothing),
@@ -154,6 +155,30 @@ fn wait_for(lab: &Lab, argument: &str, count: usize) -> Result<Vec<Value>, Strin
             return Err(format!("{} processes of {count}: {list:?}", list.len()));
         }
     }
+}
+
+/// Nodes answer one after the other, and a process that moves meanwhile may be at none of them when it is asked.
+fn who_moves_is_listed(_: &Lab) -> Verdict {
+    const SLEEPERS: usize = 6;
+    let lab = Lab::start_storm(3, "10ms", 1)?;
+    let script = format!("for i in $(seq {SLEEPERS}); do sleep 1000.3 & done; wait");
+    let shell = spawn(&lab, &["run", "sh", "-c", &script], Stdio::null())?;
+    let sleepers = wait_for(&lab, "1000.3", SLEEPERS)?;
+    for sleeper in sleepers.iter().cycle().take(120) {
+        let (pid, list) = (&sleeper["pid"], lab.list("ps")?);
+        let is_listed = |it: &&Value| list.iter().any(|process| process["pid"] == it["pid"]);
+        if let Some(missing) = sleepers.iter().find(|it| !is_listed(it)) {
+            return Err(format!("{} is missing in {list:?}", missing["pid"]));
+        }
+        let explained = lab.dunix(&["explain", &pid.to_string()])?;
+        if explained.status != 0 {
+            return Err(format!("{pid} is not explained: {}", explained.stderr));
+        }
+    }
+    for sleeper in &sleepers {
+        lab.dunix(&["kill", &sleeper["pid"].to_string()])?;
+    }
+    finish(shell, 0)
 }
 
 fn finish(child: Child, status: i32) -> Verdict {

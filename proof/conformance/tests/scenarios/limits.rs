@@ -131,15 +131,12 @@ for line in sys.stdin:
     before = len(children)
     if word == 'fork':
         for _ in range(100):
-            executed, executes = os.pipe()
             try:
                 child = os.fork()
             except BlockingIOError:
                 break
             if child == 0:
                 os.execve('/bin/sleep', ['sleep', '600'], {'DUNIX_PLACE': 'spread'})
-            # Who is on its way to another node may be missing in what is shown.
-            os.close(executes), os.read(executed, 1), os.close(executed)
             children.append(child)
     for _ in range(int(count[0]) if count else 0):
         os.kill(children[-1], signal.SIGKILL)
