@@ -196,20 +196,22 @@ impl Refusal {
         )
     }
 
+    /// The names of those that [pass](Refusal::is_passing).
+    pub const PASSING: [&str; 8] = [
+        "starting",
+        "already-moving",
+        "still-arriving",
+        "regrouping",
+        "not-parked",
+        "too-many-moves",
+        "too-slow",
+        "renamed",
+    ];
+
     /// Whether what is in the way is usually over within milliseconds.
     #[must_use]
     pub fn is_passing(&self) -> bool {
-        const PASSING: [&str; 8] = [
-            "starting",
-            "already-moving",
-            "still-arriving",
-            "regrouping",
-            "not-parked",
-            "too-many-moves",
-            "too-slow",
-            "renamed",
-        ];
-        PASSING.contains(&self.name())
+        Self::PASSING.contains(&self.name())
     }
 
     /// The refusal of the process `pid` as one of the process `asked`, which would have moved with it.

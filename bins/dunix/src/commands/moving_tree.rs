@@ -19,6 +19,7 @@ use dunix_admin_api::{
     ErrorKind, MoveOutcome, MoveRefused, MoveRequest, ProcessInfo, ProcessState,
 };
 use dunix_ids::{Company, Pid};
+use dunix_wire::processes::Refusal;
 use serde::Serialize;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,18 +36,11 @@ const LOOKS_MAX: usize = 100;
 const PAUSE: Duration = Duration::from_millis(100);
 /// After so many looks they are moved one by one: what is in the way of all of them together may never end.
 const TOGETHER_MAX: usize = 10;
-/// What is worth asking again (`docs/MOVING.md`).
-const FOR_NOW: [&str; 9] = [
-    "starting",
-    "already-moving",
-    "still-arriving",
-    "not-found",
-    "regrouping",
-    "not-parked",
-    "too-many-moves",
-    "too-slow",
-    "renamed",
-];
+
+/// Whether a move is worth asking for again (`docs/MOVING.md`).
+fn is_for_now(refused: &MoveRefused) -> bool {
+    refused.reason == "not-found" || Refusal::PASSING.contains(&refused.reason.as_str())
+}
 
 /// What came of one process, for `--json`: an object a line.
 #[derive(Serialize)]
@@ -153,9 +147,7 @@ pub(super) async fn gather(fabric: &Fabric, pid: Pid) -> Result<(), Failure> {
             for (request, outcome) in move_some(fabric, some).await? {
                 match outcome {
                     MoveOutcome::Refused(refused)
-                        if !with_children
-                            && !refused.gone
-                            && !FOR_NOW.contains(&refused.reason.as_str()) =>
+                        if !with_children && !refused.gone && !is_for_now(&refused) =>
                     {
                         let (pid, why) = (request.pid, table::printable(&refused.message));
                         let message = format!("process {pid} does not come to its node: {why}");
@@ -233,7 +225,7 @@ impl Progress {
     ) -> std::io::Result<()> {
         let (pid, mut stdout) = (request.pid, std::io::stdout());
         match &outcome {
-            MoveOutcome::Refused(refused) if FOR_NOW.contains(&refused.reason.as_str()) => {
+            MoveOutcome::Refused(refused) if is_for_now(refused) => {
                 self.later.insert(pid, refused.clone());
                 return Ok(());
             }

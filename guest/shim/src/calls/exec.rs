@@ -137,7 +137,7 @@ fn exec(thread: &Thread, mask: SigSet, wanted: &Wanted) -> Answer {
 /// The descriptor by which the program is named, if it is.
 fn descriptor_of(wanted: &Wanted) -> Option<i32> {
     match wanted.path.split_last()? {
-        (_, []) => Some(host::int_arg(wanted.dir)),
+        (_, []) => (wanted.flags & host::AT_EMPTY_PATH != 0).then(|| host::int_arg(wanted.dir)),
         (_, name) => i32::try_from(path::own_descriptor(name)?).ok(),
     }
 }

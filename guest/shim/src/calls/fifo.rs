@@ -1,6 +1,7 @@
 //! FIFOs of the tree: the kernel opens those whose pipe this node keeps (`EREMOTE` else), and for others
 //! the daemon does.
 
+use super::descriptor::O_PATH;
 use super::remote::{self, Attempt};
 use crate::arch::frame::Context;
 use crate::guest::{self, GuestAddr};
@@ -11,7 +12,6 @@ use dunix_shim_core::{Errno, nr};
 
 const O_WRONLY: u64 = 1;
 const O_NOFOLLOW: u64 = 0o400_000;
-const O_PATH: u64 = 0o10_000_000;
 const FD_CLOEXEC: u64 = 1;
 
 /// Whether an open ended because it was of a FIFO that is not known to be this node's.

@@ -1,6 +1,7 @@
 //! Unix sockets by name (unix(7)): the file is the fabric's, the socket behind it one node's, which the
 //! daemon finds. Abstract names are the fabric's, too.
 
+use super::descriptor::O_PATH;
 use super::limit::option;
 use super::remote::{self, Attempt};
 use super::{Answer, socket};
@@ -32,7 +33,6 @@ const SO_PASSCRED: u64 = 16;
 const O_NONBLOCK: u64 = 0o4000;
 const MSG_DONTWAIT: u64 = 0x40;
 const O_NOFOLLOW: u64 = 0o400_000;
-const O_PATH: u64 = 0o10_000_000;
 /// How often a connection is tried that a move interrupts each time; then it is `ECONNREFUSED`.
 const TURNS_MAX: u32 = 64;
 
