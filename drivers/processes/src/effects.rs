@@ -17,8 +17,12 @@ impl Node {
     pub(crate) fn carry_out(&self, effect: Effect) {
         match effect {
             Effect::Send { to, message } => self.send_to_table(to, message),
-            Effect::Signal { pid, target, signal, info, sender_pid, sender_uid } => {
-                self.signal(pid, target, signal, &payload(info, sender_pid, sender_uid));
+            Effect::Signal { pid, target, signal, info, sender_pid, sender_uid, awaited_by } => {
+                let had_room =
+                    self.signal(pid, target, signal, &payload(info, sender_pid, sender_uid));
+                if let Some(sender) = awaited_by {
+                    self.with(|state, now| state.table.signal_was_queued(now, sender, had_room));
+                }
             }
             Effect::Wake { pid } => self.wake_waiters(pid),
             Effect::Arrived { .. } => self.arrived.notify_waiters(),
@@ -84,10 +88,11 @@ impl Node {
         }
     }
 
-    fn signal(&self, pid: Pid, target: HostTarget, signal: u8, payload: &Payload) {
+    /// Queues a signal; false: too many wait already.
+    fn signal(&self, pid: Pid, target: HostTarget, signal: u8, payload: &Payload) -> bool {
         // The host number of an ended process may already be another's.
         if self.look(|state| state.locals.get(&pid).is_none_or(|local| local.is_ending)) {
-            return;
+            return true;
         }
         let payload = &Payload { uid: payload.uid.saturating_add(self.ids_base), ..*payload };
         let result = match target {
@@ -99,6 +104,7 @@ impl Node {
         if let Err(errno) = result {
             tracing::debug!(node = %self.id, %pid, signal, %errno, "a signal was not delivered");
         }
+        result != Err(dunix_linux::Errno::AGAIN)
     }
 
     fn reply(&self, token: Token, result: Result<Answer, Errno>) {

@@ -1,7 +1,7 @@
 //! What the table asks its driver to do.
 
 use dunix_ids::{NodeId, ObjectId, Pid};
-use dunix_wire::processes::{Answer, Errno, ExitStatus, ProcMessage, Rusage, SignalInfo};
+use dunix_wire::processes::{Answer, Errno, ExitStatus, ProcMessage, ReturnTo, Rusage, SignalInfo};
 
 /// Names an asynchronous operation of the driver; the table hands it back once, in
 /// [`Effect::Reply`]. The driver chooses it, unique among those that are open.
@@ -31,6 +31,8 @@ pub enum Effect {
         info: SignalInfo,
         sender_pid: u32,
         sender_uid: u32,
+        /// Who waits for [`ProcTable::signal_was_queued`](crate::ProcTable::signal_was_queued): the host may have no room for it.
+        awaited_by: Option<ReturnTo>,
     },
     /// What wait(2) would say to this process may have changed: raise its slot's event number.
     Wake { pid: Pid },

@@ -165,6 +165,32 @@ impl ProcTable {
         self.send_reply(reply, result);
     }
 
+    /// Delivers a signal and answers its sender, unless the host has to say first whether it has room.
+    pub(crate) fn handle_signal(
+        &mut self,
+        pid: Pid,
+        thread: Option<Pid>,
+        request: &SignalRequest,
+        reply: Option<ReturnTo>,
+    ) {
+        let next = self.effects.len();
+        let result = self.deliver_signal(pid, thread, request).map(|()| Answer::Done);
+        match (self.effects.get_mut(next), reply) {
+            (Some(Effect::Signal { awaited_by, .. }), _) if needs_room(request) => {
+                *awaited_by = reply;
+            }
+            (_, Some(reply)) => self.send_reply(reply, result),
+            (_, None) => {}
+        }
+    }
+
+    /// The host has been given a signal that somebody awaits. Without room for it (`RLIMIT_SIGPENDING`) he gets `EAGAIN`.
+    pub fn signal_was_queued(&mut self, now: Duration, awaited_by: ReturnTo, had_room: bool) {
+        self.begin(now);
+        self.send_reply(awaited_by, if had_room { Ok(Answer::Done) } else { Err(Errno::AGAIN) });
+        self.finish();
+    }
+
     /// Gives a signal to a process or a thread that is here, if the sender may.
     ///
     /// # Errors
@@ -279,6 +305,7 @@ impl ProcTable {
             info: request.info,
             sender_pid: request.sender.pid.map_or(0, Pid::get),
             sender_uid: request.sender.uid,
+            awaited_by: None,
         });
     }
 
@@ -318,6 +345,13 @@ fn check_permission((pid, process): (Pid, &Process), request: &SignalRequest) ->
         || sender.pid == Some(pid)
         || (request.signal == SIGCONT && sender.sid == Some(process.sid));
     if may { Ok(()) } else { Err(Errno::PERM) }
+}
+
+/// Whether a signal is refused where too many wait (sigqueue(3)); others lose what they carry at most.
+fn needs_room(request: &SignalRequest) -> bool {
+    /// The first real-time signal, as the kernel counts.
+    const SIGRTMIN: u8 = 32;
+    request.signal >= SIGRTMIN && request.info != SignalInfo::User
 }
 
 fn is_signal(held: &Held) -> bool {

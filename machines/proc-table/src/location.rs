@@ -83,10 +83,7 @@ impl ProcTable {
     fn hold_body(&mut self, pid: Pid, body: ProcessBody) {
         match body {
             ProcessBody::Signal { request, thread, reply } => {
-                let result = self.deliver_signal(pid, thread, &request).map(|()| Answer::Done);
-                if let Some(reply) = reply {
-                    self.send_reply(reply, result);
-                }
+                self.handle_signal(pid, thread, &request, reply)
             }
             ProcessBody::Ask { .. } => self.handle_body(pid, body),
             // Its exec has begun.
@@ -108,10 +105,7 @@ impl ProcTable {
     pub(crate) fn handle_body(&mut self, pid: Pid, body: ProcessBody) {
         match body {
             ProcessBody::Signal { request, thread, reply } => {
-                let result = self.deliver_signal(pid, thread, &request).map(|()| Answer::Done);
-                if let Some(reply) = reply {
-                    self.send_reply(reply, result);
-                }
+                self.handle_signal(pid, thread, &request, reply)
             }
             ProcessBody::ChildChanged { child, node, version, change } => {
                 self.handle_child_changed(pid, child, node, version, change);

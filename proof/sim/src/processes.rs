@@ -43,7 +43,12 @@ impl World {
     fn carry_out(&mut self, node: NodeId, effect: Effect) {
         match effect {
             Effect::Send { to, message } => self.post(node, to, Payload::Table(message)),
-            Effect::Signal { pid, signal, info, .. } => self.signal(node, pid, signal, info),
+            Effect::Signal { pid, signal, info, awaited_by, .. } => {
+                self.signal(node, pid, signal, info);
+                if let Some(sender) = awaited_by {
+                    self.with(node, |table, now| table.signal_was_queued(now, sender, true));
+                }
+            }
             Effect::Reply { token, result } => self.truths.answered(token, result),
             Effect::RootExited { pid, status, .. } => self.truths.root_reported(node, pid, status),
             Effect::Wake { pid } if self.truths.is_in_wait(pid) => {

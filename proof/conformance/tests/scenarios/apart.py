@@ -1,4 +1,4 @@
-import ctypes, os, select, socket, struct, sys
+import ctypes, os, resource, select, signal, socket, struct, sys
 from nodes import move
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -110,5 +110,20 @@ def names():
         elsewhere(change)(fd)()
         status = os.fstat(fd)
         print(oct(status.st_mode), status.st_uid, status.st_gid, status.st_size, status.st_mtime, flush=True)
+
+def queues():
+    """sigqueue(3): no signal is lost for lack of room; its sender is told."""
+    (ready, is_ready), (told, tell) = os.pipe(), os.pipe()
+    if (child := os.fork()) == 0:
+        move(os.getpid())
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGRTMIN]), resource.setrlimit(resource.RLIMIT_SIGPENDING, (50, 50))
+        os.write(is_ready, b'x')
+        sent = int(os.read(told, 99))
+        print(len(list(iter(lambda: signal.sigtimedwait([signal.SIGRTMIN], 0), None))) == sent, flush=True)
+        os._exit(0)
+    os.read(ready, 1)
+    errors = [LIBC.sigqueue(child, signal.SIGRTMIN, n) and ctypes.get_errno() for n in range(80)]
+    os.write(tell, b'%d' % errors.count(0)), os.waitpid(child, 0)
+    print(sorted(set(errors)))
 
 globals()[sys.argv[1]]()
