@@ -17,7 +17,7 @@ use crate::sockets::Kind;
 use crate::stand_ins::{Original, Removed, StandIns};
 use crate::{Names, NamesError, is_own, lock, refusal};
 use dunix_ids::NodeId;
-use dunix_linux::datagrams::{self as host, Marks};
+use dunix_linux::datagrams::{self as host, Ends, Marks};
 use dunix_registry::{Reservation, WatchedPorts};
 use dunix_transport::MeshError;
 use dunix_wire::Topic;
@@ -239,16 +239,16 @@ impl Names {
     /// Sends a peer's datagram to the program that it is for, from the sender's stand-in.
     pub(crate) fn deliver(&self, node: NodeId, datagram: Datagram) {
         let Datagram { from, to, marks, bytes } = datagram;
-        if !to.ip().is_loopback() || from.is_ipv4() != to.is_ipv4() {
+        if !to.ip().is_loopback() || !from.ip().is_loopback() || from.is_ipv4() != to.is_ipv4() {
             tracing::warn!(%node, %to, "a datagram for no loopback address");
             return;
         }
-        let sender = Original { node, address: from };
+        let sender = Original::at(node, from);
         let (new, socket) = {
             let mut known = lock(&self.0.datagrams.known);
             if known.stand_ins.original_at(to).is_some() {
                 drop(known);
-                self.refuse(sender, to);
+                self.refuse(node, from, to);
                 return;
             }
             let is_new = known.stand_ins.address_of(sender).is_none();
@@ -263,7 +263,8 @@ impl Names {
             let names = self.clone();
             tokio::spawn(async move { names.watch(at.port()).await });
         }
-        let sent = socket.and_then(|socket| send(&socket, &bytes, to, marks));
+        let ends = Ends { own: from.ip(), other: to };
+        let sent = socket.and_then(|socket| send(&socket, &bytes, ends, marks));
         if let Err(error) = sent {
             tracing::debug!(%from, %to, %error, "a datagram is lost");
         }
@@ -283,8 +284,8 @@ impl Names {
                 }
                 let receive = || Ok(host::receive(socket.as_fd(), &mut buffer)?);
                 match socket.try_io(Interest::READABLE, receive) {
-                    Ok((bytes, from, marks)) => {
-                        names.pass_on(at, from, marks, &buffer[..bytes]).await
+                    Ok((bytes, ends, marks)) => {
+                        names.pass_on(at, ends, marks, &buffer[..bytes]).await
                     }
                     // Nothing there, or a refusal, whose destination the kernel keeps as well.
                     Err(_) => tokio::task::yield_now().await,
@@ -293,9 +294,11 @@ impl Names {
         })
     }
 
-    async fn pass_on(&self, at: SocketAddr, from: SocketAddr, marks: Marks, bytes: &[u8]) {
+    async fn pass_on(&self, at: SocketAddr, ends: Ends, marks: Marks, bytes: &[u8]) {
         let original = lock(&self.0.datagrams.known).stand_ins.used_at(at);
-        let Some(Original { node, address: to }) = original else { return };
+        let is_loopback = ends.own.is_loopback() && ends.other.ip().is_loopback();
+        let Some(Original { node, address }) = original.filter(|_| is_loopback) else { return };
+        let (from, to) = (ends.other, SocketAddr::new(ends.own, address.port()));
         let message = NameMessage::Datagram(Datagram { from, to, marks, bytes: bytes.to_vec() });
         let message = dunix_wire::encode(&message);
         for _ in 0..ROOM_TURNS_MAX {
@@ -314,26 +317,25 @@ impl Names {
     /// Tells the original of a stand-in which of its datagrams nobody received.
     fn pass_refusals(&self, socket: &UdpSocket, at: SocketAddr) {
         let take = || Ok(host::take_refused(socket.as_fd())?);
-        while let Ok(to) = socket.try_io(Interest::ERROR, take) {
+        while let Ok(Ends { own, other }) = socket.try_io(Interest::ERROR, take) {
             let sender = lock(&self.0.datagrams.known).stand_ins.original_at(at);
-            if let Some(sender) = sender {
-                self.refuse(sender, to);
+            if let Some(Original { node, address }) = sender {
+                self.refuse(node, SocketAddr::new(own, address.port()), other);
             }
         }
     }
 
-    fn refuse(&self, sender: Original, to: SocketAddr) {
-        let message = NameMessage::Refused { from: sender.address, to };
+    fn refuse(&self, node: NodeId, from: SocketAddr, to: SocketAddr) {
+        let message = NameMessage::Refused { from, to };
         // A sender that does not hear of it is as one on a machine that sends no ICMP.
-        let _ = self.0.mesh.send(sender.node, Topic::Names, dunix_wire::encode(&message));
+        let _ = self.0.mesh.send(node, Topic::Names, dunix_wire::encode(&message));
     }
 
     /// Tells a program of this node that nobody received its datagram at `node`.
     pub(crate) fn pass_refusal(&self, node: NodeId, from: SocketAddr, to: SocketAddr) {
-        let receiver = Original { node, address: to };
-        let at = lock(&self.0.datagrams.known).stand_ins.address_of(receiver);
-        if let Some(at) = at.filter(|_| from.ip().is_loopback())
-            && let Err(error) = refusal::tell(from, at)
+        let at = lock(&self.0.datagrams.known).stand_ins.address_of(Original::at(node, to));
+        if let Some(at) = at.filter(|_| from.ip().is_loopback() && to.ip().is_loopback())
+            && let Err(error) = refusal::tell(from, SocketAddr::new(to.ip(), at.port()))
         {
             tracing::debug!(%from, %to, %error, "a sender does not hear of a refusal");
         }
@@ -345,8 +347,8 @@ fn news_of(port: u16, (holder, version): (Option<NodeId>, u64)) -> PortNews {
 }
 
 /// sendto(2), again if the first reports an earlier datagram's refusal.
-fn send(socket: &UdpSocket, bytes: &[u8], to: SocketAddr, marks: Marks) -> io::Result<()> {
-    let send = || -> io::Result<usize> { Ok(host::send(socket.as_fd(), bytes, to, marks)?) };
+fn send(socket: &UdpSocket, bytes: &[u8], ends: Ends, marks: Marks) -> io::Result<()> {
+    let send = || -> io::Result<usize> { Ok(host::send(socket.as_fd(), bytes, ends, marks)?) };
     match send() {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => send(),
         other => other,

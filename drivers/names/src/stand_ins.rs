@@ -1,11 +1,12 @@
 //! Sockets of this node in the place of sockets at others: what is sent to one goes to its original, and what
 //! its original sends comes from it.
 //!
-//! Where a stand-in has another address than its original, because that is taken here, programs of this node
-//! know the original by the stand-in's.
+//! Where a stand-in has another port than its original, because that is taken here, programs of this node
+//! know the original by the stand-in's. One of IPv4 has all loopback addresses, and is called by the first.
 
 use dunix_ids::NodeId;
 use dunix_linux::datagrams;
+use socket2::{Domain, Socket, Type};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -27,6 +28,18 @@ pub(crate) const LOOPBACKS: [IpAddr; 2] =
 pub(crate) struct Original {
     pub(crate) node: NodeId,
     pub(crate) address: SocketAddr,
+}
+
+impl Original {
+    /// The one that has an address at a node.
+    pub(crate) fn at(node: NodeId, address: SocketAddr) -> Original {
+        Original { node, address: first_of(address) }
+    }
+}
+
+/// The first loopback address of the same family, with the same port.
+fn first_of(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(LOOPBACKS[usize::from(address.is_ipv6())], address.port())
 }
 
 struct StandIn {
@@ -64,7 +77,7 @@ impl Removed {
 impl StandIns {
     /// Who the stand-in at `address` stands for.
     pub(crate) fn original_at(&self, address: SocketAddr) -> Option<Original> {
-        self.all.get(&address).map(|stand_in| stand_in.original)
+        self.all.get(&first_of(address)).map(|stand_in| stand_in.original)
     }
 
     /// The same, as something was sent to it.
@@ -109,13 +122,7 @@ impl StandIns {
             return Ok(known.socket.clone());
         }
         let wanted = original.address;
-        let ip = LOOPBACKS[usize::from(wanted.is_ipv6())];
-        let same = if wanted.ip() == ip {
-            socket_at(wanted)
-        } else {
-            Err(io::ErrorKind::AddrInUse.into())
-        };
-        let socket = same.or_else(|_| socket_at(SocketAddr::new(ip, 0)))?;
+        let socket = socket_at(wanted).or_else(|_| socket_at(SocketAddr::new(wanted.ip(), 0)))?;
         self.add(original, false, socket, open)
     }
 
@@ -151,10 +158,8 @@ impl StandIns {
         socket: UdpSocket,
         open: impl Fn(Arc<UdpSocket>, SocketAddr) -> JoinHandle<()>,
     ) -> io::Result<Arc<UdpSocket>> {
-        let (socket, address) = {
-            let address = socket.local_addr()?;
-            (Arc::new(socket), address)
-        };
+        let address = first_of(socket.local_addr()?);
+        let socket = Arc::new(socket);
         let task = open(socket.clone(), address);
         self.uses += 1;
         let stand_in = StandIn { original, is_led, socket: socket.clone(), task, used: self.uses };
@@ -199,13 +204,16 @@ impl StandIns {
     }
 }
 
-/// A socket bound to an address here. Within the runtime.
+/// A socket that has a port at all loopback addresses of a family. Within the runtime.
 fn socket_at(address: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = std::net::UdpSocket::bind(address)?;
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+    socket.bind_device(Some(b"lo"))?;
+    let ip = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { address.ip() };
+    socket.bind(&SocketAddr::new(ip, address.port()).into())?;
     socket.set_nonblocking(true)?;
     datagrams::keep_refusals(socket.as_fd(), address.is_ipv6())?;
-    datagrams::ask_for_marks(socket.as_fd(), address.is_ipv6())?;
+    datagrams::ask_for_details(socket.as_fd(), address.is_ipv6())?;
     // With less it serves, too.
     let _ = rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, WAITING_BYTES);
-    UdpSocket::from_std(socket)
+    UdpSocket::from_std(socket.into())
 }

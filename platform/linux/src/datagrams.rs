@@ -1,8 +1,8 @@
-//! What the kernel tells of datagrams beside their bytes (ip(7), ipv6(7)): hop limit and traffic class; and of those that nobody
+//! What the kernel tells of datagrams beside their bytes (ip(7), ipv6(7)): hop limit, traffic class and which of a socket's addresses they use; and of those that nobody
 //! received, where they went (`IP_RECVERR`).
 
 use crate::{Errno, Result, check, messages};
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// Has the kernel keep what it learns of this socket's datagrams, also if the socket is not connected.
@@ -34,47 +34,81 @@ fn options_of(is_ipv6: bool) -> (i32, [(i32, i32); 2]) {
     }
 }
 
-/// Has [`receive`] tell the marks of what comes to a socket.
+/// The ends of a datagram, as a socket sees them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Ends {
+    /// The socket's own: one of IPv4 has all of 127.0.0.0/8, one of IPv6 `::1`.
+    pub own: IpAddr,
+    pub other: SocketAddr,
+}
+
+/// Has a socket tell the marks and the ends of its datagrams.
 ///
 /// # Errors
 /// What setsockopt(2) reports.
-pub fn ask_for_marks(socket: BorrowedFd<'_>, is_ipv6: bool) -> Result<()> {
+pub fn ask_for_details(socket: BorrowedFd<'_>, is_ipv6: bool) -> Result<()> {
     let (level, options) = options_of(is_ipv6);
-    options.into_iter().try_for_each(|(asks, _)| set_option(socket, level, asks))
+    let address = (!is_ipv6).then_some(libc::IP_PKTINFO);
+    let mut all = options.into_iter().map(|(asks, _)| asks).chain(address);
+    all.try_for_each(|option| set_option(socket, level, option))
 }
 
-/// Takes a datagram without waiting: its length, its sender, and its marks.
+/// Takes a datagram without waiting: its length, its ends, and its marks.
 ///
 /// # Errors
 /// What recvmsg(2) reports.
-pub fn receive(socket: BorrowedFd<'_>, body: &mut [u8]) -> Result<(usize, SocketAddr, Marks)> {
-    /// Where `struct cmsghdr` has its type and its data, and how long it is with a number.
-    const KIND: usize = 12;
-    const DATA: usize = 16;
-    const BYTES: usize = 24;
+pub fn receive(socket: BorrowedFd<'_>, body: &mut [u8]) -> Result<(usize, Ends, Marks)> {
     let message = messages::receive(socket, body, libc::MSG_DONTWAIT)?;
-    let from = parse(&message.address).ok_or(Errno::PROTO)?;
-    let told = |(_, kind): (i32, i32)| {
-        let mut parts = message.control.chunks(BYTES);
-        let part = parts.find(|part| part.get(KIND..DATA) == Some(&kind.to_ne_bytes()))?;
-        // A byte, or a number whose lowest comes first.
-        part.get(DATA).copied()
-    };
-    let [Some(hops), Some(class)] = options_of(from.is_ipv6()).1.map(told) else {
+    let ends = ends_of(&message).ok_or(Errno::PROTO)?;
+    // A byte, or a number whose lowest comes first.
+    let told = |(_, kind): (i32, i32)| control_of(&message, kind)?.first().copied();
+    let [Some(hops), Some(class)] = options_of(ends.other.is_ipv6()).1.map(told) else {
         return Err(Errno::PROTO);
     };
-    Ok((message.bytes, from, [hops, class]))
+    Ok((message.bytes, ends, [hops, class]))
+}
+
+fn ends_of(message: &messages::Message) -> Option<Ends> {
+    /// Where `struct in_pktinfo` has the address of the packet's header.
+    const DESTINATION: usize = 8;
+    let other = parse(&message.address)?;
+    let own = match other {
+        SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+        SocketAddr::V4(_) => {
+            let info = control_of(message, libc::IP_PKTINFO)?;
+            Ipv4Addr::from(*info.get(DESTINATION..)?.first_chunk::<4>()?).into()
+        }
+    };
+    Some(Ends { own, other })
+}
+
+/// What follows the first `struct cmsghdr` of a type.
+fn control_of(message: &messages::Message, kind: i32) -> Option<&[u8]> {
+    const KIND: usize = 12;
+    const DATA: usize = 16;
+    let mut rest = &message.control[..];
+    loop {
+        let length = usize::from_ne_bytes(*rest.first_chunk()?);
+        let data = rest.get(DATA..length)?;
+        if rest[KIND..DATA] == kind.to_ne_bytes() {
+            return Some(data);
+        }
+        rest = rest.get(length.next_multiple_of(8)..)?;
+    }
 }
 
 /// Sends a datagram with these marks, without waiting.
 ///
 /// # Errors
 /// What sendmsg(2) reports.
-pub fn send(socket: BorrowedFd<'_>, body: &[u8], to: SocketAddr, marks: Marks) -> Result<usize> {
-    let (level, [(_, hops), (_, class)]) = options_of(to.is_ipv6());
+pub fn send(socket: BorrowedFd<'_>, body: &[u8], ends: Ends, marks: Marks) -> Result<usize> {
+    let (level, [(_, hops), (_, class)]) = options_of(ends.other.is_ipv6());
     let number = |mark: u8| i32::from(mark).to_ne_bytes().to_vec();
-    let control = &[(level, hops, number(marks[0])), (level, class, number(marks[1]))];
-    let address = rustix::net::SocketAddrAny::from(to);
+    let control = &mut vec![(level, hops, number(marks[0])), (level, class, number(marks[1]))];
+    if let IpAddr::V4(own) = ends.own {
+        control.push((level, libc::IP_PKTINFO, [[0; 4], own.octets(), [0; 4]].concat()));
+    }
+    let address = rustix::net::SocketAddrAny::from(ends.other);
     // SAFETY: so many bytes of the address are set.
     let address = unsafe {
         core::slice::from_raw_parts(address.as_ptr().cast(), address.addr_len() as usize)
@@ -94,14 +128,14 @@ pub(crate) fn set_option(socket: BorrowedFd<'_>, level: i32, option: i32) -> Res
     check(result.into()).map(drop)
 }
 
-/// Takes the next datagram that was refused: where it was sent.
+/// Takes the next datagram that was refused: its ends.
 ///
 /// # Errors
 /// `EAGAIN` if there is none.
-pub fn take_refused(socket: BorrowedFd<'_>) -> Result<SocketAddr> {
+pub fn take_refused(socket: BorrowedFd<'_>) -> Result<Ends> {
     let flags = libc::MSG_ERRQUEUE | libc::MSG_DONTWAIT;
     let refused = messages::receive(socket, &mut [], flags)?;
-    parse(&refused.address).ok_or(Errno::PROTO)
+    ends_of(&refused).ok_or(Errno::PROTO)
 }
 
 /// An address of the internet (`struct sockaddr_in`, `sockaddr_in6`).
@@ -124,21 +158,23 @@ mod tests {
     use std::net::UdpSocket;
     use std::os::fd::AsFd;
 
-    fn refused_at(ip: &str) {
+    fn refused_at(ip: &str, own: &str) {
         let gone = UdpSocket::bind((ip, 0)).expect("a port").local_addr().expect("its address");
-        let sender = UdpSocket::bind((ip, 0)).expect("a port");
+        let sender = UdpSocket::bind((own, 0)).expect("a port");
+        ask_for_details(sender.as_fd(), gone.is_ipv6()).expect("options of the kernel's");
         keep_refusals(sender.as_fd(), gone.is_ipv6()).expect("an option of the kernel's");
         assert_eq!(take_refused(sender.as_fd()), Err(Errno::AGAIN));
         sender.send_to(b"hello", gone).expect("datagrams are sent to nobody, too");
         let mut found = [rustix::event::PollFd::new(&sender, rustix::event::PollFlags::empty())];
         let limit = rustix::event::Timespec { tv_sec: 5, tv_nsec: 0 };
         assert_eq!(rustix::event::poll(&mut found, Some(&limit)), Ok(1));
-        assert_eq!(take_refused(sender.as_fd()), Ok(gone));
+        let own = own.parse().expect("an address");
+        assert_eq!(take_refused(sender.as_fd()), Ok(Ends { own, other: gone }));
     }
 
     #[test]
     fn the_unconnected_learn_who_was_not_there() {
-        refused_at("127.0.0.1");
-        refused_at("::1");
+        refused_at("127.0.0.1", "127.0.0.2");
+        refused_at("::1", "::1");
     }
 }

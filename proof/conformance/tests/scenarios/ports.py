@@ -74,6 +74,25 @@ def addresses():
     print(child.tell(port), *client(port), third.tell(port))
     child.end(), third.end()
 
+def datagram_addresses():
+    """ip(7): all of 127.0.0.0/8 is loopback. A connected socket hears only its peer, and of its refusal."""
+    def act(port):
+        end = made(SOCK_DGRAM)
+        yield bind(end, '127.0.0.53', port)
+        while True:
+            sender = end.recvfrom(9)[1]
+            end.sendto(sender[0].encode(), sender)
+    def client(port):
+        for own, other in ('127.0.0.1', '127.0.0.53'), ('127.1.2.3', '127.0.0.53'), ('127.1.2.3', '127.0.0.54'):
+            with first(SOCK_DGRAM, host=own)[0] as end:
+                end.settimeout(10), end.connect((other, port)), end.send(b'?')
+                try: yield end.recv(20)
+                except ConnectionRefusedError: yield 'refused'
+    child, third = Child(act), Child(client, 2)
+    held, port = first(SOCK_STREAM)
+    print(child.tell(port), *client(port), third.tell(port), third.hear(), third.hear())
+    child.end(), third.end()
+
 def refusals():
     def act(port):
         bound = first(SOCK_STREAM, SO_REUSEPORT)[0]
@@ -115,5 +134,5 @@ def kept(moves):
     child.end()
 
 for kind in SOCK_STREAM, SOCK_DGRAM: workers(kind)
-addresses(), refusals()
+addresses(), datagram_addresses(), refusals()
 for moves in range(3): kept(moves)
