@@ -27,6 +27,7 @@ pub(crate) const CEPH: [Tool<'_>; 6] = [
 ];
 pub(crate) const SLIRP: Tool<'_> = Tool { program: "slirp4netns", package: "slirp4netns" };
 pub(crate) const STRACE: Tool<'_> = Tool { program: "strace", package: "strace" };
+pub(crate) const LSOF: Tool<'_> = Tool { program: "lsof", package: "lsof" };
 pub(crate) const GDB: Tool<'_> = Tool { program: "gdb", package: "gdb" };
 pub(crate) const QEMU: Tool<'_> =
     Tool { program: "qemu-system-x86_64", package: "qemu-system-x86" };

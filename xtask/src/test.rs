@@ -4,7 +4,7 @@
 
 use crate::{
     interrupt,
-    packages::{self, CC, CEPH, DIOD, GDB, IP, MAKE, SLIRP, STRACE},
+    packages::{self, CC, CEPH, DIOD, GDB, IP, LSOF, MAKE, SLIRP, STRACE},
     watched,
     workspace::{announce_build, cargo},
 };
@@ -25,7 +25,7 @@ struct Figures {
 
 /// Runs the tests; `full` includes the long ones.
 pub(crate) fn run(full: bool) -> Result<()> {
-    packages::ensure(&[MAKE, CC, IP, STRACE, GDB, DIOD, SLIRP])?;
+    packages::ensure(&[MAKE, CC, IP, STRACE, GDB, LSOF, DIOD, SLIRP])?;
     if full {
         packages::ensure(&CEPH)?;
     }

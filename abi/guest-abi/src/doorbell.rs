@@ -162,6 +162,22 @@ pub const PROC_NODE_AT: usize = 11;
 pub const PROCESSES_MAX: usize = 1024;
 /// Where each node mounts the files about the fabric's processes, a folder for each PID.
 pub const PROCESS_FILES: &str = "/dev/.proc";
+/// Lists below `/proc` of which each node has a part. [`PROCESS_FILES`] has the whole ones, by their last names, for all who have no
+/// network or IPC namespace of their own.
+pub const PROC_LISTS: [&str; 9] = [
+    "net/tcp",
+    "net/tcp6",
+    "net/udp",
+    "net/udp6",
+    "net/unix",
+    "locks",
+    "sysvipc/shm",
+    "sysvipc/sem",
+    "sysvipc/msg",
+];
+/// What a descriptor of another process stands for: `a1` = its PID, `a2` = the descriptor, `a3` = `*mut [u8]`, `a4` = its length. Writes
+/// x86-64's `struct stat`, then the text of the descriptor's link, and returns how many bytes; 0: its path in `/proc` tells.
+pub const OP_DESCRIBE: u64 = 60;
 /// With [`OP_PIDFD_OPEN`]: `O_NONBLOCK`.
 pub const PIDFD_NONBLOCK: u64 = 0o4000;
 /// With [`OP_PIDFD`]: only the status of the process may be left.

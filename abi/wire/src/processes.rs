@@ -131,6 +131,10 @@ pub enum ProcessesCall {
     Numbers,
     /// A file about a process that runs here.
     ProcFile(ProcQuestion),
+    /// The callee's rows of a list in `/proc`, by its path below that. Answered `ProcFile`.
+    ProcList(String),
+    /// x86-64's `struct stat` of an object of the callee, then the text of its link in `/proc/PID/fd`. Answered `Remote`.
+    Describe { object: u64 },
     /// How a controlling terminal of the callee stands.
     Terminal { terminal: ObjectId },
     /// Describe a descriptor of a process that runs here for a process of the sender, which is to share it.

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 /// The doorbell's operations, and what they are called in counts.
-const OPERATIONS: [(u64, &str); 57] = [
+const OPERATIONS: [(u64, &str); 58] = [
     (OP_START, "start"),
     (OP_FORK_PREPARE, "fork_prepare"),
     (OP_FORK_DONE, "fork_done"),
@@ -66,6 +66,7 @@ const OPERATIONS: [(u64, &str); 57] = [
     (OP_MOUNTED, "mounted"),
     (OP_DEATH_SIGNAL, "death_signal"),
     (OP_EXE_OPEN, "exe_open"),
+    (OP_DESCRIBE, "describe"),
 ];
 /// What an operation without a name is counted as: a guest may ask anything.
 const OTHER: &str = "other";

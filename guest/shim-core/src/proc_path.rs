@@ -148,6 +148,27 @@ pub fn own_descriptor(path: &[u8], own: u32) -> Option<u32> {
     }
 }
 
+/// Reads `/proc/<pid>/fd/<fd>`.
+#[must_use]
+pub fn descriptor(path: &[u8]) -> Option<(u32, u32)> {
+    match parse(path, 0)? {
+        ProcPath::Process { pid, rest } => Some((pid, number(rest.strip_prefix(b"/fd/")?)?)),
+        _ => None,
+    }
+}
+
+/// The last name of a path if it is that of one of `lists`, which are given below `/proc`. The caller's folder has those of `net`, too.
+#[must_use]
+pub fn list<'a>(path: &'a [u8], lists: &[&str]) -> Option<&'a [u8]> {
+    let below = path.strip_prefix(b"/proc/")?;
+    let own = below.strip_prefix(b"self/").or_else(|| below.strip_prefix(b"thread-self/"));
+    let below = own.filter(|own| own.starts_with(b"net/")).unwrap_or(below);
+    below
+        .rsplit(|&byte| byte == b'/')
+        .next()
+        .filter(|_| lists.iter().any(|it| it.as_bytes() == below))
+}
+
 /// Reads the path of a list of IPC objects, `/proc/sysvipc/shm` or `msg`; says which of its columns, counted from 0,
 /// are processes.
 #[must_use]
@@ -254,6 +275,16 @@ pub fn write_number(value: u64, out: &mut [u8]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lists_and_descriptors_are_recognized() {
+        let name = |path: &'static [u8]| list(path, &["net/tcp", "locks"]);
+        assert_eq!([name(b"/proc/net/tcp"), name(b"/proc/self/net/tcp")], [Some(&b"tcp"[..]); 2]);
+        assert_eq!(name(b"/proc/locks"), Some(&b"locks"[..]));
+        assert_eq!([name(b"/proc/self/locks"), name(b"/proc/net/tcp6")], [None; 2]);
+        assert_eq!(descriptor(b"/proc/7/fd/3"), Some((7, 3)));
+        assert_eq!([descriptor(b"/proc/7/fd/3/x"), descriptor(b"/proc/self/fd/3")], [None; 2]);
+    }
 
     #[test]
     fn processes_are_recognized_in_their_folder() {

@@ -1,6 +1,7 @@
 //! The files about a process that runs here, or is a zombie here.
 
 use super::ProcFacts;
+use super::descriptors::DESCRIBED;
 use super::place::{FILES, LINKS};
 use crate::host::link;
 use crate::node::Node;
@@ -114,10 +115,14 @@ impl Node {
         } else {
             None
         };
-        let node = self.clone();
+        let (node, asked) = (self.clone(), question.clone());
         // The host's files wait for locks of the process that they tell of.
-        let composed = self.runtime.spawn_blocking(move || node.compose(&question, terminal));
-        composed.await.unwrap_or(Err(Errno::IO))
+        let composed = self.runtime.spawn_blocking(move || node.compose(&asked, terminal));
+        let mut file = composed.await.unwrap_or(Err(Errno::IO))?;
+        if let Some(contents) = self.contents_from_home(&question).await {
+            file.contents = contents;
+        }
+        Ok(file)
     }
 
     pub(super) fn about(
@@ -211,6 +216,7 @@ impl Node {
                 Some(("fd", Ok(number))) => {
                     Ok(self.arena.shown_link(link(host, &format!("fd/{number}"))?))
                 }
+                Some((DESCRIBED, Ok(number))) => self.describe_here(host, number),
                 Some(("fdinfo", Ok(number))) => read(&format!("{folder}/fdinfo/{number}")),
                 _ => Err(Errno::NOENT),
             },
@@ -306,6 +312,7 @@ fn show_running(name: &str, text: &mut Vec<u8>) {
 /// Whose a file about a process is: root's, if the process is not its user's to look into (proc(5)).
 fn owner_of(folder: &str, path: &[u8]) -> Result<std::fs::Metadata, Errno> {
     let file = std::str::from_utf8(path).map_err(|_| Errno::NOENT)?;
+    let file = if file.starts_with(DESCRIBED) { "fd" } else { file };
     // The host lacks files that are composed here.
     std::fs::symlink_metadata(format!("{folder}/{file}"))
         .or_else(|_| std::fs::metadata(folder))

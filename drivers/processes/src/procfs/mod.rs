@@ -6,9 +6,12 @@
 //! ```
 //! Each node composes the files of the processes that it runs ([`compose`]) and serves those of all to its guests
 //! ([`volume`]). A list of all asks each node once, a file the node of its process alone. What a process reads of
-//! itself comes from its host's own `/proc`, by the shim.
+//! itself comes from its host's own `/proc`, by the shim. Sockets, locks and objects of IPC are in [`lists`] of all nodes, and what another's
+//! descriptor stands for its home tells ([`descriptors`]).
 
 mod compose;
+mod descriptors;
+mod lists;
 mod place;
 mod volume;
 

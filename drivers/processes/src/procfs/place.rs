@@ -7,6 +7,7 @@
 //! Each time that a file is looked up its number has another serial, so that each open has an inode, and with it a text,
 //! of its own.
 
+use dunix_guest_abi::doorbell::PROC_LISTS;
 use dunix_ids::{Ino, Pid};
 use dunix_wire::files::Kind;
 
@@ -46,6 +47,8 @@ pub(super) const LINKS: [&str; 3] = ["exe", "cwd", "root"];
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum What {
     Root,
+    /// One of [`PROC_LISTS`].
+    List(usize),
     Process,
     Thread,
     Tasks,
@@ -71,6 +74,7 @@ const MIDDLE_BITS: u32 = 26;
 const LINK_CODES: u64 = 16;
 const FILE_CODES: u64 = 32;
 const THREAD_FILE_CODES: u64 = 96;
+const LIST_CODES: u64 = 160;
 
 impl Place {
     pub(super) fn of_ino(ino: Ino) -> Option<Place> {
@@ -91,6 +95,7 @@ impl Place {
             7 => What::Info(middle),
             code => below(code, LINK_CODES, LINKS.len())
                 .map(What::Link)
+                .or_else(|| below(code, LIST_CODES, PROC_LISTS.len()).map(What::List))
                 .or_else(|| below(code, FILE_CODES, FILES.len()).map(What::File))
                 .or_else(|| below(code, THREAD_FILE_CODES, FILES.len()).map(What::ThreadFile))?,
         };
@@ -101,7 +106,7 @@ impl Place {
     pub(super) fn ino(self, serial: u64) -> Ino {
         let middle = match self.what {
             What::Descriptor(number) | What::Info(number) => u64::from(number),
-            What::File(_) | What::ThreadFile(_) => serial,
+            What::File(_) | What::ThreadFile(_) | What::List(_) => serial,
             _ => 0,
         };
         let code = match self.what {
@@ -113,6 +118,7 @@ impl Place {
             What::Descriptor(_) => 5,
             What::Infos => 6,
             What::Info(_) => 7,
+            What::List(index) => LIST_CODES + index as u64,
             What::Link(index) => LINK_CODES + index as u64,
             What::File(index) => FILE_CODES + index as u64,
             What::ThreadFile(index) => THREAD_FILE_CODES + index as u64,
@@ -131,7 +137,12 @@ impl Place {
         };
         let descriptor = || number().filter(|number| *number < 1 << MIDDLE_BITS);
         let (what, id) = match self.what {
-            What::Root => (What::Process, Pid::new(number()?)?),
+            What::Root => {
+                match PROC_LISTS.iter().position(|it| it.rsplit('/').next() == Some(name)) {
+                    Some(index) => (What::List(index), self.id),
+                    None => (What::Process, Pid::new(number()?)?),
+                }
+            }
             What::Tasks => (What::Thread, Pid::new(number()?)?),
             What::Descriptors => (What::Descriptor(descriptor()?), self.id),
             What::Infos => (What::Info(descriptor()?), self.id),
@@ -145,6 +156,7 @@ impl Place {
             },
             What::Thread => (What::ThreadFile(file()?), self.id),
             What::Descriptor(_)
+            | What::List(_)
             | What::Info(_)
             | What::Link(_)
             | What::File(_)
@@ -160,6 +172,7 @@ impl Place {
         match self.what {
             What::Root | What::Process | What::Thread | What::Tasks => (Kind::Directory, 0o555),
             What::Descriptors | What::Infos => (Kind::Directory, 0o500),
+            What::List(_) => (Kind::File, 0o444),
             What::Info(_) => (Kind::File, 0o400),
             What::Descriptor(_) => (Kind::Symlink, 0o700),
             What::Link(_) => (Kind::Symlink, 0o777),
@@ -173,7 +186,7 @@ impl Place {
     /// Its path below the folder of its process or thread.
     pub(super) fn path(self) -> Vec<u8> {
         match self.what {
-            What::Root | What::Process | What::Thread => Vec::new(),
+            What::Root | What::List(_) | What::Process | What::Thread => Vec::new(),
             What::Tasks => b"task".to_vec(),
             What::Descriptors => b"fd".to_vec(),
             What::Descriptor(number) => format!("fd/{number}").into_bytes(),
@@ -204,6 +217,7 @@ mod tests {
         for path in [
             &[][..],
             &["1"],
+            &["tcp6"],
             &["1073741823"],
             &["7", "stat"],
             &["7", "auxv"],

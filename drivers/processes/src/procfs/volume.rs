@@ -3,9 +3,11 @@
 //! Nothing is kept by the kernel. The text of an open file is of the moment of its opening, or of the last read from its
 //! beginning.
 
+use super::lists;
 use super::place::{FILES, LINKS, Place, What};
 use crate::node::{Node, lock};
 use dunix_fuse::{Errno, FileReply, FileRequest, Reply, Volume};
+use dunix_guest_abi::doorbell::PROC_LISTS;
 use dunix_ids::{Ino, NodeId, Pid};
 use dunix_wire::files::{Attr, Dirent, Lease, Name, Statfs, Time};
 use dunix_wire::processes::{ProcFile, ProcQuestion};
@@ -72,8 +74,8 @@ impl ProcVolume {
 
 impl Volume for ProcVolume {
     fn ask(&self, request: FileRequest, _payload: &[u8], reply: Reply) {
-        let (files, user) = (self.0.clone(), reply.user());
-        self.0.node.runtime.spawn(async move { send(reply, files.answer(request, user).await) });
+        let (files, who) = (self.0.clone(), (reply.user(), reply.asker()));
+        self.0.node.runtime.spawn(async move { send(reply, files.answer(request, who).await) });
     }
 
     fn read_link(&self, ino: Ino, reply: Reply) {
@@ -98,11 +100,17 @@ fn send(reply: Reply, answer: Answer) {
 }
 
 impl Files {
-    async fn answer(self: &Arc<Files>, request: FileRequest, user: u32) -> Answer {
+    async fn answer(
+        self: &Arc<Files>,
+        request: FileRequest,
+        (user, host_tid): (u32, u32),
+    ) -> Answer {
         let plain = |reply| Ok((reply, Vec::new()));
         match request {
             FileRequest::Lookup { parent, name } => {
-                let Some(place) = place(parent)?.child(name.check()?) else {
+                let is_shown =
+                    |it: &Place| !matches!(it.what, What::List(_)) || lists::are_for(host_tid);
+                let Some(place) = place(parent)?.child(name.check()?).filter(is_shown) else {
                     return plain(FileReply::Absent { lease: false });
                 };
                 match self.attr(place, self.fresh_ino(place)).await {
@@ -162,10 +170,7 @@ impl Files {
             path: place.path(),
             contents,
         };
-        let (file, node) =
-            self.node.ask_file(&question, near).await.map_err(|errno| {
-                Errno(u16::try_from(errno.raw_os_error()).unwrap_or(Errno::EIO.0))
-            })?;
+        let (file, node) = self.node.ask_file(&question, near).await.map_err(errno_of)?;
         let mut owners = lock(&self.owners);
         if owners.len() >= OWNERS_MAX {
             owners.clear();
@@ -183,7 +188,7 @@ impl Files {
     async fn attr(&self, place: Place, ino: Ino) -> Result<Attr, Errno> {
         let (kind, mut mode) = place.mode();
         let (uid, gid) = match (place.what, self.owner(place.id)) {
-            (What::Root, _) => (0, 0),
+            (What::Root | What::List(_), _) => (0, 0),
             // It was just asked about, in the same walk of a path most of the time.
             (What::File(index) | What::ThreadFile(index), Some(owner)) if !FILES[index].1 => {
                 (owner.uid, owner.gid)
@@ -228,6 +233,9 @@ impl Files {
 
     /// The text of a file as this user is to see it.
     async fn text_for(&self, place: Place, user: u32) -> Result<Vec<u8>, Errno> {
+        if let What::List(index) = place.what {
+            return self.node.whole_list(PROC_LISTS[index]).await.map_err(errno_of);
+        }
         let file = self.text(place).await?;
         Ok(match &place.path()[..] {
             _ if may_look_into(&file, user) => file.contents,
@@ -303,12 +311,16 @@ impl Files {
     }
 }
 
+fn errno_of(errno: dunix_linux::Errno) -> Errno {
+    Errno(u16::try_from(errno.raw_os_error()).unwrap_or(Errno::EIO.0))
+}
+
 fn place(ino: Ino) -> Result<Place, Errno> {
     Place::of_ino(ino).ok_or(Errno::ESTALE)
 }
 
 /// Whether a user may know what goes on inside a process. The files of one that is not its user's to look into are root's (proc(5)).
-fn may_look_into(file: &ProcFile, user: u32) -> bool {
+pub(super) fn may_look_into(file: &ProcFile, user: u32) -> bool {
     user == 0 || user == file.uid
 }
 

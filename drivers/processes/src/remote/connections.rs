@@ -40,6 +40,11 @@ impl Connections {
         Ok(Connected { all: self.clone(), serial })
     }
 
+    /// Their numbers (`st_ino`).
+    pub(super) fn inodes(&self) -> Vec<u64> {
+        lock(&self.0).values().filter_map(|fd| Some(fstat(fd).ok()?.st_ino)).collect()
+    }
+
     fn get(&self, serial: u64) -> Option<OwnedFd> {
         fcntl_dupfd_cloexec(lock(&self.0).get(&serial)?, 0).ok()
     }

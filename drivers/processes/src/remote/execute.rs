@@ -139,16 +139,33 @@ impl Node {
         Ok(CallOutcome { data: data.clone(), ..value(data.len()) })
     }
 
-    /// Describes the object as fstat(2) does: the words of x86-64's `struct stat`, owners as guests
-    /// see them.
+    /// Status and link of an object of this node. May wait for the tree.
+    pub(crate) fn describe_object(&self, serial: u64) -> Result<Done> {
+        let object = self.homes.get(serial).or_else(|| self.connection(serial));
+        let object = object.ok_or(Errno::BADF)?;
+        let data = [self.status(&object)?.data, self.link(&object, u64::MAX)?.data].concat();
+        Ok(CallOutcome { data, ..CallOutcome::default() })
+    }
+
+    /// Describes the object as fstat(2) does.
     pub(super) fn status(&self, object: &Object) -> Result<Done> {
+        let data = self.shown_status(&rustix::fs::fstat(&object.original)?);
+        Ok(CallOutcome { data, ..CallOutcome::default() })
+    }
+
+    /// A user or a group of the host as guests see it.
+    pub(crate) fn shown_id(&self, id: u32) -> u32 {
         /// Who has no number in a user namespace (`/proc/sys/kernel/overflowuid`).
         const NOBODY: u32 = 65534;
-        let stat = rustix::fs::fstat(&object.original)?;
-        let guest_id = |id: u32| u64::from(id.checked_sub(self.ids_base).unwrap_or(NOBODY));
+        id.checked_sub(self.ids_base).unwrap_or(NOBODY)
+    }
+
+    /// The bytes of x86-64's `struct stat` as guests see them.
+    pub(crate) fn shown_status(&self, stat: &rustix::fs::Stat) -> Vec<u8> {
+        let guest_id = |id: u32| u64::from(self.shown_id(id));
         let sort = FileType::from_raw_mode(stat.st_mode);
         let is_numbered = matches!(sort, FileType::Fifo | FileType::Socket);
-        let (device, file) = self.arena.shown_place(&stat);
+        let (device, file) = self.arena.shown_place(stat);
         let words = [
             device,
             if is_numbered { self.arena.shown_number(stat.st_ino) } else { file },
@@ -169,8 +186,7 @@ impl Node {
             0,
             0,
         ];
-        let data = words.iter().flat_map(|word| word.to_ne_bytes()).collect();
-        Ok(CallOutcome { data, ..CallOutcome::default() })
+        words.iter().flat_map(|word| word.to_ne_bytes()).collect()
     }
 
     async fn run_call(

@@ -275,6 +275,12 @@ impl Homes {
         self.past.has(file, since)
     }
 
+    /// The numbers (`st_ino`) of all that this daemon has for guests, its sockets among them.
+    pub(crate) fn inodes(&self) -> BTreeSet<u64> {
+        let files = self.files().into_iter().map(|(_, inode)| inode);
+        files.chain(self.connections.inodes()).collect()
+    }
+
     /// All that is another node's in part, or this daemon's for one: device and inode.
     pub(crate) fn files(&self) -> BTreeSet<(u64, u64)> {
         let kept = lock(&self.kept);

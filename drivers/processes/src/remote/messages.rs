@@ -210,6 +210,21 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::ProcFile(file)));
                 });
             }
+            Ok(ProcessesCall::ProcList(path)) => {
+                let node = node.clone();
+                node.runtime.clone().spawn_blocking(move || {
+                    let rows = node.rows_for_peer(&path).map_err(crate::call::wire_errno);
+                    reply.send(encode(&ProcessesAnswer::ProcFile(rows)));
+                });
+            }
+            Ok(ProcessesCall::Describe { object }) => {
+                let node = node.clone();
+                node.runtime.clone().spawn_blocking(move || {
+                    let outcome =
+                        node.describe_object(object).unwrap_or_else(super::execute::failed);
+                    reply.send(encode(&ProcessesAnswer::Remote(outcome)));
+                });
+            }
             Ok(ProcessesCall::Terminal { terminal }) => {
                 reply.send(encode(&ProcessesAnswer::Terminal(node.terminal_here(terminal))));
             }

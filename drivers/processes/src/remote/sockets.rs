@@ -128,8 +128,6 @@ impl Node {
 
     /// Makes `struct ucred` of this node one of the fabric: who has no number there has 0. Who is nobody's peer stays so.
     pub(super) fn rename(&self, credentials: &mut [u8; 12]) {
-        /// Who has no number in a user namespace (`/proc/sys/kernel/overflowuid`).
-        const NOBODY: u32 = 65534;
         /// The owner of no socket's peer.
         const NONE: [u8; 4] = [0xff; 4];
         let words = credentials.as_chunks_mut::<4>().0;
@@ -141,8 +139,7 @@ impl Node {
         let named = self.look(|state| state.table.was_host(host));
         *pid = named.map_or(0, Pid::get).to_ne_bytes();
         for id in ids {
-            let guest_id = u32::from_ne_bytes(*id).checked_sub(self.ids_base);
-            *id = guest_id.unwrap_or(NOBODY).to_ne_bytes();
+            *id = self.shown_id(u32::from_ne_bytes(*id)).to_ne_bytes();
         }
     }
 }

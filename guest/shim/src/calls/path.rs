@@ -12,7 +12,9 @@ use crate::host;
 use crate::process::{EXE_PATH, has_daemon, has_process_files};
 use crate::thread::Thread;
 use core::ffi::CStr;
-use dunix_guest_abi::doorbell::{OP_EXE_PATH, OP_TO_HOST, PATH_BYTES, PROCESS_FILES};
+use dunix_guest_abi::doorbell::{
+    OP_DESCRIBE, OP_EXE_PATH, OP_TO_HOST, PATH_BYTES, PROC_LISTS, PROCESS_FILES,
+};
 use dunix_shim_core::paths::{self, Paths};
 use dunix_shim_core::proc_path::{self, ProcPath};
 use dunix_shim_core::signal::SigSet;
@@ -175,6 +177,12 @@ fn handle_named(
     {
         return Some(answer);
     }
+    if has_process_files()
+        && let Some(answer) = open_list(thread, context, (number, args), at, path)
+            .or_else(|| describe(thread, (number, args), at, is_followed, path))
+    {
+        return Some(answer);
+    }
     if has_daemon()
         && matches!(number, nr::OPEN | nr::OPENAT)
         && let Some(answer) = open_text(thread, context.mask, path, args[at + 1])
@@ -221,6 +229,60 @@ fn handle_named(
         Ok(Meaning::Exe(_) | Meaning::SelfLink { .. }) => return None,
         Ok(Meaning::Other(other)) => by_path(other.with_zero(), descriptor::opened),
     })
+}
+
+/// Opens a list that has the rows of all nodes; `None`: it is none, or not for the caller.
+#[inline(never)] // Its path would be on the stack of every call.
+fn open_list(
+    thread: &Thread,
+    context: &Context,
+    (number, mut args): (u64, [u64; 6]),
+    at: usize,
+    path: &[u8],
+) -> Option<Answer> {
+    let name =
+        proc_path::list(path, &PROC_LISTS).filter(|_| matches!(number, nr::OPEN | nr::OPENAT))?;
+    let whole = Path::join(&[PROCESS_FILES.as_bytes(), b"/", name]).ok()?;
+    args[at] = whole.with_zero().as_ptr() as u64;
+    match descriptor::opened(thread, context, number, args) {
+        Answer::Return(result) if result == Errno::ENOENT.as_result() => None,
+        answer => Some(answer),
+    }
+}
+
+/// Whether the caller is given the lists of all nodes.
+pub(super) fn has_whole_lists() -> bool {
+    let is_there = |path: Path| {
+        let found =
+            host::openat(host::AT_FDCWD, path.with_zero(), descriptor::O_PATH | host::O_CLOEXEC);
+        found.map(host::close).is_ok()
+    };
+    has_process_files() && Path::join(&[PROCESS_FILES.as_bytes(), b"/tcp"]).is_ok_and(is_there)
+}
+
+/// Answers readlink(2) or stat(2) of another process's descriptor, unless this node's kernel can.
+#[inline(never)] // Its path would be on the stack of every call.
+fn describe(
+    thread: &Thread,
+    (number, args): (u64, [u64; 6]),
+    at: usize,
+    is_followed: bool,
+    path: &[u8],
+) -> Option<Answer> {
+    let (pid, fd) =
+        proc_path::descriptor(path).filter(|(pid, _)| *pid != thread.process().pid())?;
+    if !(is_readlink(number) || is_followed && status::describes(number)) {
+        return None;
+    }
+    #[repr(C)]
+    struct Description([u64; 18], [u8; PATH_BYTES]);
+    let mut told = Description([0; 18], [0; PATH_BYTES]);
+    let asked = [pid.into(), fd.into(), (&raw mut told) as u64, size_of::<Description>() as u64];
+    let bytes = host::to_usize(ring(OP_DESCRIBE, asked).ok()?);
+    // The daemon has written it.
+    let Description(words, text) = core::hint::black_box(&told);
+    let text = text.get(..bytes.checked_sub(size_of_val(words))?)?;
+    status::tell_call(number, args, words).or_else(|| Some(give_text(text, args, at).into()))
 }
 
 /// readlink(2) of `/proc/self/exe`.

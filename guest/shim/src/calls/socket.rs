@@ -2,7 +2,7 @@
 
 use super::receive::{CONTROL_AT, CONTROL_BYTES_AT};
 use super::rest::Transfer;
-use super::{Answer, receive, remote, signalfd, unix};
+use super::{Answer, path, receive, remote, signalfd, unix};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, NOT_BEGUN, Request};
 use crate::doorbell::{self, ring, ring_until_done};
@@ -70,6 +70,10 @@ pub(crate) fn try_handle(
         nr::SENDTO => prepare_send(thread, context, number, args),
         nr::SENDMMSG => prepare_send(thread, context, number, args)
             .or_else(|| send_messages(thread, context, args)),
+        // As a kernel without that module answers: ss(8) reads `/proc/net` then.
+        nr::SENDMSG if asks_for_ports(args) && path::has_whole_lists() => {
+            Some(Answer::from(Err(Errno::ENOENT)))
+        }
         nr::SENDMSG => prepare_send(thread, context, number, args)
             .or_else(|| send_message(thread, context, args)),
         nr::RECVMSG => receive_message(thread, context, args),
@@ -266,15 +270,40 @@ fn pass_credentials(args: [u64; 6]) -> Result<u64, Errno> {
     Ok(result)
 }
 
+/// Whether a sendmsg(2) asks the kernel for all of its sockets of TCP or UDP (sock_diag(7)), which are one node's.
+fn asks_for_ports([fd, message, ..]: [u64; 6]) -> bool {
+    const AF_NETLINK: u8 = 16;
+    const SO_PROTOCOL: u32 = 38;
+    const NETLINK_SOCK_DIAG: u32 = 4;
+    const SOCK_DIAG_BY_FAMILY: u8 = 20;
+    /// The higher byte of `NLM_F_DUMP`.
+    const DUMP: u8 = 3;
+    const TCP: u8 = 6;
+    const UDP: u8 = 17;
+    let Ok([address @ (1..), _, parts]) = guest::read::<[u64; 3]>(GuestAddr(message)) else {
+        return false;
+    };
+    // `struct nlmsghdr`, and how `struct inet_diag_req_v2` begins.
+    let request = || guest::read::<[u8; 18]>(GuestAddr(guest::read(GuestAddr(parts))?));
+    guest::read(GuestAddr(address)) == Ok(AF_NETLINK)
+        && matches!(request(), Ok([_, _, _, _, SOCK_DIAG_BY_FAMILY, 0, _, DUMP, .., TCP | UDP]))
+        && option_of(fd, SO_PROTOCOL) == Ok(NETLINK_SOCK_DIAG)
+}
+
 /// The address family of a socket.
 fn domain_of(fd: u64) -> Result<u32, Errno> {
-    let (mut domain, mut bytes) = (0_u32, size_of::<u32>());
-    let to = [(&raw mut domain) as u64, (&raw mut bytes) as u64];
-    let option = [SOL_SOCKET, SO_DOMAIN].map(u64::from);
+    option_of(fd, SO_DOMAIN)
+}
+
+/// An option of `SOL_SOCKET` that is a number.
+fn option_of(fd: u64, option: u32) -> Result<u32, Errno> {
+    let (mut value, mut bytes) = (0_u32, size_of::<u32>());
+    let to = [(&raw mut value) as u64, (&raw mut bytes) as u64];
+    let option = [SOL_SOCKET, option].map(u64::from);
     // SAFETY: writes both, with their sizes.
     unsafe { host::call(nr::GETSOCKOPT, [fd, option[0], option[1], to[0], to[1], 0]) }?;
     // What the kernel wrote is not the compiler's to guess.
-    Ok(core::hint::black_box(domain))
+    Ok(core::hint::black_box(value))
 }
 
 /// Calls `visit` with the kind and the payload of each message of `SOL_SOCKET` in a control buffer.

@@ -47,6 +47,11 @@ fn asked(number: u64, args: [u64; 6]) -> Option<Asked> {
     Some(Asked { fd: host::int_arg(fd), path: path.map(GuestAddr), flags, to: GuestAddr(to) })
 }
 
+/// Whether a call is one of stat(2)'s kin.
+pub(super) fn describes(number: u64) -> bool {
+    asked(number, [0; 6]).is_some()
+}
+
 /// Whether the host's answers are not the guest's.
 pub(crate) fn is_translated() -> bool {
     let facts = node_facts();

@@ -1,4 +1,4 @@
-import ctypes, os, resource, select, signal, socket, struct, sys
+import ctypes, fcntl, os, re, resource, select, signal, socket, struct, subprocess, sys
 from nodes import move
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -110,6 +110,34 @@ def names():
         elsewhere(change)(fd)()
         status = os.fstat(fd)
         print(oct(status.st_mode), status.st_uid, status.st_gid, status.st_size, status.st_mtime, flush=True)
+
+def lists():
+    """proc(5), sock_diag(7): lsof(8), ss(8) and ipcs(1) tell of what a process has at other nodes, and of nothing that carries its bytes."""
+    def rows(*command): return [row.split() for row in subprocess.run(command, capture_output=True, text=True, env={**os.environ, 'DUNIX_PLACE': 'local'}).stdout.splitlines()]
+    os.closerange(3, 100)
+    (ready, is_ready), behind = os.pipe(), socket.create_server(('127.0.0.1', 0))
+    if (child := os.fork()) == 0:
+        move(os.getpid())
+        listener, datagrams, named = socket.create_server(('127.0.0.1', 0)), socket.socket(type=socket.SOCK_DGRAM), socket.socket(socket.AF_UNIX)
+        datagrams.bind(('127.0.0.1', 0)), named.bind('named'), named.listen()
+        locked, gone = open('locked', 'w'), open('gone', 'w')
+        fcntl.lockf(locked, fcntl.LOCK_EX), os.unlink('gone'), LIBC.msgsnd(queue := LIBC.msgget(IPC_PRIVATE, 0o600), struct.pack('qx', 1), 1, 0)
+        os.write(is_ready, b'%d %d %d' % (listener.getsockname()[1], datagrams.getsockname()[1], queue))
+        accepted = behind.accept(), listener.accept()
+        os.write(is_ready, b'accepted'), signal.pause()
+    *ports, queue = map(int, os.read(ready, 99).split())
+    ports.append(behind.getsockname()[1]), behind.close()
+    clients = [socket.create_connection(('127.0.0.1', port)) for port in (ports[2], ports[0])]
+    os.read(ready, 99)
+    names = {str(child): 'child', str(os.getpid()): 'parent'}
+    print([(row[3], row[4]) for row in rows('lsof', '-nP', '-a', '-p', str(child), '-d', '3-99')[1:]])
+    for port in ports:
+        print(sorted((names[row[1]], row[7], row[9:]) for row in rows('lsof', '-nP', f'-i:{port}')[1:]))
+        print(sorted((row[0], row[1], names[re.search(r'pid=(\d+)', row[6])[1]]) for row in rows('ss', '-Hantup', 'sport', f':{port}')))
+    print([row[8:] for row in rows('lsof', '-a', '-U', '-p', str(child), '-d', '3-99')[1:]])
+    print([(row[1:4], row[5].split(':')[2] == str(os.stat('locked').st_ino)) for row in map(str.split, open('/proc/locks')) if row[4] == str(child)])
+    print([(names[row[5]], row[7]) for row in map(str.split, open('/proc/sysvipc/msg')) if row[1] == str(queue)])
+    os.kill(child, signal.SIGKILL), os.waitpid(child, 0), LIBC.msgctl(queue, IPC_RMID, None)
 
 def queues():
     """sigqueue(3): no signal is lost for lack of room; its sender is told."""
