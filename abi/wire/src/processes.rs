@@ -135,6 +135,8 @@ pub enum ProcessesCall {
     ProcList(String),
     /// x86-64's `struct stat` of an object of the callee, then the text of its link in `/proc/PID/fd`. Answered `Remote`.
     Describe { object: u64 },
+    /// Whether all have closed a socket of the sender whose bytes the callee relays. Answered `Is`.
+    IsClosed { object: u64 },
     /// How a controlling terminal of the callee stands.
     Terminal { terminal: ObjectId },
     /// Describe a descriptor of a process that runs here for a process of the sender, which is to share it.
@@ -249,4 +251,6 @@ pub enum ProcessesAnswer {
     Entries(Vec<MemoryEntry>),
     /// That of a terminal; `None`: there is no further one.
     Number(Option<u32>),
+    /// Yes or no.
+    Is(bool),
 }

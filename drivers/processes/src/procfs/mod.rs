@@ -158,7 +158,12 @@ impl Node {
         }
     }
 
-    async fn ask_peer(&self, node: NodeId, call: &ProcessesCall) -> Result<ProcessesAnswer, Errno> {
+    /// Asks another node what it can answer at once.
+    pub(crate) async fn ask_peer(
+        &self,
+        node: NodeId,
+        call: &ProcessesCall,
+    ) -> Result<ProcessesAnswer, Errno> {
         let mesh = self.mesh.as_ref().ok_or(Errno::SRCH)?;
         let body = dunix_wire::encode(call);
         let answer = mesh.call(node, Topic::Processes, body, ANSWER_WAIT).await;

@@ -18,10 +18,11 @@ use crate::moving::{new_to_relay, relayable};
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::Errno;
+use dunix_linux::socket_pairs::SocketDiag;
 use dunix_transport::MeshStream;
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::resident::SocketImage;
-use dunix_wire::processes::{CallExtra, HaltedSocket};
+use dunix_wire::processes::{CallExtra, HaltedSocket, ProcessesAnswer, ProcessesCall};
 use rustix::event::PollFlags;
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::sockopt;
@@ -232,7 +233,8 @@ impl Node {
             let Some(Carrier { node, pid, stream }) = next else { break };
             let (orders, bearing) = (relay.again(), self.bearing(node, (name, true)));
             let writer = Some(Writer::new(self.clone(), pid));
-            let ended = relay_socket(socket, &relay, stream.split(), orders, bearing, writer);
+            let (stream, is_closed) = (stream.split(), self.is_closed_at(node, object));
+            let ended = relay_socket(socket, &relay, stream, orders, bearing, writer, is_closed);
             match ended.await {
                 Ok(Relayed::Halted(halted)) => socket = halted,
                 Ok(Relayed::Broken(fd)) => {
@@ -246,6 +248,23 @@ impl Node {
             }
         }
         carriers.end(object);
+    }
+
+    /// Whether the node that relays a socket says that nobody has it any more.
+    async fn is_closed_at(&self, carrier: NodeId, object: u64) -> bool {
+        let answer = self.ask_peer(carrier, &ProcessesCall::IsClosed { object }).await;
+        matches!(answer, Ok(ProcessesAnswer::Is(true)))
+    }
+
+    /// At that node: the answer.
+    pub(super) fn is_closed(&self, socket: ObjectId) -> bool {
+        let end = self.look(|state| {
+            let mut relays = state.locals.values().flat_map(|local| local.remote.sockets());
+            u32::try_from(relays.find(|relay| relay.socket() == Some(socket))?.file().1).ok()
+        });
+        end.is_none_or(|end| {
+            SocketDiag::open().and_then(|diag| diag.look(end)) == Err(Errno::NOENT)
+        })
     }
 
     /// A node goes on with a socket of this one.

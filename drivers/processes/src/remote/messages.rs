@@ -4,7 +4,7 @@ use super::execute::failed;
 use crate::launch::LaunchError;
 use crate::node::Node;
 use bytes::Bytes;
-use dunix_ids::NodeId;
+use dunix_ids::{NodeId, ObjectId};
 use dunix_migration::Input;
 use dunix_proc_table::KillTarget;
 use dunix_transport::{Handler, Mesh, MeshStream, PeerEvent, Responder};
@@ -224,6 +224,10 @@ impl Handler for MeshFace {
                         node.describe_object(object).unwrap_or_else(super::execute::failed);
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
+            }
+            Ok(ProcessesCall::IsClosed { object }) => {
+                let is_closed = node.is_closed(ObjectId { home: from, serial: object });
+                reply.send(encode(&ProcessesAnswer::Is(is_closed)));
             }
             Ok(ProcessesCall::Terminal { terminal }) => {
                 reply.send(encode(&ProcessesAnswer::Terminal(node.terminal_here(terminal))));

@@ -520,6 +520,7 @@ pub(super) enum Relayed {
 }
 
 /// Relays a connected socket both ways until both ways have ended. `writer`: whom the bytes are from that come for it, at its home.
+/// `is_closed`: whether the other side has ended by a close, not by shutdown(2).
 pub(super) async fn relay_socket(
     socket: Socket,
     relay: &Arc<Relay>,
@@ -527,6 +528,7 @@ pub(super) async fn relay_socket(
     orders: Orders,
     (bearer, borne): (Bearer, Borne),
     writer: Option<Writer>,
+    is_closed: impl Future<Output = bool>,
 ) -> std::io::Result<Relayed> {
     let fd = Arc::new(socket.fd);
     bearer.hands().note_relay(&fd);
@@ -542,6 +544,10 @@ pub(super) async fn relay_socket(
     let mut waiting = Waiting { pieces: pieces.into_iter().collect(), inherited };
     let ended = take_in(local, &mut receiver, Some(borne), &mut waiting, Some(relay)).await;
     drop(receiver);
+    let aborts = || !is_unix && sockopt::socket_linger(&fd) == Ok(Some(std::time::Duration::ZERO));
+    // socket(7): a close without time to linger resets.
+    let is_aborted = ended == Received::Finished && aborts() && is_closed.await;
+    let ended = if is_aborted { Received::Broken } else { ended };
     match ended {
         // Half-close. If the whole other end is gone, our descriptor is closed below as well.
         Received::Finished => drop(rustix::net::shutdown(&fd, Shutdown::Write)),

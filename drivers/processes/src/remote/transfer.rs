@@ -127,8 +127,9 @@ impl Node {
             match opened {
                 Ok(stream) if direction == Direction::Both => {
                     let bearing = node.bearing(object.home, (object, false));
+                    let (stream, is_closed) = (stream.split(), std::future::ready(false));
                     let halted =
-                        relay_socket(socket, &relay, stream.split(), orders, bearing, None);
+                        relay_socket(socket, &relay, stream, orders, bearing, None, is_closed);
                     match halted.await {
                         Ok(Relayed::Halted(halted)) => return relay.give_back(halted),
                         Ok(Relayed::Broken(fd)) => node.reset_peer_of(fd, Some(&relay)).await,

@@ -52,6 +52,15 @@ def connections():
     talk(ask, abort)
     talk(ask, lambda end: (end.recv(1), end.send(b'answer'), end.close()))
 
+    def leave(act):
+        """The client's bytes are relayed when it has moved."""
+        def client(end, address):
+            end.connect(address), move(os.getpid()), end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack('ii', 1, 0))
+            return end.send(b'x'), end.recv(1), act(end)
+        talk(client, lambda end: (end.recv(1), end.send(b'y'), attempt(end.recv, 1), attempt(end.send, b'z')))
+    leave(lambda end: end.close())
+    leave(lambda end: (end.shutdown(socket.SHUT_WR), end.recv(1)))
+
     def write_late(end, address):
         end.connect(address), end.recv(1), end.send(b'x')
         watched = select.poll()
