@@ -30,7 +30,15 @@ impl Mounts {
                 return Some(MountsReply::Created(volume));
             }
             MountsCall::Serve(served) => {
-                volumes.serve(from, &served);
+                let serve = |table: &mut Volumes| {
+                    table.serve(from, &served);
+                    Ok(())
+                };
+                // The founder's next life has to know, too; but a full disk is not to keep files away.
+                if let Err(refusal) = self.change(volumes, serve).await {
+                    tracing::warn!(%refusal, "volumes are served until the founder ends");
+                    volumes.serve(from, &served);
+                }
                 self.replace_gone(volumes).await;
                 // Who cannot mount them has said so in its log: they are served all the same.
                 let _ = self.publish(volumes.table()).await;

@@ -112,6 +112,13 @@ fn volumes_come_back_with_their_machines() {
     assert_eq!(on_both(&one, look), before);
     one.dunix(&["run", "--", "pkill", "sleep"]);
     works.wait().expect("wait");
+
+    // The first one is killed, and the second goes on: in its new life, and with later tables.
+    drop(one);
+    let one = up(&link, &keys, 1);
+    assert_eq!(on_both(&one, look), before, "{}", one.dunix(&["volume", "ls"]));
+    one.dunix(&["volume", "umount", "near"]);
+    assert_eq!(on_both(&one, "ls /near"), "");
     two.end();
     one.end();
 }
