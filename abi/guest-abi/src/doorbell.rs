@@ -178,6 +178,11 @@ pub const PROC_LISTS: [&str; 9] = [
 /// What a descriptor of another process stands for: `a1` = its PID, `a2` = the descriptor, `a3` = `*mut [u8]`, `a4` = its length. Writes
 /// x86-64's `struct stat`, then the text of the descriptor's link, and returns how many bytes; 0: its path in `/proc` tells.
 pub const OP_DESCRIBE: u64 = 60;
+/// The shim has failed, and says so for the node's log, as the caller's standard error may be another node's: `a1` = `*const [u8]`, `a2` = its
+/// length, at most [`COMPLAINT_BYTES_MAX`].
+pub const OP_COMPLAIN: u64 = 61;
+/// See [`OP_COMPLAIN`].
+pub const COMPLAINT_BYTES_MAX: usize = 256;
 /// With [`OP_PIDFD_OPEN`]: `O_NONBLOCK`.
 pub const PIDFD_NONBLOCK: u64 = 0o4000;
 /// With [`OP_PIDFD`]: only the status of the process may be left.

@@ -1,28 +1,45 @@
 //! The story of a process: what happened to it here, and how it stands.
 
+use crate::call::DoorbellCall;
 use crate::node::{Node, State};
+use dunix_guest_abi::doorbell::COMPLAINT_BYTES_MAX;
 use dunix_ids::Pid;
 use dunix_wire::processes::{ProcessSummary, RunState};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Processes whose stories are kept, ended ones included; beyond it the lowest number goes.
 const STORIES_MAX: usize = 4096;
 /// Lines of one story; beyond it the oldest goes.
 const LINES_MAX: usize = 32;
+/// So many complaints of shims are logged, and then one each so often; others are dropped.
+const COMPLAINTS_AT_ONCE: u32 = 16;
+const COMPLAINT_EVERY: Duration = Duration::from_secs(10);
 
 /// What happened to processes here, in readable lines.
 #[derive(Debug, Default)]
-pub(crate) struct Stories(BTreeMap<Pid, Vec<String>>);
+pub(crate) struct Stories {
+    of: BTreeMap<Pid, Vec<String>>,
+    /// When the complaints that were logged count no more.
+    complaints_until: Duration,
+}
 
 impl Stories {
+    fn admits_complaint(&mut self, now: Duration) -> bool {
+        let until = self.complaints_until.max(now) + COMPLAINT_EVERY;
+        let admits = until <= now + COMPLAINTS_AT_ONCE * COMPLAINT_EVERY;
+        self.complaints_until = if admits { until } else { self.complaints_until };
+        admits
+    }
+
     fn add(&mut self, pid: Pid, line: String) {
-        let story = self.0.entry(pid).or_default();
+        let story = self.of.entry(pid).or_default();
         if story.len() >= LINES_MAX {
             story.remove(0);
         }
         story.push(line);
-        if self.0.len() > STORIES_MAX {
-            self.0.pop_first();
+        if self.of.len() > STORIES_MAX {
+            self.of.pop_first();
         }
     }
 }
@@ -32,6 +49,19 @@ impl Node {
     pub(crate) fn note(&self, pid: Pid, line: String) {
         let at = self.now().as_secs_f64();
         self.with(|state, _| state.stories.add(pid, format!("{at:.3}s: {line}")));
+    }
+
+    /// `OP_COMPLAIN`. Any program can say so, so that a node logs few.
+    pub(crate) fn handle_complaint(&self, call: DoorbellCall) {
+        let mut text = vec![0; COMPLAINT_BYTES_MAX.min(usize::try_from(call.arg(2)).unwrap_or(0))];
+        let heard = call.memory().read(call.arg(1), &mut text).map(|()| {
+            let (pid, text) = (call.caller().ok().map(|it| it.pid), text.escape_ascii());
+            if self.with(|state, now| state.stories.admits_complaint(now)) {
+                tracing::error!(?pid, "a process says: {text}");
+            }
+            0
+        });
+        call.conclude(heard);
     }
 
     /// What runs on this node, zombies included, with what the host knows of it.
@@ -88,7 +118,7 @@ impl State {
         } else if let Some(node) = self.table.known_location(pid) {
             lines.push(format!("{pid} was last known on {node}"));
         }
-        lines.extend(self.stories.0.get(&pid).into_iter().flatten().cloned());
+        lines.extend(self.stories.of.get(&pid).into_iter().flatten().cloned());
         lines
     }
 }
@@ -98,16 +128,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn few_complaints_are_logged() {
+        let mut stories = Stories::default();
+        let mut logged = |now| (0..100).filter(|_| stories.admits_complaint(now)).count();
+        assert_eq!(logged(Duration::ZERO), COMPLAINTS_AT_ONCE as usize);
+        assert_eq!(logged(2 * COMPLAINT_EVERY), 2);
+    }
+
+    #[test]
     fn stories_are_bounded() {
         let mut stories = Stories::default();
         for i in 0..100 {
             stories.add(Pid::INIT, i.to_string());
         }
-        assert_eq!(stories.0[&Pid::INIT].len(), LINES_MAX);
-        assert_eq!(stories.0[&Pid::INIT][0], "68");
+        assert_eq!(stories.of[&Pid::INIT].len(), LINES_MAX);
+        assert_eq!(stories.of[&Pid::INIT][0], "68");
         for raw in 1..6000 {
             stories.add(Pid::new(raw).unwrap(), String::new());
         }
-        assert_eq!(stories.0.len(), STORIES_MAX);
+        assert_eq!(stories.of.len(), STORIES_MAX);
     }
 }

@@ -1,7 +1,9 @@
-//! Last words and hints on standard error.
+//! Last words and hints on standard error, and in the node's log.
 
+use crate::doorbell::ring_raw;
 use crate::host;
 use core::sync::atomic::{AtomicBool, Ordering};
+use dunix_guest_abi::doorbell::{COMPLAINT_BYTES_MAX, OP_COMPLAIN};
 use dunix_shim_core::proc_path::write_number;
 
 /// Exit status of a process that the shim had to give up.
@@ -31,7 +33,7 @@ pub(crate) fn unsupported(call: &str) {
 
 /// Writes `dunix-shim: what: detail number` to standard error, in one write.
 pub(crate) fn line(what: &str, detail: &str, number: u64) {
-    let mut text = [0u8; 256];
+    let mut text = [0u8; COMPLAINT_BYTES_MAX];
     let mut at = 0;
     for part in ["dunix-shim: ", what, ": ", detail, " "] {
         let room = text.len().saturating_sub(at + 24);
@@ -40,6 +42,8 @@ pub(crate) fn line(what: &str, detail: &str, number: u64) {
         at += part.len();
     }
     at += write_number(number, &mut text[at..]).unwrap_or(0);
+    // Without a daemon the kernel knows no such call.
+    ring_raw(OP_COMPLAIN, [text.as_ptr() as u64, at as u64, 0, 0]);
     text[at] = b'\n';
     host::write_all(2, &text[..=at]);
 }

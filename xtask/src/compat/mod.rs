@@ -221,6 +221,7 @@ fn compare(
     command.env("COMPAT_FILES", volume.mount(&fabric, place.nodes(), &shared)?);
     let found = run_one(&mut command, module, &[], folder)?;
     let shares = matches!(place, Place::Spread).then(|| Shares::of(&fabric)).transpose()?;
+    let logs = interrupt::output(fabric.dunix(&["logs"]).stderr(Stdio::null())).unwrap_or_default();
     drop(fabric);
     let mut line = Line {
         module: module.name.clone(),
@@ -248,6 +249,11 @@ fn compare(
     if found.status != native.status && !line.differences.is_empty() {
         line.differences.push(format!("status {}, natively {}", found.status, native.status));
         line.differences.extend(found.last_words(LOG_LINES).map(|word| format!("| {word}")));
+    }
+    if !line.differences.is_empty() {
+        let logs = String::from_utf8_lossy(&logs);
+        let errors = logs.lines().filter(|said| said.contains("ERROR")).take(LOG_LINES);
+        line.differences.extend(errors.map(|said| format!("| {said}")));
     }
     if line.shares.as_ref().is_some_and(|shares| !shares.are_fair()) {
         line.differences.push("a node has less than a fifth of the programs".to_owned());

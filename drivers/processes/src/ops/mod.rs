@@ -70,6 +70,7 @@ impl Node {
             OP_PTRACE => self.tracing.request(self, call),
             OP_PROCESSES => self.handle_processes(call),
             OP_DESCRIBE => self.handle_describe(call),
+            OP_COMPLAIN => self.handle_complaint(call),
             OP_PROC_NAMES => self.handle_proc_names(call),
             OP_PARKED | OP_SCRIPT_DONE | OP_MOVE_DESCRIPTORS => self.handle_parking(call),
             OP_REMOTE => self.handle_remote(call),
