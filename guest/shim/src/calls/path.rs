@@ -458,18 +458,32 @@ fn with_remote(
                         Err(error) => Some(status::failed(error)),
                     }
                 });
-            // Not passed on: a move must come neither before the host has the call nor before its answer is looked at.
-            // SAFETY: the guest's own call, which does not wait.
-            Some(far.unwrap_or_else(|| match unsafe { host::call(number, args) } {
-                Ok(bytes @ 1..) => {
-                    let (to, room) = (GuestAddr(args[at + 1]), args[at + 2]);
-                    Answer::from(Ok(renumbered::rename_link(to, bytes, room)))
-                }
-                result => Answer::from(result),
-            }))
+            Some(far.unwrap_or_else(|| own_link(thread, (number, args), at, path).into()))
         }
         _ => None,
     }
+}
+
+/// readlink(2) of a descriptor of the caller. Not passed on: a move must come neither before the host has the call nor before its answer is
+/// looked at.
+#[inline(never)] // Its path would be on the stack of every call.
+fn own_link(
+    thread: &Thread,
+    (number, mut args): (u64, [u64; 6]),
+    at: usize,
+    path: &[u8],
+) -> Result<u64, Errno> {
+    // By its number the host knows another, or none.
+    let path = match proc_path::parse(path, thread.process().pid()) {
+        Some(ProcPath::Process { rest, .. }) => Path::join(&[b"/proc/self", rest])?,
+        _ => Path::join(&[path])?,
+    };
+    args[at] = path.with_zero().as_ptr() as u64;
+    // SAFETY: the guest's own call with a path in the shim's memory; it does not wait.
+    Ok(match unsafe { host::call(number, args) }? {
+        0 => 0,
+        bytes => renumbered::rename_link(GuestAddr(args[at + 1]), bytes, args[at + 2]),
+    })
 }
 
 /// Gives the name of a pseudo-terminal as a link's text.

@@ -224,6 +224,7 @@ def nameless():
     print(open(f"/dev/fd/{text.fileno()}").read(), text.tell())
     move()
     print(open(f"/proc/{os.getpid()}/fd/{text.fileno()}").read())
+    print(os.readlink(f"/proc/{os.getpid()}/fd/{os.open('/dev/zero', os.O_RDONLY)}"))
     for name in program, f"/proc/self/fd/{program}":
         if os.fork() == 0:
             move(os.getpid()), os.execve(name, ["false"], {})
