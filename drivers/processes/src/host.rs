@@ -206,7 +206,8 @@ impl Times {
 /// What a live process has used: CPU time, faults, and the greatest resident set.
 pub(crate) fn usage_of(host_pid: u32) -> Rusage {
     let read = |name: &str| proc_text(host_pid, name).unwrap_or_default();
-    usage(&read("stat"), &read("status"))
+    let times = dunix_linux::cpu_clocks::user_and_system(host_pid).unwrap_or_default();
+    usage(&read("stat"), &read("status"), times)
 }
 
 /// The time that a process's first thread has had a processor; zero if that cannot be read
@@ -276,16 +277,18 @@ pub(crate) fn take_socket(host_pid: u32, number: u64) -> Option<OwnedFd> {
     take_fd(host_pid, objects_of(host_pid).find(is_it)?).ok()
 }
 
-fn usage(stat: &str, status: &str) -> Rusage {
+/// `times`: as user and as system, finer than `stat` has them.
+fn usage(stat: &str, status: &str, times: [Duration; 2]) -> Rusage {
     let fields: Vec<&str> =
         stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().collect();
     let field = |at: usize| fields.get(at).and_then(|word| word.parse().ok()).unwrap_or(0);
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let peak = peak.and_then(|rest| rest.split_whitespace().next()?.parse().ok()).unwrap_or(0);
     let mut used = [0_u64; 18];
-    for (at, ticks) in [(0, field(11)), (2, field(12))] {
-        used[at] = ticks / TICKS;
-        used[at + 1] = ticks % TICKS * (1_000_000 / TICKS);
+    for (at, ticks, time) in [(0, field(11), times[0]), (2, field(12), times[1])] {
+        // What somebody may have read already is not taken back.
+        let time = time.max(Duration::from_micros(u64::saturating_mul(ticks, 1_000_000 / TICKS)));
+        (used[at], used[at + 1]) = (time.as_secs(), time.subsec_micros().into());
     }
     used[4] = peak;
     // ru_minflt and ru_majflt come after three that Linux does not keep.
@@ -377,10 +380,11 @@ mod tests {
     #[test]
     fn usage_is_read_as_rusage_has_it() {
         let stat = "7 (a) R 1 2 3 4 5 6 70 8 9 10 150 50 0 0 20 5 1 0 4242 0 0 0";
-        let used = usage(stat, "VmPeak:\t 99 kB\nVmHWM:\t  12 kB\n").0;
-        assert_eq!(used[..5], [1, 500_000, 0, 500_000, 12]);
+        let times = [1507, 499].map(Duration::from_millis);
+        let used = usage(stat, "VmPeak:\t 99 kB\nVmHWM:\t  12 kB\n", times).0;
+        assert_eq!(used[..5], [1, 507_000, 0, 500_000, 12]);
         assert_eq!((used[8], used[9]), (70, 9));
-        assert_eq!(usage("", "").0, [0; 18]);
+        assert_eq!(usage("", "", Default::default()).0, [0; 18]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //!
 //! The kernel counts a thread that is on a processor at its next tick: for so long one that has just woken still seems to sleep.
 
+use crate::cpu_clocks::used_by;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
@@ -55,17 +56,6 @@ impl<T> Idlers<T> {
             self.0.retain(|pid, _| living.binary_search(pid).is_ok());
         }
     }
-}
-
-/// The CPU time of all threads of a process; none if there is no such one.
-fn used_by(pid: u32) -> Option<Duration> {
-    /// `CPUCLOCK_SCHED` of `linux/posix-timers_types.h`.
-    const SCHEDULER: i32 = 2;
-    let clock = !i32::try_from(pid).ok()? << 3 | SCHEDULER;
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the kernel writes `time` alone.
-    crate::check(unsafe { libc::clock_gettime(clock, &raw mut time) }.into()).ok()?;
-    Some(Duration::new(time.tv_sec.try_into().ok()?, time.tv_nsec.try_into().ok()?))
 }
 
 #[cfg(test)]

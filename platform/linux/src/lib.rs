@@ -11,6 +11,7 @@ pub mod cgroup;
 pub mod child;
 pub mod clock;
 pub mod clone;
+pub mod cpu_clocks;
 pub mod datagrams;
 pub mod description_locks;
 pub mod descriptors;

@@ -33,6 +33,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("refusals_end_waits_from_afar", |lab| overlooked(lab, "refused")),
     Scenario::new("rare_calls_work_from_afar", |lab| overlooked(lab, "rare")),
     Scenario::new("calls_find_what_was_mapped", |lab| overlooked(lab, "gathered")),
+    Scenario::new("no_processor_time_is_lost", |lab| overlooked(lab, "timed")),
     Scenario::new("offsets_are_shared_with_sleepers", |lab| overlooked(lab, "sleeper")),
     Scenario::new("who_is_stopped_moves_so", who_is_stopped_moves_so),
     Scenario::new("signals_end_waits_that_move", |lab| {

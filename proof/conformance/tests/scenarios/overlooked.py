@@ -100,6 +100,22 @@ def gathered():
     print(found, lost, os.waitpid(writer, 0)[1])
 
 
+def timed():
+    """wait4(2): a parent is told of all the time that its child has used, in pieces however short."""
+    (woken, wake), (done, is_done) = os.pipe(), os.pipe()
+    if (child := os.fork()) == 0:
+        while os.read(woken, 1) == b"x":
+            until = time.process_time() + 0.004
+            while time.process_time() < until:
+                pass
+            os.write(is_done, b"x")
+        os._exit(0)
+    for _ in range(20):
+        os.write(wake, b"x"), os.read(done, 1), move(child)
+    os.write(wake, b".")
+    print(sum(os.wait4(child, 0)[2][:2]) >= 20 * 0.004)
+
+
 def sleeper():
     """open(2): an offset is shared with one who has slept through other moves, and while the file got another name."""
     log, (woken, wake) = os.open("log", os.O_WRONLY | os.O_CREAT), os.pipe()

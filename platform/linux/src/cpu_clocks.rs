@@ -1,0 +1,29 @@
+//! The CPU time of other processes by their clocks (clock_getcpuclockid(3)), which count nanoseconds where `/proc` has hundredths of a second.
+
+use std::time::Duration;
+
+/// `CPUCLOCK_PROF`, `CPUCLOCK_VIRT` and `CPUCLOCK_SCHED` of `linux/posix-timers_types.h`: the first two are sampled at ticks.
+const SAMPLED: i32 = 0;
+const SAMPLED_AS_USER: i32 = 1;
+const SCHEDULER: i32 = 2;
+
+/// The CPU time of all threads of a process; none if there is no such one.
+pub(crate) fn used_by(pid: u32) -> Option<Duration> {
+    read(pid, SCHEDULER)
+}
+
+/// The same as user and as system, parted as the samples are (getrusage(2)); without any it is the user's.
+#[must_use]
+pub fn user_and_system(pid: u32) -> Option<[Duration; 2]> {
+    let (as_user, sampled, all) = (read(pid, SAMPLED_AS_USER)?, read(pid, SAMPLED)?, used_by(pid)?);
+    let user = if sampled.is_zero() { all } else { all.mul_f64(as_user.div_duration_f64(sampled)) };
+    Some([user, all.saturating_sub(user)])
+}
+
+fn read(pid: u32, kind: i32) -> Option<Duration> {
+    let clock = !i32::try_from(pid).ok()? << 3 | kind;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the kernel writes `time` alone.
+    crate::check(unsafe { libc::clock_gettime(clock, &raw mut time) }.into()).ok()?;
+    Some(Duration::new(time.tv_sec.try_into().ok()?, time.tv_nsec.try_into().ok()?))
+}
