@@ -1,4 +1,4 @@
-//! CPython's own tests, as Debian packages them for the installed Python.
+//! CPython's own tests, and psutil's, as Debian packages them for the installed Python.
 
 use super::{Module, OFTEN};
 use crate::{
@@ -84,17 +84,33 @@ pub(super) fn prepare(folder: &Path) -> Result<Vec<Module>> {
         program: &format!("/usr/lib/{version}/test/test_os.py"),
         package: &format!("lib{version}-testsuite"),
     }])?;
+    let module = |(name, seconds)| module(folder, name, &format!("test.{name}"), seconds);
+    MODULES.into_iter().map(module).collect()
+}
+
+/// Installs psutil, whose tests hold what `/proc` tells against what they have just done.
+pub(super) fn prepare_psutil(folder: &Path) -> Result<Vec<Module>> {
+    const PARTS: [&str; 7] =
+        ["process", "connections", "posix", "system", "linux", "contracts", "unicode"];
+    const SECONDS: u64 = 180;
+    packages::ensure(&[
+        PYTHON,
+        Tool {
+            program: "/usr/lib/python3/dist-packages/psutil/tests/test_process.py",
+            package: "python3-psutil",
+        },
+    ])?;
+    let module = |part| {
+        module(folder, &format!("psutil-{part}"), &format!("psutil.tests.test_{part}"), SECONDS)
+    };
+    PARTS.into_iter().map(module).collect()
+}
+
+/// Runs the cases of unittest that Python imports by a name.
+fn module(folder: &Path, name: &str, imported: &str, seconds: u64) -> Result<Module> {
     let runner = folder.join("runner.py");
     fs::write(&runner, RUNNER)?;
-    let module = |(name, seconds): (&str, u64)| Module {
-        name: name.to_owned(),
-        seconds,
-        script: format!(
-            "exec {} -X faulthandler {} {name} \"$RESULTS\" $CASES",
-            PYTHON.program,
-            runner.display()
-        ),
-        storm: OFTEN,
-    };
-    Ok(MODULES.map(module).into())
+    let (python, runner) = (PYTHON.program, runner.display());
+    let script = format!("exec {python} -X faulthandler {runner} {imported} \"$RESULTS\" $CASES");
+    Ok(Module { name: name.to_owned(), seconds, script, storm: OFTEN })
 }

@@ -74,8 +74,9 @@ struct Suite {
     prepare: fn(&Path) -> Result<Vec<Module>>,
 }
 
-const SUITES: [Suite; 7] = [
+const SUITES: [Suite; 8] = [
     Suite { name: "python", prefix: "test_", prepare: cpython::prepare },
+    Suite { name: "psutil", prefix: "psutil-", prepare: cpython::prepare_psutil },
     Suite { name: "go", prefix: "go-", prepare: golang::prepare },
     Suite { name: "stress", prefix: "stress-", prepare: stress::prepare },
     Suite { name: "shells", prefix: "shells-", prepare: shells::prepare },

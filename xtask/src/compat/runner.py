@@ -1,18 +1,21 @@
-"""Runs one module of CPython's own tests; writes a line for each case to a file as it ends.
+"""Runs one module of tests by unittest, as CPython's own are; writes a line for each case to a file as it ends.
 
 usage: runner.py MODULE RESULTS [CASE...]
 
 A line is the verdict (ok, skipped, failed, began), a tab, the case, and for the last two a tab and a reason.
 """
 
+import contextlib
 import fcntl
 import os
 import sys
 import unittest
 
-from test import support
+# CPython's tests have it.
+with contextlib.suppress(ImportError):
+    from test import support
 
-support.use_resources = ["cpu", "subprocess", "walltime", "network"]
+    support.use_resources = ["cpu", "subprocess", "walltime", "network"]
 
 
 class Result(unittest.TextTestResult):
@@ -69,7 +72,7 @@ def main():
     results = fcntl.fcntl(low, fcntl.F_DUPFD_CLOEXEC, 200)
     os.close(low)
     del sys.argv[1:]
-    suite = unittest.defaultTestLoader.loadTestsFromNames(cases or [f"test.{module}"])
+    suite = unittest.defaultTestLoader.loadTestsFromNames(cases or [module])
     outcome = unittest.TextTestRunner(verbosity=2, resultclass=Result).run(suite)
     sys.exit(not outcome.wasSuccessful())
 

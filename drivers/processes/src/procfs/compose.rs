@@ -91,12 +91,15 @@ impl About {
 
     /// The same for `status`.
     fn bare_status(&self) -> String {
+        const NONE: &str = "0000000000000000";
         let state =
             if self.process.state == RunState::Zombie { "Z (zombie)" } else { "S (sleeping)" };
         let (name, uid) = (&self.process.comm, self.process.uid + self.ids_base);
         format!(
             "Name:\t{name}\nState:\t{state}\nTgid:\t0\nNgid:\t0\nPid:\t0\nPPid:\t0\nTracerPid:\t0\n\
-             Uid:\t{uid}\t{uid}\t{uid}\t{uid}\nGid:\t{uid}\t{uid}\t{uid}\t{uid}\nThreads:\t1\n"
+             Uid:\t{uid}\t{uid}\t{uid}\t{uid}\nGid:\t{uid}\t{uid}\t{uid}\t{uid}\nFDSize:\t0\nGroups:\t \n\
+             Threads:\t1\nSigPnd:\t{NONE}\nShdPnd:\t{NONE}\nSigBlk:\t{NONE}\nSigIgn:\t{NONE}\nSigCgt:\t{NONE}\n\
+             voluntary_ctxt_switches:\t0\nnonvoluntary_ctxt_switches:\t0\n"
         )
     }
 }
@@ -332,7 +335,10 @@ fn bare(about: &About, question: &ProcQuestion) -> Result<Vec<u8>, Errno> {
         b"statm" => Ok(b"0 0 0 0 0 0 0\n".to_vec()),
         b"cgroup" => Ok(b"0::/\n".to_vec()),
         b"task" => Ok(listed(std::iter::once(about.process.pid.to_string()))),
-        b"cmdline" | b"fd" | b"fdinfo" | b"children" | b"wchan" => Ok(Vec::new()),
+        b"oom_score" | b"oom_score_adj" => Ok(b"0\n".to_vec()),
+        b"schedstat" => Ok(b"0 0 0\n".to_vec()),
+        b"io" => Ok(b"rchar: 0\nwchar: 0\nsyscr: 0\nsyscw: 0\nread_bytes: 0\nwrite_bytes: 0\ncancelled_write_bytes: 0\n".to_vec()),
+        b"cmdline" | b"environ" | b"maps" | b"smaps" | b"smaps_rollup" | b"fd" | b"fdinfo" | b"children" | b"wchan" => Ok(Vec::new()),
         _ => Err(Errno::NOENT),
     }
 }
