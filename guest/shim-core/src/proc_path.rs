@@ -148,13 +148,26 @@ pub fn own_descriptor(path: &[u8], own: u32) -> Option<u32> {
     }
 }
 
-/// Reads `/proc/<pid>/fd/<fd>`.
+/// Reads `/fd/<fd>`, as it follows the folder of a process.
 #[must_use]
-pub fn descriptor(path: &[u8]) -> Option<(u32, u32)> {
-    match parse(path, 0)? {
-        ProcPath::Process { pid, rest } => Some((pid, number(rest.strip_prefix(b"/fd/")?)?)),
-        _ => None,
-    }
+pub fn descriptor(rest: &[u8]) -> Option<u32> {
+    number(rest.strip_prefix(b"/fd/")?)
+}
+
+/// Whether what follows the folder of a process leads to an object that the kernel of its node alone can open.
+#[must_use]
+pub fn is_object(rest: &[u8]) -> bool {
+    matches!(rest, b"/mem" | b"/pagemap")
+        || descriptor(rest).is_some()
+        || [&b"/ns/"[..], b"/map_files/"]
+            .into_iter()
+            .any(|folder| rest.strip_prefix(folder).is_some_and(|name| !name.is_empty()))
+}
+
+/// Whether a path that begins like this may be a number, and no more.
+#[must_use]
+pub fn may_begin_number(start: [u8; 6]) -> bool {
+    start[0] != 0 && start.iter().take_while(|byte| **byte != 0).all(u8::is_ascii_digit)
 }
 
 /// The last name of a path if it is that of one of `lists`, which are given below `/proc`. The caller's folder has those of `net`, too.
@@ -282,8 +295,10 @@ mod tests {
         assert_eq!([name(b"/proc/net/tcp"), name(b"/proc/self/net/tcp")], [Some(&b"tcp"[..]); 2]);
         assert_eq!(name(b"/proc/locks"), Some(&b"locks"[..]));
         assert_eq!([name(b"/proc/self/locks"), name(b"/proc/net/tcp6")], [None; 2]);
-        assert_eq!(descriptor(b"/proc/7/fd/3"), Some((7, 3)));
-        assert_eq!([descriptor(b"/proc/7/fd/3/x"), descriptor(b"/proc/self/fd/3")], [None; 2]);
+        assert_eq!([descriptor(b"/fd/0"), descriptor(b"/fd/3/x")], [Some(0), None]);
+        assert!(is_object(b"/fd/3") && is_object(b"/ns/net") && is_object(b"/mem"));
+        assert!(!is_object(b"/fd/") && !is_object(b"/ns/") && !is_object(b"/maps"));
+        assert!(may_begin_number(*b"0\0abcd") && !may_begin_number(*b"12/sta"));
     }
 
     #[test]

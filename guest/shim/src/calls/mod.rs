@@ -37,6 +37,7 @@ mod pidfd;
 pub(crate) mod policy;
 mod poll;
 mod priority;
+mod proc_far;
 mod proc_text;
 pub(crate) mod program;
 pub(crate) mod quick;

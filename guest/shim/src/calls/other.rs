@@ -18,7 +18,7 @@ const IOPRIO_WHO_PROCESS: u64 = 1;
 const CLONE_NEWPID: u64 = 0x2000_0000;
 const CLONE_NEWTIME: u64 = 0x80;
 /// A process is on its way to another node. None of these calls fails so by itself.
-const LEAVING: Errno = Errno::ESTALE;
+pub(super) const LEAVING: Errno = Errno::ESTALE;
 
 /// The host's number of a process or thread of the fabric; 0 stays 0 (the caller), and process 1 is each node's own.
 ///
@@ -33,7 +33,8 @@ pub(super) fn to_host_here(id: u64) -> Result<u64, Errno> {
     ask_for_host(id, false)
 }
 
-fn ask_for_host(id: u64, is_changed: bool) -> Result<u64, Errno> {
+/// The same; `is_changed`: [`LEAVING`] if it stands still for a move.
+pub(super) fn ask_for_host(id: u64, is_changed: bool) -> Result<u64, Errno> {
     match host::uint_arg(id) {
         id @ (0 | 1) => Ok(u64::from(id)),
         // Nobody has it; what is wrong then is the kernel's to say.

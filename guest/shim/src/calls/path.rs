@@ -2,8 +2,8 @@
 
 use super::program::Way;
 use super::{
-    Answer, blocking_here, by_name, descriptor, device, exec, ipc, memory_names, proc_text,
-    program, remote, renumbered, status, terminal, terminal_names,
+    Answer, blocking_here, by_name, descriptor, device, exec, ipc, memory_names, proc_far,
+    proc_text, program, remote, renumbered, status, terminal, terminal_names,
 };
 use crate::arch::frame::Context;
 use crate::doorbell::ring;
@@ -12,22 +12,20 @@ use crate::host;
 use crate::process::{EXE_PATH, has_daemon, has_process_files};
 use crate::thread::Thread;
 use core::ffi::CStr;
-use dunix_guest_abi::doorbell::{
-    OP_DESCRIBE, OP_EXE_PATH, OP_TO_HOST, PATH_BYTES, PROC_LISTS, PROCESS_FILES,
-};
+use dunix_guest_abi::doorbell::{OP_EXE_PATH, OP_TO_HOST, PATH_BYTES, PROCESS_FILES};
 use dunix_shim_core::paths::{self, Paths};
 use dunix_shim_core::proc_path::{self, ProcPath};
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
 
 /// A path of the shim's, zero-terminated.
-struct Path {
+pub(super) struct Path {
     bytes: [u8; PATH_BYTES],
     len: usize,
 }
 
 impl Path {
-    fn join(parts: &[&[u8]]) -> Result<Path, Errno> {
+    pub(super) fn join(parts: &[&[u8]]) -> Result<Path, Errno> {
         let mut path = Path { bytes: [0; PATH_BYTES], len: 0 };
         for part in parts {
             let end = path.len + part.len();
@@ -41,7 +39,7 @@ impl Path {
     }
 
     /// The path with its zero.
-    fn with_zero(&self) -> &[u8] {
+    pub(super) fn with_zero(&self) -> &[u8] {
         &self.bytes[..=self.len]
     }
 }
@@ -83,7 +81,8 @@ pub(crate) fn try_handle(
         Ok(start) if start == *b"/proc/" => {}
         Ok(start) if start.starts_with(b"/dev/") && has_daemon() => {}
         Ok(start) => {
-            let folder = folder_in_proc(start, args, at)?;
+            let mut room = [0; FOLDER_BYTES];
+            let folder = folder_in_proc(start, args, at, &mut room)?;
             return handle_relative(thread, context, (number, args), at, is_followed, folder);
         }
         Err(_) => return None,
@@ -99,22 +98,40 @@ fn handle_relative(
     (number, args): (u64, [u64; 6]),
     at: usize,
     is_followed: bool,
-    folder: &CStr,
+    folder: &[u8],
 ) -> Option<Answer> {
     let mut buffer = [0u8; 64];
     let path = guest::read_str(GuestAddr(args[at]), &mut buffer).ok()?;
-    let path = Path::join(&[folder.to_bytes(), path]).ok()?;
+    let path = Path::join(&[b"/proc", folder, b"/", path]).ok()?;
     handle_named(thread, context, (number, args), at, is_followed, &path.bytes[..path.len])
 }
 
-/// `/proc/` or `/proc/self/`, if the path at `args[at]`, which begins like this, is looked up there and needs care then.
-fn folder_in_proc(start: [u8; 6], args: [u64; 6], at: usize) -> Option<&'static CStr> {
-    let folder = match start {
-        _ if proc_path::may_begin_process(start) => c"/proc/",
-        _ if proc_path::may_begin_own(start) => c"/proc/self/",
+/// Room for the path of a process's folder of descriptors.
+const FOLDER_BYTES: usize = 32;
+
+/// What follows `/proc` in the path of its folder in which the path at `args[at]`, which begins like this, is looked up, if it needs care then:
+/// nothing, `/self`, or `/PID/fd`.
+fn folder_in_proc(
+    start: [u8; 6],
+    args: [u64; 6],
+    at: usize,
+    room: &mut [u8; FOLDER_BYTES],
+) -> Option<&[u8]> {
+    let is_number = proc_path::may_begin_number(start);
+    if is_number
+        && at != 0
+        && host::int_arg(args[0]) >= 0
+        && let Some(link) = descriptor::link_of(args[0], room)
+        && let Some(folder) = link.strip_prefix(PROCESS_FILES.as_bytes())
+    {
+        return folder.ends_with(b"/fd").then_some(folder);
+    }
+    let (folder, below): (_, &[u8]) = match start {
+        _ if proc_path::may_begin_process(start) => (c"/proc/", b""),
+        _ if proc_path::may_begin_own(start) => (c"/proc/self/", b"/self"),
         _ => return None,
     };
-    is_in(folder, args, at).then_some(folder)
+    is_in(folder, args, at).then_some(below)
 }
 
 /// Whether the relative path at `args[at]` is looked up in a folder.
@@ -178,8 +195,8 @@ fn handle_named(
         return Some(answer);
     }
     if has_process_files()
-        && let Some(answer) = open_list(thread, context, (number, args), at, path)
-            .or_else(|| describe(thread, (number, args), at, is_followed, path))
+        && let Some(answer) =
+            proc_far::try_handle(thread, context, (number, args), (at, is_followed), path)
     {
         return Some(answer);
     }
@@ -231,60 +248,6 @@ fn handle_named(
     })
 }
 
-/// Opens a list that has the rows of all nodes; `None`: it is none, or not for the caller.
-#[inline(never)] // Its path would be on the stack of every call.
-fn open_list(
-    thread: &Thread,
-    context: &Context,
-    (number, mut args): (u64, [u64; 6]),
-    at: usize,
-    path: &[u8],
-) -> Option<Answer> {
-    let name =
-        proc_path::list(path, &PROC_LISTS).filter(|_| matches!(number, nr::OPEN | nr::OPENAT))?;
-    let whole = Path::join(&[PROCESS_FILES.as_bytes(), b"/", name]).ok()?;
-    args[at] = whole.with_zero().as_ptr() as u64;
-    match descriptor::opened(thread, context, number, args) {
-        Answer::Return(result) if result == Errno::ENOENT.as_result() => None,
-        answer => Some(answer),
-    }
-}
-
-/// Whether the caller is given the lists of all nodes.
-pub(super) fn has_whole_lists() -> bool {
-    let is_there = |path: Path| {
-        let found =
-            host::openat(host::AT_FDCWD, path.with_zero(), descriptor::O_PATH | host::O_CLOEXEC);
-        found.map(host::close).is_ok()
-    };
-    has_process_files() && Path::join(&[PROCESS_FILES.as_bytes(), b"/tcp"]).is_ok_and(is_there)
-}
-
-/// Answers readlink(2) or stat(2) of another process's descriptor, unless this node's kernel can.
-#[inline(never)] // Its path would be on the stack of every call.
-fn describe(
-    thread: &Thread,
-    (number, args): (u64, [u64; 6]),
-    at: usize,
-    is_followed: bool,
-    path: &[u8],
-) -> Option<Answer> {
-    let (pid, fd) =
-        proc_path::descriptor(path).filter(|(pid, _)| *pid != thread.process().pid())?;
-    if !(is_readlink(number) || is_followed && status::describes(number)) {
-        return None;
-    }
-    #[repr(C)]
-    struct Description([u64; 18], [u8; PATH_BYTES]);
-    let mut told = Description([0; 18], [0; PATH_BYTES]);
-    let asked = [pid.into(), fd.into(), (&raw mut told) as u64, size_of::<Description>() as u64];
-    let bytes = host::to_usize(ring(OP_DESCRIBE, asked).ok()?);
-    // The daemon has written it.
-    let Description(words, text) = core::hint::black_box(&told);
-    let text = text.get(..bytes.checked_sub(size_of_val(words))?)?;
-    status::tell_call(number, args, words).or_else(|| Some(give_text(text, args, at).into()))
-}
-
 /// readlink(2) of `/proc/self/exe`.
 #[inline(never)] // Its path would be on the stack of every call.
 fn program_link(way: &Way<'_>, args: [u64; 6], at: usize) -> Result<u64, Errno> {
@@ -321,7 +284,7 @@ pub(crate) fn is_plain(number: u64, args: [u64; 6]) -> bool {
             start != *b"/proc/"
                 && !start.starts_with(b"/dev/")
                 && (start[0] == b'/' || !memory_names::is_near())
-                && folder_in_proc(start, args, at).is_none()
+                && folder_in_proc(start, args, at, &mut [0; FOLDER_BYTES]).is_none()
         }
         Err(_) => false,
     }
@@ -410,7 +373,7 @@ fn to_host(id: u32) -> Result<u64, Errno> {
     ring(OP_TO_HOST, [u64::from(id), 0, 0, 0]).map_err(|_| Errno::ENOENT)
 }
 
-fn named(folder: &[u8], number: u64, rest: &[u8]) -> Result<Path, Errno> {
+pub(super) fn named(folder: &[u8], number: u64, rest: &[u8]) -> Result<Path, Errno> {
     let mut digits = [0u8; 12];
     let used = proc_path::write_number(number, &mut digits).unwrap_or(0);
     Path::join(&[folder, &digits[..used], rest])
@@ -506,12 +469,12 @@ fn remote_descriptor(thread: &Thread, path: &[u8]) -> Option<i32> {
     thread.process().remote.has(fd).then_some(fd)
 }
 
-fn is_readlink(number: u64) -> bool {
+pub(super) fn is_readlink(number: u64) -> bool {
     number == nr::READLINK || number == nr::READLINKAT
 }
 
 /// Copies a link's text to the buffer that follows the path argument, as readlink(2) does.
-fn give_text(text: &[u8], args: [u64; 6], at: usize) -> Result<u64, Errno> {
+pub(super) fn give_text(text: &[u8], args: [u64; 6], at: usize) -> Result<u64, Errno> {
     let room = host::int_arg(args[at + 2]);
     if room <= 0 {
         return Err(Errno::EINVAL);

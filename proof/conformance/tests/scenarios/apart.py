@@ -1,5 +1,5 @@
 import ctypes, fcntl, os, re, resource, select, signal, socket, struct, subprocess, sys
-from nodes import move
+from nodes import IS_FABRIC, move, next_node
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.shmat.restype = ctypes.c_void_p
@@ -147,6 +147,30 @@ def lists():
     print([(row[1:4], row[5].split(':')[2] == str(os.stat('locked').st_ino)) for row in map(str.split, open('/proc/locks')) if row[4] == str(child)])
     print([(names[row[5]], row[7]) for row in map(str.split, open('/proc/sysvipc/msg')) if row[1] == str(queue)])
     os.kill(child, signal.SIGKILL), os.waitpid(child, 0), LIBC.msgctl(queue, IPC_RMID, None)
+
+def theirs():
+    """proc_pid_fd(5), proc_pid_mem(5): what a process has open is opened by its name, wherever that process is, and the object."""
+    def filled(fd, text): return os.write(fd, text) and fd
+    log, word, (ready, is_ready) = filled(os.open('log', os.O_WRONLY | os.O_CREAT), b'log'), ctypes.create_string_buffer(b'ours'), os.pipe()
+    if (child := os.fork()) == 0:
+        move(os.getpid())
+        pipe, gone, word.value = os.pipe(), filled(os.open('gone', os.O_WRONLY | os.O_CREAT), b'gone'), b'mine'
+        os.unlink('gone'), os.write(is_ready, b'%d %d %d %d %d' % (gone, filled(os.memfd_create('m'), b'memory'), *pipe, os.openpty()[1]))
+        signal.pause()
+    gone, memory, read, write, terminal = map(int, os.read(ready, 99).split())
+    def opened(name, flags, act):
+        """By a process that is at another node than the child."""
+        if (asker := os.fork()) == 0:
+            while IS_FABRIC and next_node(os.getpid()) == next_node(child): move(os.getpid())
+            print(attempt(lambda: act(os.open(f'/proc/{child}/{name}', flags))), flush=True), os._exit(0)
+        os.waitpid(asker, 0)
+    opened(f'fd/{write}', os.O_WRONLY, lambda fd: os.write(fd, b'piped'))
+    for fd in log, gone, memory, read, 99: opened(f'fd/{fd}', os.O_RDONLY, lambda fd: os.read(fd, 9))
+    opened(f'fd/{terminal}', os.O_WRONLY | os.O_NOCTTY, os.isatty)
+    opened('mem', os.O_RDONLY, lambda fd: os.pread(fd, 4, ctypes.addressof(word)))
+    opened('oom_score_adj', os.O_WRONLY, lambda fd: os.write(fd, b'900')), opened('oom_score_adj', os.O_RDONLY, lambda fd: os.read(fd, 9))
+    opened('fd', os.O_RDONLY, lambda folder: [os.stat(str(fd), dir_fd=folder).st_mode >> 12 for fd in (log, gone, memory, read)])
+    os.kill(child, signal.SIGKILL), os.waitpid(child, 0)
 
 def queues():
     """sigqueue(3): no signal is lost for lack of room; its sender is told."""

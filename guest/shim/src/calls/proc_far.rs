@@ -1,0 +1,157 @@
+//! What of `/proc` the caller's kernel has only in part: lists of which each node has some rows, and objects of other processes.
+//!
+//! ```text
+//! open of a list ───────────────► the daemon's file with the rows of all nodes
+//! stat, readlink of PID/fd/N ───► OP_DESCRIBE
+//! open of PID/fd/N, PID/mem ────► by its name, if it has one; else the caller goes to the node of the process
+//! ```
+
+use super::other::{LEAVING, ask_for_host};
+use super::path::{self, Path};
+use super::program::DELETED;
+use super::remote::{self, Attempt};
+use super::{Answer, descriptor, lease, status, terminal_names};
+use crate::arch::frame::Context;
+use crate::arch::gadget::NOT_BEGUN;
+use crate::doorbell::ring;
+use crate::host;
+use crate::process::has_process_files;
+use crate::thread::Thread;
+use dunix_guest_abi::doorbell::{OP_DESCRIBE, PATH_BYTES, PROC_LISTS, PROCESS_FILES};
+use dunix_shim_core::proc_path::{self, ProcPath};
+use dunix_shim_core::{Errno, nr};
+
+const O_ACCMODE: u64 = 3;
+
+/// A call and its arguments.
+type Call = (u64, [u64; 6]);
+
+/// Handles a call whose path is `args[at]`, unless this node's files answer it as well.
+pub(super) fn try_handle(
+    thread: &Thread,
+    context: &Context,
+    call @ (number, args): Call,
+    (at, is_followed): (usize, bool),
+    path: &[u8],
+) -> Option<Answer> {
+    let opens = matches!(number, nr::OPEN | nr::OPENAT);
+    if opens && let Some(name) = proc_path::list(path, &PROC_LISTS) {
+        return open_list(thread, context, call, at, name);
+    }
+    let own = thread.process().pid();
+    let ProcPath::Process { pid, rest } = proc_path::parse(path, own)? else { return None };
+    if pid == own || pid == 1 {
+        return None;
+    }
+    let asks = path::is_readlink(number) || is_followed && (opens || status::describes(number));
+    if let Some(fd) = proc_path::descriptor(rest).filter(|_| asks)
+        && let Some(answer) = by_description(thread, context, call, at, (pid, fd))
+    {
+        return Some(answer);
+    }
+    let writes = || args[at + 1] & O_ACCMODE != 0 && proc_path::thread_of(rest).is_none();
+    if opens && (is_followed && proc_path::is_object(rest) || writes()) {
+        return open_at_its_node(thread, context, call, at, (pid, rest));
+    }
+    None
+}
+
+/// `None`: the caller has a namespace of his own.
+#[inline(never)] // Its path would be on the stack of every call.
+fn open_list(
+    thread: &Thread,
+    context: &Context,
+    (number, mut args): Call,
+    at: usize,
+    name: &[u8],
+) -> Option<Answer> {
+    let whole = Path::join(&[PROCESS_FILES.as_bytes(), b"/", name]).ok()?;
+    args[at] = whole.with_zero().as_ptr() as u64;
+    match descriptor::opened(thread, context, number, args) {
+        Answer::Return(result) if result == Errno::ENOENT.as_result() => None,
+        answer => Some(answer),
+    }
+}
+
+/// Whether the caller is given the lists of all nodes.
+#[inline(never)] // Its path would be on the stack of every call.
+pub(super) fn has_whole_lists() -> bool {
+    let is_there = |path: Path| {
+        let flags = descriptor::O_PATH | host::O_CLOEXEC;
+        host::openat(host::AT_FDCWD, path.with_zero(), flags).map(host::close).is_ok()
+    };
+    has_process_files() && Path::join(&[PROCESS_FILES.as_bytes(), b"/tcp"]).is_ok_and(is_there)
+}
+
+/// Answers by what the daemon says of a descriptor whose process or object is elsewhere.
+#[inline(never)] // Its path would be on the stack of every call.
+fn by_description(
+    thread: &Thread,
+    context: &Context,
+    (number, mut args): Call,
+    at: usize,
+    (pid, fd): (u32, u32),
+) -> Option<Answer> {
+    #[repr(C)]
+    struct Description([u64; 18], [u8; PATH_BYTES]);
+    let mut told = Description([0; 18], [0; PATH_BYTES]);
+    // The text keeps a zero.
+    let room = size_of::<Description>() as u64 - 1;
+    let bytes = ring(OP_DESCRIBE, [pid.into(), fd.into(), (&raw mut told) as u64, room]).ok()?;
+    // The daemon has written it.
+    let Description(words, text) = core::hint::black_box(&told);
+    let text = text.get(..host::to_usize(bytes).checked_sub(size_of_val(words))?)?;
+    if path::is_readlink(number) {
+        return Some(path::give_text(text, args, at).into());
+    }
+    if status::describes(number) {
+        return status::tell_call(number, args, words);
+    }
+    if !text.starts_with(b"/") || text.ends_with(DELETED) || text.starts_with(b"/dev/shm/") {
+        return None;
+    }
+    args[at] = text.as_ptr() as u64;
+    let terminal = terminal_names::try_handle(thread, context, (number, args), text);
+    Some(terminal.unwrap_or_else(|| descriptor::opened(thread, context, number, args)))
+}
+
+/// Has the kernel of a process open what follows its folder. `None`: there is no such process, or the caller cannot go there.
+#[inline(never)] // Its path would be on the stack of every call.
+fn open_at_its_node(
+    thread: &Thread,
+    context: &Context,
+    (number, mut args): Call,
+    at: usize,
+    (pid, rest): (u32, &[u8]),
+) -> Option<Answer> {
+    let anew = Some(Answer::Return(NOT_BEGUN));
+    let host_pid = match ask_for_host(pid.into(), true) {
+        Ok(host_pid) => host_pid,
+        Err(LEAVING) => {
+            lease::pause(thread, context.mask);
+            return anew;
+        }
+        Err(Errno::EREMOTE) => {
+            return match remote::reach(thread, context.mask, number, pid.into(), [0; 5]) {
+                Attempt::Here(_) | Attempt::Ended(NOT_BEGUN) => anew,
+                Attempt::Ended(_) => None,
+            };
+        }
+        Err(_) => return None,
+    };
+    let path = path::named(b"/proc/", host_pid, rest).ok()?;
+    args[at] = path.with_zero().as_ptr() as u64;
+    let answer = descriptor::opened_here(thread, context, number, args);
+    let has_left = match ask_for_host(pid.into(), true) {
+        Ok(now) => now != host_pid,
+        Err(error) => error != Errno::ESRCH,
+    };
+    if !has_left {
+        return Some(answer);
+    }
+    // Its pipes and its memory have gone along.
+    if let Answer::Return(fd @ 0..) = answer {
+        descriptor::close(thread.process(), host::int_arg(fd.cast_unsigned()));
+    }
+    anew
+}
