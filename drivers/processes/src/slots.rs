@@ -9,10 +9,11 @@ use dunix_linux::arena::Arena;
 use dunix_linux::{Errno, Result};
 use rustix::fs::Stat;
 use rustix::thread::futex;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::offset_of;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
 
 /// A slot's index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -322,16 +323,35 @@ impl AsFd for SlotArena {
 pub(crate) struct SlotPool {
     free: Vec<u32>,
     next: u32,
+    pins: BTreeMap<u32, Weak<()>>,
+}
+
+/// While it lives its slot is nobody else's, though its process may have ended: who parks that one, or lets it go, would do so to the next.
+#[derive(Debug)]
+pub(crate) struct PinnedSlot {
+    pub(crate) slot: SlotIndex,
+    _pin: Arc<()>,
 }
 
 impl SlotPool {
     pub(crate) fn new() -> SlotPool {
-        SlotPool { free: Vec::new(), next: 0 }
+        SlotPool { free: Vec::new(), next: 0, pins: BTreeMap::new() }
+    }
+
+    /// Pins a slot that somebody has.
+    pub(crate) fn pin(&mut self, slot: SlotIndex) -> PinnedSlot {
+        let known = self.pins.entry(slot.0).or_default();
+        let pin = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&pin);
+        PinnedSlot { slot, _pin: pin }
     }
 
     /// Takes a slot; `None` when all [`SLOTS`] are taken (a fork then fails with `EAGAIN`).
     pub(crate) fn take(&mut self) -> Option<SlotIndex> {
-        if let Some(index) = self.free.pop() {
+        let is_loose = |index: &u32| self.pins.get(index).is_none_or(|pin| pin.strong_count() == 0);
+        if let Some(at) = self.free.iter().rposition(is_loose) {
+            let index = self.free.remove(at);
+            self.pins.remove(&index);
             return Some(SlotIndex(index));
         }
         if self.next as usize >= SLOTS {
@@ -361,6 +381,18 @@ mod tests {
         assert_eq!(pool.take(), None);
         pool.give_back(first);
         assert_eq!(pool.take(), Some(first));
+    }
+
+    #[test]
+    fn a_pinned_slot_is_not_given_to_another() {
+        let mut pool = SlotPool::new();
+        let slot = pool.take().unwrap();
+        let pins = [pool.pin(slot), pool.pin(slot)];
+        pool.give_back(slot);
+        for _pin in pins {
+            assert_ne!(pool.take(), Some(slot));
+        }
+        assert_eq!(pool.take(), Some(slot));
     }
 
     #[test]

@@ -96,7 +96,7 @@ impl Node {
     /// none of their own instructions after a system call that they are in.
     pub(super) fn begin_freeze(self: &Arc<Node>, pid: Pid) -> Result<Freezing, Refusal> {
         let since = Instant::now();
-        let (host_pid, slot) = self.look(|state| {
+        let (host_pid, pinned) = self.with(|state, _| {
             let local = state.locals.get(&pid).ok_or(Refusal::NoSuchProcess)?;
             if local.is_ending {
                 return Err(Refusal::Ended);
@@ -105,12 +105,13 @@ impl Node {
             if local.is_starting() {
                 return Err(Refusal::Starting);
             }
-            Ok((host_pid, local.slot))
+            Ok((host_pid, state.slots.pin(local.slot)))
         })?;
+        let slot = pinned.slot;
         if self.tracing.concerns(pid) {
             return Err(Refusal::Traced);
         }
-        let hall = self.halls.open(host_pid, slot, false).ok_or(Refusal::AlreadyMoving)?;
+        let hall = self.halls.open(host_pid, pinned, false).ok_or(Refusal::AlreadyMoving)?;
         // On an error the process goes on when `frozen` is dropped.
         let frozen = Frozen {
             node: self.clone(),

@@ -6,7 +6,7 @@
 
 use crate::call::DoorbellCall;
 use crate::node::{Node, lock};
-use crate::slots::SlotIndex;
+use crate::slots::{PinnedSlot, SlotIndex};
 use dunix_guest_abi::ABI_VERSION;
 use dunix_guest_abi::doorbell::{
     OP_MOVE_DESCRIPTORS, OP_PARKED, OP_SCRIPT_DONE, OP_START, PATH_BYTES, REMOTE_FD_WORDS,
@@ -35,6 +35,7 @@ pub(crate) struct Parked {
 pub(crate) struct Hall {
     pub(crate) host_pid: u32,
     pub(crate) slot: SlotIndex,
+    _pinned: PinnedSlot,
     pub(crate) changed: Notify,
     inside: Mutex<Inside>,
 }
@@ -107,7 +108,7 @@ impl Halls {
     pub(crate) fn open(
         &self,
         host_pid: u32,
-        slot: SlotIndex,
+        pinned: PinnedSlot,
         is_its_own: bool,
     ) -> Option<Arc<Hall>> {
         let mut halls = lock(&self.0);
@@ -115,7 +116,8 @@ impl Halls {
             return None;
         }
         let inside = Mutex::new(Inside { is_its_own, ..Inside::default() });
-        let hall = Arc::new(Hall { host_pid, slot, changed: Notify::new(), inside });
+        let (slot, changed) = (pinned.slot, Notify::new());
+        let hall = Arc::new(Hall { host_pid, slot, _pinned: pinned, changed, inside });
         halls.insert(host_pid, hall.clone());
         Some(hall)
     }

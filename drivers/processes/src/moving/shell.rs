@@ -156,7 +156,8 @@ impl Node {
         let Some(Spawning { slot, done }) = lock(&self.spawning).remove(&token) else {
             return false;
         };
-        match self.halls.open(host_pid, slot, true) {
+        let pinned = self.with(|state, _| state.slots.pin(slot));
+        match self.halls.open(host_pid, pinned, true) {
             Some(hall) => {
                 if let Err(Ok(hall)) = done.send(Ok(hall)) {
                     // Nobody waits for it any more.
