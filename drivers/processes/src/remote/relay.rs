@@ -58,16 +58,13 @@ pub(crate) enum StandsFor {
     Itself,
 }
 
-/// Whether those who write to a relay go on at another node, with a relay of that.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Passing {
-    No,
-    /// They have gone.
-    Begun,
-    /// There was nobody else, and all that they wrote has arrived.
-    Drained,
-    /// The home knows of it.
-    Done,
+/// Those who wrote to a relay and go on at other nodes, with relays of these.
+#[derive(Clone, Copy, Debug, Default)]
+struct Passing {
+    /// Of so many relays the home has yet to hear; until then this one does not end.
+    heirs: u32,
+    /// Nobody writes here any more, and all has arrived.
+    is_drained: bool,
 }
 
 /// How a socket's relay goes on.
@@ -106,7 +103,7 @@ impl Relay {
     ) -> (Relay, Orders) {
         let (orders, asked) = mpsc::channel(ORDERS_MAX);
         let (orders, is_done) = (Mutex::new(orders), AtomicBool::new(false));
-        let passing = watch::Sender::new(Passing::No);
+        let passing = watch::Sender::new(Passing::default());
         let (course, ended) = (watch::Sender::new(Course::Runs), Mutex::default());
         let (is_asking, answers) = Default::default();
         let relay = Relay {
@@ -167,7 +164,7 @@ impl Relay {
 
     /// Processes that write here go on at another node. The home is not told of an end before [`Relay::passed`].
     pub(super) fn begin_to_pass(&self) {
-        self.passing.send_replace(Passing::Begun);
+        self.passing.send_modify(|passing| passing.heirs += 1);
     }
 
     /// The home has answered its stream.
@@ -183,24 +180,24 @@ impl Relay {
         tokio::select! {
             () = self.drain() => {}
             // The sender lives as long as this.
-            _ = passing.wait_for(|passing| *passing >= Passing::Drained) => {}
+            _ = passing.wait_for(|passing| passing.is_drained) => {}
         }
     }
 
-    /// The home knows who goes on.
+    /// The home knows of one who goes on.
     pub(super) fn passed(&self) {
-        self.passing.send_replace(Passing::Done);
+        self.passing.send_modify(|passing| passing.heirs -= 1);
     }
 
     /// Whether the home is to hear of others before it hears of the end.
     pub(super) fn is_passing(&self) -> bool {
-        *self.passing.borrow() == Passing::Begun
+        self.passing.borrow().heirs > 0
     }
 
     pub(super) async fn wait_until_passed(&self) {
-        self.passing.send_replace(Passing::Drained);
+        self.passing.send_modify(|passing| passing.is_drained = true);
         let mut passing = self.passing.subscribe();
-        let _ = passing.wait_for(|passing| *passing == Passing::Done).await;
+        let _ = passing.wait_for(|passing| passing.heirs == 0).await;
     }
 
     /// Something is on its way to the other end.
@@ -374,6 +371,19 @@ mod tests {
         assert!(tokio::time::timeout(Duration::ZERO, &mut gone).await.is_err());
         relay.note_admitted();
         gone.await;
+    }
+
+    #[tokio::test]
+    async fn a_relay_outlasts_the_word_about_each_of_its_heirs() {
+        let (relay, _orders) = Relay::new((0, 0), None, StandsFor::Itself);
+        relay.begin_to_pass();
+        relay.begin_to_pass();
+        relay.passed();
+        assert!(relay.is_passing());
+        let mut ended = std::pin::pin!(relay.wait_until_passed());
+        assert!(tokio::time::timeout(Duration::ZERO, &mut ended).await.is_err());
+        relay.passed();
+        ended.await;
     }
 
     #[tokio::test]
