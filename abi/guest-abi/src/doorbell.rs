@@ -109,7 +109,7 @@ pub const OP_REMOTE_FD: u64 = 27;
 /// be sent in its place and closed.
 pub const OP_PASS: u64 = 36;
 /// Descriptors came in a message: `a1` = `*mut i32`, `a2` = their number. Those that live at another
-/// node, which tokens become, are inverted (`!fd`).
+/// node, which tokens become, are inverted (`!fd`). Returns 1 if the caller has connections whose bytes are relayed ([`START_CONNECTIONS`]).
 pub const OP_RECEIVED: u64 = 37;
 
 /// What SIGCHLD means to the caller: `a1` = [`CHILDREN_REAPED`] and [`STOPS_SILENT`] bits. A new

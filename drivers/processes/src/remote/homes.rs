@@ -378,7 +378,7 @@ impl Kept {
 }
 
 /// The file that a descriptor is of: device and inode.
-fn file_of(fd: BorrowedFd<'_>) -> Option<(u64, u64)> {
+pub(super) fn file_of(fd: BorrowedFd<'_>) -> Option<(u64, u64)> {
     // What the kernel knows already: nobody waits for the tree.
     let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
     let stat = statx(fd, c"", flags, StatxFlags::INO).ok()?;

@@ -12,6 +12,7 @@
 
 use super::capture::{Capture, Unmovable};
 use super::hands::{Hands, InHand};
+use super::homes::file_of;
 use super::offer::Offer;
 use super::rebuild::{Owner, Rebuilt};
 use super::{Mirror, RemoteFd, RemoteTable};
@@ -409,10 +410,11 @@ impl Node {
     /// for. Numbers of remote ones are inverted in the caller's list.
     pub(crate) fn handle_received(self: &Arc<Node>, call: DoorbellCall) {
         let result = self.received(&call);
-        call.conclude(result.map(|()| 0));
+        call.conclude(result.map(i64::from));
     }
 
-    fn received(&self, call: &DoorbellCall) -> Result<()> {
+    /// Returns whether the caller has connections whose bytes are relayed.
+    fn received(&self, call: &DoorbellCall) -> Result<bool> {
         let (pid, memory) = (call.caller()?.pid, call.memory());
         let count = usize::try_from(call.arg(2)).unwrap_or(usize::MAX);
         if count > DESCRIPTORS_MAX {
@@ -426,12 +428,28 @@ impl Node {
                 memory.write(at, &(!number).to_ne_bytes())?;
             }
         }
-        Ok(())
+        Ok(self.look(|state| state.locals.get(&pid).is_some_and(|it| it.remote.has_connections())))
+    }
+
+    /// A process has got a descriptor of this node, perhaps its sender's end of a socket's relay.
+    fn share_relays(&self, pid: Pid, fd: &OwnedFd) {
+        let Some(file) = file_of(fd.as_fd()) else { return };
+        self.with(|state, _| {
+            let relay = state
+                .locals
+                .values()
+                .find_map(|local| local.remote.sockets().find(|relay| relay.is_of(file)))
+                .cloned();
+            if let (Some(local), Some(relay)) = (state.locals.get_mut(&pid), relay) {
+                local.remote.add_relay(relay);
+            }
+        });
     }
 
     fn exchange(&self, call: &DoorbellCall, number: i32) -> Result<bool> {
         let received = call.take_fd(number)?;
         let Some((fd, remote, mirror)) = self.passing.look_up(&received) else {
+            self.share_relays(call.caller()?.pid, &received);
             return Ok(false);
         };
         if number >= REMOTE_FDS {

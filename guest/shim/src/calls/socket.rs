@@ -8,7 +8,7 @@ use crate::arch::gadget::{self, NOT_BEGUN, Request};
 use crate::doorbell::{self, ring, ring_until_done};
 use crate::guest::{self, GuestAddr};
 use crate::host;
-use crate::process::{has_connections, has_daemon};
+use crate::process::{has_connections, has_daemon, set_has_connections};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
     BIND_SHARED, OP_BIND, OP_BOUND, OP_CONNECT, OP_KNOWS_SENDERS, OP_PASS, OP_RECEIVED, OP_SEND,
@@ -554,6 +554,9 @@ fn adopt_all(
         thread.process().private.remove(*fd);
     }
     let result = ring(OP_RECEIVED, [list.as_mut_ptr() as u64, list.len() as u64, 0, 0]);
+    if result == Ok(1) {
+        set_has_connections();
+    }
     for listed in list {
         // SAFETY: our list; volatile, because the daemon writes it behind the compiler's back.
         let listed = unsafe { (&raw const *listed).read_volatile() };

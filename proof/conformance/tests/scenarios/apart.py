@@ -61,6 +61,18 @@ def connections():
     leave(lambda end: end.close())
     leave(lambda end: (end.shutdown(socket.SHUT_WR), end.recv(1)))
 
+    def pass_on(listener):
+        """One that was accepted from afar is a connection to who gets it in a message, too."""
+        near, far = socket.socketpair()
+        if (receiver := os.fork()) == 0:
+            got = socket.socket(fileno=socket.recv_fds(far, 1, 1)[1][0])
+            print(got.family.name, got.getsockname() == listener.getsockname(), got.recv(1), flush=True), os._exit(0)
+        accepted = listener.accept()[0]
+        return socket.send_fds(near, [b'x'], [accepted.fileno()]), os.waitpid(receiver, 0)[1]
+    with socket.create_server(('127.0.0.1', 0)) as listener:
+        passes = elsewhere(lambda _: pass_on(listener))(0)
+        socket.create_connection(listener.getsockname()).send(b'y'), passes()
+
     def write_late(end, address):
         end.connect(address), end.recv(1), end.send(b'x')
         watched = select.poll()
