@@ -125,19 +125,15 @@ pub(crate) fn set_time(time: TimeOrNow) -> SetTime {
     }
 }
 
+/// The `struct timespec` that the kernel has sent. Before 1970 `fuser` 0.18 subtracts its nanoseconds, too, where they are to be added.
 fn our_time(time: SystemTime) -> Time {
-    let parts =
-        |span: Duration| (i64::try_from(span.as_secs()).unwrap_or(i64::MAX), span.subsec_nanos());
-    match time.duration_since(UNIX_EPOCH) {
-        Ok(after) => {
-            let (secs, nanos) = parts(after);
-            Time { secs, nanos }
+    let (secs, span) = match time.duration_since(UNIX_EPOCH) {
+        Ok(after) => (0_i64.saturating_add_unsigned(after.as_secs()), after),
+        Err(before) => {
+            (0_i64.saturating_sub_unsigned(before.duration().as_secs()), before.duration())
         }
-        Err(before) => match parts(before.duration()) {
-            (secs, 0) => Time { secs: -secs, nanos: 0 },
-            (secs, nanos) => Time { secs: -secs - 1, nanos: 1_000_000_000 - nanos },
-        },
-    }
+    };
+    Time { secs, nanos: span.subsec_nanos() }
 }
 
 fn system_time(time: Time) -> SystemTime {
@@ -157,7 +153,7 @@ mod tests {
         for time in [
             Time { secs: 0, nanos: 0 },
             Time { secs: 1_700_000_000, nanos: 999_999_999 },
-            Time { secs: -1, nanos: 1 },
+            Time { secs: i64::MIN, nanos: 0 },
             Time { secs: -5, nanos: 0 },
         ] {
             assert_eq!(our_time(system_time(time)), time);

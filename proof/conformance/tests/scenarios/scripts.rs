@@ -31,6 +31,8 @@ pub(super) fn same_with(lab: &Lab, script: &str, placements: &[&str]) -> Verdict
 }
 
 scripts! {
+    /// utimensat(2): before 1970 the nanoseconds count forward, too.
+    old_times_are_kept = "for at in -14245440.25 -0.5 -7; do touch -d @$at file; stat -c '%.9X %.9Y' file; done";
     /// getcwd(2): of directories that somebody else renames.
     renamed_directories_are_known = "python3 - <<'END'
 import os, subprocess
