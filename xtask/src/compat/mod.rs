@@ -14,6 +14,7 @@ mod daily;
 mod debian;
 mod files;
 mod golang;
+mod libuv;
 mod loads;
 mod native;
 mod results;
@@ -74,10 +75,11 @@ struct Suite {
     prepare: fn(&Path) -> Result<Vec<Module>>,
 }
 
-const SUITES: [Suite; 8] = [
+const SUITES: [Suite; 9] = [
     Suite { name: "python", prefix: "test_", prepare: cpython::prepare },
     Suite { name: "psutil", prefix: "psutil-", prepare: cpython::prepare_psutil },
     Suite { name: "go", prefix: "go-", prepare: golang::prepare },
+    Suite { name: "libuv", prefix: "libuv", prepare: libuv::prepare },
     Suite { name: "stress", prefix: "stress-", prepare: stress::prepare },
     Suite { name: "shells", prefix: "shells-", prepare: shells::prepare },
     Suite { name: "daily", prefix: "daily", prepare: daily::prepare },
