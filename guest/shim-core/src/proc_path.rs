@@ -137,13 +137,13 @@ pub fn own_descriptor(path: &[u8], own: u32) -> Option<u32> {
         b"/dev/stderr" => Some(2),
         _ => {
             let by_number = || match parse(path, own)? {
-                ProcPath::Process { pid, rest } if pid == own => rest.strip_prefix(b"/fd/"),
+                ProcPath::Process { pid, rest } if pid == own => descriptor(rest),
                 _ => None,
             };
             let name = [&b"/dev/fd/"[..], b"/proc/self/fd/", b"/proc/thread-self/fd/"]
                 .into_iter()
                 .find_map(|folder| path.strip_prefix(folder));
-            number(name.or_else(by_number)?)
+            name.map_or_else(by_number, number)
         }
     }
 }

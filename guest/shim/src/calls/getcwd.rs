@@ -59,7 +59,7 @@ fn leads_here(path: u64) -> bool {
 }
 
 /// The number of a file's file system, and its own.
-fn place(path: u64) -> Result<[u64; 2], Errno> {
+pub(super) fn place(path: u64) -> Result<[u64; 2], Errno> {
     const AT_FDCWD: u64 = (-100_i64).cast_unsigned();
     let mut status = [0_u64; 18];
     let args = [AT_FDCWD, path, status.as_mut_ptr() as u64, 0, 0, 0];

@@ -10,7 +10,7 @@ use super::other::{LEAVING, ask_for_host};
 use super::path::{self, Path};
 use super::program::DELETED;
 use super::remote::{self, Attempt};
-use super::{Answer, descriptor, lease, status, terminal_names};
+use super::{Answer, descriptor, getcwd, lease, status, terminal_names};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::ring;
@@ -108,6 +108,11 @@ fn by_description(
         return status::tell_call(number, args, words);
     }
     if !text.starts_with(b"/") || text.ends_with(DELETED) || text.starts_with(b"/dev/shm/") {
+        return None;
+    }
+    // Its kernel has not heard of what other nodes have done to the name.
+    let is_named_so = || getcwd::place(text.as_ptr() as u64).is_ok_and(|[_, ino]| ino == words[1]);
+    if !text.starts_with(b"/dev/") && !is_named_so() {
         return None;
     }
     args[at] = text.as_ptr() as u64;

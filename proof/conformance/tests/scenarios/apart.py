@@ -167,9 +167,9 @@ def theirs():
     if (child := os.fork()) == 0:
         move(os.getpid())
         pipe, gone, word.value = os.pipe(), filled(os.open('gone', os.O_WRONLY | os.O_CREAT), b'gone'), b'mine'
-        os.unlink('gone'), os.write(is_ready, b'%d %d %d %d %d' % (gone, filled(os.memfd_create('m'), b'memory'), *pipe, os.openpty()[1]))
+        os.unlink('gone'), os.write(is_ready, b'%d %d %d %d %d %d' % (os.open('log', os.O_RDONLY), gone, filled(os.memfd_create('m'), b'memory'), *pipe, os.openpty()[1]))
         signal.pause()
-    gone, memory, read, write, terminal = map(int, os.read(ready, 99).split())
+    own_log, gone, memory, read, write, terminal = map(int, os.read(ready, 99).split())
     def opened(name, flags, act):
         """By a process that is at another node than the child."""
         if (asker := os.fork()) == 0:
@@ -182,6 +182,8 @@ def theirs():
     opened('mem', os.O_RDONLY, lambda fd: os.pread(fd, 4, ctypes.addressof(word)))
     opened('oom_score_adj', os.O_WRONLY, lambda fd: os.write(fd, b'900')), opened('oom_score_adj', os.O_RDONLY, lambda fd: os.read(fd, 9))
     opened('fd', os.O_RDONLY, lambda folder: [os.stat(str(fd), dir_fd=folder).st_mode >> 12 for fd in (log, gone, memory, read)])
+    os.mkdir('old'), os.rename('log', 'old/log'), filled(os.open('log', os.O_WRONLY | os.O_CREAT), b'new')
+    opened(f'fd/{own_log}', os.O_RDONLY, lambda fd: os.read(fd, 9))
     os.kill(child, signal.SIGKILL), os.waitpid(child, 0)
 
 def queues():
