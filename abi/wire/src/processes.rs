@@ -118,7 +118,8 @@ pub enum ProcessesCall {
     /// Whether the callee has what this name or key is of: a socket, or an object of System V IPC. Answered `Keeper`: itself or nobody.
     IsBound(SharedName),
     /// As [`ProcessesMessage::RemoteClosed`], for who waits until it is so. Answered `Drained`.
-    LetGo { object: u64, times: u32 },
+    /// `has_ended`: its last holder at the sender has, whose calls are given up.
+    LetGo { object: u64, times: u32, has_ended: bool },
     /// Open a FIFO that the callee keeps. Answered `Remote`; given up by `CancelRemoteCall`.
     OpenFifo(FifoWish),
     /// Connect a socket to one whose name the callee keeps. Answered `Remote`; given up as a call is.

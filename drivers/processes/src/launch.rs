@@ -249,7 +249,7 @@ impl Node {
             // A parent that is here shares the fate of what this node has written.
             let stays_here = state.table.parent(pid).is_some_and(|of| state.table.is_here(of));
             let files = if stays_here { Vec::new() } else { self.extension.flush_files() };
-            if written.is_empty() && files.is_empty() {
+            if written.is_empty() && files.is_empty() && !state.is_last_holder(pid) {
                 state.table.exited(now, pid, status, rusage);
                 return None;
             }
@@ -266,6 +266,7 @@ impl Node {
                     flushed.await;
                 }
                 drop(mapped);
+                node.close_all_remote(pid).done().await;
                 node.with(|state, now| state.table.exited(now, pid, status, rusage));
             });
         }

@@ -4,6 +4,7 @@ use crate::call::DoorbellCall;
 use crate::inspect::ProcessEvent;
 use crate::moving::pager::WorkingSet;
 use crate::node::{Local, Node, Ticket, TicketExe};
+use crate::remote::Closing;
 use crate::remote::{IpcUse, RemoteTable};
 use crate::taken::Taken;
 use dunix_guest_abi::ABI_VERSION;
@@ -40,13 +41,19 @@ impl Node {
         }
     }
 
-    fn conclude_start(&self, call: DoorbellCall, result: Result<Begun>) {
+    fn conclude_start(self: &Arc<Node>, call: DoorbellCall, result: Result<Begun>) {
         if let Err(errno) = &result {
             tracing::warn!(node = %self.id, caller = ?call.caller(), %errno, "an image cannot start");
         }
         match result {
-            // With the answer: a descriptor that is given before it costs the caller another way to wake and sleep.
-            Ok(Begun::Program) => call.answer_fd(self.arena.as_fd()),
+            Ok(Begun::Program(closing)) => {
+                let node = self.clone();
+                return self.when_closed(closing, move || {
+                    // With the answer: a descriptor that is given before it costs the caller another way to wake and sleep.
+                    call.answer_fd(node.arena.as_fd());
+                    node.arrived.notify_waiters();
+                });
+            }
             Ok(Begun::Shim) => call.answer(0),
             Err(errno) => call.refuse(errno),
         }
@@ -159,11 +166,9 @@ impl Node {
         let bytes = &plain_bytes(&info)[..offset_of!(StartInfo, paths) + used];
         call.memory().write(call.arg(1), bytes)?;
         self.started(&ticket, caller.pid, caller.host_pid);
-        for number in closed {
-            self.close_remote(caller.pid, number);
-        }
+        let closing = self.close_remote(caller.pid, &closed);
         self.keep_program(call, caller.pid, ticket.exe);
-        Ok(Begun::Program)
+        Ok(Begun::Program(closing))
     }
 
     /// Keeps a program open, which may lose its name. Not that of a file system which a guest has mounted.
@@ -218,7 +223,7 @@ impl Node {
 /// What an image is answered.
 enum Begun {
     /// It runs its program.
-    Program,
+    Program(Closing),
     /// It executes another shim.
     Shim,
 }

@@ -8,27 +8,39 @@ use rustix::fs::{FileType, fstat, readlink};
 use rustix::net::sockopt::socket_linger;
 use std::ops::Deref;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::sync::mpsc;
+use std::sync::{OnceLock, mpsc};
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 /// How long the end of a pipe or a terminal is waited for, or to hear that it is a file. It takes microseconds, and whoever hears of it finds the pipe closed.
 const CLOSED_WITHIN: Duration = Duration::from_millis(20);
 
 /// A descriptor that is closed by another thread if that takes long.
 #[derive(Debug)]
-pub(crate) struct Aside(Option<OwnedFd>);
+pub(crate) struct Aside {
+    fd: Option<OwnedFd>,
+    /// Dropped when it is closed.
+    open: OnceLock<oneshot::Sender<()>>,
+}
 
 impl From<OwnedFd> for Aside {
     fn from(fd: OwnedFd) -> Aside {
-        Aside(Some(fd))
+        Aside { fd: Some(fd), open: OnceLock::new() }
     }
 }
 
 impl Aside {
+    /// Ends when the descriptor is closed, or lingers; for the first who asks.
+    pub(super) fn closed(&self) -> oneshot::Receiver<()> {
+        let (open, closed) = oneshot::channel();
+        let _ = self.open.set(open);
+        closed
+    }
+
     /// The descriptor, to be closed as any other.
     pub(super) fn into_inner(mut self) -> OwnedFd {
-        self.0.take().expect("it is there until it is dropped")
+        self.fd.take().expect("it is there until it is dropped")
     }
 }
 
@@ -36,7 +48,7 @@ impl Deref for Aside {
     type Target = OwnedFd;
 
     fn deref(&self) -> &OwnedFd {
-        self.0.as_ref().expect("it is there until it is dropped")
+        self.fd.as_ref().expect("it is there until it is dropped")
     }
 }
 
@@ -48,22 +60,25 @@ impl AsFd for Aside {
 
 impl Drop for Aside {
     fn drop(&mut self) {
-        let Some(fd) = self.0.take() else { return };
+        let Some(fd) = self.fd.take() else { return };
         // Its name says what it is without asking the tree.
         let name = readlink(format!("/proc/self/fd/{}", fd.as_raw_fd()), Vec::new());
         let may_wait = |name: &[u8]| name.starts_with(b"pipe:") || name.starts_with(b"/");
         let lingers = || socket_linger(&fd).is_ok_and(|span| span.is_some_and(|it| !it.is_zero()));
-        if !name.is_ok_and(|name| may_wait(name.as_bytes())) && !lingers() {
+        let may_wait = name.is_ok_and(|name| may_wait(name.as_bytes()));
+        if !may_wait && !lingers() {
             return;
         }
+        let open = may_wait.then(|| self.open.take());
         let Ok(runtime) = Handle::try_current() else { return };
         let (done, closed) = mpsc::channel();
         runtime.spawn_blocking(move || {
-            // Who did not wait that long knows nothing of it. Nobody hears of the end of a file.
+            // Who did not wait that long knows nothing of it. Who cares for the end of a file has asked.
             if is_file(&fd) {
                 let _ = done.send(());
             }
             drop(fd);
+            drop(open);
             let _ = done.send(());
         });
         let _ = closed.recv_timeout(CLOSED_WITHIN);

@@ -486,7 +486,7 @@ impl Node {
             }
             (_, [socket]) => {
                 call.set_fd(socket.fd(), number)?;
-                self.close_remote(pid, number);
+                drop(self.close_remote(pid, &[number]));
                 Ok(1)
             }
             _ => Err(Errno::PROTO),
@@ -513,7 +513,7 @@ impl Node {
             Ok((number, Some(mirror)))
         });
         if placed.is_ok() {
-            self.close_remote(call.caller()?.pid, number);
+            drop(self.close_remote(call.caller()?.pid, &[number]));
         }
         self.note_object(call, object, what, placed)
     }
@@ -582,14 +582,8 @@ impl Node {
         let Ok(caller) = call.caller() else { return call.refuse(Errno::SRCH) };
         let (from, to) = (call.int_arg(1), call.int_arg(2));
         if to < 0 {
-            match self.begin_close_remote(caller.pid, from) {
-                None => call.answer(0),
-                Some(closing) => drop(self.runtime.spawn(async move {
-                    closing.await;
-                    call.answer(0);
-                })),
-            }
-            return;
+            let closing = self.close_remote(caller.pid, &[from]);
+            return self.when_closed(closing, move || call.answer(0));
         }
         if self.duplicate_remote(caller.pid, from, to) {
             call.answer(0);

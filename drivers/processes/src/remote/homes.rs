@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
 /// Most objects that a node keeps for others; at the limit a remote exec is refused (`ENFILE`).
@@ -33,9 +34,14 @@ const OBJECTS_MAX: usize = 65536;
 /// Most sockets that a new one is compared with.
 const CALLED_MAX: usize = 64;
 
+/// How long the end of an object is waited for; somebody who splices into a pipe can hold that up for ever.
+const CLOSED_WITHIN: Duration = Duration::from_secs(1);
+
 /// An object kept for holders elsewhere.
 #[derive(Debug)]
 pub(crate) struct Object {
+    /// A description of our own of a pipe or terminal, which does not wait. It is closed first.
+    own: OnceLock<Aside>,
     /// The description itself, as the process had it.
     pub(crate) original: Aside,
     /// The file that it is of: device and inode. Asked for once, since asking the tree takes time.
@@ -44,8 +50,6 @@ pub(crate) struct Object {
     pub(crate) purpose: Purpose,
     /// Relays that carry on what is written to it: an exit of its holder waits for them.
     relays: Vec<Arc<Relay>>,
-    /// A description of our own of a pipe or terminal, which does not wait.
-    own: OnceLock<Aside>,
     /// Held during calls that have no other way not to wait than to look first.
     pub(super) turn: Mutex<()>,
     /// A connect was cancelled and went on.
@@ -195,16 +199,39 @@ impl Homes {
 
     /// A node to which `times` processes came with the object holds it no longer.
     pub(crate) fn release(&self, serial: u64, holder: NodeId, times: i64) {
+        drop(self.count_out(serial, holder, times));
+    }
+
+    /// The same, for who waits until the object is closed, if that was its last holder. As on one machine a call that is under way
+    /// keeps it open, and nobody waits then; unless its caller `has_ended`, and it is about to be given up.
+    pub(super) fn close(
+        &self,
+        serial: u64,
+        holder: NodeId,
+        times: i64,
+        has_ended: bool,
+    ) -> impl Future<Output = ()> + use<> {
+        let unused = self.count_out(serial, holder, times);
+        let ending = unused.filter(|object| has_ended || Arc::strong_count(object) == 1);
+        let closed = ending.map(|object| object.original.closed());
+        async move {
+            if let Some(closed) = closed {
+                let _ = tokio::time::timeout(CLOSED_WITHIN, closed).await;
+            }
+        }
+    }
+
+    /// The object, if nobody holds it then.
+    fn count_out(&self, serial: u64, holder: NodeId, times: i64) -> Option<Arc<Object>> {
         let mut kept = lock(&self.kept);
-        let Some(held) = kept.objects.get_mut(&serial) else { return };
+        let held = kept.objects.get_mut(&serial)?;
         held.add(holder, -times);
         if !held.by.contains_key(&holder) {
             self.watches.forget(serial, holder);
         }
         let unused = if held.by.is_empty() { kept.objects.remove(&serial) } else { None };
         self.note_unused(&unused);
-        drop(kept);
-        drop(unused);
+        unused.map(|held| held.object)
     }
 
     /// A node died.

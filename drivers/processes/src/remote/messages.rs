@@ -61,9 +61,12 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }
-            Ok(ProcessesCall::LetGo { object, times }) => {
-                node.homes.release(object, from, i64::from(times));
-                reply.send(encode(&ProcessesAnswer::Drained));
+            Ok(ProcessesCall::LetGo { object, times, has_ended }) => {
+                let closed = node.homes.close(object, from, i64::from(times), has_ended);
+                node.runtime.spawn(async move {
+                    closed.await;
+                    reply.send(encode(&ProcessesAnswer::Drained));
+                });
             }
             Ok(ProcessesCall::FindKeeper { name, claims, not }) => {
                 let keeper = node.keeper_for(from, name, (claims, not));

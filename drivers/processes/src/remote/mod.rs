@@ -22,6 +22,7 @@ mod calls;
 mod capture;
 mod carried;
 mod carriers;
+mod closing;
 mod connections;
 mod correspondents;
 mod depart;
@@ -76,6 +77,7 @@ pub(crate) use bearing::Bearings;
 pub(crate) use calls::InFlight;
 pub(crate) use capture::Capture;
 pub(crate) use carried::CarriedEnd;
+pub(crate) use closing::Closing;
 pub(crate) use correspondents::Correspondents;
 pub(crate) use depart::Destination;
 pub(crate) use depart::{NotGone, empty_record, shortened};
@@ -106,14 +108,10 @@ pub(crate) use {
 
 use crate::node::{Node, State};
 use dunix_ids::{NodeId, ObjectId, Pid};
+use dunix_wire::processes::ProcessesMessage;
 use dunix_wire::processes::image::{RemoteKind, UNDRAINED_MAX};
-use dunix_wire::processes::{ProcessesCall, ProcessesMessage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
-
-/// How long a close waits for the home's word.
-const CLOSED_WITHIN: Duration = Duration::from_secs(5);
 
 /// One descriptor of a process that lives elsewhere.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -276,22 +274,6 @@ impl State {
 }
 
 impl Node {
-    /// A process has gone: objects that no other process here holds are let go.
-    pub(crate) fn release_remote(&self, pid: Pid, table: RemoteTable) {
-        for object in table.objects() {
-            self.release_object(pid, object);
-        }
-    }
-
-    /// A process has closed a remote descriptor.
-    pub(crate) fn close_remote(&self, pid: Pid, number: i32) {
-        let closed =
-            self.with(|state, _| state.locals.get_mut(&pid).and_then(|l| l.remote.remove(number)));
-        if let Some(fd) = closed {
-            self.release_object(pid, fd.object);
-        }
-    }
-
     /// A process has duplicated a remote descriptor.
     pub(crate) fn duplicate_remote(&self, pid: Pid, from: i32, to: i32) -> bool {
         let replaced = self.with(|state, _| {
@@ -307,44 +289,6 @@ impl Node {
             self.release_object(pid, old.object);
         }
         replaced.is_some()
-    }
-
-    /// The same, as close(2) does it: whoever looks at the other end, or wants the file's lock, once the answer of the
-    /// home has come finds it closed. The descriptor is the process's no more when this returns: its number may be
-    /// another's soon.
-    pub(crate) fn begin_close_remote(
-        &self,
-        pid: Pid,
-        number: i32,
-    ) -> Option<impl Future<Output = ()> + Send + use<>> {
-        let closed =
-            self.with(|state, _| state.locals.get_mut(&pid).and_then(|l| l.remote.remove(number)));
-        let RemoteFd { object, .. } = closed?;
-        let Some(mesh) = self.mesh.as_ref().filter(|_| object.home != self.id) else {
-            self.release_object(pid, object);
-            return None;
-        };
-        let times = self.let_go(object)?;
-        let body = dunix_wire::encode(&ProcessesCall::LetGo { object: object.serial, times });
-        // A home that is silent is dead soon, and its objects with it.
-        let answer = mesh.call(object.home, dunix_wire::Topic::Processes, body, CLOSED_WITHIN);
-        Some(async move { drop(answer.await) })
-    }
-
-    /// How often an object has come here, if nobody here holds it any more.
-    fn let_go(&self, object: ObjectId) -> Option<u32> {
-        self.with(|state, _| {
-            let is_held =
-                state.locals.values().any(|l| l.remote.holds(object)) || self.passing.holds(object);
-            if is_held { None } else { state.arrivals.remove(&object) }
-        })
-    }
-
-    fn release_object(&self, pid: Pid, object: ObjectId) {
-        if let Some(times) = self.let_go(object) {
-            let closed = ProcessesMessage::RemoteClosed { object: object.serial, pid, times };
-            self.tell(object.home, &closed);
-        }
     }
 
     /// Sends a one-way message; a peer that cannot be reached is about to be declared dead.

@@ -56,6 +56,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("objects_of_others_are_opened", |lab| apart(lab, "theirs")),
     Scenario::new("full_queues_refuse_signals", |lab| apart(lab, "queues")),
     Scenario::new("ports_are_shared", |lab| same(lab, include_str!("ports.py"), "")),
+    Scenario::new("what_is_closed_is_so_at_once", |lab| {
+        same_with(lab, &script(include_str!("closed.py"), "")?, &["--local"])
+    }),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
 ];
 
