@@ -367,6 +367,7 @@ impl Volume for Mount {
             dressing,
             naming,
             leaving,
+            watches: matches!(request, FileRequest::Watch { .. }),
             reads: matches!(request, FileRequest::Read { .. }),
             cuts: cuts(&request),
             changes,

@@ -49,10 +49,17 @@ pub(crate) struct Reporter {
     thread: AtomicU32,
     /// What it reports now.
     now: Mutex<Option<News>>,
-    queue: OnceLock<SyncSender<News>>,
+    queue: OnceLock<SyncSender<Queued>>,
     /// Held while something is reported.
     turn: Mutex<()>,
     watched: Mutex<Watched>,
+}
+
+/// What waits for its turn.
+enum Queued {
+    News(News),
+    /// To be done when all before it is reported.
+    Then(Box<dyn FnOnce() + Send>),
 }
 
 /// What the authority knows to be watched here.
@@ -93,7 +100,7 @@ impl Files {
             queue
         });
         self.end_watches(&mount);
-        if let Err(TrySendError::Full(_)) = queue.try_send(news) {
+        if let Err(TrySendError::Full(_)) = queue.try_send(Queued::News(news)) {
             tracing::debug!("too much happens for those who watch it");
         }
     }
@@ -141,6 +148,17 @@ impl Reporter {
         let watched = &mut *self.watched();
         watched.told += 1;
         watched.directories.insert(dir);
+    }
+
+    /// Does something when all is reported that this node has heard of; at once if that is too much.
+    pub(crate) fn when_reported(&self, then: impl FnOnce() + Send + 'static) {
+        let Some(queue) = self.queue.get() else { return then() };
+        if let Err(
+            TrySendError::Full(Queued::Then(then)) | TrySendError::Disconnected(Queued::Then(then)),
+        ) = queue.try_send(Queued::Then(Box::new(then)))
+        {
+            then();
+        }
     }
 
     /// What the authority has been told of, and may have forgotten.
@@ -198,17 +216,28 @@ fn thread(name: &str) -> std::thread::Builder {
 }
 
 /// Hands the news to the thread that repeats them, one by one.
-fn report_all(mount: &Weak<Mount>, viewpoint: Viewpoint, queue: &Receiver<News>) -> io::Result<()> {
+fn report_all(
+    mount: &Weak<Mount>,
+    viewpoint: Viewpoint,
+    queue: &Receiver<Queued>,
+) -> io::Result<()> {
     let (give, given) = sync_channel(0);
     let (answer, answers) = sync_channel(0);
     thread("reporter").spawn(move || repeat_all(&viewpoint, &given, &answer))?;
     let ended = || Err(io::ErrorKind::BrokenPipe.into());
     let number = answers.recv().unwrap_or_else(|_| ended())?;
     let mut next = None;
-    while let Some(news) = next.take().or_else(|| queue.recv().ok()) {
+    while let Some(queued) = next.take().or_else(|| queue.recv().ok()) {
+        let news = match queued {
+            Queued::News(news) => news,
+            Queued::Then(then) => {
+                then();
+                continue;
+            }
+        };
         let Some(mount) = mount.upgrade() else { break };
         // What is repeated is reported once, as the kernel does.
-        next = queue.try_iter().find(|other| *other != news);
+        next = queue.try_iter().find(|other| !matches!(other, Queued::News(same) if *same == news));
         let _turn = mount.reporter.turn();
         mount.expire(news.at.dir, std::slice::from_ref(&news.at.name.0));
         if let Happening::Moved(to, _) = &news.what {

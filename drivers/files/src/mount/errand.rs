@@ -43,6 +43,8 @@ pub(super) struct Errand {
     pub(super) naming: Option<(Ino, Name)>,
     /// The name that it takes away.
     pub(super) leaving: Option<(Ino, Name)>,
+    /// Whether a watch is about to begin, which is not to hear of what was before.
+    pub(super) watches: bool,
     /// Whether it reads data.
     pub(super) reads: bool,
     /// Whether it [cuts](crate::mapped::cuts) a file.
@@ -134,6 +136,10 @@ impl Errand {
     /// Passes an answer on, after this node's own pages were dropped if it says so. Those that it reads are locked until then,
     /// and are used before they go; those of a file that it cuts are the kernel's to drop.
     pub(super) fn finish(self, answer: FileAnswer, payload: &[u8]) {
+        if self.watches {
+            let mount = Arc::clone(&self.mount);
+            return mount.reporter.when_reported(move || self.reply.send(answer.result, &[]));
+        }
         let Some(ino) = answer.drop_pages.filter(|_| !self.cuts) else {
             return self.give(answer.result, payload);
         };
