@@ -30,6 +30,9 @@ use tokio::{
 const AT_ONCE: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 /// Bytes read from a socket at a time.
 const CHUNK_BYTES: usize = 64 << 10;
+/// What a socket of ours holds each way if its peer is a program of this node; the kernel doubles it. Left to itself it takes megabytes,
+/// by which a writer would be further ahead of his reader than on one machine.
+const BUFFER_BYTES: usize = 128 << 10;
 /// How long to wait before accepting again when descriptors have run out.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -44,6 +47,7 @@ pub(crate) async fn accept(
         match listener.accept().await {
             Ok((socket, client)) => {
                 let connection = Connection { server, client };
+                keep_small(&socket);
                 tokio::spawn(depart(names.clone(), socket, connection, holder));
             }
             Err(error) => {
@@ -74,7 +78,10 @@ pub(crate) async fn depart(
 /// The listener's side: connects to the program; dropping the stream tells the client's side.
 pub(crate) async fn arrive(names: Names, connection: Connection, stream: MeshStream) {
     match connect(&connection).await {
-        Ok(socket) => relay(&names, connection, socket, stream).await,
+        Ok(socket) => {
+            keep_small(&socket);
+            relay(&names, connection, socket, stream).await;
+        }
         Err(error) => tracing::debug!(?connection, %error, "the listener refuses"),
     }
 }
@@ -91,6 +98,12 @@ pub(crate) async fn connect(connection: &Connection) -> io::Result<TcpStream> {
         }
     }
     sockets::socket_for(connection.server)?.connect(connection.server).await
+}
+
+/// See [`BUFFER_BYTES`]. If the kernel refuses, it holds more.
+fn keep_small(socket: &TcpStream) {
+    let _ = sockopt::set_socket_recv_buffer_size(socket, BUFFER_BYTES);
+    let _ = sockopt::set_socket_send_buffer_size(socket, BUFFER_BYTES);
 }
 
 /// Carries bytes both ways, each direction with its own end; a failure of one ends both by a reset.
@@ -139,8 +152,15 @@ impl Drop for Side<'_> {
 /// Sends an urgent byte (tcp(7), `MSG_OOB`) that the other side of a connection has read. All before it has been written.
 pub(crate) fn pass_urgent(names: &Names, name: (NodeId, Connection), byte: u8) {
     let socket = lock(&names.0.relayed).get(&name).and_then(Weak::upgrade);
-    if let Some(Err(error)) = socket.map(|socket| send(&socket, &[byte], AT_ONCE | SendFlags::OOB))
-    {
+    let Some(socket) = socket else { return };
+    let urge = || send(&socket, &[byte], AT_ONCE | SendFlags::OOB);
+    let with_room = |_| {
+        let doubled = sockopt::socket_send_buffer_size(&socket)?;
+        sockopt::set_socket_send_buffer_size(&socket, doubled)?;
+        let sent = urge();
+        sockopt::set_socket_send_buffer_size(&socket, doubled / 2).and(sent)
+    };
+    if let Err(error) = urge().or_else(with_room) {
         tracing::debug!(%error, "an urgent byte is lost");
     }
 }

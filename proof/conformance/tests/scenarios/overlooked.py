@@ -254,4 +254,38 @@ def nameless():
     print(os.wait()[1])
 
 
+def past():
+    """inotify(7): a watch hears nothing of what another process did before it began."""
+    libc, IN_CREATE = ctypes.CDLL(None), 0x100
+    os.mkdir("watched"), libc.inotify_add_watch(libc.inotify_init(), b"watched", IN_CREATE)
+    if os.fork() == 0:
+        move(os.getpid())
+        makers = [threading.Thread(target=lambda n=n: [os.mkdir(f"watched/{n}-{m}") for m in range(100)]) for n in range(8)]
+        [maker.start() for maker in makers], [maker.join() for maker in makers], os._exit(0)
+    os.wait()
+    libc.inotify_add_watch(later := libc.inotify_init(), b"watched", IN_CREATE)
+    os.mkdir("watched/new")
+    print(os.read(later, 4096)[16:].rstrip(b"\0"))
+
+
+def ahead():
+    """tcp(7): who is not read from gets not much further with a peer at another node than with one of his own."""
+    def room(end):
+        end.settimeout(0.2)
+        for count in itertools.count():
+            try:
+                end.sendall(bytes(1 << 16))
+            except TimeoutError:
+                return count << 16
+    listener = socket.create_server(("127.0.0.1", 0))
+    address, own = listener.getsockname(), (socket.create_connection(listener.getsockname()), listener.accept()[0])
+    limit, (heard, say) = room(own[0]) + (3 << 20), os.pipe()
+    if (child := os.fork()) == 0:
+        listener.close(), move(os.getpid())
+        os.write(say, b"%d" % room(end := socket.create_connection(address))), signal.pause()
+    server = listener.accept()[0]
+    print([found < limit or found for found in (int(os.read(heard, 99)), room(server))])
+    os.kill(child, signal.SIGKILL), os.wait()
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
