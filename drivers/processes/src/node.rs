@@ -73,6 +73,8 @@ pub(crate) struct Node {
     pub(crate) binding: Binding,
     pub(crate) claims: Claims,
     pub(crate) away: Away,
+    /// What those who have left have open still.
+    pub(crate) remains: crate::remote::Remains,
     /// Descriptors in messages.
     pub(crate) passing: Passing,
     /// What stands for other nodes' sockets of datagrams.
@@ -330,6 +332,7 @@ impl Node {
             binding: Binding::default(),
             claims: Claims::default(),
             away: Away::default(),
+            remains: crate::remote::Remains::default(),
             passing: Passing::default(),
             correspondents: Correspondents::default(),
             senders: Senders::default(),

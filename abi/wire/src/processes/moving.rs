@@ -81,6 +81,8 @@ pub struct Package {
     pub if_welcome: bool,
     /// The process that was asked for, and its companions.
     pub members: Vec<Member>,
+    /// Objects of the target that nobody else has at the source, each with how often it has come there.
+    pub given_up: Vec<(u64, u32)>,
 }
 
 /// A process that moves.

@@ -7,6 +7,7 @@ use super::{Arrival, Arriving, Made};
 use crate::call::errno_of;
 use crate::inspect::ProcessEvent;
 use crate::node::{KILLED, Node};
+use crate::remote::CameBy;
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
 use dunix_migration::Input;
@@ -29,7 +30,7 @@ impl Node {
         mut orders: mpsc::Receiver<Order>,
     ) {
         let came = Instant::now();
-        let Package { members, frozen_micros, if_welcome, .. } = package;
+        let Package { members, frozen_micros, if_welcome, given_up, .. } = package;
         let records: Vec<ProcessRecord> =
             members.iter().map(|member| member.record.clone()).collect();
         let prepared = if if_welcome && !self.policy.takes_programs(self.id) {
@@ -47,9 +48,8 @@ impl Node {
         // Anything else than the one order drops the arrivals, and with them the host processes.
         if let Some(Order::Adopt) = orders.recv().await {
             let pids: Vec<Pid> = records.iter().map(|record| record.pid).collect();
-            let Some(arriving) = self.take_in((id, from), records, arrivals, &objects).await else {
-                return;
-            };
+            let taken_in = self.take_in((id, from), records, arrivals, (&objects, given_up));
+            let Some(arriving) = taken_in.await else { return };
             let frozen_micros = frozen_micros.saturating_add(micros(came.elapsed()));
             for pid in pids {
                 self.announce(|| ProcessEvent::Moved { pid, from, frozen_micros });
@@ -113,7 +113,7 @@ impl Node {
         (id, from): (MoveId, NodeId),
         records: Vec<ProcessRecord>,
         mut arrivals: Vec<Arrival>,
-        objects: &Made,
+        (objects, given_up): (&Made, Vec<(u64, u32)>),
     ) -> Option<Vec<Arriving>> {
         let pids: Vec<Pid> = records.iter().map(|record| record.pid).collect();
         let adopted = self.with(|state, now| {
@@ -125,11 +125,14 @@ impl Node {
             }
             let adopted = state.table.adopt_moving(now, from, records);
             adopted.map_err(|errno| refusal_of(errno_of(errno)))?;
+            let came_by = CameBy::new(id);
             for (arrival, &pid) in arrivals.iter_mut().zip(&pids) {
                 if let Err(errno) = arrival.bind(state, now) {
                     // It is adopted, and whoever was told so cannot be told otherwise.
                     tracing::error!(node = %self.id, %pid, %errno, "a process is lost at its arrival");
                     state.table.exited(now, pid, KILLED, Rusage::default());
+                } else if let Some(local) = state.locals.get_mut(&pid) {
+                    local.remote.came_by = Some(came_by.clone());
                 }
             }
             Ok(())
@@ -139,7 +142,12 @@ impl Node {
             return None;
         }
         self.settle_effects();
+        let take_back = |(serial, times)| self.homes.take_back(serial, from, times);
+        let closing: Vec<_> = given_up.into_iter().filter_map(take_back).collect();
         objects.publish().await;
+        for closed in closing {
+            closed.await;
+        }
         pids.first().into_iter().for_each(|pid| objects.start_relays(self, *pid));
         let bytes = arrivals.iter().map(Arrival::bytes).sum();
         let arriving = arrivals.into_iter().map(Arrival::release).collect();

@@ -10,11 +10,14 @@ use dunix_ids::Pid;
 use dunix_linux::Errno;
 use dunix_wire::processes::Refusal;
 use std::sync::Arc;
+use tokio::task::JoinHandle;
 
 /// The remains of a process that lives elsewhere. Dropping it ends the host process.
 pub(crate) struct Donor {
     pub(super) hall: Arc<Hall>,
     pub(super) serving: Option<Serving>,
+    /// Ends when it has [closed all](close_all).
+    pub(super) closing: Option<JoinHandle<()>>,
 }
 
 impl Donor {

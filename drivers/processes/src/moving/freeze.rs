@@ -408,8 +408,8 @@ impl Frozen {
             offer.was_taken();
         }
         let closing = close_all(self.node.clone(), self.hall.clone(), self.pid, self.locks.take());
-        self.node.runtime.spawn(closing);
-        Donor { hall: self.hall.clone(), serving: self.serving.take() }
+        let closing = Some(self.node.runtime.spawn(closing));
+        Donor { hall: self.hall.clone(), serving: self.serving.take(), closing }
     }
 
     /// Nobody gets its pages any more, and what its descriptors promised is void.

@@ -10,6 +10,7 @@ use super::{Donor, Draft, Hidden, Objects};
 use crate::inspect::ProcessEvent;
 use crate::node::Node;
 use crate::remote::Relay;
+use crate::remote::Remainder;
 use dunix_ids::{NodeId, Pid};
 use dunix_migration::Input;
 use dunix_wire::processes::moving::IMAGE_BYTES_MAX;
@@ -64,6 +65,7 @@ impl Leaving {
             self.node.advance_move(Input::NotPacked { id: self.id, refusal: refusal.clone() });
             return self.refuse(refusal);
         }
+        let remainder = self.node.remains.begin(self.id);
         let input = match self.pack(&mut frozen).await.map_err(gone_is_ended) {
             Ok(()) => Input::Packed { id: self.id },
             Err(refusal) => Input::NotPacked { id: self.id, refusal },
@@ -76,10 +78,12 @@ impl Leaving {
                 self.node.arrived.notify_waiters();
                 self.refuse(refusal);
             }
-            Some(Order::Donate { bytes, heard }) => self.donate(frozen, bytes, heard).await,
+            Some(Order::Donate { bytes, heard }) => {
+                self.donate(frozen, remainder, bytes, heard).await
+            }
             // They may run at the target, or may have: what is left here ends.
             Some(_) => {
-                self.leave_table(frozen);
+                self.leave_table(frozen, remainder);
                 self.refuse(Refusal::LostWithTarget);
             }
             // Without orders there is no node any more: the host processes end with it.
@@ -199,7 +203,8 @@ impl Leaving {
         }
         let frozen_micros = micros(frozen.first().map_or(Duration::ZERO, |f| f.since().elapsed()));
         let if_welcome = self.wish.if_welcome;
-        let package = Package { id, order: 0, frozen_micros, if_welcome, members };
+        let given_up = node.only_held_by(&pids, to);
+        let package = Package { id, order: 0, frozen_micros, if_welcome, members, given_up };
         node.with(|state, _| state.moves.put_package(package));
         self.relays.clone_from(&objects.pipes.relays);
         Ok(())
@@ -236,7 +241,13 @@ impl Leaving {
     }
 
     /// They run at the target; what remains gives its pages.
-    async fn donate(mut self, frozen: Vec<Frozen>, bytes_before: u64, heard: Instant) {
+    async fn donate(
+        mut self,
+        frozen: Vec<Frozen>,
+        remainder: Remainder,
+        bytes_before: u64,
+        heard: Instant,
+    ) {
         self.node.runtime.spawn(std::mem::take(&mut self.hidden).hand_over(self.to));
         let frozen_for = frozen.first().map_or(Duration::ZERO, |frozen| heard - frozen.since());
         let tracked = self.drafts.values().filter_map(|draft| draft.tracked.as_ref());
@@ -251,7 +262,7 @@ impl Leaving {
             companions: self.companions.clone(),
         };
         let mut giving = JoinSet::new();
-        for (pid, donor) in self.leave_table(frozen) {
+        for (pid, donor) in self.leave_table(frozen, remainder) {
             giving.spawn_on(async move { (pid, donor.finish().await) }, &self.node.runtime);
         }
         self.tell_of(&report);
@@ -282,12 +293,26 @@ impl Leaving {
     }
 
     /// The processes are the target's: the table lets go of them, the host processes keep their slots.
-    fn leave_table(&self, frozen: Vec<Frozen>) -> Vec<(Pid, Donor)> {
+    fn leave_table(&self, frozen: Vec<Frozen>, remainder: Remainder) -> Vec<(Pid, Donor)> {
         self.departing.note_gone();
         // Before the donors close what they have open.
         self.relays.iter().for_each(|relay| self.node.pass_relay(relay.clone(), self.to));
-        let donors: Vec<(Pid, Donor)> =
+        let mut donors: Vec<(Pid, Donor)> =
             frozen.into_iter().map(|frozen| (frozen.pid(), frozen.donate())).collect();
+        let close = |(pid, donor): &mut (Pid, Donor)| {
+            (donor.closing.take(), self.node.close_all_remote(*pid))
+        };
+        let closing: Vec<_> = donors.iter_mut().map(close).collect();
+        self.node.runtime.spawn(async move {
+            for (here, at_homes) in closing {
+                at_homes.done().await;
+                if let Some(here) = here {
+                    // It ends with the runtime, too.
+                    let _ = here.await;
+                }
+            }
+            drop(remainder);
+        });
         self.node.with(|state, now| {
             for (pid, _) in &donors {
                 state.table.departed(now, *pid);

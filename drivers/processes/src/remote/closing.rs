@@ -49,16 +49,16 @@ impl Node {
 
     /// Closes descriptors. They are the process's no more when this returns: their numbers may be others' soon.
     pub(crate) fn close_remote(&self, pid: Pid, numbers: &[i32]) -> Closing {
-        self.close_at_homes(self.take_remote(pid, numbers), false)
+        self.close_at_homes(pid, numbers, false)
     }
 
-    /// Closes all descriptors of a process that has ended, and gives up its calls.
+    /// Closes all descriptors of a process that has ended or left, and gives up its calls.
     pub(crate) fn close_all_remote(&self, pid: Pid) -> Closing {
         let (numbers, abandoned) = self.with(|state, _| {
             (state.locals.get(&pid).map(|it| it.remote.descriptors()), state.forget_calls(pid))
         });
         self.cancel_calls(abandoned);
-        self.close_at_homes(self.take_remote(pid, &numbers.unwrap_or_default()), true)
+        self.close_at_homes(pid, &numbers.unwrap_or_default(), true)
     }
 
     /// Does something as soon as the objects are closed.
@@ -72,25 +72,25 @@ impl Node {
         });
     }
 
-    fn take_remote(&self, pid: Pid, numbers: &[i32]) -> Vec<ObjectId> {
-        if numbers.is_empty() {
-            return Vec::new();
-        }
-        self.with(|state, _| {
-            let Some(local) = state.locals.get_mut(&pid) else { return Vec::new() };
-            numbers.iter().filter_map(|number| Some(local.remote.remove(*number)?.object)).collect()
-        })
-    }
-
-    fn close_at_homes(&self, objects: Vec<ObjectId>, has_ended: bool) -> Closing {
+    fn close_at_homes(&self, pid: Pid, numbers: &[i32], has_ended: bool) -> Closing {
         let mut closing = Closing::default();
-        let Some(mesh) = &self.mesh else { return closing };
+        let Some(mesh) = self.mesh.as_ref().filter(|_| !numbers.is_empty()) else { return closing };
+        let taken = self.with(|state, _| {
+            let table = &mut state.locals.get_mut(&pid)?.remote;
+            let objects = numbers.iter().filter_map(|number| Some(table.remove(*number)?.object));
+            Some((objects.collect::<Vec<_>>(), table.came_by.clone()))
+        });
+        let (objects, came_by) = taken.unwrap_or_default();
         for object in objects {
             let Some(times) = self.let_go(object) else { continue };
             let call = ProcessesCall::LetGo { object: object.serial, times, has_ended };
             let body = dunix_wire::encode(&call);
             let answer = mesh.call(object.home, Topic::Processes, body, ANSWERED_WITHIN);
             closing.0.push(Box::pin(async move { drop(answer.await) }));
+        }
+        if let Some(came_by) = came_by.filter(|_| !closing.0.is_empty()) {
+            // First, so that it is asked while the others answer.
+            closing.0.insert(0, Box::pin(came_by.has_left(mesh.clone())));
         }
         closing
     }

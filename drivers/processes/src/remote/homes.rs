@@ -221,6 +221,19 @@ impl Homes {
         }
     }
 
+    /// The same of an object that has come home with all who had it at a node, unless it is anybody else's, or on its way to that node.
+    /// That node's own word will find nothing then.
+    pub(crate) fn take_back(
+        &self,
+        serial: u64,
+        holder: NodeId,
+        times: u32,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        let times = i64::from(times);
+        let is_all = lock(&self.kept).objects.get(&serial)?.by.iter().eq([(&holder, &times)]);
+        is_all.then(|| self.close(serial, holder, times, true))
+    }
+
     /// The object, if nobody holds it then.
     fn count_out(&self, serial: u64, holder: NodeId, times: i64) -> Option<Arc<Object>> {
         let mut kept = lock(&self.kept);

@@ -68,6 +68,13 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Drained));
                 });
             }
+            Ok(ProcessesCall::HasLeft(id)) => {
+                let gone = node.remains.gone(id);
+                node.runtime.spawn(async move {
+                    gone.await;
+                    reply.send(encode(&ProcessesAnswer::Drained));
+                });
+            }
             Ok(ProcessesCall::FindKeeper { name, claims, not }) => {
                 let keeper = node.keeper_for(from, name, (claims, not));
                 reply.send(encode(&ProcessesAnswer::Keeper(keeper)));

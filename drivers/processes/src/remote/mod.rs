@@ -57,6 +57,7 @@ mod pump;
 mod rebuild;
 mod relay;
 mod relayed;
+mod remains;
 mod renamed;
 mod restore;
 mod senders;
@@ -96,6 +97,7 @@ pub(crate) use passing::{Passed, Passing};
 pub(crate) use pump::{Socket, watch as watch_fd};
 pub(crate) use relay::{Relay, StandsFor};
 pub(crate) use relayed::HaltedRelays;
+pub(crate) use remains::{CameBy, Remainder, Remains};
 pub(crate) use senders::Senders;
 pub(crate) use terminals::Numbers as TerminalNumbers;
 pub(crate) use watch::{ready_now, tell_readiness};
@@ -133,6 +135,8 @@ pub(crate) struct RemoteTable {
     drained_at: BTreeSet<ObjectId>,
     /// What stands here for the objects.
     mirrors: BTreeMap<ObjectId, Arc<Mirror>>,
+    /// The node that it has left may have them, too.
+    pub(crate) came_by: Option<Arc<CameBy>>,
 }
 
 impl RemoteTable {
@@ -140,7 +144,8 @@ impl RemoteTable {
     pub(crate) fn for_child(&self) -> RemoteTable {
         let relays = self.relays.iter().filter(|relay| !relay.is_done()).cloned().collect();
         let (fds, drained_at) = (self.fds.clone(), self.drained_at.clone());
-        RemoteTable { fds, relays, drained_at, mirrors: self.mirrors.clone() }
+        let (mirrors, came_by) = (self.mirrors.clone(), self.came_by.clone());
+        RemoteTable { fds, relays, drained_at, mirrors, came_by }
     }
 
     /// The relays that carry on what is written to pipes of this node.

@@ -1,6 +1,6 @@
 """What a process had is closed before anybody hears that it is (close(2), dup(2), execve(2), _exit(2))."""
-import errno, fcntl, os, signal, socket, threading
-from nodes import move
+import errno, fcntl, os, signal, socket, subprocess, threading
+from nodes import IS_FABRIC, move, next_node
 
 def tried(call, *arguments):
     try: return call(*arguments)
@@ -70,6 +70,27 @@ def after(how):
     print(how, *sorted({(look.__qualname__.split('.')[0], str(look())) for _, _, look in reversed(made)}), flush=True)
     if how not in ('exit', 'kill'): os.kill(child, 9), os.waitpid(child, 0)
 
+def on_arrival():
+    """The first that a process does at its next node: with all of its memory there it is quicker than the node that it has left."""
+    own, (asked, ask), (moved, has_moved) = os.getpid(), os.pipe(), os.pipe()
+    if not os.fork():
+        os.close(ask)
+        while os.read(asked, 1):
+            if IS_FABRIC and subprocess.call([os.environ['DUNIX'], 'move', '--safe', str(own), next_node(own)], stdout=subprocess.DEVNULL): os.kill(own, 9)
+            os.write(has_moved, b'!')
+        os._exit(0)
+    # The third move leads back to the object.
+    for moves in 1, 2, 3:
+        made = [locked(), listener()]
+        for left in reversed(range(moves)):
+            here = os.readlink('/proc/self/ns/net')
+            os.write(ask, b'?')
+            while IS_FABRIC and os.readlink('/proc/self/ns/net') == here: pass
+            if not left: print(moves, [os.close(fd) or look() for fd, _, look in made])
+            os.read(moved, 1)
+    os.close(ask), os.wait()
+
 for how in 'close', 'dup2', 'exec', 'exit', 'kill':
     if not os.fork(): after(how), os._exit(0)
     os.wait()
+on_arrival()
