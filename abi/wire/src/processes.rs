@@ -29,7 +29,9 @@ pub use image::{
     CallArguments, CallExtra, CallOutcome, CallerJob, DescriptorImage, ExecImage, Place, Readiness,
     RemoteCallRequest, Treatment,
 };
-pub use moving::{Member, MoveId, MoveMessage, MoveReport, MoveRequest, MoveWish, Package};
+pub use moving::{
+    Departure, Member, MoveId, MoveMessage, MoveReport, MoveRequest, MoveWish, Package,
+};
 pub use names::{
     ConnectWish, FifoWish, IpcKind, MemoryAct, MemoryEntry, MemoryWish, SharedName, TerminalWish,
     UnboundSocket,
@@ -120,8 +122,8 @@ pub enum ProcessesCall {
     /// As [`ProcessesMessage::RemoteClosed`], for who waits until it is so. Answered `Drained`.
     /// `has_ended`: its last holder at the sender has, whose calls are given up.
     LetGo { object: u64, times: u32, has_ended: bool },
-    /// Answered `Drained` when nothing is open at the callee any more for those who have left it by this move.
-    HasLeft(MoveId),
+    /// Answered `Drained` when nothing is open at the callee any more for those who have left it so.
+    HasLeft(Departure),
     /// Open a FIFO that the callee keeps. Answered `Remote`; given up by `CancelRemoteCall`.
     OpenFifo(FifoWish),
     /// Connect a socket to one whose name the callee keeps. Answered `Remote`; given up as a call is.

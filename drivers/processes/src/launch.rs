@@ -220,6 +220,7 @@ impl Node {
     /// A host process has ended.
     pub(crate) fn host_ended(self: &Arc<Node>, host_pid: u32, status: ExitStatus, rusage: Rusage) {
         let mapped = self.shared.forget(host_pid);
+        self.remains.forget_host(host_pid);
         if self.hall_ended(host_pid) {
             return;
         }

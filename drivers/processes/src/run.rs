@@ -234,7 +234,7 @@ impl Node {
         });
         bound.map_err(|errno| RunError::Table(crate::call::errno_of(errno)))?;
         let mut image = root_image(run);
-        let gone = self.send_away(to, pid, &mut image, offer, |_| Ok(())).await;
+        let gone = self.send_away(to, pid, &mut image, offer, |_| Ok(())).await.map(drop);
         if let Err(error) = gone {
             self.with(|state, now| {
                 state.roots.remove(&pid);
@@ -283,6 +283,7 @@ fn root_image(run: &RunSpec) -> ExecImage {
         timers: Default::default(),
         descriptors: Vec::new(),
         undrained: Vec::new(),
+        waits_for_source: false,
         is_pinned: true,
         reason: "this node was asked for".into(),
     }

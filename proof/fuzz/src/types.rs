@@ -45,7 +45,7 @@ decodable! {
         CallerJob CallArguments FileRights Place CallOutcome CallExtra Readiness
     }
     wire::processes::limits: { Subject LimitsCall LimitsAnswer }
-    wire::processes::moving: { MoveId MoveMessage Package Member MoveWish MoveReport MoveRequest }
+    wire::processes::moving: { MoveId Departure MoveMessage Package Member MoveWish MoveReport MoveRequest }
     wire::processes::names: { SharedName FifoWish ConnectWish UnboundSocket TerminalWish MemoryWish MemoryAct MemoryEntry IpcKind }
     wire::processes::pages: { PagesHeader }
     wire::processes::procfs: { ProcQuestion ProcFile }

@@ -58,6 +58,9 @@ pub struct ExecImage {
     pub descriptors: Vec<DescriptorImage>,
     /// Where what it has written may still be on its way; at most [`UNDRAINED_MAX`].
     pub undrained: Vec<ObjectId>,
+    /// The exec ends what the program may want, such as a lock or a port: it is not to start before its source
+    /// [has closed all](super::ProcessesCall::HasLeft).
+    pub waits_for_source: bool,
     /// The user has sent it to its node by name, and the fabric does not move it by itself.
     pub is_pinned: bool,
     /// Why the target was chosen, for people; at most [`REASON_BYTES_MAX`].

@@ -23,6 +23,15 @@ pub struct MoveId {
     pub epoch: u64,
 }
 
+/// How processes have left a node.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum Departure {
+    /// While they ran.
+    Move(MoveId),
+    /// This one has executed a program elsewhere.
+    Exec(Pid),
+}
+
 impl fmt::Display for MoveId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.source, self.epoch)

@@ -13,7 +13,9 @@ use dunix_linux::Errno;
 use dunix_migration::Input;
 use dunix_wire::decode;
 use dunix_wire::processes::resident::ResidentImage;
-use dunix_wire::processes::{Member, MoveId, Package, PagesHeader, ProcessRecord, Refusal, Rusage};
+use dunix_wire::processes::{
+    Departure, Member, MoveId, Package, PagesHeader, ProcessRecord, Refusal, Rusage,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
@@ -125,7 +127,7 @@ impl Node {
             }
             let adopted = state.table.adopt_moving(now, from, records);
             adopted.map_err(|errno| refusal_of(errno_of(errno)))?;
-            let came_by = CameBy::new(id);
+            let came_by = CameBy::new(from, Departure::Move(id), false);
             for (arrival, &pid) in arrivals.iter_mut().zip(&pids) {
                 if let Err(errno) = arrival.bind(state, now) {
                     // It is adopted, and whoever was told so cannot be told otherwise.

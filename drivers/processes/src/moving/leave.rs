@@ -15,7 +15,7 @@ use dunix_ids::{NodeId, Pid};
 use dunix_migration::Input;
 use dunix_wire::processes::moving::IMAGE_BYTES_MAX;
 use dunix_wire::processes::{
-    Errno, Member, MoveId, MoveMessage, MoveReport, MoveWish, Package, PagesHeader,
+    Departure, Errno, Member, MoveId, MoveMessage, MoveReport, MoveWish, Package, PagesHeader,
     ProcessesMessage, Refusal,
 };
 use std::collections::BTreeMap;
@@ -65,7 +65,7 @@ impl Leaving {
             self.node.advance_move(Input::NotPacked { id: self.id, refusal: refusal.clone() });
             return self.refuse(refusal);
         }
-        let remainder = self.node.remains.begin(self.id);
+        let remainder = self.node.remains.begin(Departure::Move(self.id));
         let input = match self.pack(&mut frozen).await.map_err(gone_is_ended) {
             Ok(()) => Input::Packed { id: self.id },
             Err(refusal) => Input::NotPacked { id: self.id, refusal },

@@ -166,7 +166,7 @@ impl Node {
         let bytes = &plain_bytes(&info)[..offset_of!(StartInfo, paths) + used];
         call.memory().write(call.arg(1), bytes)?;
         self.started(&ticket, caller.pid, caller.host_pid);
-        let closing = self.close_remote(caller.pid, &closed);
+        let closing = self.close_on_exec(caller.pid, &closed);
         self.keep_program(call, caller.pid, ticket.exe);
         Ok(Begun::Program(closing))
     }

@@ -1,14 +1,15 @@
 //! The target's side of a remote exec.
 
+use super::CameBy;
 use super::rebuild::{Owner, Rebuilt};
 use crate::launch::{Launch, LaunchError, Origin};
 use crate::node::Node;
 use dunix_ids::NodeId;
 use dunix_keeper::protocol::{Program, SpawnSpec};
 use dunix_linux::Errno;
-use dunix_wire::processes::ExecImage;
 use dunix_wire::processes::image::{ARGUMENT_BYTES_MAX, REASON_BYTES_MAX, UNDRAINED_MAX};
 use dunix_wire::processes::resident::PROCESSORS_BYTES_MAX;
+use dunix_wire::processes::{Departure, ExecImage};
 use std::sync::Arc;
 
 /// Most supplementary groups of a process (`NGROUPS_MAX`).
@@ -43,6 +44,8 @@ impl Node {
         // A root is searched for where it starts; an exec has found its program already.
         let is_root = image.exec_fn.is_empty();
         let path = image.envp.iter().find_map(|v| v.strip_prefix(b"PATH="));
+        let came_by = || CameBy::new(from, Departure::Exec(pid), image.waits_for_source);
+        table.came_by = (!is_root).then(came_by);
         let search = is_root.then(|| path.unwrap_or(crate::run::DEFAULT_PATH).to_vec());
         let spec = SpawnSpec {
             program: Program { path: image.exe_path, search, inode: image.exe_inode },

@@ -185,6 +185,7 @@ impl Capture {
         for Descriptor { number, flags } in self.all.clone() {
             let cloexec = flags & OFlags::CLOEXEC.bits() != 0;
             if cloexec && self.reason != Reason::Move {
+                self.offer.closes_something = self.offer.closes_something || self.is_missed(number);
                 continue;
             }
             let fd = host::take_fd(self.host_pid, number)?;
@@ -193,6 +194,13 @@ impl Capture {
         self.check_locked()?;
         timer::look_again(self.host_pid, &mut self.offer.descriptors);
         Ok(self.offer)
+    }
+
+    /// Whether a program could tell that a descriptor is not closed yet: by a port, a name or a lock.
+    fn is_missed(&self, number: i32) -> bool {
+        let link = host::link(self.host_pid, &format!("fd/{number}")).unwrap_or_default();
+        link.starts_with(b"socket:")
+            || link.starts_with(b"/") && self.locks_by(number).is_ok_and(|it| it.contains("lock:"))
     }
 
     /// Describes descriptors that this daemon itself has, for a root that starts elsewhere.

@@ -52,6 +52,18 @@ impl Node {
         self.close_at_homes(pid, numbers, false)
     }
 
+    /// The same for an exec, which may have begun at another node.
+    pub(crate) fn close_on_exec(&self, pid: Pid, numbers: &[i32]) -> Closing {
+        let mut closing = self.close_remote(pid, numbers);
+        if let Some(mesh) = &self.mesh
+            && let Some(came_by) = self.look(|state| state.locals.get(&pid)?.remote.came_by.clone())
+            && came_by.holds_up_start()
+        {
+            closing.0.push(Box::pin(came_by.has_left(mesh.clone())));
+        }
+        closing
+    }
+
     /// Closes all descriptors of a process that has ended or left, and gives up its calls.
     pub(crate) fn close_all_remote(&self, pid: Pid) -> Closing {
         let (numbers, abandoned) = self.with(|state, _| {

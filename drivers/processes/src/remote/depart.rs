@@ -1,5 +1,6 @@
 //! The source's side of a remote exec, and of a root that starts elsewhere.
 
+use super::Closing;
 use super::capture::{Capture, Unmovable};
 use super::offer::{Offer, directory, inside};
 use crate::call::{Caller, DoorbellCall, errno_of};
@@ -174,6 +175,8 @@ impl Node {
         image.exe_inode = ticket.exe.inode();
         image.reason = shortened(&destination.why);
         image.undrained = undrained;
+        image.waits_for_source =
+            offer.closes_something || self.look(|state| state.is_last_holder(pid));
         let last_look = |image: &mut ExecImage| {
             // What was read is the caller's only if he still waits.
             let is_waiting = call.is_pending();
@@ -184,13 +187,16 @@ impl Node {
             let is_dying = status.signals_pending & SIGKILL_BIT != 0;
             if is_waiting && !is_dying { Ok(()) } else { Err(Errno::SRCH) }
         };
-        self.send_away(to, pid, &mut image, offer, last_look).await?;
+        let remainder = self.remains.begin_exec(pid, host_pid);
+        let sent = self.send_away(to, pid, &mut image, offer, last_look).await;
+        let closing = sent.inspect_err(|_| self.remains.forget_host(host_pid))?;
+        self.when_closed(closing, move || drop(remainder));
         self.counts.count_exec_elsewhere();
         Ok(())
     }
 
     /// Hands a process over: from the answer on it lives there. `last_look` runs when no signal
-    /// reaches the process here any more.
+    /// reaches the process here any more. Returns what this node lets go of for it.
     pub(crate) async fn send_away(
         self: &Arc<Node>,
         to: NodeId,
@@ -198,7 +204,7 @@ impl Node {
         image: &mut ExecImage,
         mut offer: Offer,
         last_look: impl FnOnce(&mut ExecImage) -> Result<(), Errno>,
-    ) -> Result<(), NotGone> {
+    ) -> Result<Closing, NotGone> {
         let mesh = self.mesh.clone().ok_or(NotGone::NotReached("this node is alone".into()))?;
         offer.see_from(&image.root);
         image.descriptors = std::mem::take(&mut offer.descriptors);
@@ -212,14 +218,13 @@ impl Node {
         offer.announce();
         let body = dunix_wire::encode(&ProcessesCall::Exec(Box::new(image.clone())));
         let answer = mesh.call(to, Topic::Processes, body, ADOPTION_WAIT).await;
-        let outcome = settle(answer);
-        if outcome.is_ok() {
-            if !self.with(|state, now| state.table.departed(now, pid)) {
-                return Err(NotGone::Unsettled("it adopted the process and died".into()));
-            }
-            offer.was_taken();
+        settle(answer)?;
+        let closing = self.close_all_remote(pid);
+        if !self.with(|state, now| state.table.departed(now, pid)) {
+            return Err(NotGone::Unsettled("it adopted the process and died".into()));
         }
-        outcome
+        offer.was_taken();
+        Ok(closing)
     }
 }
 
@@ -292,6 +297,7 @@ fn image_of(
         timers: request.timers,
         descriptors: Vec::new(),
         undrained: Vec::new(),
+        waits_for_source: false,
         is_pinned: false,
         reason: String::new(),
     })

@@ -68,8 +68,8 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Drained));
                 });
             }
-            Ok(ProcessesCall::HasLeft(id)) => {
-                let gone = node.remains.gone(id);
+            Ok(ProcessesCall::HasLeft(departure)) => {
+                let gone = node.remains.gone(departure);
                 node.runtime.spawn(async move {
                     gone.await;
                     reply.send(encode(&ProcessesAnswer::Drained));

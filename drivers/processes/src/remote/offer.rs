@@ -24,6 +24,8 @@ pub(crate) struct Offer {
     pub(crate) descriptors: Vec<DescriptorImage>,
     /// Locks of parts of files that go along, with their files' inodes.
     pub(crate) locks: Vec<(HeldLock, u64)>,
+    /// An exec closes a socket, or a file with a lock.
+    pub(super) closes_something: bool,
     /// Objects of third nodes that go along.
     passed_on: BTreeSet<ObjectId>,
     is_announced: bool,
@@ -35,8 +37,18 @@ pub(crate) struct Offer {
 impl Offer {
     pub(crate) fn new(node: Arc<Node>, to: NodeId) -> Offer {
         let (kept, descriptors, passed_on) = (Vec::new(), Vec::new(), BTreeSet::new());
-        let (locks, is_announced, is_message) = (Vec::new(), false, false);
-        Offer { node, to, kept, descriptors, locks, passed_on, is_announced, is_message }
+        let (locks, closes_something, is_announced, is_message) = Default::default();
+        Offer {
+            node,
+            to,
+            kept,
+            descriptors,
+            locks,
+            closes_something,
+            passed_on,
+            is_announced,
+            is_message,
+        }
     }
 
     /// The same for descriptors of a message.

@@ -1,17 +1,18 @@
-//! What a process that has moved still has open at the node that it has left, for a moment after it runs at the next.
+//! What a process that has moved, or executed a program elsewhere, still has open at the node that it has left, for a moment after it runs at the next.
 //!
 //! ```text
-//!  source: [`Remainder`] ── the donor has closed all, and homes have heard that this node has let go ──► dropped
+//!  source: [`Remainder`] ── the host process has closed all, and homes have heard that this node has let go ──► dropped
 //!  target: the process closes something ──HasLeft?──► answered then ──► close(2) returns
 //! ```
-//! What comes home is closed without a word to the daemon. So the source says beforehand what only those have who move
+//! A program that may want what its exec closes does not start before that answer.
+//! What comes home by a move is closed without a word to the daemon. So the source says beforehand what only those have who move
 //! ([`Package::given_up`](dunix_wire::processes::Package::given_up)), and the home keeps that no longer once they are its own.
 
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, Pid};
 use dunix_transport::Mesh;
 use dunix_wire::Topic;
-use dunix_wire::processes::{MoveId, ProcessesCall};
+use dunix_wire::processes::{Departure, ProcessesCall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -20,22 +21,41 @@ use tokio::sync::{OnceCell, watch};
 /// How long a source may take. One that is silent is dead soon, with all that it has open.
 const LEFT_WITHIN: Duration = Duration::from_secs(5);
 
-/// The moves from this node of which something may be open here.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Remains(Arc<Mutex<BTreeMap<MoveId, watch::Sender<()>>>>);
+/// The departures from this node of which something may be open here.
+#[derive(Debug, Default)]
+pub(crate) struct Remains {
+    open: Open,
+    /// Those that last until a host process has ended: the kernel frees its memory before it closes anything.
+    by_host: Mutex<BTreeMap<u32, Arc<Remainder>>>,
+}
+
+type Open = Arc<Mutex<BTreeMap<Departure, watch::Sender<()>>>>;
 
 /// One of them, until it is dropped.
-pub(crate) struct Remainder(Remains, MoveId);
+#[derive(Debug)]
+pub(crate) struct Remainder(Open, Departure);
 
 impl Remains {
-    pub(crate) fn begin(&self, id: MoveId) -> Remainder {
-        lock(&self.0).insert(id, watch::Sender::new(()));
-        Remainder(self.clone(), id)
+    pub(crate) fn begin(&self, departure: Departure) -> Remainder {
+        lock(&self.open).insert(departure, watch::Sender::new(()));
+        Remainder(self.open.clone(), departure)
     }
 
-    /// Ends when nothing of a move is open here.
-    pub(super) fn gone(&self, id: MoveId) -> impl Future<Output = ()> + use<> {
-        let open = lock(&self.0).get(&id).map(watch::Sender::subscribe);
+    /// One that lasts until [`Remains::forget_host`], too.
+    pub(super) fn begin_exec(&self, pid: Pid, host_pid: u32) -> Arc<Remainder> {
+        let remainder = Arc::new(self.begin(Departure::Exec(pid)));
+        lock(&self.by_host).insert(host_pid, remainder.clone());
+        remainder
+    }
+
+    /// A host process has ended, or stays.
+    pub(crate) fn forget_host(&self, host_pid: u32) {
+        lock(&self.by_host).remove(&host_pid);
+    }
+
+    /// Ends when nothing of a departure is open here.
+    pub(super) fn gone(&self, departure: Departure) -> impl Future<Output = ()> + use<> {
+        let open = lock(&self.open).get(&departure).map(watch::Sender::subscribe);
         async move {
             if let Some(mut open) = open {
                 // Nothing is ever sent.
@@ -47,27 +67,35 @@ impl Remains {
 
 impl Drop for Remainder {
     fn drop(&mut self) {
-        lock(&self.0.0).remove(&self.1);
+        lock(&self.0).remove(&self.1);
     }
 }
 
-/// The move by which a process, or the ancestor whose descriptors it has, has come here.
+/// How a process, or the ancestor whose descriptors it has, has come here.
 #[derive(Debug)]
 pub(crate) struct CameBy {
-    id: MoveId,
+    source: NodeId,
+    departure: Departure,
+    /// No program is to start before it has left.
+    is_awaited: bool,
     has_left: OnceCell<()>,
 }
 
 impl CameBy {
-    pub(crate) fn new(id: MoveId) -> Arc<CameBy> {
-        Arc::new(CameBy { id, has_left: OnceCell::new() })
+    pub(crate) fn new(source: NodeId, departure: Departure, is_awaited: bool) -> Arc<CameBy> {
+        Arc::new(CameBy { source, departure, is_awaited, has_left: OnceCell::new() })
+    }
+
+    /// Whether the start of a program is to wait for [`CameBy::has_left`].
+    pub(super) fn holds_up_start(&self) -> bool {
+        self.is_awaited && !self.has_left.initialized()
     }
 
     /// Waits until nothing of it is open at its source, which is asked once.
     pub(super) async fn has_left(self: Arc<CameBy>, mesh: Mesh) {
         let ask = || async {
-            let body = dunix_wire::encode(&ProcessesCall::HasLeft(self.id));
-            drop(mesh.call(self.id.source, Topic::Processes, body, LEFT_WITHIN).await);
+            let body = dunix_wire::encode(&ProcessesCall::HasLeft(self.departure));
+            drop(mesh.call(self.source, Topic::Processes, body, LEFT_WITHIN).await);
         };
         self.has_left.get_or_init(ask).await;
     }

@@ -1,5 +1,5 @@
 """What a process had is closed before anybody hears that it is (close(2), dup(2), execve(2), _exit(2))."""
-import errno, fcntl, os, signal, socket, subprocess, threading
+import errno, fcntl, mmap, os, signal, socket, subprocess, threading
 from nodes import IS_FABRIC, move, next_node
 
 def tried(call, *arguments):
@@ -90,7 +90,16 @@ def on_arrival():
             os.read(moved, 1)
     os.close(ask), os.wait()
 
+def by_exec():
+    """A program at another node wants the lock that its exec has ended. The kernel frees the last one's memory before it closes anything."""
+    for _ in range(3):
+        if not os.fork():
+            large = mmap.mmap(-1, 300 << 20, flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE)
+            fcntl.flock(os.open('wanted', os.O_RDWR | os.O_CREAT), fcntl.LOCK_EX)
+            os.execve('/usr/bin/flock', ['flock', '--nonblock', 'wanted', '/bin/true'], {'DUNIX_PLACE': 'spread'})
+        print(os.wait()[1])
+
 for how in 'close', 'dup2', 'exec', 'exit', 'kill':
     if not os.fork(): after(how), os._exit(0)
     os.wait()
-on_arrival()
+on_arrival(), by_exec()
