@@ -11,6 +11,9 @@ pub const MAPS: &CStr = c"system.dunix.maps";
 /// here report what other nodes do in it.
 pub const WATCHES: &CStr = c"system.dunix.watches";
 
+/// As [`MAPS`], of a file: it has this attribute if it lies in a directory that is [watched](WATCHES) at some node.
+pub const WATCHED: &CStr = c"system.dunix.watched";
+
 /// As [`MAPS`], with the number of the caller's descriptor behind it: the kernel has given that a lease (fcntl(2), `F_SETLEASE`) which writers
 /// break. The file system has those of other nodes break it, too; it answers `EAGAIN` if one of them has the file open already.
 pub const READ_LEASE: &[u8] = b"system.dunix.read-lease.";

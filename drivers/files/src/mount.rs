@@ -24,6 +24,7 @@ use crate::{
     once::Numbers,
     opens,
     reporter::Reporter,
+    watches::asked_if_watched,
 };
 use dunix_fuse::{Caches, Instead, Reply, Requests, Volume};
 use dunix_ids::{Ino, VolumeId};
@@ -348,7 +349,9 @@ impl Volume for Mount {
             _ => None,
         };
         let dressing = match &request {
-            FileRequest::Getxattr { ino, .. } if self.is_bare(*ino) => {
+            FileRequest::Getxattr { ino, .. }
+                if self.is_bare(*ino) && asked_if_watched(&request).is_none() =>
+            {
                 return reply.send(Err(Errno::ENODATA), &[]);
             }
             FileRequest::Listxattr { ino } if self.is_bare(*ino) => {

@@ -92,6 +92,9 @@ impl Files {
         if let FileRequest::Watch { ino } = request {
             self.watch(authority.store.as_ref(), from, ino);
         }
+        if self.0.watches.is_found_watched(&request) {
+            return done(FileAnswer::of(Ok(FileReply::Bytes)), &[]);
+        }
         let draft = self.draft(authority.store.as_ref(), from, &request);
         let outcome = match once {
             Some(once) => authority.answer_once(from, once, &request, &payload),

@@ -11,6 +11,7 @@ use crate::{
     Files,
     authority::{Effort, Serve},
 };
+use dunix_guest_abi::tree;
 use dunix_ids::{Ino, NodeId};
 use dunix_wire::files::{
     Attr, Errno, FileAnswer, FileNotice, FileReply, FileRequest, Happening, Name, News, OpenMode,
@@ -63,6 +64,14 @@ enum Coming {
         replaced: Option<Attr>,
     },
     Changed(Happening),
+}
+
+/// The file of which a request asks whether it is [watched](tree::WATCHED).
+pub(crate) fn asked_if_watched(request: &FileRequest) -> Option<Ino> {
+    match request {
+        FileRequest::Getxattr { ino, name } if name.0 == tree::WATCHED.to_bytes() => Some(*ino),
+        _ => None,
+    }
 }
 
 impl Table {
@@ -154,7 +163,14 @@ impl Watches {
 
     /// Whether anybody is to hear of a request.
     pub(crate) fn concerns(&self, from: NodeId, request: &FileRequest) -> bool {
-        matches!(request, FileRequest::Watch { .. }) || self.draft(from, request).is_some()
+        matches!(request, FileRequest::Watch { .. })
+            || self.is_found_watched(request)
+            || self.draft(from, request).is_some()
+    }
+
+    /// Whether a request asks if a file is [watched](tree::WATCHED), and it is.
+    pub(crate) fn is_found_watched(&self, request: &FileRequest) -> bool {
+        asked_if_watched(request).is_some_and(|ino| self.lock().files.contains_key(&ino))
     }
 
     /// A node's processes watch nothing any more.

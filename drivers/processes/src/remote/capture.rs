@@ -18,6 +18,7 @@ use crate::host;
 use crate::moving::Objects;
 use crate::node::Node;
 use dunix_guest_abi::doorbell::{REMOTE_FD_WORDS, REMOTE_FDS};
+use dunix_guest_abi::tree;
 use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::{Errno, kcmp, notices};
 use dunix_wire::processes::DescriptorImage;
@@ -434,6 +435,9 @@ impl Capture {
                 if is_locked && self.has_locked(number)? {
                     return Err(unmovable(LOCKED));
                 }
+                if self.is_watched_output(fd)? {
+                    return self.leave_for_calls(fd, stat, RemoteKind::File);
+                }
                 // A lock of the description is not had by one that is opened again.
                 let is_private = (is_directory || self.is_private(number)) && !is_locked;
                 self.describe_file(fd, stat, is_private)
@@ -568,6 +572,14 @@ impl Capture {
         let own = rustix::io::fcntl_dupfd_cloexec(fd, 0)?;
         let (object, drains) = self.leave_for_relay(own, stat)?;
         Ok(DescriptorKind::Stream { flags, home, object, drains, is_named })
+    }
+
+    /// Whether a file is open only to be written, and is not to be opened again elsewhere: to close it here would tell those who
+    /// watch it that it is complete (inotify(7), `IN_CLOSE_WRITE`). An image has it by its name all the same.
+    pub(super) fn is_watched_output(&self, fd: &OwnedFd) -> Result<bool, Errno> {
+        Ok(self.offer.to != self.offer.node.id
+            && fcntl_getfl(fd)? & OFlags::RWMODE == OFlags::WRONLY
+            && rustix::fs::fgetxattr(fd, tree::WATCHED, &mut [0; 0]).is_ok())
     }
 
     /// A file or directory of the tree; one without a name stays here.

@@ -69,6 +69,9 @@ impl Capture {
             FileType::Directory if self.has_locked(number)? => Err(unmovable(LOCKED)),
             FileType::RegularFile => {
                 let info = self.locks_by(number)?;
+                if !fdinfo::has_lock(&info, "POSIX") && self.is_watched_output(fd)? {
+                    return self.leave_for_calls(fd, stat, RemoteKind::File);
+                }
                 // A lock of the description stays with it at its home.
                 let is_locked =
                     ["FLOCK", "OFDLCK"].iter().any(|sort| fdinfo::has_lock(&info, sort));

@@ -54,7 +54,7 @@ pub(crate) fn try_handle(
     }
     match u64::from(host::uint_arg(args[1])) {
         F_GETLK | F_SETLK | F_SETLKW
-            if remote::go_to_nameless(thread, context.mask, host::int_arg(args[0])) =>
+            if remote::go_to_lock(thread, context.mask, host::int_arg(args[0])) =>
         {
             Some(Answer::Return(NOT_BEGUN))
         }

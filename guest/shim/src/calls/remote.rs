@@ -187,13 +187,28 @@ pub(crate) fn map(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) ->
 /// Brings the process to a file without a name that it has left behind: only that node's kernel can open it anew, execute or lock it.
 /// Returns whether the guest's call is to be made anew; else the descriptor is no such, or the process cannot go.
 pub(crate) fn go_to_nameless(thread: &Thread, mask: SigSet, fd: i32) -> bool {
-    const PLAIN_FILE: u64 = 0o100_000;
+    go_to_file(thread, mask, fd, |links| links == 0)
+}
+
+/// The same, for a lock, of any file that is not open at this node.
+pub(crate) fn go_to_lock(thread: &Thread, mask: SigSet, fd: i32) -> bool {
+    go_to_file(thread, mask, fd, |links| {
+        links == 0 || !status_here(fd).is_ok_and(|[_, _, _, mode, ..]| is_plain_file(mode))
+    })
+}
+
+fn is_plain_file(mode: u64) -> bool {
+    mode & 0o170_000 == 0o100_000
+}
+
+/// `is_wanted` is told how many names the file has.
+fn go_to_file(thread: &Thread, mask: SigSet, fd: i32, is_wanted: impl Fn(u64) -> bool) -> bool {
     let is_far = || thread.process().remote.has(fd);
     if !is_far() {
         return false;
     }
     match status_at_home(thread, mask, fd) {
-        Ok(Some([_, _, 0, mode, ..])) if mode & 0o170_000 == PLAIN_FILE => {}
+        Ok(Some([_, _, links, mode, ..])) if is_plain_file(mode) && is_wanted(links) => {}
         status => return status == Err(Errno::EINTR),
     }
     match go_home(thread, mask, fd) {
@@ -476,6 +491,10 @@ pub(crate) fn status(thread: &Thread, mask: SigSet, fd: i32) -> Result<[u64; 18]
     if let Some(words) = status_at_home(thread, mask, fd)? {
         return Ok(words);
     }
+    status_here(fd)
+}
+
+fn status_here(fd: i32) -> Result<[u64; 18], Errno> {
     let mut words = [0u64; 18];
     let args = [host::fd_arg(fd), words.as_mut_ptr() as u64, 0, 0, 0, 0];
     // SAFETY: writes the structure only.

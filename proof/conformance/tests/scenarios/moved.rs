@@ -27,6 +27,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("moves_give_writers_no_room", |lab| overlooked(lab, "stalled")),
     Scenario::new("connections_hold_little_more", |lab| overlooked(lab, "ahead")),
     Scenario::new("watches_hear_nothing_of_the_past", |lab| overlooked(lab, "past")),
+    Scenario::new("watchers_hear_when_writers_are_done", |lab| overlooked(lab, "unfinished")),
     Scenario::new("mappings_keep_their_files", |lab| overlooked(lab, "replaced")),
     Scenario::new("what_others_set_moves", |lab| overlooked(lab, "managed")),
     Scenario::new("what_others_renamed_moves", |lab| overlooked(lab, "renamed")),

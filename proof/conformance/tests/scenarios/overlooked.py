@@ -268,6 +268,32 @@ def past():
     print(os.read(later, 4096)[16:].rstrip(b"\0"))
 
 
+def unfinished():
+    """inotify(7): a file is not reported as written while its writer has it open, wherever he goes; and his lock of it holds."""
+    libc, IN_CLOSE_WRITE = ctypes.CDLL(None), 8
+    os.mkdir("watched"), libc.inotify_add_watch(watch := libc.inotify_init1(os.O_CLOEXEC), b"watched", IN_CLOSE_WRITE)
+    def closed():
+        return [name for name in os.read(watch, 4096).split(b"\0") if len(name) > 3]
+    def so_far():
+        """All up to a mark. A new watch waits for what its node has heard of others."""
+        libc.inotify_add_watch(watch, b"watched", IN_CLOSE_WRITE), open("watched/mark", "w").close()
+        return closed()
+    (told, tell), (heard, say) = os.pipe(), os.pipe()
+    if (child := os.fork()) == 0:
+        os.close(watch), os.write(out := os.open("watched/moved", os.O_WRONLY | os.O_CREAT), b"one"), os.write(say, b"!")
+        os.read(told, 1), os.write(out, b"two"), fcntl.lockf(out, fcntl.LOCK_EX), os.write(say, b"!"), signal.pause()
+    os.read(heard, 1), move(child), move(child), print(so_far())
+    os.write(tell, b"!"), os.read(heard, 1), print((text := open("watched/moved")).read())
+    with contextlib.suppress(BlockingIOError):
+        fcntl.lockf(text, fcntl.LOCK_SH | fcntl.LOCK_NB), print("not locked")
+    os.kill(child, signal.SIGKILL), os.wait(), print(closed())
+    for _ in range(3):
+        command = "exec sed -u 'w /dev/stderr' > watched/started"
+        writer = subprocess.Popen(["sh", "-c", command], stdin=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0, env={"DUNIX_PLACE": "spread"})
+        writer.stdin.write(b"line\n"), writer.stderr.readline(), print(so_far())
+        writer.communicate(), print(closed())
+
+
 def ahead():
     """tcp(7): who is not read from gets not much further with a peer at another node than with one of his own."""
     def room(end):
