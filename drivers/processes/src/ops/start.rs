@@ -4,8 +4,7 @@ use crate::call::DoorbellCall;
 use crate::inspect::ProcessEvent;
 use crate::moving::pager::WorkingSet;
 use crate::node::{Local, Node, Ticket, TicketExe};
-use crate::remote::Closing;
-use crate::remote::{IpcUse, RemoteTable};
+use crate::remote::{Closing, IpcUse, RemoteTable};
 use crate::taken::Taken;
 use dunix_guest_abi::ABI_VERSION;
 use dunix_guest_abi::doorbell::{

@@ -63,9 +63,9 @@ impl Drop for Aside {
         let Some(fd) = self.fd.take() else { return };
         // Its name says what it is without asking the tree.
         let name = readlink(format!("/proc/self/fd/{}", fd.as_raw_fd()), Vec::new());
-        let may_wait = |name: &[u8]| name.starts_with(b"pipe:") || name.starts_with(b"/");
+        let name = name.as_ref().map_or(&[][..], |name| name.as_bytes());
+        let may_wait = name.starts_with(b"pipe:") || name.starts_with(b"/");
         let lingers = || socket_linger(&fd).is_ok_and(|span| span.is_some_and(|it| !it.is_zero()));
-        let may_wait = name.is_ok_and(|name| may_wait(name.as_bytes()));
         if !may_wait && !lingers() {
             return;
         }

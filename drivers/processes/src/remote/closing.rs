@@ -4,6 +4,8 @@
 //!  close, dup2, exec, exit ──the node's last holder──► home: closes the object, if no other node has it
 //!     return, or are told  ◄───────────────────────────┘
 //! ```
+//! Connections and pipes whose bytes are relayed end with their streams instead.
+//!
 //! Invariant: who hears that a process has closed something, or has ended, finds its port free, its lock gone and its other end alone.
 
 use super::RemoteTable;
@@ -40,7 +42,7 @@ impl State {
 }
 
 impl Node {
-    /// A process has left this node: objects that no other process here holds are let go.
+    /// A process is forgotten: what it still has, and no other process here, is let go.
     pub(crate) fn release_remote(&self, pid: Pid, table: RemoteTable) {
         for object in table.objects() {
             self.release_object(pid, object);
@@ -86,13 +88,19 @@ impl Node {
 
     fn close_at_homes(&self, pid: Pid, numbers: &[i32], has_ended: bool) -> Closing {
         let mut closing = Closing::default();
-        let Some(mesh) = self.mesh.as_ref().filter(|_| !numbers.is_empty()) else { return closing };
+        if numbers.is_empty() {
+            return closing;
+        }
         let taken = self.with(|state, _| {
             let table = &mut state.locals.get_mut(&pid)?.remote;
             let objects = numbers.iter().filter_map(|number| Some(table.remove(*number)?.object));
             Some((objects.collect::<Vec<_>>(), table.came_by.clone()))
         });
         let (objects, came_by) = taken.unwrap_or_default();
+        let Some(mesh) = &self.mesh else {
+            objects.into_iter().for_each(|object| self.release_object(pid, object));
+            return closing;
+        };
         for object in objects {
             let Some(times) = self.let_go(object) else { continue };
             let call = ProcessesCall::LetGo { object: object.serial, times, has_ended };
