@@ -26,6 +26,8 @@ use tokio::time::{Instant, Sleep};
 const BATCHES_MAX: usize = 8;
 /// Rounds of reading and writing before other tasks get their turn.
 const ROUNDS_MAX: usize = 16;
+/// How long it may take to read what a connection has left that was reset. It is all there: only a sink that is full waits.
+const REST_WITHIN: Duration = Duration::from_millis(100);
 
 /// Why a lane ended.
 #[derive(Debug, thiserror::Error)]
@@ -87,7 +89,14 @@ pub(crate) async fn run<S: Sink>(
     let lane = Arc::new(Shared(Mutex::new(Lane::new(connection, outbox.clone(), sink))));
     let writer: Weak<Shared<S>> = Arc::downgrade(&lane);
     outbox.set_writer(writer);
-    let error = std::future::poll_fn(|cx| lane.lock().poll(cx)).await;
+    let mut error = std::future::poll_fn(|cx| lane.lock().poll(cx)).await;
+    if matches!(error, LaneError::Socket(_)) && error.is_death() {
+        // A write is refused before all is read that the peer has said, perhaps that its end is meant.
+        let rest = std::future::poll_fn(|cx| lane.lock().poll_rest(cx));
+        if let Ok(LaneError::Closed) = tokio::time::timeout(REST_WITHIN, rest).await {
+            error = LaneError::Closed;
+        }
+    }
     let Lane { connection, writer, .. } = &mut *lane.lock();
     connection.say_goodbye(writer);
     error
@@ -154,6 +163,15 @@ impl<S: Sink> Lane<S> {
         }
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    /// Reads until the connection's end.
+    fn poll_rest(&mut self, cx: &mut Context<'_>) -> Poll<LaneError> {
+        loop {
+            if let Err(error) = ready!(self.poll_read(cx)) {
+                return Poll::Ready(error);
+            }
+        }
     }
 
     /// Reads and writes what is possible at once; says whether anything was.

@@ -81,3 +81,19 @@ async fn an_end_that_is_meant_is_told_from_a_death() {
         assert_eq!(two.mesh.founder_rests(), !is_meant);
     }
 }
+
+/// A write may meet the closed connection before its last words are read.
+#[tokio::test]
+async fn an_end_is_meant_also_for_who_is_speaking() {
+    for trusted in [LINK, "10.0.0.0/8"].repeat(3) {
+        let (_segment, one, mut two) = pair([trusted; 2], true).await;
+        let mesh = two.mesh.clone();
+        let speak = move || while mesh.send(NodeId(1), TOPIC, Vec::new()).is_ok() {};
+        let speaker = std::thread::spawn(speak);
+        one.mesh.stop().await;
+        drop(one);
+        two.until_down(1).await;
+        speaker.join().expect("it ends with the link");
+        assert!(!two.mesh.founder_rests(), "{trusted}");
+    }
+}
