@@ -66,8 +66,9 @@ fn look_once(host_pid: u32, number: i32, fd: &OwnedFd) -> Result<Look, Errno> {
     let after = nanos(clock_gettime(clock));
     let info = fdinfo::of(host_pid, number)?;
     let Some(state) = state(&info) else { return Ok(Look::Unknown) };
-    let still = fdinfo::time_ns(&info, "it_value:");
-    if left == 0 && state.period != 0 || left != 0 && still == Some(0) {
+    // Only the clock tells that `ticks` is from before the next expiration: the kernel reads it last, without its lock.
+    let has_passed = nanos(clock_gettime(clock)).saturating_sub(before) >= left;
+    if left == 0 && state.period != 0 || left != 0 && has_passed {
         return Ok(Look::Expires);
     }
     if left == 0 {
@@ -192,6 +193,25 @@ mod tests {
             (before.saturating_sub(1)..=after).contains(&got),
             "{got}, not {before} to {after}"
         );
+    }
+
+    /// Some of these looks are interrupted by the very expiration that they take for the next one.
+    #[test]
+    fn an_expiration_is_counted_or_due_but_not_both() {
+        let (period, fd) = (300_000, timer());
+        let wound = nanos(clock_gettime(ClockId::Monotonic));
+        arm(&fd, wound + period, period);
+        let mut judged = 0;
+        for _ in 0..20_000 {
+            let looked = look_once(std::process::id(), fd.as_raw_fd(), &fd).unwrap();
+            if let Look::Stands(apart, state) = looked
+                && apart < period
+            {
+                assert_eq!((state.due - wound) / period, state.ticks + 1, "after {judged} looks");
+                judged += 1;
+            }
+        }
+        assert!(judged > 0);
     }
 
     #[test]
