@@ -135,7 +135,8 @@ fn signals_reach_the_program() {
     let fabric = Fabric::start("signal");
     let script = "trap 'exit 3' INT; echo ready; while :; do sleep 0.02; done";
     for (sent, expected) in [(Signal::INT, 3), (Signal::TERM, 128 + 15)] {
-        let mut child = spawn(&fabric, &["sh", "-c", script]);
+        // Tests that a script has started in the background ignore SIGINT, and a shell cannot trap it then.
+        let mut child = spawn(&fabric, &["env", "--default-signal=INT", "sh", "-c", script]);
         let mut line = String::new();
         let mut stdout = BufReader::new(child.stdout.take().unwrap());
         stdout.read_line(&mut line).unwrap();

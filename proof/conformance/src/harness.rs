@@ -97,9 +97,10 @@ fn run_over_a_lab<'a>(
     loop {
         let next = left.lock().unwrap_or_else(PoisonError::into_inner).next();
         let Some(scenario) = next else { return };
+        let start = Instant::now();
         match (scenario.run)(&lab) {
             Ok(()) => {
-                println!("test {} ... ok", scenario.name);
+                println!("test {} ... ok <{:.1?}>", scenario.name, start.elapsed());
                 passed.fetch_add(1, Ordering::Relaxed);
             }
             Err(reason) => println!("test {} ... FAILED\n    {reason}", scenario.name),

@@ -38,7 +38,10 @@ def queue():
 def watch():
     os.mkdir('watched')
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
-    fcntl.fcntl(os.dup2(os.open('watched', os.O_RDONLY), 50), fcntl.F_NOTIFY, fcntl.DN_CREATE)
+    # To close any descriptor of it ends the watch, so there is none that an exec closes.
+    folder = os.open('watched', os.O_RDONLY)
+    os.set_inheritable(folder, True)
+    fcntl.fcntl(folder, fcntl.F_NOTIFY, fcntl.DN_CREATE)
 
 def is_told():
     os.mkdir('watched/new')

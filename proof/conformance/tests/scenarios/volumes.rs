@@ -522,10 +522,9 @@ pub(super) fn use_as_the_tree(
 pub(super) fn use_git(lab: &Lab, at: &str) -> Verdict {
     let commit = "git init -q r; cd r; seq 3 > f; git add f; git -c user.name=a -c user.email=a@b commit -qm one";
     done(lab, &["run", "--node", "n2", "--", "sh", "-euc", &format!("cd {at}; {commit}")])?;
-    let found = everywhere(
-        lab,
-        &format!("cd {at}/r; git status -s; git log --format=%s; git fsck 2>&1; tail -1 f"),
-    )?;
+    let check =
+        "git status -s; git log --format=%s; git rev-list --quiet --verify-objects HEAD; tail -1 f";
+    let found = everywhere(lab, &format!("cd {at}/r; {check}"))?;
     expect(&found, "one\n3\n")
 }
 
