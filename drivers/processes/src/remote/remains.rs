@@ -13,7 +13,7 @@ use dunix_ids::{NodeId, Pid};
 use dunix_transport::Mesh;
 use dunix_wire::Topic;
 use dunix_wire::processes::{Departure, ProcessesCall};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{OnceCell, watch};
@@ -29,7 +29,8 @@ pub(crate) struct Remains {
     by_host: Mutex<BTreeMap<u32, Arc<Remainder>>>,
 }
 
-type Open = Arc<Mutex<BTreeMap<Departure, watch::Sender<()>>>>;
+/// With how many there are of each: a process that has come back may execute a program elsewhere again.
+type Open = Arc<Mutex<BTreeMap<Departure, (usize, watch::Sender<()>)>>>;
 
 /// One of them, until it is dropped.
 #[derive(Debug)]
@@ -37,7 +38,7 @@ pub(crate) struct Remainder(Open, Departure);
 
 impl Remains {
     pub(crate) fn begin(&self, departure: Departure) -> Remainder {
-        lock(&self.open).insert(departure, watch::Sender::new(()));
+        lock(&self.open).entry(departure).or_default().0 += 1;
         Remainder(self.open.clone(), departure)
     }
 
@@ -55,7 +56,7 @@ impl Remains {
 
     /// Ends when nothing of a departure is open here.
     pub(super) fn gone(&self, departure: Departure) -> impl Future<Output = ()> + use<> {
-        let open = lock(&self.open).get(&departure).map(watch::Sender::subscribe);
+        let open = lock(&self.open).get(&departure).map(|(_, open)| open.subscribe());
         async move {
             if let Some(mut open) = open {
                 // Nothing is ever sent.
@@ -67,7 +68,12 @@ impl Remains {
 
 impl Drop for Remainder {
     fn drop(&mut self) {
-        lock(&self.0).remove(&self.1);
+        if let Entry::Occupied(mut open) = lock(&self.0).entry(self.1) {
+            open.get_mut().0 -= 1;
+            if open.get().0 == 0 {
+                open.remove();
+            }
+        }
     }
 }
 
@@ -117,5 +123,25 @@ impl Node {
             let times = |object| Some((object, *state.arrivals.get(&object)?));
             objects.into_iter().filter_map(times).map(|(it, times)| (it.serial, times)).collect()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    #[test]
+    fn a_process_has_left_when_all_of_its_execs_have() {
+        let (remains, departure) = (Remains::default(), Departure::Exec(Pid::INIT));
+        let [earlier, later] = [(); 2].map(|()| remains.begin(departure));
+        let mut gone = pin!(remains.gone(departure));
+        let mut has_left =
+            || gone.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
+        drop(earlier);
+        assert!(!has_left());
+        drop(later);
+        assert!(has_left());
     }
 }
