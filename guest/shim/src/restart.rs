@@ -138,19 +138,23 @@ pub(crate) unsafe fn step(
     if let Some(end) = copy::left_behind(thread, request) {
         return Some(End { result: earlier.ends(thread, end.result), ..end });
     }
-    if remote::takes(thread, request.nr, &request.args) {
-        let parks = park::count();
-        match remote::attempt(thread, request.mask, request.nr, request.args) {
-            Attempt::Ended(result) => {
-                return Some(End { result: earlier.ends(thread, result), is_cut: false });
-            }
-            Attempt::Here(0) if park::count() != parks => return None,
-            Attempt::Here(0) => {}
-            Attempt::Here(done) => return Some(End { result: done.cast_signed(), is_cut: true }),
+    let parks = park::count();
+    let at_home = if remote::takes(thread, request.nr, &request.args) {
+        Some(remote::attempt(thread, request.mask, request.nr, request.args))
+    } else {
+        socket::ask_connection(thread, request.mask, request.nr, request.args)
+    };
+    match at_home {
+        Some(Attempt::Ended(result)) => {
+            Some(End { result: earlier.ends(thread, result), is_cut: false })
         }
+        Some(Attempt::Here(0)) if park::count() != parks => None,
+        // SAFETY: forwarded from the caller.
+        Some(Attempt::Here(0)) | None => unsafe {
+            turn(thread, &socket::for_host(request), earlier)
+        },
+        Some(Attempt::Here(done)) => Some(End { result: done.cast_signed(), is_cut: true }),
     }
-    // SAFETY: forwarded from the caller.
-    unsafe { turn(thread, request, earlier) }
 }
 
 /// Issues a call that may mean something else at another node, by its path: if a move comes before it, the result is

@@ -88,8 +88,8 @@ pub(crate) fn before(thread: &Thread, context: &mut Context) {
 
 /// Takes a call out of the stub whose object has stayed behind in a move since `parks` was
 /// [counted](park::count): it is no call for this node's kernel any more. The guest makes it anew. So it does with a
-/// mapping that is shared: others may have the file mapped at another node than this; and with a datagram to a port that this
-/// node knows nothing of.
+/// mapping that is shared: others may have the file mapped at another node than this; with a datagram to a port that this
+/// node knows nothing of; and with what only a connection itself understands, of which the bytes are relayed now.
 pub(crate) fn leave_if_remote(thread: &Thread, context: &mut Context, parks: u64) -> bool {
     let remote = &thread.process().remote;
     let (number, args) = context.call();
@@ -100,6 +100,7 @@ pub(crate) fn leave_if_remote(thread: &Thread, context: &mut Context, parks: u64
         _ => {
             [first, second, third].iter().any(|arg| remote.has(host::int_arg(*arg)))
                 || socket::is_unsettled(number, args)
+                || socket::is_about_relay(number, args)
         }
     };
     let is_left =

@@ -1,6 +1,7 @@
 //! Sockets: ports and credentials are the fabric's.
 
 use super::receive::{CONTROL_AT, CONTROL_BYTES_AT};
+use super::remote::Attempt;
 use super::rest::Transfer;
 use super::{Answer, proc_far, receive, remote, signalfd, unix};
 use crate::arch::frame::Context;
@@ -8,6 +9,7 @@ use crate::arch::gadget::{self, NOT_BEGUN, Request};
 use crate::doorbell::{self, ring, ring_until_done};
 use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::park;
 use crate::process::{has_connections, has_daemon, set_has_connections};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
@@ -15,6 +17,7 @@ use dunix_guest_abi::doorbell::{
     OP_SENT, REMOTE_FD_WORDS,
 };
 use dunix_shim_core::fcntl::F_SETFD;
+use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
 
 const AF_INET: u8 = 2;
@@ -41,8 +44,15 @@ pub(crate) fn try_handle(
     number: u64,
     args: [u64; 6],
 ) -> Option<Answer> {
-    if let Some(answer) = ask_connection(thread, context, number, args) {
-        return Some(answer);
+    let (parks, has_waited) = (park::count(), thread.has_waited.get());
+    match ask_connection(thread, context.mask, number, args) {
+        Some(Attempt::Ended(result)) => return Some(Answer::Return(result)),
+        // The descriptor may be anything now. No signal ends a question.
+        Some(Attempt::Here(_)) if park::count() != parks => {
+            thread.has_waited.set(has_waited);
+            return Some(Answer::Return(NOT_BEGUN));
+        }
+        _ => {}
     }
     match number {
         nr::BIND if unix::is_autobind(args) => Some(unix::autobind(thread, args).into()),
@@ -62,7 +72,6 @@ pub(crate) fn try_handle(
             connect(thread, context, [args[0], args[4], args[5], 0, 0, 0])
         }
         nr::SENDTO if is_address_in_vain(args) => {
-            let args = [args[0], args[1], args[2], args[3], 0, 0];
             let transfer = Transfer::new(thread, context.mask, number, args, host::now());
             // SAFETY: the guest's own call.
             Some(Answer::Return(unsafe { transfer.complete(NOT_BEGUN) }))
@@ -114,6 +123,15 @@ fn is_address_in_vain([fd, .., address, _]: [u64; 6]) -> bool {
         && has_connections()
         && matches!(guest::read::<u8>(GuestAddr(address)), Ok(AF_INET | AF_INET6))
         && domain_of(fd) == Ok(AF_UNIX)
+}
+
+/// A call as this node's kernel is to have it: without such an address.
+pub(crate) fn for_host(request: &Request) -> Request {
+    let Request { nr: number, mut args, .. } = *request;
+    if number == nr::SENDTO && is_address_in_vain(args) {
+        args[4..].fill(0);
+    }
+    Request { args, ..*request }
 }
 
 /// Whether a sendto(2) with an address is the kernel's alone.
@@ -186,8 +204,8 @@ pub(super) fn bind_port(thread: &Thread, context: &Context, args: [u64; 6]) -> A
     match bind_at_home(thread, context, args) {
         Answer::Return(result) if result == Errno::EADDRINUSE.as_result() => {
             match remote::exchange(thread, context.mask, BIND_SHARED, fd, wish) {
-                remote::Attempt::Ended(result) => Answer::Return(result),
-                remote::Attempt::Here(_) => Answer::Return(result),
+                Attempt::Ended(result) => Answer::Return(result),
+                Attempt::Here(_) => Answer::Return(result),
             }
         }
         answer => answer,
@@ -216,33 +234,41 @@ fn connect(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer>
     ask(thread, context, OP_CONNECT, args).err()
 }
 
-/// Names and options of a connection that lives at another node and whose bytes come by a socket of this one, which alone has
-/// time limits and marks of its own.
-fn ask_connection(
-    thread: &Thread,
-    context: &Context,
-    number: u64,
-    args: [u64; 6],
-) -> Option<Answer> {
+/// Whether a call may be about a connection that lives at another node, and mean something else to the socket of this one that brings its
+/// bytes. A move may make it so, or end that.
+pub(crate) fn is_about_relay(number: u64, args: [u64; 6]) -> bool {
+    is_question(number, args) || number == nr::SENDTO && is_address_in_vain(args)
+}
+
+/// Whether that is so of its names or options: the socket alone has time limits and marks of its own.
+fn is_question(number: u64, args: [u64; 6]) -> bool {
     /// `SO_ERROR`, `SO_OOBINLINE`, `SO_RCVLOWAT`, `SO_RCVTIMEO` and `SO_SNDTIMEO` in both forms, `SO_PEEK_OFF`.
     const OF_THE_SOCKET: [u32; 8] = [4, 10, 18, 20, 21, 66, 67, 42];
-    let [fd, rest @ ..] = args;
-    let [level, option] = [rest[0], rest[1]].map(host::uint_arg);
-    let is_asked = match number {
-        nr::GETSOCKNAME | nr::GETPEERNAME | nr::CONNECT => true,
+    let [level, option] = [args[1], args[2]].map(host::uint_arg);
+    let is_asked = || match number {
+        nr::GETSOCKNAME | nr::GETPEERNAME => true,
+        nr::CONNECT => unix::Name::of(args).is_none(),
         nr::GETSOCKOPT | nr::SETSOCKOPT => level != SOL_SOCKET || !OF_THE_SOCKET.contains(&option),
         _ => false,
     };
-    if !is_asked || !has_connections() || domain_of(fd) != Ok(AF_UNIX) {
-        return None;
-    }
+    has_connections() && is_asked() && domain_of(args[0]) == Ok(AF_UNIX)
+}
+
+/// Has a connection's home answer such a [question](is_question); `None`: it is none.
+pub(crate) fn ask_connection(
+    thread: &Thread,
+    mask: SigSet,
+    number: u64,
+    args: [u64; 6],
+) -> Option<Attempt> {
+    let [fd, rest @ ..] = args;
     let (nr, fd) = (host::uint_arg(number), host::int_arg(fd));
-    match remote::ask_elsewhere(thread, context.mask, nr, fd, rest) {
+    let ask = || match remote::ask_elsewhere(thread, mask, nr, fd, rest) {
         // It has ended both ways, and its home has forgotten it.
-        remote::Attempt::Ended(result) if result == Errno::EBADF.as_result() => None,
-        remote::Attempt::Ended(result) => Some(Answer::Return(result)),
-        remote::Attempt::Here(_) => None,
-    }
+        Attempt::Ended(result) if result == Errno::EBADF.as_result() => Attempt::Here(0),
+        attempt => attempt,
+    };
+    is_question(number, args).then(ask)
 }
 
 /// getsockopt(2) of `SO_PEERCRED`: the peer's PID comes first in `struct ucred`.
