@@ -268,6 +268,9 @@ static void on_alarm(int number) { (void)number; }
 int main(int count, char **arguments) {
     int ms = count > 1 ? atoi(arguments[1]) : 1000, pipes[2], pair[2];
     char block[4096] = "contents";
+    // Duplicates get lower numbers than their originals, so that a move meets them first.
+    int low[THREADS];
+    for (int i = 0; i < THREADS; i++) low[i] = dup(0);
     for (int i = 0; i < 2; i++) {
         objects[i] = open(i ? "answers.kept" : "answers.gone", O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
         if (objects[i] < 0 || write(objects[i], block, sizeof block) != sizeof block || lseek(objects[i], 77, SEEK_SET) != 77) return 2;
@@ -301,6 +304,7 @@ int main(int count, char **arguments) {
     objects[19] = epoll_create1(0);
     struct epoll_event event = {EPOLLIN, {.u64 = 1234567890123}};
     if (epoll_ctl(objects[19], EPOLL_CTL_ADD, objects[3], &event)) return 2;
+    for (int i = 0; i < THREADS; i++) close(low[i]);
     // No question waits, so no signal interrupts one.
     struct sigaction action = {.sa_handler = on_alarm};
     struct itimerval often = {{0, 3000}, {0, 3000}};

@@ -3,8 +3,9 @@
 //! Those below 1024 are noted among the process's state. The others have pages of their own, which a process never touches that has none.
 
 use crate::arch::fast;
-use crate::process::Descriptors;
-use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
+use crate::host;
+use crate::process::{Descriptors, Lock};
+use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::doorbell::{HIGH_FD_WORDS, REMOTE_FD_WORDS};
 
 /// A bit for each descriptor from 1024 on.
@@ -20,12 +21,43 @@ pub(crate) struct RemoteFds {
     high: AtomicPtr<High>,
     /// Something has been; until then what is there means nothing.
     has_high: AtomicBool,
+    /// Held from before the daemon copies its table for a child until the kernel has copied its own.
+    forking: Lock,
+    /// Threads that are [changing](RemoteFds::change) some.
+    changing: AtomicU32,
 }
 
 impl RemoteFds {
     pub(crate) const fn new() -> RemoteFds {
-        let high = AtomicPtr::new(core::ptr::null_mut());
-        RemoteFds { low: Descriptors::new(), high, has_high: AtomicBool::new(false) }
+        RemoteFds {
+            low: Descriptors::new(),
+            high: AtomicPtr::new(core::ptr::null_mut()),
+            has_high: AtomicBool::new(false),
+            forking: Lock::new(),
+            changing: AtomicU32::new(0),
+        }
+    }
+
+    /// Closes or duplicates some, which is done here, at the daemon and in the kernel: no child is made in between.
+    pub(crate) fn change<T>(&self, change: impl FnOnce() -> T) -> T {
+        self.forking.acquire();
+        self.changing.fetch_add(1, Ordering::Relaxed);
+        self.forking.release();
+        let result = change();
+        self.changing.fetch_sub(1, Ordering::Release);
+        result
+    }
+
+    /// Waits for all [changes](RemoteFds::change), and lets none begin until [`RemoteFds::end_fork`].
+    pub(crate) fn begin_fork(&self) {
+        self.forking.acquire();
+        while self.changing.load(Ordering::Acquire) != 0 {
+            host::yield_now();
+        }
+    }
+
+    pub(crate) fn end_fork(&self) {
+        self.forking.release();
     }
 
     pub(crate) fn has(&self, fd: i32) -> bool {

@@ -20,7 +20,7 @@ use dunix_shim_core::fcntl::{
 use dunix_shim_core::{Errno, nr, proc_path};
 
 pub(super) const O_PATH: u64 = 0o10_000_000;
-const CLOSE_RANGE_CLOEXEC: u64 = 4;
+const CLOSE_RANGE_UNSHARE: u32 = 2;
 /// How often a FIFO is opened that a move or its deletion brings elsewhere each time; then it is `EREMOTE`.
 const OPENS_MAX: u32 = 64;
 /// Descriptors that the bitmaps cover, but that of remote ones.
@@ -30,20 +30,23 @@ const _: () = assert!(TRACKED as usize == 64 * REMOTE_FD_WORDS);
 /// Handles a call on the descriptor table.
 pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option<Answer> {
     let process = thread.process();
+    // SAFETY: the guest's own call.
+    let close = || Answer::from(unsafe { host::call(number, args) });
     match number {
+        nr::CLOSE if process.remote.has(host::int_arg(args[0])) => {
+            Some(close_remote(process, [host::int_arg(args[0])], close))
+        }
         nr::CLOSE => {
-            forget(process, host::int_arg(args[0]));
+            note_closed(process, host::int_arg(args[0]));
             Some(Answer::PassOn)
         }
-        nr::CLOSE_RANGE if args[2] & CLOSE_RANGE_CLOEXEC == 0 => {
-            let last = host::uint_arg(args[1]).min(TRACKED);
-            for fd in host::uint_arg(args[0])..=last {
-                forget(process, fd.cast_signed());
-            }
-            let range = host::uint_arg(args[0])..=host::uint_arg(args[1]);
-            let others = process.remote.all().filter(|fd| range.contains(&fd.cast_unsigned()));
-            others.for_each(|fd| forget(process, fd));
-            Some(Answer::PassOn)
+        nr::CLOSE_RANGE if host::uint_arg(args[2]) & !CLOSE_RANGE_UNSHARE == 0 => {
+            let [first, last] = [args[0], args[1]].map(host::uint_arg);
+            (first..=last.min(TRACKED)).for_each(|fd| note_closed(process, fd.cast_signed()));
+            let is_meant = |fd: &i32| (first..=last).contains(&fd.cast_unsigned());
+            let mut remote = process.remote.all().filter(is_meant).peekable();
+            let has_remote = remote.peek().is_some();
+            Some(if has_remote { close_remote(process, remote, close) } else { Answer::PassOn })
         }
         nr::DUP | nr::DUP2 | nr::DUP3 => Some(duplicate(process, number, args)),
         nr::FCNTL => fcntl(process, number, args),
@@ -153,22 +156,36 @@ fn forget(process: &Process, fd: i32) {
     }
 }
 
+/// Forgets descriptors and has what stood for them closed at once. A move or a fork in between would take that for the object, also
+/// in its duplicates.
+fn close_remote<T>(
+    process: &Process,
+    fds: impl IntoIterator<Item = i32>,
+    close: impl FnOnce() -> T,
+) -> T {
+    process.remote.change(|| {
+        fds.into_iter().for_each(|fd| forget(process, fd));
+        close()
+    })
+}
+
 /// Closes a descriptor, wherever its object is.
 pub(crate) fn close(process: &Process, fd: i32) {
-    forget(process, fd);
-    host::close(fd);
+    close_remote(process, [fd], || host::close(fd));
 }
 
 fn duplicate(process: &Process, number: u64, args: [u64; 6]) -> Answer {
-    // SAFETY: duplicating does not wait.
-    let result = unsafe { host::call(number, args) };
-    if let Ok(new) = result {
-        let (old, new) = (host::int_arg(args[0]), host::int_arg(new));
-        if old != new {
+    let [old, wanted] = [args[0], args[1]].map(host::int_arg);
+    let duplicate = || {
+        // SAFETY: duplicating does not wait.
+        let result = unsafe { host::call(number, args) };
+        if let Some(new) = result.ok().map(host::int_arg).filter(|new| *new != old) {
             record_duplicate(process, old, new);
         }
-    }
-    result.into()
+        Answer::from(result)
+    };
+    let replaces = matches!(number, nr::DUP2 | nr::DUP3) && process.remote.has(wanted);
+    if replaces || process.remote.has(old) { process.remote.change(duplicate) } else { duplicate() }
 }
 
 /// Opens a remote descriptor anew by its name: a duplicate that lives at the same home.

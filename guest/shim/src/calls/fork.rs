@@ -150,7 +150,8 @@ fn host_flags(flags: u64) -> u64 {
 fn fork(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result<u64, Errno> {
     let process = thread.process();
     let birth = process.children.begin_fork();
-    let named = prepare(wanted, thread)?;
+    process.remote.begin_fork();
+    let named = prepare(wanted, thread).inspect_err(|_| process.remote.end_fork())?;
     // The child's offsets are shared from here on.
     process.private.set_words(&[0; REMOTE_FD_WORDS]);
     process.acting().lock.acquire();
@@ -161,6 +162,7 @@ fn fork(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result<u64, 
     let result = unsafe { syscall(nr::CLONE, args) };
     rewrite::LOCK.release();
     process.acting().lock.release();
+    process.remote.end_fork();
     if result != 0 {
         return finish_parent(thread, wanted, &birth, named.pid, result);
     }
@@ -281,6 +283,7 @@ fn stack_top(child: &Thread) -> u64 {
 fn sharing_child(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<u64, Errno> {
     Thread::free_left();
     let child = Thread::allocate(parent.process())?;
+    parent.process().remote.begin_fork();
     child.detach_process(parent.process(), wanted.flags & CLONE_SIGHAND != 0);
     child.altstack.set(parent.altstack.get());
     child.hides_counter.set(parent.hides_counter.get());
@@ -289,6 +292,7 @@ fn sharing_child(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<
     {
         Ok(named) => named,
         Err(error) => {
+            parent.process().remote.end_fork();
             child.free();
             return Err(error);
         }
@@ -312,6 +316,7 @@ fn sharing_child(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<
     let result = unsafe {
         switch::clone_onto(&clone, stack_top(child), sharing_child_main, &raw const start as u64)
     };
+    parent.process().remote.end_fork();
     if result < 0 {
         child.free();
         return finish_parent(parent, wanted, &birth, named.pid, result);

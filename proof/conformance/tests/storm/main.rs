@@ -70,6 +70,12 @@ impl Programs {
             ("sharers", "./sharers 3000"),
             // What the kernel says of descriptors and of their process, the same whenever it is asked.
             ("answers", "./answers 3000"),
+            // The same of connections whose bytes begin and cease to be relayed.
+            ("connected", "./connected 2000"),
+            // Children that are made while other threads close descriptors.
+            ("churned", "./churned 8"),
+            // Objects of all kinds, which threads make, renumber and close.
+            ("juggled", "./juggled 3000"),
             // Timers that expire all the time.
             ("ticks", "./ticks 3000"),
             // Signals that another process queues, while threads come and go: each is handled once.
@@ -274,6 +280,9 @@ fn furnish(folder: &Path) -> Result<(), String> {
         ("p", "privileges.c"),
         ("sharers", "sharers.c"),
         ("answers", "answers.c"),
+        ("connected", "connected.c"),
+        ("churned", "churned.c"),
+        ("juggled", "juggled.c"),
         ("ticks", "ticks.c"),
         ("volleys", "volleys.c"),
     ];
