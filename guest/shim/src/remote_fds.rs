@@ -21,10 +21,11 @@ pub(crate) struct RemoteFds {
     high: AtomicPtr<High>,
     /// Something has been; until then what is there means nothing.
     has_high: AtomicBool,
-    /// Held from before the daemon copies its table for a child until the kernel has copied its own.
-    forking: Lock,
-    /// Threads that are [changing](RemoteFds::change) some.
+    /// Threads that are [changing](RemoteFds::change) some, and those that are [making children](RemoteFds::begin_fork): one of the two is 0.
     changing: AtomicU32,
+    forking: AtomicU32,
+    /// Held by who waits for his turn, so that nobody overtakes him.
+    door: Lock,
 }
 
 impl RemoteFds {
@@ -33,31 +34,43 @@ impl RemoteFds {
             low: Descriptors::new(),
             high: AtomicPtr::new(core::ptr::null_mut()),
             has_high: AtomicBool::new(false),
-            forking: Lock::new(),
             changing: AtomicU32::new(0),
+            forking: AtomicU32::new(0),
+            door: Lock::new(),
         }
     }
 
     /// Closes or duplicates some, which is done here, at the daemon and in the kernel: no child is made in between.
     pub(crate) fn change<T>(&self, change: impl FnOnce() -> T) -> T {
-        self.forking.acquire();
-        self.changing.fetch_add(1, Ordering::Relaxed);
-        self.forking.release();
+        self.join(&self.changing, &self.forking);
         let result = change();
         self.changing.fetch_sub(1, Ordering::Release);
         result
     }
 
-    /// Waits for all [changes](RemoteFds::change), and lets none begin until [`RemoteFds::end_fork`].
+    /// Before the daemon copies its table for a child: nothing [changes](RemoteFds::change) until [`RemoteFds::end_fork`].
     pub(crate) fn begin_fork(&self) {
-        self.forking.acquire();
-        while self.changing.load(Ordering::Acquire) != 0 {
-            host::yield_now();
-        }
+        self.join(&self.forking, &self.changing);
     }
 
+    /// In the parent, when the kernel has copied its own table, or will not.
     pub(crate) fn end_fork(&self) {
-        self.forking.release();
+        self.forking.fetch_sub(1, Ordering::Release);
+    }
+
+    /// In a child of fork(2), which has none of the other threads.
+    pub(crate) fn forget_others(&self) {
+        self.forking.store(0, Ordering::Relaxed);
+        self.door.release();
+    }
+
+    fn join(&self, own: &AtomicU32, others: &AtomicU32) {
+        self.door.acquire();
+        while others.load(Ordering::Acquire) != 0 {
+            host::yield_now();
+        }
+        own.fetch_add(1, Ordering::Relaxed);
+        self.door.release();
     }
 
     pub(crate) fn has(&self, fd: i32) -> bool {

@@ -162,12 +162,13 @@ fn fork(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result<u64, 
     let result = unsafe { syscall(nr::CLONE, args) };
     rewrite::LOCK.release();
     process.acting().lock.release();
-    process.remote.end_fork();
     if result != 0 {
+        process.remote.end_fork();
         return finish_parent(thread, wanted, &birth, named.pid, result);
     }
     thread.forget_others();
     process.others.forget();
+    process.remote.forget_others();
     super::memory::forget_future_locks();
     thread.spent.reset();
     process.spent.reset();
