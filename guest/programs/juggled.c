@@ -146,6 +146,17 @@ static void locks(void) {
     CHECK(close(tossed(second)) == 0 && unlink(name) == 0);
 }
 
+static void parts(void) {
+    int first = tossed(open(name, O_RDWR | O_CREAT | O_CLOEXEC, 0600)), second = open(name, O_RDWR | O_CLOEXEC);
+    for (long end = now_us() + pause_us(); now_us() < end;) {
+        struct flock part = {.l_type = F_WRLCK, .l_len = 1}, found = part;
+        CHECK(fcntl(first, F_OFD_SETLK, &part) == 0 && fcntl(second, F_OFD_GETLK, &found) == 0 && found.l_type == F_WRLCK);
+        part.l_type = F_UNLCK;
+        CHECK(fcntl(first, F_OFD_SETLK, &part) == 0);
+    }
+    CHECK(close(first) == 0 && close(second) == 0 && unlink(name) == 0);
+}
+
 static void counters(void) {
     int fd = tossed(eventfd(0, EFD_CLOEXEC));
     carry(fd, fd);
@@ -213,8 +224,8 @@ static void programs(void) {
 
 static const struct { const char *name; void (*show)(void); } tricks[] = {
     {"pipes", pipes}, {"pairs", pairs}, {"ports", ports}, {"paths", paths}, {"fifos", fifos}, {"files", files},
-    {"memory", memory}, {"locks", locks}, {"counters", counters}, {"terminals", terminals}, {"messages", messages},
-    {"sets", sets}, {"programs", programs},
+    {"memory", memory}, {"locks", locks}, {"parts", parts}, {"counters", counters}, {"terminals", terminals},
+    {"messages", messages}, {"sets", sets}, {"programs", programs},
 };
 
 static void *juggles(void *number) {

@@ -9,7 +9,7 @@ use crate::doorbell::{ring, ring_until_done};
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
-use crate::restart::{self, Earlier, End};
+use crate::restart::{self, Earlier};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
     LOCK_GRANTED, LOCK_HOST, LOCK_OF_DESCRIPTION, LOCK_TAKEN, LOCK_TEST, LOCK_WAIT, LOCK_WRITE,
@@ -128,6 +128,8 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     let wish = LockWish { first, last, flags, reserved: 0 };
     let ask = [args[0], &raw const wish as u64, 0, 0];
     let request = Request { mask: context.mask, nr: nr::FCNTL, args: own };
+    let mut at_once = own;
+    at_once[1] = if flags & LOCK_OF_DESCRIPTION == 0 { F_SETLK } else { F_OFD_SETLK };
     let mut earlier = Earlier::Nothing;
     let parks = park::count();
     let has_left = || park::count() != parks && is_far(thread, args);
@@ -147,12 +149,19 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
                 return Answer::Interrupted;
             }
         }
-        // Descriptions of this node may be in the way: those the kernel settles.
+        // What is granted counts as held here until it is done, so no move comes in between, unless the kernel has to wait:
+        // descriptions of this node may be in the way.
         // SAFETY: the structure outlives the call.
-        let lock = || unsafe { restart::turn(thread, &request, &mut earlier) };
+        let lock = || match unsafe { host::call(nr::FCNTL, at_once) } {
+            // SAFETY: as before.
+            Err(Errno::EAGAIN) if flags & LOCK_WAIT != 0 => unsafe {
+                restart::turn(thread, &request, &mut earlier).map(|end| end.result)
+            },
+            result => Some(result.map_or_else(Errno::as_result, u64::cast_signed)),
+        };
         let end = (!has_left()).then(lock).flatten();
         let _ = ring(OP_LOCK_DONE, [0; 4]);
-        if let Some(End { result, .. }) = end {
+        if let Some(result) = end {
             return Answer::Return(result);
         }
         // What was granted is the node's that the process may have left.

@@ -75,7 +75,7 @@ impl Programs {
             // Children that are made while other threads close descriptors.
             ("churned", "./churned 8"),
             // Objects of all kinds, which threads make, renumber and close.
-            ("juggled", "./juggled 3000"),
+            ("juggled", "./juggled 3000; ./juggled 2000 parts"),
             // Timers that expire all the time.
             ("ticks", "./ticks 3000"),
             // Signals that another process queues, while threads come and go: each is handled once.
