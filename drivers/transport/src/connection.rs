@@ -12,9 +12,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use dunix_wire::frame::Kind;
 use std::{
     io::{self, BufRead, ErrorKind, IoSlice, Write},
+    pin::Pin,
     task::{Context, Poll, Waker, ready},
 };
-use tokio::net::TcpStream;
+use tokio::{io::AsyncWrite, net::TcpStream};
 
 /// Bytes of records that are asked of the socket at once.
 const TLS_READ_BYTES: usize = 256 << 10;
@@ -113,6 +114,24 @@ impl Connection {
         }
         // A peer that does not get it sees the connection end all the same.
         let _ = self.send(&mut Context::from_waker(Waker::noop()), writer);
+    }
+
+    /// Sends the rest and the end of this direction, and drops what comes; ready when the other direction has ended too.
+    pub(crate) fn poll_linger(
+        &mut self,
+        cx: &mut Context<'_>,
+        writer: &mut FrameWriter,
+    ) -> Poll<()> {
+        if self.send(cx, writer).is_err() {
+            return Poll::Ready(());
+        }
+        if writer.is_empty() && self.is_flushed() {
+            // Never waits, and may be done again.
+            let _ = Pin::new(&mut self.tcp).poll_shutdown(cx);
+        }
+        let Connection { tcp, input, .. } = self;
+        while ready!(poll_read(tcp, cx, || tcp.try_read(input))).is_ok() {}
+        Poll::Ready(())
     }
 }
 

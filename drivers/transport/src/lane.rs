@@ -28,6 +28,8 @@ const BATCHES_MAX: usize = 8;
 const ROUNDS_MAX: usize = 16;
 /// How long it may take to read what a connection has left that was reset. It is all there: only a sink that is full waits.
 const REST_WITHIN: Duration = Duration::from_millis(100);
+/// How long a peer is given to hear that an end is meant.
+const LINGER_MAX: Duration = Duration::from_secs(1);
 
 /// Why a lane ended.
 #[derive(Debug, thiserror::Error)]
@@ -97,8 +99,12 @@ pub(crate) async fn run<S: Sink>(
             error = LaneError::Closed;
         }
     }
-    let Lane { connection, writer, .. } = &mut *lane.lock();
-    connection.say_goodbye(writer);
+    lane.lock().say_goodbye();
+    if matches!(error, LaneError::Stopped) {
+        // A socket that is closed with bytes unread is reset, and loses those that it has not sent (RFC 9293, 3.6.1).
+        let heard = std::future::poll_fn(|cx| lane.lock().poll_linger(cx));
+        let _ = tokio::time::timeout(LINGER_MAX, heard).await;
+    }
     error
 }
 
@@ -172,6 +178,15 @@ impl<S: Sink> Lane<S> {
                 return Poll::Ready(error);
             }
         }
+    }
+
+    fn say_goodbye(&mut self) {
+        self.connection.say_goodbye(&mut self.writer);
+    }
+
+    /// Sends what is left of the goodbye, and waits until the peer has said its own and closed.
+    fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.connection.poll_linger(cx, &mut self.writer)
     }
 
     /// Reads and writes what is possible at once; says whether anything was.

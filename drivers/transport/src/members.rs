@@ -110,6 +110,7 @@ pub(crate) fn start(
         events,
         untold: VecDeque::new(),
         tasks,
+        lanes: JoinSet::new(),
         began: Instant::now(),
         beacons,
         eager: EAGER_BEACONS,
@@ -132,8 +133,10 @@ struct Members {
     events: mpsc::Sender<LinkEvent>,
     /// Events of the step that is being carried out.
     untold: VecDeque<LinkEvent>,
-    /// Everything that runs for the mesh but lanes, which end with their links.
+    /// Everything that runs for the mesh but lanes.
     tasks: JoinSet<()>,
+    /// They end with their links.
+    lanes: JoinSet<()>,
     began: Instant,
     /// `None`: nodes that start say where they are to each.
     beacons: Option<Arc<UdpSocket>>,
@@ -162,6 +165,7 @@ impl Members {
                 () = core.alarm.notified() => self.step(Input::Alarm),
                 () = core.doubt.notified() => self.step(Input::Doubt),
                 Some(_) = self.tasks.join_next() => {}
+                Some(_) = self.lanes.join_next() => {}
             }
             self.partial.retain(|_, (since, _)| since.elapsed() < PARTIAL_AGE_MAX);
             while let Some(event) = self.untold.pop_front() {
@@ -171,12 +175,20 @@ impl Members {
                 }
             }
         }
+        drop(news);
+        self.leave().await;
+    }
+
+    /// Closes all links, and waits until each lane has told its peer that this is meant.
+    async fn leave(mut self) {
+        self.tasks.abort_all();
         let links =
             std::mem::take(&mut *self.core.links.write().expect("no panic under this lock"));
         for link in links.values() {
             link.close();
             link.inboxes().iter().for_each(|inbox| inbox.discard());
         }
+        while self.lanes.join_next().await.is_some() {}
     }
 
     fn handle_news(&mut self, news: News) {
@@ -309,12 +321,12 @@ impl Members {
         }
     }
 
-    fn run_lane(&self, link: &Arc<Link>, made: LaneMade) {
+    fn run_lane(&mut self, link: &Arc<Link>, made: LaneMade) {
         let (lane, node, id) = (made.lane, link.peer.node, link.id);
         let outbox = link.outbox(lane).clone();
         let sink = LinkSink { link: link.clone(), lane, core: self.core.clone(), cause: None };
         let sender = self.sender.clone();
-        tokio::spawn(async move {
+        self.lanes.spawn(async move {
             let error = lane::run(made.connection, outbox, sink).await;
             let _ = sender.send(News::Ended { node, link: id, lane, error }).await;
         });

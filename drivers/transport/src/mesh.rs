@@ -65,7 +65,7 @@ impl Mesh {
         }
     }
 
-    /// Leaves the mesh: peers see this node go down at once, handlers hear nothing any more.
+    /// Leaves the mesh: peers see this node go down at once, handlers hear nothing any more. A peer that does not answer is waited for a second.
     pub async fn stop(&self) {
         self.core.stop.send_replace(true);
         let task = self.core.task.lock().expect("no panic under this lock").take();
