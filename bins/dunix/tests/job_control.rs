@@ -141,10 +141,12 @@ enum Step {
     Line(&'static str, &'static str),
     /// A key, typed again until it has its effect.
     Key(&'static str, &'static str),
+    /// A key for a job that is known to have the terminal. A second one might come after its end, and would be the shell's.
+    Once(&'static str, &'static str),
 }
 
 const STEPS: [Step; 19] = {
-    use Step::{Key, Line};
+    use Step::{Key, Line, Once};
     [
         Line("echo $((6 * 7))", "42\r\n"),
         Line("sleep 1000 &", "[1] "),
@@ -165,7 +167,7 @@ const STEPS: [Step; 19] = {
              while :; do sleep 1; done'",
             "begun 48",
         ),
-        Key("\x03", "int 42"),
+        Once("\x03", "int 42"),
         Line("echo status $?", "status 9\r\n"),
         // A background write stops with TOSTOP (SIGTTOU), and the job goes on in the foreground.
         Line("stty tostop; echo $((6 * 7))", "42\r\n"),
@@ -180,6 +182,10 @@ fn job_control(mut shell: Shell) {
         match step {
             Step::Line(line, output) => shell.command(line, output),
             Step::Key(key, effect) => shell.key(key, effect),
+            Step::Once(key, effect) => {
+                shell.type_in(key);
+                shell.wait_for(effect);
+            }
         }
     }
     shell.type_in("exit 7\r");
