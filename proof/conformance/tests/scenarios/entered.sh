@@ -10,7 +10,7 @@ trap 'kill $server; rm -rf "$HOME"' EXIT
 until "${enter[@]}" true 2> /dev/null; do kill -0 $server; sleep 0.05; done
 
 "${enter[@]}" sh -euc '
-    cd mount; git init -q; seq 3 > f; git add f; git -c user.name=a -c user.email=a@b commit -qm one; git log --format=%s
+    cd mount; mkdir d; echo one > d/new; mv d/new d/old; cat d/*; rm -r d; seq 3 > f
     echo $(id -u) $(stat -c %u f)
     findmnt -no OPTIONS . | grep -o nosuid,nodev
     cp /bin/echo .; ./echo run'

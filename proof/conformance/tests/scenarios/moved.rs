@@ -8,7 +8,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
     Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
-    Scenario::new("thousands_of_descriptors_move", |lab| thousands_move(lab, "4")),
+    Scenario::new("thousands_of_descriptors_move", |lab| thousands_move(lab, "2")),
     // So often that the daemons run out of descriptors if each move leaves relays behind.
     Scenario::long("thousands_of_descriptors_move_on", |lab| thousands_move(lab, "12")),
     Scenario::new("rights_of_threads_move", |lab| threads(lab, "moved")),

@@ -61,12 +61,15 @@ const ABOUT_FILES: [&str; 19] = [
 ];
 
 /// Scenarios about files that take several seconds each.
-pub(super) const LONG: [&str; 8] = [
+pub(super) const LONG: [&str; 11] = [
     "one_number_of_the_tree",
     "parts_are_locked",
     "files_are_locked",
     "databases_lose_nothing",
     "locks_move",
+    "locks_by_shared_descriptions_move",
+    "locks_of_descriptions_move",
+    "changes_show_elsewhere",
     "what_a_mapping_has_shows_elsewhere",
     "changes_are_reported_elsewhere",
     "changes_show_where_they_are_watched",
