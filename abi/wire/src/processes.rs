@@ -43,7 +43,7 @@ pub use record::{
     RunState, Rusage, SignalSerial,
 };
 pub use refusal::Refusal;
-pub use relay::{BorneMessage, StreamHeader, StreamOpening};
+pub use relay::{BorneMessage, Settled, Stage, StreamHeader, StreamOpening};
 pub use table::{
     Answer, MemberState, ProcMessage, ProcessBody, ReturnTo, Sender, SignalInfo, SignalRequest,
 };
@@ -165,6 +165,10 @@ pub enum ProcessesCall {
     ClaimTerminal { from: u32 },
     /// Use a terminal of the callee by its name. Answered `Remote`.
     NamedTerminal(TerminalWish),
+    /// Which pipes of the callee are this object, or have an end of one of its relays? Answered `Stages`.
+    Stages(ObjectId),
+    /// All who use this pipe at the sender stand still: have what is in it carried on. Answered `Settled`.
+    Settle(Stage),
 }
 
 /// A socket that is about to have another relay.
@@ -258,4 +262,8 @@ pub enum ProcessesAnswer {
     Number(Option<u32>),
     /// Yes or no.
     Is(bool),
+    /// Pipes of the answerer.
+    Stages(Vec<Stage>),
+    /// What is in one of them.
+    Settled(Settled),
 }

@@ -398,7 +398,7 @@ pub struct MoveArgs {
 /// sockets but for pairs (socketpair(2)).
 ///
 /// With --with-children all that descends from the process is in the image, from the same instant. What runs at other nodes is moved to
-/// its node first; what was started there has pipes between nodes, and is refused: see dunix run --local.
+/// its node first. A pipeline over several nodes whose reader lags is refused: see dunix run --local.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Examples:

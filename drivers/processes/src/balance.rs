@@ -306,7 +306,8 @@ impl Balance {
 
     fn movable(&self, state: &State, now: Instant) -> Vec<(Pid, u32, Settled)> {
         let free = state.locals.iter().filter(|(pid, local)| self.is_free(**pid, local, now));
-        free.filter_map(|(pid, local)| Some((*pid, state.host_pid(*pid)?, local.settled)))
+        free.filter(|(pid, _)| !state.is_gathered(**pid))
+            .filter_map(|(pid, local)| Some((*pid, state.host_pid(*pid)?, local.settled)))
             .take(LOOKED_AT_MAX)
             .collect()
     }

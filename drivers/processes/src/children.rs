@@ -93,7 +93,7 @@ impl Node {
 
     fn decide_for_child(&self, pid: Pid, is_working: bool) -> Option<Decision> {
         let question = self.look(|state| {
-            let local = state.locals.get(&pid)?;
+            let local = state.locals.get(&pid).filter(|_| !state.is_gathered(pid))?;
             let (program, wish) = (local.exe_path.clone(), local.wish);
             // Nothing is copied from a process that lacks pages itself.
             (!local.lacks_pages()).then_some(ChildQuestion { pid, program, wish, is_working })

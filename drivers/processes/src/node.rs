@@ -166,6 +166,8 @@ pub(crate) struct State {
     pub(crate) arrivals: BTreeMap<ObjectId, u32>,
     /// How many mounts of this node's own each session has made.
     pub(crate) mounters: BTreeMap<Pid, u32>,
+    /// Until when all that descends from a process [stays here](State::is_gathered).
+    pub(crate) gathered: BTreeMap<Pid, Instant>,
     pub(crate) is_shutting_down: bool,
     early_ends: VecDeque<(Instant, u32, ExitStatus, Rusage)>,
     /// Stops and continuations of host processes that nobody has claimed yet.
@@ -446,6 +448,7 @@ impl State {
             is_shutting_down: false,
             early_ends: VecDeque::new(),
             early_stops: VecDeque::new(),
+            gathered: BTreeMap::new(),
             pending: BTreeMap::new(),
             next_token: 0,
         }

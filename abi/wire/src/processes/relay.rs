@@ -1,11 +1,11 @@
 //! Headers of byte streams: of those that carry the descriptors of a process that runs elsewhere,
 //! and of those that carry its pages.
 
-use super::resident::{PrecopyHeader, SliceHeader};
+use super::resident::{PipeImage, PrecopyHeader, SliceHeader};
 use super::{DescriptorImage, PagesHeader};
 use crate::checkpoint::CheckpointWish;
 use alloc::vec::Vec;
-use dunix_ids::{ObjectId, Pid};
+use dunix_ids::{NodeId, ObjectId, Pid};
 use serde::{Deserialize, Serialize};
 
 /// First bytes of a stream on [`Topic::Processes`](crate::Topic): what it carries.
@@ -60,4 +60,30 @@ pub struct BorneMessage {
     pub descriptors: Vec<DescriptorImage>,
     /// `MSG_OOB`
     pub is_urgent: bool,
+}
+
+/// A pipe of one node's kernel. Programs take several that relays have joined for one.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Stage {
+    /// Device and inode.
+    pub file: (u64, u64),
+    /// Its ends on which other nodes make calls: objects of its node, with their flags (`F_GETFL`).
+    pub called: Vec<(u64, u32)>,
+    /// Relays that write to it: their objects, and the nodes at their other ends.
+    pub inlets: Vec<(ObjectId, NodeId)>,
+    /// The same of those that read it.
+    pub outlets: Vec<(ObjectId, NodeId)>,
+}
+
+/// What is in a [`Stage`] that nobody writes to for now.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Settled {
+    /// It is not known: somebody else may have an end.
+    Shared,
+    /// More than the next one has room for.
+    Full,
+    /// Nothing: all has been carried on.
+    Drained,
+    /// It has no outlet, and holds this.
+    Last(PipeImage),
 }

@@ -28,6 +28,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// How often a tree is tried whose processes start others elsewhere.
 const TRIES_MAX: usize = 20;
+const PAUSE: Duration = Duration::from_millis(10);
+/// Refusals that say so: they are there, or on their way.
+const APART: [&str; 4] = ["has-children", "starting", "already-moving", "still-arriving"];
 /// How often progress is shown.
 const SHOWN_EVERY: Duration = Duration::from_millis(200);
 /// Signals that give it up: SIGHUP, SIGINT, SIGTERM.
@@ -52,17 +55,16 @@ pub async fn run(fabric: &Fabric, args: &CheckpointArgs) -> Result<(), Failure> 
     Err(Failure { message: "interrupted: there is no image".to_owned(), status: 128 + number })
 }
 
-/// Takes it again as long as children start at other nodes.
+/// Takes that of a tree again as long as some of it is elsewhere. From the first refusal on its node lets no more of it go.
 async fn take(fabric: &Fabric, args: &CheckpointArgs) -> Result<(), Failure> {
     for _ in 1..TRIES_MAX {
-        if args.with_children {
-            moving_tree::gather(fabric, args.pid).await?;
-        }
         match try_take(fabric, args).await? {
             CheckpointOutcome::Refused(refused)
-                if args.with_children && refused.reason == "has-children" => {}
+                if args.with_children && APART.contains(&refused.reason.as_str()) => {}
             outcome => return tell(args, &outcome),
         }
+        moving_tree::gather(fabric, args.pid).await?;
+        tokio::time::sleep(PAUSE).await;
     }
     tell(args, &try_take(fabric, args).await?)
 }

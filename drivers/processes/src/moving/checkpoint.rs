@@ -10,6 +10,7 @@
 //! An asker that leaves gets nothing, and the process goes on. Everything waits for a bounded time.
 
 use super::freeze::thaw_all;
+use super::joined::{SHARED, Streams, join};
 use super::objects::Journey;
 use super::pager::{Incoming, StageError};
 use super::script::host;
@@ -167,7 +168,11 @@ impl Node {
     pub(crate) async fn give_image(self: Arc<Node>, wish: CheckpointWish, stream: MeshStream) {
         let (sender, receiver) = stream.split();
         let mut asker = Asker { sender, receiver };
-        let word = match self.take_image(wish, &mut asker).await {
+        let taken = self.take_image(wish, &mut asker).await;
+        let is_apart =
+            taken.as_ref().is_err_and(|it| it.is_passing() || it.name() == "has-children");
+        self.with(|state, _| state.set_gathered(wish.pid, wish.with_children && is_apart));
+        let word = match taken {
             Ok(report) => {
                 let what = if report.is_stopped { "ended with" } else { "went on after" };
                 self.note(
@@ -237,10 +242,15 @@ impl Node {
         let number = self.with(|state, _| state.fresh_number());
         let id = MoveId { source: self.id, epoch: CHECKPOINT_EPOCHS | number };
         let (hidden, journey) = (Hidden::default(), (Journey::WithoutRelays, Arc::default()));
-        let objects = Arc::new(Objects::of(self, frozen, &hidden, None, journey).await?);
+        let mut objects = Objects::of(self, frozen, &hidden, None, journey).await?;
+        let members: Vec<_> = frozen.iter().map(|one| (one.pid(), one.host_pid())).collect();
+        // `dunix run` has started it.
+        let root = Some(members[0].1).filter(|_| records[0].parent.pid == Pid::INIT);
+        let streams = join(self, &members, root, &mut objects.pipes).await?;
+        let objects = Arc::new(objects);
         let (mut image, head) = ImageWriter::begin();
         asker.image(head).await?;
-        let mut outlets = None;
+        let mut outlets = Outlets { node: self.id, root, streams, of_root: Default::default() };
         for ((member, frozen), record) in (0..).zip(frozen).zip(records) {
             let (pid, pages) = (record.pid, PagesHeader { id, member });
             let described = self.describe_one(record, frozen, pages, &objects, &mut outlets).await;
@@ -263,14 +273,14 @@ impl Node {
         Ok(memory_bytes)
     }
 
-    /// What an image says of a process before its memory. `outlets`: those of the first one, once it has been described.
+    /// What an image says of a process before its memory.
     async fn describe_one(
         self: &Arc<Node>,
         record: ProcessRecord,
         frozen: &mut Frozen,
         pages: PagesHeader,
         objects: &Arc<Objects>,
-        outlets: &mut Option<Outlets>,
+        outlets: &mut Outlets,
     ) -> Result<[(Kind, Vec<u8>); 2], Refusal> {
         let (resident, _) = frozen.image(pages, self.id, true, objects, None).await?;
         let mut resident: ResidentImage = decode(&resident).map_err(|_| Refusal::Protocol)?;
@@ -278,10 +288,10 @@ impl Node {
             return Err(Refusal::KernelState { what: "a root directory of its own".into() });
         }
         self.ask_for_flags(record.pid, &mut resident).await?;
-        let host = (self.id, frozen.host_pid());
-        let outlets = outlets.get_or_insert_with(|| Outlets::of(host, &record, &resident));
-        let streams = stand_alone(&mut resident, |descriptor| outlets.find(host, descriptor))?;
-        let (files, resident) = files_of(self, frozen.host_pid(), resident).await?;
+        let host_pid = frozen.host_pid();
+        outlets.note(host_pid, &resident);
+        let streams = stand_alone(&mut resident, |descriptor| outlets.find(host_pid, descriptor))?;
+        let (files, resident) = files_of(self, host_pid, resident).await?;
         let taken_seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |t| t.as_secs());
         let description = Description { record, node: self.id, taken_seconds, streams, files };
         Ok([(Kind::Description, encode(&description)), (Kind::Resident, encode(&resident))])
@@ -329,11 +339,33 @@ enum Outlet {
     Far(NodeId, u64),
     /// What this host calls it.
     Here(PathBuf),
+    /// One of the pipes of [`Streams`].
+    Pipe(usize),
 }
 
-impl Outlet {
-    /// `host`: this node, and the process that has the descriptor.
-    fn of((node, host_pid): (NodeId, u32), descriptor: &DescriptorImage) -> Option<Outlet> {
+/// Where the standard streams of an image's first process lead, if `dunix run` has started it: whoever restores it gives others.
+struct Outlets {
+    node: NodeId,
+    /// The host number of such a process.
+    root: Option<u32>,
+    streams: Streams,
+    /// Known once it has been described.
+    of_root: [Option<Outlet>; 3],
+}
+
+impl Outlets {
+    /// A process has been described.
+    fn note(&mut self, host_pid: u32, image: &ResidentImage) {
+        if self.root == Some(host_pid) {
+            let find = |stream| image.descriptors.iter().find(|its| its.fd == stream);
+            self.of_root = [0, 1, 2].map(|stream| self.of(host_pid, find(stream)?));
+        }
+    }
+
+    fn of(&self, host_pid: u32, descriptor: &DescriptorImage) -> Option<Outlet> {
+        if let Some(pipe) = self.streams.pipe_of((host_pid, descriptor.fd)) {
+            return Some(Outlet::Pipe(pipe));
+        }
         let (DescriptorKind::PipeWrite { home, object, .. }
         | DescriptorKind::PipeRead { home, object, .. }
         | DescriptorKind::Stream { home, object, .. }
@@ -341,29 +373,18 @@ impl Outlet {
         else {
             return None;
         };
-        if home != node {
+        if home != self.node {
             return Some(Outlet::Far(home, object));
         }
         let link = std::fs::read_link(format!("/proc/{host_pid}/fd/{}", descriptor.fd));
         link.ok().map(Outlet::Here)
     }
-}
-
-/// Where the standard streams of an image's first process lead, if `dunix run` has started it: whoever restores it gives others.
-struct Outlets([Option<Outlet>; 3]);
-
-impl Outlets {
-    fn of(host: (NodeId, u32), record: &ProcessRecord, image: &ResidentImage) -> Outlets {
-        let is_root = record.parent.pid == Pid::INIT;
-        let find = |stream| image.descriptors.iter().find(|its| is_root && its.fd == stream);
-        Outlets([0, 1, 2].map(|stream| Outlet::of(host, find(stream)?)))
-    }
 
     /// Which of them a descriptor is, the one of its own number if it can be.
-    fn find(&self, host: (NodeId, u32), descriptor: &DescriptorImage) -> Option<u8> {
-        let outlet = Some(Outlet::of(host, descriptor)?);
+    fn find(&self, host_pid: u32, descriptor: &DescriptorImage) -> Option<u8> {
+        let outlet = Some(self.of(host_pid, descriptor)?);
         let own = u8::try_from(descriptor.fd).ok().filter(|stream| *stream < 3);
-        let is_it = |stream: &u8| self.0[usize::from(*stream)] == outlet;
+        let is_it = |stream: &u8| self.of_root[usize::from(*stream)] == outlet;
         own.into_iter().chain(0..3).find(is_it)
     }
 }
@@ -429,7 +450,7 @@ fn place_of(
     let refused = |what: &str| Err(Refusal::Descriptor { fd, what: what.into() });
     let pipe = match outlet {
         Some(stream) => Ok(Place::Stream(stream)),
-        None => refused("its other end is another process's"),
+        None => refused(SHARED),
     };
     match &descriptor.kind {
         DescriptorKind::File { .. }

@@ -7,7 +7,7 @@ use dunix_ids::{Company, Pid};
 use dunix_wire::processes::Refusal;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 impl Node {
     /// The companions of these processes on this node, without them; `known` as for [`Node::sharers_of`].
@@ -74,7 +74,26 @@ impl Node {
     }
 }
 
+/// How long it may take to bring a tree of processes to its first one.
+const GATHERED_FOR: Duration = Duration::from_secs(10);
+
 impl State {
+    /// All that descends from a process is being brought here, or no longer. A build starts programs elsewhere faster than they come.
+    pub(super) fn set_gathered(&mut self, pid: Pid, is_gathered: bool) {
+        let now = Instant::now();
+        self.gathered.retain(|first, until| *first != pid && *until > now);
+        if is_gathered {
+            self.gathered.insert(pid, now + GATHERED_FOR);
+        }
+    }
+
+    /// Whether placement is to leave a process here for that.
+    pub(crate) fn is_gathered(&self, pid: Pid) -> bool {
+        let is_first = |pid| self.gathered.get(&pid).is_some_and(|until| *until > Instant::now());
+        let line = std::iter::successors(Some(pid), |pid| self.table.parent(*pid));
+        !self.gathered.is_empty() && line.take(self.locals.len()).any(is_first)
+    }
+
     /// The living processes of this node that descend from some by way of others of it.
     fn descendants_of(&self, pids: &[Pid]) -> Vec<Pid> {
         let mut family: BTreeSet<Pid> = pids.iter().copied().collect();

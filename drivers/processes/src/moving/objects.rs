@@ -435,6 +435,17 @@ impl Objects {
         Ok(Some(DescriptorKind::Memory { object, description, flags, offset }))
     }
 
+    /// Describes what stands for an object of another node, if that is an end of a pipe that is [joined](super::joined).
+    pub(crate) fn describe_joined(
+        &self,
+        placeholder: &OwnedFd,
+        object: ObjectId,
+    ) -> Result<Option<DescriptorKind>, Unmovable> {
+        let Some((pipe, flags)) = self.pipes.find_object(object) else { return Ok(None) };
+        let description = self.description_of(placeholder)?;
+        Ok(Some(DescriptorKind::OwnPipe { pipe, description, flags }))
+    }
+
     /// The connection that follows the processes, of those that were an object of another node to them so far.
     pub(crate) fn connection_to(&self, object: ObjectId) -> Option<u32> {
         self.connections.find_object(object)

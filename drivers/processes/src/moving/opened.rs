@@ -113,7 +113,7 @@ impl Opened {
     }
 }
 
-fn is_pipe(link: &[u8]) -> bool {
+pub(super) fn is_pipe(link: &[u8]) -> bool {
     link.starts_with(b"pipe:[")
 }
 
@@ -157,7 +157,8 @@ pub(super) fn make_known(
     Ok(carried)
 }
 
-fn note(pid: u32, is_wanted: impl Fn(&[u8]) -> bool, by_link: &mut ByLink) {
+/// Adds the descriptors of a process whose links are wanted.
+pub(super) fn note(pid: u32, is_wanted: impl Fn(&[u8]) -> bool, by_link: &mut ByLink) {
     for entry in std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
         let number = entry.file_name().to_str().and_then(|name| name.parse().ok());
         let (Some(number), Ok(link)) = (number, std::fs::read_link(entry.path())) else { continue };

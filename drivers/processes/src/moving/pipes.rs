@@ -16,6 +16,7 @@ use crate::host;
 use crate::node::Node;
 use crate::remote::{CarriedEnd, PendingRelay, Relay, StandsFor, ready_now, set_flags};
 use crate::slots::Numbered;
+use dunix_ids::ObjectId;
 use dunix_linux::Errno;
 use dunix_wire::processes::relay::Direction;
 use dunix_wire::processes::resident::{
@@ -37,6 +38,8 @@ const OPENED: u32 = 0o100_000;
 #[derive(Debug, Default)]
 pub(super) struct Pipes {
     by_inode: BTreeMap<u64, u32>,
+    /// Ends at other nodes, with their flags, of pipes that are [joined](super::joined).
+    by_object: BTreeMap<ObjectId, (u32, u32)>,
     pub(super) described: Vec<PipeImage>,
     /// Relays that go along.
     pub(super) relays: Vec<Arc<Relay>>,
@@ -91,6 +94,29 @@ impl Pipes {
     fn add(&mut self, inode: u64, image: PipeImage) {
         self.by_inode.insert(inode, u32::try_from(self.described.len()).unwrap_or(u32::MAX));
         self.described.push(image);
+    }
+
+    /// Adds one that stands for pipes of this node and for objects of others, which have these flags; says whether there was room.
+    pub(super) fn join(
+        &mut self,
+        image: PipeImage,
+        inodes: impl Iterator<Item = u64>,
+        objects: impl Iterator<Item = (ObjectId, u32)>,
+    ) -> bool {
+        let bytes: usize = self.described.iter().chain([&image]).map(|it| it.content.len()).sum();
+        if bytes > PIPE_BYTES_MAX || self.described.len() >= PIPES_MAX {
+            return false;
+        }
+        let pipe = u32::try_from(self.described.len()).unwrap_or(u32::MAX);
+        self.by_inode.extend(inodes.map(|inode| (inode, pipe)));
+        self.by_object.extend(objects.map(|(object, flags)| (object, (pipe, flags))));
+        self.described.push(image);
+        true
+    }
+
+    /// The pipe that an object of another node is an end of, and its flags, if it goes along.
+    pub(super) fn find_object(&self, object: ObjectId) -> Option<(u32, u32)> {
+        self.by_object.get(&object).copied()
     }
 
     /// The pipe that an inode is of, if it goes along.
@@ -151,6 +177,16 @@ fn image_of(
     let Ok(number) = u32::try_from(node.arena.shown_number(stat.st_ino)) else { return Ok(None) };
     let capacity = u32::try_from(fcntl_getpipe_size(end)?).unwrap_or(u32::MAX);
     Ok(Some((stat.st_ino, PipeImage { number, content, capacity, uid, gid, relay })))
+}
+
+/// Describes a pipe by an end that reads it; none if it holds too much.
+///
+/// # Errors
+/// `EPERM` if it is nobody's of the fabric, what the host says.
+pub(crate) fn pipe_image(node: &Node, reader: &OwnedFd) -> Result<Option<PipeImage>, Errno> {
+    let Some(content) = content_of(reader)? else { return Ok(None) };
+    let (_, image) = image_of(node, reader, &fstat(reader)?, content, None)?.ok_or(Errno::PERM)?;
+    Ok(Some(image))
 }
 
 /// Describes a pipe that nobody will write to any more and that has been read to its end: whoever else has it, there is nothing that

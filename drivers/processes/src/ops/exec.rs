@@ -53,6 +53,9 @@ impl Node {
 
     fn exec_placed(self: &Arc<Node>, call: DoorbellCall, request: ExecRequest, ticket: Ticket) {
         let Ok(caller) = call.caller() else { return call.refuse(Errno::SRCH) };
+        if self.look(|state| state.is_gathered(caller.pid)) {
+            return self.exec_here(call, ticket, "its tree is wanted for a checkpoint".into());
+        }
         let exe_path = ticket.exe_path.clone();
         let wish = ticket.wish;
         let question = PlaceQuestion { pid: caller.pid, exe_path, is_root: false, wish };

@@ -380,6 +380,11 @@ impl Capture {
         if let Some(connection) = connection {
             return Ok(DescriptorKind::OwnConnection { connection });
         }
+        if let Some(objects) = &self.objects
+            && let Some(kind) = objects.describe_joined(fd, object)?
+        {
+            return Ok(kind);
+        }
         self.offer.pass_on(object);
         let flags = fcntl_getfl(fd)?.bits();
         let ObjectId { home, serial: object } = object;
@@ -688,7 +693,7 @@ pub(super) fn is_handle(fd: &OwnedFd) -> bool {
 
 /// Whether a pipe has no name. Who opens a FIFO that has one may come and go: no relay knows whether its
 /// end is one for good.
-fn is_anonymous(fd: &OwnedFd) -> bool {
+pub(super) fn is_anonymous(fd: &OwnedFd) -> bool {
     path_of(fd.as_fd()).is_ok_and(|path| path.starts_with(b"pipe:["))
 }
 

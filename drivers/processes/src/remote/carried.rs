@@ -1,17 +1,42 @@
 //! Pipes that this daemon has an end of because their bytes are relayed. The kernel tells nobody who else has a pipe.
 
 use super::past::Past;
+use super::relay::Relay;
 use crate::node::lock;
+use dunix_ids::{NodeId, ObjectId};
 use rustix::fs::fstat;
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 
-/// How many ends of which pipes (device and inode) are relayed.
+/// The ends of pipes (device and inode) that are relayed.
 #[derive(Clone, Debug)]
 pub(super) struct Carried {
-    ends: Arc<Mutex<BTreeMap<(u64, u64), u32>>>,
+    ends: Arc<Mutex<BTreeMap<(u64, u64), Ends>>>,
     past: Past,
+}
+
+/// Those of one pipe, each with a number of its own.
+#[derive(Debug, Default)]
+struct Ends {
+    links: BTreeMap<u64, Option<Link>>,
+    last: u64,
+}
+
+/// What a relay that has begun does with its end of a pipe.
+#[derive(Clone, Debug)]
+pub(super) enum Link {
+    /// It writes what comes from the object's home; at that, from all who [write there](super::heirs).
+    Inlet(ObjectId),
+    /// It reads, for a node.
+    Outlet(ObjectId, NodeId, Arc<Relay>),
+}
+
+impl Link {
+    fn object(&self) -> ObjectId {
+        let (Link::Inlet(object) | Link::Outlet(object, ..)) = self;
+        *object
+    }
 }
 
 /// While it lives an end is known to be relayed.
@@ -19,6 +44,7 @@ pub(super) struct Carried {
 pub(crate) struct CarriedEnd {
     all: Carried,
     file: (u64, u64),
+    number: u64,
 }
 
 impl Carried {
@@ -30,8 +56,11 @@ impl Carried {
     /// Notes an end. One of what cannot be told has no file that anybody asks for.
     pub(super) fn note(&self, fd: &OwnedFd) -> CarriedEnd {
         let file = fstat(fd).map_or((0, 0), |stat| (stat.st_dev, stat.st_ino));
-        *lock(&self.ends).entry(file).or_default() += 1;
-        CarriedEnd { all: self.clone(), file }
+        let mut all = lock(&self.ends);
+        let ends = all.entry(file).or_default();
+        ends.last += 1;
+        ends.links.insert(ends.last, None);
+        CarriedEnd { all: self.clone(), file, number: ends.last }
     }
 
     pub(super) fn files(&self) -> Vec<(u64, u64)> {
@@ -41,14 +70,40 @@ impl Carried {
     pub(super) fn has(&self, file: (u64, u64)) -> bool {
         lock(&self.ends).contains_key(&file)
     }
+
+    /// What each end of a pipe is for; `None` of one whose relay has not begun.
+    pub(super) fn links(&self, file: (u64, u64)) -> Vec<Option<Link>> {
+        let all = lock(&self.ends);
+        all.get(&file).into_iter().flat_map(|ends| ends.links.values().cloned()).collect()
+    }
+
+    /// The pipes that relays of an object have an end of.
+    pub(super) fn linked(&self, object: ObjectId) -> Vec<(u64, u64)> {
+        let is_its = |ends: &Ends| ends.links.values().flatten().any(|it| it.object() == object);
+        lock(&self.ends).iter().filter(|(_, ends)| is_its(ends)).map(|(file, _)| *file).collect()
+    }
+}
+
+impl CarriedEnd {
+    /// Device and inode.
+    pub(super) fn file(&self) -> (u64, u64) {
+        self.file
+    }
+
+    /// Its relay begins.
+    pub(super) fn link(&self, link: Link) {
+        if let Some(ends) = lock(&self.all.ends).get_mut(&self.file) {
+            ends.links.insert(self.number, Some(link));
+        }
+    }
 }
 
 impl Drop for CarriedEnd {
     fn drop(&mut self) {
         let mut all = lock(&self.all.ends);
-        if let Some(count) = all.get_mut(&self.file) {
-            *count -= 1;
-            if *count == 0 {
+        if let Some(ends) = all.get_mut(&self.file) {
+            ends.links.remove(&self.number);
+            if ends.links.is_empty() {
                 self.all.past.note(self.file);
                 all.remove(&self.file);
             }

@@ -10,7 +10,7 @@
 use super::carried::CarriedEnd;
 use crate::node::lock;
 use dunix_ids::NodeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::oneshot;
@@ -110,6 +110,17 @@ impl Heirs {
             waiting
         };
         waiting.await.ok()
+    }
+
+    /// The nodes whose relays write to a pipe, or are about to.
+    pub(super) fn nodes(&self, object: u64) -> BTreeSet<NodeId> {
+        let pipes = lock(&self.0);
+        let Some(Pipe { carriers, promised, waiting, .. }) = pipes.get(&object) else {
+            return BTreeSet::new();
+        };
+        let waiting = waiting.iter().filter(|(_, claim)| !claim.is_closed()).map(|(node, _)| node);
+        let promised = promised.iter().map(|(node, ..)| node);
+        carriers.iter().chain(promised).chain(waiting).copied().collect()
     }
 
     /// A node's relay has ended.

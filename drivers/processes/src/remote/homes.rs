@@ -279,6 +279,13 @@ impl Homes {
         lock(&self.kept).objects.values().any(|held| held.object.file == Some((device, inode)))
     }
 
+    /// The objects that are of a file, by their numbers.
+    pub(super) fn of_file(&self, file: (u64, u64)) -> Vec<(u64, Arc<Object>)> {
+        let kept = lock(&self.kept);
+        let its = kept.objects.iter().filter(|(_, held)| held.object.file == Some(file));
+        its.map(|(serial, held)| (*serial, held.object.clone())).collect()
+    }
+
     /// Whether an end of a pipe is another node's, or this daemon's for one.
     pub(crate) fn has_end_of(&self, pipe: (u64, u64)) -> bool {
         // In this order: what is handed to a relay is noted before it is no object any more.

@@ -192,6 +192,16 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Drained));
                 });
             }
+            Ok(ProcessesCall::Stages(object)) => {
+                reply.send(encode(&ProcessesAnswer::Stages(node.stages_of(object))));
+            }
+            Ok(ProcessesCall::Settle(stage)) => {
+                let node = node.clone();
+                node.runtime.clone().spawn(async move {
+                    let settled = node.settle(stage, from, Arc::default()).await;
+                    reply.send(encode(&ProcessesAnswer::Settled(settled)));
+                });
+            }
             Ok(ProcessesCall::Expect { id, pid, draft }) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {

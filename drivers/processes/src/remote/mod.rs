@@ -62,6 +62,7 @@ mod renamed;
 mod restore;
 mod senders;
 mod sockets;
+mod stages;
 mod taking;
 mod telling;
 mod terminals;

@@ -332,11 +332,6 @@ impl Drop for Halt {
 }
 
 impl Orders {
-    /// For a pump that nobody has anything to say to.
-    pub(crate) fn none() -> Orders {
-        Orders(mpsc::channel(1).1)
-    }
-
     pub(super) async fn next(&mut self) -> Order {
         match self.0.recv().await {
             Some(order) => order,

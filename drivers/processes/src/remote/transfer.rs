@@ -1,13 +1,14 @@
 //! Streams between an object's home and the node of its holder.
 
+use super::carried::Link;
 use super::carriers::Carrier;
 use super::heirs;
 use super::homes::Object;
 use super::pump::{End, Relayed, receive_into, relay_socket, send_from};
 use super::rebuild::PendingRelay;
-use super::relay::{Orders, Relay};
+use super::relay::{Relay, StandsFor};
 use crate::node::Node;
-use dunix_ids::{NodeId, Pid};
+use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_transport::MeshStream;
 use dunix_wire::Topic;
 use dunix_wire::processes::relay::Direction;
@@ -68,15 +69,18 @@ impl Node {
             },
         };
         let on = self.carriers(header.direction);
+        let object = ObjectId { home: self.id, serial: header.object };
         match header.direction {
             Direction::Write => on.spawn(async move {
+                end.link(Link::Inlet(object));
                 let pipe = node.homes.heirs.begin(header.object, from, (fd, end));
                 node.take_in_bytes(header.object, from, pipe, stream).await;
             }),
             Direction::Read => on.spawn(async move {
-                let _end = end;
+                let (relay, orders) = Relay::new(end.file(), None, StandsFor::Itself);
+                end.link(Link::Outlet(object, from, relay.into()));
                 let (sender, _) = stream.split();
-                send_from(fd, End::Pipe, sender, Orders::none(), None, None).await;
+                send_from(fd, End::Pipe, sender, orders, None, None).await;
             }),
             Direction::Both => {
                 let to_carry = self.begin_to_carry((header.object, end, connected), fd, from);
@@ -119,7 +123,11 @@ impl Node {
         let header = StreamOpening::Descriptor(header);
         let node = self.clone();
         self.carriers(direction).spawn(async move {
-            let _end = end;
+            match direction {
+                Direction::Read => end.link(Link::Inlet(object)),
+                Direction::Write => end.link(Link::Outlet(object, object.home, relay.clone())),
+                Direction::Both => {}
+            }
             let header = dunix_wire::encode(&header);
             let mut opened = mesh.open_stream(object.home, Topic::Processes, header).await;
             // Else each move would let a writer get a further window ahead of a reader who takes nothing.

@@ -3,6 +3,7 @@
 use super::damage;
 use dunix_conformance::{Lab, Outcome, Scenario, Verdict, run_within, wait_within};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -16,6 +17,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_stopped_process_comes_back_with_its_threads", stopped_with_threads),
     Scenario::new("its_own_pipe_comes_back", its_own_pipe_comes_back),
     Scenario::new("a_tree_comes_back_with_its_pipes", a_tree_comes_back_with_its_pipes),
+    Scenario::new("a_pipeline_over_nodes_comes_back", a_pipeline_over_nodes_comes_back),
+    Scenario::new("pipes_over_nodes_may_be_refused", pipes_over_nodes_may_be_refused),
+    Scenario::new("who_starts_programs_all_the_time_comes_back", a_busy_tree_comes_back),
     Scenario::new("a_job_that_is_stopped_comes_back_continued", job_comes_back_continued),
     Scenario::new("what_an_image_cannot_hold_is_refused", what_an_image_cannot_hold_is_refused),
     Scenario::new("damaged_images_are_refused", damaged_images_are_refused),
@@ -37,6 +41,22 @@ const TURNS: &str = include_str!("../programs/turns.c");
 /// Passes the words that it reads to a child, and tells what that says, its PID, and in the end how its children ended and what both have
 /// written to a file that they share.
 const TREE: &str = include_str!("../programs/tree.py");
+
+/// Tells its PID when 5,000 numbers have come to the end of a pipeline, where they stay unread until its input has followed them.
+const PIPELINE: &str = r#"
+sh -c 'seq 5000; cat; true' | cat | sh -c 'python3 -c "$0" $1; true' '
+import fcntl, os, select, sys, termios, time
+while int.from_bytes(fcntl.ioctl(0, termios.FIONREAD, bytes(4)), "little") < 23893:
+    time.sleep(0.01)
+os.set_blocking(0, False)
+print(sys.argv[1], flush=True)
+end = select.poll()
+end.register(0, select.POLLHUP)
+end.poll()
+*numbers, last = sys.stdin.read().split()
+print(numbers == [str(n + 1) for n in range(5000)], last, os.get_blocking(0))' $$
+exit 7
+"#;
 
 /// An image's file, which goes with the test.
 struct Image(PathBuf);
@@ -261,8 +281,8 @@ fn a_tree_comes_back_with_its_pipes(lab: &Lab) -> Verdict {
     let log = format!("/var/tmp/{}-tree.log", lab.name);
     let logged =
         "['parent one', 'child 1', 'parent two', 'child 2', 'parent three', 'child 3', '']";
-    for is_apart in [false, true] {
-        let mut run = Run::start(lab, &["run", "--local", "--", "python3", "-c", TREE, &log])?;
+    for (place, is_apart) in [("--local", false), ("--local", true), ("--spread", true)] {
+        let mut run = Run::start(lab, &["run", place, "--", "python3", "-c", TREE, &log])?;
         let pid = run.pid.clone();
         let first = run.ask("one")?;
         let Some(child) = first.strip_prefix(&format!("1 one {pid} ")) else {
@@ -291,6 +311,60 @@ fn a_tree_comes_back_with_its_pipes(lab: &Lab) -> Verdict {
             expect("what its children ended with", back.ask("end")?, format!("5 3 {logged}"))?;
             expect("its status", back.end()?, 0)?;
         }
+    }
+    Ok(())
+}
+
+/// Its programs have started on all nodes, some of them from there, and each has had pipes of its own that relays joined.
+fn a_pipeline_over_nodes_comes_back(lab: &Lab) -> Verdict {
+    let image = Image::new(lab, "pipeline");
+    let ends_with = |run: Run, word: &str| {
+        let Run { mut child, mut say, mut hear, .. } = run;
+        say.write_all(word.as_bytes()).map_err(text)?;
+        drop(say);
+        let status = wait_within(&mut child, LIMIT).map_err(text)?.ok_or("it does not end")?;
+        let said = std::io::read_to_string(&mut hear).map_err(text)?;
+        expect(word, (said, status.code()), (format!("True {word} False\n"), Some(7)))
+    };
+    let run = Run::start(lab, &["run", "--spread", "--", "sh", "-c", PIPELINE])?;
+    let list = lab.list("ps")?;
+    let its = list.iter().filter(|one| one["sid"].as_u64() == run.pid.parse().ok());
+    let nodes: BTreeSet<String> = its.map(|one| one["node"].to_string()).collect();
+    expect("its nodes", nodes.len(), 3)?;
+    let take = ["checkpoint", "--with-children", &run.pid, image.path()];
+    done("dunix checkpoint", lab.dunix(&take)?)?;
+    ends_with(run, "itself")?;
+    ends_with(Run::spawn(lab, &["restore", "--node", "n2", image.path()])?, "restored")
+}
+
+/// They go to other nodes faster than they can be fetched.
+fn a_busy_tree_comes_back(lab: &Lab) -> Verdict {
+    const BUSY: &str = "for i in 1 2 3 4; do while :; do sleep 0.05; done & done
+        sleep 0.1; echo $$; read word; echo $word; kill 0";
+    let image = Image::new(lab, "busy");
+    let run = Run::start(lab, &["run", "--spread", "--", "bash", "-c", BUSY])?;
+    let take = ["checkpoint", "--stop", "--with-children", &run.pid, image.path()];
+    done("dunix checkpoint", lab.dunix(&take)?)?;
+    expect("its status when it was stopped", run.end()?, 137)?;
+    let mut back = Run::spawn(lab, &["restore", image.path()])?;
+    expect("from the image", back.ask("one")?, "one".to_owned())?;
+    expect("its status", back.end()?, 143)
+}
+
+/// No image lacks bytes that are on their way, or a writer at another node who does not descend from its first process.
+fn pipes_over_nodes_may_be_refused(lab: &Lab) -> Verdict {
+    /// By way of all nodes.
+    const FAR: &str = "env env env";
+    let image = Image::new(lab, "refused");
+    let writer = "printf %0400000d 0; echo $0 >&3; sleep 1000";
+    let full = format!("{FAR} sh -c '{writer}' $$ | sleep 1000");
+    let orphan = format!("{{ ({FAR} sleep 1000 &); echo $$ >&3; }} | {FAR} cat");
+    for (script, why) in [(full, "more bytes on their way"), (orphan, "another process's")] {
+        let script = format!("exec 3>&1; {script}");
+        let run = Run::start(lab, &["run", "--spread", "--", "sh", "-c", &script])?;
+        refused(&lab.dunix(&["checkpoint", "--with-children", &run.pid, image.path()])?, 1, why)?;
+        done("dunix kill", lab.dunix(&["kill", "--", &format!("-{}", run.pid)])?)?;
+        expect("its status", run.end()?, 143)?;
     }
     Ok(())
 }
