@@ -65,12 +65,16 @@ impl Node {
         for link in &links {
             match link {
                 Some(Link::Inlet(_)) => {}
-                Some(Link::Outlet(.., relay)) if !relay.is_passing() => {
+                Some(Link::Outlet(.., relay)) => {
                     if tokio::time::timeout(DRAINED_WITHIN, relay.drain()).await.is_err() {
                         return Settled::Full;
                     }
+                    // Its home has yet to hear who goes on.
+                    if relay.is_passing() {
+                        return Settled::Shared;
+                    }
                 }
-                _ => return Settled::Shared,
+                None => return Settled::Shared,
             }
         }
         let node = self.clone();

@@ -355,11 +355,14 @@ fn a_busy_tree_comes_back(lab: &Lab) -> Verdict {
 fn pipes_over_nodes_may_be_refused(lab: &Lab) -> Verdict {
     /// By way of all nodes.
     const FAR: &str = "env env env";
+    const FULL: &str = "more bytes on their way";
     let image = Image::new(lab, "refused");
     let writer = "printf %0400000d 0; echo $0 >&3; sleep 1000";
-    let full = format!("{FAR} sh -c '{writer}' $$ | sleep 1000");
+    let full = |reader| format!("{FAR} sh -c '{writer}' $$ | {reader} sleep 1000");
     let orphan = format!("{{ ({FAR} sleep 1000 &); echo $$ >&3; }} | {FAR} cat");
-    for (script, why) in [(full, "more bytes on their way"), (orphan, "another process's")] {
+    for (script, why) in
+        [(full(FAR), FULL), (full("DUNIX_PLACE=local"), FULL), (orphan, "another process's")]
+    {
         let script = format!("exec 3>&1; {script}");
         let run = Run::start(lab, &["run", "--spread", "--", "sh", "-c", &script])?;
         refused(&lab.dunix(&["checkpoint", "--with-children", &run.pid, image.path()])?, 1, why)?;
