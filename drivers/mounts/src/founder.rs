@@ -1,6 +1,6 @@
 //! The founder's side: changes of the table, and that all nodes follow them.
 
-use crate::{HEADING, Mounts, reply_of};
+use crate::{Mounts, reply_of};
 use dunix_ids::{NodeId, VolumeId};
 use dunix_volume::Volumes;
 use dunix_wire::mounts::{MountsCall, MountsReply, VolumeRefusal, VolumeTable};
@@ -69,9 +69,9 @@ impl Mounts {
     ) -> Result<T, VolumeRefusal> {
         let mut changed = volumes.clone();
         let done = change(&mut changed)?;
-        if let Some(path) = self.0.kept.clone() {
+        if let Some(kept) = self.0.kept.clone() {
             let table = changed.clone();
-            let written = self.blocking(move || dunix_kept::write(&path, HEADING, &table)).await;
+            let written = self.blocking(move || kept.write(&table)).await;
             written.map_err(|error| VolumeRefusal::NotKept(error.to_string()))?;
         }
         *volumes = changed;

@@ -15,6 +15,7 @@ mod founder;
 mod here;
 
 use bytes::Bytes;
+use dunix_coordination::{Key, Register, Store};
 use dunix_ids::{NodeId, VolumeId};
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder};
 use dunix_volume::Volumes;
@@ -23,7 +24,7 @@ use dunix_wire::{
     mounts::{MountsCall, MountsReply, Source, Volume, VolumeRefusal, VolumeTable},
 };
 use here::Here;
-use std::{io, path::PathBuf, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 use tokio::{runtime::Handle, sync::Mutex};
 
 /// How long the founder may take for an answer, which waits for every node to follow a change.
@@ -94,14 +95,14 @@ pub enum MountsError {
 /// Where the founder keeps its table.
 #[derive(Clone, Debug)]
 pub struct Kept {
-    /// The file. Without it there are no volumes.
-    pub path: PathBuf,
+    /// Without a table in it there are no volumes.
+    pub store: Arc<dyn Store>,
     /// Whether this is another life of the founder only, and not of the whole fabric.
     pub others_went_on: bool,
 }
 
-/// The last byte is the version of the table.
-const HEADING: &dunix_kept::Heading = b"dunix volumes \0\x02";
+/// Of the table in a store.
+const VERSION: u8 = 2;
 
 /// This node's part in the table of volumes. Cheap to clone.
 #[derive(Clone)]
@@ -114,8 +115,8 @@ struct Inner {
     site: Arc<dyn Site>,
     /// Used at the founder only. Held while nodes follow a change.
     table: Mutex<Volumes>,
-    /// The table's file, if it outlives the fabric.
-    kept: Option<PathBuf>,
+    /// Where the table is kept, if it outlives the fabric.
+    kept: Option<Register<Volumes>>,
     here: Mutex<Here>,
 }
 
@@ -124,7 +125,7 @@ impl Mounts {
     /// outlive the fabric. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// The file cannot be read, or is damaged.
+    /// The table cannot be read, or is damaged.
     pub async fn start(
         mesh: &Mesh,
         me: NodeId,
@@ -133,8 +134,10 @@ impl Mounts {
     ) -> io::Result<Mounts> {
         let (mesh, runtime) = (mesh.clone(), Handle::current());
         let mut table = Volumes::default();
-        if let Some(Kept { path, others_went_on }) = &kept {
-            let read = dunix_kept::read(path, HEADING).map_err(|error| {
+        let others_went_on = kept.as_ref().is_some_and(|kept| kept.others_went_on);
+        let kept = kept.map(|kept| Register::new(kept.store, Key::Volumes, VERSION));
+        if let Some(kept) = &kept {
+            let read = kept.read().map_err(|error| {
                 let what = "without the file there are no volumes";
                 io::Error::new(error.kind(), format!("the table of volumes: {error}; {what}"))
             });
@@ -143,7 +146,6 @@ impl Mounts {
                 table.come_back();
             }
         }
-        let kept = kept.map(|kept| kept.path);
         let (table, here) = (Mutex::new(table), Mutex::default());
         let mounts = Mounts(Arc::new(Inner { mesh, me, runtime, site, table, kept, here }));
         mounts.0.mesh.register(Topic::Mounts, Arc::new(mounts.clone()));

@@ -3,6 +3,7 @@
 #[path = "../../transport/tests/support/mod.rs"]
 mod support;
 
+use dunix_coordination::Directory;
 use dunix_ids::{NodeId, VolumeId};
 use dunix_mounts::{Kept, Mounts, MountsError, Site};
 use dunix_wire::mounts::{Source, Volume, VolumeRefusal};
@@ -89,7 +90,8 @@ impl Site for Noted {
 
 fn start(node: &Node, number: u32, site: &Arc<Noted>, kept: Option<&Path>) -> Mounts {
     let runtime = node.runtime.as_ref().expect("it runs");
-    let kept = kept.map(|path| Kept { path: path.to_owned(), others_went_on: false });
+    let kept =
+        kept.map(|path| Kept { store: Arc::new(Directory::new(path)), others_went_on: false });
     let started = Mounts::start(&node.mesh, NodeId(number), site.clone(), kept);
     runtime.block_on(started).expect("a table")
 }
@@ -156,12 +158,11 @@ fn what_a_node_cannot_mount_it_mounts_later() {
 fn a_volume_comes_back_with_the_fabric_and_then_with_its_node() {
     let directory = std::env::temp_dir().join(format!("dunix-mounts-{}", std::process::id()));
     std::fs::create_dir(&directory).unwrap();
-    let kept = directory.join("volumes");
     let runtime = Runtime::new().unwrap();
     let (here, there) = (Arc::<Noted>::default(), Arc::<Noted>::default());
     {
         let (_segment, _, one, two) = runtime.block_on(pair());
-        let first = start(&one, 1, &here, Some(&kept));
+        let first = start(&one, 1, &here, Some(&directory));
         let second = start(&two, 2, &there, None);
         let source = Source::Directory("/srv".into());
         runtime.block_on(second.create("data", source, |_, _| Ok(()))).unwrap();
@@ -172,7 +173,7 @@ fn a_volume_comes_back_with_the_fabric_and_then_with_its_node() {
     let both = ["mount 1 /data", "mount 2 /data/inner"];
     assert_eq!([here.take(), there.take()], [both; 2]);
     let (_segment, _, one, two) = runtime.block_on(pair());
-    let first = start(&one, 1, &here, Some(&kept));
+    let first = start(&one, 1, &here, Some(&directory));
     assert_eq!(here.take(), [&["serve 2"], &both[..]].concat());
     let node = || runtime.block_on(first.table()).unwrap().volumes[0].node;
     assert_eq!(node(), NodeId(2).absent());

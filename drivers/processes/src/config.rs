@@ -4,6 +4,7 @@ use crate::Boxed;
 use crate::call::DoorbellCall;
 use crate::ops::FilePrivileges;
 use crate::terminal::{Job, TerminalCall};
+use dunix_coordination::Store;
 use dunix_guest_abi::doorbell::{
     EXEC_PLACE_LOCAL, EXEC_PLACE_PIN, EXEC_PLACE_SPREAD, LOCK_HOST, OP_LOCK,
 };
@@ -18,7 +19,6 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -33,8 +33,8 @@ pub struct ProcessesConfig {
     pub pid_blocks: Option<Range<u32>>,
     /// The founder: who keeps what has a name, as its last life [knew](crate::Processes::keepers).
     pub keepers: Keepers,
-    /// The founder: the file of the limits on processes, if they are to outlive the fabric.
-    pub limits: Option<PathBuf>,
+    /// The founder: where the limits on processes are kept, if they are to outlive the fabric.
+    pub store: Option<Arc<dyn Store>>,
     /// The way to the other nodes; `None`: this node is alone.
     pub mesh: Option<Mesh>,
     /// The daemon's end of the socket to the keeper.

@@ -112,7 +112,7 @@ impl Processes {
         let pages = threads.0.handle().clone();
         let shared = SharedMemory::new(config.node, config.mesh.clone(), pages)?;
         let shared = Arc::new(shared);
-        let limits = Limits::new(config.limits.clone()).map_err(|error| {
+        let limits = Limits::new(config.store.clone()).map_err(|error| {
             ::tracing::error!(%error, "the limits on processes cannot be read");
             Errno::from_io_error(&error).unwrap_or(Errno::IO)
         })?;

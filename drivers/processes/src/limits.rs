@@ -4,15 +4,14 @@
 
 use crate::Boxed;
 use crate::node::{Node, State};
+use dunix_coordination::{Key, Register, Store};
 use dunix_ids::NodeId;
-use dunix_kept::Heading;
 use dunix_limits::{LIMITS_MAX, Lender, Loan};
 use dunix_linux::{Errno, Result};
 use dunix_wire::Topic;
 use dunix_wire::processes::limits::{LimitsAnswer, LimitsCall, Subject};
 use dunix_wire::processes::{ProcessesAnswer, ProcessesCall};
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -22,26 +21,27 @@ use tokio::task::JoinSet;
 pub(crate) const NO_ROOM: Errno = Errno::USERS;
 /// How long a node may take for an answer; a silent one is dead soon, with its processes.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// The last byte is the version of the list.
-const HEADING: &Heading = b"dunix limits  \0\x01";
+/// Of the list in a store.
+const VERSION: u8 = 1;
 
 /// The founder's part.
 #[derive(Debug, Default)]
 pub(crate) struct Limits {
     /// Held while nodes are asked.
     lender: Mutex<Lender>,
-    /// The file of a list that outlives the fabric.
-    kept: Option<PathBuf>,
+    /// Where a list is kept that outlives the fabric.
+    kept: Option<Register<Vec<(Subject, u32)>>>,
 }
 
 impl Limits {
-    /// With what is in the file.
+    /// With what is in the store.
     ///
     /// # Errors
-    /// The host's; `InvalidData` if the file is damaged.
-    pub(crate) fn new(kept: Option<PathBuf>) -> io::Result<Limits> {
+    /// The store's; `InvalidData` if the list is damaged.
+    pub(crate) fn new(store: Option<Arc<dyn Store>>) -> io::Result<Limits> {
+        let kept = store.map(|store| Register::new(store, Key::Limits, VERSION));
         let limits = match &kept {
-            Some(path) => dunix_kept::read(path, HEADING)?.unwrap_or_default(),
+            Some(kept) => kept.read()?.unwrap_or_default(),
             None => Vec::new(),
         };
         Ok(Limits { lender: Mutex::new(Lender::new(limits)), kept })
@@ -178,9 +178,9 @@ impl Node {
             return None;
         }
         let limits = lender.limits();
-        if let Some(path) = self.limits.kept.clone() {
+        if let Some(kept) = self.limits.kept.clone() {
             let written = limits.clone();
-            let write = move || dunix_kept::write(&path, HEADING, &written);
+            let write = move || kept.write(&written);
             let written = self.runtime.spawn_blocking(write).await;
             if !matches!(written, Ok(Ok(()))) {
                 tracing::warn!(?written, "a limit is not changed: it cannot be kept");

@@ -9,8 +9,7 @@
 //! Invariants: what a rest has written counts for the next start only, and only if somebody has waited: the tree has changed since otherwise.
 //! What was there at a crash counts until the machine starts anew: its kernel has all that was acknowledged.
 
-use super::tree::UPPER;
-use dunix_admin_api::NodeConfig;
+use dunix_coordination::{Key, Register, Store};
 use dunix_files::{Earlier, Files};
 use dunix_ids::NodeId;
 use dunix_locks::{LockTable, Locks};
@@ -20,13 +19,12 @@ use dunix_transport::{Handler, Mesh, PeerEvent, Rested};
 use serde::{Deserialize, Serialize};
 use std::{
     fs, io,
-    path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
-/// The last byte is the version of what is kept.
-const HEADING: &dunix_kept::Heading = b"dunix founder \0\x02";
+/// Of what is kept.
+const VERSION: u8 = 2;
 /// Names the present life of the machine's kernel (random(4)).
 const BOOT: &str = "/proc/sys/kernel/random/boot_id";
 /// How long programs of this node may take to end.
@@ -71,8 +69,8 @@ impl Known {
     }
 }
 
-fn path() -> PathBuf {
-    PathBuf::from(UPPER).join("rest")
+fn register(store: Arc<dyn Store>) -> Register<Known> {
+    Register::new(store, Key::Members, VERSION)
 }
 
 fn boot() -> io::Result<String> {
@@ -80,11 +78,9 @@ fn boot() -> io::Result<String> {
 }
 
 /// Takes what this node knew in its last life, if others may wait for it.
-pub(super) fn take(config: &NodeConfig) -> Option<Known> {
-    if !config.admits || config.node != config.authority {
-        return None;
-    }
-    let known: Option<Known> = dunix_kept::read(&path(), HEADING).unwrap_or_else(|error| {
+pub(super) fn take(store: Arc<dyn Store>) -> Option<Known> {
+    let kept = register(store);
+    let known = kept.read().unwrap_or_else(|error| {
         tracing::error!(%error, "who waits for this node waits in vain");
         None
     });
@@ -94,7 +90,7 @@ pub(super) fn take(config: &NodeConfig) -> Option<Known> {
     };
     let known = known.filter(is_of_now)?;
     // This life may crash before it has written anything, and is not to be lived again.
-    let is_noted = known.mesh.next_life().map(note);
+    let is_noted = known.mesh.next_life().map(|mesh| note(&kept, mesh));
     if let Some(Err(error)) = is_noted {
         tracing::error!(%error, "what this node knew may be used again");
         return None;
@@ -103,20 +99,21 @@ pub(super) fn take(config: &NodeConfig) -> Option<Known> {
 }
 
 /// Writes what a next life needs if this one crashes.
-fn note(mesh: Rested) -> io::Result<()> {
-    dunix_kept::write(&path(), HEADING, &Known { mesh, end: LastEnd::Crashed(boot()?) })
+fn note(kept: &Register<Known>, mesh: Rested) -> io::Result<()> {
+    kept.write(&Known { mesh, end: LastEnd::Crashed(boot()?) })
 }
 
 /// Has what the founder knows of the others ready for its next life, as long as it lives.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct Diary {
+    kept: Register<Known>,
     /// It rests: the last word is written.
     is_closed: Arc<Mutex<bool>>,
 }
 
 impl Diary {
-    pub(super) fn begin(mesh: &Mesh) -> Diary {
-        let diary = Diary::default();
+    pub(super) fn begin(store: Arc<dyn Store>, mesh: &Mesh) -> Diary {
+        let diary = Diary { kept: register(store), is_closed: Arc::default() };
         tokio::spawn(diary.clone().keep(mesh.clone()));
         diary
     }
@@ -139,14 +136,14 @@ impl Diary {
         if *is_closed {
             return;
         }
-        if let Err(error) = note(mesh) {
+        if let Err(error) = note(&self.kept, mesh) {
             tracing::warn!(%error, "if this node crashes, the others wait in vain");
         }
     }
 
     fn close(&self, known: &Known) -> io::Result<()> {
         let mut is_closed = self.is_closed.lock().unwrap_or_else(PoisonError::into_inner);
-        dunix_kept::write(&path(), HEADING, known)?;
+        self.kept.write(known)?;
         *is_closed = true;
         Ok(())
     }

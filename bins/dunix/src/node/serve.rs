@@ -19,6 +19,7 @@ use anyhow::{Context, Result, bail};
 use dunix_admin_api::{
     DESCRIPTOR_ADMIN, DESCRIPTOR_CONFIG, DESCRIPTOR_MACHINE, DESCRIPTOR_MEMORY, NodeConfig,
 };
+use dunix_coordination::{Directory, Store};
 use dunix_files::Volumes;
 use dunix_guest_abi::arena::{MEMORY_FILES, NODE_FILE_SYSTEMS, node_device, volume_device};
 use dunix_guest_abi::doorbell::PROCESS_FILES;
@@ -148,15 +149,16 @@ fn read_config(pipe: OwnedFd) -> Result<NodeConfig> {
 async fn serve_node(start: Start) -> Result<End> {
     let Start { mut config, admin, keeper, machine, memory, space, mut unserved, fuse } = start;
     let machine = Arc::new(Machine::of(machine));
-    let known = rest::take(&config);
+    // What outlives the fabric.
+    let store = (config.admits && config.node == config.authority)
+        .then(|| Arc::new(Directory::new(tree::UPPER)) as Arc<dyn Store>);
+    let known = store.clone().and_then(rest::take);
     let rested = known.as_ref().map(|known| known.mesh.clone());
     let mesh = join_mesh(&config, machine.clone(), rested).await?;
     // What it knew is of use only if somebody has waited.
     let known = known.filter(|_| mesh.node() != config.node);
     (config.node, config.authority) = (mesh.node(), mesh.founder());
-    // What outlives the fabric.
-    let kept = (config.admits && config.node == config.authority).then_some(Path::new(tree::UPPER));
-    let diary = kept.map(|_| Diary::begin(&mesh));
+    let diary = store.clone().map(|store| Diary::begin(store, &mesh));
     let left = known.as_ref().map(|known| known.mesh.nodes());
     let is_back = left.is_some();
     let (earlier, Parts { locks, ports, keepers, .. }, asks) =
@@ -179,10 +181,9 @@ async fn serve_node(start: Start) -> Result<End> {
     let calls =
         GuestCalls::new(names.clone(), locks.clone(), runtime, tree.clone(), volumes.clone());
     let calls = Arc::new(calls);
-    let numbers = kept.map(|kept| Numbers::take(kept, is_back)).transpose()?;
+    let numbers = store.clone().map(|store| Numbers::take(store, is_back)).transpose()?;
     let pid_blocks = numbers.as_ref().filter(|_| !is_back).map(|numbers| numbers.blocks.clone());
-    let limits = kept.map(|kept| kept.join("limits"));
-    let given = Given { keeper, namespaces, pid_blocks, keepers, limits };
+    let given = Given { keeper, namespaces, pid_blocks, keepers, store: store.clone() };
     let processes = start_processes(&config, &mesh, &load, given, &space, calls.clone())?;
     if let Some(numbers) = numbers {
         tokio::spawn(numbers.tend(processes.clone()));
@@ -227,7 +228,7 @@ async fn serve_node(start: Start) -> Result<End> {
         // Before volumes are mounted: the others look into the tree for that.
         founder.go_on(left, asks).await;
     }
-    let table = kept.map(|kept| Kept { path: kept.join("volumes"), others_went_on: is_back });
+    let table = store.map(|store| Kept { store, others_went_on: is_back });
     let mounts = Mounts::start(&mesh, config.node, Arc::new(site), table).await;
     let mounts = mounts.with_context(|| {
         format!("{}", files_directory(&config.fabric).join("tree/volumes").display())
@@ -300,15 +301,14 @@ struct Given {
     namespaces: GuestNamespaces,
     pid_blocks: Option<Range<u32>>,
     keepers: Keepers,
-    /// The file of the limits on processes.
-    limits: Option<PathBuf>,
+    store: Option<Arc<dyn Store>>,
 }
 
 fn start_processes(
     config: &NodeConfig,
     mesh: &Mesh,
     load: &Load,
-    Given { keeper, namespaces, pid_blocks, keepers, limits }: Given,
+    Given { keeper, namespaces, pid_blocks, keepers, store }: Given,
     space: &GuestSpaceConfig,
     calls: Arc<GuestCalls>,
 ) -> Result<Processes> {
@@ -323,7 +323,7 @@ fn start_processes(
         node: config.node,
         pid_blocks,
         keepers,
-        limits,
+        store,
         mesh: Some(mesh.clone()),
         keeper,
         shim: install_shim(Path::new(SHIM))?,

@@ -66,7 +66,7 @@ pub(crate) async fn start(
     policy: Arc<dyn Policy>,
 ) -> Processes {
     let processes = Processes::start(ProcessesConfig {
-        limits: None,
+        store: None,
         node: NodeId(number),
         pid_blocks: None,
         keepers: BTreeMap::new(),

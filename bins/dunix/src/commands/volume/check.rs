@@ -2,6 +2,7 @@
 
 use super::{Failure, table};
 use crate::cli::VolumeFsckArgs;
+use dunix_coordination::{Directory, Key};
 use dunix_files::Checked;
 use std::{
     io::{self, Write},
@@ -15,10 +16,12 @@ pub(super) fn run(fabric: Option<&str>, args: &VolumeFsckArgs) -> Result<(), Fai
     let directory = dunix_lab::files_directory(fabric).join("tree");
     let failed = |error: io::Error| Failure::failed(format!("{}: {error}", directory.display()));
     let mut checked = dunix_files::check(&directory, args.data).map_err(failed)?;
-    for name in ["volumes", "limits"] {
-        if !dunix_kept::is_whole(&directory.join(name)).map_err(failed)? {
-            checked.faults.push(format!("{name}: the table is damaged; the node does not start"));
-        }
+    for key in dunix_coordination::damaged(&Directory::new(&directory)).map_err(failed)? {
+        let outcome = match key {
+            Key::Members => "the other nodes begin anew with the next start",
+            Key::Blocks | Key::Volumes | Key::Limits => "the node does not start",
+        };
+        checked.faults.push(format!("{}: the table is damaged; {outcome}", key.name()));
     }
     tell(&directory, &checked)?;
     match checked.faults.is_empty() {
