@@ -49,8 +49,9 @@ pub use list::{
 };
 pub use moving::{MoveOutcome, MoveRefused, MoveRequest, Moved};
 pub use node_config::{
-    DESCRIPTOR_ADMIN, DESCRIPTOR_CONFIG, DESCRIPTOR_GUEST_DOORS, DESCRIPTOR_LIFELINE,
-    DESCRIPTOR_MACHINE, DESCRIPTOR_MEMORY, GUEST_DOORS_VARIABLE, NodeConfig, Root,
+    DESCRIPTOR_ADMIN, DESCRIPTOR_CONFIG, DESCRIPTOR_GUEST_DOORS, DESCRIPTOR_LEASE,
+    DESCRIPTOR_LIFELINE, DESCRIPTOR_MACHINE, DESCRIPTOR_MEMORY, GUEST_DOORS_VARIABLE, NodeConfig,
+    Root,
 };
 pub use peer::{PeerCall, PeerReply, SubscribeEvents};
 pub use quota::{QuotaInfo, QuotaRequest};

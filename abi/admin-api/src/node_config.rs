@@ -19,9 +19,12 @@ pub const DESCRIPTOR_LIFELINE: i32 = 5;
 pub const DESCRIPTOR_MACHINE: i32 = 6;
 /// The file `memory.stat` of the guests' control group, or an empty one where there is none (cgroups(7)).
 pub const DESCRIPTOR_MEMORY: i32 = 7;
+/// For the keeper the file `cgroup.freeze` of the guests' control group, or an empty one where there is none. Its daemon gets the timer
+/// of the node's lease at this number.
+pub const DESCRIPTOR_LEASE: i32 = 8;
 /// The first of the open `cgroup.procs` files by which a process enters the guests' group: it
 /// writes `0` to each. Their number is in the environment variable [`GUEST_DOORS_VARIABLE`].
-pub const DESCRIPTOR_GUEST_DOORS: i32 = 8;
+pub const DESCRIPTOR_GUEST_DOORS: i32 = 9;
 /// See [`DESCRIPTOR_GUEST_DOORS`].
 pub const GUEST_DOORS_VARIABLE: &str = "DUNIX_GUEST_DOORS";
 

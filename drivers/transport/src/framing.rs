@@ -185,7 +185,7 @@ mod tests {
         fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<()> {
             Poll::Ready(())
         }
-        fn handle_round_trip(&mut self, _time: Duration) {}
+        fn handle_pong(&mut self, _asked: Duration) {}
         fn handle_doubt(&mut self) {}
     }
 

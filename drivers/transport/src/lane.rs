@@ -7,6 +7,7 @@
 use crate::{
     connection::Connection,
     framing::{FrameReader, FrameWriter},
+    lease::ping,
     outbox::{Frame, Outbox, Writer},
 };
 use bytes::Bytes;
@@ -76,8 +77,8 @@ pub(crate) trait Sink: Send + 'static {
     fn handle_frame(&mut self, header: Header, body: Bytes) -> Result<(), LaneError>;
     /// Ready while it takes more; else nothing is read.
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()>;
-    /// A round trip was measured.
-    fn handle_round_trip(&mut self, time: Duration);
+    /// A [`ping`] of that time was answered.
+    fn handle_pong(&mut self, asked: Duration);
     /// The answer to a ping is late.
     fn handle_doubt(&mut self);
 }
@@ -143,7 +144,7 @@ impl<S: Sink> Lane<S> {
         let began = Instant::now();
         let mut writer = FrameWriter::default();
         // Measures the round trip at once; later pings do so again.
-        writer.add(Frame::new(Kind::Ping, None, 0, Bytes::new()));
+        writer.add(ping());
         Lane {
             connection,
             outbox,
@@ -209,9 +210,8 @@ impl<S: Sink> Lane<S> {
         if let Some(id) = self.reader.pinged.take() {
             self.writer.add(Frame::new(Kind::Pong, None, id, Bytes::new()));
         }
-        if let Some(sent) = self.reader.ponged.take() {
-            let time = self.began.elapsed().saturating_sub(Duration::from_micros(sent));
-            self.reader.sink.handle_round_trip(time);
+        if let Some(asked) = self.reader.ponged.take() {
+            self.reader.sink.handle_pong(Duration::from_micros(asked));
         }
         Poll::Ready(Ok(()))
     }
@@ -259,8 +259,7 @@ impl<S: Sink> Lane<S> {
                 Pulse::Dead => return Poll::Ready(LaneError::Silent),
                 Pulse::Doubt => self.reader.sink.handle_doubt(),
                 Pulse::Ping => {
-                    let id = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
-                    self.writer.add(Frame::new(Kind::Ping, None, id, Bytes::new()));
+                    self.writer.add(ping());
                     // The next poll writes it.
                     cx.waker().wake_by_ref();
                 }

@@ -8,6 +8,7 @@
 //! connect    TCP + TLS + greeting          ->  link: three lanes to one peer
 //! lane       frames on one connection      <-> link: calls, streams, messages of one peer
 //! connection the bytes of a lane: by TLS, or as they are where both nodes trust the network
+//! lease      how long programs may run     <-  membership machine, the founder's proofs of life
 //! stream     credit, half-close            <-  streams machine
 //! cause      the system call that a message is sent for, in the logs of both nodes
 //! inbox      what came, until its handler takes it; events: peers come and go
@@ -28,6 +29,7 @@ pub mod invitation;
 mod join;
 pub mod keys;
 mod lane;
+mod lease;
 mod link;
 mod local;
 mod lookout;
@@ -42,6 +44,7 @@ mod stream_table;
 mod tls;
 
 pub use founder::Rested;
+pub use lease::LeaseHolder;
 pub use link::Responder;
 pub use mesh::Mesh;
 pub use statistics::{PeerTraffic, TopicTraffic};

@@ -10,6 +10,7 @@ use crate::{
     founder::OpenCall,
     inbox::{Delivery, Inbox},
     lane::{LaneError, Sink},
+    lease,
     mesh::Core,
     outbox::{Frame, Outbox, Refused},
     statistics::Counters,
@@ -247,10 +248,14 @@ impl Sink for LinkSink {
         self.link.inbox(self.lane).map_or(Poll::Ready(()), |inbox| inbox.poll_ready(cx))
     }
 
-    fn handle_round_trip(&mut self, time: Duration) {
-        if self.lane == Lane::Control {
-            let us = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
-            self.link.counters.set_round_trip_us(us);
+    fn handle_pong(&mut self, asked: Duration) {
+        if self.lane != Lane::Control {
+            return;
+        }
+        let time = lease::now().saturating_sub(asked);
+        self.link.counters.set_round_trip_us(u32::try_from(time.as_micros()).unwrap_or(u32::MAX));
+        if self.link.peer.node == self.core.founder.node() {
+            self.core.lease.handle_answer(asked);
         }
     }
 

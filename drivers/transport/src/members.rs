@@ -25,7 +25,7 @@ use crate::{
     mesh::{Core, random},
 };
 use dunix_ids::NodeId;
-use dunix_membership::{Effect, Endpoint, Input, Membership};
+use dunix_membership::{Effect, Endpoint, Input, Lease, Membership};
 use dunix_wire::{beacon::Beacon, frame::Lane, joining::NodePlace};
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -116,6 +116,7 @@ pub(crate) fn start(
         eager: EAGER_BEACONS,
         said: None,
         say_at: Instant::now(),
+        renew_at: Instant::now(),
         core,
     };
     tokio::spawn(members.run(news))
@@ -143,6 +144,8 @@ struct Members {
     eager: u32,
     said: Option<Instant>,
     say_at: Instant,
+    /// When the lease is renewed next.
+    renew_at: Instant,
 }
 
 struct Made {
@@ -161,6 +164,7 @@ impl Members {
                 () = stopped(&mut stop) => break,
                 Some(news) = news.recv() => self.handle_news(news),
                 () = sleep_until(self.say_at) => self.say().await,
+                () = sleep_until(self.renew_at) => self.renew_lease(),
                 () = sleep_until(deadline) => self.step(Input::Tick),
                 () = core.alarm.notified() => self.step(Input::Alarm),
                 () = core.doubt.notified() => self.step(Input::Doubt),
@@ -189,6 +193,11 @@ impl Members {
             link.inboxes().iter().for_each(|inbox| inbox.discard());
         }
         while self.lanes.join_next().await.is_some() {}
+    }
+
+    fn renew_lease(&mut self) {
+        self.renew_at = Instant::now() + Lease::INTERVAL;
+        self.core.lease.renew(&self.core, self.machine.standing(self.began.elapsed()));
     }
 
     fn handle_news(&mut self, news: News) {

@@ -8,6 +8,7 @@ use crate::{
     founder::Founder,
     inbox::Delivery,
     join::{self, Admission},
+    lease::HeldLease,
     link::{Answer, Link},
     local::Local,
     meet, members,
@@ -297,6 +298,7 @@ pub(crate) struct Core {
     /// Names the life of the fabric.
     pub(crate) founding: u64,
     pub(crate) founder: Founder,
+    pub(crate) lease: HeldLease,
     /// The founder's; empty at others.
     admissions: Mutex<Admissions>,
     /// Who is there, or was admitted, has changed.
@@ -349,6 +351,7 @@ impl Core {
             instance,
             founding,
             founder: Founder::new(founder),
+            lease: HeldLease::new(),
             admissions: Mutex::new(admissions),
             news: watch::Sender::new(()),
             links: RwLock::default(),

@@ -22,11 +22,13 @@ extern crate alloc;
 
 mod admissions;
 mod keep_alive;
+mod lease;
 #[cfg(test)]
 mod tests;
 
 pub use admissions::{Admissions, NotAdmitted};
 pub use keep_alive::{KeepAlive, Pulse};
+pub use lease::{Lease, Renewal, Standing};
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::{net::Ipv6Addr, time::Duration};
@@ -162,6 +164,12 @@ impl Membership {
         let others = [now + CLAIM_AGE_MAX, next_turn(now)];
         let calm = Some(self.alarmed_until).filter(|until| *until > now);
         dial.into_iter().chain(others).chain(calm).min().unwrap_or(now + CLAIM_AGE_MAX)
+    }
+
+    /// Returns how a node stands that has a founder to ask for its [`Lease`].
+    #[must_use]
+    pub fn standing(&self, now: Duration) -> Standing {
+        if now < self.alarmed_until { Standing::Alarmed } else { Standing::Calm }
     }
 
     /// Returns the time between two beacons: longer the more nodes there are.

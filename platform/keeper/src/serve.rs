@@ -1,5 +1,6 @@
-//! The keeper's loop: one thread, three things to wait for.
+//! The keeper's loop: one thread, four things to wait for.
 
+use crate::freezer::Freezer;
 use crate::guest::{GuestFds, become_guest};
 use crate::nursery::Nursery;
 use crate::protocol::{self, ProtocolError, Report, Request, SPAWN_FDS_MAX, SpawnSpec};
@@ -7,9 +8,11 @@ use dunix_linux::child::{self, Change, Fork};
 use dunix_linux::served_mount::let_go;
 use dunix_linux::{Errno, scm, signal};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use rustix::time::{ClockId, clock_gettime};
-use std::os::fd::{AsFd, OwnedFd};
+use std::io::ErrorKind;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 /// How often the keeper looks whether the daemon lives if nothing happens.
@@ -50,6 +53,7 @@ pub struct Keeper {
     doors: Vec<OwnedFd>,
     /// There is one once a guest has been started, if there are doors.
     nursery: Option<Nursery>,
+    freezer: Option<Freezer>,
 }
 
 impl Keeper {
@@ -63,6 +67,7 @@ impl Keeper {
         // Fails only for a group leader, which process 1 and a fresh child are not.
         let _ = rustix::process::setsid();
         let children = signal::child_signals()?;
+        set_socket_timeout(&socket, Timeout::Send, Some(Freezer::LOOK_EVERY))?;
         Ok(Keeper {
             socket,
             lifeline,
@@ -74,6 +79,7 @@ impl Keeper {
             group: None,
             doors: Vec::new(),
             nursery: None,
+            freezer: None,
         })
     }
 
@@ -82,6 +88,13 @@ impl Keeper {
     #[must_use]
     pub fn with_guest_doors(mut self, doors: Vec<OwnedFd>) -> Keeper {
         self.doors = doors;
+        self
+    }
+
+    /// Has guests stand still while the node has no lease.
+    #[must_use]
+    pub fn with_freezer(mut self, freezer: Freezer) -> Keeper {
+        self.freezer = Some(freezer);
         self
     }
 
@@ -120,30 +133,46 @@ impl Keeper {
         Ok(None)
     }
 
-    /// Waits for (socket, children, lifeline), or until a sweep is due.
-    fn wait(&self) -> Result<(bool, bool, bool), Errno> {
-        let mut polled = vec![
-            PollFd::new(&self.socket, PollFlags::IN),
-            PollFd::new(&self.children, PollFlags::IN),
+    /// Waits for (socket, children, lifeline), or until a sweep is due; holds guests to the lease meanwhile.
+    fn wait(&mut self) -> Result<(bool, bool, bool), Errno> {
+        let until_sweep = self.next_sweep.saturating_duration_since(Instant::now());
+        let look = if self.is_frozen() { Freezer::LOOK_EVERY } else { LOOK_AFTER };
+        let longest = if self.owes_sweep { until_sweep.min(look) } else { look };
+        let awaited = [
+            Some(self.socket.as_fd()),
+            Some(self.children.as_fd()),
+            self.lifeline.as_ref().map(AsFd::as_fd),
+            self.freezer.as_ref().and_then(Freezer::alarm),
         ];
-        if let Some(lifeline) = &self.lifeline {
-            polled.push(PollFd::new(lifeline, PollFlags::IN));
+        let [socket, children, lifeline, lease] = ready_within(awaited, longest)?;
+        if lease || self.is_frozen() {
+            self.follow_lease()?;
         }
+        // Nothing tells of one that has died but for a thread that waits for its tree, which it served itself.
+        if !(socket || children || self.owes_sweep) && self.daemon.is_some_and(is_dead) {
+            let_go();
+        }
+        Ok((socket, children, lifeline))
+    }
+
+    fn is_frozen(&self) -> bool {
+        self.freezer.as_ref().is_some_and(Freezer::is_frozen)
+    }
+
+    fn follow_lease(&mut self) -> Result<(), Errno> {
+        self.freezer.as_mut().map_or(Ok(()), Freezer::follow)
+    }
+
+    /// Tells the daemon. One that does not read may be about to lose its lease.
+    fn say(&mut self, report: &Report) -> Result<(), ProtocolError> {
         loop {
-            let until_sweep = self.next_sweep.saturating_duration_since(Instant::now());
-            let longest = if self.owes_sweep { until_sweep } else { LOOK_AFTER };
-            match poll(&mut polled, Some(&Timespec::try_from(longest).unwrap_or_default())) {
-                Err(Errno::INTR) => {}
-                Ok(0) if self.owes_sweep => break,
-                // Nothing tells of one that has died but for a thread that waits for its tree, which it served itself.
-                Ok(0) if self.daemon.is_some_and(is_dead) => let_go(),
-                Ok(0) => {}
-                Err(e) => return Err(e),
-                Ok(_) => break,
+            match protocol::say(self.socket.as_fd(), report) {
+                Err(ProtocolError::Host(error)) if error.kind() == ErrorKind::WouldBlock => {
+                    self.follow_lease().map_err(std::io::Error::from)?;
+                }
+                said => return said,
             }
         }
-        let ready = |i: usize| polled.get(i).is_some_and(|p| !p.revents().is_empty());
-        Ok((ready(0), ready(1), ready(2)))
     }
 
     /// Reports the child that a SIGCHLD names.
@@ -194,7 +223,7 @@ impl Keeper {
             return Ok(None);
         }
         let change = change.into();
-        protocol::say(self.socket.as_fd(), &Report::Changed { pid, uid, change, usage })?;
+        self.say(&Report::Changed { pid, uid, change, usage })?;
         Ok(None)
     }
 
@@ -234,7 +263,7 @@ impl Keeper {
                     Ok(pid) => Report::Spawned { token, pid },
                     Err(errno) => Report::Refused { token, errno: errno.raw_os_error() },
                 };
-                protocol::say(self.socket.as_fd(), &report)?;
+                self.say(&report)?;
             }
         }
         Ok(None)
@@ -252,7 +281,8 @@ impl Keeper {
 
     /// `None` without a nursery that works.
     fn spawn_in_nursery(&mut self, fds: &[OwnedFd]) -> Option<Result<u32, Errno>> {
-        if self.doors.is_empty() {
+        // It is frozen with the guests. A child of the keeper is, too, once it has entered their group.
+        if self.doors.is_empty() || self.is_frozen() {
             return None;
         }
         if self.nursery.is_none() {
@@ -284,6 +314,21 @@ impl Keeper {
             }
         }
     }
+}
+
+/// Waits until some of the descriptors are readable, for so long at most; says which are.
+fn ready_within<const N: usize>(
+    fds: [Option<BorrowedFd<'_>>; N],
+    longest: Duration,
+) -> Result<[bool; N], Errno> {
+    let mut polled: Vec<_> =
+        fds.iter().flatten().map(|fd| PollFd::new(fd, PollFlags::IN)).collect();
+    match poll(&mut polled, Some(&Timespec::try_from(longest).unwrap_or_default())) {
+        Ok(_) | Err(Errno::INTR) => {}
+        Err(errno) => return Err(errno),
+    }
+    let mut ready = polled.iter().map(|polled| !polled.revents().is_empty());
+    Ok(fds.map(|fd| fd.is_some() && ready.next() == Some(true)))
 }
 
 pub(crate) fn sort_descriptors(fds: Vec<OwnedFd>) -> Result<(SpawnSpec, GuestFds), Errno> {

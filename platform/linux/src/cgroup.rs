@@ -1,9 +1,10 @@
-//! Control groups, version 1 and 2: where they are mounted, making, limiting, emptying, removing.
+//! Control groups, version 1 and 2: where they are mounted, making, limiting, freezing, emptying, removing.
 //!
 //! A [`Group`] is one directory in each hierarchy in use. In version 1 a group is made below the
 //! caller's own in every hierarchy, so that the caller's own limits hold for it; in version 2 below
 //! the root of the mount, because a version 2 group that has processes cannot have limited children.
 
+use rustix::fs::{Access, access};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -30,7 +31,7 @@ pub struct Hierarchy {
     pub unified: bool,
 }
 
-/// Finds the hierarchies that have a controller of [`CONTROLLERS`].
+/// Finds the hierarchies that have a controller of [`CONTROLLERS`], and that of version 2, which needs none to freeze.
 ///
 /// # Errors
 /// If `/proc/self/mountinfo` or `/proc/self/cgroup` cannot be read.
@@ -39,7 +40,11 @@ pub fn hierarchies() -> io::Result<Vec<Hierarchy>> {
     let own = fs::read_to_string("/proc/self/cgroup")?;
     let mut found: Vec<Hierarchy> =
         mounts.lines().filter_map(|line| hierarchy_of_mount(line, &own)).collect();
-    found.retain(|hierarchy| hierarchy.base.is_dir() && !hierarchy.controllers.is_empty());
+    let is_of_use = |hierarchy: &Hierarchy| match hierarchy.controllers.is_empty() {
+        true => hierarchy.unified && access(&hierarchy.base, Access::WRITE_OK).is_ok(),
+        false => hierarchy.base.is_dir(),
+    };
+    found.retain(is_of_use);
     // One directory a hierarchy, even if it is mounted twice.
     found.sort_by(|a, b| a.controllers.cmp(&b.controllers));
     found.dedup_by(|a, b| a.controllers == b.controllers);
@@ -169,6 +174,17 @@ impl Group {
     pub fn memory_statistics(&self) -> io::Result<OwnedFd> {
         let (path, _) = self.with_controller("memory")?;
         Ok(fs::File::open(path.join("memory.stat"))?.into())
+    }
+
+    /// Opens what freezes the group's processes when `1` is written to it, and thaws them by `0` (`cgroup.freeze`). That of version 1 is
+    /// not used: whom it has frozen cannot be killed.
+    ///
+    /// # Errors
+    /// `Unsupported` if the host has not mounted version 2; else what the host reports.
+    pub fn freezer(&self) -> io::Result<OwnedFd> {
+        let unified = self.directories.iter().find(|(_, hierarchy)| hierarchy.unified);
+        let (path, _) = unified.ok_or(ErrorKind::Unsupported)?;
+        Ok(OpenOptions::new().write(true).open(path.join("cgroup.freeze"))?.into())
     }
 
     fn with_controller(&self, name: &'static str) -> io::Result<&(PathBuf, Hierarchy)> {

@@ -296,7 +296,7 @@ impl Parts {
             start(Role::Installer, Some(log.into())).map_err(LabError::step("start installer"))?;
         let pid = Pid::from_child(&child);
         self.installers.push(child);
-        let (keeper_group, memory, doors) = make_groups(config, group, node)?;
+        let (keeper_group, of_guests) = make_groups(config, group, node)?;
         keeper_group.add(pid).map_err(LabError::step("enter the cgroup"))?;
         let admin = self.listen(node)?;
         let configuration =
@@ -306,8 +306,8 @@ impl Parts {
         let opened = Opened::default();
         let machine = self.serve(opened.clone()).map_err(LabError::step("serve the node"))?;
         let mut descriptors: Vec<OwnedFd> =
-            vec![admin.into(), configuration.into(), lifeline_end.into(), machine, memory];
-        descriptors.extend(doors);
+            vec![admin.into(), configuration.into(), lifeline_end.into(), machine];
+        descriptors.extend(of_guests);
         let plan = Plan {
             lab: config.name.clone(),
             node,
@@ -472,12 +472,12 @@ struct Installation {
 }
 
 /// Makes a node's groups: one for its own processes, and one, limited, for its guests, of which it returns the file that tells
-/// of its memory, and the doors.
+/// of its memory, its freezer, and the doors.
 fn make_groups(
     config: &LabConfig,
     lab: &Group,
     node: u32,
-) -> Result<(Group, OwnedFd, Vec<OwnedFd>), LabError> {
+) -> Result<(Group, Vec<OwnedFd>), LabError> {
     let make = || {
         let own = lab.child(&format!("n{node}"))?;
         let (keeper, guests) = (own.child("keeper")?, own.child("guests")?);
@@ -487,15 +487,21 @@ fn make_groups(
         if let Some(bytes) = config.memory_per_node {
             guests.limit_memory(bytes)?;
         }
-        let memory = match guests.memory_statistics() {
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                File::open("/dev/null")?.into()
-            }
-            statistics => statistics?,
-        };
-        io::Result::Ok((keeper, memory, guests.doors()?))
+        let mut files = vec![or_null(guests.memory_statistics())?, or_null(guests.freezer())?];
+        files.extend(guests.doors()?);
+        io::Result::Ok((keeper, files))
     };
     make().map_err(LabError::step(format!("make the cgroups of node n{node}")))
+}
+
+/// `/dev/null` in the place of a file that the host's control groups lack.
+fn or_null(file: io::Result<OwnedFd>) -> io::Result<OwnedFd> {
+    match file {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+            Ok(File::options().read(true).write(true).open("/dev/null")?.into())
+        }
+        file => file,
+    }
 }
 
 /// The first host id of a node.

@@ -72,7 +72,7 @@ impl Counts {
         }
         let node = self.nodes.entry(node).or_default();
         match payload {
-            Payload::Ping | Payload::Pong | Payload::Alarm | Payload::End => {
+            Payload::Ping(_) | Payload::Pong(_) | Payload::Alarm | Payload::End => {
                 node.of_membership += 1
             }
             _ => node.of_processes += 1,

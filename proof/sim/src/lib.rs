@@ -16,6 +16,7 @@ mod actions;
 mod checks;
 mod counts;
 mod deaths;
+mod leases;
 mod members;
 mod moving;
 mod network;
@@ -87,4 +88,6 @@ pub enum Flaw {
     PipesOutliveLinks,
     /// An alarm is raised only when a peer counts as dead.
     AlarmComesLate,
+    /// Leases last for longer than silence is borne.
+    LeaseIsLonger,
 }

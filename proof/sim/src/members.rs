@@ -92,8 +92,9 @@ impl World {
         let Some(here) = self.nodes.get_mut(&node) else { return };
         let (watch, pulse_at) = (KeepAlive::new(self.now), self.now);
         here.ends.insert(peer, End { link, watch, pulse_at });
-        self.after(Duration::ZERO, node, Event::Pulse { peer, link });
         let is_founder = peer == self.founder;
+        here.awaits_founder &= !is_founder;
+        self.after(Duration::ZERO, node, Event::Pulse { peer, link });
         self.with(node, |table, now| {
             if is_founder {
                 table.founder_is_back(peer);
@@ -146,7 +147,7 @@ impl World {
                 self.at(until, node, Event::Pulse { peer, link });
             }
             Pulse::Ping => {
-                self.post(node, peer, Payload::Ping);
+                self.post(node, peer, Payload::Ping(now));
                 self.after(Duration::ZERO, node, Event::Pulse { peer, link });
             }
             Pulse::Doubt => {

@@ -43,8 +43,9 @@ pub(crate) enum Payload {
     },
     /// What one end of a pipe tells the other, and the bytes if it tells of some.
     Stream(PipeId, Tell, Vec<u8>),
-    Ping,
-    Pong,
+    /// When it was asked.
+    Ping(Duration),
+    Pong(Duration),
     /// Somebody may be dead.
     Alarm,
     /// The sender has closed its end.
@@ -111,7 +112,7 @@ impl World {
         let end = self.nodes.get(&from).and_then(|node| node.ends.get(&to));
         match end.map(|end| end.link) {
             Some(link) => {
-                if !matches!(payload, Payload::Ping) {
+                if !matches!(payload, Payload::Ping(_)) {
                     let now = self.now;
                     self.look_after(from, to, |watch| watch.handle_said(now));
                 }
@@ -152,7 +153,9 @@ impl World {
             return; // Another link counts.
         }
         let words = match payload {
-            Payload::Ping | Payload::Pong => self.trace.note_quietly(now, &(node, from, &payload)),
+            Payload::Ping(_) | Payload::Pong(_) => {
+                self.trace.note_quietly(now, &(node, from, &payload))
+            }
             _ => self.trace.note(now, &(node, from, &payload)),
         };
         self.counts.received(node, &payload, words);
@@ -186,8 +189,11 @@ impl World {
                 self.pipe_arrives((node, from), id, reader, window);
             }
             Payload::Stream(id, tell, bytes) => self.pipe_hears(node, id, tell, bytes),
-            Payload::Ping => self.post_on(link, node, from, Payload::Pong),
-            Payload::Pong => {}
+            Payload::Ping(asked) => self.post_on(link, node, from, Payload::Pong(asked)),
+            Payload::Pong(asked) if from == self.founder => {
+                self.nodes.entry(node).and_modify(|here| here.lease.handle_answer(asked));
+            }
+            Payload::Pong(_) => {}
             Payload::Alarm => self.members(node, dunix_membership::Input::Alarm),
             Payload::End => self.link_down(node, from, link),
         }
@@ -244,6 +250,9 @@ impl World {
         let Some(node) = self.nodes.remove(&dead) else { return };
         self.truths.cut_off.insert(dead);
         self.truths.dead.insert(dead);
+        if lost_power && !node.table.is_fenced() {
+            self.last_leases.insert(dead, node.lease);
+        }
         for (peer, end) in node.ends {
             let at = self.cut(end.link, peer);
             if !lost_power {

@@ -7,7 +7,7 @@ use crate::{
     world::{Event, World},
 };
 use dunix_ids::{NodeId, Pid};
-use dunix_proc_table::{Effect, ProcTable, SIGCONT, SIGKILL, SIGSTOP, WaitFor, WaitOutcome};
+use dunix_proc_table::{Effect, Note, ProcTable, SIGCONT, SIGKILL, SIGSTOP, WaitFor, WaitOutcome};
 use dunix_wire::processes::{Errno, ExitStatus, ProcessRecord, Rusage, SignalInfo};
 use std::time::Duration;
 
@@ -61,6 +61,9 @@ impl World {
                 }
             }
             Effect::Gone { pid } => self.close_pipes_of(node, pid),
+            Effect::Note(Note::LostWithNode { pid, node: there }) => {
+                self.check_lease(node, pid, there)
+            }
             Effect::Fenced => self.fence(node),
             _ => {}
         }

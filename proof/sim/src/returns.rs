@@ -27,6 +27,7 @@ impl World {
         let live = linked.filter(|peer| self.nodes.contains_key(peer));
         for peer in live.copied().collect::<Vec<NodeId>>() {
             self.with(peer, ProcTable::founder_rests);
+            self.nodes.entry(peer).and_modify(|there| there.awaits_founder = true);
         }
         self.crash(self.founder, false);
     }

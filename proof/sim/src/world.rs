@@ -10,7 +10,7 @@ use crate::{
     truth::Truths,
 };
 use dunix_ids::{NodeId, Pid};
-use dunix_membership::{Admissions, Endpoint, KeepAlive, Membership};
+use dunix_membership::{Admissions, Endpoint, KeepAlive, Lease, Membership};
 use dunix_migration::{Input, Migration};
 use dunix_proc_table::{ProcTable, TableConfig};
 use dunix_scenarios::{Queue, Rng, Trace};
@@ -34,6 +34,8 @@ pub(crate) enum Event {
     Return,
     /// It sends a beacon.
     Say,
+    /// It renews its lease.
+    Renew,
     /// Everyone hears its beacon.
     Beacon,
     /// Its dial has reached the peer, or nobody.
@@ -92,12 +94,13 @@ impl Event {
         matches!(
             self,
             Event::Say
+                | Event::Renew
                 | Event::Beacon
                 | Event::Pulse { .. }
                 | Event::Tick
                 | Event::Dialled { .. }
                 | Event::DialFailed { .. }
-                | Event::Arrive { payload: Payload::Ping | Payload::Pong, .. }
+                | Event::Arrive { payload: Payload::Ping(_) | Payload::Pong(_), .. }
         )
     }
 }
@@ -105,6 +108,9 @@ impl Event {
 /// One node that lives.
 pub(crate) struct Node {
     pub(crate) members: Membership,
+    pub(crate) lease: Lease,
+    /// The founder has said that it comes back.
+    pub(crate) awaits_founder: bool,
     pub(crate) table: ProcTable,
     pub(crate) moves: Migration,
     pub(crate) pipes: PipeEnds,
@@ -151,6 +157,8 @@ pub(crate) struct World {
     pub(crate) truths: Truths,
     pub(crate) pipe_truths: PipeTruths,
     pub(crate) deaths: Deaths,
+    /// Of the nodes that fell silent.
+    pub(crate) last_leases: BTreeMap<NodeId, Lease>,
     /// Of the moves under way.
     pub(crate) records: BTreeMap<MoveId, ProcessRecord>,
     pub(crate) counts: Counts,
@@ -176,6 +184,7 @@ impl World {
             truths: Truths::default(),
             pipe_truths: PipeTruths::default(),
             deaths: Deaths::default(),
+            last_leases: BTreeMap::new(),
             records: BTreeMap::new(),
             counts: Counts::default(),
             trace: Trace::new(repeat),
@@ -270,6 +279,7 @@ impl World {
         match event {
             Event::End => self.crash(node, false),
             Event::Say => self.say(node),
+            Event::Renew => self.renew_lease(node),
             Event::Beacon => self.beacon(node),
             Event::Dialled { peer, endpoint } => self.dialled(node, peer, endpoint),
             Event::DialFailed { peer, endpoint } => {
@@ -298,6 +308,8 @@ impl World {
         let members_at = members.deadline(self.now);
         let here = Node {
             members,
+            lease: Lease::new(self.now),
+            awaits_founder: false,
             table,
             moves: Migration::new(node),
             pipes: PipeEnds::default(),
@@ -310,6 +322,9 @@ impl World {
         self.nodes.insert(node, here);
         self.with(node, |_, _| {});
         self.after(Duration::ZERO, node, Event::Say);
+        if needs_founder {
+            self.after(Lease::INTERVAL, node, Event::Renew);
+        }
     }
 
     /// Asks a node's table and moves when they want to be asked again.

@@ -131,6 +131,25 @@ fn a_late_alarm_is_found() {
     find(Flaw::AlarmComesLate, sleepy(20));
 }
 
+/// Nodes fall silent and parts of the fabric are cut off; most neither watch the founder nor speak to it.
+fn parted(nodes: u32) -> Plan {
+    Plan { cuts: 4, returns: true, ..sleepy(nodes) }
+}
+
+#[test]
+fn nobody_is_told_to_be_lost_while_his_node_has_a_lease() {
+    for (nodes, count) in [(3, 8), (5, 8), (20, 3)] {
+        let reports = reports(count, parted(nodes));
+        assert!(reports.iter().any(|report| report.returned > 0), "none of {nodes} was lost");
+    }
+}
+
+#[test]
+#[should_panic(expected = "has a lease until")]
+fn a_lease_that_outlasts_its_node_is_found() {
+    find(Flaw::LeaseIsLonger, parted(5));
+}
+
 /// Each showed a fault of a machine. A seed takes another course when machines or the simulator change: scenarios are what lasts.
 #[test]
 fn seeds_that_failed() {

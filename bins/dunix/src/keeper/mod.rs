@@ -1,17 +1,17 @@
 //! The keeper's start: takes over what the node was given, starts the daemon, serves.
 //!
 //! ```text
-//! given   3 admin socket   4 configuration   5 lifeline              6 lender   7 memory   8.. doors
-//! daemon  3 admin socket   4 configuration   5 socket to the keeper  6 lender   7 memory
+//! given   3 admin socket   4 configuration   5 lifeline              6 lender   7 memory   8 freezer   9.. doors
+//! daemon  3 admin socket   4 configuration   5 socket to the keeper  6 lender   7 memory   8 timer of the lease
 //! ```
 //! The last ones are files of the guests' control group.
 
 use crate::node::{EXIT_CRASHED, EXIT_CUT_OFF};
 use dunix_admin_api::{
-    DESCRIPTOR_ADMIN, DESCRIPTOR_CONFIG, DESCRIPTOR_GUEST_DOORS, DESCRIPTOR_LIFELINE,
-    DESCRIPTOR_MACHINE, DESCRIPTOR_MEMORY, GUEST_DOORS_VARIABLE,
+    DESCRIPTOR_ADMIN, DESCRIPTOR_CONFIG, DESCRIPTOR_GUEST_DOORS, DESCRIPTOR_LEASE,
+    DESCRIPTOR_LIFELINE, DESCRIPTOR_MACHINE, DESCRIPTOR_MEMORY, GUEST_DOORS_VARIABLE,
 };
-use dunix_keeper::{DaemonCommand, Ending, Keeper, start_daemon};
+use dunix_keeper::{DaemonCommand, Ending, Freezer, Keeper, start_daemon};
 use dunix_linux::{
     child::Change,
     descriptors::{close_on_exec_from, inherited},
@@ -67,7 +67,9 @@ fn serve() -> io::Result<Ending> {
     let lifeline = given(DESCRIPTOR_LIFELINE, "the lifeline")?;
     let machine = given(DESCRIPTOR_MACHINE, "the lender of sockets")?;
     let memory = given(DESCRIPTOR_MEMORY, "what tells of memory")?;
+    let switch = given(DESCRIPTOR_LEASE, "what freezes guests")?;
     let doors = doors()?;
+    let (freezer, lease) = Freezer::new(switch)?;
     close_on_exec_from(DESCRIPTOR_ADMIN)?;
     let (daemon, socket) = start_daemon(DaemonCommand {
         program: File::open("/proc/self/exe")?.into(),
@@ -78,10 +80,11 @@ fn serve() -> io::Result<Ending> {
             (config, DESCRIPTOR_CONFIG),
             (machine, DESCRIPTOR_MACHINE),
             (memory, DESCRIPTOR_MEMORY),
+            (lease, DESCRIPTOR_LEASE),
         ],
     })?;
     let keeper = Keeper::new(socket, Some(lifeline), Some(daemon))?;
-    Ok(keeper.with_guest_doors(doors).run())
+    Ok(keeper.with_guest_doors(doors).with_freezer(freezer).run())
 }
 
 fn doors() -> io::Result<Vec<OwnedFd>> {

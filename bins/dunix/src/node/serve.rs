@@ -17,14 +17,15 @@ use super::{
 use crate::admin::{discovery, server};
 use anyhow::{Context, Result, bail};
 use dunix_admin_api::{
-    DESCRIPTOR_ADMIN, DESCRIPTOR_CONFIG, DESCRIPTOR_MACHINE, DESCRIPTOR_MEMORY, NodeConfig,
+    DESCRIPTOR_ADMIN, DESCRIPTOR_CONFIG, DESCRIPTOR_LEASE, DESCRIPTOR_MACHINE, DESCRIPTOR_MEMORY,
+    NodeConfig,
 };
 use dunix_coordination::{Directory, Store};
 use dunix_files::Volumes;
 use dunix_guest_abi::arena::{MEMORY_FILES, NODE_FILE_SYSTEMS, node_device, volume_device};
 use dunix_guest_abi::doorbell::PROCESS_FILES;
 use dunix_ids::VolumeId;
-use dunix_keeper::KEEPER_FD;
+use dunix_keeper::{KEEPER_FD, LeaseTimer};
 use dunix_lab::{Machine, files_directory};
 use dunix_linux::capabilities::{self, CapabilitySet};
 use dunix_linux::{
@@ -99,6 +100,7 @@ fn start() -> Result<End> {
     let admin = UnixListener::from(given(DESCRIPTOR_ADMIN, "the admin socket")?);
     let config = read_config(given(DESCRIPTOR_CONFIG, "the configuration")?)?;
     let keeper = given(KEEPER_FD, "the socket to the keeper")?;
+    let lease = LeaseTimer::from(given(DESCRIPTOR_LEASE, "the timer of the lease")?);
     let machine = given(DESCRIPTOR_MACHINE, "the lender of sockets")?;
     let statistics = File::from(given(DESCRIPTOR_MEMORY, "what tells of memory")?);
     let memory = config.memory.map(|total| MemoryLimit { total, statistics });
@@ -121,7 +123,7 @@ fn start() -> Result<End> {
         .worker_threads(RUNTIME_THREADS)
         .enable_all()
         .build()?;
-    let start = Start { config, admin, keeper, machine, memory, space, unserved, fuse };
+    let start = Start { config, admin, keeper, lease, machine, memory, space, unserved, fuse };
     let result = runtime.block_on(serve_node(start));
     // Threads of a half-started node may wait for what never comes: they end with the process.
     runtime.shutdown_background();
@@ -132,6 +134,7 @@ struct Start {
     config: NodeConfig,
     admin: UnixListener,
     keeper: OwnedFd,
+    lease: LeaseTimer,
     machine: OwnedFd,
     memory: Option<MemoryLimit>,
     space: GuestSpaceConfig,
@@ -147,7 +150,8 @@ fn read_config(pipe: OwnedFd) -> Result<NodeConfig> {
 }
 
 async fn serve_node(start: Start) -> Result<End> {
-    let Start { mut config, admin, keeper, machine, memory, space, mut unserved, fuse } = start;
+    let Start { mut config, admin, keeper, lease, machine, memory, space, mut unserved, fuse } =
+        start;
     let machine = Arc::new(Machine::of(machine));
     // What outlives the fabric.
     let store = (config.admits && config.node == config.authority)
@@ -155,6 +159,11 @@ async fn serve_node(start: Start) -> Result<End> {
     let known = store.clone().and_then(rest::take);
     let rested = known.as_ref().map(|known| known.mesh.clone());
     let mesh = join_mesh(&config, machine.clone(), rested).await?;
+    mesh.set_lease_holder(Box::new(move |until| {
+        if let Err(error) = lease.set(until) {
+            tracing::error!(%error, "the keeper does not learn that the lease is renewed");
+        }
+    }));
     // What it knew is of use only if somebody has waited.
     let known = known.filter(|_| mesh.node() != config.node);
     (config.node, config.authority) = (mesh.node(), mesh.founder());

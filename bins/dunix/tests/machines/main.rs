@@ -3,6 +3,7 @@
 mod faults;
 mod first_node;
 mod keys;
+mod lease;
 mod outside;
 mod rig;
 mod volumes;

@@ -209,25 +209,30 @@ impl Machine {
 
     /// Kills the node's daemon.
     pub(crate) fn kill_daemon(&self) {
+        self.signal_daemon(Signal::KILL);
+    }
+
+    pub(crate) fn signal_daemon(&self, signal: Signal) {
+        kill_process(self.process("--daemon").expect("a daemon"), signal).expect("alive");
+    }
+
+    /// Looks for the host's process of this machine whose last argument this is.
+    pub(crate) fn process(&self, argument: &str) -> Option<Pid> {
         let below = |parent: u32| {
             let children = format!("/proc/{parent}/task/{parent}/children");
             let children = std::fs::read_to_string(children).unwrap_or_default();
             children.split_whitespace().map(|pid| pid.parse::<u32>().expect("a number")).collect()
         };
-        let is_daemon = |pid: &u32| {
-            let said = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-            said.ends_with(b"\0--daemon\0")
-        };
         let mut found: Vec<u32> = vec![self.node.id()];
         while let Some(pid) = found.pop() {
-            if is_daemon(&pid) {
-                let pid = Pid::from_raw(pid.cast_signed()).expect("a number");
-                return kill_process(pid, Signal::KILL).expect("alive");
+            let said = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+            if said.ends_with(format!("\0{argument}\0").as_bytes()) {
+                return Pid::from_raw(pid.cast_signed());
             }
             let children: Vec<u32> = below(pid);
             found.extend(children);
         }
-        panic!("there is no daemon");
+        None
     }
 
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {

@@ -1,0 +1,81 @@
+//! The node's lease at work: renewed on the mesh's own threads, as proofs of life are given, and told to whoever holds the node to it.
+
+use crate::{Mesh, mesh::Core, outbox::Frame};
+use bytes::Bytes;
+use dunix_membership::{Lease, Renewal, Standing};
+use dunix_wire::frame::{Kind, Lane};
+use rustix::time::{ClockId, clock_gettime};
+use std::{
+    sync::{Mutex, MutexGuard},
+    time::Duration,
+};
+
+/// Is told until when the node's programs may run, by `CLOCK_BOOTTIME` (clock_gettime(2)). It must not wait for anything.
+pub type LeaseHolder = Box<dyn Fn(Duration) + Send>;
+
+/// Returns the time of leases, which goes on while the machine is suspended.
+pub(crate) fn now() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
+}
+
+/// Makes a question for a proof of life; its answer says when it was asked.
+pub(crate) fn ping() -> Frame {
+    let asked = u64::try_from(now().as_micros()).unwrap_or(u64::MAX);
+    Frame::new(Kind::Ping, None, asked, Bytes::new())
+}
+
+/// A lease, and who is told of it.
+pub(crate) struct HeldLease(Mutex<State>);
+
+struct State {
+    lease: Lease,
+    holder: Option<LeaseHolder>,
+}
+
+impl State {
+    fn change<T>(&mut self, change: impl FnOnce(&mut Lease) -> T) -> T {
+        let before = self.lease.until();
+        let result = change(&mut self.lease);
+        let until = self.lease.until();
+        if let Some(holder) = self.holder.as_ref().filter(|_| until > before.max(now())) {
+            holder(until);
+        }
+        result
+    }
+}
+
+impl HeldLease {
+    pub(crate) fn new() -> HeldLease {
+        HeldLease(Mutex::new(State { lease: Lease::new(now()), holder: None }))
+    }
+
+    /// Renews it, or asks the founder to.
+    pub(crate) fn renew(&self, core: &Core, standing: Standing) {
+        let founder = core.founder.node();
+        let is_sovereign = founder == core.config.node || core.founder.rests();
+        let standing = if is_sovereign { Standing::Sovereign } else { standing };
+        let renewal = self.lock().change(|lease| lease.renew(now(), standing));
+        if let (Renewal::Ask, Ok(link)) = (renewal, core.link(founder)) {
+            // Without an answer it runs out.
+            let _ = link.outbox(Lane::Control).push_always(ping());
+        }
+    }
+
+    /// The founder has answered a [`ping`] of that time.
+    pub(crate) fn handle_answer(&self, asked: Duration) {
+        self.lock().change(|lease| lease.handle_answer(asked.min(now())));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("no panic under this lock")
+    }
+}
+
+impl Mesh {
+    /// Tells `holder` when this node's lease runs out: now, and whenever that is later. No other node takes this one's programs for dead before.
+    pub fn set_lease_holder(&self, holder: LeaseHolder) {
+        let mut state = self.core.lease.lock();
+        holder(state.lease.until());
+        state.holder = Some(holder);
+    }
+}

@@ -1,0 +1,129 @@
+//! How long a node's programs may run: no longer than it is sure that nobody has been told of their death.
+//!
+//! ```text
+//! calm, and in time ----------------> renewed by the node's own word, for TERM
+//! an alarm, or it was held up ------> the founder is asked ----it answers----> renewed from the question on, for VOUCHED
+//!                                                          `---it does not---> the lease runs out
+//! ```
+//! A death is told when every survivor has found the node silent for [`KeepAlive::SILENCE_MAX`]. Nobody asks the founder while all is calm, so
+//! what a node costs it does not grow with their number. A lease that has run out is no death: it is renewed like any other.
+
+use crate::KeepAlive;
+use core::time::Duration;
+
+/// What a node knows of how others see it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Standing {
+    /// It is the founder, or that is away and comes back: there is nobody to ask.
+    Sovereign,
+    /// No answer is late, here or anywhere that it has heard of.
+    Calm,
+    /// Somebody may be dead or cut off, and it may be this node.
+    Alarmed,
+}
+
+/// What has come of a renewal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Renewal {
+    Granted,
+    /// Ask the founder for a proof of life, and tell [`Lease::handle_answer`].
+    Ask,
+}
+
+/// A node's one lease. Times are since any fixed instant, by a clock that goes on while the machine is suspended.
+#[derive(Clone, Copy, Debug)]
+pub struct Lease {
+    until: Duration,
+}
+
+impl Lease {
+    /// Time between two renewals.
+    pub const INTERVAL: Duration = Duration::from_secs(1);
+    /// How long a node's own word holds. A doubt ends the calm 2.75 s after the last question that was answered.
+    pub const TERM: Duration = Duration::from_secs(3);
+    /// How long an answer of the founder holds, from its question.
+    pub const VOUCHED: Duration = Duration::from_secs(5);
+    /// A renewal that is later than this was held up, and so were the node's proofs of life.
+    const LATE: Duration = Duration::from_millis(200);
+
+    /// That of a node that has just started.
+    #[must_use]
+    pub fn new(now: Duration) -> Lease {
+        Lease { until: now + Self::TERM }
+    }
+
+    /// Returns when it runs out, or has.
+    #[must_use]
+    pub fn until(&self) -> Duration {
+        self.until
+    }
+
+    /// Is called each [`Lease::INTERVAL`].
+    pub fn renew(&mut self, now: Duration, standing: Standing) -> Renewal {
+        let is_in_time = now + Self::TERM <= self.until + Self::INTERVAL + Self::LATE;
+        match standing {
+            Standing::Calm if !is_in_time => Renewal::Ask,
+            Standing::Alarmed => Renewal::Ask,
+            Standing::Calm | Standing::Sovereign => {
+                self.until = self.until.max(now + Self::TERM);
+                Renewal::Granted
+            }
+        }
+    }
+
+    /// The founder has answered a question of that time, so it has heard the node since.
+    pub fn handle_answer(&mut self, asked: Duration) {
+        self.until = self.until.max(asked + Self::VOUCHED);
+    }
+}
+
+const _: () = {
+    let doubted = KeepAlive::INTERVAL.as_millis() + KeepAlive::ANSWER_WAIT.as_millis();
+    let own = doubted + Lease::LATE.as_millis() + Lease::TERM.as_millis();
+    let dead = KeepAlive::SILENCE_MAX.as_millis();
+    assert!(own < dead && Lease::VOUCHED.as_millis() < dead, "a lease outlasts its node");
+};
+
+#[cfg(test)]
+mod tests {
+    use super::{Renewal::*, Standing::*, *};
+
+    const fn at(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn nobody_is_asked_while_all_is_calm() {
+        let mut lease = Lease::new(at(0));
+        for second in 1..100 {
+            assert_eq!((lease.renew(at(second), Calm), lease.until()), (Granted, at(second + 3)));
+        }
+    }
+
+    #[test]
+    fn in_an_alarm_only_the_founder_renews() {
+        let mut lease = Lease::new(at(0));
+        assert_eq!((lease.renew(at(1), Alarmed), lease.until()), (Ask, at(3)));
+        lease.handle_answer(at(1));
+        assert_eq!((lease.renew(at(2), Alarmed), lease.until()), (Ask, at(6)));
+        assert_eq!((lease.renew(at(3), Calm), lease.until()), (Granted, at(6)));
+    }
+
+    #[test]
+    fn who_was_held_up_does_not_take_his_own_word() {
+        let mut lease = Lease::new(at(0));
+        assert_eq!((lease.renew(at(2), Calm), lease.until()), (Ask, at(3)));
+        assert_eq!(lease.renew(at(60), Calm), Ask);
+        // The answer to the first question has waited all the time.
+        lease.handle_answer(at(2));
+        assert_eq!((lease.renew(at(61), Calm), lease.until()), (Ask, at(7)));
+        lease.handle_answer(at(61));
+        assert_eq!((lease.renew(at(62), Calm), lease.until()), (Granted, at(66)));
+    }
+
+    #[test]
+    fn with_nobody_to_ask_the_own_word_holds() {
+        let mut lease = Lease::new(at(0));
+        assert_eq!((lease.renew(at(60), Sovereign), lease.until()), (Granted, at(63)));
+    }
+}
