@@ -16,6 +16,7 @@ pub mod limits;
 pub mod moving;
 pub mod names;
 pub mod pages;
+pub mod processor;
 pub mod procfs;
 pub mod record;
 pub mod refusal;

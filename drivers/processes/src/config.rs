@@ -13,6 +13,7 @@ use dunix_linux::Errno;
 use dunix_linux::description_locks::{LockAct, PartLock};
 use dunix_placement::{ChildDid, NodeLoad};
 use dunix_transport::Mesh;
+use dunix_wire::processes::processor::Processor;
 use dunix_wire::processes::{SharedName, resident::HeldLock};
 use rustix::fs::OFlags;
 use std::any::Any;
@@ -35,6 +36,8 @@ pub struct ProcessesConfig {
     pub keepers: Keepers,
     /// The founder: where the limits on processes are kept, if they are to outlive the fabric.
     pub store: Option<Arc<dyn Store>>,
+    /// What this node's processors can do.
+    pub processor: Processor,
     /// The way to the other nodes; `None`: this node is alone.
     pub mesh: Option<Mesh>,
     /// The daemon's end of the socket to the keeper.

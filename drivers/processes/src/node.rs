@@ -32,6 +32,7 @@ use dunix_keeper::protocol::ChildChange;
 use dunix_limits::Room;
 use dunix_proc_table::{Effect, HostTarget, KillTarget, ProcTable, Token};
 use dunix_transport::Mesh;
+use dunix_wire::processes::processor::Processor;
 use dunix_wire::processes::{Answer, Credentials, Errno, ExitStatus, MoveId, Rusage};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -61,6 +62,7 @@ pub(crate) struct Node {
     pub(crate) root: Vec<u8>,
     pub(crate) ids_base: u32,
     pub(crate) policy: Arc<dyn Policy>,
+    pub(crate) processor: Processor,
     pub(crate) nursery: Nursery,
     pub(crate) tables: crate::remote::Tables,
     pub(crate) extension: Arc<dyn Extension>,
@@ -323,6 +325,7 @@ impl Node {
             root: config.root,
             ids_base: config.ids_base,
             policy: config.policy,
+            processor: config.processor,
             nursery: Nursery::default(),
             tables: Default::default(),
             extension: config.extension,

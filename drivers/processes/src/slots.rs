@@ -49,7 +49,7 @@ impl SlotArena {
         let arena = Arena::new("arena", ARENA_BYTES)?;
         for (index, leaf) in STEADY_LEAVES.into_iter().enumerate() {
             let at = FACTS_AT + offset_of!(NodeFacts, answers) + index * size_of::<CpuidAnswer>();
-            for (register, value) in dunix_linux::cpuid(leaf).into_iter().enumerate() {
+            for (register, value) in dunix_linux::cpuid(leaf, 0).into_iter().enumerate() {
                 if let Some(word) = arena.word(at / 4 + register) {
                     word.store(value, Ordering::Relaxed);
                 }

@@ -24,7 +24,7 @@ const LASTING: usize = 3;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn main() {
-    fabric::with_nodes(NODES, |_| Arc::new(StayHere), everything);
+    fabric::with_nodes(NODES, |_| (Arc::new(StayHere), Default::default()), everything);
 }
 
 async fn everything(places: &[Place]) {

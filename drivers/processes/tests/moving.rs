@@ -8,6 +8,7 @@ mod harness;
 
 use dunix_ids::Pid;
 use dunix_processes::{KillTarget, Processes, StayHere};
+use dunix_wire::processes::processor::Processor;
 use dunix_wire::processes::{self as wire, ExitStatus, Refusal};
 use fabric::Place;
 use rustix::fs::{FlockOperation, fcntl_lock};
@@ -22,10 +23,12 @@ use std::time::Duration;
 fn main() {
     // The third one is there for a majority when the first dies.
     fabric::with_nodes(
-        3,
-        |_| Arc::new(StayHere),
+        4,
+        // The last one's processors have a feature more.
+        |node| (Arc::new(StayHere), Processor { features: (node.0 == 4).into(), vendor: [0; 12] }),
         async |places| {
             everything([&places[0].processes, &places[1].processes]).await;
+            programs_go_to_no_lesser_processor(&places[0].processes, &places[3].processes).await;
             // Without its founder a node would end what it runs, pages or not.
             lost_pages_kill(&places[1], &places[2]).await;
         },
@@ -240,6 +243,19 @@ for line in sys.stdin:
     drop(guest.say);
     assert_eq!(guest.end.await.unwrap().status, ExitStatus::Exited(0));
     println!("ok: pipes");
+}
+
+/// What has run on the better one may have chosen its code for that, and goes on there.
+async fn programs_go_to_no_lesser_processor(lesser: &Processes, better: &Processes) {
+    let mut guest = Guest::start(lesser, &["/bin/cat"]).await;
+    guest.expect("here", "here").await;
+    moves(guest.pid, [lesser, better], 1).await;
+    let back = better.rehearse_move(guest.pid, lesser).await;
+    assert_eq!(back.err(), Some(Refusal::ProcessorDiffers { what: "sse3".into() }));
+    guest.expect("there", "there").await;
+    drop(guest.say);
+    assert_eq!(guest.end.await.unwrap().status, ExitStatus::Exited(0));
+    println!("ok: processors");
 }
 
 /// Thousands of signals wait, and timers whose signals are blocked: all go along, or none.

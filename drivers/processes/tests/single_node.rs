@@ -34,7 +34,7 @@ fn main() {
     let keeper = harness::fork_keeper();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let node = harness::start(1, keeper, None, Arc::new(StayHere)).await;
+        let node = harness::start(1, keeper, None, (Arc::new(StayHere), Default::default())).await;
         scripts(&node).await;
         python(&node).await;
         job_control(&node).await;

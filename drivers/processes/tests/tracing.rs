@@ -25,7 +25,7 @@ fn main() {
     let expected = String::from_utf8(natively.stdout).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let node = harness::start(1, keeper, None, Arc::new(StayHere)).await;
+        let node = harness::start(1, keeper, None, (Arc::new(StayHere), Default::default())).await;
         for _ in 0..RUNS {
             let done = harness::run(&node, &[program.to_str().unwrap()], "").await;
             assert_eq!(done.output, expected);

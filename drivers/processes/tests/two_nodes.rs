@@ -99,10 +99,14 @@ fn main() {
         let (names, to) = if node == NodeId(1) { (&AWAY[..], 2) } else { (&BACK[..], 1) };
         Arc::new(ByName { names, to: NodeId(to) }) as Arc<dyn Policy>
     };
-    fabric::with_nodes(2, policy, async |places| {
-        everything(&places[0].processes, &places[1].processes).await;
-        a_lost_node_kills_what_ran_on_it(&places[0].processes, &places[1]).await;
-    });
+    fabric::with_nodes(
+        2,
+        |node| (policy(node), Default::default()),
+        async |places| {
+            everything(&places[0].processes, &places[1].processes).await;
+            a_lost_node_kills_what_ran_on_it(&places[0].processes, &places[1]).await;
+        },
+    );
 }
 
 async fn everything(one: &Processes, two: &Processes) {

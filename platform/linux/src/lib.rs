@@ -63,9 +63,9 @@ fn check(result: libc::c_long) -> Result<libc::c_long> {
     Err(Errno::from_io_error(&std::io::Error::last_os_error()).unwrap_or(Errno::IO))
 }
 
-/// What the processor answers to a leaf of `cpuid`, its ecx 0: eax, ebx, ecx and edx.
+/// What the processor answers to a leaf and subleaf of `cpuid`: eax, ebx, ecx and edx.
 #[must_use]
-pub fn cpuid(leaf: u32) -> [u32; 4] {
-    let answer = core::arch::x86_64::__cpuid_count(leaf, 0);
+pub fn cpuid(leaf: u32, subleaf: u32) -> [u32; 4] {
+    let answer = core::arch::x86_64::__cpuid_count(leaf, subleaf);
     [answer.eax, answer.ebx, answer.ecx, answer.edx]
 }

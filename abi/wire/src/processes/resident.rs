@@ -25,6 +25,8 @@ pub struct ResidentImage {
     /// Names the build of the shim: code addresses of it lie on the stacks.
     pub shim: u64,
     pub kernel: KernelPages,
+    /// Of the node where it has run.
+    pub processor: super::processor::Processor,
     /// `/proc/self/exe` as the fabric shows it.
     pub exe_path: Vec<u8>,
     /// What its program's environment asks of placement: flags of an exec request.

@@ -38,6 +38,7 @@ use dunix_mounts::{Kept, Mounts};
 use dunix_names::Names;
 use dunix_processes::{FilePrivileges, Keepers, Processes, ProcessesConfig};
 use dunix_transport::{Mesh, MeshConfig, Network, Rested};
+use dunix_wire::processes::processor::Processor;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
     fs::{self, File, Permissions},
@@ -333,6 +334,7 @@ fn start_processes(
         pid_blocks,
         keepers,
         store,
+        processor: Processor::of(dunix_linux::cpuid),
         mesh: Some(mesh.clone()),
         keeper,
         shim: install_shim(Path::new(SHIM))?,

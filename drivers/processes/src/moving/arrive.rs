@@ -261,6 +261,9 @@ impl Maker {
         if image.shim != node.shim_fingerprint() {
             return Err(Refusal::BuildDiffers);
         }
+        if let Some(what) = node.processor.lacks(&image.processor) {
+            return Err(Refusal::ProcessorDiffers { what });
+        }
         let (node, image) = (node.clone(), Arc::new(image));
         Ok(Maker {
             node,

@@ -222,6 +222,7 @@ pub(crate) fn describe(
     let image = ResidentImage {
         shim: node.shim_fingerprint(),
         kernel: KernelPages { fingerprint: node.kernel_fingerprint(), ranges: kernel },
+        processor: node.processor,
         exe_path,
         place,
         moves: settled.moves,

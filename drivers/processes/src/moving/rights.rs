@@ -112,6 +112,7 @@ mod tests {
         ResidentImage {
             shim: 0,
             kernel: KernelPages { fingerprint: 0, ranges: Vec::new() },
+            processor: Default::default(),
             exe_path: Vec::new(),
             place: 0,
             moves: 0,

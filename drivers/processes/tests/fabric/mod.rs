@@ -7,6 +7,7 @@ use crate::harness;
 use dunix_ids::NodeId;
 use dunix_processes::{Policy, Processes};
 use dunix_transport::{Mesh, keys};
+use dunix_wire::processes::processor::Processor;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use tokio::runtime::Runtime;
@@ -24,12 +25,12 @@ impl Place {
         ca: &keys::Ca,
         id: NodeId,
         keeper: OwnedFd,
-        policy: Arc<dyn Policy>,
+        nature: (Arc<dyn Policy>, Processor),
     ) -> Place {
         let config = link::config(ca, id.0);
         let started = runtime.spawn(async move {
             let mesh = Mesh::start(config).await.unwrap();
-            (harness::start(id.0, keeper, Some(mesh.clone()), policy).await, mesh)
+            (harness::start(id.0, keeper, Some(mesh.clone()), nature).await, mesh)
         });
         let (processes, mesh) = started.await.unwrap();
         Place { processes, mesh, runtime }
@@ -40,7 +41,7 @@ impl Place {
 /// Call it while the process has one thread.
 pub(crate) fn with_nodes(
     count: usize,
-    policy: impl Fn(NodeId) -> Arc<dyn Policy>,
+    nature: impl Fn(NodeId) -> (Arc<dyn Policy>, Processor),
     tests: impl AsyncFnOnce(&[Place]),
 ) {
     if !harness::is_possible() {
@@ -55,7 +56,7 @@ pub(crate) fn with_nodes(
         let mut places = Vec::new();
         for ((number, keeper), namespace) in (1..).zip(keepers).zip(&segment.places) {
             let (runtime, id) = (namespace.runtime(), NodeId(number));
-            places.push(Place::start(runtime, &ca, id, keeper, policy(id)).await);
+            places.push(Place::start(runtime, &ca, id, keeper, nature(id)).await);
         }
         tests(&places).await;
         for place in places {

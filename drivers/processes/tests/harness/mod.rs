@@ -9,6 +9,7 @@ use dunix_processes::{
     NoExtension, Policy, Processes, ProcessesConfig, RootEnd, RunHandle, RunSpec,
 };
 use dunix_transport::Mesh;
+use dunix_wire::processes::processor::Processor;
 use rustix::pipe::{PipeFlags, pipe_with};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -63,10 +64,11 @@ pub(crate) async fn start(
     number: u32,
     keeper: OwnedFd,
     mesh: Option<Mesh>,
-    policy: Arc<dyn Policy>,
+    (policy, processor): (Arc<dyn Policy>, Processor),
 ) -> Processes {
     let processes = Processes::start(ProcessesConfig {
         store: None,
+        processor,
         node: NodeId(number),
         pid_blocks: None,
         keepers: BTreeMap::new(),
