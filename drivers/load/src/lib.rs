@@ -6,7 +6,8 @@
 //! ```text
 //! Sampler --fresh--> own entry --+--> window --1/s, one peer at random--> peers
 //!                                +--> probe from a peer: entry + reservation
-//! place(wish): policy -> here | there | ask two, reserve at both, release the loser
+//! place_now: policy -> here | there, by what is known
+//! confirm:   ask two, reserve at both, release the loser at once and the winner when the program has come
 //! ```
 
 mod children;
@@ -20,7 +21,7 @@ mod window;
 
 pub use dunix_placement::{ChildDid, NodeLoad, Reason, Wish};
 pub use memory::{Memory, MemoryLimit};
-pub use place::{PlaceError, Placed};
+pub use place::{PlaceError, Placed, Reserved};
 pub use sample::SampleConfig;
 pub use underway::Underway;
 

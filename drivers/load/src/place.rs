@@ -3,6 +3,7 @@
 use crate::{Load, NodeLoad, Reason, Wish};
 use dunix_ids::NodeId;
 use dunix_placement::{Placement, PlacementInput, place, settle, without};
+use dunix_transport::Mesh;
 use dunix_wire::{
     Topic,
     load::{LoadEntry, LoadMessage, Probe, Probed},
@@ -23,6 +24,29 @@ pub struct Placed {
     pub why: Reason,
 }
 
+/// A place that a peer holds for a program. It is given back when this is dropped: the program counts by itself then, or does not come.
+#[must_use]
+pub struct Reserved {
+    mesh: Mesh,
+    node: NodeId,
+    number: Option<u64>,
+}
+
+impl Reserved {
+    /// Leaves it to the peer, which holds it for [`RESERVATION_MS`](dunix_wire::load::RESERVATION_MS).
+    fn let_lapse(mut self) {
+        self.number = None;
+    }
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        let Some(number) = self.number else { return };
+        // If it does not arrive, the reservation runs out by itself.
+        let _ = self.mesh.send(self.node, Topic::Load, LoadMessage::Release(number).encode());
+    }
+}
+
 /// Why a program can run nowhere.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PlaceError {
@@ -41,29 +65,27 @@ impl std::fmt::Display for PlaceError {
 impl std::error::Error for PlaceError {}
 
 impl Load {
-    /// Decides where a program (its path) is to run, asking two peers if this node has no room; a place is
-    /// reserved for it there for a moment.
+    /// Asks afresh before a program goes where [`Load::place_now`] has said: that peer and another one, each of which holds a place for it.
+    /// Returns where it is to run, and the place there. `None`: neither has answered.
+    pub async fn confirm(&self, likely: NodeId) -> Option<(Placed, Option<Reserved>)> {
+        let peers = self.peers();
+        let input = self.input(Wish::Best, &[], &peers);
+        let asked = match place(&input) {
+            Placement::Ask([first, second]) => {
+                [likely, if first == likely { second } else { first }]
+            }
+            Placement::On { node, why } => return Some((self.placed(node, why), None)),
+            Placement::Nowhere(_) => return None,
+        };
+        let (Placed { node, why }, reserved) = self.ask(&input, asked).await;
+        (!matches!(why, Reason::NobodyAnswered { .. })).then(|| (self.placed(node, why), reserved))
+    }
+
+    /// Decides at once where a program (its path) is to run, from what is known of others. Nothing is reserved at the other
+    /// node, only remembered here; some peers are asked for next time.
     ///
     /// # Errors
     /// A node was asked for that is not up.
-    pub async fn place(&self, wish: Wish, program: &[u8]) -> Result<Placed, PlaceError> {
-        let peers = self.peers();
-        let input = self.input(wish, program, &peers);
-        match place(&input) {
-            Placement::On { node, why } => Ok(self.placed(node, why)),
-            Placement::Nowhere(node) => Err(PlaceError::NotUp(node)),
-            Placement::Ask(asked) => {
-                let (node, why) = self.ask(&input, asked).await;
-                Ok(self.placed(node, why))
-            }
-        }
-    }
-
-    /// Decides at once, from what is known of others: for callers that cannot wait. Nothing is
-    /// reserved at the other node, only remembered here; some peers are asked for next time.
-    ///
-    /// # Errors
-    /// As [`Load::place`].
     pub fn place_now(&self, wish: Wish, program: &[u8]) -> Result<Placed, PlaceError> {
         self.decide_now(wish, program, false).map(|placed| self.placed(placed.node, placed.why))
     }
@@ -108,8 +130,9 @@ impl Load {
         input.memory_mib = memory_mib;
         input.own_load = without(self.own_load(), input.weights, memory_mib);
         let Placement::Ask(asked) = place(&input) else { return None };
-        let (node, why) = self.ask(&input, asked).await;
-        (node != input.own).then_some(Placed { node, why })
+        let (placed, reserved) = self.ask(&input, asked).await;
+        reserved?.let_lapse();
+        Some(placed)
     }
 
     /// How busy this node is now.
@@ -157,37 +180,33 @@ impl Load {
         Placed { node, why }
     }
 
-    async fn probe(&self, node: NodeId) -> Option<Probed> {
+    async fn probe(&self, node: NodeId) -> Option<(LoadEntry, Reserved)> {
         let mesh = &self.shared.mesh;
         let answer = mesh.call(node, Topic::Load, Probe.encode(), PROBE_TIME_MAX).await.ok()?;
-        let probed = Probed::try_decode(&answer);
-        if probed.is_none() {
+        let Some(Probed { load, reservation }) = Probed::try_decode(&answer) else {
             tracing::warn!(%node, "a malformed answer to a probe");
-        }
-        probed
+            return None;
+        };
+        self.shared.lock().window.learn(LoadEntry { node, ..load }, Instant::now());
+        Some((load, Reserved { mesh: mesh.clone(), node, number: Some(reservation) }))
     }
 
     /// Asks two peers, perhaps one and the same, and gives back the place at whom was not chosen.
-    async fn ask(&self, input: &PlacementInput<'_>, [a, b]: [NodeId; 2]) -> (NodeId, Reason) {
-        let mut answers = Vec::with_capacity(2);
-        if a == b {
-            answers.push((a, self.probe(a).await));
-        } else {
-            let (of_a, of_b) = tokio::join!(self.probe(a), self.probe(b));
-            answers.extend([(a, of_a), (b, of_b)]);
-        }
-        let loads: Vec<_> = answers
-            .iter()
-            .map(|(node, probed)| (*node, probed.map(|probed| self.peer_load(probed.load))))
-            .collect();
-        let (chosen, why) = settle(input, &loads);
-        for (node, probed) in answers {
-            let (true, Some(probed)) = (node != chosen, probed) else { continue };
-            let release = LoadMessage::Release(probed.reservation).encode();
-            // If it does not arrive, the reservation runs out by itself.
-            let _ = self.shared.mesh.send(node, Topic::Load, release);
-        }
-        (chosen, why)
+    async fn ask(
+        &self,
+        input: &PlacementInput<'_>,
+        [a, b]: [NodeId; 2],
+    ) -> (Placed, Option<Reserved>) {
+        let (of_a, of_b) = match a == b {
+            true => (self.probe(a).await, None),
+            false => tokio::join!(self.probe(a), self.probe(b)),
+        };
+        let answers: Vec<_> = [of_a, of_b].into_iter().flatten().collect();
+        let load =
+            |(load, place): &(LoadEntry, Reserved)| (place.node, Some(self.peer_load(*load)));
+        let (node, why) = settle(input, &answers.iter().map(load).collect::<Vec<_>>());
+        let mut places = answers.into_iter().map(|(_, place)| place);
+        (Placed { node, why }, places.find(|place| place.node == node))
     }
 }
 

@@ -81,14 +81,22 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     assert_eq!((known[0].node, known[0].runnable_centi), (NodeId(2), 0));
     assert_eq!((known[1].node, known[1].runnable_centi), (NodeId(3), 300));
 
-    // Node 1 is full, node 2 idle; there are two peers, so both are asked.
-    let placed = load.place(Wish::Best, b"/bin/program").await.expect("placed");
+    // Node 1 is full, node 2 idle. What was known counts for nothing: two peers are asked.
+    let (placed, reserved) = load.confirm(NodeId(3)).await.expect("answered");
     assert_eq!(placed.node, NodeId(2));
     assert!(matches!(placed.why, Reason::LessBusy { .. }), "{}", placed.why);
     // The place is held: node 2 counts it before any program has come; node 3's was given back.
     assert_eq!(loads[1].1.own().runnable_centi, 100);
     until("node 3 released", || loads[2].1.own().runnable_centi == 300).await;
-    until("the reservation lapsed", || loads[1].1.own().runnable_centi == 0).await;
+    drop(reserved);
+    until("node 2 released", || loads[1].1.own().runnable_centi == 0).await;
+
+    // Who decide at the same time, knowing the same, do not all go to one node.
+    let (one, other) = tokio::join!(load.confirm(NodeId(2)), loads[2].1.confirm(NodeId(2)));
+    let (third, fourth) = (load.confirm(NodeId(2)).await, load.confirm(NodeId(2)).await);
+    let answers = [one, other, third, fourth].map(|answer| answer.expect("answered"));
+    assert_eq!(answers.each_ref().map(|(placed, _)| placed.node.0), [2, 2, 2, 1]);
+    drop(answers);
 
     // What was placed there counts here as well, until node 2 is heard again.
     until("node 2 idle", || load.peers_load()[0].runnable_centi == 0).await;
@@ -98,14 +106,14 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
         .map(|_| load.place_now(Wish::Spread, b"/bin/program").expect("placed").node.0)
         .collect();
     assert_eq!(nodes, [2, 3, 1, 2]);
-    assert_eq!(load.place(Wish::Local, b"/bin/program").await.expect("placed").node, NodeId(1));
+    assert_eq!(load.place_now(Wish::Local, b"/bin/program").expect("placed").node, NodeId(1));
     assert_eq!(
-        load.place(Wish::Forced(NodeId(3)), b"/bin/program").await.expect("placed").node,
+        load.place_now(Wish::Forced(NodeId(3)), b"/bin/program").expect("placed").node,
         NodeId(3)
     );
-    let refused = load.place(Wish::Forced(NodeId(9)), b"/bin/program").await;
+    let refused = load.place_now(Wish::Forced(NodeId(9)), b"/bin/program");
     assert_eq!(refused, Err(PlaceError::NotUp(NodeId(9))));
-    let idle = loads[1].1.place(Wish::Best, b"/bin/program").await.expect("placed");
+    let (idle, _) = loads[1].1.confirm(NodeId(1)).await.expect("there is room");
     assert!(matches!(idle.why, Reason::Room { .. }));
 
     // Who is on his way counts there, whatever that node says meanwhile, and not here.
@@ -120,7 +128,7 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     // A node that goes down is not chosen and not listed.
     loads[1].0.stop().await;
     until("node 2 gone", || load.peers_load().iter().all(|entry| entry.node != NodeId(2))).await;
-    assert_ne!(load.place(Wish::Best, b"/bin/program").await.expect("placed").node, NodeId(2));
+    assert_ne!(load.place_now(Wish::Best, b"/bin/program").expect("placed").node, NodeId(2));
     for (mesh, _) in &loads {
         mesh.stop().await;
     }

@@ -64,7 +64,12 @@ pub struct ProcessesConfig {
 pub trait Policy: Send + Sync + 'static {
     /// Answers at once, from what is known: the doorbell waits for it.
     fn place(&self, question: &PlaceQuestion) -> Decision;
-    /// The same for a child, before its first instruction and again when it turns out to work by
+    /// Has the last word on an exec that [`Policy::place`] has sent to a peer, and may take the time to ask; `None`: it goes there. What
+    /// comes with a decision is dropped when the image is at its node.
+    fn confirm(&self, _wish: PlaceWish, _to: NodeId) -> Boxed<'_, Option<(Decision, Departure)>> {
+        Box::pin(std::future::ready(None))
+    }
+    /// As [`Policy::place`] for a child, before its first instruction and again when it turns out to work by
     /// itself. It moves there; if it cannot, it stays. `None` leaves it open.
     fn place_child(&self, _question: &ChildQuestion) -> Option<Decision> {
         None

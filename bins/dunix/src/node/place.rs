@@ -1,7 +1,7 @@
 //! Where images run: the load driver's decisions for the process driver.
 
 use dunix_ids::NodeId;
-use dunix_load::{Load, Wish};
+use dunix_load::{Load, Placed, Wish};
 use dunix_processes::{
     Boxed, ChildDid, ChildQuestion, Decision, Departure, NodeLoad, PlaceQuestion, PlaceWish,
     Placement, Policy, Relief,
@@ -26,6 +26,12 @@ fn here(why: &str) -> Decision {
 }
 
 impl ByLoad {
+    fn decision(&self, placed: Placed) -> Decision {
+        let away = placed.node != self.node;
+        let placement = if away { Placement::At(placed.node) } else { Placement::Here };
+        Decision { placement, why: placed.why.to_string() }
+    }
+
     /// What is to be done where the process tree asks for `wish`.
     fn wish(&self, wish: PlaceWish) -> Wish {
         match wish {
@@ -47,14 +53,21 @@ impl Policy for ByLoad {
             wish => wish,
         };
         match self.load.place_now(wish, &question.exe_path) {
-            Ok(placed) => {
-                let away = placed.node != self.node;
-                let placement = if away { Placement::At(placed.node) } else { Placement::Here };
-                Decision { placement, why: placed.why.to_string() }
-            }
+            Ok(placed) => self.decision(placed),
             // Only a node that was asked for by name can be missing.
             Err(error) => here(&error.to_string()),
         }
+    }
+
+    fn confirm(&self, wish: PlaceWish, to: NodeId) -> Boxed<'_, Option<(Decision, Departure)>> {
+        Box::pin(async move {
+            // In turn means: whatever the load.
+            if self.wish(wish) != Wish::Best {
+                return None;
+            }
+            let (placed, reserved) = self.load.confirm(to).await?;
+            Some((self.decision(placed), Box::new(reserved) as Departure))
+        })
     }
 
     fn place_child(&self, question: &ChildQuestion) -> Option<Decision> {

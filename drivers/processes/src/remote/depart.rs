@@ -4,6 +4,7 @@ use super::Closing;
 use super::capture::{Capture, Unmovable};
 use super::offer::{Offer, directory, inside};
 use crate::call::{Caller, DoorbellCall, errno_of};
+use crate::config::{Decision, Departure, PlaceWish, Placement};
 use crate::host::Status;
 use crate::moving::treatment_of;
 use crate::node::{Node, Ticket};
@@ -96,6 +97,13 @@ impl Node {
         self.note_executing_away(caller.pid, true);
         let node = self.clone();
         self.runtime.spawn(async move {
+            let (destination, _place) = match node.confirm(destination, ticket.wish).await {
+                Ok(confirmed) => confirmed,
+                Err(why) => {
+                    node.note_executing_away(caller.pid, false);
+                    return node.exec_here(call, ticket, why);
+                }
+            };
             let Destination { node: to, must, .. } = destination;
             let gone = node.go(&destination, caller, &call, &request, &ticket).await;
             match gone {
@@ -112,6 +120,22 @@ impl Node {
                 }
             }
         });
+    }
+
+    /// Gives the policy its last word; returns what that holds for the image, too. The error says why it stays after all.
+    async fn confirm(
+        &self,
+        meant: Destination,
+        wish: PlaceWish,
+    ) -> Result<(Destination, Option<Departure>), String> {
+        let word = if meant.must { None } else { self.policy.confirm(wish, meant.node).await };
+        match word {
+            None => Ok((meant, None)),
+            Some((Decision { placement: Placement::At(node), why }, place)) if node != self.id => {
+                Ok((Destination { node, must: false, why }, Some(place)))
+            }
+            Some((decision, _)) => Err(decision.why),
+        }
     }
 
     fn after_failure(&self, call: DoorbellCall, ticket: Ticket, error: &NotGone, must: bool) {
