@@ -5,6 +5,7 @@ use super::{
     backend::Backend,
     extension::GuestCalls,
     local::ThisNode,
+    logins,
     numbers::Numbers,
     overview::Overview,
     place::ByLoad,
@@ -223,6 +224,12 @@ async fn serve_node(start: Start) -> Result<End> {
         if let Err(error) = provided.await? {
             tracing::warn!(%error, "the tree names no name server that answers");
         }
+    }
+    if config.node == config.authority
+        && !is_back
+        && let Err(error) = logins::begin(&guests, space.id_first).await
+    {
+        tracing::warn!(%error, "who(1) will know of nobody");
     }
     let inside = {
         let (guests, root) = (guests.try_clone()?, space.id_first);

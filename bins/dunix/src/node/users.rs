@@ -9,8 +9,17 @@ pub(super) struct Users(Vec<(String, u32)>);
 impl Users {
     /// Looks into the tree, by the guests' mount namespace. Without the file there are none.
     pub(super) async fn read(guests: &OwnedFd) -> Users {
+        Users::of_file(guests, "/etc/passwd").await
+    }
+
+    /// The same of groups, whose lines begin alike (group(5)).
+    pub(super) async fn read_groups(guests: &OwnedFd) -> Users {
+        Users::of_file(guests, "/etc/group").await
+    }
+
+    async fn of_file(guests: &OwnedFd, path: &'static str) -> Users {
         let guests = guests.try_clone();
-        let read = move || among_guests(&guests?, 0, || fs::read("/etc/passwd"));
+        let read = move || among_guests(&guests?, 0, || fs::read(path));
         let text = tokio::task::spawn_blocking(read).await.ok().and_then(Result::ok);
         let user = |line: &str| {
             let mut fields = line.split(':');

@@ -123,9 +123,18 @@ pub(super) fn among_guests<T: Send>(
     user: u32,
     work: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {
+    among_guests_as(mounts, (user, user), work)
+}
+
+/// As [`among_guests`], with this user and group.
+pub(super) fn among_guests_as<T: Send>(
+    mounts: &OwnedFd,
+    owner: (u32, u32),
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
     let root = Path::new("/");
     let run = || {
-        place::enter(mounts.as_fd(), root, root, (user, user))?;
+        place::enter(mounts.as_fd(), root, root, owner)?;
         work()
     };
     std::thread::scope(|scope| {

@@ -205,18 +205,21 @@ strace -f -qq -o /dev/null $user ./root");
     if outcome.stdout == shown { Ok(()) } else { Err(format!("{outcome}; expected {shown:?}")) }
 }
 
-/// su(1) as it is, with users and passwords of the fabric.
+/// su(1), login(1) and who(1) as they are, with users and passwords of the fabric.
 fn users_become_root_by_password(lab: &Lab) -> Verdict {
     const SCRIPT: &str = r#"cp /usr/bin/su . && chmod 4755 su
 user='setpriv --reuid 4242 --regid 4242 --clear-groups'
 word=$(perl -e 'print crypt("secret", "\$6\$abcdefgh")')
-(grep -v ^tester: /etc/passwd; echo tester:x:4242:4242::/tmp:/bin/sh) > passwd; cp passwd /etc/passwd
+(grep -v ^tester: /etc/passwd; echo tester:x:4242:4242::/tmp:$PWD/shell) > passwd; cp passwd /etc/passwd
 printf '%s:%s:19000:0:99999:7:::\n' root "$word" tester "$word" > shadow; chmod 640 shadow; mv shadow /etc/shadow
 for said in secret wrong; do echo $said | $user ./su -c 'id -u; id -ru; id -g' 2>/dev/null; echo $?; done
-./su tester -c 'id -u; echo secret | ./su root -c "id -u"' 2>/dev/null"#;
+./su -s /bin/sh tester -c 'id -u; echo secret | ./su root -c "id -u"' 2>/dev/null
+printf '#!/bin/sh\nline=$(tty | cut -c6-); who | grep -c "^tester *$line "\n' > shell; chmod 755 . shell
+/usr/bin/python3 -c 'import pty; pty.spawn(["login", "-f", "tester"])' < /dev/null | tail -1 | tr -d '\r'
+stat -c '%a %U %G' /run/utmp"#;
     for placement in ["--local", "--spread"] {
         let outcome = lab.script(placement, SCRIPT)?;
-        if outcome.stdout != "0\n0\n0\n0\n1\n4242\n0\n" {
+        if outcome.stdout != "0\n0\n0\n0\n1\n4242\n0\n1\n664 root utmp\n" {
             return Err(format!("{placement}: {outcome}"));
         }
     }
