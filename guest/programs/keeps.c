@@ -1,6 +1,7 @@
 // keeps NODE-LOCAL-SET-ID-PROGRAM PLAIN-PROGRAM: a guest that rings the doorbell by itself, keeps the shim that it gets for
 // one program and starts another one with it. Prints what each attempt came to.
 #define _GNU_SOURCE
+#include "gadget.h"
 #include <fcntl.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -11,9 +12,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-enum { DOORBELL = 0x4d55, OP_EXEC = 7, EMPTY_PATH = 0x1000 };
-static const unsigned char *const TEXT = (const unsigned char *)0x700000000000;
-enum { TEXT_BYTES = 0x200000 };
+enum { OP_EXEC = 7, EMPTY_PATH = 0x1000 };
 
 struct request {
     int32_t exe;
@@ -21,30 +20,6 @@ struct request {
     uint64_t name, argv, envp, ignored, blocked, private_fds[16];
     uint32_t securebits, reserved;
 };
-
-// A call from the shim's text, which the filter lets pass: `syscall; ret`.
-static const void *gadget;
-static long call(long nr, long a, long b, long c, long d, long e) {
-    register long r10 __asm__("r10") = d, r8 __asm__("r8") = e;
-    long result;
-    __asm__ volatile("call *%[at]" : "=a"(result) : [at] "r"(gadget), "0"(nr), "D"(a), "S"(b), "d"(c), "r"(r10), "r"(r8)
-                     : "rcx", "r11", "memory");
-    return result;
-}
-
-static void find_gadget(void) {
-    FILE *maps = fopen("/proc/self/maps", "r");
-    char line[256];
-    while (fgets(line, sizeof line, maps)) {
-        unsigned long from, to;
-        char access[8];
-        if (sscanf(line, "%lx-%lx %7s", &from, &to, access) != 3 || access[0] != 'r' || access[2] != 'x') continue;
-        if (from < (unsigned long)TEXT || to > (unsigned long)TEXT + TEXT_BYTES) continue;
-        for (const unsigned char *at = (void *)from; at + 3 <= (unsigned char *)to && !gadget; at++)
-            if (at[0] == 0x0f && at[1] == 0x05 && at[2] == 0xc3) gadget = at;
-    }
-    fclose(maps);
-}
 
 static char *const envp[] = {0};
 
@@ -54,7 +29,7 @@ static int ask(const char *program) {
     argv[0] = (char *)program;
     int exe = open(program, O_RDONLY | O_CLOEXEC);
     struct request request = {.exe = exe, .flags = 1, .name = (uint64_t)program, .argv = (uint64_t)argv, .envp = (uint64_t)envp};
-    long shim = call(DOORBELL, OP_EXEC, (long)&request, 0, 0, 0);
+    long shim = call(DOORBELL, OP_EXEC, (long)&request, 0, 0, 0, 0);
     if (exe < 0 || shim < 0) {
         printf("no shim for %s: %ld\n", program, shim);
         exit(1);
@@ -64,7 +39,7 @@ static int ask(const char *program) {
 
 static void start(int shim, const char *program) {
     char *argv[] = {(char *)program, 0};
-    long result = call(SYS_execveat, shim, (long)"", (long)argv, (long)envp, EMPTY_PATH);
+    long result = call(SYS_execveat, shim, (long)"", (long)argv, (long)envp, EMPTY_PATH, 0);
     printf("not executed: %ld\n", result);
     exit(1);
 }

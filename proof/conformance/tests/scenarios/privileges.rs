@@ -35,6 +35,7 @@ macro_rules! scripts {
             Scenario::new("users_become_root_by_password", users_become_root_by_password),
             Scenario::new("privileges_move", privileges_move),
             Scenario::new("shims_that_were_kept_start_nothing", shims_that_were_kept_start_nothing),
+            Scenario::new("lies_at_the_doorbell_harm_nobody", lies_at_the_doorbell_harm_nobody),
         ];
         $($(#[doc = $why])+ fn $name(lab: &Lab) -> Verdict { same_everywhere(lab, $script) })+
     };
@@ -288,7 +289,9 @@ fn moved(lab: &Lab, script: &str) -> Verdict {
 fn shims_that_were_kept_start_nothing(lab: &Lab) -> Verdict {
     const SCRIPT: &str = concat!(
         with_program!("give root 0:0 4755\n"),
-        "cat > keeps.c <<'END'\n",
+        "cat > gadget.h <<'END'\n",
+        include_str!("../../../../guest/programs/gadget.h"),
+        "END\ncat > keeps.c <<'END'\n",
         include_str!("../../../../guest/programs/keeps.c"),
         "END\ncc -w -o keeps keeps.c || exit\n\
         $user sh -c './keeps ./root ./p' 2>&- | grep -e ^- -e ^uid -e ^status"
@@ -300,4 +303,30 @@ fn shims_that_were_kept_start_nothing(lab: &Lab) -> Verdict {
                   - passed on, for nothing\nstatus 7d00\n";
     let outcome = lab.script("--local", SCRIPT)?;
     if outcome.stdout == wanted { Ok(()) } else { Err(outcome.to_string()) }
+}
+
+/// Guests that say anything at all are answered or refused. No node ends, and nothing is left of them.
+fn lies_at_the_doorbell_harm_nobody(_: &Lab) -> Verdict {
+    const NODES: usize = 2;
+    const SCRIPT: &str = concat!(
+        "cat > gadget.h <<'END'\n",
+        include_str!("../../../../guest/programs/gadget.h"),
+        "END\ncat > lies.c <<'END'\n",
+        include_str!("../../../../guest/programs/lies.c"),
+        "END\ncc -w -o lies lies.c && chmod 755 . || exit\n\
+        ./lies 2 100 & setpriv --reuid 1000 --regid 1000 --clear-groups ./lies 3 100 && wait $!"
+    );
+    let lab = Lab::start(NODES)?;
+    let outcome = lab.script("--spread", SCRIPT)?;
+    let counts: Vec<u32> =
+        outcome.stdout.split_whitespace().filter_map(|word| word.parse().ok()).collect();
+    let is_many = |counts: &[u32]| counts[0] > counts[1] && counts[1] > 500;
+    if outcome.status != 0 || counts.len() != 4 || !counts.chunks(2).all(is_many) {
+        return Err(outcome.to_string());
+    }
+    lab.check_nodes(NODES)?;
+    match lab.list("ps")?.as_slice() {
+        [] => Ok(()),
+        left => Err(format!("left: {left:?}")),
+    }
 }

@@ -5,6 +5,7 @@ use dunix_conformance::{Lab, Scenario, Verdict};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("programs_list_the_fabric", programs_list_the_fabric),
+    Scenario::new("programs_tell_of_their_node", programs_tell_of_their_node),
     Scenario::new("files_of_processes_elsewhere", files_of_processes_elsewhere),
     Scenario::new("a_process_finds_itself", a_process_finds_itself),
     Scenario::new("a_program_outlives_its_name", a_program_outlives_its_name),
@@ -45,6 +46,13 @@ pkill -P $$ -x sleep; wait; pgrep -P $$ -x sleep; echo $?";
     let wanted = "1\nroot sleep 42421\nroot sleep 42422\nroot sleep 42423\n\
                   1 1 S\n1 1 S\n1 1 S\nsleep 42421\nsleep 42422\nsleep 42423\n1\n3\nall\n1\n";
     shows(lab, script, wanted)
+}
+
+/// free, nproc and uptime, unmodified, at each node in turn; all of a lab's are on one machine.
+fn programs_tell_of_their_node(lab: &Lab) -> Verdict {
+    let script = "for turn in 1 2 3; do nproc; free -k | awk '/^Mem:/ { print $2 }'
+uptime | grep -Ec ' up .* load average: [0-9.]+, [0-9.]+, [0-9.]+$'; done";
+    same_with(lab, script, &["--spread"])
 }
 
 /// proc(5): what is in the folder of a process does not depend on who looks from where.
