@@ -86,6 +86,7 @@ pub(super) fn measure(binaries: &Path) -> Result<Vec<Ratio>> {
     let peers = Peers::find(binaries, &fabric)?;
     let mut plain = Series::new("a byte and its answer, TCP", "us");
     let mut relayed = Series::new("through a relay by splice(2)", "us");
+    let mut twice = Series::new("through one at each node", "us");
     let mut led = Series::new("by the fabric's loopback", "us");
     let mut echo = Series::new("a key of a terminal, p95", "ms");
     for _ in 0..RUNS {
@@ -99,6 +100,11 @@ pub(super) fn measure(binaries: &Path) -> Result<Vec<Ratio>> {
         let relay = Talker::start(here("relay", &server.port))?;
         relayed.push(asked(&mut talk(peers.here("python3"), ["ask", "::1", &relay.port]))?);
         drop((relay, server));
+        let server = serve()?;
+        let far = Talker::start(talk(peers.there("python3"), ["relay", "::1", &server.port]))?;
+        let near = Talker::start(here("relay", &far.port))?;
+        twice.push(asked(&mut talk(peers.here("python3"), ["ask", "::1", &near.port]))?);
+        drop((near, far, server));
         let at = |node| {
             let place = ["run", "--node", node, "--env", "DUNIX_PLACE=local", "--", "python3"];
             fabric.dunix(&place)
@@ -107,11 +113,13 @@ pub(super) fn measure(binaries: &Path) -> Result<Vec<Ratio>> {
         led.push(asked(&mut talk(at("n1"), ["ask", "127.0.0.1", PORT]))?);
         echo.push(asked(&mut keys(&fabric))?);
     }
-    println!("{plain}\n{relayed}\n{led}\n{echo}");
-    let added = (led.median() - plain.median()) / (relayed.median() - plain.median());
+    println!("{plain}\n{relayed}\n{twice}\n{led}\n{echo}");
+    let added =
+        |way: &Series| (way.median() - plain.median()) / (relayed.median() - plain.median());
     Ok(vec![
-        Ratio::of("what the way to the other node adds / what a relay adds", added)
+        Ratio::of("what the way to the other node adds / what a relay adds", added(&led))
             .at_most(RELAYS_MAX),
+        Ratio::of("what a bare relay at each node adds / the same", added(&twice)),
         Ratio::of("ms from a key to its echo by a program of the other node, p95", echo.median())
             .at_most(ECHO_MS_MAX),
     ])

@@ -1,4 +1,4 @@
-//! What pipes between two nodes take while nothing flows: memory of both daemons.
+//! What pipes between two nodes take while nothing flows: memory and processor time of both daemons.
 
 use super::{
     peers::daemons,
@@ -7,15 +7,22 @@ use super::{
 use crate::fabric::Fabric;
 use anyhow::{Context, Result, ensure};
 use std::{
+    collections::BTreeMap,
     fs,
     io::{BufRead, BufReader},
-    path::Path,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    time::Duration,
 };
 
 /// Pipes of a program: fewer than 1,024 descriptors, or what it starts stays with it.
 const PIPES: u64 = 480;
-const PROGRAMS: usize = 16;
+/// So many lead to the other node at least.
+const COUNT: u64 = 10_000;
+/// How long the daemons are watched, with the pipes and without.
+const WATCHED_FOR: Duration = Duration::from_secs(5);
+/// What is taken for no processor time, in ms a second: daemons look at each process, too.
+const MS_MAX: f64 = 2.0;
 /// What 10,000 pipes may take, in KiB for each: 20 MiB together.
 const KIB_MAX: f64 = 20.0 * 1024.0 / 10_000.0;
 
@@ -60,18 +67,45 @@ pub(super) fn measure(binaries: &Path) -> Result<Vec<Ratio>> {
     let fabric = Fabric::start(binaries, "bench-idle", 2, &[])?;
     // What the first programs take is not the pipes'.
     let _first = [Holder::start(&fabric, 1)?, Holder::start(&fabric, 1)?];
+    let without = ms_a_second(&fabric)?;
     let (before, mut count, mut holders) = (memory_kib(&fabric)?, 0, Vec::new());
-    for _ in 0..PROGRAMS {
+    while count < COUNT {
+        ensure!(holders.len() as u64 * PIPES < 4 * COUNT, "few pipes lead to the other node");
         let (holder, is_elsewhere) = Holder::start(&fabric, PIPES)?;
         holders.push(holder);
         count += if is_elsewhere { PIPES } else { 0 };
     }
-    ensure!(count > 0, "no pipe leads to the other node");
     let mut each = Series::new("memory of both daemons, a pipe", "KiB");
     each.push(memory_kib(&fabric)?.saturating_sub(before) as f64 / count as f64);
-    println!("{each}\n  {count} pipes");
+    let with = ms_a_second(&fabric)?;
+    println!(
+        "{each}\n  {count} pipes; ms of CPU time a second: {with:.1}, without them {without:.1}"
+    );
     let share = each.median() / KIB_MAX;
-    Ok(vec![Ratio::of("memory of 10,000 idle pipes / 20 MiB", share).at_most(1.0)])
+    Ok(vec![
+        Ratio::of("memory of 10,000 idle pipes / 20 MiB", share).at_most(1.0),
+        Ratio::of("ms of CPU time that they add to a second", with - without).at_most(MS_MAX),
+    ])
+}
+
+/// What the daemons of a lab take of a second, in which nothing happens.
+fn ms_a_second(fabric: &Fabric) -> Result<f64> {
+    let used_ns = || {
+        let threads =
+            |pid| fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        let threads = daemons(fabric.pid()).into_iter().flat_map(threads);
+        let used = threads.filter_map(|thread| {
+            let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;
+            Some((thread.path(), text.split(' ').next()?.parse::<u64>().ok()?))
+        });
+        used.collect::<BTreeMap<_, _>>()
+    };
+    let before = used_ns();
+    ensure!(!before.is_empty(), "the kernel does not tell what threads use");
+    std::thread::sleep(WATCHED_FOR);
+    let more =
+        |(thread, ns): (&PathBuf, &u64)| ns.saturating_sub(*before.get(thread).unwrap_or(&0));
+    Ok(used_ns().iter().map(more).sum::<u64>() as f64 / 1e6 / WATCHED_FOR.as_secs_f64())
 }
 
 /// What the daemons of a lab have in memory.

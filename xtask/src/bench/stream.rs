@@ -62,18 +62,18 @@ fn over(
         "the same from and to a pipe",
         "many pipes of the fabric",
         "many without the fabric",
+        "many from and to pipes",
     ]
     .map(Figures::new);
-    let [pipe, connection, bare, relayed, pipes, bares] = &mut all;
+    let [pipe, connection, bare, relayed, pipes, bares, relays] = &mut all;
     for _ in 0..RUNS {
         pipe.push(&metered(&meter, 1, || pipe_across(&meter))?);
         connection.push(&metered(&meter, 1, || connection_across(&meter, program))?);
         bare.push(&peers.run(kind)?);
         relayed.push(&peers.relay(kind)?);
         pipes.push(&metered(&meter, MANY, || pipe_across(&meter))?);
-        let (seconds, runs) = side_by_side(MANY, || peers.run(kind))?;
-        let cpu_seconds = runs.iter().map(|run| run.cpu_seconds).sum::<f64>() / MANY as f64;
-        bares.push(&Run { seconds, cpu_seconds });
+        bares.push(&one_of_many(|| peers.run(kind))?);
+        relays.push(&one_of_many(|| peers.relay(kind))?);
     }
     let ratio = |what: &str, figure, peer| Ratio::new(&format!("{what} / {name}"), figure, peer);
     let ratios = vec![
@@ -81,6 +81,7 @@ fn over(
         ratio("GiB/s of a connection", &connection.speed, &bare.speed).at_least(SPEED_MIN),
         ratio("GiB/s of two bare relays", &relayed.speed, &bare.speed),
         ratio("CPU of many pipes", &pipes.cpu, &bares.cpu).at_most(CPU_MAX),
+        ratio("CPU of many bare relays", &relays.cpu, &bares.cpu),
     ];
     all.iter().for_each(|figures| println!("{}\n{}", figures.speed, figures.cpu));
     Ok(ratios)
@@ -98,6 +99,13 @@ fn metered(meter: &Meter, count: usize, stream: impl Fn() -> Result<()> + Sync) 
     if (sent()? - sent_before) / BYTES != count as u64 {
         bail!("the bytes have not gone from node to node once");
     }
+    Ok(Run { seconds, cpu_seconds })
+}
+
+/// What one of [`MANY`] streams of the peers takes.
+fn one_of_many(stream: impl Fn() -> Result<Run> + Sync) -> Result<Run> {
+    let (seconds, runs) = side_by_side(MANY, stream)?;
+    let cpu_seconds = runs.iter().map(|run| run.cpu_seconds).sum::<f64>() / MANY as f64;
     Ok(Run { seconds, cpu_seconds })
 }
 
