@@ -165,8 +165,11 @@ pub(crate) fn cpu_time(milliseconds: u64) -> String {
     }
 }
 
-/// Time since an instant, in one unit: `7s`, `3m`, `5h`, `2d`.
+/// Time since an instant, in one unit: `7s`, `3m`, `5h`, `2d`; `-` for 0, which stands for none.
 pub(crate) fn age(started_unix_ms: u64) -> String {
+    if started_unix_ms == 0 {
+        return "-".to_owned();
+    }
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now_ms = now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
     match now_ms.saturating_sub(started_unix_ms) / 1000 {
