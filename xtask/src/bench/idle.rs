@@ -17,6 +17,8 @@ use std::{
 
 /// Pipes of a program: fewer than 1,024 descriptors, or what it starts stays with it.
 const PIPES: u64 = 480;
+/// Homes of the pipes, by turns: a daemon has two descriptors for each of its own and one for each of the other's, and may have 20,000 only.
+const NODES: [&str; 2] = ["n1", "n2"];
 /// So many lead to the other node at least.
 const COUNT: u64 = 10_000;
 /// How long the daemons are watched, with the pipes and without.
@@ -30,7 +32,7 @@ const KIB_MAX: f64 = 20.0 * 1024.0 / 10_000.0;
 const HOLDER: &str = "
 import os, subprocess, sys
 pipes = [os.pipe() for _ in range(int(sys.argv[1]))]
-child = subprocess.Popen(['sh', '-c', 'grep Node: /proc/self/status; read line'], stdin=subprocess.PIPE,
+child = subprocess.Popen(['sh', '-c', 'grep Node: /proc/$$/status; read line'], stdin=subprocess.PIPE,
     stdout=subprocess.PIPE, pass_fds=[read for read, _ in pipes], env={**os.environ, 'DUNIX_PLACE': 'spread'})
 for read, _ in pipes: os.close(read)
 print(child.stdout.readline().split()[1].decode(), flush=True)
@@ -41,9 +43,9 @@ sys.stdin.readline()
 struct Holder(Child);
 
 impl Holder {
-    /// Starts it on the first node; whether its pipes lead to the other one.
-    fn start(fabric: &Fabric, pipes: u64) -> Result<(Holder, bool)> {
-        let arguments = ["run", "--node", "n1", "--", "python3", "-c", HOLDER, &pipes.to_string()];
+    /// Starts it on a node; whether its pipes lead to the other one.
+    fn start(fabric: &Fabric, home: &str, pipes: u64) -> Result<(Holder, bool)> {
+        let arguments = ["run", "--node", home, "--", "python3", "-c", HOLDER, &pipes.to_string()];
         let mut command: Command = fabric.dunix(&arguments);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = child.stdout.take().context("no output")?;
@@ -51,7 +53,7 @@ impl Holder {
         let mut node = String::new();
         BufReader::new(output).read_line(&mut node)?;
         ensure!(!node.is_empty(), "a program with {pipes} pipes did not start");
-        Ok((holder, node.trim() != "n1"))
+        Ok((holder, node.trim() != home))
     }
 }
 
@@ -66,12 +68,16 @@ pub(super) fn measure(binaries: &Path) -> Result<Vec<Ratio>> {
     println!("\nidle pipes between nodes");
     let fabric = Fabric::start(binaries, "bench-idle", 2, &[])?;
     // What the first programs take is not the pipes'.
-    let _first = [Holder::start(&fabric, 1)?, Holder::start(&fabric, 1)?];
+    let _first = NODES
+        .repeat(2)
+        .into_iter()
+        .map(|home| Holder::start(&fabric, home, 1))
+        .collect::<Result<Vec<_>>>()?;
     let without = ms_a_second(&fabric)?;
     let (before, mut count, mut holders) = (memory_kib(&fabric)?, 0, Vec::new());
     while count < COUNT {
         ensure!(holders.len() as u64 * PIPES < 4 * COUNT, "few pipes lead to the other node");
-        let (holder, is_elsewhere) = Holder::start(&fabric, PIPES)?;
+        let (holder, is_elsewhere) = Holder::start(&fabric, NODES[holders.len() % 2], PIPES)?;
         holders.push(holder);
         count += if is_elsewhere { PIPES } else { 0 };
     }

@@ -377,7 +377,7 @@ impl Sending {
 
 /// How a stream's bytes ended at their descriptor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Received {
+enum Received {
     /// All came, and then the end.
     Finished,
     /// The sender broke off or its node died.
@@ -414,28 +414,21 @@ impl Waiting {
     }
 }
 
-/// Carries a stream's bytes into a pipe until either side ends.
-pub(crate) async fn receive_into(pipe: &OwnedFd, stream: &mut StreamReceiver) -> Received {
-    let Ok(local) = writing_to(pipe, End::Pipe) else { return Received::Broken };
-    take_in(local, stream, None, &mut Waiting::default(), None).await
-}
-
-fn writing_to(fd: &OwnedFd, end: End) -> std::io::Result<Local> {
-    Local::new(rustix::io::fcntl_dupfd_cloexec(fd, 0)?, end, Interest::WRITABLE)
+/// Carries a stream's bytes into a pipe until either side ends; gives the pipe back.
+pub(crate) async fn receive_into(pipe: OwnedFd, stream: &mut StreamReceiver) -> Option<OwnedFd> {
+    let local = Local::new(pipe, End::Pipe, Interest::WRITABLE).ok()?;
+    take_in(&local, stream, None, &mut Waiting::default(), None).await;
+    Some(local.fd.into_inner())
 }
 
 /// Carries a stream's bytes into a descriptor until either side ends, or the relay is halted for good.
 async fn take_in(
-    local: Local,
+    local: &Local,
     stream: &mut StreamReceiver,
     mut borne: Option<Borne>,
     waiting: &mut Waiting,
     relay: Option<&Arc<Relay>>,
 ) -> Received {
-    let Ok(watch) = rustix::io::fcntl_dupfd_cloexec(local.fd.get_ref(), 0) else {
-        return Received::Broken;
-    };
-    let Ok(watch) = Local::new(watch, local.end, Interest::ERROR) else { return Received::Broken };
     if let Some(taker) = relay.and_then(|relay| local.taker(relay)) {
         stream.set_taker(taker);
     }
@@ -476,7 +469,7 @@ async fn take_in(
                 // Who sent it may be gone.
                 let _ = message.done.send(());
             }
-            () = watch.reader_gone(), if local.end == End::Pipe => return Received::ReaderGone,
+            () = local.reader_gone(), if local.end == End::Pipe => return Received::ReaderGone,
             () = turn(&mut course) => {}
         }
     }
@@ -535,15 +528,15 @@ pub(super) async fn relay_socket(
     let reading = rustix::io::fcntl_dupfd_cloexec(&fd, 0)?;
     let is_unix = sockopt::socket_domain(&fd) == Ok(AddressFamily::UNIX);
     let end = if is_unix { End::UnixSocket } else { End::Socket };
-    let mut local = writing_to(&fd, end)?;
+    let mut local = Local::new(rustix::io::fcntl_dupfd_cloexec(&fd, 0)?, end, Interest::WRITABLE)?;
     local.writer = writer.filter(|_| is_unix);
     let (bearer, known) = (Some(bearer), Some(relay.clone()));
     let outgoing = tokio::spawn(send_from(reading, end, sender, orders, bearer, known));
     let inherited = socket.waiting.len();
     let pieces = Some(socket.waiting.into()).filter(|piece: &Bytes| !piece.is_empty());
     let mut waiting = Waiting { pieces: pieces.into_iter().collect(), inherited };
-    let ended = take_in(local, &mut receiver, Some(borne), &mut waiting, Some(relay)).await;
-    drop(receiver);
+    let ended = take_in(&local, &mut receiver, Some(borne), &mut waiting, Some(relay)).await;
+    drop((local, receiver));
     let aborts = || !is_unix && sockopt::socket_linger(&fd) == Ok(Some(std::time::Duration::ZERO));
     // socket(7): a close without time to linger resets.
     let is_aborted = ended == Received::Finished && aborts() && is_closed.await;

@@ -100,7 +100,10 @@ impl Node {
     ) {
         let (mut sender, mut receiver) = stream.split();
         sender.finish();
-        receive_into(&pipe.fd, &mut receiver).await;
+        // Heirs have the same end.
+        if let Ok(own) = pipe.fd.try_clone() {
+            receive_into(own, &mut receiver).await;
+        }
         self.homes.heirs.end(object, from, pipe);
     }
 
@@ -162,7 +165,10 @@ impl Node {
                 Ok(stream) => {
                     let (mut sender, mut receiver) = stream.split();
                     sender.finish();
-                    receive_into(&socket.fd, &mut receiver).await;
+                    let _pipe = receive_into(socket.fd, &mut receiver).await;
+                    drop(receiver);
+                    // Before its reader sees the end.
+                    return relay.set_done();
                 }
                 // The home is gone: closing the descriptor tells the process.
                 Err(error) => tracing::debug!(?object, %error, "a relay could not start"),
