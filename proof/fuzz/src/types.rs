@@ -48,6 +48,7 @@ decodable! {
     wire::processes::moving: { MoveId Departure MoveMessage Package Member MoveWish MoveReport MoveRequest }
     wire::processes::names: { SharedName FifoWish ConnectWish UnboundSocket TerminalWish MemoryWish MemoryAct MemoryEntry IpcKind }
     wire::processes::pages: { PagesHeader }
+    wire::processes::processor: { Processor }
     wire::processes::procfs: { ProcQuestion ProcFile }
     wire::processes::record: {
         Rusage ExitStatus Credentials RunState ParentLink ChildState Child SignalSerial
