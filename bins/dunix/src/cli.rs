@@ -219,7 +219,7 @@ pub struct LogsArgs {
     #[arg(long, short = 'n', value_name = "NODE")]
     pub node: Option<String>,
     /// Go on printing what is added until interrupted
-    #[arg(long, short = 'f')]
+    #[arg(long, short = 'f', visible_alias = "watch")]
     pub follow: bool,
     /// Print JSON, an object a line
     #[arg(long)]
@@ -339,6 +339,9 @@ pub struct KillArgs {
     /// List signals, or translate a name, number or exit status
     #[arg(long, short = 'l', value_name = "SIGNAL", num_args = 0..=1)]
     pub list: Option<Option<String>>,
+    /// Print what became of each signal as JSON, an object a line
+    #[arg(long, conflicts_with = "list")]
+    pub json: bool,
     /// PIDs; a negative one means a process group; a leading -SIGNAL is as -s SIGNAL
     #[arg(required_unless_present = "list", allow_hyphen_values = true, value_name = "PID")]
     pub targets: Vec<String>,
@@ -457,15 +460,15 @@ pub struct RestoreArgs {
 /// Tell all that is known of a process: why it is where it is, what it waits for
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
-Example:
-  dunix explain 4711")]
+Examples:
+  dunix explain 4711
+  dunix explain --watch 4711    again every 2 seconds, until it has ended")]
 pub struct ExplainArgs {
     /// PID of the fabric, as `dunix ps` shows it
     #[arg(value_parser = pid)]
     pub pid: Pid,
-    /// Print JSON
-    #[arg(long)]
-    pub json: bool,
+    #[command(flatten)]
+    pub list: ListArgs,
 }
 
 /// Follow what happens in the fabric: programs, exits, nodes

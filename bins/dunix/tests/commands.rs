@@ -130,6 +130,11 @@ fn kill_signals_all_it_can() {
         *fabric.backend.killed.lock().unwrap(),
         [(KillTarget::Process(pid), 10), (KillTarget::Group(pid), 2)]
     );
+    let json = fabric.output(&["kill", "--json", "-s", "0", "99", &KNOWN.to_string()]);
+    let line = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["error"].is_null();
+    let text = stdout(&json);
+    let were_sent: Vec<bool> = text.lines().map(line).collect();
+    assert_eq!((json.status.code(), were_sent), (Some(1), vec![false, true]));
     assert_eq!(fabric.output(&["kill", "-s", "NONE", "7"]).status.code(), Some(2));
     assert_eq!(stdout(&fabric.output(&["kill", "-l", "137"])), "KILL\n");
 }

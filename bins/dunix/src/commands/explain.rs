@@ -6,19 +6,19 @@ use crate::{
     cli::ExplainArgs,
 };
 use dunix_admin_api::Explanation;
-use std::io::Write;
 
 /// Prints the explanation.
 pub async fn run(fabric: &Fabric, args: &ExplainArgs) -> Result<(), Failure> {
-    let explanation = client::explain(fabric, args.pid).await?;
-    let mut stdout = std::io::stdout();
-    if args.json {
-        serde_json::to_writer(&mut stdout, &explanation).map_err(std::io::Error::from)?;
-        stdout.write_all(b"\n")?;
-    } else {
-        stdout.write_all(in_words(&explanation).as_bytes())?;
-    }
-    Ok(())
+    table::show(&args.list, || async {
+        let explanation = client::explain(fabric, args.pid).await?;
+        if !args.list.json {
+            return Ok(in_words(&explanation).into_bytes());
+        }
+        let mut line = serde_json::to_vec(&explanation).map_err(std::io::Error::from)?;
+        line.push(b'\n');
+        Ok(line)
+    })
+    .await
 }
 
 pub(crate) fn in_words(explanation: &Explanation) -> String {

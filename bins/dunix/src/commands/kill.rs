@@ -22,13 +22,17 @@ pub fn run(fabric: Option<&str>, args: &KillArgs) -> Result<(), Failure> {
     runtime()?.block_on(async {
         let mut failed = false;
         for (text, target) in targets {
-            match client::kill(&fabric, target, signal).await {
-                Ok(()) => {}
-                Err(ClientError::Refused(error)) => {
-                    eprintln!("dunix: kill {text}: {}", error.message);
-                    failed = true;
-                }
+            let error = match client::kill(&fabric, target, signal).await {
+                Ok(()) => None,
+                Err(ClientError::Refused(error)) => Some(error.message),
                 Err(error) => return Err(error.into()),
+            };
+            failed |= error.is_some();
+            if args.json {
+                let line = serde_json::json!({ "target": text, "signal": signal, "error": error });
+                writeln!(std::io::stdout(), "{line}")?;
+            } else if let Some(error) = error {
+                eprintln!("dunix: kill {text}: {error}");
             }
         }
         if failed { Err(Failure::failed("")) } else { Ok(()) }
