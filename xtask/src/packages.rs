@@ -36,6 +36,9 @@ pub(crate) const MKE2FS: Tool<'_> = Tool { program: "mke2fs", package: "e2fsprog
 pub(crate) const SSHD: Tool<'_> = Tool { program: "sshd", package: "openssh-server" };
 pub(crate) const DISTCC: Tool<'_> = Tool { program: "distccd", package: "distcc" };
 pub(crate) const SSH: Tool<'_> = Tool { program: "ssh", package: "openssh-client" };
+pub(crate) const TMUX: Tool<'_> = Tool { program: "tmux", package: "tmux" };
+pub(crate) const TOP: Tool<'_> = Tool { program: "top", package: "procps" };
+pub(crate) const VIM: Tool<'_> = Tool { program: "vim", package: "vim" };
 
 /// Makes sure that the tools are there.
 pub(crate) fn ensure(tools: &[Tool<'_>]) -> Result<()> {

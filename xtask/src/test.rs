@@ -4,7 +4,9 @@
 
 use crate::{
     interrupt,
-    packages::{self, CC, CEPH, DIOD, GDB, IP, LSOF, MAKE, SLIRP, STRACE},
+    packages::{
+        self, CC, CEPH, DIOD, GDB, IP, LSOF, MAKE, SLIRP, SSH, SSHD, STRACE, TMUX, TOP, VIM,
+    },
     watched,
     workspace::{announce_build, cargo},
 };
@@ -25,7 +27,7 @@ struct Figures {
 
 /// Runs the tests; `full` includes the long ones.
 pub(crate) fn run(full: bool) -> Result<()> {
-    packages::ensure(&[MAKE, CC, IP, STRACE, GDB, LSOF, DIOD, SLIRP])?;
+    packages::ensure(&[MAKE, CC, IP, STRACE, GDB, LSOF, DIOD, SLIRP, SSH, SSHD, TMUX, TOP, VIM])?;
     if full {
         packages::ensure(&CEPH)?;
     }

@@ -205,3 +205,34 @@ fn jobs_on_other_nodes() {
         job_control(shell);
     }
 }
+
+/// Programs that take the terminal for themselves, or make further ones, on another node than the terminal.
+#[test]
+fn full_screen_programs_on_another_node() {
+    let Some(mut shell) = Shell::start("screens", &[]) else { return };
+    shell.type_in(&format!("cat > /tmp/away.sh <<'ALL'\r{}ALL\r", include_str!("away.sh")));
+    shell.command(". /tmp/away.sh", "set up 42");
+    // A program that is starting or ending may drop what is typed: each line waits for what the last one shows.
+    let lines = [
+        ("./away grep Node: /proc/self/status", "Node:\tn2"),
+        ("./away top -d 0.2; echo top $?", "COMMAND"),
+        ("q", "top 0"),
+        ("./away vim -Nnu NONE -i NONE text", "[New]"),
+        (":echo &lines * &columns", "3000"),
+        ("\x1a", "Stopped"),
+        ("fg", "~"),
+        (":call setline(1, 6 * 9) | wq", PROMPT),
+        ("cat text", "54\r\n"),
+        ("./away script -qc 'stty size' /dev/null; echo script $?", "30 100\r\nscript 0"),
+        ("./away tmux -f /dev/null new 'PS1=tmux$((2 * 3)) sh'; echo tmux $?", "tmux6"),
+        ("stty size", "29 100"),
+        ("exit", "tmux 0"),
+        ("./away $SSH 'stty size; read line; exit $line'; echo ssh $?", "30 100"),
+        ("5", "ssh 5"),
+    ];
+    for (line, output) in lines {
+        shell.command(line, output);
+    }
+    shell.type_in("exit 7\r");
+    assert_eq!(shell.end(), 7);
+}
