@@ -29,6 +29,9 @@ pub struct NodeInfo {
     pub memory_bytes_free: u64,
     /// Round trip to the answering node.
     pub rtt_us: Option<u32>,
+    /// Where it is in the network, microseconds: a point in a plane, and a height. A round trip between two nodes takes about the distance
+    /// of their points, and both heights.
+    pub coordinate_us: [i32; 3],
     pub traffic: Traffic,
 }
 

@@ -723,7 +723,7 @@ pub fn addressee(body: &[u8]) -> Result<(usize, VolumeId), Malformed> {
 /// # Errors
 /// [`Malformed`] if there is no such header or either part is too long.
 pub fn unpack<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<(T, usize), Malformed> {
-    let (header, payload) = postcard::take_from_bytes(body).map_err(|_| Malformed)?;
+    let (header, payload) = crate::decode_start(body)?;
     let at = body.len() - payload.len();
     if at > HEADER_BYTES_MAX || payload.len() > PAYLOAD_BYTES_MAX {
         return Err(Malformed);

@@ -16,7 +16,7 @@ use dunix_ids::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The version of the protocol between nodes; nodes with different versions refuse each other.
-pub const PROTOCOL_VERSION: u16 = 20;
+pub const PROTOCOL_VERSION: u16 = 21;
 /// Bytes of an encoded [`Header`].
 pub const HEADER_BYTES: usize = 16;
 /// Greatest bytes of stream data in one frame.
@@ -75,6 +75,8 @@ pub enum Kind {
     Goodbye = 18,
     /// The next frame is sent for the system call that the id names, for logs; no body.
     Cause = 19,
+    /// To the founder: the node that the id names has broken the protocol; no body.
+    Complaint = 20,
 }
 
 /// What the founder has all others know on each [`Lane`], so that they know what came before it.
@@ -123,7 +125,8 @@ impl Kind {
             | Kind::Alarm
             | Kind::Founder
             | Kind::Goodbye
-            | Kind::Cause => 0,
+            | Kind::Cause
+            | Kind::Complaint => 0,
         }
     }
 
@@ -156,6 +159,7 @@ impl Kind {
             17 => Kind::Founder,
             18 => Kind::Goodbye,
             19 => Kind::Cause,
+            20 => Kind::Complaint,
             _ => return None,
         })
     }

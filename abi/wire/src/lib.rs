@@ -92,8 +92,16 @@ pub fn encode<T: Serialize>(message: &T) -> Vec<u8> {
 /// # Errors
 /// [`Malformed`] if the bytes are of another shape or anything is left over.
 pub fn decode<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Malformed> {
-    match postcard::take_from_bytes(body) {
-        Ok((message, [])) => Ok(message),
+    match decode_start(body)? {
+        (message, []) => Ok(message),
         _ => Err(Malformed),
     }
+}
+
+/// Decodes what a peer's message begins with; returns the rest, too.
+///
+/// # Errors
+/// [`Malformed`] if the bytes are of another shape.
+pub fn decode_start<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<(T, &'a [u8]), Malformed> {
+    postcard::take_from_bytes(body).map_err(|_| Malformed)
 }

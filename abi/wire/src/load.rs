@@ -19,6 +19,8 @@ pub struct LoadEntry {
     pub node: NodeId,
     /// Guests that run or wait for a CPU, and places reserved for more; hundredths.
     pub runnable_centi: u32,
+    /// What of that gives way to programs of the usual priority (nice(2)); hundredths.
+    pub yielding_centi: u32,
     /// CPUs that the node may use; hundredths. 0: it is being emptied, and takes no programs.
     pub cpus_centi: u32,
     /// Share of the last seconds in which some guest waited for a CPU; hundredths of a per cent.
@@ -27,8 +29,22 @@ pub struct LoadEntry {
     pub memory_mib: u32,
     /// What of it could be used without paging, MiB.
     pub memory_free_mib: u32,
+    /// Where the node is in the network.
+    pub coordinate: Coordinate,
     /// How long ago this was true, milliseconds, when it was sent.
     pub age_ms: u32,
+}
+
+/// A place in the network: the round trip between two nodes is about the distance of their points, and both heights (Dabek, Cox, Kaashoek and
+/// Morris, "Vivaldi: a decentralized network coordinate system", 2004). The default is that of a node that has measured nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Coordinate {
+    /// In a plane; nanoseconds.
+    pub point_ns: [i32; 2],
+    /// What each way from this node takes beside that; nanoseconds.
+    pub height_ns: u32,
+    /// How well it has foretold the last round trips; thousandths.
+    pub confidence_milli: u16,
 }
 
 /// A one-way message.
@@ -114,10 +130,12 @@ mod tests {
     const ENTRY: LoadEntry = LoadEntry {
         node: NodeId(3),
         runnable_centi: 150,
+        yielding_centi: 50,
         cpus_centi: 200,
         pressure: 42,
         memory_mib: 4096,
         memory_free_mib: 1024,
+        coordinate: Coordinate { point_ns: [-7, 70_000], height_ns: 5, confidence_milli: 900 },
         age_ms: 9,
     };
 

@@ -290,6 +290,42 @@ fn what_computes_is_spread_evenly_and_then_stays() {
     assert!(is_even_again);
 }
 
+/// A program leaves a busy node, unless those there give way to it or it has chosen that node's CPUs.
+#[test]
+fn placement_goes_by_nice_and_affinity() {
+    const COMPUTES: &str = "while :; do :; done";
+    let Some(mut lab) = start("priority", WAITS) else { return };
+    // The first word is started on n1; where it executes grep is left to placement.
+    let stays = |first: &[&str]| {
+        let words = [&["run", "--"], first, &["grep", "Node:", "/proc/self/status"]].concat();
+        lab.ask(&words).trim_end().ends_with("n1")
+    };
+    let beside = |nice: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_dunix"));
+        command.args(["--fabric", &lab.name, "run", "--local", "--", "nice", "-n", nice]);
+        command.args(["sh", "-c", COMPUTES]).stdin(Stdio::null());
+        let mut guests: Vec<Child> = (0..4).map(|_| command.spawn().unwrap()).collect();
+        let are = |count| {
+            wait_until(Duration::from_secs(30), || nodes_of(&lab.name, COMPUTES).len() == count)
+        };
+        assert!(are(4));
+        let found = [&["env"][..], &["nice"], &["taskset", "-c", "0"]].map(stays);
+        for guest in &mut guests {
+            guest.kill().unwrap();
+            guest.wait().unwrap();
+        }
+        assert!(are(0));
+        found
+    };
+    let (usual, nice) = (beside("0"), beside("19"));
+    lab.input.write_all(b"0\n").unwrap();
+    assert_eq!(lab.end(), 0);
+    // The only CPU is no choice.
+    let has_choice = std::thread::available_parallelism().unwrap().get() > 1;
+    assert_eq!(usual, [false, false, has_choice]);
+    assert_eq!(nice, [true, false, true]);
+}
+
 /// Workers that wait for their first job for longer than their node looks at new children.
 #[test]
 fn children_that_begin_to_compute_late_are_spread_too() {
@@ -435,8 +471,17 @@ fn programs_run_over_a_link_that_delays_and_loses() {
     let nodes: Vec<serde_json::Value> =
         serde_json::from_str(&lab.ask(&["nodes", "--json"])).unwrap();
     let sum = lab.ask(&["run", "--spread", "--", "sh", "-c", "seq 200000 | cat | cksum"]);
+    let mut places = Vec::new();
+    let know_distance = wait_until(Duration::from_secs(60), || {
+        let nodes: Vec<dunix_admin_api::NodeInfo> =
+            serde_json::from_str(&lab.ask(&["nodes", "--json"])).unwrap();
+        places = nodes.iter().map(|node| node.coordinate_us.map(f64::from)).collect();
+        let [_, [x2, y2, height2], [x3, y3, height3]] = places[..] else { return false };
+        (3000.0..8000.0).contains(&((x2 - x3).hypot(y2 - y3) + height2 + height3))
+    });
     lab.input.write_all(b"0\n").unwrap();
     assert_eq!(lab.end(), 0);
+    assert!(know_distance, "{places:?}");
     let far = nodes.iter().filter(|node| node["rtt_us"].as_u64() >= Some(4000));
     assert_eq!(far.count(), 2, "{nodes:?}");
     let native = Command::new("sh").args(["-c", "seq 200000 | cksum"]).output().unwrap();

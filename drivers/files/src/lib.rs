@@ -49,7 +49,7 @@ use dunix_fuse::{Features, Session};
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder};
 use dunix_wire::{
-    Topic,
+    Malformed, Topic,
     files::{
         CHANGES_MAX, FileCall, FileNotice, FileRequest, Opening, RECLAIMS_MAX, Recall, pack, unpack,
     },
@@ -251,7 +251,15 @@ impl Files {
     }
 
     /// Handles a call of a peer and answers it, now or later.
-    pub fn handle(&self, from: NodeId, body: Bytes, reply: impl FnOnce(Vec<u8>) + Send + 'static) {
+    ///
+    /// # Errors
+    /// The bytes are none.
+    pub fn handle(
+        &self,
+        from: NodeId,
+        body: Bytes,
+        reply: impl FnOnce(Vec<u8>) + Send + 'static,
+    ) -> Result<(), Malformed> {
         match unpack::<FileCall>(&body) {
             Ok((FileCall::Ask(request), at)) => {
                 let question = Question { from, once: None, request, payload: body.slice(at..) };
@@ -313,12 +321,19 @@ impl Files {
                 self.0.runtime.spawn(async move { reply(pack(&files.runs(ino).await, &[])) });
             }
             // Dropping the reply tells the peer that there is no answer.
-            _ => tracing::warn!(%from, "a malformed call about files"),
+            _ => {
+                dunix_wire::decode_start::<FileCall>(&body)?;
+                tracing::warn!(%from, "a call about files is refused");
+            }
         }
+        Ok(())
     }
 
     /// Handles a one-way message of a peer.
-    pub fn notice(&self, from: NodeId, body: &[u8]) {
+    ///
+    /// # Errors
+    /// The bytes are none.
+    pub fn notice(&self, from: NodeId, body: &[u8]) -> Result<(), Malformed> {
         match unpack::<FileNotice>(body) {
             Ok((FileNotice::Release { handle }, _)) => {
                 let files = self.clone();
@@ -336,8 +351,12 @@ impl Files {
                 }
             }
             Ok((FileNotice::News(news), _)) if self.is_authority(from) => self.hear(news),
-            _ => tracing::warn!(%from, "a malformed notice about files"),
+            _ => {
+                dunix_wire::decode_start::<FileNotice>(body)?;
+                tracing::warn!(%from, "a notice about files is refused");
+            }
         }
+        Ok(())
     }
 
     fn is_authority(&self, node: NodeId) -> bool {
@@ -477,7 +496,8 @@ impl Files {
     fn tell_authority(&self, notice: &FileNotice) {
         let inner = &self.0;
         if inner.authority.is_some() {
-            self.notice(inner.me, &pack(notice, &[]));
+            // What this node has packed is not malformed.
+            let _ = self.notice(inner.me, &pack(notice, &[]));
         } else if let Err(error) = inner.link.tell(inner.authority_node, pack(notice, &[])) {
             tracing::debug!(%error, ?notice, "a notice is lost with the link");
         }
@@ -532,16 +552,16 @@ fn only_reads(request: &FileRequest) -> bool {
 }
 
 impl Handler for Files {
-    fn handle_message(&self, from: NodeId, body: Bytes) {
-        self.notice(from, &body);
+    fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed> {
+        self.notice(from, &body)
     }
 
-    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) {
-        self.handle(from, body, |answer| reply.send(answer));
+    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
+        self.handle(from, body, |answer| reply.send(answer))
     }
 
-    fn handle_stream(&self, from: NodeId, _: Bytes, _: MeshStream) {
-        tracing::warn!(%from, "a stream about files, which has none");
+    fn handle_stream(&self, _: NodeId, _: Bytes, _: MeshStream) -> Result<(), Malformed> {
+        Err(Malformed)
     }
 
     fn handle_peer(&self, event: &PeerEvent) {

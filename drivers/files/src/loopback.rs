@@ -85,10 +85,11 @@ impl Link for NodeLink {
         Box::pin(async move {
             self.nodes.calls.fetch_add(1, Ordering::Relaxed);
             let (answer, answered) = oneshot::channel();
-            self.nodes.node(to)?.handle(self.me, Bytes::from(body), |body| {
+            let handled = self.nodes.node(to)?.handle(self.me, Bytes::from(body), |body| {
                 // Nobody waits any more if the deadline has passed.
                 let _ = answer.send(Bytes::from(body));
             });
+            handled.map_err(|_| MeshError::Broken(to))?;
             match tokio::time::timeout(deadline, answered).await {
                 Ok(Ok(body)) => Ok(body),
                 Ok(Err(_)) => Err(MeshError::Unanswered(to)),
@@ -98,7 +99,6 @@ impl Link for NodeLink {
     }
 
     fn send(&self, to: NodeId, body: Vec<u8>) -> Result<(), MeshError> {
-        self.nodes.node(to)?.notice(self.me, &body);
-        Ok(())
+        self.nodes.node(to)?.notice(self.me, &body).map_err(|_| MeshError::Broken(to))
     }
 }

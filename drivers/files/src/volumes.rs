@@ -15,7 +15,7 @@ use bytes::Bytes;
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder};
 use dunix_wire::{
-    Topic,
+    Malformed, Topic,
     files::{
         FileAnswer, FileCall, FileReply, FileRequest, Statfs, address, addressee, pack, unpack,
     },
@@ -185,9 +185,15 @@ impl Volumes {
         Files::of_volume(volume, link, self.mesh.runtime(), self.me, node, authority)
     }
 
-    fn find(&self, body: &[u8]) -> Option<(Files, usize)> {
-        let (length, volume) = addressee(body).ok()?;
-        Some((self.lock().get(&volume)?.files.clone(), length))
+    fn find(&self, body: &[u8]) -> Result<Option<(Files, usize)>, Malformed> {
+        let (length, volume) = addressee(body)?;
+        Ok(self.lock().get(&volume).map(|part| (part.files.clone(), length)))
+    }
+
+    /// Returns the node that serves a volume which is known here.
+    #[must_use]
+    pub fn node_of(&self, volume: VolumeId) -> Option<NodeId> {
+        self.lock().get(&volume).map(|part| part.files.0.authority_node)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<VolumeId, Part>> {
@@ -196,20 +202,19 @@ impl Volumes {
 }
 
 impl Handler for Volumes {
-    fn handle_message(&self, from: NodeId, body: Bytes) {
-        if let Some((files, length)) = self.find(&body) {
-            files.notice(from, &body[..length]);
-        }
+    fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed> {
+        let Some((files, length)) = self.find(&body)? else { return Ok(()) };
+        files.notice(from, &body[..length])
     }
 
-    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) {
+    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
         // Dropping the reply tells the peer that there is no answer.
-        let Some((files, length)) = self.find(&body) else { return };
-        files.handle(from, body.slice(..length), |answer| reply.send(answer));
+        let Some((files, length)) = self.find(&body)? else { return Ok(()) };
+        files.handle(from, body.slice(..length), |answer| reply.send(answer))
     }
 
-    fn handle_stream(&self, from: NodeId, _: Bytes, _: MeshStream) {
-        tracing::warn!(%from, "a stream about a volume, which has none");
+    fn handle_stream(&self, _: NodeId, _: Bytes, _: MeshStream) -> Result<(), Malformed> {
+        Err(Malformed)
     }
 
     fn handle_peer(&self, event: &PeerEvent) {

@@ -1,15 +1,24 @@
 //! Where children go that fork(2) made: habits of their program first, then the policy.
 
-use crate::{ChildDid, Load, Placed, Wish};
+use crate::{ChildDid, Load, Placed, Program, Wish};
 
 impl Load {
     /// Decides at once where a child is to run: before its first instruction (`is_working` false), or
     /// when it has turned out to work by itself. `None`: that is left open.
     #[must_use]
-    pub fn place_child(&self, wish: Wish, program: &[u8], is_working: bool) -> Option<Placed> {
+    pub fn place_child(
+        &self,
+        wish: Wish,
+        program: &Program<'_>,
+        is_working: bool,
+    ) -> Option<Placed> {
         let may = {
             let habits = &mut self.shared.lock().habits;
-            if is_working { habits.may_move(program) } else { habits.may_start_away(program) }
+            if is_working {
+                habits.may_move(program.path)
+            } else {
+                habits.may_start_away(program.path)
+            }
         };
         if !may {
             return None;

@@ -1,6 +1,6 @@
 //! Measures this node's load, exchanges it, and decides where programs are placed.
 //!
-//! Owns: sampling ([`Sampler`]), the window of what is known of others, reservations, who is on its way, the spread's
+//! Owns: sampling ([`Sampler`]), the window of what is known of others, this node's coordinate, reservations, who is on its way, the spread's
 //! turns. The policy is the `placement` machine's.
 //!
 //! ```text
@@ -21,16 +21,16 @@ mod window;
 
 pub use dunix_placement::{ChildDid, NodeLoad, Reason, Wish};
 pub use memory::{Memory, MemoryLimit};
-pub use place::{PlaceError, Placed, Reserved};
+pub use place::{PlaceError, Placed, Program, Reserved};
 pub use sample::SampleConfig;
 pub use underway::Underway;
 
 use bytes::Bytes;
 use dunix_ids::NodeId;
-use dunix_placement::{Habits, Weights};
+use dunix_placement::{Coordinate, Habits, Weights, adjusted};
 use dunix_transport::{Handler, Mesh, MeshStream, PeerEvent, Responder};
 use dunix_wire::{
-    Topic,
+    Malformed, Topic,
     load::{LoadEntry, LoadMessage, Probe, Probed},
 };
 use reservations::Reservations;
@@ -69,6 +69,7 @@ struct State {
     departures: Departures,
     turns: Turns,
     habits: Habits,
+    coordinate: Coordinate,
     /// Programs placed here since the last sample, which does not show them.
     unseen: u32,
     /// When peers were last asked for their windows.
@@ -89,6 +90,7 @@ impl Load {
             departures: Departures::default(),
             turns: Turns::default(),
             habits: Habits::default(),
+            coordinate: Coordinate::default(),
             unseen: 0,
             asked: None,
             random: Random::new(),
@@ -151,11 +153,18 @@ impl Shared {
     }
 
     fn handle_message(&self, from: NodeId, message: LoadMessage) {
-        let now = Instant::now();
+        let (now, distance) = (Instant::now(), self.mesh.distance(from));
         let mut state = self.lock();
         match message {
             LoadMessage::Window(entries) => {
                 let own = self.mesh.node();
+                let sender = entries.first().filter(|entry| entry.node == from);
+                if let Some((sender, distance)) = sender.zip(distance) {
+                    let random = state.random.next();
+                    state.coordinate =
+                        adjusted(state.coordinate, &sender.coordinate, distance, random);
+                }
+                state.window.founder = Some(self.mesh.founder());
                 for entry in entries {
                     if entry.node != own {
                         state.window.learn(entry, now);
@@ -229,16 +238,19 @@ impl State {
             self.unseen = 0;
         }
         let expected = self.reservations.count(now).saturating_add(self.unseen);
-        let (running, young) = self.sampler.runnable(|host_pid| !self.departures.has(host_pid));
+        let stays = |host_pid| !self.departures.has(host_pid);
+        let (running, young) = self.sampler.runnable(stays);
         let young = young.saturating_sub(leaving);
         let runnable = running.saturating_add(young).saturating_add(expected);
         LoadEntry {
             node: own,
             runnable_centi: runnable.saturating_mul(100),
+            yielding_centi: self.sampler.yielding_centi(stays),
             cpus_centi: if self.is_draining { 0 } else { sample.cpus_centi },
             pressure: sample.pressure,
             memory_mib: mib(sample.memory.total),
             memory_free_mib: mib(sample.memory.free),
+            coordinate: self.coordinate,
             age_ms: 0,
         }
     }
@@ -263,23 +275,30 @@ struct LoadHandler {
 }
 
 impl Handler for LoadHandler {
-    fn handle_message(&self, from: NodeId, body: Bytes) {
-        let Some(shared) = self.shared.upgrade() else { return };
-        match LoadMessage::try_decode(&body) {
-            Some(message) => shared.handle_message(from, message),
-            None => tracing::warn!(%from, "a malformed load message"),
+    fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed> {
+        let message = LoadMessage::try_decode(&body).ok_or(Malformed)?;
+        if let Some(shared) = self.shared.upgrade() {
+            shared.handle_message(from, message);
         }
+        Ok(())
     }
 
-    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) {
-        let Some(shared) = self.shared.upgrade() else { return };
-        match Probe::try_decode(&body) {
-            Some(Probe) => reply.send(shared.probe().encode()),
-            None => tracing::warn!(%from, "a malformed probe"),
+    fn handle_call(&self, _from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
+        Probe::try_decode(&body).ok_or(Malformed)?;
+        if let Some(shared) = self.shared.upgrade() {
+            reply.send(shared.probe().encode());
         }
+        Ok(())
     }
 
-    fn handle_stream(&self, _from: NodeId, _header: Bytes, _stream: MeshStream) {}
+    fn handle_stream(
+        &self,
+        _from: NodeId,
+        _header: Bytes,
+        _stream: MeshStream,
+    ) -> Result<(), Malformed> {
+        Err(Malformed)
+    }
 
     fn handle_peer(&self, event: &PeerEvent) {
         let Some(shared) = self.shared.upgrade() else { return };

@@ -2,7 +2,7 @@
 
 use crate::{Load, NodeLoad, Reason, Wish};
 use dunix_ids::NodeId;
-use dunix_placement::{Placement, PlacementInput, place, settle, without};
+use dunix_placement::{Placement, PlacementInput, Tie, Tied, place, settle, without};
 use dunix_transport::Mesh;
 use dunix_wire::{
     Topic,
@@ -15,6 +15,18 @@ const PROBE_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// Entries as young as this are as good as an answer.
 const FRESH_MS: u32 = 100;
+
+/// What is known of a program that is to be placed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Program<'a> {
+    pub path: &'a [u8],
+    /// Its nice value is above 0.
+    pub is_nice: bool,
+    /// The node of the volume that it works in; `None`: the tree's.
+    pub files: Option<NodeId>,
+    /// The nodes where its streams lead.
+    pub partners: &'a [NodeId],
+}
 
 /// Where a program is to run, and why.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,14 +77,22 @@ impl std::fmt::Display for PlaceError {
 impl std::error::Error for PlaceError {}
 
 impl Load {
-    /// Asks afresh before a program goes where [`Load::place_now`] has said: that peer and another one, each of which holds a place for it.
+    /// Asks afresh before a program goes where [`Load::place_now`] has said: that peer and another one, a partner's if that seems to have room.
+    /// Each holds a place for it.
     /// Returns where it is to run, and the place there. `None`: neither has answered.
-    pub async fn confirm(&self, likely: NodeId) -> Option<(Placed, Option<Reserved>)> {
-        let peers = self.peers();
-        let input = self.input(Wish::Best, &[], &peers);
+    pub async fn confirm(
+        &self,
+        likely: NodeId,
+        program: &Program<'_>,
+    ) -> Option<(Placed, Option<Reserved>)> {
+        let (peers, ties) = (self.peers(), self.ties(program));
+        let input = self.input(Wish::Best, program, &peers, &ties);
         let asked = match place(&input) {
             Placement::Ask([first, second]) => {
-                [likely, if first == likely { second } else { first }]
+                let partners =
+                    program.partners.iter().copied().filter(|node| self.seems_free(*node));
+                let other = partners.chain([first]).find(|node| *node != likely);
+                [likely, other.unwrap_or(second)]
             }
             Placement::On { node, why } => return Some((self.placed(node, why), None)),
             Placement::Nowhere(_) => return None,
@@ -81,12 +101,12 @@ impl Load {
         (!matches!(why, Reason::NobodyAnswered { .. })).then(|| (self.placed(node, why), reserved))
     }
 
-    /// Decides at once where a program (its path) is to run, from what is known of others. Nothing is reserved at the other
+    /// Decides at once where a program is to run, from what is known of others. Nothing is reserved at the other
     /// node, only remembered here; some peers are asked for next time.
     ///
     /// # Errors
     /// A node was asked for that is not up.
-    pub fn place_now(&self, wish: Wish, program: &[u8]) -> Result<Placed, PlaceError> {
+    pub fn place_now(&self, wish: Wish, program: &Program<'_>) -> Result<Placed, PlaceError> {
         self.decide_now(wish, program, false).map(|placed| self.placed(placed.node, placed.why))
     }
 
@@ -94,11 +114,11 @@ impl Load {
     pub(crate) fn decide_now(
         &self,
         wish: Wish,
-        program: &[u8],
+        program: &Program<'_>,
         is_running: bool,
     ) -> Result<Placed, PlaceError> {
-        let peers = self.peers();
-        let mut input = self.input(wish, program, &peers);
+        let (peers, ties) = (self.peers(), self.ties(program));
+        let mut input = self.input(wish, program, &peers, &ties);
         if is_running {
             input.own_load = without(input.own_load, input.weights, 0);
         }
@@ -125,7 +145,9 @@ impl Load {
     /// than this node would be without them, and reserves a place there. `None`: none of two was.
     pub async fn relieve(&self, programs: u32, memory_mib: u32) -> Option<Placed> {
         let peers = self.peers();
-        let mut input = self.input(Wish::Best, &[], &peers);
+        // They compute, and wait for no file or stream; and the CPUs of all nodes are to be used, also by who gives way.
+        let program = Program { is_nice: true, ..Program::default() };
+        let mut input = self.input(Wish::Best, &program, &peers, &[]);
         input.weights.program_centi = input.weights.program_centi.saturating_mul(programs);
         input.memory_mib = memory_mib;
         input.own_load = without(self.own_load(), input.weights, memory_mib);
@@ -152,20 +174,58 @@ impl Load {
         peers.into_iter().map(|peer| peer.node).filter(|node| state.window.takes(*node)).collect()
     }
 
-    fn input<'a>(&self, wish: Wish, program: &[u8], peers: &'a [NodeId]) -> PlacementInput<'a> {
+    /// Whether a peer had a CPU free when it was last heard of.
+    fn seems_free(&self, node: NodeId) -> bool {
+        let state = self.shared.lock();
+        state.window.get(node).is_some_and(|entry| entry.runnable_centi < entry.cpus_centi)
+    }
+
+    fn ties(&self, program: &Program<'_>) -> Vec<Tie> {
+        let mesh = &self.shared.mesh;
+        let files = (Tied::Files, program.files.unwrap_or_else(|| mesh.founder()));
+        let streams = program.partners.iter().map(|node| (Tied::Stream, *node));
+        let state = self.shared.lock();
+        let coordinate = |node| match node == mesh.node() {
+            true => Some(state.coordinate),
+            false => state.window.get(node).map(|entry| entry.coordinate),
+        };
+        let tie = |(what, node)| Tie { what, node, coordinate: coordinate(node) };
+        streams.chain([files]).map(tie).collect()
+    }
+
+    fn input<'a>(
+        &self,
+        wish: Wish,
+        program: &Program<'_>,
+        peers: &'a [NodeId],
+        ties: &'a [Tie],
+    ) -> PlacementInput<'a> {
         let own = self.shared.mesh.node();
         let mut state = self.shared.lock();
-        // Its own turn would come, too.
-        let wish = if wish == Wish::Spread && state.is_draining { Wish::Best } else { wish };
+        // Its own turn would come, too; and its CPUs are about to go.
+        let may_stay = matches!(wish, Wish::Spread | Wish::Bound);
+        let wish = if may_stay && state.is_draining { Wish::Best } else { wish };
         // Measuring takes longer than deciding: not where there is no choice.
         let is_choice = wish == Wish::Best && !peers.is_empty();
         let own_load = match is_choice {
             true => node_load(&state.entry_without(1, own, Instant::now())),
             false => NodeLoad::default(),
         };
-        let cursor = if wish == Wish::Spread { state.turns.take(program) } else { 0 };
+        let cursor = if wish == Wish::Spread { state.turns.take(program.path) } else { 0 };
         let (random, weights) = (state.random.next(), self.shared.weights);
-        PlacementInput { own, own_load, peers, wish, random, cursor, weights, memory_mib: 0 }
+        let (is_nice, memory_mib) = (program.is_nice, 0);
+        PlacementInput {
+            own,
+            own_load,
+            peers,
+            wish,
+            memory_mib,
+            is_nice,
+            ties,
+            random,
+            cursor,
+            weights,
+        }
     }
 
     /// A program counts at once, not only when it is first seen to run.
@@ -213,8 +273,10 @@ impl Load {
 fn node_load(entry: &LoadEntry) -> NodeLoad {
     NodeLoad {
         runnable_centi: entry.runnable_centi,
+        yielding_centi: entry.yielding_centi,
         cpus_centi: entry.cpus_centi,
         memory_mib: entry.memory_mib,
         memory_free_mib: entry.memory_free_mib,
+        coordinate: entry.coordinate,
     }
 }

@@ -10,6 +10,7 @@
 
 use crate::memory::{Memory, MemoryLimit};
 use dunix_linux::idlers::Idlers;
+use dunix_placement::yielding_centi;
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -54,10 +55,18 @@ pub(crate) struct Sampler {
     cpus_centi: u32,
     memory: Option<MemoryLimit>,
     last: Option<Taken>,
-    /// The processes that count in the last sample, with their threads that run or wait for a CPU; none: it is young.
-    counted: Vec<(u32, u32)>,
+    /// The processes that count in the last sample.
+    counted: Vec<Counted>,
     /// Those that did not count; none if `proc` is not this process's own.
     idlers: Option<Idlers<()>>,
+}
+
+#[derive(Clone, Copy)]
+struct Counted {
+    pid: u32,
+    /// Those that run or wait for a CPU; none: it is young.
+    threads: u32,
+    nice: i8,
 }
 
 impl Sampler {
@@ -95,19 +104,26 @@ impl Sampler {
 
     /// Of the last sample's processes that `counts`: the threads that run or wait for a CPU, and the young processes that do not.
     pub(crate) fn runnable(&self, counts: impl Fn(u32) -> bool) -> (u32, u32) {
-        let counted = self.counted.iter().filter(|(pid, _)| counts(*pid));
-        counted.fold((0, 0), |(running, young), (_, threads)| {
+        let counted = self.counted.iter().filter(|one| counts(one.pid));
+        counted.fold((0, 0), |(running, young), Counted { threads, .. }| {
             (threads.saturating_add(running), young + u32::from(*threads == 0))
         })
     }
 
+    /// What of their running threads gives way to a program of the usual priority; hundredths.
+    pub(crate) fn yielding_centi(&self, counts: impl Fn(u32) -> bool) -> u32 {
+        let counted = self.counted.iter().filter(|one| counts(one.pid));
+        let each = counted.map(|one| one.threads.saturating_mul(yielding_centi(one.nice)));
+        each.fold(0, u32::saturating_add)
+    }
+
     /// A process has left since the last sample.
     pub(crate) fn forget(&mut self, pid: u32) {
-        self.counted.retain(|(counted, _)| *counted != pid);
+        self.counted.retain(|one| one.pid != pid);
     }
 
     /// Looks at all processes but this one. Who has slept for long counts again when it has had a CPU.
-    fn count(&mut self, now: Instant) -> Vec<(u32, u32)> {
+    fn count(&mut self, now: Instant) -> Vec<Counted> {
         let uptime = fs::read_to_string(self.proc.join("uptime"));
         let uptime = uptime.ok().as_deref().and_then(ticks_of);
         let mut counted = Vec::new();
@@ -123,7 +139,7 @@ impl Sampler {
             let age = uptime.map(|uptime| uptime.saturating_sub(stat.started_ticks));
             let is_young = age.is_some_and(|age| age < YOUNG_TICKS);
             if runs > 0 || stat.state == State::Waits && is_young {
-                counted.push((pid, runs));
+                counted.push(Counted { pid, threads: runs, nice: stat.nice });
             } else if let Some(idlers) = &mut self.idlers {
                 idlers.keep(pid, now, ());
             }
@@ -181,6 +197,7 @@ enum State {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Stat {
     state: State,
+    nice: i8,
     threads: u32,
     started_ticks: u64,
 }
@@ -190,7 +207,7 @@ fn stat_of(process: &Path) -> Option<Stat> {
 }
 
 /// Reads `/proc/<pid>/stat` (proc(5)): the name may hold anything; after it the state is the first
-/// field, the number of threads the 18th, the start the 20th.
+/// field, the nice value the 17th, the number of threads the 18th, the start the 20th.
 fn parse_stat(text: &str) -> Option<Stat> {
     let mut fields = text.rsplit_once(')')?.1.split_whitespace();
     let state = match fields.next()? {
@@ -198,9 +215,10 @@ fn parse_stat(text: &str) -> Option<Stat> {
         "S" | "D" | "I" => State::Waits,
         _ => State::Still,
     };
-    let threads = fields.nth(16)?.parse().ok()?;
+    let nice = fields.nth(15)?.parse().ok()?;
+    let threads = fields.next()?.parse().ok()?;
     let started_ticks = fields.nth(1)?.parse().ok()?;
-    Some(Stat { state, threads, started_ticks })
+    Some(Stat { state, nice, threads, started_ticks })
 }
 
 /// Reads the first field of `/proc/uptime`, `12.34`, as 1234.
@@ -224,7 +242,7 @@ mod tests {
     #[test]
     fn kernel_texts_are_read() {
         let stat = "12 (a b) R) S 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 21 0 99 5";
-        let expected = Stat { state: State::Waits, threads: 21, started_ticks: 99 };
+        let expected = Stat { state: State::Waits, nice: 16, threads: 21, started_ticks: 99 };
         assert_eq!(parse_stat(stat), Some(expected));
         assert_eq!(parse_stat("12 (cc1) R 1"), None);
         assert_eq!(parse_stat("12 (cc1"), None);

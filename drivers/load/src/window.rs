@@ -15,6 +15,8 @@ const AGE_MAX: Duration = Duration::from_secs(30);
 /// Entries with the instant at which they were true.
 #[derive(Default)]
 pub(crate) struct Window {
+    /// Has the tree, so everybody needs to know where it is, however many there are.
+    pub(crate) founder: Option<NodeId>,
     entries: BTreeMap<NodeId, (LoadEntry, Instant)>,
 }
 
@@ -28,7 +30,10 @@ impl Window {
         }
         self.entries.insert(entry.node, (entry, taken));
         if self.entries.len() > NODES_MAX {
-            let oldest = self.entries.iter().min_by_key(|(_, (_, taken))| *taken);
+            let oldest = self
+                .entries
+                .iter()
+                .min_by_key(|(node, (_, taken))| (self.founder == Some(**node), *taken));
             if let Some(oldest) = oldest.map(|(node, _)| *node) {
                 self.entries.remove(&oldest);
             }
@@ -47,6 +52,11 @@ impl Window {
         self.entries.get(&node).is_none_or(|(entry, _)| entry.cpus_centi > 0)
     }
 
+    /// Returns the last that was heard of a node.
+    pub(crate) fn get(&self, node: NodeId) -> Option<&LoadEntry> {
+        self.entries.get(&node).map(|(entry, _)| entry)
+    }
+
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.entries.remove(&node);
     }
@@ -61,10 +71,10 @@ impl Window {
         self.entries.values().map(aged).collect()
     }
 
-    /// Returns what is worth telling a peer: the own entry, then the freshest.
+    /// Returns what is worth telling a peer: the own entry, the founder's, then the freshest.
     pub(crate) fn best(&mut self, own: LoadEntry, now: Instant) -> Vec<LoadEntry> {
         let mut entries = self.entries(now);
-        entries.sort_by_key(|entry| (entry.age_ms, entry.node));
+        entries.sort_by_key(|entry| (self.founder != Some(entry.node), entry.age_ms, entry.node));
         entries.insert(0, own);
         entries.truncate(WINDOW_ENTRIES_MAX);
         entries
@@ -81,10 +91,12 @@ mod tests {
         LoadEntry {
             node,
             runnable_centi,
+            yielding_centi: 0,
             cpus_centi,
             pressure,
             memory_mib,
             memory_free_mib,
+            coordinate: dunix_wire::load::Coordinate::default(),
             age_ms,
         }
     }
@@ -114,15 +126,15 @@ mod tests {
     }
 
     #[test]
-    fn the_window_is_bounded_and_keeps_the_freshest() {
+    fn the_window_is_bounded_and_keeps_the_founder_and_the_freshest() {
         let now = Instant::now() + AGE_MAX;
-        let mut window = Window::default();
+        let mut window = Window { founder: Some(NodeId(1)), ..Window::default() };
         for node in 0..200 {
             window.learn(entry(node, 0, 200 - node), now);
         }
         assert_eq!(window.entries(now).len(), NODES_MAX);
         let best = window.best(entry(500, 0, 0), now);
         assert_eq!(best.len(), WINDOW_ENTRIES_MAX);
-        assert_eq!((best[0].node, best[1].node), (NodeId(500), NodeId(199)));
+        assert_eq!([0, 1, 2].map(|at| best[at].node.0), [500, 1, 199]);
     }
 }

@@ -4,7 +4,7 @@
 mod support;
 
 use dunix_ids::NodeId;
-use dunix_load::{Load, PlaceError, Reason, SampleConfig, Wish};
+use dunix_load::{Load, PlaceError, Program, Reason, SampleConfig, Wish};
 use dunix_transport::{Mesh, keys};
 use std::{fs, path::PathBuf, time::Duration};
 use support::{FABRIC, PATIENCE, Segment, config};
@@ -21,7 +21,7 @@ impl Processes {
             fs::create_dir_all(&directory).expect("writable");
             fs::write(
                 directory.join("stat"),
-                format!("{pid} (cc1) R 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 1 0 1 1"),
+                format!("{pid} (cc1) R 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 0 1 0 1 1"),
             )
             .expect("writable");
         }
@@ -81,8 +81,10 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     assert_eq!((known[0].node, known[0].runnable_centi), (NodeId(2), 0));
     assert_eq!((known[1].node, known[1].runnable_centi), (NodeId(3), 300));
 
+    let program = Program { path: b"/bin/program", ..Program::default() };
+
     // Node 1 is full, node 2 idle. What was known counts for nothing: two peers are asked.
-    let (placed, reserved) = load.confirm(NodeId(3)).await.expect("answered");
+    let (placed, reserved) = load.confirm(NodeId(3), &program).await.expect("answered");
     assert_eq!(placed.node, NodeId(2));
     assert!(matches!(placed.why, Reason::LessBusy { .. }), "{}", placed.why);
     // The place is held: node 2 counts it before any program has come; node 3's was given back.
@@ -92,32 +94,30 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     until("node 2 released", || loads[1].1.own().runnable_centi == 0).await;
 
     // Who decide at the same time, knowing the same, do not all go to one node.
-    let (one, other) = tokio::join!(load.confirm(NodeId(2)), loads[2].1.confirm(NodeId(2)));
-    let (third, fourth) = (load.confirm(NodeId(2)).await, load.confirm(NodeId(2)).await);
+    let (one, other) =
+        tokio::join!(load.confirm(NodeId(2), &program), loads[2].1.confirm(NodeId(2), &program));
+    let (third, fourth) =
+        (load.confirm(NodeId(2), &program).await, load.confirm(NodeId(2), &program).await);
     let answers = [one, other, third, fourth].map(|answer| answer.expect("answered"));
     assert_eq!(answers.each_ref().map(|(placed, _)| placed.node.0), [2, 2, 2, 1]);
     drop(answers);
 
     // What was placed there counts here as well, until node 2 is heard again.
     until("node 2 idle", || load.peers_load()[0].runnable_centi == 0).await;
-    assert_eq!(load.place_now(Wish::Best, b"/bin/program").expect("placed").node, NodeId(2));
+    assert_eq!(load.place_now(Wish::Best, &program).expect("placed").node, NodeId(2));
     assert_eq!(load.peers_load()[0].runnable_centi, 100);
-    let nodes: Vec<u32> = (0..4)
-        .map(|_| load.place_now(Wish::Spread, b"/bin/program").expect("placed").node.0)
-        .collect();
+    let nodes: Vec<u32> =
+        (0..4).map(|_| load.place_now(Wish::Spread, &program).expect("placed").node.0).collect();
     assert_eq!(nodes, [2, 3, 1, 2]);
-    assert_eq!(load.place_now(Wish::Local, b"/bin/program").expect("placed").node, NodeId(1));
-    assert_eq!(
-        load.place_now(Wish::Forced(NodeId(3)), b"/bin/program").expect("placed").node,
-        NodeId(3)
-    );
-    let refused = load.place_now(Wish::Forced(NodeId(9)), b"/bin/program");
+    assert_eq!(load.place_now(Wish::Local, &program).expect("placed").node, NodeId(1));
+    assert_eq!(load.place_now(Wish::Forced(NodeId(3)), &program).expect("placed").node, NodeId(3));
+    let refused = load.place_now(Wish::Forced(NodeId(9)), &program);
     assert_eq!(refused, Err(PlaceError::NotUp(NodeId(9))));
-    let (idle, _) = loads[1].1.confirm(NodeId(1)).await.expect("there is room");
+    let (idle, _) = loads[1].1.confirm(NodeId(1), &program).await.expect("there is room");
     assert!(matches!(idle.why, Reason::Room { .. }));
 
     // Who is on his way counts there, whatever that node says meanwhile, and not here.
-    let working = || load.place_child(Wish::Best, b"/bin/program", true).expect("placed").node;
+    let working = || load.place_child(Wish::Best, &program, true).expect("placed").node;
     until("node 2 idle again", || load.peers_load()[0].runnable_centi == 0).await;
     assert_eq!((load.own().runnable_centi, working()), (300, NodeId(2)));
     let underway = load.departs(1_000_001, NodeId(2));
@@ -128,7 +128,7 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     // A node that goes down is not chosen and not listed.
     loads[1].0.stop().await;
     until("node 2 gone", || load.peers_load().iter().all(|entry| entry.node != NodeId(2))).await;
-    assert_ne!(load.place_now(Wish::Best, b"/bin/program").expect("placed").node, NodeId(2));
+    assert_ne!(load.place_now(Wish::Best, &program).expect("placed").node, NodeId(2));
     for (mesh, _) in &loads {
         mesh.stop().await;
     }

@@ -29,7 +29,7 @@ use dunix_ids::{Ino, NodeId, Pid, VolumeId};
 pub use dunix_locks_table::LockTable;
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder};
 use dunix_wire::{
-    Topic,
+    Malformed, Topic,
     locks::{FILES_MAX, Lock, LockCall, LockKind, LockNotice, LockOwner, LockReply, LockWish},
 };
 use flocked::Flocked;
@@ -431,9 +431,9 @@ fn read(node: NodeId, answer: Result<Bytes, MeshError>) -> Option<LockReply> {
 }
 
 impl Handler for Locks {
-    fn handle_message(&self, from: NodeId, body: Bytes) {
-        match dunix_wire::decode(&body) {
-            Ok(LockNotice::Retry(pid)) if self.0.mesh.is_founder(from) => {
+    fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed> {
+        match dunix_wire::decode(&body)? {
+            LockNotice::Retry(pid) if self.0.mesh.is_founder(from) => {
                 if self.local().users.values().any(|user| *user == pid) {
                     self.wake(pid);
                 } else {
@@ -441,29 +441,30 @@ impl Handler for Locks {
                     self.tell_authority(LockNotice::Gone(pid));
                 }
             }
-            Ok(LockNotice::GivenUp(thread)) => self.waits_no_more(from, thread),
-            Ok(LockNotice::Gone(pid)) => self.process_gone(from, pid),
-            Ok(LockNotice::Came { pid, grant }) => self.process_came(from, pid, grant),
-            _ => tracing::warn!(%from, "a malformed notice about locks"),
+            LockNotice::GivenUp(thread) => self.waits_no_more(from, thread),
+            LockNotice::Gone(pid) => self.process_gone(from, pid),
+            LockNotice::Came { pid, grant } => self.process_came(from, pid, grant),
+            _ => tracing::warn!(%from, "a notice about locks is refused"),
         }
+        Ok(())
     }
 
-    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) {
+    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
         let locks = self.clone();
-        match dunix_wire::decode(&body) {
-            Ok(LockCall::Ask { ino, lock, wish })
+        match dunix_wire::decode(&body)? {
+            LockCall::Ask { ino, lock, wish }
                 if self.0.me == self.0.mesh.founder() && authority::is_sound(from, &lock) =>
             {
                 self.0.runtime.spawn(async move {
                     reply.send(dunix_wire::encode(&locks.decide(from, ino, lock, wish).await));
                 });
             }
-            Ok(LockCall::Held(inos)) if self.0.mesh.is_founder(from) && inos.len() <= FILES_MAX => {
+            LockCall::Held(inos) if self.0.mesh.is_founder(from) && inos.len() <= FILES_MAX => {
                 self.0.runtime.spawn_blocking(move || {
                     reply.send(dunix_wire::encode(&LockReply::Held(locks.held(&inos))));
                 });
             }
-            Ok(LockCall::All) if self.0.mesh.is_founder(from) => {
+            LockCall::All if self.0.mesh.is_founder(from) => {
                 self.0.runtime.spawn_blocking(move || {
                     reply.send(dunix_wire::encode(&LockReply::Held(locks.held(&locks.files()))));
                     let users: Vec<Pid> = locks.local().users.values().copied().collect();
@@ -471,12 +472,13 @@ impl Handler for Locks {
                 });
             }
             // Dropping the reply tells the peer that there is no answer.
-            _ => tracing::warn!(%from, "a malformed question about locks"),
+            _ => tracing::warn!(%from, "a question about locks is refused"),
         }
+        Ok(())
     }
 
-    fn handle_stream(&self, from: NodeId, _: Bytes, _: MeshStream) {
-        tracing::warn!(%from, "a stream about locks, which has none");
+    fn handle_stream(&self, _: NodeId, _: Bytes, _: MeshStream) -> Result<(), Malformed> {
+        Err(Malformed)
     }
 
     fn handle_peer(&self, event: &PeerEvent) {

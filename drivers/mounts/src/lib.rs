@@ -20,7 +20,7 @@ use dunix_ids::{NodeId, VolumeId};
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder};
 use dunix_volume::Volumes;
 use dunix_wire::{
-    Topic,
+    Malformed, Topic,
     mounts::{MountsCall, MountsReply, Source, Volume, VolumeRefusal, VolumeTable},
 };
 use here::Here;
@@ -341,15 +341,12 @@ fn reply_of(result: Result<(), VolumeRefusal>) -> MountsReply {
 }
 
 impl Handler for Mounts {
-    fn handle_message(&self, from: NodeId, _: Bytes) {
-        tracing::warn!(%from, "a message about volumes that is no question");
+    fn handle_message(&self, _: NodeId, _: Bytes) -> Result<(), Malformed> {
+        Err(Malformed)
     }
 
-    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) {
-        let Ok(call) = dunix_wire::decode(&body) else {
-            tracing::warn!(%from, "a malformed question about volumes");
-            return;
-        };
+    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
+        let call = dunix_wire::decode(&body)?;
         let mounts = self.clone();
         self.0.runtime.spawn(async move {
             // Dropping the reply tells the peer that there is no answer.
@@ -357,10 +354,11 @@ impl Handler for Mounts {
                 reply.send(dunix_wire::encode(&answer));
             }
         });
+        Ok(())
     }
 
-    fn handle_stream(&self, from: NodeId, _: Bytes, _: MeshStream) {
-        tracing::warn!(%from, "a stream about volumes, which has none");
+    fn handle_stream(&self, _: NodeId, _: Bytes, _: MeshStream) -> Result<(), Malformed> {
+        Err(Malformed)
     }
 
     fn handle_peer(&self, event: &PeerEvent) {

@@ -30,7 +30,7 @@ use dunix_ids::NodeId;
 use dunix_registry::{PortTable, Reservation, WatchedPorts};
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder};
 use dunix_wire::{
-    Topic,
+    Malformed, Topic,
     names::{Connection, NameCall, NameMessage, NameReply, NodePorts},
 };
 use serde::{Deserialize, Serialize};
@@ -396,32 +396,36 @@ impl Drop for AboutToBind<'_> {
 }
 
 impl Handler for Names {
-    fn handle_message(&self, from: NodeId, body: Bytes) {
-        match dunix_wire::decode::<NameMessage>(&body) {
-            Ok(NameMessage::Datagram(datagram)) => self.deliver(from, datagram),
-            Ok(NameMessage::Refused { from: sender, to }) => self.pass_refusal(from, sender, to),
-            Err(_) => tracing::warn!(%from, "a malformed message about names"),
+    fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed> {
+        match dunix_wire::decode::<NameMessage>(&body)? {
+            NameMessage::Datagram(datagram) => self.deliver(from, datagram),
+            NameMessage::Refused { from: sender, to } => self.pass_refusal(from, sender, to),
         }
+        Ok(())
     }
 
-    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) {
-        let Ok(call) = dunix_wire::decode::<NameCall>(&body) else {
-            tracing::warn!(%from, "a malformed question about names");
-            return;
-        };
+    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
+        let call = dunix_wire::decode::<NameCall>(&body)?;
         let names = self.clone();
         tokio::spawn(async move {
             reply.send(dunix_wire::encode(&names.answer(from, call).await));
         });
+        Ok(())
     }
 
-    fn handle_stream(&self, from: NodeId, header: Bytes, stream: MeshStream) {
-        match dunix_wire::decode::<Connection>(&header) {
-            Ok(connection) if is_loopback(connection.server.ip()) => {
+    fn handle_stream(
+        &self,
+        from: NodeId,
+        header: Bytes,
+        stream: MeshStream,
+    ) -> Result<(), Malformed> {
+        match dunix_wire::decode::<Connection>(&header)? {
+            connection if is_loopback(connection.server.ip()) => {
                 tokio::spawn(lead::arrive(self.clone(), connection, stream));
             }
-            _ => tracing::warn!(%from, "a malformed connection header"),
+            _ => tracing::warn!(%from, "a connection to no loopback address is refused"),
         }
+        Ok(())
     }
 
     fn handle_peer(&self, event: &PeerEvent) {

@@ -11,7 +11,7 @@
 //! Which leave is the `placement` machine's to say ([`dunix_placement::leavers`], [`dunix_placement::heavy_leavers`]), whom to ask
 //! the [`Policy`](crate::Policy)'s.
 
-use crate::config::{Departure, PlaceWish, Relief};
+use crate::config::{Departure, PlaceWish, Priority, Relief};
 use crate::node::{Local, Node, State};
 use dunix_ids::{NodeId, Pid};
 use dunix_placement::{
@@ -73,7 +73,7 @@ impl Settled {
 
 impl Node {
     /// Whether a process has descriptors of its own here that would be slow from afar: a server that is moved
-    /// from its connections serves nobody better.
+    /// from its connections serves nobody better. So it is with CPUs that it has chosen.
     fn holds_to_here(&self, pid: Pid) -> bool {
         let found = self.look(|state| {
             let remote = state.locals.get(&pid)?.remote.for_child();
@@ -86,7 +86,7 @@ impl Node {
         };
         let mut own =
             crate::host::objects_of(host_pid).filter(|number| remote.get(*number).is_none());
-        own.any(|number| !is_relayed(number))
+        Priority::of(host_pid).is_bound || own.any(|number| !is_relayed(number))
     }
 }
 

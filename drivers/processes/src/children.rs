@@ -9,7 +9,7 @@
 //! It is made here, by the host's copy on write, and moved: the parent never waits for it. Most
 //! children execute at once, and are placed then.
 
-use crate::config::{ChildQuestion, Decision, Departure, Placement};
+use crate::config::{ChildQuestion, Decision, Departure, Placement, Priority};
 use crate::node::{Local, Node, lock};
 use dunix_ids::{NodeId, Pid};
 use dunix_placement::ChildDid;
@@ -92,11 +92,18 @@ impl Node {
     }
 
     fn decide_for_child(&self, pid: Pid, is_working: bool) -> Option<Decision> {
+        let priority = Priority::of(self.look(|state| state.host_pid(pid))?);
         let question = self.look(|state| {
             let local = state.locals.get(&pid).filter(|_| !state.is_gathered(pid))?;
             let (program, wish) = (local.exe_path.clone(), local.wish);
             // Nothing is copied from a process that lacks pages itself.
-            (!local.lacks_pages()).then_some(ChildQuestion { pid, program, wish, is_working })
+            (!local.lacks_pages()).then_some(ChildQuestion {
+                pid,
+                program,
+                wish,
+                priority,
+                is_working,
+            })
         })?;
         self.policy.place_child(&question)
     }

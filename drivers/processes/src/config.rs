@@ -8,7 +8,7 @@ use dunix_coordination::Store;
 use dunix_guest_abi::doorbell::{
     EXEC_PLACE_LOCAL, EXEC_PLACE_PIN, EXEC_PLACE_SPREAD, LOCK_HOST, OP_LOCK,
 };
-use dunix_ids::{NodeId, ObjectId, Pid};
+use dunix_ids::{NodeId, ObjectId, Pid, VolumeId};
 use dunix_linux::Errno;
 use dunix_linux::description_locks::{LockAct, PartLock};
 use dunix_placement::{ChildDid, NodeLoad};
@@ -65,8 +65,13 @@ pub trait Policy: Send + Sync + 'static {
     /// Answers at once, from what is known: the doorbell waits for it.
     fn place(&self, question: &PlaceQuestion) -> Decision;
     /// Has the last word on an exec that [`Policy::place`] has sent to a peer, and may take the time to ask; `None`: it goes there. What
-    /// comes with a decision is dropped when the image is at its node.
-    fn confirm(&self, _wish: PlaceWish, _to: NodeId) -> Boxed<'_, Option<(Decision, Departure)>> {
+    /// comes with a decision is dropped when the image is at its node. The ties are looked for if they are awaited.
+    fn confirm<'a>(
+        &'a self,
+        _question: &'a PlaceQuestion,
+        _to: NodeId,
+        _ties: Boxed<'a, Ties>,
+    ) -> Boxed<'a, Option<(Decision, Departure)>> {
         Box::pin(std::future::ready(None))
     }
     /// As [`Policy::place`] for a child, before its first instruction and again when it turns out to work by
@@ -125,6 +130,25 @@ pub struct PlaceQuestion {
     pub is_root: bool,
     /// What its environment asks for.
     pub wish: PlaceWish,
+    pub priority: Priority,
+}
+
+/// What a process has told its kernel's scheduler.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Priority {
+    /// Its nice value is above 0.
+    pub is_nice: bool,
+    /// It may use only some of its node's CPUs (sched_setaffinity(2)).
+    pub is_bound: bool,
+}
+
+/// What a process goes on using wherever it runs.
+#[derive(Clone, Default, Debug)]
+pub struct Ties {
+    /// That of its working directory.
+    pub volume: Option<VolumeId>,
+    /// The nodes that have the pipes, sockets and terminals of its standard streams.
+    pub partners: Vec<NodeId>,
 }
 
 /// What is known of a child that fork(2) has made and that has executed nothing since.
@@ -135,6 +159,7 @@ pub struct ChildQuestion {
     pub program: Arc<[u8]>,
     /// What the environment of that program asked for.
     pub wish: PlaceWish,
+    pub priority: Priority,
     /// It has computed for a while; otherwise it is just made and has run nothing.
     pub is_working: bool,
 }

@@ -27,6 +27,7 @@ mod launch;
 mod limits;
 mod list;
 mod moving;
+mod needs;
 mod node;
 mod ops;
 mod procfs;
@@ -43,8 +44,8 @@ mod tracing;
 pub use call::{Caller, DoorbellCall};
 pub use config::{
     ChildQuestion, Decision, Departure, Extension, Keepers, LockCall, LocksAnswer, LocksComing,
-    LocksLeaving, NoExtension, PlaceQuestion, PlaceWish, Placement, Policy, PortCall,
-    ProcessesConfig, Relief, StayHere,
+    LocksLeaving, NoExtension, PlaceQuestion, PlaceWish, Placement, Policy, PortCall, Priority,
+    ProcessesConfig, Relief, StayHere, Ties,
 };
 pub use counts::Totals;
 pub use dunix_placement::{ChildDid, NodeLoad};

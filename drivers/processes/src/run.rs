@@ -1,6 +1,6 @@
 //! Roots: what a user runs from outside, here or at another node.
 
-use crate::config::{PlaceQuestion, PlaceWish, Placement};
+use crate::config::{PlaceQuestion, Placement};
 use crate::launch::{Launch, LaunchError, Origin};
 use crate::node::{Node, RootEnd};
 use crate::remote::{Capture, NotGone, RemoteTable, empty_record};
@@ -126,8 +126,8 @@ impl Node {
             Some(node) => Placement::OnlyAt(node),
             None => {
                 let exe_path = run.program.clone();
-                let wish = PlaceWish::Policy;
-                let question = PlaceQuestion { pid, exe_path, is_root: true, wish };
+                let (wish, priority) = Default::default();
+                let question = PlaceQuestion { pid, exe_path, is_root: true, wish, priority };
                 self.policy.place(&question).placement
             }
         };

@@ -12,8 +12,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use dunix_wire::frame::Kind;
 use std::{
     io::{self, BufRead, ErrorKind, IoSlice, Write},
+    os::fd::AsFd,
     pin::Pin,
     task::{Context, Poll, Waker, ready},
+    time::Duration,
 };
 use tokio::{io::AsyncWrite, net::TcpStream};
 
@@ -92,6 +94,11 @@ impl Connection {
     /// Whether sending so many bytes takes less than waking another thread for it.
     pub(crate) fn is_soon_sent(&self, bytes: usize) -> bool {
         self.tls.is_none() || bytes <= ENCRYPTED_AT_ONCE_BYTES_MAX
+    }
+
+    /// The shortest round trip of the last minutes. It is the kernels', so a node that is busy is no further away.
+    pub(crate) fn least_round_trip(&self) -> Option<Duration> {
+        dunix_linux::socket_options::least_round_trip(self.tcp.as_fd())
     }
 
     /// Whether the socket has all that was taken from the writer.

@@ -185,7 +185,10 @@ mod tests {
         fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<()> {
             Poll::Ready(())
         }
-        fn handle_pong(&mut self, _asked: Duration) {}
+        fn handle_pong(&mut self, _asked: Duration, _least: Option<Duration>) {}
+        fn handle_breach(&mut self, _breach: &LaneError) -> bool {
+            false
+        }
         fn handle_doubt(&mut self) {}
     }
 

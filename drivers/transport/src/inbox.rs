@@ -44,27 +44,26 @@ impl Delivery {
 
     /// Gives it to whom it is for.
     pub(crate) fn hand_over(self, core: &Core, from: NodeId) {
-        match self {
-            Delivery::Message(topic, body) => match core.handler(topic) {
-                Some(handler) => handler.handle_message(from, body),
-                None => tracing::debug!(%from, ?topic, "a message that nobody here wants"),
-            },
+        // Without a handler a responder is dropped, which says so to the caller, and so is a stream, which resets it.
+        let (topic, handled) = match self {
+            Delivery::Message(topic, body) => {
+                (topic, core.handler(topic).map(|it| it.handle_message(from, body)))
+            }
             Delivery::Call(topic, body, reply) => {
-                // Without a handler the responder is dropped, which says so to the caller.
-                if let Some(handler) = core.handler(topic) {
-                    handler.handle_call(from, body, reply);
-                }
+                (topic, core.handler(topic).map(|it| it.handle_call(from, body, reply)))
             }
             Delivery::Stream(topic, header, stream) => {
-                // Without a handler the stream is dropped, which resets it.
-                if let Some(handler) = core.handler(topic) {
-                    handler.handle_stream(from, header, stream);
-                }
+                (topic, core.handler(topic).map(|it| it.handle_stream(from, header, stream)))
             }
-            Delivery::Answer(waiting, answer) => {
-                // Who called may have lost interest.
-                let _ = waiting.send(answer);
+            // Who called may have lost interest.
+            Delivery::Answer(waiting, answer) => return drop(waiting.send(answer)),
+        };
+        match handled {
+            Some(Ok(())) => {}
+            Some(Err(error)) => {
+                core.accuse(from, format_args!("{error} of {topic:?}"));
             }
+            None => tracing::debug!(%from, ?topic, "something came that nobody here wants"),
         }
     }
 }

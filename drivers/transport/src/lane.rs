@@ -5,6 +5,7 @@
 //! bytes from an authenticated peer are such a fault.
 
 use crate::{
+    breach::VERDICT_WITHIN,
     connection::Connection,
     framing::{FrameReader, FrameWriter},
     lease::ping,
@@ -77,8 +78,10 @@ pub(crate) trait Sink: Send + 'static {
     fn handle_frame(&mut self, header: Header, body: Bytes) -> Result<(), LaneError>;
     /// Ready while it takes more; else nothing is read.
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()>;
-    /// A [`ping`] of that time was answered.
-    fn handle_pong(&mut self, asked: Duration);
+    /// A [`ping`] of that time was answered; `least`: the shortest round trip that the kernel has seen of late.
+    fn handle_pong(&mut self, asked: Duration, least: Option<Duration>);
+    /// The peer has broken the protocol; says whether somebody else is to cut it off.
+    fn handle_breach(&mut self, breach: &LaneError) -> bool;
     /// The answer to a ping is late.
     fn handle_doubt(&mut self);
 }
@@ -99,6 +102,10 @@ pub(crate) async fn run<S: Sink>(
         if let Ok(LaneError::Closed) = tokio::time::timeout(REST_WITHIN, rest).await {
             error = LaneError::Closed;
         }
+    }
+    let is_breach = matches!(error, LaneError::Malformed(_) | LaneError::Rules(_));
+    if is_breach && lane.lock().reader.sink.handle_breach(&error) {
+        tokio::time::sleep(VERDICT_WITHIN).await;
     }
     lane.lock().say_goodbye();
     if matches!(error, LaneError::Stopped) {
@@ -211,7 +218,8 @@ impl<S: Sink> Lane<S> {
             self.writer.add(Frame::new(Kind::Pong, None, id, Bytes::new()));
         }
         if let Some(asked) = self.reader.ponged.take() {
-            self.reader.sink.handle_pong(Duration::from_micros(asked));
+            let least = self.connection.least_round_trip();
+            self.reader.sink.handle_pong(Duration::from_micros(asked), least);
         }
         Poll::Ready(Ok(()))
     }

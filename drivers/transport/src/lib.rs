@@ -17,6 +17,7 @@
 //! Invariants: a handler hears of a peer's `Up` before anything from that peer, and of nothing from
 //! it after `Down`; a call is answered, refused or fails, within its deadline; every queue is bounded.
 
+mod breach;
 pub mod cause;
 mod connect;
 mod connection;
@@ -52,6 +53,7 @@ pub use stream::{MeshStream, StreamEnd, StreamError, StreamReceiver, StreamSende
 
 use bytes::Bytes;
 use dunix_ids::NodeId;
+use dunix_wire::Malformed;
 use ipnet::IpNet;
 use std::{
     fmt::Debug,
@@ -156,13 +158,21 @@ pub enum MeshError {
 /// peers that are up already). One that waits delays what else comes from that peer, and no proof of
 /// life. Of [`Topic::Files`](dunix_wire::Topic::Files) alone they are called on the mesh's own threads
 /// and may not block, nor take a lock under which anybody blocks: what others wait for waits for nobody.
+///
+/// Who is sent bytes that are no message of the topic says [`Malformed`], and the peer is cut off.
+#[expect(clippy::missing_errors_doc, reason = "the same for all methods, and said above")]
 pub trait Handler: Send + Sync + 'static {
     /// A one-way message. Messages and calls of one topic from one peer arrive in the order sent.
-    fn handle_message(&self, from: NodeId, body: Bytes);
+    fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed>;
     /// A call; the answer may be given later, from anywhere.
-    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder);
+    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed>;
     /// A byte stream that a peer opened.
-    fn handle_stream(&self, from: NodeId, header: Bytes, stream: MeshStream);
+    fn handle_stream(
+        &self,
+        from: NodeId,
+        header: Bytes,
+        stream: MeshStream,
+    ) -> Result<(), Malformed>;
     /// A peer came or went. May not call [`Mesh::register`].
     fn handle_peer(&self, event: &PeerEvent);
 }

@@ -42,6 +42,8 @@ pub(crate) struct Link {
     pub(crate) peer: Peer,
     pub(crate) counters: Arc<Counters>,
     pub(crate) streams: Arc<StreamTable>,
+    /// The shortest round trip of late.
+    pub(crate) distance: Mutex<Option<Duration>>,
     outboxes: [Arc<Outbox>; 3],
     /// What came of [`Lane::Control`] and [`Lane::Streams`], for handlers.
     inboxes: [Arc<Inbox>; 2],
@@ -63,8 +65,8 @@ impl Link {
         let for_streams = outboxes[Lane::Streams as usize].clone();
         let streams = StreamTable::new(peer.node, dialled, for_streams, counters.clone());
         let (calls, open) = (Mutex::default(), RwLock::new(true));
-        let inboxes = Default::default();
-        Arc::new(Link { id, peer, counters, streams, outboxes, inboxes, calls, open })
+        let (inboxes, distance) = Default::default();
+        Arc::new(Link { id, peer, counters, streams, distance, outboxes, inboxes, calls, open })
     }
 
     pub(crate) fn inboxes(&self) -> &[Arc<Inbox>; 2] {
@@ -228,6 +230,10 @@ impl Sink for LinkSink {
         let streams = matches!(self.lane, Lane::Streams);
         match (header.kind, header.topic) {
             (Kind::Founder, None) => self.hear_of_founder(header.id),
+            (Kind::Complaint, None) => {
+                self.core.hear_complaint(link.peer.node, header.id);
+                Ok(())
+            }
             (Kind::StreamOpen, Some(topic)) if streams => self.open_stream(topic, header.id, body),
             (_, None) if streams => link.streams.handle(header, body).map_err(LaneError::Rules),
             (Kind::Alarm, None) if self.lane == Lane::Control => {
@@ -248,15 +254,20 @@ impl Sink for LinkSink {
         self.link.inbox(self.lane).map_or(Poll::Ready(()), |inbox| inbox.poll_ready(cx))
     }
 
-    fn handle_pong(&mut self, asked: Duration) {
+    fn handle_pong(&mut self, asked: Duration, least: Option<Duration>) {
         if self.lane != Lane::Control {
             return;
         }
+        *self.link.distance.lock().expect("no panic under this lock") = least;
         let time = lease::now().saturating_sub(asked);
         self.link.counters.set_round_trip_us(u32::try_from(time.as_micros()).unwrap_or(u32::MAX));
         if self.link.peer.node == self.core.founder.node() {
             self.core.lease.handle_answer(asked);
         }
+    }
+
+    fn handle_breach(&mut self, breach: &LaneError) -> bool {
+        self.core.accuse(self.link.peer.node, breach)
     }
 
     fn handle_doubt(&mut self) {

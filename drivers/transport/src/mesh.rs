@@ -132,6 +132,12 @@ impl Mesh {
         links.values().map(|link| link.peer.clone()).collect()
     }
 
+    /// Returns the shortest round trip to a peer that its connection has seen of late; `None` before the first.
+    #[must_use]
+    pub fn distance(&self, to: NodeId) -> Option<Duration> {
+        *self.core.link(to).ok()?.distance.lock().expect("no panic under this lock")
+    }
+
     /// Returns what was exchanged with the last life of each peer ever seen, and with this node itself.
     #[must_use]
     pub fn traffic(&self) -> Vec<PeerTraffic> {

@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use support::{FABRIC, Namespace, Node, PATIENCE, Seen, Segment, TOPIC, config, pair};
+use support::{FABRIC, NONSENSE, Namespace, Node, PATIENCE, Seen, Segment, TOPIC, config, pair};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, UdpSocket},
@@ -284,6 +284,28 @@ async fn malformed_bytes_end_the_connection_and_nothing_else() {
     let mut one = Node::start(&segment.places[0], &ca, 1).await;
     one.until_up(2).await;
     two.until_up(1).await;
+}
+
+#[tokio::test]
+async fn who_sends_a_malformed_message_loses_the_founder() {
+    let segment = Segment::new(3);
+    let ca = keys::make_ca(FABRIC).expect("keys");
+    let mut nodes = Vec::new();
+    for (place, number) in segment.places.iter().zip(1..) {
+        nodes.push(Node::start(place, &ca, number).await);
+    }
+    for node in &mut nodes {
+        for _ in 0..2 {
+            assert!(matches!(node.next().await, Seen::Peer(PeerEvent::Up(_))));
+        }
+    }
+    let [founder, offender, other] = &mut nodes[..] else { panic!("three") };
+    offender.mesh.send(NodeId(3), TOPIC, NONSENSE.to_vec()).expect("sent");
+    founder.until_down(2).await;
+    offender.until_down(1).await;
+    let answer = other.mesh.call(NodeId(1), TOPIC, b"there".to_vec(), PATIENCE).await;
+    assert_eq!(answer.expect("answered"), b"there".as_slice());
+    assert!(other.seen.try_recv().is_err(), "who was sent it has lost nobody");
 }
 
 #[tokio::test]

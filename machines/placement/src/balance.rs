@@ -128,8 +128,14 @@ fn cost(load: &NodeLoad, processes: u32, resident_mib: u32) -> Duration {
 mod tests {
     use super::*;
 
-    const BUSY: NodeLoad =
-        NodeLoad { runnable_centi: 400, cpus_centi: 100, memory_mib: 2000, memory_free_mib: 1000 };
+    const BUSY: NodeLoad = NodeLoad {
+        runnable_centi: 400,
+        yielding_centi: 0,
+        cpus_centi: 100,
+        memory_mib: 2000,
+        memory_free_mib: 1000,
+        coordinate: crate::Coordinate { point_ns: [0, 0], height_ns: 0, confidence_milli: 0 },
+    };
 
     fn worker(pid: u32) -> Candidate {
         Candidate {

@@ -60,6 +60,7 @@ impl Fabric {
             cpus_centi: self.cpus[node],
             memory_mib: MEMORY_MIB,
             memory_free_mib: MEMORY_MIB.saturating_sub(used),
+            ..NodeLoad::default()
         }
     }
 
@@ -130,6 +131,8 @@ impl Fabric {
             wish: Wish::Best,
             random: self.random.rotate_left(17),
             cursor: 0,
+            is_nice: true,
+            ties: &[],
             weights: Weights::DEFAULT,
         };
         let Placement::Ask(asked) = place(&input) else { return None };

@@ -7,10 +7,12 @@
 //! ```text
 //! forced node ------> there, or nowhere if it is not up
 //! local only -------> here
+//! bound to CPUs ----> here: they are this node's
 //! spread -----------> the next node in turn
 //! else: room here --> here
 //!       no room ----> ask two peers at random, then the best of the two and this node
 //! ```
+//! Best is a node that has the memory, and then the least of: programs per CPU, and the price of being away from what the program uses ([`Tie`]).
 //!
 //! Simulated (`simulation.rs`: 80% utilisation, 20% of the nodes originate 80% of the work): programs
 //! wait a quarter of their run time, a seventh of what a random choice costs; staying local never
@@ -23,6 +25,7 @@ extern crate alloc;
 mod balance;
 #[cfg(test)]
 mod balancing;
+mod coordinates;
 mod habits;
 mod memory;
 mod reason;
@@ -35,6 +38,7 @@ pub use balance::{
     BALANCE_ROUND, Candidate, MOVES_PER_ROUND, follows, leave_together, leavers, questions,
     surplus, waits, without,
 };
+pub use coordinates::{Coordinate, adjusted, distance};
 pub use habits::{ChildDid, Habits};
 pub use memory::{heavy_leavers, is_short_of_memory};
 pub use reason::Reason;
@@ -47,8 +51,14 @@ pub struct Weights {
     /// What a new program is expected to add; hundredths of a CPU.
     pub program_centi: u32,
     /// How much busier than the other, per CPU, this node must be before it sends a program away:
-    /// the price of the way there, of pipes that cross, of cold caches; hundredths of a program.
+    /// the price of the way there and of cold caches; hundredths of a program.
     pub distance_centi: u32,
+    /// The price of a stream that has to be relayed; hundredths of a program per CPU.
+    pub stream_centi: u32,
+    /// The same of each millisecond of a round trip to its other end. Bytes flow meanwhile.
+    pub stream_ms_centi: u32,
+    /// The same of a round trip to the node that has the files, for which a program waits.
+    pub files_ms_centi: u32,
     /// A node is short of memory when less than one part in so many of it is free. Then it takes nothing while another has
     /// more, and sends away what runs.
     pub memory_low_part: u32,
@@ -60,22 +70,52 @@ impl Weights {
     pub const DEFAULT: Weights = Weights {
         program_centi: 100,
         distance_centi: 25,
+        stream_centi: 5,
+        stream_ms_centi: 5,
+        files_ms_centi: 20,
         memory_low_part: 16,
         memory_low_mib: (64, 4096),
     };
 }
 
-/// How busy a node is.
+/// How busy a node is, and where.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NodeLoad {
     /// Programs that run or wait for a CPU, reservations included; hundredths.
     pub runnable_centi: u32,
+    /// What of that gives way to a program of the usual priority ([`yielding_centi`]).
+    pub yielding_centi: u32,
     /// CPUs; hundredths.
     pub cpus_centi: u32,
     /// Memory that its programs may use, MiB.
     pub memory_mib: u32,
     /// What is free of it, MiB.
     pub memory_free_mib: u32,
+    pub coordinate: Coordinate,
+}
+
+/// How much of a CPU, in hundredths, a thread of this nice value leaves to one of the usual priority: each step makes it weigh a fifth less (sched(7)).
+#[must_use]
+pub fn yielding_centi(nice: i8) -> u32 {
+    100 - (0..nice).fold(100, |weight, _| weight * 4 / 5)
+}
+
+/// Something of one node that a program uses wherever it runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Tie {
+    pub what: Tied,
+    pub node: NodeId,
+    /// `None`: it is not known where that is.
+    pub coordinate: Option<Coordinate>,
+}
+
+/// What a [`Tie`] is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Tied {
+    /// The volume that the program works in.
+    Files,
+    /// The other end of a pipe, a socket or a terminal.
+    Stream,
 }
 
 /// What the user or the lab wants.
@@ -87,6 +127,8 @@ pub enum Wish {
     Spread,
     /// Here.
     Local,
+    /// On CPUs that it has chosen (sched_setaffinity(2)), which are this node's.
+    Bound,
     /// Wherever it is best.
     Best,
 }
@@ -102,6 +144,9 @@ pub struct PlacementInput<'a> {
     pub wish: Wish,
     /// What the program is known to hold, MiB: nothing of a new one.
     pub memory_mib: u32,
+    /// It gives way to others (nice(2)), so no other gives way to it.
+    pub is_nice: bool,
+    pub ties: &'a [Tie],
     /// Any number; decides whom to ask.
     pub random: u64,
     /// How often this node has spread the program before.
@@ -130,6 +175,7 @@ pub fn place(input: &PlacementInput<'_>) -> Placement {
         }
         Wish::Forced(node) => Placement::Nowhere(node),
         Wish::Local => Placement::On { node: own, why: Reason::Local },
+        Wish::Bound => Placement::On { node: own, why: Reason::Bound },
         Wish::Spread => Placement::On { node: in_turn(input), why: Reason::Spread },
         Wish::Best if input.peers.is_empty() => Placement::On { node: own, why: Reason::Alone },
         Wish::Best if has_room(input) => {
@@ -146,37 +192,62 @@ pub fn settle(
     input: &PlacementInput<'_>,
     answers: &[(NodeId, Option<NodeLoad>)],
 ) -> (NodeId, Reason) {
-    let weights = input.weights;
-    let cost = |load: &NodeLoad| cost(load, input.memory_mib, weights);
-    let here = cost(&input.own_load);
+    let (node, why) = best(input, answers);
+    match best(&PlacementInput { ties: &[], ..*input }, answers) {
+        (by_load, _) if by_load != node => (node, Reason::Nearer { than: by_load }),
+        _ => (node, why),
+    }
+}
+
+fn best(input: &PlacementInput<'_>, answers: &[(NodeId, Option<NodeLoad>)]) -> (NodeId, Reason) {
+    let here = cost(input, input.own, &input.own_load);
     let answered = answers.iter().filter_map(|(node, load)| load.map(|load| (*node, load)));
-    let able = answered.filter(|(_, load)| input.memory_mib == 0 || !cost(load).0);
-    let best = able.min_by_key(|(node, load)| (cost(load), *node));
+    let able = answered.filter(|(node, load)| input.memory_mib == 0 || !cost(input, *node, load).0);
+    let best = able.min_by_key(|(node, load)| (cost(input, *node, load), *node));
     let Some((node, load)) = best else {
         return (input.own, Reason::NobodyAnswered { load: input.own_load });
     };
-    let (is_short, busyness) = cost(&load);
+    let (is_short, price) = cost(input, node, &load);
     let loads = (input.own_load, load);
-    match (is_short, busyness.saturating_add(weights.distance_centi)) < here {
+    match (is_short, price + u64::from(input.weights.distance_centi)) < here {
         true if here.0 && !is_short => (node, Reason::MoreMemory { here: loads.0, there: loads.1 }),
         true => (node, Reason::LessBusy { here: loads.0, there: loads.1 }),
         false => (input.own, Reason::NoBetter { here: loads.0, there: loads.1 }),
     }
 }
 
-/// Whether one more program would find a CPU free.
+/// Whether the program would find a CPU free.
 fn has_room(input: &PlacementInput<'_>) -> bool {
-    let PlacementInput { own_load: load, weights, memory_mib, .. } = input;
-    load.runnable_centi.saturating_add(weights.program_centi) <= load.cpus_centi
-        && memory::after(load, *memory_mib) >= memory::low(load, *weights)
+    let load = &input.own_load;
+    rivals_centi(input, load) <= u64::from(load.cpus_centi) && !is_short(input, load)
 }
 
-/// Short of memory first, then programs per CPU with the new one; less is better.
-fn cost(load: &NodeLoad, memory_mib: u32, weights: Weights) -> (bool, u32) {
-    let runnable = u64::from(load.runnable_centi) + u64::from(weights.program_centi);
-    let per_cpu = runnable * 100 / u64::from(load.cpus_centi.max(1));
-    let is_short = memory::after(load, memory_mib) < memory::low(load, weights);
-    (is_short, u32::try_from(per_cpu).unwrap_or(u32::MAX))
+/// Those that would want a node's CPUs as much as the program, and the program.
+fn rivals_centi(input: &PlacementInput<'_>, load: &NodeLoad) -> u64 {
+    let yielding = if input.is_nice { 0 } else { load.yielding_centi };
+    u64::from(load.runnable_centi.saturating_sub(yielding)) + u64::from(input.weights.program_centi)
+}
+
+fn is_short(input: &PlacementInput<'_>, load: &NodeLoad) -> bool {
+    memory::after(load, input.memory_mib) < memory::low(load, input.weights)
+}
+
+/// Short of memory first, then hundredths of programs per CPU with the price of its ties; less is better.
+fn cost(input: &PlacementInput<'_>, node: NodeId, load: &NodeLoad) -> (bool, u64) {
+    let per_cpu = rivals_centi(input, load) * 100 / u64::from(load.cpus_centi.max(1));
+    let far = input.ties.iter().filter(|tie| tie.node != node);
+    let ties: u64 = far.map(|tie| price(tie, &load.coordinate, input.weights)).sum();
+    (is_short(input, load), per_cpu + ties)
+}
+
+/// What it costs to use something of another node from here.
+fn price(tie: &Tie, here: &Coordinate, weights: Weights) -> u64 {
+    let (flat, of_ms) = match tie.what {
+        Tied::Files => (0, weights.files_ms_centi),
+        Tied::Stream => (weights.stream_centi, weights.stream_ms_centi),
+    };
+    let way = tie.coordinate.map(|there| distance(here, &there)).unwrap_or_default();
+    u64::from(flat) + u64::try_from((way * of_ms).as_millis()).unwrap_or(u32::MAX.into())
 }
 
 /// The first goes to the node after this one, so that nodes that begin at once do not collide.

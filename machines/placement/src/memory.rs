@@ -51,7 +51,13 @@ mod tests {
     use core::time::Duration;
 
     fn node(memory_mib: u32, memory_free_mib: u32) -> NodeLoad {
-        NodeLoad { runnable_centi: 0, cpus_centi: 100, memory_mib, memory_free_mib }
+        NodeLoad {
+            runnable_centi: 0,
+            cpus_centi: 100,
+            memory_mib,
+            memory_free_mib,
+            ..NodeLoad::default()
+        }
     }
 
     fn holding(pid: u32, resident_mib: u32) -> Candidate {

@@ -2,12 +2,14 @@
 
 use crate::NodeLoad;
 use core::fmt;
+use dunix_ids::NodeId;
 
 /// Why a program was placed where it was; its text is what `dunix explain` shows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reason {
     Forced,
     Local,
+    Bound,
     Spread,
     Alone,
     Room { load: NodeLoad },
@@ -15,6 +17,7 @@ pub enum Reason {
     MoreMemory { here: NodeLoad, there: NodeLoad },
     NoBetter { here: NodeLoad, there: NodeLoad },
     NobodyAnswered { load: NodeLoad },
+    Nearer { than: NodeId },
 }
 
 impl fmt::Display for Reason {
@@ -22,6 +25,13 @@ impl fmt::Display for Reason {
         match self {
             Reason::Forced => f.write_str("this node was asked for"),
             Reason::Local => f.write_str("it was to stay where it was started"),
+            Reason::Bound => f.write_str("it may use only some CPUs, which are this node's"),
+            Reason::Nearer { than } => {
+                write!(
+                    f,
+                    "its files and streams are nearer than to {than}, which its load would have chosen"
+                )
+            }
             Reason::Spread => f.write_str("it was this node's turn (spread)"),
             Reason::Alone => f.write_str("no other node is up"),
             Reason::Room { load } => write!(f, "started here, a CPU was free: {load}"),
@@ -49,6 +59,10 @@ impl fmt::Display for NodeLoad {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (runnable, cpus) = (self.runnable_centi, self.cpus_centi);
         let (whole, part) = (runnable / 100, runnable % 100 / 10);
-        write!(f, "{whole}.{part} runnable on {}.{} CPUs", cpus / 100, cpus % 100 / 10)
+        write!(f, "{whole}.{part} runnable on {}.{} CPUs", cpus / 100, cpus % 100 / 10)?;
+        match self.yielding_centi {
+            0 => Ok(()),
+            nice => write!(f, " ({}.{} give way)", nice / 100, nice % 100 / 10),
+        }
     }
 }

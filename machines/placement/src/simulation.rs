@@ -61,6 +61,7 @@ impl Node {
             cpus_centi: CPUS * 100,
             memory_mib: 2000,
             memory_free_mib: 1000,
+            ..NodeLoad::default()
         }
     }
 }
@@ -141,6 +142,8 @@ fn choose(rule: Rule, origin: usize, nodes: &[Node], random: &mut Random) -> usi
                 memory_mib: 0,
                 random: random.next(),
                 cursor: 0,
+                is_nice: false,
+                ties: &[],
                 weights: Weights::DEFAULT,
             };
             let node = match place(&input) {

@@ -8,13 +8,31 @@ use std::{collections::BTreeSet, string::ToString, vec::Vec};
 
 fn load(runnable: u32, cpus: u32) -> NodeLoad {
     let (runnable_centi, cpus_centi) = (runnable * 100, cpus * 100);
-    NodeLoad { runnable_centi, cpus_centi, memory_mib: 2000, memory_free_mib: 1000 }
+    NodeLoad {
+        runnable_centi,
+        cpus_centi,
+        memory_mib: 2000,
+        memory_free_mib: 1000,
+        ..NodeLoad::default()
+    }
 }
 
 fn input(peers: &[NodeId], wish: Wish, own_load: NodeLoad) -> PlacementInput<'_> {
     let own = NodeId(2);
     let (random, cursor, weights, memory_mib) = (5, 0, Weights::DEFAULT, 0);
-    PlacementInput { own, own_load, peers, wish, memory_mib, random, cursor, weights }
+    let (is_nice, ties) = (false, &[]);
+    PlacementInput {
+        own,
+        own_load,
+        peers,
+        wish,
+        memory_mib,
+        is_nice,
+        ties,
+        random,
+        cursor,
+        weights,
+    }
 }
 
 const PEERS: [NodeId; 3] = [NodeId(1), NodeId(3), NodeId(4)];
@@ -95,6 +113,49 @@ fn who_has_not_the_memory_for_a_program_does_not_get_it() {
     assert_eq!(settle(&held, &[(NodeId(1), has(1100))]).0, NodeId(2));
 }
 
+#[test]
+fn who_gives_way_takes_no_room_but_from_his_like() {
+    assert_eq!([-5, 0, 1, 5, 10, 19].map(yielding_centi), [0, 0, 20, 68, 91, 100]);
+    let nice = NodeLoad { yielding_centi: 4 * yielding_centi(19), ..load(4, 2) };
+    let usual = input(&PEERS, Wish::Best, nice);
+    let Placement::On { node: NodeId(2), why } = place(&usual) else { panic!("there is room") };
+    let words = "started here, a CPU was free: 4.0 runnable on 2.0 CPUs (4.0 give way)";
+    assert_eq!(why.to_string(), words);
+    assert!(matches!(place(&PlacementInput { is_nice: true, ..usual }), Placement::Ask(_)));
+
+    let usual = input(&PEERS, Wish::Best, load(8, 2));
+    let answers = [(NodeId(1), Some(load(2, 2))), (NodeId(3), Some(nice))];
+    assert_eq!(settle(&usual, &answers).0, NodeId(3));
+    assert_eq!(settle(&PlacementInput { is_nice: true, ..usual }, &answers).0, NodeId(1));
+}
+
+#[test]
+fn who_has_chosen_cpus_stays_with_them() {
+    let placed = place(&input(&PEERS, Wish::Bound, load(9, 1)));
+    assert_eq!(placed, Placement::On { node: NodeId(2), why: Reason::Bound });
+}
+
+#[test]
+fn a_partner_draws_but_not_to_a_node_that_is_much_busier() {
+    let ties = [Tie { what: Tied::Stream, node: NodeId(3), coordinate: None }];
+    let piped = PlacementInput { ties: &ties, ..input(&PEERS, Wish::Best, load(64, 32)) };
+    let has = |runnable| [(NodeId(1), Some(load(8, 32))), (NodeId(3), Some(load(runnable, 32)))];
+    assert_eq!(settle(&piped, &has(9)), (NodeId(3), Reason::Nearer { than: NodeId(1) }));
+    assert_eq!(settle(&piped, &has(12)).0, NodeId(1));
+}
+
+#[test]
+fn a_node_far_from_the_files_is_taken_only_if_the_near_ones_are_much_busier() {
+    let at = |ms: i32| Coordinate { point_ns: [ms * 1_000_000, 0], ..Coordinate::default() };
+    let ties = [Tie { what: Tied::Files, node: NodeId(1), coordinate: Some(at(0)) }];
+    let far = (NodeId(3), Some(NodeLoad { coordinate: at(10), ..load(0, 2) }));
+    let from =
+        |runnable| PlacementInput { ties: &ties, ..input(&PEERS, Wish::Best, load(runnable, 2)) };
+    assert_eq!(settle(&from(4), &[far]), (NodeId(2), Reason::Nearer { than: NodeId(3) }));
+    assert_eq!(settle(&from(4), &[far, (NodeId(4), Some(load(2, 2)))]).0, NodeId(4));
+    assert_eq!(settle(&from(5), &[far]).0, NodeId(3));
+}
+
 proptest! {
     #[test]
     fn the_answer_is_always_a_node_that_is_up(
@@ -107,6 +168,7 @@ proptest! {
         let own_load =
             NodeLoad {
                 runnable_centi: runnable, cpus_centi: cpus, memory_mib: 1 << 20, memory_free_mib: memory,
+                ..NodeLoad::default()
             };
         let own = NodeId(own);
         let wish = match kind {
@@ -115,10 +177,8 @@ proptest! {
             2 => Wish::Local,
             _ => Wish::Best,
         };
-        let weights = Weights::DEFAULT;
         let memory_mib = memory % 3;
-        let peers = &peers[..];
-        let input = PlacementInput { own, own_load, peers, wish, memory_mib, random, cursor, weights };
+        let input = PlacementInput { own, memory_mib, random, cursor, ..input(&peers, wish, own_load) };
         match place(&input) {
             Placement::On { node, .. } => prop_assert!(node == own || peers.contains(&node)),
             Placement::Ask(asked) => {

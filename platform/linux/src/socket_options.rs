@@ -8,12 +8,15 @@ use libc::{IPPROTO_IP, IPPROTO_IPV6, IPPROTO_TCP, IPPROTO_UDP, SOL_SOCKET};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with, sockopt};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::sync::LazyLock;
+use std::time::Duration;
 
 /// An option's level, its name and its value, as setsockopt(2) takes them.
 pub type Setting = (i32, i32, Vec<u8>);
 
 /// Most bytes of a listed option (`struct timeval`, `TCP_CA_NAME_MAX`).
 const VALUE_BYTES_MAX: usize = 16;
+/// Where `tcpi_min_rtt` is in `struct tcp_info`.
+const MIN_RTT_AT: usize = 148;
 
 const LISTED: [(i32, &[i32]); 5] = [
     (
@@ -123,6 +126,14 @@ pub fn is_of_another_network(socket: BorrowedFd<'_>) -> bool {
     OWN.is_some() && network(socket) != *OWN
 }
 
+/// The shortest round trip that a TCP connection has seen in the last minutes (`tcpi_min_rtt` of `TCP_INFO`, tcp(7)); `None` before the first.
+#[must_use]
+pub fn least_round_trip(socket: BorrowedFd<'_>) -> Option<Duration> {
+    let info = get(socket, IPPROTO_TCP, libc::TCP_INFO).ok()?;
+    let us = u32::from_ne_bytes(*info.get(MIN_RTT_AT..)?.first_chunk()?);
+    (us != u32::MAX).then(|| Duration::from_micros(us.into()))
+}
+
 fn listed() -> impl Iterator<Item = (i32, i32)> {
     LISTED.into_iter().flat_map(|(level, names)| names.iter().map(move |name| (level, *name)))
 }
@@ -138,9 +149,13 @@ fn as_it_was_set(option: (i32, i32), value: Vec<u8>) -> Vec<u8> {
 }
 
 fn get(socket: BorrowedFd<'_>, level: i32, name: i32) -> Result<Vec<u8>> {
-    // Of this one the kernel tells nothing to who has more room.
-    let is_exact = (level, name) == (SOL_SOCKET, libc::SO_NETNS_COOKIE);
-    let mut value = vec![0; if is_exact { size_of::<u64>() } else { VALUE_BYTES_MAX }];
+    let room = match (level, name) {
+        // Of this one the kernel tells nothing to who has more room.
+        (SOL_SOCKET, libc::SO_NETNS_COOKIE) => size_of::<u64>(),
+        (IPPROTO_TCP, libc::TCP_INFO) => MIN_RTT_AT + size_of::<u32>(),
+        _ => VALUE_BYTES_MAX,
+    };
+    let mut value = vec![0; room];
     let mut bytes = libc::socklen_t::try_from(value.len()).map_err(|_| Errno::INVAL)?;
     let (raw, at) = (socket.as_raw_fd(), value.as_mut_ptr().cast());
     // SAFETY: the kernel writes the value, of the length given at most, and that length.
@@ -153,7 +168,6 @@ fn get(socket: BorrowedFd<'_>, level: i32, name: i32) -> Result<Vec<u8>> {
 mod tests {
     use super::*;
     use std::os::fd::OwnedFd;
-    use std::time::Duration;
 
     fn tcp() -> OwnedFd {
         rustix::net::socket(AddressFamily::INET6, SocketType::STREAM, None).unwrap()

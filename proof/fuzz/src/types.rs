@@ -33,7 +33,7 @@ decodable! {
     wire::frame: { Lane Hello }
     wire::joining: { JoinQuestion JoinAnswer NodePlace JoinRefusal GuestRequest }
     wire: { Topic }
-    wire::load: { LoadEntry LoadMessage Probe Probed }
+    wire::load: { LoadEntry Coordinate LoadMessage Probe Probed }
     wire::locks: { LockOwner LockKind Lock LockWish LockCall LockReply LockNotice }
     wire::memory: { MemoryCall MemoryAnswer MemoryNotice LastPage }
     wire::mounts: { Source Mark Volume VolumeTable VolumeRefusal MountsCall MountsReply }

@@ -36,6 +36,7 @@ fn lay_out(nodes: &[NodeInfo]) -> Table {
         ("FREE", Align::Right),
         ("MEM", Align::Right),
         ("RTT", Align::Right),
+        ("COORD", Align::Right),
         ("SENT", Align::Right),
         ("RECEIVED", Align::Right),
         ("ADDRESS", Align::Left),
@@ -51,6 +52,7 @@ fn lay_out(nodes: &[NodeInfo]) -> Table {
             table::bytes(node.memory_bytes_free),
             table::bytes(node.memory_bytes_total),
             round_trip(node),
+            coordinate(node),
             table::bytes(traffic.stream_bytes_sent + traffic.message_bytes_sent),
             table::bytes(traffic.stream_bytes_received + traffic.message_bytes_received),
             format!("{}{}", node.address, if node.plain_text { " (not encrypted)" } else { "" }),
@@ -84,4 +86,10 @@ fn round_trip(node: &NodeInfo) -> String {
         Some(us @ 0..=9999) => format!("{us}us"),
         Some(us) => format!("{}ms", us / 1000),
     }
+}
+
+/// Point and height, in milliseconds.
+fn coordinate(node: &NodeInfo) -> String {
+    let [x, y, height] = node.coordinate_us.map(|us| f64::from(us / 100) / 10.0);
+    format!("{x:.1},{y:.1}+{height:.1}")
 }

@@ -13,6 +13,7 @@ use dunix_ids::Pid;
 use dunix_load::Load;
 use dunix_processes::{Place, ProcessDetails, ProcessEvent, Processes};
 use dunix_transport::Mesh;
+use dunix_wire::load::Coordinate;
 use dunix_wire::processes::{self as wire, ProcessSummary, RunState};
 use std::fs;
 use tokio::sync::broadcast::{self, error::RecvError};
@@ -114,6 +115,8 @@ impl Local for ThisNode {
     fn node(&self) -> NodeInfo {
         let memory = self.load.memory();
         let (_, kept_objects, _) = self.processes.counts();
+        let own = self.load.own();
+        let Coordinate { point_ns: [x, y], height_ns, .. } = own.coordinate;
         NodeInfo {
             id: self.config.node,
             name: self.config.name.clone(),
@@ -123,12 +126,13 @@ impl Local for ThisNode {
             address: String::new(),
             plain_text: false,
             cpus_milli: thousandths(self.config.cpus),
-            load_milli: Some(self.load.own().runnable_centi.saturating_mul(10)),
+            load_milli: Some(own.runnable_centi.saturating_mul(10)),
             processes: u32::try_from(self.processes.list().len()).unwrap_or(u32::MAX),
             kept_objects: u32::try_from(kept_objects).unwrap_or(u32::MAX),
             memory_bytes_total: memory.total,
             memory_bytes_free: memory.free,
             rtt_us: None,
+            coordinate_us: [x, y, height_ns.cast_signed()].map(|ns| ns / 1000),
             traffic: self.traffic(),
         }
     }

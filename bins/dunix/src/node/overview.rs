@@ -12,6 +12,7 @@ use dunix_admin_api::{
 use dunix_ids::{NodeId, Pid};
 use dunix_processes::Processes;
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder, StreamSender};
+use dunix_wire::Malformed;
 use dunix_wire::Topic;
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
@@ -202,30 +203,31 @@ impl Overview {
 }
 
 impl Handler for Overview {
-    fn handle_message(&self, from: NodeId, _body: Bytes) {
-        tracing::warn!(%from, "an administrative message that is no question");
+    fn handle_message(&self, _from: NodeId, _body: Bytes) -> Result<(), Malformed> {
+        Err(Malformed)
     }
 
-    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) {
-        let Ok(call) = dunix_wire::decode::<PeerCall>(&body) else {
-            tracing::warn!(%from, "a malformed administrative question");
-            return;
-        };
+    fn handle_call(&self, _from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
+        let call = dunix_wire::decode::<PeerCall>(&body)?;
         let overview = self.clone();
         // Lists read /proc, which takes its time.
         tokio::task::spawn_blocking(move || {
             reply.send(dunix_wire::encode(&overview.answer(&call)))
         });
+        Ok(())
     }
 
-    fn handle_stream(&self, from: NodeId, header: Bytes, stream: MeshStream) {
-        if dunix_wire::decode::<SubscribeEvents>(&header).is_err() {
-            tracing::warn!(%from, "a malformed subscription");
-            return;
-        }
+    fn handle_stream(
+        &self,
+        _from: NodeId,
+        header: Bytes,
+        stream: MeshStream,
+    ) -> Result<(), Malformed> {
+        dunix_wire::decode::<SubscribeEvents>(&header)?;
         let events = self.local.events();
         let (sender, _) = stream.split();
         tokio::spawn(send(events, sender));
+        Ok(())
     }
 
     fn handle_peer(&self, _event: &PeerEvent) {}
@@ -248,6 +250,7 @@ fn resting(id: NodeId) -> NodeInfo {
         memory_bytes_total: 0,
         memory_bytes_free: 0,
         rtt_us: None,
+        coordinate_us: [0; 3],
         traffic: Traffic::default(),
     }
 }
@@ -290,7 +293,7 @@ async fn receive(mut stream: MeshStream, sender: mpsc::Sender<Event>) {
         stream.consumed(chunk.len());
         while let Some(event) = match take_event(&mut buffer) {
             Ok(event) => event,
-            Err(dunix_wire::Malformed) => return tracing::warn!("a malformed event"),
+            Err(Malformed) => return tracing::warn!("a malformed event"),
         } {
             if sender.send(event).await.is_err() {
                 return;
@@ -300,11 +303,11 @@ async fn receive(mut stream: MeshStream, sender: mpsc::Sender<Event>) {
 }
 
 /// Takes one event off the front of `buffer`, if it is whole.
-fn take_event(buffer: &mut Vec<u8>) -> Result<Option<Event>, dunix_wire::Malformed> {
+fn take_event(buffer: &mut Vec<u8>) -> Result<Option<Event>, Malformed> {
     let Some((length, rest)) = buffer.split_first_chunk::<4>() else { return Ok(None) };
     let length = usize::try_from(u32::from_le_bytes(*length)).unwrap_or(usize::MAX);
     if length > EVENT_BYTES_MAX {
-        return Err(dunix_wire::Malformed);
+        return Err(Malformed);
     }
     let Some(body) = rest.get(..length) else { return Ok(None) };
     let event = dunix_wire::decode(body)?;

@@ -1,28 +1,34 @@
 //! Where images run: the load driver's decisions for the process driver.
 
+use dunix_files::Volumes;
 use dunix_ids::NodeId;
-use dunix_load::{Load, Placed, Wish};
+use dunix_load::{Load, Placed, Program, Wish};
 use dunix_processes::{
     Boxed, ChildDid, ChildQuestion, Decision, Departure, NodeLoad, PlaceQuestion, PlaceWish,
-    Placement, Policy, Relief,
+    Placement, Policy, Priority, Relief, Ties,
 };
 
 /// Places by load, or in turn if the fabric or the process tree asks for it.
 pub(super) struct ByLoad {
     node: NodeId,
     load: Load,
+    volumes: Volumes,
     /// The fabric spreads every exec.
     spread: bool,
 }
 
 impl ByLoad {
-    pub(super) fn new(node: NodeId, load: Load, spread: bool) -> ByLoad {
-        ByLoad { node, load, spread }
+    pub(super) fn new(node: NodeId, load: Load, volumes: Volumes, spread: bool) -> ByLoad {
+        ByLoad { node, load, volumes, spread }
     }
 }
 
 fn here(why: &str) -> Decision {
     Decision { placement: Placement::Here, why: why.to_owned() }
+}
+
+fn program(path: &[u8], priority: Priority) -> Program<'_> {
+    Program { path, is_nice: priority.is_nice, ..Program::default() }
 }
 
 impl ByLoad {
@@ -33,18 +39,19 @@ impl ByLoad {
     }
 
     /// What is to be done where the process tree asks for `wish`.
-    fn wish(&self, wish: PlaceWish) -> Wish {
+    fn wish(&self, wish: PlaceWish, priority: Priority) -> Wish {
         match wish {
             PlaceWish::Local => Wish::Local,
-            PlaceWish::Policy | PlaceWish::Pin if !self.spread => Wish::Best,
-            PlaceWish::Policy | PlaceWish::Pin | PlaceWish::Spread => Wish::Spread,
+            _ if self.spread || wish == PlaceWish::Spread => Wish::Spread,
+            _ if priority.is_bound => Wish::Bound,
+            _ => Wish::Best,
         }
     }
 }
 
 impl Policy for ByLoad {
     fn place(&self, question: &PlaceQuestion) -> Decision {
-        let wish = match self.wish(question.wish) {
+        let wish = match self.wish(question.wish, question.priority) {
             Wish::Local => return here("DUNIX_PLACE=local keeps it where it was started"),
             // What a root executes is spread, not the root.
             _ if question.is_root && !self.load.is_draining() => {
@@ -52,20 +59,32 @@ impl Policy for ByLoad {
             }
             wish => wish,
         };
-        match self.load.place_now(wish, &question.exe_path) {
+        match self.load.place_now(wish, &program(&question.exe_path, question.priority)) {
             Ok(placed) => self.decision(placed),
             // Only a node that was asked for by name can be missing.
             Err(error) => here(&error.to_string()),
         }
     }
 
-    fn confirm(&self, wish: PlaceWish, to: NodeId) -> Boxed<'_, Option<(Decision, Departure)>> {
+    fn confirm<'a>(
+        &'a self,
+        question: &'a PlaceQuestion,
+        to: NodeId,
+        ties: Boxed<'a, Ties>,
+    ) -> Boxed<'a, Option<(Decision, Departure)>> {
         Box::pin(async move {
             // In turn means: whatever the load.
-            if self.wish(wish) != Wish::Best {
+            if self.wish(question.wish, question.priority) != Wish::Best {
                 return None;
             }
-            let (placed, reserved) = self.load.confirm(to).await?;
+            let Ties { volume, partners } = ties.await;
+            let files = volume.and_then(|volume| self.volumes.node_of(volume));
+            let program = Program {
+                files,
+                partners: &partners,
+                ..program(&question.exe_path, question.priority)
+            };
+            let (placed, reserved) = self.load.confirm(to, &program).await?;
             Some((self.decision(placed), Box::new(reserved) as Departure))
         })
     }
@@ -74,8 +93,9 @@ impl Policy for ByLoad {
         if question.wish == PlaceWish::Pin && question.is_working {
             return None;
         }
-        let wish = self.wish(question.wish);
-        let placed = self.load.place_child(wish, &question.program, question.is_working)?;
+        let wish = self.wish(question.wish, question.priority);
+        let program = program(&question.program, question.priority);
+        let placed = self.load.place_child(wish, &program, question.is_working)?;
         Some(Decision { placement: Placement::At(placed.node), why: placed.why.to_string() })
     }
 

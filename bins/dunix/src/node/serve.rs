@@ -195,7 +195,8 @@ async fn serve_node(start: Start) -> Result<End> {
     let numbers = store.clone().map(|store| Numbers::take(store, is_back)).transpose()?;
     let pid_blocks = numbers.as_ref().filter(|_| !is_back).map(|numbers| numbers.blocks.clone());
     let given = Given { keeper, namespaces, pid_blocks, keepers, store: store.clone() };
-    let processes = start_processes(&config, &mesh, &load, given, &space, calls.clone())?;
+    let processes =
+        start_processes(&config, &mesh, (&load, &volumes), given, &space, calls.clone())?;
     if let Some(numbers) = numbers {
         tokio::spawn(numbers.tend(processes.clone()));
     }
@@ -324,7 +325,7 @@ struct Given {
 fn start_processes(
     config: &NodeConfig,
     mesh: &Mesh,
-    load: &Load,
+    (load, volumes): (&Load, &Volumes),
     Given { keeper, namespaces, pid_blocks, keepers, store }: Given,
     space: &GuestSpaceConfig,
     calls: Arc<GuestCalls>,
@@ -356,7 +357,7 @@ fn start_processes(
         root: Vec::new(),
         devices,
         ids_base: space.id_first,
-        policy: Arc::new(ByLoad::new(config.node, load.clone(), config.spread)),
+        policy: Arc::new(ByLoad::new(config.node, load.clone(), volumes.clone(), config.spread)),
         extension: calls,
     })?)
 }

@@ -148,6 +148,7 @@ impl AdminBackend for Fake {
             memory_bytes_total: 1 << 30,
             memory_bytes_free: 1 << 29,
             rtt_us: Some(70),
+            coordinate_us: [0; 3],
             traffic: Traffic::default(),
         };
         Ok(vec![node(2), node(1)])

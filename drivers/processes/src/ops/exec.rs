@@ -1,7 +1,7 @@
 //! `OP_EXEC`: an image asks to be replaced, here or at another node.
 
 use crate::call::DoorbellCall;
-use crate::config::{Decision, PlaceQuestion, PlaceWish, Placement, Policy, StayHere};
+use crate::config::{Decision, PlaceQuestion, PlaceWish, Placement, Policy, Priority, StayHere};
 use crate::host;
 use crate::node::{Node, Ticket, TicketExe};
 use crate::ops::PrivilegedShim;
@@ -57,8 +57,8 @@ impl Node {
             return self.exec_here(call, ticket, "its tree is wanted for a checkpoint".into());
         }
         let exe_path = ticket.exe_path.clone();
-        let wish = ticket.wish;
-        let question = PlaceQuestion { pid: caller.pid, exe_path, is_root: false, wish };
+        let (wish, priority) = (ticket.wish, Priority::of(caller.host_tid));
+        let question = PlaceQuestion { pid: caller.pid, exe_path, is_root: false, wish, priority };
         let Decision { placement, why } = match self.mesh {
             Some(_) if !self.tracing.concerns(caller.pid) => self.policy.place(&question),
             _ => StayHere.place(&question),
@@ -66,7 +66,7 @@ impl Node {
         match placement {
             Placement::At(node) | Placement::OnlyAt(node) if node != self.id => {
                 let must = matches!(placement, Placement::OnlyAt(_));
-                self.exec_at(Destination { node, must, why }, call, request, ticket);
+                self.exec_at(Destination { node, must, why }, question, call, request, ticket);
             }
             _ => self.exec_here(call, ticket, why),
         }

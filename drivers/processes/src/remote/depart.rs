@@ -4,7 +4,7 @@ use super::Closing;
 use super::capture::{Capture, Unmovable};
 use super::offer::{Offer, directory, inside};
 use crate::call::{Caller, DoorbellCall, errno_of};
-use crate::config::{Decision, Departure, PlaceWish, Placement};
+use crate::config::{Decision, Departure, PlaceQuestion, Placement};
 use crate::host::Status;
 use crate::moving::treatment_of;
 use crate::node::{Node, Ticket};
@@ -89,6 +89,7 @@ impl Node {
     pub(crate) fn exec_at(
         self: &Arc<Node>,
         destination: Destination,
+        question: PlaceQuestion,
         call: DoorbellCall,
         request: ExecRequest,
         ticket: Ticket,
@@ -97,7 +98,7 @@ impl Node {
         self.note_executing_away(caller.pid, true);
         let node = self.clone();
         self.runtime.spawn(async move {
-            let (destination, _place) = match node.confirm(destination, ticket.wish).await {
+            let (destination, _place) = match node.confirm(destination, &question, caller).await {
                 Ok(confirmed) => confirmed,
                 Err(why) => {
                     node.note_executing_away(caller.pid, false);
@@ -124,12 +125,20 @@ impl Node {
 
     /// Gives the policy its last word; returns what that holds for the image, too. The error says why it stays after all.
     async fn confirm(
-        &self,
+        self: &Arc<Node>,
         meant: Destination,
-        wish: PlaceWish,
+        question: &PlaceQuestion,
+        Caller { pid, host_tid, .. }: Caller,
     ) -> Result<(Destination, Option<Departure>), String> {
-        let word = if meant.must { None } else { self.policy.confirm(wish, meant.node).await };
-        match word {
+        if meant.must {
+            return Ok((meant, None));
+        }
+        let node = self.clone();
+        let ties = Box::pin(async move {
+            let ties = self.runtime.spawn_blocking(move || node.ties_of(pid, host_tid));
+            ties.await.unwrap_or_default()
+        });
+        match self.policy.confirm(question, meant.node, ties).await {
             None => Ok((meant, None)),
             Some((Decision { placement: Placement::At(node), why }, place)) if node != self.id => {
                 Ok((Destination { node, must: false, why }, Some(place)))

@@ -9,33 +9,27 @@ use dunix_migration::Input;
 use dunix_proc_table::KillTarget;
 use dunix_transport::{Handler, Mesh, MeshStream, PeerEvent, Responder};
 use dunix_wire::processes::{
-    Errno, ProcMessage, ProcessBody, ProcessesAnswer, ProcessesCall, ProcessesMessage, StartStep,
-    StreamOpening,
+    ProcMessage, ProcessBody, ProcessesAnswer, ProcessesCall, ProcessesMessage, StreamOpening,
 };
-use dunix_wire::{decode, encode};
+use dunix_wire::{Malformed, decode, encode};
 use std::sync::Arc;
 
 /// The face that the mesh sees.
 pub(crate) struct MeshFace(pub(crate) Arc<Node>);
 
 impl Handler for MeshFace {
-    fn handle_message(&self, from: NodeId, body: Bytes) {
-        match decode::<ProcessesMessage>(&body) {
-            Ok(ProcessesMessage::Move(message)) => self.0.hear_of_move(from, message),
-            Ok(message) => self.0.hear(from, message),
-            Err(error) => tracing::warn!(%from, %error, "a message is dropped"),
+    fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed> {
+        match decode::<ProcessesMessage>(&body)? {
+            ProcessesMessage::Move(message) => self.0.hear_of_move(from, message),
+            message => self.0.hear(from, message),
         }
+        Ok(())
     }
 
-    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) {
+    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
         let node = &self.0;
-        match decode::<ProcessesCall>(&body) {
-            Err(error) => {
-                let reason = error.to_string();
-                let (step, errno) = (StartStep::Other, Errno::PROTO);
-                reply.send(encode(&ProcessesAnswer::Refused { step, errno, reason }));
-            }
-            Ok(ProcessesCall::Exec(image)) => {
+        match decode::<ProcessesCall>(&body)? {
+            ProcessesCall::Exec(image) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     let answer = match node.adopt(from, *image).await {
@@ -45,7 +39,7 @@ impl Handler for MeshFace {
                     reply.send(encode(&answer));
                 });
             }
-            Ok(ProcessesCall::Remote(request)) => {
+            ProcessesCall::Remote(request) => {
                 let node = node.clone();
                 // Before the next message is taken: it may cancel this call.
                 let cancelled = node.homes.begin_call(from, request.ticket);
@@ -54,58 +48,58 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }
-            Ok(ProcessesCall::Bear(message)) => {
+            ProcessesCall::Bear(message) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     let outcome = node.take_borne(from, message).await;
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }
-            Ok(ProcessesCall::LetGo { object, times, has_ended }) => {
+            ProcessesCall::LetGo { object, times, has_ended } => {
                 let closed = node.homes.close(object, from, i64::from(times), has_ended);
                 node.runtime.spawn(async move {
                     closed.await;
                     reply.send(encode(&ProcessesAnswer::Drained));
                 });
             }
-            Ok(ProcessesCall::HasLeft(departure)) => {
+            ProcessesCall::HasLeft(departure) => {
                 let gone = node.remains.gone(departure);
                 node.runtime.spawn(async move {
                     gone.await;
                     reply.send(encode(&ProcessesAnswer::Drained));
                 });
             }
-            Ok(ProcessesCall::FindKeeper { name, claims, not }) => {
+            ProcessesCall::FindKeeper { name, claims, not } => {
                 let keeper = node.keeper_for(from, name, (claims, not));
                 reply.send(encode(&ProcessesAnswer::Keeper(keeper)));
             }
-            Ok(ProcessesCall::PassName { name, to }) => {
+            ProcessesCall::PassName { name, to } => {
                 node.names.pass(name, from, to);
                 reply.send(encode(&ProcessesAnswer::Keeper(Some(to))));
             }
-            Ok(ProcessesCall::Names) => {
+            ProcessesCall::Names => {
                 let names = [node.names.own(), node.terminal_numbers.names()].concat();
                 reply.send(encode(&ProcessesAnswer::Names(names)));
             }
-            Ok(ProcessesCall::ClaimTerminal { from: lowest }) => {
+            ProcessesCall::ClaimTerminal { from: lowest } => {
                 let number = node.is_founder().then(|| node.names.claim_terminal(lowest, from));
                 reply.send(encode(&ProcessesAnswer::Number(number.flatten())));
             }
-            Ok(ProcessesCall::NamedTerminal(wish)) => {
+            ProcessesCall::NamedTerminal(wish) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     let outcome = node.use_terminal_for(from, wish).await;
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }
-            Ok(ProcessesCall::IsBound(name)) => {
+            ProcessesCall::IsBound(name) => {
                 let node = node.clone();
                 node.runtime.clone().spawn_blocking(move || {
                     let keeper = Some(node.id).filter(|_| node.is_bound(&name));
                     reply.send(encode(&ProcessesAnswer::Keeper(keeper)));
                 });
             }
-            Ok(ProcessesCall::ConnectNamed(wish)) => {
+            ProcessesCall::ConnectNamed(wish) => {
                 let node = node.clone();
                 // Before the next message is taken: it may cancel this call.
                 let cancelled = node.homes.begin_call(from, wish.ticket);
@@ -114,17 +108,17 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }
-            Ok(ProcessesCall::Bind { socket, address }) => {
+            ProcessesCall::Bind { socket, address } => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     let outcome = node.bind_for(from, &socket, &address).await;
                     reply.send(encode(&ProcessesAnswer::Remote(outcome.unwrap_or_else(failed))));
                 });
             }
-            Ok(ProcessesCall::MemoryKeepers) => {
+            ProcessesCall::MemoryKeepers => {
                 reply.send(encode(&ProcessesAnswer::Nodes(node.names.memory_keepers())));
             }
-            Ok(ProcessesCall::ListMemory { after }) => {
+            ProcessesCall::ListMemory { after } => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     // Dropping the reply tells the peer that there is no answer.
@@ -133,21 +127,21 @@ impl Handler for MeshFace {
                     }
                 });
             }
-            Ok(ProcessesCall::NamedMemory(wish)) => {
+            ProcessesCall::NamedMemory(wish) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     let outcome = node.use_name_for(from, wish).await;
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }
-            Ok(ProcessesCall::ShareMemory { object, writes }) => {
+            ProcessesCall::ShareMemory { object, writes } => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     let shared = node.share_for(object, writes).await;
                     reply.send(encode(&ProcessesAnswer::Shared(shared)));
                 });
             }
-            Ok(ProcessesCall::OpenFifo(wish)) => {
+            ProcessesCall::OpenFifo(wish) => {
                 let node = node.clone();
                 // Before the next message is taken: it may cancel this call.
                 let cancelled = node.homes.begin_call(from, wish.ticket);
@@ -156,35 +150,35 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }
-            Ok(ProcessesCall::TellOf(question)) => {
+            ProcessesCall::TellOf(question) => {
                 reply.send(encode(&ProcessesAnswer::Remote(node.tell_of(question))));
             }
-            Ok(ProcessesCall::Limits(call)) => {
+            ProcessesCall::Limits(call) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     let answer = node.answer_limits(from, call).await;
                     reply.send(encode(&ProcessesAnswer::Limits(answer)));
                 });
             }
-            Ok(ProcessesCall::OpenTerminal { pid, job, flags }) => {
+            ProcessesCall::OpenTerminal { pid, job, flags } => {
                 let node = node.clone();
                 node.runtime.clone().spawn_blocking(move || {
                     let outcome = node.open_terminal(from, pid, job, flags);
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }
-            Ok(ProcessesCall::PassRelay { object, to }) => {
+            ProcessesCall::PassRelay { object, to } => {
                 node.expect_heir(object, from, to);
                 reply.send(encode(&ProcessesAnswer::Drained));
             }
-            Ok(ProcessesCall::HaltRelays { objects, called, to }) => {
+            ProcessesCall::HaltRelays { objects, called, to } => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     let halted = node.halt_carried((objects, called), (from, to)).await;
                     reply.send(encode(&ProcessesAnswer::Halted(halted)));
                 });
             }
-            Ok(ProcessesCall::Drain { object }) => {
+            ProcessesCall::Drain { object } => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     // Boxed: the relays of one home may end where those of the next begin.
@@ -192,17 +186,17 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Drained));
                 });
             }
-            Ok(ProcessesCall::Stages(object)) => {
+            ProcessesCall::Stages(object) => {
                 reply.send(encode(&ProcessesAnswer::Stages(node.stages_of(object))));
             }
-            Ok(ProcessesCall::Settle(stage)) => {
+            ProcessesCall::Settle(stage) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     let settled = node.settle(stage, from, Arc::default()).await;
                     reply.send(encode(&ProcessesAnswer::Settled(settled)));
                 });
             }
-            Ok(ProcessesCall::Expect { id, pid, draft }) => {
+            ProcessesCall::Expect { id, pid, draft } => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     let laid = node.lay(from, (id, pid), draft).await;
@@ -212,32 +206,32 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Ready { is_laid: laid.is_ok() }));
                 });
             }
-            Ok(ProcessesCall::Numbers) => {
+            ProcessesCall::Numbers => {
                 let (here, leased) = node.look(|state| state.table.known_processes());
                 reply.send(encode(&ProcessesAnswer::Numbers { here, leased }));
             }
-            Ok(ProcessesCall::Threads { of, after }) => {
+            ProcessesCall::Threads { of, after } => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     let threads = node.threads_here(of, after).await;
                     reply.send(encode(&ProcessesAnswer::Threads(threads)));
                 });
             }
-            Ok(ProcessesCall::ProcFile(question)) => {
+            ProcessesCall::ProcFile(question) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     let file = node.proc_file(question).await.map_err(crate::call::wire_errno);
                     reply.send(encode(&ProcessesAnswer::ProcFile(file)));
                 });
             }
-            Ok(ProcessesCall::ProcList(path)) => {
+            ProcessesCall::ProcList(path) => {
                 let node = node.clone();
                 node.runtime.clone().spawn_blocking(move || {
                     let rows = node.rows_for_peer(&path).map_err(crate::call::wire_errno);
                     reply.send(encode(&ProcessesAnswer::ProcFile(rows)));
                 });
             }
-            Ok(ProcessesCall::Describe { object }) => {
+            ProcessesCall::Describe { object } => {
                 let node = node.clone();
                 node.runtime.clone().spawn_blocking(move || {
                     let outcome =
@@ -245,23 +239,23 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }
-            Ok(ProcessesCall::IsClosed { object }) => {
+            ProcessesCall::IsClosed { object } => {
                 let is_closed = node.is_closed(ObjectId { home: from, serial: object });
                 reply.send(encode(&ProcessesAnswer::Is(is_closed)));
             }
-            Ok(ProcessesCall::Terminal { terminal }) => {
+            ProcessesCall::Terminal { terminal } => {
                 reply.send(encode(&ProcessesAnswer::Terminal(node.terminal_here(terminal))));
             }
             // Its namespace is its own kernel's, whatever number one has here.
-            Ok(ProcessesCall::Take(wish)) if wish.asker.own_users.is_some() => {
+            ProcessesCall::Take(wish) if wish.asker.own_users.is_some() => {
                 reply
                     .send(encode(&ProcessesAnswer::Taken(Err(dunix_wire::processes::Errno::PERM))));
             }
-            Ok(ProcessesCall::Take(wish)) => {
+            ProcessesCall::Take(wish) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move { node.give_taken(from, wish, reply).await });
             }
-            Ok(ProcessesCall::Move(request)) => {
+            ProcessesCall::Move(request) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
                     let moved = node.move_away(request).await;
@@ -269,27 +263,33 @@ impl Handler for MeshFace {
                 });
             }
         }
+        Ok(())
     }
 
-    fn handle_stream(&self, from: NodeId, header: Bytes, stream: MeshStream) {
-        match decode(&header) {
-            Ok(StreamOpening::Descriptor(header)) => self.0.serve_stream(from, header, stream),
-            Ok(StreamOpening::Pages(header)) => {
+    fn handle_stream(
+        &self,
+        from: NodeId,
+        header: Bytes,
+        stream: MeshStream,
+    ) -> Result<(), Malformed> {
+        match decode(&header)? {
+            StreamOpening::Descriptor(header) => self.0.serve_stream(from, header, stream),
+            StreamOpening::Pages(header) => {
                 let _threads = self.0.page_threads.enter();
                 self.0.offers.serve(from, header, stream);
             }
-            Ok(StreamOpening::Precopy(header)) => {
+            StreamOpening::Precopy(header) => {
                 let _threads = self.0.page_threads.enter();
                 tokio::spawn(self.0.clone().keep_precopy(from, header, stream));
             }
-            Ok(StreamOpening::Slice(header)) => {
+            StreamOpening::Slice(header) => {
                 self.0.runtime.spawn(self.0.clone().take_slice(from, header, stream));
             }
-            Ok(StreamOpening::Checkpoint(wish)) => {
+            StreamOpening::Checkpoint(wish) => {
                 self.0.runtime.spawn(self.0.clone().give_image(wish, stream));
             }
-            Err(error) => tracing::warn!(%from, %error, "a stream is refused"),
         }
+        Ok(())
     }
 
     fn handle_peer(&self, event: &PeerEvent) {

@@ -39,7 +39,7 @@ use dunix_wire::Topic;
 use dunix_wire::memory::{
     FILE_BYTES_MAX, LastPage, MemoryAnswer, MemoryCall, MemoryNotice, OBJECT_BYTES_MAX,
 };
-use dunix_wire::{decode, encode};
+use dunix_wire::{Malformed, decode, encode};
 use home::Home;
 use replica::{Asking, Given, Settling};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
@@ -696,27 +696,35 @@ fn watch(memory: &Weak<SharedMemory>) {
 pub(crate) struct MemoryFace(pub(crate) Arc<SharedMemory>);
 
 impl Handler for MemoryFace {
-    fn handle_message(&self, from: NodeId, body: Bytes) {
-        match decode::<MemoryNotice>(&body) {
-            Ok(MemoryNotice::Changed { object, page }) if object.home == from => {
+    fn handle_message(&self, from: NodeId, body: Bytes) -> core::result::Result<(), Malformed> {
+        match decode::<MemoryNotice>(&body)? {
+            MemoryNotice::Changed { object, page } if object.home == from => {
                 if let Some(replica) = self.0.replica(object) {
                     self.0.threads.spawn(async move { replica.wake_sleepers(page) });
                 }
             }
-            _ => tracing::warn!(%from, "a malformed notice about shared memory"),
+            _ => tracing::warn!(%from, "a notice about shared memory is refused"),
         }
+        Ok(())
     }
 
-    fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) {
-        match decode::<MemoryCall>(&body) {
-            Ok(call) => self.0.answer(from, call, reply),
-            // Dropping the reply tells the peer that there is no answer.
-            Err(error) => tracing::warn!(%from, %error, "a malformed call about shared memory"),
-        }
+    fn handle_call(
+        &self,
+        from: NodeId,
+        body: Bytes,
+        reply: Responder,
+    ) -> core::result::Result<(), Malformed> {
+        self.0.answer(from, decode::<MemoryCall>(&body)?, reply);
+        Ok(())
     }
 
-    fn handle_stream(&self, from: NodeId, _header: Bytes, _stream: MeshStream) {
-        tracing::warn!(%from, "shared memory has no streams");
+    fn handle_stream(
+        &self,
+        _: NodeId,
+        _header: Bytes,
+        _stream: MeshStream,
+    ) -> core::result::Result<(), Malformed> {
+        Err(Malformed)
     }
 
     /// Heard of with the process table.

@@ -8,6 +8,7 @@
 
 use dunix_ids::NodeId;
 use dunix_transport::{Handler, Mesh, MeshConfig, MeshStream, Network, PeerEvent, Responder, keys};
+use dunix_wire::Malformed;
 use rustix::{
     net,
     thread::{LinkNameSpaceType, move_into_link_name_space},
@@ -160,21 +161,37 @@ pub(crate) struct Recorder {
 }
 
 impl Handler for Recorder {
-    fn handle_message(&self, from: NodeId, body: bytes::Bytes) {
+    fn handle_message(&self, from: NodeId, body: bytes::Bytes) -> Result<(), Malformed> {
+        if body == NONSENSE {
+            return Err(Malformed);
+        }
         let _ = self.seen.send(Seen::Message(from, body.to_vec()));
+        Ok(())
     }
 
-    fn handle_call(&self, from: NodeId, body: bytes::Bytes, reply: Responder) {
+    fn handle_call(
+        &self,
+        from: NodeId,
+        body: bytes::Bytes,
+        reply: Responder,
+    ) -> Result<(), Malformed> {
         match body.as_ref() {
             b"hold" => self.held.lock().expect("no panic").push(reply),
             b"drop" => drop(reply),
             _ => reply.send_bytes(body.clone()),
         }
         let _ = self.seen.send(Seen::Call(from, body.to_vec()));
+        Ok(())
     }
 
-    fn handle_stream(&self, from: NodeId, header: bytes::Bytes, stream: MeshStream) {
+    fn handle_stream(
+        &self,
+        from: NodeId,
+        header: bytes::Bytes,
+        stream: MeshStream,
+    ) -> Result<(), Malformed> {
         let _ = self.seen.send(Seen::Stream(from, header.to_vec(), stream));
+        Ok(())
     }
 
     fn handle_peer(&self, event: &PeerEvent) {
@@ -188,6 +205,9 @@ pub(crate) struct Node {
     pub(crate) seen: mpsc::UnboundedReceiver<Seen>,
     pub(crate) runtime: Option<Runtime>,
 }
+
+/// A message that a [`Recorder`] finds malformed.
+pub(crate) const NONSENSE: &[u8] = b"nonsense";
 
 pub(crate) const TOPIC: dunix_wire::Topic = dunix_wire::Topic::Processes;
 

@@ -18,6 +18,7 @@ fn node(number: u32) -> NodeInfo {
         memory_bytes_total: 4 << 30,
         memory_bytes_free: 3 << 30,
         rtt_us: None,
+        coordinate_us: [0; 3],
         kept_objects: 0,
         traffic: Traffic::default(),
     }

@@ -1,0 +1,43 @@
+//! What the policy is told of a process, out of the host's knowledge of it.
+
+use crate::config::{Priority, Ties};
+use crate::node::Node;
+use crate::remote::directory;
+use dunix_ids::{Ino, Pid};
+use dunix_linux::treatment::processors_of;
+use std::collections::BTreeMap;
+
+impl Priority {
+    /// That of a thread of the host; the usual one if it is gone.
+    pub(crate) fn of(host_tid: u32) -> Priority {
+        let thread = i32::try_from(host_tid).ok().and_then(rustix::process::Pid::from_raw);
+        let nice = thread.and_then(|_| rustix::process::getpriority_process(thread).ok());
+        Priority {
+            is_nice: nice.is_some_and(|nice| nice > 0),
+            is_bound: processors_of(host_tid).is_ok_and(|its| Ok(its) != processors_of(0)),
+        }
+    }
+}
+
+impl Node {
+    /// What a thread of a process uses. Looks into the tree, and may wait for it.
+    pub(crate) fn ties_of(&self, pid: Pid, host_tid: u32) -> Ties {
+        let remote = self.look(|state| Some(state.locals.get(&pid)?.remote.for_child()));
+        let remote = remote.unwrap_or_default();
+        // By what it is, so that a stream counts once.
+        let mut partners = BTreeMap::new();
+        for number in 0..3 {
+            let Ok(link) = crate::host::link(host_tid, &format!("fd/{number}")) else { continue };
+            let is_stream =
+                crate::host::number_of(&link).is_some() || link.starts_with(b"/dev/pts/");
+            let far = remote.get(number).map(|fd| fd.object).or_else(|| remote.relayed_to(&link));
+            let node = far.map(|object| object.home).or(is_stream.then_some(self.id));
+            partners.extend(node.map(|node| (link, node)));
+        }
+        let directory = directory(self, host_tid, "cwd").ok().and_then(|(_, inode)| inode);
+        Ties {
+            volume: directory.map(|inode| Ino(inode).volume()),
+            partners: partners.into_values().collect(),
+        }
+    }
+}
