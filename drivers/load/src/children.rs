@@ -1,6 +1,10 @@
 //! Where children go that fork(2) made: habits of their program first, then the policy.
 
-use crate::{ChildDid, Load, Placed, Program, Wish};
+use crate::{ChildDid, Load, Placed, Program, Underway, Wish};
+use std::time::Duration;
+
+/// How long a child waits while peers are asked for others. Then it goes by what those were told.
+const TURN_WAIT_MAX: Duration = Duration::from_millis(100);
 
 impl Load {
     /// Decides at once where a child is to run: before its first instruction (`is_working` false), or
@@ -24,9 +28,35 @@ impl Load {
             return None;
         }
         let placed = self.decide_now(wish, program, is_working).ok()?;
-        // The last sample may not show one that is just made. One that goes is [underway](Load::departs).
+        Some(self.child_placed(placed, is_working))
+    }
+
+    /// Asks two peers afresh before a child leaves that [`Load::place_child`] has sent away, by its host PID. Returns where it is to run, and
+    /// its way there if that is another node.
+    ///
+    /// For one child at a time: each probe holds a place at both peers, which would seem twice as busy as they become to a hundred siblings.
+    pub async fn confirm_child(
+        &self,
+        host_pid: u32,
+        program: &Program<'_>,
+        is_working: bool,
+    ) -> Option<(Placed, Option<Underway>)> {
+        let own = self.shared.mesh.node();
+        let turn = tokio::time::timeout(TURN_WAIT_MAX, self.shared.child_turn.lock()).await;
+        let likely = self.decide_now(Wish::Best, program, is_working).ok()?;
+        let confirmed = match turn.is_ok() && likely.node != own {
+            true => self.decide_afresh(likely.node, program, is_working).await,
+            false => None,
+        };
+        let (placed, reserved) = confirmed.unwrap_or((likely, None));
+        let underway = (placed.node != own).then(|| self.departs(host_pid, placed.node, reserved));
+        Some((self.child_placed(placed, is_working), underway))
+    }
+
+    /// The last sample may not show one that is just made. One that goes is [underway](Load::departs).
+    fn child_placed(&self, placed: Placed, is_working: bool) -> Placed {
         let is_new_here = !is_working && placed.node == self.shared.mesh.node();
-        Some(if is_new_here { self.placed(placed.node, placed.why) } else { placed })
+        if is_new_here { self.placed(placed.node, placed.why) } else { placed }
     }
 
     /// Whether [`Load::place_child`] may send one away that has run nothing.

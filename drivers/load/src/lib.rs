@@ -60,6 +60,8 @@ struct Shared {
     mesh: Mesh,
     weights: Weights,
     state: Mutex<State>,
+    /// Held while peers are asked for a child.
+    child_turn: tokio::sync::Mutex<()>,
 }
 
 struct State {
@@ -96,8 +98,8 @@ impl Load {
             random: Random::new(),
             is_draining: false,
         };
-        let shared = Shared { mesh, weights: Weights::DEFAULT, state: Mutex::new(state) };
-        let shared = Arc::new(shared);
+        let (state, child_turn) = (Mutex::new(state), tokio::sync::Mutex::new(()));
+        let shared = Arc::new(Shared { mesh, weights: Weights::DEFAULT, state, child_turn });
         let handler = LoadHandler { shared: Arc::downgrade(&shared) };
         shared.mesh.register(Topic::Load, Arc::new(handler));
         tokio::spawn(exchange(Arc::downgrade(&shared)));

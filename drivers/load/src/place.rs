@@ -85,8 +85,22 @@ impl Load {
         likely: NodeId,
         program: &Program<'_>,
     ) -> Option<(Placed, Option<Reserved>)> {
+        let (placed, reserved) = self.decide_afresh(likely, program, false).await?;
+        Some((self.placed(placed.node, placed.why), reserved))
+    }
+
+    /// As [`Load::confirm`], but that only the peer counts it; `is_running`: it is a part of this node's load.
+    pub(crate) async fn decide_afresh(
+        &self,
+        likely: NodeId,
+        program: &Program<'_>,
+        is_running: bool,
+    ) -> Option<(Placed, Option<Reserved>)> {
         let (peers, ties) = (self.peers(), self.ties(program));
-        let input = self.input(Wish::Best, program, &peers, &ties);
+        let mut input = self.input(Wish::Best, program, &peers, &ties);
+        if is_running {
+            input.own_load = without(input.own_load, input.weights, 0);
+        }
         let asked = match place(&input) {
             Placement::Ask([first, second]) => {
                 let partners =
@@ -94,11 +108,11 @@ impl Load {
                 let other = partners.chain([first]).find(|node| *node != likely);
                 [likely, other.unwrap_or(second)]
             }
-            Placement::On { node, why } => return Some((self.placed(node, why), None)),
+            Placement::On { node, why } => return Some((Placed { node, why }, None)),
             Placement::Nowhere(_) => return None,
         };
-        let (Placed { node, why }, reserved) = self.ask(&input, asked).await;
-        (!matches!(why, Reason::NobodyAnswered { .. })).then(|| (self.placed(node, why), reserved))
+        let (placed, reserved) = self.ask(&input, asked).await;
+        (!matches!(placed.why, Reason::NobodyAnswered { .. })).then_some((placed, reserved))
     }
 
     /// Decides at once where a program is to run, from what is known of others. Nothing is reserved at the other
@@ -164,7 +178,7 @@ impl Load {
     }
 
     fn peer_load(&self, entry: LoadEntry) -> NodeLoad {
-        node_load(&self.shared.lock().departures.added_to(entry))
+        node_load(&self.shared.lock().departures.added_to(entry, Instant::now()))
     }
 
     /// The peers that take programs.

@@ -8,7 +8,7 @@ use std::{
 
 /// Beyond this many, further reservations are answered but not held.
 const RESERVATIONS_MAX: usize = 4096;
-const RESERVATION: Duration = Duration::from_millis(RESERVATION_MS as u64);
+pub(crate) const RESERVATION: Duration = Duration::from_millis(RESERVATION_MS as u64);
 
 /// The places held; each lapses by itself.
 #[derive(Default)]

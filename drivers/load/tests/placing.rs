@@ -120,10 +120,20 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     let working = || load.place_child(Wish::Best, &program, true).expect("placed").node;
     until("node 2 idle again", || load.peers_load()[0].runnable_centi == 0).await;
     assert_eq!((load.own().runnable_centi, working()), (300, NodeId(2)));
-    let underway = load.departs(1_000_001, NodeId(2));
+    let underway = load.departs(1_000_001, NodeId(2), None);
     assert_eq!((load.own().runnable_centi, working()), (200, NodeId(1)));
     drop(underway);
     assert_eq!(load.peers_load()[0].runnable_centi, 100);
+
+    // Children that leave together: the peer holds a place for each that comes, which counts once.
+    until("node 2 idle once more", || load.peers_load()[0].runnable_centi == 0).await;
+    let child = |host_pid| load.confirm_child(host_pid, &program, false);
+    let children = tokio::join!(child(7), child(8), child(9), child(10));
+    let children = <[_; 4]>::from(children).map(|child| child.expect("placed"));
+    assert_eq!(children.each_ref().map(|(placed, _)| placed.node.0), [2, 2, 2, 1]);
+    assert_eq!(loads[1].1.own().runnable_centi, 300);
+    drop(children);
+    until("their places given back", || loads[1].1.own().runnable_centi == 0).await;
 
     // A node that goes down is not chosen and not listed.
     loads[1].0.stop().await;

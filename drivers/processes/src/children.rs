@@ -28,19 +28,24 @@ const ROUND: Duration = Duration::from_millis(10);
 const LAST_LOOK: Duration = Duration::from_secs(2);
 
 impl Node {
-    /// Places a child that is bound and has not run. If it goes away, its threads have been asked to
-    /// park when this returns.
-    pub(crate) fn place_new_child(self: &Arc<Node>, pid: Pid) {
+    /// Places a child that is bound and has not run, and then lets it: if it goes away, its threads have been asked to
+    /// park by then.
+    pub(crate) fn place_new_child(
+        self: &Arc<Node>,
+        pid: Pid,
+        let_run: impl FnOnce() + Send + 'static,
+    ) {
         let (host, parent) = self.look(|state| (state.host_pid(pid), state.table.parent(pid)));
         let is_traced = host.is_some_and(|host| self.tracing.is_traced(host));
         let is_tracers = parent.is_some_and(|parent| self.tracing.is_tracer(parent));
         if self.mesh.is_none() || is_traced || is_tracers {
-            return;
+            return let_run();
         }
-        match self.decide_for_child(pid, false) {
-            Some(decision) => self.follow(pid, decision, ChildDid::StaysAtFirst),
-            None => self.nursery.add(self, pid),
-        }
+        let Some((question, decision)) = self.decide_for_child(pid, false) else {
+            self.nursery.add(self, pid);
+            return let_run();
+        };
+        self.confirm_child(question, decision, let_run);
     }
 
     /// A young child that works is placed anew; one that has executed or ended is none any more.
@@ -64,7 +69,7 @@ impl Node {
             self.policy.child_did(&program, ChildDid::Worked);
         }
         match self.decide_for_child(pid, true) {
-            Some(decision) => self.follow(pid, decision, ChildDid::Stays),
+            Some((question, decision)) => self.confirm_child(question, decision, || ()),
             None => drop(self.take_young(pid)),
         }
     }
@@ -91,37 +96,60 @@ impl Node {
         })
     }
 
-    fn decide_for_child(&self, pid: Pid, is_working: bool) -> Option<Decision> {
-        let priority = Priority::of(self.look(|state| state.host_pid(pid))?);
+    fn decide_for_child(&self, pid: Pid, is_working: bool) -> Option<(ChildQuestion, Decision)> {
+        let host_pid = self.look(|state| state.host_pid(pid))?;
+        let priority = Priority::of(host_pid);
         let question = self.look(|state| {
             let local = state.locals.get(&pid).filter(|_| !state.is_gathered(pid))?;
             let (program, wish) = (local.exe_path.clone(), local.wish);
+            let question = ChildQuestion { pid, host_pid, program, wish, priority, is_working };
             // Nothing is copied from a process that lacks pages itself.
-            (!local.lacks_pages()).then_some(ChildQuestion {
-                pid,
-                program,
-                wish,
-                priority,
-                is_working,
-            })
+            (!local.lacks_pages()).then_some(question)
         })?;
-        self.policy.place_child(&question)
+        let decision = self.policy.place_child(&question)?;
+        Some((question, decision))
     }
 
-    /// Sends a child where it is to run, if that is elsewhere; `refused`: what it counts as if it cannot go.
-    fn follow(self: &Arc<Node>, pid: Pid, decision: Decision, refused: ChildDid) {
-        let Decision { placement, why } = decision;
-        let program = self.take_young(pid);
-        let to = match placement {
-            Placement::At(node) | Placement::OnlyAt(node) if node != self.id => node,
-            _ => return,
+    /// The other node that a decision names.
+    fn peer_of(&self, decision: &Decision) -> Option<NodeId> {
+        match decision.placement {
+            Placement::At(node) | Placement::OnlyAt(node) if node != self.id => Some(node),
+            _ => None,
+        }
+    }
+
+    /// Gives the policy its last word on a child that is to leave, and follows it before `then`.
+    fn confirm_child(
+        self: &Arc<Node>,
+        question: ChildQuestion,
+        meant: Decision,
+        then: impl FnOnce() + Send + 'static,
+    ) {
+        let program = self.take_young(question.pid);
+        let Some(to) = self.peer_of(&meant) else { return then() };
+        let node = self.clone();
+        self.runtime.spawn(async move {
+            let confirmed = node.policy.confirm_child(&question).await;
+            let as_meant = || (meant, node.policy.departs(question.host_pid, to));
+            node.follow(&question, confirmed.unwrap_or_else(as_meant), program);
+            then();
+        });
+    }
+
+    /// Sends a child where it is to run, if that is elsewhere. `program`: what it was a young child of.
+    fn follow(
+        self: &Arc<Node>,
+        &ChildQuestion { pid, is_working, .. }: &ChildQuestion,
+        (decision, departure): (Decision, Departure),
+        program: Option<Arc<[u8]>>,
+    ) {
+        let Some(to) = self.peer_of(&decision) else { return };
+        // What it counts as if it cannot go.
+        let (refused, story) = match is_working {
+            false => (ChildDid::StaysAtFirst, "was made by fork for"),
+            true => (ChildDid::Stays, "works, and goes to"),
         };
-        let story = match refused {
-            ChildDid::StaysAtFirst => "was made by fork for",
-            _ => "works, and goes to",
-        };
-        self.explain_move(pid, to, story, &why);
-        let departure = self.departs(pid, to);
+        self.explain_move(pid, to, story, &decision.why);
         if !self.has_shared_memory(pid) {
             return self.send_child(pid, (to, departure), program, refused);
         }
@@ -140,7 +168,7 @@ impl Node {
     fn send_child(
         self: &Arc<Node>,
         pid: Pid,
-        (to, departure): (NodeId, Option<Departure>),
+        (to, departure): (NodeId, Departure),
         program: Option<Arc<[u8]>>,
         refused: ChildDid,
     ) {

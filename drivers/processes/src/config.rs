@@ -79,6 +79,13 @@ pub trait Policy: Send + Sync + 'static {
     fn place_child(&self, _question: &ChildQuestion) -> Option<Decision> {
         None
     }
+    /// As [`Policy::confirm`] for a child that [`Policy::place_child`] has sent to a peer. With a decision comes what [`Policy::departs`] gives.
+    fn confirm_child<'a>(
+        &'a self,
+        _question: &'a ChildQuestion,
+    ) -> Boxed<'a, Option<(Decision, Departure)>> {
+        Box::pin(std::future::ready(None))
+    }
     /// Whether [`Policy::place_child`] may send a child of this program away before its first instruction. If not, the
     /// child need not tell that it is there.
     fn may_send_child(&self, _program: &[u8]) -> bool {
@@ -155,6 +162,7 @@ pub struct Ties {
 #[derive(Clone, Debug)]
 pub struct ChildQuestion {
     pub pid: Pid,
+    pub host_pid: u32,
     /// Absolute path of the program that it shares with its parent.
     pub program: Arc<[u8]>,
     /// What the environment of that program asked for.

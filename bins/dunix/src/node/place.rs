@@ -99,12 +99,28 @@ impl Policy for ByLoad {
         Some(Decision { placement: Placement::At(placed.node), why: placed.why.to_string() })
     }
 
+    fn confirm_child<'a>(
+        &'a self,
+        question: &'a ChildQuestion,
+    ) -> Boxed<'a, Option<(Decision, Departure)>> {
+        Box::pin(async move {
+            if self.wish(question.wish, question.priority) != Wish::Best {
+                return None;
+            }
+            let program = program(&question.program, question.priority);
+            let confirming =
+                self.load.confirm_child(question.host_pid, &program, question.is_working);
+            let (placed, underway) = confirming.await?;
+            Some((self.decision(placed), Box::new(underway) as Departure))
+        })
+    }
+
     fn may_send_child(&self, program: &[u8]) -> bool {
         self.load.may_send_child(program)
     }
 
     fn departs(&self, host_pid: u32, to: NodeId) -> Departure {
-        Box::new(self.load.departs(host_pid, to))
+        Box::new(self.load.departs(host_pid, to, None))
     }
 
     fn child_did(&self, program: &[u8], what: ChildDid) {

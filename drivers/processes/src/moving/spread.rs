@@ -276,7 +276,7 @@ impl Node {
                     node.with(|state, _| {
                         state.locals.get_mut(&pid).map(|local| std::mem::take(&mut local.inherited))
                     });
-                    node.place_new_child(pid);
+                    node.place_new_child(pid, || ());
                 }
                 Err(Refusal::Ended) => {}
                 Err(refusal) => {

@@ -211,11 +211,13 @@ impl Node {
                 let written = call.memory().write_plain(call.arg(2), &info);
                 self.tracing.named();
                 // It has run nothing yet, and runs nothing here if it is placed elsewhere.
-                match self.inherits_memory(pid) {
-                    true => self.place_heir(pid),
-                    false => self.place_new_child(pid),
+                let let_run = move || call.conclude(written.map(|()| 0));
+                if self.inherits_memory(pid) {
+                    self.place_heir(pid);
+                    let_run();
+                } else {
+                    self.place_new_child(pid, let_run);
                 }
-                call.conclude(written.map(|()| 0));
                 self.arrived.notify_waiters();
             }
         }
