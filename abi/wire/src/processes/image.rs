@@ -131,10 +131,10 @@ pub enum DescriptorKind {
     /// A device that every node has alike (`/dev/null`, `/dev/zero`, ...).
     Device { path: Vec<u8>, flags: u32 },
     /// The end of a pipe that the process writes: a pipe there, pumped to the home. `drains`: a
-    /// further relay carries it on from there, which an exit has to wait for.
-    PipeWrite { flags: u32, home: NodeId, object: u64, drains: bool },
+    /// further relay carries it on from there, which an exit has to wait for. `capacity`: `F_GETPIPE_SZ`, bytes.
+    PipeWrite { flags: u32, capacity: u32, home: NodeId, object: u64, drains: bool },
     /// The end that it reads and nobody else does: a pipe there, fed by the home.
-    PipeRead { flags: u32, home: NodeId, object: u64 },
+    PipeRead { flags: u32, capacity: u32, home: NodeId, object: u64 },
     /// A connected stream socket: a socket pair there, relayed both ways. `is_named`: names and options are asked for at the
     /// home.
     Stream { flags: u32, home: NodeId, object: u64, drains: bool, is_named: bool },

@@ -28,6 +28,7 @@ use rustix::net::sockopt::{
     socket_acceptconn, socket_domain, socket_oobinline, socket_passcred, socket_type,
 };
 use rustix::net::{AddressFamily, SocketAddrAny, SocketType, getpeername, getsockname};
+use rustix::pipe::fcntl_getpipe_size;
 use rustix::termios::isatty;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
@@ -487,16 +488,18 @@ impl Capture {
             // What it has written it can read at once; a relay would join packets.
             return self.leave_for_calls(fd, stat, RemoteKind::Pipe);
         }
+        let capacity =
+            || fcntl_getpipe_size(fd).map(|bytes| u32::try_from(bytes).unwrap_or(u32::MAX));
         match access(fd.as_fd()) {
             OFlags::WRONLY => {
                 let own = super::homes::reopen(fd.as_fd(), OFlags::WRONLY)?;
                 let (object, drains) = self.leave_for_relay(own, stat)?;
-                Ok(DescriptorKind::PipeWrite { flags, home, object, drains })
+                Ok(DescriptorKind::PipeWrite { flags, capacity: capacity()?, home, object, drains })
             }
             OFlags::RDONLY if self.is_only_reader(fd, stat) => {
                 let own = super::homes::reopen(fd.as_fd(), OFlags::RDONLY)?;
                 let (object, _) = self.leave_for_relay(own, stat)?;
-                Ok(DescriptorKind::PipeRead { flags, home, object })
+                Ok(DescriptorKind::PipeRead { flags, capacity: capacity()?, home, object })
             }
             _ => self.leave_for_calls(fd, stat, RemoteKind::Pipe),
         }

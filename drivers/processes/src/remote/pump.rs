@@ -28,11 +28,11 @@ use tokio::sync::watch;
 
 /// Bytes read from a socket at a time.
 const SOCKET_CHUNK: usize = 64 * 1024;
-/// Size of a pipe whose other end is elsewhere: so much flows for each time that somebody waits.
-pub(super) const PIPE_BYTES: usize = STREAM_CHUNK_BYTES_MAX;
+/// Size of a pipe that carries much between nodes: so much flows for each time that somebody waits.
+const PIPE_BYTES: usize = STREAM_CHUNK_BYTES_MAX;
 /// Size of a pipe that nobody has set (pipe(7)).
 const USUAL_PIPE_BYTES: usize = 64 << 10;
-/// When so many bytes have been carried, a pipe of the usual size gets [`PIPE_BYTES`] at its home, too.
+/// When so many bytes have been carried, a pipe of the usual size gets [`PIPE_BYTES`].
 const BULK_BYTES: usize = 16 << 20;
 /// Bytes that a socket's relay has under way at a time: its process's next node is given what it has not read. Credit comes back by
 /// quarters of the window.

@@ -3,7 +3,7 @@
 
 use super::carried::CarriedEnd;
 use super::late::Late;
-use super::pump::{PIPE_BYTES, Socket};
+use super::pump::Socket;
 use super::relay::{Orders, Relay, StandsFor};
 use super::{Homes, Mirrors, RemoteFd, RemoteTable, restore};
 use crate::moving::Made;
@@ -185,8 +185,8 @@ impl Rebuilt {
                 };
                 Ok((place, Some(RemoteFd { object, what, is_open_here: false, drains })))
             }
-            DescriptorKind::PipeWrite { flags, home, object, drains } => {
-                let (read, write) = pipe_of(here.owner)?;
+            DescriptorKind::PipeWrite { flags, capacity, home, object, drains } => {
+                let (read, write) = pipe_of(here.owner, *capacity)?;
                 set_flags(&write, *flags)?;
                 set_flags(&read, OFlags::NONBLOCK.bits())?;
                 let object = ObjectId { home: *home, serial: *object };
@@ -194,8 +194,8 @@ impl Rebuilt {
                 self.relay(here, pipe, read, &write, *drains)?;
                 Ok((self.hand_over(write), None))
             }
-            DescriptorKind::PipeRead { flags, home, object } => {
-                let (read, write) = pipe_of(here.owner)?;
+            DescriptorKind::PipeRead { flags, capacity, home, object } => {
+                let (read, write) = pipe_of(here.owner, *capacity)?;
                 set_flags(&read, *flags)?;
                 set_flags(&write, OFlags::NONBLOCK.bits())?;
                 let object = ObjectId { home: *home, serial: *object };
@@ -293,10 +293,10 @@ impl Rebuilt {
     }
 }
 
-fn pipe_of(owner: Owner) -> Result<(OwnedFd, OwnedFd), Errno> {
+fn pipe_of(owner: Owner, capacity: u32) -> Result<(OwnedFd, OwnedFd), Errno> {
     let (read, write) = pipe_with(PipeFlags::CLOEXEC)?;
-    // A gain, no need: users may have used up their share of pages.
-    let _ = fcntl_setpipe_size(&write, PIPE_BYTES);
+    // It works with another size, too: users may have used up their share of pages.
+    let _ = fcntl_setpipe_size(&write, capacity as usize);
     let (uid, gid) = (Uid::from_raw(owner.uid), Gid::from_raw(owner.gid));
     rustix::fs::fchown(&read, Some(uid), Some(gid))?;
     Ok((read, write))
@@ -323,8 +323,8 @@ mod tests {
     }
 
     fn image(fd: i32, same_as: Option<u32>) -> DescriptorImage {
-        let kind =
-            DescriptorKind::PipeWrite { flags: 1, home: NodeId(2), object: 7, drains: false };
+        let (capacity, home) = (4096, NodeId(2));
+        let kind = DescriptorKind::PipeWrite { flags: 1, capacity, home, object: 7, drains: false };
         DescriptorImage { fd, cloexec: false, same_as, kind, signalling: Default::default() }
     }
 

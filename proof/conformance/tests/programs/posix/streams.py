@@ -89,8 +89,13 @@ def readiness():
 
 @case
 def pipe_size():
-    """fcntl(2), F_SETPIPE_SZ: the size that a process sets is what it is told."""
-    # A pipe that a program was started with on another node is its own, and larger.
+    """fcntl(2), F_SETPIPE_SZ: the size that a process sets, or has inherited, is what it is told."""
+    for end in 0, 1:
+        usual, wide = ends("pipe"), ends("pipe")
+        fcntl.fcntl(wide[0], F_SETPIPE_SZ, 100000)
+        a = Party(usual[end], wide[end])
+        say("inherited", a(f"[fcntl.fcntl(fd, F_GETPIPE_SZ) for fd in {usual[end], wide[end]}]"))
+    # A later change of a pipe that a program was started with on another node is that node's alone.
     for kind, a, its, mine in [*given(["pipe", "fifo"]), *given(["fifo"], 1)]:
         size = f"fcntl.fcntl({its}, F_GETPIPE_SZ)"
         say(kind, a(f"fcntl.fcntl({its}, F_SETPIPE_SZ, 100000), {size}"))
