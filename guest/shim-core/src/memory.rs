@@ -10,8 +10,8 @@ pub const MADV_DONTNEED: u32 = 4;
 pub const MADV_FREE: u32 = 8;
 /// `MADV_GUARD_INSTALL`.
 pub const MADV_GUARD_INSTALL: u32 = 102;
-/// `MAP_GROWSDOWN`, `MAP_LOCKED`, `MAP_HUGETLB`.
-pub const MARKING_FLAGS: u32 = 0x100 | 0x2000 | 0x4_0000;
+/// `MAP_DROPPABLE`, `MAP_GROWSDOWN`, `MAP_LOCKED`, `MAP_HUGETLB`.
+pub const MARKING_FLAGS: u32 = 0x8 | 0x100 | 0x2000 | 0x4_0000;
 
 /// Whether a call may leave a mark on memory that only `/proc/PID/smaps` shows, and that means something: mmap(2) may leave
 /// hints for the kernel besides.
@@ -65,7 +65,7 @@ mod tests {
         let advised = |advice| leaves_mark(nr::MADVISE, &[0, 0, advice, 0, 0, 0]);
         assert!(advised(10) && advised(14) && !advised(4) && !advised(8) && !advised(21));
         let mapped = |flags| leaves_mark(nr::MMAP, &[0, 0, 3, flags, 0, 0]);
-        assert!(mapped(0x2022) && !mapped(0x2_0022));
+        assert!(mapped(0x2022) && mapped(0x28) && !mapped(0x2_0022));
         assert!(leaves_mark(nr::MLOCKALL, &[0; 6]) && !leaves_mark(nr::MUNMAP, &[!0; 6]));
     }
 

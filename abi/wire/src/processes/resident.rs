@@ -245,6 +245,8 @@ pub const MAPPING_SEQUENTIAL: u32 = 1 << 8;
 pub const MAPPING_RANDOM: u32 = 1 << 9;
 /// `MADV_MERGEABLE`.
 pub const MAPPING_MERGEABLE: u32 = 1 << 10;
+/// `MAP_DROPPABLE`: the kernel may make zeroes of it at any time.
+pub const MAPPING_DROPPABLE: u32 = 1 << 11;
 
 /// What a mapping shows.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

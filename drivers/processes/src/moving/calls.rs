@@ -61,6 +61,7 @@ pub(crate) const MAP_PRIVATE: u64 = 0x02;
 pub(crate) const MAP_FIXED: u64 = 0x10;
 pub(crate) const MAP_ANONYMOUS: u64 = 0x20;
 pub(crate) const MAP_GROWSDOWN: u64 = 0x100;
+pub(crate) const MAP_DROPPABLE: u64 = 0x8;
 pub(crate) const MAP_NORESERVE: u64 = 0x4000;
 pub(crate) const MREMAP_MAYMOVE_FIXED: u64 = 3;
 

@@ -54,7 +54,7 @@ pub(crate) const USER_END: u64 = 0x7fff_ffff_f000;
 /// guests' own userfaultfd.
 const UNMOVABLE: [&[u8; 2]; 7] = [b"io", b"pf", b"ht", b"ss", b"um", b"uw", b"ui"];
 /// `VmFlags` that a target sets again.
-const KEPT: [(&[u8; 2], u32); 11] = [
+const KEPT: [(&[u8; 2], u32); 12] = [
     (b"gd", MAPPING_GROWS_DOWN),
     (b"lo", MAPPING_LOCKED),
     (b"nr", MAPPING_NO_RESERVE),
@@ -66,6 +66,7 @@ const KEPT: [(&[u8; 2], u32); 11] = [
     (b"sr", MAPPING_SEQUENTIAL),
     (b"rr", MAPPING_RANDOM),
     (b"mg", MAPPING_MERGEABLE),
+    (b"dp", MAPPING_DROPPABLE),
 ];
 
 /// Reads the mappings of a host process; `file`: `smaps`, or `maps` for all that is cheap to know.
@@ -279,6 +280,8 @@ impl Describer<'_> {
         let mut range = area.start..area.end;
         let has_any = match (&mapping.backing, &area.details) {
             (Backing::Shared { .. } | Backing::Object { .. }, _) => false,
+            // The state of the vDSO's getrandom(2) lies there: each copy of an image would draw the same bytes.
+            _ if mapping.flags & MAPPING_DROPPABLE != 0 => false,
             (Backing::Anonymous, _) if is_whole => {
                 // Pages behind the file's end do not exist.
                 range.end = range.start + readable_bytes(self.host_pid, &range);

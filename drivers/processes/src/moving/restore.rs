@@ -311,7 +311,9 @@ fn map_one<'a>(
             (file, *offset, if *writable { O_RDWR } else { 0 }, MAP_SHARED)
         }
         _ => {
-            let flags = flags | MAP_PRIVATE | MAP_ANONYMOUS;
+            let is_droppable = mapping.flags & MAPPING_DROPPABLE != 0;
+            let flags =
+                flags | MAP_ANONYMOUS | if is_droppable { MAP_DROPPABLE } else { MAP_PRIVATE };
             let args = [start, bytes, protection, flags, u64::MAX, 0];
             script.must("mapping memory", MMAP, args);
             return;

@@ -5,6 +5,7 @@ use dunix_conformance::{Lab, Scenario, Verdict};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("memory_policies_move", memory_policies_move),
+    Scenario::new("random_state_stays_behind", |lab| same(lab, include_str!("droppable.py"), "")),
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
     Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
