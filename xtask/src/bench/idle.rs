@@ -23,8 +23,10 @@ const NODES: [&str; 2] = ["n1", "n2"];
 const COUNT: u64 = 10_000;
 /// How long the daemons are watched, with the pipes and without.
 const WATCHED_FOR: Duration = Duration::from_secs(5);
-/// What is taken for no processor time, in ms a second: daemons look at each process, too.
-const MS_MAX: f64 = 2.0;
+/// Daemons look closely at a process until it has slept for a second.
+const SETTLED_AFTER: Duration = Duration::from_secs(3);
+/// What is taken for no processor time, in ms a second.
+const MS_MAX: f64 = 1.0;
 /// What 10,000 pipes may take, in KiB for each: 20 MiB together.
 const KIB_MAX: f64 = 20.0 * 1024.0 / 10_000.0;
 
@@ -73,7 +75,6 @@ pub(super) fn measure(binaries: &Path) -> Result<Vec<Ratio>> {
         .into_iter()
         .map(|home| Holder::start(&fabric, home, 1))
         .collect::<Result<Vec<_>>>()?;
-    let without = ms_a_second(&fabric)?;
     let (before, mut count, mut holders) = (memory_kib(&fabric)?, 0, Vec::new());
     while count < COUNT {
         ensure!(holders.len() as u64 * PIPES < 4 * COUNT, "few pipes lead to the other node");
@@ -84,8 +85,13 @@ pub(super) fn measure(binaries: &Path) -> Result<Vec<Ratio>> {
     let mut each = Series::new("memory of both daemons, a pipe", "KiB");
     each.push(memory_kib(&fabric)?.saturating_sub(before) as f64 / count as f64);
     let with = ms_a_second(&fabric)?;
+    // Daemons look at each process, too: as many, with a pipe each.
+    let homes = NODES.into_iter().cycle().take(holders.len());
+    drop(holders);
+    let _few = homes.map(|home| Holder::start(&fabric, home, 1)).collect::<Result<Vec<_>>>()?;
+    let without = ms_a_second(&fabric)?;
     println!(
-        "{each}\n  {count} pipes; ms of CPU time a second: {with:.1}, without them {without:.1}"
+        "{each}\n  {count} pipes; ms of CPU time a second: {with:.1}, with the same programs but a pipe each {without:.1}"
     );
     let share = each.median() / KIB_MAX;
     Ok(vec![
@@ -106,6 +112,7 @@ fn ms_a_second(fabric: &Fabric) -> Result<f64> {
         });
         used.collect::<BTreeMap<_, _>>()
     };
+    std::thread::sleep(SETTLED_AFTER);
     let before = used_ns();
     ensure!(!before.is_empty(), "the kernel does not tell what threads use");
     std::thread::sleep(WATCHED_FOR);
