@@ -41,21 +41,13 @@ pub struct Placed {
 pub struct Reserved {
     mesh: Mesh,
     node: NodeId,
-    number: Option<u64>,
-}
-
-impl Reserved {
-    /// Leaves it to the peer, which holds it for [`RESERVATION_MS`](dunix_wire::load::RESERVATION_MS).
-    fn let_lapse(mut self) {
-        self.number = None;
-    }
+    number: u64,
 }
 
 impl Drop for Reserved {
     fn drop(&mut self) {
-        let Some(number) = self.number else { return };
         // If it does not arrive, the reservation runs out by itself.
-        let _ = self.mesh.send(self.node, Topic::Load, LoadMessage::Release(number).encode());
+        let _ = self.mesh.send(self.node, Topic::Load, LoadMessage::Release(self.number).encode());
     }
 }
 
@@ -157,24 +149,32 @@ impl Load {
 
     /// Looks for a peer that is better off, even with so many of the programs that run here, which hold so much memory,
     /// than this node would be without them, and reserves a place there. `None`: none of two was.
-    pub async fn relieve(&self, programs: u32, memory_mib: u32) -> Option<Placed> {
+    pub async fn relieve(&self, programs: u32, memory_mib: u32) -> Option<(Placed, Reserved)> {
         let peers = self.peers();
         // They compute, and wait for no file or stream; and the CPUs of all nodes are to be used, also by who gives way.
         let program = Program { is_nice: true, ..Program::default() };
         let mut input = self.input(Wish::Best, &program, &peers, &[]);
         input.weights.program_centi = input.weights.program_centi.saturating_mul(programs);
         input.memory_mib = memory_mib;
-        input.own_load = without(self.own_load(), input.weights, memory_mib);
+        input.own_load = without(self.running_load(), input.weights, memory_mib);
         let Placement::Ask(asked) = place(&input) else { return None };
         let (placed, reserved) = self.ask(&input, asked).await;
-        reserved?.let_lapse();
-        Some(placed)
+        Some((placed, reserved?))
     }
 
     /// How busy this node is now.
     #[must_use]
     pub fn own_load(&self) -> NodeLoad {
         node_load(&self.own())
+    }
+
+    /// The same without those who are only expected. Any peer that asks has a place held for a moment:
+    /// a node that made room for these would have the next one make room, without an end.
+    fn running_load(&self) -> NodeLoad {
+        let entry = self.own();
+        let state = self.shared.lock();
+        let (running, _) = state.sampler.runnable(|host_pid| !state.departures.has(host_pid));
+        node_load(&LoadEntry { runnable_centi: running.saturating_mul(100), ..entry })
     }
 
     fn peer_load(&self, entry: LoadEntry) -> NodeLoad {
@@ -262,7 +262,7 @@ impl Load {
             return None;
         };
         self.shared.lock().window.learn(LoadEntry { node, ..load }, Instant::now());
-        Some((load, Reserved { mesh: mesh.clone(), node, number: Some(reservation) }))
+        Some((load, Reserved { mesh: mesh.clone(), node, number: reservation }))
     }
 
     /// Asks two peers, perhaps one and the same, and gives back the place at whom was not chosen.

@@ -6,6 +6,7 @@ mod support;
 use dunix_ids::NodeId;
 use dunix_load::{Load, PlaceError, Program, Reason, SampleConfig, Wish};
 use dunix_transport::{Mesh, keys};
+use dunix_wire::{Topic, load::Probe};
 use std::{fs, path::PathBuf, time::Duration};
 use support::{FABRIC, PATIENCE, Segment, config};
 use tokio::time::{sleep, timeout};
@@ -132,6 +133,12 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     let children = <[_; 4]>::from(children).map(|child| child.expect("placed"));
     assert_eq!(children.each_ref().map(|(placed, _)| placed.node.0), [2, 2, 2, 1]);
     assert_eq!(loads[1].1.own().runnable_centi, 300);
+
+    // All three are as busy now. Places that are held make nobody leave who runs.
+    for _ in 0..3 {
+        mesh.call(NodeId(3), Topic::Load, Probe.encode(), PATIENCE).await.expect("answered");
+    }
+    assert!(loads[2].1.relieve(1, 0).await.is_none());
     drop(children);
     until("their places given back", || loads[1].1.own().runnable_centi == 0).await;
 

@@ -32,7 +32,7 @@ const LET_ALONE_MAX: Duration = Duration::from_secs(300);
 /// How long a round waits for one move to end, well or not.
 const MOVE_WAIT: Duration = Duration::from_secs(10);
 /// Most moves of a round at a time: on a busy node each of their steps waits for a CPU.
-const MOVES_AT_ONCE: usize = 8;
+const MOVES_AT_ONCE: usize = 16;
 /// How long a refusal answers who asked for a move, and asks again because that parked him.
 const REFUSED_FOR: Duration = Duration::from_secs(1);
 
@@ -217,20 +217,20 @@ impl Balance {
         doing: &str,
     ) -> Sent {
         let now = Instant::now();
-        if !node.look(|state| state.locals.contains_key(&pid)) {
+        let here = node.look(|state| state.locals.get(&pid).and_then(|_| state.host_pid(pid)));
+        let Some(host_pid) = here else {
             return Sent::Stays; // It has ended, or gone with another.
-        }
+        };
         let all = who_goes_with(node, pid, candidates).await;
         let Some((programs, all)) = all.and_then(|all| Some((programs(&all)?, all))) else {
             self.let_alone(pid, now);
             return Sent::Stays;
         };
         let memory_mib = all.iter().fold(0_u32, |sum, one| sum.saturating_add(one.resident_mib));
-        let Some(Relief { to, why }) = node.policy.relieve(programs, memory_mib).await else {
-            return Sent::Nowhere;
-        };
+        let relief = node.policy.relieve(host_pid, programs, memory_mib).await;
+        let Some(Relief { to, departure, why }) = relief else { return Sent::Nowhere };
         node.explain_move(pid, to, doing, &why);
-        self.moves.spawn(leave(node, pid, to));
+        self.moves.spawn(leave(node, pid, to, Some(departure)));
         // Those who go with it may be the next.
         self.await_moves(if all.len() == 1 { MOVES_AT_ONCE - 1 } else { 0 }).await;
         Sent::Goes
@@ -283,7 +283,7 @@ impl Balance {
             return self.let_alone(pid, Instant::now());
         }
         node.explain_move(pid, to, "waits for answers, and goes to", why);
-        self.moves.spawn(leave(node, pid, to));
+        self.moves.spawn(leave(node, pid, to, node.departs(pid, to)));
         self.await_moves(0).await;
     }
 
@@ -333,13 +333,18 @@ impl Balance {
 }
 
 /// Moves a process, which counts at the other node from now on; ends with it if it has to stay.
-fn leave(node: &Arc<Node>, pid: Pid, to: NodeId) -> impl Future<Output = Option<Pid>> + use<> {
+fn leave(
+    node: &Arc<Node>,
+    pid: Pid,
+    to: NodeId,
+    departure: Option<Departure>,
+) -> impl Future<Output = Option<Pid>> + use<> {
     node.with(|state, _| {
         if let Some(Local { settled, .. }) = state.locals.get_mut(&pid) {
             settled.moves = settled.moves.saturating_add(1);
         }
     });
-    let (node, departure) = (node.clone(), node.departs(pid, to));
+    let node = node.clone();
     async move {
         let wish = MoveWish { no_wait: true, if_welcome: true, ..MoveWish::default() };
         let moving = node.move_away(MoveRequest { pid, to, wish });

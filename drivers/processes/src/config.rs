@@ -110,8 +110,13 @@ pub trait Policy: Send + Sync + 'static {
         u64::MAX
     }
     /// Looks for a node that would do better by so many of the programs that run here, which hold so much memory, and holds
-    /// a place there.
-    fn relieve(&self, _programs: u32, _memory_mib: u32) -> Boxed<'_, Option<Relief>> {
+    /// a place there. `host_pid`: the one that the others go with.
+    fn relieve(
+        &self,
+        _host_pid: u32,
+        _programs: u32,
+        _memory_mib: u32,
+    ) -> Boxed<'_, Option<Relief>> {
         Box::pin(std::future::ready(None))
     }
 }
@@ -120,9 +125,9 @@ pub trait Policy: Send + Sync + 'static {
 pub type Departure = Box<dyn Send + Sync>;
 
 /// Where a program is to go that computes on a busy node.
-#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Relief {
     pub to: NodeId,
+    pub departure: Departure,
     /// For people.
     pub why: String,
 }

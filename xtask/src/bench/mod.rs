@@ -9,6 +9,7 @@
 //! move    a running process to the other node and back, with bounds : waking a CPU, copying memory
 //! fork    children that begin on the other node, with bounds
 //! place   64 programs that compute, on six small nodes              : the same natively under equal quotas
+//! balance 60 programs that begin to compute on one of six nodes, with bounds
 //! make    a build on six small nodes, with bounds                  : one of them, distcc on six as small
 //! tree    looking at, unpacking, compiling, reading and writing files, with bounds : the same natively
 //! calls   single system calls, trapped and from rewritten sites    : the same natively
@@ -21,6 +22,7 @@
 //! `docs/BENCHMARKS.md` says what was measured, and what each figure is made of.
 
 mod answer;
+mod balance;
 mod calls;
 mod cpu;
 mod distcc;
@@ -54,7 +56,7 @@ use stats::Ratio;
 type Measure = fn(&Path, &Scratch) -> Result<Vec<Ratio>>;
 
 /// What is measured together, in the order of a run of all.
-const GROUPS: [(&str, Measure); 13] = [
+const GROUPS: [(&str, Measure); 14] = [
     ("start", start::measure),
     ("exec", |binaries, _| exec::measure(binaries)),
     ("stream", stream::measure),
@@ -63,6 +65,7 @@ const GROUPS: [(&str, Measure); 13] = [
     ("move", moves::measure),
     ("fork", forks::measure),
     ("place", place::measure),
+    ("balance", |binaries, _| balance::measure(binaries)),
     ("make", make::measure),
     ("tree", tree::measure),
     ("calls", calls::measure),

@@ -140,10 +140,12 @@ impl Policy for ByLoad {
         self.load.memory().free
     }
 
-    fn relieve(&self, programs: u32, memory_mib: u32) -> Boxed<'_, Option<Relief>> {
+    fn relieve(&self, host_pid: u32, programs: u32, memory_mib: u32) -> Boxed<'_, Option<Relief>> {
         Box::pin(async move {
-            let placed = self.load.relieve(programs, memory_mib).await?;
-            Some(Relief { to: placed.node, why: placed.why.to_string() })
+            let (Placed { node: to, why }, reserved) =
+                self.load.relieve(programs, memory_mib).await?;
+            let departure = Box::new(self.load.departs(host_pid, to, Some(reserved)));
+            Some(Relief { to, departure, why: why.to_string() })
         })
     }
 }
