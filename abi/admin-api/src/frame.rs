@@ -2,9 +2,9 @@
 
 use crate::{
     AdminError, CheckpointOutcome, CheckpointRequest, Event, ExitStatus, Explanation,
-    FRAME_BYTES_MAX, KillTarget, LimitInfo, LimitRequest, MoveOutcome, MoveRequest, NodeInfo,
-    ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, Stream, TerminalSize,
-    VolumeInfo, VolumeRequest, VolumeSource,
+    FRAME_BYTES_MAX, KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest,
+    NodeInfo, ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, Stream,
+    TerminalSize, VolumeInfo, VolumeRequest, VolumeSource,
 };
 use alloc::{boxed::Box, string::String, vec::Vec};
 use dunix_ids::{NodeId, Pid};
@@ -39,6 +39,11 @@ pub enum Request {
     /// The counts of a node (a name, or a number in decimal), or of the one that answers.
     Metrics {
         node: Option<String>,
+    },
+    /// What a node still has of its log from this offset on. One that does not answer has nothing.
+    Log {
+        node: NodeId,
+        offset: u64,
     },
     /// The image of a process.
     Checkpoint(CheckpointRequest),
@@ -104,6 +109,7 @@ pub enum ServerFrame {
     Checkpointed(CheckpointOutcome),
     /// Prometheus' text form (OpenMetrics 1.0).
     Metrics(String),
+    Log(LogPart),
     Volumes(Vec<VolumeInfo>),
     Limits(Vec<LimitInfo>),
     Quotas(Vec<QuotaInfo>),

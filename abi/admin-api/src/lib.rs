@@ -5,7 +5,7 @@
 //! ```text
 //! client                          server
 //!   Open { version, request } ->
-//!                              <- Nodes* | Processes* | Explained | Moved | Metrics | Volumes* | Limits* | Quotas* | Event*, then Done
+//!                              <- Nodes* | Processes* | Explained | Moved | Metrics | Log | Volumes* | Limits* | Quotas* | Event*, then Done
 //!                              <- Started, then frames both ways until Exited     (Request::Run)
 //!   Image*, ImageEnd        ->                                                    (Request::Restore)
 //!                              <- Started, then as Request::Run
@@ -32,6 +32,7 @@ mod event;
 mod frame;
 mod limit;
 mod list;
+mod log;
 mod moving;
 mod node_config;
 mod peer;
@@ -47,6 +48,7 @@ pub use limit::{LimitInfo, LimitRequest};
 pub use list::{
     DescriptorInfo, Explanation, NodeInfo, NodeState, ProcessInfo, ProcessState, Traffic,
 };
+pub use log::{LOG_BYTES_MAX, LogPart};
 pub use moving::{MoveOutcome, MoveRefused, MoveRequest, Moved};
 pub use node_config::{
     DESCRIPTOR_ADMIN, DESCRIPTOR_CONFIG, DESCRIPTOR_GUEST_DOORS, DESCRIPTOR_LEASE,
@@ -59,7 +61,7 @@ pub use run::{ExitStatus, KillTarget, Placement, RunRequest, Stream, TerminalSiz
 pub use volume::{VolumeInfo, VolumeRequest, VolumeSource};
 
 /// The version of everything in this crate; a server refuses another.
-pub const VERSION: u32 = 11;
+pub const VERSION: u32 = 12;
 /// Greatest bytes of a frame, its length field apart.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 /// Greatest bytes of one data frame's payload.

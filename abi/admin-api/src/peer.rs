@@ -1,6 +1,6 @@
 //! What nodes ask each other to answer a client, on the mesh's topic for administration.
 
-use crate::{Explanation, NodeInfo, ProcessInfo};
+use crate::{Explanation, LogPart, NodeInfo, ProcessInfo};
 use alloc::{boxed::Box, string::String, vec::Vec};
 use dunix_ids::Pid;
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,8 @@ pub enum PeerCall {
     Explain(Pid),
     /// Its counts.
     Metrics,
+    /// What it still has of its log from this offset on.
+    Log { offset: u64 },
     /// It is to take no new programs, or to take them again.
     Drain { is_draining: bool },
 }
@@ -30,6 +32,7 @@ pub enum PeerReply {
     Explained(Option<Box<Explanation>>),
     /// Prometheus' text form (OpenMetrics 1.0).
     Metrics(String),
+    Log(LogPart),
     Done,
 }
 

@@ -202,14 +202,14 @@ fn fresh(place: &PlaceArgs, pty: When, command: Vec<OsString>) -> RunArgs {
 
 /// Print what the nodes' daemons have logged
 ///
-/// Of a lab on this machine. What `dunix node` says goes to its standard error.
+/// Nodes of this machine show all of it, those of other machines their last 512 KiB.
 ///
 /// DUNIX_LOG in the environment of a lab or a node says what is logged. With dunix::call=debug each system call that reaches a daemon
 /// gets an id, which is in every line that any node logs about it.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Examples:
-  dunix logs                  every node of the lab, by time
+  dunix logs                  every node, by time
   dunix logs --node n2 --follow
   DUNIX_LOG=debug dunix lab --nodes 3 --name home &    # says more
   DUNIX_LOG=info,dunix::call=debug dunix lab --name home &

@@ -73,6 +73,7 @@ decodable! {
         ProcessState Explanation DescriptorInfo MoveRequest MoveOutcome Moved MoveRefused NodeConfig
         Root PeerCall PeerReply SubscribeEvents RunRequest Placement TerminalSize Stream ExitStatus
         KillTarget VolumeRequest VolumeInfo VolumeSource LimitRequest LimitInfo QuotaRequest QuotaInfo
+        LogPart
     }
 }
 

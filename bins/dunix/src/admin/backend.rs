@@ -2,7 +2,7 @@
 
 use dunix_admin_api::{
     AdminError, CheckpointOutcome, CheckpointRequest, Event, ExitStatus, Explanation, KillTarget,
-    LimitInfo, LimitRequest, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo,
+    LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo,
     QuotaRequest, RestoreRequest, RunRequest, TerminalSize, VolumeInfo, VolumeRequest,
     VolumeSource,
 };
@@ -64,6 +64,12 @@ pub trait AdminBackend: Send + Sync + 'static {
         &self,
         node: Option<&str>,
     ) -> impl Future<Output = Result<String, AdminError>> + Send;
+    /// Tells what a node still has of its log from an offset on; `None` if it does not answer.
+    fn log(
+        &self,
+        node: NodeId,
+        offset: u64,
+    ) -> impl Future<Output = Result<Option<LogPart>, AdminError>> + Send;
     /// Lists or changes volumes. Only [`VolumeRequest::List`] answers with any.
     fn volumes(
         &self,

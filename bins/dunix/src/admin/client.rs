@@ -6,11 +6,11 @@ use super::{
     frames::{FrameReader, write_frame},
 };
 use dunix_admin_api::{
-    AdminError, ClientFrame, Event, Explanation, KillTarget, LimitInfo, LimitRequest, MoveOutcome,
-    MoveRequest, NodeInfo, ProcessInfo, QuotaInfo, QuotaRequest, Request, ServerFrame, VERSION,
-    VolumeInfo, VolumeRequest, VolumeSource,
+    AdminError, ClientFrame, Event, Explanation, KillTarget, LimitInfo, LimitRequest, LogPart,
+    MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo, QuotaRequest, Request, ServerFrame,
+    VERSION, VolumeInfo, VolumeRequest, VolumeSource,
 };
-use dunix_ids::Pid;
+use dunix_ids::{NodeId, Pid};
 use std::{io, os::fd::BorrowedFd, path::Path, time::Duration};
 use tokio::{
     net::{
@@ -205,6 +205,17 @@ pub async fn metrics(fabric: &Fabric, node: Option<String>) -> Result<String, Cl
     let connection = Connection::open(fabric, Request::Metrics { node }).await?;
     let take = |frame| if let ServerFrame::Metrics(text) = frame { Some(vec![text]) } else { None };
     connection.collect(take).await?.pop().ok_or_else(unexpected)
+}
+
+/// Tells what a node still has of its log from an offset on; `None` if it does not answer.
+pub async fn log(
+    fabric: &Fabric,
+    node: NodeId,
+    offset: u64,
+) -> Result<Option<LogPart>, ClientError> {
+    let connection = Connection::open(fabric, Request::Log { node, offset }).await?;
+    let take = |frame| if let ServerFrame::Log(part) = frame { Some(vec![part]) } else { None };
+    Ok(connection.collect(take).await?.pop())
 }
 
 /// Lists or changes volumes.

@@ -3,10 +3,10 @@
 use super::{AdminBackend, ImagePart, Running};
 use dunix_admin_api::{
     AdminError, CheckpointOutcome, CheckpointRequest, ErrorKind, Event, Explanation, KillTarget,
-    LimitInfo, LimitRequest, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo,
+    LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo,
     QuotaRequest, RestoreRequest, RunRequest, VolumeInfo, VolumeRequest, VolumeSource,
 };
-use dunix_ids::Pid;
+use dunix_ids::{NodeId, Pid};
 use std::{convert::Infallible, os::fd::OwnedFd, sync::Arc};
 use tokio::sync::{mpsc, oneshot};
 
@@ -102,6 +102,10 @@ impl<B: AdminBackend> AdminBackend for ForUser<B> {
         let mut quotas = self.backend.quotas(request).await?;
         quotas.retain(|quota| self.uid == 0 || quota.uid.is_none_or(|uid| uid == self.uid));
         Ok(quotas)
+    }
+
+    async fn log(&self, _node: NodeId, _offset: u64) -> Result<Option<LogPart>, AdminError> {
+        outside()
     }
 
     async fn drain(&self, _node: &str, _is_draining: bool) -> Result<(), AdminError> {

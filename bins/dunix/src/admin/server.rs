@@ -150,6 +150,10 @@ async fn answer<B: AdminBackend>(
             Request::Metrics { node } => {
                 backend.metrics(node.as_deref()).await.map(|text| vec![ServerFrame::Metrics(text)])
             }
+            Request::Log { node, offset } => {
+                let part = backend.log(node, offset).await;
+                part.map(|part| part.into_iter().map(ServerFrame::Log).collect())
+            }
             Request::Volumes(request) => {
                 backend.volumes(request).await.map(|list| in_frames(list, ServerFrame::Volumes))
             }

@@ -1,7 +1,17 @@
-//! `dunix logs`: what the daemons of a lab on this machine have logged, by time.
+//! `dunix logs`: what the daemons have logged, by time.
+//!
+//! Nodes of this machine have files, which are complete and outlast their daemons. Those of other machines are asked for their last lines.
 
 use super::{Failure, table};
-use crate::{admin::discovery::Fabric, cli::LogsArgs};
+use crate::{
+    admin::{
+        client::{self, ClientError},
+        discovery::Fabric,
+    },
+    cli::LogsArgs,
+};
+use dunix_admin_api::NodeState;
+use dunix_ids::NodeId;
 use dunix_lab::STORE_DIRECTORY;
 use serde::Serialize;
 use std::{
@@ -12,16 +22,22 @@ use std::{
 };
 
 /// Between two looks for more.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Most bytes of one log that are read at a time.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Most bytes of one file that are read at a time.
 const READ_BYTES_MAX: u64 = 16 << 20;
 
 /// One node's log, read so far.
 struct Log {
     node: String,
-    file: File,
-    /// Of a line that is not complete yet.
+    source: Source,
+    /// What is not printed yet.
     rest: Vec<u8>,
+}
+
+enum Source {
+    File(File),
+    /// The memory of one life of a node; so many bytes are known.
+    Daemon(NodeId, u64),
 }
 
 /// For `--json`.
@@ -33,52 +49,83 @@ struct Line<'a> {
 
 /// Prints what there is, and with `--follow` what comes.
 pub async fn run(fabric: &Fabric, args: &LogsArgs) -> Result<(), Failure> {
-    let mut logs = open(&Path::new(STORE_DIRECTORY).join(&fabric.name), args.node.as_deref())?;
+    let wanted = args.node.as_deref();
+    let mut logs = open(&Path::new(STORE_DIRECTORY).join(&fabric.name), wanted)?;
     loop {
-        let is_all = print(&mut logs, args.json)?;
-        if is_all {
-            if !args.follow {
-                return Ok(());
+        match add_others(&mut logs, fabric, wanted).await {
+            Err(failure) if logs.is_empty() => return Err(failure),
+            Ok(()) if logs.is_empty() => {
+                let node = wanted.unwrap_or_default();
+                return Err(Failure::failed(format!("no node {node}: `dunix nodes` lists them")));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            // The files may tell why the node of this machine does not answer.
+            Ok(()) | Err(_) => {}
+        }
+        let mut is_all = true;
+        for log in &mut logs {
+            is_all &= log.read(fabric).await?;
+        }
+        print(&mut logs, args.json)?;
+        match (is_all, args.follow) {
+            (true, false) => return Ok(()),
+            (true, true) => tokio::time::sleep(LOOK_EVERY).await,
+            (false, _) => {}
         }
     }
 }
 
-fn open(folder: &Path, node: Option<&str>) -> Result<Vec<Log>, Failure> {
-    let entries = std::fs::read_dir(folder).map_err(|error| {
-        let why = if error.kind() == io::ErrorKind::NotFound {
-            "it is no lab of this machine: `dunix node` logs to its standard error".to_owned()
-        } else {
-            error.to_string()
-        };
-        Failure::failed(format!("no logs in {}: {why}", folder.display()))
-    })?;
+/// By name, or number alone, as elsewhere.
+fn is_meant(name: &str, wanted: Option<&str>) -> bool {
+    wanted.is_none_or(|wanted| wanted == name || name.strip_prefix('n') == Some(wanted))
+}
+
+/// Opens the files of this machine's nodes.
+fn open(folder: &Path, wanted: Option<&str>) -> Result<Vec<Log>, Failure> {
+    let entries = match std::fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(Failure::failed(format!("{}: {error}", folder.display()))),
+        Ok(entries) => entries,
+    };
     let mut logs = Vec::new();
     for entry in entries {
         let path = entry?.path();
-        let name = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().to_owned();
+        let node = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().to_owned();
         let is_log = path.extension().is_some_and(|extension| extension == "log");
-        // By name, or number alone, as elsewhere.
-        let is_meant = node.is_none_or(|node| node == name || name.strip_prefix('n') == Some(node));
-        if is_log && is_meant {
-            logs.push(Log { node: name, file: File::open(&path)?, rest: Vec::new() });
+        if is_log && is_meant(&node, wanted) {
+            logs.push(Log { node, source: Source::File(File::open(&path)?), rest: Vec::new() });
         }
-    }
-    if logs.is_empty() {
-        let which = node.map_or(String::new(), |node| format!(" of node {node}"));
-        return Err(Failure::failed(format!("no log{which} in {}", folder.display())));
     }
     logs.sort_by(|a, b| (a.node.len(), &a.node).cmp(&(b.node.len(), &b.node)));
     Ok(logs)
 }
 
-/// Prints the complete lines that were added; whether that was all.
-fn print(logs: &mut [Log], json: bool) -> io::Result<bool> {
-    let (mut lines, mut is_all) = (Vec::new(), true);
+/// Adds the nodes that have no file here, and begins anew with those that have come back.
+async fn add_others(
+    logs: &mut Vec<Log>,
+    fabric: &Fabric,
+    wanted: Option<&str>,
+) -> Result<(), Failure> {
+    if wanted.is_some() && logs.iter().any(|log| matches!(log.source, Source::File(_))) {
+        return Ok(());
+    }
+    let nodes = client::nodes(fabric).await?.into_iter();
+    for node in nodes.filter(|node| node.state != NodeState::Down && is_meant(&node.name, wanted)) {
+        let source = Source::Daemon(node.id, 0);
+        match logs.iter_mut().find(|log| log.node == node.name) {
+            None => logs.push(Log { node: node.name, source, rest: Vec::new() }),
+            Some(log) if matches!(log.source, Source::Daemon(life, _) if life != node.id) => {
+                log.source = source;
+            }
+            Some(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Prints the complete lines that were read.
+fn print(logs: &mut [Log], json: bool) -> io::Result<()> {
+    let mut lines = Vec::new();
     for log in logs.iter_mut() {
-        let read = (&log.file).take(READ_BYTES_MAX).read_to_end(&mut log.rest)?;
-        is_all &= u64::try_from(read).unwrap_or(0) < READ_BYTES_MAX;
         lines.extend(log.complete().into_iter().map(|(time, line)| (time, &*log.node, line)));
     }
     // Of one node they are in order already.
@@ -92,11 +139,37 @@ fn print(logs: &mut [Log], json: bool) -> io::Result<bool> {
             writeln!(stdout, "{node:<4} {}", table::printable(line))?;
         }
     }
-    stdout.flush()?;
-    Ok(is_all)
+    stdout.flush()
 }
 
 impl Log {
+    /// Reads what was added; whether that was all.
+    async fn read(&mut self, fabric: &Fabric) -> Result<bool, Failure> {
+        match &mut self.source {
+            Source::File(file) => {
+                let read = file.take(READ_BYTES_MAX).read_to_end(&mut self.rest)?;
+                Ok((read as u64) < READ_BYTES_MAX)
+            }
+            Source::Daemon(node, known) => {
+                let part = match client::log(fabric, *node, *known).await {
+                    Ok(Some(part)) => part,
+                    // It has gone, or the node of this machine has: other logs tell of that.
+                    Ok(None) | Err(ClientError::Connection(_)) => return Ok(true),
+                    Err(refused) => return Err(refused.into()),
+                };
+                if part.offset > *known {
+                    let (node, lost) = (&self.node, part.offset - *known);
+                    eprintln!(
+                        "dunix: {lost} earlier bytes of {node}'s log are on its machine only"
+                    );
+                }
+                *known = part.offset + part.bytes.len() as u64;
+                self.rest.extend_from_slice(&part.bytes);
+                Ok(true)
+            }
+        }
+    }
+
     /// Takes what has been read of complete lines, each with the time that it begins with; one that begins with none has that
     /// of the line before.
     fn complete(&mut self) -> Vec<(String, String)> {
@@ -131,10 +204,12 @@ mod tests {
         };
         assert_eq!(names(None), ["n2", "n10"]);
         assert_eq!((names(Some("10")), names(Some("n2"))), (vec!["n10".into()], vec!["n2".into()]));
-        assert!(open(&folder, Some("n3")).is_err() && open(&folder.join("none"), None).is_err());
+        assert!(
+            names(Some("n3")).is_empty() && open(&folder.join("none"), None).unwrap().is_empty()
+        );
         let mut log = open(&folder, Some("n10")).unwrap().remove(0);
         std::fs::remove_dir_all(&folder).unwrap();
-        log.file.read_to_end(&mut log.rest).unwrap();
+        log.rest.extend(lines);
         let time = "2026-01-01T00:00:00.5Z".to_owned();
         let wanted = [(time.clone(), format!("{time}  INFO up")), (time, "  at line 7".into())];
         assert_eq!(log.complete(), wanted);

@@ -14,9 +14,9 @@ use super::{
 use crate::admin::{AdminBackend, ImagePart, RunControl, Running};
 use dunix_admin_api::{
     AdminError, CheckpointOutcome, CheckpointRequest, ErrorKind, Event, ExitStatus, Explanation,
-    KillTarget, LimitInfo, LimitRequest, MoveOutcome, MoveRequest, NodeConfig, NodeInfo, Placement,
-    ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, TerminalSize, VolumeInfo,
-    VolumeRequest, VolumeSource,
+    KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeConfig, NodeInfo,
+    Placement, ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, TerminalSize,
+    VolumeInfo, VolumeRequest, VolumeSource,
 };
 use dunix_files::Volumes;
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -371,6 +371,10 @@ impl AdminBackend for Backend {
             None => self.config.node,
         };
         self.overview.metrics(node).await.ok_or_else(|| unanswered(node))
+    }
+
+    async fn log(&self, node: NodeId, offset: u64) -> Result<Option<LogPart>, AdminError> {
+        Ok(self.overview.log(node, offset).await)
     }
 
     async fn volumes(&self, request: VolumeRequest) -> Result<Vec<VolumeInfo>, AdminError> {

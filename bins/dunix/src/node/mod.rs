@@ -10,6 +10,7 @@ mod images;
 mod limits;
 mod local;
 mod locks;
+mod log;
 mod logins;
 mod metrics;
 mod moving;

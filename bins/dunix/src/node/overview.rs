@@ -3,11 +3,11 @@
 //! Owns: asking the peers, answering them, and event subscriptions. Refuses: knowing anything of a
 //! node by itself; [`Local`] does. Nothing is broadcast: a node sends only to those who asked.
 
-use super::local::Events;
+use super::{local::Events, log};
 use bytes::Bytes;
 use dunix_admin_api::{
-    Event, Explanation, LIST_ITEMS_MAX, NodeInfo, NodeState, PeerCall, PeerReply, ProcessInfo,
-    SubscribeEvents, Traffic,
+    Event, Explanation, LIST_ITEMS_MAX, LogPart, NodeInfo, NodeState, PeerCall, PeerReply,
+    ProcessInfo, SubscribeEvents, Traffic,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_processes::Processes;
@@ -154,6 +154,14 @@ impl Overview {
         }
     }
 
+    /// Tells what a node still has of its log from an offset on; `None` if it does not answer.
+    pub(super) async fn log(&self, node: NodeId, offset: u64) -> Option<LogPart> {
+        match self.ask(node, &PeerCall::Log { offset }).await {
+            Ok(PeerReply::Log(part)) => Some(part),
+            _ => None,
+        }
+    }
+
     /// Has a node take no new programs, or take them again; `false` if it does not answer.
     pub(super) async fn drain(&self, node: NodeId, is_draining: bool) -> bool {
         let call = PeerCall::Drain { is_draining };
@@ -193,6 +201,7 @@ impl Overview {
                 PeerReply::Processes(list)
             }
             PeerCall::Metrics => PeerReply::Metrics(self.local.metrics()),
+            PeerCall::Log { offset } => PeerReply::Log(log::since(*offset)),
             PeerCall::Drain { is_draining } => {
                 self.local.drain(*is_draining);
                 PeerReply::Done

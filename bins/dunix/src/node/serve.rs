@@ -72,15 +72,7 @@ enum End {
 
 /// Runs the daemon until its node ends.
 pub fn run_daemon() -> ExitCode {
-    let filter = tracing_subscriber::EnvFilter::try_from_env("DUNIX_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info"));
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(false)
-        .with_writer(std::io::stderr)
-        // It would say so in the log, and panic when that fails too.
-        .log_internal_errors(false)
-        .init();
+    super::log::start();
     match start() {
         Ok(End::Asked) => ExitCode::SUCCESS,
         Ok(End::CutOff) => {

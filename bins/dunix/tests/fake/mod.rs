@@ -3,10 +3,10 @@
 use dunix::admin::{AdminBackend, ImagePart, RunControl, Running, server};
 use dunix_admin_api::{
     AdminError, CheckpointOutcome, CheckpointRequest, Checkpointed, ErrorKind, Event, EventKind,
-    ExitStatus, Explanation, KillTarget, LimitInfo, LimitRequest, MoveOutcome, MoveRefused,
-    MoveRequest, Moved, NodeInfo, NodeState, Placement, ProcessInfo, ProcessState, QuotaInfo,
-    QuotaRequest, RestoreRequest, RunRequest, TerminalSize, Traffic, VolumeInfo, VolumeRequest,
-    VolumeSource,
+    ExitStatus, Explanation, KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome,
+    MoveRefused, MoveRequest, Moved, NodeInfo, NodeState, Placement, ProcessInfo, ProcessState,
+    QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, TerminalSize, Traffic, VolumeInfo,
+    VolumeRequest, VolumeSource,
 };
 use dunix_ids::{NodeId, Pid};
 use rustix::{
@@ -276,6 +276,10 @@ impl AdminBackend for Fake {
 
     async fn metrics(&self, node: Option<&str>) -> Result<String, AdminError> {
         Ok(format!("# of {}\n# EOF\n", node.unwrap_or("n1")))
+    }
+
+    async fn log(&self, _: NodeId, _: u64) -> Result<Option<LogPart>, AdminError> {
+        Ok(None)
     }
 
     async fn quotas(&self, _: QuotaRequest) -> Result<Vec<QuotaInfo>, AdminError> {

@@ -125,7 +125,8 @@ fn check(faults: &[Fault], death: Death) {
         let cable = victim as usize - 1;
         if death == Death::CutOff {
             let point = format!("DUNIX_FAULT: at {step}");
-            machine.wait_until_prints(&["logs"], |said| said.contains(&point));
+            let own = format!("n{victim}");
+            machine.wait_until_prints(&["logs", "--node", &own], |said| said.contains(&point));
             link.cut(cable);
         }
         let moved = moving.expect("nsenter runs").wait_with_output().expect("wait");

@@ -96,6 +96,13 @@ fn two_machines_are_one_fabric() {
         let seconds: u64 = uptime.trim().parse().expect("a number");
         assert!(seconds <= begun.elapsed().as_secs() + 2, "{node}: {uptime}");
     }
+    // Each tells what the other has logged, once.
+    for (machine, other) in [(&one, "n2"), (&two, "n1")] {
+        let (own, told) = (machine.dunix(&["logs"]), machine.dunix(&["logs", "--node", other]));
+        let first = told.lines().next().expect("a line");
+        assert!(told.lines().all(|line| line.starts_with(other)), "{told}");
+        assert_eq!(own.matches(first).count(), 1, "{own}");
+    }
     one.end();
     two.end();
 }

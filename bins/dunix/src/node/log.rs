@@ -1,0 +1,94 @@
+//! The daemon's log: its standard error, and the last lines in memory, for `dunix logs` on other machines.
+
+use dunix_admin_api::{LOG_BYTES_MAX, LogPart};
+use std::{
+    collections::VecDeque,
+    io::{self, Write},
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+use tracing_subscriber::{EnvFilter, fmt::writer::MakeWriterExt};
+
+static TAIL: Mutex<Tail> = Mutex::new(Tail { bytes: VecDeque::new(), dropped: 0 });
+
+/// Logs from now on what `DUNIX_LOG` asks for.
+pub(super) fn start() {
+    let filter = EnvFilter::try_from_env("DUNIX_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
+    tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_ansi(false)
+        .with_writer(io::stderr.and(|| ToTail))
+        // It would say so in the log, and panic when that fails too.
+        .log_internal_errors(false)
+        .init();
+}
+
+/// Returns what is still kept of all that follows the log's first `offset` bytes.
+pub(super) fn since(offset: u64) -> LogPart {
+    tail().since(offset)
+}
+
+fn tail() -> MutexGuard<'static, Tail> {
+    TAIL.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The last whole lines, [`LOG_BYTES_MAX`] at most.
+#[derive(Default)]
+struct Tail {
+    bytes: VecDeque<u8>,
+    /// Bytes that came before them.
+    dropped: u64,
+}
+
+impl Tail {
+    fn add(&mut self, lines: &[u8]) {
+        self.bytes.extend(lines);
+        while self.bytes.len() > LOG_BYTES_MAX {
+            let first = self.bytes.iter().position(|byte| *byte == b'\n');
+            let count = first.map_or(self.bytes.len(), |end| end + 1);
+            self.bytes.drain(..count);
+            self.dropped += count as u64;
+        }
+    }
+
+    fn since(&self, offset: u64) -> LogPart {
+        let offset = offset.clamp(self.dropped, self.dropped + self.bytes.len() as u64);
+        let known = usize::try_from(offset - self.dropped).unwrap_or(usize::MAX);
+        let bytes: Vec<u8> = self.bytes.iter().skip(known).copied().collect();
+        LogPart { offset, bytes: bytes.into() }
+    }
+}
+
+/// Is given each event whole.
+struct ToTail;
+
+impl Write for ToTail {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        tail().add(lines);
+        Ok(lines.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LOG_BYTES_MAX, Tail};
+
+    #[test]
+    fn the_oldest_lines_make_room_and_offsets_stay_true() {
+        let mut tail = Tail::default();
+        let since = |tail: &Tail, offset| {
+            let part = tail.since(offset);
+            (part.offset, part.bytes.into_vec())
+        };
+        tail.add(b"one\n");
+        tail.add(b"two\n");
+        assert_eq!(since(&tail, 4), (4, b"two\n".to_vec()));
+        assert_eq!(since(&tail, u64::MAX), (8, Vec::new()));
+        let long = [vec![b'x'; LOG_BYTES_MAX - 6], vec![b'\n']].concat();
+        tail.add(&long);
+        assert_eq!(since(&tail, 0), (4, [b"two\n".as_slice(), &long].concat()));
+    }
+}
