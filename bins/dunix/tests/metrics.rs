@@ -4,7 +4,7 @@ use openmetrics_parser::openmetrics::parse_openmetrics;
 use std::{
     io::{BufRead, BufReader, Read, Write},
     os::unix::net::UnixStream,
-    process::{Command, Stdio},
+    process::{Child, Command, Stdio},
     time::Duration,
 };
 
@@ -35,16 +35,16 @@ fn by_http(socket: &str, path: &str) -> String {
     answer
 }
 
-#[test]
-fn counts_rise_when_something_happens() {
-    let lacks = dunix_lab::check_host(2, &[]);
+/// Starts a lab that lasts until it is given a line; none if this host cannot.
+fn start(name: &str, nodes: u32) -> Option<Child> {
+    let lacks = dunix_lab::check_host(nodes, &[]);
     if !lacks.is_empty() {
         eprintln!("skipped, this host lacks {lacks:?}");
-        return;
+        return None;
     }
-    let name = format!("metrics-{}", std::process::id());
     let mut lab = Command::new(env!("CARGO_BIN_EXE_dunix"))
-        .args(["lab", "--nodes", "2", "--name", &name, "--", "sh", "-c", "echo up; read line"])
+        .args(["lab", "--nodes", &nodes.to_string(), "--name", name])
+        .args(["--", "sh", "-c", "echo up; read line"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -52,7 +52,18 @@ fn counts_rise_when_something_happens() {
     let mut line = String::new();
     BufReader::new(lab.stdout.take().unwrap()).read_line(&mut line).unwrap();
     assert_eq!(line, "up\n");
+    Some(lab)
+}
 
+fn end(mut lab: Child) {
+    lab.stdin.take().unwrap().write_all(b"\n").unwrap();
+    assert!(lab.wait().unwrap().success());
+}
+
+#[test]
+fn counts_rise_when_something_happens() {
+    let name = format!("metrics-{}", std::process::id());
+    let Some(lab) = start(&name, 2) else { return };
     let before = dunix(&name, &["metrics", "--node", "n1"]);
     // Two forks here, and a program that n1 sends to n2.
     dunix(&name, &["run", "--node", "n1", "--", "sh", "-c", "(:); (:); :"]);
@@ -73,9 +84,38 @@ fn counts_rise_when_something_happens() {
     assert!(value(text, "dunix_forks_total") >= value(&after, "dunix_forks_total"));
     assert!(by_http(&socket, "/").starts_with("HTTP/1.1 404 "));
 
-    lab.stdin.take().unwrap().write_all(b"\n").unwrap();
-    assert!(lab.wait().unwrap().success());
+    end(lab);
     for text in [&before[..], &after, text] {
         parse_openmetrics(text).unwrap_or_else(|error| panic!("{error}: {text}"));
     }
+}
+
+/// Who reads about a process in /proc asks its node, and no other.
+#[test]
+fn files_of_a_process_cost_messages_to_its_node_only() {
+    const READS: f64 = 200.0;
+    let name = format!("asked-{}", std::process::id());
+    let Some(lab) = start(&name, 4) else { return };
+    let at =
+        |node, script: &str| dunix(&name, &["run", "--node", node, "--pin", "sh", "-c", script]);
+    let pid = at("n3", "setsid sleep 600 > /dev/null 2>&1 < /dev/null & echo $!");
+    let before = dunix(&name, &["metrics", "--node", "n2"]);
+    let file = format!("/proc/{}/stat", pid.trim());
+    // The shell's own read, so that nothing is started.
+    at(
+        "n2",
+        &format!("i=0; while [ $((i += 1)) -le {READS} ]; do read line < {file} || exit; done"),
+    );
+    let after = dunix(&name, &["metrics", "--node", "n2"]);
+    let [founder, holder, other] = ["n1", "n3", "n4"].map(|peer| {
+        let sent = format!(
+            "dunix_messages_total{{peer=\"{peer}\",topic=\"processes\",direction=\"sent\"}}"
+        );
+        let count = |text: &str| if text.contains(&sent) { value(text, &sent) } else { 0.0 };
+        count(&after) - count(&before)
+    });
+    end(lab);
+    assert!((READS..=3.0 * READS).contains(&holder), "{holder}");
+    // The founder has started the reader, hears of its end, and tells whose the number is: some dozen words.
+    assert!(founder < READS / 5.0 && other == 0.0, "{founder}, {other}");
 }

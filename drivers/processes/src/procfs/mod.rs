@@ -124,6 +124,7 @@ impl Node {
         }
         let mut near = near;
         for _ in 0..FOLLOWED_MAX {
+            let is_guess = near.is_some();
             let node = match near.take() {
                 Some(node) => node,
                 None => self.node_of(question.id).await.ok_or(Errno::SRCH)?,
@@ -131,6 +132,8 @@ impl Node {
             match self.file_at(node, question).await {
                 // It has moved, or ended: its number's leaser knows.
                 Err(Errno::SRCH) => {}
+                // It may have left in time.
+                Err(Errno::IO) if is_guess => {}
                 result => return result.map(|file| (file, node)),
             }
         }

@@ -113,14 +113,14 @@ impl Files {
                 let Some(place) = place(parent)?.child(name.check()?).filter(is_shown) else {
                     return plain(FileReply::Absent { lease: false });
                 };
-                match self.attr(place, self.fresh_ino(place)).await {
+                match self.attr(place, self.fresh_ino(place), false).await {
                     Ok(attr) => plain(FileReply::Entry(attr, Lease::default())),
                     Err(ESRCH | Errno::ENOENT) => plain(FileReply::Absent { lease: false }),
                     Err(errno) => Err(errno),
                 }
             }
             FileRequest::Getattr { ino } => {
-                let attr = self.attr(place(ino)?, ino).await;
+                let attr = self.attr(place(ino)?, ino, true).await;
                 // A folder of a process that has ended is not there any more.
                 let attr = attr.map_err(|errno| if errno == ESRCH { Errno::ENOENT } else { errno });
                 plain(FileReply::Attr(attr?, Lease::default()))
@@ -158,12 +158,8 @@ impl Files {
     }
 
     /// Asks for a file where its process is. What is known of the process is remembered.
-    async fn ask(
-        &self,
-        place: Place,
-        contents: bool,
-        near: Option<NodeId>,
-    ) -> Result<ProcFile, Errno> {
+    async fn ask(&self, place: Place, contents: bool) -> Result<ProcFile, Errno> {
+        let near = self.owner(place.id).map(|owner| owner.node);
         let question = ProcQuestion {
             id: place.id,
             as_thread: place.is_of_thread(),
@@ -185,7 +181,8 @@ impl Files {
         owner.filter(|owner| owner.at.elapsed() < OWNER_LIFETIME)
     }
 
-    async fn attr(&self, place: Place, ino: Ino) -> Result<Attr, Errno> {
+    /// `is_known`: the kernel has looked it up before.
+    async fn attr(&self, place: Place, ino: Ino, is_known: bool) -> Result<Attr, Errno> {
         let (kind, mut mode) = place.mode();
         let (uid, gid) = match (place.what, self.owner(place.id)) {
             (What::Root | What::List(_), _) => (0, 0),
@@ -193,14 +190,15 @@ impl Files {
             (What::File(index) | What::ThreadFile(index), Some(owner)) if !FILES[index].1 => {
                 (owner.uid, owner.gid)
             }
+            (What::Process, Some(owner)) if is_known => (owner.uid, owner.gid),
             // Whether it has this descriptor.
             (What::Descriptor(_), _) => {
-                let file = self.ask(place, true, None).await?;
+                let file = self.ask(place, true).await?;
                 mode = file.mode;
                 (file.uid, file.gid)
             }
             (what, _) => {
-                let file = self.ask(place, matches!(what, What::Info(_)), None).await?;
+                let file = self.ask(place, matches!(what, What::Info(_))).await?;
                 (file.uid, file.gid)
             }
         };
@@ -226,17 +224,12 @@ impl Files {
         })
     }
 
-    async fn text(&self, place: Place) -> Result<ProcFile, Errno> {
-        let near = self.owner(place.id).map(|owner| owner.node);
-        self.ask(place, true, near).await
-    }
-
     /// The text of a file as this user is to see it.
     async fn text_for(&self, place: Place, user: u32) -> Result<Vec<u8>, Errno> {
         if let What::List(index) = place.what {
             return self.node.whole_list(PROC_LISTS[index]).await.map_err(errno_of);
         }
-        let file = self.text(place).await?;
+        let file = self.ask(place, true).await?;
         Ok(match &place.path()[..] {
             _ if may_look_into(&file, user) => file.contents,
             b"stat" => without_addresses(&file.contents),
@@ -260,7 +253,7 @@ impl Files {
 
     async fn link(&self, ino: Ino, user: u32) -> Answer {
         let place = place(ino)?;
-        let file = self.ask(place, true, None).await.map_err(|errno| match errno {
+        let file = self.ask(place, true).await.map_err(|errno| match errno {
             ESRCH => Errno::ENOENT,
             errno => errno,
         })?;
@@ -282,17 +275,17 @@ impl Files {
                 names.extend(all.iter().map(|pid| pid.to_string().into_bytes()));
             }
             What::Process => {
-                self.ask(folder, false, None).await?;
+                self.ask(folder, false).await?;
                 names.extend(LINKS.iter().map(|name| name.as_bytes().to_vec()));
                 names.extend([b"task".to_vec(), b"fd".to_vec(), b"fdinfo".to_vec()]);
                 static_names(&mut names);
             }
             What::Thread => {
-                self.ask(folder, false, None).await?;
+                self.ask(folder, false).await?;
                 static_names(&mut names);
             }
             What::Tasks | What::Descriptors | What::Infos => {
-                let list = self.text(folder).await?.contents;
+                let list = self.ask(folder, true).await?.contents;
                 let list = list.split(|byte| *byte == 0).filter(|name| !name.is_empty());
                 names.extend(list.map(<[u8]>::to_vec));
             }
