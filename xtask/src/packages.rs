@@ -37,6 +37,8 @@ pub(crate) const SSHD: Tool<'_> = Tool { program: "sshd", package: "openssh-serv
 pub(crate) const DISTCC: Tool<'_> = Tool { program: "distccd", package: "distcc" };
 pub(crate) const SSH: Tool<'_> = Tool { program: "ssh", package: "openssh-client" };
 pub(crate) const TMUX: Tool<'_> = Tool { program: "tmux", package: "tmux" };
+pub(crate) const SUDO: Tool<'_> = Tool { program: "sudo", package: "sudo" };
+pub(crate) const EXPECT: Tool<'_> = Tool { program: "expect", package: "expect" };
 pub(crate) const TOP: Tool<'_> = Tool { program: "top", package: "procps" };
 pub(crate) const VIM: Tool<'_> = Tool { program: "vim", package: "vim" };
 

@@ -5,7 +5,8 @@
 use crate::{
     interrupt,
     packages::{
-        self, CC, CEPH, DIOD, GDB, IP, LSOF, MAKE, SLIRP, SSH, SSHD, STRACE, TMUX, TOP, VIM,
+        self, CC, CEPH, DIOD, EXPECT, GDB, IP, LSOF, MAKE, SLIRP, SSH, SSHD, STRACE, SUDO, TMUX,
+        TOP, VIM,
     },
     watched,
     workspace::{announce_build, cargo},
@@ -27,7 +28,8 @@ struct Figures {
 
 /// Runs the tests; `full` includes the long ones.
 pub(crate) fn run(full: bool) -> Result<()> {
-    packages::ensure(&[MAKE, CC, IP, STRACE, GDB, LSOF, DIOD, SLIRP, SSH, SSHD, TMUX, TOP, VIM])?;
+    packages::ensure(&[MAKE, CC, IP, DIOD, SLIRP])?;
+    packages::ensure(&[EXPECT, GDB, LSOF, SSH, SSHD, STRACE, SUDO, TMUX, TOP, VIM])?;
     if full {
         packages::ensure(&CEPH)?;
     }

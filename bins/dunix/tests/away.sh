@@ -19,4 +19,6 @@ grep -q ^sshd: /etc/passwd || echo 'sshd:x:999:65534::/run/sshd:/usr/sbin/nologi
 /usr/sbin/sshd -f /dev/null -h "$PWD/host" -o ListenAddress=127.0.0.1:2222 -o StrictModes=no -o AuthorizedKeysFile="$PWD/user.pub" -E "$PWD/log"
 until (: < /dev/tcp/127.0.0.1/2222) 2> /dev/null; do sleep 0.1; done
 SSH='ssh -F /dev/null -i user -p 2222 -o StrictHostKeyChecking=no -o UserKnownHostsFile=known -t root@127.0.0.1'
+EXPECT='spawn sh -c {printf name:; read name; echo got $name; exit 4}; expect name: {send [expr 6 * 7]\r}; expect eof; exit [lindex [wait] 3]'
+PTY='import pty; exit(pty.spawn(["sh", "-c", "tty; read line; echo got $line; exit 3"]) >> 8)'
 echo "set up $((6 * 7))"

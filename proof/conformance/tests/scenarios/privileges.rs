@@ -33,6 +33,7 @@ macro_rules! scripts {
             $(Scenario::new(stringify!($name), $name),)+
             Scenario::new("privileged_processes_are_closed", privileged_processes_are_closed),
             Scenario::new("users_become_root_by_password", users_become_root_by_password),
+            Scenario::new("sudo_goes_by_its_rules", sudo_goes_by_its_rules),
             Scenario::new("privileges_move", privileges_move),
             Scenario::new("shims_that_were_kept_start_nothing", shims_that_were_kept_start_nothing),
             Scenario::new("lies_at_the_doorbell_harm_nobody", lies_at_the_doorbell_harm_nobody),
@@ -221,6 +222,29 @@ stat -c '%a %U %G' /run/utmp"#;
     for placement in ["--local", "--spread"] {
         let outcome = lab.script(placement, SCRIPT)?;
         if outcome.stdout != "0\n0\n0\n0\n1\n4242\n0\n1\n664 root utmp\n" {
+            return Err(format!("{placement}: {outcome}"));
+        }
+    }
+    Ok(())
+}
+
+/// sudo(8), the host's own, with the fabric's `/etc/sudoers`: who may, whose terminal the command has, how it ends.
+fn sudo_goes_by_its_rules(lab: &Lab) -> Verdict {
+    const SCRIPT: &str = r#"user='setpriv --reuid 4243 --regid 4243 --clear-groups'
+word=$(perl -e 'print crypt("secret", "\$6\$abcdefgh")')
+(grep -v ^admin: /etc/passwd; echo admin:x:4243:4243::/tmp:/bin/sh) > passwd; cp passwd /etc/passwd
+printf '%s:%s:19000:0:99999:7:::\n' root '*' admin "$word" > shadow; chmod 640 shadow; mv shadow /etc/shadow
+printf '%s\n' 'Defaults !fqdn, use_pty' 'admin ALL = (root) /bin/sh, (nobody) NOPASSWD: /usr/bin/id' > sudoers
+chmod 440 sudoers; mv sudoers /etc/sudoers; chmod 755 .
+$user sudo -u nobody id -un
+$user sudo -n sh -c id 2> /dev/null; echo $?
+echo secret | $user sudo -kSp '' sh -c 'id -u; echo $SUDO_USER; exit 3'; echo $?
+echo secret | $user sudo -kSp '' id 2> /dev/null; echo $?
+expect -c "spawn $user sudo -k sh -c {test -t 0 && echo ready && exec sleep 100}
+expect -ex admin: {send secret\r}; expect ready {send \003}; expect eof; puts \"\n[lindex [wait] 5]\"" | tail -1"#;
+    for placement in ["--local", "--spread"] {
+        let outcome = lab.script(placement, SCRIPT)?;
+        if outcome.stdout != "nobody\n1\n0\nadmin\n3\n1\nSIGINT\n" {
             return Err(format!("{placement}: {outcome}"));
         }
     }
