@@ -26,8 +26,8 @@ use tokio::{
 /// Long enough for several beacons and the dials that follow them.
 const A_WHILE: Duration = Duration::from_secs(3);
 
-#[tokio::test]
-async fn three_nodes_all_see_each_other() {
+/// Three nodes that have seen each other come up.
+async fn three() -> (Segment, Vec<Node>) {
     let segment = Segment::new(3);
     let ca = keys::make_ca(FABRIC).expect("keys");
     let mut nodes = Vec::new();
@@ -39,6 +39,12 @@ async fn three_nodes_all_see_each_other() {
             assert!(matches!(node.next().await, Seen::Peer(PeerEvent::Up(_))));
         }
     }
+    (segment, nodes)
+}
+
+#[tokio::test]
+async fn three_nodes_all_see_each_other() {
+    let (_segment, nodes) = three().await;
     for from in &nodes {
         for to in 1..=3 {
             let answer = from.mesh.call(NodeId(to), TOPIC, vec![1, 2], PATIENCE).await;
@@ -288,17 +294,7 @@ async fn malformed_bytes_end_the_connection_and_nothing_else() {
 
 #[tokio::test]
 async fn who_sends_a_malformed_message_loses_the_founder() {
-    let segment = Segment::new(3);
-    let ca = keys::make_ca(FABRIC).expect("keys");
-    let mut nodes = Vec::new();
-    for (place, number) in segment.places.iter().zip(1..) {
-        nodes.push(Node::start(place, &ca, number).await);
-    }
-    for node in &mut nodes {
-        for _ in 0..2 {
-            assert!(matches!(node.next().await, Seen::Peer(PeerEvent::Up(_))));
-        }
-    }
+    let (_segment, mut nodes) = three().await;
     let [founder, offender, other] = &mut nodes[..] else { panic!("three") };
     offender.mesh.send(NodeId(3), TOPIC, NONSENSE.to_vec()).expect("sent");
     founder.until_down(2).await;
