@@ -24,6 +24,8 @@ pub enum SharedName {
     Key(IpcKind, i32),
     /// A POSIX message queue, by its name without the slash (mq_overview(7)).
     Queue(Vec<u8>),
+    /// All of these: new ones are made where the others are.
+    Queues,
     /// An object of System V IPC, by its number. Nobody keeps a list of these.
     Number(IpcKind, i32),
     /// A pseudo-terminal, by its number in `/dev/pts` (pts(4)).
@@ -51,7 +53,8 @@ impl SharedName {
             | SharedName::Key(..)
             | SharedName::Number(..)
             | SharedName::Terminal(_)
-            | SharedName::Queue(_) => None,
+            | SharedName::Queue(_)
+            | SharedName::Queues => None,
         }
     }
 }

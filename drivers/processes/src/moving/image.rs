@@ -258,6 +258,7 @@ fn refusal_of(error: Unmovable) -> Refusal {
         Unmovable::Descriptor { fd, what } => Refusal::Descriptor { fd, what: what.into() },
         Unmovable::Capabilities
         | Unmovable::QueuedSignals
+        | Unmovable::Undoing
         | Unmovable::Sandbox(_)
         | Unmovable::InMemory => Refusal::KernelState { what: error.to_string() },
         Unmovable::Renamed => Refusal::Renamed { what: "a directory that it has open".into() },

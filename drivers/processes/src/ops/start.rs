@@ -4,7 +4,7 @@ use crate::call::DoorbellCall;
 use crate::inspect::ProcessEvent;
 use crate::moving::pager::WorkingSet;
 use crate::node::{Local, Node, Ticket, TicketExe};
-use crate::remote::{Closing, IpcUse, RemoteTable};
+use crate::remote::{Closing, RemoteTable};
 use crate::taken::Taken;
 use dunix_guest_abi::ABI_VERSION;
 use dunix_guest_abi::doorbell::{
@@ -125,7 +125,7 @@ impl Node {
             local.give_up_pages();
             local.working_set = WorkingSet::default();
             local.lacks_first_thread = false;
-            local.ipc = IpcUse::default();
+            local.ipc.forget_numbers();
             let connections = connections_flag(&local.remote);
             Some((
                 local.slot,

@@ -47,6 +47,8 @@ pub(crate) enum Unmovable {
     Capabilities,
     #[error("real-time signals wait for it")]
     QueuedSignals,
+    #[error("this node's kernel is to undo what it has done to semaphores (SEM_UNDO)")]
+    Undoing,
     /// It would run elsewhere without what keeps it in.
     #[error("it has {0} of its own")]
     Sandbox(&'static str),

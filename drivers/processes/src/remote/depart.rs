@@ -186,9 +186,9 @@ impl Node {
         let (to, must) = (destination.node, destination.must);
         let found = self.look(|state| {
             let local = state.locals.get(&pid)?;
-            Some((local.remote.for_child(), local.was_taken_from))
+            Some((local.remote.for_child(), local.was_taken_from, local.ipc.clone()))
         });
-        let (remote, was_taken_from) = found.unwrap_or_default();
+        let (remote, was_taken_from, ipc) = found.unwrap_or_default();
         let private = if was_taken_from { [0; REMOTE_FD_WORDS] } else { request.private_fds };
         let undrained = remote.undrained(&self.homes, self.id);
         let (node, memory, request) = (self.clone(), call.memory(), *request);
@@ -197,6 +197,9 @@ impl Node {
         let described = self.runtime.spawn_blocking(move || {
             let capture = Capture::new(node.clone(), to, host_pid, remote, private).must_go(must);
             node.check_namespaces(host_pid)?;
+            if ipc.has_undoing() {
+                return Err(Unmovable::Undoing.into());
+            }
             if host_tid != host_pid {
                 node.check_thread(host_pid, host_tid)?;
             }

@@ -5,8 +5,9 @@
 //!  shmget(2), semget(2), msgget(2), mq_open(3), mmap(2)
 //!       --> founder: who keeps it? --another node--> the process moves, and makes its call there
 //! ```
-//! The number of a System V object tells at which node it was made, and who uses one goes there. He stays from then on, but for segments that are attached:
-//! they move with all who have them, as mapped files do. Who has a message queue open stays too.
+//! The number of a System V object tells at which node it was made, and who uses one goes there. He stays from then on, until he uses one of another node and his shim
+//! says that he may leave. Segments that are attached move with all who have them, as mapped files do. Who has a message queue open stays,
+//! so these are all made at one node.
 
 use super::file_systems::is_trees;
 use super::unix::is_listed;
@@ -55,6 +56,8 @@ pub(crate) struct IpcUse {
     numbers: Vec<(IpcKind, i32)>,
     /// There are more than [`NUMBERS_MAX`].
     are_more: bool,
+    /// Sets of semaphores in which the kernel undoes something when it ends (`SEM_UNDO`, semop(2)). That outlasts an exec, and is not a child's.
+    undoing: BTreeSet<i32>,
 }
 
 /// Most numbers of a process that are told apart.
@@ -67,7 +70,28 @@ impl IpcUse {
         let mut numbers = self.numbers.iter();
         self.asks
             || self.are_more
+            || self.has_undoing()
             || numbers.any(|&(kind, number)| !goes(kind, number) && exists(kind, number))
+    }
+
+    /// Whether the end of its process at this node's kernel would change a semaphore.
+    pub(crate) fn has_undoing(&self) -> bool {
+        self.undoing.iter().any(|number| exists(IpcKind::Semaphores, *number))
+    }
+
+    /// It has a new program, or will tell of each object anew before it uses that.
+    pub(crate) fn forget_numbers(&mut self) {
+        *self = IpcUse { undoing: std::mem::take(&mut self.undoing), ..IpcUse::default() };
+    }
+
+    fn note_undoing(&mut self, number: i32) {
+        if self.undoing.len() >= NUMBERS_MAX {
+            self.undoing.retain(|number| exists(IpcKind::Semaphores, *number));
+        }
+        // Beyond that it is bound by the others.
+        if self.undoing.len() < NUMBERS_MAX {
+            self.undoing.insert(number);
+        }
     }
 
     /// Those of these segments whose numbers it knows.
@@ -84,7 +108,7 @@ impl IpcUse {
 
     /// What a child knows.
     pub(crate) fn for_child(&self) -> IpcUse {
-        IpcUse { asks: false, ..self.clone() }
+        IpcUse { asks: false, undoing: BTreeSet::new(), ..self.clone() }
     }
 
     /// A call has returned.
@@ -261,13 +285,22 @@ impl Node {
         }
     }
 
-    /// It has learnt it, or has not. `args`: the number of the system call, and what that returned.
+    /// It will tell of each object anew before it uses that.
+    pub(super) fn forget_numbers(&self, pid: Pid) {
+        self.with(|state, _| {
+            let local = state.locals.get_mut(&pid);
+            local.into_iter().for_each(|local| local.ipc.forget_numbers());
+        });
+    }
+
+    /// It has learnt it, or has not. `args`: the number of the system call, what that returned, and whether something is to be undone.
     pub(super) fn note_number(&self, pid: Pid, args: [u64; 5]) -> Result<()> {
         let kind = kind_of(args[0])?;
         let number = i32::try_from(args[1].cast_signed()).ok().filter(|number| *number >= 0);
         self.with(|state, _| {
-            let local = state.locals.get_mut(&pid);
-            local.into_iter().for_each(|local| local.ipc.learn(kind, number));
+            let Some(local) = state.locals.get_mut(&pid) else { return };
+            local.ipc.learn(kind, number);
+            number.filter(|_| args[2] == 1).into_iter().for_each(|it| local.ipc.note_undoing(it));
         });
         Ok(())
     }
@@ -294,11 +327,33 @@ impl Node {
         cancelled: &Notify,
     ) -> Result<()> {
         let deadline = Instant::now() + GOES_WITHIN;
+        if let Wanted::Queue { name, makes: true } = &**wanted {
+            self.join_queues(pid, name, deadline, cancelled).await?;
+        }
         while let Some(keeper) = self.other_keeper(pid, wanted).await? {
             if !self.go_to(pid, keeper, deadline, cancelled).await? {
                 return Err(wanted.refusal());
             }
         }
+        Ok(())
+    }
+
+    /// Brings a process that is to make a message queue to where the others are, if it can go.
+    async fn join_queues(
+        self: &Arc<Node>,
+        pid: Pid,
+        name: &[u8],
+        deadline: Instant,
+        cancelled: &Notify,
+    ) -> Result<()> {
+        let name = SharedName::Queue(name.to_vec());
+        let is_here = without_object(vec![name.clone()]).is_empty();
+        if is_here || self.other_keeper_of(pid, name, false).await?.is_some() {
+            return Ok(());
+        }
+        while let Some(keeper) = self.other_keeper_of(pid, SharedName::Queues, true).await?
+            && self.go_to(pid, keeper, deadline, cancelled).await?
+        {}
         Ok(())
     }
 
@@ -375,6 +430,20 @@ impl Node {
         let named = self.runtime.spawn_blocking(move || asked.name());
         let name = named.await.unwrap_or(Err(Errno::IO))?;
         let Some((name, claims)) = name else { return Ok(None) };
+        let keeper = self.other_keeper_of(pid, name, claims).await?;
+        if keeper.is_none() {
+            self.note_use(pid, wanted);
+        }
+        Ok(keeper)
+    }
+
+    /// Which other node has what a name is of. `claims`: else this one does, for the process.
+    async fn other_keeper_of(
+        self: &Arc<Node>,
+        pid: Pid,
+        name: SharedName,
+        claims: bool,
+    ) -> Result<Option<NodeId>> {
         if claims {
             self.note_name(name.clone(), Some(pid));
         }
@@ -388,7 +457,6 @@ impl Node {
                 other => return Ok(other),
             }
         }
-        self.note_use(pid, wanted);
         Ok(None)
     }
 }
@@ -413,6 +481,7 @@ pub(super) fn without_object(mut names: Vec<SharedName>) -> Vec<SharedName> {
             let path = [QUEUES.as_bytes(), b"/", name].concat();
             stat(path).err() == Some(Errno::NOENT)
         }
+        SharedName::Queues => !std::fs::read_dir(QUEUES).is_ok_and(|mut all| all.next().is_some()),
         SharedName::Mapped(Ino(ino)) => !mapped.contains(ino),
         _ => false,
     });

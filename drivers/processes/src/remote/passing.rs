@@ -299,6 +299,7 @@ impl Node {
             Unmovable::Descriptor { .. }
             | Unmovable::Capabilities
             | Unmovable::QueuedSignals
+            | Unmovable::Undoing
             | Unmovable::Sandbox(_)
             | Unmovable::Renamed
             | Unmovable::InMemory => Errno::OPNOTSUPP,

@@ -87,6 +87,9 @@ impl Node {
         if asked.nr == OPENAT {
             return Ok(Turn::Open(asked.fd, asked.args[0]));
         }
+        if matches!(asked.nr, IPC_GET | IPC_USE) && asked.args[3] == 1 {
+            self.forget_numbers(pid);
+        }
         if asked.nr == IPC_GET {
             let wanted = match Wanted::queue(memory, asked.args)? {
                 Some(queue) => queue,

@@ -43,7 +43,7 @@ pub(crate) fn get(thread: &Thread, context: &Context, number: u64, args: [u64; 6
         nr::MQ_UNLINK => 0,
         _ => args[2],
     };
-    match remote::use_name(thread, context.mask, IPC_GET, [number, args[0], flags, 0, 0]) {
+    match remote::use_name(thread, context.mask, IPC_GET, [number, args[0], flags, let_go(), 0]) {
         Attempt::Here(_) => {
             // SAFETY: the guest's own call.
             let answer = unsafe { blocking_here(context, number, args) };
@@ -64,6 +64,30 @@ pub(crate) fn get(thread: &Thread, context: &Context, number: u64, args: [u64; 6
 
 /// Numbers that the daemon has been told of, each with the call that gives such, at a place by the number. A child has them as its parent.
 static TOLD: [AtomicU64; 16] = [const { AtomicU64::new(0) }; 16];
+
+/// The same of sets of semaphores in which something is to be undone, each with the process that has told: a child has to do so anew.
+static UNDOING: [AtomicU64; 16] = [const { AtomicU64::new(0) }; 16];
+
+/// Forgets what the daemon has been told, unless another thread may be waiting for one of these objects: 1 then.
+fn let_go() -> u64 {
+    let mut threads = 0;
+    Thread::for_each(|_| threads += 1);
+    if threads > 1 {
+        return 0;
+    }
+    TOLD.iter().for_each(|told| told.store(0, Ordering::Relaxed));
+    1
+}
+
+/// Whether it is a semop(2) of which something is to be undone when the process ends.
+fn is_undone(number: u64, [_, operations, count, ..]: [u64; 6]) -> bool {
+    const SEM_UNDO: u16 = 0x1000;
+    // `struct sembuf`: semaphore, operation, flags.
+    let read = |index| guest::read::<[u8; 6]>(GuestAddr(operations).plus(index * 6)).ok();
+    let mut operations = (0..u64::from(host::uint_arg(count))).map_while(read);
+    matches!(number, nr::SEMOP | nr::SEMTIMEDOP)
+        && operations.any(|[.., low, high]| u16::from_le_bytes([low, high]) & SEM_UNDO != 0)
+}
 
 /// The call that gives the number which a call takes first; `None` if that is no object's.
 fn giver_of(number: u64, args: [u64; 6]) -> Option<u64> {
@@ -94,7 +118,7 @@ fn is_here(giver: u64, id: u64) -> bool {
     unsafe { host::call(number, args) != Err(Errno::EINVAL) }
 }
 
-/// Before a call on an object whose number the process may have from anybody: goes to its node, and stays there from then on. An answer
+/// Before a call on an object whose number the process may have from anybody: goes to its node, and stays there until it needs another. An answer
 /// ends the call.
 pub(crate) fn follow(
     thread: &Thread,
@@ -104,19 +128,27 @@ pub(crate) fn follow(
 ) -> Option<Answer> {
     let giver = giver_of(number, args).filter(|_| has_daemon())?;
     let id = u64::from(host::uint_arg(args[0]));
-    let (told, entry) = (&TOLD[host::to_usize(id) % TOLD.len()], giver << 32 | id);
-    if told.load(Ordering::Relaxed) == entry {
+    let at = host::to_usize(id) % TOLD.len();
+    let (told, entry) = (&TOLD[at], giver << 32 | id);
+    let (undoing, own) = (&UNDOING[at], u64::from(thread.process().pid()) << 32 | id);
+    let undoes = undoing.load(Ordering::Relaxed) != own && is_undone(number, args);
+    if told.load(Ordering::Relaxed) == entry && !undoes {
         return None;
     }
-    let say = |wish| remote::use_name(thread, context.mask, wish, [giver, id, 0, 0, 0]);
+    let say = |wish, may_leave| {
+        remote::use_name(thread, context.mask, wish, [giver, id, undoes.into(), may_leave, 0])
+    };
     if !is_here(giver, id)
-        && let Attempt::Ended(result) = say(IPC_USE)
+        && let Attempt::Ended(result) = say(IPC_USE, let_go())
     {
         return Some(Answer::Return(result));
     }
     // It may have moved meanwhile.
-    if is_here(giver, id) && matches!(say(IPC_GOT), Attempt::Here(_)) {
+    if is_here(giver, id) && matches!(say(IPC_GOT, 0), Attempt::Here(_)) {
         told.store(entry, Ordering::Relaxed);
+        if undoes {
+            undoing.store(own, Ordering::Relaxed);
+        }
     }
     None
 }

@@ -230,6 +230,33 @@ def system_v():
 
 
 @case
+def semaphores_over_exec():
+    """semop(2): what is to be undone is so at the end of the process, not at an exec, wherever programs start."""
+    semaphores = c("semget", 0, 1, 0o600)
+    a = Party()
+    a(f"c('semop', {semaphores}, struct.pack('3h', 0, 2, 0x1000), 1)")
+    for _ in NODES:
+        a.tell("print(0, flush=True), os.execv(sys.executable, sys.orig_argv)"), a.hear(), a("None")
+        say("kept", c("semctl", semaphores, 0, 12))
+    a.end()
+    say("undone", c("semctl", semaphores, 0, 12), c("semctl", semaphores, 0, 0))
+
+
+@case
+def system_v_of_several():
+    """svipc(7): one process uses by turns objects that others have made, wherever these were."""
+    a = Party()
+    b = Party(beside=[a])
+    queue, semaphores = a(f"c('msgget', {KEY}, IPC_CREAT | 0o600)"), b("c('semget', 0, 1, 0o600)")
+    user = Party()
+    sends = f"c('msgsnd', c('msgget', {KEY}, 0), struct.pack('l3s', 1, b'one'), 3, 0)"
+    say("used", user(f"[({sends}, c('semop', {semaphores}, struct.pack('3h', 0, 1, 0), 1)) for _ in '123']"))
+    takes = f"c('msgrcv', {queue}, ctypes.create_string_buffer(16), 8, 0, IPC_NOWAIT)"
+    say("found", a(f"[{takes} for _ in '1234']"), b(f"c('semctl', {semaphores}, 0, 12)"))
+    say("removed", user(f"c('msgctl', {queue}, 0, 0), c('semctl', {semaphores}, 0, 0)"))
+
+
+@case
 def message_queue():
     """mq_overview(7), mq_notify(3): found by its name; priorities; who has sent."""
     a, name = Party(), f"/{NAME}".encode()
@@ -239,3 +266,17 @@ def message_queue():
     room = ctypes.create_string_buffer(8192)
     say("taken", named(caught(SIGUSR1), a=a.pid), waits(queue), c("mq_receive", queue, room, 8192, None), room.value)
     say("removed", a(f"c('mq_unlink', {name})"), c("mq_open", name, os.O_RDWR), os.close(queue))
+
+
+@case
+def message_queues():
+    """mq_overview(7): a server has a queue, and each client one of its own for the answer."""
+    server = Party()
+    clients = [Party(beside=[server]) for _ in "12"]
+    name = lambda party: f"/{NAME}-{party.pid}".encode()
+    send = lambda to: f"c('mq_send', c('mq_open', {name(to)}, os.O_WRONLY), b'word', 4, 0)"
+    for party in server, *clients:
+        party(f"(own := c('mq_open', {name(party)}, os.O_RDONLY | os.O_CREAT | os.O_NONBLOCK, 0o600, None))")
+    say("sent", [(client(send(server)), server(send(client))) for client in clients])
+    takes = "[c('mq_receive', own, ctypes.create_string_buffer(8192), 8192, None) for _ in '123']"
+    say("taken", [party(f"{takes}, c('mq_unlink', {name(party)})") for party in (server, *clients)])
