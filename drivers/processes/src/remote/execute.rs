@@ -607,6 +607,16 @@ async fn write(
     cancelled: &Notify,
 ) -> Result<Done> {
     let waiting = Waiting::to_write(object, cancelled);
+    // A terminal keeps other writers out for as long as one waits in the kernel, and no longer.
+    if matches!(what, RemoteKind::Terminal { .. }) && waiting.waits() && data.len() > 1 {
+        let (object, data) = (object.clone(), data.to_vec());
+        let write = move || rustix::io::write(&object.original, &data);
+        match until_cancelled(write, cancelled).await {
+            // There is no thread for it.
+            Err(Errno::NFILE | Errno::AGAIN) => {}
+            written => return written.map(value),
+        }
+    }
     let mut written = 0;
     loop {
         let rest = data.get(written..).unwrap_or(&[]);

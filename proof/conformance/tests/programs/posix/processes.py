@@ -262,6 +262,19 @@ def terminal():
 
 
 @case
+def terminal_writes():
+    """write(2) to a terminal is not mixed with those of others, also when it has to wait for room."""
+    master, tty = os.openpty()
+    parties = [Party(tty) for _ in "123"]
+    os.close(tty)
+    for letter, party in zip(b"abc", parties):
+        party.tell(f"[os.write({tty}, bytes([{letter}]) * 701) for _ in range(200)] and os.close({tty})")
+    shown = b"".join(iter(lambda: time.sleep(0.002) or tried(os.read, master, 4096), "EIO"))
+    say("whole", len(shown), all(len(set(shown[at : at + 701])) == 1 for at in range(0, len(shown), 701)))
+    os.close(master)
+
+
+@case
 def terminal_names():
     """pts(4), ttyname(3): terminals have numbers of their own, and anybody finds them by these."""
     a = Party()
