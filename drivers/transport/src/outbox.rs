@@ -46,7 +46,7 @@ pub(crate) enum Refused {
 
 /// What writes a connection's frames.
 pub(crate) trait Writer: Send + Sync {
-    /// Writes the frame of so many bytes that waits, if that is soon done, on behalf of the task that `task` wakes and that sleeps; says whether
+    /// Writes the frames of so many bytes that wait, if that is soon done, on behalf of the task that `task` wakes and that sleeps; says whether
     /// that can sleep on.
     fn write_at_once(&self, bytes: usize, task: &Waker) -> bool;
 }
@@ -71,15 +71,20 @@ pub(crate) struct Outbox {
 impl Outbox {
     /// Queues a message or call.
     pub(crate) fn push(&self, frame: Frame) -> Result<(), Refused> {
-        self.add(frame, WAITING_BYTES_MAX)
+        self.add([frame], WAITING_BYTES_MAX)
     }
 
     /// Queues a frame that must not be lost while the connection stands.
     pub(crate) fn push_always(&self, frame: Frame) -> Result<(), Refused> {
-        self.add(frame, usize::MAX)
+        self.push_all([frame])
     }
 
-    fn add(&self, frame: Frame, limit: usize) -> Result<(), Refused> {
+    /// The same of several, which are written together.
+    pub(crate) fn push_all(&self, frames: impl IntoIterator<Item = Frame>) -> Result<(), Refused> {
+        self.add(frames, usize::MAX)
+    }
+
+    fn add(&self, frames: impl IntoIterator<Item = Frame>, limit: usize) -> Result<(), Refused> {
         let mut state = self.state.lock().expect("no panic under this lock");
         if state.closed {
             return Err(Refused::Closed);
@@ -87,15 +92,19 @@ impl Outbox {
         if state.is_mute {
             return Ok(());
         }
-        let length = frame.body.len();
-        let bytes = state.bytes + length;
-        if bytes > limit {
-            return Err(Refused::Full);
+        let before = state.bytes;
+        for frame in frames {
+            let bytes = state.bytes + frame.body.len();
+            if bytes > limit {
+                return Err(Refused::Full);
+            }
+            state.bytes = bytes;
+            let cause =
+                frame.cause.map(|cause| Frame::new(Kind::Cause, None, cause.0, Bytes::new()));
+            state.frames.extend(cause);
+            state.frames.push_back(frame);
         }
-        state.bytes = bytes;
-        let cause = frame.cause.map(|cause| Frame::new(Kind::Cause, None, cause.0, Bytes::new()));
-        state.frames.extend(cause);
-        state.frames.push_back(frame);
+        let length = state.bytes - before;
         let Some(task) = state.waker.take() else { return Ok(()) };
         let writer = state.writer.clone();
         drop(state);

@@ -202,10 +202,29 @@ impl StreamSender {
             let told = self.cell.lock().sending.send(chunk.len() as u64);
             // `&mut self`: nobody else uses the credit that was just seen.
             if let Some(tell) = told.map_err(of_refusal)? {
-                self.cell.tell(tell, chunk)?;
+                self.cell.tell([(tell, chunk)])?;
             }
         }
         Ok(())
+    }
+
+    /// Sends pieces of at most [`STREAM_CHUNK_BYTES_MAX`] together, when there is room for all; each is received as one. If the caller gives up,
+    /// nothing has been sent.
+    ///
+    /// # Errors
+    /// Nothing can be sent any more.
+    pub async fn send_pieces(&mut self, mut pieces: Vec<Bytes>) -> Result<(), StreamError> {
+        pieces.retain(|piece| !piece.is_empty());
+        if pieces.is_empty() {
+            return Ok(());
+        }
+        self.writable_for(pieces.iter().map(Bytes::len).sum()).await?;
+        let mut told = Vec::with_capacity(pieces.len());
+        for piece in pieces {
+            let tell = self.cell.lock().sending.send(piece.len() as u64).map_err(of_refusal)?;
+            told.extend(tell.map(|tell| (tell, piece)));
+        }
+        self.cell.tell(told)
     }
 
     /// Ends the direction in order: the receiver sees end of file after the last byte.
@@ -456,24 +475,26 @@ impl Cell {
     fn tell_plain(&self, told: Option<Tell>) {
         if let Some(tell) = told {
             // If the connection is gone, `broken` says so to whoever waits.
-            let _ = self.tell(tell, Bytes::new());
+            let _ = self.tell([(tell, Bytes::new())]);
         }
     }
 
-    /// Tells the other end. No lock may be held: the other end may be in this process.
-    fn tell(&self, tell: Tell, body: Bytes) -> Result<(), StreamError> {
-        if let Tell::Data(count) = tell {
-            self.counters.count_stream_sent(self.topic, count);
-        }
+    /// Tells the other end, all at once. No lock may be held: the other end may be in this process.
+    fn tell(&self, told: impl IntoIterator<Item = (Tell, Bytes)>) -> Result<(), StreamError> {
+        let mut told = told.into_iter().inspect(|(tell, _)| {
+            if let Tell::Data(count) = tell {
+                self.counters.count_stream_sent(self.topic, *count);
+            }
+        });
         match &self.way {
             Way::Lane { outbox, .. } => {
-                let frame = frame_of(self.id, tell, body);
-                outbox.push_always(frame).map_err(|_| StreamError::Broken)
+                let frames = told.map(|(tell, body)| frame_of(self.id, tell, body));
+                outbox.push_all(frames).map_err(|_| StreamError::Broken)
             }
             Way::Local(far) => {
                 let far = far.get().and_then(Weak::upgrade);
                 let Some(far) = far else { return Ok(()) };
-                far.handle(tell, body).map_err(|violation| {
+                told.try_for_each(|(tell, body)| far.handle(tell, body)).map_err(|violation| {
                     tracing::error!(%violation, "a local stream broke its own rules");
                     StreamError::Broken
                 })

@@ -4,7 +4,7 @@ mod scenarios;
 
 use dunix_conformance::{Scenario, main as run};
 use scenarios::{
-    ahead, changes, checkpoints, commands, companions, connections, datagrams, descriptors,
+    ahead, bulk, changes, checkpoints, commands, companions, connections, datagrams, descriptors,
     devices, drains, extremes, faults, limits, memory, moved, moved_locks, named, posix,
     privileges, processes, quotas, renames, scripts, stewards, strict, terminals, tracing, volumes,
     waits,
@@ -17,6 +17,7 @@ fn main() -> ExitCode {
     let groups = [
         scripts::SCENARIOS,
         descriptors::SCENARIOS,
+        bulk::SCENARIOS,
         named::SCENARIOS,
         datagrams::SCENARIOS,
         posix::SCENARIOS,

@@ -4,7 +4,7 @@ use super::carried::Link;
 use super::carriers::Carrier;
 use super::heirs;
 use super::homes::Object;
-use super::pump::{End, Relayed, receive_into, relay_socket, send_from};
+use super::pump::{Relayed, receive_into, relay_socket, send_pipe};
 use super::rebuild::PendingRelay;
 use super::relay::{Relay, StandsFor};
 use crate::node::Node;
@@ -80,7 +80,7 @@ impl Node {
                 let (relay, orders) = Relay::new(end.file(), None, StandsFor::Itself);
                 end.link(Link::Outlet(object, from, relay.into()));
                 let (sender, _) = stream.split();
-                send_from(fd, End::Pipe, sender, orders, None, None).await;
+                send_pipe(fd, sender, orders, None).await;
             }),
             Direction::Both => {
                 let to_carry = self.begin_to_carry((header.object, end, connected), fd, from);
@@ -150,7 +150,7 @@ impl Node {
                 Ok(stream) if direction == Direction::Write => {
                     let (sender, mut receiver) = stream.split();
                     let known = Some(relay.clone());
-                    let sending = send_from(socket.fd, End::Pipe, sender, orders, None, known);
+                    let sending = send_pipe(socket.fd, sender, orders, known);
                     let admitted = async {
                         // The home ends its direction when it begins to take this one's bytes.
                         receiver.recv().await;

@@ -88,6 +88,27 @@ def readiness():
 
 
 @case
+def pipe_buf():
+    """pipe(7), PIPE_BUF: small writes of several stay whole, also when the pipe is full."""
+    for kind in "pipe", "fifo":
+        reads, writes = ends(kind)
+        parties = [Party(writes) for _ in "123"]
+        os.close(writes)
+        for party, sizes in zip(parties, ([3001], [4096, 128], [3, 700, 4095, 2048, 3072, 61])):
+            records = f"[struct.pack('H', size) + bytes([size % 251]) * (size - 2) for size in {sizes} * 600]"
+            party.tell(f"[os.write({writes}, record) for record in {records}] and os.close({writes})")
+        with open(reads, "rb") as file:
+            sizes = iter(lambda: int.from_bytes(file.read(2), "little"), 0)
+            are_whole = [file.read(max(size - 2, 0)) == bytes([size % 251]) * (size - 2) for size in sizes]
+        say(kind, len(are_whole), all(are_whole))
+    # Who alone reads finds no part of a write either, however he has lagged.
+    [(_, a, its, mine)] = given(["pipe"])
+    a.tell(f"{{len(some) % 3001 for some in iter(lambda: time.sleep(0.005) or os.read({its}, 100 * 3001), b'')}}")
+    [os.write(mine, bytes(3001)) for _ in range(1500)], os.close(mine)
+    say("read", a.hear())
+
+
+@case
 def pipe_size():
     """fcntl(2), F_SETPIPE_SZ: the size that a process sets, or has inherited, is what it is told."""
     for end in 0, 1:

@@ -7,273 +7,47 @@
 //! End of file follows the last byte. A reader that leaves stops the stream, the other side's pump
 //! then closes its descriptor, and the writer there gets SIGPIPE as it would here.
 
+mod local;
+mod writes;
+
 use super::bearing::{Bearer, Borne, Message};
-use super::hands::{Hands, InHand};
 use super::relay::{Course, Order, Orders, Relay};
 use super::senders::Writer;
 use bytes::{Buf, Bytes};
-use dunix_linux::messages::{self, Along, Apart};
-use dunix_linux::{Errno, Result};
-use dunix_transport::{StreamEnd, StreamReceiver, StreamSender, Taker, room::Room};
-use dunix_wire::frame::{STREAM_CHUNK_BYTES_MAX, STREAM_WINDOW_BYTES};
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, Shutdown, sockopt};
-use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
+use dunix_linux::Errno;
+use dunix_transport::{StreamEnd, StreamReceiver, StreamSender};
+use dunix_wire::frame::STREAM_WINDOW_BYTES;
+use local::{End, Local, Taken};
+use rustix::net::{AddressFamily, Shutdown, sockopt};
+use rustix::pipe::PIPE_BUF;
 use std::collections::VecDeque;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 
-/// Bytes read from a socket at a time.
-const SOCKET_CHUNK: usize = 64 * 1024;
-/// Size of a pipe that carries much between nodes: so much flows for each time that somebody waits.
-const PIPE_BYTES: usize = STREAM_CHUNK_BYTES_MAX;
-/// Size of a pipe that nobody has set (pipe(7)).
-const USUAL_PIPE_BYTES: usize = 64 << 10;
-/// When so many bytes have been carried, a pipe of the usual size gets [`PIPE_BYTES`].
-const BULK_BYTES: usize = 16 << 20;
+pub(crate) use local::watch;
+
 /// Bytes that a socket's relay has under way at a time: its process's next node is given what it has not read. Credit comes back by
 /// quarters of the window.
 const UNDER_WAY: u64 = STREAM_WINDOW_BYTES / 2;
 
-/// What a pump's descriptor is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum End {
-    /// A pipe with `O_NONBLOCK`, our own description.
-    Pipe,
-    /// A socket whose description others share: every call says `MSG_DONTWAIT`.
-    Socket,
-    /// The same of unix(7): descriptors come with its bytes.
-    UnixSocket,
-}
-
-impl End {
-    /// Bytes read at a time.
-    fn chunk(self) -> usize {
-        if self == End::Pipe { PIPE_BYTES } else { SOCKET_CHUNK }
-    }
-
-    /// What tells that there is something to read, an urgent byte included.
-    fn readable(self) -> Interest {
-        match self {
-            End::Pipe => Interest::READABLE,
-            End::Socket | End::UnixSocket => Interest::READABLE | Interest::PRIORITY,
-        }
-    }
-}
-
-/// Registers a descriptor with the runtime.
-#[expect(deprecated, reason = "sound for an OwnedFd; the successor is an unsafe function")]
-pub(crate) fn watch(fd: OwnedFd, interest: Interest) -> std::io::Result<AsyncFd<OwnedFd>> {
-    AsyncFd::with_interest(fd, interest)
-}
-
-struct Local {
-    fd: AsyncFd<OwnedFd>,
-    end: End,
-    /// Where descriptors are in that come with the bytes.
-    hands: Option<Arc<Hands>>,
-    /// Whom the bytes that are written are from, if that can be asked.
-    writer: Option<Writer>,
-    /// Bytes that were read or written.
-    carried: AtomicUsize,
-}
-
-/// What was read.
-struct Taken {
-    /// Sent without descriptors.
-    plain: Bytes,
-    /// Sent with them.
-    message: Bytes,
-    descriptors: Vec<OwnedFd>,
-    in_hand: Option<InHand>,
-    /// Nothing else then.
-    urgent: Option<u8>,
-}
-
-impl Taken {
-    fn is_end(&self) -> bool {
-        self.plain.is_empty() && self.message.is_empty() && self.urgent.is_none()
-    }
-}
-
-impl AsRawFd for Local {
-    fn as_raw_fd(&self) -> RawFd {
-        self.fd.as_raw_fd()
-    }
-}
-
-impl Local {
-    fn new(fd: OwnedFd, end: End, interest: Interest) -> std::io::Result<Local> {
-        Ok(Local {
-            fd: watch(fd, interest)?,
-            end,
-            hands: None,
-            writer: None,
-            carried: AtomicUsize::new(0),
-        })
-    }
-
-    /// Counts bytes, and widens a pipe that has carried many.
-    fn count(&self, bytes: usize) {
-        let before = self.carried.fetch_add(bytes, Ordering::Relaxed);
-        let is_bulk = self.end == End::Pipe && before < BULK_BYTES && before + bytes >= BULK_BYTES;
-        if is_bulk && fcntl_getpipe_size(self.fd.get_ref()) == Ok(USUAL_PIPE_BYTES) {
-            // A gain, no need: its user may have used up his share of pages.
-            let _ = fcntl_setpipe_size(self.fd.get_ref(), PIPE_BYTES);
-        }
-    }
-
-    /// Reads at most so many bytes. Room for them is there only meanwhile: most descriptors are idle.
-    fn try_read(&self, most: usize) -> Result<Taken> {
-        if self.end != End::Pipe
-            && let urgent @ Some(_) = messages::receive_urgent(self.fd.get_ref().as_fd())?
-        {
-            let (plain, message, descriptors) = Default::default();
-            return Ok(Taken { plain, message, descriptors, in_hand: None, urgent });
-        }
-        let mut room = Room::take();
-        let mut read = || self.try_read_apart(&mut room.as_mut()[..most]);
-        let (apart, in_hand) = match &self.hands {
-            Some(hands) => hands.receive(read, |apart| !apart.descriptors.is_empty())?,
-            None => (read()?, None),
-        };
-        let Apart { plain, bytes, descriptors } = apart;
-        self.count(bytes);
-        let mut read = room.into_bytes(bytes);
-        let message = read.split_off(plain);
-        Ok(Taken { plain: read, message, descriptors, in_hand, urgent: None })
-    }
-
-    fn try_read_apart(&self, room: &mut [u8]) -> Result<Apart> {
-        let plain = |bytes| Apart { plain: bytes, bytes, descriptors: Vec::new() };
-        let fd = self.fd.get_ref();
-        loop {
-            let result = match self.end {
-                End::Pipe => rustix::io::read(fd, &mut *room).map(plain),
-                End::Socket => rustix::net::recv(fd, &mut *room, RecvFlags::DONTWAIT)
-                    .map(|(got, _)| plain(got)),
-                End::UnixSocket => messages::read_apart(fd.as_fd(), room),
-            };
-            match result {
-                Err(Errno::INTR) => {}
-                result => return result,
-            }
-        }
-    }
-
-    fn try_write(&self, from: &[u8], along: Along<'_>) -> Result<usize> {
-        loop {
-            let result = match self.end {
-                End::Pipe => rustix::io::write(self.fd.get_ref(), from),
-                End::Socket | End::UnixSocket => {
-                    let (socket, now) = (self.fd.get_ref().as_fd(), SendFlags::DONTWAIT.bits());
-                    messages::send_with(socket, from, &[], along, now.cast_signed())
-                }
-            };
-            if result != Err(Errno::INTR) {
-                return result.inspect(|bytes| self.count(*bytes));
-            }
-        }
-    }
-
-    /// Reads some bytes, at most so many; none are the end of file.
-    async fn read(&self, most: usize) -> Result<Taken> {
-        let interest = self.end.readable();
-        loop {
-            let mut ready = self.fd.ready(interest).await.map_err(|_| Errno::IO)?;
-            match self.try_read(most) {
-                Err(Errno::AGAIN) => ready.clear_ready(),
-                other => return other,
-            }
-        }
-    }
-
-    /// Writes some bytes, with the descriptors. Given up, it has written nothing.
-    async fn write(&self, from: &[u8], descriptors: &[BorrowedFd<'_>]) -> Result<usize> {
-        let sender = match &self.writer {
-            Some(writer) => writer.sender().await,
-            None => None,
-        };
-        let along = Along { descriptors, sender, control: &[] };
-        loop {
-            let mut ready = self.fd.writable().await.map_err(|_| Errno::IO)?;
-            match self.try_write(from, along) {
-                Err(Errno::AGAIN) => ready.clear_ready(),
-                result => return result,
-            }
-        }
-    }
-
-    /// Writes a message.
-    async fn write_message(&self, message: &Message) -> Result<()> {
-        let Message { bytes, descriptors, is_urgent, .. } = message;
-        if *is_urgent {
-            let flags = (SendFlags::DONTWAIT | SendFlags::OOB).bits().cast_signed();
-            let (socket, along) = (self.fd.get_ref().as_fd(), Along::default());
-            // There is room for all that came before, which has been written. A socket that knows no urgent bytes goes without.
-            let _ = messages::send_with(socket, bytes, &[], along, flags);
-            return Ok(());
-        }
-        let mut from = &bytes[..];
-        let mut descriptors: Vec<BorrowedFd<'_>> = descriptors.iter().map(AsFd::as_fd).collect();
-        while !from.is_empty() {
-            let count = self.write(from, &descriptors).await?;
-            from = from.get(count..).unwrap_or(&[]);
-            descriptors.clear();
-        }
-        Ok(())
-    }
-
-    /// Writes little pieces of a relay's socket; none while somebody has to be asked whom they are from, or the relay halts. A pipe may be one that
-    /// waits for a page.
-    fn taker(&self, relay: &Arc<Relay>) -> Option<Taker> {
-        if self.end == End::Pipe {
-            return None;
-        }
-        let is_nobody = self.writer.as_ref().map(Writer::is_nobody);
-        let own = rustix::io::fcntl_dupfd_cloexec(self.fd.get_ref(), 0).ok()?;
-        let (relay, course) = (relay.clone(), relay.course());
-        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-        Some(Box::new(move |bytes| {
-            let is_free = is_nobody.as_ref().is_none_or(|is_nobody| is_nobody());
-            if !is_free || *course.borrow() != Course::Runs {
-                return 0;
-            }
-            relay.note_come();
-            rustix::net::send(&own, bytes, flags).unwrap_or(0)
-        }))
-    }
-
-    /// Waits until the reader of a pipe has left.
-    async fn reader_gone(&self) {
-        loop {
-            let Ok(mut ready) = self.fd.ready(Interest::ERROR).await else { return };
-            if ready.ready().is_error() {
-                return;
-            }
-            ready.clear_ready();
-        }
-    }
+/// Carries what comes out of a pipe to the other node, as [`send_from`].
+pub(crate) async fn send_pipe(
+    pipe: OwnedFd,
+    stream: StreamSender,
+    orders: Orders,
+    relay: Option<Arc<Relay>>,
+) {
+    let Ok(local) = Local::new(pipe, End::Pipe, Interest::READABLE) else { return };
+    send_from(Sending { local, stream, bearer: None }, orders, relay).await;
 }
 
 /// Carries what comes out of a descriptor to the other node, until its end or the reader's.
 ///
 /// Bytes are taken from the descriptor only when the stream has credit for them, so that a reader
 /// there that leaves loses no more than a pipe's buffer would. `relay`: how others see this pump, if they do.
-pub(crate) async fn send_from(
-    fd: OwnedFd,
-    end: End,
-    stream: StreamSender,
-    mut orders: Orders,
-    bearer: Option<Bearer>,
-    relay: Option<Arc<Relay>>,
-) {
-    let Ok(mut local) = Local::new(fd, end, end.readable()) else { return };
-    local.hands = bearer.as_ref().map(|bearer| bearer.hands().clone());
-    let mut sending = Sending { local, stream, bearer };
+async fn send_from(mut sending: Sending, mut orders: Orders, relay: Option<Arc<Relay>>) {
     loop {
         let taken = tokio::select! {
             biased;
@@ -334,10 +108,10 @@ impl Sending {
     /// Reads some bytes once the stream takes any; none are the end of file. `None`: nobody takes them any
     /// more, or a socket was reset, which the other side sees as a stream that breaks off.
     async fn read_on_credit(&mut self) -> Option<Taken> {
-        // A message with descriptors is not parted for lack of credit.
+        // Neither a message with descriptors nor a small write is parted for lack of credit.
         let others = usize::try_from(STREAM_WINDOW_BYTES - UNDER_WAY).unwrap_or(usize::MAX);
         let most = self.local.end.chunk();
-        let least = if self.local.end == End::Pipe { 1 } else { others + most };
+        let least = if self.local.end == End::Pipe { PIPE_BUF } else { others + most };
         let credit = self.stream.writable_for(least).await.ok()?.clamp(1, most);
         tokio::select! {
             biased;
@@ -347,12 +121,12 @@ impl Sending {
     }
 
     /// Sends what was read.
-    async fn send(&mut self, taken: Taken) -> core::result::Result<(), ()> {
+    async fn send(&mut self, taken: Taken) -> Result<(), ()> {
         let Taken { plain, message, descriptors, in_hand: _in_hand, urgent } = taken;
         if let (Some(byte), Some(bearer)) = (urgent, &self.bearer) {
             return bearer.bear_urgent(&mut self.stream, byte).await;
         }
-        self.stream.send(plain).await.map_err(drop)?;
+        self.stream.send_pieces(plain).await.map_err(drop)?;
         match &self.bearer {
             Some(bearer) if !descriptors.is_empty() => {
                 bearer.bear(&mut self.stream, message, descriptors).await
@@ -362,7 +136,7 @@ impl Sending {
     }
 
     /// Sends all that is there now and waits for its arrival.
-    async fn drain_now(&mut self) -> core::result::Result<(), ()> {
+    async fn drain_now(&mut self) -> Result<(), ()> {
         loop {
             match self.local.try_read(self.local.end.chunk()) {
                 Err(Errno::AGAIN) => break,
@@ -418,7 +192,7 @@ impl Waiting {
 pub(crate) async fn receive_into(pipe: OwnedFd, stream: &mut StreamReceiver) -> Option<OwnedFd> {
     let local = Local::new(pipe, End::Pipe, Interest::WRITABLE).ok()?;
     take_in(&local, stream, None, &mut Waiting::default(), None).await;
-    Some(local.fd.into_inner())
+    Some(local.into_fd())
 }
 
 /// Carries a stream's bytes into a descriptor until either side ends, or the relay is halted for good.
@@ -454,10 +228,10 @@ async fn take_in(
             _ => {}
         }
         tokio::select! {
-            bytes = stream.recv(), if !has_ended => match bytes {
-                Some(bytes) => {
+            piece = stream.recv(), if !has_ended => match piece {
+                Some(piece) => {
                     relay.into_iter().for_each(|relay| relay.note_come());
-                    waiting.pieces.push_back(bytes);
+                    waiting.pieces.push_back(piece);
                 }
                 None if stream.end() == Some(StreamEnd::Finished) => has_ended = true,
                 None => return Received::Broken,
@@ -530,10 +304,12 @@ pub(super) async fn relay_socket(
     let end = if is_unix { End::UnixSocket } else { End::Socket };
     let mut local = Local::new(rustix::io::fcntl_dupfd_cloexec(&fd, 0)?, end, Interest::WRITABLE)?;
     local.writer = writer.filter(|_| is_unix);
-    let (bearer, known) = (Some(bearer), Some(relay.clone()));
-    let outgoing = tokio::spawn(send_from(reading, end, sender, orders, bearer, known));
+    let mut reading = Local::new(reading, end, end.readable())?;
+    reading.hands = Some(bearer.hands().clone());
+    let sending = Sending { local: reading, stream: sender, bearer: Some(bearer) };
+    let outgoing = tokio::spawn(send_from(sending, orders, Some(relay.clone())));
     let inherited = socket.waiting.len();
-    let pieces = Some(socket.waiting.into()).filter(|piece: &Bytes| !piece.is_empty());
+    let pieces = Some(Bytes::from(socket.waiting)).filter(|piece| !piece.is_empty());
     let mut waiting = Waiting { pieces: pieces.into_iter().collect(), inherited };
     let ended = take_in(&local, &mut receiver, Some(borne), &mut waiting, Some(relay)).await;
     drop((local, receiver));

@@ -1,0 +1,263 @@
+//! A pump's descriptor: reading and writing it without blocking, with what comes beside a socket's bytes.
+
+use super::writes;
+use crate::remote::bearing::Message;
+use crate::remote::hands::{Hands, InHand};
+use crate::remote::relay::{Course, Relay};
+use crate::remote::senders::Writer;
+use bytes::Bytes;
+use dunix_linux::messages::{self, Along, Apart};
+use dunix_linux::{Errno, Result};
+use dunix_transport::{Taker, room::Room};
+use dunix_wire::frame::STREAM_CHUNK_BYTES_MAX;
+use rustix::net::{RecvFlags, SendFlags};
+use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+
+/// Bytes read from a socket at a time.
+const SOCKET_CHUNK: usize = 64 * 1024;
+/// Size of a pipe that carries much between nodes: so much flows for each time that somebody waits.
+const PIPE_BYTES: usize = STREAM_CHUNK_BYTES_MAX;
+/// Size of a pipe that nobody has set (pipe(7)).
+const USUAL_PIPE_BYTES: usize = 64 << 10;
+/// When so many bytes have been carried, a pipe of the usual size gets [`PIPE_BYTES`].
+const BULK_BYTES: usize = 16 << 20;
+
+/// What a pump's descriptor is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum End {
+    /// A pipe with `O_NONBLOCK`, our own description.
+    Pipe,
+    /// A socket whose description others share: every call says `MSG_DONTWAIT`.
+    Socket,
+    /// The same of unix(7): descriptors come with its bytes.
+    UnixSocket,
+}
+
+impl End {
+    /// Bytes read at a time.
+    pub(super) fn chunk(self) -> usize {
+        if self == End::Pipe { PIPE_BYTES } else { SOCKET_CHUNK }
+    }
+
+    /// What tells that there is something to read, an urgent byte included.
+    pub(super) fn readable(self) -> Interest {
+        match self {
+            End::Pipe => Interest::READABLE,
+            End::Socket | End::UnixSocket => Interest::READABLE | Interest::PRIORITY,
+        }
+    }
+}
+
+/// Registers a descriptor with the runtime.
+#[expect(deprecated, reason = "sound for an OwnedFd; the successor is an unsafe function")]
+pub(crate) fn watch(fd: OwnedFd, interest: Interest) -> std::io::Result<AsyncFd<OwnedFd>> {
+    AsyncFd::with_interest(fd, interest)
+}
+
+pub(super) struct Local {
+    fd: AsyncFd<OwnedFd>,
+    pub(super) end: End,
+    /// Where descriptors are in that come with the bytes.
+    pub(super) hands: Option<Arc<Hands>>,
+    /// Whom the bytes that are written are from, if that can be asked.
+    pub(super) writer: Option<Writer>,
+    /// Bytes that were read or written.
+    carried: AtomicUsize,
+}
+
+/// What was read.
+#[derive(Default)]
+pub(super) struct Taken {
+    /// Sent without descriptors; each piece is to be written at once.
+    pub(super) plain: Vec<Bytes>,
+    /// Sent with them.
+    pub(super) message: Bytes,
+    pub(super) descriptors: Vec<OwnedFd>,
+    pub(super) in_hand: Option<InHand>,
+    /// Nothing else then.
+    pub(super) urgent: Option<u8>,
+}
+
+impl Taken {
+    pub(super) fn is_end(&self) -> bool {
+        self.plain.iter().all(Bytes::is_empty) && self.message.is_empty() && self.urgent.is_none()
+    }
+}
+
+impl AsRawFd for Local {
+    fn as_raw_fd(&self) -> RawFd {
+        self.fd.as_raw_fd()
+    }
+}
+
+impl Local {
+    pub(super) fn new(fd: OwnedFd, end: End, interest: Interest) -> std::io::Result<Local> {
+        Ok(Local {
+            fd: watch(fd, interest)?,
+            end,
+            hands: None,
+            writer: None,
+            carried: AtomicUsize::new(0),
+        })
+    }
+
+    pub(super) fn into_fd(self) -> OwnedFd {
+        self.fd.into_inner()
+    }
+
+    /// Counts bytes, and widens a pipe that has carried many.
+    fn count(&self, bytes: usize) {
+        let before = self.carried.fetch_add(bytes, Ordering::Relaxed);
+        let is_bulk = self.end == End::Pipe && before < BULK_BYTES && before + bytes >= BULK_BYTES;
+        if is_bulk && fcntl_getpipe_size(self.fd.get_ref()) == Ok(USUAL_PIPE_BYTES) {
+            // A gain, no need: its user may have used up his share of pages.
+            let _ = fcntl_setpipe_size(self.fd.get_ref(), PIPE_BYTES);
+        }
+    }
+
+    /// Takes at most so many bytes of a pipe, parted where that parts [no small write](writes).
+    fn try_take_pieces(&self, most: usize) -> Result<Vec<Bytes>> {
+        let lengths = writes::pieces_in(self.fd.get_ref(), most)?;
+        let mut room = Room::take();
+        let read = self.try_read_apart(&mut room.as_mut()[..lengths.iter().sum()])?.bytes;
+        self.count(read);
+        let mut bytes = room.into_bytes(read);
+        Ok(lengths.iter().map(|length| bytes.split_to(bytes.len().min(*length))).collect())
+    }
+
+    /// Reads at most so many bytes. Room for them is there only meanwhile: most descriptors are idle.
+    pub(super) fn try_read(&self, most: usize) -> Result<Taken> {
+        if self.end == End::Pipe {
+            return Ok(Taken { plain: self.try_take_pieces(most)?, ..Taken::default() });
+        }
+        if let urgent @ Some(_) = messages::receive_urgent(self.fd.get_ref().as_fd())? {
+            return Ok(Taken { urgent, ..Taken::default() });
+        }
+        let mut room = Room::take();
+        let mut read = || self.try_read_apart(&mut room.as_mut()[..most]);
+        let (apart, in_hand) = match &self.hands {
+            Some(hands) => hands.receive(read, |apart| !apart.descriptors.is_empty())?,
+            None => (read()?, None),
+        };
+        let Apart { plain, bytes, descriptors } = apart;
+        let mut read = room.into_bytes(bytes);
+        let message = read.split_off(plain);
+        Ok(Taken { plain: vec![read], message, descriptors, in_hand, urgent: None })
+    }
+
+    fn try_read_apart(&self, room: &mut [u8]) -> Result<Apart> {
+        let plain = |bytes| Apart { plain: bytes, bytes, descriptors: Vec::new() };
+        let fd = self.fd.get_ref();
+        loop {
+            let result = match self.end {
+                End::Pipe => rustix::io::read(fd, &mut *room).map(plain),
+                End::Socket => rustix::net::recv(fd, &mut *room, RecvFlags::DONTWAIT)
+                    .map(|(got, _)| plain(got)),
+                End::UnixSocket => messages::read_apart(fd.as_fd(), room),
+            };
+            match result {
+                Err(Errno::INTR) => {}
+                result => return result,
+            }
+        }
+    }
+
+    fn try_write(&self, from: &[u8], along: Along<'_>) -> Result<usize> {
+        loop {
+            let result = match self.end {
+                End::Pipe => rustix::io::write(self.fd.get_ref(), from),
+                End::Socket | End::UnixSocket => {
+                    let (socket, now) = (self.fd.get_ref().as_fd(), SendFlags::DONTWAIT.bits());
+                    messages::send_with(socket, from, &[], along, now.cast_signed())
+                }
+            };
+            if result != Err(Errno::INTR) {
+                return result.inspect(|bytes| self.count(*bytes));
+            }
+        }
+    }
+
+    /// Reads some bytes, at most so many; none are the end of file.
+    pub(super) async fn read(&self, most: usize) -> Result<Taken> {
+        let interest = self.end.readable();
+        loop {
+            let mut ready = self.fd.ready(interest).await.map_err(|_| Errno::IO)?;
+            match self.try_read(most) {
+                Err(Errno::AGAIN) => ready.clear_ready(),
+                other => return other,
+            }
+        }
+    }
+
+    /// Writes some bytes, with the descriptors. Given up, it has written nothing.
+    pub(super) async fn write(&self, from: &[u8], descriptors: &[BorrowedFd<'_>]) -> Result<usize> {
+        let sender = match &self.writer {
+            Some(writer) => writer.sender().await,
+            None => None,
+        };
+        let along = Along { descriptors, sender, control: &[] };
+        loop {
+            let mut ready = self.fd.writable().await.map_err(|_| Errno::IO)?;
+            match self.try_write(from, along) {
+                Err(Errno::AGAIN) => ready.clear_ready(),
+                result => return result,
+            }
+        }
+    }
+
+    /// Writes a message.
+    pub(super) async fn write_message(&self, message: &Message) -> Result<()> {
+        let Message { bytes, descriptors, is_urgent, .. } = message;
+        if *is_urgent {
+            let flags = (SendFlags::DONTWAIT | SendFlags::OOB).bits().cast_signed();
+            let (socket, along) = (self.fd.get_ref().as_fd(), Along::default());
+            // There is room for all that came before, which has been written. A socket that knows no urgent bytes goes without.
+            let _ = messages::send_with(socket, bytes, &[], along, flags);
+            return Ok(());
+        }
+        let mut from = &bytes[..];
+        let mut descriptors: Vec<BorrowedFd<'_>> = descriptors.iter().map(AsFd::as_fd).collect();
+        while !from.is_empty() {
+            let count = self.write(from, &descriptors).await?;
+            from = from.get(count..).unwrap_or(&[]);
+            descriptors.clear();
+        }
+        Ok(())
+    }
+
+    /// Writes little pieces of a relay's socket; none while somebody has to be asked whom they are from, or the relay halts. A pipe may be one that
+    /// waits for a page.
+    pub(super) fn taker(&self, relay: &Arc<Relay>) -> Option<Taker> {
+        if self.end == End::Pipe {
+            return None;
+        }
+        let is_nobody = self.writer.as_ref().map(Writer::is_nobody);
+        let own = rustix::io::fcntl_dupfd_cloexec(self.fd.get_ref(), 0).ok()?;
+        let (relay, course) = (relay.clone(), relay.course());
+        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+        Some(Box::new(move |bytes| {
+            let is_free = is_nobody.as_ref().is_none_or(|is_nobody| is_nobody());
+            if !is_free || *course.borrow() != Course::Runs {
+                return 0;
+            }
+            relay.note_come();
+            rustix::net::send(&own, bytes, flags).unwrap_or(0)
+        }))
+    }
+
+    /// Waits until the reader of a pipe has left.
+    pub(super) async fn reader_gone(&self) {
+        loop {
+            let Ok(mut ready) = self.fd.ready(Interest::ERROR).await else { return };
+            if ready.ready().is_error() {
+                return;
+            }
+            ready.clear_ready();
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Pipes between nodes that carry much.
+
+use dunix_conformance::{Lab, Outcome, Scenario, Verdict};
+
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    Scenario::new("much_is_piped", much_is_piped),
+    Scenario::new("a_writer_waits_for_its_reader", a_writer_waits_for_its_reader),
+];
+
+const PROGRAM: &str = include_str!("../programs/bulk.py");
+/// A pipe may lead by way of the shell's node: two windows, and three pipes that have been widened.
+const AHEAD_BYTES_MAX: u64 = (2 << 20) + (3 << 18);
+
+fn piped(lab: &Lab, writer: &str, reader: &str) -> Result<Outcome, String> {
+    let run = "/usr/bin/python3 -IS bulk.py";
+    let script = format!("cat > bulk.py <<'END'\n{PROGRAM}END\n{run} {writer} | {run} {reader}");
+    lab.script("--spread", &script)
+}
+
+/// Every byte arrives as it was written, by whichever call.
+fn much_is_piped(lab: &Lab) -> Verdict {
+    ["write", "sendfile", "vmsplice"].iter().try_for_each(|writer| {
+        let outcome = piped(lab, writer, "read")?;
+        if outcome.stdout == "640 of 640\n" { Ok(()) } else { Err(format!("{writer}: {outcome}")) }
+    })
+}
+
+fn a_writer_waits_for_its_reader(lab: &Lab) -> Verdict {
+    let outcome = piped(lab, "flood", "stall")?;
+    let ahead = outcome.stderr.lines().next().and_then(|line| line.parse::<u64>().ok());
+    if ahead.is_some_and(|it| it <= AHEAD_BYTES_MAX) { Ok(()) } else { Err(outcome.to_string()) }
+}
