@@ -310,19 +310,17 @@ async fn nodes_die_in_the_middle(lasting: &[Place], mortal: &[Place]) {
         let to = if is_source { home } else { place };
         let asked = lasting[1].processes.move_to(guest.pid, to.mesh.node(), MoveWish::default());
         let ((), moved) = tokio::join!(die, asked);
+        // One that lacks pages runs until its node knows that they will never come.
+        harness::until("the move is settled", || home.processes.moves() == (0, 0)).await;
         let answer = guest.ask("who").await;
-        guest.tell("exit 3");
-        let end = guest.ends().await;
-        if answer == who && end == ExitStatus::Exited(3) {
+        if answer == who {
             lived += 1;
+            guest.tell("exit 3");
+            assert_eq!(guest.ends().await, ExitStatus::Exited(3), "{moved:?}");
         } else {
             lost += 1;
-            // One that lacks pages runs until its node knows that they will never come.
-            let may_lack_pages = is_source && moved.is_err();
-            assert!(
-                answer.is_empty() || may_lack_pages && answer == who,
-                "{answer} after {moved:?}"
-            );
+            assert_eq!(answer, "", "{moved:?}");
+            let end = guest.ends().await;
             let is_lost = matches!(end, ExitStatus::Lost | ExitStatus::Killed { signal: 9, .. });
             assert!(is_lost, "{end:?} after {moved:?}");
         }
