@@ -30,7 +30,7 @@ use dunix_wire::processes::{
     CallArguments, CallExtra, CallOutcome, CallerJob, Place, ProcessesAnswer, ProcessesCall,
     ProcessesMessage, RemoteCallRequest,
 };
-use rustix::fs::{Mode, OFlags, open};
+use rustix::fs::OFlags;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
@@ -460,7 +460,7 @@ impl Node {
         let placed = given.and_then(|mirror| {
             let placeholder = match &mirror {
                 Some(mirror) => mirror.duplicate()?,
-                None => open("/dev/null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())?,
+                None => super::passing::nothing()?,
             };
             Ok((call.add_fd(placeholder.as_fd())?, mirror))
         });

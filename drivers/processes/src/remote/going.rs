@@ -288,8 +288,9 @@ impl Node {
     /// It will tell of each object anew before it uses that.
     pub(super) fn forget_numbers(&self, pid: Pid) {
         self.with(|state, _| {
-            let local = state.locals.get_mut(&pid);
-            local.into_iter().for_each(|local| local.ipc.forget_numbers());
+            if let Some(local) = state.locals.get_mut(&pid) {
+                local.ipc.forget_numbers();
+            }
         });
     }
 
@@ -300,7 +301,9 @@ impl Node {
         self.with(|state, _| {
             let Some(local) = state.locals.get_mut(&pid) else { return };
             local.ipc.learn(kind, number);
-            number.filter(|_| args[2] == 1).into_iter().for_each(|it| local.ipc.note_undoing(it));
+            if let (Some(number), 1) = (number, args[2]) {
+                local.ipc.note_undoing(number);
+            }
         });
         Ok(())
     }

@@ -9,9 +9,9 @@
 //! ```
 //! No call tells of buffers. But tee(2) copies them one for one, and a pipe takes a certain number of them, whatever they hold.
 
+use crate::remote::passing::nothing;
 use dunix_linux::{Errno, Result};
 use dunix_wire::frame::STREAM_CHUNK_BYTES_MAX;
-use rustix::fs::{Mode, OFlags};
 use rustix::pipe::{PIPE_BUF, PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice, tee};
 use std::cell::Cell;
 use std::os::fd::OwnedFd;
@@ -85,7 +85,7 @@ struct Gauge {
 impl Gauge {
     fn new() -> Result<Gauge> {
         let ((copies, is_wide), (single, _)) = (Pipe::new(BUFFERS_MAX)?, Pipe::new(1)?);
-        let null = rustix::fs::open("/dev/null", OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?;
+        let null = nothing()?;
         let (filler, is_sized) = Pipe::new(BUFFERS_MAX)?;
         let filler = Some(filler).filter(|_| is_wide && is_sized);
         if let Some(filler) = &filler {
