@@ -3,11 +3,12 @@
 //!
 //! ```text
 //!  read elsewhere    ─► pages recalled ─► answered; the reader drops its pages soon after
-//!  written elsewhere ─► closed ─► pages recalled ─► written ─► open
+//!  written elsewhere ─► closed ─► pages recalled ─► sealed ─► written ─► open
 //!                         └─ whoever fills pages waits: it would write them back as they were before
 //! ```
 //! A recall waits for pages that are being filled, and those for the end of the recall. So they do for
-//! [`FILLS_WAIT`] only, and pages that are filled in between are recalled again.
+//! [`FILLS_WAIT`] only, and pages that are filled in between are recalled again. Once a recall has ended with none, the file is
+//! sealed: the write waits for no page any more, and whoever fills one waits for the write, however long it takes.
 //!
 //! Whose kernel cuts a file writes nothing of it back until that is answered, and drops what lies beyond the new end by itself: of its
 //! pages none are recalled.
@@ -16,13 +17,13 @@ use crate::{Files, RECALL_DEADLINE};
 use dunix_ids::{Ino, NodeId};
 use dunix_wire::files::{FileRequest, OpenMode, Recall, SetAttr};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedRwLockReadGuard, RwLock};
 
-/// How long pages are not filled while a file is written to.
+/// How long pages are not filled while those of a file are recalled.
 const FILLS_WAIT: Duration = Duration::from_millis(2);
 /// Time for pages to be filled between two recalls.
 const FILLS_TIME: Duration = Duration::from_millis(1);
@@ -43,13 +44,19 @@ struct Gate {
     writers: u32,
     /// How many fills did not wait any longer.
     passed: u64,
+    /// Shared by the writers who have sealed the file; a fill that passes takes its turn behind them.
+    seal: Arc<RwLock<()>>,
 }
 
 /// Keeps files closed until it is dropped.
 #[derive(Default)]
 pub(crate) struct Closed {
     fills: Fills,
-    files: Vec<Ino>,
+    /// In order, each once: so are their seals taken.
+    files: BTreeSet<Ino>,
+    /// How many fills had passed before.
+    passed: u64,
+    seals: Vec<OwnedRwLockReadGuard<()>>,
 }
 
 impl Files {
@@ -78,10 +85,9 @@ impl Files {
         }
         let begin = Instant::now();
         loop {
-            let closed = self.0.fills.close(data_of(request).collect());
-            let passed = closed.passed();
+            let mut closed = self.0.fills.close(data_of(request).collect());
             self.recall(self.unwritten(from, request)).await;
-            if closed.passed() == passed {
+            if closed.seal().await {
                 return closed;
             }
             if begin.elapsed() > RECALL_DEADLINE {
@@ -137,14 +143,14 @@ impl Fills {
         self.0.closed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn close(&self, files: Vec<Ino>) -> Closed {
+    fn close(&self, files: BTreeSet<Ino>) -> Closed {
         let mut closed = self.lock();
         files.iter().for_each(|ino| closed.entry(*ino).or_default().writers += 1);
-        drop(closed);
-        Closed { fills: self.clone(), files }
+        let passed = passed(&closed, &files);
+        Closed { fills: self.clone(), files, passed, seals: Vec::new() }
     }
 
-    /// Waits until a file is open, but no longer than [`FILLS_WAIT`].
+    /// Waits until a file is open, but beyond [`FILLS_WAIT`] only for those who have sealed it.
     async fn wait(&self, ino: Ino) {
         let open = async {
             loop {
@@ -158,17 +164,36 @@ impl Fills {
             }
         };
         if tokio::time::timeout(FILLS_WAIT, open).await.is_err()
-            && let Some(gate) = self.lock().get_mut(&ino)
+            && let Some(seal) = self.pass(ino)
         {
-            gate.passed += 1;
+            drop(seal.write().await);
         }
+    }
+
+    /// Counts a fill that waits for no recall any longer. Returns the seal of its file, if that is still closed.
+    fn pass(&self, ino: Ino) -> Option<Arc<RwLock<()>>> {
+        let mut closed = self.lock();
+        let gate = closed.get_mut(&ino)?;
+        gate.passed += 1;
+        Some(gate.seal.clone())
     }
 }
 
+/// How many fills of closed files have passed.
+fn passed(closed: &BTreeMap<Ino, Gate>, files: &BTreeSet<Ino>) -> u64 {
+    files.iter().filter_map(|ino| closed.get(ino)).map(|gate| gate.passed).sum()
+}
+
 impl Closed {
-    fn passed(&self) -> u64 {
-        let closed = self.fills.lock();
-        self.files.iter().filter_map(|ino| closed.get(ino)).map(|gate| gate.passed).sum()
+    /// Lets no fill pass from now on. Returns whether none has since the files were closed.
+    async fn seal(&mut self) -> bool {
+        for ino in &self.files {
+            let Some(seal) = self.fills.lock().get(ino).map(|gate| gate.seal.clone()) else {
+                continue;
+            };
+            self.seals.push(seal.read_owned().await);
+        }
+        passed(&self.fills.lock(), &self.files) == self.passed
     }
 }
 
@@ -187,5 +212,31 @@ impl Drop for Closed {
         }
         drop(closed);
         self.fills.0.opened.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: Ino = Ino::ROOT;
+
+    #[tokio::test]
+    async fn a_fill_that_passes_a_recall_is_noticed() {
+        let fills = Fills::default();
+        let mut closed = fills.close([FILE].into());
+        fills.wait(FILE).await;
+        assert!(!closed.seal().await);
+    }
+
+    #[tokio::test]
+    async fn a_fill_waits_for_a_slow_write() {
+        let fills = Fills::default();
+        let mut closed = fills.close([FILE].into());
+        assert!(closed.seal().await);
+        let mut fill = std::pin::pin!(fills.wait(FILE));
+        assert!(tokio::time::timeout(10 * FILLS_WAIT, &mut fill).await.is_err());
+        drop(closed);
+        assert!(tokio::time::timeout(RECALL_DEADLINE, fill).await.is_ok());
     }
 }
