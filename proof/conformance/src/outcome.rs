@@ -25,6 +25,21 @@ impl Outcome {
     pub fn agrees_with(&self, other: &Outcome) -> bool {
         self.stdout == other.stdout && self.status == other.status
     }
+
+    /// For a message: the first line that differs from what the host printed, and all that was said besides.
+    #[must_use]
+    pub fn difference(&self, host: &Outcome) -> String {
+        let mut lines = self.stdout.lines().zip(host.stdout.lines());
+        let line = lines.find(|(found, expected)| found != expected);
+        format!(
+            "status {}, on the host {}; first difference {line:?}; {} lines, on the host {}; stderr {:?}",
+            self.status,
+            host.status,
+            self.stdout.lines().count(),
+            host.stdout.lines().count(),
+            self.stderr,
+        )
+    }
 }
 
 impl std::fmt::Display for Outcome {

@@ -5,7 +5,7 @@ LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.syscall.restype = ctypes.c_long
 WRITE, STAT, MMAP, MSYNC, MADVISE, MLOCKALL, MUNLOCKALL, PRCTL = 1, 4, 9, 26, 28, 151, 152, 157
 TIMER_CREATE, TIMER_SETTIME, PKEY_MPROTECT, PKEY_ALLOC, PKEY_FREE = 222, 223, 329, 330, 331
-PAGE, REAL_TIME = 4096, 40
+PAGE, REAL_TIME, SAMPLED_CLOCK = 4096, 40, -8
 
 def call(number, *arguments):
     arguments += (0,) * (6 - len(arguments))
@@ -90,16 +90,21 @@ def count_all():
 def wait_for_counts():
     before = sorted(map(int, signal.sigpending()))
     compute_until(42)
-    return before, sorted(map(int, signal.sigpending())), 0.8 <= time.process_time() < 1.25
+    return before, sorted(map(int, signal.sigpending())), 0.8 <= time.process_time(), time.process_time() < 1.25
+
+def used_by_both_clocks():
+    """A kernel holds the limit against its samples, which on a busy machine are far from what its scheduler counts."""
+    return time.clock_gettime(SAMPLED_CLOCK), time.process_time()
 
 def limit():
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGXCPU])
     resource.setrlimit(resource.RLIMIT_CPU, (1, 9))
-    compute_for(0.9)
+    while max(used_by_both_clocks()) < 0.85: pass
 
 def meet_limit():
     compute_until(signal.SIGXCPU)
-    return 0.95 < time.process_time() < 1.8, resource.getrlimit(resource.RLIMIT_CPU)
+    less, more = sorted(used_by_both_clocks())
+    return more > 0.95, less < 1.75, resource.getrlimit(resource.RLIMIT_CPU)
 
 KEPT = {}
 def use():

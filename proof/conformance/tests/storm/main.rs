@@ -335,7 +335,7 @@ fn under(seed: u64, programs: &Programs, chosen: fn(&Program) -> bool) -> Vec<St
         let Program { name, script, expected } = program;
         match in_lab(&lab, &programs.inside, script, LIMIT) {
             Ok(found) if found.agrees_with(expected) => {}
-            Ok(found) => wrong.push(format!("{name}: {}", difference(&found, expected))),
+            Ok(found) => wrong.push(format!("{name}: {}", found.difference(expected))),
             Err(error) => wrong.push(format!("{name}: {error}")),
         }
         if let Err(lost) = lab.check_nodes(NODES) {
@@ -350,20 +350,6 @@ fn under(seed: u64, programs: &Programs, chosen: fn(&Program) -> bool) -> Vec<St
     });
     wrong.extend(judged.err());
     wrong.into_iter().map(|what| format!("seed {seed}: {what}")).collect()
-}
-
-/// The first line that differs, and all that was said besides.
-fn difference(found: &Outcome, expected: &Outcome) -> String {
-    let mut lines = found.stdout.lines().zip(expected.stdout.lines());
-    let line = lines.find(|(found, expected)| found != expected);
-    format!(
-        "status {}, on the host {}; first difference {line:?}; {} lines, on the host {}; stderr {:?}",
-        found.status,
-        expected.status,
-        found.stdout.lines().count(),
-        expected.stdout.lines().count(),
-        found.stderr,
-    )
 }
 
 fn is_documented(reason: &str) -> bool {
