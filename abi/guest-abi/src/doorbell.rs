@@ -272,6 +272,7 @@ pub const TERMINAL_LOOK: u32 = 1 << 16 | 262;
 pub const TERMINAL_REACH: u32 = 1 << 16 | 90;
 /// In [`RemoteCall::nr`], with a system call's number: it is on the process or thread `fd`, which may be another node's, and `args` are those after
 /// that. The answer is its kernel's if that tells anybody; else the caller goes there, and the answer is as that of [`IPC_GET`].
+/// Of a CPU clock `args[1]` is the kind, the two lowest bits of its number.
 pub const ON_THREAD: u32 = 1 << 17;
 /// ptrace(2): `a1` = request, `a2` = pid, `a3` = address, `a4` = data. Returns as the raw call does,
 /// or `-EREMOTE` to one who attaches to a process of another node.
@@ -396,6 +397,10 @@ pub struct StartInfo {
     pub remote_fds: [u64; REMOTE_FD_WORDS],
     /// With [`START_SIGNALS`]: the signals that are ignored, bit `n - 1` for signal `n`.
     pub signals_ignored: u64,
+    /// What the process has used at other nodes, as `struct rusage`.
+    pub used_elsewhere: [u64; 18],
+    /// The same of the children that it has waited for.
+    pub children_used: [u64; 18],
     /// The program's absolute path (`/proc/self/exe`), and behind its zero `AT_EXECFN` (the script's path for a
     /// script) with one of its own. What follows is not written.
     pub paths: [u8; 2 * PATH_BYTES],

@@ -127,6 +127,8 @@ static STARTED: Room = Room(UnsafeCell::new(StartInfo {
     arena_fd: 0,
     remote_fds: [0; REMOTE_FD_WORDS],
     signals_ignored: 0,
+    used_elsewhere: [0; 18],
+    children_used: [0; 18],
     paths: [0; 2 * PATH_BYTES],
 }));
 
@@ -179,6 +181,7 @@ fn start_with_daemon(thread: &Thread, info: &'static StartInfo) -> i32 {
     PROCESS.slot.store(info.slot, Ordering::Relaxed);
     PROCESS.remote.set(&info.remote_fds, (info.flags & START_HIGH_FDS != 0).then_some(&HIGH));
     thread.tid.set(info.pid);
+    calls::cpu_time::inherit(thread, info);
     let path = CStr::from_bytes_until_nul(&info.paths).unwrap_or_default();
     let behind = info.paths.get(path.count_bytes() + 1..).unwrap_or_default();
     EXE_PATH.set(path);

@@ -20,8 +20,19 @@ pub fn user_and_system(pid: u32) -> Option<[Duration; 2]> {
     Some([user, all.saturating_sub(user)])
 }
 
+/// What a clock of a kind counts of a time as user and one as system.
+#[must_use]
+pub fn counted_by(kind: u64, [user, system]: [Duration; 2]) -> Duration {
+    if i32::try_from(kind) == Ok(SAMPLED_AS_USER) { user } else { user.saturating_add(system) }
+}
+
+/// The number of a process's clock; none if there is no such kind.
+pub(crate) fn clock_of(pid: u32, kind: i32) -> Option<i32> {
+    (SAMPLED..=SCHEDULER).contains(&kind).then_some(!i32::try_from(pid).ok()? << 3 | kind)
+}
+
 fn read(pid: u32, kind: i32) -> Option<Duration> {
-    let clock = !i32::try_from(pid).ok()? << 3 | kind;
+    let clock = clock_of(pid, kind)?;
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the kernel writes `time` alone.
     crate::check(unsafe { libc::clock_gettime(clock, &raw mut time) }.into()).ok()?;

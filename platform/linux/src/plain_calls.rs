@@ -6,7 +6,7 @@
 //!
 //! Beside these: what the kernel tells anybody of a thread ([`run_on_thread`]).
 
-use crate::{Errno, Result, check, description_locks::FLOCK_BYTES};
+use crate::{Errno, Result, check, cpu_clocks, description_locks::FLOCK_BYTES};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// Arguments that follow the descriptor.
@@ -99,7 +99,9 @@ pub fn roles(number: u32, args: &[u64; ARGUMENTS]) -> Option<[Role; ARGUMENTS]> 
             [Value, Value, Value]
         }
         libc::SYS_sched_getparam => [Out(Size::Bytes(4)), Value, Value],
-        libc::SYS_sched_rr_get_interval => [Out(Size::Bytes(16)), Value, Value],
+        libc::SYS_sched_rr_get_interval | libc::SYS_clock_gettime | libc::SYS_clock_getres => {
+            [Out(Size::Bytes(16)), Value, Value]
+        }
         libc::SYS_sched_getaffinity => [Value, Out(Size::Argument(0)), Value],
         _ => return None,
     };
@@ -132,6 +134,8 @@ pub fn is_on_thread(number: u32) -> bool {
             | libc::SYS_sched_getparam
             | libc::SYS_sched_rr_get_interval
             | libc::SYS_sched_getaffinity
+            | libc::SYS_clock_gettime
+            | libc::SYS_clock_getres
     )
 }
 
@@ -222,6 +226,11 @@ pub fn run_on_thread(thread: u32, number: u32, args: [u64; ARGUMENTS]) -> Result
         libc::SYS_getpriority => named_second(libc::PRIO_PROCESS.into()),
         // `IOPRIO_WHO_PROCESS`.
         libc::SYS_ioprio_get => named_second(1),
+        libc::SYS_clock_gettime | libc::SYS_clock_getres => {
+            let clock =
+                i32::try_from(args[1]).ok().and_then(|kind| cpu_clocks::clock_of(thread, kind));
+            (clock.ok_or(Errno::INVAL)?.into(), args)
+        }
         _ => (thread.into(), args),
     };
     run_on(first, number, args, &[])

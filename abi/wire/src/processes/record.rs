@@ -1,6 +1,7 @@
 //! What is known of one process, in the form in which it travels.
 
 use alloc::{string::String, vec::Vec};
+use core::time::Duration;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +20,15 @@ pub const COMM_BYTES_MAX: usize = 15;
 pub struct Rusage(pub [u64; 18]);
 
 impl Rusage {
+    /// The time as user and as system.
+    #[must_use]
+    pub fn times(&self) -> [Duration; 2] {
+        let time = |at| {
+            Duration::from_secs(self.0[at]).saturating_add(Duration::from_micros(self.0[at + 1]))
+        };
+        [time(0), time(2)]
+    }
+
     /// Adds another process's use: times and counters add up, the resident set is the greater one.
     pub fn add(&mut self, other: &Rusage) {
         for (seconds, micros) in [(0, 1), (2, 3)] {

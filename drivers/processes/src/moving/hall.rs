@@ -235,6 +235,8 @@ impl Node {
             arena_fd: -1,
             remote_fds: [0; REMOTE_FD_WORDS],
             signals_ignored: 0,
+            used_elsewhere: [0; 18],
+            children_used: [0; 18],
             paths: [0; 2 * PATH_BYTES],
         };
         call.memory().write_plain(call.arg(1), &info)

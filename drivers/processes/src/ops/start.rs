@@ -132,9 +132,11 @@ impl Node {
                 local.remote.descriptors(),
                 connections,
                 state.forget_calls(caller.pid),
+                state.table.used_beside(caller.pid).unwrap_or_default(),
             ))
         });
-        let (slot, remote, connections, of_other_threads) = begun.ok_or(Errno::SRCH)?;
+        let (slot, remote, connections, of_other_threads, (elsewhere, children)) =
+            begun.ok_or(Errno::SRCH)?;
         self.cancel_calls(of_other_threads);
         drop(self.shared.forget(caller.host_pid));
         self.refresh_slot(caller.pid);
@@ -158,6 +160,8 @@ impl Node {
             signals_ignored: ticket.ignored.unwrap_or(0),
             exe_fd,
             remote_fds: bits(&kept),
+            used_elsewhere: elsewhere.0,
+            children_used: children.0,
             ..empty_info(caller.pid)
         };
         let used = fill(&mut info.paths, &ticket.exe_path, &ticket.exec_fn)?;
@@ -241,6 +245,8 @@ fn empty_info(pid: Pid) -> StartInfo {
         arena_fd: -1,
         remote_fds: [0; REMOTE_FD_WORDS],
         signals_ignored: 0,
+        used_elsewhere: [0; 18],
+        children_used: [0; 18],
         paths: [0; 2 * PATH_BYTES],
     }
 }

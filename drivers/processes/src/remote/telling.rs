@@ -1,4 +1,4 @@
-//! What a kernel tells anybody of a process or thread: its priority, its policy, its processors, its user. Who asks another node's stays
+//! What a kernel tells anybody of a process or thread: its priority, its policy, its processors, its user, its CPU time. Who asks another node's stays
 //! where it is; it goes there for what needs a permission ([`super::going`]).
 
 use super::calls::outcome_of;
@@ -6,7 +6,7 @@ use super::execute::failed;
 use crate::host::Status;
 use crate::node::Node;
 use dunix_ids::Pid;
-use dunix_linux::{Errno, Result, plain_calls};
+use dunix_linux::{Errno, Result, cpu_clocks, plain_calls};
 use dunix_proc_table::HostTarget;
 use dunix_wire::Topic;
 use dunix_wire::processes::{CallOutcome, ProcessesCall, ThreadQuestion};
@@ -17,6 +17,9 @@ use std::time::Duration;
 const FOLLOWED_MAX: usize = 8;
 /// The number of getuid(2): asks for a process's real user and group, four bytes each.
 pub(super) const WHO: u32 = 102;
+/// Those of clock_gettime(2) and clock_getres(2).
+const CLOCK: u32 = 228;
+const CLOCK_STEP: u32 = 229;
 /// How long its node may take; then it is `EIO`.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
@@ -53,7 +56,9 @@ impl Node {
     /// Answers about a process or thread of this node; `ESRCH` if it is none.
     pub(super) fn tell_of(&self, question: ThreadQuestion) -> CallOutcome {
         let ThreadQuestion { id, number, arguments } = question;
-        let host = match self.look(|state| state.table.to_host(id)) {
+        let (host, used) =
+            self.look(|state| (state.table.to_host(id), state.table.used_beside(id)));
+        let host = match host {
             Some(HostTarget::Process(host) | HostTarget::Thread { thread: host, .. }) => host,
             None => return failed(Errno::SRCH),
         };
@@ -68,8 +73,23 @@ impl Node {
             });
         }
         match plain_calls::run_on_thread(host, number, arguments) {
+            Ok((_, here)) if number == CLOCK => {
+                let elsewhere = used.unwrap_or_default().0.times();
+                let data = later_by(&here, cpu_clocks::counted_by(arguments[1], elsewhere));
+                CallOutcome { data, ..CallOutcome::default() }
+            }
             Ok((value, data)) => CallOutcome { value, data, ..CallOutcome::default() },
+            // So a kernel says of a clock that its process is gone.
+            Err(Errno::INVAL) if [CLOCK, CLOCK_STEP].contains(&number) => failed(Errno::SRCH),
             Err(errno) => failed(errno),
         }
     }
+}
+
+/// Adds to a `struct timespec`.
+fn later_by(time: &[u8], more: Duration) -> Vec<u8> {
+    let ([seconds, nanos], []) = time.as_chunks::<8>() else { return time.to_vec() };
+    let [seconds, nanos] = [seconds, nanos].map(|word| u64::from_ne_bytes(*word));
+    let sum = more.saturating_add(Duration::from_secs(seconds) + Duration::from_nanos(nanos));
+    [sum.as_secs(), sum.subsec_nanos().into()].into_iter().flat_map(u64::to_ne_bytes).collect()
 }

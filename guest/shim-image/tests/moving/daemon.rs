@@ -344,6 +344,8 @@ impl Server {
             arena_fd: -1,
             remote_fds: [0; REMOTE_FD_WORDS],
             signals_ignored: 0,
+            used_elsewhere: [0; 18],
+            children_used: [0; 18],
             paths: [0; 2 * PATH_BYTES],
         };
         // Both paths are the program's.

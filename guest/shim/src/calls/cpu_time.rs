@@ -4,14 +4,17 @@
 //! ```text
 //! park ── note: total = before + count ──> (moved: count starts anew) ──> settle: before = total - count
 //! ```
-//! A process that parked and was not moved settles to what it had.
+//! A process that parked and was not moved settles to what it had. A new image is told by the daemon, and so is who asks about another process.
 
-use super::other::to_host;
+use super::other::{at_its_node, to_host};
 use super::{Answer, wait};
+use crate::arch::frame::Context;
 use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicU64, Ordering};
+use dunix_guest_abi::doorbell::StartInfo;
 use dunix_shim_core::{Errno, nr};
 
 const CLOCK_PROCESS: u64 = 2;
@@ -19,6 +22,8 @@ const CLOCK_THREAD: u64 = 3;
 /// Bits of a negative clock besides its subject: what it counts, and whether for a thread.
 const CLOCK_KIND_BITS: u32 = 3;
 const PER_THREAD: u32 = 4;
+/// `CPUCLOCK_SCHED`, which the two clocks above stand for; the last kind that counts CPU time.
+const EXACT: u32 = 2;
 const RUSAGE_SELF: i32 = 0;
 const RUSAGE_THREAD: i32 = 1;
 const USEC_PER_SEC: u64 = 1_000_000;
@@ -79,6 +84,17 @@ impl Spent {
     }
 }
 
+/// A new image goes on from what its process has used, and its children (getrusage(2): "preserved across an execve").
+pub(crate) fn inherit(thread: &Thread, info: &StartInfo) {
+    let usage = &info.used_elsewhere;
+    let nanos = (micros(usage, 0) + micros(usage, 2)) * (NSEC_PER_SEC / USEC_PER_SEC);
+    for spent in [&thread.spent, &thread.process().spent] {
+        spent.note(counts_of(nanos, usage));
+        spent.settle(counts_of(0, &[0; 18]));
+    }
+    wait::add_usage(thread, &info.children_used);
+}
+
 /// The thread is about to park.
 pub(crate) fn note(thread: &Thread) {
     thread.spent.note(counted(CLOCK_THREAD, RUSAGE_THREAD));
@@ -95,11 +111,19 @@ pub(crate) fn settle(thread: &Thread) {
 fn counted(clock: u64, who: i32) -> (Counts, u64) {
     let usage = usage(who).unwrap_or([0; 18]);
     let nanos = read_clock(clock).map_or(0, |[seconds, nanos]| seconds * NSEC_PER_SEC + nanos);
-    let micros = |at: usize| usage[at] * USEC_PER_SEC + usage[at + 1];
+    counts_of(nanos, &usage)
+}
+
+fn counts_of(nanos: u64, usage: &[u64; 18]) -> (Counts, u64) {
     let mut counts = [0; COUNTS];
-    counts[..3].copy_from_slice(&[nanos, micros(0), micros(2)]);
+    counts[..3].copy_from_slice(&[nanos, micros(usage, 0), micros(usage, 2)]);
     counts[3..].copy_from_slice(&COUNTED_AT.map(|at| usage[at]));
     (counts, usage[RESIDENT_AT])
+}
+
+/// The `struct timeval` at a place of `struct rusage`.
+fn micros(usage: &[u64; 18], at: usize) -> u64 {
+    usage[at].wrapping_mul(USEC_PER_SEC).wrapping_add(usage[at + 1])
 }
 
 fn read_clock(clock: u64) -> Result<[u64; 2], Errno> {
@@ -118,8 +142,23 @@ fn usage(who: i32) -> Result<[u64; 18], Errno> {
 }
 
 /// Handles a call that asks for CPU time.
-pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option<Answer> {
+pub(crate) fn try_handle(
+    thread: &Thread,
+    context: &Context,
+    number: u64,
+    args: [u64; 6],
+) -> Option<Answer> {
+    let clock = host::uint_arg(args[0]);
     match number {
+        nr::CLOCK_GETTIME | nr::CLOCK_GETRES if is_of_another_process(thread, clock) => {
+            let question = (number, subject(clock).into(), [args[1], kind(clock).into()]);
+            Some(match at_its_node(thread, context.mask, question, || Err(Errno::EREMOTE)) {
+                Answer::Return(result) if result == Errno::ESRCH.as_result() => {
+                    Err(Errno::EINVAL).into()
+                }
+                answer => answer,
+            })
+        }
         nr::CLOCK_GETTIME => Some(clock_gettime(thread, args).into()),
         nr::CLOCK_GETRES => Some(clock_getres(args).into()),
         nr::GETRUSAGE => Some(getrusage(thread, args).into()),
@@ -128,7 +167,16 @@ pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option
     }
 }
 
-/// clock_gettime(2) of a CPU clock: the caller's own, or one that names a process or thread.
+/// Whether only a daemon can read a clock: its process may be at another node, or have been.
+fn is_of_another_process(thread: &Thread, clock: u32) -> bool {
+    let own = [0, 1, thread.process().pid.load(Ordering::Relaxed), thread.tid.get()];
+    clock.cast_signed() < 0
+        && kind(clock) <= EXACT
+        && !own.contains(&subject(clock))
+        && has_daemon()
+}
+
+/// clock_gettime(2) of a CPU clock: of the caller's process, or of one of its threads.
 fn clock_gettime(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
     let clock = host::uint_arg(args[0]);
     let before = match u64::from(clock) {
@@ -154,29 +202,31 @@ fn subject(clock: u32) -> u32 {
     !(clock.cast_signed() >> CLOCK_KIND_BITS).cast_unsigned()
 }
 
+/// What a negative clock counts, and whether for a thread.
+fn kind(clock: u32) -> u32 {
+    clock & ((1 << CLOCK_KIND_BITS) - 1)
+}
+
 /// The same clock with the host's number in it.
 fn to_host_clock(clock: u32) -> Result<u64, Errno> {
     if clock.cast_signed() >= 0 {
         return Ok(u64::from(clock));
     }
     let host_id = to_host(u64::from(subject(clock))).map_err(|_| Errno::EINVAL)?;
-    let kind = clock & ((1 << CLOCK_KIND_BITS) - 1);
-    Ok(u64::from(!host::uint_arg(host_id) << CLOCK_KIND_BITS | kind))
+    Ok(u64::from(!host::uint_arg(host_id) << CLOCK_KIND_BITS | kind(clock)))
 }
 
 /// The host's clock for a timer. That of the calling thread gets its number, which alone tells a move whose it is.
 pub(super) fn clock_of_timer(clock: u32) -> Result<u64, Errno> {
-    /// `CPUCLOCK_SCHED`, which `CLOCK_THREAD_CPUTIME_ID` stands for.
-    const EXACT: u32 = 2;
     let kind = match clock {
         _ if u64::from(clock) == CLOCK_THREAD => PER_THREAD | EXACT,
-        _ if subject(clock) == 0 && clock & PER_THREAD != 0 => clock & ((1 << CLOCK_KIND_BITS) - 1),
+        _ if subject(clock) == 0 && clock & PER_THREAD != 0 => kind(clock),
         _ => return to_host_clock(clock),
     };
     Ok(u64::from(!host::gettid() << CLOCK_KIND_BITS | kind))
 }
 
-/// What was used elsewhere by a thread of this process, or the process itself; of others it is unknown.
+/// What was used elsewhere by a thread of this process, or the process itself.
 fn spent_by(thread: &Thread, id: u32, is_thread: bool) -> u64 {
     let mut before = 0;
     Thread::for_each(|other| {
@@ -217,9 +267,7 @@ fn times(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
     // Rounded as a sum: two rounded parts may be less than before.
     let used = with(usage(RUSAGE_SELF)?, &thread.process().spent);
     let children = wait::children_usage(thread);
-    let ticks = |usage: &[u64; 18], at: usize| {
-        usage[at].wrapping_mul(USEC_PER_SEC).wrapping_add(usage[at + 1]) / USEC_PER_TICK
-    };
+    let ticks = |usage, at| micros(usage, at) / USEC_PER_TICK;
     let own = [ticks(&used, 0), ticks(&used, 2), ticks(&children, 0), ticks(&children, 2)];
     if args[0] != 0 {
         guest::write(GuestAddr(args[0]), &own)?;

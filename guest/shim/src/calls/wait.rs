@@ -214,7 +214,8 @@ pub(crate) fn children_usage(thread: &Thread) -> [u64; 18] {
     usage
 }
 
-fn add_usage(thread: &Thread, more: &[u64; 18]) {
+/// Counts what a child has used that was waited for.
+pub(super) fn add_usage(thread: &Thread, more: &[u64; 18]) {
     let process = thread.process();
     process.lock.acquire();
     // SAFETY: under the lock.

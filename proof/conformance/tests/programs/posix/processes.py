@@ -240,6 +240,33 @@ def getrusage():
 
 
 @case
+def times_over_exec():
+    """getrusage(2), times(2), clock_gettime(2): a new program goes on from what its process and the children have used."""
+    used = "time.process_time(), time.thread_time(), sum(os.times()[:2]), sum(os.times()[2:4]), resource.getrusage(0).ru_minflt"
+    a = Party()
+    a("compute(0.2), (b := Party())('compute(0.2)'), b.end()")
+    before = a.leave()(used)
+    a("os.execv('/bin/sh', ['sh', '-c', 'echo None; exec \"$@\"', 'sh', *sys.orig_argv])")
+    after = a(used)
+    say("not less", [now >= then >= 0.15 for now, then in zip(after, before)])
+    say("the children's is the same", after[3] == before[3])
+
+
+@case
+def clock_getcpuclockid():
+    """clock_getcpuclockid(3): anybody reads how long a process has computed, wherever that was."""
+    a, clock = Party(), ctypes.c_int()
+    say("found", c("clock_getcpuclockid", a.pid, ctypes.byref(clock)), time.clock_getres(clock.value))
+    a("compute(0.2)")
+    before = time.clock_gettime(clock.value)
+    if PLACING in ("started", "moved"):
+        assert dunix("move", a.pid, node_of(os.getpid())) == 0
+    say("counts", 0.2 <= before <= time.clock_gettime(clock.value) < a("time.process_time()") + 0.1)
+    a.end()
+    say("gone", tried(time.clock_gettime, clock.value), errno.errorcode[c("clock_getcpuclockid", a.pid, ctypes.byref(clock))])
+
+
+@case
 def terminal():
     """termios(3), tcsetpgrp(3), tty_ioctl(4): keys, size, who is in the background, hang-up."""
     master, tty = os.openpty()
