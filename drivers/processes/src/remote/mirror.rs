@@ -57,6 +57,8 @@ struct Shown {
     events: u16,
     is_readable: bool,
     is_writable: bool,
+    /// The other end sends no more: the placeholder is readable for good.
+    has_ended: bool,
     /// Of the home's last word.
     serial: u64,
 }
@@ -170,8 +172,14 @@ impl Mirror {
                 (write, read)
             }
         };
-        let shown =
-            Shown { peer: Some(peer), events: 0, is_readable: false, is_writable: true, serial: 0 };
+        let shown = Shown {
+            peer: Some(peer),
+            events: 0,
+            is_readable: false,
+            is_writable: true,
+            has_ended: false,
+            serial: 0,
+        };
         let mirror = Mirror { shape, placeholder, shown: Mutex::new(shown) };
         mirror.show(&mut lock(&mirror.shown), 0, false)?;
         Ok(mirror)
@@ -200,7 +208,7 @@ impl Mirror {
                     self.set_urgent(shown);
                 }
                 self.set_writable(shown, events & OUT != 0)?;
-                self.set_ends(shown, before, events)
+                self.set_ends(shown, events)
             }
             Shape::PipeReader => {
                 self.set_peer(shown, events & HUP == 0, OFlags::WRONLY)?;
@@ -214,10 +222,11 @@ impl Mirror {
     }
 
     /// The ends of a connection, which are for good.
-    fn set_ends(&self, shown: &mut Shown, before: u16, events: u16) -> Result<()> {
+    fn set_ends(&self, shown: &mut Shown, events: u16) -> Result<()> {
         let Some(peer) = &shown.peer else { return Ok(()) };
-        if events & !before & RDHUP != 0 {
+        if events & RDHUP != 0 && !shown.has_ended {
             shutdown(peer, Shutdown::Write)?;
+            shown.has_ended = true;
         }
         // A socket that was never connected hangs up too, but not for good.
         if events & HUP != 0 && events & (RDHUP | IN) != 0 {
@@ -239,7 +248,7 @@ impl Mirror {
     }
 
     fn set_readable(&self, shown: &mut Shown, is_readable: bool, is_news: bool) -> Result<()> {
-        if shown.is_readable == is_readable && !(is_readable && is_news) {
+        if shown.has_ended || shown.is_readable == is_readable && !(is_readable && is_news) {
             return Ok(());
         }
         empty(&self.placeholder);
@@ -329,6 +338,16 @@ mod tests {
         let turns = [IN, IN | OUT, OUT, 0, OUT, IN, 0, IN | OUT | RDHUP, IN | OUT | RDHUP | HUP];
         for (serial, events) in (1..).zip(turns) {
             assert_eq!(shows(&mirrors, &mirror, serial, events), events, "{events:x}");
+        }
+    }
+
+    #[test]
+    fn a_socket_whose_peer_sends_no_more_still_shows_its_room_and_its_end() {
+        let (mirrors, mirror) = mirror(RemoteKind::Socket, OFlags::RDWR);
+        let turns = [OUT, 0, OUT, 0, OUT | HUP].map(|events| events | IN | RDHUP);
+        for (serial, events) in (1..).zip(turns) {
+            mirrors.set(NodeId(1), Readiness { object: 7, events, serial }, true);
+            assert_eq!(ready_now(&mirror.placeholder), events, "{events:x}");
         }
     }
 
