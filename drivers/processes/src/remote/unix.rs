@@ -180,11 +180,17 @@ impl Node {
 
     /// Whether something here has this name, or is about to get it. May look at all processes.
     pub(super) fn is_bound(&self, name: &SharedName) -> bool {
-        let is_new = lock(&self.binding.0).get(name).is_some_and(|t| t.elapsed() < BINDS_WITHIN);
-        match name {
-            SharedName::Abstract { .. } if is_new => true,
-            _ => self.is_being_made(name) || without_object(vec![name.clone()]).is_empty(),
+        let is_there = || self.is_being_made(name) || without_object(vec![name.clone()]).is_empty();
+        let SharedName::Abstract { kind, name: bytes } = name else { return is_there() };
+        let is_new = |binding: &BTreeMap<_, Instant>| {
+            binding.get(name).is_some_and(|since| since.elapsed() < BINDS_WITHIN)
+        };
+        if !is_new(&lock(&self.binding.0)) && !is_there() {
+            return false;
         }
+        // Under the lock: no program here gets to bind it meanwhile.
+        let binding = lock(&self.binding.0);
+        is_new(&binding) || !is_only_shown(SocketType::from_raw(*kind), bytes)
     }
 
     /// Begins to connect a process's socket, which this node's kernel has refused; the ticket.
@@ -456,6 +462,16 @@ fn bind_abstract(socket: &OwnedFd, name: &[u8], is_for_letter: bool) -> Result<(
             bound => return bound,
         }
     }
+}
+
+/// Whether an abstract name that is listed is free all the same: connections that were accepted show their listener's, also when that is
+/// closed. Only a bind(2) tells, and nobody can connect to what does not listen.
+fn is_only_shown(kind: SocketType, name: &[u8]) -> bool {
+    let try_bind = || {
+        let socket = socket_with(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
+        bind(&socket, &SocketAddrUnix::new_abstract_name(name)?)
+    };
+    kind != SocketType::DGRAM && try_bind().is_ok()
 }
 
 /// Whether `/proc/net/unix` lists an abstract name.
