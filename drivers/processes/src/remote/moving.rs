@@ -101,6 +101,9 @@ impl Capture {
         stat: &Stat,
     ) -> Result<DescriptorKind, Unmovable> {
         let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
+        if self.has_locked(number)? {
+            return Err(Unmovable::Descriptor { fd: number, what: LOCKED });
+        }
         let file_system = self.file_systems.of(fd, stat)?;
         if file_system == QUEUES && !is_directory {
             return Err(Unmovable::Descriptor { fd: number, what: "a POSIX message queue" });
