@@ -39,6 +39,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("calls_find_what_was_mapped", |lab| overlooked(lab, "gathered")),
     Scenario::new("no_processor_time_is_lost", |lab| overlooked(lab, "timed")),
     Scenario::new("offsets_are_shared_with_sleepers", |lab| overlooked(lab, "sleeper")),
+    Scenario::new("halves_of_sockets_are_polled", |lab| overlooked(lab, "halved")),
+    Scenario::new("names_end_with_their_listeners", |lab| overlooked(lab, "freed")),
+    Scenario::new("locks_of_memory_files_hold", |lab| overlooked(lab, "held")),
     Scenario::new("who_is_stopped_moves_so", who_is_stopped_moves_so),
     Scenario::new("signals_end_waits_that_move", |lab| {
         interrupted(lab, "signals n1,n2 n2,n1 n2,n3")
@@ -73,8 +76,8 @@ IS_FABRIC = os.path.exists('/dev/dunix')
 def next_node(pid):
     here = [line.split()[1] for line in open(f'/proc/{pid}/status') if line.startswith('Node:')]
     return {'n1': 'n2', 'n2': 'n3', 'n3': 'n1'}[here[0]]
-def move(pid=os.getpid()):
-    if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', str(pid), next_node(pid)], stdout=subprocess.DEVNULL, check=True)
+def move(pid=os.getpid(), **how):
+    if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', str(pid), next_node(pid)], stdout=subprocess.DEVNULL, check=True, **how)
 ";
 
 fn same(lab: &Lab, program: &str, case: &str) -> Verdict {

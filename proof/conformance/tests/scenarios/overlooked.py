@@ -314,4 +314,52 @@ def ahead():
     os.kill(child, signal.SIGKILL), os.wait()
 
 
+def halved():
+    """shutdown(2), poll(2): a socket that has stayed behind, whose peer sends no more, has room again and hangs up."""
+    def shown(wanted, wait=10_000):
+        (poller := select.poll()).register(end, wanted)
+        return sum(events for _, events in poller.poll(wait))
+    (end, peer), (told, tell) = socket.socketpair(), os.pipe()
+    if os.fork() == 0:
+        os.close(tell), peer.shutdown(socket.SHUT_WR)
+        while count := os.read(told, 99):
+            peer.recv(int(count), socket.MSG_WAITALL)
+        os._exit(0)
+    peer.close(), end.setblocking(False), move(), print(shown(select.POLLRDHUP))
+    for _ in range(3):
+        count = 0
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                count += end.send(bytes(1 << 16))
+        print(shown(select.POLLOUT, 0)), os.write(tell, b"%d" % count), print(shown(select.POLLOUT))
+    os.close(tell), print(shown(0)), os.wait()
+
+
+def freed():
+    """unix(7): an abstract name is free once its listener is closed, whatever it has accepted; a client's is not."""
+    server, own = (f"\0{whose}-{os.getpid()}" for whose in ("server", "client"))
+    listener, client = socket.socket(socket.AF_UNIX), socket.socket(socket.AF_UNIX)
+    listener.bind(server), listener.listen(), client.bind(own), client.connect(server)
+    with listener.accept()[0]:
+        listener.close(), move()
+        for name in server, own:
+            try:
+                print(socket.socket(socket.AF_UNIX).bind(name))
+            except OSError as error:
+                print(error)
+
+
+def held():
+    """fcntl(2): a lock of a memfd excludes others, also after its holder was asked to move."""
+    fcntl.lockf(memory := os.memfd_create("m"), fcntl.LOCK_EX)
+    with contextlib.suppress(subprocess.CalledProcessError):
+        move(stderr=subprocess.DEVNULL)
+    if os.fork() == 0:
+        with contextlib.suppress(BlockingIOError):
+            fcntl.lockf(memory, fcntl.LOCK_EX | fcntl.LOCK_NB), os._exit(1)
+        os._exit(0)
+    print(os.wait()[1])
+    fcntl.lockf(memory, fcntl.LOCK_UN), move()
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
