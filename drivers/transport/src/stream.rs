@@ -233,6 +233,18 @@ impl StreamSender {
         self.cell.tell_plain(told);
     }
 
+    /// Tells the far sender that the other direction has no reader any more. What it has sent and sends is dropped, and no end comes.
+    pub fn refuse(&mut self) {
+        let told = self.cell.lock().receiving.stop();
+        self.cell.tell_plain(told);
+    }
+
+    /// Whether the far reader has left.
+    #[must_use]
+    pub fn is_refused(&self) -> bool {
+        self.cell.lock().is_refused()
+    }
+
     /// Waits until the receiver has consumed everything that was sent.
     ///
     /// # Errors
@@ -308,6 +320,12 @@ impl StreamReceiver {
     #[must_use]
     pub fn end(&self) -> Option<StreamEnd> {
         self.cell.lock().end()
+    }
+
+    /// Whether the far reader of the other direction has left.
+    #[must_use]
+    pub fn is_refused(&self) -> bool {
+        self.cell.lock().is_refused()
     }
 }
 
@@ -392,6 +410,10 @@ impl State {
             return Err(StreamError::Broken);
         }
         Ok(usize::try_from(credit).unwrap_or(usize::MAX))
+    }
+
+    fn is_refused(&self) -> bool {
+        self.sending.credit() == Err(Refusal::ReaderGone)
     }
 
     fn end(&self) -> Option<StreamEnd> {

@@ -335,6 +335,27 @@ def halved():
     os.close(tell), print(shown(0)), os.wait()
 
 
+def hung_up():
+    """unix(7), poll(2): the end of a pair that a program was started with hangs up when it is closed, at once or after its half; so does its peer."""
+    ENDS = "import os, select, socket; end, hang_up = socket.socket(fileno=0), select.poll(); hang_up.register(0, 0)\n"
+    for steps in "end.close()", "end.shutdown(2)", "end.shutdown(1), end.recv(1), end.close()", "end.shutdown(1), print(hang_up.poll(10_000), flush=True)":
+        (mine, its), (closed, close) = socket.socketpair(), os.pipe()
+        if (child := os.fork()) == 0:
+            mine.close(), os.close(close), os.read(closed, 1), os.dup2(its.detach(), 0)
+            os.execve(sys.executable, ["python3", "-c", f"{ENDS}end.send(b'last'), {steps}, os.kill(os.getpid(), 19)"], {"DUNIX_PLACE": "spread"})
+        its.close(), os.close(close), (hang_up := select.poll()).register(mine, 0)
+        print(mine.recv(9), mine.recv(9), [events for _, events in hang_up.poll(0)], flush=True)
+        if "print" in steps:
+            mine.close()
+        else:
+            "recv" in steps and print(mine.send(b"x"), [events for _, events in hang_up.poll(10_000)])
+            try:
+                print(mine.send(b"x"))
+            except OSError as error:
+                print(error)
+        os.waitpid(child, os.WUNTRACED), os.kill(child, signal.SIGKILL), os.wait()
+
+
 def freed():
     """unix(7): an abstract name is free once its listener is closed, whatever it has accepted; a client's is not."""
     server, own = (f"\0{whose}-{os.getpid()}" for whose in ("server", "client"))

@@ -5,12 +5,14 @@ use crate::remote::bearing::Message;
 use crate::remote::hands::{Hands, InHand};
 use crate::remote::relay::{Course, Relay};
 use crate::remote::senders::Writer;
+use crate::remote::watch::ready_now;
 use bytes::Bytes;
 use dunix_linux::messages::{self, Along, Apart};
 use dunix_linux::{Errno, Result};
 use dunix_transport::{Taker, room::Room};
 use dunix_wire::frame::STREAM_CHUNK_BYTES_MAX;
-use rustix::net::{RecvFlags, SendFlags};
+use rustix::event::PollFlags;
+use rustix::net::{RecvFlags, SendFlags, Shutdown};
 use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
@@ -248,6 +250,25 @@ impl Local {
             relay.note_come();
             rustix::net::send(&own, bytes, flags).unwrap_or(0)
         }))
+    }
+
+    /// Whether nothing goes through a socket either way any more (poll(2), `POLLHUP`).
+    pub(super) fn has_hung_up(&self) -> bool {
+        ready_now(self.fd.get_ref()) & PollFlags::HUP.bits() != 0
+    }
+
+    /// Waits for that, by a watch of its own: writes wait for the same events.
+    pub(super) async fn hung_up(&self) -> std::io::Result<()> {
+        let own = watch(self.fd.get_ref().try_clone()?, Interest::WRITABLE)?;
+        while !self.has_hung_up() {
+            own.writable().await?.clear_ready();
+        }
+        Ok(())
+    }
+
+    /// Lets the peer of a Unix socket write no more (`EPIPE`).
+    pub(super) fn refuse(&self) {
+        let _ = rustix::net::shutdown(self.fd.get_ref(), Shutdown::Read);
     }
 
     /// Waits until the reader of a pipe has left.

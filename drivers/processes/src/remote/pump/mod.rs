@@ -6,6 +6,7 @@
 //! Descriptors in a socket's messages go beside the stream ([`Bearer`]), each between its own bytes.
 //! End of file follows the last byte. A reader that leaves stops the stream, the other side's pump
 //! then closes its descriptor, and the writer there gets SIGPIPE as it would here.
+//! The end of a socket pair that is closed says so before its end of file: its peer hangs up at once (unix(7), `POLLHUP`).
 
 mod local;
 mod writes;
@@ -24,7 +25,7 @@ use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use tokio::io::Interest;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 pub(crate) use local::watch;
 
@@ -40,7 +41,7 @@ pub(crate) async fn send_pipe(
     relay: Option<Arc<Relay>>,
 ) {
     let Ok(local) = Local::new(pipe, End::Pipe, Interest::READABLE) else { return };
-    send_from(Sending { local, stream, bearer: None }, orders, relay).await;
+    send_from(Sending { local, stream, bearer: None, pair: None }, orders, relay).await;
 }
 
 /// Carries what comes out of a descriptor to the other node, until its end or the reader's.
@@ -48,21 +49,21 @@ pub(crate) async fn send_pipe(
 /// Bytes are taken from the descriptor only when the stream has credit for them, so that a reader
 /// there that leaves loses no more than a pipe's buffer would. `relay`: how others see this pump, if they do.
 async fn send_from(mut sending: Sending, mut orders: Orders, relay: Option<Arc<Relay>>) {
-    loop {
+    let pair = loop {
         let taken = tokio::select! {
             biased;
             order = orders.next() => {
                 match order {
                     Order::Drain(done) => {
                         if sending.drain_now().await.is_err() {
-                            return;
+                            return sending.give_up();
                         }
                         let _ = done.send(());
                     }
                     Order::Halt(halted) => {
                         let _ = halted.send(());
                         if let Some(relay) = &relay && has_to_end(relay).await {
-                            break;
+                            break None;
                         }
                     }
                 }
@@ -71,16 +72,16 @@ async fn send_from(mut sending: Sending, mut orders: Orders, relay: Option<Arc<R
             taken = sending.read_on_credit() => taken,
         };
         match taken {
-            Some(taken) if taken.is_end() => break,
+            Some(taken) if taken.is_end() => break sending.note_end(),
             Some(taken) => {
                 relay.iter().for_each(|relay| relay.note_sent());
                 if sending.send(taken).await.is_err() {
-                    return;
+                    return sending.give_up();
                 }
             }
-            None => return,
+            None => return sending.give_up(),
         }
-    }
+    };
     if let Some(relay) = relay.filter(|relay| relay.is_passing()) {
         let _ = sending.stream.drained().await;
         relay.wait_until_passed().await;
@@ -88,6 +89,7 @@ async fn send_from(mut sending: Sending, mut orders: Orders, relay: Option<Arc<R
     sending.stream.finish();
     // Whoever waits for this pump waits for the bytes' arrival; new drains are answered by the end.
     let _ = sending.stream.drained().await;
+    let _ = pair.map(|pair| pair.send(()));
 }
 
 /// Waits until it is decided whether a relay that was halted ends.
@@ -102,9 +104,26 @@ struct Sending {
     local: Local,
     stream: StreamSender,
     bearer: Option<Bearer>,
+    /// Of the end of a socket pair: who is told when its end of file has arrived.
+    pair: Option<oneshot::Sender<()>>,
 }
 
 impl Sending {
+    /// The end of file was read; if its peer is closed, that takes nothing either. Returns [`Sending::pair`].
+    fn note_end(&mut self) -> Option<oneshot::Sender<()>> {
+        if self.pair.is_some() && self.local.has_hung_up() {
+            self.stream.refuse();
+        }
+        self.pair.take()
+    }
+
+    /// Nothing is sent any more: who writes to a pair hears that its reader has left, whatever he has yet to read.
+    fn give_up(self) {
+        if self.pair.is_some() && self.stream.is_refused() {
+            self.local.refuse();
+        }
+    }
+
     /// Reads some bytes once the stream takes any; none are the end of file. `None`: nobody takes them any
     /// more, or a socket was reset, which the other side sees as a stream that breaks off.
     async fn read_on_credit(&mut self) -> Option<Taken> {
@@ -306,20 +325,30 @@ pub(super) async fn relay_socket(
     local.writer = writer.filter(|_| is_unix);
     let mut reading = Local::new(reading, end, end.readable())?;
     reading.hands = Some(bearer.hands().clone());
-    let sending = Sending { local: reading, stream: sender, bearer: Some(bearer) };
+    let (is_pair, (pair, all_sent)) = (is_unix && relay.connection().is_none(), oneshot::channel());
+    let (bearer, pair) = (Some(bearer), is_pair.then_some(pair));
+    let sending = Sending { local: reading, stream: sender, bearer, pair };
     let outgoing = tokio::spawn(send_from(sending, orders, Some(relay.clone())));
     let inherited = socket.waiting.len();
     let pieces = Some(Bytes::from(socket.waiting)).filter(|piece| !piece.is_empty());
     let mut waiting = Waiting { pieces: pieces.into_iter().collect(), inherited };
-    let ended = take_in(&local, &mut receiver, Some(borne), &mut waiting, Some(relay)).await;
+    let hung_up = async {
+        all_sent.await.ok()?;
+        local.hung_up().await.ok()
+    };
+    let ended = tokio::select! {
+        biased;
+        ended = take_in(&local, &mut receiver, Some(borne), &mut waiting, Some(relay)) => ended,
+        Some(()) = hung_up => Received::ReaderGone,
+    };
+    let halves = if is_pair && receiver.is_refused() { Shutdown::Both } else { Shutdown::Write };
     drop((local, receiver));
     let aborts = || !is_unix && sockopt::socket_linger(&fd) == Ok(Some(std::time::Duration::ZERO));
     // socket(7): a close without time to linger resets.
     let is_aborted = ended == Received::Finished && aborts() && is_closed.await;
     let ended = if is_aborted { Received::Broken } else { ended };
     match ended {
-        // Half-close. If the whole other end is gone, our descriptor is closed below as well.
-        Received::Finished => drop(rustix::net::shutdown(&fd, Shutdown::Write)),
+        Received::Finished => drop(rustix::net::shutdown(&fd, halves)),
         // Nobody takes what it sends.
         Received::Broken => outgoing.abort(),
         Received::ReaderGone | Received::Halted => {}
