@@ -63,6 +63,8 @@ impl ProcTable {
             .children
             .iter()
             .filter(|(pid, child)| is_wanted(which, options.kind, **pid, child))
+            // Who has ended neither stops nor continues: Linux does not wait for that.
+            .filter(|(_, child)| options.exited || !has_ended(child))
             .peekable();
         if wanted.peek().is_none() {
             return Err(Errno::CHILD);

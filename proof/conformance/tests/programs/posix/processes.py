@@ -51,6 +51,7 @@ def waitid():
         for way, whom in ways.items():
             info = os.waitid(getattr(os, way), whom, getattr(os, flag) | os.WNOWAIT)
             say(f"{way} {flag}", info.si_pid == a.pid, info[1:])
+        say(f"{flag}, but asked for a stop", str(tried(os.waitid, os.P_PID, a.pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT))[:6])
         say(f"{flag} once", [bool(tried(os.waitid, os.P_PID, a.pid, getattr(os, flag) | os.WNOHANG)) for _ in "12"])
     say("gone", [tried(os.waitid, getattr(os, way), whom, os.WEXITED) for way, whom in ways.items()])
 
