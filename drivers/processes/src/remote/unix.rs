@@ -426,7 +426,8 @@ fn connect_as(
     let socket = socket_with(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
     match &wish.own_name[..] {
         [] => {}
-        [0, name @ ..] => bind_abstract(&socket, name, wish.is_for_letter)?,
+        [0, ..] if wish.is_for_letter => {}
+        [0, name @ ..] => bind_abstract(&socket, name)?,
         path => drop(place::bind_apart(socket.as_fd(), Path::new(OsStr::from_bytes(path)))?),
     }
     place::become_user(user)?;
@@ -443,15 +444,17 @@ fn connect_as(
         SocketType::DGRAM => connect(&socket, &address)?,
         _ => connect_as_process(socket.as_fd(), &address, begins)?,
     }
+    // Not before: if nobody is there, the sender's own socket may be at this node, and have the name.
+    if let ([0, name @ ..], true) = (&wish.own_name[..], wish.is_for_letter) {
+        shutdown(&socket, Shutdown::Read)?;
+        bind_abstract(&socket, name)?;
+    }
     fcntl_setfl(&socket, flags(!wish.is_nonblocking))?;
     Ok(socket)
 }
 
 /// Gives a socket the abstract name of a client's. That of the client's last letter may have it still: its end is on its way.
-fn bind_abstract(socket: &OwnedFd, name: &[u8], is_for_letter: bool) -> Result<()> {
-    if is_for_letter {
-        shutdown(socket, Shutdown::Read)?;
-    }
+fn bind_abstract(socket: &OwnedFd, name: &[u8]) -> Result<()> {
     let (address, until) =
         (SocketAddrUnix::new_abstract_name(name)?, Instant::now() + BINDS_WITHIN);
     loop {
