@@ -16,10 +16,11 @@ use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_HAS_TERMINAL, SLOT_TOSTOP, SL
 use dunix_guest_abi::doorbell::{DEAF_TO_TTIN, DEAF_TO_TTOU};
 use dunix_ids::{ObjectId, Pid};
 use dunix_linux::Errno;
-use dunix_proc_table::KillTarget;
+use dunix_proc_table::{KillTarget, ProcTable, Token};
 use dunix_wire::processes::{Answer, CallArguments, CallerJob, RemoteCallRequest};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 pub(crate) const TIOCSCTTY: u32 = 0x540e;
@@ -123,24 +124,34 @@ impl Processes {
         self.0.refresh_slot(pid);
     }
 
-    /// Asks for the session of a group, wherever its members are; `then` gets it, or `None` without
-    /// such a group, on this thread or another.
+    /// Asks for the session of a group, wherever its members are, or else of the process that may yet found it, as Linux does; `then` gets it,
+    /// or `None` without either, on this thread or another.
     pub fn group_session(&self, group: Pid, then: impl FnOnce(Option<Pid>) + Send + 'static) {
-        let (sender, mut answer) = tokio::sync::oneshot::channel();
-        self.0.with(|state, now| {
-            let token = state.expect_reply(Pending::Daemon(sender));
-            state.table.group_session(now, token, group);
-        });
+        let node = self.0.clone();
+        let ask = move |question: fn(&mut ProcTable, Duration, Token, Pid)| {
+            let (sender, answer) = oneshot::channel();
+            node.with(|state, now| {
+                let token = state.expect_reply(Pending::Daemon(sender));
+                question(&mut state.table, now, token, group);
+            });
+            answer
+        };
         let session_of = |answer| match answer {
-            Ok(Answer::Pid(session)) => Some(session),
+            Ok(Ok(Answer::Pid(session))) => Some(session),
             _ => None,
         };
+        let mut answer = ask(ProcTable::group_session);
         // A group of this node's own numbers is answered already.
-        if let Ok(answer) = answer.try_recv() {
-            return then(session_of(answer));
+        let known = answer.try_recv().ok().map(|answer| session_of(Ok(answer)));
+        if let Some(session @ Some(_)) = known {
+            return then(session);
         }
         self.0.runtime.spawn(async move {
-            then(answer.await.ok().and_then(session_of));
+            let of_group = if known.is_none() { session_of(answer.await) } else { None };
+            then(match of_group {
+                None => session_of(ask(ProcTable::getsid).await),
+                found => found,
+            });
         });
     }
 

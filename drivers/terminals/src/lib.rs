@@ -139,6 +139,7 @@ impl Terminals {
                 privileged: call.privileged,
                 tostop: line::has_tostop(fd)?,
             },
+            TIOCNOTTY if master => return Err(Errno::NOTTY),
             TIOCNOTTY => Request::GiveUp,
             TIOCGPGRP => Request::Foreground { master },
             TIOCGSID => Request::Session { master },

@@ -285,6 +285,8 @@ def terminal():
     say("the signal is there when the call returns", a("b.hear()"))
     os.write(master, b"\x1a")
     say("^Z", a("os.waitpid(b.pid, os.WUNTRACED)[1] >> 8"), a("b.end()"))
+    a(f"(b := Party({tty})).pid")
+    say("a group to come", a(f"os.tcsetpgrp({tty}, b.pid), b('os.setpgid(0, 0), os.tcgetpgrp({tty}) == os.getpgrp()'), b.end()"))
     os.close(master), os.close(tty)
     say("hang-up", a(f"caught(SIGHUP), tried(os.write, {tty}, b'x')"))
 
