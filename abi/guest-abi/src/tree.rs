@@ -14,6 +14,10 @@ pub const WATCHES: &CStr = c"system.dunix.watches";
 /// As [`MAPS`], of a file: it has this attribute if it lies in a directory that is [watched](WATCHES) at some node.
 pub const WATCHED: &CStr = c"system.dunix.watched";
 
+/// As [`MAPS`], of a directory: its path from the root of its file system, whatever other nodes have renamed. For the daemon alone, who is in no
+/// chroot(2).
+pub const PATH: &CStr = c"system.dunix.path";
+
 /// As [`MAPS`], with the number of the caller's descriptor behind it: the kernel has given that a lease (fcntl(2), `F_SETLEASE`) which writers
 /// break. The file system has those of other nodes break it, too; it answers `EAGAIN` if one of them has the file open already.
 pub const READ_LEASE: &[u8] = b"system.dunix.read-lease.";

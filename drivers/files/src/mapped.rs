@@ -13,7 +13,7 @@
 //! Whose kernel cuts a file writes nothing of it back until that is answered, and drops what lies beyond the new end by itself: of its
 //! pages none are recalled.
 
-use crate::{Files, RECALL_DEADLINE};
+use crate::{Files, RECALL_DEADLINE, serving::asked_for_path};
 use dunix_ids::{Ino, NodeId};
 use dunix_wire::files::{FileRequest, OpenMode, Recall, SetAttr};
 use std::{
@@ -67,6 +67,7 @@ impl Files {
             && self.unwritten(from, request).is_empty()
             && self.may_run(request).is_none()
             && !self.0.watches.concerns(from, request)
+            && asked_for_path(request).is_none()
     }
 
     /// The pages that are to be recalled before a request is answered.

@@ -24,6 +24,7 @@ use crate::{
     once::Numbers,
     opens,
     reporter::Reporter,
+    serving::asked_for_path,
     watches::asked_if_watched,
 };
 use dunix_fuse::{Caches, Instead, Reply, Requests, Volume};
@@ -310,6 +311,11 @@ impl Mount {
     }
 }
 
+/// Whether a thread of the host is this process's.
+fn is_own_thread(thread: u32) -> bool {
+    std::fs::exists(format!("/proc/self/task/{thread}")).unwrap_or(false)
+}
+
 /// The library's side holds the mount by this.
 impl Volume for Mount {
     fn root(&self) -> Ino {
@@ -349,6 +355,12 @@ impl Volume for Mount {
             _ => None,
         };
         let dressing = match &request {
+            FileRequest::Getxattr { .. } if asked_for_path(&request).is_some() => {
+                if !is_own_thread(reply.asker()) {
+                    return reply.send(Err(Errno::ENODATA), &[]);
+                }
+                None
+            }
             FileRequest::Getxattr { ino, .. }
                 if self.is_bare(*ino) && asked_if_watched(&request).is_none() =>
             {

@@ -15,7 +15,8 @@ use crate::{
     only_reads,
 };
 use bytes::{Buf, Bytes};
-use dunix_ids::NodeId;
+use dunix_guest_abi::tree;
+use dunix_ids::{Ino, NodeId};
 use dunix_volume::claims::Claim;
 use dunix_wire::files::{
     Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Once, RECALLS_MAX, Recall, pack,
@@ -28,6 +29,14 @@ pub(crate) struct Question {
     pub(crate) once: Option<Once>,
     pub(crate) request: FileRequest,
     pub(crate) payload: Bytes,
+}
+
+/// The directory whose [path](tree::PATH) a request asks for.
+pub(crate) fn asked_for_path(request: &FileRequest) -> Option<Ino> {
+    match request {
+        FileRequest::Getxattr { ino, name } if name.0 == tree::PATH.to_bytes() => Some(*ino),
+        _ => None,
+    }
 }
 
 impl Files {
@@ -94,6 +103,9 @@ impl Files {
         }
         if self.0.watches.is_found_watched(&request) {
             return done(FileAnswer::of(Ok(FileReply::Bytes)), &[]);
+        }
+        if let Some(path) = asked_for_path(&request).and_then(|dir| authority.store.path(dir)) {
+            return done(FileAnswer::of(Ok(FileReply::Bytes)), &path);
         }
         let draft = self.draft(authority.store.as_ref(), from, &request);
         let outcome = match once {

@@ -167,7 +167,7 @@ pub(crate) fn shared_inode(path: &[u8], inode: u64) -> Option<u64> {
 /// The path of a process's `cwd` or `root`, as the host shows it, and its [number](shared_inode).
 ///
 /// # Errors
-/// `ENOENT` if it has been removed, or another node has moved it to another directory; what the host says.
+/// `ENOENT` if it has been removed; what the host says.
 pub(crate) fn directory(
     node: &Node,
     host_pid: u32,

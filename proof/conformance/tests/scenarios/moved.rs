@@ -32,6 +32,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("mappings_keep_their_files", |lab| overlooked(lab, "replaced")),
     Scenario::new("what_others_set_moves", |lab| overlooked(lab, "managed")),
     Scenario::new("what_others_renamed_moves", |lab| overlooked(lab, "renamed")),
+    Scenario::new("directories_are_found_at_other_parents", |lab| overlooked(lab, "carried")),
     Scenario::new("files_without_names_are_gone_to", |lab| overlooked(lab, "nameless")),
     Scenario::new("no_readiness_is_lost", |lab| overlooked(lab, "woken")),
     Scenario::new("refusals_end_waits_from_afar", |lab| overlooked(lab, "refused")),

@@ -232,6 +232,21 @@ def renamed():
     print(os.stat("name", dir_fd=folder).st_size, open("new").read(), open("old").read())
 
 
+def carried():
+    """rename(2), getcwd(3): the directories that a process works in and has open, which somebody at another node has moved to other parents."""
+    top = os.getcwd()
+    os.makedirs("one/work/inside"), os.makedirs("other/open"), os.makedirs("third/deep"), open("third/deep/mark", "w").close()
+    folder = os.open("other/open", os.O_RDONLY)
+    os.chdir("one/work/inside")
+    for old, new in ("one/work", "other/work"), ("other/open", "third/deep/open"), ("other/work/inside", "third/inside"):
+        if os.fork() == 0:
+            move(os.getpid()), os.rename(f"{top}/{old}", f"{top}/{new}"), os._exit(0)
+        os.wait(), old != "one/work" and move()
+        print(os.getcwd().removeprefix(top), sorted(os.listdir("..")), os.access("../mark", os.F_OK, dir_fd=folder))
+    with contextlib.suppress(OSError):
+        print(os.getxattr(".", "system.dunix.path"))
+
+
 def nameless():
     """proc(5), fexecve(3), fcntl(2): files without a name that have stayed behind are opened anew, executed and locked."""
     program, text, (woken, wake) = os.memfd_create("program"), tempfile.TemporaryFile(dir=".", buffering=0), os.pipe()
@@ -357,7 +372,7 @@ def hung_up():
 
 
 def freed():
-    """unix(7): an abstract name is free once its listener is closed, whatever it has accepted; a client's is not."""
+    """unix(7): an abstract name is free once its listener is closed, whatever it has accepted; a client's is not. A path that is left takes nothing."""
     server, own = (f"\0{whose}-{os.getpid()}" for whose in ("server", "client"))
     listener, client = socket.socket(socket.AF_UNIX), socket.socket(socket.AF_UNIX)
     listener.bind(server), listener.listen(), client.bind(own), client.connect(server)
@@ -368,6 +383,13 @@ def freed():
                 print(socket.socket(socket.AF_UNIX).bind(name))
             except OSError as error:
                 print(error)
+    gone, sender = (socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) for _ in range(2))
+    gone.bind("gone"), gone.close(), sender.bind("")
+    for _ in range(2):
+        try:
+            sender.sendto(b"x", "gone")
+        except OSError as error:
+            print(error), move()
 
 
 def held():
