@@ -200,7 +200,11 @@ impl Node {
         let what = object.called_as(&request.call).ok_or(Errno::BADF)?;
         if let Some(connection) = object.asks(&request.call) {
             let caller = (request.pid, request.job);
-            return Ok(self.run_at_home(caller, connection, request.call).await);
+            let outcome = self.run_at_home(caller, connection, request.call.clone()).await;
+            // If it has ended both ways its home has forgotten it, and the socket here answers.
+            if outcome.value != failed(Errno::BADF).value {
+                return Ok(outcome);
+            }
         }
         if let RemoteKind::Terminal { pts } = what {
             match self.gate(pts, &request) {

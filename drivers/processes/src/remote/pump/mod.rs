@@ -6,7 +6,7 @@
 //! Descriptors in a socket's messages go beside the stream ([`Bearer`]), each between its own bytes.
 //! End of file follows the last byte. A reader that leaves stops the stream, the other side's pump
 //! then closes its descriptor, and the writer there gets SIGPIPE as it would here.
-//! The end of a socket pair that is closed says so before its end of file: its peer hangs up at once (unix(7), `POLLHUP`).
+//! A Unix socket whose peer is closed says so before its end of file, so that the other side hangs up at once (`POLLHUP`), or closes its connection.
 
 mod local;
 mod writes;
@@ -41,7 +41,12 @@ pub(crate) async fn send_pipe(
     relay: Option<Arc<Relay>>,
 ) {
     let Ok(local) = Local::new(pipe, End::Pipe, Interest::READABLE) else { return };
-    send_from(Sending { local, stream, bearer: None, pair: None }, orders, relay).await;
+    send_from(
+        Sending { local, stream, bearer: None, all_sent: None, is_pair: false },
+        orders,
+        relay,
+    )
+    .await;
 }
 
 /// Carries what comes out of a descriptor to the other node, until its end or the reader's.
@@ -49,7 +54,7 @@ pub(crate) async fn send_pipe(
 /// Bytes are taken from the descriptor only when the stream has credit for them, so that a reader
 /// there that leaves loses no more than a pipe's buffer would. `relay`: how others see this pump, if they do.
 async fn send_from(mut sending: Sending, mut orders: Orders, relay: Option<Arc<Relay>>) {
-    let pair = loop {
+    let all_sent = loop {
         let taken = tokio::select! {
             biased;
             order = orders.next() => {
@@ -89,7 +94,7 @@ async fn send_from(mut sending: Sending, mut orders: Orders, relay: Option<Arc<R
     sending.stream.finish();
     // Whoever waits for this pump waits for the bytes' arrival; new drains are answered by the end.
     let _ = sending.stream.drained().await;
-    let _ = pair.map(|pair| pair.send(()));
+    let _ = all_sent.map(|all_sent| all_sent.send(()));
 }
 
 /// Waits until it is decided whether a relay that was halted ends.
@@ -104,22 +109,24 @@ struct Sending {
     local: Local,
     stream: StreamSender,
     bearer: Option<Bearer>,
-    /// Of the end of a socket pair: who is told when its end of file has arrived.
-    pair: Option<oneshot::Sender<()>>,
+    /// Of a Unix socket: who is told when its end of file has arrived.
+    all_sent: Option<oneshot::Sender<()>>,
+    /// Its peer is to be as that of a Unix socket, not of a connection that may be one of TCP.
+    is_pair: bool,
 }
 
 impl Sending {
-    /// The end of file was read; if its peer is closed, that takes nothing either. Returns [`Sending::pair`].
+    /// The end of file was read; if its peer is closed, that takes nothing either. Returns [`Sending::all_sent`].
     fn note_end(&mut self) -> Option<oneshot::Sender<()>> {
-        if self.pair.is_some() && self.local.has_hung_up() {
+        if self.all_sent.is_some() && self.local.has_hung_up() {
             self.stream.refuse();
         }
-        self.pair.take()
+        self.all_sent.take()
     }
 
     /// Nothing is sent any more: who writes to a pair hears that its reader has left, whatever he has yet to read.
     fn give_up(self) {
-        if self.pair.is_some() && self.stream.is_refused() {
+        if self.is_pair && self.stream.is_refused() {
             self.local.refuse();
         }
     }
@@ -325,15 +332,16 @@ pub(super) async fn relay_socket(
     local.writer = writer.filter(|_| is_unix);
     let mut reading = Local::new(reading, end, end.readable())?;
     reading.hands = Some(bearer.hands().clone());
-    let (is_pair, (pair, all_sent)) = (is_unix && relay.connection().is_none(), oneshot::channel());
-    let (bearer, pair) = (Some(bearer), is_pair.then_some(pair));
-    let sending = Sending { local: reading, stream: sender, bearer, pair };
+    let (all_sent, has_sent) = oneshot::channel();
+    let (bearer, all_sent) = (Some(bearer), is_unix.then_some(all_sent));
+    let is_pair = is_unix && relay.connection().is_none();
+    let sending = Sending { local: reading, stream: sender, bearer, all_sent, is_pair };
     let outgoing = tokio::spawn(send_from(sending, orders, Some(relay.clone())));
     let inherited = socket.waiting.len();
     let pieces = Some(Bytes::from(socket.waiting)).filter(|piece| !piece.is_empty());
     let mut waiting = Waiting { pieces: pieces.into_iter().collect(), inherited };
     let hung_up = async {
-        all_sent.await.ok()?;
+        has_sent.await.ok()?;
         local.hung_up().await.ok()
     };
     let ended = tokio::select! {
