@@ -14,7 +14,7 @@ use super::unix::is_listed;
 use crate::moving::MapWish;
 use crate::node::Node;
 use dunix_guest_abi::doorbell::{PATH_BYTES, REMOTE_NOT};
-use dunix_ids::{Ino, NodeId, Pid};
+use dunix_ids::{Company, Ino, NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, Result, segments};
 use dunix_wire::processes::{CallOutcome, IpcKind, MoveRequest, MoveWish, SharedName};
@@ -374,7 +374,8 @@ impl Node {
         if self.stays(pid, to) {
             return Ok(false);
         }
-        let wish = MoveWish { no_wait: true, ..MoveWish::default() };
+        // Its memory is spread first: a try that fails for that would answer who asks again.
+        let wish = MoveWish { no_wait: true, company: Company::Few, ..MoveWish::default() };
         let going = async {
             let Some(Err(refusal)) = self.move_away(MoveRequest { pid, to, wish }).await else {
                 // It has gone, there or elsewhere, and makes its call anew.
