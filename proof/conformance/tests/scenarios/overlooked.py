@@ -371,6 +371,33 @@ def hung_up():
         os.waitpid(child, os.WUNTRACED), os.kill(child, signal.SIGKILL), os.wait()
 
 
+def left():
+    """unix(7), tcp(7): the peer of a connection that has moved and is closed then hangs up, or is reset for what it sends."""
+    for family, name in (socket.AF_UNIX, "name"), (socket.AF_INET, ("127.0.0.1", 0)):
+        (listener := socket.socket(family)).bind(name), listener.listen()
+        if os.fork() == 0:
+            (client := socket.socket(family)).connect(listener.getsockname()), listener.close()
+            move(os.getpid()), client.send(b"last"), os._exit(0)
+        server, hang_up = (os.wait(), listener.accept()[0])[1], select.poll()
+        print(server.recv(9), server.recv(9), family == socket.AF_INET and server.send(b"x"))
+        hang_up.register(server, 0), print([events for _, events in hang_up.poll(10_000)])
+
+
+def followed():
+    """mmap(2) of a file that another node has mapped, by who has little memory that is open there, too."""
+    memory, file, (mapped, has_mapped) = os.memfd_create("m"), open("file", "w+b"), os.pipe()
+    os.ftruncate(memory, 16), file.truncate(16)
+    if (child := os.fork()) == 0:
+        move(os.getpid())
+        with mmap.mmap(file.fileno(), 0) as shown:
+            shown[:5] = b"child"
+            os.write(has_mapped, b"!"), signal.pause()
+    os.read(mapped, 1)
+    with mmap.mmap(memory, 0), mmap.mmap(file.fileno(), 0) as shown:
+        print(shown[:5])
+    os.kill(child, signal.SIGKILL), os.wait()
+
+
 def freed():
     """unix(7): an abstract name is free once its listener is closed, whatever it has accepted; a client's is not. A path that is left takes nothing."""
     server, own = (f"\0{whose}-{os.getpid()}" for whose in ("server", "client"))
