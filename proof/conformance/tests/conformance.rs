@@ -7,7 +7,7 @@ use scenarios::{
     ahead, bulk, changes, checkpoints, commands, companions, connections, datagrams, descriptors,
     devices, drains, extremes, faults, limits, memory, moved, moved_locks, named, posix,
     privileges, processes, quotas, renames, scripts, stewards, strict, terminals, tracing, volumes,
-    waits,
+    waits, walks,
 };
 use std::process::ExitCode;
 
@@ -21,6 +21,7 @@ fn main() -> ExitCode {
         named::SCENARIOS,
         datagrams::SCENARIOS,
         posix::SCENARIOS,
+        walks::SCENARIOS,
         privileges::SCENARIOS,
         processes::SCENARIOS,
         commands::SCENARIOS,

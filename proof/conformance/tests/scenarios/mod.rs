@@ -32,3 +32,4 @@ pub(crate) mod terminals;
 pub(crate) mod tracing;
 pub(crate) mod volumes;
 pub(crate) mod waits;
+pub(crate) mod walks;

@@ -1,0 +1,199 @@
+"""A process of a walk: it evaluates the steps that it is sent, and answers with what came of each. No step waits.
+
+Its descriptors are numbered by the walk, from `SLOTS`; processes are named by their numbers in the walk.
+"""
+import ctypes, errno, fcntl, os, select, signal, stat, struct, sys, termios
+from _socket import *
+
+LIBC = ctypes.CDLL(None, use_errno=True)
+LIBC.mmap.restype = ctypes.c_long
+SLOTS = range(20, 28)
+HELD = signal.SIGUSR1, signal.SIGCHLD, signal.SIGRTMIN
+MAPPED = {}
+
+
+def tried(call, *arguments):
+    """What a call returns, or the name of its error."""
+    try:
+        return call(*arguments)
+    except OSError as error:
+        return errno.errorcode.get(error.errno, repr(error))
+
+
+def c(name, *arguments):
+    if (result := getattr(LIBC, name)(*arguments)) == -1:
+        raise OSError(ctypes.get_errno(), name)
+    return result
+
+
+def put(slots, *made):
+    """Gives new descriptors or sockets their numbers."""
+    for slot, fd in zip(slots, made):
+        fd = fd if isinstance(fd, int) else fd.detach()
+        os.dup2(fd, slot), os.close(fd)
+
+
+def on(fd, method, *arguments):
+    """Calls a method of the socket that a descriptor is."""
+    sock = socket(fileno=fd)
+    try:
+        return getattr(sock, method)(*arguments)
+    finally:
+        sock.detach()
+
+
+def address(name):
+    """The family and the address that a walk means by `port0`, `abstract1` or another name, a path."""
+    if name.startswith("port"):
+        return AF_INET, ("127.0.0.1", PORT + int(name[-1]))
+    return AF_UNIX, f"\0walk{PORT}{name}" if name.startswith("abstract") else name
+
+
+def stream(name):
+    sock = socket(address(name)[0])
+    if sock.family == AF_INET:
+        sock.setsockopt(SOL_SOCKET, SO_REUSEADDR, 1), sock.setsockopt(IPPROTO_TCP, TCP_NODELAY, 1)
+    return sock
+
+
+def listener(name):
+    sock = stream(name)
+    sock.bind(address(name)[1]), sock.listen(99), sock.setblocking(False)
+    return sock
+
+
+def client(name):
+    sock = stream(name)
+    sock.connect(address(name)[1]), sock.setblocking(False)
+    return sock
+
+
+def accepted(fd):
+    os.set_blocking(new := on(fd, "_accept")[0], False)
+    return new
+
+
+def mailbox(name):
+    sock = socket(address(name)[0], SOCK_DGRAM | SOCK_NONBLOCK)
+    sock.bind(address(name)[1])
+    return sock
+
+
+def post(fd, data, name, which):
+    """Sends a datagram to a name, or to a port if it is such a socket."""
+    name = name if on(fd, "getsockopt", SOL_SOCKET, SO_DOMAIN) == AF_UNIX else "port"
+    return on(fd, "sendto", data, address(f"{name}{which}")[1])
+
+
+def give(fd, given):
+    return on(fd, "sendmsg", [b"F"], [(SOL_SOCKET, SCM_RIGHTS, struct.pack("i", given))])
+
+
+def take(fd, slot):
+    data, along, flags, _ = on(fd, "recvmsg", 99, CMSG_LEN(4))
+    put([slot], *(struct.unpack("i", rights)[0] for *_, rights in along))
+    return data, len(along), flags
+
+
+def lock(fd, command, kind, first, length):
+    """fcntl(2); of a question, whether something is in the way."""
+    answer = fcntl.fcntl(fd, command, struct.pack("hhqqi4x", kind, 0, first, length, 0))
+    return command in (fcntl.F_GETLK, fcntl.F_OFD_GETLK) and struct.unpack_from("h", answer)[0] != fcntl.F_UNLCK
+
+
+def status(fd):
+    found = os.fstat(fd)
+    return stat.S_IFMT(found.st_mode), found.st_size, found.st_nlink, fcntl.fcntl(fd, fcntl.F_GETFL) & (os.O_ACCMODE | os.O_APPEND | os.O_NONBLOCK)
+
+
+def past_append(fd):
+    return fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_APPEND and os.lseek(fd, 0, os.SEEK_END)
+
+
+def map_shared(fd, which):
+    """Has a file mapped in the place of what was."""
+    os.ftruncate(fd, 16)
+    at = c("mmap", None, ctypes.c_size_t(16), 3, 1, fd, ctypes.c_long(0))
+    if which in MAPPED:
+        c("munmap", ctypes.c_long(MAPPED[which]), ctypes.c_size_t(16))
+    MAPPED[which] = at
+
+
+def peek(which):
+    return which in MAPPED and ctypes.string_at(MAPPED[which], 16)
+
+
+def poke(which, at, data):
+    return which in MAPPED and bool(ctypes.memmove(MAPPED[which] + at, data, len(data)))
+
+
+def pid(number):
+    with open(f"pid{number}") as file:
+        return int(file.read())
+
+
+def named(found):
+    return next((int(name[3:]) for name in os.listdir() if name.startswith("pid") and pid(name[3:]) == found), "other")
+
+
+def taken(number):
+    info = signal.sigtimedwait([number], 0)
+    return info and (info.si_code, named(info.si_pid))
+
+
+def waited(number, flags):
+    info = os.waitid(os.P_PID, pid(number), flags | os.WNOHANG)
+    return info and (info.si_code, info.si_status)
+
+
+# Looks change nothing, and may be repeated until what is under way has arrived.
+def look_at(fd):
+    poller = select.poll()
+    poller.register(fd, select.POLLIN | select.POLLOUT | select.POLLRDHUP)
+    return sum(events for _, events in poller.poll(0)), tried(lambda: struct.unpack("i", fcntl.ioctl(fd, termios.FIONREAD, bytes(4)))[0])
+
+
+def look_into(epoll):
+    room = ctypes.create_string_buffer(12 * 99)
+    return sorted(struct.unpack_from("=IQ", room, 12 * at) for at in range(c("epoll_wait", epoll, room, 99, 0)))
+
+
+def look_for_signals():
+    return sorted(map(int, signal.sigpending()))
+
+
+def look_for_child(number, flags):
+    return waited(number, flags | os.WNOWAIT)
+
+
+def kind_of(fd):
+    link = os.readlink(f"/proc/self/fd/{fd}")
+    if not link.startswith("socket:"):
+        return next((kind for kind in ("pipe", "eventfd", "eventpoll") if kind in link), "file")
+    listens, family, kind = (on(fd, "getsockopt", SOL_SOCKET, option) for option in (SO_ACCEPTCONN, SO_DOMAIN, SO_TYPE))
+    is_mailbox = kind == SOCK_DGRAM and on(fd, "getsockname")
+    return "listener" if listens else "mailbox" if is_mailbox else "unix" if family == AF_UNIX else "tcp"
+
+
+def kinds():
+    return {fd: kind for fd in SLOTS if (kind := tried(kind_of, fd)) != "ENOENT"}
+
+
+def serve():
+    """Each process, and each program of one, has a connection of its own."""
+    guide = socket(AF_UNIX, SOCK_SEQPACKET)
+    guide.connect(f"\0guide{PORT}"), guide.send(b"%d" % os.getpid())
+    while step := guide.recv(999).decode():
+        if step == "exec":
+            os.execv(sys.executable, sys.orig_argv)
+        elif step != "fork":
+            guide.send(repr(tried(eval, step, globals())).encode())
+        elif os.fork() == 0:
+            return guide.close()
+    os._exit(0)
+
+
+PORT = int(sys.argv[1])
+signal.pthread_sigmask(signal.SIG_BLOCK, HELD)
+while True:
+    serve()

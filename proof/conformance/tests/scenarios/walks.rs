@@ -1,0 +1,42 @@
+//! Random walks of calls, forks, execs and moves (`tests/programs/walks`): drawn on the host, and followed in the fabric.
+//!
+//! `DUNIX_WALKS=FIRST` begins with another seed.
+
+use dunix_conformance::{Lab, Scenario, Scratch, Verdict, binary};
+
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    Scenario::long("walks_with_streams", |lab| walk(lab, "streams", 0)),
+    Scenario::long("walks_with_names", |lab| walk(lab, "names", 100)),
+    Scenario::long("walks_with_files", |lab| walk(lab, "files", 200)),
+    Scenario::long("walks_with_mappings", |lab| walk(lab, "mappings", 300)),
+    Scenario::long("walks_with_processes", |lab| walk(lab, "processes", 400)),
+];
+
+const GUIDE: &str = include_str!("../programs/walks/guide.py");
+const WALKER: &str = include_str!("../programs/walks/walker.py");
+/// Walks of a theme, and of one script, whose text is one argument of a shell's.
+const WALKS: u32 = 40;
+const AT_A_TIME: u32 = 10;
+
+/// `offset`: of its seeds, by which walks have their ports.
+fn walk(lab: &Lab, theme: &str, offset: u32) -> Verdict {
+    let first = std::env::var("DUNIX_WALKS").map_or(Ok(0), |first| first.parse::<u32>());
+    let first = first.map_err(|error| format!("DUNIX_WALKS: {error}"))? + offset;
+    let guide = format!(
+        "cat > guide.py <<'END'\n{GUIDE}END\ncat > walker.py <<'END'\n{WALKER}END\n/usr/bin/python3 -I guide.py"
+    );
+    for seed in (0..WALKS / AT_A_TIME).map(|turn| first + turn * AT_A_TIME) {
+        let drawn = Scratch::new()?.script(&format!("{guide} draw {theme} {seed} {AT_A_TIME}"))?;
+        if drawn.status != 0 {
+            return Err(format!("on the host: {}", drawn.stderr));
+        }
+        let script = format!("{guide} follow {:?} <<'END'\n{}END", binary()?, drawn.stdout);
+        let found = lab.script("--local", &script)?;
+        let wanted: String =
+            (seed..seed + AT_A_TIME).map(|seed| format!("{seed} alike\n")).collect();
+        if found.status != 0 || found.stdout != wanted {
+            return Err(format!("{}{}", found.stdout, found.stderr));
+        }
+    }
+    Ok(())
+}
