@@ -51,6 +51,20 @@ pub fn same_description_of(a: (u32, i32), b: (u32, i32)) -> Result<bool> {
     Ok(order == 0)
 }
 
+/// Tells whether a process's descriptor `fd` is the description that its epoll set watches by this number; of several by one number, the
+/// one with so many before it in `fdinfo`.
+///
+/// # Errors
+/// As [`same_description_of`]; `ENOENT` if the set has no such member.
+pub fn is_watched_by(pid: u32, epoll: i32, fd: i32, before: u32) -> Result<bool> {
+    const KCMP_EPOLL_TFD: libc::c_long = 7;
+    let slot = [epoll.cast_unsigned(), fd.cast_unsigned(), before];
+    let (pid, fd) = (i64::from(pid), i64::from(fd));
+    // SAFETY: kcmp reads `struct kcmp_epoll_slot`, which is these three numbers.
+    let order = unsafe { libc::syscall(libc::SYS_kcmp, pid, pid, KCMP_EPOLL_TFD, fd, &slot) };
+    Ok(check(order)? == 0)
+}
+
 /// Tells whether two processes have one memory, as after vfork(2).
 ///
 /// # Errors

@@ -8,11 +8,12 @@ use super::file_systems::{FileSystems, PROC, QUEUES};
 use super::{MEMORY_FOLDER, name_of, timer};
 use crate::host;
 use crate::node::Node;
-use dunix_linux::{Errno, notices};
+use dunix_linux::{Errno, kcmp, notices};
 use dunix_wire::processes::image::{DescriptorKind, RemoteKind};
 use dunix_wire::processes::resident::{FileImage, HeldLock, LOCKS_MAX};
 use rustix::fs::{FileType, OFlags, SeekFrom, Stat, fcntl_getfl, fstat, major, minor};
 use rustix::net::{ipproto, sockopt};
+use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
 
 /// Kernel objects that are about this node or about memory, and so cannot be left behind.
@@ -201,7 +202,9 @@ impl Capture {
                 let mask = fdinfo::hexadecimal(&info, "sigmask:").ok_or(Errno::PROTO)?;
                 Ok(DescriptorKind::Signals { flags, mask })
             }
-            b"anon_inode:[eventpoll]" if is_alone => self.describe_epoll(number, flags, &info),
+            b"anon_inode:[eventpoll]" if is_alone => {
+                self.describe_epoll(number, stat, flags, &info)
+            }
             b"anon_inode:[eventpoll]" => Err(unmovable("an epoll set that other processes share")),
             b"anon_inode:[eventfd]" if is_alone => event(flags, &info)
                 .map_or_else(|| self.leave_for_calls(fd, stat, RemoteKind::Queue), Ok),
@@ -216,15 +219,23 @@ impl Capture {
     fn describe_epoll(
         &self,
         number: i32,
+        stat: &Stat,
         flags: u32,
         info: &str,
     ) -> Result<DescriptorKind, Unmovable> {
         let unmovable = |what| Unmovable::Descriptor { fd: number, what };
-        let mut members = Vec::new();
+        let (mut members, mut anonymous) = (Vec::new(), BTreeMap::<i32, u32>::new());
         for (member, inode) in fdinfo::epoll_members(info).ok_or(Errno::PROTO)? {
             // A set goes on to watch what was closed under its number while a duplicate is open.
             let now = fdinfo::of(self.host_pid, member.fd).unwrap_or_default();
-            if fdinfo::number(&now, "ino:") != Some(inode) {
+            let mut is_same = fdinfo::number(&now, "ino:") == Some(inode);
+            // Counters, timers and sets all have one inode. Only they are asked for, which takes a walk through the set each time.
+            if is_same && inode == stat.st_ino {
+                let seen = anonymous.entry(member.fd).or_default();
+                is_same = kcmp::is_watched_by(self.host_pid, number, member.fd, *seen)?;
+                *seen += 1;
+            }
+            if !is_same {
                 return Err(unmovable("an epoll set that watches what has lost its number"));
             }
             members.push(member);

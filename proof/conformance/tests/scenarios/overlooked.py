@@ -419,6 +419,18 @@ def freed():
             print(error), move()
 
 
+def mistaken():
+    """epoll(7): a set goes on watching a counter whose number another one has got, also after its process was asked to move."""
+    watching, counter = select.epoll(), os.eventfd(1)
+    watching.register(counter, select.EPOLLIN), move()
+    first = os.dup(counter)
+    os.dup2(os.eventfd(0), counter)
+    with contextlib.suppress(subprocess.CalledProcessError):
+        move(stderr=subprocess.DEVNULL)
+    print([events for _, events in watching.poll(0)])
+    os.close(first), move()
+
+
 def held():
     """fcntl(2): a lock of a memfd excludes others, also after its holder was asked to move."""
     fcntl.lockf(memory := os.memfd_create("m"), fcntl.LOCK_EX)
