@@ -209,7 +209,9 @@ impl Node {
         carrier: NodeId,
     ) -> ToCarry {
         let name = ObjectId { home: self.id, serial: object };
-        let relay = Arc::new(Relay::new((0, 0), None, StandsFor::Pair(name)).0);
+        let mut relay = Relay::new((0, 0), None, StandsFor::Pair(name)).0;
+        relay.keeps_names = _connected.is_some();
+        let relay = Arc::new(relay);
         // It is for the process's end to say where an urgent byte is read.
         let _ = sockopt::set_socket_oobinline(&fd, false);
         self.homes.carriers.begin(object, carrier, relay.clone());

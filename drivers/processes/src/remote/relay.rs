@@ -32,6 +32,8 @@ pub(crate) struct Relay {
     /// Where a further relay carries on what this one has brought.
     beyond: Option<ObjectId>,
     stands_for: StandsFor,
+    /// It is the home's of a connection, whose names can be asked for as long as it lasts.
+    pub(super) keeps_names: bool,
     passing: watch::Sender<Passing>,
     /// Whether the home of a pipe has taken this relay for one of its own, or never will.
     is_admitted: watch::Sender<bool>,
@@ -112,6 +114,7 @@ impl Relay {
             file,
             beyond,
             stands_for,
+            keeps_names: false,
             passing,
             is_admitted: watch::Sender::new(false),
             behind: 0,

@@ -372,7 +372,7 @@ def hung_up():
 
 
 def left():
-    """unix(7), tcp(7): the peer of a connection that has moved and is closed then hangs up, or is reset for what it sends."""
+    """unix(7), tcp(7): the peer of a connection that has moved and is closed then hangs up, or is reset for what it sends. One whose peer is closed keeps its names."""
     for family, name in (socket.AF_UNIX, "name"), (socket.AF_INET, ("127.0.0.1", 0)):
         (listener := socket.socket(family)).bind(name), listener.listen()
         if os.fork() == 0:
@@ -381,6 +381,14 @@ def left():
         server, hang_up = (os.wait(), listener.accept()[0])[1], select.poll()
         print(server.recv(9), server.recv(9), family == socket.AF_INET and server.send(b"x"))
         hang_up.register(server, 0), print([events for _, events in hang_up.poll(10_000)])
+    (listener := socket.socket(socket.AF_UNIX)).bind("stays"), listener.listen()
+    if os.fork() == 0:
+        (client := socket.socket(socket.AF_UNIX)).connect("stays"), listener.close()
+        move(os.getpid()), client.send(b"x")
+        print(client.recv(1), {client.getpeername() for _ in range(200)}, flush=True), os._exit(0)
+    with listener.accept()[0] as server:
+        server.recv(1)
+    os.wait()
 
 
 def followed():

@@ -109,7 +109,7 @@ struct Sending {
     local: Local,
     stream: StreamSender,
     bearer: Option<Bearer>,
-    /// Of a Unix socket: who is told when its end of file has arrived.
+    /// Of a Unix socket that passes a hang-up on: who is told when its end of file has arrived.
     all_sent: Option<oneshot::Sender<()>>,
     /// Its peer is to be as that of a Unix socket, not of a connection that may be one of TCP.
     is_pair: bool,
@@ -333,7 +333,8 @@ pub(super) async fn relay_socket(
     let mut reading = Local::new(reading, end, end.readable())?;
     reading.hands = Some(bearer.hands().clone());
     let (all_sent, has_sent) = oneshot::channel();
-    let (bearer, all_sent) = (Some(bearer), is_unix.then_some(all_sent));
+    // Who has a connection may ask whose it was after its peer has closed.
+    let (bearer, all_sent) = (Some(bearer), (is_unix && !relay.keeps_names).then_some(all_sent));
     let is_pair = is_unix && relay.connection().is_none();
     let sending = Sending { local: reading, stream: sender, bearer, all_sent, is_pair };
     let outgoing = tokio::spawn(send_from(sending, orders, Some(relay.clone())));

@@ -122,10 +122,12 @@ def next_steps(walk, number, theme, makers, dice, at):
     if not has or luck < (0.5 if len(has) < 3 else 0.3):
         return [f"put({list(dict.fromkeys(free))[:2]}, {pick(makers).format(**words)})"]
     step = pick((MAPPED_USES if theme == "mappings" else USES[has[fd]]) + ["os.close({fd})", "os.dup2({fd}, {free})"])
-    # What the manual lists as different is kept out: halves of relayed connections, the offset after an append, and what
+    # What the manual lists as different is kept out: halves and ends of relayed connections, the offset after an append, and what
     # is shown as ready although another node has just taken it.
     if theme == "names" and "shutdown" in step:
         return []
+    if theme == "names" and eval(walk.take(number, f"look_at({fd})"))[0] & select.POLLRDHUP:
+        return [f"os.close({fd})"]
     if has[fd] == "file":
         return [step.format(**words)] + [f"past_append({fd})"] * ("write" in step)
     looked_at = sorted(has, key=lambda one: has[one] == "eventpoll") if has[fd] == "eventpoll" else [fd]
