@@ -68,15 +68,13 @@ pub(crate) fn wait_event(thread: &Thread, mask: SigSet, seen: u32) -> Wake {
     let word: &AtomicU32 = &slot(thread.process()).event_seq;
     let args = [word.as_ptr() as u64, FUTEX_WAIT, u64::from(seen), 0, 0, 0];
     let request = gadget::Request { mask, nr: nr::FUTEX, args };
-    // It may have come during an earlier part of the call.
-    let has_signal = || thread.first_noted().is_some_and(|it| !mask.has(it.signal.unsigned_abs()));
-    if !has_signal() {
+    if !thread.has_signal(mask) {
         // SAFETY: waits on a word of the arena.
         let _ = unsafe { gadget::once(&request) };
     }
     if thread.poked.replace(false) {
         Wake::Move
-    } else if has_signal() {
+    } else if thread.has_signal(mask) {
         Wake::Signal
     } else {
         Wake::Event

@@ -218,7 +218,10 @@ pub(crate) fn keep(thread: &Thread, context: &mut Context, info: Option<&SigInfo
     fast::end_call(context, |context| match info {
         Some(info) if !deliver::is_restarting(thread, info) => deliver::INTERRUPTED,
         _ if gadget::wants_rest(context) => deliver::INTERRUPTED,
-        _ => NOT_BEGUN,
+        _ => {
+            thread.has_waited.set(info.is_none());
+            NOT_BEGUN
+        }
     });
 }
 
@@ -232,6 +235,11 @@ pub(crate) fn end(thread: &Thread, context: &mut Context) -> bool {
         Some(result) => context.set_result(result),
         None => {
             context.regs.rax = thread.pass_number.get();
+            if thread.has_waited.get() {
+                // It waits on over the move: a signal that met the guest before its call would not end it.
+                calls::handle(thread, context);
+                return true;
+            }
             context.rewind_call();
         }
     }

@@ -168,8 +168,12 @@ pub(crate) unsafe fn here(thread: &Thread, request: &Request) -> i64 {
     match unsafe { turn(thread, request, &mut earlier) } {
         Some(end) => end.result,
         None if earlier == Earlier::Nothing => NOT_BEGUN,
-        // SAFETY: as before.
-        None => unsafe { keep_after(thread, *request, None, earlier).result },
+        None => {
+            // It may end here only to go on at another node, as the open of a FIFO does.
+            thread.has_waited.set(true);
+            // SAFETY: as before.
+            unsafe { keep_after(thread, *request, None, earlier).result }
+        }
     }
 }
 

@@ -299,6 +299,11 @@ impl Thread {
         self.noted_at(0)
     }
 
+    /// Whether a signal that `mask` accepts has come during an earlier part of the call. No wait may begin then: nothing would end it.
+    pub(crate) fn has_signal(&self, mask: SigSet) -> bool {
+        self.first_noted().is_some_and(|it| !mask.has(it.signal.unsigned_abs()))
+    }
+
     fn noted_at(&self, index: usize) -> Option<SigInfo> {
         // SAFETY: as for `note`.
         (index < self.noted.get()).then(|| unsafe { (*self.pending.get())[index] })

@@ -73,7 +73,7 @@ pub(crate) fn opened_here(
         (Request { mask: context.mask, nr: number, args }, Earlier::Nothing);
     // SAFETY: the guest's own call.
     let Some(end) = (unsafe { restart::turn(thread, &request, &mut earlier) }) else {
-        thread.has_waited.set(earlier != Earlier::Nothing);
+        thread.has_waited.set(thread.has_waited.get() || earlier != Earlier::Nothing);
         return Answer::Return(gadget::NOT_BEGUN);
     };
     end_open(thread, context, &request, end.result)
@@ -88,8 +88,9 @@ fn end_open(thread: &Thread, context: &Context, request: &Request, mut result: i
         }
         match fifo::open(thread, context, number, args) {
             Attempt::Ended(result) => return Answer::Return(result),
+            Attempt::Here(_) if thread.has_signal(context.mask) => result = gadget::NOT_BEGUN,
             // SAFETY: the guest's own call, its path perhaps in the shim's memory.
-            Attempt::Here(_) => result = unsafe { gadget::interruptible(request) },
+            Attempt::Here(_) => result = unsafe { restart::here(thread, request) },
         }
     }
     if nameless::is_refused(number, args, result) {

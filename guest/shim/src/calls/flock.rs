@@ -148,6 +148,9 @@ impl Call<'_> {
 
     /// A description of this node has it: the kernel knows when it is free.
     fn wait_for_neighbour(&self) -> Option<Answer> {
+        if self.thread.has_signal(self.context.mask) {
+            return Some(Answer::Interrupted);
+        }
         let request = Request { mask: self.context.mask, nr: nr::FLOCK, args: self.args };
         // SAFETY: the guest's own call.
         let result = unsafe { gadget::interruptible(&request) };

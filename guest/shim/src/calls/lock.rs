@@ -153,6 +153,9 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
         // descriptions of this node may be in the way.
         // SAFETY: the structure outlives the call.
         let lock = || match unsafe { host::call(nr::FCNTL, at_once) } {
+            Err(Errno::EAGAIN) if flags & LOCK_WAIT != 0 && thread.has_signal(context.mask) => {
+                Some(restart::anew_or_interrupted(thread))
+            }
             // SAFETY: as before.
             Err(Errno::EAGAIN) if flags & LOCK_WAIT != 0 => unsafe {
                 restart::turn(thread, &request, &mut earlier).map(|end| end.result)

@@ -93,7 +93,10 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
             // By a stop, of which the daemon may have heard late.
             Outcome::Interrupted if done > 0 && thread.first_noted().is_none() => continue,
             Outcome::Interrupted if done > 0 => break done.cast_signed(),
-            Outcome::Interrupted => break interrupted(thread, number, args[0]),
+            Outcome::Interrupted => match interrupted(thread, number, args[0]) {
+                gadget::NOT_BEGUN if waits_on(thread) => continue,
+                result => break result,
+            },
             Outcome::Here => return goes_on(thread, done),
         };
         match result {
@@ -134,6 +137,13 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
 fn goes_on(thread: &Thread, done: u64) -> Attempt {
     thread.has_waited.set(true);
     Attempt::Here(done)
+}
+
+/// Whether a call that the daemon has given up goes on in the shim, because no signal has ended it yet. One that has come during a stop
+/// would meet the guest before its call otherwise, and end nothing.
+fn waits_on(thread: &Thread) -> bool {
+    thread.has_waited.set(true);
+    thread.first_noted().is_none()
 }
 
 /// How a call ends that waited at the home when a signal came: on a socket with a time limit it never begins anew (signal(7)).
@@ -285,11 +295,18 @@ pub(crate) fn exchange(
 
 /// Makes a call whose answer depends on where the process is.
 fn about_place(thread: &Thread, mask: SigSet, call: RemoteCall) -> Attempt {
-    match ask_home(thread, mask, call) {
-        Outcome::Here => goes_on(thread, 0),
-        Outcome::Done(REMOTE_NOT) => Attempt::Here(0),
-        Outcome::Interrupted => Attempt::Ended(restart::anew_or_interrupted(thread)),
-        Outcome::Done(result) => Attempt::Ended(result),
+    let parks = park::count();
+    loop {
+        match ask_home(thread, mask, call) {
+            Outcome::Here => return goes_on(thread, 0),
+            Outcome::Done(REMOTE_NOT) => return Attempt::Here(0),
+            Outcome::Done(result) => return Attempt::Ended(result),
+            Outcome::Interrupted if waits_on(thread) => park::if_asked(thread),
+            Outcome::Interrupted => return Attempt::Ended(restart::anew_or_interrupted(thread)),
+        }
+        if park::count() != parks {
+            return Attempt::Here(0);
+        }
     }
 }
 

@@ -64,6 +64,11 @@ def fifo():
     os.mkfifo(path := name())
     return path
 
+def open_fifo():
+    """Its node is settled, so that nothing but the kernel has a part in the next open."""
+    keep(os.open(path := fifo(), os.O_RDONLY | os.O_NONBLOCK))
+    return path
+
 def crowded():
     server = keep(socket.socket(socket.AF_UNIX))
     server.bind(path := name())
@@ -97,6 +102,7 @@ RESTARTABLE = {
     'connect': (crowded, lambda to: libc.connect(libc.socket(socket.AF_UNIX, socket.SOCK_STREAM, 0), to, len(to))),
     'splice': (lambda: (os.pipe()[0], os.pipe()[1]), lambda ends: libc.splice(ends[0], None, ends[1], None, 8, 0)),
     'fifo': (fifo, lambda path: libc.open(path, os.O_RDONLY)),
+    'open fifo': (open_fifo, lambda path: libc.open(path, os.O_RDONLY)),
     'flock': (lambda: locked(lambda fd: fcntl.flock(fd, fcntl.LOCK_EX)), lambda fd: libc.flock(fd, fcntl.LOCK_EX)),
     'lockf': (lambda: locked(lambda fd: fcntl.lockf(fd, fcntl.LOCK_EX)), lambda fd: libc.fcntl(fd, fcntl.F_SETLKW, WHOLE)),
     'ofd': (lambda: locked(lambda fd: fcntl.fcntl(fd, fcntl.F_OFD_SETLK, WHOLE)), lambda fd: libc.fcntl(fd, fcntl.F_OFD_SETLKW, WHOLE)),
