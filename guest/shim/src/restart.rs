@@ -194,7 +194,9 @@ pub(crate) unsafe fn turn(
             return None;
         }
     }
+    let has_waited = *earlier != Earlier::Nothing || thread.has_waited.get();
     let result = match request.nr {
+        _ if has_waited && thread.has_signal(request.mask) => NOT_BEGUN,
         // SAFETY: forwarded from the caller.
         nr::SENDMSG if has_daemon() => unsafe { socket::send_here(thread, request) },
         // SAFETY: forwarded from the caller.

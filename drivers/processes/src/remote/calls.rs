@@ -149,16 +149,20 @@ impl Node {
     fn begin(self: &Arc<Node>, ring: DoorbellCall, beginning: Beginning) {
         let Beginning { pid, asked, fd, job, call, host_pid, sent } = beginning;
         let home = fd.object.home;
-        let ticket = match self.with(|state, _| state.begin_call(pid, home)) {
+        // The home cannot give up a call before it has it, and descriptors take their time to be described.
+        let first = if sent.is_empty() { home } else { self.id };
+        let ticket = match self.with(|state, _| state.begin_call(pid, first)) {
             Ok(ticket) => ticket,
             Err(errno) => return ring.refuse(errno),
         };
         let request = RemoteCallRequest { ticket, object: fd.object.serial, pid, job, call };
         let (node, held) = (self.clone(), Held { ring, asked, ticket });
         if !sent.is_empty() {
+            let cancelled = self.homes.begin_call(self.id, ticket);
             self.runtime.spawn(async move {
-                let outcome = node.send_descriptors(home, request, host_pid, sent);
+                let outcome = node.send_descriptors(home, request, (host_pid, sent), &cancelled);
                 node.follow_call((pid, home), held, outcome).await;
+                node.homes.end_call(node.id, ticket);
             });
             return;
         }
@@ -277,8 +281,8 @@ impl Node {
         self: &Arc<Node>,
         home: NodeId,
         mut request: RemoteCallRequest,
-        host_pid: u32,
-        sent: Vec<i32>,
+        (host_pid, sent): (u32, Vec<i32>),
+        cancelled: &Notify,
     ) -> CallOutcome {
         let mut offer = match self.describe_sent(home, request.pid, host_pid, sent).await {
             Ok(offer) => offer,
@@ -292,9 +296,8 @@ impl Node {
             *descriptors = std::mem::take(&mut offer.descriptors);
         }
         let Some(mesh) = &self.mesh else { return outcome_of(None) };
-        let body = dunix_wire::encode(&ProcessesCall::Remote(request));
-        let answer = mesh.call(home, Topic::Processes, body, FOREVER).await;
-        let outcome = outcome_of(answer.ok().as_deref());
+        let at = (home, request.ticket);
+        let outcome = self.call_until(mesh, at, &ProcessesCall::Remote(request), cancelled).await;
         if outcome.extra == CallExtra::Taken {
             offer.was_taken();
         }

@@ -109,7 +109,7 @@ impl Node {
         let request = RemoteCallRequest { ticket, object, pid, job, call };
         let outcome = match sent.is_empty() {
             true => self.call_until(mesh, at, &ProcessesCall::Remote(request), cancelled).await,
-            false => self.send_descriptors(keeper, request, host_pid, sent).await,
+            false => self.send_descriptors(keeper, request, (host_pid, sent), cancelled).await,
         };
         self.tell(keeper, &ProcessesMessage::RemoteClosed { object, pid, times: 1 });
         Ok(self.mirrors.hear(keeper, outcome))

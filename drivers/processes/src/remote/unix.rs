@@ -271,7 +271,9 @@ impl Node {
         let answer = tokio::select! {
             answer = &mut answer => answer,
             () = cancelled.notified() => {
-                self.tell(to, &ProcessesMessage::CancelRemoteCall { ticket });
+                // By the call's own way, also to this node: it must not come first. Without a link the call fails.
+                let cancel = dunix_wire::encode(&ProcessesMessage::CancelRemoteCall { ticket });
+                let _ = mesh.send(to, Topic::Processes, cancel);
                 // For a call that follows if this one has come to the wrong node.
                 cancelled.notify_one();
                 answer.await

@@ -147,9 +147,16 @@ fn copy(thread: &Thread, mask: SigSet, [from, to]: [Place; 2], count: u64) -> i6
         let bytes = (count - done).min(CHUNK as u64);
         let at = buffer.as_mut_ptr() as u64;
         let place = start.unsigned_abs() + done;
-        let got = call(thread, mask, nr::PREAD64, [from.fd, at, bytes, place, 0, 0]);
+        let mut got = call(thread, mask, nr::PREAD64, [from.fd, at, bytes, place, 0, 0]);
         if got <= 0 {
             break got;
+        }
+        // Nothing would end a wait of the write, so no more goes than there is room for.
+        if thread.has_signal(mask) {
+            if poll::wait_for(thread, DEAF, host::int_arg(to.fd), poll::POLLOUT, false) == 0 {
+                break gadget::NOT_BEGUN;
+            }
+            got = got.min(PIPE_BUF as i64);
         }
         let put = to.write(thread, mask, [at, got.unsigned_abs()], done);
         if put <= 0 {
@@ -165,7 +172,7 @@ fn copy(thread: &Thread, mask: SigSet, [from, to]: [Place; 2], count: u64) -> i6
     }
     if from.at == 0 {
         let end = start.unsigned_abs() + done;
-        call(thread, mask, nr::LSEEK, [from.fd, end, SEEK_SET, 0, 0, 0]);
+        call(thread, DEAF, nr::LSEEK, [from.fd, end, SEEK_SET, 0, 0, 0]);
     }
     from.advance(done);
     to.advance(done);

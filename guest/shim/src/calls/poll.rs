@@ -117,6 +117,9 @@ fn only_looks(number: u64, args: [u64; 6]) -> bool {
 /// [`NOT_BEGUN`] after a signal.
 pub(crate) fn wait_for(thread: &Thread, mask: SigSet, fd: i32, events: u32, may_wait: bool) -> i64 {
     for _ in 0..TURNS_MAX {
+        if may_wait && thread.has_signal(mask) {
+            return deliver::INTERRUPTED;
+        }
         let mut member = [fd.cast_unsigned(), events];
         let span = if may_wait { u64::MAX } else { 0 };
         let args = [member.as_mut_ptr() as u64, 1, span, 0, 0, 0];
