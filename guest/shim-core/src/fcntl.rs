@@ -22,3 +22,6 @@ pub const F_SETLEASE: u64 = 1024;
 pub const F_GETLEASE: u64 = 1025;
 pub const F_DUPFD_CLOEXEC: u64 = 1030;
 pub const F_GETPIPE_SZ: u64 = 1032;
+
+/// Among the flags of [`F_GETFL`].
+pub const O_NONBLOCK: u64 = 0o4000;

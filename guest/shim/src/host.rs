@@ -187,6 +187,14 @@ pub(crate) fn set_mask(mask: SigSet) -> SigSet {
     old
 }
 
+/// The blocked signals that wait for the thread or its process.
+pub(crate) fn pending() -> SigSet {
+    let mut set = SigSet::EMPTY;
+    // SAFETY: writes a word of ours.
+    let _ = unsafe { call(nr::RT_SIGPENDING, [&raw mut set as u64, 8, 0, 0, 0, 0]) };
+    set
+}
+
 /// Adds signals to the thread's mask.
 pub(crate) fn block(signals: SigSet) {
     const SIG_BLOCK: u64 = 0;

@@ -201,6 +201,18 @@ impl Process {
         self.with_action(signal, |action| *action)
     }
 
+    /// The signals that have handlers.
+    pub(crate) fn handled(&self) -> SigSet {
+        let acting = self.acting();
+        acting.lock.acquire();
+        // SAFETY: the lock is held.
+        let actions = (0..).zip(unsafe { &*acting.actions.get() }).skip(1);
+        let handled = actions.filter(|(_, action)| action.handler > host::SIG_IGN);
+        let handled = handled.fold(SigSet::EMPTY, |set, (signal, _)| set.with(signal));
+        acting.lock.release();
+        handled
+    }
+
     /// Makes `self` a copy of `parent` for a child that shares its memory, and perhaps its actions. A copy of
     /// them it gets from a parent whose own may end before it does.
     pub(crate) fn copy_from(&self, parent: &Process, shares_actions: bool, room: &'static High) {

@@ -21,7 +21,7 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_guest_abi::settings;
 use dunix_guest_abi::signal::MOVE_SIGNAL;
-use dunix_shim_core::fcntl::F_SETFD;
+use dunix_shim_core::fcntl::{F_SETFD, O_NONBLOCK};
 use dunix_shim_core::signal::{SIGNAL_MAX, SigSet};
 use dunix_shim_core::{Errno, nr, proc_path, script};
 
@@ -177,8 +177,6 @@ fn open(wanted: &Wanted) -> Result<i32, Errno> {
     // O_NONBLOCK: a FIFO must be refused, not waited for.
     host::openat(wanted.dir, path, host::O_CLOEXEC | follow | O_NONBLOCK)
 }
-
-const O_NONBLOCK: u64 = 0o4000;
 
 /// Checks that the file may be executed, and tells whether it is a script; `ELOOP` if there is no room for its interpreter.
 #[inline(never)] // Its buffer would lie below the rest of an exec.

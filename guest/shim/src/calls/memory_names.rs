@@ -133,6 +133,13 @@ fn status_of(folder: u64, path: u64, flags: u64) -> Option<[u64; 18]> {
     told.ok().map(|_| words)
 }
 
+/// Whether a path names a FIFO of this node.
+pub(super) fn is_fifo(path: &MemoryPath) -> bool {
+    const TYPE: u64 = 0o170_000;
+    const FIFO: u64 = 0o10_000;
+    status_of(host::AT_FDCWD, path.address(), 0).is_some_and(|words| words[3] & TYPE == FIFO)
+}
+
 /// Whether the first name of a path is at this node, or no other can have it.
 fn is_here(path: &MemoryPath) -> bool {
     let top = path.top();

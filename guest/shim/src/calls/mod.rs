@@ -40,6 +40,7 @@ mod priority;
 mod proc_far;
 mod proc_text;
 pub(crate) mod program;
+mod prompt;
 pub(crate) mod quick;
 mod receive;
 pub(crate) mod remote;
@@ -99,7 +100,12 @@ pub(crate) fn handle(thread: &Thread, context: &mut Context) {
     let (number, args) = context.call();
     let (answer, parks) = loop {
         let parks = park::count();
-        let answer = dispatch(thread, context, number, args);
+        let answer = if prompt::is_one(number, args) {
+            let dispatch = |context: &mut Context| dispatch(thread, context, number, args);
+            prompt::handle(thread, context, (number, args), dispatch)
+        } else {
+            dispatch(thread, context, number, args)
+        };
         // A signal that met the guest before its call would not end the wait.
         let goes_on = matches!(answer, Answer::Return(gadget::NOT_BEGUN))
             && thread.has_waited.get()

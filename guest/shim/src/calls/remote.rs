@@ -3,7 +3,7 @@
 use super::epoll::Watches;
 use super::rest::Transfer;
 use super::socket::{self, Sender};
-use super::{Answer, limit, status, terminal};
+use super::{Answer, limit, prompt, status, terminal};
 use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget;
 use crate::doorbell::{Wake, ring_raw, slot, wait_event};
@@ -235,11 +235,12 @@ pub(crate) fn go_home(thread: &Thread, mask: SigSet, fd: i32) -> Attempt {
     until(thread, mask, call, || !thread.process().remote.has(fd))
 }
 
-/// Makes a call whose answer depends on where the process is, anew after each move that does not bring it there. No signal
-/// interrupts it: it begins anew after the handler.
+/// Makes a call whose answer depends on where the process is, anew after each move that does not bring it there. No handler
+/// interrupts it.
 fn until(thread: &Thread, mask: SigSet, call: RemoteCall, is_there: impl Fn() -> bool) -> Attempt {
     /// How often it is made; then it is `ENODEV`.
     const TRIES_MAX: u32 = 64;
+    let mask = prompt::mask(thread, mask);
     for _ in 0..TRIES_MAX {
         match ask_home(thread, mask, call) {
             Outcome::Here if !is_there() => {}

@@ -2,7 +2,7 @@
 //! gets its pages when he uses them, or goes to where it is.
 
 use super::remote::{self, Attempt};
-use super::{Answer, blocking, descriptor};
+use super::{Answer, blocking, descriptor, memory_names, prompt};
 use crate::arch::frame::Context;
 use crate::doorbell::node_facts;
 use crate::host;
@@ -92,6 +92,8 @@ fn open(
     path: &MemoryPath,
     [flags, mode]: [u64; 2],
 ) -> Answer {
+    let prompt = (!memory_names::is_fifo(path)).then(|| prompt::context(thread, context));
+    let context = prompt.as_ref().unwrap_or(context);
     let wish = [path.address(), flags, mode, 0, 0];
     let open = || descriptor::opened_here(thread, context, number, args);
     let ask = || {

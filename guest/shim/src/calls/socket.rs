@@ -3,7 +3,7 @@
 use super::receive::{CONTROL_AT, CONTROL_BYTES_AT};
 use super::remote::Attempt;
 use super::rest::Transfer;
-use super::{Answer, proc_far, receive, remote, signalfd, unix};
+use super::{Answer, proc_far, prompt, receive, remote, signalfd, unix};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, NOT_BEGUN, Request};
 use crate::doorbell::{self, ring, ring_until_done};
@@ -16,7 +16,7 @@ use dunix_guest_abi::doorbell::{
     BIND_SHARED, OP_BIND, OP_BOUND, OP_CONNECT, OP_KNOWS_SENDERS, OP_PASS, OP_RECEIVED, OP_SEND,
     OP_SENT, REMOTE_FD_WORDS,
 };
-use dunix_shim_core::fcntl::F_SETFD;
+use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_NONBLOCK};
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
 
@@ -69,7 +69,8 @@ pub(crate) fn try_handle(
         nr::GETSOCKOPT => Some(peer_credentials(args).into()),
         nr::SETSOCKOPT => Some(pass_credentials(args).into()),
         nr::SENDTO if args[3] & MSG_FASTOPEN != 0 => {
-            connect(thread, context, [args[0], args[4], args[5], 0, 0, 0])
+            own_port(GuestAddr(args[4]), args[5])?;
+            ask(thread, context, OP_CONNECT, [args[0], args[4], args[5], 0, 0, 0]).err()
         }
         nr::SENDTO if is_address_in_vain(args) => {
             let transfer = Transfer::new(thread, context.mask, number, args, host::now());
@@ -185,7 +186,8 @@ pub(super) fn messages(args: [u64; 6]) -> impl Iterator<Item = GuestAddr> {
 /// Asks the port registry; an answer ends the call. A daemon without one says `ENOSYS`: the host's
 /// call goes on.
 fn ask(thread: &Thread, context: &Context, op: u64, args: [u64; 6]) -> Result<u64, Answer> {
-    match ring_until_done(thread, context.mask, op, [args[0], args[1], args[2], 0]) {
+    let mask = prompt::mask(thread, context.mask);
+    match ring_until_done(thread, mask, op, [args[0], args[1], args[2], 0]) {
         Ok(value) => Ok(value),
         Err(Some(Errno::ENOSYS)) => Ok(0),
         Err(Some(error)) => Err(Answer::from(Err(error))),
@@ -231,7 +233,34 @@ fn bind_at_home(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
 
 fn connect(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {
     own_port(GuestAddr(args[1]), args[2])?;
-    ask(thread, context, OP_CONNECT, args).err()
+    let parks = park::count();
+    if let Err(answer) = ask(thread, context, OP_CONNECT, args) {
+        return Some(answer);
+    }
+    (park::count() == parks && prompt::holds_signal(context.mask))
+        .then(|| connect_at_once(thread, args))?
+}
+
+/// connect(2) while a signal waits, which must not come first: the registry would be asked again. As on Linux the connection is
+/// begun, and only a wait for it is interrupted; `None` then.
+fn connect_at_once(thread: &Thread, args: [u64; 6]) -> Option<Answer> {
+    // SAFETY: the commands take a number.
+    let fcntl =
+        |command, value| unsafe { host::call(nr::FCNTL, [args[0], command, value, 0, 0, 0]) };
+    // SAFETY: the guest's own call, which does not wait with that flag.
+    let connect = || unsafe { host::call(nr::CONNECT, args) };
+    let flags = fcntl(F_GETFL, 0).ok()?;
+    if flags & O_NONBLOCK != 0 {
+        return Some(connect().into());
+    }
+    fcntl(F_SETFL, flags | O_NONBLOCK).ok()?;
+    // The second call tells what has come of the first.
+    let result =
+        connect().or_else(|error| if error == Errno::EINPROGRESS { connect() } else { Err(error) });
+    let _ = fcntl(F_SETFL, flags);
+    let waits = result == Err(Errno::EALREADY);
+    thread.has_waited.set(waits);
+    (!waits).then(|| result.into())
 }
 
 /// Whether a call may be about a connection that lives at another node, and mean something else to the socket of this one that brings its

@@ -3,7 +3,7 @@
 //! Refuses: a devpts that the process has mounted itself, which is the host's alone.
 
 use super::remote::{self, Attempt};
-use super::{Answer, blocking_here, by_name, descriptor, status, terminal};
+use super::{Answer, blocking_here, by_name, descriptor, prompt, status, terminal};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::host;
@@ -25,6 +25,8 @@ pub(super) fn try_handle(
     }
     let terminal = proc_path::pseudo_terminal(path).filter(|_| is_the_fabrics())?;
     let (number, args) = call;
+    let prompt = descriptor::is_open(number).then(|| prompt::context(thread, context));
+    let context = prompt.as_ref().unwrap_or(context);
     Some(match elsewhere(thread, context, call, terminal.into()) {
         Some(answer) => answer,
         None if descriptor::is_open(number) => {

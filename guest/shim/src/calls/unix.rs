@@ -16,7 +16,7 @@ use dunix_guest_abi::doorbell::{
     CONNECT_AT_ONCE, CONNECT_NAMED, CONNECT_WITH_CREDENTIALS, OP_NAME_BOUND, OP_NAME_CLAIM,
     SEND_NAMED,
 };
-use dunix_shim_core::fcntl::F_GETFL;
+use dunix_shim_core::fcntl::{F_GETFL, O_NONBLOCK};
 use dunix_shim_core::signal::DEAF;
 use dunix_shim_core::{Errno, nr};
 
@@ -30,7 +30,6 @@ const SOCK_DGRAM: u32 = 2;
 /// Bytes of a name that the kernel gives: a zero and five digits.
 const AUTOBOUND: usize = 6;
 const SO_PASSCRED: u64 = 16;
-const O_NONBLOCK: u64 = 0o4000;
 const MSG_DONTWAIT: u64 = 0x40;
 const O_NOFOLLOW: u64 = 0o400_000;
 /// How often a connection is tried that a move interrupts each time; then it is `ECONNREFUSED`.

@@ -10,7 +10,7 @@ use crate::park;
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{OP_WAIT, WAIT_AGAIN, WaitResult};
-use dunix_shim_core::fcntl::F_GETFL;
+use dunix_shim_core::fcntl::{F_GETFL, O_NONBLOCK};
 use dunix_shim_core::wait::{
     CLD_DUMPED, CLD_EXITED, Target, WCONTINUED, WEXITED, WLINUX, WNOHANG, WNOWAIT, WUNTRACED,
     status_word,
@@ -198,7 +198,6 @@ fn waitid(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
 }
 
 fn is_nonblocking_fd(fd: u64) -> bool {
-    const O_NONBLOCK: u64 = 0o4000;
     // SAFETY: only asks.
     let flags = unsafe { host::call(nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0]) };
     flags.is_ok_and(|flags| flags & O_NONBLOCK != 0)
