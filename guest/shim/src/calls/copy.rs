@@ -6,7 +6,7 @@
 //! from a pipe or socket:  wait until there is room, read no more than that, write all of it, whatever comes
 //! ```
 
-use super::{poll, remote};
+use super::{poll, prompt, remote};
 use crate::arch::gadget::{self, Request};
 use crate::guest::{self, GuestAddr};
 use crate::host;
@@ -133,11 +133,17 @@ fn call(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) -> i64 {
     unsafe { gadget::interruptible(&request) }
 }
 
+/// Whether a signal has come during the call.
+fn is_signalled(thread: &Thread, mask: SigSet) -> bool {
+    thread.has_signal(mask) || prompt::holds_signal(mask)
+}
+
 /// Reads at a place and writes: what is not written has not been read, so that nothing is lost. `ESPIPE` if there are no places
 /// where it is to read.
 #[inline(never)] // Its buffer would be on the stack of every call.
 fn copy(thread: &Thread, mask: SigSet, [from, to]: [Place; 2], count: u64) -> i64 {
-    let start = from.start(thread, mask);
+    let held = prompt::mask(thread, mask);
+    let start = from.start(thread, held);
     if start < 0 {
         return start;
     }
@@ -147,23 +153,23 @@ fn copy(thread: &Thread, mask: SigSet, [from, to]: [Place; 2], count: u64) -> i6
         let bytes = (count - done).min(CHUNK as u64);
         let at = buffer.as_mut_ptr() as u64;
         let place = start.unsigned_abs() + done;
-        let mut got = call(thread, mask, nr::PREAD64, [from.fd, at, bytes, place, 0, 0]);
+        let got = call(thread, held, nr::PREAD64, [from.fd, at, bytes, place, 0, 0]);
         if got <= 0 {
             break got;
         }
-        // Nothing would end a wait of the write, so no more goes than there is room for.
+        // What there is room for goes before the handler: else nothing might ever go.
+        let is_last = is_signalled(thread, mask)
+            && poll::wait_for(thread, held, host::int_arg(to.fd), poll::POLLOUT, false) != 0;
+        let (mask, got) = if is_last { (held, got.min(PIPE_BUF as i64)) } else { (mask, got) };
         if thread.has_signal(mask) {
-            if poll::wait_for(thread, DEAF, host::int_arg(to.fd), poll::POLLOUT, false) == 0 {
-                break gadget::NOT_BEGUN;
-            }
-            got = got.min(PIPE_BUF as i64);
+            break gadget::NOT_BEGUN;
         }
         let put = to.write(thread, mask, [at, got.unsigned_abs()], done);
         if put <= 0 {
             break put;
         }
         done += put.unsigned_abs();
-        if put < got || done >= count || thread.first_noted().is_some() {
+        if put < got || done >= count || is_last || thread.first_noted().is_some() {
             break 0;
         }
     };
@@ -200,8 +206,12 @@ fn splice(thread: &Thread, mask: SigSet, ends: [Place; 2], count: u64, flags: u6
 /// Waits until a descriptor is ready, unless it or the call's flags say not to: then that is `EAGAIN`.
 fn wait_in_turn(thread: &Thread, mask: SigSet, fd: u64, events: u32, flags: u64) -> i64 {
     const SPLICE_F_NONBLOCK: u64 = 2;
-    let wait = |may_wait| poll::wait_for(thread, mask, host::int_arg(fd), events, may_wait);
-    let ask = |what| call(thread, mask, nr::FCNTL, [fd, what, 0, 0, 0, 0]);
+    let held = prompt::mask(thread, mask);
+    let wait = |may_wait| {
+        let mask = if may_wait { mask } else { held };
+        poll::wait_for(thread, mask, host::int_arg(fd), events, may_wait)
+    };
+    let ask = |what| call(thread, held, nr::FCNTL, [fd, what, 0, 0, 0, 0]);
     // The flag is about pipes only.
     let is_hasty = || {
         flags & SPLICE_F_NONBLOCK != 0 && ask(F_GETPIPE_SZ) > 0 || ask(F_GETFL) & O_NONBLOCK != 0
@@ -220,6 +230,8 @@ fn wait_in_turn(thread: &Thread, mask: SigSet, fd: u64, events: u32, flags: u64)
 fn pour(thread: &Thread, mask: SigSet, [from, to]: [Place; 2], count: u64) -> i64 {
     let mut buffer = [0u8; PIPE_BUF];
     let at = buffer.as_mut_ptr() as u64;
+    // There has just been something to read.
+    let mask = if is_signalled(thread, mask) { prompt::mask(thread, mask) } else { mask };
     let got = call(thread, mask, nr::READ, [from.fd, at, count, 0, 0, 0]);
     let mut done = 0;
     while done < got {

@@ -25,7 +25,7 @@ use dunix_shim_core::{Errno, nr};
 
 const LOCK_SH: u64 = 1;
 const LOCK_EX: u64 = 2;
-const LOCK_NB: u64 = 4;
+pub(super) const LOCK_NB: u64 = 4;
 const LOCK_UN: u64 = 8;
 /// Descriptors whose grants are remembered; two of one remainder share a place.
 const GRANTS: usize = 16;

@@ -3,12 +3,14 @@
 //! Made anew after each handler they would never end where signals come faster than answers. So handlers wait for their end, as they do for
 //! a call of the kernel's; a signal that kills or stops does not.
 
+use super::flock::LOCK_NB;
 use super::{Answer, blocking_here, descriptor};
 use crate::arch::frame::Context;
 use crate::host;
 use crate::park;
 use crate::process::has_daemon;
 use crate::thread::Thread;
+use dunix_shim_core::fcntl::{F_GETLK, F_SETLK};
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{nr, paths};
 
@@ -19,6 +21,8 @@ pub(super) fn is_one(number: u64, args: [u64; 6]) -> bool {
             nr::MMAP | nr::BIND | nr::INOTIFY_ADD_WATCH | nr::PIDFD_GETFD => true,
             nr::SHMGET | nr::SEMGET | nr::MSGGET | nr::MQ_OPEN | nr::MQ_UNLINK => true,
             nr::SHMAT | nr::SHMCTL | nr::SEMCTL | nr::MSGCTL => true,
+            nr::FLOCK => args[1] & LOCK_NB != 0,
+            nr::FCNTL => matches!(host::uint_arg(args[1]).into(), F_GETLK | F_SETLK),
             // The first waits for leases; the mask of the others is their program's.
             nr::TRUNCATE | nr::EXECVE | nr::EXECVEAT => false,
             _ => !descriptor::is_open(number) && paths::of(number, &args).is_some(),
