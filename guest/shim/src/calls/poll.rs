@@ -76,12 +76,10 @@ pub(crate) fn try_handle(
             // Who does not wait is not interrupted.
             Ok(ready) if only_looks => ready,
             Err(Errno::EINTR) if only_looks && matches!(answer, Answer::Return(_)) => {
-                let restored = set.ask_again().map(|()| gadget::NOT_BEGUN);
-                restored.unwrap_or_else(Errno::as_result)
+                set.fail(gadget::NOT_BEGUN)
             }
-            Err(_) if thread.first_noted().is_some() => deliver::INTERRUPTED,
-            Err(error) => error.as_result(),
-            Ok(0) if thread.first_noted().is_some() => deliver::INTERRUPTED,
+            Ok(0) | Err(_) if thread.first_noted().is_some() => set.fail(deliver::INTERRUPTED),
+            Err(error) => set.fail(error.as_result()),
             Ok(0) => {
                 if let Err(error) = set.ask_again() {
                     return Some(Answer::from(Err(error)));
@@ -181,6 +179,11 @@ impl Set {
             Set::Poll(at, count) => look_at_members(thread, context, (*at, *count), found),
             Set::Select(count, at, asked) => look_at_bits(thread, context, *count, at, asked),
         }
+    }
+
+    /// Ends the call without a count. Its sets are unchanged then (select(2)), and programs ask again with them.
+    fn fail(&self, result: i64) -> i64 {
+        self.ask_again().map_or_else(Errno::as_result, |()| result)
     }
 
     /// Makes the guest's sets what they were: select(2) has overwritten them.

@@ -1,5 +1,5 @@
 """Calls on objects which the parent has, too, between moves and signals. Each case prints what has gone wrong."""
-import ctypes, errno, fcntl, mmap, os, select, signal, socket, struct, subprocess, sys, termios, threading, time
+import ctypes, errno, fcntl, mmap, os, random, select, signal, socket, struct, subprocess, sys, termios, threading, time
 from nodes import IS_FABRIC
 
 libc = ctypes.CDLL(None, use_errno=True)
@@ -76,6 +76,17 @@ def crowded():
     keep(socket.socket(socket.AF_UNIX)).connect(path)
     return struct.pack('H108s', socket.AF_UNIX, path)
 
+def flooded():
+    keep(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)).bind(path := name())
+    address, sender = struct.pack('H108s', socket.AF_UNIX, path), keep(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+    while libc.sendto(sender.fileno(), room, 1, socket.MSG_DONTWAIT, address, 110) > 0: pass
+    return address
+
+def send_descriptor(fd):
+    vector = keep((ctypes.c_size_t * 2)(ctypes.addressof(room), 8))
+    control = ctypes.create_string_buffer(struct.pack('qiii', 20, socket.SOL_SOCKET, socket.SCM_RIGHTS, 2), 24)
+    return libc.sendmsg(fd, (ctypes.c_size_t * 7)(0, 0, ctypes.addressof(vector), 1, ctypes.addressof(control), 24), 0)
+
 def read(fd): return libc.read(fd, room, 8)
 def receive(fd): return libc.recv(fd, room, 8, 0)
 def receive_message(fd, flags=0):
@@ -103,6 +114,8 @@ RESTARTABLE = {
     'splice': (lambda: (os.pipe()[0], os.pipe()[1]), lambda ends: libc.splice(ends[0], None, ends[1], None, 8, 0)),
     'fifo': (fifo, lambda path: libc.open(path, os.O_RDONLY)),
     'open fifo': (open_fifo, lambda path: libc.open(path, os.O_RDONLY)),
+    'letter': (flooded, lambda address: libc.sendto(libc.socket(socket.AF_UNIX, socket.SOCK_DGRAM, 0), room, 8, 0, address, 110)),
+    'descriptor': (stuffed, send_descriptor),
     'flock': (lambda: locked(lambda fd: fcntl.flock(fd, fcntl.LOCK_EX)), lambda fd: libc.flock(fd, fcntl.LOCK_EX)),
     'lockf': (lambda: locked(lambda fd: fcntl.lockf(fd, fcntl.LOCK_EX)), lambda fd: libc.fcntl(fd, fcntl.F_SETLKW, WHOLE)),
     'ofd': (lambda: locked(lambda fd: fcntl.fcntl(fd, fcntl.F_OFD_SETLK, WHOLE)), lambda fd: libc.fcntl(fd, fcntl.F_OFD_SETLKW, WHOLE)),
@@ -176,6 +189,23 @@ def signals(*routes):
             os.kill(child, signal.SIGCONT)
         late = time.monotonic() + 20
         print(route, {kind: result for kind, child in children.items() if (result := end(child, late)) != 'EINTR'})
+
+def gusts(rounds):
+    """Each is sent one at some instant of a move, as far as timing can choose that: about as many come before its end as after."""
+    dice, span = random.Random(0), 0.03
+    for _ in range(int(rounds)):
+        first, last = dice.sample(['n1', 'n2', 'n3'], 2)
+        children = {kind: start(kind, first) for kind in RESTARTABLE | FINAL}
+        until_asleep(children.values())
+        for child in children.values():
+            mover = threading.Thread(target=move, args=(child, last, False))
+            mover.start()
+            time.sleep(dice.random() * span)
+            os.kill(child, signal.SIGUSR1)
+            span *= 1.03 if mover.is_alive() else 0.9
+            mover.join()
+        late = time.monotonic() + 20
+        print(first, last, {kind: result for kind, child in children.items() if (result := end(child, late)) != 'EINTR'})
 
 def limits():
     """They end, and not early, although they are moved more often than that and never to their objects."""

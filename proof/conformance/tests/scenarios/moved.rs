@@ -54,6 +54,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::long("signals_end_waits_that_move_on", |lab| {
         interrupted(lab, "signals n1,n2,n1 n2,n1,n2 n1,n2,n3")
     }),
+    Scenario::long("signals_end_waits_at_any_instant", |lab| interrupted(lab, "gusts 20")),
+    Scenario::new("signals_do_not_starve_calls", |lab| pelted(lab, "prompt")),
+    Scenario::new("signals_double_no_bytes", |lab| pelted(lab, "copies")),
+    Scenario::new("signals_leave_sets_alone", |lab| pelted(lab, "sets")),
     Scenario::new("time_limits_outlast_moves", |lab| interrupted(lab, "limits")),
     Scenario::new("signals_end_only_waits", |lab| interrupted(lab, "rain")),
     Scenario::new("who_cannot_read_takes_nothing", |lab| interrupted(lab, "ghosts")),
@@ -133,6 +137,11 @@ fn who_is_stopped_moves_so(lab: &Lab) -> Verdict {
 /// signal(7), socket(7): a call ends by a signal or its time limit, whether its object stays behind or its process comes to it.
 fn interrupted(lab: &Lab, case: &str) -> Verdict {
     same_with(lab, &script(include_str!("interrupted.py"), case)?, &["--local"])
+}
+
+/// signal(7): calls get to their ends between 10,000 signals a second.
+fn pelted(lab: &Lab, case: &str) -> Verdict {
+    same_with(lab, &script(include_str!("pelted.py"), case)?, &["--local"])
 }
 
 /// svipc(7), tcp(7): between processes that know of each other's objects only what they are told.
