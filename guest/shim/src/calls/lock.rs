@@ -19,7 +19,7 @@ use dunix_shim_core::fcntl::{
     F_GETFL, F_GETLK, F_OFD_GETLK, F_OFD_SETLK, F_OFD_SETLKW, F_SETLEASE, F_SETLK, F_SETLKW,
 };
 use dunix_shim_core::lock::{self, F_RDLCK, F_UNLCK, F_WRLCK, Place};
-use dunix_shim_core::signal::{DEAF, SigSet};
+use dunix_shim_core::signal::DEAF;
 use dunix_shim_core::{Errno, nr};
 
 /// `struct flock`, with its padding.
@@ -58,7 +58,7 @@ pub(crate) fn try_handle(
         {
             Some(Answer::Return(NOT_BEGUN))
         }
-        F_GETLK | F_OFD_GETLK => Some(test(thread, context, args).into()),
+        F_GETLK | F_OFD_GETLK => Some(test(thread, args).into()),
         F_SETLEASE => Some(lease::set(thread, context, args)),
         F_SETLK | F_SETLKW | F_OFD_SETLK | F_OFD_SETLKW => Some(set(thread, context, args)),
         _ => None,
@@ -76,8 +76,8 @@ fn at_home(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer>
     let (command, at) = (u64::from(host::uint_arg(args[1])), GuestAddr(args[2]));
     let asked: Flock = guest::read(at).ok()?;
     let mut flock = asked;
+    place(thread, args[0], &mut flock)?;
     // Only a wait is for a signal to end.
-    place(thread, DEAF, args[0], &mut flock)?;
     let mask = if command == F_OFD_SETLKW { context.mask } else { DEAF };
     let own = &raw mut flock;
     let call = [command, own as u64, if command == F_OFD_GETLK { own as u64 } else { 0 }, 0, 0];
@@ -106,7 +106,7 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
         Err(error) => return Answer::from(Err(error)),
     };
     // What is wrong with the call, the host finds out.
-    let Some((first, last)) = place(thread, context.mask, args[0], &mut flock) else {
+    let Some((first, last)) = place(thread, args[0], &mut flock) else {
         return Answer::PassOn;
     };
     let command = u64::from(host::uint_arg(args[1]));
@@ -175,11 +175,11 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
 }
 
 /// F_GETLK: first the host's locks, then those of other nodes.
-fn test(thread: &Thread, context: &Context, args: [u64; 6]) -> Result<u64, Errno> {
+fn test(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
     let at = GuestAddr(args[2]);
     let asked: Flock = guest::read(at)?;
     let mut flock = asked;
-    let place = place(thread, context.mask, args[0], &mut flock);
+    let place = place(thread, args[0], &mut flock);
     let own = [args[0], args[1], &raw mut flock as u64, 0, 0, 0];
     let wanted = flock.kind;
     // SAFETY: the structure is here; testing a lock does not wait for it.
@@ -222,20 +222,20 @@ fn kind_flag(kind: i16) -> u32 {
 }
 
 /// The bytes that are meant, which `flock` then names from the file's beginning; `None` if there are none.
-fn place(thread: &Thread, mask: SigSet, fd: u64, flock: &mut Flock) -> Option<Place> {
+fn place(thread: &Thread, fd: u64, flock: &mut Flock) -> Option<Place> {
     const SEEK_CUR: u64 = 1;
     let base = match flock.whence {
         lock::SEEK_SET => 0,
         lock::SEEK_CUR => {
             let args = [fd, 0, SEEK_CUR, 0, 0, 0];
             if thread.process().remote.has(host::int_arg(fd)) {
-                remote::run(thread, mask, nr::LSEEK, args)
+                remote::run(thread, DEAF, nr::LSEEK, args)
             } else {
                 // SAFETY: only asks.
                 unsafe { host::call(nr::LSEEK, args) }.ok()?.cast_signed()
             }
         }
-        lock::SEEK_END => size(thread, mask, fd)?,
+        lock::SEEK_END => size(thread, fd)?,
         _ => return None,
     };
     if base < 0 {
@@ -247,12 +247,12 @@ fn place(thread: &Thread, mask: SigSet, fd: u64, flock: &mut Flock) -> Option<Pl
     Some(place)
 }
 
-fn size(thread: &Thread, mask: SigSet, fd: u64) -> Option<i64> {
+fn size(thread: &Thread, fd: u64) -> Option<i64> {
     /// Words of `struct stat`, and which of them is `st_size`.
     const STAT_WORDS: usize = 18;
     const SIZE_AT: usize = 6;
     if thread.process().remote.has(host::int_arg(fd)) {
-        return i64::try_from(remote::status(thread, mask, host::int_arg(fd)).ok()?[SIZE_AT]).ok();
+        return i64::try_from(remote::status(thread, DEAF, host::int_arg(fd)).ok()?[SIZE_AT]).ok();
     }
     let mut stat = [0_u64; STAT_WORDS];
     // SAFETY: the structure is large enough.

@@ -17,7 +17,7 @@ use dunix_guest_abi::doorbell::{
     REMOTE_BACKGROUND,
 };
 use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_NONBLOCK};
-use dunix_shim_core::signal::{SIGTTIN, SIGTTOU, SigSet};
+use dunix_shim_core::signal::{DEAF, SIGTTIN, SIGTTOU, SigSet};
 use dunix_shim_core::{Errno, nr};
 
 const TCSETS: u64 = 0x5402;
@@ -72,8 +72,8 @@ pub(crate) fn ioctl(thread: &Thread, context: &Context, args: [u64; 6]) -> Answe
             }
             match request {
                 _ if !remote::takes(thread, nr::IOCTL, &args) => Answer::PassOn,
-                FIONBIO => set_flag(thread, context, args, O_NONBLOCK).into(),
-                FIOASYNC => set_flag(thread, context, args, O_ASYNC).into(),
+                FIONBIO => set_flag(thread, args, O_NONBLOCK).into(),
+                FIOASYNC => set_flag(thread, args, O_ASYNC).into(),
                 _ => remote::execute(thread, context, nr::IOCTL, args),
             }
         }
@@ -96,11 +96,11 @@ fn raise(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
 }
 
 /// `FIONBIO` or `FIOASYNC` on a descriptor of another node: a flag of the description at its home.
-fn set_flag(thread: &Thread, context: &Context, args: [u64; 6], flag: u64) -> Result<u64, Errno> {
+fn set_flag(thread: &Thread, args: [u64; 6], flag: u64) -> Result<u64, Errno> {
     let is_on: i32 = guest::read(GuestAddr(args[2]))?;
     let call = |command, flags| {
         let args = [args[0], command, flags, 0, 0, 0];
-        Errno::check(remote::run(thread, context.mask, nr::FCNTL, args))
+        Errno::check(remote::run(thread, DEAF, nr::FCNTL, args))
     };
     let flags = call(F_GETFL, 0)? & !flag;
     call(F_SETFL, if is_on == 0 { flags } else { flags | flag })
