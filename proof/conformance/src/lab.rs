@@ -81,6 +81,11 @@ impl Lab {
         Lab::start_with(nodes, &["--device", device], Stdio::inherit())
     }
 
+    /// Starts a lab whose link delays each frame by `latency` (such as `1ms`).
+    pub fn start_distant(nodes: usize, latency: &str) -> Result<Lab, String> {
+        Lab::start_with(nodes, &["--latency", latency], Stdio::inherit())
+    }
+
     /// Starts a lab whose processes are moved each after `mean` (such as `50ms`) on average; its
     /// report comes with [`Lab::end`].
     pub fn start_storm(nodes: usize, mean: &str, seed: u64) -> Result<Lab, String> {

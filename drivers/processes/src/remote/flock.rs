@@ -9,6 +9,7 @@ use dunix_linux::description_locks::{LockAct, PartLock};
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::CallOutcome;
 use rustix::fs::{major, minor};
+use rustix::io::fcntl_dupfd_cloexec;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -57,10 +58,17 @@ impl Node {
         let described = self.runtime.spawn_blocking(describe).await;
         let (descriptor, file) = described.unwrap_or(Err(Errno::IO))?;
         let file = file.map(|(device, ino)| ((major(device), minor(device)), ino));
-        let found = tokio::select! {
-            biased;
-            found = self.extension.handle_lock_call(LockCall { descriptor, file, act, waits }) => found?,
-            () = cancelled.notified() => return Err(Errno::INTR),
+        let make = |descriptor, waits| {
+            self.extension.handle_lock_call(LockCall { descriptor, file, act, waits })
+        };
+        // Only a wait is given up: a lock that is free is had, however often signals come.
+        let found = match make(fcntl_dupfd_cloexec(&descriptor, 0)?, false).await {
+            Err(Errno::AGAIN) if waits => tokio::select! {
+                biased;
+                found = make(descriptor, true) => found?,
+                () = cancelled.notified() => return Err(Errno::INTR),
+            },
+            found => found?,
         };
         let data = match act {
             LockAct::Test(asked) => {

@@ -55,7 +55,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         interrupted(lab, "signals n1,n2,n1 n2,n1,n2 n1,n2,n3")
     }),
     Scenario::long("signals_end_waits_at_any_instant", |lab| interrupted(lab, "gusts 20")),
-    Scenario::new("signals_do_not_starve_calls", |lab| pelted(lab, "prompt")),
+    Scenario::new("signals_do_not_starve_calls", |_| {
+        pelted(&Lab::start_distant(3, "1ms")?, "prompt")
+    }),
     Scenario::new("signals_double_no_bytes", |lab| pelted(lab, "copies")),
     Scenario::new("signals_leave_sets_alone", |lab| pelted(lab, "sets")),
     Scenario::new("time_limits_outlast_moves", |lab| interrupted(lab, "limits")),

@@ -45,6 +45,14 @@ def connect(port, flags=0):
         c('connect', client.fileno(), struct.pack('=H', socket.AF_INET) + struct.pack('!HI8x', port, 0x7f000001), 16)
 
 
+def far_file():
+    """A description that has stayed with a child at n2, which is not the tree's node."""
+    file, (ended, lives) = os.open('far', os.O_RDWR | os.O_CREAT), os.pipe()
+    if os.fork() == 0: os.close(lives), os.read(ended, 1), os._exit(0)
+    move('n3')
+    return file
+
+
 def prompt():
     """signal(7): what does not wait ends, and not with `EINTR`."""
     server, idle = socket.create_server(('127.0.0.1', 0)), socket.socket()
@@ -62,7 +70,8 @@ def prompt():
         'terminal': lambda: c('open', b'/dev/pts/999', os.O_RDWR),
         'key': lambda: c('semget', 0x70656c74, 1, 0),
         'mmap': lambda: mmap.mmap(os.open('file', os.O_RDWR), 0),
-        'flock': lambda: [c('flock', file, how | fcntl.LOCK_NB) for how in (fcntl.LOCK_EX, fcntl.LOCK_UN) * 20],
+        'flock': lambda: [c('flock', file, how) for how in (fcntl.LOCK_EX | fcntl.LOCK_NB, fcntl.LOCK_UN) * 20],
+        'free lock': lambda: c('flock', far_file(), fcntl.LOCK_EX),
         'watch': lambda: c('inotify_add_watch', c('inotify_init'), b'.', 0x100),
     }
     for name, call in calls.items(): print(name, outcome(pelted(call)))
