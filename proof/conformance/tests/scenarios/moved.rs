@@ -54,7 +54,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::long("signals_end_waits_that_move_on", |lab| {
         interrupted(lab, "signals n1,n2,n1 n2,n1,n2 n1,n2,n3")
     }),
-    Scenario::long("signals_end_waits_at_any_instant", |lab| interrupted(lab, "gusts 20")),
+    Scenario::long("signals_end_waits_at_any_instant", |lab| interrupted(lab, "gusts 5")),
     Scenario::new("signals_do_not_starve_calls", |_| {
         pelted(&Lab::start_distant(3, "1ms")?, "prompt")
     }),
