@@ -15,7 +15,8 @@ sleep 60 & job=$!
 # Until the shell has heard of the stop, and of the rest, it would tell of what it heard last.
 kill -STOP $job; until [[ $(jobs) == *Stopped* ]]; do sleep 0.02; done
 kill -CONT $job; until [[ $(jobs) == *Running* ]]; do sleep 0.02; done
-kill $job; wait -f $job; echo "job: $?"
+# Not `wait -f`: bash 5.2 spins for ever if the job has ended just before it.
+kill $job; wait $job; echo "job: $?"
 sh -c 'sleep 0.3; exit 7' & wait $!; echo "child: $?"
 sh -c 'trap "echo caught; exit 9" TERM; echo ready > ready; while :; do sleep 0.02; done' & job=$!
 while ! test -s ready; do sleep 0.02; done
