@@ -23,5 +23,7 @@ pub const F_GETLEASE: u64 = 1025;
 pub const F_DUPFD_CLOEXEC: u64 = 1030;
 pub const F_GETPIPE_SZ: u64 = 1032;
 
-/// Among the flags of [`F_GETFL`].
+// Flags of open(2) and `F_GETFL`.
 pub const O_NONBLOCK: u64 = 0o4000;
+pub const O_ASYNC: u64 = 0o20_000;
+pub const O_NOFOLLOW: u64 = 0o400_000;

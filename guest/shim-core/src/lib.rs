@@ -23,6 +23,7 @@ pub mod proc_path;
 pub mod rewrite;
 pub mod script;
 pub mod signal;
+pub mod stat;
 pub mod table;
 pub mod time;
 pub mod vdso;

@@ -1,5 +1,6 @@
 //! Where system calls have their paths (path_resolution(7)).
 
+use crate::fcntl::O_NOFOLLOW;
 use crate::nr;
 
 /// Of the flags of fstatat(2) and its kin: a link at the path's end is meant itself.
@@ -7,7 +8,6 @@ pub const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
 /// The same: an empty path means the folder's descriptor, whatever that is.
 pub const AT_EMPTY_PATH: u64 = 0x1000;
 const AT_SYMLINK_FOLLOW: u64 = 0x400;
-const O_NOFOLLOW: u64 = 0o400_000;
 
 /// A path among the arguments of a call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -157,6 +157,8 @@ unsafe impl Plain for crate::arch::frame::Frame {}
 unsafe impl Plain for dunix_shim_core::signal::SigSet {}
 // SAFETY: integers only.
 unsafe impl Plain for crate::process::Action {}
+// SAFETY: integers without padding.
+unsafe impl Plain for dunix_shim_core::stat::Stat {}
 
 /// Reads a value.
 ///

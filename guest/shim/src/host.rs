@@ -5,6 +5,7 @@
 use crate::arch::{frame::AltStack, syscall};
 use core::sync::atomic::{AtomicU64, Ordering};
 use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::stat::Stat;
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
@@ -138,6 +139,20 @@ pub(crate) fn openat(dir: u64, path: &[u8], flags: u64) -> Result<i32, Errno> {
     // SAFETY: reads the terminated path only.
     let fd = unsafe { call(nr::OPENAT, [dir, path.as_ptr() as u64, flags, 0, 0, 0]) }?;
     Ok(int_arg(fd))
+}
+
+/// fstat(2), in the host's numbers.
+pub(crate) fn fstat(fd: u64) -> Result<Stat, Errno> {
+    let mut stat = Stat::default();
+    // SAFETY: writes the structure only.
+    unsafe { call(nr::FSTAT, [fd, &raw mut stat as u64, 0, 0, 0, 0]) }.map(|_| stat)
+}
+
+/// fstatat(2) of the path at an address, which may be the guest's.
+pub(crate) fn fstatat(dir: u64, path: u64, flags: u64) -> Result<Stat, Errno> {
+    let mut stat = Stat::default();
+    // SAFETY: the kernel reads the path, and writes the structure only.
+    unsafe { call(nr::NEWFSTATAT, [dir, path, &raw mut stat as u64, flags, 0, 0]) }.map(|_| stat)
 }
 
 pub(crate) fn pread(fd: i32, to: &mut [u8], offset: u64) -> Result<usize, Errno> {

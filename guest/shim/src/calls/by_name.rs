@@ -10,6 +10,7 @@ use crate::host;
 use crate::process::has_daemon;
 use crate::thread::Thread;
 use dunix_shim_core::paths::{self, Paths, Place};
+use dunix_shim_core::stat::Stat;
 use dunix_shim_core::{Errno, nr};
 
 const AT_EACCESS: u64 = 0x200;
@@ -61,7 +62,7 @@ pub(super) fn try_handle(
     let [a, b, c, d] = [1, 2, 3, 4].map(|behind| args[place.at + behind]);
     if twin == nr::ACCESS {
         let told = remote::status_at_home(thread, context.mask, fd).transpose()?;
-        let judge = |words| may_use(&words, a, place.flags).into();
+        let judge = |stat| may_use(&stat, a, place.flags).into();
         return Some(told.map_or_else(status::failed, judge));
     }
     let fd = host::fd_arg(fd);
@@ -109,8 +110,9 @@ pub(super) fn go_to_linked(thread: &Thread, context: &Context, args: [u64; 6]) -
 }
 
 /// access(2) by `struct stat`, as path_resolution(7) has it. Of a user's further groups none count if he has more than 64.
-pub(super) fn may_use(status: &[u64; 18], wanted: u64, flags: u64) -> Result<u64, Errno> {
-    let (mode, owner, group) = (status[3], status[3] >> 32, status[4] & 0xffff_ffff);
+pub(super) fn may_use(status: &Stat, wanted: u64, flags: u64) -> Result<u64, Errno> {
+    let (mode, owner, group) =
+        (u64::from(status.mode), u64::from(status.uid), u64::from(status.gid));
     let ids =
         if flags & AT_EACCESS == 0 { [nr::GETUID, nr::GETGID] } else { [nr::GETEUID, nr::GETEGID] };
     // SAFETY: only ask.

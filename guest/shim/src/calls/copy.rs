@@ -13,7 +13,7 @@ use crate::host;
 use crate::restart::{self, End};
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
-use dunix_shim_core::fcntl::{F_GETFL, F_GETPIPE_SZ};
+use dunix_shim_core::fcntl::{F_GETFL, F_GETPIPE_SZ, O_NONBLOCK};
 use dunix_shim_core::signal::{DEAF, SigSet};
 use dunix_shim_core::{Errno, nr};
 
@@ -25,7 +25,6 @@ const SEEK_CUR: u64 = 1;
 const PIPE_BUF: usize = 4096;
 const O_ACCMODE: i64 = 3;
 const O_RDONLY: i64 = 0;
-const O_NONBLOCK: i64 = 0o4000;
 const EAGAIN: i64 = -11;
 
 /// The result of sendfile(2), splice(2), copy_file_range(2) or vmsplice(2) if one of its descriptors lives at another node. Not of
@@ -214,7 +213,8 @@ fn wait_in_turn(thread: &Thread, mask: SigSet, fd: u64, events: u32, flags: u64)
     let ask = |what| call(thread, held, nr::FCNTL, [fd, what, 0, 0, 0, 0]);
     // The flag is about pipes only.
     let is_hasty = || {
-        flags & SPLICE_F_NONBLOCK != 0 && ask(F_GETPIPE_SZ) > 0 || ask(F_GETFL) & O_NONBLOCK != 0
+        flags & SPLICE_F_NONBLOCK != 0 && ask(F_GETPIPE_SZ) > 0
+            || ask(F_GETFL).cast_unsigned() & O_NONBLOCK != 0
     };
     let ready = match wait(false) {
         0 if is_hasty() => return EAGAIN,

@@ -13,6 +13,7 @@ use dunix_shim_core::entries::{
     PROCESS_BYTES, process_entry, rename_processes, room_for_rewriting,
 };
 use dunix_shim_core::proc_path::write_number;
+use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
 /// `f_type` of procfs and of tmpfs.
@@ -21,9 +22,7 @@ const TMPFS_MAGIC: u64 = 0x0102_1994;
 /// Inode of their roots.
 const PROC_ROOT_INO: u64 = 1;
 /// Type and mode of procfs's other folders that list threads.
-const TASK_MODE: u64 = 0o040_555;
-const TYPE_MASK: u64 = 0o170_000;
-const FOLDER: u64 = 0o040_000;
+const TASK_MODE: u32 = 0o040_555;
 /// Most bytes of one answer; callers ask again for the rest.
 const ANSWER_BYTES: usize = 8192;
 
@@ -64,20 +63,20 @@ pub(crate) fn is_the_fabrics(process: &Process, fd: u64) -> bool {
 
 /// Remembers what the guest has been told of a descriptor (`struct stat`): most ask before they list.
 pub(crate) fn note_status(process: &Process, fd: i32, told: GuestAddr) {
-    if let Ok(stat) = guest::read::<[u64; 4]>(told)
-        && stat[3] & TYPE_MASK == FOLDER
-        && kind_of(stat[1], stat[3]).is_none()
+    if let Ok(stat) = guest::read::<Stat>(told)
+        && stat.file_type() == FileType::Directory
+        && kind_of(&stat).is_none()
     {
         process.plain_folders.insert(fd);
     }
 }
 
-/// What a folder with this inode number and mode may be, if it is one of procfs.
-fn kind_of(inode: u64, mode: u64) -> Option<Folder> {
-    if inode == PROC_ROOT_INO {
+/// What a folder may be, if it is one of procfs.
+fn kind_of(stat: &Stat) -> Option<Folder> {
+    if stat.ino == PROC_ROOT_INO {
         return Some(Folder::Root);
     }
-    (mode & 0xffff_ffff == TASK_MODE).then_some(Folder::Other)
+    (stat.mode == TASK_MODE).then_some(Folder::Other)
 }
 
 /// A folder of procfs that may list processes or threads, or `/dev/shm`.
@@ -88,12 +87,9 @@ enum Folder {
 }
 
 fn folder(fd: u64) -> Option<Folder> {
-    let mut stat = [0u64; 18];
-    // SAFETY: writes the structure only.
-    unsafe { host::call(nr::FSTAT, [fd, stat.as_mut_ptr() as u64, 0, 0, 0, 0]) }.ok()?;
-    let folder = kind_of(stat[1], stat[3])?;
+    let folder = kind_of(&host::fstat(fd).ok()?)?;
     let mut statfs = [0u64; 15];
-    // SAFETY: as above.
+    // SAFETY: writes the structure only.
     unsafe { host::call(nr::FSTATFS, [fd, statfs.as_mut_ptr() as u64, 0, 0, 0, 0]) }.ok()?;
     match statfs[0] {
         PROC_SUPER_MAGIC => Some(folder),

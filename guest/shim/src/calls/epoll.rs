@@ -7,6 +7,7 @@ use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::REMOTE_FD_WORDS;
+use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr, proc_path};
 
 /// Bytes of `struct epoll_event`.
@@ -55,7 +56,7 @@ fn control(set: u64, operation: u64, fd: i32, event: &Event) -> Result<u64, Errn
 
 /// Whether a descriptor has a file of no type, as epoll sets have.
 fn may_be_set(fd: u64) -> bool {
-    status(fd).is_some_and(|stat| file_type(&stat) == 0)
+    host::fstat(fd).is_ok_and(|stat| stat.file_type() == FileType::None)
 }
 
 /// For which events a set has a descriptor, and with which data.
@@ -112,24 +113,11 @@ pub(crate) fn refused(thread: &Thread, args: [u64; 6]) -> Option<Errno> {
     Some(if result == Err(Errno::EBADF) { Errno::EBADF } else { Errno::EPERM })
 }
 
-/// `struct stat`, as the host tells it.
-fn status(fd: u64) -> Option<[u64; 18]> {
-    let mut stat = [0u64; 18];
-    // SAFETY: writes the structure only.
-    let known = unsafe { host::call(nr::FSTAT, [fd, stat.as_mut_ptr() as u64, 0, 0, 0, 0]) };
-    known.ok().map(|_| stat)
-}
-
-fn file_type(stat: &[u64; 18]) -> u32 {
-    const S_IFMT: u32 = 0o170_000;
-    host::uint_arg(stat[3]) & S_IFMT
-}
-
 fn is_file_of_tree(fd: u64) -> bool {
-    const S_IFDIR: u32 = 0o040_000;
-    const S_IFREG: u32 = 0o100_000;
     const FUSE_SUPER_MAGIC: u64 = 0x6573_5546;
-    if !status(fd).is_some_and(|stat| matches!(file_type(&stat), S_IFDIR | S_IFREG)) {
+    if !host::fstat(fd)
+        .is_ok_and(|stat| matches!(stat.file_type(), FileType::Directory | FileType::Regular))
+    {
         return false;
     }
     let mut system = [0u64; 15];

@@ -21,15 +21,15 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_guest_abi::settings;
 use dunix_guest_abi::signal::MOVE_SIGNAL;
-use dunix_shim_core::fcntl::{F_SETFD, O_NONBLOCK};
+use dunix_shim_core::fcntl::{F_SETFD, O_NOFOLLOW, O_NONBLOCK};
 use dunix_shim_core::signal::{SIGNAL_MAX, SigSet};
+use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr, proc_path, script};
 
 /// Most arguments of a program; Linux's limit is on bytes and lower in practice.
 const ARGUMENTS_MAX: usize = 1 << 20;
 /// Words added before the guest's arguments: solo's own, and two for each interpreter.
 const PREFIX_MAX: usize = SOLO_ARGUMENTS + 2 * script::DEPTH_MAX + 1;
-const O_NOFOLLOW: u64 = 0o400_000;
 const AT_EACCESS: u64 = 0x200;
 /// `X_OK` of access(2).
 const MAY_EXECUTE: u64 = 1;
@@ -181,11 +181,7 @@ fn open(wanted: &Wanted) -> Result<i32, Errno> {
 /// Checks that the file may be executed, and tells whether it is a script; `ELOOP` if there is no room for its interpreter.
 #[inline(never)] // Its buffer would lie below the rest of an exec.
 fn check(fd: i32, interpreter: Option<&mut Interpreter>) -> Result<bool, Errno> {
-    // st_mode is the 32-bit word at offset 24 of `struct stat`.
-    let mut stat = [0u64; 18];
-    // SAFETY: writes the structure only.
-    unsafe { host::call(nr::FSTAT, [host::fd_arg(fd), stat.as_mut_ptr() as u64, 0, 0, 0, 0]) }?;
-    if stat[3] & 0o170_000 != 0o100_000 {
+    if host::fstat(host::fd_arg(fd))?.file_type() != FileType::Regular {
         return Err(Errno::EACCES);
     }
     let empty = 0u8;

@@ -8,10 +8,10 @@ use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::thread::Thread;
 use dunix_shim_core::fcntl::F_SETFD;
+use dunix_shim_core::fcntl::O_NOFOLLOW;
 use dunix_shim_core::{Errno, nr};
 
 const O_WRONLY: u64 = 1;
-const O_NOFOLLOW: u64 = 0o400_000;
 const FD_CLOEXEC: u64 = 1;
 
 /// Whether an open ended because it was of a FIFO that is not known to be this node's.

@@ -60,10 +60,5 @@ fn leads_here(path: u64) -> bool {
 
 /// The number of a file's file system, and its own.
 pub(super) fn place(path: u64) -> Result<[u64; 2], Errno> {
-    const AT_FDCWD: u64 = (-100_i64).cast_unsigned();
-    let mut status = [0_u64; 18];
-    let args = [AT_FDCWD, path, status.as_mut_ptr() as u64, 0, 0, 0];
-    // SAFETY: reads a string as the kernel does, and writes the structure only.
-    unsafe { host::call(nr::NEWFSTATAT, args) }?;
-    Ok([status[0], status[1]])
+    host::fstatat(host::AT_FDCWD, path, 0).map(|stat| [stat.dev, stat.ino])
 }

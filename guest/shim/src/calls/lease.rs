@@ -14,7 +14,7 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use dunix_guest_abi::doorbell::REMOTE_FD_WORDS;
 use dunix_guest_abi::tree;
 use dunix_shim_core::fcntl::{
-    F_GETFL, F_GETLEASE, F_GETOWN, F_GETSIG, F_SETLEASE, F_SETOWN, F_SETSIG, O_NONBLOCK,
+    F_GETFL, F_GETLEASE, F_GETOWN, F_GETSIG, F_SETLEASE, F_SETOWN, F_SETSIG, O_ASYNC, O_NONBLOCK,
 };
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::time::Time;
@@ -22,7 +22,6 @@ use dunix_shim_core::{Errno, nr, proc_path};
 
 const F_WRLCK: u64 = 1;
 const F_UNLCK: u64 = 2;
-const O_ASYNC: u64 = 0o20_000;
 /// Of openat2(2), which has an `EAGAIN` of its own then.
 const RESOLVE_CACHED: u64 = 0x20;
 /// How long an opener rests before it asks again, and how often it does; then it is `EAGAIN`. A holder's node takes 10 ms for each no, so

@@ -11,7 +11,7 @@ use crate::host;
 use crate::restart::{self, Earlier, End, Timeout};
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
-use dunix_shim_core::fcntl::F_GETFL;
+use dunix_shim_core::fcntl::{F_GETFL, O_NONBLOCK};
 use dunix_shim_core::signal::DEAF;
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
@@ -48,11 +48,10 @@ pub(crate) fn of(thread: &Thread, request: &Request) -> Limit {
 
 /// Whether neither its own flags nor its descriptor's keep a call from waiting.
 fn may_wait(thread: &Thread, request: &Request) -> bool {
-    const O_NONBLOCK: i64 = 0o4000;
     let flags = flags_at(request.nr).map_or(0, |at| request.args[at]);
     // SAFETY: asks only.
     let status = unsafe { ask(thread, nr::FCNTL, [request.args[0], F_GETFL, 0, 0, 0, 0]) };
-    flags & MSG_DONTWAIT == 0 && status & O_NONBLOCK == 0
+    flags & MSG_DONTWAIT == 0 && status.cast_unsigned() & O_NONBLOCK == 0
 }
 
 /// Which argument of a call has its `MSG_*` flags.

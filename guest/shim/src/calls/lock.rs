@@ -248,16 +248,12 @@ fn place(thread: &Thread, fd: u64, flock: &mut Flock) -> Option<Place> {
 }
 
 fn size(thread: &Thread, fd: u64) -> Option<i64> {
-    /// Words of `struct stat`, and which of them is `st_size`.
-    const STAT_WORDS: usize = 18;
-    const SIZE_AT: usize = 6;
-    if thread.process().remote.has(host::int_arg(fd)) {
-        return i64::try_from(remote::status(thread, DEAF, host::int_arg(fd)).ok()?[SIZE_AT]).ok();
-    }
-    let mut stat = [0_u64; STAT_WORDS];
-    // SAFETY: the structure is large enough.
-    unsafe { host::call(nr::FSTAT, [fd, stat.as_mut_ptr() as u64, 0, 0, 0, 0]) }.ok()?;
-    i64::try_from(stat[SIZE_AT]).ok()
+    let stat = if thread.process().remote.has(host::int_arg(fd)) {
+        remote::status(thread, DEAF, host::int_arg(fd))
+    } else {
+        host::fstat(fd)
+    };
+    i64::try_from(stat.ok()?.size).ok()
 }
 
 /// Whether the descriptor is open for what the lock needs: the host refuses else, before it waits.

@@ -20,6 +20,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use dunix_guest_abi::doorbell::{MEMORY_LINK, MEMORY_REACH};
 use dunix_shim_core::memory_path::{FOLDER, MemoryPath};
 use dunix_shim_core::paths::{self, Paths, Place};
+use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
 const ITSELF: &CStr = c"/dev/shm";
@@ -118,32 +119,21 @@ pub(super) fn is_itself(fd: u64) -> bool {
 /// The host's number of the file system, unless the process has something else in its place.
 fn own_device() -> Option<u64> {
     const ROOT_INODE: u64 = 1;
-    let [device, inode, ..] = status_of(host::AT_FDCWD, ITSELF.as_ptr() as u64, 0)?;
-    let is_fabrics = status::fabrics_device(u32::try_from(device).ok()?).is_some();
-    (is_fabrics && inode == ROOT_INODE).then_some(device)
-}
-
-/// `struct stat`, as the host tells it.
-fn status_of(folder: u64, path: u64, flags: u64) -> Option<[u64; 18]> {
-    let mut words = [0_u64; 18];
-    // SAFETY: reads a string as the kernel does, and writes the structure only.
-    let told = unsafe {
-        host::call(nr::NEWFSTATAT, [folder, path, words.as_mut_ptr() as u64, flags, 0, 0])
-    };
-    told.ok().map(|_| words)
+    let Stat { dev, ino, .. } = host::fstatat(host::AT_FDCWD, ITSELF.as_ptr() as u64, 0).ok()?;
+    let is_fabrics = status::fabrics_device(u32::try_from(dev).ok()?).is_some();
+    (is_fabrics && ino == ROOT_INODE).then_some(dev)
 }
 
 /// Whether a path names a FIFO of this node.
 pub(super) fn is_fifo(path: &MemoryPath) -> bool {
-    const TYPE: u64 = 0o170_000;
-    const FIFO: u64 = 0o10_000;
-    status_of(host::AT_FDCWD, path.address(), 0).is_some_and(|words| words[3] & TYPE == FIFO)
+    host::fstatat(host::AT_FDCWD, path.address(), 0)
+        .is_ok_and(|stat| stat.file_type() == FileType::Fifo)
 }
 
 /// Whether the first name of a path is at this node, or no other can have it.
 fn is_here(path: &MemoryPath) -> bool {
     let top = path.top();
-    status_of(host::AT_FDCWD, top.address(), host::AT_SYMLINK_NOFOLLOW).is_some()
+    host::fstatat(host::AT_FDCWD, top.address(), host::AT_SYMLINK_NOFOLLOW).is_ok()
         || own_device().is_none()
 }
 
@@ -255,11 +245,11 @@ fn prepare_naming(
         _ => 0,
     };
     // What is wrong with it, the host finds out.
-    let Some(status) = status_of(folder_at(source, args), args[source.at], source.flags) else {
+    let Ok(status) = host::fstatat(folder_at(source, args), args[source.at], source.flags) else {
         return Ok(());
     };
     let top = new.top();
-    if !new.is_top() || own_device() != Some(status[0]) {
+    if !new.is_top() || own_device() != Some(status.dev) {
         return if status_elsewhere(thread, context, &top, false).is_ok() {
             across
         } else {
@@ -284,10 +274,8 @@ fn prepare_naming(
 }
 
 /// Whether it is certain that a file can take the place of another one, which is removed first: it is no folder, and the caller's.
-fn may_replace(status: &[u64; 18]) -> bool {
-    const TYPE: u64 = 0o170_000;
-    const DIRECTORY: u64 = 0o040_000;
+fn may_replace(status: &Stat) -> bool {
     // SAFETY: only asks.
     let user = unsafe { host::call(nr::GETEUID, [0; 6]) };
-    status[3] & TYPE != DIRECTORY && (user == Ok(0) || user == Ok(status[3] >> 32))
+    status.file_type() != FileType::Directory && (user == Ok(0) || user == Ok(status.uid.into()))
 }

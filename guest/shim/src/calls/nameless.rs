@@ -8,6 +8,7 @@ use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
 use dunix_guest_abi::tree;
+use dunix_shim_core::stat::S_IFREG;
 use dunix_shim_core::{Errno, nr};
 
 const O_CREAT: u64 = 0o100;
@@ -75,7 +76,6 @@ pub(crate) fn link(context: &Context, args: [u64; 6]) -> Answer {
 
 /// Gives a file its first name; `None`: it is none of those.
 fn named(args: [u64; 6]) -> Option<Result<u64, Errno>> {
-    const S_IFREG: u64 = 0o100_000;
     let mut buffer = [0u8; 32];
     let fd = match guest::read_str(GuestAddr(args[1]), &mut buffer).ok()? {
         b"" if args[4] & host::AT_EMPTY_PATH != 0 => args[0],
@@ -84,7 +84,7 @@ fn named(args: [u64; 6]) -> Option<Result<u64, Errno>> {
     let ask = [fd, tree::NAMED.as_ptr() as u64, 0, 0, 0, 0];
     // SAFETY: reads the name. Only the fabric's file systems know it.
     unsafe { host::call(nr::FGETXATTR, ask) }.ok()?;
-    let mode = S_IFREG | u64::from(tree::NAMED_MODE);
+    let mode = u64::from(S_IFREG) | u64::from(tree::NAMED_MODE);
     // SAFETY: reads the guest's path.
     Some(unsafe { host::call(nr::MKNODAT, [args[2], args[3], mode, 0, 0, 0]) })
 }

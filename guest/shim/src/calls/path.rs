@@ -143,12 +143,8 @@ fn is_in(wanted: &CStr, args: [u64; 6], at: usize) -> bool {
 /// Whether a descriptor, or `AT_FDCWD`, is the folder that has a path.
 pub(super) fn is_folder(folder: u64, wanted: &CStr) -> bool {
     let place = |folder: u64, path: &CStr| {
-        let mut stat = [0u64; 18];
-        let to = stat.as_mut_ptr() as u64;
-        let args = [folder, path.as_ptr() as u64, to, host::AT_EMPTY_PATH, 0, 0];
-        // SAFETY: writes the structure only.
-        let described = unsafe { host::call(nr::NEWFSTATAT, args) };
-        described.ok().map(|_| [stat[0], stat[1]])
+        let stat = host::fstatat(folder, path.as_ptr() as u64, host::AT_EMPTY_PATH).ok()?;
+        Some([stat.dev, stat.ino])
     };
     let here = place(folder, c"");
     here.is_some() && here == place(host::AT_FDCWD, wanted)

@@ -19,6 +19,7 @@ use crate::process::has_process_files;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_DESCRIBE, PATH_BYTES, PROC_LISTS, PROCESS_FILES};
 use dunix_shim_core::proc_path::{self, ProcPath};
+use dunix_shim_core::stat::Stat;
 use dunix_shim_core::{Errno, nr};
 
 const O_ACCMODE: u64 = 3;
@@ -93,25 +94,25 @@ fn by_description(
     (pid, fd): (u32, u32),
 ) -> Option<Answer> {
     #[repr(C)]
-    struct Description([u64; 18], [u8; PATH_BYTES]);
-    let mut told = Description([0; 18], [0; PATH_BYTES]);
+    struct Description(Stat, [u8; PATH_BYTES]);
+    let mut told = Description(Stat::default(), [0; PATH_BYTES]);
     // The text keeps a zero.
     let room = size_of::<Description>() as u64 - 1;
     let bytes = ring(OP_DESCRIBE, [pid.into(), fd.into(), (&raw mut told) as u64, room]).ok()?;
     // The daemon has written it.
-    let Description(words, text) = core::hint::black_box(&told);
-    let text = text.get(..host::to_usize(bytes).checked_sub(size_of_val(words))?)?;
+    let Description(stat, text) = core::hint::black_box(&told);
+    let text = text.get(..host::to_usize(bytes).checked_sub(size_of::<Stat>())?)?;
     if path::is_readlink(number) {
         return Some(path::give_text(text, args, at).into());
     }
     if status::describes(number) {
-        return status::tell_call(number, args, words);
+        return status::tell_call(number, args, stat);
     }
     if !text.starts_with(b"/") || text.ends_with(DELETED) || text.starts_with(b"/dev/shm/") {
         return None;
     }
     // Its kernel has not heard of what other nodes have done to the name.
-    let is_named_so = || getcwd::place(text.as_ptr() as u64).is_ok_and(|[_, ino]| ino == words[1]);
+    let is_named_so = || getcwd::place(text.as_ptr() as u64).is_ok_and(|[_, ino]| ino == stat.ino);
     if !text.starts_with(b"/dev/") && !is_named_so() {
         return None;
     }

@@ -21,23 +21,12 @@ static INODE: AtomicU64 = AtomicU64::new(0);
 
 /// Notes the program of a new image.
 pub(crate) fn note(fd: i32) {
-    INODE.store(inode_of(nr::FSTAT, host::fd_arg(fd)).unwrap_or(0), Ordering::Relaxed);
+    INODE.store(host::fstat(host::fd_arg(fd)).map_or(0, |stat| stat.ino), Ordering::Relaxed);
 }
 
 /// Whether the file behind a link, with its zero, has lost its last name.
 pub(super) fn has_no_name(link: &[u8]) -> bool {
-    status_of(nr::STAT, link.as_ptr() as u64).is_ok_and(|[_, _, links, ..]| links == 0)
-}
-
-fn inode_of(number: u64, file: u64) -> Result<u64, Errno> {
-    status_of(number, file).map(|[_, inode, ..]| inode)
-}
-
-fn status_of(number: u64, file: u64) -> Result<[u64; 18], Errno> {
-    let mut words = [0_u64; 18];
-    // SAFETY: reads a string of the shim's at most, and writes the structure only.
-    unsafe { host::call(number, [file, words.as_mut_ptr() as u64, 0, 0, 0, 0]) }?;
-    Ok(core::hint::black_box(words))
+    host::fstatat(host::AT_FDCWD, link.as_ptr() as u64, 0).is_ok_and(|stat| stat.nlink == 0)
 }
 
 /// How the host gets to the program.
@@ -63,7 +52,14 @@ impl Way<'_> {
 /// Does something with the program.
 pub(super) fn with<T>(thread: &Thread, what: impl FnOnce(Way<'_>) -> T) -> T {
     const FOLDER: &[u8] = b"/proc/self/fd/";
-    let named = || inode_of(nr::LSTAT, EXE_PATH.with_zero().as_ptr() as u64);
+    let named = || {
+        host::fstatat(
+            host::AT_FDCWD,
+            EXE_PATH.with_zero().as_ptr() as u64,
+            host::AT_SYMLINK_NOFOLLOW,
+        )
+        .map(|stat| stat.ino)
+    };
     if !has_daemon() || named() == Ok(INODE.load(Ordering::Relaxed)) {
         return what(Way::Name);
     }

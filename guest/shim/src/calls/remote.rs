@@ -19,8 +19,9 @@ use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, CONNECTED_ITSELF, GO_HOME, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL,
     REMOTE_BACKGROUND, REMOTE_NOT, RemoteCall,
 };
-use dunix_shim_core::fcntl::{F_GETFD, F_SETFD, F_SETFL, F_SETSIG};
+use dunix_shim_core::fcntl::{F_GETFD, F_SETFD, F_SETFL, F_SETSIG, O_ASYNC};
 use dunix_shim_core::signal::{SIGPIPE, SigSet};
+use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr, table};
 
 /// `EPIPE`, after which a writer also gets SIGPIPE.
@@ -205,12 +206,8 @@ pub(crate) fn go_to_nameless(thread: &Thread, mask: SigSet, fd: i32) -> bool {
 /// The same, for a lock, of any file that is not open at this node.
 pub(crate) fn go_to_lock(thread: &Thread, mask: SigSet, fd: i32) -> bool {
     go_to_file(thread, mask, fd, |links| {
-        links == 0 || !status_here(fd).is_ok_and(|[_, _, _, mode, ..]| is_plain_file(mode))
+        links == 0 || !status_here(fd).is_ok_and(|stat| stat.file_type() == FileType::Regular)
     })
-}
-
-fn is_plain_file(mode: u64) -> bool {
-    mode & 0o170_000 == 0o100_000
 }
 
 /// `is_wanted` is told how many names the file has.
@@ -220,8 +217,8 @@ fn go_to_file(thread: &Thread, mask: SigSet, fd: i32, is_wanted: impl Fn(u64) ->
         return false;
     }
     match status_at_home(thread, mask, fd) {
-        Ok(Some([_, _, links, mode, ..])) if is_plain_file(mode) && is_wanted(links) => {}
-        status => return status == Err(Errno::EINTR),
+        Ok(Some(stat)) if stat.file_type() == FileType::Regular && is_wanted(stat.nlink) => {}
+        status => return status.err() == Some(Errno::EINTR),
     }
     match go_home(thread, mask, fd) {
         Attempt::Here(_) => !is_far(),
@@ -331,7 +328,7 @@ fn gained(thread: &Thread, flags: u64, answer: i64) -> i64 {
 
 /// After fcntl(2) at the home: a placeholder becomes ready when its object does, so it is what signals (`O_ASYNC`, `F_SETSIG`).
 fn signal_as_set([fd, command, value, ..]: [u64; 6]) {
-    let is_on = u32::from(value & terminal::O_ASYNC != 0);
+    let is_on = u32::from(value & O_ASYNC != 0);
     let (number, command, value) = match host::uint_arg(command).into() {
         F_SETFL => (nr::IOCTL, terminal::FIOASYNC, &raw const is_on as u64),
         F_SETSIG => (nr::FCNTL, command, value),
@@ -503,22 +500,19 @@ fn event(thread: &Thread) -> u32 {
     slot(thread.process()).event_seq.load(Ordering::Acquire)
 }
 
-/// fstat(2) wherever the object is: the words of `struct stat`.
+/// fstat(2) wherever the object is.
 ///
 /// # Errors
 /// As [`status_at_home`].
-pub(crate) fn status(thread: &Thread, mask: SigSet, fd: i32) -> Result<[u64; 18], Errno> {
-    if let Some(words) = status_at_home(thread, mask, fd)? {
-        return Ok(words);
+pub(crate) fn status(thread: &Thread, mask: SigSet, fd: i32) -> Result<Stat, Errno> {
+    if let Some(stat) = status_at_home(thread, mask, fd)? {
+        return Ok(stat);
     }
     status_here(fd)
 }
 
-fn status_here(fd: i32) -> Result<[u64; 18], Errno> {
-    let mut words = [0u64; 18];
-    let args = [host::fd_arg(fd), words.as_mut_ptr() as u64, 0, 0, 0, 0];
-    // SAFETY: writes the structure only.
-    unsafe { host::call(nr::FSTAT, args) }.map(|_| status::translated(words))
+fn status_here(fd: i32) -> Result<Stat, Errno> {
+    host::fstat(host::fd_arg(fd)).map(status::translated)
 }
 
 /// fstat(2) at the home; `None`: the file is open here, too, or only here.
@@ -529,12 +523,12 @@ pub(crate) fn status_at_home(
     thread: &Thread,
     mask: SigSet,
     fd: i32,
-) -> Result<Option<[u64; 18]>, Errno> {
-    let mut words = [0u64; 18];
-    let args = [host::fd_arg(fd), words.as_mut_ptr() as u64, 0, 0, 0, 0];
+) -> Result<Option<Stat>, Errno> {
+    let mut stat = Stat::default();
+    let args = [host::fd_arg(fd), &raw mut stat as u64, 0, 0, 0, 0];
     match Call::new(thread, mask, nr::FSTAT, args).ask_home(thread, mask) {
         Outcome::Done(REMOTE_NOT) | Outcome::Here => Ok(None),
-        Outcome::Done(result) => Errno::check(result).map(|_| Some(words)),
+        Outcome::Done(result) => Errno::check(result).map(|_| Some(stat)),
         Outcome::Interrupted => Err(Errno::EINTR),
     }
 }

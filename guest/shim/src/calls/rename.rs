@@ -31,8 +31,5 @@ pub(crate) fn rename(context: &Context, number: u64, args: [u64; 6]) -> Answer {
 
 /// Has the kernel look a name up. What is wrong with it the call itself says.
 fn look((folder, name): (u64, u64)) {
-    let mut status = [0_u64; 18];
-    let args = [folder, name, status.as_mut_ptr() as u64, host::AT_SYMLINK_NOFOLLOW, 0, 0];
-    // SAFETY: reads the guest's string as the kernel does, and writes the structure only.
-    let _ = unsafe { host::call(nr::NEWFSTATAT, args) };
+    let _ = host::fstatat(folder, name, host::AT_SYMLINK_NOFOLLOW);
 }

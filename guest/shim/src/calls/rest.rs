@@ -11,9 +11,10 @@ use crate::host;
 use crate::restart::{self, Earlier, End};
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
+use dunix_shim_core::nr;
 use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::stat::FileType;
 use dunix_shim_core::time::Time;
-use dunix_shim_core::{Errno, nr};
 
 const MSG_PEEK: u64 = 2;
 const MSG_WAITALL: u64 = 0x100;
@@ -169,7 +170,7 @@ impl<'a> Transfer<'a> {
             }
             // The kernel itself moves the offsets that these point to. What a pipe has no room for
             // is not waited for.
-            nr::SENDFILE if kind(self.fd()).0 != S_IFIFO => Rest::Onward(None, 3),
+            nr::SENDFILE if file_type(self.fd()) != FileType::Fifo => Rest::Onward(None, 3),
             nr::COPY_FILE_RANGE => Rest::Onward(None, 4),
             _ => Rest::Nothing,
         }
@@ -243,28 +244,18 @@ fn vector_of(message: u64) -> Option<(u64, u64)> {
     Some((words[2], words[3]))
 }
 
-const S_IFMT: u64 = 0o170_000;
-const S_IFIFO: u64 = 0o010_000;
-const S_IFCHR: u64 = 0o020_000;
-const S_IFSOCK: u64 = 0o140_000;
-
-/// Kind and device number of a descriptor's object.
-fn kind(fd: i32) -> (u64, u64) {
-    let mut stat = [0u64; 18];
-    // SAFETY: writes the structure only.
-    let result =
-        unsafe { host::call(nr::FSTAT, [host::fd_arg(fd), stat.as_mut_ptr() as u64, 0, 0, 0, 0]) };
-    if result == Err(Errno::EBADF) { (0, 0) } else { (stat[3] & S_IFMT, stat[5]) }
+fn file_type(fd: i32) -> FileType {
+    host::fstat(host::fd_arg(fd)).map_or(FileType::None, |stat| stat.file_type())
 }
 
 /// Whether a write waits until all bytes are taken, unless a signal comes.
 fn takes_all(fd: i32) -> bool {
-    matches!(kind(fd).0, S_IFIFO | S_IFSOCK | S_IFCHR)
+    matches!(file_type(fd), FileType::Fifo | FileType::Socket | FileType::CharacterDevice)
 }
 
 /// Whether a read fills its buffer, unless a signal comes: `/dev/zero`, `/dev/urandom` and kin.
 fn gives_all(fd: i32) -> bool {
     const MEMORY_MAJOR: u64 = 1;
-    let (kind, device) = kind(fd);
-    kind == S_IFCHR && device >> 8 & 0xfff == MEMORY_MAJOR
+    let device = host::fstat(host::fd_arg(fd)).ok().and_then(|stat| stat.character_device());
+    matches!(device, Some([MEMORY_MAJOR, _]))
 }

@@ -15,6 +15,7 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_guest_abi::tree;
 use dunix_shim_core::memory_path::MemoryPath;
+use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
 const O_RDONLY: u64 = 0;
@@ -120,22 +121,20 @@ pub(super) fn status_elsewhere(
     context: &Context,
     path: &MemoryPath,
     follows: bool,
-) -> Result<[u64; 18], Attempt> {
-    let mut words = [0; 18];
-    let args = [path.address(), follows.into(), words.as_mut_ptr() as u64, 0, 0];
+) -> Result<Stat, Attempt> {
+    let mut stat = Stat::default();
+    let args = [path.address(), follows.into(), &raw mut stat as u64, 0, 0];
     match remote::use_name(thread, context.mask, MEMORY_LOOK, args) {
-        // The daemon has written them.
-        Attempt::Ended(0) => Ok(core::hint::black_box(words)),
+        // The daemon has written it.
+        Attempt::Ended(0) => Ok(core::hint::black_box(stat)),
         attempt => Err(attempt),
     }
 }
 
 /// access(2) of what another node has. To read or write it, it is opened there for a moment.
 fn access_elsewhere(thread: &Thread, context: &Context, path: &MemoryPath, wanted: u64) -> Attempt {
-    const TYPE: u64 = 0o170_000;
-    const FILE: u64 = 0o100_000;
     let mode = match status_elsewhere(thread, context, path, true) {
-        Ok(words) => words[3],
+        Ok(stat) => stat.mode,
         Err(attempt) => return attempt,
     };
     let flags = match wanted & (READ_OK | WRITE_OK) {
@@ -144,7 +143,7 @@ fn access_elsewhere(thread: &Thread, context: &Context, path: &MemoryPath, wante
         }
         0 => return Attempt::Ended(0),
         // Only its own node can tell.
-        _ if mode & TYPE != FILE => descriptor::O_PATH,
+        _ if FileType::of(mode) != FileType::Regular => descriptor::O_PATH,
         READ_OK => O_RDONLY,
         WRITE_OK => O_WRONLY,
         _ => O_RDWR,

@@ -18,6 +18,7 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_NONBLOCK};
 use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr};
 
 const AF_INET: u8 = 2;
@@ -403,13 +404,7 @@ pub(crate) fn share(thread: &Thread, message: GuestAddr) -> bool {
 
 /// Whether a descriptor of this node is of a regular file.
 fn is_regular(number: u32) -> bool {
-    const S_IFMT: u32 = 0o170_000;
-    const S_IFREG: u32 = 0o100_000;
-    let mut stat = [0u64; 18];
-    // SAFETY: our own buffer, of the size of `struct stat`.
-    let told =
-        unsafe { host::call(nr::FSTAT, [number.into(), stat.as_mut_ptr() as u64, 0, 0, 0, 0]) };
-    told.is_ok() && host::uint_arg(stat[3]) & S_IFMT == S_IFREG
+    host::fstat(number.into()).is_ok_and(|stat| stat.file_type() == FileType::Regular)
 }
 
 /// Tokens of the descriptors that a message carries and that live at another node.

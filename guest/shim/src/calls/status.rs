@@ -14,10 +14,9 @@ use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicU32, Ordering};
 use dunix_guest_abi::arena::{join_device, shown_file, split_device};
+use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
-/// `STATX_BASIC_STATS`.
-const BASIC: u32 = 0x7ff;
 /// Where `struct statx` has the device's numbers, and where the inode's is.
 const STATX_DEVICE: u64 = 136;
 const STATX_INODE: u64 = 32;
@@ -104,16 +103,16 @@ pub(crate) fn translate(thread: &Thread, number: u64, args: [u64; 6]) {
     }
 }
 
-/// The words of `struct stat` as a guest is to see them.
-pub(crate) fn translated(mut words: [u64; 18]) -> [u64; 18] {
-    let Ok(own) = u32::try_from(words[0]) else { return words };
+/// What the host has told, as a guest is to see it.
+pub(crate) fn translated(mut stat: Stat) -> Stat {
+    let Ok(own) = u32::try_from(stat.dev) else { return stat };
     if renumbered::have_come(own) {
-        words[1] = renumbered::shown(words[1]).unwrap_or(words[1]);
+        stat.ino = renumbered::shown(stat.ino).unwrap_or(stat.ino);
     }
     if let Some(fabrics) = fabrics_device(own) {
-        (words[0], words[1]) = (u64::from(fabrics), file_of(words[1], fabrics));
+        (stat.dev, stat.ino) = (u64::from(fabrics), file_of(stat.ino, fabrics));
     }
-    words
+    stat
 }
 
 /// Handles a call that is made by a trap.
@@ -151,24 +150,24 @@ fn of_memory(thread: &Thread, context: &Context, number: u64, asked: &Asked) -> 
     let path = memory_names::path_of(host::fd_arg(asked.fd), asked.path?)?;
     let follows = asked.flags & host::AT_SYMLINK_NOFOLLOW == 0;
     match shared_memory::status_elsewhere(thread, context, &path, follows) {
-        Ok(words) => Some(tell(number, asked, &words)),
+        Ok(stat) => Some(tell(number, asked, &stat)),
         Err(Attempt::Ended(result)) => Some(Answer::Return(result)),
         Err(Attempt::Here(_)) => None,
     }
 }
 
 /// Ends a call with what another node says of a file.
-fn tell(number: u64, asked: &Asked, words: &[u64; 18]) -> Answer {
+fn tell(number: u64, asked: &Asked, stat: &Stat) -> Answer {
     let told = match number {
-        nr::STATX => guest::write(asked.to, &extended(words)),
-        _ => guest::write(asked.to, words),
+        nr::STATX => guest::write(asked.to, &stat.extended()),
+        _ => guest::write(asked.to, stat),
     };
     told.map(|()| 0).into()
 }
 
 /// The same for any call; `None`: it describes nothing.
-pub(super) fn tell_call(number: u64, args: [u64; 6], words: &[u64; 18]) -> Option<Answer> {
-    Some(tell(number, &asked(number, args)?, words))
+pub(super) fn tell_call(number: u64, args: [u64; 6], stat: &Stat) -> Option<Answer> {
+    Some(tell(number, &asked(number, args)?, stat))
 }
 
 /// Answers a call that describes a remote object.
@@ -180,7 +179,7 @@ fn try_handle(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -
     let fd = described(&asked).filter(|fd| thread.process().remote.has(*fd))?;
     Some(match remote::status(thread, context.mask, fd) {
         Err(error) => failed(error),
-        Ok(words) => tell(number, &asked, &words),
+        Ok(stat) => tell(number, &asked, &stat),
     })
 }
 
@@ -208,11 +207,10 @@ fn described(asked: &Asked) -> Option<i32> {
 /// # Errors
 /// As the kernel has it: `ENXIO` for a socket, `EACCES` for what has no file, such as a timerfd.
 pub(super) fn opens_at_home(thread: &Thread, context: &Context, fd: i32) -> Result<bool, Errno> {
-    const SOCKET: u64 = 0o140_000;
-    let Some(words) = remote::status_at_home(thread, context.mask, fd)? else { return Ok(false) };
-    match words[3] & 0o170_000 {
-        SOCKET => Err(Errno::ENXIO),
-        0 => Err(Errno::EACCES),
+    let Some(stat) = remote::status_at_home(thread, context.mask, fd)? else { return Ok(false) };
+    match stat.file_type() {
+        FileType::Socket => Err(Errno::ENXIO),
+        FileType::None => Err(Errno::EACCES),
         _ => Ok(true),
     }
 }
@@ -229,42 +227,15 @@ pub(super) fn terminal_number(
     const FIRST_MAJOR: u64 = 136;
     const MAJORS: u64 = 8;
     const MINORS: u64 = 256;
-    const CHARACTER_DEVICE: u64 = 0o020_000;
     if !thread.process().remote.has(fd) {
         return Ok(None);
     }
-    let words = match remote::status(thread, context.mask, fd) {
-        Ok(words) => words,
+    let stat = match remote::status(thread, context.mask, fd) {
+        Ok(stat) => stat,
         Err(Errno::EINTR) => return Err(Errno::EINTR),
         Err(_) => return Ok(None),
     };
-    let device = device(words[5]);
-    let (major, minor) = (device & 0xffff_ffff, device >> 32);
-    let is_terminal = words[3] & 0o170_000 == CHARACTER_DEVICE
-        && (FIRST_MAJOR..FIRST_MAJOR + MAJORS).contains(&major);
+    let Some([major, minor]) = stat.character_device() else { return Ok(None) };
+    let is_terminal = (FIRST_MAJOR..FIRST_MAJOR + MAJORS).contains(&major);
     Ok(is_terminal.then(|| host::uint_arg((major - FIRST_MAJOR) * MINORS + minor)))
-}
-
-/// Major and minor number of a device, as the kernel packs them.
-fn device(packed: u64) -> u64 {
-    let major = packed >> 8 & 0xfff | packed >> 32 & 0xffff_f000;
-    let minor = packed & 0xff | packed >> 12 & 0xffff_ff00;
-    major & 0xffff_ffff | minor << 32
-}
-
-/// Turns `struct stat` into `struct statx`.
-fn extended(stat: &[u64; 18]) -> [u64; 32] {
-    let [dev, ino, nlink, mode_uid, gid, rdev, size, block_bytes, blocks, ..] = *stat;
-    let time = |at: usize| [stat[at], stat[at + 1] & 0xffff_ffff];
-    let mut words = [0u64; 32];
-    words[0] = u64::from(BASIC) | block_bytes << 32;
-    words[2] = nlink & 0xffff_ffff | mode_uid & !0xffff_ffff;
-    words[3] = gid & 0xffff_ffff | (mode_uid & 0xffff) << 32;
-    words[4..7].copy_from_slice(&[ino, size, blocks]);
-    words[8..10].copy_from_slice(&time(9));
-    words[12..14].copy_from_slice(&time(13));
-    words[14..16].copy_from_slice(&time(11));
-    words[16] = device(rdev);
-    words[17] = device(dev);
-    words
 }

@@ -11,6 +11,7 @@ use crate::park;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{TERMINAL_LOOK, TERMINAL_MADE, TERMINAL_OPEN, TERMINAL_REACH};
 use dunix_shim_core::paths::{self, Paths};
+use dunix_shim_core::stat::Stat;
 use dunix_shim_core::{Errno, nr, proc_path};
 
 /// Handles a call whose path makes a terminal, or is the name of one.
@@ -38,11 +39,8 @@ pub(super) fn try_handle(
 }
 
 fn is_the_fabrics() -> bool {
-    let mut words = [0_u64; 18];
-    let args = [c"/dev/pts".as_ptr() as u64, words.as_mut_ptr() as u64, 0, 0, 0, 0];
-    // SAFETY: reads a string of the shim's, and writes the structure only.
-    let _ = unsafe { host::call(nr::STAT, args) };
-    u32::try_from(core::hint::black_box(words)[0]).ok().and_then(status::fabrics_device).is_some()
+    let folder = host::fstatat(host::AT_FDCWD, c"/dev/pts".as_ptr() as u64, 0).unwrap_or_default();
+    u32::try_from(folder.dev).ok().and_then(status::fabrics_device).is_some()
 }
 
 /// The host makes one, with the lowest number that it has free; the daemon exchanges it if that is another node's.
@@ -71,7 +69,7 @@ fn elsewhere(
     terminal: u64,
 ) -> Option<Answer> {
     let Paths::Uses(place) = paths::of(number, &args)? else { return None };
-    let (next, mut words) = (args[place.at + 1], [0_u64; 18]);
+    let (next, mut stat) = (args[place.at + 1], Stat::default());
     let (wish, flags) = match number {
         nr::OPEN | nr::OPENAT if next & descriptor::O_PATH == 0 => (TERMINAL_OPEN, next),
         nr::STAT | nr::LSTAT | nr::NEWFSTATAT | nr::STATX => (TERMINAL_LOOK, 0),
@@ -80,12 +78,12 @@ fn elsewhere(
         nr::READLINK | nr::READLINKAT | nr::GETXATTR | nr::LGETXATTR => (TERMINAL_LOOK, 0),
         _ => (TERMINAL_REACH, 0),
     };
-    let asked = [terminal, flags, words.as_mut_ptr() as u64, 0, 0];
+    let asked = [terminal, flags, &raw mut stat as u64, 0, 0];
     let Attempt::Ended(result) = remote::use_name(thread, context.mask, wish, asked) else {
         return None;
     };
-    // The daemon has written them.
-    let words = core::hint::black_box(words);
+    // The daemon has written it.
+    let stat = core::hint::black_box(stat);
     Some(match number {
         _ if result < 0 => Answer::Return(result),
         nr::OPEN | nr::OPENAT => {
@@ -95,10 +93,10 @@ fn elsewhere(
             Answer::Return(result)
         }
         nr::ACCESS | nr::FACCESSAT | nr::FACCESSAT2 => {
-            by_name::may_use(&words, next, place.flags).into()
+            by_name::may_use(&stat, next, place.flags).into()
         }
         nr::READLINK | nr::READLINKAT => Answer::from(Err(Errno::EINVAL)),
         nr::GETXATTR | nr::LGETXATTR => Answer::from(Err(Errno::EOPNOTSUPP)),
-        _ => status::tell_call(number, args, &words)?,
+        _ => status::tell_call(number, args, &stat)?,
     })
 }

@@ -16,7 +16,7 @@ use dunix_guest_abi::doorbell::{
     CONNECT_AT_ONCE, CONNECT_NAMED, CONNECT_WITH_CREDENTIALS, OP_NAME_BOUND, OP_NAME_CLAIM,
     SEND_NAMED,
 };
-use dunix_shim_core::fcntl::{F_GETFL, O_NONBLOCK};
+use dunix_shim_core::fcntl::{F_GETFL, O_NOFOLLOW, O_NONBLOCK};
 use dunix_shim_core::signal::DEAF;
 use dunix_shim_core::{Errno, nr};
 
@@ -31,7 +31,6 @@ const SOCK_DGRAM: u32 = 2;
 const AUTOBOUND: usize = 6;
 const SO_PASSCRED: u64 = 16;
 const MSG_DONTWAIT: u64 = 0x40;
-const O_NOFOLLOW: u64 = 0o400_000;
 /// How often a connection is tried that a move interrupts each time; then it is `ECONNREFUSED`.
 const TURNS_MAX: u32 = 64;
 
