@@ -125,6 +125,8 @@ pub(crate) struct Process {
     /// Guards `actions`; held across fork, so that the child finds it free.
     pub(crate) lock: Lock,
     actions: UnsafeCell<[Action; SIGNAL_MAX as usize + 1]>,
+    /// The set of the signals whose actions have handlers.
+    handled: AtomicU64,
     /// The actions are those of [`PROCESS`].
     shares_actions: AtomicBool,
     /// What the daemon was told SIGCHLD means ([`OP_CHILD_POLICY`](dunix_guest_abi::doorbell::OP_CHILD_POLICY)).
@@ -161,6 +163,7 @@ impl Process {
             slot: AtomicU32::new(0),
             lock: Lock::new(),
             actions: UnsafeCell::new([Action::DEFAULT; SIGNAL_MAX as usize + 1]),
+            handled: AtomicU64::new(0),
             shares_actions: AtomicBool::new(false),
             child_policy: AtomicU64::new(0),
             remote: RemoteFds::new(),
@@ -188,11 +191,15 @@ impl Process {
     /// Runs `change` on a signal's action under the lock.
     pub(crate) fn with_action<R>(&self, signal: u32, change: impl FnOnce(&mut Action) -> R) -> R {
         let acting = self.acting();
+        let signal = (signal & 127).min(SIGNAL_MAX);
         acting.lock.acquire();
         // SAFETY: the lock is held, and `change` runs to its end before it is released.
-        let result = change(unsafe {
-            &mut (&mut *acting.actions.get())[(signal & 127).min(SIGNAL_MAX) as usize]
-        });
+        let action = unsafe { &mut (&mut *acting.actions.get())[signal as usize] };
+        let result = change(action);
+        let (others, own) = (acting.handled(), SigSet::EMPTY.with(signal));
+        let has_handler = action.handler > host::SIG_IGN;
+        let handled = if has_handler { others.union(own) } else { others.without(own) };
+        acting.handled.store(handled.0, Ordering::Relaxed);
         acting.lock.release();
         result
     }
@@ -203,14 +210,7 @@ impl Process {
 
     /// The signals that have handlers.
     pub(crate) fn handled(&self) -> SigSet {
-        let acting = self.acting();
-        acting.lock.acquire();
-        // SAFETY: the lock is held.
-        let actions = (0..).zip(unsafe { &*acting.actions.get() }).skip(1);
-        let handled = actions.filter(|(_, action)| action.handler > host::SIG_IGN);
-        let handled = handled.fold(SigSet::EMPTY, |set, (signal, _)| set.with(signal));
-        acting.lock.release();
-        handled
+        SigSet(self.acting().handled.load(Ordering::Relaxed))
     }
 
     /// Makes `self` a copy of `parent` for a child that shares its memory, and perhaps its actions. A copy of

@@ -204,18 +204,18 @@ impl Node {
     /// Makes a socket of this node known that is relayed from now on, with a node at first. Its names and options can be asked for already.
     pub(super) fn begin_to_carry(
         &self,
-        (object, end, _connected): (u64, CarriedEnd, Option<Connected>),
+        (object, end, connected): (u64, CarriedEnd, Option<Connected>),
         fd: OwnedFd,
         carrier: NodeId,
     ) -> ToCarry {
         let name = ObjectId { home: self.id, serial: object };
         let mut relay = Relay::new((0, 0), None, StandsFor::Pair(name)).0;
-        relay.keeps_names = _connected.is_some();
+        relay.keeps_names = connected.is_some();
         let relay = Arc::new(relay);
         // It is for the process's end to say where an urgent byte is read.
         let _ = sockopt::set_socket_oobinline(&fd, false);
         self.homes.carriers.begin(object, carrier, relay.clone());
-        ToCarry { object, socket: fd.into(), relay, _connected, _end: end }
+        ToCarry { object, socket: fd.into(), relay, _connected: connected, _end: end }
     }
 
     /// Relays a socket until it ends or its process comes home, first by the stream that a node has opened; without one, whoever is

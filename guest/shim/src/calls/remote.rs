@@ -97,7 +97,7 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
             Outcome::Interrupted if done > 0 && thread.first_noted().is_none() => continue,
             Outcome::Interrupted if done > 0 => break done.cast_signed(),
             Outcome::Interrupted => match interrupted(thread, number, args[0]) {
-                gadget::NOT_BEGUN if waits_on(thread) => continue,
+                gadget::NOT_BEGUN if try_wait_on(thread) => continue,
                 result => break result,
             },
             Outcome::Here => return goes_on(thread, done),
@@ -142,9 +142,9 @@ fn goes_on(thread: &Thread, done: u64) -> Attempt {
     Attempt::Here(done)
 }
 
-/// Whether a call that the daemon has given up goes on in the shim, because no signal has ended it yet. One that has come during a stop
-/// would meet the guest before its call otherwise, and end nothing.
-fn waits_on(thread: &Thread) -> bool {
+/// Notes that a call has waited which the daemon has given up, and lets it go on in the shim unless a signal has ended it. One that has
+/// come during a stop would meet the guest before its call otherwise, and end nothing.
+fn try_wait_on(thread: &Thread) -> bool {
     thread.has_waited.set(true);
     thread.first_noted().is_none()
 }
@@ -301,7 +301,7 @@ fn about_place(thread: &Thread, mask: SigSet, call: RemoteCall) -> Attempt {
             Outcome::Here => return goes_on(thread, 0),
             Outcome::Done(REMOTE_NOT) => return Attempt::Here(0),
             Outcome::Done(result) => return Attempt::Ended(result),
-            Outcome::Interrupted if waits_on(thread) => park::if_asked(thread),
+            Outcome::Interrupted if try_wait_on(thread) => park::if_asked(thread),
             Outcome::Interrupted => return Attempt::Ended(restart::anew_or_interrupted(thread)),
         }
         if park::count() != parks {
