@@ -350,6 +350,8 @@ pub const DEAF_TO_TTOU: u64 = 2;
 /// The answer of [`OP_REMOTE`] and [`OP_TERMINAL`] when a background process uses a terminal elsewhere: the caller rings
 /// [`OP_BACKGROUND`] and makes the call again. No errno that a program sees has this number.
 pub const REMOTE_BACKGROUND: i64 = -512;
+/// Most bytes that one [`OP_REMOTE`] reads or writes.
+pub const REMOTE_BYTES_MAX: u64 = 256 * 1024;
 /// The answer of [`OP_REMOTE`] for a call that the host can do on the descriptor itself: a file that
 /// is open here too, of which only the offset lives elsewhere.
 pub const REMOTE_NOT: i64 = -513;

@@ -1,7 +1,7 @@
 //! Holder: what a call of a guest is about, read from its memory, and its outcome written there.
 
 use super::execute::{INOTIFY_ADD_WATCH, PIDFD_OPEN, READLINK};
-use dunix_guest_abi::doorbell::{ON_THREAD, PATH_BYTES, RemoteCall};
+use dunix_guest_abi::doorbell::{ON_THREAD, PATH_BYTES, REMOTE_BYTES_MAX, RemoteCall};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::messages::{ADDRESS_BYTES_MAX, CONTROL_BYTES_MAX, Control};
 use dunix_linux::plain_calls::{self, Role, Size};
@@ -38,6 +38,8 @@ pub(super) const PWRITE64: u32 = 18;
 /// Opens the other side of a pseudo-terminal by its master; its argument is open flags (tty_ioctl(4)).
 pub(super) const TIOCGPTPEER: u32 = 0x5441;
 
+const _: () = assert!(REMOTE_BYTES_MAX == CALL_BYTES_MAX as u64);
+
 /// Most pieces of a scattered call (`UIO_MAXIOV`).
 const PIECES_MAX: u64 = 1024;
 /// An offset that means the description's own (preadv2(2)).
@@ -54,13 +56,9 @@ pub(super) fn read(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArgum
     let [first, second, third, fourth, fifth] = asked.args;
     let rest = |pieces: Vec<Piece>| remaining(pieces, asked.done);
     match asked.nr {
-        READ => Ok(CallArguments::Read { bytes: total(&[[first, second]]) }),
-        READV => Ok(CallArguments::Read { bytes: total(&pieces(memory, first, second)?) }),
-        WRITE => Ok(CallArguments::Write { data: gather(memory, &rest(vec![[first, second]]))? }),
-        WRITEV => {
-            let data = gather(memory, &rest(pieces(memory, first, second)?))?;
-            Ok(CallArguments::Write { data })
-        }
+        // Any call at a home waits.
+        PREADV2 | PWRITEV2 if fifth & RWF_NOWAIT != 0 => Err(Errno::OPNOTSUPP),
+        number if is_transfer(number) => transfer(memory, asked),
         LSEEK => {
             let whence = u8::try_from(second & 0xffff_ffff).map_err(|_| Errno::INVAL)?;
             Ok(CallArguments::Seek { offset: first.cast_signed(), whence })
@@ -97,25 +95,6 @@ pub(super) fn read(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArgum
         ACCEPT => Ok(CallArguments::Accept { flags: 0 }),
         ACCEPT4 => Ok(CallArguments::Accept { flags: int(third) }),
         CONNECT => Ok(CallArguments::Connect { address: address(memory, first, second)? }),
-        // Any call at a home waits.
-        PREADV2 | PWRITEV2 if asked.args[4] & RWF_NOWAIT != 0 => Err(Errno::OPNOTSUPP),
-        PREADV2 if third == OWN_OFFSET => {
-            Ok(CallArguments::Read { bytes: total(&pieces(memory, first, second)?) })
-        }
-        PWRITEV2 if third == OWN_OFFSET => {
-            let data = gather(memory, &rest(pieces(memory, first, second)?))?;
-            Ok(CallArguments::Write { data })
-        }
-        PREADV | PREADV2 => {
-            let bytes = total(&pieces(memory, first, second)?);
-            let arguments = [1, u64::from(bytes), third, 0, 0];
-            Ok(CallArguments::Plain { number: PREAD64, arguments, input: Vec::new() })
-        }
-        PWRITEV | PWRITEV2 => {
-            let input = gather(memory, &pieces(memory, first, second)?)?;
-            let arguments = [1, input.len() as u64, third, 0, 0];
-            Ok(CallArguments::Plain { number: PWRITE64, arguments, input })
-        }
         PIDFD_OPEN => {
             Ok(CallArguments::Plain { number: PIDFD_OPEN, arguments: [0; 5], input: Vec::new() })
         }
@@ -130,6 +109,42 @@ pub(super) fn read(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArgum
         }
         number => plain(memory, number, asked.args),
     }
+}
+
+/// Whether a call is read(2), write(2) or one of their kin.
+pub(super) fn is_transfer(number: u32) -> bool {
+    matches!(number, READ | READV | PREAD64 | PREADV | PREADV2)
+        || matches!(number, WRITE | WRITEV | PWRITE64 | PWRITEV | PWRITEV2)
+}
+
+/// The next piece of such a call.
+fn transfer(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArguments> {
+    let (buffers, offset) = (buffers(memory, asked)?, asked.args[2]);
+    let at = |number, bytes, input| {
+        let arguments = [1, bytes, offset.wrapping_add(asked.done), 0, 0];
+        CallArguments::Plain { number, arguments, input }
+    };
+    Ok(match (asked.nr, offset) {
+        (READ | READV, _) | (PREADV2, OWN_OFFSET) => CallArguments::Read { bytes: total(&buffers) },
+        (PREAD64 | PREADV | PREADV2, _) => at(PREAD64, total(&buffers).into(), Vec::new()),
+        (WRITE | WRITEV, _) | (PWRITEV2, OWN_OFFSET) => {
+            CallArguments::Write { data: gather(memory, &buffers)? }
+        }
+        _ => {
+            let input = gather(memory, &buffers)?;
+            at(PWRITE64, input.len() as u64, input)
+        }
+    })
+}
+
+/// What is left of its buffers.
+fn buffers(memory: &GuestMemory, asked: &RemoteCall) -> Result<Vec<Piece>> {
+    let [first, second, ..] = asked.args;
+    let all = match asked.nr {
+        READ | WRITE | PREAD64 | PWRITE64 => vec![[first, second]],
+        _ => pieces(memory, first, second)?,
+    };
+    Ok(remaining(all, asked.done))
 }
 
 /// Among the flags of preadv2(2) and pwritev2(2).
@@ -348,8 +363,9 @@ pub(super) fn write(
     let [first, second, _, fourth, fifth] = asked.args;
     let rest = |pieces: Vec<Piece>| remaining(pieces, asked.done);
     match asked.nr & !ON_THREAD {
-        READ => scatter(memory, &[[first, second]], data),
-        READV | PREADV | PREADV2 => scatter(memory, &pieces(memory, first, second)?, data),
+        READ | READV | PREAD64 | PREADV | PREADV2 => {
+            scatter(memory, &buffers(memory, asked)?, data)
+        }
         FSTAT | READLINK => memory.write(first, data),
         IOCTL if !data.is_empty() => memory.write(second, data),
         RECVFROM => {
@@ -366,8 +382,8 @@ pub(super) fn write(
             let CallExtra::Accepted { address, .. } = extra else { return Ok(()) };
             give_counted(memory, first, second, address)
         }
-        WRITE | WRITEV | LSEEK | IOCTL | POLL | SENDTO | SENDMSG | CONNECT | PWRITEV | PWRITEV2
-        | PIDFD_OPEN => Ok(()),
+        WRITE | WRITEV | LSEEK | IOCTL | POLL | SENDTO | SENDMSG | CONNECT | PWRITE64 | PWRITEV
+        | PWRITEV2 | PIDFD_OPEN => Ok(()),
         number => give_plain(memory, number, asked.args, data),
     }
 }

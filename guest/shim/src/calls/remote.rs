@@ -17,10 +17,10 @@ use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, CONNECTED_ITSELF, GO_HOME, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL,
-    REMOTE_BACKGROUND, REMOTE_NOT, RemoteCall,
+    REMOTE_BACKGROUND, REMOTE_BYTES_MAX, REMOTE_NOT, RemoteCall,
 };
 use dunix_shim_core::fcntl::{F_GETFD, F_SETFD, F_SETFL, F_SETSIG, O_ASYNC};
-use dunix_shim_core::signal::{SIGPIPE, SigSet};
+use dunix_shim_core::signal::{DEAF, SIGPIPE, SigSet};
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr, table};
 
@@ -114,8 +114,12 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
         match wanted {
             // A call comes short at any length: of a move, or of what one message carries.
             Some(wanted) if done + result.unsigned_abs() < wanted => done += result.unsigned_abs(),
-            Some(_) => break (done + result.unsigned_abs()).cast_signed(),
-            None => break result,
+            None if result.unsigned_abs() == REMOTE_BYTES_MAX
+                && reads_on(thread, number, &args, done + REMOTE_BYTES_MAX) =>
+            {
+                done += REMOTE_BYTES_MAX;
+            }
+            _ => break (done + result.unsigned_abs()).cast_signed(),
         }
     };
     match number {
@@ -343,8 +347,8 @@ fn bytes_wanted(number: u64, args: &[u64; 6]) -> Option<u64> {
     const MSG_WAITALL: u64 = 0x100;
     const MSG_PEEK: u64 = 0x2;
     match number {
-        nr::WRITE | nr::SENDTO => Some(args[2]),
-        nr::WRITEV => vector_bytes(args[1], args[2]),
+        nr::WRITE | nr::PWRITE64 | nr::SENDTO => Some(args[2]),
+        nr::WRITEV | nr::PWRITEV | nr::PWRITEV2 => vector_bytes(args[1], args[2]),
         nr::SENDMSG => {
             let [_, _, vector, parts] = guest::read::<[u64; 4]>(GuestAddr(args[1])).ok()?;
             vector_bytes(vector, parts)
@@ -352,6 +356,18 @@ fn bytes_wanted(number: u64, args: &[u64; 6]) -> Option<u64> {
         nr::RECVFROM if args[3] & (MSG_WAITALL | MSG_PEEK) == MSG_WAITALL => Some(args[2]),
         _ => None,
     }
+}
+
+/// Whether a read has room for more than it has got, and is one of a regular file: that comes short at the file's end only.
+#[inline(never)] // It asks the home in turn.
+fn reads_on(thread: &Thread, number: u64, args: &[u64; 6], done: u64) -> bool {
+    let room = match number {
+        nr::READ | nr::PREAD64 => Some(args[2]),
+        nr::READV | nr::PREADV | nr::PREADV2 => vector_bytes(args[1], args[2]),
+        _ => None,
+    };
+    let is_regular = |stat: Stat| stat.file_type() == FileType::Regular;
+    room > Some(done) && status(thread, DEAF, host::int_arg(args[0])).is_ok_and(is_regular)
 }
 
 fn vector_bytes(vector: u64, parts: u64) -> Option<u64> {

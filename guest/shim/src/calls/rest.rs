@@ -11,6 +11,7 @@ use crate::host;
 use crate::restart::{self, Earlier, End};
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
+use dunix_guest_abi::doorbell::REMOTE_BYTES_MAX;
 use dunix_shim_core::nr;
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::stat::FileType;
@@ -63,6 +64,12 @@ impl<'a> Transfer<'a> {
         host::int_arg(self.args[0])
     }
 
+    /// Whether the fourth argument says where in a file the bytes are.
+    fn has_offset(&self) -> bool {
+        matches!(self.number, nr::PREAD64 | nr::PWRITE64 | nr::PREADV | nr::PWRITEV)
+            || matches!(self.number, nr::PREADV2 | nr::PWRITEV2) && self.args[3] != u64::MAX
+    }
+
     /// Completes the call, whose first turn a move signal ended with `result`.
     ///
     /// # Safety
@@ -80,6 +87,9 @@ impl<'a> Transfer<'a> {
             done += end.result;
             if !end.is_cut {
                 return done;
+            }
+            if self.has_offset() {
+                self.args[3] = self.args[3].wrapping_add(count);
             }
             match self.rest(count) {
                 Rest::Nothing => return done,
@@ -145,7 +155,15 @@ impl<'a> Transfer<'a> {
     /// What remains of the call after `count` bytes (or messages).
     fn rest(&self, count: u64) -> Rest {
         let [_, second, third, fourth, ..] = self.args;
+        // Its home has done some pieces, and the process has come there.
+        let is_of_file =
+            || count.is_multiple_of(REMOTE_BYTES_MAX) && file_type(self.fd()) == FileType::Regular;
         match self.number {
+            nr::READ | nr::WRITE | nr::PREAD64 | nr::PWRITE64 if is_of_file() => {
+                Rest::Onward(Some(1), 2)
+            }
+            nr::READV | nr::PREADV | nr::PREADV2 if is_of_file() => Rest::Parts(second, third),
+            nr::WRITEV | nr::PWRITEV | nr::PWRITEV2 if is_of_file() => Rest::Parts(second, third),
             nr::WRITE if takes_all(self.fd()) => Rest::Onward(Some(1), 2),
             nr::SENDTO => Rest::Onward(Some(1), 2),
             nr::WRITEV | nr::PWRITEV2 if takes_all(self.fd()) => Rest::Parts(second, third),
@@ -194,7 +212,7 @@ impl<'a> Transfer<'a> {
                 continue;
             }
             // SAFETY: forwarded from the caller.
-            let moved = unsafe { self.part(start.wrapping_add(skipped), left) };
+            let moved = unsafe { self.part([start.wrapping_add(skipped), left], done) };
             done += moved.max(0);
             if moved < left.cast_signed() {
                 break;
@@ -203,16 +221,21 @@ impl<'a> Transfer<'a> {
         done
     }
 
+    /// Moves one part, behind others that have had `done` bytes.
+    ///
     /// # Safety
     /// As for [`Transfer::complete`].
-    unsafe fn part(&self, start: u64, bytes: u64) -> i64 {
-        let (number, flags) = match self.number {
+    unsafe fn part(&self, [start, bytes]: [u64; 2], done: i64) -> i64 {
+        let offset = self.args[3].wrapping_add_signed(done);
+        let (number, fourth) = match self.number {
+            nr::PREADV | nr::PREADV2 if self.has_offset() => (nr::PREAD64, offset),
+            _ if self.has_offset() => (nr::PWRITE64, offset),
             nr::SENDMSG => (nr::SENDTO, self.args[2]),
             nr::SENDMMSG => (nr::SENDTO, self.args[3]),
             nr::READV | nr::PREADV2 => (nr::READ, 0),
             _ => (nr::WRITE, 0),
         };
-        let args = [self.args[0], start, bytes, flags, 0, 0];
+        let args = [self.args[0], start, bytes, fourth, 0, 0];
         let part = Transfer::new(self.thread, self.mask, number, args, self.start);
         // SAFETY: forwarded from the caller.
         unsafe { part.complete(NOT_BEGUN) }

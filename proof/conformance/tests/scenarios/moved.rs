@@ -46,6 +46,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("who_has_memory_goes_to_a_mapping", |lab| overlooked(lab, "followed")),
     Scenario::new("sets_mistake_no_counter", |lab| overlooked(lab, "mistaken")),
     Scenario::new("names_end_with_their_listeners", |lab| overlooked(lab, "freed")),
+    Scenario::new("long_reads_and_writes_are_whole", |lab| overlooked(lab, "long")),
     Scenario::new("locks_of_memory_files_hold", |lab| overlooked(lab, "held")),
     Scenario::new("who_is_stopped_moves_so", who_is_stopped_moves_so),
     Scenario::new("signals_end_waits_that_move", |lab| {

@@ -452,4 +452,17 @@ def held():
     fcntl.lockf(memory, fcntl.LOCK_UN), move()
 
 
+def long():
+    """read(2), write(2): a regular file gives and takes all that is asked for in one call, wherever it is."""
+    data = b"".join(n.to_bytes(4, "little") for n in range(200_000))
+    halves = [data[:300_001], data[300_001:]]
+    file = os.memfd_create("m")
+    move()
+    print(os.write(file, data), os.writev(file, halves), os.pwrite(file, data, 1_600_000), os.pwritev(file, halves, 2_400_000))
+    os.lseek(file, 0, os.SEEK_SET)
+    parts = [bytearray(len(half)) for half in halves]
+    print(os.read(file, len(data)) == data, os.readv(file, parts), parts == halves, os.pread(file, 1 << 20, 2_400_000) == data)
+    print(os.preadv(file, parts[::-1], 1_600_000), parts[1] + parts[0] == data, len(os.pread(file, 1 << 20, 3_200_000 - (1 << 18))))
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
