@@ -22,6 +22,7 @@ pub const F_SETLEASE: u64 = 1024;
 pub const F_GETLEASE: u64 = 1025;
 pub const F_DUPFD_CLOEXEC: u64 = 1030;
 pub const F_GETPIPE_SZ: u64 = 1032;
+pub const F_GET_SEALS: u64 = 1034;
 
 // Flags of open(2) and `F_GETFL`.
 pub const O_NONBLOCK: u64 = 0o4000;

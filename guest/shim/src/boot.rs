@@ -194,6 +194,7 @@ fn start_with_daemon(thread: &Thread, info: &'static StartInfo) -> i32 {
     } else {
         filter::find_wide();
     }
+    calls::spread::note_all(&PROCESS);
     give_back();
     info.exe_fd
 }

@@ -7,7 +7,7 @@
 
 use crate::arch::switch;
 use crate::calls::policy::{self, Policy};
-use crate::calls::{cpu_time, exec, keys, memory};
+use crate::calls::{cpu_time, exec, keys, memory, spread};
 use crate::doorbell::{ring_raw, slot};
 use crate::host;
 use crate::process::has_daemon;
@@ -45,6 +45,7 @@ pub(crate) fn if_asked(thread: &Thread) {
         unsafe { switch::park(record, parked) };
         cpu_time::settle(thread);
         policy.iter().for_each(Policy::set);
+        spread::note_all(thread.process());
         PARKS.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -139,6 +139,8 @@ pub(crate) struct Process {
     pub(crate) grants: Grants,
     /// Descriptors of signalfd(2): what is read there names the fabric's codes.
     pub(crate) signalfds: Descriptors<true>,
+    /// Files of memory of which other nodes may have pages ([`crate::calls::spread`]).
+    pub(crate) spread: Descriptors<true>,
     /// Descriptors that are no files: an epoll set may have them.
     pub(crate) watchable: Descriptors,
     /// Folders that list neither processes nor threads.
@@ -170,6 +172,7 @@ impl Process {
             private: Descriptors::new(),
             grants: Grants::new(),
             signalfds: Descriptors::new(),
+            spread: Descriptors::new(),
             watchable: Descriptors::new(),
             plain_folders: Descriptors::new(),
             spent: Spent::new(),
@@ -228,6 +231,7 @@ impl Process {
         self.private.set_words(&[0; REMOTE_FD_WORDS]);
         self.grants.forget_all();
         self.signalfds.set_words(&parent.signalfds.words());
+        self.spread.set_words(&parent.spread.words());
         self.watchable.set_words(&parent.watchable.words());
         self.plain_folders.set_words(&parent.plain_folders.words());
         self.children.reset();

@@ -4,7 +4,7 @@
 //! this node:  the file is the replica of its home ─► who has it mapped stands still once ─► his faults are served
 //! any node:   mmap(2) ─► the process stands still, and this node's replica is mapped for it ─► the call, made anew, has its outcome
 //! ```
-//! Calls of this node's processes on the file itself, as read(2), find what its pages held when they were here last.
+//! Who has the file open here stands still once, too: from then on his reads and writes of it are the daemon's to make, which holds the pages.
 
 use super::calls::{CLOSE, MMAP};
 use super::freeze::Frozen;
@@ -161,6 +161,7 @@ impl Node {
         self.arena.note_spread_files(true);
         match self.serve_users(&replica, is_little).await {
             Ok(()) => {
+                self.tell_holders(&replica).await;
                 tracing::info!(name = %String::from_utf8_lossy(&name), bytes, "shared memory is spread");
                 Ok(replica)
             }
@@ -198,6 +199,37 @@ impl Node {
         {
             self.arena.note_spread_files(false);
         }
+    }
+
+    /// Has all who have a file open stand still for a moment, after which they look at their descriptors. Further looks find whom they have
+    /// forked meanwhile. One who is being moved looks when that is done.
+    async fn tell_holders(self: &Arc<Node>, replica: &Arc<Replica>) {
+        const LOOKS: usize = 3;
+        let mut told = BTreeSet::new();
+        for _ in 0..LOOKS {
+            let (node, ours) = (self.clone(), replica.clone());
+            let holders = self.runtime.spawn_blocking(move || node.holders_of(&ours)).await;
+            let mut telling = JoinSet::new();
+            for pid in holders.unwrap_or_default().into_iter().filter(|pid| !told.contains(pid)) {
+                let node = self.clone();
+                let tell = async move { node.freeze(pid).await.ok().map(|_| pid) };
+                telling.spawn_on(tell, &self.runtime);
+            }
+            if telling.is_empty() {
+                return;
+            }
+            told.extend(telling.join_all().await.into_iter().flatten());
+        }
+    }
+
+    /// Who has a file open, and not mapped.
+    fn holders_of(&self, replica: &Replica) -> Vec<Pid> {
+        let holds = |host_pid: &u32| {
+            !self.shared.shows(*host_pid, replica)
+                && memory_opened_by(*host_pid).iter().any(|(key, _)| *key == replica.key)
+        };
+        let holders = crate::host::all_processes().into_iter().filter(holds);
+        holders.filter_map(|host_pid| self.look(|state| state.table.from_host(host_pid))).collect()
     }
 
     /// Serves the faults of all who have a file mapped.

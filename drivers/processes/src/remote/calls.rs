@@ -136,6 +136,9 @@ impl Node {
             Turn::Go(wanted) => self.begin_going(pid, wanted)?,
             Turn::Ask(question) => self.begin_telling(pid, question)?,
             Turn::Map(fd, wish) => self.begin_mapping(pid, fd, wish)?,
+            Turn::Spread(file, call) => {
+                self.begin_own(pid, |node, _| node.on_spread(file, call))?
+            }
             Turn::Begin(fd, job, call, sent) => {
                 let begun = Beginning { pid, asked, fd, job, call, host_pid, sent };
                 return Ok(Answer::Begin(begun.into()));

@@ -11,7 +11,7 @@ use super::watch::ready_now;
 use crate::config::PortCall;
 use crate::moving::{key_of_file, memory_name};
 use crate::node::Node;
-use crate::shared::Hold;
+use crate::shared::{Hold, Replica};
 use crate::terminal::{Gate, Job, TIOCSCTTY, TerminalCall};
 use dunix_guest_abi::doorbell::{
     IS_BOUND, OP_BIND, OP_BOUND, OP_CONNECT, OP_SEND, REMOTE_BACKGROUND,
@@ -355,10 +355,31 @@ impl Node {
             CallArguments::Plain { number: FCNTL, arguments: [F_ADD_SEALS, ..], .. } => true,
             _ => return Ok(None),
         };
-        let key = memory_name(&object.original).and_then(|_| fstat(&object.original).ok());
-        match key.and_then(|stat| self.shared.replica_of(&key_of_file(&stat))) {
+        match self.replica_of_file(&object.original) {
             Some(replica) => self.shared.gather(&replica, writes).await.map(Some),
             None => Ok(None),
+        }
+    }
+
+    /// What of the fabric's shared memory a file is, if it is spread.
+    pub(super) fn replica_of_file(&self, file: &OwnedFd) -> Option<Arc<Replica>> {
+        memory_name(file)?;
+        self.shared.replica_of(&key_of_file(&fstat(file).ok()?))
+    }
+
+    /// Reads or writes such a file for a process of this node.
+    pub(super) async fn on_spread(
+        self: Arc<Node>,
+        file: OwnedFd,
+        call: CallArguments,
+    ) -> Result<Done> {
+        let object = Object::new(file, Purpose::Calls(RemoteKind::File), Vec::new());
+        let _pages = self.gather_for_call(&object, &call).await?;
+        match call {
+            CallArguments::Plain { number, arguments, input } => {
+                self.plain(object.into(), number, arguments, input).await
+            }
+            call => on_file(&object, call),
         }
     }
 

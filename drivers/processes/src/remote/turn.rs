@@ -4,6 +4,7 @@ use super::arguments::{
     self, FCNTL, IOCTL, LSEEK, MMAP, OPENAT, OWN_OFFSET, PREADV2, PWRITEV2, READ, READV, WRITE,
     WRITEV,
 };
+use super::aside::Aside;
 use super::execute::{BIND, INOTIFY_ADD_WATCH};
 use super::flock::FLOCK;
 use super::going::Wanted;
@@ -26,6 +27,7 @@ use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, Result, plain_calls};
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::{CallArguments, CallOutcome, CallerJob, MemoryAct, ThreadQuestion};
+use std::os::fd::OwnedFd;
 
 /// What a ring comes to.
 pub(super) enum Turn {
@@ -57,6 +59,8 @@ pub(super) enum Turn {
     Map(RemoteFd, MapWish),
     /// It has been mapped: the outcome.
     Mapped(i64),
+    /// It reads or writes this file of memory, of which other nodes may have pages.
+    Spread(OwnedFd, CallArguments),
     /// The host's own descriptor does it.
     Local,
 }
@@ -160,8 +164,7 @@ impl Node {
         }
         let fd = self.look(|state| state.locals.get(&pid)?.remote.get(asked.fd));
         let fd = fd.or_else(|| self.connection_of(host_pid, asked));
-        // A move has just brought it to its object's home, or the shim's word is old.
-        let Some(fd) = fd else { return Ok(Turn::Local) };
+        let Some(fd) = fd else { return self.turn_here(host_pid, memory, asked) };
         if asked.nr == GO_HOME {
             let goes = Turn::Go(Wanted::Home(fd.object.home));
             return (fd.what == RemoteKind::File).then_some(goes).ok_or(Errno::INVAL);
@@ -191,6 +194,21 @@ impl Node {
             arguments = CallArguments::At { place, call: Box::new(arguments) };
         }
         Ok(Turn::Begin(fd, job, arguments, sent))
+    }
+
+    /// The same for a descriptor of this node. Unless it is of spread memory, a move has just brought its process to the object's home, or the
+    /// shim's word is old.
+    fn turn_here(&self, host_pid: u32, memory: &GuestMemory, asked: &RemoteCall) -> Result<Turn> {
+        if arguments::is_transfer(asked.nr)
+            && self.shared.has_files()
+            && let Ok(file) = host::take_fd(host_pid, asked.fd)
+        {
+            if self.replica_of_file(&file).is_some() {
+                return Ok(Turn::Spread(file, arguments::read(memory, asked)?));
+            }
+            drop(Aside::from(file));
+        }
+        Ok(Turn::Local)
     }
 }
 

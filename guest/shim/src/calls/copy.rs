@@ -6,7 +6,7 @@
 //! from a pipe or socket:  wait until there is room, read no more than that, write all of it, whatever comes
 //! ```
 
-use super::{poll, prompt, remote};
+use super::{poll, prompt, remote, spread};
 use crate::arch::gadget::{self, Request};
 use crate::guest::{self, GuestAddr};
 use crate::host;
@@ -36,8 +36,9 @@ pub(crate) fn between(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
         nr::VMSPLICE => &[0],
         _ => return None,
     };
-    let remote = &thread.process().remote;
-    if !descriptors.iter().any(|at| remote.has(host::int_arg(args[*at]))) {
+    let process = thread.process();
+    let is_far = |fd| process.remote.has(fd) || spread::may_be(process, fd);
+    if !descriptors.iter().any(|at| is_far(host::int_arg(args[*at]))) {
         return None;
     }
     let [first, second, third, fourth, count, flags] = args;

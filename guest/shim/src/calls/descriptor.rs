@@ -4,7 +4,7 @@
 //! duplicates inside the process, lost by all at fork and when descriptors are sent.
 
 use super::remote::Attempt;
-use super::{Answer, fifo, lease, nameless, terminal};
+use super::{Answer, fifo, lease, nameless, spread, terminal};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
 use crate::doorbell::ring;
@@ -112,6 +112,7 @@ fn end_open(thread: &Thread, context: &Context, request: &Request, mut result: i
 pub(crate) fn note_opened(thread: &Thread, fd: i32) {
     note_closed(thread.process(), fd);
     thread.process().private.insert(fd);
+    spread::note(thread.process(), fd);
 }
 
 /// The daemon has given a descriptor for what another node has opened with these flags.
@@ -131,6 +132,7 @@ pub(crate) fn note_closed(process: &Process, fd: i32) {
     process.grants.forget(fd);
     process.private.remove(fd);
     process.signalfds.remove(fd);
+    process.spread.remove(fd);
     process.watchable.remove(fd);
     process.plain_folders.remove(fd);
 }
@@ -198,6 +200,7 @@ pub(crate) fn reopen(thread: &Thread, fd: i32, flags: u64) -> Answer {
 fn record_duplicate(process: &Process, old: i32, new: i32) {
     forget(process, new);
     process.signalfds.duplicate(old, new);
+    process.spread.duplicate(old, new);
     for known in [&process.private, &process.watchable, &process.plain_folders] {
         known.duplicate(old, new);
     }

@@ -52,6 +52,7 @@ mod seccomp;
 mod shared_memory;
 mod signalfd;
 pub(crate) mod socket;
+pub(crate) mod spread;
 mod status;
 mod terminal;
 mod terminal_names;
@@ -336,8 +337,7 @@ fn transfer(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> 
     if number == nr::READ && thread.process().signalfds.has(fd) {
         return Some(signalfd::read(context, args));
     }
-    let is_remote = thread.process().remote.has(fd);
-    is_remote.then(|| remote::execute(thread, context, number, args))
+    remote::takes(thread, number, &args).then(|| remote::execute(thread, context, number, args))
 }
 
 /// rseq(2): the kernel's, with what it registers noted for a move.

@@ -7,7 +7,7 @@
 //! ```
 
 use super::rest::Transfer;
-use super::{Answer, conclude, limit, shared_memory, socket, timed};
+use super::{Answer, conclude, limit, shared_memory, socket, spread, timed};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN};
 use crate::fast;
@@ -99,7 +99,10 @@ pub(crate) fn leave_if_remote(thread: &Thread, context: &mut Context, parks: u64
         nr::MMAP => shared_memory::is_about_place(thread, &args),
         nr::CLOSE_RANGE => !remote.is_empty(),
         _ => {
-            [first, second, third].iter().any(|arg| remote.has(host::int_arg(*arg)))
+            [first, second, third]
+                .map(host::int_arg)
+                .into_iter()
+                .any(|fd| remote.has(fd) || spread::may_be(thread.process(), fd))
                 || socket::is_unsettled(number, args)
                 || socket::is_about_relay(number, args)
         }

@@ -4,7 +4,7 @@
 
 use super::{
     Answer, descriptor, entries, epoll, fifo, ids, lease, memory_names, nameless, path, poll,
-    robust, socket, status,
+    robust, socket, spread, status,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -95,7 +95,7 @@ pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
         nr::RSEQ => super::rseq(thread, args).into(),
         nr::GETDENTS64 => list(thread, args),
         nr::SENDFILE => match transfer(thread, host::int_arg(args[0])) {
-            Quick::Pass => if_near(thread, host::int_arg(args[1])),
+            Quick::Pass => transfer(thread, host::int_arg(args[1])),
             quick => quick,
         },
         nr::POLL if !waits_for_far(thread, number, args) => Quick::Pass,
@@ -129,13 +129,14 @@ fn if_near(thread: &Thread, fd: i32) -> Quick {
     if has_daemon() && thread.process().remote.has(fd) { Quick::Trap } else { Quick::Pass }
 }
 
-/// read(2), write(2): a process in the background may have to stop, a signalfd's bytes are changed.
+/// read(2), write(2): a process in the background may have to stop, a signalfd's bytes are changed, pages may be elsewhere.
 fn transfer(thread: &Thread, fd: i32) -> Quick {
     if !has_daemon() {
         return Quick::Pass;
     }
     let flags = slot(thread.process()).flags.load(Ordering::Relaxed);
-    if flags & (SLOT_BACKGROUND | SLOT_PARK) != 0 || thread.process().signalfds.has(fd) {
+    let is_special = thread.process().signalfds.has(fd) || spread::may_be(thread.process(), fd);
+    if flags & (SLOT_BACKGROUND | SLOT_PARK) != 0 || is_special {
         return Quick::Trap;
     }
     if_near(thread, fd)

@@ -3,7 +3,7 @@
 use super::epoll::Watches;
 use super::rest::Transfer;
 use super::socket::{self, Sender};
-use super::{Answer, limit, prompt, status, terminal};
+use super::{Answer, limit, prompt, spread, status, terminal};
 use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget;
 use crate::doorbell::{Wake, ring_raw, slot, wait_event};
@@ -28,9 +28,11 @@ use dunix_shim_core::{Errno, nr, table};
 const EPIPE: i64 = -32;
 
 /// Whether a call is the home's to execute, its descriptor being one of another node. Files that are open
-/// here too come back from the daemon ([`REMOTE_NOT`]).
+/// here too come back from the daemon ([`REMOTE_NOT`]). Of memory that is [spread] this node is the home.
 pub(crate) fn takes(thread: &Thread, number: u64, args: &[u64; 6]) -> bool {
-    table::is_at_home(number, args[1]) && thread.process().remote.has(host::int_arg(args[0]))
+    let (process, fd) = (thread.process(), host::int_arg(args[0]));
+    table::is_at_home(number, args[1]) && process.remote.has(fd)
+        || spread::may_use(process, number, fd)
 }
 
 /// How a call at the home ended.
@@ -103,7 +105,10 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
             Outcome::Here => return goes_on(thread, done),
         };
         match result {
-            REMOTE_NOT => return Attempt::Here(done),
+            REMOTE_NOT => {
+                thread.process().spread.remove(call.fd);
+                return Attempt::Here(done);
+            }
             REMOTE_BACKGROUND if done == 0 => {
                 return Attempt::Ended(terminal::stop_for(thread, number));
             }

@@ -2,7 +2,7 @@
 //! gets its pages when he uses them, or goes to where it is.
 
 use super::remote::{self, Attempt};
-use super::{Answer, blocking, descriptor, memory_names, prompt};
+use super::{Answer, blocking, descriptor, memory_names, prompt, spread};
 use crate::arch::frame::Context;
 use crate::doorbell::node_facts;
 use crate::host;
@@ -108,7 +108,7 @@ fn open(
         return unless_here(ask()).unwrap_or_else(open);
     }
     // What other nodes have written comes home before it is read.
-    let found = if may_be_spread() { unless_here(ask()) } else { None };
+    let found = if spread::may_be_any() { unless_here(ask()) } else { None };
     found.unwrap_or_else(|| wherever_it_is(open, ask))
 }
 
@@ -192,11 +192,6 @@ fn wherever_it_is(call: impl Fn() -> Answer, ask: impl Fn() -> Attempt) -> Answe
     answer
 }
 
-/// Whether other nodes may use pages of files of this one.
-fn may_be_spread() -> bool {
-    node_facts().has_spread_files.load(Ordering::Acquire) != 0
-}
-
 /// Differs from an earlier answer if shared memory may have left the caller's node since, or the caller.
 pub(super) fn departures() -> (u64, u32) {
     (park::count(), node_facts().memory_left.load(Ordering::Acquire))
@@ -234,7 +229,7 @@ pub(crate) fn follow(thread: &Thread, context: &Context, args: [u64; 6]) -> Opti
         return Some(answer);
     }
     let writes = args[2] & PROT_WRITE != 0;
-    if args[3] & MAP_SHARED == 0 || !writes && !may_be_spread() {
+    if args[3] & MAP_SHARED == 0 || !writes && !spread::may_be_any() {
         return None;
     }
     let mapped = unless_here(remote::map(thread, context.mask, MAP_FILE.into(), args));

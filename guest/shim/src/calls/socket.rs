@@ -3,7 +3,7 @@
 use super::receive::{CONTROL_AT, CONTROL_BYTES_AT};
 use super::remote::Attempt;
 use super::rest::Transfer;
-use super::{Answer, proc_far, prompt, receive, remote, signalfd, unix};
+use super::{Answer, proc_far, prompt, receive, remote, signalfd, spread, unix};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, NOT_BEGUN, Request};
 use crate::doorbell::{self, ring, ring_until_done};
@@ -616,6 +616,7 @@ fn adopt_all(
             // Without it, calls that are native otherwise meet the placeholder.
             let _ = crate::filter::widen();
         }
+        spread::note(thread.process(), number);
         if is_remote || sender == Sender::Elsewhere {
             let args = [host::fd_arg(number), F_SETFD, u64::from(is_cloexec), 0, 0, 0];
             // SAFETY: sets the flag only.

@@ -47,6 +47,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("sets_mistake_no_counter", |lab| overlooked(lab, "mistaken")),
     Scenario::new("names_end_with_their_listeners", |lab| overlooked(lab, "freed")),
     Scenario::new("long_reads_and_writes_are_whole", |lab| overlooked(lab, "long")),
+    Scenario::new("calls_find_the_pages_of_a_memfd", |lab| unmapped(lab, "memfd")),
+    Scenario::new("calls_find_the_pages_of_named_memory", |lab| unmapped(lab, "named")),
     Scenario::new("locks_of_memory_files_hold", |lab| overlooked(lab, "held")),
     Scenario::new("who_is_stopped_moves_so", who_is_stopped_moves_so),
     Scenario::new("signals_end_waits_that_move", |lab| {
@@ -130,6 +132,11 @@ fn steps(lab: &Lab, group: &str) -> Verdict {
 /// What of descriptors is easily overlooked.
 fn overlooked(lab: &Lab, case: &str) -> Verdict {
     same(lab, include_str!("overlooked.py"), case)
+}
+
+/// read(2), write(2): at the node of a file of memory, whose pages another node has mapped.
+fn unmapped(lab: &Lab, kind: &str) -> Verdict {
+    same_with(lab, &script(include_str!("unmapped.py"), kind)?, &["--local"])
 }
 
 /// signal(7), wait(2): it does nothing, and nobody hears anything, until it is continued.
