@@ -347,10 +347,12 @@ pub const STOPS_SILENT: u64 = 1 << 1;
 pub const DEAF_TO_TTIN: u64 = 1;
 /// The same for SIGTTOU.
 pub const DEAF_TO_TTOU: u64 = 2;
+/// In [`RemoteCall::marks`]: what is written is one datagram, and not to be cut at [`REMOTE_BYTES_MAX`].
+pub const AS_ONE: u64 = 4;
 /// The answer of [`OP_REMOTE`] and [`OP_TERMINAL`] when a background process uses a terminal elsewhere: the caller rings
 /// [`OP_BACKGROUND`] and makes the call again. No errno that a program sees has this number.
 pub const REMOTE_BACKGROUND: i64 = -512;
-/// Most bytes that one [`OP_REMOTE`] reads or writes.
+/// Most bytes that one [`OP_REMOTE`] reads or writes, but for datagrams.
 pub const REMOTE_BYTES_MAX: u64 = 256 * 1024;
 /// The answer of [`OP_REMOTE`] for a call that the host can do on the descriptor itself: a file that
 /// is open here too, of which only the offset lives elsewhere.
@@ -531,7 +533,7 @@ pub struct RemoteCall {
     /// The call's further arguments, as the guest gave them. For poll: the events asked for; the
     /// result is the events found.
     pub args: [u64; 5],
-    /// `DEAF_*` bits.
+    /// `DEAF_*` bits, and [`AS_ONE`].
     pub marks: u64,
     /// Bytes of a read or write that are done already: the call is about the rest. A call may come
     /// short at any length.

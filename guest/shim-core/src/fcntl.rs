@@ -25,6 +25,7 @@ pub const F_GETPIPE_SZ: u64 = 1032;
 pub const F_GET_SEALS: u64 = 1034;
 
 // Flags of open(2) and `F_GETFL`.
+pub const O_APPEND: u64 = 0o2000;
 pub const O_NONBLOCK: u64 = 0o4000;
 pub const O_ASYNC: u64 = 0o20_000;
 pub const O_NOFOLLOW: u64 = 0o400_000;

@@ -16,6 +16,9 @@ pub const ARGUMENT_BYTES_MAX: usize = 1 << 20;
 pub const REASON_BYTES_MAX: usize = 256;
 /// Most bytes that one remote call carries in either direction; longer calls come short.
 pub const CALL_BYTES_MAX: usize = 256 * 1024;
+/// The same of a call that receives from a socket, or sends a datagram; a longer one is `EMSGSIZE`. Linux allows 416 KiB unless
+/// `net.core.wmem_max` is raised.
+pub const DATAGRAM_BYTES_MAX: usize = 1 << 20;
 
 /// All that a fresh image needs to start at another node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

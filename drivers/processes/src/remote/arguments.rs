@@ -1,12 +1,12 @@
 //! Holder: what a call of a guest is about, read from its memory, and its outcome written there.
 
 use super::execute::{INOTIFY_ADD_WATCH, PIDFD_OPEN, READLINK};
-use dunix_guest_abi::doorbell::{ON_THREAD, PATH_BYTES, REMOTE_BYTES_MAX, RemoteCall};
+use dunix_guest_abi::doorbell::{AS_ONE, ON_THREAD, PATH_BYTES, REMOTE_BYTES_MAX, RemoteCall};
 use dunix_linux::guest_memory::GuestMemory;
-use dunix_linux::messages::{ADDRESS_BYTES_MAX, CONTROL_BYTES_MAX, Control};
+use dunix_linux::messages::{ADDRESS_BYTES_MAX, CONTROL_BYTES_MAX, Control, DESCRIPTORS_MAX};
 use dunix_linux::plain_calls::{self, Role, Size};
 use dunix_linux::{Errno, Result, terminal_calls};
-use dunix_wire::processes::image::CALL_BYTES_MAX;
+use dunix_wire::processes::image::{CALL_BYTES_MAX, DATAGRAM_BYTES_MAX};
 use dunix_wire::processes::{CallArguments, CallExtra};
 
 pub(super) const READ: u32 = 0;
@@ -70,14 +70,14 @@ pub(super) fn read(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArgum
             Ok(CallArguments::Poll { events })
         }
         SENDTO => {
-            let data = gather(memory, &rest(vec![[first, second]]))?;
+            let data = gather(memory, asked, &rest(vec![[first, second]]))?;
             let address = address(memory, fourth, fifth)?;
             let (descriptors, control) = (Vec::new(), Vec::new());
             Ok(CallArguments::Send { data, address, flags: int(third), descriptors, control })
         }
         SENDMSG => {
             let header: Header = memory.read_plain(first)?;
-            let data = gather(memory, &rest(pieces(memory, header[2], header[3])?))?;
+            let data = gather(memory, asked, &rest(pieces(memory, header[2], header[3])?))?;
             let address = address(memory, header[0], header[1])?;
             let (descriptors, mut control) = (Vec::new(), control_of(memory, &header)?);
             control.retain(|(level, ..)| *level != SOL_SOCKET);
@@ -126,12 +126,14 @@ fn transfer(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArguments> {
     };
     Ok(match (asked.nr, offset) {
         (READ | READV, _) | (PREADV2, OWN_OFFSET) => CallArguments::Read { bytes: total(&buffers) },
-        (PREAD64 | PREADV | PREADV2, _) => at(PREAD64, total(&buffers).into(), Vec::new()),
+        (PREAD64 | PREADV | PREADV2, _) => {
+            at(PREAD64, bytes_in(&buffers).min(REMOTE_BYTES_MAX), Vec::new())
+        }
         (WRITE | WRITEV, _) | (PWRITEV2, OWN_OFFSET) => {
-            CallArguments::Write { data: gather(memory, &buffers)? }
+            CallArguments::Write { data: gather(memory, asked, &buffers)? }
         }
         _ => {
-            let input = gather(memory, &buffers)?;
+            let input = gather(memory, asked, &buffers)?;
             at(PWRITE64, input.len() as u64, input)
         }
     })
@@ -160,7 +162,8 @@ pub(super) fn descriptors(memory: &GuestMemory, asked: &RemoteCall) -> Result<Ve
     if asked.nr != SENDMSG || asked.done > 0 {
         return Ok(Vec::new());
     }
-    Ok(descriptors_in(&control_of(memory, &memory.read_plain(asked.args[0])?)?))
+    let sent = descriptors_in(&control_of(memory, &memory.read_plain(asked.args[0])?)?);
+    if sent.len() > DESCRIPTORS_MAX { Err(Errno::INVAL) } else { Ok(sent) }
 }
 
 /// The control messages that the guest sends.
@@ -326,16 +329,25 @@ fn remaining(pieces: Vec<Piece>, mut done: u64) -> Vec<Piece> {
     pieces.into_iter().map(rest).filter(|piece| piece[1] > 0).collect()
 }
 
-fn total(pieces: &[Piece]) -> u32 {
-    let bytes = pieces.iter().map(|piece| piece[1]).fold(0, u64::saturating_add);
-    u32::try_from(bytes.min(CALL_BYTES_MAX as u64)).unwrap_or(0)
+fn bytes_in(pieces: &[Piece]) -> u64 {
+    pieces.iter().map(|piece| piece[1]).fold(0, u64::saturating_add)
 }
 
-/// Takes the bytes of a write, at most [`CALL_BYTES_MAX`]: a longer write comes short.
-fn gather(memory: &GuestMemory, pieces: &[Piece]) -> Result<Vec<u8>> {
+/// How much a read has room for. Of what is no socket its home gives less.
+fn total(pieces: &[Piece]) -> u32 {
+    u32::try_from(bytes_in(pieces).min(DATAGRAM_BYTES_MAX as u64)).unwrap_or(0)
+}
+
+/// Takes the bytes of a write, at most [`CALL_BYTES_MAX`]: a longer write comes short, unless it is a datagram.
+fn gather(memory: &GuestMemory, asked: &RemoteCall, pieces: &[Piece]) -> Result<Vec<u8>> {
+    let most = match asked.marks & AS_ONE {
+        0 => CALL_BYTES_MAX,
+        _ if bytes_in(pieces) > DATAGRAM_BYTES_MAX as u64 => return Err(Errno::MSGSIZE),
+        _ => DATAGRAM_BYTES_MAX,
+    };
     let mut data = Vec::new();
     for &[address, bytes] in pieces {
-        let room = (CALL_BYTES_MAX - data.len()) as u64;
+        let room = (most - data.len()) as u64;
         let start = data.len();
         data.resize(start + usize::try_from(bytes.min(room)).unwrap_or(0), 0);
         memory.read(address, &mut data[start..])?;

@@ -25,7 +25,7 @@ use dunix_guest_abi::doorbell::{
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, Result};
 use dunix_wire::Topic;
-use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind};
+use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, RemoteKind};
 use dunix_wire::processes::{
     CallArguments, CallExtra, CallOutcome, CallerJob, Place, ProcessesAnswer, ProcessesCall,
     ProcessesMessage, RemoteCallRequest,
@@ -663,7 +663,7 @@ fn brings_descriptors(outcome: &CallOutcome) -> bool {
 
 pub(super) fn outcome_of(answer: Option<&[u8]>) -> CallOutcome {
     match answer.map(dunix_wire::decode) {
-        Some(Ok(ProcessesAnswer::Remote(outcome))) if outcome.data.len() <= CALL_BYTES_MAX => {
+        Some(Ok(ProcessesAnswer::Remote(outcome))) if outcome.data.len() <= DATAGRAM_BYTES_MAX => {
             outcome
         }
         // The home is gone, or mad.

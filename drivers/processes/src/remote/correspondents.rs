@@ -16,7 +16,7 @@ use dunix_ids::{NodeId, Pid};
 use dunix_linux::messages::{self, Message};
 use dunix_linux::socket_pairs::SocketDiag;
 use dunix_linux::{Errno, Result, place};
-use dunix_wire::processes::image::CALL_BYTES_MAX;
+use dunix_wire::processes::image::DATAGRAM_BYTES_MAX;
 use dunix_wire::processes::{
     CallArguments, CallExtra, CallOutcome, CallerJob, ConnectWish, ProcessesCall, ProcessesMessage,
     RemoteCallRequest,
@@ -160,7 +160,7 @@ impl Node {
             matches!(state, Some(Ok(Some(state))) if u64::from(state.peer) == own)
         };
         let hands = self.passing.hands();
-        let mut room = vec![0; CALL_BYTES_MAX];
+        let mut room = vec![0; DATAGRAM_BYTES_MAX];
         loop {
             let mut ready = match tokio::time::timeout(LOOK_EVERY, queue.readable()).await {
                 Ok(Ok(ready)) => ready,

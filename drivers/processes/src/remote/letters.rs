@@ -10,7 +10,7 @@ use super::arguments::{self, SENDMSG};
 use super::unix::{Named, own_abstract_name};
 use crate::call::Caller;
 use crate::node::Node;
-use dunix_guest_abi::doorbell::RemoteCall;
+use dunix_guest_abi::doorbell::{AS_ONE, RemoteCall};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{
@@ -48,7 +48,8 @@ impl Letter {
         let flags = bytes >> 32;
         let address = arguments::address(memory, address, bytes & 0xffff_ffff)?;
         let own_name = arguments::own_name(memory, own_name)?;
-        let send = RemoteCall { nr: SENDMSG, args: [message, flags, 0, 0, 0], ..*asked };
+        let send =
+            RemoteCall { nr: SENDMSG, args: [message, flags, 0, 0, 0], marks: AS_ONE, ..*asked };
         let mut call = arguments::read(memory, &send)?;
         if let CallArguments::Send { address, .. } = &mut call {
             address.clear();

@@ -154,9 +154,14 @@ impl Capture {
         if locks.is_empty() {
             return Ok(());
         }
-        let may_go = self.is_move() && is_opened(kind);
-        if !may_go || self.offer.locks.len() + locks.len() > LOCKS_MAX {
+        if !self.is_move() || !is_opened(kind) {
             return Err(Unmovable::Descriptor { fd: number, what: LOCKED });
+        }
+        if self.offer.locks.len() + locks.len() > LOCKS_MAX {
+            return Err(Unmovable::Descriptor {
+                fd: number,
+                what: "a file with more locks than a move takes along",
+            });
         }
         self.locked.push((stat.st_dev, stat.st_ino));
         let held = |PartLock { is_exclusive, first, last }| {

@@ -10,7 +10,7 @@ use crate::node::Node;
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::messages::{self, Along};
 use dunix_linux::{Errno, Result};
-use dunix_wire::processes::image::CALL_BYTES_MAX;
+use dunix_wire::processes::image::DATAGRAM_BYTES_MAX;
 use dunix_wire::processes::{CallExtra, CallOutcome, DescriptorImage};
 use rustix::fs::OFlags;
 use rustix::net::{AddressFamily, SocketType, sockopt};
@@ -178,7 +178,7 @@ async fn receive(
     let wants_all = flags & WAIT_ALL != 0 && flags & PEEK == 0 && is_stream(object);
     let socket = object.original.as_fd();
     let flags = (flags & !WAIT_ALL) | DONT_WAIT;
-    let mut data = vec![0; (bytes as usize).min(CALL_BYTES_MAX)];
+    let mut data = vec![0; (bytes as usize).min(DATAGRAM_BYTES_MAX)];
     let mut filled = 0;
     loop {
         let attempt = || {

@@ -31,6 +31,7 @@ use dunix_linux::stand_in::connect_as_process;
 use dunix_linux::{Errno, Result, messages, place};
 use dunix_transport::Mesh;
 use dunix_wire::Topic;
+use dunix_wire::processes::image::DATAGRAM_BYTES_MAX;
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::{
     CallExtra, CallOutcome, ConnectWish, ProcessesAnswer, ProcessesCall, ProcessesMessage,
@@ -436,6 +437,10 @@ fn connect_as(
     let flags = |waits| if waits { OFlags::empty() } else { OFlags::NONBLOCK };
     fcntl_setfl(&socket, flags(waits))?;
     sockopt::set_socket_passcred(&socket, wish.wants_credentials)?;
+    if wish.is_for_letter {
+        // How long a datagram may be its sender's own socket has judged.
+        sockopt::set_socket_send_buffer_size(&socket, DATAGRAM_BYTES_MAX)?;
+    }
     let address = match (&wish.name, handle) {
         (SharedName::Abstract { name, .. }, _) => SocketAddrUnix::new_abstract_name(name)?,
         (_, Some(handle)) => SocketAddrUnix::new(format!("/proc/self/fd/{}", handle.as_raw_fd()))?,

@@ -13,6 +13,7 @@ mod epoll;
 pub(crate) mod exec;
 pub(crate) mod exit;
 mod fifo;
+mod file_limit;
 pub(crate) mod first_thread;
 pub(crate) mod flock;
 mod fork;

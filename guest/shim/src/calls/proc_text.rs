@@ -34,10 +34,39 @@ pub(crate) fn open(
     flags: u64,
     signals: Option<[u64; 3]>,
 ) -> Result<u64, Errno> {
+    /// Room for a text with 65,536 groups, and for what is made of it.
+    const LARGE: u64 = 2 << 20;
+    let open_in = |room: &mut [u8]| open_in(room, (pid, path, rest), flags, signals);
+    match open_in(&mut [0; 2 * (TEXT_BYTES + GROWTH_BYTES)]) {
+        Err(Errno::ERANGE) => {}
+        opened => return opened,
+    }
+    let (protection, kind) =
+        (host::PROT_READ | host::PROT_WRITE, host::MAP_PRIVATE | host::MAP_ANONYMOUS);
+    // SAFETY: new memory, which only this call knows until it is unmapped.
+    unsafe {
+        let room = host::mmap(0, LARGE, protection, kind, -1, 0)?;
+        let opened =
+            open_in(core::slice::from_raw_parts_mut(room as *mut u8, host::to_usize(LARGE)));
+        host::munmap(room, LARGE);
+        opened
+    }
+}
+
+/// The same with room for the host's text and the fabric's; `ERANGE` if that is too small.
+fn open_in(
+    room: &mut [u8],
+    (pid, path, rest): (u32, &[u8], &[u8]),
+    flags: u64,
+    signals: Option<[u64; 3]>,
+) -> Result<u64, Errno> {
+    let (text, out) = room.split_at_mut(room.len() / 2 - GROWTH_BYTES);
     let file = host::openat(host::AT_FDCWD, path, host::O_CLOEXEC)?;
-    let mut text = [0u8; TEXT_BYTES];
-    let got = host::pread(file, &mut text, 0);
+    let got = host::pread(file, text, 0);
     host::close(file);
+    if got == Ok(text.len()) {
+        return Err(Errno::ERANGE);
+    }
     let text = &text[..got?];
     let mut words = [0u64; PROC_WORDS];
     ring(OP_PROC_NAMES, [words.as_mut_ptr() as u64, u64::from(pid), 0, 0])?;
@@ -62,12 +91,8 @@ pub(crate) fn open(
         signals,
         node: &node[..node.iter().position(|&b| b == 0).unwrap_or(node.len())],
     };
-    let mut out = [0u8; TEXT_BYTES + GROWTH_BYTES];
-    let used = if rest == b"/stat" {
-        stat(text, &names, &mut out)
-    } else {
-        status_text(text, &names, &mut out)
-    };
+    let used =
+        if rest == b"/stat" { stat(text, &names, out) } else { status_text(text, &names, out) };
     memory_file(&out[..used.ok_or(Errno::ESRCH)?], flags)
 }
 

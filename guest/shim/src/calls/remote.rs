@@ -3,7 +3,7 @@
 use super::epoll::Watches;
 use super::rest::Transfer;
 use super::socket::{self, Sender};
-use super::{Answer, limit, prompt, spread, status, terminal};
+use super::{Answer, file_limit, limit, prompt, spread, status, terminal};
 use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget;
 use crate::doorbell::{Wake, ring_raw, slot, wait_event};
@@ -16,11 +16,11 @@ use crate::signal::deliver;
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
-    ACCEPTED_RELAYED, CONNECTED_ITSELF, GO_HOME, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL,
+    ACCEPTED_RELAYED, AS_ONE, CONNECTED_ITSELF, GO_HOME, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL,
     REMOTE_BACKGROUND, REMOTE_BYTES_MAX, REMOTE_NOT, RemoteCall,
 };
 use dunix_shim_core::fcntl::{F_GETFD, F_SETFD, F_SETFL, F_SETSIG, O_ASYNC};
-use dunix_shim_core::signal::{DEAF, SIGPIPE, SigSet};
+use dunix_shim_core::signal::{DEAF, SIGPIPE, SIGXFSZ, SigSet};
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr, table};
 
@@ -88,8 +88,15 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
     if number == nr::SENDMSG {
         socket::share(thread, GuestAddr(args[1]));
     }
+    let Some((number, args)) = file_limit::fit(thread, (number, args)) else {
+        raise(thread, SIGXFSZ);
+        return Attempt::Ended(Errno::EFBIG.as_result());
+    };
     let wanted = bytes_wanted(number, &args);
     let mut call = Call::new(thread, mask, number, args);
+    if wanted > Some(REMOTE_BYTES_MAX) && has_messages(thread, args[0]) {
+        call.marks |= AS_ONE;
+    }
     let mut done = 0;
     let result = loop {
         call.done = done;
@@ -140,7 +147,7 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
         _ => {}
     }
     if result == EPIPE && raises_sigpipe(number, &args) && !has_messages(thread, args[0]) {
-        broken_pipe(thread);
+        raise(thread, SIGPIPE);
     }
     Attempt::Ended(result)
 }
@@ -375,7 +382,7 @@ fn reads_on(thread: &Thread, number: u64, args: &[u64; 6], done: u64) -> bool {
     room > Some(done) && status(thread, DEAF, host::int_arg(args[0])).is_ok_and(is_regular)
 }
 
-fn vector_bytes(vector: u64, parts: u64) -> Option<u64> {
+pub(super) fn vector_bytes(vector: u64, parts: u64) -> Option<u64> {
     /// Most parts of a vector (`UIO_MAXIOV`).
     const PARTS_MAX: u64 = 1024;
     let mut total: u64 = 0;
@@ -568,13 +575,13 @@ pub(crate) fn link(thread: &Thread, mask: SigSet, fd: i32, buffer: [u64; 2]) -> 
     }
 }
 
-/// The kernel would have sent SIGPIPE; it comes when the guest's mask is back.
-fn broken_pipe(thread: &Thread) {
+/// The kernel would have sent this signal with an error; it comes when the guest's mask is back.
+fn raise(thread: &Thread, signal: u32) {
     let mut fields = [0u64; 14];
     // SAFETY: no effect.
     let user = unsafe { host::call(nr::GETUID, [0; 6]) }.unwrap_or(0);
     fields[0] = u64::from(thread.process().pid()) | user << 32;
-    let info = SigInfo { signal: SIGPIPE.cast_signed(), errno: 0, code: 0, pad: 0, fields };
+    let info = SigInfo { signal: signal.cast_signed(), errno: 0, code: 0, pad: 0, fields };
     deliver::send_self(thread, &info);
 }
 

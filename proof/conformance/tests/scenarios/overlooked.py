@@ -465,4 +465,61 @@ def long():
     print(os.preadv(file, parts[::-1], 1_600_000), parts[1] + parts[0] == data, len(os.pread(file, 1 << 20, 3_200_000 - (1 << 18))))
 
 
+@contextlib.contextmanager
+def away():
+    """Leaves all descriptors behind, with a child."""
+    if (child := os.fork()) == 0:
+        signal.pause()
+    move()
+    yield
+    os.kill(child, signal.SIGKILL), os.wait()
+
+
+def outcome(call, *arguments):
+    try:
+        return call(*arguments)
+    except OSError as error:
+        return errno.errorcode[error.errno]
+
+
+def wide():
+    """unix(7): a datagram is one, as long as the sender's buffer allows; and a message has 253 descriptors at most."""
+    data = b"".join(n.to_bytes(4, "little") for n in range(100_000))
+    pairs = [socket.socketpair(type=kind) for kind in (socket.SOCK_DGRAM, socket.SOCK_SEQPACKET)]
+    server = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    server.bind("server")
+    with away():
+        client = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        client.connect("server")
+        for sender, receiver in [*pairs, (client, server)]:
+            sender.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 212_992)
+            print(outcome(sender.send, data * 2), sender.send(data), receiver.recv(1 << 20) == data)
+            print(os.write(sender.fileno(), data), os.read(receiver.fileno(), 1 << 20) == data)
+        stranger = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        stranger.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 212_992)
+        print(outcome(stranger.sendto, data * 2, "server"), stranger.sendto(data, "server"), server.recv(1 << 20) == data)
+        print(outcome(socket.send_fds, pairs[0][0], [b"x"], [0] * 254))
+
+
+def limited():
+    """getrlimit(2), RLIMIT_FSIZE: files that have stayed behind get no longer than others."""
+    files = [os.memfd_create("m"), os.open("shared", os.O_RDWR | os.O_CREAT), os.open("log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)]
+    signals = []
+    signal.signal(signal.SIGXFSZ, lambda *_: signals.append(1))
+    with away():
+        resource.setrlimit(resource.RLIMIT_FSIZE, (5000, resource.RLIM_INFINITY))
+        for file in files:
+            calls = [(os.write, bytes(3000)), (os.writev, [b"", bytes(3000)]), (os.write, b"x"), (os.write, b""), (os.pwrite, b"abc", 4999)]
+            calls += [(os.pwritev, [b"abc"], 5000), (os.ftruncate, 5001), (os.posix_fallocate, 4000, 1001), (os.ftruncate, 10)]
+            print([outcome(call, file, *arguments) for call, *arguments in calls], len(signals))
+
+
+def member():
+    """proc_pid_status(5): all of it, whatever the number of groups."""
+    os.setgroups(range(10_000, 12_000))
+    move()
+    status = dict(line.split(":", 1) for line in open("/proc/self/status"))
+    print(len(status["Groups"].split()), status["Threads"].strip(), len(os.getgroups()))
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
