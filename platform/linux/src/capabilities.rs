@@ -34,11 +34,15 @@ pub fn with<T>(needed: CapabilitySet, work: impl FnOnce() -> Result<T>) -> Resul
 /// # Errors
 /// `EPERM` if they cannot be taken.
 pub fn act_as(uid: u32, (gid, groups): (u32, &[u32]), his: CapabilitySet) -> Result<()> {
-    let groups: Vec<Gid> = groups.iter().map(|group| Gid::from_raw(*group)).collect();
-    set_thread_groups(&groups)?;
+    set_groups(groups)?;
     use_files_as((uid, gid))?;
     let own = capabilities(None)?;
     set_capabilities(None, CapabilitySets { effective: his & own.permitted, ..own })
+}
+
+/// setgroups(2), of the calling thread alone.
+pub(crate) fn set_groups(groups: &[u32]) -> Result<()> {
+    set_thread_groups(&groups.iter().map(|group| Gid::from_raw(*group)).collect::<Vec<_>>())
 }
 
 /// setfsuid(2), setfsgid(2).

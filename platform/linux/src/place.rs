@@ -1,10 +1,10 @@
 //! Where a thread looks up names: a root, a directory and a user of its own.
 
-use crate::capabilities::use_files_as;
+use crate::capabilities::{set_groups, use_files_as};
 use crate::{Errno, Result, check};
 use rustix::fs::{Mode, OFlags, open};
 use rustix::net::{SocketAddrUnix, bind};
-use rustix::process::{chdir, chroot, fchdir};
+use rustix::process::{chdir, chroot, fchdir, umask};
 use std::ffi::CString;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Component, Path, PathBuf};
@@ -45,19 +45,30 @@ pub fn leave_descriptors() -> Result<()> {
     unsafe { check(libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, flags)) }.map(drop)
 }
 
-/// Makes the calling thread this user and group, as the peers of its sockets see it (unix(7),
-/// `SO_PEERCRED`); it may still use files as before. For good: the thread is to end soon.
+/// Gives a thread that has [entered](enter) a place further groups, and a mask for the modes of what it makes (umask(2)).
 ///
 /// # Errors
-/// What setresgid(2) and setresuid(2) report.
-pub fn become_user((uid, gid): (u32, u32)) -> Result<()> {
+/// What setgroups(2) reports.
+pub fn settle(groups: &[u32], mask: u32) -> Result<()> {
+    umask(Mode::from_bits_truncate(mask));
+    set_groups(groups)
+}
+
+/// Makes the calling thread this user with these groups, as the peers of its sockets see it (unix(7),
+/// `SO_PEERCRED`, `SO_PEERGROUPS`); it uses files as the user that it was for that. For good: the thread is to end soon.
+///
+/// # Errors
+/// What setgroups(2), setresgid(2) and setresuid(2) report.
+pub fn become_user((uid, gid): (u32, u32), groups: &[u32]) -> Result<()> {
     const SAME: libc::c_long = -1;
+    set_groups(groups)?;
     // SAFETY: numbers only; the plain calls, unlike the C library's, change the calling thread alone.
     unsafe {
+        let before = libc::setfsuid(u32::MAX).cast_unsigned();
         check(libc::syscall(libc::SYS_setresgid, SAME, libc::c_long::from(gid), SAME))?;
         check(libc::syscall(libc::SYS_setresuid, SAME, libc::c_long::from(uid), SAME))?;
-        // Its real user is as before, which is what allows this.
-        libc::setfsuid(libc::getuid());
+        // That is its real user, or the new one, which is what allows this.
+        libc::setfsuid(before);
     }
     Ok(())
 }

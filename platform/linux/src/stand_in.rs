@@ -4,7 +4,9 @@
 //! They share the caller's memory and descriptors, which makes them cheap, and do nothing but one call, or nothing at all.
 
 use crate::{Errno, Result, check};
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socketpair};
+use rustix::net::{
+    AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, listen, socketpair,
+};
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, set_parent_process_death_signal,
     waitid, waitpid,
@@ -38,6 +40,18 @@ pub fn connect_as_process(
     begins: impl FnOnce(u32),
 ) -> Result<()> {
     as_process(&|| connect(socket, address), begins)
+}
+
+/// Has a socket listen the same way: that is who its clients see.
+///
+/// # Errors
+/// As [`connect_as_process`]; what listen(2) reports.
+pub fn listen_as_process(
+    socket: BorrowedFd<'_>,
+    backlog: i32,
+    begins: impl FnOnce(u32),
+) -> Result<()> {
+    as_process(&|| listen(socket, backlog), begins)
 }
 
 /// Makes a pair of sockets of this type, `FD_CLOEXEC`, the same way.

@@ -281,6 +281,8 @@ pub enum CallArguments {
         descriptors: Vec<DescriptorImage>,
         /// Control messages for the protocol (cmsg(3)): level, type, data.
         control: Vec<(i32, i32, Vec<u8>)>,
+        /// The user and group that the sender has named, and may (`SCM_CREDENTIALS`).
+        named: Option<[u32; 2]>,
     },
     /// recvmsg(2) with `MSG_*` flags.
     Receive {
@@ -293,6 +295,13 @@ pub enum CallArguments {
     },
     Connect {
         address: Vec<u8>,
+        /// Who does, if the address is of unix(7).
+        user: Option<User>,
+    },
+    /// listen(2), and who does.
+    Listen {
+        backlog: i32,
+        user: User,
     },
     /// One of the calls above that names a file (unix(7)).
     At {
@@ -323,9 +332,16 @@ pub struct FileRights {
 pub struct Place {
     pub root: Vec<u8>,
     pub cwd: Vec<u8>,
-    /// As guests number them.
+    pub user: User,
+    pub umask: u32,
+}
+
+/// Who a process is to its files and to the peers of its sockets (`SO_PEERCRED`, `SO_PEERGROUPS`): effective ids, as guests number them.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct User {
     pub uid: u32,
     pub gid: u32,
+    pub groups: Vec<u32>,
 }
 
 /// What a remote call returned.

@@ -2,7 +2,7 @@
 //!
 //! The founder of the fabric knows who keeps what, from the first use on.
 
-use super::image::FileRights;
+use super::image::{FileRights, User};
 use alloc::vec::Vec;
 use dunix_ids::{Ino, Pid, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -79,9 +79,7 @@ pub struct ConnectWish {
     pub kind: u32,
     /// For whom, as the peer is told (`SO_PEERCRED`).
     pub pid: Pid,
-    /// As guests number them.
-    pub uid: u32,
-    pub gid: u32,
+    pub user: User,
     /// It does not wait for room, nor later (`O_NONBLOCK`).
     pub is_nonblocking: bool,
     /// `SO_PASSCRED`.

@@ -306,7 +306,7 @@ fn pair_by(
     let [uid, gid] = [uid, gid].map(|id| node.ids_base.checked_add(id).ok_or(Errno::PROTO));
     let (user, node) = ((uid?, gid?), node.clone());
     let make = move || {
-        place::become_user(user)?;
+        place::become_user(user, &[])?;
         pair_as_process(kind, |host| {
             node.with(|state, _| state.table.note_former_host(host, pid));
         })

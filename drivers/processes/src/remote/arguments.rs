@@ -24,6 +24,7 @@ const SENDTO: u32 = 44;
 const RECVFROM: u32 = 45;
 pub(super) const SENDMSG: u32 = 46;
 const RECVMSG: u32 = 47;
+pub(super) const LISTEN: u32 = 50;
 pub(super) const FCNTL: u32 = 72;
 /// Opens a FIFO: the descriptor is a handle on it (`O_PATH`), the first argument has the flags.
 pub(super) const OPENAT: u32 = 257;
@@ -73,7 +74,14 @@ pub(super) fn read(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArgum
             let data = gather(memory, asked, &rest(vec![[first, second]]))?;
             let address = address(memory, fourth, fifth)?;
             let (descriptors, control) = (Vec::new(), Vec::new());
-            Ok(CallArguments::Send { data, address, flags: int(third), descriptors, control })
+            Ok(CallArguments::Send {
+                data,
+                address,
+                flags: int(third),
+                descriptors,
+                control,
+                named: None,
+            })
         }
         SENDMSG => {
             let header: Header = memory.read_plain(first)?;
@@ -81,7 +89,14 @@ pub(super) fn read(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArgum
             let address = address(memory, header[0], header[1])?;
             let (descriptors, mut control) = (Vec::new(), control_of(memory, &header)?);
             control.retain(|(level, ..)| *level != SOL_SOCKET);
-            Ok(CallArguments::Send { data, address, flags: int(second), descriptors, control })
+            Ok(CallArguments::Send {
+                data,
+                address,
+                flags: int(second),
+                descriptors,
+                control,
+                named: None,
+            })
         }
         RECVFROM => {
             let bytes = total(&rest(vec![[first, second]]));
@@ -94,7 +109,9 @@ pub(super) fn read(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArgum
         }
         ACCEPT => Ok(CallArguments::Accept { flags: 0 }),
         ACCEPT4 => Ok(CallArguments::Accept { flags: int(third) }),
-        CONNECT => Ok(CallArguments::Connect { address: address(memory, first, second)? }),
+        CONNECT => {
+            Ok(CallArguments::Connect { address: address(memory, first, second)?, user: None })
+        }
         PIDFD_OPEN => {
             Ok(CallArguments::Plain { number: PIDFD_OPEN, arguments: [0; 5], input: Vec::new() })
         }
@@ -156,6 +173,7 @@ const RWF_NOWAIT: u64 = 8;
 const CONTROL_HEADER_BYTES: usize = 16;
 const SOL_SOCKET: i32 = 1;
 const SCM_RIGHTS: i32 = 1;
+const SCM_CREDENTIALS: i32 = 2;
 
 /// The descriptors that a message carries; they go with its first bytes.
 pub(super) fn descriptors(memory: &GuestMemory, asked: &RemoteCall) -> Result<Vec<i32>> {
@@ -164,6 +182,21 @@ pub(super) fn descriptors(memory: &GuestMemory, asked: &RemoteCall) -> Result<Ve
     }
     let sent = descriptors_in(&control_of(memory, &memory.read_plain(asked.args[0])?)?);
     if sent.len() > DESCRIPTORS_MAX { Err(Errno::INVAL) } else { Ok(sent) }
+}
+
+/// The process, user and group that a message names as its sender (`struct ucred` of unix(7)).
+pub(super) fn credentials(memory: &GuestMemory, asked: &RemoteCall) -> Result<Option<[u32; 3]>> {
+    if asked.nr != SENDMSG {
+        return Ok(None);
+    }
+    let control = control_of(memory, &memory.read_plain(asked.args[0])?)?;
+    let named =
+        control.iter().rfind(|(level, kind, _)| (*level, *kind) == (SOL_SOCKET, SCM_CREDENTIALS));
+    let words = named.map(|(.., payload)| match payload.as_chunks() {
+        (&[pid, uid, gid], []) => Ok([pid, uid, gid].map(u32::from_ne_bytes)),
+        _ => Err(Errno::INVAL),
+    });
+    words.transpose()
 }
 
 /// The control messages that the guest sends.
@@ -233,7 +266,7 @@ pub(super) fn add_descriptors(control: &mut Vec<u8>, numbers: &[i32]) {
     control.resize(control.len().next_multiple_of(8), 0);
 }
 
-fn int(argument: u64) -> i32 {
+pub(super) fn int(argument: u64) -> i32 {
     let [a, b, c, d, ..] = argument.to_le_bytes();
     i32::from_le_bytes([a, b, c, d])
 }

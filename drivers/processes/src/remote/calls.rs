@@ -653,7 +653,7 @@ impl Node {
         let root = self.below_root(host::link(host_tid, "root")?);
         let cwd = inside(&root, self.below_root(host::link(host_tid, "cwd")?));
         let status = host::Status::of(host_tid, self.ids_base)?;
-        Ok(Place { root, cwd, uid: status.uids[1], gid: status.gids[1] })
+        Ok(Place { root, cwd, umask: status.umask, user: status.into() })
     }
 }
 

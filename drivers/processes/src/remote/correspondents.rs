@@ -198,7 +198,14 @@ impl Node {
         let descriptors = offer.as_mut().map(|offer| std::mem::take(&mut offer.descriptors));
         let (address, flags) = (Vec::new(), 0);
         let descriptors = descriptors.unwrap_or_default();
-        let call = CallArguments::Send { data, address, flags, descriptors, control: Vec::new() };
+        let call = CallArguments::Send {
+            data,
+            address,
+            flags,
+            descriptors,
+            control: Vec::new(),
+            named: None,
+        };
         let mut sent = self.send_on(way, call.clone()).await;
         if errno_of(&sent) == Some(Errno::PERM) {
             // The server has connected to the client meanwhile, and takes nothing by that way any more.

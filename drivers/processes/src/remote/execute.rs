@@ -13,14 +13,12 @@ use crate::moving::{key_of_file, memory_name};
 use crate::node::Node;
 use crate::shared::{Hold, Replica};
 use crate::terminal::{Gate, Job, TIOCSCTTY, TerminalCall};
-use dunix_guest_abi::doorbell::{
-    IS_BOUND, OP_BIND, OP_BOUND, OP_CONNECT, OP_SEND, REMOTE_BACKGROUND,
-};
+use dunix_guest_abi::doorbell::{IS_BOUND, OP_BIND, OP_CONNECT, OP_SEND, REMOTE_BACKGROUND};
 use dunix_guest_abi::tree;
 use dunix_ids::NodeId;
 use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result, plain_calls, terminal_calls};
-use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind};
+use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind, User};
 use dunix_wire::processes::{
     CallArguments, CallExtra, CallOutcome, CallerJob, Place, RemoteCallRequest,
 };
@@ -38,7 +36,6 @@ use tokio::sync::Notify;
 /// The numbers of bind(2) and listen(2).
 pub(super) const BIND: u32 = 49;
 pub(super) const INOTIFY_ADD_WATCH: u32 = 254;
-const LISTEN: u32 = 50;
 /// Among the commands of fcntl(2).
 const F_ADD_SEALS: u64 = 1033;
 /// The number of readlink(2): asks for the text of a descriptor's link in `/proc/self/fd`, of at most so many bytes.
@@ -83,12 +80,12 @@ impl Node {
         request: RemoteCallRequest,
         cancelled: Arc<Notify>,
     ) -> Result<Done> {
-        let owner = |id: u32| self.ids_base.checked_add(id).ok_or(Errno::PROTO);
-        let (uid, gid) = (owner(place.uid)?, owner(place.gid)?);
+        let User { uid, gid, groups } = self.own_user(&place.user)?;
         let below = if place.root == b"/" { &[] } else { &place.root[..] };
         let root = [self.root.as_slice(), below, b"/"].concat();
         let node = self.clone();
         let run = move || {
+            dunix_linux::place::settle(&groups, place.umask)?;
             let runtime = node.runtime.clone();
             runtime.block_on(node.run_call(from, request, &cancelled))
         };
@@ -302,23 +299,32 @@ impl Node {
                 {
                     self.rename(credentials);
                 }
-                if number == LISTEN && what == RemoteKind::Socket {
-                    self.prepare_port(&object, OP_BOUND, &[]).await?;
-                }
                 Ok(done)
             }
-            CallArguments::Send { data, address, flags, descriptors, control } => {
+            CallArguments::Send { data, address, flags, descriptors, control, named } => {
                 if !address.is_empty() {
                     self.prepare_port(&object, OP_SEND, &address).await?;
                 }
                 let message = (&data[..], &address[..], flags);
-                self.send((request.pid, &object), message, (descriptors, &control), cancelled).await
+                self.send(
+                    ((request.pid, named), &object),
+                    message,
+                    (descriptors, &control),
+                    cancelled,
+                )
+                .await
             }
             CallArguments::Receive { bytes, flags } => {
                 self.receive(from, &object, (bytes, flags), cancelled).await
             }
             CallArguments::Accept { flags } => self.accept(&object, from, flags, cancelled).await,
-            CallArguments::Connect { address } => {
+            CallArguments::Listen { backlog, user } => {
+                self.listen(&object, backlog, (request.pid, &user)).await
+            }
+            CallArguments::Connect { address, user: Some(user) } if sockets::is_unix(&object) => {
+                self.connect_unix(&object, &address, (request.pid, &user), cancelled).await
+            }
+            CallArguments::Connect { address, .. } => {
                 self.prepare_port(&object, OP_CONNECT, &address).await?;
                 sockets::connect(&object, &address, cancelled).await
             }
@@ -335,7 +341,8 @@ impl Node {
             }
             CallArguments::Write { data } if what == RemoteKind::Socket => {
                 let message = (&data[..], &[][..], 0);
-                self.send((request.pid, &object), message, (Vec::new(), &[]), cancelled).await
+                self.send(((request.pid, None), &object), message, (Vec::new(), &[]), cancelled)
+                    .await
             }
             call if is_file => {
                 let done = self.runtime.spawn_blocking(move || on_file(&object, call)).await;

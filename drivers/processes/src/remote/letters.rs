@@ -36,11 +36,12 @@ pub(super) struct Letter {
     sent: Vec<i32>,
 }
 
-impl Letter {
+impl Node {
     /// Reads what [`SEND_NAMED`](dunix_guest_abi::doorbell::SEND_NAMED) is about.
-    pub(super) fn read(
+    pub(super) fn read_letter(
+        &self,
+        caller: Caller,
         memory: &GuestMemory,
-        host_pid: u32,
         asked: &RemoteCall,
         job: CallerJob,
     ) -> Result<Letter> {
@@ -51,11 +52,12 @@ impl Letter {
         let send =
             RemoteCall { nr: SENDMSG, args: [message, flags, 0, 0, 0], marks: AS_ONE, ..*asked };
         let mut call = arguments::read(memory, &send)?;
+        self.name_sender(caller, arguments::credentials(memory, &send)?, &mut call)?;
         if let CallArguments::Send { address, .. } = &mut call {
             address.clear();
         }
         Ok(Letter {
-            name: Named::of(host_pid, handle, SocketType::DGRAM, &address)?,
+            name: Named::of(caller.host_pid, handle, SocketType::DGRAM, &address)?,
             own_name,
             waits: flags & AT_ONCE == 0,
             job,
@@ -63,9 +65,7 @@ impl Letter {
             sent: arguments::descriptors(memory, &send)?,
         })
     }
-}
 
-impl Node {
     /// Begins to send a process's letter; the ticket.
     pub(super) fn begin_letter(self: &Arc<Node>, caller: Caller, letter: Letter) -> Result<u64> {
         self.begin_own(caller.pid, |node, cancelled| async move {
@@ -81,7 +81,7 @@ impl Node {
     ) -> Result<CallOutcome> {
         let Letter { name, own_name, waits, job, call, sent } = letter;
         let mesh = self.mesh.as_ref().ok_or(Errno::CONNREFUSED)?;
-        let (name, [uid, gid]) = self.look_up_named(host_tid, name).await?;
+        let (name, user) = self.look_up_named(host_tid, name).await?;
         let keeper = self.find_keeper(name.clone(), false, None).await?;
         let keeper = keeper.ok_or(Errno::CONNREFUSED)?;
         // Of its own: this node may be the keeper.
@@ -91,8 +91,7 @@ impl Node {
             name,
             kind: SocketType::DGRAM.as_raw(),
             pid,
-            uid,
-            gid,
+            user,
             is_nonblocking: !waits,
             wants_credentials: false,
             own_name,

@@ -3,11 +3,13 @@
 
 use super::execute::Done;
 use super::homes::Object;
+use crate::host::Status;
 use crate::node::Node;
 use dunix_linux::capabilities::{CapabilitySet, act_as};
 use dunix_linux::{Errno, Result, plain_calls};
 use dunix_wire::processes::CallOutcome;
 use dunix_wire::processes::image::FileRights;
+use dunix_wire::processes::image::User;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
@@ -55,9 +57,8 @@ impl Node {
         rights: &FileRights,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (uid, gid) = (self.own_id(rights.uid)?, self.own_id(rights.gid)?);
-        let groups = rights.groups.iter().map(|group| self.own_id(*group));
-        let groups: Vec<u32> = groups.collect::<Result<_>>()?;
+        let FileRights { uid, gid, groups, .. } = rights.clone();
+        let User { uid, gid, groups } = self.own_user(&User { uid, gid, groups })?;
         let his = CapabilitySet::from_bits_retain(rights.capabilities) & OVER_FILES;
         let done = self.run_at_root((0, 0), move || {
             act_as(uid, (gid, &groups), his)?;
@@ -66,8 +67,25 @@ impl Node {
         done?.await.unwrap_or(Err(Errno::IO))
     }
 
+    /// Who a thread of this node is.
+    pub(super) fn user_of(&self, host_tid: u32) -> Result<User> {
+        Status::of(host_tid, self.ids_base).map(User::from)
+    }
+
+    /// A user of the guests in this daemon's numbers.
+    pub(super) fn own_user(&self, user: &User) -> Result<User> {
+        let groups = user.groups.iter().map(|group| self.own_id(*group)).collect::<Result<_>>()?;
+        Ok(User { uid: self.own_id(user.uid)?, gid: self.own_id(user.gid)?, groups })
+    }
+
     /// This daemon's number for a user or group of the guests.
-    fn own_id(&self, id: u32) -> Result<u32> {
+    pub(super) fn own_id(&self, id: u32) -> Result<u32> {
         (id <= IDS_LAST).then(|| self.ids_base + id).ok_or(Errno::INVAL)
+    }
+}
+
+impl From<Status> for User {
+    fn from(status: Status) -> User {
+        User { uid: status.uids[1], gid: status.gids[1], groups: status.groups }
     }
 }

@@ -6,11 +6,15 @@
 //! Where no program has asked for senders, nobody is asked who he is.
 
 use super::telling::WHO;
+use crate::call::Caller;
+use crate::host::Status;
 use crate::node::{Node, lock};
 use dunix_ids::Pid;
 use dunix_linux::messages::Sender;
 use dunix_linux::stand_in::Ended;
-use dunix_wire::processes::ThreadQuestion;
+use dunix_linux::{Errno, Result};
+use dunix_wire::processes::{CallArguments, ThreadQuestion};
+use rustix::thread::CapabilitySet;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -64,7 +68,7 @@ impl Writer {
         if !self.node.senders.are_asked_for() {
             return None;
         }
-        let known = self.known.get_or_init(|| self.node.sender(self.pid)).await;
+        let known = self.known.get_or_init(|| self.node.sender(self.pid, None)).await;
         known.as_ref().map(Known::sender)
     }
 }
@@ -81,18 +85,47 @@ impl Senders {
 }
 
 impl Node {
-    /// Who a process of another node is that sends here; `None` if nobody wants to know, or it has gone.
-    pub(super) async fn sender(&self, pid: Pid) -> Option<Known> {
+    /// Has a message of a process of this node show the user and group that it names, if it may be those (unix(7)).
+    ///
+    /// # Errors
+    /// `EPERM`; also for another process than itself.
+    pub(super) fn name_sender(
+        &self,
+        caller: Caller,
+        credentials: Option<[u32; 3]>,
+        call: &mut CallArguments,
+    ) -> Result<()> {
+        let (Some([pid, uid, gid]), CallArguments::Send { named, .. }) = (credentials, call) else {
+            return Ok(());
+        };
+        let status = Status::of(caller.host_tid, self.ids_base)?;
+        let has =
+            |capability| CapabilitySet::from_bits_retain(status.capabilities).contains(capability);
+        let may = pid == caller.pid.get()
+            && (status.uids.contains(&uid) || has(CapabilitySet::SETUID))
+            && (status.gids.contains(&gid) || has(CapabilitySet::SETGID));
+        *named = Some([uid, gid]);
+        may.then_some(()).ok_or(Errno::PERM)
+    }
+
+    /// Who a process of another node is that sends here, unless it has `named` its user and group; `None` if nobody wants to know, or it has gone.
+    pub(super) async fn sender(&self, pid: Pid, named: Option<[u32; 2]>) -> Option<Known> {
         if !self.senders.are_asked_for() {
             return None;
         }
-        let question = ThreadQuestion { id: pid, number: WHO, arguments: [0; 5] };
-        let told = self.ask_about(question).await.data;
-        let (ids, _) = told.as_chunks::<4>();
-        let mut ids = ids.iter().map(|id| self.ids_base.checked_add(u32::from_ne_bytes(*id)));
-        let (uid, gid) = (ids.next()??, ids.next()??);
+        let [uid, gid] = match named {
+            Some(named) => named,
+            None => self.real_ids_of(pid).await?,
+        };
+        let (uid, gid) = (self.own_id(uid).ok()?, self.own_id(gid).ok()?);
         let stand_in = self.stand_in_for(pid)?;
         Some(Known { sender: Sender { pid: stand_in.pid(), uid, gid }, _stand_in: stand_in })
+    }
+
+    async fn real_ids_of(&self, pid: Pid) -> Option<[u32; 2]> {
+        let question = ThreadQuestion { id: pid, number: WHO, arguments: [0; 5] };
+        let told = self.ask_about(question).await.data;
+        Some(told.as_chunks().0.first_chunk()?.map(u32::from_ne_bytes))
     }
 
     fn stand_in_for(&self, pid: Pid) -> Option<Arc<Ended>> {

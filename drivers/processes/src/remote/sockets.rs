@@ -4,16 +4,20 @@ use super::execute::{Done, value};
 use super::hands::{Hands, InHand};
 use super::homes::Object;
 use super::senders::Known;
+use super::unix;
 use super::waiting::{Waiting, until_cancelled};
 use super::watch::ready_now;
 use crate::node::Node;
+use dunix_guest_abi::doorbell::OP_BOUND;
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::messages::{self, Along};
+use dunix_linux::place::become_user;
+use dunix_linux::stand_in::{connect_as_process, listen_as_process};
 use dunix_linux::{Errno, Result};
-use dunix_wire::processes::image::DATAGRAM_BYTES_MAX;
+use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, User};
 use dunix_wire::processes::{CallExtra, CallOutcome, DescriptorImage};
 use rustix::fs::OFlags;
-use rustix::net::{AddressFamily, SocketType, sockopt};
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketType, sockopt};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -31,6 +35,10 @@ const NONBLOCKING: i32 = 0o4000;
 
 fn is_stream(object: &Object) -> bool {
     sockopt::socket_type(&object.original) == Ok(SocketType::STREAM)
+}
+
+pub(super) fn is_unix(object: &Object) -> bool {
+    sockopt::socket_domain(&object.original) == Ok(AddressFamily::UNIX)
 }
 
 /// send(2) and kin: bytes, address and flags; descriptors go with the first bytes. A stream
@@ -70,13 +78,12 @@ impl Node {
     /// lets them go.
     pub(super) async fn send(
         self: &Arc<Node>,
-        (pid, object): (Pid, &Arc<Object>),
+        ((pid, named), object): ((Pid, Option<[u32; 2]>), &Arc<Object>),
         message: (&[u8], &[u8], i32),
         (descriptors, control): (Vec<DescriptorImage>, &[messages::Control]),
         cancelled: &Notify,
     ) -> Result<Done> {
-        let is_unix = || sockopt::socket_domain(&object.original) == Ok(AddressFamily::UNIX);
-        let known = if is_unix() { self.sender(pid).await } else { None };
+        let known = if is_unix(object) { self.sender(pid, named).await } else { None };
         let along = Along { descriptors: &[], sender: known.as_ref().map(Known::sender), control };
         if descriptors.is_empty() {
             return send(object, message, along, cancelled).await;
@@ -236,9 +243,61 @@ impl Node {
         let extra = self.keep_connection(connection, address, from)?;
         Ok(CallOutcome { extra, ..value(0) })
     }
+
+    /// listen(2). Clients of a Unix socket are told who has.
+    pub(super) async fn listen(
+        self: &Arc<Node>,
+        object: &Arc<Object>,
+        backlog: i32,
+        (pid, user): (Pid, &User),
+    ) -> Result<Done> {
+        if !is_unix(object) {
+            rustix::net::listen(&object.original, backlog)?;
+            return self.prepare_port(object, OP_BOUND, &[]).await.map(|_| value(0));
+        }
+        let (User { uid, gid, groups }, begins) = (self.own_user(user)?, self.standing_for(pid));
+        let object = object.clone();
+        let listen = move || {
+            become_user((uid, gid), &groups)?;
+            listen_as_process(object.original.as_fd(), backlog, begins)
+        };
+        until_cancelled(listen, &Notify::new()).await.map(|()| value(0))
+    }
+
+    /// connect(2) of a Unix socket, whose peer is told who has.
+    pub(super) async fn connect_unix(
+        self: &Arc<Node>,
+        object: &Arc<Object>,
+        address: &[u8],
+        (pid, user): (Pid, &User),
+        cancelled: &Notify,
+    ) -> Result<Done> {
+        let address = match (address.get(unix::FAMILY.len()..), unix::path(address)) {
+            (Some([0, name @ ..]), _) => SocketAddrUnix::new_abstract_name(name)?,
+            (_, path) => SocketAddrUnix::new(path.ok_or(Errno::INVAL)?)?,
+        };
+        // It waits while the listener's queue is full, and no event tells when that is over.
+        let never = Notify::new();
+        let cancelled =
+            if Waiting::to_write(object, cancelled).waits() { cancelled } else { &never };
+        let (User { uid, gid, groups }, begins) = (self.own_user(user)?, self.standing_for(pid));
+        let object = object.clone();
+        // The thread looks names up as this one.
+        let connect = move || {
+            become_user((uid, gid), &groups)?;
+            connect_as_process(object.original.as_fd(), &address, begins)
+        };
+        until_cancelled(connect, cancelled).await.map(|()| value(0))
+    }
+
+    /// Notes the host's number of a process that stands for one of another node.
+    pub(super) fn standing_for(self: &Arc<Node>, pid: Pid) -> impl Fn(u32) + Clone + use<> {
+        let node = self.clone();
+        move |host| node.with(|state, _| state.table.note_former_host(host, pid))
+    }
 }
 
-/// connect(2). A call that is cancelled goes on; made anew, it waits for the same connection.
+/// connect(2) of any other socket. A call that is cancelled goes on; made anew, it waits for the same connection.
 pub(super) async fn connect(
     object: &Arc<Object>,
     address: &[u8],
@@ -246,14 +305,6 @@ pub(super) async fn connect(
 ) -> Result<Done> {
     let waiting = Waiting::to_write(object, cancelled).for_socket();
     let socket = &object.original;
-    if sockopt::socket_domain(socket)? == AddressFamily::UNIX {
-        // It waits while the listener's queue is full, and no event tells when that is over. The thread looks names up as this one.
-        let (object, address) = (object.clone(), address.to_vec());
-        let connect = move || messages::connect(object.original.as_fd(), &address);
-        let done =
-            if waiting.waits() { until_cancelled(connect, cancelled).await } else { connect() };
-        return done.map(|()| value(0));
-    }
     let begun = begin_connect(object, waiting.waits(), address);
     match begun {
         Err(Errno::INPROGRESS | Errno::ALREADY) if waiting.waits() => {}

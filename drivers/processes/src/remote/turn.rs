@@ -1,8 +1,8 @@
 //! What a ring of `OP_REMOTE` asks for: it is read from the guest here, and [carried out](super::calls) there.
 
 use super::arguments::{
-    self, FCNTL, IOCTL, LSEEK, MMAP, OPENAT, OWN_OFFSET, PREADV2, PWRITEV2, READ, READV, WRITE,
-    WRITEV,
+    self, FCNTL, IOCTL, LISTEN, LSEEK, MMAP, OPENAT, OWN_OFFSET, PREADV2, PWRITEV2, READ, READV,
+    WRITE, WRITEV,
 };
 use super::aside::Aside;
 use super::execute::{BIND, INOTIFY_ADD_WATCH};
@@ -10,7 +10,7 @@ use super::flock::FLOCK;
 use super::going::Wanted;
 use super::letters::Letter;
 use super::memory::NamedCall;
-use super::{Passed, RemoteFd};
+use super::{Passed, RemoteFd, unix};
 use crate::call::Caller;
 use crate::host;
 use crate::moving::MapWish;
@@ -86,7 +86,7 @@ impl Node {
         }
         if asked.nr == SEND_NAMED {
             let job = self.look(|state| state.job_of(pid)).ok_or(Errno::SRCH)?.deaf(asked.marks);
-            return Ok(Turn::Send(Letter::read(memory, host_pid, asked, job)?.into()));
+            return Ok(Turn::Send(self.read_letter(caller, memory, asked, job)?.into()));
         }
         if asked.nr == OPENAT {
             return Ok(Turn::Open(asked.fd, asked.args[0]));
@@ -178,6 +178,15 @@ impl Node {
         let job = self.look(|state| state.job_of(pid)).ok_or(Errno::SRCH)?.deaf(asked.marks);
         let sent = arguments::descriptors(memory, asked)?;
         let mut arguments = match arguments::read(memory, asked)? {
+            CallArguments::Plain { number: LISTEN, arguments: [backlog, ..], .. } => {
+                CallArguments::Listen {
+                    backlog: arguments::int(backlog),
+                    user: self.user_of(caller.host_tid)?,
+                }
+            }
+            CallArguments::Connect { address, .. } if address.starts_with(&unix::FAMILY) => {
+                CallArguments::Connect { address, user: Some(self.user_of(caller.host_tid)?) }
+            }
             CallArguments::Plain { number, arguments, input }
                 if plain_calls::is_by_rights(number) =>
             {
@@ -186,6 +195,7 @@ impl Node {
             }
             arguments => arguments,
         };
+        self.name_sender(caller, arguments::credentials(memory, asked)?, &mut arguments)?;
         if let CallArguments::Plain { number: BIND, input, .. } = &arguments {
             self.check_port(caller.host_tid, input)?;
         }
@@ -234,15 +244,14 @@ fn low_half(word: u64) -> u32 {
 
 /// Whether a call names a file (unix(7), inotify(7)): the home must not look where its own daemon is.
 fn names_file(what: RemoteKind, call: &CallArguments) -> bool {
-    const AF_UNIX: [u8; 2] = [1, 0];
     let address = match call {
-        CallArguments::Connect { address } | CallArguments::Send { address, .. } => address,
+        CallArguments::Connect { address, .. } | CallArguments::Send { address, .. } => address,
         CallArguments::Plain { number: BIND, input, .. } => input,
         CallArguments::Plain { number: INOTIFY_ADD_WATCH, .. } => return true,
         _ => return false,
     };
     what == RemoteKind::Socket
-        && address.starts_with(&AF_UNIX)
+        && address.starts_with(&unix::FAMILY)
         && address.get(2).is_some_and(|first| *first != 0)
 }
 

@@ -21,7 +21,7 @@ use super::waiting::until_cancelled;
 use super::watch::ready_now;
 use crate::call::Caller;
 use crate::call::DoorbellCall;
-use crate::host::{self, Status};
+use crate::host;
 use crate::node::{Node, lock};
 use dunix_guest_abi::doorbell::{
     CONNECT_AT_ONCE, CONNECT_WITH_CREDENTIALS, CONNECTED_ITSELF, RemoteCall,
@@ -31,8 +31,8 @@ use dunix_linux::stand_in::connect_as_process;
 use dunix_linux::{Errno, Result, messages, place};
 use dunix_transport::Mesh;
 use dunix_wire::Topic;
-use dunix_wire::processes::image::DATAGRAM_BYTES_MAX;
 use dunix_wire::processes::image::RemoteKind;
+use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, User};
 use dunix_wire::processes::{
     CallExtra, CallOutcome, ConnectWish, ProcessesAnswer, ProcessesCall, ProcessesMessage,
     SharedName,
@@ -209,14 +209,13 @@ impl Node {
         let is_far =
             self.look(|state| Some(state.locals.get(&pid)?.remote.get(asked.fd).is_some()));
         self.begin_exchange(pid, move |node, ticket, cancelled| async move {
-            let (name, [uid, gid]) = node.look_up_named(host_tid, name).await?;
+            let (name, user) = node.look_up_named(host_tid, name).await?;
             let wish = ConnectWish {
                 ticket,
                 name,
                 kind: kind.as_raw(),
                 pid,
-                uid,
-                gid,
+                user,
                 is_nonblocking: asked_for & CONNECT_AT_ONCE != 0,
                 wants_credentials: asked_for & CONNECT_WITH_CREDENTIALS != 0,
                 own_name,
@@ -283,12 +282,12 @@ impl Node {
         outcome_of(answer.ok().as_deref())
     }
 
-    /// What a process means, and its user and group as guests number them; it must be allowed to. The tree is asked.
+    /// What a process means, and who it is; it must be allowed to. The tree is asked.
     pub(super) async fn look_up_named(
         self: &Arc<Node>,
         host_tid: u32,
         name: Named,
-    ) -> Result<(SharedName, [u32; 2])> {
+    ) -> Result<(SharedName, User)> {
         let node = self.clone();
         let checked = self.runtime.spawn_blocking(move || named(&node, host_tid, name));
         checked.await.unwrap_or(Err(Errno::IO))
@@ -318,8 +317,7 @@ impl Node {
     }
 
     async fn connected(self: &Arc<Node>, wish: ConnectWish, cancelled: &Notify) -> Result<OwnedFd> {
-        let id = |id: u32| self.ids_base.checked_add(id).ok_or(Errno::PROTO);
-        let user = (id(wish.uid)?, id(wish.gid)?);
+        let wish = ConnectWish { user: self.own_user(&wish.user)?, ..wish };
         if wish.wants_credentials {
             self.senders.ask();
         }
@@ -327,13 +325,12 @@ impl Node {
             SharedName::Abstract { .. } => None,
             name => Some(self.names.handle(name).ok_or(Errno::CONNREFUSED)?),
         };
-        let (node, pid) = (self.clone(), wish.pid);
-        let begins = move |host| node.with(|state, _| state.table.note_former_host(host, pid));
+        let begins = self.standing_for(wish.pid);
         let (own_name, to) = (wish.own_name.clone(), handle.clone());
         let taken = own_abstract_name(&wish).filter(|_| !wish.is_for_letter);
         let connect = |waits| {
             let (wish, handle, begins) = (wish.clone(), handle.clone(), begins.clone());
-            move || connect_as(user, &wish, (handle.as_deref(), waits), begins)
+            move || connect_as(&wish, (handle.as_deref(), waits), begins)
         };
         // Only a wait is for a signal to end.
         let connected = match until_cancelled(connect(false), &Notify::new()).await {
@@ -401,7 +398,7 @@ impl Named {
     }
 }
 
-fn named(node: &Node, host_tid: u32, name: Named) -> Result<(SharedName, [u32; 2])> {
+fn named(node: &Node, host_tid: u32, name: Named) -> Result<(SharedName, User)> {
     let name = match name {
         Named::Abstract(name) => name,
         Named::File(handle) => {
@@ -414,13 +411,12 @@ fn named(node: &Node, host_tid: u32, name: Named) -> Result<(SharedName, [u32; 2
             name
         }
     };
-    let status = Status::of(host_tid, node.ids_base)?;
-    Ok((name, [status.uids[1], status.gids[1]]))
+    Ok((name, node.user_of(host_tid)?))
 }
 
 /// Connects a new socket, as this user on a thread that is to end soon, and as a process that `begins` is told the number of.
+/// The wish has its user in this daemon's numbers.
 fn connect_as(
-    user: (u32, u32),
     wish: &ConnectWish,
     (handle, waits): (Option<&OwnedFd>, bool),
     begins: impl FnOnce(u32),
@@ -433,7 +429,7 @@ fn connect_as(
         [0, name @ ..] => bind_abstract(&socket, name)?,
         path => drop(place::bind_apart(socket.as_fd(), Path::new(OsStr::from_bytes(path)))?),
     }
-    place::become_user(user)?;
+    place::become_user((wish.user.uid, wish.user.gid), &wish.user.groups)?;
     let flags = |waits| if waits { OFlags::empty() } else { OFlags::NONBLOCK };
     fcntl_setfl(&socket, flags(waits))?;
     sockopt::set_socket_passcred(&socket, wish.wants_credentials)?;

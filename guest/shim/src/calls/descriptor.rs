@@ -137,6 +137,12 @@ pub(crate) fn note_closed(process: &Process, fd: i32) {
     process.plain_folders.remove(fd);
 }
 
+/// Whether the process may have one more descriptor. The kernel looks for a number before it finds that a folder cannot be written.
+pub(super) fn is_any_free() -> bool {
+    const O_WRONLY: u64 = 1;
+    host::openat(host::AT_FDCWD, b"/\0", O_WRONLY) != Err(Errno::EMFILE)
+}
+
 /// Whether a call opens a file.
 pub(crate) fn is_open(number: u64) -> bool {
     matches!(number, nr::OPEN | nr::OPENAT | nr::OPENAT2 | nr::CREAT)

@@ -25,7 +25,7 @@ pub(super) fn fit(thread: &Thread, call: Call) -> Option<Call> {
 }
 
 /// The process's limit in bytes, if it has one.
-fn own() -> Option<u64> {
+pub(super) fn own() -> Option<u64> {
     const RLIMIT_FSIZE: u64 = 1;
     let mut limits = [u64::MAX; 2];
     // SAFETY: writes the two words only.

@@ -294,6 +294,9 @@ pub(crate) fn has_name(path: GuestAddr) -> bool {
 /// Opens a text that holds numbers: of the objects of System V IPC, of the caller; of others too, if the
 /// nodes do not compose theirs.
 fn open_text(thread: &Thread, mask: SigSet, path: &[u8], flags: u64) -> Option<Answer> {
+    if !proc_text::has_room() {
+        return None;
+    }
     if let Some(columns) = proc_path::ipc_list(path) {
         let place = Path::join(&[path]);
         let opened = place.and_then(|path| ipc::open_list(path.with_zero(), columns, flags));

@@ -16,6 +16,8 @@ use dunix_shim_core::{Errno, nr};
 const TEXT_BYTES: usize = 4096;
 /// Room for longer numbers and the node's name.
 const GROWTH_BYTES: usize = 256;
+/// Room for a text with 65,536 groups, and for what is made of it.
+const LARGE_BYTES: u64 = 2 << 20;
 const MFD_CLOEXEC: u64 = 1;
 
 /// Whether a file of a process, by its name below the process's folder, is such a text.
@@ -34,8 +36,6 @@ pub(crate) fn open(
     flags: u64,
     signals: Option<[u64; 3]>,
 ) -> Result<u64, Errno> {
-    /// Room for a text with 65,536 groups, and for what is made of it.
-    const LARGE: u64 = 2 << 20;
     let open_in = |room: &mut [u8]| open_in(room, (pid, path, rest), flags, signals);
     match open_in(&mut [0; 2 * (TEXT_BYTES + GROWTH_BYTES)]) {
         Err(Errno::ERANGE) => {}
@@ -45,10 +45,10 @@ pub(crate) fn open(
         (host::PROT_READ | host::PROT_WRITE, host::MAP_PRIVATE | host::MAP_ANONYMOUS);
     // SAFETY: new memory, which only this call knows until it is unmapped.
     unsafe {
-        let room = host::mmap(0, LARGE, protection, kind, -1, 0)?;
+        let room = host::mmap(0, LARGE_BYTES, protection, kind, -1, 0)?;
         let opened =
-            open_in(core::slice::from_raw_parts_mut(room as *mut u8, host::to_usize(LARGE)));
-        host::munmap(room, LARGE);
+            open_in(core::slice::from_raw_parts_mut(room as *mut u8, host::to_usize(LARGE_BYTES)));
+        host::munmap(room, LARGE_BYTES);
         opened
     }
 }
@@ -127,6 +127,11 @@ pub(crate) fn open_mounts(flags: u64) -> Result<u64, Errno> {
     }
     host::close(file);
     rewind(copy).map(|()| copy)
+}
+
+/// Whether the process may write such a text into a file (`RLIMIT_FSIZE`).
+pub(crate) fn has_room() -> bool {
+    super::file_limit::own().is_none_or(|limit| limit >= LARGE_BYTES)
 }
 
 /// A file in memory with this text, at its beginning.

@@ -3,7 +3,7 @@
 use super::epoll::Watches;
 use super::rest::Transfer;
 use super::socket::{self, Sender};
-use super::{Answer, file_limit, limit, prompt, spread, status, terminal};
+use super::{Answer, descriptor, file_limit, limit, prompt, spread, status, terminal};
 use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget;
 use crate::doorbell::{Wake, ring_raw, slot, wait_event};
@@ -82,6 +82,10 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
     match number {
         nr::RECVMMSG | nr::SENDMMSG => {
             return Attempt::Ended(messages(thread, mask, number, args));
+        }
+        // The connection is to stay in its queue.
+        nr::ACCEPT | nr::ACCEPT4 if !descriptor::is_any_free() => {
+            return Attempt::Ended(Errno::EMFILE.as_result());
         }
         _ => {}
     }

@@ -522,4 +522,48 @@ def member():
     print(len(status["Groups"].split()), status["Threads"].strip(), len(os.getgroups()))
 
 
+def known():
+    """unix(7): sockets that have stayed behind bind, listen, connect and send as who uses them, not as a daemon."""
+    SO_PEERGROUPS = 59
+    os.chmod(".", 0o755), os.mkdir("club"), os.chown("club", 0, 77), os.chmod("club", 0o770)
+    listener, client, stranger = (socket.socket(socket.AF_UNIX) for _ in range(3))
+    ours, theirs = socket.socketpair()
+    theirs.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+    shown = lambda ucred: [number == os.getpid() or number for number in struct.unpack("3i", ucred)]
+    peer = lambda end: (shown(end.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)), end.getsockopt(socket.SOL_SOCKET, SO_PEERGROUPS, 64))
+
+    def send_as(*ucred):
+        ours.sendmsg([b"x"], [(socket.SOL_SOCKET, socket.SCM_CREDENTIALS, struct.pack("3i", *ucred))])
+        return shown(theirs.recvmsg(1, 99)[1][0][2])
+
+    with away():
+        print(send_as(os.getpid(), 5005, 6006))
+        os.setgroups([77]), os.setegid(6006), os.seteuid(5005), os.umask(0o007)
+        listener.bind("club/door"), listener.listen(), client.connect("club/door")
+        print(oct(os.stat("club/door").st_mode), peer(client), peer(listener.accept()[0]))
+        with socket.socket(socket.AF_UNIX) as new:
+            new.connect("club/door"), print(peer(listener.accept()[0]))
+        print([outcome(send_as, *ucred) for ucred in [(os.getpid(), 5005, 0), (os.getpid(), 7007, 0), (os.getpid(), 0, 77), (1, 0, 0)]])
+        os.seteuid(0), os.setgroups([]), os.setegid(8008), os.seteuid(7007)
+        print(outcome(stranger.connect, "club/door"))
+        os.seteuid(0)
+
+
+def full():
+    """accept(2): who has no descriptor free leaves the connection in its queue."""
+    with socket.create_server(("127.0.0.1", 0)) as listener, away(), socket.create_connection(listener.getsockname()):
+        limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+        refusal = outcome(listener.accept)
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+        print(refusal, select.select([listener], [], [], 10)[0] and listener.accept()[1][0])
+
+
+def forbidden():
+    """getrlimit(2): who may write no file still reads what is said of him, and moves."""
+    signal.signal(signal.SIGXFSZ, signal.SIG_DFL), resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0))
+    move()
+    print(open("/proc/self/stat").read().split()[0] == str(os.getpid()), "Threads:" in open("/proc/self/status").read(), " / " in open("/proc/self/mountinfo").read())
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
