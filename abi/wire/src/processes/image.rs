@@ -242,6 +242,13 @@ pub enum CallArguments {
         #[serde(with = "serde_bytes")]
         data: Vec<u8>,
     },
+    /// pwritev2(2) of a file with `RWF_*` flags; an offset of all ones is the description's own.
+    WriteWith {
+        #[serde(with = "serde_bytes")]
+        data: Vec<u8>,
+        offset: u64,
+        flags: u32,
+    },
     Seek {
         offset: i64,
         whence: u8,

@@ -146,6 +146,11 @@ fn transfer(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArguments> {
         (PREAD64 | PREADV | PREADV2, _) => {
             at(PREAD64, bytes_in(&buffers).min(REMOTE_BYTES_MAX), Vec::new())
         }
+        (PWRITEV2, _) if asked.args[4] != 0 => CallArguments::WriteWith {
+            data: gather(memory, asked, &buffers)?,
+            offset: if offset == OWN_OFFSET { offset } else { offset.wrapping_add(asked.done) },
+            flags: int(asked.args[4]).cast_unsigned(),
+        },
         (WRITE | WRITEV, _) | (PWRITEV2, OWN_OFFSET) => {
             CallArguments::Write { data: gather(memory, asked, &buffers)? }
         }

@@ -1,6 +1,6 @@
 //! Running a holder's call on an object that has its home here.
 
-use super::arguments::{FCNTL, PREAD64, PWRITE64, TIOCGPTPEER};
+use super::arguments::{FCNTL, OWN_OFFSET, PREAD64, PWRITE64, TIOCGPTPEER};
 use super::flock::{self, FLOCK};
 use super::homes::{Object, Purpose};
 use super::ports::SOCKET;
@@ -23,9 +23,11 @@ use dunix_wire::processes::{
     CallArguments, CallExtra, CallOutcome, CallerJob, Place, RemoteCallRequest,
 };
 use rustix::fs::{FileType, Mode, OFlags, SeekFrom, fstat, major, minor};
+use rustix::io::{ReadWriteFlags, pwritev2};
 use rustix::net::sockopt;
 use rustix::pty::OpenptFlags;
 use rustix::termios::{LocalModes, SpecialCodeIndex, isatty};
+use std::io::IoSlice;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
@@ -217,7 +219,14 @@ impl Node {
             false => None,
         };
         let is_file = matches!(what, RemoteKind::File | RemoteKind::Directory);
-        match request.call {
+        let call = match request.call {
+            // The flags are about files.
+            CallArguments::WriteWith { data, offset: OWN_OFFSET, .. } if !is_file => {
+                CallArguments::Write { data }
+            }
+            call => call,
+        };
+        match call {
             CallArguments::At { .. } => Err(Errno::PROTO),
             CallArguments::ByRights { rights, number, arguments, input } => {
                 self.run_by_rights(object, &rights, (number, arguments, input)).await
@@ -329,11 +338,13 @@ impl Node {
                 sockets::connect(&object, &address, cancelled).await
             }
             CallArguments::Read { bytes: 0 } if what == RemoteKind::Socket => Ok(value(0)),
-            // Terminals and pipes do not wait for nothing.
+            // Nobody waits for nothing; of inotify(7) Linux would.
             CallArguments::Read { bytes: 0 }
-                if matches!(what, RemoteKind::Pipe | RemoteKind::Terminal { .. })
-                    || what == RemoteKind::Queue && isatty(&object.original) =>
+                if what == RemoteKind::Queue && !isatty(&object.original) =>
             {
+                Err(Errno::INVAL)
+            }
+            CallArguments::Read { bytes: 0 } if !is_file => {
                 Ok(value(rustix::io::read(&object.original, &mut [0; 0])?))
             }
             CallArguments::Read { bytes } if what == RemoteKind::Socket => {
@@ -350,6 +361,7 @@ impl Node {
             }
             CallArguments::Read { bytes } => read(&object, what, bytes, cancelled).await,
             CallArguments::Write { data } => write(&object, what, &data, cancelled).await,
+            CallArguments::WriteWith { .. } => Err(Errno::SPIPE),
             CallArguments::Seek { offset, whence } => seek(&object, offset, whence),
         }
     }
@@ -359,7 +371,8 @@ impl Node {
         let writes = match call {
             CallArguments::Read { .. } | CallArguments::Plain { number: PREAD64, .. } => false,
             CallArguments::Write { .. } | CallArguments::Plain { number: PWRITE64, .. } => true,
-            CallArguments::Plain { number: FCNTL, arguments: [F_ADD_SEALS, ..], .. } => true,
+            CallArguments::WriteWith { .. }
+            | CallArguments::Plain { number: FCNTL, arguments: [F_ADD_SEALS, ..], .. } => true,
             _ => return Ok(None),
         };
         match self.replica_of_file(&object.original) {
@@ -523,6 +536,10 @@ fn on_file(object: &Object, call: CallArguments) -> Result<Done> {
             Ok(CallOutcome { data, ..value(got) })
         }
         CallArguments::Write { data } => Ok(value(rustix::io::write(&object.original, &data)?)),
+        CallArguments::WriteWith { data, offset, flags } => {
+            let flags = ReadWriteFlags::from_bits_retain(flags);
+            Ok(value(pwritev2(&object.original, &[IoSlice::new(&data)], offset, flags)?))
+        }
         CallArguments::Seek { offset, whence } => seek(object, offset, whence),
         // Answered before, for every kind of object.
         _ => Err(Errno::NOSYS),

@@ -37,6 +37,7 @@ pub(super) fn own() -> Option<u64> {
 #[inline(never)] // It asks the home in turn.
 fn fit_to(thread: &Thread, call @ (number, args): Call, limit: u64) -> Option<Call> {
     const SEEK_CUR: u64 = 1;
+    const RWF_APPEND: u64 = 0x10;
     const FALLOC_FL_PUNCH_HOLE: u64 = 2;
     let [fd, second, third, fourth, ..] = args;
     let size = match remote::status(thread, DEAF, host::int_arg(fd)) {
@@ -56,7 +57,9 @@ fn fit_to(thread: &Thread, call @ (number, args): Call, limit: u64) -> Option<Ca
     let ask = |number, what, whence| remote::run(thread, DEAF, number, [fd, what, whence, 0, 0, 0]);
     let has_offset =
         !matches!((number, fourth), (nr::WRITE | nr::WRITEV, _) | (nr::PWRITEV2, u64::MAX));
+    let appends = number == nr::PWRITEV2 && args[5] & RWF_APPEND != 0;
     let start = match ask(nr::FCNTL, F_GETFL, 0).cast_unsigned() & O_APPEND {
+        0 if appends => size,
         0 if has_offset => fourth,
         0 => ask(nr::LSEEK, 0, SEEK_CUR).cast_unsigned(),
         _ => size,
@@ -69,8 +72,8 @@ fn fit_to(thread: &Thread, call @ (number, args): Call, limit: u64) -> Option<Ca
         nr::WRITE | nr::PWRITE64 => [second, third],
         _ => first_part(second, third).unwrap_or_default(),
     };
-    let number = if has_offset { nr::PWRITE64 } else { nr::WRITE };
-    Some((number, [fd, from, bytes.min(room), fourth, 0, 0]))
+    let number = if has_offset || appends { nr::PWRITE64 } else { nr::WRITE };
+    Some((number, [fd, from, bytes.min(room), start, 0, 0]))
 }
 
 /// The first part of a vector that is not empty.

@@ -163,6 +163,8 @@ impl<'a> Transfer<'a> {
                 Rest::Onward(Some(1), 2)
             }
             nr::READV | nr::PREADV | nr::PREADV2 if is_of_file() => Rest::Parts(second, third),
+            // Its parts would lose its flags.
+            nr::PWRITEV2 if self.args[5] != 0 && is_of_file() => Rest::Nothing,
             nr::WRITEV | nr::PWRITEV | nr::PWRITEV2 if is_of_file() => Rest::Parts(second, third),
             nr::WRITE if takes_all(self.fd()) => Rest::Onward(Some(1), 2),
             nr::SENDTO => Rest::Onward(Some(1), 2),
