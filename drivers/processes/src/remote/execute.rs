@@ -46,6 +46,8 @@ pub(super) const READLINK: u32 = 89;
 pub(super) const PIDFD_OPEN: u32 = 434;
 /// getsockopt(2) of `SO_PEERCRED`.
 const PEER_CREDENTIALS: (u32, u64, u64) = (55, 1, 17);
+/// The same of `SO_PEERGROUPS`.
+const PEER_GROUPS: (u32, u64, u64) = (55, 1, 59);
 /// setsockopt(2) of `SO_PASSCRED`.
 const PASS_CREDENTIALS: (u32, u64, u64) = (54, 1, 16);
 
@@ -307,6 +309,19 @@ impl Node {
                     && let Some(credentials) = done.data.first_chunk_mut()
                 {
                     self.rename(credentials);
+                }
+                // Their length comes last.
+                if (number, arguments[0], arguments[1]) == PEER_GROUPS
+                    && let Some((groups, length)) = done.data.split_last_chunk_mut()
+                {
+                    for group in groups
+                        .as_chunks_mut()
+                        .0
+                        .iter_mut()
+                        .take(u32::from_ne_bytes(*length) as usize / 4)
+                    {
+                        *group = self.shown_id(u32::from_ne_bytes(*group)).to_ne_bytes();
+                    }
                 }
                 Ok(done)
             }

@@ -265,6 +265,8 @@ fn is_about_description(asked: &RemoteCall, what: RemoteKind) -> bool {
         _ if what == RemoteKind::Directory => false,
         IOCTL => asked.args[0] & 0xffff_ffff == FIONREAD,
         READ | READV | WRITE | WRITEV | LSEEK => true,
+        // Only the kernel that has made the last write knows where the end is (`RWF_APPEND`).
+        PWRITEV2 if asked.args[4] != 0 => true,
         PREADV2 | PWRITEV2 => asked.args[2] == OWN_OFFSET,
         _ => false,
     }

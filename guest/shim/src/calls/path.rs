@@ -329,6 +329,9 @@ fn place_of(own: u32, pid: u32, rest: &[u8]) -> Result<Path, Errno> {
     let is_hosts = |file: &[u8]| {
         is_own && !file.is_empty() && !proc_text::is_text(file) && file != proc_path::CHILDREN
     };
+    // A text of its own gets here if the shim could not write it.
+    let is_elsewhere =
+        !is_own || rest.starts_with(b"/task") || proc_text::is_text(rest) && !proc_text::has_room();
     match proc_path::thread_of(rest) {
         Some((tid, file)) if !is_composed || is_hosts(file) => match thread_on_host(pid, tid, file)
         {
@@ -336,7 +339,7 @@ fn place_of(own: u32, pid: u32, rest: &[u8]) -> Result<Path, Errno> {
             Err(_) if has_process_files() => composed(tid, file),
             place => place,
         },
-        _ if is_composed && (!is_own || rest.starts_with(b"/task")) => composed(pid, rest),
+        _ if is_composed && is_elsewhere => composed(pid, rest),
         // `self` alone is a link.
         _ if is_own && rest.is_empty() => Path::join(&[b"/proc/self/."]),
         _ if is_own => Path::join(&[b"/proc/self", rest]),

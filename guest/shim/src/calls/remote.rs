@@ -83,6 +83,10 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
         nr::RECVMMSG | nr::SENDMMSG => {
             return Attempt::Ended(messages(thread, mask, number, args));
         }
+        // Unlike write(2) it sends no empty datagram.
+        nr::READV | nr::WRITEV if vector_bytes(args[1], args[2]) == Some(0) => {
+            return Attempt::Ended(0);
+        }
         // The connection is to stay in its queue.
         nr::ACCEPT | nr::ACCEPT4 if !descriptor::is_any_free() => {
             return Attempt::Ended(Errno::EMFILE.as_result());
@@ -389,8 +393,11 @@ fn reads_on(thread: &Thread, number: u64, args: &[u64; 6], done: u64) -> bool {
 pub(super) fn vector_bytes(vector: u64, parts: u64) -> Option<u64> {
     /// Most parts of a vector (`UIO_MAXIOV`).
     const PARTS_MAX: u64 = 1024;
+    if parts > PARTS_MAX {
+        return None;
+    }
     let mut total: u64 = 0;
-    for index in 0..parts.min(PARTS_MAX) {
+    for index in 0..parts {
         let [_, bytes] = guest::read::<[u64; 2]>(GuestAddr(vector).plus(index * 16)).ok()?;
         total = total.saturating_add(bytes);
     }

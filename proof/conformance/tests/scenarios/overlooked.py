@@ -569,13 +569,14 @@ def forbidden():
 def flagged():
     """pwritev2(2): its flags hold for files that have stayed behind; read(2) of no bytes waits for none."""
     files, (reader, writer), counter = [os.memfd_create("m"), os.open("f", os.O_RDWR | os.O_CREAT)], os.pipe(), os.eventfd(0)
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with away():
         for file in files:
             os.write(file, b"abc"), os.lseek(file, 1, os.SEEK_SET)
             os.pwritev(file, [b"X"], 0, os.RWF_APPEND), os.pwritev(file, [b"Y"], -1, os.RWF_APPEND), os.pwritev(file, [b"Z"], 1, os.RWF_DSYNC)
             print(os.pread(file, 9, 0), os.lseek(file, 0, os.SEEK_CUR), outcome(os.pwritev, file, [b"Q"], -1, 1 << 30))
         print(os.pwritev(writer, [b"x"], -1, os.RWF_APPEND), outcome(os.pwritev, writer, [b"x"], 0, os.RWF_APPEND), os.read(reader, 9))
-        print(outcome(os.read, counter, 0), os.read(reader, 0))
+        print(outcome(os.read, counter, 0), os.read(reader, 0), os.writev(ours.fileno(), [b""]), ours.send(b"x"), theirs.recv(1))
 
 
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
