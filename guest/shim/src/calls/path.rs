@@ -390,7 +390,7 @@ fn exe_of(pid: u32) -> Result<Path, Errno> {
 }
 
 /// Paths that stand for descriptors of another node: opened as duplicates, read as links.
-fn with_remote(
+pub(super) fn with_remote(
     thread: &Thread,
     context: &Context,
     number: u64,

@@ -13,7 +13,7 @@ use dunix_guest_abi::doorbell::{
     OP_PIDFD, OP_PIDFD_GETFD, OP_PIDFD_OPEN, OP_PROCESS_ADVISE, OP_PROCESS_RELEASE, PIDFD_ENDED,
     PIDFD_NONBLOCK, PROCESS_FILES,
 };
-use dunix_shim_core::signal::DEAF;
+use dunix_shim_core::signal::{DEAF, SigSet};
 use dunix_shim_core::{Errno, nr, proc_path};
 
 /// A process that a descriptor is about.
@@ -88,12 +88,26 @@ fn get(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     if subject.pid == thread.process().pid() {
         return descriptor::reopen(thread, number, host::O_CLOEXEC);
     }
-    let ask = [u64::from(subject.pid), host::fd_arg(number), 0, 0];
-    match ring_until_done(thread, context.mask, OP_PIDFD_GETFD, ask) {
-        Ok(fd) => socket::adopt_taken(thread, host::int_arg(fd)).into(),
+    match take(thread, context.mask, subject.pid, number) {
+        Ok(fd) => Ok(fd).into(),
         Err(Some(error)) => Answer::from(Err(error)),
         Err(None) => Answer::Interrupted,
     }
+}
+
+/// Takes a duplicate of another process's descriptor; `O_CLOEXEC`.
+///
+/// # Errors
+/// As pidfd_getfd(2); `None`: a signal came.
+pub(super) fn take(
+    thread: &Thread,
+    mask: SigSet,
+    pid: u32,
+    number: i32,
+) -> Result<u64, Option<Errno>> {
+    let fd =
+        ring_until_done(thread, mask, OP_PIDFD_GETFD, [pid.into(), host::fd_arg(number), 0, 0])?;
+    socket::adopt_taken(thread, host::int_arg(fd)).map_err(Some)
 }
 
 /// process_madvise(2).

@@ -3,14 +3,15 @@
 //! ```text
 //! open of a list ───────────────► the daemon's file with the rows of all nodes
 //! stat, readlink of PID/fd/N ───► OP_DESCRIBE
-//! open of PID/fd/N, PID/mem ────► by its name, if it has one; else the caller goes to the node of the process
+//! open of PID/fd/N, PID/mem ────► by its name, if it has one; else the caller goes to the node of the process,
+//!                                 or takes a duplicate and opens that, if the object may be at a third
 //! ```
 
 use super::other::{LEAVING, ask_for_host};
 use super::path::{self, Path};
 use super::program::DELETED;
 use super::remote::{self, Attempt};
-use super::{Answer, descriptor, getcwd, lease, status, terminal_names};
+use super::{Answer, descriptor, getcwd, lease, pidfd, prompt, status, terminal_names};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::ring;
@@ -19,7 +20,7 @@ use crate::process::has_process_files;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_DESCRIBE, PATH_BYTES, PROC_LISTS, PROCESS_FILES};
 use dunix_shim_core::proc_path::{self, ProcPath};
-use dunix_shim_core::stat::Stat;
+use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
 const O_ACCMODE: u64 = 3;
@@ -45,10 +46,16 @@ pub(super) fn try_handle(
         return None;
     }
     let asks = path::is_readlink(number) || is_followed && (opens || status::describes(number));
-    if let Some(fd) = proc_path::descriptor(rest).filter(|_| asks)
-        && let Some(answer) = by_description(thread, context, call, at, (pid, fd))
-    {
-        return Some(answer);
+    if let Some(fd) = proc_path::descriptor(rest).filter(|_| asks) {
+        let place = || opens.then(|| ask_for_host(pid.into(), true));
+        let before = place();
+        if let Some(answer) = by_description(thread, context, call, at, (pid, fd)) {
+            return Some(answer);
+        }
+        // Of who is on his way nothing is told.
+        if place() != before {
+            return Some(Answer::Return(NOT_BEGUN));
+        }
     }
     let writes = || args[at + 1] & O_ACCMODE != 0 && proc_path::thread_of(rest).is_none();
     if opens && (is_followed && proc_path::is_object(rest) || writes()) {
@@ -108,6 +115,11 @@ fn by_description(
     if status::describes(number) {
         return status::tell_call(number, args, stat);
     }
+    // Of a process of this node only what has stayed behind is described.
+    let is_nameless = stat.file_type() == FileType::Regular && stat.nlink == 0;
+    if is_nameless || text.starts_with(b"pipe:") && ask_for_host(pid.into(), true).is_ok() {
+        return open_duplicate(thread, context, (number, args), at, (pid, fd));
+    }
     if !text.starts_with(b"/") || text.ends_with(DELETED) || text.starts_with(b"/dev/shm/") {
         return None;
     }
@@ -119,6 +131,27 @@ fn by_description(
     args[at] = text.as_ptr() as u64;
     let terminal = terminal_names::try_handle(thread, context, (number, args), text);
     Some(terminal.unwrap_or_else(|| descriptor::opened(thread, context, number, args)))
+}
+
+/// Opens what another process has as the caller would open it if it were his. `None`: he may not take it (pidfd_getfd(2)).
+#[inline(never)] // Its path would be on the stack of every call.
+fn open_duplicate(
+    thread: &Thread,
+    context: &Context,
+    (number, mut args): Call,
+    at: usize,
+    (pid, fd): (u32, u32),
+) -> Option<Answer> {
+    let taken =
+        pidfd::take(thread, prompt::mask(thread, context.mask), pid, fd.cast_signed()).ok()?;
+    let answer = path::named(b"/proc/self/fd/", taken, b"").ok().map(|own| {
+        let name = own.with_zero();
+        args[at] = name.as_ptr() as u64;
+        path::with_remote(thread, context, number, &name[..name.len() - 1], args, at)
+            .unwrap_or_else(|| descriptor::opened_here(thread, context, number, args))
+    });
+    descriptor::close(thread.process(), host::int_arg(taken));
+    answer
 }
 
 /// Has the kernel of a process open what follows its folder. `None`: there is no such process, or the caller cannot go there.

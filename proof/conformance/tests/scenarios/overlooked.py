@@ -579,4 +579,21 @@ def flagged():
         print(outcome(os.read, counter, 0), os.read(reader, 0), os.writev(ours.fileno(), [b""]), ours.send(b"x"), theirs.recv(1))
 
 
+def borrowed():
+    """proc_pid_fd(5): what another process has left behind is opened by the name of its descriptor."""
+    files, (reader, writer) = [os.memfd_create("m"), os.open(".", os.O_TMPFILE | os.O_RDWR)], os.pipe()
+    if (holder := os.fork()) == 0:
+        signal.pause()
+    for file in files:
+        os.write(file, b"abc")
+    before = os.listdir("/proc/self/fd")
+    move(holder)
+    for turn in range(3):
+        with open(f"/proc/{holder}/fd/{writer}", "wb") as pipe:
+            pipe.write(b"%d" % turn)
+        print(os.read(reader, 9), [open(f"/proc/{holder}/fd/{file}").read() for file in files], os.listdir("/proc/self/fd") == before)
+        move(holder), move()
+    os.kill(holder, signal.SIGKILL), os.wait()
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
