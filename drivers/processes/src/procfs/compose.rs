@@ -1,7 +1,7 @@
 //! The files about a process that runs here, or is a zombie here.
 
 use super::ProcFacts;
-use super::descriptors::DESCRIBED;
+use super::descriptors::{DESCRIBED, descriptor_in};
 use super::place::{FILES, LINKS};
 use crate::host::link;
 use crate::node::Node;
@@ -118,12 +118,16 @@ impl Node {
         } else {
             None
         };
-        let (node, asked) = (self.clone(), question.clone());
+        let host_pid = || self.look(|state| state.host_pid(state.table.process_of(question.id)?));
+        let (node, asked, before) = (self.clone(), question.clone(), host_pid());
         // The host's files wait for locks of the process that they tell of.
         let composed = self.runtime.spawn_blocking(move || node.compose(&asked, terminal));
         let mut file = composed.await.unwrap_or(Err(Errno::IO))?;
         if let Some(contents) = self.contents_from_home(&question).await {
             file.contents = contents;
+        } else if descriptor_in(&question).is_some() && host_pid() != before {
+            // It has left, and what was looked at may only have stood for an object.
+            return Err(Errno::SRCH);
         }
         Ok(file)
     }

@@ -20,6 +20,16 @@ pub(super) const DESCRIBED: &str = "described";
 /// Bytes of `struct stat`.
 const STATUS_BYTES: usize = 144;
 
+/// The descriptor whose link or description is asked for, and where in a description the answer begins.
+pub(super) fn descriptor_in(question: &ProcQuestion) -> Option<(i32, usize)> {
+    let path = std::str::from_utf8(&question.path).ok().filter(|_| question.contents)?;
+    match path.split_once('/')? {
+        ("fd", number) => Some((number.parse().ok()?, STATUS_BYTES)),
+        (DESCRIBED, number) => Some((number.parse().ok()?, 0)),
+        _ => None,
+    }
+}
+
 impl Node {
     pub(crate) fn handle_describe(self: &Arc<Node>, call: DoorbellCall) {
         let node = self.clone();
@@ -64,13 +74,8 @@ impl Node {
 
     /// The link or the description of a descriptor that stands for an object elsewhere.
     pub(super) async fn contents_from_home(&self, question: &ProcQuestion) -> Option<Vec<u8>> {
-        let path = std::str::from_utf8(&question.path).ok().filter(|_| question.contents)?;
-        let (from, number) = match path.split_once('/')? {
-            ("fd", number) => (STATUS_BYTES, number),
-            (DESCRIBED, number) => (0, number),
-            _ => return None,
-        };
-        let ObjectId { home, serial } = self.object_of(question.id, number.parse().ok()?)?;
+        let (number, from) = descriptor_in(question)?;
+        let ObjectId { home, serial } = self.object_of(question.id, number)?;
         let call = ProcessesCall::Describe { object: serial };
         match self.ask_peer(home, &call).await.ok()? {
             ProcessesAnswer::Remote(told) if told.data.len() > STATUS_BYTES => {

@@ -53,7 +53,8 @@ pub(super) fn try_handle(
             return Some(answer);
         }
         // Of who is on his way nothing is told.
-        if place() != before {
+        if place() != before || before == Some(Err(LEAVING)) {
+            lease::pause(thread, context.mask);
             return Some(Answer::Return(NOT_BEGUN));
         }
     }
