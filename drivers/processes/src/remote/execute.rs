@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The numbers of bind(2) and listen(2).
+/// The numbers of bind(2) and inotify_add_watch(2).
 pub(super) const BIND: u32 = 49;
 pub(super) const INOTIFY_ADD_WATCH: u32 = 254;
 /// Among the commands of fcntl(2).
@@ -278,50 +278,20 @@ impl Node {
             {
                 self.lock_at_home(&object, flock::of_part(command, &input)?, cancelled).await
             }
+            CallArguments::Plain { number: BIND, arguments, input }
+                if what == RemoteKind::Socket =>
+            {
+                self.bind(object, arguments, input).await
+            }
             CallArguments::Plain { number, arguments, input } => {
-                if number == BIND
-                    && what == RemoteKind::Socket
-                    && self.prepare_port(&object, OP_BIND, &input).await? == IS_BOUND
-                {
-                    return Ok(value(0));
-                }
-                let address = if number == BIND { input.clone() } else { Vec::new() };
-                let kind = sockopt::socket_type(&object.original).ok();
-                let name = kind.and_then(|kind| unix::abstract_name(kind, &address));
-                if let Some(name) = &name {
-                    self.claim(name.clone()).await?;
-                }
-                let done = self.plain(object.clone(), number, arguments, input).await;
-                if let Some(name) = &name {
-                    self.settle_claim(name);
-                }
-                let mut done = done?;
-                if (number, arguments[0], arguments[1]) == PASS_CREDENTIALS {
-                    self.senders.ask();
-                }
-                if address == unix::FAMILY {
-                    self.note_autobound(&object.original).await;
-                }
-                if let Some(path) = unix::path(&address) {
-                    self.note_bound_at(path).await;
-                }
-                if (number, arguments[0], arguments[1]) == PEER_CREDENTIALS
-                    && let Some(credentials) = done.data.first_chunk_mut()
-                {
-                    self.rename(credentials);
-                }
-                // Their length comes last.
-                if (number, arguments[0], arguments[1]) == PEER_GROUPS
-                    && let Some((groups, length)) = done.data.split_last_chunk_mut()
-                {
-                    for group in groups
-                        .as_chunks_mut()
-                        .0
-                        .iter_mut()
-                        .take(u32::from_ne_bytes(*length) as usize / 4)
-                    {
-                        *group = self.shown_id(u32::from_ne_bytes(*group)).to_ne_bytes();
+                let mut done = self.plain(object, number, arguments, input).await?;
+                match (number, arguments[0], arguments[1]) {
+                    PASS_CREDENTIALS => self.senders.ask(),
+                    PEER_CREDENTIALS if let Some(ucred) = done.data.first_chunk_mut() => {
+                        self.rename(ucred)
                     }
+                    PEER_GROUPS => self.rename_groups(&mut done.data),
+                    _ => {}
                 }
                 Ok(done)
             }
@@ -329,14 +299,9 @@ impl Node {
                 if !address.is_empty() {
                     self.prepare_port(&object, OP_SEND, &address).await?;
                 }
+                let sender = self.sender_to(&object, request.pid, named).await;
                 let message = (&data[..], &address[..], flags);
-                self.send(
-                    ((request.pid, named), &object),
-                    message,
-                    (descriptors, &control),
-                    cancelled,
-                )
-                .await
+                self.send((sender, &object), message, (descriptors, &control), cancelled).await
             }
             CallArguments::Receive { bytes, flags } => {
                 self.receive(from, &object, (bytes, flags), cancelled).await
@@ -367,8 +332,8 @@ impl Node {
             }
             CallArguments::Write { data } if what == RemoteKind::Socket => {
                 let message = (&data[..], &[][..], 0);
-                self.send(((request.pid, None), &object), message, (Vec::new(), &[]), cancelled)
-                    .await
+                let sender = self.sender_to(&object, request.pid, None).await;
+                self.send((sender, &object), message, (Vec::new(), &[]), cancelled).await
             }
             call if is_file => {
                 let done = self.runtime.spawn_blocking(move || on_file(&object, call)).await;
@@ -379,6 +344,35 @@ impl Node {
             CallArguments::WriteWith { .. } => Err(Errno::SPIPE),
             CallArguments::Seek { offset, whence } => seek(&object, offset, whence),
         }
+    }
+
+    /// bind(2): the port or name is the fabric's.
+    async fn bind(
+        self: &Arc<Node>,
+        object: Arc<Object>,
+        arguments: [u64; 5],
+        address: Vec<u8>,
+    ) -> Result<Done> {
+        if self.prepare_port(&object, OP_BIND, &address).await? == IS_BOUND {
+            return Ok(value(0));
+        }
+        let kind = sockopt::socket_type(&object.original).ok();
+        let name = kind.and_then(|kind| unix::abstract_name(kind, &address));
+        if let Some(name) = &name {
+            self.claim(name.clone()).await?;
+        }
+        let done = self.plain(object.clone(), BIND, arguments, address.clone()).await;
+        if let Some(name) = &name {
+            self.settle_claim(name);
+        }
+        let done = done?;
+        if address == unix::FAMILY {
+            self.note_autobound(&object.original).await;
+        }
+        if let Some(path) = unix::path(&address) {
+            self.note_bound_at(path).await;
+        }
+        Ok(done)
     }
 
     /// Has a file of memory hold what other nodes have written to their mappings of it, while it is read, written or sealed.

@@ -8,8 +8,7 @@ use crate::node::Node;
 use dunix_linux::capabilities::{CapabilitySet, act_as};
 use dunix_linux::{Errno, Result, plain_calls};
 use dunix_wire::processes::CallOutcome;
-use dunix_wire::processes::image::FileRights;
-use dunix_wire::processes::image::User;
+use dunix_wire::processes::image::{FileRights, User};
 use std::os::fd::AsFd;
 use std::sync::Arc;
 

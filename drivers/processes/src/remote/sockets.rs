@@ -74,16 +74,25 @@ async fn send(
 }
 
 impl Node {
+    /// Who a message by a socket is from, if its receiver may be told.
+    pub(super) async fn sender_to(
+        &self,
+        object: &Object,
+        pid: Pid,
+        named: Option<[u32; 2]>,
+    ) -> Option<Known> {
+        if is_unix(object) { self.sender(pid, named).await } else { None }
+    }
+
     /// send(2) and kin for a process elsewhere, with descriptors that its node has described. From these on it is this node that
     /// lets them go.
     pub(super) async fn send(
         self: &Arc<Node>,
-        ((pid, named), object): ((Pid, Option<[u32; 2]>), &Arc<Object>),
+        (known, object): (Option<Known>, &Arc<Object>),
         message: (&[u8], &[u8], i32),
         (descriptors, control): (Vec<DescriptorImage>, &[messages::Control]),
         cancelled: &Notify,
     ) -> Result<Done> {
-        let known = if is_unix(object) { self.sender(pid, named).await } else { None };
         let along = Along { descriptors: &[], sender: known.as_ref().map(Known::sender), control };
         if descriptors.is_empty() {
             return send(object, message, along, cancelled).await;
@@ -147,6 +156,15 @@ impl Node {
         *pid = named.map_or(0, Pid::get).to_ne_bytes();
         for id in ids {
             *id = self.shown_id(u32::from_ne_bytes(*id)).to_ne_bytes();
+        }
+    }
+
+    /// The same for the answer to `SO_PEERGROUPS`: room for groups, then how many bytes of it they fill.
+    pub(super) fn rename_groups(&self, answer: &mut [u8]) {
+        let Some((room, bytes)) = answer.split_last_chunk_mut() else { return };
+        let count = u32::from_ne_bytes(*bytes) as usize / size_of::<u32>();
+        for group in room.as_chunks_mut().0.iter_mut().take(count) {
+            *group = self.shown_id(u32::from_ne_bytes(*group)).to_ne_bytes();
         }
     }
 }

@@ -31,8 +31,7 @@ use dunix_linux::stand_in::connect_as_process;
 use dunix_linux::{Errno, Result, messages, place};
 use dunix_transport::Mesh;
 use dunix_wire::Topic;
-use dunix_wire::processes::image::RemoteKind;
-use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, User};
+use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, RemoteKind, User};
 use dunix_wire::processes::{
     CallExtra, CallOutcome, ConnectWish, ProcessesAnswer, ProcessesCall, ProcessesMessage,
     SharedName,
