@@ -114,9 +114,20 @@ impl Asked {
     pub(super) fn intervals(&self, outcome: &Outcome, timers: &mut Timers) {
         if let Some(of_cpu) = self.of_cpu {
             timers.real = running(outcome, &self.real, Unit::Micros);
-            timers.of_cpu = of_cpu.map(|at| outcome.words(at));
+            timers.of_cpu = of_cpu.map(|at| settable(outcome.words(at)));
         }
     }
+}
+
+/// A `struct itimerval` that setitimer(2) takes. Of a span that its count of nanoseconds cannot hold the kernel tells a negative one.
+fn settable([period_s, period_us, left_s, left_us]: [u64; 4]) -> [u64; 4] {
+    const CENTURY: [u64; 2] = [100 * 365 * 86_400, 0];
+    let span = |span: [u64; 2]| {
+        if span.iter().any(|part| part.cast_signed() < 0) { CENTURY } else { span }
+    };
+    let ([period_s, period_us], [left_s, left_us]) =
+        (span([period_s, period_us]), span([left_s, left_us]));
+    [period_s, period_us, left_s, left_us]
 }
 
 fn await_interrupt(script: &mut Script, nr: u64, which: u64) {

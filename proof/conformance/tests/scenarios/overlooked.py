@@ -596,4 +596,14 @@ def borrowed():
     os.kill(holder, signal.SIGKILL), os.wait()
 
 
+def endless():
+    """setitimer(2): timers that are never to expire move, and stop no others."""
+    signal.alarm(1000)
+    for which in [signal.ITIMER_VIRTUAL, signal.ITIMER_PROF] * 2:
+        # For a tick from now the kernel tells of less than nothing.
+        assert ctypes.CDLL(None).setitimer(which, struct.pack("4l", 0, 0, 2**63 - 1, 0), None) == 0
+        move()
+    print(signal.alarm(0) > 900)
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
