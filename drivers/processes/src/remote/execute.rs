@@ -1,6 +1,7 @@
 //! Running a holder's call on an object that has its home here.
 
 use super::arguments::{FCNTL, OWN_OFFSET, PREAD64, PWRITE64, TIOCGPTPEER};
+use super::capture::path_of;
 use super::flock::{self, FLOCK};
 use super::homes::{Object, Purpose};
 use super::ports::SOCKET;
@@ -26,7 +27,7 @@ use rustix::fs::{FileType, Mode, OFlags, SeekFrom, fstat, major, minor};
 use rustix::io::{ReadWriteFlags, pwritev2};
 use rustix::net::sockopt;
 use rustix::pty::OpenptFlags;
-use rustix::termios::{LocalModes, SpecialCodeIndex, isatty};
+use rustix::termios::{LocalModes, SpecialCodeIndex};
 use std::io::IoSlice;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
@@ -318,13 +319,8 @@ impl Node {
                 sockets::connect(&object, &address, cancelled).await
             }
             CallArguments::Read { bytes: 0 } if what == RemoteKind::Socket => Ok(value(0)),
-            // Nobody waits for nothing; of inotify(7) Linux would.
-            CallArguments::Read { bytes: 0 }
-                if what == RemoteKind::Queue && !isatty(&object.original) =>
-            {
-                Err(Errno::INVAL)
-            }
-            CallArguments::Read { bytes: 0 } if !is_file => {
+            // Of the others only inotify(7) waits for nothing.
+            CallArguments::Read { bytes: 0 } if !is_file && !is_inotify(&object) => {
                 Ok(value(rustix::io::read(&object.original, &mut [0; 0])?))
             }
             CallArguments::Read { bytes } if what == RemoteKind::Socket => {
@@ -533,6 +529,10 @@ fn ready_among(object: &Object, events: u16) -> u16 {
     let also =
         if now & 0x1 != 0 { READ_TOO } else { 0 } | if now & 0x4 != 0 { WRITE_TOO } else { 0 };
     (now | also) & (events | UNASKED)
+}
+
+fn is_inotify(object: &Object) -> bool {
+    path_of(object.original.as_fd()).is_ok_and(|link| link == b"anon_inode:inotify")
 }
 
 /// A file: calls do not wait, and its offset lock is the kernel's.
