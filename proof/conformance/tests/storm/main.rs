@@ -60,6 +60,7 @@ impl Programs {
             (COUNTS, COUNTING),
             (MAPS, MAPPING),
             (WRITERS, WRITING),
+            (PIECES, IN_PIECES),
             ("pausers", PAUSING),
             ("semaphores", OPENING),
             ("senders", SENDING),
@@ -174,6 +175,25 @@ for n in range(25):
         at += os.write(1, memoryview(made)[at:])
 END
 for i in 1 2 3 4; do python3 w.py | cksum & done; wait";
+/// The program that reads and writes much at a time.
+const PIECES: &str = "pieces";
+/// Calls that a file's home makes in several pieces: moves bring their process there in between.
+const IN_PIECES: &str = "cat > pieces.py <<'END'
+import os
+data, file, wrong = b''.join(n.to_bytes(4, 'little') for n in range(300_000)), os.memfd_create('m'), 0
+for turn in range(1, 400):
+    new = [data[turn * 3001:], data[:turn * 3001]]
+    whole, parts = b''.join(new), [bytearray(len(part)) for part in new]
+    writes = [(os.write, whole), (os.writev, new), (os.pwrite, whole, 0), (os.pwritev, new, 0)]
+    reads = [(os.read, 2 << 20), (os.readv, parts), (os.pread, 2 << 20, 0), (os.preadv, parts, 0)]
+    for call, *arguments in writes[turn % 4], reads[turn // 4 % 4]:
+        os.lseek(file, 0, os.SEEK_SET)
+        result = call(file, *arguments)
+        wrong += result not in (whole, len(whole))
+    wrong += result != whole and parts != new
+print(wrong, 'wrong')
+END
+python3 pieces.py";
 /// Writers that move again and again with nothing to write: their pipes stay open.
 const PAUSING: &str = "for i in 1 2 3 4 5 6; do
 python3 -uc 'import time; [print(time.sleep(0.6), n) for n in range(5)]' | cksum & done; wait";
@@ -358,7 +378,7 @@ fn is_documented(reason: &str) -> bool {
 
 #[test]
 fn a_storm_shows_to_no_program() -> Result<(), String> {
-    const OTHERS: [&str; 7] = [CONNECTIONS, WITNESS, LOCKS, PARTS, COUNTS, MAPS, WRITERS];
+    const OTHERS: [&str; 8] = [CONNECTIONS, WITNESS, LOCKS, PARTS, COUNTS, MAPS, WRITERS, PIECES];
     storm(1..=1, |program| !OTHERS.contains(&program.name))
 }
 
@@ -379,8 +399,8 @@ fn locks_hold_in_a_storm() -> Result<(), String> {
 }
 
 #[test]
-fn pipes_are_written_in_a_storm() -> Result<(), String> {
-    storm(1..=1, |program| program.name == WRITERS)
+fn pipes_and_files_are_written_in_a_storm() -> Result<(), String> {
+    storm(1..=1, |program| [WRITERS, PIECES].contains(&program.name))
 }
 
 #[test]
