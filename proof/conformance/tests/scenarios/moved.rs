@@ -150,7 +150,8 @@ fn unmapped(lab: &Lab, kind: &str) -> Verdict {
 
 /// signal(7), wait(2): it does nothing, and nobody hears anything, until it is continued.
 fn who_is_stopped_moves_so(lab: &Lab) -> Verdict {
-    same(lab, include_str!("stopped.py"), "")
+    // Its child writes all the time: placed freely, it is moved by the fabric, too, and may be where it is to go already.
+    same_with(lab, &script(include_str!("stopped.py"), "")?, &["--local"])
 }
 
 /// signal(7), socket(7): a call ends by a signal or its time limit, whether its object stays behind or its process comes to it.
