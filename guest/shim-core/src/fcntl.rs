@@ -1,4 +1,4 @@
-//! The commands of fcntl(2) (`asm-generic/fcntl.h`, `linux/fcntl.h`).
+//! The commands of fcntl(2), and the flags of open(2) and its kin (`asm-generic/fcntl.h`, `linux/fcntl.h`).
 #![expect(missing_docs, reason = "the man page has them")]
 
 pub const F_DUPFD: u64 = 0;
@@ -25,7 +25,24 @@ pub const F_GETPIPE_SZ: u64 = 1032;
 pub const F_GET_SEALS: u64 = 1034;
 
 // Flags of open(2) and `F_GETFL`.
+pub const O_ACCMODE: u64 = 3;
+pub const O_RDONLY: u64 = 0;
+pub const O_WRONLY: u64 = 1;
+pub const O_RDWR: u64 = 2;
+pub const O_CREAT: u64 = 0o100;
+pub const O_EXCL: u64 = 0o200;
+pub const O_NOCTTY: u64 = 0o400;
 pub const O_APPEND: u64 = 0o2000;
 pub const O_NONBLOCK: u64 = 0o4000;
 pub const O_ASYNC: u64 = 0o20_000;
+pub const O_DIRECTORY: u64 = 0o200_000;
 pub const O_NOFOLLOW: u64 = 0o400_000;
+pub const O_PATH: u64 = 0o10_000_000;
+
+// Flags of faccessat2(2) and of unlinkat(2).
+pub const AT_EACCESS: u64 = 0x200;
+pub const AT_REMOVEDIR: u64 = 0x200;
+
+// From where lseek(2) counts.
+pub const SEEK_SET: u64 = 0;
+pub const SEEK_CUR: u64 = 1;

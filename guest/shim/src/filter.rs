@@ -4,6 +4,7 @@ use crate::host;
 use core::sync::atomic::{AtomicBool, Ordering};
 use dunix_guest_abi::doorbell::BOOT_FD;
 use dunix_shim_core::bpf::{Bell, GUEST_PROBE, Instruction, Program, STRICT, WIDE, WIDE_PROBE};
+use dunix_shim_core::socket::{SO_TYPE, SOCK_SEQPACKET, SOL_SOCKET};
 use dunix_shim_core::{Errno, nr};
 
 const SET_MODE_FILTER: u64 = 1;
@@ -124,9 +125,6 @@ fn install_code(code: &[Instruction], flags: u64) -> Result<i32, Errno> {
 
 /// Whether the tree was started by a daemon: its socket waits at [`BOOT_FD`].
 pub(crate) fn has_boot_socket() -> bool {
-    const SOL_SOCKET: u64 = 1;
-    const SO_TYPE: u64 = 3;
-    const SOCK_SEQPACKET: u32 = 5;
     let (mut kind, mut bytes) = (0u32, 4u32);
     let args = [
         host::fd_arg(BOOT_FD),

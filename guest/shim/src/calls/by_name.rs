@@ -9,11 +9,10 @@ use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::process::has_daemon;
 use crate::thread::Thread;
+use dunix_shim_core::fcntl::AT_EACCESS;
 use dunix_shim_core::paths::{self, Paths, Place};
 use dunix_shim_core::stat::Stat;
 use dunix_shim_core::{Errno, nr};
-
-const AT_EACCESS: u64 = 0x200;
 
 /// What does the same as a call with a descriptor; for access(2) and its kin that is access(2).
 pub(super) fn twin_of(number: u64) -> Option<u64> {

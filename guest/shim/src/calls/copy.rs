@@ -13,18 +13,16 @@ use crate::host;
 use crate::restart::{self, End};
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
-use dunix_shim_core::fcntl::{F_GETFL, F_GETPIPE_SZ, O_NONBLOCK};
+use dunix_shim_core::fcntl::{
+    F_GETFL, F_GETPIPE_SZ, O_ACCMODE, O_NONBLOCK, O_RDONLY, SEEK_CUR, SEEK_SET,
+};
 use dunix_shim_core::signal::{DEAF, SigSet};
 use dunix_shim_core::{Errno, nr};
 
 /// Bytes that go at a time.
 const CHUNK: usize = 8192;
-const SEEK_SET: u64 = 0;
-const SEEK_CUR: u64 = 1;
 /// For so much there is room in a pipe that can be written to (pipe(7)).
 const PIPE_BUF: usize = 4096;
-const O_ACCMODE: i64 = 3;
-const O_RDONLY: i64 = 0;
 const EAGAIN: i64 = -11;
 
 /// The result of sendfile(2), splice(2), copy_file_range(2) or vmsplice(2) if one of its descriptors lives at another node. Not of
@@ -56,7 +54,7 @@ pub(crate) fn between(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
         }
         nr::VMSPLICE => match call(thread, mask, nr::FCNTL, [first, F_GETFL, 0, 0, 0, 0]) {
             error if error < 0 => error,
-            access if access & O_ACCMODE == O_RDONLY => {
+            access if access.cast_unsigned() & O_ACCMODE == O_RDONLY => {
                 call(thread, mask, nr::READV, [first, second, third, 0, 0, 0])
             }
             _ => call(thread, mask, nr::WRITEV, [first, second, third, 0, 0, 0]),

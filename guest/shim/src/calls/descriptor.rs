@@ -15,11 +15,10 @@ use crate::restart::{self, Earlier};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_REMOTE_FD, REMOTE_FD_WORDS};
 use dunix_shim_core::fcntl::{
-    F_DUPFD, F_DUPFD_CLOEXEC, F_GETOWN, F_GETOWN_EX, F_SETFD, F_SETOWN, F_SETOWN_EX,
+    F_DUPFD, F_DUPFD_CLOEXEC, F_GETOWN, F_GETOWN_EX, F_SETFD, F_SETOWN, F_SETOWN_EX, O_WRONLY,
 };
 use dunix_shim_core::{Errno, nr, proc_path};
 
-pub(super) const O_PATH: u64 = 0o10_000_000;
 const CLOSE_RANGE_UNSHARE: u32 = 2;
 /// How often a FIFO is opened that a move or its deletion brings elsewhere each time; then it is `EREMOTE`.
 const OPENS_MAX: u32 = 64;
@@ -139,7 +138,6 @@ pub(crate) fn note_closed(process: &Process, fd: i32) {
 
 /// Whether the process may have one more descriptor. The kernel looks for a number before it finds that a folder cannot be written.
 pub(super) fn is_any_free() -> bool {
-    const O_WRONLY: u64 = 1;
     host::openat(host::AT_FDCWD, b"/\0", O_WRONLY) != Err(Errno::EMFILE)
 }
 

@@ -12,6 +12,7 @@ use dunix_guest_abi::doorbell::{MEMORY_LIST, MEMORY_LIST_BYTES, OP_PROCESSES};
 use dunix_shim_core::entries::{
     PROCESS_BYTES, process_entry, rename_processes, room_for_rewriting,
 };
+use dunix_shim_core::fcntl::{SEEK_CUR, SEEK_SET};
 use dunix_shim_core::proc_path::write_number;
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
@@ -31,8 +32,6 @@ const ANSWER_BYTES: usize = 8192;
 const PROCESSES_AT: u64 = 1 << 30;
 /// No process has a greater number.
 const LAST: u64 = (1 << 30) - 1;
-const SEEK_SET: u64 = 0;
-const SEEK_CUR: u64 = 1;
 
 /// Lists processes, threads or shared memory, if that is what the descriptor's folder has.
 pub(crate) fn getdents64(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {

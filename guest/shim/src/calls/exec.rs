@@ -21,7 +21,7 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_guest_abi::settings;
 use dunix_guest_abi::signal::MOVE_SIGNAL;
-use dunix_shim_core::fcntl::{F_SETFD, O_NOFOLLOW, O_NONBLOCK};
+use dunix_shim_core::fcntl::{AT_EACCESS, F_SETFD, O_NOFOLLOW, O_NONBLOCK};
 use dunix_shim_core::signal::{SIGNAL_MAX, SigSet};
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr, proc_path, script};
@@ -30,7 +30,6 @@ use dunix_shim_core::{Errno, nr, proc_path, script};
 const ARGUMENTS_MAX: usize = 1 << 20;
 /// Words added before the guest's arguments: solo's own, and two for each interpreter.
 const PREFIX_MAX: usize = SOLO_ARGUMENTS + 2 * script::DEPTH_MAX + 1;
-const AT_EACCESS: u64 = 0x200;
 /// `X_OK` of access(2).
 const MAY_EXECUTE: u64 = 1;
 

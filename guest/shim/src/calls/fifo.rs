@@ -1,17 +1,14 @@
 //! FIFOs of the tree: the kernel opens those whose pipe this node keeps (`EREMOTE` else), and for others
 //! the daemon does.
 
-use super::descriptor::O_PATH;
 use super::remote::{self, Attempt};
 use crate::arch::frame::Context;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::thread::Thread;
-use dunix_shim_core::fcntl::F_SETFD;
-use dunix_shim_core::fcntl::O_NOFOLLOW;
+use dunix_shim_core::fcntl::{F_SETFD, O_NOFOLLOW, O_PATH, O_WRONLY};
 use dunix_shim_core::{Errno, nr};
 
-const O_WRONLY: u64 = 1;
 const FD_CLOEXEC: u64 = 1;
 
 /// Whether an open ended because it was of a FIFO that is not known to be this node's.

@@ -4,6 +4,7 @@
 //! The kernel starts the limit anew with each call, so a call that is issued again waits by ppoll(2) for what is
 //! left, and is then issued so that it does not wait. The object may be at any node.
 
+use super::poll::{POLLIN, POLLOUT};
 use super::remote;
 use crate::arch::gadget::{NOT_BEGUN, Request};
 use crate::arch::syscall;
@@ -13,17 +14,12 @@ use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
 use dunix_shim_core::fcntl::{F_GETFL, O_NONBLOCK};
 use dunix_shim_core::signal::DEAF;
+use dunix_shim_core::socket::{
+    MSG_DONTWAIT, SO_DOMAIN, SO_RCVTIMEO, SO_SNDTIMEO, SO_TYPE, SOCK_STREAM, SOL_SOCKET,
+};
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
-const SOL_SOCKET: u64 = 1;
-const SO_TYPE: u64 = 3;
-const SO_RCVTIMEO: u64 = 20;
-const SO_SNDTIMEO: u64 = 21;
-const SOCK_STREAM: u32 = 1;
-const MSG_DONTWAIT: u64 = 0x40;
-const POLLIN: u32 = 1;
-const POLLOUT: u32 = 4;
 const TCGETS: u64 = 0x5401;
 const ICANON: u32 = 2;
 
@@ -183,7 +179,6 @@ const EINPROGRESS: i64 = -115;
 
 /// What the call answers when its time is over.
 fn when_over(thread: &Thread, request: &Request) -> i64 {
-    const SO_DOMAIN: u64 = 39;
     const AF_UNIX: u32 = 1;
     let fd = request.args[0];
     match request.nr {

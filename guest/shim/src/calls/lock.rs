@@ -17,6 +17,7 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_shim_core::fcntl::{
     F_GETFL, F_GETLK, F_OFD_GETLK, F_OFD_SETLK, F_OFD_SETLKW, F_SETLEASE, F_SETLK, F_SETLKW,
+    O_ACCMODE, O_RDONLY, O_WRONLY, SEEK_CUR,
 };
 use dunix_shim_core::lock::{self, F_RDLCK, F_UNLCK, F_WRLCK, Place};
 use dunix_shim_core::signal::DEAF;
@@ -223,7 +224,6 @@ fn kind_flag(kind: i16) -> u32 {
 
 /// The bytes that are meant, which `flock` then names from the file's beginning; `None` if there are none.
 fn place(thread: &Thread, fd: u64, flock: &mut Flock) -> Option<Place> {
-    const SEEK_CUR: u64 = 1;
     let base = match flock.whence {
         lock::SEEK_SET => 0,
         lock::SEEK_CUR => {
@@ -258,9 +258,6 @@ fn size(thread: &Thread, fd: u64) -> Option<i64> {
 
 /// Whether the descriptor is open for what the lock needs: the host refuses else, before it waits.
 fn may_lock(fd: u64, kind: i16) -> bool {
-    const O_ACCMODE: u64 = 3;
-    const O_RDONLY: u64 = 0;
-    const O_WRONLY: u64 = 1;
     // SAFETY: only asks.
     let flags = unsafe { host::call(nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0]) };
     flags.is_ok_and(|flags| match flags & O_ACCMODE {

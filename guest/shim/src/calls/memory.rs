@@ -3,8 +3,9 @@
 
 use super::Answer;
 use crate::guest::{self, GuestAddr};
-use crate::host;
+use crate::host::{self, MAP_FIXED, MAP_FIXED_NOREPLACE};
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use dunix_shim_core::io::PARTS_MAX;
 use dunix_shim_core::memory::{MADV_GUARD_INSTALL, leaves_mark, outside};
 use dunix_shim_core::{Errno, nr};
 
@@ -90,8 +91,6 @@ pub(crate) fn try_handle(number: u64, args: [u64; 6]) -> Option<Answer> {
 /// process_madvise(2) of the caller itself, with the advices that there are for others. Ends at what fails; returns for how
 /// many bytes it counted.
 pub(crate) fn advise_own(parts: GuestAddr, count: u64, advice: u64) -> Result<u64, Errno> {
-    /// `UIO_MAXIOV`.
-    const PARTS_MAX: u64 = 1024;
     /// `MADV_WILLNEED`, `MADV_COLD`, `MADV_PAGEOUT`, `MADV_COLLAPSE`.
     const ADVICES: [u64; 4] = [3, 20, 21, 25];
     if count > PARTS_MAX {
@@ -137,8 +136,6 @@ fn on_parts(number: u64, args: [u64; 6], parts: [Option<(u64, u64)>; 2]) -> Resu
 }
 
 fn map(mut args: [u64; 6]) -> Result<u64, Errno> {
-    const MAP_FIXED: u64 = 0x10;
-    const MAP_FIXED_NOREPLACE: u64 = 0x10_0000;
     match args[3] {
         flags if flags & MAP_FIXED_NOREPLACE != 0 => Err(Errno::EEXIST),
         flags if flags & MAP_FIXED != 0 => Err(Errno::ENOMEM),

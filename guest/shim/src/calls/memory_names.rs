@@ -18,13 +18,13 @@ use crate::thread::Thread;
 use core::ffi::CStr;
 use core::sync::atomic::{AtomicBool, Ordering};
 use dunix_guest_abi::doorbell::{MEMORY_LINK, MEMORY_REACH};
+use dunix_shim_core::fcntl::AT_REMOVEDIR;
 use dunix_shim_core::memory_path::{FOLDER, MemoryPath};
 use dunix_shim_core::paths::{self, Paths, Place};
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
 const ITSELF: &CStr = c"/dev/shm";
-const AT_REMOVEDIR: u64 = 0x200;
 
 /// The process has worked in `/dev/shm` itself, or had it open: its relative paths are looked at from then on.
 static IS_NEAR: AtomicBool = AtomicBool::new(false);

@@ -1,19 +1,17 @@
 //! Files that are made without a name (`O_TMPFILE` of open(2)). The kernel cannot ask every file system for one, the fabric's among them: these
 //! know what is meant by a certain kind of name. On others a name is taken away at once.
 
-use super::{Answer, blocking_here, descriptor, shared_memory};
+use super::{Answer, blocking_here, shared_memory};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
 use dunix_guest_abi::tree;
+use dunix_shim_core::fcntl::{O_CREAT, O_DIRECTORY, O_EXCL, O_PATH};
 use dunix_shim_core::stat::S_IFREG;
 use dunix_shim_core::{Errno, nr};
 
-const O_CREAT: u64 = 0o100;
-const O_EXCL: u64 = 0o200;
-const O_DIRECTORY: u64 = 0o200_000;
 /// The flag proper: `O_TMPFILE` has `O_DIRECTORY` as well.
 const TMPFILE: u64 = 0o20_000_000;
 const DIGITS: usize = 16;
@@ -40,7 +38,7 @@ pub(crate) fn open(number: u64, args: [u64; 6]) -> Result<u64, Errno> {
         nr::OPEN => (host::AT_FDCWD, args[0], args[1], args[2]),
         _ => (args[0], args[1], args[2], args[3]),
     };
-    let as_handle = descriptor::O_PATH | O_DIRECTORY | host::O_CLOEXEC;
+    let as_handle = O_PATH | O_DIRECTORY | host::O_CLOEXEC;
     // SAFETY: looks the guest's own path up.
     let folder = unsafe { host::call(nr::OPENAT, [folder, path, as_handle, 0, 0, 0]) }?;
     let made = make(folder, flags & !(TMPFILE | O_DIRECTORY) | O_CREAT | O_EXCL, mode);

@@ -19,11 +19,10 @@ use crate::host;
 use crate::process::has_process_files;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_DESCRIBE, PATH_BYTES, PROC_LISTS, PROCESS_FILES};
+use dunix_shim_core::fcntl::{O_ACCMODE, O_PATH};
 use dunix_shim_core::proc_path::{self, ProcPath};
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
-
-const O_ACCMODE: u64 = 3;
 
 /// A call and its arguments.
 type Call = (u64, [u64; 6]);
@@ -86,7 +85,7 @@ fn open_list(
 #[inline(never)] // Its path would be on the stack of every call.
 pub(super) fn has_whole_lists() -> bool {
     let is_there = |path: Path| {
-        let flags = descriptor::O_PATH | host::O_CLOEXEC;
+        let flags = O_PATH | host::O_CLOEXEC;
         host::openat(host::AT_FDCWD, path.with_zero(), flags).map(host::close).is_ok()
     };
     has_process_files() && Path::join(&[PROCESS_FILES.as_bytes(), b"/tcp"]).is_ok_and(is_there)

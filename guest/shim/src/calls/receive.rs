@@ -12,24 +12,18 @@ use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::process::has_daemon;
 use crate::thread::Thread;
+use dunix_shim_core::io::PARTS_MAX;
 use dunix_shim_core::nr;
 use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::socket::{MESSAGE_BYTES, MSG_DONTWAIT, MSG_PEEK, MSG_WAITALL, MSG_WAITFORONE};
 use dunix_shim_core::time::Time;
 
-const MSG_PEEK: u64 = 2;
-const MSG_DONTWAIT: u64 = 0x40;
-const MSG_WAITALL: u64 = 0x100;
-const MSG_WAITFORONE: u64 = 0x1_0000;
-/// Bytes of `struct mmsghdr`.
-const MESSAGE_BYTES: u64 = 64;
 /// Words of `struct msghdr`: the vector, its parts, control messages, their bytes, flags.
 pub(super) const VECTOR_AT: usize = 2;
 pub(super) const PARTS_AT: usize = 3;
 pub(super) const CONTROL_AT: usize = 4;
 pub(super) const CONTROL_BYTES_AT: usize = 5;
 const FLAGS_AT: usize = 6;
-/// Most parts of a vector (`UIO_MAXIOV`).
-const PARTS_MAX: u64 = 1024;
 
 /// Handles a call that waits for more than one message, or for all bytes of one.
 pub(crate) fn try_handle(

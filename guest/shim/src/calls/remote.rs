@@ -20,7 +20,12 @@ use dunix_guest_abi::doorbell::{
     REMOTE_BACKGROUND, REMOTE_BYTES_MAX, REMOTE_NOT, RemoteCall,
 };
 use dunix_shim_core::fcntl::{F_GETFD, F_SETFD, F_SETFL, F_SETSIG, O_ASYNC};
+use dunix_shim_core::io::{Io, PARTS_MAX};
 use dunix_shim_core::signal::{DEAF, SIGPIPE, SIGXFSZ, SigSet};
+use dunix_shim_core::socket::{
+    MESSAGE_COUNT_AT, MSG_DONTWAIT, MSG_NOSIGNAL, MSG_PEEK, MSG_WAITALL, MSG_WAITFORONE, SO_TYPE,
+    SOCK_STREAM,
+};
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr, table};
 
@@ -32,7 +37,7 @@ const EPIPE: i64 = -32;
 pub(crate) fn takes(thread: &Thread, number: u64, args: &[u64; 6]) -> bool {
     let (process, fd) = (thread.process(), host::int_arg(args[0]));
     table::is_at_home(number, args[1]) && process.remote.has(fd)
-        || spread::may_use(process, number, fd)
+        || spread::may_use(process, number, args)
 }
 
 /// How a call at the home ended.
@@ -364,35 +369,31 @@ fn signal_as_set([fd, command, value, ..]: [u64; 6]) {
 
 /// How many bytes a call goes on for until all are moved; `None`: any count is its end.
 fn bytes_wanted(number: u64, args: &[u64; 6]) -> Option<u64> {
-    const MSG_WAITALL: u64 = 0x100;
-    const MSG_PEEK: u64 = 0x2;
     match number {
-        nr::WRITE | nr::PWRITE64 | nr::SENDTO => Some(args[2]),
-        nr::WRITEV | nr::PWRITEV | nr::PWRITEV2 => vector_bytes(args[1], args[2]),
+        nr::SENDTO => Some(args[2]),
         nr::SENDMSG => {
             let [_, _, vector, parts] = guest::read::<[u64; 4]>(GuestAddr(args[1])).ok()?;
             vector_bytes(vector, parts)
         }
         nr::RECVFROM if args[3] & (MSG_WAITALL | MSG_PEEK) == MSG_WAITALL => Some(args[2]),
-        _ => None,
+        _ => bytes_of(Io::of(number, args).filter(|io| io.writes)?, args),
     }
 }
 
 /// Whether a read has room for more than it has got, and is one of a regular file: that comes short at the file's end only.
 #[inline(never)] // It asks the home in turn.
 fn reads_on(thread: &Thread, number: u64, args: &[u64; 6], done: u64) -> bool {
-    let room = match number {
-        nr::READ | nr::PREAD64 => Some(args[2]),
-        nr::READV | nr::PREADV | nr::PREADV2 => vector_bytes(args[1], args[2]),
-        _ => None,
-    };
+    let room = Io::of(number, args).and_then(|io| bytes_of(io, args));
     let is_regular = |stat: Stat| stat.file_type() == FileType::Regular;
     room > Some(done) && status(thread, DEAF, host::int_arg(args[0])).is_ok_and(is_regular)
 }
 
-pub(super) fn vector_bytes(vector: u64, parts: u64) -> Option<u64> {
-    /// Most parts of a vector (`UIO_MAXIOV`).
-    const PARTS_MAX: u64 = 1024;
+/// How many bytes the buffers of a call have; `None`: its kernel is to refuse it.
+pub(super) fn bytes_of(io: Io, args: &[u64; 6]) -> Option<u64> {
+    if io.is_vector { vector_bytes(args[1], args[2]) } else { Some(args[2]) }
+}
+
+fn vector_bytes(vector: u64, parts: u64) -> Option<u64> {
     if parts > PARTS_MAX {
         return None;
     }
@@ -405,7 +406,6 @@ pub(super) fn vector_bytes(vector: u64, parts: u64) -> Option<u64> {
 }
 
 fn raises_sigpipe(number: u64, args: &[u64; 6]) -> bool {
-    const MSG_NOSIGNAL: u64 = 0x4000;
     match number {
         nr::WRITE | nr::WRITEV | nr::PWRITEV2 => true,
         nr::SENDTO => args[3] & MSG_NOSIGNAL == 0,
@@ -416,17 +416,11 @@ fn raises_sigpipe(number: u64, args: &[u64; 6]) -> bool {
 
 /// Whether a descriptor is a socket that is no stream: Linux raises no SIGPIPE for those.
 fn has_messages(thread: &Thread, fd: u64) -> bool {
-    const SO_TYPE: u64 = 3;
-    const SOCK_STREAM: u32 = 1;
     limit::option(thread, fd, SO_TYPE).is_some_and(|kind: u32| kind != SOCK_STREAM)
 }
 
 /// recvmmsg(2), sendmmsg(2): message by message. An error after the first ends the call with the count.
 pub(super) fn messages(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) -> i64 {
-    /// Where a message's bytes are counted in `struct mmsghdr`.
-    const COUNT_AT: u64 = 56;
-    const MSG_DONTWAIT: u64 = 0x40;
-    const MSG_WAITFORONE: u64 = 0x10000;
     let [fd, _, _, mut flags, ..] = args;
     let one = if number == nr::RECVMMSG { nr::RECVMSG } else { nr::SENDMSG };
     let mut done = 0;
@@ -435,7 +429,7 @@ pub(super) fn messages(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6
         if result < 0 {
             return if done > 0 { done } else { result };
         }
-        let _ = guest::write(at.plus(COUNT_AT), &host::uint_arg(result.unsigned_abs()));
+        let _ = guest::write(at.plus(MESSAGE_COUNT_AT), &host::uint_arg(result.unsigned_abs()));
         if flags & MSG_WAITFORONE != 0 {
             flags |= MSG_DONTWAIT;
         }

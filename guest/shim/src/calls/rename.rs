@@ -5,12 +5,11 @@
 
 use super::{Answer, blocking};
 use crate::arch::frame::Context;
-use crate::host;
+use crate::host::{self, AT_FDCWD};
 use dunix_shim_core::{Errno, nr};
 
 /// How often another node may be faster.
 const TRIES_MAX: u32 = 16;
-const AT_FDCWD: u64 = (-100_i64).cast_unsigned();
 
 /// Renames; `args` are those of the call.
 pub(crate) fn rename(context: &Context, number: u64, args: [u64; 6]) -> Answer {

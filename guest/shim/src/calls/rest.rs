@@ -12,18 +12,12 @@ use crate::restart::{self, Earlier, End};
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::REMOTE_BYTES_MAX;
+use dunix_shim_core::io::{Io, PARTS_MAX};
 use dunix_shim_core::nr;
 use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::socket::{MESSAGE_BYTES, MESSAGE_COUNT_AT, MSG_PEEK, MSG_WAITALL};
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::time::Time;
-
-const MSG_PEEK: u64 = 2;
-const MSG_WAITALL: u64 = 0x100;
-/// Bytes of `struct mmsghdr`, and where the kernel counts a message's bytes.
-const MESSAGE_BYTES: u64 = 64;
-const MESSAGE_COUNT_AT: u64 = 56;
-/// Most parts of a vector (`UIO_MAXIOV`).
-const PARTS_MAX: u64 = 1024;
 
 /// What of a call remains after a count.
 enum Rest {
@@ -64,10 +58,8 @@ impl<'a> Transfer<'a> {
         host::int_arg(self.args[0])
     }
 
-    /// Whether the fourth argument says where in a file the bytes are.
-    fn has_offset(&self) -> bool {
-        matches!(self.number, nr::PREAD64 | nr::PWRITE64 | nr::PREADV | nr::PWRITEV)
-            || matches!(self.number, nr::PREADV2 | nr::PWRITEV2) && self.args[3] != u64::MAX
+    fn io(&self) -> Option<Io> {
+        Io::of(self.number, &self.args)
     }
 
     /// Completes the call, whose first turn a move signal ended with `result`.
@@ -88,8 +80,8 @@ impl<'a> Transfer<'a> {
             if !end.is_cut {
                 return done;
             }
-            if self.has_offset() {
-                self.args[3] = self.args[3].wrapping_add(count);
+            if let Some(offset) = self.io().and_then(|io| io.offset) {
+                self.args[3] = offset.wrapping_add(count);
             }
             match self.rest(count) {
                 Rest::Nothing => return done,
@@ -155,27 +147,20 @@ impl<'a> Transfer<'a> {
     /// What remains of the call after `count` bytes (or messages).
     fn rest(&self, count: u64) -> Rest {
         let [_, second, third, fourth, ..] = self.args;
-        // Its home has done some pieces, and the process has come there.
-        let is_of_file =
-            || count.is_multiple_of(REMOTE_BYTES_MAX) && file_type(self.fd()) == FileType::Regular;
+        if let Some(io) = self.io() {
+            return match self.goes_on(io, count) {
+                true if io.is_vector => Rest::Parts(second, third),
+                true => Rest::Onward(Some(1), 2),
+                false => Rest::Nothing,
+            };
+        }
         match self.number {
-            nr::READ | nr::WRITE | nr::PREAD64 | nr::PWRITE64 if is_of_file() => {
-                Rest::Onward(Some(1), 2)
-            }
-            nr::READV | nr::PREADV | nr::PREADV2 if is_of_file() => Rest::Parts(second, third),
-            // Its parts would lose its flags.
-            nr::PWRITEV2 if self.args[5] != 0 && is_of_file() => Rest::Nothing,
-            nr::WRITEV | nr::PWRITEV | nr::PWRITEV2 if is_of_file() => Rest::Parts(second, third),
-            nr::WRITE if takes_all(self.fd()) => Rest::Onward(Some(1), 2),
             nr::SENDTO => Rest::Onward(Some(1), 2),
-            nr::WRITEV | nr::PWRITEV2 if takes_all(self.fd()) => Rest::Parts(second, third),
             nr::SENDMSG => match vector_of(second) {
                 Some((vector, parts)) => Rest::Parts(vector, parts),
                 None => Rest::Nothing,
             },
             nr::SENDMMSG => Rest::Messages,
-            nr::READ if gives_all(self.fd()) => Rest::Onward(Some(1), 2),
-            nr::READV | nr::PREADV2 if gives_all(self.fd()) => Rest::Parts(second, third),
             nr::GETRANDOM => Rest::Onward(Some(0), 1),
             nr::RECVFROM
                 if fourth & MSG_WAITALL != 0 && limit::is_stream(self.thread, self.args[0]) =>
@@ -194,6 +179,15 @@ impl<'a> Transfer<'a> {
             nr::COPY_FILE_RANGE => Rest::Onward(None, 4),
             _ => Rest::Nothing,
         }
+    }
+
+    /// Whether a read or write would not have ended with `count` bytes by itself.
+    fn goes_on(&self, io: Io, count: u64) -> bool {
+        if count.is_multiple_of(REMOTE_BYTES_MAX) && file_type(self.fd()) == FileType::Regular {
+            // Its home has done some pieces, and the process has come there. The parts of a write would lose its flags.
+            return !io.writes || io.flags == 0;
+        }
+        if io.writes { takes_all(self.fd()) } else { gives_all(self.fd()) }
     }
 
     /// Moves what a vector holds behind its first `skip` bytes; returns how much that was.
@@ -228,14 +222,10 @@ impl<'a> Transfer<'a> {
     /// # Safety
     /// As for [`Transfer::complete`].
     unsafe fn part(&self, [start, bytes]: [u64; 2], done: i64) -> i64 {
-        let offset = self.args[3].wrapping_add_signed(done);
-        let (number, fourth) = match self.number {
-            nr::PREADV | nr::PREADV2 if self.has_offset() => (nr::PREAD64, offset),
-            _ if self.has_offset() => (nr::PWRITE64, offset),
-            nr::SENDMSG => (nr::SENDTO, self.args[2]),
-            nr::SENDMMSG => (nr::SENDTO, self.args[3]),
-            nr::READV | nr::PREADV2 => (nr::READ, 0),
-            _ => (nr::WRITE, 0),
+        let (number, fourth) = match self.io() {
+            Some(io) => (io.plain_number(), io.offset.unwrap_or(0).wrapping_add_signed(done)),
+            None if self.number == nr::SENDMSG => (nr::SENDTO, self.args[2]),
+            None => (nr::SENDTO, self.args[3]),
         };
         let args = [self.args[0], start, bytes, fourth, 0, 0];
         let part = Transfer::new(self.thread, self.mask, number, args, self.start);

@@ -5,7 +5,7 @@ use super::remote::{self, Attempt};
 use super::{Answer, blocking, descriptor, memory_names, prompt, spread};
 use crate::arch::frame::Context;
 use crate::doorbell::node_facts;
-use crate::host;
+use crate::host::{self, MAP_ANONYMOUS, MAP_SHARED, PROT_WRITE};
 use crate::park;
 use crate::thread::Thread;
 use core::cell::Cell;
@@ -14,14 +14,11 @@ use dunix_guest_abi::doorbell::{
     MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_LOOK, MEMORY_OPEN, MEMORY_UNLINK,
 };
 use dunix_guest_abi::tree;
+use dunix_shim_core::fcntl::{O_CREAT, O_PATH, O_RDONLY, O_RDWR, O_WRONLY};
 use dunix_shim_core::memory_path::MemoryPath;
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
-const O_RDONLY: u64 = 0;
-const O_WRONLY: u64 = 1;
-const O_RDWR: u64 = 2;
-const O_CREAT: u64 = 0o100;
 /// Of access(2).
 const READ_OK: u64 = 4;
 const WRITE_OK: u64 = 2;
@@ -143,7 +140,7 @@ fn access_elsewhere(thread: &Thread, context: &Context, path: &MemoryPath, wante
         }
         0 => return Attempt::Ended(0),
         // Only its own node can tell.
-        _ if FileType::of(mode) != FileType::Regular => descriptor::O_PATH,
+        _ if FileType::of(mode) != FileType::Regular => O_PATH,
         READ_OK => O_RDONLY,
         WRITE_OK => O_WRONLY,
         _ => O_RDWR,
@@ -208,11 +205,8 @@ pub(crate) fn is_missing(answer: &Answer) -> bool {
     matches!(answer, Answer::Return(result) if *result == Errno::ENOENT.as_result())
 }
 
-const MAP_SHARED: u64 = 1;
-
 /// Whether it matters where mmap(2) is called: it shares a file, or maps one of another node.
 pub(crate) fn is_about_place(thread: &Thread, args: &[u64; 6]) -> bool {
-    const MAP_ANONYMOUS: u64 = 0x20;
     let is_shared = || args[3] & MAP_SHARED != 0;
     args[3] & MAP_ANONYMOUS == 0
         && (is_shared() || thread.process().remote.has(host::int_arg(args[4])))
@@ -221,7 +215,6 @@ pub(crate) fn is_about_place(thread: &Thread, args: &[u64; 6]) -> bool {
 /// mmap(2) [where it matters](is_about_place): little shared memory comes to whoever maps it; else the process goes to where the memory is, and the
 /// host maps it.
 pub(crate) fn follow(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {
-    const PROT_WRITE: u64 = 2;
     let fd = host::int_arg(args[4]);
     if thread.process().remote.has(fd)
         && let Some(answer) = unless_here(remote::map(thread, context.mask, nr::MMAP, args))

@@ -17,7 +17,11 @@ use dunix_guest_abi::doorbell::{
     OP_SENT, REMOTE_FD_WORDS,
 };
 use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_NONBLOCK};
+use dunix_shim_core::io::PARTS_MAX;
 use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::socket::{
+    MESSAGE_BYTES, MSG_FASTOPEN, SO_DOMAIN, SO_PASSCRED, SO_PEERCRED, SO_PROTOCOL, SOL_SOCKET,
+};
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr};
 
@@ -27,12 +31,6 @@ const AF_INET6: u8 = 10;
 const CONTROL_BYTES_MAX: usize = 4096;
 /// Most descriptors that one message carries (`SCM_MAX_FD`).
 const DESCRIPTORS_MAX: usize = 253;
-const SOL_SOCKET: u32 = 1;
-const SO_PASSCRED: u32 = 16;
-const SO_PEERCRED: u32 = 17;
-const SO_DOMAIN: u32 = 39;
-/// Of sendto(2): it connects, too.
-const MSG_FASTOPEN: u64 = 0x2000_0000;
 const AF_UNIX: u32 = 1;
 const SCM_RIGHTS: u32 = 1;
 const SCM_CREDENTIALS: u32 = 2;
@@ -176,11 +174,7 @@ fn find_unsettled<T>(number: u64, args: [u64; 6], visit: impl Fn(u16) -> Option<
 
 /// Where the messages of a sendmmsg(2) or recvmmsg(2) are.
 pub(super) fn messages(args: [u64; 6]) -> impl Iterator<Item = GuestAddr> {
-    /// Bytes of `struct mmsghdr`.
-    const MESSAGE_BYTES: u64 = 64;
-    /// Most messages of a call (`UIO_MAXIOV`).
-    const MESSAGES_MAX: u64 = 1024;
-    let count = u64::from(host::uint_arg(args[2])).min(MESSAGES_MAX);
+    let count = u64::from(host::uint_arg(args[2])).min(PARTS_MAX);
     (0..count).map(move |index| GuestAddr(args[1]).plus(index * MESSAGE_BYTES))
 }
 
@@ -273,8 +267,8 @@ pub(crate) fn is_about_relay(number: u64, args: [u64; 6]) -> bool {
 /// Whether that is so of its names or options: the socket alone has time limits and marks of its own.
 fn is_question(number: u64, args: [u64; 6]) -> bool {
     /// `SO_ERROR`, `SO_OOBINLINE`, `SO_RCVLOWAT`, `SO_RCVTIMEO` and `SO_SNDTIMEO` in both forms, `SO_PEEK_OFF`.
-    const OF_THE_SOCKET: [u32; 8] = [4, 10, 18, 20, 21, 66, 67, 42];
-    let [level, option] = [args[1], args[2]].map(host::uint_arg);
+    const OF_THE_SOCKET: [u64; 8] = [4, 10, 18, 20, 21, 66, 67, 42];
+    let [level, option] = option_named(args);
     let is_asked = || match number {
         nr::GETSOCKNAME | nr::GETPEERNAME => true,
         nr::CONNECT => unix::Name::of(args).is_none(),
@@ -282,6 +276,11 @@ fn is_question(number: u64, args: [u64; 6]) -> bool {
         _ => false,
     };
     has_connections() && is_asked() && domain_of(args[0]) == Ok(AF_UNIX)
+}
+
+/// The level and the name of the option that getsockopt(2) or setsockopt(2) is about.
+fn option_named(args: [u64; 6]) -> [u64; 2] {
+    [args[1], args[2]].map(|arg| host::uint_arg(arg).into())
 }
 
 /// Has a connection's home answer such a [question](is_question); `None`: it is none.
@@ -305,7 +304,7 @@ pub(crate) fn ask_connection(
 fn peer_credentials(args: [u64; 6]) -> Result<u64, Errno> {
     // SAFETY: the guest's own call; does not wait.
     let result = unsafe { host::call(nr::GETSOCKOPT, args) }?;
-    if [args[1], args[2]].map(host::uint_arg) == [SOL_SOCKET, SO_PEERCRED] {
+    if option_named(args) == [SOL_SOCKET, SO_PEERCRED] {
         let at = GuestAddr(args[3]);
         let pid: u32 = guest::read(at)?;
         guest::write(at, &super::other::from_host(pid))?;
@@ -317,7 +316,7 @@ fn peer_credentials(args: [u64; 6]) -> Result<u64, Errno> {
 fn pass_credentials(args: [u64; 6]) -> Result<u64, Errno> {
     // SAFETY: the guest's own call; does not wait.
     let result = unsafe { host::call(nr::SETSOCKOPT, args) }?;
-    if [args[1], args[2]].map(host::uint_arg) == [SOL_SOCKET, SO_PASSCRED]
+    if option_named(args) == [SOL_SOCKET, SO_PASSCRED]
         && guest::read::<u32>(GuestAddr(args[3]))? != 0
         && domain_of(args[0]) == Ok(AF_UNIX)
     {
@@ -329,7 +328,6 @@ fn pass_credentials(args: [u64; 6]) -> Result<u64, Errno> {
 /// Whether a sendmsg(2) asks the kernel for all of its sockets of TCP or UDP (sock_diag(7)), which are one node's.
 fn asks_for_ports([fd, message, ..]: [u64; 6]) -> bool {
     const AF_NETLINK: u8 = 16;
-    const SO_PROTOCOL: u32 = 38;
     const NETLINK_SOCK_DIAG: u32 = 4;
     const SOCK_DIAG_BY_FAMILY: u8 = 20;
     /// The higher byte of `NLM_F_DUMP`.
@@ -352,12 +350,11 @@ fn domain_of(fd: u64) -> Result<u32, Errno> {
 }
 
 /// An option of `SOL_SOCKET` that is a number.
-fn option_of(fd: u64, option: u32) -> Result<u32, Errno> {
+fn option_of(fd: u64, option: u64) -> Result<u32, Errno> {
     let (mut value, mut bytes) = (0_u32, size_of::<u32>());
     let to = [(&raw mut value) as u64, (&raw mut bytes) as u64];
-    let option = [SOL_SOCKET, option].map(u64::from);
     // SAFETY: writes both, with their sizes.
-    unsafe { host::call(nr::GETSOCKOPT, [fd, option[0], option[1], to[0], to[1], 0]) }?;
+    unsafe { host::call(nr::GETSOCKOPT, [fd, SOL_SOCKET, option, to[0], to[1], 0]) }?;
     // What the kernel wrote is not the compiler's to guess.
     Ok(core::hint::black_box(value))
 }
@@ -374,7 +371,7 @@ fn for_messages(control: &mut [u8], mut visit: impl FnMut(u32, &mut [u8])) {
             return;
         }
         let end = control.len().min(at.saturating_add(len));
-        if level == SOL_SOCKET
+        if u64::from(level) == SOL_SOCKET
             && let Some(payload) = control.get_mut(at + CMSG_HEADER_BYTES..end)
         {
             visit(kind, payload);
@@ -513,7 +510,6 @@ fn receive_message(thread: &Thread, context: &Context, args: [u64; 6]) -> Option
 
 /// Sees to what a call of the guest's has received from queues of this node, if it was one that receives messages.
 pub(crate) fn received_here(thread: &Thread, request: &Request, result: i64) {
-    const MESSAGE_BYTES: u64 = 64;
     let [_, at, second, fourth, ..] = request.args;
     let (messages, flags) = match request.nr {
         nr::RECVMSG => (1, second),

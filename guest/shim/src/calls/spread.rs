@@ -10,6 +10,7 @@ use crate::host;
 use crate::process::{Process, has_daemon};
 use core::sync::atomic::Ordering;
 use dunix_shim_core::fcntl::F_GET_SEALS;
+use dunix_shim_core::io::Io;
 use dunix_shim_core::nr;
 
 /// Whether other nodes may use pages of files of this one.
@@ -23,11 +24,8 @@ pub(super) fn may_be(process: &Process, fd: i32) -> bool {
 }
 
 /// Whether a call may read or write such a file.
-pub(super) fn may_use(process: &Process, number: u64, fd: i32) -> bool {
-    let reads = matches!(number, nr::READ | nr::READV | nr::PREAD64 | nr::PREADV | nr::PREADV2);
-    let writes =
-        matches!(number, nr::WRITE | nr::WRITEV | nr::PWRITE64 | nr::PWRITEV | nr::PWRITEV2);
-    (reads || writes) && may_be(process, fd)
+pub(super) fn may_use(process: &Process, number: u64, args: &[u64; 6]) -> bool {
+    may_be(process, host::int_arg(args[0])) && Io::of(number, args).is_some()
 }
 
 /// Looks at a descriptor that the process has come by.

@@ -16,7 +16,7 @@ use dunix_guest_abi::doorbell::{
     DEAF_TO_TTIN, DEAF_TO_TTOU, OP_BACKGROUND, OP_OPEN_TERMINAL, OP_TERMINAL, OPENED_REMOTE,
     REMOTE_BACKGROUND,
 };
-use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_ASYNC, O_NONBLOCK};
+use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_ASYNC, O_NOCTTY, O_NONBLOCK};
 use dunix_shim_core::signal::{DEAF, SIGTTIN, SIGTTOU, SigSet};
 use dunix_shim_core::{Errno, nr};
 
@@ -31,7 +31,6 @@ const TIOCNOTTY: u64 = 0x5422;
 const TIOCGSID: u64 = 0x5429;
 const FIONBIO: u64 = 0x5421;
 pub(super) const FIOASYNC: u64 = 0x5452;
-const O_NOCTTY: u64 = 0o400;
 /// Opens the other side of a terminal by its master.
 const TIOCGPTPEER: u64 = 0x5441;
 

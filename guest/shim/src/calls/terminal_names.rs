@@ -10,6 +10,7 @@ use crate::host;
 use crate::park;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{TERMINAL_LOOK, TERMINAL_MADE, TERMINAL_OPEN, TERMINAL_REACH};
+use dunix_shim_core::fcntl::O_PATH;
 use dunix_shim_core::paths::{self, Paths};
 use dunix_shim_core::stat::Stat;
 use dunix_shim_core::{Errno, nr, proc_path};
@@ -71,7 +72,7 @@ fn elsewhere(
     let Paths::Uses(place) = paths::of(number, &args)? else { return None };
     let (next, mut stat) = (args[place.at + 1], Stat::default());
     let (wish, flags) = match number {
-        nr::OPEN | nr::OPENAT if next & descriptor::O_PATH == 0 => (TERMINAL_OPEN, next),
+        nr::OPEN | nr::OPENAT if next & O_PATH == 0 => (TERMINAL_OPEN, next),
         nr::STAT | nr::LSTAT | nr::NEWFSTATAT | nr::STATX => (TERMINAL_LOOK, 0),
         nr::ACCESS | nr::FACCESSAT | nr::FACCESSAT2 => (TERMINAL_LOOK, 0),
         // They fail for all that is there.

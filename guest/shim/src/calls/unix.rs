@@ -1,7 +1,6 @@
 //! Unix sockets by name (unix(7)): the file is the fabric's, the socket behind it one node's, which the
 //! daemon finds. Abstract names are the fabric's, too.
 
-use super::descriptor::O_PATH;
 use super::limit::option;
 use super::remote::{self, Attempt};
 use super::{Answer, socket};
@@ -16,8 +15,9 @@ use dunix_guest_abi::doorbell::{
     CONNECT_AT_ONCE, CONNECT_NAMED, CONNECT_WITH_CREDENTIALS, OP_NAME_BOUND, OP_NAME_CLAIM,
     SEND_NAMED,
 };
-use dunix_shim_core::fcntl::{F_GETFL, O_NOFOLLOW, O_NONBLOCK};
+use dunix_shim_core::fcntl::{F_GETFL, O_NOFOLLOW, O_NONBLOCK, O_PATH};
 use dunix_shim_core::signal::DEAF;
+use dunix_shim_core::socket::{MSG_DONTWAIT, SO_PASSCRED, SO_TYPE, SOCK_DGRAM};
 use dunix_shim_core::{Errno, nr};
 
 const AF_UNIX: u8 = 1;
@@ -25,12 +25,8 @@ const AF_UNIX: u8 = 1;
 const ADDRESS_BYTES: usize = 110;
 /// Where the name begins.
 const NAME_AT: usize = 2;
-const SO_TYPE: u64 = 3;
-const SOCK_DGRAM: u32 = 2;
 /// Bytes of a name that the kernel gives: a zero and five digits.
 const AUTOBOUND: usize = 6;
-const SO_PASSCRED: u64 = 16;
-const MSG_DONTWAIT: u64 = 0x40;
 /// How often a connection is tried that a move interrupts each time; then it is `ECONNREFUSED`.
 const TURNS_MAX: u32 = 64;
 
