@@ -2,6 +2,7 @@
 
 use dunix_ids::{Ino, VolumeId};
 use dunix_wire::locks::LockKind;
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use std::{
     fs::File,
     io::{self, Read},
@@ -131,23 +132,19 @@ fn entry(line: &str) -> Option<Entry> {
 /// The file of the tree that a descriptor of a process is open on, and the tree's number there. Asks
 /// nobody who might wait for the tree.
 pub(crate) fn file_of(host_pid: u32, descriptor: i32) -> Option<(Device, Ino)> {
-    let read = |name: String| std::fs::read_to_string(format!("/proc/{host_pid}/{name}")).ok();
-    let info = read(format!("fdinfo/{descriptor}"))?;
-    let value = |name: &str| info.lines().find_map(|line| line.strip_prefix(name));
-    let ino = Ino(value("ino:")?.trim().parse().ok()?);
-    let mount = value("mnt_id:")?.trim();
-    Some((device_of(&read("mountinfo".to_owned())?, mount)?, ino))
+    let link = format!("/proc/{host_pid}/fd/{descriptor}");
+    let file = statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
+    let device = (file.stx_dev_major, file.stx_dev_minor);
+    let mounts = std::fs::read_to_string(format!("/proc/{host_pid}/mountinfo")).ok()?;
+    is_of_tree(&mounts, device).then_some((device, Ino(file.stx_ino)))
 }
 
-/// The number of the file system of a mount, if that is the tree.
-fn device_of(mounts: &str, mount: &str) -> Option<Device> {
-    let line = mounts.lines().find(|line| line.split(' ').next() == Some(mount))?;
-    let (before, after) = line.split_once(" - ")?;
-    if !after.starts_with("fuse.dunix ") {
-        return None;
-    }
-    let (major, minor) = before.split(' ').nth(2)?.split_once(':')?;
-    Some((major.parse().ok()?, minor.parse().ok()?))
+/// Whether a file system is one of the tree's, by a list of mounts.
+fn is_of_tree(mounts: &str, (major, minor): Device) -> bool {
+    let number = format!("{major}:{minor}");
+    let line = mounts.lines().find(|line| line.split(' ').nth(2) == Some(&number));
+    line.and_then(|line| line.split_once(" - "))
+        .is_some_and(|(_, kind)| kind.starts_with("fuse.dunix "))
 }
 
 #[cfg(test)]
@@ -184,9 +181,9 @@ mod tests {
         let mounts = "36 1 0:45 / / rw,nosuid - fuse.dunix dunix rw,user_id=0\n\
             37 36 0:5 / /dev rw - tmpfs dunix rw\n\
             38 36 0:6 / /mnt rw - fuse other rw\n";
-        assert_eq!(device_of(mounts, "36"), Some((0, 45)));
-        assert_eq!(device_of(mounts, "37"), None);
-        assert_eq!(device_of(mounts, "38"), None, "a guest's own");
-        assert_eq!(device_of(mounts, "3"), None);
+        assert!(is_of_tree(mounts, (0, 45)));
+        assert!(!is_of_tree(mounts, (0, 5)));
+        assert!(!is_of_tree(mounts, (0, 6)), "a guest's own");
+        assert!(!is_of_tree(mounts, (0, 4)));
     }
 }
