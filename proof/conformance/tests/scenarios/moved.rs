@@ -96,11 +96,16 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 const MODULE: &str = "
 import os, subprocess
 IS_FABRIC = os.path.exists('/dev/dunix')
+def node(pid):
+    return [line.split()[1] for line in open(f'/proc/{pid}/status') if line.startswith('Node:')][0]
 def next_node(pid):
-    here = [line.split()[1] for line in open(f'/proc/{pid}/status') if line.startswith('Node:')]
-    return {'n1': 'n2', 'n2': 'n3', 'n3': 'n1'}[here[0]]
+    return {'n1': 'n2', 'n2': 'n3', 'n3': 'n1'}[node(pid)]
 def move(pid=os.getpid(), **how):
-    if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', str(pid), next_node(pid)], stdout=subprocess.DEVNULL, check=True, **how)
+    if not IS_FABRIC: return
+    to = next_node(pid)
+    asked = subprocess.run([os.environ['DUNIX'], 'move', str(pid), to], stdout=subprocess.DEVNULL, **how)
+    # The fabric may have been faster: it moves busy processes by itself.
+    if asked.returncode and node(pid) != to: asked.check_returncode()
 ";
 
 fn same(lab: &Lab, program: &str, case: &str) -> Verdict {
