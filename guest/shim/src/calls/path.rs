@@ -294,20 +294,16 @@ pub(crate) fn has_name(path: GuestAddr) -> bool {
 /// Opens a text that holds numbers: of the objects of System V IPC, of the caller; of others too, if the
 /// nodes do not compose theirs.
 fn open_text(thread: &Thread, mask: SigSet, path: &[u8], flags: u64) -> Option<Answer> {
-    if !proc_text::has_room() {
-        return None;
-    }
     if let Some(columns) = proc_path::ipc_list(path) {
-        let place = Path::join(&[path]);
-        let opened = place.and_then(|path| ipc::open_list(path.with_zero(), columns, flags));
-        return Some(opened.into());
+        let open = |path: Path| ipc::open_list(path.with_zero(), columns, flags);
+        return proc_text::has_room().then(|| Path::join(&[path]).and_then(open).into());
     }
     let own = thread.process().pid();
     let ProcPath::Process { pid, rest } = proc_path::parse(path, own)? else { return None };
     if pid == own && proc_text::is_mounts(rest) {
-        return Some(proc_text::open_mounts(flags).into());
+        return proc_text::has_room().then(|| proc_text::open_mounts(flags).into());
     }
-    if !proc_text::is_text(rest) || pid != own && has_process_files() {
+    if !proc_text::is_text(rest) || pid != own && has_process_files() || !proc_text::has_room() {
         return None;
     }
     let place = if pid == own { Path::join(&[b"/proc/self", rest]) } else { on_host(pid, rest) };

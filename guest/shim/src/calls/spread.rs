@@ -11,7 +11,7 @@ use crate::process::{Process, has_daemon};
 use core::sync::atomic::Ordering;
 use dunix_shim_core::fcntl::F_GET_SEALS;
 use dunix_shim_core::io::Io;
-use dunix_shim_core::nr;
+use dunix_shim_core::{Errno, nr};
 
 /// Whether other nodes may use pages of files of this one.
 pub(super) fn may_be_any() -> bool {
@@ -30,19 +30,33 @@ pub(super) fn may_use(process: &Process, number: u64, args: &[u64; 6]) -> bool {
 
 /// Looks at a descriptor that the process has come by.
 pub(super) fn note(process: &Process, fd: i32) {
-    // SAFETY: only asks. No other files have seals.
-    let is_memory =
-        || unsafe { host::call(nr::FCNTL, [host::fd_arg(fd), F_GET_SEALS, 0, 0, 0, 0]) }.is_ok();
-    if may_be_any() && !process.remote.has(fd) && is_memory() {
-        process.spread.insert(fd);
-        // Without it, calls with an offset are native.
-        let _ = crate::filter::widen();
+    if may_be_any() {
+        note_if_open(process, fd);
     }
 }
 
 /// Looks at all of them: the process has a new program, or has parked.
 pub(crate) fn note_all(process: &Process) {
     if may_be_any() {
-        (0..TRACKED.cast_signed()).for_each(|fd| note(process, fd));
+        let open = (0..TRACKED.cast_signed()).filter(|fd| note_if_open(process, *fd));
+        open.take(open_count().unwrap_or(usize::MAX)).for_each(drop);
     }
+}
+
+/// Returns whether the number is that of an open file.
+fn note_if_open(process: &Process, fd: i32) -> bool {
+    // SAFETY: only asks. No other files have seals.
+    let seals = unsafe { host::call(nr::FCNTL, [host::fd_arg(fd), F_GET_SEALS, 0, 0, 0, 0]) };
+    if seals.is_ok() && !process.remote.has(fd) {
+        process.spread.insert(fd);
+        // Without it, calls with an offset are native.
+        let _ = crate::filter::widen();
+    }
+    seals != Err(Errno::EBADF)
+}
+
+/// How many descriptors the caller has: the size of their folder, since Linux 6.2 (proc_pid_fd(5)).
+fn open_count() -> Option<usize> {
+    let folder = host::fstatat(host::AT_FDCWD, c"/proc/thread-self/fd".as_ptr() as u64, 0).ok()?;
+    Some(host::to_usize(folder.size)).filter(|count| *count > 0)
 }
