@@ -47,7 +47,7 @@ pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option
             let has_remote = remote.peek().is_some();
             Some(if has_remote { close_remote(process, remote, close) } else { Answer::PassOn })
         }
-        nr::DUP | nr::DUP2 | nr::DUP3 => Some(duplicate(process, number, args)),
+        nr::DUP | nr::DUP2 | nr::DUP3 => Some(duplicate(process, number, args).into()),
         nr::FCNTL => fcntl(process, number, args),
         _ => None,
     }
@@ -181,7 +181,7 @@ pub(crate) fn close(process: &Process, fd: i32) {
     close_remote(process, [fd], || host::close(fd));
 }
 
-fn duplicate(process: &Process, number: u64, args: [u64; 6]) -> Answer {
+fn duplicate(process: &Process, number: u64, args: [u64; 6]) -> Result<u64, Errno> {
     let [old, wanted] = [args[0], args[1]].map(host::int_arg);
     let duplicate = || {
         // SAFETY: duplicating does not wait.
@@ -189,7 +189,7 @@ fn duplicate(process: &Process, number: u64, args: [u64; 6]) -> Answer {
         if let Some(new) = result.ok().map(host::int_arg).filter(|new| *new != old) {
             record_duplicate(process, old, new);
         }
-        Answer::from(result)
+        result
     };
     let replaces = matches!(number, nr::DUP2 | nr::DUP3) && process.remote.has(wanted);
     if replaces || process.remote.has(old) { process.remote.change(duplicate) } else { duplicate() }
@@ -198,7 +198,14 @@ fn duplicate(process: &Process, number: u64, args: [u64; 6]) -> Answer {
 /// Opens a remote descriptor anew by its name: a duplicate that lives at the same home.
 pub(crate) fn reopen(thread: &Thread, fd: i32, flags: u64) -> Answer {
     let command = if flags & host::O_CLOEXEC == 0 { F_DUPFD } else { F_DUPFD_CLOEXEC };
-    duplicate(thread.process(), nr::FCNTL, [host::fd_arg(fd), command, 0, 0, 0, 0])
+    duplicate(thread.process(), nr::FCNTL, [host::fd_arg(fd), command, 0, 0, 0, 0]).into()
+}
+
+/// Gives a descriptor of the shim's another number, and leaves the lowest one to the guest. It is closed if there is none.
+pub(super) fn make_way(process: &Process, fd: u64) -> Result<u64, Errno> {
+    let next = duplicate(process, nr::FCNTL, [fd, F_DUPFD_CLOEXEC, 0, 0, 0, 0]);
+    close(process, host::int_arg(fd));
+    next
 }
 
 fn record_duplicate(process: &Process, old: i32, new: i32) {
@@ -216,7 +223,7 @@ fn record_duplicate(process: &Process, old: i32, new: i32) {
 
 fn fcntl(process: &Process, number: u64, mut args: [u64; 6]) -> Option<Answer> {
     match u64::from(host::uint_arg(args[1])) {
-        F_DUPFD | F_DUPFD_CLOEXEC => Some(duplicate(process, number, args)),
+        F_DUPFD | F_DUPFD_CLOEXEC => Some(duplicate(process, number, args).into()),
         F_SETOWN => {
             let owner = host::int_arg(args[2]);
             if owner > 0 {

@@ -16,6 +16,7 @@ use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::ring;
 use crate::host;
+use crate::park;
 use crate::process::has_process_files;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_DESCRIBE, PATH_BYTES, PROC_LISTS, PROCESS_FILES};
@@ -45,23 +46,16 @@ pub(super) fn try_handle(
         return None;
     }
     let asks = path::is_readlink(number) || is_followed && (opens || status::describes(number));
-    if let Some(fd) = proc_path::descriptor(rest).filter(|_| asks) {
-        let place = || opens.then(|| ask_for_host(pid.into(), true));
-        let before = place();
-        if let Some(answer) = by_description(thread, context, call, at, (pid, fd)) {
-            return Some(answer);
-        }
-        // Of who is on his way nothing is told.
-        if place() != before || before == Some(Err(LEAVING)) {
-            lease::pause(thread, context.mask);
-            return Some(Answer::Return(NOT_BEGUN));
-        }
-    }
     let writes = || args[at + 1] & O_ACCMODE != 0 && proc_path::thread_of(rest).is_none();
-    if opens && (is_followed && proc_path::is_object(rest) || writes()) {
-        return open_at_its_node(thread, context, call, at, (pid, rest));
+    let goes_there = opens && (is_followed && proc_path::is_object(rest) || writes());
+    // Asked first: what is told of its descriptors holds only as long as it is there.
+    let place = goes_there.then(|| ask_for_host(pid.into(), true));
+    if let Some(fd) = proc_path::descriptor(rest).filter(|_| asks)
+        && let Some(answer) = by_description(thread, context, call, at, (pid, fd))
+    {
+        return Some(answer);
     }
-    None
+    open_at_its_node(thread, context, call, at, (pid, rest), place?)
 }
 
 /// `None`: the caller has a namespace of his own.
@@ -142,8 +136,15 @@ fn open_duplicate(
     at: usize,
     (pid, fd): (u32, u32),
 ) -> Option<Answer> {
-    let taken =
-        pidfd::take(thread, prompt::mask(thread, context.mask), pid, fd.cast_signed()).ok()?;
+    let (mask, parks) = (prompt::mask(thread, context.mask), park::count());
+    let Ok(taken) = pidfd::take(thread, mask, pid, fd.cast_signed()) else {
+        // What he knows of the process is another node's then.
+        return (park::count() != parks).then_some(Answer::Return(NOT_BEGUN));
+    };
+    let taken = match descriptor::make_way(thread.process(), taken) {
+        Ok(taken) => taken,
+        Err(error) => return Some(Answer::from(Err(error))),
+    };
     let answer = path::named(b"/proc/self/fd/", taken, b"").ok().map(|own| {
         let name = own.with_zero();
         args[at] = name.as_ptr() as u64;
@@ -154,7 +155,8 @@ fn open_duplicate(
     answer
 }
 
-/// Has the kernel of a process open what follows its folder. `None`: there is no such process, or the caller cannot go there.
+/// Has the kernel of a process open what follows its folder. `place`: its number at this host, or why it has had none.
+/// `None`: there is no such process, or the caller cannot go there.
 #[inline(never)] // Its path would be on the stack of every call.
 fn open_at_its_node(
     thread: &Thread,
@@ -162,9 +164,10 @@ fn open_at_its_node(
     (number, mut args): Call,
     at: usize,
     (pid, rest): (u32, &[u8]),
+    place: Result<u64, Errno>,
 ) -> Option<Answer> {
     let anew = Some(Answer::Return(NOT_BEGUN));
-    let host_pid = match ask_for_host(pid.into(), true) {
+    let host_pid = match place {
         Ok(host_pid) => host_pid,
         Err(LEAVING) => {
             lease::pause(thread, context.mask);

@@ -10,8 +10,7 @@ use crate::process::{EXE_PATH, has_daemon};
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicU64, Ordering};
 use dunix_guest_abi::doorbell::OP_EXE_OPEN;
-use dunix_shim_core::fcntl::F_DUPFD_CLOEXEC;
-use dunix_shim_core::{Errno, nr, proc_path};
+use dunix_shim_core::{Errno, proc_path};
 
 /// What the kernel puts behind the name that a file has had.
 pub(super) const DELETED: &[u8] = b" (deleted)";
@@ -63,7 +62,8 @@ pub(super) fn with<T>(thread: &Thread, what: impl FnOnce(Way<'_>) -> T) -> T {
     if !has_daemon() || named() == Ok(INODE.load(Ordering::Relaxed)) {
         return what(Way::Name);
     }
-    let Ok(fd) = open() else {
+    let opened = ring(OP_EXE_OPEN, [0; 4]);
+    let Ok(fd) = opened.and_then(|fd| descriptor::make_way(thread.process(), fd)) else {
         // Who may not look there is told so by the host.
         return what(if named() == Err(Errno::EACCES) { Way::Name } else { Way::Lost });
     };
@@ -73,13 +73,4 @@ pub(super) fn with<T>(thread: &Thread, what: impl FnOnce(Way<'_>) -> T) -> T {
     let done = what(Way::Link(&link[..=FOLDER.len() + used]));
     descriptor::close(thread.process(), host::int_arg(fd));
     done
-}
-
-/// A descriptor of the program that leaves the lowest number to the guest.
-fn open() -> Result<u64, Errno> {
-    let lowest = ring(OP_EXE_OPEN, [0; 4])?;
-    // SAFETY: duplicates a descriptor of the shim's own.
-    let next = unsafe { host::call(nr::FCNTL, [lowest, F_DUPFD_CLOEXEC, 0, 0, 0, 0]) };
-    host::close(host::int_arg(lowest));
-    next
 }

@@ -19,7 +19,9 @@ use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, AS_ONE, CONNECTED_ITSELF, GO_HOME, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL,
     REMOTE_BACKGROUND, REMOTE_BYTES_MAX, REMOTE_NOT, RemoteCall,
 };
-use dunix_shim_core::fcntl::{F_GETFD, F_SETFD, F_SETFL, F_SETSIG, O_ASYNC};
+use dunix_shim_core::fcntl::{
+    F_GETFD, F_GETFL, F_SETFD, F_SETFL, F_SETSIG, O_ACCMODE, O_ASYNC, O_PATH, O_RDONLY, O_WRONLY,
+};
 use dunix_shim_core::io::{Io, PARTS_MAX};
 use dunix_shim_core::signal::{DEAF, SIGPIPE, SIGXFSZ, SigSet};
 use dunix_shim_core::socket::{
@@ -88,9 +90,10 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
         nr::RECVMMSG | nr::SENDMMSG => {
             return Attempt::Ended(messages(thread, mask, number, args));
         }
-        // Unlike write(2) it sends no empty datagram.
-        nr::READV | nr::WRITEV if vector_bytes(args[1], args[2]) == Some(0) => {
-            return Attempt::Ended(0);
+        _ if let Some(io @ Io { is_vector: true, offset: None, .. }) = Io::of(number, &args)
+            && bytes_of(io, &args) == Some(0) =>
+        {
+            return Attempt::Ended(without_bytes(thread, io, args[0]));
         }
         // The connection is to stay in its queue.
         nr::ACCEPT | nr::ACCEPT4 if !descriptor::is_any_free() => {
@@ -163,6 +166,17 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
         raise(thread, SIGPIPE);
     }
     Attempt::Ended(result)
+}
+
+/// The result of a vector that has no bytes. The object never hears of it: unlike write(2) it sends no empty datagram.
+#[inline(never)] // It asks the home in turn.
+fn without_bytes(thread: &Thread, io: Io, fd: u64) -> i64 {
+    let refused = if io.writes { O_RDONLY } else { O_WRONLY };
+    match Errno::check(run(thread, DEAF, nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0])) {
+        Ok(flags) if flags & O_PATH == 0 && flags & O_ACCMODE != refused => 0,
+        Ok(_) => Errno::EBADF.as_result(),
+        Err(error) => error.as_result(),
+    }
 }
 
 /// A call has waited at the home, and goes on in another way after a move.

@@ -577,6 +577,8 @@ def flagged():
             print(os.pread(file, 9, 0), os.lseek(file, 0, os.SEEK_CUR), outcome(os.pwritev, file, [b"Q"], -1, 1 << 30))
         print(os.pwritev(writer, [b"x"], -1, os.RWF_APPEND), outcome(os.pwritev, writer, [b"x"], 0, os.RWF_APPEND), os.read(reader, 9))
         print(outcome(os.read, counter, 0), os.read(reader, 0), os.writev(ours.fileno(), [b""]), ours.send(b"x"), theirs.recv(1))
+        print(os.pwritev(ours.fileno(), [b""], -1, os.RWF_DSYNC), ours.send(b"y"), theirs.recv(1))
+        print(outcome(os.writev, reader, [b""]), outcome(os.readv, writer, [bytearray()]), os.readv(reader, [bytearray()]))
 
 
 def borrowed():
@@ -590,7 +592,7 @@ def borrowed():
     move(holder)
     for turn in range(3):
         with open(f"/proc/{holder}/fd/{writer}", "wb") as pipe:
-            pipe.write(b"%d" % turn)
+            print(pipe.write(b"%d" % turn), pipe.fileno() - writer)
         print(os.read(reader, 9), [open(f"/proc/{holder}/fd/{file}").read() for file in files], os.listdir("/proc/self/fd") == before)
         move(holder), move()
     os.kill(holder, signal.SIGKILL), os.wait()
