@@ -120,16 +120,22 @@ impl Node {
         };
         let host_pid = || self.look(|state| state.host_pid(state.table.process_of(question.id)?));
         let (node, asked, before) = (self.clone(), question.clone(), host_pid());
+        let descriptor = descriptor_in(&question);
+        let object = descriptor.and_then(|(number, _)| self.object_of(question.id, number));
         // The host's files wait for locks of the process that they tell of.
         let composed = self.runtime.spawn_blocking(move || node.compose(&asked, terminal));
         let mut file = composed.await.unwrap_or(Err(Errno::IO))?;
-        if let Some(contents) = self.contents_from_home(&question).await {
-            file.contents = contents;
-        } else if descriptor_in(&question).is_some() && host_pid() != before {
-            // It has left, and what was looked at may only have stood for an object.
-            return Err(Errno::SRCH);
+        let Some((_, from)) = descriptor else { return Ok(file) };
+        if let Some(object) = object {
+            if let Some(mut description) = self.description_from_home(object).await {
+                file.contents = description.split_off(from);
+                return Ok(file);
+            }
+            // A home forgets an object when its process has come there, and this node hears of that later.
+            self.see_off(question.id).await;
         }
-        Ok(file)
+        // If it has left, what was looked at may only have stood for an object.
+        if host_pid() == before { Ok(file) } else { Err(Errno::SRCH) }
     }
 
     pub(super) fn about(

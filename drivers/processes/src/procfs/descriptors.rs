@@ -14,6 +14,7 @@ use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{ProcQuestion, ProcessesAnswer, ProcessesCall};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxFlags, fstat, makedev, openat, statx};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The folder of a process that has descriptions, for nodes alone.
 pub(super) const DESCRIBED: &str = "described";
@@ -72,21 +73,31 @@ impl Node {
         Ok([self.shown_status(&fstat(&file)?), text].concat())
     }
 
-    /// The link or the description of a descriptor that stands for an object elsewhere.
-    pub(super) async fn contents_from_home(&self, question: &ProcQuestion) -> Option<Vec<u8>> {
-        let (number, from) = descriptor_in(question)?;
-        let ObjectId { home, serial } = self.object_of(question.id, number)?;
-        let call = ProcessesCall::Describe { object: serial };
-        match self.ask_peer(home, &call).await.ok()? {
+    /// The description of an object elsewhere.
+    pub(super) async fn description_from_home(&self, object: ObjectId) -> Option<Vec<u8>> {
+        let call = ProcessesCall::Describe { object: object.serial };
+        match self.ask_peer(object.home, &call).await.ok()? {
             ProcessesAnswer::Remote(told) if told.data.len() > STATUS_BYTES => {
-                Some(told.data[from..].to_vec())
+                Some(told.data.to_vec())
             }
             _ => None,
         }
     }
 
+    /// Waits until the process of a thread has left, if it is leaving, or stays; a second at most.
+    pub(super) async fn see_off(&self, id: Pid) {
+        const PAUSE: Duration = Duration::from_millis(1);
+        const PAUSES_MAX: usize = 1000;
+        for _ in 0..PAUSES_MAX {
+            if self.look(|state| state.moves.leaving_by(state.table.process_of(id)?)).is_none() {
+                return;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
     /// The object that a descriptor of a process here stands for: calls go to it, or it is a socket whose bytes are relayed.
-    fn object_of(&self, id: Pid, number: i32) -> Option<ObjectId> {
+    pub(super) fn object_of(&self, id: Pid, number: i32) -> Option<ObjectId> {
         let pid = self.look(|state| state.table.process_of(id))?;
         let text = link(self.look(|state| state.host_pid(pid))?, &format!("fd/{number}")).ok()?;
         self.look(|state| {
