@@ -11,7 +11,9 @@ use super::other::{LEAVING, ask_for_host};
 use super::path::{self, Path};
 use super::program::DELETED;
 use super::remote::{self, Attempt};
-use super::{Answer, descriptor, getcwd, lease, pidfd, prompt, status, terminal_names};
+use super::{
+    Answer, blocking_here, descriptor, getcwd, lease, pidfd, prompt, status, terminal_names,
+};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::ring;
@@ -46,16 +48,17 @@ pub(super) fn try_handle(
         return None;
     }
     let asks = path::is_readlink(number) || is_followed && (opens || status::describes(number));
+    let fd = proc_path::descriptor(rest).filter(|_| asks);
     let writes = || args[at + 1] & O_ACCMODE != 0 && proc_path::thread_of(rest).is_none();
     let goes_there = opens && (is_followed && proc_path::is_object(rest) || writes());
     // Asked first: what is told of its descriptors holds only as long as it is there.
-    let place = goes_there.then(|| ask_for_host(pid.into(), true));
-    if let Some(fd) = proc_path::descriptor(rest).filter(|_| asks)
+    let place = (goes_there || fd.is_some()).then(|| ask_for_host(pid.into(), true))?;
+    if let Some(fd) = fd
         && let Some(answer) = by_description(thread, context, call, at, (pid, fd))
     {
         return Some(answer);
     }
-    open_at_its_node(thread, context, call, at, (pid, rest), place?)
+    at_its_node(thread, context, call, at, (pid, rest), place)
 }
 
 /// `None`: the caller has a namespace of his own.
@@ -155,10 +158,10 @@ fn open_duplicate(
     answer
 }
 
-/// Has the kernel of a process open what follows its folder. `place`: its number at this host, or why it has had none.
-/// `None`: there is no such process, or the caller cannot go there.
+/// Has the kernel of a process open or describe what follows its folder. `place`: its number at this host, or why it has had none.
+/// `None`: there is no such process, or the caller does not get there.
 #[inline(never)] // Its path would be on the stack of every call.
-fn open_at_its_node(
+fn at_its_node(
     thread: &Thread,
     context: &Context,
     (number, mut args): Call,
@@ -166,24 +169,28 @@ fn open_at_its_node(
     (pid, rest): (u32, &[u8]),
     place: Result<u64, Errno>,
 ) -> Option<Answer> {
-    let anew = Some(Answer::Return(NOT_BEGUN));
+    let (anew, opens) = (Some(Answer::Return(NOT_BEGUN)), descriptor::is_open(number));
     let host_pid = match place {
         Ok(host_pid) => host_pid,
         Err(LEAVING) => {
             lease::pause(thread, context.mask);
             return anew;
         }
-        Err(Errno::EREMOTE) => {
+        Err(Errno::EREMOTE) if opens => {
             return match remote::reach(thread, context.mask, number, pid.into(), [0; 5]) {
                 Attempt::Here(_) | Attempt::Ended(NOT_BEGUN) => anew,
                 Attempt::Ended(_) => None,
             };
         }
-        Err(_) => return None,
+        Err(_) => return anew.filter(|_| ask_for_host(pid.into(), true) != place),
     };
     let path = path::named(b"/proc/", host_pid, rest).ok()?;
     args[at] = path.with_zero().as_ptr() as u64;
-    let answer = descriptor::opened_here(thread, context, number, args);
+    let answer = match opens {
+        true => descriptor::opened_here(thread, context, number, args),
+        // SAFETY: the guest's own call with a path in the shim's memory.
+        false => unsafe { blocking_here(context, number, args) },
+    };
     let has_left = match ask_for_host(pid.into(), true) {
         Ok(now) => now != host_pid,
         Err(error) => error != Errno::ESRCH,
@@ -192,7 +199,7 @@ fn open_at_its_node(
         return Some(answer);
     }
     // Its pipes and its memory have gone along.
-    if let Answer::Return(fd @ 0..) = answer {
+    if opens && let Answer::Return(fd @ 0..) = answer {
         descriptor::close(thread.process(), host::int_arg(fd.cast_unsigned()));
     }
     anew
