@@ -102,7 +102,8 @@ pub const OP_REMOTE: u64 = 25;
 /// A [`RemoteCall`] in flight is given up because a signal came: `a1` = `*mut RemoteCall`. Returns
 /// the call's result if it took effect after all, else `-EINTR`.
 pub const OP_REMOTE_CANCEL: u64 = 26;
-/// Descriptors changed hands: `a1` = fd, `a2` = new fd (dup of a remote descriptor) or -1 (closed).
+/// Descriptors changed hands: `a1` = fd, `a2` = new fd (dup of a remote descriptor) or -1 (closed), `a3` = `*const u32`, which is
+/// not 0 until the kernel's table has changed, too.
 pub const OP_REMOTE_FD: u64 = 27;
 
 /// A remote descriptor is about to be sent in a message: `a1` = fd. Returns a token, `O_CLOEXEC`, to

@@ -48,6 +48,11 @@ impl RemoteFds {
         result
     }
 
+    /// Where the daemon sees whether any [change](RemoteFds::change) is under way.
+    pub(crate) fn changing_at(&self) -> u64 {
+        self.changing.as_ptr() as u64
+    }
+
     /// Before the daemon copies its table for a child: nothing [changes](RemoteFds::change) until [`RemoteFds::end_fork`].
     pub(crate) fn begin_fork(&self) {
         self.join(&self.forking, &self.changing);

@@ -138,6 +138,8 @@ pub(crate) struct RemoteTable {
     mirrors: BTreeMap<ObjectId, Arc<Mirror>>,
     /// The node that it has left may have them, too.
     pub(crate) came_by: Option<Arc<CameBy>>,
+    /// The address of the shim's word that is not 0 while this table and the kernel's differ.
+    changing_at: Option<u64>,
 }
 
 impl RemoteTable {
@@ -146,7 +148,7 @@ impl RemoteTable {
         let relays = self.relays.iter().filter(|relay| !relay.is_done()).cloned().collect();
         let (fds, drained_at) = (self.fds.clone(), self.drained_at.clone());
         let (mirrors, came_by) = (self.mirrors.clone(), self.came_by.clone());
-        RemoteTable { fds, relays, drained_at, mirrors, came_by }
+        RemoteTable { fds, relays, drained_at, mirrors, came_by, changing_at: None }
     }
 
     /// The relays that carry on what is written to pipes of this node.

@@ -189,17 +189,18 @@ impl Node {
         let objects: BTreeSet<ObjectId> = images.iter().filter_map(object_of).collect();
         let (own, objects): (Vec<ObjectId>, Vec<ObjectId>) =
             objects.into_iter().partition(|object| object.home == self.id);
+        let what = dunix_wire::processes::image::RemoteKind::Queue;
+        let held_meanwhile: Vec<Held> = objects
+            .iter()
+            .map(|&object| RemoteFd { object, what, is_open_here: false, drains: false })
+            .map(|remote| Held::new(self, remote, None))
+            .collect();
+        // Not before they are held: who closes the last descriptor of one would give up this arrival, too.
         self.with(|state, _| {
             for object in &objects {
                 *state.arrivals.entry(*object).or_default() += 1;
             }
         });
-        let what = dunix_wire::processes::image::RemoteKind::Queue;
-        let held_meanwhile: Vec<Held> = objects
-            .into_iter()
-            .map(|object| RemoteFd { object, what, is_open_here: false, drains: false })
-            .map(|remote| Held::new(self, remote, None))
-            .collect();
         for (number, image) in (0..).zip(&mut images) {
             image.fd = number;
         }

@@ -15,6 +15,7 @@ use crate::call::{DoorbellCall, errno_of, wire_errno};
 use crate::host;
 use crate::node::{Node, State};
 use dunix_ids::{NodeId, Pid};
+use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, Result};
 use dunix_transport::Responder;
 use dunix_wire::processes::{DescriptorImage, ProcessesAnswer, ProcessesCall, Refusal, TakeWish};
@@ -27,6 +28,12 @@ use std::time::Duration;
 const FOLLOWED_MAX: usize = 8;
 /// After which an asker looks again at a process on its way.
 const PAUSE: Duration = Duration::from_millis(2);
+
+/// Where a process was, and what its descriptor stood for if that lives elsewhere.
+struct Seen {
+    host_pid: u32,
+    standing: Option<Standing>,
+}
 
 impl Node {
     pub(crate) fn handle_take(self: &Arc<Node>, call: DoorbellCall) {
@@ -86,28 +93,50 @@ impl Node {
     }
 
     fn take_now(self: &Arc<Node>, wish: TakeWish) -> Result<OwnedFd> {
-        let (_, fd, standing) = self.look_at(wish)?;
-        match standing {
-            Some(standing) => self.token_of(fd, standing),
-            None => Ok(fd),
-        }
+        let (seen, fd) = self.look_at(wish)?;
+        let fd = match seen.standing.clone() {
+            Some(standing) => self.token_of(fd, standing)?,
+            None => fd,
+        };
+        self.check_still(wish, &seen).map(|()| fd)
     }
 
-    /// The host process of a wish, a duplicate of its descriptor, and what that stands for.
-    fn look_at(&self, wish: TakeWish) -> Result<(u32, OwnedFd, Option<Standing>)> {
-        let TakeWish { pid, number, .. } = wish;
+    /// How things are with the descriptor of a wish, and a duplicate of it.
+    fn look_at(&self, wish: TakeWish) -> Result<(Seen, OwnedFd)> {
         let host_pid = self.open_to(wish)?;
-        let before = self.stands_for(pid, number);
-        let fd = host::take_fd(host_pid, number)?;
-        let standing = self.stands_for(pid, number);
-        let what = |standing: &Option<_>| standing.as_ref().map(|(remote, _)| *remote);
-        let has_changed =
-            what(&before) != what(&standing) || (standing.is_none() && self.mirrors.have(&fd)?);
-        if self.look(|state| state.host_pid(pid)) != Some(host_pid) {
-            return Err(Errno::SRCH);
+        let seen = Seen { host_pid, standing: self.stands_for(wish.pid, wish.number) };
+        if seen.standing.is_none() && self.is_changing(wish.pid, host_pid) {
+            // What has stood for an object may not be closed yet.
+            return Err(Errno::AGAIN);
         }
-        // If so it is being closed, or is becoming something else.
-        if has_changed { Err(Errno::AGAIN) } else { Ok((host_pid, fd, standing)) }
+        let fd = host::take_fd(host_pid, wish.number);
+        self.check_still(wish, &seen)?;
+        let fd = fd?;
+        // It is becoming a duplicate of something.
+        let is_between = seen.standing.is_none() && self.mirrors.have(&fd)?;
+        if is_between { Err(Errno::AGAIN) } else { Ok((seen, fd)) }
+    }
+
+    /// Whether they still are so, once the object is kept for the taker. Its process does not wait for that: if it has closed the descriptor
+    /// or moved meanwhile, the home may have let go before it has heard of the taker.
+    fn check_still(&self, wish: TakeWish, seen: &Seen) -> Result<()> {
+        let what = |standing: Option<&Standing>| standing.map(|(remote, _)| *remote);
+        let now = self.stands_for(wish.pid, wish.number);
+        let is_there = self.look(|state| state.settled(wish.pid))? == seen.host_pid;
+        let is_same = what(now.as_ref()) == what(seen.standing.as_ref());
+        if is_there && is_same { Ok(()) } else { Err(Errno::AGAIN) }
+    }
+
+    /// Notes where a process's image shows that it is closing or duplicating descriptors of other nodes.
+    pub(super) fn note_changing(&self, pid: Pid, at: Option<u64>) {
+        self.with(|state, _| state.locals.get_mut(&pid).map(|local| local.remote.changing_at = at));
+    }
+
+    fn is_changing(&self, pid: Pid, host_pid: u32) -> bool {
+        let at = self.look(|state| state.locals.get(&pid)?.remote.changing_at);
+        at.is_some_and(|at| {
+            GuestMemory::of(host_pid).read_plain(at).is_ok_and(|word: u32| word != 0)
+        })
     }
 
     /// Finds the process of a wish, checks it, and notes that what the process has open may be shared from now on.
@@ -157,8 +186,10 @@ impl Node {
     ) -> Result<(DescriptorImage, super::Offer)> {
         let node = self.clone();
         let looked = self.runtime.spawn_blocking(move || node.look_at(wish));
-        let (host_pid, ..) = looked.await.unwrap_or(Err(Errno::IO))?;
-        let mut offer = self.describe_sent(to, wish.pid, host_pid, vec![wish.number]).await?;
+        let (seen, _) = looked.await.unwrap_or(Err(Errno::IO))?;
+        let offer = self.describe_sent(to, wish.pid, seen.host_pid, vec![wish.number]).await;
+        self.check_still(wish, &seen)?;
+        let mut offer = offer?;
         let image = std::mem::take(&mut offer.descriptors).pop().ok_or(Errno::IO)?;
         Ok((image, offer))
     }

@@ -159,7 +159,7 @@ pub(crate) fn link_of(fd: u64, to: &mut [u8]) -> Option<&[u8]> {
 fn forget(process: &Process, fd: i32) {
     note_closed(process, fd);
     if process.remote.remove(fd) {
-        let _ = ring(OP_REMOTE_FD, [host::fd_arg(fd), u64::MAX, 0, 0]);
+        let _ = ring(OP_REMOTE_FD, [host::fd_arg(fd), u64::MAX, process.remote.changing_at(), 0]);
     }
 }
 
@@ -216,7 +216,10 @@ fn record_duplicate(process: &Process, old: i32, new: i32) {
         known.duplicate(old, new);
     }
     if process.remote.has(old) {
-        let _ = ring(OP_REMOTE_FD, [host::fd_arg(old), host::fd_arg(new), 0, 0]);
+        let _ = ring(
+            OP_REMOTE_FD,
+            [host::fd_arg(old), host::fd_arg(new), process.remote.changing_at(), 0],
+        );
         process.remote.insert(new);
     }
 }

@@ -55,6 +55,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("status_needs_no_room_in_files", |lab| overlooked(lab, "forbidden")),
     Scenario::new("writes_elsewhere_keep_their_flags", |lab| overlooked(lab, "flagged")),
     Scenario::new("others_open_what_was_left_behind", |lab| overlooked(lab, "borrowed")),
+    Scenario::new("what_is_taken_outlives_its_close", |lab| overlooked(lab, "snatched")),
     Scenario::new("endless_timers_move", |lab| overlooked(lab, "endless")),
     Scenario::new("calls_find_the_pages_of_a_memfd", |lab| unmapped(lab, "memfd")),
     Scenario::new("calls_find_the_pages_of_named_memory", |lab| unmapped(lab, "named")),

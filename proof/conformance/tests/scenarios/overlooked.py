@@ -598,6 +598,30 @@ def borrowed():
     os.kill(holder, signal.SIGKILL), os.wait()
 
 
+def snatched():
+    """pidfd_getfd(2): what is taken while its holder closes it is whole."""
+    PIDFD_GETFD = 438
+    counters, (reader, writer) = [os.eventfd(0) for _ in range(100)], os.pipe()
+    if (holder := os.fork()) == 0:
+        for counter in counters:
+            os.read(reader, 1), os.close(counter)
+        signal.pause()
+    move(holder)
+    for counter in counters:
+        os.close(counter)
+    move(), move()
+    process, take, found = os.pidfd_open(holder), ctypes.CDLL(None).syscall, set()
+    for counter in counters:
+        for turn in itertools.count():
+            if (taken := take(PIDFD_GETFD, process, counter, 0)) < 0:
+                break
+            found.add((outcome(os.eventfd_write, taken, 7), outcome(os.read, taken, 8))), os.close(taken)
+            if turn == 0:
+                os.write(writer, b"x")
+    print(found)
+    os.kill(holder, signal.SIGKILL), os.wait()
+
+
 def endless():
     """setitimer(2): timers that are never to expire move, and stop no others."""
     signal.alarm(1000)
