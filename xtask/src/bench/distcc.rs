@@ -63,13 +63,13 @@ impl Farm {
 
     fn wait_until_up(&self) -> Result<()> {
         let deadline = Instant::now() + START_WITHIN;
-        let probe = |number| format!("(exec 3<> /dev/tcp/{NETWORK}.{number}/{PORT}) 2> /dev/null");
-        let probes: Vec<_> = (1..=self.machines.len()).map(probe).collect();
-        let first = self.machines.first().context("no machines")?;
-        let script = probes.join(" && ");
-        while !first.namespace.command(&["bash", "-c", &script]).status()?.success() {
-            ensure!(Instant::now() < deadline, "distccd does not listen on every machine");
-            interrupt::sleep(Duration::from_millis(100))?;
+        // Not by connecting: a daemon complains of clients that say nothing.
+        let script = format!("ss -Hltn sport = {PORT} | grep -q .");
+        for Machine { namespace, .. } in &self.machines {
+            while !namespace.command(&["sh", "-c", &script]).status()?.success() {
+                ensure!(Instant::now() < deadline, "distccd does not listen on every machine");
+                interrupt::sleep(Duration::from_millis(100))?;
+            }
         }
         Ok(())
     }
