@@ -1,5 +1,6 @@
 //! Error numbers, as the guest's `errno` has them (Linux, generic numbering).
 
+use core::fmt;
 use serde::{Deserialize, Serialize};
 
 /// A positive error number of the Linux ABI.
@@ -40,5 +41,32 @@ impl Errno {
     #[must_use]
     pub const fn as_return(self) -> i64 {
         -(self.0 as i64)
+    }
+}
+
+/// In the words of errno(3), if it is one that moves and starts meet.
+impl fmt::Display for Errno {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self.0 {
+            1 => "operation not permitted",
+            2 => "no such file or directory",
+            3 => "no such process",
+            5 => "input/output error",
+            9 => "bad file descriptor",
+            11 => "resource temporarily unavailable",
+            12 => "cannot allocate memory",
+            13 => "permission denied",
+            16 => "device or resource busy",
+            22 => "invalid argument",
+            23 => "too many open files in system",
+            24 => "too many open files",
+            28 => "no space left on device",
+            36 => "file name too long",
+            71 => "protocol error",
+            110 => "timed out",
+            113 => "no route to host",
+            116 => "stale file handle",
+            other => return write!(f, "errno {other}"),
+        })
     }
 }

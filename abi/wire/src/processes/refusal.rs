@@ -281,7 +281,7 @@ impl fmt::Display for Refusal {
             Refusal::LittleMemory { needed_mib, free_mib } => {
                 write!(f, "the target has {free_mib} MiB of memory free, and it needs {needed_mib}")
             }
-            Refusal::Host { errno, doing } => write!(f, "{doing} failed: errno {}", errno.0),
+            Refusal::Host { errno, doing } => write!(f, "{doing} failed: {errno}"),
             Refusal::TooSlow => f.write_str("the target was not ready in time"),
             Refusal::TargetDied => f.write_str("the target died before the process ran there"),
             Refusal::LostPages => {
