@@ -35,6 +35,8 @@ pub(crate) const AT_FDCWD: u64 = -100i64 as u64;
 pub(crate) use dunix_shim_core::paths::{AT_EMPTY_PATH, AT_SYMLINK_NOFOLLOW};
 /// `O_CLOEXEC`.
 pub(crate) const O_CLOEXEC: u64 = 0o2_000_000;
+/// `FUTEX_WAKE`.
+pub(crate) const FUTEX_WAKE: u64 = 1;
 /// `SIG_DFL`.
 pub(crate) const SIG_DFL: u64 = 0;
 /// `SIG_IGN`.
@@ -283,6 +285,24 @@ pub(crate) fn gettid() -> u32 {
 pub(crate) fn futex_wait(word: &core::sync::atomic::AtomicU32, expected: u32) {
     // SAFETY: the word is alive during the call.
     let _ = unsafe { call(nr::FUTEX, [word.as_ptr() as u64, 0, u64::from(expected), 0, 0, 0]) };
+}
+
+/// Wakes all who wait on a word.
+pub(crate) fn futex_wake(word: &core::sync::atomic::AtomicU32) {
+    let all = i32::MAX.unsigned_abs().into();
+    // SAFETY: no effect on memory.
+    let _ = unsafe { call(nr::FUTEX, [word.as_ptr() as u64, FUTEX_WAKE, all, 0, 0, 0]) };
+}
+
+/// Lends more memory than a stack of the shim's has.
+pub(crate) fn with_room<T>(bytes: u64, work: impl FnOnce(&mut [u8]) -> T) -> Result<T, Errno> {
+    // SAFETY: new memory, which only this call knows until it is unmapped.
+    unsafe {
+        let room = mmap(0, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)?;
+        let done = work(core::slice::from_raw_parts_mut(room as *mut u8, to_usize(bytes)));
+        munmap(room, bytes);
+        Ok(done)
+    }
 }
 
 pub(crate) fn yield_now() {

@@ -32,22 +32,32 @@ impl Action {
         Action { handler: host::SIG_DFL, flags: 0, restorer: 0, mask: SigSet::EMPTY };
 }
 
-/// A lock for a handful of instructions. Holders run with signals blocked and never wait.
+/// A lock whose holders run no handler and do not park. Who waits for it sleeps: a holder may be in the kernel, and have many threads
+/// between him and a processor (Drepper, "Futexes Are Tricky", mutex 3).
 pub(crate) struct Lock(AtomicU32);
 
 impl Lock {
+    const FREE: u32 = 0;
+    const HELD: u32 = 1;
+    const WAITED_FOR: u32 = 2;
+
     pub(crate) const fn new() -> Lock {
-        Lock(AtomicU32::new(0))
+        Lock(AtomicU32::new(Lock::FREE))
     }
 
     pub(crate) fn acquire(&self) {
-        while self.0.compare_exchange_weak(0, 1, Ordering::Acquire, Ordering::Relaxed).is_err() {
-            host::yield_now();
+        let taken =
+            self.0.compare_exchange(Lock::FREE, Lock::HELD, Ordering::Acquire, Ordering::Relaxed);
+        while taken.is_err() && self.0.swap(Lock::WAITED_FOR, Ordering::Acquire) != Lock::FREE {
+            host::futex_wait(&self.0, Lock::WAITED_FOR);
         }
     }
 
     pub(crate) fn release(&self) {
-        self.0.store(0, Ordering::Release);
+        if self.0.swap(Lock::FREE, Ordering::Release) == Lock::WAITED_FOR {
+            // All: one alone might be of a child that shares memory, and be killed before he has it.
+            host::futex_wake(&self.0);
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use crate::arch::gadget::{self, Request};
 use crate::doorbell::{ring, slot};
 use crate::filter;
 use crate::guest::{self, GuestAddr};
-use crate::host;
+use crate::host::{self, FUTEX_WAKE};
 use crate::park;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -18,7 +18,6 @@ use dunix_shim_core::nr;
 use dunix_shim_core::signal::{DEAF, SIG_SETMASK};
 
 const FUTEX_WAIT: u64 = 0;
-const FUTEX_WAKE: u64 = 1;
 /// How often it looks whether it has to end after all (`struct timespec`).
 const LOOK_EVERY: [u64; 2] = [1, 0];
 

@@ -12,14 +12,13 @@ use super::robust::{FUTEX_OWNER_DIED, FUTEX_TID_MASK, FUTEX_WAITERS};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{NOT_BEGUN, Request};
 use crate::guest::{self, GuestAddr};
-use crate::host;
+use crate::host::{self, FUTEX_WAKE};
 use crate::restart;
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
-const FUTEX_WAKE: u64 = 1;
 const FUTEX_LOCK_PI: u64 = 6;
 const FUTEX_UNLOCK_PI: u64 = 7;
 const FUTEX_TRYLOCK_PI: u64 = 8;

@@ -38,18 +38,8 @@ pub(crate) fn open(
 ) -> Result<u64, Errno> {
     let open_in = |room: &mut [u8]| open_in(room, (pid, path, rest), flags, signals);
     match open_in(&mut [0; 2 * (TEXT_BYTES + GROWTH_BYTES)]) {
-        Err(Errno::ERANGE) => {}
-        opened => return opened,
-    }
-    let (protection, kind) =
-        (host::PROT_READ | host::PROT_WRITE, host::MAP_PRIVATE | host::MAP_ANONYMOUS);
-    // SAFETY: new memory, which only this call knows until it is unmapped.
-    unsafe {
-        let room = host::mmap(0, LARGE_BYTES, protection, kind, -1, 0)?;
-        let opened =
-            open_in(core::slice::from_raw_parts_mut(room as *mut u8, host::to_usize(LARGE_BYTES)));
-        host::munmap(room, LARGE_BYTES);
-        opened
+        Err(Errno::ERANGE) => host::with_room(LARGE_BYTES, open_in)?,
+        opened => opened,
     }
 }
 
