@@ -19,8 +19,9 @@ use dunix_shim_core::fcntl::{
 use dunix_shim_core::signal::{DEAF, SigSet};
 use dunix_shim_core::{Errno, nr};
 
-/// Bytes that go at a time.
+/// Bytes that go at a time by the stack, and by memory that is mapped for a longer call.
 const CHUNK: usize = 8192;
+const LARGE_CHUNK: u64 = 128 << 10;
 /// For so much there is room in a pipe that can be written to (pipe(7)).
 const PIPE_BUF: usize = 4096;
 const EAGAIN: i64 = -11;
@@ -139,16 +140,27 @@ fn is_signalled(thread: &Thread, mask: SigSet) -> bool {
 /// Reads at a place and writes: what is not written has not been read, so that nothing is lost. `ESPIPE` if there are no places
 /// where it is to read.
 #[inline(never)] // Its buffer would be on the stack of every call.
-fn copy(thread: &Thread, mask: SigSet, [from, to]: [Place; 2], count: u64) -> i64 {
+fn copy(thread: &Thread, mask: SigSet, ends: [Place; 2], count: u64) -> i64 {
+    let by = |buffer: &mut [u8]| copy_by(thread, mask, ends, count, buffer);
+    let large = (count > CHUNK as u64).then(|| host::with_room(LARGE_CHUNK, by).ok());
+    large.flatten().unwrap_or_else(|| by(&mut [0; CHUNK]))
+}
+
+fn copy_by(
+    thread: &Thread,
+    mask: SigSet,
+    [from, to]: [Place; 2],
+    count: u64,
+    buffer: &mut [u8],
+) -> i64 {
     let held = prompt::mask(thread, mask);
     let start = from.start(thread, held);
     if start < 0 {
         return start;
     }
-    let mut buffer = [0u8; CHUNK];
     let mut done: u64 = 0;
     let failed = loop {
-        let bytes = (count - done).min(CHUNK as u64);
+        let bytes = (count - done).min(buffer.len() as u64);
         let at = buffer.as_mut_ptr() as u64;
         let place = start.unsigned_abs() + done;
         let got = call(thread, held, nr::PREAD64, [from.fd, at, bytes, place, 0, 0]);
