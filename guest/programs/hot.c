@@ -12,9 +12,11 @@
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/sendfile.h>
+#include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
+#include <sys/xattr.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -34,7 +36,8 @@ static void want(const char *what, long got, long wanted) {
 }
 
 struct objects {
-    int empty[2], full[2], set, zero, folder, sink;
+    int empty[2], full[2], set, zero, folder, sink, listener;
+    char own[32];
 };
 
 static void make(struct objects *o) {
@@ -46,6 +49,12 @@ static void make(struct objects *o) {
     want("zero", (o->zero = open("/dev/zero", O_RDONLY)) >= 0, 1);
     want("sink", (o->sink = open("/dev/null", O_WRONLY)) >= 0, 1);
     want("folder", (o->folder = open("/", O_RDONLY | O_DIRECTORY)) >= 0, 1);
+    want("own folder", mkdtemp(strcpy(o->own, "/tmp/hot-XXXXXX")) != 0, 1);
+    struct sockaddr any = {AF_UNIX, ""};
+    struct timeval limit = {0, 20000};
+    want("listener", (o->listener = socket(AF_UNIX, SOCK_STREAM, 0)) >= 0, 1);
+    want("listen", bind(o->listener, &any, sizeof any.sa_family) | listen(o->listener, 1), 0);
+    want("its limit", setsockopt(o->listener, SOL_SOCKET, SO_RCVTIMEO, &limit, sizeof limit), 0);
 }
 
 // Each span ends when it is over, however often the wait was cut.
@@ -63,6 +72,12 @@ static void spans(struct objects *o) {
     span = (struct timespec){5, 0};
     want("ppoll, ready", syscall(SYS_ppoll, &one, 1, &span, 0, 8), 1);
     want("its rest", span.tv_sec >= 4, 1);
+    start = now();
+    want("accept, nobody", accept4(o->listener, 0, 0, 0), -1);
+    want("its errno", errno, EAGAIN);
+    took = now() - start;
+    // The kernel counts in ticks, of which the first has begun.
+    want("its span", took >= 0.01 && took < 2, 1);
 }
 
 static void waits(struct objects *o) {
@@ -113,15 +128,34 @@ static void files(struct objects *o) {
     want("action", syscall(SYS_rt_sigaction, SIGUSR2, 0, more, 8), 0);
 }
 
+// A call that is made twice finds what it has done.
+static void names(struct objects *o) {
+    struct stat status;
+    char folder[48], link[48];
+    snprintf(folder, sizeof folder, "%s/folder", o->own);
+    snprintf(link, sizeof link, "%s/link", o->own);
+    want("mkdir", mkdir(folder, 0700), 0);
+    want("symlink", symlink(folder, link), 0);
+    want("chmod", chmod(link, 0750), 0);
+    want("chown", chown(link, -1, -1) | lchown(link, -1, -1), 0);
+    want("times", utimensat(AT_FDCWD, link, (struct timespec[]){{1, 0}, {2, 0}}, 0), 0);
+    want("what was set", !stat(folder, &status) && (status.st_mode & 0777) == 0750 && status.st_mtime == 2, 1);
+    want("rmdir", rmdir(folder), 0);
+    want("no attribute", getxattr(link, "user.none", 0, 0), -1);
+    want("its errno", errno, ENOENT);
+    want("unlink", unlink(link), 0);
+}
+
 static void *loop(void *unused) {
     (void)unused;
     struct objects o;
     make(&o);
     for (double end = now() + seconds; now() < end;) {
         waits(&o);
-        for (int i = 0; i < 20; i++) files(&o);
+        for (int i = 0; i < 20; i++) files(&o), names(&o);
         spans(&o);
     }
+    want("nothing is left", rmdir(o.own), 0);
     return 0;
 }
 

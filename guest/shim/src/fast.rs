@@ -47,8 +47,8 @@ impl From<Result<u64, Errno>> for Quick {
     }
 }
 
-/// Calls below [`fast::CLASSES`] and how they begin.
-const CLASSES: [(u64, u8); 34] = [
+/// Calls that the machine code may see to alone.
+const SHORT: [(u64, u8); 8] = [
     (nr::READ, CLASS_TRANSFER),
     (nr::WRITE, CLASS_TRANSFER),
     (nr::READV, CLASS_TRANSFER),
@@ -57,54 +57,19 @@ const CLASSES: [(u64, u8); 34] = [
     (nr::LSEEK, CLASS_TRANSFER),
     (nr::GETPID, CLASS_PID),
     (nr::GETTID, CLASS_TID),
-    (nr::OPEN, CLASS_QUICK),
-    (nr::CLOSE, CLASS_QUICK),
-    (nr::STAT, CLASS_QUICK),
-    (nr::FSTAT, CLASS_QUICK),
-    (nr::LSTAT, CLASS_QUICK),
-    (nr::ACCESS, CLASS_QUICK),
-    (nr::READLINK, CLASS_QUICK),
-    (nr::LINK, CLASS_QUICK),
-    (nr::UNLINK, CLASS_QUICK),
-    (nr::POLL, CLASS_QUICK),
-    (nr::RT_SIGACTION, CLASS_QUICK),
-    (nr::RT_SIGPROCMASK, CLASS_QUICK),
-    (nr::IOCTL, CLASS_QUICK),
-    (nr::DUP, CLASS_QUICK),
-    (nr::DUP2, CLASS_QUICK),
-    (nr::FCNTL, CLASS_QUICK),
-    (nr::GETPPID, CLASS_QUICK),
-    (nr::GETPGRP, CLASS_QUICK),
-    (nr::GETPGID, CLASS_QUICK),
-    (nr::GETSID, CLASS_QUICK),
-    (nr::GETDENTS64, CLASS_QUICK),
-    (nr::EPOLL_WAIT, CLASS_QUICK),
-    (nr::EPOLL_CTL, CLASS_QUICK),
-    (nr::SENDFILE, CLASS_QUICK),
-    (nr::SENDTO, CLASS_QUICK),
-    (nr::SET_TID_ADDRESS, CLASS_QUICK),
-];
-/// The others.
-const GREATER: [u64; 12] = [
-    nr::OPENAT,
-    nr::NEWFSTATAT,
-    nr::READLINKAT,
-    nr::UNLINKAT,
-    nr::FACCESSAT,
-    nr::FACCESSAT2,
-    nr::STATX,
-    nr::DUP3,
-    nr::EPOLL_PWAIT,
-    nr::PPOLL,
-    nr::SET_ROBUST_LIST,
-    nr::RSEQ,
 ];
 
 static IS_ON: AtomicBool = AtomicBool::new(false);
 
+/// How the calls begin that need not trap, as far as their numbers have a class of their own.
+fn classes() -> impl Iterator<Item = (u64, u8)> {
+    let quick = calls::quick::CALLS.iter().map(|number| (*number, CLASS_QUICK));
+    SHORT.into_iter().chain(quick).filter(|(number, _)| *number < fast::CLASSES as u64)
+}
+
 /// Opens the fast path.
 pub(crate) fn open() {
-    for (number, class) in CLASSES {
+    for (number, class) in classes() {
         fast::set_class(host::to_usize(number), class);
     }
     note_clock();
@@ -114,7 +79,7 @@ pub(crate) fn open() {
 /// Sends all calls over the trap from now on: a filter of the guest's own is to see them.
 pub(crate) fn shut() {
     IS_ON.store(false, Ordering::Relaxed);
-    for (number, _) in CLASSES {
+    for (number, _) in classes() {
         fast::set_class(host::to_usize(number), CLASS_TRAP);
     }
 }
@@ -122,7 +87,7 @@ pub(crate) fn shut() {
 /// Whether a rewritten site would serve a call better than a trap.
 pub(crate) fn is_hot(number: u64) -> bool {
     IS_ON.load(Ordering::Relaxed)
-        && (CLASSES.iter().any(|(hot, _)| *hot == number) || GREATER.contains(&number))
+        && (SHORT.iter().any(|(hot, _)| *hot == number) || calls::quick::CALLS.contains(&number))
 }
 
 /// Whether a tracer is to be shown this process's calls, which it is only of those that trap.

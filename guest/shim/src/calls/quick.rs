@@ -22,6 +22,65 @@ const TCGETS: u32 = 0x5401;
 const TIOCGWINSZ: u32 = 0x5413;
 const FIONREAD: u32 = 0x541b;
 
+/// The calls that [`decide`] knows, but for those that begin in machine code. One that is missing here always traps.
+pub(crate) const CALLS: &[u64] = &[
+    nr::ACCEPT,
+    nr::ACCEPT4,
+    nr::ACCESS,
+    nr::CHMOD,
+    nr::CHOWN,
+    nr::CLOSE,
+    nr::DUP,
+    nr::DUP2,
+    nr::DUP3,
+    nr::EPOLL_CTL,
+    nr::EPOLL_PWAIT,
+    nr::EPOLL_WAIT,
+    nr::FACCESSAT,
+    nr::FACCESSAT2,
+    nr::FCHMODAT,
+    nr::FCHOWNAT,
+    nr::FCNTL,
+    nr::FSTAT,
+    nr::GETDENTS64,
+    nr::GETPGID,
+    nr::GETPGRP,
+    nr::GETPPID,
+    nr::GETSID,
+    nr::GETXATTR,
+    nr::IOCTL,
+    nr::LCHOWN,
+    nr::LGETXATTR,
+    nr::LINK,
+    nr::LISTXATTR,
+    nr::LLISTXATTR,
+    nr::LSTAT,
+    nr::MKDIR,
+    nr::MKDIRAT,
+    nr::NEWFSTATAT,
+    nr::OPEN,
+    nr::OPENAT,
+    nr::POLL,
+    nr::PPOLL,
+    nr::READLINK,
+    nr::READLINKAT,
+    nr::RMDIR,
+    nr::RSEQ,
+    nr::RT_SIGACTION,
+    nr::RT_SIGPROCMASK,
+    nr::SENDFILE,
+    nr::SENDTO,
+    nr::SET_ROBUST_LIST,
+    nr::SET_TID_ADDRESS,
+    nr::STAT,
+    nr::STATX,
+    nr::SYMLINK,
+    nr::SYMLINKAT,
+    nr::UNLINK,
+    nr::UNLINKAT,
+    nr::UTIMENSAT,
+];
+
 /// Decides what becomes of a call; it may have been issued already.
 pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
     match number {
@@ -29,7 +88,9 @@ pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
         nr::RT_SIGPROCMASK => rt_sigprocmask(thread, args),
         nr::READ | nr::WRITE | nr::READV | nr::WRITEV => transfer(thread, host::int_arg(args[0])),
         nr::SENDTO if args[4] != 0 && !socket::goes_at_once(args) => Quick::Trap,
-        nr::LSEEK | nr::RECVFROM | nr::SENDTO => if_near(thread, host::int_arg(args[0])),
+        nr::LSEEK | nr::RECVFROM | nr::SENDTO | nr::ACCEPT | nr::ACCEPT4 => {
+            if_near(thread, host::int_arg(args[0]))
+        }
         nr::OPEN | nr::OPENAT => open(thread, number, args),
         nr::STAT | nr::LSTAT | nr::NEWFSTATAT | nr::STATX => {
             if is_about_far(thread, number, args) || !path::is_plain(number, args) {
