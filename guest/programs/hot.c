@@ -4,6 +4,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/futex.h>
 #include <poll.h>
 #include <pthread.h>
 #include <signal.h>
@@ -36,7 +37,7 @@ static void want(const char *what, long got, long wanted) {
 }
 
 struct objects {
-    int empty[2], full[2], set, zero, folder, sink, listener;
+    int empty[2], full[2], set, zero, folder, sink, listener, pair[2];
     char own[32];
 };
 
@@ -50,6 +51,7 @@ static void make(struct objects *o) {
     want("sink", (o->sink = open("/dev/null", O_WRONLY)) >= 0, 1);
     want("folder", (o->folder = open("/", O_RDONLY | O_DIRECTORY)) >= 0, 1);
     want("own folder", mkdtemp(strcpy(o->own, "/tmp/hot-XXXXXX")) != 0, 1);
+    want("pair", socketpair(AF_UNIX, SOCK_SEQPACKET, 0, o->pair), 0);
     struct sockaddr any = {AF_UNIX, ""};
     struct timeval limit = {0, 20000};
     want("listener", (o->listener = socket(AF_UNIX, SOCK_STREAM, 0)) >= 0, 1);
@@ -78,6 +80,41 @@ static void spans(struct objects *o) {
     took = now() - start;
     // The kernel counts in ticks, of which the first has begun.
     want("its span", took >= 0.01 && took < 2, 1);
+}
+
+static long wait_until(int *word, const struct timespec *end) {
+    return syscall(SYS_futex, word, FUTEX_WAIT_BITSET_PRIVATE, 0, end, 0, FUTEX_BITSET_MATCH_ANY);
+}
+
+static void *waker(void *word) {
+    poll(0, 0, 5);
+    __atomic_store_n((int *)word, 1, __ATOMIC_SEQ_CST);
+    syscall(SYS_futex, word, FUTEX_WAKE_PRIVATE, 1, 0, 0, 0);
+    return 0;
+}
+
+// With an end and without, from one site.
+static void words(void) {
+    int word = 0;
+    pthread_t other;
+    double end = now() + 0.005;
+    want("futex, until", wait_until(&word, &(struct timespec){end, (end - (long)end) * 1e9}), -1);
+    want("its errno", errno, ETIMEDOUT);
+    want("its end", now() > end - 1e-6, 1);
+    want("waker", pthread_create(&other, 0, waker, &word), 0);
+    want("futex, woken", wait_until(&word, 0) == 0 || errno == EAGAIN, 1);
+    want("its word", __atomic_load_n(&word, __ATOMIC_SEQ_CST), 1);
+    pthread_join(other, 0);
+}
+
+static void messages(struct objects *o) {
+    char bytes[4] = "abc";
+    struct iovec part = {bytes, sizeof bytes};
+    struct msghdr message = {.msg_iov = &part, .msg_iovlen = 1};
+    want("sendmsg", sendmsg(o->pair[0], &message, 0), 4);
+    want("recvmsg", recvmsg(o->pair[1], &message, 0), 4);
+    want("only one", recvmsg(o->pair[1], &message, MSG_DONTWAIT), -1);
+    want("its errno", errno, EAGAIN);
 }
 
 static void waits(struct objects *o) {
@@ -152,8 +189,9 @@ static void *loop(void *unused) {
     make(&o);
     for (double end = now() + seconds; now() < end;) {
         waits(&o);
-        for (int i = 0; i < 20; i++) files(&o), names(&o);
+        for (int i = 0; i < 20; i++) files(&o), names(&o), messages(&o);
         spans(&o);
+        words();
     }
     want("nothing is left", rmdir(o.own), 0);
     return 0;

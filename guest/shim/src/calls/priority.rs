@@ -48,6 +48,11 @@ pub(crate) fn try_handle(thread: &Thread, context: &Context, args: [u64; 6]) -> 
     }
 }
 
+/// Whether a call is an ordinary wait until an instant, which a move does not change: what C libraries make of all waits with a limit.
+pub(super) fn waits_until([_, operation, _, until, ..]: [u64; 6]) -> bool {
+    operation & 0x7f == FUTEX_WAIT_BITSET && until != 0
+}
+
 /// Waits as long as it takes: no signal ends it, a handler runs and the call begins anew.
 fn lock(thread: &Thread, context: &Context, at: GuestAddr, flags: u64, until: u64) -> Answer {
     const ANY_BIT: u64 = 0xffff_ffff;

@@ -4,7 +4,7 @@
 
 use super::{
     Answer, descriptor, entries, epoll, fifo, ids, lease, memory_names, nameless, path, poll,
-    robust, socket, spread, status,
+    priority, robust, socket, spread, status,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -42,6 +42,7 @@ pub(crate) const CALLS: &[u64] = &[
     nr::FCHOWNAT,
     nr::FCNTL,
     nr::FSTAT,
+    nr::FUTEX,
     nr::GETDENTS64,
     nr::GETPGID,
     nr::GETPGRP,
@@ -64,11 +65,13 @@ pub(crate) const CALLS: &[u64] = &[
     nr::PPOLL,
     nr::READLINK,
     nr::READLINKAT,
+    nr::RECVMSG,
     nr::RMDIR,
     nr::RSEQ,
     nr::RT_SIGACTION,
     nr::RT_SIGPROCMASK,
     nr::SENDFILE,
+    nr::SENDMSG,
     nr::SENDTO,
     nr::SET_ROBUST_LIST,
     nr::SET_TID_ADDRESS,
@@ -91,6 +94,10 @@ pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
         nr::LSEEK | nr::RECVFROM | nr::SENDTO | nr::ACCEPT | nr::ACCEPT4 => {
             if_near(thread, host::int_arg(args[0]))
         }
+        nr::SENDMSG | nr::RECVMSG if socket::is_only_bytes(number, args) => {
+            if_near(thread, host::int_arg(args[0]))
+        }
+        nr::FUTEX if priority::waits_until(args) => Quick::Pass,
         nr::OPEN | nr::OPENAT => open(thread, number, args),
         nr::STAT | nr::LSTAT | nr::NEWFSTATAT | nr::STATX => {
             if is_about_far(thread, number, args) || !path::is_plain(number, args) {

@@ -144,6 +144,15 @@ pub(crate) fn goes_at_once(args: [u64; 6]) -> bool {
             && !is_address_in_vain(args))
 }
 
+/// Whether a sendmsg(2) or recvmsg(2) is no more than send(2) or recvfrom(2) of a vector.
+pub(crate) fn is_only_bytes(number: u64, [_, message, flags, ..]: [u64; 6]) -> bool {
+    let Ok(message @ [address, ..]) = guest::read::<[u64; 7]>(GuestAddr(message)) else {
+        return false;
+    };
+    let is_plain = if number == nr::SENDMSG { address == 0 } else { !receive::wants_all(flags) };
+    is_plain && control_of(&message).is_none()
+}
+
 /// Before sendto(2), sendmsg(2) or sendmmsg(2): has datagrams get to receivers at other nodes. An answer ends
 /// the call.
 fn prepare_send(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> Option<Answer> {
