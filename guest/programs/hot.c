@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <sys/select.h>
 #include <sys/sendfile.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
@@ -74,6 +75,14 @@ static void spans(struct objects *o) {
     span = (struct timespec){5, 0};
     want("ppoll, ready", syscall(SYS_ppoll, &one, 1, &span, 0, 8), 1);
     want("its rest", span.tv_sec >= 4, 1);
+    fd_set set;
+    struct timeval limit = {0, 20000};
+    FD_ZERO(&set);
+    FD_SET(o->empty[0], &set);
+    start = now();
+    want("select, a span", select(o->empty[0] + 1, &set, 0, 0, &limit), 0);
+    took = now() - start;
+    want("its set and its rest", !FD_ISSET(o->empty[0], &set) && limit.tv_usec == 0 && took >= 0.02 && took < 2, 1);
     start = now();
     want("accept, nobody", accept4(o->listener, 0, 0, 0), -1);
     want("its errno", errno, EAGAIN);
@@ -149,6 +158,8 @@ static void files(struct objects *o) {
     off_t from = 1;
     want("sendfile", sendfile(o->sink, fd, &from, 5), 5);
     want("its end", from, 6);
+    want("splice, in", splice(fd, &from, o->empty[1], 0, 3, 0), 3);
+    want("splice, out", splice(o->empty[0], 0, o->sink, 0, 9, 0), 3);
     want("close", close(copy) | close(fd), 0);
     want("no path", open("/no/such/file", O_RDONLY), -1);
     want("its errno", errno, ENOENT);

@@ -7,6 +7,7 @@ use both_ways::{
     checker, compare, has, native, python, same, same_script, scratch, shim, under_shim,
     under_shim_without_rewriting,
 };
+use std::collections::BTreeMap;
 
 #[test]
 fn small_programs() {
@@ -154,6 +155,27 @@ fn rewritten_sites_lose_nothing() {
     if let Some(program) = checker("sites") {
         assert_eq!(same(&[&program, "80"]), "sites ok\n");
     }
+}
+
+/// What is called in each round traps in the first ones only.
+#[test]
+fn hot_calls_stop_trapping() {
+    /// Each of three threads may trap at a site until its page is hot, and a call may have several sites.
+    const TRAPS_MAX: usize = 20;
+    /// A thread is made in each round.
+    const ALWAYS: [&str; 2] = ["clone3", "exit"];
+    let Some(program) = checker("hot").filter(|_| has("strace")) else { return };
+    let strace = ["/usr/bin/env", "strace", "-f", "-qq", "-e", "trace=none", "-e", "signal=SIGSYS"];
+    let found = native(&[&strace[..], &[&shim().display().to_string(), &program, "2"]].concat());
+    let told = String::from_utf8_lossy(&found.stderr);
+    assert_eq!(String::from_utf8_lossy(&found.stdout), "hot ok\n", "{told}");
+    let mut traps = BTreeMap::new();
+    for name in told.split("si_syscall=__NR_").skip(1).filter_map(|rest| rest.split(',').next()) {
+        *traps.entry(name).or_insert(0) += 1;
+    }
+    assert!(traps.contains_key("exit"), "strace shows no traps: {told}");
+    traps.retain(|name, count| *count > TRAPS_MAX && !ALWAYS.contains(name));
+    assert_eq!(traps, BTreeMap::new());
 }
 
 #[test]

@@ -30,6 +30,7 @@ pub(crate) const CALLS: &[u64] = &[
     nr::CHMOD,
     nr::CHOWN,
     nr::CLOSE,
+    nr::COPY_FILE_RANGE,
     nr::DUP,
     nr::DUP2,
     nr::DUP3,
@@ -63,6 +64,7 @@ pub(crate) const CALLS: &[u64] = &[
     nr::OPENAT,
     nr::POLL,
     nr::PPOLL,
+    nr::PSELECT6,
     nr::READLINK,
     nr::READLINKAT,
     nr::RECVMSG,
@@ -75,6 +77,7 @@ pub(crate) const CALLS: &[u64] = &[
     nr::SENDTO,
     nr::SET_ROBUST_LIST,
     nr::SET_TID_ADDRESS,
+    nr::SPLICE,
     nr::STAT,
     nr::STATX,
     nr::SYMLINK,
@@ -162,12 +165,11 @@ pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
         nr::SET_TID_ADDRESS | nr::SET_ROBUST_LIST => Quick::Pass,
         nr::RSEQ => super::rseq(thread, args).into(),
         nr::GETDENTS64 => list(thread, args),
-        nr::SENDFILE => match transfer(thread, host::int_arg(args[0])) {
-            Quick::Pass => transfer(thread, host::int_arg(args[1])),
-            quick => quick,
-        },
+        nr::SENDFILE => copy(thread, args[0], args[1]),
+        nr::SPLICE | nr::COPY_FILE_RANGE => copy(thread, args[0], args[2]),
         nr::POLL if !waits_for_far(thread, number, args) => Quick::Pass,
         nr::PPOLL if args[3] == 0 && !waits_for_far(thread, number, args) => Quick::Pass,
+        nr::PSELECT6 if args[5] == 0 && !waits_for_far(thread, number, args) => Quick::Pass,
         nr::EPOLL_CTL => {
             if has_daemon() && epoll::is_refused(thread, args) {
                 Quick::Trap
@@ -208,6 +210,14 @@ fn transfer(thread: &Thread, fd: i32) -> Quick {
         return Quick::Trap;
     }
     if_near(thread, fd)
+}
+
+/// The same between two descriptors.
+fn copy(thread: &Thread, one: u64, other: u64) -> Quick {
+    match transfer(thread, host::int_arg(one)) {
+        Quick::Pass => transfer(thread, host::int_arg(other)),
+        quick => quick,
+    }
 }
 
 /// stat(2) and kin: the tree's number is the fabric's.

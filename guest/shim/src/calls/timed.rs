@@ -96,7 +96,7 @@ pub(crate) fn is_passed(number: u64) -> bool {
 /// Whether what is left of a span is where the span was when a signal cuts a call that was passed on: its span
 /// begins anew then.
 pub(crate) fn is_counted_down(number: u64) -> bool {
-    number == nr::PPOLL
+    matches!(number, nr::PPOLL | nr::PSELECT6)
 }
 
 /// Whether [`complete`] stands up for a span of this call.
