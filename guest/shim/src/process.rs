@@ -32,8 +32,8 @@ impl Action {
         Action { handler: host::SIG_DFL, flags: 0, restorer: 0, mask: SigSet::EMPTY };
 }
 
-/// A lock whose holders run no handler and do not park. Who waits for it sleeps: a holder may be in the kernel, and have many threads
-/// between him and a processor (Drepper, "Futexes Are Tricky", mutex 3).
+/// A lock whose holders run no handler of the guest's and do not park. Who waits for it sleeps: a holder may be in the kernel, or wait
+/// for a processor behind many threads (Drepper, "Futexes Are Tricky", mutex 3).
 pub(crate) struct Lock(AtomicU32);
 
 impl Lock {

@@ -160,13 +160,13 @@ fn rewritten_sites_lose_nothing() {
 /// What is called in each round traps in the first ones only.
 #[test]
 fn hot_calls_stop_trapping() {
-    /// Each of three threads may trap at a site until its page is hot, and a call may have several sites.
-    const TRAPS_MAX: usize = 20;
+    /// Each of three threads may trap at a site until its page is hot, and a call may have several sites. There are some 80 rounds.
+    const TRAPS_MAX: usize = 40;
     /// A thread is made in each round.
     const ALWAYS: [&str; 2] = ["clone3", "exit"];
     let Some(program) = checker("hot").filter(|_| has("strace")) else { return };
     let strace = ["/usr/bin/env", "strace", "-f", "-qq", "-e", "trace=none", "-e", "signal=SIGSYS"];
-    let found = native(&[&strace[..], &[&shim().display().to_string(), &program, "2"]].concat());
+    let found = native(&[&strace[..], &[&shim().display().to_string(), &program, "4"]].concat());
     let told = String::from_utf8_lossy(&found.stderr);
     assert_eq!(String::from_utf8_lossy(&found.stdout), "hot ok\n", "{told}");
     let mut traps = BTreeMap::new();

@@ -159,8 +159,14 @@ pub(crate) fn link_of(fd: u64, to: &mut [u8]) -> Option<&[u8]> {
 fn forget(process: &Process, fd: i32) {
     note_closed(process, fd);
     if process.remote.remove(fd) {
-        let _ = ring(OP_REMOTE_FD, [host::fd_arg(fd), u64::MAX, process.remote.changing_at(), 0]);
+        tell_change(process, fd, -1);
     }
+}
+
+/// Tells the daemon of a duplicate of a remote descriptor, or with -1 of its end.
+fn tell_change(process: &Process, fd: i32, new: i32) {
+    let changing = process.remote.changing_at();
+    let _ = ring(OP_REMOTE_FD, [host::fd_arg(fd), host::fd_arg(new), changing, 0]);
 }
 
 /// Forgets descriptors and has what stood for them closed at once. A move or a fork in between would take that for the object, also
@@ -216,10 +222,7 @@ fn record_duplicate(process: &Process, old: i32, new: i32) {
         known.duplicate(old, new);
     }
     if process.remote.has(old) {
-        let _ = ring(
-            OP_REMOTE_FD,
-            [host::fd_arg(old), host::fd_arg(new), process.remote.changing_at(), 0],
-        );
+        tell_change(process, old, new);
         process.remote.insert(new);
     }
 }
