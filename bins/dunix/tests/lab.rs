@@ -305,9 +305,10 @@ fn placement_goes_by_nice_and_affinity() {
         command.args(["--fabric", &lab.name, "run", "--local", "--", "nice", "-n", nice]);
         command.args(["sh", "-c", COMPUTES]).stdin(Stdio::null());
         let mut guests: Vec<Child> = (0..4).map(|_| command.spawn().unwrap()).collect();
-        let are = |count| {
-            wait_until(Duration::from_secs(30), || nodes_of(&lab.name, COMPUTES).len() == count)
-        };
+        // For its first 100 ms a process that waits, as for its pages, counts as a rival however nice it is.
+        let computing =
+            || listed(&lab.name, COMPUTES, "cpu_ms").into_values().filter(|ms| *ms > 100);
+        let are = |count| wait_until(Duration::from_secs(30), || computing().count() == count);
         assert!(are(4));
         let found = [&["env"][..], &["nice"], &["taskset", "-c", "0"]].map(stays);
         for guest in &mut guests {
@@ -580,6 +581,11 @@ fn count(placed: &BTreeMap<u64, u64>, node: u64) -> usize {
 
 /// The nodes of the processes whose script begins so, by PID.
 fn nodes_of(fabric: &str, script: &str) -> BTreeMap<u64, u64> {
+    listed(fabric, script, "node")
+}
+
+/// A number that `dunix ps` has of each of them.
+fn listed(fabric: &str, script: &str, field: &str) -> BTreeMap<u64, u64> {
     let mut list = Command::new(env!("CARGO_BIN_EXE_dunix"));
     let output = list.args(["--fabric", fabric, "ps", "--json"]).output().unwrap();
     let processes: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -587,7 +593,7 @@ fn nodes_of(fabric: &str, script: &str) -> BTreeMap<u64, u64> {
         process["args"][2].as_str().is_some_and(|text| text.starts_with(script))
     };
     let of_it = processes.as_array().unwrap().iter().filter(is_it);
-    of_it.map(|one| (one["pid"].as_u64().unwrap(), one["node"].as_u64().unwrap())).collect()
+    of_it.map(|one| (one["pid"].as_u64().unwrap(), one[field].as_u64().unwrap())).collect()
 }
 
 fn wait_until(limit: Duration, mut is_so: impl FnMut() -> bool) -> bool {
