@@ -47,31 +47,22 @@ impl From<Result<u64, Errno>> for Quick {
     }
 }
 
-/// Calls that the machine code may see to alone.
-const SHORT: [(u64, u8); 8] = [
-    (nr::READ, CLASS_TRANSFER),
-    (nr::WRITE, CLASS_TRANSFER),
-    (nr::READV, CLASS_TRANSFER),
-    (nr::WRITEV, CLASS_TRANSFER),
-    (nr::RECVFROM, CLASS_TRANSFER),
-    (nr::LSEEK, CLASS_TRANSFER),
-    (nr::GETPID, CLASS_PID),
-    (nr::GETTID, CLASS_TID),
-];
+/// How a call begins while the fast path is open.
+fn class(number: u64) -> u8 {
+    match number {
+        nr::READ | nr::WRITE | nr::READV | nr::WRITEV | nr::RECVFROM | nr::LSEEK => CLASS_TRANSFER,
+        nr::GETPID => CLASS_PID,
+        nr::GETTID => CLASS_TID,
+        _ if calls::quick::rule(number).is_some() => CLASS_QUICK,
+        _ => CLASS_TRAP,
+    }
+}
 
 static IS_ON: AtomicBool = AtomicBool::new(false);
 
-/// How the calls begin that need not trap, as far as their numbers have a class of their own.
-fn classes() -> impl Iterator<Item = (u64, u8)> {
-    let quick = calls::quick::CALLS.iter().map(|number| (*number, CLASS_QUICK));
-    SHORT.into_iter().chain(quick).filter(|(number, _)| *number < fast::CLASSES as u64)
-}
-
 /// Opens the fast path.
 pub(crate) fn open() {
-    for (number, class) in classes() {
-        fast::set_class(host::to_usize(number), class);
-    }
+    (0..fast::CLASSES).for_each(|number| fast::set_class(number, class(number as u64)));
     note_clock();
     IS_ON.store(true, Ordering::Relaxed);
 }
@@ -79,15 +70,12 @@ pub(crate) fn open() {
 /// Sends all calls over the trap from now on: a filter of the guest's own is to see them.
 pub(crate) fn shut() {
     IS_ON.store(false, Ordering::Relaxed);
-    for (number, _) in classes() {
-        fast::set_class(host::to_usize(number), CLASS_TRAP);
-    }
+    (0..fast::CLASSES).for_each(|number| fast::set_class(number, CLASS_TRAP));
 }
 
 /// Whether a rewritten site would serve a call better than a trap.
 pub(crate) fn is_hot(number: u64) -> bool {
-    IS_ON.load(Ordering::Relaxed)
-        && (SHORT.iter().any(|(hot, _)| *hot == number) || calls::quick::CALLS.contains(&number))
+    IS_ON.load(Ordering::Relaxed) && class(number) != CLASS_TRAP
 }
 
 /// Whether a tracer is to be shown this process's calls, which it is only of those that trap.
@@ -147,10 +135,11 @@ pub(crate) extern "C" fn quick(frame: &mut Frame) {
         (u64::from(host::uint_arg(r.rax)), [r.rdi, r.rsi, r.rdx, r.r10, r.r8, r.r9]);
     let tail = thread.pass_return.get();
     thread.fast_result.set(None);
-    let decision = if IS_ON.load(Ordering::Relaxed) && !is_traced(thread) {
-        calls::quick::decide(thread, number, args)
-    } else {
-        Quick::Trap
+    let decision = match calls::quick::rule(number) {
+        Some(rule) if IS_ON.load(Ordering::Relaxed) && !is_traced(thread) => {
+            rule(thread, number, args)
+        }
+        _ => Quick::Trap,
     };
     match decision {
         Quick::Return(NOT_BEGUN) => {

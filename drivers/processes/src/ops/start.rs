@@ -126,6 +126,7 @@ impl Node {
             local.working_set = WorkingSet::default();
             local.lacks_first_thread = false;
             local.ipc.forget_numbers();
+            local.remote.forget_image();
             let connections = connections_flag(&local.remote);
             Some((
                 local.slot,

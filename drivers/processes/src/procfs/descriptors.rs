@@ -11,10 +11,9 @@ use crate::host::link;
 use crate::node::Node;
 use dunix_ids::{ObjectId, Pid};
 use dunix_linux::{Errno, Result};
-use dunix_wire::processes::{ProcQuestion, ProcessesAnswer, ProcessesCall};
+use dunix_wire::processes::{Departure, ProcQuestion, ProcessesAnswer, ProcessesCall};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxFlags, fstat, makedev, openat, statx};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The folder of a process that has descriptions, for nodes alone.
 pub(super) const DESCRIBED: &str = "described";
@@ -84,15 +83,10 @@ impl Node {
         }
     }
 
-    /// Waits until the process of a thread has left, if it is leaving, or stays; a second at most.
+    /// Waits until the process of a thread has left, if it is frozen for a move, or stays.
     pub(super) async fn see_off(&self, id: Pid) {
-        const PAUSE: Duration = Duration::from_millis(1);
-        const PAUSES_MAX: usize = 1000;
-        for _ in 0..PAUSES_MAX {
-            if self.look(|state| state.moves.leaving_by(state.table.process_of(id)?)).is_none() {
-                return;
-            }
-            tokio::time::sleep(PAUSE).await;
+        if let Some(by) = self.look(|state| state.moves.leaving_by(state.table.process_of(id)?)) {
+            self.remains.gone(Departure::Move(by)).await;
         }
     }
 

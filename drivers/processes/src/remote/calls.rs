@@ -587,7 +587,7 @@ impl Node {
     pub(crate) fn handle_remote_fd(self: &Arc<Node>, call: DoorbellCall) {
         let Ok(caller) = call.caller() else { return call.refuse(Errno::SRCH) };
         let (from, to) = (call.int_arg(1), call.int_arg(2));
-        self.note_changing(caller.pid, Some(call.arg(3)));
+        self.note_changing(caller.pid, call.arg(3));
         if to < 0 {
             let closing = self.close_remote(caller.pid, &[from]);
             return self.when_closed(closing, move || call.answer(0));

@@ -56,7 +56,6 @@ impl Node {
 
     /// The same for an exec, which may have begun at another node.
     pub(crate) fn close_on_exec(&self, pid: Pid, numbers: &[i32]) -> Closing {
-        self.note_changing(pid, None);
         let mut closing = self.close_remote(pid, numbers);
         if let Some(mesh) = &self.mesh
             && let Some(came_by) = self.look(|state| state.locals.get(&pid)?.remote.came_by.clone())

@@ -55,7 +55,7 @@ impl Remains {
     }
 
     /// Ends when nothing of a departure is open here.
-    pub(super) fn gone(&self, departure: Departure) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn gone(&self, departure: Departure) -> impl Future<Output = ()> + use<> {
         let open = lock(&self.open).get(&departure).map(|(_, open)| open.subscribe());
         async move {
             if let Some(mut open) = open {

@@ -9,6 +9,7 @@
 //! Nothing is taken from a process that comes, leaves or executes elsewhere: what it has open is being described then.
 //! The asker waits outside of the daemon meanwhile, so that it can be moved itself.
 
+use super::RemoteTable;
 use super::calls::FOREVER;
 use super::passing::Standing;
 use crate::call::{DoorbellCall, errno_of, wire_errno};
@@ -128,8 +129,8 @@ impl Node {
     }
 
     /// Notes where a process's image shows that it is closing or duplicating descriptors of other nodes.
-    pub(super) fn note_changing(&self, pid: Pid, at: Option<u64>) {
-        self.with(|state, _| state.locals.get_mut(&pid).map(|local| local.remote.changing_at = at));
+    pub(super) fn note_changing(&self, pid: Pid, at: u64) {
+        self.with(|state, _| state.locals.get_mut(&pid).map(|it| it.remote.changing_at = Some(at)));
     }
 
     fn is_changing(&self, pid: Pid, host_pid: u32) -> bool {
@@ -192,6 +193,13 @@ impl Node {
         let mut offer = offer?;
         let image = std::mem::take(&mut offer.descriptors).pop().ok_or(Errno::IO)?;
         Ok((image, offer))
+    }
+}
+
+impl RemoteTable {
+    /// Its process has another image.
+    pub(crate) fn forget_image(&mut self) {
+        self.changing_at = None;
     }
 }
 

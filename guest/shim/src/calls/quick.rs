@@ -22,165 +22,105 @@ const TCGETS: u32 = 0x5401;
 const TIOCGWINSZ: u32 = 0x5413;
 const FIONREAD: u32 = 0x541b;
 
-/// The calls that [`decide`] knows, but for those that begin in machine code. One that is missing here always traps.
-pub(crate) const CALLS: &[u64] = &[
-    nr::ACCEPT,
-    nr::ACCEPT4,
-    nr::ACCESS,
-    nr::CHMOD,
-    nr::CHOWN,
-    nr::CLOSE,
-    nr::COPY_FILE_RANGE,
-    nr::DUP,
-    nr::DUP2,
-    nr::DUP3,
-    nr::EPOLL_CTL,
-    nr::EPOLL_PWAIT,
-    nr::EPOLL_WAIT,
-    nr::FACCESSAT,
-    nr::FACCESSAT2,
-    nr::FCHMODAT,
-    nr::FCHOWNAT,
-    nr::FCNTL,
-    nr::FSTAT,
-    nr::FUTEX,
-    nr::GETDENTS64,
-    nr::GETPGID,
-    nr::GETPGRP,
-    nr::GETPPID,
-    nr::GETSID,
-    nr::GETXATTR,
-    nr::IOCTL,
-    nr::LCHOWN,
-    nr::LGETXATTR,
-    nr::LINK,
-    nr::LISTXATTR,
-    nr::LLISTXATTR,
-    nr::LSTAT,
-    nr::MKDIR,
-    nr::MKDIRAT,
-    nr::NEWFSTATAT,
-    nr::OPEN,
-    nr::OPENAT,
-    nr::POLL,
-    nr::PPOLL,
-    nr::PSELECT6,
-    nr::READLINK,
-    nr::READLINKAT,
-    nr::RECVMSG,
-    nr::RMDIR,
-    nr::RSEQ,
-    nr::RT_SIGACTION,
-    nr::RT_SIGPROCMASK,
-    nr::SENDFILE,
-    nr::SENDMSG,
-    nr::SENDTO,
-    nr::SET_ROBUST_LIST,
-    nr::SET_TID_ADDRESS,
-    nr::SPLICE,
-    nr::STAT,
-    nr::STATX,
-    nr::SYMLINK,
-    nr::SYMLINKAT,
-    nr::UNLINK,
-    nr::UNLINKAT,
-    nr::UTIMENSAT,
-];
+/// Decides what becomes of a call with this number and these arguments; it may have been issued already.
+type Rule = fn(&Thread, u64, [u64; 6]) -> Quick;
 
-/// Decides what becomes of a call; it may have been issued already.
-pub(crate) fn decide(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
-    match number {
-        nr::RT_SIGACTION => rt_sigaction(thread, args),
-        nr::RT_SIGPROCMASK => rt_sigprocmask(thread, args),
-        nr::READ | nr::WRITE | nr::READV | nr::WRITEV => transfer(thread, host::int_arg(args[0])),
-        nr::SENDTO if args[4] != 0 && !socket::goes_at_once(args) => Quick::Trap,
-        nr::LSEEK | nr::RECVFROM | nr::SENDTO | nr::ACCEPT | nr::ACCEPT4 => {
-            if_near(thread, host::int_arg(args[0]))
+/// The rule for calls of a number. Those without one always trap.
+pub(crate) fn rule(number: u64) -> Option<Rule> {
+    Some(match number {
+        nr::RT_SIGACTION => |thread, _, args| rt_sigaction(thread, args),
+        nr::RT_SIGPROCMASK => |thread, _, args| rt_sigprocmask(thread, args),
+        nr::READ | nr::WRITE | nr::READV | nr::WRITEV => {
+            |thread, _, args| transfer(thread, host::int_arg(args[0]))
         }
-        nr::SENDMSG | nr::RECVMSG if socket::is_only_bytes(number, args) => {
-            if_near(thread, host::int_arg(args[0]))
+        nr::LSEEK | nr::RECVFROM | nr::ACCEPT | nr::ACCEPT4 => {
+            |thread, _, args| if_near(thread, host::int_arg(args[0]))
         }
-        nr::FUTEX if priority::waits_until(args) => Quick::Pass,
-        nr::OPEN | nr::OPENAT => open(thread, number, args),
+        nr::SENDTO => {
+            |thread, _, args| if_near_and(args[4] == 0 || socket::goes_at_once(args), thread, args)
+        }
+        nr::SENDMSG | nr::RECVMSG => {
+            |thread, number, args| if_near_and(socket::is_only_bytes(number, args), thread, args)
+        }
+        nr::IOCTL => |thread, _, args| {
+            let only_asks = matches!(host::uint_arg(args[1]), TCGETS | TIOCGWINSZ | FIONREAD);
+            if_near_and(only_asks, thread, args)
+        },
+        nr::FUTEX => |_, _, args| pass_if(priority::waits_until(args)),
+        nr::OPEN | nr::OPENAT => open,
         nr::STAT | nr::LSTAT | nr::NEWFSTATAT | nr::STATX => {
-            if is_about_far(thread, number, args) || !path::is_plain(number, args) {
-                Quick::Trap
-            } else {
-                describe(thread, number, args)
+            |thread, number, args| match if_plain(thread, number, args) {
+                Quick::Pass => describe(thread, number, args),
+                quick => quick,
             }
         }
-        nr::UTIMENSAT if args[1] == 0 => if_near(thread, host::int_arg(args[0])),
-        nr::LINK | nr::MKDIR | nr::MKDIRAT | nr::SYMLINK | nr::SYMLINKAT => {
-            if memory_names::may_concern(number, args) {
-                Quick::Trap
-            } else {
-                Quick::Pass
-            }
-        }
-        nr::UNLINK
-        | nr::UNLINKAT
-        | nr::RMDIR
-        | nr::ACCESS
-        | nr::FACCESSAT
-        | nr::FACCESSAT2
-        | nr::READLINK
-        | nr::READLINKAT
-        | nr::CHMOD
-        | nr::FCHMODAT
-        | nr::CHOWN
-        | nr::LCHOWN
-        | nr::FCHOWNAT
-        | nr::UTIMENSAT
-        | nr::GETXATTR
-        | nr::LGETXATTR
-        | nr::LISTXATTR
-        | nr::LLISTXATTR => {
-            if is_about_far(thread, number, args) || !path::is_plain(number, args) {
-                Quick::Trap
-            } else {
-                Quick::Pass
-            }
-        }
-        nr::FSTAT => match if_near(thread, host::int_arg(args[0])) {
+        nr::FSTAT => |thread, number, args| match if_near(thread, host::int_arg(args[0])) {
             Quick::Pass => describe(thread, number, args),
             quick => quick,
         },
-        nr::CLOSE => close(thread, host::int_arg(args[0])),
-        nr::DUP | nr::DUP2 | nr::DUP3 => duplicate(thread, number, args),
-        nr::FCNTL if matches!(host::uint_arg(args[1]).into(), F_DUPFD | F_DUPFD_CLOEXEC) => {
-            duplicate(thread, number, args)
+        nr::UTIMENSAT => |thread, number, args| match args[1] {
+            0 => if_near(thread, host::int_arg(args[0])),
+            _ => if_plain(thread, number, args),
+        },
+        nr::LINK | nr::MKDIR | nr::MKDIRAT | nr::SYMLINK | nr::SYMLINKAT => {
+            |_, number, args| pass_if(!memory_names::may_concern(number, args))
         }
-        nr::IOCTL if matches!(host::uint_arg(args[1]), TCGETS | TIOCGWINSZ | FIONREAD) => {
-            if_near(thread, host::int_arg(args[0]))
-        }
+        nr::UNLINK | nr::UNLINKAT | nr::RMDIR | nr::READLINK | nr::READLINKAT => if_plain,
+        nr::ACCESS | nr::FACCESSAT | nr::FACCESSAT2 => if_plain,
+        nr::CHMOD | nr::FCHMODAT | nr::CHOWN | nr::LCHOWN | nr::FCHOWNAT => if_plain,
+        nr::GETXATTR | nr::LGETXATTR | nr::LISTXATTR | nr::LLISTXATTR => if_plain,
+        nr::CLOSE => |thread, _, args| close(thread, host::int_arg(args[0])),
+        nr::DUP | nr::DUP2 | nr::DUP3 => duplicate,
+        nr::FCNTL => |thread, number, args| match host::uint_arg(args[1]).into() {
+            F_DUPFD | F_DUPFD_CLOEXEC => duplicate(thread, number, args),
+            _ => Quick::Trap,
+        },
         nr::GETPPID | nr::GETPGRP | nr::GETPGID | nr::GETSID => {
-            match ids::known(thread, number, args) {
+            |thread, number, args| match ids::known(thread, number, args) {
                 Some(known) => Ok(known).into(),
-                None if has_daemon() => Quick::Trap,
-                None => Quick::Pass,
+                None => pass_if(!has_daemon()),
             }
         }
-        nr::SET_TID_ADDRESS if has_daemon() => Ok(ids::set_tid_address(thread, args)).into(),
-        nr::SET_ROBUST_LIST if has_daemon() => robust::set_robust_list(thread, args).into(),
-        nr::SET_TID_ADDRESS | nr::SET_ROBUST_LIST => Quick::Pass,
-        nr::RSEQ => super::rseq(thread, args).into(),
-        nr::GETDENTS64 => list(thread, args),
-        nr::SENDFILE => copy(thread, args[0], args[1]),
-        nr::SPLICE | nr::COPY_FILE_RANGE => copy(thread, args[0], args[2]),
-        nr::POLL if !waits_for_far(thread, number, args) => Quick::Pass,
-        nr::PPOLL if args[3] == 0 && !waits_for_far(thread, number, args) => Quick::Pass,
-        nr::PSELECT6 if args[5] == 0 && !waits_for_far(thread, number, args) => Quick::Pass,
+        nr::SET_TID_ADDRESS => |thread, _, args| match has_daemon() {
+            true => Ok(ids::set_tid_address(thread, args)).into(),
+            false => Quick::Pass,
+        },
+        nr::SET_ROBUST_LIST => |thread, _, args| match has_daemon() {
+            true => robust::set_robust_list(thread, args).into(),
+            false => Quick::Pass,
+        },
+        nr::RSEQ => |thread, _, args| super::rseq(thread, args).into(),
+        nr::GETDENTS64 => |thread, _, args| list(thread, args),
+        nr::SENDFILE => |thread, _, args| copy(thread, args[0], args[1]),
+        nr::SPLICE | nr::COPY_FILE_RANGE => |thread, _, args| copy(thread, args[0], args[2]),
+        nr::POLL => |thread, number, args| pass_if(!waits_for_far(thread, number, args)),
+        nr::PPOLL => {
+            |thread, number, args| pass_if(args[3] == 0 && !waits_for_far(thread, number, args))
+        }
+        nr::PSELECT6 => {
+            |thread, number, args| pass_if(args[5] == 0 && !waits_for_far(thread, number, args))
+        }
         nr::EPOLL_CTL => {
-            if has_daemon() && epoll::is_refused(thread, args) {
-                Quick::Trap
-            } else {
-                Quick::Pass
-            }
+            |thread, _, args| pass_if(!(has_daemon() && epoll::is_refused(thread, args)))
         }
-        nr::EPOLL_WAIT => Quick::Pass,
-        nr::EPOLL_PWAIT if args[4] == 0 => Quick::Pass,
-        _ => Quick::Trap,
-    }
+        nr::EPOLL_WAIT => |_, _, _| Quick::Pass,
+        nr::EPOLL_PWAIT => |_, _, args| pass_if(args[4] == 0),
+        _ => return None,
+    })
+}
+
+fn pass_if(is_plain: bool) -> Quick {
+    if is_plain { Quick::Pass } else { Quick::Trap }
+}
+
+/// A call with a path that is the kernel's alone to look up.
+fn if_plain(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
+    pass_if(!is_about_far(thread, number, args) && path::is_plain(number, args))
+}
+
+/// A call whose first argument is a descriptor, and whose others may need nothing of the shim.
+fn if_near_and(is_plain: bool, thread: &Thread, args: [u64; 6]) -> Quick {
+    if is_plain { if_near(thread, host::int_arg(args[0])) } else { Quick::Trap }
 }
 
 /// Whether a call with a path names an object of another node by its descriptor. Those with names, such as
@@ -196,7 +136,7 @@ fn waits_for_far(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
 }
 
 fn if_near(thread: &Thread, fd: i32) -> Quick {
-    if has_daemon() && thread.process().remote.has(fd) { Quick::Trap } else { Quick::Pass }
+    pass_if(!(has_daemon() && thread.process().remote.has(fd)))
 }
 
 /// read(2), write(2): a process in the background may have to stop, a signalfd's bytes are changed, pages may be elsewhere.

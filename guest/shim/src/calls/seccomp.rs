@@ -105,28 +105,20 @@ fn install(number: u64, mut args: [u64; 6]) -> Result<u64, Errno> {
     if len == 0 || total > INSTRUCTIONS_MAX {
         return Err(Errno::EINVAL);
     }
-    let flags = host::MAP_PRIVATE | host::MAP_ANONYMOUS;
-    let bytes = (total * BYTES) as u64;
-    // SAFETY: a new mapping, anywhere.
-    let at = unsafe { host::mmap(0, bytes, host::PROT_READ | host::PROT_WRITE, flags, -1, 0) }?;
-    // SAFETY: the new mapping is zero and holds this many instructions.
-    let program = unsafe { core::slice::from_raw_parts_mut(at as *mut Instruction, total) };
-    program[..GUEST_PROLOGUE.len()].copy_from_slice(&GUEST_PROLOGUE);
-    let rest = at + (GUEST_PROLOGUE.len() * BYTES) as u64;
-    // SAFETY: the rest of the new mapping, seen as bytes.
-    let rest = unsafe { core::slice::from_raw_parts_mut(rest as *mut u8, len * BYTES) };
-    let result = guest::read_bytes(GuestAddr(filter), rest).and_then(|()| {
-        for instruction in &mut program[GUEST_PROLOGUE.len()..] {
+    host::with_room((total * BYTES) as u64, |room| {
+        guest::read_bytes(GuestAddr(filter), &mut room[GUEST_PROLOGUE.len() * BYTES..])?;
+        // SAFETY: the room begins with a page and holds this many instructions, which are plain integers.
+        let program = unsafe { core::slice::from_raw_parts_mut(room.as_mut_ptr().cast(), total) };
+        let (prologue, own) = program.split_at_mut(GUEST_PROLOGUE.len());
+        prologue.copy_from_slice(&GUEST_PROLOGUE);
+        for instruction in own {
             *instruction = verdict::installed(*instruction);
         }
-        let prog = [total as u64, at];
+        let prog = [total as u64, program.as_ptr() as u64];
         args[2] = prog.as_ptr() as u64;
         // Rewritten sites would call from where no filter of the guest's looks.
         rewrite::stop();
-        // SAFETY: reads the program.
+        // SAFETY: reads the program, and keeps a copy.
         unsafe { host::call(number, args) }
-    });
-    // SAFETY: mapped above, and the kernel keeps its own copy.
-    unsafe { host::munmap(at, bytes) };
-    result
+    })?
 }
