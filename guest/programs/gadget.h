@@ -2,7 +2,7 @@
 #include <stdio.h>
 
 enum { DOORBELL = 0x4d55, SHIM_TEXT_BYTES = 0x200000 };
-#define SHIM_TEXT 0x700000000000ul
+#define SHIM_TEXT 0x567f00000000ul
 
 // `syscall; ret`.
 static const void *gadget;

@@ -12,7 +12,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#define RESERVED ((char *)0x700000000000)
+#define RESERVED ((char *)0x567f00000000)
 #define LENGTH (1UL << 32)
 enum { PAGE = 4096 };
 

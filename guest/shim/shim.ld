@@ -10,9 +10,9 @@ PHDRS
 PROVIDE(rust_eh_personality = 0);
 SECTIONS
 {
-  . = 0x700000000000;
+  . = 0x567f00000000;
   .vdso : { KEEP(*(.vdso)) } :text
-  ASSERT(. == 0x700000001000, "the vDSO is one page")
+  ASSERT(. == 0x567f00001000, "the vDSO is one page")
   .points : { KEEP(*(.points)) } :text
   .rodata : { *(.rodata .rodata.*) *(.got .got.*) *(.data.rel.ro .data.rel.ro.*) } :text
   /* What every process runs lies together: the kernel maps 64 KiB for a fault, after every exec and in every child. */
@@ -28,12 +28,12 @@ SECTIONS
     *(.text.*10is_at_home*)
     *(.text .text.*)
   } :text
-  ASSERT(. < 0x700000060000, "the shim's text exceeds its range")
-  . = 0x700000060000;
+  ASSERT(. < 0x567f00060000, "the shim's text exceeds its range")
+  . = 0x567f00060000;
   /* Each page that is written costs every exec and every fork. First what a fork writes, then what only a start does, and what is long. */
   .bss : { KEEP(*(.bss.vdso)) *(.bss .bss._*) *(COMMON) *(.bss.steady .bss.dunix_fast_classes) *(SORT(.bss.long.*)) *(.bss.*) } :data
   .data : { *(.data .data.*) } :data
   ASSERT(SIZEOF(.data) == 0, "data that is not zero would be a mapping more")
-  ASSERT(. < 0x7000000a0000, "the shim's data exceeds its range")
+  ASSERT(. < 0x567f000a0000, "the shim's data exceeds its range")
   /DISCARD/ : { *(.eh_frame .eh_frame.* .eh_frame_hdr .gcc_except_table .gcc_except_table.* .note .note.* .comment .interp) }
 }

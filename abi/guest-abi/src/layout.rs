@@ -1,22 +1,26 @@
 //! The reserved address range of a guest process.
 //!
 //! ```text
-//! 0x7000_0000_0000  vDSO of the fabric          VDSO_START
-//! 0x7000_0000_1000  shim text (read, execute)   TEXT_START..TEXT_END
-//! 0x7000_0006_0000  shim data and bss           DATA_START..
-//! 0x7000_000A_0000  arena (shared, read-only)   ARENA_START..THREADS_START
-//! 0x7000_001E_0000  per-thread states           THREADS_START..THREADS_END
-//! 0x7000_5000_0000  script region               SCRIPT_START..SCRIPT_END
-//! 0x7000_5010_0000  stacks of an arrival        ARRIVAL_STACKS..ARRIVAL_END
-//! 0x7001_0000_0000  end of the reserved range   END
+//! 0x567f_0000_0000  vDSO of the fabric          VDSO_START
+//! 0x567f_0000_1000  shim text (read, execute)   TEXT_START..TEXT_END
+//! 0x567f_0006_0000  shim data and bss           DATA_START..
+//! 0x567f_000A_0000  arena (shared, read-only)   ARENA_START..THREADS_START
+//! 0x567f_001E_0000  per-thread states           THREADS_START..THREADS_END
+//! 0x567f_5000_0000  script region               SCRIPT_START..SCRIPT_END
+//! 0x567f_5010_0000  stacks of an arrival        ARRIVAL_STACKS..ARRIVAL_END
+//! 0x5680_0000_0000  end of the reserved range   END
 //! ```
 //! All that a process of one thread has lies in the first 2 MiB, which one page of the kernel's page tables covers: each
 //! further one costs every fork, exec and exit some microseconds.
+//!
+//! ThreadSanitizer and MemorySanitizer take nearly all addresses for themselves, and end a program that has anything mapped there. What
+//! all their versions leave to it is where the kernel puts programs, libraries and stacks, and a little around the first. This is the end
+//! of that: 166 GiB or more above a program and its heap, which are the first lines of `/proc/PID/maps` as they are natively.
 
 /// First address of the reserved range; the shim's ELF base.
-pub const BASE: u64 = 0x7000_0000_0000;
+pub const BASE: u64 = 0x567f_0000_0000;
 /// End of the reserved range. One test of the upper half of an address tells whether it is inside.
-pub const END: u64 = 0x7001_0000_0000;
+pub const END: u64 = 0x5680_0000_0000;
 /// Where the fabric's vDSO is: in one mapping with the shim's text, but the guest's code, which makes no call.
 pub const VDSO_START: u64 = BASE;
 /// First address of the shim's text. A call issued from `BASE..TEXT_END` passes the filter.

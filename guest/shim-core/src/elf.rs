@@ -147,6 +147,9 @@ pub fn span(
     for load in segments.into_iter().filter(|s| s.kind == PT_LOAD && s.bytes_memory > 0) {
         let end = checked_end(&load).ok_or(Errno::ENOEXEC)?;
         let start = load.address & !(PAGE - 1);
+        if !is_relocatable && start < layout::END && end > layout::BASE {
+            return Err(Errno::ENOEXEC);
+        }
         let align = if load.align.is_power_of_two() { load.align.max(PAGE) } else { PAGE };
         span = Some(match span {
             None => Span { start, end, align },
@@ -158,9 +161,7 @@ pub fn span(
             Some(_) => return Err(Errno::ENOEXEC),
         });
     }
-    let span = span.ok_or(Errno::ENOEXEC)?;
-    let collides = span.start < layout::END && span.end > layout::BASE;
-    if !is_relocatable && collides { Err(Errno::ENOEXEC) } else { Ok(span) }
+    span.ok_or(Errno::ENOEXEC)
 }
 
 fn checked_end(load: &Segment) -> Option<u64> {
@@ -222,6 +223,11 @@ mod tests {
     fn spans_cover_all_pages() {
         let span = span([load(0x10, 0x20), load(0x3008, 0x1000)], true).expect("valid");
         assert_eq!((span.start, span.end), (0, 0x5000));
+    }
+
+    #[test]
+    fn a_fixed_program_may_lie_on_both_sides_of_the_shim() {
+        assert!(span([load(layout::BASE - PAGE, PAGE), load(layout::END, 1)], false).is_ok());
     }
 
     #[test]

@@ -191,7 +191,7 @@ fn map(headers: &Headers<'_>, random: Option<&Random>, more: u64) -> Result<u64,
     };
     let bias = base.wrapping_sub(span.start);
     let end = base.checked_add(span.end - span.start).ok_or(Errno::ENOMEM)?;
-    if base < layout::END && end > layout::BASE {
+    if headers.header.is_relocatable && base < layout::END && end > layout::BASE {
         return Err(Errno::ENOMEM);
     }
     for load in headers.segments().filter(|s| s.kind == elf::PT_LOAD && s.bytes_memory > 0) {

@@ -33,8 +33,10 @@ fn read_file(input: &[u8]) {
         let headers = input.get(elf::HEADER_BYTES..).unwrap_or_default();
         let segments = headers.chunks(elf::PROGRAM_HEADER_BYTES).take(header.segments);
         let segments = segments.filter_map(elf::segment);
-        if let Ok(span) = elf::span(segments, header.is_relocatable) {
-            let is_reserved = span.start < layout::END && span.end > layout::BASE;
+        if let Ok(span) = elf::span(segments.clone(), header.is_relocatable) {
+            let mut loads = segments.filter(|it| it.kind == elf::PT_LOAD && it.bytes_memory > 0);
+            let is_reserved = loads
+                .any(|it| it.address < layout::END && it.address + it.bytes_memory > layout::BASE);
             assert!(span.start < span.end && span.end <= elf::USER_END, "{span:x?}");
             assert!(header.is_relocatable || !is_reserved, "{span:x?} lies on the shim");
         }

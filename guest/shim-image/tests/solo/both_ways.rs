@@ -87,15 +87,21 @@ pub(crate) fn has(program: &str) -> bool {
 
 /// Builds one of the checkers in `guest/programs`, once: tests that run at the same time share it.
 pub(crate) fn checker(name: &str) -> Option<String> {
+    checker_with(name, "")
+}
+
+/// The same with a further option of the compiler's, or none.
+pub(crate) fn checker_with(name: &str, option: &str) -> Option<String> {
     static BUILT: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if !has("gcc") {
         return None;
     }
     let source = format!("{}/../programs/{name}.c", env!("CARGO_MANIFEST_DIR"));
-    let program = scratch().join(name).display().to_string();
+    let program = scratch().join([name, option].concat()).display().to_string();
     let mut built = BUILT.lock().expect("no test panics while it builds");
-    if built.insert(name.into()) {
-        let gcc = ["/usr/bin/env", "gcc", "-O1", "-w", "-pthread"];
+    if built.insert(program.clone()) {
+        let mut gcc = vec!["/usr/bin/env", "gcc", "-O1", "-w", "-pthread"];
+        gcc.extend(option.split_whitespace());
         let found = native(&[&gcc[..], &["-o", &program, &source, "-lutil"]].concat());
         assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
     }

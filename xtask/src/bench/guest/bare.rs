@@ -10,7 +10,7 @@ const LOADER_OPTIONS: [&str; 5] = [
     "-fno-stack-protector",
     "-static",
     "-nostdlib",
-    "-Wl,-Ttext-segment=0x700000000000,-z,noseparate-code,-z,norelro",
+    "-Wl,-Ttext-segment=0x567f00000000,-z,noseparate-code,-z,norelro",
 ];
 
 /// Compiles `runtime` and `loader` into the bench's folder; returns the former.

@@ -25,7 +25,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#define SHIM 0x700000000000ul
+#define SHIM 0x567f00000000ul
 #define DOORBELL 0x4d55
 // SECCOMP_IOCTL_NOTIF_SET_FLAGS of Linux 6.6, and its flag that wakes on the caller's processor.
 #define SET_FLAGS SECCOMP_IOW(4, __u64)
