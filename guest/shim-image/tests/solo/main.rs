@@ -4,8 +4,8 @@ mod both_ways;
 mod storm;
 
 use both_ways::{
-    checker, compare, has, native, python, same, same_script, scratch, shim, under_shim,
-    under_shim_without_rewriting,
+    checker, checker_with, compare, has, native, python, same, same_script, scratch, shim,
+    under_shim, under_shim_without_rewriting,
 };
 use std::collections::BTreeMap;
 
@@ -17,6 +17,10 @@ fn small_programs() {
     same(&["/bin/cat", "/proc/self/cmdline"]);
     same(&["/bin/cat", "/proc/self/comm"]);
     same(&["/bin/readlink", "/proc/self/exe"]);
+    assert_eq!(
+        same_script("exec /proc/self/exe -c 'read name < /proc/self/comm; echo $name'"),
+        "exe\n"
+    );
     same(&["/bin/ls", "-ld", "/etc", "/nonexistent"]);
     same(&["/usr/bin/find", "/usr/share", "-name", "*.gz"]);
 }
@@ -77,6 +81,23 @@ fn job_control_on_a_terminal() {
 fn the_shims_memory_is_not_the_guests() {
     if let Some(program) = checker("unmaps") {
         assert_eq!(same(&[&program]).lines().count(), 11);
+    }
+}
+
+#[test]
+fn sanitizers_find_the_addresses_that_they_want() {
+    for option in ["-fsanitize=thread", "-fsanitize=address", "-fsanitize=leak"] {
+        let Some(program) = checker_with("laid_out", option) else { return };
+        // Older ones do not run where the kernel has more randomness than they know of.
+        assert_eq!(same(&["/usr/bin/setarch", "-R", &program]), "2000 1\n", "{option}");
+    }
+}
+
+#[test]
+fn a_program_may_have_parts_on_both_sides_of_the_shim() {
+    let option = "-no-pie -Wl,--section-start=.far=0x600000000000";
+    if let Some(program) = checker_with("laid_out", option) {
+        assert_eq!(same(&[&program]), "2000 1\n");
     }
 }
 

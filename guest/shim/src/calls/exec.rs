@@ -36,8 +36,10 @@ const MAY_EXECUTE: u64 = 1;
 /// What an exec was asked for.
 struct Wanted<'a> {
     dir: u64,
-    /// With its zero.
+    /// By which the host finds it, with its zero.
     path: &'a [u8],
+    /// The same as the guest has written it.
+    name: &'a [u8],
     flags: u64,
     argv: u64,
     envp: u64,
@@ -88,7 +90,9 @@ pub(crate) fn execveat(thread: &Thread, mask: SigSet, args: [u64; 6]) -> Answer 
     if flags & !(host::AT_EMPTY_PATH | host::AT_SYMLINK_NOFOLLOW) != 0 {
         return Answer::from(Err(Errno::EINVAL));
     }
-    let mut exec = |path: &[u8]| exec(thread, mask, &Wanted { dir, path, flags, argv, envp });
+    let mut exec = |[path, name]: [&[u8]; 2]| {
+        exec(thread, mask, &Wanted { dir, path, name, flags, argv, envp })
+    };
     path::for_exec(thread, GuestAddr(path), &mut exec).unwrap_or_else(|error| Err(error).into())
 }
 
@@ -229,7 +233,7 @@ fn arguments(thread: &Thread, wanted: &Wanted, target: &Target) -> Result<u64, E
     }
     let skipped = usize::from(!target.interpreters.is_empty());
     if skipped == 1 {
-        list[at] = wanted.path.as_ptr() as u64;
+        list[at] = wanted.name.as_ptr() as u64;
         at += 1;
     }
     for index in skipped..count {
@@ -267,7 +271,7 @@ fn solo(mask: SigSet, target: &Target, wanted: &Wanted, argv: u64) -> Result<i64
     list[0] = MARK.as_ptr() as u64;
     list[1] = number.as_ptr() as u64;
     list[2] = EMPTY.as_ptr() as u64;
-    list[3] = wanted.path.as_ptr() as u64;
+    list[3] = wanted.name.as_ptr() as u64;
     // SAFETY: a flag of the shim's own descriptor.
     unsafe { host::call(nr::FCNTL, [host::fd_arg(target.fd), F_SETFD, 0, 0, 0, 0]) }?;
     let shim = SHIM_PATH.with_zero().as_ptr() as u64;
@@ -290,7 +294,7 @@ fn with_ticket(
         flags: placement(wanted.envp)
             | flag(keeps, EXEC_KEEPS_PROGRAM)
             | flag(filter::has_guests_filter(), EXEC_FILTERED),
-        exec_fn: wanted.path.as_ptr() as u64,
+        exec_fn: wanted.name.as_ptr() as u64,
         argv,
         envp: wanted.envp,
         signals_ignored: ignored_and_caught(thread)[0].0,

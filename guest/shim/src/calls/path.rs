@@ -514,20 +514,20 @@ fn meaning(thread: &Thread, path: &[u8], is_followed: bool) -> Result<Meaning, E
     }
 }
 
-/// Does something with the path of an execve(2), which ends with its zero: `/proc/self/exe` is the program's own.
+/// Does something with the path of an execve(2), as the host is to be given it and as it is, each with its zero: `/proc/self/exe` is the program's own.
 ///
 /// # Errors
 /// `EFAULT`, `ENAMETOOLONG`.
 pub(crate) fn for_exec<T>(
     thread: &Thread,
     address: GuestAddr,
-    what: &mut dyn FnMut(&[u8]) -> T,
+    what: &mut dyn FnMut([&[u8]; 2]) -> T,
 ) -> Result<T, Errno> {
     let mut short = [0; 256];
     match guest::read_str(address, &mut short) {
         Ok(path) if !path.starts_with(b"/proc/") => {
             let end = path.len();
-            Ok(what(&short[..=end]))
+            Ok(what([&short[..=end]; 2]))
         }
         _ => for_special_exec(thread, address, what),
     }
@@ -537,10 +537,11 @@ pub(crate) fn for_exec<T>(
 fn for_special_exec<T>(
     thread: &Thread,
     address: GuestAddr,
-    what: &mut dyn FnMut(&[u8]) -> T,
+    what: &mut dyn FnMut([&[u8]; 2]) -> T,
 ) -> Result<T, Errno> {
     let mut path = Path { bytes: [0; PATH_BYTES], len: 0 };
     path.len = guest::read_str(address, &mut path.bytes)?.len();
+    let mut what = |found: &[u8]| what([found, path.with_zero()]);
     Ok(match &meaning(thread, &path.bytes[..path.len], true)? {
         Meaning::Other(other) => what(other.with_zero()),
         Meaning::OwnProgram => program::with(thread, |way| way.path().map(what))?,
