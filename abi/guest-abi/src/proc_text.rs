@@ -12,6 +12,8 @@ pub struct Names<'a> {
     pub pid: u32,
     /// Its parent.
     pub parent: u32,
+    /// Who traces it, 0 if nobody does.
+    pub tracer: u32,
     /// Its group.
     pub group: u32,
     /// Its session.
@@ -129,7 +131,7 @@ pub fn status(text: &[u8], names: &Names<'_>, to: &mut [u8]) -> Option<usize> {
             b"Tgid:" | b"NStgid:" => names.pid,
             b"Pid:" | b"NSpid:" => names.id,
             b"PPid:" => names.parent,
-            b"TracerPid:" => 0,
+            b"TracerPid:" => names.tracer,
             b"NSpgid:" => names.group,
             b"NSsid:" => names.session,
             b"State:" if names.has_ended => {
@@ -272,6 +274,7 @@ mod tests {
     use crate::arena::volume_device;
 
     const NAMES: Names<'_> = Names {
+        tracer: 0,
         has_ended: false,
         id: 70,
         pid: 70,

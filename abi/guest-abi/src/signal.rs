@@ -43,6 +43,8 @@ pub const fn is_writers(signal: u32, code: i32) -> bool {
 /// catches it and never lets it be blocked. One that a guest sends is the guest's: its `si_code` or
 /// `si_pid` says so.
 pub const MOVE_SIGNAL: u32 = 16;
+/// Signals that always enter the shim, whatever the guest has set: SIGSYS, SIGSEGV, SIGBUS, SIGILL and that one.
+pub const ALWAYS_CAUGHT: [u32; 5] = [31, 11, 7, 4, MOVE_SIGNAL];
 
 /// `si_code` of the daemon's [`MOVE_SIGNAL`]. A plain tgkill would not do: it shows the daemon's own
 /// number at the host, which may be that of a process in the fabric.

@@ -234,6 +234,12 @@ impl Tracee {
         self.call
     }
 
+    /// The signal that the kernel's stop is for while something else is shown, or 0. It is delivered if the tracer leaves now.
+    #[must_use]
+    pub fn undelivered(&self) -> u8 {
+        self.inject
+    }
+
     /// Whether the shim's handler serves something.
     #[must_use]
     pub fn is_inside(&self) -> bool {

@@ -33,6 +33,7 @@ pub(super) struct About {
     used: (Rusage, Rusage),
     /// It is the first thread, which has ended before the others.
     has_ended: bool,
+    tracer: Option<Pid>,
     ids_base: u32,
     facts: ProcFacts,
 }
@@ -54,6 +55,7 @@ impl About {
             id: self.id.get(),
             pid: process.pid.get(),
             parent: process.ppid,
+            tracer: self.tracer.map_or(0, Pid::get),
             group: process.pgid.get(),
             session: process.sid.get(),
             terminal: self.terminal.map_or(0, |(pts, _)| device_of(pts)),
@@ -150,7 +152,8 @@ impl Node {
         let (ids_base, facts) = (self.ids_base, self.proc_facts());
         let has_ended =
             self.look(|state| state.locals.get(&id).is_some_and(|it| it.lacks_first_thread));
-        Ok(About { id, process, terminal, used, has_ended, ids_base, facts })
+        let tracer = self.tracing.tracer_of(pid);
+        Ok(About { id, process, terminal, used, has_ended, tracer, ids_base, facts })
     }
 
     fn compose(
@@ -297,6 +300,7 @@ impl Node {
             terminal: None,
             used,
             has_ended: false,
+            tracer: None,
             ids_base,
             facts,
         };

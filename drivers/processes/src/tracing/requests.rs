@@ -1,6 +1,6 @@
 //! ptrace(2) as guests ask for it.
 
-use super::thread::Tracer;
+use super::thread::{Record, Tracer};
 use super::view::{self, Registers};
 use crate::call::{Caller, DoorbellCall};
 use dunix_guest_abi::signal::{SI_KERNEL, decode, encode};
@@ -27,6 +27,7 @@ const ATTACH: u64 = 16;
 const DETACH: u64 = 17;
 const OLDSETOPTIONS: u64 = 21;
 const SYSCALL: u64 = 24;
+const ARCH_PRCTL: u64 = 30;
 const SETOPTIONS: u64 = 0x4200;
 const GETEVENTMSG: u64 = 0x4201;
 const GETSIGINFO: u64 = 0x4202;
@@ -39,6 +40,12 @@ const LISTEN: u64 = 0x4208;
 const GETSIGMASK: u64 = 0x420a;
 const SETSIGMASK: u64 = 0x420b;
 const GET_SYSCALL_INFO: u64 = 0x420e;
+
+/// Of arch_prctl(2).
+const ARCH_SET_GS: u64 = 0x1001;
+const ARCH_SET_FS: u64 = 0x1002;
+const ARCH_GET_FS: u64 = 0x1003;
+const ARCH_GET_GS: u64 = 0x1004;
 
 /// `NT_PRSTATUS`: the general registers.
 const NT_PRSTATUS: u64 = 1;
@@ -90,7 +97,11 @@ impl Tracer {
 
     /// The tracee that a request names, if it is the caller's.
     fn tracee(&self, call: &DoorbellCall, caller: Caller) -> Result<u32> {
-        let host = self.target(call)?.1;
+        // A thread that ends has given its number back before its last stop.
+        let is_named =
+            |record: &Record| record.name.is_some_and(|(tid, _)| call.pid_arg(2) == Ok(Some(tid)));
+        let ending = || self.tracees.iter().find(|(_, it)| is_named(it)).map(|(host, _)| *host);
+        let host = self.target(call).map(|it| it.1).or_else(|errno| ending().ok_or(errno))?;
         let record = self.tracees.get(&host).ok_or(Errno::SRCH)?;
         if record.tracer == caller.pid { Ok(host) } else { Err(Errno::SRCH) }
     }
@@ -106,12 +117,12 @@ impl Tracer {
             let parent = state.table.parent(caller.pid)?;
             state.locals.contains_key(&parent).then_some(parent)
         });
-        let host = call.host_tid();
+        let (host, parent) = (call.host_tid(), parent.ok_or(Errno::PERM)?);
         if self.tracees.contains_key(&host) {
             return Err(Errno::PERM);
         }
         ptrace::seize(host, host_options(0))?;
-        self.adopted(host, parent.ok_or(Errno::PERM)?, Tracee::new(false, 0))
+        self.adopt_or_kill(host, parent, Tracee::new(false, 0)).map(|()| 0)
     }
 
     fn attach(&mut self, call: &DoorbellCall, caller: Caller, is_seized: bool) -> Result<i64> {
@@ -130,27 +141,14 @@ impl Tracer {
         if !is_seized {
             view.interrupt();
         }
-        let adopted = self.adopted(host, caller.pid, view)?;
+        self.adopt_or_kill(host, caller.pid, view)?;
         if !is_seized {
             ptrace::interrupt(host)?;
         }
         if let Some(record) = self.tracees.get_mut(&host) {
             record.is_stopped = is_stopped;
         }
-        Ok(adopted)
-    }
-
-    /// Keeps the record of a thread that the kernel traces already.
-    fn adopted(&mut self, host: u32, tracer: dunix_ids::Pid, view: Tracee) -> Result<i64> {
-        match self.adopt(host, tracer, view) {
-            Ok(()) => Ok(0),
-            Err(errno) => {
-                // It runs, and cannot be let go: nobody could wait for its next stop.
-                tracing::warn!(host, %errno, "a tracee cannot be waited for, and is killed");
-                crate::launch::kill(host);
-                Err(errno)
-            }
-        }
+        Ok(0)
     }
 
     fn check_permission(&self, caller: Caller, target: u32) -> Result<()> {
@@ -235,6 +233,19 @@ impl Tracer {
                 }
                 None => ptrace::poke_user(host, address, data).map(|()| 0),
             },
+            ARCH_PRCTL => {
+                let mut registers = self.registers(host, shown)?;
+                let base = match data {
+                    ARCH_GET_FS | ARCH_SET_FS => &mut registers[view::FS_BASE],
+                    ARCH_GET_GS | ARCH_SET_GS => &mut registers[view::GS_BASE],
+                    _ => return Err(Errno::INVAL),
+                };
+                if matches!(data, ARCH_GET_FS | ARCH_GET_GS) {
+                    return memory.write_plain(address, base).map(|()| 0);
+                }
+                *base = address;
+                self.change(host, shown, &registers)
+            }
             GETREGS => memory.write_plain(data, &self.registers(host, shown)?).map(|()| 0),
             SETREGS => {
                 let registers: Registers = memory.read_plain(data)?;
@@ -253,6 +264,9 @@ impl Tracer {
             GETREGSET | SETREGSET => {
                 let [start, length]: [u64; 2] = memory.read_plain(data)?;
                 let length = usize::try_from(length).unwrap_or(usize::MAX).min(REGSET_BYTES_MAX);
+                if address == NT_PRSTATUS && !length.is_multiple_of(8) {
+                    return Err(Errno::INVAL);
+                }
                 let mut bytes = vec![0; length];
                 let done = if request == GETREGSET {
                     let done = match address {
@@ -354,8 +368,9 @@ impl Tracer {
         // What was made up for the tracer is no signal of the process's.
         let signal = if shown.kind == Kind::Attached { 0 } else { signal };
         let (signal, later) = self.split(host, signal);
+        let undelivered = self.tracees.get(&host).map_or(0, |record| record.view.undelivered());
         self.leave_call(host)?;
-        ptrace::resume(host, Resume::Detach, signal)?;
+        ptrace::resume(host, Resume::Detach, if signal == 0 { undelivered } else { signal })?;
         drop(self.forget(host));
         later.send();
         Ok(0)
@@ -396,7 +411,7 @@ impl Tracer {
 
     fn message(&mut self, host: u32, shown: Shown) -> Result<u64> {
         let record = self.tracees.get(&host).ok_or(Errno::SRCH)?;
-        let (born, name) = (record.born, record.name);
+        let (born, own) = (record.born, record.name.map(|(tid, _)| tid));
         Ok(match shown.kind {
             Kind::Enter => 1,
             Kind::Exit { .. } => 2,
@@ -407,7 +422,7 @@ impl Tracer {
                 });
                 child.map_or(0, |child| u64::from(child.get()))
             }
-            Kind::Event(Event::Exec) => name.map_or(0, |(tid, _)| u64::from(tid.get())),
+            Kind::Event(Event::Exec) => record.former.or(own).map_or(0, |tid| u64::from(tid.get())),
             Kind::Event(Event::Exit) => ptrace::message(host)?,
             _ => 0,
         })

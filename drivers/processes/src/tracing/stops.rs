@@ -3,7 +3,7 @@
 use super::thread::Tracer;
 use super::{sites, view};
 use dunix_guest_abi::layout;
-use dunix_guest_abi::signal::{MOVE_SIGNAL, decode, is_move};
+use dunix_guest_abi::signal::{ALWAYS_CAUGHT, MOVE_SIGNAL, decode, is_move};
 use dunix_guest_abi::slot::CALL_BYTES;
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::ptrace::{self, CallStop};
@@ -27,8 +27,6 @@ const NR_WAITID: u64 = 247;
 
 /// Most signals that are kept while a program is loaded.
 const EARLY_MAX: usize = 256;
-/// `-ERESTART_RESTARTBLOCK`: the kernel keeps the rest of the call, for this place.
-const RESTART_BLOCK: u64 = -516_i64 as u64;
 
 /// Places in the shim's text.
 #[derive(Clone, Copy, Debug)]
@@ -109,6 +107,8 @@ impl Tracer {
                 let before = u32::try_from(ptrace::message(host)?).unwrap_or(host);
                 if before != host {
                     self.take_over(host, before);
+                } else if let Some(record) = self.tracees.get_mut(&host) {
+                    record.former = None;
                 }
                 Ok(Stop::Executed)
             }
@@ -143,17 +143,10 @@ impl Tracer {
         record.number = number;
         let (tracer, view) = (record.tracer, record.view.child());
         let is_wanted = event.option() & record.view.options != 0;
-        match self.adopt(child, tracer, view) {
-            Ok(()) => {
-                if let Some(record) = self.tracees.get_mut(&child) {
-                    record.is_unwanted = !is_wanted;
-                }
-            }
-            // It waits in its first stop for one that never looks: it could not be let go.
-            Err(errno) => {
-                tracing::warn!(child, %errno, "a child of a tracee cannot be traced, and is killed");
-                crate::launch::kill(child);
-            }
+        if self.adopt_or_kill(child, tracer, view).is_ok()
+            && let Some(record) = self.tracees.get_mut(&child)
+        {
+            record.is_unwanted = !is_wanted;
         }
         Ok(Stop::Born { event, number })
     }
@@ -190,11 +183,12 @@ impl Tracer {
         // Faults of the shim's copies, and a watchpoint or a step that meets the shim.
         let is_of_faults = matches!(number, 4 | 5 | 7 | 8 | 11);
         let is_shims = place != Place::Guest && code > 0 && is_of_faults;
-        let was_sent = place == Place::Shim && is_of_faults && record.kept.is_none();
+        let is_let_in = is_of_faults || number == SIGSYS;
+        let was_sent = place == Place::Shim && is_let_in && record.kept.is_none();
         let waits = matches!(record.number, NR_WAIT4 | NR_WAITID);
         let nature = if is_filter {
             Nature::Filter
-        } else if is_move || is_shims {
+        } else if is_move || is_shims || !record.view.is_loading() && is_fatal(host, number) {
             Nature::Own
         } else if record.view.is_loading() {
             // As a queue of the kernel's that is full.
@@ -244,7 +238,8 @@ fn call_stop(host: u32, points: &Points, registers: &mut [u64; ptrace::REGISTERS
 fn leave_stub(host: u32, points: &Points, registers: &mut [u64; ptrace::REGISTERS]) -> Result<()> {
     let rip = registers[view::RIP];
     let (before, after) = points.stub;
-    if rip != before && rip != after || rip == after && registers[view::RAX] == RESTART_BLOCK {
+    if rip != before && rip != after || rip == after && registers[view::RAX] == view::RESTART_BLOCK
+    {
         return Ok(());
     }
     let back = sites::after_call(host, view::pass_return(host, registers)?);
@@ -272,6 +267,16 @@ fn kind_of_birth(number: u64, flags: u64) -> Event {
         NR_CLONE | NR_CLONE3 if flags & 0xff == SIGCHLD => Event::Fork,
         _ => Event::Clone,
     }
+}
+
+/// Whether the shim has raised a signal once more for the default action, which ends the process: else it catches these.
+fn is_fatal(host: u32, number: u8) -> bool {
+    let is_caught = || {
+        let status = crate::host::proc_text(host, "status").ok()?;
+        let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"))?;
+        Some(u64::from_str_radix(caught.trim(), 16).ok()? >> (number - 1) & 1 != 0)
+    };
+    ALWAYS_CAUGHT.contains(&number.into()) && is_caught() == Some(false)
 }
 
 /// Whether a signal says that a child has ended, stopped or gone on.

@@ -42,6 +42,8 @@ pub(super) struct Record {
     pub(super) number: u64,
     /// The child that it made last.
     pub(super) born: u32,
+    /// Its number before its last exec, if that has given it the first thread's.
+    pub(super) former: Option<Pid>,
     /// Its tracer does not want it: it is let go at its first stop.
     pub(super) is_unwanted: bool,
     /// The registers that its tracer has set while the shim served a call.
@@ -53,7 +55,7 @@ pub(super) struct Record {
     /// It was stopped already when its tracer attached, who is answered when the kernel has it stand still for him.
     pub(super) is_stopped: bool,
     pub(super) attaching: Option<DoorbellCall>,
-    waiter: Option<Waiter>,
+    _waiter: Waiter,
 }
 
 /// Begins.
@@ -85,17 +87,19 @@ fn run(node: &Weak<Node>, sender: &Sender<Message>, messages: &Receiver<Message>
 }
 
 impl Tracer {
-    /// Takes a host thread under its wing; the kernel traces it already.
-    pub(super) fn adopt(&mut self, host: u32, tracer: Pid, view: Tracee) -> Result<()> {
+    /// Takes a host thread under its wing; the kernel traces it already, so it would wait in its next stop for ever if that fails.
+    pub(super) fn adopt_or_kill(&mut self, host: u32, tracer: Pid, view: Tracee) -> Result<()> {
+        self.adopt(host, tracer, view).inspect_err(|errno| {
+            tracing::warn!(host, %errno, "a tracee cannot be waited for, and is killed");
+            crate::launch::kill(host);
+        })
+    }
+
+    fn adopt(&mut self, host: u32, tracer: Pid, view: Tracee) -> Result<()> {
         let name = self.name_of(host);
         self.node.tracing.insert(host, tracer, name)?;
-        let waiter = match Waiter::start(host, self.sender.clone()) {
-            Ok(waiter) => Some(waiter),
-            Err(errno) => {
-                self.node.tracing.remove(host);
-                return Err(errno);
-            }
-        };
+        let waiter = Waiter::start(host, self.sender.clone());
+        let waiter = waiter.inspect_err(|_| self.node.tracing.remove(host))?;
         let record = Record {
             tracer,
             name,
@@ -104,13 +108,14 @@ impl Tracer {
             view,
             number: 0,
             born: 0,
+            former: None,
             is_unwanted: false,
             set: None,
             kept: None,
             early: Vec::new(),
             is_stopped: false,
             attaching: None,
-            waiter,
+            _waiter: waiter,
         };
         self.tracees.insert(host, record);
         self.publish(name);
@@ -159,7 +164,7 @@ impl Tracer {
             Some(Found::Exited(status)) => self.ended(host, CLD_EXITED, status),
             Some(Found::Killed { signal, core: false }) => self.ended(host, CLD_KILLED, signal),
             Some(Found::Killed { signal, .. }) => self.ended(host, CLD_DUMPED, signal),
-            None => drop(self.forget(host)),
+            None => self.vanished(host),
         }
     }
 
@@ -242,6 +247,8 @@ impl Tracer {
 
     /// Traces it no more.
     pub(super) fn forget(&mut self, host: u32) -> Option<Record> {
+        let record = self.tracees.get_mut(&host)?;
+        record.early.extend(record.kept.take());
         self.send_again(host);
         let record = self.tracees.remove(&host)?;
         self.node.tracing.remove(host);
@@ -254,12 +261,11 @@ impl Tracer {
         Some(record)
     }
 
-    /// Sends what came while the tracee's program was loaded.
+    /// Sends the signals that the tracee was not given when they came.
     pub(super) fn send_again(&mut self, host: u32) {
         let Some(record) = self.tracees.get_mut(&host) else { return };
-        let early = std::mem::take(&mut record.early);
-        // An exec has left the first thread alone.
-        for info in early {
+        // The host takes any thread's number for its process.
+        for info in std::mem::take(&mut record.early) {
             let (signal, payload) = payload_of(&info, self.node.ids_base);
             // One that has ended needs none.
             let _ = queue_to_process(host, signal, &payload);
@@ -276,14 +282,25 @@ impl Tracer {
         }
     }
 
-    /// After an exec by another than the first thread, whose number that one has now.
+    /// After an exec by another than the first thread, whose numbers that one has now. The first has gone without a word.
     pub(super) fn take_over(&mut self, host: u32, before: u32) {
-        let Some(mut old) = self.tracees.remove(&before) else { return };
-        self.node.tracing.remove(before);
-        drop(old.waiter.take());
-        if let Some(record) = self.tracees.get_mut(&host) {
-            record.view = old.view;
-            record.number = old.number;
+        let Some(old) = self.tracees.get(&before) else { return };
+        let (name, is_unwanted) = (old.name, old.is_unwanted);
+        // First, so that a wait in between finds a tracee.
+        if self.adopt_or_kill(host, old.tracer, old.view.clone()).is_ok()
+            && let Some(record) = self.tracees.get_mut(&host)
+        {
+            (record.former, record.is_unwanted) = (name.map(|(tid, _)| tid), is_unwanted);
+        }
+        drop(self.forget(before));
+    }
+
+    /// The kernel knows a tracee by its number no more.
+    fn vanished(&mut self, host: u32) {
+        let name = self.tracees.get(&host).and_then(|record| record.name);
+        match name.and_then(|(_, process)| self.node.look(|state| state.host_pid(process))) {
+            Some(first) if first != host => self.take_over(first, host),
+            _ => drop(self.forget(host)),
         }
     }
 
@@ -297,12 +314,12 @@ impl Tracer {
             // One that is shown is let go now, another at its next stop.
             match record.view.shown() {
                 Some(shown) => {
-                    // One that has ended meanwhile needs none.
-                    let _ = self.leave_call(host);
                     let signal = match shown.kind {
                         Kind::Signal { number } => number,
-                        _ => 0,
+                        _ => record.view.undelivered(),
                     };
+                    // One that has ended meanwhile needs none.
+                    let _ = self.leave_call(host);
                     self.let_go(host, signal);
                 }
                 None => {

@@ -22,8 +22,8 @@ pub(super) const RIP: usize = 16;
 const CS: usize = 17;
 pub(super) const RSP: usize = 19;
 const SS: usize = 20;
-const FS_BASE: usize = 21;
-const GS_BASE: usize = 22;
+pub(super) const FS_BASE: usize = 21;
+pub(super) const GS_BASE: usize = 22;
 
 /// Offset of `uc_mcontext` in `ucontext_t`.
 const MCONTEXT: u64 = 40;
@@ -40,8 +40,13 @@ const RESERVED_BYTES_AT: usize = 480;
 pub(super) const EXTENDED: [u64; 2] = [2, 0x202];
 /// `-ERESTARTSYS`.
 const RESTART: u64 = -512_i64 as u64;
+/// `-ERESTARTNOHAND`.
+const RESTART_NO_HANDLER: u64 = -514_i64 as u64;
+/// `-ERESTART_RESTARTBLOCK`: the kernel keeps the rest of the call, for this place.
+pub(super) const RESTART_BLOCK: u64 = -516_i64 as u64;
 /// How the kernel ends a call that waited, because of a stop: `-EINTR`, and what makes it anew (`ERESTARTSYS` and kin).
-const INTERRUPTED: [u64; 5] = [-4_i64 as u64, RESTART, RESTART - 1, RESTART - 2, RESTART - 4];
+const INTERRUPTED: [u64; 5] =
+    [-4_i64 as u64, RESTART, RESTART - 1, RESTART_NO_HANDLER, RESTART_BLOCK];
 /// `-ENOSYS`, as it is in `rax` at the entry of a call.
 const NOT_DONE: u64 = -38_i64 as u64;
 
@@ -64,8 +69,16 @@ pub(super) fn caught(tid: u32, registers: &Registers) -> Result<Registers> {
     found[CS] = words[18] & 0xffff;
     found[SS] = words[18] >> 48;
     found[ORIG_RAX] = words[13];
-    found[RAX] = if has_ended(registers, &found) { registers[RAX] } else { RESTART };
+    found[RAX] = if has_ended(registers, &found) { registers[RAX] } else { restart(words[13]) };
     Ok(found)
+}
+
+/// How the kernel ends the wait of a call for a stop, by what a handler would make of it (signal(7)). Never [`RESTART_BLOCK`]: a tracer may put
+/// that back where the kernel has kept nothing.
+fn restart(number: u64) -> u64 {
+    /// poll(2), select(2), pause(2), nanosleep(2), msgsnd(2), msgrcv(2), rt_sigsuspend(2), clock_nanosleep(2), pselect6(2), ppoll(2).
+    const ENDED_BY_HANDLERS: [u64; 10] = [7, 23, 34, 35, 69, 70, 130, 230, 270, 271];
+    if ENDED_BY_HANDLERS.contains(&number) { RESTART_NO_HANDLER } else { RESTART }
 }
 
 /// Whether the shim has made the guest's own call, to the end.

@@ -68,6 +68,7 @@ fn open_in(
         id: pid,
         pid,
         parent: host::uint_arg(words[0]),
+        tracer: host::uint_arg(words[11]),
         group: host::uint_arg(words[1]),
         session: host::uint_arg(words[2]),
         terminal: host::uint_arg(words[3]),

@@ -1,6 +1,6 @@
 //! rt_sigaction(2) and sigaltstack(2).
 
-use super::{ALWAYS_CAUGHT, kernel_action};
+use super::kernel_action;
 use crate::arch::frame::{AltStack, Context, SS_AUTODISARM, SS_DISABLE, SS_ONSTACK};
 use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
@@ -9,6 +9,7 @@ use crate::process::{Action, Process, has_daemon};
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{CHILDREN_REAPED, OP_CHILD_POLICY, STOPS_SILENT};
+use dunix_guest_abi::signal::ALWAYS_CAUGHT;
 use dunix_guest_abi::signal::MOVE_SIGNAL;
 use dunix_shim_core::Errno;
 use dunix_shim_core::signal::{

@@ -26,7 +26,7 @@ use crate::park;
 use crate::process::has_daemon;
 use crate::rewrite;
 use crate::thread::Thread;
-use dunix_guest_abi::signal::{MOVE_SIGNAL, is_writers};
+use dunix_guest_abi::signal::{ALWAYS_CAUGHT, MOVE_SIGNAL, is_writers};
 use dunix_shim_core::signal::{SHIM_MASK, SIGBUS, SIGILL, SIGSEGV, SIGSYS};
 use dunix_shim_core::table::{self, Class};
 use dunix_shim_core::verdict::{self, Verdict};
@@ -51,9 +51,6 @@ pub(crate) const SA_CHILD_BITS: u64 = 3;
 
 /// `si_code` of a SIGSYS that the filter raised.
 const SYS_SECCOMP: i32 = 1;
-
-/// Signals that always enter the shim, whatever the guest has set.
-pub(crate) const ALWAYS_CAUGHT: [u32; 5] = [SIGSYS, SIGSEGV, SIGBUS, SIGILL, MOVE_SIGNAL];
 
 /// The action that makes the kernel enter the shim; `guest_flags` that change its behaviour stay.
 pub(crate) fn kernel_action(guest_flags: u64) -> KernelAction {

@@ -99,6 +99,62 @@ int main(void) {
 }
 END
 cc -O1 -w -o p p.c && ./p"#;
+    /// A signal that has ended a wait is delivered though the tracer, who was shown the end of that call only, detaches or ends.
+    signals_outlast_the_tracer = r#"
+cat > p.c << 'END'
+#include <signal.h>
+#include <stdio.h>
+#include <sys/ptrace.h>
+#include <sys/wait.h>
+#include <unistd.h>
+static int sleeps(pid_t pid) {
+    char path[32], state = 0;
+    sprintf(path, "/proc/%d/stat", pid);
+    FILE *stat = fopen(path, "r");
+    fscanf(stat, "%*d %*s %c", &state), fclose(stat);
+    return state == 'S';
+}
+int main(void) {
+    for (int detaches = 0, status; detaches < 2; detaches++) {
+        pid_t traced = fork();
+        if (!traced) sleep(10), _exit(0);
+        if (!fork()) {
+            while (!sleeps(traced)) usleep(1000);
+            ptrace(PTRACE_SEIZE, traced, 0, PTRACE_O_TRACESYSGOOD), ptrace(PTRACE_INTERRUPT, traced, 0, 0), wait(0);
+            do ptrace(PTRACE_SYSCALL, traced, 0, 0), usleep(50000);
+            while (waitpid(traced, 0, WNOHANG));
+            kill(traced, SIGTERM), wait(0);
+            _exit(detaches && ptrace(PTRACE_DETACH, traced, 0, 0));
+        }
+        waitpid(traced, &status, 0), printf("%d ", status);
+        wait(&status), printf("%d\n", status), fflush(stdout);
+    }
+}
+END
+cc -O1 -w -o p p.c && DUNIX_PLACE=local ./p"#;
+    /// `PTRACE_ARCH_PRCTL`, by which gdbserver finds a thread's own data.
+    bases_of_threads = r#"
+cat > p.c << 'END'
+#include <asm/prctl.h>
+#include <errno.h>
+#include <pthread.h>
+#include <signal.h>
+#include <stdio.h>
+#include <sys/ptrace.h>
+#include <sys/wait.h>
+#include <unistd.h>
+int main(void) {
+    pid_t child = fork();
+    if (!child) { ptrace(PTRACE_TRACEME, 0, 0, 0); raise(SIGSTOP); _exit(0); }
+    waitpid(child, 0, 0);
+    unsigned long own = 1, other = 1;
+    long results = ptrace(30, child, &own, ARCH_GET_FS) | ptrace(30, child, &other, ARCH_GET_GS);
+    printf("%ld %d %lu %d\n", results, own == pthread_self(), other, ptrace(30, child, &own, 0) ? errno : 0);
+    kill(child, SIGKILL);
+    wait(0);
+}
+END
+cc -O1 -w -o p p.c && DUNIX_PLACE=local ./p"#;
     /// A signal that comes while a traced program is loaded is delivered when it is.
     signals_while_programs_are_loaded = r#"
 cat > p.py << 'END'
@@ -116,6 +172,28 @@ DUNIX_PLACE=local timeout 60 strace -f -qq -o /dev/null /usr/bin/python3 p.py"#;
     strace_of_a_pipeline = with_tools!("strace -qq -ff -e signal=none -e trace=%process,openat,read,write,close -o t sh -c 'echo a | cat'; echo $?; traces");
     /// strace of all calls of one program.
     strace_of_all_calls = with_tools!("echo text > f; strace -qq -o t.1 cat f > out; echo $?; traces");
+    /// strace -f of threads: they end one by one, or all by the exec of one that is not the first.
+    strace_of_threads = r#"
+cat > p.py << 'END'
+import os, threading, time
+for thread in [threading.Thread(target=time.sleep, args=(0.01,)) for _ in range(3)]:
+    thread.start(), thread.join()
+threading.Thread(target=os.execv, args=('/bin/sh', ['sh', '-c', 'exit 7'])).start()
+time.sleep(60)
+END
+DUNIX_PLACE=local timeout -k 1 50 strace -f -q -e trace=execve -o t /usr/bin/python3 p.py; echo $?
+grep -c 'exited with 0' t; grep -c 'superseded by execve' t; grep -c 'exited with 7' t"#;
+    /// A signal that ends a program is shown once, and a wait that it ends with the kernel's word for that.
+    strace_of_ends = r#"
+ulimit -c 0
+for end in 'ctypes.string_at(0)' 'os.kill(os.getpid(), signal.SIGSYS)' 'signal.setitimer(0, 0.5), signal.pause()'; do
+    strace -qq -e trace=kill,pause -o t /usr/bin/python3 -c "import ctypes, os, signal; $end"; echo $?
+    sed -E 's/[0-9]{2,}|pid=[0-9]+|\([0-9]+/N/g; s/ +=/ =/; s/ .core dumped.//' t
+done 2> /dev/null"#;
+    /// proc(5), `TracerPid`: a process finds its tracer there, and others do.
+    tracers_are_named = r#"
+DUNIX_PLACE=local strace -qq -o /dev/null sh -c 'while read name pid; do [ "$name$pid" = TracerPid:$PPID ] && echo mine; done < /proc/self/status
+grep -c "^TracerPid:.$PPID$" /proc/$$/status; true'; grep TracerPid /proc/self/status"#;
     /// The status of the program is strace's.
     strace_and_statuses = "strace -qq -o /dev/null sh -c 'exit 5'; echo $?; strace -qq -f -o t sh -c 'kill -9 $$'; echo $?; grep -c 'killed by SIGKILL' t";
     /// gdb: break, step, threads, values, finish, to the end.
