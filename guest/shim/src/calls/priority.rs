@@ -26,18 +26,19 @@ const FUTEX_WAIT_BITSET: u64 = 9;
 const FUTEX_LOCK_PI2: u64 = 13;
 const FUTEX_PRIVATE: u64 = 128;
 const FUTEX_CLOCK_REALTIME: u64 = 256;
+const LOCK_PI2_BY_DATE: u64 = FUTEX_LOCK_PI2 | FUTEX_CLOCK_REALTIME;
 
 /// Handles a call on such a lock; `None`: it is about an ordinary futex.
 pub(crate) fn try_handle(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {
     let operation = u64::from(host::uint_arg(args[1]));
     let private = operation & FUTEX_PRIVATE;
     let at = GuestAddr(args[0]);
-    match operation & 0x7f {
-        FUTEX_LOCK_PI => Some(lock(thread, context, at, private | FUTEX_CLOCK_REALTIME, args[3])),
-        FUTEX_LOCK_PI2 => {
-            let clock = operation & FUTEX_CLOCK_REALTIME;
-            Some(lock(thread, context, at, private | clock, args[3]))
+    // The host refuses other flags.
+    match operation & !FUTEX_PRIVATE {
+        FUTEX_LOCK_PI | LOCK_PI2_BY_DATE => {
+            Some(lock(thread, context, at, private | FUTEX_CLOCK_REALTIME, args[3]))
         }
+        FUTEX_LOCK_PI2 => Some(lock(thread, context, at, private, args[3])),
         FUTEX_TRYLOCK_PI => Some(match take(thread, at) {
             Ok(None) => Answer::Return(0),
             Ok(Some(_)) => Answer::from(Err(Errno::EAGAIN)),
