@@ -6,6 +6,8 @@ use crate::nr;
 pub const PARTS_MAX: u64 = 1024;
 /// Of pwritev2(2): the bytes go to the file's end.
 pub const RWF_APPEND: u64 = 0x10;
+/// Of ioctl(2): how many bytes there are to read.
+pub const FIONREAD: u32 = 0x541b;
 
 /// What such a call asks for. Its first argument is the descriptor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -16,6 +16,7 @@ use crate::thread::Thread;
 use dunix_shim_core::fcntl::{
     F_GETFL, F_GETPIPE_SZ, O_ACCMODE, O_NONBLOCK, O_RDONLY, SEEK_CUR, SEEK_SET,
 };
+use dunix_shim_core::io::FIONREAD;
 use dunix_shim_core::signal::{DEAF, SigSet};
 use dunix_shim_core::{Errno, nr};
 
@@ -44,13 +45,13 @@ pub(crate) fn between(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
     Some(match number {
         nr::SENDFILE => {
             let ends = [Place { fd: second, at: third }, Place { fd: first, at: 0 }];
-            from_file(copy(thread, mask, ends, fourth))
+            from_file(thread, mask, ends, fourth)
         }
         nr::COPY_FILE_RANGE | nr::SPLICE => {
             let ends = [Place { fd: first, at: second }, Place { fd: third, at: fourth }];
             match number {
-                nr::SPLICE => splice(thread, mask, ends, count.min(PIPE_BUF as u64), flags),
-                _ => from_file(copy(thread, mask, ends, count)),
+                nr::SPLICE => splice(thread, mask, ends, count, flags),
+                _ => from_file(thread, mask, ends, count),
             }
         }
         nr::VMSPLICE => match call(thread, mask, nr::FCNTL, [first, F_GETFL, 0, 0, 0, 0]) {
@@ -72,7 +73,8 @@ pub(crate) fn left_behind(thread: &Thread, request: &Request) -> Option<End> {
 }
 
 /// Of calls that take seekable input only.
-fn from_file(result: i64) -> i64 {
+fn from_file(thread: &Thread, mask: SigSet, ends: [Place; 2], count: u64) -> i64 {
+    let result = with_buffer(count, |buffer| copy(thread, mask, ends, count, buffer));
     if result == ESPIPE { Errno::EINVAL.as_result() } else { result }
 }
 
@@ -94,6 +96,22 @@ impl Place {
             Ok(Ok(offset)) => offset,
             Ok(Err(_)) => Errno::EINVAL.as_result(),
             Err(_) => Errno::EFAULT.as_result(),
+        }
+    }
+
+    /// How many bytes it takes without a wait for its reader, now that it can be written to.
+    fn room(self, thread: &Thread, mask: SigSet) -> u64 {
+        let mask = prompt::mask(thread, mask);
+        let ask = |number, what, at| call(thread, mask, number, [self.fd, what, at, 0, 0, 0]);
+        let is_empty = || {
+            let mut queued: u32 = 1;
+            ask(nr::IOCTL, FIONREAD.into(), &raw mut queued as u64);
+            core::hint::black_box(queued) == 0
+        };
+        match ask(nr::FCNTL, F_GETPIPE_SZ, 0) {
+            size @ 1.. if is_empty() => size.unsigned_abs(),
+            ..=0 if self.start(thread, mask) >= 0 => LARGE_CHUNK,
+            _ => PIPE_BUF as u64,
         }
     }
 
@@ -137,16 +155,16 @@ fn is_signalled(thread: &Thread, mask: SigSet) -> bool {
     thread.has_signal(mask) || prompt::holds_signal(mask)
 }
 
-/// Reads at a place and writes: what is not written has not been read, so that nothing is lost. `ESPIPE` if there are no places
-/// where it is to read.
-#[inline(never)] // Its buffer would be on the stack of every call.
-fn copy(thread: &Thread, mask: SigSet, ends: [Place; 2], count: u64) -> i64 {
-    let by = |buffer: &mut [u8]| copy_by(thread, mask, ends, count, buffer);
-    let large = (count > CHUNK as u64).then(|| host::with_room(LARGE_CHUNK, by).ok());
-    large.flatten().unwrap_or_else(|| by(&mut [0; CHUNK]))
+/// Lends a buffer for a call that is to move so many bytes.
+#[inline(never)] // It would be on the stack of every call.
+fn with_buffer(count: u64, work: impl Fn(&mut [u8]) -> i64) -> i64 {
+    let large = (count > CHUNK as u64).then(|| host::with_room(LARGE_CHUNK, &work).ok());
+    large.flatten().unwrap_or_else(|| work(&mut [0; CHUNK]))
 }
 
-fn copy_by(
+/// Reads at a place and writes: what is not written has not been read, so that nothing is lost. `ESPIPE` if there are no places
+/// where it is to read.
+fn copy(
     thread: &Thread,
     mask: SigSet,
     [from, to]: [Place; 2],
@@ -203,14 +221,15 @@ fn splice(thread: &Thread, mask: SigSet, ends: [Place; 2], count: u64, flags: u6
     if ready <= 0 {
         return ready;
     }
-    match copy(thread, mask, ends, count) {
-        ESPIPE if from.at == 0 => {}
-        result => return result,
-    }
-    match wait_in_turn(thread, mask, from.fd, poll::POLLIN, flags) {
-        1.. => pour(thread, mask, ends, count),
-        error => error,
-    }
+    let is_little = count <= PIPE_BUF as u64;
+    let count = if is_little { count } else { count.min(to.room(thread, mask)) };
+    with_buffer(count, |buffer| match copy(thread, mask, ends, count, buffer) {
+        ESPIPE if from.at == 0 => match wait_in_turn(thread, mask, from.fd, poll::POLLIN, flags) {
+            1.. => pour(thread, mask, ends, count, buffer),
+            error => error,
+        },
+        result => result,
+    })
 }
 
 /// Waits until a descriptor is ready, unless it or the call's flags say not to: then that is `EAGAIN`.
@@ -237,10 +256,8 @@ fn wait_in_turn(thread: &Thread, mask: SigSet, fd: u64, events: u32, flags: u64)
 }
 
 /// Reads from a pipe or socket and writes all of it. It cannot be put back, so no signal ends the write.
-#[inline(never)] // As above.
-fn pour(thread: &Thread, mask: SigSet, [from, to]: [Place; 2], count: u64) -> i64 {
-    let mut buffer = [0u8; PIPE_BUF];
-    let at = buffer.as_mut_ptr() as u64;
+fn pour(thread: &Thread, mask: SigSet, [from, to]: [Place; 2], count: u64, by: &mut [u8]) -> i64 {
+    let (at, count) = (by.as_mut_ptr() as u64, count.min(by.len() as u64));
     // There has just been something to read.
     let mask = if is_signalled(thread, mask) { prompt::mask(thread, mask) } else { mask };
     let got = call(thread, mask, nr::READ, [from.fd, at, count, 0, 0, 0]);

@@ -15,12 +15,12 @@ use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_PARK};
 use dunix_shim_core::fcntl::{F_DUPFD, F_DUPFD_CLOEXEC};
+use dunix_shim_core::io::FIONREAD;
 use dunix_shim_core::nr;
 use dunix_shim_core::paths::{self, Paths};
 
 const TCGETS: u32 = 0x5401;
 const TIOCGWINSZ: u32 = 0x5413;
-const FIONREAD: u32 = 0x541b;
 
 /// Decides what becomes of a call with this number and these arguments; it may have been issued already.
 type Rule = fn(&Thread, u64, [u64; 6]) -> Quick;

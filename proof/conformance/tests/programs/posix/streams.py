@@ -235,6 +235,9 @@ def splice():
     say("from a file", a(f"os.splice({file}, {sink}, 3)"), os.read(drains, 9), os.lseek(file, 0, os.SEEK_CUR))
     os.write(fills, b"abc")
     say("to a socket", a(f"os.splice({source}, {its}, 9)"), os.read(mine, 9))
+    os.write(fills, bytes(range(200)) * 200)
+    say("much to a file", a(f"os.splice({source}, {file}, 1 << 20, None, 0)"), os.pread(file, 1 << 20, 0) == bytes(range(200)) * 200)
+    say("much to a pipe", a(f"os.splice({file}, {sink}, 1 << 20, 0)"), os.read(drains, 39800) == bytes(range(200)) * 199, len(os.read(drains, 200)))
 
 
 @case
