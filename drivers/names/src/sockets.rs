@@ -1,6 +1,6 @@
 //! What the host's sockets of this node say about a port.
 
-use dunix_linux::transparent;
+use dunix_linux::{sock_diag::SocketDiag, transparent};
 use std::{
     fs::File,
     io::{self, BufRead, BufReader},
@@ -80,6 +80,11 @@ pub(crate) fn is_bound(kind: Kind, port: u16) -> bool {
 
 /// Tells whether a TCP socket of this node listens where a connection to `address` arrives.
 pub(crate) fn is_listening(address: SocketAddr) -> bool {
+    // Not every kernel can be asked so. Reading its tables takes much longer.
+    SocketDiag::open().is_ok_and(|diag| diag.finds_listener(address)) || is_listed(address)
+}
+
+fn is_listed(address: SocketAddr) -> bool {
     let reaches = |(ip, port): (IpAddr, u16)| {
         port == address.port()
             && (ip == address.ip() || ip.is_unspecified() && (ip.is_ipv6() || address.is_ipv4()))
@@ -138,7 +143,7 @@ mod tests {
     fn the_hosts_tables_are_believed() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a loopback port");
         let address = listener.local_addr().expect("its address");
-        assert!(is_listening(address));
+        assert!(is_listed(address));
         assert!(is_bound(Kind::Stream, address.port()));
         drop(listener);
         assert!(!is_listening(address));
@@ -161,7 +166,7 @@ mod tests {
     fn a_wildcard_listener_takes_loopback_connections() {
         let listener = std::net::TcpListener::bind("0.0.0.0:0").expect("a port");
         let port = listener.local_addr().expect("its address").port();
-        assert!(is_listening(SocketAddr::from(([127, 0, 0, 1], port))));
+        assert!(is_listed(SocketAddr::from(([127, 0, 0, 1], port))));
         assert!(!is_listening(SocketAddr::from((Ipv6Addr::LOCALHOST, port))));
     }
 }

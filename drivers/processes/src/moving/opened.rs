@@ -7,7 +7,7 @@ use crate::node::Node;
 use crate::remote::{CarriedEnd, Holders};
 use crate::slots::Numbered;
 use dunix_linux::Errno;
-use dunix_linux::socket_pairs::PairedSocket;
+use dunix_linux::sock_diag::PairedSocket;
 use rustix::fs::{Gid, Stat, Uid, fchown, fstat};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;

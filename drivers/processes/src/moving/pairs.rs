@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::remote::{CarriedEnd, ready_now, set_flags};
 use crate::slots::Numbered;
 use dunix_ids::Pid;
-use dunix_linux::socket_pairs::{PairedSocket, SocketDiag};
+use dunix_linux::sock_diag::{PairedSocket, SocketDiag};
 use dunix_linux::stand_in::pair_as_process;
 use dunix_linux::{Errno, place, plain_calls};
 use dunix_wire::processes::resident::{PAIR_BYTES_MAX, PAIRS_MAX, PairImage, SocketImage};

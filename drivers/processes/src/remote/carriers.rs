@@ -18,7 +18,7 @@ use crate::moving::{new_to_relay, relayable};
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::Errno;
-use dunix_linux::socket_pairs::SocketDiag;
+use dunix_linux::sock_diag::SocketDiag;
 use dunix_transport::MeshStream;
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::resident::SocketImage;

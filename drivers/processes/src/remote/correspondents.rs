@@ -14,7 +14,7 @@ use super::waiting::until_cancelled;
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::messages::{self, Message};
-use dunix_linux::socket_pairs::SocketDiag;
+use dunix_linux::sock_diag::SocketDiag;
 use dunix_linux::{Errno, Result, place};
 use dunix_wire::processes::image::DATAGRAM_BYTES_MAX;
 use dunix_wire::processes::{

@@ -15,7 +15,7 @@ use crate::host::{self, Status};
 use crate::moving::{Begin, MadeConnection};
 use crate::node::{Local, Node, State};
 use dunix_ids::{NodeId, ObjectId, Pid};
-use dunix_linux::socket_pairs::SocketDiag;
+use dunix_linux::sock_diag::SocketDiag;
 use dunix_linux::{Errno, Result, messages};
 use dunix_wire::Topic;
 use dunix_wire::processes::image::RemoteKind;

@@ -1,8 +1,9 @@
-//! What the kernel tells of sockets of unix(7) by sock_diag(7): who a socket's peer is.
+//! What the kernel tells of sockets by sock_diag(7): who the peer of one of unix(7) is, and whether one of TCP listens.
 
 use crate::rtnetlink::{Request, acknowledged};
 use crate::{Errno, Result};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 
 /// A socket's state as its kernel has it.
@@ -35,6 +36,8 @@ const NAME: u16 = 0;
 const PEER: u16 = 2;
 const QUEUE: u16 = 4;
 const SHUTDOWN: u16 = 6;
+/// All states, or no cookie.
+const ANY: [u8; 4] = [0xff; 4];
 /// `SOCK_DGRAM`
 const DATAGRAM: u8 = 2;
 
@@ -52,7 +55,6 @@ impl SocketDiag {
     /// # Errors
     /// `ENOENT` if there is no such socket of unix(7) in the namespace; what the kernel reports that lacks this (`CONFIG_UNIX_DIAG`).
     pub fn look(&self, number: u32) -> Result<Option<PairedSocket>> {
-        const ANY: [u8; 4] = [0xff; 4];
         let shown: u32 = 1 << NAME | 1 << PEER | 1 << QUEUE;
         let family = AddressFamily::UNIX.as_raw().to_ne_bytes()[0];
         let mut request = Request::with_flags(BY_FAMILY, libc::NLM_F_REQUEST);
@@ -60,6 +62,31 @@ impl SocketDiag {
         let words = [ANY, number.to_ne_bytes(), shown.to_ne_bytes(), ANY, ANY];
         request.message.extend(words.as_flattened());
         read(&request.ask(&self.0)?)
+    }
+
+    /// Whether the kernel finds a socket of TCP that would accept a connection to an address. One without `CONFIG_INET_DIAG` finds none.
+    #[must_use]
+    pub fn finds_listener(&self, address: SocketAddr) -> bool {
+        const TCP: u8 = 6;
+        let mut own = [0; 16];
+        let family = match address {
+            SocketAddr::V4(address) => {
+                own[..4].copy_from_slice(&address.ip().octets());
+                AddressFamily::INET
+            }
+            SocketAddr::V6(address) => {
+                own = address.ip().octets();
+                AddressFamily::INET6
+            }
+        };
+        // `struct inet_diag_req_v2`, about a connection from nowhere: that is looked up as its first packet would be.
+        let mut request = Request::with_flags(BY_FAMILY, libc::NLM_F_REQUEST);
+        let head = [family.as_raw().to_ne_bytes()[0], TCP, 0, 0];
+        let (port, peer, interface) = (address.port().to_be_bytes(), [0; 16], [0; 4]);
+        let parts: [&[u8]; 9] = [&head, &ANY, &port, &[0; 2], &own, &peer, &interface, &ANY, &ANY];
+        request.message.extend(parts.concat());
+        let answer = request.ask(&self.0).unwrap_or_default();
+        answer.get(4..6) == Some(&BY_FAMILY.to_ne_bytes())
     }
 }
 
@@ -135,6 +162,24 @@ mod tests {
         assert_eq!(look(&lone), None);
         let accepted = rustix::net::accept(&listener).unwrap();
         assert_eq!(look(&lone).unwrap().peer, number(&accepted));
+    }
+
+    #[test]
+    fn listeners_are_found_by_the_addresses_that_reach_them() {
+        let diag = SocketDiag::open().unwrap();
+        for (bound, reaches, misses) in [
+            ("127.0.0.1:0", "127.0.0.1", "127.0.0.2"),
+            ("0.0.0.0:0", "127.0.0.2", "::1"),
+            ("[::1]:0", "::1", "127.0.0.1"),
+        ] {
+            let listener = std::net::TcpListener::bind(bound).unwrap();
+            let port = listener.local_addr().unwrap().port();
+            let finds = |ip: &str| diag.finds_listener(SocketAddr::new(ip.parse().unwrap(), port));
+            assert!(finds(reaches) && !finds(misses), "{bound}");
+            // Children that other tests are making have a duplicate.
+            shutdown(&listener, Shutdown::Read).unwrap();
+            assert!(!finds(reaches), "{bound}");
+        }
     }
 
     #[test]
