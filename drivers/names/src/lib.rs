@@ -38,7 +38,7 @@ pub use sockets::Kind;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     os::fd::OwnedFd,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
@@ -196,13 +196,20 @@ impl Names {
         }
     }
 
-    /// Prepares a connect(2) of a TCP socket by a program of this node: if `address` is loopback
+    /// Prepares a connect(2) of a TCP socket by a program of this node: if `address` is loopback, or any,
     /// and its listener is elsewhere, this node listens in its place.
     ///
     /// # Errors
     /// A peer that does not answer; the caller lets connect(2) go on and be refused by the host.
     pub async fn prepare_connect(&self, address: SocketAddr) -> Result<(), NamesError> {
-        if !address.ip().is_loopback() || address.port() == 0 {
+        let ip = match address.ip() {
+            // To the kernel any address is this one.
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+            ip => ip,
+        };
+        let address = SocketAddr::new(ip, address.port());
+        if !ip.is_loopback() || address.port() == 0 {
             return Ok(());
         }
         match self.listener_of(address).await? {
@@ -420,7 +427,7 @@ impl Handler for Names {
         stream: MeshStream,
     ) -> Result<(), Malformed> {
         match dunix_wire::decode::<Connection>(&header)? {
-            connection if is_loopback(connection.server.ip()) => {
+            connection if connection.server.ip().is_loopback() => {
                 tokio::spawn(lead::arrive(self.clone(), connection, stream));
             }
             _ => tracing::warn!(%from, "a connection to no loopback address is refused"),
@@ -434,10 +441,6 @@ impl Handler for Names {
             self.0.datagrams.handle_node_down(*node);
         }
     }
-}
-
-fn is_loopback(ip: IpAddr) -> bool {
-    ip.is_loopback()
 }
 
 /// Whether an address is one of the fabric's own: loopback, or any (ip(7)).

@@ -97,12 +97,15 @@ fn own_port(at: GuestAddr, bytes: u64) -> Option<u16> {
     if bytes < 8 || guest::read_bytes(at, &mut address[..bytes]).is_err() {
         return None;
     }
+    let is_own_short = |host: &[u8]| host[0] == 127 || host == [0; 4];
     let is_own = match address[0] {
-        AF_INET => address[4] == 127 || address[4..8] == [0; 4],
+        AF_INET => is_own_short(&address[4..8]),
         AF_INET6 => {
             let host = &address[8..24];
             let is_low = host[..15] == [0; 15] && host[15] <= 1;
-            is_low || (host[..12] == [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff] && host[12] == 127)
+            is_low
+                || host[..12] == [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff]
+                    && is_own_short(&host[12..])
         }
         _ => false,
     };

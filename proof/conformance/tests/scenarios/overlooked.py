@@ -18,6 +18,17 @@ def unaccepted():
         print(client.recv(1), client.getpeername())
 
 
+def anywhere():
+    """ip(7), ipv6(7): who connects or sends to the address that stands for any reaches a socket of the machine."""
+    for family, address in (socket.AF_INET, "0.0.0.0"), (socket.AF_INET6, "::"), (socket.AF_INET6, "::ffff:0.0.0.0"):
+        listener, receiver = socket.socket(family), socket.socket(family, socket.SOCK_DGRAM)
+        listener.bind((address, 0)), listener.listen(), receiver.bind((address, 0))
+        move()
+        client = socket.create_connection(listener.getsockname()[:2])
+        socket.socket(family, socket.SOCK_DGRAM).sendto(b"x", receiver.getsockname())
+        print(client.getpeername()[0], listener.accept()[1][0], select.select([receiver], [], [], 10)[0] and receiver.recvfrom(1)[1][0])
+
+
 def control():
     """ip(7), udp(7): a datagram's source, time to live and segments, by a socket that has stayed behind."""
     IP_PKTINFO, IP_RECVTTL, UDP_SEGMENT = 8, 12, 103
