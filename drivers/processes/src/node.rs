@@ -168,6 +168,8 @@ pub(crate) struct State {
     pub(crate) arrivals: BTreeMap<ObjectId, u32>,
     /// How many mounts of this node's own each session has made.
     pub(crate) mounters: BTreeMap<Pid, u32>,
+    /// Those that were made with the descriptors or directories of their maker in common (`CLONE_FILES`, `CLONE_FS`), and their makers.
+    pub(crate) sharers: BTreeSet<Pid>,
     /// Until when all that descends from a process [stays here](State::is_gathered).
     pub(crate) gathered: BTreeMap<Pid, Instant>,
     pub(crate) is_shutting_down: bool,
@@ -448,6 +450,7 @@ impl State {
             questions: BTreeMap::new(),
             arrivals: BTreeMap::new(),
             mounters: BTreeMap::new(),
+            sharers: BTreeSet::new(),
             is_shutting_down: false,
             early_ends: VecDeque::new(),
             early_stops: VecDeque::new(),
@@ -579,6 +582,7 @@ impl State {
         }
         self.claims.retain(|_, claimed| *claimed != pid);
         self.unbound.remove(&pid);
+        self.sharers.remove(&pid);
         Some(local)
     }
 

@@ -79,10 +79,19 @@ pub fn same_memory(a: u32, b: u32) -> Result<bool> {
 /// # Errors
 /// As [`same_description_of`].
 pub fn same_files_and_directories(a: u32, b: u32) -> Result<bool> {
-    const KCMP_FILES: libc::c_long = 2;
-    const KCMP_FS: libc::c_long = 3;
     Ok(same(a, b, KCMP_FILES)? && same(a, b, KCMP_FS)?)
 }
+
+/// Tells whether they have either in common.
+///
+/// # Errors
+/// As [`same_description_of`].
+pub fn same_files_or_directories(a: u32, b: u32) -> Result<bool> {
+    Ok(same(a, b, KCMP_FILES)? || same(a, b, KCMP_FS)?)
+}
+
+const KCMP_FILES: libc::c_long = 2;
+const KCMP_FS: libc::c_long = 3;
 
 fn same(a: u32, b: u32, kind: libc::c_long) -> Result<bool> {
     let (a, b) = (i64::from(a), i64::from(b));

@@ -260,6 +260,7 @@ fn refusal_of(error: Unmovable) -> Refusal {
         | Unmovable::QueuedSignals
         | Unmovable::Undoing
         | Unmovable::Sandbox(_)
+        | Unmovable::InCommon
         | Unmovable::InMemory => Refusal::KernelState { what: error.to_string() },
         Unmovable::Renamed => Refusal::Renamed { what: "a directory that it has open".into() },
         Unmovable::TooMany => Refusal::TooLarge { what: error.to_string() },

@@ -31,6 +31,8 @@ use std::time::Duration;
 const CLONE_PARENT: u64 = 0x8000;
 /// The child has its maker's table of descriptors.
 const CLONE_FILES: u64 = 0x400;
+/// And its root, working directory and umask.
+const CLONE_FS: u64 = 0x200;
 
 impl Node {
     pub(crate) fn handle_fork_prepare(self: &Arc<Node>, call: DoorbellCall) {
@@ -66,7 +68,11 @@ impl Node {
             {
                 return Err(NO_ROOM);
             }
-            state.prepare(now, parent, exit_signal, word, inherited)
+            let (pid, slot) = state.prepare(now, parent, exit_signal, word, inherited)?;
+            if call.arg(1) & (CLONE_FILES | CLONE_FS) != 0 {
+                state.sharers.extend([parent, pid]);
+            }
+            Ok((pid, slot))
         })?;
         self.refresh_slot(pid);
         let answer = fork_word(pid, slot) | if word.is_none() { FORK_RINGS } else { 0 };

@@ -52,6 +52,8 @@ pub(crate) enum Unmovable {
     /// It would run elsewhere without what keeps it in.
     #[error("it has {0} of its own")]
     Sandbox(&'static str),
+    #[error("it has its descriptors or its working directory in common with another process")]
+    InCommon,
     #[error("it works in a folder of /dev/shm, which is this node's")]
     InMemory,
     #[error("a directory that it has open has been renamed")]

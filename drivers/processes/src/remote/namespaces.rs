@@ -41,6 +41,7 @@ impl Node {
     }
 
     /// Refuses a process that is in a namespace of its own, works in a folder of `/dev/shm`, or whose session has mounts: these are there on this node only.
+    /// So is what it has in common with another process.
     pub(crate) fn check_namespaces(&self, host_pid: u32) -> core::result::Result<(), Unmovable> {
         let has_mounts = self.look(|state| {
             let session = state.table.session(state.table.from_host(host_pid)?)?;
@@ -52,8 +53,17 @@ impl Node {
                 Err(Unmovable::InMemory)
             }
             Some(()) => Err(Unmovable::Sandbox("mounts")),
+            None if self.has_in_common(host_pid) => Err(Unmovable::InCommon),
             None => self.check_namespaces_alone(host_pid),
         }
+    }
+
+    /// Whether another process has the table of descriptors of this one, or its directories (clone(2)).
+    fn has_in_common(&self, host_pid: u32) -> bool {
+        let sharers: Vec<u32> = self
+            .look(|state| state.sharers.iter().filter_map(|pid| state.host_pid(*pid)).collect());
+        let shares = |other| kcmp::same_files_or_directories(host_pid, other) == Ok(true);
+        sharers.contains(&host_pid) && sharers.iter().any(|it| *it != host_pid && shares(*it))
     }
 
     /// Refuses a further thread of a process that has namespaces, directories or descriptors of its own (unshare(2)): a process is

@@ -302,6 +302,7 @@ impl Node {
             | Unmovable::QueuedSignals
             | Unmovable::Undoing
             | Unmovable::Sandbox(_)
+            | Unmovable::InCommon
             | Unmovable::Renamed
             | Unmovable::InMemory => Errno::OPNOTSUPP,
         }

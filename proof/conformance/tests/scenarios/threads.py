@@ -2,7 +2,7 @@ import ctypes, errno, os, queue, signal, socket, struct, subprocess, sys, thread
 from nodes import IS_FABRIC, move, next_node
 
 LIBC = ctypes.CDLL(None, use_errno=True)
-EXIT, SETGROUPS, SETRESUID, SETRESGID, PRCTL, UNSHARE, PIDFD_GETFD = 60, 116, 117, 119, 157, 272, 438
+CLONE, EXIT, SETGROUPS, SETRESUID, SETRESGID, PRCTL, UNSHARE, PIDFD_GETFD = 56, 60, 116, 117, 119, 157, 272, 438
 KEEP_CAPABILITIES, SECURE_BITS, NO_NEW_PRIVS = 8, 27, 38
 CLONE_FS, CLONE_FILES, CLONE_NEWUTS = 0x200, 0x400, 0x400_0000
 
@@ -109,6 +109,21 @@ def apart():
             print(look(), second(look), flush=True)
             os._exit(0)
         os.waitpid(child, 0)
+
+def common():
+    """So does a process what it has in common with another one."""
+    folder = os.open('.', os.O_RDONLY)
+    for flag, change, look in [
+        (CLONE_FILES, lambda: os.dup2(folder, 77), lambda: os.lseek(77, 0, os.SEEK_SET)),
+        (CLONE_FS, lambda: os.chdir('/'), os.getcwd),
+    ]:
+        waits, wakes = os.pipe()
+        if (child := call(CLONE, flag | signal.SIGCHLD, 0, 0, 0, 0)) == 0:
+            os.read(waits, 1), change(), os._exit(0)
+        if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', str(child), next_node(child)], capture_output=True)
+        os.write(wakes, b'x'), os.waitpid(child, 0)
+        print(attempt(look))
+    move()
 
 def alone():
     """The first thread ends, and another does the work."""
