@@ -132,6 +132,10 @@ impl Node {
             is_settled: false,
         };
         self.with(|state, _| state.table.delay_stops(pid));
+        // Once more: only from now on a tracer finds the hall, and waits.
+        if self.tracing.concerns(pid) {
+            return Err(Refusal::Traced);
+        }
         // A SIGSTOP from before is the host's by now.
         self.settle_effects();
         let is_stopped = is_stopped(host_pid)?;

@@ -4,6 +4,7 @@ use super::thread::{Record, Tracer};
 use super::view::{self, Registers};
 use crate::call::{Caller, DoorbellCall};
 use dunix_guest_abi::signal::{SI_KERNEL, decode, encode};
+use dunix_ids::Pid;
 use dunix_linux::ptrace::{self, REGISTERS, Resume, SIGINFO_BYTES};
 use dunix_linux::signal::{Payload, queue_to_thread};
 use dunix_linux::{Errno, Result};
@@ -62,8 +63,11 @@ const SIGTRAP: i32 = 5;
 const TRAP_TRACE: i32 = 2;
 const AUDIT_ARCH_X86_64: u64 = 0xc000_003e;
 
+/// Has the caller's shim ask again in a moment.
+const ON_ITS_WAY: Errno = Errno::STALE;
+
 /// Whom a request attaches to, if that is what it does.
-pub(super) fn attached(call: &DoorbellCall) -> Option<dunix_ids::Pid> {
+pub(super) fn attached(call: &DoorbellCall) -> Option<Pid> {
     matches!(call.arg(1), ATTACH | SEIZE).then(|| call.pid_arg(2).ok().flatten())?
 }
 
@@ -121,12 +125,13 @@ impl Tracer {
         if self.tracees.contains_key(&host) {
             return Err(Errno::PERM);
         }
-        ptrace::seize(host, host_options(0))?;
+        self.seize((caller.host_pid, host), parent, 0)?;
         self.adopt_or_kill(host, parent, Tracee::new(false, 0)).map(|()| 0)
     }
 
     fn attach(&mut self, call: &DoorbellCall, caller: Caller, is_seized: bool) -> Result<i64> {
-        let (process, host) = self.target(call)?;
+        // It was here when the request came.
+        let (process, host) = self.target(call).map_err(|_| ON_ITS_WAY)?;
         let wanted = if is_seized { call.arg(4) } else { 0 };
         if is_seized && (call.arg(3) != 0 || wanted & !options::KNOWN != 0) {
             return Err(Errno::IO);
@@ -136,7 +141,7 @@ impl Tracer {
         }
         self.check_permission(caller, process)?;
         let is_stopped = !is_seized && is_stopped(host);
-        ptrace::seize(host, host_options(wanted))?;
+        self.seize((process, host), caller.pid, wanted)?;
         let mut view = Tracee::new(is_seized, wanted);
         if !is_seized {
             view.interrupt();
@@ -149,6 +154,20 @@ impl Tracer {
             record.is_stopped = is_stopped;
         }
         Ok(0)
+    }
+
+    /// Has the kernel trace a thread of a host process, unless that or the tracer stands still for a move.
+    fn seize(&self, (process, host): (u32, u32), tracer: Pid, options: u64) -> Result<()> {
+        let name = self.name_of(host);
+        // First: a move that begins from now on is refused.
+        self.node.tracing.insert(host, tracer, name)?;
+        let tracers_host = self.node.look(|state| state.host_pid(tracer));
+        let is_moving = |host_pid| self.node.halls.has(host_pid);
+        let seized = match is_moving(process) || tracers_host.is_some_and(is_moving) {
+            true => Err(ON_ITS_WAY),
+            false => ptrace::seize(host, host_options(options)),
+        };
+        seized.inspect_err(|_| self.node.tracing.remove(host))
     }
 
     fn check_permission(&self, caller: Caller, target: u32) -> Result<()> {

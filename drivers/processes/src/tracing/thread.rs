@@ -130,7 +130,7 @@ impl Tracer {
     }
 
     /// Thread and process of a host thread, if the table knows them yet.
-    fn name_of(&self, host: u32) -> Option<(Pid, Pid)> {
+    pub(super) fn name_of(&self, host: u32) -> Option<(Pid, Pid)> {
         let caller = self.node.look(|state| state.caller(host))?;
         Some((caller.tid, caller.pid))
     }

@@ -21,6 +21,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
     Scenario::new("who_is_not_accepted_yet_moves", |lab| overlooked(lab, "unaccepted")),
     Scenario::new("any_address_is_the_machines_own", |lab| overlooked(lab, "anywhere")),
+    Scenario::new("tracers_attach_to_who_moves", |lab| overlooked(lab, "attached")),
     Scenario::new("control_data_is_sent_from_afar", |lab| overlooked(lab, "control")),
     Scenario::long("any_step_with_sockets_moves", |lab| steps(lab, "sockets")),
     Scenario::long("any_step_with_pairs_moves", |lab| steps(lab, "pairs")),

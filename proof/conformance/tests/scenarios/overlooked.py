@@ -29,6 +29,21 @@ def anywhere():
         print(client.getpeername()[0], listener.accept()[1][0], select.select([receiver], [], [], 10)[0] and receiver.recvfrom(1)[1][0])
 
 
+def attached():
+    """ptrace(2): who attaches to a process at any moment of its move, or of his own, finds it stopped."""
+    ATTACH, found = 16, set()
+    for turn in range(60):
+        if (child := os.fork()) == 0:
+            time.sleep(60), os._exit(0)
+        who = os.getpid() if turn % 3 == 0 else child
+        asks = [os.environ["DUNIX"], "move", str(who), next_node(who)] if IS_FABRIC else ["true"]
+        with subprocess.Popen(asks, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
+            time.sleep(turn / 2000)
+            found.add((ctypes.CDLL(None).ptrace(ATTACH, child, 0, 0), os.waitpid(child, 0)[1]))
+            os.kill(child, signal.SIGKILL), os.waitpid(child, 0)
+    print(found)
+
+
 def control():
     """ip(7), udp(7): a datagram's source, time to live and segments, by a socket that has stayed behind."""
     IP_PKTINFO, IP_RECVTTL, UDP_SEGMENT = 8, 12, 103
