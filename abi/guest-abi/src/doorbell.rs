@@ -296,6 +296,8 @@ pub const SUBREAPER_ASK: u64 = 2;
 /// `PR_SET_PDEATHSIG` of prctl(2): `a1` = the signal or 0; returns 0 or `-EINVAL`. With `a2` = 1 it is `PR_GET_PDEATHSIG`, and returns
 /// the signal.
 pub const OP_DEATH_SIGNAL: u64 = 58;
+/// `a1` = PID or TID. Returns 0, or `-ESRCH` if that has ended, whether or not somebody has waited for it.
+pub const OP_LIVES: u64 = 62;
 /// After mount(2), move_mount(2) or umount(2): `a1` = [`MOUNTED`] or [`UNMOUNTED`]. The caller's session stays on its node as long as it has
 /// mounts.
 pub const OP_MOUNTED: u64 = 57;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 /// The doorbell's operations, and what they are called in counts.
-const OPERATIONS: [(u64, &str); 59] = [
+const OPERATIONS: [(u64, &str); 60] = [
     (OP_START, "start"),
     (OP_FORK_PREPARE, "fork_prepare"),
     (OP_FORK_DONE, "fork_done"),
@@ -67,6 +67,7 @@ const OPERATIONS: [(u64, &str); 59] = [
     (OP_DEATH_SIGNAL, "death_signal"),
     (OP_EXE_OPEN, "exe_open"),
     (OP_DESCRIBE, "describe"),
+    (OP_LIVES, "lives"),
     (OP_COMPLAIN, "complain"),
 ];
 /// What an operation without a name is counted as: a guest may ask anything.

@@ -378,14 +378,20 @@ impl Program {
         self.emit(EQUAL, 6, 0, 9);
         self.emit(GREATER_EQUAL, 0, 4, 6);
         self.emit(EQUAL, 3, 0, 10);
-        self.emit(EQUAL, 8, 0, 13);
-        self.emit(GREATER_EQUAL, 0, 7, 9);
+        self.emit(EQUAL, 13, 0, 13);
+        self.emit(GREATER_EQUAL, 0, 12, 9);
         self.give(ret_errno(Errno::ENOSYS));
         self.give(RET_ALLOW);
         self.emit(LOAD, 0, 0, at_arg(3));
-        self.emit(EQUAL, 0, 3, 0);
+        self.emit(EQUAL, 0, 8, 0);
         self.emit(LOAD, 0, 0, at_arg(3) + 4);
-        self.emit(EQUAL, 0, 1, 0);
+        self.emit(EQUAL, 0, 6, 0);
+        // A wait that is not private, for a word with `FUTEX_WAITERS`, may be one for a robust lock.
+        self.emit(LOAD, 0, 0, at_arg(2));
+        self.emit(GREATER_EQUAL, 0, 3, 1 << 31);
+        self.emit(LOAD, 0, 0, at_arg(1));
+        self.emit(AND, 0, 0, 128);
+        self.emit(EQUAL, 1, 0, 0);
         self.allow_or_trap();
     }
 

@@ -24,7 +24,7 @@ pub enum Class {
     Advising,
     /// mremap(2): as for `Mapping`, and trapped if it says where to.
     Remapping,
-    /// futex(2): native without a deadline; locks that inherit priority are trapped.
+    /// futex(2): native without a deadline; robust locks and those that inherit priority are trapped.
     Futex,
     /// ioctl(2): trapped if the request is one of terminals.
     Terminal,

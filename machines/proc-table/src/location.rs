@@ -130,6 +130,10 @@ impl ProcTable {
         let answer = match question {
             Question::End { .. } if process.is_zombie() => Answer::Done,
             Question::End { watch } => return self.keep_watcher(pid, watch, reply),
+            Question::Lives if process.is_zombie() => {
+                return self.send_reply(reply, Err(Errno::SRCH));
+            }
+            Question::Lives => Answer::Done,
             Question::Group => Answer::Pid(process.pgid),
             Question::Session => Answer::Pid(process.sid),
             Question::Node => Answer::Node(self.config.node),

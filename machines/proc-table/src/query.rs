@@ -24,6 +24,11 @@ impl ProcTable {
         self.ask(now, token, pid, Question::Node);
     }
 
+    /// Asks whether a process or thread of any node has not ended. Answers `Done`, or `ESRCH`.
+    pub fn lives(&mut self, now: Duration, token: Token, id: Pid) {
+        self.ask(now, token, self.process_of(id).unwrap_or(id), Question::Lives);
+    }
+
     /// Waits for the end of a process on any node, as long as an operation may take. Answers `Done`: it
     /// has ended; `Node`: it lives, ask again, by the same `watch`; `ESRCH`: there is none (any more).
     pub fn watch_end(&mut self, now: Duration, token: Token, watch: u64, pid: Pid) {

@@ -166,6 +166,8 @@ pub enum Question {
     /// Its end; answered [`Answer::Done`] when it has ended, or [`Answer::Node`] when it has gone to
     /// that node, where it is to be asked again. One node asks for one `watch` once at a time.
     End { watch: u64 },
+    /// Whether it has not ended; answered [`Answer::Done`], or `ESRCH` also for a zombie.
+    Lives,
 }
 
 /// How a member of a group stands, as the home sees it.

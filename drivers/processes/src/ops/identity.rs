@@ -68,6 +68,10 @@ impl Node {
         });
     }
 
+    pub(crate) fn handle_lives(&self, call: DoorbellCall) {
+        self.ask_about_one(call, |state, now, token, id| state.table.lives(now, token, id));
+    }
+
     pub(crate) fn handle_to_host(&self, call: DoorbellCall) {
         let asked = call.pid_arg(1).and_then(|pid| pid.ok_or(Errno::SRCH));
         let pid = match asked {

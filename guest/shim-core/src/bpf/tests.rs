@@ -84,7 +84,7 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
             native(!is_long && !(before..layout::END).contains(&first))
         }
         Class::Futex => match low(second) & 0x7f {
-            0 | 9 => native(fourth == 0),
+            0 | 9 => native(fourth == 0 && (low(call.args[2]) >> 31 == 0 || second & 128 != 0)),
             1..=5 | 10 => RET_ALLOW,
             6..=8 | 13 => RET_TRAP,
             _ => ret_errno(Errno::ENOSYS),
@@ -127,9 +127,9 @@ fn every_call_is_decided_as_its_class_says() {
         let program = Program::filter(bell);
         for &nr in &numbers {
             for &ip in &places {
-                // Each of the first four arguments in turn; for futex(2) two of them count.
+                // Each of the first four arguments in turn; for futex(2) three of them count.
                 for (index, &value) in (0..4).flat_map(|i| telling.iter().map(move |v| (i, v))) {
-                    for operation in [0, 9] {
+                    for operation in [0, 9, 128] {
                         let mut args = [0, operation, 0, 0, 0, 0];
                         args[index] = value;
                         let call = Call { arch: ARCH_X86_64, nr, ip, args };

@@ -8,7 +8,9 @@
 //! owner's boost, and that the most urgent waiter is next. Without a daemon the host does all.
 
 use super::Answer;
-use super::robust::{FUTEX_OWNER_DIED, FUTEX_TID_MASK, FUTEX_WAITERS};
+use super::robust::{
+    self, FUTEX_CLOCK_REALTIME, FUTEX_OWNER_DIED, FUTEX_TID_MASK, FUTEX_WAIT_BITSET, FUTEX_WAITERS,
+};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{NOT_BEGUN, Request};
 use crate::guest::{self, GuestAddr};
@@ -22,13 +24,11 @@ use dunix_shim_core::{Errno, nr};
 const FUTEX_LOCK_PI: u64 = 6;
 const FUTEX_UNLOCK_PI: u64 = 7;
 const FUTEX_TRYLOCK_PI: u64 = 8;
-const FUTEX_WAIT_BITSET: u64 = 9;
 const FUTEX_LOCK_PI2: u64 = 13;
 const FUTEX_PRIVATE: u64 = 128;
-const FUTEX_CLOCK_REALTIME: u64 = 256;
 const LOCK_PI2_BY_DATE: u64 = FUTEX_LOCK_PI2 | FUTEX_CLOCK_REALTIME;
 
-/// Handles a call on such a lock; `None`: it is about an ordinary futex.
+/// Handles a call on such a lock, or on a robust one; `None`: it is about an ordinary futex.
 pub(crate) fn try_handle(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {
     let operation = u64::from(host::uint_arg(args[1]));
     let private = operation & FUTEX_PRIVATE;
@@ -45,23 +45,26 @@ pub(crate) fn try_handle(thread: &Thread, context: &Context, args: [u64; 6]) -> 
             Err(error) => Answer::from(Err(error)),
         }),
         FUTEX_UNLOCK_PI => Some(unlock(thread, at, private).into()),
+        _ if robust::may_be_wait(args) => {
+            robust::try_wait(thread, context, args, deadline(args[3]).ok()?).map(Answer::Return)
+        }
         _ => None,
     }
 }
 
 /// Whether a call is an ordinary wait until an instant, which a move does not change: what C libraries make of all waits with a limit.
-pub(super) fn waits_until([_, operation, _, until, ..]: [u64; 6]) -> bool {
-    operation & 0x7f == FUTEX_WAIT_BITSET && until != 0
+pub(super) fn waits_until(args @ [_, operation, _, until, ..]: [u64; 6]) -> bool {
+    operation & 0x7f == FUTEX_WAIT_BITSET && until != 0 && !robust::may_be_wait(args)
 }
 
 /// Waits as long as it takes: no signal ends it, a handler runs and the call begins anew.
 fn lock(thread: &Thread, context: &Context, at: GuestAddr, flags: u64, until: u64) -> Answer {
     const ANY_BIT: u64 = 0xffff_ffff;
-    let end = match deadline(until) {
-        Ok(end) => end,
+    let limit = match deadline(until) {
+        Ok(limit) => limit,
         Err(error) => return Answer::from(Err(error)),
     };
-    let end = end.as_ref().map_or(0, |end| core::ptr::from_ref(end) as u64);
+    let end = limit.as_ref().map_or(0, |end| core::ptr::from_ref(end) as u64);
     loop {
         let held = match take(thread, at).and_then(|held| wait_for(at, held, flags)) {
             Ok(Some(held)) => held,
@@ -71,8 +74,11 @@ fn lock(thread: &Thread, context: &Context, at: GuestAddr, flags: u64, until: u6
         };
         let args = [at.0, FUTEX_WAIT_BITSET | flags, u64::from(held), end, 0, ANY_BIT];
         let request = Request { mask: context.mask, nr: nr::FUTEX, args };
-        // SAFETY: the guest's own call, its end in the shim's memory.
-        match unsafe { restart::keep(thread, request, None) }.result {
+        let result = robust::try_wait(thread, context, args, limit).unwrap_or_else(|| {
+            // SAFETY: the guest's own call, its end in the shim's memory.
+            unsafe { restart::keep(thread, request, None) }.result
+        });
+        match result {
             INTERRUPTED | NOT_BEGUN => return Answer::Return(NOT_BEGUN),
             result if result == 0 || result == Errno::EAGAIN.as_result() => {}
             result => return Answer::Return(result),

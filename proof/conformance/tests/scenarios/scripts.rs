@@ -447,6 +447,28 @@ for robust in 0, 1:
 print(on_thread(c.pthread_mutex_lock, lock), c.pthread_mutex_lock(lock), c.pthread_mutex_consistent(lock), c.pthread_mutex_unlock(lock))
 END
 /usr/bin/python3 m.py";
+    /// pthread_mutexattr_setrobust(3): a lock is its owner's as long as that lives, and is had with `EOWNERDEAD` when it has been killed.
+    robust_locks_of_the_killed = "cat > m.py <<'END'
+import ctypes, itertools, mmap, os, signal, threading, time
+c = ctypes.CDLL(None)
+def later(seconds):
+    return (ctypes.c_long * 2)(*divmod(time.time_ns() + int(seconds * 1e9), 10**9))
+for protocol, by_thread, limit in itertools.product((0, 1), (False, True), (None, 30)):
+    attributes, lock = ctypes.create_string_buffer(64), (ctypes.c_char * 64).from_buffer(mmap.mmap(-1, 64))
+    c.pthread_mutexattr_init(attributes), c.pthread_mutexattr_setprotocol(attributes, protocol)
+    c.pthread_mutexattr_setrobust(attributes, 1), c.pthread_mutexattr_setpshared(attributes, 1), c.pthread_mutex_init(lock, attributes)
+    hears, says = os.pipe()
+    hold = lambda: (c.pthread_mutex_lock(lock), os.write(says, b'x'), time.sleep(60))
+    if (child := os.fork()) == 0:
+        threading.Thread(target=hold).start() if by_thread else hold()
+        time.sleep(60)
+    os.read(hears, 1)
+    print(c.pthread_mutex_timedlock(lock, later(0.15)), end=' ')
+    (killer := threading.Timer(0.01, os.kill, (child, signal.SIGKILL))).start()
+    print(c.pthread_mutex_timedlock(lock, later(limit)) if limit else c.pthread_mutex_lock(lock), end=' ')
+    print(c.pthread_mutex_consistent(lock), c.pthread_mutex_unlock(lock), os.wait()[1], killer.join())
+END
+timeout 60 /usr/bin/python3 m.py";
     /// pidfd_getfd(2): the same open file description, whichever node it is on; who may take.
     descriptors_are_taken = concat!("cat > p.c << 'END'\n", include_str!("../../../../guest/programs/takes.c"), "\nEND\ncc -w -O1 -o p p.c && ./p; DUNIX_PLACE=local ./p here; echo $?");
     /// pidfd_send_signal(2): an open folder of `/proc` of a process stands for it, a thread's or another does not.
