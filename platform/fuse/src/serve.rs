@@ -442,6 +442,11 @@ impl Filesystem for Server {
         reply: ReplyEmpty,
     ) {
         let (ino, name) = (convert::ino(ino), convert::name(name));
+        // xattr(7)
+        let is_in = |space: &[u8]| name.0.starts_with(space);
+        if !(is_in(b"user.") || is_in(b"trusted.") || is_in(b"security.") || is_acl(&name.0)) {
+            return self.reply(request, Form::Empty(reply)).send(Err(Errno::EOPNOTSUPP), &[]);
+        }
         let value = match is_acl(&name.0) {
             true => Cow::Owned(acl::with_ids(value, |id| self.id(id))),
             false => Cow::Borrowed(value),

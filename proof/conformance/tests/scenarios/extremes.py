@@ -32,7 +32,7 @@ def make_names():
         print(tried(os.mkdir, name), tried(os.rmdir, name), tried(write, name), tried(os.stat, name + b"/x"))
         print(tried(os.link, name, other + b"l"), tried(os.symlink, name, other + b"s"), tried(os.rename, other + b"l", other + b"r"))
     print(tried(os.rename, LONGEST, LONGEST + b"n"), tried(os.symlink, b"\xfe" * 4095, "long"), tried(os.symlink, "x" * 4096, "longer"))
-    print(tried(os.setxattr, LONGEST, b"user." + b"\xfd" * 250, b"\0\xff"))
+    print(tried(os.setxattr, LONGEST, b"user." + b"\xfd" * 250, b"\0\xff"), tried(os.setxattr, LONGEST, b"of.nobody", b""))
 
 
 def look_names():
