@@ -227,22 +227,17 @@ fn record_duplicate(process: &Process, old: i32, new: i32) {
     }
 }
 
-fn fcntl(process: &Process, number: u64, mut args: [u64; 6]) -> Option<Answer> {
+fn fcntl(process: &Process, number: u64, args: [u64; 6]) -> Option<Answer> {
     match u64::from(host::uint_arg(args[1])) {
         F_DUPFD | F_DUPFD_CLOEXEC => Some(duplicate(process, number, args).into()),
         F_SETOWN => {
-            let owner = host::int_arg(args[2]);
-            if owner > 0 {
-                match super::other::to_host(args[2]) {
-                    Ok(host) => args[2] = host,
-                    Err(error) => return Some(Answer::from(Err(error))),
-                }
-            } else {
-                // A group of the fabric has no host number: the owner stands for it.
-                args[2] = u64::from(host::getpid());
-            }
+            let owner = match host::int_arg(args[2]) {
+                i32::MIN => Err(Errno::EINVAL),
+                id => owner_at_host(id.unsigned_abs(), id < 0),
+            };
             // SAFETY: sets the descriptor's owner.
-            Some(unsafe { host::call(number, args) }.into())
+            let set = |owner| unsafe { host::call(number, [args[0], args[1], owner, 0, 0, 0]) };
+            Some(owner.and_then(set).into())
         }
         F_GETOWN => {
             // SAFETY: only asks.
@@ -260,15 +255,16 @@ type Owner = [u32; 2];
 const F_OWNER_PID: u32 = 1;
 const F_OWNER_PGRP: u32 = 2;
 
+/// The host's number for who is to be signalled; 0 is nobody. A group of the fabric has none: the caller stands for it.
+fn owner_at_host(id: u32, is_group: bool) -> Result<u64, Errno> {
+    if is_group { Ok(host::getpid().into()) } else { super::other::to_host(id.into()) }
+}
+
 fn set_owner(mut args: [u64; 6]) -> Result<u64, Errno> {
-    let [mut kind, mut id]: Owner = guest::read(GuestAddr(args[2]))?;
-    if kind == F_OWNER_PGRP {
-        // As with `F_SETOWN`.
-        (kind, id) = (F_OWNER_PID, host::getpid());
-    } else {
-        id = host::uint_arg(super::other::to_host(u64::from(id))?);
-    }
-    let owner: Owner = [kind, id];
+    let [kind, id]: Owner = guest::read(GuestAddr(args[2]))?;
+    let is_group = kind == F_OWNER_PGRP && id != 0;
+    let id = host::uint_arg(owner_at_host(id, is_group)?);
+    let owner: Owner = [if is_group { F_OWNER_PID } else { kind }, id];
     args[2] = owner.as_ptr() as u64;
     // SAFETY: reads the structure, and sets the descriptor's owner.
     unsafe { host::call(nr::FCNTL, args) }

@@ -18,6 +18,7 @@ const SI_TKILL: i32 = -6;
 pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option<Answer> {
     let result = match number {
         nr::KILL => kill(thread, host::int_arg(args[0]), args[1]),
+        nr::TGKILL | nr::RT_TGSIGQUEUEINFO if host::int_arg(args[0]) == 0 => Err(Errno::EINVAL),
         nr::TGKILL => tgkill(thread, args[0], args[1], args[2]),
         nr::TKILL => tgkill(thread, 0, args[0], args[1]),
         nr::RT_SIGQUEUEINFO => queue(OP_KILL, [args[0], args[1]], GuestAddr(args[2])),

@@ -138,6 +138,8 @@ def sigio():
         for kind, a, its, mine in all:
             a("[0 for _ in iter(lambda: caught(SIGRTMIN, 0), None)]"), os.write(mine, b"x")
             say(f"{kind} F_SETSIG {turn}", a(f"signalled(SIGRTMIN) == (1, 65, {its}), os.read({its}, 9), fcntl.fcntl({its}, fcntl.F_GETOWN) == os.getpid()"))
+    source, _ = os.pipe()
+    say("nobody", signals(source, 0), fcntl.fcntl(source, fcntl.F_SETOWN, 0), fcntl.fcntl(source, fcntl.F_GETOWN))
 
 
 @case
