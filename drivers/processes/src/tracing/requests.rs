@@ -437,7 +437,7 @@ impl Tracer {
             Kind::Event(Event::Fork | Event::Vfork | Event::Clone | Event::VforkDone) => {
                 // The table may have only the parent's word for a child that has not run yet.
                 let child = self.node.look(|state| {
-                    state.table.from_host(born).or_else(|| state.claims.get(&born).copied())
+                    state.table.was_host(born).or_else(|| state.claims.get(&born).copied())
                 });
                 child.map_or(0, |child| u64::from(child.get()))
             }
