@@ -16,6 +16,7 @@ use dunix_linux::stand_in::{connect_as_process, listen_as_process};
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, User};
 use dunix_wire::processes::{CallExtra, CallOutcome, DescriptorImage};
+use rustix::event::PollFlags;
 use rustix::fs::OFlags;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketType, sockopt};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -207,12 +208,20 @@ async fn receive(
     let mut filled = 0;
     loop {
         let attempt = || {
-            let receive = || messages::receive(socket, &mut data[filled..], flags);
-            hands.receive(receive, |message| !message.descriptors.is_empty())
+            let mut receive = || {
+                let receive = || messages::receive(socket, &mut data[filled..], flags);
+                hands.receive(receive, |message| !message.descriptors.is_empty())
+            };
+            match receive() {
+                // A socket of datagrams tells of shutdown(2) only who waits. Something may have come just before that.
+                Err(Errno::AGAIN) if waiting.waits() && is_read_shut(object) => receive()
+                    .map_err(|errno| if errno == Errno::AGAIN { Errno::SHUTDOWN } else { errno }),
+                received => received,
+            }
         };
         let (message, in_hand) = match waiting.until_done(attempt).await {
             Ok(message) => message,
-            Err(errno) if filled == 0 => return Err(errno),
+            Err(errno) if filled == 0 && errno != Errno::SHUTDOWN => return Err(errno),
             // What has come already is not lost.
             Err(_) => {
                 let done = with_data(data, filled, filled, CallExtra::None);
@@ -233,6 +242,10 @@ async fn receive(
         let result = if is_length { message.bytes } else { filled };
         return Ok((with_data(data, filled, result, extra), message.descriptors, in_hand));
     }
+}
+
+fn is_read_shut(object: &Object) -> bool {
+    ready_now(&object.original) & PollFlags::RDHUP.bits() != 0
 }
 
 fn with_data(mut data: Vec<u8>, filled: usize, result: usize, extra: CallExtra) -> Done {

@@ -15,6 +15,7 @@ use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicU64, Ordering};
 use dunix_guest_abi::doorbell::StartInfo;
+use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
 const CLOCK_PROCESS: u64 = 2;
@@ -93,6 +94,18 @@ pub(crate) fn inherit(thread: &Thread, info: &StartInfo) {
         spent.settle(counts_of(0, &[0; 18]));
     }
     wait::add_usage(thread, &info.children_used);
+}
+
+/// What the clock of the caller's process shows more than this node's kernel has counted; nothing of other clocks.
+pub(crate) fn counted_elsewhere(thread: &Thread, clock: u64) -> Time {
+    /// As C libraries name it.
+    const OF_PROCESS_0: u64 = (!0 << CLOCK_KIND_BITS | EXACT) as u64;
+    if !matches!(clock, CLOCK_PROCESS | OF_PROCESS_0) {
+        return Time::ZERO;
+    }
+    let nanos = thread.process().spent.before()[0];
+    let [seconds, nanos] = [nanos / NSEC_PER_SEC, nanos % NSEC_PER_SEC].map(u64::cast_signed);
+    Time { seconds, nanos }
 }
 
 /// The thread is about to park.

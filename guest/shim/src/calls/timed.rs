@@ -4,7 +4,7 @@
 //! the host gets a `struct timespec` with what is left. Spans that are absent or zero, and wrong
 //! arguments, change nothing: those calls are passed on, and the kernel says what is wrong.
 
-use super::Answer;
+use super::{Answer, cpu_time};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{NOT_BEGUN, Request};
 use crate::guest::{self, GuestAddr};
@@ -293,15 +293,22 @@ fn sleep(thread: &Thread, context: &Context, clock: u64, span: u64, left: u64) -
     // A span is not changed when somebody sets the clock, so it is measured on one that nobody sets.
     let clock =
         if matches!(clock, CLOCK_REALTIME | CLOCK_TAI) { host::CLOCK_MONOTONIC } else { clock };
-    let end = host::clock(clock).ok()?.plus(span);
-    let args = [clock, TIMER_ABSTIME, &raw const end as u64, 0, 0, 0];
-    let request = Request { mask: context.mask, nr: nr::CLOCK_NANOSLEEP, args };
-    // SAFETY: reads `end` only.
-    let result = unsafe { restart::keep(thread, request, None) }.result;
+    let elsewhere = || cpu_time::counted_elsewhere(thread, clock);
+    let now = || Some(host::clock(clock).ok()?.plus(elsewhere()));
+    let (end, mut earlier) = (now()?.plus(span), Earlier::Nothing);
+    let result = loop {
+        let here = end.since(elsewhere());
+        let args = [clock, TIMER_ABSTIME, &raw const here as u64, 0, 0, 0];
+        let request = Request { mask: context.mask, nr: nr::CLOCK_NANOSLEEP, args };
+        // SAFETY: reads `here` only.
+        if let Some(end) = unsafe { restart::turn(thread, &request, &mut earlier) } {
+            break end.result;
+        }
+    };
     if result != INTERRUPTED {
         return Some(Answer::Return(result));
     }
-    let rest = end.since(host::clock(clock).ok()?);
+    let rest = end.since(now()?);
     if rest.is_zero() {
         return Some(Answer::Return(0));
     }

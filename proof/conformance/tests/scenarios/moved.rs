@@ -22,6 +22,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("who_is_not_accepted_yet_moves", |lab| overlooked(lab, "unaccepted")),
     Scenario::new("any_address_is_the_machines_own", |lab| overlooked(lab, "anywhere")),
     Scenario::new("tracers_attach_to_who_moves", |lab| overlooked(lab, "attached")),
+    Scenario::new("shutdown_ends_a_wait_for_datagrams", |lab| overlooked(lab, "shut")),
+    Scenario::new("sleeps_count_processor_time_over_moves", |lab| overlooked(lab, "computed")),
     Scenario::new("control_data_is_sent_from_afar", |lab| overlooked(lab, "control")),
     Scenario::long("any_step_with_sockets_moves", |lab| steps(lab, "sockets")),
     Scenario::long("any_step_with_pairs_moves", |lab| steps(lab, "pairs")),

@@ -44,6 +44,27 @@ def attached():
     print(found)
 
 
+def shut():
+    """shutdown(2): a thread that waits for a datagram finds the end, and one that does not wait finds nothing."""
+    for receive in (lambda it: it.recv(9)), (lambda it: it.recvmsg(9)[0]), (lambda it: os.read(it.fileno(), 9)):
+        with socket.socket(type=socket.SOCK_DGRAM) as receiver:
+            receiver.bind(("127.0.0.1", 0)), receiver.connect(receiver.getsockname())
+            move()
+            (later := threading.Timer(0.05, receiver.shutdown, [socket.SHUT_RD])).start()
+            print(receive(receiver), later.join(), receive(receiver), outcome(receiver.recv, 9, socket.MSG_DONTWAIT))
+
+
+def computed():
+    """clock_nanosleep(2): a sleep by the process's own CPU clock counts what was computed before a move."""
+    def compute(until):
+        while time.process_time() < until and sleeper.is_alive():
+            pass
+    start, span = time.process_time(), struct.pack("2l", 0, 600_000_000)
+    (sleeper := threading.Thread(target=ctypes.CDLL(None).clock_nanosleep, args=(time.CLOCK_PROCESS_CPUTIME_ID, 0, span, None), daemon=True)).start()
+    compute(start + 0.45), move(), compute(start + 1)
+    print(time.process_time() - start >= 0.6, sleeper.is_alive())
+
+
 def control():
     """ip(7), udp(7): a datagram's source, time to live and segments, by a socket that has stayed behind."""
     IP_PKTINFO, IP_RECVTTL, UDP_SEGMENT = 8, 12, 103
