@@ -24,8 +24,9 @@ pub(super) const FUTEX_TID_MASK: u32 = 0x3fff_ffff;
 const ENTRIES_MAX: usize = 2048;
 /// Bytes of `struct robust_list_head`.
 const HEAD_BYTES: u64 = 24;
-/// How long a lock is waited for before it is asked whether its owner lives.
-const PATIENCE: Time = Time::of_millis(50);
+/// How long a lock is waited for before it is asked whether its owner lives; then twice as long each time, up to 0.8 s: idle workers of servers wait so.
+const PATIENCE_MS: i64 = 50;
+const DOUBLINGS_MAX: u64 = 4;
 const FUTEX_WAIT: u64 = 0;
 pub(super) const FUTEX_WAIT_BITSET: u64 = 9;
 pub(super) const FUTEX_CLOCK_REALTIME: u64 = 256;
@@ -76,18 +77,23 @@ pub(crate) fn try_wait(
     if !may_be_wait(args) || owner == 0 || pending_lock(thread) != Some(at) {
         return None;
     }
-    if limit.is_some_and(|limit| time_left(args[1], limit).since(PATIENCE).is_zero()) {
+    let end = limit.map(|limit| host::now().plus(time_left(args[1], limit)));
+    let is_near = |span| end.is_some_and(|end| end.since(host::now().plus(span)).is_zero());
+    if is_near(Time::of_millis(PATIENCE_MS)) {
         mark_if_ended(owner, at);
         return None;
     }
     let args = [at, FUTEX_WAIT, args[2], 0, 0, 0];
     let request = Request { mask: context.mask, nr: nr::FUTEX, args };
-    // SAFETY: the guest's own word, a span in the shim's memory.
-    let end = unsafe { restart::keep(thread, request, Some(Timeout::starting(3, PATIENCE))) };
-    if end.result != Errno::ETIMEDOUT.as_result() {
-        return Some(end.result);
+    let spans = (0..).map(|turn| Time::of_millis(PATIENCE_MS << DOUBLINGS_MAX.min(turn)));
+    for span in spans.take_while(|span| !is_near(*span)) {
+        // SAFETY: the guest's own word, a span in the shim's memory.
+        let end = unsafe { restart::keep(thread, request, Some(Timeout::starting(3, span))) };
+        if end.result != Errno::ETIMEDOUT.as_result() {
+            return Some(end.result);
+        }
+        mark_if_ended(owner, at);
     }
-    mark_if_ended(owner, at);
     Some(0)
 }
 

@@ -27,7 +27,7 @@ use crate::process::has_daemon;
 use crate::rewrite;
 use crate::thread::Thread;
 use dunix_guest_abi::signal::{ALWAYS_CAUGHT, MOVE_SIGNAL, is_writers};
-use dunix_shim_core::signal::{SHIM_MASK, SIGBUS, SIGILL, SIGSEGV, SIGSYS};
+use dunix_shim_core::signal::{SHIM_MASK, SIGBUS, SIGSEGV, SIGSYS};
 use dunix_shim_core::table::{self, Class};
 use dunix_shim_core::verdict::{self, Verdict};
 use dunix_shim_core::{Errno, nr};
