@@ -130,6 +130,7 @@ impl Tracer {
     }
 
     fn attach(&mut self, call: &DoorbellCall, caller: Caller, is_seized: bool) -> Result<i64> {
+        attached(call).ok_or(Errno::SRCH)?;
         // It was here when the request came.
         let (process, host) = self.target(call).map_err(|_| ON_ITS_WAY)?;
         let wanted = if is_seized { call.arg(4) } else { 0 };
@@ -163,7 +164,7 @@ impl Tracer {
         self.node.tracing.insert(host, tracer, name)?;
         let tracers_host = self.node.look(|state| state.host_pid(tracer));
         let is_moving = |host_pid| self.node.halls.has(host_pid);
-        let seized = match is_moving(process) || tracers_host.is_some_and(is_moving) {
+        let seized = match is_moving(process) || tracers_host.is_none_or(is_moving) {
             true => Err(ON_ITS_WAY),
             false => ptrace::seize(host, host_options(options)),
         };

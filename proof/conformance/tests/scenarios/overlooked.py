@@ -41,7 +41,7 @@ def attached():
             time.sleep(turn / 2000)
             found.add((ctypes.CDLL(None).ptrace(ATTACH, child, 0, 0), os.waitpid(child, 0)[1]))
             os.kill(child, signal.SIGKILL), os.waitpid(child, 0)
-    print(found)
+    print(found, ctypes.CDLL(None).ptrace(ATTACH, 0, 0, 0))
 
 
 def shut():
