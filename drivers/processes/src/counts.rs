@@ -67,8 +67,8 @@ const OPERATIONS: [(u64, &str); 60] = [
     (OP_DEATH_SIGNAL, "death_signal"),
     (OP_EXE_OPEN, "exe_open"),
     (OP_DESCRIBE, "describe"),
-    (OP_LIVES, "lives"),
     (OP_COMPLAIN, "complain"),
+    (OP_LIVES, "lives"),
 ];
 /// What an operation without a name is counted as: a guest may ask anything.
 const OTHER: &str = "other";

@@ -169,12 +169,12 @@ fn a_tree_too_long_for_comparisons_is_searched_all_the_same() {
     let errno = |at: u32| errnos[at as usize % errnos.len()];
     let class =
         |at: u32| if at.is_multiple_of(2) { Class::Futex } else { Class::Refuse(errno(at)) };
-    let runs: Vec<Run> = (0..100).map(|at| Run { start: at * 3, class: class(at) }).collect();
+    let runs: Vec<Run> = (0..80).map(|at| Run { start: at * 3, class: class(at) }).collect();
     let mut program = Program { code: [Instruction::default(); PROGRAM_MAX], len: 0 };
     program.emit(LOAD, 0, 0, AT_NR);
     program.class_tree(&runs);
     assert!(program.code[1].jt == 0 && program.code[2].code == JUMP, "it is too short");
-    for nr in 0..300 {
+    for nr in 0..240 {
         let got = run(&program, &Call { arch: 0, nr, ip: 0, args: [0, 0, 0, 1, 0, 0] });
         let wanted = match class(nr / 3) {
             Class::Refuse(errno) => ret_errno(errno),

@@ -38,6 +38,8 @@ scripts! {
     traces_by_hand = concat!("cat > p.c << 'END'\n", include_str!("../../../../guest/programs/traces.c"), "\nEND\ncc -w -O1 -o p p.c && DUNIX_PLACE=local ./p; echo $?");
     /// Functions that a tracer calls in processes that wait.
     functions_are_called = concat!("cat > p.c << 'END'\n", include_str!("../../../../guest/programs/lends.c"), "\nEND\ncc -w -O1 -o p p.c && DUNIX_PLACE=local ./p; echo $?");
+    /// LeakSanitizer stops a program's threads by a process that shares their memory and traces them.
+    leaks_are_looked_for = concat!("cat > p.c << 'END'\n", include_str!("../../../../guest/programs/laid_out.c"), "\nEND\ncc -w -pthread -fsanitize=leak -o p p.c && setarch -R ./p; echo $?");
     /// One that is killed just as its tracer ends has an end for its parent all the same.
     killed_as_the_tracer_ends = r#"
 cat > p.c << 'END'
