@@ -39,7 +39,7 @@ def attached():
         asks = [os.environ["DUNIX"], "move", str(who), next_node(who)] if IS_FABRIC else ["true"]
         with subprocess.Popen(asks, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
             time.sleep(turn / 2000)
-            found.add((ctypes.CDLL(None).ptrace(ATTACH, child, 0, 0), os.waitpid(child, 0)[1]))
+            found.add(ctypes.CDLL(None).ptrace(ATTACH, child, 0, 0) or os.waitpid(child, 0)[1])
             os.kill(child, signal.SIGKILL), os.waitpid(child, 0)
     print(found, ctypes.CDLL(None).ptrace(ATTACH, 0, 0, 0))
 
