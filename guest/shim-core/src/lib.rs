@@ -15,6 +15,7 @@ pub mod elf;
 pub mod entries;
 pub mod errno;
 pub mod fcntl;
+pub mod futex;
 pub mod io;
 pub mod lock;
 pub mod memory;

@@ -7,6 +7,7 @@ use crate::thread::Thread;
 use core::sync::atomic::{AtomicU32, Ordering};
 use dunix_guest_abi::arena::{FACTS_AT, NodeFacts, Slot};
 use dunix_guest_abi::{doorbell, layout};
+use dunix_shim_core::futex::FUTEX_WAIT;
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
 
@@ -64,7 +65,6 @@ pub(crate) enum Wake {
 
 /// Waits until the slot's event number is no longer `seen`, or a signal that `mask` accepts comes.
 pub(crate) fn wait_event(thread: &Thread, mask: SigSet, seen: u32) -> Wake {
-    const FUTEX_WAIT: u64 = 0;
     let word: &AtomicU32 = &slot(thread.process()).event_seq;
     let args = [word.as_ptr() as u64, FUTEX_WAIT, u64::from(seen), 0, 0, 0];
     let request = gadget::Request { mask, nr: nr::FUTEX, args };

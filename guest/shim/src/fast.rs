@@ -48,7 +48,7 @@ impl From<Result<u64, Errno>> for Quick {
 }
 
 /// How a call begins while the fast path is open.
-fn class(number: u64) -> u8 {
+const fn class(number: u64) -> u8 {
     match number {
         nr::READ | nr::WRITE | nr::READV | nr::WRITEV | nr::RECVFROM | nr::LSEEK => CLASS_TRANSFER,
         nr::GETPID => CLASS_PID,
@@ -58,11 +58,21 @@ fn class(number: u64) -> u8 {
     }
 }
 
+/// The same for all numbers that the machine code tells apart, worked out before any program starts.
+const OPEN: [u8; fast::CLASSES] = {
+    let (mut classes, mut number) = ([CLASS_TRAP; _], 0);
+    while number < fast::CLASSES {
+        classes[number] = class(number as u64);
+        number += 1;
+    }
+    classes
+};
+
 static IS_ON: AtomicBool = AtomicBool::new(false);
 
 /// Opens the fast path.
 pub(crate) fn open() {
-    (0..fast::CLASSES).for_each(|number| fast::set_class(number, class(number as u64)));
+    fast::set_classes(&OPEN);
     note_clock();
     IS_ON.store(true, Ordering::Relaxed);
 }
@@ -70,7 +80,7 @@ pub(crate) fn open() {
 /// Sends all calls over the trap from now on: a filter of the guest's own is to see them.
 pub(crate) fn shut() {
     IS_ON.store(false, Ordering::Relaxed);
-    (0..fast::CLASSES).for_each(|number| fast::set_class(number, CLASS_TRAP));
+    fast::set_classes(&[CLASS_TRAP; _]);
 }
 
 /// Whether a rewritten site would serve a call better than a trap.

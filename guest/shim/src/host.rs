@@ -4,6 +4,7 @@
 
 use crate::arch::{frame::AltStack, syscall};
 use core::sync::atomic::{AtomicU64, Ordering};
+use dunix_shim_core::futex::FUTEX_WAKE;
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::stat::Stat;
 use dunix_shim_core::time::Time;
@@ -35,8 +36,6 @@ pub(crate) const AT_FDCWD: u64 = -100i64 as u64;
 pub(crate) use dunix_shim_core::paths::{AT_EMPTY_PATH, AT_SYMLINK_NOFOLLOW};
 /// `O_CLOEXEC`.
 pub(crate) const O_CLOEXEC: u64 = 0o2_000_000;
-/// `FUTEX_WAKE`.
-pub(crate) const FUTEX_WAKE: u64 = 1;
 /// `SIG_DFL`.
 pub(crate) const SIG_DFL: u64 = 0;
 /// `SIG_IGN`.
@@ -228,6 +227,8 @@ pub(crate) fn set_altstack(stack: &AltStack) -> Result<u64, Errno> {
 static CLOCK_GETTIME: AtomicU64 = AtomicU64::new(0);
 /// `CLOCK_MONOTONIC`.
 pub(crate) const CLOCK_MONOTONIC: u64 = 1;
+/// `CLOCK_REALTIME`.
+pub(crate) const CLOCK_REALTIME: u64 = 0;
 
 /// Notes where the host's fast clock_gettime(2) is.
 pub(crate) fn set_clock(address: u64) {

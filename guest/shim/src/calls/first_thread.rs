@@ -8,16 +8,16 @@ use crate::arch::gadget::{self, Request};
 use crate::doorbell::{ring, slot};
 use crate::filter;
 use crate::guest::{self, GuestAddr};
-use crate::host::{self, FUTEX_WAKE};
+use crate::host;
 use crate::park;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use dunix_guest_abi::arena::SLOT_TRACED;
 use dunix_guest_abi::doorbell::OP_THREAD_EXIT;
+use dunix_shim_core::futex::{FUTEX_WAIT, FUTEX_WAKE};
 use dunix_shim_core::nr;
 use dunix_shim_core::signal::{DEAF, SIG_SETMASK};
 
-const FUTEX_WAIT: u64 = 0;
 /// How often it looks whether it has to end after all (`struct timespec`).
 const LOOK_EVERY: [u64; 2] = [1, 0];
 

@@ -8,16 +8,18 @@
 //! owner's boost, and that the most urgent waiter is next. Without a daemon the host does all.
 
 use super::Answer;
-use super::robust::{
-    self, FUTEX_CLOCK_REALTIME, FUTEX_OWNER_DIED, FUTEX_TID_MASK, FUTEX_WAIT_BITSET, FUTEX_WAITERS,
-};
+use super::robust;
 use crate::arch::frame::Context;
 use crate::arch::gadget::{NOT_BEGUN, Request};
 use crate::guest::{self, GuestAddr};
-use crate::host::{self, FUTEX_WAKE};
+use crate::host;
 use crate::restart;
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
+use dunix_shim_core::futex::{
+    ANY_BIT, FUTEX_CLOCK_REALTIME, FUTEX_OWNER_DIED, FUTEX_PRIVATE, FUTEX_TID_MASK,
+    FUTEX_WAIT_BITSET, FUTEX_WAITERS, FUTEX_WAKE,
+};
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
@@ -25,7 +27,6 @@ const FUTEX_LOCK_PI: u64 = 6;
 const FUTEX_UNLOCK_PI: u64 = 7;
 const FUTEX_TRYLOCK_PI: u64 = 8;
 const FUTEX_LOCK_PI2: u64 = 13;
-const FUTEX_PRIVATE: u64 = 128;
 const LOCK_PI2_BY_DATE: u64 = FUTEX_LOCK_PI2 | FUTEX_CLOCK_REALTIME;
 
 /// Handles a call on such a lock, or on a robust one; `None`: it is about an ordinary futex.
@@ -59,7 +60,6 @@ pub(super) fn waits_until(args @ [_, operation, _, until, ..]: [u64; 6]) -> bool
 
 /// Waits as long as it takes: no signal ends it, a handler runs and the call begins anew.
 fn lock(thread: &Thread, context: &Context, at: GuestAddr, flags: u64, until: u64) -> Answer {
-    const ANY_BIT: u64 = 0xffff_ffff;
     let limit = match deadline(until) {
         Ok(limit) => limit,
         Err(error) => return Answer::from(Err(error)),

@@ -26,7 +26,7 @@ const TIOCGWINSZ: u32 = 0x5413;
 type Rule = fn(&Thread, u64, [u64; 6]) -> Quick;
 
 /// The rule for calls of a number. Those without one always trap.
-pub(crate) fn rule(number: u64) -> Option<Rule> {
+pub(crate) const fn rule(number: u64) -> Option<Rule> {
     Some(match number {
         nr::RT_SIGACTION => |thread, _, args| rt_sigaction(thread, args),
         nr::RT_SIGPROCMASK => |thread, _, args| rt_sigprocmask(thread, args),

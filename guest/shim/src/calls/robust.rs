@@ -14,12 +14,13 @@ use crate::host;
 use crate::restart::{self, Timeout};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::OP_LIVES;
+use dunix_shim_core::futex::{
+    FUTEX_CLOCK_REALTIME, FUTEX_OWNER_DIED, FUTEX_TID_MASK, FUTEX_WAIT, FUTEX_WAIT_BITSET,
+    FUTEX_WAITERS,
+};
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
-pub(super) const FUTEX_WAITERS: u32 = 0x8000_0000;
-pub(super) const FUTEX_OWNER_DIED: u32 = 0x4000_0000;
-pub(super) const FUTEX_TID_MASK: u32 = 0x3fff_ffff;
 /// As the kernel's `ROBUST_LIST_LIMIT`.
 const ENTRIES_MAX: usize = 2048;
 /// Bytes of `struct robust_list_head`.
@@ -27,9 +28,6 @@ const HEAD_BYTES: u64 = 24;
 /// How long a lock is waited for before it is asked whether its owner lives; then twice as long each time, up to 0.8 s: idle workers of servers wait so.
 const PATIENCE_MS: i64 = 50;
 const DOUBLINGS_MAX: u64 = 4;
-const FUTEX_WAIT: u64 = 0;
-pub(super) const FUTEX_WAIT_BITSET: u64 = 9;
-pub(super) const FUTEX_CLOCK_REALTIME: u64 = 256;
 
 /// set_robust_list(2).
 pub(crate) fn set_robust_list(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
@@ -113,11 +111,10 @@ fn pending_lock(thread: &Thread) -> Option<u64> {
 
 /// How long a wait may still take, whose limit is a span or an instant as its operation says.
 fn time_left(operation: u64, limit: Time) -> Time {
-    const CLOCK_REALTIME: u64 = 0;
     match u64::from(host::uint_arg(operation)) {
         FUTEX_WAIT => limit,
         FUTEX_WAIT_BITSET => limit.since(host::now()),
-        _ => limit.since(host::clock(CLOCK_REALTIME).unwrap_or(limit)),
+        _ => limit.since(host::clock(host::CLOCK_REALTIME).unwrap_or(limit)),
     }
 }
 

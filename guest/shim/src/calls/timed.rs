@@ -13,13 +13,13 @@ use crate::restart::{self, Earlier, Timeout};
 use crate::signal::deliver::INTERRUPTED;
 use crate::signal::mask;
 use crate::thread::Thread;
+use dunix_shim_core::futex::{ANY_BIT, FUTEX_PRIVATE, FUTEX_WAIT, FUTEX_WAIT_BITSET};
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
 const SIGSET_BYTES: u64 = 8;
 const TIMER_ABSTIME: u64 = 1;
-const CLOCK_REALTIME: u64 = 0;
 const CLOCK_TAI: u64 = 11;
 
 /// A wait that the guest asked for, in the host's terms.
@@ -291,8 +291,11 @@ impl Left {
 fn sleep(thread: &Thread, context: &Context, clock: u64, span: u64, left: u64) -> Option<Answer> {
     let (_, span) = span_at(0, span)??;
     // A span is not changed when somebody sets the clock, so it is measured on one that nobody sets.
-    let clock =
-        if matches!(clock, CLOCK_REALTIME | CLOCK_TAI) { host::CLOCK_MONOTONIC } else { clock };
+    let clock = if matches!(clock, host::CLOCK_REALTIME | CLOCK_TAI) {
+        host::CLOCK_MONOTONIC
+    } else {
+        clock
+    };
     let elsewhere = || cpu_time::counted_elsewhere(thread, clock);
     let now = || Some(host::clock(clock).ok()?.plus(elsewhere()));
     let (end, mut earlier) = (now()?.plus(span), Earlier::Nothing);
@@ -323,10 +326,6 @@ fn sleep(thread: &Thread, context: &Context, clock: u64, span: u64, left: u64) -
 
 /// futex(2): a wait for a span becomes one until an instant.
 fn futex(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {
-    const FUTEX_WAIT: u64 = 0;
-    const FUTEX_WAIT_BITSET: u64 = 9;
-    const FUTEX_PRIVATE: u64 = 128;
-    const ANY_BIT: u64 = 0xffff_ffff;
     let operation = u64::from(host::uint_arg(args[1]));
     if operation & !FUTEX_PRIVATE != FUTEX_WAIT {
         return None;

@@ -288,10 +288,10 @@ pub(crate) fn entry() -> u64 {
     dunix_fast as *const () as u64
 }
 
-/// Gives a number its class.
-pub(crate) fn set_class(number: usize, class: u8) {
-    if let Some(entry) = dunix_fast_classes.get(number) {
-        entry.store(class, Ordering::Relaxed);
+/// Gives each number its class.
+pub(crate) fn set_classes(classes: &[u8; CLASSES]) {
+    for (entry, class) in dunix_fast_classes.iter().zip(classes) {
+        entry.store(*class, Ordering::Relaxed);
     }
 }
 
