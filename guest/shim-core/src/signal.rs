@@ -37,9 +37,10 @@ pub const SHIM_MASK: SigSet = SigSet(!SYNCHRONOUS.0);
 /// The mask of a call that the shim makes for itself: a move may come, but no signal of the guest's.
 pub const DEAF: SigSet = SigSet(u64::MAX).for_kernel();
 
-/// Never blocked, whatever the guest asks for.
-pub const UNMASKABLE: SigSet =
-    SigSet::EMPTY.with(SIGSYS).with(SIGILL).with(SIGKILL).with(SIGSTOP).with(MOVE_SIGNAL);
+/// What a guest may block, but the shim needs: it keeps that part of the guest's mask itself.
+pub const VEILED: SigSet = SigSet::EMPTY.with(SIGSYS).with(SIGILL).with(MOVE_SIGNAL);
+/// Never blocked by the kernel, whatever the guest asks for.
+pub const UNMASKABLE: SigSet = VEILED.with(SIGKILL).with(SIGSTOP);
 
 impl SigSet {
     /// No signal.
@@ -67,6 +68,21 @@ impl SigSet {
     #[must_use]
     pub const fn without(self, other: SigSet) -> SigSet {
         SigSet(self.0 & !other.0)
+    }
+
+    /// Returns what is in both.
+    #[must_use]
+    pub const fn within(self, other: SigSet) -> SigSet {
+        SigSet(self.0 & other.0)
+    }
+
+    /// Returns its signals, from the least.
+    pub fn members(mut self) -> impl Iterator<Item = u32> {
+        core::iter::from_fn(move || {
+            let least = (self.0 != 0).then(|| self.0.trailing_zeros() + 1)?;
+            self.0 &= self.0 - 1;
+            Some(least)
+        })
     }
 
     /// Returns the set as the kernel may have it: without the signals that must get through.
@@ -138,6 +154,11 @@ mod tests {
         assert_eq!(change_mask(old, SIG_UNBLOCK, set), Some(SigSet::EMPTY.with(1)));
         assert_eq!(change_mask(old, SIG_SETMASK, set), Some(set));
         assert_eq!(change_mask(old, 3, set), None);
+    }
+
+    #[test]
+    fn members_come_in_order() {
+        assert!(SigSet::EMPTY.with(64).with(1).with(31).members().eq([1, 31, 64]));
     }
 
     #[test]

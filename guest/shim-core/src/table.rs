@@ -296,7 +296,7 @@ table! {
     124 GETSID Trap, "a name of the fabric, not of the host";
     125 CAPGET Trap, "may name a process of the fabric";
     126 CAPSET Trap, "may name a process of the fabric";
-    127 RT_SIGPENDING Native, "cannot block; no name of a process";
+    127 RT_SIGPENDING Trap, "the shim owns handlers, masks and signal stacks";
     128 RT_SIGTIMEDWAIT Trap, "waits under a mask of its own";
     129 RT_SIGQUEUEINFO Trap, "the target is a process of the fabric";
     130 RT_SIGSUSPEND Trap, "waits under a mask of its own";

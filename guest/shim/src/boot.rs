@@ -28,6 +28,7 @@ use dunix_guest_abi::doorbell::{
     OP_START, PATH_BYTES, REMOTE_FD_WORDS, START_ARRIVAL, START_CONNECTIONS, START_EXECUTE,
     START_HIGH_FDS, START_PROCESS_FILES, START_REWRITE, START_SIGNALS, StartInfo,
 };
+use dunix_guest_abi::signal::MOVE_SIGNAL;
 use dunix_guest_abi::{ABI_VERSION, layout};
 use dunix_shim_core::Errno;
 use dunix_shim_core::bpf::Bell;
@@ -296,9 +297,10 @@ fn enter(thread: &Thread, program: &load::Program, stack_pointer: u64, mask: Sig
     regs.rsp = stack_pointer;
     regs.eflags = switch::EFLAGS_INITIAL;
     regs.selectors = switch::SELECTORS_INITIAL;
-    let context =
-        Context { flags: 6, link: 0, stack: thread.shim_stack(), regs, mask: mask.for_kernel() };
-    let info = frame::SigInfo { signal: 0, errno: 0, code: 0, pad: 0, fields: [0; 14] };
+    // An exec blocks the move signal, whatever the guest had.
+    let mask = signal::veil::set(thread, mask.without(SigSet::EMPTY.with(MOVE_SIGNAL)));
+    let context = Context { flags: 6, link: 0, stack: thread.shim_stack(), regs, mask };
+    let info = frame::SigInfo::new(0, 0);
     let frame = Frame { restorer: 0, context, info };
     // SAFETY: complete, and without extended state: the kernel starts a fresh one.
     unsafe { switch::resume(&raw const frame) }

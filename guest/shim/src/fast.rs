@@ -222,19 +222,7 @@ pub(crate) fn rt_sigaction(thread: &Thread, args: [u64; 6]) -> Quick {
 
 /// rt_sigprocmask(2) by the kernel, which keeps the guest's mask here.
 pub(crate) fn rt_sigprocmask(thread: &Thread, args: [u64; 6]) -> Quick {
-    match mask::for_kernel(args) {
-        Err(error) => Quick::from(Err(error)),
-        Ok((set, mut args)) => {
-            if args[1] != 0 {
-                args[1] = &raw const set as u64;
-            }
-            // SAFETY: reads the set; the guest's own address is the kernel's to check.
-            let result = unsafe { fast::call(nr::RT_SIGPROCMASK, args) };
-            // It may have failed after it had changed the mask: the old one has no place to go.
-            if args[1] != 0 {
-                thread.note_mask_change(u64::from(host::uint_arg(args[0])), set);
-            }
-            Quick::Return(result)
-        }
-    }
+    // SAFETY: reads a set; the guest's own address is the kernel's to check.
+    let issue = |args| unsafe { fast::call(nr::RT_SIGPROCMASK, args) };
+    Quick::Return(mask::by_kernel(thread, args, issue).unwrap_or_else(Errno::as_result))
 }

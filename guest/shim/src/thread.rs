@@ -18,7 +18,9 @@ use core::cell::{Cell, UnsafeCell};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::layout;
 use dunix_guest_abi::moving::ParkRecord;
-use dunix_shim_core::signal::{SIG_BLOCK, SIG_SETMASK, SIG_UNBLOCK, SIGBUS, SIGSEGV, SigSet};
+use dunix_shim_core::signal::{
+    SIG_BLOCK, SIG_SETMASK, SIG_UNBLOCK, SIGBUS, SIGSEGV, SigSet, VEILED,
+};
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
@@ -85,6 +87,8 @@ pub(crate) struct Thread {
     pub(crate) vfork_word: AtomicU32,
     /// The guest's alternate signal stack.
     pub(crate) altstack: Cell<AltStack>,
+    /// The part of the guest's mask that the kernel does not have ([`crate::signal::veil`]); other threads read it.
+    pub(crate) veil: AtomicU64,
     /// The mask to restore if a call ran under a mask of its own.
     pub(crate) saved_mask: Cell<Option<SigSet>>,
     /// The guest's robust list and the length it gave.
@@ -210,6 +214,7 @@ impl Thread {
         thread.caught.set(0);
         thread.vfork_word.store(0, Ordering::Relaxed);
         thread.altstack.set(AltStack::NONE);
+        thread.veil.store(VEILED.0, Ordering::Relaxed);
         thread.saved_mask.set(None);
         thread.poked.set(false);
         thread.has_waited.set(false);

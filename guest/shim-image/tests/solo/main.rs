@@ -202,7 +202,7 @@ fn hot_calls_stop_trapping() {
 
 #[test]
 fn sites_that_are_not_rewritten_lose_nothing_either() {
-    for name in ["sites", "storm", "handlers", "restart"] {
+    for name in ["sites", "storm", "handlers", "blocks", "restart"] {
         if let Some(program) = checker(name) {
             let words = [&*program];
             let found = under_shim_without_rewriting(&words);
@@ -214,6 +214,13 @@ fn sites_that_are_not_rewritten_lose_nothing_either() {
 #[test]
 fn handlers_see_what_they_should() {
     if let Some(program) = checker("handlers") {
+        assert!(!same(&[&program]).contains("FAILED"));
+    }
+}
+
+#[test]
+fn the_signals_that_the_shim_needs_can_be_blocked() {
+    if let Some(program) = checker("blocks") {
         assert!(!same(&[&program]).contains("FAILED"));
     }
 }

@@ -14,6 +14,7 @@ use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::load::{self, Headers, Start};
 use crate::process::{SHIM_PATH, has_daemon};
+use crate::signal::veil;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
     EXEC_FILTERED, EXEC_KEEPS_PROGRAM, EXEC_PLACE_LOCAL, EXEC_PLACE_PIN, EXEC_PLACE_SPREAD,
@@ -98,7 +99,7 @@ pub(crate) fn execveat(thread: &Thread, mask: SigSet, args: [u64; 6]) -> Answer 
 
 /// The first program of a solo tree; comes back only with an error.
 pub(crate) fn start_solo(thread: &Thread, mask: SigSet, path: u64, argv: u64, envp: u64) -> Errno {
-    match execveat(thread, mask.for_kernel(), [host::AT_FDCWD, path, argv, envp, 0, 0]) {
+    match execveat(thread, veil::set(thread, mask), [host::AT_FDCWD, path, argv, envp, 0, 0]) {
         Answer::Return(result) => Errno::check(result).err().unwrap_or(Errno::EIO),
         _ => Errno::EIO,
     }
@@ -276,7 +277,9 @@ fn solo(mask: SigSet, target: &Target, wanted: &Wanted, argv: u64) -> Result<i64
     unsafe { host::call(nr::FCNTL, [host::fd_arg(target.fd), F_SETFD, 0, 0, 0, 0]) }?;
     let shim = SHIM_PATH.with_zero().as_ptr() as u64;
     // SAFETY: replaces the image, or fails without effect.
-    Ok(unsafe { issue(mask, nr::EXECVE, [shim, argv, wanted.envp, 0, 0, 0]) })
+    Ok(unsafe {
+        issue(veil::with(Thread::current(), mask), nr::EXECVE, [shim, argv, wanted.envp, 0, 0, 0])
+    })
 }
 
 /// Executes the descriptor that the daemon gives for the program.
@@ -298,7 +301,7 @@ fn with_ticket(
         argv,
         envp: wanted.envp,
         signals_ignored: ignored_and_caught(thread)[0].0,
-        signals_blocked: mask.0,
+        signals_blocked: veil::with(thread, mask).0,
         private_fds: thread.process().private.words(),
         securebits: securebits(),
         reserved: 0,
@@ -311,7 +314,7 @@ fn with_ticket(
         // SAFETY: a flag of the shim's own descriptor.
         let _ = unsafe { host::call(nr::FCNTL, [host::fd_arg(target.fd), F_SETFD, 0, 0, 0, 0]) };
     }
-    let result = execute_shim(mask, granted, argv, wanted.envp);
+    let result = execute_shim(veil::with(thread, mask), granted, argv, wanted.envp);
     host::close(granted);
     let _ = ring(OP_EXEC_FAILED, [0; 4]);
     Ok(result)

@@ -5,6 +5,7 @@ use crate::arch::syscall;
 use crate::doorbell::ring;
 use crate::host;
 use crate::process::has_daemon;
+use crate::signal::veil;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::OP_THREAD_EXIT;
 use dunix_shim_core::nr;
@@ -16,6 +17,7 @@ pub(crate) fn exit(thread: &Thread, status: u64) -> ! {
         // The slot belongs to the parent, which frees it when this thread no longer uses it.
         exit_group(thread, status);
     }
+    veil::end(thread);
     if has_daemon() {
         robust::release(thread);
         if thread.tid.get() == thread.process().pid() {

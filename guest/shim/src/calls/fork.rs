@@ -15,7 +15,7 @@ use crate::host;
 use crate::park;
 use crate::process::has_daemon;
 use crate::rewrite;
-use crate::signal::action;
+use crate::signal::{action, veil};
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
@@ -266,6 +266,7 @@ fn prepare_context(child: &Thread, context: &Context, wanted: &Wanted) -> Result
         let context = &mut (*kept).frame.context;
         context.set_result(0);
         child.note_mask(context.mask);
+        child.veil.store(veil::of(Thread::current()).0, Ordering::Relaxed);
         context.stack = child.shim_stack();
         if wanted.stack != 0 {
             context.regs.rsp = wanted.stack;

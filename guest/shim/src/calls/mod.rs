@@ -70,7 +70,7 @@ use crate::host;
 use crate::park;
 use crate::process::has_daemon;
 use crate::restart;
-use crate::signal::{action, deliver, mask, restore};
+use crate::signal::{action, deliver, mask, restore, veil};
 use crate::thread::Thread;
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
@@ -123,7 +123,7 @@ pub(crate) fn handle(thread: &Thread, context: &mut Context) {
     passed::leave_if_remote(thread, context, parks);
     deliver::finish(thread, context);
     if let Some(original) = thread.saved_mask.take() {
-        context.mask = original;
+        context.mask = veil::set(thread, original);
     }
 }
 
@@ -187,7 +187,8 @@ fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64
     }
     match number {
         nr::RT_SIGACTION => action::rt_sigaction(thread, args).into(),
-        nr::RT_SIGPROCMASK => mask::rt_sigprocmask(context, args).into(),
+        nr::RT_SIGPROCMASK => mask::rt_sigprocmask(thread, context, args).into(),
+        nr::RT_SIGPENDING => mask::rt_sigpending(thread, context, args).into(),
         nr::RT_SIGRETURN => {
             restore::rt_sigreturn(thread, context);
             Answer::Return(Errno::EFAULT.as_result())

@@ -310,7 +310,7 @@ fn open_text(thread: &Thread, mask: SigSet, path: &[u8], flags: u64) -> Option<A
     // The host's are those of the shim, which is at work now.
     let signals = (pid == own).then(|| {
         let [ignored, caught] = exec::ignored_and_caught(thread);
-        [mask, ignored, caught].map(|set| set.0)
+        [crate::signal::veil::with(thread, mask), ignored, caught].map(|set| set.0)
     });
     let open = |path: Path| proc_text::open(pid, path.with_zero(), rest, flags, signals);
     Some(place.and_then(open).into())

@@ -601,7 +601,7 @@ fn raise(thread: &Thread, signal: u32) {
     let user = unsafe { host::call(nr::GETUID, [0; 6]) }.unwrap_or(0);
     fields[0] = u64::from(thread.process().pid()) | user << 32;
     let info = SigInfo { signal: signal.cast_signed(), errno: 0, code: 0, pad: 0, fields };
-    deliver::send_self(thread, &info);
+    deliver::send_self(&info);
 }
 
 /// Asks the home what is ready now on a remote descriptor: poll(2)'s `revents`.

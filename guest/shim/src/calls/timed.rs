@@ -228,30 +228,29 @@ impl Wait {
         }
         let timeout = self.span.map(|(argument, span)| Timeout::starting(argument, span));
         let mut pair = [0, SIGSET_BYTES];
+        let kernels = self.own_mask.as_ref().map_or(SigSet::EMPTY, |own| own.mask.for_kernel());
         if let Some(own) = &self.own_mask {
-            pair[0] = &raw const own.mask as u64;
+            pair[0] = &raw const kernels as u64;
             self.args[own.argument] = if own.is_pair { pair.as_ptr() as u64 } else { pair[0] };
         }
-        let own_mask = self.own_mask.as_ref().map(|own| own.mask);
         // SAFETY: the guest's own call, with span and mask in the shim's memory.
-        let result = unsafe {
-            match own_mask {
+        let answer = unsafe {
+            match &self.own_mask {
                 None => {
                     let request = Request { mask: context.mask, nr: self.number, args: self.args };
-                    restart::keep(thread, request, timeout).result
+                    Answer::Return(restart::keep(thread, request, timeout).result)
                 }
-                Some(_) => mask::issue_under(thread, self.number, self.args, timeout),
+                Some(own) => {
+                    mask::issue_under(thread, context, own.mask, (self.number, self.args), timeout)
+                }
             }
         };
         if let (Some(left), Some(timeout)) = (self.left, timeout)
-            && result != NOT_BEGUN
+            && !matches!(answer, Answer::Return(NOT_BEGUN))
         {
             left.write(timeout.left());
         }
-        match own_mask {
-            None => Answer::Return(result),
-            Some(mask) => mask::answer_under(thread, context, result, mask),
-        }
+        answer
     }
 }
 

@@ -1,6 +1,6 @@
 //! rt_sigaction(2) and sigaltstack(2).
 
-use super::kernel_action;
+use super::{kernel_action, veil};
 use crate::arch::frame::{AltStack, Context, SS_AUTODISARM, SS_DISABLE, SS_ONSTACK};
 use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
@@ -10,10 +10,9 @@ use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{CHILDREN_REAPED, OP_CHILD_POLICY, STOPS_SILENT};
 use dunix_guest_abi::signal::ALWAYS_CAUGHT;
-use dunix_guest_abi::signal::MOVE_SIGNAL;
 use dunix_shim_core::Errno;
 use dunix_shim_core::signal::{
-    SIGCHLD, SIGCONT, SIGKILL, SIGNAL_MAX, SIGSTOP, SIGURG, SIGWINCH, SigSet,
+    SIGCHLD, SIGCONT, SIGKILL, SIGNAL_MAX, SIGSTOP, SIGURG, SIGWINCH, SigSet, VEILED,
 };
 
 /// Least bytes of an alternate stack.
@@ -50,8 +49,8 @@ fn for_kernel(number: u32, action: &Action) -> Option<KernelAction> {
             restorer: 0,
             mask: SigSet::EMPTY,
         }
-    } else if number == MOVE_SIGNAL {
-        // The daemon's must interrupt nothing for good.
+    } else if VEILED.has(number) {
+        // The daemon's must interrupt nothing for good, nor one that is blocked.
         kernel_action(action.flags | super::SA_RESTART)
     } else {
         kernel_action(action.flags)
@@ -82,6 +81,9 @@ pub(crate) fn rt_sigaction(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno
         }
         previous
     });
+    if new.is_some_and(|new| new.handler == host::SIG_IGN) {
+        veil::discard(thread, SigSet::EMPTY.with(number));
+    }
     if number == SIGCHLD && has_daemon() {
         tell_child_policy(thread.process());
     }

@@ -1,11 +1,12 @@
 //! Delivery: from a signal that the kernel handed over to the guest's handler.
 
-use super::{SA_NODEFER, SA_ONSTACK, SA_RESETHAND, SA_RESTART, is_fault, is_move};
+use super::{SA_NODEFER, SA_ONSTACK, SA_RESETHAND, SA_RESTART, is_fault, is_forced, is_move, veil};
 use crate::arch::frame::{self, AltStack, Context, Handler, SS_AUTODISARM, SigInfo};
 use crate::host;
 use crate::process::Action;
 use crate::rewrite;
 use crate::thread::Thread;
+use dunix_guest_abi::signal::{SI_KERNEL, SI_TKILL, encode};
 use dunix_shim_core::signal::{self, SIGSEGV, SIGSTOP, SYNCHRONOUS, SigSet};
 use dunix_shim_core::{Errno, nr};
 
@@ -15,10 +16,13 @@ pub(crate) fn to_guest(thread: &Thread, context: &mut Context, info: &SigInfo) {
     let info = named.as_ref().unwrap_or(info);
     let number = info.signal.unsigned_abs();
     context.regs.rip = rewrite::shown(context.regs.rip);
+    if is_forced(info) && veil::of(thread).has(number) {
+        return by_default(context, info);
+    }
     let action = take_action(thread, number);
     match action.handler {
-        host::SIG_DFL => by_default(thread, context, info),
-        host::SIG_IGN if is_fault(info) => by_default(thread, context, info),
+        host::SIG_DFL => by_default(context, info),
+        host::SIG_IGN if is_forced(info) => by_default(context, info),
         host::SIG_IGN => {}
         _ => {
             let handler = describe(thread, context, &action, number);
@@ -48,18 +52,19 @@ fn describe(thread: &Thread, context: &Context, action: &Action, number: u32) ->
     let is_usable = saved_stack.flags & frame::SS_DISABLE == 0 && saved_stack.bytes > 0;
     let own =
         if action.flags & SA_NODEFER == 0 { SigSet::EMPTY.with(number) } else { SigSet::EMPTY };
+    let mask = veil::with(thread, context.mask);
     Handler {
         address: action.handler,
         restorer: action.restorer,
         stack: (action.flags & SA_ONSTACK != 0 && is_usable).then_some(saved_stack),
         saved_stack,
-        saved_mask: thread.saved_mask.take().unwrap_or(context.mask),
-        mask: context.mask.union(action.mask).union(own).for_kernel(),
+        saved_mask: thread.saved_mask.take().unwrap_or(mask),
+        mask: veil::set(thread, mask.union(action.mask).union(own)),
     }
 }
 
 /// Only signals that the shim always catches come here without a handler of the guest's.
-fn by_default(thread: &Thread, context: &mut Context, info: &SigInfo) {
+fn by_default(context: &mut Context, info: &SigInfo) {
     let number = info.signal.unsigned_abs();
     if signal::default_action(number) == signal::Default::Ignore {
         return;
@@ -71,32 +76,54 @@ fn by_default(thread: &Thread, context: &mut Context, info: &SigInfo) {
     // as soon as this handler returns.
     if !is_fault(info) {
         context.mask = context.mask.without(SigSet::EMPTY.with(number));
-        send_self(thread, info);
+        send_self(info);
     }
 }
 
 /// Queues a signal to the calling thread, with all that it carried.
-pub(crate) fn send_self(_thread: &Thread, info: &SigInfo) {
-    let args = [
-        u64::from(host::getpid()),
-        u64::from(host::gettid()),
-        u64::from(info.signal.unsigned_abs()),
-        &raw const *info as u64,
-        0,
-        0,
-    ];
-    // SAFETY: reads `info`; to oneself every code is allowed.
-    let _ = unsafe { host::call(nr::RT_TGSIGQUEUEINFO, args) };
+pub(crate) fn send_self(info: &SigInfo) {
+    // To oneself every code is allowed.
+    let _ = queue(host::gettid().into(), info);
+}
+
+/// The same for a signal that is to wait until the guest's are accepted.
+pub(super) fn send_later(thread: &Thread, info: &SigInfo) {
+    // On the fast path they are.
+    if !thread.is_fast.get() {
+        host::block(SigSet::EMPTY.with(info.signal.unsigned_abs()));
+    }
+    if is_move(thread, info) {
+        // It is not: that is the look of one that a guest has sent, once its code has been restored.
+        let _ = send_to(host::gettid().into(), info);
+    } else {
+        send_self(info);
+    }
+}
+
+/// Queues a signal to a thread of this process, by its number at the host, as the daemon would.
+pub(super) fn send_to(thread: u64, info: &SigInfo) -> Result<u64, Errno> {
+    let is_refused = info.code >= 0 || info.code == SI_TKILL;
+    queue(
+        thread,
+        &SigInfo { code: if is_refused { encode(info.code) } else { info.code }, ..*info },
+    )
+}
+
+fn queue(thread: u64, info: &SigInfo) -> Result<u64, Errno> {
+    let (signal, info) = (info.signal.unsigned_abs().into(), &raw const *info as u64);
+    // SAFETY: reads `info`.
+    unsafe {
+        host::call(nr::RT_TGSIGQUEUEINFO, [host::getpid().into(), thread, signal, info, 0, 0])
+    }
 }
 
 /// The handler's frame does not fit: SIGSEGV, and if that was it, the end (as in the kernel).
 fn overflow(thread: &Thread, context: &mut Context, number: u32) {
-    let info =
-        SigInfo { signal: SIGSEGV.cast_signed(), errno: 0, code: 128, pad: 0, fields: [0; 14] };
+    let info = SigInfo::new(SIGSEGV, SI_KERNEL);
     if number == SIGSEGV || context.mask.has(SIGSEGV) {
         let mut sent = info;
         sent.code = 0;
-        by_default(thread, context, &sent);
+        by_default(context, &sent);
         return;
     }
     // Only one level deep: the second time it is SIGSEGV itself that does not fit.
@@ -118,7 +145,7 @@ fn deliver_noted(thread: &Thread, context: &mut Context) {
         context.set_registers(registers);
         // It had the shim leave the call, no more.
         for slot in &mut noted {
-            *slot = slot.filter(|info| !is_move(thread, info));
+            *slot = slot.filter(|info| !is_move(thread, info) && !veil::hold(thread, info));
         }
     }
     let mut is_first = true;
@@ -127,16 +154,15 @@ fn deliver_noted(thread: &Thread, context: &mut Context) {
         let number = info.signal.unsigned_abs();
         // Somebody may have sent what is let in for faults of the shim's own.
         let was_let_in = is_first && !(info.code <= 0 && SYNCHRONOUS.has(number));
-        if was_let_in || !context.mask.has(number) || number == SIGSTOP {
+        if was_let_in || !veil::with(thread, context.mask).has(number) || number == SIGSTOP {
             to_guest(thread, context, info);
             *slot = None;
         }
         is_first = false;
     }
     for info in noted.iter().flatten() {
-        // It would come at once otherwise. Nothing here touches the guest's memory any more.
-        host::block(SigSet::EMPTY.with(info.signal.unsigned_abs()));
-        send_self(thread, info);
+        // Nothing here touches the guest's memory any more.
+        send_later(thread, info);
     }
 }
 

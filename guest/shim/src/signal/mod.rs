@@ -6,6 +6,7 @@
 //!       --fault in a jump-------> rewrite::repair
 //!       --on the fast path------> fast::keep, or the guest as before or after its call (arch::fast)
 //!       --move signal-----------> parks, or the interrupted call goes on (restart, calls::passed)
+//!       --blocked by the guest--> veil::hold; then as for a move signal
 //!       --in the gadget---------> noted; the call ends; deliver::finish delivers
 //!       --in guest code---------> deliver::to_guest
 //! ```
@@ -14,6 +15,7 @@ pub(crate) mod action;
 pub(crate) mod deliver;
 pub(crate) mod mask;
 pub(crate) mod restore;
+pub(crate) mod veil;
 
 use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget::{self, Place};
@@ -113,6 +115,10 @@ fn caught(thread: &Thread, signal: i32, info: &mut SigInfo, context: &mut Contex
         return;
     }
     restore_code(info);
+    if veil::hold(thread, info) {
+        poked(thread, info, context);
+        return;
+    }
     match gadget::place(context.regs.rip) {
         Place::Guest => {
             leave_native(thread, context, info);
@@ -207,6 +213,11 @@ fn is_trapped_class(context: &Context) -> bool {
 /// Whether the processor raised it here and now, rather than a sender.
 pub(crate) fn is_fault(info: &SigInfo) -> bool {
     info.code > 0 && matches!(info.signal.unsigned_abs(), SIGSEGV | SIGBUS | 4 | 5 | 8)
+}
+
+/// Whether it ends who blocks or ignores it: a fault, or the verdict of a filter.
+fn is_forced(info: &SigInfo) -> bool {
+    is_fault(info) || info.signal.unsigned_abs() == SIGSYS && info.code == SYS_SECCOMP
 }
 
 /// Lets a context in the stub, before its call, look as if it were on the guest's own call, or

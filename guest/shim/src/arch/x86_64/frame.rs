@@ -97,6 +97,13 @@ pub(crate) struct SigInfo {
     pub(crate) fields: [u64; 14],
 }
 
+impl SigInfo {
+    /// A signal that carries nothing but its `si_code`.
+    pub(crate) const fn new(signal: u32, code: i32) -> SigInfo {
+        SigInfo { signal: signal.cast_signed(), errno: 0, code, pad: 0, fields: [0; 14] }
+    }
+}
+
 /// What lies on the stack of a handler: `struct rt_sigframe`.
 #[repr(C)]
 #[derive(Clone, Copy)]
