@@ -6,6 +6,7 @@ use std::{
     io::{self, BufRead, BufReader},
     net::{IpAddr, SocketAddr, UdpSocket},
     os::fd::AsFd,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 use tokio::net::{TcpListener, TcpSocket};
 
@@ -80,8 +81,16 @@ pub(crate) fn is_bound(kind: Kind, port: u16) -> bool {
 
 /// Tells whether a TCP socket of this node listens where a connection to `address` arrives.
 pub(crate) fn is_listening(address: SocketAddr) -> bool {
-    // Not every kernel can be asked so. Reading its tables takes much longer.
-    SocketDiag::open().is_ok_and(|diag| diag.finds_listener(address)) || is_listed(address)
+    // Not every kernel can be asked so, and one that cannot says that it finds none. Reading its tables takes much longer.
+    static HAS_FOUND: AtomicBool = AtomicBool::new(false);
+    match SocketDiag::open().map(|diag| diag.finds_listener(address)) {
+        Ok(true) => {
+            HAS_FOUND.store(true, Relaxed);
+            true
+        }
+        Ok(false) if HAS_FOUND.load(Relaxed) => false,
+        _ => is_listed(address),
+    }
 }
 
 fn is_listed(address: SocketAddr) -> bool {
