@@ -344,8 +344,8 @@ impl Leaving {
         let line = format!("did not move to {}: {refusal}", self.to);
         tracing::info!(node = %self.node.id, pid = %self.pid, "{line}");
         self.node.note(self.pid, line);
-        // Tracing may end at any moment, and is found out before anybody parks.
-        if !refusal.is_passing() && refusal != Refusal::Traced {
+        // For who goes to what he uses, and has not heard it since he was parked. Tracing is found out before that, and may end at any moment.
+        if self.wish.no_wait && !refusal.is_passing() && refusal != Refusal::Traced {
             self.node.with(|state, _| {
                 let local = state.locals.get_mut(&self.pid);
                 local.into_iter().for_each(|local| local.settled.note_refusal(self.to));
