@@ -308,7 +308,7 @@ impl Program {
             Class::Advising => program.advising(),
             Class::Remapping => program.remapping(),
             Class::Futex => program.futex(),
-            Class::Terminal => program.allow_unless(1, 0xff00, 0x5400),
+            Class::Terminal => program.terminal(),
             Class::DescriptorFlags => program.descriptor_flags(),
             Class::PeerCredentials => program.allow_unless(2, u32::MAX, 17),
             Class::PassCredentials => program.allow_unless(2, u32::MAX, 16),
@@ -370,17 +370,13 @@ impl Program {
     }
 
     fn futex(&mut self) {
-        // Wake, requeue, wake-op have no deadline; wait and wait-bitset may; the rest inherits priority:
-        // its locks are trapped, its condition variables, which C libraries gave up, refused.
+        // Wake, requeue, wake-op have no deadline; wait and wait-bitset may; the rest inherits priority, and is trapped.
         self.emit(LOAD, 0, 0, at_arg(1));
         self.emit(AND, 0, 0, 0x7f);
-        self.emit(EQUAL, 7, 0, 0);
-        self.emit(EQUAL, 6, 0, 9);
-        self.emit(GREATER_EQUAL, 0, 4, 6);
-        self.emit(EQUAL, 3, 0, 10);
-        self.emit(EQUAL, 13, 0, 13);
-        self.emit(GREATER_EQUAL, 0, 12, 9);
-        self.give(ret_errno(Errno::ENOSYS));
+        self.emit(EQUAL, 4, 0, 0);
+        self.emit(EQUAL, 3, 0, 9);
+        self.emit(GREATER_EQUAL, 0, 1, 6);
+        self.emit(EQUAL, 0, 11, 10);
         self.give(RET_ALLOW);
         self.emit(LOAD, 0, 0, at_arg(3));
         self.emit(EQUAL, 0, 8, 0);
@@ -392,6 +388,16 @@ impl Program {
         self.emit(LOAD, 0, 0, at_arg(1));
         self.emit(AND, 0, 0, 128);
         self.emit(EQUAL, 1, 0, 0);
+        self.allow_or_trap();
+    }
+
+    fn terminal(&mut self) {
+        // From `FIOSETOWN` to `SIOCGPGRP` are about who owns a socket.
+        self.emit(LOAD, 0, 0, at_arg(1));
+        self.emit(GREATER_EQUAL, 0, 1, 0x8901);
+        self.emit(GREATER_EQUAL, 0, 3, 0x8905);
+        self.emit(AND, 0, 0, 0xff00);
+        self.emit(EQUAL, 1, 0, 0x5400);
         self.allow_or_trap();
     }
 

@@ -26,7 +26,7 @@ pub enum Class {
     Remapping,
     /// futex(2): native without a deadline; robust locks and those that inherit priority are trapped.
     Futex,
-    /// ioctl(2): trapped if the request is one of terminals.
+    /// ioctl(2): trapped if the request is one of terminals, or about the owner of a socket.
     Terminal,
     /// fcntl(2): native if it only reads or sets flags.
     DescriptorFlags,

@@ -31,7 +31,7 @@ fn class_of(row: &Row) -> String {
         }
         Class::Remapping => "native; trapped in the reserved range, and if it says where to".into(),
         Class::Futex => "native; trapped with a deadline and for priority inheritance".into(),
-        Class::Terminal => "native; trapped for terminals".into(),
+        Class::Terminal => "native; trapped for terminals and owners".into(),
         Class::DescriptorFlags => "trapped; flags native".into(),
         Class::PeerCredentials => "native; trapped for SO_PEERCRED".into(),
         Class::PassCredentials => "native; trapped for SO_PASSCRED".into(),

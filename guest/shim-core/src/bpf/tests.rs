@@ -86,10 +86,11 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
         Class::Futex => match low(second) & 0x7f {
             0 | 9 => native(fourth == 0 && (low(call.args[2]) >> 31 == 0 || second & 128 != 0)),
             1..=5 | 10 => RET_ALLOW,
-            6..=8 | 13 => RET_TRAP,
-            _ => ret_errno(Errno::ENOSYS),
+            _ => RET_TRAP,
         },
-        Class::Terminal => native(low(second) & 0xff00 != 0x5400),
+        Class::Terminal => {
+            native(low(second) & 0xff00 != 0x5400 && !(0x8901..=0x8904).contains(&low(second)))
+        }
         Class::DescriptorFlags => native((1..=4).contains(&low(second))),
         Class::PeerCredentials => native(low(third) != 17),
         Class::PassCredentials => native(low(third) != 16),
@@ -259,13 +260,15 @@ fn arguments_decide_where_the_class_says_so() {
     assert_eq!(guest(nr::FUTEX, [0, 128 + 1, 0, 8, 0, 0]), RET_ALLOW, "wake");
     assert_eq!(guest(nr::FUTEX, [0, 10, 0, 8, 0, 0]), RET_ALLOW, "wake bitset");
     assert_eq!(guest(nr::FUTEX, [0, 6, 0, 0, 0, 0]), RET_TRAP, "lock PI");
-    assert_eq!(guest(nr::FUTEX, [0, 11, 0, 0, 0, 0]), ret_errno(Errno::ENOSYS));
+    assert_eq!(guest(nr::FUTEX, [0, 11, 0, 0, 0, 0]), RET_TRAP, "wait, then lock PI");
     for (clock, want) in [(1, RET_ALLOW), (2, RET_TRAP), (3, RET_TRAP), (4, RET_ALLOW)] {
         assert_eq!(guest(nr::CLOCK_GETTIME, [clock, 0, 0, 0, 0, 0]), want, "clock {clock}");
     }
     assert_eq!(guest(nr::CLOCK_GETTIME, [0xffff_fffe, 0, 0, 0, 0, 0]), RET_TRAP);
     assert_eq!(guest(nr::CLOCK_GETTIME, [11, 0, 0, 0, 0, 0]), RET_ALLOW);
     assert_eq!(guest(nr::IOCTL, [0, 0x5401, 0, 0, 0, 0]), RET_TRAP);
+    assert_eq!(guest(nr::IOCTL, [0, 0x8901, 0, 0, 0, 0]), RET_TRAP, "owner");
+    assert_eq!(guest(nr::IOCTL, [0, 0x8905, 0, 0, 0, 0]), RET_ALLOW);
     assert_eq!(guest(nr::IOCTL, [0, 0x8912, 0, 0, 0, 0]), RET_ALLOW);
     assert_eq!(guest(nr::FCNTL, [0, 2, 0, 0, 0, 0]), RET_ALLOW);
     assert_eq!(guest(nr::FCNTL, [0, 4, 0, 0, 0, 0]), RET_ALLOW);

@@ -17,6 +17,7 @@ use dunix_guest_abi::doorbell::{OP_REMOTE_FD, REMOTE_FD_WORDS};
 use dunix_shim_core::fcntl::{
     F_DUPFD, F_DUPFD_CLOEXEC, F_GETOWN, F_GETOWN_EX, F_SETFD, F_SETOWN, F_SETOWN_EX, O_WRONLY,
 };
+use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr, proc_path};
 
 const CLOSE_RANGE_UNSHARE: u32 = 2;
@@ -230,24 +231,41 @@ fn record_duplicate(process: &Process, old: i32, new: i32) {
 fn fcntl(process: &Process, number: u64, args: [u64; 6]) -> Option<Answer> {
     match u64::from(host::uint_arg(args[1])) {
         F_DUPFD | F_DUPFD_CLOEXEC => Some(duplicate(process, number, args).into()),
-        F_SETOWN => {
-            let owner = match host::int_arg(args[2]) {
-                i32::MIN => Err(Errno::EINVAL),
-                id => owner_at_host(id.unsigned_abs(), id < 0),
-            };
-            // SAFETY: sets the descriptor's owner.
-            let set = |owner| unsafe { host::call(number, [args[0], args[1], owner, 0, 0, 0]) };
-            Some(owner.and_then(set).into())
-        }
-        F_GETOWN => {
-            // SAFETY: only asks.
-            let owner = unsafe { host::call(number, args) };
-            Some(owner.map(|id| u64::from(super::other::from_host(host::uint_arg(id)))).into())
-        }
+        F_SETOWN => Some(set_plain_owner(args[0], host::int_arg(args[2])).into()),
+        F_GETOWN => Some(plain_owner(args[0]).map(u64::from).into()),
         F_SETOWN_EX => Some(set_owner(args).into()),
         F_GETOWN_EX => Some(owner(args).into()),
         _ => None,
     }
+}
+
+/// ioctl(2) about the owner of a socket: the same as by fcntl(2).
+pub(super) fn socket_owner(sets: bool, [fd, _, at, ..]: [u64; 6]) -> Result<u64, Errno> {
+    if host::fstat(fd)?.file_type() != FileType::Socket {
+        return Err(Errno::ENOTTY);
+    }
+    let at = GuestAddr(at);
+    if sets {
+        return set_plain_owner(fd, guest::read(at)?);
+    }
+    guest::write(at, &plain_owner(fd)?).map(|()| 0)
+}
+
+/// `F_SETOWN`: a process, or a group if the number is negative.
+fn set_plain_owner(fd: u64, id: i32) -> Result<u64, Errno> {
+    if id == i32::MIN {
+        return Err(Errno::EINVAL);
+    }
+    let owner = owner_at_host(id.unsigned_abs(), id < 0)?;
+    // SAFETY: sets the descriptor's owner.
+    unsafe { host::call(nr::FCNTL, [fd, F_SETOWN, owner, 0, 0, 0]) }
+}
+
+/// `F_GETOWN`.
+fn plain_owner(fd: u64) -> Result<u32, Errno> {
+    // SAFETY: only asks.
+    let owner = unsafe { host::call(nr::FCNTL, [fd, F_GETOWN, 0, 0, 0, 0]) }?;
+    Ok(super::other::from_host(host::uint_arg(owner)))
 }
 
 /// `struct f_owner_ex`: what its number is of, and that.

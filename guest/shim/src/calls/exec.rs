@@ -4,7 +4,8 @@
 //! With a daemon the program travels as a ticket (`OP_EXEC`); solo, as a descriptor whose number
 //! is the first of [`SOLO_ARGUMENTS`](crate::boot::SOLO_ARGUMENTS).
 
-use super::{Answer, lease, path, remote};
+use super::path::{self, Path};
+use super::{Answer, lease, remote};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
 use crate::boot::{MARK, SOLO_ARGUMENTS};
@@ -22,7 +23,7 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_guest_abi::settings;
 use dunix_guest_abi::signal::MOVE_SIGNAL;
-use dunix_shim_core::fcntl::{AT_EACCESS, F_SETFD, O_NOFOLLOW, O_NONBLOCK};
+use dunix_shim_core::fcntl::{AT_EACCESS, F_GETFD, F_SETFD, O_NOFOLLOW, O_NONBLOCK};
 use dunix_shim_core::signal::{SIGNAL_MAX, SigSet};
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr, proc_path, script};
@@ -39,11 +40,25 @@ struct Wanted<'a> {
     dir: u64,
     /// By which the host finds it, with its zero.
     path: &'a [u8],
-    /// The same as the guest has written it.
+    /// The same as the new program is told it, with its zero.
     name: &'a [u8],
     flags: u64,
     argv: u64,
     envp: u64,
+}
+
+impl Wanted<'_> {
+    /// Whether the path leads to the file only together with a descriptor.
+    fn is_by_descriptor(&self) -> bool {
+        host::int_arg(self.dir) != host::int_arg(host::AT_FDCWD) && !self.path.starts_with(b"/")
+    }
+
+    /// Whether an interpreter would not find the file, since that descriptor is closed by the exec.
+    fn is_lost_to_interpreter(&self) -> bool {
+        // SAFETY: only asks.
+        let flags = || unsafe { host::call(nr::FCNTL, [self.dir, F_GETFD, 0, 0, 0, 0]) };
+        self.is_by_descriptor() && flags() != Ok(0)
+    }
 }
 
 /// An interpreter line: two zero-terminated texts in one buffer.
@@ -92,7 +107,12 @@ pub(crate) fn execveat(thread: &Thread, mask: SigSet, args: [u64; 6]) -> Answer 
         return Answer::from(Err(Errno::EINVAL));
     }
     let mut exec = |[path, name]: [&[u8]; 2]| {
-        exec(thread, mask, &Wanted { dir, path, name, flags, argv, envp })
+        let wanted = Wanted { dir, path, name, flags, argv, envp };
+        if wanted.is_by_descriptor() {
+            exec_by_descriptor(thread, mask, &wanted)
+        } else {
+            exec(thread, mask, &wanted)
+        }
     };
     path::for_exec(thread, GuestAddr(path), &mut exec).unwrap_or_else(|error| Err(error).into())
 }
@@ -102,6 +122,19 @@ pub(crate) fn start_solo(thread: &Thread, mask: SigSet, path: u64, argv: u64, en
     match execveat(thread, veil::set(thread, mask), [host::AT_FDCWD, path, argv, envp, 0, 0]) {
         Answer::Return(result) => Errno::check(result).err().unwrap_or(Errno::EIO),
         _ => Errno::EIO,
+    }
+}
+
+/// The name of such a program leads through `/dev/fd` (execveat(2)).
+#[inline(never)] // It would be on the stack of every exec.
+fn exec_by_descriptor(thread: &Thread, mask: SigSet, wanted: &Wanted) -> Answer {
+    let mut digits = [0; 10];
+    let used = proc_path::write_number(host::uint_arg(wanted.dir).into(), &mut digits).unwrap_or(0);
+    let rest = &wanted.name[..wanted.name.len() - 1];
+    let slash: &[u8] = if rest.is_empty() { b"" } else { b"/" };
+    match Path::join(&[b"/dev/fd/", &digits[..used], slash, rest]) {
+        Ok(name) => exec(thread, mask, &Wanted { name: name.with_zero(), ..*wanted }),
+        Err(error) => Answer::from(Err(error)),
     }
 }
 
@@ -156,8 +189,11 @@ fn find(wanted: &Wanted, interpreters: &mut [Interpreter]) -> Result<(i32, usize
         }
         host::close(fd);
         is_script?;
+        if wanted.is_lost_to_interpreter() {
+            return Err(Errno::ENOENT);
+        }
         let next = &interpreters[depth];
-        fd = host::openat(host::AT_FDCWD, &next.name[..=next.name_len], host::O_CLOEXEC)?;
+        fd = open_file(host::AT_FDCWD, &next.name[..=next.name_len], 0)?;
         depth += 1;
     }
 }
@@ -172,14 +208,22 @@ fn open(wanted: &Wanted) -> Result<i32, Errno> {
         link[..14].copy_from_slice(b"/proc/self/fd/");
         let used = proc_path::write_number(wanted.dir & 0x7fff_ffff, &mut link[14..31]);
         let link = &link[..=14 + used.unwrap_or(0)];
-        return host::openat(host::AT_FDCWD, link, host::O_CLOEXEC).map_err(|error| match error {
+        return open_file(host::AT_FDCWD, link, 0).map_err(|error| match error {
             Errno::ENOENT => Errno::EBADF,
             error => error,
         });
     }
     let follow = if wanted.flags & host::AT_SYMLINK_NOFOLLOW == 0 { 0 } else { O_NOFOLLOW };
-    // O_NONBLOCK: a FIFO must be refused, not waited for.
-    host::openat(wanted.dir, path, host::O_CLOEXEC | follow | O_NONBLOCK)
+    open_file(wanted.dir, path, follow)
+}
+
+/// Opens what may not be a regular file: a FIFO must be refused, not waited for.
+fn open_file(dir: u64, path: &[u8], flags: u64) -> Result<i32, Errno> {
+    host::openat(dir, path, host::O_CLOEXEC | O_NONBLOCK | flags).map_err(|error| match error {
+        // A socket, a terminal of nobody's; a FIFO of the tree.
+        Errno::ENXIO | Errno::EREMOTE => Errno::EACCES,
+        error => error,
+    })
 }
 
 /// Checks that the file may be executed, and tells whether it is a script; `ELOOP` if there is no room for its interpreter.

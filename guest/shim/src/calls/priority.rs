@@ -23,10 +23,14 @@ use dunix_shim_core::futex::{
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
+const FUTEX_CMP_REQUEUE: u64 = 4;
 const FUTEX_LOCK_PI: u64 = 6;
 const FUTEX_UNLOCK_PI: u64 = 7;
 const FUTEX_TRYLOCK_PI: u64 = 8;
+const FUTEX_WAIT_REQUEUE_PI: u64 = 11;
+const FUTEX_CMP_REQUEUE_PI: u64 = 12;
 const FUTEX_LOCK_PI2: u64 = 13;
+const WAIT_REQUEUE_PI_BY_DATE: u64 = FUTEX_WAIT_REQUEUE_PI | FUTEX_CLOCK_REALTIME;
 const LOCK_PI2_BY_DATE: u64 = FUTEX_LOCK_PI2 | FUTEX_CLOCK_REALTIME;
 
 /// Handles a call on such a lock, or on a robust one; `None`: it is about an ordinary futex.
@@ -46,6 +50,11 @@ pub(crate) fn try_handle(thread: &Thread, context: &Context, args: [u64; 6]) -> 
             Err(error) => Answer::from(Err(error)),
         }),
         FUTEX_UNLOCK_PI => Some(unlock(thread, at, private).into()),
+        FUTEX_WAIT_REQUEUE_PI | WAIT_REQUEUE_PI_BY_DATE => {
+            let flags = operation & (FUTEX_PRIVATE | FUTEX_CLOCK_REALTIME);
+            Some(wait_then_lock(thread, context, flags, args))
+        }
+        FUTEX_CMP_REQUEUE_PI => Some(wake_for_lock(private, args).into()),
         _ if robust::may_be_wait(args) => {
             robust::try_wait(thread, context, args, deadline(args[3]).ok()?).map(Answer::Return)
         }
@@ -84,6 +93,36 @@ fn lock(thread: &Thread, context: &Context, at: GuestAddr, flags: u64, until: u6
             result => return Answer::Return(result),
         }
     }
+}
+
+/// The wait of a condition variable: who is woken takes the lock himself, instead of being given it.
+fn wait_then_lock(thread: &Thread, context: &Context, flags: u64, args: [u64; 6]) -> Answer {
+    let [at, _, value, until, mutex, _] = args;
+    if at == mutex {
+        return Answer::from(Err(Errno::EINVAL));
+    }
+    let args = [at, FUTEX_WAIT_BITSET | flags, value, until, 0, ANY_BIT];
+    let request = Request { mask: context.mask, nr: nr::FUTEX, args };
+    // SAFETY: the guest's own word and instant.
+    match unsafe { restart::keep(thread, request, None) }.result {
+        0 => lock(thread, context, GuestAddr(mutex), flags, until),
+        INTERRUPTED => Answer::Return(NOT_BEGUN),
+        result => Answer::Return(result),
+    }
+}
+
+/// Its signal: wakes one, and those too that were to be queued for the lock.
+fn wake_for_lock(
+    private: u64,
+    [at, _, woken, queued, mutex, value]: [u64; 6],
+) -> Result<u64, Errno> {
+    let queued = host::int_arg(queued);
+    if at == mutex || host::int_arg(woken) != 1 || queued < 0 {
+        return Err(Errno::EINVAL);
+    }
+    let all = host::fd_arg(queued.saturating_add(1));
+    // SAFETY: wakes waiters of a word of the guest's.
+    unsafe { host::call(nr::FUTEX, [at, FUTEX_CMP_REQUEUE | private, all, 0, mutex, value]) }
 }
 
 /// Reads an optional instant.

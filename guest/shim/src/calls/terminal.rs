@@ -1,6 +1,6 @@
 //! Terminals: requests that name groups, and background reads and writes (POSIX.1 11.1.4).
 
-use super::{Answer, blocking, remote};
+use super::{Answer, blocking, descriptor, remote};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::{ring, ring_raw, slot};
@@ -31,6 +31,10 @@ const TIOCNOTTY: u64 = 0x5422;
 const TIOCGSID: u64 = 0x5429;
 const FIONBIO: u64 = 0x5421;
 pub(super) const FIOASYNC: u64 = 0x5452;
+const FIOSETOWN: u64 = 0x8901;
+const SIOCSPGRP: u64 = 0x8902;
+const FIOGETOWN: u64 = 0x8903;
+const SIOCGPGRP: u64 = 0x8904;
 /// Opens the other side of a terminal by its master.
 const TIOCGPTPEER: u64 = 0x5441;
 
@@ -61,6 +65,8 @@ pub(crate) fn ioctl(thread: &Thread, context: &Context, args: [u64; 6]) -> Answe
             }
         }
         TIOCSCTTY | TIOCNOTTY => ring(OP_TERMINAL, [host::fd_arg(fd), request, args[2], 0]).into(),
+        FIOSETOWN | SIOCSPGRP => descriptor::socket_owner(true, args).into(),
+        FIOGETOWN | SIOCGPGRP => descriptor::socket_owner(false, args).into(),
         TIOCSWINSZ | TIOCSIG if has_daemon() => raise(thread, context, args),
         _ => {
             if (TCSETS..=TCFLSH).contains(&request)

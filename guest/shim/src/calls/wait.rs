@@ -60,8 +60,9 @@ fn wait(
         // The signal may say that the child has ended: the kernel looks once more before it gives up.
         Err(Answer::Interrupted) if options & WNOHANG == 0 && !thread.has_traced_registers() => {
             match wait_once(thread, context, target, options | WNOHANG) {
-                Ok(Some(found)) => Ok(Some(found)),
-                _ => Err(Answer::Interrupted),
+                Ok(None) => Err(Answer::Interrupted),
+                // Also that there is no child any more: the last may have left no zombie.
+                outcome => outcome,
             }
         }
         outcome => outcome,

@@ -679,4 +679,57 @@ def endless():
     print(signal.alarm(0) > 900)
 
 
+def owned():
+    """socket(7): who is named the owner of a socket by ioctl(2) is told of urgent data."""
+    FIOSETOWN, SIOCGPGRP = 0x8901, 0x8904
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGURG])
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as client, listener.accept()[0] as server:
+        fcntl.ioctl(server, FIOSETOWN, own := struct.pack("i", os.getpid()))
+        client.send(b"!", socket.MSG_OOB)
+        print(fcntl.ioctl(server, SIOCGPGRP, b"none") == own, signal.sigtimedwait([signal.SIGURG], 10).si_signo, outcome(fcntl.ioctl, os.pipe()[0], FIOSETOWN, own))
+
+
+def scripted():
+    """execveat(2): an interpreter finds its script by the descriptor, unless that is closed. Only regular files are executed."""
+    EXECVEAT, AT_EMPTY_PATH, libc = 322, 0x1000, ctypes.CDLL(None, use_errno=True)
+    def execute(fd, path):
+        if (child := os.fork()) == 0:
+            libc.syscall(EXECVEAT, fd, path, (ctypes.c_char_p * 2)(b"name"), None, 0 if path else AT_EMPTY_PATH)
+            os._exit(ctypes.get_errno())
+        print(os.waitpid(child, 0)[1] >> 8, flush=True)
+    os.mkdir("below"), os.mkfifo("below/fifo", 0o755), socket.socket(socket.AF_UNIX).bind("below/socket")
+    with open("below/script", "w") as script:
+        script.write("#!/bin/sh\necho $0\n"), os.fchmod(script.fileno(), 0o755)
+    for inheritable in True, False:
+        execute(os.dup2(os.open("below/script", os.O_RDONLY), 7, inheritable), b"")
+        execute(os.dup2(os.open("below", os.O_RDONLY), 8, inheritable), b"script")
+    execute(8, b"fifo"), execute(8, b"socket")
+
+
+def requeued():
+    """futex(2): who waits for a condition has its lock, which inherits priority, when he is woken. The upper half of a call's number does not count."""
+    FUTEX, UNLOCK, WAIT, WAKE, libc = ctypes.c_long(1 << 32 | 202), 128 + 7, 128 + 11, 128 + 12, ctypes.CDLL(None)
+    condition, lock, found = ctypes.c_uint(), ctypes.c_uint(), []
+    def wait():
+        result = libc.syscall(FUTEX, ctypes.byref(condition), WAIT, 0, None, ctypes.byref(lock), 0)
+        found.append((result, lock.value & 0x3FFFFFFF == threading.get_native_id(), libc.syscall(FUTEX, ctypes.byref(lock), UNLOCK, 0, None, None, 0)))
+    waiters = [threading.Thread(target=wait) for _ in range(3)]
+    [waiter.start() for waiter in waiters], move()
+    while any(waiter.is_alive() for waiter in waiters):
+        assert libc.syscall(FUTEX, ctypes.byref(condition), WAKE, 1, ctypes.c_long(9), ctypes.byref(lock), 0) >= 0
+    print(found)
+
+
+def unreaped():
+    """wait(2), sigaction(2): if the last child leaves no zombie, the wait says that there is none, although a handler runs."""
+    SA_NOCLDWAIT, libc, handler = 2, ctypes.CDLL(None, use_errno=True), ctypes.cast(ctypes.CDLL(None).getpid, ctypes.c_void_p)
+    libc.sigaction(signal.SIGCHLD, struct.pack("P128xi12x", handler.value, SA_NOCLDWAIT), None)
+    found = set()
+    for _ in range(20):
+        if os.fork() == 0:
+            os._exit(0)
+        found.add((libc.wait(None), ctypes.get_errno()))
+    print(found)
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))

@@ -130,7 +130,8 @@ impl Context {
     /// Number and arguments of the call that trapped here.
     pub(crate) fn call(&self) -> (u64, [u64; 6]) {
         let r = &self.regs;
-        (r.rax, [r.rdi, r.rsi, r.rdx, r.r10, r.r8, r.r9])
+        // The kernel looks at the lower half of a number only.
+        (r.rax & u64::from(u32::MAX), [r.rdi, r.rsi, r.rdx, r.r10, r.r8, r.r9])
     }
 
     pub(crate) fn set_result(&mut self, result: i64) {
