@@ -102,6 +102,17 @@ impl Name {
         }
         Ok(name)
     }
+
+    /// Returns the name if an extended attribute can have it (xattr(7)).
+    ///
+    /// # Errors
+    /// ERANGE if it is empty or above [`NAME_BYTES_MAX`]; EINVAL if it contains NUL.
+    pub fn of_attribute(&self) -> Result<&[u8], Errno> {
+        if !(1..=NAME_BYTES_MAX).contains(&self.0.len()) {
+            return Err(Errno::ERANGE);
+        }
+        if self.0.contains(&0) { Err(Errno::EINVAL) } else { Ok(&self.0) }
+    }
 }
 
 /// A part of the names that a directory can have: those are lent and recalled together.

@@ -631,11 +631,11 @@ impl Ask<'_> {
             // Noted by who asks the authority.
             FileRequest::Watch { .. } | FileRequest::Lease { .. } => Ok(Outcome::bytes(Vec::new())),
             FileRequest::Setxattr { ino, name, flags } => {
-                self.setxattr(*ino, name.check()?, payload, *flags)
+                self.setxattr(*ino, name.of_attribute()?, payload, *flags)
             }
-            FileRequest::Getxattr { ino, name } => self.getxattr(*ino, name.check()?),
+            FileRequest::Getxattr { ino, name } => self.getxattr(*ino, name.of_attribute()?),
             FileRequest::Listxattr { ino } => self.listxattr(*ino),
-            FileRequest::Removexattr { ino, name } => self.removexattr(*ino, name.check()?),
+            FileRequest::Removexattr { ino, name } => self.removexattr(*ino, name.of_attribute()?),
         }
     }
 

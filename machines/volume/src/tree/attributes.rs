@@ -123,6 +123,7 @@ impl Tree {
         }
         let attr = &mut self.meta_mut(ino)?.attr;
         attr.mode = attr.mode & !0o777 | acl.mode();
+        attr.ctime = now;
         Ok(())
     }
 

@@ -320,11 +320,11 @@ impl<S: Store> Ask<'_, S> {
             FileRequest::Setattr { ino, set } => self.setattr(*ino, *set),
             FileRequest::Readlink { ino } => self.readlink(*ino),
             FileRequest::Setxattr { ino, name, flags } => {
-                self.setxattr(*ino, name.check()?, payload, *flags)
+                self.setxattr(*ino, name.of_attribute()?, payload, *flags)
             }
-            FileRequest::Getxattr { ino, name } => self.getxattr(*ino, name.check()?),
+            FileRequest::Getxattr { ino, name } => self.getxattr(*ino, name.of_attribute()?),
             FileRequest::Listxattr { ino } => self.listxattr(*ino),
-            FileRequest::Removexattr { ino, name } => self.removexattr(*ino, name.check()?),
+            FileRequest::Removexattr { ino, name } => self.removexattr(*ino, name.of_attribute()?),
             names => self.on_names(names, payload),
         }
     }
