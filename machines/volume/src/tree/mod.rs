@@ -145,7 +145,8 @@ struct Dir {
     /// The names by their cookies.
     #[serde(skip)]
     order: BTreeMap<u64, Arc<[u8]>>,
-    next_cookie: u64,
+    /// How many cookies have been given to names that were added.
+    added: u64,
     /// Names that the lower has, and that were taken from there.
     hidden: BTreeSet<Arc<[u8]>>,
 }
@@ -160,6 +161,9 @@ struct Entry {
 
 const COOKIE_SELF: u64 = 1;
 const COOKIE_PARENT: u64 = 2;
+/// The lower's names have the cookies above this, and those that are added ever lesser ones: a listing meets none that came
+/// after it began, and so has an end, whatever is done meanwhile.
+const COOKIE_MIDDLE: u64 = 1 << 62;
 /// What an entry takes in the kernel's buffer besides its name, rounded up.
 const DIRENT_BYTES: usize = 32;
 
@@ -242,7 +246,7 @@ impl Tree {
         let former = self.former.remove(&ino.0).unwrap_or_default();
         let mut names = BTreeMap::new();
         let mut order = BTreeMap::new();
-        let mut cookie = COOKIE_PARENT;
+        let mut cookie = COOKIE_MIDDLE;
         for entry in entries {
             let name: Arc<[u8]> = Arc::from(entry.name);
             let origin = Origin { dir: Arc::clone(&path), name: Arc::clone(&name), parent: ino.0 };
@@ -254,7 +258,6 @@ impl Tree {
         if let Some(dir) = self.nodes.get_mut(&ino.0).and_then(|node| node.dir.as_mut()) {
             dir.names = Some(names);
             dir.order = order;
-            dir.next_cookie = cookie + 1;
         }
         self.took_over(ino);
     }
@@ -379,7 +382,7 @@ impl Tree {
             assert_eq!(names.len(), dir.order.len(), "order and names differ");
             for (name, entry) in names {
                 assert_eq!(dir.order.get(&entry.cookie), Some(name), "a cookie leads elsewhere");
-                assert!(entry.cookie < dir.next_cookie, "a cookie of the future");
+                assert!(entry.cookie >= COOKIE_MIDDLE - dir.added, "a cookie of the future");
                 let child = self.nodes.get(&entry.ino).expect("a name leads to an inode");
                 *named.entry(entry.ino).or_default() += 1;
                 if let Some(child_dir) = &child.dir {
@@ -506,7 +509,17 @@ impl Node {
 impl Dir {
     fn unlisted(parent: u64) -> Dir {
         let (order, hidden) = (BTreeMap::new(), BTreeSet::new());
-        Dir { parent, names: None, order, next_cookie: COOKIE_PARENT + 1, hidden }
+        Dir { parent, names: None, order, added: 0, hidden }
+    }
+
+    /// Adds a name that is not there yet: first in listings, or in the `place` of one that was removed.
+    fn add(&mut self, name: Arc<[u8]>, ino: u64, is_lower: bool, place: Option<u64>) {
+        let cookie = place.unwrap_or_else(|| {
+            self.added += 1;
+            COOKIE_MIDDLE - self.added
+        });
+        self.order.insert(cookie, Arc::clone(&name));
+        self.names.get_or_insert_default().insert(name, Entry { ino, cookie, is_lower });
     }
 
     fn empty(parent: u64) -> Dir {

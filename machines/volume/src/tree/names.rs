@@ -170,7 +170,7 @@ impl Tree {
         );
         self.changed(ino);
         if !name.is_empty() {
-            self.insert(parent, name, ino, now)?;
+            self.insert((parent, name), None, ino, now)?;
         }
         Ok(attr)
     }
@@ -192,7 +192,7 @@ impl Tree {
             Attr { nlink, .. } if *nlink >= LINKS_MAX => return Err(Errno::EMLINK.into()),
             _ => {}
         }
-        self.insert(parent, name, ino, now)?;
+        self.insert((parent, name), None, ino, now)?;
         self.node_mut(ino)?.awaits_name = false;
         let attr = &mut self.meta_mut(ino)?.attr;
         attr.nlink += 1;
@@ -272,30 +272,32 @@ impl Tree {
             (_, Some(target)) => {
                 self.refuse_replacing(source, target)?;
                 let is_dir = self.node(target)?.kind == Kind::Directory;
-                self.remove(to.0, to.1, now);
+                let place = self.remove(to.0, to.1, now);
                 if is_dir {
                     self.add_subdirs(to.0, -1);
                 }
                 let removed = self.drop_link(target, now)?;
-                self.carry(from, to, source, now)?;
+                self.carry(from, to, place, source, now)?;
                 Ok(Some(removed))
             }
-            (_, None) => self.carry(from, to, source, now).map(|()| None),
+            (_, None) => self.carry(from, to, None, source, now).map(|()| None),
         }
     }
 
+    /// A name that is replaced keeps its `place` in listings, and one that stays in its directory does: who lists it finds each once.
     fn carry(
         &mut self,
         from: (Ino, &[u8]),
         to: (Ino, &[u8]),
+        place: Option<u64>,
         ino: Ino,
         now: Time,
     ) -> Result<(), Need> {
-        self.remove(from.0, from.1, now);
+        let former = self.remove(from.0, from.1, now).filter(|_| from.0 == to.0);
         if self.node(ino)?.kind == Kind::Directory {
             self.add_subdirs(from.0, -1);
         }
-        self.insert(to.0, to.1, ino, now)?;
+        self.insert(to, place.or(former), ino, now)?;
         self.meta_mut(ino)?.attr.ctime = now;
         Ok(())
     }
@@ -306,14 +308,14 @@ impl Tree {
         b: ((Ino, &[u8]), Ino),
         now: Time,
     ) -> Result<(), Need> {
-        for ((parent, name), ino) in [a, b] {
-            self.remove(parent, name, now);
+        let places = [a, b].map(|((parent, name), _)| self.remove(parent, name, now));
+        for ((parent, _), ino) in [a, b] {
             if self.node(ino)?.kind == Kind::Directory {
                 self.add_subdirs(parent, -1);
             }
         }
-        self.insert(b.0.0, b.0.1, a.1, now)?;
-        self.insert(a.0.0, a.0.1, b.1, now)?;
+        self.insert(b.0, places[1], a.1, now)?;
+        self.insert(a.0, places[0], b.1, now)?;
         for ino in [a.1, b.1] {
             self.meta_mut(ino)?.attr.ctime = now;
         }
@@ -356,7 +358,13 @@ impl Tree {
         if meta.attr.nlink == 0 { Err(Errno::ENOENT.into()) } else { Ok(&meta.attr) }
     }
 
-    fn insert(&mut self, parent: Ino, name: &[u8], ino: Ino, now: Time) -> Result<(), Need> {
+    fn insert(
+        &mut self,
+        (parent, name): (Ino, &[u8]),
+        place: Option<u64>,
+        ino: Ino,
+        now: Time,
+    ) -> Result<(), Need> {
         let is_dir = match &mut self.node_mut(ino)?.dir {
             Some(dir) => {
                 dir.parent = parent.0;
@@ -365,11 +373,9 @@ impl Tree {
             None => false,
         };
         let dir = self.node_mut(parent)?.dir.as_mut().ok_or(Errno::ENOTDIR)?;
-        let names = dir.names.as_mut().ok_or(Errno::EIO)?;
-        let (name, cookie): (Arc<[u8]>, u64) = (Arc::from(name), dir.next_cookie);
-        dir.next_cookie += 1;
-        dir.order.insert(cookie, Arc::clone(&name));
-        names.insert(Arc::clone(&name), Entry { ino: ino.0, cookie, is_lower: false });
+        dir.names.as_ref().ok_or(Errno::EIO)?;
+        let name: Arc<[u8]> = Arc::from(name);
+        dir.add(Arc::clone(&name), ino.0, false, place);
         self.changed_name(parent, &name);
         if is_dir {
             self.add_subdirs(parent, 1);
@@ -378,17 +384,17 @@ impl Tree {
         Ok(())
     }
 
-    fn remove(&mut self, parent: Ino, name: &[u8], now: Time) {
-        if let Some(dir) = self.nodes.get_mut(&parent.0).and_then(|node| node.dir.as_mut())
-            && let Some(entry) = dir.names.as_mut().and_then(|names| names.remove(name))
-            && let Some(name) = dir.order.remove(&entry.cookie)
-        {
-            if entry.is_lower {
-                dir.hidden.insert(Arc::clone(&name));
-            }
-            self.changed_name(parent, &name);
-        }
+    /// Returns the cookie that the name had.
+    fn remove(&mut self, parent: Ino, name: &[u8], now: Time) -> Option<u64> {
         self.touch(parent, now);
+        let dir = self.nodes.get_mut(&parent.0)?.dir.as_mut()?;
+        let entry = dir.names.as_mut()?.remove(name)?;
+        let name = dir.order.remove(&entry.cookie)?;
+        if entry.is_lower {
+            dir.hidden.insert(Arc::clone(&name));
+        }
+        self.changed_name(parent, &name);
+        Some(entry.cookie)
     }
 
     fn add_subdirs(&mut self, parent: Ino, change: i32) {

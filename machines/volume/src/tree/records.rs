@@ -10,8 +10,7 @@
 //! Records taken together belong together: a name that moved is in both directories or in neither otherwise.
 
 use super::{
-    COOKIE_PARENT, Content, Dir, Entry, LowerEntry, LowerPath, LowerStat, Meta, Need, Node, Origin,
-    Tree,
+    Content, Dir, Entry, LowerEntry, LowerPath, LowerStat, Meta, Need, Node, Origin, Tree,
 };
 use crate::answered::Appended;
 use alloc::{
@@ -431,7 +430,7 @@ impl Restoring {
                 // It has one name.
                 continue;
             }
-            filled.add(Arc::from(name), ino, false);
+            filled.add(Arc::from(name), ino, false, None);
         }
         let children = filled.names.iter().flat_map(BTreeMap::values);
         let is_dir = |ino: u64| tree.nodes.get(&ino).is_some_and(|node| node.dir.is_some());
@@ -471,19 +470,9 @@ impl Restoring {
             let name: Arc<[u8]> = Arc::from(name);
             let origin = Origin { dir: Arc::clone(&path), name: Arc::clone(&name), parent: dir };
             let ino = tree.adopt(kind, id, origin, former.get(&name[..]).copied());
-            taken.add(name, ino, true);
+            taken.add(name, ino, true, None);
         }
         taken
-    }
-}
-
-impl Dir {
-    /// Adds a name that is not there yet.
-    fn add(&mut self, name: Arc<[u8]>, ino: u64, is_lower: bool) {
-        let cookie = self.next_cookie.max(COOKIE_PARENT + 1);
-        self.next_cookie = cookie + 1;
-        self.order.insert(cookie, Arc::clone(&name));
-        self.names.get_or_insert_default().insert(name, Entry { ino, cookie, is_lower });
     }
 }
 

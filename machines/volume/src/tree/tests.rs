@@ -223,6 +223,32 @@ fn a_listing_goes_on_where_it_stopped_whatever_was_removed() {
     assert_eq!(seen, 2 + 3 + 50);
 }
 
+#[test]
+fn a_listing_has_each_name_once_whatever_is_replaced_or_added() {
+    let mut tree = Tree::new();
+    let make = |tree: &mut Tree, name: &[u8]| {
+        ask(tree, |tree| tree.create(Ino::ROOT, name, new(Kind::File), NOW)).expect("create");
+    };
+    let names: Vec<_> = (0..50).map(|n| alloc::format!("n{n}").into_bytes()).collect();
+    names.iter().for_each(|name| make(&mut tree, name));
+    let (mut after, mut seen) = (0, Vec::new());
+    while let [page @ .., last] =
+        &ask(&mut tree, |tree| tree.readdir(Ino::ROOT, after, 200)).expect("readdir").0[..]
+    {
+        after = last.cookie;
+        seen.extend(page.iter().chain([last]).map(|entry| entry.name.0.clone()));
+        assert!(seen.len() <= 2 + 3 + 50, "it has no end");
+        make(&mut tree, alloc::format!("{after}").as_bytes());
+        for name in &names {
+            make(&mut tree, b"new");
+            let (from, to) = ((Ino::ROOT, &b"new"[..]), (Ino::ROOT, &name[..]));
+            ask(&mut tree, |tree| tree.rename(from, to, RenameMode::Replace, NOW)).expect("rename");
+        }
+        tree.check_invariants();
+    }
+    assert!(names.iter().all(|name| seen.contains(name)));
+}
+
 /// The model: path -> what is there, a file being known by the order of its making.
 type Model = BTreeMap<String, Option<u32>>;
 
