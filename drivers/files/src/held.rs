@@ -87,11 +87,15 @@ impl Held {
         open.filter(|ino| self.mapped.contains(ino)).collect()
     }
 
-    /// This node took a name away: its kernel keeps nothing of it.
-    pub(crate) fn name_gone(&mut self, dir: Ino, name: &Name) {
-        if let Some(names) = self.names.get_mut(&dir) {
-            let known = names.remove(&(NamePart::of(&name.0), name.0.clone()));
-            self.names_count -= usize::from(known.is_some());
+    /// This node has done that to a name.
+    pub(crate) fn note_leaving(&mut self, leaving: &Leaving) {
+        match leaving {
+            Leaving::Removed(dir, name) => {
+                let key = (NamePart::of(&name.0), name.0.clone());
+                let known = self.names.get_mut(dir).and_then(|names| names.remove(&key));
+                self.names_count -= usize::from(known.is_some());
+            }
+            Leaving::Exchanged(dir, name) => self.add_name(*dir, name.clone(), Instant::now()),
         }
     }
 
@@ -151,22 +155,25 @@ impl Held {
 
 impl Held {
     fn note_name(&mut self, reply: &mut FileReply, naming: Option<(Ino, Name)>, at: Instant) {
+        let Some((dir, name)) = naming else { return };
         let lease = match reply {
             FileReply::Entry(_, lease) | FileReply::Created { lease, .. } => &mut lease.entry,
             FileReply::Absent { lease } => lease,
             // A rename: the kernel takes along what it keeps of the name.
-            FileReply::Done => &mut true,
+            FileReply::Done => return self.add_name(dir, name, at),
             _ => return,
         };
-        let Some((dir, name)) = naming else { return };
         if self.names_count >= NAMES_MAX {
             *lease = false;
         }
         if *lease {
-            let names = self.names.entry(dir).or_default();
-            let known = names.insert((NamePart::of(&name.0), name.0), at);
-            self.names_count += usize::from(known.is_none());
+            self.add_name(dir, name, at);
         }
+    }
+
+    fn add_name(&mut self, dir: Ino, name: Name, at: Instant) {
+        let known = self.names.entry(dir).or_default().insert((NamePart::of(&name.0), name.0), at);
+        self.names_count += usize::from(known.is_none());
     }
 }
 
@@ -206,15 +213,26 @@ pub(crate) fn name_of(request: &FileRequest) -> Option<(Ino, Name)> {
     }
 }
 
-/// Returns the name that a request takes away.
-pub(crate) fn leaving_name_of(request: &FileRequest) -> Option<(Ino, Name)> {
-    match request {
-        FileRequest::Unlink { parent, name }
-        | FileRequest::Rmdir { parent, name }
-        | FileRequest::Rename { parent, name, mode: RenameMode::Replace, .. } => {
-            Some((*parent, name.clone()))
+/// What a request does to a name beside the [one that it leads to](name_of).
+pub(crate) enum Leaving {
+    Removed(Ino, Name),
+    /// The kernel keeps of it what it has kept of that other one.
+    Exchanged(Ino, Name),
+}
+
+impl Leaving {
+    pub(crate) fn of(request: &FileRequest) -> Option<Leaving> {
+        match request {
+            FileRequest::Rename { parent, name, mode: RenameMode::Exchange, .. } => {
+                Some(Leaving::Exchanged(*parent, name.clone()))
+            }
+            FileRequest::Unlink { parent, name }
+            | FileRequest::Rmdir { parent, name }
+            | FileRequest::Rename { parent, name, .. } => {
+                Some(Leaving::Removed(*parent, name.clone()))
+            }
+            _ => None,
         }
-        _ => None,
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) use leased::Leased;
 use crate::{
     Files,
     delegated::Delegated,
-    held::{Held, Lent, changes, leaving_name_of, name_of},
+    held::{Held, Leaving, Lent, changes, name_of},
     mapped::cuts,
     once::Numbers,
     opens,
@@ -372,7 +372,7 @@ impl Volume for Mount {
             FileRequest::Setxattr { ino, .. } => Some(*ino),
             _ => None,
         };
-        let (naming, leaving) = (name_of(&request), leaving_name_of(&request));
+        let (naming, leaving) = (name_of(&request), Leaving::of(&request));
         let changing = Changing::of(&mount, &request);
         let errand = Errand {
             mount,

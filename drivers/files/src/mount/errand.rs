@@ -8,7 +8,7 @@ use crate::{
     Files, Question,
     authority::Effort,
     delegated::{Referred, Turn},
-    held::{Noted, take_leases},
+    held::{Leaving, Noted, take_leases},
     host,
 };
 use bytes::Bytes;
@@ -42,7 +42,7 @@ pub(super) struct Errand {
     /// See [`Noted`].
     pub(super) naming: Option<(Ino, Name)>,
     /// The name that it takes away.
-    pub(super) leaving: Option<(Ino, Name)>,
+    pub(super) leaving: Option<Leaving>,
     /// Whether a watch is about to begin, which is not to hear of what was before.
     pub(super) watches: bool,
     /// Whether it reads data.
@@ -170,6 +170,7 @@ impl Errand {
         // Also of one that failed: it may have changed something all the same.
         let changes =
             if self.changes { self.mount.count_change(true) } else { self.changes_before };
+        let mut overtaken = Vec::new();
         if let Ok(reply) = &mut result {
             let recalled = *recalls != self.recalls_before;
             if let FileReply::Delegated { attr, lease, .. } = *reply {
@@ -179,8 +180,15 @@ impl Errand {
                 take_leases(reply);
             }
             let held = &mut *self.mount.held();
-            if let (FileReply::Done, Some((dir, name))) = (&*reply, &self.leaving) {
-                held.name_gone(*dir, name);
+            if let (FileReply::Done, Some(leaving)) = (&*reply, self.leaving) {
+                held.note_leaving(&leaving);
+                if recalled {
+                    // No answer can take a lease from what the kernel moves to another name.
+                    overtaken.extend(self.naming.clone());
+                    if let Leaving::Exchanged(dir, name) = leaving {
+                        overtaken.push((dir, name));
+                    }
+                }
             }
             let (opening, naming) = (self.opening, self.naming);
             held.note(reply, Noted { opening, naming, changes, recalled });
@@ -204,6 +212,11 @@ impl Errand {
             drop(recalls);
         }
         self.reply.send(result, payload);
+        for (dir, name) in overtaken {
+            // It waits until the kernel has let go of the directory.
+            let mount = Arc::clone(&self.mount);
+            self.mount.files.0.runtime.spawn_blocking(move || mount.expire(dir, &[name.0]));
+        }
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::long("walks_with_files", |lab| walk(lab, "files", 200)),
     Scenario::long("walks_with_mappings", |lab| walk(lab, "mappings", 300)),
     Scenario::long("walks_with_processes", |lab| walk(lab, "processes", 400)),
+    Scenario::long("walks_in_the_tree", |lab| walk(lab, "tree", 500)),
 ];
 
 const GUIDE: &str = include_str!("../programs/walks/guide.py");

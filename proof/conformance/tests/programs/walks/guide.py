@@ -99,6 +99,22 @@ PROCESS_STEPS = [
     "os.setpgid(pid({one}), pid({another}))", "os.setpgid(0, pid({one}))", "os.kill(pid({one}), {signal})", "os.kill(-pid({one}), {signal})",
     "os.kill(0, {signal})", "taken({signal})", "taken({signal})", "waited({one}, os.WEXITED)", "waited({one}, os.WSTOPPED)",
 ]
+# Few names, so that each is used by many.
+PATHS = ["a", "b", "c", "a/a", "b/a"]
+TREE_STEPS = [
+    "os.mkdir({one})", "os.mkdir({one})", "os.rmdir({one})", "append({one}, {data})", "append({one}, {data})", "os.unlink({one})", "os.symlink({another}, {one})",
+    "os.link({one}, {another}, follow_symlinks=False)", "os.truncate({one}, {way})", "os.chmod({one}, 0o700 + {way})", "os.utime({one}, ({way}, {way}))",
+    "os.setxattr({one}, 'user.a/{way}', {data})", "os.removexattr({one}, 'user.a/{way}')",
+] + ["c('renameat2', -100, {one}, -100, {another}, {way})"] * 6
+
+
+def steps_in_tree(dice, at):
+    """Changes of names and what they lead to, and looks at some: a kernel keeps what it has seen."""
+    def change():
+        one, another = (path.encode() for path in dice.choices(PATHS, k=2))
+        return dice.choice(TREE_STEPS).format(one=one, another=another, way=dice.randrange(3), data=b"%03d" % at)
+
+    return [change() if dice.random() < 0.6 else f"[tried(described, path) for path in {dice.sample(PATHS, k=3)}]" for _ in range(3)]
 
 
 def next_steps(walk, number, theme, makers, dice, at):
@@ -107,6 +123,8 @@ def next_steps(walk, number, theme, makers, dice, at):
     free = dice.sample([slot for slot in SLOTS if slot not in has], k=min(2, len(SLOTS) - len(has))) + dice.sample(SLOTS, k=2)
     if luck < 0.15:
         return [f"move n{pick('123')}"]
+    if theme == "tree" and luck > 0.25:
+        return steps_in_tree(dice, at)
     if luck < (0.35 if theme == "processes" else 0.25):
         may_fork, may_end = len(walk.connections) < PROCESSES_MAX, len(walk.connections) > 1
         return [pick(["exec"] + [f"fork {len(walk.pids)}"] * 3 * may_fork + ["exit"] * may_end)]

@@ -166,6 +166,23 @@ def look_for_child(number, flags):
     return waited(number, flags | os.WNOWAIT)
 
 
+def append(path, data):
+    with open(path, "ab") as file:
+        file.write(data)
+
+
+def described(path):
+    """All that is alike on every file system. Only a time that was set is told."""
+    found = os.lstat(path)
+    if stat.S_ISLNK(found.st_mode):
+        return os.readlink(path), found.st_nlink
+    told = oct(found.st_mode), min(found.st_mtime, 9), {name: os.getxattr(path, name) for name in sorted(os.listxattr(path)) if name.startswith("user.")}
+    if stat.S_ISDIR(found.st_mode):
+        return told, sorted(os.listdir(path))
+    with open(path, "rb") as file:
+        return told, found.st_nlink, found.st_size, file.read()
+
+
 def kind_of(fd):
     link = os.readlink(f"/proc/self/fd/{fd}")
     if not link.startswith("socket:"):
