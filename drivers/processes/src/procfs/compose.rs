@@ -191,6 +191,11 @@ impl Node {
         if self.look(|state| state.host_pid(pid)) != Some(host) {
             return Err(Errno::SRCH);
         }
+        // Its end is about to be known here.
+        let is_reaped = || !std::fs::exists(format!("/proc/{host}")).unwrap_or(true);
+        if (owner.is_err() || contents.is_err()) && is_reaped() {
+            return Err(Errno::SRCH);
+        }
         let (owner, contents) = (owner?, contents?);
         let (uid, gid) = (guest(owner.uid()), guest(owner.gid()));
         Ok(ProcFile { uid, gid, mode: owner.mode() & 0o777, contents })
