@@ -96,16 +96,36 @@ pub(crate) fn inherit(thread: &Thread, info: &StartInfo) {
     wait::add_usage(thread, &info.children_used);
 }
 
-/// What the clock of the caller's process shows more than this node's kernel has counted; nothing of other clocks.
-pub(crate) fn counted_elsewhere(thread: &Thread, clock: u64) -> Time {
-    /// As C libraries name it.
-    const OF_PROCESS_0: u64 = (!0 << CLOCK_KIND_BITS | EXACT) as u64;
-    if !matches!(clock, CLOCK_PROCESS | OF_PROCESS_0) {
-        return Time::ZERO;
+/// Whether a clock counts CPU time.
+pub(crate) fn is_one(clock: u32) -> bool {
+    matches!(clock.into(), CLOCK_PROCESS | CLOCK_THREAD)
+        || clock.cast_signed() < 0 && kind(clock) & !PER_THREAD <= EXACT
+}
+
+/// The host's name for any clock, and what the guest's shows more than that: what other nodes have counted.
+///
+/// # Errors
+/// `EINVAL`: it is the clock of nobody at this node.
+pub(crate) fn at_host(thread: &Thread, clock: u32) -> Result<(u64, Time), Errno> {
+    if !is_one(clock) || !has_daemon() {
+        return Ok((clock.into(), Time::ZERO));
     }
-    let nanos = thread.process().spent.before()[0];
+    let nanos = match u64::from(clock) {
+        CLOCK_PROCESS => thread.process().spent.before()[0],
+        CLOCK_THREAD => thread.spent.before()[0],
+        _ => spent_by(thread, subject(clock), clock & PER_THREAD != 0),
+    };
     let [seconds, nanos] = [nanos / NSEC_PER_SEC, nanos % NSEC_PER_SEC].map(u64::cast_signed);
-    Time { seconds, nanos }
+    Ok((to_host_clock(clock)?, Time { seconds, nanos }))
+}
+
+/// What a clock shows to the guest.
+///
+/// # Errors
+/// As clock_gettime(2).
+pub(crate) fn now(thread: &Thread, clock: u32) -> Result<Time, Errno> {
+    let (clock, elsewhere) = at_host(thread, clock)?;
+    Ok(host::clock(clock)?.plus(elsewhere))
 }
 
 /// The thread is about to park.
@@ -123,7 +143,8 @@ pub(crate) fn settle(thread: &Thread) {
 /// What this node's kernel has counted, and the greatest resident set.
 fn counted(clock: u64, who: i32) -> (Counts, u64) {
     let usage = usage(who).unwrap_or([0; 18]);
-    let nanos = read_clock(clock).map_or(0, |[seconds, nanos]| seconds * NSEC_PER_SEC + nanos);
+    let nanos = host::clock(clock)
+        .map_or(0, |time| time.seconds.cast_unsigned() * NSEC_PER_SEC + time.nanos.cast_unsigned());
     counts_of(nanos, &usage)
 }
 
@@ -137,13 +158,6 @@ fn counts_of(nanos: u64, usage: &[u64; 18]) -> (Counts, u64) {
 /// The `struct timeval` at a place of `struct rusage`.
 fn micros(usage: &[u64; 18], at: usize) -> u64 {
     usage[at].wrapping_mul(USEC_PER_SEC).wrapping_add(usage[at + 1])
-}
-
-fn read_clock(clock: u64) -> Result<[u64; 2], Errno> {
-    let mut time = [0u64; 2];
-    // SAFETY: writes the two words.
-    unsafe { host::call(nr::CLOCK_GETTIME, [clock, time.as_mut_ptr() as u64, 0, 0, 0, 0]) }?;
-    Ok(time)
 }
 
 fn usage(who: i32) -> Result<[u64; 18], Errno> {
@@ -191,16 +205,9 @@ fn is_of_another_process(thread: &Thread, clock: u32) -> bool {
 
 /// clock_gettime(2) of a CPU clock: of the caller's process, or of one of its threads.
 fn clock_gettime(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
-    let clock = host::uint_arg(args[0]);
-    let before = match u64::from(clock) {
-        CLOCK_PROCESS => thread.process().spent.before()[0],
-        CLOCK_THREAD => thread.spent.before()[0],
-        _ => spent_by(thread, subject(clock), clock & PER_THREAD != 0),
-    };
-    let [seconds, nanos] = read_clock(to_host_clock(clock)?)?;
-    let sum = nanos + before;
-    let time = [seconds + sum / NSEC_PER_SEC, sum % NSEC_PER_SEC];
-    guest::write(GuestAddr(args[1]), &time).map(|()| 0)
+    let time = now(thread, host::uint_arg(args[0]))?;
+    guest::write(GuestAddr(args[1]), &[time.seconds, time.nanos].map(i64::cast_unsigned))
+        .map(|()| 0)
 }
 
 /// clock_getres(2), by which clock_getcpuclockid(3) finds out whether a process exists.

@@ -78,6 +78,15 @@ pub(crate) fn try_handle(
         nr::CLOCK_NANOSLEEP if args[1] & TIMER_ABSTIME == 0 => {
             return sleep(thread, context, u64::from(host::uint_arg(args[0])), args[2], args[3]);
         }
+        nr::CLOCK_NANOSLEEP if cpu_time::is_one(host::uint_arg(args[0])) => {
+            let (_, end) = span_at(0, args[2])??;
+            return Some(Answer::Return(sleep_until(
+                thread,
+                context,
+                host::uint_arg(args[0]),
+                end,
+            )));
+        }
         nr::FUTEX => return futex(thread, context, args),
         nr::IO_GETEVENTS => return events(thread, context, args),
         _ => {}
@@ -295,18 +304,10 @@ fn sleep(thread: &Thread, context: &Context, clock: u64, span: u64, left: u64) -
     } else {
         clock
     };
-    let elsewhere = || cpu_time::counted_elsewhere(thread, clock);
-    let now = || Some(host::clock(clock).ok()?.plus(elsewhere()));
-    let (end, mut earlier) = (now()?.plus(span), Earlier::Nothing);
-    let result = loop {
-        let here = end.since(elsewhere());
-        let args = [clock, TIMER_ABSTIME, &raw const here as u64, 0, 0, 0];
-        let request = Request { mask: context.mask, nr: nr::CLOCK_NANOSLEEP, args };
-        // SAFETY: reads `here` only.
-        if let Some(end) = unsafe { restart::turn(thread, &request, &mut earlier) } {
-            break end.result;
-        }
-    };
+    let clock = host::uint_arg(clock);
+    let now = || cpu_time::now(thread, clock).ok();
+    let end = now()?.plus(span);
+    let result = sleep_until(thread, context, clock, end);
     if result != INTERRUPTED {
         return Some(Answer::Return(result));
     }
@@ -321,6 +322,23 @@ fn sleep(thread: &Thread, context: &Context, clock: u64, span: u64, left: u64) -
         return Some(Answer::from(Err(error)));
     }
     Some(Answer::Return(INTERRUPTED))
+}
+
+/// Sleeps until an instant, as the guest's clock shows it.
+fn sleep_until(thread: &Thread, context: &Context, clock: u32, end: Time) -> i64 {
+    let mut earlier = Earlier::Nothing;
+    loop {
+        let (clock, here) = match cpu_time::at_host(thread, clock) {
+            Ok((clock, elsewhere)) => (clock, end.since(elsewhere)),
+            Err(error) => return error.as_result(),
+        };
+        let args = [clock, TIMER_ABSTIME, &raw const here as u64, 0, 0, 0];
+        let request = Request { mask: context.mask, nr: nr::CLOCK_NANOSLEEP, args };
+        // SAFETY: reads `here` only.
+        if let Some(end) = unsafe { restart::turn(thread, &request, &mut earlier) } {
+            return end.result;
+        }
+    }
 }
 
 /// futex(2): a wait for a span becomes one until an instant.
