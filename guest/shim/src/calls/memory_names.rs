@@ -132,9 +132,12 @@ pub(super) fn is_fifo(path: &MemoryPath) -> bool {
 
 /// Whether the first name of a path is at this node, or no other can have it.
 fn is_here(path: &MemoryPath) -> bool {
-    let top = path.top();
-    host::fstatat(host::AT_FDCWD, top.address(), host::AT_SYMLINK_NOFOLLOW).is_ok()
-        || own_device().is_none()
+    exists_here(&path.top()) || own_device().is_none()
+}
+
+/// Whether this node has something by a path.
+pub(super) fn exists_here(path: &MemoryPath) -> bool {
+    host::fstatat(host::AT_FDCWD, path.address(), host::AT_SYMLINK_NOFOLLOW).is_ok()
 }
 
 /// Handles a call that [may concern](may_concern) another node. `here` makes it as if it did not.

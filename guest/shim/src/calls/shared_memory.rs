@@ -2,13 +2,13 @@
 //! gets its pages when he uses them, or goes to where it is.
 
 use super::remote::{self, Attempt};
-use super::{Answer, blocking, descriptor, memory_names, prompt, spread};
+use super::{Answer, blocking, blocking_here, descriptor, memory_names, prompt, spread};
 use crate::arch::frame::Context;
+use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::node_facts;
 use crate::host::{self, MAP_ANONYMOUS, MAP_SHARED, PROT_WRITE};
 use crate::park;
 use crate::thread::Thread;
-use core::cell::Cell;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
     MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_LOOK, MEMORY_OPEN, MEMORY_UNLINK,
@@ -62,24 +62,24 @@ pub(super) fn link(
     args: [u64; 6],
     [old, new]: [&MemoryPath; 2],
 ) -> Answer {
+    let since = departures();
     if let Err(result) = claim(thread, context, new) {
         return Answer::Return(result);
     }
-    let (parks, is_elsewhere) = (park::count(), Cell::new(false));
-    // SAFETY: the guest's own call.
-    let link = || unsafe { blocking(context, nr::LINK, args) };
-    let names = [old.address(), new.address(), 0, 0, 0];
-    let ask = || {
-        let there = remote::use_name(thread, context.mask, MEMORY_LINK_AS, names);
-        is_elsewhere.set(matches!(there, Attempt::Ended(_)));
-        there
+    let link = || match departures() == since {
+        // SAFETY: the guest's own call.
+        true => unsafe { blocking_here(context, nr::LINK, args) },
+        // What has the name may be at another node than the caller now.
+        false => Answer::Return(NOT_BEGUN),
     };
-    let answer = wherever_it_is(link, ask);
-    if park::count() != parks && !is_elsewhere.get() {
-        // The node where it has been made is to keep the name.
-        let _ = claim(thread, context, new);
-    }
-    answer
+    let names = [old.address(), new.address(), 0, 0, 0];
+    let ask = || match memory_names::exists_here(new) {
+        // The file's node would not know.
+        true => status_elsewhere(thread, context, old, false)
+            .map_or_else(|attempt| attempt, |_| Attempt::Ended(Errno::EEXIST.as_result())),
+        false => remote::use_name(thread, context.mask, MEMORY_LINK_AS, names),
+    };
+    wherever_it_is(link, ask)
 }
 
 /// Opens what has the name: what is here, else what another node has, else what the call makes.
