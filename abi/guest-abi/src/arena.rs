@@ -68,7 +68,23 @@ pub struct NodeFacts {
     pub has_spread_files: AtomicU32,
     /// Pipes and socket pairs that have come from another node with their processes.
     pub renumbered: [Renumbered; RENUMBERED_MAX],
+    /// How many of [`NodeFacts::moved_files`] may be in use.
+    pub moved_files_used: AtomicU32,
+    /// Files of `/dev/shm` that have.
+    pub moved_files: [MovedFile; MOVED_FILES_MAX],
 }
+
+/// A file of `/dev/shm` that keeps the number (`st_ino`) of the node where it was made: by that C libraries know a semaphore again (sem_open(3)).
+#[repr(C)]
+pub struct MovedFile {
+    /// This node's number; 0: there is none.
+    pub own: AtomicU32,
+    /// What [`shown_file`] has made of its first one: the lower half and the upper.
+    pub shown: [AtomicU32; 2],
+}
+
+/// Most of them that a node has at a time; further ones have its own numbers.
+pub const MOVED_FILES_MAX: usize = 1024;
 
 /// A pipe or socket that has another number (`st_ino`, stat(2)) than its processes know. The kernel numbers both in one sequence.
 #[repr(C)]
@@ -115,17 +131,18 @@ pub const fn node_device(place: u32) -> u32 {
 
 /// The same for the one that has the files of memfd_create(2).
 pub const MEMORY_FILES: u32 = node_device(6);
+/// The same for `/dev/shm`.
+pub const NAMED_MEMORY: u32 = node_device(3);
 const _: () = assert!(NODE_FILE_SYSTEMS.len() == 6);
 
 /// The number of a file (`st_ino`) as guests see it, whose file system they see as `device`. Programs make files in memory at every
 /// node, where they are numbered alike; two of them must not seem to be one, while the folder in which they are is one.
 #[must_use]
 pub const fn shown_file(own: u64, device: u32, node: u32) -> u64 {
-    const SHM: u32 = node_device(3);
     const MQUEUE: u32 = node_device(4);
     const ROOT: u64 = 1;
     match device {
-        SHM | MQUEUE | MEMORY_FILES if own > ROOT => own | (node as u64) << 32,
+        NAMED_MEMORY | MQUEUE | MEMORY_FILES if own > ROOT => own | (node as u64) << 32,
         _ => own,
     }
 }

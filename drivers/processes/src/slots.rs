@@ -1,8 +1,9 @@
 //! The node's arena and who has which of its slots.
 
 use dunix_guest_abi::arena::{
-    ARENA_BYTES, CpuidAnswer, DEVICES_MAX, FACTS_AT, NodeFacts, RENUMBERED_MAX, Renumbered,
-    SLOT_PARK, SLOTS, STEADY_LEAVES, SharedDevice, Slot, shown_file, volume_device,
+    ARENA_BYTES, CpuidAnswer, DEVICES_MAX, FACTS_AT, MOVED_FILES_MAX, MovedFile, NAMED_MEMORY,
+    NodeFacts, RENUMBERED_MAX, Renumbered, SLOT_PARK, SLOTS, STEADY_LEAVES, SharedDevice, Slot,
+    shown_file, volume_device,
 };
 use dunix_ids::{NodeId, Pid, VolumeId};
 use dunix_linux::arena::Arena;
@@ -43,6 +44,29 @@ const MEMORY_LEFT: usize = (FACTS_AT + offset_of!(NodeFacts, memory_left)) / 4;
 const NODE: usize = (FACTS_AT + offset_of!(NodeFacts, node)) / 4;
 /// The word that is [`NodeFacts::has_spread_files`].
 const SPREAD_FILES: usize = (FACTS_AT + offset_of!(NodeFacts, has_spread_files)) / 4;
+/// The word that is [`NodeFacts::moved_files_used`].
+const MOVED_FILES_USED: usize = (FACTS_AT + offset_of!(NodeFacts, moved_files_used)) / 4;
+
+/// Takes a place in a table whose entries have these numbers, or 0: a free one, or that of one which is not among the `living`.
+fn take_place(owns: &[&AtomicU32], living: impl FnOnce() -> BTreeSet<u32>) -> Option<u32> {
+    /// Nobody has this number, and nobody else takes the place meanwhile.
+    const TAKEN: u32 = u32::MAX;
+    let swap = |own: &AtomicU32, old, new| {
+        own.compare_exchange(old, new, Ordering::AcqRel, Ordering::Relaxed).is_ok()
+    };
+    let take = || u32::try_from(owns.iter().position(|own| swap(own, 0, TAKEN))?).ok();
+    take().or_else(|| {
+        // One that takes a place from here on is not among the living.
+        let known: Vec<u32> = owns.iter().map(|own| own.load(Ordering::Acquire)).collect();
+        let living = living();
+        for (own, number) in owns.iter().zip(known) {
+            if number != TAKEN && !living.contains(&number) {
+                swap(own, number, 0);
+            }
+        }
+        take()
+    })
+}
 
 impl SlotArena {
     pub(crate) fn new(node: NodeId) -> Result<SlotArena> {
@@ -103,7 +127,8 @@ impl SlotArena {
         let device = self.shown_device(stat.st_dev);
         let node = self.0.word(NODE).map_or(0, |word| word.load(Ordering::Relaxed));
         let file = u32::try_from(device).map(|device| shown_file(stat.st_ino, device, node));
-        (device, file.unwrap_or(stat.st_ino))
+        let moved = (device == u64::from(NAMED_MEMORY)).then(|| self.shown_memory(stat.st_ino));
+        (device, moved.flatten().or(file.ok()).unwrap_or(stat.st_ino))
     }
 
     /// The number of a file system as guests see it; both as stat(2) has them.
@@ -135,27 +160,10 @@ impl SlotArena {
         shown: u32,
         living: impl FnOnce() -> BTreeSet<u32>,
     ) -> Result<()> {
-        let all = || (0..).zip((0..RENUMBERED_MAX).filter_map(|at| self.renumbered(at)));
-        // Nobody has one of this number, and nobody else takes the place meanwhile.
-        let take = |(_, (own, _)): &(u32, (&AtomicU32, &AtomicU32))| {
-            own.compare_exchange(0, u32::MAX, Ordering::AcqRel, Ordering::Relaxed).is_ok()
-        };
-        let (at, (here, name)) = match all().find(take) {
-            Some(free) => free,
-            None => {
-                // One that takes a place from here on is not among the living.
-                let known: Vec<u32> =
-                    all().map(|(_, (own, _))| own.load(Ordering::Acquire)).collect();
-                let living = living();
-                for ((_, (own, _)), number) in all().zip(known) {
-                    if number != u32::MAX && !living.contains(&number) {
-                        let (done, other) = (Ordering::AcqRel, Ordering::Relaxed);
-                        let _ = own.compare_exchange(number, 0, done, other);
-                    }
-                }
-                all().find(take).ok_or(Errno::NFILE)?
-            }
-        };
+        let owns: Vec<_> =
+            (0..RENUMBERED_MAX).filter_map(|at| Some(self.renumbered(at)?.0)).collect();
+        let at = take_place(&owns, living).ok_or(Errno::NFILE)?;
+        let (here, name) = self.renumbered(at as usize).ok_or(Errno::NFILE)?;
         name.store(shown, Ordering::Relaxed);
         here.store(own, Ordering::Release);
         let fact = |offset: usize| self.0.word((FACTS_AT + offset) / 4);
@@ -170,6 +178,38 @@ impl SlotArena {
             known.store(device, Ordering::Release);
         }
         Ok(())
+    }
+
+    /// The same for a file of `/dev/shm`; with too many it keeps this node's.
+    pub(crate) fn renumber_memory(
+        &self,
+        own: u32,
+        shown: u64,
+        living: impl FnOnce() -> BTreeSet<u32>,
+    ) -> Option<()> {
+        let owns: Vec<_> =
+            (0..MOVED_FILES_MAX).filter_map(|at| Some(self.moved_file(at)?[0])).collect();
+        let at = take_place(&owns, living)?;
+        let [here, low, high] = self.moved_file(at as usize)?;
+        low.store(u32::try_from(shown & 0xffff_ffff).ok()?, Ordering::Relaxed);
+        high.store(u32::try_from(shown >> 32).ok()?, Ordering::Relaxed);
+        here.store(own, Ordering::Release);
+        self.0.word(MOVED_FILES_USED)?.fetch_max(at + 1, Ordering::Release);
+        Some(())
+    }
+
+    fn shown_memory(&self, own: u64) -> Option<u64> {
+        let used = self.0.word(MOVED_FILES_USED)?.load(Ordering::Acquire) as usize;
+        let all = (0..used).filter_map(|at| self.moved_file(at));
+        let mut all = all.map(|words| words.map(|word| u64::from(word.load(Ordering::Acquire))));
+        all.find(|[here, ..]| *here == own).map(|[_, low, high]| high << 32 | low)
+    }
+
+    /// The words of an entry of [`NodeFacts::moved_files`].
+    fn moved_file(&self, at: usize) -> Option<[&AtomicU32; 3]> {
+        let first =
+            (FACTS_AT + offset_of!(NodeFacts, moved_files) + at * size_of::<MovedFile>()) / 4;
+        Some([self.0.word(first)?, self.0.word(first + 1)?, self.0.word(first + 2)?])
     }
 
     /// The number of a pipe or socket as guests see it.
@@ -409,6 +449,21 @@ mod tests {
             arena.share_device(own, shown).unwrap();
         }
         assert_eq!(arena.share_device(9999, shown), Err(Errno::NFILE));
+    }
+
+    #[test]
+    fn a_file_of_memory_keeps_its_number_while_there_is_room() {
+        let (arena, far) = (SlotArena::new(NodeId(0)).unwrap(), 3 << 32);
+        let all = 2..2 + u32::try_from(MOVED_FILES_MAX).unwrap();
+        for own in all.clone() {
+            arena.renumber_memory(own, far + u64::from(own), || panic!("there is room")).unwrap();
+        }
+        assert_eq!(arena.renumber_memory(9999, far, || all.clone().collect()), None);
+        arena.renumber_memory(9999, far, || all.clone().skip(1).collect()).unwrap();
+        assert_eq!(
+            [2, 3, 9999].map(|own| arena.shown_memory(own)),
+            [None, Some(far + 3), Some(far)]
+        );
     }
 
     #[test]

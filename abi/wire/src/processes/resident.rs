@@ -488,6 +488,8 @@ pub struct MemoryFile {
     /// Owner, as guests number them.
     pub uid: u32,
     pub gid: u32,
+    /// Its `st_ino`, as guests know it; 0: it is to have a new one.
+    pub number: u64,
 }
 
 /// Where the pages of each object are among those of the first process: one after the other from [`OBJECTS_START`] on.

@@ -13,17 +13,21 @@ use super::smaps::Area;
 use super::{Frozen, segments};
 use crate::node::{Node, lock};
 use crate::remote::MEMORY_FOLDER;
+use crate::slots::SlotArena;
 use dunix_ids::{Ino, NodeId};
 use dunix_linux::Errno;
 use dunix_wire::processes::resident::{LINKS_MAX, MemoryFile, MemoryKind};
 use dunix_wire::processes::{IpcKind, Refusal, SharedName};
 use rustix::fs::{
-    CWD, Mode, OFlags, RenameFlags, fchmod, link, lstat, open, renameat_with, unlink,
+    CWD, Mode, OFlags, RenameFlags, fchmod, fstat, link, lstat, open, renameat_with, unlink,
 };
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::fs::DirEntry;
 use std::os::fd::OwnedFd;
-use std::os::unix::ffi::OsStringExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::DirEntryExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -351,10 +355,11 @@ fn shared_by(areas: &[Area]) -> Vec<(FileKey, Mapped)> {
 
 /// Looks for the names of files of memory; none if there are none.
 pub(super) async fn files_of(
-    node: &Node,
+    node: &Arc<Node>,
     files: BTreeSet<FileKey>,
 ) -> Result<Vec<(FileKey, MemoryFile)>, Errno> {
-    let mut found = node.at_memory((0, 0), move || find(files)).await?;
+    let here = node.clone();
+    let mut found = node.at_memory((0, 0), move || find(files, &here.arena)).await?;
     for id in found.iter_mut().flat_map(|(_, file)| [&mut file.uid, &mut file.gid]) {
         *id = id.saturating_sub(node.ids_base);
     }
@@ -362,14 +367,11 @@ pub(super) async fn files_of(
 }
 
 /// The same; owners are as the host numbers them.
-fn find(keys: BTreeSet<FileKey>) -> Result<Vec<(FileKey, MemoryFile)>, Errno> {
-    let nothing = || MemoryFile { names: Vec::new(), mode: 0, uid: 0, gid: 0 };
+fn find(keys: BTreeSet<FileKey>, arena: &SlotArena) -> Result<Vec<(FileKey, MemoryFile)>, Errno> {
+    let nothing = || MemoryFile { names: Vec::new(), mode: 0, uid: 0, gid: 0, number: 0 };
     let mut files: BTreeMap<FileKey, MemoryFile> =
         keys.into_iter().map(|key| (key, nothing())).collect();
-    let folder = std::ffi::OsString::from_vec(MEMORY_FOLDER.to_vec());
-    let entries =
-        std::fs::read_dir(folder).map_err(|e| Errno::from_io_error(&e).unwrap_or(Errno::IO))?;
-    for name in entries.flatten().map(|entry| entry.file_name().into_vec()) {
+    for name in entries()?.map(|entry| entry.file_name().into_vec()) {
         let Ok(stat) = lstat(path_of(&name)) else { continue };
         let Some(file) = files.get_mut(&key_of_file(&stat)) else { continue };
         if file.names.len() == LINKS_MAX {
@@ -377,8 +379,23 @@ fn find(keys: BTreeSet<FileKey>) -> Result<Vec<(FileKey, MemoryFile)>, Errno> {
         }
         file.names.push(name);
         (file.mode, file.uid, file.gid) = (stat.st_mode & 0o7777, stat.st_uid, stat.st_gid);
+        file.number = arena.shown_place(&stat).1;
     }
     Ok(files.into_iter().collect())
+}
+
+/// What this node has in the folder.
+fn entries() -> Result<impl Iterator<Item = DirEntry>, Errno> {
+    let entries = std::fs::read_dir(OsStr::from_bytes(MEMORY_FOLDER));
+    Ok(entries.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?.flatten())
+}
+
+/// Has a file that has come keep the number that guests know.
+fn keep_number(file: &OwnedFd, number: u64, arena: &SlotArena) -> Option<()> {
+    let own = u32::try_from(fstat(file).ok()?.st_ino).ok().filter(|_| number != 0)?;
+    let living =
+        || entries().into_iter().flatten().filter_map(|it| u32::try_from(it.ino()).ok()).collect();
+    arena.renumber_memory(own, number, living)
 }
 
 fn hide(place: &[u8], names: &[Vec<u8>]) -> Result<(), Errno> {
@@ -430,8 +447,10 @@ impl Unnamed {
     ) -> Result<(OwnedFd, Unnamed), Errno> {
         check_names(file)?;
         let (place, file) = (new_place(), file.clone());
-        let (at, mode) = (place.clone(), file.mode);
-        let made = node.at_memory((file.uid, file.gid), move || make(&at, mode)).await?;
+        let (at, mode, number, here) = (place.clone(), file.mode, file.number, node.clone());
+        let make =
+            move || make(&at, mode).inspect(|made| _ = keep_number(made, number, &here.arena));
+        let made = node.at_memory((file.uid, file.gid), make).await?;
         Ok((made, Unnamed { node: node.clone(), place, file }))
     }
 

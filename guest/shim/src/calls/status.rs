@@ -13,7 +13,7 @@ use crate::park;
 use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicU32, Ordering};
-use dunix_guest_abi::arena::{join_device, shown_file, split_device};
+use dunix_guest_abi::arena::{NAMED_MEMORY, join_device, shown_file, split_device};
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
@@ -69,7 +69,8 @@ pub(crate) fn fabrics_device(own: u32) -> Option<u32> {
 
 /// The number that guests see of a file, in a file system that they see as `fabrics`.
 fn file_of(own: u64, fabrics: u32) -> u64 {
-    shown_file(own, fabrics, node_facts().node.load(Ordering::Relaxed))
+    let moved = if fabrics == NAMED_MEMORY { renumbered::shown_memory(own) } else { None };
+    moved.unwrap_or_else(|| shown_file(own, fabrics, node_facts().node.load(Ordering::Relaxed)))
 }
 
 /// Puts the fabric's number of a file system into what the host has told a guest by this call.

@@ -738,4 +738,16 @@ def unreaped():
     print(found)
 
 
+def semaphore():
+    """sem_open(3), link(2): a semaphore that has moved along is the same when it is opened again, and no file that has stayed behind takes its name."""
+    libc, name = ctypes.CDLL(None), f"/again{os.getpid()}"
+    libc.sem_open.restype = ctypes.c_void_p
+    first = libc.sem_open(name.encode(), os.O_CREAT, 0o600, 1)
+    with tempfile.NamedTemporaryFile(dir="/dev/shm") as other:
+        for _ in range(3):
+            move()
+            print(libc.sem_open(name.encode(), 0) == first, outcome(os.link, other.name, f"/dev/shm/sem.{name[1:]}"))
+    print(libc.sem_unlink(name.encode()))
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
