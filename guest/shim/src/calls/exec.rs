@@ -159,7 +159,7 @@ fn exec(thread: &Thread, mask: SigSet, wanted: &Wanted) -> Answer {
         let result = match arguments(thread, wanted, &target) {
             Err(error) => Err(error),
             Ok(argv) if has_daemon() => with_ticket(thread, mask, &target, wanted, argv),
-            Ok(argv) => solo(mask, &target, wanted, argv),
+            Ok(argv) => solo(veil::with(thread, mask), &target, wanted, argv),
         };
         host::close(target.fd);
         thread.free_scratch();
@@ -321,9 +321,7 @@ fn solo(mask: SigSet, target: &Target, wanted: &Wanted, argv: u64) -> Result<i64
     unsafe { host::call(nr::FCNTL, [host::fd_arg(target.fd), F_SETFD, 0, 0, 0, 0]) }?;
     let shim = SHIM_PATH.with_zero().as_ptr() as u64;
     // SAFETY: replaces the image, or fails without effect.
-    Ok(unsafe {
-        issue(veil::with(Thread::current(), mask), nr::EXECVE, [shim, argv, wanted.envp, 0, 0, 0])
-    })
+    Ok(unsafe { issue(mask, nr::EXECVE, [shim, argv, wanted.envp, 0, 0, 0]) })
 }
 
 /// Executes the descriptor that the daemon gives for the program.

@@ -10,6 +10,7 @@ use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::process::{EXE_PATH, has_daemon, has_process_files};
+use crate::signal::veil;
 use crate::thread::Thread;
 use core::ffi::CStr;
 use dunix_guest_abi::doorbell::{OP_EXE_PATH, OP_TO_HOST, PATH_BYTES, PROCESS_FILES};
@@ -310,7 +311,7 @@ fn open_text(thread: &Thread, mask: SigSet, path: &[u8], flags: u64) -> Option<A
     // The host's are those of the shim, which is at work now.
     let signals = (pid == own).then(|| {
         let [ignored, caught] = exec::ignored_and_caught(thread);
-        [crate::signal::veil::with(thread, mask), ignored, caught].map(|set| set.0)
+        [veil::with(thread, mask), ignored, caught].map(|set| set.0)
     });
     let open = |path: Path| proc_text::open(pid, path.with_zero(), rest, flags, signals);
     Some(place.and_then(open).into())

@@ -5,7 +5,7 @@
 //! 0 --lock--> TID --another locks--> TID | WAITERS --unlock--> 0, and all waiters try again
 //! ```
 //! Kept: who has the lock, its errors and deadlines, the death of an owner of a robust lock. Lost: the
-//! owner's boost, and that the most urgent waiter is next. Without a daemon the host does all.
+//! owner's boost, and that the most urgent waiter is next, also of a condition variable. Without a daemon the host does all.
 
 use super::Answer;
 use super::robust;

@@ -79,13 +79,8 @@ pub(crate) fn try_handle(
             return sleep(thread, context, u64::from(host::uint_arg(args[0])), args[2], args[3]);
         }
         nr::CLOCK_NANOSLEEP if cpu_time::is_one(host::uint_arg(args[0])) => {
-            let (_, end) = span_at(0, args[2])??;
-            return Some(Answer::Return(sleep_until(
-                thread,
-                context,
-                host::uint_arg(args[0]),
-                end,
-            )));
+            let (clock, (_, end)) = (host::uint_arg(args[0]), span_at(0, args[2])??);
+            return Some(Answer::Return(sleep_until(thread, context, clock, end)));
         }
         nr::FUTEX => return futex(thread, context, args),
         nr::IO_GETEVENTS => return events(thread, context, args),
