@@ -386,6 +386,8 @@ pub struct Readiness {
     pub object: u64,
     /// `POLL*` bits (poll(2)).
     pub events: u16,
+    /// Those of them that have not held all the time since the word before: an edge (epoll(7)).
+    pub anew: u16,
     /// Grows with each word of the home about anything: an older word is void.
     pub serial: u64,
 }

@@ -8,6 +8,7 @@ use super::ports::SOCKET;
 use super::sockets;
 use super::unix;
 use super::waiting::{Waiting, until_cancelled};
+use super::watch::Demand;
 use super::watch::ready_now;
 use crate::config::PortCall;
 use crate::moving::{key_of_file, memory_name};
@@ -64,6 +65,7 @@ impl Node {
         cancelled: Arc<Notify>,
     ) -> CallOutcome {
         let (ticket, called) = (request.ticket, request.object);
+        let demand = Demand::of(&request.call);
         let outcome = match request.call {
             CallArguments::At { place, call } => {
                 let request = RemoteCallRequest { call: *call, ..request };
@@ -73,7 +75,8 @@ impl Node {
         };
         self.homes.end_call(from, ticket);
         let mut outcome = outcome.unwrap_or_else(failed);
-        outcome.ready = self.homes.watches.changes_for(from, called);
+        let used_up = demand.map_or(0, |demand| demand.used_up(outcome.value));
+        outcome.ready = self.homes.watches.changes_for(from, called, used_up);
         outcome
     }
 

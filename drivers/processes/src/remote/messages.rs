@@ -358,7 +358,7 @@ impl Node {
             ProcessesMessage::RemoteWatch { object, events } => {
                 self.homes.watch(object, from, events);
             }
-            ProcessesMessage::RemoteReady(readiness) => self.mirrors.set(from, readiness, true),
+            ProcessesMessage::RemoteReady(readiness) => self.mirrors.set(from, readiness),
             ProcessesMessage::RemoteUnshared { object, with } => {
                 self.homes.release(object, with, 1);
             }

@@ -9,6 +9,7 @@
 //! bytes through it: their calls go to the home. Processes of one node that have the same object
 //! have the same placeholder. It is the placeholder, too, that signals its owner (`O_ASYNC`).
 
+use super::watch::{IN, OUT};
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::{Errno, Result};
@@ -25,9 +26,7 @@ use std::collections::BTreeMap;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::{Arc, Mutex, Weak};
 
-const IN: u16 = 0x1;
 const PRI: u16 = 0x2;
-const OUT: u16 = 0x4;
 const ERR: u16 = 0x8;
 const HUP: u16 = 0x10;
 const RDHUP: u16 = 0x2000;
@@ -103,7 +102,7 @@ impl Mirrors {
             return Ok(Some(mirror));
         }
         let mirror = Arc::new(Mirror::new(shape)?);
-        mirror.show(&mut lock(&mirror.shown), ready, false)?;
+        mirror.show(&mut lock(&mirror.shown), ready, 0)?;
         mirrors.retain(|_, mirror| mirror.strong_count() > 0);
         mirrors.insert(object, Arc::downgrade(&mirror));
         Ok(Some(mirror))
@@ -119,21 +118,20 @@ impl Mirrors {
 
     /// Takes out of the outcome of a call what has changed at any object of its home. Whoever has made the call must: it is told once.
     pub(super) fn hear(&self, home: NodeId, mut outcome: CallOutcome) -> CallOutcome {
-        outcome.ready.drain(..).for_each(|readiness| self.set(home, readiness, false));
+        outcome.ready.drain(..).for_each(|readiness| self.set(home, readiness));
         outcome
     }
 
-    /// The home says what is ready; `is_news`: something has just become so.
-    pub(crate) fn set(&self, home: NodeId, readiness: Readiness, is_news: bool) {
+    /// The home says what is ready.
+    pub(crate) fn set(&self, home: NodeId, readiness: Readiness) {
         let object = ObjectId { home, serial: readiness.object };
         let mirror = lock(&self.0).get(&object).and_then(Weak::upgrade);
         let Some(mirror) = mirror else { return };
         let mut shown = lock(&mirror.shown);
-        if readiness.serial <= shown.serial {
-            return;
-        }
-        shown.serial = readiness.serial;
-        if let Err(error) = mirror.show(&mut shown, readiness.events, is_news) {
+        // Of a word that was overtaken only the edges count.
+        let events = if readiness.serial > shown.serial { readiness.events } else { shown.events };
+        shown.serial = shown.serial.max(readiness.serial);
+        if let Err(error) = mirror.show(&mut shown, events, readiness.anew & events) {
             tracing::warn!(?object, %error, "a placeholder does not show what is ready");
         }
     }
@@ -148,7 +146,7 @@ impl Mirrors {
         for mirror in lost {
             let mut shown = lock(&mirror.shown);
             shown.serial = u64::MAX;
-            let _ = mirror.show(&mut shown, IN | OUT | ERR | HUP | RDHUP, true);
+            let _ = mirror.show(&mut shown, IN | OUT | ERR | HUP | RDHUP, IN | OUT);
         }
     }
 }
@@ -181,7 +179,7 @@ impl Mirror {
             serial: 0,
         };
         let mirror = Mirror { shape, placeholder, shown: Mutex::new(shown) };
-        mirror.show(&mut lock(&mirror.shown), 0, false)?;
+        mirror.show(&mut lock(&mirror.shown), 0, 0)?;
         Ok(mirror)
     }
 
@@ -195,8 +193,12 @@ impl Mirror {
         lock(&self.shown).events
     }
 
-    /// Makes the placeholder look so. `is_news`: what was ready before is so again.
-    fn show(&self, shown: &mut Shown, events: u16, is_news: bool) -> Result<()> {
+    /// Makes the placeholder look so. Of the events that hold `anew` there is an edge, also if they were shown before.
+    fn show(&self, shown: &mut Shown, events: u16, anew: u16) -> Result<()> {
+        let is_news = anew & !OUT != 0;
+        if anew & OUT != 0 && self.shape != Shape::PipeReader {
+            self.set_writable(shown, false)?;
+        }
         let before = std::mem::replace(&mut shown.events, events);
         match self.shape {
             Shape::Socket => {
@@ -327,7 +329,7 @@ mod tests {
     const OBJECT: ObjectId = ObjectId { home: NodeId(1), serial: 7 };
 
     fn shows(mirrors: &Mirrors, mirror: &Mirror, serial: u64, events: u16) -> u16 {
-        mirrors.set(NodeId(1), Readiness { object: 7, events, serial }, false);
+        mirrors.set(NodeId(1), Readiness { object: 7, events, anew: 0, serial });
         ready_now(&mirror.placeholder)
     }
 
@@ -346,7 +348,7 @@ mod tests {
         let (mirrors, mirror) = mirror(RemoteKind::Socket, OFlags::RDWR);
         let turns = [OUT, 0, OUT, 0, OUT | HUP].map(|events| events | IN | RDHUP);
         for (serial, events) in (1..).zip(turns) {
-            mirrors.set(NodeId(1), Readiness { object: 7, events, serial }, true);
+            mirrors.set(NodeId(1), Readiness { object: 7, events, anew: events, serial });
             assert_eq!(ready_now(&mirror.placeholder), events, "{events:x}");
         }
     }
@@ -383,6 +385,22 @@ mod tests {
         let now = ready_now(&mirror.placeholder);
         assert_eq!(now & (IN | HUP), IN | HUP);
         assert_eq!(shows(&mirrors, &mirror, 9, 0), now);
+    }
+
+    #[test]
+    fn what_is_ready_anew_has_an_edge_also_by_a_word_that_was_overtaken() {
+        use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+        for event in [IN, OUT] {
+            let (mirrors, mirror) = mirror(RemoteKind::Socket, OFlags::RDWR);
+            let set = epoll::create(CreateFlags::CLOEXEC).unwrap();
+            let wanted = EventFlags::from_bits_retain(event.into()) | EventFlags::ET;
+            epoll::add(&set, &mirror.placeholder, EventData::new_u64(0), wanted).unwrap();
+            let edges = |(serial, anew)| {
+                mirrors.set(NodeId(1), Readiness { object: 7, events: event, anew, serial });
+                super::super::watch::happenings(&set).len()
+            };
+            assert_eq!([(1, event), (2, 0), (4, event), (3, event)].map(edges), [1, 0, 1, 1]);
+        }
     }
 
     #[test]

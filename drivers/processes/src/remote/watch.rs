@@ -6,7 +6,8 @@
 //!      `---- a call's answer: not ready any more ---'  (with the answer, watched again)
 //! ```
 //! Each node is told what it does not know yet: an object that stays ready costs nothing, however
-//! much goes through it. Invariant: an object is in the epoll set with exactly the events that some
+//! much goes through it. But one that a call has [used up](Demand) and that is ready again when it is looked at is news:
+//! its caller may wait for an edge. Invariant: an object is in the epoll set with exactly the events that some
 //! node believes not to hold, so that none of them is missed.
 
 use super::Homes;
@@ -14,7 +15,7 @@ use super::homes::Object;
 use crate::node::{Node, lock};
 use dunix_ids::NodeId;
 use dunix_linux::{Errno, Result};
-use dunix_wire::processes::{ProcessesMessage, Readiness};
+use dunix_wire::processes::{CallArguments, ProcessesMessage, Readiness};
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +28,10 @@ const LOOKED_AT_MAX: usize = 256;
 /// Events taken from the epoll set at a time.
 const EVENTS_AT_ONCE: usize = 64;
 
-/// `POLLIN`, `POLLPRI`, `POLLOUT`, `POLLRDHUP`: what is waited for.
-const WAITED_FOR: u16 = 0x1 | 0x2 | 0x4 | 0x2000;
+pub(super) const IN: u16 = 0x1;
+pub(super) const OUT: u16 = 0x4;
+/// With them `POLLPRI` and `POLLRDHUP`: what is waited for.
+const WAITED_FOR: u16 = IN | OUT | 0x2 | 0x2000;
 /// With them `POLLERR` and `POLLHUP`.
 const ALL: u16 = WAITED_FOR | 0x8 | 0x10;
 
@@ -53,6 +56,37 @@ struct Watched {
     told: BTreeMap<NodeId, u16>,
     /// What the epoll set waits for.
     armed: u16,
+}
+
+/// What a call wants of its object: an event, and so many bytes.
+#[derive(Clone, Copy)]
+pub(super) struct Demand(u16, usize);
+
+impl Demand {
+    pub(super) fn of(call: &CallArguments) -> Option<Demand> {
+        /// What counters are read by, which leaves nothing of them (eventfd(2), timerfd_create(2)).
+        const COUNTER_BYTES: u32 = 8;
+        const MSG_PEEK: i32 = 2;
+        Some(match call {
+            CallArguments::Read { bytes: COUNTER_BYTES } => Demand(IN, usize::MAX),
+            CallArguments::Read { bytes } => Demand(IN, *bytes as usize),
+            CallArguments::Receive { bytes, flags } if flags & MSG_PEEK == 0 => {
+                Demand(IN, *bytes as usize)
+            }
+            CallArguments::Receive { .. } | CallArguments::Accept { .. } => Demand(IN, 0),
+            CallArguments::Write { data } | CallArguments::Send { data, .. } => {
+                Demand(OUT, data.len())
+            }
+            CallArguments::At { call, .. } => return Demand::of(call),
+            _ => return None,
+        })
+    }
+
+    /// The event, if the call's result tells a program that it had ceased to hold (epoll(7)): `EAGAIN`, or less than was asked for.
+    pub(super) fn used_up(self, result: i64) -> u16 {
+        let is_short = usize::try_from(result).is_ok_and(|bytes| (1..self.1).contains(&bytes));
+        if is_short || result == -i64::from(Errno::AGAIN.raw_os_error()) { self.0 } else { 0 }
+    }
 }
 
 /// What is ready at a description now.
@@ -94,8 +128,8 @@ impl Watches {
         }
     }
 
-    /// What has changed since the node was told, which it is by this.
-    pub(super) fn changes_for(&self, node: NodeId, called: u64) -> Vec<Readiness> {
+    /// What has changed since the node was told, which it is by this. Its call has `used_up` these events of an object.
+    pub(super) fn changes_for(&self, node: NodeId, called: u64, used_up: u16) -> Vec<Readiness> {
         let mut guard = lock(&self.state);
         let state = &mut *guard;
         let Some(serials) = state.by_node.get(&node) else { return Vec::new() };
@@ -114,7 +148,8 @@ impl Watches {
         let mut changes = Vec::new();
         for (serial, polled) in serials.iter().zip(&polled) {
             let events = polled.revents().bits() & ALL;
-            changes.extend(state.tell(&self.set, *serial, node, events));
+            let ceased = if *serial == called { used_up } else { 0 };
+            changes.extend(state.tell(&self.set, *serial, node, (events, ceased)));
         }
         changes
     }
@@ -132,7 +167,7 @@ impl Watches {
             .collect();
         let mut messages = Vec::new();
         for node in news {
-            let readiness = state.tell(&self.set, serial, node, events);
+            let readiness = state.tell(&self.set, serial, node, (events, 0));
             messages.extend(readiness.map(|readiness| (node, readiness)));
         }
         messages
@@ -164,16 +199,24 @@ impl Watches {
 }
 
 impl State {
-    fn tell(&mut self, set: &OwnedFd, serial: u64, node: NodeId, events: u16) -> Option<Readiness> {
+    /// `events` hold now; some have `ceased` to for a moment.
+    fn tell(
+        &mut self,
+        set: &OwnedFd,
+        serial: u64,
+        node: NodeId,
+        (events, ceased): (u16, u16),
+    ) -> Option<Readiness> {
         let watched = self.watched.get_mut(&serial)?;
         let told = watched.told.get_mut(&node)?;
-        if *told == events {
+        let anew = events & (!*told | ceased);
+        if *told == events && anew == 0 {
             return None;
         }
         *told = events;
         watched.arm(set, serial);
         self.last += 1;
-        Some(Readiness { object: serial, events, serial: self.last })
+        Some(Readiness { object: serial, events, anew, serial: self.last })
     }
 }
 
@@ -219,7 +262,7 @@ pub(crate) fn tell_readiness(node: &Arc<Node>) -> Result<()> {
     Ok(())
 }
 
-fn happenings(set: &OwnedFd) -> Vec<u64> {
+pub(super) fn happenings(set: &OwnedFd) -> Vec<u64> {
     let mut events: Vec<Event> = Vec::with_capacity(EVENTS_AT_ONCE);
     let now = Timespec { tv_sec: 0, tv_nsec: 0 };
     let _ = epoll::wait(set, rustix::buffer::spare_capacity(&mut events), Some(&now));
@@ -243,8 +286,6 @@ mod tests {
     use super::*;
     use dunix_wire::processes::image::RemoteKind;
 
-    const IN: u16 = 1;
-    const OUT: u16 = 4;
     const HUP: u16 = 16;
 
     fn kept(original: OwnedFd) -> Arc<Object> {
@@ -270,14 +311,27 @@ mod tests {
         rustix::io::write(&write, b"c").unwrap();
         assert_eq!(told(&watches), [], "they know");
         rustix::io::read(&object.original, &mut [0; 9]).unwrap();
-        let changes = watches.changes_for(NodeId(2), 1);
+        let changes = watches.changes_for(NodeId(2), 1, 0);
         assert_eq!(changes.iter().map(|c| c.events).collect::<Vec<_>>(), [0]);
-        assert_eq!(watches.changes_for(NodeId(2), 1), []);
+        assert_eq!(watches.changes_for(NodeId(2), 1, 0), []);
         rustix::io::write(&write, b"d").unwrap();
         assert_eq!(told(&watches), [(2, IN)], "the third still believes in the first bytes");
         drop(write);
         assert_eq!(told(&watches), [(2, IN | HUP), (3, IN | HUP)]);
         assert_eq!(told(&watches), [], "an end is no news twice");
+    }
+
+    #[test]
+    fn what_comes_between_a_short_read_and_the_look_is_news() {
+        let watches = Watches::new().unwrap();
+        let (read, write) = rustix::pipe::pipe().unwrap();
+        rustix::io::write(&write, b"later").unwrap();
+        watches.watch(1, kept(read), NodeId(2), IN);
+        let demand = Demand::of(&CallArguments::Read { bytes: 9 }).unwrap();
+        let anew = |result| {
+            watches.changes_for(NodeId(2), 1, demand.used_up(result)).pop().map(|it| it.anew)
+        };
+        assert_eq!([9, 5, -11, 0].map(anew), [None, Some(IN), Some(IN), None]);
     }
 
     #[test]
@@ -288,7 +342,7 @@ mod tests {
         assert_eq!(told(&watches), [(2, OUT)]);
         rustix::io::write(&lock(&watches.state).watched[&1].object.original, b"x").unwrap();
         watches.watch(2, kept(read), NodeId(2), 0);
-        let changes = watches.changes_for(NodeId(2), 1);
+        let changes = watches.changes_for(NodeId(2), 1, 0);
         assert_eq!(changes.iter().map(|c| (c.object, c.events)).collect::<Vec<_>>(), [(2, IN)]);
     }
 

@@ -750,4 +750,18 @@ def semaphore():
     print(libc.sem_unlink(name.encode()))
 
 
+def edged():
+    """epoll(7): who has read all there was, by a socket that has stayed behind, is told of the next bytes, however soon they come."""
+    left, (ours, theirs) = 20000, socket.socketpair()
+    if os.fork() == 0:
+        theirs.recv(1)
+        for turn in range(left):
+            theirs.send(b"x"), sum(range(turn % 100 * 20))
+        theirs.recv(1), os._exit(0)
+    move(), ours.setblocking(False), (waits := select.epoll()).register(ours, select.EPOLLIN | select.EPOLLET), ours.send(b"?")
+    while left and waits.poll(10):
+        left -= len(found) if (found := outcome(ours.recv, 1 << 16)) != "EAGAIN" else 0
+    print(left, flush=True), ours.shutdown(socket.SHUT_RDWR), os.wait()
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
