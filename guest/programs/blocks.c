@@ -1,4 +1,6 @@
 // Blocking signals, be they ones that the shim needs for itself or not.
+//
+//   blocks [moved]    moved: without SIGSTKFLT, which the kernel takes for the same as a move signal that is pending
 #define _GNU_SOURCE
 #include <errno.h>
 #include <poll.h>
@@ -139,7 +141,7 @@ static void others(char *program) {
     sigprocmask(SIG_BLOCK, &one, 0);
     if (number != SIGSTKFLT) {
         char text[] = {number, 0};
-        if (!(child = fork())) execl(program, program, text, (char *)0), _exit(2);
+        if (!(child = fork())) execl(program, program, "executed", text, (char *)0), _exit(2);
         say("a program has the mask", !status_of(child));
     }
     if (number == SIGILL) {
@@ -150,12 +152,12 @@ static void others(char *program) {
 }
 
 int main(int argc, char **argv) {
-    if (argc > 1) return number = argv[1][0], !is_blocked();
+    if (argc > 2) return number = argv[2][0], !is_blocked();
     setrlimit(RLIMIT_CORE, &(struct rlimit){0, 0});
     setbuf(stdout, 0);
     sem_init(&ready, 0, 0);
     int numbers[] = {SIGUSR1, SIGSYS, SIGILL, SIGSTKFLT};
-    for (int at = 0; at < 4; at++) {
+    for (int at = 0; at < (argc > 1 ? 3 : 4); at++) {
         sigemptyset(&one);
         sigaddset(&one, number = numbers[at]);
         waiting();

@@ -61,12 +61,19 @@ fn is_good(line: &str) -> bool {
 
 #[test]
 fn the_shims_other_checkers_notice_nothing() {
-    for name in ["restart", "storm", "handlers", "blocks", "threads", "sites", "tears", "volleys"] {
+    for name in ["restart", "storm", "handlers", "threads", "sites", "tears", "volleys"] {
         if let Some(program) = checker(name) {
             let text = same_in_storm(&[&program]).unwrap_or_default();
             assert!(!text.contains("FAILED"), "{text}");
         }
     }
+}
+
+#[test]
+fn what_is_blocked_waits() {
+    let Some(program) = checker("blocks") else { return };
+    let text = same_in_storm(&[&program, "moved"]).unwrap_or_default();
+    assert!(text.lines().count() > 40 && !text.contains("FAILED"), "{text}");
 }
 
 /// Whatever a hot call is answered by, no move signal ends it.
