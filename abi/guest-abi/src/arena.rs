@@ -3,7 +3,8 @@
 //! Each process has one [`Slot`]. The shim waits for daemon events with `FUTEX_WAIT` (a shared
 //! futex: a read-only mapping suffices) on its slot's `event_seq`.
 
-use core::sync::atomic::AtomicU32;
+use crate::renumbering::Renumbering;
+use core::sync::atomic::{AtomicU32, Ordering};
 
 /// Slots of an arena: the most processes that a node runs at a time.
 pub const SLOTS: usize = 16384;
@@ -25,7 +26,6 @@ pub struct Slot {
     pub parent: AtomicU32,
     pub group: AtomicU32,
     pub session: AtomicU32,
-    _reserved: [u32; 9],
 }
 
 /// The process has a controlling terminal.
@@ -47,11 +47,9 @@ pub struct NodeFacts {
     /// Goes up before another node is told what is locked here (flock(2)): whoever was granted a lock of a file
     /// earlier asks again.
     pub lock_epoch: AtomicU32,
-    /// The file systems whose numbers guests see as the fabric's: the tree's, those of volumes, and what each node has.
-    pub devices: [SharedDevice; DEVICES_MAX],
-    /// How many of them may be in use.
-    pub devices_used: AtomicU32,
-    /// This node's number ([`shown_file`]).
+    /// The file systems whose numbers (`st_dev`) guests see as the fabric's: [`volume_device`] or [`node_device`].
+    pub devices: Renumbering<DEVICES_MAX>,
+    /// This node's number ([`NodeFacts::shown_file`]).
     pub node: AtomicU32,
     /// Bit `port % 32` of word `port / 32`: a datagram to the loopback port gets where it should when this
     /// node's kernel sends it ([`OP_SEND`](crate::doorbell::OP_SEND)).
@@ -60,52 +58,37 @@ pub struct NodeFacts {
     pub pipes_device: AtomicU32,
     /// The same of sockets.
     pub sockets_device: AtomicU32,
-    /// How many of [`NodeFacts::renumbered`] may be in use.
-    pub renumbered_used: AtomicU32,
     /// Goes up before names of shared memory are no longer found here because it moves to another node (shm_overview(7)).
     pub memory_left: AtomicU32,
     /// Not 0: there may be files of shared memory here whose pages other nodes use ([`MAP_FILE`](crate::doorbell::MAP_FILE)).
     pub has_spread_files: AtomicU32,
-    /// Pipes and socket pairs that have come from another node with their processes.
-    pub renumbered: [Renumbered; RENUMBERED_MAX],
-    /// How many of [`NodeFacts::moved_files`] may be in use.
-    pub moved_files_used: AtomicU32,
-    /// Files of `/dev/shm` that have.
-    pub moved_files: [MovedFile; MOVED_FILES_MAX],
+    /// Pipes and socket pairs that have come from another node with their processes, and keep the number (`st_ino`, stat(2)) that
+    /// they were made with. The kernel numbers both in one sequence.
+    pub streams: Renumbering<STREAMS_MAX>,
+    /// Files of `/dev/shm` that have, with what [`NodeFacts::shown_file`] has made of their first number: by that C libraries know a semaphore
+    /// again (sem_open(3)).
+    pub memory_files: Renumbering<MEMORY_FILES_MAX>,
 }
 
-/// A file of `/dev/shm` that keeps the number (`st_ino`) of the node where it was made: by that C libraries know a semaphore again (sem_open(3)).
-#[repr(C)]
-pub struct MovedFile {
-    /// This node's number; 0: there is none.
-    pub own: AtomicU32,
-    /// What [`shown_file`] has made of its first one: the lower half and the upper.
-    pub shown: [AtomicU32; 2],
+impl NodeFacts {
+    /// The number of a file (`st_ino`) as guests see it, whose file system they see as `device`. Programs make files in memory at every
+    /// node, where they are numbered alike; two of them must not seem to be one, while the folder in which they are is one.
+    #[must_use]
+    pub fn shown_file(&self, own: u64, device: u32) -> u64 {
+        const MQUEUE: u32 = node_device(4);
+        const ROOT: u64 = 1;
+        if !matches!(device, NAMED_MEMORY | MQUEUE | MEMORY_FILES) || own <= ROOT {
+            return own;
+        }
+        let first = if device == NAMED_MEMORY { self.memory_files.shown(own) } else { None };
+        first.unwrap_or(own | u64::from(self.node.load(Ordering::Relaxed)) << 32)
+    }
 }
 
-/// Most of them that a node has at a time; further ones have its own numbers.
-pub const MOVED_FILES_MAX: usize = 1024;
-
-/// A pipe or socket that has another number (`st_ino`, stat(2)) than its processes know. The kernel numbers both in one sequence.
-#[repr(C)]
-pub struct Renumbered {
-    /// This node's number; 0: there is none.
-    pub own: AtomicU32,
-    /// The one that it was made with.
-    pub shown: AtomicU32,
-}
-
-/// Most of them that a node has at a time: the connections of eight processes that bring as many as they may.
-pub const RENUMBERED_MAX: usize = 4096;
-
-/// A file system that has another number (`st_dev`, stat(2)) at each node, and one of the fabric's.
-#[repr(C)]
-pub struct SharedDevice {
-    /// This node's number; 0: there is none.
-    pub own: AtomicU32,
-    /// The fabric's: [`volume_device`] or [`node_device`].
-    pub fabrics: AtomicU32,
-}
+/// Most [`NodeFacts::streams`] at a time: the connections of eight processes that bring as many as they may.
+pub const STREAMS_MAX: usize = 4096;
+/// Most [`NodeFacts::memory_files`] at a time; further ones have this node's numbers.
+pub const MEMORY_FILES_MAX: usize = 1024;
 
 /// The tree, as many volumes as there can be, [`NODE_FILE_SYSTEMS`], and that of [`MEMORY_FILES`].
 pub const DEVICES_MAX: usize = 66 + NODE_FILE_SYSTEMS.len();
@@ -134,18 +117,6 @@ pub const MEMORY_FILES: u32 = node_device(6);
 /// The same for `/dev/shm`.
 pub const NAMED_MEMORY: u32 = node_device(3);
 const _: () = assert!(NODE_FILE_SYSTEMS.len() == 6);
-
-/// The number of a file (`st_ino`) as guests see it, whose file system they see as `device`. Programs make files in memory at every
-/// node, where they are numbered alike; two of them must not seem to be one, while the folder in which they are is one.
-#[must_use]
-pub const fn shown_file(own: u64, device: u32, node: u32) -> u64 {
-    const MQUEUE: u32 = node_device(4);
-    const ROOT: u64 = 1;
-    match device {
-        NAMED_MEMORY | MQUEUE | MEMORY_FILES if own > ROOT => own | (node as u64) << 32,
-        _ => own,
-    }
-}
 
 /// The number of a device as the kernel packs it in 32 bits (`new_encode_dev`).
 #[must_use]
@@ -188,8 +159,14 @@ pub const STEADY_LEAVES: [u32; 12] = [
     0x8000_0008,
 ];
 
+/// All of an arena. It has nothing but atomic words, all 0 at first.
+#[repr(C)]
+pub struct Contents {
+    pub slots: [Slot; SLOTS],
+    pub facts: NodeFacts,
+}
+
 /// Where [`NodeFacts`] are.
-pub const FACTS_AT: usize = SLOTS * size_of::<Slot>();
+pub const FACTS_AT: usize = core::mem::offset_of!(Contents, facts);
 /// Bytes of an arena.
-pub const ARENA_BYTES: usize = FACTS_AT + size_of::<NodeFacts>();
-const _: () = assert!(ARENA_BYTES.is_multiple_of(align_of::<NodeFacts>()));
+pub const ARENA_BYTES: usize = size_of::<Contents>();

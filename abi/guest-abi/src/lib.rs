@@ -11,10 +11,11 @@ pub mod doorbell;
 pub mod layout;
 pub mod moving;
 pub mod proc_text;
+pub mod renumbering;
 pub mod settings;
 pub mod signal;
 pub mod slot;
 pub mod tree;
 
 /// The version of everything in this crate; shim and daemon refuse each other if it differs.
-pub const ABI_VERSION: u32 = 23;
+pub const ABI_VERSION: u32 = 24;

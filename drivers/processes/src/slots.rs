@@ -1,17 +1,13 @@
 //! The node's arena and who has which of its slots.
 
-use dunix_guest_abi::arena::{
-    ARENA_BYTES, CpuidAnswer, DEVICES_MAX, FACTS_AT, MOVED_FILES_MAX, MovedFile, NAMED_MEMORY,
-    NodeFacts, RENUMBERED_MAX, Renumbered, SLOT_PARK, SLOTS, STEADY_LEAVES, SharedDevice, Slot,
-    shown_file, volume_device,
-};
+use dunix_guest_abi::arena::{SLOT_PARK, SLOTS, STEADY_LEAVES, Slot, volume_device};
+use dunix_guest_abi::renumbering::{Full, Renumbering};
 use dunix_ids::{NodeId, Pid, VolumeId};
 use dunix_linux::arena::Arena;
 use dunix_linux::{Errno, Result};
 use rustix::fs::Stat;
 use rustix::thread::futex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem::offset_of;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
@@ -37,52 +33,36 @@ pub(crate) enum Numbered {
 #[derive(Debug)]
 pub(crate) struct SlotArena(Arena);
 
-const WORDS: usize = size_of::<Slot>() / 4;
-/// The word that is [`NodeFacts::memory_left`].
-const MEMORY_LEFT: usize = (FACTS_AT + offset_of!(NodeFacts, memory_left)) / 4;
-/// The word that is [`NodeFacts::node`].
-const NODE: usize = (FACTS_AT + offset_of!(NodeFacts, node)) / 4;
-/// The word that is [`NodeFacts::has_spread_files`].
-const SPREAD_FILES: usize = (FACTS_AT + offset_of!(NodeFacts, has_spread_files)) / 4;
-/// The word that is [`NodeFacts::moved_files_used`].
-const MOVED_FILES_USED: usize = (FACTS_AT + offset_of!(NodeFacts, moved_files_used)) / 4;
+/// Adds a pair to a table; if that is full, in the place of one that is not among the `living`. `ENFILE`: all are.
+fn add_or_replace<const N: usize>(
+    table: &Renumbering<N>,
+    (own, shown): (u32, u64),
+    living: impl FnOnce() -> BTreeSet<u32>,
+) -> Result<()> {
+    let added = table.add(own, shown).or_else(|Full| {
+        // First: one that is added from here on may not be among the living.
+        let known: BTreeSet<u32> = table.pairs().map(|(own, _)| own).collect();
+        let gone = &known - &living();
+        table.remove(|own| gone.contains(&own));
+        table.add(own, shown)
+    });
+    added.map_err(|Full| Errno::NFILE)
+}
 
-/// Takes a place in a table whose entries have these numbers, or 0: a free one, or that of one which is not among the `living`.
-fn take_place(owns: &[&AtomicU32], living: impl FnOnce() -> BTreeSet<u32>) -> Option<u32> {
-    /// Nobody has this number, and nobody else takes the place meanwhile.
-    const TAKEN: u32 = u32::MAX;
-    let swap = |own: &AtomicU32, old, new| {
-        own.compare_exchange(old, new, Ordering::AcqRel, Ordering::Relaxed).is_ok()
-    };
-    let take = || u32::try_from(owns.iter().position(|own| swap(own, 0, TAKEN))?).ok();
-    take().or_else(|| {
-        // One that takes a place from here on is not among the living.
-        let known: Vec<u32> = owns.iter().map(|own| own.load(Ordering::Acquire)).collect();
-        let living = living();
-        for (own, number) in owns.iter().zip(known) {
-            if number != TAKEN && !living.contains(&number) {
-                swap(own, number, 0);
-            }
-        }
-        take()
-    })
+fn wake_all(word: &AtomicU32) {
+    let _ = futex::wake(word, futex::Flags::empty(), i32::MAX.cast_unsigned());
 }
 
 impl SlotArena {
     pub(crate) fn new(node: NodeId) -> Result<SlotArena> {
-        let arena = Arena::new("arena", ARENA_BYTES)?;
-        for (index, leaf) in STEADY_LEAVES.into_iter().enumerate() {
-            let at = FACTS_AT + offset_of!(NodeFacts, answers) + index * size_of::<CpuidAnswer>();
-            for (register, value) in dunix_linux::cpuid(leaf, 0).into_iter().enumerate() {
-                if let Some(word) = arena.word(at / 4 + register) {
-                    word.store(value, Ordering::Relaxed);
-                }
+        let arena = SlotArena(Arena::new()?);
+        for (answer, leaf) in arena.0.facts.answers.iter().zip(STEADY_LEAVES) {
+            let registers = [&answer.eax, &answer.ebx, &answer.ecx, &answer.edx];
+            for (register, value) in registers.into_iter().zip(dunix_linux::cpuid(leaf, 0)) {
+                register.store(value, Ordering::Relaxed);
             }
         }
-        if let Some(word) = arena.word(NODE) {
-            word.store(node.0, Ordering::Relaxed);
-        }
-        let arena = SlotArena(arena);
+        arena.0.facts.node.store(node.0, Ordering::Relaxed);
         // What a process remembers of no epoch is nothing.
         arena.recall_locks();
         Ok(arena)
@@ -90,62 +70,33 @@ impl SlotArena {
 
     /// Whatever was granted for flock(2) is to be asked for again.
     pub(crate) fn recall_locks(&self) {
-        let at = FACTS_AT + offset_of!(NodeFacts, lock_epoch);
-        if let Some(word) = self.0.word(at / 4) {
-            word.fetch_add(1, Ordering::SeqCst);
-        }
+        self.0.facts.lock_epoch.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Publishes which number guests see from now on of a file system of this node. One caller at a time.
+    /// Publishes which number guests see from now on of a file system of this node.
     ///
     /// # Errors
     /// `ENFILE` with too many.
     pub(crate) fn share_device(&self, own: u32, shown: u32) -> Result<()> {
-        let entries = (0..).zip((0..DEVICES_MAX).filter_map(|at| self.device(at)));
-        let free = entries.into_iter().find(|(_, (own, _))| own.load(Ordering::Relaxed) == 0);
-        let (at, (here, fabrics)) = free.ok_or(Errno::NFILE)?;
-        fabrics.store(shown, Ordering::Relaxed);
-        here.store(own, Ordering::Release);
-        if let Some(used) = self.0.word((FACTS_AT + offset_of!(NodeFacts, devices_used)) / 4) {
-            used.fetch_max(at + 1, Ordering::Release);
-        }
-        Ok(())
+        self.0.facts.devices.add(own, shown.into()).map_err(|Full| Errno::NFILE)
     }
 
     /// The file system of a volume is gone: its number may be another one's soon.
     pub(crate) fn forget_device(&self, volume: VolumeId) {
-        let devices = (0..DEVICES_MAX).filter_map(|at| self.device(at));
-        for (own, fabrics) in devices {
-            if fabrics.load(Ordering::Relaxed) == volume_device(volume.0) {
-                own.store(0, Ordering::Release);
-            }
-        }
+        let (devices, shown) = (&self.0.facts.devices, volume_device(volume.0).into());
+        devices.remove(|own| devices.shown(own.into()) == Some(shown));
     }
 
     /// The numbers of a file and of its file system as guests see them (`st_dev`, `st_ino`).
     pub(crate) fn shown_place(&self, stat: &Stat) -> (u64, u64) {
         let device = self.shown_device(stat.st_dev);
-        let node = self.0.word(NODE).map_or(0, |word| word.load(Ordering::Relaxed));
-        let file = u32::try_from(device).map(|device| shown_file(stat.st_ino, device, node));
-        let moved = (device == u64::from(NAMED_MEMORY)).then(|| self.shown_memory(stat.st_ino));
-        (device, moved.flatten().or(file.ok()).unwrap_or(stat.st_ino))
+        let file = u32::try_from(device).map(|device| self.0.facts.shown_file(stat.st_ino, device));
+        (device, file.unwrap_or(stat.st_ino))
     }
 
     /// The number of a file system as guests see it; both as stat(2) has them.
     pub(crate) fn shown_device(&self, own: u64) -> u64 {
-        let mut devices = (0..DEVICES_MAX).filter_map(|at| self.device(at));
-        let known = devices.find(|(here, _)| {
-            let here = here.load(Ordering::Acquire);
-            here != 0 && u64::from(here) == own
-        });
-        known.map_or(own, |(_, fabrics)| u64::from(fabrics.load(Ordering::Relaxed)))
-    }
-
-    /// This node's number and the fabric's of an entry of [`NodeFacts::devices`].
-    fn device(&self, at: usize) -> Option<(&AtomicU32, &AtomicU32)> {
-        let entry = FACTS_AT + offset_of!(NodeFacts, devices) + at * size_of::<SharedDevice>();
-        let word = |offset: usize| self.0.word((entry + offset) / 4);
-        Some((word(offset_of!(SharedDevice, own))?, word(offset_of!(SharedDevice, fabrics))?))
+        self.0.facts.devices.shown(own).unwrap_or(own)
     }
 
     /// Publishes which number guests see of a pipe or socket, given by its device and its number here. `living`: tells which there are, if
@@ -160,23 +111,13 @@ impl SlotArena {
         shown: u32,
         living: impl FnOnce() -> BTreeSet<u32>,
     ) -> Result<()> {
-        let owns: Vec<_> =
-            (0..RENUMBERED_MAX).filter_map(|at| Some(self.renumbered(at)?.0)).collect();
-        let at = take_place(&owns, living).ok_or(Errno::NFILE)?;
-        let (here, name) = self.renumbered(at as usize).ok_or(Errno::NFILE)?;
-        name.store(shown, Ordering::Relaxed);
-        here.store(own, Ordering::Release);
-        let fact = |offset: usize| self.0.word((FACTS_AT + offset) / 4);
-        if let Some(used) = fact(offset_of!(NodeFacts, renumbered_used)) {
-            used.fetch_max(at + 1, Ordering::Release);
-        }
+        let facts = &self.0.facts;
+        add_or_replace(&facts.streams, (own, shown.into()), living)?;
         let known = match kind {
-            Numbered::Pipe => offset_of!(NodeFacts, pipes_device),
-            Numbered::Socket => offset_of!(NodeFacts, sockets_device),
+            Numbered::Pipe => &facts.pipes_device,
+            Numbered::Socket => &facts.sockets_device,
         };
-        if let Some(known) = fact(known) {
-            known.store(device, Ordering::Release);
-        }
+        known.store(device, Ordering::Release);
         Ok(())
     }
 
@@ -187,38 +128,12 @@ impl SlotArena {
         shown: u64,
         living: impl FnOnce() -> BTreeSet<u32>,
     ) -> Option<()> {
-        let owns: Vec<_> =
-            (0..MOVED_FILES_MAX).filter_map(|at| Some(self.moved_file(at)?[0])).collect();
-        let at = take_place(&owns, living)?;
-        let [here, low, high] = self.moved_file(at as usize)?;
-        low.store(u32::try_from(shown & 0xffff_ffff).ok()?, Ordering::Relaxed);
-        high.store(u32::try_from(shown >> 32).ok()?, Ordering::Relaxed);
-        here.store(own, Ordering::Release);
-        self.0.word(MOVED_FILES_USED)?.fetch_max(at + 1, Ordering::Release);
-        Some(())
-    }
-
-    fn shown_memory(&self, own: u64) -> Option<u64> {
-        let used = self.0.word(MOVED_FILES_USED)?.load(Ordering::Acquire) as usize;
-        let all = (0..used).filter_map(|at| self.moved_file(at));
-        let mut all = all.map(|words| words.map(|word| u64::from(word.load(Ordering::Acquire))));
-        all.find(|[here, ..]| *here == own).map(|[_, low, high]| high << 32 | low)
-    }
-
-    /// The words of an entry of [`NodeFacts::moved_files`].
-    fn moved_file(&self, at: usize) -> Option<[&AtomicU32; 3]> {
-        let first =
-            (FACTS_AT + offset_of!(NodeFacts, moved_files) + at * size_of::<MovedFile>()) / 4;
-        Some([self.0.word(first)?, self.0.word(first + 1)?, self.0.word(first + 2)?])
+        add_or_replace(&self.0.facts.memory_files, (own, shown), living).ok()
     }
 
     /// The number of a pipe or socket as guests see it.
     pub(crate) fn shown_number(&self, own: u64) -> u64 {
-        let used = self.0.word((FACTS_AT + offset_of!(NodeFacts, renumbered_used)) / 4);
-        let used = used.map_or(0, |used| used.load(Ordering::Acquire) as usize);
-        let mut all = (0..used).filter_map(|at| self.renumbered(at));
-        let known = all.find(|(here, _)| u64::from(here.load(Ordering::Acquire)) == own);
-        known.map_or(own, |(_, shown)| u64::from(shown.load(Ordering::Relaxed)))
+        self.0.facts.streams.shown(own).unwrap_or(own)
     }
 
     /// The text of a link in `/proc/PID/fd` as guests see it.
@@ -234,37 +149,24 @@ impl SlotArena {
         }
     }
 
-    /// This node's number and the shown one of an entry of [`NodeFacts::renumbered`].
-    fn renumbered(&self, at: usize) -> Option<(&AtomicU32, &AtomicU32)> {
-        let entry = FACTS_AT + offset_of!(NodeFacts, renumbered) + at * size_of::<Renumbered>();
-        let word = |offset: usize| self.0.word((entry + offset) / 4);
-        Some((word(offset_of!(Renumbered, own))?, word(offset_of!(Renumbered, shown))?))
-    }
-
     /// Publishes that names of shared memory are about to be no longer found here.
     pub(crate) fn note_memory_left(&self) {
-        if let Some(count) = self.0.word(MEMORY_LEFT) {
-            count.fetch_add(1, Ordering::AcqRel);
-        }
+        self.0.facts.memory_left.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Differs from an earlier answer if there were such names since.
     pub(crate) fn memory_left(&self) -> u32 {
-        self.0.word(MEMORY_LEFT).map_or(0, |count| count.load(Ordering::Acquire))
+        self.0.facts.memory_left.load(Ordering::Acquire)
     }
 
     /// Publishes whether there are files of shared memory here whose pages other nodes use.
     pub(crate) fn note_spread_files(&self, are_there: bool) {
-        if let Some(word) = self.0.word(SPREAD_FILES) {
-            word.store(are_there.into(), Ordering::Release);
-        }
+        self.0.facts.has_spread_files.store(are_there.into(), Ordering::Release);
     }
 
     /// Publishes whether datagrams to a port need not be asked about.
     pub(crate) fn settle_port(&self, port: u16, is_settled: bool) {
-        let at = FACTS_AT + offset_of!(NodeFacts, settled_ports);
-        let Some(word) = self.0.word(at / 4 + usize::from(port) / 32) else { return };
-        let bit = 1 << (port % 32);
+        let (word, bit) = (&self.0.facts.settled_ports[usize::from(port) / 32], 1 << (port % 32));
         match is_settled {
             true => word.fetch_or(bit, Ordering::AcqRel),
             false => word.fetch_and(!bit, Ordering::AcqRel),
@@ -279,76 +181,61 @@ impl SlotArena {
 
     /// The first half of [`SlotArena::wake`]: who looks from now on sees it.
     pub(crate) fn note(&self, slot: SlotIndex) {
-        if let Some(word) = self.word(slot, offset_of!(Slot, event_seq)) {
-            word.fetch_add(1, Ordering::AcqRel);
-        }
+        self.slot(slot).event_seq.fetch_add(1, Ordering::AcqRel);
     }
 
     /// The second half: who looked before.
     pub(crate) fn wake_waiters(&self, slot: SlotIndex) {
-        if let Some(word) = self.word(slot, offset_of!(Slot, event_seq)) {
-            let _ = futex::wake(word, futex::Flags::empty(), i32::MAX.cast_unsigned());
-        }
+        wake_all(&self.slot(slot).event_seq);
     }
 
     /// How often a process was told so.
     pub(crate) fn events(&self, slot: SlotIndex) -> u32 {
-        let word = self.word(slot, offset_of!(Slot, event_seq));
-        word.map_or(0, |word| word.load(Ordering::Acquire))
+        self.slot(slot).event_seq.load(Ordering::Acquire)
     }
 
     /// Publishes a process's `SLOT_*` bits, all but [`SLOT_PARK`].
     pub(crate) fn set_flags(&self, slot: SlotIndex, flags: u32) {
-        if let Some(word) = self.word(slot, offset_of!(Slot, flags)) {
-            let keep = |old| Some(old & SLOT_PARK | flags & !SLOT_PARK);
-            let _ = word.fetch_update(Ordering::AcqRel, Ordering::Relaxed, keep);
-        }
+        let keep = |old| Some(old & SLOT_PARK | flags & !SLOT_PARK);
+        let _ = self.slot(slot).flags.fetch_update(Ordering::AcqRel, Ordering::Relaxed, keep);
     }
 
     /// Publishes who a process's parent, group and session are, as far as they are known.
     pub(crate) fn set_identity(&self, slot: SlotIndex, identity: [Option<Pid>; 3]) {
-        let words = [offset_of!(Slot, parent), offset_of!(Slot, group), offset_of!(Slot, session)];
-        for (offset, pid) in words.into_iter().zip(identity) {
-            if let Some(word) = self.word(slot, offset) {
-                word.store(pid.map_or(0, Pid::get), Ordering::Release);
-            }
+        let Slot { parent, group, session, .. } = self.slot(slot);
+        for (word, pid) in [parent, group, session].into_iter().zip(identity) {
+            word.store(pid.map_or(0, Pid::get), Ordering::Release);
         }
     }
 
     /// Asks all threads of a process to park; returns the epoch that they ring with.
     pub(crate) fn begin_park(&self, slot: SlotIndex) -> u32 {
-        let epoch = self.word(slot, offset_of!(Slot, park_epoch));
-        let epoch = epoch.map_or(0, |word| word.fetch_add(1, Ordering::AcqRel).wrapping_add(1));
-        if let Some(word) = self.word(slot, offset_of!(Slot, flags)) {
-            word.fetch_or(SLOT_PARK, Ordering::AcqRel);
-        }
+        let epoch = self.slot(slot).park_epoch.fetch_add(1, Ordering::AcqRel).wrapping_add(1);
+        self.slot(slot).flags.fetch_or(SLOT_PARK, Ordering::AcqRel);
         epoch
     }
 
     /// Lets parked threads go on.
     pub(crate) fn end_park(&self, slot: SlotIndex) {
-        if let Some(word) = self.word(slot, offset_of!(Slot, flags)) {
-            word.fetch_and(!SLOT_PARK, Ordering::AcqRel);
-        }
+        self.slot(slot).flags.fetch_and(!SLOT_PARK, Ordering::AcqRel);
         self.command(slot, self.next_command(slot));
     }
 
     /// The serial that the next script has; never 0.
     pub(crate) fn next_command(&self, slot: SlotIndex) -> u32 {
-        let word = self.word(slot, offset_of!(Slot, command_seq));
-        word.map_or(1, |word| word.load(Ordering::Acquire).wrapping_add(1).max(1))
+        self.slot(slot).command_seq.load(Ordering::Acquire).wrapping_add(1).max(1)
     }
 
     /// Publishes a script, which is in its place.
     pub(crate) fn command(&self, slot: SlotIndex, serial: u32) {
-        if let Some(word) = self.word(slot, offset_of!(Slot, command_seq)) {
-            word.store(serial, Ordering::Release);
-            let _ = futex::wake(word, futex::Flags::empty(), i32::MAX.cast_unsigned());
-        }
+        let word = &self.slot(slot).command_seq;
+        word.store(serial, Ordering::Release);
+        wake_all(word);
     }
 
-    fn word(&self, slot: SlotIndex, offset: usize) -> Option<&AtomicU32> {
-        self.0.word(slot.0 as usize * WORDS + offset / 4)
+    fn slot(&self, slot: SlotIndex) -> &Slot {
+        // Only a pool makes indices, below the count of slots.
+        &self.0.slots[slot.0 as usize]
     }
 }
 
@@ -410,6 +297,7 @@ impl SlotPool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunix_guest_abi::arena::{DEVICES_MAX, MEMORY_FILES_MAX, STREAMS_MAX};
 
     #[test]
     fn slots_run_out_and_come_back() {
@@ -454,14 +342,14 @@ mod tests {
     #[test]
     fn a_file_of_memory_keeps_its_number_while_there_is_room() {
         let (arena, far) = (SlotArena::new(NodeId(0)).unwrap(), 3 << 32);
-        let all = 2..2 + u32::try_from(MOVED_FILES_MAX).unwrap();
+        let all = 2..2 + u32::try_from(MEMORY_FILES_MAX).unwrap();
         for own in all.clone() {
             arena.renumber_memory(own, far + u64::from(own), || panic!("there is room")).unwrap();
         }
         assert_eq!(arena.renumber_memory(9999, far, || all.clone().collect()), None);
         arena.renumber_memory(9999, far, || all.clone().skip(1).collect()).unwrap();
         assert_eq!(
-            [2, 3, 9999].map(|own| arena.shown_memory(own)),
+            [2, 3, 9999].map(|own| arena.0.facts.memory_files.shown(own)),
             [None, Some(far + 3), Some(far)]
         );
     }
@@ -474,7 +362,7 @@ mod tests {
         assert_eq!((arena.shown_number(70), arena.shown_number(71)), (7, 71));
         assert_eq!(arena.shown_link(b"pipe:[70]".to_vec()), b"pipe:[7]");
         assert_eq!(arena.shown_link(b"/tmp/pipe:[70]".to_vec()), b"/tmp/pipe:[70]");
-        let all = 100..99 + u32::try_from(RENUMBERED_MAX).unwrap();
+        let all = 100..99 + u32::try_from(STREAMS_MAX).unwrap();
         for own in all.clone() {
             arena.renumber(Numbered::Pipe, (14, own), own + 1, none).unwrap();
         }

@@ -13,7 +13,6 @@ use dunix_linux::{scm, signal};
 use rustix::thread::futex;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::mem::offset_of;
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
@@ -43,16 +42,12 @@ pub(crate) struct Fabric {
 
 impl Fabric {
     pub(crate) fn new() -> Arc<Fabric> {
-        let arena = Arena::new("test", ARENA_BYTES).unwrap();
+        let arena = Arena::new().unwrap();
         Arc::new(Fabric {
             arena,
             next_slot: AtomicU32::new(0),
             next_tid: AtomicU32::new(4_000_000),
         })
-    }
-
-    fn word(&self, slot: u32, offset: usize) -> &AtomicU32 {
-        self.arena.word((slot as usize * size_of::<Slot>() + offset) / 4).unwrap()
     }
 
     pub(crate) fn new_tid(&self) -> u32 {
@@ -101,7 +96,7 @@ impl Guest {
             Begin::Arrival => (&["arrival"], START_ARRIVAL),
         };
         if flags != 0 {
-            fabric.word(slot, offset_of!(Slot, flags)).store(SLOT_PARK, Ordering::Release);
+            fabric.arena.slots[slot as usize].flags.store(SLOT_PARK, Ordering::Release);
         }
         let mut command = Command::new(shim());
         command.arg0(words[0]).args(&words[1..]);
@@ -141,8 +136,8 @@ impl Guest {
 
     /// Freezes it; the address of each thread's record. `None` if it has ended.
     pub(crate) fn freeze(&mut self) -> Option<BTreeMap<u32, ParkRecordAt>> {
-        self.word(offset_of!(Slot, park_epoch)).fetch_add(1, Ordering::AcqRel);
-        self.word(offset_of!(Slot, flags)).fetch_or(SLOT_PARK, Ordering::AcqRel);
+        self.slot().park_epoch.fetch_add(1, Ordering::AcqRel);
+        self.slot().flags.fetch_or(SLOT_PARK, Ordering::AcqRel);
         let deadline = Instant::now() + PATIENCE;
         let mut parked = BTreeMap::new();
         let mut signalled = std::collections::BTreeSet::new();
@@ -177,7 +172,7 @@ impl Guest {
     }
 
     pub(crate) fn thaw(&self) {
-        self.word(offset_of!(Slot, flags)).fetch_and(!SLOT_PARK, Ordering::AcqRel);
+        self.slot().flags.fetch_and(!SLOT_PARK, Ordering::AcqRel);
         self.advance();
     }
 
@@ -217,7 +212,7 @@ impl Guest {
         self.memory().write(SCRIPT_CALLS, &bytes).unwrap();
         let header = ScriptHeader {
             owner,
-            serial: self.word(offset_of!(Slot, command_seq)).load(Ordering::Acquire) + 1,
+            serial: self.slot().command_seq.load(Ordering::Acquire) + 1,
             count: u32::try_from(calls.len()).unwrap(),
             done: 0,
             finished: 0,
@@ -235,12 +230,12 @@ impl Guest {
         self.child.wait().unwrap()
     }
 
-    fn word(&self, offset: usize) -> &AtomicU32 {
-        self.fabric.word(self.slot, offset)
+    fn slot(&self) -> &Slot {
+        &self.fabric.arena.slots[self.slot as usize]
     }
 
     fn advance(&self) {
-        let word = self.word(offset_of!(Slot, command_seq));
+        let word = &self.slot().command_seq;
         word.fetch_add(1, Ordering::AcqRel);
         let _ = futex::wake(word, futex::Flags::empty(), i32::MAX.cast_unsigned());
     }

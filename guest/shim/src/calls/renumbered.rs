@@ -1,4 +1,4 @@
-//! Pipes, sockets and files of memory that came from another node with their processes: guests see the numbers that they were made with.
+//! Pipes and sockets that came from another node with their processes: guests see the numbers that they were made with.
 
 use crate::doorbell::node_facts;
 use crate::guest::{self, GuestAddr};
@@ -15,30 +15,15 @@ pub(super) fn have_come(device: u32) -> bool {
 
 /// The number of a pipe or socket as guests know it, given by its number here; `None`: it is that.
 pub(super) fn shown(own: u64) -> Option<u64> {
-    let (facts, own) = (node_facts(), u32::try_from(own).ok()?);
-    let used = facts.renumbered_used.load(Ordering::Acquire) as usize;
-    let mut known = facts.renumbered.iter().take(used);
-    let found = known.find(|one| one.own.load(Ordering::Acquire) == own)?;
-    Some(u64::from(found.shown.load(Ordering::Relaxed)))
-}
-
-/// The same of a file of `/dev/shm`.
-pub(super) fn shown_memory(own: u64) -> Option<u64> {
-    let (facts, own) = (node_facts(), u32::try_from(own).ok()?);
-    let used = facts.moved_files_used.load(Ordering::Acquire) as usize;
-    let mut known = facts.moved_files.iter().take(used);
-    let found = known.find(|one| one.own.load(Ordering::Acquire) == own)?;
-    let [low, high] = found.shown.each_ref().map(|half| u64::from(half.load(Ordering::Relaxed)));
-    Some(high << 32 | low)
+    node_facts().streams.shown(own)
 }
 
 /// Puts the number of a pipe or socket into the text of a link that the host has given a guest, of so many bytes; returns how many there are then.
 pub(super) fn rename_link(to: GuestAddr, bytes: u64, room: u64) -> u64 {
     let mut text = [0u8; 32];
     let Some(text) = text.get_mut(..host::to_usize(bytes)) else { return bytes };
-    let is_none = node_facts().renumbered_used.load(Ordering::Relaxed) == 0;
     // What cannot be read or written the guest has unmapped since.
-    if is_none || guest::read_bytes(to, text).is_err() {
+    if node_facts().streams.is_unused() || guest::read_bytes(to, text).is_err() {
         return bytes;
     }
     let numbered = proc_path::numbered(text);

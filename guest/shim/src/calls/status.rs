@@ -12,8 +12,7 @@ use crate::host;
 use crate::park;
 use crate::process::has_daemon;
 use crate::thread::Thread;
-use core::sync::atomic::{AtomicU32, Ordering};
-use dunix_guest_abi::arena::{NAMED_MEMORY, join_device, shown_file, split_device};
+use dunix_guest_abi::arena::{join_device, split_device};
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
@@ -54,23 +53,12 @@ pub(super) fn describes(number: u64) -> bool {
 /// Whether the host's answers are not the guest's.
 pub(crate) fn is_translated() -> bool {
     let facts = node_facts();
-    let is_any = |fact: &AtomicU32| fact.load(Ordering::Relaxed) != 0;
-    has_daemon() && (is_any(&facts.devices_used) || is_any(&facts.renumbered_used))
+    has_daemon() && !(facts.devices.is_unused() && facts.streams.is_unused())
 }
 
 /// The fabric's number of a file system that has another one at each node; both as the kernel packs them.
 pub(crate) fn fabrics_device(own: u32) -> Option<u32> {
-    let facts = node_facts();
-    let used = facts.devices_used.load(Ordering::Relaxed) as usize;
-    let mut devices = facts.devices.iter().take(used);
-    let device = devices.find(|device| device.own.load(Ordering::Acquire) == own)?;
-    Some(device.fabrics.load(Ordering::Relaxed))
-}
-
-/// The number that guests see of a file, in a file system that they see as `fabrics`.
-fn file_of(own: u64, fabrics: u32) -> u64 {
-    let moved = if fabrics == NAMED_MEMORY { renumbered::shown_memory(own) } else { None };
-    moved.unwrap_or_else(|| shown_file(own, fabrics, node_facts().node.load(Ordering::Relaxed)))
+    node_facts().devices.shown(own.into()).map(host::uint_arg)
 }
 
 /// Puts the fabric's number of a file system into what the host has told a guest by this call.
@@ -97,10 +85,10 @@ pub(crate) fn translate(thread: &Thread, number: u64, args: [u64; 6]) {
     let shown =
         if is_split { u64::from(major) | u64::from(minor) << 32 } else { u64::from(fabrics) };
     let _ = guest::write(at, &shown);
-    if let Ok(own) = guest::read::<u64>(inode)
-        && file_of(own, fabrics) != own
-    {
-        let _ = guest::write(inode, &file_of(own, fabrics));
+    let Ok(own) = guest::read::<u64>(inode) else { return };
+    let shown = node_facts().shown_file(own, fabrics);
+    if shown != own {
+        let _ = guest::write(inode, &shown);
     }
 }
 
@@ -111,7 +99,7 @@ pub(crate) fn translated(mut stat: Stat) -> Stat {
         stat.ino = renumbered::shown(stat.ino).unwrap_or(stat.ino);
     }
     if let Some(fabrics) = fabrics_device(own) {
-        (stat.dev, stat.ino) = (u64::from(fabrics), file_of(stat.ino, fabrics));
+        (stat.dev, stat.ino) = (u64::from(fabrics), node_facts().shown_file(stat.ino, fabrics));
     }
     stat
 }

@@ -1,0 +1,90 @@
+//! A table in the [arena](crate::arena) of things that guests know by another number than this node's kernel does.
+//!
+//! The daemon's threads write it and guests read it, all without a lock.
+
+use core::sync::atomic::{AtomicU32, Ordering};
+
+/// Up to `N` pairs of numbers.
+#[repr(C)]
+pub struct Renumbering<const N: usize> {
+    /// How many entries may be in use.
+    used: AtomicU32,
+    entries: [Entry; N],
+}
+
+#[repr(C)]
+struct Entry {
+    /// This node's number, [`FREE`] or [`TAKEN`].
+    own: AtomicU32,
+    /// What guests see: the lower half and the upper.
+    shown: [AtomicU32; 2],
+}
+
+const FREE: u32 = 0;
+/// Somebody is filling the entry in.
+const TAKEN: u32 = u32::MAX;
+
+/// A [`Renumbering`] has no room.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Full;
+
+impl<const N: usize> Renumbering<N> {
+    /// Whether nothing was ever added.
+    #[must_use]
+    pub fn is_unused(&self) -> bool {
+        self.used.load(Ordering::Relaxed) == 0
+    }
+
+    /// What guests see in the place of a number of this node; `None`: that number.
+    #[must_use]
+    pub fn shown(&self, own: u64) -> Option<u64> {
+        let own = u32::try_from(own).ok().filter(|own| ![FREE, TAKEN].contains(own))?;
+        Some(self.in_use().find(|entry| entry.own.load(Ordering::Acquire) == own)?.shown())
+    }
+
+    /// All pairs: this node's number, and what guests see.
+    pub fn pairs(&self) -> impl Iterator<Item = (u32, u64)> {
+        let all = self.in_use().map(|entry| (entry.own.load(Ordering::Acquire), entry.shown()));
+        all.filter(|(own, _)| ![FREE, TAKEN].contains(own))
+    }
+
+    /// Has guests see `shown` in the place of `own`.
+    ///
+    /// # Errors
+    /// There are `N` pairs.
+    pub fn add(&self, own: u32, shown: u64) -> Result<(), Full> {
+        let mut all = (1..).zip(&self.entries);
+        let (used, entry) = all.find(|(_, entry)| entry.swap(FREE, TAKEN)).ok_or(Full)?;
+        for (half, bits) in entry.shown.iter().zip([shown, shown >> 32]) {
+            half.store((bits & 0xffff_ffff) as u32, Ordering::Relaxed);
+        }
+        entry.own.store(own, Ordering::Release);
+        self.used.fetch_max(used, Ordering::Release);
+        Ok(())
+    }
+
+    /// Forgets the pairs whose number of this node is gone.
+    pub fn remove(&self, is_gone: impl Fn(u32) -> bool) {
+        for entry in self.in_use() {
+            let own = entry.own.load(Ordering::Acquire);
+            if own != TAKEN && is_gone(own) {
+                entry.swap(own, FREE);
+            }
+        }
+    }
+
+    fn in_use(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().take(self.used.load(Ordering::Acquire) as usize)
+    }
+}
+
+impl Entry {
+    fn swap(&self, old: u32, new: u32) -> bool {
+        self.own.compare_exchange(old, new, Ordering::AcqRel, Ordering::Relaxed).is_ok()
+    }
+
+    fn shown(&self) -> u64 {
+        let [low, high] = self.shown.each_ref().map(|half| half.load(Ordering::Relaxed));
+        u64::from(high) << 32 | u64::from(low)
+    }
+}
