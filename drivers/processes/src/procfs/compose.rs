@@ -74,7 +74,7 @@ impl About {
         }
     }
 
-    /// What the host would say in `stat`, had it the process: of zombies, and those that start.
+    /// What the host would say in `stat`, had it the process: of zombies, and those that start or end.
     fn bare_stat(&self) -> String {
         let letter = if self.process.state == RunState::Zombie { 'Z' } else { 'S' };
         // Beyond what is rewritten, one thread, and all else nothing.
@@ -167,10 +167,13 @@ impl Node {
         }
         let pid = self.look(|state| state.table.process_of(id)).ok_or(Errno::SRCH)?;
         let about = self.about(id, pid, terminal)?;
-        let Some(host) = about.process.host_pid else {
-            let contents = bare(&about, question)?;
+        let without_host = || {
             let uid = about.process.uid;
-            return Ok(ProcFile { uid, gid: uid, mode: 0, contents });
+            Ok(ProcFile { uid, gid: uid, mode: 0, contents: bare(&about, question)? })
+        };
+        let is_ending = self.look(|state| state.locals.get(&pid).is_some_and(|it| it.is_ending));
+        let Some(host) = about.process.host_pid.filter(|_| !is_ending) else {
+            return without_host();
         };
         let thread = match self.look(|state| state.table.to_host(id)).ok_or(Errno::SRCH)? {
             HostTarget::Process(host) | HostTarget::Thread { thread: host, .. } => host,
@@ -187,14 +190,15 @@ impl Node {
         } else {
             Ok(Vec::new())
         };
+        let is_reaped = (owner.is_err() || contents.is_err())
+            && !std::fs::exists(format!("/proc/{host}")).unwrap_or(true);
         // It may have left while it was read, and its number at the host have become another's.
         if self.look(|state| state.host_pid(pid)) != Some(host) {
             return Err(Errno::SRCH);
         }
-        // Its end is about to be known here.
-        let is_reaped = || !std::fs::exists(format!("/proc/{host}")).unwrap_or(true);
-        if (owner.is_err() || contents.is_err()) && is_reaped() {
-            return Err(Errno::SRCH);
+        if is_reaped {
+            // Its end is about to be known here.
+            return without_host();
         }
         let (owner, contents) = (owner?, contents?);
         let (uid, gid) = (guest(owner.uid()), guest(owner.gid()));

@@ -32,7 +32,7 @@ use std::time::Duration;
 /// How long a node may take to answer; one that does not is left out of a list.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
 /// How often a process is followed that moves on before it could be asked.
-const FOLLOWED_MAX: usize = 12;
+const FOLLOWED_MAX: usize = 8;
 /// Threads that take the kernel's requests; none of them waits for an answer.
 const THREADS: usize = 1;
 
@@ -123,7 +123,7 @@ impl Node {
             return self.proc_file(question.clone()).await.map(|file| (file, self.id));
         }
         let mut near = near;
-        for turn in 0..FOLLOWED_MAX {
+        for _ in 0..FOLLOWED_MAX {
             let is_guess = near.is_some();
             let node = match near.take() {
                 Some(node) => node,
@@ -131,11 +131,7 @@ impl Node {
             };
             match self.file_at(node, question).await {
                 // It has moved, or ended: its number's leaser knows.
-                Err(Errno::SRCH) if turn < 2 => {}
-                // Or will: the news is on its way.
-                Err(Errno::SRCH) => {
-                    tokio::time::sleep(Duration::from_millis(1 << (turn - 2))).await
-                }
+                Err(Errno::SRCH) => {}
                 // It may have left in time.
                 Err(Errno::IO) if is_guess => {}
                 result => return result.map(|file| (file, node)),

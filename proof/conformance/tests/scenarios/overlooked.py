@@ -764,4 +764,11 @@ def edged():
     print(left, flush=True), ours.shutdown(socket.SHUT_RDWR), os.wait()
 
 
+def ending():
+    """proc(5): a process is there until it is waited for, also if it has ended elsewhere while what it wrote is on its way."""
+    with subprocess.Popen(["head", "-c200000", "/dev/zero"], stdout=subprocess.PIPE) as writer:
+        select.select([writer.stdout], [], [])
+        print({time.sleep(0.002) or open(f"/proc/{writer.pid}/comm").read() for _ in range(100)}, len(writer.stdout.read()))
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
