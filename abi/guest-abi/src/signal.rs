@@ -8,6 +8,8 @@
 /// `si_code` on the wire is `CODE_BASE - real` for a real `si_code` in `SI_TKILL..=SI_KERNEL`.
 pub const CODE_BASE: i32 = -0x4400;
 
+/// Sent by kill(2).
+pub const SI_USER: i32 = 0;
 /// Sent by tgkill(2).
 pub const SI_TKILL: i32 = -6;
 /// Sent by the kernel.

@@ -6,6 +6,7 @@
 
 use crate::arch::frame::SigInfo;
 use crate::host;
+use crate::signal::deliver;
 use dunix_guest_abi::signal::SI_KERNEL;
 use dunix_shim_core::signal::SIGALRM;
 use dunix_shim_core::time::{Time, standing};
@@ -81,12 +82,7 @@ fn set(period: u64, left: u64) -> Result<(), Errno> {
     Ok(())
 }
 
-/// As the kernel's own: the first thread may send it to its process under the kernel's code.
+/// As the kernel's own.
 fn queue_alarm() -> Result<(), Errno> {
-    let signal = SIGALRM.cast_signed();
-    let info = SigInfo { signal, errno: 0, code: SI_KERNEL, pad: 0, fields: [0; 14] };
-    let args = [u64::from(host::getpid()), u64::from(SIGALRM), &raw const info as u64, 0, 0, 0];
-    // SAFETY: reads the structure.
-    unsafe { host::call(nr::RT_SIGQUEUEINFO, args) }?;
-    Ok(())
+    deliver::send_process(&SigInfo::new(SIGALRM, SI_KERNEL)).map(drop)
 }

@@ -5,14 +5,12 @@ use crate::arch::frame::SigInfo as KernelInfo;
 use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::signal::{deliver, from_own};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_KILL, OP_TGKILL, SigInfo};
-use dunix_guest_abi::signal::encode;
+use dunix_guest_abi::signal::{SI_TKILL, SI_USER};
 use dunix_shim_core::signal::SIGNAL_MAX;
 use dunix_shim_core::{Errno, nr};
-
-const SI_USER: i32 = 0;
-const SI_TKILL: i32 = -6;
 
 /// Handles a call that sends a signal.
 pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option<Answer> {
@@ -21,8 +19,8 @@ pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option
         nr::TGKILL | nr::RT_TGSIGQUEUEINFO if host::int_arg(args[0]) == 0 => Err(Errno::EINVAL),
         nr::TGKILL => tgkill(thread, args[0], args[1], args[2]),
         nr::TKILL => tgkill(thread, 0, args[0], args[1]),
-        nr::RT_SIGQUEUEINFO => queue(OP_KILL, [args[0], args[1]], GuestAddr(args[2])),
-        nr::RT_TGSIGQUEUEINFO => tgqueue(args[0], args[1], args[2], GuestAddr(args[3])),
+        nr::RT_SIGQUEUEINFO => queue(thread, args[0], args[1], GuestAddr(args[2])),
+        nr::RT_TGSIGQUEUEINFO => tgqueue(thread, [args[0], args[1]], args[2], GuestAddr(args[3])),
         _ => return None,
     };
     Some(result.into())
@@ -37,14 +35,14 @@ pub(super) fn check_signal(signal: u64) -> Result<u32, Errno> {
 fn kill(thread: &Thread, pid: i32, signal: u64) -> Result<u64, Errno> {
     let signal = check_signal(signal)?;
     if pid > 0 && pid.unsigned_abs() == thread.process().pid() {
-        return send_own(thread, signal, SI_USER);
+        return kill_own(thread, signal);
     }
     ring(OP_KILL, [host::fd_arg(pid), u64::from(signal), 0, 0])
 }
 
 /// Sends a signal to the own process.
 pub(super) fn kill_own(thread: &Thread, signal: u32) -> Result<u64, Errno> {
-    send_own(thread, signal, SI_USER)
+    deliver::send_process(&from_own(thread, signal, SI_USER))
 }
 
 /// Sends a signal to a process by its number.
@@ -60,30 +58,9 @@ fn tgkill(thread: &Thread, tgid: u64, tid: u64, signal: u64) -> Result<u64, Errn
         return Err(Errno::EINVAL);
     }
     if id == thread.tid.get() && (group == 0 || group == thread.process().pid()) {
-        return send_own(thread, signal, SI_TKILL);
+        return deliver::send_thread(&from_own(thread, signal, SI_TKILL));
     }
     ring(OP_TGKILL, [u64::from(group), u64::from(id), u64::from(signal), 0])
-}
-
-/// Sends to the own process (`SI_USER`) or thread (`SI_TKILL`), under the fabric's name.
-fn send_own(thread: &Thread, signal: u32, code: i32) -> Result<u64, Errno> {
-    // SAFETY: no effect.
-    let uid = unsafe { host::call(nr::GETUID, [0; 6]) }.unwrap_or(0);
-    let mut fields = [0u64; 14];
-    fields[0] = u64::from(thread.process().pid()) | uid << 32;
-    let (pid, tid) = (u64::from(host::getpid()), u64::from(host::gettid()));
-    // Only the first thread may queue to the process under a code of the kernel's.
-    let shown = if code == SI_USER && pid != tid { encode(code) } else { code };
-    let info = KernelInfo { signal: signal.cast_signed(), errno: 0, code: shown, pad: 0, fields };
-    let at = &raw const info as u64;
-    // SAFETY: reads the structure.
-    unsafe {
-        if code == SI_USER {
-            host::call(nr::RT_SIGQUEUEINFO, [pid, u64::from(signal), at, 0, 0, 0])
-        } else {
-            host::call(nr::RT_TGSIGQUEUEINFO, [pid, tid, u64::from(signal), at, 0, 0])
-        }
-    }
 }
 
 /// What a signal carries, which must be this one.
@@ -92,11 +69,10 @@ pub(super) fn carried_with(signal: u32, at: GuestAddr) -> Result<SigInfo, Errno>
     if info.signal.unsigned_abs() != signal {
         return Err(Errno::EINVAL);
     }
-    carried(at)
+    carried(&info)
 }
 
-fn carried(at: GuestAddr) -> Result<SigInfo, Errno> {
-    let info: KernelInfo = guest::read(at)?;
+fn carried(info: &KernelInfo) -> Result<SigInfo, Errno> {
     if info.code >= 0 || info.code == SI_TKILL {
         return Err(Errno::EPERM);
     }
@@ -109,20 +85,29 @@ fn carried(at: GuestAddr) -> Result<SigInfo, Errno> {
     })
 }
 
-fn queue(op: u64, [pid, signal]: [u64; 2], info: GuestAddr) -> Result<u64, Errno> {
-    let signal = check_signal(signal)?;
-    let info = carried(info)?;
-    let pid = host::fd_arg(host::int_arg(pid));
+/// What a thread sends itself may have any code: handlers of crashes raise again what they have caught (rt_sigqueueinfo(2)).
+fn made_up(signal: u32, info: &KernelInfo) -> KernelInfo {
+    KernelInfo { signal: signal.cast_signed(), is_made_up: u32::from(info.code > 0), ..*info }
+}
+
+fn queue(thread: &Thread, pid: u64, signal: u64, info: GuestAddr) -> Result<u64, Errno> {
+    let (pid, signal, info) = (host::uint_arg(pid), check_signal(signal)?, guest::read(info)?);
+    if pid == thread.tid.get() {
+        return deliver::send_process(&made_up(signal, &info));
+    }
+    let info = carried(&info)?;
     if pid.cast_signed() <= 0 {
         // Unlike kill(2) it knows no groups.
         return Err(Errno::ESRCH);
     }
-    ring(op, [pid, u64::from(signal), &raw const info as u64, 0])
+    kill_other(pid, signal, Some(&info))
 }
 
-fn tgqueue(tgid: u64, tid: u64, signal: u64, info: GuestAddr) -> Result<u64, Errno> {
-    let signal = check_signal(signal)?;
-    let info = carried(info)?;
-    let (tgid, tid) = (u64::from(host::uint_arg(tgid)), u64::from(host::uint_arg(tid)));
+fn tgqueue(thread: &Thread, ids: [u64; 2], signal: u64, info: GuestAddr) -> Result<u64, Errno> {
+    let (ids, signal, info) = (ids.map(host::uint_arg), check_signal(signal)?, guest::read(info)?);
+    if ids == [thread.process().pid(), thread.tid.get()] {
+        return deliver::send_thread(&made_up(signal, &info));
+    }
+    let ([tgid, tid], info) = (ids.map(u64::from), carried(&info)?);
     ring(OP_TGKILL, [tgid, tid, u64::from(signal), &raw const info as u64])
 }

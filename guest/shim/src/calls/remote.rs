@@ -4,7 +4,7 @@ use super::epoll::Watches;
 use super::rest::Transfer;
 use super::socket::{self, Sender};
 use super::{Answer, descriptor, file_limit, limit, prompt, spread, status, terminal};
-use crate::arch::frame::{Context, SigInfo};
+use crate::arch::frame::Context;
 use crate::arch::gadget;
 use crate::doorbell::{Wake, ring_raw, slot, wait_event};
 use crate::guest::{self, GuestAddr};
@@ -19,6 +19,7 @@ use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, AS_ONE, CONNECTED_ITSELF, GO_HOME, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL,
     REMOTE_BACKGROUND, REMOTE_BYTES_MAX, REMOTE_NOT, RemoteCall,
 };
+use dunix_guest_abi::signal::SI_USER;
 use dunix_shim_core::fcntl::{
     F_GETFD, F_GETFL, F_SETFD, F_SETFL, F_SETSIG, O_ACCMODE, O_ASYNC, O_PATH, O_RDONLY, O_WRONLY,
 };
@@ -596,12 +597,7 @@ pub(crate) fn link(thread: &Thread, mask: SigSet, fd: i32, buffer: [u64; 2]) -> 
 
 /// The kernel would have sent this signal with an error; it comes when the guest's mask is back.
 fn raise(thread: &Thread, signal: u32) {
-    let mut fields = [0u64; 14];
-    // SAFETY: no effect.
-    let user = unsafe { host::call(nr::GETUID, [0; 6]) }.unwrap_or(0);
-    fields[0] = u64::from(thread.process().pid()) | user << 32;
-    let info = SigInfo { signal: signal.cast_signed(), errno: 0, code: 0, pad: 0, fields };
-    deliver::send_self(&info);
+    deliver::send_self(&crate::signal::from_own(thread, signal, SI_USER));
 }
 
 /// Asks the home what is ready now on a remote descriptor: poll(2)'s `revents`.

@@ -171,7 +171,7 @@ pub(crate) fn tail_of_trap(rip: u64) -> Option<u64> {
 
 /// Sets right what meets the inside of a rewritten site; `false` if the fault is the guest's own.
 pub(crate) fn repair(context: &mut Context, info: &SigInfo) -> bool {
-    if info.signal.unsigned_abs() != SIGILL || info.code <= 0 {
+    if info.signal.unsigned_abs() != SIGILL || !info.is_kernels() {
         return false;
     }
     let rip = context.regs.rip;

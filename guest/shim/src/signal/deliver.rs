@@ -80,10 +80,9 @@ fn by_default(context: &mut Context, info: &SigInfo) {
     }
 }
 
-/// Queues a signal to the calling thread, with all that it carried.
+/// Queues a signal to the calling thread, with all that it carried; it is lost if too many wait.
 pub(crate) fn send_self(info: &SigInfo) {
-    // To oneself every code is allowed.
-    let _ = queue(host::gettid().into(), info);
+    let _ = send_thread(info);
 }
 
 /// The same for a signal that is to wait until the guest's are accepted.
@@ -102,11 +101,28 @@ pub(super) fn send_later(thread: &Thread, info: &SigInfo) {
 
 /// Queues a signal to a thread of this process, by its number at the host, as the daemon would.
 pub(super) fn send_to(thread: u64, info: &SigInfo) -> Result<u64, Errno> {
+    queue(thread, &disguised(info))
+}
+
+/// Queues a signal to the calling process.
+pub(crate) fn send_process(info: &SigInfo) -> Result<u64, Errno> {
+    // Only its first thread may use every code.
+    let info = if host::gettid() == host::getpid() { *info } else { disguised(info) };
+    let (signal, info) = (info.signal.unsigned_abs().into(), &raw const info as u64);
+    // SAFETY: reads `info`.
+    unsafe { host::call(nr::RT_SIGQUEUEINFO, [host::getpid().into(), signal, info, 0, 0, 0]) }
+}
+
+/// Queues a signal to the calling thread; `EAGAIN` if too many wait.
+pub(crate) fn send_thread(info: &SigInfo) -> Result<u64, Errno> {
+    // To oneself every code is allowed. But what looks like a fault the kernel would deliver with the next trap, blocked or not.
+    queue(host::gettid().into(), &if info.is_made_up == 0 { *info } else { disguised(info) })
+}
+
+/// With a code that the kernel takes from others.
+fn disguised(info: &SigInfo) -> SigInfo {
     let is_refused = info.code >= 0 || info.code == SI_TKILL;
-    queue(
-        thread,
-        &SigInfo { code: if is_refused { encode(info.code) } else { info.code }, ..*info },
-    )
+    SigInfo { code: if is_refused { encode(info.code) } else { info.code }, ..*info }
 }
 
 fn queue(thread: u64, info: &SigInfo) -> Result<u64, Errno> {
@@ -153,7 +169,7 @@ fn deliver_noted(thread: &Thread, context: &mut Context) {
         let Some(info) = slot else { continue };
         let number = info.signal.unsigned_abs();
         // Somebody may have sent what is let in for faults of the shim's own.
-        let was_let_in = is_first && !(info.code <= 0 && SYNCHRONOUS.has(number));
+        let was_let_in = is_first && (info.is_kernels() || !SYNCHRONOUS.has(number));
         if was_let_in || !veil::with(thread, context.mask).has(number) || number == SIGSTOP {
             to_guest(thread, context, info);
             *slot = None;

@@ -98,8 +98,7 @@ extern "C" fn entry(signal: i32, info: *mut SigInfo, context: *mut Context) {
 }
 
 fn caught(thread: &Thread, signal: i32, info: &mut SigInfo, context: &mut Context) {
-    if signal.unsigned_abs() == SIGSYS && info.code == SYS_SECCOMP && trapped(thread, info, context)
-    {
+    if is_verdict(info) && trapped(thread, info, context) {
         return;
     }
     if let Some(go_on) = copy::fixup(context.regs.rip).filter(|_| is_fault(info)) {
@@ -212,12 +211,17 @@ fn is_trapped_class(context: &Context) -> bool {
 
 /// Whether the processor raised it here and now, rather than a sender.
 pub(crate) fn is_fault(info: &SigInfo) -> bool {
-    info.code > 0 && matches!(info.signal.unsigned_abs(), SIGSEGV | SIGBUS | 4 | 5 | 8)
+    info.is_kernels() && matches!(info.signal.unsigned_abs(), SIGSEGV | SIGBUS | 4 | 5 | 8)
 }
 
 /// Whether it ends who blocks or ignores it: a fault, or the verdict of a filter.
 fn is_forced(info: &SigInfo) -> bool {
-    is_fault(info) || info.signal.unsigned_abs() == SIGSYS && info.code == SYS_SECCOMP
+    is_fault(info) || is_verdict(info)
+}
+
+/// Whether a filter has raised it.
+fn is_verdict(info: &SigInfo) -> bool {
+    info.is_kernels() && info.signal.unsigned_abs() == SIGSYS && info.code == SYS_SECCOMP
 }
 
 /// Lets a context in the stub, before its call, look as if it were on the guest's own call, or
@@ -282,6 +286,15 @@ pub(crate) fn restore_code(info: &mut SigInfo) {
 pub(crate) fn writer_of(signal: u32, code: i32, sender: u32) -> Option<u32> {
     let is_own = is_writers(signal, code) && sender == host::getpid();
     is_own.then(|| Thread::current().process().pid())
+}
+
+/// A signal with this process for its sender, under the fabric's name.
+pub(crate) fn from_own(thread: &Thread, signal: u32, code: i32) -> SigInfo {
+    // SAFETY: no effect.
+    let user = unsafe { host::call(nr::GETUID, [0; 6]) }.unwrap_or(0);
+    let mut info = SigInfo::new(signal, code);
+    info.fields[SENDER] = u64::from(thread.process().pid()) | user << 32;
+    info
 }
 
 /// `si_pid` is the low half of this word of a signal's fields, `si_uid` the other.

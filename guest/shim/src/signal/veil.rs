@@ -73,6 +73,8 @@ impl Held {
         held.key.store(Key::FREE, SeqCst);
         let mut info = SigInfo::new(host::uint_arg(key.0 & 0xff), host::int_arg(code));
         (info.fields[0], info.fields[1]) = (sender, value);
+        // What the kernel raises is not held.
+        info.is_made_up = u32::from(info.is_kernels());
         Some(info)
     }
 }

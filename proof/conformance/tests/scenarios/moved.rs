@@ -67,6 +67,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("conditions_inherit_priority", |lab| overlooked(lab, "requeued")),
     Scenario::new("waits_end_without_zombies", |lab| overlooked(lab, "unreaped")),
     Scenario::new("semaphores_stay_themselves", |lab| overlooked(lab, "semaphore")),
+    Scenario::new("signals_are_raised_again", |lab| overlooked(lab, "reraised")),
     Scenario::new("who_ends_is_still_there", |lab| overlooked(lab, "ending")),
     Scenario::new("no_edge_is_lost", |lab| overlooked(lab, "edged")),
     Scenario::new("calls_find_the_pages_of_a_memfd", |lab| unmapped(lab, "memfd")),

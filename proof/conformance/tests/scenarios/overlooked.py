@@ -764,6 +764,22 @@ def edged():
     print(left, flush=True), ours.shutdown(socket.SHUT_RDWR), os.wait()
 
 
+def reraised():
+    """rt_sigqueueinfo(2): a thread may send itself, and nobody else, a signal as the kernel would; that is no fault."""
+    TO_PROCESS, TO_THREAD, libc = 129, 297, ctypes.CDLL(None, use_errno=True)
+    def send(number, code, *to):
+        return libc.syscall(TO_THREAD if to[1:] else TO_PROCESS, *to, number, struct.pack("iiiiQ104x", number, 0, code, 0, 0)) and ctypes.get_errno()
+    move()
+    for number in signal.SIGSEGV, signal.SIGILL, signal.SIGSYS, signal.SIGUSR1:
+        for to in [os.getpid()], [os.getpid()] * 2:
+            signal.pthread_sigmask(signal.SIG_BLOCK, [number])
+            print(send(number, 1, *to), signal.sigtimedwait([number], 10).si_code, send(number, 1, *[os.getppid()] * len(to)), flush=True)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, [number])
+        if os.fork() == 0:
+            resource.setrlimit(resource.RLIMIT_CORE, (0, 0)), send(number, 1, os.getpid(), os.getpid()), os._exit(0)
+        print(os.wait()[1] & 127)
+
+
 def ending():
     """proc(5): a process is there until it is waited for, also if it has ended elsewhere while what it wrote is on its way."""
     with subprocess.Popen(["head", "-c200000", "/dev/zero"], stdout=subprocess.PIPE) as writer:

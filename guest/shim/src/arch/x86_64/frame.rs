@@ -93,14 +93,20 @@ pub(crate) struct SigInfo {
     pub(crate) signal: i32,
     pub(crate) errno: i32,
     pub(crate) code: i32,
-    pub(crate) pad: i32,
+    /// Padding, which the kernel hands on. Not 0: the guest has [made it up](SigInfo::is_kernels).
+    pub(crate) is_made_up: u32,
     pub(crate) fields: [u64; 14],
 }
 
 impl SigInfo {
     /// A signal that carries nothing but its `si_code`.
     pub(crate) const fn new(signal: u32, code: i32) -> SigInfo {
-        SigInfo { signal: signal.cast_signed(), errno: 0, code, pad: 0, fields: [0; 14] }
+        SigInfo { signal: signal.cast_signed(), errno: 0, code, is_made_up: 0, fields: [0; 14] }
+    }
+
+    /// Whether the kernel has raised it. A thread may send itself one that looks so (rt_sigqueueinfo(2)).
+    pub(crate) const fn is_kernels(&self) -> bool {
+        self.code > 0 && self.is_made_up == 0
     }
 }
 
