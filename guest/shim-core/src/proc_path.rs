@@ -148,6 +148,17 @@ pub fn own_descriptor(path: &[u8], own: u32) -> Option<u32> {
     }
 }
 
+/// Reads the path of what is told of a descriptor of the caller: `/proc/self/fdinfo/N`, and the same by `own`, its PID.
+#[must_use]
+pub fn own_descriptor_info(path: &[u8], own: u32) -> Option<u32> {
+    let by_name = [&b"/proc/self"[..], b"/proc/thread-self"].map(|own| path.strip_prefix(own));
+    let by_number = || match parse(path, own)? {
+        ProcPath::Process { pid, rest } if pid == own => Some(rest),
+        _ => None,
+    };
+    number(by_name[0].or(by_name[1]).or_else(by_number)?.strip_prefix(b"/fdinfo/")?)
+}
+
 /// Reads `/fd/<fd>`, as it follows the folder of a process.
 #[must_use]
 pub fn descriptor(rest: &[u8]) -> Option<u32> {

@@ -2,7 +2,7 @@
 
 use super::program::Way;
 use super::{
-    Answer, blocking_here, by_name, descriptor, device, exec, ipc, memory_names, proc_far,
+    Answer, blocking_here, by_name, descriptor, device, exec, ipc, memory_names, pidfd, proc_far,
     proc_text, program, remote, renumbered, status, terminal, terminal_names,
 };
 use crate::arch::frame::Context;
@@ -300,6 +300,10 @@ fn open_text(thread: &Thread, mask: SigSet, path: &[u8], flags: u64) -> Option<A
         return proc_text::has_room().then(|| Path::join(&[path]).and_then(open).into());
     }
     let own = thread.process().pid();
+    if let Some(fd) = proc_path::own_descriptor_info(path, own) {
+        let subject = pidfd::subject(thread, fd.into()).ok().filter(|_| proc_text::has_room())?;
+        return Some(pidfd::open_info(subject, fd, flags).into());
+    }
     let ProcPath::Process { pid, rest } = proc_path::parse(path, own)? else { return None };
     if pid == own && proc_text::is_mounts(rest) {
         return proc_text::has_room().then(|| proc_text::open_mounts(flags).into());

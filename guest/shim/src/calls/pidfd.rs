@@ -3,7 +3,7 @@
 //! The daemon makes them and knows which process each is about, wherever that runs.
 
 use super::remote::{self, Attempt};
-use super::{Answer, descriptor, kill, memory, other, socket};
+use super::{Answer, descriptor, kill, memory, other, path, proc_text, socket};
 use crate::arch::frame::Context;
 use crate::doorbell::{ring, ring_until_done};
 use crate::guest::GuestAddr;
@@ -72,6 +72,29 @@ pub(crate) fn subject(thread: &Thread, fd: u64) -> Result<Subject, Errno> {
     let found = answer.unwrap_or_else(|| ring(OP_PIDFD, [number, 0, 0, 0]));
     let found = found.map_err(|_| Errno::EBADF)?;
     Ok(Subject { pid: host::uint_arg(found), has_ended: found & PIDFD_ENDED != 0 })
+}
+
+/// Opens what `/proc/self/fdinfo` tells of such a descriptor, where pidfd_getpid(3) looks for its process.
+///
+/// # Errors
+/// What opening or reading the host's text reports.
+#[inline(never)] // Its path would be on the stack of every call.
+pub(super) fn open_info(subject: Subject, fd: u32, flags: u64) -> Result<u64, Errno> {
+    let name = path::named(b"/proc/thread-self/fdinfo/", fd.into(), b"")?;
+    let (mut text, mut digits) = ([0u8; 256], [0u8; 12]);
+    let file = host::openat(host::AT_FDCWD, name.with_zero(), host::O_CLOEXEC)?;
+    let got = host::pread(file, &mut text, 0);
+    host::close(file);
+    let text = &text[..got?];
+    let is_reaped =
+        subject.has_ended && kill::kill_other(subject.pid, 0, None) == Err(Errno::ESRCH);
+    let used = proc_path::write_number(subject.pid.into(), &mut digits).unwrap_or(0);
+    let pid = if is_reaped { b"-1" } else { &digits[..used] };
+    let info = proc_text::memory_file(b"", flags)?;
+    for part in [text, b"Pid:\t", pid, b"\nNSpid:\t", pid, b"\n"] {
+        host::write_all(host::int_arg(info), part);
+    }
+    proc_text::rewind(info).map(|()| info)
 }
 
 /// pidfd_getfd(2).

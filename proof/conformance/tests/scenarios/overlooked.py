@@ -787,4 +787,16 @@ def ending():
         print({time.sleep(0.002) or open(f"/proc/{writer.pid}/comm").read() for _ in range(100)}, len(writer.stdout.read()))
 
 
+def identified():
+    """pidfd_getpid(3): what is told of a descriptor for a process names that, until it has been waited for."""
+    def named():
+        return [int(line.split()[1]) for line in open(f"/proc/self/fdinfo/{handle}") if line.startswith(("Pid:", "NSpid:"))]
+    if (child := os.fork()) == 0:
+        signal.pause()
+    handle = os.pidfd_open(child)
+    print(named() == [child] * 2), move(), print(named() == [child] * 2)
+    os.kill(child, signal.SIGKILL), select.select([handle], [], [])
+    print(named() == [child] * 2, os.wait()[1], named())
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
