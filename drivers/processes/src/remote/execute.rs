@@ -65,7 +65,8 @@ impl Node {
         cancelled: Arc<Notify>,
     ) -> CallOutcome {
         let (ticket, called) = (request.ticket, request.object);
-        let demand = Demand::of(&request.call);
+        let demand =
+            self.homes.get(called).and_then(|object| Demand::of(&request.call, object.purpose));
         let outcome = match request.call {
             CallArguments::At { place, call } => {
                 let request = RemoteCallRequest { call: *call, ..request };
@@ -75,8 +76,8 @@ impl Node {
         };
         self.homes.end_call(from, ticket);
         let mut outcome = outcome.unwrap_or_else(failed);
-        let used_up = demand.map_or(0, |demand| demand.used_up(outcome.value));
-        outcome.ready = self.homes.watches.changes_for(from, called, used_up);
+        let found = demand.and_then(|demand| demand.finding(outcome.value));
+        outcome.ready = self.homes.watches.changes_for(from, called, found);
         outcome
     }
 

@@ -6,15 +6,15 @@
 //!      `---- a call's answer: not ready any more ---'  (with the answer, watched again)
 //! ```
 //! Each node is told what it does not know yet: an object that stays ready costs nothing, however
-//! much goes through it. But one that a call has [used up](Demand) and that is ready again when it is looked at is news:
-//! its caller may wait for an edge. Invariant: an object is in the epoll set with exactly the events that some
-//! node believes not to hold, so that none of them is missed.
+//! much goes through it. But who has [found the end](Finding) of what is there may wait for an edge: whatever comes after that is news.
+//! Invariant: an object is in the epoll set with exactly the events that are news to some node, so that none of them is missed.
 
 use super::Homes;
-use super::homes::Object;
+use super::homes::{Object, Purpose};
 use crate::node::{Node, lock};
 use dunix_ids::NodeId;
 use dunix_linux::{Errno, Result};
+use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::{CallArguments, ProcessesMessage, Readiness};
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -54,38 +54,53 @@ struct Watched {
     object: Arc<Object>,
     /// What each node was told last.
     told: BTreeMap<NodeId, u16>,
+    /// Those that have peeked at all there was, since there was nothing last.
+    peekers: BTreeSet<NodeId>,
     /// What the epoll set waits for.
     armed: u16,
 }
 
-/// What a call wants of its object: an event, and so many bytes.
+/// The end of what is ready, as a call has found it (epoll(7)).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Finding {
+    /// These events had ceased to hold.
+    UsedUp(u16),
+    /// It has seen all bytes, and left them.
+    Peeked,
+}
+
+/// So many bytes a call wants, and what it has found if it gets fewer.
 #[derive(Clone, Copy)]
-pub(super) struct Demand(u16, usize);
+pub(super) struct Demand(usize, Finding);
 
 impl Demand {
-    pub(super) fn of(call: &CallArguments) -> Option<Demand> {
+    pub(super) fn of(call: &CallArguments, purpose: Purpose) -> Option<Demand> {
         /// What counters are read by, which leaves nothing of them (eventfd(2), timerfd_create(2)).
         const COUNTER_BYTES: u32 = 8;
         const MSG_PEEK: i32 = 2;
+        let is_queue = purpose == Purpose::Calls(RemoteKind::Queue);
+        let (read, written) = (Finding::UsedUp(IN), Finding::UsedUp(OUT));
         Some(match call {
-            CallArguments::Read { bytes: COUNTER_BYTES } => Demand(IN, usize::MAX),
-            CallArguments::Read { bytes } => Demand(IN, *bytes as usize),
-            CallArguments::Receive { bytes, flags } if flags & MSG_PEEK == 0 => {
-                Demand(IN, *bytes as usize)
+            CallArguments::Read { bytes: COUNTER_BYTES } if is_queue => Demand(usize::MAX, read),
+            CallArguments::Receive { bytes, flags } if flags & MSG_PEEK != 0 => {
+                Demand(*bytes as usize, Finding::Peeked)
             }
-            CallArguments::Receive { .. } | CallArguments::Accept { .. } => Demand(IN, 0),
+            CallArguments::Read { bytes } | CallArguments::Receive { bytes, .. } => {
+                Demand(*bytes as usize, read)
+            }
+            CallArguments::Accept { .. } => Demand(0, read),
             CallArguments::Write { data } | CallArguments::Send { data, .. } => {
-                Demand(OUT, data.len())
+                Demand(data.len(), written)
             }
-            CallArguments::At { call, .. } => return Demand::of(call),
+            CallArguments::At { call, .. } => return Demand::of(call, purpose),
             _ => return None,
         })
     }
 
-    /// The event, if the call's result tells a program that it had ceased to hold (epoll(7)): `EAGAIN`, or less than was asked for.
-    pub(super) fn used_up(self, result: i64) -> u16 {
-        let is_short = usize::try_from(result).is_ok_and(|bytes| (1..self.1).contains(&bytes));
-        if is_short || result == -i64::from(Errno::AGAIN.raw_os_error()) { self.0 } else { 0 }
+    /// What the call's result tells a program: `EAGAIN`, or less than was asked for.
+    pub(super) fn finding(self, result: i64) -> Option<Finding> {
+        let is_short = usize::try_from(result).is_ok_and(|bytes| (1..self.0).contains(&bytes));
+        (is_short || result == -i64::from(Errno::AGAIN.raw_os_error())).then_some(self.1)
     }
 }
 
@@ -112,7 +127,8 @@ impl Watches {
     /// A node wants to know of an object, of which it was told `told`.
     pub(super) fn watch(&self, serial: u64, object: Arc<Object>, node: NodeId, told: u16) {
         let mut state = lock(&self.state);
-        let fresh = Watched { object, told: BTreeMap::new(), armed: WAITED_FOR };
+        let fresh =
+            Watched { object, told: BTreeMap::new(), peekers: BTreeSet::new(), armed: WAITED_FOR };
         if let std::collections::btree_map::Entry::Vacant(entry) = state.watched.entry(serial) {
             let data = EventData::new_u64(serial);
             if epoll::add(&self.set, &fresh.object.original, data, interest(WAITED_FOR)).is_err() {
@@ -128,8 +144,13 @@ impl Watches {
         }
     }
 
-    /// What has changed since the node was told, which it is by this. Its call has `used_up` these events of an object.
-    pub(super) fn changes_for(&self, node: NodeId, called: u64, used_up: u16) -> Vec<Readiness> {
+    /// What has changed since the node was told, which it is by this. `found`: by its call on an object.
+    pub(super) fn changes_for(
+        &self,
+        node: NodeId,
+        called: u64,
+        found: Option<Finding>,
+    ) -> Vec<Readiness> {
         let mut guard = lock(&self.state);
         let state = &mut *guard;
         let Some(serials) = state.by_node.get(&node) else { return Vec::new() };
@@ -138,6 +159,13 @@ impl Watches {
             .chain(serials.iter().copied().filter(|serial| *serial != called))
             .take(LOOKED_AT_MAX)
             .collect();
+        if found == Some(Finding::Peeked)
+            && let Some(watched) = state.watched.get_mut(&called)
+            && watched.told.contains_key(&node)
+        {
+            watched.peekers.insert(node);
+            watched.arm(&self.set, called);
+        }
         let objects: Vec<Arc<Object>> =
             serials.iter().filter_map(|s| Some(state.watched.get(s)?.object.clone())).collect();
         let mut polled: Vec<PollFd<'_>> = objects
@@ -148,7 +176,10 @@ impl Watches {
         let mut changes = Vec::new();
         for (serial, polled) in serials.iter().zip(&polled) {
             let events = polled.revents().bits() & ALL;
-            let ceased = if *serial == called { used_up } else { 0 };
+            let ceased = match found {
+                Some(Finding::UsedUp(events)) if *serial == called => events,
+                _ => 0,
+            };
             changes.extend(state.tell(&self.set, *serial, node, (events, ceased)));
         }
         changes
@@ -159,15 +190,10 @@ impl Watches {
         let mut state = lock(&self.state);
         let Some(watched) = state.watched.get(&serial) else { return Vec::new() };
         let events = ready_now(&watched.object.original);
-        let news: Vec<NodeId> = watched
-            .told
-            .iter()
-            .filter(|(_, told)| events & !**told != 0)
-            .map(|(node, _)| *node)
-            .collect();
+        let news: Vec<_> = watched.news().filter(|(_, news)| events & news != 0).collect();
         let mut messages = Vec::new();
-        for node in news {
-            let readiness = state.tell(&self.set, serial, node, (events, 0));
+        for (node, news) in news {
+            let readiness = state.tell(&self.set, serial, node, (events, news));
             messages.extend(readiness.map(|readiness| (node, readiness)));
         }
         messages
@@ -181,6 +207,7 @@ impl Watches {
         }
         let Some(watched) = state.watched.get_mut(&serial) else { return };
         watched.told.remove(&node);
+        watched.peekers.remove(&node);
         if watched.told.is_empty()
             && let Some(watched) = state.watched.remove(&serial)
         {
@@ -214,6 +241,9 @@ impl State {
             return None;
         }
         *told = events;
+        if events & IN == 0 {
+            watched.peekers.remove(&node);
+        }
         watched.arm(set, serial);
         self.last += 1;
         Some(Readiness { object: serial, events, anew, serial: self.last })
@@ -221,9 +251,15 @@ impl State {
 }
 
 impl Watched {
-    /// Waits for what some node believes not to hold; what holds by now is found at once.
+    /// The events that would be news to each node.
+    fn news(&self) -> impl Iterator<Item = (NodeId, u16)> {
+        let more = |node| if self.peekers.contains(node) { IN } else { 0 };
+        self.told.iter().map(move |(node, told)| (*node, !told | more(node)))
+    }
+
+    /// Waits for news; what holds by now is found at once.
     fn arm(&mut self, set: &OwnedFd, serial: u64) {
-        let armed = self.told.values().fold(0, |armed, told| armed | !told) & WAITED_FOR;
+        let armed = self.news().fold(0, |armed, (_, news)| armed | news) & WAITED_FOR;
         if armed != self.armed {
             self.armed = armed;
             let data = EventData::new_u64(serial);
@@ -282,9 +318,7 @@ fn tell_all(node: &Weak<Node>, serials: &[u64]) -> Option<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::homes::Purpose;
     use super::*;
-    use dunix_wire::processes::image::RemoteKind;
 
     const HUP: u16 = 16;
 
@@ -311,9 +345,9 @@ mod tests {
         rustix::io::write(&write, b"c").unwrap();
         assert_eq!(told(&watches), [], "they know");
         rustix::io::read(&object.original, &mut [0; 9]).unwrap();
-        let changes = watches.changes_for(NodeId(2), 1, 0);
+        let changes = watches.changes_for(NodeId(2), 1, None);
         assert_eq!(changes.iter().map(|c| c.events).collect::<Vec<_>>(), [0]);
-        assert_eq!(watches.changes_for(NodeId(2), 1, 0), []);
+        assert_eq!(watches.changes_for(NodeId(2), 1, None), []);
         rustix::io::write(&write, b"d").unwrap();
         assert_eq!(told(&watches), [(2, IN)], "the third still believes in the first bytes");
         drop(write);
@@ -327,11 +361,31 @@ mod tests {
         let (read, write) = rustix::pipe::pipe().unwrap();
         rustix::io::write(&write, b"later").unwrap();
         watches.watch(1, kept(read), NodeId(2), IN);
-        let demand = Demand::of(&CallArguments::Read { bytes: 9 }).unwrap();
+        let demand =
+            Demand::of(&CallArguments::Read { bytes: 8 }, Purpose::Calls(RemoteKind::Pipe))
+                .unwrap();
         let anew = |result| {
-            watches.changes_for(NodeId(2), 1, demand.used_up(result)).pop().map(|it| it.anew)
+            watches.changes_for(NodeId(2), 1, demand.finding(result)).pop().map(|it| it.anew)
         };
-        assert_eq!([9, 5, -11, 0].map(anew), [None, Some(IN), Some(IN), None]);
+        assert_eq!([8, 5, -11, 0].map(anew), [None, Some(IN), Some(IN), None]);
+    }
+
+    #[test]
+    fn what_comes_after_a_peek_at_all_is_news_until_nothing_is_left() {
+        let watches = Watches::new().unwrap();
+        let (read, write) = rustix::pipe::pipe().unwrap();
+        let (object, more) = (kept(read), || rustix::io::write(&write, b"x").unwrap());
+        more();
+        watches.watch(1, object.clone(), NodeId(2), IN);
+        watches.changes_for(NodeId(2), 1, Some(Finding::Peeked));
+        told(&watches);
+        watches.changes_for(NodeId(2), 1, Some(Finding::Peeked));
+        assert_eq!(told(&watches), [], "who peeks again is not woken again");
+        more();
+        assert_eq!(told(&watches), [(2, IN)]);
+        rustix::io::read(&object.original, &mut [0; 9]).unwrap();
+        watches.changes_for(NodeId(2), 1, None);
+        assert_eq!([(); 2].map(|()| (more(), told(&watches)).1.len()), [1, 0]);
     }
 
     #[test]
@@ -342,7 +396,7 @@ mod tests {
         assert_eq!(told(&watches), [(2, OUT)]);
         rustix::io::write(&lock(&watches.state).watched[&1].object.original, b"x").unwrap();
         watches.watch(2, kept(read), NodeId(2), 0);
-        let changes = watches.changes_for(NodeId(2), 1, 0);
+        let changes = watches.changes_for(NodeId(2), 1, None);
         assert_eq!(changes.iter().map(|c| (c.object, c.events)).collect::<Vec<_>>(), [(2, IN)]);
     }
 

@@ -70,6 +70,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("signals_are_raised_again", |lab| overlooked(lab, "reraised")),
     Scenario::new("who_ends_is_still_there", |lab| overlooked(lab, "ending")),
     Scenario::new("descriptors_name_their_processes", |lab| overlooked(lab, "identified")),
+    Scenario::new("peekers_hear_of_further_bytes", |lab| overlooked(lab, "peeked")),
     Scenario::new("no_edge_is_lost", |lab| overlooked(lab, "edged")),
     Scenario::new("calls_find_the_pages_of_a_memfd", |lab| unmapped(lab, "memfd")),
     Scenario::new("calls_find_the_pages_of_named_memory", |lab| unmapped(lab, "named")),

@@ -764,6 +764,22 @@ def edged():
     print(left, flush=True), ours.shutdown(socket.SHUT_RDWR), os.wait()
 
 
+def peeked():
+    """epoll(7), recv(2): who has peeked at too few bytes, by a socket that has stayed behind, is told of each further one."""
+    ours, theirs = socket.socketpair()
+    if os.fork() == 0:
+        while theirs.recv(1):
+            theirs.send(b"x")
+        os._exit(0)
+    move(), (waits := select.epoll()).register(ours, select.EPOLLIN | select.EPOLLET)
+    for seen in range(20):
+        ours.send(b"?")
+        while (woken := waits.poll(10)) and len(ours.recv(99, socket.MSG_PEEK)) == seen:
+            pass
+        assert woken, seen
+    print(ours.recv(99), flush=True), ours.shutdown(socket.SHUT_RDWR), os.wait()
+
+
 def reraised():
     """rt_sigqueueinfo(2): a thread may send itself, and nobody else, a signal as the kernel would; that is no fault."""
     TO_PROCESS, TO_THREAD, libc = 129, 297, ctypes.CDLL(None, use_errno=True)
