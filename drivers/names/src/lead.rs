@@ -17,7 +17,10 @@ use std::{
     io,
     net::SocketAddr,
     os::fd::AsFd,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio::{
@@ -33,6 +36,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// What a socket of ours holds each way if its peer is a program of this node; the kernel doubles it. Left to itself it takes megabytes,
 /// by which a writer would be further ahead of his reader than on one machine.
 const BUFFER_BYTES: usize = 128 << 10;
+/// How long the last bytes of a program that has reset its connection may take to be accepted. Its peer may only write, and is stuck meanwhile.
+const LAST_BYTES_WITHIN: Duration = Duration::from_secs(1);
 /// How long to wait before accepting again when descriptors have run out.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -111,18 +116,21 @@ async fn relay(names: &Names, connection: Connection, mut socket: TcpStream, str
     // Small replies must not wait for more. An urgent byte is not waited for unless it is among the others.
     let _ = socket.set_nodelay(true);
     let _ = sockopt::set_socket_oobinline(&socket, true);
-    let side = Side { names, name: (stream.peer(), connection) };
+    let side = Side { names, name: (stream.peer(), connection), reset: Arc::default() };
     let (sender, mut receiver) = stream.split();
     if let Ok(own) = fcntl_dupfd_cloexec(&socket, 0).map(Arc::new) {
         lock(&names.0.relayed).insert(side.name, Arc::downgrade(&own));
         // What fails is tried again where errors are told.
-        receiver.set_taker(Box::new(move |bytes| send(&own, bytes, AT_ONCE).unwrap_or(0)));
+        let reset = side.reset.clone();
+        receiver.set_taker(Box::new(move |bytes| {
+            send(&own, bytes, AT_ONCE).inspect_err(|errno| reset.note(errno.kind())).unwrap_or(0)
+        }));
     }
     // Borrowed halves: one that is owned says when it is dropped that the stream has ended, which would come before a reset.
     let (read, write) = socket.split();
     let (writing, has_written) = oneshot::channel();
     let outwards = outwards(&side, read.as_ref(), sender, has_written);
-    match tokio::try_join!(outwards, inwards(receiver, write, writing)) {
+    match tokio::try_join!(outwards, inwards(&side, receiver, write, writing)) {
         Ok(_) => {}
         Err(Failure::Socket(error)) => tracing::debug!(%error, "a led connection broke"),
         Err(Failure::Peer) => {
@@ -137,6 +145,21 @@ struct Side<'a> {
     names: &'a Names,
     /// The node of the other side, and which it is.
     name: (NodeId, Connection),
+    reset: Arc<Reset>,
+}
+
+/// Whether a write was told of a reset. The kernel tells that once: a read finds the end afterwards, as if all had come.
+#[derive(Default)]
+struct Reset(AtomicBool);
+
+impl Reset {
+    fn note(&self, error: io::ErrorKind) {
+        self.0.fetch_or(error == io::ErrorKind::ConnectionReset, Ordering::Relaxed);
+    }
+
+    fn has_come(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 impl Drop for Side<'_> {
@@ -170,12 +193,12 @@ enum Failure {
     Peer,
 }
 
-/// `has_written`: ends with the other direction.
+/// `has_written`: ends with the other direction, and tells if that has failed.
 async fn outwards(
     side: &Side<'_>,
     socket: &TcpStream,
     mut sender: StreamSender,
-    has_written: oneshot::Receiver<()>,
+    has_written: oneshot::Receiver<io::ErrorKind>,
 ) -> Result<(), Failure> {
     let mut buffer = BytesMut::new();
     let error = loop {
@@ -194,11 +217,15 @@ async fn outwards(
                 let passed = side.names.ask(peer, NameCall::Urgent(connection, byte)).await;
                 passed.map_err(|_| Failure::Peer)?;
             }
+            Ok(Read::End) if side.reset.has_come() => break io::ErrorKind::ConnectionReset.into(),
             Ok(Read::End) => {
                 sender.finish();
                 // Who has closed his socket answers what is still written with a reset.
                 tokio::select! {
-                    _ = has_written => return Ok(()),
+                    failed = has_written => match failed {
+                        Ok(error) => break error.into(),
+                        Err(_) => return Ok(()),
+                    },
                     _ = socket.ready(Interest::ERROR) => break io::ErrorKind::BrokenPipe.into(),
                 }
             }
@@ -232,20 +259,29 @@ fn read(socket: &TcpStream, buffer: &mut BytesMut) -> io::Result<Read> {
     socket.try_read_buf(buffer).map(|_| Read::Bytes)
 }
 
-/// `_writing`: lasts as long as this.
+/// `writing`: lasts as long as this, or is told why that fails.
 async fn inwards(
+    side: &Side<'_>,
     mut receiver: StreamReceiver,
     mut write: WriteHalf<'_>,
-    _writing: oneshot::Sender<()>,
+    writing: oneshot::Sender<io::ErrorKind>,
 ) -> Result<(), Failure> {
-    while let Some(bytes) = receiver.recv().await {
-        write.write_all(&bytes).await.map_err(Failure::Socket)?;
-        receiver.consumed(bytes.len());
-    }
-    match receiver.end() {
-        Some(StreamEnd::Finished) => write.shutdown().await.map_err(Failure::Socket),
-        _ => Err(Failure::Peer),
-    }
+    let written = loop {
+        match receiver.recv().await {
+            Some(bytes) => match write.write_all(&bytes).await {
+                Ok(()) => receiver.consumed(bytes.len()),
+                failed => break failed,
+            },
+            None if receiver.end() == Some(StreamEnd::Finished) => break write.shutdown().await,
+            None => return Err(Failure::Peer),
+        }
+    };
+    let Err(error) = written else { return Ok(()) };
+    side.reset.note(error.kind());
+    let _ = writing.send(error.kind());
+    // The other direction ends both, when it has passed on what the program has sent before.
+    time::sleep(LAST_BYTES_WITHIN).await;
+    Err(Failure::Socket(error))
 }
 
 /// Makes the close of `socket` a reset: the other end learns that bytes may be missing.

@@ -71,6 +71,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("who_ends_is_still_there", |lab| overlooked(lab, "ending")),
     Scenario::new("descriptors_name_their_processes", |lab| overlooked(lab, "identified")),
     Scenario::new("peekers_hear_of_further_bytes", |lab| overlooked(lab, "peeked")),
+    Scenario::new("last_bytes_outlast_a_reset", |lab| overlooked(lab, "dismissed")),
     Scenario::new("no_edge_is_lost", |lab| overlooked(lab, "edged")),
     Scenario::new("calls_find_the_pages_of_a_memfd", |lab| unmapped(lab, "memfd")),
     Scenario::new("calls_find_the_pages_of_named_memory", |lab| unmapped(lab, "named")),

@@ -780,6 +780,28 @@ def peeked():
     print(ours.recv(99), flush=True), ours.shutdown(socket.SHUT_RDWR), os.wait()
 
 
+def dismissed():
+    """tcp(7), unix(7): who is cut off while he writes still reads what he was told before."""
+    def serve(listener):
+        while True:
+            with listener.accept()[0] as server:
+                server.recv(2000, socket.MSG_WAITALL), server.send(b"enough")
+    for family, address in (socket.AF_INET, ("127.0.0.1", 0)), (socket.AF_UNIX, "door"):
+        listener, told = socket.socket(family), set()
+        listener.bind(address), listener.listen()
+        if (child := os.fork()) == 0:
+            serve(listener)
+        address = listener.getsockname()
+        listener.close(), move()
+        for turn in range(60):
+            with socket.socket(family) as client:
+                client.connect(address), turn % 4 or move()
+                while isinstance(outcome(client.send, bytes(7 if turn % 3 else 1 << 16)), int):
+                    pass
+                told.add(outcome(client.recv, 9))
+        print(told, flush=True), os.kill(child, signal.SIGKILL), os.wait()
+
+
 def reraised():
     """rt_sigqueueinfo(2): a thread may send itself, and nobody else, a signal as the kernel would; that is no fault."""
     TO_PROCESS, TO_THREAD, libc = 129, 297, ctypes.CDLL(None, use_errno=True)
