@@ -802,6 +802,28 @@ def dismissed():
         print(told, flush=True), os.kill(child, signal.SIGKILL), os.wait()
 
 
+def stuck():
+    """tcp(7), unix(7): who waits to write is cut off when his peer closes, however much of that one's bytes he has left unread."""
+    def fill(peer):
+        peer.setblocking(False)
+        for _ in range(40):
+            while outcome(peer.send, bytes(1 << 16)) != "EAGAIN":
+                pass
+            time.sleep(0.005)
+    for family, address, mover in (socket.AF_INET, ("127.0.0.1", 0), "writer"), (socket.AF_INET, ("127.0.0.1", 0), "peer"), (socket.AF_UNIX, "one", "writer"), (socket.AF_UNIX, "other", "peer"):
+        with socket.socket(family) as listener, socket.socket(family) as writer:
+            listener.bind(address), listener.listen(), writer.connect(listener.getsockname())
+            if (child := os.fork()) == 0:
+                writer.close()
+                peer = listener.accept()[0]
+                listener.close(), mover == "peer" and move(os.getpid()), peer.send(b"!"), peer.recv(1), fill(peer), os._exit(0)
+            listener.close(), writer.recv(1), mover == "writer" and move()
+            writer.settimeout(10)
+            while isinstance(ended := outcome(writer.send, bytes(1 << 16)), int):
+                pass
+            print(ended in ("EPIPE", "ECONNRESET"), writer.recv(1), os.wait()[1], flush=True)
+
+
 def reraised():
     """rt_sigqueueinfo(2): a thread may send itself, and nobody else, a signal as the kernel would; that is no fault."""
     TO_PROCESS, TO_THREAD, libc = 129, 297, ctypes.CDLL(None, use_errno=True)

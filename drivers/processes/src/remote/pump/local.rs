@@ -266,9 +266,24 @@ impl Local {
         Ok(())
     }
 
+    /// Waits until a socket that nobody reads has bytes, or its end; says which.
+    pub(super) async fn gets_bytes(&self) -> bool {
+        let own = self.fd.get_ref().try_clone().and_then(|own| watch(own, Interest::READABLE));
+        let Ok(own) = own else { return false };
+        own.readable().await.is_ok()
+            && rustix::io::ioctl_fionread(&own).is_ok_and(|bytes| bytes > 0)
+    }
+
     /// Lets the peer of a Unix socket write no more (`EPIPE`).
     pub(super) fn refuse(&self) {
         let _ = rustix::net::shutdown(self.fd.get_ref(), Shutdown::Read);
+        // poll(2) tells him that only when he has room. One byte stays unread, for which the close resets him (unix(7)).
+        while let Ok(unread @ 2..) = rustix::io::ioctl_fionread(self.fd.get_ref()) {
+            let most = usize::try_from(unread - 1).unwrap_or(usize::MAX).min(self.end.chunk());
+            if self.try_read_apart(&mut Room::take().as_mut()[..most]).is_err() {
+                break;
+            }
+        }
     }
 
     /// Waits until the reader of a pipe has left.

@@ -24,6 +24,7 @@ use rustix::pipe::PIPE_BUF;
 use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::Interest;
 use tokio::sync::{oneshot, watch};
 
@@ -32,6 +33,9 @@ pub(crate) use local::watch;
 /// Bytes that a socket's relay has under way at a time: its process's next node is given what it has not read. Credit comes back by
 /// quarters of the window.
 const UNDER_WAY: u64 = STREAM_WINDOW_BYTES / 2;
+
+/// How long the last bytes of a closed socket are offered to a peer that goes on writing. That may never read, and is stuck meanwhile.
+const LAST_BYTES_WITHIN: Duration = Duration::from_secs(1);
 
 /// Carries what comes out of a pipe to the other node, as [`send_from`].
 pub(crate) async fn send_pipe(
@@ -42,7 +46,7 @@ pub(crate) async fn send_pipe(
 ) {
     let Ok(local) = Local::new(pipe, End::Pipe, Interest::READABLE) else { return };
     send_from(
-        Sending { local, stream, bearer: None, all_sent: None, is_pair: false },
+        Sending { local, stream, bearer: None, all_sent: None, refused: None, is_pair: false },
         orders,
         relay,
     )
@@ -111,6 +115,8 @@ struct Sending {
     bearer: Option<Bearer>,
     /// Of a Unix socket that passes a hang-up on: who is told when its end of file has arrived.
     all_sent: Option<oneshot::Sender<()>>,
+    /// Of a socket: who is told that the other side takes no more.
+    refused: Option<oneshot::Sender<()>>,
     /// Its peer is to be as that of a Unix socket, not of a connection that may be one of TCP.
     is_pair: bool,
 }
@@ -126,8 +132,13 @@ impl Sending {
 
     /// Nothing is sent any more: who writes to a pair hears that its reader has left, whatever he has yet to read.
     fn give_up(self) {
-        if self.is_pair && self.stream.is_refused() {
+        if !self.stream.is_refused() {
+            return;
+        }
+        if self.is_pair {
             self.local.refuse();
+        } else if let Some(refused) = self.refused {
+            let _ = refused.send(());
         }
     }
 
@@ -312,6 +323,19 @@ pub(super) enum Relayed {
     Broken(OwnedFd),
 }
 
+/// Ends the wait of who writes to a connection that is closed at the other side, instead of reading its last bytes. `Some`: only a reset does, which
+/// drops those, as the kernel's would have (tcp(7)).
+async fn release_writer(local: &Local, was_refused: oneshot::Receiver<()>) -> Option<()> {
+    was_refused.await.ok()?;
+    local.gets_bytes().await.then_some(())?;
+    tokio::time::sleep(LAST_BYTES_WITHIN).await;
+    if local.end == End::UnixSocket {
+        local.refuse();
+        return None;
+    }
+    Some(())
+}
+
 /// Relays a connected socket both ways until both ways have ended. `writer`: whom the bytes are from that come for it, at its home.
 /// `is_closed`: whether the other side has ended by a close, not by shutdown(2).
 pub(super) async fn relay_socket(
@@ -332,11 +356,18 @@ pub(super) async fn relay_socket(
     local.writer = writer.filter(|_| is_unix);
     let mut reading = Local::new(reading, end, end.readable())?;
     reading.hands = Some(bearer.hands().clone());
-    let (all_sent, has_sent) = oneshot::channel();
+    let ((all_sent, has_sent), (refused, was_refused)) = (oneshot::channel(), oneshot::channel());
     // Who has a connection may ask whose it was after its peer has closed.
     let (bearer, all_sent) = (Some(bearer), (is_unix && !relay.keeps_names).then_some(all_sent));
     let is_pair = is_unix && relay.connection().is_none();
-    let sending = Sending { local: reading, stream: sender, bearer, all_sent, is_pair };
+    let sending = Sending {
+        local: reading,
+        stream: sender,
+        bearer,
+        all_sent,
+        refused: Some(refused),
+        is_pair,
+    };
     let outgoing = tokio::spawn(send_from(sending, orders, Some(relay.clone())));
     let inherited = socket.waiting.len();
     let pieces = Some(Bytes::from(socket.waiting)).filter(|piece| !piece.is_empty());
@@ -349,6 +380,7 @@ pub(super) async fn relay_socket(
         biased;
         ended = take_in(&local, &mut receiver, Some(borne), &mut waiting, Some(relay)) => ended,
         Some(()) = hung_up => Received::ReaderGone,
+        Some(()) = release_writer(&local, was_refused) => Received::Broken,
     };
     let halves = if is_pair && receiver.is_refused() { Shutdown::Both } else { Shutdown::Write };
     drop((local, receiver));
