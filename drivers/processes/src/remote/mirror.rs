@@ -202,8 +202,9 @@ impl Mirror {
         let before = std::mem::replace(&mut shown.events, events);
         match self.shape {
             Shape::Socket => {
-                // What has failed is to be asked.
-                let (is_readable, was_readable) = (events & (IN | ERR) != 0, shown.is_readable);
+                // What has failed or hung up is to be asked.
+                let (is_readable, was_readable) =
+                    (events & (IN | ERR | HUP) != 0, shown.is_readable);
                 let is_anew = is_news || (events ^ before) & PRI != 0;
                 self.set_readable(shown, is_readable, is_anew)?;
                 if events & PRI != 0 && (is_anew || is_readable != was_readable) {
@@ -213,8 +214,12 @@ impl Mirror {
                 self.set_ends(shown, events)
             }
             Shape::PipeReader => {
-                self.set_peer(shown, events & HUP == 0, OFlags::WRONLY)?;
-                self.set_readable(shown, events & IN != 0, is_news)
+                // The last bytes before the end: who sees that alone takes it that there are none.
+                if events & HUP == 0 || events & IN != 0 && (is_news || !shown.is_readable) {
+                    self.set_peer(shown, true, OFlags::WRONLY)?;
+                }
+                self.set_readable(shown, events & IN != 0, is_news)?;
+                self.set_peer(shown, events & HUP == 0, OFlags::WRONLY)
             }
             Shape::PipeWriter => {
                 self.set_peer(shown, events & ERR == 0, OFlags::RDONLY)?;
@@ -225,13 +230,24 @@ impl Mirror {
 
     /// The ends of a connection, which are for good.
     fn set_ends(&self, shown: &mut Shown, events: u16) -> Result<()> {
-        let Some(peer) = &shown.peer else { return Ok(()) };
+        let Some(peer) = &shown.peer else {
+            if events & ERR == 0 {
+                // It has been asked for.
+                let _ = sockopt::socket_error(&self.placeholder)?;
+            }
+            return Ok(());
+        };
         if events & RDHUP != 0 && !shown.has_ended {
             shutdown(peer, Shutdown::Write)?;
             shown.has_ended = true;
         }
-        // A socket that was never connected hangs up too, but not for good.
-        if events & HUP != 0 && events & (RDHUP | IN) != 0 {
+        // A socket hangs up before it is connected, too, and a terminal's master until its slave is opened again.
+        if events & HUP != 0 && events & (RDHUP | ERR) != 0 {
+            // unix(7): a close is an error to the other end if something is unread.
+            empty(peer);
+            if events & ERR != 0 {
+                let _ = rustix::io::write(&self.placeholder, &[0]);
+            }
             shown.peer = None;
         }
         Ok(())
@@ -354,18 +370,30 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_that_was_never_connected_hangs_up_not_for_good() {
+    fn what_hangs_up_for_a_while_is_readable_so_long() {
         let (mirrors, mirror) = mirror(RemoteKind::Socket, OFlags::RDWR);
-        assert_eq!(shows(&mirrors, &mirror, 1, OUT | HUP), OUT);
-        assert_eq!(shows(&mirrors, &mirror, 2, OUT), OUT);
-        assert_eq!(shows(&mirrors, &mirror, 3, 0), 0);
+        assert_eq!(shows(&mirrors, &mirror, 1, OUT | HUP), IN | OUT);
+        assert_eq!(shows(&mirrors, &mirror, 2, IN | OUT | HUP), IN | OUT);
+        assert_eq!(shows(&mirrors, &mirror, 3, OUT), OUT);
+        assert_eq!(shows(&mirrors, &mirror, 4, 0), 0);
+    }
+
+    #[test]
+    fn an_end_is_an_error_if_it_is_one_until_that_is_asked_for() {
+        const END: u16 = IN | OUT | RDHUP | HUP;
+        for turns in [&[END | ERR, END][..], &[0, END & !OUT, END]] {
+            let (mirrors, mirror) = mirror(RemoteKind::Socket, OFlags::RDWR);
+            for (serial, events) in (1..).zip(turns) {
+                assert_eq!(shows(&mirrors, &mirror, serial, *events) & ERR, events & ERR);
+            }
+        }
     }
 
     /// pipe(7): a FIFO may get another writer or reader after its last has left.
     #[test]
     fn pipes_look_as_they_are_told() {
         let (mirrors, reader) = mirror(RemoteKind::Pipe, OFlags::RDONLY);
-        for (serial, events) in (1..).zip([IN, IN | HUP, HUP, 0, IN, 0]) {
+        for (serial, events) in (1..).zip([IN, IN | HUP, HUP, 0, IN, 0, IN | HUP, HUP, IN | HUP]) {
             assert_eq!(shows(&mirrors, &reader, serial, events), events, "{events:x}");
         }
         let (mirrors, writer) = self::mirror(RemoteKind::Pipe, OFlags::WRONLY);

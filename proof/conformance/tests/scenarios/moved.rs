@@ -73,6 +73,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("peekers_hear_of_further_bytes", |lab| overlooked(lab, "peeked")),
     Scenario::new("last_bytes_outlast_a_reset", |lab| overlooked(lab, "dismissed")),
     Scenario::new("closes_release_writers", |lab| overlooked(lab, "stuck")),
+    Scenario::new("masters_hang_up_from_afar", |lab| overlooked(lab, "deserted")),
     Scenario::new("no_edge_is_lost", |lab| overlooked(lab, "edged")),
     Scenario::new("calls_find_the_pages_of_a_memfd", |lab| unmapped(lab, "memfd")),
     Scenario::new("calls_find_the_pages_of_named_memory", |lab| unmapped(lab, "named")),

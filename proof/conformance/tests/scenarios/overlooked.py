@@ -824,6 +824,19 @@ def stuck():
             print(ended in ("EPIPE", "ECONNRESET"), writer.recv(1), os.wait()[1], flush=True)
 
 
+def deserted():
+    """pty(7): who waits at a master that has stayed behind hears that its slave is closed, and no longer when that is open again."""
+    master, slave = os.openpty()
+    name = os.ttyname(slave)
+    move(), (waits := select.epoll()).register(master, select.EPOLLIN), (polls := select.poll()).register(master, select.POLLIN)
+    for last in b"", b"x", b"":
+        print(waits.poll(0.05), polls.poll(0))
+        threading.Timer(0.05, lambda: (os.write(slave, last), os.close(slave))).start()
+        print(len(waits.poll(10)), outcome(os.read, master, 9), len(waits.poll(10)), polls.poll(10000)[0][1], outcome(os.read, master, 9))
+        slave = os.open(name, os.O_RDWR | os.O_NOCTTY)
+        os.write(slave, b"y"), os.read(master, 9)
+
+
 def reraised():
     """rt_sigqueueinfo(2): a thread may send itself, and nobody else, a signal as the kernel would; that is no fault."""
     TO_PROCESS, TO_THREAD, libc = 129, 297, ctypes.CDLL(None, use_errno=True)
