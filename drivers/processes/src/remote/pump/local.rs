@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+use tokio::sync::Notify;
 
 /// Bytes read from a socket at a time.
 const SOCKET_CHUNK: usize = 64 * 1024;
@@ -70,6 +71,8 @@ pub(super) struct Local {
     pub(super) writer: Option<Writer>,
     /// Bytes that were read or written.
     carried: AtomicUsize,
+    /// A write has found no room.
+    filled: Notify,
 }
 
 /// What was read.
@@ -105,6 +108,7 @@ impl Local {
             hands: None,
             writer: None,
             carried: AtomicUsize::new(0),
+            filled: Notify::new(),
         })
     }
 
@@ -206,7 +210,10 @@ impl Local {
         loop {
             let mut ready = self.fd.writable().await.map_err(|_| Errno::IO)?;
             match self.try_write(from, along) {
-                Err(Errno::AGAIN) => ready.clear_ready(),
+                Err(Errno::AGAIN) => {
+                    ready.clear_ready();
+                    self.filled.notify_one();
+                }
                 result => return result,
             }
         }
@@ -264,6 +271,13 @@ impl Local {
             own.writable().await?.clear_ready();
         }
         Ok(())
+    }
+
+    /// Waits until [`Local::write`] has no room.
+    pub(super) async fn full(&self) {
+        while ready_now(self.fd.get_ref()) & PollFlags::OUT.bits() != 0 {
+            self.filled.notified().await;
+        }
     }
 
     /// Waits until a socket that nobody reads has bytes, or its end; says which.

@@ -24,7 +24,6 @@ use rustix::pipe::PIPE_BUF;
 use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::io::Interest;
 use tokio::sync::{oneshot, watch};
 
@@ -33,9 +32,6 @@ pub(crate) use local::watch;
 /// Bytes that a socket's relay has under way at a time: its process's next node is given what it has not read. Credit comes back by
 /// quarters of the window.
 const UNDER_WAY: u64 = STREAM_WINDOW_BYTES / 2;
-
-/// How long the last bytes of a closed socket are offered to a peer that goes on writing. That may never read, and is stuck meanwhile.
-const LAST_BYTES_WITHIN: Duration = Duration::from_secs(1);
 
 /// Carries what comes out of a pipe to the other node, as [`send_from`].
 pub(crate) async fn send_pipe(
@@ -323,12 +319,12 @@ pub(super) enum Relayed {
     Broken(OwnedFd),
 }
 
-/// Ends the wait of who writes to a connection that is closed at the other side, instead of reading its last bytes. `Some`: only a reset does, which
+/// Ends the wait of who writes to a connection that is closed at the other side, and has no room for its last bytes. `Some`: only a reset does, which
 /// drops those, as the kernel's would have (tcp(7)).
 async fn release_writer(local: &Local, was_refused: oneshot::Receiver<()>) -> Option<()> {
     was_refused.await.ok()?;
     local.gets_bytes().await.then_some(())?;
-    tokio::time::sleep(LAST_BYTES_WITHIN).await;
+    local.full().await;
     if local.end == End::UnixSocket {
         local.refuse();
         return None;
