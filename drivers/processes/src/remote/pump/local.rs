@@ -294,7 +294,8 @@ impl Local {
         // poll(2) tells him that only when he has room. One byte stays unread, for which the close resets him (unix(7)).
         while let Ok(unread @ 2..) = rustix::io::ioctl_fionread(self.fd.get_ref()) {
             let most = usize::try_from(unread - 1).unwrap_or(usize::MAX).min(self.end.chunk());
-            if self.try_read_apart(&mut Room::take().as_mut()[..most]).is_err() {
+            let dropped = self.try_read_apart(&mut Room::take().as_mut()[..most]);
+            if !dropped.is_ok_and(|dropped| dropped.bytes > 0) {
                 break;
             }
         }
