@@ -74,6 +74,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("last_bytes_outlast_a_reset", |lab| overlooked(lab, "dismissed")),
     Scenario::new("closes_release_writers", |lab| overlooked(lab, "stuck")),
     Scenario::new("masters_hang_up_from_afar", |lab| overlooked(lab, "deserted")),
+    Scenario::long("streams_end_for_who_blocks", |lab| ends(lab, "blocking")),
+    Scenario::long("streams_end_for_who_polls", |lab| ends(lab, "levels")),
+    Scenario::long("streams_end_for_who_waits_for_edges", |lab| ends(lab, "edges")),
     Scenario::new("no_edge_is_lost", |lab| overlooked(lab, "edged")),
     Scenario::new("calls_find_the_pages_of_a_memfd", |lab| unmapped(lab, "memfd")),
     Scenario::new("calls_find_the_pages_of_named_memory", |lab| unmapped(lab, "named")),
@@ -160,6 +163,14 @@ fn settings(lab: &Lab, case: &str) -> Verdict {
 /// Short programs, with a move before each of their lines in turn.
 fn steps(lab: &Lab, group: &str) -> Verdict {
     same_with(lab, &script(include_str!("steps.py"), group)?, &["--local"])
+}
+
+/// pipe(7), unix(7), tcp(7), pty(7): who reads gets all, and who writes is cut off, however and wherever his peer leaves.
+fn ends(lab: &Lab, way: &str) -> Verdict {
+    let kinds = "tcp unix pair from-pipe to-pipe from-fifo to-fifo master slave";
+    kinds.split(' ').try_for_each(|kind| {
+        same_with(lab, &script(include_str!("ends.py"), &format!("{way} {kind}"))?, &["--local"])
+    })
 }
 
 /// What of descriptors is easily overlooked.
