@@ -65,14 +65,18 @@ impl Node {
         cancelled: Arc<Notify>,
     ) -> CallOutcome {
         let (ticket, called) = (request.ticket, request.object);
-        let demand =
-            self.homes.get(called).and_then(|object| Demand::of(&request.call, object.purpose));
-        let outcome = match request.call {
-            CallArguments::At { place, call } => {
+        let kept = self.homes.get(called);
+        let demand = kept.as_ref().and_then(|object| Demand::of(&request.call, object.purpose));
+        let outcome = match (kept.or_else(|| self.connection(called)), request.call) {
+            (None, _) => Err(Errno::BADF),
+            (Some(object), CallArguments::At { place, call }) => {
                 let request = RemoteCallRequest { call: *call, ..request };
-                self.run_from_place(from, place, request, cancelled).await
+                self.run_from_place(from, place, (object, request), cancelled).await
             }
-            _ => self.run_call(from, request, &cancelled).await,
+            (Some(object), call) => {
+                let request = RemoteCallRequest { call, ..request };
+                self.run_call(from, (object, request), &cancelled).await
+            }
         };
         self.homes.end_call(from, ticket);
         let mut outcome = outcome.unwrap_or_else(failed);
@@ -86,7 +90,7 @@ impl Node {
         self: &Arc<Node>,
         from: NodeId,
         place: Place,
-        request: RemoteCallRequest,
+        call: (Arc<Object>, RemoteCallRequest),
         cancelled: Arc<Notify>,
     ) -> Result<Done> {
         let User { uid, gid, groups } = self.own_user(&place.user)?;
@@ -96,7 +100,7 @@ impl Node {
         let run = move || {
             dunix_linux::place::settle(&groups, place.umask)?;
             let runtime = node.runtime.clone();
-            runtime.block_on(node.run_call(from, request, &cancelled))
+            runtime.block_on(node.run_call(from, call, &cancelled))
         };
         self.run_in_place(root, place.cwd, (uid, gid), run)?.await.unwrap_or(Err(Errno::IO))
     }
@@ -198,11 +202,9 @@ impl Node {
     async fn run_call(
         self: &Arc<Node>,
         from: NodeId,
-        request: RemoteCallRequest,
+        (object, request): (Arc<Object>, RemoteCallRequest),
         cancelled: &Notify,
     ) -> Result<Done> {
-        let kept = self.homes.get(request.object);
-        let object = kept.or_else(|| self.connection(request.object)).ok_or(Errno::BADF)?;
         let what = object.called_as(&request.call).ok_or(Errno::BADF)?;
         if let Some(connection) = object.asks(&request.call) {
             let caller = (request.pid, request.job);
