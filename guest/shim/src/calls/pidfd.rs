@@ -82,10 +82,7 @@ pub(crate) fn subject(thread: &Thread, fd: u64) -> Result<Subject, Errno> {
 pub(super) fn open_info(subject: Subject, fd: u32, flags: u64) -> Result<u64, Errno> {
     let name = path::named(b"/proc/thread-self/fdinfo/", fd.into(), b"")?;
     let (mut text, mut digits) = ([0u8; 256], [0u8; 12]);
-    let file = host::openat(host::AT_FDCWD, name.with_zero(), host::O_CLOEXEC)?;
-    let got = host::pread(file, &mut text, 0);
-    host::close(file);
-    let text = &text[..got?];
+    let text = proc_text::read(name.with_zero(), &mut text)?;
     let is_reaped =
         subject.has_ended && kill::kill_other(subject.pid, 0, None) == Err(Errno::ESRCH);
     let used = proc_path::write_number(subject.pid.into(), &mut digits).unwrap_or(0);

@@ -51,13 +51,7 @@ fn open_in(
     signals: Option<[u64; 3]>,
 ) -> Result<u64, Errno> {
     let (text, out) = room.split_at_mut(room.len() / 2 - GROWTH_BYTES);
-    let file = host::openat(host::AT_FDCWD, path, host::O_CLOEXEC)?;
-    let got = host::pread(file, text, 0);
-    host::close(file);
-    if got == Ok(text.len()) {
-        return Err(Errno::ERANGE);
-    }
-    let text = &text[..got?];
+    let text = read(path, text)?;
     let mut words = [0u64; PROC_WORDS];
     ring(OP_PROC_NAMES, [words.as_mut_ptr() as u64, u64::from(pid), 0, 0])?;
     let mut node = [0u8; (PROC_WORDS - PROC_NODE_AT) * 8];
@@ -85,6 +79,17 @@ fn open_in(
     let used =
         if rest == b"/stat" { stat(text, &names, out) } else { status_text(text, &names, out) };
     memory_file(&out[..used.ok_or(Errno::ESRCH)?], flags)
+}
+
+/// The host's text at `path` (zero-terminated).
+///
+/// # Errors
+/// What opening or reading reports; `ERANGE` if there may be more than fits.
+pub(super) fn read<'a>(path: &[u8], room: &'a mut [u8]) -> Result<&'a [u8], Errno> {
+    let file = host::openat(host::AT_FDCWD, path, host::O_CLOEXEC)?;
+    let got = host::pread(file, room, 0);
+    host::close(file);
+    if got == Ok(room.len()) { Err(Errno::ERANGE) } else { Ok(&room[..got?]) }
 }
 
 /// Whether a file of the caller, by its name below its folder, lists its mounts.

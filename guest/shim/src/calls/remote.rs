@@ -597,7 +597,7 @@ pub(crate) fn link(thread: &Thread, mask: SigSet, fd: i32, buffer: [u64; 2]) -> 
 
 /// The kernel would have sent this signal with an error; it comes when the guest's mask is back.
 fn raise(thread: &Thread, signal: u32) {
-    deliver::send_self(&crate::signal::from_own(thread, signal, SI_USER));
+    let _ = deliver::send_thread(&crate::signal::from_own(thread, signal, SI_USER));
 }
 
 /// Asks the home what is ready now on a remote descriptor: poll(2)'s `revents`.

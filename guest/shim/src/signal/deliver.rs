@@ -76,16 +76,11 @@ fn by_default(context: &mut Context, info: &SigInfo) {
     // as soon as this handler returns.
     if !is_fault(info) {
         context.mask = context.mask.without(SigSet::EMPTY.with(number));
-        send_self(info);
+        let _ = send_thread(info);
     }
 }
 
-/// Queues a signal to the calling thread, with all that it carried; it is lost if too many wait.
-pub(crate) fn send_self(info: &SigInfo) {
-    let _ = send_thread(info);
-}
-
-/// The same for a signal that is to wait until the guest's are accepted.
+/// Queues a signal to the calling thread, to wait until the guest's are accepted; it is lost if too many wait.
 pub(super) fn send_later(thread: &Thread, info: &SigInfo) {
     // On the fast path they are.
     if !thread.is_fast.get() {
@@ -95,7 +90,7 @@ pub(super) fn send_later(thread: &Thread, info: &SigInfo) {
         // It is not: that is the look of one that a guest has sent, once its code has been restored.
         let _ = send_to(host::gettid().into(), info);
     } else {
-        send_self(info);
+        let _ = send_thread(info);
     }
 }
 
