@@ -10,7 +10,7 @@ use dunix_wire::{
     names::{Connection, NameCall},
 };
 use rustix::{
-    io::fcntl_dupfd_cloexec,
+    io::{Errno, fcntl_dupfd_cloexec},
     net::{RecvFlags, SendFlags, recv, send, sockopt},
 };
 use std::{
@@ -26,7 +26,7 @@ use std::{
 use tokio::{
     io::{AsyncWriteExt, Interest},
     net::{TcpListener, TcpStream, tcp::WriteHalf},
-    sync::oneshot,
+    sync::{oneshot, watch},
     time,
 };
 
@@ -36,8 +36,6 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// What a socket of ours holds each way if its peer is a program of this node; the kernel doubles it. Left to itself it takes megabytes,
 /// by which a writer would be further ahead of his reader than on one machine.
 const BUFFER_BYTES: usize = 128 << 10;
-/// How long the last bytes of a program that has reset its connection may take to be accepted. Its peer may only write, and is stuck meanwhile.
-const LAST_BYTES_WITHIN: Duration = Duration::from_secs(1);
 /// How long to wait before accepting again when descriptors have run out.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -116,7 +114,8 @@ async fn relay(names: &Names, connection: Connection, mut socket: TcpStream, str
     // Small replies must not wait for more. An urgent byte is not waited for unless it is among the others.
     let _ = socket.set_nodelay(true);
     let _ = sockopt::set_socket_oobinline(&socket, true);
-    let side = Side { names, name: (stream.peer(), connection), reset: Arc::default() };
+    let (reset_seen, is_full) = Default::default();
+    let side = Side { names, name: (stream.peer(), connection), reset: reset_seen, is_full };
     let (sender, mut receiver) = stream.split();
     if let Ok(own) = fcntl_dupfd_cloexec(&socket, 0).map(Arc::new) {
         lock(&names.0.relayed).insert(side.name, Arc::downgrade(&own));
@@ -146,6 +145,8 @@ struct Side<'a> {
     /// The node of the other side, and which it is.
     name: (NodeId, Connection),
     reset: Arc<Reset>,
+    /// Whether bytes wait for room in the socket.
+    is_full: watch::Sender<bool>,
 }
 
 /// Whether a write was told of a reset. The kernel tells that once: a read finds the end afterwards, as if all had come.
@@ -198,7 +199,30 @@ async fn outwards(
     side: &Side<'_>,
     socket: &TcpStream,
     mut sender: StreamSender,
-    has_written: oneshot::Receiver<io::ErrorKind>,
+    mut has_written: oneshot::Receiver<io::ErrorKind>,
+) -> Result<(), Failure> {
+    let sent = send_all(side, socket, &mut sender, &mut has_written).await;
+    if matches!(sent, Err(Failure::Peer)) && sender.is_refused() {
+        // The other side was reset, and its last bytes are on their way.
+        tokio::select! {
+            _ = has_written => {}
+            Some(()) = stuck(side, socket) => {}
+        }
+    }
+    sent
+}
+
+/// Waits until the program writes and has no room for what has come. Only a reset ends that, which drops those bytes, as the kernel's would (tcp(7)).
+async fn stuck(side: &Side<'_>, socket: &TcpStream) -> Option<()> {
+    socket.peek(&mut [0]).await.ok().filter(|bytes| *bytes > 0)?;
+    side.is_full.subscribe().wait_for(|is_full| *is_full).await.ok().map(drop)
+}
+
+async fn send_all(
+    side: &Side<'_>,
+    socket: &TcpStream,
+    sender: &mut StreamSender,
+    has_written: &mut oneshot::Receiver<io::ErrorKind>,
 ) -> Result<(), Failure> {
     let mut buffer = BytesMut::new();
     let error = loop {
@@ -268,7 +292,7 @@ async fn inwards(
 ) -> Result<(), Failure> {
     let written = loop {
         match receiver.recv().await {
-            Some(bytes) => match write.write_all(&bytes).await {
+            Some(bytes) => match write_all(side, write.as_ref(), &bytes).await {
                 Ok(()) => receiver.consumed(bytes.len()),
                 failed => break failed,
             },
@@ -276,12 +300,25 @@ async fn inwards(
             None => return Err(Failure::Peer),
         }
     };
-    let Err(error) = written else { return Ok(()) };
-    side.reset.note(error.kind());
-    let _ = writing.send(error.kind());
-    // The other direction ends both, when it has passed on what the program has sent before.
-    time::sleep(LAST_BYTES_WITHIN).await;
-    Err(Failure::Socket(error))
+    if let Err(error) = written {
+        side.reset.note(error.kind());
+        // The other direction ends both, when it has passed on what the program has sent before.
+        let _ = writing.send(error.kind());
+    }
+    Ok(())
+}
+
+async fn write_all(side: &Side<'_>, socket: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
+    while !bytes.is_empty() {
+        let write = || {
+            let sent = send(socket, bytes, AT_ONCE);
+            let is_full = sent == Err(Errno::AGAIN);
+            side.is_full.send_if_modified(|was| std::mem::replace(was, is_full) != is_full);
+            Ok(sent?)
+        };
+        bytes = &bytes[socket.async_io(Interest::WRITABLE, write).await?..];
+    }
+    Ok(())
 }
 
 /// Makes the close of `socket` a reset: the other end learns that bytes may be missing.
