@@ -46,7 +46,7 @@ pub struct ProcessesConfig {
     pub shim: OwnedFd,
     /// Where files give privileges; `None`: nowhere.
     pub privileges: Option<FilePrivileges>,
-    /// What guests join, in this order (the guests' user namespace, then their mount namespace).
+    /// What guests join, in this order (the guests' user namespace first, their mount namespace last).
     pub namespaces: Vec<OwnedFd>,
     /// Directory of the guests' root inside their mount namespace; empty: its root.
     pub root: Vec<u8>,

@@ -1,11 +1,12 @@
-//! The namespaces that a node's guests share: a user namespace inside the node's and a mount
-//! namespace whose root is the fabric's tree.
+//! The namespaces that a node's guests share: a user namespace inside the node's, a mount
+//! namespace whose root is the fabric's tree, and one of IPC, which the creator joins. That is the guests' own, so that their root has
+//! his rights over others' objects (svipc(7)).
 //!
 //! ```text
 //! creator (one thread)                    set-up child
 //!   opens /dev/fuse, makes the mount,
 //!   attached nowhere yet
-//!   forks into user + mount namespaces ->
+//!   forks into the namespaces          ->
 //!                                      <-  `clocks`, in a time namespace of its own (if asked for)
 //!   sets the clocks
 //!   writes the id maps, then `m`       ->  becomes root, attaches the mount at the tree
@@ -119,6 +120,8 @@ pub struct GuestNamespaces {
     pub user: OwnedFd,
     /// The mount namespace.
     pub mount: OwnedFd,
+    /// The IPC namespace.
+    pub ipc: OwnedFd,
     /// The time namespace, if the guests' clocks are not the kernel's.
     pub time: Option<OwnedFd>,
     /// The tree's mount, as statx(2) numbers it (`STATX_MNT_ID`).
@@ -181,7 +184,8 @@ impl UnservedGuestNamespaces {
         });
         let mount = mount.transpose().map_err(host("make the mount of processes' files"))?;
         let (ours, theirs) = scm::packet_pair().map_err(host("socket pair"))?;
-        let pid = match fork_into(Namespaces::USER.and(Namespaces::MOUNT), Parent::Caller) {
+        let own = Namespaces::USER.and(Namespaces::MOUNT).and(Namespaces::IPC);
+        let pid = match fork_into(own, Parent::Caller) {
             Err(error) => return Err(host("clone3")(error)),
             Ok(Forked::Parent(pid)) => pid,
             Ok(Forked::Child) => {
@@ -195,6 +199,7 @@ impl UnservedGuestNamespaces {
         let namespaces = GuestNamespaces {
             user: open_namespace(pid, "user").map_err(host("open user namespace"))?,
             mount: open_namespace(pid, "mnt").map_err(host("open mount namespace"))?,
+            ipc: open_namespace(pid, "ipc").map_err(host("open IPC namespace"))?,
             time: config.clock_zero_s.map(|zero| child.set_clocks(zero)).transpose()?,
             tree_mount,
             tree_device: fuse.is_some().then_some(device),
@@ -202,6 +207,9 @@ impl UnservedGuestNamespaces {
             vault,
         };
         child.write_maps(config).map_err(host("write id maps"))?;
+        move_into_link_name_space(namespaces.ipc.as_fd(), None)
+            .map_err(host("join IPC namespace"))?;
+        mount_queues("").map_err(host("mount message queues"))?;
         child.say(b"m")?;
         child.expect(b"attached")?;
         Ok((Self { namespaces, child, processes }, fuse))
@@ -234,8 +242,8 @@ impl GuestNamespaces {
     /// What setns(2) reports.
     pub fn enter(&self) -> io::Result<()> {
         move_into_link_name_space(self.user.as_fd(), Some(LinkNameSpaceType::User))?;
-        if let Some(time) = &self.time {
-            move_into_link_name_space(time.as_fd(), None)?;
+        for namespace in self.time.iter().chain([&self.ipc]) {
+            move_into_link_name_space(namespace.as_fd(), None)?;
         }
         move_into_link_name_space(self.mount.as_fd(), Some(LinkNameSpaceType::Mount))?;
         become_root()?;
@@ -413,11 +421,21 @@ fn cover(config: &GuestSpaceConfig) -> Step<()> {
             step(format!("mount {target}"), graft(&source, &target, restricted))?;
         }
     }
+    step("mount message queues", mount_queues(&config.tree))?;
     let shm = format!("{}/dev/shm", config.tree);
     let options = CString::new(format!("mode=1777,size={}", config.shm_bytes_max))
         .map_err(|_| ("options".to_owned(), Errno::INVAL))?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
     step(format!("mount {shm}"), mount("shm", &shm, "tmpfs", flags, options.as_c_str()))
+}
+
+/// Shows the message queues of the caller's IPC namespace below a root, if that has a place for them (mq_overview(7)).
+fn mount_queues(root: &str) -> io::Result<()> {
+    let flags = MountFlags::NOSUID | MountFlags::NOEXEC | MountFlags::NODEV;
+    match mount("mqueue", format!("{root}/dev/mqueue"), "mqueue", flags, c"") {
+        Err(Errno::NOENT) => Ok(()),
+        mounted => mounted,
+    }
 }
 
 /// Mounts emptiness over what guests are not to see.

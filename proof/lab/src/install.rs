@@ -125,10 +125,7 @@ fn install(plan: Plan, descriptors: Vec<OwnedFd>) -> Result<Installed, LabError>
     let network = open_namespace(pid, "net").map_err(LabError::step("open the network"))?;
     write_maps(pid, plan.id_first, ID_COUNT).map_err(LabError::step("write the id maps"))?;
     let mounts = open_namespace(pid, "mnt").map_err(LabError::step("open the mounts"))?;
-    // A mount of message queues shows those of who makes it.
-    let ipc = open_namespace(pid, "ipc").map_err(LabError::step("open the IPC namespace"))?;
     move_into_link_name_space(mounts.as_fd(), Some(LinkNameSpaceType::Mount))
-        .and_then(|()| move_into_link_name_space(ipc.as_fd(), None))
         .map_err(io::Error::from)
         .map_err(LabError::step("join the mounts"))?;
     node_root::prepare(&plan, &programs, host)?;

@@ -173,9 +173,7 @@ fn make_devices(plan: &Plan, root: &str) -> Result<(), LabError> {
     let options = CString::new(options).unwrap_or_default();
     let flags = MountFlags::NOSUID | MountFlags::NOEXEC;
     let mounted = mount("devpts", format!("{dev}/pts"), "devpts", flags, options.as_c_str());
-    step("mount devpts", mounted)?;
-    let flags = flags | MountFlags::NODEV;
-    step("mount mqueue", mount("mqueue", format!("{dev}/mqueue"), "mqueue", flags, c""))
+    step("mount devpts", mounted)
 }
 
 /// Makes a device that everybody may use.

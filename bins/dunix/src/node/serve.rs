@@ -342,10 +342,15 @@ fn start_processes(
             tree_mount: namespaces.tree_mount,
             vault: namespaces.vault,
         }),
-        namespaces: [Some(namespaces.user), namespaces.time, Some(namespaces.mount)]
-            .into_iter()
-            .flatten()
-            .collect(),
+        namespaces: [
+            Some(namespaces.user),
+            namespaces.time,
+            Some(namespaces.ipc),
+            Some(namespaces.mount),
+        ]
+        .into_iter()
+        .flatten()
+        .collect(),
         root: Vec::new(),
         devices,
         ids_base: space.id_first,

@@ -73,6 +73,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("peekers_hear_of_further_bytes", |lab| overlooked(lab, "peeked")),
     Scenario::new("last_bytes_outlast_a_reset", |lab| overlooked(lab, "dismissed")),
     Scenario::new("closes_release_writers", |lab| overlooked(lab, "stuck")),
+    Scenario::new("root_manages_all_objects_of_ipc", |lab| overlooked(lab, "overruled")),
     Scenario::new("masters_hang_up_from_afar", |lab| overlooked(lab, "deserted")),
     Scenario::long("streams_end_for_who_blocks", |lab| ends(lab, "blocking")),
     Scenario::long("streams_end_for_who_polls", |lab| ends(lab, "levels")),

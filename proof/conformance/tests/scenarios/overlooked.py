@@ -872,4 +872,14 @@ def identified():
     print(named() == [child] * 2, os.wait()[1], named())
 
 
+def overruled():
+    """svipc(7): root looks at and removes what others keep to themselves."""
+    REMOVE, LOOK, libc, (told, tell) = 0, 2, ctypes.CDLL(None), os.pipe()
+    if os.fork() == 0:
+        os.setuid(1), os.write(tell, struct.pack("ii", libc.shmget(0, 4096, 0o600), libc.msgget(0, 0o600))), os._exit(0)
+    os.wait(), move()
+    for control, number in zip((libc.shmctl, libc.msgctl), struct.unpack("ii", os.read(told, 8))):
+        print(control(number, LOOK, ctypes.create_string_buffer(256)), control(number, REMOVE, None), control(number, REMOVE, None))
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
