@@ -139,6 +139,13 @@ static void waits(struct objects *o) {
     want("added twice", epoll_ctl(o->set, EPOLL_CTL_ADD, o->full[0], &event), -1);
     want("its errno", errno, EEXIST);
     want("epoll, ready", epoll_wait(o->set, &event, 1, 1000), 1);
+    sigset_t mask;
+    fd_set set;
+    sigemptyset(&mask), FD_ZERO(&set), FD_SET(none.fd, &set), FD_SET(one.fd, &set);
+    want("epoll, under a mask", epoll_pwait(o->set, &event, 1, -1, &mask), 1);
+    want("poll, under a mask", ppoll(&one, 1, 0, &mask), 1);
+    want("select, under a mask", pselect(FD_SETSIZE, &set, 0, 0, 0, &mask), 1);
+    want("its set", FD_ISSET(one.fd, &set) && !FD_ISSET(none.fd, &set), 1);
     want("take out", epoll_ctl(o->set, EPOLL_CTL_DEL, o->full[0], 0), 0);
 }
 

@@ -4,7 +4,7 @@
 
 use super::{
     Answer, descriptor, entries, epoll, fifo, ids, lease, memory_names, nameless, path, poll,
-    priority, robust, socket, spread, status,
+    priority, robust, socket, spread, status, timed,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -94,17 +94,17 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         nr::SENDFILE => |thread, _, args| copy(thread, args[0], args[1]),
         nr::SPLICE | nr::COPY_FILE_RANGE => |thread, _, args| copy(thread, args[0], args[2]),
         nr::POLL => |thread, number, args| pass_if(!waits_for_far(thread, number, args)),
-        nr::PPOLL => {
-            |thread, number, args| pass_if(args[3] == 0 && !waits_for_far(thread, number, args))
-        }
-        nr::PSELECT6 => {
-            |thread, number, args| pass_if(args[5] == 0 && !waits_for_far(thread, number, args))
+        nr::PPOLL | nr::PSELECT6 => {
+            |thread, number, args| match waits_for_far(thread, number, args) {
+                true => Quick::Trap,
+                false => wait_under(args[if number == nr::PPOLL { 3 } else { 5 }], number, args),
+            }
         }
         nr::EPOLL_CTL => {
             |thread, _, args| pass_if(!(has_daemon() && epoll::is_refused(thread, args)))
         }
         nr::EPOLL_WAIT => |_, _, _| Quick::Pass,
-        nr::EPOLL_PWAIT => |_, _, args| pass_if(args[4] == 0),
+        nr::EPOLL_PWAIT => |_, number, args| wait_under(args[4], number, args),
         _ => return None,
     })
 }
@@ -133,6 +133,14 @@ fn is_about_far(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
 
 fn waits_for_far(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
     has_daemon() && !thread.process().remote.is_empty() && poll::has_remote(thread, number, args)
+}
+
+/// A wait that may have a mask of its own, which is the shim's to set if it does wait.
+fn wait_under(mask: u64, number: u64, args: [u64; 6]) -> Quick {
+    if mask == 0 {
+        return Quick::Pass;
+    }
+    timed::if_ready(number, args).map_or(Quick::Trap, Quick::Return)
 }
 
 fn if_near(thread: &Thread, fd: i32) -> Quick {

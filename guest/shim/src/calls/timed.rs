@@ -21,6 +21,8 @@ use dunix_shim_core::{Errno, nr};
 const SIGSET_BYTES: u64 = 8;
 const TIMER_ABSTIME: u64 = 1;
 const CLOCK_TAI: u64 = 11;
+/// Size of an `fd_set` (select(2)); longer sets are not looked at before the wait.
+const SET_BYTES: usize = 128;
 
 /// A wait that the guest asked for, in the host's terms.
 struct Wait {
@@ -259,15 +261,15 @@ impl Wait {
 }
 
 impl Wait {
-    /// What is ready already needs no wait, and so no signals accepted, which costs two calls. A
-    /// set of select(2) is not looked at: its members that are not ready would be gone.
+    /// What is ready already needs no wait, and so no signals accepted, which costs two calls.
     fn look(&self) -> Option<i64> {
         let none = Time::ZERO;
         let none = &raw const none as u64;
         let [a, b, c, ..] = self.args;
         let (number, args) = match self.number {
             nr::PPOLL => (nr::PPOLL, [a, b, none, 0, SIGSET_BYTES, 0]),
-            nr::EPOLL_PWAIT2 => (nr::EPOLL_WAIT, [a, b, c, 0, 0, 0]),
+            nr::EPOLL_PWAIT | nr::EPOLL_PWAIT2 => (nr::EPOLL_WAIT, [a, b, c, 0, 0, 0]),
+            nr::PSELECT6 => return look_at_sets(self.args),
             _ => return None,
         };
         // SAFETY: the guest's own call, which does not wait.
@@ -276,6 +278,33 @@ impl Wait {
             result => Some(result.map_or_else(Errno::as_result, u64::cast_signed)),
         }
     }
+}
+
+/// The same of select(2), by copies of its sets: their members that are not ready would be gone. Errors are the wait's to find.
+#[inline(never)] // The copies would be on the stack of every wait.
+fn look_at_sets([count, read, write, except, ..]: [u64; 6]) -> Option<i64> {
+    let bytes =
+        usize::try_from(host::int_arg(count)).ok().filter(|count| *count > 0)?.div_ceil(64) * 8;
+    let (sets, mut copies) = ([read, write, except], [[0u8; SET_BYTES]; 3]);
+    let mut none = Time::ZERO;
+    let mut args = [count, 0, 0, 0, &raw mut none as u64, 0];
+    for ((set, copy), arg) in sets.iter().zip(&mut copies).zip(&mut args[1..]) {
+        if *set != 0 {
+            guest::read_bytes(GuestAddr(*set), copy.get_mut(..bytes)?).ok()?;
+            *arg = copy.as_mut_ptr() as u64;
+        }
+    }
+    // SAFETY: reads and writes the copies, and does not wait.
+    let ready = unsafe { host::call(nr::PSELECT6, args) }.ok().filter(|ready| *ready > 0)?;
+    let mut given = sets.iter().zip(&copies).filter(|(set, _)| **set != 0);
+    let written =
+        given.try_for_each(|(set, copy)| guest::write_bytes(GuestAddr(*set), &copy[..bytes]));
+    Some(written.map_or_else(Errno::as_result, |()| ready.cast_signed()))
+}
+
+/// The result of a wait under a mask if something is ready already: the mask has no effect then.
+pub(super) fn if_ready(number: u64, args: [u64; 6]) -> Option<i64> {
+    wait(number, args)?.ok()?.look().filter(|result| *result != Errno::EINTR.as_result())
 }
 
 impl Left {
