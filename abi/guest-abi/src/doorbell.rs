@@ -542,3 +542,13 @@ pub struct RemoteCall {
     /// short at any length.
     pub done: u64,
 }
+
+/// Whether an option, by its level and name, is asked of a relayed connection's home (socket(7)). Errors, time limits and marks are those of the
+/// socket that brings its bytes.
+#[must_use]
+pub fn is_connections_option([level, option]: [u64; 2]) -> bool {
+    const SOL_SOCKET: u64 = 1;
+    /// `SO_ERROR`, `SO_OOBINLINE`, `SO_RCVLOWAT`, `SO_RCVTIMEO` and `SO_SNDTIMEO` in both forms, `SO_PEEK_OFF`.
+    const OF_THE_SOCKET: [u64; 8] = [4, 10, 18, 20, 21, 66, 67, 42];
+    level != SOL_SOCKET || !OF_THE_SOCKET.contains(&option)
+}

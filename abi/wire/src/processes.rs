@@ -44,7 +44,7 @@ pub use record::{
     RunState, Rusage, SignalSerial,
 };
 pub use refusal::Refusal;
-pub use relay::{BorneMessage, Settled, Stage, StreamHeader, StreamOpening};
+pub use relay::{BorneKind, BorneMessage, Settled, Stage, StreamHeader, StreamOpening};
 pub use table::{
     Answer, MemberState, ProcMessage, ProcessBody, ReturnTo, Sender, SignalInfo, SignalRequest,
 };
@@ -85,6 +85,8 @@ pub enum ProcessesMessage {
     NameGone(SharedName),
     /// The sender does not go on with a [`HaltedSocket`], and nobody else if `is_over`.
     RelayLeft { object: u64, halts: u32, is_over: bool },
+    /// The sender's relay of a socket has ended, and nobody there asks for its names any more.
+    RelayClosed { object: u64 },
 }
 
 /// A request that has exactly one answer.

@@ -58,8 +58,17 @@ pub struct BorneMessage {
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
     pub descriptors: Vec<DescriptorImage>,
+    pub kind: BorneKind,
+}
+
+/// What a [`BorneMessage`] is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum BorneKind {
+    Plain,
     /// `MSG_OOB`
-    pub is_urgent: bool,
+    Urgent,
+    /// It has no bytes: the sender's socket has a peer that reads no more (`SHUT_RD`).
+    Refusal,
 }
 
 /// A pipe of one node's kernel. Programs take several that relays have joined for one.

@@ -380,6 +380,20 @@ pub struct ConnectionImage {
     /// What it has written and no relay has taken.
     #[serde(with = "serde_bytes")]
     pub unsent: Vec<u8>,
+    /// Nothing comes behind its content any more (shutdown(2), `SHUT_RD`).
+    pub is_read_shut: bool,
+}
+
+impl ConnectionImage {
+    /// One that has had no relay, so that all its bytes are at its home.
+    #[must_use]
+    pub fn new(
+        ObjectId { home, serial: object }: ObjectId,
+        socket: SocketImage,
+    ) -> ConnectionImage {
+        let (waiting, unsent, inherits, is_read_shut) = Default::default();
+        ConnectionImage { home, object, inherits, socket, waiting, unsent, is_read_shut }
+    }
 }
 
 /// Most open files that processes share which move as one.

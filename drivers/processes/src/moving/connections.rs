@@ -24,7 +24,7 @@ use dunix_wire::processes::relay::Direction;
 use dunix_wire::processes::resident::{
     CONNECTION_BYTES_MAX, CONNECTIONS_MAX, ConnectionImage, SocketImage,
 };
-use rustix::event::PollFlags;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, Stat, fcntl_getfl, fstat};
 use rustix::io::{fcntl_dupfd_cloexec, ioctl_fionread};
 use rustix::net::{
@@ -159,12 +159,9 @@ impl Connections {
         relayed.into_iter().for_each(|socket| take(&mut connections, socket));
         let room = CONNECTIONS_MAX - connections.described.len();
         for (side, socket) in departing.halted.called().take(room) {
-            let ObjectId { home, serial: object } = side.object();
-            let (inherits, socket) = (true, socket.clone());
-            let (waiting, unsent) = (Vec::new(), Vec::new());
             side.take_along();
-            let image = ConnectionImage { home, object, inherits, socket, waiting, unsent };
-            let at = connections.add(image);
+            let image = ConnectionImage::new(side.object(), socket.clone());
+            let at = connections.add(ConnectionImage { inherits: true, ..image });
             connections.by_object.insert(side.object(), at);
         }
         fresh.into_iter().for_each(|socket| take(&mut connections, socket));
@@ -239,7 +236,9 @@ fn describe(
         socket.content = content;
         let ObjectId { home, serial: object } = side.object();
         let (inherits, waiting) = (true, waiting.clone());
-        let image = ConnectionImage { home, object, inherits, socket, waiting, unsent };
+        let is_read_shut = has_read_shut(fd);
+        let image =
+            ConnectionImage { home, object, inherits, socket, waiting, unsent, is_read_shut };
         if bytes_of(&image) > room {
             return Ok(None);
         }
@@ -252,8 +251,13 @@ fn describe(
     }
     let object = Object::new(fcntl_dupfd_cloexec(fd, 0)?, Purpose::Relay, Vec::new());
     let object = offer.keep(object).map_err(|_| Errno::NFILE)?;
-    let (home, inherits, waiting, unsent) = (node.id, false, Vec::new(), Vec::new());
-    Ok(Some(ConnectionImage { home, object, inherits, socket, waiting, unsent }))
+    Ok(Some(ConnectionImage::new(ObjectId { home: node.id, serial: object }, socket)))
+}
+
+/// Whether a socket takes nothing more, by its own will or its peer's (poll(2), `POLLRDHUP`).
+fn has_read_shut(socket: &OwnedFd) -> bool {
+    let mut polled = [PollFd::new(socket, PollFlags::RDHUP)];
+    poll(&mut polled, Some(&Timespec::default())) == Ok(1)
 }
 
 /// Describes a connected socket without what is in it; none if it cannot be relayed.
@@ -374,12 +378,17 @@ impl MadeConnection {
         node: &Node,
         image: &ConnectionImage,
     ) -> Result<(MadeConnection, Begin), Errno> {
-        let ConnectionImage { home, object, inherits, socket, waiting, unsent } = image;
+        let ConnectionImage { home, object, inherits, socket, waiting, unsent, is_read_shut } =
+            image;
         if *home == node.id
             && bytes_of(image) == 0
             && let Some(fd) = node.homes.lend(*object)
         {
             set_options(&fd, socket)?;
+            if *is_read_shut {
+                // One that has ended meanwhile refuses.
+                let _ = shutdown(&fd, Shutdown::Read);
+            }
             let made = MadeConnection { fd, relay: None, _carried: None };
             return Ok((made, Begin::AtHome(*object)));
         }
@@ -392,6 +401,9 @@ impl MadeConnection {
         let carried = make_known(node, &theirs, Numbered::Socket, known)?;
         if socket.is_write_shut {
             shutdown(&theirs, Shutdown::Write)?;
+        }
+        if *is_read_shut {
+            shutdown(&theirs, Shutdown::Read)?;
         }
         let (object, stat) = (ObjectId { home: *home, serial: *object }, fstat(&theirs)?);
         let file = (stat.st_dev, stat.st_ino);

@@ -160,6 +160,10 @@ fn describe(
         }
         let Some(content) = content_of(socket, kind, state)? else { return Ok(None) };
         let (number, stat) = (node.arena.shown_number((*number).into()), fstat(socket)?);
+        // It is what is left of a connection, whose names its node can ask for.
+        if node.look(|state| state.has_relay((stat.st_dev, stat.st_ino))) {
+            return Ok(None);
+        }
         // One that this daemon has made is nobody's of the fabric.
         let ids = [stat.st_uid, stat.st_gid].map(|id| id.checked_sub(node.ids_base));
         let [Some(uid), Some(gid)] = ids else { return Ok(None) };

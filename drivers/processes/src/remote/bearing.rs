@@ -1,4 +1,4 @@
-//! Descriptors that come with the bytes of a relayed socket (unix(7), `SCM_RIGHTS`), and urgent bytes (tcp(7), `MSG_OOB`).
+//! Descriptors that come with the bytes of a relayed socket (unix(7), `SCM_RIGHTS`), urgent bytes (tcp(7), `MSG_OOB`), and that its peer reads no more (shutdown(2), `SHUT_RD`).
 //!
 //! ```text
 //!  send_from --all before has arrived--> bear --call: bytes, images--> admit -> receive_into
@@ -16,7 +16,9 @@ use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::{Errno, Result};
 use dunix_transport::StreamSender;
 use dunix_wire::Topic;
-use dunix_wire::processes::{BorneMessage, CallExtra, CallOutcome, DescriptorImage, ProcessesCall};
+use dunix_wire::processes::{
+    BorneKind, BorneMessage, CallExtra, CallOutcome, DescriptorImage, ProcessesCall,
+};
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, Weak};
@@ -38,12 +40,13 @@ type Ending = (ObjectId, bool);
 pub(super) struct Message {
     pub(super) bytes: Vec<u8>,
     pub(super) descriptors: Vec<OwnedFd>,
-    pub(super) is_urgent: bool,
+    pub(super) kind: BorneKind,
     /// Told when all is in the socket.
     pub(super) done: oneshot::Sender<()>,
 }
 
 /// Sends messages from a relayed socket of this node.
+#[derive(Clone)]
 pub(super) struct Bearer {
     node: Arc<Node>,
     to: NodeId,
@@ -91,7 +94,7 @@ impl Bearer {
             return stream.send(bytes).await.map_err(drop);
         };
         let (bytes, images) = (bytes.to_vec(), std::mem::take(&mut offer.descriptors));
-        let outcome = self.call(stream, bytes, images, false).await?;
+        let outcome = self.call(stream, bytes, images, BorneKind::Plain).await?;
         if outcome.extra == CallExtra::Taken {
             offer.was_taken();
         }
@@ -104,7 +107,12 @@ impl Bearer {
         stream: &mut StreamSender,
         byte: u8,
     ) -> core::result::Result<(), ()> {
-        self.call(stream, vec![byte], Vec::new(), true).await.map(drop)
+        self.call(stream, vec![byte], Vec::new(), BorneKind::Urgent).await.map(drop)
+    }
+
+    /// Has the other end take no more from its peer. That has no place among the bytes.
+    pub(super) fn bear_refusal(self) {
+        tokio::spawn(async move { self.send(Vec::new(), Vec::new(), BorneKind::Refusal).await });
     }
 
     async fn call(
@@ -112,18 +120,26 @@ impl Bearer {
         stream: &mut StreamSender,
         bytes: Vec<u8>,
         descriptors: Vec<DescriptorImage>,
-        is_urgent: bool,
+        kind: BorneKind,
     ) -> core::result::Result<CallOutcome, ()> {
         stream.drained().await.map_err(drop)?;
-        let Some(mesh) = &self.node.mesh else { return Err(()) };
+        tokio::select! {
+            outcome = self.send(bytes, descriptors, kind) => outcome.ok_or(()),
+            _ = stream.closed() => Err(()),
+        }
+    }
+
+    async fn send(
+        &self,
+        bytes: Vec<u8>,
+        descriptors: Vec<DescriptorImage>,
+        kind: BorneKind,
+    ) -> Option<CallOutcome> {
         let (relay, is_home) = self.own;
-        let message = BorneMessage { relay, is_for_home: !is_home, bytes, descriptors, is_urgent };
+        let message = BorneMessage { relay, is_for_home: !is_home, bytes, descriptors, kind };
         let body = dunix_wire::encode(&ProcessesCall::Bear(message));
-        let answer = tokio::select! {
-            answer = mesh.call(self.to, Topic::Processes, body, FOREVER) => answer,
-            _ = stream.closed() => return Err(()),
-        };
-        Ok(outcome_of(answer.ok().as_deref()))
+        let answer = self.node.mesh.as_ref()?.call(self.to, Topic::Processes, body, FOREVER).await;
+        Some(outcome_of(answer.ok().as_deref()))
     }
 }
 
@@ -142,7 +158,7 @@ impl Node {
         from: NodeId,
         message: BorneMessage,
     ) -> CallOutcome {
-        let BorneMessage { relay, is_for_home, bytes, descriptors, is_urgent } = message;
+        let BorneMessage { relay, is_for_home, bytes, descriptors, kind } = message;
         let known = lock(&self.bearings.0).get(&(relay, is_for_home)).cloned();
         let Some((_, sender)) = known.filter(|(peer, _)| *peer == from) else {
             return super::execute::failed(Errno::PIPE);
@@ -153,7 +169,7 @@ impl Node {
             Vec::new()
         });
         let (done, told) = oneshot::channel();
-        let message = Message { bytes, descriptors, is_urgent, done };
+        let message = Message { bytes, descriptors, kind, done };
         let is_done = sender.send(message).await.is_ok() && told.await.is_ok();
         let outcome =
             if is_done { CallOutcome::default() } else { super::execute::failed(Errno::PIPE) };

@@ -8,17 +8,16 @@
 //! Invariant: a socket is open as long as a relay carries its bytes, or somebody may still go on with it.
 
 use super::carried::CarriedEnd;
-use super::connections::Connected;
+use super::connections::{self, Connected};
 use super::homes::{Object, Purpose};
 use super::pump::{Relayed, Socket, relay_socket};
 use super::relay::{Relay, StandsFor};
 use super::senders::Writer;
-use super::watch::ready_now;
+use super::watch::{has_hung_up, ready_now};
 use crate::moving::{new_to_relay, relayable};
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::Errno;
-use dunix_linux::sock_diag::SocketDiag;
 use dunix_transport::MeshStream;
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::resident::SocketImage;
@@ -165,10 +164,10 @@ impl Carriers {
         }
     }
 
-    /// Forgets a socket. Who waits for its next relay is told by that.
-    pub(super) fn end(&self, object: u64) {
+    /// Forgets a socket; returns whether somebody was to go on with it. Who waits for its next relay is told by that.
+    pub(super) fn end(&self, object: u64) -> bool {
         let gone = lock(&self.0).remove(&object);
-        drop(gone);
+        gone.is_some_and(|socket| !socket.heirs.is_empty() || matches!(socket.next, Next::Come(_)))
     }
 
     /// How many there are.
@@ -196,7 +195,7 @@ pub(super) struct ToCarry {
     socket: Socket,
     relay: Arc<Relay>,
     /// Without it names and options are what they are of a socket pair.
-    _connected: Option<Connected>,
+    connected: Option<Connected>,
     _end: CarriedEnd,
 }
 
@@ -209,47 +208,51 @@ impl Node {
         carrier: NodeId,
     ) -> ToCarry {
         let name = ObjectId { home: self.id, serial: object };
-        let mut relay = Relay::new((0, 0), None, StandsFor::Pair(name)).0;
-        relay.keeps_names = connected.is_some();
-        let relay = Arc::new(relay);
+        let relay = Arc::new(Relay::new((0, 0), None, StandsFor::Pair(name)).0);
         // It is for the process's end to say where an urgent byte is read.
         let _ = sockopt::set_socket_oobinline(&fd, false);
         self.homes.carriers.begin(object, carrier, relay.clone());
-        ToCarry { object, socket: fd.into(), relay, _connected: connected, _end: end }
+        ToCarry { object, socket: fd.into(), relay, connected, _end: end }
     }
 
     /// Relays a socket until it ends or its process comes home, first by the stream that a node has opened; without one, whoever is
     /// [expected](Carriers::expect) opens one.
     pub(super) async fn carry(
         self: Arc<Node>,
-        ToCarry { object, mut socket, relay, _connected, _end }: ToCarry,
+        ToCarry { object, mut socket, relay, connected, _end }: ToCarry,
         mut first: Option<Carrier>,
     ) {
         let carriers = self.homes.carriers.clone();
         let name = ObjectId { home: self.id, serial: object };
+        let keep_for = |node| connected.iter().for_each(|connected| connected.keep_for(node));
         loop {
             let next = match first.take() {
                 None => carriers.next(object, &socket).await,
                 first => first,
             };
             let Some(Carrier { node, pid, stream }) = next else { break };
+            keep_for(Some(node));
             let (orders, bearing) = (relay.again(), self.bearing(node, (name, true)));
             let writer = Some(Writer::new(self.clone(), pid));
             let (stream, is_closed) = (stream.split(), self.is_closed_at(node, object));
             let ended = relay_socket(socket, &relay, stream, orders, bearing, writer, is_closed);
             match ended.await {
                 Ok(Relayed::Halted(halted)) => socket = halted,
-                Ok(Relayed::Broken(fd)) => {
+                Ok(Relayed::Broken(fd)) if !has_hung_up(&fd) => {
                     // unix(7) does not break off so.
                     if rustix::net::connect_unspec(&fd).is_err() {
                         self.reset_peer_of(fd, None).await;
                     }
                     break;
                 }
-                Ok(Relayed::Over) | Err(_) => break,
+                Ok(Relayed::Over | Relayed::Broken(_)) | Err(_) => break,
             }
+            keep_for(None);
         }
-        carriers.end(object);
+        // Its node takes it for halted, and tells of no close.
+        if carriers.end(object) {
+            keep_for(None);
+        }
     }
 
     /// Whether the node that relays a socket says that nobody has it any more.
@@ -262,11 +265,9 @@ impl Node {
     pub(super) fn is_closed(&self, socket: ObjectId) -> bool {
         let end = self.look(|state| {
             let mut relays = state.locals.values().flat_map(|local| local.remote.sockets());
-            u32::try_from(relays.find(|relay| relay.socket() == Some(socket))?.file().1).ok()
+            Some(relays.find(|relay| relay.socket() == Some(socket))?.file())
         });
-        end.is_none_or(|end| {
-            SocketDiag::open().and_then(|diag| diag.look(end)) == Err(Errno::NOENT)
-        })
+        end.is_none_or(connections::is_closed)
     }
 
     /// A node goes on with a socket of this one.
@@ -356,6 +357,7 @@ impl Node {
 
     /// A node died: those that it might have gone on with are somebody else's, or nobody's.
     pub(super) fn carrier_died(&self, carrier: NodeId) {
+        self.homes.connections.release_all(carrier);
         let expected = self.homes.carriers.expected_of(carrier);
         expected.into_iter().for_each(|halted| self.carrier_left(halted, carrier, false));
     }

@@ -1,29 +1,48 @@
 //! Connections of this node whose bytes are relayed to whoever has them (a server's child that executes elsewhere). Names and
-//! options stay with the connection: what else there is to ask of it is asked here.
+//! options stay with the connection: what else there is to ask of it is asked here, also after its last byte, until the process closes it.
 
 use super::RemoteFd;
 use super::homes::{Object, Purpose};
+use super::watch::has_hung_up;
 use crate::host;
 use crate::node::{Node, lock};
-use dunix_guest_abi::doorbell::RemoteCall;
-use dunix_ids::ObjectId;
+use dunix_guest_abi::doorbell::{RemoteCall, is_connections_option};
+use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::Errno;
+use dunix_linux::sock_diag::SocketDiag;
 use dunix_wire::processes::CallArguments;
 use dunix_wire::processes::image::RemoteKind;
 use rustix::fs::fstat;
 use rustix::io::fcntl_dupfd_cloexec;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// The number of connect(2), by which some ask how one that did not wait has ended.
 const CONNECT: u32 = 42;
-/// With it those of getsockname(2), getpeername(2), setsockopt(2) and getsockopt(2).
-const QUESTIONS: [u32; 5] = [CONNECT, 51, 52, 54, 55];
+/// Those of setsockopt(2) and getsockopt(2).
+const SET: u32 = 54;
+const GET: u32 = 55;
+/// With them those of getsockname(2) and getpeername(2).
+const QUESTIONS: [u32; 5] = [CONNECT, SET, GET, 51, 52];
+
+/// The first and the longest pause between looks whether a connection that has ended is closed.
+const LOOKS: RangeInclusive<Duration> = Duration::from_millis(2)..=Duration::from_secs(1);
 
 /// The connections, by the numbers that their objects had.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Connections(Arc<Mutex<BTreeMap<u64, OwnedFd>>>);
+pub(super) struct Connections(Arc<Mutex<BTreeMap<u64, Connection>>>);
+
+/// It is forgotten when it is neither relayed nor kept.
+#[derive(Debug)]
+struct Connection {
+    fd: OwnedFd,
+    is_relayed: bool,
+    /// The node that says when it is closed.
+    kept_for: Option<NodeId>,
+}
 
 /// While it lives a connection can be asked.
 #[derive(Debug)]
@@ -35,26 +54,75 @@ pub(super) struct Connected {
 impl Connections {
     /// A relay is about to have the connection `fd`.
     pub(super) fn keep(&self, serial: u64, fd: &OwnedFd) -> Result<Connected, Errno> {
-        let copy = fcntl_dupfd_cloexec(fd, 0)?;
-        lock(&self.0).insert(serial, copy);
+        let fd = fcntl_dupfd_cloexec(fd, 0)?;
+        lock(&self.0).insert(serial, Connection { fd, is_relayed: true, kept_for: None });
         Ok(Connected { all: self.clone(), serial })
     }
 
     /// Their numbers (`st_ino`).
     pub(super) fn inodes(&self) -> Vec<u64> {
-        lock(&self.0).values().filter_map(|fd| Some(fstat(fd).ok()?.st_ino)).collect()
+        lock(&self.0).values().filter_map(|it| Some(fstat(&it.fd).ok()?.st_ino)).collect()
     }
 
     fn get(&self, serial: u64) -> Option<OwnedFd> {
-        fcntl_dupfd_cloexec(lock(&self.0).get(&serial)?, 0).ok()
+        fcntl_dupfd_cloexec(&lock(&self.0).get(&serial)?.fd, 0).ok()
+    }
+
+    /// How many are only kept.
+    pub(super) fn lingering(&self) -> usize {
+        lock(&self.0).values().filter(|it| !it.is_relayed).count()
+    }
+
+    /// Nobody at a node has it any more.
+    pub(super) fn release(&self, serial: u64, node: NodeId) {
+        self.change(serial, |it| it.kept_for = it.kept_for.filter(|other| *other != node));
+    }
+
+    /// The same of all.
+    pub(super) fn release_all(&self, node: NodeId) {
+        let serials: Vec<u64> = lock(&self.0).keys().copied().collect();
+        serials.into_iter().for_each(|serial| self.release(serial, node));
+    }
+
+    fn change(&self, serial: u64, change: impl FnOnce(&mut Connection)) {
+        let mut all = lock(&self.0);
+        let Some(it) = all.get_mut(&serial) else { return };
+        change(it);
+        let closed = (!it.is_relayed && it.kept_for.is_none()).then(|| all.remove(&serial));
+        // What follows a close does so without the lock.
+        drop(all);
+        drop(closed);
+    }
+}
+
+impl Connected {
+    /// If it has hung up it outlasts this, until that node [releases](Connections::release) it.
+    pub(super) fn keep_for(&self, node: Option<NodeId>) {
+        self.all.change(self.serial, |it| it.kept_for = node);
     }
 }
 
 impl Drop for Connected {
     fn drop(&mut self) {
-        let closed = lock(&self.all.0).remove(&self.serial);
-        // What follows a close does so without the lock.
-        drop(closed);
+        self.all.change(self.serial, |it| {
+            // Else its peer waits for the close.
+            (it.is_relayed, it.kept_for) = (false, it.kept_for.filter(|_| has_hung_up(&it.fd)));
+        });
+    }
+}
+
+/// Whether all have closed a Unix socket of this node: device and inode. If the kernel does not tell, they have.
+pub(super) fn is_closed((_, inode): (u64, u64)) -> bool {
+    let look = |number| SocketDiag::open()?.look(number);
+    !u32::try_from(inode).is_ok_and(|number| look(number).is_ok())
+}
+
+/// Waits for that, looking ever more seldom: the kernel tells nobody of the close of a socket that has no peer.
+pub(super) async fn closed(socket: (u64, u64)) {
+    let mut pause = *LOOKS.start();
+    while !is_closed(socket) {
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(*LOOKS.end());
     }
 }
 
@@ -84,6 +152,9 @@ fn is_question(number: u32) -> bool {
 
 fn asks_question(call: &CallArguments) -> bool {
     match call {
+        CallArguments::Plain { number: SET | GET, arguments, .. } => {
+            is_connections_option([arguments[0], arguments[1]])
+        }
         CallArguments::Plain { number, .. } => is_question(*number),
         call => matches!(call, CallArguments::Connect { .. }),
     }
@@ -107,6 +178,7 @@ impl Object {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::net::UnixStream;
 
     #[test]
     fn a_connection_can_be_asked_while_it_is_relayed() {
@@ -116,5 +188,19 @@ mod tests {
         assert!(connections.get(7).is_some() && connections.get(8).is_none());
         drop(connected);
         assert!(connections.get(7).is_none());
+    }
+
+    #[test]
+    fn and_afterwards_until_its_node_has_closed_it() {
+        let (connections, socket) = (Connections::default(), UnixStream::pair().unwrap().0.into());
+        let both = [7, 8].map(|serial| connections.keep(serial, &socket).unwrap());
+        both.iter().for_each(|connected| connected.keep_for(Some(NodeId(2))));
+        connections.release(8, NodeId(2));
+        assert!(connections.get(8).is_some());
+        drop(both);
+        connections.release(7, NodeId(3));
+        assert!(connections.get(7).is_some() && connections.get(8).is_none());
+        connections.release_all(NodeId(2));
+        assert_eq!(connections.lingering(), 0);
     }
 }

@@ -209,7 +209,7 @@ impl Node {
         if let Some(connection) = object.asks(&request.call) {
             let caller = (request.pid, request.job);
             let outcome = self.run_at_home(caller, connection, request.call.clone()).await;
-            // If it has ended both ways its home has forgotten it, and the socket here answers.
+            // If its home has forgotten it, the socket here answers.
             if outcome.value != failed(Errno::BADF).value {
                 return Ok(outcome);
             }

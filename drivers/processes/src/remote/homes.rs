@@ -143,7 +143,7 @@ impl Homes {
         kept.last += 1;
         let serial = kept.last;
         if !object.relays.is_empty() {
-            kept.relays.retain(|_, relays| relays.iter().any(|relay| !relay.is_done()));
+            kept.relays.retain(|_, relays| relays.iter().any(|relay| !relay.is_spent()));
             kept.relays.insert(serial, object.relays.clone());
         }
         let by = BTreeMap::from([(holder, 1)]);
@@ -358,10 +358,10 @@ impl Homes {
         sockets.iter().any(|socket| has_passengers(own, socket.original.as_raw_fd()))
     }
 
-    /// The relays that may still carry what was written to an object.
+    /// The relays that may still carry what was written to an object, or lead to its names.
     pub(crate) fn relays(&self, serial: u64) -> Vec<Arc<Relay>> {
         let relays = lock(&self.kept).relays.get(&serial).cloned().unwrap_or_default();
-        relays.into_iter().filter(|relay| !relay.is_done()).collect()
+        relays.into_iter().filter(|relay| !relay.is_spent()).collect()
     }
 
     /// Keeps relays until they are done, and names them, as those of an object; `None` without any.
@@ -377,7 +377,7 @@ impl Homes {
         if let Some((serial, _)) = same {
             return Some(*serial);
         }
-        kept.relays.retain(|_, relays| relays.iter().any(|relay| !relay.is_done()));
+        kept.relays.retain(|_, relays| relays.iter().any(|relay| !relay.is_spent()));
         kept.last += 1;
         let serial = kept.last;
         kept.relays.insert(serial, relays);
@@ -403,7 +403,7 @@ impl Homes {
 
     /// How many objects are kept, and sockets relayed.
     pub(crate) fn count(&self) -> usize {
-        lock(&self.kept).objects.len() + self.carriers.count()
+        lock(&self.kept).objects.len() + self.carriers.count() + self.connections.lingering()
     }
 }
 

@@ -366,6 +366,9 @@ impl Node {
             ProcessesMessage::RelayLeft { object, halts, is_over } => {
                 self.carrier_left((object, halts), from, is_over);
             }
+            ProcessesMessage::RelayClosed { object } => {
+                self.homes.connections.release(object, from)
+            }
             // A node has nothing to say to itself about its moves.
             ProcessesMessage::Move(_) => {}
         }

@@ -145,7 +145,7 @@ pub(crate) struct RemoteTable {
 impl RemoteTable {
     /// A forked child holds what its parent holds.
     pub(crate) fn for_child(&self) -> RemoteTable {
-        let relays = self.relays.iter().filter(|relay| !relay.is_done()).cloned().collect();
+        let relays = self.relays.iter().filter(|relay| !relay.is_spent()).cloned().collect();
         let (fds, drained_at) = (self.fds.clone(), self.drained_at.clone());
         let (mirrors, came_by) = (self.mirrors.clone(), self.came_by.clone());
         RemoteTable { fds, relays, drained_at, mirrors, came_by, changing_at: None }
@@ -164,7 +164,7 @@ impl RemoteTable {
     /// The relays whose local end is a file that the process has open.
     fn relays_of(&self, stat: &rustix::fs::Stat) -> Vec<Arc<Relay>> {
         let file = (stat.st_dev, stat.st_ino);
-        self.relays.iter().filter(|relay| relay.is_of(file) && !relay.is_done()).cloned().collect()
+        self.relays.iter().filter(|relay| relay.is_of(file) && !relay.is_spent()).cloned().collect()
     }
 
     /// The connection that a socket of this node brings the bytes of: device and inode.
@@ -252,7 +252,7 @@ impl RemoteTable {
     }
 
     pub(crate) fn add_relay(&mut self, relay: Arc<Relay>) {
-        self.relays.retain(|relay| !relay.is_done());
+        self.relays.retain(|relay| !relay.is_spent());
         if !self.relays.iter().any(|other| Arc::ptr_eq(other, &relay)) {
             self.relays.push(relay);
         }
@@ -274,10 +274,10 @@ impl State {
         local.is_some_and(|local| local.remote.get(number).is_some())
     }
 
-    /// Whether a relay brings the bytes of a process's socket: device and inode.
+    /// Whether a relay brings the bytes of a process's socket, or leads to its names: device and inode.
     pub(crate) fn has_relay(&self, socket: (u64, u64)) -> bool {
-        let mut relays = self.locals.values().flat_map(|local| local.remote.sockets());
-        relays.any(|relay| relay.is_of(socket))
+        let mut relays = self.locals.values().flat_map(|local| &local.remote.relays);
+        relays.any(|relay| relay.is_of(socket) && !relay.is_spent())
     }
 }
 

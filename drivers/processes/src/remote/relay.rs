@@ -32,8 +32,8 @@ pub(crate) struct Relay {
     /// Where a further relay carries on what this one has brought.
     beyond: Option<ObjectId>,
     stands_for: StandsFor,
-    /// It is the home's of a connection, whose names can be asked for as long as it lasts.
-    pub(super) keeps_names: bool,
+    /// It is done, but the process has its end yet, and may ask for the connection's names.
+    lingers: AtomicBool,
     passing: watch::Sender<Passing>,
     /// Whether the home of a pipe has taken this relay for one of its own, or never will.
     is_admitted: watch::Sender<bool>,
@@ -114,7 +114,7 @@ impl Relay {
             file,
             beyond,
             stands_for,
-            keeps_names: false,
+            lingers: AtomicBool::new(false),
             passing,
             is_admitted: watch::Sender::new(false),
             behind: 0,
@@ -287,6 +287,19 @@ impl Relay {
         // Who writes nothing more to a socket may still read from it.
         let is_written = || self.socket().is_none() && lock(&self.orders).is_closed();
         self.is_done.load(Ordering::Acquire) || is_written()
+    }
+
+    /// Whether nobody has to know of it any more.
+    pub(crate) fn is_spent(&self) -> bool {
+        self.is_done() && !self.lingers.load(Ordering::Acquire)
+    }
+
+    /// It is done, and is to be known until the process's end is `closed`.
+    pub(super) async fn linger(&self, closed: impl Future) {
+        self.lingers.store(true, Ordering::Release);
+        self.set_done();
+        closed.await;
+        self.lingers.store(false, Ordering::Release);
     }
 
     pub(crate) fn set_done(&self) {

@@ -156,10 +156,7 @@ impl Node {
         let caller = call.caller()?;
         let made = Status::of(caller.host_tid, self.ids_base).and_then(|status| {
             [socket.uid, socket.gid] = [status.uids[1], status.gids[1]];
-            let (ObjectId { home, serial: object }, inherits) = (object, false);
-            let (waiting, unsent) = (Vec::new(), Vec::new());
-            let image = ConnectionImage { home, object, inherits, socket, waiting, unsent };
-            let (made, begin) = MadeConnection::make(self, &image)?;
+            let (made, begin) = MadeConnection::make(self, &ConnectionImage::new(object, socket))?;
             Ok((call.add_fd(made.open()?.as_fd())?, made.relay, begin))
         });
         match made {

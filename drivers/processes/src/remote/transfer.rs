@@ -2,17 +2,17 @@
 
 use super::carried::Link;
 use super::carriers::Carrier;
-use super::heirs;
 use super::homes::Object;
 use super::pump::{Relayed, receive_into, relay_socket, send_pipe};
 use super::rebuild::PendingRelay;
 use super::relay::{Relay, StandsFor};
+use super::{connections, heirs};
 use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_transport::MeshStream;
 use dunix_wire::Topic;
 use dunix_wire::processes::relay::Direction;
-use dunix_wire::processes::{ProcessesCall, StreamHeader, StreamOpening};
+use dunix_wire::processes::{ProcessesCall, ProcessesMessage, StreamHeader, StreamOpening};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -146,6 +146,13 @@ impl Node {
                         Ok(Relayed::Broken(fd)) => node.reset_peer_of(fd, Some(&relay)).await,
                         Ok(Relayed::Over) | Err(_) => {}
                     }
+                    if relay.connection().is_some() {
+                        relay.linger(connections::closed(relay.file())).await;
+                    }
+                    node.tell(
+                        object.home,
+                        &ProcessesMessage::RelayClosed { object: object.serial },
+                    );
                 }
                 Ok(stream) if direction == Direction::Write => {
                     let (sender, mut receiver) = stream.split();

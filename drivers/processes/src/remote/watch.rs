@@ -111,6 +111,11 @@ pub(crate) fn ready_now(fd: &OwnedFd) -> u16 {
     polled[0].revents().bits() & ALL
 }
 
+/// Whether nothing goes through a socket either way any more (poll(2), `POLLHUP`).
+pub(super) fn has_hung_up(socket: &OwnedFd) -> bool {
+    ready_now(socket) & PollFlags::HUP.bits() != 0
+}
+
 fn poll_now(polled: &mut [PollFd<'_>]) {
     while poll(polled, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) == Err(Errno::INTR) {}
 }

@@ -14,7 +14,7 @@ use crate::process::{has_connections, has_daemon, set_has_connections};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
     BIND_SHARED, OP_BIND, OP_BOUND, OP_CONNECT, OP_KNOWS_SENDERS, OP_PASS, OP_RECEIVED, OP_SEND,
-    OP_SENT, REMOTE_FD_WORDS,
+    OP_SENT, REMOTE_FD_WORDS, is_connections_option,
 };
 use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_NONBLOCK};
 use dunix_shim_core::io::PARTS_MAX;
@@ -276,15 +276,12 @@ pub(crate) fn is_about_relay(number: u64, args: [u64; 6]) -> bool {
     is_question(number, args) || number == nr::SENDTO && is_address_in_vain(args)
 }
 
-/// Whether that is so of its names or options: the socket alone has time limits and marks of its own.
+/// Whether that is so of its names or options.
 fn is_question(number: u64, args: [u64; 6]) -> bool {
-    /// `SO_ERROR`, `SO_OOBINLINE`, `SO_RCVLOWAT`, `SO_RCVTIMEO` and `SO_SNDTIMEO` in both forms, `SO_PEEK_OFF`.
-    const OF_THE_SOCKET: [u64; 8] = [4, 10, 18, 20, 21, 66, 67, 42];
-    let [level, option] = option_named(args);
     let is_asked = || match number {
         nr::GETSOCKNAME | nr::GETPEERNAME => true,
         nr::CONNECT => unix::Name::of(args).is_none(),
-        nr::GETSOCKOPT | nr::SETSOCKOPT => level != SOL_SOCKET || !OF_THE_SOCKET.contains(&option),
+        nr::GETSOCKOPT | nr::SETSOCKOPT => is_connections_option(option_named(args)),
         _ => false,
     };
     has_connections() && is_asked() && domain_of(args[0]) == Ok(AF_UNIX)

@@ -872,6 +872,62 @@ def identified():
     print(named() == [child] * 2, os.wait()[1], named())
 
 
+def forsaken():
+    """poll(2), unix(7), tcp(7): a socket hangs up when its peer is gone, in whatever way, and keeps its names after that."""
+    def leave(theirs, way):
+        theirs.send(b"!"), theirs.recv(1), theirs.send(b"last")
+        way == "shut" and theirs.shutdown(socket.SHUT_WR)
+        way == "close" or theirs.recv(1, socket.MSG_PEEK if way == "reset" else 0)
+    for family, address in (socket.AF_UNIX, "door"), (socket.AF_INET, ("127.0.0.1", 0)):
+        with socket.socket(family) as listener:
+            listener.bind(address), listener.listen()
+            for way in "close", "shut", "reset":
+                with socket.socket(family) as ours:
+                    ours.connect(listener.getsockname())
+                    theirs, name = listener.accept()[0], ours.getsockname()
+                    if os.fork() == 0:
+                        ours.close(), leave(theirs, way), os._exit(0)
+                    theirs.close(), ours.recv(1), move(), ours.send(b"?"), ours.recv(4)
+                    way == "shut" and ours.recv(1), way == "close" or ours.send(b"?"), os.wait()
+                    # That a peer of TCP has closed shows when it is sent something.
+                    family == socket.AF_INET and way != "reset" and ours.send(b"?")
+                    (polls := select.poll()).register(ours, 0)
+                    print([events & select.POLLHUP for _, events in polls.poll(10000)], outcome(ours.send, b"x") in ("EPIPE", "ECONNRESET"))
+                    for _ in range(2):
+                        move(), print(ours.getsockname() == name, ours.getsockopt(socket.SOL_SOCKET, socket.SO_DOMAIN), outcome(ours.getpeername))
+
+
+def unheard():
+    """shutdown(2): who writes to a Unix socket whose peer reads no more is cut off, and goes on reading."""
+    for mover in "writer", "peer":
+        ours, theirs = socket.socketpair()
+        if os.fork() == 0:
+            ours.close(), theirs.recv(1), mover == "peer" and move(os.getpid()), theirs.shutdown(socket.SHUT_RD), theirs.send(b"!")
+            (polls := select.poll()).register(theirs, 0), polls.poll(), os._exit(0)
+        theirs.close(), mover == "writer" and move(), ours.send(b"?"), ours.settimeout(10), ours.recv(1, socket.MSG_PEEK)
+        while isinstance(ended := outcome(ours.send, bytes(1 << 12)), int):
+            pass
+        print(ended, ours.recv(1), flush=True), ours.close(), os.wait()
+
+
+def deafened():
+    """shutdown(2), socket(7): what a process has done to a connection holds after further moves: it reads no more, an error waits."""
+    def connected():
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            ours = socket.create_connection(listener.getsockname())
+            with listener.accept()[0] as theirs:
+                if os.fork() == 0:
+                    ours.close(), theirs.send(b"!"), theirs.recv(1, socket.MSG_PEEK), os._exit(0)
+        ours.recv(1), move()
+        return ours
+    with connected() as ours:
+        ours.shutdown(socket.SHUT_RD)
+        print([move() or outcome(ours.recv, 1, socket.MSG_DONTWAIT) for _ in range(3)])
+    with connected() as ours:
+        ours.send(b"?"), select.select([ours], [], [], 10), move()
+        print([ours.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) for _ in range(2)], os.wait()[1], os.wait()[1])
+
+
 def overruled():
     """svipc(7): root looks at and removes what others keep to themselves."""
     REMOVE, LOOK, libc, (told, tell) = 0, 2, ctypes.CDLL(None), os.pipe()

@@ -5,12 +5,13 @@ use crate::remote::bearing::Message;
 use crate::remote::hands::{Hands, InHand};
 use crate::remote::relay::{Course, Relay};
 use crate::remote::senders::Writer;
-use crate::remote::watch::ready_now;
+use crate::remote::watch::{has_hung_up, ready_now};
 use bytes::Bytes;
 use dunix_linux::messages::{self, Along, Apart};
 use dunix_linux::{Errno, Result};
 use dunix_transport::{Taker, room::Room};
 use dunix_wire::frame::STREAM_CHUNK_BYTES_MAX;
+use dunix_wire::processes::BorneKind;
 use rustix::event::PollFlags;
 use rustix::net::{RecvFlags, SendFlags, Shutdown};
 use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
@@ -110,6 +111,10 @@ impl Local {
             carried: AtomicUsize::new(0),
             filled: Notify::new(),
         })
+    }
+
+    pub(super) fn fd(&self) -> &OwnedFd {
+        self.fd.get_ref()
     }
 
     pub(super) fn into_fd(self) -> OwnedFd {
@@ -221,8 +226,10 @@ impl Local {
 
     /// Writes a message.
     pub(super) async fn write_message(&self, message: &Message) -> Result<()> {
-        let Message { bytes, descriptors, is_urgent, .. } = message;
-        if *is_urgent {
+        let Message { bytes, descriptors, kind, .. } = message;
+        if *kind == BorneKind::Refusal && self.end == End::UnixSocket {
+            self.refuse();
+        } else if *kind == BorneKind::Urgent {
             let flags = (SendFlags::DONTWAIT | SendFlags::OOB).bits().cast_signed();
             let (socket, along) = (self.fd.get_ref().as_fd(), Along::default());
             // There is room for all that came before, which has been written. A socket that knows no urgent bytes goes without.
@@ -259,15 +266,10 @@ impl Local {
         }))
     }
 
-    /// Whether nothing goes through a socket either way any more (poll(2), `POLLHUP`).
-    pub(super) fn has_hung_up(&self) -> bool {
-        ready_now(self.fd.get_ref()) & PollFlags::HUP.bits() != 0
-    }
-
-    /// Waits for that, by a watch of its own: writes wait for the same events.
+    /// Waits until a socket [has hung up](has_hung_up), by a watch of its own: writes wait for the same events.
     pub(super) async fn hung_up(&self) -> std::io::Result<()> {
         let own = watch(self.fd.get_ref().try_clone()?, Interest::WRITABLE)?;
-        while !self.has_hung_up() {
+        while !has_hung_up(self.fd()) {
             own.writable().await?.clear_ready();
         }
         Ok(())

@@ -6,7 +6,7 @@
 //! Descriptors in a socket's messages go beside the stream ([`Bearer`]), each between its own bytes.
 //! End of file follows the last byte. A reader that leaves stops the stream, the other side's pump
 //! then closes its descriptor, and the writer there gets SIGPIPE as it would here.
-//! A Unix socket whose peer is closed says so before its end of file, so that the other side hangs up at once (`POLLHUP`), or closes its connection.
+//! A socket whose peer is closed says so before its end of file, so that the other side hangs up at once (`POLLHUP`), or closes its connection.
 
 mod local;
 mod writes;
@@ -14,6 +14,7 @@ mod writes;
 use super::bearing::{Bearer, Borne, Message};
 use super::relay::{Course, Order, Orders, Relay};
 use super::senders::Writer;
+use super::watch::has_hung_up;
 use bytes::{Buf, Bytes};
 use dunix_linux::Errno;
 use dunix_transport::{StreamEnd, StreamReceiver, StreamSender};
@@ -41,12 +42,8 @@ pub(crate) async fn send_pipe(
     relay: Option<Arc<Relay>>,
 ) {
     let Ok(local) = Local::new(pipe, End::Pipe, Interest::READABLE) else { return };
-    send_from(
-        Sending { local, stream, bearer: None, all_sent: None, refused: None, is_pair: false },
-        orders,
-        relay,
-    )
-    .await;
+    let sending = Sending { local, stream, bearer: None, all_sent: None, refused: None };
+    send_from(sending, orders, relay).await;
 }
 
 /// Carries what comes out of a descriptor to the other node, until its end or the reader's.
@@ -109,32 +106,25 @@ struct Sending {
     local: Local,
     stream: StreamSender,
     bearer: Option<Bearer>,
-    /// Of a Unix socket that passes a hang-up on: who is told when its end of file has arrived.
+    /// Of a socket: who is told when its end of file has arrived, or nobody wants it.
     all_sent: Option<oneshot::Sender<()>>,
     /// Of a socket: who is told that the other side takes no more.
     refused: Option<oneshot::Sender<()>>,
-    /// Its peer is to be as that of a Unix socket, not of a connection that may be one of TCP.
-    is_pair: bool,
 }
 
 impl Sending {
     /// The end of file was read; if its peer is closed, that takes nothing either. Returns [`Sending::all_sent`].
     fn note_end(&mut self) -> Option<oneshot::Sender<()>> {
-        if self.all_sent.is_some() && self.local.has_hung_up() {
+        if self.all_sent.is_some() && has_hung_up(self.local.fd()) {
             self.stream.refuse();
         }
         self.all_sent.take()
     }
 
-    /// Nothing is sent any more: who writes to a pair hears that its reader has left, whatever he has yet to read.
+    /// Nothing is sent any more.
     fn give_up(self) {
-        if !self.stream.is_refused() {
-            return;
-        }
-        if self.is_pair {
-            self.local.refuse();
-        } else if let Some(refused) = self.refused {
-            let _ = refused.send(());
+        if self.stream.is_refused() {
+            let _ = [self.refused, self.all_sent].map(|told| told.map(|told| told.send(())));
         }
     }
 
@@ -353,17 +343,9 @@ pub(super) async fn relay_socket(
     let mut reading = Local::new(reading, end, end.readable())?;
     reading.hands = Some(bearer.hands().clone());
     let ((all_sent, has_sent), (refused, was_refused)) = (oneshot::channel(), oneshot::channel());
-    // Who has a connection may ask whose it was after its peer has closed.
-    let (bearer, all_sent) = (Some(bearer), (is_unix && !relay.keeps_names).then_some(all_sent));
-    let is_pair = is_unix && relay.connection().is_none();
-    let sending = Sending {
-        local: reading,
-        stream: sender,
-        bearer,
-        all_sent,
-        refused: Some(refused),
-        is_pair,
-    };
+    let (all_sent, refused) = (Some(all_sent), Some(refused));
+    let sending =
+        Sending { local: reading, stream: sender, bearer: Some(bearer.clone()), all_sent, refused };
     let outgoing = tokio::spawn(send_from(sending, orders, Some(relay.clone())));
     let inherited = socket.waiting.len();
     let pieces = Some(Bytes::from(socket.waiting)).filter(|piece| !piece.is_empty());
@@ -378,7 +360,7 @@ pub(super) async fn relay_socket(
         Some(()) = hung_up => Received::ReaderGone,
         Some(()) = release_writer(&local, was_refused) => Received::Broken,
     };
-    let halves = if is_pair && receiver.is_refused() { Shutdown::Both } else { Shutdown::Write };
+    let halves = if receiver.is_refused() { Shutdown::Both } else { Shutdown::Write };
     drop((local, receiver));
     let aborts = || !is_unix && sockopt::socket_linger(&fd) == Ok(Some(std::time::Duration::ZERO));
     // socket(7): a close without time to linger resets.
@@ -388,6 +370,8 @@ pub(super) async fn relay_socket(
         Received::Finished => drop(rustix::net::shutdown(&fd, halves)),
         // Nobody takes what it sends.
         Received::Broken => outgoing.abort(),
+        // Its peer only reads no more, and no end may follow.
+        Received::ReaderGone if is_unix && !has_hung_up(&fd) => bearer.bear_refusal(),
         Received::ReaderGone | Received::Halted => {}
     }
     let _ = outgoing.await;
