@@ -186,6 +186,8 @@ pub struct Apart {
     /// All bytes: what follows the plain ones was sent with the descriptors.
     pub bytes: usize,
     pub descriptors: Vec<OwnedFd>,
+    /// Further control data, which is of all of them.
+    pub control: Vec<u8>,
 }
 
 /// Reads what there is at a stream socket of unix(7) without waiting, and tells bytes that were sent
@@ -200,9 +202,10 @@ pub fn read_apart(socket: BorrowedFd<'_>, body: &mut [u8]) -> Result<Apart> {
     let Some(body) = body.get_mut(..seen.bytes).filter(|body| !body.is_empty()) else {
         return Ok(Apart::default());
     };
+    let control = seen.control;
     if seen.descriptors.is_empty() {
         let Message { bytes, descriptors, .. } = read(body)?;
-        return Ok(Apart { plain: bytes, bytes, descriptors });
+        return Ok(Apart { plain: bytes, bytes, descriptors, control });
     }
     // A read would join them with what came before. Only one of a single byte cannot.
     for at in 0..body.len() {
@@ -210,10 +213,10 @@ pub fn read_apart(socket: BorrowedFd<'_>, body: &mut [u8]) -> Result<Apart> {
         if !descriptors.is_empty() {
             let rest = &mut body[at + 1..];
             let more = if rest.is_empty() { 0 } else { read(rest)?.bytes };
-            return Ok(Apart { plain: at, bytes: at + 1 + more, descriptors });
+            return Ok(Apart { plain: at, bytes: at + 1 + more, descriptors, control });
         }
     }
-    Ok(Apart { plain: body.len(), bytes: body.len(), descriptors: Vec::new() })
+    Ok(Apart { plain: body.len(), bytes: body.len(), descriptors: Vec::new(), control })
 }
 
 /// Bytes of `struct cmsghdr`.

@@ -69,6 +69,12 @@ pub enum BorneKind {
     Urgent,
     /// It has no bytes: the sender's socket has a peer that reads no more (`SHUT_RD`).
     Refusal,
+    /// It has none either: whom those that follow are from (`SO_PASSCRED`), as guests number him; process 0 is nobody.
+    Sender {
+        pid: u32,
+        uid: u32,
+        gid: u32,
+    },
 }
 
 /// A pipe of one node's kernel. Programs take several that relays have joined for one.

@@ -1,4 +1,4 @@
-//! Descriptors that come with the bytes of a relayed socket (unix(7), `SCM_RIGHTS`), urgent bytes (tcp(7), `MSG_OOB`), and that its peer reads no more (shutdown(2), `SHUT_RD`).
+//! Descriptors that come with the bytes of a relayed socket (unix(7), `SCM_RIGHTS`), who sends them (`SCM_CREDENTIALS`), urgent bytes (tcp(7), `MSG_OOB`), and that its peer reads no more (shutdown(2), `SHUT_RD`).
 //!
 //! ```text
 //!  send_from --all before has arrived--> bear --call: bytes, images--> admit -> receive_into
@@ -10,9 +10,11 @@
 use super::calls::outcome_of;
 use super::hands::Hands;
 use super::passing::Passed;
+use super::senders::Known;
+use super::sockets::for_credentials;
 use crate::node::{Node, lock};
 use bytes::Bytes;
-use dunix_ids::{NodeId, ObjectId};
+use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, Result};
 use dunix_transport::StreamSender;
 use dunix_wire::Topic;
@@ -41,6 +43,8 @@ pub(super) struct Message {
     pub(super) bytes: Vec<u8>,
     pub(super) descriptors: Vec<OwnedFd>,
     pub(super) kind: BorneKind,
+    /// Who it is, of [`BorneKind::Sender`].
+    pub(super) sender: Option<Known>,
     /// Told when all is in the socket.
     pub(super) done: oneshot::Sender<()>,
 }
@@ -110,6 +114,23 @@ impl Bearer {
         self.call(stream, vec![byte], Vec::new(), BorneKind::Urgent).await.map(drop)
     }
 
+    /// The same with whom the control data of the next bytes names.
+    pub(super) async fn bear_sender(
+        &self,
+        stream: &mut StreamSender,
+        mut control: Vec<u8>,
+    ) -> core::result::Result<(), ()> {
+        let mut words = [0; 3];
+        for_credentials(&mut control, |credentials| {
+            self.node.rename(credentials);
+            words = std::array::from_fn(|at| u32::from_ne_bytes(credentials.as_chunks().0[at]));
+        });
+        let [pid, uid, gid] = words;
+        self.call(stream, Vec::new(), Vec::new(), BorneKind::Sender { pid, uid, gid })
+            .await
+            .map(drop)
+    }
+
     /// Has the other end take no more from its peer. That has no place among the bytes.
     pub(super) fn bear_refusal(self) {
         tokio::spawn(async move { self.send(Vec::new(), Vec::new(), BorneKind::Refusal).await });
@@ -160,7 +181,7 @@ impl Node {
     ) -> CallOutcome {
         let BorneMessage { relay, is_for_home, bytes, descriptors, kind } = message;
         let known = lock(&self.bearings.0).get(&(relay, is_for_home)).cloned();
-        let Some((_, sender)) = known.filter(|(peer, _)| *peer == from) else {
+        let Some((_, messages)) = known.filter(|(peer, _)| *peer == from) else {
             return super::execute::failed(Errno::PIPE);
         };
         let _in_hand = self.passing.hands().take();
@@ -169,8 +190,14 @@ impl Node {
             Vec::new()
         });
         let (done, told) = oneshot::channel();
-        let message = Message { bytes, descriptors, kind, done };
-        let is_done = sender.send(message).await.is_ok() && told.await.is_ok();
+        let sender = match kind {
+            BorneKind::Sender { pid, uid, gid } if let Some(pid) = Pid::new(pid) => {
+                self.sender(pid, Some([uid, gid])).await
+            }
+            _ => None,
+        };
+        let message = Message { bytes, descriptors, kind, sender, done };
+        let is_done = messages.send(message).await.is_ok() && told.await.is_ok();
         let outcome =
             if is_done { CallOutcome::default() } else { super::execute::failed(Errno::PIPE) };
         // Delivered or not, the descriptors were this node's to let go.

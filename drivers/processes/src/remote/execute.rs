@@ -209,8 +209,10 @@ impl Node {
         if let Some(connection) = object.asks(&request.call) {
             let caller = (request.pid, request.job);
             let outcome = self.run_at_home(caller, connection, request.call.clone()).await;
-            // If its home has forgotten it, the socket here answers.
-            if outcome.value != failed(Errno::BADF).value {
+            // If its home has forgotten it, the socket here answers. That has to tell who sends, too.
+            let is_for_both = matches!(request.call, CallArguments::Plain { number, arguments, .. }
+                if (number, arguments[0], arguments[1]) == PASS_CREDENTIALS && outcome.value == 0);
+            if outcome.value != failed(Errno::BADF).value && !is_for_both {
                 return Ok(outcome);
             }
         }

@@ -171,7 +171,7 @@ impl Node {
 }
 
 /// Calls `visit` for each `struct ucred` in control data (unix(7), `SCM_CREDENTIALS`).
-fn for_credentials(control: &mut [u8], mut visit: impl FnMut(&mut [u8; 12])) {
+pub(super) fn for_credentials(control: &mut [u8], mut visit: impl FnMut(&mut [u8; 12])) {
     const HEADER_BYTES: usize = 16;
     /// `SOL_SOCKET`, `SCM_CREDENTIALS`.
     const KIND: [u8; 8] = [1, 0, 0, 0, 2, 0, 0, 0];

@@ -302,8 +302,14 @@ pub(crate) fn ask_connection(
     let [fd, rest @ ..] = args;
     let (nr, fd) = (host::uint_arg(number), host::int_arg(fd));
     let ask = || match remote::ask_elsewhere(thread, mask, nr, fd, rest) {
-        // It has ended both ways, and its home has forgotten it.
+        // Its home has forgotten it.
         Attempt::Ended(result) if result == Errno::EBADF.as_result() => Attempt::Here(0),
+        // The socket here has to tell who sends, too.
+        Attempt::Ended(0)
+            if number == nr::SETSOCKOPT && option_named(args) == [SOL_SOCKET, SO_PASSCRED] =>
+        {
+            Attempt::Ended(pass_credentials(args).map_or_else(Errno::as_result, u64::cast_signed))
+        }
         attempt => attempt,
     };
     is_question(number, args).then(ask)

@@ -928,6 +928,23 @@ def deafened():
         print([ours.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) for _ in range(2)], os.wait()[1], os.wait()[1])
 
 
+def introduced():
+    """unix(7): who asks for senders only when his connection has followed him is told of each."""
+    ours, theirs = socket.socketpair()
+    for user in range(1, 5):
+        if os.fork() == 0:
+            ours.close(), os.setuid(user), theirs.send(b"!"), theirs.recv(1), theirs.send(b"%d" % os.getpid()), signal.pause()
+        ours.recv(1)
+    theirs.close(), move(), ours.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+    found = set()
+    for turn in range(4):
+        ours.send(b"?")
+        said, [(_, _, sender)], *_ = ours.recvmsg(99, 99)
+        found.add((struct.unpack("3i", sender)[0] == int(said), *struct.unpack("3i", sender)[1:])), turn and move()
+        os.kill(int(said), signal.SIGKILL), os.wait()
+    print(sorted(found))
+
+
 def overruled():
     """svipc(7): root looks at and removes what others keep to themselves."""
     REMOVE, LOOK, libc, (told, tell) = 0, 2, ctypes.CDLL(None), os.pipe()

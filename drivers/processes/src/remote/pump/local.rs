@@ -1,10 +1,11 @@
 //! A pump's descriptor: reading and writing it without blocking, with what comes beside a socket's bytes.
 
 use super::writes;
+use crate::node::lock;
 use crate::remote::bearing::Message;
 use crate::remote::hands::{Hands, InHand};
 use crate::remote::relay::{Course, Relay};
-use crate::remote::senders::Writer;
+use crate::remote::senders::{Known, Writer};
 use crate::remote::watch::{has_hung_up, ready_now};
 use bytes::Bytes;
 use dunix_linux::messages::{self, Along, Apart};
@@ -16,8 +17,8 @@ use rustix::event::PollFlags;
 use rustix::net::{RecvFlags, SendFlags, Shutdown};
 use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
@@ -70,6 +71,8 @@ pub(super) struct Local {
     pub(super) hands: Option<Arc<Hands>>,
     /// Whom the bytes that are written are from, if that can be asked.
     pub(super) writer: Option<Writer>,
+    /// The same, if the other side has said it.
+    told: Mutex<Option<Known>>,
     /// Bytes that were read or written.
     carried: AtomicUsize,
     /// A write has found no room.
@@ -84,6 +87,8 @@ pub(super) struct Taken {
     /// Sent with them.
     pub(super) message: Bytes,
     pub(super) descriptors: Vec<OwnedFd>,
+    /// Says whom all are from, if the socket's process wants to know.
+    pub(super) control: Vec<u8>,
     pub(super) in_hand: Option<InHand>,
     /// Nothing else then.
     pub(super) urgent: Option<u8>,
@@ -108,6 +113,7 @@ impl Local {
             end,
             hands: None,
             writer: None,
+            told: Mutex::default(),
             carried: AtomicUsize::new(0),
             filled: Notify::new(),
         })
@@ -155,14 +161,14 @@ impl Local {
             Some(hands) => hands.receive(read, |apart| !apart.descriptors.is_empty())?,
             None => (read()?, None),
         };
-        let Apart { plain, bytes, descriptors } = apart;
+        let Apart { plain, bytes, descriptors, control } = apart;
         let mut read = room.into_bytes(bytes);
         let message = read.split_off(plain);
-        Ok(Taken { plain: vec![read], message, descriptors, in_hand, urgent: None })
+        Ok(Taken { plain: vec![read], message, descriptors, control, in_hand, urgent: None })
     }
 
     fn try_read_apart(&self, room: &mut [u8]) -> Result<Apart> {
-        let plain = |bytes| Apart { plain: bytes, bytes, descriptors: Vec::new() };
+        let plain = |bytes| Apart { plain: bytes, bytes, ..Apart::default() };
         let fd = self.fd.get_ref();
         loop {
             let result = match self.end {
@@ -207,9 +213,10 @@ impl Local {
 
     /// Writes some bytes, with the descriptors. Given up, it has written nothing.
     pub(super) async fn write(&self, from: &[u8], descriptors: &[BorrowedFd<'_>]) -> Result<usize> {
+        let told = lock(&self.told).as_ref().map(Known::sender);
         let sender = match &self.writer {
-            Some(writer) => writer.sender().await,
-            None => None,
+            Some(writer) if told.is_none() => writer.sender().await,
+            _ => told,
         };
         let along = Along { descriptors, sender, control: &[] };
         loop {
@@ -224,19 +231,25 @@ impl Local {
         }
     }
 
-    /// Writes a message.
-    pub(super) async fn write_message(&self, message: &Message) -> Result<()> {
-        let Message { bytes, descriptors, kind, .. } = message;
-        if *kind == BorneKind::Refusal && self.end == End::UnixSocket {
-            self.refuse();
-        } else if *kind == BorneKind::Urgent {
-            let flags = (SendFlags::DONTWAIT | SendFlags::OOB).bits().cast_signed();
-            let (socket, along) = (self.fd.get_ref().as_fd(), Along::default());
-            // There is room for all that came before, which has been written. A socket that knows no urgent bytes goes without.
-            let _ = messages::send_with(socket, bytes, &[], along, flags);
-            return Ok(());
+    /// Writes a message, or does what it says.
+    pub(super) async fn write_message(&self, message: &mut Message) -> Result<()> {
+        match message.kind {
+            BorneKind::Plain => return self.write_all(&message.bytes, &message.descriptors).await,
+            BorneKind::Urgent => {
+                let flags = (SendFlags::DONTWAIT | SendFlags::OOB).bits().cast_signed();
+                let (socket, along) = (self.fd.get_ref().as_fd(), Along::default());
+                // There is room for all that came before, which has been written. A socket that knows no urgent bytes goes without.
+                let _ = messages::send_with(socket, &message.bytes, &[], along, flags);
+            }
+            BorneKind::Refusal if self.end == End::UnixSocket => self.refuse(),
+            // A peer of TCP does not learn of it.
+            BorneKind::Refusal => {}
+            BorneKind::Sender { .. } => *lock(&self.told) = message.sender.take(),
         }
-        let mut from = &bytes[..];
+        Ok(())
+    }
+
+    async fn write_all(&self, mut from: &[u8], descriptors: &[OwnedFd]) -> Result<()> {
         let mut descriptors: Vec<BorrowedFd<'_>> = descriptors.iter().map(AsFd::as_fd).collect();
         while !from.is_empty() {
             let count = self.write(from, &descriptors).await?;

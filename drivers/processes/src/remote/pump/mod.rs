@@ -42,8 +42,7 @@ pub(crate) async fn send_pipe(
     relay: Option<Arc<Relay>>,
 ) {
     let Ok(local) = Local::new(pipe, End::Pipe, Interest::READABLE) else { return };
-    let sending = Sending { local, stream, bearer: None, all_sent: None, refused: None };
-    send_from(sending, orders, relay).await;
+    send_from(Sending::new(local, stream), orders, relay).await;
 }
 
 /// Carries what comes out of a descriptor to the other node, until its end or the reader's.
@@ -110,9 +109,15 @@ struct Sending {
     all_sent: Option<oneshot::Sender<()>>,
     /// Of a socket: who is told that the other side takes no more.
     refused: Option<oneshot::Sender<()>>,
+    /// The control data of the last bytes.
+    control: Vec<u8>,
 }
 
 impl Sending {
+    fn new(local: Local, stream: StreamSender) -> Sending {
+        Sending { local, stream, bearer: None, all_sent: None, refused: None, control: Vec::new() }
+    }
+
     /// The end of file was read; if its peer is closed, that takes nothing either. Returns [`Sending::all_sent`].
     fn note_end(&mut self) -> Option<oneshot::Sender<()>> {
         if self.all_sent.is_some() && has_hung_up(self.local.fd()) {
@@ -145,9 +150,13 @@ impl Sending {
 
     /// Sends what was read.
     async fn send(&mut self, taken: Taken) -> Result<(), ()> {
-        let Taken { plain, message, descriptors, in_hand: _in_hand, urgent } = taken;
+        let Taken { plain, message, descriptors, control, in_hand: _in_hand, urgent } = taken;
         if let (Some(byte), Some(bearer)) = (urgent, &self.bearer) {
             return bearer.bear_urgent(&mut self.stream, byte).await;
+        }
+        if let Some(bearer) = self.bearer.as_ref().filter(|_| control != self.control) {
+            self.control.clone_from(&control);
+            bearer.bear_sender(&mut self.stream, control).await?;
         }
         self.stream.send_pieces(plain).await.map_err(drop)?;
         match &self.bearer {
@@ -259,8 +268,12 @@ async fn take_in(
                 None if stream.end() == Some(StreamEnd::Finished) => has_ended = true,
                 None => return Received::Broken,
             },
-            message = next_borne(&mut borne) => {
-                if local.write_message(&message).await.is_err() {
+            mut message = next_borne(&mut borne) => {
+                if message.sender.is_some() {
+                    // It would write in this daemon's name.
+                    stream.set_taker(Box::new(|_| 0));
+                }
+                if local.write_message(&mut message).await.is_err() {
                     return Received::ReaderGone;
                 }
                 // Who sent it may be gone.
@@ -344,8 +357,12 @@ pub(super) async fn relay_socket(
     reading.hands = Some(bearer.hands().clone());
     let ((all_sent, has_sent), (refused, was_refused)) = (oneshot::channel(), oneshot::channel());
     let (all_sent, refused) = (Some(all_sent), Some(refused));
-    let sending =
-        Sending { local: reading, stream: sender, bearer: Some(bearer.clone()), all_sent, refused };
+    let sending = Sending {
+        bearer: Some(bearer.clone()),
+        all_sent,
+        refused,
+        ..Sending::new(reading, sender)
+    };
     let outgoing = tokio::spawn(send_from(sending, orders, Some(relay.clone())));
     let inherited = socket.waiting.len();
     let pieces = Some(Bytes::from(socket.waiting)).filter(|piece| !piece.is_empty());
