@@ -6,7 +6,8 @@
 //!
 //! Beside these: what the kernel tells anybody of a thread ([`run_on_thread`]).
 
-use crate::{Errno, Result, check, cpu_clocks, description_locks::FLOCK_BYTES};
+use crate::{Errno, Result, check, cpu_clocks, description_locks::FLOCK_BYTES, stand_in};
+use rustix::fs::{FileType, OFlags, fstat};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// Arguments that follow the descriptor.
@@ -210,7 +211,19 @@ pub fn run(
     if is_on_thread(number) {
         return Err(Errno::NOSYS);
     }
+    if let Some(flags) = signalling_flags(number, args)
+        && FileType::from_raw_mode(fstat(fd)?.st_mode) == FileType::CharacterDevice
+    {
+        return stand_in::signal_as_process(fd, flags).map(|()| (0, Vec::new()));
+    }
     run_on(fd.as_raw_fd().into(), number, args, input)
+}
+
+/// The status flags that a call sets, if `O_ASYNC` is among them.
+fn signalling_flags(number: u32, [command, flags, ..]: [u64; ARGUMENTS]) -> Option<OFlags> {
+    let [command, flags] = [command, flags].map(|word| (word & 0xffff_ffff) as u32);
+    let sets = i64::from(number) == libc::SYS_fcntl && command.cast_signed() == libc::F_SETFL;
+    Some(OFlags::from_bits_retain(flags)).filter(|flags| sets && flags.contains(OFlags::ASYNC))
 }
 
 /// Runs a listed call [on a thread](is_on_thread), whose number the host has; `args` are those after it.

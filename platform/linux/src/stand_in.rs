@@ -1,18 +1,19 @@
 //! Processes whose numbers stand for others, which are of another node: peers are told them of who has connected (unix(7), `SO_PEERCRED`)
-//! and of who sends (`SCM_CREDENTIALS`).
+//! and of who sends (`SCM_CREDENTIALS`), and terminals take them for their owners.
 //!
 //! They share the caller's memory and descriptors, which makes them cheap, and do nothing but one call, or nothing at all.
 
 use crate::{Errno, Result, check};
+use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::net::{
     AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, listen, socketpair,
 };
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, set_parent_process_death_signal,
-    waitid, waitpid,
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, kill_process,
+    set_parent_process_death_signal, waitid, waitpid,
 };
 use rustix::thread::futex;
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI32, AtomicU32, Ordering};
 
@@ -68,6 +69,26 @@ pub fn pair_as_process(kind: SocketType, begins: impl FnOnce(u32)) -> Result<(Ow
     };
     as_process(&make, begins)?;
     made.into_inner().ok_or(Errno::INTR)
+}
+
+/// Sets a device's status flags, with `O_ASYNC` among them, the same way. A terminal that has no owner takes who does that for it, or its
+/// foreground group, and would send them whatever signal a program has chosen (fcntl(2), `F_SETSIG`).
+///
+/// # Errors
+/// As [`connect_as_process`]; what fcntl(2) reports.
+pub fn signal_as_process(device: BorrowedFd<'_>, flags: OFlags) -> Result<()> {
+    let has_owner = crate::notices::owner(device)?.is_some();
+    let set = || {
+        // SAFETY: blocks the signals of this process, whose handlers are the caller's, and makes it the owner. Neither fails, so `errno` stays.
+        unsafe {
+            libc::syscall(libc::SYS_rt_sigprocmask, libc::SIG_BLOCK, &u64::MAX, 0, 8);
+            if !has_owner {
+                libc::fcntl(device.as_raw_fd(), libc::F_SETOWN, getpid().as_raw_pid());
+            }
+        }
+        fcntl_setfl(device, flags)
+    };
+    as_process(&set, drop)
 }
 
 fn as_process(make: &(dyn Fn() -> Result<()> + Sync), begins: impl FnOnce(u32)) -> Result<()> {

@@ -945,6 +945,15 @@ def introduced():
     print(sorted(found))
 
 
+def prodded():
+    """fcntl(2): a terminal that has stayed behind signals its owner, and nobody else."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+    for end, other in os.openpty(), os.openpty()[::-1]:
+        move(), fcntl.fcntl(end, fcntl.F_SETOWN, os.getpid()), fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGUSR1), fcntl.fcntl(end, fcntl.F_SETFL, os.O_ASYNC)
+        os.write(other, b"x\n")
+        print(signal.sigtimedwait([signal.SIGUSR1], 10).si_signo, fcntl.fcntl(end, fcntl.F_GETFL) & os.O_ASYNC, os.read(end, 1))
+
+
 def overruled():
     """svipc(7): root looks at and removes what others keep to themselves."""
     REMOVE, LOOK, libc, (told, tell) = 0, 2, ctypes.CDLL(None), os.pipe()
