@@ -167,7 +167,8 @@ impl Node {
         let Some(fd) = fd else { return self.turn_here(host_pid, memory, asked) };
         if asked.nr == GO_HOME {
             let goes = Turn::Go(Wanted::Home(fd.object.home));
-            return (fd.what == RemoteKind::File).then_some(goes).ok_or(Errno::INVAL);
+            let is_opened = matches!(fd.what, RemoteKind::File | RemoteKind::Pipe);
+            return is_opened.then_some(goes).ok_or(Errno::INVAL);
         }
         if fd.is_open_here && !is_about_description(asked, fd.what) {
             return Ok(Turn::Local);

@@ -402,7 +402,7 @@ pub(super) fn with_remote(
     match number {
         nr::OPEN | nr::OPENAT => {
             let fd = remote_descriptor(thread, path)?;
-            if remote::go_to_nameless(thread, context.mask, fd) {
+            if remote::go_to_open(thread, context.mask, fd, args[at + 1]) {
                 return Some(Answer::Return(crate::arch::gadget::NOT_BEGUN));
             }
             Some(match status::opens_at_home(thread, context, fd) {

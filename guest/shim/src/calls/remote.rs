@@ -21,7 +21,8 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_guest_abi::signal::SI_USER;
 use dunix_shim_core::fcntl::{
-    F_GETFD, F_GETFL, F_SETFD, F_SETFL, F_SETSIG, O_ACCMODE, O_ASYNC, O_PATH, O_RDONLY, O_WRONLY,
+    F_GETFD, F_GETFL, F_SETFD, F_SETFL, F_SETSIG, O_ACCMODE, O_ASYNC, O_NONBLOCK, O_PATH, O_RDONLY,
+    O_WRONLY,
 };
 use dunix_shim_core::io::{Io, PARTS_MAX};
 use dunix_shim_core::signal::{DEAF, SIGPIPE, SIGXFSZ, SigSet};
@@ -244,24 +245,40 @@ pub(crate) fn map(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) ->
 /// Brings the process to a file without a name that it has left behind: only that node's kernel can open it anew, execute or lock it.
 /// Returns whether the guest's call is to be made anew; else the descriptor is no such, or the process cannot go.
 pub(crate) fn go_to_nameless(thread: &Thread, mask: SigSet, fd: i32) -> bool {
-    go_to_file(thread, mask, fd, |links| links == 0)
+    go_to_file(thread, mask, fd, is_nameless)
+}
+
+/// The same, for open(2) with these flags, also of a pipe of which a duplicate would not do.
+pub(crate) fn go_to_open(thread: &Thread, mask: SigSet, fd: i32, flags: u64) -> bool {
+    let differs = || {
+        let now = run(thread, DEAF, nr::FCNTL, [host::fd_arg(fd), F_GETFL, 0, 0, 0, 0]);
+        Errno::check(now).is_ok_and(|now| (now ^ flags) & (O_ACCMODE | O_NONBLOCK) != 0)
+    };
+    go_to_file(thread, mask, fd, |stat| {
+        is_nameless(stat) || stat.file_type() == FileType::Fifo && differs()
+    })
+}
+
+fn is_nameless(stat: &Stat) -> bool {
+    stat.file_type() == FileType::Regular && stat.nlink == 0
 }
 
 /// The same, for a lock, of any file that is not open at this node.
 pub(crate) fn go_to_lock(thread: &Thread, mask: SigSet, fd: i32) -> bool {
-    go_to_file(thread, mask, fd, |links| {
-        links == 0 || !status_here(fd).is_ok_and(|stat| stat.file_type() == FileType::Regular)
+    let is_file = |stat: &Stat| stat.file_type() == FileType::Regular;
+    go_to_file(thread, mask, fd, |stat| {
+        is_nameless(stat) || is_file(stat) && !status_here(fd).is_ok_and(|stat| is_file(&stat))
     })
 }
 
-/// `is_wanted` is told how many names the file has.
-fn go_to_file(thread: &Thread, mask: SigSet, fd: i32, is_wanted: impl Fn(u64) -> bool) -> bool {
+/// `is_wanted` is told what it is at its home.
+fn go_to_file(thread: &Thread, mask: SigSet, fd: i32, is_wanted: impl Fn(&Stat) -> bool) -> bool {
     let is_far = || thread.process().remote.has(fd);
     if !is_far() {
         return false;
     }
     match status_at_home(thread, mask, fd) {
-        Ok(Some(stat)) if stat.file_type() == FileType::Regular && is_wanted(stat.nlink) => {}
+        Ok(Some(stat)) if is_wanted(&stat) => {}
         status => return status.err() == Some(Errno::EINTR),
     }
     match go_home(thread, mask, fd) {

@@ -954,6 +954,18 @@ def prodded():
         print(signal.sigtimedwait([signal.SIGUSR1], 10).si_signo, fcntl.fcntl(end, fcntl.F_GETFL) & os.O_ASYNC, os.read(end, 1))
 
 
+def turned():
+    """proc(5): a pipe that has stayed behind is opened by its descriptor's name for the other direction, and with flags of its own."""
+    for flags in os.O_RDWR, os.O_WRONLY, os.O_RDONLY | os.O_NONBLOCK:
+        reading, writing = os.pipe()
+        if (child := os.fork()) == 0:
+            signal.pause()
+        os.close(writing), move()
+        again = os.open(f"/dev/fd/{reading}", flags)
+        print(outcome(os.read, again, 1) if flags & os.O_NONBLOCK else os.read(reading, os.write(again, b"x")), os.get_blocking(reading), flush=True)
+        os.kill(child, signal.SIGKILL), os.wait(), os.close(reading), os.close(again)
+
+
 def overruled():
     """svipc(7): root looks at and removes what others keep to themselves."""
     REMOVE, LOOK, libc, (told, tell) = 0, 2, ctypes.CDLL(None), os.pipe()
