@@ -222,7 +222,10 @@ pub fn read_apart(socket: BorrowedFd<'_>, body: &mut [u8]) -> Result<Apart> {
 /// Bytes of `struct cmsghdr`.
 const HEADER_BYTES: usize = 16;
 
-/// Takes the descriptors out of control data.
+/// A descriptor for the sender's process, of which a program may have asked (unix(7), `SO_PASSPIDFD`).
+const SCM_PIDFD: i32 = 4;
+
+/// Takes the descriptors out of control data; those for the sender's process are closed.
 fn without_descriptors(control: &[u8]) -> (Vec<u8>, Vec<OwnedFd>) {
     let (mut rest, mut descriptors) = (Vec::new(), Vec::new());
     let mut at = 0;
@@ -233,12 +236,13 @@ fn without_descriptors(control: &[u8]) -> (Vec<u8>, Vec<OwnedFd>) {
         let Some(whole) = control.get(at..at + length).filter(|_| length >= HEADER_BYTES) else {
             break;
         };
-        if (word(8), word(12)) == (libc::SOL_SOCKET, libc::SCM_RIGHTS) {
+        if let (libc::SOL_SOCKET, kind @ (libc::SCM_RIGHTS | SCM_PIDFD)) = (word(8), word(12)) {
             for number in whole[HEADER_BYTES..].chunks_exact(4) {
                 let number = number.first_chunk().map_or(-1, |fd| i32::from_ne_bytes(*fd));
                 if number >= 0 {
                     // SAFETY: the kernel has just installed it for us.
-                    descriptors.push(unsafe { OwnedFd::from_raw_fd(number) });
+                    let descriptor = unsafe { OwnedFd::from_raw_fd(number) };
+                    descriptors.extend((kind == libc::SCM_RIGHTS).then_some(descriptor));
                 }
             }
         } else {
@@ -297,6 +301,17 @@ mod tests {
         assert!(second.control.is_empty());
         let none = receive(b.as_fd(), &mut body, libc::MSG_DONTWAIT);
         assert_eq!(none.err(), Some(Errno::AGAIN));
+    }
+
+    #[test]
+    fn a_descriptor_for_the_sender_is_closed() {
+        use std::{io::Read, os::fd::IntoRawFd, os::unix::net::UnixStream};
+        let (given, mut peer) = UnixStream::pair().unwrap();
+        let words = [20, 0, libc::SOL_SOCKET, SCM_PIDFD, given.into_raw_fd()].map(i32::to_ne_bytes);
+        let (rest, descriptors) = without_descriptors(words.as_flattened());
+        assert!(rest.is_empty() && descriptors.is_empty());
+        peer.set_read_timeout(Some(std::time::Duration::from_secs(10))).unwrap();
+        assert_eq!(peer.read(&mut [0]).unwrap(), 0);
     }
 
     #[test]
