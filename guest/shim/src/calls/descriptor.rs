@@ -94,7 +94,7 @@ fn end_open(thread: &Thread, context: &Context, request: &Request, mut result: i
         }
     }
     if nameless::is_refused(number, args, result) {
-        result = match nameless::open(number, args) {
+        result = match nameless::open(thread.process(), number, args) {
             Ok(fd) => fd.cast_signed(),
             Err(error) => error.as_result(),
         };

@@ -1,12 +1,13 @@
 //! Files that are made without a name (`O_TMPFILE` of open(2)). The kernel cannot ask every file system for one, the fabric's among them: these
 //! know what is meant by a certain kind of name. On others a name is taken away at once.
 
-use super::{Answer, blocking_here, shared_memory};
+use super::{Answer, blocking_here, descriptor, shared_memory};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
+use crate::process::Process;
 use dunix_guest_abi::tree;
 use dunix_shim_core::fcntl::{O_CREAT, O_DIRECTORY, O_EXCL, O_PATH};
 use dunix_shim_core::stat::S_IFREG;
@@ -33,7 +34,7 @@ fn flags_of(number: u64, args: [u64; 6]) -> Option<u64> {
 
 /// Opens such a file.
 #[inline(never)] // Its name would be on the stack of every open.
-pub(crate) fn open(number: u64, args: [u64; 6]) -> Result<u64, Errno> {
+pub(crate) fn open(process: &Process, number: u64, args: [u64; 6]) -> Result<u64, Errno> {
     let (folder, path, flags, mode) = match number {
         nr::OPEN => (host::AT_FDCWD, args[0], args[1], args[2]),
         _ => (args[0], args[1], args[2], args[3]),
@@ -41,6 +42,7 @@ pub(crate) fn open(number: u64, args: [u64; 6]) -> Result<u64, Errno> {
     let as_handle = O_PATH | O_DIRECTORY | host::O_CLOEXEC;
     // SAFETY: looks the guest's own path up.
     let folder = unsafe { host::call(nr::OPENAT, [folder, path, as_handle, 0, 0, 0]) }?;
+    let folder = descriptor::make_way(process, folder)?;
     let made = make(folder, flags & !(TMPFILE | O_DIRECTORY) | O_CREAT | O_EXCL, mode);
     // SAFETY: a descriptor of the shim's own.
     let _ = unsafe { host::call(nr::CLOSE, [folder, 0, 0, 0, 0, 0]) };

@@ -135,6 +135,7 @@ import os, tempfile
 folder = os.open('d', os.O_RDONLY)
 for way in 'named', 'lost':
     fd = os.open('d', os.O_TMPFILE | os.O_RDWR, 0o604)
+    print(fd - folder)
     os.write(fd, way.encode())
     print(os.listdir('d'), oct(os.fstat(fd).st_mode), os.pread(fd, 9, 0))
     if way == 'named':
