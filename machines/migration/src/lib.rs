@@ -205,6 +205,14 @@ impl Migration {
         Ok(())
     }
 
+    /// Settles who goes by a move, whose processes are about to be packed: the end of one ends it from now on. Else that one would be
+    /// neither among those who [stay](Effect::Stay) nor among those who leave.
+    pub fn hold(&mut self, id: MoveId) {
+        if let Some(outgoing) = self.in_phase(id, source::Phase::Freezing) {
+            outgoing.is_held = true;
+        }
+    }
+
     /// Gives a move more time, up to [`PACK_WAIT`] from now, while memory of its processes is copied ahead: they still run.
     ///
     /// # Errors

@@ -23,6 +23,8 @@ pub(crate) struct Outgoing {
     pub(crate) pids: Vec<Pid>,
     pub(crate) to: NodeId,
     pub(crate) phase: Phase,
+    /// Who goes is settled ([`Migration::hold`]).
+    pub(crate) is_held: bool,
     /// Whose host processes ended: pages of them that are not there yet will never come.
     lost_donors: Vec<Pid>,
     /// When patience ends (freezing, preparing).
@@ -33,8 +35,16 @@ pub(crate) struct Outgoing {
 
 impl Outgoing {
     pub(crate) fn new(pids: Vec<Pid>, to: NodeId, now: Duration) -> Outgoing {
-        let phase = Phase::Freezing;
-        Outgoing { pids, to, phase, lost_donors: Vec::new(), until: now + PACK_WAIT, repeat: now }
+        let (phase, is_held) = (Phase::Freezing, false);
+        Outgoing {
+            pids,
+            to,
+            phase,
+            is_held,
+            lost_donors: Vec::new(),
+            until: now + PACK_WAIT,
+            repeat: now,
+        }
     }
 
     /// Whether the processes are still this node's, or may be again.
@@ -74,7 +84,7 @@ impl Migration {
         let Some(outgoing) = self.outgoing.get_mut(&id) else { return };
         match outgoing.phase {
             // The others go without it.
-            Phase::Freezing if outgoing.pids.first() != Some(&pid) => {
+            Phase::Freezing if !outgoing.is_held && outgoing.pids.first() != Some(&pid) => {
                 outgoing.pids.retain(|other| *other != pid);
             }
             Phase::Freezing | Phase::Preparing => {

@@ -12,6 +12,7 @@ use super::hall::Hall;
 use super::image;
 use super::image::Described;
 use super::late::ARRIVING_WAIT;
+use super::leave::gone_is_ended;
 use super::mappings::areas_of;
 use super::objects::Objects;
 use super::pager::{PageSource, PagingEnd, Serving, WorkingSet};
@@ -358,6 +359,7 @@ impl Frozen {
         let pending = std::mem::take(&mut self.pending);
         if let Err(refusal) = pending.give_back(&self.node, &self.hall, &self.members, |_| {}).await
             && !self.hall.has_ended()
+            && gone_is_ended(refusal.clone()) != Refusal::Ended
         {
             tracing::error!(pid = %self.pid, %refusal, "signals or timers of a process are lost");
         }

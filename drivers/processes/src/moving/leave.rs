@@ -171,6 +171,7 @@ impl Leaving {
             return Err(Refusal::TooLarge { what });
         }
         let records = node.with(|state, now| {
+            state.moves.machine().hold(id);
             let hold = |frozen: &Frozen| {
                 let pid = frozen.pid();
                 if state.moves.leaving_by(pid) != Some(id) {
@@ -369,7 +370,7 @@ fn has_many_descriptors(host_pid: u32) -> bool {
 }
 
 /// What the host does not find any more has ended, whatever was tried with it.
-fn gone_is_ended(refusal: Refusal) -> Refusal {
+pub(super) fn gone_is_ended(refusal: Refusal) -> Refusal {
     match refusal {
         Refusal::Host { errno: Errno::SRCH, .. } | Refusal::NoSuchProcess => Refusal::Ended,
         refusal => refusal,

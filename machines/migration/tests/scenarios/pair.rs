@@ -38,6 +38,10 @@ impl Stage for Nodes {
             }
             ["start", pids, from, to] => self.start(pids, node_of(from), node_of(to), out),
             ["join", pids, id] => self.join(pids, id_of(id), out),
+            ["hold", id] => {
+                let id = id_of(id);
+                self.machines.get_mut(&id.source).expect("it is there").hold(id);
+            }
             ["packed", id] => self.at_source(id, out, |id| Input::Packed { id }),
             ["not-packed", id] => {
                 self.at_source(id, out, |id| Input::NotPacked { id, refusal });

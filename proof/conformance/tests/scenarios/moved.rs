@@ -79,6 +79,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("relays_tell_who_sends", |lab| overlooked(lab, "introduced")),
     Scenario::new("terminals_signal_from_afar", |lab| overlooked(lab, "prodded")),
     Scenario::new("pipes_are_opened_the_other_way", |lab| overlooked(lab, "turned")),
+    Scenario::new("who_is_killed_while_taken_along_ends", |lab| overlooked(lab, "bereaved")),
     Scenario::new("root_manages_all_objects_of_ipc", |lab| overlooked(lab, "overruled")),
     Scenario::new("masters_hang_up_from_afar", |lab| overlooked(lab, "deserted")),
     Scenario::long("streams_end_for_who_blocks", |lab| ends(lab, "blocking")),

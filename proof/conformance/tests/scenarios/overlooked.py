@@ -966,6 +966,22 @@ def turned():
         os.kill(child, signal.SIGKILL), os.wait(), os.close(reading), os.close(again)
 
 
+def bereaved():
+    """wait(2): who is killed at any moment of a move that takes him along is waited for."""
+    shared, found = mmap.mmap(-1, 4 << 20), set()
+    for turn in range(80):
+        if (child := os.fork()) == 0:
+            signal.pause()
+        if (killer := os.fork()) == 0:
+            shared.close()
+            asks = [os.environ["DUNIX"], "move", str(os.getppid()), next_node(os.getppid())] if IS_FABRIC else ["true"]
+            with subprocess.Popen(asks, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
+                time.sleep(turn / 2000), os.kill(child, signal.SIGKILL)
+            os._exit(0)
+        signal.alarm(20), found.add((os.waitpid(child, 0)[1], os.waitpid(killer, 0)[1]))
+    print(found)
+
+
 def overruled():
     """svipc(7): root looks at and removes what others keep to themselves."""
     REMOVE, LOOK, libc, (told, tell) = 0, 2, ctypes.CDLL(None), os.pipe()
