@@ -159,6 +159,13 @@ impl ProcTable {
                 _ => {}
             };
         };
+        if change == ChildChange::Buried {
+            if !wait::has_ended(entry) {
+                process.children.remove(&child);
+                self.effects.push_back(Effect::Wake { pid: parent });
+            }
+            return;
+        }
         if change == ChildChange::Doubtful {
             let is_news = entry.version < version && version != u64::MAX;
             if is_news && !wait::has_ended(entry) {
@@ -194,7 +201,7 @@ impl ProcTable {
             entry.node = node;
         }
         match change {
-            ChildChange::Doubtful => {}
+            ChildChange::Doubtful | ChildChange::Buried => {}
             ChildChange::Moved => {
                 if let Some(body) = self.parent_changed(parent) {
                     self.send_process(child, Some(node), body);
@@ -332,6 +339,9 @@ impl ProcTable {
         self.send_owner(pgid, ProcMessage::MemberLeft { pgid, pid, version, by_exit: false });
         let node = self.config.node;
         self.send_owner(pid, ProcMessage::Released { pid, node, version });
+        if let Some(parent) = process.taken_by {
+            self.tell_burial(pid, parent);
+        }
     }
 
     pub(crate) fn handle_parent_changed(

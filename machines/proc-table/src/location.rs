@@ -117,6 +117,7 @@ impl ProcTable {
                 self.handle_parent_gone(pid, parent, version, reaper);
             }
             ProcessBody::Adopt { children } => self.handle_adopt(pid, children),
+            ProcessBody::Taken { parent } => self.handle_taken(pid, parent),
             ProcessBody::ParentDoubtful { parent } => self.handle_parent_doubtful(pid, parent),
             ProcessBody::Reaped => self.handle_reaped(pid),
             ProcessBody::TerminalLost(terminal) => self.take_terminal(pid, terminal),
@@ -194,6 +195,7 @@ impl ProcTable {
             ProcessBody::Adopt { children } => {
                 children.iter().for_each(|(child, entry)| self.refuse_child(pid, *child, entry));
             }
+            ProcessBody::Taken { parent } => self.tell_burial(pid, parent),
             ProcessBody::Signal { reply: None, .. } => self.note(Note::Undeliverable { pid }),
             ProcessBody::ParentChanged { .. }
             | ProcessBody::ParentGone { .. }

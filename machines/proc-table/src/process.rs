@@ -76,6 +76,8 @@ pub(crate) struct Process {
     pub(crate) is_subreaper: bool,
     /// The nearest subreaper above it.
     pub(crate) reaper: Option<Pid>,
+    /// Of a zombie: who has taken it for a child that lives, and is told of its burial.
+    pub(crate) taken_by: Option<Pid>,
     /// What it is sent when its parent ends; 0 for nothing.
     pub(crate) death_signal: u8,
     pub(crate) children: BTreeMap<Pid, Child>,
@@ -158,6 +160,7 @@ impl Process {
             is_subreaper: false,
             death_signal: 0,
             reaper: None,
+            taken_by: None,
             children: BTreeMap::new(),
             children_rusage: Rusage::default(),
             used: Rusage::default(),
@@ -228,6 +231,7 @@ impl Process {
             is_subreaper: record.is_subreaper,
             death_signal: record.death_signal,
             reaper: record.reaper,
+            taken_by: None,
             children: record.children.into_iter().collect(),
             children_rusage: record.children_rusage,
             serials: record.serials,

@@ -6,7 +6,8 @@
 //!                     └──ParentGone(reaper)──► child's node ──Adopt(that child)──►┘ └──ParentChanged──► child's node
 //! ```
 //! The first word comes before that of the parent's end, so that a reaper which waits for a child finds that one's children at once. The
-//! second comes from who knows how the child is; either would do.
+//! second comes from who knows how the child is; either would do. The first may be so late that the reaper has waited for the child already: so
+//! it asks after each that it takes for alive (`Taken`), and forgets one that is buried.
 //!
 //! Invariant: a process knows the nearest subreaper above it, unless that has ended.
 
@@ -16,6 +17,7 @@ use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{
     Child, ChildState, Errno, ParentLink, ProcessBody, RunState, record::CHILDREN_MAX,
+    table::ChildChange,
 };
 
 impl Process {
@@ -148,8 +150,28 @@ impl ProcTable {
                 if let Some(body) = self.parent_changed(parent) {
                     self.send_process(child, Some(entry.node), body);
                 }
+                if is_news {
+                    self.send_process(child, Some(entry.node), ProcessBody::Taken { parent });
+                }
             }
         }
+    }
+
+    /// A process has taken this one for a child that lives. A zombie may be one that it has waited for.
+    pub(crate) fn handle_taken(&mut self, pid: Pid, parent: Pid) {
+        if let Some(process) = self.processes.get_mut(&pid).filter(|it| it.is_zombie()) {
+            process.taken_by = Some(parent);
+        }
+    }
+
+    /// Tells such a process that there is no child to wait for.
+    pub(crate) fn tell_burial(&mut self, child: Pid, parent: Pid) {
+        let (node, change) = (self.config.node, ChildChange::Buried);
+        self.send_process(
+            parent,
+            None,
+            ProcessBody::ChildChanged { child, node, version: 0, change },
+        );
     }
 
     /// A process cannot have a child: it has ended, or has too many.
@@ -178,7 +200,7 @@ impl ProcTable {
         let reaper = reaper.or(process.reaper).filter(|reaper| ![parent, pid].contains(reaper));
         self.learn_reaper(pid, reaper);
         match reaper {
-            Some(reaper) => self.go_to_reaper(pid, reaper),
+            Some(reaper) => self.go_to_reaper(pid, reaper, version != u64::MAX),
             None => self.orphan(pid),
         }
         if signal != 0 {
@@ -187,8 +209,8 @@ impl ProcTable {
         }
     }
 
-    /// The process is a child of a subreaper now, which is told so.
-    fn go_to_reaper(&mut self, pid: Pid, reaper: Pid) {
+    /// The process is a child of a subreaper now, which is told so. `was_alive`: to its parent, at that one's end.
+    fn go_to_reaper(&mut self, pid: Pid, reaper: Pid, was_alive: bool) {
         let node = self.config.node;
         let Some(process) = self.processes.get_mut(&pid) else { return };
         // Whether it anchors its group is known when the new parent has answered.
@@ -197,8 +219,8 @@ impl ProcTable {
         process.version += 1;
         let child = process.as_child(node);
         self.effects.push_back(Effect::Adopted { pid });
-        if has_ended(&child) {
-            // The parent's node has told how it ended.
+        if has_ended(&child) && !was_alive {
+            // The parent's node may have told how it ended.
             self.tell_end(pid);
         } else {
             let children = vec![(pid, child)];

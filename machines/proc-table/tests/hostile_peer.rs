@@ -46,6 +46,7 @@ fn change() -> impl Strategy<Value = ChildChange> {
     prop_oneof![
         Just(ChildChange::Moved),
         Just(ChildChange::Doubtful),
+        Just(ChildChange::Buried),
         pid().prop_map(ChildChange::Group),
         Just(ChildChange::Stopped { signal: 19, uid: 0 }),
         Just(ChildChange::Continued { uid: 0 }),

@@ -104,6 +104,8 @@ pub enum ProcessBody {
     ParentGone { parent: Pid, version: u64, reaper: Option<Pid> },
     /// To a process: these are its children from now on, at most [`CHILDREN_MAX`](super::record::CHILDREN_MAX).
     Adopt { children: Vec<(Pid, Child)> },
+    /// To a child: a process has newly taken it for its own, and is to be told if it is [buried](ChildChange::Buried).
+    Taken { parent: Pid },
     /// To a child: its parent went to a node that has died. If it lives on, its leaser knows.
     ParentDoubtful { parent: Pid },
     /// To an ended child: the parent has waited for it.
@@ -139,6 +141,8 @@ pub enum ChildChange {
     Moved,
     /// It went to a node that has died. If it lives on, its leaser knows.
     Doubtful,
+    /// It has been waited for already.
+    Buried,
     Group(Pid),
     Stopped {
         signal: u8,
