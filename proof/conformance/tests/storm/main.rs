@@ -27,6 +27,9 @@ const LIMIT: Duration = Duration::from_secs(180);
 const MANUAL: &str = include_str!("../../../../docs/MOVING.md");
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
+/// One lab at a time: the machine is busy with one.
+static TURN: Mutex<()> = Mutex::new(());
+
 /// A program and what it does on the host.
 struct Program {
     name: &'static str,
@@ -305,6 +308,7 @@ fn furnish(folder: &Path) -> Result<(), String> {
         ("juggled", "juggled.c"),
         ("ticks", "ticks.c"),
         ("volleys", "volleys.c"),
+        ("flails", "flails.c"),
     ];
     for (program, source) in sources {
         let mut compile = Command::new("cc");
@@ -337,8 +341,6 @@ fn programs() -> Result<Arc<Programs>, String> {
 
 /// Runs the chosen programs under these seeds and tells all that differs.
 fn storm(seeds: std::ops::RangeInclusive<u64>, chosen: fn(&Program) -> bool) -> Result<(), String> {
-    /// One lab at a time: the machine is busy with one.
-    static TURN: Mutex<()> = Mutex::new(());
     let programs = programs()?;
     let _turn = TURN.lock().map_err(|error| error.to_string())?;
     let wrong: Vec<String> = seeds.flat_map(|seed| under(seed, &programs, chosen)).collect();
@@ -406,4 +408,18 @@ fn pipes_and_files_are_written_in_a_storm() -> Result<(), String> {
 #[test]
 fn connections_are_made_in_a_storm() -> Result<(), String> {
     storm(1..=1, |program| program.name == CONNECTIONS)
+}
+
+/// Three users make calls by chance, side by side: all of their processes can be killed, and no node is lost.
+#[test]
+#[ignore = "takes minutes: part of `cargo xtask test --full`"]
+fn calls_by_chance_harm_nobody_else() -> Result<(), String> {
+    const SCRIPT: &str =
+        "for user in 1 2 3; do echo 100$user ${user}000 40; done | xargs -P 3 -L 1 ./flails";
+    let programs = programs()?;
+    let _turn = TURN.lock().map_err(|error| error.to_string())?;
+    let lab = Lab::start_storm(NODES, EVERY, 1)?;
+    let found = in_lab(&lab, &programs.inside, SCRIPT, LIMIT)?;
+    lab.check_nodes(NODES)?;
+    if found.status == 0 { Ok(()) } else { Err(found.to_string()) }
 }
