@@ -1,4 +1,5 @@
-//! Descriptors that come with the bytes of a relayed socket (unix(7), `SCM_RIGHTS`), who sends them (`SCM_CREDENTIALS`), urgent bytes (tcp(7), `MSG_OOB`), and that its peer reads no more (shutdown(2), `SHUT_RD`).
+//! Descriptors that come with the bytes of a relayed socket (unix(7), `SCM_RIGHTS`), who sends them (`SCM_CREDENTIALS`), urgent bytes (tcp(7), `MSG_OOB`),
+//! and the word that its peer reads no more (shutdown(2), `SHUT_RD`).
 //!
 //! ```text
 //!  send_from --all before has arrived--> bear --call: bytes, images--> admit -> receive_into

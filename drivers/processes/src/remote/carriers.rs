@@ -5,7 +5,7 @@
 //!                                                  `--n2 does: it stayed--> relay with n2
 //! ```
 //! One on which the processes of a single node made calls gets its first relay when they move.
-//! Invariant: a socket is open as long as a relay carries its bytes, or somebody may still go on with it.
+//! Invariant: a socket is open as long as a relay carries its bytes, somebody may still go on with it, or it has hung up and its process has it yet.
 
 use super::carried::CarriedEnd;
 use super::connections::{self, Connected};

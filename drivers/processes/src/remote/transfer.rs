@@ -149,10 +149,8 @@ impl Node {
                     if relay.connection().is_some() {
                         relay.linger(connections::closed(relay.file())).await;
                     }
-                    node.tell(
-                        object.home,
-                        &ProcessesMessage::RelayClosed { object: object.serial },
-                    );
+                    let closed = ProcessesMessage::RelayClosed { object: object.serial };
+                    node.tell(object.home, &closed);
                 }
                 Ok(stream) if direction == Direction::Write => {
                     let (sender, mut receiver) = stream.split();
