@@ -1,11 +1,12 @@
 // Families of processes that make calls by chance, with arguments that are nearly right, on what they share and on each other, and are killed
 // in the middle of it. Whatever becomes of them, each can be waited for in the end, and nobody else comes to harm. Run by root.
 //
-// flails USER FIRST_SEED ROUNDS
+// DUNIX=COMMAND flails USER FIRST_SEED ROUNDS
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <grp.h>
 #include <netinet/in.h>
+#include <pthread.h>
 #include <pty.h>
 #include <sched.h>
 #include <signal.h>
@@ -153,11 +154,7 @@ static void ignore(int signal) { (void)signal; }
 // Ticks end each wait.
 static void tick(void) { setitimer(ITIMER_REAL, &(struct itimerval){{0, TICK_US}, {0, TICK_US}}, 0); }
 
-static void flail(int seed) {
-    srand(seed);
-    for (int signal = 1; signal < NSIG; signal++)
-        if (signal != SIGSEGV && signal != SIGBUS && signal != SIGILL) sigaction(signal, &(struct sigaction){.sa_handler = ignore}, 0);
-    tick();
+static void *flail(void *unused) {
     for (int made = 0, forks = 0; made < CALLS; made++) {
         __auto_type call = ANY_OF(usual);
         if (NOW_AND_THEN(4)) call = (typeof(call)){rand() % NUMBERS, 0, 0};
@@ -168,6 +165,20 @@ static void flail(int seed) {
         if (call.number != SYS_fork) syscall(call.number, with[0], with[1], with[2], with[3], with[4], with[5]);
         else if (forks++ < 2 && fork() == 0) srand(rand()), tick();
     }
+    return unused;
+}
+
+static void live(int seed) {
+    srand(seed);
+    // A storm alone finds few of them in time: this leaves what they share behind from the beginning.
+    char command[64];
+    sprintf(command, "exec \"$DUNIX\" move $PPID n%d", 1 + rand() % 3), system(command);
+    for (int signal = 1; signal < NSIG; signal++)
+        if (signal != SIGSEGV && signal != SIGBUS && signal != SIGILL) sigaction(signal, &(struct sigaction){.sa_handler = ignore}, 0);
+    tick();
+    for (pthread_t thread; NOW_AND_THEN(2);) pthread_create(&thread, 0, flail, 0);
+    flail(0);
+    if (NOW_AND_THEN(2)) pthread_exit(0);
     _exit(0);
 }
 
@@ -180,7 +191,7 @@ static void found_family(uid_t user, int seed) {
     // Who share so much move as one.
     if (seed % 3 == 0) mmap(0, 4 << 20, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     for (family[known++] = getpid(); known < FAMILY && (family[known] = fork()) > 0; known++) {}
-    flail(seed * FAMILY + known - 1);
+    live(seed * FAMILY + known - 1);
 }
 
 int main(int count, char **words) {
@@ -192,7 +203,7 @@ int main(int count, char **words) {
         if (!mkdtemp(folder) || chmod(folder, 0777) || chdir(folder)) return 1;
         printf("%d\n", seed), fflush(stdout);
         if (fork() == 0) found_family(user, seed);
-        usleep(TICK_US * (10 + seed * 37 % ROUND_TICKS));
+        usleep(TICK_US * (20 + seed * 37 % ROUND_TICKS));
         // Until none is left: one may have been forking.
         for (pid_t ended = 0; ended >= 0; usleep(TICK_US)) {
             pid_t killer = fork();

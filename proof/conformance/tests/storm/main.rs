@@ -419,7 +419,8 @@ fn calls_by_chance_harm_nobody_else() -> Result<(), String> {
     let programs = programs()?;
     let _turn = TURN.lock().map_err(|error| error.to_string())?;
     let lab = Lab::start_storm(NODES, EVERY, 1)?;
-    let found = in_lab(&lab, &programs.inside, SCRIPT, LIMIT)?;
+    let script = format!("export DUNIX={:?}; {SCRIPT}", dunix_conformance::binary()?);
+    let found = in_lab(&lab, &programs.inside, &script, LIMIT)?;
     lab.check_nodes(NODES)?;
     if found.status == 0 { Ok(()) } else { Err(found.to_string()) }
 }
