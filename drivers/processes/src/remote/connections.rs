@@ -2,6 +2,7 @@
 //! options stay with the connection: what else there is to ask of it is asked here, also after its last byte, until the process closes it.
 
 use super::RemoteFd;
+use super::aside::Aside;
 use super::homes::{Object, Purpose};
 use super::watch::has_hung_up;
 use crate::host;
@@ -38,7 +39,7 @@ pub(super) struct Connections(Arc<Mutex<BTreeMap<u64, Connection>>>);
 /// It is forgotten when it is neither relayed nor kept.
 #[derive(Debug)]
 struct Connection {
-    fd: OwnedFd,
+    fd: Aside,
     is_relayed: bool,
     /// The node that says when it is closed.
     kept_for: Option<NodeId>,
@@ -54,7 +55,7 @@ pub(super) struct Connected {
 impl Connections {
     /// A relay is about to have the connection `fd`.
     pub(super) fn keep(&self, serial: u64, fd: &OwnedFd) -> Result<Connected, Errno> {
-        let fd = fcntl_dupfd_cloexec(fd, 0)?;
+        let fd = fcntl_dupfd_cloexec(fd, 0)?.into();
         lock(&self.0).insert(serial, Connection { fd, is_relayed: true, kept_for: None });
         Ok(Connected { all: self.clone(), serial })
     }
