@@ -141,7 +141,8 @@ static void waits(struct objects *o) {
     want("epoll, ready", epoll_wait(o->set, &event, 1, 1000), 1);
     sigset_t mask;
     fd_set set;
-    sigemptyset(&mask), FD_ZERO(&set), FD_SET(none.fd, &set), FD_SET(one.fd, &set);
+    FD_ZERO(&set);
+    sigemptyset(&mask), FD_SET(none.fd, &set), FD_SET(one.fd, &set);
     want("epoll, under a mask", epoll_pwait(o->set, &event, 1, -1, &mask), 1);
     want("poll, under a mask", ppoll(&one, 1, 0, &mask), 1);
     want("select, under a mask", pselect(FD_SETSIZE, &set, 0, 0, 0, &mask), 1);
