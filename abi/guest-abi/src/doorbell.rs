@@ -543,12 +543,21 @@ pub struct RemoteCall {
     pub done: u64,
 }
 
+/// The level of options that all sockets have (socket(7)).
+const SOL_SOCKET: u64 = 1;
+
 /// Whether an option, by its level and name, is asked of a relayed connection's home (socket(7)). Errors, time limits and marks are those of the
 /// socket that brings its bytes.
 #[must_use]
 pub fn is_connections_option([level, option]: [u64; 2]) -> bool {
-    const SOL_SOCKET: u64 = 1;
     /// `SO_ERROR`, `SO_OOBINLINE`, `SO_RCVLOWAT`, `SO_RCVTIMEO` and `SO_SNDTIMEO` in both forms, `SO_PEEK_OFF`.
     const OF_THE_SOCKET: [u64; 8] = [4, 10, 18, 20, 21, 66, 67, 42];
     level != SOL_SOCKET || !OF_THE_SOCKET.contains(&option)
+}
+
+/// Whether an option that a relayed connection's home has set is then set at the socket that brings its bytes, too: `SO_PASSCRED`, as both have to tell who sends.
+#[must_use]
+pub fn is_option_of_both([level, option]: [u64; 2]) -> bool {
+    const SO_PASSCRED: u64 = 16;
+    [level, option] == [SOL_SOCKET, SO_PASSCRED]
 }

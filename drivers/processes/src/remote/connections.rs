@@ -3,11 +3,12 @@
 
 use super::RemoteFd;
 use super::aside::Aside;
+use super::execute::failed;
 use super::homes::{Object, Purpose};
 use super::watch::has_hung_up;
 use crate::host;
 use crate::node::{Node, lock};
-use dunix_guest_abi::doorbell::{RemoteCall, is_connections_option};
+use dunix_guest_abi::doorbell::{RemoteCall, is_connections_option, is_option_of_both};
 use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::Errno;
 use dunix_linux::sock_diag::SocketDiag;
@@ -159,6 +160,14 @@ fn asks_question(call: &CallArguments) -> bool {
         CallArguments::Plain { number, .. } => is_question(*number),
         call => matches!(call, CallArguments::Connect { .. }),
     }
+}
+
+/// Whether the socket that brings a connection's bytes has to answer a question, after its home has answered so.
+pub(super) fn is_left_to_socket(call: &CallArguments, answer: i64) -> bool {
+    let is_forgotten = answer == failed(Errno::BADF).value;
+    let is_for_both = matches!(call, CallArguments::Plain { number: SET, arguments, .. }
+        if is_option_of_both([arguments[0], arguments[1]]));
+    is_forgotten || is_for_both && answer == 0
 }
 
 impl Object {

@@ -2,6 +2,7 @@
 
 use super::arguments::{FCNTL, OWN_OFFSET, PREAD64, PWRITE64, TIOCGPTPEER};
 use super::capture::path_of;
+use super::connections::is_left_to_socket;
 use super::flock::{self, FLOCK};
 use super::homes::{Object, Purpose};
 use super::ports::SOCKET;
@@ -209,10 +210,7 @@ impl Node {
         if let Some(connection) = object.asks(&request.call) {
             let caller = (request.pid, request.job);
             let outcome = self.run_at_home(caller, connection, request.call.clone()).await;
-            // If its home has forgotten it, the socket here answers. That has to tell who sends, too.
-            let is_for_both = matches!(request.call, CallArguments::Plain { number, arguments, .. }
-                if (number, arguments[0], arguments[1]) == PASS_CREDENTIALS && outcome.value == 0);
-            if outcome.value != failed(Errno::BADF).value && !is_for_both {
+            if !is_left_to_socket(&request.call, outcome.value) {
                 return Ok(outcome);
             }
         }

@@ -14,7 +14,7 @@ use crate::process::{has_connections, has_daemon, set_has_connections};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
     BIND_SHARED, OP_BIND, OP_BOUND, OP_CONNECT, OP_KNOWS_SENDERS, OP_PASS, OP_RECEIVED, OP_SEND,
-    OP_SENT, REMOTE_FD_WORDS, is_connections_option,
+    OP_SENT, REMOTE_FD_WORDS, is_connections_option, is_option_of_both,
 };
 use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_NONBLOCK};
 use dunix_shim_core::io::PARTS_MAX;
@@ -304,10 +304,7 @@ pub(crate) fn ask_connection(
     let ask = || match remote::ask_elsewhere(thread, mask, nr, fd, rest) {
         // Its home has forgotten it.
         Attempt::Ended(result) if result == Errno::EBADF.as_result() => Attempt::Here(0),
-        // The socket here has to tell who sends, too.
-        Attempt::Ended(0)
-            if number == nr::SETSOCKOPT && option_named(args) == [SOL_SOCKET, SO_PASSCRED] =>
-        {
+        Attempt::Ended(0) if number == nr::SETSOCKOPT && is_option_of_both(option_named(args)) => {
             Attempt::Ended(pass_credentials(args).map_or_else(Errno::as_result, u64::cast_signed))
         }
         attempt => attempt,
