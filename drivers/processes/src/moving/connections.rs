@@ -24,7 +24,7 @@ use dunix_wire::processes::relay::Direction;
 use dunix_wire::processes::resident::{
     CONNECTION_BYTES_MAX, CONNECTIONS_MAX, ConnectionImage, SocketImage,
 };
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::event::PollFlags;
 use rustix::fs::{OFlags, Stat, fcntl_getfl, fstat};
 use rustix::io::{fcntl_dupfd_cloexec, ioctl_fionread};
 use rustix::net::{
@@ -256,8 +256,7 @@ fn describe(
 
 /// Whether a socket takes nothing more, by its own will or its peer's (poll(2), `POLLRDHUP`).
 fn has_read_shut(socket: &OwnedFd) -> bool {
-    let mut polled = [PollFd::new(socket, PollFlags::RDHUP)];
-    poll(&mut polled, Some(&Timespec::default())) == Ok(1)
+    ready_now(socket) & PollFlags::RDHUP.bits() != 0
 }
 
 /// Describes a connected socket without what is in it; none if it cannot be relayed.
