@@ -341,7 +341,8 @@ def watcher():
     sets[1].register(here, select.EPOLLIN)
     say(name_of(here.connect, address_of("w")))
     for line in sys.stdin:
-        say([[known == here.fileno() and what for known, what in each.poll(5)] for each in sets], here.recv(9))
+        # The line may overtake the bytes, and the first set has something to report without them.
+        say([[known == here.fileno() and what for known, what in each.poll(5)] for each in reversed(sets)], here.recv(9))
     sets[0].modify(here, select.EPOLLOUT)
     sets[1].unregister(here)
     say([len(each.poll(0)) for each in sets])
