@@ -21,7 +21,7 @@ use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{
     Answer, Credentials, Errno, ParentLink, ProcMessage, ProcessBody, ProcessRecord, RunState,
     SignalRequest,
-    record::{CHILDREN_MAX, LESSEES_MAX, SERIALS_MAX},
+    record::{CHILDREN_MAX, LESSEES_MAX, REAPERS_MAX, SERIALS_MAX},
     table::ChildChange,
 };
 
@@ -104,6 +104,7 @@ impl ProcTable {
             to,
             pgid: process.pgid,
             parent: process.parent,
+            reapers: process.reapers,
             children: process.children.keys().copied().collect(),
             version: process.version,
             serials: process.serials,
@@ -222,6 +223,7 @@ impl ProcTable {
         }
         let pid = record.pid;
         let sound = record.children.len() <= CHILDREN_MAX
+            && record.reapers.len() <= REAPERS_MAX
             && record.serials.len() <= SERIALS_MAX
             && record.lessees.len() <= LESSEES_MAX
             && record.exit_signal <= crate::SIGNAL_MAX
@@ -304,6 +306,10 @@ impl ProcTable {
         let parent = tombstone.parent;
         if parent.pid != Pid::INIT || parent.node.is_some() {
             self.send_doubt((parent.pid, parent.node), pid, tombstone.to, version);
+        }
+        // It may have been bequeathed meanwhile.
+        for reaper in tombstone.reapers.iter().filter(|reaper| **reaper != parent.pid) {
+            self.send_doubt((*reaper, None), pid, tombstone.to, version);
         }
         for child in &tombstone.children {
             self.send_process(*child, None, ProcessBody::ParentDoubtful { parent: pid });

@@ -6,9 +6,10 @@
 use crate::{
     Effect, HostTarget, Note, ProcTable, cld_of,
     operation::Then,
-    process::{Held, Way},
+    process::{Held, Process, Way},
     wait,
 };
+use alloc::vec::Vec;
 use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{
@@ -88,7 +89,7 @@ impl ProcTable {
         process.leaving = None;
         process.awaits = None;
         process.way = Way::Exec;
-        process.held.clear();
+        let held = core::mem::take(&mut process.held);
         let mut rusage = own;
         rusage.add(&process.used);
         rusage.add(&process.children_rusage);
@@ -108,14 +109,25 @@ impl ProcTable {
         // After the parent: who hears of the end and is at its node finds the process waitable.
         self.tell_watchers(watchers, Answer::Done);
         self.announce_member(pid, true);
+        // What had to wait for it is a zombie's business now: somebody may wait for the answer. Signals were answered when they came.
+        for held in held {
+            match held {
+                Held::Body(ProcessBody::Signal { .. }) => {}
+                Held::Body(body) => self.send_process(pid, None, body),
+                _ => {}
+            }
+        }
     }
 
-    /// Tells the parent of a zombie; an orphan is reaped at once.
+    /// Tells the parent of a zombie, a new one when that has answered; an orphan is reaped at once.
     pub(crate) fn tell_end(&mut self, pid: Pid) {
         let Some(process) = self.processes.get(&pid) else { return };
         let Some((status, rusage)) = process.end else { return };
         if process.parent.pid == Pid::INIT && process.parent.node.is_none() {
             return self.send_process(pid, None, ProcessBody::Reaped);
+        }
+        if process.is_new_to_parent() {
+            return self.introduce(pid);
         }
         let uid = process.credentials.uid;
         self.tell_parent(pid, ChildChange::Ended { status, rusage, uid });
@@ -123,6 +135,9 @@ impl ProcTable {
 
     /// Sends news of a child to its parent, under a version of their own.
     pub(crate) fn tell_parent(&mut self, pid: Pid, change: ChildChange) {
+        if self.processes.get(&pid).is_some_and(Process::is_new_to_parent) {
+            self.introduce(pid);
+        }
         let node = self.config.node;
         let Some(process) = self.processes.get_mut(&pid) else { return };
         process.version += 1;
@@ -149,13 +164,14 @@ impl ProcTable {
         version: u64,
         change: ChildChange,
     ) {
+        let is_end = matches!(change, ChildChange::Ended { .. });
         let Some(process) = self.processes.get_mut(&parent).filter(|p| !p.is_zombie()) else {
-            return self.send_gone(parent, child, node);
+            return self.disown(parent, child, node, is_end);
         };
         let Some(entry) = process.children.get_mut(&child) else {
             return match change {
                 ChildChange::Ended { .. } => self.send_reaped(child, node),
-                ChildChange::Moved => self.send_gone(parent, child, node),
+                ChildChange::Moved => self.disown(parent, child, node, false),
                 _ => {}
             };
         };
@@ -177,7 +193,6 @@ impl ProcTable {
             return;
         }
         // An end is never stale: nothing comes after it but news that overtook it.
-        let is_end = matches!(change, ChildChange::Ended { .. });
         let is_newest = version > entry.version || is_end;
         // Where a child was last may say what it did there after its next node has spoken.
         let of_kind = match change {
@@ -193,7 +208,8 @@ impl ProcTable {
             Some(_) => false,
             None => is_newest,
         };
-        if wait::has_ended(entry) || !is_news {
+        // A zombie has a group, too, by which it is waited for.
+        if !is_news || wait::has_ended(entry) && !matches!(change, ChildChange::Group(_)) {
             return;
         }
         if is_newest {
@@ -230,13 +246,6 @@ impl ProcTable {
                 self.child_ended(parent, child, status, uid);
             }
         }
-    }
-
-    /// Tells a child that its parent is none any more.
-    fn send_gone(&mut self, parent: Pid, child: Pid, node: NodeId) {
-        let reaper = self.processes.get(&parent).and_then(|process| process.reaper);
-        let gone = ProcessBody::ParentGone { parent, version: u64::MAX, reaper };
-        self.send_process(child, Some(node), gone);
     }
 
     /// A child stopped or continued.
@@ -308,11 +317,11 @@ impl ProcTable {
         let Some(Child { node, pgid, version, .. }) = entry else { return };
         self.send_reaped(pid, node);
         if node != self.config.node && !self.peers.is_dead(node) {
+            self.reaped.push_front(wait::Reaped { pid, node, version, at: self.now });
+            self.reaped.truncate(crate::limits::REAPED_MAX);
             // The next one is that with which the home is told of the end.
             let version = version.saturating_add(2);
             self.send_owner(pgid, ProcMessage::MemberLeft { pgid, pid, version, by_exit: true });
-            self.reaped.push_front((pid, node));
-            self.reaped.truncate(crate::limits::REAPED_MAX);
         }
     }
 
@@ -350,20 +359,23 @@ impl ProcTable {
         parent: Pid,
         version: u64,
         node: NodeId,
-        (group, reaper): ((Pid, Pid), Option<Pid>),
+        (group, reapers): ((Pid, Pid), Vec<Pid>),
     ) {
         let Some(process) = self.processes.get_mut(&pid) else { return };
         if process.parent.pid != parent || version < process.parent.version {
             return;
         }
         let was_anchored = process.is_anchored();
-        // Its former parent has ended, and this is the new one's first word.
-        let by_exit = process.parent.version == 0;
+        let (is_first_word, is_zombie) = (process.is_new_to_parent(), process.is_zombie());
         process.parent = ParentLink { pid: parent, node: Some(node), group: Some(group), version };
         if process.is_anchored() != was_anchored {
-            self.announce_member(pid, by_exit);
+            // If it is a new parent's, the former one has ended.
+            self.announce_member(pid, is_first_word);
         }
-        self.learn_reaper(pid, reaper);
+        self.learn_reapers(pid, reapers);
+        if is_first_word && is_zombie {
+            self.tell_end(pid);
+        }
     }
 
     /// The process has no parent any more.
@@ -482,7 +494,7 @@ impl ProcTable {
 }
 
 /// Only the last stop or continuation while leaving counts.
-fn hold_run_change(held: &mut alloc::vec::Vec<Held>, change: Held) {
+fn hold_run_change(held: &mut Vec<Held>, change: Held) {
     held.retain(|held| !matches!(held, Held::Stopped(_) | Held::Continued));
     held.push(change);
 }

@@ -118,8 +118,8 @@ impl ProcTable {
         };
         let hint = request.sender.pid.and_then(|caller| self.child_node(caller, pid));
         // Behind the word that it has been waited for.
-        let reaped = self.reaped.iter().find(|(it, node)| *it == pid && self.is_live(*node));
-        let hint = hint.or(reaped.map(|(_, node)| *node));
+        let reaped = self.reaped.iter().find(|it| it.pid == pid && self.is_live(it.node));
+        let hint = hint.or(reaped.map(|it| it.node));
         self.send_process(pid, hint, ProcessBody::Signal { request, thread, reply });
     }
 

@@ -9,7 +9,7 @@ use crate::{
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{
     Answer, Errno, ProcMessage, ProcessBody, ReturnTo,
-    table::{HOPS_MAX, Question},
+    table::{ChildChange, HOPS_MAX, Question},
 };
 
 impl ProcTable {
@@ -110,13 +110,15 @@ impl ProcTable {
             ProcessBody::ChildChanged { child, node, version, change } => {
                 self.handle_child_changed(pid, child, node, version, change);
             }
-            ProcessBody::ParentChanged { parent, version, node, group, reaper } => {
-                self.handle_parent_changed(pid, parent, version, node, (group, reaper));
+            ProcessBody::ParentChanged { parent, version, node, group, reapers } => {
+                self.handle_parent_changed(pid, parent, version, node, (group, reapers));
             }
-            ProcessBody::ParentGone { parent, version, reaper } => {
-                self.handle_parent_gone(pid, parent, version, reaper);
+            ProcessBody::ParentGone { parent, version, reapers } => {
+                self.handle_parent_gone(pid, parent, version, reapers);
             }
-            ProcessBody::Adopt { children } => self.handle_adopt(pid, children),
+            ProcessBody::Disowned { parent, of_end } => self.handle_disowned(pid, parent, of_end),
+            ProcessBody::Bequest { children, above } => self.handle_bequest(pid, children, &above),
+            ProcessBody::Adopt { child, entry } => self.handle_adopt(pid, child, &entry),
             ProcessBody::Taken { parent } => self.handle_taken(pid, parent),
             ProcessBody::ParentDoubtful { parent } => self.handle_parent_doubtful(pid, parent),
             ProcessBody::Reaped => self.handle_reaped(pid),
@@ -188,17 +190,16 @@ impl ProcTable {
             ProcessBody::Ask { reply, .. } | ProcessBody::Regroup { reply, .. } => {
                 self.send_reply(reply, Err(Errno::SRCH));
             }
-            ProcessBody::ChildChanged { child, node, .. } => {
-                let gone = ProcessBody::ParentGone { parent: pid, version: u64::MAX, reaper: None };
-                self.send_process(child, Some(node), gone);
+            ProcessBody::ChildChanged { child, node, change, .. } => {
+                self.disown(pid, child, node, matches!(change, ChildChange::Ended { .. }));
             }
-            ProcessBody::Adopt { children } => {
-                children.iter().for_each(|(child, entry)| self.refuse_child(pid, *child, entry));
-            }
+            ProcessBody::Bequest { children, above } => self.pass_on(children, &above, None),
+            ProcessBody::Adopt { child, entry } => self.disown(pid, child, entry.node, false),
             ProcessBody::Taken { parent } => self.tell_burial(pid, parent),
             ProcessBody::Signal { reply: None, .. } => self.note(Note::Undeliverable { pid }),
             ProcessBody::ParentChanged { .. }
             | ProcessBody::ParentGone { .. }
+            | ProcessBody::Disowned { .. }
             | ProcessBody::ParentDoubtful { .. }
             | ProcessBody::TerminalLost(_)
             | ProcessBody::Reaped => {}

@@ -170,7 +170,7 @@ impl ProcTable {
         self.tell_new_owners(&moved);
         self.lose_children_on(dead);
         self.lose_parents_on(dead);
-        for (pid, tombstone) in self.tombstones.take_of_node(dead) {
+        for (pid, tombstone) in self.tombstones.lose_node(self.now, dead) {
             self.mourn(pid, &tombstone);
         }
         self.repeat_ends();
@@ -183,14 +183,13 @@ impl ProcTable {
     }
 
     /// Sends what was meant for a dead node to wherever it belongs now. What told it how things are
-    /// on this node is old: whatever still holds is told anew. What others told is passed on.
+    /// on this node is old: whatever still holds is told anew. What has ceased to, and what others told, is passed on.
     fn send_again(&mut self, number: Pid, message: ProcMessage) {
         use ProcMessage as M;
         match message {
             M::ToProcess { pid, body, .. } => self.send_process(pid, None, body),
             M::Member { state: MemberState { node, .. }, .. }
             | M::Located { node, .. }
-            | M::Released { node, .. }
             | M::ThreadsAt { node: Some(node), .. }
             | M::SessionGroup { home: node, .. }
                 if node == self.config.node => {}
@@ -278,6 +277,7 @@ impl ProcTable {
                 let parent = process.parent;
                 let is_launcher = parent.pid == Pid::INIT && parent.node == Some(dead);
                 is_launcher
+                    || process.is_new_to_parent()
                     || (parent.pid != Pid::INIT && !self.processes.contains_key(&parent.pid))
             })
             .map(|(pid, _)| *pid)

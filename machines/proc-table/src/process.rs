@@ -74,8 +74,8 @@ pub(crate) struct Process {
     pub(crate) children_reaped: bool,
     pub(crate) stops_silent: bool,
     pub(crate) is_subreaper: bool,
-    /// The nearest subreaper above it.
-    pub(crate) reaper: Option<Pid>,
+    /// The subreapers above it, the nearest first.
+    pub(crate) reapers: Vec<Pid>,
     /// Of a zombie: who has taken it for a child that lives, and is told of its burial.
     pub(crate) taken_by: Option<Pid>,
     /// What it is sent when its parent ends; 0 for nothing.
@@ -136,7 +136,7 @@ impl Process {
             credentials: self.credentials,
             children_reaped: self.children_reaped,
             stops_silent: self.stops_silent,
-            reaper: self.reaper_of_children(parent),
+            reapers: self.reapers_of_children(parent),
             children: BTreeMap::new(),
             children_rusage: Rusage::default(),
             serials: self.serials.clone(),
@@ -159,7 +159,7 @@ impl Process {
             stops_silent: false,
             is_subreaper: false,
             death_signal: 0,
-            reaper: None,
+            reapers: Vec::new(),
             taken_by: None,
             children: BTreeMap::new(),
             children_rusage: Rusage::default(),
@@ -201,7 +201,7 @@ impl Process {
             stops_silent: self.stops_silent,
             is_subreaper: self.is_subreaper,
             death_signal: self.death_signal,
-            reaper: self.reaper,
+            reapers: self.reapers.clone(),
             children: self.children.iter().map(|(pid, child)| (*pid, child.clone())).collect(),
             children_rusage: self.children_rusage,
             serials: self.serials.clone(),
@@ -230,7 +230,7 @@ impl Process {
             stops_silent: record.stops_silent,
             is_subreaper: record.is_subreaper,
             death_signal: record.death_signal,
-            reaper: record.reaper,
+            reapers: record.reapers,
             taken_by: None,
             children: record.children.into_iter().collect(),
             children_rusage: record.children_rusage,

@@ -1,36 +1,45 @@
-//! Who gets the children of a process that ends: the nearest subreaper above it (`PR_SET_CHILD_SUBREAPER` of prctl(2)), else nobody.
+//! Who gets the children of a process that ends: the nearest subreaper above it that lives (`PR_SET_CHILD_SUBREAPER` of prctl(2)), else nobody.
 //! And children that are born as their maker's siblings (`CLONE_PARENT` of clone(2)).
 //!
 //! ```text
-//!  parent's node:  it ends ──Adopt(all its children)──► reaper's node: they are its children now
-//!                     └──ParentGone(reaper)──► child's node ──Adopt(that child)──►┘ └──ParentChanged──► child's node
+//!  parent's node:  it ends ──Bequest(all its children)──► reaper's node: they are its children, for all it knows
+//!                     └──ParentGone──► child's node ──Adopt(how it is)──►┘ └──ParentChanged──► child's node
 //! ```
-//! The first word comes before that of the parent's end, so that a reaper which waits for a child finds that one's children at once. The
-//! second comes from who knows how the child is; either would do. The first may be so late that the reaper has waited for the child already: so
-//! it asks after each that it takes for alive (`Taken`), and forgets one that is buried.
+//! The bequest comes before the word of the parent's end, so that a reaper which waits for a child has that one's children by then. It may be so
+//! late that the reaper has waited for one of them already, at whatever node: so that asks after each (`Taken`), and forgets one that is buried.
 //!
-//! Invariant: a process knows the nearest subreaper above it, unless that has ended.
+//! Invariants:
+//! - A process knows the subreapers above it, and perhaps some that have just ended: who is turned down by one goes to the next.
+//! - A new parent hears of a child's end from the child alone, which has one parent at a time, and only when it has answered: so it waits
+//!   for it once, however often it is introduced. Only of a child whose node has died does a bequest tell the end.
+//! - Until a new parent has answered, whatever a child says to it follows an `Adopt`: it may come from another node than the first one did.
 
-use crate::{Effect, ProcTable, process::Process, wait::has_ended};
-use alloc::{vec, vec::Vec};
+use crate::{Effect, ProcTable, limits::TOMBSTONE_LIFETIME, process::Process, wait::has_ended};
+use alloc::vec::Vec;
 use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{
-    Child, ChildState, Errno, ParentLink, ProcessBody, RunState, record::CHILDREN_MAX,
+    Child, ChildState, Errno, ParentLink, ProcessBody, RunState,
+    record::{CHILDREN_MAX, REAPERS_MAX},
     table::ChildChange,
 };
 
 impl Process {
-    /// The nearest subreaper above the children of a process.
-    pub(crate) fn reaper_of_children(&self, pid: Pid) -> Option<Pid> {
-        if self.is_subreaper { Some(pid) } else { self.reaper }
+    /// The subreapers above the children of a process, the nearest first.
+    pub(crate) fn reapers_of_children(&self, pid: Pid) -> Vec<Pid> {
+        let own = self.is_subreaper.then_some(pid);
+        own.into_iter().chain(self.reapers.iter().copied()).take(REAPERS_MAX).collect()
     }
 
-    /// What a parent is to know of it as its child.
-    pub(crate) fn as_child(&self, node: NodeId) -> Child {
-        let state = match (self.state, self.end) {
-            (RunState::Zombie, Some((status, rusage))) => ChildState::Zombie { status, rusage },
-            (RunState::Stopped(signal), _) => ChildState::Stopped { signal, waited: true },
+    /// Whether its parent has not made it, and has not answered yet.
+    pub(crate) fn is_new_to_parent(&self) -> bool {
+        self.parent.pid != Pid::INIT && self.parent.version == 0
+    }
+
+    /// What a new parent is to know of it; not yet that it has ended.
+    fn as_child(&self, node: NodeId) -> Child {
+        let state = match self.state {
+            RunState::Stopped(signal) => ChildState::Stopped { signal, waited: true },
             _ => ChildState::Running,
         };
         Child {
@@ -70,91 +79,125 @@ impl ProcTable {
 
     /// Gives a new process to its maker's parent.
     pub(crate) fn make_sibling(&mut self, pid: Pid, maker: Pid) {
-        let Some(of) = self.processes.get(&maker) else { return };
-        let (parent, exit_signal, reaper) = (of.parent, of.exit_signal, of.reaper);
-        if let Some(process) = self.processes.get_mut(&maker) {
-            process.children.remove(&pid);
-        }
-        let node = self.config.node;
+        let Some(of) = self.processes.get_mut(&maker) else { return };
+        of.children.remove(&pid);
+        let (parent, exit_signal, reapers) = (of.parent, of.exit_signal, of.reapers.clone());
         let Some(process) = self.processes.get_mut(&pid) else { return };
-        (process.exit_signal, process.reaper) = (exit_signal, reaper);
+        (process.exit_signal, process.reapers) = (exit_signal, reapers);
         if parent.pid == Pid::INIT {
             process.parent = ParentLink::ORPHAN;
         } else {
-            process.parent = parent;
-            let children = vec![(pid, process.as_child(node))];
-            self.send_process(parent.pid, parent.node, ProcessBody::Adopt { children });
+            process.parent = ParentLink { version: 0, ..parent };
+            self.introduce(pid);
         }
         self.announce_member(pid, false);
     }
 
+    /// Tells a new parent how its child is.
+    pub(crate) fn introduce(&mut self, child: Pid) {
+        let Some(process) = self.processes.get_mut(&child) else { return };
+        process.version += 1;
+        let (parent, entry) = (process.parent, process.as_child(self.config.node));
+        self.send_process(parent.pid, parent.node, ProcessBody::Adopt { child, entry });
+    }
+
     /// A process has ended that had these children.
-    pub(crate) fn bequeath(&mut self, pid: Pid, children: Vec<(Pid, Child)>) {
+    pub(crate) fn bequeath(&mut self, pid: Pid, mut children: Vec<(Pid, Child)>) {
         let Some(process) = self.processes.get(&pid) else { return };
-        let (version, reaper, parent) = (process.version, process.reaper, process.parent);
-        for (child, entry) in &children {
-            match (has_ended(entry), reaper) {
-                (true, Some(_)) => {}
-                (true, None) => self.send_reaped(*child, entry.node),
-                (false, reaper) => {
-                    let gone = ProcessBody::ParentGone { parent: pid, version, reaper };
-                    self.send_process(*child, Some(entry.node), gone);
+        let (version, reapers, parent) = (process.version, process.reapers.clone(), process.parent);
+        for (child, entry) in &mut children {
+            entry.exit_signal = crate::SIGCHLD;
+            if has_ended(entry) {
+                if reapers.is_empty() || self.peers.is_dead(entry.node) {
+                    continue;
                 }
+                // It tells of its end itself.
+                entry.state = ChildState::Running;
             }
+            let gone = ProcessBody::ParentGone { parent: pid, version, reapers: reapers.clone() };
+            self.send_process(*child, Some(entry.node), gone);
         }
-        if let Some(reaper) = reaper.filter(|_| !children.is_empty()) {
-            // By the way that the news of its own end takes, if that is for the same one.
-            let hint = if parent.pid == reaper { parent.node } else { None };
-            self.send_process(reaper, hint, ProcessBody::Adopt { children });
-        }
+        // By the way that the news of its own end takes, if that is for the same one.
+        let hint = parent.node.filter(|_| reapers.first() == Some(&parent.pid));
+        self.pass_on(children, &reapers, hint);
     }
 
-    /// These are a process's children from now on.
-    pub(crate) fn handle_adopt(&mut self, parent: Pid, children: Vec<(Pid, Child)>) {
-        for (child, entry) in children {
-            let process = self.processes.get_mut(&parent);
-            match process.filter(|it| !it.is_zombie() && it.children.len() < CHILDREN_MAX) {
-                Some(process) => {
-                    let is_news = match process.children.get_mut(&child) {
-                        None => {
-                            process.children.insert(child, entry.clone());
-                            true
-                        }
-                        Some(known) => {
-                            let has_ended = !has_ended(known) && has_ended(&entry);
-                            if has_ended || entry.version > known.version {
-                                known.node = entry.node;
-                                known.version = known.version.max(entry.version);
-                            }
-                            if has_ended {
-                                known.state = entry.state;
-                            }
-                            has_ended
-                        }
-                    };
-                    self.took_child(parent, child, &entry, is_news);
+    /// Gives children to the first of these subreapers, who is believed to be at `hint`. If there is none, those that have ended are let go.
+    pub(crate) fn pass_on(
+        &mut self,
+        children: Vec<(Pid, Child)>,
+        to: &[Pid],
+        hint: Option<NodeId>,
+    ) {
+        match to.split_first() {
+            Some(_) if children.is_empty() => {}
+            Some((reaper, above)) => {
+                let above = above.iter().copied().take(REAPERS_MAX).collect();
+                self.send_process(*reaper, hint, ProcessBody::Bequest { children, above });
+            }
+            None => {
+                for (child, entry) in children.iter().filter(|(_, entry)| has_ended(entry)) {
+                    self.send_reaped(*child, entry.node);
                 }
-                None => self.refuse_child(parent, child, &entry),
             }
         }
     }
 
-    fn took_child(&mut self, parent: Pid, child: Pid, entry: &Child, is_news: bool) {
+    /// A subreaper takes the children of a process that has ended; those that it cannot are for the ones `above` it.
+    pub(crate) fn handle_bequest(
+        &mut self,
+        reaper: Pid,
+        mut children: Vec<(Pid, Child)>,
+        above: &[Pid],
+    ) {
+        children.retain(|(child, entry)| !self.take_child(reaper, *child, entry));
+        self.pass_on(children, above, None);
+    }
+
+    /// A child says how it is to a parent that may not know it yet.
+    pub(crate) fn handle_adopt(&mut self, parent: Pid, child: Pid, entry: &Child) {
+        if !self.take_child(parent, child, entry) {
+            self.disown(parent, child, entry.node, false);
+        }
+    }
+
+    /// Has a process know of a child. False if it cannot: it has ended, or has too many.
+    fn take_child(&mut self, parent: Pid, child: Pid, entry: &Child) -> bool {
+        if self.was_reaped_since(child, entry.version) {
+            return true;
+        }
+        let Some(process) = self.processes.get_mut(&parent).filter(|it| !it.is_zombie()) else {
+            return false;
+        };
+        let is_full = process.children.len() >= CHILDREN_MAX;
+        let is_new = match process.children.get_mut(&child) {
+            Some(known) if has_ended(known) => return true,
+            Some(known) => {
+                learn(known, entry);
+                false
+            }
+            None if is_full || [parent, Pid::INIT].contains(&child) => return false,
+            None => process.children.insert(child, entry.clone()).is_none(),
+        };
         self.effects.push_back(Effect::Wake { pid: parent });
-        match entry.state {
-            ChildState::Zombie { status, .. } if is_news => {
-                self.child_ended(parent, child, status, entry.uid);
-            }
-            ChildState::Zombie { .. } => {}
-            _ => {
-                if let Some(body) = self.parent_changed(parent) {
-                    self.send_process(child, Some(entry.node), body);
-                }
-                if is_news {
-                    self.send_process(child, Some(entry.node), ProcessBody::Taken { parent });
-                }
-            }
+        if let ChildState::Zombie { status, .. } = entry.state {
+            self.child_ended(parent, child, status, entry.uid);
+            return true;
         }
+        let taken = is_new.then_some(ProcessBody::Taken { parent });
+        for body in self.parent_changed(parent).into_iter().chain(taken) {
+            self.send_process(child, Some(entry.node), body);
+        }
+        if self.peers.is_buried(entry.node) {
+            self.confirm_child(parent, child);
+        }
+        true
+    }
+
+    /// Whether a word of this version is about a child that has just been waited for here: not about the next one of its number.
+    fn was_reaped_since(&self, child: Pid, version: u64) -> bool {
+        let lately = self.reaped.iter().take_while(|it| self.now < it.at + TOMBSTONE_LIFETIME);
+        lately.filter(|it| it.pid == child).any(|it| version <= it.version)
     }
 
     /// A process has taken this one for a child that lives. A zombie may be one that it has waited for.
@@ -174,65 +217,64 @@ impl ProcTable {
         );
     }
 
-    /// A process cannot have a child: it has ended, or has too many.
-    pub(crate) fn refuse_child(&mut self, parent: Pid, child: Pid, entry: &Child) {
-        if has_ended(entry) {
-            return self.send_reaped(child, entry.node);
-        }
-        let reaper = self.processes.get(&parent).and_then(|process| process.reaper);
-        let gone = ProcessBody::ParentGone { parent, version: u64::MAX, reaper };
-        self.send_process(child, Some(entry.node), gone);
+    /// Answers a child at `node` whose word has found no parent. `of_end`: it was that of its end.
+    pub(crate) fn disown(&mut self, parent: Pid, child: Pid, node: NodeId, of_end: bool) {
+        self.send_process(child, Some(node), ProcessBody::Disowned { parent, of_end });
     }
 
-    /// The parent of a process has ended.
+    /// A word of a process has found no parent. A zombie that has told its end minds only the answer to that: it may have been waited for.
+    pub(crate) fn handle_disowned(&mut self, pid: Pid, parent: Pid, of_end: bool) {
+        let Some(process) = self.processes.get(&pid) else { return };
+        let has_told_end = process.is_zombie() && !process.is_new_to_parent();
+        if process.parent.pid == parent && (of_end || !has_told_end) {
+            self.leave_parent(pid, process.reapers.clone());
+        }
+    }
+
+    /// The parent of a process has ended, and had these subreapers above it.
     pub(crate) fn handle_parent_gone(
         &mut self,
         pid: Pid,
         parent: Pid,
         version: u64,
-        reaper: Option<Pid>,
+        reapers: Vec<Pid>,
     ) {
         let Some(process) = self.processes.get(&pid) else { return };
-        if process.parent.pid != parent || version < process.parent.version {
-            return;
+        if process.parent.pid == parent && version >= process.parent.version {
+            self.leave_parent(pid, reapers);
         }
-        let signal = process.death_signal;
-        let reaper = reaper.or(process.reaper).filter(|reaper| ![parent, pid].contains(reaper));
-        self.learn_reaper(pid, reaper);
-        match reaper {
-            Some(reaper) => self.go_to_reaper(pid, reaper, version != u64::MAX),
+    }
+
+    /// A process goes to the first of these subreapers that is above its parent, or has no parent any more.
+    fn leave_parent(&mut self, pid: Pid, mut reapers: Vec<Pid>) {
+        let Some(process) = self.processes.get_mut(&pid) else { return };
+        let (parent, signal) = (process.parent.pid, process.death_signal);
+        reapers.retain(|reaper| ![parent, pid, Pid::INIT].contains(reaper));
+        match reapers.first() {
+            Some(reaper) => {
+                // Whether it anchors its group is known when the new parent has answered.
+                process.parent =
+                    ParentLink { pid: *reaper, node: None, version: 0, ..process.parent };
+                process.exit_signal = crate::SIGCHLD;
+                self.effects.push_back(Effect::Adopted { pid });
+                self.introduce(pid);
+            }
             None => self.orphan(pid),
         }
+        self.learn_reapers(pid, reapers);
         if signal != 0 {
             // Last: its handler finds who its parent is now.
             self.effects.push_back(Effect::Bereaved { pid, parent, signal });
         }
     }
 
-    /// The process is a child of a subreaper now, which is told so. `was_alive`: to its parent, at that one's end.
-    fn go_to_reaper(&mut self, pid: Pid, reaper: Pid, was_alive: bool) {
-        let node = self.config.node;
+    /// Notes the subreapers above a process, and tells those below it.
+    pub(crate) fn learn_reapers(&mut self, pid: Pid, mut reapers: Vec<Pid>) {
         let Some(process) = self.processes.get_mut(&pid) else { return };
-        // Whether it anchors its group is known when the new parent has answered.
-        process.parent = ParentLink { pid: reaper, node: None, version: 0, ..process.parent };
-        process.exit_signal = crate::SIGCHLD;
-        process.version += 1;
-        let child = process.as_child(node);
-        self.effects.push_back(Effect::Adopted { pid });
-        if has_ended(&child) && !was_alive {
-            // The parent's node may have told how it ended.
-            self.tell_end(pid);
-        } else {
-            let children = vec![(pid, child)];
-            self.send_process(reaper, None, ProcessBody::Adopt { children });
-        }
-    }
-
-    /// Notes the nearest subreaper above a process, and tells those below it.
-    pub(crate) fn learn_reaper(&mut self, pid: Pid, reaper: Option<Pid>) {
-        let Some(process) = self.processes.get_mut(&pid) else { return };
-        let is_news = core::mem::replace(&mut process.reaper, reaper) != reaper;
-        if is_news && !process.is_subreaper && !process.children.is_empty() {
+        reapers.truncate(REAPERS_MAX);
+        let is_news = process.reapers != reapers;
+        process.reapers = reapers;
+        if is_news && !process.children.is_empty() {
             process.version += 1;
             self.tell_children_of_parent(pid);
         }
@@ -246,7 +288,7 @@ impl ProcTable {
             version: process.version,
             node: self.config.node,
             group: (process.pgid, process.sid),
-            reaper: process.reaper_of_children(parent),
+            reapers: process.reapers_of_children(parent),
         })
     }
 
@@ -261,5 +303,17 @@ impl ProcTable {
         for (child, node) in children {
             self.send_process(child, Some(node), body.clone());
         }
+    }
+}
+
+/// Takes a word about a child that is taken to live, unless it is old. An end never is, and a stop that was not waited for stays so.
+fn learn(known: &mut Child, told: &Child) {
+    if told.version > known.version || has_ended(told) {
+        let state = match (known.state, told.state) {
+            (ChildState::Stopped { .. }, ChildState::Stopped { .. })
+            | (ChildState::Continued, ChildState::Running) => known.state,
+            _ => told.state,
+        };
+        *known = Child { state, ..told.clone() };
     }
 }

@@ -163,6 +163,7 @@ impl ProcTable {
         process.roused = None;
         process.came_from = None;
         process.parent = parent;
+        process.reapers = self.reapers_below(parent.pid);
         if is_root {
             process.exit_signal = crate::SIGCHLD;
         }
@@ -202,6 +203,7 @@ impl ProcTable {
         let zombie = Process {
             version,
             parent: self.link_to(parent),
+            reapers: self.reapers_below(parent),
             exit_signal: child.exit_signal,
             pgid: family.group(child.pgid).unwrap_or(pid),
             sid: family.session(sid).unwrap_or(family.root),
@@ -212,6 +214,11 @@ impl ProcTable {
         };
         self.tombstones.remove(pid);
         self.processes.insert(pid, zombie);
+    }
+
+    /// Only those that have come back, too: the numbers of others may be strangers' by now.
+    fn reapers_below(&self, parent: Pid) -> Vec<Pid> {
+        self.processes.get(&parent).map(|it| it.reapers_of_children(parent)).unwrap_or_default()
     }
 
     fn link_to(&self, parent: Pid) -> ParentLink {

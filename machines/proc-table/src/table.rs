@@ -65,8 +65,8 @@ pub struct ProcTable {
     pub(crate) operations: Operations,
     /// Group signals whose members are being counted, by serial.
     pub(crate) fans: BTreeMap<u64, Fan>,
-    /// The last children of other nodes that were waited for here, and those nodes.
-    pub(crate) reaped: VecDeque<(Pid, NodeId)>,
+    /// The last children of other nodes that were waited for here.
+    pub(crate) reaped: VecDeque<crate::wait::Reaped>,
     pub(crate) serial_next: u64,
     pub(crate) regroupings: Vec<Regrouping>,
     pub(crate) is_fenced: bool,

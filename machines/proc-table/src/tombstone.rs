@@ -16,6 +16,7 @@ pub(crate) struct Tombstone {
     pub(crate) pgid: Pid,
     /// For the case that nobody ever hears of it again.
     pub(crate) parent: ParentLink,
+    pub(crate) reapers: Vec<Pid>,
     pub(crate) children: Vec<Pid>,
     /// Its threads besides the first, if they went along.
     pub(crate) threads: Vec<Pid>,
@@ -36,6 +37,8 @@ pub(crate) struct Tombstones {
     by_pid: BTreeMap<Pid, (Duration, Tombstone)>,
     /// In order of age; entries that were replaced or removed are skipped.
     ages: VecDeque<(Duration, Pid)>,
+    /// Of those whose nodes have died, with when they were made.
+    lost: Vec<(Pid, (Duration, Tombstone))>,
 }
 
 impl Tombstones {
@@ -91,13 +94,12 @@ impl Tombstones {
         self.by_pid.iter().filter(move |(_, (_, t))| t.pgid == pgid).map(|(pid, _)| *pid)
     }
 
-    /// Takes out what went to a node that has died.
-    pub(crate) fn take_of_node(&mut self, node: NodeId) -> Vec<(Pid, Tombstone)> {
-        let pids: Vec<Pid> =
-            self.by_pid.iter().filter(|(_, (_, t))| t.to == node).map(|(pid, _)| *pid).collect();
-        pids.into_iter()
-            .filter_map(|pid| self.by_pid.remove(&pid).map(|(_, tombstone)| (pid, tombstone)))
-            .collect()
+    /// Nothing follows those any more that went to a node that has died. Returns them, and those of earlier deaths: what was said of
+    /// these may have been on its way through that node.
+    pub(crate) fn lose_node(&mut self, now: Duration, node: NodeId) -> Vec<(Pid, Tombstone)> {
+        self.lost.retain(|(_, (made, _))| now < *made + TOMBSTONE_LIFETIME);
+        self.lost.extend(self.by_pid.extract_if(.., |_, (_, tombstone)| tombstone.to == node));
+        self.lost.iter().map(|(pid, (_, tombstone))| (*pid, tombstone.clone())).collect()
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -6,8 +6,18 @@ use crate::{
     WaitOutcome, Waited, cld_of,
 };
 use core::time::Duration;
-use dunix_ids::Pid;
+use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{Child, ChildState, Errno, Rusage};
+
+/// A child of another node that was waited for.
+#[derive(Debug)]
+pub(crate) struct Reaped {
+    pub(crate) pid: Pid,
+    pub(crate) node: NodeId,
+    /// That of its end.
+    pub(crate) version: u64,
+    pub(crate) at: Duration,
+}
 
 pub(crate) fn has_ended(child: &Child) -> bool {
     matches!(child.state, ChildState::Zombie { .. })

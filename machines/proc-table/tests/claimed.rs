@@ -134,6 +134,24 @@ fn a_process_comes_back_on_another_node_while_its_numbers_rest() {
     assert_eq!(fabric.claim(1, pid, &[pid, tid]), [Ok(Answer::Done)], "it has ended");
 }
 
+/// The numbers of the subreapers that it had are strangers' now, and its owner may have written others into the image.
+#[test]
+fn who_comes_back_leaves_no_children_to_strangers() {
+    let mut fabric = Fabric::new();
+    let (record, [pid, tid]) = fabric.checkpointed();
+    fabric.0[0].exited(NOW, pid, ExitStatus::Exited(0), Rusage::default());
+    fabric.deliver();
+    assert_eq!(fabric.claim(2, pid, &[pid, tid]), [Ok(Answer::Done)]);
+
+    let back = &mut fabric.0[1];
+    let stranger = back.spawn_root(NOW, RootSpec::default()).expect("a number");
+    let record = ProcessRecord { reapers: vec![stranger], ..record };
+    back.revive(NOW, vec![record], None).expect("its numbers are its own");
+    let child = back.fork(NOW, pid, 17).expect("a number");
+    back.exited(NOW, pid, ExitStatus::Exited(0), Rusage::default());
+    assert_eq!((back.parent(child), back.children_of(stranger)), (Some(Pid::INIT), vec![]));
+}
+
 #[test]
 fn what_is_not_used_is_given_back() {
     let mut fabric = Fabric::new();

@@ -4,8 +4,8 @@
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_proc_table::{ProcTable, RootSpec, SIGCHLD, TableConfig};
 use dunix_wire::processes::{
-    Answer, Errno, ExitStatus, MemberState, ProcMessage, ProcessBody, ProcessRecord, ReturnTo,
-    Rusage, Sender, SignalInfo, SignalRequest, SignalSerial,
+    Answer, Child, ChildState, Errno, ExitStatus, MemberState, ProcMessage, ProcessBody,
+    ProcessRecord, ReturnTo, Rusage, Sender, SignalInfo, SignalRequest, SignalSerial,
     table::{ChildChange, HeldForMove, Question},
 };
 use proptest::prelude::*;
@@ -54,6 +54,27 @@ fn change() -> impl Strategy<Value = ChildChange> {
     ]
 }
 
+fn pids() -> impl Strategy<Value = Vec<Pid>> {
+    proptest::collection::vec(pid(), 0..12)
+}
+
+fn child() -> impl Strategy<Value = Child> {
+    let ended = ChildState::Zombie { status: ExitStatus::Exited(1), rusage: Rusage::default() };
+    let state = prop_oneof![Just(ChildState::Running), Just(ended)];
+    (node(), version(), state, pid(), any::<u8>()).prop_map(
+        |(node, version, state, pgid, exit_signal)| Child {
+            node,
+            version,
+            ran: version,
+            regrouped: version,
+            state,
+            pgid,
+            uid: 0,
+            exit_signal,
+        },
+    )
+}
+
 fn body() -> impl Strategy<Value = ProcessBody> {
     prop_oneof![
         (request(), proptest::option::of(pid()), proptest::option::of(return_to()))
@@ -62,13 +83,17 @@ fn body() -> impl Strategy<Value = ProcessBody> {
             ProcessBody::ChildChanged { child, node, version, change }
         }),
         (pid(), version(), node(), pid(), pid()).prop_map(|(parent, version, node, a, b)| {
-            ProcessBody::ParentChanged { parent, version, node, group: (a, b), reaper: Some(b) }
+            ProcessBody::ParentChanged { parent, version, node, group: (a, b), reapers: vec![b, a] }
         }),
-        (pid(), version()).prop_map(|(parent, version)| ProcessBody::ParentGone {
-            parent,
-            version,
-            reaper: None
+        (pid(), version(), pids()).prop_map(|(parent, version, reapers)| {
+            ProcessBody::ParentGone { parent, version, reapers }
         }),
+        (pid(), any::<bool>())
+            .prop_map(|(parent, of_end)| ProcessBody::Disowned { parent, of_end }),
+        (proptest::collection::vec((pid(), child()), 0..3), pids())
+            .prop_map(|(children, above)| ProcessBody::Bequest { children, above }),
+        (pid(), child()).prop_map(|(child, entry)| ProcessBody::Adopt { child, entry }),
+        pid().prop_map(|parent| ProcessBody::Taken { parent }),
         pid().prop_map(|parent| ProcessBody::ParentDoubtful { parent }),
         Just(ProcessBody::Reaped),
         Just(ProcessBody::TerminalLost(ObjectId { home: NodeId(1), serial: 1 })),

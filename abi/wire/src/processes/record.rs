@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// Most children (running and zombie) of one process that may move with it.
 pub const CHILDREN_MAX: usize = 32768;
+/// Most subreapers above a process that it knows. If all of them end before it hears of the next, its children are nobody's.
+pub const REAPERS_MAX: usize = 8;
 /// Most signal serials that a process remembers (see [`SignalSerial`]).
 pub const SERIALS_MAX: usize = 64;
 /// Most lessees that a record names.
@@ -103,7 +105,7 @@ pub struct ParentLink {
     pub node: Option<NodeId>,
     /// The parent's group and session, 0-free; `None` for INIT.
     pub group: Option<(Pid, Pid)>,
-    /// The parent's version when it said so; older news of it is stale.
+    /// The parent's version when it said so; older news of it is stale. 0: it has not made this child, and has said nothing yet.
     pub version: u64,
 }
 
@@ -176,8 +178,8 @@ pub struct ProcessRecord {
     pub stops_silent: bool,
     /// Its descendants' children become its own when those end (`PR_SET_CHILD_SUBREAPER`).
     pub is_subreaper: bool,
-    /// The nearest such process above it.
-    pub reaper: Option<Pid>,
+    /// Such processes above it, the nearest first; at most [`REAPERS_MAX`].
+    pub reapers: Vec<Pid>,
     /// What it is sent when its parent ends (`PR_SET_PDEATHSIG`); 0 for nothing.
     pub death_signal: u8,
     pub children: Vec<(Pid, Child)>,

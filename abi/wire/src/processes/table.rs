@@ -91,19 +91,17 @@ pub enum ProcessBody {
     Signal { request: SignalRequest, thread: Option<Pid>, reply: Option<ReturnTo> },
     /// To a parent: a child changed.
     ChildChanged { child: Pid, node: NodeId, version: u64, change: ChildChange },
-    /// To a child: its parent moved or changed group or session. `reaper`: the nearest subreaper above the child.
-    ParentChanged {
-        parent: Pid,
-        version: u64,
-        node: NodeId,
-        group: (Pid, Pid),
-        reaper: Option<Pid>,
-    },
-    /// To a child: its parent ended; stale if the child knows a later version of the parent. `reaper`: who gets its children, if
-    /// the sender knows.
-    ParentGone { parent: Pid, version: u64, reaper: Option<Pid> },
-    /// To a process: these are its children from now on, at most [`CHILDREN_MAX`](super::record::CHILDREN_MAX).
-    Adopt { children: Vec<(Pid, Child)> },
+    /// To a child: its parent moved or changed group or session. `reapers`: the subreapers above the child, the nearest first.
+    ParentChanged { parent: Pid, version: u64, node: NodeId, group: (Pid, Pid), reapers: Vec<Pid> },
+    /// To a child: its parent ended; stale if the child knows a later version of the parent. `reapers`: those above the parent.
+    ParentGone { parent: Pid, version: u64, reapers: Vec<Pid> },
+    /// To a child: what it has said to its parent has found none. `of_end`: that was the word of its end.
+    Disowned { parent: Pid, of_end: bool },
+    /// To a subreaper: these children of a process that has ended are its own from now on, at most [`CHILDREN_MAX`](super::record::CHILDREN_MAX).
+    /// If it has ended, too, they are for those `above` it.
+    Bequest { children: Vec<(Pid, Child)>, above: Vec<Pid> },
+    /// To a process: a child that it has not made says how it is.
+    Adopt { child: Pid, entry: Child },
     /// To a child: a process has newly taken it for its own, and is to be told if it is [buried](ChildChange::Buried).
     Taken { parent: Pid },
     /// To a child: its parent went to a node that has died. If it lives on, its leaser knows.

@@ -390,7 +390,7 @@ pub(crate) fn empty_record() -> ProcessRecord {
         stops_silent: false,
         is_subreaper: false,
         death_signal: 0,
-        reaper: None,
+        reapers: Vec::new(),
         children: Vec::new(),
         children_rusage: Rusage::default(),
         serials: Vec::new(),
