@@ -151,6 +151,7 @@ impl ProcTable {
 
     /// Sends to whoever keeps what is known of this number, when that is known.
     pub(crate) fn send_owner(&mut self, number: Pid, message: ProcMessage) {
+        self.keep_request(number, &message);
         match self.owner(number) {
             Some(node) if self.is_live(node) => self.send(node, message),
             Some(node) => self.park_for_dead(node, number, message),

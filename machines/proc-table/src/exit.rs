@@ -109,10 +109,10 @@ impl ProcTable {
         // After the parent: who hears of the end and is at its node finds the process waitable.
         self.tell_watchers(watchers, Answer::Done);
         self.announce_member(pid, true);
-        // What had to wait for it is a zombie's business now: somebody may wait for the answer. Signals were answered when they came.
+        // What had to wait for it is a zombie's business now: somebody may wait for the answer.
         for held in held {
             match held {
-                Held::Body(ProcessBody::Signal { .. }) => {}
+                Held::Body(ProcessBody::Signal { reply: None, .. }) => {}
                 Held::Body(body) => self.send_process(pid, None, body),
                 _ => {}
             }

@@ -3,7 +3,7 @@
 //!
 //! A signal to a group goes once to each node that has members, under a serial; the node gives it
 //! to all its members of the group that have not had that serial, and sends it after those that
-//! moved away lately. So a process that moves or forks meanwhile gets it exactly once.
+//! moved away lately. So a process that moves or forks meanwhile gets it exactly once. A signal to [`EVERYBODY`] goes to all nodes in the same way.
 
 use crate::{
     Note, ProcTable, SIGCONT, SIGHUP, limits,
@@ -17,7 +17,7 @@ use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{
     Answer, Errno, ProcMessage, ReturnTo, SignalRequest, SignalSerial,
-    table::{HOPS_MAX, MemberState},
+    table::{EVERYBODY, HOPS_MAX, MemberState},
 };
 
 #[derive(Debug)]
@@ -194,11 +194,15 @@ impl ProcTable {
         }
     }
 
-    fn fan_out(&mut self, pgid: Pid, request: SignalRequest, reply: Option<ReturnTo>) {
-        let Some(nodes) = self.numbers.group(pgid).map(GroupHome::nodes) else { return };
+    pub(crate) fn fan_out(&mut self, pgid: Pid, request: SignalRequest, reply: Option<ReturnTo>) {
+        let nodes = match pgid {
+            EVERYBODY => self.peers.live().chain([self.config.node]).collect(),
+            _ => self.numbers.group(pgid).map(GroupHome::nodes).unwrap_or_default(),
+        };
         let nodes: BTreeSet<NodeId> = nodes.into_iter().filter(|n| self.is_live(*n)).collect();
-        let number = self.serial_next;
-        self.serial_next += 1;
+        // By the asker's operation, if there is one: he may ask again, and another home.
+        let ReturnTo { node, token } = reply.unwrap_or_else(|| self.new_token());
+        let serial = SignalSerial { node, serial: token };
         if let Some(reply) = reply {
             if self.fans.len() >= limits::OPERATIONS_MAX {
                 return self.send_reply(reply, Err(Errno::AGAIN));
@@ -208,9 +212,8 @@ impl ProcTable {
             }
             let until = self.now + limits::OPERATION_WAIT / 2;
             let awaiting = nodes.clone();
-            self.fans.insert(number, Fan { until, awaiting, reply, delivered: 0, denied: 0 });
+            self.fans.insert(serial, Fan { until, awaiting, reply, delivered: 0, denied: 0 });
         }
-        let serial = SignalSerial { home: self.config.node, serial: number };
         for node in nodes {
             self.send(node, ProcMessage::SignalMembers { pgid, serial, request, hops: 0 });
         }
@@ -229,7 +232,8 @@ impl ProcTable {
             if hops < HOPS_MAX && self.is_live(node) {
                 let hops = hops + 1;
                 self.send(node, ProcMessage::SignalMembers { pgid, serial, request, hops });
-                delivered += 1;
+                // If all nodes are asked, that one counts for itself.
+                delivered += u32::from(pgid != EVERYBODY);
             }
         }
         if hops == 0 {
@@ -244,20 +248,22 @@ impl ProcTable {
         serial: SignalSerial,
         request: &SignalRequest,
     ) -> (u32, u32) {
-        let members: Vec<Pid> = self
-            .processes
-            .iter()
-            .filter(|(_, process)| process.pgid == pgid && !process.is_zombie())
-            .map(|(pid, _)| *pid)
-            .collect();
-        // Zombies that the group's home still counts can be signalled, to no effect.
-        let is_zombie = |process: &&Process| process.pgid == pgid && process.is_zombie();
-        let zombies = self.processes.values().filter(is_zombie).count();
-        let (mut delivered, mut denied) = (u32::try_from(zombies).unwrap_or(u32::MAX), 0);
-        for pid in members {
-            match self.signal_member(pid, pgid, serial, request) {
-                Err(Errno::PERM) => denied += 1,
-                _ => delivered += 1,
+        let is_member = |(pid, process): &(&Pid, &Process)| match pgid {
+            EVERYBODY => request.sender.pid != Some(**pid),
+            _ => process.pgid == pgid,
+        };
+        let members = self.processes.iter().filter(is_member);
+        let members: Vec<(Pid, bool)> = members.map(|(pid, it)| (*pid, it.is_zombie())).collect();
+        let (mut delivered, mut denied) = (0, 0);
+        for (pid, is_zombie) in members {
+            // Zombies that the group's home still counts can be signalled, to no effect.
+            let is_denied =
+                !is_zombie && self.signal_member(pid, pgid, serial, request) == Err(Errno::PERM);
+            // Of -1 Linux does not tell that it was not permitted.
+            if is_denied && pgid != EVERYBODY {
+                denied += 1;
+            } else {
+                delivered += 1;
             }
         }
         (delivered, denied)
@@ -289,37 +295,33 @@ impl ProcTable {
         delivered: u32,
         denied: u32,
     ) {
-        let Some(fan) = self.fans.get_mut(&serial.serial) else { return };
-        if serial.home != self.config.node || !fan.awaiting.remove(&from) {
+        let Some(fan) = self.fans.get_mut(&serial) else { return };
+        if !fan.awaiting.remove(&from) {
             return;
         }
         fan.delivered = fan.delivered.saturating_add(delivered);
         fan.denied = fan.denied.saturating_add(denied);
         if fan.awaiting.is_empty() {
-            self.close_fan(serial.serial);
+            self.close_fan(serial);
         }
     }
 
-    fn close_fan(&mut self, number: u64) {
-        if let Some(fan) = self.fans.remove(&number) {
+    fn close_fan(&mut self, serial: SignalSerial) {
+        if let Some(fan) = self.fans.remove(&serial) {
             self.send_reply(fan.reply, fan.result());
         }
     }
 
     pub(crate) fn expire_fans(&mut self) {
-        while let Some((number, fan)) = self.fans.first_key_value()
-            && fan.until <= self.now
-        {
-            let number = *number;
-            self.close_fan(number);
+        let due = self.fans.iter().filter(|(_, fan)| fan.until <= self.now);
+        for serial in due.map(|(serial, _)| *serial).collect::<Vec<_>>() {
+            self.close_fan(serial);
         }
     }
 
     /// A node has died: its members are gone, and will not be counted.
     pub(crate) fn lose_members_of(&mut self, node: NodeId) {
-        let fans: Vec<u64> = self.fans.keys().copied().collect();
-        for number in fans {
-            let serial = SignalSerial { home: self.config.node, serial: number };
+        for serial in self.fans.keys().copied().collect::<Vec<_>>() {
             self.handle_members_signalled(node, serial, 0, 0);
         }
         let groups: Vec<Pid> = self.numbers.used.keys().copied().collect();

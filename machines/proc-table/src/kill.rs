@@ -13,7 +13,7 @@ use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{
     Answer, Credentials, Errno, ProcMessage, ProcessBody, ReturnTo, Sender, SignalInfo,
-    SignalRequest,
+    SignalRequest, table::EVERYBODY,
 };
 
 impl ProcTable {
@@ -86,7 +86,6 @@ impl ProcTable {
             return;
         }
         match target {
-            KillTarget::All => self.kill_all(token, request),
             KillTarget::Process(Pid::INIT) => self.kill_init(token, request),
             target => {
                 let reply = match token {
@@ -114,7 +113,7 @@ impl ProcTable {
             KillTarget::Thread { process: None, thread } => {
                 (self.process_of(thread).unwrap_or(thread), Some(thread))
             }
-            KillTarget::All => return,
+            KillTarget::All => return self.fan_out(EVERYBODY, request, reply),
         };
         let hint = request.sender.pid.and_then(|caller| self.child_node(caller, pid));
         // Behind the word that it has been waited for.
@@ -135,36 +134,6 @@ impl ProcTable {
         self.reply_now(token, if may { Ok(Answer::Done) } else { Err(Errno::PERM) });
     }
 
-    fn kill_all(&mut self, token: Option<Token>, request: SignalRequest) {
-        let Some(token) = token else { return };
-        let mut nodes: alloc::collections::BTreeSet<NodeId> = self.peers.live().collect();
-        nodes.insert(self.config.node);
-        let then = Then::Gather { awaiting: nodes.clone(), best: Err(Errno::SRCH), token };
-        let Some(reply) = self.open_operation(then) else { return };
-        for node in nodes {
-            self.send(node, ProcMessage::SignalAll { request, reply });
-        }
-    }
-
-    pub(crate) fn handle_signal_all(&mut self, request: SignalRequest, reply: ReturnTo) {
-        let targets: alloc::vec::Vec<Pid> = self
-            .processes
-            .iter()
-            .filter(|(pid, process)| Some(**pid) != request.sender.pid && !process.is_zombie())
-            .map(|(pid, _)| *pid)
-            .collect();
-        let mut result = Err(Errno::SRCH);
-        for pid in targets {
-            match self.deliver_signal(pid, None, &request) {
-                // Linux does not tell that it was not permitted.
-                Ok(()) | Err(Errno::PERM) => result = Ok(Answer::Done),
-                Err(error) if result.is_err() => result = Err(error),
-                Err(_) => {}
-            }
-        }
-        self.send_reply(reply, result);
-    }
-
     /// Delivers a signal and answers its sender, unless the host has to say first whether it has room.
     pub(crate) fn handle_signal(
         &mut self,
@@ -173,6 +142,9 @@ impl ProcTable {
         request: &SignalRequest,
         reply: Option<ReturnTo>,
     ) {
+        if reply.is_some_and(|asker| !self.operations.serve(asker)) {
+            return;
+        }
         let next = self.effects.len();
         let result = self.deliver_signal(pid, thread, request).map(|()| Answer::Done);
         match (self.effects.get_mut(next), reply) {

@@ -16,6 +16,7 @@ impl ProcTable {
     /// Sends to a process, first to where it is believed to be.
     pub(crate) fn send_process(&mut self, pid: Pid, hint: Option<NodeId>, body: ProcessBody) {
         let message = ProcMessage::ToProcess { pid, hops: 0, body };
+        self.keep_request(pid, &message);
         if self.processes.contains_key(&pid) {
             return self.send(self.config.node, message);
         }
@@ -79,10 +80,12 @@ impl ProcTable {
         }
     }
 
-    /// Keeps what came for a process that is on its way. Signals are answered here and now.
+    /// Keeps what came for a process that is on its way. Signals are answered here and now, but for threads that only its next node may know.
     fn hold_body(&mut self, pid: Pid, body: ProcessBody) {
+        let may_be_new =
+            |thread| self.processes.get(&pid).is_some_and(|it| it.may_have_made(pid, thread));
         match body {
-            ProcessBody::Signal { request, thread, reply } => {
+            ProcessBody::Signal { request, thread, reply } if !thread.is_some_and(may_be_new) => {
                 self.handle_signal(pid, thread, &request, reply)
             }
             ProcessBody::Ask { .. } => self.handle_body(pid, body),
@@ -119,7 +122,7 @@ impl ProcTable {
             ProcessBody::Disowned { parent, of_end } => self.handle_disowned(pid, parent, of_end),
             ProcessBody::Bequest { children, above } => self.handle_bequest(pid, children, &above),
             ProcessBody::Adopt { child, entry } => self.handle_adopt(pid, child, &entry),
-            ProcessBody::Taken { parent } => self.handle_taken(pid, parent),
+            ProcessBody::Taken { parent, node } => self.handle_taken(pid, (parent, node)),
             ProcessBody::ParentDoubtful { parent } => self.handle_parent_doubtful(pid, parent),
             ProcessBody::Reaped => self.handle_reaped(pid),
             ProcessBody::TerminalLost(terminal) => self.take_terminal(pid, terminal),
@@ -195,7 +198,7 @@ impl ProcTable {
             }
             ProcessBody::Bequest { children, above } => self.pass_on(children, &above, None),
             ProcessBody::Adopt { child, entry } => self.disown(pid, child, entry.node, false),
-            ProcessBody::Taken { parent } => self.tell_burial(pid, parent),
+            ProcessBody::Taken { parent, node } => self.tell_burial(pid, (parent, node)),
             ProcessBody::Signal { reply: None, .. } => self.note(Note::Undeliverable { pid }),
             ProcessBody::ParentChanged { .. }
             | ProcessBody::ParentGone { .. }

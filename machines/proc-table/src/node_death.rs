@@ -75,7 +75,7 @@ impl ProcTable {
         self.peers.begin_settling(dead, self.now + limits::SETTLE_WAIT);
         let survivors: Vec<NodeId> = self.peers.live().collect();
         self.fence_if_cut_off();
-        self.forget_replies_of(dead);
+        self.operations.doubt_all();
         self.tell_what_came_from(dead);
         self.leave_all_to(dead);
         self.await_no_longer(dead);
@@ -174,6 +174,7 @@ impl ProcTable {
             self.mourn(pid, &tombstone);
         }
         self.repeat_ends();
+        self.ask_again();
         self.finish();
         if coordinator == Some(dead) {
             self.tell_successor_of_all();
@@ -184,7 +185,7 @@ impl ProcTable {
 
     /// Sends what was meant for a dead node to wherever it belongs now. What told it how things are
     /// on this node is old: whatever still holds is told anew. What has ceased to, and what others told, is passed on.
-    fn send_again(&mut self, number: Pid, message: ProcMessage) {
+    pub(crate) fn send_again(&mut self, number: Pid, message: ProcMessage) {
         use ProcMessage as M;
         match message {
             M::ToProcess { pid, body, .. } => self.send_process(pid, None, body),

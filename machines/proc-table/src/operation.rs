@@ -1,10 +1,19 @@
 //! Operations that wait for other nodes. Each ends: by its reply, or by its deadline.
+//!
+//! ```text
+//! open --no reply in time--> overdue --a node has died since it was opened, and that is settled--> asked again
+//! ```
+//! The request may have gone to a node that had died without a word, as the leaser of a number, while whom it is for lives. Or it has only
+//! waited for that node's word, and now arrives twice: of a signal the second is dropped.
 
 use crate::{Effect, ProcTable, Token, limits};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{
+    collections::{BTreeMap, VecDeque},
+    vec::Vec,
+};
 use core::time::Duration;
-use dunix_ids::{NodeId, Pid};
-use dunix_wire::processes::{Answer, Errno, ProcMessage, ReturnTo};
+use dunix_ids::Pid;
+use dunix_wire::processes::{Answer, Errno, ProcMessage, ProcessBody, ReturnTo};
 
 /// Who asked.
 #[derive(Clone, Copy, Debug)]
@@ -26,30 +35,53 @@ pub(crate) enum Then {
     Lead { pid: Pid, token: Token },
     /// A child was on a node that died: it lives where the answer says, or is lost.
     Confirm { parent: Pid, child: Pid },
-    /// kill(-1): every node replies; the best reply counts.
-    Gather { awaiting: BTreeSet<NodeId>, best: Result<Answer, Errno>, token: Token },
 }
 
 #[derive(Debug)]
 struct Operation {
     then: Then,
     until: Duration,
+    /// What was asked, of whose number.
+    request: Option<(Pid, ProcMessage)>,
+    /// It was open when a node was found dead.
+    may_be_lost: bool,
 }
 
 /// The open operations, by a number of their own that counts up: the oldest is first.
 #[derive(Debug, Default)]
 pub(crate) struct Operations {
     open: BTreeMap<u64, Operation>,
+    overdue: BTreeMap<u64, Operation>,
     next: u64,
+    /// The last ones of any node whose signals were delivered here.
+    served: VecDeque<ReturnTo>,
 }
 
 impl Operations {
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
-        self.open.values().next().map(|operation| operation.until)
+        let oldest = [&self.open, &self.overdue].map(|all| all.values().next());
+        oldest.into_iter().flatten().map(|operation| operation.until).min()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.open.len()
+        self.open.len() + self.overdue.len()
+    }
+
+    /// Notes that an operation's signal is delivered; false if it has been.
+    pub(crate) fn serve(&mut self, asker: ReturnTo) -> bool {
+        if self.served.contains(&asker) {
+            return false;
+        }
+        self.served.push_front(asker);
+        self.served.truncate(limits::SERVED_MAX);
+        true
+    }
+
+    /// A node was found dead.
+    pub(crate) fn doubt_all(&mut self) {
+        for operation in self.open.values_mut().chain(self.overdue.values_mut()) {
+            operation.may_be_lost = true;
+        }
     }
 }
 
@@ -60,41 +92,55 @@ impl ProcTable {
 
     /// Opens an operation, or answers the driver `EAGAIN` if there are too many.
     pub(crate) fn open_operation(&mut self, then: Then) -> Option<ReturnTo> {
-        if self.operations.open.len() >= limits::OPERATIONS_MAX {
+        if self.operations.len() >= limits::OPERATIONS_MAX {
             self.conclude(then, Err(Errno::AGAIN));
             return None;
         }
-        let token = self.operations.next;
-        self.operations.next += 1;
+        let reply = self.new_token();
         let until = self.now + limits::OPERATION_WAIT;
-        self.operations.open.insert(token, Operation { then, until });
-        Some(ReturnTo { node: self.config.node, token })
+        self.operations
+            .open
+            .insert(reply.token, Operation { then, until, request: None, may_be_lost: false });
+        Some(reply)
+    }
+
+    /// A name that nothing else in the fabric has.
+    pub(crate) fn new_token(&mut self) -> ReturnTo {
+        self.operations.next += 1;
+        ReturnTo { node: self.config.node, token: self.operations.next }
+    }
+
+    /// Keeps a message for a number if it is the request of an operation of this node.
+    pub(crate) fn keep_request(&mut self, number: Pid, message: &ProcMessage) {
+        let own = reply_of(message).filter(|reply| reply.node == self.config.node);
+        if let Some(operation) = own.and_then(|reply| self.operations.open.get_mut(&reply.token)) {
+            operation.request.get_or_insert_with(|| (number, message.clone()));
+        }
+    }
+
+    /// Repeats the requests that a node may have died with.
+    pub(crate) fn ask_again(&mut self) {
+        if self.operations.overdue.is_empty() || self.is_settling() {
+            return;
+        }
+        let lost = self.operations.overdue.values_mut().filter(|operation| operation.may_be_lost);
+        let requests = lost.filter_map(|operation| {
+            operation.may_be_lost = false;
+            operation.request.clone()
+        });
+        for (number, request) in requests.collect::<Vec<_>>() {
+            self.send_again(number, request);
+        }
     }
 
     pub(crate) fn send_reply(&mut self, to: ReturnTo, result: Result<Answer, Errno>) {
         self.send(to.node, ProcMessage::Reply { token: to.token, result });
     }
 
-    pub(crate) fn handle_reply(&mut self, from: NodeId, token: u64, result: Result<Answer, Errno>) {
-        let Some(operation) = self.operations.open.remove(&token) else { return };
-        match operation.then {
-            Then::Gather { mut awaiting, best, token: driver } => {
-                awaiting.remove(&from);
-                let then = Then::Gather { awaiting, best: better(best, result), token: driver };
-                self.gather_on(token, operation.until, then);
-            }
-            then => self.conclude(then, result),
-        }
-    }
-
-    /// Goes on waiting for the other nodes, or ends.
-    fn gather_on(&mut self, id: u64, until: Duration, then: Then) {
-        match then {
-            Then::Gather { ref awaiting, .. } if !awaiting.is_empty() => {
-                self.operations.open.insert(id, Operation { then, until });
-            }
-            Then::Gather { best, token, .. } => self.reply_now(token, best),
-            _ => {}
+    pub(crate) fn handle_reply(&mut self, token: u64, result: Result<Answer, Errno>) {
+        let Operations { open, overdue, .. } = &mut self.operations;
+        if let Some(operation) = open.remove(&token).or_else(|| overdue.remove(&token)) {
+            self.conclude(operation.then, result);
         }
     }
 
@@ -104,46 +150,41 @@ impl ProcTable {
             Then::Join { pid, pgid, asker } => self.conclude_join(pid, pgid, asker, result),
             Then::Confirm { parent, child } => self.conclude_confirm(parent, child, result),
             Then::Lead { pid, token } => self.conclude_lead(pid, token, result),
-            Then::Gather { best, token, .. } => self.reply_now(token, better(best, result)),
         }
     }
 
     pub(crate) fn expire_operations(&mut self) {
-        while let Some(entry) = self.operations.open.first_entry() {
-            if entry.get().until > self.now {
-                break;
-            }
-            match entry.remove().then {
+        while let Some((token, operation)) = take_due(&mut self.operations.open, self.now) {
+            match operation.then {
                 // Who was asked may have died with the question: a child is not lost by that.
                 Then::Confirm { parent, child } => self.confirm_child(parent, child),
                 Then::Watch(token) => self.reply_now(token, Ok(Answer::Node(self.config.node))),
-                then => self.conclude(then, Err(Errno::SRCH)),
+                _ => {
+                    let until = operation.until + limits::OVERDUE_WAIT;
+                    self.operations.overdue.insert(token, Operation { until, ..operation });
+                }
             }
         }
-    }
-
-    /// A node will not reply any more.
-    pub(crate) fn forget_replies_of(&mut self, node: NodeId) {
-        let gathering: alloc::vec::Vec<u64> = self
-            .operations
-            .open
-            .iter()
-            .filter(|(_, open)| {
-                matches!(&open.then, Then::Gather { awaiting, .. } if awaiting.contains(&node))
-            })
-            .map(|(id, _)| *id)
-            .collect();
-        for id in gathering {
-            self.handle_reply(node, id, Err(Errno::SRCH));
+        while let Some((_, operation)) = take_due(&mut self.operations.overdue, self.now) {
+            self.conclude(operation.then, Err(Errno::SRCH));
         }
+        self.ask_again();
     }
 }
 
-/// kill(2) over many: one success is success, else `EPERM` if any was refused, else `ESRCH`.
-fn better(a: Result<Answer, Errno>, b: Result<Answer, Errno>) -> Result<Answer, Errno> {
-    match (a, b) {
-        (Ok(answer), _) | (_, Ok(answer)) => Ok(answer),
-        (Err(Errno::PERM), _) | (_, Err(Errno::PERM)) => Err(Errno::PERM),
-        (other, _) => other,
+fn take_due(all: &mut BTreeMap<u64, Operation>, now: Duration) -> Option<(u64, Operation)> {
+    all.first_entry().filter(|oldest| oldest.get().until <= now).map(|oldest| oldest.remove_entry())
+}
+
+/// Who waits for the answer to a request that may be repeated.
+fn reply_of(message: &ProcMessage) -> Option<ReturnTo> {
+    use {ProcMessage as M, ProcessBody as B};
+    match *message {
+        M::ToProcess { body: B::Signal { reply, .. }, .. } | M::SignalGroup { reply, .. } => reply,
+        M::ToProcess { body: B::Ask { reply, .. } | B::Regroup { reply, .. }, .. }
+        | M::MayJoin { reply, .. }
+        | M::MayLead { reply, .. }
+        | M::AskSession { reply, .. } => Some(reply),
+        _ => None,
     }
 }

@@ -77,7 +77,7 @@ pub(crate) struct Process {
     /// The subreapers above it, the nearest first.
     pub(crate) reapers: Vec<Pid>,
     /// Of a zombie: who has taken it for a child that lives, and is told of its burial.
-    pub(crate) taken_by: Option<Pid>,
+    pub(crate) taken_by: Option<(Pid, NodeId)>,
     /// What it is sent when its parent ends; 0 for nothing.
     pub(crate) death_signal: u8,
     pub(crate) children: BTreeMap<Pid, Child>,
@@ -270,6 +270,14 @@ impl Process {
             && self.leaving.is_none()
             && self.host.is_some()
             && sender.pid == Some(pid)
+    }
+
+    /// Whether a thread is unknown here, and the process `pid` may have made it where it runs by now.
+    pub(crate) fn may_have_made(&self, pid: Pid, thread: Pid) -> bool {
+        self.leaving.is_some()
+            && !self.is_frozen()
+            && thread != pid
+            && !self.threads.contains(&thread)
     }
 
     /// Whether its threads are the same afterwards.

@@ -184,7 +184,7 @@ impl ProcTable {
             self.child_ended(parent, child, status, entry.uid);
             return true;
         }
-        let taken = is_new.then_some(ProcessBody::Taken { parent });
+        let taken = is_new.then_some(ProcessBody::Taken { parent, node: self.config.node });
         for body in self.parent_changed(parent).into_iter().chain(taken) {
             self.send_process(child, Some(entry.node), body);
         }
@@ -201,18 +201,18 @@ impl ProcTable {
     }
 
     /// A process has taken this one for a child that lives. A zombie may be one that it has waited for.
-    pub(crate) fn handle_taken(&mut self, pid: Pid, parent: Pid) {
+    pub(crate) fn handle_taken(&mut self, pid: Pid, by: (Pid, NodeId)) {
         if let Some(process) = self.processes.get_mut(&pid).filter(|it| it.is_zombie()) {
-            process.taken_by = Some(parent);
+            process.taken_by = Some(by);
         }
     }
 
     /// Tells such a process that there is no child to wait for.
-    pub(crate) fn tell_burial(&mut self, child: Pid, parent: Pid) {
+    pub(crate) fn tell_burial(&mut self, child: Pid, (parent, at): (Pid, NodeId)) {
         let (node, change) = (self.config.node, ChildChange::Buried);
         self.send_process(
             parent,
-            None,
+            Some(at),
             ProcessBody::ChildChanged { child, node, version: 0, change },
         );
     }
@@ -247,9 +247,12 @@ impl ProcTable {
 
     /// A process goes to the first of these subreapers that is above its parent, or has no parent any more.
     fn leave_parent(&mut self, pid: Pid, mut reapers: Vec<Pid>) {
+        // Only a peer that lies names one below it, and news would go round among them for ever.
+        reapers.truncate(REAPERS_MAX);
+        reapers.retain(|reaper| !self.lineage(*reaper).any(|it| it == pid));
         let Some(process) = self.processes.get_mut(&pid) else { return };
         let (parent, signal) = (process.parent.pid, process.death_signal);
-        reapers.retain(|reaper| ![parent, pid, Pid::INIT].contains(reaper));
+        reapers.retain(|reaper| ![parent, Pid::INIT].contains(reaper));
         match reapers.first() {
             Some(reaper) => {
                 // Whether it anchors its group is known when the new parent has answered.
@@ -266,6 +269,12 @@ impl ProcTable {
             // Last: its handler finds who its parent is now.
             self.effects.push_back(Effect::Bereaved { pid, parent, signal });
         }
+    }
+
+    /// A process and its ancestors, as far as they are here.
+    fn lineage(&self, pid: Pid) -> impl Iterator<Item = Pid> {
+        let parent = |pid: &Pid| Some(self.processes.get(pid)?.parent.pid);
+        core::iter::successors(Some(pid), parent).take(self.processes.len() + 1)
     }
 
     /// Notes the subreapers above a process, and tells those below it.

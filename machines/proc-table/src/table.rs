@@ -13,7 +13,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
-use dunix_wire::processes::ProcMessage;
+use dunix_wire::processes::{ProcMessage, SignalSerial};
 
 /// A root that was launched here: where it runs now.
 #[derive(Clone, Copy, Debug)]
@@ -64,10 +64,9 @@ pub struct ProcTable {
     pub(crate) peers: Peers,
     pub(crate) operations: Operations,
     /// Group signals whose members are being counted, by serial.
-    pub(crate) fans: BTreeMap<u64, Fan>,
+    pub(crate) fans: BTreeMap<SignalSerial, Fan>,
     /// The last children of other nodes that were waited for here.
     pub(crate) reaped: VecDeque<crate::wait::Reaped>,
-    pub(crate) serial_next: u64,
     pub(crate) regroupings: Vec<Regrouping>,
     pub(crate) is_fenced: bool,
     pub(crate) needed: Needed,
@@ -94,7 +93,6 @@ impl ProcTable {
             operations: Operations::default(),
             fans: BTreeMap::new(),
             reaped: VecDeque::new(),
-            serial_next: 1,
             regroupings: Vec::new(),
             is_fenced: false,
             needed: if config.needs_founder {
@@ -223,7 +221,6 @@ impl ProcTable {
             M::MembersSignalled { serial, delivered, denied } => {
                 self.handle_members_signalled(from, serial, delivered, denied);
             }
-            M::SignalAll { request, reply } => self.handle_signal_all(request, reply),
             M::SessionGroup { sid, pgid, home, exists } => {
                 self.handle_session_group(sid, pgid, home, exists);
             }
@@ -236,7 +233,7 @@ impl ProcTable {
             M::MembersTerminalLost { pgid, terminal } => {
                 self.handle_members_terminal_lost(pgid, terminal);
             }
-            M::Reply { token, result } => self.handle_reply(from, token, result),
+            M::Reply { token, result } => self.handle_reply(token, result),
             M::BlockRequest => self.handle_block_request(from),
             M::BlockGranted { block } => self.handle_block_granted(from, block),
             M::BlockQuery { block } => self.handle_block_query(from, block),

@@ -8,7 +8,7 @@ use alloc::{
 };
 use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
-use dunix_wire::processes::{ParentLink, SignalSerial};
+use dunix_wire::processes::{ParentLink, SignalSerial, table::EVERYBODY};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Tombstone {
@@ -84,7 +84,7 @@ impl Tombstones {
     ) -> BTreeSet<NodeId> {
         self.by_pid
             .values_mut()
-            .filter(|(_, tombstone)| tombstone.pgid == pgid)
+            .filter(|(_, tombstone)| [tombstone.pgid, EVERYBODY].contains(&pgid))
             .filter_map(|(_, tombstone)| tombstone.take_serial(serial).then_some(tombstone.to))
             .collect()
     }

@@ -38,7 +38,7 @@ fn request() -> impl Strategy<Value = SignalRequest> {
 }
 
 fn serial() -> impl Strategy<Value = SignalSerial> {
-    (node(), 0_u64..4).prop_map(|(home, serial)| SignalSerial { home, serial })
+    (node(), 0_u64..4).prop_map(|(node, serial)| SignalSerial { node, serial })
 }
 
 fn change() -> impl Strategy<Value = ChildChange> {
@@ -93,7 +93,7 @@ fn body() -> impl Strategy<Value = ProcessBody> {
         (proptest::collection::vec((pid(), child()), 0..3), pids())
             .prop_map(|(children, above)| ProcessBody::Bequest { children, above }),
         (pid(), child()).prop_map(|(child, entry)| ProcessBody::Adopt { child, entry }),
-        pid().prop_map(|parent| ProcessBody::Taken { parent }),
+        (pid(), node()).prop_map(|(parent, node)| ProcessBody::Taken { parent, node }),
         pid().prop_map(|parent| ProcessBody::ParentDoubtful { parent }),
         Just(ProcessBody::Reaped),
         Just(ProcessBody::TerminalLost(ObjectId { home: NodeId(1), serial: 1 })),
@@ -187,8 +187,6 @@ fn to_home() -> impl Strategy<Value = ProcMessage> {
         (serial(), any::<u32>(), any::<u32>()).prop_map(|(serial, delivered, denied)| {
             ProcMessage::MembersSignalled { serial, delivered, denied }
         }),
-        (request(), return_to())
-            .prop_map(|(request, reply)| ProcMessage::SignalAll { request, reply }),
         (pid(), pid(), node(), any::<bool>()).prop_map(|(sid, pgid, home, exists)| {
             ProcMessage::SessionGroup { sid, pgid, home, exists }
         }),

@@ -151,11 +151,11 @@ pub struct Child {
 }
 
 /// Names one signal sent to a group, so that a process that moves meanwhile gets it once.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct SignalSerial {
-    /// The group's home.
-    pub home: NodeId,
-    /// Counts up at that home.
+    /// The sender's node if he waits for an answer, else the group's home.
+    pub node: NodeId,
+    /// Counts up at that node.
     pub serial: u64,
 }
 

@@ -12,6 +12,8 @@ use alloc::vec::Vec;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use serde::{Deserialize, Serialize};
 
+/// What stands for a group in kill(2) of -1: all processes but the sender are its members, and his node is its home. No process is of this group.
+pub const EVERYBODY: Pid = Pid::INIT;
 /// Most times that a message to a process is forwarded.
 pub const HOPS_MAX: u8 = 16;
 /// PIDs of a block; block `b` is `b * BLOCK_PIDS .. (b + 1) * BLOCK_PIDS`.
@@ -102,8 +104,8 @@ pub enum ProcessBody {
     Bequest { children: Vec<(Pid, Child)>, above: Vec<Pid> },
     /// To a process: a child that it has not made says how it is.
     Adopt { child: Pid, entry: Child },
-    /// To a child: a process has newly taken it for its own, and is to be told if it is [buried](ChildChange::Buried).
-    Taken { parent: Pid },
+    /// To a child: a process at `node` has newly taken it for its own, and is to be told if it is [buried](ChildChange::Buried).
+    Taken { parent: Pid, node: NodeId },
     /// To a child: its parent went to a node that has died. If it lives on, its leaser knows.
     ParentDoubtful { parent: Pid },
     /// To an ended child: the parent has waited for it.
@@ -273,7 +275,7 @@ pub enum ProcMessage {
         unless_orphaned: bool,
         reply: Option<ReturnTo>,
     },
-    /// From the group's home (or forwarded after a process): signal your members.
+    /// From the group's home (or forwarded after a process): signal your members; those of [`EVERYBODY`], too.
     SignalMembers {
         pgid: Pid,
         serial: SignalSerial,
@@ -285,11 +287,6 @@ pub enum ProcMessage {
         serial: SignalSerial,
         delivered: u32,
         denied: u32,
-    },
-    /// To every node: signal all that the sender may (kill(2) with -1), but itself.
-    SignalAll {
-        request: SignalRequest,
-        reply: ReturnTo,
     },
     /// From the group's home to the session's home: the group exists, or has ended.
     SessionGroup {

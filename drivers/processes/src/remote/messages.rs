@@ -10,6 +10,7 @@ use dunix_proc_table::KillTarget;
 use dunix_transport::{Handler, Mesh, MeshStream, PeerEvent, Responder};
 use dunix_wire::processes::{
     ProcMessage, ProcessBody, ProcessesAnswer, ProcessesCall, ProcessesMessage, StreamOpening,
+    table::EVERYBODY,
 };
 use dunix_wire::{Malformed, decode, encode};
 use std::sync::Arc;
@@ -381,9 +382,9 @@ fn checked_target(message: &ProcMessage) -> Option<KillTarget> {
         ProcMessage::ToProcess { pid, body: ProcessBody::Signal { request, .. }, .. } => {
             (KillTarget::Process(*pid), request)
         }
+        ProcMessage::SignalMembers { pgid: EVERYBODY, request, .. } => (KillTarget::All, request),
         ProcMessage::SignalGroup { pgid, request, .. }
         | ProcMessage::SignalMembers { pgid, request, .. } => (KillTarget::Group(*pgid), request),
-        ProcMessage::SignalAll { request, .. } => (KillTarget::All, request),
         _ => return None,
     };
     (!request.sender.is_privileged).then_some(target)
