@@ -39,6 +39,13 @@ pub(crate) fn act(world: &mut World) {
         return;
     };
     let node = world.truths.processes[&pid].node;
+    if world.plan.rare && world.rng.below(4) == 0 {
+        return match world.rng.below(10) {
+            0 => watch(world, node),
+            1 => kill_all(world, node, pid),
+            _ => world.use_kin(node, pid),
+        };
+    }
     match world.rng.below(100) {
         0..30 => fork(world, node, pid),
         30..38 => exec(world, pid),
@@ -101,7 +108,7 @@ fn kill(world: &mut World, node: NodeId, pid: Pid) {
     let alive = world.truths.alive();
     let Some(target) = world.rng.pick(&alive) else { return };
     let (value, signal) = (world.rng.number(), any_signal(world));
-    let token = token(world, node, Pending::Kill { value, target: Some(target) });
+    let token = token(world, node, Pending::Kill { value, target: Some((target, None)) });
     let info = SignalInfo::Queued { code: -1, value };
     world.with(node, |table, now| {
         table.kill(now, token, pid, KillTarget::Process(target), signal, info);
@@ -123,6 +130,24 @@ fn kill_group(world: &mut World, node: NodeId, pid: Pid) {
     world.with(node, |table, now| {
         table.kill(now, token, pid, KillTarget::Group(pgid), signal, info);
     });
+}
+
+/// kill(2) of -1.
+fn kill_all(world: &mut World, node: NodeId, pid: Pid) {
+    let value = world.rng.number();
+    let others = world.truths.alive().into_iter().filter(|other| *other != pid);
+    world.truths.delivered.extend(others.map(|other| (value, (other, None))));
+    let token = token(world, node, Pending::Kill { value, target: None });
+    let info = SignalInfo::Queued { code: -1, value };
+    world.with(node, |table, now| table.kill(now, token, pid, KillTarget::All, SIGUSR1, info));
+}
+
+/// pidfd_open(2), and a wait for that.
+fn watch(world: &mut World, node: NodeId) {
+    let alive = world.truths.alive();
+    let Some(pid) = world.rng.pick(&alive) else { return };
+    let token = token(world, node, Pending::Watch { pid });
+    world.with(node, |table, now| table.watch_end(now, token, token.0, pid));
 }
 
 fn setpgid(world: &mut World, node: NodeId, pid: Pid) {
@@ -171,7 +196,7 @@ fn kill_thread(world: &mut World, node: NodeId, pid: Pid) {
         .collect();
     let Some((target, thread)) = world.rng.pick(&threads) else { return };
     let value = world.rng.number();
-    let token = token(world, node, Pending::Kill { value, target: Some(target) });
+    let token = token(world, node, Pending::Kill { value, target: Some((target, Some(thread))) });
     let info = SignalInfo::Queued { code: -1, value };
     let process = world.rng.pick(&[None, Some(target)]).flatten();
     world.with(node, |table, now| {

@@ -3,6 +3,7 @@
 use crate::{
     actions::token,
     counts::PerNode,
+    jobs::check_stops,
     truth::{Life, Pending},
     world::World,
 };
@@ -20,11 +21,15 @@ fn tables(world: &World) -> impl Iterator<Item = (NodeId, &ProcTable)> {
 /// While nothing is on its way, tables and truth agree.
 pub(crate) fn check_quiet(world: &mut World) {
     world.truths.lose_launchers();
+    world.settle_kin();
     world.truths.check_signals();
+    world.truths.check_death_signals();
+    world.truths.check_hang_ups();
     world.truths.check_waits();
     world.truths.check_excuses();
     check_answers(world);
     check_pipes(world);
+    check_stops(world);
     let alive = world.truths.alive();
     for pid in &alive {
         check_process(world, *pid);
@@ -72,6 +77,7 @@ fn check_process(world: &World, pid: Pid) {
     assert_eq!(table.group(pid), Some(truth.pgid), "group of {pid}");
     assert_eq!(table.session(pid), Some(truth.sid), "session of {pid}");
     assert_eq!(table.parent(pid), Some(truth.parent.unwrap_or(Pid::INIT)), "parent of {pid}");
+    assert_eq!(table.children_of(pid), world.truths.children(pid), "children of {pid}");
 }
 
 fn check_group(world: &World, pgid: Pid) {

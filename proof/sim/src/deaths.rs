@@ -84,7 +84,7 @@ impl World {
         if let Some(orphan) = processes.keys().find(|pid| self.has_dead_parent(**pid)) {
             return Some(format!("{orphan} has a parent that is dead"));
         }
-        let lost = processes.iter().filter(|(_, truth)| is_lost(truth));
+        let lost = processes.iter().filter(|(_, truth)| is_lost(truth) && !truth.kin.is_adopted);
         let lost: Vec<Pid> = lost.map(|(pid, _)| *pid).collect();
         let untold = lost.into_iter().find(|pid| !self.is_end_known(*pid))?;
         Some(format!("the end of {untold} is not told"))

@@ -16,6 +16,8 @@ mod actions;
 mod checks;
 mod counts;
 mod deaths;
+mod jobs;
+mod kin;
 mod leases;
 mod members;
 mod moving;
@@ -49,6 +51,8 @@ pub struct Plan {
     pub cuts: u32,
     /// Nodes that died come back as new ones. Then the founder says so before it dies, and whoever loses it otherwise is fenced.
     pub returns: bool,
+    /// Programs do rarer things, too: they are subreapers, make siblings, ask for the signal of a parent's end, watch others and signal everybody.
+    pub rare: bool,
     /// How long a message takes at most, microseconds.
     pub latency_us_max: u64,
     /// The time between two steps, at most, microseconds.
@@ -68,6 +72,7 @@ impl Plan {
             crashes: 0,
             cuts: 0,
             returns: false,
+            rare: false,
             latency_us_max: 5000,
             pause_us_max: 10_000,
             alive_max: if nodes > 60 { 2 * nodes as usize } else { 120 },

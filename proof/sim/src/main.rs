@@ -4,7 +4,7 @@ use dunix_sim::{Plan, idle, run};
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-usage: cargo xtask sim --nodes N --seed S [--steps K] [--active A] [--crashes C] [--cuts P] [--returns] [--latency US] [--pause US]
+usage: cargo xtask sim --nodes N --seed S [--steps K] [--active A] [--crashes C] [--cuts P] [--returns] [--rare] [--latency US] [--pause US]
        cargo xtask sim --idle --nodes N --seed S
 
   --nodes N      so many nodes (default 20)
@@ -14,6 +14,7 @@ usage: cargo xtask sim --nodes N --seed S [--steps K] [--active A] [--crashes C]
   --crashes C    nodes that die (default 0)
   --cuts P       times that the network falls apart or a connection is lost (default 0)
   --returns      nodes that died or were cut off come back as new ones; node 1 says so before
+  --rare         programs do rarer things, too: subreapers, siblings, pidfds, kill -1
   --latency US   how long a message takes at most, microseconds (default 5000)
   --pause US     the time between two steps at most, microseconds (default 10000)
   --idle         nothing happens: what does a node cost per second?";
@@ -40,9 +41,10 @@ fn main() -> ExitCode {
 }
 
 fn read(arguments: &[String]) -> Option<(u64, Plan, bool)> {
-    let [is_idle, returns] =
-        ["--idle", "--returns"].map(|flag| arguments.iter().any(|argument| argument == flag));
-    let is_flag = |argument: &&String| ["--idle", "--returns"].contains(&argument.as_str());
+    const FLAGS: [&str; 3] = ["--idle", "--returns", "--rare"];
+    let [is_idle, returns, rare] =
+        FLAGS.map(|flag| arguments.iter().any(|argument| argument == flag));
+    let is_flag = |argument: &&String| FLAGS.contains(&argument.as_str());
     let rest: Vec<&String> = arguments.iter().filter(|argument| !is_flag(argument)).collect();
     let value = |name: &str, default: u64| {
         let at = rest.iter().position(|argument| *argument == name);
@@ -61,6 +63,7 @@ fn read(arguments: &[String]) -> Option<(u64, Plan, bool)> {
         crashes: small("--crashes", 0)?,
         cuts: small("--cuts", 0)?,
         returns,
+        rare,
         latency_us_max: value("--latency", calm.latency_us_max)?.max(1),
         pause_us_max: value("--pause", calm.pause_us_max)?.max(1),
         ..calm

@@ -60,10 +60,12 @@ impl World {
                     self.truths.regrouped(pid, pgid, sid);
                 }
             }
+            Effect::Bereaved { pid, parent, .. } => self.truths.mourns(pid, parent),
             Effect::Gone { pid } => self.close_pipes_of(node, pid),
             Effect::Note(Note::LostWithNode { pid, node: there }) => {
                 self.check_lease(node, pid, there)
             }
+            Effect::Note(Note::OrphanedGroup { pgid }) => self.truths.hung_up(pgid),
             Effect::Fenced => self.fence(node),
             _ => {}
         }
@@ -90,7 +92,7 @@ impl World {
         if let SignalInfo::Queued { value, .. } = info {
             // A frozen process is killed at once, and again if it is another node's by then.
             if signal == SIGKILL {
-                self.truths.process(pid).received.insert(value, 1);
+                self.truths.process(pid).received.insert(value, 0);
             } else {
                 self.truths.received(pid, value);
             }
@@ -209,14 +211,14 @@ impl World {
 
     pub(crate) fn host_stops(&mut self, node: NodeId, pid: Pid) {
         if self.lives_on(node, pid) {
-            self.truths.process(pid).set_stopped(true);
+            self.truths.process(pid).set_stopped(true, self.now);
             self.with(node, |table, now| table.stopped(now, pid, SIGSTOP));
         }
     }
 
     pub(crate) fn host_continues(&mut self, node: NodeId, pid: Pid) {
         if self.lives_on(node, pid) {
-            self.truths.process(pid).set_stopped(false);
+            self.truths.process(pid).set_stopped(false, self.now);
             self.with(node, |table, now| table.continued(now, pid));
             self.soon(node, Event::WaitAgain(pid));
         }
@@ -248,8 +250,11 @@ impl World {
                 Ok(WaitOutcome::Found(found)) => self.truths.reported(pid, &found),
                 Ok(WaitOutcome::NotYet) => return false,
                 Err(Errno::CHILD) => {
-                    let has = self.truths.has_children(pid);
-                    assert!(!has, "a child of {pid} is unknown to its table");
+                    assert_eq!(
+                        self.truths.children(pid),
+                        [],
+                        "{pid} has children that it does not know"
+                    );
                     return true;
                 }
                 Err(error) => panic!("wait by {pid}: {error:?}"),

@@ -66,9 +66,10 @@ pub fn run_with(seed: u64, plan: Plan, flaw: Option<Flaw>) -> Report {
 fn repeat(seed: u64, plan: &Plan) -> String {
     let Plan { nodes, active, steps, crashes, cuts, latency_us_max, pause_us_max, .. } = plan;
     let returns = if plan.returns { " --returns" } else { "" };
+    let rare = if plan.rare { " --rare" } else { "" };
     format!(
         "cargo xtask sim --nodes {nodes} --active {active} --seed {seed} --steps {steps} \
-         --crashes {crashes} --cuts {cuts} --latency {latency_us_max} --pause {pause_us_max}{returns}"
+         --crashes {crashes} --cuts {cuts} --latency {latency_us_max} --pause {pause_us_max}{returns}{rare}"
     )
 }
 

@@ -5,9 +5,10 @@
 //! lost itself. Such a report is noted with the nodes that must have been fenced, or have died, when all is
 //! quiet again: then nobody is left who saw both.
 
+use crate::{jobs::Jobs, kin::Kin};
 use dunix_ids::{NodeId, Pid};
 use dunix_proc_table::{Token, WaitFor, Waited, cld_of};
-use dunix_wire::processes::{Answer, Errno, ExitStatus, MoveId};
+use dunix_wire::processes::{Answer, Errno, ExitStatus, MoveId, record::SERIALS_MAX};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -34,10 +35,11 @@ pub(crate) struct Truth {
     pub(crate) pgid: Pid,
     pub(crate) sid: Pid,
     pub(crate) is_stopped: bool,
+    pub(crate) stopped_since: Option<Duration>,
     /// Where it is going to.
     pub(crate) leaving: Option<NodeId>,
-    /// Signals it had, by the value that names each.
-    pub(crate) received: BTreeMap<u64, u32>,
+    /// Signals it had, by the value that names each, with how many it had before.
+    pub(crate) received: BTreeMap<u64, usize>,
     pub(crate) in_group_since: Duration,
     /// Besides the first.
     pub(crate) threads: BTreeSet<Pid>,
@@ -54,6 +56,7 @@ pub(crate) struct Truth {
     pub(crate) waits: Option<WaitFor>,
     /// Its way to another node, from when it may run there.
     pub(crate) passage: Option<Passage>,
+    pub(crate) kin: Kin,
     /// Its parent has been told that it was lost, and it was not.
     is_given_up: bool,
 }
@@ -72,10 +75,19 @@ pub(crate) struct Passage {
 /// What an open operation does when it succeeds.
 #[derive(Clone, Debug)]
 pub(crate) enum Pending {
-    Kill { value: u64, target: Option<Pid> },
+    /// `target`: a process, and which of its threads; none for a group.
+    Kill {
+        value: u64,
+        target: Option<(Pid, Option<Pid>)>,
+    },
     Group,
     Session,
-    Locate { pid: Pid },
+    Watch {
+        pid: Pid,
+    },
+    Locate {
+        pid: Pid,
+    },
 }
 
 /// A signal to a group: who had to get it.
@@ -104,6 +116,7 @@ impl Truth {
             pgid,
             sid,
             is_stopped: false,
+            stopped_since: None,
             leaving: None,
             received: BTreeMap::new(),
             in_group_since: now,
@@ -115,6 +128,7 @@ impl Truth {
             host_end: None,
             waits: None,
             passage: None,
+            kin: Kin::default(),
             is_given_up: false,
         }
     }
@@ -125,7 +139,13 @@ impl Truth {
         self.life == Life::Alive && self.host.is_some() && !self.is_stopped && !is_on_its_way
     }
 
-    pub(crate) fn set_stopped(&mut self, is_stopped: bool) {
+    /// Where it is, or is on its way to.
+    fn destination(&self) -> NodeId {
+        self.passage.map_or(self.node, |passage| passage.to)
+    }
+
+    pub(crate) fn set_stopped(&mut self, is_stopped: bool, now: Duration) {
+        self.stopped_since = self.stopped_since.or(Some(now)).filter(|_| is_stopped);
         match self.frozen {
             Some(_) => self.stops_later = is_stopped,
             None => self.is_stopped = is_stopped,
@@ -146,7 +166,8 @@ pub(crate) struct Truths {
     pub(crate) has_cuts: bool,
     pub(crate) group_signals: Vec<GroupSignal>,
     /// Signals to one process that were answered with success.
-    pub(crate) delivered: Vec<(u64, Pid)>,
+    pub(crate) delivered: Vec<(u64, (Pid, Option<Pid>))>,
+    pub(crate) jobs: Jobs,
     pub(crate) roots_reported: u64,
     pub(crate) answers: u64,
     pub(crate) now: Duration,
@@ -158,6 +179,11 @@ pub(crate) struct Truths {
 impl Truths {
     pub(crate) fn alive(&self) -> Vec<Pid> {
         self.processes.iter().filter(|(_, t)| t.life == Life::Alive).map(|(pid, _)| *pid).collect()
+    }
+
+    /// Whether nothing has gone wrong so far.
+    pub(crate) fn is_calm(&self) -> bool {
+        self.cut_off.is_empty() && !self.has_cuts
     }
 
     /// Those that run code and do not wait.
@@ -180,9 +206,11 @@ impl Truths {
         self.processes.get(&pid).is_some_and(|truth| truth.waits.is_some())
     }
 
-    pub(crate) fn has_children(&self, pid: Pid) -> bool {
-        let is_child = |t: &Truth| t.parent == Some(pid) && t.life != Life::Reaped;
-        self.processes.values().any(|t| is_child(t) && !t.is_given_up)
+    /// Those that a process may wait for.
+    pub(crate) fn children(&self, pid: Pid) -> Vec<Pid> {
+        let is_child =
+            |t: &Truth| t.parent == Some(pid) && t.life != Life::Reaped && !t.is_given_up;
+        self.processes.iter().filter(|(_, t)| is_child(t)).map(|(child, _)| *child).collect()
     }
 
     /// No PID is given out while anything still has it.
@@ -210,14 +238,18 @@ impl Truths {
         truth.host = None;
         truth.leaving = None;
         (truth.frozen, truth.is_decided, truth.host_end) = (None, false, None);
-        (truth.waits, truth.passage) = (None, None);
+        (truth.waits, truth.passage, truth.stopped_since) = (None, None, None);
         truth.threads.clear();
+        let heir = self.heir_of(pid);
         for child in self.processes.values_mut().filter(|t| t.parent == Some(pid)) {
-            child.parent = None;
-            if matches!(child.life, Life::Ended(_)) {
+            child.parent = heir;
+            child.is_given_up &= heir.is_none();
+            child.kin.bereave();
+            if heir.is_none() && matches!(child.life, Life::Ended(_)) {
                 child.life = Life::Reaped;
             }
         }
+        self.review_groups(true);
     }
 
     /// A process runs at the node that it went to.
@@ -230,6 +262,7 @@ impl Truths {
         truth.node = node;
         truth.host = None;
         (truth.leaving, truth.passage, truth.is_stopped) = (None, None, false);
+        truth.stopped_since = None;
         truth.threads.clear();
     }
 
@@ -314,8 +347,21 @@ impl Truths {
     pub(crate) fn reported(&mut self, parent: Pid, found: &Waited) {
         let here = self.processes[&parent].node;
         let told = (found.code, found.status);
-        let truth = &self.processes[&found.pid];
-        let is_its = truth.parent == Some(parent);
+        let truth = self.processes.get_mut(&found.pid).expect("it was born");
+        if let Some(there) =
+            truth.kin.waited_at.replace(here).filter(|_| truth.life == Life::Reaped)
+        {
+            // Its node had not heard of that when the parent's was lost, and gave it to a subreaper.
+            return self.excuses.push((format!("{} is waited for twice", found.pid), [there; 3]));
+        }
+        let former = truth.parent.filter(|former| *former != parent && self.has_cuts);
+        if let Some(former) = former {
+            // Only if that is about to be lost.
+            let what = format!("{parent} reaps {}, a child of {former}", found.pid);
+            let former = &self.processes[&former];
+            self.excuses.push((what, [here, former.node, former.destination()]));
+        }
+        let is_its = former.is_some() || self.processes[&found.pid].parent == Some(parent);
         if !is_its || !self.is_end(found.pid, |status| told == cld_of(status)) {
             let is_lost = told == cld_of(ExitStatus::Lost);
             let what = format!("{} reaps {}, {told:?}", parent, found.pid);
@@ -348,8 +394,7 @@ impl Truths {
         }
         let what = format!("{what}, but it is {:?} at {}", truth.life, truth.node);
         assert!(is_lost && self.has_cuts && truth.life != Life::Reaped, "{what}");
-        let there = truth.passage.map_or(truth.node, |passage| passage.to);
-        self.excuses.push((what, [here, truth.node, there]));
+        self.excuses.push((what, [here, truth.node, truth.destination()]));
         let truth = self.process(pid);
         truth.is_given_up = true;
         if matches!(truth.life, Life::Ended(_)) {
@@ -381,20 +426,33 @@ impl Truths {
     }
 
     pub(crate) fn received(&mut self, pid: Pid, value: u64) {
-        let truth = self.processes.get_mut(&pid).expect("a signal is for a process");
-        let count = truth.received.entry(value).or_default();
-        *count += 1;
-        assert_eq!(*count, 1, "{pid} had signal {value} twice");
+        let is_calm = self.is_calm();
+        let received = &mut self.process(pid).received;
+        let count = received.len();
+        if let Some(before) = received.insert(value, count) {
+            // One to a group is repeated if the home has died, and a process remembers only so many.
+            assert!(!is_calm && count - before > SERIALS_MAX, "{pid} had signal {value} twice");
+        }
     }
 
     pub(crate) fn answered(&mut self, token: Token, result: Result<Answer, Errno>) {
         let (_, pending) = self.pending.remove(&token.0).expect("one answer per operation");
         self.answers += 1;
         match pending {
-            Pending::Kill { value, target: Some(pid) } if result.is_ok() => {
-                self.delivered.push((value, pid));
+            Pending::Kill { value, target: Some(target) } if result.is_ok() => {
+                self.delivered.push((value, target));
+            }
+            Pending::Kill { target: Some(target), .. } if !self.has_cuts => {
+                assert!(self.has_ended(target), "a signal for {target:?} is answered {result:?}");
             }
             Pending::Kill { .. } => {}
+            Pending::Watch { pid } => {
+                let lives = matches!(result, Ok(Answer::Node(_)));
+                assert!(
+                    lives || self.has_cuts || self.has_ended((pid, None)),
+                    "{pid} is told to have ended"
+                );
+            }
             // What came of it is told where the process is.
             Pending::Group | Pending::Session => {}
             Pending::Locate { pid } => {
@@ -404,13 +462,23 @@ impl Truths {
         }
     }
 
+    /// Of a process, or of one of its threads.
+    fn has_ended(&self, (pid, thread): (Pid, Option<Pid>)) -> bool {
+        let truth = &self.processes[&pid];
+        let is_gone = |thread| !truth.threads.contains(&thread) || truth.leaving.is_some();
+        truth.life != Life::Alive || thread.is_some_and(is_gone)
+    }
+
     pub(crate) fn regrouped(&mut self, pid: Pid, pgid: Pid, sid: Pid) {
         let now = self.now;
         let truth = self.processes.get_mut(&pid).expect("a group has processes");
         // Also if it is back where it was: of two changes at once only the last is seen.
         truth.in_group_since = now;
-        truth.pgid = pgid;
+        let left = std::mem::replace(&mut truth.pgid, pgid);
         truth.sid = sid;
+        // To its home this may be what has orphaned that group.
+        self.jobs.owed.remove(&left);
+        self.review_groups(false);
     }
 
     /// Who is in a group while nothing happens: the living, and zombies that a parent may wait for,
@@ -431,9 +499,8 @@ impl Truths {
             return; // A signal on its way through a dead node or held there for a process
             // that left, is lost with it.
         }
-        for (value, pid) in &self.delivered {
-            let truth = &self.processes[pid];
-            let has = truth.received.contains_key(value) || truth.life != Life::Alive;
+        for &(value, target @ (pid, _)) in &self.delivered {
+            let has = self.processes[&pid].received.contains_key(&value) || self.has_ended(target);
             assert!(has, "{pid} never had signal {value}, which was answered with success");
         }
         for signal in &self.group_signals {

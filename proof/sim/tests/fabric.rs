@@ -56,6 +56,15 @@ fn who_is_cut_off_is_fenced_and_nobody_else_notices() {
     reports(12, Plan { cuts: 3, ..Plan::calm(6) });
 }
 
+/// On slow links subreapers end, and orphans and siblings move, before they have heard of one another; and who moves meets kill(2) of -1.
+#[test]
+fn rare_things_work_as_the_usual_ones() {
+    let rare = |nodes| Plan { rare: true, ..Plan::calm(nodes) };
+    reports(12, Plan { latency_us_max: 500_000, ..rare(3) });
+    reports(8, Plan { crashes: 2, latency_us_max: 100_000, ..rare(5) });
+    reports(4, Plan { cuts: 3, ..rare(6) });
+}
+
 /// Who comes back is another node: what was on its way to its former life, or known of it, does not reach it.
 #[test]
 fn nodes_that_died_come_back_as_new_ones() {
@@ -179,6 +188,10 @@ fn seeds_that_failed() {
     let _ = run(145, Plan { crashes: 5, returns: true, ..Plan::calm(5) });
     // A node that had just been fenced decided a move, and waited for ever for its target's answer.
     let _ = run(3, Plan { cuts: 4, crashes: 2, ..Plan::calm(8) });
+    // A process that had ended changed its group, and its parent waited for that group for ever.
+    let _ = run(332, Plan { latency_us_max: 500_000, ..Plan::calm(3) });
+    // The release of a number was not sent on to the successor of its dead leaser.
+    let _ = run(419, Plan { crashes: 2, latency_us_max: 100_000, rare: true, ..Plan::calm(5) });
 }
 
 #[test]
