@@ -56,20 +56,41 @@ impl Writer {
     pub(super) fn new(node: Arc<Node>, pid: Pid) -> Writer {
         Writer { node, pid, known: OnceCell::new() }
     }
+}
 
-    /// Tells whether nobody wants to know who its bytes are from.
+/// Whom the bytes are from that a relay writes to a socket.
+#[derive(Default)]
+pub(super) struct Author {
+    /// As the other side has said.
+    told: Mutex<Option<Known>>,
+    /// Else, at the socket's home, who has the other side.
+    writer: Option<Writer>,
+}
+
+impl Author {
+    pub(super) fn new(writer: Option<Writer>) -> Author {
+        Author { writer, ..Author::default() }
+    }
+
+    /// The other side says who it is from now on.
+    pub(super) fn tell(&self, sender: Option<Known>) {
+        *lock(&self.told) = sender;
+    }
+
+    /// Tells whether nobody has to be asked who it is.
     pub(super) fn is_nobody(&self) -> impl Fn() -> bool + Send + Sync + use<> {
-        let node = Arc::downgrade(&self.node);
+        let node = self.writer.as_ref().map(|it| Arc::downgrade(&it.node)).unwrap_or_default();
         move || node.upgrade().is_none_or(|node| !node.senders.are_asked_for())
     }
 
-    /// Who its bytes are from, if some program wants to know.
+    /// Who it is, if some program wants to know.
     pub(super) async fn sender(&self) -> Option<Sender> {
-        if !self.node.senders.are_asked_for() {
-            return None;
+        if let Some(told) = &*lock(&self.told) {
+            return Some(told.sender());
         }
-        let known = self.known.get_or_init(|| self.node.sender(self.pid, None)).await;
-        known.as_ref().map(Known::sender)
+        let Writer { node, pid, known } =
+            self.writer.as_ref().filter(|it| it.node.senders.are_asked_for())?;
+        known.get_or_init(|| node.sender(*pid, None)).await.as_ref().map(Known::sender)
     }
 }
 

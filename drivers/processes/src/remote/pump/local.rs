@@ -1,11 +1,10 @@
 //! A pump's descriptor: reading and writing it without blocking, with what comes beside a socket's bytes.
 
 use super::writes;
-use crate::node::lock;
 use crate::remote::bearing::Message;
 use crate::remote::hands::{Hands, InHand};
 use crate::remote::relay::{Course, Relay};
-use crate::remote::senders::{Known, Writer};
+use crate::remote::senders::Author;
 use crate::remote::watch::{has_hung_up, ready_now};
 use bytes::Bytes;
 use dunix_linux::messages::{self, Along, Apart};
@@ -17,8 +16,8 @@ use rustix::event::PollFlags;
 use rustix::net::{RecvFlags, SendFlags, Shutdown};
 use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
@@ -69,10 +68,7 @@ pub(super) struct Local {
     pub(super) end: End,
     /// Where descriptors are in that come with the bytes.
     pub(super) hands: Option<Arc<Hands>>,
-    /// Whom the bytes that are written are from, if that can be asked.
-    pub(super) writer: Option<Writer>,
-    /// The same, if the other side has said it.
-    told: Mutex<Option<Known>>,
+    pub(super) author: Author,
     /// Bytes that were read or written.
     carried: AtomicUsize,
     /// A write has found no room.
@@ -112,8 +108,7 @@ impl Local {
             fd: watch(fd, interest)?,
             end,
             hands: None,
-            writer: None,
-            told: Mutex::default(),
+            author: Author::default(),
             carried: AtomicUsize::new(0),
             filled: Notify::new(),
         })
@@ -213,12 +208,7 @@ impl Local {
 
     /// Writes some bytes, with the descriptors. Given up, it has written nothing.
     pub(super) async fn write(&self, from: &[u8], descriptors: &[BorrowedFd<'_>]) -> Result<usize> {
-        let told = lock(&self.told).as_ref().map(Known::sender);
-        let sender = match &self.writer {
-            Some(writer) if told.is_none() => writer.sender().await,
-            _ => told,
-        };
-        let along = Along { descriptors, sender, control: &[] };
+        let along = Along { descriptors, sender: self.author.sender().await, control: &[] };
         loop {
             let mut ready = self.fd.writable().await.map_err(|_| Errno::IO)?;
             match self.try_write(from, along) {
@@ -244,7 +234,7 @@ impl Local {
             BorneKind::Refusal if self.end == End::UnixSocket => self.refuse(),
             // A peer of TCP does not learn of it.
             BorneKind::Refusal => {}
-            BorneKind::Sender { .. } => *lock(&self.told) = message.sender.take(),
+            BorneKind::Sender { .. } => self.author.tell(message.sender.take()),
         }
         Ok(())
     }
@@ -265,13 +255,12 @@ impl Local {
         if self.end == End::Pipe {
             return None;
         }
-        let is_nobody = self.writer.as_ref().map(Writer::is_nobody);
+        let is_nobody = self.author.is_nobody();
         let own = rustix::io::fcntl_dupfd_cloexec(self.fd.get_ref(), 0).ok()?;
         let (relay, course) = (relay.clone(), relay.course());
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         Some(Box::new(move |bytes| {
-            let is_free = is_nobody.as_ref().is_none_or(|is_nobody| is_nobody());
-            if !is_free || *course.borrow() != Course::Runs {
+            if !is_nobody() || *course.borrow() != Course::Runs {
                 return 0;
             }
             relay.note_come();

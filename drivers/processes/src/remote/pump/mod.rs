@@ -13,7 +13,7 @@ mod writes;
 
 use super::bearing::{Bearer, Borne, Message};
 use super::relay::{Course, Order, Orders, Relay};
-use super::senders::Writer;
+use super::senders::{Author, Writer};
 use super::watch::has_hung_up;
 use bytes::{Buf, Bytes};
 use dunix_linux::Errno;
@@ -352,7 +352,7 @@ pub(super) async fn relay_socket(
     let is_unix = sockopt::socket_domain(&fd) == Ok(AddressFamily::UNIX);
     let end = if is_unix { End::UnixSocket } else { End::Socket };
     let mut local = Local::new(rustix::io::fcntl_dupfd_cloexec(&fd, 0)?, end, Interest::WRITABLE)?;
-    local.writer = writer.filter(|_| is_unix);
+    local.author = Author::new(writer.filter(|_| is_unix));
     let mut reading = Local::new(reading, end, end.readable())?;
     reading.hands = Some(bearer.hands().clone());
     let ((all_sent, has_sent), (refused, was_refused)) = (oneshot::channel(), oneshot::channel());
