@@ -79,13 +79,13 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("relays_tell_who_sends", |lab| overlooked(lab, "introduced")),
     Scenario::new("terminals_signal_from_afar", |lab| overlooked(lab, "prodded")),
     Scenario::new("pipes_are_opened_the_other_way", |lab| overlooked(lab, "turned")),
-    Scenario::new("who_is_killed_while_taken_along_ends", |lab| overlooked(lab, "bereaved")),
+    Scenario::new("who_is_killed_while_taken_along_ends", |lab| often(lab, "bereaved")),
     Scenario::new("root_manages_all_objects_of_ipc", |lab| overlooked(lab, "overruled")),
     Scenario::new("masters_hang_up_from_afar", |lab| overlooked(lab, "deserted")),
     Scenario::long("streams_end_for_who_blocks", |lab| ends(lab, "blocking")),
     Scenario::long("streams_end_for_who_polls", |lab| ends(lab, "levels")),
     Scenario::long("streams_end_for_who_waits_for_edges", |lab| ends(lab, "edges")),
-    Scenario::new("no_edge_is_lost", |lab| overlooked(lab, "edged")),
+    Scenario::new("no_edge_is_lost", |lab| often(lab, "edged")),
     Scenario::new("calls_find_the_pages_of_a_memfd", |lab| unmapped(lab, "memfd")),
     Scenario::new("calls_find_the_pages_of_named_memory", |lab| unmapped(lab, "named")),
     Scenario::new("locks_of_memory_files_hold", |lab| overlooked(lab, "held")),
@@ -184,6 +184,11 @@ fn ends(lab: &Lab, way: &str) -> Verdict {
 /// What of descriptors is easily overlooked.
 fn overlooked(lab: &Lab, case: &str) -> Verdict {
     same(lab, include_str!("overlooked.py"), case)
+}
+
+/// The same of a race that is run many times, by processes that place themselves.
+fn often(lab: &Lab, case: &str) -> Verdict {
+    same_with(lab, &script(include_str!("overlooked.py"), case)?, &["--local"])
 }
 
 /// read(2), write(2): at the node of a file of memory, whose pages another node has mapped.
