@@ -1,7 +1,7 @@
-//! A node's programs do not run while others take them for dead.
+//! A node that hangs: its programs do not run while others take them for dead, and those elsewhere are not taken for that.
 
-use crate::rig::{Keys, Link};
-use crate::{UP, first_line, up};
+use crate::rig::{Keys, Link, Machine};
+use crate::{UP, first_line, nodes_of, up};
 use rustix::process::{Pid, Signal};
 use std::process::Stdio;
 use std::time::Duration;
@@ -52,4 +52,26 @@ fn programs_stand_still_before_their_hanging_node_counts_as_dead() {
     assert_eq!(one.dunix(&["run", "--node", "n2", "--", "echo", "back"]), "back\n");
     two.end();
     one.end();
+}
+
+/// The signal goes to who leases the number, and nobody knows yet that he will not answer.
+#[test]
+fn a_process_is_found_while_the_node_that_has_made_it_hangs() {
+    let link = Link::new(3);
+    let keys = Keys::new("leaser", 3);
+    let [one, mut two, three] = [1, 2, 3].map(|node| up(&link, &keys, node));
+    let script = format!("sleep {MARK} <&- >&- 2>&- & echo $!");
+    let pid = one.dunix(&["run", "--node", "n2", "-e", "DUNIX_PLACE=local", "sh", "-c", &script]);
+    let is_at = |nodes: &'static [u64]| move |json: &str| nodes_of(json, MARK) == nodes;
+    one.wait_until_prints(&["ps", "--json"], is_at(&[2]));
+    two.dunix(&["move", pid.trim(), "n3"]);
+
+    two.signal_daemon(Signal::STOP);
+    let mut kill = one.command(&["run", "--node", "n1", "sh", "-c", &format!("kill {pid}")]);
+    let killed = kill.status().expect("nsenter runs");
+    two.signal_daemon(Signal::CONT);
+    assert!(killed.success(), "{killed}");
+    three.wait_until_prints(&["ps", "--json"], is_at(&[]));
+    two.wait_until_says(UP);
+    [three, two, one].into_iter().for_each(Machine::end);
 }
