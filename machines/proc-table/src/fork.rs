@@ -23,6 +23,7 @@ impl ProcTable {
                 terminal: spec.terminal,
                 credentials: spec.credentials,
                 comm: cut_comm(spec.comm),
+                serials: self.serials_to_all.clone(),
                 ..Process::blank(pid)
             };
             self.processes.insert(pid, process);

@@ -7,7 +7,7 @@
 
 use crate::{
     Note, ProcTable, SIGCONT, SIGHUP, limits,
-    process::{Held, Process},
+    process::{Held, Process, take_serial},
 };
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -248,6 +248,9 @@ impl ProcTable {
         serial: SignalSerial,
         request: &SignalRequest,
     ) -> (u32, u32) {
+        if pgid == EVERYBODY {
+            self.spare_later_ones(request.sender.pid, serial);
+        }
         let is_member = |(pid, process): &(&Pid, &Process)| match pgid {
             EVERYBODY => request.sender.pid != Some(**pid),
             _ => process.pgid == pgid,
@@ -267,6 +270,14 @@ impl ProcTable {
             }
         }
         (delivered, denied)
+    }
+
+    /// A signal to everybody may come here again, after a process. It is not for the children that its sender makes meanwhile, nor for new roots.
+    fn spare_later_ones(&mut self, sender: Option<Pid>, serial: SignalSerial) {
+        take_serial(&mut self.serials_to_all, serial);
+        if let Some(sender) = sender.and_then(|pid| self.processes.get_mut(&pid)) {
+            sender.take_serial(serial);
+        }
     }
 
     fn signal_member(

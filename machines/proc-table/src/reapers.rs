@@ -97,7 +97,7 @@ impl ProcTable {
     pub(crate) fn introduce(&mut self, child: Pid) {
         let Some(process) = self.processes.get_mut(&child) else { return };
         process.version += 1;
-        let (parent, entry) = (process.parent, process.as_child(self.config.node));
+        let (parent, entry) = (process.parent, process.as_child(self.config.node).into());
         self.send_process(parent.pid, parent.node, ProcessBody::Adopt { child, entry });
     }
 
@@ -247,8 +247,8 @@ impl ProcTable {
 
     /// A process goes to the first of these subreapers that is above its parent, or has no parent any more.
     fn leave_parent(&mut self, pid: Pid, mut reapers: Vec<Pid>) {
-        // Only a peer that lies names one below it, and news would go round among them for ever.
         reapers.truncate(REAPERS_MAX);
+        // Only a peer that lies names one below it, and news would go round among them for ever.
         reapers.retain(|reaper| !self.lineage(*reaper).any(|it| it == pid));
         let Some(process) = self.processes.get_mut(&pid) else { return };
         let (parent, signal) = (process.parent.pid, process.death_signal);

@@ -176,7 +176,7 @@ impl ProcTable {
                 entry.state = ChildState::Continued;
             }
         }
-        process.serials.clear();
+        process.serials.clone_from(&self.serials_to_all);
         process.comm = crate::fork::cut_comm(process.comm);
         process.threads = threads.iter().copied().collect();
         if is_root {

@@ -65,6 +65,8 @@ pub struct ProcTable {
     pub(crate) operations: Operations,
     /// Group signals whose members are being counted, by serial.
     pub(crate) fans: BTreeMap<SignalSerial, Fan>,
+    /// The last signals to everybody that have been here.
+    pub(crate) serials_to_all: Vec<SignalSerial>,
     /// The last children of other nodes that were waited for here.
     pub(crate) reaped: VecDeque<crate::wait::Reaped>,
     pub(crate) regroupings: Vec<Regrouping>,
@@ -92,6 +94,7 @@ impl ProcTable {
             peers: Peers::default(),
             operations: Operations::default(),
             fans: BTreeMap::new(),
+            serials_to_all: Vec::new(),
             reaped: VecDeque::new(),
             regroupings: Vec::new(),
             is_fenced: false,

@@ -92,7 +92,7 @@ fn body() -> impl Strategy<Value = ProcessBody> {
             .prop_map(|(parent, of_end)| ProcessBody::Disowned { parent, of_end }),
         (proptest::collection::vec((pid(), child()), 0..3), pids())
             .prop_map(|(children, above)| ProcessBody::Bequest { children, above }),
-        (pid(), child()).prop_map(|(child, entry)| ProcessBody::Adopt { child, entry }),
+        (pid(), child()).prop_map(|(child, it)| ProcessBody::Adopt { child, entry: it.into() }),
         (pid(), node()).prop_map(|(parent, node)| ProcessBody::Taken { parent, node }),
         pid().prop_map(|parent| ProcessBody::ParentDoubtful { parent }),
         Just(ProcessBody::Reaped),

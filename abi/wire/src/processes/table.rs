@@ -8,7 +8,7 @@
 //! coordinator* (the founder, or the lowest live node after it).
 
 use super::{Child, Errno, ExitStatus, Rusage, SignalSerial};
-use alloc::vec::Vec;
+use alloc::{boxed::Box, vec::Vec};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use serde::{Deserialize, Serialize};
 
@@ -103,7 +103,7 @@ pub enum ProcessBody {
     /// If it has ended, too, they are for those `above` it.
     Bequest { children: Vec<(Pid, Child)>, above: Vec<Pid> },
     /// To a process: a child that it has not made says how it is.
-    Adopt { child: Pid, entry: Child },
+    Adopt { child: Pid, entry: Box<Child> },
     /// To a child: a process at `node` has newly taken it for its own, and is to be told if it is [buried](ChildChange::Buried).
     Taken { parent: Pid, node: NodeId },
     /// To a child: its parent went to a node that has died. If it lives on, its leaser knows.
