@@ -28,6 +28,17 @@ pub(crate) enum Held {
     Struck(Box<Held>),
 }
 
+impl Held {
+    /// Of a signal to a group.
+    pub(crate) fn serial(&self) -> Option<SignalSerial> {
+        match self {
+            Held::Group { serial, .. } => Some(*serial),
+            Held::Struck(held) => held.serial(),
+            _ => None,
+        }
+    }
+}
+
 /// Who waits for a process's end: the nodes that asked, by the names that they gave their watches, and
 /// their tokens.
 pub(crate) type Watchers = BTreeMap<(NodeId, u64), u64>;

@@ -15,7 +15,7 @@ use std::{
 
 #[derive(Default)]
 pub(crate) struct Jobs {
-    /// The groups that are not orphaned, and when their members, or what anchors them, changed last.
+    /// The groups that are not orphaned, with the members that anchor them, and when those changed last.
     anchored: BTreeMap<Pid, (BTreeSet<Pid>, Duration)>,
     /// Groups that are to be hung up, and when they were orphaned.
     pub(crate) owed: BTreeMap<Pid, Duration>,

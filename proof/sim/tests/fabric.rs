@@ -190,6 +190,9 @@ fn seeds_that_failed() {
     let _ = run(3, Plan { cuts: 4, crashes: 2, ..Plan::calm(8) });
     // A process that had ended changed its group, and its parent waited for that group for ever.
     let _ = run(332, Plan { latency_us_max: 500_000, ..Plan::calm(3) });
+    // Signals to everybody were held for a process each time that they came by, until there was no room for the next.
+    let _ =
+        run(751, Plan { latency_us_max: 100_000, pause_us_max: 2000, rare: true, ..Plan::calm(5) });
     // The release of a number was not sent on to the successor of its dead leaser.
     let _ = run(419, Plan { crashes: 2, latency_us_max: 100_000, rare: true, ..Plan::calm(5) });
 }
