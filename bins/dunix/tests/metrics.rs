@@ -96,8 +96,9 @@ fn files_of_a_process_cost_messages_to_its_node_only() {
     const READS: f64 = 200.0;
     let name = format!("asked-{}", std::process::id());
     let Some(lab) = start(&name, 4) else { return };
-    let at =
-        |node, script: &str| dunix(&name, &["run", "--node", node, "--pin", "sh", "-c", script]);
+    let at = |node, script: &str| {
+        dunix(&name, &["run", "--node", node, "--env", "DUNIX_PLACE=local", "sh", "-c", script])
+    };
     let pid = at("n3", "setsid sleep 600 > /dev/null 2>&1 < /dev/null & echo $!");
     let before = dunix(&name, &["metrics", "--node", "n2"]);
     let file = format!("/proc/{}/stat", pid.trim());

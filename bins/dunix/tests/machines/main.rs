@@ -127,7 +127,7 @@ fn a_node_joins_later_and_comes_back() {
     assert_eq!(two.dunix(&["run", "--node", "n3", "--", "echo", "new"]), "new\n");
 
     // Programs are spread onto it; one there has a lock.
-    let script = "exec 9>/tmp/lock; flock 9; echo locked; exec sleep 4711.1";
+    let script = "exec 9>/tmp/lock; flock 9; echo locked; DUNIX_PLACE=local exec sleep 4711.1";
     let mut locker = one
         .command(&["run", "--node", "n3", "--", "sh", "-c", script])
         .stdout(Stdio::piped())

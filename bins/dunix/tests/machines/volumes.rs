@@ -102,7 +102,7 @@ fn volumes_come_back_with_their_machines() {
     assert_eq!(on_both(&one, look), before);
 
     // The second one is killed while somebody on the first works in its directory.
-    let script = "cd /far && exec sleep 4711.4";
+    let script = "cd /far && DUNIX_PLACE=local exec sleep 4711.4";
     let mut works =
         one.command(&["run", "--node", "n1", "--", "sh", "-c", script]).spawn().expect("runs");
     one.wait_until_prints(&["ps", "--json"], |json| nodes_of(json, "4711.4") == [1_u64]);
@@ -167,7 +167,7 @@ fn a_shared_directory_outlives_its_node() {
     assert!(serves("n2")(&one.dunix(&["volume", "ls"])));
 
     // Somebody works there when the node is killed.
-    let script = "cd /data && exec sleep 4711.7";
+    let script = "cd /data && DUNIX_PLACE=local exec sleep 4711.7";
     let mut works =
         one.command(&["run", "--node", "n1", "--", "sh", "-c", script]).spawn().expect("runs");
     one.wait_until_prints(&["ps", "--json"], |json| nodes_of(json, "4711.7") == [1_u64]);
