@@ -42,7 +42,8 @@ static void clocks_tick(void) {
 }
 
 static void clocks_start(void) { clocks_tick(); }
-static void clocks_inject(void) { lag = 20000000; }
+// More than can pass between two ticks.
+static void clocks_inject(void) { lag = 3600 * 1000000000LL; }
 
 struct check clocks = {"clocks", clocks_start, clocks_tick, 0, clocks_inject, ""};
 

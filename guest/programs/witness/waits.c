@@ -3,6 +3,7 @@
 #include <linux/futex.h>
 #include <poll.h>
 #include <semaphore.h>
+#include <stdatomic.h>
 #include <sys/epoll.h>
 #include <sys/select.h>
 #include <sys/socket.h>
@@ -12,7 +13,8 @@ struct check waits, lateness;
 
 enum { WAIT_MS = 120, THREADS = 5 };
 static int silent[2], pair[2], epoll;
-static volatile int extra_ms;
+// The next wait takes so much longer.
+static _Atomic int extra_ms;
 static pthread_t threads[THREADS];
 
 static struct timespec in_ms(int ms) { return (struct timespec){ms / 1000, ms % 1000 * 1000000L}; }
@@ -76,9 +78,9 @@ static void *waits_on(void *first) {
     sigemptyset(&interrupting);
     sigaddset(&interrupting, SIGURG);
     pthread_sigmask(SIG_UNBLOCK, &interrupting, 0);
-    for (size_t i = (size_t)first; !stopping; i = (i + 1) % KINDS) {
+    for (size_t i = (size_t)first; !stopping || extra_ms; i = (i + 1) % KINDS) {
         int64_t begun = now_ns(CLOCK_MONOTONIC);
-        int result = kinds[i].wait(WAIT_MS + extra_ms);
+        int result = kinds[i].wait(WAIT_MS + atomic_exchange(&extra_ms, 0));
         int64_t took = now_ns(CLOCK_MONOTONIC) - begun;
         if (result) fail(&waits, "%s ended with %s", kinds[i].name, result < 0 ? "something" : strerror(result));
         else if (took < WAIT_MS * 1000000LL - (kinds[i].wait == by_recv ? TICK_NS : CLOSE_NS)) fail(&waits, "%s took %.2f ms of %d", kinds[i].name, took / 1e6, WAIT_MS);
