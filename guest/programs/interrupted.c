@@ -1,5 +1,6 @@
 /* waitpid(2) with handlers that do not restart it. */
 #include <errno.h>
+#include <poll.h>
 #include <signal.h>
 #include <stdio.h>
 #include <sys/ptrace.h>
@@ -29,14 +30,18 @@ int main(void) {
 	}
 	printf("interrupted %d, handled %d\n", interrupted, handled);
 
+	int enough[2];
+	pipe(enough);
 	int child = fork();
 	if (!child) {
-		usleep(100000);
-		kill(getppid(), SIGUSR1);
-		usleep(100000);
+		/* The first may come before the call. */
+		while (poll(&(struct pollfd){enough[0], POLLIN}, 1, 50) == 0)
+			kill(getppid(), SIGUSR1);
 		_exit(0);
 	}
 	int first = waitpid(child, NULL, 0), why = errno;
+	signal(SIGUSR1, SIG_IGN);
+	write(enough[1], "", 1);
 	printf("%d %d, then %d\n", first, why == EINTR, waitpid(child, NULL, 0) == child);
 
 	/* One that has stopped is traced as soon as it is attached to. */

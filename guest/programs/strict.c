@@ -43,8 +43,6 @@ static void left(void) {
 }
 
 static void handled(void) {
-    struct sigaction action = {.sa_handler = on_signal};
-    sigaction(SIGALRM, &action, 0);
     enter();
     while (signals < 3) {
         char byte;
@@ -88,6 +86,7 @@ static void threads(void) {
 
 static void run(const char *name, void (*what)(void)) {
     fflush(stdout);
+    if (what == handled) sigaction(SIGALRM, &(struct sigaction){.sa_handler = on_signal}, 0);
     pid_t pid = fork();
     if (!pid) what(), _exit(77);
     int status = 0;

@@ -200,19 +200,29 @@ static void steps(void) {
     say_status("steps", next_stop(pid));
 }
 
+static int sleeps(pid_t pid) {
+    char path[32], state = 0;
+    sprintf(path, "/proc/%d/stat", pid);
+    FILE *stat = fopen(path, "r");
+    fscanf(stat, "%*d %*s %c", &state), fclose(stat);
+    return state == 'S';
+}
+
 // Attaching to what runs and waits.
 static void attaching(void) {
-    int ends[2], status;
+    int ends[2], begun[2], status;
     char byte;
-    pipe(ends);
+    pipe(ends), pipe(begun);
     fflush(stdout);
     pid_t pid = fork();
     if (pid == 0) {
         signal(SIGUSR1, handler);
+        write(begun[1], "", 1);
         long got = read(ends[0], &byte, 1);
         _exit(got == 1 ? byte : 1);
     }
-    usleep(50000);
+    read(begun[0], &byte, 1);
+    while (!sleeps(pid)) usleep(1000);
     printf("seize %ld\n", trace(PTRACE_SEIZE, pid, 0, 0));
     printf("again %ld", trace(PTRACE_SEIZE, pid, 0, 0));
     printf(" %d\n", errno == EPERM);

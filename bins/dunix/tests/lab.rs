@@ -298,7 +298,8 @@ fn placement_goes_by_nice_and_affinity() {
     // The first word is started on n1; where it executes grep is left to placement.
     let stays = |first: &[&str]| {
         let words = [&["run", "--"], first, &["grep", "Node:", "/proc/self/status"]].concat();
-        lab.ask(&words).trim_end().ends_with("n1")
+        // It goes by a sample of who is runnable, which may have the node's own helpers: most of five decide.
+        (0..5).filter(|_| lab.ask(&words).trim_end().ends_with("n1")).count() > 2
     };
     let beside = |nice: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_dunix"));

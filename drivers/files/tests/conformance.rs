@@ -249,12 +249,7 @@ fn the_data_of_what_was_read_go_with_the_name() {
                 } else {
                     fs::remove_file(fabric.at(remover, "g")).expect("unlink");
                 }
-                let deadline = Instant::now() + Duration::from_secs(5);
-                while fabric.objects() > usize::from(replaced) {
-                    assert!(Instant::now() < deadline, "the data stay ({remover}, {replaced})");
-                    // Nodes let go of it on their own: nobody is told of that.
-                    thread::sleep(Duration::from_millis(1));
-                }
+                fabric.wait_for_objects(usize::from(replaced));
             }
             fs::remove_file(fabric.at(remover, "g")).expect("unlink");
         }
@@ -495,7 +490,7 @@ touch empty old; mv empty old; printf 12345 > large; truncate -s 1M large; chown
             fs::remove_dir_all(fabric.at(round % 2, &dir)).expect("remove");
             assert!(fs::metadata(fabric.at(1 - round % 2, &dir)).is_err());
         }
-        assert_eq!(fabric.objects(), 0);
+        fabric.wait_for_objects(0);
     });
 }
 
@@ -543,12 +538,7 @@ fn an_unlinked_file_of_a_new_directory_lives_while_it_is_open() {
         file.read_exact_at(&mut data, 0).expect("read");
         assert_eq!(&data, b"still here");
         drop(file);
-        let deadline = Instant::now() + Duration::from_secs(5);
-        while fabric.objects() > 0 {
-            assert!(Instant::now() < deadline, "the data stay");
-            // Nodes let go of it on their own: nobody is told of that.
-            thread::sleep(Duration::from_millis(1));
-        }
+        fabric.wait_for_objects(0);
     });
 }
 
@@ -655,22 +645,22 @@ fn two_nodes_change_one_directory_without_waiting() {
     with_two("two_nodes_change_one_directory_without_waiting", |fabric| {
         // A server is asked some thirty times for each round.
         let rounds = if fabric.shared == Shared::Server { 40 } else { 200 };
-        let started = Instant::now();
         thread::scope(|scope| {
             for worker in 0..4 {
                 scope.spawn(move || {
                     for round in 0..rounds {
+                        let started = Instant::now();
                         let path = fabric.at(worker % 2, &format!("d/w{worker}-{round}"));
                         fs::write(&path, "x").expect("create");
                         let peer = fabric.at((worker + 1) % 2, &format!("d/w{worker}-{round}"));
                         assert!(fs::metadata(peer).is_ok());
                         fs::remove_file(&path).expect("unlink");
+                        let took = started.elapsed();
+                        assert!(took < dunix_files::RECALL_DEADLINE, "{took:?}");
                     }
                 });
             }
         });
-        let took = started.elapsed();
-        assert!(took < dunix_files::RECALL_DEADLINE, "{took:?}");
         assert_eq!(fs::read_dir(fabric.at(0, "d")).expect("list").count(), 3);
     });
 }

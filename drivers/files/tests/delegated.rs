@@ -73,12 +73,15 @@ fn nodes_that_make_directories_side_by_side_have_them_to_themselves() {
                     (0..250).for_each(|number| drop(open(&dir.join(number.to_string()))));
                 }
             };
+            let begun = std::time::Instant::now();
             std::thread::scope(|scope| {
                 scope.spawn(|| fill(1));
                 fill(2);
             });
             let calls = fabric.nodes.calls();
-            assert!(calls < 2500, "{calls} calls for 10,000 files");
+            // Each of both tells what it has done every 5 ms, however little that is.
+            let by_time = begun.elapsed().as_millis() / 5 * 2;
+            assert!(u128::from(calls) < 2500 + by_time, "{calls} calls for 10,000 files");
         },
     );
 }

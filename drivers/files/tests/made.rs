@@ -17,7 +17,7 @@ fn run(test: &str, script: &str, left: usize) {
             let command = format!("umask 022; python3 - {there} <<'END'\n{script}\nEND");
             shell(&fabric.mounts[0], &command);
             let left = if shared == Shared::View { left } else { 0 };
-            assert_eq!(fabric.objects(), objects + left);
+            fabric.wait_for_objects(objects + left);
         }
     });
 }

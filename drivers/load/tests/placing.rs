@@ -120,7 +120,8 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     // Who is on his way counts there, whatever that node says meanwhile, and not here.
     let working = || load.place_child(Wish::Best, &program, true).expect("placed").node;
     until("node 2 idle again", || load.peers_load()[0].runnable_centi == 0).await;
-    assert_eq!((load.own().runnable_centi, working()), (300, NodeId(2)));
+    until("a new sample", || load.own().runnable_centi == 300).await;
+    assert_eq!(working(), NodeId(2));
     let underway = load.departs(1_000_001, NodeId(2), None);
     assert_eq!((load.own().runnable_centi, working()), (200, NodeId(1)));
     drop(underway);

@@ -155,7 +155,10 @@ const CHILDREN: [(&str, &str); 12] = [
     ("test \"$(sh -c 'echo $PPID')\" = $$ && echo parent", "parent\n"),
     ("(read a; echo 1 $a; (read b; echo 2 $b)) <<END\nx\ny\nEND", "1 x\n2 y\n"),
     ("umask 077; cd /usr; (cd lib; pwd; umask); pwd", "/usr/lib\n0077\n/usr\n"),
-    ("(sleep 0.05; echo late) & (echo early); wait", "early\nlate\n"),
+    (
+        "rm -f $T/up; (until [ -e $T/up ]; do sleep 0.02; done; echo late) & (echo early); : > $T/up; wait",
+        "early\nlate\n",
+    ),
     (
         "set -- $(for i in 1 2 3; do (for j in 1 2; do (echo $i$j); done); done); echo $*",
         "11 12 21 22 31 32\n",

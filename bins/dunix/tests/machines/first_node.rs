@@ -251,7 +251,11 @@ fn machines_are_switched_off_and_on_while_others_work() {
         let more = |now: &str| now.trim().parse::<u32>().is_ok_and(|now| now > before + 2);
         machine.wait_until_prints(count, more);
         let said = machine.dunix(&["drain", "n1"]);
-        assert!(said.contains("n1 is empty; it has the tree"), "{said}");
+        assert!(said.contains("n1 is empty") && said.contains("it has the tree"), "{said}");
+        machine.wait_until_prints(&["nodes", "--json"], |json| {
+            let nodes: Vec<serde_json::Value> = serde_json::from_str(json).expect("JSON");
+            nodes.iter().any(|node| node["name"] == "n1" && node["kept_objects"] == 0)
+        });
         machine.end();
         machines[0] = Some(up(&link, &keys, 1));
     }

@@ -8,6 +8,7 @@ use std::{
     os::{fd::OwnedFd, unix::net::UnixStream},
     path::{Path, PathBuf},
     process::{Child, Command},
+    time::{Duration, Instant},
 };
 use tokio::runtime::Runtime;
 
@@ -159,6 +160,16 @@ impl Fabric {
         let shards = std::fs::read_dir(self.dir.join("upper/objects")).expect("the store");
         let shards = shards.map(|shard| shard.expect("a shard").path());
         shards.map(|shard| std::fs::read_dir(shard).expect("a shard").count()).sum()
+    }
+
+    /// Waits until they are so many: nodes let go of a file on their own, and nobody is told of that.
+    #[track_caller]
+    pub(crate) fn wait_for_objects(&self, count: usize) {
+        let deadline = Instant::now() + Duration::from_secs(5);
+        while self.objects() != count {
+            assert!(Instant::now() < deadline, "{} objects, not {count}", self.objects());
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     /// Returns a path as a node sees it.

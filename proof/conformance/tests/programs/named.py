@@ -187,10 +187,14 @@ def fifo_flows():
 def opens(path):
     """Waits to open a FIFO until a signal comes."""
     def come(number, frame):
+        signal.signal(signal.SIGALRM, signal.SIG_IGN)
         raise InterruptedError(errno.EINTR, "")
+    def waits():
+        # Again and again: the first may come before the call.
+        signal.setitimer(signal.ITIMER_REAL, 0.3, 0.3)
+        return os.open(path, os.O_RDONLY)
     signal.signal(signal.SIGALRM, come)
-    signal.setitimer(signal.ITIMER_REAL, 0.3)
-    say(name_of(os.open, path, os.O_RDONLY))
+    say(name_of(waits))
     signal.signal(signal.SIGALRM, lambda number, frame: None)
     signal.setitimer(signal.ITIMER_REAL, 0.1)
     say(name_of(os.read, os.open(path, os.O_RDONLY), 9))

@@ -13,6 +13,7 @@ log = open(sys.argv[1], "w")
 command = [sys.executable, "-c", COUNTS]
 counts = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=log, text=True)
 ended = subprocess.Popen(["sh", "-c", "exit 3"])
+os.waitid(os.P_PID, ended.pid, os.WEXITED | os.WNOWAIT)
 print(os.getpid(), flush=True)
 for line in iter(sys.stdin.readline, "end\n"):
     print("parent", line.strip(), file=log, flush=True)

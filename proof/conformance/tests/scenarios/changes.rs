@@ -38,10 +38,27 @@ const STEPS: [(&str, &str, &str); 11] = [
 
 /// Says what inotify(7) reports.
 const WATCHER: &str = include_str!("watches.py");
-/// What a node does, with pauses, that others watch.
-const WATCHED: &str = "echo 1 > a; P; echo 2 >> a; P; chmod 600 a; P; mv a b; P; mkdir d; P; rmdir d; P; rm b; P; echo 3 >> old
-    P; echo 4 > n; P; mv n old; P; ln old l; P; ln -s x s; P; rm s l
-    P; echo 5 >> old; P; echo 6 >> own; P; mkdir end";
+/// What a node does, and what is reported of it by the watches of the folder (1) and of its file `old` (2).
+const WATCHED: [(&str, &str); 16] = [
+    ("echo 1 > a", "1 create a, 1 modify a, 1 close_write a"),
+    ("echo 2 >> a", "1 modify a, 1 close_write a"),
+    ("chmod 600 a", "1 attrib a"),
+    ("mv a b", "1 moved_from a, 1 moved_to b"),
+    ("mkdir d", "1 create/ d"),
+    ("rmdir d", "1 delete/ d"),
+    ("rm b", "1 delete b"),
+    ("echo 3 >> old", "1 modify old, 2 modify, 1 close_write old, 2 close_write"),
+    ("echo 4 > n", "1 create n, 1 modify n, 1 close_write n"),
+    ("mv n old", "1 moved_from n, 1 moved_to old, 2 attrib, 2 delete_self, 2 0x8000"),
+    ("ln old l", "1 create l"),
+    ("ln -s x s", "1 create s"),
+    ("rm s l", "1 delete s, 1 delete l"),
+    ("echo 5 >> old", "1 modify old, 1 close_write old"),
+    ("echo 6 >> own", "1 modify own, 1 close_write own"),
+    ("mkdir end", "1 create/ end"),
+];
+/// What the watcher's own node does before that.
+const OWN: (&str, &str) = ("echo 0 > own", "1 create own, 1 modify own, 1 close_write own");
 
 fn changes_show_elsewhere(lab: &Lab) -> Verdict {
     show_changes(lab, &lab.folder("changes"), false)
@@ -60,27 +77,27 @@ fn changes_are_reported_elsewhere(lab: &Lab) -> Verdict {
         shells.push(Shell::start(lab, node)?);
     }
     shells[0].ask(&format!("cat > {program} <<'END'\n{WATCHER}\nEND"))?;
-    let mut heard: Option<String> = None;
     for (watcher, maker) in [(0, 0), (0, 1), (1, 0), (1, 2), (2, 2)] {
         let folder = lab.folder(&format!("reported-{watcher}-{maker}"));
         // Its maker has a new folder to himself until another looks.
         shells[watcher].ask(&format!("mkdir {folder}; echo 0 > {folder}/old"))?;
         let watch = format!("exec 3< <(exec python3 {program} {folder} {folder}/old < /dev/null)");
         shells[watcher].ask(&format!("{watch}; read -u 3 pid"))?;
-        shells[watcher].ask(&format!("echo 0 > {folder}/own; sleep 0.05"))?;
-        // Each event on its own: the same one twice is reported once.
-        let work = WATCHED.replace('P', "sleep 0.05");
-        shells[maker].ask(&format!("cd {folder}; {work}"))?;
-        let events = shells[watcher].ask("cat <&3; exec 3<&-; wait")?;
-        match &heard {
-            Some(heard) if *heard != events => {
-                let (watcher, maker) = (watcher + 1, maker + 1);
-                return Err(format!("n{watcher} heard of n{maker}: {events}; not: {heard}"));
+        // One after the other: of a file that is made and at once removed only the last event may come.
+        let steps = WATCHED.map(|step| (maker, step));
+        for (doer, (step, events)) in [(watcher, OWN)].into_iter().chain(steps) {
+            shells[doer].ask(&format!("cd {folder}; {step}"))?;
+            for event in events.split(", ") {
+                let heard = shells[watcher].ask("read -t 10 -u 3 event; echo $event")?;
+                if heard != event {
+                    let (watcher, doer) = (watcher + 1, doer + 1);
+                    return Err(format!(
+                        "n{watcher} of `{step}` on n{doer}: {heard}; not: {event}"
+                    ));
+                }
             }
-            Some(_) => {}
-            None if events.ends_with("1 create/ end") => heard = Some(events),
-            None => return Err(format!("on one node: {events}")),
         }
+        shells[watcher].ask("exec 3<&-; wait")?;
     }
     shells.into_iter().try_for_each(Shell::end)
 }

@@ -297,7 +297,9 @@ fn mutexes_hold_between_nodes(lab: &Lab) -> Verdict {
 }
 
 /// Its workers go to other nodes by themselves, and take tasks there.
-fn a_pool_uses_all_nodes(lab: &Lab) -> Verdict {
+fn a_pool_uses_all_nodes(_: &Lab) -> Verdict {
+    // A node remembers which programs' children could not leave.
+    let lab = Lab::start(3)?;
     for (program, said) in [(POOL, "True n1 n2 n3\n"), (PROGRAMS, "True\nTrue\n")] {
         let ran = lab.dunix(&["run", "--spread", "--", "python3", "-c", program])?;
         if ran.status != 0 || ran.stdout != said {

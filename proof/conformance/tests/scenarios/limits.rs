@@ -18,7 +18,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 const MEMORY: &str = "256M";
 const STARTS_WITHIN: Duration = Duration::from_secs(20);
 
-/// Holds as many MiB as its first argument says after so many seconds as the second does, and three more later that they are as they were.
+/// Holds as many MiB as its first argument says after so many seconds as the second does, and three more later, when its input has ended, that they are as
+/// they were.
 const HOLDS: &str = "
 import os, sys, time
 mib, seconds = int(sys.argv[1]), float(sys.argv[2])
@@ -27,7 +28,7 @@ for at in range(mib):
     held.append(bytes([at + 1]) * (1 << 20))
     time.sleep(seconds / mib)
 print('holds', flush=True)
-time.sleep(3)
+time.sleep(3), sys.stdin.read()
 print(all(part == bytes([at + 1]) * (1 << 20) for at, part in enumerate(held)))
 ";
 const HELD: &str = "holds\nTrue\n";
@@ -61,19 +62,13 @@ fn memory_of_all_nodes_is_used(_: &Lab) -> Verdict {
 /// A move for which there is not enough memory is refused, with both figures, and the process goes on.
 fn who_does_not_fit_stays(_: &Lab) -> Verdict {
     let lab = Lab::start_limited(2, MEMORY)?;
-    let (there, here, moved) = thread::scope(|scope| {
-        let there = scope.spawn(|| hold(&lab, "n2", 140, 0.1));
-        let here = scope.spawn(|| hold(&lab, "n1", 140, 0.1));
-        let moved = pid_of_holder(&lab, &[1, 2]).and_then(|pid| lab.dunix(&["move", &pid, "n2"]));
-        (there.join(), here.join(), moved)
-    });
-    for outcome in [there, here] {
-        let outcome = outcome.map_err(|_| "a panic")??;
-        if outcome.status != 0 || outcome.stdout != HELD {
-            return Err(format!("{outcome}"));
-        }
-    }
-    let moved = moved?;
+    let holder = |node| {
+        let run = ["run", "--node", node, "--", "python3", "-c", HOLDS, "140", "0"];
+        Dialogue::start(lab.command(&run))
+    };
+    let holders = [holder("n1")?, holder("n2")?];
+    let moved = lab.dunix(&["move", &pid_of_holder(&lab)?, "n2"])?;
+    holders.into_iter().try_for_each(|(holder, _)| holder.end("True\n"))?;
     let is_refused = moved.status == 1 && moved.stderr.contains("MiB of memory free");
     if is_refused { Ok(()) } else { Err(format!("dunix move: {moved}")) }
 }
@@ -83,7 +78,7 @@ fn memory_runs_out_during_a_move(_: &Lab) -> Verdict {
     let lab = Lab::start_limited(2, MEMORY)?;
     let (there, here, moved) = thread::scope(|scope| {
         let here = scope.spawn(|| hold(&lab, "n1", 150, 0.1));
-        let pid = pid_of_holder(&lab, &[1]);
+        let pid = pid_of_holder(&lab);
         let there = scope.spawn(|| hold(&lab, "n2", 200, 0.0));
         let moved = pid.and_then(|pid| lab.dunix(&["move", &pid, "n2"]));
         (there.join(), here.join(), moved)
@@ -99,19 +94,15 @@ fn memory_runs_out_during_a_move(_: &Lab) -> Verdict {
     lab.check_nodes(2)
 }
 
-/// Waits until each of these nodes has a process with 130 MiB; the PID of the first one's.
-fn pid_of_holder(lab: &Lab, nodes: &[u64]) -> Result<String, String> {
+/// Waits until the first node has a process with 130 MiB; its PID.
+fn pid_of_holder(lab: &Lab) -> Result<String, String> {
     let started = Instant::now();
     while started.elapsed() < STARTS_WITHIN {
-        let processes = lab.list("ps")?;
-        let on = |node: &u64| {
-            processes.iter().find(|process| {
-                process["node"].as_u64() == Some(*node)
-                    && process["resident_bytes"].as_u64() > Some(130 << 20)
-            })
-        };
-        if let Some(holders) = nodes.iter().map(on).collect::<Option<Vec<_>>>() {
-            return holders.first().map(|holder| holder["pid"].to_string()).ok_or("no node".into());
+        let holder = lab.list("ps")?.into_iter().find(|process| {
+            process["node"] == 1 && process["resident_bytes"].as_u64() > Some(130 << 20)
+        });
+        if let Some(holder) = holder {
+            return Ok(holder["pid"].to_string());
         }
     }
     Err(format!("nobody holds memory: {:?}", lab.list("ps")?))

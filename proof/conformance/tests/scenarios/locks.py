@@ -86,14 +86,17 @@ class Alarm(Exception):
 
 
 def on_alarm(*_):
+    signal.signal(signal.SIGALRM, signal.SIG_IGN)
+    signal.setitimer(signal.ITIMER_REAL, 0)
     raise Alarm
 
 
 def is_interrupted():
     other = start("exit")
     signal.signal(signal.SIGALRM, on_alarm)
-    signal.setitimer(signal.ITIMER_REAL, 0.1)
     try:
+        # Again and again: the first may come before the call.
+        signal.setitimer(signal.ITIMER_REAL, 0.1, 0.1)
         print("not interrupted", wait(WRITE, 0, 0))
     except Alarm:
         print("interrupted; later", attempt(WRITE, 10, 5))

@@ -73,10 +73,12 @@ cat > p.c << 'END'
 #include <sys/ptrace.h>
 #include <sys/wait.h>
 #include <unistd.h>
-static void say(int number) { printf("signal %d\n", number); fflush(stdout); }
+static int said[2];
+static void say(int number) { printf("signal %d\n", number); fflush(stdout); write(said[1], "", 1); }
 int main(void) {
+    pipe(said), signal(SIGUSR1, say);
     pid_t child = fork();
-    if (!child) { signal(SIGUSR1, say); for (;;) sleep(1); }
+    if (!child) for (;;) sleep(1);
     usleep(100000);
     int status, stops = 0;
     ptrace(PTRACE_SEIZE, child, 0, PTRACE_O_TRACESYSGOOD);
@@ -93,7 +95,7 @@ int main(void) {
         printf("%d\n", WSTOPSIG(status));
         fflush(stdout);
         ptrace(PTRACE_CONT, child, 0, WSTOPSIG(status));
-        usleep(100000);
+        read(said[0], &status, 1), usleep(100000);
     }
     ptrace(PTRACE_DETACH, child, 0, SIGKILL);
     waitpid(child, &status, 0);
@@ -116,6 +118,14 @@ static int sleeps(pid_t pid) {
     fscanf(stat, "%*d %*s %c", &state), fclose(stat);
     return state == 'S';
 }
+static int stops(pid_t pid) {
+    for (;;) {
+        usleep(50000);
+        int is_asleep = sleeps(pid);
+        if (waitpid(pid, 0, WNOHANG)) return 1;
+        if (is_asleep) return 0;
+    }
+}
 int main(void) {
     for (int detaches = 0, status; detaches < 2; detaches++) {
         pid_t traced = fork();
@@ -123,8 +133,8 @@ int main(void) {
         if (!fork()) {
             while (!sleeps(traced)) usleep(1000);
             ptrace(PTRACE_SEIZE, traced, 0, PTRACE_O_TRACESYSGOOD), ptrace(PTRACE_INTERRUPT, traced, 0, 0), wait(0);
-            do ptrace(PTRACE_SYSCALL, traced, 0, 0), usleep(50000);
-            while (waitpid(traced, 0, WNOHANG));
+            do ptrace(PTRACE_SYSCALL, traced, 0, 0);
+            while (stops(traced));
             kill(traced, SIGTERM), wait(0);
             _exit(detaches && ptrace(PTRACE_DETACH, traced, 0, 0));
         }

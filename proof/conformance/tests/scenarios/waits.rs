@@ -83,7 +83,7 @@ fn who_moves_stops_and_goes_on(lab: &Lab) -> Verdict {
 }
 
 /// Waits for a pipe that stays empty, with an alarm that is to end the call (signal(7), without `SA_RESTART`). A further one
-/// comes after five seconds, if the first has not.
+/// comes after five seconds, if the first has not: that may be once, by one that comes just before the call.
 const WAITS: &str = "
 import os, select, signal, time
 class Alarm(Exception): pass
@@ -91,15 +91,14 @@ def ring(*_): raise Alarm
 signal.signal(signal.SIGALRM, ring)
 signal.siginterrupt(signal.SIGALRM, True)
 empty = os.pipe()
-longest = 0
+late = 0
 print(os.getpid(), flush=True)
 while not select.select([0], [], [], 0)[0]:
     start = time.monotonic()
-    signal.setitimer(signal.ITIMER_REAL, 0.02, 5)
-    try: os.read(empty[0], 1)
+    try: signal.setitimer(signal.ITIMER_REAL, 0.02, 5), os.read(empty[0], 1)
     except Alarm: signal.setitimer(signal.ITIMER_REAL, 0)
-    longest = max(longest, time.monotonic() - start)
-print('in time' if longest < 4 else longest, flush=True)
+    late += time.monotonic() - start > 4
+print('in time' if late < 2 else late, flush=True)
 ";
 
 /// An alarm that comes while the process stands still ends its call all the same.

@@ -10,7 +10,7 @@ seq 3000 | while read -r x; do echo $((x * 7919 % 3001)); done | sort -n | sha25
 yes moving | head -20000 | wc -l
 for i in 1 2 3; do head -c 200000 /dev/zero | tr '\0' "$i" | cat | wc -c; done
 
-(sleep 0.4; echo late) & (sleep 0.1; echo early) & wait
+(until test -e early; do sleep 0.1; done; echo late) & (sleep 0.1; echo early; : > early) & wait
 sleep 60 & job=$!
 # Until the shell has heard of the stop, and of the rest, it would tell of what it heard last.
 kill -STOP $job; until [[ $(jobs) == *Stopped* ]]; do sleep 0.02; done
