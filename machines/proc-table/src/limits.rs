@@ -35,7 +35,7 @@ pub const EARLY_WORDS_MAX: usize = 1 << 20;
 pub const LEFT_MAX: usize = 1 << 20;
 /// How long a node remembers where a process went, or that it has ended.
 pub const TOMBSTONE_LIFETIME: Duration = Duration::from_secs(60);
-/// Most tombstones; at the limit the oldest goes early.
+/// Most tombstones, and as many of those whose nodes have died; at the limit the oldest goes early.
 pub const TOMBSTONES_MAX: usize = 65536;
 /// How long a PID rests after its last holder has gone. Longer than a tombstone lives.
 pub const QUARANTINE: Duration = Duration::from_secs(90);

@@ -99,6 +99,7 @@ impl Tombstones {
     pub(crate) fn lose_node(&mut self, now: Duration, node: NodeId) -> Vec<(Pid, Tombstone)> {
         self.lost.retain(|(_, (made, _))| now < *made + TOMBSTONE_LIFETIME);
         self.lost.extend(self.by_pid.extract_if(.., |_, (_, tombstone)| tombstone.to == node));
+        self.lost.drain(..self.lost.len().saturating_sub(TOMBSTONES_MAX));
         self.lost.iter().map(|(pid, (_, tombstone))| (*pid, tombstone.clone())).collect()
     }
 
