@@ -66,7 +66,7 @@ impl Blocks {
         self.parked.is_empty()
     }
 
-    fn parked_count(&self) -> usize {
+    pub(crate) fn parked_count(&self) -> usize {
         self.parked.values().map(Vec::len).sum()
     }
 }

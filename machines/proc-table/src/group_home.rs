@@ -177,7 +177,8 @@ impl ProcTable {
             return self.send_owner(pgid, message);
         }
         let message = ProcMessage::SignalGroup { pgid, request, unless_orphaned, reply };
-        if self.numbers.group(pgid).is_none() && self.hold_for_rebuild(pgid, message).is_none() {
+        // Also if the group is known: not all of its members may be.
+        if self.hold_for_rebuild(pgid, message).is_none() {
             return;
         }
         let refused = match self.numbers.group(pgid) {

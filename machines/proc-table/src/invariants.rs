@@ -29,7 +29,7 @@ impl ProcTable {
             if process.is_zombie() && !(process.children.is_empty() && process.host.is_none()) {
                 return fail("a zombie has children or a host process");
             }
-            if !process.held.is_empty() && !process.is_in_between() {
+            if !process.held.is_empty() && !process.is_in_between() && process.roused.is_none() {
                 return fail("something is held for a process that could have it");
             }
             if process.state == RunState::Starting && process.host.is_some() {

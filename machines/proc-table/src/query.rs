@@ -197,7 +197,7 @@ impl ProcTable {
     /// Operations and questions without an answer so far.
     #[must_use]
     pub fn open_operations(&self) -> usize {
-        self.operations.len() + self.fans.len() + self.peers.waiting()
+        self.operations.len() + self.fans.len() + self.peers.waiting() + self.blocks.parked_count()
     }
 
     /// What is on this node, zombies included, by PID. Arguments, memory and the CPU time that it has

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! others:     bury --what they had told the dead node--> successor --Settled, once more: that is all--> successor
-//! successor:  questions about numbers of which it knows nothing wait until all have said so
+//! successor:  questions about numbers of which it knows nothing, and signals to their groups, wait until all have said so
 //! ```
 
 use crate::{ProcTable, limits};
@@ -34,14 +34,15 @@ impl ProcTable {
         self.now < self.peers.rebuilt_at()
     }
 
-    /// Keeps a question about a number of a dead leaser, of which nothing is known here, while
-    /// others may still tell. Returns the message if it is to be answered now.
+    /// Keeps a question about a number of a dead leaser, of which not all is known here, while
+    /// others may still tell, and behind those that wait. Returns the message if it is to be answered now.
     pub(crate) fn hold_for_rebuild(
         &mut self,
         number: Pid,
         message: ProcMessage,
     ) -> Option<ProcMessage> {
-        let is_early = self.is_rebuilding() && !self.leases(number);
+        let is_early = self.is_rebuilding() || !self.peers.asked_early.is_empty();
+        let is_early = is_early && !self.leases(number);
         if is_early && self.peers.asked_early.len() < limits::PARKED_MAX {
             self.peers.asked_early.push(message);
             return None;

@@ -40,9 +40,11 @@ pub(crate) fn act(world: &mut World) {
     };
     let node = world.truths.processes[&pid].node;
     if world.plan.rare && world.rng.below(4) == 0 {
-        return match world.rng.below(10) {
+        return match world.rng.below(14) {
             0 => watch(world, node),
             1 => kill_all(world, node, pid),
+            2 => fail_to_fork(world, node, pid),
+            3..6 => world.move_stopped(),
             _ => world.use_kin(node, pid),
         };
     }
@@ -73,6 +75,13 @@ fn fork(world: &mut World, node: NodeId, pid: Pid) {
     }
     if let Ok(child) = world.with(node, |table, now| table.fork(now, pid, SIGCHLD)) {
         world.born(node, child, Some(pid));
+    }
+}
+
+/// The host has no room for the child.
+fn fail_to_fork(world: &mut World, node: NodeId, pid: Pid) {
+    if let Ok(child) = world.with(node, |table, now| table.fork(now, pid, SIGCHLD)) {
+        world.with(node, |table, now| table.fork_failed(now, child));
     }
 }
 
@@ -125,7 +134,13 @@ fn kill_group(world: &mut World, node: NodeId, pid: Pid) {
     let members = world.truths.members(pgid);
     let sent_at = world.now;
     let token = token(world, node, Pending::Kill { value, target: None });
-    world.truths.group_signals.push(GroupSignal { value, pgid, sent_at, members });
+    world.truths.group_signals.push(GroupSignal {
+        value,
+        pgid,
+        sent_at,
+        members,
+        is_answered: false,
+    });
     let info = SignalInfo::Queued { code: -1, value };
     world.with(node, |table, now| {
         table.kill(now, token, pid, KillTarget::Group(pgid), signal, info);

@@ -74,6 +74,7 @@ fn check_process(world: &World, pid: Pid) {
     let table = &world.nodes[&truth.node].table;
     let threads: Vec<Pid> = [pid].into_iter().chain(truth.threads.iter().copied()).collect();
     assert_eq!(table.threads_of(pid), threads, "threads of {pid}");
+    assert_eq!(table.is_stopped(pid), truth.is_stopped, "whether {pid} is stopped");
     assert_eq!(table.group(pid), Some(truth.pgid), "group of {pid}");
     assert_eq!(table.session(pid), Some(truth.sid), "session of {pid}");
     assert_eq!(table.parent(pid), Some(truth.parent.unwrap_or(Pid::INIT)), "parent of {pid}");

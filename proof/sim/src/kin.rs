@@ -1,4 +1,4 @@
-//! Processes that get other parents than their makers: subreapers and the signal of a parent's end (prctl(2)), and siblings (clone(2)).
+//! Rare ties of parents and children: subreapers and the signal of a parent's end (prctl(2)), siblings (clone(2)), and no zombies (wait(2)).
 
 use crate::{
     processes::SIGUSR1,
@@ -17,6 +17,8 @@ pub(crate) struct Kin {
     pub(crate) is_adopted: bool,
     /// Where a parent has waited for it.
     pub(crate) waited_at: Option<NodeId>,
+    /// Its children leave no zombies.
+    ignores_children: bool,
     wants_death_signal: bool,
     /// A parent has ended since it had that signal last.
     is_owed_death_signal: bool,
@@ -25,6 +27,11 @@ pub(crate) struct Kin {
 }
 
 impl Kin {
+    /// Of a process that this one makes.
+    pub(crate) fn inherited(&self) -> Kin {
+        Kin { ignores_children: self.ignores_children, ..Kin::default() }
+    }
+
     /// Its parent has ended.
     pub(crate) fn bereave(&mut self) {
         self.is_adopted = true;
@@ -35,7 +42,7 @@ impl Kin {
 impl World {
     /// A process does one of these things.
     pub(crate) fn use_kin(&mut self, node: NodeId, pid: Pid) {
-        match self.rng.below(4) {
+        match self.rng.below(5) {
             // As programs do it, before they fork: descendants at other nodes would hear of it a little later.
             0 | 1 if self.truths.children(pid).is_empty() => {
                 self.truths.process(pid).kin.is_subreaper = true;
@@ -46,6 +53,15 @@ impl World {
                 self.with(node, |table, _| table.set_death_signal(pid, SIGUSR1)).expect("it runs");
             }
             3 if self.truths.alive().len() < self.plan.alive_max => self.fork_sibling(node, pid),
+            // An end that is on its way is treated as the parent wishes when it comes.
+            4 if self.truths.children(pid).is_empty()
+                && self.nodes[&node].table.children_of(pid).is_empty()
+                && !self.truths.processes[&pid].kin.is_subreaper =>
+            {
+                let ignores = self.rng.below(2) == 0;
+                self.truths.process(pid).kin.ignores_children = ignores;
+                self.with(node, |table, _| table.set_child_policy(pid, ignores, false));
+            }
             _ => {}
         }
     }
@@ -92,7 +108,7 @@ impl World {
         let Ok(pid) = self.with(node, |table, now| table.fork_sibling(now, maker)) else { return };
         let of = &self.truths.processes[&maker];
         let mut truth = Truth::new(node, of.parent, (of.pgid, of.sid), self.now);
-        (truth.launcher, truth.kin.is_adopted) = (None, true);
+        (truth.launcher, truth.kin) = (None, Kin { is_adopted: true, ..of.kin.inherited() });
         self.counts.forks += 1;
         self.truths.born(pid, truth);
         self.truths.review_groups(false);
@@ -105,6 +121,19 @@ impl Truths {
     pub(crate) fn heir_of(&self, pid: Pid) -> Option<Pid> {
         let parent = |pid: &Pid| self.processes[pid].parent;
         std::iter::successors(parent(&pid), parent).find(|it| self.processes[it].kin.is_subreaper)
+    }
+
+    /// Who ignores SIGCHLD has no zombies, nor those that he inherits (wait(2), NOTES).
+    pub(crate) fn reap_for_who_ignores(&mut self) {
+        let ignores = |parent| self.processes[&parent].kin.ignores_children;
+        let is_reaped = |(_, truth): &(&Pid, &Truth)| {
+            matches!(truth.life, Life::Ended(_)) && truth.parent.is_some_and(ignores)
+        };
+        let reaped: Vec<Pid> =
+            self.processes.iter().filter(is_reaped).map(|(pid, _)| *pid).collect();
+        for pid in reaped {
+            self.process(pid).life = Life::Reaped;
+        }
     }
 
     /// A process is sent the signal of a parent's end: once for each.

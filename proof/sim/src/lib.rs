@@ -27,6 +27,7 @@ mod pipes;
 mod processes;
 mod report;
 mod returns;
+mod roused;
 mod run;
 mod truth;
 mod world;
@@ -51,7 +52,8 @@ pub struct Plan {
     pub cuts: u32,
     /// Nodes that died come back as new ones. Then the founder says so before it dies, and whoever loses it otherwise is fenced.
     pub returns: bool,
-    /// Programs do rarer things, too: they are subreapers, make siblings, ask for the signal of a parent's end, watch others and signal everybody.
+    /// Programs do rarer things, too: they are subreapers, make siblings, ask for the signal of a parent's end, ignore SIGCHLD, watch others, signal
+    /// everybody, and move while they are stopped.
     pub rare: bool,
     /// How long a message takes at most, microseconds.
     pub latency_us_max: u64,

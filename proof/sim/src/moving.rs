@@ -29,6 +29,10 @@ impl World {
         if self.nodes[&node].moves.leaving_by(pid) != Some(id) {
             return;
         }
+        if self.truths.processes[&pid].is_roused {
+            return self.step(node, Input::NotPacked { id, refusal: Refusal::AlreadyMoving });
+        }
+        self.rouse(node, pid);
         match self.with(node, |table, now| table.begin_move(now, pid, to, Rusage::default())) {
             Ok(record) => {
                 let truth = self.truths.process(pid);
@@ -37,7 +41,10 @@ impl World {
                 self.records.insert(id, record);
                 self.soon(node, Event::Packed(id));
             }
-            Err(refusal) => self.step(node, Input::NotPacked { id, refusal }),
+            Err(refusal) => {
+                self.stop_again(node, pid);
+                self.step(node, Input::NotPacked { id, refusal });
+            }
         }
     }
 
@@ -110,6 +117,7 @@ impl World {
             self.truths.end(pid, status);
         }
         self.with(node, |table, now| table.gave_up_move(now, pid));
+        self.stop_again(node, pid);
         self.die_if_fenced(node, pid);
     }
 
@@ -160,6 +168,7 @@ impl World {
             self.with(node, |table, now| table.thread_bound(now, tid, host))
                 .expect("it came along");
         }
+        self.stop_again(node, pid);
         self.step(node, Input::Adopted { id, bytes: 0, is_whole: true });
         self.soon(node, Event::WaitAgain(pid));
     }

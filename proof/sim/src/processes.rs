@@ -114,7 +114,9 @@ impl World {
             None => (pid, pid),
         };
         self.counts.forks += 1;
-        self.truths.born(pid, Truth::new(node, parent, (pgid, sid), self.now));
+        let mut truth = Truth::new(node, parent, (pgid, sid), self.now);
+        truth.kin = parent.map(|it| self.truths.processes[&it].kin.inherited()).unwrap_or_default();
+        self.truths.born(pid, truth);
         self.soon(node, Event::Bind(pid));
     }
 
@@ -204,20 +206,23 @@ impl World {
         self.with(node, |table, now| table.exited(now, pid, status, Rusage::default()));
     }
 
-    fn lives_on(&self, node: NodeId, pid: Pid) -> bool {
+    fn is_left_to_host(&self, node: NodeId, pid: Pid) -> bool {
         let truth = &self.truths.processes[&pid];
-        truth.node == node && truth.life == Life::Alive && truth.leaving.is_none()
+        truth.node == node
+            && truth.life == Life::Alive
+            && truth.leaving.is_none()
+            && !truth.is_roused
     }
 
     pub(crate) fn host_stops(&mut self, node: NodeId, pid: Pid) {
-        if self.lives_on(node, pid) {
+        if self.is_left_to_host(node, pid) {
             self.truths.process(pid).set_stopped(true, self.now);
             self.with(node, |table, now| table.stopped(now, pid, SIGSTOP));
         }
     }
 
     pub(crate) fn host_continues(&mut self, node: NodeId, pid: Pid) {
-        if self.lives_on(node, pid) {
+        if self.is_left_to_host(node, pid) {
             self.truths.process(pid).set_stopped(false, self.now);
             self.with(node, |table, now| table.continued(now, pid));
             self.soon(node, Event::WaitAgain(pid));

@@ -36,11 +36,14 @@ pub(crate) struct Truth {
     pub(crate) sid: Pid,
     pub(crate) is_stopped: bool,
     pub(crate) stopped_since: Option<Duration>,
+    /// It is stopped, and its host process runs for a move.
+    pub(crate) is_roused: bool,
     /// Where it is going to.
     pub(crate) leaving: Option<NodeId>,
     /// Signals it had, by the value that names each, with how many it had before.
     pub(crate) received: BTreeMap<u64, usize>,
     pub(crate) in_group_since: Duration,
+    at_node_since: Duration,
     /// Besides the first.
     pub(crate) threads: BTreeSet<Pid>,
     /// It moves: frozen where it was.
@@ -97,6 +100,7 @@ pub(crate) struct GroupSignal {
     pub(crate) pgid: Pid,
     pub(crate) sent_at: Duration,
     pub(crate) members: BTreeSet<Pid>,
+    pub(crate) is_answered: bool,
 }
 
 impl Truth {
@@ -117,9 +121,11 @@ impl Truth {
             sid,
             is_stopped: false,
             stopped_since: None,
+            is_roused: false,
             leaving: None,
             received: BTreeMap::new(),
             in_group_since: now,
+            at_node_since: now,
             threads: BTreeSet::new(),
             frozen: None,
             frozen_for: None,
@@ -236,7 +242,7 @@ impl Truths {
         truth.life =
             if !is_claimed || truth.is_given_up { Life::Reaped } else { Life::Ended(status) };
         truth.host = None;
-        truth.leaving = None;
+        (truth.leaving, truth.is_roused) = (None, false);
         (truth.frozen, truth.is_decided, truth.host_end) = (None, false, None);
         (truth.waits, truth.passage, truth.stopped_since) = (None, None, None);
         truth.threads.clear();
@@ -249,17 +255,19 @@ impl Truths {
                 child.life = Life::Reaped;
             }
         }
+        self.reap_for_who_ignores();
         self.review_groups(true);
     }
 
     /// A process runs at the node that it went to.
     pub(crate) fn arrived(&mut self, pid: Pid, node: NodeId) {
+        let now = self.now;
         let truth = self.process(pid);
         assert!(matches!(truth.life, Life::Alive | Life::InTransit), "{pid} runs after its end");
         let is_expected = truth.passage.is_some_and(|passage| passage.to == node);
         assert!(is_expected, "{pid} runs twice: at {} and {node}", truth.node);
         truth.life = Life::Alive;
-        truth.node = node;
+        (truth.node, truth.at_node_since) = (node, now);
         truth.host = None;
         (truth.leaving, truth.passage, truth.is_stopped) = (None, None, false);
         truth.stopped_since = None;
@@ -445,7 +453,10 @@ impl Truths {
             Pending::Kill { target: Some(target), .. } if !self.has_cuts => {
                 assert!(self.has_ended(target), "a signal for {target:?} is answered {result:?}");
             }
-            Pending::Kill { .. } => {}
+            Pending::Kill { value, .. } => {
+                let signal = self.group_signals.iter_mut().rfind(|signal| signal.value == value);
+                signal.into_iter().for_each(|signal| signal.is_answered = true);
+            }
             Pending::Watch { pid } => {
                 let lives = matches!(result, Ok(Answer::Node(_)));
                 assert!(
@@ -495,22 +506,26 @@ impl Truths {
 
     /// Every signal that was answered with success has arrived, unless its target has ended.
     pub(crate) fn check_signals(&self) {
-        if !self.cut_off.is_empty() {
-            return; // A signal on its way through a dead node or held there for a process
-            // that left, is lost with it.
-        }
-        for &(value, target @ (pid, _)) in &self.delivered {
+        // One on its way through a dead node, or held there for a process that left, is lost with it.
+        let has_deaths = !self.cut_off.is_empty();
+        for &(value, target @ (pid, _)) in self.delivered.iter().filter(|_| !has_deaths) {
             let has = self.processes[&pid].received.contains_key(&value) || self.has_ended(target);
             assert!(has, "{pid} never had signal {value}, which was answered with success");
         }
         for signal in &self.group_signals {
+            let was_known = |since| since + self.news_delay_max <= signal.sent_at;
+            let counts = |truth: &Truth| {
+                !has_deaths
+                    || signal.is_answered && !self.has_cuts && was_known(truth.at_node_since)
+            };
             for pid in &signal.members {
                 let truth = &self.processes[pid];
                 let stayed = truth.life == Life::Alive
                     && truth.pgid == signal.pgid
-                    && truth.in_group_since + self.news_delay_max <= signal.sent_at;
+                    && was_known(truth.in_group_since);
                 let has = truth.received.contains_key(&signal.value);
-                assert!(has || !stayed, "{pid} never had its group's signal {}", signal.value);
+                let is_missed = !has && stayed && counts(truth);
+                assert!(!is_missed, "{pid} never had its group's signal {}", signal.value);
             }
         }
     }

@@ -74,6 +74,7 @@ pub(crate) enum Event {
     },
     HostStop(Pid),
     HostContinue(Pid),
+    StoppedAgain(Pid),
     /// A wait(2) that was woken looks again.
     WaitAgain(Pid),
     /// All threads are parked.
@@ -290,6 +291,7 @@ impl World {
             Event::Bind(pid) => self.bind(node, pid),
             Event::HostExit { pid, status } => self.host_exits(node, pid, status),
             Event::HostStop(pid) => self.host_stops(node, pid),
+            Event::StoppedAgain(pid) => self.host_stops_again(node, pid),
             Event::HostContinue(pid) => self.host_continues(node, pid),
             Event::WaitAgain(pid) => self.wait_again(node, pid),
             Event::Frozen(id, pid, to) => self.freeze(node, id, pid, to),
