@@ -17,9 +17,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long one command may take. SQLite's writers wait by sleeping and overtake one another: on a busy machine the last
-/// of four has been seen to wait for 12 s.
-const COMMAND_LIMIT: Duration = Duration::from_secs(60);
+/// How long one command may take. The longest take 20 s, and three times that on a busy machine.
+const COMMAND_LIMIT: Duration = Duration::from_secs(150);
 const START_LIMIT: Duration = Duration::from_secs(60);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 /// How long a node that is there may not answer.

@@ -64,7 +64,7 @@ fn safe_moves_copy_ahead(lab: &Lab) -> Verdict {
 }
 
 fn large_memory_goes_ahead(lab: &Lab) -> Verdict {
-    let program = ["bash", "-c", CHURNS, "churns", "600", "50000"];
+    let program = ["bash", "-c", CHURNS, "churns", "600", "200000"];
     move_around(lab, &program, (&[], 2), |[ahead, before, after]| {
         ahead >= 600 * MIB && before < 64 * MIB && after == 0
     })
