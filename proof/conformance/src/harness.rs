@@ -43,9 +43,15 @@ impl Scenario {
     }
 
     /// Why it is skipped.
-    fn excuse(&self, is_full: bool) -> Option<&'static str> {
-        self.ignored.filter(|_| !is_full).or_else(self.lacks)
+    fn excuse(&self) -> Option<&'static str> {
+        self.ignored.filter(|_| !is_full()).or_else(self.lacks)
     }
+}
+
+/// Whether what takes long is wanted, too: `cargo xtask test --full`.
+#[must_use]
+pub fn is_full() -> bool {
+    std::env::args().any(|argument| argument == "--include-ignored")
 }
 
 /// Runs the scenarios whose names contain one of the arguments, or all of them.
@@ -61,15 +67,10 @@ pub fn main(scenarios: &[Scenario], nodes: usize) -> ExitCode {
     }
     println!("\nrunning {} tests", chosen.len());
     let start = Instant::now();
-    let is_full = flag("--include-ignored");
     let (ignored, chosen): (Vec<&Scenario>, Vec<&Scenario>) =
-        chosen.into_iter().partition(|scenario| scenario.excuse(is_full).is_some());
+        chosen.into_iter().partition(|scenario| scenario.excuse().is_some());
     for scenario in &ignored {
-        println!(
-            "test {} ... ignored, {}",
-            scenario.name,
-            scenario.excuse(is_full).unwrap_or_default()
-        );
+        println!("test {} ... ignored, {}", scenario.name, scenario.excuse().unwrap_or_default());
     }
     let count = chosen.len();
     let left = Mutex::new(chosen.into_iter());

@@ -1,8 +1,8 @@
 //! Scripts that must do in the fabric exactly what they do on the host: same output, same status.
 //!
-//! Each runs three times: natively, on one node, and with every program on the next node in turn.
+//! Each runs natively, and with every program on the next node in turn; with `cargo xtask test --full` also on one node.
 
-use dunix_conformance::{Lab, Scenario, Scratch, Verdict};
+use dunix_conformance::{Lab, Scenario, Scratch, Verdict, is_full};
 
 macro_rules! scripts {
     ($($(#[doc = $why:literal])+ $name:ident = $script:expr;)+) => {
@@ -12,7 +12,7 @@ macro_rules! scripts {
 }
 
 pub(super) fn same_everywhere(lab: &Lab, script: &str) -> Verdict {
-    same_with(lab, script, &["--local", "--spread"])
+    same_with(lab, script, if is_full() { &["--local", "--spread"] } else { &["--spread"] })
 }
 
 /// The same for some placements only.
