@@ -172,13 +172,8 @@ impl ProcTable {
         unless_orphaned: bool,
         reply: Option<ReturnTo>,
     ) {
-        if !self.owns(pgid) {
-            let message = ProcMessage::SignalGroup { pgid, request, unless_orphaned, reply };
-            return self.send_owner(pgid, message);
-        }
         let message = ProcMessage::SignalGroup { pgid, request, unless_orphaned, reply };
-        // Also if the group is known: not all of its members may be.
-        if self.hold_for_rebuild(pgid, message).is_none() {
+        if !self.knows_all_for(pgid, message) {
             return;
         }
         let refused = match self.numbers.group(pgid) {

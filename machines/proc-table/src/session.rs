@@ -29,8 +29,8 @@ impl ProcTable {
     }
 
     pub(crate) fn handle_may_lead(&mut self, pid: Pid, reply: ReturnTo) {
-        if !self.owns(pid) {
-            return self.send_owner(pid, ProcMessage::MayLead { pid, reply });
+        if !self.knows_all_for(pid, ProcMessage::MayLead { pid, reply }) {
+            return;
         }
         let may = self.numbers.group(pid).is_none();
         self.send_reply(reply, if may { Ok(Answer::Done) } else { Err(Errno::PERM) });
@@ -84,8 +84,8 @@ impl ProcTable {
     }
 
     pub(crate) fn handle_session_terminal_lost(&mut self, sid: Pid, terminal: ObjectId) {
-        if !self.owns(sid) {
-            return self.send_owner(sid, ProcMessage::SessionTerminalLost { sid, terminal });
+        if !self.knows_all_for(sid, ProcMessage::SessionTerminalLost { sid, terminal }) {
+            return;
         }
         let Some(number) = self.numbers.used.get(&sid) else { return };
         let groups: Vec<Pid> = number.session.keys().copied().collect();
@@ -95,8 +95,8 @@ impl ProcTable {
     }
 
     pub(crate) fn handle_group_terminal_lost(&mut self, pgid: Pid, terminal: ObjectId) {
-        if !self.owns(pgid) {
-            return self.send_owner(pgid, ProcMessage::GroupTerminalLost { pgid, terminal });
+        if !self.knows_all_for(pgid, ProcMessage::GroupTerminalLost { pgid, terminal }) {
+            return;
         }
         let Some(group) = self.numbers.group(pgid) else { return };
         let nodes: alloc::collections::BTreeSet<_> =

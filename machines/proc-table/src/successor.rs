@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! others:     bury --what they had told the dead node--> successor --Settled, once more: that is all--> successor
-//! successor:  questions about numbers of which it knows nothing, and signals to their groups, wait until all have said so
+//! successor:  questions about numbers of which it knows nothing, and what concerns all members of their groups, wait until all have said so
 //! ```
 
 use crate::{ProcTable, limits};
@@ -48,6 +48,15 @@ impl ProcTable {
             return None;
         }
         Some(message)
+    }
+
+    /// Whether a message that needs all members of a group or session is for this node, and now. If not, it is sent on or kept.
+    pub(crate) fn knows_all_for(&mut self, number: Pid, message: ProcMessage) -> bool {
+        if !self.owns(number) {
+            self.send_owner(number, message);
+            return false;
+        }
+        self.hold_for_rebuild(number, message).is_some()
     }
 
     /// As the successor of a dead node: all others tell what it kept for them.
