@@ -67,7 +67,7 @@ impl Truths {
         self.jobs.owed.remove(&pgid);
         let anchored = self.jobs.anchored.get(&pgid).filter(|(_, since)| self.has_lasted(*since));
         assert!(
-            self.has_cuts || anchored.is_none(),
+            !self.is_calm() || anchored.is_none(),
             "group {pgid} is hung up, and has {anchored:?}"
         );
     }

@@ -19,6 +19,8 @@ pub(crate) struct Kin {
     pub(crate) waited_at: Option<NodeId>,
     /// Its children leave no zombies.
     ignores_children: bool,
+    /// For whom it has left none.
+    pub(crate) ignored_by: Option<Pid>,
     wants_death_signal: bool,
     /// A parent has ended since it had that signal last.
     is_owed_death_signal: bool,
@@ -132,7 +134,8 @@ impl Truths {
         let reaped: Vec<Pid> =
             self.processes.iter().filter(is_reaped).map(|(pid, _)| *pid).collect();
         for pid in reaped {
-            self.process(pid).life = Life::Reaped;
+            let truth = self.process(pid);
+            (truth.life, truth.kin.ignored_by) = (Life::Reaped, truth.parent);
         }
     }
 

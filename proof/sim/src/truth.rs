@@ -356,6 +356,9 @@ impl Truths {
         let here = self.processes[&parent].node;
         let told = (found.code, found.status);
         let truth = self.processes.get_mut(&found.pid).expect("it was born");
+        if truth.kin.ignored_by.take_if(|former| *former != parent).is_some() {
+            return; // That parent ended before it heard of it: as if the child had ended later.
+        }
         if let Some(there) =
             truth.kin.waited_at.replace(here).filter(|_| truth.life == Life::Reaped)
         {
