@@ -137,6 +137,10 @@ impl ProcTable {
     pub(crate) fn tell_parent(&mut self, pid: Pid, change: ChildChange) {
         if self.processes.get(&pid).is_some_and(Process::is_new_to_parent) {
             self.introduce(pid);
+            // That says where it is. A second word might overtake it, and be turned down as a stranger's.
+            if change == ChildChange::Moved {
+                return;
+            }
         }
         let node = self.config.node;
         let Some(process) = self.processes.get_mut(&pid) else { return };

@@ -195,6 +195,8 @@ fn seeds_that_failed() {
         run(751, Plan { latency_us_max: 100_000, pause_us_max: 2000, rare: true, ..Plan::calm(5) });
     // A signal to a group missed those of whom the successor of its dead home had not heard yet.
     let _ = run(9, Plan { crashes: 2, latency_us_max: 100_000, ..Plan::calm(5) });
+    // The word of an orphan's move reached its subreaper, who moved, too, before the word that it is his: he disowned it.
+    let _ = run(156, Plan { cuts: 3, rare: true, ..Plan::calm(6) });
     // The release of a number was not sent on to the successor of its dead leaser.
     let _ = run(419, Plan { crashes: 2, latency_us_max: 100_000, rare: true, ..Plan::calm(5) });
 }
