@@ -14,7 +14,7 @@ usage: cargo xtask sim --nodes N --seed S [--steps K] [--active A] [--crashes C]
   --crashes C    nodes that die (default 0)
   --cuts P       times that the network falls apart or a connection is lost (default 0)
   --returns      nodes that died or were cut off come back as new ones; node 1 says so before
-  --rare         programs do rarer things, too: subreapers, siblings, pidfds, kill -1, ...
+  --rare         programs do rarer things, too: subreapers, siblings, pidfds, kill -1, moves of the stopped
   --latency US   how long a message takes at most, microseconds (default 5000)
   --pause US     the time between two steps at most, microseconds (default 10000)
   --idle         nothing happens: what does a node cost per second?";
