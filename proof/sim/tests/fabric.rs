@@ -192,7 +192,7 @@ fn seeds_that_failed() {
     let _ = run(332, Plan { latency_us_max: 500_000, ..Plan::calm(3) });
     // Signals to everybody were held for a process each time that they came by, until there was no room for the next.
     let _ =
-        run(751, Plan { latency_us_max: 100_000, pause_us_max: 2000, rare: true, ..Plan::calm(5) });
+        run(43, Plan { latency_us_max: 100_000, pause_us_max: 2000, rare: true, ..Plan::calm(5) });
     // A signal to a group missed those of whom the successor of its dead home had not heard yet.
     let _ = run(9, Plan { crashes: 2, latency_us_max: 100_000, ..Plan::calm(5) });
     // The word of an orphan's move reached its subreaper, who moved, too, before the word that it is his: he disowned it.
