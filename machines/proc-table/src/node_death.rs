@@ -75,7 +75,6 @@ impl ProcTable {
         self.peers.begin_settling(dead, self.now + limits::SETTLE_WAIT);
         let survivors: Vec<NodeId> = self.peers.live().collect();
         self.fence_if_cut_off();
-        self.operations.doubt_all();
         self.tell_what_came_from(dead);
         self.leave_all_to(dead);
         self.await_no_longer(dead);
@@ -174,6 +173,8 @@ impl ProcTable {
             self.mourn(pid, &tombstone);
         }
         self.repeat_ends();
+        // Also what was asked since the death was found here: it may have gone there by way of a node that had not found it yet.
+        self.operations.doubt_all();
         self.ask_again();
         self.finish();
         if coordinator == Some(dead) {

@@ -43,7 +43,7 @@ struct Operation {
     until: Duration,
     /// What was asked, of whose number.
     request: Option<(Pid, ProcMessage)>,
-    /// It was open when a node was found dead.
+    /// It was open when a death was settled.
     may_be_lost: bool,
 }
 
@@ -77,7 +77,7 @@ impl Operations {
         true
     }
 
-    /// A node was found dead.
+    /// A death has been settled.
     pub(crate) fn doubt_all(&mut self) {
         for operation in self.open.values_mut().chain(self.overdue.values_mut()) {
             operation.may_be_lost = true;
