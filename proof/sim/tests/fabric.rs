@@ -198,7 +198,8 @@ fn seeds_that_failed() {
     // The word of an orphan's move reached its subreaper, who moved, too, before the word that it is his: he disowned it.
     let _ = run(156, Plan { cuts: 3, rare: true, ..Plan::calm(6) });
     // The release of a number was not sent on to the successor of its dead leaser.
-    let _ = run(419, Plan { crashes: 2, latency_us_max: 100_000, rare: true, ..Plan::calm(5) });
+    let slow = Plan { latency_us_max: 200_000, pause_us_max: 30_000, ..Plan::calm(6) };
+    let _ = run(1216, Plan { crashes: 4, rare: true, ..slow });
 }
 
 #[test]
