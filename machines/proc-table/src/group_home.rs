@@ -140,12 +140,7 @@ impl ProcTable {
     }
 
     pub(crate) fn handle_may_join(&mut self, pgid: Pid, sid: Pid, reply: ReturnTo) {
-        if !self.owns(pgid) {
-            return self.send_owner(pgid, ProcMessage::MayJoin { pgid, sid, reply });
-        }
-        if self.numbers.group(pgid).is_none()
-            && self.hold_for_rebuild(pgid, ProcMessage::MayJoin { pgid, sid, reply }).is_none()
-        {
+        if !self.knows_group_for(pgid, ProcMessage::MayJoin { pgid, sid, reply }) {
             return;
         }
         let may = self.numbers.group(pgid).is_some_and(|group| group.session == sid);
@@ -153,12 +148,7 @@ impl ProcTable {
     }
 
     pub(crate) fn handle_ask_session(&mut self, pgid: Pid, reply: ReturnTo) {
-        if !self.owns(pgid) {
-            return self.send_owner(pgid, ProcMessage::AskSession { pgid, reply });
-        }
-        if self.numbers.group(pgid).is_none()
-            && self.hold_for_rebuild(pgid, ProcMessage::AskSession { pgid, reply }).is_none()
-        {
+        if !self.knows_group_for(pgid, ProcMessage::AskSession { pgid, reply }) {
             return;
         }
         let session = self.numbers.group(pgid).map(|group| Answer::Pid(group.session));

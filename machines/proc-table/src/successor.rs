@@ -59,6 +59,12 @@ impl ProcTable {
         self.hold_for_rebuild(number, message).is_some()
     }
 
+    /// The same for one that needs only the group's session, which any one member tells.
+    pub(crate) fn knows_group_for(&mut self, pgid: Pid, message: ProcMessage) -> bool {
+        let is_known = self.owns(pgid) && self.numbers.group(pgid).is_some();
+        is_known || self.knows_all_for(pgid, message)
+    }
+
     /// As the successor of a dead node: all others tell what it kept for them.
     pub(crate) fn await_words_about(&mut self, dead: NodeId, told: &BTreeSet<NodeId>) {
         if self.coordinator() == Some(self.config.node) {
