@@ -37,6 +37,12 @@ impl ProcTable {
             }
             return self.handle_body(pid, body);
         }
+        // It has had it here, and the answer has crossed the repetition.
+        if let ProcessBody::Signal { reply: Some(asker), .. } = body
+            && self.operations.has_served(asker)
+        {
+            return;
+        }
         let message = ProcMessage::ToProcess { pid, hops: hops.saturating_add(1), body };
         if hops >= HOPS_MAX {
             return self.undeliverable(message);

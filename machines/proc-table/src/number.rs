@@ -37,11 +37,18 @@ impl Number {
     }
 }
 
+/// A number in quarantine.
+#[derive(Clone, Copy, Debug)]
+struct Rest {
+    until: Duration,
+    /// The process whose thread it was, and the version in which that was told to be gone.
+    thread_of: Option<(Pid, u64)>,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Numbers {
     pub(crate) used: BTreeMap<Pid, Number>,
-    /// Until when a number rests.
-    resting: BTreeMap<Pid, Duration>,
+    resting: BTreeMap<Pid, Rest>,
     rests: VecDeque<(Duration, Pid)>,
     /// When the numbers of lost processes go free unless claimed.
     claims: VecDeque<(Duration, Pid)>,
@@ -84,7 +91,7 @@ impl Numbers {
             self.rests.pop_front();
             // It may have been used, and rest, again.
             match self.resting.get(&pid) {
-                Some(later) if *later > now => self.rests.push_back((*later, pid)),
+                Some(rest) if rest.until > now => self.rests.push_back((rest.until, pid)),
                 _ => drop(self.resting.remove(&pid)),
             }
         }
@@ -133,9 +140,22 @@ impl Numbers {
 
     pub(crate) fn rest(&mut self, now: Duration, pid: Pid) {
         let until = now + limits::QUARANTINE;
-        if self.resting.insert(pid, until).is_none() {
+        if self.resting.insert(pid, Rest { until, thread_of: None }).is_none() {
             self.rests.push_back((until, pid));
         }
+    }
+
+    /// Notes why a number rests: a thread is gone in this version of its process.
+    pub(crate) fn note_thread_gone(&mut self, tid: Pid, process: Pid, version: u64) {
+        if let Some(rest) = self.resting.get_mut(&tid) {
+            rest.thread_of = Some((process, version));
+        }
+    }
+
+    /// Whether a number rests by an older word than this one: who took a thread for lost with a node did not know that it had moved on.
+    pub(crate) fn rests_wrongly(&self, tid: Pid, process: Pid, version: u64) -> bool {
+        let gone = self.resting.get(&tid).and_then(|rest| rest.thread_of);
+        gone.is_some_and(|(known, newest)| known == process && newest < version)
     }
 
     fn lose(&mut self, now: Duration, pid: Pid, claimed: bool) {

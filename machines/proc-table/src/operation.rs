@@ -69,12 +69,16 @@ impl Operations {
 
     /// Notes that an operation's signal is delivered; false if it has been.
     pub(crate) fn serve(&mut self, asker: ReturnTo) -> bool {
-        if self.served.contains(&asker) {
+        if self.has_served(asker) {
             return false;
         }
         self.served.push_front(asker);
         self.served.truncate(limits::SERVED_MAX);
         true
+    }
+
+    pub(crate) fn has_served(&self, asker: ReturnTo) -> bool {
+        self.served.contains(&asker)
     }
 
     /// A death has been settled.

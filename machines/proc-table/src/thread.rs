@@ -186,6 +186,7 @@ impl ProcTable {
             Place::Thread { process: known, version: newest, .. } => {
                 known == process && newest < version
             }
+            Place::None if self.numbers.rests_wrongly(tid, process, version) => true,
             // Of a block that was taken over nothing is known, so everything is news; a number of
             // our own that is not in use has been given back.
             Place::None => !self.leases(tid) && self.numbers.is_available(tid),
@@ -197,8 +198,11 @@ impl ProcTable {
                 let place = Place::Thread { process, node, version };
                 self.numbers.used.entry(tid).or_default().place = place;
             }
-            None if self.numbers.used.contains_key(&tid) => self.vacate(tid),
-            None => self.numbers.rest(self.now, tid),
+            None => {
+                self.numbers.used.entry(tid).or_default();
+                self.vacate(tid);
+                self.numbers.note_thread_gone(tid, process, version);
+            }
         }
     }
 }

@@ -43,6 +43,8 @@ pub(crate) struct Truth {
     /// Signals it had, by the value that names each, with how many it had before.
     pub(crate) received: BTreeMap<u64, usize>,
     pub(crate) in_group_since: Duration,
+    /// It was lost before its parent had to have heard of that group.
+    is_group_untold: bool,
     at_node_since: Duration,
     /// Besides the first.
     pub(crate) threads: BTreeSet<Pid>,
@@ -125,6 +127,7 @@ impl Truth {
             leaving: None,
             received: BTreeMap::new(),
             in_group_since: now,
+            is_group_untold: false,
             at_node_since: now,
             threads: BTreeSet::new(),
             frozen: None,
@@ -242,6 +245,8 @@ impl Truths {
         truth.life =
             if !is_claimed || truth.is_given_up { Life::Reaped } else { Life::Ended(status) };
         truth.host = None;
+        truth.is_group_untold =
+            status == ExitStatus::Lost && self.now < truth.in_group_since + self.news_delay_max;
         (truth.leaving, truth.is_roused) = (None, false);
         (truth.frozen, truth.is_decided, truth.host_end) = (None, false, None);
         (truth.waits, truth.passage, truth.stopped_since) = (None, None, None);
@@ -427,8 +432,8 @@ impl Truths {
         for (pid, which) in waiting.filter(|(pid, _)| self.processes[pid].can_run()) {
             let children = self.processes.iter().filter(|(_, t)| t.parent == Some(*pid));
             let answer = children.clone().find(|(_, t)| {
-                let is_wanted = which == WaitFor::Any || which == WaitFor::Group(t.pgid);
-                is_wanted && matches!(t.life, Life::Ended(_))
+                let is_member = which == WaitFor::Group(t.pgid) && !t.is_group_untold;
+                (which == WaitFor::Any || is_member) && matches!(t.life, Life::Ended(_))
             });
             assert!(answer.is_none(), "{pid} waits for ever for {answer:?}");
             let has_any = children.into_iter().any(|(_, t)| t.life != Life::Reaped);

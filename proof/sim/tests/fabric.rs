@@ -200,6 +200,10 @@ fn seeds_that_failed() {
     // The release of a number was not sent on to the successor of its dead leaser.
     let slow = Plan { latency_us_max: 200_000, pause_us_max: 30_000, ..Plan::calm(6) };
     let _ = run(1216, Plan { crashes: 4, rare: true, ..slow });
+    // A thread was taken for lost with a node that it had left, and its leaser's successor heard that first.
+    let _ = run(87, Plan { crashes: 4, rare: true, ..slow });
+    // A repeated signal followed its receiver from the node that had delivered it.
+    let _ = run(11, Plan { crashes: 4, rare: true, ..slow });
 }
 
 #[test]
