@@ -8,30 +8,45 @@ use dunix_linux::Result;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+/// How long it is waited for who is reading from a queue: he does not wait for anything, but may for a processor.
+const READ_WITHIN: Duration = Duration::from_secs(1);
+const LOOK_AGAIN: Duration = Duration::from_micros(20);
 
 /// What this daemon has in its hands.
 #[derive(Debug, Default)]
 pub(crate) struct Hands {
     taken: AtomicU64,
     handed_over: AtomicU64,
+    reads: Mutex<Reads>,
     /// Sockets whose bytes are relayed.
     relays: Mutex<Vec<Weak<OwnedFd>>>,
 }
 
+/// Reads from queues, numbered as they begin.
+#[derive(Debug, Default)]
+struct Reads {
+    last: u64,
+    /// Those of which it is not known yet whether they bring descriptors.
+    open: Vec<u64>,
+}
+
 /// While it lives descriptors are, or may be, in hand.
 #[derive(Debug)]
-pub(crate) struct InHand {
-    hands: Arc<Hands>,
-    were_none: bool,
-}
+pub(crate) struct InHand(Arc<Hands>);
 
 impl Drop for InHand {
     fn drop(&mut self) {
-        if self.were_none {
-            self.hands.taken.fetch_sub(1, Ordering::SeqCst);
-        } else {
-            self.hands.handed_over.fetch_add(1, Ordering::SeqCst);
-        }
+        self.0.handed_over.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+impl Reads {
+    fn begin(&mut self) -> u64 {
+        self.last += 1;
+        self.open.push(self.last);
+        self.last
     }
 }
 
@@ -43,19 +58,19 @@ impl Hands {
     /// Descriptors are about to be taken.
     pub(super) fn take(self: &Arc<Hands>) -> InHand {
         self.taken.fetch_add(1, Ordering::SeqCst);
-        InHand { hands: self.clone(), were_none: false }
+        InHand(self.clone())
     }
 
-    /// Takes what comes out of a queue, if there is any. Without descriptors it is as if nobody had looked.
+    /// Takes what comes out of a queue, if there is any; `receive` must not wait. Without descriptors it is as if nobody had looked.
     pub(super) fn receive<T>(
         self: &Arc<Hands>,
         receive: impl FnOnce() -> Result<T>,
         has_descriptors: impl FnOnce(&T) -> bool,
     ) -> Result<(T, Option<InHand>)> {
-        let mut in_hand = self.take();
+        let read = lock(&self.reads).begin();
         let received = receive();
-        in_hand.were_none = !received.as_ref().is_ok_and(has_descriptors);
-        let in_hand = Some(in_hand).filter(|in_hand| !in_hand.were_none);
+        let in_hand = received.as_ref().is_ok_and(has_descriptors).then(|| self.take());
+        lock(&self.reads).open.retain(|other| *other != read);
         Ok((received?, in_hand))
     }
 
@@ -63,8 +78,15 @@ impl Hands {
         Since(self.handed_over.load(Ordering::SeqCst))
     }
 
-    /// Whether any have been in hand at or after the instant.
+    /// Whether any have been in hand at or after the instant. Blocks for the reads that have begun: where bytes flow there always are some.
     pub(super) fn had_any(&self, since: Since) -> bool {
+        let (last, start) = (lock(&self.reads).last, Instant::now());
+        while lock(&self.reads).open.iter().any(|read| *read <= last) {
+            if start.elapsed() > READ_WITHIN {
+                return true;
+            }
+            std::thread::sleep(LOOK_AGAIN);
+        }
         self.taken.load(Ordering::SeqCst) != since.0
     }
 
@@ -108,14 +130,30 @@ mod tests {
         assert!(hands.had_any(before) && hands.had_any(during));
         let after = hands.now();
         assert!(!hands.had_any(after));
+    }
+
+    #[test]
+    fn a_read_that_has_begun_counts_by_what_it_brings() {
         for result in [Ok(0), Err(Errno::AGAIN), Ok(1)] {
-            let receive = || {
-                assert!(hands.had_any(after));
+            let (hands, begun) = (Arc::new(Hands::default()), std::sync::Barrier::new(2));
+            let since = hands.now();
+            let slowly = || {
+                begun.wait();
+                std::thread::sleep(Duration::from_millis(10));
                 result
             };
-            let received = hands.receive(receive, |count| *count > 0);
-            assert_eq!(hands.had_any(after), received.is_ok_and(|(count, _)| count > 0));
+            std::thread::scope(|scope| {
+                scope.spawn(|| hands.receive(slowly, |count| *count > 0).is_ok());
+                begun.wait();
+                assert_eq!(hands.had_any(since), result == Ok(1));
+            });
         }
+    }
+
+    #[test]
+    fn one_that_does_not_end_may_bring_anything() {
+        let hands = Arc::new(Hands::default());
+        assert!(hands.receive(|| Ok(hands.had_any(hands.now())), |_| false).unwrap().0);
     }
 
     #[test]
