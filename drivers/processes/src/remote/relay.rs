@@ -17,8 +17,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 /// Most orders that wait for one pump; a further one waits for room.
 const ORDERS_MAX: usize = 64;
-/// How long a socket's relay may take to stop. It does so between two pieces, unless a message with descriptors waits for its reader.
-const HALTS_WITHIN: Duration = Duration::from_millis(20);
+/// How long a socket's relay may take to stop, which it does between two pieces, while it [waits for its reader](Relay::set_waiting).
+const READ_WITHIN: Duration = Duration::from_millis(20);
+/// How often it gets that time otherwise: it only waits for a processor then.
+const HALT_ROUNDS: usize = 50;
 /// How long the end of who had a connection waits for what he has sent: natively it would not.
 const SENT_WITHIN: Duration = Duration::from_secs(1);
 
@@ -40,6 +42,8 @@ pub(crate) struct Relay {
     /// How many earlier relays it waits for until then, at most.
     behind: u8,
     course: watch::Sender<Course>,
+    /// Its pump hears no order until somebody at the other side reads.
+    waits_for_reader: AtomicBool,
     /// Whether something has been sent since something came, and how often something came after that.
     is_asking: AtomicBool,
     answers: AtomicU32,
@@ -119,6 +123,7 @@ impl Relay {
             is_admitted: watch::Sender::new(false),
             behind: 0,
             course,
+            waits_for_reader: AtomicBool::new(false),
             is_asking,
             answers,
             ended,
@@ -266,8 +271,21 @@ impl Relay {
         }
         let halt = Halt(self.clone());
         let (halted, told) = oneshot::channel();
-        let halting = tokio::time::timeout(HALTS_WITHIN, self.order(Order::Halt(halted), told));
-        halting.await.ok().map(|()| halt)
+        let mut halting = std::pin::pin!(self.order(Order::Halt(halted), told));
+        for _ in 0..HALT_ROUNDS {
+            if tokio::time::timeout(READ_WITHIN, &mut halting).await.is_ok() {
+                return Some(halt);
+            }
+            if self.waits_for_reader.load(Ordering::Relaxed) {
+                break;
+            }
+        }
+        None
+    }
+
+    /// Its pump begins or ceases to do what ends only when somebody at the other side reads, which may be never.
+    pub(super) fn set_waiting(&self, waits: bool) {
+        self.waits_for_reader.store(waits, Ordering::Relaxed);
     }
 
     /// How it goes on; changes can be waited for.
@@ -280,6 +298,7 @@ impl Relay {
         let (orders, asked) = mpsc::channel(ORDERS_MAX);
         *lock(&self.orders) = orders;
         self.course.send_replace(Course::Runs);
+        self.set_waiting(false);
         Orders(asked)
     }
 
@@ -418,5 +437,18 @@ mod tests {
         assert_eq!(*relay.course().borrow(), Course::Runs);
         assert!(relay.halt().await.is_none(), "its pump does not answer");
         assert_eq!(*relay.course().borrow(), Course::Runs);
+    }
+
+    #[tokio::test]
+    async fn a_late_pump_is_waited_for_unless_it_waits_for_its_reader() {
+        for waits in [false, true] {
+            let (relay, mut orders) = Relay::new((0, 0), None, SOCKET);
+            relay.set_waiting(waits);
+            tokio::spawn(async move {
+                tokio::time::sleep(READ_WITHIN * 5).await;
+                orders.next().await
+            });
+            assert_eq!(Arc::new(relay).halt().await.is_none(), waits);
+        }
     }
 }

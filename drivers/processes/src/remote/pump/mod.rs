@@ -50,12 +50,15 @@ pub(crate) async fn send_pipe(
 /// Bytes are taken from the descriptor only when the stream has credit for them, so that a reader
 /// there that leaves loses no more than a pipe's buffer would. `relay`: how others see this pump, if they do.
 async fn send_from(mut sending: Sending, mut orders: Orders, relay: Option<Arc<Relay>>) {
+    let set_waiting = |waits| relay.iter().for_each(|relay| relay.set_waiting(waits));
     let all_sent = loop {
+        set_waiting(false);
         let taken = tokio::select! {
             biased;
             order = orders.next() => {
                 match order {
                     Order::Drain(done) => {
+                        set_waiting(true);
                         if sending.drain_now().await.is_err() {
                             return sending.give_up();
                         }
@@ -76,6 +79,7 @@ async fn send_from(mut sending: Sending, mut orders: Orders, relay: Option<Arc<R
             Some(taken) if taken.is_end() => break sending.note_end(),
             Some(taken) => {
                 relay.iter().for_each(|relay| relay.note_sent());
+                set_waiting(!sending.is_plain(&taken));
                 if sending.send(taken).await.is_err() {
                     return sending.give_up();
                 }
@@ -83,6 +87,7 @@ async fn send_from(mut sending: Sending, mut orders: Orders, relay: Option<Arc<R
             None => return sending.give_up(),
         }
     };
+    set_waiting(true);
     if let Some(relay) = relay.filter(|relay| relay.is_passing()) {
         let _ = sending.stream.drained().await;
         relay.wait_until_passed().await;
@@ -146,6 +151,11 @@ impl Sending {
             taken = self.local.read(credit) => taken.ok(),
             _ = self.stream.closed() => None,
         }
+    }
+
+    /// Whether nothing [is borne](Bearer) beside what was read.
+    fn is_plain(&self, taken: &Taken) -> bool {
+        taken.descriptors.is_empty() && taken.urgent.is_none() && taken.control == self.control
     }
 
     /// Sends what was read.
