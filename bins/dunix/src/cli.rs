@@ -311,6 +311,8 @@ pub struct TopArgs {
 }
 
 /// List the nodes of the fabric
+///
+/// One that does not answer within 2 seconds is shown as suspect, until it does or counts as dead.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Examples:

@@ -67,7 +67,7 @@ async fn settled(fabric: &Fabric, name: &str) -> Result<Option<NodeInfo>, Failur
     let begun = Instant::now();
     loop {
         let nodes = client::nodes(fabric).await?;
-        let node = find(&nodes, name).cloned();
+        let node = find(&nodes, name).filter(|node| node.state != NodeState::Suspect).cloned();
         if node.as_ref().is_none_or(|node| node.kept_objects == 0)
             || begun.elapsed() > SETTLES_WITHIN
         {

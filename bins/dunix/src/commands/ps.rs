@@ -8,7 +8,7 @@ use crate::{
     admin::{client, discovery::Fabric},
     cli::{PsArgs, PsSort},
 };
-use dunix_admin_api::{NodeInfo, ProcessInfo, ProcessState};
+use dunix_admin_api::{NodeInfo, NodeState, ProcessInfo, ProcessState};
 use dunix_ids::{NodeId, Pid};
 use std::{
     cmp::Reverse,
@@ -21,8 +21,8 @@ const TREE_DEPTH_MAX: usize = 64;
 /// Lists the processes.
 pub async fn run(fabric: &Fabric, args: &PsArgs) -> Result<(), Failure> {
     table::show(&args.list, || async {
-        let nodes = client::nodes(fabric).await?;
-        let mut processes = client::processes(fabric).await?;
+        let (nodes, mut processes) =
+            tokio::try_join!(client::nodes(fabric), client::processes(fabric))?;
         if let Some(name) = &args.node {
             let node = find_node(&nodes, name)?;
             processes.retain(|process| process.node == node);
@@ -34,6 +34,15 @@ pub async fn run(fabric: &Fabric, args: &PsArgs) -> Result<(), Failure> {
             out.push(b'\n');
         } else {
             table::print(&lay_out(&processes, &nodes, args.tree), &mut out)?;
+        }
+        for node in nodes.iter().filter(|node| node.state == NodeState::Suspect) {
+            let name = table::printable(&node.name);
+            let warning = format!("dunix: {name} does not answer; its processes are not listed\n");
+            // The screen is cleared for each list.
+            match args.list.watch.is_some() && !args.list.json {
+                true => out.extend(warning.bytes()),
+                false => eprint!("{warning}"),
+            }
         }
         Ok(out)
     })

@@ -276,7 +276,7 @@ impl RunControl for Control {
 impl AdminBackend for Backend {
     async fn ready(&self) -> Result<(), AdminError> {
         let all = usize::try_from(self.config.nodes).unwrap_or(usize::MAX);
-        let there = self.overview.nodes().await.len();
+        let there = self.overview.known_nodes().await.len();
         if there < all || !self.processes.is_ready() {
             let message = format!("{there} of {all} nodes answer");
             return Err(AdminError::new(ErrorKind::NodeUnreachable, message));
@@ -326,7 +326,7 @@ impl AdminBackend for Backend {
 
     async fn rest(&self) -> Result<Vec<NodeInfo>, AdminError> {
         let Some(founder) = &self.founder else { return Ok(Vec::new()) };
-        let mut others = self.overview.nodes().await;
+        let mut others = self.overview.known_nodes().await;
         others.retain(|node| !node.answering);
         if !others.is_empty() {
             let rested = founder.rest().await;
@@ -380,7 +380,7 @@ impl AdminBackend for Backend {
     async fn volumes(&self, request: VolumeRequest) -> Result<Vec<VolumeInfo>, AdminError> {
         let changed = match request {
             VolumeRequest::List => {
-                let nodes = self.overview.nodes().await;
+                let nodes = self.overview.known_nodes().await;
                 return volumes::list(&self.mounts, &self.volumes, &nodes).await;
             }
             VolumeRequest::CreateMemory { name, node, bytes } => {

@@ -14,11 +14,18 @@ use dunix_processes::Processes;
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder, StreamSender};
 use dunix_wire::Malformed;
 use dunix_wire::Topic;
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
-use tokio::sync::mpsc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::{sync::mpsc, task::JoinSet};
 
 /// How long a peer may take to answer; one that does not is left out.
 const CALL_DEADLINE: Duration = Duration::from_secs(2);
+/// So many nodes are asked at a time: more answers would wait for each other, and count as long round trips.
+const ASKED_AT_ONCE: usize = 64;
 /// Greatest bytes of one encoded event.
 const EVENT_BYTES_MAX: usize = 64 << 10;
 /// Events that wait for a slow client before some are dropped (and counted).
@@ -77,24 +84,86 @@ impl Overview {
         nodes
     }
 
-    /// Lists the nodes that answer, and the founder though it rests.
+    /// Finds something out of every node, of many at once; in the order of their numbers.
+    async fn of_everyone<T, F>(&self, find_out: impl Fn(Overview, NodeId) -> F) -> Vec<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        let (mut asking, mut found) = (JoinSet::new(), BTreeMap::new());
+        for node in self.everyone() {
+            if asking.len() == ASKED_AT_ONCE {
+                found.extend(asking.join_next().await.and_then(Result::ok));
+            }
+            let finding = find_out(self.clone(), node);
+            asking.spawn(async move { (node, finding.await) });
+        }
+        found.extend(asking.join_all().await);
+        found.into_values().collect()
+    }
+
+    /// Lists the nodes that answer, those that are [suspect](NodeState::Suspect), and the founder though it rests.
     pub(super) async fn nodes(&self) -> Vec<NodeInfo> {
-        let (mut nodes, everyone, peers) = (Vec::new(), self.everyone(), self.mesh.peers());
-        for node in everyone {
-            let asked = std::time::Instant::now();
-            let Ok(PeerReply::Node(mut info)) = self.ask(node, &PeerCall::Node).await else {
-                continue;
+        let ask = async |overview: Overview, node| {
+            let asked = Instant::now();
+            (node, overview.ask(node, &PeerCall::Node).await, asked.elapsed())
+        };
+        let answers = self.of_everyone(ask).await;
+        let peers: BTreeMap<NodeId, _> =
+            self.mesh.peers().into_iter().map(|peer| (peer.node, peer)).collect();
+        let mut nodes = Vec::new();
+        for (node, answer, took) in answers {
+            let peer = peers.get(&node);
+            let mut info = match (answer, peer) {
+                (Ok(PeerReply::Node(info)), _) => {
+                    NodeInfo { rtt_us: peer.and(took.as_micros().try_into().ok()), ..*info }
+                }
+                (Err(MeshError::TimedOut(_)), Some(peer)) => {
+                    self.silent(node, peer.name.clone(), NodeState::Suspect)
+                }
+                _ => continue,
             };
             info.answering = node == self.me;
-            if let Some(peer) = peers.iter().find(|peer| peer.node == node) {
-                info.rtt_us = u32::try_from(asked.elapsed().as_micros()).ok();
+            if let Some(peer) = peer {
                 info.address = IpAddr::from(peer.address).to_canonical().to_string();
                 info.plain_text = peer.is_plain;
             }
-            nodes.push(*info);
+            nodes.push(info);
         }
-        nodes.extend(self.mesh.founder_rests().then(|| resting(self.mesh.founder())));
+        if self.mesh.founder_rests() {
+            let founder = self.mesh.founder();
+            nodes.push(self.silent(founder, format!("n{}", founder.member()), NodeState::Down));
+        }
         nodes
+    }
+
+    /// The same without the suspect ones.
+    pub(super) async fn known_nodes(&self) -> Vec<NodeInfo> {
+        let mut nodes = self.nodes().await;
+        nodes.retain(|node| node.state != NodeState::Suspect);
+        nodes
+    }
+
+    /// A node that says nothing of itself.
+    fn silent(&self, id: NodeId, name: String, state: NodeState) -> NodeInfo {
+        NodeInfo {
+            id,
+            name,
+            state,
+            answering: false,
+            tree_authority: id == self.mesh.founder(),
+            address: String::new(),
+            plain_text: false,
+            cpus_milli: 0,
+            load_milli: None,
+            processes: 0,
+            kept_objects: 0,
+            memory_bytes_total: 0,
+            memory_bytes_free: 0,
+            rtt_us: None,
+            coordinate_us: [0; 3],
+            traffic: Traffic::default(),
+        }
     }
 
     /// Finds a node by its name or its member's number, without asking it; of two lives the later one.
@@ -110,25 +179,29 @@ impl Overview {
             .or_else(|| latest(&|(node, _)| number == Ok(node.member())))
     }
 
-    /// Lists the processes of all nodes that answer. They are asked one after the other: one that moves meanwhile is listed where it was seen first,
-    /// and looked for if none had it.
+    /// Lists the processes of all nodes that answer. One that moves meanwhile is listed once, and looked for if none had it.
     pub(super) async fn processes(&self) -> Vec<ProcessInfo> {
-        let expected = self.table.all().await;
-        let (mut all, mut listed) = (Vec::new(), BTreeSet::new());
-        for node in self.everyone() {
-            let mut after = 0;
-            for _ in 0..PAGES_MAX {
-                let page = match self.ask(node, &PeerCall::Processes { after }).await {
-                    Ok(PeerReply::Processes(page)) => page,
-                    _ => break,
-                };
-                let Some(last) = page.last() else { break };
-                after = last.pid.get();
-                all.extend(page.into_iter().filter(|process| listed.insert(process.pid)));
-            }
-        }
-        for pid in expected.difference(&listed) {
+        // The table tells of the processes of a silent node only when that counts as dead.
+        let expected = tokio::time::timeout(CALL_DEADLINE, self.table.all()).await;
+        let ask = async |overview: Overview, node| overview.processes_of(node).await;
+        let mut all: Vec<ProcessInfo> = self.of_everyone(ask).await.into_iter().flatten().collect();
+        let mut listed = BTreeSet::new();
+        all.retain(|process| listed.insert(process.pid));
+        for pid in expected.unwrap_or_default().difference(&listed) {
             all.extend(self.explain(*pid).await.map(|found| found.process));
+        }
+        all
+    }
+
+    /// Those of one node, as far as it answers.
+    async fn processes_of(&self, node: NodeId) -> Vec<ProcessInfo> {
+        let mut all: Vec<ProcessInfo> = Vec::new();
+        for _ in 0..PAGES_MAX {
+            let after = all.last().map_or(0, |last| last.pid.get());
+            match self.ask(node, &PeerCall::Processes { after }).await {
+                Ok(PeerReply::Processes(page)) if !page.is_empty() => all.extend(page),
+                _ => break,
+            }
         }
         all
     }
@@ -240,28 +313,6 @@ impl Handler for Overview {
     }
 
     fn handle_peer(&self, _event: &PeerEvent) {}
-}
-
-/// A node that is away, with everybody's files.
-fn resting(id: NodeId) -> NodeInfo {
-    NodeInfo {
-        id,
-        name: format!("n{}", id.member()),
-        state: NodeState::Down,
-        answering: false,
-        tree_authority: true,
-        address: String::new(),
-        plain_text: false,
-        cpus_milli: 0,
-        load_milli: None,
-        processes: 0,
-        kept_objects: 0,
-        memory_bytes_total: 0,
-        memory_bytes_free: 0,
-        rtt_us: None,
-        coordinate_us: [0; 3],
-        traffic: Traffic::default(),
-    }
 }
 
 /// Hands local events on.

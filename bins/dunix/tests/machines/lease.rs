@@ -41,6 +41,8 @@ fn programs_stand_still_before_their_hanging_node_counts_as_dead() {
     assert!(computes(program));
 
     two.signal_daemon(Signal::STOP);
+    let listed = one.command(&["ps"]).output().expect("nsenter runs");
+    assert!(String::from_utf8_lossy(&listed.stderr).contains("n2 does not answer"), "{listed:?}");
     assert_eq!(run.wait().expect("wait").code(), Some(128 + 9));
     let goes_on = computes(program);
     two.signal_daemon(Signal::CONT);
