@@ -367,8 +367,9 @@ impl Truths {
         if let Some(there) =
             truth.kin.waited_at.replace(here).filter(|_| truth.life == Life::Reaped)
         {
-            // Its node had not heard of that when the parent's was lost, and gave it to a subreaper.
-            return self.excuses.push((format!("{} is waited for twice", found.pid), [there; 3]));
+            // Its node had not heard of that when it lost the parent's, and gave it to a subreaper.
+            let what = format!("{} is waited for twice", found.pid);
+            return self.excuses.push((what, [there, here, here]));
         }
         let former = truth.parent.filter(|former| *former != parent && self.has_cuts);
         if let Some(former) = former {
