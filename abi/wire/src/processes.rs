@@ -46,7 +46,8 @@ pub use record::{
 pub use refusal::Refusal;
 pub use relay::{BorneKind, BorneMessage, Settled, Stage, StreamHeader, StreamOpening};
 pub use table::{
-    Answer, MemberState, ProcMessage, ProcessBody, ReturnTo, Sender, SignalInfo, SignalRequest,
+    Answer, MemberState, ProcMessage, ProcessBody, ReturnTo, Sender, SignalAsker, SignalInfo,
+    SignalRequest,
 };
 
 pub use taking::{Asker, TakeWish};

@@ -38,11 +38,7 @@ impl ProcTable {
             let sender =
                 Sender { pid: Some(parent), uid, euid: uid, is_privileged: true, sid: None };
             let request = SignalRequest { signal, info: SignalInfo::User, sender };
-            self.send_process(
-                pid,
-                None,
-                ProcessBody::Signal { request, thread: None, reply: None },
-            );
+            self.send_process(pid, None, ProcessBody::signal(request));
         }
         self.finish();
     }

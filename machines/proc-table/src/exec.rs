@@ -97,7 +97,7 @@ impl ProcTable {
         let mut held = core::mem::take(&mut process.held);
         if let Stops::Later { waiting: Some(request), .. } = process.stops {
             // It came before all that was held.
-            held.insert(0, Held::Body(ProcessBody::Signal { request, thread: None, reply: None }));
+            held.insert(0, Held::Body(ProcessBody::signal(request)));
         }
         let watchers = core::mem::take(&mut process.watchers);
         let tombstone = Tombstone {
@@ -131,8 +131,7 @@ impl ProcTable {
             }
             // The host stopped what waited for its exec; the new image is to stop.
             Held::Stopped(_) => {
-                let request = SignalRequest::of_fabric(SIGSTOP);
-                let body = ProcessBody::Signal { request, thread: None, reply: None };
+                let body = ProcessBody::signal(SignalRequest::of_fabric(SIGSTOP));
                 ProcMessage::ToProcess { pid, hops: 1, body }
             }
             Held::Continued | Held::Struck(_) => return,
@@ -225,6 +224,7 @@ impl ProcTable {
         let sound = record.children.len() <= CHILDREN_MAX
             && record.reapers.len() <= REAPERS_MAX
             && record.serials.len() <= SERIALS_MAX
+            && record.served.len() <= SERIALS_MAX
             && record.lessees.len() <= LESSEES_MAX
             && record.exit_signal <= crate::SIGNAL_MAX
             && record.version < u64::MAX / 2

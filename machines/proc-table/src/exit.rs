@@ -112,7 +112,7 @@ impl ProcTable {
         // What had to wait for it is a zombie's business now: somebody may wait for the answer.
         for held in held {
             match held {
-                Held::Body(ProcessBody::Signal { reply: None, .. }) => {}
+                Held::Body(ProcessBody::Signal { asker, .. }) if asker.reply().is_none() => {}
                 Held::Body(body) => self.send_process(pid, None, body),
                 _ => {}
             }
@@ -287,7 +287,7 @@ impl ProcTable {
         let sender = Sender { pid: None, uid, euid: 0, is_privileged: true, sid: None };
         let request = SignalRequest { signal, info, sender };
         // A queue that is full loses a SIGCHLD as the kernel's would; the wait finds the child.
-        let _ = self.deliver_signal(parent, None, &request);
+        let _ = self.deliver_signal(parent, &request);
     }
 
     /// The launcher's side of a root's news.

@@ -284,7 +284,7 @@ impl ProcTable {
             }
             return Ok(());
         }
-        if process.take_serial(serial) { self.deliver_signal(pid, None, request) } else { Ok(()) }
+        if process.take_serial(serial) { self.deliver_signal(pid, request) } else { Ok(()) }
     }
 
     pub(crate) fn handle_members_signalled(

@@ -6,14 +6,14 @@ use crate::{
     Effect, HostTarget, KillTarget, ProcTable, SIGCONT, SIGKILL, SIGNAL_MAX, SIGSTOP, Token,
     limits,
     operation::Then,
-    process::{Held, Process, Stops},
+    process::{Held, Process, Stops, take_serial},
 };
 use alloc::boxed::Box;
 use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{
-    Answer, Credentials, Errno, ProcMessage, ProcessBody, ReturnTo, Sender, SignalInfo,
-    SignalRequest, table::EVERYBODY,
+    Answer, Credentials, Errno, ProcMessage, ProcessBody, ReturnTo, Sender, SignalAsker,
+    SignalInfo, SignalRequest, table::EVERYBODY,
 };
 
 impl ProcTable {
@@ -119,7 +119,8 @@ impl ProcTable {
         // Behind the word that it has been waited for.
         let reaped = self.reaped.iter().find(|it| it.pid == pid && self.is_live(it.node));
         let hint = hint.or(reaped.map(|it| it.node));
-        self.send_process(pid, hint, ProcessBody::Signal { request, thread, reply });
+        let asker = reply.map_or(SignalAsker::Nobody, SignalAsker::Waits);
+        self.send_process(pid, hint, ProcessBody::Signal { request, thread, asker });
     }
 
     /// Where a process believes its child to be.
@@ -140,13 +141,11 @@ impl ProcTable {
         pid: Pid,
         thread: Option<Pid>,
         request: &SignalRequest,
-        reply: Option<ReturnTo>,
+        asker: SignalAsker,
     ) {
-        if reply.is_some_and(|asker| !self.operations.serve(asker)) {
-            return;
-        }
-        let next = self.effects.len();
-        let result = self.deliver_signal(pid, thread, request).map(|()| Answer::Done);
+        let (next, reply) = (self.effects.len(), asker.reply());
+        let delivered = self.deliver_once(pid, thread, request, asker.operation());
+        let result = delivered.map(|()| Answer::Done);
         match (self.effects.get_mut(next), reply) {
             (Some(Effect::Signal { awaited_by, .. }), _) if needs_room(request) => {
                 *awaited_by = reply;
@@ -163,16 +162,26 @@ impl ProcTable {
         self.finish();
     }
 
-    /// Gives a signal to a process or a thread that is here, if the sender may.
+    /// Gives a signal that is never repeated to a process, as [`ProcTable::deliver_once`].
+    pub(crate) fn deliver_signal(
+        &mut self,
+        pid: Pid,
+        request: &SignalRequest,
+    ) -> Result<(), Errno> {
+        self.deliver_once(pid, None, request, None)
+    }
+
+    /// Gives a signal to a process or a thread that is here, if the sender may and it has not had that of this operation.
     ///
     /// # Errors
     /// `EINVAL` for a number that a peer made up, `EPERM`, `ESRCH` for a thread that is not its,
     /// `EAGAIN` if too many are held.
-    pub(crate) fn deliver_signal(
+    fn deliver_once(
         &mut self,
         pid: Pid,
         thread: Option<Pid>,
         request: &SignalRequest,
+        operation: Option<ReturnTo>,
     ) -> Result<(), Errno> {
         let process = self.processes.get_mut(&pid).ok_or(Errno::SRCH)?;
         check_permission((pid, process), request)?;
@@ -186,7 +195,10 @@ impl ProcTable {
         }
         let is_in_between = process.is_in_between() && !process.has_at_once(pid, &request.sender);
         if is_in_between || process.waits_for_its_stop(request.signal) {
-            return self.hold_signal(pid, whom, request);
+            return self.hold_signal(pid, whom, request, operation);
+        }
+        if operation.is_some_and(|operation| !take_serial(&mut process.served, operation)) {
+            return Ok(());
         }
         if let Stops::Later { waiting, was_continued } = &mut process.stops {
             match request.signal {
@@ -235,7 +247,7 @@ impl ProcTable {
         let stops = self.processes.get_mut(&pid).map(|process| core::mem::take(&mut process.stops));
         if let Some(Stops::Later { waiting: Some(request), .. }) = stops {
             // Its sender was permitted to; the process may have ended since.
-            let _ = self.deliver_signal(pid, None, &request);
+            let _ = self.deliver_signal(pid, &request);
         }
         self.finish();
     }
@@ -245,6 +257,7 @@ impl ProcTable {
         pid: Pid,
         thread: Option<Pid>,
         request: &SignalRequest,
+        operation: Option<ReturnTo>,
     ) -> Result<(), Errno> {
         let process = self.processes.get_mut(&pid).ok_or(Errno::SRCH)?;
         let signals = process.held.iter().filter(|held| is_signal(held)).count();
@@ -254,7 +267,8 @@ impl ProcTable {
         // It is permitted already, whatever users the next image has: the fabric forwards it, and a
         // thread that does not come along leaves it to the process.
         let thread = thread.filter(|_| process.keeps_threads());
-        let body = ProcessBody::Signal { request: *request, thread, reply: None };
+        let asker = operation.map_or(SignalAsker::Nobody, SignalAsker::Answered);
+        let body = ProcessBody::Signal { request: *request, thread, asker };
         self.hold_or_strike(pid, Held::Body(body), request);
         Ok(())
     }

@@ -18,8 +18,6 @@ pub const WATCHERS_MAX: usize = 4096;
 pub const OPERATION_WAIT: Duration = Duration::from_secs(5);
 /// How much longer it waits, which is enough for a death to be found and settled; then it answers as if what it asked about were gone (`ESRCH`).
 pub const OVERDUE_WAIT: Duration = Duration::from_secs(10);
-/// Of so many signals a node remembers who has asked for them; an earlier one that is asked for again is delivered twice.
-pub const SERVED_MAX: usize = 128;
 /// Most signals held for a process that starts or leaves; further ones are refused with `EAGAIN`.
 pub const HELD_MAX: usize = 1024;
 /// Most messages parked for the owner of an unknown block; further ones are undeliverable.

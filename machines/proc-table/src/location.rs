@@ -8,7 +8,7 @@ use crate::{
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{
-    Answer, Errno, ProcMessage, ProcessBody, ReturnTo,
+    Answer, Errno, ProcMessage, ProcessBody, ReturnTo, SignalAsker,
     table::{ChildChange, HOPS_MAX, Question},
 };
 
@@ -36,12 +36,6 @@ impl ProcTable {
                 return self.hold_body(pid, body);
             }
             return self.handle_body(pid, body);
-        }
-        // It has had it here, and the answer has crossed the repetition.
-        if let ProcessBody::Signal { reply: Some(asker), .. } = body
-            && self.operations.has_served(asker)
-        {
-            return;
         }
         let message = ProcMessage::ToProcess { pid, hops: hops.saturating_add(1), body };
         if hops >= HOPS_MAX {
@@ -91,8 +85,8 @@ impl ProcTable {
         let may_be_new =
             |thread| self.processes.get(&pid).is_some_and(|it| it.may_have_made(pid, thread));
         match body {
-            ProcessBody::Signal { request, thread, reply } if !thread.is_some_and(may_be_new) => {
-                self.handle_signal(pid, thread, &request, reply)
+            ProcessBody::Signal { request, thread, asker } if !thread.is_some_and(may_be_new) => {
+                self.handle_signal(pid, thread, &request, asker)
             }
             ProcessBody::Ask { .. } => self.handle_body(pid, body),
             // Its exec has begun.
@@ -113,8 +107,8 @@ impl ProcTable {
 
     pub(crate) fn handle_body(&mut self, pid: Pid, body: ProcessBody) {
         match body {
-            ProcessBody::Signal { request, thread, reply } => {
-                self.handle_signal(pid, thread, &request, reply)
+            ProcessBody::Signal { request, thread, asker } => {
+                self.handle_signal(pid, thread, &request, asker)
             }
             ProcessBody::ChildChanged { child, node, version, change } => {
                 self.handle_child_changed(pid, child, node, version, change);
@@ -190,7 +184,7 @@ impl ProcTable {
 
     fn undeliverable_body(&mut self, pid: Pid, body: ProcessBody) {
         match body {
-            ProcessBody::Signal { reply: Some(reply), .. } => {
+            ProcessBody::Signal { asker: SignalAsker::Waits(reply), .. } => {
                 // A number that is still held is a zombie's.
                 let is_held = matches!(self.numbers.place(pid), Place::Lost { claimed: true });
                 let result = if is_held { Ok(Answer::Done) } else { Err(Errno::SRCH) };
@@ -205,7 +199,7 @@ impl ProcTable {
             ProcessBody::Bequest { children, above } => self.pass_on(children, &above, None),
             ProcessBody::Adopt { child, entry } => self.disown(pid, child, entry.node, false),
             ProcessBody::Taken { parent, node } => self.tell_burial(pid, (parent, node)),
-            ProcessBody::Signal { reply: None, .. } => self.note(Note::Undeliverable { pid }),
+            ProcessBody::Signal { .. } => self.note(Note::Undeliverable { pid }),
             ProcessBody::ParentChanged { .. }
             | ProcessBody::ParentGone { .. }
             | ProcessBody::Disowned { .. }

@@ -299,7 +299,7 @@ fn for_move(held: Held) -> Option<HeldForMove> {
         // The host stopped what it was frozen in; at the target it is to stop again.
         Held::Stopped(_) => {
             let request = SignalRequest::of_fabric(SIGSTOP);
-            let body = ProcessBody::Signal { request, thread: None, reply: None };
+            let body = ProcessBody::signal(request);
             Some(HeldForMove::Body(body))
         }
         Held::Continued => None,

@@ -4,13 +4,10 @@
 //! open --no reply in time--> overdue --a node has died since it was opened, and that is settled--> asked again
 //! ```
 //! The request may have gone to a node that had died without a word, as the leaser of a number, while whom it is for lives. Or it has only
-//! waited for that node's word, and now arrives twice: of a signal the second is dropped.
+//! waited for that node's word, and now arrives twice: a process remembers which signals it has had, wherever it goes.
 
 use crate::{Effect, ProcTable, Token, limits};
-use alloc::{
-    collections::{BTreeMap, VecDeque},
-    vec::Vec,
-};
+use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
 use dunix_ids::Pid;
 use dunix_wire::processes::{Answer, Errno, ProcMessage, ProcessBody, ReturnTo};
@@ -53,8 +50,6 @@ pub(crate) struct Operations {
     open: BTreeMap<u64, Operation>,
     overdue: BTreeMap<u64, Operation>,
     next: u64,
-    /// The last ones of any node whose signals were delivered here.
-    served: VecDeque<ReturnTo>,
 }
 
 impl Operations {
@@ -65,20 +60,6 @@ impl Operations {
 
     pub(crate) fn len(&self) -> usize {
         self.open.len() + self.overdue.len()
-    }
-
-    /// Notes that an operation's signal is delivered; false if it has been.
-    pub(crate) fn serve(&mut self, asker: ReturnTo) -> bool {
-        if self.has_served(asker) {
-            return false;
-        }
-        self.served.push_front(asker);
-        self.served.truncate(limits::SERVED_MAX);
-        true
-    }
-
-    pub(crate) fn has_served(&self, asker: ReturnTo) -> bool {
-        self.served.contains(&asker)
     }
 
     /// A death has been settled.
@@ -184,7 +165,8 @@ fn take_due(all: &mut BTreeMap<u64, Operation>, now: Duration) -> Option<(u64, O
 fn reply_of(message: &ProcMessage) -> Option<ReturnTo> {
     use {ProcMessage as M, ProcessBody as B};
     match *message {
-        M::ToProcess { body: B::Signal { reply, .. }, .. } | M::SignalGroup { reply, .. } => reply,
+        M::ToProcess { body: B::Signal { asker, .. }, .. } => asker.reply(),
+        M::SignalGroup { reply, .. } => reply,
         M::ToProcess { body: B::Ask { reply, .. } | B::Regroup { reply, .. }, .. }
         | M::MayJoin { reply, .. }
         | M::MayLead { reply, .. }

@@ -9,8 +9,8 @@ use alloc::{
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_wire::processes::{
-    Child, Credentials, ExitStatus, MemberState, ParentLink, ProcessBody, ProcessRecord, RunState,
-    Rusage, Sender, SignalRequest, SignalSerial, record,
+    Child, Credentials, ExitStatus, MemberState, ParentLink, ProcessBody, ProcessRecord, ReturnTo,
+    RunState, Rusage, Sender, SignalRequest, SignalSerial, record,
 };
 
 /// What arrived for a process that has no host process yet or is leaving.
@@ -96,6 +96,8 @@ pub(crate) struct Process {
     /// What it used on the nodes that it was on before.
     pub(crate) used: Rusage,
     pub(crate) serials: Vec<SignalSerial>,
+    /// The last operations whose signals it has had.
+    pub(crate) served: Vec<ReturnTo>,
     pub(crate) comm: String,
 
     /// Never [`RunState::Leaving`]; see `leaving`.
@@ -151,6 +153,7 @@ impl Process {
             children: BTreeMap::new(),
             children_rusage: Rusage::default(),
             serials: self.serials.clone(),
+            served: Vec::new(),
             comm: self.comm.clone(),
             ..Process::blank(self.pgid)
         }
@@ -176,6 +179,7 @@ impl Process {
             children_rusage: Rusage::default(),
             used: Rusage::default(),
             serials: Vec::new(),
+            served: Vec::new(),
             comm: String::new(),
             state: RunState::Starting,
             leaving: None,
@@ -216,6 +220,7 @@ impl Process {
             children: self.children.iter().map(|(pid, child)| (*pid, child.clone())).collect(),
             children_rusage: self.children_rusage,
             serials: self.serials.clone(),
+            served: self.served.clone(),
             comm: self.comm.clone(),
             started_seconds: self.started_seconds,
             has_execed: self.has_execed,
@@ -246,6 +251,7 @@ impl Process {
             children: record.children.into_iter().collect(),
             children_rusage: record.children_rusage,
             serials: record.serials,
+            served: record.served,
             comm: record.comm,
             started_seconds: record.started_seconds,
             has_execed: record.has_execed,
@@ -327,7 +333,7 @@ impl Process {
 }
 
 /// Notes a serial among the newest ones; returns false if it is there already.
-pub(crate) fn take_serial(serials: &mut Vec<SignalSerial>, serial: SignalSerial) -> bool {
+pub(crate) fn take_serial<T: PartialEq>(serials: &mut Vec<T>, serial: T) -> bool {
     if serials.contains(&serial) {
         return false;
     }

@@ -177,6 +177,7 @@ impl ProcTable {
             }
         }
         process.serials.clone_from(&self.serials_to_all);
+        process.served.clear();
         process.comm = crate::fork::cut_comm(process.comm);
         process.threads = threads.iter().copied().collect();
         if is_root {

@@ -5,7 +5,7 @@ use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_proc_table::{ProcTable, RootSpec, SIGCHLD, TableConfig};
 use dunix_wire::processes::{
     Answer, Child, ChildState, Errno, ExitStatus, MemberState, ProcMessage, ProcessBody,
-    ProcessRecord, ReturnTo, Rusage, Sender, SignalInfo, SignalRequest, SignalSerial,
+    ProcessRecord, ReturnTo, Rusage, Sender, SignalAsker, SignalInfo, SignalRequest, SignalSerial,
     table::{ChildChange, HeldForMove, Question},
 };
 use proptest::prelude::*;
@@ -75,10 +75,18 @@ fn child() -> impl Strategy<Value = Child> {
     )
 }
 
+fn asker() -> impl Strategy<Value = SignalAsker> {
+    prop_oneof![
+        Just(SignalAsker::Nobody),
+        return_to().prop_map(SignalAsker::Waits),
+        return_to().prop_map(SignalAsker::Answered),
+    ]
+}
+
 fn body() -> impl Strategy<Value = ProcessBody> {
     prop_oneof![
-        (request(), proptest::option::of(pid()), proptest::option::of(return_to()))
-            .prop_map(|(request, thread, reply)| ProcessBody::Signal { request, thread, reply }),
+        (request(), proptest::option::of(pid()), asker())
+            .prop_map(|(request, thread, asker)| ProcessBody::Signal { request, thread, asker }),
         (pid(), node(), version(), change()).prop_map(|(child, node, version, change)| {
             ProcessBody::ChildChanged { child, node, version, change }
         }),

@@ -6,7 +6,8 @@ use dunix_proc_table::{
     Effect, KillTarget, ProcTable, RootSpec, SIGCONT, SIGSTOP, TableConfig, Token,
 };
 use dunix_wire::processes::{
-    ProcMessage, ProcessBody, ProcessRecord, Refusal, Rusage, SignalInfo, table::HeldForMove,
+    ProcMessage, ProcessBody, ProcessRecord, Refusal, ReturnTo, Rusage, SignalAsker, SignalInfo,
+    SignalRequest, table::HeldForMove,
 };
 
 const NOW: Duration = Duration::ZERO;
@@ -35,6 +36,16 @@ fn moved() -> (ProcTable, Pid) {
     (target, pid)
 }
 
+/// Ends a move: the target gets what the source has held.
+fn hand_over(source: &mut ProcTable, target: &mut ProcTable, pid: Pid) {
+    assert!(source.commit_move(pid) && source.departed(NOW, pid));
+    while let Some(effect) = source.poll_effect() {
+        if let Effect::Send { message: message @ ProcMessage::HandedOver { .. }, .. } = effect {
+            target.handle_message(NOW, NodeId(2), message);
+        }
+    }
+}
+
 /// Its parent hears nothing of the host's continuation and stop, and a SIGCONT comes after these, at whichever node.
 #[test]
 fn who_is_stopped_moves_so() {
@@ -56,12 +67,7 @@ fn who_is_stopped_moves_so() {
     let record = source.begin_move(NOW, pid, NodeId(1), Rusage::default()).expect("it is roused");
     target.adopt_moving(NOW, NodeId(2), vec![record]).expect("nobody else has its number");
     target.bind_host(NOW, pid, 200).expect("it is free");
-    assert!(source.commit_move(pid) && source.departed(NOW, pid));
-    while let Some(effect) = source.poll_effect() {
-        if let Effect::Send { message: message @ ProcMessage::HandedOver { .. }, .. } = effect {
-            target.handle_message(NOW, NodeId(2), message);
-        }
-    }
+    hand_over(&mut source, &mut target, pid);
     assert_eq!(reached(&mut target), []);
     assert!(target.stop_again(pid));
     target.stopped(NOW, pid, SIGSTOP);
@@ -138,6 +144,32 @@ fn stops_wait_for_the_shim() {
     let held = core::iter::from_fn(|| source.poll_effect()).find_map(handed_over);
     let signals: Vec<u8> = held.into_iter().flatten().filter_map(signal).collect();
     assert_eq!(signals, [SIGSTOP, SIGCONT]);
+}
+
+/// Its sender repeats it after a death, for the answer may have been lost. `is_held`: the first one finds the process frozen.
+#[test]
+fn a_repeated_signal_comes_once_wherever_its_receiver_is() {
+    for is_held in [false, true] {
+        let (mut source, mut target) = (table(2), table(1));
+        let pid = source.spawn_root(NOW, RootSpec::default()).expect("the first");
+        source.bind_host(NOW, pid, 100).expect("it starts");
+        let signal = |table: &mut ProcTable, from| {
+            let asker = SignalAsker::Waits(ReturnTo { node: NodeId(1), token: 7 });
+            let request = SignalRequest::of_fabric(SIGUSR1);
+            let body = ProcessBody::Signal { request, thread: None, asker };
+            table.handle_message(NOW, NodeId(from), ProcMessage::ToProcess { pid, hops: 1, body });
+            reached(table)
+        };
+        let mut had = if is_held { Vec::new() } else { signal(&mut source, 1) };
+        let record = source.begin_move(NOW, pid, NodeId(1), Rusage::default()).expect("it runs");
+        had.extend(signal(&mut source, 1));
+        target.adopt_moving(NOW, NodeId(2), vec![record]).expect("nobody else has its number");
+        target.bind_host(NOW, pid, 200).expect("it is free");
+        hand_over(&mut source, &mut target, pid);
+        had.extend(reached(&mut target));
+        assert_eq!(had, [SIGUSR1]);
+        assert_eq!(signal(&mut target, 2), []);
+    }
 }
 
 /// Processes that share memory live at one node: if one of them cannot live here, none does.

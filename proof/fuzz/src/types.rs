@@ -62,7 +62,7 @@ decodable! {
         RangePolicy ThreadImage SignalImage Timers Running PosixTimer
     }
     wire::processes::table: {
-        ReturnTo Answer Sender SignalInfo SignalRequest ProcessBody HeldForMove ChildChange Question
+        ReturnTo Answer Sender SignalAsker SignalInfo SignalRequest ProcessBody HeldForMove ChildChange Question
         MemberState ProcMessage
     }
     wire::processes::taking: { Asker TakeWish }

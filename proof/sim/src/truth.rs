@@ -447,7 +447,7 @@ impl Truths {
         let received = &mut self.process(pid).received;
         let count = received.len();
         if let Some(before) = received.insert(value, count) {
-            // One to a group is repeated if the home has died, and a process remembers only so many.
+            // One is repeated if a node has died, and a process remembers only so many.
             assert!(!is_calm && count - before > SERIALS_MAX, "{pid} had signal {value} twice");
         }
     }

@@ -203,7 +203,7 @@ fn seeds_that_failed() {
     // A thread was taken for lost with a node that it had left, and its leaser's successor heard that first.
     let _ = run(87, Plan { crashes: 4, rare: true, ..slow });
     // A repeated signal followed its receiver from the node that had delivered it.
-    let _ = run(11, Plan { crashes: 4, rare: true, ..slow });
+    let _ = run(1128, Plan { nodes: 8, active: 8, cuts: 3, crashes: 3, rare: true, ..slow });
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! What is known of one process, in the form in which it travels.
 
+use super::ReturnTo;
 use alloc::{string::String, vec::Vec};
 use core::time::Duration;
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub const CHILDREN_MAX: usize = 32768;
 /// Most subreapers above a process that it knows. If all of them end before it hears of the next, its children are nobody's.
 pub const REAPERS_MAX: usize = 8;
-/// Most signal serials that a process remembers (see [`SignalSerial`]).
+/// Most signal serials that a process remembers (see [`SignalSerial`]), and as many [operations](super::SignalAsker).
 pub const SERIALS_MAX: usize = 64;
 /// Most lessees that a record names.
 pub const LESSEES_MAX: usize = 16;
@@ -187,6 +188,8 @@ pub struct ProcessRecord {
     pub children_rusage: Rusage,
     /// Group signals that it has had.
     pub serials: Vec<SignalSerial>,
+    /// The operations whose signals to itself it has had.
+    pub served: Vec<ReturnTo>,
     pub comm: String,
     /// When it was made, in seconds since the epoch.
     pub started_seconds: u64,

@@ -30,6 +30,33 @@ pub struct ReturnTo {
     pub token: u64,
 }
 
+/// The operation that a signal to one process is of. It may be repeated after a death, and the process knows it again by this.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum SignalAsker {
+    /// It is not repeated.
+    Nobody,
+    Waits(ReturnTo),
+    /// By a node that has held the signal for the process.
+    Answered(ReturnTo),
+}
+
+impl SignalAsker {
+    /// Where the outcome goes.
+    #[must_use]
+    pub fn reply(self) -> Option<ReturnTo> {
+        if let SignalAsker::Waits(reply) = self { Some(reply) } else { None }
+    }
+
+    /// The operation, whether it is answered or not.
+    #[must_use]
+    pub fn operation(self) -> Option<ReturnTo> {
+        match self {
+            SignalAsker::Nobody => None,
+            SignalAsker::Waits(operation) | SignalAsker::Answered(operation) => Some(operation),
+        }
+    }
+}
+
 /// What an asynchronous operation yields.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Answer {
@@ -90,7 +117,7 @@ impl SignalRequest {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ProcessBody {
     /// A signal for the process, or for one of its threads.
-    Signal { request: SignalRequest, thread: Option<Pid>, reply: Option<ReturnTo> },
+    Signal { request: SignalRequest, thread: Option<Pid>, asker: SignalAsker },
     /// To a parent: a child changed.
     ChildChanged { child: Pid, node: NodeId, version: u64, change: ChildChange },
     /// To a child: its parent moved or changed group or session. `reapers`: the subreapers above the child, the nearest first.
@@ -117,6 +144,14 @@ pub enum ProcessBody {
     Regroup { sid: Pid, pgid: Pid, reply: ReturnTo },
     /// A question about the process.
     Ask { question: Question, reply: ReturnTo },
+}
+
+impl ProcessBody {
+    /// A signal for the process as a whole, whose outcome nobody asks for.
+    #[must_use]
+    pub fn signal(request: SignalRequest) -> ProcessBody {
+        ProcessBody::Signal { request, thread: None, asker: SignalAsker::Nobody }
+    }
 }
 
 /// What came for a process while it moved.

@@ -394,6 +394,7 @@ pub(crate) fn empty_record() -> ProcessRecord {
         children: Vec::new(),
         children_rusage: Rusage::default(),
         serials: Vec::new(),
+        served: Vec::new(),
         started_seconds: crate::host::unix_seconds(),
         has_execed: false,
         threads: Vec::new(),
