@@ -111,7 +111,7 @@ fn handle_relative(
 const FOLDER_BYTES: usize = 32;
 
 /// What follows `/proc` in the path of its folder in which the path at `args[at]`, which begins like this, is looked up, if it needs care then:
-/// nothing, `/self`, or `/PID/fd`.
+/// nothing, `/self`, `/PID` or `/PID/fd`.
 fn folder_in_proc(
     start: [u8; 6],
     args: [u64; 6],
@@ -119,13 +119,13 @@ fn folder_in_proc(
     room: &mut [u8; FOLDER_BYTES],
 ) -> Option<&[u8]> {
     let is_number = proc_path::may_begin_number(start);
-    if is_number
+    if (is_number || start.starts_with(b"fd/"))
         && at != 0
         && host::int_arg(args[0]) >= 0
         && let Some(link) = descriptor::link_of(args[0], room)
         && let Some(folder) = link.strip_prefix(PROCESS_FILES.as_bytes())
     {
-        return folder.ends_with(b"/fd").then_some(folder);
+        return (folder.ends_with(b"/fd") == is_number).then_some(folder);
     }
     let (folder, below): (_, &[u8]) = match start {
         _ if proc_path::may_begin_process(start) => (c"/proc/", b""),
@@ -186,7 +186,7 @@ fn handle_named(
         return Some(answer);
     }
     if has_daemon()
-        && (is_readlink(number) || !thread.process().remote.is_empty())
+        && (is_readlink(number) || is_followed && !thread.process().remote.is_empty())
         && let Some(answer) = with_remote(thread, context, number, path, args, at)
     {
         return Some(answer);

@@ -126,6 +126,7 @@ def names():
             told = [os.access(name, how, effective_ids=True) for how in (os.R_OK, os.W_OK, os.X_OK)]
             os.seteuid(0)
             return told
+        done += [attempt(os.open, name, os.O_NOFOLLOW), os.fstat(os.open(name, os.O_PATH | os.O_NOFOLLOW)).st_mode >> 12]
         return done, [may(*who) for who in ((0, []), (9, []), (NOBODY, [8]), (NOBODY, []))], oct(os.stat('/dev/null').st_mode)
     for fd in os.memfd_create('m'), os.pipe()[1]:
         elsewhere(change)(fd)()
@@ -176,6 +177,7 @@ def theirs():
             while IS_FABRIC and next_node(os.getpid()) == next_node(child): move(os.getpid())
             print(attempt(lambda: act(os.open(f'/proc/{child}/{name}', flags))), flush=True), os._exit(0)
         os.waitpid(asker, 0)
+    opened('', os.O_DIRECTORY, lambda folder: [os.stat(f'fd/{fd}', dir_fd=folder).st_mode >> 12 for fd in (memory, read, terminal)])
     opened(f'fd/{write}', os.O_WRONLY, lambda fd: os.write(fd, b'piped'))
     for fd in log, gone, memory, read, 99: opened(f'fd/{fd}', os.O_RDONLY, lambda fd: os.read(fd, 9))
     opened(f'fd/{terminal}', os.O_WRONLY | os.O_NOCTTY, os.isatty)
