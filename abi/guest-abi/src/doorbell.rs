@@ -74,6 +74,7 @@ pub const OP_FROM_HOST: u64 = 18;
 /// `TIOCSPGRP`, `TIOCGSID`, `TIOCSCTTY`, `TIOCNOTTY`), `a3` = its argument by value (a PID of the
 /// fabric for `TIOCSPGRP`), `a4` = `DEAF_*`. Returns the PID for the reading ones, else 0, an errno,
 /// or [`REMOTE_BACKGROUND`]. `TIOCSWINSZ` changes nothing: it returns when the signals that the terminal has raised so far have arrived.
+/// Nor does one that [`sets_attributes`]: it says that the caller has made it.
 pub const OP_TERMINAL: u64 = 19;
 /// Opens the controlling terminal (`/dev/tty`). `a1` = open flags. Returns a descriptor, with
 /// [`OPENED_REMOTE`] added if the terminal lives at another node, or `-ENXIO`.
@@ -560,4 +561,18 @@ pub fn is_connections_option([level, option]: [u64; 2]) -> bool {
 pub fn is_option_of_both([level, option]: [u64; 2]) -> bool {
     const SO_PASSCRED: u64 = 16;
     [level, option] == [SOL_SOCKET, SO_PASSCRED]
+}
+
+/// Whether a request of ioctl_tty(2) is `TCSETS`, `TCSETA` or `TCSETS2`, in one of their three forms.
+#[must_use]
+pub fn sets_attributes(request: u32) -> bool {
+    matches!(request, 0x5402..=0x5404 | 0x5406..=0x5408 | 0x402c_542b..=0x402c_542d)
+}
+
+/// Whether one stops a process in the background (POSIX XBD 11.1.4): those, `TCSBRK`, `TCXONC`, `TCFLSH`, `TIOCSETD`, `TCSBRKP`, `TIOCSBRK`
+/// and `TIOCCBRK`.
+#[must_use]
+pub fn changes_terminal(request: u32) -> bool {
+    sets_attributes(request)
+        || matches!(request, 0x5409..=0x540b | 0x5423 | 0x5425 | 0x5427 | 0x5428)
 }

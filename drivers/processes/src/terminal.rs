@@ -13,7 +13,7 @@ use crate::Processes;
 use crate::call::DoorbellCall;
 use crate::node::{Node, Pending, State};
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_HAS_TERMINAL, SLOT_TOSTOP, SLOT_TRACED};
-use dunix_guest_abi::doorbell::{DEAF_TO_TTIN, DEAF_TO_TTOU};
+use dunix_guest_abi::doorbell::{DEAF_TO_TTIN, DEAF_TO_TTOU, changes_terminal};
 use dunix_ids::{ObjectId, Pid};
 use dunix_linux::Errno;
 use dunix_proc_table::{KillTarget, ProcTable, Token};
@@ -272,17 +272,11 @@ impl Node {
             CallArguments::Read { .. } => Gate::Background,
             _ if job.deaf_to_ttou => Gate::Open,
             CallArguments::Write { .. } if state.tostop => Gate::Background,
-            CallArguments::Ioctl { request, .. } if changes(*request) => Gate::Background,
+            CallArguments::Ioctl { request, .. } if changes_terminal(*request) => Gate::Background,
             CallArguments::Terminal { request: TIOCSPGRP, .. } => Gate::Background,
             _ => Gate::Open,
         }
     }
-}
-
-/// Whether an ioctl changes a terminal so that a background process stops: `TCSETS`, `TCSETSW`,
-/// `TCSETSF`, `TCSBRK`, `TCXONC`, `TCFLSH`, `TCSBRKP`, and the `TCSETS2` family.
-fn changes(request: u32) -> bool {
-    matches!(request, 0x5402..=0x5404 | 0x5409..=0x540b | 0x5425 | 0x402c_542b..=0x402c_542d)
 }
 
 impl State {

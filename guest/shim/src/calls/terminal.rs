@@ -1,6 +1,6 @@
 //! Terminals: requests that name groups, and background reads and writes (POSIX.1 11.1.4).
 
-use super::{Answer, blocking, descriptor, remote};
+use super::{Answer, blocking, descriptor, ids, remote};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::{ring, ring_raw, slot};
@@ -13,19 +13,22 @@ use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_HAS_TERMINAL, SLOT_TOSTOP};
 use dunix_guest_abi::doorbell::{
-    DEAF_TO_TTIN, DEAF_TO_TTOU, OP_BACKGROUND, OP_OPEN_TERMINAL, OP_TERMINAL, OPENED_REMOTE,
-    REMOTE_BACKGROUND,
+    DEAF_TO_TTIN, DEAF_TO_TTOU, OP_BACKGROUND, OP_GETSID, OP_OPEN_TERMINAL, OP_TERMINAL,
+    OPENED_REMOTE, REMOTE_BACKGROUND, changes_terminal, sets_attributes,
 };
-use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_ASYNC, O_NOCTTY, O_NONBLOCK};
+use dunix_shim_core::fcntl::{
+    F_GETFL, F_SETFD, F_SETFL, O_ACCMODE, O_ASYNC, O_NOCTTY, O_NONBLOCK, O_WRONLY,
+};
 use dunix_shim_core::signal::{DEAF, SIGTTIN, SIGTTOU, SigSet};
 use dunix_shim_core::{Errno, nr};
 
-const TCSETS: u64 = 0x5402;
-const TCFLSH: u64 = 0x540b;
+const TCSETA: u32 = 0x5406;
+const TCSETAF: u32 = 0x5408;
 const TIOCSCTTY: u64 = 0x540e;
 const TIOCGPGRP: u64 = 0x540f;
 const TIOCSPGRP: u64 = 0x5410;
 const TIOCSWINSZ: u64 = 0x5414;
+const TIOCGPTN: u64 = 0x8004_5430;
 const TIOCSIG: u64 = 0x4004_5436;
 const TIOCNOTTY: u64 = 0x5422;
 const TIOCGSID: u64 = 0x5429;
@@ -67,14 +70,15 @@ pub(crate) fn ioctl(thread: &Thread, context: &Context, args: [u64; 6]) -> Answe
         TIOCSCTTY | TIOCNOTTY => ring(OP_TERMINAL, [host::fd_arg(fd), request, args[2], 0]).into(),
         FIOSETOWN | SIOCSPGRP => descriptor::socket_owner(true, args).into(),
         FIOGETOWN | SIOCGPGRP => descriptor::socket_owner(false, args).into(),
-        TIOCSWINSZ | TIOCSIG if has_daemon() => raise(thread, context, args),
+        TIOCSWINSZ | TIOCSIG if has_daemon() => and_tell(thread, context, args, TIOCSWINSZ),
         _ => {
-            if (TCSETS..=TCFLSH).contains(&request)
+            if changes_terminal(host::uint_arg(request))
                 && let Some(answer) = stopped_change(thread, context, fd)
             {
                 return answer;
             }
             match request {
+                _ if may_change_tostop(thread, args) => and_tell(thread, context, args, request),
                 _ if !remote::takes(thread, nr::IOCTL, &args) => Answer::PassOn,
                 FIONBIO => set_flag(thread, args, O_NONBLOCK).into(),
                 FIOASYNC => set_flag(thread, args, O_ASYNC).into(),
@@ -84,8 +88,21 @@ pub(crate) fn ioctl(thread: &Thread, context: &Context, args: [u64; 6]) -> Answe
     }
 }
 
-/// A request that signals the foreground group, which has the signal when it returns.
-fn raise(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
+/// Whether a request may change what the daemon knows of `TOSTOP`. The slot has that only of a terminal of this node.
+fn may_change_tostop(thread: &Thread, args: [u64; 6]) -> bool {
+    const TOSTOP: u32 = 0o400;
+    let (request, flags) = (host::uint_arg(args[1]), flags(thread));
+    // `c_lflag`; the words of `struct termio` are short.
+    let at = if (TCSETA..=TCSETAF).contains(&request) { 6 } else { 12 };
+    let differs = |modes: u32| (modes & TOSTOP != 0) != (flags & SLOT_TOSTOP != 0);
+    sets_attributes(request)
+        && flags & SLOT_HAS_TERMINAL != 0
+        && (remote::takes(thread, nr::IOCTL, &args)
+            || guest::read(GuestAddr(args[2]).plus(at)).is_ok_and(differs))
+}
+
+/// Makes a request, and then `told` of the daemon: the foreground group has its signal when it returns, the background its `TOSTOP`.
+fn and_tell(thread: &Thread, context: &Context, args: [u64; 6], told: u64) -> Answer {
     let answer = if remote::takes(thread, nr::IOCTL, &args) {
         remote::execute(thread, context, nr::IOCTL, args)
     } else {
@@ -93,8 +110,8 @@ fn raise(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
         unsafe { blocking(context, nr::IOCTL, args) }
     };
     if matches!(answer, Answer::Return(0)) {
-        // A terminal that is not the fabric's signals none of its groups.
-        let _ = ring(OP_TERMINAL, [host::fd_arg(host::int_arg(args[0])), TIOCSWINSZ, 0, 0]);
+        // A terminal that is not the fabric's concerns none of its groups.
+        let _ = ring(OP_TERMINAL, [host::fd_arg(host::int_arg(args[0])), told, 0, 0]);
     }
     answer
 }
@@ -131,7 +148,7 @@ pub(crate) fn opens_peer(request: u64) -> bool {
     u64::from(host::uint_arg(request)) == TIOCGPTPEER
 }
 
-/// A terminal opened without `O_NOCTTY` becomes the controlling terminal of a leader that has none
+/// A terminal opened for reading and without `O_NOCTTY` becomes the controlling terminal of a leader that has none
 /// (open(2)); the daemon knows who leads.
 pub(crate) fn opened(thread: &Thread, number: u64, args: [u64; 6], fd: i32) {
     let (path, open_flags) = match number {
@@ -139,7 +156,8 @@ pub(crate) fn opened(thread: &Thread, number: u64, args: [u64; 6], fd: i32) {
         nr::OPENAT => (args[1], args[2]),
         _ => return,
     };
-    if open_flags & O_NOCTTY != 0 || !has_daemon() || flags(thread) & SLOT_HAS_TERMINAL != 0 {
+    let may_take = open_flags & O_NOCTTY == 0 && open_flags & O_ACCMODE != O_WRONLY;
+    if !may_take || !has_daemon() || flags(thread) & SLOT_HAS_TERMINAL != 0 {
         return;
     }
     if guest::read::<[u8; 9]>(GuestAddr(path)).is_ok_and(|start| start == *b"/dev/pts/") {
@@ -156,14 +174,23 @@ fn is_background(flags: u32) -> bool {
     flags & (SLOT_HAS_TERMINAL | SLOT_BACKGROUND) == SLOT_HAS_TERMINAL | SLOT_BACKGROUND
 }
 
-/// Whether `fd` is the caller's controlling terminal: only then does it have a session for him.
-fn is_controlling(fd: i32) -> bool {
-    ring(OP_TERMINAL, [host::fd_arg(fd), TIOCGSID, 0, 0]).is_ok()
+/// Whether `fd` is a side of the caller's controlling terminal. A master tells its session to anybody.
+fn is_controlling(thread: &Thread, fd: i32) -> bool {
+    let own = || ids::known(thread, nr::GETSID, [0; 6]).or_else(|| ring(OP_GETSID, [0; 4]).ok());
+    ring(OP_TERMINAL, [host::fd_arg(fd), TIOCGSID, 0, 0]).is_ok_and(|its| Some(its) == own())
+}
+
+/// Whether `fd` is the master of a pseudo-terminal of this node, whose bytes are anybody's to read and write.
+fn is_master(fd: i32) -> bool {
+    let mut number = 0_u32;
+    let args = [host::fd_arg(fd), TIOCGPTN, (&raw mut number) as u64, 0, 0, 0];
+    // SAFETY: a terminal writes one number there.
+    unsafe { host::call(nr::IOCTL, args) }.is_ok()
 }
 
 /// What a read on `fd` must do first, if the caller is in the background of its terminal.
 pub(crate) fn stopped_read(thread: &Thread, context: &Context, fd: i32) -> Option<Answer> {
-    if !is_background(flags(thread)) || !is_controlling(fd) {
+    if !is_background(flags(thread)) || !is_controlling(thread, fd) || is_master(fd) {
         return None;
     }
     if is_deaf(thread, context.mask, SIGTTIN) {
@@ -174,21 +201,19 @@ pub(crate) fn stopped_read(thread: &Thread, context: &Context, fd: i32) -> Optio
 
 /// The same for a write, which stops only with `TOSTOP`.
 pub(crate) fn stopped_write(thread: &Thread, context: &Context, fd: i32) -> Option<Answer> {
-    if flags(thread) & SLOT_TOSTOP == 0 {
-        return None;
-    }
-    stopped_change(thread, context, fd)
+    let stops = flags(thread) & SLOT_TOSTOP != 0 && may_not_change(thread, context, fd);
+    (stops && !is_master(fd)).then(|| stop(thread, SIGTTOU))
 }
 
 /// The same for a change of the terminal, which always stops.
 fn stopped_change(thread: &Thread, context: &Context, fd: i32) -> Option<Answer> {
-    if !is_background(flags(thread))
-        || is_deaf(thread, context.mask, SIGTTOU)
-        || !is_controlling(fd)
-    {
-        return None;
-    }
-    Some(stop(thread, SIGTTOU))
+    may_not_change(thread, context, fd).then(|| stop(thread, SIGTTOU))
+}
+
+fn may_not_change(thread: &Thread, context: &Context, fd: i32) -> bool {
+    is_background(flags(thread))
+        && !is_deaf(thread, context.mask, SIGTTOU)
+        && is_controlling(thread, fd)
 }
 
 /// Whether the signal is blocked or ignored.

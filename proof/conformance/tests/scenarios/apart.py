@@ -1,4 +1,4 @@
-import ctypes, fcntl, os, re, resource, select, signal, socket, struct, subprocess, sys
+import ctypes, fcntl, os, re, resource, select, signal, socket, struct, subprocess, sys, termios
 from nodes import IS_FABRIC, move, next_node
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -202,5 +202,29 @@ def queues():
     errors = [LIBC.sigqueue(child, signal.SIGRTMIN, n) and ctypes.get_errno() for n in range(80)]
     os.write(tell, b'%d' % errors.count(0)), os.waitpid(child, 0)
     print(sorted(set(errors)))
+
+def masters():
+    """POSIX XBD 11.1.4: who is in the background is stopped by his controlling terminal alone, as it is set now, and not by masters (`expect &`)."""
+    def job(own_master, own, moves, told):
+        os.setpgid(0, 0)
+        if moves: move(os.getpid())
+        child, master = os.forkpty()
+        if child == 0: os.write(1, b'x'), os.read(0, 1), os._exit(0)
+        os.write(told, os.read(master, 1)), termios.tcsetattr(master, termios.TCSANOW, termios.tcgetattr(master))
+        os.write(master, b'\n'), os.waitpid(child, 0)
+        os.write(told, os.read(own_master, 1)), os.write(own_master, b'z'), os.write(told, b'done')
+        os.write(own, b'stops')
+    for moves in False, True:
+        (master, slave), (heard, told) = os.openpty(), os.pipe()
+        if (leader := os.fork()) == 0:
+            os.setsid(), fcntl.ioctl(slave, termios.TIOCSCTTY, 0), os.write(slave, b'y')
+            settings = termios.tcgetattr(slave)
+            settings[3] |= termios.TOSTOP
+            termios.tcsetattr(slave, termios.TCSANOW, settings)
+            if (worker := os.fork()) == 0: job(master, slave, moves, told), os._exit(0)
+            stopped_by = os.WSTOPSIG(os.waitpid(worker, os.WUNTRACED)[1])
+            os.kill(worker, signal.SIGKILL), os.waitpid(worker, 0), os._exit(stopped_by)
+        os.close(told)
+        print(os.WEXITSTATUS(os.waitpid(leader, 0)[1]), open(heard, 'rb').read(), flush=True)
 
 globals()[sys.argv[1]]()
