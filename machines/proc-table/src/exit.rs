@@ -34,7 +34,11 @@ impl ProcTable {
     /// The host process stopped.
     pub fn stopped(&mut self, now: Duration, pid: Pid, signal: u8) {
         self.begin(now);
-        self.stop(pid, signal);
+        if self.processes.get(&pid).is_some_and(|process| process.may_not_stop_by(signal)) {
+            self.doubt_stop(pid, signal);
+        } else {
+            self.stop(pid, signal);
+        }
         self.finish();
     }
 
@@ -64,6 +68,7 @@ impl ProcTable {
 
     pub(crate) fn go_on(&mut self, pid: Pid) {
         let Some(process) = self.processes.get_mut(&pid) else { return };
+        process.doubted_stop = None;
         if process.roused.is_some() {
             return;
         }

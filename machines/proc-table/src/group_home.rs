@@ -169,6 +169,7 @@ impl ProcTable {
         let refused = match self.numbers.group(pgid) {
             None => Some(Err(Errno::SRCH)),
             Some(group) if unless_orphaned && group.is_orphaned => Some(Err(Errno::IO)),
+            Some(_) if unless_orphaned && request.signal == 0 => Some(Ok(Answer::Done)),
             // Zombies can be signalled, to no effect.
             Some(group) if group.nodes().is_empty() => Some(Ok(Answer::Done)),
             Some(_) => None,

@@ -38,6 +38,7 @@ mod moving;
 mod node_death;
 mod number;
 mod operation;
+mod orphan_stop;
 mod peers;
 mod process;
 mod query;

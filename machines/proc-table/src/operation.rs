@@ -30,6 +30,8 @@ pub(crate) enum Then {
     Join { pid: Pid, pgid: Pid, asker: ReplyTo },
     /// setsid.
     Lead { pid: Pid, token: Token },
+    /// The host has stopped a process, which is not to be if its group is orphaned.
+    Stop { pid: Pid },
     /// A child was on a node that died: it lives where the answer says, or is lost.
     Confirm { parent: Pid, child: Pid },
 }
@@ -134,6 +136,7 @@ impl ProcTable {
             Then::Tell(token) | Then::Watch(token) => self.reply_now(token, result),
             Then::Join { pid, pgid, asker } => self.conclude_join(pid, pgid, asker, result),
             Then::Confirm { parent, child } => self.conclude_confirm(parent, child, result),
+            Then::Stop { pid } => self.conclude_stop(pid, result),
             Then::Lead { pid, token } => self.conclude_lead(pid, token, result),
         }
     }

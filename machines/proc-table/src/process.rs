@@ -125,6 +125,8 @@ pub(crate) struct Process {
     pub(crate) held: Vec<Held>,
     pub(crate) stops: Stops,
     pub(crate) roused: Option<Roused>,
+    /// The signal by which the host has stopped it, while it is [asked](crate::orphan_stop) whether that counts.
+    pub(crate) doubted_stop: Option<u8>,
     /// They ask anew where it goes.
     pub(crate) watchers: Watchers,
     /// How it ended: of a zombie, or of one whose host process ended while it was leaving.
@@ -196,6 +198,7 @@ impl Process {
             held: Vec::new(),
             stops: Stops::AtOnce,
             roused: None,
+            doubted_stop: None,
             watchers: Watchers::new(),
             end: None,
         }

@@ -303,7 +303,7 @@ pub enum ProcMessage {
         reply: ReturnTo,
     },
     /// To the group's home: signal every member. With `unless_orphaned` an orphaned group is left
-    /// alone and `EIO` answered.
+    /// alone and `EIO` answered; the null signal only asks for that then.
     SignalGroup {
         pgid: Pid,
         request: SignalRequest,

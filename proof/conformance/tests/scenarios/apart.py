@@ -227,4 +227,23 @@ def masters():
         os.close(told)
         print(os.WEXITSTATUS(os.waitpid(leader, 0)[1]), open(heard, 'rb').read(), flush=True)
 
+def suspends():
+    """POSIX XSH 2.4.3: ^Z stops a shell's job with all its processes, but not who leads a terminal himself (`ssh -t host vim`)."""
+    def suspend(moves):
+        if (child := os.fork()) == 0:
+            if moves: move(os.getpid())
+            os.kill(os.getpid(), signal.SIGTSTP), os._exit(0)
+        status = os.waitpid(child, os.WUNTRACED)[1]
+        if os.WIFSTOPPED(status): os.kill(child, signal.SIGCONT), os.waitpid(child, 0)
+        return status
+    for moves in False, True:
+        master, slave = os.openpty()
+        if (leader := os.fork()) == 0:
+            os.setsid(), fcntl.ioctl(slave, termios.TIOCSCTTY, 0), os.kill(0, signal.SIGTSTP)
+            print(suspend(moves), flush=True)
+            if (job := os.fork()) == 0: os.setpgid(0, 0), print(suspend(moves), flush=True), os._exit(0)
+            os.waitpid(job, 0), os._exit(0)
+        print(status := os.waitpid(leader, os.WUNTRACED)[1], flush=True)
+        if status: os.killpg(leader, signal.SIGKILL), os.waitpid(leader, 0)
+
 globals()[sys.argv[1]]()

@@ -114,6 +114,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("names_of_descriptors_mean_their_objects", |lab| apart(lab, "names")),
     Scenario::new("lists_have_all_nodes", |lab| apart(lab, "lists")),
     Scenario::new("masters_stop_nobody", |lab| apart(lab, "masters")),
+    Scenario::new("orphaned_groups_are_not_suspended", |lab| apart(lab, "suspends")),
     Scenario::new("objects_of_others_are_opened", |lab| apart(lab, "theirs")),
     Scenario::new("full_queues_refuse_signals", |lab| apart(lab, "queues")),
     Scenario::new("ports_are_shared", |lab| same(lab, include_str!("ports.py"), "")),
