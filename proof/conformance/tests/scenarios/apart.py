@@ -126,12 +126,14 @@ def names():
             told = [os.access(name, how, effective_ids=True) for how in (os.R_OK, os.W_OK, os.X_OK)]
             os.seteuid(0)
             return told
-        done += [attempt(os.open, name, os.O_NOFOLLOW), os.fstat(os.open(name, os.O_PATH | os.O_NOFOLLOW)).st_mode >> 12]
         return done, [may(*who) for who in ((0, []), (9, []), (NOBODY, [8]), (NOBODY, []))], oct(os.stat('/dev/null').st_mode)
     for fd in os.memfd_create('m'), os.pipe()[1]:
         elsewhere(change)(fd)()
         status = os.fstat(fd)
         print(oct(status.st_mode), status.st_uid, status.st_gid, status.st_size, status.st_mtime, flush=True)
+    # Unless it is not followed.
+    link = f'/dev/fd/{os.pipe()[0]}'
+    elsewhere(lambda _: (attempt(os.open, link, os.O_NOFOLLOW), os.fstat(os.open(link, os.O_PATH | os.O_NOFOLLOW)).st_mode >> 12))(0)()
 
 def lists():
     """proc(5), sock_diag(7): lsof(8), ss(8) and ipcs(1) tell of what a process has at other nodes, and of nothing that carries its bytes."""
