@@ -23,6 +23,7 @@ mod shared;
 
 use crate::line::{Devpts, Side};
 use crate::shared::Shared;
+use dunix_guest_abi::doorbell::sets_attributes;
 use dunix_ids::Pid;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
@@ -50,15 +51,11 @@ pub const TIOCSWINSZ: u64 = 0x5414;
 pub const TIOCNOTTY: u64 = 0x5422;
 /// `ioctl` request: the session.
 pub const TIOCGSID: u64 = 0x5429;
-/// `ioctl` requests that set attributes, among them `TOSTOP`: `TCSETS`, `TCSETSW`, `TCSETSF`, the
-/// old `TCSETA` family and the `TCSETS2` family.
-pub const ATTRIBUTE_REQUESTS: [u64; 9] =
-    [0x5402, 0x5403, 0x5404, 0x5406, 0x5407, 0x5408, 0x402C_542B, 0x402C_542C, 0x402C_542D];
 
 /// One ioctl on a terminal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TerminalCall {
-    /// One of the `TIOC*` requests above, or of [`ATTRIBUTE_REQUESTS`] after the host did it.
+    /// One of the `TIOC*` requests above, or one that [`sets_attributes`] after the host did it.
     pub request: u64,
     /// Its argument, by value.
     pub argument: i32,
@@ -127,7 +124,7 @@ impl Terminals {
         call: TerminalCall,
     ) -> Result<u32, Errno> {
         let (terminal, side) = self.shared.devpts.identify(fd)?;
-        if ATTRIBUTE_REQUESTS.contains(&call.request) {
+        if u32::try_from(call.request).is_ok_and(sets_attributes) {
             self.shared.note_attributes(terminal, line::has_tostop(fd)?);
             return Ok(0);
         }
