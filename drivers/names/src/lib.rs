@@ -41,14 +41,14 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     os::fd::OwnedFd,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tokio::task::{JoinHandle, JoinSet};
 
-/// How long a question to a peer may take.
-const CALL_DEADLINE: Duration = Duration::from_secs(2);
-/// The most ports of other nodes that one node listens on at a time; a connection to a further one is
-/// refused as if nobody listened.
+/// How long a question to a peer may take: longer than it takes to give a node up, which ends it. A connection is refused for want of
+/// an answer, and must not be because a node is slow.
+const CALL_DEADLINE: Duration = Duration::from_secs(30);
+/// The most ports of other nodes that one node listens on at a time; a further one takes the place of that which was wanted longest ago.
 const LED_PORTS_MAX: usize = 1024;
 
 /// How many free ports of this node are tried for one that no other node has.
@@ -107,6 +107,8 @@ pub struct Ports {
 struct Led {
     holder: NodeId,
     task: JoinHandle<()>,
+    /// When somebody here was last about to connect to it.
+    wanted: Instant,
 }
 
 impl Names {
@@ -269,17 +271,30 @@ impl Names {
     async fn lead(&self, address: SocketAddr, holder: NodeId) {
         // The port may have changed hands since.
         self.stop_leading(|at, old| *at == address && old.holder != holder).await;
+        if let Some(excess) = self.excess(address) {
+            self.stop_leading(|at, _| *at == excess).await;
+        }
         let mut led = lock(&self.0.led);
-        if led.contains_key(&address) || led.len() >= LED_PORTS_MAX {
+        if let Some(known) = led.get_mut(&address) {
+            known.wanted = Instant::now();
             return;
         }
         match sockets::listen(address) {
             Ok(listener) => {
                 let task = tokio::spawn(lead::accept(self.clone(), listener, address, holder));
-                led.insert(address, Led { holder, task });
+                led.insert(address, Led { holder, task, wanted: Instant::now() });
             }
             Err(error) => tracing::warn!(%address, %error, "cannot listen in a peer's place"),
         }
+    }
+
+    /// The place that has to be left for an address.
+    fn excess(&self, address: SocketAddr) -> Option<SocketAddr> {
+        let led = lock(&self.0.led);
+        if led.len() < LED_PORTS_MAX || led.contains_key(&address) {
+            return None;
+        }
+        led.iter().min_by_key(|(_, led)| led.wanted).map(|(at, _)| *at)
     }
 
     fn is_led(&self, address: SocketAddr) -> bool {

@@ -4,9 +4,9 @@ use dunix_linux::{sock_diag::SocketDiag, transparent};
 use std::{
     fs::File,
     io::{self, BufRead, BufReader},
-    net::{IpAddr, SocketAddr, UdpSocket},
+    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
     os::fd::AsFd,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::LazyLock,
 };
 use tokio::net::{TcpListener, TcpSocket};
 
@@ -31,6 +31,8 @@ const STATE_LISTEN: &str = "0A";
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = socket_for(address)?;
     socket.set_reuseaddr(true)?;
+    // The mesh may have the same port at its own interface.
+    socket.bind_device(Some(b"lo"))?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
@@ -81,18 +83,19 @@ pub(crate) fn is_bound(kind: Kind, port: u16) -> bool {
 
 /// Tells whether a TCP socket of this node listens where a connection to `address` arrives.
 pub(crate) fn is_listening(address: SocketAddr) -> bool {
-    // Not every kernel can be asked so, and one that cannot says that it finds none. Reading its tables takes much longer.
-    static HAS_FOUND: AtomicBool = AtomicBool::new(false);
-    match SocketDiag::open().map(|diag| diag.finds_listener(address)) {
-        Ok(true) => {
-            HAS_FOUND.store(true, Relaxed);
-            true
-        }
-        Ok(false) if HAS_FOUND.load(Relaxed) => false,
-        _ => is_listed(address),
-    }
+    // Not every kernel can be asked so, and one that cannot says that it finds none.
+    static CAN_BE_ASKED: LazyLock<bool> = LazyLock::new(|| {
+        let Ok(known) = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)) else { return false };
+        known.local_addr().is_ok_and(|known| is_found(known) == Some(true))
+    });
+    CAN_BE_ASKED.then(|| is_found(address)).flatten().unwrap_or_else(|| is_listed(address))
 }
 
+fn is_found(address: SocketAddr) -> Option<bool> {
+    Some(SocketDiag::open().ok()?.finds_listener(address))
+}
+
+/// By the kernel's tables. That takes much longer, and they do not show that a socket is for one interface or for IPv6 only.
 fn is_listed(address: SocketAddr) -> bool {
     let reaches = |(ip, port): (IpAddr, u16)| {
         port == address.port()
@@ -137,7 +140,7 @@ fn parse_ip(hex: &str) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::net::{Ipv4Addr, Ipv6Addr};
+    use std::net::Ipv6Addr;
 
     #[test]
     fn listeners_are_parsed_and_others_skipped() {

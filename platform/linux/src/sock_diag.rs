@@ -64,10 +64,12 @@ impl SocketDiag {
         read(&request.ask(&self.0)?)
     }
 
-    /// Whether the kernel finds a socket of TCP that would accept a connection to an address. One without `CONFIG_INET_DIAG` finds none.
+    /// Whether the kernel finds a socket of TCP that would accept a connection to an address of loopback. One without `CONFIG_INET_DIAG` finds none.
     #[must_use]
     pub fn finds_listener(&self, address: SocketAddr) -> bool {
         const TCP: u8 = 6;
+        /// The number of that interface, in every namespace.
+        const LOOPBACK: u32 = 1;
         let mut own = [0; 16];
         let family = match address {
             SocketAddr::V4(address) => {
@@ -82,7 +84,8 @@ impl SocketDiag {
         // `struct inet_diag_req_v2`, about a connection from nowhere: that is looked up as its first packet would be.
         let mut request = Request::with_flags(BY_FAMILY, libc::NLM_F_REQUEST);
         let head = [family.as_raw().to_ne_bytes()[0], TCP, 0, 0];
-        let (port, peer, interface) = (address.port().to_be_bytes(), [0; 16], [0; 4]);
+        let (port, peer, interface) =
+            (address.port().to_be_bytes(), [0; 16], LOOPBACK.to_ne_bytes());
         let parts: [&[u8]; 9] = [&head, &ANY, &port, &[0; 2], &own, &peer, &interface, &ANY, &ANY];
         request.message.extend(parts.concat());
         let answer = request.ask(&self.0).unwrap_or_default();

@@ -59,7 +59,13 @@ pub(super) fn handle(
                 });
             }
             // Other sockets are the host's business, and so is what the host finds wrong with a call.
-            Ok(None) | Err(_) => call.answer(0),
+            Ok(None) | Err(Errno::BADF | Errno::NOTSOCK | Errno::FAULT | Errno::SRCH) => {
+                call.answer(0)
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot look at a socket: only this node's ports count for it");
+                call.answer(0);
+            }
         },
         _ => return Some(call),
     }

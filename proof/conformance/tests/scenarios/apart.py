@@ -89,6 +89,23 @@ def connections():
     talk(urge, be_urged)
     talk(lambda end, address: attempt(end.sendto, b'x', socket.MSG_FASTOPEN, address), lambda end: end.recv(1))
 
+def listeners():
+    """More of them, one after the other, than a node stands in for at a time; every second is for the interface of loopback only."""
+    (told, telling), (heard, saying) = os.pipe(), os.pipe()
+    def call_all(_):
+        os.close(telling)
+        while port := os.read(told, 9):
+            with socket.socket() as client: os.write(saying, bytes([client.connect_ex(('127.0.0.1', int(port)))]))
+    ended, errors = elsewhere(call_all)(0), set()
+    for turn in range(1200):
+        with socket.socket() as listener:
+            if turn % 2: listener.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b'lo')
+            listener.bind(('127.0.0.1', 0)), listener.listen()
+            os.write(telling, b'%d' % listener.getsockname()[1])
+            errors.add(os.read(heard, 1)[0])
+    os.close(telling)
+    print(ended(), errors)
+
 def rights():
     """What is at another node is not changed by its daemon's rights."""
     NOBODY, GROUP, SO_MARK, IP_TRANSPARENT, RTM_NEWLINK, REQUEST_WITH_ANSWER = 65534, 7, 36, 19, 16, 5

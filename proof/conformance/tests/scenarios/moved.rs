@@ -110,6 +110,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("masters_signal_from_afar", |lab| interrupted(lab, "masters")),
     Scenario::new("numbers_of_ipc_count_everywhere", |lab| apart(lab, "numbers")),
     Scenario::new("connections_end_and_urge", |lab| apart(lab, "connections")),
+    Scenario::new("any_number_of_ports_is_reached", |lab| apart(lab, "listeners")),
     Scenario::new("homes_lend_no_rights", |lab| apart(lab, "rights")),
     Scenario::new("names_of_descriptors_mean_their_objects", |lab| apart(lab, "names")),
     Scenario::new("lists_have_all_nodes", |lab| apart(lab, "lists")),
