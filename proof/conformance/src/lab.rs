@@ -30,9 +30,9 @@ const OPTIONS_VARIABLE: &str = "DUNIX_LAB_OPTIONS";
 
 /// Where labs keep their nodes' logs.
 const LOGS: &str = "/var/lib/dunix";
-/// What a line of a log contains that a lost node may be explained by.
+/// What a line of a log contains that a failure may be explained by.
 const TROUBLE: [&str; 5] = [" WARN ", " ERROR ", "peer is down", "panicked", "dunix:"];
-const TROUBLE_LINES_MAX: usize = 20;
+const TROUBLE_LINES_MAX: usize = 10;
 const LAST_LINES: usize = 5;
 
 static SERIAL: AtomicU32 = AtomicU32::new(0);
@@ -40,6 +40,8 @@ static SERIAL: AtomicU32 = AtomicU32::new(0);
 /// A running lab; dropped, it is taken down, and so it is when the thread ends that has started it.
 pub struct Lab {
     pub name: String,
+    /// How many it was started with.
+    nodes: usize,
     process: Child,
     /// What it writes to standard error, if that is collected.
     said: Option<JoinHandle<String>>,
@@ -110,7 +112,7 @@ impl Lab {
                 String::from_utf8_lossy(&bytes).into_owned()
             })
         });
-        let mut lab = Lab { name, process, said, place: Mutex::new(PLACE.to_owned()) };
+        let mut lab = Lab { name, nodes, process, said, place: Mutex::new(PLACE.to_owned()) };
         let deadline = Instant::now() + START_LIMIT;
         while lab.nodes_up() != nodes {
             if let Ok(Some(status)) = lab.process.try_wait() {
@@ -178,12 +180,12 @@ impl Lab {
         serde_json::from_str(&outcome.stdout).map_err(|error| format!("dunix {what}: {error}"))
     }
 
-    /// Checks that every one of so many nodes is there still.
+    /// Checks that every node is there still.
     ///
     /// # Errors
     /// One is lost; with what the nodes' logs say of it.
-    pub fn check_nodes(&self, nodes: usize) -> Result<(), String> {
-        let asked = Instant::now();
+    pub fn check_nodes(&self) -> Result<(), String> {
+        let (nodes, asked) = (self.nodes, Instant::now());
         let mut up = self.nodes_up();
         // A list has those that answer in time. A busy one does so later, a lost one never.
         while up < nodes && asked.elapsed() < ANSWER_LIMIT {
@@ -193,12 +195,16 @@ impl Lab {
         if up == nodes {
             return Ok(());
         }
-        let logs: Vec<String> = (1..=nodes).map(|node| self.complaints(node)).collect();
-        Err(format!("{up} of {nodes} nodes are left\n{}", logs.join("\n")))
+        Err(format!("{up} of {nodes} nodes are left\n{}", self.complaints()))
     }
 
-    /// What a node's log has of trouble, and its last lines.
-    fn complaints(&self, node: usize) -> String {
+    /// What the nodes' logs have of trouble, and their last lines: for the message of a failure.
+    #[must_use]
+    pub fn complaints(&self) -> String {
+        (1..=self.nodes).map(|node| self.complaints_of(node)).collect::<Vec<_>>().join("\n")
+    }
+
+    fn complaints_of(&self, node: usize) -> String {
         let log = Path::new(LOGS).join(&self.name).join(format!("n{node}.log"));
         let text = match fs::read(&log) {
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
@@ -207,9 +213,9 @@ impl Lab {
         let lines: Vec<&str> = text.lines().collect();
         let is_trouble = |line: &&str| TROUBLE.iter().any(|word| line.contains(word));
         let (early, last) = lines.split_at(lines.len().saturating_sub(LAST_LINES));
-        let trouble = early.iter().copied().filter(is_trouble).take(TROUBLE_LINES_MAX);
-        let shown: Vec<&str> = trouble.chain(last.iter().copied()).collect();
-        format!("n{node}:\n  {}", shown.join("\n  "))
+        let trouble: Vec<&str> = early.iter().copied().filter(is_trouble).collect();
+        let latest = &trouble[trouble.len().saturating_sub(TROUBLE_LINES_MAX)..];
+        format!("n{node}:\n  {}", [latest, last].concat().join("\n  "))
     }
 
     fn nodes_up(&self) -> usize {

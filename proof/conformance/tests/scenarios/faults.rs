@@ -106,7 +106,7 @@ fn a_machine_that_stood_still(_: &Lab) -> Verdict {
     stopped.and(tell_all(Signal::CONT)).map_err(|error| error.to_string())?;
     let since = Instant::now();
     while since.elapsed() < AFTERWARDS {
-        lab.check_nodes(NODES)?;
+        lab.check_nodes()?;
     }
     let outcome = lab.dunix(&["run", "--node", "n3", "true"])?;
     if outcome.status == 0 { Ok(()) } else { Err(format!("{outcome}")) }

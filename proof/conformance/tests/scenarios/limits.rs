@@ -56,7 +56,7 @@ fn memory_of_all_nodes_is_used(_: &Lab) -> Verdict {
             return Err(format!("{outcome}"));
         }
     }
-    lab.check_nodes(3)
+    lab.check_nodes()
 }
 
 /// A move for which there is not enough memory is refused, with both figures, and the process goes on.
@@ -91,7 +91,7 @@ fn memory_runs_out_during_a_move(_: &Lab) -> Verdict {
             return Err(format!("{outcome}; dunix move: {moved}"));
         }
     }
-    lab.check_nodes(2)
+    lab.check_nodes()
 }
 
 /// Waits until the first node has a process with 130 MiB; its PID.

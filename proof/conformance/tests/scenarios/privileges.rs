@@ -348,7 +348,7 @@ fn lies_at_the_doorbell_harm_nobody(_: &Lab) -> Verdict {
     if outcome.status != 0 || counts.len() != 4 || !counts.chunks(2).all(is_many) {
         return Err(outcome.to_string());
     }
-    lab.check_nodes(NODES)?;
+    lab.check_nodes()?;
     match lab.list("ps")?.as_slice() {
         [] => Ok(()),
         left => Err(format!("left: {left:?}")),

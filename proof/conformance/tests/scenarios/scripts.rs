@@ -24,7 +24,8 @@ pub(super) fn same_with(lab: &Lab, script: &str, placements: &[&str]) -> Verdict
     for placement in placements {
         let found = lab.script(placement, script)?;
         if !found.agrees_with(&expected) {
-            return Err(format!("{placement}: {}", found.difference(&expected)));
+            let difference = found.difference(&expected);
+            return Err(format!("{placement}: {difference}\n{}", lab.complaints()));
         }
     }
     Ok(())

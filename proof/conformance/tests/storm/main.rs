@@ -360,7 +360,7 @@ fn under(seed: u64, programs: &Programs, chosen: fn(&Program) -> bool) -> Vec<St
             Ok(found) => wrong.push(format!("{name}: {}", found.difference(expected))),
             Err(error) => wrong.push(format!("{name}: {error}")),
         }
-        if let Err(lost) = lab.check_nodes(NODES) {
+        if let Err(lost) = lab.check_nodes() {
             wrong.push(format!("after {name}: {lost}"));
             break;
         }
@@ -421,6 +421,6 @@ fn calls_by_chance_harm_nobody_else() -> Result<(), String> {
     let lab = Lab::start_storm(NODES, EVERY, 1)?;
     let script = format!("export DUNIX={:?}; {SCRIPT}", dunix_conformance::binary()?);
     let found = in_lab(&lab, &programs.inside, &script, LIMIT)?;
-    lab.check_nodes(NODES)?;
+    lab.check_nodes()?;
     if found.status == 0 { Ok(()) } else { Err(found.to_string()) }
 }
