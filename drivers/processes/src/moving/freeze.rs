@@ -37,6 +37,8 @@ use tokio::task::JoinSet;
 pub(crate) const FREEZE_WAIT: Duration = Duration::from_millis(200);
 /// How long, if one of them only waits for a processor.
 const RUNNABLE_WAIT: Duration = Duration::from_millis(500);
+/// How often they are asked. In between they go on: on a busy machine a thread is late now and then, or the daemon's answer to it.
+const FREEZE_TRIES: u32 = 4;
 /// Pauses after which a process is asked again that has lent its memory, in milliseconds. Its child may
 /// give it back by an exec, by its end or by a death that nobody announces: it is looked at again.
 const LENT_PAUSES_MS: [u64; 7] = [2, 4, 8, 16, 32, 64, 128];
@@ -76,15 +78,17 @@ pub(crate) struct Frozen {
 
 impl Node {
     /// Freezes a process that runs here: its threads park, or after
-    /// [`FREEZE_WAIT`] it goes on and the refusal names the thread that did not. One whose memory a
+    /// [`FREEZE_WAIT`] it goes on; after [`FREEZE_TRIES`] the refusal names the thread that did not. One whose memory a
     /// child made by vfork(2) uses is asked again for a while: it is lent only until the child's exec. So is
     /// one that is just stopping, or [stopping again](super::stopped).
     pub(crate) async fn freeze(self: &Arc<Node>, pid: Pid) -> Result<Frozen, Refusal> {
         self.wait_for_pages(pid).await?;
+        let mut tries = 1;
         for pause in LENT_PAUSES_MS.map(Duration::from_millis) {
             let frozen = async { self.begin_freeze(pid)?.parked().await };
             match frozen.await {
                 Err(Refusal::SharedMemory { .. } | Refusal::Stopped { .. }) => {}
+                Err(Refusal::NotParked { .. }) if tries < FREEZE_TRIES => tries += 1,
                 Err(Refusal::AlreadyMoving) if self.look(|state| state.table.is_stopped(pid)) => {}
                 other => return other,
             }
