@@ -7,7 +7,7 @@ use crate::{
 };
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::Access;
-use dunix_wire::files::{Errno, FileReply, Kind, OpenMode, PAYLOAD_BYTES_MAX};
+use dunix_wire::files::{Errno, FileReply, Kind, OpenMode, PAYLOAD_BYTES_MAX, Recall};
 use std::sync::Arc;
 
 impl<S: Store> State<S> {
@@ -38,7 +38,17 @@ impl<S: Store> State<S> {
         };
         let access = self.holders.opened(ino, node, access);
         self.handles.insert(handle, Handle { node, ino, access });
+        if access == Access::Cached {
+            self.lasting.insert(handle, ino);
+        }
         Ok(access)
+    }
+
+    /// What to recall so that a file is closed, if too many are open and its readers have done.
+    fn take_excess(&mut self) -> Vec<(NodeId, Recall)> {
+        let oldest = (self.open.len() > self.open_max).then(|| self.lasting.pop_first()).flatten();
+        let Some((_, ino)) = oldest else { return Vec::new() };
+        self.holders.readers(ino).into_iter().map(|node| (node, Recall::Attr(ino))).collect()
     }
 
     /// Notes the end of an open. Returns the file if nobody has it open any more and no name leads to it.
@@ -84,7 +94,9 @@ impl<S: Store> Ask<'_, S> {
         let outcome = Outcome::of(FileReply::Opened { handle, cached });
         Ok(match changed {
             Some(changed) => outcome.changing(ino, changed),
-            None => outcome,
+            None => {
+                Outcome { at_once: true, ..outcome.recalling(self.directory.state().take_excess()) }
+            }
         })
     }
 

@@ -36,11 +36,14 @@ use dunix_wire::files::{
 use listing::Listings;
 use nameless::Nameless;
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     io,
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
     time::Instant,
 };
+
+/// The files that a volume has open for nobody take one in so many of the daemon's descriptors.
+const DESCRIPTORS_SHARE: usize = 8;
 
 /// A directory that is served as a volume.
 pub(crate) struct Directory<S: Store> {
@@ -58,6 +61,10 @@ struct State<S: Store> {
     next_handle: u64,
     /// The data of files that somebody has open.
     open: HashMap<Ino, OpenFile<S::File>>,
+    /// Handles that nodes may keep when nobody uses them, unless they were recalled.
+    lasting: BTreeMap<u64, Ino>,
+    /// With more files open, each further open has the oldest of these recalled.
+    open_max: usize,
     nameless: Nameless<S::File>,
     listings: Listings,
 }
@@ -84,6 +91,12 @@ impl<S: Store> Clone for Ask<'_, S> {
 
 impl<S: Store> Copy for Ask<'_, S> {}
 
+/// How many descriptors this process may have (getrlimit(2)).
+fn descriptors_max() -> usize {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
+}
+
 impl<S: Store> Directory<S> {
     /// Serves what a store has.
     ///
@@ -104,6 +117,8 @@ impl<S: Store> Directory<S> {
             handles: HashMap::new(),
             next_handle: 1,
             open: HashMap::new(),
+            lasting: BTreeMap::new(),
+            open_max: descriptors_max() / DESCRIPTORS_SHARE,
             nameless: Nameless::default(),
             listings: Listings::default(),
         };
@@ -142,7 +157,7 @@ impl<S: Store> Directory<S> {
         let is_it = |file: &S::File| self.store.identity(file).is_ok_and(|(found, _)| found == id);
         match path.and_then(|path| self.store.find(&path)) {
             Ok(file) if is_it(&file) => Ok(Arc::new(file)),
-            Err(Errno::EIO) => Err(Errno::EIO),
+            Err(errno @ (Errno::EIO | Errno::EMFILE | Errno::ENFILE | Errno::ENOMEM)) => Err(errno),
             // Somebody else may have put another one there.
             _ => held.ok_or(Errno::ESTALE),
         }
@@ -248,6 +263,7 @@ impl<S: Store> Serve for Directory<S> {
         let mut state = self.state();
         state.handles.get(&handle).filter(|open| open.node == node)?;
         let open = state.handles.remove(&handle)?;
+        state.lasting.remove(&handle);
         state.holders.closed(open.ino, node, open.access);
         // A descriptor of a large file that is no more takes its time to close.
         let closed = state.closed(open.ino);
