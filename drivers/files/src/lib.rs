@@ -469,8 +469,7 @@ impl Files {
     pub async fn end_delegations(&self) {
         let Some(authority) = &self.0.authority else { return };
         for (node, dir) in authority.store.stop_delegating() {
-            let has_told = self.recall_from(node, vec![Recall::Delegation(dir)]).await;
-            authority.store.end_delegation(dir, has_told);
+            self.recall_directory(node, dir).await;
         }
         let claims = authority.claims().close();
         for claim in claims {

@@ -117,6 +117,12 @@ impl Files {
             Ok(mut outcome) => {
                 if from != self.0.me && matches!(request, FileRequest::Mkdir { .. }) {
                     delegate(authority.store.as_ref(), from, &mut outcome);
+                    if let Some((node, dir)) = authority.store.take_excess_delegation() {
+                        let files = self.clone();
+                        self.0
+                            .runtime
+                            .spawn(async move { files.recall_directory(node, dir).await });
+                    }
                 }
                 if from != self.0.me && !only_reads(&request) {
                     outcome.answer.room = Some(authority.room(from));
@@ -135,10 +141,7 @@ impl Files {
             Err(Again::After(node, dir)) => {
                 let files = self.clone();
                 self.0.runtime.spawn(async move {
-                    let has_told = files.recall_from(node, vec![Recall::Delegation(dir)]).await;
-                    if let Some(authority) = &files.0.authority {
-                        authority.store.end_delegation(dir, has_told);
-                    }
+                    files.recall_directory(node, dir).await;
                     files.ask_patiently(Question { from, once, request, payload }, done);
                 });
             }
@@ -230,6 +233,14 @@ impl Files {
                 files.conclude(work(authority), done);
             }
         });
+    }
+
+    /// Makes a directory everybody's again.
+    pub(crate) async fn recall_directory(&self, node: NodeId, dir: Ino) {
+        let has_told = self.recall_from(node, vec![Recall::Delegation(dir)]).await;
+        if let Some(authority) = &self.0.authority {
+            authority.store.end_delegation(dir, has_told);
+        }
     }
 
     /// Makes a file everybody's again. What a node tells later, which does not answer in time, still counts.

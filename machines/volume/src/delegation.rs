@@ -294,6 +294,8 @@ pub struct Delegations {
     granted: BTreeMap<u64, (Ino, NodeId)>,
     /// The first number, by directory.
     firsts: BTreeMap<Ino, u64>,
+    /// The first number of the last one that was found [too many](Delegations::take_excess).
+    excess: u64,
     /// No further ones are granted.
     is_closed: bool,
 }
@@ -320,6 +322,16 @@ impl Delegations {
         self.granted.insert(first.0, (root, node));
         self.firsts.insert(root, first.0);
         true
+    }
+
+    /// Returns the oldest, and each once, if there are many: nodes do not say of which they make no use any more.
+    pub fn take_excess(&mut self) -> Option<(NodeId, Ino)> {
+        if self.granted.len() <= DELEGATIONS_MAX / 2 {
+            return None;
+        }
+        let (first, (root, node)) = self.granted.range(self.excess + 1..).next()?;
+        self.excess = *first;
+        Some((*node, *root))
     }
 
     /// Returns who has a directory to itself.

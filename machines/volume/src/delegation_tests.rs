@@ -137,6 +137,22 @@ fn numbers_belong_to_who_has_the_directory() {
     assert!(all.granted.is_empty() && all.firsts.is_empty());
 }
 
+#[test]
+fn directories_are_delegated_however_many_were_before() {
+    let (mut delegations, node) = (Delegations::default(), NodeId(2));
+    let mut recalled = Vec::new();
+    for dir in 1..3 * DELEGATIONS_MAX as u64 {
+        assert!(delegations.grant(Ino(dir), node, Ino(dir * DELEGATED_INODES)), "{dir}");
+        recalled.extend(delegations.take_excess());
+        // Recalls take their time.
+        if recalled.len() == 10 {
+            recalled.drain(..).for_each(|(_, root)| delegations.end(root));
+        }
+    }
+    let last = 3 * DELEGATIONS_MAX as u64 - 1;
+    assert_eq!([1, last].map(|dir| delegations.holder(Ino(dir))), [None, Some(node)]);
+}
+
 proptest! {
     /// Whatever is done, the authority comes to the same names and attributes.
     #[test]

@@ -400,6 +400,10 @@ impl Serve for Authority {
         state.delegations.grant(dir, node, first).then_some(first)
     }
 
+    fn take_excess_delegation(&self) -> Option<(NodeId, Ino)> {
+        self.state().delegations.take_excess()
+    }
+
     fn stop_delegating(&self) -> Vec<(NodeId, Ino)> {
         self.state().delegations.close()
     }

@@ -139,6 +139,10 @@ pub(crate) trait Serve: Send + Sync {
     fn delegate(&self, _dir: Ino, _node: NodeId) -> Option<Ino> {
         None
     }
+    /// [`dunix_volume::Delegations::take_excess`].
+    fn take_excess_delegation(&self) -> Option<(NodeId, Ino)> {
+        None
+    }
     /// Has a node keep such directories, which it had before the authority forgot everything.
     fn reclaim_directories(&self, _node: NodeId, _directories: &[OwnDirectory]) {}
     /// A node has cached nothing of what an earlier life told it.
