@@ -27,6 +27,8 @@ use std::{
 
 /// So many directories are watched; of others nobody hears.
 const DIRECTORIES_MAX: usize = 1 << 16;
+/// After so many new ones, or a quarter of all, those are looked for that were removed.
+const SWEEP_AFTER: usize = 1024;
 /// Of so many files in them it is known where they are: what happens to the data of others nobody hears.
 const FILES_MAX: usize = 1 << 20;
 /// What is asked for at a time of a directory's entries.
@@ -43,6 +45,8 @@ pub(crate) struct Watches {
 #[derive(Default)]
 struct Table {
     watchers: BTreeMap<Ino, BTreeSet<NodeId>>,
+    /// How many were asked for since it was looked which are still there.
+    added: usize,
     /// Where the files of these directories are.
     files: HashMap<Ino, (Ino, Name)>,
 }
@@ -173,6 +177,25 @@ impl Watches {
         asked_if_watched(request).is_some_and(|ino| self.lock().files.contains_key(&ino))
     }
 
+    /// Before a directory is watched: now and then forgets those that were removed. May take long.
+    fn sweep(&self, authority: &dyn Serve, new: Ino) {
+        let mut gone: Vec<Ino> = {
+            let table = &mut *self.lock();
+            table.added += usize::from(!table.watchers.contains_key(&new));
+            if table.added < SWEEP_AFTER.max(table.watchers.len() / 4) {
+                return;
+            }
+            table.added = 0;
+            table.watchers.keys().copied().collect()
+        };
+        // The first is quick, but fails for other reasons, too.
+        gone.retain(|dir| authority.weigh(*dir).is_none() && authority.path(*dir).is_none());
+        let table = &mut *self.lock();
+        for dir in gone {
+            table.watchers.remove(&dir);
+        }
+    }
+
     /// A node's processes watch nothing any more.
     pub(crate) fn end(&self, node: NodeId) {
         let table = &mut *self.lock();
@@ -180,7 +203,7 @@ impl Watches {
             watchers.remove(&node);
             !watchers.is_empty()
         });
-        let Table { watchers, files } = table;
+        let Table { watchers, files, .. } = table;
         files.retain(|_, (dir, _)| watchers.contains_key(dir));
         self.is_used.store(!watchers.is_empty(), Ordering::Relaxed);
     }
@@ -190,9 +213,10 @@ impl Files {
     /// Processes of a node watch a directory from now on; what is none is not noted. May take long.
     pub(crate) fn watch(&self, authority: &dyn Serve, from: NodeId, dir: Ino) {
         let watches = &self.0.watches;
+        watches.sweep(authority, dir);
         {
             let table = &mut *watches.lock();
-            if table.watchers.len() >= DIRECTORIES_MAX {
+            if table.watchers.len() >= DIRECTORIES_MAX && !table.watchers.contains_key(&dir) {
                 return;
             }
             if !table.watchers.entry(dir).or_default().insert(from) {
