@@ -150,14 +150,12 @@ impl Locks {
 
     /// Has nodes confirm what their processes hold of files.
     async fn confirm(&self, edges: impl Iterator<Item = Edge>) {
-        let mut files: BTreeMap<NodeId, Vec<Ino>> = BTreeMap::new();
+        let mut files: BTreeMap<NodeId, BTreeSet<Ino>> = BTreeMap::new();
         for (node, ino) in edges {
-            let inos = files.entry(node).or_default();
-            if !inos.contains(&ino) {
-                inos.push(ino);
-            }
+            files.entry(node).or_default().insert(ino);
         }
         let questions = files.into_iter().flat_map(|(node, inos)| {
+            let inos = Vec::from_iter(inos);
             let chunks: Vec<Vec<Ino>> = inos.chunks(FILES_MAX).map(<[Ino]>::to_vec).collect();
             chunks.into_iter().map(move |inos| (node, inos))
         });

@@ -4,7 +4,7 @@ use dunix_ids::Ino;
 use std::collections::BTreeMap;
 
 /// Most files that are told apart.
-const KNOWN_MAX: usize = 4096;
+const KNOWN_MAX: usize = 2 * crate::GRANTS_MAX;
 
 /// Each with the number of the last grant.
 #[derive(Debug, Default)]
@@ -12,8 +12,8 @@ pub(crate) struct Flocked {
     files: BTreeMap<Ino, u64>,
     /// How often one was granted.
     pub(crate) grants: u64,
-    /// There are others, too.
-    are_more: bool,
+    /// There are others, too: the number of their last grant.
+    more: Option<u64>,
 }
 
 impl Flocked {
@@ -23,13 +23,27 @@ impl Flocked {
         if self.files.len() < KNOWN_MAX || self.files.contains_key(&ino) {
             self.files.insert(ino, self.grants);
         } else {
-            self.are_more = true;
+            self.more = Some(self.grants);
         }
     }
 
     /// Whether any of these files may be locked so.
     pub(crate) fn may_have(&self, inos: &[Ino]) -> bool {
-        self.are_more || inos.iter().any(|ino| self.files.contains_key(ino))
+        self.are_too_many() || inos.iter().any(|ino| self.files.contains_key(ino))
+    }
+
+    /// Whether any file may be, until it is known [which are](Flocked::keep_only).
+    pub(crate) fn are_too_many(&self) -> bool {
+        self.more.is_some()
+    }
+
+    /// No other files were locked, or could be unasked, when so many grants had been given.
+    pub(crate) fn keep_only(&mut self, inos: impl Iterator<Item = Ino>, grants: u64) {
+        self.files.retain(|_, last| *last > grants);
+        for ino in inos {
+            self.files.entry(ino).or_insert(grants);
+        }
+        self.more = self.more.filter(|last| *last > grants);
     }
 
     /// A file was not locked when so many grants had been given.
@@ -58,10 +72,14 @@ mod tests {
     }
 
     #[test]
-    fn too_many_are_never_forgotten() {
+    fn too_many_are_forgotten_only_by_a_look_at_all() {
         let mut flocked = Flocked::default();
         (0..=KNOWN_MAX as u64).for_each(|ino| flocked.add(Ino(ino)));
         flocked.forget(Ino(KNOWN_MAX as u64), flocked.grants);
         assert!(flocked.may_have(&[Ino(KNOWN_MAX as u64)]));
+        flocked.keep_only([Ino(1)].into_iter(), flocked.grants - 1);
+        assert!(flocked.may_have(&[Ino(2)]), "one was granted while it was looked");
+        flocked.keep_only([Ino(1)].into_iter(), flocked.grants);
+        assert!(flocked.may_have(&[Ino(1)]) && !flocked.may_have(&[Ino(2)]));
     }
 }

@@ -92,6 +92,12 @@ struct Local {
 }
 
 impl Local {
+    /// Files that may be locked here without a further question, and are perhaps not yet in the kernel's list.
+    fn about_to_be_locked(&self) -> BTreeSet<Ino> {
+        let pending = self.pending.values().map(|(ino, _)| *ino);
+        pending.chain(self.grants.keys().copied()).collect()
+    }
+
     /// Notes the number of the mount that a file is on.
     fn know(&mut self, device: Device, ino: Ino) {
         if self.devices.len() < DEVICES_MAX {
@@ -334,11 +340,7 @@ impl Locks {
 
     /// All files that processes of this node may have locked, or are about to.
     fn files(&self) -> Vec<Ino> {
-        let mut files: BTreeSet<Ino> = {
-            let local = self.local();
-            let pending = local.pending.values().map(|(ino, _)| *ino);
-            pending.chain(local.grants.keys().copied()).collect()
-        };
+        let mut files = self.local().about_to_be_locked();
         match list::read(self.0.lists_ended) {
             Ok(text) => {
                 let devices = self.local().devices.clone();
@@ -353,7 +355,7 @@ impl Locks {
     /// The locks of these files that processes of this node have, or are about to.
     fn held(&self, inos: &[Ino]) -> Vec<(Ino, Lock)> {
         // In this order: who is not about to lock any more is in the kernel's list.
-        let (mut held, users, devices, is_flocked, grants) = {
+        let (mut held, users, devices, is_flocked, grants, about_to) = {
             let mut local = self.local();
             let granted = local.grants.len();
             local.grants.retain(|ino, _| !inos.contains(ino));
@@ -363,7 +365,9 @@ impl Locks {
             let pending = local.pending.values().filter(|(ino, _)| inos.contains(ino));
             let pending = pending.copied().collect::<Vec<_>>();
             let Local { users, devices, flocked, .. } = &*local;
-            (pending, users.clone(), devices.clone(), flocked.may_have(inos), flocked.grants)
+            let about_to = flocked.are_too_many().then(|| local.about_to_be_locked());
+            let is_flocked = flocked.may_have(inos);
+            (pending, users.clone(), devices.clone(), is_flocked, flocked.grants, about_to)
         };
         let text = match list::read(self.0.lists_ended || !is_flocked) {
             Ok(text) => text,
@@ -382,7 +386,10 @@ impl Locks {
             let Entry { kind, first, last, .. } = entry;
             is_asked.then_some((entry.ino, Lock { owner, kind, first, last }))
         }));
-        if is_flocked {
+        if let Some(about_to) = about_to {
+            let flocks = list::entries(&text).filter(|entry| matches!(entry.holder, Holder::Flock));
+            self.local().flocked.keep_only(flocks.map(|entry| entry.ino).chain(about_to), grants);
+        } else if is_flocked {
             let is_free = |ino: &&Ino| {
                 !held
                     .iter()
