@@ -76,7 +76,7 @@ impl Node {
     /// from its connections serves nobody better. So it is with CPUs that it has chosen.
     fn holds_to_here(&self, pid: Pid) -> bool {
         let found = self.look(|state| {
-            let remote = state.locals.get(&pid)?.remote.for_child();
+            let remote = state.locals.get(&pid)?.remote.snapshot();
             Some((state.host_pid(pid)?, remote))
         });
         let Some((host_pid, remote)) = found else { return false };

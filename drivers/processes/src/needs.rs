@@ -22,7 +22,7 @@ impl Priority {
 impl Node {
     /// What a thread of a process uses. Looks into the tree, and may wait for it.
     pub(crate) fn ties_of(&self, pid: Pid, host_tid: u32) -> Ties {
-        let remote = self.look(|state| Some(state.locals.get(&pid)?.remote.for_child()));
+        let remote = self.look(|state| Some(state.locals.get(&pid)?.remote.snapshot()));
         let remote = remote.unwrap_or_default();
         // By what it is, so that a stream counts once.
         let mut partners = BTreeMap::new();

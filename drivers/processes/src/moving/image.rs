@@ -65,7 +65,7 @@ pub(crate) fn look(
     for member in further {
         node.check_thread(host_pid, member.host_tid).map_err(refusal_of)?;
     }
-    let remote = node.look(|state| state.locals.get(&pid).map(|l| l.remote.for_child()));
+    let remote = node.look(|state| state.locals.get(&pid).map(|l| l.remote.snapshot()));
     let remote = remote.unwrap_or_default();
     let undrained = remote.undrained(&node.homes, node.id);
     let capture = Capture::for_move(node.clone(), to, host_pid, remote, objects.clone());

@@ -71,12 +71,17 @@ enum Claim {
 }
 
 impl Away {
+    /// Whether it is not known yet which node has a name.
+    pub(crate) fn has(&self, name: &SharedName) -> bool {
+        lock(&self.names).contains(name)
+    }
+
     /// Waits until it is known which node has a name.
     pub(crate) async fn settled(&self, name: &SharedName) {
         let wait = async {
             loop {
                 let settled = self.settled.notified();
-                if !lock(&self.names).contains(name) {
+                if !self.has(name) {
                     return;
                 }
                 settled.await;

@@ -186,7 +186,7 @@ impl Node {
         let (to, must) = (destination.node, destination.must);
         let found = self.look(|state| {
             let local = state.locals.get(&pid)?;
-            Some((local.remote.for_child(), local.was_taken_from, local.ipc.clone()))
+            Some((local.remote.snapshot(), local.was_taken_from, local.ipc.clone()))
         });
         let (remote, was_taken_from, ipc) = found.unwrap_or_default();
         let private = if was_taken_from { [0; REMOTE_FD_WORDS] } else { request.private_fds };

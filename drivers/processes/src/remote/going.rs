@@ -473,12 +473,13 @@ pub(super) fn without_object(mut names: Vec<SharedName>) -> Vec<SharedName> {
         true => crate::moving::files_mapped_for_writing(),
         false => BTreeSet::new(),
     };
-    let sockets = LazyCell::new(|| std::fs::read("/proc/net/unix").unwrap_or_default());
+    let sockets = LazyCell::new(|| std::fs::read("/proc/net/unix"));
     names.retain(|name| match name {
-        SharedName::Abstract { kind, name } => !is_listed(&sockets, *kind, name),
+        SharedName::Abstract { kind, name } => {
+            sockets.as_ref().is_ok_and(|sockets| !is_listed(sockets, *kind, name))
+        }
         SharedName::Key(kind, key) => {
-            let list = std::fs::read_to_string(list_of(*kind)).unwrap_or_default();
-            !has_in_column(&list, 0, *key)
+            std::fs::read_to_string(list_of(*kind)).is_ok_and(|list| !has_in_column(&list, 0, *key))
         }
         SharedName::Number(kind, number) => !exists(*kind, *number),
         SharedName::Queue(name) => {

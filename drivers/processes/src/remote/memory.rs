@@ -5,13 +5,14 @@
 //!  what cannot be done from afar, as with folders --> the process goes to the keeper
 //!  mmap(2) of such an object --> super::mapping
 //! ```
-//! A name is claimed before it is made here; what has been removed since is noticed when another node asks for it, or when claims have
-//! become many.
+//! A name is claimed before it is made here; what has been removed since is noticed when another node asks for it, or
+//! [now and then](super::sweeps).
 
 use super::calls::outcome_of;
 use super::execute::failed;
 use super::going::{GOES_WITHIN, without_object};
 use super::homes::{Object, Purpose};
+use super::sweeps::Sweeps;
 use crate::call::Caller;
 use crate::host::Status;
 use crate::moving::key_of_file;
@@ -47,8 +48,6 @@ const MADE_WITHIN: Duration = Duration::from_secs(2);
 const TURNS_MAX: usize = 64;
 /// How long the keeper may take; then it is `EIO`.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// So many names are claimed before it is looked for the first time whether they are still there.
-const LOOK_AT: usize = 64;
 
 /// What programs of this node have claimed, by which others find it.
 #[derive(Debug, Default)]
@@ -65,19 +64,17 @@ struct Claim {
 #[derive(Debug, Default)]
 struct Claimed {
     names: BTreeMap<SharedName, Claim>,
-    /// At so many names it is looked again whether they are still there.
-    look_at: usize,
+    sweeps: Sweeps,
 }
 
 impl Claims {
-    /// Notes a claim; the names to look at, if they have become many.
+    /// Notes a claim; now and then the names to look at.
     fn add(&self, name: SharedName, by: Option<Pid>) -> Vec<SharedName> {
         let claimed = &mut *lock(&self.0);
-        claimed.names.insert(name, Claim { since: Instant::now(), by });
-        if claimed.names.len() < claimed.look_at.max(LOOK_AT) {
+        let is_new = claimed.names.insert(name, Claim { since: Instant::now(), by }).is_none();
+        if !is_new || !claimed.sweeps.is_due(claimed.names.len()) {
             return Vec::new();
         }
-        claimed.look_at = claimed.names.len() * 2;
         claimed.names.keys().cloned().collect()
     }
 
@@ -284,17 +281,23 @@ impl Node {
 
     /// Notes that this node claims a name for a process, or has got it with what it is of.
     pub(crate) fn note_name(self: &Arc<Node>, name: SharedName, by: Option<Pid>) {
-        let names = self.claims.add(name, by);
+        let mut names = self.claims.add(name, by);
         if names.is_empty() {
             return;
         }
         let node = self.clone();
         self.runtime.spawn(async move {
+            // In this order: names of memory that moves are hidden, and may come back.
+            let (began, left) = (Instant::now(), node.arena.memory_left());
+            names.retain(|name| !node.away.has(name));
             let gone = node.missing(names).await;
+            if node.arena.memory_left() != left {
+                return;
+            }
             // Under the lock: who claims a name again tells the founder after this.
             let mut claimed = lock(&node.claims.0);
             for name in gone {
-                let is_old = |claim: &Claim| claim.since.elapsed() >= MADE_WITHIN;
+                let is_old = |claim: &Claim| claim.since + MADE_WITHIN <= began;
                 if claimed.names.get(&name).is_some_and(is_old) {
                     claimed.names.remove(&name);
                     node.tell_founder(&ProcessesMessage::NameGone(name));
@@ -418,12 +421,12 @@ mod tests {
     }
 
     #[test]
-    fn claims_are_looked_at_when_they_have_doubled() {
+    fn claims_are_looked_at_when_many_are_new() {
         let claims = Claims::default();
         let name = |n: usize| SharedName::Memory(n.to_string().into_bytes());
         let maker = Pid::new(7);
-        let looks = (0..4 * LOOK_AT).filter(|n| !claims.add(name(*n), maker).is_empty());
-        assert_eq!(looks.collect::<Vec<_>>(), [LOOK_AT - 1, 2 * LOOK_AT - 1, 4 * LOOK_AT - 1]);
-        assert_eq!((claims.maker(&name(0)), claims.maker(&name(4 * LOOK_AT))), (maker, None));
+        let looks = (0..400).filter(|n| !claims.add(name(n / 2), maker).is_empty());
+        assert_eq!(looks.collect::<Vec<_>>(), [126, 254, 382]);
+        assert_eq!((claims.maker(&name(0)), claims.maker(&name(200))), (maker, None));
     }
 }

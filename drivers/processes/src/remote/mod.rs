@@ -63,6 +63,7 @@ mod restore;
 mod senders;
 mod sockets;
 mod stages;
+mod sweeps;
 mod taking;
 mod telling;
 mod terminals;
@@ -143,8 +144,15 @@ pub(crate) struct RemoteTable {
 }
 
 impl RemoteTable {
-    /// A forked child holds what its parent holds.
+    /// A forked child holds what its parent holds, and has written to nothing that is closed.
     pub(crate) fn for_child(&self) -> RemoteTable {
+        let held = self.fds.values().map(|fd| fd.object);
+        let drained_at = held.filter(|object| self.drained_at.contains(object)).collect();
+        RemoteTable { drained_at, ..self.snapshot() }
+    }
+
+    /// The table as it is now.
+    pub(crate) fn snapshot(&self) -> RemoteTable {
         let relays = self.relays.iter().filter(|relay| !relay.is_spent()).cloned().collect();
         let (fds, drained_at) = (self.fds.clone(), self.drained_at.clone());
         let (mirrors, came_by) = (self.mirrors.clone(), self.came_by.clone());

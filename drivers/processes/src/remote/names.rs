@@ -8,6 +8,7 @@
 //! Invariant: a node that the founder calls a keeper has a handle on the name, until the name is gone
 //! from the tree. That handle does not keep a volume from being unmounted.
 
+use super::sweeps::Sweeps;
 use crate::config::Keepers;
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, VolumeId};
@@ -28,8 +29,6 @@ const NAMES_MAX: usize = 65536;
 const KEPT_MAX: usize = 4096;
 /// Most terminals of the fabric, as of a machine (`kernel.pty.max`); a further one is `ENOSPC`.
 const TERMINALS_MAX: u32 = 4096;
-/// So many names are kept before it is looked for the first time whether the tree still has them.
-const LOOK_AT: usize = 64;
 /// How long the founder may take for an answer; then it is `EIO`.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
@@ -44,8 +43,7 @@ pub(crate) struct Names {
 #[derive(Debug, Default)]
 struct Here {
     names: BTreeMap<SharedName, Kept>,
-    /// At so many names it is looked again whether the tree still has them.
-    look_at: usize,
+    sweeps: Sweeps,
 }
 
 /// A name that this node keeps, or asks about.
@@ -162,13 +160,12 @@ impl Names {
         drop(unused);
     }
 
-    /// What to look at again: names that have become many.
+    /// What to look at again: now and then all names.
     fn to_look_at(&self) -> Vec<(SharedName, Arc<OwnedFd>)> {
         let here = &mut *lock(&self.here);
-        if here.names.len() < here.look_at.max(LOOK_AT) {
+        if !here.sweeps.is_due(here.names.len()) && here.names.len() < KEPT_MAX {
             return Vec::new();
         }
-        here.look_at = (here.names.len() * 2).min(KEPT_MAX);
         let kept = here.names.iter().filter(|(_, kept)| kept.is_here && kept.asking == 0);
         kept.map(|(name, kept)| (name.clone(), kept.handle.clone())).collect()
     }
@@ -329,7 +326,11 @@ impl Node {
         // It asks the tree, and nobody waits for it.
         self.runtime.spawn_blocking(move || {
             for (name, handle) in kept {
-                if fstat(&handle).is_ok_and(|stat| stat.st_nlink == 0) && node.names.forget(&name) {
+                // A volume knows what was removed only for a while.
+                let links = fstat(&handle).map(|stat| stat.st_nlink);
+                if matches!(links, Ok(0) | Err(Errno::STALE | Errno::NOENT))
+                    && node.names.forget(&name)
+                {
                     node.tell_founder(&ProcessesMessage::NameGone(name));
                 }
             }

@@ -276,7 +276,7 @@ impl Node {
         host_pid: u32,
         numbers: Vec<i32>,
     ) -> Result<Offer> {
-        let remote = self.look(|state| Some(state.locals.get(&pid)?.remote.for_child()));
+        let remote = self.look(|state| Some(state.locals.get(&pid)?.remote.snapshot()));
         let (node, remote) = (self.clone(), remote.ok_or(Errno::SRCH)?);
         let described = self.runtime.spawn_blocking(move || {
             let mut descriptors = Vec::new();
