@@ -5,10 +5,10 @@ use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::COMPLAINT_BYTES_MAX;
 use dunix_ids::Pid;
 use dunix_wire::processes::{ProcessSummary, RunState};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Processes whose stories are kept, ended ones included; beyond it the lowest number goes.
+/// Processes whose stories are kept, ended ones included; beyond it that goes which was begun first.
 const STORIES_MAX: usize = 4096;
 /// Lines of one story; beyond it the oldest goes.
 const LINES_MAX: usize = 32;
@@ -20,6 +20,8 @@ const COMPLAINT_EVERY: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Stories {
     of: BTreeMap<Pid, Vec<String>>,
+    /// Whose they are, as they were begun.
+    order: VecDeque<Pid>,
     /// When the complaints that were logged count no more.
     complaints_until: Duration,
 }
@@ -34,12 +36,17 @@ impl Stories {
 
     fn add(&mut self, pid: Pid, line: String) {
         let story = self.of.entry(pid).or_default();
+        if story.is_empty() {
+            self.order.push_back(pid);
+        }
         if story.len() >= LINES_MAX {
             story.remove(0);
         }
         story.push(line);
-        if self.of.len() > STORIES_MAX {
-            self.of.pop_first();
+        if self.of.len() > STORIES_MAX
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.of.remove(&oldest);
         }
     }
 }
@@ -146,6 +153,8 @@ mod tests {
         for raw in 1..6000 {
             stories.add(Pid::new(raw).unwrap(), String::new());
         }
+        stories.add(Pid::INIT, "again".into());
         assert_eq!(stories.of.len(), STORIES_MAX);
+        assert_eq!(stories.of[&Pid::INIT], ["again"]);
     }
 }

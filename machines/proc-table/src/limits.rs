@@ -12,7 +12,7 @@ pub const THREADS_MAX: usize = 65536;
 pub const OPERATIONS_MAX: usize = 65536;
 /// Most calls of setpgid(2) that wait for an earlier one; a further one answers `EBUSY`.
 pub const REGROUPINGS_MAX: usize = 1024;
-/// Most watchers of a process's end that its node keeps; further ones hear of it when they ask again.
+/// Most watchers of a process's end that its node keeps; those that asked longest ago hear of it when they ask again.
 pub const WATCHERS_MAX: usize = 4096;
 /// How long an asynchronous operation waits for other nodes before it is overdue.
 pub const OPERATION_WAIT: Duration = Duration::from_secs(5);

@@ -147,18 +147,21 @@ impl ProcTable {
         self.send_reply(reply, Ok(answer));
     }
 
-    /// Keeps who waits for the end of a process. Beyond the limit he is not kept: he asks again.
+    /// Keeps who waits for the end of a process. Nobody says when he waits no more: beyond the limit he goes who asked longest ago.
     fn keep_watcher(&mut self, pid: Pid, watch: u64, reply: ReturnTo) {
         let Some(process) = self.processes.get_mut(&pid) else { return };
         let watchers = &mut process.watchers;
-        if watchers.len() < limits::WATCHERS_MAX || watchers.contains_key(&(reply.node, watch)) {
-            watchers.insert((reply.node, watch), reply.token);
+        watchers.insert((reply.node, watch), (reply.token, self.now));
+        if watchers.len() > limits::WATCHERS_MAX
+            && let Some((&oldest, _)) = watchers.iter().min_by_key(|(_, (_, asked))| *asked)
+        {
+            watchers.remove(&oldest);
         }
     }
 
     /// Answers all who wait for the end of a process.
     pub(crate) fn tell_watchers(&mut self, watchers: Watchers, answer: Answer) {
-        for ((node, _), token) in watchers {
+        for ((node, _), (token, _)) in watchers {
             if self.is_live(node) {
                 self.send_reply(ReturnTo { node, token }, Ok(answer));
             }

@@ -39,9 +39,9 @@ impl Held {
     }
 }
 
-/// Who waits for a process's end: the nodes that asked, by the names that they gave their watches, and
-/// their tokens.
-pub(crate) type Watchers = BTreeMap<(NodeId, u64), u64>;
+/// Who waits for a process's end: the nodes that asked, by the names that they gave their watches;
+/// their tokens, and when they asked last.
+pub(crate) type Watchers = BTreeMap<(NodeId, u64), (u64, core::time::Duration)>;
 
 /// How a process leaves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -43,13 +43,18 @@ pub(crate) struct Tombstones {
 
 impl Tombstones {
     pub(crate) fn insert(&mut self, now: Duration, pid: Pid, tombstone: Tombstone) {
-        while self.ages.front().is_some_and(|(made, _)| {
-            self.ages.len() >= TOMBSTONES_MAX || *made + TOMBSTONE_LIFETIME <= now
-        }) {
+        self.expire(now);
+        if self.ages.len() >= TOMBSTONES_MAX {
             self.drop_oldest();
         }
         self.by_pid.insert(pid, (now, tombstone));
         self.ages.push_back((now, pid));
+    }
+
+    fn expire(&mut self, now: Duration) {
+        while self.ages.front().is_some_and(|(made, _)| *made + TOMBSTONE_LIFETIME <= now) {
+            self.drop_oldest();
+        }
     }
 
     fn drop_oldest(&mut self) {
@@ -97,6 +102,8 @@ impl Tombstones {
     /// Nothing follows those any more that went to a node that has died. Returns them, and those of earlier deaths: what was said of
     /// these may have been on its way through that node.
     pub(crate) fn lose_node(&mut self, now: Duration, node: NodeId) -> Vec<(Pid, Tombstone)> {
+        // The number of an older one may be another process's by now.
+        self.expire(now);
         self.lost.retain(|(_, (made, _))| now < *made + TOMBSTONE_LIFETIME);
         self.lost.extend(self.by_pid.extract_if(.., |_, (_, tombstone)| tombstone.to == node));
         self.lost.drain(..self.lost.len().saturating_sub(TOMBSTONES_MAX));
@@ -105,5 +112,30 @@ impl Tombstones {
 
     pub(crate) fn len(&self) -> usize {
         self.by_pid.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_who_has_left_of_late_is_lost_with_a_node() {
+        let (to, early, late) = (NodeId(3), Pid::new(7).unwrap(), Pid::new(8).unwrap());
+        let tombstone = Tombstone {
+            to,
+            pgid: early,
+            parent: ParentLink { pid: Pid::INIT, node: None, group: None, version: 0 },
+            reapers: Vec::new(),
+            children: Vec::new(),
+            threads: Vec::new(),
+            version: 1,
+            serials: Vec::new(),
+        };
+        let mut tombstones = Tombstones::default();
+        tombstones.insert(Duration::ZERO, early, tombstone.clone());
+        tombstones.insert(TOMBSTONE_LIFETIME / 2, late, tombstone);
+        let lost = tombstones.lose_node(TOMBSTONE_LIFETIME, to);
+        assert_eq!(lost.iter().map(|(pid, _)| *pid).collect::<Vec<_>>(), [late]);
     }
 }
