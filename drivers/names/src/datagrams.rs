@@ -22,6 +22,7 @@ use dunix_registry::{Reservation, WatchedPorts};
 use dunix_transport::MeshError;
 use dunix_wire::Topic;
 use dunix_wire::names::{Datagram, NameCall, NameMessage, NameReply, NodePorts, PortNews};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
@@ -77,7 +78,7 @@ impl Datagrams {
 
     /// Makes room for the stand-ins of a port. Others go whose port nobody has used for longest; this node has to ask about that anew.
     fn make_room(&self, known: &mut Known) {
-        while let Some(port) = known.stand_ins.excess() {
+        for port in known.stand_ins.excess() {
             known.settled.remove(&port);
             if let Some(settled) = self.settled.get() {
                 // First: nobody sends any more to where they were.
@@ -146,12 +147,23 @@ impl Names {
             NameReply::News(news) if news.port == port => news,
             _ => return Err(NamesError::Malformed(self.0.mesh.founder())),
         };
-        self.heed(news).await;
+        if self.is_outdated(news).await {
+            lock(&self.0.datagrams.known).versions.entry(port).or_default();
+        } else {
+            self.heed(news).await;
+        }
         let is_new = lock(&self.0.datagrams.known).settled.insert(port);
         if is_new && let Some(settled) = self.0.datagrams.settled.get() {
             settled(port, true);
         }
         Ok(news.holder)
+    }
+
+    /// Whether news would give a sender's stand-in to a holder that has closed its socket long ago; the coordinator is not told of that.
+    async fn is_outdated(&self, PortNews { port, holder, .. }: PortNews) -> bool {
+        let other = holder.filter(|holder| *holder != self.0.me && self.stands_in_at(port));
+        let Some(holder) = other else { return false };
+        matches!(self.ask(holder, NameCall::IsBoundDatagrams(port)).await, Ok(NameReply::Is(false)))
     }
 
     /// Makes a UDP port this node's.
@@ -274,7 +286,6 @@ impl Names {
     fn serve(&self, socket: Arc<UdpSocket>, at: SocketAddr) -> JoinHandle<()> {
         let names = self.clone();
         tokio::spawn(async move {
-            let mut buffer = vec![0; DATAGRAM_BYTES];
             loop {
                 let Ok(ready) = socket.ready(Interest::READABLE | Interest::ERROR).await else {
                     return;
@@ -282,11 +293,8 @@ impl Names {
                 if ready.is_error() {
                     names.pass_refusals(&socket, at);
                 }
-                let receive = || Ok(host::receive(socket.as_fd(), &mut buffer)?);
-                match socket.try_io(Interest::READABLE, receive) {
-                    Ok((bytes, ends, marks)) => {
-                        names.pass_on(at, ends, marks, &buffer[..bytes]).await
-                    }
+                match socket.try_io(Interest::READABLE, || receive(&socket)) {
+                    Ok((bytes, ends, marks)) => names.pass_on(at, ends, marks, bytes).await,
                     // Nothing there, or a refusal, whose destination the kernel keeps as well.
                     Err(_) => tokio::task::yield_now().await,
                 }
@@ -294,12 +302,12 @@ impl Names {
         })
     }
 
-    async fn pass_on(&self, at: SocketAddr, ends: Ends, marks: Marks, bytes: &[u8]) {
+    async fn pass_on(&self, at: SocketAddr, ends: Ends, marks: Marks, bytes: Vec<u8>) {
         let original = lock(&self.0.datagrams.known).stand_ins.used_at(at);
         let is_loopback = ends.own.is_loopback() && ends.other.ip().is_loopback();
         let Some(Original { node, address }) = original.filter(|_| is_loopback) else { return };
         let (from, to) = (ends.other, SocketAddr::new(ends.own, address.port()));
-        let message = NameMessage::Datagram(Datagram { from, to, marks, bytes: bytes.to_vec() });
+        let message = NameMessage::Datagram(Datagram { from, to, marks, bytes });
         let message = dunix_wire::encode(&message);
         for _ in 0..ROOM_TURNS_MAX {
             match self.0.mesh.send(node, Topic::Names, message.clone()) {
@@ -354,4 +362,16 @@ fn send(socket: &UdpSocket, bytes: &[u8], ends: Ends, marks: Marks) -> io::Resul
         other => other,
     }
     .map(drop)
+}
+
+/// Takes a datagram that waits in a stand-in.
+fn receive(socket: &UdpSocket) -> io::Result<(Vec<u8>, Ends, Marks)> {
+    thread_local! {
+        /// One for all stand-ins, of which there may be a thousand.
+        static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; DATAGRAM_BYTES]);
+    }
+    BUFFER.with_borrow_mut(|buffer| {
+        let (bytes, ends, marks) = host::receive(socket.as_fd(), buffer)?;
+        Ok((buffer[..bytes].to_vec(), ends, marks))
+    })
 }

@@ -2,6 +2,7 @@
 
 use dunix_linux::{sock_diag::SocketDiag, transparent};
 use std::{
+    collections::BTreeSet,
     fs::File,
     io::{self, BufRead, BufReader},
     net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
@@ -106,6 +107,16 @@ fn is_listed(address: SocketAddr) -> bool {
         let lines = BufReader::with_capacity(LINE_BYTES, table).lines().map_while(Result::ok);
         lines.skip(1).map_while(|line| parse_listener(&line)).any(reaches)
     })
+}
+
+/// The ports that UDP sockets of this node are connected to (proc(5), `/proc/net/udp`).
+pub(crate) fn ports_of_datagram_peers() -> BTreeSet<u16> {
+    let port_of = |line: &str| {
+        let (_, port) = line.split_ascii_whitespace().nth(2)?.split_once(':')?;
+        u16::from_str_radix(port, 16).ok()
+    };
+    let tables = ["/proc/self/net/udp", "/proc/self/net/udp6"].map(std::fs::read_to_string);
+    tables.iter().flatten().flat_map(|table| table.lines()).filter_map(port_of).collect()
 }
 
 /// Parses a line of `/proc/net/tcp` or `tcp6` (proc(5)) of a listening socket.

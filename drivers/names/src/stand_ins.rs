@@ -4,10 +4,11 @@
 //! Where a stand-in has another port than its original, because that is taken here, programs of this node
 //! know the original by the stand-in's. One of IPv4 has all loopback addresses, and is called by the first.
 
+use crate::sockets;
 use dunix_ids::NodeId;
 use dunix_linux::datagrams;
 use socket2::{Domain, Socket, Type};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
@@ -17,6 +18,8 @@ use tokio::task::JoinHandle;
 
 /// The most stand-ins of one node.
 const STAND_INS_MAX: usize = 1024;
+/// So many make room at a time: to find out which may takes milliseconds.
+const LEAVING_AT_ONCE: usize = 128;
 /// Bytes that may wait in a stand-in; what comes beyond is dropped, as where a receiver is slow.
 const WAITING_BYTES: usize = 4 << 20;
 /// The loopback addresses that a port is led at.
@@ -88,13 +91,18 @@ impl StandIns {
         Some(stand_in.original)
     }
 
-    /// The port that has been of no use for longest, if there is no room for a further one.
-    pub(crate) fn excess(&self) -> Option<u16> {
+    /// The ports that have been of no use for longest, if there is no room for a further one. Those come last that sockets of this
+    /// node are connected to: these send without asking.
+    pub(crate) fn excess(&self) -> BTreeSet<u16> {
         if self.all.len() + LOOPBACKS.len() <= STAND_INS_MAX {
-            return None;
+            return BTreeSet::new();
         }
-        let oldest = self.all.iter().min_by_key(|(_, stand_in)| stand_in.used);
-        oldest.map(|(at, _)| at.port())
+        let connected = sockets::ports_of_datagram_peers();
+        let rank = |(at, it): (&SocketAddr, &StandIn)| {
+            (connected.contains(&at.port()), it.used, at.port())
+        };
+        let ranked: BTreeSet<_> = self.all.iter().map(rank).collect();
+        ranked.into_iter().take(LEAVING_AT_ONCE).map(|(.., port)| port).collect()
     }
 
     /// The address that an original has here.
