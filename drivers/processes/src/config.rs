@@ -313,8 +313,9 @@ pub trait Extension: Send + Sync + 'static {
     ) {
         answer.conclude(Ok(Box::new(HostsLocks)));
     }
-    /// The leader of a session has ended (see [`dunix_proc_table::Effect::HangUp`]).
-    fn handle_hang_up(&self, session: Pid, terminal: ObjectId);
+    /// The leader of a session has ended whose terminal is this node's ([`dunix_proc_table::Effect::HangUp`]), or
+    /// [was](crate::Processes::await_leader).
+    fn handle_leader_end(&self, session: Pid);
     /// The process's controlling terminal was taken away.
     fn handle_terminal_lost(&self, pid: Pid);
     /// Whether a file of the tree may have extended attributes, by what is known: answers at once.
@@ -410,7 +411,7 @@ impl Extension for NoExtension {
             _ => call.refuse(Errno::NOSYS),
         }
     }
-    fn handle_hang_up(&self, _session: Pid, _terminal: ObjectId) {}
+    fn handle_leader_end(&self, _session: Pid) {}
     fn handle_terminal_lost(&self, _pid: Pid) {}
     fn handle_gone(&self, _pid: Pid) {}
 }

@@ -53,9 +53,7 @@ impl Node {
             Effect::HangUp { session, terminal } if terminal.home != self.id => {
                 self.tell(terminal.home, &ProcessesMessage::TerminalHangUp { session, terminal });
             }
-            Effect::HangUp { session, terminal } => {
-                self.extension.handle_hang_up(session, terminal);
-            }
+            Effect::HangUp { session, .. } => self.extension.handle_leader_end(session),
             Effect::Fenced => self.fence(),
             Effect::Note(note) => {
                 tracing::info!(node = %self.id, ?note, "process table");
@@ -111,6 +109,8 @@ impl Node {
         let Some(pending) = self.with(|state, _| state.take_pending(token)) else { return };
         match (pending, result) {
             (Pending::End(inode), result) => self.end_was_watched(inode, result),
+            (Pending::Leader(session), Ok(Answer::Node(_))) => self.await_leader(session),
+            (Pending::Leader(session), _) => self.extension.handle_leader_end(session),
             (Pending::Pidfd(call, pid, flags), Ok(_)) => self.make_pidfd(call, pid, flags),
             (Pending::Call(call), Ok(answer)) => call.answer(value_of(answer)),
             (Pending::Location(call), Ok(_)) => call.refuse(dunix_linux::Errno::REMOTE),

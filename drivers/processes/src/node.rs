@@ -285,6 +285,8 @@ pub(crate) enum Pending {
     Pidfd(DoorbellCall, Pid, u64),
     /// A descriptor for a process, by its inode.
     End(u64),
+    /// A terminal that was hung up, for the end of its session's leader.
+    Leader(Pid),
     /// The daemon itself.
     Daemon(tokio::sync::oneshot::Sender<Result<Answer, Errno>>),
 }

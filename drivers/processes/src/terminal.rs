@@ -180,12 +180,28 @@ impl Processes {
         self.signal_by_fabric(KillTarget::Process(pid), signal);
     }
 
+    /// Has the extension [told](crate::Extension::handle_leader_end) when the leader of a session has ended, at whatever node.
+    pub fn await_leader(&self, session: Pid) {
+        self.0.await_leader(session);
+    }
+
     fn signal_by_fabric(&self, target: KillTarget, signal: u8) {
         self.0.with(|state, now| state.table.kill_by_fabric(now, None, target, signal));
     }
 }
 
 impl Node {
+    /// Begins such a wait, or renews it.
+    pub(crate) fn await_leader(&self, session: Pid) {
+        /// Other watches are called by the inodes of their descriptors, of which none has this number.
+        const WATCH: u64 = 0;
+        self.with(|state, now| {
+            let token = state.expect_reply(Pending::Leader(session));
+            state.table.watch_end(now, token, WATCH, session);
+        });
+        self.ring_bell();
+    }
+
     fn publish_terminal(&self, terminal: ObjectId, now: Option<TerminalState>) {
         let members = self.with(|state, time| match now {
             Some(published) => {

@@ -76,6 +76,8 @@ pub trait Fabric: Send + Sync {
     fn signal_process(&self, pid: Pid, signal: u8);
     /// The members of `session` see this from now on (`None`: no controlling terminal).
     fn publish(&self, session: Pid, view: Option<View>);
+    /// [`Terminals::leader_exited`] is to be called when the leader of a session has ended that was hung up, wherever that is.
+    fn await_leader(&self, session: Pid);
     /// This one process of `session` has no controlling terminal from now on.
     fn leave(&self, session: Pid, pid: Pid);
 }
@@ -225,12 +227,6 @@ impl Terminals {
     #[must_use]
     pub fn view(&self, session: Pid) -> Option<View> {
         self.shared.view(session)
-    }
-
-    /// Tells whether a terminal still names `pid`, so that the number must not be used again.
-    #[must_use]
-    pub fn holds(&self, pid: Pid) -> bool {
-        self.shared.holds(pid)
     }
 
     /// Handles that the leader of `session` exited.

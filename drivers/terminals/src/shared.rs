@@ -136,10 +136,6 @@ impl Shared {
         self.lock().control.view(session)
     }
 
-    pub(crate) fn holds(&self, pid: Pid) -> bool {
-        self.lock().control.holds(pid)
-    }
-
     pub(crate) fn terminal_of(&self, caller: Caller) -> Option<TerminalId> {
         self.lock().control.terminal_of(caller)
     }
@@ -247,6 +243,7 @@ impl Shared {
             Effect::SignalGroup { group, signal } => self.fabric.signal_group(group, signal),
             Effect::SignalProcess { pid, signal } => self.fabric.signal_process(pid, signal),
             Effect::Publish { session, view } => self.fabric.publish(session, view),
+            Effect::AwaitLeader(session) => self.fabric.await_leader(session),
             Effect::Leave { session, pid } => self.fabric.leave(session, pid),
             // The host's, carried out before.
             Effect::Attach(_) | Effect::Detach(_) => {}

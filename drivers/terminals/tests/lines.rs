@@ -51,6 +51,8 @@ impl Fabric for Recorder {
         self.seen.send(Seen::View(session.get(), view)).unwrap();
     }
 
+    fn await_leader(&self, _session: Pid) {}
+
     fn leave(&self, _session: Pid, _pid: Pid) {}
 }
 

@@ -130,6 +130,8 @@ pub enum Effect {
         /// What they see.
         view: Option<View>,
     },
+    /// A session has lost its terminal, and its leader's end is to be [told](JobControl::handle_leader_exit) all the same.
+    AwaitLeader(Pid),
     /// This one process of `session` has no controlling terminal from now on.
     Leave {
         /// The session.
@@ -221,15 +223,6 @@ impl JobControl {
         let terminal = *self.sessions.get(&caller.session)?;
         let left = &self.terminals.get(&terminal)?.left;
         if left.contains(&caller.pid) { None } else { Some(terminal) }
-    }
-
-    /// Tells whether a terminal still names `pid` as session or group, so that the number must
-    /// not be given to a new process.
-    #[must_use]
-    pub fn holds(&self, pid: Pid) -> bool {
-        self.sessions.contains_key(&pid)
-            || self.hung_up.iter().any(|(session, group)| *session == pid || *group == pid)
-            || self.terminals.values().any(|held| held.foreground == pid)
     }
 
     /// Checks what must hold between any two inputs.

@@ -37,6 +37,7 @@ impl JobControl {
         self.hung_up.insert(held.session, held.foreground);
         effects.push(Effect::SignalProcess { pid: held.session, signal: SIGHUP });
         effects.push(Effect::SignalProcess { pid: held.session, signal: SIGCONT });
+        effects.push(Effect::AwaitLeader(held.session));
     }
 
     /// Handles that the terminal's attributes may have changed.

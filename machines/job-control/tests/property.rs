@@ -85,7 +85,10 @@ impl Observer {
             Effect::Publish { session, view: None } => {
                 assert!(self.views.remove(&session).is_some(), "had nothing to lose");
             }
-            Effect::SignalGroup { .. } | Effect::SignalProcess { .. } | Effect::Leave { .. } => {}
+            Effect::SignalGroup { .. }
+            | Effect::SignalProcess { .. }
+            | Effect::Leave { .. }
+            | Effect::AwaitLeader(_) => {}
         }
     }
 
@@ -96,9 +99,6 @@ impl Observer {
         let held: BTreeSet<_> = self.views.values().map(|view| view.terminal).collect();
         assert_eq!(held.len(), self.views.len(), "a terminal with two sessions");
         assert_eq!(held, self.attached);
-        for view in self.views.values() {
-            assert!(control.holds(view.foreground));
-        }
     }
 }
 

@@ -192,13 +192,17 @@ fn hang_up_signals_the_leader_then_the_foreground() {
     control.handle_line_signal(T, 18, &mut effects);
     let leader = |signal| Effect::SignalProcess { pid: pid(10), signal };
     let gone = Effect::Publish { session: pid(10), view: None };
-    assert_eq!(effects, [gone, Effect::Detach(T), leader(1), leader(18)]);
-    assert!(control.holds(pid(20)), "the group's number is still named");
+    assert_eq!(
+        effects,
+        [gone, Effect::Detach(T), leader(1), leader(18), Effect::AwaitLeader(pid(10))]
+    );
     effects.clear();
     control.handle_leader_exit(pid(10), &mut effects);
     let group = |signal| Effect::SignalGroup { group: pid(20), signal };
     assert_eq!(effects, [group(1), group(18)]);
-    assert!(!control.holds(pid(20)) && !control.holds(pid(10)));
+    effects.clear();
+    control.handle_leader_exit(pid(10), &mut effects);
+    assert_eq!(effects, [], "the number may be another's now");
 }
 
 /// POSIX _exit(): a controlling process's exit sends SIGHUP to the foreground group and frees

@@ -120,9 +120,9 @@ impl Extension for GuestCalls {
         self.terminals.get().ok_or(Errno::NXIO)?.open_for(pid, job, flags)
     }
 
-    fn handle_hang_up(&self, session: Pid, terminal: ObjectId) {
+    fn handle_leader_end(&self, session: Pid) {
         if let Some(terminals) = self.terminals.get() {
-            terminals.handle_hang_up(session, terminal);
+            terminals.handle_leader_end(session);
         }
     }
 
@@ -130,8 +130,5 @@ impl Extension for GuestCalls {
 
     fn handle_gone(&self, pid: Pid) {
         self.locks.gone(pid);
-        if let Some(terminals) = self.terminals.get() {
-            terminals.handle_gone(pid);
-        }
     }
 }

@@ -12,7 +12,7 @@ use dunix_terminals::{
 };
 use rustix::fs::OFlags;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     os::fd::{AsFd, OwnedFd},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
@@ -183,19 +183,9 @@ impl NodeTerminals {
     }
 
     /// The leader of a session has ended.
-    pub(super) fn handle_hang_up(&self, session: Pid, terminal: ObjectId) {
-        if terminal.home == self.jobs.node {
-            self.terminals.leader_exited(session);
-        }
-    }
-
-    /// A process has gone from this node. A leader that still has its terminal has only moved, or
-    /// [`NodeTerminals::handle_hang_up`] follows; one whose terminal was hung up before may leave a
-    /// foreground group that has to hear of it.
-    pub(super) fn handle_gone(&self, pid: Pid) {
-        if self.terminals.view(pid).is_none() {
-            self.terminals.leader_exited(pid);
-        }
+    pub(super) fn handle_leader_end(&self, session: Pid) {
+        self.jobs.objects().awaited.remove(&session);
+        self.terminals.leader_exited(session);
     }
 }
 
@@ -214,6 +204,8 @@ struct Objects {
     sessions: BTreeMap<Pid, ObjectId>,
     /// Terminals of `run`, by serial, until their session loses them.
     opened: BTreeMap<u64, Opened>,
+    /// Sessions that have lost one, and whose leaders' ends are waited for.
+    awaited: BTreeSet<Pid>,
 }
 
 /// A terminal that was made for a program.
@@ -269,6 +261,13 @@ impl Fabric for Jobs {
                     self.processes.publish_terminal(object, None);
                 }
             }
+        }
+    }
+
+    fn await_leader(&self, session: Pid) {
+        let is_new = self.objects().awaited.insert(session);
+        if is_new {
+            self.processes.await_leader(session);
         }
     }
 

@@ -353,7 +353,7 @@ impl Node {
             ProcessesMessage::RemoteShared { object, with } => self.homes.share(object, with),
             ProcessesMessage::TerminalHangUp { session, terminal } => {
                 if terminal.home == self.id {
-                    self.extension.handle_hang_up(session, terminal);
+                    self.extension.handle_leader_end(session);
                 }
             }
             ProcessesMessage::RemoteWatch { object, events } => {

@@ -106,6 +106,39 @@ def listeners():
     os.close(telling)
     print(ended(), errors)
 
+def senders():
+    """A connected socket keeps its receiver while datagrams come from more ports than a node has stand-ins; and these get their answers,
+    though a third node has had some of their ports before."""
+    def bind_many(count):
+        move(os.getpid())
+        for _ in range(count):
+            with socket.socket(type=socket.SOCK_DGRAM) as end: end.bind(('127.0.0.1', 0))
+    elsewhere(bind_many)(300)()
+    far, near = (socket.socket(type=socket.SOCK_DGRAM) for _ in range(2))
+    near.bind(('127.0.0.1', 0)), near.settimeout(20)
+    def serve(port):
+        with socket.socket(type=socket.SOCK_DGRAM) as server:
+            server.bind(('127.0.0.1', 0)), server.settimeout(20)
+            for _ in range(1300):
+                with socket.socket(type=socket.SOCK_DGRAM) as sender:
+                    sender.settimeout(20), sender.sendto(b'%d' % server.getsockname()[1], ('127.0.0.1', port)), sender.recv(1)
+            return server.recv(9)
+    ended = elsewhere(serve)(near.getsockname()[1])
+    for turn in range(1300):
+        port, sender = near.recvfrom(9)
+        if turn == 0: far.connect(('127.0.0.1', int(port)))
+        near.sendto(b'.', sender)
+    far.send(b'late')
+    print(ended())
+
+def fifos():
+    """More of them, one after the other, than a node keeps at a time; among other files that come and go."""
+    def use_all(count):
+        for _ in range(count):
+            os.mkfifo('fifo'), os.close(os.open('fifo', os.O_RDWR)), os.unlink('fifo')
+            for name in 'abc': os.mknod(name), os.unlink(name)
+    print(elsewhere(use_all)(10_000)())
+
 def rights():
     """What is at another node is not changed by its daemon's rights."""
     NOBODY, GROUP, SO_MARK, IP_TRANSPARENT, RTM_NEWLINK, REQUEST_WITH_ANSWER = 65534, 7, 36, 19, 16, 5
@@ -172,9 +205,11 @@ def lists():
     os.read(ready, 99)
     names = {str(child): 'child', str(os.getpid()): 'parent'}
     print([(row[3], row[4]) for row in rows('lsof', '-nP', '-a', '-p', str(child), '-d', '3-99')[1:]])
-    for port in ports:
-        print(sorted((names[row[1]], row[7], row[9:]) for row in rows('lsof', '-nP', f'-i:{port}')[1:]))
-        print(sorted((row[0], row[1], names[re.search(r'pid=(\d+)', row[6])[1]]) for row in rows('ss', '-Hantup', 'sport', f':{port}')))
+    for port, protocol in zip(ports, ('tcp', 'udp', 'tcp')):
+        # Others may have the number, with another address; and what others have closed lingers, for nobody.
+        print(sorted((names[row[1]], row[7], row[9:]) for row in rows('lsof', '-nP', f'-i{protocol}@127.0.0.1:{port}')[1:]))
+        found = rows('ss', '-Hantup', 'exclude', 'time-wait', 'src', f'127.0.0.1:{port}')
+        print(sorted((row[1], names[re.search(r'pid=(\d+)', row[6])[1]]) for row in found if row[0] == protocol))
     print([row[8:] for row in rows('lsof', '-a', '-U', '-p', str(child), '-d', '3-99')[1:]])
     print([(row[1:4], row[5].split(':')[2] == str(os.stat('locked').st_ino)) for row in map(str.split, open('/proc/locks')) if row[4] == str(child)])
     print([(names[row[5]], row[7]) for row in map(str.split, open('/proc/sysvipc/msg')) if row[1] == str(queue)])
@@ -264,5 +299,22 @@ def suspends():
             os.waitpid(job, 0), os._exit(0)
         print(status := os.waitpid(leader, os.WUNTRACED)[1], flush=True)
         if status: os.killpg(leader, signal.SIGKILL), os.waitpid(leader, 0)
+
+def hangs_up():
+    """POSIX XBD 11.1.10: the leader hears of a hang-up, and the foreground when he has ended; not when he moves."""
+    for moves_before, moves_after in (0, 0), (1, 0), (0, 1), (1, 2):
+        (master, slave), (heard, saying) = os.openpty(), os.pipe()
+        if (leader := os.fork()) == 0:
+            os.close(master), os.setsid(), fcntl.ioctl(slave, termios.TIOCSCTTY, 0)
+            signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
+            if (job := os.fork()) == 0:
+                os.write(saying, b'job %d\n' % bool(signal.sigtimedwait([signal.SIGHUP], 10))), os._exit(0)
+            os.setpgid(job, job), os.tcsetpgrp(slave, job)
+            for _ in range(moves_before): move(os.getpid())
+            os.write(saying, b'.'), signal.sigwait([signal.SIGHUP])
+            for _ in range(moves_after): move(os.getpid())
+            os.write(saying, b'leader\n'), os._exit(0)
+        os.close(saying), os.close(slave), os.read(heard, 1), os.close(master)
+        with open(heard) as said: print(said.read().split(), os.waitpid(leader, 0)[1], flush=True)
 
 globals()[sys.argv[1]]()
