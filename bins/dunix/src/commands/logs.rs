@@ -1,6 +1,6 @@
 //! `dunix logs`: what the daemons have logged, by time.
 //!
-//! Nodes of this machine have files, which are complete and outlast their daemons. Those of other machines are asked for their last lines.
+//! Nodes of this machine have files, which outlast their daemons. Those of other machines are asked for their last lines.
 
 use super::{Failure, table};
 use crate::{
@@ -16,7 +16,7 @@ use dunix_lab::STORE_DIRECTORY;
 use serde::Serialize;
 use std::{
     fs::File,
-    io::{self, Read, Write},
+    io::{self, Read, Seek, Write},
     path::Path,
     time::Duration,
 };
@@ -147,6 +147,11 @@ impl Log {
     async fn read(&mut self, fabric: &Fabric) -> Result<bool, Failure> {
         match &mut self.source {
             Source::File(file) => {
+                if file.metadata()?.len() < file.stream_position()? {
+                    eprintln!("dunix: {}'s log was full, and begins anew", self.node);
+                    file.rewind()?;
+                    self.rest.clear();
+                }
                 let read = file.take(READ_BYTES_MAX).read_to_end(&mut self.rest)?;
                 Ok((read as u64) < READ_BYTES_MAX)
             }

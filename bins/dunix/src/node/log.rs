@@ -1,14 +1,19 @@
 //! The daemon's log: its standard error, and the last lines in memory, for `dunix logs` on other machines.
 
 use dunix_admin_api::{LOG_BYTES_MAX, LogPart};
+use rustix::fs::{SeekFrom, ftruncate, seek};
 use std::{
     collections::VecDeque,
     io::{self, Write},
+    os::fd::AsFd,
     sync::{Mutex, MutexGuard, PoisonError},
 };
-use tracing_subscriber::{EnvFilter, fmt::writer::MakeWriterExt};
+use tracing_subscriber::EnvFilter;
 
-static TAIL: Mutex<Tail> = Mutex::new(Tail { bytes: VecDeque::new(), dropped: 0 });
+/// With so many bytes the file begins anew, with what memory has of it.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+
+static TAIL: Mutex<Tail> = Mutex::new(Tail { bytes: VecDeque::new(), dropped: 0, in_file: 0 });
 
 /// Logs from now on what `DUNIX_LOG` asks for.
 pub(super) fn start() {
@@ -16,7 +21,7 @@ pub(super) fn start() {
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(false)
-        .with_writer(io::stderr.and(|| ToTail))
+        .with_writer(|| ToLog)
         // It would say so in the log, and panic when that fails too.
         .log_internal_errors(false)
         .init();
@@ -37,9 +42,24 @@ struct Tail {
     bytes: VecDeque<u8>,
     /// Bytes that came before them.
     dropped: u64,
+    /// Bytes that were written since the file began.
+    in_file: u64,
 }
 
 impl Tail {
+    /// Adds lines, and writes them to a file that is to have so many bytes at most.
+    fn log(&mut self, lines: &[u8], mut file: impl Write + AsFd, bytes_max: u64) -> io::Result<()> {
+        self.add(lines);
+        self.in_file += lines.len() as u64;
+        // A pipe or a terminal refuses, and need not.
+        if self.in_file <= bytes_max || ftruncate(&file, 0).is_err() {
+            return file.write_all(lines);
+        }
+        seek(&file, SeekFrom::Start(0))?;
+        self.in_file = self.bytes.len() as u64;
+        file.write_all(self.bytes.make_contiguous())
+    }
+
     fn add(&mut self, lines: &[u8]) {
         self.bytes.extend(lines);
         while self.bytes.len() > LOG_BYTES_MAX {
@@ -59,11 +79,11 @@ impl Tail {
 }
 
 /// Is given each event whole.
-struct ToTail;
+struct ToLog;
 
-impl Write for ToTail {
+impl Write for ToLog {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
-        tail().add(lines);
+        tail().log(lines, io::stderr(), FILE_BYTES_MAX)?;
         Ok(lines.len())
     }
 
@@ -75,6 +95,23 @@ impl Write for ToTail {
 #[cfg(test)]
 mod tests {
     use super::{LOG_BYTES_MAX, Tail};
+    use rustix::fs::{MemfdFlags, memfd_create};
+    use std::{fs::File, os::unix::fs::FileExt};
+
+    #[test]
+    fn a_full_file_begins_anew_with_its_last_lines() {
+        let file = File::from(memfd_create("log", MemfdFlags::CLOEXEC).unwrap());
+        let (mut tail, bytes_max) = (Tail::default(), 2 * LOG_BYTES_MAX as u64);
+        let line = |number: usize| format!("{number:1023}\n");
+        for number in 0..5000 {
+            tail.log(line(number).as_bytes(), &file, bytes_max).unwrap();
+        }
+        let mut bytes = vec![0; 3 * LOG_BYTES_MAX];
+        let count = file.read_at(&mut bytes, 0).unwrap();
+        assert!((LOG_BYTES_MAX..=2 * LOG_BYTES_MAX).contains(&count), "{count}");
+        let last: String = (5000 - count / 1024..5000).map(line).collect();
+        assert!(bytes[..count] == *last.as_bytes());
+    }
 
     #[test]
     fn the_oldest_lines_make_room_and_offsets_stay_true() {
