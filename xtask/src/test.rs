@@ -18,6 +18,9 @@ use std::time::Duration;
 const SILENCE: Duration = Duration::from_mins(8);
 const SILENCE_FULL: Duration = Duration::from_mins(30);
 
+/// From this the tests of properties draw their cases. Only `--full` has new ones each time.
+const SEED_VARIABLE: &str = "PROPTEST_RNG_SEED";
+
 /// What came out of test programs.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 struct Figures {
@@ -44,7 +47,11 @@ pub(crate) fn run(full: bool) -> Result<()> {
     }
     let silence = if full { SILENCE_FULL } else { SILENCE };
     let mut figures = Figures::default();
-    let status = watched::run(&mut cargo(&arguments), silence, |line| figures.count(line))?;
+    let mut tests = cargo(&arguments);
+    if !full && std::env::var_os(SEED_VARIABLE).is_none() {
+        tests.env(SEED_VARIABLE, "1");
+    }
+    let status = watched::run(&mut tests, silence, |line| figures.count(line))?;
     let succeeded = status.success();
     if !succeeded && figures.failed == 0 {
         // A test program that died, or did not compile, printed no result.
