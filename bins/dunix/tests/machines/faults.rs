@@ -2,7 +2,8 @@
 //! that it was killed. It never runs twice, and of what it writes nothing is lost or doubled.
 
 use crate::rig::{Keys, Link, Machine};
-use crate::{UP, nodes_of, start_with_fault, up};
+use crate::{UP, first_line, nodes_of, start_with_fault, up};
+use rustix::process::Signal;
 use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStdout, Stdio};
 use std::time::Instant;
@@ -173,5 +174,76 @@ fn a_node_dies_that_a_process_has_left() {
     one.dunix(&["kill", "-s", "KILL", &counting.pid]);
     counting.client.wait().expect("wait");
     three.end();
+    one.end();
+}
+
+/// Two sessions, whose terminals are at n1 and n2 and whose leaders at the other node. Who is hung up says so in `/tmp/hung-up`.
+const SESSIONS: &str = "
+import fcntl, os, signal, subprocess, sys, termios
+def move(node): subprocess.run([sys.argv[1], 'move', str(os.getpid()), node], stdout=subprocess.DEVNULL, check=True)
+def note(word): open(f'/tmp/hung-up/{word}', 'w').close()
+def hear(who): signal.sigwait([signal.SIGHUP]), note(who), os._exit(0)
+os.mkdir('/tmp/hung-up'), signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
+home, away = ('n1', 'n2') if os.fork() else ('n2', 'n1')
+if home == 'n2': move(home)
+master, slave = os.openpty()
+if os.fork() == 0:
+    os.close(master), os.setsid(), fcntl.ioctl(slave, termios.TIOCSCTTY, 0)
+    if home == 'n1' and os.fork() == 0: hear('job')
+    move(away), note(f'at-{away}'), hear('leader')
+signal.pause()
+";
+
+/// POSIX XBD 11.1.10, and _exit(2): a terminal ends with its node, as a leader does.
+#[test]
+fn sessions_hear_of_a_node_s_death() {
+    let link = Link::new(2);
+    let keys = Keys::new("sessions", 2);
+    let [one, two] = [1, 2].map(|node| up(&link, &keys, node));
+    let run = ["run", "--local", "--", "python3", "-c", SESSIONS, env!("CARGO_BIN_EXE_dunix")];
+    let mut client = one.command(&run).stdout(Stdio::null()).spawn().expect("nsenter runs");
+    let list = ["run", "--local", "--", "sh", "-c", "ls /tmp/hung-up 2>/dev/null | xargs"];
+    one.wait_until_prints(&list, |said| said == "at-n1 at-n2\n");
+    drop(two);
+    one.wait_until_prints(&list, |said| said == "at-n1 at-n2 job leader\n");
+    client.kill().expect("it runs");
+    client.wait().expect("wait");
+    one.end();
+}
+
+/// A child at n1 that reads a pipe of n2, to which its parent writes when it gets SIGUSR1.
+const READER: &str = "
+import os, signal, subprocess, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+source, sink = os.pipe()
+if os.fork() == 0:
+    subprocess.run([sys.argv[1], 'move', str(os.getpid()), 'n1'], stdout=subprocess.DEVNULL, check=True)
+    print(os.getpid(), os.getppid(), flush=True)
+    print(os.read(source, 9), flush=True)
+else:
+    signal.sigwait([signal.SIGUSR1]), os.write(sink, b'late'), os.wait()
+";
+
+/// A process cannot park before the home has given its call up, and the move is given up first.
+#[test]
+fn a_read_goes_on_when_a_move_is_given_up_for_its_silent_home() {
+    let link = Link::new(3);
+    let keys = Keys::new("silent", 3);
+    let [one, two, three] = [1, 2, 3].map(|node| up(&link, &keys, node));
+    let run = ["run", "--node", "n2", "--", "python3", "-c", READER, env!("CARGO_BIN_EXE_dunix")];
+    let mut client = one.command(&run).stdout(Stdio::piped()).spawn().expect("nsenter runs");
+    let said = first_line(&mut client);
+    let (child, parent) = said.trim().split_once(' ').expect("two numbers");
+    let status = format!("/proc/{child}/status");
+    one.wait_until_prints(&["run", "--local", "cat", &status], |said| said.contains("sleeping"));
+    two.signal_daemon(Signal::STOP);
+    let moved = one.command(&["move", child, "n3"]).output().expect("nsenter runs");
+    two.signal_daemon(Signal::CONT);
+    assert!(String::from_utf8_lossy(&moved.stderr).contains("is busy"), "{moved:?}");
+    one.dunix(&["kill", "-s", "USR1", parent]);
+    assert_eq!(first_line(&mut client).trim(), "b'late'");
+    assert!(client.wait().expect("wait").success());
+    three.end();
+    two.end();
     one.end();
 }

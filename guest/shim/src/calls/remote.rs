@@ -527,10 +527,14 @@ fn ask_home(thread: &Thread, mask: SigSet, mut call: RemoteCall) -> Outcome {
             // No answer can find the process while it moves: the call begins anew where it is then.
             Wake::Move => match cancel(thread, call) {
                 Outcome::Interrupted => {
+                    // The move may have been given up while the home took its time: then all is as it was.
+                    let parks = park::count();
                     park::if_asked(thread);
                     // SAFETY: our structure, of which the daemon knows nothing any more.
                     unsafe { (&raw mut (*call).ticket).write_volatile(0) };
-                    if is_about_place || may_have_limit || !thread.process().remote.has(fd) {
+                    let is_other =
+                        is_about_place || may_have_limit || !thread.process().remote.has(fd);
+                    if is_other && park::count() != parks {
                         return Outcome::Here;
                     }
                 }
