@@ -19,9 +19,7 @@ use crate::slots::Numbered;
 use dunix_ids::ObjectId;
 use dunix_linux::Errno;
 use dunix_wire::processes::relay::Direction;
-use dunix_wire::processes::resident::{
-    PIPE_BYTES_MAX, PIPE_RELAYS_MAX, PIPES_MAX, PipeImage, PipeRelay,
-};
+use dunix_wire::processes::resident::{PIPE_BYTES_MAX, PIPES_MAX, PipeImage, PipeRelay};
 use rustix::event::PollFlags;
 use rustix::fs::{Mode, OFlags, Stat, fcntl_getfl, fstat, open};
 use rustix::pipe::{
@@ -139,7 +137,7 @@ fn describe(
         }
     }
     let some = match relay {
-        Some(relay) if !ends.readers.is_empty() || relay.behind() >= PIPE_RELAYS_MAX => None,
+        Some(relay) if !ends.readers.is_empty() || !relay.may_have_heir() => None,
         Some(_) => ends.writers.first(),
         None => ends.readers.first(),
     };

@@ -10,6 +10,7 @@
 use super::pump::Socket;
 use crate::node::lock;
 use dunix_ids::ObjectId;
+use dunix_wire::processes::resident::PIPE_RELAYS_MAX;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -139,6 +140,11 @@ impl Relay {
     /// How many earlier ones it may still be waiting for.
     pub(crate) fn behind(&self) -> u8 {
         if *self.is_admitted.borrow() { 0 } else { self.behind }
+    }
+
+    /// Whether another one may go on where it ends: the home knows of the pipe's first relay, and few wait for their turn.
+    pub(crate) fn may_have_heir(&self) -> bool {
+        *self.is_admitted.borrow() || (1..PIPE_RELAYS_MAX).contains(&self.behind)
     }
 
     /// The process's end: device and inode.
@@ -401,6 +407,15 @@ mod tests {
         assert!(tokio::time::timeout(Duration::ZERO, &mut gone).await.is_err());
         relay.note_admitted();
         gone.await;
+    }
+
+    #[test]
+    fn a_first_relay_has_no_heir_before_its_home_knows_it() {
+        let relay = |behind| Relay::new((0, 0), None, StandsFor::Itself).0.after(behind);
+        let relays = [0, 1, PIPE_RELAYS_MAX].map(relay);
+        assert_eq!(relays.each_ref().map(Relay::may_have_heir), [false, true, false]);
+        relays.iter().for_each(Relay::note_admitted);
+        assert!(relays.iter().all(Relay::may_have_heir));
     }
 
     #[tokio::test]
