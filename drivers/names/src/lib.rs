@@ -217,7 +217,7 @@ impl Names {
         match self.listener_of(address).await? {
             Some(holder) if holder == self.0.me => {}
             Some(holder) => self.lead(address, holder).await,
-            None => self.stop_leading(|at, _| at.port() == address.port()).await,
+            None => self.stop_leading(|at, _| *at == address).await,
         }
         Ok(())
     }
