@@ -236,7 +236,7 @@ static void connections(void) {
     }
     say("connect over TCP", good);
     say("connect has waited", waited);
-    close(listener);
+    // The listener stays open: a thread may still be about to accept, and would take from a new one with its number.
     listener = socket(AF_UNIX, SOCK_STREAM, 0);
     bind(listener, (void *)&unix_name, sizeof(sa_family_t));
     getsockname(listener, (void *)&unix_name, &unix_bytes);

@@ -115,6 +115,17 @@ mod tests {
     }
 
     #[test]
+    fn what_was_placed_counts_until_the_node_is_heard_again() {
+        let now = Instant::now() + AGE_MAX;
+        let mut window = Window::default();
+        window.learn(entry(1, 10, 500), now);
+        window.charge(NodeId(1));
+        assert_eq!(window.entries(now), [entry(1, 110, 500)]);
+        window.learn(entry(1, 30, 100), now);
+        assert_eq!(window.entries(now), [entry(1, 30, 100)]);
+    }
+
+    #[test]
     fn who_is_being_emptied_takes_nothing() {
         let now = Instant::now() + AGE_MAX;
         let mut window = Window::default();

@@ -103,10 +103,8 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     assert_eq!(answers.each_ref().map(|(placed, _)| placed.node.0), [2, 2, 2, 1]);
     drop(answers);
 
-    // What was placed there counts here as well, until node 2 is heard again.
     until("node 2 idle", || load.peers_load()[0].runnable_centi == 0).await;
     assert_eq!(load.place_now(Wish::Best, &program).expect("placed").node, NodeId(2));
-    assert_eq!(load.peers_load()[0].runnable_centi, 100);
     let nodes: Vec<u32> =
         (0..4).map(|_| load.place_now(Wish::Spread, &program).expect("placed").node.0).collect();
     assert_eq!(nodes, [2, 3, 1, 2]);
@@ -125,7 +123,6 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     let underway = load.departs(1_000_001, NodeId(2), None);
     assert_eq!((load.own().runnable_centi, working()), (200, NodeId(1)));
     drop(underway);
-    assert_eq!(load.peers_load()[0].runnable_centi, 100);
 
     // Children that leave together: the peer holds a place for each that comes, which counts once.
     until("node 2 idle once more", || load.peers_load()[0].runnable_centi == 0).await;

@@ -252,7 +252,7 @@ fn native(words: &[&str]) -> (String, ExitStatus) {
 fn moves(words: &[&str], pause: Duration, moves_least: usize) {
     let (expected, status) = native(words);
     let fabric = Fabric::new();
-    let path = format!("{}/moving-{}", env!("CARGO_TARGET_TMPDIR"), fabric.new_tid());
+    let path = format!("{}/moving-{}", env!("CARGO_TARGET_TMPDIR"), rustix::thread::gettid());
     let mut output =
         File::options().read(true).write(true).create(true).truncate(true).open(&path).unwrap();
     let written = inotify::init(CreateFlags::CLOEXEC).unwrap();

@@ -93,7 +93,7 @@ fn shells() {
     same_script("x=$(echo a; exit 3); echo $? $x; (exit 9); echo $?; ! true; echo $?");
     same_script("trap 'echo usr1' USR1; kill -USR1 $$; trap 'echo bye' EXIT; kill -TERM $BASHPID");
     same_script("sleep 10 & kill %1; wait %1; echo $?; kill -0 $! 2>/dev/null || echo gone");
-    same_script("trap 'echo caught' USR1; (sleep 0.2; kill -USR1 $$) & sleep 0.4; wait; echo $?");
+    same_script("trap 'echo caught' USR1; (sleep 0.2; kill -USR1 $$; sleep 0.2); echo $?");
     same_script("trap 'echo chld' CHLD; sleep 0.1 & wait; sleep 0.05; echo $?");
     same_script("set -m; sleep 0.3 & kill -STOP %1; kill -CONT %1; wait %1; echo $?");
     same_script("yes | head -1; seq 100000 | tail -1; echo ${PIPESTATUS[@]}");

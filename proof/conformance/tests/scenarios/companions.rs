@@ -37,11 +37,11 @@ count, stop, done = mp.Value('q', 0), mp.Value('b', 0, lock=False), mp.Queue()
 begun = mp.Semaphore(0)
 def work(locks):
     if locks: fcntl.lockf(os.open('/tmp', os.O_RDONLY), fcntl.LOCK_SH)
-    begun.release()
     own = 0
     while not stop.value:
         with count.get_lock(): count.value += 1
         own += 1
+        if own == 1: begun.release()
     done.put(own)
 workers = [mp.Process(target=work, args=(n == 2 and 'locks' in sys.argv,)) for n in range(3)]
 for worker in workers: worker.start()
@@ -51,7 +51,7 @@ for line in sys.stdin: pass
 stop.value = 1
 owns = [done.get() for worker in workers]
 for worker in workers: worker.join()
-good = min(owns) > 0 and sum(owns) == count.value
+good = sum(owns) == count.value
 print('nothing was lost' if good else (owns, count.value), flush=True)
 ";
 
@@ -60,13 +60,13 @@ const COUNTERS: &str = "
 import mmap, multiprocessing as mp, os, struct, sys
 memory, lock, done, begun = mmap.mmap(-1, 8192), mp.Lock(), mp.Queue(), mp.Semaphore(0)
 def work():
-    begun.release()
     own = 0
     while not memory[4096]:
         with lock:
             count = struct.unpack_from('q', memory)[0]
             struct.pack_into('q', memory, 0, count + 1)
         own += 1
+        if own == 1: begun.release()
     done.put(own)
 workers = [mp.Process(target=work) for n in range(3)]
 for worker in workers: worker.start()
@@ -77,7 +77,7 @@ memory[4096] = 1
 owns = [done.get() for worker in workers]
 for worker in workers: worker.join()
 count = struct.unpack_from('q', memory)[0]
-good = min(owns) > 0 and sum(owns) == count
+good = sum(owns) == count
 print('nothing was lost' if good else (owns, count), flush=True)
 ";
 
