@@ -314,7 +314,7 @@ pub trait Extension: Send + Sync + 'static {
         answer.conclude(Ok(Box::new(HostsLocks)));
     }
     /// The leader of a session has ended whose terminal is this node's ([`dunix_proc_table::Effect::HangUp`]), or
-    /// [was](crate::Processes::await_leader).
+    /// [was](crate::Processes::await_leader). It may be told twice.
     fn handle_leader_end(&self, session: Pid);
     /// The process's controlling terminal was taken away.
     fn handle_terminal_lost(&self, pid: Pid);

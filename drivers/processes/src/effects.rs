@@ -109,8 +109,13 @@ impl Node {
         let Some(pending) = self.with(|state, _| state.take_pending(token)) else { return };
         match (pending, result) {
             (Pending::End(inode), result) => self.end_was_watched(inode, result),
-            (Pending::Leader(session), Ok(Answer::Node(_))) => self.await_leader(session),
-            (Pending::Leader(session), _) => self.extension.handle_leader_end(session),
+            (Pending::Leader(session), result) => {
+                self.with(|state, _| state.awaited_leaders.remove(&session));
+                match result {
+                    Ok(Answer::Node(_)) => self.await_leader(session),
+                    _ => self.extension.handle_leader_end(session),
+                }
+            }
             (Pending::Pidfd(call, pid, flags), Ok(_)) => self.make_pidfd(call, pid, flags),
             (Pending::Call(call), Ok(answer)) => call.answer(value_of(answer)),
             (Pending::Location(call), Ok(_)) => call.refuse(dunix_linux::Errno::REMOTE),

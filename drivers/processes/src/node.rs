@@ -150,6 +150,8 @@ pub(crate) struct State {
     pub(crate) locals: BTreeMap<Pid, Local>,
     /// The controlling terminals whose home is this node.
     pub(crate) terminals: BTreeMap<ObjectId, TerminalState>,
+    /// Leaders of sessions whose ends terminals of this node wait for.
+    pub(crate) awaited_leaders: BTreeSet<Pid>,
     pub(crate) slots: SlotPool,
     /// Host PIDs that a forking parent has named for its child, until the child rings.
     pub(crate) claims: BTreeMap<u32, Pid>,
@@ -285,7 +287,7 @@ pub(crate) enum Pending {
     Pidfd(DoorbellCall, Pid, u64),
     /// A descriptor for a process, by its inode.
     End(u64),
-    /// A terminal that was hung up, for the end of its session's leader.
+    /// A terminal, for the end of its session's leader.
     Leader(Pid),
     /// The daemon itself.
     Daemon(tokio::sync::oneshot::Sender<Result<Answer, Errno>>),
@@ -440,6 +442,7 @@ impl State {
             moves,
             locals: BTreeMap::new(),
             terminals: BTreeMap::new(),
+            awaited_leaders: BTreeSet::new(),
             slots: SlotPool::new(),
             claims: BTreeMap::new(),
             unbound: BTreeSet::new(),

@@ -14,9 +14,9 @@ use crate::call::DoorbellCall;
 use crate::node::{Node, Pending, State};
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_HAS_TERMINAL, SLOT_TOSTOP, SLOT_TRACED};
 use dunix_guest_abi::doorbell::{DEAF_TO_TTIN, DEAF_TO_TTOU, changes_terminal};
-use dunix_ids::{ObjectId, Pid};
+use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::Errno;
-use dunix_proc_table::{KillTarget, ProcTable, Token};
+use dunix_proc_table::{KillTarget, ProcTable, SIGCONT, SIGHUP, Token};
 use dunix_wire::processes::{Answer, CallArguments, CallerJob, RemoteCallRequest};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -196,10 +196,32 @@ impl Node {
         /// Other watches are called by the inodes of their descriptors, of which none has this number.
         const WATCH: u64 = 0;
         self.with(|state, now| {
-            let token = state.expect_reply(Pending::Leader(session));
-            state.table.watch_end(now, token, WATCH, session);
+            if state.awaited_leaders.insert(session) {
+                let token = state.expect_reply(Pending::Leader(session));
+                state.table.watch_end(now, token, WATCH, session);
+            }
         });
         self.ring_bell();
+    }
+
+    /// A node is gone. Its terminals have hung up; and leaders may have ended with it, who tell those of this node nothing.
+    pub(crate) fn terminals_lose(&self, node: NodeId) {
+        let (leaders, cut_off) = self.with(|state, now| {
+            let State { locals, table, terminals, .. } = state;
+            let is_cut_off = |pid: &Pid| table.terminal(*pid).is_some_and(|it| it.home == node);
+            let cut_off: Vec<Pid> = locals.keys().copied().filter(is_cut_off).collect();
+            for &pid in &cut_off {
+                table.set_terminal(pid, None);
+                if table.session(pid) == Some(pid) {
+                    for signal in [SIGHUP, SIGCONT] {
+                        table.kill_by_fabric(now, None, KillTarget::Process(pid), signal);
+                    }
+                }
+            }
+            (Vec::from_iter(terminals.values().map(|terminal| terminal.session)), cut_off)
+        });
+        cut_off.into_iter().for_each(|pid| self.refresh_slot(pid));
+        leaders.into_iter().for_each(|leader| self.await_leader(leader));
     }
 
     fn publish_terminal(&self, terminal: ObjectId, now: Option<TerminalState>) {

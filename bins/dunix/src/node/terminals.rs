@@ -12,7 +12,7 @@ use dunix_terminals::{
 };
 use rustix::fs::OFlags;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     os::fd::{AsFd, OwnedFd},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
@@ -184,7 +184,6 @@ impl NodeTerminals {
 
     /// The leader of a session has ended.
     pub(super) fn handle_leader_end(&self, session: Pid) {
-        self.jobs.objects().awaited.remove(&session);
         self.terminals.leader_exited(session);
     }
 }
@@ -204,8 +203,6 @@ struct Objects {
     sessions: BTreeMap<Pid, ObjectId>,
     /// Terminals of `run`, by serial, until their session loses them.
     opened: BTreeMap<u64, Opened>,
-    /// Sessions that have lost one, and whose leaders' ends are waited for.
-    awaited: BTreeSet<Pid>,
 }
 
 /// A terminal that was made for a program.
@@ -265,10 +262,7 @@ impl Fabric for Jobs {
     }
 
     fn await_leader(&self, session: Pid) {
-        let is_new = self.objects().awaited.insert(session);
-        if is_new {
-            self.processes.await_leader(session);
-        }
+        self.processes.await_leader(session);
     }
 
     fn leave(&self, _session: Pid, pid: Pid) {

@@ -560,11 +560,16 @@ impl Node {
 
     /// Handles `OP_OPEN_TERMINAL`: here, or at the terminal's home.
     pub(crate) fn handle_open_terminal(self: &Arc<Node>, call: DoorbellCall) {
-        let elsewhere = call.caller().ok().and_then(|caller| {
-            let job = self.look(|state| state.job_of(caller.pid))?;
-            let home = job.terminal?.home;
-            (home != self.id).then_some((caller.pid, job, home))
-        });
+        let asker = call
+            .caller()
+            .ok()
+            .and_then(|caller| Some((caller.pid, self.look(|state| state.job_of(caller.pid))?)));
+        // Its session may have one all the same: an ancestor has given that up, or it is older.
+        if asker.is_some_and(|(pid, job)| job.terminal.is_none() && job.session != pid) {
+            return call.refuse(Errno::NXIO);
+        }
+        let elsewhere = asker.and_then(|(pid, job)| Some((pid, job, job.terminal?.home)));
+        let elsewhere = elsewhere.filter(|(.., home)| *home != self.id);
         let (Some((pid, job, home)), Some(mesh)) = (elsewhere, &self.mesh) else {
             return self.extension.handle_call(call);
         };
