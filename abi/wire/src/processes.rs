@@ -115,13 +115,13 @@ pub enum ProcessesCall {
     /// these; those that can be relayed are to be, from then on. Answered `Halted`.
     HaltRelays { objects: Vec<u64>, called: Vec<u64>, to: NodeId },
     /// To the founder: who keeps what has this name? `claims`: the sender does if nobody else does, or
-    /// `not`. Answered `Keeper`.
-    FindKeeper { name: SharedName, claims: bool, not: Option<NodeId> },
-    /// To the founder: `to` keeps what the sender has kept under this name. Answered `Keeper`.
+    /// `not`, unless that has claimed it again since. Answered `Keeper`.
+    FindKeeper { name: SharedName, claims: bool, not: Option<Keeper> },
+    /// To the founder: `to` keeps what the sender has kept under this name. Answered `Passed`.
     PassName { name: SharedName, to: NodeId },
     /// From a founder that has forgotten everything: which names does the callee keep? Answered `Names`.
     Names,
-    /// Whether the callee has what this name or key is of: a socket, or an object of System V IPC. Answered `Keeper`: itself or nobody.
+    /// Whether the callee has what this name or key is of: a socket, or an object of System V IPC. Answered `IsBound`.
     IsBound(SharedName),
     /// As [`ProcessesMessage::RemoteClosed`], for who waits until it is so. Answered `Drained`.
     /// `has_ended`: its last holder at the sender has, whose calls are given up.
@@ -173,6 +173,14 @@ pub enum ProcessesCall {
     Stages(ObjectId),
     /// All who use this pipe at the sender stand still: have what is in it carried on. Answered `Settled`.
     Settle(Stage),
+}
+
+/// The node that keeps what has a name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Keeper {
+    pub node: NodeId,
+    /// Numbers its last claim; later ones have greater numbers.
+    pub claim: u64,
 }
 
 /// A socket that is about to have another relay.
@@ -239,7 +247,11 @@ pub enum ProcessesAnswer {
     /// The sockets that go on with another relay.
     Halted(Vec<HaltedSocket>),
     /// The node that keeps what has a name.
-    Keeper(Option<NodeId>),
+    Keeper(Option<Keeper>),
+    /// The name is the other node's, if it was the asker's.
+    Passed,
+    /// Whether the answerer has what a name is of.
+    IsBound(bool),
     /// What the answerer keeps.
     Names(Vec<SharedName>),
     /// Numbers of processes, zombies included: those here, and those whose number the answerer leases.

@@ -38,7 +38,7 @@ decodable! {
     wire::memory: { MemoryCall MemoryAnswer MemoryNotice LastPage }
     wire::mounts: { Source Mark Volume VolumeTable VolumeRefusal MountsCall MountsReply }
     wire::names: { NameCall PortNews NodePorts NameReply NameMessage Datagram Connection }
-    wire::processes: { ProcessesMessage ProcessesCall HaltedSocket SpreadMemory ThreadQuestion Kin StartStep ProcessesAnswer }
+    wire::processes: { ProcessesMessage ProcessesCall Keeper HaltedSocket SpreadMemory ThreadQuestion Kin StartStep ProcessesAnswer }
     wire::processes::errno: { Errno }
     wire::processes::image: {
         ExecImage Treatment DescriptorImage Signalling DescriptorKind TimerState EpollMember RemoteKind RemoteCallRequest

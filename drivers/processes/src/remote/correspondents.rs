@@ -95,7 +95,7 @@ impl Node {
         wish: ConnectWish,
         cancelled: &Notify,
     ) -> Result<()> {
-        let keeper = self.find_keeper(wish.name.clone(), false, None).await?;
+        let keeper = self.find_keeper(wish.name.clone(), false).await?;
         let keeper = keeper.filter(|keeper| *keeper != self.id).ok_or(Errno::CONNREFUSED)?;
         let job = self.look(|state| state.job_of(wish.pid)).ok_or(Errno::SRCH)?;
         let mut way = Way { keeper, wish, job, object: 0 };

@@ -454,9 +454,9 @@ impl Node {
         self.away.settled(&name).await;
         let mut not = None;
         for _ in 0..TURNS_MAX {
-            let keeper = self.find_keeper(name.clone(), claims, not).await?;
-            match keeper.filter(|keeper| *keeper != self.id) {
-                Some(keeper) if !self.is_bound_at(keeper, name.clone()).await => not = Some(keeper),
+            let found = self.find_keeper_but(name.clone(), claims, not).await?;
+            match found.map(|keeper| keeper.node).filter(|node| *node != self.id) {
+                Some(keeper) if !self.is_bound_at(keeper, name.clone()).await => not = found,
                 None => break,
                 other => return Ok(other),
             }

@@ -82,7 +82,7 @@ impl Node {
         let Letter { name, own_name, waits, job, call, sent } = letter;
         let mesh = self.mesh.as_ref().ok_or(Errno::CONNREFUSED)?;
         let (name, user) = self.look_up_named(host_tid, name).await?;
-        let keeper = self.find_keeper(name.clone(), false, None).await?;
+        let keeper = self.find_keeper(name.clone(), false).await?;
         let keeper = keeper.ok_or(Errno::CONNREFUSED)?;
         // Of its own: this node may be the keeper.
         let ticket = self.with(|state, _| state.fresh_number());
@@ -100,7 +100,7 @@ impl Node {
         if let Some(own) = own_abstract_name(&wish) {
             // Nobody knows yet of one that the kernel has chosen. Whether an answer finds its way is not the letter's concern.
             self.note_name(own.clone(), None);
-            let _ = self.find_keeper(own, true, None).await;
+            let _ = self.find_keeper(own, true).await;
         }
         let at = (keeper, ticket);
         let connected =

@@ -171,9 +171,9 @@ impl Node {
         let wish = MemoryWish { name, act, rights };
         let (mut not, mut turns, deadline) = (None, 0, Instant::now() + GOES_WITHIN);
         while turns < TURNS_MAX {
-            let keeper = self.find_keeper(shared.clone(), makes, not).await?;
-            let Some((keeper, mesh)) = keeper.filter(|it| *it != self.id).zip(self.mesh.as_ref())
-            else {
+            let found = self.find_keeper_but(shared.clone(), makes, not).await?;
+            let other = found.map(|keeper| keeper.node).filter(|node| *node != self.id);
+            let Some((keeper, mesh)) = other.zip(self.mesh.as_ref()) else {
                 let outcome = CallOutcome { value: REMOTE_NOT, ..CallOutcome::default() };
                 return Ok((self.id, outcome));
             };
@@ -182,7 +182,7 @@ impl Node {
             let outcome = outcome_of(answer.ok().as_deref());
             let is = |errno| outcome.value == failed(errno).value;
             if is(Errno::STALE) {
-                (not, turns) = (Some(keeper), turns + 1);
+                (not, turns) = (found, turns + 1);
             } else if !is(Errno::REMOTE) || !self.go_to(pid, keeper, deadline, cancelled).await? {
                 return Ok((keeper, outcome));
             }

@@ -76,7 +76,7 @@ impl Handler for MeshFace {
             }
             ProcessesCall::PassName { name, to } => {
                 node.names.pass(name, from, to);
-                reply.send(encode(&ProcessesAnswer::Keeper(Some(to))));
+                reply.send(encode(&ProcessesAnswer::Passed));
             }
             ProcessesCall::Names => {
                 let names = [node.names.own(), node.terminal_numbers.names()].concat();
@@ -96,8 +96,7 @@ impl Handler for MeshFace {
             ProcessesCall::IsBound(name) => {
                 let node = node.clone();
                 node.runtime.clone().spawn_blocking(move || {
-                    let keeper = Some(node.id).filter(|_| node.is_bound(&name));
-                    reply.send(encode(&ProcessesAnswer::Keeper(keeper)));
+                    reply.send(encode(&ProcessesAnswer::IsBound(node.is_bound(&name))));
                 });
             }
             ProcessesCall::ConnectNamed(wish) => {
@@ -321,6 +320,7 @@ impl Handler for MeshFace {
                 self.0.advance_move(Input::NodeDown { node: *node });
                 self.0.homes.release_all(*node);
                 self.0.carrier_died(*node);
+                self.0.terminals_lose(*node);
                 self.0.mirrors.lose(*node);
                 self.0.names.node_gone(*node);
                 self.0.shared.node_gone(*node);

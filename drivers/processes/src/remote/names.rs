@@ -14,11 +14,12 @@ use crate::node::{Node, lock};
 use dunix_ids::{NodeId, VolumeId};
 use dunix_linux::{Errno, Result};
 use dunix_wire::Topic;
-use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, ProcessesMessage, SharedName};
+use dunix_wire::processes::{Keeper, ProcessesAnswer, ProcessesCall, ProcessesMessage, SharedName};
 use rustix::fs::fstat;
 use rustix::mount::{OpenTreeFlags, open_tree};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -36,7 +37,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     /// At the founder: who keeps what.
-    keepers: Mutex<Keepers>,
+    keepers: Mutex<BTreeMap<SharedName, Keeper>>,
+    /// At the founder: how many claims were granted.
+    claims: AtomicU64,
     here: Mutex<Here>,
 }
 
@@ -59,11 +62,16 @@ struct Kept {
 impl Names {
     /// `keepers`: what the founder knew in its last life.
     pub(crate) fn new(keepers: Keepers) -> Names {
-        Names { keepers: Mutex::new(keepers), here: Mutex::default() }
+        let keepers = keepers.into_iter().map(|(name, node)| (name, Keeper { node, claim: 0 }));
+        Names { keepers: Mutex::new(keepers.collect()), ..Names::default() }
     }
 
     pub(crate) fn keepers(&self) -> Keepers {
-        lock(&self.keepers).clone()
+        lock(&self.keepers).iter().map(|(name, keeper)| (name.clone(), keeper.node)).collect()
+    }
+
+    fn new_claim(&self, node: NodeId) -> Keeper {
+        Keeper { node, claim: self.claims.fetch_add(1, Ordering::Relaxed) + 1 }
     }
 
     /// The handle of a name that is kept here.
@@ -86,29 +94,34 @@ impl Names {
     pub(super) fn memory_keepers(&self) -> Vec<NodeId> {
         let keepers = lock(&self.keepers);
         let of_memory = keepers.iter().filter(|(name, _)| matches!(name, SharedName::Memory(_)));
-        Vec::from_iter(of_memory.map(|(_, keeper)| *keeper).collect::<BTreeSet<_>>())
+        Vec::from_iter(of_memory.map(|(_, keeper)| keeper.node).collect::<BTreeSet<_>>())
     }
 
-    /// At the founder: who keeps a name. `not` does no more.
+    /// At the founder: who keeps a name. `not` was found to have no use for it; that is outdated if it has claimed it since.
     fn keeper(
         &self,
         name: SharedName,
         claimed_by: Option<NodeId>,
-        not: Option<NodeId>,
-    ) -> Option<NodeId> {
+        not: Option<Keeper>,
+    ) -> Option<Keeper> {
         let mut keepers = lock(&self.keepers);
-        if let Some(keeper) = keepers.get(&name).filter(|keeper| Some(**keeper) != not) {
-            return Some(*keeper);
+        let known = keepers.get(&name).copied();
+        let is_out =
+            |it: &Keeper| not.is_some_and(|not| not.node == it.node && not.claim >= it.claim);
+        if let Some(keeper) = known.filter(|it| Some(it.node) != claimed_by && !is_out(it)) {
+            return Some(keeper);
         }
-        let claimer = claimed_by.filter(|_| keepers.len() < NAMES_MAX)?;
-        keepers.insert(name, claimer);
-        Some(claimer)
+        let claimer = claimed_by.filter(|_| known.is_some() || keepers.len() < NAMES_MAX)?;
+        let keeper = self.new_claim(claimer);
+        keepers.insert(name, keeper);
+        Some(keeper)
     }
 
     /// At the founder: has a node keep the lowest number of a terminal, from this one on, that no other does.
     pub(super) fn claim_terminal(&self, from: u32, node: NodeId) -> Option<u32> {
         let claims = |number: &u32| {
-            self.keeper(SharedName::Terminal(*number), Some(node), None) == Some(node)
+            self.keeper(SharedName::Terminal(*number), Some(node), None)
+                .is_some_and(|it| it.node == node)
         };
         (from..TERMINALS_MAX).find(claims)
     }
@@ -116,23 +129,23 @@ impl Names {
     /// At the founder: a node has given what has a name to another.
     pub(super) fn pass(&self, name: SharedName, from: NodeId, to: NodeId) {
         let mut keepers = lock(&self.keepers);
-        let is_its = keepers.get(&name).map_or(keepers.len() < NAMES_MAX, |keeper| *keeper == from);
+        let is_its = keepers.get(&name).map_or(keepers.len() < NAMES_MAX, |it| it.node == from);
         if is_its {
-            keepers.insert(name, to);
+            keepers.insert(name, self.new_claim(to));
         }
     }
 
     /// At the founder: a node keeps a name no more.
     pub(super) fn gone(&self, from: NodeId, name: &SharedName) {
         let mut keepers = lock(&self.keepers);
-        if keepers.get(name) == Some(&from) {
+        if keepers.get(name).is_some_and(|keeper| keeper.node == from) {
             keepers.remove(name);
         }
     }
 
     /// At the founder: a node died, and with it what it kept.
     pub(super) fn node_gone(&self, node: NodeId) {
-        lock(&self.keepers).retain(|_, keeper| *keeper != node);
+        lock(&self.keepers).retain(|_, keeper| keeper.node != node);
     }
 
     /// Has a handle before anybody can be sent here for it.
@@ -225,14 +238,22 @@ impl Node {
         }
     }
 
-    /// Who keeps a name; `claims`: this node does if nobody else does, but for `not`, which has no use for
-    /// it any more.
+    /// Who keeps a name; `claims`: this node does if nobody else does.
     pub(crate) async fn find_keeper(
         &self,
         name: SharedName,
         claims: bool,
-        not: Option<NodeId>,
     ) -> Result<Option<NodeId>> {
+        Ok(self.find_keeper_but(name, claims, None).await?.map(|keeper| keeper.node))
+    }
+
+    /// The same, but for `not`: an earlier answer, whose node has had no use for the name since.
+    pub(crate) async fn find_keeper_but(
+        &self,
+        name: SharedName,
+        claims: bool,
+        not: Option<Keeper>,
+    ) -> Result<Option<Keeper>> {
         let Some(mesh) = self.mesh.as_ref().filter(|_| !self.is_founder()) else {
             return Ok(self.names.keeper(name, claims.then_some(self.id), not));
         };
@@ -250,9 +271,11 @@ impl Node {
         const TURNS_MAX: usize = 8;
         let mut not = None;
         for _ in 0..TURNS_MAX {
-            not = self.find_keeper(name.clone(), true, not).await?;
-            if not.is_none_or(|keeper| keeper == self.id) {
-                break;
+            match self.find_keeper_but(name.clone(), true, not).await? {
+                Some(other) if other.node != self.id => {
+                    not = Some(Keeper { claim: u64::MAX, ..other });
+                }
+                _ => break,
             }
         }
         Ok(())
@@ -274,8 +297,8 @@ impl Node {
         &self,
         from: NodeId,
         name: SharedName,
-        (claims, not): (bool, Option<NodeId>),
-    ) -> Option<NodeId> {
+        (claims, not): (bool, Option<Keeper>),
+    ) -> Option<Keeper> {
         let claimed_by = claims.then_some(from);
         if self.is_founder() { self.names.keeper(name, claimed_by, not) } else { None }
     }
@@ -294,7 +317,7 @@ impl Node {
             handle
         };
         self.names.begin(name, handle)?;
-        let keeper = self.find_keeper(name.clone(), true, None).await;
+        let keeper = self.find_keeper(name.clone(), true).await;
         self.names.end(name, keeper == Ok(Some(self.id)));
         keeper?.ok_or(Errno::NFILE)
     }
@@ -348,21 +371,31 @@ mod tests {
     #[test]
     fn the_first_claim_counts_until_its_node_is_gone() {
         let names = Names::default();
-        assert_eq!(names.keeper(NAME, None, None), None);
-        assert_eq!(names.keeper(NAME, Some(NodeId(2)), None), Some(NodeId(2)));
-        assert_eq!(names.keeper(NAME, Some(NodeId(3)), None), Some(NodeId(2)));
+        let keeper = |claimer: Option<u32>| {
+            names.keeper(NAME, claimer.map(NodeId), None).map(|keeper| keeper.node.0)
+        };
+        assert_eq!([keeper(None), keeper(Some(2)), keeper(Some(3))], [None, Some(2), Some(2)]);
         names.gone(NodeId(3), &NAME);
-        assert_eq!(names.keeper(NAME, None, None), Some(NodeId(2)));
+        assert_eq!(keeper(None), Some(2));
         names.pass(NAME, NodeId(3), NodeId(4));
         names.pass(NAME, NodeId(2), NodeId(5));
         names.node_gone(NodeId(2));
-        assert_eq!(names.keeper(NAME, None, None), Some(NodeId(5)));
+        assert_eq!(keeper(None), Some(5));
         names.node_gone(NodeId(5));
-        assert_eq!(names.keeper(NAME, Some(NodeId(3)), None), Some(NodeId(3)));
-        assert_eq!(names.keeper(NAME, Some(NodeId(4)), Some(NodeId(2))), Some(NodeId(3)));
-        assert_eq!(names.keeper(NAME, Some(NodeId(4)), Some(NodeId(3))), Some(NodeId(4)));
-        names.gone(NodeId(4), &NAME);
-        assert_eq!(names.keeper(NAME, None, None), None);
+        assert_eq!(keeper(Some(3)), Some(3));
+        names.gone(NodeId(3), &NAME);
+        assert_eq!(keeper(None), None);
+    }
+
+    #[test]
+    fn a_name_is_taken_from_a_keeper_that_has_not_claimed_it_again() {
+        let names = Names::default();
+        let claim = |node, not| names.keeper(NAME, Some(NodeId(node)), not);
+        let (first, second) = (claim(2, None), claim(2, None));
+        assert_eq!(claim(3, first), second);
+        let third = claim(3, second);
+        assert_eq!(third.map(|keeper| keeper.node), Some(NodeId(3)));
+        assert_eq!(claim(4, second), third);
     }
 
     #[test]

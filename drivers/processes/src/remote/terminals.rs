@@ -151,7 +151,7 @@ impl Node {
 
     /// The other node that has the terminal of a number.
     pub(super) async fn keeper_of_terminal(&self, number: u32) -> Result<Option<NodeId>> {
-        let keeper = self.find_keeper(SharedName::Terminal(number), false, None).await?;
+        let keeper = self.find_keeper(SharedName::Terminal(number), false).await?;
         Ok(keeper.filter(|keeper| *keeper != self.id))
     }
 

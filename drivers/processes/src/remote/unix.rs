@@ -139,14 +139,13 @@ impl Node {
             binding.insert(name.clone(), Instant::now());
         }
         self.note_name(name.clone(), None);
-        let other = match self.find_keeper(name.clone(), true, None).await? {
-            Some(other) if other != self.id => other,
+        let other = match self.find_keeper_but(name.clone(), true, None).await? {
+            Some(other) if other.node != self.id => other,
             _ => return Ok(()),
         };
-        let refused = match self.is_bound_at(other, name.clone()).await {
-            true => true,
-            false => self.find_keeper(name.clone(), true, Some(other)).await? != Some(self.id),
-        };
+        let refused = self.is_bound_at(other.node, name.clone()).await
+            || (self.find_keeper_but(name.clone(), true, Some(other)).await?)
+                .is_none_or(|keeper| keeper.node != self.id);
         if refused {
             self.settle_claim(&name);
             return Err(Errno::ADDRINUSE);
@@ -175,7 +174,7 @@ impl Node {
         let body = dunix_wire::encode(&ProcessesCall::IsBound(name));
         let answer = mesh.call(node, Topic::Processes, body, ANSWER_WITHIN).await;
         let answer = answer.ok().and_then(|answer| dunix_wire::decode(&answer).ok());
-        answer != Some(ProcessesAnswer::Keeper(None))
+        answer != Some(ProcessesAnswer::IsBound(false))
     }
 
     /// Whether something here has this name, or is about to get it. May look at all processes.
@@ -242,7 +241,7 @@ impl Node {
         cancelled: &Notify,
     ) -> Result<Exchanged> {
         let ticket = wish.ticket;
-        let keeper = self.find_keeper(wish.name.clone(), false, None).await?;
+        let keeper = self.find_keeper(wish.name.clone(), false).await?;
         let keeper = keeper.ok_or(Errno::CONNREFUSED)?;
         let Some(mesh) = self.mesh.as_ref().filter(|_| keeper != self.id) else {
             if !is_far {

@@ -139,6 +139,18 @@ def fifos():
             for name in 'abc': os.mknod(name), os.unlink(name)
     print(elsewhere(use_all)(10_000)())
 
+def rivals():
+    """unix(7): an abstract name is one socket's at a time, so it serves as a lock."""
+    def contend(turns):
+        while turns:
+            with socket.socket(socket.AF_UNIX) as lock:
+                if attempt(lock.bind, name): continue
+                os.mkdir('inside'), os.rmdir('inside')
+            turns -= 1
+    def contend_further(turns): return move(os.getpid()) or contend(turns)
+    name = b'\0rivals%d' % os.getpid()
+    print([ended() for ended in [tell(150) for tell in map(elsewhere, (contend, contend_further))]])
+
 def rights():
     """What is at another node is not changed by its daemon's rights."""
     NOBODY, GROUP, SO_MARK, IP_TRANSPARENT, RTM_NEWLINK, REQUEST_WITH_ANSWER = 65534, 7, 36, 19, 16, 5
@@ -299,6 +311,16 @@ def suspends():
             os.waitpid(job, 0), os._exit(0)
         print(status := os.waitpid(leader, os.WUNTRACED)[1], flush=True)
         if status: os.killpg(leader, signal.SIGKILL), os.waitpid(leader, 0)
+
+def detaches():
+    """tty(4): children of who has given his terminal up have none."""
+    master, slave = os.openpty()
+    def opens(): return print(attempt(lambda: os.close(os.open('/dev/tty', os.O_RDWR))), flush=True)
+    def in_child(*acts):
+        if (child := os.fork()) == 0: [act() for act in acts], os._exit(0)
+        os.waitpid(child, 0)
+    def detach(): fcntl.ioctl(slave, termios.TIOCNOTTY), opens(), in_child(opens)
+    in_child(os.setsid, lambda: fcntl.ioctl(slave, termios.TIOCSCTTY, 0), lambda: in_child(opens, detach), opens)
 
 def hangs_up():
     """POSIX XBD 11.1.10: the leader hears of a hang-up, and the foreground when he has ended; not when he moves."""
