@@ -235,9 +235,17 @@ fn a_read_goes_on_when_a_move_is_given_up_for_its_silent_home() {
     let said = first_line(&mut client);
     let (child, parent) = said.trim().split_once(' ').expect("two numbers");
     let status = format!("/proc/{child}/status");
-    one.wait_until_prints(&["run", "--local", "cat", &status], |said| said.contains("sleeping"));
+    let waits = || {
+        one.wait_until_prints(&["run", "--local", "cat", &status], |said| {
+            said.contains("sleeping")
+        });
+    };
+    waits();
+    // After a move the shim goes on with the call in another way than it has begun it.
+    one.dunix(&["move", child, "n3"]);
+    waits();
     two.signal_daemon(Signal::STOP);
-    let moved = one.command(&["move", child, "n3"]).output().expect("nsenter runs");
+    let moved = three.command(&["move", child, "n1"]).output().expect("nsenter runs");
     two.signal_daemon(Signal::CONT);
     assert!(String::from_utf8_lossy(&moved.stderr).contains("is busy"), "{moved:?}");
     one.dunix(&["kill", "-s", "USR1", parent]);
