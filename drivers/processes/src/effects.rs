@@ -113,6 +113,8 @@ impl Node {
                 self.with(|state, _| state.awaited_leaders.remove(&session));
                 match result {
                     Ok(Answer::Node(_)) => self.await_leader(session),
+                    // Too many operations are open: rather no hang-up than one of a session that lives.
+                    Err(Errno::AGAIN) => {}
                     _ => self.extension.handle_leader_end(session),
                 }
             }
