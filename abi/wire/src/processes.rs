@@ -183,6 +183,14 @@ pub struct Keeper {
     pub claim: u64,
 }
 
+impl Keeper {
+    /// The same node, however often it claims the name again.
+    #[must_use]
+    pub fn at_any_claim(self) -> Keeper {
+        Keeper { claim: u64::MAX, ..self }
+    }
+}
+
 /// A socket that is about to have another relay.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct HaltedSocket {

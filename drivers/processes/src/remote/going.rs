@@ -457,11 +457,11 @@ impl Node {
             let found = self.find_keeper_but(name.clone(), claims, not).await?;
             match found.map(|keeper| keeper.node).filter(|node| *node != self.id) {
                 Some(keeper) if !self.is_bound_at(keeper, name.clone()).await => not = found,
-                None => break,
                 other => return Ok(other),
             }
         }
-        Ok(None)
+        // It claims the name again and again: that is where it is to be made.
+        Ok(not.filter(|_| claims).map(|keeper| keeper.node))
     }
 }
 

@@ -182,7 +182,10 @@ impl Node {
             let outcome = outcome_of(answer.ok().as_deref());
             let is = |errno| outcome.value == failed(errno).value;
             if is(Errno::STALE) {
-                (not, turns) = (found, turns + 1);
+                // Who replaces a file would never have his turn at a keeper that makes it anew all the time.
+                let replaces = wish.act == MemoryAct::Replace;
+                not = found.map(|keeper| if replaces { keeper.at_any_claim() } else { keeper });
+                turns += 1;
             } else if !is(Errno::REMOTE) || !self.go_to(pid, keeper, deadline, cancelled).await? {
                 return Ok((keeper, outcome));
             }

@@ -272,9 +272,7 @@ impl Node {
         let mut not = None;
         for _ in 0..TURNS_MAX {
             match self.find_keeper_but(name.clone(), true, not).await? {
-                Some(other) if other.node != self.id => {
-                    not = Some(Keeper { claim: u64::MAX, ..other });
-                }
+                Some(other) if other.node != self.id => not = Some(other.at_any_claim()),
                 _ => break,
             }
         }
