@@ -147,14 +147,17 @@ impl RemoteTable {
     /// A forked child holds what its parent holds, and has written to nothing that is closed.
     pub(crate) fn for_child(&self) -> RemoteTable {
         let held = self.fds.values().map(|fd| fd.object);
-        let drained_at = held.filter(|object| self.drained_at.contains(object)).collect();
-        RemoteTable { drained_at, ..self.snapshot() }
+        self.copy_with(held.filter(|object| self.drained_at.contains(object)).collect())
     }
 
     /// The table as it is now.
     pub(crate) fn snapshot(&self) -> RemoteTable {
+        self.copy_with(self.drained_at.clone())
+    }
+
+    fn copy_with(&self, drained_at: BTreeSet<ObjectId>) -> RemoteTable {
         let relays = self.relays.iter().filter(|relay| !relay.is_spent()).cloned().collect();
-        let (fds, drained_at) = (self.fds.clone(), self.drained_at.clone());
+        let fds = self.fds.clone();
         let (mirrors, came_by) = (self.mirrors.clone(), self.came_by.clone());
         RemoteTable { fds, relays, drained_at, mirrors, came_by, changing_at: None }
     }
