@@ -109,9 +109,9 @@ pub enum ProcessesCall {
     Drain { object: u64 },
     /// Processes that wrote to an object of the callee by a relay of the sender do so by one of `to` from now on. All that they wrote before
     /// has come. Answered `Drained`.
-    PassRelay { object: u64, to: NodeId },
+    PassRelay { object: u64, to: NodeId, turn: relay::Turn },
     /// The processes of these sockets, which the sender relays, are frozen and may go to `to`: end the relays. Who has them afterwards opens
-    /// new streams, which [inherit](StreamHeader::inherits), or says that he does not. `called`: nobody else at the sender makes calls on
+    /// new streams, which [follow](relay::Follows::Halted) these, or says that he does not. `called`: nobody else at the sender makes calls on
     /// these; those that can be relayed are to be, from then on. Answered `Halted`.
     HaltRelays { objects: Vec<u64>, called: Vec<u64>, to: NodeId },
     /// To the founder: who keeps what has this name? `claims`: the sender does if nobody else does, or

@@ -31,9 +31,26 @@ pub struct StreamHeader {
     /// The process for which it was opened.
     pub pid: Pid,
     pub direction: Direction,
-    /// It goes on where the relay of the process's last node is ([`PassRelay`](super::ProcessesCall::PassRelay)), or that of a socket has
-    /// ended ([`HaltRelays`](super::ProcessesCall::HaltRelays)).
-    pub inherits: bool,
+    pub follows: Follows,
+}
+
+/// After what the bytes of a stream come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Follows {
+    /// It is the object's first.
+    Nothing,
+    /// A socket's relay that has ended ([`HaltRelays`](super::ProcessesCall::HaltRelays)).
+    Halted,
+    /// The pipe's relay that [passes](super::ProcessesCall::PassRelay) this turn on.
+    Passed(Turn),
+}
+
+/// Tells a relay that goes on where another one is from all others, also those of its node: who moves to and fro has several there.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Turn {
+    /// The node of the one before, which numbers the turns that it gives.
+    pub giver: NodeId,
+    pub serial: u64,
 }
 
 /// Which way bytes flow, seen from the process.

@@ -319,6 +319,7 @@ pub struct PipeRelay {
     pub drains: bool,
     /// How many earlier relays may still wait for the reader; at most [`PIPE_RELAYS_MAX`].
     pub behind: u8,
+    pub turn: super::relay::Turn,
 }
 
 /// Most relays that wait for their turn at a pipe, one behind the other. Each has what its own pipe holds.

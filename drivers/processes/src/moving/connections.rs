@@ -20,7 +20,7 @@ use crate::remote::{
 use crate::slots::Numbered;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::Errno;
-use dunix_wire::processes::relay::Direction;
+use dunix_wire::processes::relay::{Direction, Follows};
 use dunix_wire::processes::resident::{
     CONNECTION_BYTES_MAX, CONNECTIONS_MAX, ConnectionImage, SocketImage,
 };
@@ -408,11 +408,12 @@ impl MadeConnection {
         let file = (stat.st_dev, stat.st_ino);
         let (relay, orders) = Relay::new(file, None, StandsFor::Connection(object));
         let (relay, end) = (Arc::new(relay), node.homes.note_end(&ours));
-        let (direction, inherits) = (Direction::Both, *inherits);
+        let direction = Direction::Both;
+        let follows = if *inherits { Follows::Halted } else { Follows::Nothing };
         let made =
             MadeConnection { fd: theirs, relay: Some(relay.clone()), _carried: Some(carried) };
         let socket = Socket { fd: ours, waiting: waiting.clone() };
-        let pending = PendingRelay { object, direction, socket, end, relay, orders, inherits };
+        let pending = PendingRelay { object, direction, socket, end, relay, orders, follows };
         Ok((made, Begin::Relay(pending)))
     }
 

@@ -14,6 +14,7 @@ use crate::remote::Remainder;
 use dunix_ids::{NodeId, Pid};
 use dunix_migration::Input;
 use dunix_wire::processes::moving::IMAGE_BYTES_MAX;
+use dunix_wire::processes::relay::Turn;
 use dunix_wire::processes::{
     Departure, Errno, Member, MoveId, MoveMessage, MoveReport, MoveWish, Package, PagesHeader,
     ProcessesMessage, Refusal,
@@ -46,7 +47,7 @@ pub(super) struct Leaving {
     /// The same of memory that they share.
     pub(super) precopy: Option<Precopy>,
     /// Relays that go along.
-    pub(super) relays: Vec<Arc<Relay>>,
+    pub(super) relays: Vec<(Arc<Relay>, Turn)>,
     /// What their connections need until it is known where they live.
     pub(super) departing: Arc<Departing>,
     /// It goes without others, or not at all.
@@ -297,7 +298,9 @@ impl Leaving {
     fn leave_table(&self, frozen: Vec<Frozen>, remainder: Remainder) -> Vec<(Pid, Donor)> {
         self.departing.note_gone();
         // Before the donors close what they have open.
-        self.relays.iter().for_each(|relay| self.node.pass_relay(relay.clone(), self.to));
+        for (relay, turn) in &self.relays {
+            self.node.pass_relay(relay.clone(), self.to, *turn);
+        }
         let mut donors: Vec<(Pid, Donor)> =
             frozen.into_iter().map(|frozen| (frozen.pid(), frozen.donate())).collect();
         let close = |(pid, donor): &mut (Pid, Donor)| {

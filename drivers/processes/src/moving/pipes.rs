@@ -18,7 +18,7 @@ use crate::remote::{CarriedEnd, PendingRelay, Relay, StandsFor, ready_now, set_f
 use crate::slots::Numbered;
 use dunix_ids::ObjectId;
 use dunix_linux::Errno;
-use dunix_wire::processes::relay::Direction;
+use dunix_wire::processes::relay::{Direction, Follows, Turn};
 use dunix_wire::processes::resident::{PIPE_BYTES_MAX, PIPES_MAX, PipeImage, PipeRelay};
 use rustix::event::PollFlags;
 use rustix::fs::{Mode, OFlags, Stat, fcntl_getfl, fstat, open};
@@ -39,8 +39,8 @@ pub(super) struct Pipes {
     /// Ends at other nodes, with their flags, of pipes that are [joined](super::joined).
     by_object: BTreeMap<ObjectId, (u32, u32)>,
     pub(super) described: Vec<PipeImage>,
-    /// Relays that go along.
-    pub(super) relays: Vec<Arc<Relay>>,
+    /// Relays that go along, and the turns of those that go on after them.
+    pub(super) relays: Vec<(Arc<Relay>, Turn)>,
 }
 
 /// Relays that carry on what frozen processes write to pipes, by the texts of their links in `/proc/PID/fd`.
@@ -78,8 +78,8 @@ impl Pipes {
             if bytes > PIPE_BYTES_MAX || pipes.described.len() == PIPES_MAX {
                 break;
             }
+            pipes.relays.extend(relay.cloned().zip(image.relay.map(|next| next.turn)));
             pipes.add(inode, image);
-            pipes.relays.extend(relay.cloned());
         }
         for &end in opened.only_read().iter().take(PIPES_MAX - pipes.described.len()) {
             if let Ok(Some((inode, image))) = describe_ended(node, end) {
@@ -157,7 +157,7 @@ fn describe(
     let Some(content) = content else { return Ok(None) };
     let relay = relay.and_then(|relay| {
         let (drains, behind) = (relay.beyond().is_some(), relay.behind() + 1);
-        Some(PipeRelay { object: relay.pipe()?, drains, behind })
+        Some(PipeRelay { object: relay.pipe()?, drains, behind, turn: node.give_turn() })
     });
     image_of(node, &end, &stat, content, relay)
 }
@@ -253,7 +253,7 @@ impl MadePipe {
         {
             return Err(Errno::NOSPC);
         }
-        let pending = image.relay.map(|PipeRelay { object, drains, behind }| {
+        let pending = image.relay.map(|PipeRelay { object, drains, behind, turn }| {
             let stat = fstat(&read)?;
             let file = (stat.st_dev, stat.st_ino);
             let (relay, orders) =
@@ -261,7 +261,8 @@ impl MadePipe {
             let (direction, end, relay) =
                 (Direction::Write, node.homes.note_end(&read), relay.after(behind).into());
             let socket = rustix::io::fcntl_dupfd_cloexec(&read, 0)?.into();
-            Ok(PendingRelay { object, direction, socket, end, relay, orders, inherits: true })
+            let follows = Follows::Passed(turn);
+            Ok(PendingRelay { object, direction, socket, end, relay, orders, follows })
         });
         let pending = pending.transpose()?;
         let relay = pending.as_ref().map(|pending| pending.relay.clone());

@@ -10,6 +10,7 @@
 use super::carried::CarriedEnd;
 use crate::node::lock;
 use dunix_ids::NodeId;
+use dunix_wire::processes::relay::Turn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, Weak};
@@ -17,6 +18,9 @@ use tokio::sync::oneshot;
 
 /// Most relays that wait for their turn at a pipe; a further one is refused.
 const WAITING_MAX: usize = 64;
+
+/// A relay that goes on where another one is, and its node.
+pub(super) type Heir = (NodeId, Turn);
 
 /// The end of a pipe that relays write to.
 #[derive(Debug)]
@@ -34,12 +38,17 @@ struct Pipe {
     end: Weak<End>,
     /// The nodes whose relays write.
     carriers: Vec<NodeId>,
-    /// Those that are to, and have not come, by the numbers of the promises.
-    promised: Vec<(NodeId, Arc<End>, u64)>,
-    /// How many there have been.
-    promises: u64,
+    /// Those that are to, and have not come.
+    promised: Vec<(Heir, Arc<End>)>,
     /// Those that have come, and are not promised yet.
-    waiting: Vec<(NodeId, oneshot::Sender<Arc<End>>)>,
+    waiting: Vec<(Heir, oneshot::Sender<Arc<End>>)>,
+}
+
+impl Pipe {
+    fn take_promise(&mut self, heir: Heir) -> Option<Arc<End>> {
+        let at = self.promised.iter().position(|(promised, _)| *promised == heir)?;
+        Some(self.promised.remove(at).1)
+    }
 }
 
 impl Heirs {
@@ -56,57 +65,51 @@ impl Heirs {
             end: Arc::downgrade(&end),
             carriers: vec![carrier],
             promised,
-            promises: 0,
             waiting,
         };
         lock(&self.0).insert(object, pipe);
         end
     }
 
-    /// A node whose relay writes says that another one's goes on. Returns the number of a promise, if that is waited for now.
-    pub(super) fn pass(&self, object: u64, carrier: NodeId, heir: NodeId) -> Option<u64> {
+    /// A node whose relay writes names one that goes on. Says whether that is waited for now.
+    pub(super) fn pass(&self, object: u64, carrier: NodeId, heir: Heir) -> bool {
         let mut pipes = lock(&self.0);
-        let pipe = pipes.get_mut(&object)?;
-        let mut end = pipe.end.upgrade().filter(|_| pipe.carriers.contains(&carrier))?;
-        while let Some(at) = pipe.waiting.iter().position(|(node, _)| *node == heir) {
-            // One that waits no more gives it back.
-            let Err(back) = pipe.waiting.remove(at).1.send(end) else {
-                pipe.carriers.push(heir);
-                return None;
-            };
-            end = back;
+        let Some(pipe) = pipes.get_mut(&object) else { return false };
+        let Some(end) = pipe.end.upgrade().filter(|_| pipe.carriers.contains(&carrier)) else {
+            return false;
+        };
+        let Some(at) = pipe.waiting.iter().position(|(waiting, _)| *waiting == heir) else {
+            pipe.promised.push((heir, end));
+            return true;
+        };
+        if pipe.waiting.remove(at).1.send(end).is_ok() {
+            pipe.carriers.push(heir.0);
         }
-        pipe.promises += 1;
-        pipe.promised.push((heir, end, pipe.promises));
-        Some(pipe.promises)
+        false
     }
 
     /// A promise is old: if its relay has not come, it will not.
-    pub(super) fn give_up(&self, object: u64, promise: u64) {
-        let mut pipes = lock(&self.0);
-        let Some(pipe) = pipes.get_mut(&object) else { return };
-        let promise = pipe.promised.iter().position(|(.., number)| *number == promise);
-        let promise = promise.map(|at| pipe.promised.remove(at));
-        drop(pipes);
+    pub(super) fn give_up(&self, object: u64, heir: Heir) {
+        let promise = lock(&self.0).get_mut(&object).and_then(|pipe| pipe.take_promise(heir));
         drop(promise);
         self.tidy(object);
     }
 
-    /// A node's relay is to write: returns the pipe when it may, or `None` if it never may.
-    pub(super) async fn claim(&self, object: u64, node: NodeId) -> Option<Arc<End>> {
+    /// A relay is to write: returns the pipe when it may, or `None` if it never may.
+    pub(super) async fn claim(&self, object: u64, heir: Heir) -> Option<Arc<End>> {
         let waiting = {
             let mut pipes = lock(&self.0);
             let pipe = pipes.get_mut(&object)?;
-            if let Some(at) = pipe.promised.iter().position(|(heir, ..)| *heir == node) {
-                pipe.carriers.push(node);
-                return Some(pipe.promised.remove(at).1);
+            if let Some(end) = pipe.take_promise(heir) {
+                pipe.carriers.push(heir.0);
+                return Some(end);
             }
             pipe.waiting.retain(|(_, claim)| !claim.is_closed());
             if pipe.waiting.len() >= WAITING_MAX {
                 return None;
             }
             let (claim, waiting) = oneshot::channel();
-            pipe.waiting.push((node, claim));
+            pipe.waiting.push((heir, claim));
             waiting
         };
         waiting.await.ok()
@@ -118,9 +121,9 @@ impl Heirs {
         let Some(Pipe { carriers, promised, waiting, .. }) = pipes.get(&object) else {
             return BTreeSet::new();
         };
-        let waiting = waiting.iter().filter(|(_, claim)| !claim.is_closed()).map(|(node, _)| node);
-        let promised = promised.iter().map(|(node, ..)| node);
-        carriers.iter().chain(promised).chain(waiting).copied().collect()
+        let waiting = waiting.iter().filter(|(_, claim)| !claim.is_closed()).map(|(heir, _)| heir);
+        let heirs = promised.iter().map(|(heir, _)| heir).chain(waiting);
+        carriers.iter().chain(heirs.map(|(node, _)| node)).copied().collect()
     }
 
     /// A node's relay has ended.
@@ -149,6 +152,7 @@ mod tests {
     use super::super::carried::Carried;
     use super::super::past::Past;
     use super::*;
+    use tokio::task::JoinHandle;
 
     const PIPE: u64 = 7;
     const NODES: [NodeId; 3] = [NodeId(2), NodeId(3), NodeId(4)];
@@ -164,40 +168,61 @@ mod tests {
         super::super::ready_now(read) & 0x10 != 0
     }
 
+    /// The relay that a node has for the turn of this number.
+    fn heir(node: NodeId, serial: u64) -> Heir {
+        (node, Turn { giver: NODES[0], serial })
+    }
+
+    async fn claim(heirs: &Arc<Heirs>, heir: Heir) -> JoinHandle<Option<Arc<End>>> {
+        let heirs = heirs.clone();
+        let claim = tokio::spawn(async move { heirs.claim(PIPE, heir).await });
+        tokio::task::yield_now().await;
+        claim
+    }
+
     #[tokio::test]
     async fn relays_follow_as_they_are_named_whoever_comes_first() {
         let heirs = Arc::new(Heirs::default());
         let [one, two, three] = NODES;
         let (read, first) = begin(&heirs);
-        let claim = |node| {
-            let heirs = heirs.clone();
-            tokio::spawn(async move { heirs.claim(PIPE, node).await })
-        };
-        let last = claim(three);
-        tokio::task::yield_now().await;
-        assert!(heirs.pass(PIPE, three, three).is_none(), "it does not write");
-        assert!(heirs.pass(PIPE, one, two).is_some(), "it has not come yet");
+        let last = claim(&heirs, heir(three, 2)).await;
+        assert!(!heirs.pass(PIPE, three, heir(three, 2)), "it does not write");
+        assert!(heirs.pass(PIPE, one, heir(two, 1)), "it has not come yet");
         heirs.end(PIPE, one, first);
         assert!(!has_ended(&read));
-        let second = claim(two).await.unwrap().expect("it was named");
-        assert!(heirs.pass(PIPE, two, three).is_none(), "it waits already");
+        let second = heirs.claim(PIPE, heir(two, 1)).await.expect("it was named");
+        assert!(!heirs.pass(PIPE, two, heir(three, 2)), "it waits already");
         heirs.end(PIPE, two, second);
         let third = last.await.unwrap().expect("it was named");
         assert!(!has_ended(&read));
         heirs.end(PIPE, three, third);
         assert!(has_ended(&read) && lock(&heirs.0).is_empty());
-        assert!(heirs.claim(PIPE, one).await.is_none());
+        assert!(heirs.claim(PIPE, heir(one, 3)).await.is_none());
+    }
+
+    #[tokio::test]
+    async fn a_later_relay_of_the_same_node_waits_for_its_own_turn() {
+        let heirs = Arc::new(Heirs::default());
+        let [one, two, _] = NODES;
+        let (_read, _first) = begin(&heirs);
+        let later = claim(&heirs, heir(two, 3)).await;
+        assert!(heirs.pass(PIPE, one, heir(two, 1)), "who waits is another one");
+        let latest = claim(&heirs, heir(two, 5)).await;
+        assert!(!later.is_finished() && !latest.is_finished());
+        assert!(heirs.claim(PIPE, heir(two, 1)).await.is_some());
     }
 
     #[tokio::test]
     async fn who_does_not_come_is_given_up() {
         let heirs = Heirs::default();
+        let [one, two, _] = NODES;
+        let (kept, broken) = (heir(two, 1), heir(two, 2));
         let (read, first) = begin(&heirs);
-        let kept = heirs.pass(PIPE, NODES[0], NODES[1]).unwrap();
-        let second = heirs.claim(PIPE, NODES[1]).await.unwrap();
-        heirs.end(PIPE, NODES[1], second);
-        let broken = heirs.pass(PIPE, NODES[0], NODES[1]).unwrap();
-        heirs.end(PIPE, NODES[0], first);
+        assert!(heirs.pass(PIPE, one, kept));
+        let second = heirs.claim(PIPE, kept).await.unwrap();
+        heirs.end(PIPE, two, second);
+        assert!(heirs.pass(PIPE, one, broken));
+        heirs.end(PIPE, one, first);
         heirs.give_up(PIPE, kept);
         assert!(!has_ended(&read), "a later promise to the same node holds");
         heirs.give_up(PIPE, broken);

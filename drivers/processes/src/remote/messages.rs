@@ -167,8 +167,8 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }
-            ProcessesCall::PassRelay { object, to } => {
-                node.expect_heir(object, from, to);
+            ProcessesCall::PassRelay { object, to, turn } => {
+                node.expect_heir(object, from, (to, turn));
                 reply.send(encode(&ProcessesAnswer::Drained));
             }
             ProcessesCall::HaltRelays { objects, called, to } => {

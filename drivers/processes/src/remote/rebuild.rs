@@ -13,7 +13,7 @@ use dunix_keeper::protocol::OpenSpec;
 use dunix_linux::Errno;
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::{DESCRIPTORS_MAX, DescriptorKind, EpollMember, RemoteKind};
-use dunix_wire::processes::relay::Direction;
+use dunix_wire::processes::relay::{Direction, Follows};
 use rustix::fs::OFlags;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
@@ -44,8 +44,7 @@ pub(crate) struct PendingRelay {
     pub(crate) end: CarriedEnd,
     pub(crate) relay: Arc<Relay>,
     pub(crate) orders: Orders,
-    /// It goes on where another node's ends.
-    pub(crate) inherits: bool,
+    pub(crate) follows: Follows,
 }
 
 /// Whom the pipes made here belong to, as this daemon counts: whoever made them there could open
@@ -287,8 +286,8 @@ impl Rebuilt {
             self.table.add_relay(relay.clone());
         }
         let end = here.homes.carried.note(&ours);
-        let (socket, inherits) = (Socket::from(ours), false);
-        self.relays.push(PendingRelay { object, direction, socket, end, relay, orders, inherits });
+        let (socket, follows) = (Socket::from(ours), Follows::Nothing);
+        self.relays.push(PendingRelay { object, direction, socket, end, relay, orders, follows });
         Ok(())
     }
 }

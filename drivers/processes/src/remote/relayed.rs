@@ -19,7 +19,7 @@ use dunix_linux::sock_diag::SocketDiag;
 use dunix_linux::{Errno, Result, messages};
 use dunix_wire::Topic;
 use dunix_wire::processes::image::RemoteKind;
-use dunix_wire::processes::relay::Direction;
+use dunix_wire::processes::relay::{Direction, Follows};
 use dunix_wire::processes::resident::{CONNECTIONS_MAX, ConnectionImage, SocketImage};
 use dunix_wire::processes::{HaltedSocket, ProcessesAnswer, ProcessesCall, ProcessesMessage};
 use rustix::fs::fstat;
@@ -123,9 +123,9 @@ impl Drop for HaltedRelays {
             match had {
                 Had::Relay(relay, Some(socket)) if !has_gone => {
                     let (end, orders) = (node.homes.note_end(&socket.fd), relay.again());
-                    let (direction, inherits) = (Direction::Both, true);
+                    let (direction, follows) = (Direction::Both, Follows::Halted);
                     let pending =
-                        PendingRelay { object, direction, socket, end, relay, orders, inherits };
+                        PendingRelay { object, direction, socket, end, relay, orders, follows };
                     node.start_relay(self.pid.unwrap_or(Pid::INIT), pending);
                     continue;
                 }

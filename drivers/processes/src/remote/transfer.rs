@@ -11,9 +11,10 @@ use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_transport::MeshStream;
 use dunix_wire::Topic;
-use dunix_wire::processes::relay::Direction;
+use dunix_wire::processes::relay::{Direction, Follows, Turn};
 use dunix_wire::processes::{ProcessesCall, ProcessesMessage, StreamHeader, StreamOpening};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -31,24 +32,23 @@ impl Node {
         mut stream: MeshStream,
     ) {
         let node = self.clone();
-        if header.inherits {
-            stream.hold();
-        }
-        match header.direction {
-            Direction::Both if header.inherits => {
+        match header.follows {
+            Follows::Halted => {
+                stream.hold();
                 return self
                     .carry_on(header.object, Carrier { node: from, pid: header.pid, stream });
             }
-            _ if header.inherits => {
+            Follows::Passed(turn) => {
+                stream.hold();
                 self.carriers(header.direction).spawn(async move {
-                    match node.homes.heirs.claim(header.object, from).await {
+                    match node.homes.heirs.claim(header.object, (from, turn)).await {
                         Some(pipe) => node.take_in_bytes(header.object, from, pipe, stream).await,
                         None => stream.reset(),
                     }
                 });
                 return;
             }
-            _ => {}
+            Follows::Nothing => {}
         }
         // Whoever asks for the names of a socket finds it among the objects, or here.
         let is_socket = header.direction == Direction::Both;
@@ -108,12 +108,12 @@ impl Node {
     }
 
     /// Home: a relay goes on where that of `from` is.
-    pub(super) fn expect_heir(self: &Arc<Node>, object: u64, from: NodeId, heir: NodeId) {
-        if let Some(promise) = self.homes.heirs.pass(object, from, heir) {
+    pub(super) fn expect_heir(self: &Arc<Node>, object: u64, from: NodeId, heir: heirs::Heir) {
+        if self.homes.heirs.pass(object, from, heir) {
             let node = self.clone();
             self.runtime.spawn(async move {
                 tokio::time::sleep(CLAIMED_WITHIN).await;
-                node.homes.heirs.give_up(object, promise);
+                node.homes.heirs.give_up(object, heir);
             });
         }
     }
@@ -121,8 +121,8 @@ impl Node {
     /// Holder: the process lives here, its bytes may flow.
     pub(crate) fn start_relay(self: &Arc<Node>, pid: Pid, pending: PendingRelay) {
         let Some(mesh) = self.mesh.clone() else { return };
-        let PendingRelay { object, direction, socket, end, relay, orders, inherits } = pending;
-        let header = StreamHeader { object: object.serial, pid, direction, inherits };
+        let PendingRelay { object, direction, socket, end, relay, orders, follows } = pending;
+        let header = StreamHeader { object: object.serial, pid, direction, follows };
         let header = StreamOpening::Descriptor(header);
         let node = self.clone();
         self.carriers(direction).spawn(async move {
@@ -134,7 +134,7 @@ impl Node {
             let header = dunix_wire::encode(&header);
             let mut opened = mesh.open_stream(object.home, Topic::Processes, header).await;
             // Else each move would let a writer get a further window ahead of a reader who takes nothing.
-            opened.iter_mut().filter(|_| inherits).for_each(MeshStream::hold);
+            opened.iter_mut().filter(|_| follows != Follows::Nothing).for_each(MeshStream::hold);
             match opened {
                 Ok(stream) if direction == Direction::Both => {
                     let bearing = node.bearing(object.home, (object, false));
@@ -182,13 +182,20 @@ impl Node {
         });
     }
 
+    /// Holder: a turn for a relay that may go on where one of this node is.
+    pub(crate) fn give_turn(&self) -> Turn {
+        static GIVEN: AtomicU64 = AtomicU64::new(0);
+        Turn { giver: self.id, serial: GIVEN.fetch_add(1, Ordering::Relaxed) }
+    }
+
     /// Holder: processes that wrote to a pipe by a relay of this node do so by one of another node from now on.
-    pub(crate) fn pass_relay(self: &Arc<Node>, relay: Arc<Relay>, to: NodeId) {
+    pub(crate) fn pass_relay(self: &Arc<Node>, relay: Arc<Relay>, to: NodeId, turn: Turn) {
         let (Some(object), Some(mesh)) = (relay.pipe(), self.mesh.clone()) else { return };
         relay.begin_to_pass();
         self.runtime.spawn(async move {
             relay.gone_written().await;
-            let body = dunix_wire::encode(&ProcessesCall::PassRelay { object: object.serial, to });
+            let pass = ProcessesCall::PassRelay { object: object.serial, to, turn };
+            let body = dunix_wire::encode(&pass);
             // Without an answer the home is gone, and the pipe with it.
             let _ = mesh.call(object.home, Topic::Processes, body, NAMED_WITHIN).await;
             relay.passed();
