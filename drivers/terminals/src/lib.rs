@@ -233,16 +233,6 @@ impl Terminals {
     pub fn leader_exited(&self, session: Pid) {
         self.shared.leader_exited(session);
     }
-
-    /// Handles a fork within `session`: a child whose parent gave the terminal up has none.
-    pub fn forked(&self, session: Pid, parent: Pid, child: Pid) {
-        self.shared.forked(session, parent, child);
-    }
-
-    /// Handles that a process other than the leader exited or left `session`.
-    pub fn exited(&self, session: Pid, pid: Pid) {
-        self.shared.exited(session, pid);
-    }
 }
 
 impl Drop for Terminals {

@@ -124,14 +124,6 @@ impl Shared {
         self.step(|control, effects| control.handle_leader_exit(session, effects));
     }
 
-    pub(crate) fn forked(&self, session: Pid, parent: Pid, child: Pid) {
-        self.step(|control, effects| control.handle_fork(session, parent, child, effects));
-    }
-
-    pub(crate) fn exited(&self, session: Pid, pid: Pid) {
-        self.lock().control.handle_exit(session, pid);
-    }
-
     pub(crate) fn view(&self, session: Pid) -> Option<View> {
         self.lock().control.view(session)
     }

@@ -118,7 +118,8 @@ fn read_at(host: &OwnedFd, buffer: &mut [u8]) -> usize {
 
 fn member(pid: u32, group: u32) -> Caller {
     let number = |raw| Pid::new(raw).unwrap();
-    Caller { pid: number(pid), group: number(group), session: number(pid / 100 * 100) }
+    let session = number(pid / 100 * 100);
+    Caller { pid: number(pid), group: number(group), session, is_detached: false }
 }
 
 #[test]

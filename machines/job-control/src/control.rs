@@ -3,9 +3,8 @@
 
 use crate::signal::{SIGCONT, SIGHUP};
 use crate::{
-    Caller, Controlling, Effect, JobControl, LEFT_MAX, Refusal, TERMINALS_MAX, TerminalId,
+    Caller, Controlling, Effect, JobControl, Refusal, TERMINALS_MAX, TerminalId,
 };
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use dunix_ids::Pid;
 
@@ -118,7 +117,6 @@ impl JobControl {
             serial: self.serial_last,
             foreground: caller.group,
             tostop,
-            left: BTreeSet::new(),
         };
         self.terminals.insert(terminal, held);
         self.sessions.insert(caller.session, terminal);
@@ -144,11 +142,6 @@ impl JobControl {
             }
             return Ok(0);
         }
-        let held = self.terminals.get_mut(&terminal).ok_or(Refusal::NotControlling)?;
-        if held.left.len() >= LEFT_MAX {
-            return Err(Refusal::Busy);
-        }
-        held.left.insert(caller.pid);
         effects.push(Effect::Leave { session: caller.session, pid: caller.pid });
         Ok(0)
     }

@@ -27,7 +27,7 @@ mod access;
 mod control;
 mod lifecycle;
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_HAS_TERMINAL, SLOT_TOSTOP};
 use dunix_ids::Pid;
@@ -38,9 +38,6 @@ pub use control::Request;
 /// Greatest number of controlling terminals of a node: the default limit of Linux' devpts. One
 /// more is refused with [`Refusal::Busy`].
 pub const TERMINALS_MAX: usize = 4096;
-/// Greatest number of processes of one session that gave up their terminal alone; one more is
-/// refused with [`Refusal::Busy`].
-pub const LEFT_MAX: usize = 4096;
 /// Greatest number of sessions remembered between a hang-up and their leader's exit. Past it the
 /// lowest session is forgotten: its foreground group then misses one SIGHUP.
 pub const HUNG_UP_MAX: usize = 4096;
@@ -58,6 +55,8 @@ pub struct Caller {
     pub group: Pid,
     /// Its session. It leads the session if this is its own number.
     pub session: Pid,
+    /// It lacks whatever terminal its session has: it or an ancestor gave that up, or was forked before the leader took it.
+    pub is_detached: bool,
 }
 
 impl Caller {
@@ -132,7 +131,7 @@ pub enum Effect {
     },
     /// A session has lost its terminal, and its leader's end is to be [told](JobControl::handle_leader_exit) all the same.
     AwaitLeader(Pid),
-    /// This one process of `session` has no controlling terminal from now on.
+    /// This one process of `session` [is detached](Caller::is_detached) from now on.
     Leave {
         /// The session.
         session: Pid,
@@ -176,8 +175,6 @@ struct Controlling {
     serial: u64,
     foreground: Pid,
     tostop: bool,
-    /// Members of the session that gave the terminal up alone, and their children since.
-    left: BTreeSet<Pid>,
 }
 
 impl Controlling {
@@ -220,9 +217,7 @@ impl JobControl {
     /// Returns the controlling terminal of a process, if it is one of this home's.
     #[must_use]
     pub fn terminal_of(&self, caller: Caller) -> Option<TerminalId> {
-        let terminal = *self.sessions.get(&caller.session)?;
-        let left = &self.terminals.get(&terminal)?.left;
-        if left.contains(&caller.pid) { None } else { Some(terminal) }
+        self.sessions.get(&caller.session).copied().filter(|_| !caller.is_detached)
     }
 
     /// Checks what must hold between any two inputs.
@@ -234,8 +229,6 @@ impl JobControl {
         assert!(self.terminals.len() <= TERMINALS_MAX && self.hung_up.len() <= HUNG_UP_MAX);
         for (terminal, held) in &self.terminals {
             assert_eq!(self.sessions.get(&held.session), Some(terminal));
-            assert!(!held.left.contains(&held.session), "a leader never leaves alone");
-            assert!(held.left.len() <= LEFT_MAX);
         }
     }
 

@@ -1,8 +1,8 @@
 //! What happens to a controlling terminal from outside: its line's signals, hang-up, changed
-//! attributes, and the births and deaths of its session's processes.
+//! attributes, and the end of its session's leader.
 
 use crate::signal::{SIGCONT, SIGHUP};
-use crate::{Effect, HUNG_UP_MAX, JobControl, LEFT_MAX, TerminalId};
+use crate::{Effect, HUNG_UP_MAX, JobControl, TerminalId};
 use alloc::vec::Vec;
 use dunix_ids::Pid;
 
@@ -60,31 +60,6 @@ impl JobControl {
         if let Some(group) = self.hung_up.remove(&session) {
             effects.push(Effect::SignalGroup { group, signal: SIGHUP });
             effects.push(Effect::SignalGroup { group, signal: SIGCONT });
-        }
-    }
-
-    /// Handles a fork: the child of a process without its session's terminal has none either.
-    /// At [`LEFT_MAX`] the child has the terminal after all.
-    pub fn handle_fork(
-        &mut self,
-        session: Pid,
-        parent: Pid,
-        child: Pid,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(terminal) = self.sessions.get(&session) else { return };
-        let Some(held) = self.terminals.get_mut(terminal) else { return };
-        if held.left.contains(&parent) && held.left.len() < LEFT_MAX {
-            held.left.insert(child);
-            effects.push(Effect::Leave { session, pid: child });
-        }
-    }
-
-    /// Handles that a process other than a session's leader exited or left `session`.
-    pub fn handle_exit(&mut self, session: Pid, pid: Pid) {
-        let Some(terminal) = self.sessions.get(&session) else { return };
-        if let Some(held) = self.terminals.get_mut(terminal) {
-            held.left.remove(&pid);
         }
     }
 

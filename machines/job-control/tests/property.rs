@@ -12,10 +12,11 @@ enum Step {
     Line(u32, u8),
     Tostop(u32, bool),
     LeaderExit(u32),
-    Fork(u32, u32, u32),
-    Exit(u32, u32),
     AttachFailed(u32),
 }
+
+/// The process that has no terminal in the sessions of others.
+const DETACHED: u32 = 5;
 
 fn pid(raw: u32) -> Pid {
     Pid::new(raw).unwrap()
@@ -44,8 +45,6 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(t, s)| Step::Line(t, s)),
         1 => (0..4u32, any::<bool>()).prop_map(|(t, on)| Step::Tostop(t, on)),
         1 => (1..6u32).prop_map(Step::LeaderExit),
-        1 => (1..6u32, 1..6u32, 6..9u32).prop_map(|(s, p, c)| Step::Fork(s, p, c)),
-        1 => (1..6u32, 1..9u32).prop_map(|(s, p)| Step::Exit(s, p)),
         1 => (0..4u32).prop_map(Step::AttachFailed),
     ]
 }
@@ -53,16 +52,14 @@ fn step() -> impl Strategy<Value = Step> {
 fn apply(control: &mut JobControl, step: &Step, effects: &mut Vec<Effect>) {
     match *step {
         Step::Request(p, group, session, t, request) => {
-            let caller = Caller { pid: pid(p), group: pid(group), session: pid(session) };
+            let is_detached = p == DETACHED && p != session;
+            let caller = Caller { pid: pid(p), group: pid(group), session: pid(session), is_detached };
             let answer = control.handle_request(caller, TerminalId(t), request, effects);
             assert!(answer.is_ok() || effects.is_empty(), "a refused request has no effect");
         }
         Step::Line(t, signal) => control.handle_line_signal(TerminalId(t), signal, effects),
         Step::Tostop(t, on) => control.handle_tostop(TerminalId(t), on, effects),
         Step::LeaderExit(s) => control.handle_leader_exit(pid(s), effects),
-        Step::Fork(s, p, c) => control.handle_fork(pid(s), pid(p), pid(c), effects),
-        Step::Exit(s, p) if s != p => control.handle_exit(pid(s), pid(p)),
-        Step::Exit(..) => {}
         Step::AttachFailed(t) => control.handle_attach_failed(TerminalId(t), effects),
     }
 }

@@ -15,7 +15,11 @@ fn pid(raw: u32) -> Pid {
 }
 
 fn member(raw: u32, group: u32) -> Caller {
-    Caller { pid: pid(raw), group: pid(group), session: pid(10) }
+    Caller { pid: pid(raw), group: pid(group), session: pid(10), is_detached: false }
+}
+
+fn leader(raw: u32) -> Caller {
+    Caller { session: pid(raw), ..member(raw, raw) }
 }
 
 fn set_controlling() -> Request {
@@ -87,7 +91,7 @@ fn set_controlling_has_its_conditions() {
     let (mut control, shell) = shell();
     assert_eq!(ask(&mut control, shell, set_controlling()), []);
     assert_eq!(refused(&mut control, member(11, 10), set_controlling()), Refusal::NotPermitted);
-    let other = Caller { pid: pid(30), group: pid(30), session: pid(30) };
+    let other = leader(30);
     assert_eq!(refused(&mut control, other, set_controlling()), Refusal::NotPermitted);
     let mut effects = Vec::new();
     let second = control.handle_request(shell, TerminalId(4), set_controlling(), &mut effects);
@@ -102,7 +106,7 @@ fn set_controlling_has_its_conditions() {
 #[test]
 fn root_steals_a_terminal() {
     let (mut control, _) = shell();
-    let root = Caller { pid: pid(30), group: pid(30), session: pid(30) };
+    let root = leader(30);
     let steal = |privileged| Request::SetControlling {
         steal: true,
         readable: true,
@@ -123,7 +127,7 @@ fn root_steals_a_terminal() {
 #[test]
 fn set_foreground_has_its_errors() {
     let (mut control, shell) = shell();
-    let other = Caller { pid: pid(30), group: pid(30), session: pid(30) };
+    let other = leader(30);
     assert_eq!(refused(&mut control, other, set_foreground(20)), Refusal::NotControlling);
     let to = |group, session| Request::SetForeground { group, session };
     assert_eq!(refused(&mut control, shell, to(-1, Some(pid(10)))), Refusal::Invalid);
@@ -137,7 +141,7 @@ fn set_foreground_has_its_errors() {
 #[test]
 fn the_master_tells_the_foreground_group() {
     let (mut control, _) = shell();
-    let tmux = Caller { pid: pid(30), group: pid(30), session: pid(30) };
+    let tmux = leader(30);
     let mut effects = Vec::new();
     let mut ask = |request| control.handle_request(tmux, T, request, &mut effects);
     assert_eq!(ask(Request::Foreground { master: true }), Ok(10));
@@ -175,7 +179,7 @@ fn background_access() {
     assert_eq!(verdict(&control, job, Change, true, true), (Verdict::Proceed, none()));
     assert_eq!(verdict(&control, job, Change, false, true), (Verdict::Fail, none()));
     assert_eq!(verdict(&control, member(20, 20), Read, false, false), (Verdict::Proceed, none()));
-    let stranger = Caller { pid: pid(40), group: pid(40), session: pid(40) };
+    let stranger = leader(40);
     assert_eq!(verdict(&control, stranger, Read, false, false), (Verdict::Proceed, none()));
     control.handle_tostop(T, true, &mut Vec::new());
     assert_eq!(verdict(&control, job, Write, false, false), (Verdict::Signalled, ttou));
@@ -215,14 +219,14 @@ fn the_leaders_exit_frees_the_terminal() {
     control.handle_leader_exit(pid(10), &mut effects);
     assert!(effects.contains(&Effect::SignalGroup { group: pid(20), signal: 1 }));
     assert!(effects.contains(&Effect::Detach(T)));
-    let next = Caller { pid: pid(50), group: pid(50), session: pid(50) };
+    let next = leader(50);
     ask(&mut control, next, set_controlling());
     control.handle_line_signal(T, SIGINT, &mut effects);
     assert_eq!(effects.last(), Some(&Effect::SignalGroup { group: pid(50), signal: SIGINT }));
 }
 
 /// tty_ioctl(4), TIOCNOTTY: a leader's takes the terminal from the session; another process
-/// leaves alone, and its children with it.
+/// leaves alone.
 #[test]
 fn giving_up_the_terminal() {
     let (mut control, shell) = shell();
@@ -231,14 +235,10 @@ fn giving_up_the_terminal() {
         ask(&mut control, leaver, Request::GiveUp),
         [Effect::Leave { session: pid(10), pid: pid(12) }]
     );
+    let leaver = Caller { is_detached: true, ..leaver };
     assert_eq!(refused(&mut control, leaver, Request::GiveUp), Refusal::NotControlling);
-    let mut effects = Vec::new();
-    control.handle_fork(pid(10), pid(12), pid(13), &mut effects);
-    assert_eq!(effects, [Effect::Leave { session: pid(10), pid: pid(13) }]);
-    assert_eq!(control.terminal_of(member(13, 12)), None);
+    assert_eq!(control.terminal_of(leaver), None);
     assert_eq!(control.terminal_of(shell), Some(T));
-    control.handle_exit(pid(10), pid(12));
-    assert_eq!(control.terminal_of(leaver), Some(T), "a number used again has left nothing");
     let effects = ask(&mut control, shell, Request::GiveUp);
     assert!(effects.contains(&Effect::SignalGroup { group: pid(10), signal: 1 }));
     assert!(effects.contains(&Effect::SignalGroup { group: pid(10), signal: 18 }));

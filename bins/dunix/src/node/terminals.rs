@@ -92,7 +92,7 @@ impl NodeTerminals {
 
     /// Answers a process that runs at another node.
     pub(super) fn handle_from_elsewhere(self: &Arc<Self>, call: elsewhere::TerminalCall) {
-        let caller = Caller { pid: call.pid, group: call.job.group, session: call.job.session };
+        let caller = caller_of(call.pid, call.job);
         let fd = match call.fd.try_clone() {
             Ok(fd) => fd,
             Err(_) => return call.conclude(Err(Errno::MFILE)),
@@ -142,14 +142,13 @@ impl NodeTerminals {
         job: elsewhere::Job,
         flags: OFlags,
     ) -> Result<OwnedFd, Errno> {
-        let caller = Caller { pid, group: job.group, session: job.session };
-        self.terminals.open_controlling(caller, flags)
+        self.terminals.open_controlling(caller_of(pid, job), flags)
     }
 
     fn caller(&self, call: &DoorbellCall) -> Result<(Caller, bool), Errno> {
         let pid = call.caller()?.pid;
         let job = self.jobs.processes.job(pid).ok_or(Errno::SRCH)?;
-        Ok((Caller { pid, group: job.group, session: job.session }, job.is_root))
+        Ok((caller_of(pid, job), job.is_root))
     }
 
     /// Makes a terminal for a program of `dunix run` with the given user of the fabric.
@@ -174,7 +173,7 @@ impl NodeTerminals {
         objects.sessions.insert(pid, object);
         objects.opened.insert(object.serial, Opened { leader: Some(pid), ..opened });
         drop(objects);
-        let leader = Caller { pid, group: pid, session: pid };
+        let leader = Caller { pid, group: pid, session: pid, is_detached: false };
         if let Err(error) = self.terminals.attach(leader, opened.terminal) {
             // It runs all the same, without job control.
             tracing::warn!(%pid, %error, "a program has a terminal that it does not control");
@@ -186,6 +185,12 @@ impl NodeTerminals {
     pub(super) fn handle_leader_end(&self, session: Pid) {
         self.terminals.leader_exited(session);
     }
+}
+
+fn caller_of(pid: Pid, job: elsewhere::Job) -> Caller {
+    // A leader has what controls his session, also before the table has heard of it.
+    let is_detached = job.terminal.is_none() && job.session != pid;
+    Caller { pid, group: job.group, session: job.session, is_detached }
 }
 
 /// The processes as the terminals' driver sees them.

@@ -564,10 +564,6 @@ impl Node {
             .caller()
             .ok()
             .and_then(|caller| Some((caller.pid, self.look(|state| state.job_of(caller.pid))?)));
-        // Its session may have one all the same: an ancestor has given that up, or it is older.
-        if asker.is_some_and(|(pid, job)| job.terminal.is_none() && job.session != pid) {
-            return call.refuse(Errno::NXIO);
-        }
         let elsewhere = asker.and_then(|(pid, job)| Some((pid, job, job.terminal?.home)));
         let elsewhere = elsewhere.filter(|(.., home)| *home != self.id);
         let (Some((pid, job, home)), Some(mesh)) = (elsewhere, &self.mesh) else {

@@ -79,7 +79,8 @@ impl Tables {
             Step::Watches { node, port } => drop(self.ports.watch(peer(node), port)),
             Step::Mounts(from, call) => self.mount(from, call),
             Step::Terminal { caller: [pid, group, session], terminal, request } => {
-                let (caller, terminal) = (Caller { pid, group, session }, TerminalId(terminal));
+                let (caller, terminal) =
+                    (Caller { pid, group, session, is_detached: false }, TerminalId(terminal));
                 let request = request.into();
                 let _ = self.terminals.handle_request(caller, terminal, request, &mut effects);
             }
