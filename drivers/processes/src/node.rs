@@ -120,6 +120,8 @@ pub(crate) struct Node {
     pub(crate) shells: Mutex<Vec<Shell>>,
     /// Those that have the memory of a process that may come.
     pub(crate) laid: Mutex<BTreeMap<(MoveId, Pid), Laid>>,
+    /// Which call of [`Node::lay`] is to bring one, by a thing that only it has. Locked before `laid`.
+    pub(crate) laying: Mutex<BTreeMap<(MoveId, Pid), Arc<()>>>,
     /// Memory that is copied here ahead of moves, by its source and number.
     pub(crate) precopies: Mutex<BTreeMap<(NodeId, u64), Arc<Made>>>,
     /// Memory of processes that come.
@@ -367,6 +369,7 @@ impl Node {
             spawning: Mutex::default(),
             shells: Mutex::default(),
             laid: Mutex::default(),
+            laying: Mutex::default(),
             precopies: Mutex::default(),
             promised: Promised::default(),
             shim_name: OnceLock::new(),

@@ -2,9 +2,7 @@
 //! [`access`](crate::access) makes before.
 
 use crate::signal::{SIGCONT, SIGHUP};
-use crate::{
-    Caller, Controlling, Effect, JobControl, Refusal, TERMINALS_MAX, TerminalId,
-};
+use crate::{Caller, Controlling, Effect, JobControl, Refusal, TERMINALS_MAX, TerminalId};
 use alloc::vec::Vec;
 use dunix_ids::Pid;
 

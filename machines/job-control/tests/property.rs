@@ -53,7 +53,8 @@ fn apply(control: &mut JobControl, step: &Step, effects: &mut Vec<Effect>) {
     match *step {
         Step::Request(p, group, session, t, request) => {
             let is_detached = p == DETACHED && p != session;
-            let caller = Caller { pid: pid(p), group: pid(group), session: pid(session), is_detached };
+            let caller =
+                Caller { pid: pid(p), group: pid(group), session: pid(session), is_detached };
             let answer = control.handle_request(caller, TerminalId(t), request, effects);
             assert!(answer.is_ok() || effects.is_empty(), "a refused request has no effect");
         }

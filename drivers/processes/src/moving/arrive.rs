@@ -5,6 +5,7 @@
 //!       -> threads are made -> each resumes -> bind (the table has it) -> release
 //! ```
 
+use super::calls::{PR_SET_THP_DISABLE, PRCTL};
 use super::draft::{Laid, kept, not_kept};
 use super::hall::{Hall, Parked};
 use super::image::Facts;
@@ -459,6 +460,12 @@ impl Maker {
         });
         hall.offer_descriptors(opened.collect::<Result<_, Refusal>>()?);
         restore::map(&mut batch, &new, &areas, &shared)?;
+        if !image.late.is_empty() {
+            // A page that comes ahead would bring a huge one, with zeros in the place of those that follow. The process sets this again
+            // as it had it when it goes on.
+            let off = [PR_SET_THP_DISABLE, 1, 0, 0, 0, 0];
+            batch.room(1, 0).must("doing without huge pages", PRCTL, off);
+        }
         self.run_batch(hall, batch).await?;
         mappings::check_mapped(hall.host_pid, &new)?;
         let spread = self.objects.spread_in(&image.mappings);

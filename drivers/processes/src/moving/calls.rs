@@ -78,6 +78,7 @@ pub(crate) const PR_SET_NAME: u64 = 15;
 pub(crate) const PR_SET_MM: u64 = 35;
 pub(crate) const PR_SET_MM_MAP: u64 = 14;
 pub(crate) const PR_SET_NO_NEW_PRIVS: u64 = 38;
+pub(crate) const PR_SET_THP_DISABLE: u64 = 41;
 /// Answered by the second of the shim's filters with `EALREADY`, if it is there.
 pub(crate) const WIDE_PROBE: u64 = dunix_guest_abi::doorbell::NR + 1;
 /// Since Linux 6.15.

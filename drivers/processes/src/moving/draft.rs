@@ -268,16 +268,38 @@ impl Node {
         is_laid.then_some(draft)
     }
 
-    /// Lays a shell's memory out for a process that may come.
+    /// Lays a shell's memory out for a process that may come. A source that has not been answered in time sends another draft: only the one
+    /// counts for which this was called last, whichever is ready first.
     ///
     /// # Errors
     /// Why it cannot be there.
-    pub(crate) async fn lay(
+    pub(crate) fn lay(
         self: &Arc<Node>,
         from: NodeId,
-        (id, pid): (MoveId, Pid),
+        whose: (MoveId, Pid),
         draft: DraftImage,
-    ) -> Result<(), Refusal> {
+    ) -> impl Future<Output = Result<(), Refusal>> + use<> {
+        let (node, ours) = (self.clone(), Arc::new(()));
+        lock(&self.laying).insert(whose, ours.clone());
+        async move {
+            let laid = node.lay_out(from, whose.0, draft).await;
+            let mut laying = lock(&node.laying);
+            if !laying.get(&whose).is_some_and(|last| Arc::ptr_eq(last, &ours)) {
+                return Err(host(Errno::STALE, "keeping a draft"));
+            }
+            laying.remove(&whose);
+            lock(&node.laid).insert(whose, laid?);
+            node.give_laid_up_later();
+            Ok(())
+        }
+    }
+
+    async fn lay_out(
+        self: &Arc<Node>,
+        from: NodeId,
+        id: MoveId,
+        draft: DraftImage,
+    ) -> Result<Laid, Refusal> {
         if id.source != from {
             return Err(Refusal::Protocol);
         }
@@ -298,10 +320,7 @@ impl Node {
             }
             Ok(Laid { shell, mappings, bytes, is_filled: false, since: Instant::now() })
         });
-        let laid = laid.await.unwrap_or(Err(Refusal::ShuttingDown))?;
-        lock(&self.laid).insert((id, pid), laid);
-        self.give_laid_up_later();
-        Ok(())
+        laid.await.unwrap_or(Err(Refusal::ShuttingDown))
     }
 
     /// Keeps again what was taken, unless a new draft has come meanwhile.

@@ -61,12 +61,7 @@ impl Heirs {
     ) -> Arc<End> {
         let end = Arc::new(End { fd, _carried: end });
         let (promised, waiting) = (Vec::new(), Vec::new());
-        let pipe = Pipe {
-            end: Arc::downgrade(&end),
-            carriers: vec![carrier],
-            promised,
-            waiting,
-        };
+        let pipe = Pipe { end: Arc::downgrade(&end), carriers: vec![carrier], promised, waiting };
         lock(&self.0).insert(object, pipe);
         end
     }

@@ -197,9 +197,9 @@ impl Handler for MeshFace {
                 });
             }
             ProcessesCall::Expect { id, pid, draft } => {
-                let node = node.clone();
+                let (node, laying) = (node.clone(), node.lay(from, (id, pid), draft));
                 node.runtime.clone().spawn(async move {
-                    let laid = node.lay(from, (id, pid), draft).await;
+                    let laid = laying.await;
                     if let Err(refusal) = &laid {
                         tracing::debug!(node = %node.id, %id, %pid, %refusal, "nothing is made ready for a process");
                     }
