@@ -98,6 +98,11 @@ pub enum MemoryAnswer {
     },
     /// There is no such object, or the node is none of its members.
     Unknown,
+    /// The page that is wanted lies behind the end.
+    Beyond {
+        /// Of the object.
+        bytes: u64,
+    },
 }
 
 /// A one-way message, from the home.

@@ -149,7 +149,7 @@ impl Node {
             return Err(Refusal::Stopped { signal: SIGSTOP });
         }
         let epoch = self.arena.begin_park(slot);
-        let mut freezing = Freezing { frozen, epoch, asked: BTreeSet::new() };
+        let mut freezing = Freezing { frozen, epoch, asked: BTreeSet::new(), within: FREEZE_WAIT };
         freezing.ask(&tasks_of(host_pid)?);
         if is_stopped {
             super::stopped::rouse(host_pid);
@@ -173,9 +173,15 @@ pub(super) struct Freezing {
     frozen: Frozen,
     epoch: u32,
     asked: BTreeSet<u32>,
+    within: Duration,
 }
 
 impl Freezing {
+    /// They have so long for it, instead of [`FREEZE_WAIT`].
+    pub(super) fn within(self, within: Duration) -> Freezing {
+        Freezing { within, ..self }
+    }
+
     /// Waits until all threads have parked.
     pub(super) async fn parked(mut self) -> Result<Frozen, Refusal> {
         let tasks = self.wait_until_parked().await?;
@@ -200,7 +206,7 @@ impl Freezing {
     async fn wait_until_parked(&mut self) -> Result<BTreeSet<u32>, Refusal> {
         let (hall, since) = (self.frozen.hall.clone(), self.frozen.since);
         let host_pid = hall.host_pid;
-        let deadline = since + FREEZE_WAIT;
+        let deadline = since + self.within;
         loop {
             let tasks = tasks_of(host_pid)?;
             self.ask(&tasks);

@@ -48,7 +48,7 @@ pub(crate) fn files_mapped_for_writing() -> BTreeSet<u64> {
 }
 
 /// What the file of a mapping is called here. Segments of System V have numbers of their own.
-pub(super) fn key_of(area: &Area) -> FileKey {
+pub(crate) fn key_of(area: &Area) -> FileKey {
     let is_segment = super::segments::number_of(area).is_some();
     (if is_segment { "SYSV".to_owned() } else { area.device.clone() }, area.inode)
 }

@@ -27,7 +27,7 @@ use crate::shared::{Replica, Shown, Users};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
 use dunix_linux::guest_memory::GuestMemory;
-use dunix_linux::userfault::{PAGE, Userfault};
+use dunix_linux::userfault::Userfault;
 use dunix_wire::memory::OBJECT_BYTES_MAX;
 use dunix_wire::processes::Refusal;
 use rustix::mm::{MapFlags, ProtFlags};
@@ -44,6 +44,8 @@ const MAPPINGS_MAX: usize = 200;
 
 /// How long a page waits for what has been written to pipes before it.
 const DRAINED_WITHIN: Duration = Duration::from_secs(1);
+/// How long a child may take to stand still that has inherited such memory; it cannot be asked again, and is killed then.
+const HEIR_PARKS_WITHIN: Duration = Duration::from_secs(60);
 
 /// What an object holds, and how it is called.
 struct Content {
@@ -211,7 +213,7 @@ impl Node {
         one: &Frozen,
         replicas: &BTreeMap<FileKey, Arc<Replica>>,
     ) -> Result<(), Refusal> {
-        let of = |area: &&Area| replicas.contains_key(&key_of(area));
+        let of = |area: &&Area| area.is_shared && replicas.contains_key(&key_of(area));
         let areas: Vec<&Area> = one.areas().iter().filter(of).collect();
         let numbers = free_numbers(one.host_pid(), areas.len())?;
         let opened = areas.iter().map(|area| replicas[&key_of(area)].open());
@@ -267,7 +269,7 @@ impl Node {
         let (node, begun) = (self.clone(), self.begin_freeze(pid));
         self.runtime.spawn(async move {
             let served = async {
-                let frozen = begun?.parked().await?;
+                let frozen = begun?.within(HEIR_PARKS_WITHIN).parked().await?;
                 let shown = node.shown_in(frozen.areas());
                 node.serve_memory((frozen.hall(), frozen.pid().get()), shown).await
             };
@@ -323,12 +325,8 @@ impl Users for Weak<Node> {
 }
 
 fn shown_in(areas: &[Area], replicas: &BTreeMap<FileKey, Arc<Replica>>) -> Vec<Shown> {
-    let shown = areas.iter().filter(|area| area.is_shared).filter_map(|area| {
-        let replica = replicas.get(&key_of(area))?.clone();
-        let bytes = (area.end - area.start).next_multiple_of(PAGE);
-        Some(Shown { replica, address: area.start, offset: area.offset, bytes })
-    });
-    shown.collect()
+    let shared = areas.iter().filter(|area| area.is_shared);
+    shared.filter_map(|area| Some(Shown::of(area, replicas.get(&key_of(area))?.clone()))).collect()
 }
 
 /// Has a thread that waits for scripts make a userfaultfd, and takes it in one of the ways of [`Userfault`].

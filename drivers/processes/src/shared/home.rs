@@ -14,6 +14,8 @@ pub(super) struct Home {
     directory: Directory,
     /// The file of memory that has been spread, if it is one that the programs here can open: what it holds is not kept twice.
     theirs: Option<Arc<Replica>>,
+    /// Its size, if it is no such file.
+    bytes: u64,
     /// What pages held when they were here last.
     contents: BTreeMap<u32, Vec<u8>>,
     /// The nodes whose processes use it.
@@ -26,12 +28,14 @@ pub(super) struct Home {
 }
 
 impl Home {
-    /// An object of whose pages its home has all; `theirs`: see [`Replica::of_theirs`].
-    pub(super) fn new(object: ObjectId, theirs: Option<Arc<Replica>>) -> Home {
+    /// The object of a replica that has all pages.
+    pub(super) fn new(replica: &Arc<Replica>) -> Home {
+        let object = replica.object;
         Home {
             object,
             directory: Directory::new(object.home),
-            theirs,
+            theirs: replica.is_theirs.then(|| replica.clone()),
+            bytes: replica.bytes(),
             contents: BTreeMap::new(),
             members: BTreeSet::from([object.home]),
             askers: BTreeMap::new(),
@@ -67,6 +71,10 @@ impl Home {
                 MemoryAnswer::Done
             }
             MemoryCall::Want { page, writes, has, .. } if is_member && is_page(page) => {
+                let bytes = self.theirs.as_ref().map_or(self.bytes, |it| it.bytes_by_now());
+                if u64::from(page) * PAGE_BYTES as u64 >= bytes {
+                    return reply.send(encode(&MemoryAnswer::Beyond { bytes }));
+                }
                 self.askers.insert((page, from), reply);
                 return self.directory.want(page, from, writes, has);
             }

@@ -25,14 +25,14 @@ pub(crate) use replica::{Hold, Replica};
 pub(crate) use space::Shown;
 
 use crate::Boxed;
-use crate::moving::FileKey;
+use crate::moving::{FileKey, key_of, shared_areas_of};
 use crate::node::lock;
 use crate::threads::pause;
 use bytes::Bytes;
 use dunix_coherence::Effect;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::kcmp::same_memory;
-use dunix_linux::userfault::Userfault;
+use dunix_linux::userfault::{PAGE, Userfault};
 use dunix_linux::{Errno, Result};
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder};
 use dunix_wire::Topic;
@@ -157,8 +157,7 @@ impl SharedMemory {
         inside.last_serial += 1;
         let object = ObjectId { home: self.own, serial: inside.last_serial };
         let replica = Arc::new(make(object)?);
-        let theirs = replica.is_theirs.then(|| replica.clone());
-        inside.homes.insert(object.serial, Arc::new(Mutex::new(Home::new(object, theirs))));
+        inside.homes.insert(object.serial, Arc::new(Mutex::new(Home::new(&replica))));
         inside.replicas.insert(object, replica.clone());
         Ok(replica)
     }
@@ -454,8 +453,22 @@ impl SharedMemory {
     }
 
     /// A thread of a process waits for a page.
-    fn fault(self: &Arc<Self>, space: &Space, address: u64, writes: bool) {
-        if let Some((replica, page)) = space.find(address) {
+    fn fault(self: &Arc<Self>, space: &Arc<Space>, address: u64, writes: bool) {
+        if space
+            .find(address)
+            .is_some_and(|(replica, page)| u64::from(page) * PAGE < replica.bytes())
+        {
+            return self.serve_fault(space, address, writes);
+        }
+        // What has grown may wait for events that only the watcher reads.
+        let (memory, space) = (self.clone(), space.clone());
+        self.threads.spawn(async move { memory.serve_fault(&space, address, writes) });
+    }
+
+    fn serve_fault(self: &Arc<Self>, space: &Arc<Space>, address: u64, writes: bool) {
+        if let Some((replica, page)) = space.find(address).or_else(|| self.find_new(space, address))
+        {
+            replica.reach(page);
             if !writes && replica.bytes() > OBJECT_BYTES_MAX {
                 for next in (page + 1..).take(PAGES_AHEAD) {
                     self.threads.spawn(self.clone().fetch(replica.clone(), next, false));
@@ -472,6 +485,16 @@ impl SharedMemory {
         }
     }
 
+    /// The page at an address of a mapping that mremap(2) has made longer, of which the kernel tells nothing, or made of a part of one.
+    fn find_new(&self, space: &Arc<Space>, address: u64) -> Option<(Arc<Replica>, u32)> {
+        let areas = shared_areas_of(space.host_pid).ok()?;
+        let area = areas.iter().find(|area| (area.start..area.end).contains(&address))?;
+        let shown = Shown::of(area, self.replica_of(&key_of(area))?);
+        space.add(&shown).ok()?;
+        shown.replica.add(space);
+        space.find(address)
+    }
+
     /// Brings a page, unless somebody is at it already: who needs more than that brings is told of again.
     async fn fetch(self: Arc<Self>, replica: Arc<Replica>, page: u32, writes: bool) {
         let object = replica.object;
@@ -486,6 +509,7 @@ impl SharedMemory {
                         return;
                     }
                 }
+                Ok(MemoryAnswer::Beyond { bytes }) => return replica.end_before(page, bytes),
                 Ok(_) | Err(MeshError::Unreachable(_) | MeshError::Broken(_)) => {
                     replica.end_asking(page);
                     return self.lose(&replica);

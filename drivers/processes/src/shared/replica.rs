@@ -33,6 +33,8 @@ const HOLD: Duration = Duration::from_millis(1);
 const HELD_AGAIN: Duration = Duration::from_micros(100);
 /// How long a grant may take that its end has overtaken.
 const GRANT_WAIT: Duration = Duration::from_millis(50);
+/// Up to how many bytes other nodes follow a file that grows while they have it mapped.
+const GROWN_MAX: u64 = 1 << 30;
 
 pub(crate) struct Replica {
     pub(crate) object: ObjectId,
@@ -118,9 +120,11 @@ impl Replica {
         Ok(replica)
     }
 
-    /// An object of which nothing is here.
+    /// An object of which nothing is here. Its file is longer than it, so that the home is asked about what it may have grown by.
     pub(super) fn empty(object: ObjectId, name: &[u8], bytes: u64) -> Result<Replica> {
-        Replica::with(object, name, bytes, Access::Nothing)
+        let replica = Replica::with(object, name, bytes, Access::Nothing)?;
+        ftruncate(&replica.file, bytes.max(GROWN_MAX))?;
+        Ok(replica)
     }
 
     fn with(object: ObjectId, name: &[u8], bytes: u64, access: Access) -> Result<Replica> {
@@ -156,11 +160,58 @@ impl Replica {
         }
         let access = if self.is_theirs { Access::Write } else { Access::Nothing };
         if !self.is_theirs {
-            ftruncate(&self.file, bytes)?;
+            ftruncate(&self.file, bytes.max(GROWN_MAX))?;
         }
-        inside.pages.resize(pages_of(bytes)?, Page { access, ..Page::default() });
+        inside.extend(pages_of(bytes)?, access);
         self.bytes.store(bytes, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Its size at its home, where programs make a file longer without a word.
+    pub(super) fn bytes_by_now(&self) -> u64 {
+        if let Some(bytes) = self.bytes_of_theirs() {
+            let _ = self.fit(bytes.min(GROWN_MAX));
+        }
+        self.bytes()
+    }
+
+    fn bytes_of_theirs(&self) -> Option<u64> {
+        u64::try_from(self.is_theirs.then(|| fstat(&self.file))?.ok()?.st_size).ok()
+    }
+
+    /// A thread waits for a page, which the object may have got lately.
+    pub(super) fn reach(&self, page: u32) {
+        if at(page) < self.bytes() || at(page) < self.bytes_by_now() {
+            return;
+        }
+        let mut inside = lock(&self.inside);
+        if !self.is_theirs && at(page) < GROWN_MAX {
+            inside.extend(page as usize + 1, Access::Nothing);
+        } else {
+            // No other node gets it.
+            self.provide(&inside, page);
+        }
+    }
+
+    /// A page that was wanted lies behind the object's `bytes`: who waits for it gets `SIGBUS` (mmap(2)).
+    pub(super) fn end_before(&self, page: u32, bytes: u64) {
+        self.end_asking(page);
+        let inside = lock(&self.inside);
+        // What has come since the home said so stays.
+        let had = inside.pages.iter().rposition(|here| here.access != Access::Nothing);
+        let had = had.map_or(0, |last| (last as u64 + 1) * PAGE);
+        if !self.is_theirs {
+            let _ = ftruncate(&self.file, bytes.max(had).max(self.bytes()));
+        }
+        inside.spaces().for_each(|space| space.wake(self, page));
+    }
+
+    /// Fills the hole of a page that is this node's, and lets go on who waits for it.
+    fn provide(&self, inside: &Inside, page: u32) {
+        // No further than a file goes: it may be sealed against growing.
+        let room = self.bytes_of_theirs().map_or(PAGE, |bytes| bytes.saturating_sub(at(page)));
+        let _ = fallocate(&self.file, FallocateFlags::KEEP_SIZE, at(page), room.min(PAGE));
+        inside.spaces().for_each(|space| space.wake(self, page));
     }
 
     /// A descriptor for a mapping, whose protection keeps from writing there who may not. Faults are served only where the file could be written.
@@ -227,8 +278,7 @@ impl Replica {
         let wanted = if writes { Access::Write } else { Access::Read };
         if here.access >= wanted {
             // The thread has been woken since, or its process has given the page back (madvise(2)).
-            let _ = fallocate(&self.file, FallocateFlags::empty(), at(page), PAGE);
-            inside.spaces().for_each(|space| space.wake(self, page));
+            self.provide(&inside, page);
             return Asking::Nothing;
         }
         if std::mem::replace(&mut here.is_asked, true) {
@@ -390,7 +440,8 @@ impl Replica {
     }
 
     fn write(&self, mut offset: u64, content: &[u8]) -> Result<()> {
-        let room = usize::try_from(self.bytes().saturating_sub(offset)).unwrap_or(usize::MAX);
+        let room = self.bytes_of_theirs().map_or(u64::MAX, |bytes| bytes.saturating_sub(offset));
+        let room = usize::try_from(room).unwrap_or(usize::MAX);
         let mut content = &content[..content.len().min(room)];
         while !content.is_empty() {
             let written = rustix::io::pwrite(&self.file, content, offset)?;
@@ -401,6 +452,11 @@ impl Replica {
 }
 
 impl Inside {
+    /// Has at least so many pages.
+    fn extend(&mut self, pages: usize, access: Access) {
+        self.pages.resize(pages.max(self.pages.len()), Page { access, ..Page::default() });
+    }
+
     fn is_held(&self, page: u32) -> bool {
         self.holds.iter().filter_map(Weak::upgrade).any(|hold| page < hold.load(Ordering::Relaxed))
     }

@@ -1,6 +1,7 @@
 //! One process's view of shared memory: where it has it mapped, and its faults there.
 
 use super::Replica;
+use crate::moving::Area;
 use crate::node::lock;
 use dunix_linux::userfault::{Event, PAGE, Userfault};
 use dunix_linux::{Errno, Result};
@@ -23,6 +24,22 @@ pub(crate) struct Shown {
     pub(crate) bytes: u64,
 }
 
+impl Shown {
+    /// A mapping of a replica's file.
+    pub(crate) fn of(area: &Area, replica: Arc<Replica>) -> Shown {
+        let bytes = (area.end - area.start).next_multiple_of(PAGE);
+        Shown { replica, address: area.start, offset: area.offset, bytes }
+    }
+
+    /// Whether another one is a part of it.
+    fn covers(&self, other: &Shown) -> bool {
+        let Some(before) = other.address.checked_sub(self.address) else { return false };
+        Arc::ptr_eq(&self.replica, &other.replica)
+            && self.offset + before == other.offset
+            && before + other.bytes <= self.bytes
+    }
+}
+
 pub(super) struct Space {
     pub(super) host_pid: u32,
     pub(super) fault: Userfault,
@@ -40,14 +57,11 @@ impl Space {
     /// Adds what it has mapped, unless that is known.
     pub(super) fn add(&self, one: &Shown) -> Result<bool> {
         let mut shown = lock(&self.shown);
-        let is_it = |known: &Shown| {
-            known.address == one.address && Arc::ptr_eq(&known.replica, &one.replica)
-        };
-        if shown.iter().any(is_it) {
+        if shown.iter().any(|known| known.covers(one)) {
             return Ok(false);
         }
-        // One that was spread in vain before.
-        shown.retain(|known| known.address != one.address);
+        // It was shorter, or spread in vain before.
+        unmap(&mut shown, &(one.address..one.address + one.bytes));
         self.fault.register_shared(one.address, one.bytes)?;
         shown.push(one.clone());
         Ok(true)
