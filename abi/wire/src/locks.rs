@@ -69,8 +69,13 @@ pub enum LockCall {
         /// What about it.
         wish: LockWish,
     },
-    /// To a node: which locks of these files have its processes, or are about to? At most [`FILES_MAX`].
-    Held(Vec<Ino>),
+    /// To a node: which locks have its processes, or are about to?
+    Held {
+        /// Of these files, at most [`FILES_MAX`].
+        inos: Vec<Ino>,
+        /// A thread whose wish does not count: it has not been granted.
+        asker: Option<Pid>,
+    },
     /// To a node, from an authority that has forgotten everything: which locks have its processes, or are about to? Those that wait ask again.
     All,
 }

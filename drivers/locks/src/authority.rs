@@ -50,7 +50,7 @@ impl Locks {
         let wanted = Held { node: from, lock };
         let in_the_way = self.table().in_the_way(ino, wanted);
         if !in_the_way.is_empty() {
-            self.confirm(in_the_way.iter().map(|held| (held.node, ino))).await;
+            self.confirm(in_the_way.iter().map(|held| (held.node, ino)), None).await;
         }
         let (mut confirmed, mut has_made_room) = (BTreeSet::new(), false);
         for _ in 0..LOOKS_MAX {
@@ -60,7 +60,7 @@ impl Locks {
                 // What has ended unseen makes room.
                 Settled::Full => {
                     let all = self.table().all();
-                    self.confirm(edges(all)).await;
+                    self.confirm(edges(all), None).await;
                     has_made_room = true;
                 }
                 Settled::Circle(circle) if circle.iter().all(|edge| confirmed.contains(edge)) => {
@@ -68,7 +68,10 @@ impl Locks {
                 }
                 // Without what has ended there may be another circle, of which nothing is confirmed.
                 Settled::Circle(circle) => {
-                    self.confirm(circle.iter().copied()).await;
+                    // What he asks for would confirm what he has just given up.
+                    let asker =
+                        if let LockWish::Wait { thread, .. } = wish { Some(thread) } else { None };
+                    self.confirm(circle.iter().copied(), asker).await;
                     confirmed.extend(circle);
                 }
             }
@@ -148,8 +151,8 @@ impl Locks {
         self.tell_free();
     }
 
-    /// Has nodes confirm what their processes hold of files.
-    async fn confirm(&self, edges: impl Iterator<Item = Edge>) {
+    /// Has nodes confirm what their processes hold of files, without the wish of the thread `asker`.
+    async fn confirm(&self, edges: impl Iterator<Item = Edge>, asker: Option<Pid>) {
         let mut files: BTreeMap<NodeId, BTreeSet<Ino>> = BTreeMap::new();
         for (node, ino) in edges {
             files.entry(node).or_default().insert(ino);
@@ -162,7 +165,7 @@ impl Locks {
         let tasks: Vec<_> = questions
             .map(|(node, inos)| {
                 let locks = self.clone();
-                self.0.runtime.spawn(async move { locks.confirm_by(node, inos).await })
+                self.0.runtime.spawn(async move { locks.confirm_by(node, inos, asker).await })
             })
             .collect();
         for task in tasks {
@@ -172,10 +175,10 @@ impl Locks {
     }
 
     /// A node that does not answer keeps what it has until it is declared dead.
-    async fn confirm_by(&self, node: NodeId, inos: Vec<Ino>) {
+    async fn confirm_by(&self, node: NodeId, inos: Vec<Ino>, asker: Option<Pid>) {
         let grants = self.table().grants();
-        let call = LockCall::Held(inos);
-        let (Some(LockReply::Held(held)), LockCall::Held(inos)) =
+        let call = LockCall::Held { inos, asker };
+        let (Some(LockReply::Held(held)), LockCall::Held { inos, .. }) =
             (self.call(node, &call).await, call)
         else {
             return;
@@ -216,7 +219,7 @@ impl Locks {
                 }
                 table.waited_for()
             };
-            self.confirm(edges(in_the_way)).await;
+            self.confirm(edges(in_the_way), None).await;
             if !self.table().may_go_on().is_empty() {
                 self.tell_free();
                 pause = LOOK_FIRST;

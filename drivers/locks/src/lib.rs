@@ -259,6 +259,11 @@ impl Locks {
             let mut local = self.local();
             local.pending.insert(call, (ino, lock));
             if is_of_file && local.grants.get(&ino).is_some_and(|kind| *kind >= lock.kind) {
+                drop(local);
+                // The authority may have it among those who wait.
+                if let (How::Wait, Call::Thread { tid, .. }) = (how, call) {
+                    self.give_up(tid);
+                }
                 return Answer::Granted;
             }
         }
@@ -308,7 +313,7 @@ impl Locks {
         self.local().pending.remove(&asker.call());
     }
 
-    /// A thread waits no more: a signal came first.
+    /// A thread waits no more, though the authority has granted it nothing.
     pub fn give_up(&self, thread: Pid) {
         self.tell_authority(LockNotice::GivenUp(thread));
     }
@@ -352,8 +357,8 @@ impl Locks {
         files.into_iter().collect()
     }
 
-    /// The locks of these files that processes of this node have, or are about to.
-    fn held(&self, inos: &[Ino]) -> Vec<(Ino, Lock)> {
+    /// The locks of these files that processes of this node have, or are about to, but for what the thread `asker` asks for.
+    fn held(&self, inos: &[Ino], asker: Option<Pid>) -> Vec<(Ino, Lock)> {
         // In this order: who is not about to lock any more is in the kernel's list.
         let (mut held, users, devices, is_flocked, grants, about_to) = {
             let mut local = self.local();
@@ -362,8 +367,11 @@ impl Locks {
             if local.grants.len() < granted {
                 self.recall();
             }
-            let pending = local.pending.values().filter(|(ino, _)| inos.contains(ino));
-            let pending = pending.copied().collect::<Vec<_>>();
+            let asks =
+                |call: &Call| matches!(call, Call::Thread { tid, .. } if Some(*tid) == asker);
+            let pending =
+                local.pending.iter().filter(|(call, (ino, _))| !asks(call) && inos.contains(ino));
+            let pending = pending.map(|(_, wish)| *wish).collect::<Vec<_>>();
             let Local { users, devices, flocked, .. } = &*local;
             let about_to = flocked.are_too_many().then(|| local.about_to_be_locked());
             let is_flocked = flocked.may_have(inos);
@@ -466,14 +474,18 @@ impl Handler for Locks {
                     reply.send(dunix_wire::encode(&locks.decide(from, ino, lock, wish).await));
                 });
             }
-            LockCall::Held(inos) if self.0.mesh.is_founder(from) && inos.len() <= FILES_MAX => {
+            LockCall::Held { inos, asker }
+                if self.0.mesh.is_founder(from) && inos.len() <= FILES_MAX =>
+            {
                 self.0.runtime.spawn_blocking(move || {
-                    reply.send(dunix_wire::encode(&LockReply::Held(locks.held(&inos))));
+                    reply.send(dunix_wire::encode(&LockReply::Held(locks.held(&inos, asker))));
                 });
             }
             LockCall::All if self.0.mesh.is_founder(from) => {
                 self.0.runtime.spawn_blocking(move || {
-                    reply.send(dunix_wire::encode(&LockReply::Held(locks.held(&locks.files()))));
+                    reply.send(dunix_wire::encode(&LockReply::Held(
+                        locks.held(&locks.files(), None),
+                    )));
                     let users: Vec<Pid> = locks.local().users.values().copied().collect();
                     users.into_iter().for_each(|user| locks.wake(user));
                 });

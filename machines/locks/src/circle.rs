@@ -37,7 +37,8 @@ impl LockTable {
             if entry.lock.owner == goal {
                 return true;
             }
-            if path.len() < CIRCLE_MAX && seen.insert(entry.lock.owner) {
+            let is_process = matches!(entry.lock.owner, LockOwner::Process(_));
+            if is_process && path.len() < CIRCLE_MAX && seen.insert(entry.lock.owner) {
                 let waits = self.waiting.values().filter(|w| w.lock.owner == entry.lock.owner);
                 for waiter in waits {
                     let next = Held { node: waiter.node, lock: waiter.lock };

@@ -164,3 +164,18 @@ proptest! {
         }
     }
 }
+
+/// All descriptions of a node are one owner to the table: that one of them waits says nothing of the one that is in the way.
+#[test]
+fn no_circle_leads_through_descriptions() {
+    let mut table = LockTable::default();
+    let of_description = |at| {
+        let Held { node, lock } = write(2, 20, at, at);
+        Held { node, lock: Lock { owner: LockOwner::Descriptions(node), ..lock } }
+    };
+    table.grant(FILE, write(1, 10, 0, 0)).unwrap();
+    table.grant(FILE, of_description(1)).unwrap();
+    let Held { node, lock } = of_description(0);
+    table.wait(pid(21), Waiter { node, pid: pid(21), ino: FILE, lock }).unwrap();
+    assert_eq!(table.circle(FILE, write(1, 10, 1, 1)), None);
+}

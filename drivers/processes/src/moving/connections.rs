@@ -384,8 +384,11 @@ impl MadeConnection {
             && let Some(fd) = node.homes.lend(*object)
         {
             set_options(&fd, socket)?;
+            // One that has ended meanwhile refuses.
+            if socket.is_write_shut {
+                let _ = shutdown(&fd, Shutdown::Write);
+            }
             if *is_read_shut {
-                // One that has ended meanwhile refuses.
                 let _ = shutdown(&fd, Shutdown::Read);
             }
             let made = MadeConnection { fd, relay: None, _carried: None };

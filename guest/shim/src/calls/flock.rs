@@ -14,6 +14,7 @@ use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
 use crate::doorbell::{node_facts, ring, ring_until_done};
 use crate::host;
+use crate::park;
 use crate::process::Process;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicU64, Ordering, fence};
@@ -123,14 +124,17 @@ impl Call<'_> {
                     Err(error) => return Answer::from(Err(error)),
                 }
             } else {
+                let parks = park::count();
                 let word = match self.ask_first() {
                     Ok(word) => word,
                     Err(answer) => return answer,
                 };
-                let result = self.host(LOCK_NB);
+                // After a move the descriptor may only stand for the description, and the epoch is another node's.
+                let result = (park::count() == parks).then(|| self.host(LOCK_NB));
                 if matches!(word, Word::Granted) {
                     let _ = ring(OP_LOCK_DONE, [0; 4]);
                 }
+                let Some(result) = result else { continue };
                 self.grants().note(self.fd, epoch, self.is_exclusive);
                 match result {
                     Err(Errno::EAGAIN) => {}
@@ -154,8 +158,12 @@ impl Call<'_> {
         let request = Request { mask: self.context.mask, nr: nr::FLOCK, args: self.args };
         // SAFETY: the guest's own call.
         let result = unsafe { gadget::interruptible(&request) };
-        if result != 0 || self.thread.process().remote.has(self.fd) {
+        if result != 0 {
             return Some(Answer::Return(result));
+        }
+        // If it has moved since, the description's home asks.
+        if self.thread.process().remote.has(self.fd) {
+            return None;
         }
         self.settle()
     }

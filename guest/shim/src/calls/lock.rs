@@ -133,7 +133,7 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     at_once[1] = if flags & LOCK_OF_DESCRIPTION == 0 { F_SETLK } else { F_OFD_SETLK };
     let mut earlier = Earlier::Nothing;
     let parks = park::count();
-    let has_left = || park::count() != parks && is_far(thread, args);
+    let has_left = || park::count() != parks && thread.process().remote.has(host::int_arg(args[0]));
     let anew = || {
         thread.has_waited.set(flags & LOCK_WAIT != 0);
         Answer::Return(NOT_BEGUN)
