@@ -73,8 +73,9 @@ use watches::Watches;
 
 /// How long a request of the kernel may take before it fails with EIO.
 pub const REQUEST_DEADLINE: Duration = Duration::from_secs(30);
-/// How long a node may take to forget something.
-pub const RECALL_DEADLINE: Duration = Duration::from_secs(5);
+/// How long a node may take to forget something: longer than one that is cut off runs its programs, which would see what is no more. Two
+/// recalls fit into a request.
+pub const RECALL_DEADLINE: Duration = Duration::from_secs(12);
 /// How long a node may take to tell an authority that has forgotten everything what it has open.
 const RECLAIMED_WITHIN: Duration = Duration::from_secs(30);
 /// How many of the kernel's requests are read at the same time; an answer from elsewhere, or one that

@@ -337,6 +337,24 @@ fn an_exclusive_create_succeeds_once() {
     });
 }
 
+/// A file that has lost one of its names is the same one for all, however much else is removed.
+#[test]
+fn a_file_outlasts_its_second_name() {
+    with_a_directory("a_file_outlasts_its_second_name", |fabric| {
+        fs::write(fabric.at(0, "one"), "old").expect("write");
+        let before = fs::metadata(fabric.at(1, "one")).expect("stat").ino();
+        fs::hard_link(fabric.at(0, "one"), fabric.at(0, "two")).expect("link");
+        fs::remove_file(fabric.at(0, "two")).expect("unlink");
+        for folder in 0..300 {
+            let folder = fabric.at(0, &format!("folder{folder}"));
+            fs::create_dir(&folder).and_then(|()| fs::remove_dir(&folder)).expect("a folder");
+        }
+        fs::rename(fabric.at(1, "one"), fabric.at(1, "three")).expect("rename");
+        assert_eq!(fs::metadata(fabric.at(0, "three")).expect("stat").ino(), before);
+        assert_eq!(text(&fabric.at(0, "three")), "old");
+    });
+}
+
 /// link(2), stat(2): one inode, counted names, one content; also for links that the lower had.
 #[test]
 fn hard_links_are_one_file() {
@@ -656,7 +674,7 @@ fn two_nodes_change_one_directory_without_waiting() {
                         assert!(fs::metadata(peer).is_ok());
                         fs::remove_file(&path).expect("unlink");
                         let took = started.elapsed();
-                        assert!(took < dunix_files::RECALL_DEADLINE, "{took:?}");
+                        assert!(took < dunix_files::RECALL_DEADLINE / 2, "{took:?}");
                     }
                 });
             }

@@ -45,9 +45,9 @@ use tokio::sync::{Notify, broadcast, watch};
 const EARLY_ENDS_MAX: usize = 1024;
 /// The same for stops.
 const EARLY_STOPS_MAX: usize = 1024;
-/// How long such an end or stop may still be claimed. Shorter than the host takes to give the number to
-/// another process: most unclaimed ends are those of processes that left for another node.
-const EARLY_END_LIFETIME: Duration = Duration::from_secs(2);
+/// How long such a stop may still be claimed. Shorter than the host takes to give the number to
+/// another process.
+const EARLY_STOP_LIFETIME: Duration = Duration::from_secs(2);
 
 /// One node's process driver.
 pub(crate) struct Node {
@@ -157,8 +157,8 @@ pub(crate) struct State {
     pub(crate) slots: SlotPool,
     /// Host PIDs that a forking parent has named for its child, until the child rings.
     pub(crate) claims: BTreeMap<u32, Pid>,
-    /// Those with [`Local::forked_by`].
-    pub(crate) unbound: BTreeSet<Pid>,
+    /// Those with [`Local::forked_by`], and since when.
+    pub(crate) unbound: BTreeMap<Pid, Instant>,
     pub(crate) launches: BTreeMap<u64, Launching>,
     pub(crate) roots: BTreeMap<Pid, tokio::sync::oneshot::Sender<RootEnd>>,
     pub(crate) stories: Stories,
@@ -448,7 +448,7 @@ impl State {
             awaited_leaders: BTreeSet::new(),
             slots: SlotPool::new(),
             claims: BTreeMap::new(),
-            unbound: BTreeSet::new(),
+            unbound: BTreeMap::new(),
             launches: BTreeMap::new(),
             roots: BTreeMap::new(),
             stories: Stories::default(),
@@ -519,7 +519,7 @@ impl State {
             return self.note_stop(now, pid, change);
         }
         let keeps = self.awaits_word();
-        let is_old = |at: &Instant| at.elapsed() > EARLY_END_LIFETIME;
+        let is_old = |at: &Instant| at.elapsed() > EARLY_STOP_LIFETIME;
         while self.early_stops.len() >= EARLY_STOPS_MAX
             || !keeps && self.early_stops.front().is_some_and(|(at, ..)| is_old(at))
         {
@@ -551,18 +551,16 @@ impl State {
         }
     }
 
-    /// Forgets and returns the end of a host process that came before its claim.
-    pub(crate) fn take_early_end(&mut self, host_pid: u32) -> Option<(ExitStatus, Rusage)> {
-        // One whose parent has not spoken yet may have ended long ago.
-        let is_old =
-            self.early_ends.front().is_some_and(|(at, ..)| at.elapsed() > EARLY_END_LIFETIME);
-        let keeps = is_old && self.awaits_word();
-        while !keeps
-            && self.early_ends.front().is_some_and(|(at, ..)| at.elapsed() > EARLY_END_LIFETIME)
-        {
-            self.early_ends.pop_front();
-        }
-        let at = self.early_ends.iter().rposition(|&(_, pid, ..)| pid == host_pid)?;
+    /// Forgets and returns the end of a child's host process that came before its claim. One from before the fork was another's.
+    pub(crate) fn take_early_end(
+        &mut self,
+        child: Pid,
+        host_pid: u32,
+    ) -> Option<(ExitStatus, Rusage)> {
+        let since = *self.unbound.get(&child)?;
+        let mut later =
+            self.early_ends.iter().enumerate().rev().take_while(|(_, end)| end.0 >= since);
+        let (at, _) = later.find(|(_, end)| end.1 == host_pid)?;
         self.early_ends.remove(at).map(|(_, _, status, rusage)| (status, rusage))
     }
 
@@ -573,7 +571,7 @@ impl State {
 
     /// The children that their parents have asked for and not named.
     pub(crate) fn all_unnamed(&self) -> impl Iterator<Item = (Pid, &Local)> {
-        let unbound = self.unbound.iter().filter_map(|pid| Some((*pid, self.locals.get(pid)?)));
+        let unbound = self.unbound.keys().filter_map(|pid| Some((*pid, self.locals.get(pid)?)));
         unbound.filter(|(pid, local)| self.is_unnamed(*pid, local))
     }
 

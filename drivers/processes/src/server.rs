@@ -23,7 +23,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a call of an unknown host thread is kept; then it answers `ESRCH`.
+/// How long a call of an unknown host thread is kept, unless a parent has yet to speak; then it answers `ESRCH`.
 const UNBOUND_WAIT: Duration = Duration::from_secs(2);
 /// Most calls kept so; further ones answer `EAGAIN`.
 const UNBOUND_MAX: usize = 4096;
@@ -361,6 +361,17 @@ impl Server {
         }
     }
 
+    /// Whether a caller's parent may yet say who it is: it may be slow, or have been stopped. Its end settles that.
+    fn may_be_named(&self, call: &DoorbellCall) -> bool {
+        call.is_pending()
+            && self.node.look(|state| match (call.op(), call.pid_arg(1)) {
+                (OP_FORK_CHILD, pid) => {
+                    state.all_unnamed().any(|(child, _)| pid == Ok(Some(child)))
+                }
+                _ => state.awaits_word(),
+            })
+    }
+
     fn handle_deadlines(&mut self) {
         self.node.with(|state, now| {
             if state.table.next_deadline().is_some_and(|at| at <= now) {
@@ -376,9 +387,7 @@ impl Server {
                 } else if call.op() == OP_FROM_HOST {
                     // It is nobody's name.
                     call.answer(0);
-                } else if self.node.look(|state| state.awaits_word()) && call.op() != OP_FORK_CHILD
-                {
-                    // Its parent may have been stopped before it could name it.
+                } else if self.may_be_named(&call) {
                     self.unbound.push((now + UNBOUND_WAIT, call));
                 } else if call.op() == OP_FORK_CHILD {
                     call.end_caller();

@@ -95,7 +95,13 @@ impl Anchor {
         let deadline = Instant::now() + ANSWER_WAIT;
         let mut signals = Vec::new();
         loop {
-            self.wait_readable(deadline)?;
+            match self.wait_readable(deadline) {
+                // These have been read, and would be lost.
+                Err(Errno::TIMEDOUT) if kind == SYNCED && !signals.is_empty() => {
+                    return Ok((0, signals));
+                }
+                waited => waited?,
+            }
             match self.receive(false) {
                 Ok(Some((SIGNAL, signal))) => signals.push(signal),
                 Ok(Some((answered, byte))) if answered == kind => return Ok((byte, signals)),

@@ -91,7 +91,12 @@ impl Shared {
             return;
         }
         let Some(anchor) = state.anchors.get(&terminal) else { return };
-        let signals = anchor.sync().unwrap_or_else(|_| vec![SIGHUP]);
+        let signals = match anchor.sync() {
+            Ok(signals) => signals,
+            // It is only slow.
+            Err(Errno::TIMEDOUT) => return,
+            Err(_) => vec![SIGHUP],
+        };
         self.handle_signals(state, terminal, &signals);
     }
 

@@ -62,6 +62,10 @@ use std::{
     sync::Arc,
 };
 
+/// How long to wait for an answer whose absence a program would see. A call ends sooner when its peer dies, so this only bounds what a living
+/// one fails to answer: slowness is no death.
+pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(30);
+
 /// Who a node is and how it reaches its fabric.
 #[derive(Clone, Debug)]
 pub struct MeshConfig {

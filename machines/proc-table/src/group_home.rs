@@ -197,7 +197,7 @@ impl ProcTable {
             if nodes.is_empty() {
                 return self.send_reply(reply, Err(Errno::SRCH));
             }
-            let until = self.now + limits::OPERATION_WAIT / 2;
+            let until = self.now + limits::OPERATION_WAIT + limits::OVERDUE_WAIT / 2;
             let awaiting = nodes.clone();
             self.fans.insert(serial, Fan { until, awaiting, reply, delivered: 0, denied: 0 });
         }

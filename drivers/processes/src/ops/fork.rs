@@ -25,7 +25,7 @@ use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{Credentials, ExitStatus, Rusage};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// clone(2): the child is its maker's sibling.
 const CLONE_PARENT: u64 = 0x8000;
@@ -102,7 +102,7 @@ impl Node {
         let child = call.pid_arg(1)?.ok_or(Errno::INVAL)?;
         let host_pid = u32::try_from(call.arg(2)).map_err(|_| Errno::INVAL)?;
         // Whoever has the word lives: an end of this number from before was another's, one from after is the child's.
-        let before = self.with(|state, _| state.take_early_end(host_pid));
+        let before = self.with(|state, _| state.take_early_end(child, host_pid));
         let has_word = host_pid != 0 && self.has_fork_word(parent, child, host_pid);
         let done = self.with(|state, now| {
             let prepared =
@@ -120,7 +120,7 @@ impl Node {
             if state.table.from_host(host_pid).is_some() || is_claimed {
                 return Err(Errno::EXIST);
             }
-            let after = state.take_early_end(host_pid);
+            let after = state.take_early_end(child, host_pid);
             let (early, done) = if has_word {
                 state.claims.remove(&host_pid);
                 state.bind_child(now, child, host_pid)?;
@@ -320,7 +320,7 @@ impl State {
                     is_ending: false,
                 };
                 self.locals.insert(pid, local);
-                self.unbound.insert(pid);
+                self.unbound.insert(pid, Instant::now());
                 Ok((pid, slot))
             }
             Err(errno) => {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// How long a fork, or a new thread, waits for a block before it fails with `EAGAIN`.
-const NUMBERS_WAIT: Duration = Duration::from_secs(5);
+const NUMBERS_WAIT: Duration = Duration::from_secs(15);
 
 /// What makes a process or a thread, and its answer; `EAGAIN` if there is no number for it.
 type Make = fn(&Node, &DoorbellCall) -> Result<i64>;

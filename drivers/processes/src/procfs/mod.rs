@@ -22,15 +22,13 @@ use dunix_fuse::Session;
 use dunix_guest_abi::doorbell::{PROC_NODE_AT, PROC_WORDS, PROCESSES_MAX};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::Errno;
+use dunix_transport::PATIENCE;
 use dunix_wire::Topic;
 use dunix_wire::processes::{ProcFile, ProcQuestion, ProcessesAnswer, ProcessesCall};
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Duration;
 
-/// How long a node may take to answer; one that does not is left out of a list.
-const ANSWER_WAIT: Duration = Duration::from_secs(2);
 /// How often a process is followed that moves on before it could be asked.
 const FOLLOWED_MAX: usize = 8;
 /// Threads that take the kernel's requests; none of them waits for an answer.
@@ -99,7 +97,7 @@ impl Node {
         let body = dunix_wire::encode(call);
         let others = mesh.peers().into_iter().filter(|peer| peer.node != self.id);
         let asked: Vec<_> = others
-            .map(|peer| mesh.call(peer.node, Topic::Processes, body.clone(), ANSWER_WAIT))
+            .map(|peer| mesh.call(peer.node, Topic::Processes, body.clone(), PATIENCE))
             .map(tokio::spawn)
             .collect();
         let mut answers = Vec::new();
@@ -169,7 +167,7 @@ impl Node {
     ) -> Result<ProcessesAnswer, Errno> {
         let mesh = self.mesh.as_ref().ok_or(Errno::SRCH)?;
         let body = dunix_wire::encode(call);
-        let answer = mesh.call(node, Topic::Processes, body, ANSWER_WAIT).await;
+        let answer = mesh.call(node, Topic::Processes, body, PATIENCE).await;
         let answer = answer.map_err(|_| Errno::IO)?;
         dunix_wire::decode(&answer).map_err(|_| Errno::PROTO)
     }

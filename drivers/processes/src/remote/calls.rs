@@ -24,6 +24,7 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, Result};
+use dunix_transport::PATIENCE;
 use dunix_wire::Topic;
 use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, RemoteKind};
 use dunix_wire::processes::{
@@ -38,8 +39,6 @@ use tokio::sync::Notify;
 
 /// Most calls of one node in flight; at the limit a new one answers `ENOMEM`.
 const IN_FLIGHT_MAX: usize = 65536;
-/// How long the home of a terminal may take to open it; then it answers `ENXIO`.
-const HOME_WAIT: Duration = Duration::from_secs(5);
 /// How long a caller waits in his ring. No signal or move reaches him there.
 const HELD_FOR: Duration = Duration::from_millis(1);
 /// A call on a terminal may wait for its user for ever.
@@ -266,7 +265,7 @@ impl Node {
     ) -> impl Future<Output = CallOutcome> + use<> {
         let ticket = self.with(|state, _| state.fresh_number());
         let request = RemoteCallRequest { ticket, object: object.serial, pid, job, call };
-        self.send_home(object.home, request, HOME_WAIT)
+        self.send_home(object.home, request, PATIENCE)
     }
 
     /// The status flags of the description behind a descriptor of a process here.
@@ -571,7 +570,7 @@ impl Node {
         };
         let flags = call.int_arg(1).cast_unsigned();
         let body = dunix_wire::encode(&ProcessesCall::OpenTerminal { pid, job, flags });
-        let answer = mesh.call(home, Topic::Processes, body, HOME_WAIT);
+        let answer = mesh.call(home, Topic::Processes, body, PATIENCE);
         let node = self.clone();
         self.runtime.spawn(async move {
             let outcome = outcome_of(answer.await.ok().as_deref());

@@ -11,13 +11,10 @@
 use super::RemoteTable;
 use crate::node::{Node, State};
 use dunix_ids::{ObjectId, Pid};
+use dunix_transport::PATIENCE;
 use dunix_wire::Topic;
 use dunix_wire::processes::{ProcessesCall, ProcessesMessage};
 use std::pin::Pin;
-use std::time::Duration;
-
-/// How long a close waits for the home's word. A home that is silent is dead soon, and its objects with it.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Objects that homes are about to close. They do so whether or not somebody waits.
 #[derive(Default)]
@@ -105,7 +102,7 @@ impl Node {
             let Some(times) = self.let_go(object) else { continue };
             let call = ProcessesCall::LetGo { object: object.serial, times, has_ended };
             let body = dunix_wire::encode(&call);
-            let answer = mesh.call(object.home, Topic::Processes, body, ANSWERED_WITHIN);
+            let answer = mesh.call(object.home, Topic::Processes, body, PATIENCE);
             closing.0.push(Box::pin(async move { drop(answer.await) }));
         }
         if let Some(came_by) = came_by.filter(|_| !closing.0.is_empty()) {

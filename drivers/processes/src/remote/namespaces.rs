@@ -7,6 +7,7 @@ use crate::host::{self, Status};
 use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::MOUNTED;
 use dunix_linux::{Errno, Result, kcmp};
+use std::collections::BTreeSet;
 use std::os::fd::AsRawFd;
 
 const KINDS: [&str; 8] = ["user", "mnt", "net", "uts", "ipc", "cgroup", "pid", "time"];
@@ -20,7 +21,7 @@ impl Node {
         let noted = call.caller().map(|Caller { pid, host_tid, .. }| {
             let is_apart = self.check_namespaces_alone(host_tid).is_err();
             self.with(|state, _| {
-                let State { table, mounters, .. } = state;
+                let State { table, mounters, locals, .. } = state;
                 let Some(session) = table.session(pid).filter(|_| !is_apart) else { return };
                 let count = mounters.get(&session).copied().unwrap_or_default();
                 match (call.arg(1) == MOUNTED, count) {
@@ -29,7 +30,9 @@ impl Node {
                     (false, _) => drop(mounters.insert(session, count - 1)),
                     (true, _) => {
                         if mounters.len() >= MOUNTERS_MAX {
-                            mounters.retain(|session, _| table.session(*session).is_some());
+                            let here: BTreeSet<_> =
+                                locals.keys().filter_map(|pid| table.session(*pid)).collect();
+                            mounters.retain(|session, _| here.contains(session));
                         }
                         mounters.insert(session, count.saturating_add(1));
                     }

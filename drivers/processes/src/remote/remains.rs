@@ -10,16 +10,12 @@
 
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, Pid};
-use dunix_transport::Mesh;
+use dunix_transport::{Mesh, PATIENCE};
 use dunix_wire::Topic;
 use dunix_wire::processes::{Departure, ProcessesCall};
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use tokio::sync::{OnceCell, watch};
-
-/// How long a source may take. One that is silent is dead soon, with all that it has open.
-const LEFT_WITHIN: Duration = Duration::from_secs(5);
 
 /// The departures from this node of which something may be open here.
 #[derive(Debug, Default)]
@@ -101,7 +97,7 @@ impl CameBy {
     pub(super) async fn has_left(self: Arc<CameBy>, mesh: Mesh) {
         let ask = || async {
             let body = dunix_wire::encode(&ProcessesCall::HasLeft(self.departure));
-            drop(mesh.call(self.source, Topic::Processes, body, LEFT_WITHIN).await);
+            drop(mesh.call(self.source, Topic::Processes, body, PATIENCE).await);
         };
         self.has_left.get_or_init(ask).await;
     }

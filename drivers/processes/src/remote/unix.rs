@@ -29,7 +29,7 @@ use dunix_guest_abi::doorbell::{
 use dunix_ids::{Ino, NodeId};
 use dunix_linux::stand_in::connect_as_process;
 use dunix_linux::{Errno, Result, messages, place};
-use dunix_transport::Mesh;
+use dunix_transport::{Mesh, PATIENCE};
 use dunix_wire::Topic;
 use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, RemoteKind, User};
 use dunix_wire::processes::{
@@ -54,8 +54,6 @@ use tokio::sync::Notify;
 const BINDS_WITHIN: Duration = Duration::from_secs(2);
 /// How soon a client's name is tried again, for as long.
 const BINDS_AGAIN_AFTER: Duration = Duration::from_millis(1);
-/// How long a node may take to say whether it has a name; until it is dead it counts as bound.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// `AF_UNIX`, as an address begins.
 pub(super) const FAMILY: [u8; 2] = [1, 0];
 
@@ -172,7 +170,7 @@ impl Node {
     pub(super) async fn is_bound_at(&self, node: NodeId, name: SharedName) -> bool {
         let Some(mesh) = &self.mesh else { return false };
         let body = dunix_wire::encode(&ProcessesCall::IsBound(name));
-        let answer = mesh.call(node, Topic::Processes, body, ANSWER_WITHIN).await;
+        let answer = mesh.call(node, Topic::Processes, body, PATIENCE).await;
         let answer = answer.ok().and_then(|answer| dunix_wire::decode(&answer).ok());
         answer != Some(ProcessesAnswer::IsBound(false))
     }
