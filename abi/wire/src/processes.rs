@@ -135,7 +135,7 @@ pub enum ProcessesCall {
     /// Use a name of shared memory that the callee keeps. Answered `Remote`, with `ESTALE` if nothing has it there.
     NamedMemory(MemoryWish),
     /// A process of the sender is about to map memory that it has open at the callee, perhaps for writing. Answered `Shared`.
-    ShareMemory { object: u64, writes: bool },
+    ShareMemory { object: u64, writes: bool, user: u32 },
     /// Which processes are here, and which the callee as the leaser of their numbers knows elsewhere.
     Numbers,
     /// A file about a process that runs here.

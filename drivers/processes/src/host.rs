@@ -19,6 +19,11 @@ pub(crate) fn poke(host_pid: u32, tid: u32) -> Result<()> {
     queue_to_thread(host_pid, tid, MOVE_SIGNAL.cast_signed(), &own_mark())
 }
 
+/// Whether the host says that a process has no such thread; cheap.
+pub(crate) fn lacks_thread(host_pid: u32, tid: u32) -> bool {
+    queue_to_thread(host_pid, tid, 0, &own_mark()) == Err(Errno::SRCH)
+}
+
 /// What a signal carries that is this daemon's own, and not the guest's to have.
 pub(crate) fn own_mark() -> Payload {
     Payload { code: MOVE_CODE, ..Payload::default() }

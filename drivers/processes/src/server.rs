@@ -175,6 +175,7 @@ impl Server {
     }
 
     fn hear_call(&mut self, mut call: DoorbellCall) {
+        self.node.forget_silent_thread(call.host_tid());
         if call.op() == OP_FORK_CHILD {
             if let Err(call) = self.node.try_fork_child(call) {
                 self.keep_unbound(call);

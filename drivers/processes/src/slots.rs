@@ -2,7 +2,7 @@
 
 use dunix_guest_abi::arena::{SLOT_PARK, SLOTS, STEADY_LEAVES, Slot, volume_device};
 use dunix_guest_abi::renumbering::{Full, Renumbering};
-use dunix_ids::{NodeId, Pid, VolumeId};
+use dunix_ids::{Ino, NodeId, Pid, VolumeId};
 use dunix_linux::arena::Arena;
 use dunix_linux::{Errno, Result};
 use rustix::fs::Stat;
@@ -85,6 +85,16 @@ impl SlotArena {
     pub(crate) fn forget_device(&self, volume: VolumeId) {
         let (devices, shown) = (&self.0.facts.devices, volume_device(volume.0).into());
         devices.remove(|own| devices.shown(own.into()) == Some(shown));
+    }
+
+    /// The file system here (`st_dev`) of the file of the tree that has this number; 0 if its volume is not mounted, none on a node that has its
+    /// host's root for a tree. Guests choose the numbers of files in what they mount themselves, and the paths that these show.
+    pub(crate) fn device_of(&self, inode: u64) -> Option<u64> {
+        let own = |volume: VolumeId| {
+            let shown = volume_device(volume.0).into();
+            self.0.facts.devices.pairs().find(|(_, its)| *its == shown).map(|(own, _)| own.into())
+        };
+        own(VolumeId::TREE).map(|_| own(Ino(inode).volume()).unwrap_or(0))
     }
 
     /// The numbers of a file and of its file system as guests see them (`st_dev`, `st_ino`).

@@ -149,8 +149,21 @@ pub struct OpenSpec {
     pub offset: Option<u64>,
     /// The inode number that it must have: its name may have become another file's.
     pub inode: Option<u64>,
+    /// The same of its file system (`st_dev`).
+    pub device: Option<u64>,
     /// The numbers it gets.
     pub numbers: Vec<i32>,
+}
+
+impl OpenSpec {
+    /// Whether what its path has led to is the file that is meant.
+    #[must_use]
+    pub fn is(&self, file: impl std::os::fd::AsFd) -> bool {
+        let Some(inode) = self.inode else { return true };
+        rustix::fs::fstat(file).is_ok_and(|found| {
+            found.st_ino == inode && self.device.is_none_or(|it| it == found.st_dev)
+        })
+    }
 }
 
 /// A set-up step that failed in the child.

@@ -467,7 +467,7 @@ impl Maker {
             batch.room(1, 0).must("doing without huge pages", PRCTL, off);
         }
         self.run_batch(hall, batch).await?;
-        mappings::check_mapped(hall.host_pid, &new)?;
+        mappings::check_mapped(&self.node, hall.host_pid, &new)?;
         let spread = self.objects.spread_in(&image.mappings);
         self.node.serve_memory((hall, FIRST), spread).await
     }

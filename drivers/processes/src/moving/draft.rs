@@ -361,7 +361,7 @@ impl Node {
         for script in &batch.0 {
             self.run_script(&shell.hall, FIRST, script, &Particulars::default()).await?;
         }
-        mappings::check_mapped(shell.hall.host_pid, &mappings)
+        mappings::check_mapped(self, shell.hall.host_pid, &mappings)
     }
 
     /// What was made ready for a process; dropped, it is no more.

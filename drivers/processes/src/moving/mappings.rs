@@ -8,7 +8,7 @@ use super::objects::Objects;
 use super::sharers::is_memory;
 use super::smaps::{self, Area};
 use crate::node::Node;
-use crate::remote::{name_of, shared_inode};
+use crate::remote::{MEMORY_FOLDER, name_of, shared_inode};
 use dunix_guest_abi::layout;
 use dunix_linux::Errno;
 use dunix_linux::guest_memory::GuestMemory;
@@ -79,7 +79,11 @@ pub(crate) fn areas_of(host_pid: u32, file: &str) -> Result<Vec<Area>, Errno> {
 ///
 /// # Errors
 /// [`Refusal::Renamed`] if a name has become another file's on the way.
-pub(super) fn check_mapped(host_pid: u32, mappings: &[&Mapping]) -> Result<(), Refusal> {
+pub(super) fn check_mapped(
+    node: &Node,
+    host_pid: u32,
+    mappings: &[&Mapping],
+) -> Result<(), Refusal> {
     let inode_of = |mapping: &Mapping| Some((mapping.start, mapping.backing.file()?.inode?));
     let mut meant = mappings.iter().copied().filter_map(inode_of).peekable();
     if meant.peek().is_none() {
@@ -88,7 +92,10 @@ pub(super) fn check_mapped(host_pid: u32, mappings: &[&Mapping]) -> Result<(), R
     let areas = areas_of(host_pid, "maps").map_err(|e| host_or_end(e, "reading mappings"))?;
     let is_it = |(start, inode)| {
         let at = areas.partition_point(|area| area.start <= start).checked_sub(1);
-        at.is_some_and(|at| areas[at].inode == inode)
+        let device = node.arena.device_of(inode);
+        at.is_some_and(|at| {
+            areas[at].inode == inode && device.is_none_or(|it| it == areas[at].st_dev())
+        })
     };
     if meant.all(is_it) {
         return Ok(());
@@ -212,8 +219,8 @@ struct Describer<'a> {
     host_pid: u32,
     objects: &'a Objects,
     scan: PageScan,
-    /// Files, by what the host shows and inode, and their names in the tree: most are mapped several times.
-    named: BTreeMap<(Vec<u8>, u64), Option<Vec<u8>>>,
+    /// Files, by what the host shows, device and inode, and their names in the tree: most are mapped several times.
+    named: BTreeMap<(Vec<u8>, u64, u64), Option<Vec<u8>>>,
 }
 
 impl Describer<'_> {
@@ -253,10 +260,15 @@ impl Describer<'_> {
             if self.node.extension.has_write_lease(area.inode) {
                 return None;
             }
-            let name = name_of(self.node, self.host_pid, shown, area.inode)?;
-            Some(self.node.below_root(name))
+            let name = name_of(self.node, self.host_pid, shown, (area.st_dev(), area.inode))?;
+            // At another node such a name is another file's, or nobody's.
+            Some(self.node.below_root(name)).filter(|name| !name.starts_with(MEMORY_FOLDER))
         };
-        let path = self.named.entry((shown.to_vec(), area.inode)).or_insert_with(look).clone();
+        let path = self
+            .named
+            .entry((shown.to_vec(), area.st_dev(), area.inode))
+            .or_insert_with(look)
+            .clone();
         let offset = area.offset;
         let file = path.map(|path| MappedFile { inode: shared_inode(&path, area.inode), path });
         match (area.is_shared, file) {

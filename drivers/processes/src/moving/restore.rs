@@ -35,6 +35,7 @@ const ADVICE: [(u32, u64); 8] = [
 ];
 /// Of `struct stat`: its size, and where `st_ino` is.
 const STAT_BYTES: usize = 144;
+const STAT_DEVICE: u64 = 0;
 const STAT_INODE: u64 = 8;
 /// Most groups of a process (`NGROUPS_MAX`).
 const GROUPS_MAX: usize = 65536;
@@ -374,8 +375,8 @@ pub(crate) fn layout_of(batch: &mut Batch, memory: &MemoryLayout) {
 pub(crate) struct Opened {
     /// Calls that must have given the number 0.
     opens: Vec<usize>,
-    /// Where the inode numbers will be, and what they must be.
-    inodes: Vec<(u64, u64)>,
+    /// Where the numbers of inodes and devices will be, and what they must be.
+    numbers: Vec<(u64, u64)>,
 }
 
 /// Looks at what the scripts of [`descriptors`] opened.
@@ -391,8 +392,8 @@ impl Opened {
         if !self.opens.iter().all(|index| outcome.value(*index) == Ok(0)) {
             return Err(Refusal::Protocol);
         }
-        let is_it = |(at, inode): &(u64, u64)| outcome.bytes(*at, 8) == inode.to_ne_bytes();
-        if self.inodes.iter().all(is_it) {
+        let is_it = |(at, number): &(u64, u64)| outcome.bytes(*at, 8) == number.to_ne_bytes();
+        if self.numbers.iter().all(is_it) {
             return Ok(());
         }
         Err(Refusal::Renamed { what: "a file that it has open".into() })
@@ -411,13 +412,13 @@ pub(crate) fn descriptors(opens: &[OpenSpec]) -> (Batch, Vec<Opened>) {
     for open in sorted {
         let before = batch.0.len();
         let script = batch.room(5 + open.numbers.len(), open.path.len() + 8 + STAT_BYTES + 8);
-        let (index, inode) = open_at(script, open);
+        let (index, numbers) = open_at(script, open);
         if batch.0.len() > before {
             opened.push(Opened::default());
         }
         if let Some(opened) = opened.last_mut() {
             opened.opens.push(index);
-            opened.inodes.extend(inode);
+            opened.numbers.extend(numbers);
         }
     }
     batch.room(1, 0).must("taking descriptors", NR, TAKE);
@@ -425,18 +426,20 @@ pub(crate) fn descriptors(opens: &[OpenSpec]) -> (Batch, Vec<Opened>) {
 }
 
 /// Opens at number 0, seeks, duplicates to the other numbers. Returns the index of the open; where the
-/// inode number will be and what it must be.
-fn open_at(script: &mut Script, open: &OpenSpec) -> (usize, Option<(u64, u64)>) {
+/// numbers of its inode and device will be, and what they must be.
+fn open_at(script: &mut Script, open: &OpenSpec) -> (usize, Vec<(u64, u64)>) {
     const NOT_AGAIN: u64 = 0o100 | 0o200 | 0o1000;
     let path = script.put_path(&open.path);
     let flags = u64::from(open.flags.cast_unsigned()) & !NOT_AGAIN | O_NOCTTY;
     let args = [AT_FDCWD, path, flags & !O_CLOEXEC, 0, 0, 0];
     let index = script.must("opening a file", OPENAT, args);
-    let inode = open.inode.map(|inode| {
+    let mut numbers = Vec::new();
+    if let Some(inode) = open.inode {
         let at = script.put(&[0; STAT_BYTES]);
         script.must("looking at a file", FSTAT, [0, at, 0, 0, 0, 0]);
-        (at + STAT_INODE, inode)
-    });
+        numbers.push((at + STAT_INODE, inode));
+        numbers.extend(open.device.map(|device| (at + STAT_DEVICE, device)));
+    }
     if let Some(offset) = open.offset {
         script.must("seeking in a file", LSEEK, [0, offset, 0, 0, 0, 0]);
     }
@@ -446,7 +449,7 @@ fn open_at(script: &mut Script, open: &OpenSpec) -> (usize, Option<(u64, u64)>) 
     if !open.numbers.contains(&0) {
         script.must("closing a file", CLOSE, [0; 6]);
     }
-    (index, inode)
+    (index, numbers)
 }
 
 /// What the process does with its descriptors once it has all.

@@ -43,6 +43,13 @@ pub(crate) const WRITE: u8 = 2;
 pub(crate) const EXECUTE: u8 = 4;
 
 impl Area {
+    /// Its device as stat(2) has it.
+    pub(crate) fn st_dev(&self) -> u64 {
+        let number = |text| u32::from_str_radix(text, 16).unwrap_or(0);
+        let (major, minor) = self.device.split_once(':').unwrap_or_default();
+        rustix::fs::makedev(number(major), number(minor))
+    }
+
     /// Whether it is known to have a flag.
     pub(crate) fn has(&self, flag: &[u8; 2]) -> bool {
         self.details.as_ref().is_some_and(|details| details.flags.contains(flag))

@@ -24,7 +24,7 @@ use dunix_linux::Errno;
 use dunix_linux::userfault::PAGE;
 use dunix_wire::memory::{FILE_BYTES_MAX, OBJECT_BYTES_MAX};
 use dunix_wire::processes::Refusal;
-use rustix::fs::{Mode, OFlags, SealFlags, fcntl_get_seals, fcntl_getfl, fstat, open};
+use rustix::fs::{Mode, OFlags, SealFlags, Stat, fcntl_get_seals, fcntl_getfl, fstat, open};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
@@ -95,6 +95,23 @@ impl Node {
             crate::host::all_processes().into_iter().find_map(taken)
         };
         self.runtime.spawn_blocking(find).await.ok()?
+    }
+
+    /// The effective user of a process of this node.
+    pub(crate) fn effective_user(&self, pid: Pid) -> Option<u32> {
+        Some(self.with(|state, _| state.refresh_credentials(pid, self.ids_base))?.euid)
+    }
+
+    /// Whether a user who has a file open so may have it mapped while it is spread. The kernel tells of faults only in mappings that can be made
+    /// writable (mprotect(2)), so he has to be one who could write to it anyway.
+    pub(crate) fn may_be_lent(&self, file: &OwnedFd, user: u32) -> bool {
+        is_writable(file) || fstat(file).is_ok_and(|stat| self.may_write(&stat, user))
+    }
+
+    fn may_write(&self, file: &Stat, user: u32) -> bool {
+        user == 0
+            || file.st_uid.checked_sub(self.ids_base) == Some(user)
+            || file.st_mode & 0o002 != 0
     }
 
     /// Opens a path below `/dev/shm` if it is that file's.
@@ -274,8 +291,17 @@ impl Node {
 
     async fn serve_user(self: &Arc<Node>, pid: Pid, replica: &Arc<Replica>) -> Result<(), Refusal> {
         let frozen = self.freeze(pid).await?;
-        let only_reads = |area: &Area| key_of(area) == replica.key && area.protection & WRITE == 0;
-        if frozen.areas().iter().any(only_reads) {
+        let only_reads = |area: &Area| {
+            area.is_shared && key_of(area) == replica.key && area.protection & WRITE == 0
+        };
+        if let Some(area) = frozen.areas().iter().find(|area| only_reads(area)) {
+            let file = replica
+                .open()
+                .and_then(fstat)
+                .map_err(|errno| host(errno, "looking at shared memory"))?;
+            if !self.may_write(&file, self.effective_user(pid).ok_or(Refusal::Ended)?) {
+                return Err(Refusal::SharedMemory { mapping: Refusal::text(&area.shown()) });
+            }
             // Perhaps by a descriptor that only reads, and the kernel tells of no faults there.
             let replicas = BTreeMap::from([(replica.key.clone(), replica.clone())]);
             self.map_instead(&frozen, &replicas).await?;

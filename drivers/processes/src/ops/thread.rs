@@ -40,6 +40,14 @@ impl Node {
         })
     }
 
+    /// Forgets the thread that had this number of the host's, if it has ended without a word: whoever has the number now is not of its process.
+    pub(crate) fn forget_silent_thread(&self, host_tid: u32) {
+        let thread = self.look(|state| state.caller(host_tid)).filter(|it| it.tid != it.pid);
+        if let Some(thread) = thread.filter(|it| crate::host::lacks_thread(it.host_pid, host_tid)) {
+            self.with(|state, now| state.table.thread_exited(now, thread.tid));
+        }
+    }
+
     pub(crate) fn handle_thread_exit(&self, call: DoorbellCall) {
         let result = call.caller().and_then(|caller| {
             let tid = call.pid_arg(1)?.ok_or(Errno::INVAL)?;

@@ -401,7 +401,7 @@ impl Capture {
         }
         let (shown, stat) = (path_of(fd.as_fd())?, fstat(fd)?);
         let inode = stat.st_ino;
-        let kind = match name_of(&self.offer.node, self.host_pid, &shown, inode) {
+        let kind = match name_of(&self.offer.node, self.host_pid, &shown, (stat.st_dev, inode)) {
             Some(path) => {
                 let listed = listed(fd, what)?;
                 DescriptorKind::SharedFile { path, inode, flags, home, object, listed }
@@ -628,14 +628,14 @@ impl Capture {
     /// The name of a file that has one; none if that is not found, and it can stay here.
     fn name_of(&self, fd: &OwnedFd, stat: &Stat) -> Result<Option<Vec<u8>>, Unmovable> {
         let (node, shown) = (&self.offer.node, path_of(fd.as_fd())?);
-        let name = name_of(node, self.host_pid, &shown, stat.st_ino);
+        let name = name_of(node, self.host_pid, &shown, (stat.st_dev, stat.st_ino));
         let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
         let is_trees = shared_inode(&node.below_root(shown), stat.st_ino).is_some();
         if name.is_some() || !is_directory || !is_trees {
             return Ok(name);
         }
         learn_names(std::process::id(), &format!("fd/{}", fd.as_raw_fd()));
-        match name_of(node, self.host_pid, &path_of(fd.as_fd())?, stat.st_ino) {
+        match name_of(node, self.host_pid, &path_of(fd.as_fd())?, (stat.st_dev, stat.st_ino)) {
             // Nothing can be looked up in a directory that stays.
             None if !self.is_message() => Err(Unmovable::Renamed),
             name => Ok(name),

@@ -435,6 +435,10 @@ pub(super) fn file_of(fd: BorrowedFd<'_>) -> Option<(u64, u64)> {
 /// Opens a pipe or terminal a second time, without blocking: a description of our own, so that
 /// nobody else's flags change.
 pub(crate) fn reopen(fd: BorrowedFd<'_>, access: OFlags) -> Result<OwnedFd> {
+    // Anybody can get a handle of any terminal.
+    if fcntl_getfl(fd)?.contains(OFlags::PATH) {
+        return Err(Errno::BADF);
+    }
     let flags = access | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     open(format!("/proc/self/fd/{}", fd.as_raw_fd()), flags, Mode::empty())
 }

@@ -54,7 +54,7 @@ impl Node {
         wish: MapWish,
     ) -> Result<u64> {
         self.begin_own(pid, |node, cancelled| async move {
-            let Some(replica) = node.share(fd, wish).await? else {
+            let Some(replica) = node.share(pid, fd, wish).await? else {
                 return Err(node.follow_memory(pid, fd.object.home, &cancelled).await);
             };
             let value = node.map(pid, replica, wish, &cancelled).await;
@@ -63,9 +63,10 @@ impl Node {
     }
 
     /// Asks the home of a file of memory to spread it; none: who maps it has to go there.
-    async fn share(&self, fd: RemoteFd, wish: MapWish) -> Result<Option<Arc<Replica>>> {
+    async fn share(&self, pid: Pid, fd: RemoteFd, wish: MapWish) -> Result<Option<Arc<Replica>>> {
         let Some(mesh) = self.mesh.as_ref().filter(|_| wish.is_shared()) else { return Ok(None) };
-        let call = ProcessesCall::ShareMemory { object: fd.object.serial, writes: wish.writes() };
+        let (object, user) = (fd.object.serial, self.effective_user(pid).ok_or(Errno::SRCH)?);
+        let call = ProcessesCall::ShareMemory { object, writes: wish.writes(), user };
         let body = dunix_wire::encode(&call);
         let answer = mesh.call(fd.object.home, Topic::Processes, body, SPREAD_WITHIN).await;
         match answer.map(|answer| dunix_wire::decode(&answer)) {
@@ -85,6 +86,7 @@ impl Node {
         self: &Arc<Node>,
         object: u64,
         writes: bool,
+        user: u32,
     ) -> core::result::Result<SpreadMemory, dunix_wire::processes::Errno> {
         let shared = async {
             let object = self.homes.get(object).ok_or(Errno::STALE)?;
@@ -93,6 +95,9 @@ impl Node {
             }
             let file = object.duplicate()?;
             may_map(&file, writes)?;
+            if !self.may_be_lent(&file, user) {
+                return Err(Errno::NODEV);
+            }
             let (replica, name) = self.spread_opened(file, writes).await.map_err(|refusal| {
                 tracing::debug!(%refusal, "who maps memory goes to it");
                 Errno::NODEV
@@ -116,6 +121,9 @@ impl Node {
         let replica = self.shared.replica_or_mapper(key_of_file(&stat), pid)?;
         let fits = replica.fit(u64::try_from(stat.st_size).unwrap_or(0));
         Some(match fits.and_then(|()| may_map(file, wish.writes())) {
+            Ok(()) if !self.may_be_lent(file, self.effective_user(pid)?) => {
+                failed(Errno::NODEV).value
+            }
             Ok(()) => self.map(pid, replica, wish, cancelled).await,
             Err(errno) => failed(errno).value,
         })
@@ -203,7 +211,7 @@ impl Node {
 
 /// Whether a descriptor lets a process map the file with `MAP_SHARED` (mmap(2)).
 fn may_map(file: &OwnedFd, writes: bool) -> Result<()> {
-    match fcntl_getfl(file)? & OFlags::RWMODE {
+    match fcntl_getfl(file)? & (OFlags::RWMODE | OFlags::PATH) {
         OFlags::RDWR => Ok(()),
         OFlags::RDONLY if !writes => Ok(()),
         _ => Err(Errno::ACCESS),

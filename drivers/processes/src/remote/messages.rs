@@ -134,10 +134,10 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }
-            ProcessesCall::ShareMemory { object, writes } => {
+            ProcessesCall::ShareMemory { object, writes, user } => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
-                    let shared = node.share_for(object, writes).await;
+                    let shared = node.share_for(object, writes, user).await;
                     reply.send(encode(&ProcessesAnswer::Shared(shared)));
                 });
             }

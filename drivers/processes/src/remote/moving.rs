@@ -274,7 +274,8 @@ pub(crate) fn shared_file(
     }
     let is_locked = fdinfo::of(host_pid, number)?.lines().any(|line| line.starts_with("lock:"));
     let (shown, inode) = (path_of(fd.as_fd())?, stat.st_ino);
-    let Some(path) = name_of(node, host_pid, &shown, inode).filter(|_| !is_locked) else {
+    let Some(path) = name_of(node, host_pid, &shown, (stat.st_dev, inode)).filter(|_| !is_locked)
+    else {
         return Ok(None);
     };
     let offset = rustix::fs::seek(&fd, SeekFrom::Current(0))?;
@@ -287,7 +288,11 @@ pub(crate) fn shared_file(
 fn own_proc(fd: &OwnedFd, host_pid: u32) -> Result<Option<Vec<u8>>, Errno> {
     let path = path_of(fd.as_fd())?;
     let rest = path.strip_prefix(format!("/proc/{host_pid}").as_bytes());
-    let is_ours = |rest: &&[u8]| rest.is_empty() || rest[0] == b'/' && !rest.starts_with(b"/task/");
+    // No path of a file of proc(5) goes on behind a link, unless a guest has mounted it there.
+    let others: [&[u8]; 6] = [b"/task/", b"/root", b"/cwd", b"/exe", b"/fd/", b"/map_files/"];
+    let is_ours = |rest: &&[u8]| {
+        rest.is_empty() || rest[0] == b'/' && !others.iter().any(|it| rest.starts_with(it))
+    };
     Ok(rest.filter(is_ours).map(|rest| [b"/proc/self", rest].concat()))
 }
 
@@ -295,6 +300,7 @@ fn own_proc(fd: &OwnedFd, host_pid: u32) -> Result<Option<Vec<u8>>, Errno> {
 /// one that is opened there.
 fn is_at_every_node(path: &[u8]) -> bool {
     match path.split(|byte| *byte == b'/').skip(1).take(3).collect::<Vec<_>>()[..] {
+        [b"proc", b"self" | b"thread-self", ..] => false,
         // Numbers are the host's.
         [b"proc", first, ..] => !first.first().is_some_and(u8::is_ascii_digit),
         [b"proc" | b"dev"] | [b"dev", b"shm" | b"pts" | b"mqueue"] | [b"sys", ..] => true,

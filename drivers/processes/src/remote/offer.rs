@@ -9,6 +9,7 @@ use dunix_linux::Errno;
 use dunix_wire::processes::image::DescriptorKind;
 use dunix_wire::processes::resident::HeldLock;
 use dunix_wire::processes::{DescriptorImage, ProcessesMessage};
+use rustix::fs::Stat;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -131,10 +132,22 @@ impl Node {
 /// gone: FUSE also drops one that two processes look up while a third makes the file.
 const DROPPED: &[u8] = b" (deleted)";
 
-/// Under which name the tree has this very file, given the path that a descriptor or a mapping of a process shows.
+/// Under which name the tree has this very file, given by device and inode, and by the path that a descriptor or a mapping of a process shows.
 /// What another node has renamed keeps its old name in this node's kernel, and that may be another
 /// file's by now: it is looked for in its folder. A name that cannot be looked up from here counts as the file's.
-pub(crate) fn name_of(node: &Node, host_pid: u32, shown: &[u8], inode: u64) -> Option<Vec<u8>> {
+///
+/// Other nodes open the name with all rights. So what only shows a path of the tree, as a file of a guest's own mounts may, has none.
+pub(crate) fn name_of(
+    node: &Node,
+    host_pid: u32,
+    shown: &[u8],
+    (device, inode): (u64, u64),
+) -> Option<Vec<u8>> {
+    let is_of_node = shared_inode(&node.below_root(shown.to_vec()), inode).is_none();
+    if !is_of_node && node.arena.device_of(inode).is_some_and(|trees| trees != device) {
+        return None;
+    }
+    let is_it = |stat: Stat| stat.st_ino == inode && (!is_of_node || stat.st_dev == device);
     let root = node.below_root(crate::host::link(host_pid, "root").ok()?);
     // The way there by the root of this process, if there is one.
     let way = |path: &[u8]| {
@@ -143,9 +156,7 @@ pub(crate) fn name_of(node: &Node, host_pid: u32, shown: &[u8], inode: u64) -> O
         let is_inside = root == b"/" || seen != path;
         is_inside.then(|| [format!("/proc/{host_pid}/root").as_bytes(), &seen].concat())
     };
-    let names_it = |path: &[u8]| {
-        way(path).map(|way| rustix::fs::stat(way).is_ok_and(|stat| stat.st_ino == inode))
-    };
+    let names_it = |path: &[u8]| way(path).map(|way| rustix::fs::stat(way).is_ok_and(is_it));
     let dropped = shown.strip_suffix(DROPPED).filter(|path| names_it(path) == Some(true));
     let known = dropped.or_else(|| (names_it(shown) != Some(false)).then_some(shown));
     known.map(<[u8]>::to_vec).or_else(|| {
@@ -188,8 +199,10 @@ fn known_directory(
     name: &str,
 ) -> Result<(Vec<u8>, Option<u64>), Errno> {
     let path = crate::host::link(host_pid, name)?;
-    let inode = rustix::fs::stat(format!("/proc/{host_pid}/{name}"))?.st_ino;
-    let name = name_of(node, host_pid, &path, inode).filter(|name| !name.ends_with(DROPPED));
+    let Stat { st_dev: device, st_ino: inode, .. } =
+        rustix::fs::stat(format!("/proc/{host_pid}/{name}"))?;
+    let name =
+        name_of(node, host_pid, &path, (device, inode)).filter(|name| !name.ends_with(DROPPED));
     let path = node.below_root(name.ok_or(Errno::NOENT)?);
     let inode = shared_inode(&path, inode);
     Ok((path, inode))

@@ -20,6 +20,7 @@ use crate::call::DoorbellCall;
 use crate::node::{Node, lock};
 use dunix_guest_abi::doorbell::REMOTE_FDS;
 use dunix_ids::{NodeId, ObjectId, Pid};
+use dunix_keeper::protocol::OpenSpec;
 use dunix_linux::messages::DESCRIPTORS_MAX;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::DescriptorImage;
@@ -231,7 +232,7 @@ impl Node {
         }
         for spec in &made.opens {
             let is_shared = spec.numbers.iter().any(|n| made.table.get(*n).is_some());
-            let (fd, is_open) = match self.open_in_tree(&spec.path, spec.flags.cast_unsigned()) {
+            let (fd, is_open) = match self.open_in_tree(spec) {
                 Ok(fd) => (fd, true),
                 // Then it is used from afar only.
                 Err(_) if is_shared => (nothing()?, false),
@@ -258,14 +259,17 @@ impl Node {
         if passed.len() == count { Ok(passed) } else { Err(Errno::PROTO) }
     }
 
-    fn open_in_tree(&self, path: &[u8], flags: u32) -> Result<OwnedFd> {
-        let flags = OFlags::from_bits_retain(flags) | OFlags::CLOEXEC | OFlags::NOCTTY;
-        let path = path.to_vec();
+    fn open_in_tree(&self, spec: &OpenSpec) -> Result<OwnedFd> {
+        let flags =
+            OFlags::from_bits_retain(spec.flags.cast_unsigned()) | OFlags::CLOEXEC | OFlags::NOCTTY;
+        let path = spec.path.clone();
         let open = move || open(path, flags, Mode::empty());
         // As root: who sent it had the right, and has given it away.
         let owner = (self.ids_base, self.ids_base);
         let opened = self.run_at_root(owner, open)?;
-        opened.blocking_recv().unwrap_or(Err(Errno::IO))
+        let opened = opened.blocking_recv().unwrap_or(Err(Errno::IO))?;
+        // To that file, and not to what has its name by now.
+        if spec.is(&opened) { Ok(opened) } else { Err(Errno::STALE) }
     }
 
     /// Describes what a process here sends to a socket whose home is elsewhere.

@@ -81,7 +81,10 @@ impl Node {
     ) -> Result<Rebuilt, Errno> {
         let (homes, mirrors, own) = (&self.homes, &self.mirrors, self.id);
         let here = Here { homes, mirrors, own, owner, objects };
-        let rebuilt = Rebuilt::of(&here, images)?;
+        let mut rebuilt = Rebuilt::of(&here, images)?;
+        for open in &mut rebuilt.opens {
+            open.device = open.inode.and_then(|inode| self.arena.device_of(inode));
+        }
         for (object, mirror) in rebuilt.table.mirrors() {
             self.watch(object, mirror);
         }
@@ -259,7 +262,14 @@ impl Rebuilt {
         let is_path = OFlags::from_bits_retain(flags).contains(OFlags::PATH);
         let offset = offset.filter(|&offset| offset != 0 && !is_path);
         let (path, numbers) = (path.to_vec(), Vec::new());
-        self.opens.push(OpenSpec { path, flags: flags.cast_signed(), offset, inode, numbers });
+        self.opens.push(OpenSpec {
+            path,
+            flags: flags.cast_signed(),
+            offset,
+            inode,
+            device: None,
+            numbers,
+        });
         Place::Open(self.opens.len() - 1)
     }
 
