@@ -157,13 +157,14 @@ pub(crate) unsafe fn step(
     }
 }
 
-/// Issues a call that may mean something else at another node, by its path: if a move comes before it, the result is
+/// Issues a call that may mean something else at another node, by its path: if a move comes before it or while it waits, the result is
 /// [`NOT_BEGUN`], and the guest makes it anew.
 ///
 /// # Safety
 /// As for [`gadget::once`].
 pub(crate) unsafe fn here(thread: &Thread, request: &Request) -> i64 {
     let mut earlier = Earlier::Nothing;
+    let parks = park::count();
     // SAFETY: forwarded from the caller.
     match unsafe { turn(thread, request, &mut earlier) } {
         Some(end) => end.result,
@@ -171,6 +172,9 @@ pub(crate) unsafe fn here(thread: &Thread, request: &Request) -> i64 {
         None => {
             // It may end here only to go on at another node, as the open of a FIFO does.
             thread.has_waited.set(true);
+            if park::count() != parks && !thread.has_signal(request.mask) {
+                return NOT_BEGUN;
+            }
             // SAFETY: as before.
             unsafe { keep_after(thread, *request, None, earlier).result }
         }

@@ -25,7 +25,7 @@ use crate::balance::Settled;
 use crate::config::{LocksAnswer, LocksComing, PlaceWish};
 use crate::node::{Local, Node, State};
 use crate::ops::{bits, high_bits};
-use crate::remote::{IpcUse, Owner, PendingRelay, Rebuilt, RemoteTable};
+use crate::remote::{IpcUse, Late, Owner, PendingRelay, Rebuilt, RemoteTable};
 use dunix_guest_abi::layout::ARRIVAL_STACKS;
 use dunix_guest_abi::moving::{
     ARRIVAL_STACK_BYTES, ARRIVAL_STACKS_MAX, HAS_CONNECTIONS, RESUME_PROCESS, SCRIPT_CLONE,
@@ -365,6 +365,7 @@ impl Maker {
             }
         };
         let mut closing = Batch::default();
+        restore::late_descriptors(&mut closing, hall.host_pid, &Late::after(&late, hall.host_pid));
         super::protections::set(&mut closing, &image);
         self.run_batch(&hall, closing).await?;
         let members = self.resume_threads(&hall, (!are_alike).then_some(own)).await?;

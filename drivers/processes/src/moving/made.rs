@@ -349,7 +349,13 @@ impl Made {
             if let Piece::File(file) = piece
                 && !seals.is_empty()
             {
-                fcntl_add_seals(file, seals).map_err(|errno| host(errno, "sealing memory"))?;
+                let sealing = |errno| host(errno, "sealing memory");
+                if seals.contains(SealFlags::EXEC) && !seals.contains(SealFlags::WRITE) {
+                    // As by `MFD_NOEXEC_SEAL`: this seal keeps everybody from writing to what can be executed.
+                    rustix::fs::fchmod(file, rustix::fs::Mode::from_raw_mode(0o666))
+                        .map_err(sealing)?;
+                }
+                fcntl_add_seals(file, seals).map_err(sealing)?;
             }
         }
         Ok(())

@@ -11,13 +11,13 @@ use crate::node::Node;
 use crate::remote::{MEMORY_FOLDER, name_of, shared_inode};
 use dunix_guest_abi::layout;
 use dunix_linux::Errno;
-use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::map_query;
 use dunix_linux::page_scan::{Method, PageScan};
 use dunix_wire::processes::Refusal;
 use dunix_wire::processes::resident::*;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 
 /// What was found.
 pub(crate) struct Mapped {
@@ -296,7 +296,7 @@ impl Describer<'_> {
             _ if mapping.flags & MAPPING_DROPPABLE != 0 => false,
             (Backing::Anonymous, _) if is_whole => {
                 // Pages behind the file's end do not exist.
-                range.end = range.start + readable_bytes(self.host_pid, &range);
+                range.end = range.start + existing_bytes(self.host_pid, &range)?;
                 !range.is_empty()
             }
             (Backing::Private { .. }, Some(details)) => details.anonymous + details.swapped > 0,
@@ -338,20 +338,23 @@ fn unmovable(area: &Area) -> Refusal {
     Refusal::Mapping { mapping: Refusal::text(&area.shown()) }
 }
 
-/// Whole pages from the range's start that can be read.
-fn readable_bytes(host_pid: u32, range: &Range<u64>) -> u64 {
+/// Whole pages from the range's start that are there, whether the process may read them or not.
+fn existing_bytes(host_pid: u32, range: &Range<u64>) -> Result<u64, Refusal> {
     const STEP: u64 = 1 << 20;
-    let memory = GuestMemory::of(host_pid);
+    let memory = std::fs::File::open(format!("/proc/{host_pid}/mem"));
+    let memory = memory.map_err(|error| {
+        host_or_end(Errno::from_io_error(&error).unwrap_or(Errno::IO), "looking for its pages")
+    })?;
     let mut buffer = vec![0; 1 << 20];
     let mut at = range.start;
     while at < range.end {
         let want = (range.end - at).min(STEP);
         let into = buffer.get_mut(..usize::try_from(want).unwrap_or(0)).unwrap_or_default();
-        let got = memory.read_some(at, into).unwrap_or(0) as u64;
+        let got = memory.read_at(into, at).unwrap_or(0) as u64;
         at += got;
         if got < want {
             break;
         }
     }
-    (at - range.start) & !4095
+    Ok((at - range.start) & !4095)
 }

@@ -179,6 +179,8 @@ struct HiddenObject {
     kind: MemoryKind,
     /// Of a segment.
     bytes: u64,
+    /// A file with names, open for reading: there may be more in it than is mapped.
+    file: Option<OwnedFd>,
 }
 
 impl Hidden {
@@ -236,7 +238,11 @@ impl Hidden {
                 }
             };
             has_names |= !names.is_empty();
-            self.note(node, key, HiddenObject { names, place: Vec::new(), kind, bytes });
+            self.note(
+                node,
+                key,
+                HiddenObject { names, place: Vec::new(), kind, bytes, file: None },
+            );
         }
         if !files.is_empty() {
             has_names |= self.hide_files(node, files).await?;
@@ -251,17 +257,26 @@ impl Hidden {
     ) -> Result<bool, Errno> {
         let mut has_names = false;
         for (key, file) in files_of(node, files).await? {
-            let (place, links) = (new_place(), file.names.clone());
+            let (place, links, owner) = (new_place(), file.names.clone(), (file.uid, file.gid));
             let names = links.iter().cloned().map(SharedName::Memory).collect();
             let kind = match links.is_empty() {
                 true => MemoryKind::Anonymous,
                 false => MemoryKind::File(file),
             };
             // Noted first: whatever fails, the names come back.
-            self.note(node, key, HiddenObject { names, place: place.clone(), kind, bytes: 0 });
+            let object = HiddenObject { names, place: place.clone(), kind, bytes: 0, file: None };
+            self.note(node, key.clone(), object);
             if !links.is_empty() {
                 has_names = true;
+                let path = path_of(&place);
                 node.at_memory((0, 0), move || hide(&place, &links)).await?;
+                let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+                let open = move || rustix::fs::open(path, flags, Mode::empty());
+                let file = node.at_memory(owner, open).await?;
+                if key_of_file(&rustix::fs::fstat(&file)?) != key {
+                    return Err(Errno::STALE);
+                }
+                self.objects.entry(key).and_modify(|object| object.file = Some(file));
             }
         }
         Ok(has_names)
@@ -279,6 +294,11 @@ impl Hidden {
     pub(super) fn kind_of(&self, key: &FileKey) -> Option<(MemoryKind, u64)> {
         let object = self.objects.get(key).filter(|it| it.kind != MemoryKind::Anonymous)?;
         Some((object.kind.clone(), object.bytes))
+    }
+
+    /// The files that have had names.
+    pub(super) fn files(&self) -> impl Iterator<Item = (&FileKey, &OwnedFd)> {
+        self.objects.iter().filter_map(|(key, object)| Some((key, object.file.as_ref()?)))
     }
 
     /// The memory stays, and has its names again.

@@ -36,6 +36,7 @@ use dunix_wire::processes::image::DescriptorKind;
 use dunix_wire::processes::pages::PAGE_BYTES;
 use dunix_wire::processes::resident::{Common, MemoryKind, MemoryObject, OBJECTS_MAX, places_of};
 use rustix::fs::{FileType, OFlags, SeekFrom, Stat, fcntl_get_seals, fcntl_getfl, fstat, makedev};
+use rustix::io::fcntl_dupfd_cloexec;
 use rustix::io::pread;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZero;
@@ -146,6 +147,9 @@ impl Objects {
             return Ok(objects);
         }
         let looking = |errno| host(errno, "looking at shared memory");
+        for (key, file) in hidden.files() {
+            objects.take(key, || fcntl_dupfd_cloexec(file, 0)).map_err(looking)?;
+        }
         for frozen in frozen {
             objects.open(frozen.host_pid()).map_err(looking)?;
         }
@@ -223,29 +227,39 @@ impl Objects {
     /// Takes a descriptor of each object that a process has open.
     fn open(&mut self, host_pid: u32) -> Result<(), Errno> {
         for (key, number) in memory_opened_by(host_pid) {
-            let Some(&object) = self.by_file.get(&key) else { continue };
-            let object = object as usize;
-            let is_spread = matches!(self.described[object].kind, MemoryKind::Spread(_));
-            if self.opened[object].is_none() && !is_spread {
-                let fd = crate::host::take_fd(host_pid, number)?;
-                if fcntl_getfl(&fd)?.intersects(OFlags::WRONLY | OFlags::PATH) {
-                    continue;
-                }
-                self.described[object].bytes = u64::try_from(fstat(&fd)?.st_size).unwrap_or(0);
-                if self.described[object].kind == MemoryKind::Anonymous {
-                    let seals = fcntl_get_seals(&fd);
-                    self.described[object].seals = seals.map_or(0, |seals| seals.bits());
-                }
-                self.opened[object] = Some(fd);
-            }
+            self.take(&key, || crate::host::take_fd(host_pid, number))?;
         }
+        Ok(())
+    }
+
+    /// Has an object be read by a descriptor, unless it is by another one, or this one cannot.
+    fn take(
+        &mut self,
+        key: &FileKey,
+        fd: impl FnOnce() -> Result<OwnedFd, Errno>,
+    ) -> Result<(), Errno> {
+        let Some(&object) = self.by_file.get(key) else { return Ok(()) };
+        let (described, opened) =
+            (&mut self.described[object as usize], &mut self.opened[object as usize]);
+        if opened.is_some() || matches!(described.kind, MemoryKind::Spread(_)) {
+            return Ok(());
+        }
+        let fd = fd()?;
+        if fcntl_getfl(&fd)?.intersects(OFlags::WRONLY | OFlags::PATH) {
+            return Ok(());
+        }
+        described.bytes = u64::try_from(fstat(&fd)?.st_size).unwrap_or(0);
+        if described.kind == MemoryKind::Anonymous {
+            described.seals = fcntl_get_seals(&fd).map_or(0, |seals| seals.bits());
+        }
+        *opened = Some(fd);
         Ok(())
     }
 
     /// Refuses pages that remap_file_pages(2) has put into another order, where nobody has the memory open: others may be mapped
     /// nowhere now, and be wanted again. A ring that shows twice in a row is in order.
     fn refuse_disorder(&self, areas: &[Area]) -> Result<(), Refusal> {
-        let shared = areas.iter().filter(|area| area.is_shared);
+        let shared = areas.iter().filter(|area| area.is_shared && !self.is_spread(area));
         let shown = shared.filter_map(|area| Some((self.shown_by(area)?, area)));
         let shown = shown.filter(|(object, _)| self.opened[*object as usize].is_none());
         let shown: Vec<(u32, &Area)> = shown.collect();

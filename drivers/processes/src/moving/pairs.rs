@@ -41,6 +41,8 @@ const ROOM: [u32; 2] = [7, 8];
 const OPTIONS: [u32; 8] = [9, 10, 12, 13, 18, 20, 21, 29];
 /// `SO_PEEK_OFF`
 pub(super) const PEEK_OFFSET: u32 = 42;
+/// `SO_TIMESTAMPNS`
+const STAMPS_NANOSECONDS: u32 = 35;
 /// Most bytes that wait in a socket that goes along: kernels give that much room to anybody (`net.core.wmem_max`, twice).
 const END_BYTES_MAX: usize = 384 << 10;
 /// Bytes of the longest of their values.
@@ -155,6 +157,8 @@ fn describe(
         if flags.contains(OFlags::ASYNC)
             || sockopt::socket_passcred(socket)?
             || peer_has_name(socket)
+            || option_of(socket, PEEK_OFFSET)? != (-1_i32).to_ne_bytes()
+            || option_of(socket, STAMPS_NANOSECONDS)? != [0; 4]
         {
             return Ok(None);
         }

@@ -1,6 +1,8 @@
 //! What an arriving process does by itself for its descriptors once it has them.
 
+use super::fdinfo;
 use dunix_wire::processes::image::{EpollMember, Signalling, TimerState};
+use std::collections::{BTreeMap, BTreeSet};
 
 const FCNTL: u64 = 72;
 const F_SETFD: u64 = 2;
@@ -9,6 +11,12 @@ const F_SETSIG: u64 = 10;
 const FD_CLOEXEC: u64 = 1;
 const EPOLL_CTL: u64 = 233;
 const EPOLL_CTL_ADD: u64 = 1;
+const EPOLL_CTL_MOD: u64 = 3;
+const EPOLL_WAIT: u64 = 232;
+/// `EPOLLIN`, `EPOLLPRI` and `EPOLLOUT`.
+const ANY_EVENT: u32 = 0x7;
+/// `EPOLLERR` and `EPOLLHUP`, which only a member lacks that has had its one event (`EPOLLONESHOT`).
+const ARMED: u32 = 0x18;
 const TIMERFD_SETTIME: u64 = 286;
 const TFD_TIMER_ABSTIME: u64 = 1;
 const TFD_TIMER_CANCEL_ON_SET: u32 = 2;
@@ -25,6 +33,12 @@ pub(crate) enum Late {
     CloseOnExec { fd: i32 },
     /// Adds a member to an epoll set.
     Watch { epoll: i32, member: EpollMember },
+    /// Adds one that has had its one event. No call does just that: it waits for any, so that it can have one again.
+    WatchSpent { epoll: i32, member: EpollMember },
+    /// Takes an event of a set, if there is one.
+    Spend { epoll: i32 },
+    /// Has such a member wait for as little as can be, if it has had none.
+    Narrow { epoll: i32, member: EpollMember },
     /// Arms a timerfd, by the clocks that the process sees.
     Arm { fd: i32, flags: u64, due: u64, period: u64 },
     /// Sets what a timerfd has counted.
@@ -38,6 +52,32 @@ pub(crate) enum Late {
 }
 
 impl Late {
+    /// Gives an epoll set its members. Those that are spent come first: no event of another one is taken.
+    pub(crate) fn watch(epoll: i32, members: &[EpollMember]) -> Vec<Late> {
+        let (spent, armed): (Vec<EpollMember>, Vec<_>) =
+            members.iter().partition(|member| member.events & ARMED == 0);
+        let spend = |member| [Late::WatchSpent { epoll, member }, Late::Spend { epoll }];
+        let armed = armed.into_iter().map(|member| Late::Watch { epoll, member });
+        spent.into_iter().flat_map(spend).chain(armed).collect()
+    }
+
+    /// What is left to do when a process has made these calls: for members that were to be spent, and were not ready for anything.
+    pub(crate) fn after(made: &[Late], host_pid: u32) -> Vec<Late> {
+        let mut armed = BTreeMap::<i32, BTreeSet<i32>>::new();
+        let armed_in = |epoll| {
+            let info = fdinfo::of(host_pid, epoll).unwrap_or_default();
+            let members = fdinfo::epoll_members(&info).into_iter().flatten();
+            members.filter(|(it, _)| it.events & ARMED != 0).map(|(it, _)| it.fd).collect()
+        };
+        let narrow = |late: &Late| {
+            let Late::WatchSpent { epoll, member } = *late else { return None };
+            let is_armed =
+                armed.entry(epoll).or_insert_with(|| armed_in(epoll)).contains(&member.fd);
+            is_armed.then_some(Late::Narrow { epoll, member })
+        };
+        made.iter().filter_map(narrow).collect()
+    }
+
     /// Makes a timerfd, which is not armed, stand as the original does.
     ///
     /// A period that began in the past expires at once and counts all that it has missed: so it begins
@@ -76,7 +116,11 @@ impl Late {
         let number = |fd: i32| u64::from(fd.cast_unsigned());
         match *self {
             Late::CloseOnExec { fd } => (FCNTL, [number(fd), F_SETFD, FD_CLOEXEC, 0, 0, 0]),
-            Late::Watch { epoll, member } => {
+            Late::Spend { epoll } => (EPOLL_WAIT, [number(epoll), data, 1, 0, 0, 0]),
+            Late::Narrow { epoll, member } => {
+                (EPOLL_CTL, [number(epoll), EPOLL_CTL_MOD, number(member.fd), data, 0, 0])
+            }
+            Late::Watch { epoll, member } | Late::WatchSpent { epoll, member } => {
                 (EPOLL_CTL, [number(epoll), EPOLL_CTL_ADD, number(member.fd), data, 0, 0])
             }
             Late::Arm { fd, flags, .. } => (TIMERFD_SETTIME, [number(fd), flags, data, 0, 0, 0]),
@@ -90,12 +134,16 @@ impl Late {
     /// The structure that the call reads: for an epoll set `struct epoll_event`, packed as on x86-64.
     pub(crate) fn structure(&self) -> Option<Vec<u8>> {
         let words = |words: &[u64]| words.iter().flat_map(|word| word.to_ne_bytes()).collect();
+        let event =
+            |events: u32, data: u64| [&events.to_ne_bytes()[..], &data.to_ne_bytes()].concat();
         match *self {
             Late::CloseOnExec { .. } | Late::Own { .. } | Late::Signal { .. } => None,
             Late::Async { is_on, .. } => Some(words(&[is_on.into()])),
-            Late::Watch { member, .. } => {
-                Some([&member.events.to_ne_bytes()[..], &member.data.to_ne_bytes()].concat())
+            Late::Watch { member, .. } | Late::Narrow { member, .. } => {
+                Some(event(member.events, member.data))
             }
+            Late::WatchSpent { member, .. } => Some(event(member.events | ANY_EVENT, member.data)),
+            Late::Spend { .. } => Some(event(0, 0)),
             Late::Arm { due, period, .. } => {
                 let spec = [period, due].map(|ns| [ns / SECOND_NS, ns % SECOND_NS]);
                 Some(words(spec.as_flattened()))

@@ -12,7 +12,7 @@ use dunix_ids::{NodeId, ObjectId};
 use dunix_keeper::protocol::OpenSpec;
 use dunix_linux::Errno;
 use dunix_wire::processes::DescriptorImage;
-use dunix_wire::processes::image::{DESCRIPTORS_MAX, DescriptorKind, EpollMember, RemoteKind};
+use dunix_wire::processes::image::{DESCRIPTORS_MAX, DescriptorKind, RemoteKind};
 use dunix_wire::processes::relay::{Direction, Follows};
 use rustix::fs::OFlags;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
@@ -124,9 +124,7 @@ impl Rebuilt {
             }
             match &image.kind {
                 DescriptorKind::Epoll { members, .. } if image.same_as.is_none() => {
-                    let epoll = image.fd;
-                    let watch = |member: &EpollMember| Late::Watch { epoll, member: *member };
-                    rebuilt.late.extend(members.iter().map(watch));
+                    rebuilt.late.extend(Late::watch(image.fd, members));
                 }
                 DescriptorKind::Timer { timer, .. } if image.same_as.is_none() => {
                     rebuilt.late.extend(Late::set_timer(image.fd, timer));

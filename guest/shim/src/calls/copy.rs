@@ -10,6 +10,7 @@ use super::{poll, prompt, remote, spread};
 use crate::arch::gadget::{self, Request};
 use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::park;
 use crate::restart::{self, End};
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
@@ -192,12 +193,15 @@ fn copy(
         if thread.has_signal(mask) {
             break gadget::NOT_BEGUN;
         }
+        let parks = park::count();
         let put = to.write(thread, mask, [at, got.unsigned_abs()], done);
         if put <= 0 {
             break put;
         }
         done += put.unsigned_abs();
-        if put < got || done >= count || is_last || thread.first_noted().is_some() {
+        // A move cuts a write short that waits.
+        let is_full = put < got && park::count() == parks;
+        if is_full || done >= count || is_last || thread.first_noted().is_some() {
             break 0;
         }
     };

@@ -135,6 +135,7 @@ fn go_on(thread: &Thread, context: &mut Context, result: i64) {
             Transfer::new(thread, context.mask, number, args, start).complete(result)
         })
     };
+    let result = super::poll::after_move(thread, context, (number, args), result);
     context.regs.rip = thread.pass_return.get();
     conclude(thread, context, Answer::Return(result));
     deliver::finish(thread, context);

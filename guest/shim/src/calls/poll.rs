@@ -9,6 +9,7 @@ use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
 use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::park;
 use crate::signal::deliver;
 use crate::thread::Thread;
 use dunix_shim_core::signal::SigSet;
@@ -94,6 +95,38 @@ pub(crate) fn try_handle(
         });
     }
     Some(Answer::Return(0))
+}
+
+/// The result of a call during which the process has moved, given what the host has `found`: members of poll(2) may be other nodes' by now.
+pub(crate) fn after_move(
+    thread: &Thread,
+    context: &Context,
+    (number, args): (u64, [u64; 6]),
+    found: i64,
+) -> i64 {
+    if found <= 0 || !matches!(number, nr::POLL | nr::PPOLL) || !has_remote(thread, number, args) {
+        return found;
+    }
+    match look_at_members(thread, context, (args[0], host::uint_arg(args[1]).into()), found) {
+        Ok(ready @ 1..) => ready,
+        _ => gadget::NOT_BEGUN,
+    }
+}
+
+/// [`timed::try_handle`] of a call without members of other nodes.
+pub(crate) fn try_handle_here(
+    thread: &Thread,
+    context: &Context,
+    number: u64,
+    args: [u64; 6],
+) -> Option<Answer> {
+    let parks = park::count();
+    Some(match timed::try_handle(thread, context, number, args)? {
+        Answer::Return(found) if park::count() != parks => {
+            Answer::Return(after_move(thread, context, (number, args), found))
+        }
+        answer => answer,
+    })
 }
 
 /// Whether a call waits for an object of another node.

@@ -1,6 +1,6 @@
 //! wait4(2), waitid(2), and what waited-for children used.
 
-use super::{Answer, pidfd};
+use super::{Answer, pidfd, remote};
 use crate::arch::frame::Context;
 use crate::children::Foreseen;
 use crate::doorbell::{Wake, ring_until_done, slot, wait_event};
@@ -11,6 +11,7 @@ use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{OP_WAIT, WAIT_AGAIN, WaitResult};
 use dunix_shim_core::fcntl::{F_GETFL, O_NONBLOCK};
+use dunix_shim_core::signal::DEAF;
 use dunix_shim_core::wait::{
     CLD_DUMPED, CLD_EXITED, Target, WCONTINUED, WEXITED, WLINUX, WNOHANG, WNOWAIT, WUNTRACED,
     status_word,
@@ -175,7 +176,7 @@ fn waitid(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
             Ok(subject) => target = (P_PID, u64::from(subject.pid)),
             Err(error) => return Answer::from(Err(error)),
         }
-        is_nonblocking = options & WNOHANG == 0 && is_nonblocking_fd(args[1]);
+        is_nonblocking = options & WNOHANG == 0 && is_nonblocking_fd(thread, args[1]);
     }
     let wnohang = if is_nonblocking { WNOHANG } else { 0 };
     let found = match wait(thread, context, target, options | wnohang) {
@@ -198,10 +199,10 @@ fn waitid(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     written.map(|()| 0).into()
 }
 
-fn is_nonblocking_fd(fd: u64) -> bool {
-    // SAFETY: only asks.
-    let flags = unsafe { host::call(nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0]) };
-    flags.is_ok_and(|flags| flags & O_NONBLOCK != 0)
+/// Asks the descriptor's home: what stands for it here never blocks.
+fn is_nonblocking_fd(thread: &Thread, fd: u64) -> bool {
+    let flags = remote::run(thread, DEAF, nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0]);
+    u64::try_from(flags).is_ok_and(|flags| flags & O_NONBLOCK != 0)
 }
 
 /// What the children used that were waited for, as `struct rusage`.
