@@ -277,8 +277,8 @@ pub enum FileRequest {
     Mkdir { parent: Ino, name: Name, mode: u32, caller: Caller },
     /// [`FileReply::Entry`]. The payload is the target.
     Symlink { parent: Ino, name: Name, caller: Caller },
-    /// [`FileReply::Entry`].
-    Link { ino: Ino, parent: Ino, name: Name },
+    /// [`FileReply::Entry`]. `is_first`: no kernel has judged whether the asker may link it, so `EPERM` if the file has a name.
+    Link { ino: Ino, parent: Ino, name: Name, is_first: bool },
     /// [`FileReply::Done`].
     Unlink { parent: Ino, name: Name },
     /// [`FileReply::Done`].

@@ -153,6 +153,9 @@ impl Body {
         if keep == Keep::All {
             // A descriptor of its own: a copy moves the offset.
             let copied = stores.lower.open(path).and_then(|file| objects::copy(&file, &object));
+            // The journal may say at any time that this is the file: without a sync a loss of power would take what it held before.
+            let copied = copied
+                .and_then(|()| object.sync_all().map_err(|error| crate::host::io_errno(&error)));
             if let Err(errno) = copied {
                 stores.objects.remove(self.ino);
                 return Err(errno);

@@ -19,7 +19,7 @@ use std::{
     ops::Range,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -59,7 +59,7 @@ pub(crate) struct Scan {
 }
 
 struct State {
-    file: File,
+    file: Arc<File>,
     length: u64,
     /// So much of it is on disk for certain.
     synced: u64,
@@ -203,9 +203,9 @@ impl Journal {
         if state.synced == length {
             return Ok(condemned);
         }
-        let file = state.file.try_clone();
+        let file = Arc::clone(&state.file);
         drop(state);
-        let synced = file.and_then(|file| file.sync_data());
+        let synced = file.sync_data();
         let mut state = self.lock();
         if let Err(error) = synced {
             // The kernel says it once, and forgets what it could not write.
@@ -265,7 +265,7 @@ impl State {
         File::open(directory)?.sync_all()?;
         let length = file.metadata()?.len();
         Ok(State {
-            file,
+            file: Arc::new(file),
             length,
             synced: length,
             room: length,

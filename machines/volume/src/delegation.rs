@@ -148,7 +148,8 @@ impl Delegation {
                     _ => FileReply::Entry(attr, LEASED),
                 }
             }
-            FileRequest::Link { ino, parent, name } => {
+            FileRequest::Link { ino, parent, name, is_first } => {
+                self.tree.check_link(*ino, *is_first)?;
                 self.tree.link(*ino, *parent, name.check()?, now)?;
                 let (attr, lease) = self.shown(*ino)?;
                 FileReply::Entry(attr, lease)

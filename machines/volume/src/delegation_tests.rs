@@ -58,7 +58,9 @@ fn apply(tree: &mut Tree, change: Change, payload: &[u8]) {
     let Change::Made { request, ino, at, .. } = change else { return };
     let done = match &request {
         FileRequest::Setattr { ino, set } => tree.set_attr(*ino, *set, at).map(drop),
-        FileRequest::Link { ino, parent, name } => tree.link(*ino, *parent, &name.0, at).map(drop),
+        FileRequest::Link { ino, parent, name, .. } => {
+            tree.link(*ino, *parent, &name.0, at).map(drop)
+        }
         FileRequest::Unlink { parent, name } => tree.unlink(*parent, &name.0, at).map(drop),
         FileRequest::Rmdir { parent, name } => tree.rmdir(*parent, &name.0, at).map(drop),
         FileRequest::Rename { parent, name, new_parent, new_name, mode } => {
@@ -171,7 +173,7 @@ proptest! {
                 3 => FileRequest::Symlink { parent, name, caller: ME },
                 4 => FileRequest::Unlink { parent, name },
                 5 => FileRequest::Rmdir { parent, name },
-                6 => FileRequest::Link { ino: new_parent, parent, name },
+                6 => FileRequest::Link { ino: new_parent, parent, name, is_first: false },
                 7 => {
                     let set = SetAttr { mode: Some(0o700), ..SetAttr::default() };
                     FileRequest::Setattr { ino: parent, set }

@@ -121,7 +121,11 @@ impl Holders {
         if let Some(holding) = self.inodes.get_mut(&ino).and_then(|nodes| nodes.get_mut(&node)) {
             let opens = match access {
                 Access::Cached => &mut holding.cached_opens,
-                Access::Direct => &mut holding.direct_opens,
+                Access::Direct => {
+                    // It may have been mapped.
+                    holding.pages = true;
+                    &mut holding.direct_opens
+                }
                 Access::Blind => return,
             };
             *opens = opens.saturating_sub(1);
@@ -392,6 +396,14 @@ mod tests {
         assert_eq!(changed.recalls, vec![(A, Recall::Pages(F))]);
         assert!(!changed.drop_own);
         assert_eq!(holders.changed_data(F, B, false), Changed::default(), "recalled once");
+    }
+
+    #[test]
+    fn who_had_it_open_for_both_may_have_pages_of_a_mapping() {
+        let mut holders = Holders::default();
+        holders.opened(F, A, Access::Direct);
+        holders.closed(F, A, Access::Direct);
+        assert_eq!(holders.changed_data(F, B, false).recalls, vec![(A, Recall::Pages(F))]);
     }
 
     #[test]

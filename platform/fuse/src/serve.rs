@@ -182,7 +182,7 @@ impl Filesystem for Server {
         let names_one = mode & 0o7777 == tree::NAMED_MODE;
         let named = if names_one { self.take_named(request.pid()) } else { None };
         let ask = match named {
-            Some(ino) => FileRequest::Link { ino, parent, name },
+            Some(ino) => FileRequest::Link { ino, parent, name, is_first: true },
             None => FileRequest::Mknod { parent, name, mode, rdev, caller },
         };
         self.ask_for(request, ask, &[], Form::Entry(reply));
@@ -270,7 +270,8 @@ impl Filesystem for Server {
         reply: ReplyEntry,
     ) {
         let (ino, parent, name) = (convert::ino(ino), convert::ino(parent), convert::name(name));
-        self.ask(request, FileRequest::Link { ino, parent, name }, &[], Form::Entry(reply));
+        let link = FileRequest::Link { ino, parent, name, is_first: false };
+        self.ask(request, link, &[], Form::Entry(reply));
     }
 
     fn open(&self, request: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {

@@ -34,7 +34,7 @@ impl Ask<'_> {
             Ok((attr, self.lease(state, ino, None), changed))
         })?;
         if set.atime.or(set.mtime).is_some() && attr.kind == Kind::File {
-            let body = self.body(ino)?;
+            let body = self.committed().body(ino)?;
             if let Some(stat) = body.stat(self.authority.stores()) {
                 let mut old = attr;
                 crate::body::overlay(&mut old, &stat);
@@ -43,7 +43,8 @@ impl Ask<'_> {
                 body.set_times(self.authority.stores(), atime, mtime);
             }
         }
-        Ok(Outcome::of(FileReply::Attr(self.present(attr)?, lease)).changing(ino, changed))
+        Ok(Outcome::of(FileReply::Attr(self.committed().present(attr)?, lease))
+            .changing(ino, changed))
     }
 
     pub(super) fn readlink(self, ino: Ino) -> Verdict {

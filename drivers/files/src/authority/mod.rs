@@ -598,7 +598,9 @@ impl Ask<'_> {
             FileRequest::Mknod { .. } | FileRequest::Mkdir { .. } | FileRequest::Symlink { .. } => {
                 self.make(request, payload)
             }
-            FileRequest::Link { ino, parent, name } => self.link(*ino, *parent, name.check()?),
+            FileRequest::Link { ino, parent, name, is_first } => {
+                self.link(*ino, (*parent, name.check()?), *is_first)
+            }
             FileRequest::Unlink { parent, name } => self.unlink(*parent, name.check()?),
             FileRequest::Rmdir { parent, name } => self.rmdir(*parent, name.check()?),
             FileRequest::Rename { parent, name, new_parent, new_name, mode } => {
@@ -662,6 +664,11 @@ impl Ask<'_> {
             self.authority.fetch(need)?;
         }
         Err(Errno::EIO.into())
+    }
+
+    /// For what follows a change: the request cannot be made again by another thread then.
+    fn committed(self) -> Self {
+        Ask { effort: Effort::Any, ..self }
     }
 
     fn may_take_long(self) -> Result<(), Fail> {

@@ -69,14 +69,15 @@ impl Ask<'_> {
         Ok(Outcome::of(FileReply::Entries { entries, end }))
     }
 
-    pub(super) fn link(self, ino: Ino, parent: Ino, name: &[u8]) -> Verdict {
+    pub(super) fn link(self, ino: Ino, (parent, name): (Ino, &[u8]), is_first: bool) -> Verdict {
         let (attr, lease, recalls) = self.with_state(|state| {
+            state.tree.check_link(ino, is_first)?;
             let attr = state.tree.link(ino, parent, name, self.now())?;
             let mut recalls = self.changed_dir(state, parent, name);
             recalls.extend(state.holders.changed_attr(ino, self.from));
             Ok((attr, self.lease(state, ino, Some((parent, name))), recalls))
         })?;
-        Ok(Outcome::of(FileReply::Entry(self.present(attr)?, lease)).recalling(recalls))
+        Ok(Outcome::of(FileReply::Entry(self.committed().present(attr)?, lease)).recalling(recalls))
     }
 
     pub(super) fn unlink(self, parent: Ino, name: &[u8]) -> Verdict {

@@ -37,6 +37,8 @@ pub(crate) struct Quotas {
     /// Held while a file is weighed, so that the last look counts.
     state: Mutex<State>,
     counted: Condvar,
+    /// Held from the look at what a name means until it has been replaced or removed.
+    replacing: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -49,8 +51,13 @@ struct State {
 impl Quotas {
     /// Goes on with those that a volume has. May block.
     pub(super) fn of(me: NodeId, store: Arc<dyn Serve>) -> Arc<Quotas> {
-        let quotas =
-            Arc::new(Quotas { me, store, state: Mutex::default(), counted: Condvar::new() });
+        let quotas = Arc::new(Quotas {
+            me,
+            store,
+            state: Mutex::default(),
+            counted: Condvar::new(),
+            replacing: Mutex::default(),
+        });
         let kept = FileRequest::Getxattr { ino: Ino::ROOT, name: Name(LIMITS.into()) };
         match quotas.ask(&kept, &[]).map(|kept| dunix_wire::decode(&kept.payload)) {
             Ok(Ok(limits)) => quotas.begin(&mut quotas.lock(), limits),
@@ -185,6 +192,11 @@ impl Quotas {
         if !self.is_weighed(request) {
             return answer();
         }
+        let replaces = matches!(
+            request,
+            FileRequest::Unlink { .. } | FileRequest::Rmdir { .. } | FileRequest::Rename { .. }
+        );
+        let _turn = replaces.then(|| self.replacing.lock());
         let victim = self.victim(from, request);
         let outcome = answer()?;
         let made = match outcome.answer.result {

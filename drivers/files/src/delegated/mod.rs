@@ -85,6 +85,11 @@ pub(crate) enum Turn {
 }
 
 impl Delegated {
+    /// The error that a request is to report because changes were lost.
+    pub(crate) fn loss_for(&mut self, request: &FileRequest) -> Option<Errno> {
+        self.losses.report(request)
+    }
+
     /// Answers a question if it is about what this node has to itself. `opens` says how often a file is open here.
     pub(crate) fn answer(
         &mut self,
@@ -92,7 +97,7 @@ impl Delegated {
         payload: &[u8],
         opens: impl FnOnce(Ino) -> u32,
     ) -> Turn {
-        if let Some(errno) = self.losses.report(request) {
+        if let Some(errno) = self.loss_for(request) {
             return Turn::Here(FileAnswer::of(Err(errno)), Vec::new(), None);
         }
         let is_concerned = match self.answer_in_directory(request, payload) {

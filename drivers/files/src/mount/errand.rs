@@ -234,6 +234,10 @@ async fn ask(
             return heard;
         }
     }
+    // Another thread may have failed to tell them meanwhile.
+    if let Some(errno) = mount.delegated().loss_for(request) {
+        return Err(errno);
+    }
     let looks_up = matches!(request, FileRequest::Lookup { .. });
     let written = if looks_up { mount.delegated().written() } else { Vec::new() };
     let heard = tokio::select! {

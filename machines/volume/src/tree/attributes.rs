@@ -122,6 +122,10 @@ impl Tree {
             self.put_xattr(ino, name, &acl.to_value(), 0, now)?;
         }
         let attr = &mut self.meta_mut(ino)?.attr;
+        // Whether its owner is of its group is not known here. If not, he must not make a program that runs as that (chmod(2)).
+        if attr.kind != Kind::Directory && !attr.mode & acl.mode() & GROUP_EXECUTE != 0 {
+            attr.mode &= !SET_GROUP_ID;
+        }
         attr.mode = attr.mode & !0o777 | acl.mode();
         attr.ctime = now;
         Ok(())

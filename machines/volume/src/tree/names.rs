@@ -90,6 +90,14 @@ pub struct Removed {
 }
 
 impl Tree {
+    /// Refuses what is to be the first name of a file that has one.
+    ///
+    /// # Errors
+    /// `EPERM` then; `ESTALE` if it is gone.
+    pub fn check_link(&self, ino: Ino, is_first: bool) -> Result<(), Need> {
+        if is_first && self.meta(ino)?.attr.nlink != 0 { Err(Errno::EPERM.into()) } else { Ok(()) }
+    }
+
     /// Makes an inode under a new name; a file without one if that is empty, which ends with its last open if it gets none until then. A
     /// file's data are an object (that the caller makes).
     ///

@@ -101,7 +101,7 @@ fn answer(tree: &mut Tree, request: &FileRequest) -> Result<(), Need> {
             let opens = matches!(request, FileRequest::Create { .. });
             if opens { Ok(tree.opened(made.ino)?) } else { Ok(()) }
         }
-        FileRequest::Link { ino, parent, name } => {
+        FileRequest::Link { ino, parent, name, .. } => {
             tree.link(*ino, *parent, name.check()?, NOW).map(drop)
         }
         FileRequest::Unlink { parent, name } => tree.unlink(*parent, name.check()?, NOW).map(drop),

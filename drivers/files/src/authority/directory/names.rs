@@ -53,6 +53,18 @@ impl<S: Store> State<S> {
     pub(super) fn forget(&mut self, ino: Ino) {
         self.places.gone(ino);
         self.holders.discard(ino);
+        self.nameless.remove(ino);
+    }
+
+    /// Keeps a descriptor of a file without a known name. A regular file that makes room for it has another name, and keeps its number for when
+    /// that is seen: nodes know it by that.
+    fn keep_nameless(&mut self, ino: Ino, file: Arc<S::File>) {
+        let oldest = self.nameless.keep(ino, file);
+        if let Some(oldest) =
+            oldest.filter(|it| !matches!(self.places.file(*it), Ok((_, Kind::File))))
+        {
+            self.forget(oldest);
+        }
     }
 }
 
@@ -63,8 +75,7 @@ impl<S: Store> Directory<S> {
         let attr = self.store.attr(&file);
         let is_gone = attr.map_or(true, |attr| attr.kind == Kind::File && attr.nlink == 0);
         let mut state = self.state();
-        let forgotten = if is_gone { Some(ino) } else { state.nameless.keep(ino, file) };
-        forgotten.into_iter().for_each(|ino| state.forget(ino));
+        if is_gone { state.forget(ino) } else { state.keep_nameless(ino, file) }
     }
 }
 
@@ -93,7 +104,9 @@ impl<S: Store> Ask<'_, S> {
                 let wish = Wish { kind: Kind::Symlink, mode: 0, caller: *caller, target: payload };
                 self.enter((*parent, name.check()?), &wish)
             }
-            FileRequest::Link { ino, parent, name } => self.link(*ino, (*parent, name.check()?)),
+            FileRequest::Link { ino, parent, name, is_first } => {
+                self.link(*ino, (*parent, name.check()?), *is_first)
+            }
             FileRequest::Unlink { parent, name } => self.unlink((*parent, name.check()?), false),
             FileRequest::Rmdir { parent, name } => self.unlink((*parent, name.check()?), true),
             FileRequest::Rename { parent, name, new_parent, new_name, mode } => {
@@ -175,11 +188,7 @@ impl<S: Store> Ask<'_, S> {
         let ino = {
             let mut state = self.directory.state();
             let ino = state.places.saw_nameless(id, kind)?;
-            state
-                .nameless
-                .keep(ino, Arc::clone(&file))
-                .into_iter()
-                .for_each(|ino| state.forget(ino));
+            state.keep_nameless(ino, Arc::clone(&file));
             ino
         };
         let opened = self.add_open(ino, open);
@@ -228,9 +237,12 @@ impl<S: Store> Ask<'_, S> {
         }
     }
 
-    fn link(self, ino: Ino, at: At<'_>) -> Verdict {
+    fn link(self, ino: Ino, at: At<'_>, is_first: bool) -> Verdict {
         let _names = self.directory.changing_names();
         let (file, dir) = (self.directory.locate(ino)?, self.directory.folder(at.0)?);
+        if is_first && self.directory.store.attr(&file)?.nlink != 0 {
+            return Err(Errno::EPERM.into());
+        }
         self.directory.store.link(&file, (&dir, at.1))?;
         let mut recalls = self.changed(at);
         recalls.extend(self.directory.state().holders.changed_attr(ino, self.from));

@@ -25,8 +25,8 @@ use std::{
 const WORKERS: usize = 16;
 /// Users and groups of guests are below.
 const IDS: u32 = 1 << 16;
-/// Whose the files of all others seem to be.
-const NOBODY: u32 = 65534;
+/// Whose the files of all others seem to be. Not `nobody`'s (65534): programs run as that one, and would have an owner's rights.
+const STRANGER: u32 = 65535;
 
 /// Does what is asked for on `connection`, a SEQPACKET socket, until its other end has closed. `directory` has to be the root of a
 /// mount that nobody else has (open_tree(2)). Calls that are under way at the end go on, on threads of their own.
@@ -156,6 +156,6 @@ fn own(attribute: &[u8]) -> Result<&[u8], Errno> {
 }
 
 fn shown(attr: Attr) -> Attr {
-    let [uid, gid] = [attr.uid, attr.gid].map(|id| guests(id).unwrap_or(NOBODY));
+    let [uid, gid] = [attr.uid, attr.gid].map(|id| guests(id).unwrap_or(STRANGER));
     Attr { uid, gid, ..attr }
 }
