@@ -319,7 +319,7 @@ def detaches():
     def in_child(*acts):
         if (child := os.fork()) == 0: [act() for act in acts], os._exit(0)
         os.waitpid(child, 0)
-    def detach(): fcntl.ioctl(slave, termios.TIOCNOTTY), opens(), in_child(opens)
+    def detach(): fcntl.ioctl(slave, termios.TIOCNOTTY), opens(), in_child(opens, lambda: print(attempt(os.tcgetpgrp, slave), flush=True))
     in_child(os.setsid, lambda: fcntl.ioctl(slave, termios.TIOCSCTTY, 0), lambda: in_child(opens, detach), opens)
 
 def hangs_up():

@@ -123,6 +123,23 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("orphaned_groups_are_not_suspended", |lab| apart(lab, "suspends")),
     Scenario::new("objects_of_others_are_opened", |lab| apart(lab, "theirs")),
     Scenario::new("full_queues_refuse_signals", |lab| apart(lab, "queues")),
+    Scenario::new("huge_pages_come_whole", |lab| carried(lab, "huge")),
+    Scenario::new("what_is_not_mapped_goes_along", |lab| carried(lab, "unmapped")),
+    Scenario::new("unreadable_pages_go_along", |lab| carried(lab, "unreadable")),
+    Scenario::new("seals_against_execution_move", |lab| carried(lab, "sealed")),
+    Scenario::new("spent_members_stay_so", |lab| carried(lab, "spent")),
+    Scenario::new("waits_go_on_at_their_homes", |lab| carried(lab, "waits")),
+    Scenario::new("polls_hear_of_hang_ups_after_moves", |lab| carried(lab, "polls")),
+    Scenario::new("copies_go_on_after_moves", |lab| carried(lab, "copies")),
+    Scenario::new("who_waits_locks_his_own_description", |lab| carried(lab, "flocks")),
+    Scenario::new("given_up_locks_close_no_circle", |lab| carried(lab, "circles")),
+    Scenario::new("spread_memory_grows", |lab| {
+        same_with(lab, &script(include_str!("carried.py"), "grows")?, &["--local"])
+    }),
+    Scenario::new("shown_paths_give_no_rights", |lab| forged(lab, "paths")),
+    Scenario::new("handles_give_no_rights", |lab| forged(lab, "handles")),
+    Scenario::new("spread_memory_gives_no_rights", |lab| forged(lab, "memory")),
+    Scenario::new("names_and_lists_give_no_rights", |lab| forged(lab, "modes")),
     Scenario::new("ports_are_shared", |lab| same(lab, include_str!("ports.py"), "")),
     Scenario::new("what_is_closed_is_so_at_once", |lab| {
         same_with(lab, &script(include_str!("closed.py"), "")?, &["--local"])
@@ -223,6 +240,14 @@ fn pelted(lab: &Lab, case: &str) -> Verdict {
 /// svipc(7), tcp(7): between processes that know of each other's objects only what they are told.
 fn apart(lab: &Lab, case: &str) -> Verdict {
     same(lab, include_str!("apart.py"), case)
+}
+
+fn carried(lab: &Lab, case: &str) -> Verdict {
+    same(lab, include_str!("carried.py"), case)
+}
+
+fn forged(lab: &Lab, case: &str) -> Verdict {
+    same(lab, include_str!("forged.py"), case)
 }
 
 /// fcntl(2), "Leases".

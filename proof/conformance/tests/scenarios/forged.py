@@ -1,0 +1,70 @@
+"""A user tries to get at root's files by what nodes do for him."""
+import ctypes, mmap, os, socket, struct, sys
+from nodes import move
+
+LIBC = ctypes.CDLL(None, use_errno=True)
+LIBC.mmap.restype = ctypes.c_void_p
+USER = 1000
+NEW_USERS, NEW_MOUNTS, BIND = 0x1000_0000, 0x2_0000, 0x1000
+
+def attempt(act, *arguments):
+    try: return act(*arguments)
+    except OSError as error: return error.strerror
+
+def of_root(path, mode):
+    fd = os.open(path, os.O_RDWR | os.O_CREAT)
+    os.fchmod(fd, mode), os.write(fd, b'root')
+    return fd
+
+def as_user(before, after=lambda given: given):
+    """A child of the user is moved between two acts."""
+    (told, telling), (heard, saying) = os.pipe(), os.pipe()
+    if (pid := os.fork()) == 0:
+        os.setgroups([]), os.setgid(USER), os.setuid(USER), LIBC.prctl(4, 1, 0, 0, 0)
+        given = attempt(before)
+        os.write(saying, b'.'), os.read(told, 1), print(attempt(after, given), flush=True), os._exit(0)
+    os.read(heard, 1), move(pid), os.write(telling, b'.'), os.waitpid(pid, 0)
+
+def paths():
+    """A descriptor is of its file, whatever path that shows in its sender's mounts."""
+    os.close(of_root('secret', 0o600))
+    sender, receiver = socket.socketpair()
+    def forge(_):
+        with open('own', 'w') as own: own.write('own')
+        assert LIBC.unshare(NEW_USERS | NEW_MOUNTS) == 0 and LIBC.mount(b'own', b'secret', None, BIND, None) == 0
+        return socket.send_fds(sender, [b'.'], [os.open('secret', os.O_RDWR)])
+    as_user(lambda: None, forge)
+    print(os.pread(socket.recv_fds(receiver, 1, 1)[1][0], 9, 0))
+
+def handles():
+    """open(2): `O_PATH` gives no right to read."""
+    master, slave = os.openpty()
+    os.write(master, b'typed\n')
+    as_user(lambda: os.open(os.ttyname(slave), os.O_PATH), lambda fd: os.read(fd, 9))
+    print(os.read(slave, 9), flush=True)
+
+def memory():
+    """mprotect(2): what he may only read he cannot write to."""
+    path = f'/dev/shm/forged.{os.getpid()}'
+    of_root(path, 0o644)
+    def unprotect(fd):
+        at = LIBC.mmap(None, 4, mmap.PROT_READ, mmap.MAP_SHARED, fd, ctypes.c_long(0))
+        if at == ctypes.c_void_p(-1).value: return 'not mapped'
+        return ctypes.string_at(at, 4), LIBC.mprotect(ctypes.c_void_p(at), 4, mmap.PROT_READ | mmap.PROT_WRITE)
+    for flags in os.O_RDONLY, os.O_PATH: as_user(lambda: os.open(path, flags), unprotect)
+    os.unlink(path)
+
+def modes():
+    """He makes no program of a group that he is not in, and no link to what the kernel would refuse him."""
+    os.mkdir('folder'), os.chown('folder', 0, 42), os.chmod('folder', 0o2777), os.close(of_root('secret', 0o600))
+    def allow():
+        fd = os.open('folder/program', os.O_WRONLY | os.O_CREAT, 0o2666)
+        attempt(os.setxattr, fd, 'system.posix_acl_access', struct.pack('<I' + 'HHi' * 3, 2, 1, 7, -1, 4, 5, -1, 32, 5, -1))
+        return os.fstat(fd).st_mode & 0o2010 == 0o2010
+    def link():
+        attempt(os.getxattr, 'secret', 'system.dunix.named'), attempt(os.mknod, 'folder/link', 0o107001)
+        return os.stat('secret').st_nlink
+    as_user(allow), as_user(link)
+
+os.chmod('.', 0o777)
+globals()[sys.argv[1]]()
