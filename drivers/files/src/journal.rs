@@ -15,7 +15,7 @@ use dunix_wire::files::Errno;
 use rustix::fs::FallocateFlags;
 use std::{
     fs::{self, File},
-    io::{self, BufWriter, Write},
+    io::{self, BufWriter, Seek, Write},
     ops::Range,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
@@ -26,8 +26,11 @@ use std::{
 /// How long a change that nobody has synced may be lost with the machine.
 pub(crate) const SYNC_EVERY: Duration = Duration::from_secs(5);
 /// The last byte is the version of entries and records.
-const HEADING: &[u8; 16] = b"dunix journal \0\x01";
-const MARK: [u8; 4] = *b"\xd5nxJ";
+const HEADING: &[u8; 16] = b"dunix journal \0\x02";
+/// That of journals which all had one mark. They are read alike.
+const FORMER_HEADING: &[u8; 16] = b"dunix journal \0\x01";
+/// By which entries are found behind damage. Each journal has its own, by chance: records hold bytes of users, which must not pass for entries.
+type Mark = [u8; 4];
 /// Of an entry: its mark, the bytes of its records, and their CRC-32.
 const HEAD_BYTES: usize = 12;
 /// Records of an entry, where they do not belong together.
@@ -38,6 +41,8 @@ const ROOM_BYTES: u64 = 1 << 20;
 const REQUEST_BYTES: u64 = 256 << 10;
 /// A removal takes less, and gives room: it may use what others are refused.
 const REMOVAL_BYTES: u64 = 16 << 10;
+/// So many numbers are given up at a time where there is no room to say what they are of.
+const NUMBERS_AHEAD: u64 = 1 << 20;
 /// A journal is written anew when it has this length, and four times that of its beginning.
 const LONG_BYTES: u64 = 64 << 20;
 
@@ -60,6 +65,9 @@ pub(crate) struct Scan {
 
 struct State {
     file: Arc<File>,
+    /// The file of the next journal, which has as much room: so one can be begun on a full disk.
+    spare: Option<File>,
+    mark: Mark,
     length: u64,
     /// So much of it is on disk for certain.
     synced: u64,
@@ -69,6 +77,8 @@ struct State {
     begun: u64,
     /// Entries that had no room yet.
     unwritten: Vec<u8>,
+    /// The numbers below this one count as given: the listings that gave them had no room.
+    numbered: Ino,
     /// What became of what was not on disk; nobody can tell how much of it is lost.
     failure: Option<Errno>,
     /// Files that are no more, whose data go after the next sync.
@@ -111,18 +121,21 @@ impl Journal {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(scan),
             other => other?,
         };
-        if !bytes.starts_with(HEADING) {
+        if !bytes.starts_with(HEADING) && !bytes.starts_with(FORMER_HEADING) {
             let what = format!("{} is no journal of this version", path.display());
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
-        let mut at = HEADING.len();
+        // The first entry was written whole.
+        let (mut at, mut mark) = (HEADING.len(), &[][..]);
         while at < bytes.len() {
             if let Some((records, length)) = entry(&bytes[at..]) {
                 records.into_iter().for_each(&mut take);
+                mark = &bytes[at..at + size_of::<Mark>()];
                 at += length;
                 continue;
             }
-            let next = (at + 1..bytes.len()).find(|next| entry(&bytes[*next..]).is_some());
+            let is_entry = |rest: &[u8]| rest.starts_with(mark) && entry(rest).is_some();
+            let next = (at + 1..bytes.len()).find(|next| is_entry(&bytes[*next..]));
             let Some(next) = next else {
                 scan.cut = bytes.len() - at;
                 break;
@@ -133,15 +146,17 @@ impl Journal {
         Ok(scan)
     }
 
-    /// Begins a journal with these records in place of the one in `directory`.
+    /// Begins a journal with these records in place of the one in `directory`; on a full disk without their listings.
     ///
     /// # Errors
     /// The host's; then the old one is still there.
-    pub(crate) fn begin(
+    pub(crate) fn begin<I: Iterator<Item = Record>>(
         directory: &Path,
-        records: impl Iterator<Item = Record>,
+        records: impl Fn() -> I,
     ) -> io::Result<Journal> {
-        let state = Mutex::new(State::begin(directory, records)?);
+        let begun = State::begin(directory, records())
+            .or_else(|_| State::begin(directory, records().filter(|record| !is_listing(record))));
+        let state = Mutex::new(begun?);
         Ok(Journal { directory: directory.to_owned(), state, syncing: Mutex::default() })
     }
 
@@ -151,27 +166,21 @@ impl Journal {
     /// ENOSPC. What `may_use_last` is refused last: removals, which give room.
     pub(crate) fn make_room(&self, may_use_last: bool) -> Result<(), Errno> {
         let state = &mut *self.lock();
-        if state.length + REQUEST_BYTES <= state.room {
-            return Ok(());
-        }
-        let more = state.length + REQUEST_BYTES + ROOM_BYTES - state.room;
-        match rustix::fs::fallocate(&state.file, FallocateFlags::KEEP_SIZE, state.room, more) {
-            Err(rustix::io::Errno::NOSPC | rustix::io::Errno::DQUOT) => {
-                let has_last = may_use_last && state.length + REMOVAL_BYTES <= state.room;
-                if has_last { Ok(()) } else { Err(Errno::ENOSPC) }
-            }
-            // Where room cannot be taken ahead, the write says whether there is any.
-            _ => {
-                state.room += more;
-                Ok(())
-            }
-        }
+        let has_room =
+            state.make_room(REQUEST_BYTES) || may_use_last && state.has_room(REMOVAL_BYTES);
+        if has_room { Ok(()) } else { Err(Errno::ENOSPC) }
     }
 
     /// Writes records that belong together. Called in the order of the changes.
     pub(crate) fn append(&self, records: &[Record]) {
         let mut state = self.lock();
-        state.unwritten.extend(encode(records));
+        let mut entry = encode(state.mark, records);
+        // Who only looks is not refused, and must not use up the room of removals.
+        if records.iter().any(is_listing) && !state.make_room(entry.len() as u64 + REQUEST_BYTES) {
+            let rest = state.without_listings(records);
+            entry = if rest.is_empty() { Vec::new() } else { encode(state.mark, &rest) };
+        }
+        state.unwritten.extend(entry);
         if let Err(error) = state.write() {
             tracing::error!(%error, "the journal cannot be written; changes since then are lost if the node ends now");
         }
@@ -241,6 +250,46 @@ impl Journal {
 }
 
 impl State {
+    fn has_room(&self, bytes: u64) -> bool {
+        self.length + self.unwritten.len() as u64 + bytes <= self.room
+    }
+
+    /// Whether so many bytes more have room, if need be after asking for some.
+    fn make_room(&mut self, bytes: u64) -> bool {
+        let room = self.length + self.unwritten.len() as u64 + bytes + ROOM_BYTES;
+        self.has_room(bytes) || self.reserve(room)
+    }
+
+    /// Has the file system promise both files this length; false: it is full.
+    fn reserve(&mut self, room: u64) -> bool {
+        use rustix::io::Errno as Host;
+        // Where room cannot be taken ahead, the write says whether there is any.
+        let gets = |file: &File| {
+            let taken =
+                rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, self.room, room - self.room);
+            !matches!(taken, Err(Host::NOSPC | Host::DQUOT))
+        };
+        let has_it = gets(&self.file) && self.spare.as_ref().is_none_or(gets);
+        if has_it {
+            self.room = room;
+        }
+        has_it
+    }
+
+    /// Leaves out which names have which numbers. After a crash those mean no file then, but never another one.
+    fn without_listings(&mut self, records: &[Record]) -> Vec<Record> {
+        let kept = records.iter().filter_map(|record| match *record {
+            Record::Listed { .. } => None,
+            Record::Numbered(next) if next <= self.numbered => None,
+            Record::Numbered(next) => {
+                self.numbered = Ino(next.0 + NUMBERS_AHEAD);
+                Some(Record::Numbered(self.numbered))
+            }
+            _ => Some(record.clone()),
+        });
+        kept.collect()
+    }
+
     /// Writes what is not written, wholly or not at all: a part is written over by the next attempt.
     fn write(&mut self) -> io::Result<()> {
         self.file.write_all_at(&self.unwritten, self.length)?;
@@ -252,47 +301,86 @@ impl State {
     fn begin(directory: &Path, records: impl Iterator<Item = Record>) -> io::Result<State> {
         let path = path(directory);
         let fresh = path.with_extension("new");
-        let mut file = BufWriter::new(File::create(&fresh)?);
+        // With the room that it has.
+        let open_fresh = || File::options().write(true).create(true).truncate(false).open(&fresh);
+        let mut mark = Mark::default();
+        rustix::rand::getrandom(&mut mark, rustix::rand::GetRandomFlags::empty())?;
+        let mut file = BufWriter::new(open_fresh()?);
         file.write_all(HEADING)?;
+        file.write_all(&encode(mark, &[]))?;
         let mut records = records.peekable();
         while records.peek().is_some() {
             let some: Vec<Record> = records.by_ref().take(RECORDS_AT_ONCE).collect();
-            file.write_all(&encode(&some))?;
+            file.write_all(&encode(mark, &some))?;
         }
-        let file = file.into_inner()?;
+        let mut file = file.into_inner()?;
+        let length = file.stream_position()?;
+        // What an earlier attempt has left.
+        if file.metadata()?.len() > length {
+            file.set_len(length)?;
+        }
         file.sync_all()?;
-        fs::rename(fresh, path)?;
+        fs::rename(&fresh, path)?;
         File::open(directory)?.sync_all()?;
-        let length = file.metadata()?.len();
-        Ok(State {
+        let mut state = State {
             file: Arc::new(file),
+            spare: open_fresh().ok(),
+            mark,
             length,
             synced: length,
-            room: length,
+            room: 0,
             begun: length,
             unwritten: Vec::new(),
+            numbered: Ino(0),
             failure: None,
             condemned: Vec::new(),
-        })
+        };
+        // On a full disk that of the journal before, so that somebody can make more.
+        if state.reserve(length + 2 * REMOVAL_BYTES) {
+            state.reserve(length + REQUEST_BYTES);
+        }
+        Ok(state)
     }
+}
+
+fn is_listing(record: &Record) -> bool {
+    matches!(record, Record::Listed { .. })
 }
 
 fn path(directory: &Path) -> PathBuf {
     directory.join("journal")
 }
 
-fn encode(records: &[Record]) -> Vec<u8> {
+fn encode(mark: Mark, records: &[Record]) -> Vec<u8> {
     let body = dunix_wire::encode(&records);
     let length = u32::try_from(body.len()).expect("a request's records are far below 4 GiB");
     let sum = crc32fast::hash(&body);
-    [&MARK[..], &length.to_le_bytes(), &sum.to_le_bytes(), &body].concat()
+    [&mark[..], &length.to_le_bytes(), &sum.to_le_bytes(), &body].concat()
 }
 
 /// Reads the entry at the beginning, if a whole one is there; and its length.
 fn entry(bytes: &[u8]) -> Option<(Vec<Record>, usize)> {
     let (head, rest) = bytes.split_first_chunk::<HEAD_BYTES>()?;
     let word = |at: usize| head[at..].first_chunk().map(|word| u32::from_le_bytes(*word));
-    let body = rest.get(..usize::try_from(word(4)?).ok()?).filter(|_| head.starts_with(&MARK))?;
+    let body = rest.get(..usize::try_from(word(4)?).ok()?)?;
     let records = (crc32fast::hash(body) == word(8)?).then(|| dunix_wire::decode(body).ok())?;
     Some((records?, HEAD_BYTES + body.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_of_a_user_in_a_torn_entry_are_no_records() {
+        let [directory, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let begin = |place: &tempfile::TempDir| Journal::begin(place.path(), std::iter::empty);
+        let forged = encode(begin(&other).unwrap().lock().mark, &[Record::Gone(Ino(7))]);
+        let name = [forged, vec![0; 8]].concat();
+        begin(&directory).unwrap().append(&[Record::Name { dir: Ino::ROOT, name, ino: None }]);
+        let bytes = fs::read(path(directory.path())).unwrap();
+        fs::write(path(directory.path()), &bytes[..bytes.len() - 1]).unwrap();
+        let scan = Journal::scan(directory.path(), |record| panic!("{record:?}")).unwrap();
+        assert!(scan.cut > 0 && scan.damaged.is_empty());
+    }
 }

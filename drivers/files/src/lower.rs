@@ -79,7 +79,10 @@ impl Lower {
         }
         let fd = match self.open_at(path, OFlags::DIRECTORY) {
             Ok(fd) => fd,
-            Err(Errno::EACCES | Errno::ENOENT) => return Ok(Vec::new()),
+            // The host may have put something else in its place since it was seen.
+            Err(Errno::EACCES | Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => {
+                return Ok(Vec::new());
+            }
             Err(other) => return Err(other),
         };
         let device = rustix::fs::fstat(&fd).map_err(errno)?.st_dev;

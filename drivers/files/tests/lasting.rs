@@ -53,6 +53,11 @@ fn what_was_changed_is_there_after_a_restart() {
         });
         let seen = shell(&fabric.at(0, "etc"), "cat kept more passwd; ls ../srv ; test ! -e gone");
         assert_eq!(seen, "new\nnew\nhost\nuser\nmade\n");
+        shell(&fabric.at(0, ""), "echo mine > srv/made/g");
+        fabric.restart(|lower| {
+            shell(lower, "mv srv moved; ln -s moved srv");
+        });
+        assert_eq!(shell(&fabric.at(0, ""), "cat srv/made/g"), "mine\n");
     });
 }
 
@@ -74,6 +79,31 @@ fn a_full_disk_loses_nothing() {
         let before = described(&root);
         fabric.restart(|_| {});
         assert_eq!(described(&fabric.at(0, "")), before);
+        fabric.restart(|lower| {
+            shell(lower, "umount --lazy ../upper");
+        });
+    });
+}
+
+/// Who looks for what to remove takes no room from that, nor does a restart.
+#[test]
+fn a_full_disk_can_be_emptied() {
+    in_private_namespace("a_full_disk_can_be_emptied", || {
+        let mut fabric = Fabric::start(1, Shared::LastingView, fill);
+        fabric.restart(|lower| {
+            shell(lower, "mkdir many; cd many; seq -f %0200.0f 8000 | xargs touch");
+            shell(lower, "mount -t tmpfs -o size=8M none ../upper");
+        });
+        let fill = "! dd if=/dev/zero of=big bs=64k 2>/dev/null";
+        let empty = "ls many >/dev/null; rm big; echo again >> again; sync again; cat again";
+        shell(&fabric.at(0, ""), fill);
+        assert_eq!(shell(&fabric.at(0, ""), empty), "again\n");
+        shell(&fabric.at(0, ""), fill);
+        shell(&fabric.at(0, ""), "ls many >/dev/null; rm many/$(printf %0200d 1)");
+        for _ in 0..2 {
+            fabric.restart(|_| {});
+        }
+        assert_eq!(shell(&fabric.at(0, ""), empty), "again\nagain\n");
         fabric.restart(|lower| {
             shell(lower, "umount --lazy ../upper");
         });

@@ -29,10 +29,14 @@ impl Store for Directory {
     fn put(&self, key: Key, bytes: &[u8]) -> io::Result<()> {
         let path = self.0.join(key.name());
         let fresh = path.with_extension("new");
-        let mut file = File::create(&fresh)?;
+        let mut file = File::options().write(true).create(true).truncate(false).open(&fresh)?;
         file.write_all(bytes)?;
+        file.set_len(bytes.len() as u64)?;
         file.sync_all()?;
-        fs::rename(fresh, path)?;
-        File::open(&self.0)?.sync_all()
+        fs::rename(&fresh, path)?;
+        File::open(&self.0)?.sync_all()?;
+        // Room for the next change, should the disk be full then.
+        let _ = fs::write(fresh, bytes);
+        Ok(())
     }
 }

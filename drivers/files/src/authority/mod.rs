@@ -247,7 +247,7 @@ impl Authority {
             let stat = objects.stat(ino);
             stat.is_some_and(|stat| u64::try_from(stat.st_size).is_ok_and(|size| size >= end))
         });
-        let journal = config.lasts.then(|| Journal::begin(upper, state.all_records()));
+        let journal = config.lasts.then(|| Journal::begin(upper, || state.all_records()));
         Ok(Authority {
             lower,
             objects,
