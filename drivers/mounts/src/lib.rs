@@ -154,6 +154,10 @@ impl Mounts {
                 mounts.serve_again(&table).await;
                 // It has said what is missing.
                 let _ = mounts.follow(table).await;
+                if others_went_on {
+                    // Not all may have.
+                    mounts.replace_node().await;
+                }
             }
             Ok(Err(error)) => tracing::warn!(%error, "no volumes are mounted here"),
             Err(_) => tracing::warn!("the founder has no table of volumes; none are mounted here"),

@@ -35,15 +35,15 @@ use std::{
 };
 use tokio::{
     net::{TcpListener, TcpStream, UdpSocket},
-    sync::{Semaphore, mpsc, watch},
-    task::{JoinHandle, JoinSet},
+    sync::{mpsc, watch},
+    task::{AbortHandle, JoinHandle, JoinSet},
     time::{Instant, sleep_until},
 };
 
 /// News that wait for the task.
 const NEWS_MAX: usize = 1024;
-/// Handshakes of strangers at once; further ones wait in the listener's backlog.
-const HANDSHAKES_MAX: usize = 64;
+/// Handshakes of strangers at once; a further one ends the oldest, so that those who say nothing keep nobody out.
+const HANDSHAKES_MAX: usize = 1024;
 /// Links of which some lanes are still missing.
 const PARTIAL_MAX: usize = 256;
 const PARTIAL_AGE_MAX: Duration = Duration::from_secs(10);
@@ -413,18 +413,18 @@ async fn hear(beacons: Arc<UdpSocket>, core: Arc<Core>, sender: mpsc::Sender<New
 }
 
 async fn listen(listener: TcpListener, greeter: Arc<Greeter>, sender: mpsc::Sender<News>) {
-    let places = Arc::new(Semaphore::new(HANDSHAKES_MAX));
-    let mut handshakes = JoinSet::new();
+    let (mut handshakes, mut by_age) = (JoinSet::new(), VecDeque::<AbortHandle>::new());
     loop {
-        let Ok(place) = places.clone().acquire_owned().await else { return };
         while handshakes.try_join_next().is_some() {}
         match listener.accept().await {
             Ok((tcp, from)) => {
                 let (greeter, sender) = (greeter.clone(), sender.clone());
-                handshakes.spawn(async move {
-                    accept(&greeter, &sender, tcp, from).await;
-                    drop(place);
-                });
+                by_age.retain(|handshake| !handshake.is_finished());
+                if by_age.len() >= HANDSHAKES_MAX {
+                    by_age.pop_front().into_iter().for_each(|oldest| oldest.abort());
+                }
+                let handshake = async move { accept(&greeter, &sender, tcp, from).await };
+                by_age.push_back(handshakes.spawn(handshake));
             }
             Err(error) => {
                 tracing::warn!("no connection can be accepted: {error}");

@@ -243,6 +243,30 @@ async fn find(place: &Namespace) -> (tokio::runtime::Runtime, SocketAddrV6) {
 }
 
 #[tokio::test]
+async fn silent_strangers_keep_nobody_out() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("it may");
+    let segment = Segment::new(2);
+    let ca = keys::make_ca(FABRIC).expect("keys");
+    let _two = Node::start(&segment.places[1], &ca, 2).await;
+    let (runtime, address) = find(&segment.places[0]).await;
+    let crowd = runtime.spawn(async move {
+        let mut strangers = Vec::new();
+        // More than are heard at a time.
+        for _ in 0..1100 {
+            strangers.push(TcpStream::connect(address).await.expect("it listens"));
+        }
+        let mut by_hand = ByHand::dial(&ca, address).await;
+        by_hand.greet(Lane::ALL[0]).await;
+        // The last of them has not been given up for that.
+        strangers.last().is_some_and(|stranger| stranger.try_read(&mut [0]).is_err())
+    });
+    assert!(timeout(PATIENCE, crowd).await.expect("in time").expect("no panic"));
+    runtime.shutdown_background();
+}
+
+#[tokio::test]
 async fn malformed_bytes_end_the_connection_and_nothing_else() {
     let segment = Segment::new(2);
     let ca = Arc::new(keys::make_ca(FABRIC).expect("keys"));

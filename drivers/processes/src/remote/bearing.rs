@@ -9,6 +9,7 @@
 //! delivered is let go on both sides.
 
 use super::calls::outcome_of;
+use super::execute::failed;
 use super::hands::Hands;
 use super::passing::Passed;
 use super::senders::Known;
@@ -17,7 +18,7 @@ use crate::node::{Node, lock};
 use bytes::Bytes;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, Result};
-use dunix_transport::StreamSender;
+use dunix_transport::{PATIENCE, StreamSender};
 use dunix_wire::Topic;
 use dunix_wire::processes::{
     BorneKind, BorneMessage, CallExtra, CallOutcome, DescriptorImage, ProcessesCall,
@@ -25,11 +26,14 @@ use dunix_wire::processes::{
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 
 /// A message may wait for room in its socket for ever, as its bytes may.
 const FOREVER: Duration = Duration::from_secs(365 * 86400);
+/// The answer where no such socket is relayed, and how soon it is asked again then. If it is no longer, its stream ends, too.
+const NO_RELAY: Errno = Errno::NOTCONN;
+const AGAIN_AFTER: Duration = Duration::from_millis(2);
 
 /// The relayed sockets of this node, and who is at the other end.
 #[derive(Debug, Default)]
@@ -134,7 +138,8 @@ impl Bearer {
 
     /// Has the other end take no more from its peer. That has no place among the bytes.
     pub(super) fn bear_refusal(self) {
-        tokio::spawn(async move { self.send(Vec::new(), Vec::new(), BorneKind::Refusal).await });
+        let body = self.body_of(Vec::new(), Vec::new(), BorneKind::Refusal);
+        tokio::spawn(async move { self.send(body).await });
     }
 
     async fn call(
@@ -145,21 +150,35 @@ impl Bearer {
         kind: BorneKind,
     ) -> core::result::Result<CallOutcome, ()> {
         stream.drained().await.map_err(drop)?;
+        let (body, began) = (self.body_of(bytes, descriptors, kind), Instant::now());
+        // A first message may overtake the opening of its stream.
+        let sent = async {
+            loop {
+                let outcome = self.send(body.clone()).await.ok_or(())?;
+                if outcome.value != failed(NO_RELAY).value || began.elapsed() > PATIENCE {
+                    return Ok(outcome);
+                }
+                tokio::time::sleep(AGAIN_AFTER).await;
+            }
+        };
         tokio::select! {
-            outcome = self.send(bytes, descriptors, kind) => outcome.ok_or(()),
+            outcome = sent => outcome,
             _ = stream.closed() => Err(()),
         }
     }
 
-    async fn send(
+    fn body_of(
         &self,
         bytes: Vec<u8>,
         descriptors: Vec<DescriptorImage>,
         kind: BorneKind,
-    ) -> Option<CallOutcome> {
+    ) -> Vec<u8> {
         let (relay, is_home) = self.own;
         let message = BorneMessage { relay, is_for_home: !is_home, bytes, descriptors, kind };
-        let body = dunix_wire::encode(&ProcessesCall::Bear(message));
+        dunix_wire::encode(&ProcessesCall::Bear(message))
+    }
+
+    async fn send(&self, body: Vec<u8>) -> Option<CallOutcome> {
         let answer = self.node.mesh.as_ref()?.call(self.to, Topic::Processes, body, FOREVER).await;
         Some(outcome_of(answer.ok().as_deref()))
     }
@@ -183,7 +202,7 @@ impl Node {
         let BorneMessage { relay, is_for_home, bytes, descriptors, kind } = message;
         let known = lock(&self.bearings.0).get(&(relay, is_for_home)).cloned();
         let Some((_, messages)) = known.filter(|(peer, _)| *peer == from) else {
-            return super::execute::failed(Errno::PIPE);
+            return failed(NO_RELAY);
         };
         let _in_hand = self.passing.hands().take();
         let descriptors = self.delivered(descriptors).await.unwrap_or_else(|error| {
@@ -199,8 +218,7 @@ impl Node {
         };
         let message = Message { bytes, descriptors, kind, sender, done };
         let is_done = messages.send(message).await.is_ok() && told.await.is_ok();
-        let outcome =
-            if is_done { CallOutcome::default() } else { super::execute::failed(Errno::PIPE) };
+        let outcome = if is_done { CallOutcome::default() } else { failed(Errno::PIPE) };
         // Delivered or not, the descriptors were this node's to let go.
         CallOutcome { extra: CallExtra::Taken, ..outcome }
     }
