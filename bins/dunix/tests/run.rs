@@ -39,6 +39,15 @@ fn exit_statuses_are_a_shells() {
 }
 
 #[test]
+fn output_that_has_no_room_is_a_failure() {
+    let fabric = Fabric::start("full");
+    let full = std::fs::File::create("/dev/full").unwrap();
+    let output = fabric.dunix(&["run", "echo", "x"]).stdout(full).output().unwrap();
+    assert_eq!(output.status.code(), Some(125));
+    assert!(String::from_utf8(output.stderr).unwrap().contains("No space left"));
+}
+
+#[test]
 fn an_unknown_node_is_not_the_programs_failure() {
     let fabric = Fabric::start("node");
     let output = fabric.output(&["run", "--node", "n9", "true"]);

@@ -44,6 +44,16 @@ pub fn queue_to_process(pid: u32, signal: i32, payload: &Payload) -> Result<()> 
     Ok(())
 }
 
+/// Sends a signal to a process as this one's (kill(2)).
+///
+/// # Errors
+/// `ESRCH`, `EPERM`, `EINVAL`.
+pub fn send_to_process(pid: u32, signal: i32) -> Result<()> {
+    let pid = i32::try_from(pid).ok().filter(|pid| *pid > 0).ok_or(crate::Errno::SRCH)?;
+    // SAFETY: numbers only.
+    check(unsafe { libc::kill(pid, signal) }.into()).map(drop)
+}
+
 /// Queues a signal to one thread of a process.
 pub fn queue_to_thread(pid: u32, tid: u32, signal: i32, payload: &Payload) -> Result<()> {
     let info = info(signal, payload);
@@ -126,10 +136,17 @@ pub fn child_signals() -> Result<std::os::fd::OwnedFd> {
 }
 
 /// Blocks SIGHUP, SIGINT, SIGQUIT and SIGTERM in the calling thread, and those that it starts, and
-/// returns a non-blocking descriptor that shows them (see [`take_signal`]).
+/// returns a non-blocking descriptor that shows them (see [`take_signal`]). SIGHUP stays ignored if it is (nohup(1)).
 pub fn termination_signals() -> Result<std::os::fd::OwnedFd> {
+    // SAFETY: plain data, which the kernel writes.
+    let hang_up = unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut action);
+        action.sa_sigaction
+    };
+    let counts = |signal: &i32| *signal != libc::SIGHUP || hang_up != libc::SIG_IGN;
     let ending = [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGTERM];
-    descriptor(ending.into_iter().map(|signal| 1 << (signal - 1)).sum())
+    descriptor(ending.into_iter().filter(counts).map(|signal| 1 << (signal - 1)).sum())
 }
 
 /// Takes the next signal from a descriptor that shows signals; `None` if there is none now.

@@ -97,6 +97,8 @@ struct Installed {
 }
 
 fn install(plan: Plan, descriptors: Vec<OwnedFd>) -> Result<Installed, LabError> {
+    // What is made here is the host's root's, to whom the node is anybody.
+    rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
     let programs = node_root::own_files().map_err(LabError::step("find the own program"))?;
     let users = match plan.root {
         Root::Host => {

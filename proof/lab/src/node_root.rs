@@ -80,12 +80,23 @@ pub(crate) fn own_files() -> io::Result<Vec<(PathBuf, File)>> {
     let maps = fs::read_to_string("/proc/self/maps")?;
     let mapped: BTreeSet<&str> = maps.lines().filter_map(mapped_path).collect();
     for path in mapped.into_iter().map(Path::new).filter(|path| **path != *program) {
-        files.push((path.to_owned(), File::open(path)?));
+        for name in names_of(path)? {
+            files.push((name, File::open(path)?));
+        }
     }
     if let Some(loader) = loader_link(&files) {
         files.push(loader);
     }
     Ok(files)
+}
+
+/// The path of a library, and those of the links beside it: the loader may ask for it by one.
+fn names_of(library: &Path) -> io::Result<Vec<PathBuf>> {
+    let beside = fs::read_dir(library.parent().unwrap_or(library))?.flatten().map(|it| it.path());
+    let leads_there = |link: &PathBuf| {
+        fs::read_link(link).is_ok_and(|target| Some(target.as_os_str()) == library.file_name())
+    };
+    Ok(beside.filter(leads_there).chain([library.to_owned()]).collect())
 }
 
 fn mapped_path(line: &str) -> Option<&str> {

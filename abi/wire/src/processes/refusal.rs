@@ -196,6 +196,9 @@ impl Refusal {
         )
     }
 
+    /// The names of those by which the move itself has ended the process.
+    pub const LOSING: [&str; 2] = [Refusal::LostPages.name(), Refusal::LostWithTarget.name()];
+
     /// The names of those that [pass](Refusal::is_passing).
     pub const PASSING: [&str; 8] = [
         "starting",

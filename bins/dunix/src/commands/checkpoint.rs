@@ -16,6 +16,7 @@ use dunix_admin_api::{
 use dunix_ids::Pid;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat};
 use std::{
+    cell::Cell,
     ffi::OsString,
     fs::File,
     io::{IsTerminal, Write},
@@ -33,6 +34,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 const APART: [&str; 4] = ["has-children", "starting", "already-moving", "still-arriving"];
 /// How often progress is shown.
 const SHOWN_EVERY: Duration = Duration::from_millis(200);
+/// How long the node's word on a whole image is waited for after one of the next.
+const LAST_WORD_WITHIN: Duration = Duration::from_secs(5);
 /// Signals that give it up: SIGHUP, SIGINT, SIGTERM.
 const GIVES_UP: [u8; 3] = [1, 2, 15];
 
@@ -46,19 +49,31 @@ pub async fn run(fabric: &Fabric, args: &CheckpointArgs) -> Result<(), Failure> 
         return Ok(());
     };
     // Whatever ends this drops the part that was written.
+    let is_whole = Cell::new(false);
+    let mut taking = std::pin::pin!(take(fabric, args, &is_whole));
     let number = tokio::select! {
-        done = take(fabric, args) => return done,
+        done = &mut taking => return done,
         _ = on_hang_up.recv() => *hang_up,
         _ = on_interrupt.recv() => *interrupt,
         _ = on_end.recv() => *end,
     };
+    if is_whole.get() {
+        // Too late: the file has its name.
+        let message = "interrupted: the image is whole".to_owned();
+        let late = Failure { message, status: 128 + number };
+        return tokio::time::timeout(LAST_WORD_WITHIN, taking).await.unwrap_or(Err(late));
+    }
     Err(Failure { message: "interrupted: there is no image".to_owned(), status: 128 + number })
 }
 
 /// Takes that of a tree again as long as some of it is elsewhere. From the first refusal on its node lets no more of it go.
-async fn take(fabric: &Fabric, args: &CheckpointArgs) -> Result<(), Failure> {
+async fn take(
+    fabric: &Fabric,
+    args: &CheckpointArgs,
+    is_whole: &Cell<bool>,
+) -> Result<(), Failure> {
     for _ in 1..TRIES_MAX {
-        match try_take(fabric, args).await? {
+        match try_take(fabric, args, is_whole).await? {
             CheckpointOutcome::Refused(refused)
                 if args.with_children && APART.contains(&refused.reason.as_str()) => {}
             outcome => return tell(args, &outcome),
@@ -66,10 +81,14 @@ async fn take(fabric: &Fabric, args: &CheckpointArgs) -> Result<(), Failure> {
         moving_tree::gather(fabric, args.pid).await?;
         tokio::time::sleep(PAUSE).await;
     }
-    tell(args, &try_take(fabric, args).await?)
+    tell(args, &try_take(fabric, args, is_whole).await?)
 }
 
-async fn try_take(fabric: &Fabric, args: &CheckpointArgs) -> Result<CheckpointOutcome, Failure> {
+async fn try_take(
+    fabric: &Fabric,
+    args: &CheckpointArgs,
+    is_whole: &Cell<bool>,
+) -> Result<CheckpointOutcome, Failure> {
     let CheckpointArgs { pid, stop, with_children, .. } = *args;
     let mut image = Image::begin(&args.file)?;
     let request = Request::Checkpoint(CheckpointRequest { pid, stop, with_children });
@@ -83,6 +102,7 @@ async fn try_take(fabric: &Fabric, args: &CheckpointArgs) -> Result<CheckpointOu
             }
             ServerFrame::ImageEnd => {
                 image.finish()?;
+                is_whole.set(true);
                 if stop {
                     let word = client::send(&mut connection.output, &ClientFrame::ImageDurable);
                     word.await.map_err(ClientError::from)?;

@@ -8,8 +8,10 @@ use dunix_transport::{
     invitation::{Invitation, accept},
     keys,
 };
+use rustix::fs::{Access, access};
 use std::io::Write;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::os::unix::fs::DirBuilderExt;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -89,6 +91,10 @@ pub fn join(args: &JoinArgs) -> ExitCode {
 fn get_file(args: &JoinArgs) -> Result<(std::path::PathBuf, IpAddr), LabError> {
     let hosts = node::resolve(&args.host, PORT)?;
     let host = *hosts.first().ok_or_else(|| LabError::Config(format!("{}: nobody", args.host)))?;
+    // Before the token is used up.
+    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&args.dir);
+    made.and_then(|()| Ok(access(&args.dir, Access::WRITE_OK)?))
+        .map_err(|source| step(&format!("write to {}", args.dir.display()), source))?;
     let key = keys::make_key().map_err(said)?;
     let runtime = runtime().map_err(|source| step("start", source))?;
     let answer = runtime.block_on(accept(host, &args.token, key.public)).map_err(said)?;

@@ -229,6 +229,9 @@ impl Progress {
                 self.later.insert(pid, refused.clone());
                 return Ok(());
             }
+            MoveOutcome::Refused(refused) if Refusal::LOSING.contains(&refused.reason.as_str()) => {
+                self.stay.insert(pid, refused.clone());
+            }
             MoveOutcome::Refused(refused) if !refused.gone && refused.reason != "already-there" => {
                 if request.company == Company::Family {
                     self.apart.insert(pid);
@@ -256,7 +259,8 @@ impl Progress {
     fn judge(&self) -> Result<(), Failure> {
         let all: BTreeMap<_, _> = self.stay.iter().chain(&self.later).collect();
         let why = |(pid, refused): (&Pid, &MoveRefused)| {
-            format!("process {pid} stays where it is: {}", table::printable(&refused.message))
+            let what = if refused.gone { "is lost" } else { "stays where it is" };
+            format!("process {pid} {what}: {}", table::printable(&refused.message))
         };
         let lines: Vec<String> =
             all.into_iter().map(|(pid, refused)| why((pid, refused))).collect();

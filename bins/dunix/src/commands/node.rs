@@ -7,6 +7,7 @@ use crate::{
     keeper, node,
 };
 use dunix_lab::{Grant, LINK_NETWORK, LabConfig, LabError, Member, NodeConfig, files_directory};
+use std::io::Write;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::process::ExitCode;
@@ -68,7 +69,9 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
         match run_until_ended(&config, &up)? {
             // Not if somebody ended it just then: the other nodes end, too, and their ends cut it off.
             (EXIT_DUNIX, Some(end)) if end.status == Some(node::EXIT_CUT_OFF.into()) => {
-                eprintln!(
+                // Its terminal may be gone.
+                let _ = writeln!(
+                    std::io::stderr(),
                     "{name} was cut off from fabric {fabric}: what ran here is dead; it comes back ..."
                 );
             }
@@ -78,7 +81,8 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
             {
                 early_crashes = if started.elapsed() < UP_AT_LEAST { early_crashes + 1 } else { 0 };
                 report_end("node", &end);
-                eprintln!("what ran on {name} is dead; it comes back ...");
+                let _ =
+                    writeln!(std::io::stderr(), "what ran on {name} is dead; it comes back ...");
             }
             (status, end) => {
                 end.inspect(|end| report_end("node", end));

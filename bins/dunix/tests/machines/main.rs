@@ -323,7 +323,6 @@ fn a_machine_joins_by_invitation() {
     let words: Vec<&str> = shown.split_whitespace().collect();
     let ["dunix", "join", host, token] = words[..] else { panic!("{shown}") };
     let elsewhere = std::env::temp_dir().join(format!("dunix-guest-{}", std::process::id()));
-    std::fs::create_dir(&elsewhere).expect("made");
     let place = elsewhere.to_str().expect("plain");
     let join = ["join", host, token, "--dir", place];
     let mut two = Machine::start(guest, &join);

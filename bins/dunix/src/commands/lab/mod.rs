@@ -17,6 +17,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 use std::ffi::OsString;
 use std::io::IsTerminal;
+use std::io::Write;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitCode};
@@ -124,9 +125,11 @@ fn rest(node: &NodeHandle) {
 
 /// Tells people why it ended by itself.
 pub(super) fn report_end(what: &str, end: &LabEnd) {
-    eprintln!("dunix: the {what} ended: {}", end.reason);
+    // Its terminal may be gone.
+    let mut stderr = std::io::stderr();
+    let _ = writeln!(stderr, "dunix: the {what} ended: {}", end.reason);
     if !end.log.is_empty() {
-        eprintln!("last lines of the node's log:\n{}", end.log);
+        let _ = writeln!(stderr, "last lines of the node's log:\n{}", end.log);
     }
 }
 

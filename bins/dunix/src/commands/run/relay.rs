@@ -11,8 +11,10 @@ use super::{
     terminal::{self, RawMode},
 };
 use crate::admin::client::{ClientError, Connection, unexpected};
+use crate::commands::EXIT_DUNIX;
 use dunix_admin_api::{ClientFrame, ServerFrame, Stream, WINDOW_BYTES};
 use rustix::process::{Signal, getpid, kill_process};
+use std::io::Write;
 use std::{fs, io, sync::Arc};
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -53,6 +55,8 @@ impl Signals {
                 }
             });
         }
+        // A lab starts this with some of them blocked.
+        dunix_linux::signal::set_mask(0)?;
         Ok(Signals(receiver))
     }
 }
@@ -99,7 +103,10 @@ pub(super) async fn relay(
                     // Off this thread: the writers' last credits pass through its tasks.
                     let finished = tokio::task::spawn_blocking(move || relay.finish());
                     // A thread that panicked has aborted the process.
-                    let _ = finished.await;
+                    if let Ok(Err(errno)) = finished.await {
+                        let _ = writeln!(io::stderr(), "dunix: output of the program is lost: {errno}");
+                        return Ok(EXIT_DUNIX);
+                    }
                     return Ok(status);
                 }
             }
@@ -191,12 +198,12 @@ impl Relay {
     }
 
     /// Everything that the program wrote reaches the caller's descriptors before dunix exits.
-    fn finish(self) {
+    fn finish(self) -> rustix::io::Result<()> {
         let Relay { stdout, stderr, raw_mode, outgoing, .. } = self;
         drop(outgoing);
-        stdout.finish();
-        stderr.finish();
+        let written = stdout.finish().and(stderr.finish());
         drop(raw_mode);
+        written
     }
 }
 

@@ -6,6 +6,7 @@
 
 use super::terminal;
 use dunix_admin_api::{ClientFrame, DATA_BYTES_MAX, Stream, WINDOW_BYTES};
+use rustix::process::Signal;
 use rustix::{
     event::{PollFd, PollFlags, poll},
     fd::BorrowedFd,
@@ -86,6 +87,10 @@ pub(super) fn read_stdin(
     let patient = !raw_terminal && isatty(stdio::stdin());
     thread::Builder::new().name("stdin".to_owned()).spawn(move || {
         let mut buffer = vec![0; DATA_BYTES_MAX];
+        if patient {
+            // A read that goes on in the background fails then, and does not stop a job whose program may never read.
+            let _ = dunix_linux::signal::set_mask(1 << (Signal::TTIN.as_raw() - 1));
+        }
         while let Some(room) = credit.wait() {
             while patient && !terminal::is_foreground() {
                 thread::sleep(FOREGROUND_PAUSE);
@@ -93,6 +98,7 @@ pub(super) fn read_stdin(
             let room = room.min(buffer.len());
             let frame = match rustix::io::read(stdio::stdin(), &mut buffer[..room]) {
                 Err(Errno::INTR) => continue,
+                Err(Errno::IO) if patient && !terminal::is_foreground() => continue,
                 Err(Errno::AGAIN) => {
                     wait_for(stdio::stdin(), PollFlags::IN);
                     continue;
@@ -116,7 +122,7 @@ pub(super) fn read_stdin(
 /// Writes one output stream.
 pub(super) struct Writer {
     queue: std_mpsc::Sender<ByteBuf>,
-    thread: JoinHandle<()>,
+    thread: JoinHandle<rustix::io::Result<()>>,
 }
 
 impl Writer {
@@ -125,22 +131,16 @@ impl Writer {
         let (queue, frames) = std_mpsc::channel::<ByteBuf>();
         let thread = thread::Builder::new().name(format!("{stream:?}")).spawn(move || {
             for bytes in frames {
-                let answer = match write_all(descriptor(stream), &bytes) {
-                    // At most a data frame's bytes: the length fits.
-                    Ok(()) => ClientFrame::Credit {
-                        stream,
-                        bytes: u32::try_from(bytes.len()).unwrap_or(0),
-                    },
-                    Err(_) => ClientFrame::OutputClosed(stream),
-                };
-                let closed = answer == ClientFrame::OutputClosed(stream);
-                if outgoing.blocking_send(answer).is_err() && closed {
-                    return;
+                // A broken connection shows at its reading side.
+                if let Err(errno) = write_all(descriptor(stream), &bytes) {
+                    let _ = outgoing.blocking_send(ClientFrame::OutputClosed(stream));
+                    return Err(errno);
                 }
-                if closed {
-                    return;
-                }
+                // At most a data frame's bytes: the length fits.
+                let bytes = u32::try_from(bytes.len()).unwrap_or(0);
+                let _ = outgoing.blocking_send(ClientFrame::Credit { stream, bytes });
             }
+            Ok(())
         })?;
         Ok(Writer { queue, thread })
     }
@@ -151,10 +151,16 @@ impl Writer {
     }
 
     /// Waits until everything is written.
-    pub(super) fn finish(self) {
+    ///
+    /// # Errors
+    /// Why some of it is lost that somebody wanted, which the program has not been told.
+    pub(super) fn finish(self) -> rustix::io::Result<()> {
         drop(self.queue);
         // A thread that panicked has aborted the process.
-        let _ = self.thread.join();
+        match self.thread.join().unwrap_or(Ok(())) {
+            Err(Errno::PIPE | Errno::CONNRESET | Errno::BADF) => Ok(()),
+            written => written,
+        }
     }
 }
 

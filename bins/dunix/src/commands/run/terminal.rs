@@ -27,9 +27,9 @@ pub(super) fn is_wanted(when: When) -> bool {
     }
 }
 
-/// Whether the caller's process group may read from the terminal.
+/// Whether the caller's process group may read from the terminal; so it may from one that does not control it.
 pub(super) fn is_foreground() -> bool {
-    tcgetpgrp(stdin()).is_ok_and(|group| group == getpgrp())
+    tcgetpgrp(stdin()).ok().is_none_or(|group| group == getpgrp())
 }
 
 /// The size of the caller's terminal.
