@@ -235,6 +235,11 @@ impl Locks {
         let Some((device, ino)) = list::file_of(asker.host_pid, wish.descriptor) else {
             return Answer::NotOurs;
         };
+        let kind = (wish.by != By::File).then_some(wish.kind);
+        if wish.how != How::Test && !list::may_lock(asker.host_pid, wish.descriptor, ino, kind) {
+            // The kernel refuses it.
+            return Answer::NotOurs;
+        }
         let owner = match wish.by {
             By::Process => LockOwner::Process(asker.pid),
             By::Description => LockOwner::Descriptions(self.0.me),

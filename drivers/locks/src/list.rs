@@ -2,7 +2,7 @@
 
 use dunix_ids::{Ino, VolumeId};
 use dunix_wire::locks::LockKind;
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use rustix::fs::{AtFlags, CWD, OFlags, StatxFlags, statx};
 use std::{
     fs::File,
     io::{self, Read},
@@ -137,6 +137,26 @@ pub(crate) fn file_of(host_pid: u32, descriptor: i32) -> Option<(Device, Ino)> {
     let device = (file.stx_dev_major, file.stx_dev_minor);
     let mounts = std::fs::read_to_string(format!("/proc/{host_pid}/mountinfo")).ok()?;
     is_of_tree(&mounts, device).then_some((device, Ino(file.stx_ino)))
+}
+
+/// Whether a descriptor of a process is open on this file, so that it may have such a lock (fcntl(2)); of the whole file (flock(2)) without a `kind`.
+pub(crate) fn may_lock(host_pid: u32, descriptor: i32, ino: Ino, kind: Option<LockKind>) -> bool {
+    // One look at both: the number may become another file's at any time.
+    let info = std::fs::read_to_string(format!("/proc/{host_pid}/fdinfo/{descriptor}"));
+    let field =
+        |name| Some(info.as_ref().ok()?.lines().find_map(|it| it.strip_prefix(name))?.trim());
+    let flags = field("flags:").and_then(|flags| u32::from_str_radix(flags, 8).ok());
+    let is_allowed = |flags: OFlags| {
+        let mode = flags & OFlags::RWMODE;
+        let is_for = match kind {
+            Some(LockKind::Read) => mode == OFlags::RDONLY,
+            Some(LockKind::Write) => mode == OFlags::WRONLY,
+            None => mode != OFlags::RWMODE,
+        };
+        !flags.contains(OFlags::PATH) && (is_for || mode == OFlags::RDWR)
+    };
+    field("ino:").is_none_or(|number| number.parse() == Ok(ino.0))
+        && flags.map(OFlags::from_bits_retain).is_some_and(is_allowed)
 }
 
 /// Whether a file system is one of the tree's, by a list of mounts.

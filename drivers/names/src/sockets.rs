@@ -63,15 +63,21 @@ pub(crate) fn free_port(kind: Kind, address: SocketAddr) -> io::Result<u16> {
 
 /// Tells whether any socket is bound to `port`: a bind(2) of ours would fail.
 ///
-/// The kernel lists bound TCP sockets that do not listen nowhere. `SO_REUSEADDR` keeps connections in
-/// TIME_WAIT from counting.
+/// `SO_REUSEADDR` keeps connections in TIME_WAIT from counting; and also sockets that have it themselves and have yet to listen.
 pub(crate) fn is_bound(kind: Kind, port: u16) -> bool {
+    let is_idle =
+        || kind == Kind::Stream && is_refused(kind, port, false) && SocketDiag::finds_idle(port);
+    // In this order: such a one may begin to listen meanwhile.
+    is_idle() || is_refused(kind, port, true)
+}
+
+fn is_refused(kind: Kind, port: u16, reuses: bool) -> bool {
     let try_bind = |address: SocketAddr| {
         if kind == Kind::Datagram {
             return UdpSocket::bind(address).map(drop);
         }
         let socket = socket_for(address)?;
-        socket.set_reuseaddr(true)?;
+        socket.set_reuseaddr(reuses)?;
         socket.bind(address)
     };
     let in_use = |ip: &str| {

@@ -7,7 +7,7 @@ use rustix::net::{SocketAddrUnix, bind};
 use rustix::process::{chdir, chroot, fchdir, umask};
 use std::ffi::CString;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Makes the calling thread look up and make names as somebody else does: in this mount namespace,
@@ -78,7 +78,7 @@ pub fn become_user((uid, gid): (u32, u32), groups: &[u32]) -> Result<()> {
 /// (`O_PATH`).
 ///
 /// # Errors
-/// `EINVAL` for a path with `..` in it; what making a directory, chroot(2) and bind(2) report.
+/// What making a directory, chroot(2) and bind(2) report.
 pub fn bind_apart(socket: BorrowedFd<'_>, path: &Path) -> Result<OwnedFd> {
     /// Removes a directory with all that is in it.
     struct Scratch(PathBuf);
@@ -88,16 +88,11 @@ pub fn bind_apart(socket: BorrowedFd<'_>, path: &Path) -> Result<OwnedFd> {
         }
     }
     static COUNT: AtomicU64 = AtomicU64::new(0);
-    if path.components().any(|part| part == Component::ParentDir) {
-        return Err(Errno::INVAL);
-    }
     let errno = |error| Errno::from_io_error(&error).unwrap_or(Errno::IO);
     let number = COUNT.fetch_add(1, Ordering::Relaxed);
     let name = format!("dunix-name-{}-{number}", std::process::id());
     let scratch = Scratch(std::env::temp_dir().join(name));
     std::fs::create_dir(&scratch.0).map_err(errno)?;
-    let inside = scratch.0.join(path.strip_prefix("/").unwrap_or(path));
-    std::fs::create_dir_all(inside.parent().unwrap_or(&scratch.0)).map_err(errno)?;
     let address = SocketAddrUnix::new(path)?;
     // SAFETY: a number only; it parts the calling thread's root and directory from the others'.
     check(unsafe { libc::unshare(libc::CLONE_FS) }.into())?;
@@ -105,10 +100,14 @@ pub fn bind_apart(socket: BorrowedFd<'_>, path: &Path) -> Result<OwnedFd> {
     let [root, directory] = ["/", "."].map(|path| open(path, flags, Mode::empty()));
     let (root, directory) = (root?, directory?);
     chroot(&scratch.0)?;
-    let bound = chdir("/").and_then(|()| bind(socket, &address));
+    // There no `..` leads out.
+    let bound = chdir("/").and_then(|()| {
+        path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(errno)?;
+        bind(socket, &address)?;
+        open(path, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())
+    });
     fchdir(&root).and_then(|()| chroot(".")).and_then(|()| fchdir(&directory))?;
-    bound?;
-    open(inside, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())
+    bound
 }
 
 #[cfg(test)]
@@ -138,8 +137,9 @@ mod tests {
             let directory = std::env::current_dir().unwrap();
             bind_apart(socket.as_fd(), path).unwrap();
             assert_eq!(std::env::current_dir().unwrap(), directory);
-            let outside = bind_apart(socket.as_fd(), Path::new("../x"));
-            assert_eq!(outside.err(), Some(Errno::INVAL));
+            let other = std::os::unix::net::UnixDatagram::unbound().unwrap();
+            bind_apart(other.as_fd(), Path::new("../dunix-outside/x")).unwrap();
+            assert!(!std::env::temp_dir().join("dunix-outside").exists());
             socket.local_addr().unwrap().as_pathname().map(Path::to_owned)
         });
         assert_eq!(named.join().unwrap().as_deref(), Some(path));

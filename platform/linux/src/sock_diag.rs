@@ -40,6 +40,8 @@ const SHUTDOWN: u16 = 6;
 const ANY: [u8; 4] = [0xff; 4];
 /// `SOCK_DGRAM`
 const DATAGRAM: u8 = 2;
+/// `IPPROTO_TCP`
+const TCP: u8 = 6;
 
 impl SocketDiag {
     /// # Errors
@@ -67,7 +69,6 @@ impl SocketDiag {
     /// Whether the kernel finds a socket of TCP that would accept a connection to an address of loopback. One without `CONFIG_INET_DIAG` finds none.
     #[must_use]
     pub fn finds_listener(&self, address: SocketAddr) -> bool {
-        const TCP: u8 = 6;
         /// The number of that interface, in every namespace.
         const LOOPBACK: u32 = 1;
         let mut own = [0; 16];
@@ -90,6 +91,28 @@ impl SocketDiag {
         request.message.extend(parts.concat());
         let answer = request.ask(&self.0).unwrap_or_default();
         answer.get(4..6) == Some(&BY_FAMILY.to_ne_bytes())
+    }
+
+    /// Whether a socket of TCP is bound to a port, and neither listens nor is connected. A kernel before Linux 6.8 finds none.
+    #[must_use]
+    pub fn finds_idle(port: u16) -> bool {
+        /// `TCP_BOUND_INACTIVE`, in a set of states.
+        const IDLE: u32 = 1 << 13;
+        /// `INET_DIAG_REQ_BYTECODE`, and `INET_DIAG_BC_S_EQ`.
+        const FILTER: u16 = 1;
+        const HAS_PORT: u8 = 11;
+        [AddressFamily::INET, AddressFamily::INET6].into_iter().any(|family| {
+            let mut request =
+                Request::with_flags(BY_FAMILY, libc::NLM_F_REQUEST | libc::NLM_F_DUMP);
+            let head = [family.as_raw().to_ne_bytes()[0], TCP, 0, 0];
+            request.message.extend([&head[..], &IDLE.to_ne_bytes(), &[0; 48]].concat());
+            // The one comparison jumps to the end, or beyond it, which leaves a socket out.
+            let [length, kind, beyond, port] = [12, FILTER, 12, port].map(u16::to_ne_bytes);
+            request.message.extend([length, kind, [HAS_PORT, 8], beyond, [0; 2], port].concat());
+            // Of its own: the rest of a list stays in it.
+            let answer = SocketDiag::open().ok().and_then(|diag| request.ask(&diag.0).ok());
+            answer.is_some_and(|answer| answer.get(4..6) == Some(&BY_FAMILY.to_ne_bytes()))
+        })
     }
 }
 

@@ -12,6 +12,8 @@ use std::os::fd::{AsFd, OwnedFd};
 
 /// Bytes of the greatest address that matters here (`struct sockaddr_in6`).
 const ADDRESS_BYTES_MAX: usize = 28;
+/// Ports below need a capability (ip(7)).
+const FIRST_PLAIN_PORT: u16 = 1024;
 
 /// Answers a call if it is about ports, else gives it back.
 pub(super) fn handle(
@@ -112,7 +114,9 @@ const PORT_AT: std::ops::Range<usize> = 2..4;
 async fn bound(names: &Names, socket: &OwnedFd) {
     let own = rustix::net::getsockname(socket).ok();
     let Some(address) = own.and_then(|own| SocketAddr::try_from(own).ok()) else { return };
-    if matches!(kind_of(socket), Ok(Some(Kind::Stream)))
+    // Whoever may have such a port has got it by `OP_BIND`.
+    if address.port() >= FIRST_PLAIN_PORT
+        && matches!(kind_of(socket), Ok(Some(Kind::Stream)))
         && let Err(error) = names.hold(address).await
     {
         tracing::warn!(%address, %error, "other nodes do not know of a listener");
@@ -194,7 +198,8 @@ fn parse(bytes: &[u8]) -> Option<SocketAddr> {
     let family = u16::from_ne_bytes(*bytes.first_chunk()?);
     let port = u16::from_be_bytes(*bytes.get(2..)?.first_chunk()?);
     match AddressFamily::from_raw(family) {
-        AddressFamily::INET => {
+        // The kernel takes either, for old programs.
+        AddressFamily::INET | AddressFamily::UNSPEC => {
             let octets: [u8; 4] = *bytes.get(4..)?.first_chunk()?;
             Some((Ipv4Addr::from(octets), port).into())
         }

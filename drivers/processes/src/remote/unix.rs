@@ -27,6 +27,7 @@ use dunix_guest_abi::doorbell::{
     CONNECT_AT_ONCE, CONNECT_WITH_CREDENTIALS, CONNECTED_ITSELF, RemoteCall,
 };
 use dunix_ids::{Ino, NodeId};
+use dunix_linux::socket_options::is_of_another_network;
 use dunix_linux::stand_in::connect_as_process;
 use dunix_linux::{Errno, Result, messages, place};
 use dunix_transport::{Mesh, PATIENCE};
@@ -155,6 +156,7 @@ impl Node {
     pub(super) async fn note_autobound(self: &Arc<Node>, socket: &OwnedFd) {
         let own = getsockname(socket).ok().and_then(|own| SocketAddrUnix::try_from(own).ok());
         let name = own.as_ref().and_then(SocketAddrUnix::abstract_name).map(<[u8]>::to_vec);
+        let name = name.filter(|_| !is_of_another_network(socket.as_fd()));
         let (Some(name), Ok(kind)) = (name, sockopt::socket_type(socket)) else { return };
         let name = SharedName::Abstract { kind: kind.as_raw(), name };
         let _ = self.claim(name.clone()).await;
@@ -357,8 +359,9 @@ fn claimed_by(call: &DoorbellCall) -> Result<Option<SharedName>> {
     }
     let mut address = vec![0; bytes];
     call.memory().read(call.arg(2), &mut address)?;
-    let kind = sockopt::socket_type(call.take_fd(call.int_arg(1))?)?;
-    Ok(abstract_name(kind, &address))
+    let socket = call.take_fd(call.int_arg(1))?;
+    let name = abstract_name(sockopt::socket_type(&socket)?, &address);
+    Ok(name.filter(|_| !is_of_another_network(socket.as_fd())))
 }
 
 /// The name of a socket of the tree.
@@ -394,8 +397,16 @@ impl Named {
     }
 }
 
+fn own_network() -> Result<Vec<u8>> {
+    Ok(rustix::fs::readlink("/proc/self/ns/net", Vec::new())?.into_bytes())
+}
+
 fn named(node: &Node, host_tid: u32, name: Named) -> Result<(SharedName, User)> {
     let name = match name {
+        // Each namespace of networks has its own (network_namespaces(7)).
+        Named::Abstract(_) if host::link(host_tid, "ns/net")? != own_network()? => {
+            return Err(Errno::CONNREFUSED);
+        }
         Named::Abstract(name) => name,
         Named::File(handle) => {
             let name = socket_of(&handle)?;

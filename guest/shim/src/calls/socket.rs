@@ -25,6 +25,7 @@ use dunix_shim_core::socket::{
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr};
 
+const AF_UNSPEC: u8 = 0;
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 /// Control messages that the shim looks through; a longer rest passes unchanged.
@@ -99,7 +100,8 @@ fn own_port(at: GuestAddr, bytes: u64) -> Option<u16> {
     }
     let is_own_short = |host: &[u8]| host[0] == 127 || host == [0; 4];
     let is_own = match address[0] {
-        AF_INET => is_own_short(&address[4..8]),
+        // bind(2) takes either, for old programs.
+        AF_INET | AF_UNSPEC => is_own_short(&address[4..8]),
         AF_INET6 => {
             let host = &address[8..24];
             let is_low = host[..15] == [0; 15] && host[15] <= 1;
@@ -239,7 +241,7 @@ fn bind_at_home(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
 }
 
 fn connect(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {
-    own_port(GuestAddr(args[1]), args[2])?;
+    own_port(GuestAddr(args[1]), args[2]).filter(|port| *port != 0)?;
     let parks = park::count();
     if let Err(answer) = ask(thread, context, OP_CONNECT, args) {
         return Some(answer);
