@@ -113,6 +113,16 @@ pub fn set(socket: BorrowedFd<'_>, (level, name, value): &Setting) -> Result<()>
     check(unsafe { libc::setsockopt(raw, *level, *name, at, bytes) }.into()).map(drop)
 }
 
+/// Lets nobody send descriptors to a socket of unix(7), or to those that it accepts. Before Linux 6.16 it does nothing.
+pub fn refuse_descriptors(socket: BorrowedFd<'_>) {
+    const SO_PASSRIGHTS: i32 = 83;
+    let off = 0_i32;
+    // SAFETY: the kernel reads the value, of the length given.
+    unsafe {
+        libc::setsockopt(socket.as_raw_fd(), SOL_SOCKET, SO_PASSRIGHTS, (&raw const off).cast(), 4);
+    }
+}
+
 /// Whether a socket was made in another network namespace than this process's. Before Linux 5.14 that is not known: it is not.
 #[must_use]
 pub fn is_of_another_network(socket: BorrowedFd<'_>) -> bool {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The longest path of a [`ProcQuestion`], in bytes.
 pub const PROC_PATH_BYTES_MAX: usize = 64;
-/// The longest text of a file; what is beyond is cut.
+/// Most bytes of a text in one answer; who gets so many of a process's [asks on](ProcQuestion::from).
 pub const PROC_TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// Asks the node of a process for one of its files.
@@ -20,11 +20,15 @@ pub struct ProcQuestion {
     pub path: Vec<u8>,
     /// Whether the contents are wanted; else only whose it is.
     pub contents: bool,
+    /// From which byte on.
+    pub from: u64,
 }
 
 /// One file about a process.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ProcFile {
+    /// The process that it is about, or about one of whose threads.
+    pub process: Pid,
     /// Its owner and group, as guests see them.
     pub uid: u32,
     /// As `uid`.

@@ -20,6 +20,8 @@ use tokio::sync::broadcast::{self, error::RecvError};
 
 /// Most arguments of a process in a list.
 const ARGUMENTS_MAX: usize = 64;
+/// And most bytes of them together: so a frame holds the longest list.
+const ARGUMENT_BYTES_MAX: usize = 3 << 10;
 
 /// This node, for [`Overview`](super::overview::Overview).
 pub(super) struct ThisNode {
@@ -60,6 +62,11 @@ impl ThisNode {
     fn info(&self, summary: ProcessSummary) -> ProcessInfo {
         let mut args = summary.arguments;
         args.truncate(ARGUMENTS_MAX);
+        let mut room = ARGUMENT_BYTES_MAX;
+        for argument in &mut args {
+            argument.truncate(argument.floor_char_boundary(room));
+            room -= argument.len();
+        }
         ProcessInfo {
             pid: summary.pid,
             ppid: Pid::new(summary.ppid).unwrap_or(Pid::INIT),

@@ -317,7 +317,10 @@ impl Handler for Overview {
 
 /// Hands local events on.
 async fn forward(mut events: Events, sender: mpsc::Sender<Event>) {
-    while let Some(event) = events.next().await {
+    while let Some(event) = tokio::select! {
+        event = events.next() => event,
+        () = sender.closed() => None,
+    } {
         if sender.send(event).await.is_err() {
             return;
         }
@@ -326,7 +329,10 @@ async fn forward(mut events: Events, sender: mpsc::Sender<Event>) {
 
 /// At the asked node: sends events until the subscriber leaves.
 async fn send(mut events: Events, mut stream: StreamSender) {
-    while let Some(event) = events.next().await {
+    while let Some(event) = tokio::select! {
+        event = events.next() => event,
+        _ = stream.closed() => None,
+    } {
         let body = dunix_wire::encode(&event);
         let Ok(length) = u32::try_from(body.len()) else { continue };
         if body.len() > EVENT_BYTES_MAX {

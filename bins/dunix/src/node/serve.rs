@@ -365,6 +365,8 @@ fn listen_inside(guests: &OwnedFd, root: u32) -> std::io::Result<UnixListener> {
         let listener = UnixListener::bind(discovery::INSIDE)?;
         fs::set_permissions(discovery::INSIDE, Permissions::from_mode(0o666))?;
         listener.set_nonblocking(true)?;
+        // Their last close would be this daemon's, and could take as long as their sender likes.
+        dunix_linux::socket_options::refuse_descriptors(listener.as_fd());
         Ok(listener)
     })
 }

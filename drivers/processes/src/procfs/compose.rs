@@ -12,7 +12,7 @@ use dunix_proc_table::HostTarget;
 use dunix_wire::processes::procfs::{PROC_PATH_BYTES_MAX, PROC_TEXT_BYTES_MAX};
 use dunix_wire::processes::{ProcFile, ProcQuestion, ProcessSummary, RunState, Rusage};
 use std::fmt::Write;
-use std::io::Read;
+use std::io::{Read, Seek, SeekFrom};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
@@ -97,6 +97,7 @@ impl About {
         let state =
             if self.process.state == RunState::Zombie { "Z (zombie)" } else { "S (sleeping)" };
         let (name, uid) = (&self.process.comm, self.process.uid + self.ids_base);
+        let name = name.replace('\\', "\\\\").replace('\n', "\\n");
         format!(
             "Name:\t{name}\nState:\t{state}\nTgid:\t0\nNgid:\t0\nPid:\t0\nPPid:\t0\nTracerPid:\t0\n\
              Uid:\t{uid}\t{uid}\t{uid}\t{uid}\nGid:\t{uid}\t{uid}\t{uid}\t{uid}\nFDSize:\t0\nGroups:\t \n\
@@ -116,7 +117,8 @@ impl Node {
             return Err(Errno::NOENT);
         }
         let terminal = if question.contents && question.path == b"stat" {
-            self.terminal_of(question.id).await
+            let pid = self.look(|state| state.table.process_of(question.id));
+            self.terminal_of(pid.unwrap_or(question.id)).await
         } else {
             None
         };
@@ -166,10 +168,14 @@ impl Node {
             return self.compose_init(question);
         }
         let pid = self.look(|state| state.table.process_of(id)).ok_or(Errno::SRCH)?;
-        let about = self.about(id, pid, terminal)?;
+        let mut about = self.about(id, pid, terminal)?;
+        if question.as_thread && id != pid {
+            // What the process has used at earlier nodes counts as its first thread's.
+            about.used.0 = Rusage::default();
+        }
         let without_host = || {
             let uid = about.process.uid;
-            Ok(ProcFile { uid, gid: uid, mode: 0, contents: bare(&about, question)? })
+            Ok(ProcFile { process: pid, uid, gid: uid, mode: 0, contents: bare(&about, question)? })
         };
         let is_ending = self.look(|state| state.locals.get(&pid).is_some_and(|it| it.is_ending));
         let Some(host) = about.process.host_pid.filter(|_| !is_ending) else {
@@ -186,10 +192,13 @@ impl Node {
         let owner = owner_of(&folder, &question.path);
         let guest = |id: u32| id.saturating_sub(self.ids_base);
         let contents = if question.contents && owner.is_ok() {
-            self.contents(&about, host, &folder, &question.path)
+            self.contents(&about, host, &folder, question)
         } else {
             Ok(Vec::new())
         };
+        // It may have got privileges meanwhile, or given them up.
+        let is_roots = owner.as_ref().is_ok_and(|owner| guest(owner.uid()) == 0);
+        let owner = if is_roots { owner } else { owner.and(owner_of(&folder, &question.path)) };
         let is_reaped = (owner.is_err() || contents.is_err())
             && !std::fs::exists(format!("/proc/{host}")).unwrap_or(true);
         // It may have left while it was read, and its number at the host have become another's.
@@ -202,7 +211,7 @@ impl Node {
         }
         let (owner, contents) = (owner?, contents?);
         let (uid, gid) = (guest(owner.uid()), guest(owner.gid()));
-        Ok(ProcFile { uid, gid, mode: owner.mode() & 0o777, contents })
+        Ok(ProcFile { process: pid, uid, gid, mode: owner.mode() & 0o777, contents })
     }
 
     fn contents(
@@ -210,10 +219,11 @@ impl Node {
         about: &About,
         host: u32,
         folder: &str,
-        path: &[u8],
+        question: &ProcQuestion,
     ) -> Result<Vec<u8>, Errno> {
         let pid = about.process.pid;
-        let name = std::str::from_utf8(path).map_err(|_| Errno::NOENT)?;
+        let name = std::str::from_utf8(&question.path).map_err(|_| Errno::NOENT)?;
+        let read = |path: &str| read(path, question.from);
         match name {
             "stat" | "status" => {
                 let names = Names { ids_base: self.ids_base, ..about.names() };
@@ -319,7 +329,7 @@ impl Node {
             b"task" => listed(std::iter::once("1".to_owned())),
             _ => bare(&about, question)?,
         };
-        Ok(ProcFile { uid: 0, gid: 0, mode: 0, contents })
+        Ok(ProcFile { process: Pid::INIT, uid: 0, gid: 0, mode: 0, contents })
     }
 }
 
@@ -339,9 +349,9 @@ fn show_running(name: &str, text: &mut Vec<u8>) {
 fn owner_of(folder: &str, path: &[u8]) -> Result<std::fs::Metadata, Errno> {
     let file = std::str::from_utf8(path).map_err(|_| Errno::NOENT)?;
     let file = if file.starts_with(DESCRIBED) { "fd" } else { file };
-    // The host lacks files that are composed here.
+    // The host lacks files that are composed here. Their folder would be the user's in any case.
     std::fs::symlink_metadata(format!("{folder}/{file}"))
-        .or_else(|_| std::fs::metadata(folder))
+        .or_else(|_| std::fs::metadata(format!("{folder}/stat")))
         .map_err(|_| Errno::SRCH)
 }
 
@@ -374,14 +384,11 @@ fn rewritten(name: &str, text: &[u8], names: &Names<'_>) -> Result<Vec<u8>, Errn
     Ok(out)
 }
 
-fn read(path: &str) -> Result<Vec<u8>, Errno> {
+fn read(path: &str, from: u64) -> Result<Vec<u8>, Errno> {
     let mut text = Vec::new();
     let failed = |error: std::io::Error| Errno::from_io_error(&error).unwrap_or(Errno::IO);
-    let file = std::fs::File::open(path).map_err(|error| match failed(error) {
-        // The kernel is built without this file, or the process is gone, which shows afterwards.
-        Errno::NOENT => Errno::NOENT,
-        errno => errno,
-    })?;
+    let mut file = std::fs::File::open(path).map_err(failed)?;
+    file.seek(SeekFrom::Start(from)).map_err(failed)?;
     file.take(PROC_TEXT_BYTES_MAX as u64).read_to_end(&mut text).map_err(failed)?;
     Ok(text)
 }

@@ -50,7 +50,7 @@ impl Node {
             return Ok(Vec::new());
         }
         let path = format!("{DESCRIBED}/{number}").into_bytes();
-        let question = ProcQuestion { id, as_thread: false, path, contents: true };
+        let question = ProcQuestion { id, as_thread: false, path, contents: true, from: 0 };
         let (file, _) = self.ask_file(&question, None).await?;
         let [user, _] = self.rights_of(call.caller()?.host_tid, self.ids_base)?.fs_ids;
         let is_whole = file.contents.len() > STATUS_BYTES;

@@ -183,6 +183,11 @@ impl Place {
         }
     }
 
+    /// Whether it is its owner's alone to read.
+    pub(super) fn is_private(self) -> bool {
+        self.mode().1 & 0o4 == 0
+    }
+
     /// Its path below the folder of its process or thread.
     pub(super) fn path(self) -> Vec<u8> {
         match self.what {

@@ -10,16 +10,21 @@ use dunix_fuse::{Errno, FileReply, FileRequest, Reply, Volume};
 use dunix_guest_abi::doorbell::PROC_LISTS;
 use dunix_ids::{Ino, NodeId, Pid};
 use dunix_wire::files::{Attr, Dirent, Lease, Name, Statfs, Time};
+use dunix_wire::processes::procfs::PROC_TEXT_BYTES_MAX;
 use dunix_wire::processes::{ProcFile, ProcQuestion};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
 
-/// Most files that are open at a time; beyond it opening one is ENFILE.
+/// Most files that are open at a time; beyond it opening one is ENFILE. Root has as much again, of this and of the next.
 const OPEN_MAX: usize = 4096;
 /// Most bytes of their texts together; beyond it opening one is ENFILE.
 const TEXT_BYTES_MAX: usize = 64 << 20;
+/// Most bytes of one text, which is cut there; and how many are put together at a time that need several answers.
+const LONG_BYTES_MAX: usize = 16 << 20;
+const LONG_TEXTS_MAX: usize = 2;
 /// For how long it is believed where a process is and whose, for files that everybody may read.
 const OWNER_LIFETIME: Duration = Duration::from_millis(500);
 /// Most processes of which that is known; beyond it all is forgotten.
@@ -33,6 +38,7 @@ struct Files {
     node: Arc<Node>,
     serial: AtomicU64,
     open: Mutex<Open>,
+    long_texts: Semaphore,
     owners: Mutex<BTreeMap<Pid, Owner>>,
 }
 
@@ -47,6 +53,8 @@ struct Open {
 struct Text {
     bytes: Arc<Vec<u8>>,
     opens: usize,
+    /// Who has opened it.
+    user: u32,
     /// Nobody has read from its beginning yet.
     is_fresh: bool,
 }
@@ -55,6 +63,7 @@ struct Text {
 struct Owner {
     at: Instant,
     node: NodeId,
+    process: Pid,
     uid: u32,
     gid: u32,
 }
@@ -67,6 +76,7 @@ impl ProcVolume {
             node,
             serial: AtomicU64::new(1),
             open: Mutex::default(),
+            long_texts: Semaphore::new(LONG_TEXTS_MAX),
             owners: Mutex::default(),
         }))
     }
@@ -114,6 +124,9 @@ impl Files {
                     return plain(FileReply::Absent { lease: false });
                 };
                 match self.attr(place, self.fresh_ino(place), false).await {
+                    Ok(_) if self.is_stranger(self::place(parent)?, place) => {
+                        plain(FileReply::Absent { lease: false })
+                    }
                     Ok(attr) => plain(FileReply::Entry(attr, Lease::default())),
                     Err(ESRCH | Errno::ENOENT) => plain(FileReply::Absent { lease: false }),
                     Err(errno) => Err(errno),
@@ -129,11 +142,11 @@ impl Files {
             FileRequest::Open { ino, .. } => {
                 let text = self.text_for(place(ino)?, user).await?;
                 let handle = self.fresh_serial();
-                lock(&self.open).open(handle, ino, text)?;
+                lock(&self.open).open(handle, ino, user, text)?;
                 plain(FileReply::Opened { handle, cached: false })
             }
             FileRequest::Read { ino, offset, size } => {
-                Ok((FileReply::Bytes, self.read(ino, offset, size, user).await?))
+                Ok((FileReply::Bytes, self.read(ino, offset, size).await?))
             }
             FileRequest::Readdir { ino, after, .. } => {
                 let mut entries = self.entries(place(ino)?, ino).await?;
@@ -157,21 +170,35 @@ impl Files {
         place.ino(self.fresh_serial())
     }
 
+    /// Whether a thread that has just been asked about is in the folder of another process.
+    fn is_stranger(&self, folder: Place, place: Place) -> bool {
+        let process_of = |id| self.owner(id).map(|owner| owner.process);
+        let own = process_of(folder.id).unwrap_or(folder.id);
+        place.what == What::Thread && process_of(place.id).is_some_and(|its| its != own)
+    }
+
     /// Asks for a file where its process is. What is known of the process is remembered.
     async fn ask(&self, place: Place, contents: bool) -> Result<ProcFile, Errno> {
+        self.ask_from(place, contents, 0).await
+    }
+
+    /// The same for what lies from this byte on.
+    async fn ask_from(&self, place: Place, contents: bool, from: u64) -> Result<ProcFile, Errno> {
         let near = self.owner(place.id).map(|owner| owner.node);
         let question = ProcQuestion {
             id: place.id,
             as_thread: place.is_of_thread(),
             path: place.path(),
             contents,
+            from,
         };
         let (file, node) = self.node.ask_file(&question, near).await.map_err(errno_of)?;
         let mut owners = lock(&self.owners);
         if owners.len() >= OWNERS_MAX {
             owners.clear();
         }
-        let owner = Owner { at: Instant::now(), node, uid: file.uid, gid: file.gid };
+        let owner =
+            Owner { at: Instant::now(), node, process: file.process, uid: file.uid, gid: file.gid };
         owners.insert(place.id, owner);
         Ok(file)
     }
@@ -229,18 +256,30 @@ impl Files {
         if let What::List(index) = place.what {
             return self.node.whole_list(PROC_LISTS[index]).await.map_err(errno_of);
         }
-        let file = self.ask(place, true).await?;
-        Ok(match &place.path()[..] {
-            _ if may_look_into(&file, user) => file.contents,
-            b"stat" => without_addresses(&file.contents),
-            b"wchan" => b"0".to_vec(),
-            _ => file.contents,
-        })
+        let (mut text, mut _turn) = (Vec::new(), None);
+        loop {
+            if text.len() == PROC_TEXT_BYTES_MAX {
+                _turn = self.long_texts.acquire().await.ok();
+            }
+            let part = self.ask_from(place, true, text.len() as u64).await?;
+            let is_last = part.contents.len() != PROC_TEXT_BYTES_MAX;
+            text.extend(match &place.path()[..] {
+                _ if may_look_into(&part, user) => part.contents,
+                b"stat" => without_addresses(&part.contents),
+                b"wchan" => b"0".to_vec(),
+                // The process has got privileges since the kernel let him open this.
+                _ if place.is_private() => return Ok(Vec::new()),
+                _ => part.contents,
+            });
+            if is_last || text.len() >= LONG_BYTES_MAX {
+                return Ok(text);
+            }
+        }
     }
 
-    async fn read(&self, ino: Ino, offset: u64, size: u32, user: u32) -> Result<Vec<u8>, Errno> {
-        let is_stale = offset == 0 && lock(&self.open).is_read_again(ino);
-        if is_stale {
+    async fn read(&self, ino: Ino, offset: u64, size: u32) -> Result<Vec<u8>, Errno> {
+        let opener = if offset == 0 { lock(&self.open).read_again(ino) } else { None };
+        if let Some(user) = opener {
             let text = self.text_for(place(ino)?, user).await?;
             lock(&self.open).renew(ino, text)?;
         }
@@ -332,15 +371,20 @@ fn without_addresses(stat: &[u8]) -> Vec<u8> {
 }
 
 impl Open {
-    fn open(&mut self, handle: u64, ino: Ino, text: Vec<u8>) -> Result<(), Errno> {
-        let is_full = self.handles.len() >= OPEN_MAX;
-        if is_full || self.bytes.saturating_add(text.len()) > TEXT_BYTES_MAX {
-            return Err(Errno::ENFILE);
-        }
+    fn open(&mut self, handle: u64, ino: Ino, user: u32, text: Vec<u8>) -> Result<(), Errno> {
+        self.check_room(user, 1, &text)?;
         let opens = self.texts.get(&ino).map_or(0, |text| text.opens) + 1;
-        self.put(ino, Text { bytes: Arc::new(text), opens, is_fresh: true });
+        self.put(ino, Text { bytes: Arc::new(text), opens, user, is_fresh: true });
         self.handles.insert(handle, ino);
         Ok(())
+    }
+
+    /// Root can still find out who keeps all others from opening a file.
+    fn check_room(&self, user: u32, opens: usize, text: &[u8]) -> Result<(), Errno> {
+        let shares = if user == 0 { 2 } else { 1 };
+        let has_room = self.handles.len() + opens <= shares * OPEN_MAX
+            && self.bytes + text.len() <= shares * TEXT_BYTES_MAX;
+        if has_room { Ok(()) } else { Err(Errno::ENFILE) }
     }
 
     fn put(&mut self, ino: Ino, text: Text) {
@@ -361,17 +405,16 @@ impl Open {
         }
     }
 
-    /// Whether a read from the beginning is not the first.
-    fn is_read_again(&mut self, ino: Ino) -> bool {
-        self.texts.get_mut(&ino).is_some_and(|text| !std::mem::replace(&mut text.is_fresh, false))
+    /// Who has opened a file, if this read from its beginning is not the first.
+    fn read_again(&mut self, ino: Ino) -> Option<u32> {
+        let text = self.texts.get_mut(&ino)?;
+        (!std::mem::replace(&mut text.is_fresh, false)).then_some(text.user)
     }
 
     fn renew(&mut self, ino: Ino, text: Vec<u8>) -> Result<(), Errno> {
-        let opens = self.texts.get(&ino).map(|text| text.opens).ok_or(Errno::EBADF)?;
-        if self.bytes.saturating_add(text.len()) > TEXT_BYTES_MAX {
-            return Err(Errno::ENFILE);
-        }
-        self.put(ino, Text { bytes: Arc::new(text), opens, is_fresh: false });
+        let &Text { opens, user, .. } = self.texts.get(&ino).ok_or(Errno::EBADF)?;
+        self.check_room(user, 0, &text)?;
+        self.put(ino, Text { bytes: Arc::new(text), opens, user, is_fresh: false });
         Ok(())
     }
 }
@@ -380,13 +423,15 @@ impl Open {
 mod tests {
     use super::*;
 
+    const USER: u32 = 1000;
+
     #[test]
     fn texts_go_with_their_last_open() {
         let mut open = Open::default();
         for handle in 1..=2 {
-            open.open(handle, Ino(7), vec![0; 10]).unwrap();
+            open.open(handle, Ino(7), USER, vec![0; 10]).unwrap();
         }
-        open.open(3, Ino(8), vec![0; 5]).unwrap();
+        open.open(3, Ino(8), USER, vec![0; 5]).unwrap();
         assert_eq!(open.bytes, 15);
         open.close(1);
         assert_eq!((open.bytes, open.texts.len()), (15, 2));
@@ -400,19 +445,18 @@ mod tests {
     #[test]
     fn texts_are_bounded() {
         let mut open = Open::default();
-        open.open(1, Ino(7), vec![0; TEXT_BYTES_MAX]).unwrap();
-        assert_eq!(open.open(2, Ino(8), vec![0]), Err(Errno::ENFILE));
+        open.open(1, Ino(7), USER, vec![0; TEXT_BYTES_MAX]).unwrap();
+        assert_eq!(open.open(2, Ino(8), USER, vec![0]), Err(Errno::ENFILE));
         assert_eq!(open.renew(Ino(7), vec![0]), Err(Errno::ENFILE));
+        assert_eq!(open.open(3, Ino(9), 0, vec![0]), Ok(()));
         open.close(1);
-        assert_eq!(open.open(2, Ino(8), vec![0]), Ok(()));
+        assert_eq!(open.open(2, Ino(8), USER, vec![0]), Ok(()));
     }
 
     #[test]
     fn only_a_second_read_from_the_beginning_asks_again() {
         let mut open = Open::default();
-        open.open(1, Ino(7), Vec::new()).unwrap();
-        assert!(!open.is_read_again(Ino(7)));
-        assert!(open.is_read_again(Ino(7)));
-        assert!(!open.is_read_again(Ino(8)));
+        open.open(1, Ino(7), USER, Vec::new()).unwrap();
+        assert_eq!([7, 7, 8].map(|ino| open.read_again(Ino(ino))), [None, Some(USER), None]);
     }
 }
