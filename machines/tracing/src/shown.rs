@@ -93,11 +93,14 @@ pub struct Shown {
 }
 
 impl Shown {
-    /// Whether a tracer's signal would be lost that goes to the kernel's stop: a call that the shim serves is shown at a stop of
-    /// another kind, which takes none.
+    /// Whether a tracer's signal would be lost that goes to the kernel's stop: a call that the shim serves, and the SIGSTOP of an
+    /// attachment, are shown at a stop of another kind, which takes none.
     #[must_use]
     pub const fn takes_no_signal(self) -> bool {
-        matches!((self.kind, self.view), (Kind::Enter | Kind::Exit { .. }, View::Caught))
+        matches!(
+            (self.kind, self.view),
+            (Kind::Enter | Kind::Exit { .. }, View::Caught) | (Kind::Attached, _)
+        )
     }
 
     /// The signal in the low byte and the event in the next, as a wait reports them.

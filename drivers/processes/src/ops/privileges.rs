@@ -97,7 +97,7 @@ impl Node {
         if found.stx_mnt_id != privileges.tree_mount
             || (mode & SET_IDS == 0 && capabilities.is_none())
             || attribute(exe, ACCESS_LIST)?.is_some()
-            || self.is_watched(caller)
+            || self.tracing.is_watched(caller.host_tid)
         {
             return Ok(None);
         }
@@ -105,12 +105,9 @@ impl Node {
         Ok(Some(PrivilegedShim(Arc::new(made))))
     }
 
-    /// A tracer who may not trace everybody keeps privileges away (execve(2)).
-    fn is_watched(&self, caller: Caller) -> bool {
-        let Some(tracer) = self.tracing.tracer_of(caller.pid) else { return false };
-        let host = self.look(|state| state.host_pid(tracer));
-        let status = host.and_then(|host| self.rights_of(host, self.ids_base).ok());
-        status.is_none_or(|status| status.capabilities & crate::host::TRACE_ANY == 0)
+    /// Whether the image of a host process is the shim that gives no privileges.
+    pub(crate) fn runs_plain_shim(&self, host_pid: u32) -> bool {
+        runs(host_pid, self.shim.as_fd()) == Ok(true)
     }
 
     fn copy_shim(
@@ -155,15 +152,17 @@ impl Node {
             // No other shim was ever made here.
             return Ok(());
         }
-        let wanted = match &ticket.shim {
-            Some(shim) => fstat(shim.as_fd())?,
-            None => fstat(&self.shim)?,
-        };
-        let runs = stat(format!("/proc/{}/exe", caller.host_pid))?;
-        let is_it = (runs.st_dev, runs.st_ino) == (wanted.st_dev, wanted.st_ino);
-        let is_free = ticket.shim.is_none() || !self.is_watched(caller);
+        let wanted = ticket.shim.as_ref().map_or(self.shim.as_fd(), |shim| shim.as_fd());
+        let is_it = runs(caller.host_pid, wanted)?;
+        let is_free = ticket.shim.is_none() || !self.tracing.is_watched(caller.host_tid);
         if is_it && is_free { Ok(()) } else { Err(Errno::PERM) }
     }
+}
+
+/// Whether a file is the image of a host process.
+fn runs(host_pid: u32, file: BorrowedFd<'_>) -> Result<bool> {
+    let (image, file) = (stat(format!("/proc/{host_pid}/exe"))?, fstat(file)?);
+    Ok((image.st_dev, image.st_ino) == (file.st_dev, file.st_ino))
 }
 
 /// An extended attribute; `None` if the file has none of this name, or one that no kernel would take.

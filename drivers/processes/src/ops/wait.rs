@@ -111,17 +111,15 @@ impl Node {
 
     /// What a tracer finds before it looks at its children.
     fn traced(&self, tracer: Pid, which: WaitFor, options: WaitOptions) -> Option<Report> {
-        let accepts = |report: &Report| {
+        let accepts = |state: &State, report: &Report| {
             let is_meant = match which {
                 WaitFor::Any => true,
                 WaitFor::Child(pid) => report.tid == pid,
-                WaitFor::Group(group) => {
-                    self.look(|state| state.table.group(report.process)) == Some(group)
-                }
+                WaitFor::Group(group) => state.table.group(report.process) == Some(group),
             };
             is_meant && (report.code == CLD_TRAPPED || options.exited)
         };
-        self.tracing.find(tracer, accepts, options.keep)
+        self.look(|state| self.tracing.find(tracer, |report| accepts(state, report), options.keep))
     }
 
     fn which(&self, call: &DoorbellCall, parent: Pid) -> Result<WaitFor> {

@@ -19,14 +19,14 @@ mod waiter;
 use crate::call::DoorbellCall;
 use crate::node::{Node, Pending, State, lock};
 use dunix_ids::Pid;
+use dunix_linux::Result;
 use dunix_linux::ptrace::Found;
-use dunix_linux::{Errno, Result};
 use dunix_proc_table::{HostTarget, WaitFor};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, OnceLock};
 
-/// Most threads of this node that are traced at a time; one more fails with `EAGAIN`.
+/// Most threads of this node that are traced at a time; to attach to one more fails with `EAGAIN`, and one that a tracee makes is let go.
 pub(crate) const TRACEES_MAX: usize = 1024;
 
 /// What the tracing thread hears.
@@ -45,6 +45,7 @@ pub(super) enum Message {
 #[derive(Default)]
 pub(crate) struct Tracing {
     sender: OnceLock<Sender<Message>>,
+    /// Locked within the node's state, never around it.
     shared: Mutex<Shared>,
 }
 
@@ -61,10 +62,19 @@ pub(crate) struct Report {
     pub(crate) status: i32,
 }
 
+/// Who traces a thread.
+#[derive(Clone, Copy, Debug)]
+struct Hold {
+    tracer: Pid,
+    /// Who asked for it might trace everybody at that time: what he is now does not count (ptrace(2)).
+    is_privileged: bool,
+}
+
 /// A thread that is traced.
 #[derive(Clone, Copy, Debug)]
 struct Traced {
     tracer: Pid,
+    is_privileged: bool,
     /// Thread and process, once the table knows them.
     name: Option<(Pid, Pid)>,
 }
@@ -170,6 +180,17 @@ impl Tracing {
         self.sender.get().is_some() && lock(&self.shared).traced.contains_key(&host)
     }
 
+    /// Whether a host thread is traced by somebody who may not trace everybody: that keeps privileges away (execve(2)).
+    pub(crate) fn is_watched(&self, host: u32) -> bool {
+        self.hold_on(host).is_some_and(|hold| !hold.is_privileged)
+    }
+
+    fn hold_on(&self, host: u32) -> Option<Hold> {
+        self.sender.get()?;
+        let Traced { tracer, is_privileged, .. } = *lock(&self.shared).traced.get(&host)?;
+        Some(Hold { tracer, is_privileged })
+    }
+
     /// What a wait of `tracer` finds, `accepts` decides for each; taken unless it is to be kept.
     pub(crate) fn find(
         &self,
@@ -206,14 +227,10 @@ impl Tracing {
         of_tracer.map(|(host, _)| *host).collect()
     }
 
-    fn insert(&self, host: u32, tracer: Pid, name: Option<(Pid, Pid)>) -> Result<()> {
+    fn insert(&self, host: u32, Hold { tracer, is_privileged }: Hold, name: Option<(Pid, Pid)>) {
         let mut shared = lock(&self.shared);
-        if shared.traced.len() >= TRACEES_MAX {
-            return Err(Errno::AGAIN);
-        }
         shared.tracers.insert(tracer);
-        shared.traced.insert(host, Traced { tracer, name });
-        Ok(())
+        shared.traced.insert(host, Traced { tracer, is_privileged, name });
     }
 
     fn set_name(&self, host: u32, name: (Pid, Pid)) {

@@ -2,6 +2,7 @@
 
 use super::thread::{Record, Tracer};
 use super::view::{self, Registers};
+use super::{Hold, TRACEES_MAX};
 use crate::call::{Caller, DoorbellCall};
 use dunix_guest_abi::signal::{SI_KERNEL, decode, encode};
 use dunix_ids::Pid;
@@ -125,8 +126,15 @@ impl Tracer {
         if self.tracees.contains_key(&host) {
             return Err(Errno::PERM);
         }
-        self.seize((caller.host_pid, host), parent, 0)?;
-        self.adopt_or_kill(host, parent, Tracee::new(false, 0)).map(|()| 0)
+        let hold = self.hold_of(parent, caller)?;
+        self.seize((caller.host_pid, host), hold, 0)?;
+        self.adopt_or_kill(host, hold, Tracee::new(false, 0)).map(|()| 0)
+    }
+
+    /// A hold that `caller` asks for.
+    fn hold_of(&self, tracer: Pid, caller: Caller) -> Result<Hold> {
+        let capabilities = self.node.rights_of(caller.host_tid, self.node.ids_base)?.capabilities;
+        Ok(Hold { tracer, is_privileged: capabilities & crate::host::TRACE_ANY != 0 })
     }
 
     fn attach(&mut self, call: &DoorbellCall, caller: Caller, is_seized: bool) -> Result<i64> {
@@ -140,14 +148,19 @@ impl Tracer {
         if process == caller.host_pid || self.tracees.contains_key(&host) {
             return Err(Errno::PERM);
         }
+        // Until it has rung, a child is only its parent's allegation.
+        self.name_of(host).ok_or(ON_ITS_WAY)?;
         self.check_permission(caller, process)?;
         let is_stopped = !is_seized && is_stopped(host);
-        self.seize((process, host), caller.pid, wanted)?;
+        let hold = self.hold_of(caller.pid, caller)?;
+        self.seize((process, host), hold, wanted)?;
         let mut view = Tracee::new(is_seized, wanted);
         if !is_seized {
             view.interrupt();
         }
-        self.adopt_or_kill(host, caller.pid, view)?;
+        self.adopt_or_kill(host, hold, view)?;
+        // It may have got privileges in between.
+        self.check_permission(caller, process).inspect_err(|_| self.let_go_soon(host))?;
         if !is_seized {
             ptrace::interrupt(host)?;
         }
@@ -158,11 +171,13 @@ impl Tracer {
     }
 
     /// Has the kernel trace a thread of a host process, unless that or the tracer stands still for a move.
-    fn seize(&self, (process, host): (u32, u32), tracer: Pid, options: u64) -> Result<()> {
-        let name = self.name_of(host);
+    fn seize(&self, (process, host): (u32, u32), hold: Hold, options: u64) -> Result<()> {
+        if self.tracees.len() >= TRACEES_MAX {
+            return Err(Errno::AGAIN);
+        }
         // First: a move that begins from now on is refused.
-        self.node.tracing.insert(host, tracer, name)?;
-        let tracers_host = self.node.look(|state| state.host_pid(tracer));
+        self.node.tracing.insert(host, hold, self.name_of(host));
+        let tracers_host = self.node.look(|state| state.host_pid(hold.tracer));
         let is_moving = |host_pid| self.node.halls.has(host_pid);
         let seized = match is_moving(process) || tracers_host.is_none_or(is_moving) {
             true => Err(ON_ITS_WAY),
@@ -193,7 +208,7 @@ impl Tracer {
             CONT => self.resume(host, Mode::Continue, data),
             SYSCALL => self.resume(host, Mode::Calls, data),
             SINGLESTEP => self.resume(host, Mode::Step, data),
-            DETACH => self.detach(host, shown, data),
+            DETACH => self.detach(host, data),
             LISTEN => self.listen(host, shown),
             SETOPTIONS | OLDSETOPTIONS => self.set_options(host, data),
             PEEKTEXT | PEEKDATA => {
@@ -332,7 +347,7 @@ impl Tracer {
                 return Ok(0);
             }
             let at = ptrace::registers(host)?[view::RIP];
-            let waits = self.points.is_some_and(|points| points.place(at) == Place::Gadget);
+            let waits = record.points.is_some_and(|points| points.place(at) == Place::Gadget);
             let is_at_call = matches!(shown.kind, Kind::Enter | Kind::Exit { .. });
             if is_at_call || !waits || !view::can_leave(host)? {
                 return Err(Errno::BUSY);
@@ -383,10 +398,8 @@ impl Tracer {
         Ok(0)
     }
 
-    fn detach(&mut self, host: u32, shown: Shown, signal: u64) -> Result<i64> {
+    fn detach(&mut self, host: u32, signal: u64) -> Result<i64> {
         let signal = u8::try_from(signal).ok().filter(|n| *n <= 64).ok_or(Errno::IO)?;
-        // What was made up for the tracer is no signal of the process's.
-        let signal = if shown.kind == Kind::Attached { 0 } else { signal };
         let (signal, later) = self.split(host, signal);
         let undelivered = self.tracees.get(&host).map_or(0, |record| record.view.undelivered());
         self.leave_call(host)?;

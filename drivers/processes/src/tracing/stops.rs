@@ -1,7 +1,7 @@
 //! The kernel's stops, as the machine takes them.
 
 use super::thread::Tracer;
-use super::{sites, view};
+use super::{TRACEES_MAX, sites, view};
 use dunix_guest_abi::layout;
 use dunix_guest_abi::signal::{ALWAYS_CAUGHT, MOVE_SIGNAL, decode, is_move};
 use dunix_guest_abi::slot::CALL_BYTES;
@@ -89,9 +89,10 @@ impl Tracer {
 
     fn classify(&mut self, host: u32, code: u32) -> Result<Stop> {
         let mut registers = ptrace::registers(host)?;
-        let points = match self.points {
+        let record = self.tracees.get_mut(&host).ok_or(Errno::SRCH)?;
+        let points = match record.points {
             Some(points) => points,
-            None => *self.points.insert(Points::read(host)?),
+            None => *record.points.insert(Points::read(host)?),
         };
         let (signal, event) = (u8::try_from(code & 0x7f).unwrap_or(0), code >> 8);
         if code == u32::from(SIGTRAP) | 0x80 {
@@ -109,6 +110,11 @@ impl Tracer {
                     self.take_over(host, before);
                 } else if let Some(record) = self.tracees.get_mut(&host) {
                     record.former = None;
+                }
+                // To the kernel this daemon is the tracer, from whom it keeps no privileges.
+                if self.node.tracing.is_watched(host) && !self.node.runs_plain_shim(host) {
+                    crate::launch::kill(host);
+                    return Err(Errno::PERM);
                 }
                 Ok(Stop::Executed)
             }
@@ -141,9 +147,11 @@ impl Tracer {
         let record = self.tracees.get_mut(&host).ok_or(Errno::SRCH)?;
         record.born = child;
         record.number = number;
-        let (tracer, view) = (record.tracer, record.view.child());
-        let is_wanted = event.option() & record.view.options != 0;
-        if self.adopt_or_kill(child, tracer, view).is_ok()
+        let (hold, view) =
+            (self.node.tracing.hold_on(host).ok_or(Errno::SRCH)?, record.view.child());
+        let is_wanted =
+            event.option() & record.view.options != 0 && self.tracees.len() < TRACEES_MAX;
+        if self.adopt_or_kill(child, hold, view).is_ok()
             && let Some(record) = self.tracees.get_mut(&child)
         {
             record.is_unwanted = !is_wanted;

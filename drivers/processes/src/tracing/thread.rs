@@ -1,7 +1,7 @@
 //! The thread that is the tracer to the host.
 
 use super::waiter::Waiter;
-use super::{Message, Report};
+use super::{Hold, Message, Report};
 use crate::call::DoorbellCall;
 use crate::node::Node;
 use dunix_guest_abi::signal::{SI_TKILL, encode};
@@ -25,7 +25,6 @@ pub(super) struct Tracer {
     pub(super) node: Arc<Node>,
     sender: Sender<Message>,
     pub(super) tracees: BTreeMap<u32, Record>,
-    pub(super) points: Option<super::stops::Points>,
 }
 
 /// A tracee, by its number at the host.
@@ -38,6 +37,8 @@ pub(super) struct Record {
     /// It is the tracer's own child, whose end is the table's to tell.
     is_child: bool,
     pub(super) view: Tracee,
+    /// As it has them itself: a guest may have changed its own.
+    pub(super) points: Option<super::stops::Points>,
     /// The call that it was last seen to make.
     pub(super) number: u64,
     /// The child that it made last.
@@ -71,33 +72,33 @@ pub(super) fn start(
 }
 
 fn run(node: &Weak<Node>, sender: &Sender<Message>, messages: &Receiver<Message>) {
-    let (mut tracees, mut points) = (BTreeMap::new(), None);
+    let mut tracees = BTreeMap::new();
     while let Ok(message) = messages.recv() {
         // The node does not outlive its other threads because of this one.
         let Some(node) = node.upgrade() else { return };
-        let mut tracer = Tracer { node, sender: sender.clone(), tracees, points };
+        let mut tracer = Tracer { node, sender: sender.clone(), tracees };
         match message {
             Message::Request(call) => tracer.request(call),
             Message::Changed(host, found) => tracer.changed(host, found),
             Message::TracerGone(pid) => tracer.tracer_gone(pid),
             Message::Named => tracer.named(),
         }
-        Tracer { tracees, points, .. } = tracer;
+        tracees = tracer.tracees;
     }
 }
 
 impl Tracer {
     /// Takes a host thread under its wing; the kernel traces it already, so it would wait in its next stop for ever if that fails.
-    pub(super) fn adopt_or_kill(&mut self, host: u32, tracer: Pid, view: Tracee) -> Result<()> {
-        self.adopt(host, tracer, view).inspect_err(|errno| {
+    pub(super) fn adopt_or_kill(&mut self, host: u32, hold: Hold, view: Tracee) -> Result<()> {
+        self.adopt(host, hold, view).inspect_err(|errno| {
             tracing::warn!(host, %errno, "a tracee cannot be waited for, and is killed");
             crate::launch::kill(host);
         })
     }
 
-    fn adopt(&mut self, host: u32, tracer: Pid, view: Tracee) -> Result<()> {
-        let name = self.name_of(host);
-        self.node.tracing.insert(host, tracer, name)?;
+    fn adopt(&mut self, host: u32, hold: Hold, view: Tracee) -> Result<()> {
+        let (tracer, name) = (hold.tracer, self.name_of(host));
+        self.node.tracing.insert(host, hold, name);
         let waiter = Waiter::start(host, self.sender.clone());
         let waiter = waiter.inspect_err(|_| self.node.tracing.remove(host))?;
         let record = Record {
@@ -106,6 +107,7 @@ impl Tracer {
             unnamed: None,
             is_child: self.is_child(name, tracer),
             view,
+            points: None,
             number: 0,
             born: 0,
             former: None,
@@ -282,12 +284,22 @@ impl Tracer {
         }
     }
 
+    /// The same for one that runs, at its next stop.
+    pub(super) fn let_go_soon(&mut self, host: u32) {
+        if let Some(record) = self.tracees.get_mut(&host) {
+            record.is_unwanted = true;
+            // One that has ended needs no stop.
+            let _ = ptrace::interrupt(host);
+        }
+    }
+
     /// After an exec by another than the first thread, whose numbers that one has now. The first has gone without a word.
     pub(super) fn take_over(&mut self, host: u32, before: u32) {
         let Some(old) = self.tracees.get(&before) else { return };
+        let Some(hold) = self.node.tracing.hold_on(before) else { return };
         let (name, is_unwanted) = (old.name, old.is_unwanted);
         // First, so that a wait in between finds a tracee.
-        if self.adopt_or_kill(host, old.tracer, old.view.clone()).is_ok()
+        if self.adopt_or_kill(host, hold, old.view.clone()).is_ok()
             && let Some(record) = self.tracees.get_mut(&host)
         {
             (record.former, record.is_unwanted) = (name.map(|(tid, _)| tid), is_unwanted);
@@ -322,10 +334,7 @@ impl Tracer {
                     let _ = self.leave_call(host);
                     self.let_go(host, signal);
                 }
-                None => {
-                    record.is_unwanted = true;
-                    let _ = ptrace::interrupt(host);
-                }
+                None => self.let_go_soon(host),
             }
         }
     }
