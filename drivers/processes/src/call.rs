@@ -116,6 +116,12 @@ impl DoorbellCall {
         self.node.upgrade().ok_or(Errno::SRCH)?.check_port(self.notification.tid, address)
     }
 
+    /// Whether the caller has a capability, given as its bit, among the guests.
+    pub(crate) fn has_capability(&self, bit: u64) -> bool {
+        let rights = self.node.upgrade().map(|node| node.rights_of(self.notification.tid, 0));
+        matches!(rights, Some(Ok(rights)) if rights.capabilities & bit != 0)
+    }
+
     /// Takes a duplicate of the caller's descriptor.
     pub fn take_fd(&self, number: RawFd) -> Result<OwnedFd> {
         crate::host::take_fd(self.caller()?.host_pid, number)
@@ -191,7 +197,13 @@ impl Drop for DoorbellCall {
 
 /// The host's errno for a table's.
 pub(crate) fn errno_of(errno: processes::Errno) -> Errno {
-    Errno::from_raw_os_error(i32::from(errno.0))
+    errno_by_number(errno.0.into())
+}
+
+/// The errno that a guest or a peer names; `EIO` if there is no such one.
+pub(crate) fn errno_by_number(number: u64) -> Errno {
+    let number = i32::try_from(number).ok().filter(|number| (1..4096).contains(number));
+    number.map_or(Errno::IO, Errno::from_raw_os_error)
 }
 
 /// The wire's errno for a host's.

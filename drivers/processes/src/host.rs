@@ -87,6 +87,8 @@ const MOVE_BIT: u64 = 1 << (dunix_guest_abi::signal::MOVE_SIGNAL - 1);
 const SIGNAL_ANY: u64 = 1 << 5;
 /// CAP_SYS_PTRACE in a set.
 pub(crate) const TRACE_ANY: u64 = 1 << 19;
+/// `CAP_SYS_ADMIN`, likewise.
+pub(crate) const ADMINISTER: u64 = 1 << 21;
 
 /// More bytes than a file of `/proc/PID` has here, `status` with 65,536 supplementary groups included.
 const TEXT_BYTES: u64 = 1 << 20;

@@ -10,7 +10,7 @@
 //! that changed them is given.
 
 use crate::Processes;
-use crate::call::DoorbellCall;
+use crate::call::{Caller, DoorbellCall};
 use crate::node::{Node, Pending, State};
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_HAS_TERMINAL, SLOT_TOSTOP, SLOT_TRACED};
 use dunix_guest_abi::doorbell::{DEAF_TO_TTIN, DEAF_TO_TTOU, changes_terminal};
@@ -49,8 +49,8 @@ pub struct Job {
     pub session: Pid,
     /// Its controlling terminal.
     pub terminal: Option<ObjectId>,
-    /// Its user is root.
-    pub is_root: bool,
+    /// It takes a terminal, and may take another session's (`CAP_SYS_ADMIN`).
+    pub may_steal: bool,
 }
 
 /// Reads the `DEAF_*` marks of a guest.
@@ -67,8 +67,8 @@ impl Deaf for CallerJob {
 
 impl From<CallerJob> for Job {
     fn from(job: CallerJob) -> Job {
-        let CallerJob { group, session, terminal, is_root, .. } = job;
-        Job { group, session, terminal, is_root }
+        let CallerJob { group, session, terminal, may_steal, .. } = job;
+        Job { group, session, terminal, may_steal }
     }
 }
 
@@ -264,16 +264,23 @@ impl Node {
 impl Node {
     /// Handles `OP_TERMINAL`: here, or at the terminal's home.
     pub(crate) fn handle_terminal(self: &Arc<Node>, call: DoorbellCall) {
-        let elsewhere = call.caller().ok().and_then(|caller| {
+        let known = call.caller().ok().and_then(|Caller { pid, .. }| {
             self.look(|state| {
-                let fd = state.locals.get(&caller.pid)?.remote.get(call.int_arg(1))?;
-                Some((caller.pid, fd.object, state.job_of(caller.pid)?.deaf(call.arg(4))))
+                let fd = state.locals.get(&pid)?.remote.get(call.int_arg(1));
+                Some((pid, fd.map(|fd| fd.object), state.job_of(pid)?.deaf(call.arg(4))))
             })
         });
-        let Some((pid, object, job)) = elsewhere.filter(|_| self.mesh.is_some()) else {
+        let Some((pid, object, job)) = known else { return call.refuse(Errno::SRCH) };
+        let request = u32::try_from(call.arg(2)).unwrap_or(0);
+        let home = object.map_or(self.id, |object| object.home);
+        // A home knows of its own terminals only.
+        if request == TIOCSCTTY && job.terminal.is_some_and(|own| own.home != home) {
+            return call.refuse(Errno::PERM);
+        }
+        let Some(object) = object.filter(|_| self.mesh.is_some()) else {
             return self.extension.handle_call(call);
         };
-        let request = u32::try_from(call.arg(2)).unwrap_or(0);
+        let job = CallerJob { may_steal: call.may_steal_terminal(), ..job };
         let arguments = CallArguments::Terminal { request, argument: call.int_arg(3) };
         let (node, answer) = (self.clone(), self.run_at_home((pid, job), object, arguments));
         self.runtime.spawn(async move {
@@ -317,6 +324,14 @@ impl Node {
     }
 }
 
+impl DoorbellCall {
+    /// Whether this is a `TIOCSCTTY` of a thread that may take another session's terminal (tty_ioctl(4)).
+    #[must_use]
+    pub fn may_steal_terminal(&self) -> bool {
+        self.arg(2) == u64::from(TIOCSCTTY) && self.has_capability(crate::host::ADMINISTER)
+    }
+}
+
 impl State {
     /// How a process stands, deaf to nothing.
     pub(crate) fn job_of(&self, pid: Pid) -> Option<CallerJob> {
@@ -324,7 +339,7 @@ impl State {
             group: self.table.group(pid)?,
             session: self.table.session(pid)?,
             terminal: self.table.terminal(pid),
-            is_root: self.table.summary(pid)?.uid == 0,
+            may_steal: false,
             deaf_to_ttin: false,
             deaf_to_ttou: false,
         })

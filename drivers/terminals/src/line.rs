@@ -36,13 +36,12 @@ impl Devpts {
     /// Tells which terminal a descriptor belongs to; `ENOTTY` if to none of this devpts.
     pub(crate) fn identify(&self, fd: BorrowedFd<'_>) -> Result<(TerminalId, Side), Errno> {
         let stat = fstat(fd)?;
-        if FileType::from_raw_mode(stat.st_mode) != FileType::CharacterDevice {
+        let is_device = FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice;
+        if !is_device || stat.st_dev != self.device {
             return Err(Errno::NOTTY);
         }
         match (major(stat.st_rdev), minor(stat.st_rdev)) {
-            (SLAVE_MAJOR, number) if stat.st_dev == self.device => {
-                Ok((TerminalId(number), Side::Slave))
-            }
+            (SLAVE_MAJOR, number) => Ok((TerminalId(number), Side::Slave)),
             MASTER => Ok((master_number(fd)?, Side::Master)),
             _ => Err(Errno::NOTTY),
         }

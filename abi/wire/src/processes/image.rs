@@ -223,8 +223,8 @@ pub struct CallerJob {
     pub group: Pid,
     pub session: Pid,
     pub terminal: Option<ObjectId>,
-    /// Its user is root.
-    pub is_root: bool,
+    /// It takes a terminal, and may take another session's (`CAP_SYS_ADMIN`).
+    pub may_steal: bool,
     /// It blocks or ignores SIGTTIN.
     pub deaf_to_ttin: bool,
     /// It blocks or ignores SIGTTOU.

@@ -145,7 +145,7 @@ impl Backend {
         let pipe = || pipe_with(PipeFlags::CLOEXEC).map_err(|errno| broke("a pipe", errno));
         let ((in_read, stdin), (stdout, out_write), (stderr, err_write)) =
             (pipe()?, pipe()?, pipe()?);
-        let ours = OwnEnds { stdin, stdout, stderr: Some(stderr), master: None };
+        let ours = OwnEnds { stdin, stdout, stderr: Some(stderr), terminal: None };
         Ok(Ends { theirs: [in_read, out_write, err_write], terminal: None, ours })
     }
 
@@ -155,13 +155,14 @@ impl Backend {
         let NewTerminal { master, slave, object } = opened.map_err(broke)?;
         let copy = |fd: &OwnedFd| fcntl_dupfd_cloexec(fd, 0).map_err(broke);
         let (stdin, resized) = (copy(&master)?, copy(&master)?);
-        let theirs = [copy(&slave)?, copy(&slave)?, slave];
-        let ours = OwnEnds { stdin, stdout: master, stderr: None, master: Some(resized) };
+        let theirs = [copy(&slave)?, copy(&slave)?, copy(&slave)?];
+        let terminal = Some(Terminal { master: resized, _slave: slave });
+        let ours = OwnEnds { stdin, stdout: master, stderr: None, terminal };
         Ok(Ends { theirs, terminal: Some(object), ours })
     }
 
     fn running(&self, handle: RunHandle, ours: OwnEnds) -> Running {
-        let OwnEnds { stdin, stdout, stderr, master } = ours;
+        let OwnEnds { stdin, stdout, stderr, terminal } = ours;
         let pid = handle.pid;
         let end = handle.end;
         Running {
@@ -172,7 +173,7 @@ impl Backend {
             stderr,
             control: Box::new(Control {
                 pid,
-                master,
+                terminal,
                 processes: self.processes.clone(),
                 runtime: tokio::runtime::Handle::current(),
             }),
@@ -197,8 +198,15 @@ struct OwnEnds {
     stdin: OwnedFd,
     stdout: OwnedFd,
     stderr: Option<OwnedFd>,
-    /// To set the terminal's size.
-    master: Option<OwnedFd>,
+    terminal: Option<Terminal>,
+}
+
+/// The terminal of a program, as long as that runs.
+struct Terminal {
+    /// To set its size.
+    master: OwnedFd,
+    /// Without one its output would end, though the program may open `/dev/tty` again.
+    _slave: OwnedFd,
 }
 
 /// How a process whose node died is reported.
@@ -245,8 +253,7 @@ fn explain(error: &RunError, program: &[u8], cwd: &[u8]) -> AdminError {
 
 struct Control {
     pid: Pid,
-    /// The terminal's user side, if there is a terminal.
-    master: Option<OwnedFd>,
+    terminal: Option<Terminal>,
     processes: Processes,
     runtime: tokio::runtime::Handle,
 }
@@ -261,7 +268,7 @@ impl RunControl for Control {
     }
 
     fn resize(&self, size: TerminalSize) {
-        if let Some(master) = &self.master {
+        if let Some(Terminal { master, .. }) = &self.terminal {
             // A terminal that is hung up has no size.
             let _ = tcsetwinsize(master, winsize(size));
         }

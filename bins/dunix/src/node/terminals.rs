@@ -97,7 +97,7 @@ impl NodeTerminals {
             Ok(fd) => fd,
             Err(_) => return call.conclude(Err(Errno::MFILE)),
         };
-        let (privileged, request, argument) = (call.job.is_root, call.request, call.argument);
+        let (privileged, request, argument) = (call.job.may_steal, call.request, call.argument);
         let ask = Ask { caller, privileged, fd, request, argument };
         self.ask(ask, move |result| call.conclude(result));
     }
@@ -148,7 +148,7 @@ impl NodeTerminals {
     fn caller(&self, call: &DoorbellCall) -> Result<(Caller, bool), Errno> {
         let pid = call.caller()?.pid;
         let job = self.jobs.processes.job(pid).ok_or(Errno::SRCH)?;
-        Ok((caller_of(pid, job), job.is_root))
+        Ok((caller_of(pid, job), call.may_steal_terminal()))
     }
 
     /// Makes a terminal for a program of `dunix run` with the given user of the fabric.

@@ -629,25 +629,33 @@ async fn read(
 ) -> Result<Done> {
     let waiting = Waiting::to_read(object, cancelled);
     let mut data = vec![0; (bytes as usize).min(CALL_BYTES_MAX)];
-    let got = if what == RemoteKind::Queue {
-        let attempt =
-            || object.in_turn(waiting.waits(), READABLE, |fd| rustix::io::read(fd, &mut data));
-        waiting.until_done(attempt).await?
-    } else {
-        let rule = Rule::of(object, what).filter(|_| waiting.waits());
-        let waiting = match rule {
-            Some(Rule::Within(span)) => waiting.within(span),
-            Some(Rule::AtLeast) => return read_in_kernel(object.clone(), data, cancelled).await,
-            None => waiting,
-        };
-        let own = object.nonblocking()?;
-        match waiting.until_done(|| rustix::io::read(own, &mut data)).await {
-            Err(Errno::AGAIN) if matches!(rule, Some(Rule::Within(_))) => 0,
-            other => other?,
-        }
+    let rule = Rule::of(object, what).filter(|_| waiting.waits());
+    let waiting = match rule {
+        Some(Rule::Within(span)) => waiting.within(span),
+        Some(Rule::AtLeast) => return read_in_kernel(object.clone(), data, cancelled).await,
+        None => waiting,
+    };
+    let turn = (what, waiting.waits(), READABLE);
+    let attempt = || at_once(object, turn, |fd| rustix::io::read(fd, &mut data));
+    let got = match waiting.until_done(attempt).await {
+        Err(Errno::AGAIN) if matches!(rule, Some(Rule::Within(_))) => 0,
+        other => other?,
     };
     data.truncate(got);
     Ok(CallOutcome { data, ..value(got) })
+}
+
+/// Makes a call so that it does not wait: by a description of its own, or else [in turn](Object::in_turn). Queues have none, nor has a terminal
+/// that is exclusive (`TIOCEXCL`).
+fn at_once(
+    object: &Object,
+    (what, waits, events): (RemoteKind, bool, u16),
+    mut call: impl FnMut(&OwnedFd) -> Result<usize>,
+) -> Result<usize> {
+    match (what != RemoteKind::Queue).then(|| object.nonblocking()) {
+        None | Some(Err(Errno::BUSY)) => object.in_turn(waits, events, call),
+        Some(own) => call(own?),
+    }
 }
 
 /// Lets the kernel wait.
@@ -684,15 +692,8 @@ async fn write(
     let mut written = 0;
     loop {
         let rest = data.get(written..).unwrap_or(&[]);
-        let result = if what == RemoteKind::Queue {
-            let attempt =
-                || object.in_turn(waiting.waits(), WRITABLE, |fd| rustix::io::write(fd, rest));
-            waiting.until_done(attempt).await
-        } else {
-            let own = object.nonblocking()?;
-            waiting.until_done(|| rustix::io::write(own, rest)).await
-        };
-        match result {
+        let turn = (what, waiting.waits(), WRITABLE);
+        match waiting.until_done(|| at_once(object, turn, |fd| rustix::io::write(fd, rest))).await {
             Ok(count) => written += count,
             Err(errno) if written == 0 => return Err(errno),
             Err(_) => break,
