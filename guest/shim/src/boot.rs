@@ -133,6 +133,9 @@ static STARTED: Room = Room(UnsafeCell::new(StartInfo {
     paths: [0; 2 * PATH_BYTES],
 }));
 
+/// This image has found no filter: it is the keeper's child.
+static IS_FIRST: core::sync::atomic::AtomicBool = core::sync::atomic::AtomicBool::new(false);
+
 /// Finds the daemon or decides that there is none (`None`).
 #[inline(never)]
 fn start() -> Option<&'static StartInfo> {
@@ -147,6 +150,7 @@ fn start() -> Option<&'static StartInfo> {
     ];
     let mut answer = doorbell::ring(OP_START, question);
     if answer == Err(Errno::ENOSYS) {
+        IS_FIRST.store(true, Ordering::Relaxed);
         let has_daemon = filter::has_boot_socket();
         let bell = if has_daemon { Bell::Notify } else { Bell::Solo };
         match filter::install(bell) {
@@ -222,7 +226,9 @@ fn asks_other_nodes(info: &StartInfo) -> bool {
 
 /// Gives back what the keeper has lent for the filters.
 fn give_back() {
-    if let Err(error) = filter::give_back() {
+    if IS_FIRST.load(Ordering::Relaxed)
+        && let Err(error) = filter::give_back()
+    {
         report::fatal("cannot give up a capability", "errno", u64::from(error.get()));
     }
 }

@@ -81,7 +81,7 @@ pub(crate) fn is_wide() -> bool {
 const ADMIN: u32 = 21;
 
 /// Gives up the right to install filters, if the keeper has lent it: as an ambient one, which no guest
-/// begins with.
+/// begins with, to the image that has installed the first filter.
 ///
 /// # Errors
 /// What capget(2) and capset(2) report.

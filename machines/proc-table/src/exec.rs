@@ -43,6 +43,9 @@ impl ProcTable {
         process.has_execed = true;
         process.comm = fork::cut_comm(comm);
         process.take_credentials(credentials);
+        if core::mem::replace(&mut process.exit_signal, crate::SIGCHLD) != crate::SIGCHLD {
+            self.tell_parent(pid, ChildChange::Ordinary);
+        }
         self.drop_threads(pid);
         self.finish();
         Ok(())

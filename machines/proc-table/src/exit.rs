@@ -191,6 +191,10 @@ impl ProcTable {
             }
             return;
         }
+        if change == ChildChange::Ordinary {
+            entry.exit_signal = crate::SIGCHLD;
+            return self.effects.push_back(Effect::Wake { pid: parent });
+        }
         if change == ChildChange::Doubtful {
             let is_news = entry.version < version && version != u64::MAX;
             if is_news && !wait::has_ended(entry) {
@@ -226,7 +230,7 @@ impl ProcTable {
             entry.node = node;
         }
         match change {
-            ChildChange::Doubtful | ChildChange::Buried => {}
+            ChildChange::Doubtful | ChildChange::Buried | ChildChange::Ordinary => {}
             ChildChange::Moved => {
                 if let Some(body) = self.parent_changed(parent) {
                     self.send_process(child, Some(node), body);

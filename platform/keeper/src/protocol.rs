@@ -159,9 +159,13 @@ impl OpenSpec {
     /// Whether what its path has led to is the file that is meant.
     #[must_use]
     pub fn is(&self, file: impl std::os::fd::AsFd) -> bool {
-        let Some(inode) = self.inode else { return true };
-        rustix::fs::fstat(file).is_ok_and(|found| {
-            found.st_ino == inode && self.device.is_none_or(|it| it == found.st_dev)
+        rustix::fs::fstat(file).is_ok_and(|found| match self.inode {
+            Some(inode) => found.st_ino == inode && self.device.is_none_or(|it| it == found.st_dev),
+            // Below a root of the guest's own anything may have such a name.
+            None if self.path.starts_with(b"/dev/") => {
+                !rustix::fs::FileType::from_raw_mode(found.st_mode).is_file()
+            }
+            None => true,
         })
     }
 }

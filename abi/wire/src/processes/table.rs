@@ -191,6 +191,8 @@ pub enum ChildChange {
         rusage: Rusage,
         uid: u32,
     },
+    /// It was made with another exit signal than SIGCHLD, and has that by an exec (execve(2)).
+    Ordinary,
 }
 
 /// What can be asked of a process anywhere.

@@ -54,7 +54,8 @@ impl Node {
             root: [self.root.as_slice(), root_below(&image.root)].concat(),
             cwd: image.cwd,
             cwd_inode: image.cwd_inode,
-            uids: [credentials.uid, credentials.euid, credentials.suid],
+            // As the exec leaves them.
+            uids: [credentials.uid, credentials.euid, credentials.euid],
             gids: [image.gid, image.egid, image.sgid],
             groups: Some(image.groups),
             forbidden: !image.bounding,

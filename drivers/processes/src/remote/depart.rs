@@ -217,7 +217,10 @@ impl Node {
             // What was read is the caller's only if he still waits.
             let is_waiting = call.is_pending();
             let status = Status::of(host_tid, self.ids_base)?;
-            image.signals_pending = status.signals_pending;
+            image.signals_pending = match status.signals_pending {
+                0 => 0,
+                pending => pending & !signals_of_timers(host_pid),
+            };
             image.record.credentials = status.credentials();
             image.record.used.add(&crate::host::usage_of(host_pid));
             let is_dying = status.signals_pending & SIGKILL_BIT != 0;
@@ -296,7 +299,7 @@ fn image_of(
     }
     let status = Status::of(host_tid, node.ids_base)?;
     // What an exec makes of these the other node would have to be told.
-    if request.securebits & !KEEP_CAPABILITIES != 0 || status.inheritable | status.ambient != 0 {
+    if request.securebits & !KEEP_CAPABILITIES != 0 || !has_plain_capabilities(&status) {
         return Err(NotGone::Unmovable(Unmovable::Capabilities));
     }
     if status.signals_pending & REAL_TIME_BITS != 0 {
@@ -337,6 +340,29 @@ fn image_of(
         is_pinned: false,
         reason: String::new(),
     })
+}
+
+/// Whether a thread has after an exec what one has that the keeper starts with its users and its bounding set.
+fn has_plain_capabilities(status: &Status) -> bool {
+    let ([uid, euid, _], [gid, egid, _]) = (status.uids, status.gids);
+    let is_plain = match (status.no_new_privs, euid) {
+        // Root gets no more than he has then.
+        (true, _) => uid != 0 && euid != 0 || status.bounding & !status.permitted == 0,
+        // Else the shim could not install its filter without `no_new_privs`.
+        (false, 0) => status.bounding & crate::host::ADMINISTER != 0,
+        (false, _) => (uid, gid) == (euid, egid),
+    };
+    is_plain && status.inheritable | status.ambient == 0
+}
+
+/// The signals of a process's timers (timer_create(2)), a bit each: an exec discards them.
+fn signals_of_timers(host_pid: u32) -> u64 {
+    let timers = crate::host::proc_text(host_pid, "timers").unwrap_or_default();
+    let bit_of = |line: &str| {
+        let number: u32 = line.strip_prefix("signal: ")?.split('/').next()?.parse().ok()?;
+        1_u64.checked_shl(number.checked_sub(1)?)
+    };
+    timers.lines().filter_map(bit_of).fold(0, |set, bit| set | bit)
 }
 
 /// The arguments and the environment of an exec by who may have a stack of so many bytes.
