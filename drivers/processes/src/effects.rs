@@ -4,13 +4,15 @@ use crate::call::errno_of;
 use crate::node::{Node, Pending, RootEnd};
 use dunix_guest_abi::signal::{POLL_MSG, SI_KERNEL, SI_TKILL, encode};
 use dunix_ids::{NodeId, Pid};
-use dunix_linux::signal::{Payload, queue_to_process, queue_to_thread};
-use dunix_proc_table::{Effect, HostTarget, Note, Token};
+use dunix_linux::signal::{Payload, queue_to_process, queue_to_thread, send_to_process};
+use dunix_proc_table::{Effect, HostTarget, Note, SIGCONT, Token};
 use dunix_wire::processes::{Answer, Errno, ProcMessage, ProcessesMessage, SignalInfo};
 use dunix_wire::{Topic, encode as encode_message};
 
 /// `POLLIN`, `POLLRDNORM` and `POLLMSG`.
 const BAND_OF_LEASES: u32 = 0x441;
+/// `si_code` of what kill(2) sends.
+const SI_USER: i32 = 0;
 
 impl Node {
     /// Does one thing; never blocks.
@@ -93,8 +95,17 @@ impl Node {
             return true;
         }
         let payload = &Payload { uid: payload.uid.saturating_add(self.ids_base), ..*payload };
+        if signal == SIGCONT {
+            self.warn_of_background(pid);
+        }
         let result = match target {
-            HostTarget::Process(host) => queue_to_process(host, i32::from(signal), payload),
+            HostTarget::Process(host) => match queue_to_process(host, i32::from(signal), payload) {
+                // kill(2) needs no room: the signal comes without its sender.
+                Err(dunix_linux::Errno::AGAIN) if payload.code == encode(SI_USER) => {
+                    send_to_process(host, i32::from(signal))
+                }
+                result => result,
+            },
             HostTarget::Thread { process, thread } => {
                 queue_to_thread(process, thread, i32::from(signal), payload)
             }
@@ -103,6 +114,16 @@ impl Node {
             tracing::debug!(node = %self.id, %pid, signal, %errno, "a signal was not delivered");
         }
         result != Err(dunix_linux::Errno::AGAIN)
+    }
+
+    /// Has the shim of a process that goes on in the background look at the reads that it was stopped in: the host would just make them anew.
+    fn warn_of_background(&self, pid: Pid) {
+        let host_pid = self.look(|state| state.host_pid(pid).filter(|_| state.is_background(pid)));
+        let Some(host_pid) = host_pid else { return };
+        for thread in crate::host::threads_of(host_pid) {
+            // One that has ended reads nothing.
+            let _ = crate::host::poke(host_pid, thread);
+        }
     }
 
     fn reply(&self, token: Token, result: Result<Answer, Errno>) {

@@ -225,9 +225,9 @@ impl Processes {
         host_pids.into_iter().any(|host_pid| moving::program_of(host_pid) == Some(ino.0))
     }
 
-    /// A thread of this host waits for an answer of another node, about files.
+    /// A thread of this host waits for an answer of another node, about files. Does not wait: that thread may be this daemon's, and have its state.
     pub fn has_asked(&self, host_tid: u32, of: NodeId) {
-        self.0.with(|state, _| {
+        self.0.if_free(|state| {
             if let Some(caller) = state.caller(host_tid) {
                 state.count_question(caller.pid, of);
             }

@@ -120,8 +120,8 @@ pub(crate) struct Node {
     pub(crate) shells: Mutex<Vec<Shell>>,
     /// Those that have the memory of a process that may come.
     pub(crate) laid: Mutex<BTreeMap<(MoveId, Pid), Laid>>,
-    /// Which call of [`Node::lay`] is to bring one, by a thing that only it has. Locked before `laid`.
-    pub(crate) laying: Mutex<BTreeMap<(MoveId, Pid), Arc<()>>>,
+    /// Which call of [`Node::lay`] is to bring one, by a number of its own. Locked before `laid`.
+    pub(crate) laying: Mutex<BTreeMap<(MoveId, Pid), u64>>,
     /// Memory that is copied here ahead of moves, by its source and number.
     pub(crate) precopies: Mutex<BTreeMap<(NodeId, u64), Arc<Made>>>,
     /// Memory of processes that come.
@@ -408,6 +408,13 @@ impl Node {
         };
         self.carry_out_effects();
         result
+    }
+
+    /// Notes what may as well be lost, unless somebody has the state. Not for changes of the table.
+    pub(crate) fn if_free(&self, note: impl FnOnce(&mut State)) {
+        if let Ok(mut state) = self.state.try_lock() {
+            note(&mut state);
+        }
     }
 
     /// Looks at the state without changing the table.

@@ -175,7 +175,7 @@ impl Server {
     }
 
     fn hear_call(&mut self, mut call: DoorbellCall) {
-        self.node.forget_silent_thread(call.host_tid());
+        let caller = self.node.identify(call.host_tid());
         if call.op() == OP_FORK_CHILD {
             if let Err(call) = self.node.try_fork_child(call) {
                 self.keep_unbound(call);
@@ -184,7 +184,7 @@ impl Server {
             }
             return;
         }
-        match self.node.look(|state| state.caller(call.host_tid())) {
+        match caller {
             Some(_) if self.node.awaits_name(&call) => self.keep_unbound(call),
             Some(caller) => {
                 call.set_caller(caller);

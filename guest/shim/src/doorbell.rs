@@ -97,7 +97,7 @@ pub(crate) fn ring_until_done(
             Err(Errno::EAGAIN) => match wait_event(thread, mask, seen) {
                 Wake::Event => {}
                 Wake::Signal => return Err(None),
-                Wake::Move => park::if_asked(thread),
+                Wake::Move => park::if_asked(thread, mask),
             },
             Err(error) => return Err(Some(error)),
             Ok(value) => return Ok(value),

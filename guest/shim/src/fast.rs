@@ -207,7 +207,7 @@ pub(crate) fn end(thread: &Thread, context: &mut Context) -> bool {
             context.rewind_call();
         }
     }
-    park::if_asked(thread);
+    park::if_asked(thread, context.mask);
     deliver::finish(thread, context);
     true
 }

@@ -14,20 +14,22 @@ use crate::process::has_daemon;
 use crate::report;
 use crate::script::{self, Role};
 use crate::thread::Thread;
-use core::sync::atomic::{AtomicU64, Ordering};
+use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::arena::SLOT_PARK;
 use dunix_guest_abi::doorbell::{OP_PARKED, OP_SCRIPT_DONE};
 use dunix_guest_abi::moving::{
     PARK_BOUND, PARK_GUARDED, PARK_MARKED, PARK_SHARES_MEMORY, PARK_STRICT, ParkRecord,
 };
 use dunix_guest_abi::settings;
+use dunix_shim_core::futex::FUTEX_WAIT;
 use dunix_shim_core::nr;
+use dunix_shim_core::signal::SigSet;
 
 /// Parks the thread if its process is asked to; comes back when it goes on, here or elsewhere.
 ///
 /// Called with all signals blocked and no lock held, on the thread's shim stack. Guest code may run
-/// next, or the call that the thread was about to issue.
-pub(crate) fn if_asked(thread: &Thread) {
+/// next, or the call that the thread was about to issue. `mask` is the guest's there; only that of [the first thread](FirstThread) counts.
+pub(crate) fn if_asked(thread: &Thread, mask: SigSet) {
     while is_asked(thread) {
         let tid = u64::from(thread.tid.get());
         if thread.is_vfork_child.get() {
@@ -40,6 +42,10 @@ pub(crate) fn if_asked(thread: &Thread) {
         }
         let record = describe(thread);
         let policy = Policy::own();
+        let is_first = thread.tid.get() == thread.process().pid();
+        if is_first {
+            FIRST.begin();
+        }
         cpu_time::note(thread);
         // SAFETY: the thread's own record; `parked` returns when the thread goes on.
         unsafe { switch::park(record, parked) };
@@ -47,6 +53,49 @@ pub(crate) fn if_asked(thread: &Thread) {
         policy.iter().for_each(Policy::set);
         spread::note_all(thread.process());
         PARKS.fetch_add(1, Ordering::Relaxed);
+        if is_first { FIRST.end(mask) } else { FIRST.give_way(thread) }
+    }
+}
+
+/// Linux gives the signals of a process to its first thread unless that blocks them, and programs count on it: a call of that thread ends by
+/// them. Here all threads block all while they are parked, so the others wait until the first has taken what has come meanwhile.
+struct FirstThread {
+    /// 1 or 0.
+    is_parked: AtomicU32,
+    /// The signals that it has found waiting then, and is about to take.
+    takes: AtomicU64,
+}
+
+static FIRST: FirstThread = FirstThread { is_parked: AtomicU32::new(0), takes: AtomicU64::new(0) };
+
+impl FirstThread {
+    /// How often and how long another thread waits: the first one may be held up, and a signal of the same number be another's own.
+    const TURNS_MAX: usize = 50;
+    const TURN: [u64; 2] = [0, 1_000_000];
+
+    fn begin(&self) {
+        self.is_parked.store(1, Ordering::Release);
+    }
+
+    fn end(&self, mask: SigSet) {
+        self.takes.store(host::pending().without(mask).for_kernel().0, Ordering::Relaxed);
+        self.is_parked.store(0, Ordering::Release);
+        host::futex_wake(&self.is_parked);
+    }
+
+    fn give_way(&self, thread: &Thread) {
+        for _ in 0..Self::TURNS_MAX {
+            let is_parked = self.is_parked.load(Ordering::Acquire);
+            let takes = SigSet(self.takes.load(Ordering::Relaxed));
+            if is_asked(thread) || is_parked == 0 && host::pending().within(takes) == SigSet::EMPTY
+            {
+                return;
+            }
+            let (word, span) = (self.is_parked.as_ptr() as u64, Self::TURN.as_ptr() as u64);
+            // SAFETY: waits on a word of the shim's.
+            let _ =
+                unsafe { host::call(nr::FUTEX, [word, FUTEX_WAIT, is_parked.into(), span, 0, 0]) };
+        }
     }
 }
 

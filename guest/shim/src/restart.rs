@@ -193,7 +193,7 @@ pub(crate) unsafe fn turn(
     // The signal may have come when it had nothing to end: none will come again. An exec that has begun is not moved.
     if !request.mask.has(MOVE_SIGNAL) {
         let parks = park::count();
-        park::if_asked(thread);
+        park::if_asked(thread, request.mask);
         if park::count() != parks {
             return None;
         }
@@ -211,7 +211,7 @@ pub(crate) unsafe fn turn(
     if !thread.poked.replace(false) {
         return Some(End { result: earlier.ends(thread, result), is_cut: false });
     }
-    park::if_asked(thread);
+    park::if_asked(thread, request.mask);
     match result {
         NOT_BEGUN => {}
         ANEW => *earlier = Earlier::Restartable,

@@ -276,9 +276,11 @@ impl ProcTable {
     ) -> Result<(), Errno> {
         let Some(process) = self.processes.get_mut(&pid) else { return Ok(()) };
         if process.is_on_its_way() && !process.has_at_once(pid, &request.sender) {
+            crate::kill::check_permission((pid, process), request)?;
             // Its record is packed already: a serial that it lacks must go after it, once.
             let has = process.serials.contains(&serial)
-                || process.held.iter().any(|it| it.serial() == Some(serial));
+                || process.held.iter().any(|it| it.serial() == Some(serial))
+                || process.has_enough_of(request.signal, None);
             if !has && process.held.len() < limits::HELD_MAX {
                 let held = Held::Group { pgid, serial, request: *request };
                 self.hold_or_strike(pid, held, request);

@@ -7,6 +7,7 @@ use crate::{
     limits,
     operation::Then,
     process::{Held, Process, Stops, take_serial},
+    rouse::SIGTTOU,
 };
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -260,6 +261,9 @@ impl ProcTable {
         operation: Option<ReturnTo>,
     ) -> Result<(), Errno> {
         let process = self.processes.get_mut(&pid).ok_or(Errno::SRCH)?;
+        if process.has_enough_of(request.signal, thread) {
+            return Ok(());
+        }
         let signals = process.held.iter().filter(|held| is_signal(held)).count();
         if signals >= limits::HELD_MAX {
             return Err(Errno::AGAIN);
@@ -318,7 +322,10 @@ impl ProcTable {
     }
 }
 
-fn check_permission((pid, process): (Pid, &Process), request: &SignalRequest) -> Result<(), Errno> {
+pub(crate) fn check_permission(
+    (pid, process): (Pid, &Process),
+    request: &SignalRequest,
+) -> Result<(), Errno> {
     if request.signal > SIGNAL_MAX {
         return Err(Errno::INVAL);
     }
@@ -335,9 +342,26 @@ fn check_permission((pid, process): (Pid, &Process), request: &SignalRequest) ->
 
 /// Whether a signal is refused where too many wait (sigqueue(3)); others lose what they carry at most.
 fn needs_room(request: &SignalRequest) -> bool {
-    /// The first real-time signal, as the kernel counts.
-    const SIGRTMIN: u8 = 32;
     request.signal >= SIGRTMIN && request.info != SignalInfo::User
+}
+
+/// The first real-time signal, as the kernel counts.
+const SIGRTMIN: u8 = 32;
+
+impl Process {
+    /// Whether a signal merges with one that is held, as standard ones do that wait (signal(7)): so a flood of them leaves room for others.
+    pub(crate) fn has_enough_of(&self, signal: u8, whom: Option<Pid>) -> bool {
+        let is_same = |held: &Held| match held {
+            Held::Body(ProcessBody::Signal { request, thread, .. }) => {
+                (request.signal, *thread) == (signal, whom)
+            }
+            Held::Group { request, .. } => (request.signal, None) == (signal, whom),
+            _ => false,
+        };
+        // Stops and continues take each other back.
+        let merges = signal < SIGRTMIN && !(SIGCONT..=SIGTTOU).contains(&signal);
+        merges && self.held.len() >= limits::HELD_MAX / 2 && self.held.iter().any(is_same)
+    }
 }
 
 fn is_signal(held: &Held) -> bool {

@@ -14,7 +14,7 @@ use dunix_ids::Pid;
 use dunix_wire::processes::RunState;
 
 /// The last of the signals of job control, which begin with SIGCONT.
-const SIGTTOU: u8 = 22;
+pub(crate) const SIGTTOU: u8 = 22;
 
 /// The stop that a process is in while its host process runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

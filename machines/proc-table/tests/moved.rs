@@ -239,3 +239,22 @@ fn a_signal_of_another_comes_after_what_was_held() {
     table.handle_message(NOW, NodeId(2), rest);
     assert_eq!(effects(&mut table), ["signal"]);
 }
+
+/// signal(7): standard signals that wait merge, so there is room for one of each.
+#[test]
+fn a_flood_of_one_signal_keeps_no_other_away() {
+    const SIGTERM: u8 = 15;
+    let mut source = table(2);
+    let pid = source.spawn_root(NOW, RootSpec::default()).expect("the first");
+    source.bind_host(NOW, pid, 100).expect("it starts");
+    source.begin_move(NOW, pid, NodeId(1), Rusage::default()).expect("it runs");
+    for signal in [SIGUSR1; 2000].into_iter().chain([SIGTERM]) {
+        source.kill_by_fabric(NOW, None, KillTarget::Process(pid), signal);
+    }
+    source.gave_up_move(NOW, pid);
+    let given = core::iter::from_fn(|| source.poll_effect()).filter_map(|effect| match effect {
+        Effect::Signal { signal, .. } => Some(signal),
+        _ => None,
+    });
+    assert_eq!(given.last(), Some(SIGTERM));
+}

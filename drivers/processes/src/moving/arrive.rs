@@ -341,7 +341,7 @@ impl Maker {
         // Threads begin with the rights of the first one, which therefore keeps the shell's for now if theirs differ.
         let are_alike = image.all_rights().count() == 1;
         if are_alike {
-            restore::rights(&mut batch, &image, &image.identity.rights, own);
+            restore::rights(&mut batch, &image.identity.rights, own);
         }
         let clock = clocks::read(batch.room(1, 16));
         let outcomes = self.run_batch(&hall, batch).await?;
@@ -365,6 +365,9 @@ impl Maker {
             }
         };
         let mut closing = Batch::default();
+        if are_alike {
+            restore::open_up(&mut closing, &image);
+        }
         restore::late_descriptors(&mut closing, hall.host_pid, &Late::after(&late, hall.host_pid));
         super::protections::set(&mut closing, &image);
         self.run_batch(&hall, closing).await?;
@@ -541,13 +544,15 @@ impl Maker {
         let all: Vec<_> = further.chain([(FIRST, hall.host_pid, firsts)]).collect();
         for (owner, host_tid, rights) in all {
             let mut batch = Batch::default();
-            restore::rights(&mut batch, &self.image, rights, own);
+            restore::rights(&mut batch, rights, own);
             for script in &batch.0 {
                 self.run(hall, owner, script).await?;
             }
             compare_capabilities(host_tid, rights)?;
         }
-        Ok(())
+        let mut batch = Batch::default();
+        restore::open_up(&mut batch, &self.image);
+        self.run_batch(hall, batch).await.map(drop)
     }
 
     /// Makes the further threads and lets all resume, the first one last: it makes the others. `own`: the capabilities of the shell, if

@@ -279,12 +279,12 @@ impl Node {
         whose: (MoveId, Pid),
         draft: DraftImage,
     ) -> impl Future<Output = Result<(), Refusal>> + use<> {
-        let (node, ours) = (self.clone(), Arc::new(()));
-        lock(&self.laying).insert(whose, ours.clone());
+        let (node, ours) = (self.clone(), self.with(|state, _| state.fresh_number()));
+        lock(&self.laying).insert(whose, ours);
         async move {
             let laid = node.lay_out(from, whose.0, draft).await;
             let mut laying = lock(&node.laying);
-            if !laying.get(&whose).is_some_and(|last| Arc::ptr_eq(last, &ours)) {
+            if laying.get(&whose) != Some(&ours) {
                 return Err(host(Errno::STALE, "keeping a draft"));
             }
             laying.remove(&whose);
@@ -323,9 +323,13 @@ impl Node {
         laid.await.unwrap_or(Err(Refusal::ShuttingDown))
     }
 
-    /// Keeps again what was taken, unless a new draft has come meanwhile.
+    /// Keeps again what was taken, unless a new draft has come meanwhile. Those of its companions are kept as long.
     pub(super) fn give_laid_back(self: &Arc<Node>, whose: (MoveId, Pid), laid: Laid) {
-        lock(&self.laid).entry(whose).or_insert(Laid { since: Instant::now(), ..laid });
+        let mut all = lock(&self.laid);
+        all.entry(whose).or_insert(laid);
+        let of_move = all.iter_mut().filter(|((id, _), _)| *id == whose.0);
+        of_move.for_each(|(_, laid)| laid.since = Instant::now());
+        drop(all);
         self.give_laid_up_later();
     }
 

@@ -194,7 +194,8 @@ impl Freezing {
     }
 
     fn ask(&mut self, tasks: &BTreeSet<u32>) {
-        for &task in tasks {
+        // The first one last: its signals would go to others that are not asked yet.
+        for &task in tasks.iter().rev() {
             if self.asked.insert(task) {
                 // One that has ended meanwhile is not in the next list.
                 let _ = crate::host::poke(self.frozen.hall.host_pid, task);

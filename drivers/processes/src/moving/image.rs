@@ -219,6 +219,8 @@ pub(crate) fn describe(
     let first = parked.first().ok_or(Refusal::Ended)?;
     let identity = identity_of(node, host_pid, (&status, first), said).map_err(reading)?;
     let threads = threads_of(node, &subject, &parked, (&status, &identity.rights), said.filters)?;
+    // Again, when its rights have been read: those in a namespace of its own are none here, and nobody comes back from there.
+    node.check_namespaces(host_pid).map_err(refusal_of)?;
     let image = ResidentImage {
         shim: node.shim_fingerprint(),
         kernel: KernelPages { fingerprint: node.kernel_fingerprint(), ranges: kernel },
@@ -308,6 +310,15 @@ fn rights_of(status: Status, parked: &ParkRecord) -> Rights {
     Rights { uids, gids, fs_ids, groups, no_new_privs, securebits: parked.securebits, capabilities }
 }
 
+/// Whether a thread says that it has secure bits which would mislead a set-uid program (capabilities(7)). No kernel tells whether it has.
+fn claims_too_much(rights: &Rights) -> bool {
+    /// `SECBIT_NOROOT` and `SECBIT_NO_SETUID_FIXUP`; `CAP_SETPCAP`.
+    const MISLEADING: u32 = 0b101;
+    const SETS_THEM: u64 = 1 << 8;
+    let may_have = rights.no_new_privs || rights.capabilities[1] & SETS_THEM != 0;
+    rights.securebits & MISLEADING != 0 && !may_have
+}
+
 fn records_of(subject: &Subject) -> Result<Vec<ParkRecord>, Errno> {
     let memory = GuestMemory::of(subject.hall.host_pid);
     subject.records.iter().map(|&record| memory.read_plain(record)).collect()
@@ -353,6 +364,9 @@ fn threads_of(
             });
         }
         let rights = rights_of(Status::parse(status, node.ids_base), parked);
+        if claims_too_much(&rights) {
+            return Err(Refusal::KernelState { what: "secure bits that it cannot set".into() });
+        }
         threads.push(ThreadImage {
             tid: member.tid,
             record,

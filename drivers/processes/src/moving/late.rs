@@ -84,11 +84,12 @@ pub(super) async fn make_userfault(
     let mut script = Script::new();
     script.must("taking a device", NR, TAKE);
     let device = u64::from(free.cast_unsigned());
-    let made = script.must("making a userfaultfd", IOCTL, [device, MAKE, MAKE_FLAGS, 0, 0, 0]);
+    // The device is closed in any case: it is no guest's to have.
+    let made = script.may(IOCTL, [device, MAKE, MAKE_FLAGS, 0, 0, 0]);
     script.must("closing a device", CLOSE, [device, 0, 0, 0, 0, 0]);
     let outcome = node.run_script(hall, owner, &script, &Particulars::default()).await?;
-    let number = outcome.value(made).ok().and_then(|number| i32::try_from(number).ok());
-    number.ok_or(Refusal::Protocol)
+    let number = outcome.value(made).map_err(|errno| host(errno, "making a userfaultfd"))?;
+    i32::try_from(number).map_err(|_| Refusal::Protocol)
 }
 
 /// The pages of an arrival that does not run yet. Dropped, they are given up.

@@ -361,6 +361,8 @@ impl Pending {
         }
         let mut batch = own_of(first);
         queue(&mut batch, hall.host_pid, None, &self.signals);
+        // A signal that finds no room ends its script.
+        batch.0.push(Script::new());
         // What was not stopped is not there.
         timers::start_intervals(batch.room(3, 128), &self.timers);
         for timer in &self.timers.posix {

@@ -512,8 +512,8 @@ pub(crate) fn check_directory(host_pid: u32, image: &ResidentImage) -> Result<()
     }
 }
 
-/// Makes a thread of the image who it is; `own` is what the shell may have (its permitted capabilities).
-pub(crate) fn rights(batch: &mut Batch, image: &ResidentImage, rights: &Rights, own: u64) {
+/// Makes a thread of the image who it is; `own` is what the shell may have (its permitted capabilities). Its user cannot get at it before [`open_up`].
+pub(crate) fn rights(batch: &mut Batch, rights: &Rights, own: u64) {
     let script = batch.room(6, rights.groups.len() * 4 + 8);
     // A change of users takes none of the rights that are still needed.
     set(script, "setting secure bits", PR_SET_SECUREBITS, NO_SETUID_FIXUP);
@@ -533,8 +533,15 @@ pub(crate) fn rights(batch: &mut Batch, image: &ResidentImage, rights: &Rights, 
     if rights.no_new_privs {
         set(script, "setting no_new_privs", PR_SET_NO_NEW_PRIVS, 1);
     }
+    set(script, "closing it to its user", PR_SET_DUMPABLE, 0);
+}
+
+/// Lets its user get at the process, if he could before. For when no thread has the shell's rights, and what was opened with them is checked.
+pub(crate) fn open_up(batch: &mut Batch, image: &ResidentImage) {
     // What only root may dump cannot be asked for.
-    set(script, "setting dumpable", PR_SET_DUMPABLE, u64::from(image.identity.dumpable == 1));
+    if image.identity.dumpable == 1 {
+        set(batch.room(1, 0), "setting dumpable", PR_SET_DUMPABLE, 1);
+    }
 }
 
 /// Sets what a process has in files of `/proc`, as far as this node gives it. Nobody is spared when memory is short, whatever an image says:

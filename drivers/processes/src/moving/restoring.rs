@@ -88,7 +88,7 @@ impl Given {
 
 impl Processes {
     /// Makes the processes of an image, whose parts come by `parts`: the first one a root of this node. They run when this returns; with
-    /// [`RestoreSpec::node`] they have been moved there, if they could be. Dropping the future before that undoes all.
+    /// [`RestoreSpec::node`] they have been moved there, if they could be. Dropping the future undoes all, or ends them if they run already.
     ///
     /// # Errors
     /// What is wrong with the image, or why they cannot live here.
@@ -119,10 +119,23 @@ impl Processes {
             if let Some(to) = spec.node.filter(|to| *to != node.id) {
                 // How it went is in its story, and on events.
                 let wish = MoveWish { safe: true, company: Company::Family, ..MoveWish::default() };
+                let mut unclaimed = Unclaimed(self, Some(handle.pid));
                 let _ = self.move_to(handle.pid, to, wish).await;
+                unclaimed.1 = None;
             }
             Ok(handle)
         })
+    }
+}
+
+/// The group of processes that run, and of which who asked for them has not heard yet. It ends with this.
+struct Unclaimed<'a>(&'a Processes, Option<Pid>);
+
+impl Drop for Unclaimed<'_> {
+    fn drop(&mut self) {
+        if let Some(group) = self.1 {
+            self.0.signal_group(group, dunix_proc_table::SIGKILL);
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 
 use super::calls::{CHDIR, CHROOT, OPENAT};
 use super::hall::Hall;
+use crate::call::errno_by_number;
 use crate::node::Node;
 use dunix_guest_abi::doorbell::REMOTE_FD_WORDS;
 use dunix_guest_abi::layout::{SCRIPT_CALLS, SCRIPT_DATA, SCRIPT_START};
@@ -100,9 +101,7 @@ impl Outcome {
     pub(crate) fn value(&self, index: usize) -> Result<u64, Errno> {
         match self.results.get(index).copied() {
             Some(value @ 0..) => Ok(value.cast_unsigned()),
-            Some(error) => {
-                Err(Errno::from_raw_os_error(i32::try_from(-error).unwrap_or(i32::from(EIO))))
-            }
+            Some(error) => Err(errno_by_number(error.unsigned_abs())),
             None => Err(Errno::IO),
         }
     }
@@ -123,8 +122,6 @@ impl Outcome {
         words
     }
 }
-
-const EIO: u16 = dunix_wire::processes::Errno::IO.0;
 
 /// For an arrival: what its header says of it.
 #[derive(Clone, Copy, Default)]
@@ -209,8 +206,7 @@ fn collect(hall: &Hall, script: &Script) -> Result<Outcome, Refusal> {
         .collect();
     for ((call, result), doing) in script.calls.iter().zip(&results).zip(&script.labels) {
         if call.flags & CALL_STOP_ON_ERROR != 0 && (-4095..0).contains(result) {
-            let errno = i32::try_from(-result).unwrap_or(i32::from(EIO));
-            return Err(match (Errno::from_raw_os_error(errno), call.nr) {
+            return Err(match (errno_by_number(result.unsigned_abs()), call.nr) {
                 (Errno::NOENT, OPENAT | CHDIR | CHROOT) => {
                     Refusal::Renamed { what: "a file that it uses".into() }
                 }

@@ -185,8 +185,10 @@ impl Node {
                     .entry(key_of(area))
                     .or_insert_with(|| Content { name: name_of(area), bytes: Vec::new() });
                 let length = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-                let (start, end) =
-                    (length(area.offset), length(area.offset + (area.end - area.start)));
+                let (start, end) = (
+                    length(area.offset),
+                    length(area.offset.saturating_add(area.end - area.start)),
+                );
                 if end as u64 > OBJECT_BYTES_MAX {
                     return Err(Refusal::SharedMemory { mapping: Refusal::text(&area.shown()) });
                 }

@@ -78,12 +78,11 @@ impl Node {
         let granted = call.caller().and_then(|caller| {
             self.with(|state, _| {
                 let local = state.locals.get_mut(&caller.pid).ok_or(Errno::SRCH)?;
-                local.ticket = Some(ticket);
                 local.placed = why.into();
-                Ok(())
+                Ok(local.ticket.replace(ticket))
             })
         });
-        match granted {
+        match granted.map(drop) {
             Ok(()) => {
                 call.answer_fd(shim.as_ref().map_or(self.shim.as_fd(), PrivilegedShim::as_fd))
             }
@@ -93,11 +92,8 @@ impl Node {
 
     pub(crate) fn handle_exec_failed(&self, call: DoorbellCall) {
         if let Ok(caller) = call.caller() {
-            self.with(|state, _| {
-                if let Some(local) = state.locals.get_mut(&caller.pid) {
-                    local.void_ticket();
-                }
-            });
+            // Not within the state: the close of its program may wait for the tree.
+            drop(self.with(|state, _| state.locals.get_mut(&caller.pid)?.ticket.take()));
         }
         call.answer(0);
     }

@@ -101,7 +101,7 @@ impl Node {
         let parent = call.caller()?.pid;
         let child = call.pid_arg(1)?.ok_or(Errno::INVAL)?;
         let host_pid = u32::try_from(call.arg(2)).map_err(|_| Errno::INVAL)?;
-        self.forget_silent_thread(host_pid);
+        self.identify(host_pid);
         // Whoever has the word lives: an end of this number from before was another's, one from after is the child's.
         let before = self.with(|state, _| state.take_early_end(child, host_pid));
         let has_word = host_pid != 0 && self.has_fork_word(parent, child, host_pid);

@@ -2,7 +2,7 @@
 
 use crate::call::DoorbellCall;
 use crate::node::{Node, Pending, State};
-use dunix_guest_abi::doorbell::OP_FROM_HOST;
+use dunix_guest_abi::doorbell::{OP_FROM_HOST, OP_TGKILL, OP_TO_HOST};
 use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
 use dunix_proc_table::{HostTarget, Token};
@@ -112,16 +112,26 @@ impl Node {
         call.answer(pid.map_or(0, |pid| i64::from(pid.get())));
     }
 
-    /// Whether a call asks who a child is that its parent has yet to name: it may have said something already.
+    /// Whether a call is about a child or a thread that its maker has yet to name: it may have said something already.
     pub(crate) fn awaits_name(&self, call: &DoorbellCall) -> bool {
+        let is_new_thread = |number| {
+            let Ok(Some(tid)) = call.pid_arg(number) else { return false };
+            self.look(|state| {
+                let own = state.caller(call.host_tid()).map(|caller| caller.pid);
+                state.table.process_of(tid) == own && state.table.to_host(tid).is_none()
+            })
+        };
         let host = u32::try_from(call.arg(1)).unwrap_or(0);
-        call.op() == OP_FROM_HOST
-            && host != std::process::id()
-            && self.look(|state| {
+        match call.op() {
+            OP_TGKILL => is_new_thread(2),
+            OP_TO_HOST => is_new_thread(1),
+            OP_FROM_HOST if host != std::process::id() => self.look(|state| {
                 let is_known =
                     state.table.was_host(host).is_some() || state.claims.contains_key(&host);
                 !is_known && state.awaits_word()
-            })
+            }),
+            _ => false,
+        }
     }
 
     /// Asks the table about the process that `a1` names, 0 being the caller.

@@ -3,7 +3,7 @@
 use crate::call::DoorbellCall;
 use crate::inspect::ProcessEvent;
 use crate::moving::pager::WorkingSet;
-use crate::node::{Local, Node, Ticket, TicketExe};
+use crate::node::{Node, Ticket, TicketExe};
 use crate::remote::{Closing, RemoteTable};
 use crate::taken::Taken;
 use dunix_guest_abi::ABI_VERSION;
@@ -256,13 +256,6 @@ fn empty_info(pid: Pid) -> StartInfo {
 fn rewrites() -> bool {
     static REWRITES: OnceLock<bool> = OnceLock::new();
     *REWRITES.get_or_init(|| std::env::var_os("DUNIX_REWRITE").is_none_or(|value| value != "0"))
-}
-
-impl Local {
-    /// Takes the right to start an image back.
-    pub(crate) fn void_ticket(&mut self) {
-        self.ticket = None;
-    }
 }
 
 /// Puts two paths behind one another, each with its zero; returns the bytes used.

@@ -1,6 +1,6 @@
 //! `OP_THREAD_*`: threads get numbers of the fabric.
 
-use crate::call::{DoorbellCall, errno_of};
+use crate::call::{Caller, DoorbellCall, errno_of};
 use crate::node::Node;
 use dunix_linux::{Errno, Result};
 use std::sync::Arc;
@@ -40,12 +40,14 @@ impl Node {
         })
     }
 
-    /// Forgets the thread that had this number of the host's, if it has ended without a word: whoever has the number now is not of its process.
-    pub(crate) fn forget_silent_thread(&self, host_tid: u32) {
-        let thread = self.look(|state| state.caller(host_tid)).filter(|it| it.tid != it.pid);
-        if let Some(thread) = thread.filter(|it| crate::host::lacks_thread(it.host_pid, host_tid)) {
-            self.with(|state, now| state.table.thread_exited(now, thread.tid));
+    /// Who has this number of the host's. A thread that has ended without a word is forgotten: whoever has its number now is not of its process.
+    pub(crate) fn identify(&self, host_tid: u32) -> Option<Caller> {
+        let caller = self.look(|state| state.caller(host_tid))?;
+        if caller.tid != caller.pid && crate::host::lacks_thread(caller.host_pid, host_tid) {
+            self.with(|state, now| state.table.thread_exited(now, caller.tid));
+            return None;
         }
+        Some(caller)
     }
 
     pub(crate) fn handle_thread_exit(&self, call: DoorbellCall) {

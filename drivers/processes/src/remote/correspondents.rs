@@ -248,8 +248,7 @@ fn path_to(handle: &OwnedFd) -> String {
 }
 
 fn errno_of(outcome: &CallOutcome) -> Option<Errno> {
-    let errno = i32::try_from(outcome.value.checked_neg()?).ok().filter(|errno| *errno > 0)?;
-    Some(Errno::from_raw_os_error(errno))
+    (outcome.value < 0).then(|| crate::call::errno_by_number(outcome.value.unsigned_abs()))
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use dunix_guest_abi::arena::SLOT_TRACED;
 use dunix_guest_abi::doorbell::OP_THREAD_EXIT;
 use dunix_shim_core::futex::{FUTEX_WAIT, FUTEX_WAKE};
 use dunix_shim_core::nr;
+use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::signal::{DEAF, SIG_SETMASK};
 
 /// How often it looks whether it has to end after all (`struct timespec`).
@@ -90,7 +91,7 @@ pub(super) fn linger(thread: &Thread) {
         if thread.first_noted().is_some() {
             return pass_signals_on(thread);
         }
-        park::if_asked(thread);
+        park::if_asked(thread, SigSet(u64::MAX));
         if park::count() != parks {
             let _ = tell();
         }

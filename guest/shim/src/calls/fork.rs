@@ -22,6 +22,7 @@ use dunix_guest_abi::doorbell::{
     ChildInfo, FORK_RINGS, FORK_SLOT_SHIFT, OP_FORK_CHILD, OP_FORK_DONE, OP_FORK_PREPARE,
     OP_THREAD_DONE, OP_THREAD_PREPARE, REMOTE_FD_WORDS,
 };
+use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
 
 /// Exit signal of fork(2).
@@ -425,7 +426,7 @@ extern "C" fn thread_main(thread: u64) -> ! {
         thread.tid.set(host::gettid());
     }
     // A freeze may have counted the threads before this one began.
-    park::if_asked(thread);
+    park::if_asked(thread, SigSet::EMPTY);
     // SAFETY: prepared by the parent.
     unsafe { switch::resume(&raw const (*thread.resumable.get()).frame) }
 }

@@ -119,7 +119,7 @@ pub(crate) fn handle(thread: &Thread, context: &mut Context) {
     };
     conclude(thread, context, answer);
     // The move signal may have come where it ended nothing.
-    park::if_asked(thread);
+    park::if_asked(thread, context.mask);
     passed::leave_if_remote(thread, context, parks);
     deliver::finish(thread, context);
     if let Some(original) = thread.saved_mask.take() {

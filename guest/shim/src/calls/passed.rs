@@ -1,4 +1,4 @@
-//! Calls in the pass-on stub that a move signal finds there: each goes on as if none had come.
+//! Calls in the pass-on stub that a move signal finds there: each goes on as if none had come, unless its terminal bars it by now.
 //!
 //! ```text
 //! stub --move signal--> not begun, or put back by the kernel: the stub issues it (again)
@@ -7,7 +7,7 @@
 //! ```
 
 use super::rest::Transfer;
-use super::{Answer, conclude, limit, shared_memory, socket, spread, timed};
+use super::{Answer, conclude, limit, shared_memory, socket, spread, terminal, timed};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN};
 use crate::fast;
@@ -66,7 +66,7 @@ pub(crate) fn before(thread: &Thread, context: &mut Context) {
         return;
     }
     let parks = park::count();
-    park::if_asked(thread);
+    park::if_asked(thread, context.mask);
     let number = context.regs.rax;
     if timed::has_span(number, context.call().1) {
         // The time that the move took counts.
@@ -76,6 +76,12 @@ pub(crate) fn before(thread: &Thread, context: &mut Context) {
     let has_parked = park::count() != parks;
     let has_waited = gadget::has_waited(context) && number != nr::MMAP;
     let is_read = matches!(number, nr::READ | nr::READV);
+    // A signal that waits ends the call, or has the guest make it anew.
+    let is_cut = || has_waited && host::pending().without(context.mask).for_kernel().0 != 0;
+    if is_read && terminal::is_barred(thread, host::int_arg(context.regs.rdi)) && !is_cut() {
+        // It has been stopped in this call, and continued in the background.
+        return leave(thread, context);
+    }
     // A signal that came while the thread was parked ends what had waited before, wherever the object is now.
     if has_waited
         && (has_parked || is_read && limit::is_timed_by_terminal(thread, context.regs.rdi))
@@ -110,16 +116,21 @@ pub(crate) fn leave_if_remote(thread: &Thread, context: &mut Context, parks: u64
     let is_left =
         park::count() != parks && context.regs.rip == gadget::pass_stub() && is_about_place();
     if is_left {
-        context.regs.rip = thread.pass_return.get();
-        context.rewind_call();
+        leave(thread, context);
     }
     is_left
+}
+
+/// Has the guest make the call anew that the stub is about to.
+fn leave(thread: &Thread, context: &mut Context) {
+    context.regs.rip = thread.pass_return.get();
+    context.rewind_call();
 }
 
 /// A move signal found the stub after its call.
 pub(crate) fn after(thread: &Thread, context: &mut Context) {
     settle_start(thread);
-    park::if_asked(thread);
+    park::if_asked(thread, context.mask);
     go_on(thread, context, context.regs.rax.cast_signed());
 }
 
@@ -135,7 +146,7 @@ fn go_on(thread: &Thread, context: &mut Context, result: i64) {
             Transfer::new(thread, context.mask, number, args, start).complete(result)
         })
     };
-    let result = super::poll::after_move(thread, context, (number, args), result);
+    let result = super::poll::after_move(thread, number, args, result);
     context.regs.rip = thread.pass_return.get();
     conclude(thread, context, Answer::Return(result));
     deliver::finish(thread, context);

@@ -97,20 +97,10 @@ pub(crate) fn try_handle(
     Some(Answer::Return(0))
 }
 
-/// The result of a call during which the process has moved, given what the host has `found`: members of poll(2) may be other nodes' by now.
-pub(crate) fn after_move(
-    thread: &Thread,
-    context: &Context,
-    (number, args): (u64, [u64; 6]),
-    found: i64,
-) -> i64 {
-    if found <= 0 || !matches!(number, nr::POLL | nr::PPOLL) || !has_remote(thread, number, args) {
-        return found;
-    }
-    match look_at_members(thread, context, (args[0], host::uint_arg(args[1]).into()), found) {
-        Ok(ready @ 1..) => ready,
-        _ => gadget::NOT_BEGUN,
-    }
+/// The result of a call during which the process has moved, given what the host has `found`. Members of poll(2) may be other nodes' by now: it is made anew then.
+pub(crate) fn after_move(thread: &Thread, number: u64, args: [u64; 6], found: i64) -> i64 {
+    let is_poll = matches!(number, nr::POLL | nr::PPOLL);
+    if found > 0 && is_poll && has_remote(thread, number, args) { gadget::NOT_BEGUN } else { found }
 }
 
 /// [`timed::try_handle`] of a call without members of other nodes.
@@ -123,7 +113,7 @@ pub(crate) fn try_handle_here(
     let parks = park::count();
     Some(match timed::try_handle(thread, context, number, args)? {
         Answer::Return(found) if park::count() != parks => {
-            Answer::Return(after_move(thread, context, (number, args), found))
+            Answer::Return(after_move(thread, number, args, found))
         }
         answer => answer,
     })

@@ -362,7 +362,7 @@ fn about_place(thread: &Thread, mask: SigSet, call: RemoteCall) -> Attempt {
             Outcome::Here => return goes_on(thread, 0),
             Outcome::Done(REMOTE_NOT) => return Attempt::Here(0),
             Outcome::Done(result) => return Attempt::Ended(result),
-            Outcome::Interrupted if try_wait_on(thread) => park::if_asked(thread),
+            Outcome::Interrupted if try_wait_on(thread) => park::if_asked(thread, mask),
             Outcome::Interrupted => return Attempt::Ended(restart::anew_or_interrupted(thread)),
         }
         if park::count() != parks {
@@ -502,7 +502,7 @@ impl Call {
 /// with the answer, so that the object's own `EAGAIN` is not mistaken for 'not yet'.
 fn ask_home(thread: &Thread, mask: SigSet, mut call: RemoteCall) -> Outcome {
     // The move signal may have ended the part of a call that came before this one.
-    park::if_asked(thread);
+    park::if_asked(thread, mask);
     let fd = call.fd;
     // Where it is then it may find the name itself, or map the object.
     let is_about_place = call.nr > u32::from(u16::MAX) || call.nr == host::uint_arg(nr::MMAP);
@@ -529,7 +529,7 @@ fn ask_home(thread: &Thread, mask: SigSet, mut call: RemoteCall) -> Outcome {
                 Outcome::Interrupted => {
                     // The move may have been given up while the home took its time: then all is as it was.
                     let parks = park::count();
-                    park::if_asked(thread);
+                    park::if_asked(thread, mask);
                     // SAFETY: our structure, of which the daemon knows nothing any more.
                     unsafe { (&raw mut (*call).ticket).write_volatile(0) };
                     let is_other =

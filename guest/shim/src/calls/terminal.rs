@@ -188,9 +188,14 @@ fn is_master(fd: i32) -> bool {
     unsafe { host::call(nr::IOCTL, args) }.is_ok()
 }
 
+/// Whether `fd` is the caller's terminal, in whose background it is.
+pub(crate) fn is_barred(thread: &Thread, fd: i32) -> bool {
+    is_background(flags(thread)) && is_controlling(thread, fd) && !is_master(fd)
+}
+
 /// What a read on `fd` must do first, if the caller is in the background of its terminal.
 pub(crate) fn stopped_read(thread: &Thread, context: &Context, fd: i32) -> Option<Answer> {
-    if !is_background(flags(thread)) || !is_controlling(thread, fd) || is_master(fd) {
+    if !is_barred(thread, fd) {
         return None;
     }
     if is_deaf(thread, context.mask, SIGTTIN) {

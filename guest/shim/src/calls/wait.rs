@@ -127,7 +127,7 @@ fn foreseen(
             Foreseen::Nothing => match wait_event(thread, context.mask, seen) {
                 Wake::Event => {}
                 Wake::Signal => return Some(Err(Answer::Interrupted)),
-                Wake::Move => park::if_asked(thread),
+                Wake::Move => park::if_asked(thread, context.mask),
             },
         }
     }

@@ -183,7 +183,7 @@ pub(super) fn is_move(thread: &Thread, info: &SigInfo) -> bool {
 /// The daemon asks the thread to look at its slot. The guest must not notice.
 fn poked(thread: &Thread, info: &SigInfo, context: &mut Context) {
     match gadget::place(context.regs.rip) {
-        Place::Guest => park::if_asked(thread),
+        Place::Guest => park::if_asked(thread, context.mask),
         Place::PassBefore => passed::before(thread, context),
         Place::PassAfter => passed::after(thread, context),
         Place::Shim if thread.is_fast.get() => crate::fast::keep(thread, context, None),
