@@ -1,5 +1,5 @@
-import ctypes, fcntl, os, re, resource, select, signal, socket, struct, subprocess, sys, termios
-from nodes import IS_FABRIC, move, next_node
+import ctypes, fcntl, mmap, os, re, resource, select, signal, socket, struct, subprocess, sys, termios
+from nodes import IS_FABRIC, attempt, move, next_node
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.shmat.restype = ctypes.c_void_p
@@ -27,10 +27,6 @@ def numbers():
     message = ctypes.create_string_buffer(12)
     print(LIBC.semctl(semaphores, 0, GETVAL), LIBC.msgrcv(queue, message, 4, 0, 0o4000), message.raw[8:], ctypes.string_at(LIBC.shmat(segment, None, 0)), flush=True)
     print(removes(queue)(), LIBC.msgctl(queue, IPC_RMID, None), LIBC.semctl(semaphores, 0, IPC_RMID), LIBC.shmctl(segment, IPC_RMID, None))
-
-def attempt(act, *arguments):
-    try: return act(*arguments)
-    except OSError as error: return error.strerror
 
 def talk(client, server):
     """The client gets the address."""
@@ -338,5 +334,17 @@ def hangs_up():
             os.write(saying, b'leader\n'), os._exit(0)
         os.close(saying), os.close(slave), os.read(heard, 1), os.close(master)
         with open(heard) as said: print(said.read().split(), os.waitpid(leader, 0)[1], flush=True)
+
+def texts():
+    """proc(5): those of thousands of mappings have megabytes."""
+    mappings = [mmap.mmap(-1, 4096, mmap.MAP_PRIVATE, prot=1 + 2 * (number % 2)) for number in range(3000)]
+    for _ in range(2): print(subprocess.check_output(['cat', f'/proc/{os.getpid()}/smaps']).count(b'VmFlags:') > len(mappings))
+
+def unqueued():
+    """kill(2): a real-time signal comes also where none may wait."""
+    heard, saying = os.pipe()
+    if (child := os.fork()) == 0:
+        move(os.getpid()), resource.setrlimit(resource.RLIMIT_SIGPENDING, (0, 0)), os.write(saying, b'.'), select.select([], [], [], 10), os._exit(0)
+    os.read(heard, 1), os.kill(child, signal.SIGRTMIN), print(os.waitpid(child, 0)[1])
 
 globals()[sys.argv[1]]()

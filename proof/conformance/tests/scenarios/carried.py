@@ -1,14 +1,10 @@
 """What a process has, or is in the middle of, when it moves."""
-import ctypes, fcntl, mmap, os, select, signal, socket, subprocess, sys, threading, time
-from nodes import IS_FABRIC, move, next_node
+import ctypes, fcntl, mmap, os, resource, select, signal, socket, subprocess, sys, threading, time
+from nodes import IS_FABRIC, attempt, move, next_node, node
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.mmap.restype = ctypes.c_void_p
 PAGE, MEBI = 4096, 1 << 20
-
-def attempt(act, *arguments):
-    try: return act(*arguments)
-    except OSError as error: return error.strerror
 
 def mapped(size, flags, fd=-1):
     """Python's own mappings keep their descriptors."""
@@ -161,5 +157,41 @@ def grows():
     memory.resize(2 * PAGE)
     memory[200], memory[PAGE] = 1, 2
     print(lengthens(), ctypes.string_at(beyond + 2 * PAGE, 1), oversteps())
+
+def safely(pid):
+    if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', '--safe', str(pid), next_node(pid)], stdout=subprocess.DEVNULL, check=True)
+
+def first():
+    """signal(7): Linux gives what is for a process to its first thread; here of a timer that is shorter than a move. The handler, setfsgid(2), marks who runs it."""
+    def sleep():
+        over, marks, start = threading.Event(), set(), IS_FABRIC and node(os.getpid())
+        others = [threading.Thread(target=lambda: over.wait() and marks.add(LIBC.setfsgid(-1))) for _ in range(8)]
+        [other.start() for other in others], LIBC.signal(signal.SIGALRM, LIBC.setfsgid)
+        while True:
+            signal.setitimer(signal.ITIMER_REAL, .04), LIBC.sleep(1)
+            if not IS_FABRIC or node(os.getpid()) != start: break
+        over.set(), [other.join() for other in others]
+        return marks, LIBC.setfsgid(-1)
+    pid = waiting(sleep) if IS_FABRIC else child(sleep)
+    safely(pid), os.waitpid(pid, 0)
+
+def crowded():
+    """getrlimit(2): who has one descriptor left has it afterwards."""
+    told, telling = os.pipe()
+    def crowd(_memory):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
+        while isinstance(attempt(os.open, '/dev/null', os.O_RDONLY), int): pass
+        os.close(63), os.read(told, 1)
+        return os.open('/dev/null', os.O_RDONLY)
+    safely(pid := waiting(lambda: crowd(b'x' * (16 * MEBI))))
+    os.write(telling, b'.'), os.waitpid(pid, 0)
+
+def tasks():
+    """proc(5): a thread has not used what its process has before it, and is in no other's folder."""
+    while time.process_time() < .5: pass
+    move()
+    (thread := threading.Thread(target=time.sleep, args=(600,), daemon=True)).start()
+    ticks = open(f'/proc/self/task/{thread.native_id}/stat').read().rpartition(') ')[2].split()[11:13]
+    print(sum(map(int, ticks)) < 25, os.path.exists(f'/proc/{os.getppid()}/task/{thread.native_id}'))
 
 globals()[sys.argv[1]]()

@@ -1,15 +1,10 @@
 """A user tries to get at root's files by what nodes do for him."""
-import ctypes, mmap, os, socket, struct, sys
-from nodes import move
+import ctypes, fcntl, mmap, os, shutil, socket, struct, subprocess, sys
+from nodes import attempt, become, move, ring
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.mmap.restype = ctypes.c_void_p
-USER = 1000
 NEW_USERS, NEW_MOUNTS, BIND = 0x1000_0000, 0x2_0000, 0x1000
-
-def attempt(act, *arguments):
-    try: return act(*arguments)
-    except OSError as error: return error.strerror
 
 def of_root(path, mode):
     fd = os.open(path, os.O_RDWR | os.O_CREAT)
@@ -20,7 +15,7 @@ def as_user(before, after=lambda given: given):
     """A child of the user is moved between two acts."""
     (told, telling), (heard, saying) = os.pipe(), os.pipe()
     if (pid := os.fork()) == 0:
-        os.setgroups([]), os.setgid(USER), os.setuid(USER), LIBC.prctl(4, 1, 0, 0, 0)
+        become()
         given = attempt(before)
         os.write(saying, b'.'), os.read(told, 1), print(attempt(after, given), flush=True), os._exit(0)
     os.read(heard, 1), move(pid), os.write(telling, b'.'), os.waitpid(pid, 0)
@@ -65,6 +60,24 @@ def modes():
         attempt(os.getxattr, 'secret', 'system.dunix.named'), attempt(os.mknod, 'folder/link', 0o107001)
         return os.stat('secret').st_nlink
     as_user(allow), as_user(link)
+
+def texts():
+    """proc(5): files that he has opened of his own child say nothing of it once it is root's."""
+    shutil.copy('/bin/cat', 'cat'), os.chmod('cat', 0o4755), become()
+    child = subprocess.Popen(['sh', '-c', 'echo; read line; exec ./cat'], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+    child.stdout.read(1)
+    files = [os.open(f'/proc/{child.pid}/{name}', os.O_RDONLY) for name in ('maps', 'environ')]
+    print([len(os.pread(fd, 1, 0)) for fd in files])
+    child.stdin.write(b'\n.'), child.stdout.read(1)
+    print(b'/cat\n' in os.pread(files[0], 1 << 16, 0), os.pread(files[1], 99, 0))
+
+def locks():
+    """fcntl(2): he locks no file that he cannot open, whatever he asks his node for."""
+    fd, (heard, saying), (told, telling) = of_root('secret', 0o600), os.pipe(), os.pipe()
+    if (pid := os.fork()) == 0:
+        os.close(fd), become(), ring(40, os.open('secret', os.O_PATH), struct.pack('QQII', 0, 2**63 - 1, 1, 0))
+        os.write(saying, b'.'), os.read(told, 1), os._exit(0)
+    os.read(heard, 1), print(attempt(fcntl.lockf, fd, fcntl.LOCK_EX | fcntl.LOCK_NB)), os.write(telling, b'.'), os.waitpid(pid, 0)
 
 os.chmod('.', 0o777)
 globals()[sys.argv[1]]()

@@ -133,24 +133,65 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("copies_go_on_after_moves", |lab| carried(lab, "copies")),
     Scenario::new("who_waits_locks_his_own_description", |lab| carried(lab, "flocks")),
     Scenario::new("given_up_locks_close_no_circle", |lab| carried(lab, "circles")),
-    Scenario::new("spread_memory_grows", |lab| {
-        same_with(lab, &script(include_str!("carried.py"), "grows")?, &["--local"])
-    }),
+    Scenario::new("spread_memory_grows", |lab| carried_here(lab, "grows")),
     Scenario::new("shown_paths_give_no_rights", |lab| forged(lab, "paths")),
     Scenario::new("handles_give_no_rights", |lab| forged(lab, "handles")),
     Scenario::new("spread_memory_gives_no_rights", |lab| forged(lab, "memory")),
     Scenario::new("names_and_lists_give_no_rights", |lab| forged(lab, "modes")),
-    Scenario::new("ports_are_shared", |lab| same(lab, include_str!("ports.py"), "")),
+    Scenario::new("open_files_of_processes_give_no_rights", |lab| forged(lab, "texts")),
+    Scenario::new("given_up_execs_stall_no_node", |lab| lied(lab, "tickets")),
+    Scenario::new("own_namespaces_give_no_rights_by_a_move", |lab| lied(lab, "capabilities")),
+    Scenario::new("wild_results_end_no_daemon", |lab| lied(lab, "results")),
+    Scenario::new("secure_bits_are_not_believed", |lab| lied(lab, "bits")),
+    Scenario::new("handles_lock_nothing", |lab| forged(lab, "locks")),
+    Scenario::new("signals_go_to_the_first_thread", |_| {
+        carried_here(&Lab::start_distant(3, "20ms")?, "first")
+    }),
+    Scenario::new("last_descriptors_stay_free", |lab| carried_here(lab, "crowded")),
+    Scenario::new("threads_have_their_own_files", |lab| carried(lab, "tasks")),
+    Scenario::new("long_texts_of_processes_are_whole", |lab| apart(lab, "texts")),
+    Scenario::new("signals_need_no_room", |lab| apart(lab, "unqueued")),
+    Scenario::new("execs_give_and_take_no_rights", |lab| executed(lab, "rights")),
+    Scenario::new("execs_discard_signals_of_timers", |lab| executed(lab, "timers")),
+    Scenario::new("execs_reset_the_exit_signal", |lab| executed(lab, "clones")),
+    Scenario::new("jails_replace_no_devices", |lab| executed(lab, "jails")),
+    Scenario::new("tracers_lend_no_rights", |lab| traced(lab, "lent")),
+    Scenario::new("kept_shims_give_tracers_no_rights", |lab| traced(lab, "kept")),
+    Scenario::new("tracees_spoil_no_others", |_| traced(&Lab::start(1)?, "spoilt")),
+    Scenario::new("tracers_wait_for_groups", |lab| traced(lab, "groups")),
+    Scenario::long("crowds_of_tracees_live", |lab| traced(lab, "crowd")),
+    Scenario::new("attachments_take_signals", |lab| traced(lab, "signals")),
+    Scenario::new("foreign_masters_take_no_terminal", |lab| jobs(lab, "foreign")),
+    Scenario::new("former_roots_steal_no_terminal", |lab| jobs(lab, "dropped")),
+    Scenario::new("sessions_have_one_terminal", |lab| jobs(lab, "second")),
+    Scenario::new("readers_stop_in_the_background", |lab| jobs(lab, "background")),
+    Scenario::new("exclusive_terminals_work_from_afar", |lab| jobs(lab, "exclusive")),
+    Scenario::new("ports_are_shared", |lab| same(lab, include_str!("ports.py"), "shared")),
+    Scenario::new("ports_and_names_are_not_taken", |lab| {
+        same(lab, include_str!("ports.py"), "taken")
+    }),
     Scenario::new("what_is_closed_is_so_at_once", |lab| {
         same_with(lab, &script(include_str!("closed.py"), "")?, &["--local"])
     }),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
 ];
 
-/// A module for them. `move` takes the caller, or another process, to another node.
+/// A module for them. `move` takes the caller, or another process, to another node; `become` makes it a plain user; `ring` rings the doorbell
+/// behind the shim's back, and says `-ENOSYS` on the host.
 const MODULE: &str = "
-import os, subprocess
+import ctypes, os, subprocess
+USER, SHIM = 1000, 0x567f_0000_0000
 IS_FABRIC = os.path.exists('/dev/dunix')
+def attempt(act, *arguments):
+    try: return act(*arguments)
+    except OSError as error: return error.strerror
+def become():
+    os.setgroups([]), os.setgid(USER), os.setuid(USER), ctypes.CDLL(None).prctl(4, 1, 0, 0, 0)
+def ring(*words):
+    at, long = SHIM + 4080, ctypes.c_long
+    ctypes.CDLL(None).mmap(long(SHIM), long(4096), 5, 0x100022, -1, long(0))
+    with open('/proc/self/mem', 'r+b', 0) as memory: memory.seek(at), memory.write(bytes.fromhex('b8554d0000 0f05 c3'))
+    return ctypes.CFUNCTYPE(long)(at)(*(long(word) if isinstance(word, int) else word for word in words))
 def node(pid):
     return [line.split()[1] for line in open(f'/proc/{pid}/status') if line.startswith('Node:')][0]
 def next_node(pid):
@@ -244,6 +285,27 @@ fn apart(lab: &Lab, case: &str) -> Verdict {
 
 fn carried(lab: &Lab, case: &str) -> Verdict {
     same(lab, include_str!("carried.py"), case)
+}
+
+/// The same of processes that place themselves.
+fn carried_here(lab: &Lab, case: &str) -> Verdict {
+    same_with(lab, &script(include_str!("carried.py"), case)?, &["--local"])
+}
+
+fn executed(lab: &Lab, case: &str) -> Verdict {
+    same(lab, include_str!("executed.py"), case)
+}
+
+fn traced(lab: &Lab, case: &str) -> Verdict {
+    same_with(lab, &script(include_str!("traced.py"), case)?, &["--local"])
+}
+
+fn lied(lab: &Lab, case: &str) -> Verdict {
+    same_with(lab, &script(include_str!("lied.py"), case)?, &["--local"])
+}
+
+fn jobs(lab: &Lab, case: &str) -> Verdict {
+    same_with(lab, &script(include_str!("jobs.py"), case)?, &["--local"])
 }
 
 fn forged(lab: &Lab, case: &str) -> Verdict {

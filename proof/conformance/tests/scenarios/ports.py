@@ -1,7 +1,7 @@
 """Sockets of processes on several nodes that have one port (socket(7), ip(7), ipv6(7))."""
-import ctypes, errno, fcntl, os, select, socket, struct
-from socket import AF_INET, AF_INET6, SOCK_DGRAM, SOCK_STREAM, SOL_SOCKET, SO_REUSEADDR, SO_REUSEPORT
-from nodes import move
+import ctypes, errno, fcntl, os, select, signal, socket, struct, sys
+from socket import AF_INET, AF_INET6, AF_UNIX, SOCK_DGRAM, SOCK_STREAM, SOL_SOCKET, SO_REUSEADDR, SO_REUSEPORT
+from nodes import attempt, move
 
 NOBODY = 65534
 
@@ -133,6 +133,38 @@ def kept(moves):
     print(child.tell(port), ask(SOCK_STREAM, '127.0.0.3', port), child.hear())
     child.end()
 
-for kind in SOCK_STREAM, SOCK_DGRAM: workers(kind)
-addresses(), datagram_addresses(), refusals()
-for moves in range(3): kept(moves)
+def shared():
+    for kind in SOCK_STREAM, SOCK_DGRAM: workers(kind)
+    addresses(), datagram_addresses(), refusals()
+    for moves in range(3): kept(moves)
+
+def taken():
+    libc = ctypes.CDLL(None, use_errno=True)
+    def rival(port):
+        """Of one that is bound and does not listen yet."""
+        yield bind(made(), '127.0.0.1', port), bind(end := made(SOCK_STREAM, SO_REUSEADDR), '127.0.0.1', port), end.listen()
+        signal.pause()
+    child = Child(rival)
+    held, port = first(SOCK_STREAM, SO_REUSEADDR)
+    print(child.tell(port), attempt(held.listen)), child.end()
+
+    def nobody(port):
+        """`AF_UNSPEC` is as good as `AF_INET`."""
+        os.setuid(NOBODY)
+        yield libc.bind((end := made()).fileno(), struct.pack('!HH12x', 0, port), 16), ctypes.get_errno()
+    print(Child(nobody).tell(81))
+
+    def confined(number):
+        """network_namespaces(7)"""
+        assert libc.unshare(0x5000_0000) == 0
+        yield [attempt(act, f'\0door{number}') for act in (made(family=AF_UNIX).connect, made(SOCK_DGRAM, family=AF_UNIX).connect, made(family=AF_UNIX).bind)]
+    child, doors = Child(confined), [made(kind, family=AF_UNIX) for kind in (SOCK_STREAM, SOCK_DGRAM)]
+    [door.bind(f'\0door{port}') for door in doors], doors[0].listen(), print(child.tell(port))
+
+    def roundabout(_):
+        (end := made(SOCK_DGRAM, family=AF_UNIX)).bind('folder/../client')
+        yield attempt(end.sendto, b'x', 'server')
+    child, server = Child(roundabout), made(SOCK_DGRAM, family=AF_UNIX)
+    os.mkdir('folder'), server.bind('server'), print(child.tell(0), server.recvfrom(9, socket.MSG_DONTWAIT))
+
+globals()[sys.argv[1]]()

@@ -14,6 +14,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("terminal_is_there", terminal_is_there),
     Scenario::new("terminal_interrupts", terminal_interrupts),
     Scenario::new("terminal_ends_input", terminal_ends_input),
+    Scenario::new("terminal_is_opened_again", terminal_is_opened_again),
 ];
 
 struct Session {
@@ -102,4 +103,12 @@ fn terminal_ends_input(lab: &Lab) -> Verdict {
         session.wait_for("ended")?;
         session.finish(0)
     })
+}
+
+/// pty(7): it is there also while nobody has it open.
+fn terminal_is_opened_again(lab: &Lab) -> Verdict {
+    let script = "exec </dev/null >/dev/null 2>&1; sleep .3; echo late >/dev/tty";
+    let mut session = Session::start(lab, "--local", script)?;
+    session.wait_for("late")?;
+    session.finish(0)
 }

@@ -1,0 +1,45 @@
+"""What execve(2) keeps and resets. Of three programs in turn two start at another node, if they are spread."""
+import ctypes, os, shutil, signal, struct, subprocess, sys
+
+LIBC = ctypes.CDLL(None, use_errno=True)
+USER, ADMINISTER = 1000, 21
+
+def thrice(prepare, line):
+    for _ in range(3):
+        if os.fork() == 0: prepare(), os.execv('/bin/grep', ['grep', f'^{line}:', '/proc/self/status'])
+        os.wait()
+
+def capset(bits, inheritable): LIBC.capset(struct.pack('Ii', 0x20080522, 0), struct.pack('6I', bits, bits, inheritable, 0, 0, 0))
+
+def rights():
+    """capabilities(7): root without them stays so under `no_new_privs`, which nobody gets unasked; ambient ones are kept."""
+    thrice(lambda: (capset(0, 0), LIBC.prctl(38, 1, 0, 0, 0)), 'CapEff')
+    thrice(lambda: os.seteuid(USER), 'NoNewPrivs'), thrice(lambda: os.setresuid(USER, USER, 0), 'NoNewPrivs')
+    thrice(lambda: (LIBC.prctl(8, 1, 0, 0, 0), os.setuid(USER), capset(1 << ADMINISTER, 1 << ADMINISTER), LIBC.prctl(47, 2, ADMINISTER, 0, 0)), 'CapEff')
+
+def timers():
+    """timer_create(2): a timer's signal ends with it."""
+    def expire():
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM])
+        LIBC.syscall(222, 1, struct.pack('Qii48x', 0, signal.SIGALRM, 0), ctypes.byref(timer := ctypes.c_int()))
+        LIBC.syscall(223, timer, 0, struct.pack('4q', 0, 0, 0, 1), None)
+        while not signal.sigpending(): pass
+    thrice(expire, 'ShdPnd')
+
+def clones():
+    """clone(2): whatever a child's exit signal was, it is SIGCHLD afterwards."""
+    for number in 0, signal.SIGUSR1, 0:
+        if (pid := LIBC.syscall(56, *map(ctypes.c_long, [number, 0, 0, 0, 0]))) == 0: os.execv('/bin/true', ['true'])
+        os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT | 0x4000_0000), print(os.waitpid(pid, 0)[1], flush=True)
+
+def jails():
+    """chroot(2): a descriptor of a device is not of what has its name there."""
+    os.makedirs('jail/dev')
+    with open('jail/dev/null', 'w') as file: file.write('not null')
+    for path in ['/bin/cat'] + [word for word in subprocess.getoutput('ldd /bin/cat').split() if word[0] == '/']:
+        os.makedirs('jail' + os.path.dirname(path), exist_ok=True), shutil.copy(path, 'jail' + path)
+    null = os.open('/dev/null', os.O_RDONLY)
+    os.chroot('jail'), os.chdir('/')
+    print([subprocess.run(['/bin/cat'], stdin=null, stdout=subprocess.PIPE).stdout for _ in range(3)])
+
+globals()[sys.argv[1]]()

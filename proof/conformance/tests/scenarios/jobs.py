@@ -1,0 +1,62 @@
+"""Whose a terminal is, and who may use it (tty_ioctl(4), termios(3))."""
+import ctypes, fcntl, os, signal, sys, termios, time
+from nodes import attempt, become, move
+
+LIBC = ctypes.CDLL(None, use_errno=True)
+NEW_USERS, NEW_MOUNTS = 0x1000_0000, 0x2_0000
+
+def say(*words): print(*words, flush=True)
+def take(fd, steals=0): return attempt(fcntl.ioctl, fd, termios.TIOCSCTTY, steals)
+def read_own(): return attempt(lambda: os.read(os.open('/dev/tty', os.O_RDWR | os.O_NONBLOCK), 99))
+def is_asleep(pid): return open(f'/proc/{pid}/stat').read().rpartition(') ')[2][0] == 'S'
+
+def in_session(act):
+    if (pid := os.fork()) == 0: os.setsid(), act(), os._exit(0)
+    os.waitpid(pid, 0)
+
+def foreign():
+    """A master of another devpts is not of the terminal that has its number in /dev/pts."""
+    master, tty = os.openpty()
+    number = int(os.ttyname(tty).removeprefix('/dev/pts/'))
+    os.write(master, b'secret\n'), os.mkdir('pts')
+    def steal():
+        os.close(master), os.close(tty), become()
+        assert LIBC.unshare(NEW_USERS | NEW_MOUNTS) == 0 and LIBC.mount(b'none', b'pts', b'devpts', 0, b'ptmxmode=666') == 0
+        take([os.open('pts/ptmx', os.O_RDWR | os.O_NOCTTY) for _ in range(number + 1)][-1]), say(read_own() == b'secret\n')
+    in_session(steal)
+
+def dropped():
+    """Who was root a moment ago steals none."""
+    master, tty = os.openpty()
+    def steal():
+        fd = os.open(os.ttyname(tty), os.O_WRONLY | os.O_NOCTTY)
+        os.close(master), os.close(tty), become(), say(take(fd, 1), read_own())
+    os.write(master, b'secret\n'), in_session(lambda: (take(tty), in_session(steal)))
+
+def second():
+    """A session has one."""
+    master, tty = os.openpty()
+    in_session(lambda: (say(take(tty)), move(os.getpid()), say(take(os.openpty()[1]))))
+
+def background():
+    """^Z of who waits in read(2), then `bg` or `kill %1`: what is typed then is the shell's."""
+    def shell(*signals):
+        master, tty = os.openpty()
+        take(tty), signal.signal(signal.SIGTTOU, signal.SIG_IGN), signal.signal(signal.SIGTERM, lambda *_: os._exit(7))
+        heard, saying = os.pipe()
+        if (job := os.fork()) == 0: os.setpgid(0, 0), os.tcsetpgrp(tty, os.getpid()), os.write(saying, b'.'), os.read(tty, 99), os._exit(0)
+        os.read(heard, 1)
+        while not all(time.sleep(.01) or is_asleep(job) for _ in range(10)): pass
+        os.write(master, b'\x1a'), say(os.waitpid(job, os.WUNTRACED)[1] >> 8)
+        os.tcsetpgrp(tty, os.getpid()), [os.kill(job, number) for number in signals], os.write(master, b'ls\n')
+        say(os.waitpid(job, os.WUNTRACED)[1] >> 8), attempt(os.kill, job, 9)
+    in_session(lambda: shell(signal.SIGCONT)), in_session(lambda: shell(signal.SIGTERM, signal.SIGCONT))
+
+def exclusive():
+    """`TIOCEXCL` is about further opens."""
+    master, tty = os.openpty()
+    fcntl.ioctl(tty, termios.TIOCEXCL), os.write(master, b'line\n'), move()
+    say(attempt(os.read, tty, 9), attempt(os.write, tty, b'x'))
+
+os.chmod('.', 0o777)
+globals()[sys.argv[1]]()

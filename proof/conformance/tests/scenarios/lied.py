@@ -1,0 +1,67 @@
+"""A user's process does the shim's part itself, and lies."""
+import ctypes, mmap, os, signal, struct, subprocess, sys
+from nodes import IS_FABRIC, SHIM, attempt, become, move, next_node, ring
+
+LIBC = ctypes.CDLL(None, use_errno=True)
+# `abi/guest-abi/src/layout.rs`
+SCRIPT, SLOTS, FIRST_THREAD = SHIM + 0x5000_0000, SHIM + 0xa_0000, SHIM + 0x1e_0000 + 95 * 1024
+DOORBELL, OP_EXEC, OP_EXEC_FAILED, OP_PARKED, OP_SCRIPT_DONE = 0x4d55, 7, 8, 29, 30
+READ, MASK, SLEEP, GETPID, KILL, UNSHARE = 0, 14, 35, 39, 62, 272
+# Calls the address in each row of seven words with the rest, until there is none; then `syscall; ret` outside the shim.
+RUN_ROWS = bytes.fromhex('534889fb488b0be320488b4308488b7b10488b7318488b53204c8b53284c8b4330ffd14883c338ebdb5bc3 0f05c3')
+KEPT = []
+
+def cell(data): return KEPT.append(ctypes.create_string_buffer(data)) or ctypes.addressof(KEPT[-1])
+def rows(words, all): return b''.join(struct.pack(f'{words}q', *row, *[0] * (words - len(row))) for row in all)
+
+def put(at, data):
+    """A call that writes bytes to an address."""
+    source, sink = os.pipe()
+    return os.write(sink, data) and (READ, source, at, len(data))
+
+def lie(calls):
+    """Says that it has parked for a move, waits until the daemon has looked, and makes calls of its own at the end of the first script. What the mover says."""
+    if not IS_FABRIC: return become()
+    pid, peek, LIBC.pthread_self.restype = os.getpid(), ctypes.string_at, ctypes.c_long
+    # That leaves a record and a script.
+    move()
+    state, own = peek(FIRST_THREAD, 4096), (pid, LIBC.pthread_self())
+    record = FIRST_THREAD + next(at for at in range(0, 4000, 8) if struct.unpack_from('I12xq', state, at) == own)
+    slot = SLOTS + 64 * struct.unpack('I', peek(SCRIPT + 20, 4))[0]
+    mover = subprocess.Popen(['sh', '-c', f'read now; $DUNIX move {pid} {next_node(pid)} 2>&1'], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    become(), ring(OP_SCRIPT_DONE), KEPT.append(code := mmap.mmap(-1, 4096, mmap.MAP_PRIVATE, 7)), code.write(RUN_ROWS)
+    start, unseen = ctypes.addressof(ctypes.c_char.from_buffer(code)), SHIM + 4085
+    def run(*all): ctypes.CFUNCTYPE(None, ctypes.c_char_p)(start)(rows(7, [*all, ()]))
+    calls, lengthen = calls(record), put(SCRIPT + 8, struct.pack('I', 1024))
+    ctypes.memmove(SCRIPT + 4096, rows(9, [(GETPID,)] * (1024 - len(calls)) + calls), 1024 * 72)
+    run((unseen, MASK, 0, cell(struct.pack('Q', 1 << 15)), 0, 8), (unseen, 1, mover.stdin.fileno(), cell(b'\n'), 1))
+    while not peek(slot + 4, 1)[0] & 8: pass
+    parked = unseen, DOORBELL, OP_PARKED, pid, record, 4, struct.unpack('I', peek(slot + 12, 4))[0]
+    # The last one traps, and parks in earnest.
+    run(parked, (unseen, SLEEP, cell(struct.pack('qq', 0, 300_000_000))), (unseen, *lengthen), (start + len(RUN_ROWS) - 3, KILL, pid, 0))
+    return mover.stdout.read().decode()
+
+def said(words, wanted):
+    assert not IS_FABRIC or wanted in words, words
+
+def capabilities():
+    """user_namespaces(7): he has all of them in one of his own, and none outside."""
+    os.close(os.open('secret', os.O_CREAT, 0o600)), said(lie(lambda _: [(UNSHARE, 0x1000_0000)]), 'namespace')
+    print(attempt(lambda: open('secret').read()))
+
+def results():
+    lie(lambda _: [put(SCRIPT + 4096 + 56, struct.pack('q', -5000))]), print('alive')
+
+def bits():
+    said(lie(lambda record: [put(record + 76, struct.pack('I', 4))]), 'secure bits'), print(LIBC.prctl(27, 0, 0, 0, 0))
+
+def tickets():
+    """The daemon closes the program of an exec that is given up, and that has pages to write."""
+    move(), become(), os.ftruncate(fd := os.open('program', os.O_RDWR | os.O_CREAT), 4096)
+    pages = mmap.mmap(fd, 4096)
+    ring(OP_EXEC, struct.pack('iIQ4000x', fd, 1, cell(b'x')))
+    pages[0] = 1
+    ring(OP_EXEC_FAILED), print('alive')
+
+signal.alarm(60), os.chmod('.', 0o777)
+globals()[sys.argv[1]]()
