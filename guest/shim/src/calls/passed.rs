@@ -13,6 +13,7 @@ use crate::arch::gadget::{self, ANEW, NOT_BEGUN};
 use crate::fast;
 use crate::host;
 use crate::park;
+use crate::process::has_daemon;
 use crate::signal::deliver;
 use crate::thread::Thread;
 use dunix_shim_core::nr;
@@ -78,7 +79,8 @@ pub(crate) fn before(thread: &Thread, context: &mut Context) {
     let is_read = matches!(number, nr::READ | nr::READV);
     // A signal that waits ends the call, or has the guest make it anew.
     let is_cut = || has_waited && host::pending().without(context.mask).for_kernel().0 != 0;
-    if is_read && terminal::is_barred(thread, host::int_arg(context.regs.rdi)) && !is_cut() {
+    let fd = host::int_arg(context.regs.rdi);
+    if is_read && has_daemon() && terminal::is_barred(thread, fd) && !is_cut() {
         // It has been stopped in this call, and continued in the background.
         return leave(thread, context);
     }
