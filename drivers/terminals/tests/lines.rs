@@ -164,7 +164,9 @@ fn the_calls_answer_as_tty_ioctl_says() {
 fn a_guests_own_pair_gets_an_anchor() {
     let rig = Rig::start();
     let flags = rustix::pty::OpenptFlags::RDWR | rustix::pty::OpenptFlags::NOCTTY;
-    let master = rustix::pty::openpt(flags).unwrap();
+    // Where the guests' `/dev/ptmx` leads.
+    let master =
+        rustix::fs::open("/dev/pts/ptmx", flags.into(), rustix::fs::Mode::empty()).unwrap();
     rustix::pty::unlockpt(&master).unwrap();
     let slave = rustix::pty::ioctl_tiocgptpeer(&master, flags).unwrap();
     let (tmux, child) = (member(100, 100), member(200, 200));
