@@ -12,6 +12,10 @@ def wait(pid): return os.waitpid(pid, ALL)[1]
 def is_root(pid): return open(f'/proc/{pid}/status').read().split('Uid:')[1].split()[1] == '0'
 def of_root(name): return shutil.copy('/bin/' + name, name) and os.chmod(name, 0o4755) or './' + name
 
+def until_asleep(pid):
+    """The stop of who is attached to just as he begins a call may not be shown (docs/COMPATIBILITY.md)."""
+    while not all(time.sleep(.005) or open(f'/proc/{pid}/stat').read().rpartition(') ')[2][0] == 'S' for _ in range(5)): pass
+
 def child(act=signal.pause):
     if (pid := os.fork()) == 0: act(), os._exit(0)
     return pid
@@ -32,7 +36,7 @@ def kept():
         given = ring(7, struct.pack('iIQQQ256x', program, 0, argv[0], ctypes.addressof(argv), ctypes.addressof(argv) + 8))
         ring(8), os.write(saying, b'.'), os.read(told, 1), LIBC.syscall(EXECVEAT, max(program, given), b'', argv, None, 0x1000)
     pid = child(keep)
-    os.read(heard, 1), ptrace(SEIZE, pid, 0, 16), ptrace(INTERRUPT, pid), wait(pid), os.write(telling, b'.')
+    os.read(heard, 1), until_asleep(pid), ptrace(SEIZE, pid, 0, 16), ptrace(INTERRUPT, pid), wait(pid), os.write(telling, b'.')
     while ptrace(PEEKUSER, pid, 15 * 8) != EXECVEAT: ptrace(SYSCALL, pid), wait(pid)
     # The call comes from the shim, as it seems; and the first stop behind it is shown.
     ptrace(POKEUSER, pid, 16 * 8, SHIM + 16), os.kill(pid, signal.SIGCONT), ptrace(CONT, pid)
@@ -51,11 +55,11 @@ def spoilt():
 
 def groups():
     """One thread waits for a group while another attaches and detaches."""
-    ptrace(ATTACH, held := child()), os.setpgid(group := child(), group)
+    until_asleep(held := child()), ptrace(ATTACH, held), os.setpgid(group := child(), group)
     def poll():
         while True: os.waitpid(-group, os.WNOHANG)
     threading.Thread(target=poll, daemon=True).start()
-    pid = child()
+    until_asleep(pid := child())
     print({(ptrace(ATTACH, pid), wait(pid), ptrace(DETACH, pid)) for _ in range(500)}, flush=True)
     [os.kill(one, 9) for one in (held, group, pid)], os._exit(0)
 
@@ -70,7 +74,7 @@ def crowd():
 
 def signals():
     """The stop of an attachment takes a signal."""
-    ptrace(ATTACH, pid := child()), wait(pid), ptrace(DETACH, pid, 0, signal.SIGTERM), print(wait(pid))
+    until_asleep(pid := child()), ptrace(ATTACH, pid), wait(pid), ptrace(DETACH, pid, 0, signal.SIGTERM), print(wait(pid))
 
 signal.alarm(60), os.chmod('.', 0o777)
 globals()[sys.argv[1]]()
