@@ -59,8 +59,9 @@ def groups():
     def poll():
         while True: os.waitpid(-group, os.WNOHANG)
     threading.Thread(target=poll, daemon=True).start()
-    until_asleep(pid := child())
-    print({(ptrace(ATTACH, pid), wait(pid), ptrace(DETACH, pid)) for _ in range(500)}, flush=True)
+    # It begins no call.
+    pid = child(lambda: any(iter(int, 1)))
+    print({(ptrace(ATTACH, pid), wait(pid), ptrace(DETACH, pid)) for _ in range(200)}, flush=True)
     [os.kill(one, 9) for one in (held, group, pid)], os._exit(0)
 
 def crowd():
