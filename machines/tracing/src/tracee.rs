@@ -48,6 +48,8 @@ pub enum Place {
     Guest,
     /// In the shim, where it waits for the guest with the guest's signals accepted.
     Gadget,
+    /// At the entry of a call that the shim passes on: it holds nothing, and does nothing more until the guest goes on.
+    Stub,
     /// Anywhere else in the shim, perhaps with a lock.
     Shim,
 }
@@ -377,8 +379,9 @@ impl Tracee {
 
     fn shim_calls(&mut self, number: u64, place: Place) -> Act {
         self.is_inside = true;
-        if place == Place::Gadget && self.owed.interrupt {
-            self.owed.interrupt = false;
+        // The call may wait for ever. That of the stub is ended by the kernel, which is asked again.
+        let is_due = place != Place::Shim && core::mem::take(&mut self.owed.interrupt);
+        if is_due && place == Place::Gadget {
             return self.show_interruption(View::Caught);
         }
         if let Some(number) = self.kept_until_call(place) {

@@ -223,6 +223,9 @@ impl Tracer {
 
 fn call_stop(host: u32, points: &Points, registers: &mut [u64; ptrace::REGISTERS]) -> Result<Stop> {
     match ptrace::call_stop(host)? {
+        CallStop::Entry { number, .. } if registers[view::RIP] == points.stub.1 => {
+            Ok(Stop::Entry { number, place: Place::Stub })
+        }
         CallStop::Entry { number, .. } => {
             Ok(Stop::Entry { number, place: points.place(registers[view::RIP]) })
         }

@@ -189,6 +189,16 @@ fn an_interruption_waits_until_the_shim_holds_nothing() {
 }
 
 #[test]
+fn an_interruption_ends_a_call_that_the_shim_passes_on() {
+    let mut tracee = Tracee::new(true, 0);
+    tracee.interrupt();
+    tracee.handle(Stop::Interrupted { place: SHIM, number: 0 });
+    assert!(!tracee.wants_interruption());
+    assert_eq!(tracee.handle(entry(0, Place::Stub)), Act::Run(How::Continue, 0));
+    assert!(tracee.wants_interruption());
+}
+
+#[test]
 fn a_wait_that_began_before_the_tracer_came_is_shown_as_a_new_call() {
     let mut tracee = Tracee::new(true, 0);
     tracee.interrupt();
@@ -218,7 +228,7 @@ fn statuses_are_those_of_ptrace() {
 }
 
 fn places() -> impl Strategy<Value = Place> {
-    prop_oneof![Just(Place::Guest), Just(Place::Gadget), Just(Place::Shim)]
+    prop_oneof![Just(Place::Guest), Just(Place::Gadget), Just(Place::Stub), Just(Place::Shim)]
 }
 
 fn stops() -> impl Strategy<Value = Stop> {

@@ -12,10 +12,6 @@ def wait(pid): return os.waitpid(pid, ALL)[1]
 def is_root(pid): return open(f'/proc/{pid}/status').read().split('Uid:')[1].split()[1] == '0'
 def of_root(name): return shutil.copy('/bin/' + name, name) and os.chmod(name, 0o4755) or './' + name
 
-def until_asleep(pid):
-    """The stop of who is attached to just as he begins a call may not be shown (docs/COMPATIBILITY.md)."""
-    while not all(time.sleep(.005) or open(f'/proc/{pid}/stat').read().rpartition(') ')[2][0] == 'S' for _ in range(5)): pass
-
 def child(act=signal.pause):
     if (pid := os.fork()) == 0: act(), os._exit(0)
     return pid
@@ -36,7 +32,7 @@ def kept():
         given = ring(7, struct.pack('iIQQQ256x', program, 0, argv[0], ctypes.addressof(argv), ctypes.addressof(argv) + 8))
         ring(8), os.write(saying, b'.'), os.read(told, 1), LIBC.syscall(EXECVEAT, max(program, given), b'', argv, None, 0x1000)
     pid = child(keep)
-    os.read(heard, 1), until_asleep(pid), ptrace(SEIZE, pid, 0, 16), ptrace(INTERRUPT, pid), wait(pid), os.write(telling, b'.')
+    os.read(heard, 1), ptrace(SEIZE, pid, 0, 16), ptrace(INTERRUPT, pid), wait(pid), os.write(telling, b'.')
     while ptrace(PEEKUSER, pid, 15 * 8) != EXECVEAT: ptrace(SYSCALL, pid), wait(pid)
     # The call comes from the shim, as it seems; and the first stop behind it is shown.
     ptrace(POKEUSER, pid, 16 * 8, SHIM + 16), os.kill(pid, signal.SIGCONT), ptrace(CONT, pid)
@@ -55,12 +51,11 @@ def spoilt():
 
 def groups():
     """One thread waits for a group while another attaches and detaches."""
-    until_asleep(held := child()), ptrace(ATTACH, held), os.setpgid(group := child(), group)
+    ptrace(ATTACH, held := child()), os.setpgid(group := child(), group)
     def poll():
         while True: os.waitpid(-group, os.WNOHANG)
     threading.Thread(target=poll, daemon=True).start()
-    # It begins no call.
-    pid = child(lambda: any(iter(int, 1)))
+    pid = child()
     print({(ptrace(ATTACH, pid), wait(pid), ptrace(DETACH, pid)) for _ in range(200)}, flush=True)
     [os.kill(one, 9) for one in (held, group, pid)], os._exit(0)
 
@@ -75,7 +70,15 @@ def crowd():
 
 def signals():
     """The stop of an attachment takes a signal."""
-    until_asleep(pid := child()), ptrace(ATTACH, pid), wait(pid), ptrace(DETACH, pid, 0, signal.SIGTERM), print(wait(pid))
+    ptrace(ATTACH, pid := child()), wait(pid), ptrace(DETACH, pid, 0, signal.SIGTERM), print(wait(pid))
+
+def aimed():
+    """A stop is shown of who just begins a call that waits."""
+    stops, (silent, _), (heard, saying) = set(), os.pipe(), os.pipe()
+    for waits in [signal.pause, lambda: os.read(silent, 1)] * 200:
+        pid = child(lambda: (os.write(saying, b'.'), waits()))
+        os.read(heard, 1), ptrace(SEIZE, pid), ptrace(INTERRUPT, pid), stops.add(hex(wait(pid))), os.kill(pid, 9), wait(pid)
+    print(stops)
 
 signal.alarm(60), os.chmod('.', 0o777)
 globals()[sys.argv[1]]()
