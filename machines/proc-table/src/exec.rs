@@ -41,6 +41,9 @@ impl ProcTable {
         self.begin(now);
         let process = self.processes.get_mut(&pid).filter(|p| !p.is_zombie()).ok_or(Errno::SRCH)?;
         process.has_execed = true;
+        process.asked_signals.clear();
+        // The numbers of the other threads are given out again.
+        process.children.values_mut().for_each(|it| it.maker = it.maker.filter(|tid| *tid == pid));
         process.comm = fork::cut_comm(comm);
         process.take_credentials(credentials);
         if core::mem::replace(&mut process.exit_signal, crate::SIGCHLD) != crate::SIGCHLD {

@@ -272,7 +272,9 @@ impl ProcTable {
     pub(crate) fn child_ended(&mut self, parent: Pid, child: Pid, status: ExitStatus, uid: u32) {
         let Some(process) = self.processes.get(&parent) else { return };
         let Some(entry) = process.children.get(&child) else { return };
-        let exit_signal = entry.exit_signal;
+        // The signal needs no permission, and the parent may have become somebody else by an exec.
+        let is_asked = process.asked_signals.contains(&entry.exit_signal);
+        let exit_signal = if is_asked { entry.exit_signal } else { crate::SIGCHLD };
         if process.children_reaped && exit_signal == crate::SIGCHLD {
             self.reap(parent, child);
         }

@@ -85,8 +85,10 @@ impl ProcTable {
             pgid: child.pgid,
             uid: child.credentials.uid,
             exit_signal,
+            maker: None,
         };
         process.children.insert(pid, entry);
+        process.asked_signals.extend(Some(exit_signal).filter(|it| *it != crate::SIGCHLD));
         self.processes.insert(pid, child);
         self.announce_member(pid, false);
         Ok(pid)

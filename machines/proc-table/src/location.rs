@@ -119,6 +119,7 @@ impl ProcTable {
             ProcessBody::ParentGone { parent, version, reapers } => {
                 self.handle_parent_gone(pid, parent, version, reapers);
             }
+            ProcessBody::MakerGone { parent } => self.handle_maker_gone(pid, parent),
             ProcessBody::Disowned { parent, of_end } => self.handle_disowned(pid, parent, of_end),
             ProcessBody::Bequest { children, above } => self.handle_bequest(pid, children, &above),
             ProcessBody::Adopt { child, entry } => self.handle_adopt(pid, child, &entry),
@@ -205,6 +206,7 @@ impl ProcTable {
             ProcessBody::Signal { .. } => self.note(Note::Undeliverable { pid }),
             ProcessBody::ParentChanged { .. }
             | ProcessBody::ParentGone { .. }
+            | ProcessBody::MakerGone { .. }
             | ProcessBody::Disowned { .. }
             | ProcessBody::ParentDoubtful { .. }
             | ProcessBody::TerminalLost(_)

@@ -92,6 +92,8 @@ pub(crate) struct Process {
     /// What it is sent when its parent ends; 0 for nothing.
     pub(crate) death_signal: u8,
     pub(crate) children: BTreeMap<Pid, Child>,
+    /// The other signals than SIGCHLD that its present program has asked to get when children end.
+    pub(crate) asked_signals: BTreeSet<u8>,
     pub(crate) children_rusage: Rusage,
     /// What it used on the nodes that it was on before.
     pub(crate) used: Rusage,
@@ -178,6 +180,7 @@ impl Process {
             reapers: Vec::new(),
             taken_by: None,
             children: BTreeMap::new(),
+            asked_signals: BTreeSet::new(),
             children_rusage: Rusage::default(),
             used: Rusage::default(),
             serials: Vec::new(),
@@ -221,6 +224,7 @@ impl Process {
             death_signal: self.death_signal,
             reapers: self.reapers.clone(),
             children: self.children.iter().map(|(pid, child)| (*pid, child.clone())).collect(),
+            asked_signals: self.asked_signals.clone(),
             children_rusage: self.children_rusage,
             serials: self.serials.clone(),
             served: self.served.clone(),
@@ -252,6 +256,7 @@ impl Process {
             reapers: record.reapers,
             taken_by: None,
             children: record.children.into_iter().collect(),
+            asked_signals: record.asked_signals,
             children_rusage: record.children_rusage,
             serials: record.serials,
             served: record.served,

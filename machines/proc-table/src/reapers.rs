@@ -51,6 +51,7 @@ impl Process {
             pgid: self.pgid,
             uid: self.credentials.uid,
             exit_signal: self.exit_signal,
+            maker: None,
         }
     }
 }
@@ -106,7 +107,7 @@ impl ProcTable {
         let Some(process) = self.processes.get(&pid) else { return };
         let (version, reapers, parent) = (process.version, process.reapers.clone(), process.parent);
         for (child, entry) in &mut children {
-            entry.exit_signal = crate::SIGCHLD;
+            (entry.exit_signal, entry.maker) = (crate::SIGCHLD, None);
             if has_ended(entry) {
                 if reapers.is_empty() || self.peers.is_dead(entry.node) {
                     continue;

@@ -115,6 +115,12 @@ impl ProcTable {
         self.finish();
     }
 
+    /// Whether a process has threads besides its first.
+    #[must_use]
+    pub fn has_further_threads(&self, pid: Pid) -> bool {
+        self.processes.get(&pid).is_some_and(|process| !process.threads.is_empty())
+    }
+
     /// All threads but the first are gone: exec, exit, departure by exec.
     pub(crate) fn drop_threads(&mut self, pid: Pid) {
         let Some(process) = self.processes.get_mut(&pid) else { return };

@@ -71,6 +71,7 @@ fn child() -> impl Strategy<Value = Child> {
             pgid,
             uid: 0,
             exit_signal,
+            maker: None,
         },
     )
 }

@@ -1,6 +1,7 @@
 //! What is known of one process, in the form in which it travels.
 
 use super::ReturnTo;
+use alloc::collections::BTreeSet;
 use alloc::{string::String, vec::Vec};
 use core::time::Duration;
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -149,6 +150,8 @@ pub struct Child {
     pub uid: u32,
     /// Signal for the parent when it ends (clone(2)); 0 for none.
     pub exit_signal: u8,
+    /// The parent's thread that has made it, while that lives.
+    pub maker: Option<Pid>,
 }
 
 /// Names one signal sent to a group, so that a process that moves meanwhile gets it once.
@@ -184,6 +187,8 @@ pub struct ProcessRecord {
     /// What it is sent when its parent ends (`PR_SET_PDEATHSIG`); 0 for nothing.
     pub death_signal: u8,
     pub children: Vec<(Pid, Child)>,
+    /// The other signals than SIGCHLD that its present program has asked to get when children end.
+    pub asked_signals: BTreeSet<u8>,
     /// Use of the children that were waited for.
     pub children_rusage: Rusage,
     /// Group signals that it has had.

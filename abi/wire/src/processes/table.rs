@@ -124,6 +124,8 @@ pub enum ProcessBody {
     ParentChanged { parent: Pid, version: u64, node: NodeId, group: (Pid, Pid), reapers: Vec<Pid> },
     /// To a child: its parent ended; stale if the child knows a later version of the parent. `reapers`: those above the parent.
     ParentGone { parent: Pid, version: u64, reapers: Vec<Pid> },
+    /// To a child: the thread of its parent that had made it has ended.
+    MakerGone { parent: Pid },
     /// To a child: what it has said to its parent has found none. `of_end`: that was the word of its end.
     Disowned { parent: Pid, of_end: bool },
     /// To a subreaper: these children of a process that has ended are its own from now on, at most [`CHILDREN_MAX`](super::record::CHILDREN_MAX).

@@ -53,7 +53,7 @@ impl Node {
         // The low byte of clone's flags; a sibling has its maker's.
         let exit_signal = u8::try_from(call.arg(1) & 0xff).ok();
         let exit_signal = exit_signal.filter(|_| call.arg(1) & CLONE_PARENT == 0);
-        let Caller { pid: parent, host_pid, .. } = call.caller()?;
+        let Caller { pid: parent, tid, host_pid, .. } = call.caller()?;
         if call.arg(1) & CLONE_FILES != 0 {
             self.tables.note_shared();
         }
@@ -69,6 +69,7 @@ impl Node {
                 return Err(NO_ROOM);
             }
             let (pid, slot) = state.prepare(now, parent, exit_signal, word, inherited)?;
+            state.table.set_maker(parent, pid, tid);
             if call.arg(1) & (CLONE_FILES | CLONE_FS) != 0 {
                 state.sharers.extend([parent, pid]);
             }

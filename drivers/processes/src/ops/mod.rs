@@ -91,5 +91,5 @@ impl Node {
 
 /// Whether an operation may give a host thread its number in the fabric, for which others wait.
 pub(crate) fn may_bind(op: u64) -> bool {
-    matches!(op, OP_FORK_DONE | OP_THREAD_DONE)
+    matches!(op, OP_FORK_DONE | OP_THREAD_DONE | OP_START)
 }

@@ -20,6 +20,9 @@ use std::mem::offset_of;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, OnceLock};
 
+/// SIGCHLD in a set of signals.
+const SIGCHLD_BIT: u64 = 1 << 16;
+
 impl Node {
     /// Tells a new image who it is and gives it its program and the arena.
     pub(crate) fn handle_start(self: &Arc<Node>, call: DoorbellCall) {
@@ -71,6 +74,9 @@ impl Node {
         let ticket = ticket.ok_or(Errno::PROTO)?;
         // It may have what it was not to have.
         self.check_shim(caller, &ticket).inspect_err(|_| crate::launch::kill(caller.host_pid))?;
+        // Threads that were forking have ended with the former image.
+        self.find_unnamed(caller.pid);
+        self.with(|state, now| state.abandon_unnamed(now, caller.pid));
         if self.privileges.is_none() || !matches!(ticket.exe, TicketExe::AtGuest) {
             return Ok((ticket, None));
         }
@@ -218,8 +224,9 @@ impl Node {
             if let Err(error) = state.table.exec(now, pid, comm, credentials) {
                 tracing::warn!(%pid, ?error, "the table does not know who executes");
             }
-            // Handlers are gone; an image that ignores SIGCHLD says so itself.
-            state.table.set_child_policy(pid, false, false);
+            // Handlers are gone. Where the ticket does not know, an image that ignores SIGCHLD says so itself.
+            let ignores = ticket.ignored.is_some_and(|signals| signals & SIGCHLD_BIT != 0);
+            state.table.set_child_policy(pid, ignores, false);
         });
     }
 }

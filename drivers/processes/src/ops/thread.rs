@@ -61,6 +61,11 @@ impl Node {
                 } else {
                     return Err(Errno::SRCH);
                 }
+                let has_first =
+                    state.locals.get(&caller.pid).is_some_and(|it| !it.lacks_first_thread);
+                if has_first || state.table.has_further_threads(caller.pid) {
+                    state.table.maker_ended(now, caller.pid, tid);
+                }
                 Ok(0)
             })
         });
