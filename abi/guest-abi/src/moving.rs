@@ -94,6 +94,9 @@ pub const PARK_BOUND: u32 = 1 << 3;
 /// madvise(2) may have put guard regions into its memory.
 pub const PARK_GUARDED: u32 = 1 << 4;
 
+/// The process has asked for the tile registers of AMX (`ARCH_REQ_XCOMP_PERM` of arch_prctl(2)), which a fresh one has not: it must not move.
+pub const PARK_TILES: u32 = 1 << 5;
+
 /// Words of a mask of NUMA nodes: no kernel has more nodes than they have bits.
 pub const NUMA_MASK_WORDS: usize = 16;
 /// `maxnode` of such a mask (mbind(2)): kernels take one bit less than they are told.

@@ -30,7 +30,7 @@ pub const SIGNAL_MAX: u32 = 64;
 /// Signals that the processor or the filter raises in the middle of code, the shim's included:
 /// never blocked while the shim runs.
 pub const SYNCHRONOUS: SigSet =
-    SigSet::EMPTY.with(SIGSEGV).with(SIGBUS).with(SIGILL).with(SIGFPE).with(SIGTRAP).with(SIGSYS);
+    SigSet::EMPTY.with(SIGSEGV).with(SIGBUS).with(SIGILL).with(SIGTRAP).with(SIGSYS);
 
 /// Everything that is blocked while the shim runs.
 pub const SHIM_MASK: SigSet = SigSet(!SYNCHRONOUS.0);

@@ -61,7 +61,7 @@ pub struct Row {
 
 /// Calls on a descriptor that only differ if it lives at another node. They are native; in a process that
 /// may have such descriptors a second filter traps them ([`crate::bpf::WIDE`]).
-pub const WIDE: [u64; 33] = [
+pub const WIDE: [u64; 32] = [
     nr::PREAD64,
     nr::PWRITE64,
     nr::IOCTL,
@@ -92,7 +92,6 @@ pub const WIDE: [u64; 33] = [
     nr::ACCEPT4,
     nr::PREADV,
     nr::PWRITEV,
-    nr::SYNCFS,
     nr::PREADV2,
     nr::PWRITEV2,
 ];
@@ -331,7 +330,7 @@ table! {
     159 ADJTIMEX Native, "cannot block; no name of a process";
     160 SETRLIMIT Native, "cannot block; no name of a process";
     161 CHROOT Native, "the namespaces confine it";
-    162 SYNC Native, "cannot block; no name of a process";
+    162 SYNC Trap, "the disks are other nodes'";
     163 ACCT Refuse(Errno::EPERM), "belongs to the host's administrator";
     164 SETTIMEOFDAY Refuse(Errno::EPERM), "belongs to the host's administrator";
     165 MOUNT Trap, "who mounts stays on the node that has the mount";
@@ -475,7 +474,7 @@ table! {
     303 NAME_TO_HANDLE_AT Native, "a file operation: interrupted only before any effect";
     304 OPEN_BY_HANDLE_AT Native, "a file operation: interrupted only before any effect";
     305 CLOCK_ADJTIME Native, "cannot block; no name of a process";
-    306 SYNCFS Native, "a file operation: interrupted only before any effect";
+    306 SYNCFS Trap, "the disk may be another node's";
     307 SENDMMSG Trap, "may wait with a partial effect; ports are the fabric's";
     308 SETNS Native, "the namespaces confine it";
     309 GETCPU Native, "cannot block; no name of a process";

@@ -22,7 +22,7 @@ struct Known {
     seq: u32,
     /// Children of which none has anything for a wait; [`WAIT_AGAIN`]: not known.
     count: u32,
-    /// The child made last, if it was not waited for; else 0.
+    /// One of those: the child that was made or asked about last; else 0.
     last: u32,
 }
 
@@ -76,12 +76,10 @@ impl Children {
         self.with(|known| Generation(known.generation))
     }
 
-    /// What the daemon answered to a wait that was asked in `since`; `waited` is the child that is none
-    /// any more, or 0.
-    pub(crate) fn note(&self, since: Generation, seq: u32, count: u32, waited: u32) {
+    /// What the daemon answered to a wait that was asked in `since`; `last` is the child of which it has found
+    /// nothing, or 0. Any other may have gone without a zombie.
+    pub(crate) fn note(&self, since: Generation, seq: u32, count: u32, last: u32) {
         self.with(|known| {
-            let is_last = waited != 0 && waited == known.last;
-            let last = if is_last { 0 } else { known.last };
             let count = if known.generation == since.0 { count } else { WAIT_AGAIN };
             *known = Known { generation: known.generation + 1, seq, count, last };
         });

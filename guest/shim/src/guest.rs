@@ -121,6 +121,8 @@ pub(crate) fn write_bytes(to: GuestAddr, from: &[u8]) -> Result<(), Errno> {
     to.check(from.len())?;
     let (own, bytes) = (from.as_ptr(), from.len());
     let missing = if Thread::has_faults_blocked() && !is_there(to, bytes, can_write) {
+        // A stack grows for this, but not for the kernel's copy.
+        can_read(to.0 & !7);
         // SAFETY: `from` is the shim's.
         bytes - unsafe { by_kernel(nr::PROCESS_VM_WRITEV, own as u64, to, bytes) }
     } else {

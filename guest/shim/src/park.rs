@@ -18,7 +18,7 @@ use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::arena::SLOT_PARK;
 use dunix_guest_abi::doorbell::{OP_PARKED, OP_SCRIPT_DONE};
 use dunix_guest_abi::moving::{
-    PARK_BOUND, PARK_GUARDED, PARK_MARKED, PARK_SHARES_MEMORY, PARK_STRICT, ParkRecord,
+    PARK_BOUND, PARK_GUARDED, PARK_MARKED, PARK_SHARES_MEMORY, PARK_STRICT, PARK_TILES, ParkRecord,
 };
 use dunix_guest_abi::settings;
 use dunix_shim_core::futex::FUTEX_WAIT;
@@ -127,6 +127,7 @@ fn describe(thread: &Thread) -> *mut ParkRecord {
             | if thread.is_strict.get() { PARK_STRICT } else { 0 }
             | if memory::is_marked() { PARK_MARKED } else { 0 }
             | if memory::is_guarded() { PARK_GUARDED } else { 0 }
+            | if crate::calls::has_tiles() { PARK_TILES } else { 0 }
             | if policy::is_bound() { PARK_BOUND } else { 0 },
         stack_pointer: 0,
         fs_base,

@@ -226,13 +226,21 @@ impl Process {
         SigSet(self.acting().handled.load(Ordering::Relaxed))
     }
 
-    /// Makes `self` a copy of `parent` for a child that shares its memory, and perhaps its actions. A copy of
-    /// them it gets from a parent whose own may end before it does.
+    /// Takes the actions of another process, and makes the child that `self` is for while they stay so: the kernel copies its own then.
+    pub(crate) fn with_actions_of<R>(&self, parent: &Process, clone: impl FnOnce() -> R) -> R {
+        let acting = parent.acting();
+        acting.lock.acquire();
+        // SAFETY: the lock is held, and the child does not run yet.
+        unsafe { self.actions.get().copy_from_nonoverlapping(acting.actions.get(), 1) };
+        self.handled.store(acting.handled().0, Ordering::Relaxed);
+        let result = clone();
+        acting.lock.release();
+        result
+    }
+
+    /// Makes `self` a copy of `parent` for a child that shares its memory, and perhaps its actions. [A copy](Process::with_actions_of) of
+    /// them it uses if its parent's own may end before it does.
     pub(crate) fn copy_from(&self, parent: &Process, shares_actions: bool, room: &'static High) {
-        for signal in 1..=SIGNAL_MAX {
-            let action = parent.action(signal);
-            self.with_action(signal, |own| *own = action);
-        }
         let is_first = core::ptr::eq(parent.acting(), &raw const PROCESS);
         self.shares_actions.store(shares_actions && is_first, Ordering::Relaxed);
         self.slot.store(parent.slot.load(Ordering::Relaxed), Ordering::Relaxed);

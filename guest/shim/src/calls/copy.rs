@@ -40,6 +40,7 @@ pub(crate) fn between(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
     let process = thread.process();
     let is_far = |fd| process.remote.has(fd) || spread::may_be(process, fd);
     if !descriptors.iter().any(|at| is_far(host::int_arg(args[*at]))) {
+        learn_size(number, args);
         return None;
     }
     let [first, second, third, fourth, count, flags] = args;
@@ -284,3 +285,8 @@ fn pour(thread: &Thread, mask: SigSet, [from, to]: [Place; 2], count: u64, by: &
 }
 
 const ESPIPE: i64 = -29;
+
+/// For these calls a kernel takes a file to end where it has last heard so, though another node has appended. stat(2) has it ask.
+pub(super) fn learn_size(number: u64, args: [u64; 6]) {
+    let _ = host::fstat(args[usize::from(number == nr::SENDFILE)]);
+}

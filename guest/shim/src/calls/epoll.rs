@@ -113,7 +113,7 @@ pub(crate) fn refused(thread: &Thread, args: [u64; 6]) -> Option<Errno> {
     Some(if result == Err(Errno::EBADF) { Errno::EBADF } else { Errno::EPERM })
 }
 
-fn is_file_of_tree(fd: u64) -> bool {
+pub(super) fn is_file_of_tree(fd: u64) -> bool {
     const FUSE_SUPER_MAGIC: u64 = 0x6573_5546;
     if !host::fstat(fd)
         .is_ok_and(|stat| matches!(stat.file_type(), FileType::Directory | FileType::Regular))

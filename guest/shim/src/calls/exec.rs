@@ -23,7 +23,9 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_guest_abi::settings;
 use dunix_guest_abi::signal::MOVE_SIGNAL;
-use dunix_shim_core::fcntl::{AT_EACCESS, F_GETFD, F_SETFD, O_NOFOLLOW, O_NONBLOCK};
+use dunix_shim_core::fcntl::{
+    AT_EACCESS, F_DUPFD_CLOEXEC, F_GETFD, F_SETFD, O_NOFOLLOW, O_NONBLOCK,
+};
 use dunix_shim_core::signal::{SIGNAL_MAX, SigSet};
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr, proc_path, script};
@@ -208,9 +210,14 @@ fn open(wanted: &Wanted) -> Result<i32, Errno> {
         link[..14].copy_from_slice(b"/proc/self/fd/");
         let used = proc_path::write_number(wanted.dir & 0x7fff_ffff, &mut link[14..31]);
         let link = &link[..=14 + used.unwrap_or(0)];
-        return open_file(host::AT_FDCWD, link, 0).map_err(|error| match error {
-            Errno::ENOENT => Errno::EBADF,
-            error => error,
+        return open_file(host::AT_FDCWD, link, 0).or_else(|error| match error {
+            // There is no `/proc`, or no such descriptor.
+            Errno::ENOENT => {
+                // SAFETY: makes a descriptor of the shim's own.
+                unsafe { host::call(nr::FCNTL, [wanted.dir, F_DUPFD_CLOEXEC, 0, 0, 0, 0]) }
+                    .map(host::int_arg)
+            }
+            error => Err(error),
         });
     }
     let follow = if wanted.flags & host::AT_SYMLINK_NOFOLLOW == 0 { 0 } else { O_NOFOLLOW };

@@ -109,6 +109,9 @@ fn with_pidfd(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result
         return Err(Errno::EINVAL);
     }
     guest::read::<i32>(wanted.pidfd)?;
+    if !super::descriptor::is_any_free() {
+        return Err(Errno::EMFILE);
+    }
     let plain = Wanted { flags: wanted.flags & !CLONE_PIDFD, ..*wanted };
     let child = dispatch(thread, context, &plain)?;
     if child != 0 {
@@ -316,9 +319,9 @@ fn sharing_child(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<
     let start = SharedStart { thread: child, wanted: *wanted, named };
     // SAFETY: the child's stack is unused; `start` lives until the child has read it, because the
     // parent waits below (without CLONE_VFORK: for the mark that the child sets).
-    let result = unsafe {
+    let result = child.process().with_actions_of(parent.process(), || unsafe {
         switch::clone_onto(&clone, stack_top(child), sharing_child_main, &raw const start as u64)
-    };
+    });
     parent.process().remote.end_fork();
     if result < 0 {
         child.free();

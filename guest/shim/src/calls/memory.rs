@@ -61,6 +61,16 @@ fn lock_all(number: u64, args: [u64; 6]) -> Result<u64, Errno> {
     Ok(result)
 }
 
+/// `MADV_GUARD_INSTALL` discards pages, but does not say so to who still has to place them after a move (userfaultfd(2)).
+fn guard(args: [u64; 6]) -> Result<u64, Errno> {
+    const MADV_DONTNEED: u64 = 4;
+    // SAFETY: the guest's own call, outside of the shim's memory.
+    unsafe { host::call(nr::MADVISE, args) }?;
+    // SAFETY: nothing is there any more, and guards stay.
+    let _ = unsafe { host::call(nr::MADVISE, [args[0], args[1], MADV_DONTNEED, 0, 0, 0]) };
+    Ok(0)
+}
+
 /// Handles a call of [`Class::Mapping`](dunix_shim_core::table::Class::Mapping) or
 /// [`Class::Remapping`](dunix_shim_core::table::Class::Remapping), shmat(2), or one that [`leaves_mark`]s.
 pub(crate) fn try_handle(number: u64, args: [u64; 6]) -> Option<Answer> {
@@ -69,6 +79,9 @@ pub(crate) fn try_handle(number: u64, args: [u64; 6]) -> Option<Answer> {
     }
     if number == nr::MADVISE && host::uint_arg(args[2]) == MADV_GUARD_INSTALL {
         IS_GUARDED.store(true, Ordering::Relaxed);
+        if outside(args[0], args[1]).is_none() {
+            return Some(guard(args).into());
+        }
     }
     let result = match number {
         nr::MLOCKALL | nr::MUNLOCKALL => lock_all(number, args),

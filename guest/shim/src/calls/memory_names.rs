@@ -91,10 +91,10 @@ pub(super) fn path_of(folder: u64, path: GuestAddr) -> Option<MemoryPath> {
     if path.starts_with(b"/") {
         let below = MemoryPath::absolute(path)?;
         IS_NEAR.fetch_or(below.is_itself(), Ordering::Relaxed);
-        return Some(below).filter(|below| !below.is_itself());
+        return Some(below).filter(|below| !below.is_itself() && own_device().is_some());
     }
     let below = MemoryPath::relative(path).filter(|below| !below.is_itself())?;
-    (is_near() && path::is_folder(folder, ITSELF)).then_some(below)
+    (is_near() && is_itself(folder)).then_some(below)
 }
 
 /// Looks where the process works, as it begins or has changed that.

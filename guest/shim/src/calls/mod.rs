@@ -54,7 +54,9 @@ mod shared_memory;
 mod signalfd;
 pub(crate) mod socket;
 pub(crate) mod spread;
+mod stale;
 mod status;
+mod sync;
 mod terminal;
 mod terminal_names;
 mod timed;
@@ -72,6 +74,7 @@ use crate::process::has_daemon;
 use crate::restart;
 use crate::signal::{action, deliver, mask, restore, veil};
 use crate::thread::Thread;
+use core::sync::atomic::{AtomicBool, Ordering};
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
 
@@ -168,6 +171,17 @@ pub(crate) unsafe fn blocking_here(context: &Context, nr: u64, args: [u64; 6]) -
 }
 
 fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6]) -> Answer {
+    let Some(paths) = dunix_shim_core::paths::of(number, &args).filter(|_| has_daemon()) else {
+        return dispatch_once(thread, context, number, args);
+    };
+    stale::outlast(paths, args, || match dispatch_once(thread, context, number, args) {
+        // SAFETY: the guest's own call.
+        Answer::PassOn => unsafe { blocking_here(context, number, args) },
+        answer => answer,
+    })
+}
+
+fn dispatch_once(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6]) -> Answer {
     if number == nr::LINKAT
         && let Some(answer) = by_name::go_to_linked(thread, context, args)
     {
@@ -284,6 +298,9 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         nr::SENDTO | nr::SENDMSG if let Some(letter) = unix::Letter::of(number, args) => {
             return Some(unix::send(thread, context, number, args, &letter));
         }
+        nr::INOTIFY_ADD_WATCH if watch::goes_home(thread, context.mask, args) => {
+            return Some(Answer::Return(crate::arch::gadget::NOT_BEGUN));
+        }
         _ if remote::takes(thread, number, &args) => {
             let whole = receive::try_handle(thread, context, number, args);
             return Some(whole.unwrap_or_else(|| remote::execute(thread, context, number, args)));
@@ -303,6 +320,7 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
             memory_names::note_directory();
             return Some(answer);
         }
+        nr::SYNC | nr::SYNCFS => return Some(sync::sync(thread, number, args).into()),
         nr::GETCWD => return Some(getcwd::getcwd(args)),
         nr::RENAME | nr::RENAMEAT | nr::RENAMEAT2 => {
             return Some(rename::rename(context, number, args));
@@ -356,11 +374,25 @@ fn rseq(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
     Ok(result)
 }
 
+/// See [`PARK_TILES`](dunix_guest_abi::moving::PARK_TILES). As the kernel's permission, a child has it, and a new program has not.
+static HAS_TILES: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn has_tiles() -> bool {
+    HAS_TILES.load(Ordering::Relaxed)
+}
+
 /// GS belongs to the shim.
 fn arch_prctl(args: [u64; 6]) -> Answer {
     const ARCH_SET_GS: u64 = 0x1001;
     const ARCH_GET_GS: u64 = 0x1004;
+    const ARCH_REQ_XCOMP_PERM: u64 = 0x1023;
     match args[0] {
+        ARCH_REQ_XCOMP_PERM => {
+            // SAFETY: the guest's own call, which has numbers only.
+            let asked = unsafe { host::call(nr::ARCH_PRCTL, args) };
+            HAS_TILES.fetch_or(asked.is_ok(), Ordering::Relaxed);
+            asked.into()
+        }
         ARCH_SET_GS | ARCH_GET_GS => Answer::Return(Errno::EPERM.as_result()),
         _ => Answer::PassOn,
     }

@@ -17,6 +17,7 @@ use dunix_guest_abi::doorbell::{OP_EXE_PATH, OP_TO_HOST, PATH_BYTES, PROCESS_FIL
 use dunix_shim_core::paths::{self, Paths};
 use dunix_shim_core::proc_path::{self, ProcPath};
 use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
 /// A path of the shim's, zero-terminated.
@@ -141,6 +142,19 @@ fn is_in(wanted: &CStr, args: [u64; 6], at: usize) -> bool {
     is_folder(folder, wanted)
 }
 
+/// Whether the node [has them](has_process_files), and the process has no other `/dev`.
+#[inline(never)] // Its path would be on the stack of every call.
+pub(super) fn sees_process_files() -> bool {
+    /// Nobody is asked: a call that takes long here may never begin between signals.
+    const AT_STATX_DONT_SYNC: u64 = 0x4000;
+    const ROOT_INODE: u64 = 1;
+    let is_mounted = |path: Path| {
+        host::fstatat(host::AT_FDCWD, path.with_zero().as_ptr() as u64, AT_STATX_DONT_SYNC)
+            .is_ok_and(|stat| stat.ino == ROOT_INODE)
+    };
+    has_process_files() && Path::join(&[PROCESS_FILES.as_bytes()]).is_ok_and(is_mounted)
+}
+
 /// Whether a descriptor, or `AT_FDCWD`, is the folder that has a path.
 pub(super) fn is_folder(folder: u64, wanted: &CStr) -> bool {
     let place = |folder: u64, path: &CStr| {
@@ -177,7 +191,12 @@ fn handle_named(
     is_followed: bool,
     path: &[u8],
 ) -> Option<Answer> {
-    if path == b"/dev/tty" && matches!(number, nr::OPEN | nr::OPENAT) {
+    // A jail may have none.
+    let is_device = |stat: Stat| stat.file_type() != FileType::Regular;
+    if path == b"/dev/tty"
+        && matches!(number, nr::OPEN | nr::OPENAT)
+        && host::fstatat(host::AT_FDCWD, c"/dev/tty".as_ptr() as u64, 0).is_ok_and(is_device)
+    {
         return Some(terminal::open_controlling(thread, args[at + 1]).into());
     }
     if has_daemon()
@@ -308,7 +327,7 @@ fn open_text(thread: &Thread, mask: SigSet, path: &[u8], flags: u64) -> Option<A
     if pid == own && proc_text::is_mounts(rest) {
         return proc_text::has_room().then(|| proc_text::open_mounts(flags).into());
     }
-    if !proc_text::is_text(rest) || pid != own && has_process_files() || !proc_text::has_room() {
+    if !proc_text::is_text(rest) || pid != own && sees_process_files() || !proc_text::has_room() {
         return None;
     }
     let place = if pid == own { Path::join(&[b"/proc/self", rest]) } else { on_host(pid, rest) };
@@ -325,7 +344,7 @@ fn open_text(thread: &Thread, mask: SigSet, path: &[u8], flags: u64) -> Option<A
 /// the nodes compose for each other.
 fn place_of(own: u32, pid: u32, rest: &[u8]) -> Result<Path, Errno> {
     let is_own = pid == own;
-    let is_composed = proc_path::is_composed(rest) && has_process_files();
+    let is_composed = proc_path::is_composed(rest) && sees_process_files();
     // What of itself the caller may write to.
     let is_hosts = |file: &[u8]| {
         is_own && !file.is_empty() && !proc_text::is_text(file) && file != proc_path::CHILDREN
@@ -337,7 +356,7 @@ fn place_of(own: u32, pid: u32, rest: &[u8]) -> Result<Path, Errno> {
         Some((tid, file)) if !is_composed || is_hosts(file) => match thread_on_host(pid, tid, file)
         {
             // A thread has a folder as a process does, which is not listed.
-            Err(_) if has_process_files() => composed(tid, file),
+            Err(_) if sees_process_files() => composed(tid, file),
             place => place,
         },
         _ if is_composed && is_elsewhere => composed(pid, rest),
@@ -345,7 +364,7 @@ fn place_of(own: u32, pid: u32, rest: &[u8]) -> Result<Path, Errno> {
         _ if is_own && rest.is_empty() => Path::join(&[b"/proc/self/."]),
         _ if is_own => Path::join(&[b"/proc/self", rest]),
         _ => match on_host(pid, rest) {
-            Err(_) if has_process_files() => composed(pid, rest),
+            Err(_) if sees_process_files() => composed(pid, rest),
             place => place,
         },
     }
@@ -509,7 +528,7 @@ fn meaning(thread: &Thread, path: &[u8], is_followed: bool) -> Result<Meaning, E
         Some(ProcPath::OwnExe) => Ok(Meaning::OwnExe),
         Some(ProcPath::SelfLink { of_thread }) => Ok(Meaning::SelfLink { of_thread }),
         Some(ProcPath::Process { .. }) if !has_daemon() => Ok(Meaning::Plain),
-        Some(ProcPath::Process { pid, rest: b"/exe" }) if !has_process_files() => {
+        Some(ProcPath::Process { pid, rest: b"/exe" }) if !sees_process_files() => {
             let exe = exe_of(pid)?;
             Ok(if is_followed { Meaning::Other(exe) } else { Meaning::Exe(exe) })
         }

@@ -19,10 +19,9 @@ use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::ring;
 use crate::host;
 use crate::park;
-use crate::process::has_process_files;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_DESCRIBE, PATH_BYTES, PROC_LISTS, PROCESS_FILES};
-use dunix_shim_core::fcntl::{O_ACCMODE, O_PATH};
+use dunix_shim_core::fcntl::O_ACCMODE;
 use dunix_shim_core::proc_path::{self, ProcPath};
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
@@ -44,7 +43,7 @@ pub(super) fn try_handle(
     }
     let own = thread.process().pid();
     let ProcPath::Process { pid, rest } = proc_path::parse(path, own)? else { return None };
-    if pid == own || pid == 1 {
+    if pid == own || pid == 1 || !path::sees_process_files() {
         return None;
     }
     let asks = path::is_readlink(number) || is_followed && (opens || status::describes(number));
@@ -76,16 +75,6 @@ fn open_list(
         Answer::Return(result) if result == Errno::ENOENT.as_result() => None,
         answer => Some(answer),
     }
-}
-
-/// Whether the caller is given the lists of all nodes.
-#[inline(never)] // Its path would be on the stack of every call.
-pub(super) fn has_whole_lists() -> bool {
-    let is_there = |path: Path| {
-        let flags = O_PATH | host::O_CLOEXEC;
-        host::openat(host::AT_FDCWD, path.with_zero(), flags).map(host::close).is_ok()
-    };
-    has_process_files() && Path::join(&[PROCESS_FILES.as_bytes(), b"/tcp"]).is_ok_and(is_there)
 }
 
 /// Answers by what the daemon says of a descriptor whose process or object is elsewhere.

@@ -4,7 +4,7 @@
 
 use super::{
     Answer, descriptor, entries, epoll, fifo, ids, lease, memory_names, nameless, path, poll,
-    priority, robust, socket, spread, status, timed,
+    priority, robust, socket, spread, stale, status, timed,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -49,9 +49,9 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         nr::FUTEX => |_, _, args| pass_if(priority::waits_until(args)),
         nr::OPEN | nr::OPENAT => open,
         nr::STAT | nr::LSTAT | nr::NEWFSTATAT | nr::STATX => {
-            |thread, number, args| match if_plain(thread, number, args) {
-                Quick::Pass => describe(thread, number, args),
-                quick => quick,
+            |thread, number, args| match is_plain(thread, number, args) {
+                true => describe(thread, number, args),
+                false => Quick::Trap,
             }
         }
         nr::FSTAT => |thread, number, args| match if_near(thread, host::int_arg(args[0])) {
@@ -63,7 +63,7 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
             _ => if_plain(thread, number, args),
         },
         nr::LINK | nr::MKDIR | nr::MKDIRAT | nr::SYMLINK | nr::SYMLINKAT => {
-            |_, number, args| pass_if(!memory_names::may_concern(number, args))
+            |_, number, args| by_path(!memory_names::may_concern(number, args), number, args)
         }
         nr::UNLINK | nr::UNLINKAT | nr::RMDIR | nr::READLINK | nr::READLINKAT => if_plain,
         nr::ACCESS | nr::FACCESSAT | nr::FACCESSAT2 => if_plain,
@@ -91,8 +91,10 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         },
         nr::RSEQ => |thread, _, args| super::rseq(thread, args).into(),
         nr::GETDENTS64 => |thread, _, args| list(thread, args),
-        nr::SENDFILE => |thread, _, args| copy(thread, args[0], args[1]),
-        nr::SPLICE | nr::COPY_FILE_RANGE => |thread, _, args| copy(thread, args[0], args[2]),
+        nr::SENDFILE => |thread, number, args| copy(thread, number, args, args[1]),
+        nr::SPLICE | nr::COPY_FILE_RANGE => {
+            |thread, number, args| copy(thread, number, args, args[2])
+        }
         nr::POLL => |thread, number, args| pass_if(!waits_for_far(thread, number, args)),
         nr::PPOLL | nr::PSELECT6 => {
             |thread, number, args| match waits_for_far(thread, number, args) {
@@ -113,9 +115,23 @@ fn pass_if(is_plain: bool) -> Quick {
     if is_plain { Quick::Pass } else { Quick::Trap }
 }
 
-/// A call with a path that is the kernel's alone to look up.
+/// Whether a call's path is the kernel's alone to look up.
+fn is_plain(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
+    !is_about_far(thread, number, args) && path::is_plain(number, args)
+}
+
 fn if_plain(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
-    pass_if(!is_about_far(thread, number, args) && path::is_plain(number, args))
+    by_path(is_plain(thread, number, args), number, args)
+}
+
+/// A call with a path, which may turn out to be [`stale`].
+fn by_path(is_plain: bool, number: u64, args: [u64; 6]) -> Quick {
+    if !is_plain || !has_daemon() {
+        return pass_if(is_plain);
+    }
+    // SAFETY: the guest's own call.
+    let result = unsafe { fast::call(number, args) };
+    if stale::is_it(result) { Quick::Trap } else { Quick::Return(result) }
 }
 
 /// A call whose first argument is a descriptor, and whose others may need nothing of the shim.
@@ -160,12 +176,14 @@ fn transfer(thread: &Thread, fd: i32) -> Quick {
     if_near(thread, fd)
 }
 
-/// The same between two descriptors.
-fn copy(thread: &Thread, one: u64, other: u64) -> Quick {
-    match transfer(thread, host::int_arg(one)) {
-        Quick::Pass => transfer(thread, host::int_arg(other)),
-        quick => quick,
+/// The same between the first argument and another descriptor.
+fn copy(thread: &Thread, number: u64, args: [u64; 6], other: u64) -> Quick {
+    let passes = |fd| matches!(transfer(thread, host::int_arg(fd)), Quick::Pass);
+    let is_plain = passes(args[0]) && passes(other);
+    if is_plain && has_daemon() {
+        super::copy::learn_size(number, args);
     }
+    pass_if(is_plain)
 }
 
 /// stat(2) and kin: the tree's number is the fabric's.
@@ -175,6 +193,9 @@ fn describe(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
     }
     // SAFETY: the guest's own call.
     let result = unsafe { fast::call(number, args) };
+    if stale::is_it(result) {
+        return Quick::Trap;
+    }
     if result == 0 {
         status::translate(thread, number, args);
     }
@@ -191,6 +212,7 @@ fn open(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
     // SAFETY: the guest's own call.
     let result = unsafe { fast::call(number, args) };
     if fifo::is_elsewhere(result)
+        || stale::is_it(result)
         || lease::is_in_the_way(number, args, result)
         || nameless::is_refused(number, args, result)
     {

@@ -81,7 +81,7 @@ pub(crate) unsafe fn message(thread: &Thread, mask: SigSet, args: [u64; 6]) -> O
         let mut have = skipped;
         while have < bytes {
             let now: [u64; 7] = guest::read(at).ok()?;
-            if now[CONTROL_BYTES_AT] != 0 || thread.first_noted().is_some() {
+            if now[CONTROL_BYTES_AT] != 0 || thread.first_noted().is_some() || has_error(args[0]) {
                 return Some(done);
             }
             let vector = [start.wrapping_add(have), bytes - have];
@@ -135,4 +135,13 @@ fn messages(thread: &Thread, mask: SigSet, args: [u64; 6]) -> Option<Answer> {
         }
     }
     Some(Answer::Return(done.cast_signed()))
+}
+
+/// Whether a socket keeps an error, which is for the guest's next call.
+fn has_error(fd: u64) -> bool {
+    const POLLERR: u32 = 8;
+    let mut member = [host::uint_arg(fd), 0];
+    // SAFETY: reads and writes the member only, and does not wait.
+    let _ = unsafe { host::call(nr::POLL, [member.as_mut_ptr() as u64, 1, 0, 0, 0, 0]) };
+    member[1] >> 16 & POLLERR != 0
 }

@@ -137,7 +137,14 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
             REMOTE_BACKGROUND if done == 0 => {
                 return Attempt::Ended(terminal::stop_for(thread, number));
             }
-            _ if result <= 0 && done > 0 => break done.cast_signed(),
+            _ if result <= 0 && done > 0 => {
+                // Unlike a socket, a pipe signals all the same.
+                let is_pipe = || limit::option::<u32>(thread, args[0], SO_TYPE).is_none();
+                if result == EPIPE && raises_sigpipe(number, &args) && is_pipe() {
+                    raise(thread, SIGPIPE);
+                }
+                break done.cast_signed();
+            }
             _ if result <= 0 => break result,
             _ => {}
         }
@@ -271,8 +278,13 @@ pub(crate) fn go_to_lock(thread: &Thread, mask: SigSet, fd: i32) -> bool {
     })
 }
 
-/// `is_wanted` is told what it is at its home.
-fn go_to_file(thread: &Thread, mask: SigSet, fd: i32, is_wanted: impl Fn(&Stat) -> bool) -> bool {
+/// The same, of any descriptor; `is_wanted` is told what that is at its home.
+pub(crate) fn go_to_file(
+    thread: &Thread,
+    mask: SigSet,
+    fd: i32,
+    is_wanted: impl Fn(&Stat) -> bool,
+) -> bool {
     let is_far = || thread.process().remote.has(fd);
     if !is_far() {
         return false;

@@ -3,7 +3,7 @@
 use super::receive::{CONTROL_AT, CONTROL_BYTES_AT};
 use super::remote::Attempt;
 use super::rest::Transfer;
-use super::{Answer, proc_far, prompt, receive, remote, signalfd, spread, unix};
+use super::{Answer, path, prompt, receive, remote, signalfd, spread, unix};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, NOT_BEGUN, Request};
 use crate::doorbell::{self, ring, ring_until_done};
@@ -81,7 +81,7 @@ pub(crate) fn try_handle(
         nr::SENDMMSG => prepare_send(thread, context, number, args)
             .or_else(|| send_messages(thread, context, args)),
         // As a kernel without that module answers: ss(8) reads `/proc/net` then.
-        nr::SENDMSG if asks_for_ports(args) && proc_far::has_whole_lists() => {
+        nr::SENDMSG if asks_for_ports(args) && path::sees_process_files() => {
             Some(Answer::from(Err(Errno::ENOENT)))
         }
         nr::SENDMSG => prepare_send(thread, context, number, args)

@@ -85,11 +85,12 @@ fn wait_once(
     let args = [target.0, target.1, options, &raw mut found as u64];
     match ring_until_done(thread, context.mask, OP_WAIT, args) {
         Ok(0) => {
-            children.note(since, found.seq, found.children, 0);
+            let asked = if target.0 == P_PID { host::uint_arg(target.1) } else { 0 };
+            children.note(since, found.seq, found.children, asked);
             Ok(None)
         }
         Ok(_) => {
-            children.note(since, found.seq, found.children, found.pid);
+            children.note(since, found.seq, found.children, 0);
             let has_ended = (CLD_EXITED..=CLD_DUMPED).contains(&found.code);
             if has_ended && options & WNOWAIT == 0 {
                 add_usage(thread, &found.rusage);
@@ -166,7 +167,8 @@ fn waitid(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     let states = WEXITED | WUNTRACED | WCONTINUED;
     let known = states | WNOHANG | WNOWAIT | WLINUX;
     let kind = u64::from(host::uint_arg(args[0]));
-    if options & states == 0 || options & !known != 0 || kind > P_PIDFD {
+    let is_no_number = matches!((kind, host::int_arg(args[1])), (P_PID, 0) | (P_PID.., ..0));
+    if options & states == 0 || options & !known != 0 || kind > P_PIDFD || is_no_number {
         return Answer::from(Err(Errno::EINVAL));
     }
     let mut target = (kind, u64::from(host::uint_arg(args[1])));

@@ -1,11 +1,13 @@
 //! inotify_add_watch(2): what is watched may be changed by other nodes, of which its file system is to have this one report.
 
-use super::Answer;
+use super::{Answer, path, remote};
 use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::thread::Thread;
 use dunix_guest_abi::doorbell::PATH_BYTES;
 use dunix_guest_abi::tree;
 use dunix_shim_core::nr;
+use dunix_shim_core::signal::SigSet;
 
 /// Tells the file system; the call is the kernel's.
 #[inline(never)] // Its buffer would be on the stack of every call.
@@ -18,6 +20,14 @@ pub(crate) fn add(path: GuestAddr) -> Answer {
     (buffer[0], buffer[length]) = (first, 0);
     announce(buffer.as_ptr() as u64);
     Answer::PassOn
+}
+
+/// Brings the process to its queue's node if it names a descriptor of its own, which means nothing there. Returns whether the call is to be made anew.
+#[inline(never)] // Its buffer would be on the stack of every call.
+pub(crate) fn goes_home(thread: &Thread, mask: SigSet, args: [u64; 6]) -> bool {
+    let mut buffer = [0; PATH_BYTES];
+    guest::read_str(GuestAddr(args[1]), &mut buffer).ok().and_then(path::own_descriptor).is_some()
+        && remote::go_to_file(thread, mask, host::int_arg(args[0]), |_| true)
 }
 
 fn announce(path: u64) {

@@ -1,0 +1,34 @@
+//! Calls whose names another node changes meanwhile.
+//!
+//! A kernel looks a name up, and then asks about the file that it has found. If that has been replaced or removed in between, the answer is
+//! `ESTALE`. So it is if the kernel finds a directory that it knows by another name, and cannot lock that at once (`d_splice_alias`,
+//! fs/dcache.c). The kernel begins anew then, but only once. Such a call has had no effect, so it is made again.
+
+use super::Answer;
+use crate::host;
+use dunix_shim_core::Errno;
+use dunix_shim_core::paths::Paths;
+
+/// How often others may be faster.
+const TRIES_MAX: u32 = 256;
+
+/// Whether a call has ended so.
+pub(super) fn is_it(result: i64) -> bool {
+    result == Errno::ESTALE.as_result()
+}
+
+/// Makes a call until it ends otherwise, unless the folder that it begins in is stale itself: that stays so.
+pub(super) fn outlast(paths: Paths, args: [u64; 6], mut call: impl FnMut() -> Answer) -> Answer {
+    let (Paths::Uses(place) | Paths::Makes(place) | Paths::Names(place, _)) = paths;
+    let folder = if place.has_folder { args[place.at - 1] } else { host::AT_FDCWD };
+    let is_lost = || {
+        host::fstatat(folder, c"".as_ptr() as u64, host::AT_EMPTY_PATH).err() == Some(Errno::ESTALE)
+    };
+    for _ in 0..TRIES_MAX {
+        match call() {
+            Answer::Return(result) if is_it(result) && !is_lost() => {}
+            answer => return answer,
+        }
+    }
+    Answer::Return(Errno::ESTALE.as_result())
+}
