@@ -308,6 +308,8 @@ pub enum FileRequest {
     Readdir { ino: Ino, after: u64, size: u32 },
     /// [`FileReply::Statfs`].
     Statfs,
+    /// [`FileReply::Done`] when all changes that the authority knows of are on its disk (syncfs(2)).
+    Syncfs,
     /// [`FileReply::Bytes`], none. The asker's node is about to map the file with `MAP_SHARED` for writing, as long as it has
     /// the file open for that: what is written there is to be fetched before others look.
     Map { ino: Ino },
@@ -400,7 +402,7 @@ impl FileRequest {
             FileRequest::Link { ino, parent, .. } => [Some(ino), Some(parent)],
             FileRequest::Rename { parent, new_parent, .. } => [Some(parent), Some(new_parent)],
             FileRequest::CopyRange { from, to, .. } => [Some(from), Some(to)],
-            FileRequest::Statfs => [None, None],
+            FileRequest::Statfs | FileRequest::Syncfs => [None, None],
         };
         inodes.into_iter().flatten()
     }

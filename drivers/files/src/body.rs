@@ -170,6 +170,9 @@ impl Body {
     }
 }
 
+/// Most by which the host's clock for files is behind: some ticks.
+const STAMP_LAG_NANOS: i128 = 50_000_000;
+
 /// Puts an object's size and times in place of the tree's.
 #[expect(clippy::unnecessary_cast, reason = "the field's types differ between architectures")]
 pub(crate) fn overlay(attr: &mut Attr, stat: &Stat) {
@@ -177,7 +180,11 @@ pub(crate) fn overlay(attr: &mut Attr, stat: &Stat) {
     attr.blocks = u64::try_from(stat.st_blocks).unwrap_or(0);
     attr.atime = time(stat.st_atime as i64, stat.st_atime_nsec as i64);
     attr.mtime = time(stat.st_mtime as i64, stat.st_mtime_nsec as i64);
-    attr.ctime = attr.ctime.max(time(stat.st_ctime as i64, stat.st_ctime_nsec as i64));
+    // A change of data is [dated](crate::host::date) by that. One that lies ahead of the host's stamp, which lags, was set by hand.
+    let stamped = time(stat.st_ctime as i64, stat.st_ctime_nsec as i64);
+    let nanos = |time: Time| i128::from(time.secs) * 1_000_000_000 + i128::from(time.nanos);
+    let is_date = nanos(attr.mtime) - nanos(stamped) <= STAMP_LAG_NANOS;
+    attr.ctime = attr.ctime.max(if is_date { attr.mtime } else { stamped });
 }
 
 fn set_times(file: &File, atime: Time, mtime: Time) {

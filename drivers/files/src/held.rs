@@ -22,6 +22,8 @@ pub(crate) struct Held {
     pub(crate) file_leases: Leased,
     /// Inodes of which it may keep attributes or pages.
     pub(crate) leased: HashMap<Ino, Lent>,
+    /// How many answers have named each inode that the kernel has not given back (`FUSE_FORGET`).
+    named: HashMap<Ino, u64>,
     /// Files that were mapped for writing, some of which are open still.
     mapped: HashSet<Ino>,
     /// Directories whose listing it may keep.
@@ -130,6 +132,9 @@ impl Held {
         let Noted { opening, naming, changes, recalled } = request;
         let at = Instant::now();
         self.note_name(reply, naming, at);
+        if let FileReply::Entry(attr, _) | FileReply::Created { attr, .. } = reply {
+            *self.named.entry(attr.ino).or_default() += 1;
+        }
         let full = self.leased.len() >= LEASED_MAX;
         match (&*reply, opening) {
             (FileReply::Entry(_, lease) | FileReply::Attr(_, lease), _) if lease.attr && full => {
@@ -154,6 +159,18 @@ impl Held {
 }
 
 impl Held {
+    /// The kernel has dropped an inode that so many answers had named, and all names below it. A later answer may have named it again.
+    pub(crate) fn note_evicted(&mut self, ino: Ino, answers: u64) {
+        if let Some(named) = self.named.get_mut(&ino).filter(|named| **named > answers) {
+            *named -= answers;
+            return;
+        }
+        self.named.remove(&ino);
+        self.leased.remove(&ino);
+        self.listed.remove(&ino);
+        self.take_names(ino, None);
+    }
+
     fn note_name(&mut self, reply: &mut FileReply, naming: Option<(Ino, Name)>, at: Instant) {
         let Some((dir, name)) = naming else { return };
         let lease = match reply {
@@ -190,6 +207,7 @@ pub(crate) fn changes(request: &FileRequest) -> bool {
             | FileRequest::Lseek { .. }
             | FileRequest::Readdir { .. }
             | FileRequest::Statfs
+            | FileRequest::Syncfs
             | FileRequest::Map { .. }
             | FileRequest::Watch { .. }
             | FileRequest::Lease { .. }
@@ -243,5 +261,42 @@ pub(crate) fn take_leases(reply: &mut FileReply) {
         | FileReply::Created { lease, .. } => *lease = Lease::default(),
         FileReply::Absent { lease } => *lease = false,
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunix_wire::files::{Kind, Time};
+
+    #[test]
+    fn an_inode_is_forgotten_with_the_last_answer_that_named_it() {
+        let (mut held, time) = (Held::default(), Time::default());
+        let attr = Attr {
+            ino: Ino(9),
+            kind: Kind::File,
+            mode: 0,
+            nlink: 1,
+            uid: 0,
+            gid: 0,
+            rdev: 0,
+            size: 0,
+            blocks: 0,
+            atime: time,
+            mtime: time,
+            ctime: time,
+            xattrs: false,
+        };
+        for _ in 0..3 {
+            let mut reply = FileReply::Entry(attr, Lease { attr: true, entry: true });
+            held.note(
+                &mut reply,
+                Noted { opening: None, naming: None, changes: 0, recalled: false },
+            );
+        }
+        held.note_evicted(attr.ino, 2);
+        assert_eq!(held.attr(attr.ino), Some(attr));
+        held.note_evicted(attr.ino, 1);
+        assert!(held.leased.is_empty());
     }
 }

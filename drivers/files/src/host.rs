@@ -4,7 +4,6 @@ use dunix_wire::files::{Errno, Kind, Time};
 use rustix::fs::{FileType, Timespec, Timestamps, UTIME_OMIT};
 use std::{
     fs::File,
-    os::unix::fs::MetadataExt,
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -38,7 +37,7 @@ pub(crate) fn time(secs: i64, nanos: i64) -> Time {
 
 /// Whether a thread of this host is being killed (proc(5), `SigPnd`).
 pub(crate) fn is_being_killed(thread: u32) -> bool {
-    let status = std::fs::read_to_string(format!("/proc/{thread}/status")).unwrap_or_default();
+    let status = dunix_linux::read_text(format!("/proc/{thread}/status")).unwrap_or_default();
     let pending = status.lines().find_map(|line| line.strip_prefix("SigPnd:"));
     let pending = pending.and_then(|set| u64::from_str_radix(set.trim(), 16).ok());
     pending.is_some_and(|set| set & SIGKILL_BIT != 0)
@@ -54,12 +53,8 @@ pub(crate) fn now() -> Time {
     }
 }
 
-/// Gives a file that was just written the time at which its writer did that, but no later one than it has: the host's clock for files lags.
-pub(crate) fn backdate(file: &File, at: Time) -> Result<(), Errno> {
-    let written = file.metadata().map_err(|error| io_errno(&error))?;
-    if at >= time(written.mtime(), written.mtime_nsec()) {
-        return Ok(());
-    }
+/// Gives a file that was just changed the time at which that was asked for, by the clock that dates all else: the host's for files lags.
+pub(crate) fn date(file: &File, at: Time) -> Result<(), Errno> {
     let times = Timestamps {
         last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
         last_modification: Timespec { tv_sec: at.secs, tv_nsec: at.nanos.into() },

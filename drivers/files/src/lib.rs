@@ -51,7 +51,8 @@ use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder
 use dunix_wire::{
     Malformed, Topic,
     files::{
-        CHANGES_MAX, FileCall, FileNotice, FileRequest, Opening, RECLAIMS_MAX, Recall, pack, unpack,
+        CHANGES_MAX, Errno, FileAnswer, FileCall, FileNotice, FileRequest, Opening, RECLAIMS_MAX,
+        Recall, pack, unpack,
     },
 };
 use mapped::Fills;
@@ -73,6 +74,8 @@ use watches::Watches;
 
 /// How long a request of the kernel may take before it fails with EIO.
 pub const REQUEST_DEADLINE: Duration = Duration::from_secs(30);
+/// How long a disk may take for all that was written to it.
+pub const SYNC_DEADLINE: Duration = Duration::from_secs(300);
 /// How long a node may take to forget something: longer than one that is cut off runs its programs, which would see what is no more. Two
 /// recalls fit into a request.
 pub const RECALL_DEADLINE: Duration = Duration::from_secs(12);
@@ -102,6 +105,8 @@ struct Inner {
     fills: Fills,
     watches: Watches,
     viewpoint: OnceLock<Viewpoint>,
+    /// Each [sync](Files::sync) takes one of the authority's threads for long.
+    syncing: tokio::sync::Mutex<()>,
 }
 
 /// Says of a FIFO and a thread of this host whether the thread may open it here.
@@ -178,6 +183,7 @@ impl Files {
             fills: Fills::default(),
             watches: Watches::default(),
             viewpoint: OnceLock::new(),
+            syncing: tokio::sync::Mutex::new(()),
         };
         Files(Arc::new(inner))
     }
@@ -509,6 +515,25 @@ impl Files {
         let mount = self.mounted().filter(|mount| mount.delegated().untold().is_some())?;
         let told = self.0.runtime.spawn(async move { mount.tell_changes().await });
         Some(async move { drop(tokio::time::timeout(RECALL_DEADLINE, told).await) })
+    }
+
+    /// Waits until all that was written here so far is on the authority's disk (syncfs(2)).
+    ///
+    /// # Errors
+    /// That disk's; `EIO` without an answer within [`SYNC_DEADLINE`].
+    pub async fn sync(self) -> Result<(), Errno> {
+        let Some(mount) = self.mounted() else { return Ok(()) };
+        // It is not given up half way.
+        let asked = self.0.runtime.clone().spawn(async move {
+            mount.tell_changes().await;
+            let _turn = self.0.syncing.lock().await;
+            let question = pack(&FileCall::Ask(FileRequest::Syncfs), &[]);
+            self.0.link.ask(self.0.authority_node, question, SYNC_DEADLINE).await
+        });
+        let Ok(Ok(Ok(answer))) = tokio::time::timeout(SYNC_DEADLINE, asked).await else {
+            return Err(Errno::EIO);
+        };
+        unpack::<FileAnswer>(&answer).map_err(|_| Errno::EIO)?.0.result.map(drop)
     }
 
     /// Forgets, as a node that mounts the tree.

@@ -322,6 +322,10 @@ impl Volume for Mount {
         self.files.0.volume.ino(Ino::ROOT.0)
     }
 
+    fn evicted(&self, ino: Ino, answers: u64) {
+        self.held().note_evicted(ino, answers);
+    }
+
     fn ask(&self, request: FileRequest, payload: &[u8], reply: Reply) {
         let Some(mount) = self.files.mounted() else {
             return reply.send(Err(Errno::EIO), &[]);

@@ -84,6 +84,10 @@ impl Objects {
     pub(crate) fn sizes(&self) -> Result<Statfs, Errno> {
         sizes(&self.root)
     }
+
+    pub(crate) fn sync(&self) -> Result<(), Errno> {
+        sync_all(&self.root)
+    }
 }
 
 /// Returns the objects in `upper`, by their files' numbers, and where they are.
@@ -102,6 +106,12 @@ pub(crate) fn list(upper: &Path) -> io::Result<Vec<(Ino, PathBuf)>> {
         }
     }
     Ok(found)
+}
+
+/// Writes all of the file system that a directory of the host is on to its disk.
+pub(crate) fn sync_all(directory: impl AsFd) -> Result<(), Errno> {
+    let opened = rustix::fs::openat(directory, ".", OFlags::CLOEXEC, Mode::empty());
+    opened.and_then(rustix::fs::syncfs).map_err(errno)
 }
 
 /// The sizes of the file system that a file of the host is on.

@@ -122,6 +122,12 @@ impl Volumes {
         self.lock().values().filter_map(|part| part.files.flush()).collect()
     }
 
+    /// This node's part in each.
+    #[must_use]
+    pub fn parts(&self) -> Vec<(VolumeId, Files)> {
+        self.lock().iter().map(|(volume, part)| (*volume, part.files.clone())).collect()
+    }
+
     /// [`Files::has_write_lease`] of the file's volume.
     #[must_use]
     pub fn has_write_lease(&self, ino: Ino) -> bool {

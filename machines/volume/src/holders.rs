@@ -255,6 +255,17 @@ impl Holders {
         changed
     }
 
+    /// The size of `ino` was set by `by`, whose kernel keeps its pages if that is the same as before.
+    pub fn resized(&mut self, ino: Ino, by: NodeId) -> Changed {
+        let own = self.inodes.get(&ino).and_then(|nodes| nodes.get(&by));
+        let had_pages = own.is_some_and(|holding| holding.pages);
+        let changed = self.changed_data(ino, by, false);
+        if had_pages {
+            self.inodes.entry(ino).or_default().entry(by).or_default().pages = true;
+        }
+        changed
+    }
+
     /// Attributes of `ino` were changed by `by`, whose kernel knows.
     pub fn changed_attr(&mut self, ino: Ino, by: NodeId) -> Vec<(NodeId, Recall)> {
         let mut recalls: Vec<_> = self.doubtful_but(Some(by), Recall::Attr(ino)).collect();

@@ -80,6 +80,8 @@ pub trait Volume: Send + Sync + 'static {
     fn lease(&self, _ino: Ino, _descriptor: u32, _is_exclusive: bool, reply: Reply) {
         reply.send(Ok(FileReply::Bytes), &[]);
     }
+    /// The kernel has dropped an inode that so many answers had named.
+    fn evicted(&self, _ino: Ino, _answers: u64) {}
     /// A file is closed for good.
     fn release(&self, handle: u64);
 }

@@ -51,6 +51,7 @@ pub(crate) fn name(request: &FileRequest) -> &'static str {
         FileRequest::CopyRange { .. } => "copy_file_range",
         FileRequest::Readdir { .. } => "readdir",
         FileRequest::Statfs => "statfs",
+        FileRequest::Syncfs => "syncfs",
         // It comes as one.
         FileRequest::Map { .. } | FileRequest::Watch { .. } | FileRequest::Lease { .. } => {
             "getxattr"

@@ -351,6 +351,10 @@ impl Filesystem for Server {
         reply.error(convert::errno(Errno::ENOSYS));
     }
 
+    fn forget(&self, _: &Request, ino: INodeNo, answers: u64) {
+        self.volume.evicted(convert::ino(ino), answers);
+    }
+
     fn release(
         &self,
         _: &Request,

@@ -1,8 +1,9 @@
-//! The doorbell's calls that are not about processes: handed to the drivers of ports, locks and terminals.
+//! The doorbell's calls that are not about processes: handed to the drivers of files, ports, locks and terminals.
 
 use super::{locks, ports, terminals::NodeTerminals};
 use dunix_files::{Files, Volumes};
-use dunix_ids::{Ino, NodeId, ObjectId, Pid};
+use dunix_guest_abi::doorbell::OP_SYNC;
+use dunix_ids::{Ino, NodeId, ObjectId, Pid, VolumeId};
 use dunix_linux::{Errno, description_locks::PartLock};
 use dunix_locks::{FileLock, Locks};
 use dunix_names::{Kind, Names};
@@ -14,7 +15,7 @@ use dunix_wire::processes::resident::HeldLock;
 use rustix::fs::OFlags;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, OnceLock};
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, task::JoinSet};
 
 /// Answers guests for ports and terminals.
 pub(super) struct GuestCalls {
@@ -43,10 +44,28 @@ impl GuestCalls {
         // A node sets them once.
         let _ = self.terminals.set(terminals);
     }
+
+    /// Answers [`OP_SYNC`].
+    fn sync(&self, call: DoorbellCall) {
+        let meant = Some(call.arg(1)).filter(|ino| *ino != 0).map(|ino| Ino(ino).volume());
+        let tree = self.tree.clone().map(|tree| (VolumeId::TREE, tree));
+        let all = tree.into_iter().chain(self.volumes.parts());
+        let all: Vec<_> = all.filter(|(volume, _)| meant.is_none_or(|it| it == *volume)).collect();
+        self.runtime.spawn(async move {
+            let syncs: JoinSet<_> = all.into_iter().map(|(_, files)| files.sync()).collect();
+            let failed = syncs.join_all().await.into_iter().find_map(Result::err);
+            call.conclude(
+                failed.map_or(Ok(0), |errno| Err(Errno::from_raw_os_error(errno.0.into()))),
+            );
+        });
+    }
 }
 
 impl Extension for GuestCalls {
     fn handle_call(&self, call: DoorbellCall) {
+        if call.op() == OP_SYNC {
+            return self.sync(call);
+        }
         let Some(call) = ports::handle(&self.names, &self.runtime, call) else { return };
         let Some(call) = locks::handle(&self.locks, &self.runtime, call) else { return };
         match self.terminals.get() {

@@ -3,7 +3,7 @@
 use super::{Ask, Effort, Fail, Outcome, State, Verdict, names::Made};
 use crate::{
     body::Keep,
-    host::{backdate, errno},
+    host::{date, errno},
 };
 use dunix_ids::Ino;
 use dunix_volume::{Access, Appended, Changed, tree::New};
@@ -82,9 +82,7 @@ impl Ask<'_> {
             None => this.body(ino)?.append(|| write_at_end(&file, data))?,
             Some(number) => this.append_once(ino, number, &file, data)?,
         };
-        if let Some((_, at)) = self.told {
-            backdate(&file, at)?;
-        }
+        date(&file, self.now())?;
         let changed = self.changed_data(ino, how.from_cache, how.unprivileged)?;
         let written = u32::try_from(written).map_err(|_| Errno::EIO)?;
         let outcome = Outcome::of(FileReply::Written(written)).changing(ino, changed);
@@ -120,12 +118,20 @@ impl Ask<'_> {
         Ok(Outcome::of(FileReply::Done))
     }
 
+    pub(super) fn syncfs(self) -> Verdict {
+        self.may_take_long()?;
+        self.authority.objects.sync()?;
+        self.authority.sync()?;
+        Ok(Outcome::of(FileReply::Done))
+    }
+
     pub(super) fn fallocate(self, ino: Ino, offset: u64, length: u64, mode: i32) -> Verdict {
         self.may_take_long()?;
         let flags = u32::try_from(mode).ok().and_then(FallocateFlags::from_bits);
         let flags = flags.ok_or(Errno::EOPNOTSUPP)?;
         let file = self.writer(ino, Keep::All)?;
         rustix::fs::fallocate(&file, flags, offset, length).map_err(errno)?;
+        date(&file, self.now())?;
         let changed = self.changed_data(ino, false, true)?;
         Ok(Outcome::of(FileReply::Done).changing(ino, changed))
     }
@@ -169,6 +175,9 @@ impl Ask<'_> {
             length,
         )
         .map_err(errno)?;
+        if copied > 0 {
+            date(&target, self.now())?;
+        }
         let changed = self.changed_data(to.0, false, true)?;
         let copied = u32::try_from(copied).map_err(|_| Errno::EIO)?;
         Ok(Outcome::of(FileReply::Written(copied)).changing(to.0, changed))
@@ -184,7 +193,7 @@ impl Ask<'_> {
         }
         let file = self.writer(attr.ino, if size == 0 { Keep::Nothing } else { Keep::All })?;
         file.set_len(size).map_err(|error| crate::host::io_errno(&error))?;
-        Ok(())
+        Ok(date(&file, self.now())?)
     }
 
     /// Returns the file that a change of data goes to, an object from now on.

@@ -108,7 +108,8 @@ impl Authority {
         };
         match request {
             FileRequest::Open { open, .. } if !open.truncate => Ok(()),
-            FileRequest::Fsync { .. } | FileRequest::Lseek { .. } | FileRequest::Statfs => Ok(()),
+            FileRequest::Fsync { .. } | FileRequest::Syncfs => Ok(()),
+            FileRequest::Lseek { .. } | FileRequest::Statfs => Ok(()),
             FileRequest::Unlink { .. } | FileRequest::Rmdir { .. } => journal.make_room(true),
             _ => journal.make_room(false),
         }

@@ -273,7 +273,11 @@ impl Authority {
 
     /// Removes the data of an inode that is no more.
     fn discard(&self, ino: Ino) {
+        let stat = self.objects.stat(ino);
         let mut state = self.state();
+        if let Some((attr, stat)) = state.tree.last_attr(ino).zip(stat) {
+            overlay(attr, &stat);
+        }
         state.holders.discard(ino);
         state.delegations.end(ino);
         drop(state);
@@ -392,7 +396,7 @@ impl Serve for Authority {
 
     fn delegate(&self, dir: Ino, node: NodeId) -> Option<Ino> {
         let state = &mut *self.state();
-        if state.holders.is_known_elsewhere(dir, node) {
+        if state.holders.is_known_elsewhere(dir, node) || state.tree.last_attr(dir).is_some() {
             return None;
         }
         let first = state.tree.reserve(DELEGATED_INODES);
@@ -627,6 +631,7 @@ impl Ask<'_> {
                 self.copy_range((*from, *from_offset), (*to, *to_offset), *length)
             }
             FileRequest::Readdir { ino, after, size } => self.readdir(*ino, *after, *size),
+            FileRequest::Syncfs => self.syncfs(),
             FileRequest::Statfs => {
                 Ok(Outcome::of(FileReply::Statfs(self.authority.objects.sizes()?)))
             }
@@ -704,10 +709,14 @@ impl Ask<'_> {
 
     /// Lends attributes, and the name of an entry of a directory if there is one.
     fn lease(self, state: &mut State, ino: Ino, entry: Option<(Ino, &[u8])>) -> Lease {
-        state.holders.lend_attr(ino, self.from);
+        // Of what is no more nothing would ever be taken back.
+        let attr = state.tree.last_attr(ino).is_none();
+        if attr {
+            state.holders.lend_attr(ino, self.from);
+        }
         let now_ms = self.authority.now_ms();
         let may_keep = |(dir, name)| state.holders.lend_name(dir, name, self.from, now_ms);
-        Lease { attr: true, entry: entry.is_some_and(may_keep) }
+        Lease { attr, entry: entry.is_some_and(may_keep) }
     }
 
     /// A name in a directory was changed, and with it the directory's attributes.

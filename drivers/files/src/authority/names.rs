@@ -89,7 +89,7 @@ impl Ask<'_> {
     }
 
     pub(super) fn rename(self, from: (Ino, &[u8]), to: (Ino, &[u8]), mode: RenameMode) -> Verdict {
-        let (removed, recalls) = self.with_state(|state| {
+        let (removed, recalls) = self.undelegated(&[from, to], |state| {
             let moved = state.tree.lookup(from.0, from.1)?;
             let removed = state.tree.rename(from, to, mode, self.now())?;
             let mut recalls = self.changed_dir(state, from.0, from.1);
@@ -138,11 +138,19 @@ impl Ask<'_> {
 
     /// Puts the size and the times of the data, where they are an object, in place of the tree's.
     pub(super) fn present(self, mut attr: Attr) -> Result<Attr, Fail> {
-        if attr.kind == Kind::File
-            && self.authority.state().tree.content(attr.ino)?.0 == Content::Object
-            && let Some(stat) = self.body(attr.ino)?.stat(self.authority.stores())
+        let ino = attr.ino;
+        if attr.kind != Kind::File || self.authority.state().tree.content(ino)?.0 == Content::Lower
         {
-            overlay(&mut attr, &stat);
+            return Ok(attr);
+        }
+        let stat = match self.body(ino) {
+            Err(Fail::Errno(Errno::ESTALE)) => self.authority.objects.stat(ino),
+            body => body?.stat(self.authority.stores()),
+        };
+        match stat {
+            Some(stat) => overlay(&mut attr, &stat),
+            // It may have been removed just now.
+            None => attr = self.authority.state().tree.last_attr(ino).map_or(attr, |last| *last),
         }
         Ok(attr)
     }
@@ -152,12 +160,31 @@ impl Ask<'_> {
         Ok(Outcome::of(FileReply::Entry(made.attr, made.lease)).recalling(made.recalls))
     }
 
+    /// Runs a verb that takes names from their files, unless one of those is a directory which another node has to itself, and may have filled. The
+    /// asker has looked its name up, but perhaps before it was made.
+    fn undelegated<T>(
+        self,
+        names: &[(Ino, &[u8])],
+        mut verb: impl FnMut(&mut State) -> Result<T, Need>,
+    ) -> Result<T, Fail> {
+        let mut delegated = None;
+        let done = self.with_state(|state| {
+            delegated = names.iter().find_map(|&(dir, name)| {
+                let ino = state.tree.lookup(dir, name).ok()?;
+                let holder = state.delegations.holder(ino).filter(|node| *node != self.from)?;
+                Some(Fail::Delegated(holder, ino))
+            });
+            if delegated.is_some() { Err(Errno::EBUSY.into()) } else { verb(state) }
+        });
+        delegated.map_or(done, Err)
+    }
+
     fn removing(
         self,
         (parent, name): (Ino, &[u8]),
         mut verb: impl FnMut(&mut State) -> Result<Removed, Need>,
     ) -> Verdict {
-        let (removed, recalls) = self.with_state(|state| {
+        let (removed, recalls) = self.undelegated(&[(parent, name)], |state| {
             let removed = verb(state)?;
             let mut recalls = self.changed_dir(state, parent, name);
             recalls.extend(self.unnamed(state, removed));

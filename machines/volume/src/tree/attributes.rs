@@ -3,7 +3,7 @@
 //! Size and times of a file whose data are an object are the object's: the driver puts them in
 //! place of what is kept here.
 
-use super::{Meta, Need, Tree, XATTRS_BYTES_MAX};
+use super::{Content, Meta, Need, Tree, XATTRS_BYTES_MAX};
 use crate::acl::Acl;
 use alloc::vec::Vec;
 use dunix_ids::Ino;
@@ -24,6 +24,12 @@ impl Tree {
     /// A [`Need`]; ESTALE.
     pub fn attr(&self, ino: Ino) -> Result<Attr, Need> {
         Ok(self.meta(ino)?.attr)
+    }
+
+    /// The attributes of an inode that is no more. Who has found it an instant before may ask for them, so the driver puts its object's in.
+    pub fn last_attr(&mut self, ino: Ino) -> Option<&mut Attr> {
+        let node = self.nodes.get_mut(&ino.0).filter(|node| node.content == Content::Gone)?;
+        Some(&mut node.meta.as_deref_mut()?.attr)
     }
 
     /// Changes attributes; of a size, only the consequences (the data are the caller's).

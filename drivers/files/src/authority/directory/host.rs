@@ -227,6 +227,10 @@ impl Store for Host {
         Data(from.0).copy(from.1, to, length)
     }
 
+    fn sync_all(&self) -> Result<(), Errno> {
+        crate::objects::sync_all(&self.0)
+    }
+
     fn sizes(&self) -> Result<Statfs, Errno> {
         crate::objects::sizes(&self.0)
     }

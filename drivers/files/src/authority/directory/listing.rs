@@ -1,11 +1,12 @@
-//! Listings: each name of a directory has a cookie that it keeps, so that who lists it in pieces misses nothing.
+//! Listings: a name's cookie is its hash, so that who lists it in pieces misses nothing.
 
 use super::{Ask, Outcome, Store, Verdict, store::Listed};
 use dunix_ids::Ino;
-use dunix_wire::files::{Dirent, Errno, FileReply, HEADER_BYTES_MAX, Kind, Name};
+use dunix_wire::files::{Dirent, Errno, FileReply, HEADER_BYTES_MAX, Kind, NAME_BYTES_MAX, Name};
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-/// Of so many directories the cookies are remembered. Beyond, those of the one that was begun longest ago are given out anew.
+/// Of so many directories the listing is kept. Beyond, the one that was begun longest ago is read anew if it is continued.
 const LISTINGS_MAX: usize = 256;
 const COOKIE_SELF: u64 = 1;
 const COOKIE_PARENT: u64 = 2;
@@ -27,21 +28,21 @@ struct Entry {
     kind: Kind,
 }
 
+/// The same at each node that may serve the volume, and a positive `off_t`.
+fn cookie_of(name: &[u8]) -> u64 {
+    (BuildHasherDefault::<DefaultHasher>::default().hash_one(name) >> 2) + COOKIE_PARENT + 1
+}
+
 impl Listings {
-    /// Takes over what a directory has now: names that it had keep their cookies.
+    /// Takes over what a directory has now.
     fn renew(&mut self, dir: Ino, entries: Vec<Entry>) {
-        let old = self.all.remove(&dir).unwrap_or_default();
-        let mut next = old.last_key_value().map_or(COOKIE_PARENT, |(cookie, _)| *cookie);
-        let known: HashMap<Vec<u8>, u64> =
-            old.into_iter().map(|(cookie, entry)| (entry.name, cookie)).collect();
-        let listing = entries.into_iter().map(|entry| {
-            let cookie = known.get(&entry.name).copied().unwrap_or_else(|| {
-                next += 1;
-                next
-            });
-            (cookie, entry)
-        });
-        self.all.insert(dir, listing.collect());
+        let mut listing = Listing::new();
+        for entry in entries {
+            // Names can be made to have one hash.
+            let cookie = (cookie_of(&entry.name)..).find(|cookie| !listing.contains_key(cookie));
+            listing.extend(cookie.zip(Some(entry)));
+        }
+        self.all.insert(dir, listing);
         self.order.retain(|listed| *listed != dir);
         self.order.push_back(dir);
         if self.order.len() > LISTINGS_MAX
@@ -93,6 +94,10 @@ impl<S: Store> Ask<'_, S> {
         let mut state = self.directory.state();
         let mut entries = Vec::with_capacity(found.len());
         for Listed { name, id, kind } in found {
+            if !(1..=NAME_BYTES_MAX).contains(&name.len()) || name.contains(&b'/') {
+                tracing::debug!(name = %name.escape_ascii(), "no name for Linux, and not listed");
+                continue;
+            }
             let child = state.saw(id, kind, (ino, &name))?;
             entries.push(Entry { name, ino: child, kind });
         }
@@ -120,12 +125,15 @@ mod tests {
                 .collect()
         };
         listings.renew(Ino::ROOT, entries(&["a", "b", "c"]));
-        listings.renew(Ino::ROOT, entries(&["new", "c", "a"]));
-        let cookies = [(3, "a".to_owned()), (5, "c".to_owned()), (6, "new".to_owned())];
-        assert_eq!(listed(&listings), cookies);
+        let mut before = listed(&listings);
         for dir in 2..LISTINGS_MAX as u64 + 3 {
             listings.renew(Ino(dir), Vec::new());
         }
         assert_eq!((listings.all.len(), listings.order.len()), (LISTINGS_MAX, LISTINGS_MAX));
+        listings.renew(Ino::ROOT, entries(&["new", "c", "a"]));
+        let mut after = listed(&listings);
+        before.retain(|(_, name)| name != "b");
+        after.retain(|(_, name)| name != "new");
+        assert_eq!((after.len(), after), (2, before));
     }
 }

@@ -323,6 +323,10 @@ impl<S: Store> Ask<'_, S> {
             FileRequest::CopyRange { from, from_offset, to, to_offset, length } => {
                 self.copy_range((*from, *from_offset), (*to, *to_offset), *length)
             }
+            FileRequest::Syncfs => {
+                self.directory.store.sync_all()?;
+                Ok(Outcome::of(FileReply::Done))
+            }
             FileRequest::Statfs => {
                 Ok(Outcome::of(FileReply::Statfs(self.directory.store.sizes()?)))
             }

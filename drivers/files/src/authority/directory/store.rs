@@ -89,6 +89,10 @@ pub(crate) trait Store: Send + Sync + 'static {
     fn resize(&self, data: &Self::File, size: u64) -> Result<(), Errno>;
     /// Makes what was written durable.
     fn sync(&self, data: &Self::File, data_only: bool) -> Result<(), Errno>;
+    /// The same for all files, where there is a way to ask for it.
+    fn sync_all(&self) -> Result<(), Errno> {
+        Ok(())
+    }
     /// fallocate(2).
     fn allocate(&self, _data: &Self::File, _part: (u64, u64), _mode: i32) -> Result<(), Errno> {
         Err(Errno::EOPNOTSUPP)

@@ -65,6 +65,7 @@ enum Call<'a> {
         writes: bool,
     },
     Resize(u64),
+    SyncAll,
     Sizes,
     Mark,
 }

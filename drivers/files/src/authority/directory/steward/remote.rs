@@ -190,6 +190,10 @@ impl Store for Remote {
         Data(&from.0.file).copy(from.1, (&to.0.file, to.1), length)
     }
 
+    fn sync_all(&self) -> Result<(), Errno> {
+        self.ask(Call::SyncAll, &[]).map(drop)
+    }
+
     fn sizes(&self) -> Result<Statfs, Errno> {
         let (Reply::Sizes(sizes), _) = self.ask(Call::Sizes, &[])? else { return Err(Errno::EIO) };
         Ok(sizes)

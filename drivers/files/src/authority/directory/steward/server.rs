@@ -129,6 +129,7 @@ impl Steward {
                 host.remove_attribute(file, own(name)?).map(done)
             }
             (Call::Resize(size), [data]) => host.resize(data, size).map(done),
+            (Call::SyncAll, []) => host.sync_all().map(done),
             (Call::Sizes, []) => host.sizes().map(Reply::Sizes),
             (Call::Mark, []) => host.mark().map(Reply::Mark),
             _ => Err(Errno::EINVAL),
