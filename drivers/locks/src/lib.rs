@@ -67,6 +67,7 @@ struct Inner {
     local: Mutex<Local>,
     wake: OnceLock<Box<dyn Fn(Pid) + Send + Sync>>,
     recall: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    is_of_tree: OnceLock<Box<dyn Fn(u64, Ino) -> bool + Send + Sync>>,
     /// The kernel's list has locks of descriptions whose locker has ended.
     lists_ended: bool,
     /// Numbers the calls that are made here for others, and the moves from here.
@@ -203,6 +204,7 @@ impl Locks {
             local: Mutex::default(),
             wake: OnceLock::new(),
             recall: OnceLock::new(),
+            is_of_tree: OnceLock::new(),
             lists_ended: list::lists_ended(),
             calls: AtomicU64::new(0),
             left: Notify::new(),
@@ -230,9 +232,21 @@ impl Locks {
         let _ = self.0.recall.set(Box::new(recall));
     }
 
+    /// Says how it is told whether a file of this host (`st_dev`, `st_ino`) is one of the tree's or of a volume's; once.
+    pub fn set_tree(&self, is_of_tree: impl Fn(u64, Ino) -> bool + Send + Sync + 'static) {
+        let _ = self.0.is_of_tree.set(Box::new(is_of_tree));
+    }
+
+    /// The file that a descriptor of a process is open on, if its locks are the fabric's.
+    fn file_of(&self, host_pid: u32, descriptor: i32) -> Option<(Device, Ino)> {
+        let (file @ ((major, minor), ino), is_of_tree) =
+            (list::file_of(host_pid, descriptor)?, self.0.is_of_tree.get()?);
+        is_of_tree(rustix::fs::makedev(major, minor), ino).then_some(file)
+    }
+
     /// Asks about a lock. What was granted counts as held until [`Locks::done`].
     pub async fn ask(&self, asker: Asker, wish: Wish) -> Answer {
-        let Some((device, ino)) = list::file_of(asker.host_pid, wish.descriptor) else {
+        let Some((device, ino)) = self.file_of(asker.host_pid, wish.descriptor) else {
             return Answer::NotOurs;
         };
         let kind = (wish.by != By::File).then_some(wish.kind);

@@ -129,14 +129,11 @@ fn entry(line: &str) -> Option<Entry> {
     Some(Entry { holder, kind, device: (major, minor), ino, first, last })
 }
 
-/// The file of the tree that a descriptor of a process is open on, and the tree's number there. Asks
-/// nobody who might wait for the tree.
+/// The file that a descriptor of a process is open on. Asks nobody who might wait for the tree.
 pub(crate) fn file_of(host_pid: u32, descriptor: i32) -> Option<(Device, Ino)> {
     let link = format!("/proc/{host_pid}/fd/{descriptor}");
     let file = statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
-    let device = (file.stx_dev_major, file.stx_dev_minor);
-    let mounts = std::fs::read_to_string(format!("/proc/{host_pid}/mountinfo")).ok()?;
-    is_of_tree(&mounts, device).then_some((device, Ino(file.stx_ino)))
+    Some(((file.stx_dev_major, file.stx_dev_minor), Ino(file.stx_ino)))
 }
 
 /// Whether a descriptor of a process is open on this file, so that it may have such a lock (fcntl(2)); of the whole file (flock(2)) without a `kind`.
@@ -157,14 +154,6 @@ pub(crate) fn may_lock(host_pid: u32, descriptor: i32, ino: Ino, kind: Option<Lo
     };
     field("ino:").is_none_or(|number| number.parse() == Ok(ino.0))
         && flags.map(OFlags::from_bits_retain).is_some_and(is_allowed)
-}
-
-/// Whether a file system is one of the tree's, by a list of mounts.
-fn is_of_tree(mounts: &str, (major, minor): Device) -> bool {
-    let number = format!("{major}:{minor}");
-    let line = mounts.lines().find(|line| line.split(' ').nth(2) == Some(&number));
-    line.and_then(|line| line.split_once(" - "))
-        .is_some_and(|(_, kind)| kind.starts_with("fuse.dunix "))
 }
 
 #[cfg(test)]
@@ -194,16 +183,5 @@ mod tests {
         let pieces = (&b"1: FLOCK\n"[..]).chain(&b"2: POSIX\n"[..]);
         assert_eq!(read_once(pieces).unwrap(), ("1: FLOCK\n2: POSIX\n".to_owned(), false));
         assert_eq!(read_once(&b"1: FLOCK\n"[..]).unwrap(), ("1: FLOCK\n".to_owned(), true));
-    }
-
-    #[test]
-    fn the_tree_is_told_from_other_mounts() {
-        let mounts = "36 1 0:45 / / rw,nosuid - fuse.dunix dunix rw,user_id=0\n\
-            37 36 0:5 / /dev rw - tmpfs dunix rw\n\
-            38 36 0:6 / /mnt rw - fuse other rw\n";
-        assert!(is_of_tree(mounts, (0, 45)));
-        assert!(!is_of_tree(mounts, (0, 5)));
-        assert!(!is_of_tree(mounts, (0, 6)), "a guest's own");
-        assert!(!is_of_tree(mounts, (0, 4)));
     }
 }

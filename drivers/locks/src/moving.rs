@@ -12,7 +12,7 @@
 //! From the moment when the process runs at the target until the source has closed its descriptors both kernels have its
 //! locks: a program of the source that was granted what the process has given up meanwhile would be refused by its kernel.
 
-use crate::{Call, Locks, list};
+use crate::{Call, Locks};
 use dunix_ids::{Ino, Pid};
 use dunix_wire::locks::{Lock, LockCall, LockKind, LockNotice, LockOwner, LockReply, LockWish};
 use std::{
@@ -63,7 +63,7 @@ impl Locks {
         let mut coming =
             Coming { locks: self.clone(), pid, calls: Vec::new(), grant: None, stays: false };
         for &ComingLock { descriptor, kind, first, last } in locks {
-            let Some((device, ino)) = list::file_of(host_pid, descriptor) else { continue };
+            let Some((device, ino)) = self.file_of(host_pid, descriptor) else { continue };
             let call = self.number_call();
             let lock = Lock { owner: LockOwner::Process(pid), kind, first, last };
             {

@@ -1,7 +1,7 @@
 //! Arithmetic on the entries of one file.
 
 use crate::{Entry, Held};
-use alloc::vec::Vec;
+use alloc::{collections::BTreeSet, vec::Vec};
 use dunix_ids::NodeId;
 use dunix_wire::locks::{Lock, LockKind, LockOwner};
 
@@ -81,19 +81,27 @@ fn outside(entry: Entry, without: Lock) -> impl Iterator<Item = Entry> {
 
 /// Reduces a node's entries of the first `grants` to what it says that their owners hold.
 pub(crate) fn shrink(entries: &mut Vec<Entry>, node: NodeId, truth: &[Lock], grants: u64) {
-    let truth = joined(truth);
+    let (truth, mut seen) = (joined(truth), BTreeSet::new());
     for entry in core::mem::take(entries) {
         if entry.held.node != node || entry.grant > grants {
             entries.push(entry);
             continue;
         }
         let lock = entry.held.lock;
-        for own in truth.iter().filter(|own| own.owner == lock.owner) {
+        let of_kind = |kind| {
+            let sort = (lock.owner, kind);
+            let from =
+                truth.partition_point(|own| ((own.owner, own.kind), own.last) < (sort, lock.first));
+            truth[from..]
+                .iter()
+                .take_while(move |own| (own.owner, own.kind) == sort && own.first <= lock.last)
+        };
+        for own in [LockKind::Read, LockKind::Write].into_iter().flat_map(of_kind) {
             let Some((first, last)) = overlap(*own, lock) else { continue };
             let mut part = entry.part(first, last);
             part.held.lock.kind = own.kind.min(lock.kind);
             // A node names what is about to be locked beside what is.
-            if !entries.contains(&part) {
+            if seen.insert((part.held, part.grant)) {
                 entries.push(part);
             }
         }

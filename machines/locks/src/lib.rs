@@ -214,11 +214,12 @@ impl LockTable {
     }
 
     fn retain(&mut self, keep: impl Fn(&Entry) -> bool) {
-        for file in self.files.values_mut() {
+        self.held = 0;
+        self.files.retain(|_, file| {
             file.held.retain(&keep);
-        }
-        self.files.retain(|_, file| !file.held.is_empty());
-        self.held = self.files.values().map(|file| file.held.len()).sum();
+            self.held += file.held.len();
+            !file.held.is_empty()
+        });
     }
 
     /// Panics where an invariant does not hold; for tests.
