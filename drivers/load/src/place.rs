@@ -10,7 +10,7 @@ use dunix_wire::{
 };
 use std::time::{Duration, Instant};
 
-/// A peer that does not answer a probe within this time is not chosen.
+/// A peer that does not answer a probe within this time, beside a round trip, is not chosen.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// Entries as young as this are as good as an answer.
@@ -71,7 +71,7 @@ impl std::error::Error for PlaceError {}
 impl Load {
     /// Asks afresh before a program goes where [`Load::place_now`] has said: that peer and another one, a partner's if that seems to have room.
     /// Each holds a place for it.
-    /// Returns where it is to run, and the place there. `None`: neither has answered.
+    /// Returns where it is to run, and the place there: here, if neither answers. One that is silent may be dead, and take the program with it.
     pub async fn confirm(
         &self,
         likely: NodeId,
@@ -103,8 +103,7 @@ impl Load {
             Placement::On { node, why } => return Some((Placed { node, why }, None)),
             Placement::Nowhere(_) => return None,
         };
-        let (placed, reserved) = self.ask(&input, asked).await;
-        (!matches!(placed.why, Reason::NobodyAnswered { .. })).then_some((placed, reserved))
+        Some(self.ask(&input, asked).await)
     }
 
     /// Decides at once where a program is to run, from what is known of others. Nothing is reserved at the other
@@ -145,6 +144,12 @@ impl Load {
                 Ok(Placed { node, why })
             }
         }
+    }
+
+    /// How many threads of a process of this host wanted a CPU when it was looked at last.
+    #[must_use]
+    pub fn running_threads(&self, host_pid: u32) -> u32 {
+        self.shared.lock().sampler.runnable(|running| running == host_pid).0
     }
 
     /// Looks for a peer that is better off, even with so many of the programs that run here, which hold so much memory,
@@ -256,7 +261,8 @@ impl Load {
 
     async fn probe(&self, node: NodeId) -> Option<(LoadEntry, Reserved)> {
         let mesh = &self.shared.mesh;
-        let answer = mesh.call(node, Topic::Load, Probe.encode(), PROBE_TIME_MAX).await.ok()?;
+        let patience = PROBE_TIME_MAX + mesh.distance(node).unwrap_or_default();
+        let answer = mesh.call(node, Topic::Load, Probe.encode(), patience).await.ok()?;
         let Some(Probed { load, reservation }) = Probed::try_decode(&answer) else {
             tracing::warn!(%node, "a malformed answer to a probe");
             return None;

@@ -203,7 +203,7 @@ struct Stat {
 }
 
 fn stat_of(process: &Path) -> Option<Stat> {
-    parse_stat(&fs::read_to_string(process.join("stat")).ok()?)
+    parse_stat(&dunix_linux::read_text(process.join("stat")).ok()?)
 }
 
 /// Reads `/proc/<pid>/stat` (proc(5)): the name may hold anything; after it the state is the first

@@ -26,6 +26,8 @@ use tokio::task::JoinSet;
 
 /// Most processes that are looked at in a round: reading about each takes the kernel 10 us.
 const LOOKED_AT_MAX: usize = 1024;
+/// After so many looks it is the turn of the next ones.
+const LOOKS_IN_A_ROW: usize = 4;
 /// How long one that could not move is let alone, after the first time; then twice as long each time.
 const LET_ALONE: Duration = Duration::from_secs(5);
 const LET_ALONE_MAX: Duration = Duration::from_secs(300);
@@ -135,6 +137,8 @@ struct Balance {
     waited: BTreeMap<(Pid, NodeId), Duration>,
     /// Who could not move: until when it is let alone, and for how long that is.
     alone: BTreeMap<Pid, (Instant, Duration)>,
+    /// How often processes were looked at.
+    looks: usize,
     /// The round's moves; each ends with who has had to stay.
     moves: JoinSet<Option<Pid>>,
 }
@@ -291,6 +295,7 @@ impl Balance {
     fn look(&mut self, node: &Node, now: Instant) -> Vec<Candidate> {
         self.alone.retain(|_, (until, penalty)| *until + *penalty > now);
         let movable = node.look(|state| self.movable(state, now));
+        self.looks += 1;
         let before = std::mem::take(&mut self.wanted);
         let mut candidates = Vec::new();
         for (pid, host_pid, settled) in movable {
@@ -306,10 +311,14 @@ impl Balance {
 
     fn movable(&self, state: &State, now: Instant) -> Vec<(Pid, u32, Settled)> {
         let free = state.locals.iter().filter(|(pid, local)| self.is_free(**pid, local, now));
-        free.filter(|(pid, _)| !state.is_gathered(**pid))
+        let mut all: Vec<_> = free
+            .filter(|(pid, _)| !state.is_gathered(**pid))
             .filter_map(|(pid, local)| Some((*pid, state.host_pid(*pid)?, local.settled)))
-            .take(LOOKED_AT_MAX)
-            .collect()
+            .collect();
+        let passed = (self.looks / LOOKS_IN_A_ROW * LOOKED_AT_MAX).checked_rem(all.len());
+        all.rotate_left(passed.unwrap_or(0));
+        all.truncate(LOOKED_AT_MAX);
+        all
     }
 
     fn is_free(&self, pid: Pid, local: &Local, now: Instant) -> bool {

@@ -284,7 +284,10 @@ fn root_image(run: &RunSpec) -> ExecImage {
         descriptors: Vec::new(),
         undrained: Vec::new(),
         waits_for_source: false,
-        is_pinned: true,
-        reason: "this node was asked for".into(),
+        is_pinned: run.node.is_some(),
+        reason: match run.node {
+            Some(_) => "this node was asked for".into(),
+            None => "it was placed at its start".into(),
+        },
     }
 }

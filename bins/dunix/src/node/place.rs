@@ -142,6 +142,7 @@ impl Policy for ByLoad {
 
     fn relieve(&self, host_pid: u32, programs: u32, memory_mib: u32) -> Boxed<'_, Option<Relief>> {
         Box::pin(async move {
+            let programs = programs.max(self.load.running_threads(host_pid));
             let (Placed { node: to, why }, reserved) =
                 self.load.relieve(programs, memory_mib).await?;
             let departure = Box::new(self.load.departs(host_pid, to, Some(reserved)));

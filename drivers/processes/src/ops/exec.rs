@@ -3,7 +3,7 @@
 use crate::call::DoorbellCall;
 use crate::config::{Decision, PlaceQuestion, PlaceWish, Placement, Policy, Priority, StayHere};
 use crate::host;
-use crate::node::{Node, Ticket, TicketExe};
+use crate::node::{Node, State, Ticket, TicketExe};
 use crate::ops::PrivilegedShim;
 use crate::remote::Destination;
 use dunix_guest_abi::doorbell::{EXEC_KEEPS_PROGRAM, ExecRequest, PATH_BYTES};
@@ -55,6 +55,10 @@ impl Node {
         let Ok(caller) = call.caller() else { return call.refuse(Errno::SRCH) };
         if self.look(|state| state.is_gathered(caller.pid)) {
             return self.exec_here(call, ticket, "its tree is wanted for a checkpoint".into());
+        }
+        let is_pinned = |state: &State| Some(state.locals.get(&caller.pid)?.settled.is_pinned);
+        if ticket.wish == PlaceWish::Policy && self.look(is_pinned) == Some(true) {
+            return self.exec_here(call, ticket, "this node was asked for".into());
         }
         let exe_path = ticket.exe_path.clone();
         let (wish, priority) = (ticket.wish, Priority::of(caller.host_tid));
@@ -111,8 +115,9 @@ fn read_request(call: &DoorbellCall, ids_base: u32) -> Result<(ExecRequest, Tick
         return Err(Errno::ACCESS);
     }
     let link = format!("/proc/self/fd/{}", exe.as_fd().as_raw_fd());
-    let exe_path = rustix::fs::readlink(link, Vec::new())?.into_bytes();
-    let exe_path = if exe_path.len() < PATH_BYTES { exe_path } else { exec_fn.clone() };
+    // It may be longer than `PATH_MAX`.
+    let exe_path =
+        rustix::fs::readlink(link, Vec::new()).map_or_else(|_| exec_fn.clone(), Vec::from);
     // What was read belongs to this caller only if he still waits.
     if !call.is_pending() {
         return Err(Errno::SRCH);
