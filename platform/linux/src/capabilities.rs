@@ -3,6 +3,8 @@
 //! A daemon makes calls for programs. The kernel judges them by the daemon's capabilities, so those that no program may use are not in effect.
 
 use crate::{Errno, Result};
+use rustix::fd::{AsRawFd, BorrowedFd};
+use rustix::fs::Access;
 use rustix::process::Gid;
 pub use rustix::thread::CapabilitySet;
 use rustix::thread::{CapabilitySets, capabilities, set_capabilities, set_thread_groups};
@@ -38,6 +40,19 @@ pub fn act_as(uid: u32, (gid, groups): (u32, &[u32]), his: CapabilitySet) -> Res
     use_files_as((uid, gid))?;
     let own = capabilities(None)?;
     set_capabilities(None, CapabilitySets { effective: his & own.permitted, ..own })
+}
+
+/// Asks whether the calling thread may read or write a file, by the ids with which it uses files (faccessat2(2)).
+///
+/// # Errors
+/// `EACCES`: it may not.
+pub fn check_access(file: BorrowedFd<'_>, wanted: Access) -> Result<()> {
+    let flags = libc::AT_EMPTY_PATH | libc::AT_EACCESS;
+    // SAFETY: reads the empty string.
+    let result = unsafe {
+        libc::syscall(libc::SYS_faccessat2, file.as_raw_fd(), c"".as_ptr(), wanted.bits(), flags)
+    };
+    if result == 0 { Ok(()) } else { Err(crate::clone::as_errno(std::io::Error::last_os_error())) }
 }
 
 /// setgroups(2), of the calling thread alone.

@@ -65,7 +65,6 @@ pub fn roles(number: u32, args: &[u64; ARGUMENTS]) -> Option<[Role; ARGUMENTS]> 
         | libc::SYS_fchmod
         | libc::SYS_fchown
         | libc::SYS_sync_file_range
-        | libc::SYS_syncfs
         | libc::SYS_inotify_rm_watch => [Value, Value, Value],
         // The kernel does not see the third: how long the path is.
         libc::SYS_inotify_add_watch => [In(Size::Argument(2)), Value, Value],
@@ -148,13 +147,14 @@ fn is_plain_option(args: &[u64; ARGUMENTS]) -> bool {
     /// First option of netfilter (`IPT_BASE_CTL`).
     const NETFILTER: u64 = 64;
     /// IP, TCP, UDP, IPv6.
-    const INTERNET: [u64; 4] = [0, 6, 17, 41];
+    const INTERNET: [u64; 2] = [0, 41];
     /// `TCP_ZEROCOPY_RECEIVE`.
     const ZERO_COPY: u64 = 35;
     let (level, name) = (args[0] & 0xffff_ffff, args[1] & 0xffff_ffff);
     match level {
         SOL_SOCKET => !NOT_PLAIN.contains(&name),
         6 => name != ZERO_COPY,
+        17 => true,
         _ => INTERNET.contains(&level) && (name < NETFILTER || level == 41 && name <= 80),
     }
 }

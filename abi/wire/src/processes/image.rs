@@ -85,8 +85,8 @@ pub struct Treatment {
     pub personality: u32,
     /// `/proc/PID/oom_score_adj`.
     pub oom_score: i16,
-    /// `/proc/PID/coredump_filter` (core(5)); 0 if the host does not tell.
-    pub core_filter: u32,
+    /// `/proc/PID/coredump_filter` (core(5)); `None` if the host does not tell.
+    pub core_filter: Option<u32>,
     /// What it has set by prctl(2), in the shim's order; empty: it has what its node gives.
     pub settings: Vec<i64>,
 }
@@ -138,9 +138,9 @@ pub enum DescriptorKind {
     PipeWrite { flags: u32, capacity: u32, home: NodeId, object: u64, drains: bool },
     /// The end that it reads and nobody else does: a pipe there, fed by the home.
     PipeRead { flags: u32, capacity: u32, home: NodeId, object: u64 },
-    /// A connected stream socket: a socket pair there, relayed both ways. `is_named`: names and options are asked for at the
-    /// home.
-    Stream { flags: u32, home: NodeId, object: u64, drains: bool, is_named: bool },
+    /// A connected stream socket: a socket pair there, relayed both ways. Names and options are asked for at the
+    /// home. `is_pair`: it is one there, too, which is used as pipes are.
+    Stream { flags: u32, home: NodeId, object: u64, drains: bool, is_pair: bool },
     /// A placeholder at the target that is as ready as the object is; every call runs at the home.
     /// `drains`: what is written reaches its last home by a relay, which an exit has to wait for.
     /// `ready`: poll(2)'s bits when it was described.

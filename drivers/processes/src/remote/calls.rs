@@ -649,10 +649,13 @@ impl Node {
         }
     }
 
-    /// Where a thread of this node looks up names.
-    pub(super) fn place_of(&self, host_tid: u32) -> Result<Place> {
+    /// Where a thread of this node looks up a path. Its working directory, which may have been removed, counts only for a relative one.
+    pub(super) fn place_of(&self, host_tid: u32, path: &[u8]) -> Result<Place> {
         let root = self.below_root(host::link(host_tid, "root")?);
-        let cwd = inside(&root, self.below_root(host::link(host_tid, "cwd")?));
+        let cwd = match path.starts_with(b"/") {
+            true => b"/".to_vec(),
+            false => inside(&root, self.below_root(host::link(host_tid, "cwd")?)),
+        };
         let status = host::Status::of(host_tid, self.ids_base)?;
         Ok(Place { root, cwd, umask: status.umask, user: status.into() })
     }

@@ -25,7 +25,8 @@ use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::{DESCRIPTORS_MAX, DescriptorKind, RemoteKind, Signalling};
 use rustix::fs::{FileType, OFlags, SeekFrom, Stat, fcntl_getfl, fstat, major, minor};
 use rustix::net::sockopt::{
-    socket_acceptconn, socket_domain, socket_oobinline, socket_passcred, socket_type,
+    Timeout, socket_acceptconn, socket_domain, socket_oobinline, socket_passcred, socket_timeout,
+    socket_type,
 };
 use rustix::net::{AddressFamily, SocketAddrAny, SocketType, getpeername, getsockname};
 use rustix::pipe::fcntl_getpipe_size;
@@ -281,7 +282,7 @@ impl Capture {
     fn signalling(&self, fd: &OwnedFd, stat: &Stat) -> Option<Signalling> {
         let kind = FileType::from_raw_mode(stat.st_mode);
         let is_terminal = kind == FileType::CharacterDevice && isatty(fd);
-        if !matches!(kind, FileType::Fifo | FileType::Socket) && !is_terminal {
+        if !matches!(kind, FileType::Fifo | FileType::Socket | FileType::Unknown) && !is_terminal {
             return None;
         }
         let owner = notices::owner(fd.as_fd()).ok()?;
@@ -441,7 +442,6 @@ impl Capture {
                     return Err(unmovable("a file of this node alone"));
                 }
                 let is_locked = self.is_locked(number)?;
-                let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
                 if is_locked && self.has_locked(number)? {
                     return Err(unmovable(LOCKED));
                 }
@@ -449,7 +449,7 @@ impl Capture {
                     return self.leave_for_calls(fd, stat, RemoteKind::File);
                 }
                 // A lock of the description is not had by one that is opened again.
-                let is_private = (is_directory || self.is_private(number)) && !is_locked;
+                let is_private = self.is_private(number) && !is_locked;
                 self.describe_file(fd, stat, is_private)
             }
             FileType::BlockDevice => Err(unmovable("a block device")),
@@ -488,8 +488,9 @@ impl Capture {
 
     fn describe_pipe(&mut self, fd: &OwnedFd, stat: &Stat) -> Result<DescriptorKind, Unmovable> {
         let (flags, home) = (fcntl_getfl(fd)?.bits(), self.offer.node.id);
-        if self.has_both_ends(fd) || flags & OFlags::DIRECT.bits() != 0 {
-            // What it has written it can read at once; a relay would join packets.
+        let is_broken = ready_now(fd) & rustix::event::PollFlags::ERR.bits() != 0;
+        if self.has_both_ends(fd) || flags & OFlags::DIRECT.bits() != 0 || is_broken {
+            // What it has written it can read at once; a relay would join packets, and take what nobody reads.
             return self.leave_for_calls(fd, stat, RemoteKind::Pipe);
         }
         let capacity =
@@ -575,15 +576,17 @@ impl Capture {
         // Names bring credentials with them, and a relay brings none; it reads what somebody else may want.
         // Newer kernels refuse the question for sockets that cannot tell their senders, as those of TCP.
         let is_special = socket_passcred(fd).unwrap_or(false) || socket_oobinline(fd)?;
-        if is_special || has_unix_name(fd) || !self.is_only_reader(fd, stat) {
+        let has_limit =
+            [Timeout::Recv, Timeout::Send].iter().any(|it| socket_timeout(fd, *it) != Ok(None));
+        if is_special || has_limit || has_unix_name(fd) || !self.is_only_reader(fd, stat) {
             return self.leave_for_calls(fd, stat, RemoteKind::Socket);
         }
-        let is_connection_elsewhere = self.remote.connection((stat.st_dev, stat.st_ino)).is_some();
-        let is_named = is_connection_elsewhere || socket_domain(fd)? != AddressFamily::UNIX;
+        let is_pair = socket_domain(fd)? == AddressFamily::UNIX
+            && !self.remote.is_connection((stat.st_dev, stat.st_ino));
         let (flags, home) = (fcntl_getfl(fd)?.bits(), self.offer.node.id);
         let own = rustix::io::fcntl_dupfd_cloexec(fd, 0)?;
         let (object, drains) = self.leave_for_relay(own, stat)?;
-        Ok(DescriptorKind::Stream { flags, home, object, drains, is_named })
+        Ok(DescriptorKind::Stream { flags, home, object, drains, is_pair })
     }
 
     /// Whether a file is open only to be written, and is not to be opened again elsewhere: to close it here would tell those who

@@ -63,6 +63,13 @@ impl Carried {
         CarriedEnd { all: self.clone(), file, number: ends.last }
     }
 
+    /// How many pipes of a node are relayed.
+    pub(super) fn count_of(&self, home: NodeId) -> usize {
+        let is_its =
+            |ends: &&Ends| ends.links.values().flatten().any(|it| it.object().home == home);
+        lock(&self.ends).values().filter(is_its).count()
+    }
+
     pub(super) fn files(&self) -> Vec<(u64, u64)> {
         lock(&self.ends).keys().copied().collect()
     }

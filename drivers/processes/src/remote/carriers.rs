@@ -208,7 +208,7 @@ impl Node {
         carrier: NodeId,
     ) -> ToCarry {
         let name = ObjectId { home: self.id, serial: object };
-        let relay = Arc::new(Relay::new((0, 0), None, StandsFor::Pair(name)).0);
+        let relay = Arc::new(Relay::new((0, 0), None, StandsFor::Carried(name)).0);
         // It is for the process's end to say where an urgent byte is read.
         let _ = sockopt::set_socket_oobinline(&fd, false);
         self.homes.carriers.begin(object, carrier, relay.clone());

@@ -418,6 +418,7 @@ pub(crate) fn empty_record() -> ProcessRecord {
         death_signal: 0,
         reapers: Vec::new(),
         children: Vec::new(),
+        asked_signals: Default::default(),
         children_rusage: Rusage::default(),
         serials: Vec::new(),
         served: Vec::new(),

@@ -453,8 +453,13 @@ impl Node {
         object: Arc<Object>,
         number: u32,
         arguments: [u64; 5],
-        input: Vec<u8>,
+        mut input: Vec<u8>,
     ) -> Result<Done> {
+        /// timerfd_settime(2), and its `TFD_TIMER_ABSTIME`.
+        const SET_TIMER: (u32, u64) = (286, 1);
+        if (number, arguments[0] & 1) == SET_TIMER {
+            super::timer::to_own_clock(&object.original, &self.clock_offsets, &mut input);
+        }
         if number == INOTIFY_ADD_WATCH {
             for path in [&input[..], tree::folder_of(&input)] {
                 // Only the fabric's file systems know the name.

@@ -15,14 +15,14 @@ use super::homes::{Object, Purpose};
 use super::waiting::until_cancelled;
 use super::watch::ready_now;
 use crate::call::Caller;
-use crate::host::{self, Status};
+use crate::host;
 use crate::node::Node;
 use dunix_guest_abi::doorbell::REMOTE_NOT;
 use dunix_ids::{Ino, NodeId};
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::{CallExtra, CallOutcome, FifoWish, ProcessesCall, SharedName};
-use rustix::fs::{FileType, Mode, OFlags, Stat, fstat, open};
+use rustix::fs::{Access, FileType, Mode, OFlags, fstat, open};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,15 +102,12 @@ impl Node {
         if FileType::from_raw_mode(stat.st_mode) != FileType::Fifo || !is_trees(handle)? {
             return Err(Errno::PROTO);
         }
-        let status = self.rights_of(host_tid, 0)?;
         let wanted = match flags & OFlags::RWMODE {
-            OFlags::RDONLY => 4,
-            OFlags::WRONLY => 2,
-            _ => 6,
+            OFlags::RDONLY => Access::READ_OK,
+            OFlags::WRONLY => Access::WRITE_OK,
+            _ => Access::READ_OK | Access::WRITE_OK,
         };
-        if !status.may(&stat, wanted) {
-            return Err(Errno::ACCESS);
-        }
+        self.check_file_access(host_tid, handle, wanted)?;
         Ok(Ino(stat.st_ino))
     }
 
@@ -170,44 +167,9 @@ fn opens_now(host_tid: u32) -> bool {
     false
 }
 
-impl Status {
-    /// Whether the permissions of a file let a process do this (4: read, 2: write), both as the host
-    /// numbers them (path_resolution(7)).
-    pub(super) fn may(&self, stat: &Stat, wanted: u32) -> bool {
-        /// `CAP_DAC_OVERRIDE`.
-        const OVERRIDE: u64 = 1 << 1;
-        let is_group = self.gids[1] == stat.st_gid || self.groups.contains(&stat.st_gid);
-        let bits = match () {
-            () if self.capabilities & OVERRIDE != 0 => 7,
-            () if self.uids[1] == stat.st_uid => stat.st_mode >> 6,
-            () if is_group => stat.st_mode >> 3,
-            () => stat.st_mode,
-        };
-        bits & wanted == wanted
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_class_of_a_user_decides() {
-        let mut stat = rustix::fs::stat("/").unwrap();
-        (stat.st_uid, stat.st_gid, stat.st_mode) = (5, 6, 0o10_642);
-        let status = |uid, gid, groups: &[u32], capabilities| Status {
-            uids: [9, uid, 9],
-            gids: [9, gid, 9],
-            groups: groups.to_vec(),
-            capabilities,
-            ..Status::default()
-        };
-        assert!(status(5, 0, &[], 0).may(&stat, 6));
-        assert!(status(1, 6, &[], 0).may(&stat, 4) && !status(1, 6, &[], 0).may(&stat, 2));
-        assert!(status(1, 1, &[6], 0).may(&stat, 4) && !status(1, 1, &[6], 0).may(&stat, 6));
-        assert!(status(1, 1, &[], 0).may(&stat, 2) && !status(1, 1, &[], 0).may(&stat, 4));
-        assert!(status(1, 1, &[], 2).may(&stat, 6));
-    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn an_open_waits_for_its_other_end_or_until_it_is_given_up() {

@@ -115,6 +115,8 @@ struct Kept {
     relays: BTreeMap<u64, Vec<Arc<Relay>>>,
     /// Calls under way, to be woken if they are cancelled.
     calls: BTreeMap<(NodeId, u64), Arc<Notify>>,
+    /// Nodes that have died: words about what they hold may come later.
+    dead: BTreeSet<NodeId>,
     last: u64,
 }
 
@@ -237,6 +239,9 @@ impl Homes {
     /// The object, if nobody holds it then.
     fn count_out(&self, serial: u64, holder: NodeId, times: i64) -> Option<Arc<Object>> {
         let mut kept = lock(&self.kept);
+        if kept.dead.contains(&holder) {
+            return None;
+        }
         let held = kept.objects.get_mut(&serial)?;
         held.add(holder, -times);
         if !held.by.contains_key(&holder) {
@@ -251,6 +256,7 @@ impl Homes {
     pub(crate) fn release_all(&self, holder: NodeId) {
         self.watches.forget_node(holder);
         let mut kept = lock(&self.kept);
+        kept.dead.insert(holder);
         let unused: Vec<Held> = kept
             .objects
             .extract_if(.., |_, held| {
@@ -401,9 +407,10 @@ impl Homes {
         }
     }
 
-    /// How many objects are kept, and sockets relayed.
-    pub(crate) fn count(&self) -> usize {
-        lock(&self.kept).objects.len() + self.carriers.count() + self.connections.lingering()
+    /// How many objects are kept, and how many of this node's own are relayed.
+    pub(crate) fn count(&self, own: NodeId) -> usize {
+        let relayed = self.carriers.count() + self.carried.count_of(own);
+        lock(&self.kept).objects.len() + relayed + self.connections.lingering()
     }
 }
 
@@ -513,5 +520,22 @@ impl Object {
     /// A further descriptor of the description.
     pub(crate) fn duplicate(&self) -> Result<OwnedFd> {
         fcntl_dupfd_cloexec(self.original.as_fd(), 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn late_words_about_a_dead_node_keep_nothing_open() {
+        let (homes, [two, three]) = (Homes::new().unwrap(), [NodeId(2), NodeId(3)]);
+        let (_read, write) = rustix::pipe::pipe().unwrap();
+        let object = Object::new(write, Purpose::Calls(RemoteKind::Pipe), Vec::new());
+        let serial = homes.keep(object, two).unwrap();
+        homes.count_out(serial, three, -1);
+        homes.release_all(three);
+        assert!(homes.count_out(serial, three, 1).is_none());
+        assert!(homes.count_out(serial, two, 1).is_some());
     }
 }

@@ -68,6 +68,11 @@ struct Claimed {
 }
 
 impl Claims {
+    /// All of them, also those whose objects have gone since: a keeper is asked before it is believed.
+    pub(super) fn names(&self) -> Vec<SharedName> {
+        lock(&self.0).names.keys().cloned().collect()
+    }
+
     /// Notes a claim; now and then the names to look at.
     fn add(&self, name: SharedName, by: Option<Pid>) -> Vec<SharedName> {
         let claimed = &mut *lock(&self.0);

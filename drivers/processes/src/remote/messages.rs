@@ -79,7 +79,8 @@ impl Handler for MeshFace {
                 reply.send(encode(&ProcessesAnswer::Passed));
             }
             ProcessesCall::Names => {
-                let names = [node.names.own(), node.terminal_numbers.names()].concat();
+                let names =
+                    [node.names.own(), node.terminal_numbers.names(), node.claims.names()].concat();
                 reply.send(encode(&ProcessesAnswer::Names(names)));
             }
             ProcessesCall::ClaimTerminal { from: lowest } => {

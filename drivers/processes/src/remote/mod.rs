@@ -178,6 +178,11 @@ impl RemoteTable {
         self.relays.iter().filter(|relay| relay.is_of(file) && !relay.is_spent()).cloned().collect()
     }
 
+    /// Whether a socket of this node brings the bytes of a connection that is no pair: device and inode.
+    fn is_connection(&self, socket: (u64, u64)) -> bool {
+        self.relays.iter().any(|relay| relay.is_of(socket) && relay.is_connection())
+    }
+
     /// The connection that a socket of this node brings the bytes of: device and inode.
     fn connection(&self, socket: (u64, u64)) -> Option<ObjectId> {
         self.relays.iter().filter(|relay| relay.is_of(socket)).find_map(|relay| relay.connection())

@@ -144,7 +144,7 @@ impl Names {
     }
 
     /// At the founder: a node died, and with it what it kept.
-    pub(super) fn node_gone(&self, node: NodeId) {
+    pub(crate) fn node_gone(&self, node: NodeId) {
         lock(&self.keepers).retain(|_, keeper| keeper.node != node);
     }
 

@@ -50,11 +50,12 @@ impl Node {
             let session = state.table.session(state.table.from_host(host_pid)?)?;
             state.mounters.contains_key(&session).then_some(())
         });
-        let works_in = host::link(host_pid, "cwd").map(|path| self.below_root(path));
+        let works_in = self.below_root(host::link(host_pid, "cwd").unwrap_or_default());
+        // Numbers are the host's.
+        let is_in_process = matches!(works_in.strip_prefix(b"/proc/"), Some([b'0'..=b'9', ..]));
         match has_mounts {
-            _ if works_in.is_ok_and(|path| path.starts_with(MEMORY_FOLDER)) => {
-                Err(Unmovable::InMemory)
-            }
+            _ if works_in.starts_with(MEMORY_FOLDER) => Err(Unmovable::InMemory),
+            _ if is_in_process => Err(Unmovable::Sandbox("a directory in /proc")),
             Some(()) => Err(Unmovable::Sandbox("mounts")),
             None if self.has_in_common(host_pid) => Err(Unmovable::InCommon),
             None => self.check_namespaces_alone(host_pid),

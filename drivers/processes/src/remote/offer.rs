@@ -134,7 +134,7 @@ const DROPPED: &[u8] = b" (deleted)";
 
 /// Under which name the tree has this very file, given by device and inode, and by the path that a descriptor or a mapping of a process shows.
 /// What another node has renamed keeps its old name in this node's kernel, and that may be another
-/// file's by now: it is looked for in its folder. A name that cannot be looked up from here counts as the file's.
+/// file's by now: it is looked for in its folder.
 ///
 /// Other nodes open the name with all rights. So what only shows a path of the tree, as a file of a guest's own mounts may, has none.
 pub(crate) fn name_of(
@@ -149,22 +149,18 @@ pub(crate) fn name_of(
     }
     let is_it = |stat: Stat| stat.st_ino == inode && (!is_of_node || stat.st_dev == device);
     let root = node.below_root(crate::host::link(host_pid, "root").ok()?);
-    // The way there by the root of this process, if there is one.
-    let way = |path: &[u8]| {
-        let path = node.below_root(path.to_vec());
-        let seen = inside(&root, path.clone());
-        let is_inside = root == b"/" || seen != path;
-        is_inside.then(|| [format!("/proc/{host_pid}/root").as_bytes(), &seen].concat())
-    };
-    let names_it = |path: &[u8]| way(path).map(|way| rustix::fs::stat(way).is_ok_and(is_it));
-    let dropped = shown.strip_suffix(DROPPED).filter(|path| names_it(path) == Some(true));
-    let known = dropped.or_else(|| (names_it(shown) != Some(false)).then_some(shown));
+    // The way there by the root of this process, which does not stop the `..` of others.
+    let depth = root.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).count();
+    let top = format!("/proc/{host_pid}/root{}", "/..".repeat(depth));
+    let way = |path: &[u8]| [top.as_bytes(), &node.below_root(path.to_vec())].concat();
+    let names_it = |path: &&[u8]| rustix::fs::stat(way(path)).is_ok_and(is_it);
+    let known = shown.strip_suffix(DROPPED).into_iter().chain([shown]).find(names_it);
     known.map(<[u8]>::to_vec).or_else(|| {
         let folder = &shown[..=shown.iter().rposition(|byte| *byte == b'/')?];
         // Numbers of what is not the tree's mean nothing there; the kernel shows memory as files of `/`.
         let seen = node.below_root(folder.to_vec());
         shared_inode(&seen, inode).filter(|_| seen != b"/")?;
-        let name = entry_of(Path::new(OsStr::from_bytes(&way(folder)?)), inode)?;
+        let name = entry_of(Path::new(OsStr::from_bytes(&way(folder))), inode)?;
         Some([folder, name.as_bytes()].concat())
     })
 }
@@ -199,10 +195,10 @@ fn known_directory(
     name: &str,
 ) -> Result<(Vec<u8>, Option<u64>), Errno> {
     let path = crate::host::link(host_pid, name)?;
-    let Stat { st_dev: device, st_ino: inode, .. } =
+    let Stat { st_dev: device, st_ino: inode, st_nlink: links, .. } =
         rustix::fs::stat(format!("/proc/{host_pid}/{name}"))?;
-    let name =
-        name_of(node, host_pid, &path, (device, inode)).filter(|name| !name.ends_with(DROPPED));
+    let name = name_of(node, host_pid, &path, (device, inode))
+        .filter(|name| links > 0 || !name.ends_with(DROPPED));
     let path = node.below_root(name.ok_or(Errno::NOENT)?);
     let inode = shared_inode(&path, inode);
     Ok((path, inode))

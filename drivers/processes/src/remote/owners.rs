@@ -5,11 +5,12 @@ use super::execute::Done;
 use super::homes::Object;
 use crate::host::Status;
 use crate::node::Node;
-use dunix_linux::capabilities::{CapabilitySet, act_as};
+use dunix_linux::capabilities::{CapabilitySet, act_as, check_access};
 use dunix_linux::{Errno, Result, plain_calls};
 use dunix_wire::processes::CallOutcome;
 use dunix_wire::processes::image::{FileRights, User};
-use std::os::fd::AsFd;
+use rustix::fs::Access;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
 const FCHOWN: u32 = 93;
@@ -64,6 +65,27 @@ impl Node {
             work()
         });
         done?.await.unwrap_or(Err(Errno::IO))
+    }
+
+    /// Has the kernel judge whether a thread of this node may read or write a file: it knows lists of access (acl(5)). Blocks on the tree.
+    pub(super) fn check_file_access(
+        &self,
+        host_tid: u32,
+        file: &OwnedFd,
+        wanted: Access,
+    ) -> Result<()> {
+        let Status { fs_ids: [uid, gid], groups, capabilities, .. } =
+            self.rights_of(host_tid, 0)?;
+        let his = CapabilitySet::from_bits_retain(capabilities) & OVER_FILES;
+        if his.contains(CapabilitySet::DAC_OVERRIDE) {
+            return Ok(());
+        }
+        let check =
+            || act_as(uid, (gid, &groups), his).and_then(|()| check_access(file.as_fd(), wanted));
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().spawn_scoped(scope, check);
+            thread.map_err(|_| Errno::NOMEM)?.join().unwrap_or(Err(Errno::IO))
+        })
     }
 
     /// Who a thread of this node is.

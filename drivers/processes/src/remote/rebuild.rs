@@ -203,14 +203,14 @@ impl Rebuilt {
                 self.relay(here, pipe, write, &read, false)?;
                 Ok((self.hand_over(read), None))
             }
-            DescriptorKind::Stream { flags, home, object, drains, is_named } => {
+            DescriptorKind::Stream { flags, home, object, drains, is_pair } => {
                 let kind = SocketType::STREAM;
                 let (ours, theirs) =
                     socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
                 set_flags(&theirs, *flags)?;
                 let object = ObjectId { home: *home, serial: *object };
                 let stands_for =
-                    if *is_named { StandsFor::Connection(object) } else { StandsFor::Pair(object) };
+                    if *is_pair { StandsFor::Pair(object) } else { StandsFor::Connection(object) };
                 let socket = (object, Direction::Both, stands_for);
                 self.relay(here, socket, ours, &theirs, *drains)?;
                 Ok((self.hand_over(theirs), None))

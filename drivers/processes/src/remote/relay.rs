@@ -59,8 +59,10 @@ pub(crate) enum StandsFor {
     Pipe(ObjectId),
     /// A connection with names and options, which it has at its home: only its bytes come here.
     Connection(ObjectId),
-    /// One end of a socket pair, whose home has it.
+    /// The same of a socket pair: an exit waits for what was written to it, as for a pipe's.
     Pair(ObjectId),
+    /// A socket at its home, whose bytes are carried from there.
+    Carried(ObjectId),
     /// What it is.
     Itself,
 }
@@ -163,16 +165,21 @@ impl Relay {
     /// The connection at its home that the process takes its end for; `None` of other relays.
     pub(crate) fn connection(&self) -> Option<ObjectId> {
         match self.stands_for {
-            StandsFor::Connection(object) => Some(object),
+            StandsFor::Connection(object) | StandsFor::Pair(object) => Some(object),
             _ => None,
         }
+    }
+
+    /// Whether it stands for a connection that is no pair.
+    pub(crate) fn is_connection(&self) -> bool {
+        matches!(self.stands_for, StandsFor::Connection(_))
     }
 
     /// The socket at its home; `None` of other relays.
     pub(crate) fn socket(&self) -> Option<ObjectId> {
         match self.stands_for {
-            StandsFor::Connection(object) | StandsFor::Pair(object) => Some(object),
-            _ => None,
+            StandsFor::Carried(object) => Some(object),
+            _ => self.connection(),
         }
     }
 
@@ -244,7 +251,7 @@ impl Relay {
     pub(crate) async fn drain(&self) {
         let (done, drained) = oneshot::channel();
         let draining = self.order(Order::Drain(done), drained);
-        if self.connection().is_some() {
+        if self.is_connection() {
             let _ = tokio::time::timeout(SENT_WITHIN, draining).await;
         } else {
             draining.await;
@@ -386,7 +393,7 @@ mod tests {
     use super::*;
     use dunix_ids::NodeId;
 
-    const SOCKET: StandsFor = StandsFor::Pair(ObjectId { home: NodeId(1), serial: 7 });
+    const SOCKET: StandsFor = StandsFor::Carried(ObjectId { home: NodeId(1), serial: 7 });
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_drain_ends_with_its_pump_whenever_that_is() {

@@ -347,7 +347,8 @@ pub(super) async fn connect(
     object.is_connecting.store(true, Ordering::Release);
     const DECIDED: u16 = 0x4 | 0x8 | 0x10;
     let decided = || if ready_now(socket) & DECIDED == 0 { Err(Errno::AGAIN) } else { Ok(()) };
-    waiting.until_done(decided).await?;
+    let when_over = |errno| if errno == Errno::AGAIN { Errno::INPROGRESS } else { errno };
+    waiting.until_done(decided).await.map_err(when_over)?;
     object.is_connecting.store(false, Ordering::Release);
     // A further call takes the outcome, as the one that waits in the kernel would have.
     messages::connect(socket.as_fd(), address)?;

@@ -5,7 +5,7 @@ use dunix_linux::Errno;
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::{DescriptorKind, TimerState};
 use rustix::time::{ClockId, Timespec, clock_gettime, timerfd_gettime};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
 /// How often a timer is looked at for a close look, or because it expires meanwhile.
@@ -103,16 +103,36 @@ fn clock_of(info: &str) -> Option<ClockId> {
 /// Nanoseconds by which a process sees a clock ahead of this daemon; a kernel without time namespaces
 /// has none.
 fn shift(host_pid: u32, clock: ClockId) -> Option<i128> {
+    shift_by(&offsets_of(&host_pid.to_string()), clock)
+}
+
+fn offsets_of(process: &str) -> String {
+    std::fs::read_to_string(format!("/proc/{process}/timens_offsets")).unwrap_or_default()
+}
+
+/// The same for who has these offsets.
+fn shift_by(offsets: &str, clock: ClockId) -> Option<i128> {
     let name = match clock {
-        ClockId::Monotonic => "monotonic",
-        ClockId::Boottime => "boottime",
+        ClockId::Monotonic if !offsets.is_empty() => "monotonic",
+        ClockId::Boottime if !offsets.is_empty() => "boottime",
         _ => return Some(0),
     };
-    let offset = |pid: &str| match std::fs::read_to_string(format!("/proc/{pid}/timens_offsets")) {
-        Ok(text) => offset(&text, name),
-        Err(_) => Some(0),
-    };
-    Some(offset(&host_pid.to_string())? - offset("self")?)
+    Some(offset(offsets, name)? - offset(&offsets_of("self"), name)?)
+}
+
+/// Turns the instant in the `struct itimerspec` of a guest with these offsets into one of this daemon's clock (`TFD_TIMER_ABSTIME`). What
+/// disarms the timer, or is wrong, stays as it is.
+pub(super) fn to_own_clock(timer: &OwnedFd, offsets: &str, setting: &mut [u8]) -> Option<()> {
+    let [_, _, seconds, rest] = setting.as_chunks_mut().0 else { return None };
+    let due = (i64::from_ne_bytes(*seconds), u64::from_ne_bytes(*rest));
+    if due == (0, 0) || due.0 < 0 || due.1 >= SECOND_NS {
+        return None;
+    }
+    let clock = clock_of(&fdinfo::of(std::process::id(), timer.as_raw_fd()).ok()?)?;
+    let due = i128::from(due.0) * i128::from(SECOND_NS) + i128::from(due.1);
+    let due = u64::try_from((due - shift_by(offsets, clock)?).max(1)).ok()?;
+    (*seconds, *rest) = ((due / SECOND_NS).to_ne_bytes(), (due % SECOND_NS).to_ne_bytes());
+    Some(())
 }
 
 /// The offset of a clock in `/proc/PID/timens_offsets` (time_namespaces(7)), in nanoseconds.
@@ -134,7 +154,6 @@ mod tests {
     use crate::remote::Late;
     use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags};
     use rustix::time::{timerfd_create, timerfd_settime};
-    use std::os::fd::AsRawFd;
 
     fn timer() -> OwnedFd {
         timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK).unwrap()

@@ -167,7 +167,8 @@ impl Node {
         let Some(fd) = fd else { return self.turn_here(host_pid, memory, asked) };
         if asked.nr == GO_HOME {
             let goes = Turn::Go(Wanted::Home(fd.object.home));
-            let is_opened = matches!(fd.what, RemoteKind::File | RemoteKind::Pipe);
+            let is_opened =
+                matches!(fd.what, RemoteKind::File | RemoteKind::Pipe | RemoteKind::Queue);
             return is_opened.then_some(goes).ok_or(Errno::INVAL);
         }
         if fd.is_open_here && !is_about_description(asked, fd.what) {
@@ -200,8 +201,8 @@ impl Node {
         if let CallArguments::Plain { number: BIND, input, .. } = &arguments {
             self.check_port(caller.host_tid, input)?;
         }
-        if names_file(fd.what, &arguments) {
-            let place = self.place_of(caller.host_tid)?;
+        if let Some(name) = file_named(fd.what, &arguments) {
+            let place = self.place_of(caller.host_tid, name)?;
             arguments = CallArguments::At { place, call: Box::new(arguments) };
         }
         Ok(Turn::Begin(fd, job, arguments, sent))
@@ -243,17 +244,16 @@ fn low_half(word: u64) -> u32 {
     u32::try_from(word & 0xffff_ffff).unwrap_or(0)
 }
 
-/// Whether a call names a file (unix(7), inotify(7)): the home must not look where its own daemon is.
-fn names_file(what: RemoteKind, call: &CallArguments) -> bool {
+/// The path by which a call names a file (unix(7), inotify(7)): the home must not look where its own daemon is.
+fn file_named(what: RemoteKind, call: &CallArguments) -> Option<&[u8]> {
     let address = match call {
         CallArguments::Connect { address, .. } | CallArguments::Send { address, .. } => address,
         CallArguments::Plain { number: BIND, input, .. } => input,
-        CallArguments::Plain { number: INOTIFY_ADD_WATCH, .. } => return true,
-        _ => return false,
+        CallArguments::Plain { number: INOTIFY_ADD_WATCH, input, .. } => return Some(input),
+        _ => return None,
     };
-    what == RemoteKind::Socket
-        && address.starts_with(&unix::FAMILY)
-        && address.get(2).is_some_and(|first| *first != 0)
+    let name = address.strip_prefix(&unix::FAMILY).filter(|_| what == RemoteKind::Socket)?;
+    (*name.first()? != 0).then_some(name)
 }
 
 /// Whether a call on a file that is open here too is about what its holders share: flags and locks

@@ -410,11 +410,7 @@ fn named(node: &Node, host_tid: u32, name: Named) -> Result<(SharedName, User)> 
         Named::Abstract(name) => name,
         Named::File(handle) => {
             let name = socket_of(&handle)?;
-            /// To write.
-            const WRITE: u32 = 2;
-            if !node.rights_of(host_tid, 0)?.may(&fstat(&handle)?, WRITE) {
-                return Err(Errno::ACCESS);
-            }
+            node.check_file_access(host_tid, &handle, rustix::fs::Access::WRITE_OK)?;
             name
         }
     };
@@ -497,16 +493,18 @@ pub(super) fn is_listed(text: &[u8], kind: u32, name: &[u8]) -> bool {
         .map(|b| if b == 0 { b'@' } else { b })
         .collect();
     let kind = format!("{kind:04x}");
-    text.split(|byte| *byte == b'\n').any(|line| {
-        let mut rest = line;
+    // A name may have further lines.
+    (0..text.len()).filter(|at| *at == 0 || text[at - 1] == b'\n').any(|line| {
+        let mut rest = &text[line..];
         let mut is_kind = false;
         for at in 0..WORDS {
             rest = rest.trim_ascii_start();
-            let end = rest.iter().position(|byte| *byte == b' ').unwrap_or(rest.len());
+            let end = rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len());
             is_kind |= at == TYPE_AT && &rest[..end] == kind.as_bytes();
             rest = &rest[end..];
         }
-        is_kind && rest.strip_prefix(b" ") == Some(&shown)
+        let after = rest.strip_prefix(b" ").and_then(|name| name.strip_prefix(&shown[..]));
+        is_kind && after.is_some_and(|after| after.starts_with(b"\n"))
     })
 }
 

@@ -185,7 +185,10 @@ impl Watches {
                 Some(Finding::UsedUp(events)) if *serial == called => events,
                 _ => 0,
             };
-            changes.extend(state.tell(&self.set, *serial, node, (events, ceased)));
+            let news = state.tell(&self.set, *serial, node, (events, ceased));
+            // Another call's answer may have that word, and come later: who has read all would find more, and wait for it.
+            let is_repeated = *serial == called && events & IN == 0;
+            changes.extend(news.or_else(|| is_repeated.then(|| state.word(*serial, events, 0))));
         }
         changes
     }
@@ -250,8 +253,12 @@ impl State {
             watched.peekers.remove(&node);
         }
         watched.arm(set, serial);
+        Some(self.word(serial, events, anew))
+    }
+
+    fn word(&mut self, object: u64, events: u16, anew: u16) -> Readiness {
         self.last += 1;
-        Some(Readiness { object: serial, events, anew, serial: self.last })
+        Readiness { object, events, anew, serial: self.last }
     }
 }
 
@@ -350,9 +357,11 @@ mod tests {
         rustix::io::write(&write, b"c").unwrap();
         assert_eq!(told(&watches), [], "they know");
         rustix::io::read(&object.original, &mut [0; 9]).unwrap();
-        let changes = watches.changes_for(NodeId(2), 1, None);
-        assert_eq!(changes.iter().map(|c| c.events).collect::<Vec<_>>(), [0]);
-        assert_eq!(watches.changes_for(NodeId(2), 1, None), []);
+        let after_call = |called| -> Vec<u16> {
+            watches.changes_for(NodeId(2), called, None).iter().map(|it| it.events).collect()
+        };
+        assert_eq!([7, 7].map(after_call), [vec![0], vec![]]);
+        assert_eq!(after_call(1), [0], "the reader's own answer may come first");
         rustix::io::write(&write, b"d").unwrap();
         assert_eq!(told(&watches), [(2, IN)], "the third still believes in the first bytes");
         drop(write);
@@ -402,7 +411,10 @@ mod tests {
         rustix::io::write(&lock(&watches.state).watched[&1].object.original, b"x").unwrap();
         watches.watch(2, kept(read), NodeId(2), 0);
         let changes = watches.changes_for(NodeId(2), 1, None);
-        assert_eq!(changes.iter().map(|c| (c.object, c.events)).collect::<Vec<_>>(), [(2, IN)]);
+        assert_eq!(
+            changes.iter().map(|c| (c.object, c.events)).collect::<Vec<_>>(),
+            [(1, OUT), (2, IN)]
+        );
     }
 
     #[test]

@@ -18,6 +18,7 @@ use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
@@ -30,6 +31,8 @@ const PIPE_BYTES: usize = STREAM_CHUNK_BYTES_MAX;
 const USUAL_PIPE_BYTES: usize = 64 << 10;
 /// When so many bytes have been carried, a pipe of the usual size gets [`PIPE_BYTES`].
 const BULK_BYTES: usize = 16 << 20;
+/// How long a pipe is full before it is looked why.
+const CRAMPED_AFTER: Duration = Duration::from_millis(20);
 
 /// What a pump's descriptor is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -125,10 +128,32 @@ impl Local {
     /// Counts bytes, and widens a pipe that has carried many.
     fn count(&self, bytes: usize) {
         let before = self.carried.fetch_add(bytes, Ordering::Relaxed);
-        let is_bulk = self.end == End::Pipe && before < BULK_BYTES && before + bytes >= BULK_BYTES;
-        if is_bulk && fcntl_getpipe_size(self.fd.get_ref()) == Ok(USUAL_PIPE_BYTES) {
-            // A gain, no need: its user may have used up his share of pages.
-            let _ = fcntl_setpipe_size(self.fd.get_ref(), PIPE_BYTES);
+        if self.end == End::Pipe && before < BULK_BYTES && before + bytes >= BULK_BYTES {
+            self.widen();
+        }
+    }
+
+    fn widen(&self) {
+        if fcntl_getpipe_size(self.fd()) == Ok(USUAL_PIPE_BYTES) {
+            // Its user may have used up his share of pages.
+            let _ = fcntl_setpipe_size(self.fd(), PIPE_BYTES);
+        }
+    }
+
+    /// How many bytes wait to be read.
+    pub(super) fn held(&self) -> usize {
+        rustix::io::ioctl_fionread(self.fd()).ok().and_then(|it| it.try_into().ok()).unwrap_or(0)
+    }
+
+    /// Widens a pipe that stays full though it should have room for so many bytes more. Small writes come joined, and leave gaps in its
+    /// pages that they would not have left one by one; its reader may be waiting for their writer's end.
+    async fn widen_if_cramped(&self, bytes: usize) {
+        let may_be = self.end == End::Pipe && self.carried.load(Ordering::Relaxed) < BULK_BYTES;
+        if may_be
+            && tokio::time::timeout(CRAMPED_AFTER, self.fd.writable()).await.is_err()
+            && self.held() + bytes <= USUAL_PIPE_BYTES
+        {
+            self.widen();
         }
     }
 
@@ -215,6 +240,7 @@ impl Local {
                 Err(Errno::AGAIN) => {
                     ready.clear_ready();
                     self.filled.notify_one();
+                    self.widen_if_cramped(from.len()).await;
                 }
                 result => return result,
             }

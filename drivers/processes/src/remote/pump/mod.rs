@@ -177,13 +177,19 @@ impl Sending {
         }
     }
 
-    /// Sends all that is there now and waits for its arrival.
+    /// Sends all that is there now, but not all that others write meanwhile, and waits for its arrival.
     async fn drain_now(&mut self) -> Result<(), ()> {
-        loop {
+        let (held, mut sent) = (self.local.held(), 0);
+        // An urgent byte, and what is behind it, may not have been counted.
+        while sent <= held {
             match self.local.try_read(self.local.end.chunk()) {
                 Err(Errno::AGAIN) => break,
                 Ok(taken) if taken.is_end() => break,
-                Ok(taken) => self.send(taken).await?,
+                Ok(taken) => {
+                    sent +=
+                        taken.plain.iter().chain([&taken.message]).map(Bytes::len).sum::<usize>();
+                    self.send(taken).await?;
+                }
                 Err(_) => return Err(()),
             }
         }
