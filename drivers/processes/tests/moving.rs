@@ -25,7 +25,12 @@ fn main() {
     fabric::with_nodes(
         4,
         // The last one's processors have a feature more.
-        |node| (Arc::new(StayHere), Processor { features: (node.0 == 4).into(), vendor: [0; 12] }),
+        |node| {
+            (
+                Arc::new(StayHere),
+                Processor { features: (node.0 == 4).into(), ..Processor::default() },
+            )
+        },
         async |places| {
             everything([&places[0].processes, &places[1].processes]).await;
             programs_go_to_no_lesser_processor(&places[0].processes, &places[3].processes).await;

@@ -41,7 +41,8 @@ pub(crate) fn become_guest(
     group: Option<u32>,
     doors: &[OwnedFd],
 ) -> ! {
-    let boot = fds.boot.try_clone();
+    // Where none of the guest's descriptors replaces it.
+    let boot = fcntl_dupfd_cloexec(&fds.boot, EXE_FD + 1);
     let entered = enter_control_groups(doors);
     let failure = match entered.and_then(|()| set_up_and_exec(spec, fds, group)) {
         Ok(never) => match never {},
@@ -69,6 +70,10 @@ fn set_up_and_exec(spec: &SpawnSpec, fds: GuestFds, group: Option<u32>) -> Step<
     set_files_about_self(&spec.treatment);
     set_credentials(spec).map_err(at(SetUpStep::Credentials))?;
     enter_directory(spec).map_err(at(SetUpStep::WorkingDirectory))?;
+    // Signals come as soon as the daemon has heard of the program.
+    signal::reset_dispositions(spec.signals_ignored);
+    // The move signal waits until the shim has its handlers, which takes it out of the mask again.
+    signal::set_mask(spec.signals_blocked | MOVE_BIT).map_err(at(SetUpStep::Exec))?;
     let argv = if spec.is_arrival {
         vec![c"arrival".to_owned()]
     } else {
@@ -77,9 +82,6 @@ fn set_up_and_exec(spec: &SpawnSpec, fds: GuestFds, group: Option<u32>) -> Step<
     let envp = c_strings(&spec.envp).map_err(at(SetUpStep::Exec))?;
     set_limits(spec).map_err(at(SetUpStep::Limits))?;
     set_treatment(&spec.treatment);
-    signal::reset_dispositions(spec.signals_ignored);
-    // The move signal waits until the shim has its handlers, which takes it out of the mask again.
-    signal::set_mask(spec.signals_blocked | MOVE_BIT).map_err(at(SetUpStep::Exec))?;
     signal::raise(spec.signals_pending);
     signal::set_timers(&spec.timers).map_err(at(SetUpStep::Exec))?;
     Err((SetUpStep::Exec, child::exec_fd(own.shim.as_fd(), &argv, &envp)))
@@ -200,7 +202,10 @@ fn set_limits(spec: &SpawnSpec) -> Result<(), Errno> {
     for &(resource, soft, hard) in &spec.limits {
         match identity::set_limit(resource, (soft, hard)) {
             // Beyond what this node may give: its own hard limit stays.
-            Err(Errno::PERM) => {}
+            Err(Errno::PERM) => {
+                let (_, most) = identity::limit_of(0, resource)?;
+                identity::set_limit(resource, (soft.min(most), most))?;
+            }
             other => other?,
         }
     }
@@ -234,8 +239,8 @@ fn set_files_about_self(wanted: &Treatment) {
     if wanted.oom_score > 0 {
         let _ = std::fs::write(OOM_SCORE, wanted.oom_score.to_string());
     }
-    if wanted.core_filter != 0 {
-        let _ = std::fs::write(CORE_FILTER, wanted.core_filter.to_string());
+    if let Some(filter) = wanted.core_filter {
+        let _ = std::fs::write(CORE_FILTER, filter.to_string());
     }
 }
 

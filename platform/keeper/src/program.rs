@@ -100,11 +100,19 @@ fn open_executable(path: &[u8]) -> Result<OwnedFd, Errno> {
 /// Splits a `#!` line into interpreter and its one argument.
 fn interpreter_of(head: &[u8]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
     let line = head.strip_prefix(b"#!")?;
-    let line = line.split(|&b| b == b'\n').next()?.trim_ascii();
+    let line = without_blanks(line.split(|&b| b == b'\n' || b == 0).next()?);
     let mut words = line.splitn(2, |&b| b == b' ' || b == b'\t');
     let interpreter = words.next().filter(|w| !w.is_empty())?.to_vec();
-    let argument = words.next().map(|a| a.trim_ascii().to_vec()).filter(|a| !a.is_empty());
+    let argument = words.next().map(|a| without_blanks(a).to_vec()).filter(|a| !a.is_empty());
     Some((interpreter, argument))
+}
+
+/// A carriage return is none.
+fn without_blanks(mut text: &[u8]) -> &[u8] {
+    while let [b' ' | b'\t', rest @ ..] | [rest @ .., b' ' | b'\t'] = text {
+        text = rest;
+    }
+    text
 }
 
 #[cfg(test)]
@@ -113,6 +121,8 @@ mod tests {
 
     #[test]
     fn interpreter_lines_are_read_as_linux_reads_them() {
+        assert_eq!(interpreter_of(b"#!/bin/sh\r\n"), Some((b"/bin/sh\r".to_vec(), None)));
+        assert_eq!(interpreter_of(b"#!/bin/sh\0x\n"), Some((b"/bin/sh".to_vec(), None)));
         let some = |i: &str, a: Option<&str>| Some((i.into(), a.map(|a| a.as_bytes().to_vec())));
         assert_eq!(interpreter_of(b"#!/bin/sh\nrest"), some("/bin/sh", None));
         assert_eq!(

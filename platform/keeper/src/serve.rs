@@ -351,7 +351,7 @@ fn group_exists(group: u32) -> bool {
 
 /// Whether a child has died, though threads of it may be there.
 fn is_dead(pid: u32) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let stat = dunix_linux::read_text(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('Z'))
 }
 

@@ -36,7 +36,7 @@ pub struct Hierarchy {
 /// # Errors
 /// If `/proc/self/mountinfo` or `/proc/self/cgroup` cannot be read.
 pub fn hierarchies() -> io::Result<Vec<Hierarchy>> {
-    let mounts = fs::read_to_string("/proc/self/mountinfo")?;
+    let mounts = crate::read_text("/proc/self/mountinfo")?;
     let own = fs::read_to_string("/proc/self/cgroup")?;
     let mut found: Vec<Hierarchy> =
         mounts.lines().filter_map(|line| hierarchy_of_mount(line, &own)).collect();

@@ -29,7 +29,7 @@ pub fn fork_single_threaded() -> Result<Fork> {
 }
 
 fn threads() -> Result<usize> {
-    let status = std::fs::read_to_string("/proc/self/status").map_err(|e| host(&e))?;
+    let status = crate::read_text("/proc/self/status").map_err(|e| host(&e))?;
     let line = status.lines().find_map(|l| l.strip_prefix("Threads:")).ok_or(Errno::NOSYS)?;
     line.trim().parse().map_err(|_| Errno::NOSYS)
 }

@@ -12,6 +12,8 @@ const NANOS_PER_S: i128 = 1_000_000_000;
 const READS_MAX: usize = 100;
 /// Nanoseconds between the first and the last of three readings that are good enough.
 const APART_NANOS: i128 = 2_000;
+/// Clocks begin so long after the full second, so that `btime` (`proc_stat`(5)) is that one at every node, whatever the readings are off by.
+const AFTER_NANOS: i128 = 1_000_000;
 
 /// What to write to `/proc/PID/timens_offsets` so that elapsed time counts from `zero_s`, in seconds
 /// since 1970.
@@ -20,7 +22,7 @@ const APART_NANOS: i128 = 2_000;
 /// `RANGE` if that is in the future: clocks begin at 0.
 pub fn offsets(zero_s: u64) -> Result<String> {
     let line = |name: &str, clock| {
-        let offset = date_minus(clock) - i128::from(zero_s) * NANOS_PER_S;
+        let offset = date_minus(clock) - i128::from(zero_s) * NANOS_PER_S - AFTER_NANOS;
         if offset + nanos(clock) < 0 {
             return Err(crate::Errno::RANGE);
         }

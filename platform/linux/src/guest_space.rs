@@ -124,6 +124,8 @@ pub struct GuestNamespaces {
     pub ipc: OwnedFd,
     /// The time namespace, if the guests' clocks are not the kernel's.
     pub time: Option<OwnedFd>,
+    /// Its `timens_offsets` (`time_namespaces`(7)); empty without one.
+    pub clock_offsets: String,
     /// The tree's mount, as statx(2) numbers it (`STATX_MNT_ID`).
     pub tree_mount: u64,
     /// The number of the tree's file system (`st_dev`) if a server serves it: another node's is another one.
@@ -196,11 +198,14 @@ impl UnservedGuestNamespaces {
         };
         drop((theirs, tree, mount));
         let child = SetupChild { pid, socket: ours };
+        let offsets = config.clock_zero_s.map(clock::offsets).transpose();
+        let offsets = offsets.map_err(host("read the clocks"))?;
         let namespaces = GuestNamespaces {
             user: open_namespace(pid, "user").map_err(host("open user namespace"))?,
             mount: open_namespace(pid, "mnt").map_err(host("open mount namespace"))?,
             ipc: open_namespace(pid, "ipc").map_err(host("open IPC namespace"))?,
-            time: config.clock_zero_s.map(|zero| child.set_clocks(zero)).transpose()?,
+            time: offsets.as_ref().map(|offsets| child.set_clocks(offsets)).transpose()?,
+            clock_offsets: offsets.unwrap_or_default(),
             tree_mount,
             tree_device: fuse.is_some().then_some(device),
             devices: Vec::new(),
@@ -269,10 +274,9 @@ impl SetupChild {
     }
 
     /// Sets the clocks of the child's time namespace, in which nobody is yet.
-    fn set_clocks(&self, zero_s: u64) -> Result<OwnedFd, GuestSpaceError> {
+    fn set_clocks(&self, offsets: &str) -> Result<OwnedFd, GuestSpaceError> {
         self.expect(b"clocks")?;
         let path = format!("/proc/{}/timens_offsets", self.pid.as_raw_nonzero());
-        let offsets = clock::offsets(zero_s).map_err(host("read the clocks"))?;
         let written = std::fs::write(path, offsets).map_err(crate::clone::as_errno);
         written.map_err(host("set the clocks"))?;
         open_namespace(self.pid, "time_for_children").map_err(host("open time namespace"))

@@ -69,3 +69,11 @@ pub fn cpuid(leaf: u32, subleaf: u32) -> [u32; 4] {
     let answer = core::arch::x86_64::__cpuid_count(leaf, subleaf);
     [answer.eax, answer.ebx, answer.ecx, answer.edx]
 }
+
+/// Reads a text that has names in it, which are any bytes: the kernel cuts a process's in the middle of a letter. What is no UTF-8 is replaced.
+///
+/// # Errors
+/// Those of open(2) and read(2).
+pub fn read_text(path: impl AsRef<std::path::Path>) -> std::io::Result<String> {
+    std::fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+}

@@ -96,7 +96,7 @@ fn is_mounted(path: &Path, id: u64) -> io::Result<bool> {
     if there.and_then(|there| look_at(there.as_fd())).is_ok_and(|(there, _)| there == id) {
         return Ok(true);
     }
-    let mounts = std::fs::read_to_string("/proc/thread-self/mountinfo").map_err(as_errno)?;
+    let mounts = crate::read_text("/proc/thread-self/mountinfo").map_err(as_errno)?;
     let id = id.to_string();
     let is_covered = mounts.lines().any(|line| line.split(' ').next() == Some(id.as_str()));
     if is_covered { Err(Errno::BUSY) } else { Ok(false) }

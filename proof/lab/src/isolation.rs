@@ -133,7 +133,7 @@ fn anonymous_inode() -> Option<(u64, u64)> {
 fn file_systems(party: &Party) -> BTreeSet<String> {
     let mut devices = BTreeSet::new();
     for process in &party.processes {
-        let info = fs::read_to_string(format!("/proc/{process}/mountinfo")).unwrap_or_default();
+        let info = dunix_linux::read_text(format!("/proc/{process}/mountinfo")).unwrap_or_default();
         for line in info.lines() {
             let fields: Vec<&str> = line.split(' ').collect();
             let [_, _, device, _, point, options, ..] = fields[..] else { continue };

@@ -177,7 +177,7 @@ fn claim(run: &Path, name: &str) -> Result<File, LabError> {
 }
 
 fn is_alive(process: u32) -> bool {
-    fs::read_to_string(format!("/proc/{process}/stat"))
+    dunix_linux::read_text(format!("/proc/{process}/stat"))
         .ok()
         .and_then(|stat| stat.rsplit_once(") ").map(|(_, rest)| !rest.starts_with('Z')))
         .unwrap_or(false)

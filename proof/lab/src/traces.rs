@@ -65,7 +65,7 @@ impl Traces {
             left.extend(held.map(|name| format!("{name} of process {pid}")));
         }
         left.extend(self.paths().iter().map(|path| path.display().to_string()));
-        let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        let mounts = dunix_linux::read_text("/proc/self/mountinfo").unwrap_or_default();
         left.extend(mounts.lines().filter(|m| m.contains(&self.name)).map(str::to_owned));
         left
     }
@@ -97,7 +97,7 @@ pub fn namespace(pid: u32, kind: &str) -> Option<String> {
 }
 
 fn stat_fields(pid: u32) -> Option<(String, u32)> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let stat = dunix_linux::read_text(format!("/proc/{pid}/stat")).ok()?;
     let (_, rest) = stat.rsplit_once(") ")?;
     let mut fields = rest.split(' ');
     Some((fields.next()?.to_owned(), fields.next()?.parse().ok()?))

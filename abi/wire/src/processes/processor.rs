@@ -12,6 +12,8 @@ const ECX: usize = 2;
 const EDX: usize = 3;
 /// The first extended leaf, which names the last.
 const EXTENDED: u32 = 0x8000_0000;
+/// SSE, AVX, MPX, AVX-512 and APX: glibc's `STATE_SAVE_MASK`.
+const SAVED: u32 = 0xee | 1 << 19;
 
 /// Leaf, subleaf and register, and its bits that stand for instructions of programs, with their names.
 type Word = (u32, u32, usize, &'static [(u32, &'static str)]);
@@ -46,6 +48,8 @@ pub struct Processor {
     pub vendor: [u8; 12],
     /// A bit for each extension of the instruction set.
     pub features: u128,
+    /// The sets of registers that a dynamic linker saves (`xsave`), in room that it has measured when its program started.
+    pub saved: u32,
 }
 
 impl Processor {
@@ -61,7 +65,8 @@ impl Processor {
             bits.iter().map(move |(bit, _)| word >> bit & 1)
         });
         let features = has.enumerate().map(|(at, has)| u128::from(has) << at).sum();
-        Processor { vendor, features }
+        let saved = if is_known(13) { cpuid(13, 0)[EAX] & SAVED } else { 0 };
+        Processor { vendor, features, saved }
     }
 
     /// Says what this one lacks for programs that have run on the other; `None`: nothing.
@@ -73,7 +78,10 @@ impl Processor {
         let lacking = other.features & !self.features;
         let names = WORDS.into_iter().flat_map(|(.., bits)| bits).enumerate();
         let names = names.filter(|(at, _)| lacking >> at & 1 == 1).map(|(_, (_, name))| *name);
-        (lacking != 0).then(|| names.collect::<Vec<_>>().join(", "))
+        if lacking != 0 {
+            return Some(names.collect::<Vec<_>>().join(", "));
+        }
+        (self.saved & !other.saved != 0).then(|| "as few registers as it has room for".into())
     }
 }
 
@@ -100,6 +108,19 @@ mod tests {
         assert_eq!([newer.lacks(&older), newer.lacks(&newer)], [None, None]);
         let amd = Processor { vendor: *b"AuthenticAMD", ..newer };
         assert_eq!(amd.lacks(&older).as_deref(), Some("the registers of GenuineIntel"));
+    }
+
+    #[test]
+    fn programs_do_not_go_where_more_registers_are_saved() {
+        let with = |sets| {
+            Processor::of(|leaf, subleaf| match (leaf, subleaf) {
+                (0, _) => [13, 0, 0, 0],
+                (13, 0) => [sets, 0, 0, 0],
+                _ => [0; 4],
+            })
+        };
+        let (avx, with_keys, avx512) = (with(0x7), with(0x207), with(0xe7));
+        assert_eq!((with_keys.lacks(&avx), avx512.lacks(&avx).is_some()), (None, true));
     }
 
     #[test]

@@ -161,9 +161,10 @@ pub struct Identity {
     /// prctl(2): `PR_GET_DUMPABLE`.
     pub dumpable: u8,
     pub personality: u32,
-    /// `/proc/PID/oom_score_adj`, and `coredump_filter` (core(5)); 0 if the host does not tell.
+    /// `/proc/PID/oom_score_adj`; 0 if the host does not tell.
     pub oom_score: i16,
-    pub core_filter: u32,
+    /// `/proc/PID/coredump_filter` (core(5)); `None` likewise.
+    pub core_filter: Option<u32>,
     /// The commands of membarrier(2) that it has registered for; 0 if its kernel does not tell.
     pub barriers: u32,
 }

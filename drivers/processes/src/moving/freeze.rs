@@ -544,7 +544,7 @@ fn tasks_of(host_pid: u32) -> Result<BTreeSet<u32>, Refusal> {
 /// What a thread does instead of parking, for people: its state, call and kernel function.
 fn thread_state(host_pid: u32, host_tid: u32) -> String {
     let read = |name: &str| {
-        let text = std::fs::read_to_string(format!("/proc/{host_pid}/task/{host_tid}/{name}"));
+        let text = dunix_linux::read_text(format!("/proc/{host_pid}/task/{host_tid}/{name}"));
         text.unwrap_or_default()
     };
     let status = read("status");

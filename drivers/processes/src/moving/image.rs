@@ -13,8 +13,8 @@ use super::{calls, clocks};
 use crate::config::LocksLeaving;
 use crate::host::Status;
 use crate::node::{Node, State};
-use crate::remote::{Capture, Offer, Unmovable, directory, inside, shortened};
-use dunix_guest_abi::moving::{PARK_STRICT, ParkRecord};
+use crate::remote::{Capture, Offer, Unmovable, directory, shortened};
+use dunix_guest_abi::moving::{PARK_STRICT, PARK_TILES, ParkRecord};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, identity, treatment};
@@ -72,8 +72,8 @@ pub(crate) fn look(
     let mut offer = capture.run().map_err(refusal_of)?;
     let (root, _) = existing(node, host_pid, "root")?;
     let (cwd, cwd_inode) = existing(node, host_pid, "cwd")?;
-    let cwd = inside(&root, cwd);
-    offer.see_from(&root);
+    // These, and its directory, are opened before it gets its root.
+    offer.see_from(b"/");
     Ok(Looked { offer, undrained, root, cwd, cwd_inode })
 }
 
@@ -277,7 +277,7 @@ fn existing(node: &Node, host_pid: u32, name: &str) -> Result<(Vec<u8>, Option<u
             _ if crate::host::link(host_pid, name).is_err() => Refusal::Ended,
             _ => Refusal::KernelState { what: format!("its {name} has been removed") },
         },
-        _ => Refusal::Ended,
+        errno => super::freeze::host_or_end(errno, "looking at its directories"),
     })
 }
 
@@ -353,8 +353,12 @@ fn threads_of(
         if Facts::parse(status).filters > filters + strict {
             return Err(Refusal::KernelState { what: "a system-call filter of its own".into() });
         }
+        if parked.flags & PARK_TILES != 0 {
+            return Err(Refusal::KernelState { what: "the tile registers of AMX".into() });
+        }
         let name = std::fs::read(format!("{directory}/comm")).map_err(|_| Refusal::Ended)?;
-        let times = std::fs::read_to_string(format!("{directory}/stat")).unwrap_or_default();
+        let times =
+            dunix_linux::read_text(format!("{directory}/stat")).map_err(|_| Refusal::Ended)?;
         let nice = stat_field(&times, 19).unwrap_or(0);
         let small = |number| stat_field(&times, number).and_then(|field| u8::try_from(field).ok());
         let policy = small(41).unwrap_or(0);
@@ -433,9 +437,9 @@ fn number_in(host_pid: u32, file: &str) -> i16 {
     text.trim().parse().unwrap_or(0)
 }
 
-fn core_filter_of(host_pid: u32) -> u32 {
+fn core_filter_of(host_pid: u32) -> Option<u32> {
     let text = crate::host::proc_text(host_pid, "coredump_filter").unwrap_or_default();
-    u32::from_str_radix(text.trim(), 16).unwrap_or(0)
+    u32::from_str_radix(text.trim(), 16).ok()
 }
 
 /// A field of `/proc/PID/stat` by its number in proc_pid_stat(5), from 3 on.
@@ -446,7 +450,7 @@ fn stat_field(text: &str, number: usize) -> Option<i64> {
 
 /// `struct prctl_mm_map` as the kernel has it.
 fn layout_of(host_pid: u32, heap_end: u64) -> Option<MemoryLayout> {
-    let text = std::fs::read_to_string(format!("/proc/{host_pid}/stat")).ok()?;
+    let text = crate::host::proc_text(host_pid, "stat").ok()?;
     let field = |number| stat_field(&text, number).map(i64::cast_unsigned);
     let (code, data, heap, stack) = (26, 45, 47, 28);
     let addresses = [

@@ -251,7 +251,10 @@ impl Made {
 
     /// Opens an object for a mapping.
     pub(super) fn open(&self, object: u32, is_writable: bool) -> Result<OwnedFd, Errno> {
-        let access = if is_writable { OFlags::RDWR } else { OFlags::RDONLY };
+        self.open_for(object, if is_writable { OFlags::RDWR } else { OFlags::RDONLY })
+    }
+
+    fn open_for(&self, object: u32, access: OFlags) -> Result<OwnedFd, Errno> {
         let file = match self.pieces.get(object as usize) {
             Some(Piece::File(file)) => file,
             Some(Piece::Spread(replica)) => return replica.open(),
@@ -269,8 +272,7 @@ impl Made {
         offset: u64,
     ) -> Result<OwnedFd, Errno> {
         self.described_as(description, || {
-            let is_writable = OFlags::from_bits_retain(flags) & OFlags::RWMODE != OFlags::RDONLY;
-            let opened = self.open(object, is_writable)?;
+            let opened = self.open_for(object, OFlags::from_bits_retain(flags) & OFlags::RWMODE)?;
             rustix::fs::seek(&opened, SeekFrom::Start(offset))?;
             set_flags(&opened, flags)?;
             Ok(opened)

@@ -107,7 +107,8 @@ pub(super) fn check_mapped(
 pub(crate) fn shared_areas_of(host_pid: u32) -> Result<Vec<Area>, Errno> {
     match map_query::shared_mappings(host_pid) {
         Ok(mappings) => Ok(mappings.into_iter().map(Area::from).collect()),
-        Err(Errno::NOTTY) => {
+        // An older kernel, or a path longer than `PATH_MAX`.
+        Err(Errno::NOTTY | Errno::NAMETOOLONG) => {
             let areas = areas_of(host_pid, "maps")?.into_iter();
             Ok(areas.filter(|area| area.is_shared).collect())
         }

@@ -41,6 +41,7 @@ use rustix::io::pread;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZero;
 use std::ops::Range;
+use std::os::fd::AsRawFd;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::DirEntryExt;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -232,7 +233,7 @@ impl Objects {
         Ok(())
     }
 
-    /// Has an object be read by a descriptor, unless it is by another one, or this one cannot.
+    /// Has an object be read by a descriptor, unless it is by another one.
     fn take(
         &mut self,
         key: &FileKey,
@@ -244,9 +245,10 @@ impl Objects {
         if opened.is_some() || matches!(described.kind, MemoryKind::Spread(_)) {
             return Ok(());
         }
-        let fd = fd()?;
+        let mut fd = fd()?;
         if fcntl_getfl(&fd)?.intersects(OFlags::WRONLY | OFlags::PATH) {
-            return Ok(());
+            let name = format!("/proc/self/fd/{}", fd.as_raw_fd());
+            fd = rustix::fs::open(name, OFlags::CLOEXEC, rustix::fs::Mode::empty())?;
         }
         described.bytes = u64::try_from(fstat(&fd)?.st_size).unwrap_or(0);
         if described.kind == MemoryKind::Anonymous {

@@ -8,6 +8,7 @@ use super::mappings::{OWN, SHIM_DATA, USER_END};
 use super::rights::Asker;
 use super::script::{Outcome, Script, host};
 use super::smaps::Area;
+use crate::node::Node;
 use crate::remote::Late;
 use dunix_guest_abi::doorbell::NR;
 use dunix_guest_abi::{layout, tree};
@@ -483,12 +484,12 @@ pub(crate) fn locks(locks: &[HeldLock]) -> Batch {
 pub(crate) fn surroundings(batch: &mut Batch, image: &ResidentImage) {
     let identity = &image.identity;
     let script = batch.room(40, image.root.len() + image.cwd.len() + 64);
+    let cwd = script.put_path(&image.cwd);
+    script.must("chdir", CHDIR, [cwd, 0, 0, 0, 0, 0]);
     if image.root != b"/" {
         let root = script.put_path(&image.root);
         script.must("chroot", CHROOT, [root, 0, 0, 0, 0, 0]);
     }
-    let cwd = script.put_path(&image.cwd);
-    script.must("chdir", CHDIR, [cwd, 0, 0, 0, 0, 0]);
     script.may(UMASK, [u64::from(identity.umask), 0, 0, 0, 0, 0]);
     script.may(PERSONALITY, [u64::from(identity.personality), 0, 0, 0, 0, 0]);
     // Alone it waits for nobody.
@@ -501,12 +502,23 @@ pub(crate) fn surroundings(batch: &mut Batch, image: &ResidentImage) {
 ///
 /// # Errors
 /// [`Refusal::Renamed`] if its name has become another's on the way.
-pub(crate) fn check_directory(host_pid: u32, image: &ResidentImage) -> Result<(), Refusal> {
+pub(crate) fn check_directory(
+    node: &Node,
+    host_pid: u32,
+    image: &ResidentImage,
+) -> Result<(), Refusal> {
     let Some(inode) = image.cwd_inode else { return Ok(()) };
     // What the kernel knows already: nobody waits for the tree.
     let link = format!("/proc/{host_pid}/cwd");
+    // A link may lead to another file system, and so out of its root.
+    let is_trees = |device| node.arena.device_of(inode).is_none_or(|trees| trees == device);
     match statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::INO) {
-        Ok(found) if found.stx_ino == inode => Ok(()),
+        Ok(found)
+            if found.stx_ino == inode
+                && is_trees(rustix::fs::makedev(found.stx_dev_major, found.stx_dev_minor)) =>
+        {
+            Ok(())
+        }
         Ok(_) => Err(Refusal::Renamed { what: "its directory".into() }),
         Err(errno) => Err(host(errno, "looking at its directory")),
     }
@@ -555,8 +567,8 @@ pub(crate) fn files_about(host_pid: u32, identity: &Identity) {
     if identity.oom_score > 0 {
         set("oom_score_adj", identity.oom_score.to_string());
     }
-    if identity.core_filter != 0 {
-        set("coredump_filter", identity.core_filter.to_string());
+    if let Some(filter) = identity.core_filter {
+        set("coredump_filter", filter.to_string());
     }
 }
 
@@ -623,10 +635,11 @@ pub(crate) fn thread(script: &mut Script, image: &ResidentImage, thread: &Thread
 
 /// What the process gets last, when it has what waited for it.
 pub(crate) fn limits(batch: &mut Batch, image: &ResidentImage) {
-    for (resource, &(soft, hard)) in (0_u64..).zip(&image.identity.rlimits) {
+    for (resource, &(soft, hard)) in (0..).zip(&image.identity.rlimits) {
+        // What this node may give.
+        let most = dunix_linux::identity::limit_of(0, resource).map_or(hard, |(_, most)| most);
         let script = batch.room(1, 16);
-        let limit = script.put_words(&[soft, hard]);
-        // Beyond what this node may give: its own hard limit stays.
-        script.may(PRLIMIT64, [0, resource, limit, 0, 0, 0]);
+        let limit = script.put_words(&[soft.min(most), hard.min(most)]);
+        script.may(PRLIMIT64, [0, resource.into(), limit, 0, 0, 0]);
     }
 }

@@ -106,7 +106,7 @@ mod tests {
             dumpable: 1,
             personality: 0,
             oom_score: 0,
-            core_filter: 0,
+            core_filter: None,
             barriers: 0,
         };
         ResidentImage {

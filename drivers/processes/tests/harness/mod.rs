@@ -77,6 +77,7 @@ pub(crate) async fn start(
         shim: shim(number),
         privileges: None,
         namespaces: Vec::new(),
+        clock_offsets: String::new(),
         root: Vec::new(),
         devices: Vec::new(),
         ids_base: 0,
