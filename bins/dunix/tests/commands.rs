@@ -174,7 +174,8 @@ fn a_node_is_emptied_and_told_so() {
     let fabric = Fabric::start("drain");
     let output = fabric.output(&["drain", "n2"]);
     assert_eq!((output.status.code(), stderr(&output).as_str()), (Some(0), ""));
-    assert_eq!(stdout(&output), "n2 is empty\n");
+    let volumes = "only n2 serves volume data\nonly n2 serves volume lost\n";
+    assert_eq!(stdout(&output), format!("{volumes}n2 is empty\n"));
     assert_eq!(*fabric.backend.drained.lock().unwrap(), ["n2"]);
     assert_eq!(stdout(&fabric.output(&["drain", "--undo", "2"])), "n2 takes programs again\n");
     let none = fabric.output(&["drain", "n9"]);

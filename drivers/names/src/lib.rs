@@ -376,7 +376,11 @@ impl Names {
     /// The ports that this node holds and watches.
     fn own_ports(&self) -> NodePorts {
         let mut held = lock(&self.0.held).clone();
-        held.retain(|(kind, port)| self.is_bound(*kind, *port));
+        // This node's own listener, which leads to another node, has no port.
+        let is_led = |port| lock(&self.0.led).keys().any(|at| at.port() == port);
+        held.retain(|&(kind, port)| {
+            self.is_bound(kind, port) && !(kind == Kind::Stream && is_led(port))
+        });
         let of = |kind| held.iter().filter(move |(of, _)| *of == kind).map(|(_, port)| *port);
         let (watched, version) = self.0.datagrams.watched();
         let (streams, datagrams) = (of(Kind::Stream).collect(), of(Kind::Datagram).collect());

@@ -48,6 +48,8 @@ pub struct ProcessesConfig {
     pub privileges: Option<FilePrivileges>,
     /// What guests join, in this order (the guests' user namespace first, their mount namespace last).
     pub namespaces: Vec<OwnedFd>,
+    /// `timens_offsets` of their time namespace (`time_namespaces`(7)); empty if their clocks are this process's.
+    pub clock_offsets: String,
     /// Directory of the guests' root inside their mount namespace; empty: its root.
     pub root: Vec<u8>,
     /// Numbers of file systems here (`st_dev`), and those of the fabric that guests are told in their stead.

@@ -133,6 +133,10 @@ impl Processes {
             node.runtime.spawn(balance::run(Arc::downgrade(&node)));
             node.runtime.spawn(cpu_limit::run(Arc::downgrade(&node)));
         }
+        if node.is_founder() {
+            let founder = node.clone();
+            node.runtime.spawn(async move { founder.tell_limits(founder.id).await });
+        }
         // The founder's first block is granted by its own clock.
         node.with(|state, now| state.table.handle_timeout(now));
         Ok(Processes(node))
@@ -191,6 +195,12 @@ impl Processes {
     /// `ENFILE` with too many.
     pub fn share_device(&self, own: u32, volume: VolumeId) -> Result<(), Errno> {
         self.0.arena.share_device(own, volume_device(volume.0))
+    }
+
+    /// Whether a file of this host (`st_dev`, `st_ino`) is one of the tree's or of a volume's.
+    #[must_use]
+    pub fn is_of_tree(&self, device: u64, ino: Ino) -> bool {
+        self.0.arena.device_of(ino.0) == Some(device)
     }
 
     /// A volume is no longer mounted here.
@@ -255,7 +265,7 @@ impl Processes {
     #[must_use]
     pub fn counts(&self) -> (usize, usize, usize) {
         let (locals, calls) = self.0.look(|state| (state.locals.len(), state.in_flight.len()));
-        (locals, self.0.homes.count() + self.0.shared.kept_for_others(), calls)
+        (locals, self.0.homes.count(self.0.id) + self.0.shared.kept_for_others(), calls)
     }
 
     /// Returns who keeps what has a name; only the founder knows that.
@@ -283,6 +293,11 @@ impl Processes {
     /// Has these nodes say what they keep: the founder, which this node is, has forgotten it.
     pub async fn recover(&self, nodes: &[NodeId]) {
         self.0.recover_names(nodes).await;
+    }
+
+    /// At the founder: a node has gone while it rested, with what it kept. So has its own former life.
+    pub fn forget_keeper(&self, node: NodeId) {
+        self.0.names.node_gone(node);
     }
 
     /// Kills this node's guests, and waits until their ends are known, at most so long. None starts here any more.

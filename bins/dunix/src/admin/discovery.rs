@@ -66,7 +66,7 @@ pub fn find(run_dir: &Path, name: Option<&str>) -> Result<Fabric> {
 
 /// Whether this program runs in a fabric, whose processes have a node.
 fn is_guest() -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let status = dunix_linux::read_text("/proc/self/status").unwrap_or_default();
     status.lines().any(|line| line.starts_with("Node:"))
 }
 

@@ -9,7 +9,7 @@ use crate::{
     admin::{client, discovery::Fabric},
     cli::DrainArgs,
 };
-use dunix_admin_api::{NodeInfo, NodeState, ProcessInfo, ProcessState};
+use dunix_admin_api::{NodeInfo, NodeState, ProcessInfo, ProcessState, VolumeRequest};
 use dunix_ids::Pid;
 use std::{
     io::Write,
@@ -57,6 +57,10 @@ pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
         node = settled(fabric, &args.node).await?;
     }
     if let Some(node) = node.filter(|_| !args.json) {
+        let volumes = client::volumes(fabric, VolumeRequest::List).await?;
+        for volume in volumes.iter().filter(|it| it.node == id && it.others.is_empty()) {
+            writeln!(stdout, "only {name} serves volume {}", table::printable(&volume.name))?;
+        }
         writeln!(stdout, "{}", verdict(&node, moved.is_ok()))?;
     }
     moved.map(drop)

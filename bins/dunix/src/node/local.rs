@@ -15,7 +15,6 @@ use dunix_processes::{Place, ProcessDetails, ProcessEvent, Processes};
 use dunix_transport::Mesh;
 use dunix_wire::load::Coordinate;
 use dunix_wire::processes::{self as wire, ProcessSummary, RunState};
-use std::fs;
 use tokio::sync::broadcast::{self, error::RecvError};
 
 /// Most arguments of a process in a list.
@@ -233,7 +232,7 @@ fn state_of(state: RunState, host_pid: Option<u32>) -> ProcessState {
 
 /// The state letter of `/proc/PID/stat` (proc(5)).
 fn host_state(host_pid: u32) -> ProcessState {
-    let text = fs::read_to_string(format!("/proc/{host_pid}/stat")).unwrap_or_default();
+    let text = dunix_linux::read_text(format!("/proc/{host_pid}/stat")).unwrap_or_default();
     let letter = text.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());
     match letter {
         Some('R') => ProcessState::Running,

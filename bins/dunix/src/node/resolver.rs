@@ -15,7 +15,7 @@ const FILE: &str = "/etc/resolv.conf";
 /// The tree cannot be written.
 pub(super) fn provide(guests: &OwnedFd, root: u32) -> io::Result<()> {
     among_guests(guests, root, || {
-        let Some(text) = own_text(&fs::read_to_string(FILE).unwrap_or_default()) else {
+        let Some(text) = own_text(&dunix_linux::read_text(FILE).unwrap_or_default()) else {
             return Ok(());
         };
         match fs::remove_file(FILE) {

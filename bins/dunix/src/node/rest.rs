@@ -184,6 +184,7 @@ impl Founder {
         let handlers: [&dyn Handler; 3] = [&self.tree, &self.locks, &self.names];
         for gone in left.iter().filter(|node| !linked.contains(node)) {
             handlers.iter().for_each(|handler| handler.handle_peer(&PeerEvent::Down(*gone)));
+            self.processes.forget_keeper(*gone);
         }
         self.mesh.serve();
     }

@@ -192,6 +192,8 @@ async fn serve_node(start: Start) -> Result<End> {
     if let Some(numbers) = numbers {
         tokio::spawn(numbers.tend(processes.clone()));
     }
+    let mounted = processes.clone();
+    locks.set_tree(move |device, ino| mounted.is_of_tree(device, ino));
     let woken = processes.clone();
     locks.set_wake(move |pid| woken.wake(pid));
     let recalled = processes.clone();
@@ -342,6 +344,7 @@ fn start_processes(
             tree_mount: namespaces.tree_mount,
             vault: namespaces.vault,
         }),
+        clock_offsets: namespaces.clock_offsets,
         namespaces: [
             Some(namespaces.user),
             namespaces.time,

@@ -82,6 +82,25 @@ fn the_first_machine_can_be_switched_off_for_a_while() {
     }
 }
 
+/// Names that programs have claimed are free when they were its own, and stay when they are another node's.
+#[test]
+fn claimed_names_outlast_the_first_node() {
+    let link = Link::new(2);
+    let keys = Keys::new("claims", 2);
+    let [one, two] = [1, 2].map(|node| up(&link, &keys, node));
+    let at = |node, script| two.dunix(&["run", "--node", node, "--", "sh", "-c", script]);
+    at("n1", "echo first > /dev/shm/one; mkfifo /srv/pipe; : <> /srv/pipe");
+    one.end();
+    let mut one = up(&link, &keys, 1);
+    assert_eq!(at("n2", ": <> /srv/pipe && echo second > /dev/shm/one && ls /dev/shm"), "one\n");
+    one.kill_daemon();
+    one.wait_until_says("it comes back");
+    one.wait_until_says(UP);
+    assert_eq!(one.dunix(&["run", "--local", "--", "cat", "/dev/shm/one"]), "second\n");
+    two.end();
+    one.end();
+}
+
 #[test]
 fn the_first_node_may_crash() {
     let link = Link::new(3);

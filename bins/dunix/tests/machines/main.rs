@@ -96,6 +96,16 @@ fn two_machines_are_one_fabric() {
         let seconds: u64 = uptime.trim().parse().expect("a number");
         assert!(seconds <= begun.elapsed().as_secs() + 2, "{node}: {uptime}");
     }
+    // So does a timer that has stayed behind with a child.
+    let script = "import ctypes, os, select, struct, subprocess, sys, time
+libc = ctypes.CDLL(None)
+timer = libc.timerfd_create(time.CLOCK_MONOTONIC, 0)
+child = subprocess.Popen('cat', stdin=subprocess.PIPE, pass_fds=[timer])
+subprocess.run([sys.argv[1], 'move', str(os.getpid()), 'n2'], check=True, stdout=subprocess.DEVNULL)
+due = time.monotonic_ns() + 200_000_000
+libc.timerfd_settime(timer, 1, struct.pack('4q', 0, 0, *divmod(due, 10**9)), None)
+print(len(select.select([timer], [], [], 20)[0]), time.monotonic_ns() >= due)";
+    assert_eq!(one.dunix(&["run", "--local", "--", "python3", "-c", script, DUNIX]), "1 True\n");
     // Each tells what the other has logged, once.
     for (machine, other) in [(&one, "n2"), (&two, "n1")] {
         let (own, told) = (machine.dunix(&["logs"]), machine.dunix(&["logs", "--node", other]));
@@ -246,8 +256,7 @@ fn files_are_there_when_the_fabric_comes_back() {
         machine.dunix(&["run", "--", "sh", "-c", "echo $$"]).trim().parse().expect("a PID")
     };
     let pid = pid_of(&two);
-    let script =
-        "mkdir -p /srv/work && cd /srv/work && echo of n2 > note && ln note link && sync note";
+    let script = "mkdir -p /srv/work && cd /srv/work && echo of n2 > note && ln note link && sync note && sync -f .";
     two.dunix(&["run", "--node", "n2", "--", "sh", "-c", script]);
     one.dunix(&[
         "run",
@@ -264,6 +273,14 @@ fn files_are_there_when_the_fabric_comes_back() {
     let [one, two] = up();
     let limits = two.dunix(&["limit", "--json"]);
     assert!(limits.contains(r#""user":"fabric","processes":0,"limit":7"#), "{limits}");
+    let forks = "import os, signal
+def fork():
+    try: return os.fork() or signal.pause()
+    except BlockingIOError: return 0
+os.setuid(1234)
+print(len([os.kill(child, 9) for child in [fork() for _ in range(20)] if child]))";
+    let made = one.dunix(&["run", "--local", "--", "python3", "-c", forks]);
+    assert!(made.trim().parse::<u32>().is_ok_and(|made| made <= 7), "{made}");
     assert!(pid_of(&one) > pid + 4096, "a file may still name a process of the first life");
     let script =
         "cat /srv/work/link; id -u fabric; echo more >> /srv/work/note; cat /srv/work/link";

@@ -15,7 +15,7 @@ use crate::commands::EXIT_DUNIX;
 use dunix_admin_api::{ClientFrame, ServerFrame, Stream, WINDOW_BYTES};
 use rustix::process::{Signal, getpid, kill_process};
 use std::io::Write;
-use std::{fs, io, sync::Arc};
+use std::{io, sync::Arc};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::mpsc,
@@ -39,7 +39,7 @@ impl Signals {
     /// Catches the signals that a run handles; one that the caller ignores stays ignored.
     pub(super) fn listen(with_terminal: bool) -> io::Result<Signals> {
         let (sender, receiver) = mpsc::channel(SIGNALS_MAX);
-        let ignored = ignored(&fs::read_to_string("/proc/self/status").unwrap_or_default());
+        let ignored = ignored(&dunix_linux::read_text("/proc/self/status").unwrap_or_default());
         let extra = if with_terminal { &[SIGWINCH][..] } else { &[SIGTSTP] };
         for number in FORWARDED.iter().chain(extra) {
             if ignored >> (number - 1) & 1 == 1 && *number != SIGWINCH {

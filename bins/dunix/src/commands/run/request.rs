@@ -7,7 +7,6 @@ use serde_bytes::ByteBuf;
 use std::{
     collections::BTreeMap,
     ffi::{OsStr, OsString},
-    fs,
     os::unix::ffi::OsStrExt,
     path::PathBuf,
 };
@@ -22,7 +21,7 @@ pub(super) fn build(args: &RunArgs, with_terminal: bool) -> Result<RunRequest, S
         argv: args.command.iter().map(bytes).collect(),
         env: environment(args, std::env::vars_os().collect())?,
         cwd: ByteBuf::from(directory(args)?.as_os_str().as_bytes()),
-        umask: umask(&fs::read_to_string("/proc/self/status").unwrap_or_default()),
+        umask: umask(&dunix_linux::read_text("/proc/self/status").unwrap_or_default()),
         placement: placement(&args.place),
         is_pinned: args.place.pin,
         terminal: with_terminal.then(terminal::size),
