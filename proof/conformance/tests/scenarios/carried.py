@@ -1,6 +1,6 @@
 """What a process has, or is in the middle of, when it moves."""
 import ctypes, fcntl, mmap, os, resource, select, signal, socket, subprocess, sys, threading, time
-from nodes import IS_FABRIC, attempt, move, next_node, node
+from nodes import IS_FABRIC, attempt, move, next_node, node, until_asleep
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.mmap.restype = ctypes.c_void_p
@@ -20,10 +20,7 @@ def waiting(act):
     told, telling = os.pipe()
     pid = child(lambda: (os.write(telling, b'.'), act())[1])
     os.read(told, 1), os.close(told), os.close(telling)
-    asleep = 0
-    while asleep < 10:
-        time.sleep(.01)
-        asleep = asleep + 1 if open(f'/proc/{pid}/stat').read().rpartition(') ')[2][0] == 'S' else 0
+    until_asleep(pid)
     return pid
 
 def huge():

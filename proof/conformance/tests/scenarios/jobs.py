@@ -1,6 +1,6 @@
 """Whose a terminal is, and who may use it (tty_ioctl(4), termios(3))."""
-import ctypes, fcntl, os, signal, sys, termios, time
-from nodes import attempt, become, move
+import ctypes, fcntl, os, signal, sys, termios
+from nodes import attempt, become, move, until_asleep
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 NEW_USERS, NEW_MOUNTS = 0x1000_0000, 0x2_0000
@@ -8,7 +8,6 @@ NEW_USERS, NEW_MOUNTS = 0x1000_0000, 0x2_0000
 def say(*words): print(*words, flush=True)
 def take(fd, steals=0): return attempt(fcntl.ioctl, fd, termios.TIOCSCTTY, steals)
 def read_own(): return attempt(lambda: os.read(os.open('/dev/tty', os.O_RDWR | os.O_NONBLOCK), 99))
-def is_asleep(pid): return open(f'/proc/{pid}/stat').read().rpartition(') ')[2][0] == 'S'
 
 def in_session(act):
     if (pid := os.fork()) == 0: os.setsid(), act(), os._exit(0)
@@ -45,8 +44,7 @@ def background():
         take(tty), signal.signal(signal.SIGTTOU, signal.SIG_IGN), signal.signal(signal.SIGTERM, lambda *_: os._exit(7))
         heard, saying = os.pipe()
         if (job := os.fork()) == 0: os.setpgid(0, 0), os.tcsetpgrp(tty, os.getpid()), os.write(saying, b'.'), os.read(tty, 99), os._exit(0)
-        os.read(heard, 1)
-        while not all(time.sleep(.01) or is_asleep(job) for _ in range(10)): pass
+        os.read(heard, 1), until_asleep(job)
         os.write(master, b'\x1a'), say(os.waitpid(job, os.WUNTRACED)[1] >> 8)
         os.tcsetpgrp(tty, os.getpid()), [os.kill(job, number) for number in signals], os.write(master, b'ls\n')
         say(os.waitpid(job, os.WUNTRACED)[1] >> 8), attempt(os.kill, job, 9)

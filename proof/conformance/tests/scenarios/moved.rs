@@ -160,18 +160,70 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("tracees_spoil_no_others", |_| traced(&Lab::start(1)?, "spoilt")),
     Scenario::new("tracers_wait_for_groups", |lab| traced(lab, "groups")),
     Scenario::long("crowds_of_tracees_live", |lab| traced(lab, "crowd")),
+    Scenario::new("who_begins_to_wait_is_interrupted", |lab| traced(lab, "aimed")),
     Scenario::new("attachments_take_signals", |lab| traced(lab, "signals")),
     Scenario::new("foreign_masters_take_no_terminal", |lab| jobs(lab, "foreign")),
     Scenario::new("former_roots_steal_no_terminal", |lab| jobs(lab, "dropped")),
     Scenario::new("sessions_have_one_terminal", |lab| jobs(lab, "second")),
     Scenario::new("readers_stop_in_the_background", |lab| jobs(lab, "background")),
     Scenario::new("exclusive_terminals_work_from_afar", |lab| jobs(lab, "exclusive")),
+    Scenario::new("children_without_zombies_are_none", |lab| children(lab, "unwaited")),
+    Scenario::new("waits_refuse_what_is_no_number", |lab| children(lab, "no_number")),
+    Scenario::new("who_has_executed_gets_sigchld", |lab| children(lab, "exit_signal")),
+    Scenario::new("children_hear_of_their_threads_end", |lab| children(lab, "forking_thread")),
+    Scenario::new("no_child_lacks_its_descriptor", |lab| children(lab, "pidfd_without_room")),
+    Scenario::new("spawned_programs_have_default_actions", |lab| {
+        children(lab, "spawned_has_default_actions")
+    }),
+    Scenario::new("execs_leave_no_half_children", |lab| children(lab, "exec_beside_forks")),
+    Scenario::new("stacks_grow_for_handlers", |lab| children(lab, "stack_grows_for_a_handler")),
+    Scenario::new("blocked_faults_wait", |lab| children(lab, "blocked_fault")),
+    Scenario::new("ends_are_told_beside_floods", |lab| inherited(lab, "end_beside_flood")),
+    Scenario::new("small_writes_fit_their_pipe", |lab| inherited(lab, "small_writes_fit")),
+    Scenario::new("time_limits_are_inherited", |lab| inherited(lab, "time_limit_is_inherited")),
+    Scenario::new("pairs_know_their_makers", |lab| inherited(lab, "pair_knows_its_maker")),
+    Scenario::new("lists_of_access_count_from_afar", |lab| inherited(lab, "lists_of_access_count")),
+    Scenario::new("half_a_write_raises_sigpipe", |lab| inherited(lab, "half_written")),
+    Scenario::new("half_letters_move", |lab| odd(lab, "names")),
+    Scenario::new("odd_directories_are_used", |lab| odd(lab, "directories")),
+    Scenario::new("absolute_names_need_no_directory", |lab| odd(lab, "homeless")),
+    Scenario::new("watches_take_names_of_descriptors", |lab| odd(lab, "indirect")),
+    Scenario::new("watches_signal_from_afar", |lab| odd(lab, "noticed")),
+    Scenario::new("memory_files_for_writing_move", |lab| odd(lab, "memory_files")),
+    Scenario::new("deep_mappings_part_no_sharers", |lab| odd(lab, "deep_mapping")),
+    Scenario::new("empty_core_filters_move", |lab| odd(lab, "no_core")),
+    Scenario::new("guards_discard_what_is_to_come", |lab| odd(lab, "guarded")),
+    Scenario::new("replaced_files_are_always_there", |lab| contested(lab, "replaced")),
+    Scenario::new("removed_files_are_made_again", |lab| contested(lab, "made")),
+    Scenario::new("what_is_changed_later_is_not_older", |lab| contested(lab, "later")),
+    Scenario::new("uncut_pages_are_recalled", |lab| contested(lab, "uncut")),
+    Scenario::new("locks_hold_in_jails", |lab| contested(lab, "jailed")),
+    Scenario::new("abstract_names_have_lines", |lab| contested(lab, "lines")),
+    Scenario::new("jails_have_their_own_memory_files", |lab| jailed(lab, "memory")),
+    Scenario::new("proc_needs_no_dev", |lab| jailed(lab, "devices")),
+    Scenario::new("descriptors_are_executed_in_jails", |lab| jailed(lab, "descriptor")),
+    Scenario::new("jails_outlast_their_libraries", |lab| jailed(lab, "upgraded")),
+    Scenario::new("directories_outside_of_jails_move", |lab| jailed(lab, "outside")),
+    Scenario::new("jailed_files_move", |lab| jailed(lab, "files")),
+    Scenario::new("jails_have_no_terminal", |lab| jailed(lab, "terminal")),
+    Scenario::new("inherited_folders_are_locked", |lab| inherited(lab, "folder_lock")),
+    Scenario::new("folders_of_processes_stay_theirs", |lab| inherited(lab, "own_folder")),
+    Scenario::new("failed_starts_write_nothing", |lab| inherited(lab, "stray_bytes")),
+    Scenario::new("removed_files_keep_their_size", |lab| contested(lab, "removed")),
+    Scenario::new("filled_folders_are_not_removed", |lab| contested(lab, "pruned")),
+    Scenario::new("moved_folders_are_used", |lab| contested(lab, "carried")),
+    Scenario::new("broken_pipes_take_nothing", |_| {
+        inherited(&Lab::start_distant(3, "5ms")?, "broken_pipe")
+    }),
+    Scenario::new("copies_take_what_was_appended", |lab| contested(lab, "grown")),
+    Scenario::new("sockets_left_behind_answer_alike", |lab| odd(lab, "sockets")),
+    Scenario::new("resets_outlast_a_part", |lab| odd(lab, "reset")),
     Scenario::new("ports_are_shared", |lab| same(lab, include_str!("ports.py"), "shared")),
     Scenario::new("ports_and_names_are_not_taken", |lab| {
         same(lab, include_str!("ports.py"), "taken")
     }),
     Scenario::new("what_is_closed_is_so_at_once", |lab| {
-        same_with(lab, &script(include_str!("closed.py"), "")?, &["--local"])
+        same_here(lab, include_str!("closed.py"), "")
     }),
     Scenario::long("leases_run_out", |lab| leases(lab, "late")),
 ];
@@ -179,7 +231,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 /// A module for them. `move` takes the caller, or another process, to another node; `become` makes it a plain user; `ring` rings the doorbell
 /// behind the shim's back, and says `-ENOSYS` on the host.
 const MODULE: &str = "
-import ctypes, os, subprocess
+import ctypes, os, subprocess, time
 USER, SHIM = 1000, 0x567f_0000_0000
 IS_FABRIC = os.path.exists('/dev/dunix')
 def attempt(act, *arguments):
@@ -192,8 +244,10 @@ def ring(*words):
     ctypes.CDLL(None).mmap(long(SHIM), long(4096), 5, 0x100022, -1, long(0))
     with open('/proc/self/mem', 'r+b', 0) as memory: memory.seek(at), memory.write(bytes.fromhex('b8554d0000 0f05 c3'))
     return ctypes.CFUNCTYPE(long)(at)(*(long(word) if isinstance(word, int) else word for word in words))
+def until_asleep(pid):
+    while not all(time.sleep(.01) or open(f'/proc/{pid}/stat').read().rpartition(') ')[2][0] == 'S' for _ in range(10)): pass
 def node(pid):
-    return [line.split()[1] for line in open(f'/proc/{pid}/status') if line.startswith('Node:')][0]
+    return [line.split()[1] for line in open(f'/proc/{pid}/status', errors='replace') if line.startswith('Node:')][0]
 def next_node(pid):
     return {'n1': 'n2', 'n2': 'n3', 'n3': 'n1'}[node(pid)]
 def move(pid=os.getpid(), **how):
@@ -206,6 +260,11 @@ def move(pid=os.getpid(), **how):
 
 fn same(lab: &Lab, program: &str, case: &str) -> Verdict {
     same_everywhere(lab, &script(program, case)?)
+}
+
+/// The same for a program whose children stay with it unless it moves them.
+fn same_here(lab: &Lab, program: &str, case: &str) -> Verdict {
+    same_with(lab, &script(program, case)?, &["--local"])
 }
 
 fn script(program: &str, case: &str) -> Result<String, String> {
@@ -236,15 +295,15 @@ fn settings(lab: &Lab, case: &str) -> Verdict {
 
 /// Short programs, with a move before each of their lines in turn.
 fn steps(lab: &Lab, group: &str) -> Verdict {
-    same_with(lab, &script(include_str!("steps.py"), group)?, &["--local"])
+    same_here(lab, include_str!("steps.py"), group)
 }
 
 /// pipe(7), unix(7), tcp(7), pty(7): who reads gets all, and who writes is cut off, however and wherever his peer leaves.
 fn ends(lab: &Lab, way: &str) -> Verdict {
     let kinds = "tcp unix pair from-pipe to-pipe from-fifo to-fifo master slave";
-    kinds.split(' ').try_for_each(|kind| {
-        same_with(lab, &script(include_str!("ends.py"), &format!("{way} {kind}"))?, &["--local"])
-    })
+    kinds
+        .split(' ')
+        .try_for_each(|kind| same_here(lab, include_str!("ends.py"), &format!("{way} {kind}")))
 }
 
 /// What of descriptors is easily overlooked.
@@ -254,28 +313,28 @@ fn overlooked(lab: &Lab, case: &str) -> Verdict {
 
 /// The same of a race that is run many times, by processes that place themselves.
 fn often(lab: &Lab, case: &str) -> Verdict {
-    same_with(lab, &script(include_str!("overlooked.py"), case)?, &["--local"])
+    same_here(lab, include_str!("overlooked.py"), case)
 }
 
 /// read(2), write(2): at the node of a file of memory, whose pages another node has mapped.
 fn unmapped(lab: &Lab, kind: &str) -> Verdict {
-    same_with(lab, &script(include_str!("unmapped.py"), kind)?, &["--local"])
+    same_here(lab, include_str!("unmapped.py"), kind)
 }
 
 /// signal(7), wait(2): it does nothing, and nobody hears anything, until it is continued.
 fn who_is_stopped_moves_so(lab: &Lab) -> Verdict {
     // Its child writes all the time: placed freely, it is moved by the fabric, too, and may be where it is to go already.
-    same_with(lab, &script(include_str!("stopped.py"), "")?, &["--local"])
+    same_here(lab, include_str!("stopped.py"), "")
 }
 
 /// signal(7), socket(7): a call ends by a signal or its time limit, whether its object stays behind or its process comes to it.
 fn interrupted(lab: &Lab, case: &str) -> Verdict {
-    same_with(lab, &script(include_str!("interrupted.py"), case)?, &["--local"])
+    same_here(lab, include_str!("interrupted.py"), case)
 }
 
 /// signal(7): calls get to their ends between 10,000 signals a second.
 fn pelted(lab: &Lab, case: &str) -> Verdict {
-    same_with(lab, &script(include_str!("pelted.py"), case)?, &["--local"])
+    same_here(lab, include_str!("pelted.py"), case)
 }
 
 /// svipc(7), tcp(7): between processes that know of each other's objects only what they are told.
@@ -289,7 +348,7 @@ fn carried(lab: &Lab, case: &str) -> Verdict {
 
 /// The same of processes that place themselves.
 fn carried_here(lab: &Lab, case: &str) -> Verdict {
-    same_with(lab, &script(include_str!("carried.py"), case)?, &["--local"])
+    same_here(lab, include_str!("carried.py"), case)
 }
 
 fn executed(lab: &Lab, case: &str) -> Verdict {
@@ -297,15 +356,35 @@ fn executed(lab: &Lab, case: &str) -> Verdict {
 }
 
 fn traced(lab: &Lab, case: &str) -> Verdict {
-    same_with(lab, &script(include_str!("traced.py"), case)?, &["--local"])
+    same_here(lab, include_str!("traced.py"), case)
 }
 
 fn lied(lab: &Lab, case: &str) -> Verdict {
-    same_with(lab, &script(include_str!("lied.py"), case)?, &["--local"])
+    same_here(lab, include_str!("lied.py"), case)
 }
 
 fn jobs(lab: &Lab, case: &str) -> Verdict {
-    same_with(lab, &script(include_str!("jobs.py"), case)?, &["--local"])
+    same_here(lab, include_str!("jobs.py"), case)
+}
+
+fn children(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("children.py"), case)
+}
+
+fn inherited(lab: &Lab, case: &str) -> Verdict {
+    same(lab, include_str!("inherited.py"), case)
+}
+
+fn odd(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("odd.py"), case)
+}
+
+fn contested(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("contested.py"), case)
+}
+
+fn jailed(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("jailed.py"), case)
 }
 
 fn forged(lab: &Lab, case: &str) -> Verdict {

@@ -1,0 +1,110 @@
+"""What parents and children learn of each other, and what children begin with."""
+import ctypes, mmap, os, resource, signal, subprocess, sys, threading, time
+from nodes import attempt, become, move
+
+LIBC, LONG = ctypes.CDLL(None, use_errno=True), ctypes.c_long
+WALL = 0x4000_0000
+
+def clone(flags, place=None):
+    child = LIBC.syscall(*map(LONG, (56, flags, 0)), place, None, None)
+    if child < 0: raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return child
+
+def in_child(act):
+    pid = os.fork()
+    if not pid: act(), os._exit(0)
+    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+
+def spawn(attributes, *words):
+    """Without the interpreter's lock, so that other threads go on."""
+    pid, argv = ctypes.c_int(), (ctypes.c_char_p * (len(words) + 1))(*words)
+    assert LIBC.posix_spawn(ctypes.byref(pid), words[0], None, attributes, argv, (ctypes.c_char_p * 1)()) == 0
+    return pid.value
+
+def unwaited():
+    """wait(2): a child that has left no zombie is none, whatever was asked about others since."""
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    helper, short = subprocess.Popen(['sleep', '20']), subprocess.Popen(['true'])
+    while attempt(os.kill, short.pid, 0) is None: time.sleep(.01)
+    print(helper.poll(), attempt(os.waitpid, short.pid, os.WNOHANG), short.poll())
+    helper.kill()
+
+def no_number():
+    """waitid(2): numbers that are no process's."""
+    child = os.fork() or (signal.pause(), os._exit(0))
+    os.waitpid(os.fork() or os._exit(0), 0)
+    for kind, number in (os.P_PID, 0), (os.P_PID, -1), (os.P_PGID, -1):
+        print(attempt(os.waitid, kind, number, os.WEXITED | os.WNOHANG))
+    os.kill(child, 9)
+
+def exit_signal():
+    """clone(2), execve(2): a parent that has executed gets SIGCHLD, whatever was asked for; also as root, for a user's child."""
+    if not (parent := os.fork()):
+        theirs, ours = os.pipe()
+        if not clone(signal.SIGKILL): become(), os.close(ours), os.read(theirs, 1), os._exit(3)
+        os.set_inheritable(ours, True)
+        os.execv(sys.executable, [sys.executable, '-c', f'import os; os.close({ours}); print(os.waitpid(-1, {WALL})[1])'])
+    print(os.waitpid(parent, 0)[1])
+
+def forking_thread():
+    """PR_SET_PDEATHSIG: the parent is the thread that forked, wherever both are by then."""
+    (ready, tell), may_end = os.pipe(), threading.Event()
+    def work():
+        if not os.fork(): LIBC.prctl(1, 9, 0, 0, 0), os.write(tell, b'%d' % os.getpid()), time.sleep(30), os._exit(0)
+        may_end.wait()
+    (thread := threading.Thread(target=work)).start()
+    move(child := int(os.read(ready, 20))), move(), move()
+    (other := threading.Thread()).start(), other.join(), print(os.waitpid(child, os.WNOHANG))
+    may_end.set(), thread.join()
+    print(os.waitpid(child, 0)[1])
+
+def pidfd_without_room():
+    """clone(2), CLONE_PIDFD: there is a descriptor, or no child."""
+    fd = ctypes.c_int(-7)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (32, 32))
+    while isinstance(attempt(os.dup, 1), int): pass
+    child = attempt(clone, 0x1000 | signal.SIGCHLD, ctypes.byref(fd))
+    if child == 0: os._exit(0)
+    print(child if isinstance(child, str) else 'a child', fd.value)
+
+def spawned_has_default_actions():
+    """posix_spawn(3): the actions that it is to reset are, whatever another thread does with them meanwhile."""
+    def toggle():
+        while True: LIBC.signal(10, LONG(1)), LIBC.signal(10, LONG(0))
+    threading.Thread(target=toggle, daemon=True).start()
+    attributes, signals = ctypes.create_string_buffer(512), (ctypes.c_ulong * 16)(1 << 9)
+    LIBC.posix_spawnattr_init(attributes), LIBC.posix_spawnattr_setsigdefault(attributes, signals)
+    LIBC.posix_spawnattr_setflags(attributes, 4)
+    end = lambda: os.waitpid(spawn(attributes, b'/bin/sh', b'-c', b'kill -USR1 $$'), 0)[1]
+    print({os.waitstatus_to_exitcode(end()) for _ in range(60)})
+
+def exec_beside_forks():
+    """execve(2) ends threads that are forking: their children end too, or never were."""
+    waiter = 'import os, signal\nsignal.alarm(20)\ntry:\n while True: os.wait()\nexcept ChildProcessError: pass'
+    def spawner():
+        while True: spawn(None, b'/bin/true')
+    def act():
+        for _ in range(4): threading.Thread(target=spawner, daemon=True).start()
+        time.sleep(.03)
+        argv = (ctypes.c_char_p * 5)(sys.executable.encode(), b'-S', b'-c', waiter.encode())
+        LIBC.execv(argv[0], argv), os._exit(9)
+    print({in_child(act) for _ in range(10)})
+
+def stack_grows_for_a_handler():
+    """Also for who blocks SIGSEGV."""
+    def act():
+        # rsp goes 2 MiB down to the start of a page, which is touched; kill(rdi, rsi).
+        code = mmap.mmap(-1, 4096, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS, 7)
+        code.write(bytes.fromhex('55 4889e5 4881ec00002000 4881e400f0ffff 48890424 b83e000000 0f05 c9 c3'))
+        deep = ctypes.CFUNCTYPE(LONG, LONG, LONG)(ctypes.addressof(ctypes.c_char.from_buffer(code)))
+        signal.signal(signal.SIGUSR1, lambda *_: print('handled', flush=True))
+        signal.pthread_sigmask(signal.SIG_SETMASK, signal.valid_signals() - {signal.SIGUSR1})
+        deep(os.getpid(), signal.SIGUSR1), time.sleep(.01)
+    print(in_child(act))
+
+def blocked_fault():
+    """A blocked SIGFPE that somebody has sent waits."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGFPE])
+    os.kill(os.getpid(), signal.SIGFPE), LIBC.usleep(1000), print(signal.sigpending())
+
+globals()[sys.argv[1]]()

@@ -1,0 +1,115 @@
+"""Files and names that two nodes use."""
+import fcntl, os, socket, sys, time
+from nodes import attempt, move
+
+def write(path, data, flags=os.O_CREAT | os.O_TRUNC):
+    fd = os.open(path, os.O_WRONLY | flags, 0o644)
+    os.write(fd, data), os.close(fd)
+
+def read(path):
+    fd = os.open(path, os.O_RDONLY)
+    try: return os.read(fd, 1 << 16)
+    finally: os.close(fd)
+
+def elsewhere(act):
+    """Begins `act` in a child on another node; returns when it is there."""
+    there, tell = os.pipe()
+    if (pid := os.fork()) == 0: move(os.getpid()), os.write(tell, b'.'), act(), sys.stdout.flush(), os._exit(0)
+    os.close(tell), os.read(there, 1), os.close(there)
+    return pid
+
+def race(here, *others):
+    """Repeats the steps for a while, the others each on another node. Prints the texts that they have returned, and their errors."""
+    def repeat(step):
+        seen, end = set(), time.monotonic() + 1.5
+        while time.monotonic() < end: seen.add(text if isinstance(text := attempt(step), str) else '')
+        os.write(1, f'{sorted(seen)}\n'.encode())
+    told, tell = os.pipe()
+    started = [elsewhere(lambda: (os.read(told, 1), repeat(step))) for step in others]
+    os.write(tell, b'.' * len(others)), repeat(here), [os.waitpid(pid, 0) for pid in started]
+
+def replaced():
+    """rename(2): there is no instant without the file, or with another size."""
+    program = open('/bin/true', 'rb').read()
+    def replace(): write('new', program), os.chmod('new', 0o755), os.rename('new', 'f')
+    def look(): return os.stat('f').st_size != len(program) and 'another size'
+    def execute(): return os.waitpid(os.posix_spawn('./f', ['f'], {}), 0)[1] and 'failed'
+    replace(), race(replace, lambda: read('f'), look, lambda: os.utime('f'), execute)
+
+def made():
+    """open(2): O_CREAT without O_EXCL finds a file or makes one."""
+    def make(): write('lock', b''), attempt(os.unlink, 'lock')
+    race(make, make)
+
+def removed():
+    """stat(2) of a file that has lost its name."""
+    write('f', b'x'), (fd := os.open('f', os.O_PATH)), (before := os.stat('f')), os.unlink('f')
+    print(os.fstat(fd).st_size, os.fstat(fd).st_mtime_ns == before.st_mtime_ns)
+
+def pruned():
+    """rmdir(2) and rename(2) take away no folder that has a file: who has made one finds it again."""
+    def use():
+        attempt(os.mkdir, 'd')
+        if attempt(write, 'd/f', b'x') is None: os.unlink('d/f')
+        attempt(os.rmdir, 'd')
+    def prune(): attempt(os.rmdir, 'd'), attempt(os.mkdir, 'e'), attempt(os.rename, 'e', 'd'), attempt(os.rmdir, 'd')
+    race(prune, use)
+
+def carried():
+    """Folders that one node has moved are used at another, which makes files meanwhile where they were."""
+    calls = [lambda path: os.mkdir(path + '/x'), lambda path: os.chmod(path, 0o755), os.chdir, os.rmdir, os.stat] * 20
+    top, (told, tell) = os.getcwd(), os.pipe()
+    def use():
+        [os.stat(f'from/{at}') for at in range(len(calls))], os.write(saying, b'.'), os.read(told, 1)
+        busy = os.fork()
+        while not busy: os.symlink('x', 'from/busy'), os.unlink('from/busy')
+        print({error for at, call in enumerate(calls) if isinstance(error := attempt(call, f'{top}/to/{at}'), str)}), os.kill(busy, 9)
+    heard, saying = os.pipe()
+    os.mkdir('to'), [os.makedirs(f'from/{at}') for at in range(len(calls))], (user := elsewhere(use)), os.read(heard, 1)
+    [os.rename(f'from/{at}', f'to/{at}') for at in range(len(calls))], os.write(tell, b'.'), os.waitpid(user, 0)
+
+def later():
+    """What is changed later is not older."""
+    def opened(change): return lambda path: (change(fd := os.open(path, os.O_WRONLY | os.O_CREAT)), os.close(fd))
+    def count(change):
+        for _ in range(20):
+            write('stamp', b''), os.utime('stamp'), opened(change)('changed')
+            stamp, changed = os.stat('stamp'), os.stat('changed')
+            yield changed.st_mtime_ns < stamp.st_mtime_ns or changed.st_ctime_ns < changed.st_mtime_ns
+            os.unlink('changed')
+    def all_ways():
+        ways = [lambda fd: os.write(fd, b'x'), lambda fd: os.ftruncate(fd, 9), lambda fd: os.posix_fallocate(fd, 0, 9), lambda fd: os.copy_file_range(source, fd, 1, 0)]
+        print([sum(count(way)) for way in ways], flush=True)
+    write('source', b'x')
+    source = os.open('source', os.O_RDONLY)
+    all_ways(), os.waitpid(elsewhere(all_ways), 0)
+
+def uncut():
+    """truncate(2) to the size that a file has leaves pages, which another node's write makes old, whatever its time."""
+    write('f', b'old'), read('f'), os.truncate('f', 3)
+    was = os.stat('f')
+    os.waitpid(elsewhere(lambda: (write('f', b'new', 0), os.utime('f', ns=(was.st_atime_ns, was.st_mtime_ns)))), 0)
+    print(read('f'))
+
+def grown():
+    """sendfile(2), splice(2) and copy_file_range(2) take what another node has appended since the file was opened."""
+    copy, (_, pipe) = os.open('copy', os.O_WRONLY | os.O_CREAT), os.pipe()
+    for way in [lambda fd: os.sendfile(copy, fd, 0, 99), lambda fd: os.splice(fd, pipe, 99), lambda fd: os.copy_file_range(fd, copy, 99)]:
+        write('log', b'one'), (told := os.pipe())
+        other = elsewhere(lambda: (os.read(told[0], 1), write('log', b'two', os.O_APPEND)))
+        os.fstat(fd := os.open('log', os.O_RDONLY)), os.write(told[1], b'.'), os.waitpid(other, 0), print(way(fd), flush=True), os.close(fd)
+
+def jailed():
+    """Locks hold against who has another root."""
+    def lock(): return [attempt(how, os.open(name, os.O_RDWR | os.O_CREAT), fcntl.LOCK_EX | fcntl.LOCK_NB) for how, name in [(fcntl.lockf, 'a'), (fcntl.flock, 'b')]]
+    told, tell = os.pipe()
+    other = elsewhere(lambda: (os.chroot('.'), os.read(told, 1), print(lock())))
+    print(lock(), flush=True), os.write(tell, b'.'), os.waitpid(other, 0)
+
+def lines():
+    """unix(7): an abstract name is any bytes."""
+    name, (told, tell) = b'\0one\ntwo %d' % os.getpid(), os.pipe()
+    other = elsewhere(lambda: (os.read(told, 1), print(attempt(socket.socket(socket.AF_UNIX).bind, name))))
+    (server := socket.socket(socket.AF_UNIX)).bind(name), server.listen(), os.write(tell, b'.'), os.waitpid(other, 0)
+
+globals()[sys.argv[1]]()

@@ -1,0 +1,83 @@
+"""Processes that have not the tree's root, /proc or /dev."""
+import ctypes, mmap, os, pty, shutil, socket, subprocess, sys
+from nodes import attempt, move
+
+LIBC = ctypes.CDLL(None, use_errno=True)
+
+def jail():
+    os.makedirs('jail', exist_ok=True), os.chroot('jail'), os.chdir('/')
+
+def moved(before, after):
+    """A child does `before`, is moved, and does `after`."""
+    ours, theirs = socket.socketpair()
+    if (child := os.fork()) == 0:
+        ours.close()
+        kept = before()
+        theirs.send(b'.'), theirs.recv(1), after(kept), sys.stdout.flush(), os._exit(0)
+    theirs.close(), ours.recv(1), move(child), ours.send(b'.'), os.waitpid(child, 0)
+
+def elsewhere(act):
+    """Runs `act` in a child on another node."""
+    moved(lambda: None, lambda _: act())
+
+def memory():
+    """shm_overview(7): a jail's /dev/shm is not the machine's."""
+    name = f'/dev/shm/jails-{os.getpid()}'
+    os.makedirs('jail/dev/shm')
+    with open(name, 'w') as file: file.write('secret')
+    def inside():
+        jail()
+        print(os.path.exists(name), attempt(lambda: open(name).read()))
+        with open(name, 'w') as file: file.write('jailed')
+    elsewhere(inside)
+    print(open(name).read(), os.path.exists('jail' + name)), os.unlink(name)
+
+def devices():
+    """proc(5) with a /dev of one's own, as `bwrap --dev /dev` makes it."""
+    if (child := os.fork()) == 0:
+        assert LIBC.unshare(0x1002_0000) == 0 and LIBC.mount(b'none', b'/dev', b'tmpfs', 0, None) == 0
+        print(attempt(lambda: len(os.listdir('/proc/self/task'))), attempt(lambda: bool(open(f'/proc/{os.getppid()}/stat').read())), flush=True)
+        os._exit(0)
+    os.waitpid(child, 0)
+
+def descriptor():
+    """fexecve(3) needs no /proc."""
+    for path in [word for word in subprocess.getoutput('ldd /bin/echo').split() if word[0] == '/']:
+        os.makedirs('jail' + os.path.dirname(path), exist_ok=True), shutil.copy(path, 'jail' + path)
+    program = os.open('/bin/echo', os.O_RDONLY)
+    jail(), print(attempt(os.execve, program, ['echo', 'executed'], {}))
+
+def upgraded():
+    """A library outside of the jail has been removed."""
+    with open('library', 'w') as file: file.write('abc')
+    def before():
+        fd = os.open('library', os.O_RDONLY)
+        LIBC.mmap.restype = ctypes.c_void_p
+        at = LIBC.mmap(None, ctypes.c_long(3), mmap.PROT_READ, mmap.MAP_PRIVATE, fd, ctypes.c_long(0))
+        os.close(fd), os.unlink('library'), jail()
+        return at
+    moved(before, lambda at: print(ctypes.string_at(at, 3)))
+
+def outside():
+    """chroot(2) does not change the working directory."""
+    os.mkdir('jail')
+    moved(lambda: os.chroot('jail'), lambda _: print('jail' in os.listdir('.')))
+
+def files():
+    """Who has a file of his root open moves."""
+    def before():
+        jail(), os.write(fd := os.open('/file', os.O_RDWR | os.O_CREAT), b'abc')
+        return fd
+    moved(before, lambda fd: print(os.pread(fd, 9, 0)))
+
+def terminal():
+    """tty(4): a jail without /dev has no /dev/tty."""
+    told, tell = os.pipe()
+    child, master = pty.fork()
+    if child == 0:
+        jail()
+        result = attempt(os.open, '/dev/tty', os.O_RDWR)
+        os.write(tell, (result if isinstance(result, str) else 'opened').encode()), os._exit(0)
+    os.close(tell), print(os.read(told, 99)), os.waitpid(child, 0)
+
+globals()[sys.argv[1]]()

@@ -1,0 +1,113 @@
+"""Moves of who has odd names, directories and descriptors."""
+import ctypes, fcntl, mmap, os, select, shutil, signal, socket, struct, subprocess, sys, threading
+from nodes import IS_FABRIC, attempt, move, next_node, node
+
+LIBC = ctypes.CDLL(None, use_errno=True)
+IN_CREATE, PAGE = 0x100, 4096
+
+def watch(queue, path):
+    found = LIBC.inotify_add_watch(queue, path.encode(), IN_CREATE)
+    return found if found >= 0 else os.strerror(ctypes.get_errno())
+
+def descend():
+    """To where no path leads that is shorter than PATH_MAX."""
+    for _ in range(17): os.mkdir('d' * 250), os.chdir('d' * 250)
+
+def names():
+    """prctl(2) keeps 15 bytes of a name, which may end in half a letter."""
+    def name(): LIBC.prctl(15, 'статистика'.encode(), 0, 0, 0)
+    def work():
+        name(), os.nice(7), os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0)), named.set(), moved.wait()
+        print(os.nice(0), os.sched_getscheduler(0))
+    named, moved = threading.Event(), threading.Event()
+    (thread := threading.Thread(target=work)).start(), named.wait(), name()
+    try: move(), print(open('/proc/self/comm', 'rb').read())
+    finally: moved.set(), thread.join()
+
+def directories():
+    os.mkdir('mail (deleted)'), os.chdir('mail (deleted)'), move(), print(os.path.basename(os.getcwd()))
+    descend(), shutil.copyfile('/bin/echo', 'echo'), os.chmod('echo', 0o755)
+    print(attempt(subprocess.call, ['./echo', 'runs']))
+
+def homeless():
+    """path_resolution(7): an absolute name needs no working directory."""
+    top, queue = os.getcwd(), LIBC.inotify_init1(os.O_CLOEXEC)
+    receiver, sender, bound = (socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) for _ in range(3))
+    receiver.bind('log'), os.mkdir('gone'), os.chdir('gone')
+    move()
+    os.rmdir(top + '/gone')
+    print(attempt(sender.sendto, b'x', top + '/log'), attempt(bound.bind, top + '/other'), watch(queue, top))
+
+def indirect():
+    """inotify_add_watch(2) by the name of a descriptor, as systemd's libraries do."""
+    os.mkdir('watched')
+    queue, folder = LIBC.inotify_init1(os.O_CLOEXEC), os.open('watched', os.O_PATH)
+    move()
+    print(watch(queue, f'/proc/self/fd/{folder}'))
+    open('watched/new', 'w').close()
+    print(bool(select.select([queue], [], [], 20)[0]))
+
+def noticed():
+    """inotify(7), O_ASYNC."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
+    os.mkdir('watched')
+    queue = LIBC.inotify_init1(os.O_CLOEXEC)
+    watch(queue, 'watched')
+    fcntl.fcntl(queue, fcntl.F_SETOWN, os.getpid()), fcntl.fcntl(queue, fcntl.F_SETFL, os.O_ASYNC)
+    move()
+    open('watched/new', 'w').close()
+    print(signal.sigtimedwait([signal.SIGIO], 20) is not None, fcntl.fcntl(queue, fcntl.F_GETOWN) == os.getpid())
+
+def memory_files():
+    """memfd_create(2): one that is open for writing only stays so, and keeps its size, bytes and seals."""
+    both = os.memfd_create('m', os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+    os.pwrite(both, b'end', 4 << 20), fcntl.fcntl(both, fcntl.F_ADD_SEALS, fcntl.F_SEAL_SHRINK)
+    LIBC.mmap(None, ctypes.c_long(2 << 20), 3, 1, both, ctypes.c_long(0))
+    only = os.open(f'/proc/self/fd/{both}', os.O_WRONLY)
+    os.close(both), move(), print(attempt(os.read, only, 1), os.fstat(only).st_size, fcntl.fcntl(only, fcntl.F_GET_SEALS))
+    print(os.pread(os.open(f'/proc/self/fd/{only}', os.O_RDONLY), 3, 4 << 20))
+
+def deep_mapping():
+    """Who shares memory with one that is asked to move goes on sharing it, though it maps a file whose path cannot be told."""
+    shared, (ours, theirs) = mmap.mmap(-1, 4 << 20), socket.socketpair()
+    if os.fork() == 0:
+        top = os.getcwd()
+        descend(), os.ftruncate(fd := os.open('f', os.O_RDWR | os.O_CREAT), PAGE), (kept := mmap.mmap(fd, PAGE)), os.chdir(top)
+        theirs.send(b'.'), theirs.recv(1), print(shared[:3], flush=True), os._exit(0)
+    theirs.close(), ours.recv(1)
+    try: move(stderr=subprocess.DEVNULL)
+    except subprocess.CalledProcessError: pass
+    shared[:3] = b'new'
+    ours.send(b'.'), os.wait()
+
+def sockets():
+    """Options of UDP, and a connect(2) that runs out of time, of sockets that have stayed behind."""
+    datagrams, listener, client = socket.socket(type=socket.SOCK_DGRAM), socket.create_server(('127.0.0.1', 0), backlog=0), socket.socket()
+    first = socket.create_connection(listener.getsockname())
+    client.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack('ll', 0, 100_000)), move()
+    print(attempt(datagrams.setsockopt, socket.SOL_UDP, 103, 1200), attempt(datagrams.getsockopt, socket.SOL_UDP, 103))
+    print(attempt(client.connect, listener.getsockname()))
+
+def reset():
+    """recvmsg(2), MSG_WAITALL: an error behind a part is for the next call."""
+    listener = socket.create_server(('127.0.0.1', 0))
+    near, far = socket.create_connection(listener.getsockname()), listener.accept()[0]
+    far.send(b'part'), far.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack('ii', 1, 0)), far.close()
+    (watch := select.poll()).register(near, 0), watch.poll()
+    print(near.recvmsg(100, 0, socket.MSG_WAITALL)[0], attempt(near.recv, 9))
+
+def no_core():
+    with open('/proc/self/coredump_filter', 'w') as file: file.write('0')
+    move(), print(open('/proc/self/coredump_filter').read())
+
+def guarded():
+    """madvise(2): a guard discards a page, also one that is still to come. A kernel before Linux 6.13 has none."""
+    memory = mmap.mmap(-1, 128 << 20, mmap.MAP_PRIVATE)
+    for _ in range(128): memory.write(b'x' * (1 << 20))
+    if IS_FABRIC:
+        to = next_node('self')
+        mover = subprocess.Popen([os.environ['DUNIX'], 'move', '--no-wait', str(os.getpid()), to], stdout=subprocess.DEVNULL)
+        while node('self') != to and not mover.poll(): pass
+    print([attempt(memory.madvise, advice, 127 << 20, PAGE) for advice in (102, 103)], memory[127 << 20])
+
+globals()[sys.argv[1]]()
