@@ -133,6 +133,9 @@ impl Homes {
     /// its name.
     pub(crate) fn keep(&self, object: Object, holder: NodeId) -> Result<u64> {
         let mut kept = lock(&self.kept);
+        if kept.dead.contains(&holder) {
+            return Err(Errno::HOSTUNREACH);
+        }
         if let Some(serial) = kept.same_description(&object) {
             if let Some(held) = kept.objects.get_mut(&serial) {
                 held.add(holder, 1);
@@ -537,5 +540,8 @@ mod tests {
         homes.release_all(three);
         assert!(homes.count_out(serial, three, 1).is_none());
         assert!(homes.count_out(serial, two, 1).is_some());
+        let (_read, write) = rustix::pipe::pipe().unwrap();
+        let object = Object::new(write, Purpose::Relay, Vec::new());
+        assert_eq!(homes.keep(object, three), Err(Errno::HOSTUNREACH));
     }
 }
