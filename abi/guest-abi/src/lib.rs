@@ -1,7 +1,8 @@
 //! What the shim (in every guest process) and the daemon agree on.
 //!
 //! Owns: the reserved address range, the doorbell's operations and their structures, the layout of
-//! the node's read-only arena, the private signal codes. Refuses: behaviour, and any dependency.
+//! the node's read-only arena, the private signal codes, the reading of `#!` lines.
+//! Refuses: other behaviour, and any dependency.
 //!
 //! A value that comes from a guest is an allegation: the daemon validates each one.
 #![no_std]
@@ -12,6 +13,7 @@ pub mod layout;
 pub mod moving;
 pub mod proc_text;
 pub mod renumbering;
+pub mod script;
 pub mod settings;
 pub mod signal;
 pub mod slot;

@@ -1,6 +1,6 @@
 //! What the shim decides, apart from the machine code that carries it out.
 //!
-//! Owns: the class of every system call and why, the seccomp program and what verdicts of others mean, the reading of ELF and `#!`
+//! Owns: the class of every system call and why, the seccomp program and what verdicts of others mean, the reading of ELF
 //! headers, signal-set and wait-status arithmetic, the text of the vDSO image, the paths under
 //! `/proc` that name processes. Refuses: memory of the guest, system calls, unsafe code: everything here runs
 //! in a host test.
@@ -23,7 +23,6 @@ pub mod memory_path;
 pub mod paths;
 pub mod proc_path;
 pub mod rewrite;
-pub mod script;
 pub mod signal;
 pub mod socket;
 pub mod stat;

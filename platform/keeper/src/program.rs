@@ -1,14 +1,10 @@
 //! Finding a program in the guest's tree, with the guest's rights, as execvp(3) and execve(2) do.
 
 use crate::protocol::Program;
+use dunix_guest_abi::script::{self, Script};
 use dunix_linux::Errno;
 use rustix::fs::{Access, AtFlags, CWD, FileType, Mode, OFlags, accessat, fstat, open};
 use std::os::fd::{AsRawFd, OwnedFd};
-
-/// Most `#!` lines that are followed (`BINPRM_MAX_RECURSION` of Linux).
-const INTERPRETERS_MAX: usize = 4;
-/// Bytes of a file that decide what it is (`BINPRM_BUF_SIZE` of Linux).
-const HEAD_BYTES: usize = 256;
 
 /// A program that can be loaded.
 #[derive(Debug)]
@@ -28,12 +24,12 @@ pub(crate) fn find(program: &Program, argv: &[Vec<u8>]) -> Result<Found, Errno> 
     let mut argv = argv.to_vec();
     let mut path = named.clone();
     let mut meant = program.inode;
-    for _ in 0..=INTERPRETERS_MAX {
+    for _ in 0..=script::DEPTH_MAX {
         let file = open_executable(&path)?;
         if meant.take().is_some_and(|inode| fstat(&file).map(|stat| stat.st_ino) != Ok(inode)) {
             return Err(Errno::NOENT);
         }
-        let mut head = [0; HEAD_BYTES];
+        let mut head = [0; script::HEAD_BYTES];
         let length = rustix::io::pread(&file, &mut head, 0)?;
         let head = &head[..length];
         if head.starts_with(b"\x7fELF") {
@@ -45,13 +41,13 @@ pub(crate) fn find(program: &Program, argv: &[Vec<u8>]) -> Result<Found, Errno> 
             let canonical = target.map_or(path, |target| target.into_bytes());
             return Ok(Found { file, path: canonical, exec_fn: named, argv });
         }
-        let (interpreter, argument) = interpreter_of(head).ok_or(Errno::NOEXEC)?;
+        let Script { interpreter, argument } = script::parse(head).ok_or(Errno::NOEXEC)?;
         let rest = argv.drain(..).skip(1).collect::<Vec<_>>();
-        argv.push(interpreter.clone());
-        argv.extend(argument);
+        argv.push(interpreter.to_vec());
+        argv.extend(argument.map(<[u8]>::to_vec));
         argv.push(path);
         argv.extend(rest);
-        path = interpreter;
+        path = interpreter.to_vec();
     }
     Err(Errno::LOOP)
 }
@@ -97,40 +93,16 @@ fn open_executable(path: &[u8]) -> Result<OwnedFd, Errno> {
     }
 }
 
-/// Splits a `#!` line into interpreter and its one argument.
-fn interpreter_of(head: &[u8]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
-    let line = head.strip_prefix(b"#!")?;
-    let line = without_blanks(line.split(|&b| b == b'\n' || b == 0).next()?);
-    let mut words = line.splitn(2, |&b| b == b' ' || b == b'\t');
-    let interpreter = words.next().filter(|w| !w.is_empty())?.to_vec();
-    let argument = words.next().map(|a| without_blanks(a).to_vec()).filter(|a| !a.is_empty());
-    Some((interpreter, argument))
-}
-
-/// A carriage return is none.
-fn without_blanks(mut text: &[u8]) -> &[u8] {
-    while let [b' ' | b'\t', rest @ ..] | [rest @ .., b' ' | b'\t'] = text {
-        text = rest;
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn interpreter_lines_are_read_as_linux_reads_them() {
-        assert_eq!(interpreter_of(b"#!/bin/sh\r\n"), Some((b"/bin/sh\r".to_vec(), None)));
-        assert_eq!(interpreter_of(b"#!/bin/sh\0x\n"), Some((b"/bin/sh".to_vec(), None)));
-        let some = |i: &str, a: Option<&str>| Some((i.into(), a.map(|a| a.as_bytes().to_vec())));
-        assert_eq!(interpreter_of(b"#!/bin/sh\nrest"), some("/bin/sh", None));
-        assert_eq!(
-            interpreter_of(b"#! /usr/bin/env  -S a b \n"),
-            some("/usr/bin/env", Some("-S a b"))
-        );
-        assert_eq!(interpreter_of(b"#!\n"), None);
-        assert_eq!(interpreter_of(b"echo"), None);
+    fn an_interpreter_whose_name_may_be_cut_is_refused() {
+        let file = rustix::fs::memfd_create("script", rustix::fs::MemfdFlags::CLOEXEC).unwrap();
+        rustix::io::write(&file, format!("#!/{}\n", "a".repeat(300)).as_bytes()).unwrap();
+        let path = format!("/proc/self/fd/{}", file.as_raw_fd()).into_bytes();
+        assert_eq!(find(&Program { path, ..Program::default() }, &[]).err(), Some(Errno::NOEXEC));
     }
 
     #[test]

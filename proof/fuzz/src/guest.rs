@@ -1,12 +1,12 @@
 //! What guests can have the shim and the daemon read: their programs, their code, texts that name them, numbers.
 
 use crate::steps;
-use dunix_guest_abi::{layout, proc_text};
+use dunix_guest_abi::{layout, proc_text, script};
 use dunix_shim_core::{
     bpf::Instruction,
     elf, entries, lock, memory, proc_path,
     rewrite::{self, Form, Site, cpuid, decode, known},
-    script, table,
+    table,
     time::{Time, standing},
     vdso, verdict, wait,
 };

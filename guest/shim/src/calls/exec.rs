@@ -21,6 +21,7 @@ use dunix_guest_abi::doorbell::{
     EXEC_FILTERED, EXEC_KEEPS_PROGRAM, EXEC_PLACE_LOCAL, EXEC_PLACE_PIN, EXEC_PLACE_SPREAD,
     ExecRequest, OP_EXEC, OP_EXEC_FAILED,
 };
+use dunix_guest_abi::script;
 use dunix_guest_abi::settings;
 use dunix_guest_abi::signal::MOVE_SIGNAL;
 use dunix_shim_core::fcntl::{
@@ -28,7 +29,7 @@ use dunix_shim_core::fcntl::{
 };
 use dunix_shim_core::signal::{SIGNAL_MAX, SigSet};
 use dunix_shim_core::stat::FileType;
-use dunix_shim_core::{Errno, nr, proc_path, script};
+use dunix_shim_core::{Errno, nr, proc_path};
 
 /// Most arguments of a program; Linux's limit is on bytes and lower in practice.
 const ARGUMENTS_MAX: usize = 1 << 20;

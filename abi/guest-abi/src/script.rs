@@ -69,6 +69,9 @@ mod tests {
         assert_eq!((script.interpreter, script.argument), (&b"/bin/sh"[..], None));
         let script = parse(b"#!/bin/sh").expect("a line may end with the file");
         assert_eq!(script.interpreter, b"/bin/sh");
+        assert_eq!(parse(b"#!/bin/sh\0x\n"), Some(script));
+        let script = parse(b"#!/bin/sh\r\n").expect("a carriage return is no blank");
+        assert_eq!(script.interpreter, b"/bin/sh\r");
     }
 
     #[test]
