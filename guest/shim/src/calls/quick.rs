@@ -124,14 +124,18 @@ fn if_plain(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
     by_path(is_plain(thread, number, args), number, args)
 }
 
-/// A call with a path, which may turn out to be [`stale`].
 fn by_path(is_plain: bool, number: u64, args: [u64; 6]) -> Quick {
     if !is_plain || !has_daemon() {
         return pass_if(is_plain);
     }
+    issue(number, args).map_or(Quick::Trap, Quick::Return)
+}
+
+/// Issues the guest's call; `None` if it turns out to be [`stale`].
+fn issue(number: u64, args: [u64; 6]) -> Option<i64> {
     // SAFETY: the guest's own call.
     let result = unsafe { fast::call(number, args) };
-    if stale::is_it(result) { Quick::Trap } else { Quick::Return(result) }
+    (!stale::is_it(result)).then_some(result)
 }
 
 /// A call whose first argument is a descriptor, and whose others may need nothing of the shim.
@@ -191,11 +195,7 @@ fn describe(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
     if !status::is_translated() {
         return Quick::Pass;
     }
-    // SAFETY: the guest's own call.
-    let result = unsafe { fast::call(number, args) };
-    if stale::is_it(result) {
-        return Quick::Trap;
-    }
+    let Some(result) = issue(number, args) else { return Quick::Trap };
     if result == 0 {
         status::translate(thread, number, args);
     }
@@ -209,10 +209,8 @@ fn open(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
     if !has_daemon() {
         return Quick::Pass;
     }
-    // SAFETY: the guest's own call.
-    let result = unsafe { fast::call(number, args) };
+    let Some(result) = issue(number, args) else { return Quick::Trap };
     if fifo::is_elsewhere(result)
-        || stale::is_it(result)
         || lease::is_in_the_way(number, args, result)
         || nameless::is_refused(number, args, result)
     {
