@@ -5,6 +5,7 @@ use super::capture::path_of;
 use super::connections::is_left_to_socket;
 use super::flock::{self, FLOCK};
 use super::homes::{Object, Purpose};
+use super::late::{TFD_TIMER_ABSTIME, TIMERFD_SETTIME};
 use super::ports::SOCKET;
 use super::sockets;
 use super::unix;
@@ -455,9 +456,7 @@ impl Node {
         arguments: [u64; 5],
         mut input: Vec<u8>,
     ) -> Result<Done> {
-        /// timerfd_settime(2), and its `TFD_TIMER_ABSTIME`.
-        const SET_TIMER: (u32, u64) = (286, 1);
-        if (number, arguments[0] & 1) == SET_TIMER {
+        if u64::from(number) == TIMERFD_SETTIME && arguments[0] & TFD_TIMER_ABSTIME != 0 {
             super::timer::to_own_clock(&object.original, &self.clock_offsets, &mut input);
         }
         if number == INOTIFY_ADD_WATCH {

@@ -17,8 +17,8 @@ const EPOLL_WAIT: u64 = 232;
 const ANY_EVENT: u32 = 0x7;
 /// `EPOLLERR` and `EPOLLHUP`, which only a member lacks that has had its one event (`EPOLLONESHOT`).
 const ARMED: u32 = 0x18;
-const TIMERFD_SETTIME: u64 = 286;
-const TFD_TIMER_ABSTIME: u64 = 1;
+pub(super) const TIMERFD_SETTIME: u64 = 286;
+pub(super) const TFD_TIMER_ABSTIME: u64 = 1;
 const TFD_TIMER_CANCEL_ON_SET: u32 = 2;
 const IOCTL: u64 = 16;
 const FIOASYNC: u64 = 0x5452;
