@@ -582,7 +582,7 @@ impl Capture {
             return self.leave_for_calls(fd, stat, RemoteKind::Socket);
         }
         let is_pair = socket_domain(fd)? == AddressFamily::UNIX
-            && !self.remote.is_connection((stat.st_dev, stat.st_ino));
+            && !self.remote.is_unpaired_connection((stat.st_dev, stat.st_ino));
         let (flags, home) = (fcntl_getfl(fd)?.bits(), self.offer.node.id);
         let own = rustix::io::fcntl_dupfd_cloexec(fd, 0)?;
         let (object, drains) = self.leave_for_relay(own, stat)?;

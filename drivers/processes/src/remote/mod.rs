@@ -179,8 +179,8 @@ impl RemoteTable {
     }
 
     /// Whether a socket of this node brings the bytes of a connection that is no pair: device and inode.
-    fn is_connection(&self, socket: (u64, u64)) -> bool {
-        self.relays.iter().any(|relay| relay.is_of(socket) && relay.is_connection())
+    fn is_unpaired_connection(&self, socket: (u64, u64)) -> bool {
+        self.relays.iter().any(|relay| relay.is_of(socket) && relay.is_unpaired_connection())
     }
 
     /// The connection that a socket of this node brings the bytes of: device and inode.

@@ -171,7 +171,7 @@ impl Relay {
     }
 
     /// Whether it stands for a connection that is no pair.
-    pub(crate) fn is_connection(&self) -> bool {
+    pub(crate) fn is_unpaired_connection(&self) -> bool {
         matches!(self.stands_for, StandsFor::Connection(_))
     }
 
@@ -251,7 +251,7 @@ impl Relay {
     pub(crate) async fn drain(&self) {
         let (done, drained) = oneshot::channel();
         let draining = self.order(Order::Drain(done), drained);
-        if self.is_connection() {
+        if self.is_unpaired_connection() {
             let _ = tokio::time::timeout(SENT_WITHIN, draining).await;
         } else {
             draining.await;
