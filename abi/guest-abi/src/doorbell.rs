@@ -416,6 +416,26 @@ pub struct StartInfo {
     pub paths: [u8; 2 * PATH_BYTES],
 }
 
+impl StartInfo {
+    /// Tells the version and a PID, and gives no descriptors.
+    #[must_use]
+    pub const fn new(pid: u32) -> StartInfo {
+        StartInfo {
+            version: crate::ABI_VERSION,
+            pid,
+            slot: 0,
+            flags: 0,
+            exe_fd: -1,
+            arena_fd: -1,
+            remote_fds: [0; REMOTE_FD_WORDS],
+            signals_ignored: 0,
+            used_elsewhere: [0; 18],
+            children_used: [0; 18],
+            paths: [0; 2 * PATH_BYTES],
+        }
+    }
+}
+
 /// What the child of a fork learns.
 #[repr(C)]
 #[derive(Clone, Copy)]
@@ -477,6 +497,19 @@ pub struct WaitResult {
     /// same, no wait finds anything. Written with every answer but `-ECHILD`.
     pub seq: u32,
     pub children: u32,
+}
+
+impl WaitResult {
+    /// No child; what comes next is not known.
+    pub const NOTHING: WaitResult = WaitResult {
+        pid: 0,
+        uid: 0,
+        code: 0,
+        status: 0,
+        rusage: [0; 18],
+        seq: 0,
+        children: WAIT_AGAIN,
+    };
 }
 
 /// See [`WaitResult::children`].

@@ -9,8 +9,7 @@ use crate::node::{Node, lock};
 use crate::slots::{PinnedSlot, SlotIndex};
 use dunix_guest_abi::ABI_VERSION;
 use dunix_guest_abi::doorbell::{
-    OP_MOVE_DESCRIPTORS, OP_PARKED, OP_SCRIPT_DONE, OP_START, PATH_BYTES, REMOTE_FD_WORDS,
-    START_ARRIVAL, StartInfo,
+    OP_MOVE_DESCRIPTORS, OP_PARKED, OP_SCRIPT_DONE, OP_START, START_ARRIVAL, StartInfo,
 };
 use dunix_linux::{Errno, Result};
 use std::collections::{BTreeMap, BTreeSet};
@@ -227,17 +226,9 @@ impl Node {
             return Err(Errno::PROTO);
         }
         let info = StartInfo {
-            version: ABI_VERSION,
-            pid: ARRIVING_TID,
             slot: hall.slot.get(),
             flags: START_ARRIVAL,
-            exe_fd: -1,
-            arena_fd: -1,
-            remote_fds: [0; REMOTE_FD_WORDS],
-            signals_ignored: 0,
-            used_elsewhere: [0; 18],
-            children_used: [0; 18],
-            paths: [0; 2 * PATH_BYTES],
+            ..StartInfo::new(ARRIVING_TID)
         };
         call.memory().write_plain(call.arg(1), &info)
     }

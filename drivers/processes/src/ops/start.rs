@@ -111,7 +111,7 @@ impl Node {
             arena_fd: EXE_FD,
             // Filters are installed while that needs no `no_new_privs`.
             remote_fds: bits(&remote),
-            ..empty_info(caller.pid)
+            ..StartInfo::new(caller.pid.get())
         };
         call.memory().write_plain(call.arg(1), &info)?;
         let ticket = Ticket { exe: TicketExe::Held(Taken::new(exe)), shim: Some(shim), ..ticket };
@@ -169,7 +169,7 @@ impl Node {
             remote_fds: bits(&kept),
             used_elsewhere: elsewhere.0,
             children_used: children.0,
-            ..empty_info(caller.pid)
+            ..StartInfo::new(caller.pid.get())
         };
         let used = fill(&mut info.paths, &ticket.exe_path, &ticket.exec_fn)?;
         // Without the tail of the paths, which would touch the guest's memory for nothing.
@@ -241,22 +241,6 @@ enum Begun {
 
 fn connections_flag(remote: &RemoteTable) -> u32 {
     if remote.has_connections() { START_CONNECTIONS } else { 0 }
-}
-
-fn empty_info(pid: Pid) -> StartInfo {
-    StartInfo {
-        version: ABI_VERSION,
-        pid: pid.get(),
-        slot: 0,
-        flags: 0,
-        exe_fd: -1,
-        arena_fd: -1,
-        remote_fds: [0; REMOTE_FD_WORDS],
-        signals_ignored: 0,
-        used_elsewhere: [0; 18],
-        children_used: [0; 18],
-        paths: [0; 2 * PATH_BYTES],
-    }
 }
 
 /// Whether shims rewrite system-call sites: unless the daemon's environment says `DUNIX_REWRITE=0`.

@@ -3,9 +3,7 @@
 use crate::call::{Caller, DoorbellCall, errno_of};
 use crate::node::{Node, State};
 use crate::tracing::Report;
-use dunix_guest_abi::doorbell::{
-    CHILDREN_REAPED, STOPS_SILENT, SUBREAPER_ASK, WAIT_AGAIN, WaitResult,
-};
+use dunix_guest_abi::doorbell::{CHILDREN_REAPED, STOPS_SILENT, SUBREAPER_ASK, WaitResult};
 use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
 use dunix_proc_table::{Kind, WaitFor, WaitOptions, WaitOutcome, Waited};
@@ -103,9 +101,9 @@ impl Node {
         let slot = state.locals.get(&parent).map(|local| local.slot);
         match (quiet.and_then(|count| u32::try_from(count).ok()), slot) {
             (Some(children), Some(slot)) => {
-                WaitResult { seq: self.arena.events(slot), children, ..NOTHING }
+                WaitResult { seq: self.arena.events(slot), children, ..WaitResult::NOTHING }
             }
-            _ => NOTHING,
+            _ => WaitResult::NOTHING,
         }
     }
 
@@ -161,19 +159,13 @@ fn options(flags: u64) -> Result<WaitOptions> {
 }
 
 fn result_of_traced(report: &Report) -> WaitResult {
-    WaitResult { pid: report.tid.get(), code: report.code, status: report.status, ..NOTHING }
+    WaitResult {
+        pid: report.tid.get(),
+        code: report.code,
+        status: report.status,
+        ..WaitResult::NOTHING
+    }
 }
-
-/// No child; what comes next is not known.
-const NOTHING: WaitResult = WaitResult {
-    pid: 0,
-    uid: 0,
-    code: 0,
-    status: 0,
-    rusage: [0; 18],
-    seq: 0,
-    children: WAIT_AGAIN,
-};
 
 fn result_of(waited: &Waited) -> WaitResult {
     WaitResult {
@@ -182,7 +174,7 @@ fn result_of(waited: &Waited) -> WaitResult {
         code: waited.code,
         status: waited.status,
         rusage: waited.rusage.0,
-        ..NOTHING
+        ..WaitResult::NOTHING
     }
 }
 

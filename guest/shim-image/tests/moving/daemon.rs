@@ -2,10 +2,9 @@
 
 use dunix_guest_abi::arena::{ARENA_BYTES, SLOT_PARK, Slot};
 use dunix_guest_abi::doorbell::*;
-use dunix_guest_abi::layout::{SCRIPT_CALLS, SCRIPT_START};
+use dunix_guest_abi::layout::{self, SCRIPT_CALLS, SCRIPT_START};
 use dunix_guest_abi::moving::{CALL_STOP_ON_ERROR, ParkRecord, ScriptCall, ScriptHeader};
 use dunix_guest_abi::signal::MOVE_SIGNAL;
-use dunix_guest_abi::{ABI_VERSION, layout};
 use dunix_linux::arena::Arena;
 use dunix_linux::guest_memory::{GuestMemory, plain_bytes};
 use dunix_linux::seccomp::{Listener, Notification};
@@ -330,19 +329,8 @@ impl Server {
     fn begin(&self, listener: &Listener, ring: &Notification) -> i64 {
         let exe = File::open(&self.program).ok();
         let exe_fd = exe.map_or(-1, |exe| listener.add_fd(ring.id, exe.as_fd()).unwrap());
-        let mut info = StartInfo {
-            version: ABI_VERSION,
-            pid: self.pid,
-            slot: self.slot,
-            flags: self.flags,
-            exe_fd,
-            arena_fd: -1,
-            remote_fds: [0; REMOTE_FD_WORDS],
-            signals_ignored: 0,
-            used_elsewhere: [0; 18],
-            children_used: [0; 18],
-            paths: [0; 2 * PATH_BYTES],
-        };
+        let mut info =
+            StartInfo { slot: self.slot, flags: self.flags, exe_fd, ..StartInfo::new(self.pid) };
         // Both paths are the program's.
         let bytes = self.program.len();
         for at in [0, bytes + 1] {

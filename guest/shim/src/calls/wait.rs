@@ -9,7 +9,7 @@ use crate::host;
 use crate::park;
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
-use dunix_guest_abi::doorbell::{OP_WAIT, WAIT_AGAIN, WaitResult};
+use dunix_guest_abi::doorbell::{OP_WAIT, WaitResult};
 use dunix_shim_core::fcntl::{F_GETFL, O_NONBLOCK};
 use dunix_shim_core::signal::DEAF;
 use dunix_shim_core::wait::{
@@ -26,15 +26,6 @@ const USEC_PER_SEC: u64 = 1_000_000;
 /// Id types of waitid(2).
 const P_ALL: u64 = 0;
 const P_PID: u64 = 1;
-const EMPTY: WaitResult = WaitResult {
-    pid: 0,
-    uid: 0,
-    code: 0,
-    status: 0,
-    rusage: [0; 18],
-    seq: 0,
-    children: WAIT_AGAIN,
-};
 
 /// Handles a call about children.
 pub(crate) fn try_handle(
@@ -81,7 +72,7 @@ fn wait_once(
     }
     let children = &thread.process().children;
     let since = children.generation();
-    let mut found = EMPTY;
+    let mut found = WaitResult::NOTHING;
     let args = [target.0, target.1, options, &raw mut found as u64];
     match ring_until_done(thread, context.mask, OP_WAIT, args) {
         Ok(0) => {
