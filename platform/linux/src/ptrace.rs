@@ -3,32 +3,45 @@
 //! Invariant: a tracee is stopped when it is read, written or resumed; the kernel refuses with
 //! [`crate::Errno::SRCH`] otherwise. Nothing here is believed: addresses are the kernel's to check.
 
+use self::requests::*;
 use crate::{Result, check};
 use core::ptr::{from_mut, null};
 
-const PEEKDATA: u64 = 2;
-const PEEKUSER: u64 = 3;
-const POKEDATA: u64 = 5;
-const POKEUSER: u64 = 6;
-const CONT: u64 = 7;
-const SINGLESTEP: u64 = 9;
-const GETREGS: u64 = 12;
-const SETREGS: u64 = 13;
-const DETACH: u64 = 17;
-const SYSCALL: u64 = 24;
-const SETOPTIONS: u64 = 0x4200;
-const GETEVENTMSG: u64 = 0x4201;
-const GETSIGINFO: u64 = 0x4202;
-const SETSIGINFO: u64 = 0x4203;
-const GETREGSET: u64 = 0x4204;
-const SETREGSET: u64 = 0x4205;
-const SEIZE: u64 = 0x4206;
-const INTERRUPT: u64 = 0x4207;
-const LISTEN: u64 = 0x4208;
-const PEEKSIGINFO: u64 = 0x4209;
-const GETSIGMASK: u64 = 0x420a;
-const SETSIGMASK: u64 = 0x420b;
-const GET_SYSCALL_INFO: u64 = 0x420e;
+/// The numbers of requests: `PTRACE_*` of ptrace(2).
+pub mod requests {
+    pub const TRACEME: u64 = 0;
+    pub const PEEKTEXT: u64 = 1;
+    pub const PEEKDATA: u64 = 2;
+    pub const PEEKUSER: u64 = 3;
+    pub const POKETEXT: u64 = 4;
+    pub const POKEDATA: u64 = 5;
+    pub const POKEUSER: u64 = 6;
+    pub const CONT: u64 = 7;
+    pub const KILL: u64 = 8;
+    pub const SINGLESTEP: u64 = 9;
+    pub const GETREGS: u64 = 12;
+    pub const SETREGS: u64 = 13;
+    pub const GETFPREGS: u64 = 14;
+    pub const SETFPREGS: u64 = 15;
+    pub const ATTACH: u64 = 16;
+    pub const DETACH: u64 = 17;
+    pub const OLDSETOPTIONS: u64 = 21;
+    pub const SYSCALL: u64 = 24;
+    pub const ARCH_PRCTL: u64 = 30;
+    pub const SETOPTIONS: u64 = 0x4200;
+    pub const GETEVENTMSG: u64 = 0x4201;
+    pub const GETSIGINFO: u64 = 0x4202;
+    pub const SETSIGINFO: u64 = 0x4203;
+    pub const GETREGSET: u64 = 0x4204;
+    pub const SETREGSET: u64 = 0x4205;
+    pub const SEIZE: u64 = 0x4206;
+    pub const INTERRUPT: u64 = 0x4207;
+    pub const LISTEN: u64 = 0x4208;
+    pub const PEEKSIGINFO: u64 = 0x4209;
+    pub const GETSIGMASK: u64 = 0x420a;
+    pub const SETSIGMASK: u64 = 0x420b;
+    pub const GET_SYSCALL_INFO: u64 = 0x420e;
+}
 
 /// Words of `struct user_regs_struct`.
 pub const REGISTERS: usize = 27;
