@@ -44,9 +44,9 @@ impl Home {
         }
     }
 
-    /// The file, if the home alone uses it by now and does not have all of its pages. Once, until [`Home::is_gathering`] ends.
+    /// The file, if the home alone uses it by now: it is to get all of its pages back, and be let go of then. Once, until [`Home::is_gathering`] ends.
     pub(super) fn begin_to_gather(&mut self) -> Option<Arc<Replica>> {
-        let theirs = self.theirs.as_ref().filter(|theirs| !theirs.is_whole())?;
+        let theirs = self.theirs.as_ref()?;
         let begins = !self.is_gathering && !self.has_users_but(self.object.home);
         self.is_gathering |= begins;
         begins.then(|| theirs.clone())
@@ -184,4 +184,28 @@ fn is_page(number: u32) -> bool {
 
 fn is_whole(page: &LastPage) -> bool {
     page.content.len() == PAGE_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::lock;
+    use crate::shared::SharedMemory;
+    use rustix::fs::{MemfdFlags, ftruncate, memfd_create};
+    use tokio::runtime::Handle;
+
+    #[tokio::test]
+    async fn a_file_that_lacks_no_page_is_let_go_of_when_its_last_reader_is_gone() {
+        let memory = Arc::new(SharedMemory::new(NodeId(1), None, Handle::current()).unwrap());
+        let file = memfd_create("read", MemfdFlags::CLOEXEC).unwrap();
+        ftruncate(&file, 4096).unwrap();
+        let object = memory.make_of(file).unwrap().object;
+        let home = memory.home_of(object).unwrap();
+        lock(&home).members.extend([NodeId(2), NodeId(3)]);
+        for (reader, is_kept) in [(2, true), (3, false)] {
+            memory.node_gone(NodeId(reader));
+            tokio::task::yield_now().await;
+            assert_eq!(memory.has_files(), is_kept);
+        }
+    }
 }

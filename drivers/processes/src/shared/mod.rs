@@ -409,7 +409,7 @@ impl SharedMemory {
         }
     }
 
-    /// The same when the last other node has left.
+    /// The same when the last other node has left; then the file is let go of, unless it is used here.
     async fn gather_at_last(self: Arc<Self>, home: Arc<Mutex<Home>>, replica: Arc<Replica>) {
         while !replica.is_whole() && !lock(&home).has_users_but(self.own) {
             let _ = self.gather(&replica, false).await;
