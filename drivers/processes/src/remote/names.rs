@@ -40,6 +40,8 @@ pub(crate) struct Names {
     keepers: Mutex<BTreeMap<SharedName, Keeper>>,
     /// At the founder: how many claims were granted.
     claims: AtomicU64,
+    /// At the founder: the nodes that have died. Others may yet say that they have given them something.
+    dead: Mutex<BTreeSet<NodeId>>,
     here: Mutex<Here>,
 }
 
@@ -130,7 +132,9 @@ impl Names {
     pub(super) fn pass(&self, name: SharedName, from: NodeId, to: NodeId) {
         let mut keepers = lock(&self.keepers);
         let is_its = keepers.get(&name).map_or(keepers.len() < NAMES_MAX, |it| it.node == from);
-        if is_its {
+        if is_its && lock(&self.dead).contains(&to) {
+            keepers.remove(&name);
+        } else if is_its {
             keepers.insert(name, self.new_claim(to));
         }
     }
@@ -145,6 +149,7 @@ impl Names {
 
     /// At the founder: a node died, and with it what it kept.
     pub(crate) fn node_gone(&self, node: NodeId) {
+        lock(&self.dead).insert(node);
         lock(&self.keepers).retain(|_, keeper| keeper.node != node);
     }
 
@@ -383,6 +388,16 @@ mod tests {
         assert_eq!(keeper(Some(3)), Some(3));
         names.gone(NodeId(3), &NAME);
         assert_eq!(keeper(None), None);
+    }
+
+    #[test]
+    fn a_name_that_is_given_to_a_dead_node_is_free() {
+        let names = Names::default();
+        let claim = |node| names.keeper(NAME, Some(NodeId(node)), None).map(|it| it.node.0);
+        assert_eq!(claim(2), Some(2));
+        names.node_gone(NodeId(3));
+        names.pass(NAME, NodeId(2), NodeId(3));
+        assert_eq!(claim(4), Some(4));
     }
 
     #[test]
