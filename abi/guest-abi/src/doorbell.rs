@@ -286,6 +286,9 @@ pub const OP_EXE_PATH: u64 = 51;
 pub const OP_EXE_OPEN: u64 = 59;
 /// Has the host learn the names that the caller's working directory and those above have now: other nodes may have renamed them.
 pub const OP_LEARN_CWD: u64 = 53;
+/// Has the host learn the size of the file that the caller has mapped at the page `a1`: other nodes may have made it longer. Returns 1 if the file
+/// has that page and the host does not know yet, else 0.
+pub const OP_LEARN_SIZE: u64 = 64;
 /// Before sendmsg(2) of a descriptor of a regular file: `a1` = fd. Shared memory stays then where who receives it looks for it.
 pub const OP_SENT: u64 = 54;
 /// The caller has a socket tell who sends (unix(7), `SO_PASSCRED`): those of other nodes are asked who they are from now on.

@@ -25,6 +25,7 @@ mod draft;
 mod faults;
 mod files;
 mod freeze;
+mod grown;
 mod hall;
 mod handover;
 mod image;

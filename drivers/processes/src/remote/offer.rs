@@ -148,10 +148,7 @@ pub(crate) fn name_of(
         return None;
     }
     let is_it = |stat: Stat| stat.st_ino == inode && (!is_of_node || stat.st_dev == device);
-    let root = node.below_root(crate::host::link(host_pid, "root").ok()?);
-    // The way there by the root of this process, which does not stop the `..` of others.
-    let depth = root.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).count();
-    let top = format!("/proc/{host_pid}/root{}", "/..".repeat(depth));
+    let top = way_to_root(node, host_pid)?;
     let way = |path: &[u8]| [top.as_bytes(), &node.below_root(path.to_vec())].concat();
     let names_it = |path: &&[u8]| rustix::fs::stat(way(path)).is_ok_and(is_it);
     let known = shown.strip_suffix(DROPPED).into_iter().chain([shown]).find(names_it);
@@ -163,6 +160,13 @@ pub(crate) fn name_of(
         let name = entry_of(Path::new(OsStr::from_bytes(&way(folder))), inode)?;
         Some([folder, name.as_bytes()].concat())
     })
+}
+
+/// The way to the guests' root by that of a process, which does not stop the `..` of others.
+pub(crate) fn way_to_root(node: &Node, host_pid: u32) -> Option<String> {
+    let root = node.below_root(crate::host::link(host_pid, "root").ok()?);
+    let depth = root.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).count();
+    Some(format!("/proc/{host_pid}/root{}", "/..".repeat(depth)))
 }
 
 /// The number by which another node can tell that a path of the tree still leads to a file; none of what each node has its own of.

@@ -8,11 +8,13 @@
 //!       --move signal-----------> parks, or the interrupted call goes on (restart, calls::passed)
 //!       --blocked by the guest--> veil::hold; then as for a move signal
 //!       --in the gadget---------> noted; the call ends; deliver::finish delivers
+//!       --behind a file's end---> grown: tried again if another node has made it longer
 //!       --in guest code---------> deliver::to_guest
 //! ```
 
 pub(crate) mod action;
 pub(crate) mod deliver;
+mod grown;
 pub(crate) mod mask;
 pub(crate) mod restore;
 pub(crate) mod veil;
@@ -119,6 +121,7 @@ fn caught(thread: &Thread, signal: i32, info: &mut SigInfo, context: &mut Contex
         return;
     }
     match gadget::place(context.regs.rip) {
+        Place::Guest if grown::is_it(info, context) => {}
         Place::Guest => {
             leave_native(thread, context, info);
             deliver::to_guest(thread, context, info);

@@ -1,5 +1,5 @@
 """Files and names that two nodes use."""
-import fcntl, os, socket, sys, time
+import ctypes, fcntl, mmap, os, resource, socket, sys, time
 from nodes import attempt, move
 
 def write(path, data, flags=os.O_CREAT | os.O_TRUNC):
@@ -98,6 +98,24 @@ def grown():
         write('log', b'one'), (told := os.pipe())
         other = elsewhere(lambda: (os.read(told[0], 1), write('log', b'two', os.O_APPEND)))
         os.fstat(fd := os.open('log', os.O_RDONLY)), os.write(told[1], b'.'), os.waitpid(other, 0), print(way(fd), flush=True), os.close(fd)
+
+def outgrown():
+    """mmap(2): a mapping that is longer than its file shows what another node appends, be the file closed or removed, and ends where that does."""
+    (libc := ctypes.CDLL(None)).mmap.restype, long = ctypes.c_void_p, ctypes.c_long
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    for is_closed in [True, False]:
+        write('log', b'one'), (told := os.pipe())
+        def append():
+            fd = os.open('log', os.O_WRONLY | os.O_APPEND)
+            os.write(saying, b'.'), os.read(told[0], 1), os.write(fd, b'x' * 8192)
+        heard, saying = os.pipe()
+        (other := elsewhere(append)), os.read(heard, 1)
+        at = libc.mmap(None, long(1 << 20), mmap.PROT_READ, mmap.MAP_SHARED, fd := os.open('log', os.O_RDONLY), long(0))
+        os.close(fd) if is_closed else os.unlink('log')
+        print(ctypes.string_at(at, 3), flush=True), os.write(told[1], b'.'), os.waitpid(other, 0)
+        print(ctypes.string_at(at + 8192, 4), flush=True)
+    if (beyond := os.fork()) == 0: ctypes.string_at(at + 3 * 4096, 4), os._exit(0)
+    print(os.WTERMSIG(os.waitpid(beyond, 0)[1]))
 
 def jailed():
     """Locks hold against who has another root."""

@@ -216,6 +216,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         inherited(&Lab::start_distant(3, "5ms")?, "broken_pipe")
     }),
     Scenario::new("copies_take_what_was_appended", |lab| contested(lab, "grown")),
+    Scenario::new("mappings_show_what_was_appended", |lab| contested(lab, "outgrown")),
     Scenario::new("sockets_left_behind_answer_alike", |lab| odd(lab, "sockets")),
     Scenario::new("resets_outlast_a_part", |lab| odd(lab, "reset")),
     Scenario::new("ports_are_shared", |lab| same(lab, include_str!("ports.py"), "shared")),

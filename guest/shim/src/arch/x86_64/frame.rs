@@ -140,6 +140,11 @@ impl Context {
         (r.rax & u64::from(u32::MAX), [r.rdi, r.rsi, r.rdx, r.r10, r.r8, r.r9])
     }
 
+    /// Whether the access that had a page fault here was to write (`X86_PF_WRITE`).
+    pub(crate) fn has_written(&self) -> bool {
+        self.regs.err & 2 != 0
+    }
+
     pub(crate) fn set_result(&mut self, result: i64) {
         self.regs.rax = result.cast_unsigned();
     }
