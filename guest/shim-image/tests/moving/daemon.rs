@@ -74,12 +74,14 @@ pub(crate) struct Guest {
 fn shim() -> &'static str {
     static PATH: OnceLock<String> = OnceLock::new();
     PATH.get_or_init(|| {
-        use std::os::unix::fs::PermissionsExt;
         let path = format!("{}/moving-shim", env!("CARGO_TARGET_TMPDIR"));
         // Another run of this test may be executing the one that is there.
         let new = format!("{path}-{}", std::process::id());
-        std::fs::write(&new, dunix_shim_image::SHIM).unwrap();
-        std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o755)).unwrap();
+        // Another process writes it: a descriptor of this one's could be open in the child of another test (ETXTBSY).
+        let built = concat!(env!("OUT_DIR"), "/dunix-shim");
+        assert!(
+            Command::new("install").args(["-m", "755", built, &new]).status().unwrap().success()
+        );
         std::fs::rename(new, &path).unwrap();
         path
     })

@@ -46,11 +46,10 @@ fn shells() {
 
 #[test]
 fn scripts_find_their_interpreters() {
-    use std::os::unix::fs::PermissionsExt;
+    // By another process, as the shim is.
     let write = |name: &str, text: &str| {
-        let path = scratch().join(name);
-        std::fs::write(&path, text).expect("writable");
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("ours");
+        let script = r#"printf %s "$1" > "$0" && chmod 755 "$0""#;
+        assert!(native(&["/bin/sh", "-c", script, name, text]).status.success());
     };
     write("one", "#!/bin/sh -e\necho $0 \"$@\"\n");
     write("two", "#! ./one  a b \n");
