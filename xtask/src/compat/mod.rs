@@ -271,7 +271,7 @@ fn unsteady(module: &Module, cases: &[&str], folder: &Path) -> Result<BTreeSet<S
     let named = if cases.len() > NAMED_MAX { &[] } else { cases };
     for _ in 0..TRIES {
         let again = run_natively(module, named, folder)?;
-        failed.extend(cases.iter().filter(|case| !again.has_passed(case)).map(ToString::to_string));
+        failed.extend(cases.iter().filter(|case| again.has_missed(case)).map(ToString::to_string));
     }
     Ok(failed)
 }

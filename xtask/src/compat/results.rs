@@ -51,8 +51,13 @@ impl Results {
     }
 
     /// Whether a case passed.
-    pub(super) fn has_passed(&self, case: &str) -> bool {
+    fn has_passed(&self, case: &str) -> bool {
         self.cases.get(case).is_some_and(|verdict| verdict.word == "ok")
+    }
+
+    /// Whether a case was begun and did not pass. Of one that was not, the run says nothing.
+    pub(super) fn has_missed(&self, case: &str) -> bool {
+        self.cases.contains_key(case) && !self.has_passed(case)
     }
 
     /// The cases that ran and failed.
@@ -93,6 +98,13 @@ mod tests {
         assert_eq!(differences, [("b", "failed: why".to_owned()), ("c", "did not end".to_owned())]);
         assert_eq!((native.passed(), found.passed(), found.status), (3, 1, 134));
         assert_eq!(found.last_words(1).collect::<Vec<_>>(), ["ok\tc\t"]);
+    }
+
+    #[test]
+    fn what_was_not_run_again_is_not_excused() {
+        let again = Results::parse("status 1\nok\ta\t\nfailed\tb\twhy\nbegan\tc\t\n");
+        let missed = ["a", "b", "c", "d"].map(|case| again.has_missed(case));
+        assert_eq!(missed, [false, true, true, false]);
     }
 
     #[test]

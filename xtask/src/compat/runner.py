@@ -64,6 +64,11 @@ def tell(verdict, case, reason):
     os.write(results, f"{line}\n".encode("utf-8", "backslashreplace"))
 
 
+def each_case(suite):
+    for test in suite:
+        yield from each_case(test) if isinstance(test, unittest.TestSuite) else [test]
+
+
 def main():
     global results
     module, path, *cases = sys.argv[1:]
@@ -72,7 +77,10 @@ def main():
     results = fcntl.fcntl(low, fcntl.F_DUPFD_CLOEXEC, 200)
     os.close(low)
     del sys.argv[1:]
-    suite = unittest.defaultTestLoader.loadTestsFromNames(cases or [module])
+    suite = unittest.defaultTestLoader.loadTestsFromName(module)
+    if cases:
+        # Not loaded by their names: some work only after their module's load_tests.
+        suite = unittest.TestSuite(test for test in each_case(suite) if test.id() in cases)
     outcome = unittest.TextTestRunner(verbosity=2, resultclass=Result).run(suite)
     sys.exit(not outcome.wasSuccessful())
 
