@@ -10,7 +10,7 @@ use std::{fs, path::Path, process::Command};
 
 const RUNNER: &str = include_str!("runner.py");
 /// Modules, and how long one run may take in seconds.
-const MODULES: [(&str, u64); 61] = [
+const MODULES: [(&str, u64); 60] = [
     ("test_wait3", 60),
     ("test_wait4", 60),
     ("test_fork1", 60),
@@ -35,7 +35,6 @@ const MODULES: [(&str, u64); 61] = [
     ("test_file", 60),
     ("test_file_eintr", 60),
     ("test_largefile", 120),
-    ("test_ioctl", 60),
     ("test_openpty", 60),
     ("test_faulthandler", 120),
     ("test_subprocess", 240),

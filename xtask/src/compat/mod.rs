@@ -224,6 +224,7 @@ fn compare(
     command.env("COMPAT_FILES", volume.mount(&fabric, place.nodes(), &shared)?);
     let found = run_one(&mut command, module, &[], folder)?;
     let shares = matches!(place, Place::Spread).then(|| Shares::of(&fabric)).transpose()?;
+    let moves = matches!(place, Place::Storm(_)).then(|| shares::moves(&fabric)).transpose()?;
     let logs = interrupt::output(fabric.dunix(&["logs"]).stderr(Stdio::null())).unwrap_or_default();
     drop(fabric);
     let mut line = Line {
@@ -257,6 +258,12 @@ fn compare(
         let logs = String::from_utf8_lossy(&logs);
         let errors = logs.lines().filter(|said| said.contains("ERROR")).take(LOG_LINES);
         line.differences.extend(errors.map(|said| format!("| {said}")));
+    }
+    if line.native == 0 {
+        line.differences.push("no case passes natively: nothing is compared".to_owned());
+    }
+    if moves == Some(0) {
+        line.differences.push("the storm has moved nothing".to_owned());
     }
     if line.shares.as_ref().is_some_and(|shares| !shares.are_fair()) {
         line.differences.push("a node has less than a fifth of the programs".to_owned());

@@ -1,4 +1,4 @@
-//! Whether a suite that passes in a lab that spreads has been spread at all.
+//! Whether a suite that passes in a lab that spreads has been spread at all, and one that passes in a storm has been moved.
 
 use crate::{fabric::Fabric, interrupt};
 use anyhow::{Context, Result};
@@ -6,6 +6,8 @@ use std::fmt;
 
 /// The metric that counts the programs of a node.
 const STARTED: &str = "dunix_execs_total{at=\"here\"} ";
+/// The one that counts the processes that have left it.
+const MOVED: &str = "dunix_moves_total ";
 /// Each node is to have one of so many programs at least.
 const ONE_IN: u64 = 5;
 /// Of fewer programs, most are those that start the suite.
@@ -17,14 +19,7 @@ pub(super) struct Shares(Vec<(String, u64)>);
 impl Shares {
     /// Asks the nodes.
     pub(super) fn of(fabric: &Fabric) -> Result<Shares> {
-        let share = |node: &serde_json::Value| {
-            let name = node["name"].as_str().context("a node without a name")?;
-            let text = interrupt::output(&mut fabric.dunix(&["metrics", "--node", name]))?;
-            let text = String::from_utf8(text)?;
-            let count = text.lines().find_map(|line| line.strip_prefix(STARTED));
-            Ok((name.to_owned(), count.context("programs are not counted")?.parse()?))
-        };
-        fabric.nodes()?.iter().map(share).collect::<Result<_>>().map(Shares)
+        counts(fabric, STARTED).map(Shares)
     }
 
     /// Whether each node has its part, if there was enough to share.
@@ -39,6 +34,23 @@ impl fmt::Display for Shares {
         let each: Vec<_> = self.0.iter().map(|(node, count)| format!("{node} {count}")).collect();
         write!(f, "programs: {}", each.join(", "))
     }
+}
+
+/// How many moves there have been.
+pub(super) fn moves(fabric: &Fabric) -> Result<u64> {
+    Ok(counts(fabric, MOVED)?.iter().map(|(_, count)| count).sum())
+}
+
+/// The nodes' names, each with its value of a metric.
+fn counts(fabric: &Fabric, metric: &str) -> Result<Vec<(String, u64)>> {
+    let of_node = |node: &serde_json::Value| {
+        let name = node["name"].as_str().context("a node without a name")?;
+        let text = interrupt::output(&mut fabric.dunix(&["metrics", "--node", name]))?;
+        let text = String::from_utf8(text)?;
+        let count = text.lines().find_map(|line| line.strip_prefix(metric));
+        Ok((name.to_owned(), count.with_context(|| format!("{metric}is not counted"))?.parse()?))
+    };
+    fabric.nodes()?.iter().map(of_node).collect()
 }
 
 #[cfg(test)]
