@@ -1,6 +1,6 @@
 # Work for `cargo xtask bench`: each function once natively and once in a fabric, by turns. `prepare_NAME` runs once, natively.
 # $FOLDER is the bench's own, $PORT is free. Servers are waited for, so that what they used is counted.
-set -eu
+set -euo pipefail
 cd "$FOLDER"
 
 until_it() {
