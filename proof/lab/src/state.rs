@@ -131,7 +131,7 @@ impl State {
                 cgroup::kill_and_remove(group, deadline).map_err(LabError::state(group))?;
             }
         }
-        empty_directory(&run).map_err(LabError::state(&run))?;
+        empty_directory(&run, None).map_err(LabError::state(&run))?;
         let state = State { manifest, lock };
         let store = state.manifest.store_directory();
         remove_store(&store).map_err(LabError::state(&store))?;
@@ -261,30 +261,66 @@ pub(crate) fn make_private(path: &Path) -> io::Result<()> {
 }
 
 fn remove_directory(path: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(path) {
+    unless_gone(fs::remove_dir_all(path))
+}
+
+/// What somebody else has removed is no failure of a removal.
+fn unless_gone(removal: io::Result<()>) -> io::Result<()> {
+    match removal {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
 }
 
-/// Removes a lab's store, but never that of a fabric that is no lab.
+/// Removes a lab's store, but never that of a fabric that is no lab. The mark goes last: so the next one finishes a
+/// removal that was broken off.
 fn remove_store(path: &Path) -> io::Result<()> {
     let is_empty = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
     if path.exists() && !is_empty && !path.join(STORE_MARK).exists() {
         let what = "holds the state of something that is no lab; choose another name";
         return Err(io::Error::new(ErrorKind::AlreadyExists, what));
     }
+    unless_gone(empty_directory(path, Some(STORE_MARK)))?;
     remove_directory(path)
 }
 
-fn empty_directory(path: &Path) -> io::Result<()> {
+fn empty_directory(path: &Path, but: Option<&str>) -> io::Result<()> {
     for entry in fs::read_dir(path)? {
         let entry = entry?;
+        if but.is_some_and(|name| entry.file_name() == name) {
+            continue;
+        }
         if entry.file_type()?.is_dir() {
-            fs::remove_dir_all(entry.path())?;
+            remove_directory(&entry.path())?;
         } else {
-            fs::remove_file(entry.path())?;
+            unless_gone(fs::remove_file(entry.path()))?;
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+    use std::mem::MaybeUninit;
+
+    #[test]
+    fn a_store_is_known_for_a_labs_as_long_as_anything_is_in_it() {
+        let store = std::env::temp_dir().join(format!("dunix-store-{}", std::process::id()));
+        make_private(&store.join("upper")).unwrap();
+        fs::write(store.join(STORE_MARK), "").unwrap();
+        (1..=64).for_each(|node| fs::write(store.join(format!("n{node}.log")), "").unwrap());
+        let watch = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).unwrap();
+        inotify::add_watch(&watch, &store, WatchFlags::DELETE).unwrap();
+        remove_store(&store).unwrap();
+        let mut buffer = [MaybeUninit::uninit(); 4096];
+        let mut events = inotify::Reader::new(&watch, &mut buffer);
+        let mut removed = Vec::new();
+        while let Ok(event) = events.next() {
+            removed.extend(event.file_name().map(|name| name.to_string_lossy().into_owned()));
+        }
+        assert_eq!(removed.last().map(String::as_str), Some(STORE_MARK));
+        assert!(!store.exists());
+    }
 }
