@@ -17,7 +17,8 @@ use serde::Serialize;
 use std::{
     fs::File,
     io::{self, Read, Seek, Write},
-    path::Path,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -35,7 +36,7 @@ struct Log {
 }
 
 enum Source {
-    File(File),
+    File(File, PathBuf),
     /// The memory of one life of a node; so many bytes are known.
     Daemon(NodeId, u64),
 }
@@ -92,7 +93,11 @@ fn open(folder: &Path, wanted: Option<&str>) -> Result<Vec<Log>, Failure> {
         let node = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().to_owned();
         let is_log = path.extension().is_some_and(|extension| extension == "log");
         if is_log && is_meant(&node, wanted) {
-            logs.push(Log { node, source: Source::File(File::open(&path)?), rest: Vec::new() });
+            logs.push(Log {
+                node,
+                source: Source::File(File::open(&path)?, path),
+                rest: Vec::new(),
+            });
         }
     }
     logs.sort_by(|a, b| (a.node.len(), &a.node).cmp(&(b.node.len(), &b.node)));
@@ -105,7 +110,7 @@ async fn add_others(
     fabric: &Fabric,
     wanted: Option<&str>,
 ) -> Result<(), Failure> {
-    if wanted.is_some() && logs.iter().any(|log| matches!(log.source, Source::File(_))) {
+    if wanted.is_some() && logs.iter().any(|log| matches!(log.source, Source::File(..))) {
         return Ok(());
     }
     let nodes = client::nodes(fabric).await?.into_iter();
@@ -146,13 +151,22 @@ impl Log {
     /// Reads what was added; whether that was all.
     async fn read(&mut self, fabric: &Fabric) -> Result<bool, Failure> {
         match &mut self.source {
-            Source::File(file) => {
+            Source::File(file, path) => {
                 if file.metadata()?.len() < file.stream_position()? {
                     eprintln!("dunix: {}'s log was full, and begins anew", self.node);
                     file.rewind()?;
                     self.rest.clear();
                 }
                 let read = file.take(READ_BYTES_MAX).read_to_end(&mut self.rest)?;
+                // A node that has come back has another file.
+                if read == 0
+                    && file.metadata()?.nlink() == 0
+                    && let Ok(next) = File::open(path)
+                {
+                    *file = next;
+                    self.rest.clear();
+                    return Ok(false);
+                }
                 Ok((read as u64) < READ_BYTES_MAX)
             }
             Source::Daemon(node, known) => {
@@ -195,6 +209,24 @@ impl Log {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_node_that_comes_back_is_followed() {
+        let folder = std::env::temp_dir().join(format!("dunix-lives-{}", std::process::id()));
+        let fabric = Fabric { name: String::new(), sockets: Vec::new() };
+        let (mut logs, mut lines) = (Vec::new(), Vec::new());
+        for life in ["first\n", "second\n"] {
+            std::fs::create_dir(&folder).unwrap();
+            std::fs::write(folder.join("n1.log"), life).unwrap();
+            if logs.is_empty() {
+                logs = open(&folder, None).unwrap();
+            }
+            while !logs[0].read(&fabric).await.unwrap() {}
+            lines.extend(logs[0].complete().into_iter().map(|(_, line)| line));
+            std::fs::remove_dir_all(&folder).unwrap();
+        }
+        assert_eq!(lines, ["first", "second"]);
+    }
 
     #[test]
     fn lines_are_printed_when_they_are_complete_each_with_its_time() {
