@@ -20,6 +20,7 @@ pub const SOCK_SEQPACKET: u32 = 5;
 pub const MSG_PEEK: u64 = 2;
 pub const MSG_DONTWAIT: u64 = 0x40;
 pub const MSG_WAITALL: u64 = 0x100;
+pub const MSG_ERRQUEUE: u64 = 0x2000;
 pub const MSG_NOSIGNAL: u64 = 0x4000;
 pub const MSG_WAITFORONE: u64 = 0x1_0000;
 pub const MSG_FASTOPEN: u64 = 0x2000_0000;

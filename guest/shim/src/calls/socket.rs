@@ -20,7 +20,8 @@ use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_NONBLOCK};
 use dunix_shim_core::io::PARTS_MAX;
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::socket::{
-    MESSAGE_BYTES, MSG_FASTOPEN, SO_DOMAIN, SO_PASSCRED, SO_PEERCRED, SO_PROTOCOL, SOL_SOCKET,
+    MESSAGE_BYTES, MSG_ERRQUEUE, MSG_FASTOPEN, SO_DOMAIN, SO_PASSCRED, SO_PEERCRED, SO_PROTOCOL,
+    SOL_SOCKET,
 };
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr};
@@ -154,7 +155,11 @@ pub(crate) fn is_only_bytes(number: u64, [_, message, flags, ..]: [u64; 6]) -> b
     let Ok(message @ [address, ..]) = guest::read::<[u64; 7]>(GuestAddr(message)) else {
         return false;
     };
-    let is_plain = if number == nr::SENDMSG { address == 0 } else { !receive::wants_all(flags) };
+    let is_plain = if number == nr::SENDMSG {
+        address == 0
+    } else {
+        !receive::wants_all(flags) && flags & MSG_ERRQUEUE == 0
+    };
     is_plain && control_of(&message).is_none()
 }
 
@@ -278,15 +283,37 @@ pub(crate) fn is_about_relay(number: u64, args: [u64; 6]) -> bool {
     is_question(number, args) || number == nr::SENDTO && is_address_in_vain(args)
 }
 
-/// Whether that is so of its names or options.
+/// Whether that is so of its names, options or queue of errors.
 fn is_question(number: u64, args: [u64; 6]) -> bool {
     let is_asked = || match number {
         nr::GETSOCKNAME | nr::GETPEERNAME => true,
         nr::CONNECT => unix::Name::of(args).is_none(),
         nr::GETSOCKOPT | nr::SETSOCKOPT => is_connections_option(option_named(args)),
-        _ => false,
+        _ => wants_errors(number, args),
     };
     has_connections() && is_asked() && domain_of(args[0]) == Ok(AF_UNIX)
+}
+
+/// Whether a call receives from the queue of errors (recv(2)).
+fn wants_errors(number: u64, args: [u64; 6]) -> bool {
+    match number {
+        nr::RECVMSG => args[2] & MSG_ERRQUEUE != 0,
+        nr::RECVFROM | nr::RECVMMSG => args[3] & MSG_ERRQUEUE != 0,
+        _ => false,
+    }
+}
+
+/// Answers such a call if the connection is of TCP: no errors are relayed. The socket that brings its bytes would give those instead,
+/// as any of unix(7) does.
+fn tell_no_errors(thread: &Thread, mask: SigSet, fd: u64) -> Option<Attempt> {
+    let (mut domain, mut bytes) = (AF_UNIX, size_of::<u32>());
+    let args = [fd, SOL_SOCKET, SO_DOMAIN, (&raw mut domain) as u64, (&raw mut bytes) as u64, 0];
+    Some(match ask_connection(thread, mask, nr::GETSOCKOPT, args)? {
+        // The daemon has written it.
+        Attempt::Ended(0) if core::hint::black_box(domain) == AF_UNIX => Attempt::Here(0),
+        Attempt::Ended(0) => Attempt::Ended(Errno::EAGAIN.as_result()),
+        attempt => attempt,
+    })
 }
 
 /// The level and the name of the option that getsockopt(2) or setsockopt(2) is about.
@@ -302,6 +329,9 @@ pub(crate) fn ask_connection(
     args: [u64; 6],
 ) -> Option<Attempt> {
     let [fd, rest @ ..] = args;
+    if wants_errors(number, args) {
+        return tell_no_errors(thread, mask, fd);
+    }
     let (nr, fd) = (host::uint_arg(number), host::int_arg(fd));
     let ask = || match remote::ask_elsewhere(thread, mask, nr, fd, rest) {
         // Its home has forgotten it.

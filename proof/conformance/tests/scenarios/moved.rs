@@ -218,6 +218,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("copies_take_what_was_appended", |lab| contested(lab, "grown")),
     Scenario::new("mappings_show_what_was_appended", |lab| contested(lab, "outgrown")),
     Scenario::new("sockets_left_behind_answer_alike", |lab| odd(lab, "sockets")),
+    Scenario::new("relayed_bytes_are_no_errors", |lab| odd(lab, "errors")),
     Scenario::new("resets_outlast_a_part", |lab| odd(lab, "reset")),
     Scenario::new("ports_are_shared", |lab| same(lab, include_str!("ports.py"), "shared")),
     Scenario::new("ports_and_names_are_not_taken", |lab| {

@@ -96,6 +96,19 @@ def reset():
     (watch := select.poll()).register(near, 0), watch.poll()
     print(near.recvmsg(100, 0, socket.MSG_WAITALL)[0], attempt(near.recv, 9))
 
+def errors():
+    """recvmsg(2), MSG_ERRQUEUE: the bytes of TCP are no errors; unix(7) does not look at the flag."""
+    with socket.create_server(('127.0.0.1', 0)) as listener:
+        pairs = (socket.create_connection(listener.getsockname()), listener.accept()[0]), socket.socketpair()
+    if os.fork() == 0:
+        [near.close() for near, _ in pairs], [far.send(b'!bytes') for _, far in pairs], pairs[0][1].recv(1), os._exit(0)
+    for near, far in pairs: far.close(), near.recv(1)
+    move()
+    for near, _ in pairs:
+        select.select([near], [], [], 20)
+        print({attempt(lambda: near.recvmsg(1, room, socket.MSG_ERRQUEUE | socket.MSG_PEEK)[0]) for room in [0, 99] * 100}, near.recv(9))
+    pairs[0][0].send(b'.'), os.wait()
+
 def no_core():
     with open('/proc/self/coredump_filter', 'w') as file: file.write('0')
     move(), print(open('/proc/self/coredump_filter').read())
