@@ -45,6 +45,7 @@ mod prompt;
 pub(crate) mod quick;
 mod receive;
 pub(crate) mod remote;
+mod removed;
 mod rename;
 mod renumbered;
 mod rest;
@@ -174,11 +175,18 @@ fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6])
     let Some(paths) = dunix_shim_core::paths::of(number, &args).filter(|_| has_daemon()) else {
         return dispatch_once(thread, context, number, args);
     };
-    stale::outlast(paths, args, || match dispatch_once(thread, context, number, args) {
-        // SAFETY: the guest's own call.
-        Answer::PassOn => unsafe { blocking_here(context, number, args) },
-        answer => answer,
-    })
+    let answer =
+        stale::outlast(paths, args, || match dispatch_once(thread, context, number, args) {
+            // SAFETY: the guest's own call.
+            Answer::PassOn => unsafe { blocking_here(context, number, args) },
+            answer => answer,
+        });
+    match answer {
+        Answer::Return(result) if removed::may_be_it(result) => {
+            removed::answer(thread, context.mask, paths, args).unwrap_or(answer)
+        }
+        _ => answer,
+    }
 }
 
 fn dispatch_once(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6]) -> Answer {

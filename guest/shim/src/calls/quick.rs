@@ -4,7 +4,7 @@
 
 use super::{
     Answer, descriptor, entries, epoll, fifo, ids, lease, memory_names, nameless, path, poll,
-    priority, robust, socket, spread, stale, status, timed,
+    priority, removed, robust, socket, spread, stale, status, timed,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -131,11 +131,11 @@ fn by_path(is_plain: bool, number: u64, args: [u64; 6]) -> Quick {
     issue(number, args).map_or(Quick::Trap, Quick::Return)
 }
 
-/// Issues the guest's call; `None` if it turns out to be [`stale`].
+/// Issues the guest's call; `None` if it turns out to be [`stale`], or in what is [`removed`].
 fn issue(number: u64, args: [u64; 6]) -> Option<i64> {
     // SAFETY: the guest's own call.
     let result = unsafe { fast::call(number, args) };
-    (!stale::is_it(result)).then_some(result)
+    (!stale::is_it(result) && !removed::may_be_it(result)).then_some(result)
 }
 
 /// A call whose first argument is a descriptor, and whose others may need nothing of the shim.

@@ -38,6 +38,16 @@ def homeless():
     os.rmdir(top + '/gone')
     print(attempt(sender.sendto, b'x', top + '/log'), attempt(bound.bind, top + '/other'), watch(queue, top))
 
+def removed():
+    """rmdir(2): a descriptor of the directory finds no name in it, and makes none."""
+    os.mkdir('gone')
+    fd, file = os.open('gone', os.O_RDONLY), os.open('file', os.O_RDWR | os.O_CREAT)
+    os.rmdir('gone'), open('other', 'w').close(), os.unlink('file'), move()
+    acts = os.stat, os.mkdir, os.unlink, lambda name, **at: os.open(name, os.O_RDWR | os.O_CREAT, **at)
+    for name, at in ('x', fd), ('x', file), (os.path.abspath('other/x'), fd):
+        print({attempt(lambda: act(name, dir_fd=at)) for act in acts * 50})
+    print(attempt(lambda: os.rename('other', 'x', dst_dir_fd=fd)))
+
 def indirect():
     """inotify_add_watch(2) by the name of a descriptor, as systemd's libraries do."""
     os.mkdir('watched')
