@@ -289,6 +289,9 @@ fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64
 
 /// The calls that differ only if there is a fabric.
 fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> Option<Answer> {
+    if let Some(answer) = terminal::stopped(thread, context, number, args) {
+        return Some(answer);
+    }
     match number {
         nr::READ | nr::READV | nr::WRITE | nr::WRITEV | nr::LSEEK => {
             return transfer(thread, context, number, args);
@@ -357,14 +360,6 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
 /// read(2), write(2) and their kin.
 fn transfer(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> Option<Answer> {
     let fd = host::int_arg(args[0]);
-    let stopped = match number {
-        nr::READ | nr::READV => terminal::stopped_read(thread, context, fd),
-        nr::WRITE | nr::WRITEV => terminal::stopped_write(thread, context, fd),
-        _ => None,
-    };
-    if stopped.is_some() {
-        return stopped;
-    }
     if number == nr::READ && thread.process().signalfds.has(fd) {
         return Some(signalfd::read(context, args));
     }

@@ -79,8 +79,7 @@ pub(crate) fn before(thread: &Thread, context: &mut Context) {
     let is_read = matches!(number, nr::READ | nr::READV);
     // A signal that waits ends the call, or has the guest make it anew.
     let is_cut = || has_waited && host::pending().without(context.mask).for_kernel().0 != 0;
-    let fd = host::int_arg(context.regs.rdi);
-    if is_read && has_daemon() && terminal::is_barred(thread, fd) && !is_cut() {
+    if has_daemon() && terminal::is_barred(thread, number, context.call().1) && !is_cut() {
         // It has been stopped in this call, and continued in the background.
         return leave(thread, context);
     }

@@ -19,6 +19,7 @@ use dunix_guest_abi::doorbell::{
 use dunix_shim_core::fcntl::{
     F_GETFL, F_SETFD, F_SETFL, O_ACCMODE, O_ASYNC, O_NOCTTY, O_NONBLOCK, O_WRONLY,
 };
+use dunix_shim_core::io::Io;
 use dunix_shim_core::signal::{DEAF, SIGTTIN, SIGTTOU, SigSet};
 use dunix_shim_core::{Errno, nr};
 
@@ -188,15 +189,34 @@ fn is_master(fd: i32) -> bool {
     unsafe { host::call(nr::IOCTL, args) }.is_ok()
 }
 
-/// Whether `fd` is the caller's terminal, in whose background it is.
-pub(crate) fn is_barred(thread: &Thread, fd: i32) -> bool {
+/// The descriptors that a call reads from and writes to, in a way that a terminal takes.
+fn ends(number: u64, args: [u64; 6]) -> [Option<i32>; 2] {
+    let fd = |at: usize| Some(host::int_arg(args[at]));
+    match (number, Io::of(number, &args)) {
+        (nr::SPLICE, _) => [fd(0), fd(2)],
+        (nr::SENDFILE, _) => [fd(1), fd(0)],
+        (_, Some(Io { writes: false, offset: None, .. })) => [fd(0), None],
+        (_, Some(Io { writes: true, offset: None, .. })) => [None, fd(0)],
+        _ => [None; 2],
+    }
+}
+
+/// Whether a call reads the caller's terminal, in whose background it is.
+pub(crate) fn is_barred(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
+    let [Some(fd), _] = ends(number, args) else { return false };
     is_background(flags(thread)) && is_controlling(thread, fd) && !is_master(fd)
 }
 
-/// What a read on `fd` must do first, if the caller is in the background of its terminal.
-pub(crate) fn stopped_read(thread: &Thread, context: &Context, fd: i32) -> Option<Answer> {
-    if !is_barred(thread, fd) {
-        return None;
+/// What a call must do first, if it moves bytes from or to the caller's terminal, in whose background it is.
+pub(crate) fn stopped(
+    thread: &Thread,
+    context: &Context,
+    number: u64,
+    args: [u64; 6],
+) -> Option<Answer> {
+    if !is_barred(thread, number, args) {
+        let [_, to] = ends(number, args);
+        return stopped_write(thread, context, to?);
     }
     if is_deaf(thread, context.mask, SIGTTIN) {
         return Some(Answer::from(Err(Errno::EIO)));
@@ -205,7 +225,7 @@ pub(crate) fn stopped_read(thread: &Thread, context: &Context, fd: i32) -> Optio
 }
 
 /// The same for a write, which stops only with `TOSTOP`.
-pub(crate) fn stopped_write(thread: &Thread, context: &Context, fd: i32) -> Option<Answer> {
+fn stopped_write(thread: &Thread, context: &Context, fd: i32) -> Option<Answer> {
     let stops = flags(thread) & SLOT_TOSTOP != 0 && may_not_change(thread, context, fd);
     (stops && !is_master(fd)).then(|| stop(thread, SIGTTOU))
 }

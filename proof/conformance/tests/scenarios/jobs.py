@@ -50,6 +50,22 @@ def background():
         say(os.waitpid(job, os.WUNTRACED)[1] >> 8), attempt(os.kill, job, 9)
     in_session(lambda: shell(signal.SIGCONT)), in_session(lambda: shell(signal.SIGTERM, signal.SIGCONT))
 
+def copies():
+    """The background is stopped by whichever call it reads or writes."""
+    def shell():
+        (master, tty), (out, into) = os.openpty(), os.pipe()
+        modes = termios.tcgetattr(tty)
+        modes[3] |= termios.TOSTOP
+        take(tty), termios.tcsetattr(tty, termios.TCSANOW, modes), os.write(master, b'one\ntwo\n'), os.write(into, b'x')
+        reads = lambda: os.splice(tty, into, 9), lambda: os.preadv(tty, [bytearray(9)], -1, os.RWF_HIPRI)
+        writes = lambda: os.splice(out, tty, 1), lambda: os.sendfile(tty, os.open(sys.argv[0], os.O_RDONLY), None, 1)
+        for act in reads + writes:
+            if (job := os.fork()) == 0: os.setpgid(0, 0), attempt(act), os._exit(0)
+            say(status := os.waitpid(job, os.WUNTRACED)[1] >> 8)
+            if status: os.kill(job, 9), os.waitpid(job, 0)
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    in_session(shell)
+
 def exclusive():
     """`TIOCEXCL` is about further opens."""
     master, tty = os.openpty()
