@@ -19,6 +19,8 @@ pub const fn structure_bytes(request: u32) -> Option<usize> {
     Some(match request {
         // TCGETS, TCSETS, TCSETSW, TCSETSF: struct termios of the kernel.
         0x5401..=0x5404 => 36,
+        // TCGETA, TCSETA, TCSETAW, TCSETAF: struct termio.
+        0x5405..=0x5408 => 18,
         TCGETS2 | TCSETS2 | TCSETSW2 | TCSETSF2 => 44,
         // TCSBRK, TCXONC, TCFLSH, TCSBRKP, TIOCSIG: a value.
         0x5409 | 0x540a | 0x540b | 0x5425 | 0x4004_5436 => 0,

@@ -66,6 +66,16 @@ def copies():
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     in_session(shell)
 
+def termio():
+    """The requests of System V, with their short words."""
+    TCGETA, TCSETA = 0x5405, 0x5406
+    master, tty = os.openpty()
+    move()
+    modes = bytearray(b'.' * 20)
+    fcntl.ioctl(tty, TCGETA, modes), say(modes.hex())
+    modes[6] &= ~termios.ECHO
+    fcntl.ioctl(tty, TCSETA, modes), say(termios.tcgetattr(tty)[3] & termios.ECHO)
+
 def exclusive():
     """`TIOCEXCL` is about further opens."""
     master, tty = os.openpty()
