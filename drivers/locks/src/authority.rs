@@ -126,6 +126,8 @@ impl Locks {
                     break;
                 }
             }
+            drop(table);
+            self.forget_if_gone(node);
         }
     }
 
@@ -149,6 +151,13 @@ impl Locks {
     pub(crate) fn node_gone(&self, node: NodeId) {
         self.table().node_gone(node);
         self.tell_free();
+    }
+
+    /// Follows what was noted for a node after a wait: its death may have been heard of meanwhile, and is not told again.
+    pub(crate) fn forget_if_gone(&self, node: NodeId) {
+        if !self.0.mesh.is_up(node) {
+            self.node_gone(node);
+        }
     }
 
     /// Has nodes confirm what their processes hold of files, without the wish of the thread `asker`.

@@ -491,6 +491,7 @@ impl Handler for Locks {
             {
                 self.0.runtime.spawn(async move {
                     reply.send(dunix_wire::encode(&locks.decide(from, ino, lock, wish).await));
+                    locks.forget_if_gone(from);
                 });
             }
             LockCall::Held { inos, asker }

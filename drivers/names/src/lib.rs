@@ -370,6 +370,14 @@ impl Names {
                 }
                 answer => tracing::warn!(%node, ?answer, "the ports of a node are not known"),
             }
+            self.forget_if_gone(node);
+        }
+    }
+
+    /// Follows what was noted for a node after a wait: its death may have been heard of meanwhile, and is not told again.
+    fn forget_if_gone(&self, node: NodeId) {
+        if !self.0.mesh.is_up(node) {
+            self.handle_peer(&PeerEvent::Down(node));
         }
     }
 
@@ -435,6 +443,7 @@ impl Handler for Names {
         let names = self.clone();
         tokio::spawn(async move {
             reply.send(dunix_wire::encode(&names.answer(from, call).await));
+            names.forget_if_gone(from);
         });
         Ok(())
     }

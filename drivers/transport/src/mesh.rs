@@ -132,6 +132,12 @@ impl Mesh {
         links.values().map(|link| link.peer.clone()).collect()
     }
 
+    /// Whether a node is this one or a peer that is up. If so, handlers have yet to hear that it is down.
+    #[must_use]
+    pub fn is_up(&self, node: NodeId) -> bool {
+        node == self.node() || self.core.link(node).is_ok()
+    }
+
     /// Returns the shortest round trip to a peer that its connection has seen of late; `None` before the first.
     #[must_use]
     pub fn distance(&self, to: NodeId) -> Option<Duration> {

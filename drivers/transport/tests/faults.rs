@@ -54,6 +54,16 @@ async fn three_nodes_all_see_each_other() {
 }
 
 #[tokio::test]
+async fn a_node_is_not_up_when_handlers_hear_that_it_is_down() {
+    let (_segment, mut nodes) = three().await;
+    let up = |node: &Node| [1, 2, 3].map(|number| node.mesh.is_up(NodeId(number)));
+    assert_eq!(up(&nodes[0]), [true, true, true]);
+    nodes[2].mesh.stop().await;
+    assert!(matches!(nodes[0].next().await, Seen::Peer(PeerEvent::Down(NodeId(3)))));
+    assert_eq!(up(&nodes[0]), [true, true, false]);
+}
+
+#[tokio::test]
 async fn a_node_of_another_authority_is_refused() {
     let segment = Segment::new(3);
     let ca = keys::make_ca(FABRIC).expect("keys");
