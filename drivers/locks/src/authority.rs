@@ -90,6 +90,10 @@ impl Locks {
                 if let LockWish::Wait { thread, .. } = wish {
                     table.stop_waiting(thread);
                 }
+                if let Some(all) = table.poll_sweep() {
+                    let locks = self.clone();
+                    self.0.runtime.spawn(async move { locks.confirm(edges(all), None).await });
+                }
                 LockReply::Granted { grant }
             }
             (Some(held), LockWish::Try | LockWish::Test) => LockReply::Taken(held.lock),

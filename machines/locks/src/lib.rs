@@ -34,6 +34,8 @@ use serde::{Deserialize, Serialize};
 
 /// The most entries of all files; when they are reached, all are to be confirmed.
 pub const HELD_MAX: usize = 1 << 16;
+/// Fewer entries are not searched for those that have ended.
+pub const SWEEP_FROM: usize = 1 << 12;
 /// The most threads that wait; a further one is refused (`ENOLCK`).
 pub const WAITING_MAX: usize = 1 << 14;
 
@@ -44,6 +46,9 @@ pub struct LockTable {
     waiting: BTreeMap<Pid, Waiter>,
     held: usize,
     grants: u64,
+    /// The fewest entries that were seen since all were last to be confirmed.
+    #[serde(skip)]
+    held_least: usize,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -195,6 +200,17 @@ impl LockTable {
     pub fn all(&self) -> BTreeMap<NodeId, Vec<Ino>> {
         let files = self.files.iter();
         by_node(files.flat_map(|(ino, file)| file.held.iter().map(|entry| (entry.held.node, *ino))))
+    }
+
+    /// [All](LockTable::all) that is to be confirmed, each time that the entries have doubled: one that is in nobody's way is not
+    /// found to have ended otherwise.
+    pub fn poll_sweep(&mut self) -> Option<BTreeMap<NodeId, Vec<Ino>>> {
+        self.held_least = self.held_least.min(self.held);
+        if self.held < SWEEP_FROM.max(2 * self.held_least) {
+            return None;
+        }
+        self.held_least = self.held;
+        Some(self.all())
     }
 
     /// Whether anybody waits.

@@ -1,7 +1,7 @@
 //! What fcntl(2) says of locks, held against the table; and chance against its invariants.
 
 use dunix_ids::{Ino, NodeId, Pid};
-use dunix_locks_table::{Held, LockTable, Waiter};
+use dunix_locks_table::{Held, LockTable, SWEEP_FROM, Waiter};
 use dunix_wire::locks::{Lock, LockKind, LockOwner};
 use proptest::prelude::*;
 
@@ -33,6 +33,24 @@ fn readers_share_and_writers_exclude() {
     assert_eq!(table.in_the_way(FILE, write(2, 20, 10, 10)), []);
     assert_eq!(table.in_the_way(Ino(8), write(2, 20, 0, 9)), []);
     assert_eq!(table.in_the_way(FILE, write(1, 10, 0, 9)), [], "the owner's own");
+}
+
+#[test]
+fn what_has_ended_is_swept_and_what_lasts_ever_more_seldom() {
+    let sweeps = |truth: &[Lock]| {
+        let (mut table, mut sizes) = (LockTable::default(), Vec::new());
+        for ino in (1..).take(4 * SWEEP_FROM) {
+            table.grant(Ino(ino), write(1, 10, 0, 9)).expect("room");
+            for (node, inos) in table.poll_sweep().into_iter().flatten() {
+                sizes.push(inos.len() / SWEEP_FROM);
+                let grants = table.grants();
+                inos.into_iter().for_each(|ino| table.confirm(ino, node, truth, grants));
+            }
+        }
+        sizes
+    };
+    assert_eq!(sweeps(&[]), [1, 1, 1, 1]);
+    assert_eq!(sweeps(&[write(1, 10, 0, 9).lock]), [1, 2, 4]);
 }
 
 #[test]
