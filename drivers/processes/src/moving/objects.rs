@@ -541,7 +541,7 @@ fn refuse_names(node: &Node, host_pid: u32, area: &Area, is_hidden: bool) -> Res
         let names = std::fs::read_dir(format!("/proc/{host_pid}/root/dev/shm"));
         names.into_iter().flatten().flatten().any(|entry| entry.ino() == area.inode)
     };
-    let is_deleted = area.name.ends_with(b" (deleted)") && !area.name.starts_with(b"/SYSV");
+    let is_deleted = area.name.ends_with(b" (deleted)") && !area.is_segment();
     if has_name || !is_deleted && !is_hidden || is_known_elsewhere(node, area) {
         return Err(Refusal::SharedMemory { mapping: Refusal::text(&area.shown()) });
     }

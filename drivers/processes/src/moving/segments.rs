@@ -6,12 +6,9 @@ use dunix_linux::{Errno, segments};
 use dunix_wire::processes::resident::MemorySegment;
 use std::sync::Mutex;
 
-/// How their mappings are called: with the key.
-const NAME: &[u8] = b"/SYSV";
-
 /// The number of the segment that a mapping shows.
 pub(super) fn number_of(area: &Area) -> Option<i32> {
-    area.name.starts_with(NAME).then(|| i32::try_from(area.inode).ok()).flatten()
+    area.is_segment().then(|| i32::try_from(area.inode).ok()).flatten()
 }
 
 /// What it is here, and its size.

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(2);
 pub(crate) type FileKey = (String, u64);
 
 /// What the kernel shows for files that only memory is in (proc_pid_maps(5)).
-const MEMORY: [&[u8]; 4] = [b"/dev/zero (deleted)", b"/memfd:", b"/dev/shm/", b"/SYSV"];
+const MEMORY: [&[u8]; 3] = [b"/dev/zero (deleted)", b"/memfd:", b"/dev/shm/"];
 
 /// Whether it is a shared mapping of the program's: the shim's own, which all guests have, do not link them.
 fn is_shared(area: &Area) -> bool {
@@ -31,7 +31,7 @@ fn is_shared(area: &Area) -> bool {
 
 /// Whether it is shared memory of no file of the tree.
 pub(super) fn is_memory(area: &Area) -> bool {
-    is_shared(area) && MEMORY.iter().any(|name| area.name.starts_with(name))
+    is_shared(area) && (area.is_segment() || MEMORY.iter().any(|name| area.name.starts_with(name)))
 }
 
 /// The inode of a file of the tree that a mapping shares for writing.
@@ -220,6 +220,18 @@ mod tests {
         };
         assert!(is_memory(&area(layout::END)));
         assert!(!is_memory(&area(layout::ARENA_START)));
+    }
+
+    #[test]
+    fn a_file_is_no_segment_however_its_name_begins() {
+        let area = |name: &str| {
+            let line = format!("1000-2000 rw-s 0 00:01 7 {name}\n");
+            smaps::parse(line.as_bytes()).remove(0)
+        };
+        assert!(is_memory(&area("/SYSV0000beef (deleted)")));
+        for name in ["/SYSV0000beef", "/SYSV/data", "/SYSVnotes.db (deleted)"] {
+            assert_eq!(shared_file(&area(name)), Some(7), "{name}");
+        }
     }
 
     /// Mapped or only open: both keep a process where the memory is.

@@ -68,6 +68,12 @@ impl Area {
         self.name.starts_with(b"[v") && self.name != b"[vsyscall]"
     }
 
+    /// Whether it shows a segment of System V: the kernel names those by their keys, as files that are gone.
+    pub(crate) fn is_segment(&self) -> bool {
+        let key = self.name.strip_prefix(b"/SYSV").and_then(|key| key.strip_suffix(b" (deleted)"));
+        key.is_some_and(|key| key.len() == 8 && key.iter().all(u8::is_ascii_hexdigit))
+    }
+
     /// The path, if it is one, as the host shows it.
     pub(crate) fn path(&self) -> Option<&[u8]> {
         self.name.starts_with(b"/").then_some(&*self.name)

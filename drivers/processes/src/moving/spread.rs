@@ -164,7 +164,7 @@ impl Node {
         let is_new =
             |area: &&Area| is_memory(area) && self.shared.replica_of(&key_of(area)).is_none();
         let new: Vec<&Area> = areas.iter().filter(is_new).collect();
-        let is_segment = |area: &&&Area| area.name.starts_with(b"/SYSV");
+        let is_segment = |area: &&&Area| area.is_segment();
         let bytes: u64 = new.iter().map(|area| area.end - area.start).sum();
         match new.iter().find(is_segment).or(new.first()) {
             Some(area)
