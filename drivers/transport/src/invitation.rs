@@ -21,16 +21,20 @@ use rustls::{
     crypto::{self, WebPkiSupportedAlgorithms},
     pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime},
 };
-use std::{fmt, io, net::SocketAddr, str::FromStr, sync::Arc};
+use std::{collections::VecDeque, fmt, io, net::SocketAddr, str::FromStr, sync::Arc};
 use tokio::{
     io::AsyncWriteExt,
     net::{TcpListener, TcpStream},
+    task::{AbortHandle, JoinSet},
     time::timeout,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, server::TlsStream};
 
 /// Bytes of each half of a token: nobody guesses them, nor finds another certificate with that hash.
 const HALF_BYTES: usize = 16;
+
+/// Callers that are heard at a time; a further one takes the place of the oldest.
+const CALLERS_MAX: usize = 256;
 
 /// What a guest must know. As text: 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,13 +90,23 @@ impl Invitation {
         self,
         mut certify: impl FnMut(&[u8]) -> Result<Vec<u8>, E>,
     ) -> Result<SocketAddr, E> {
+        let mut callers = Callers::default();
         loop {
-            let Ok((tcp, from)) = self.listener.accept().await else {
-                tokio::time::sleep(crate::discovery::RETRY_INTERVAL).await;
-                continue;
+            let (from, heard) = tokio::select! {
+                came = self.listener.accept() => {
+                    match came {
+                        Ok((tcp, from)) => callers.add(&self, tcp, from),
+                        Err(_) => tokio::time::sleep(crate::discovery::RETRY_INTERVAL).await,
+                    }
+                    continue;
+                }
+                Some(ended) = callers.tasks.join_next() => {
+                    // Else it has made room for another.
+                    let Ok(heard) = ended else { continue };
+                    heard
+                }
             };
-            let heard = timeout(HANDSHAKE_TIME_MAX, self.hear(tcp)).await;
-            let Ok(Ok((mut stream, public_key))) = heard else {
+            let Some((mut stream, public_key)) = heard else {
                 tracing::warn!(address = %from.ip(), "somebody without the token");
                 continue;
             };
@@ -106,17 +120,44 @@ impl Invitation {
             }
         }
     }
+}
 
-    async fn hear(&self, tcp: TcpStream) -> Result<(TlsStream<TcpStream>, Vec<u8>), ConnectError> {
-        let mut stream = self.acceptor.accept(tcp).await?;
-        let (_, body) = hear(&mut stream).await?;
-        let request = dunix_wire::decode::<GuestRequest>(&body);
-        let request = request.map_err(|_| refused("it asks something else"))?;
-        if !is_equal(&request.secret, &self.token.secret) {
-            return Err(refused("it has another token"));
+/// One who has the token: his connection, and his public key.
+type Guest = (TlsStream<TcpStream>, Vec<u8>);
+
+/// Those who have connected, and are heard side by side: one who says nothing keeps nobody waiting.
+#[derive(Default)]
+struct Callers {
+    tasks: JoinSet<(SocketAddr, Option<Guest>)>,
+    by_age: VecDeque<AbortHandle>,
+}
+
+impl Callers {
+    fn add(&mut self, invitation: &Invitation, tcp: TcpStream, from: SocketAddr) {
+        self.by_age.retain(|caller| !caller.is_finished());
+        if self.by_age.len() >= CALLERS_MAX {
+            self.by_age.pop_front().into_iter().for_each(|oldest| oldest.abort());
         }
-        Ok((stream, request.public_key))
+        let heard = hear_guest(invitation.acceptor.clone(), invitation.token, tcp);
+        self.by_age.push_back(self.tasks.spawn(async move {
+            (from, timeout(HANDSHAKE_TIME_MAX, heard).await.ok().and_then(Result::ok))
+        }));
     }
+}
+
+async fn hear_guest(
+    acceptor: TlsAcceptor,
+    token: Token,
+    tcp: TcpStream,
+) -> Result<Guest, ConnectError> {
+    let mut stream = acceptor.accept(tcp).await?;
+    let (_, body) = hear(&mut stream).await?;
+    let request = dunix_wire::decode::<GuestRequest>(&body);
+    let request = request.map_err(|_| refused("it asks something else"))?;
+    if !is_equal(&request.secret, &token.secret) {
+        return Err(refused("it has another token"));
+    }
+    Ok((stream, request.public_key))
 }
 
 /// The name in an invitation's certificate, which says nothing: it is known by its hash.
@@ -286,5 +327,16 @@ mod tests {
         let guest = waiting.await.expect("no panic").expect("nothing fails");
         assert_eq!(guest.ip(), host.ip());
         assert!(accept(host, &token, b"again".to_vec()).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn who_says_nothing_keeps_no_guest_waiting() {
+        let invitation = Invitation::open(0).await.expect("a port");
+        let port = invitation.listener.local_addr().expect("bound").port();
+        let (host, token) = (SocketAddr::from((Ipv6Addr::LOCALHOST, port)), invitation.token());
+        tokio::spawn(invitation.accepted(|_| Ok::<_, Infallible>(b"welcome".to_vec())));
+        let _first = TcpStream::connect(host).await.expect("it listens");
+        let _second = TcpStream::connect(host).await.expect("it listens");
+        assert_eq!(accept(host, &token, b"key".to_vec()).await, Ok(b"welcome".to_vec()));
     }
 }
