@@ -5,8 +5,8 @@ use super::{
     overview::Local,
 };
 use dunix_admin_api::{
-    DescriptorInfo, Event, EventKind, ExitStatus, Explanation, NodeConfig, NodeInfo, NodeState,
-    ProcessInfo, ProcessState, Traffic,
+    DescriptorInfo, Event, EventKind, ExitStatus, Explanation, FRAME_BYTES_MAX, NodeConfig,
+    NodeInfo, NodeState, ProcessInfo, ProcessState, Traffic,
 };
 use dunix_files::Files;
 use dunix_ids::Pid;
@@ -21,6 +21,10 @@ use tokio::sync::broadcast::{self, error::RecvError};
 const ARGUMENTS_MAX: usize = 64;
 /// And most bytes of them together: so a frame holds the longest list.
 const ARGUMENT_BYTES_MAX: usize = 3 << 10;
+/// Most bytes of the descriptors in an explanation, so that a frame holds it; further ones are only counted.
+const DESCRIPTORS_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
+/// What one takes in a frame besides its name, rounded up.
+const DESCRIPTOR_BYTES: usize = 32;
 
 /// This node, for [`Overview`](super::overview::Overview).
 pub(super) struct ThisNode {
@@ -95,7 +99,11 @@ impl ThisNode {
             let (mode, kind) = (mode.to_owned(), kind_of(&name).to_owned());
             DescriptorInfo { fd, kind, name, home, mode }
         });
+        let (descriptors, left_out) = those_that_fit(descriptors.collect());
         let story = self.processes.explain(details.summary.pid);
+        let story = story.into_iter().map(|line| ("story".to_owned(), line));
+        let left_out =
+            (left_out > 0).then(|| ("not shown".to_owned(), format!("{left_out} descriptors")));
         let leaser = |pid| self.processes.leaser(pid).unwrap_or(self.config.authority);
         Explanation {
             exe: details.exe_path,
@@ -106,8 +114,8 @@ impl ThisNode {
             pid_leaser: leaser(details.summary.pid),
             group_home: leaser(details.summary.pgid),
             epoch: None,
-            descriptors: descriptors.collect(),
-            notes: story.into_iter().map(|line| ("story".to_owned(), line)).collect(),
+            descriptors,
+            notes: story.chain(left_out).collect(),
             process: self.info(details.summary),
         }
     }
@@ -242,6 +250,17 @@ fn host_state(host_pid: u32) -> ProcessState {
     }
 }
 
+/// The first descriptors, and how many follow them.
+fn those_that_fit(mut descriptors: Vec<DescriptorInfo>) -> (Vec<DescriptorInfo>, usize) {
+    let (all, mut bytes) = (descriptors.len(), 0);
+    descriptors.retain(|descriptor| {
+        bytes += DESCRIPTOR_BYTES + descriptor.name.len();
+        bytes <= DESCRIPTORS_BYTES_MAX
+    });
+    let left_out = all - descriptors.len();
+    (descriptors, left_out)
+}
+
 fn kind_of(name: &str) -> &'static str {
     match name {
         name if name.starts_with("pipe:") => "pipe",
@@ -260,4 +279,22 @@ fn kind_of(name: &str) -> &'static str {
 )]
 fn thousandths(value: f64) -> u32 {
     (value * 1000.0).clamp(0.0, f64::from(u32::MAX)) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frame_holds_the_descriptors_that_are_shown() {
+        for (all, name_bytes) in [(100_000_u32, 1), (1000, 4000)] {
+            let (kind, mode) = ("anonymous".to_owned(), "relayed".to_owned());
+            let one =
+                DescriptorInfo { fd: 0, kind, name: "x".repeat(name_bytes), home: None, mode };
+            let descriptors = (0..all).map(|fd| DescriptorInfo { fd, ..one.clone() });
+            let (shown, left_out) = those_that_fit(descriptors.collect());
+            assert_eq!(shown.len() + left_out, all as usize);
+            assert!(!shown.is_empty() && dunix_wire::encode(&shown).len() <= DESCRIPTORS_BYTES_MAX);
+        }
+    }
 }
