@@ -140,6 +140,9 @@ struct Origin {
 #[derive(Serialize, Deserialize)]
 struct Dir {
     parent: u64,
+    /// What it is called there, or was.
+    #[serde(skip)]
+    name: Arc<[u8]>,
     /// `None` until the lower directory was taken over.
     names: Option<BTreeMap<Arc<[u8]>, Entry>>,
     /// The names by their cookies.
@@ -221,10 +224,11 @@ impl Tree {
     pub fn path(&self, dir: Ino) -> Option<Vec<u8>> {
         let (mut names, mut at) = (Vec::new(), dir.0);
         while at != self.root.0 {
-            let parent = self.nodes.get(&at)?.dir.as_ref()?.parent;
-            let entries = self.nodes.get(&parent)?.dir.as_ref()?.names.as_ref()?;
-            names.push(&entries.iter().find(|(_, entry)| entry.ino == at)?.0[..]);
-            at = parent;
+            let Dir { parent, name, .. } = self.nodes.get(&at)?.dir.as_deref()?;
+            let entries = self.nodes.get(parent)?.dir.as_ref()?.names.as_ref()?;
+            entries.get(name).filter(|entry| entry.ino == at)?;
+            names.push(&name[..]);
+            at = *parent;
         }
         names.reverse();
         Some(if names.is_empty() { b".".to_vec() } else { names.join(&b'/') })
@@ -387,6 +391,7 @@ impl Tree {
                 *named.entry(entry.ino).or_default() += 1;
                 if let Some(child_dir) = &child.dir {
                     assert_eq!(child_dir.parent, ino, "a directory's parent has its name");
+                    assert_eq!(&child_dir.name, name, "a directory knows its name");
                     assert_eq!(named[&entry.ino], 1, "a directory with two names");
                 }
             }
@@ -485,7 +490,9 @@ impl Default for Tree {
 
 impl Node {
     fn of_lower(kind: Kind, origin: Origin) -> Node {
-        let dir = (kind == Kind::Directory).then(|| Box::new(Dir::unlisted(origin.parent)));
+        let dir = (kind == Kind::Directory).then(|| {
+            Box::new(Dir { name: Arc::clone(&origin.name), ..Dir::unlisted(origin.parent) })
+        });
         let (origin, content) = (Some(origin), Content::Lower);
         let (opens, awaits_name, is_recorded) = (0, false, false);
         Node { kind, origin, content, meta: None, dir, opens, awaits_name, is_recorded }
@@ -509,7 +516,7 @@ impl Node {
 impl Dir {
     fn unlisted(parent: u64) -> Dir {
         let (order, hidden) = (BTreeMap::new(), BTreeSet::new());
-        Dir { parent, names: None, order, added: 0, hidden }
+        Dir { parent, name: Arc::default(), names: None, order, added: 0, hidden }
     }
 
     /// Adds a name that is not there yet: first in listings, or in the `place` of one that was removed.

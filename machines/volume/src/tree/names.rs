@@ -373,16 +373,16 @@ impl Tree {
         ino: Ino,
         now: Time,
     ) -> Result<(), Need> {
+        let name: Arc<[u8]> = Arc::from(name);
         let is_dir = match &mut self.node_mut(ino)?.dir {
             Some(dir) => {
-                dir.parent = parent.0;
+                (dir.parent, dir.name) = (parent.0, Arc::clone(&name));
                 true
             }
             None => false,
         };
         let dir = self.node_mut(parent)?.dir.as_mut().ok_or(Errno::ENOTDIR)?;
         dir.names.as_ref().ok_or(Errno::EIO)?;
-        let name: Arc<[u8]> = Arc::from(name);
         dir.add(Arc::clone(&name), ino.0, false, place);
         self.changed_name(parent, &name);
         if is_dir {

@@ -96,6 +96,20 @@ impl Tree {
                 node.meta = None;
             }
         }
+        self.name_directories();
+    }
+
+    /// Tells each directory its name, which is written down for its parent only.
+    fn name_directories(&mut self) {
+        let is_dir = |ino: u64| self.nodes.get(&ino).is_some_and(|node| node.dir.is_some());
+        let listed = self.nodes.values().filter_map(|node| node.dir.as_ref()?.names.as_ref());
+        let named = listed.flatten().filter(|(_, entry)| is_dir(entry.ino));
+        let named: Vec<_> = named.map(|(name, entry)| (entry.ino, Arc::clone(name))).collect();
+        for (ino, name) in named {
+            if let Some(dir) = self.nodes.get_mut(&ino).and_then(|node| node.dir.as_mut()) {
+                dir.name = name;
+            }
+        }
     }
 
     /// Names the next directory after one of which nodes may know files by numbers of an earlier life, and where it is in the lower: when it is
@@ -394,6 +408,7 @@ impl Restoring {
             let root = tree.root.0;
             tree.nodes.entry(ino).or_insert_with(|| Node::of_record(inode, root));
         }
+        tree.name_directories();
         tree
     }
 
