@@ -15,6 +15,8 @@ pub struct MoveRequest {
     pub safe: bool,
     /// Answer when its last page has arrived; otherwise as soon as it runs there.
     pub wait: bool,
+    /// From now on neither load nor an exec takes it elsewhere, whatever comes of the move.
+    pub pins: bool,
     /// Who moves at the same instant.
     pub company: Company,
 }

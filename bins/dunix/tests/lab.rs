@@ -432,6 +432,27 @@ fn a_login_shell_starts_as_on_one_machine() {
     assert!(["n1", "n2", "n3"].iter().all(|node| lines.iter().any(|line| line["node"] == *node)));
 }
 
+/// Whether it has to move there or not, a program that another one starts on a node by name executes there.
+#[test]
+fn a_program_of_the_fabric_pins_what_it_runs_on_a_node() {
+    let Some(mut lab) = start("pins", WAITS) else { return };
+    let dunix = env!("CARGO_BIN_EXE_dunix");
+    let explained = ["n1", "n2"].map(|node| {
+        let inside =
+            [dunix, "run", "--node", node, "--", "sh", "-c", "exec \"$0\" explain $$", dunix];
+        lab.ask(
+            &[&["run", "--node", "n1", "--", "sh", "-c", "\"$@\"; :", "sh"][..], &inside[..]]
+                .concat(),
+        )
+    });
+    lab.input.write_all(b"0\n").unwrap();
+    assert_eq!(lab.end(), 0);
+    assert!(
+        explained.iter().all(|said| said.contains("this node was asked for")),
+        "{explained:#?}"
+    );
+}
+
 /// What a system call has another node do is logged there under the id that it has at its own.
 #[test]
 fn a_call_has_one_span_at_all_nodes() {

@@ -137,6 +137,7 @@ async fn a_process_stays_itself(places: &[Place]) {
             safe: number % 2 == 0,
             no_wait: number % 3 == 0,
             if_welcome: false,
+            pins: false,
             company: [Company::Family, Company::Few, Company::Sharers][number % 3],
         };
         let report = asked.processes.move_to(guest.pid, to.mesh.node(), wish).await.unwrap();

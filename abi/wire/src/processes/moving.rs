@@ -114,6 +114,8 @@ pub struct MoveWish {
     pub no_wait: bool,
     /// Nobody has named the target: it refuses if it is being emptied.
     pub if_welcome: bool,
+    /// From now on neither load nor an exec takes it elsewhere, whatever comes of the move.
+    pub pins: bool,
     /// Who moves at the same instant.
     pub company: Company,
 }

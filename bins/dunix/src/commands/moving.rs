@@ -20,6 +20,7 @@ pub async fn run(fabric: &Fabric, args: &MoveArgs) -> Result<(), Failure> {
         node: args.node.clone(),
         safe: args.safe,
         wait: !args.no_wait,
+        pins: false,
         company: if args.alone { Company::Few } else { Company::Sharers },
     };
     let outcome = client::move_process(fabric, request).await?;

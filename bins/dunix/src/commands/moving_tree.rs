@@ -100,7 +100,7 @@ pub(super) async fn move_all(
         }
         let request = |pid| {
             let company = company(look < TOGETHER_MAX && !progress.apart.contains(&pid));
-            MoveRequest { pid, node: place(), safe: how.safe, wait: how.wait, company }
+            MoveRequest { pid, node: place(), safe: how.safe, wait: how.wait, pins: false, company }
         };
         let requests: Vec<MoveRequest> =
             tops(&processes, &found).into_iter().map(request).collect();
@@ -140,7 +140,14 @@ pub(super) async fn gather(fabric: &Fabric, pid: Pid) -> Result<(), Failure> {
         let strays = if with_children { tops(&processes, &strays) } else { strays };
         let request = |pid| {
             let node = home.0.to_string();
-            MoveRequest { pid, node, safe: false, wait: true, company: company(with_children) }
+            MoveRequest {
+                pid,
+                node,
+                safe: false,
+                wait: true,
+                pins: false,
+                company: company(with_children),
+            }
         };
         let requests: Vec<MoveRequest> = strays.into_iter().map(request).collect();
         for some in requests.chunks(AT_ONCE) {

@@ -13,8 +13,8 @@ pub(super) async fn move_process(
     to: NodeId,
 ) -> Result<MoveOutcome, AdminError> {
     let asked = Instant::now();
-    let &MoveRequest { safe, wait, company, .. } = request;
-    let wish = MoveWish { safe, no_wait: !wait, if_welcome: false, company };
+    let &MoveRequest { safe, wait, pins, company, .. } = request;
+    let wish = MoveWish { safe, no_wait: !wait, if_welcome: false, pins, company };
     match processes.move_to(request.pid, to, wish).await {
         Err(Refusal::NoSuchProcess) => {
             let message = format!("no process {}; see `dunix ps`", request.pid);

@@ -185,6 +185,14 @@ impl Node {
         self: &Arc<Node>,
         request: MoveRequest,
     ) -> Option<Result<MoveReport, Refusal>> {
+        if request.wish.pins {
+            // Its image takes that along.
+            self.with(|state, _| {
+                if let Some(local) = state.locals.get_mut(&request.pid) {
+                    local.settled.is_pinned = true;
+                }
+            });
+        }
         if request.wish.company == Company::Few
             && self.has_shared_memory(request.pid)
             && let Err(refusal) = self.spread_memory(request.pid).await

@@ -54,7 +54,7 @@ fn go(fabric: &Fabric, placement: &Placement) -> Result<(), Failure> {
         };
         let pid = Pid::new(std::process::id()).unwrap_or(Pid::INIT);
         let company = Company::Few;
-        let request = MoveRequest { pid, node, safe: true, wait: true, company };
+        let request = MoveRequest { pid, node, safe: true, wait: true, pins: true, company };
         client::move_process(fabric, request).await.map(Some)
     });
     match moved.map_err(failure)? {

@@ -169,8 +169,14 @@ async fn request(fabric: &Fabric, action: Action) -> Result<Input, ClientError> 
             Ok(Input::Note(format!("sent SIG{name} to process {pid}")))
         }
         Action::Move { pid, node } => {
-            let request =
-                MoveRequest { pid, node, safe: false, wait: false, company: Company::Few };
+            let request = MoveRequest {
+                pid,
+                node,
+                safe: false,
+                wait: false,
+                pins: false,
+                company: Company::Few,
+            };
             let to = request.node.clone();
             Ok(Input::Note(match client::move_process(fabric, request).await? {
                 MoveOutcome::Moved(_) => format!("process {pid} runs at {to}"),

@@ -173,7 +173,7 @@ impl Driver {
         let fabric = self.fabric(Some(due.from)).clone();
         let node = due.to.0.to_string();
         let Move { pid, company, safe, .. } = due;
-        let request = MoveRequest { pid, node, safe, wait: true, company };
+        let request = MoveRequest { pid, node, safe, wait: true, pins: false, company };
         self.answers.spawn(async move {
             let answer = timeout(ANSWER_WITHIN, client::move_process(&fabric, request)).await;
             let late = || ClientError::Connection("a move took too long".to_owned());
