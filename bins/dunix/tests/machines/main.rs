@@ -95,6 +95,10 @@ fn two_machines_are_one_fabric() {
         let uptime = one.dunix(&["run", "--node", node, "--", "cut", "-d.", "-f1", "/proc/uptime"]);
         let seconds: u64 = uptime.trim().parse().expect("a number");
         assert!(seconds <= begun.elapsed().as_secs() + 2, "{node}: {uptime}");
+        let script = "import os, time
+print(time.monotonic() - 0.02 <= os.times().elapsed <= time.monotonic())";
+        let is_between = one.dunix(&["run", "--node", node, "--", "python3", "-c", script]);
+        assert_eq!(is_between, "True\n", "times(2) at {node}");
     }
     // So does a timer that has stayed behind with a child.
     let script = "import ctypes, os, select, struct, subprocess, sys, time

@@ -280,10 +280,9 @@ fn with(mut usage: [u64; 18], spent: &Spent) -> [u64; 18] {
     usage
 }
 
-/// times(2): of the process as getrusage(2) says, then of the fabric's children.
+/// times(2): of the process as getrusage(2) says, then of the fabric's children. Elapsed time is the monotonic clock's, which
+/// nodes have in common: the kernel's own ticks count from its machine's start, also in a time namespace.
 fn times(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
-    // SAFETY: writes nothing without a structure.
-    let result = unsafe { host::call(nr::TIMES, [0; 6]) };
     // Rounded as a sum: two rounded parts may be less than before.
     let used = with(usage(RUSAGE_SELF)?, &thread.process().spent);
     let children = wait::children_usage(thread);
@@ -292,5 +291,6 @@ fn times(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
     if args[0] != 0 {
         guest::write(GuestAddr(args[0]), &own)?;
     }
-    result
+    let [seconds, rest] = host::clock(host::CLOCK_MONOTONIC)?.as_timeval();
+    Ok((seconds.cast_unsigned() * USEC_PER_SEC + rest.cast_unsigned()) / USEC_PER_TICK)
 }
