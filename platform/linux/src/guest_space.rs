@@ -111,6 +111,9 @@ pub enum GuestSpaceError {
     /// A step of the set-up child failed; says which, and why.
     #[error("guest namespaces: {0}")]
     Child(String),
+    /// The guests' clocks would show less than nothing.
+    #[error("this machine's date is earlier than that at which the fabric was made: set its clock")]
+    DateTooEarly,
 }
 
 /// The guests' namespaces.
@@ -199,7 +202,7 @@ impl UnservedGuestNamespaces {
         drop((theirs, tree, mount));
         let child = SetupChild { pid, socket: ours };
         let offsets = config.clock_zero_s.map(clock::offsets).transpose();
-        let offsets = offsets.map_err(host("read the clocks"))?;
+        let offsets = offsets.map_err(|_| GuestSpaceError::DateTooEarly)?;
         let namespaces = GuestNamespaces {
             user: open_namespace(pid, "user").map_err(host("open user namespace"))?,
             mount: open_namespace(pid, "mnt").map_err(host("open mount namespace"))?,
