@@ -104,6 +104,16 @@ impl Lower {
         Ok(entries)
     }
 
+    /// Whether a name of a directory and another path lead to one file now.
+    pub(crate) fn are_one(&self, (dir, name): (&[u8], &[u8]), other: &[u8]) -> bool {
+        let id = |path: &[u8]| {
+            let stat = rustix::fs::statat(&self.root, path, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+            Some((stat.st_dev, stat.st_ino))
+        };
+        let path = if dir.is_empty() { name.to_vec() } else { [dir, name].join(&b'/') };
+        id(&path) == id(other)
+    }
+
     pub(crate) fn stat(&self, path: &[u8]) -> Result<LowerStat, Errno> {
         let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::EMPTY_PATH;
         let stat = rustix::fs::statat(&self.root, path, flags).map_err(errno)?;

@@ -65,6 +65,23 @@ fn the_lower_shows_and_stays_as_it_is() {
     });
 }
 
+/// File systems give the number of a removed file to the next one; a rename at the host does so for certain.
+#[test]
+fn a_number_that_the_lower_gives_again_is_no_hard_link() {
+    with_a_view("a_number_that_the_lower_gives_again_is_no_hard_link", |fabric| {
+        let number = |path: &str| fs::metadata(fabric.at(0, path)).expect("stat").ino();
+        let (f, x) = (number("f"), number("d/x"));
+        let host = |path: &str| fabric.lower.join(path);
+        fs::rename(host("f"), host("d/sub/new")).expect("rename");
+        fs::write(host("d/sub/new"), "new").expect("write");
+        fs::write(host("f"), "other f").expect("write");
+        fs::hard_link(host("d/x"), host("d/sub/z")).expect("link");
+        assert_eq!(text(&fabric.at(1, "d/sub/new")), "new");
+        assert_ne!(number("d/sub/new"), f);
+        assert_eq!(number("d/sub/z"), x);
+    });
+}
+
 /// unlink(2): the file lives on until the last descriptor is closed.
 #[test]
 fn an_unlinked_file_lives_while_it_is_open() {

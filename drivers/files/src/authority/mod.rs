@@ -319,6 +319,13 @@ impl Authority {
         match need {
             Need::List(ino, path) => {
                 let entries = self.lower.list(&path)?;
+                // The host may have removed a file that was listed long ago, and given its number to one of these.
+                for entry in &entries {
+                    let Some(first) = self.state().tree.first_name(entry) else { continue };
+                    if !self.lower.are_one((&path[..], &entry.name[..]), &first) {
+                        self.state().tree.forget_first_name(entry);
+                    }
+                }
                 self.state().tree.listed(ino, entries);
             }
             Need::Stat(ino, path) => {

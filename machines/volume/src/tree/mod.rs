@@ -240,6 +240,17 @@ impl Tree {
         self.next_ino
     }
 
+    /// Returns where the lower had the file that an entry would be [taken](Tree::listed) for another name of.
+    #[must_use]
+    pub fn first_name(&self, entry: &LowerEntry) -> Option<LowerPath> {
+        self.nodes.get(self.lower_ids.get(&entry.id)?)?.lower_path()
+    }
+
+    /// The file at the [first name](Tree::first_name) of an entry is another one: the lower has given its number again.
+    pub fn forget_first_name(&mut self, entry: &LowerEntry) {
+        self.lower_ids.remove(&entry.id);
+    }
+
     /// Takes over a lower directory. Without effect if that was done before.
     pub fn listed(&mut self, ino: Ino, entries: Vec<LowerEntry>) {
         let Some(path) = self.nodes.get(&ino.0).and_then(Node::lower_path) else { return };
