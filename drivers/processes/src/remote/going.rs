@@ -152,14 +152,27 @@ const PLACES: u32 = 256;
 /// Has the next object of a kind get a number among this node's: kernels would all begin with 0.
 fn number_next(kind: IpcKind, node: NodeId) -> std::io::Result<()> {
     static MADE: [AtomicU32; 3] = [const { AtomicU32::new(0) }; 3];
-    let made = MADE[kind as usize].fetch_add(1, Ordering::Relaxed);
-    let place = node.member() % NODES * PLACES + made % PLACES;
-    let number = ((made / PLACES) & 0xffff) << PLACE_BITS | place;
+    let list = std::fs::read_to_string(list_of(kind)).unwrap_or_default();
+    let number = free_number(node, &MADE[kind as usize], &list);
     match kind {
         IpcKind::SharedMemory => segments::number_next(number),
         IpcKind::Semaphores => segments::number_next_semaphores(number),
         IpcKind::Queue => segments::number_next_queue(number),
     }
+}
+
+/// The next number of a node whose place no listed object has, if there is one: the next free place may be another node's.
+fn free_number(node: NodeId, made: &AtomicU32, list: &str) -> u32 {
+    let place_of = |number: u32| number % (1 << PLACE_BITS);
+    let numbers = column_of(list, 1).filter_map(|number| number.parse::<u32>().ok());
+    let taken: BTreeSet<u32> = numbers.map(place_of).collect();
+    let next = || {
+        let made = made.fetch_add(1, Ordering::Relaxed);
+        let place = node.member() % NODES * PLACES + made % PLACES;
+        ((made / PLACES) & 0xffff) << PLACE_BITS | place
+    };
+    let free = (0..PLACES).map(|_| next()).find(|number| !taken.contains(&place_of(*number)));
+    free.unwrap_or_else(next)
 }
 
 /// Whether a number is among those of a node.
@@ -494,9 +507,13 @@ pub(super) fn without_object(mut names: Vec<SharedName>) -> Vec<SharedName> {
 }
 
 /// Keys are in the first column, numbers in the second.
+fn column_of(list: &str, column: usize) -> impl Iterator<Item = &str> {
+    list.lines().skip(1).filter_map(move |line| line.split_whitespace().nth(column))
+}
+
 fn has_in_column(list: &str, column: usize, wanted: i32) -> bool {
     let wanted = wanted.to_string();
-    list.lines().skip(1).any(|line| line.split_whitespace().nth(column) == Some(&*wanted))
+    column_of(list, column).any(|found| found == wanted)
 }
 
 #[cfg(test)]
@@ -519,6 +536,15 @@ mod tests {
         assert!(!used.is_bound(&[23 << 15 | 4712]), "it goes along, and the other is no more");
         assert_eq!(used.segments(&[23 << 15 | 4712, 5]), [23 << 15 | 4712]);
         dunix_linux::segments::remove(23 << 15 | 4712).unwrap();
+    }
+
+    #[test]
+    fn numbers_that_come_round_pass_over_what_is_still_there() {
+        let (node, made) = (NodeId(2), AtomicU32::new(2 * PLACES - 2));
+        // From the first round, at the last two places of the node.
+        let list = "key semid\n0 766\n0 767\n";
+        assert_eq!(free_number(node, &made, list), 2 << PLACE_BITS | 512);
+        assert_eq!(free_number(node, &made, list), 2 << PLACE_BITS | 513);
     }
 
     #[test]
