@@ -12,6 +12,8 @@ use std::time::Duration;
 const STORIES_MAX: usize = 4096;
 /// Lines of one story; beyond it the oldest goes.
 const LINES_MAX: usize = 32;
+/// A line that is so much older than a process is about an earlier one of its number: more than clocks of nodes differ, less than a number rests.
+const EARLIER_BY_SECONDS: u64 = 45;
 /// So many complaints of shims are logged, and then one each so often; others are dropped.
 const COMPLAINTS_AT_ONCE: u32 = 16;
 const COMPLAINT_EVERY: Duration = Duration::from_secs(10);
@@ -19,7 +21,8 @@ const COMPLAINT_EVERY: Duration = Duration::from_secs(10);
 /// What happened to processes here, in readable lines.
 #[derive(Debug, Default)]
 pub(crate) struct Stories {
-    of: BTreeMap<Pid, Vec<String>>,
+    /// Each line with its date, in seconds.
+    of: BTreeMap<Pid, Vec<(u64, String)>>,
     /// Whose they are, as they were begun.
     order: VecDeque<Pid>,
     /// When the complaints that were logged count no more.
@@ -34,7 +37,14 @@ impl Stories {
         admits
     }
 
-    fn add(&mut self, pid: Pid, line: String) {
+    /// The lines about the process that has had a number since this date.
+    fn since(&self, pid: Pid, started: u64) -> impl Iterator<Item = String> {
+        let first = started.saturating_sub(EARLIER_BY_SECONDS);
+        let story = self.of.get(&pid).into_iter().flatten();
+        story.filter(move |(date, _)| *date >= first).map(|(_, line)| line.clone())
+    }
+
+    fn add(&mut self, pid: Pid, date: u64, line: String) {
         let story = self.of.entry(pid).or_default();
         if story.is_empty() {
             self.order.push_back(pid);
@@ -42,7 +52,7 @@ impl Stories {
         if story.len() >= LINES_MAX {
             story.remove(0);
         }
-        story.push(line);
+        story.push((date, line));
         if self.of.len() > STORIES_MAX
             && let Some(oldest) = self.order.pop_front()
         {
@@ -54,8 +64,8 @@ impl Stories {
 impl Node {
     /// Remembers something that a user may ask about.
     pub(crate) fn note(&self, pid: Pid, line: String) {
-        let at = self.now().as_secs_f64();
-        self.with(|state, _| state.stories.add(pid, format!("{at:.3}s: {line}")));
+        let (at, date) = (self.now().as_secs_f64(), crate::host::unix_seconds());
+        self.with(|state, _| state.stories.add(pid, date, format!("{at:.3}s: {line}")));
     }
 
     /// `OP_COMPLAIN`. Any program can say so, so that a node logs few.
@@ -125,7 +135,8 @@ impl State {
         } else if let Some(node) = self.table.known_location(pid) {
             lines.push(format!("{pid} was last known on {node}"));
         }
-        lines.extend(self.stories.of.get(&pid).into_iter().flatten().cloned());
+        let started = self.table.summary(pid).map_or(0, |process| process.started_seconds);
+        lines.extend(self.stories.since(pid, started));
         lines
     }
 }
@@ -146,15 +157,24 @@ mod tests {
     fn stories_are_bounded() {
         let mut stories = Stories::default();
         for i in 0..100 {
-            stories.add(Pid::INIT, i.to_string());
+            stories.add(Pid::INIT, 0, i.to_string());
         }
         assert_eq!(stories.of[&Pid::INIT].len(), LINES_MAX);
-        assert_eq!(stories.of[&Pid::INIT][0], "68");
+        assert_eq!(stories.of[&Pid::INIT][0].1, "68");
         for raw in 1..6000 {
-            stories.add(Pid::new(raw).unwrap(), String::new());
+            stories.add(Pid::new(raw).unwrap(), 0, String::new());
         }
-        stories.add(Pid::INIT, "again".into());
+        stories.add(Pid::INIT, 0, "again".into());
         assert_eq!(stories.of.len(), STORIES_MAX);
-        assert_eq!(stories.of[&Pid::INIT], ["again"]);
+        assert_eq!(stories.since(Pid::INIT, 0).collect::<Vec<_>>(), ["again"]);
+    }
+
+    #[test]
+    fn a_story_is_not_told_of_the_next_process_of_its_number() {
+        let mut stories = Stories::default();
+        stories.add(Pid::INIT, 1000, "was killed".into());
+        // By a clock that is behind that of the node where it began.
+        stories.add(Pid::INIT, 1080, "came".into());
+        assert_eq!(stories.since(Pid::INIT, 1090).collect::<Vec<_>>(), ["came"]);
     }
 }
