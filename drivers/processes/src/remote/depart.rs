@@ -357,7 +357,7 @@ fn has_plain_capabilities(status: &Status) -> bool {
 
 /// The signals of a process's timers (timer_create(2)), a bit each: an exec discards them.
 fn signals_of_timers(host_pid: u32) -> u64 {
-    let timers = crate::host::proc_text(host_pid, "timers").unwrap_or_default();
+    let timers = dunix_linux::read_text(format!("/proc/{host_pid}/timers")).unwrap_or_default();
     let bit_of = |line: &str| {
         let number: u32 = line.strip_prefix("signal: ")?.split('/').next()?.parse().ok()?;
         1_u64.checked_shl(number.checked_sub(1)?)

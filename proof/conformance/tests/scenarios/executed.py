@@ -18,10 +18,12 @@ def rights():
     thrice(lambda: (LIBC.prctl(8, 1, 0, 0, 0), os.setuid(USER), capset(1 << ADMINISTER, 1 << ADMINISTER), LIBC.prctl(47, 2, ADMINISTER, 0, 0)), 'CapEff')
 
 def timers():
-    """timer_create(2): a timer's signal ends with it."""
+    """timer_create(2): a timer's signal ends with it, also among more timers than a page lists."""
+    def idle():
+        for _ in range(100): LIBC.syscall(222, 1, struct.pack('Qii48x', 0, signal.SIGUSR1, 0), ctypes.byref(ctypes.c_int()))
     def expire():
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM])
-        LIBC.syscall(222, 1, struct.pack('Qii48x', 0, signal.SIGALRM, 0), ctypes.byref(timer := ctypes.c_int()))
+        idle(), LIBC.syscall(222, 1, struct.pack('Qii48x', 0, signal.SIGALRM, 0), ctypes.byref(timer := ctypes.c_int())), idle()
         LIBC.syscall(223, timer, 0, struct.pack('4q', 0, 0, 0, 1), None)
         while not signal.sigpending(): pass
     thrice(expire, 'ShdPnd')
