@@ -100,7 +100,7 @@ impl Driver {
 
     async fn run(mut self, mut stopped: oneshot::Receiver<()>) -> Report {
         tokio::select! {
-            Err(error) = self.drive() => self.report.count_failed(&reason(&error)),
+            () = self.persist() => {}
             _ = &mut stopped => {}
         }
         // What is not answered by then is not waited for.
@@ -115,6 +115,15 @@ impl Driver {
         }
         self.report.finish();
         self.report
+    }
+
+    /// Moves processes for ever; what breaks is counted, and begun anew after a pause.
+    async fn persist(&mut self) {
+        loop {
+            let Err(error) = self.drive().await;
+            self.report.count_failed(&reason(&error));
+            sleep(self.list_pause).await;
+        }
     }
 
     /// Moves processes until something breaks.
@@ -222,5 +231,29 @@ fn reason(error: &ClientError) -> String {
     match error {
         ClientError::Refused(error) => error.message.clone(),
         ClientError::Connection(message) => message.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_that_hangs_up_is_asked_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("n1.sock");
+        let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+        let mut driver = Driver::new(&[], Duration::from_millis(10), 1);
+        driver.sockets.push((NodeId(1), Fabric { name: "n1".to_owned(), sockets: vec![socket] }));
+        let (stop, stopped) = oneshot::channel();
+        let node = async {
+            // One attempt calls twice at most: for events and for a list.
+            for _ in 0..3 {
+                timeout(ANSWER_WITHIN, listener.accept()).await.unwrap().unwrap();
+            }
+            stop.send(()).unwrap();
+        };
+        let (report, ()) = tokio::join!(driver.run(stopped), node);
+        assert!(!report.failed.is_empty());
     }
 }
