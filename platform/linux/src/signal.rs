@@ -135,16 +135,21 @@ pub fn child_signals() -> Result<std::os::fd::OwnedFd> {
     descriptor(1 << (libc::SIGCHLD - 1))
 }
 
+/// Whether this process ignores a signal.
+#[must_use]
+pub fn is_ignored(signal: i32) -> bool {
+    // SAFETY: plain data, which the kernel writes.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(signal, std::ptr::null(), &raw mut action);
+        action.sa_sigaction == libc::SIG_IGN
+    }
+}
+
 /// Blocks SIGHUP, SIGINT, SIGQUIT and SIGTERM in the calling thread, and those that it starts, and
 /// returns a non-blocking descriptor that shows them (see [`take_signal`]). SIGHUP stays ignored if it is (nohup(1)).
 pub fn termination_signals() -> Result<std::os::fd::OwnedFd> {
-    // SAFETY: plain data, which the kernel writes.
-    let hang_up = unsafe {
-        let mut action: libc::sigaction = std::mem::zeroed();
-        libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut action);
-        action.sa_sigaction
-    };
-    let counts = |signal: &i32| *signal != libc::SIGHUP || hang_up != libc::SIG_IGN;
+    let counts = |signal: &i32| *signal != libc::SIGHUP || !is_ignored(*signal);
     let ending = [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGTERM];
     descriptor(ending.into_iter().filter(counts).map(|signal| 1 << (signal - 1)).sum())
 }

@@ -2,7 +2,11 @@
 //!
 //! Invariant: under the file's name there is what was there before, or all of the image, on the disk.
 
-use super::{Failure, moving_tree, table};
+use super::{
+    Failure, moving_tree,
+    signals::{SIGHUP, SIGINT, SIGTERM, catch},
+    table,
+};
 use crate::{
     admin::{
         client::{self, ClientError, Connection},
@@ -25,7 +29,6 @@ use std::{
     time::{Duration, Instant},
 };
 use tempfile::{Builder, NamedTempFile};
-use tokio::signal::unix::{SignalKind, signal};
 
 /// How often a tree is tried whose processes start others elsewhere.
 const TRIES_MAX: usize = 20;
@@ -36,26 +39,18 @@ const APART: [&str; 4] = ["has-children", "starting", "already-moving", "still-a
 const SHOWN_EVERY: Duration = Duration::from_millis(200);
 /// How long the node's word on a whole image is waited for after one of the next.
 const LAST_WORD_WITHIN: Duration = Duration::from_secs(5);
-/// Signals that give it up: SIGHUP, SIGINT, SIGTERM.
-const GIVES_UP: [u8; 3] = [1, 2, 15];
+/// Signals that give it up.
+const GIVES_UP: [u8; 3] = [SIGHUP, SIGINT, SIGTERM];
 
 /// Takes the image and says what came of it.
 pub async fn run(fabric: &Fabric, args: &CheckpointArgs) -> Result<(), Failure> {
-    let mut signals = Vec::new();
-    for number in GIVES_UP {
-        signals.push((number, signal(SignalKind::from_raw(i32::from(number)))?));
-    }
-    let [(hang_up, on_hang_up), (interrupt, on_interrupt), (end, on_end)] = &mut signals[..] else {
-        return Ok(());
-    };
+    let mut signals = catch(&GIVES_UP)?;
     // Whatever ends this drops the part that was written.
     let is_whole = Cell::new(false);
     let mut taking = std::pin::pin!(take(fabric, args, &is_whole));
     let number = tokio::select! {
         done = &mut taking => return done,
-        _ = on_hang_up.recv() => *hang_up,
-        _ = on_interrupt.recv() => *interrupt,
-        _ = on_end.recv() => *end,
+        Some(number) = signals.recv() => number,
     };
     if is_whole.get() {
         // Too late: the file has its name.

@@ -1,4 +1,11 @@
-//! Names and numbers of signals, as kill(1) takes and prints them.
+//! Names and numbers of signals, as kill(1) takes and prints them; and how a command catches them.
+
+use dunix_linux::signal::is_ignored;
+use std::io;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::mpsc,
+};
 
 /// Signals 1..=31 of Linux on x86-64, in order (signal(7)).
 const NAMES: [&str; 31] = [
@@ -11,7 +18,34 @@ const ALIASES: [(&str, u8); 4] = [("IOT", 6), ("CLD", 17), ("POLL", 29), ("UNUSE
 const RTMIN: u8 = 34;
 const RTMAX: u8 = 64;
 
+/// Signals that wait to be handled; more of them at once are the same signals again.
+const SIGNALS_MAX: usize = 64;
+
+pub(crate) const SIGHUP: u8 = 1;
+pub(crate) const SIGINT: u8 = 2;
+pub(crate) const SIGQUIT: u8 = 3;
 pub(crate) const SIGTERM: u8 = 15;
+pub(crate) const SIGWINCH: u8 = 28;
+
+/// Catches these signals from now on. One that the caller ignores stays ignored (nohup(1)), but for SIGWINCH, which ends nobody.
+pub(crate) fn catch(numbers: &[u8]) -> io::Result<mpsc::Receiver<u8>> {
+    let (sender, receiver) = mpsc::channel(SIGNALS_MAX);
+    for &number in numbers {
+        if number != SIGWINCH && is_ignored(i32::from(number)) {
+            continue;
+        }
+        let mut arrivals = signal(SignalKind::from_raw(i32::from(number)))?;
+        let sender = sender.clone();
+        tokio::spawn(async move {
+            while arrivals.recv().await.is_some() {
+                if sender.send(number).await.is_err() {
+                    return;
+                }
+            }
+        });
+    }
+    Ok(receiver)
+}
 
 /// The number of a signal given as a name (any case, with or without `SIG`) or a number; 0 is none.
 pub(crate) fn parse(text: &str) -> Option<u8> {

@@ -21,4 +21,5 @@ echo "outside: $(ls mount | wc -l)"
 kill $!
 wait $! || echo status $?
 "${enter[@]}" sh -c 'kill $$' || echo status $?
+(trap '' HUP INT QUIT; "${enter[@]}" sh -c 'kill -HUP $$; kill -INT $$; kill -QUIT $$; echo ignored')
 tail -1 files/f

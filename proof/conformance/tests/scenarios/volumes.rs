@@ -304,7 +304,8 @@ fn a_user_mounts_a_server_for_himself(lab: &Lab) -> Verdict {
     let script =
         format!("DUNIX={:?}\n{}", dunix_conformance::binary()?, include_str!("entered.sh"));
     let found = dunix(lab, &["run", "--node", "n1", "--", "bash", "-euc", &script])?;
-    let wanted = "one\n1000 1000\nnosuid,nodev\nrun\noutside: 0\nstatus 7\nstatus 143\n3\n";
+    let wanted =
+        "one\n1000 1000\nnosuid,nodev\nrun\noutside: 0\nstatus 7\nstatus 143\nignored\n3\n";
     expect(&found.stdout, wanted).map_err(|differs| format!("{differs}: {}", found.stderr))
 }
 

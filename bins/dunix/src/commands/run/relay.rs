@@ -11,24 +11,21 @@ use super::{
     terminal::{self, RawMode},
 };
 use crate::admin::client::{ClientError, Connection, unexpected};
-use crate::commands::EXIT_DUNIX;
+use crate::commands::{
+    EXIT_DUNIX,
+    signals::{SIGWINCH, catch},
+};
 use dunix_admin_api::{ClientFrame, ServerFrame, Stream, WINDOW_BYTES};
 use rustix::process::{Signal, getpid, kill_process};
 use std::io::Write;
 use std::{io, sync::Arc};
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    sync::mpsc,
-};
+use tokio::sync::mpsc;
 
 /// Frames that wait for the socket; their senders wait when it is full.
 const OUTGOING_FRAMES_MAX: usize = 16;
-/// Signals that wait to be handled; more of them at once are the same signals again.
-const SIGNALS_MAX: usize = 64;
 
 const SIGCONT: u8 = 18;
 const SIGTSTP: u8 = 20;
-const SIGWINCH: u8 = 28;
 /// SIGHUP, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGTERM.
 const FORWARDED: [u8; 6] = [1, 2, 3, 10, 12, 15];
 
@@ -38,23 +35,8 @@ pub(super) struct Signals(mpsc::Receiver<u8>);
 impl Signals {
     /// Catches the signals that a run handles; one that the caller ignores stays ignored.
     pub(super) fn listen(with_terminal: bool) -> io::Result<Signals> {
-        let (sender, receiver) = mpsc::channel(SIGNALS_MAX);
-        let ignored = ignored(&dunix_linux::read_text("/proc/self/status").unwrap_or_default());
-        let extra = if with_terminal { &[SIGWINCH][..] } else { &[SIGTSTP] };
-        for number in FORWARDED.iter().chain(extra) {
-            if ignored >> (number - 1) & 1 == 1 && *number != SIGWINCH {
-                continue;
-            }
-            let mut arrivals = signal(SignalKind::from_raw(i32::from(*number)))?;
-            let (number, sender) = (*number, sender.clone());
-            tokio::spawn(async move {
-                while arrivals.recv().await.is_some() {
-                    if sender.send(number).await.is_err() {
-                        return;
-                    }
-                }
-            });
-        }
+        let extra = if with_terminal { SIGWINCH } else { SIGTSTP };
+        let receiver = catch(&[&FORWARDED[..], &[extra]].concat())?;
         // A lab starts this with some of them blocked.
         dunix_linux::signal::set_mask(0)?;
         Ok(Signals(receiver))
@@ -66,12 +48,6 @@ impl Signals {
     pub(super) async fn next(&mut self) -> Option<u8> {
         self.0.recv().await
     }
-}
-
-/// The set of ignored signals from `/proc/self/status` (proc(5)).
-fn ignored(status: &str) -> u64 {
-    let line = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    line.and_then(|set| u64::from_str_radix(set.trim(), 16).ok()).unwrap_or(0)
 }
 
 /// Relays until the end; returns the exit status as a shell gives it. `waits` goes on until the program has started.
@@ -210,15 +186,4 @@ impl Relay {
 fn stop_self() {
     // Sending a signal to oneself cannot fail.
     let _ = kill_process(getpid(), Signal::STOP);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ignored_signals_are_a_mask() {
-        assert_eq!(ignored("SigBlk:\t0\nSigIgn:\t0000000000000001\n"), 1);
-        assert_eq!(ignored(""), 0);
-    }
 }

@@ -3,7 +3,10 @@
 use super::{connect, failed};
 use crate::{
     cli::VolumeEnterArgs,
-    commands::{EXIT_FAILED, Failure},
+    commands::{
+        EXIT_FAILED, Failure,
+        signals::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, catch},
+    },
 };
 use dunix_files::{Backing, User, mount_alone};
 use dunix_linux::clone::{Namespaces, unshare};
@@ -12,10 +15,7 @@ use rustix::{
     process::{Pid, Signal, getegid, geteuid, kill_process},
 };
 use std::{ffi::OsString, io, os::unix::process::ExitStatusExt, process::ExitStatus};
-use tokio::{
-    process::Command,
-    signal::unix::{SignalKind, signal},
-};
+use tokio::process::Command;
 
 pub(super) fn run(args: &VolumeEnterArgs) -> Result<(), Failure> {
     let (uid, gid) = (geteuid().as_raw(), getegid().as_raw());
@@ -60,16 +60,17 @@ fn leave_mounts(user: Option<&User>) -> io::Result<()> {
 async fn supervise(command: &[OsString]) -> Result<ExitStatus, Failure> {
     let shell = [std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into())];
     let command = if command.is_empty() { &shell } else { command };
-    let _keys = (signal(SignalKind::interrupt())?, signal(SignalKind::quit())?);
-    let (mut terminated, mut hung_up) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::hangup())?);
+    let mut signals = catch(&[SIGHUP, SIGINT, SIGQUIT, SIGTERM])?;
     let started = Command::new(&command[0]).args(&command[1..]).spawn();
     let mut program = started.map_err(|error| Failure::of_exec(&command[0], &error))?;
     loop {
         let signal = tokio::select! {
             status = program.wait() => return Ok(status?),
-            _ = terminated.recv() => Signal::TERM,
-            _ = hung_up.recv() => Signal::HUP,
+            Some(number) = signals.recv() => match number {
+                SIGTERM => Signal::TERM,
+                SIGHUP => Signal::HUP,
+                _ => continue,
+            },
         };
         if let Some(pid) = program.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
             // It may have taken rights that this process has not.
