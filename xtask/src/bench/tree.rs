@@ -62,7 +62,7 @@ const WORKS: [Work; 13] = [
         name: "git status of 4,600 files, 5 times",
         // Its index has the attributes of the files, which it would read again if they were others.
         prepare: "cp -r $S/files . && git -C files status --short",
-        script: "for i in {1..5}; do git -C files status; done",
+        script: "(for i in {1..5}; do git -C files status || exit; done)",
         what: "git status",
         bounds: Some([1.3, 1.5]),
     },

@@ -83,14 +83,16 @@ http { access_log off; client_body_temp_path $FOLDER/t1; proxy_temp_path $FOLDER
   server { listen 127.0.0.1:$PORT; root $FOLDER/www; } }
 CONF
 }
-# Two seconds of requests; the CPU time is told of each that was answered.
+# Two seconds of requests; the CPU time is told of each that was answered. None may be answered with an error.
 work_wrk() {
     nginx -p "$FOLDER" -c "$FOLDER/nginx.conf" -e "$FOLDER/nginx.log" &
     local server=$!
     until_it curl -sf "http://127.0.0.1:$PORT/file"
-    wrk -t1 -c8 -d2s "http://127.0.0.1:$PORT/file" | sed -n 's/^ *\([0-9]*\) requests in .*/done \1/p'
+    said=$(wrk -t1 -c8 -d2s "http://127.0.0.1:$PORT/file" | sed 's/^ *\([0-9]*\) requests in .*/done \1/')
     kill -QUIT "$server"
     wait "$server"
+    echo "$said"
+    [[ $said != *Non-2xx* ]]
 }
 
 work_bash_exec() { for _ in {1..1000}; do /bin/true; done; }
