@@ -176,6 +176,7 @@ impl ProcTable {
         // Also what was asked since the death was found here: it may have gone there by way of a node that had not found it yet.
         self.operations.doubt_all();
         self.ask_again();
+        self.renew_watches();
         self.finish();
         if coordinator == Some(dead) {
             self.tell_successor_of_all();

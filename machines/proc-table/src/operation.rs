@@ -120,6 +120,16 @@ impl ProcTable {
         }
     }
 
+    /// Has the driver ask again for all ends that it waits for: a node that has died tells of none.
+    pub(crate) fn renew_watches(&mut self) {
+        let node = self.config.node;
+        self.operations.open.retain(|_, operation| {
+            let Then::Watch(token) = operation.then else { return true };
+            self.effects.push_back(Effect::Reply { token, result: Ok(Answer::Node(node)) });
+            false
+        });
+    }
+
     pub(crate) fn send_reply(&mut self, to: ReturnTo, result: Result<Answer, Errno>) {
         self.send(to.node, ProcMessage::Reply { token: to.token, result });
     }
