@@ -59,6 +59,16 @@ impl Stage for Fabric {
             ["subreaper", name] => self.of(name, out, |table, now, pid| {
                 table.set_subreaper(now, pid, true).expect("it lives");
             }),
+            ["death-signal", name, signal] => self.of(name, out, |table, _, pid| {
+                table.set_death_signal(pid, signal.parse().expect("a number")).expect("it lives");
+            }),
+            ["maker", parent, tid, child] => {
+                let child = self.pid(child);
+                self.of(parent, out, |table, _, pid| table.set_maker(pid, child, thread_of(tid)));
+            }
+            ["maker-ends", name, tid] => {
+                self.of(name, out, |table, now, pid| table.maker_ended(now, pid, thread_of(tid)));
+            }
             ["bind", name] => self.bind(self.pid(name), out),
             ["exec", name, node] => {
                 self.depart(name, node, out);
@@ -510,4 +520,8 @@ const TERMINAL: ObjectId = ObjectId { home: NodeId(1), serial: 7 };
 
 fn node_of(word: &str) -> NodeId {
     NodeId(word.strip_prefix('n').and_then(|number| number.parse().ok()).expect("a node"))
+}
+
+fn thread_of(word: &str) -> Pid {
+    word.parse().ok().and_then(Pid::new).expect("a thread")
 }
