@@ -2,6 +2,7 @@
 
 use crate::taken::Taken;
 use dunix_guest_abi::signal::{MOVE_CODE, MOVE_SIGNAL};
+use dunix_linux::shortage::numbers_in;
 use dunix_linux::signal::{Payload, queue_to_thread};
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{Credentials, Rusage};
@@ -305,17 +306,12 @@ fn usage(stat: &str, status: &str, times: [Duration; 2]) -> Rusage {
 
 /// The processes that this one sees.
 pub(crate) fn all_processes() -> Vec<u32> {
-    numbers_in("/proc")
+    numbers_in("/proc").unwrap_or_default()
 }
 
 /// The threads of a process; none if it has ended.
 pub(crate) fn threads_of(host_pid: u32) -> Vec<u32> {
-    numbers_in(&format!("/proc/{host_pid}/task"))
-}
-
-fn numbers_in(folder: &str) -> Vec<u32> {
-    let Ok(entries) = std::fs::read_dir(folder) else { return Vec::new() };
-    entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect()
+    numbers_in(&format!("/proc/{host_pid}/task")).unwrap_or_default()
 }
 
 /// The time of day, in seconds since the epoch.
@@ -364,6 +360,24 @@ pub(crate) fn arguments(host_pid: u32) -> Vec<String> {
         words.pop();
     }
     words
+}
+
+/// Runs the calling test in a process of its own, which may open so many more descriptors.
+#[cfg(test)]
+pub(crate) fn with_free_descriptors(free: u64, test: impl FnOnce()) {
+    use rustix::process::{Resource, Rlimit, setrlimit};
+    use std::os::fd::AsRawFd;
+    const INSIDE: &str = "DUNIX_TEST_SHORTAGE";
+    if std::env::var_os(INSIDE).is_some() {
+        let next = File::open("/dev/null").unwrap().as_raw_fd();
+        let most = Some(u64::try_from(next).unwrap() + free);
+        setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).unwrap();
+        return test();
+    }
+    let mut own = std::process::Command::new(std::env::current_exe().unwrap());
+    own.args(["--exact", std::thread::current().name().unwrap()]).env(INSIDE, "1");
+    let said = String::from_utf8(own.output().unwrap().stdout).unwrap();
+    assert!(said.contains(" 1 passed"), "{said}");
 }
 
 #[cfg(test)]

@@ -36,6 +36,7 @@ pub mod scm;
 pub mod seccomp;
 pub mod segments;
 pub mod served_mount;
+pub mod shortage;
 pub mod signal;
 pub mod signalfd;
 pub mod sock_diag;

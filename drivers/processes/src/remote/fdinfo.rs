@@ -2,6 +2,7 @@
 
 use super::capture::Unmovable;
 use dunix_linux::Errno;
+use dunix_linux::shortage::or_nothing;
 use dunix_wire::processes::image::EpollMember;
 
 /// One descriptor of a process.
@@ -14,14 +15,16 @@ pub(super) struct Descriptor {
 
 /// The descriptors of a process in the order of their numbers, at most `max`.
 pub(super) fn descriptors(host_pid: u32, max: usize) -> Result<Vec<Descriptor>, Unmovable> {
-    let gone = |_| Unmovable::Host(Errno::SRCH);
+    let folder = format!("/proc/{host_pid}/fdinfo");
+    let entries = or_nothing(std::fs::read_dir(folder).map(Some))?.ok_or(Errno::SRCH)?;
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(format!("/proc/{host_pid}/fdinfo")).map_err(gone)? {
-        let entry = entry.map_err(gone)?;
+    for entry in entries {
+        let entry = or_nothing(entry.map(Some))?.ok_or(Errno::SRCH)?;
         let Some(number) = entry.file_name().to_str().and_then(|n| n.parse().ok()) else {
             continue;
         };
-        let Ok(info) = std::fs::read_to_string(entry.path()) else { continue };
+        let info = or_nothing(std::fs::read_to_string(entry.path()).map(Some))?;
+        let Some(info) = info else { continue };
         found.push(Descriptor { number, flags: flags(&info) });
         if found.len() > max {
             return Err(Unmovable::TooMany);
@@ -162,5 +165,14 @@ mod tests {
         let info = "tfd:        4 events: 80000019 data: ffffffff00000004  pos:0 ino:1d sdev:e\n";
         let member = EpollMember { fd: 4, events: 0x8000_0019, data: 0xffff_ffff_0000_0004 };
         assert_eq!(epoll_members(info), Some(vec![(member, 0x1d)]));
+    }
+
+    #[test]
+    fn a_descriptor_that_cannot_be_read_about_is_not_left_out() {
+        // The folder opens, and nothing in it.
+        crate::host::with_free_descriptors(1, || {
+            let found = descriptors(std::process::id(), 100);
+            assert!(matches!(found, Err(Unmovable::Host(Errno::MFILE))), "{found:?}");
+        });
     }
 }
