@@ -12,7 +12,8 @@ use super::past::Instant;
 use crate::host;
 use crate::node::{Node, lock};
 use dunix_linux::idlers::Idlers;
-use dunix_linux::kcmp;
+use dunix_linux::shortage::numbers_in;
+use dunix_linux::{Errno, kcmp};
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
 use std::sync::Mutex;
@@ -39,7 +40,7 @@ impl Tables {
         *lock(&self.0) = None;
     }
 
-    fn of(&self, pid: u32) -> Table {
+    fn of(&self, pid: u32) -> Result<Table, Errno> {
         let now = std::time::Instant::now();
         let known = lock(&self.0).as_mut().and_then(|idlers| idlers.known(pid, now).cloned());
         let read = |number| Some((number, host::link(pid, &format!("fd/{number}")).ok()?));
@@ -48,16 +49,15 @@ impl Tables {
                 true => read(number),
                 false => Some((number, link)),
             };
-            return table.into_iter().filter_map(now).collect();
+            return Ok(table.into_iter().filter_map(now).collect());
         }
-        let entries = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten();
-        let numbers = entries.flatten().filter_map(|e| e.file_name().to_str()?.parse().ok());
-        let table: Table = numbers.filter_map(read).collect();
+        let numbers = numbers_in::<i32>(&format!("/proc/{pid}/fd"))?;
+        let table: Table = numbers.into_iter().filter_map(read).collect();
         // An empty one may be one that could not be read.
         if !table.is_empty() && !table.iter().any(|(_, link)| link.starts_with(b"socket:")) {
             lock(&self.0).iter_mut().for_each(|idlers| idlers.keep(pid, now, table.clone()));
         }
-        table
+        Ok(table)
     }
 }
 
@@ -87,14 +87,19 @@ impl Holders {
         // meanwhile: another one may have given it what it had closed itself when it was looked at.
         let mut are_all_known = false;
         for _ in 0..LOOKS_MAX {
-            let all = host::all_processes();
+            let Ok(all) = numbers_in::<u32>("/proc") else { break };
             lock(&node.tables.0).iter_mut().for_each(|idlers| idlers.retain(&all));
             let new: Vec<u32> = all.into_iter().filter(|pid| known.insert(*pid)).collect();
             are_all_known = new.is_empty();
             if are_all_known {
                 break;
             }
-            new.into_iter().for_each(|pid| holders.look_at(pid, node.tables.of(pid)));
+            for pid in new {
+                match node.tables.of(pid) {
+                    Ok(table) => holders.look_at(pid, table),
+                    Err(_) => holders.is_certain = false,
+                }
+            }
         }
         // The last question covers all that this daemon took out of queues meanwhile.
         holders.is_certain &= are_all_known
@@ -136,5 +141,18 @@ impl Holders {
         let mut others = holders.iter().filter(|(pid, _)| *pid != own.0);
         // A holder that has gone meanwhile holds it no more.
         !others.any(|&other| kcmp::same_description_of(own, other).unwrap_or(false))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_cannot_be_looked_at_may_have_anything() {
+        host::with_free_descriptors(0, || {
+            assert_eq!(Tables::default().of(std::process::id()), Err(Errno::MFILE));
+            assert!(has_passengers(std::process::id(), 0));
+        });
     }
 }

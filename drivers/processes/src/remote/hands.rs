@@ -104,9 +104,9 @@ impl Hands {
     }
 }
 
-/// Whether descriptors wait in the queue of a socket.
+/// Whether descriptors wait in the queue of a socket, or may.
 pub(super) fn has_passengers(pid: u32, number: i32) -> bool {
-    let info = fdinfo::of(pid, number).unwrap_or_default();
+    let Ok(info) = dunix_linux::shortage::or_nothing(fdinfo::of(pid, number)) else { return true };
     fdinfo::number(&info, "scm_fds:").is_some_and(|count| count > 0)
 }
 
