@@ -227,7 +227,7 @@ impl Objects {
 
     /// Takes a descriptor of each object that a process has open.
     fn open(&mut self, host_pid: u32) -> Result<(), Errno> {
-        for (key, number) in memory_opened_by(host_pid) {
+        for (key, number) in memory_opened_by(host_pid)? {
             self.take(&key, || crate::host::take_fd(host_pid, number))?;
         }
         Ok(())

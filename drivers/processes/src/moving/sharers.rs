@@ -5,9 +5,12 @@
 
 use super::mappings::shared_areas_of;
 use super::pages::is_shims;
+use super::script::host;
 use super::smaps::{Area, WRITE, device_name};
 use crate::node::{Node, State};
 use dunix_ids::Pid;
+use dunix_linux::Errno;
+use dunix_linux::shortage::{numbers_in, or_nothing};
 use dunix_wire::processes::Refusal;
 use rustix::fs::{Stat, major, minor};
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,29 +87,35 @@ pub(super) type Mapped = BTreeMap<u32, Arc<[Area]>>;
 
 /// What a process has mapped of that kind, and whether any of it can be had open without being mapped. `known`: of whom that need
 /// not be read.
-fn mapped_by(host_pid: u32, known: &Mapped, spread: &Spread) -> (BTreeSet<FileKey>, bool) {
+fn mapped_by(
+    host_pid: u32,
+    known: &Mapped,
+    spread: &Spread,
+) -> Result<(BTreeSet<FileKey>, bool), Errno> {
     let links = |area: &Area| {
         (is_memory(area) || is_shared(area) && area.inode != 0 && area.protection & WRITE != 0)
             && !spread.contains(&key_of(area))
     };
-    let read = || shared_areas_of(host_pid).unwrap_or_default().into();
-    let areas = known.get(&host_pid).cloned().unwrap_or_else(read);
+    let areas: Arc<[Area]> = match known.get(&host_pid) {
+        Some(areas) => areas.clone(),
+        None => or_nothing(shared_areas_of(host_pid))?.into(),
+    };
     let areas = areas.iter().filter(|area| links(area));
     let is_file = |area: &&Area| is_memory(area) && !area.name.starts_with(MEMORY[0]);
-    (areas.clone().map(key_of).collect(), areas.clone().any(|area| is_file(&area)))
+    Ok((areas.clone().map(key_of).collect(), areas.clone().any(|area| is_file(&area))))
 }
 
 /// The files of memory that a process has open, with a descriptor each.
-pub(super) fn memory_opened_by(host_pid: u32) -> Vec<(FileKey, i32)> {
-    let descriptors = std::fs::read_dir(format!("/proc/{host_pid}/fd"));
-    let key = |entry: std::fs::DirEntry| {
-        let link = std::fs::read_link(entry.path()).ok()?;
+pub(super) fn memory_opened_by(host_pid: u32) -> Result<Vec<(FileKey, i32)>, Errno> {
+    let folder = format!("/proc/{host_pid}/fd");
+    let key = |number: i32| {
+        let path = format!("{folder}/{number}");
+        let link = std::fs::read_link(&path).ok()?;
         let name = link.as_os_str().as_encoded_bytes();
         MEMORY.iter().find(|memory| name.starts_with(memory))?;
-        let number = entry.file_name().to_str()?.parse().ok()?;
-        Some((key_of_file(&rustix::fs::stat(entry.path()).ok()?), number))
+        Some((key_of_file(&rustix::fs::stat(path).ok()?), number))
     };
-    descriptors.into_iter().flatten().flatten().filter_map(key).collect()
+    Ok(numbers_in::<i32>(&folder)?.into_iter().filter_map(key).collect())
 }
 
 /// What a file is called here.
@@ -120,21 +129,20 @@ fn look(
     strangers: &BTreeSet<u32>,
     known: &Mapped,
     spread: &Spread,
-) -> BTreeSet<u32> {
+) -> Result<BTreeSet<u32>, Errno> {
     let mut links = Links::new();
     let mut may_be_open = false;
     for &pid in some {
-        let (mapped, is_file) = mapped_by(pid, known, spread);
-        may_be_open |= is_file || !memory_opened_by(pid).is_empty();
+        let (mapped, is_file) = mapped_by(pid, known, spread)?;
+        may_be_open |= is_file || !memory_opened_by(pid)?.is_empty();
         links.insert(pid, mapped);
     }
     if !may_be_open && links.values().all(BTreeSet::is_empty) {
-        return BTreeSet::new();
+        return Ok(BTreeSet::new());
     }
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    let pids = numbers_in::<u32>("/proc")?.into_iter();
     for pid in pids.filter(|pid| !strangers.contains(pid) && !some.contains(pid)) {
-        let (mapped, is_file) = mapped_by(pid, known, spread);
+        let (mapped, is_file) = mapped_by(pid, known, spread)?;
         may_be_open |= is_file;
         links.insert(pid, mapped);
     }
@@ -142,11 +150,11 @@ fn look(
         // What nobody has mapped is used by calls alone, which work from afar.
         let mapped: BTreeSet<FileKey> = links.values().flatten().cloned().collect();
         for (pid, its) in &mut links {
-            let open = memory_opened_by(*pid).into_iter().map(|(key, _)| key);
+            let open = memory_opened_by(*pid)?.into_iter().map(|(key, _)| key);
             its.extend(open.filter(|key| mapped.contains(key)));
         }
     }
-    linked_with(some, &links)
+    Ok(linked_with(some, &links))
 }
 
 impl Node {
@@ -154,7 +162,7 @@ impl Node {
     /// frozen ones have mapped.
     ///
     /// # Errors
-    /// [`Refusal::Starting`]: that took too long.
+    /// [`Refusal::Starting`]: that took too long. [`Refusal::Host`]: this daemon lacks what it takes to look.
     pub(crate) async fn sharers_of(
         self: &Arc<Node>,
         pids: &[Pid],
@@ -164,7 +172,7 @@ impl Node {
         for _ in 0..LOOKS_MAX {
             let (node, pids, known) = (self.clone(), pids.to_vec(), known.clone());
             let looked = self.runtime.spawn_blocking(move || node.look_for_sharers(&pids, &known));
-            if let Some(sharers) = looked.await.unwrap_or(Some(Vec::new())) {
+            if let Some(sharers) = looked.await.map_err(|_| Refusal::ShuttingDown)?? {
                 return Ok(sharers);
             }
             tokio::time::sleep(PAUSE).await;
@@ -173,12 +181,13 @@ impl Node {
     }
 
     /// None if one of them is only being made.
-    fn look_for_sharers(&self, pids: &[Pid], known: &Mapped) -> Option<Vec<Pid>> {
+    fn look_for_sharers(&self, pids: &[Pid], known: &Mapped) -> Result<Option<Vec<Pid>>, Refusal> {
         let hosts = self.look(|state| pids.iter().filter_map(|pid| state.host_pid(*pid)).collect());
         // This daemon, and what arrives here or gives its pages away: what they have mapped says nothing.
         let mut strangers = self.halls.strangers();
         strangers.insert(std::process::id());
-        let found = look(&hosts, &strangers, known, &self.shared.keys());
+        let found = look(&hosts, &strangers, known, &self.shared.keys())
+            .map_err(|errno| host(errno, "looking who shares its memory"))?;
         let is_made = |state: &State, pid: &Pid| {
             state.locals.get(pid).is_some_and(|local| !local.is_starting())
         };
@@ -186,7 +195,7 @@ impl Node {
             let known = |host: &u32| state.table.from_host(*host).filter(|pid| is_made(state, pid));
             found.iter().map(known).collect::<Option<Vec<Pid>>>()
         };
-        if found.is_empty() { Some(Vec::new()) } else { self.look(of_table) }
+        Ok(if found.is_empty() { Some(Vec::new()) } else { self.look(of_table) })
     }
 }
 
@@ -240,7 +249,21 @@ mod tests {
         let name = c"sharers";
         let memory = rustix::fs::memfd_create(name, rustix::fs::MemfdFlags::empty()).unwrap();
         let key = key_of_file(&rustix::fs::fstat(&memory).unwrap());
-        assert!(memory_opened_by(std::process::id()).iter().any(|(open, _)| *open == key));
-        assert!(!mapped_by(std::process::id(), &Mapped::new(), &Spread::new()).0.contains(&key));
+        assert!(memory_opened_by(std::process::id()).unwrap().iter().any(|(open, _)| *open == key));
+        assert!(
+            !mapped_by(std::process::id(), &Mapped::new(), &Spread::new())
+                .unwrap()
+                .0
+                .contains(&key)
+        );
+    }
+
+    #[test]
+    fn who_cannot_be_looked_at_is_not_said_to_share_nothing() {
+        crate::host::with_free_descriptors(0, || {
+            let own = BTreeSet::from([std::process::id()]);
+            let found = look(&own, &BTreeSet::new(), &Mapped::new(), &Spread::new());
+            assert_eq!(found, Err(Errno::MFILE));
+        });
     }
 }

@@ -200,7 +200,8 @@ impl Node {
             }
         }
         for one in frozen {
-            let opened = memory_opened_by(one.host_pid());
+            let opened = memory_opened_by(one.host_pid())
+                .map_err(|errno| host(errno, "looking at shared memory"))?;
             if let Some((_, number)) = opened.iter().find(|(key, _)| contents.contains_key(key)) {
                 let mapping = format!("open in process {} as {number}", one.pid());
                 return Err(Refusal::SharedMemory { mapping });

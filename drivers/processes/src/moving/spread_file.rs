@@ -21,6 +21,7 @@ use crate::remote::MEMORY_FOLDER;
 use crate::shared::{Replica, Shown};
 use dunix_ids::Pid;
 use dunix_linux::Errno;
+use dunix_linux::shortage::{numbers_in, or_nothing};
 use dunix_linux::userfault::PAGE;
 use dunix_wire::memory::{FILE_BYTES_MAX, OBJECT_BYTES_MAX};
 use dunix_wire::processes::Refusal;
@@ -88,7 +89,8 @@ impl Node {
     async fn shared_as_opened(self: &Arc<Node>, key: FileKey) -> Option<OwnedFd> {
         let find = move || {
             let taken = |host_pid: u32| {
-                let opened = memory_opened_by(host_pid).into_iter().filter(|(its, _)| *its == key);
+                let opened =
+                    memory_opened_by(host_pid).ok()?.into_iter().filter(|(its, _)| *its == key);
                 let taken = opened.filter_map(|(_, fd)| crate::host::take_fd(host_pid, fd).ok());
                 taken.into_iter().find(is_writable)
             };
@@ -243,7 +245,7 @@ impl Node {
     fn holders_of(&self, replica: &Replica) -> Vec<Pid> {
         let holds = |host_pid: &u32| {
             !self.shared.shows(*host_pid, replica)
-                && memory_opened_by(*host_pid).iter().any(|(key, _)| *key == replica.key)
+                && memory_opened_by(*host_pid).iter().flatten().any(|(key, _)| *key == replica.key)
         };
         let holders = crate::host::all_processes().into_iter().filter(holds);
         holders.filter_map(|host_pid| self.look(|state| state.table.from_host(host_pid))).collect()
@@ -315,9 +317,10 @@ impl Node {
         let mut strangers = self.halls.strangers();
         strangers.insert(std::process::id());
         let mut found = self.shared.take_mappers(&replica.key);
-        let processes = crate::host::all_processes().into_iter();
+        let looking = |errno| host(errno, "looking who maps shared memory");
+        let processes = numbers_in::<u32>("/proc").map_err(looking)?.into_iter();
         for host_pid in processes.filter(|host_pid| !strangers.contains(host_pid)) {
-            let areas = shared_areas_of(host_pid).unwrap_or_default();
+            let areas = or_nothing(shared_areas_of(host_pid)).map_err(looking)?;
             let its: Vec<&Area> = areas
                 .iter()
                 .filter(|area| is_memory(area) && key_of(area) == replica.key)
