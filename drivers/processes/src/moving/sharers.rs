@@ -44,10 +44,12 @@ pub(super) fn shared_file(area: &Area) -> Option<u64> {
 }
 
 /// The inodes of all such files.
-pub(crate) fn files_mapped_for_writing() -> BTreeSet<u64> {
-    let processes = crate::host::all_processes().into_iter();
-    let areas = processes.flat_map(|pid| shared_areas_of(pid).unwrap_or_default());
-    areas.filter_map(|area| shared_file(&area)).collect()
+pub(crate) fn files_mapped_for_writing() -> Result<BTreeSet<u64>, Errno> {
+    let mut files = BTreeSet::new();
+    for pid in numbers_in::<u32>("/proc")? {
+        files.extend(or_nothing(shared_areas_of(pid))?.iter().filter_map(shared_file));
+    }
+    Ok(files)
 }
 
 /// What the file of a mapping is called here. Segments of System V have numbers of their own.

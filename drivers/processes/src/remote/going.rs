@@ -16,6 +16,7 @@ use crate::node::Node;
 use dunix_guest_abi::doorbell::{PATH_BYTES, REMOTE_NOT};
 use dunix_ids::{Company, Ino, NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
+use dunix_linux::shortage::or_nothing;
 use dunix_linux::{Errno, Result, segments};
 use dunix_wire::processes::{CallOutcome, IpcKind, MoveRequest, MoveWish, SharedName};
 use rustix::fs::{fstat, stat};
@@ -137,10 +138,10 @@ fn list_of(kind: IpcKind) -> &'static str {
     }
 }
 
-/// Whether an object of this number is there.
+/// Whether an object of this number is there, or may be.
 fn exists(kind: IpcKind, number: i32) -> bool {
-    let list = std::fs::read_to_string(list_of(kind));
-    list.is_ok_and(|list| has_in_column(&list, 1, number))
+    let Ok(list) = or_nothing(std::fs::read_to_string(list_of(kind))) else { return true };
+    has_in_column(&list, 1, number)
 }
 
 /// Kernels keep an object at the place that the lower bits of its number name, or at the next free one; the other bits tell apart those
@@ -484,7 +485,7 @@ impl Node {
 pub(super) fn without_object(mut names: Vec<SharedName>) -> Vec<SharedName> {
     let mapped = match names.iter().any(|name| matches!(name, SharedName::Mapped(_))) {
         true => crate::moving::files_mapped_for_writing(),
-        false => BTreeSet::new(),
+        false => Ok(BTreeSet::new()),
     };
     let sockets = LazyCell::new(|| std::fs::read("/proc/net/unix"));
     names.retain(|name| match name {
@@ -499,8 +500,10 @@ pub(super) fn without_object(mut names: Vec<SharedName>) -> Vec<SharedName> {
             let path = [QUEUES.as_bytes(), b"/", name].concat();
             stat(path).err() == Some(Errno::NOENT)
         }
-        SharedName::Queues => !std::fs::read_dir(QUEUES).is_ok_and(|mut all| all.next().is_some()),
-        SharedName::Mapped(Ino(ino)) => !mapped.contains(ino),
+        SharedName::Queues => {
+            or_nothing(std::fs::read_dir(QUEUES).map(|mut all| all.next().is_some())) == Ok(false)
+        }
+        SharedName::Mapped(Ino(ino)) => mapped.as_ref().is_ok_and(|mapped| !mapped.contains(ino)),
         _ => false,
     });
     names
@@ -554,5 +557,14 @@ mod tests {
         assert!(has_key(42) && has_key(-1_095_794_485) && !has_key(1) && !has_key(644));
         assert!(has_in_column(list, 1, 1) && !has_in_column(list, 1, 42));
         assert!(!has_in_column("", 0, 0));
+    }
+
+    #[test]
+    fn what_cannot_be_looked_for_is_not_gone() {
+        crate::host::with_free_descriptors(0, || {
+            let number = SharedName::Number(IpcKind::Semaphores, 7);
+            let names = vec![number, SharedName::Queues, SharedName::Mapped(Ino(7))];
+            assert!(without_object(names).is_empty());
+        });
     }
 }
