@@ -185,7 +185,7 @@ pub enum Answer {
     Waits,
     /// `EDEADLK`.
     Deadlock,
-    /// `ENOLCK`: too many locks, or no word from the authority.
+    /// `ENOLCK`: too many locks, a daemon without descriptors, or no word from the authority.
     None,
 }
 
@@ -250,9 +250,13 @@ impl Locks {
             return Answer::NotOurs;
         };
         let kind = (wish.by != By::File).then_some(wish.kind);
-        if wish.how != How::Test && !list::may_lock(asker.host_pid, wish.descriptor, ino, kind) {
-            // The kernel refuses it.
-            return Answer::NotOurs;
+        if wish.how != How::Test {
+            match list::may_lock(asker.host_pid, wish.descriptor, ino, kind) {
+                Ok(true) => {}
+                // The kernel refuses it.
+                Ok(false) => return Answer::NotOurs,
+                Err(_) => return Answer::None,
+            }
         }
         let owner = match wish.by {
             By::Process => LockOwner::Process(asker.pid),
@@ -363,21 +367,17 @@ impl Locks {
     }
 
     /// All files that processes of this node may have locked, or are about to.
-    fn files(&self) -> Vec<Ino> {
+    fn files(&self) -> std::io::Result<Vec<Ino>> {
         let mut files = self.local().about_to_be_locked();
-        match list::read(self.0.lists_ended) {
-            Ok(text) => {
-                let devices = self.local().devices.clone();
-                let ours = list::entries(&text).filter(|entry| devices.contains(&entry.mount()));
-                files.extend(ours.map(|entry| entry.ino));
-            }
-            Err(error) => tracing::error!(%error, "/proc/locks cannot be read"),
-        }
-        files.into_iter().collect()
+        let text = list::read(self.0.lists_ended)?;
+        let devices = self.local().devices.clone();
+        let ours = list::entries(&text).filter(|entry| devices.contains(&entry.mount()));
+        files.extend(ours.map(|entry| entry.ino));
+        Ok(files.into_iter().collect())
     }
 
     /// The locks of these files that processes of this node have, or are about to, but for what the thread `asker` asks for.
-    fn held(&self, inos: &[Ino], asker: Option<Pid>) -> Vec<(Ino, Lock)> {
+    fn held(&self, inos: &[Ino], asker: Option<Pid>) -> std::io::Result<Vec<(Ino, Lock)>> {
         // In this order: who is not about to lock any more is in the kernel's list.
         let (mut held, users, devices, is_flocked, grants, about_to) = {
             let mut local = self.local();
@@ -396,13 +396,7 @@ impl Locks {
             let is_flocked = flocked.may_have(inos);
             (pending, users.clone(), devices.clone(), is_flocked, flocked.grants, about_to)
         };
-        let text = match list::read(self.0.lists_ended || !is_flocked) {
-            Ok(text) => text,
-            Err(error) => {
-                tracing::error!(%error, "/proc/locks cannot be read");
-                return held;
-            }
-        };
+        let text = list::read(self.0.lists_ended || !is_flocked)?;
         held.extend(list::entries(&text).filter_map(|entry| {
             let owner = match entry.holder {
                 Holder::Process(host_pid) => LockOwner::Process(*users.get(&host_pid)?),
@@ -425,7 +419,7 @@ impl Locks {
             let mut local = self.local();
             inos.iter().filter(is_free).for_each(|ino| local.flocked.forget(*ino, grants));
         }
-        held
+        Ok(held)
     }
 
     async fn call(&self, to: NodeId, call: &LockCall) -> Option<LockReply> {
@@ -464,6 +458,14 @@ fn read(node: NodeId, answer: Result<Bytes, MeshError>) -> Option<LockReply> {
     reply.inspect_err(|_| tracing::warn!(%node, "a malformed answer about locks")).ok()
 }
 
+/// A node that does not know what it holds gives no answer, and so keeps what the authority knows of.
+fn tell_held(reply: Responder, held: std::io::Result<Vec<(Ino, Lock)>>) {
+    match held {
+        Ok(held) => reply.send(dunix_wire::encode(&LockReply::Held(held))),
+        Err(error) => tracing::error!(%error, "the kernel's locks cannot be read"),
+    }
+}
+
 impl Handler for Locks {
     fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed> {
         match dunix_wire::decode(&body)? {
@@ -498,14 +500,12 @@ impl Handler for Locks {
                 if self.0.mesh.is_founder(from) && inos.len() <= FILES_MAX =>
             {
                 self.0.runtime.spawn_blocking(move || {
-                    reply.send(dunix_wire::encode(&LockReply::Held(locks.held(&inos, asker))));
+                    tell_held(reply, locks.held(&inos, asker));
                 });
             }
             LockCall::All if self.0.mesh.is_founder(from) => {
                 self.0.runtime.spawn_blocking(move || {
-                    reply.send(dunix_wire::encode(&LockReply::Held(
-                        locks.held(&locks.files(), None),
-                    )));
+                    tell_held(reply, locks.files().and_then(|files| locks.held(&files, None)));
                     let users: Vec<Pid> = locks.local().users.values().copied().collect();
                     users.into_iter().for_each(|user| locks.wake(user));
                 });

@@ -1,13 +1,12 @@
 //! What the kernel tells of locks and of the files that descriptors are open on (proc(5)).
 
 use dunix_ids::{Ino, VolumeId};
+use dunix_linux::shortage::{numbers_in, or_nothing};
 use dunix_wire::locks::LockKind;
 use rustix::fs::{AtFlags, CWD, OFlags, StatxFlags, statx};
 use std::{
     fs::File,
     io::{self, Read},
-    iter,
-    path::PathBuf,
 };
 
 /// A file system's number: major, minor.
@@ -53,7 +52,7 @@ pub(crate) fn entries(text: &str) -> impl Iterator<Item = Entry> {
 /// All locks of this node, as lines of `/proc/locks`; `lists_ended`: that has also those that [`lists_ended`] is about, or there are none.
 pub(crate) fn read(lists_ended: bool) -> io::Result<String> {
     let (text, is_of_one_instant) = read_once(File::open("/proc/locks")?)?;
-    Ok(if lists_ended && is_of_one_instant { text } else { text + &by_descriptors() })
+    Ok(if lists_ended && is_of_one_instant { text } else { text + &by_descriptors()? })
 }
 
 /// Reads a list of the kernel, and tells whether that took it one look. Between two it goes on by the count of entries: one is
@@ -78,28 +77,28 @@ pub(crate) fn lists_ended() -> bool {
 
 /// What this host's processes and their descriptors have locked, as lines of `/proc/locks`: slow, but complete but for
 /// descriptors on their way in a message between programs.
-fn by_descriptors() -> String {
+fn by_descriptors() -> io::Result<String> {
     let mut lines = String::new();
-    let own = || PathBuf::from("/proc/self");
-    let Ok(processes) = std::fs::read_dir("/proc") else { return lines };
-    // In this order: programs come and go meanwhile, and leave a description with this process or take it from it.
-    let own_number = std::process::id();
-    let others = processes.flatten().filter_map(|process| {
-        let number = process.file_name().to_str()?.parse::<u32>().ok()?;
-        (number != own_number).then(|| process.path())
-    });
-    for process in iter::once(own()).chain(others).chain(iter::once_with(own)) {
-        let Ok(descriptors) = std::fs::read_dir(process.join("fdinfo")) else { continue };
-        for descriptor in descriptors.flatten() {
-            let info = std::fs::read_to_string(descriptor.path()).unwrap_or_default();
+    let mut look_at = |process: &str| -> io::Result<()> {
+        let folder = format!("/proc/{process}/fdinfo");
+        for descriptor in numbers_in::<u32>(&folder)? {
+            let info = or_nothing(std::fs::read_to_string(format!("{folder}/{descriptor}")))?;
             let locks = info.lines().filter_map(|line| line.strip_prefix("lock:"));
             for line in locks {
                 lines.push_str(line.trim_start());
                 lines.push('\n');
             }
         }
+        Ok(())
+    };
+    // In this order: programs come and go meanwhile, and leave a description with this process or take it from it.
+    look_at("self")?;
+    let own_number = std::process::id();
+    for number in numbers_in::<u32>("/proc")?.into_iter().filter(|number| *number != own_number) {
+        look_at(&number.to_string())?;
     }
-    lines
+    look_at("self")?;
+    Ok(lines)
 }
 
 fn entry(line: &str) -> Option<Entry> {
@@ -137,11 +136,16 @@ pub(crate) fn file_of(host_pid: u32, descriptor: i32) -> Option<(Device, Ino)> {
 }
 
 /// Whether a descriptor of a process is open on this file, so that it may have such a lock (fcntl(2)); of the whole file (flock(2)) without a `kind`.
-pub(crate) fn may_lock(host_pid: u32, descriptor: i32, ino: Ino, kind: Option<LockKind>) -> bool {
+pub(crate) fn may_lock(
+    host_pid: u32,
+    descriptor: i32,
+    ino: Ino,
+    kind: Option<LockKind>,
+) -> io::Result<bool> {
     // One look at both: the number may become another file's at any time.
-    let info = std::fs::read_to_string(format!("/proc/{host_pid}/fdinfo/{descriptor}"));
-    let field =
-        |name| Some(info.as_ref().ok()?.lines().find_map(|it| it.strip_prefix(name))?.trim());
+    let info =
+        or_nothing(std::fs::read_to_string(format!("/proc/{host_pid}/fdinfo/{descriptor}")))?;
+    let field = |name| Some(info.lines().find_map(|it| it.strip_prefix(name))?.trim());
     let flags = field("flags:").and_then(|flags| u32::from_str_radix(flags, 8).ok());
     let is_allowed = |flags: OFlags| {
         let mode = flags & OFlags::RWMODE;
@@ -152,8 +156,8 @@ pub(crate) fn may_lock(host_pid: u32, descriptor: i32, ino: Ino, kind: Option<Lo
         };
         !flags.contains(OFlags::PATH) && (is_for || mode == OFlags::RDWR)
     };
-    field("ino:").is_none_or(|number| number.parse() == Ok(ino.0))
-        && flags.map(OFlags::from_bits_retain).is_some_and(is_allowed)
+    Ok(field("ino:").is_none_or(|number| number.parse() == Ok(ino.0))
+        && flags.map(OFlags::from_bits_retain).is_some_and(is_allowed))
 }
 
 #[cfg(test)]
@@ -183,5 +187,22 @@ mod tests {
         let pieces = (&b"1: FLOCK\n"[..]).chain(&b"2: POSIX\n"[..]);
         assert_eq!(read_once(pieces).unwrap(), ("1: FLOCK\n2: POSIX\n".to_owned(), false));
         assert_eq!(read_once(&b"1: FLOCK\n"[..]).unwrap(), ("1: FLOCK\n".to_owned(), true));
+    }
+
+    /// In a process of its own, which may open nothing.
+    #[test]
+    fn what_cannot_be_read_is_not_said_to_be_unlocked() {
+        use rustix::process::{Resource, Rlimit, setrlimit};
+        const INSIDE: &str = "DUNIX_TEST_SHORTAGE";
+        if std::env::var_os(INSIDE).is_some() {
+            setrlimit(Resource::Nofile, Rlimit { current: Some(0), maximum: Some(0) }).unwrap();
+            assert!(by_descriptors().is_err());
+            assert!(may_lock(std::process::id(), 0, Ino(1), None).is_err());
+            return;
+        }
+        let mut own = std::process::Command::new(std::env::current_exe().unwrap());
+        own.args(["--exact", std::thread::current().name().unwrap()]).env(INSIDE, "1");
+        let said = String::from_utf8(own.output().unwrap().stdout).unwrap();
+        assert!(said.contains(" 1 passed"), "{said}");
     }
 }
