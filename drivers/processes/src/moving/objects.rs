@@ -342,7 +342,9 @@ impl Objects {
         };
         let mut lacking: Vec<Range<u64>> = std::thread::scope(|scope| {
             let others = processors.min(pieces.len() / PIECES_PER_THREAD).saturating_sub(1);
-            let others: Vec<_> = (0..others).map(|_| scope.spawn(compare)).collect();
+            // Those that the host lets start do all the work.
+            let start = |_| std::thread::Builder::new().spawn_scoped(scope, compare).ok();
+            let others: Vec<_> = (0..others).map_while(start).collect();
             let own = compare();
             // Of one that is lost nobody knows what it looked at: all travels.
             let all = |_| self.extents.clone();
