@@ -20,6 +20,8 @@ const THREADS_MAX: usize = 1024;
 static THREADS: AtomicUsize = AtomicUsize::new(0);
 /// How often such a call is interrupted until it ends: it may not have begun when it is given up.
 const INTERRUPT_EVERY: Duration = Duration::from_millis(2);
+/// The pause of a call that has to wait though its object has hung up, which it may go on saying.
+const WATCH_AGAIN_AFTER: Duration = Duration::from_millis(2);
 
 /// Makes a call that may wait in the kernel for ever, on a thread of its own.
 ///
@@ -118,18 +120,28 @@ impl<'a> Waiting<'a> {
             Err(Errno::AGAIN | Errno::INTR) if self.waits => {}
             other => return other,
         }
-        let copy = rustix::io::fcntl_dupfd_cloexec(&self.object.original, 0)?;
         // A datagram that is refused makes its socket neither readable nor writable.
         let interest = self.interest | Interest::ERROR;
-        let queue = watch(copy, interest).map_err(|_| Errno::IO)?;
+        let watch_anew = || -> Result<_> {
+            let copy = rustix::io::fcntl_dupfd_cloexec(&self.object.original, 0)?;
+            watch(copy, interest).map_err(|_| Errno::IO)
+        };
         let wait = async {
             loop {
-                let Ok(mut ready) = queue.ready(interest).await else { return Err(Errno::IO) };
-                match attempt() {
-                    Err(Errno::AGAIN) => ready.clear_ready(),
-                    Err(Errno::INTR) => tokio::task::yield_now().await,
-                    other => return other,
+                let queue = watch_anew()?;
+                loop {
+                    let Ok(mut ready) = queue.ready(interest).await else { return Err(Errno::IO) };
+                    let is_closed =
+                        ready.ready().is_read_closed() || ready.ready().is_write_closed();
+                    match attempt() {
+                        // The runtime takes a hang-up to be for ever, but a FIFO gets new ends, and a terminal is opened again.
+                        Err(Errno::AGAIN) if is_closed => break,
+                        Err(Errno::AGAIN) => ready.clear_ready(),
+                        Err(Errno::INTR) => tokio::task::yield_now().await,
+                        other => return other,
+                    }
                 }
+                tokio::time::sleep(WATCH_AGAIN_AFTER).await;
             }
         };
         let deadline = self.deadline.unwrap_or_else(|| Instant::now() + FOREVER);
@@ -140,5 +152,30 @@ impl<'a> Waiting<'a> {
             outcome = wait => outcome,
             () = tokio::time::sleep_until(deadline) => Err(Errno::AGAIN),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::remote::homes::{Purpose, reopen};
+    use dunix_wire::processes::image::RemoteKind;
+    use std::os::fd::AsFd;
+
+    #[tokio::test]
+    async fn a_call_sleeps_again_when_a_pipe_that_had_hung_up_has_a_new_writer() {
+        let (read, _) = rustix::pipe::pipe().unwrap();
+        let object = Arc::new(Object::new(read, Purpose::Calls(RemoteKind::Pipe), Vec::new()));
+        let (never, mut attempts, mut writers) = (Notify::new(), 0, Vec::new());
+        let attempt = || {
+            attempts += 1;
+            // The first attempt is made before it waits.
+            if attempts == 2 {
+                writers.push(reopen(object.original.as_fd(), OFlags::WRONLY).unwrap());
+            }
+            if attempts > 2 { Ok(()) } else { Err(Errno::AGAIN) }
+        };
+        let waiting = Waiting::to_read(&object, &never).within(Duration::from_millis(50));
+        assert_eq!(waiting.until_done(attempt).await, Err(Errno::AGAIN));
     }
 }
