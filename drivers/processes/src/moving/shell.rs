@@ -24,7 +24,7 @@ pub(super) const READY_LIFETIME: Duration = Duration::from_secs(30);
 /// A spawn that the keeper has not answered yet.
 pub(crate) struct Spawning {
     slot: SlotIndex,
-    done: oneshot::Sender<Result<Arc<Hall>, Errno>>,
+    done: oneshot::Sender<Result<Shell, Errno>>,
 }
 
 /// A process in arrival mode whose first thread waits for scripts. Dropped, it ends.
@@ -100,8 +100,7 @@ impl Node {
 
     /// Makes a shell and waits until it serves scripts.
     async fn make_shell(self: &Arc<Node>) -> Result<Shell, Refusal> {
-        let hall = self.spawn_shell().await?;
-        let mut shell = Shell { hall, userfault: None, is_settled: false };
+        let mut shell = self.spawn_shell().await?;
         loop {
             if shell.hall.parked().contains_key(&shell.hall.host_pid) {
                 shell.userfault = Some(late::userfault_of(self, &shell.hall).await);
@@ -115,7 +114,7 @@ impl Node {
         }
     }
 
-    async fn spawn_shell(self: &Arc<Node>) -> Result<Arc<Hall>, Refusal> {
+    async fn spawn_shell(self: &Arc<Node>) -> Result<Shell, Refusal> {
         let host = |errno| super::script::host(errno, "starting a process");
         let (daemon_end, guest_end) = scm::packet_pair().map_err(host)?;
         let (done, outcome) = oneshot::channel();
@@ -145,7 +144,7 @@ impl Node {
             self.shell_refused(token, Errno::IO);
         }
         match outcome.await {
-            Ok(Ok(hall)) => Ok(hall),
+            Ok(Ok(shell)) => Ok(shell),
             Ok(Err(errno)) => Err(host(errno)),
             Err(_) => Err(Refusal::ShuttingDown),
         }
@@ -158,12 +157,8 @@ impl Node {
         };
         let pinned = self.with(|state, _| state.slots.pin(slot));
         match self.halls.open(host_pid, pinned, true) {
-            Some(hall) => {
-                if let Err(Ok(hall)) = done.send(Ok(hall)) {
-                    // Nobody waits for it any more.
-                    hall.kill();
-                }
-            }
+            // It ends if nobody waits for it any more, or gives up before he has taken it.
+            Some(hall) => drop(done.send(Ok(Shell { hall, userfault: None, is_settled: false }))),
             None => {
                 crate::launch::kill(host_pid);
                 self.with(|state, _| state.slots.give_back(slot));
