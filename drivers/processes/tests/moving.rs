@@ -7,7 +7,8 @@ mod fabric;
 mod harness;
 
 use dunix_ids::Pid;
-use dunix_processes::{KillTarget, Processes, StayHere};
+use dunix_processes::{Asker, KillTarget, Processes, RestoreSpec, StayHere};
+use dunix_wire::checkpoint::{CheckpointWish, CheckpointWord};
 use dunix_wire::processes::processor::Processor;
 use dunix_wire::processes::{self as wire, ExitStatus, Refusal};
 use fabric::Place;
@@ -18,6 +19,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 fn main() {
@@ -43,6 +45,10 @@ fn main() {
 async fn everything(nodes: [&Processes; 2]) {
     let wanted = std::env::args().nth(1).unwrap_or_default();
     let times = std::env::args().nth(2).map_or(10, |times| times.parse().unwrap());
+    // First: no shell is ready yet.
+    if "restore".contains(&wanted) {
+        a_restore_is_given_up_at_any_step(nodes).await;
+    }
     if "counter".contains(&wanted) {
         a_counter_goes_on(nodes, times).await;
     }
@@ -496,4 +502,39 @@ async fn lost_pages_kill(one: &Place, two: &Place) {
     let story = two.processes.explain(pid);
     assert!(story.iter().any(|line| line.contains(why)), "{story:?}");
     println!("ok: lost pages");
+}
+
+/// Who gives up leaves neither the process's number taken nor a host process behind.
+async fn a_restore_is_given_up_at_any_step(nodes: [&Processes; 2]) {
+    let mut guest = Guest::start(nodes[0], &["cat"]).await;
+    guest.expect("before", "before").await;
+    let wish = CheckpointWish { pid: guest.pid, stop: true, with_children: false };
+    let (mut checkpoint, mut image) = (nodes[0].checkpoint(wish).await.unwrap(), Vec::new());
+    while let CheckpointWord::Image(bytes) = checkpoint.next().await.unwrap() {
+        image.push(bytes);
+    }
+    checkpoint.confirm().await;
+    guest.end.await.unwrap();
+    for steps in 1_usize.. {
+        let ((stdin, say), (hear, write)) = (harness::pair(), harness::pair());
+        let streams = [stdin.into(), write.try_clone().unwrap().into(), write.into()];
+        let spec = RestoreSpec { streams, terminal: None, node: None, asker: Asker::default() };
+        let (sender, parts) = tokio::sync::mpsc::channel(image.len());
+        image.iter().for_each(|part| sender.try_send(part.clone()).unwrap());
+        drop(sender);
+        let (mut restoring, mut left) = (nodes[1].restore(spec, parts), 0..steps);
+        // It is dropped when what it has waited for has just come.
+        let restored = std::future::poll_fn(move |cx| match left.next() {
+            Some(_) => restoring.as_mut().poll(cx).map(Some),
+            None => Poll::Ready(None),
+        });
+        let Some(restored) = restored.await else { continue };
+        let handle = restored.unwrap();
+        let mut guest = Guest { pid: handle.pid, end: handle.end, say, hear: BufReader::new(hear) };
+        guest.expect("after", "after").await;
+        drop(guest.say);
+        guest.end.await.unwrap();
+        break;
+    }
+    harness::nothing_is_left(nodes[1]).await;
 }

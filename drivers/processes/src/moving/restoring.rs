@@ -310,7 +310,10 @@ impl Node {
     ) -> Result<(Coming, Image), RestoreError> {
         rights::check(&spec.asker, &resident)?;
         let record = record_of(&description, &resident);
-        let claimed = self.claim_all(&record).await?;
+        let (node, claimant) = (self.clone(), record.clone());
+        // Only the answer tells what is to be given back: it is heard also if this is dropped.
+        let claiming = self.runtime.spawn(async move { node.claim_all(&claimant).await });
+        let claimed = claiming.await.map_err(|_| Refusal::ShuttingDown)??;
         resident.is_pinned = spec.node.is_some();
         resident.reason = "it was restored here".into();
         let given = given(description, spec)?;
