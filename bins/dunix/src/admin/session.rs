@@ -34,6 +34,8 @@ use tokio::{
 const OUTGOING_FRAMES_MAX: usize = 16;
 /// What a terminal takes for the end of input (`VEOF`, ^D).
 const TERMINAL_EOF: u8 = 4;
+/// More than a terminal holds of output beyond what it counts (`FIONREAD`).
+const UNCOUNTED_BYTES_MAX: u64 = 256 << 10;
 
 type Outgoing = mpsc::Sender<ServerFrame>;
 
@@ -301,7 +303,7 @@ fn non_blocking(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     AsyncFd::new(fd)
 }
 
-/// Reads the program's output until its end, or, once the program has ended, until nothing is left.
+/// Reads the program's output until its end, or, once the program has ended, until nothing can be left of it.
 async fn pump_output(
     source: AsyncFd<OwnedFd>,
     stream: Stream,
@@ -310,15 +312,22 @@ async fn pump_output(
     mut ended: watch::Receiver<bool>,
 ) {
     let mut buffer = vec![0; DATA_BYTES_MAX];
-    loop {
+    // What outlives the program may write faster than the client reads.
+    let mut bytes_left: Option<u64> = None;
+    while bytes_left != Some(0) {
         // One byte of credit is waited for; what more there is is taken with it.
         let Ok(first) = credit.acquire().await else { return };
         first.forget();
         let more = credit.available_permits().min(DATA_BYTES_MAX - 1);
         let more = credit.forget_permits(more);
+        if bytes_left.is_none() && *ended.borrow() {
+            let counted = rustix::io::ioctl_fionread(source.get_ref()).unwrap_or(0);
+            bytes_left = Some(counted + UNCOUNTED_BYTES_MAX);
+        }
         match read_output(&source, &mut buffer[..=more], &mut ended).await {
             0 => break,
             length => {
+                bytes_left = bytes_left.map(|left| left.saturating_sub(length as u64));
                 credit.add_permits(1 + more - length);
                 let bytes = ByteBuf::from(buffer[..length].to_vec());
                 if outgoing.send(ServerFrame::Output { stream, bytes }).await.is_err() {
@@ -394,4 +403,49 @@ async fn write_all(sink: &AsyncFd<OwnedFd>, mut bytes: &[u8]) -> io::Result<()> 
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn who_outlives_the_program_and_writes_on_is_not_waited_for() {
+        const PAGE: [u8; 4096] = [0; 4096];
+        let (read, write) = rustix::pipe::pipe().unwrap();
+        let (most, _reader) = (PAGE.len() as u64 + UNCOUNTED_BYTES_MAX, read.try_clone().unwrap());
+        rustix::io::write(&write, &PAGE).unwrap();
+        let credit = Arc::new(Semaphore::new(PAGE.len()));
+        let ((outgoing, mut frames), (_end, ended)) = (mpsc::channel(1), watch::channel(true));
+        let source = non_blocking(read).unwrap();
+        tokio::spawn(pump_output(source, Stream::Stdout, Arc::clone(&credit), outgoing, ended));
+        let mut relayed = 0;
+        while let Some(ServerFrame::Output { bytes, .. }) = frames.recv().await {
+            relayed += bytes.len() as u64;
+            assert!(relayed <= most, "the pipe has not held so much at the program's end");
+            rustix::io::write(&write, &bytes).unwrap();
+            credit.add_permits(bytes.len());
+        }
+        assert_eq!(relayed, most);
+    }
+
+    /// splice(2) from a socket puts more than a page into each of a pipe's buffers.
+    #[tokio::test]
+    async fn a_pipe_that_holds_more_than_its_size_is_read_to_its_end() {
+        use rustix::pipe::{SpliceFlags, pipe, splice};
+        let (near, far) = std::os::unix::net::UnixStream::pair().unwrap();
+        rustix::io::write(far, &vec![0; 2 * DATA_BYTES_MAX]).unwrap();
+        let (read, write) = pipe().unwrap();
+        let more = || splice(&near, None, &write, None, DATA_BYTES_MAX, SpliceFlags::NONBLOCK);
+        let held: usize = std::iter::from_fn(|| more().ok().filter(|length| *length > 0)).sum();
+        let credit = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
+        let ((outgoing, mut frames), (_end, ended)) = (mpsc::channel(1), watch::channel(true));
+        let source = non_blocking(read).unwrap();
+        tokio::spawn(pump_output(source, Stream::Stdout, credit, outgoing, ended));
+        let mut relayed = 0;
+        while let Some(ServerFrame::Output { bytes, .. }) = frames.recv().await {
+            relayed += bytes.len();
+        }
+        assert_eq!(relayed, held);
+    }
 }
