@@ -24,10 +24,32 @@ use dunix_wire::processes::{
 pub(crate) struct GroupHome {
     pub(crate) session: Pid,
     pub(crate) members: BTreeMap<Pid, MemberState>,
+    /// The living members whose parents keep the group from being orphaned.
+    anchors: BTreeSet<Pid>,
     is_orphaned: bool,
 }
 
 impl GroupHome {
+    fn insert(&mut self, pid: Pid, state: MemberState) {
+        self.members.insert(pid, state);
+        if state.anchored && !state.zombie {
+            self.anchors.insert(pid);
+        } else {
+            self.anchors.remove(&pid);
+        }
+    }
+
+    fn remove(&mut self, pid: Pid) {
+        self.members.remove(&pid);
+        self.anchors.remove(&pid);
+    }
+
+    /// Whether its anchors are what its members say.
+    pub(crate) fn knows_anchors(&self) -> bool {
+        let anchored = self.members.iter().filter(|(_, it)| it.anchored && !it.zombie);
+        anchored.map(|(pid, _)| pid).eq(&self.anchors)
+    }
+
     fn lives(&self) -> impl Iterator<Item = &MemberState> {
         self.members.values().filter(|member| !member.zombie)
     }
@@ -77,13 +99,14 @@ impl ProcTable {
         let group = number.group.get_or_insert_with(|| GroupHome {
             session: sid,
             members: BTreeMap::new(),
+            anchors: BTreeSet::new(),
             is_orphaned: true,
         });
         if group.members.get(&pid).is_some_and(|known| known.version >= state.version) {
             return;
         }
         let moved_session = core::mem::replace(&mut group.session, sid);
-        group.members.insert(pid, state);
+        group.insert(pid, state);
         if is_new || moved_session != sid {
             self.tell_session(sid, pgid, true);
         }
@@ -105,7 +128,7 @@ impl ProcTable {
         self.numbers.remember_left(self.now, pgid, pid, version);
         let Some(group) = self.numbers.group_mut(pgid) else { return };
         if group.members.get(&pid).is_some_and(|member| member.version < version) {
-            group.members.remove(&pid);
+            group.remove(pid);
             self.review_group(pgid, by_exit);
         }
     }
@@ -129,7 +152,7 @@ impl ProcTable {
     fn review_orphaning(&mut self, pgid: Pid, by_exit: bool) {
         let Some(group) = self.numbers.group_mut(pgid) else { return };
         let was_orphaned = group.is_orphaned;
-        let is_orphaned = !group.lives().any(|member| member.anchored);
+        let is_orphaned = group.anchors.is_empty();
         group.is_orphaned = is_orphaned;
         if by_exit && !was_orphaned && is_orphaned && group.lives().any(|member| member.stopped) {
             self.note(Note::OrphanedGroup { pgid });
@@ -331,6 +354,7 @@ impl ProcTable {
             let Some(group) = self.numbers.group_mut(pgid) else { continue };
             let before = group.members.len();
             group.members.retain(|_, member| member.node != node);
+            group.anchors.retain(|pid| group.members.contains_key(pid));
             if group.members.len() != before {
                 self.review_group(pgid, true);
             }

@@ -72,6 +72,9 @@ impl ProcTable {
             if number.group.as_ref().is_some_and(|group| group.members.is_empty()) {
                 return Err(format!("group {pid} has no members"));
             }
+            if number.group.as_ref().is_some_and(|group| !group.knows_anchors()) {
+                return Err(format!("group {pid} has other anchors than its members say"));
+            }
         }
         Ok(())
     }
