@@ -37,10 +37,11 @@ impl ProcTable {
     /// A thread ends, and its process lives on: the children that it has made are told.
     pub fn maker_ended(&mut self, now: Duration, parent: Pid, tid: Pid) {
         self.begin(now);
-        let children = self.processes.get_mut(&parent).into_iter().flat_map(|it| &mut it.children);
+        let children =
+            self.processes.get_mut(&parent).into_iter().flat_map(|it| it.children.makers_mut());
         let made: Vec<_> = children
-            .filter_map(|(pid, it)| {
-                it.maker.take_if(|maker| *maker == tid).map(|_| (*pid, it.node))
+            .filter_map(|(pid, node, maker)| {
+                maker.take_if(|maker| *maker == tid).map(|_| (pid, node))
             })
             .collect();
         for (child, node) in made {

@@ -43,7 +43,9 @@ impl ProcTable {
         process.has_execed = true;
         process.asked_signals.clear();
         // The numbers of the other threads are given out again.
-        process.children.values_mut().for_each(|it| it.maker = it.maker.filter(|tid| *tid == pid));
+        for (_, _, maker) in process.children.makers_mut() {
+            *maker = maker.filter(|tid| *tid == pid);
+        }
         process.comm = fork::cut_comm(comm);
         process.take_credentials(credentials);
         if core::mem::replace(&mut process.exit_signal, crate::SIGCHLD) != crate::SIGCHLD {

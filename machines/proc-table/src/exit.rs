@@ -99,7 +99,7 @@ impl ProcTable {
         rusage.add(&process.used);
         rusage.add(&process.children_rusage);
         process.end = Some((status, rusage));
-        let children = core::mem::take(&mut process.children);
+        let children = process.children.take();
         let hang_up = process.terminal.take().filter(|_| process.sid == pid);
         process.version += 1;
         let watchers = core::mem::take(&mut process.watchers);

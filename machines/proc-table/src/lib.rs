@@ -21,6 +21,7 @@
 extern crate alloc;
 
 mod blocks;
+mod children;
 mod claim;
 mod death_signal;
 mod effect;

@@ -1,6 +1,6 @@
 //! One process (or zombie) of this node.
 
-use crate::rouse::Roused;
+use crate::{children::Children, rouse::Roused};
 use alloc::{
     boxed::Box,
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +9,7 @@ use alloc::{
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_wire::processes::{
-    Child, Credentials, ExitStatus, MemberState, ParentLink, ProcessBody, ProcessRecord, ReturnTo,
+    Credentials, ExitStatus, MemberState, ParentLink, ProcessBody, ProcessRecord, ReturnTo,
     RunState, Rusage, Sender, SignalRequest, SignalSerial, record,
 };
 
@@ -91,7 +91,7 @@ pub(crate) struct Process {
     pub(crate) taken_by: Option<(Pid, NodeId)>,
     /// What it is sent when its parent ends; 0 for nothing.
     pub(crate) death_signal: u8,
-    pub(crate) children: BTreeMap<Pid, Child>,
+    pub(crate) children: Children,
     /// The other signals than SIGCHLD that its present program has asked to get when children end.
     pub(crate) asked_signals: BTreeSet<u8>,
     pub(crate) children_rusage: Rusage,
@@ -154,7 +154,7 @@ impl Process {
             children_reaped: self.children_reaped,
             stops_silent: self.stops_silent,
             reapers: self.reapers_of_children(parent),
-            children: BTreeMap::new(),
+            children: Children::default(),
             children_rusage: Rusage::default(),
             serials: self.serials.clone(),
             served: Vec::new(),
@@ -179,7 +179,7 @@ impl Process {
             death_signal: 0,
             reapers: Vec::new(),
             taken_by: None,
-            children: BTreeMap::new(),
+            children: Children::default(),
             asked_signals: BTreeSet::new(),
             children_rusage: Rusage::default(),
             used: Rusage::default(),

@@ -169,13 +169,15 @@ impl ProcTable {
         }
         (process.pgid, process.sid) = (pgid, sid);
         process.terminal = terminal.filter(|_| has_terminal);
-        process.children.retain(|child, _| family.members.contains(child));
-        for (child, entry) in &mut process.children {
+        let mut children = process.children.take();
+        children.retain(|child, _| family.members.contains(child));
+        for (child, entry) in &mut children {
             (entry.node, entry.pgid) = (node, family.group(entry.pgid).unwrap_or(*child));
             if matches!(entry.state, ChildState::Stopped { .. }) {
                 entry.state = ChildState::Continued;
             }
         }
+        process.children = children.into_iter().collect();
         process.serials.clone_from(&self.serials_to_all);
         process.served.clear();
         process.comm = crate::fork::cut_comm(process.comm);

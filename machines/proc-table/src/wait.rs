@@ -3,8 +3,9 @@
 
 use crate::{
     CLD_CONTINUED, CLD_STOPPED, Kind, ProcTable, SIGCHLD, SIGCONT, WaitFor, WaitOptions,
-    WaitOutcome, Waited, cld_of,
+    WaitOutcome, Waited, children::is_quiet, cld_of,
 };
+use core::ops::Bound::{Included, Unbounded};
 use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{Child, ChildState, Errno, Rusage};
@@ -69,17 +70,19 @@ impl ProcTable {
     ) -> Result<WaitOutcome, Errno> {
         self.begin(now);
         let process = self.processes.get(&parent).ok_or(Errno::SRCH)?;
-        let mut wanted = process
-            .children
-            .iter()
-            .filter(|(pid, child)| is_wanted(which, options.kind, **pid, child))
+        let bound = if let WaitFor::Child(pid) = which { Included(pid) } else { Unbounded };
+        let is_meant = |pid: &Pid, child: &Child| {
             // Who has ended neither stops nor continues: Linux does not wait for that.
-            .filter(|(_, child)| options.exited || !has_ended(child))
-            .peekable();
-        if wanted.peek().is_none() {
+            is_wanted(which, options.kind, *pid, child) && (options.exited || !has_ended(child))
+        };
+        if !process.children.range((bound, bound)).any(|(pid, child)| is_meant(pid, child)) {
             return Err(Errno::CHILD);
         }
-        let found = wanted.find_map(|(pid, child)| report(*pid, child, options));
+        let found = process
+            .children
+            .notable((bound, bound))
+            .filter(|(pid, child)| is_meant(pid, child))
+            .find_map(|(pid, child)| report(*pid, child, options));
         let Some(found) = found else { return Ok(WaitOutcome::NotYet) };
         // While the parent leaves, its record is fixed: the answer comes after.
         if !options.keep && process.leaving.is_some() {
@@ -97,17 +100,8 @@ impl ProcTable {
     #[must_use]
     pub fn quiet_children(&self, parent: Pid) -> Option<usize> {
         let process = self.processes.get(&parent).filter(|process| process.leaving.is_none())?;
-        let is_quiet = |child: &Child| {
-            let all = WaitOptions {
-                exited: true,
-                stopped: true,
-                continued: true,
-                keep: true,
-                kind: Kind::All,
-            };
-            child.exit_signal == SIGCHLD && report(Pid::INIT, child, all).is_none()
-        };
-        process.children.values().all(is_quiet).then_some(process.children.len())
+        let are_quiet = process.children.notable(..).all(|(_, child)| is_quiet(child));
+        are_quiet.then_some(process.children.len())
     }
 
     fn take_change(&mut self, parent: Pid, child: Pid) {
