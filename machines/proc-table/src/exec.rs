@@ -97,8 +97,8 @@ impl ProcTable {
         if way == Way::Exec {
             self.drop_threads(pid);
         }
-        let threads = self.threads.forget_all_of(pid);
         let Some(mut process) = self.processes.remove(&pid) else { return };
+        let threads = self.threads.forget_all_of(pid, &process.threads);
         self.unbind_host(&process, pid);
         *self.peers.sent.entry((to, process.leaves_as)).or_default() += 1;
         self.effects.push_back(Effect::Gone { pid });

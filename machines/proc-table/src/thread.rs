@@ -2,7 +2,10 @@
 //! numbers are told when that changes.
 
 use crate::{ProcTable, blocks::block_of, limits, number::Place};
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{Errno, ProcMessage, moving::THREADS_MAX};
@@ -32,10 +35,10 @@ impl Threads {
         self.by_tid.iter().map(|(tid, thread)| (*tid, *thread))
     }
 
-    /// Forgets the threads of a process that takes them along.
-    pub(crate) fn forget_all_of(&mut self, process: Pid) -> Vec<Pid> {
-        let of_it = self.by_tid.iter().filter(|(_, thread)| thread.process == process);
-        let tids: Vec<Pid> = of_it.map(|(tid, _)| *tid).collect();
+    /// Forgets the threads of a process that takes them along; it has none but `its`.
+    pub(crate) fn forget_all_of(&mut self, process: Pid, its: &BTreeSet<Pid>) -> Vec<Pid> {
+        let is_its = |tid: &Pid| self.get(*tid).is_some_and(|thread| thread.process == process);
+        let tids: Vec<Pid> = its.iter().copied().filter(is_its).collect();
         for tid in &tids {
             self.remove(*tid);
         }
