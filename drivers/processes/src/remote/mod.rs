@@ -132,6 +132,8 @@ pub(crate) struct RemoteFd {
 #[derive(Debug, Default)]
 pub(crate) struct RemoteTable {
     fds: BTreeMap<i32, RemoteFd>,
+    /// The same descriptors, by their objects.
+    by_object: BTreeSet<(ObjectId, i32)>,
     relays: Vec<Arc<Relay>>,
     /// Objects from whose homes relays carry on what was written, closed ones too.
     drained_at: BTreeSet<ObjectId>,
@@ -157,9 +159,9 @@ impl RemoteTable {
 
     fn copy_with(&self, drained_at: BTreeSet<ObjectId>) -> RemoteTable {
         let relays = self.relays.iter().filter(|relay| !relay.is_spent()).cloned().collect();
-        let fds = self.fds.clone();
+        let (fds, by_object) = (self.fds.clone(), self.by_object.clone());
         let (mirrors, came_by) = (self.mirrors.clone(), self.came_by.clone());
-        RemoteTable { fds, relays, drained_at, mirrors, came_by, changing_at: None }
+        RemoteTable { fds, by_object, relays, drained_at, mirrors, came_by, changing_at: None }
     }
 
     /// The relays that carry on what is written to pipes of this node.
@@ -237,7 +239,17 @@ impl RemoteTable {
         if fd.drains {
             self.drained_at.insert(fd.object);
         }
-        self.fds.insert(number, fd);
+        self.replace(number, fd);
+    }
+
+    /// Gives a number to a descriptor; returns the one that had it.
+    fn replace(&mut self, number: i32, fd: RemoteFd) -> Option<RemoteFd> {
+        let former = self.fds.insert(number, fd);
+        if let Some(former) = former {
+            self.by_object.remove(&(former.object, number));
+        }
+        self.by_object.insert((fd.object, number));
+        former
     }
 
     /// Keeps what stands for an object while the table names it.
@@ -257,6 +269,7 @@ impl RemoteTable {
     /// Removes a descriptor.
     fn remove(&mut self, number: i32) -> Option<RemoteFd> {
         let fd = self.fds.remove(&number)?;
+        self.by_object.remove(&(fd.object, number));
         self.drop_mirror(fd.object);
         Some(fd)
     }
@@ -275,7 +288,7 @@ impl RemoteTable {
     }
 
     fn holds(&self, object: ObjectId) -> bool {
-        self.fds.values().any(|fd| fd.object == object)
+        self.by_object.range((object, i32::MIN)..=(object, i32::MAX)).next().is_some()
     }
 
     pub(crate) fn objects(&self) -> BTreeSet<ObjectId> {
@@ -303,7 +316,7 @@ impl Node {
         let replaced = self.with(|state, _| {
             let table = &mut state.locals.get_mut(&pid)?.remote;
             let fd = table.get(from)?;
-            let replaced = table.fds.insert(to, fd);
+            let replaced = table.replace(to, fd);
             if let Some(replaced) = replaced {
                 table.drop_mirror(replaced.object);
             }
@@ -325,5 +338,28 @@ impl Node {
                 tracing::debug!(node = %self.id, %to, %error, "a message was not sent");
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_is_held_until_its_last_number_is_closed_or_taken() {
+        let [one, other] = [1, 2].map(|serial| RemoteFd {
+            object: ObjectId { home: NodeId(2), serial },
+            what: RemoteKind::Socket,
+            is_open_here: false,
+            drains: false,
+        });
+        let mut table = RemoteTable::default();
+        table.insert(3, one);
+        table.insert(4, one);
+        table.insert(4, one);
+        table.remove(3);
+        assert!(table.for_child().holds(one.object) && !table.holds(other.object));
+        table.insert(4, other);
+        assert!(!table.holds(one.object) && table.holds(other.object));
     }
 }
