@@ -111,6 +111,8 @@ impl Held {
 #[derive(Debug, Default)]
 struct Kept {
     objects: BTreeMap<u64, Held>,
+    /// Their numbers, by the files that they are of.
+    by_file: BTreeSet<((u64, u64), u64)>,
     /// Relays of objects, until they are done: objects may be let go before.
     relays: BTreeMap<u64, Vec<Arc<Relay>>>,
     /// Calls under way, to be woken if they are cancelled.
@@ -152,6 +154,7 @@ impl Homes {
             kept.relays.insert(serial, object.relays.clone());
         }
         let by = BTreeMap::from([(holder, 1)]);
+        kept.by_file.extend(object.file.map(|file| (file, serial)));
         kept.objects.insert(serial, Held { object: Arc::new(object), by });
         Ok(serial)
     }
@@ -178,7 +181,7 @@ impl Homes {
             return None;
         }
         let end = self.carried.note(&held.object.original);
-        kept.objects.remove(&serial).map(|held| (held.object, end))
+        kept.remove(serial).map(|held| (held.object, end))
     }
 
     /// Sockets on which processes of a node make calls, if they are few.
@@ -250,7 +253,7 @@ impl Homes {
         if !held.by.contains_key(&holder) {
             self.watches.forget(serial, holder);
         }
-        let unused = if held.by.is_empty() { kept.objects.remove(&serial) } else { None };
+        let unused = if held.by.is_empty() { kept.remove(serial) } else { None };
         self.note_unused(&unused);
         unused.map(|held| held.object)
     }
@@ -260,15 +263,15 @@ impl Homes {
         self.watches.forget_node(holder);
         let mut kept = lock(&self.kept);
         kept.dead.insert(holder);
-        let unused: Vec<Held> = kept
-            .objects
-            .extract_if(.., |_, held| {
-                // Nobody is left to tell of arrivals from there.
-                held.by.retain(|node, count| *node != holder && *count > 0);
-                held.by.is_empty()
-            })
-            .map(|(_, held)| held)
-            .collect();
+        let mut unused: Vec<Held> = Vec::new();
+        for serial in kept.objects.keys().copied().collect::<Vec<_>>() {
+            let Some(held) = kept.objects.get_mut(&serial) else { continue };
+            // Nobody is left to tell of arrivals from there.
+            held.by.retain(|node, count| *node != holder && *count > 0);
+            if held.by.is_empty() {
+                unused.extend(kept.remove(serial));
+            }
+        }
         for (_, call) in kept.calls.range((holder, 0)..=(holder, u64::MAX)) {
             call.notify_one();
         }
@@ -285,14 +288,12 @@ impl Homes {
 
     /// Whether the object of a descriptor is kept for someone's calls (a pipe has further readers).
     pub(crate) fn has_same_file(&self, device: u64, inode: u64) -> bool {
-        lock(&self.kept).objects.values().any(|held| held.object.file == Some((device, inode)))
+        lock(&self.kept).of_file((device, inode)).next().is_some()
     }
 
     /// The objects that are of a file, by their numbers.
     pub(super) fn of_file(&self, file: (u64, u64)) -> Vec<(u64, Arc<Object>)> {
-        let kept = lock(&self.kept);
-        let its = kept.objects.iter().filter(|(_, held)| held.object.file == Some(file));
-        its.map(|(serial, held)| (*serial, held.object.clone())).collect()
+        lock(&self.kept).of_file(file).map(|(serial, held)| (serial, held.object.clone())).collect()
     }
 
     /// Whether an end of a pipe is another node's, or this daemon's for one.
@@ -418,6 +419,20 @@ impl Homes {
 }
 
 impl Kept {
+    fn remove(&mut self, serial: u64) -> Option<Held> {
+        let held = self.objects.remove(&serial)?;
+        if let Some(file) = held.object.file {
+            self.by_file.remove(&(file, serial));
+        }
+        Some(held)
+    }
+
+    /// The objects that are of a file, by their numbers.
+    fn of_file(&self, file: (u64, u64)) -> impl Iterator<Item = (u64, &Held)> {
+        let its = self.by_file.range((file, 0)..=(file, u64::MAX));
+        its.filter_map(|(_, serial)| Some((*serial, self.objects.get(serial)?)))
+    }
+
     fn same_description(&self, object: &Object) -> Option<u64> {
         let serial = self.named(object.original.as_fd(), object.file?)?;
         (self.objects.get(&serial)?.object.purpose == object.purpose).then_some(serial)
@@ -427,10 +442,9 @@ impl Kept {
     fn named(&self, fd: BorrowedFd<'_>, file: (u64, u64)) -> Option<u64> {
         let is_it = |object: &Object| {
             object.purpose != Purpose::Relay
-                && object.file == Some(file)
                 && kcmp::same_description(object.original.as_fd(), fd).unwrap_or(false)
         };
-        self.objects.iter().find(|(_, held)| is_it(&held.object)).map(|(serial, _)| *serial)
+        self.of_file(file).find(|(_, held)| is_it(&held.object)).map(|(serial, _)| serial)
     }
 }
 
@@ -529,6 +543,23 @@ impl Object {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn objects_are_found_by_their_files_while_they_are_kept() {
+        let homes = Homes::new().unwrap();
+        let (read, write) = rustix::pipe::pipe().unwrap();
+        let file = file_of(read.as_fd()).unwrap();
+        let [first, second] = [(read, NodeId(2)), (write, NodeId(3))].map(|(end, holder)| {
+            let object = Object::new(end, Purpose::Calls(RemoteKind::Pipe), Vec::new());
+            homes.keep(object, holder).unwrap()
+        });
+        let found = || homes.of_file(file).into_iter().map(|it| it.0).collect::<Vec<_>>();
+        assert_eq!(found(), [first, second]);
+        homes.release(first, NodeId(2), 1);
+        assert_eq!(found(), [second]);
+        homes.release_all(NodeId(3));
+        assert!(lock(&homes.kept).by_file.is_empty());
+    }
 
     #[tokio::test]
     async fn late_words_about_a_dead_node_keep_nothing_open() {
