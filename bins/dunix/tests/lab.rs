@@ -528,7 +528,7 @@ while True:
         command.args(["--fabric", &lab.name]).args(arguments);
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     };
-    let mut server = dunix(&["run", "--node", "n2", "--", "python3", "-c", SERVER]);
+    let mut server = dunix(&["run", "--node", "n2", "--", "/usr/bin/python3", "-c", SERVER]);
     let mut line = String::new();
     BufReader::new(server.stdout.take().unwrap()).read_line(&mut line).unwrap();
     assert_eq!(line, "up\n");

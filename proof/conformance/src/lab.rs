@@ -66,6 +66,12 @@ pub fn binary() -> Result<PathBuf, String> {
         .ok_or_else(|| "no dunix binary: build the workspace first".to_owned())
 }
 
+/// `PATH` for all that is run, on the host and in a lab: the system's programs come first. What a user has before them may be a wrapper, such as
+/// pyenv's `python3`, which starts dozens of programs by itself.
+fn search_path() -> String {
+    format!("/usr/bin:{}", std::env::var("PATH").unwrap_or_default())
+}
+
 impl Lab {
     /// Starts a lab and waits until every node is up.
     pub fn start(nodes: usize) -> Result<Lab, String> {
@@ -131,6 +137,7 @@ impl Lab {
         // The binary was there when the lab was started.
         let mut command = Command::new(binary().unwrap_or_default());
         command.args(["--fabric", &self.name]).args(arguments).stdin(Stdio::null());
+        command.env("PATH", search_path());
         command
     }
 
@@ -283,7 +290,11 @@ impl Scratch {
     /// Runs a script on the host.
     pub fn script(&self, script: &str) -> Result<Outcome, String> {
         let mut command = Command::new("bash");
-        command.args(["-c", script]).current_dir(&self.0).env("LC_ALL", "C");
+        command
+            .args(["-c", script])
+            .current_dir(&self.0)
+            .env("LC_ALL", "C")
+            .env("PATH", search_path());
         run_within(command.stdin(Stdio::null()), COMMAND_LIMIT)
     }
 }

@@ -54,7 +54,8 @@ struct Counting {
 
 impl Counting {
     fn start(at: &Machine) -> Counting {
-        let mut command = at.command(&["run", "--node", "n1", "--", "python3", "-c", COUNTS, MARK]);
+        let mut command =
+            at.command(&["run", "--node", "n1", "--", "/usr/bin/python3", "-c", COUNTS, MARK]);
         let mut client = command.stdout(Stdio::piped()).spawn().expect("nsenter runs");
         let lines = BufReader::new(client.stdout.take().expect("piped")).lines();
         let pid = String::new();
@@ -200,7 +201,8 @@ fn sessions_hear_of_a_node_s_death() {
     let link = Link::new(2);
     let keys = Keys::new("sessions", 2);
     let [one, two] = [1, 2].map(|node| up(&link, &keys, node));
-    let run = ["run", "--local", "--", "python3", "-c", SESSIONS, env!("CARGO_BIN_EXE_dunix")];
+    let run =
+        ["run", "--local", "--", "/usr/bin/python3", "-c", SESSIONS, env!("CARGO_BIN_EXE_dunix")];
     let mut client = one.command(&run).stdout(Stdio::null()).spawn().expect("nsenter runs");
     let list = ["run", "--local", "--", "sh", "-c", "ls /tmp/hung-up 2>/dev/null | xargs"];
     one.wait_until_prints(&list, |said| said == "at-n1 at-n2\n");
@@ -230,7 +232,16 @@ fn a_read_goes_on_when_a_move_is_given_up_for_its_silent_home() {
     let link = Link::new(3);
     let keys = Keys::new("silent", 3);
     let [one, two, three] = [1, 2, 3].map(|node| up(&link, &keys, node));
-    let run = ["run", "--node", "n2", "--", "python3", "-c", READER, env!("CARGO_BIN_EXE_dunix")];
+    let run = [
+        "run",
+        "--node",
+        "n2",
+        "--",
+        "/usr/bin/python3",
+        "-c",
+        READER,
+        env!("CARGO_BIN_EXE_dunix"),
+    ];
     let mut client = one.command(&run).stdout(Stdio::piped()).spawn().expect("nsenter runs");
     let said = first_line(&mut client);
     let (child, parent) = said.trim().split_once(' ').expect("two numbers");

@@ -125,13 +125,13 @@ fn the_first_node_may_crash() {
     let server =
         "import socket; s = socket.create_server(('127.0.0.1', 4711)); print('up', flush=True)
 while s.accept()[0].send(b'served'): pass";
-    let mut server = begin(&two, "n2", &["python3", "-c", server]);
+    let mut server = begin(&two, "n2", &["/usr/bin/python3", "-c", server]);
     assert_eq!(first_line(&mut server), "up\n");
     let client =
         "import errno, socket; print(socket.create_connection(('127.0.0.1', 4711)).recv(9))
 try: socket.create_server(('127.0.0.1', 4711))
 except OSError as error: print(errno.errorcode[error.errno])";
-    let client = &["run", "--node", "n3", "--", "python3", "-c", client];
+    let client = &["run", "--node", "n3", "--", "/usr/bin/python3", "-c", client];
     for crash in 0..4 {
         if crash % 2 == 0 {
             one.kill_daemon();

@@ -97,7 +97,8 @@ fn two_machines_are_one_fabric() {
         assert!(seconds <= begun.elapsed().as_secs() + 2, "{node}: {uptime}");
         let script = "import os, time
 print(time.monotonic() - 0.02 <= os.times().elapsed <= time.monotonic())";
-        let is_between = one.dunix(&["run", "--node", node, "--", "python3", "-c", script]);
+        let is_between =
+            one.dunix(&["run", "--node", node, "--", "/usr/bin/python3", "-c", script]);
         assert_eq!(is_between, "True\n", "times(2) at {node}");
     }
     // So does a timer that has stayed behind with a child.
@@ -109,7 +110,10 @@ subprocess.run([sys.argv[1], 'move', str(os.getpid()), 'n2'], check=True, stdout
 due = time.monotonic_ns() + 200_000_000
 libc.timerfd_settime(timer, 1, struct.pack('4q', 0, 0, *divmod(due, 10**9)), None)
 print(len(select.select([timer], [], [], 20)[0]), time.monotonic_ns() >= due)";
-    assert_eq!(one.dunix(&["run", "--local", "--", "python3", "-c", script, DUNIX]), "1 True\n");
+    assert_eq!(
+        one.dunix(&["run", "--local", "--", "/usr/bin/python3", "-c", script, DUNIX]),
+        "1 True\n"
+    );
     // Each tells what the other has logged, once.
     for (machine, other) in [(&one, "n2"), (&two, "n1")] {
         let (own, told) = (machine.dunix(&["logs"]), machine.dunix(&["logs", "--node", other]));
@@ -283,7 +287,7 @@ def fork():
     except BlockingIOError: return 0
 os.setuid(1234)
 print(len([os.kill(child, 9) for child in [fork() for _ in range(20)] if child]))";
-    let made = one.dunix(&["run", "--local", "--", "python3", "-c", forks]);
+    let made = one.dunix(&["run", "--local", "--", "/usr/bin/python3", "-c", forks]);
     assert!(made.trim().parse::<u32>().is_ok_and(|made| made <= 7), "{made}");
     assert!(pid_of(&one) > pid + 4096, "a file may still name a process of the first life");
     let script =

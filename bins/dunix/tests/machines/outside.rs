@@ -72,7 +72,7 @@ impl Drop for Working {
 
 fn python(space: &str, program: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new("ip");
-    command.args(["netns", "exec", space, "python3", "-c", program]).args(arguments);
+    command.args(["netns", "exec", space, "/usr/bin/python3", "-c", program]).args(arguments);
     command
 }
 
@@ -84,14 +84,14 @@ fn programs_reach_other_machines_as_those_of_theirs_do_even_if_their_way_is_kill
     let mut machine = Machine::start(&routes.spaces()[0], &["node", &keys.file(1), "--outside"]);
     machine.wait_until_says(UP);
     let ask = |arguments: &[&str]| {
-        machine.dunix(&[&["run", "--", "python3", "-c", CLIENT][..], arguments].concat())
+        machine.dunix(&[&["run", "--", "/usr/bin/python3", "-c", CLIENT][..], arguments].concat())
     };
     assert_eq!(ask(&["10.0.1.2", "8000", "8001"]), "10.0.0.2\nConnection refused\n");
     // The node listens there, on its machine: neither by loopback nor by what stands for the machine is that reached.
     assert_eq!(ask(&["127.0.0.1", "4747"]), "Connection refused\n");
     assert_eq!(ask(&["198.18.0.2", "4747"]), "Network is unreachable\n");
     machine.kill_helpers_program("slirp4netns");
-    let again = ["run", "--", "python3", "-c", CLIENT, "10.0.1.2", "8000"];
+    let again = ["run", "--", "/usr/bin/python3", "-c", CLIENT, "10.0.1.2", "8000"];
     machine.wait_until_prints(&again, |said| said == "10.0.0.2\n");
     machine.end();
 }
@@ -107,12 +107,13 @@ fn servers_see_the_addresses_of_clients_from_outside() {
     let mut two = Machine::start(&routes.spaces()[1], &peer);
     two.wait_until_says(UP);
     let serve = |node: &str, port: &str| {
-        let program = ["run", "--node", node, "--", "python3", "-c", SERVER, "0.0.0.0", port];
+        let program =
+            ["run", "--node", node, "--", "/usr/bin/python3", "-c", SERVER, "0.0.0.0", port];
         Working::start(one.command(&program))
     };
     let _servers = [serve("n1", "8001"), serve("n2", "8002")];
     let answer = |node: &str, port: &str| {
-        let program = ["run", "--node", node, "--", "python3", "-c", UDP_SERVER, port];
+        let program = ["run", "--node", node, "--", "/usr/bin/python3", "-c", UDP_SERVER, port];
         Working::start(one.command(&program))
     };
     let _answering = [answer("n1", "8003"), answer("n2", "8004")];

@@ -51,7 +51,9 @@ fn as_on_the_host(lab: &Lab, cases: &str) -> Verdict {
     let folder = Scratch::new()?;
     let step = |step| {
         output(
-            Command::new("python3").args(["-c", PROGRAM, step, cases]).current_dir(folder.path()),
+            Command::new("/usr/bin/python3")
+                .args(["-c", PROGRAM, step, cases])
+                .current_dir(folder.path()),
         )
     };
     everywhere(lab, cases, &(step("make")? + &step("look")?))
@@ -86,7 +88,7 @@ print('ended')
             script,
         ]))
     };
-    let mut stalls = Command::new("python3");
+    let mut stalls = Command::new("/usr/bin/python3");
     stalls.args(["-c", STALLS, "f"]).current_dir(&path);
     let (stalls, _) = Dialogue::start(stalls)?;
     let (there, elsewhere) = std::thread::scope(|scope| {
