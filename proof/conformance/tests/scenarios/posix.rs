@@ -54,12 +54,13 @@ fn permissions_are_the_table(lab: &Lab) -> Verdict {
     })
 }
 
-/// Runs all cases of a file, after some other commands.
+/// Runs all cases of a file, after some other commands. It is compiled once, not by each party.
 fn script(before: &str, cases: &str, placing: &str) -> Result<String, String> {
     let dunix = binary()?;
     Ok(format!(
         "{before}\ncat > posix.py <<'END'\n{PARTIES}{cases}main()\nEND\n\
-         /usr/bin/python3 -IS $PWD/posix.py {placing} '{}' all",
+         /usr/bin/python3 -IS -c 'import py_compile; py_compile.compile(\"posix.py\", \"posix.pyc\")'\n\
+         /usr/bin/python3 -IS $PWD/posix.pyc {placing} '{}' all",
         dunix.display()
     ))
 }
