@@ -214,6 +214,7 @@ user='setpriv --reuid 4242 --regid 4242 --clear-groups'
 word=$(perl -e 'print crypt("secret", "\$6\$abcdefgh")')
 (grep -v ^tester: /etc/passwd; echo tester:x:4242:4242::/tmp:$PWD/shell) > passwd; cp passwd /etc/passwd
 printf '%s:%s:19000:0:99999:7:::\n' root "$word" tester "$word" > shadow; chmod 640 shadow; mv shadow /etc/shadow
+sed -i 's/pam_unix.so/& nodelay/' /etc/pam.d/common-auth
 for said in secret wrong; do echo $said | $user ./su -c 'id -u; id -ru; id -g' 2>/dev/null; echo $?; done
 ./su -s /bin/sh tester -c 'id -u; echo secret | ./su root -c "id -u"' 2>/dev/null
 printf '#!/bin/sh\nline=$(tty | cut -c6-); who | grep -c "^tester *$line "\n' > shell; chmod 755 . shell
