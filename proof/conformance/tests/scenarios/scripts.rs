@@ -2,7 +2,7 @@
 //!
 //! Each runs natively, and with every program on the next node in turn; with `cargo xtask test --full` also on one node.
 
-use dunix_conformance::{Lab, Scenario, Scratch, Verdict, is_full};
+use dunix_conformance::{Lab, Outcome, Scenario, Scratch, Verdict, is_full};
 
 macro_rules! scripts {
     ($($(#[doc = $why:literal])+ $name:ident = $script:expr;)+) => {
@@ -21,14 +21,22 @@ pub(super) fn same_with(lab: &Lab, script: &str, placements: &[&str]) -> Verdict
     if expected.stdout.is_empty() {
         return Err(format!("the script shows nothing on the host: {expected}"));
     }
+    if has_raised(&expected) {
+        return Err(format!("the script fails on the host: {expected}"));
+    }
     for placement in placements {
         let found = lab.script(placement, script)?;
-        if !found.agrees_with(&expected) {
+        if !found.agrees_with(&expected) || has_raised(&found) {
             let difference = found.difference(&expected);
             return Err(format!("{placement}: {difference}\n{}", lab.complaints()));
         }
     }
     Ok(())
+}
+
+/// Whether an exception has ended a process or thread of Python. Both runs may end so alike, and a child's end may show nowhere else.
+fn has_raised(outcome: &Outcome) -> bool {
+    outcome.stderr.contains("Traceback (most recent call last)")
 }
 
 scripts! {
