@@ -142,7 +142,7 @@ LIMITED = {
 }
 
 def move(pid, node, check=True):
-    if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', '--safe', str(pid), node], stdout=subprocess.DEVNULL, stderr=None if check else subprocess.DEVNULL, check=check)
+    return not IS_FABRIC or not subprocess.run([os.environ['DUNIX'], 'move', '--safe', str(pid), node], stdout=subprocess.DEVNULL, stderr=None if check else subprocess.DEVNULL, check=check).returncode
 
 def status(pid):
     facts = dict(line.split(':', 1) for line in open(f'/proc/{pid}/status'))
@@ -219,14 +219,14 @@ def limits():
             is_early = kind != 'hasty' and time.monotonic() - begin < 1.99
             os._exit(errno.ETIME if is_early else ctypes.get_errno() if has_failed else 0)
         children[kind] = child
-    late, node = time.monotonic() + 20, 'n2'
+    late, node, moved = time.monotonic() + 20, 'n2', set()
     while time.monotonic() < late:
         waiting = [child for child in children.values() if not os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT)]
         if not waiting: break
         node = 'n3' if node == 'n2' else 'n2'
-        for child in waiting: move(child, node, check=False)
+        moved.update([child for child in waiting if move(child, node, check=False)])
         time.sleep(0.1)
-    print({kind: end(child, late) for kind, child in children.items()})
+    print({kind: end(child, late) for kind, child in children.items()}, len(moved) > 0)
 
 def rain():
     """What does not wait comes to its end between 2,000 signals a second, and is not interrupted."""

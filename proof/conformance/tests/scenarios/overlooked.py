@@ -31,17 +31,18 @@ def anywhere():
 
 def attached():
     """ptrace(2): who attaches to a process at any moment of its move, or of his own, finds it stopped."""
-    ATTACH, found = 16, set()
+    ATTACH, found, statuses = 16, set(), set()
     for turn in range(60):
         if (child := os.fork()) == 0:
             time.sleep(60), os._exit(0)
         who = os.getpid() if turn % 3 == 0 else child
         asks = [os.environ["DUNIX"], "move", str(who), next_node(who)] if IS_FABRIC else ["true"]
-        with subprocess.Popen(asks, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
+        with subprocess.Popen(asks, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as mover:
             time.sleep(turn / 2000)
             found.add(ctypes.CDLL(None).ptrace(ATTACH, child, 0, 0) or os.waitpid(child, 0)[1])
             os.kill(child, signal.SIGKILL), os.waitpid(child, 0)
-    print(found, ctypes.CDLL(None).ptrace(ATTACH, 0, 0, 0))
+        statuses.add(mover.returncode)
+    print(found, 0 in statuses, ctypes.CDLL(None).ptrace(ATTACH, 0, 0, 0))
 
 
 def shut():
@@ -230,13 +231,15 @@ def replaced():
             libc.renameat2(HERE, first, HERE, second, EXCHANGE)
             if select.select([stopped], [], [], 0.003)[0]:
                 os._exit(0)
+    moves, tell = os.pipe()
     if (mover := os.fork()) == 0:
         # A move is refused if a name changes on the way.
         os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
         for _ in range(60):
             with contextlib.suppress(subprocess.CalledProcessError):
-                move(pid)
+                move(pid), os.write(tell, b"x")
         os._exit(0)
+    os.close(tell)
     top = os.getcwd()
     while not same or not os.waitpid(mover, os.WNOHANG)[0]:
         with open(f"{top}/one.txt", "rb") as file:
@@ -246,7 +249,7 @@ def replaced():
         same.add((ctypes.string_at(at) == content, os.stat(".").st_ino == directory))
         libc.munmap(ctypes.c_void_p(at), 4096)
     os.write(stop, b"x"), os.wait()
-    print(sorted(same))
+    print(sorted(same), os.read(moves, 1))
 
 
 def managed():
@@ -968,7 +971,7 @@ def turned():
 
 def bereaved():
     """wait(2): who is killed at any moment of a move that takes him along is waited for."""
-    shared, found = mmap.mmap(-1, 4 << 20), set()
+    shared, found, visited = mmap.mmap(-1, 4 << 20), set(), set()
     for turn in range(80):
         if (child := os.fork()) == 0:
             signal.pause()
@@ -979,7 +982,8 @@ def bereaved():
                 time.sleep(turn / 2000), os.kill(child, signal.SIGKILL)
             os._exit(0)
         signal.alarm(20), found.add((os.waitpid(child, 0)[1], os.waitpid(killer, 0)[1]))
-    print(found)
+        visited.add(IS_FABRIC and next_node(os.getpid()))
+    print(found, not IS_FABRIC or len(visited) > 1)
 
 
 def overruled():
