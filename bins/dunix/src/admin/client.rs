@@ -26,6 +26,8 @@ const ANSWER_SECONDS_MAX: Duration = Duration::from_secs(15);
 const MOVE_SECONDS_MAX: Duration = Duration::from_secs(600);
 /// How long a change of volumes may take, which every node has to follow.
 const VOLUME_SECONDS_MAX: Duration = Duration::from_secs(90);
+/// How long a founder may take to rest: it waits in turn for its programs, for recalls and thrice for its peers, and then writes.
+const REST_SECONDS_MAX: Duration = Duration::from_secs(75);
 /// Most entries of a list that a client takes.
 const LIST_ENTRIES_MAX: usize = 1 << 20;
 
@@ -95,12 +97,20 @@ impl Connection {
     }
 
     async fn collect<T>(
+        self,
+        take: impl Fn(ServerFrame) -> Option<Vec<T>>,
+    ) -> Result<Vec<T>, ClientError> {
+        self.collect_within(ANSWER_SECONDS_MAX, take).await
+    }
+
+    async fn collect_within<T>(
         mut self,
+        limit: Duration,
         take: impl Fn(ServerFrame) -> Option<Vec<T>>,
     ) -> Result<Vec<T>, ClientError> {
         let mut list = Vec::new();
         loop {
-            match self.next_in_time().await? {
+            match self.next_within(limit).await? {
                 ServerFrame::Done => return Ok(list),
                 frame => list.extend(take(frame).ok_or_else(unexpected)?),
             }
@@ -141,18 +151,22 @@ pub async fn ready(fabric: &Fabric) -> Result<(), ClientError> {
 
 /// Lists the nodes by number.
 pub async fn nodes(fabric: &Fabric) -> Result<Vec<NodeInfo>, ClientError> {
-    list_nodes(fabric, Request::Nodes).await
+    list_nodes(fabric, Request::Nodes, ANSWER_SECONDS_MAX).await
 }
 
 /// Tells a node that it is about to be ended, with the programs that run there. Lists the nodes that wait for it to come back.
 pub async fn rest(fabric: &Fabric) -> Result<Vec<NodeInfo>, ClientError> {
-    list_nodes(fabric, Request::Rest).await
+    list_nodes(fabric, Request::Rest, REST_SECONDS_MAX).await
 }
 
-async fn list_nodes(fabric: &Fabric, request: Request) -> Result<Vec<NodeInfo>, ClientError> {
+async fn list_nodes(
+    fabric: &Fabric,
+    request: Request,
+    limit: Duration,
+) -> Result<Vec<NodeInfo>, ClientError> {
     let connection = Connection::open(fabric, request).await?;
     let take = |frame| if let ServerFrame::Nodes(list) = frame { Some(list) } else { None };
-    let mut nodes = connection.collect(take).await?;
+    let mut nodes = connection.collect_within(limit, take).await?;
     nodes.sort_by_key(|node| node.id);
     Ok(nodes)
 }
