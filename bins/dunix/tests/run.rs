@@ -140,6 +140,23 @@ fn what_outlives_the_program_does_not_delay_the_exit() {
 }
 
 #[test]
+fn a_signal_ends_a_restore_whose_image_stalls() {
+    let fabric = Fabric::start("stalls");
+    let mut child = fabric.dunix(&["restore", "/dev/stdin"]).stdin(Stdio::piped()).spawn().unwrap();
+    let mut image = child.stdin.take().unwrap();
+    // More than a pipe holds: it has begun to read.
+    image.write_all(&vec![1; 200_000]).unwrap();
+    while rustix::io::ioctl_fionread(&image).unwrap() > 0 {
+        assert_eq!(child.try_wait().unwrap(), None);
+        std::thread::yield_now();
+    }
+    signal(&child, Signal::TERM);
+    let (ended, status) = std::sync::mpsc::channel();
+    std::thread::spawn(move || ended.send(child.wait().unwrap()));
+    assert_eq!(status.recv_timeout(PATIENCE).unwrap().code(), Some(128 + 15));
+}
+
+#[test]
 fn signals_reach_the_program() {
     let fabric = Fabric::start("signal");
     let script = "trap 'exit 3' INT; echo ready; while :; do sleep 0.02; done";

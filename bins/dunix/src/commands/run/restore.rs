@@ -12,7 +12,8 @@ use crate::{
 use dunix_admin_api::{ClientFrame, DATA_BYTES_MAX, Request, RestoreRequest};
 use rustix::process::{getegid, geteuid};
 use serde_bytes::ByteBuf;
-use std::{fs::File, io::Read, process::ExitCode};
+use std::process::ExitCode;
+use tokio::{fs::File, io::AsyncReadExt};
 
 /// What is added to a signal's number in the exit status of who is ended by it.
 const SIGNALLED: u8 = 128;
@@ -27,7 +28,7 @@ pub fn restore(fabric: Option<&str>, args: &RestoreArgs) -> ExitCode {
 
 fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<u8, Failure> {
     let named = |message: String| dunix_failed(&format!("{}: {message}", args.file.display()));
-    let image = File::open(&args.file).map_err(|error| named(error.to_string()))?;
+    let image = std::fs::File::open(&args.file).map_err(|error| named(error.to_string()))?;
     let with_terminal = terminal::is_wanted(args.pty);
     let groups = rustix::process::getgroups().map_err(|error| dunix_failed(&error.to_string()))?;
     let request = RestoreRequest {
@@ -42,12 +43,12 @@ fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<u8, Failure> {
         let mut signals = relay::Signals::listen(with_terminal)?;
         let mut connection = Connection::open(fabric, Request::Restore(request)).await?;
         tokio::select! {
-            sent = send(&mut connection, image) => sent?,
+            sent = send(&mut connection, File::from_std(image)) => sent?,
             Some(signal) = signals.next() => return Ok(SIGNALLED.saturating_add(signal)),
         }
         relay::relay(connection, &mut signals, with_terminal, super::tell_of_rest(fabric)).await
     });
-    // The reader of standard input may be blocked for ever: it is left to the process's exit.
+    // The readers of the image and of standard input may be blocked for ever: they are left to the process's exit.
     runtime.shutdown_background();
     outcome.map_err(|error| match error {
         ClientError::Refused(error) => named(error.message),
@@ -59,7 +60,7 @@ fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<u8, Failure> {
 async fn send(connection: &mut Connection, mut image: File) -> Result<(), ClientError> {
     let mut buffer = vec![0; DATA_BYTES_MAX];
     loop {
-        let frame = match image.read(&mut buffer)? {
+        let frame = match image.read(&mut buffer).await? {
             0 => ClientFrame::ImageEnd,
             length => ClientFrame::Image(ByteBuf::from(buffer.get(..length).unwrap_or_default())),
         };
