@@ -21,7 +21,7 @@ static THREADS: AtomicUsize = AtomicUsize::new(0);
 /// How often such a call is interrupted until it ends: it may not have begun when it is given up.
 const INTERRUPT_EVERY: Duration = Duration::from_millis(2);
 /// The pause of a call that has to wait though its object has hung up, which it may go on saying.
-const WATCH_AGAIN_AFTER: Duration = Duration::from_millis(2);
+pub(super) const WATCH_AGAIN_AFTER: Duration = Duration::from_millis(2);
 
 /// Makes a call that may wait in the kernel for ever, on a thread of its own.
 ///

@@ -5,6 +5,7 @@ use crate::remote::bearing::Message;
 use crate::remote::hands::{Hands, InHand};
 use crate::remote::relay::{Course, Relay};
 use crate::remote::senders::Author;
+use crate::remote::waiting::WATCH_AGAIN_AFTER;
 use crate::remote::watch::{has_hung_up, ready_now};
 use bytes::Bytes;
 use dunix_linux::messages::{self, Along, Apart};
@@ -224,7 +225,9 @@ impl Local {
         let interest = self.end.readable();
         loop {
             let mut ready = self.fd.ready(interest).await.map_err(|_| Errno::IO)?;
+            let is_closed = ready.ready().is_read_closed();
             match self.try_read(most) {
+                Err(Errno::AGAIN) if is_closed => self.wait_anew(interest).await,
                 Err(Errno::AGAIN) => ready.clear_ready(),
                 other => return other,
             }
@@ -236,14 +239,27 @@ impl Local {
         let along = Along { descriptors, sender: self.author.sender().await, control: &[] };
         loop {
             let mut ready = self.fd.writable().await.map_err(|_| Errno::IO)?;
+            let is_closed = ready.ready().is_write_closed();
             match self.try_write(from, along) {
                 Err(Errno::AGAIN) => {
                     ready.clear_ready();
                     self.filled.notify_one();
                     self.widen_if_cramped(from.len()).await;
+                    if is_closed {
+                        self.wait_anew(Interest::WRITABLE).await;
+                    }
                 }
                 result => return result,
             }
+        }
+    }
+
+    /// Waits by a watch of its own: the runtime takes a hang-up to be for ever, but a pipe may get new ends.
+    async fn wait_anew(&self, interest: Interest) {
+        tokio::time::sleep(WATCH_AGAIN_AFTER).await;
+        // Without one the pause has to do.
+        if let Ok(own) = self.fd().try_clone().and_then(|own| watch(own, interest)) {
+            let _ = own.ready(interest).await;
         }
     }
 
@@ -340,5 +356,31 @@ impl Local {
             }
             ready.clear_ready();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::remote::homes::reopen;
+    use rustix::fs::OFlags;
+    use rustix::pipe::{PIPE_BUF, PipeFlags, pipe_with};
+
+    #[tokio::test]
+    async fn a_read_sleeps_again_when_a_pipe_that_had_hung_up_has_a_new_writer() {
+        let (read, _) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).unwrap();
+        let local = Local::new(read, End::Pipe, Interest::READABLE).unwrap();
+        assert!(local.read(PIPE_BUF).await.unwrap().is_end());
+        let writer = reopen(local.fd().as_fd(), OFlags::WRONLY).unwrap();
+        let (stay, stays) = std::sync::mpsc::channel::<()>();
+        std::thread::spawn(move || {
+            // Nothing else ends a read that spins.
+            let _ = stays.recv_timeout(Duration::from_secs(10));
+            drop(writer);
+        });
+        let mut read = std::pin::pin!(local.read(PIPE_BUF));
+        assert!(tokio::time::timeout(Duration::from_millis(20), &mut read).await.is_err());
+        drop(stay);
+        assert!(read.await.unwrap().is_end());
     }
 }
