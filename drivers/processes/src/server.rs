@@ -130,7 +130,12 @@ impl Server {
         };
         match epoll::add(&self.epoll, fd, data, epoll::EventFlags::IN) {
             Ok(()) => drop(self.sources.insert(number, source)),
-            Err(error) => tracing::error!(%error, "a guest's socket cannot be watched"),
+            Err(error) => {
+                tracing::error!(%error, "a guest's socket cannot be watched");
+                if let Source::Boot { launch, .. } = source {
+                    self.node.launch_lost(launch);
+                }
+            }
         }
     }
 
