@@ -13,6 +13,7 @@
 use crate::{Files, mount::Mount};
 use dunix_fuse::Instead;
 use dunix_ids::Ino;
+use dunix_linux::shortage::{numbers_in, or_nothing};
 use dunix_wire::files::{
     FileNotice, FileReply, FileRequest, Happening, Kind, Lease, Name, News, Spot,
 };
@@ -116,7 +117,7 @@ impl Files {
         watched.looked = Some(Instant::now());
         let (files, mount, told) = (self.clone(), Arc::clone(mount), watched.told);
         self.0.runtime.spawn_blocking(move || {
-            if is_anything_watched() {
+            if is_anything_watched().unwrap_or(true) {
                 return;
             }
             // Who watches something from now on tells the authority after this.
@@ -323,15 +324,14 @@ fn date(folder: impl AsFd, name: &OsStr, last_use: i64) -> rustix::io::Result<()
 }
 
 /// Whether a process that this node can see watches anything.
-fn is_anything_watched() -> bool {
-    let numbers = |path: PathBuf| {
-        let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
-        entries.filter(|entry| entry.file_name().as_bytes().iter().all(u8::is_ascii_digit))
-    };
-    let mut descriptors =
-        numbers("/proc".into()).flat_map(|process| numbers(process.path().join("fd")));
-    descriptors.any(|descriptor| {
-        std::fs::read_link(descriptor.path())
-            .is_ok_and(|link| link == Path::new("anon_inode:inotify"))
-    })
+fn is_anything_watched() -> dunix_linux::Result<bool> {
+    for process in numbers_in::<u32>("/proc")? {
+        for descriptor in numbers_in::<u32>(&format!("/proc/{process}/fd"))? {
+            let link = or_nothing(std::fs::read_link(format!("/proc/{process}/fd/{descriptor}")))?;
+            if link == Path::new("anon_inode:inotify") {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
