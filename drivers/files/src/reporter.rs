@@ -28,7 +28,7 @@ use std::{
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicU32, Ordering},
         mpsc::{Receiver, SyncSender, TrySendError, sync_channel},
     },
@@ -39,6 +39,8 @@ use std::{
 const NEWS_MAX: usize = 16384;
 /// How often it is looked whether anybody here still watches anything.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// How often threads that did not start are tried again at most; news are dropped meanwhile.
+const START_EVERY: Duration = Duration::from_secs(1);
 
 /// Makes the calling thread see names as guests do, and use no descriptors of others; returns where the volume lies.
 pub(crate) type Viewpoint = Arc<dyn Fn() -> io::Result<PathBuf> + Send + Sync>;
@@ -50,7 +52,8 @@ pub(crate) struct Reporter {
     thread: AtomicU32,
     /// What it reports now.
     now: Mutex<Option<News>>,
-    queue: OnceLock<SyncSender<Queued>>,
+    /// With when its threads were started.
+    queue: Mutex<Option<(SyncSender<Queued>, Instant)>>,
     /// Held while something is reported.
     turn: Mutex<()>,
     watched: Mutex<Watched>,
@@ -88,8 +91,8 @@ impl Files {
         let (Some(mount), Some(viewpoint)) = (self.mounted(), self.0.viewpoint.get()) else {
             return;
         };
-        let queue = mount.reporter.queue.get_or_init(|| {
-            let (queue, news) = sync_channel(NEWS_MAX);
+        self.end_watches(&mount);
+        mount.reporter.enqueue(Instant::now(), Queued::News(news), |news| {
             let (mount, viewpoint) = (Arc::downgrade(&mount), viewpoint.clone());
             let run = move || {
                 if let Err(error) = report_all(&mount, viewpoint, &news) {
@@ -98,12 +101,7 @@ impl Files {
             };
             // Without a thread the news are not received, and dropped.
             let _ = thread("news").spawn(run);
-            queue
         });
-        self.end_watches(&mount);
-        if let Err(TrySendError::Full(_)) = queue.try_send(Queued::News(news)) {
-            tracing::debug!("too much happens for those who watch it");
-        }
     }
 }
 
@@ -144,6 +142,30 @@ impl Reporter {
         self.watched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn queue(&self) -> MutexGuard<'_, Option<(SyncSender<Queued>, Instant)>> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Has something wait for its turn. `start` is given a new queue if nobody receives from the last.
+    fn enqueue(&self, now: Instant, mut queued: Queued, start: impl FnOnce(Receiver<Queued>)) {
+        let mut queue = self.queue();
+        if let Some((sender, started)) = &*queue {
+            queued = match sender.try_send(queued) {
+                Ok(()) => return,
+                Err(TrySendError::Disconnected(queued)) if now >= *started + START_EVERY => queued,
+                Err(_) => {
+                    tracing::debug!("too much happens for those who watch it");
+                    return;
+                }
+            };
+        }
+        let (sender, receiver) = sync_channel(NEWS_MAX);
+        // It is empty, and its receiver is here.
+        let _ = sender.try_send(queued);
+        *queue = Some((sender, now));
+        start(receiver);
+    }
+
     /// The authority is about to be told of this directory.
     pub(crate) fn note_watch(&self, dir: Ino) {
         let watched = &mut *self.watched();
@@ -153,7 +175,8 @@ impl Reporter {
 
     /// Does something when all is reported that this node has heard of; at once if that is too much.
     pub(crate) fn when_reported(&self, then: impl FnOnce() + Send + 'static) {
-        let Some(queue) = self.queue.get() else { return then() };
+        let queue = self.queue().clone();
+        let Some((queue, _)) = queue else { return then() };
         if let Err(
             TrySendError::Full(Queued::Then(then)) | TrySendError::Disconnected(Queued::Then(then)),
         ) = queue.try_send(Queued::Then(Box::new(then)))
@@ -334,4 +357,21 @@ fn is_anything_watched() -> dunix_linux::Result<bool> {
         }
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn threads_that_did_not_start_are_tried_again() {
+        let (reporter, now) = (Reporter::default(), Instant::now());
+        let something = || Queued::Then(Box::new(|| ()));
+        reporter.enqueue(now, something(), drop);
+        reporter.enqueue(now, something(), |_| panic!("it is too early"));
+        let mut queue = None;
+        reporter.enqueue(now + START_EVERY, something(), |new| queue = Some(new));
+        reporter.enqueue(now + 2 * START_EVERY, something(), |_| panic!("they run"));
+        assert_eq!(queue.unwrap().try_iter().count(), 2);
+    }
 }
