@@ -171,7 +171,7 @@ pub(crate) struct State {
     pub(crate) questions: BTreeMap<(Pid, NodeId), u32>,
     /// How often a process has come here with an object of another node, until the last lets go.
     pub(crate) arrivals: BTreeMap<ObjectId, u32>,
-    /// How many mounts of this node's own each session has made.
+    /// How many mounts of this node's own each session has made that has a process here.
     pub(crate) mounters: BTreeMap<Pid, u32>,
     /// Those that were made with the descriptors or directories of their maker in common (`CLONE_FILES`, `CLONE_FS`), and their makers.
     pub(crate) sharers: BTreeSet<Pid>,
@@ -598,6 +598,7 @@ impl State {
         self.claims.retain(|_, claimed| *claimed != pid);
         self.unbound.remove(&pid);
         self.sharers.remove(&pid);
+        self.forget_mounters();
         Some(local)
     }
 

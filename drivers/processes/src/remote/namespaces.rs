@@ -7,13 +7,20 @@ use crate::host::{self, Status};
 use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::MOUNTED;
 use dunix_linux::{Errno, Result, kcmp};
-use std::collections::BTreeSet;
 use std::os::fd::AsRawFd;
 
 const KINDS: [&str; 8] = ["user", "mnt", "net", "uts", "ipc", "cgroup", "pid", "time"];
 
-/// Of so many sessions it is known at most that they have mounts.
-const MOUNTERS_MAX: usize = 1024;
+impl State {
+    /// Forgets the mounts of sessions that have nobody here: their numbers may be given again.
+    pub(crate) fn forget_mounters(&mut self) {
+        let State { table, mounters, locals, .. } = self;
+        mounters.retain(|session, _| {
+            locals.contains_key(session)
+                || locals.keys().any(|pid| table.session(*pid) == Some(*session))
+        });
+    }
+}
 
 impl Node {
     /// `OP_MOUNTED`: the caller's session has another mount, or one less, which other nodes do not have.
@@ -21,21 +28,14 @@ impl Node {
         let noted = call.caller().map(|Caller { pid, host_tid, .. }| {
             let is_apart = self.check_namespaces_alone(host_tid).is_err();
             self.with(|state, _| {
-                let State { table, mounters, locals, .. } = state;
+                let State { table, mounters, .. } = state;
                 let Some(session) = table.session(pid).filter(|_| !is_apart) else { return };
                 let count = mounters.get(&session).copied().unwrap_or_default();
                 match (call.arg(1) == MOUNTED, count) {
                     (false, 0) => {}
                     (false, 1) => drop(mounters.remove(&session)),
                     (false, _) => drop(mounters.insert(session, count - 1)),
-                    (true, _) => {
-                        if mounters.len() >= MOUNTERS_MAX {
-                            let here: BTreeSet<_> =
-                                locals.keys().filter_map(|pid| table.session(*pid)).collect();
-                            mounters.retain(|session, _| here.contains(session));
-                        }
-                        mounters.insert(session, count.saturating_add(1));
-                    }
+                    (true, _) => drop(mounters.insert(session, count.saturating_add(1))),
                 }
             });
             0
