@@ -20,6 +20,12 @@ pub(crate) fn poke(host_pid: u32, tid: u32) -> Result<()> {
     queue_to_thread(host_pid, tid, MOVE_SIGNAL.cast_signed(), &own_mark())
 }
 
+/// Bytes of this machine's memory and swap space. What is longer has holes, or is on a disk.
+pub(crate) fn memory_bytes() -> u64 {
+    let info = rustix::system::sysinfo();
+    info.totalram.saturating_add(info.totalswap).saturating_mul(info.mem_unit.into())
+}
+
 /// Whether the host says that a process has no such thread; cheap.
 pub(crate) fn lacks_thread(host_pid: u32, tid: u32) -> bool {
     queue_to_thread(host_pid, tid, 0, &own_mark()) == Err(Errno::SRCH)

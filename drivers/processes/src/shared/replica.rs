@@ -16,7 +16,7 @@ use crate::threads::pause;
 use dunix_ids::ObjectId;
 use dunix_linux::userfault::PAGE;
 use dunix_linux::{Errno, Result};
-use dunix_wire::memory::{LastPage, PAGE_BYTES};
+use dunix_wire::memory::{FILE_BYTES_MAX, LastPage, PAGE_BYTES};
 use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, fstat, ftruncate};
 use rustix::io::fcntl_dupfd_cloexec;
 use std::ffi::CString;
@@ -142,6 +142,9 @@ impl Replica {
     fn of(object: ObjectId, file: OwnedFd, access: Access) -> Result<Replica> {
         let stat = fstat(&file)?;
         let (key, bytes) = (key_of_file(&stat), u64::try_from(stat.st_size).unwrap_or(0));
+        if access == Access::Write && bytes > kept_bytes_max() {
+            return Err(Errno::FBIG);
+        }
         let pages = vec![Page { access, ..Page::default() }; pages_of(bytes)?];
         let inside = Mutex::new(Inside { pages, spaces: Vec::new(), holds: Vec::new() });
         let (bytes, granted) = (AtomicU64::new(bytes), Notify::new());
@@ -152,10 +155,10 @@ impl Replica {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// The file has been made longer at the home.
+    /// The file has been made longer at the home. One that is [too long](kept_bytes_max) now is followed as if nobody had said so.
     pub(crate) fn fit(&self, bytes: u64) -> Result<()> {
         let mut inside = lock(&self.inside);
-        if bytes <= self.bytes() {
+        if bytes <= self.bytes() || self.is_theirs && bytes > kept_bytes_max() {
             return Ok(());
         }
         let access = if self.is_theirs { Access::Write } else { Access::Nothing };
@@ -470,10 +473,34 @@ impl Inside {
     }
 }
 
+/// Most bytes of an object whose home is this node: each page has an entry, also those in holes.
+fn kept_bytes_max() -> u64 {
+    crate::host::memory_bytes().clamp(GROWN_MAX, FILE_BYTES_MAX)
+}
+
 fn pages_of(bytes: u64) -> Result<usize> {
     usize::try_from(bytes.div_ceil(PAGE)).map_err(|_| Errno::INVAL)
 }
 
 fn at(page: u32) -> u64 {
     u64::from(page) * PAGE
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunix_ids::NodeId;
+
+    #[test]
+    fn no_entries_are_made_for_more_than_the_machine_holds() {
+        let object = ObjectId { home: NodeId(1), serial: 1 };
+        let file = rustix::fs::memfd_create("sparse", MemfdFlags::CLOEXEC).unwrap();
+        ftruncate(&file, PAGE).unwrap();
+        let replica = Replica::of_theirs(object, file.try_clone().unwrap()).unwrap();
+        ftruncate(&file, 1 << 62).unwrap();
+        assert_eq!(replica.fit(1 << 62), Ok(()));
+        assert_eq!(replica.bytes(), PAGE);
+        ftruncate(&file, kept_bytes_max() + 1).unwrap();
+        assert_eq!(Replica::of_theirs(object, file).err(), Some(Errno::FBIG));
+    }
 }
