@@ -339,6 +339,11 @@ fn unmovable(area: &Area) -> Refusal {
     Refusal::Mapping { mapping: Refusal::text(&area.shown()) }
 }
 
+/// Of a mapping all of which would have to travel, as nobody tells where its holes are.
+pub(super) fn exceeds_memory() -> Refusal {
+    Refusal::TooLarge { what: "a mapping is longer than its machine has memory".into() }
+}
+
 /// Whole pages from the range's start that are there, whether the process may read them or not.
 fn existing_bytes(host_pid: u32, range: &Range<u64>) -> Result<u64, Refusal> {
     const STEP: u64 = 1 << 20;
@@ -346,6 +351,11 @@ fn existing_bytes(host_pid: u32, range: &Range<u64>) -> Result<u64, Refusal> {
     let memory = memory.map_err(|error| {
         host_or_end(Errno::from_io_error(&error).unwrap_or(Errno::IO), "looking for its pages")
     })?;
+    // Before all is read: that fills the holes of a file of memory.
+    let excess = range.start.saturating_add(crate::host::memory_bytes());
+    if excess < range.end && memory.read_at(&mut [0], excess).is_ok() {
+        return Err(exceeds_memory());
+    }
     let mut buffer = vec![0; 1 << 20];
     let mut at = range.start;
     while at < range.end {

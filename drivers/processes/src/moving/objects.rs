@@ -562,6 +562,9 @@ async fn pages_of(frozen: &Frozen, address: u64, bytes: u64) -> Result<Vec<Range
     let swap = rustix::system::sysinfo();
     if swap.totalswap != swap.freeswap {
         // The kernel does not tell pages that are swapped out from none.
+        if bytes > crate::host::memory_bytes() {
+            return Err(super::mappings::exceeds_memory());
+        }
         return Ok(std::iter::once(0..bytes).collect());
     }
     let (mut there, mut at): (Vec<Range<u64>>, u64) = (Vec::new(), 0);

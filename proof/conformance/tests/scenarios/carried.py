@@ -54,6 +54,14 @@ def unreadable():
         LIBC.mprotect(ctypes.c_void_p(at), PAGE, mmap.PROT_READ), print(ctypes.string_at(at, 5))
     os.unlink(path)
 
+def vast():
+    """mmap(2): a private mapping of a file of memory that is all holes takes no memory, whatever becomes of a move."""
+    size, fd = 1 << 43, os.memfd_create('carried')
+    os.ftruncate(fd, size)
+    memory = mmap.mmap(fd, size, mmap.MAP_PRIVATE, mmap.PROT_READ)
+    if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', str(os.getpid()), next_node(os.getpid())], capture_output=True)
+    print(memory[size - 1], os.fstat(fd).st_blocks * 512 < 16 * MEBI)
+
 def sealed():
     """memfd_create(2), `MFD_NOEXEC_SEAL`, which came with Linux 6.3."""
     fd = LIBC.memfd_create(b'carried', 8)

@@ -126,6 +126,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("huge_pages_come_whole", |lab| carried(lab, "huge")),
     Scenario::new("what_is_not_mapped_goes_along", |lab| carried(lab, "unmapped")),
     Scenario::new("unreadable_pages_go_along", |lab| carried(lab, "unreadable")),
+    Scenario::new("moves_fill_no_vast_holes", |lab| carried(lab, "vast")),
     Scenario::new("seals_against_execution_move", |lab| carried(lab, "sealed")),
     Scenario::new("spent_members_stay_so", |lab| carried(lab, "spent")),
     Scenario::new("waits_go_on_at_their_homes", |lab| carried(lab, "waits")),
