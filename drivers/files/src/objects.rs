@@ -9,11 +9,11 @@ use dunix_ids::Ino;
 use dunix_wire::files::{Errno, Statfs};
 use rustix::{
     fd::{AsFd, OwnedFd},
-    fs::{AtFlags, Mode, OFlags, Stat},
+    fs::{AtFlags, Mode, OFlags, SeekFrom, Stat, seek},
 };
 use std::{
     fs::File,
-    io,
+    io::{self, Read},
     path::{Path, PathBuf},
 };
 
@@ -127,11 +127,59 @@ pub(crate) fn sizes(file: impl AsFd) -> Result<Statfs, Errno> {
     })
 }
 
-/// Copies all data of `from`; the host shares blocks if it can.
-pub(crate) fn copy(mut from: &File, mut to: &File) -> Result<(), Errno> {
-    io::copy(&mut from, &mut to).map(|_| ()).map_err(|error| io_errno(&error))
+/// Copies all data of `from` to an empty file. Holes stay holes; the host shares blocks if it can.
+pub(crate) fn copy(from: &File, mut to: &File) -> Result<(), Errno> {
+    let size = read_runs(from, |offset, mut run| {
+        seek(to, SeekFrom::Start(offset))?;
+        io::copy(&mut run, &mut to)
+    });
+    size.and_then(|size| to.set_len(size)).map_err(|error| io_errno(&error))
+}
+
+/// Has what lies between the holes of a file be read, each run with its offset. Returns the file's size.
+pub(crate) fn read_runs(
+    file: &File,
+    mut read: impl FnMut(u64, io::Take<&File>) -> io::Result<u64>,
+) -> io::Result<u64> {
+    let (size, mut at) = (file.metadata()?.len(), 0);
+    while at < size {
+        let start = seek(file, SeekFrom::Data(at));
+        let run = start.and_then(|start| seek(file, SeekFrom::Hole(start)).map(|end| start..end));
+        let run = match run {
+            Err(rustix::io::Errno::NXIO) => break,
+            other => other?,
+        };
+        seek(file, SeekFrom::Start(run.start))?;
+        read(run.start, Read::take(file, run.end - run.start))?;
+        at = run.end;
+    }
+    Ok(size)
 }
 
 fn name(ino: Ino) -> String {
     format!("{:02x}/{:x}", ino.0 % SHARDS, ino.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::{FileExt, MetadataExt};
+
+    #[test]
+    fn a_copy_has_the_holes_of_its_original() {
+        const MEBI: u64 = 1 << 20;
+        let [from, to] = [(); 2].map(|()| tempfile::tempfile().unwrap());
+        let places = [5, 32 * MEBI - 1];
+        places.iter().for_each(|at| from.write_all_at(b"data", *at).unwrap());
+        from.set_len(64 * MEBI).unwrap();
+        copy(&from, &to).unwrap();
+        for at in places {
+            let mut bytes = [1; 6];
+            to.read_exact_at(&mut bytes, at - 1).unwrap();
+            assert_eq!(&bytes, b"\0data\0");
+        }
+        let copied = to.metadata().unwrap();
+        assert_eq!(copied.len(), 64 * MEBI);
+        assert!(copied.blocks() * 512 < 16 * MEBI, "{} blocks", copied.blocks());
+    }
 }
