@@ -57,10 +57,27 @@ pub fn check(upper: &Path, reads: bool) -> io::Result<Checked> {
 
 fn measure(object: &Path, reads: bool) -> io::Result<u64> {
     match fs::File::open(object) {
-        Ok(mut file) if reads => io::copy(&mut file, &mut io::sink()),
+        Ok(file) if reads => {
+            objects::read_runs(&file, |_, mut run| io::copy(&mut run, &mut io::sink()))
+        }
         Ok(file) => Ok(file.metadata()?.len()),
         // It was removed meanwhile.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn holes_are_not_read() {
+        let object = tempfile::NamedTempFile::new().unwrap();
+        fs::write(object.path(), "data").unwrap();
+        object.as_file().set_len(1 << 40).unwrap();
+        let began = std::time::Instant::now();
+        assert_eq!(measure(object.path(), true).unwrap(), 1 << 40);
+        assert!(began.elapsed().as_secs() < 20);
     }
 }
