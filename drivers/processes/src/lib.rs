@@ -60,7 +60,7 @@ pub use run::{RunError, RunHandle, RunSpec};
 pub use terminal::{Job, TerminalCall, TerminalState};
 
 use dunix_guest_abi::arena::volume_device;
-use dunix_ids::{Ino, NodeId, ObjectId, Pid, VolumeId};
+use dunix_ids::{Ino, NodeId, Pid, VolumeId};
 use dunix_keeper::protocol::{Request, say};
 use dunix_linux::Errno;
 use dunix_proc_table::{ProcTable, TableConfig};
@@ -72,7 +72,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use rustix::process;
 use shared::{MemoryFace, SharedMemory};
 use std::ops::Range;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -247,17 +247,6 @@ impl Processes {
     /// The node where a process runs; `None` if there is no such process.
     pub async fn node_of(&self, pid: Pid) -> Option<NodeId> {
         self.0.locate(pid).await
-    }
-
-    /// The object that a process's descriptor stands for, if that lives at another node.
-    #[must_use]
-    pub fn remote_object(&self, pid: Pid, number: i32) -> Option<ObjectId> {
-        self.0.look(|state| Some(state.locals.get(&pid)?.remote.get(number)?.object))
-    }
-
-    /// A further descriptor of an object that this node keeps for processes elsewhere.
-    pub fn kept_object(&self, serial: u64) -> Result<OwnedFd, Errno> {
-        self.0.homes.get(serial).ok_or(Errno::NOENT)?.duplicate()
     }
 
     /// Counts that must return to where they were when nothing runs: (processes, objects kept for

@@ -96,12 +96,6 @@ impl MeshStream {
         self.sender.cell.peer
     }
 
-    /// Returns the topic that the stream was opened for.
-    #[must_use]
-    pub fn topic(&self) -> Topic {
-        self.sender.cell.topic
-    }
-
     /// See [`StreamReceiver::recv`].
     pub async fn recv(&mut self) -> Option<Bytes> {
         self.receiver.recv().await

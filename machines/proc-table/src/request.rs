@@ -83,20 +83,6 @@ pub struct Waited {
     pub rusage: Rusage,
 }
 
-impl Waited {
-    /// Returns the status word of wait4(2).
-    #[must_use]
-    pub const fn status_word(&self) -> i32 {
-        match self.code {
-            CLD_EXITED => (self.status & 0xff) << 8,
-            CLD_KILLED => self.status & 0x7f,
-            CLD_DUMPED => (self.status & 0x7f) | 0x80,
-            CLD_STOPPED => ((self.status & 0xff) << 8) | 0x7f,
-            _ => 0xffff,
-        }
-    }
-}
-
 /// `si_code` of SIGCHLD (`signal.h`).
 pub const CLD_EXITED: i32 = 1;
 /// Killed by a signal.

@@ -8,7 +8,7 @@
 //!            reserve                          conflict
 //!   free ─────────────► held by a node ─────────────────────────────► in question
 //!     ▲                   │    ▲                                         │    │
-//!     └── release, down ──┘    └──────── still bound, or about to ───────┘    │
+//!     └────── down ───────┘    └──────── still bound, or about to ───────┘    │
 //!     └───────────────────────────── not bound any more ──────────────────────┘
 //! ```
 //!
@@ -83,13 +83,6 @@ impl PortTable {
         }
     }
 
-    /// Forgets that `node` holds `port`.
-    pub fn release(&mut self, node: NodeId, port: u16) {
-        if self.held.get(&port) == Some(&node) {
-            self.held.remove(&port);
-        }
-    }
-
     /// Returns who holds `port`.
     #[must_use]
     pub fn holder(&self, port: u16) -> Option<NodeId> {
@@ -111,16 +104,13 @@ mod tests {
     const C: NodeId = NodeId(3);
 
     #[test]
-    fn a_port_is_held_by_one_node_until_it_lets_go() {
+    fn a_port_is_held_by_one_node_while_it_is_bound() {
         let mut table = PortTable::new();
         assert_eq!(table.reserve(A, 80), Reservation::Granted);
         assert_eq!(table.reserve(A, 80), Reservation::Granted);
         assert_eq!(table.reserve(B, 80), Reservation::Ask(A));
         assert_eq!(table.settle(B, 80, A, true), Reservation::Taken(A));
-        table.release(B, 80);
         assert_eq!(table.holder(80), Some(A));
-        table.release(A, 80);
-        assert_eq!(table.reserve(B, 80), Reservation::Granted);
     }
 
     #[test]

@@ -242,12 +242,6 @@ impl Tracee {
         self.inject
     }
 
-    /// Whether the shim's handler serves something.
-    #[must_use]
-    pub fn is_inside(&self) -> bool {
-        self.is_inside
-    }
-
     /// Whether the shim loads a program, and there are no registers of a guest yet: a kernel would be done with the exec.
     #[must_use]
     pub fn is_loading(&self) -> bool {

@@ -26,7 +26,7 @@ mod session;
 
 use dunix_ids::Ino;
 pub use dunix_wire::files::{Errno, FileReply, FileRequest};
-pub use mount::{MAX_READ_BYTES, mount_at, mount_options};
+pub use mount::{MAX_READ_BYTES, mount_at};
 pub use reply::Reply;
 pub use requests::Requests;
 pub use session::{Caches, Features, Session};

@@ -13,13 +13,7 @@ use std::{ffi::CString, path::Path};
 pub const MAX_READ_BYTES: u32 = 1 << 20;
 
 /// Returns the options of mount(2) for an open `/dev/fuse`, for a tree that several users share and
-/// whose permissions the kernel checks.
-#[must_use]
-pub fn mount_options(device: BorrowedFd<'_>) -> String {
-    options_of(device, (0, 0))
-}
-
-/// The same for a mount by this user and group, which its namespace has to have.
+/// whose permissions the kernel checks. The mount is by this user and group, which its namespace has to have.
 fn options_of(device: BorrowedFd<'_>, (uid, gid): (u32, u32)) -> String {
     let fd = device.as_raw_fd();
     format!(

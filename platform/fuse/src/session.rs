@@ -22,9 +22,6 @@ const LONG_LISTINGS_MINOR: u32 = 44;
 /// What this kernel offers beyond Linux 6.1.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Features {
-    /// Files that are not cached can be mapped shared (`FUSE_DIRECT_IO_ALLOW_MMAP`, 6.6). Without it such
-    /// a mapping of a file that is open for writing is ENODEV.
-    pub map_uncached: bool,
     /// Names can be recalled without harm to mounts on them (`FUSE_HAS_EXPIRE_ONLY`, 6.2). Without it no
     /// name is cached.
     pub recall_names: bool,
@@ -175,10 +172,11 @@ pub(crate) fn ask_kernel(config: &mut KernelConfig, volume: &dyn Volume) -> Feat
         InitFlags::FUSE_ATOMIC_O_TRUNC,
         InitFlags::FUSE_PARALLEL_DIROPS,
         InitFlags::FUSE_HANDLE_KILLPRIV_V2,
+        // Since 6.6. Without it a shared mapping of a file that is open for writing is ENODEV.
         InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP,
     ];
     for flag in wanted {
-        // Each is a gain, none a need; what is missing shows in the features.
+        // Each is a gain, none a need.
         let _ = config.add_capabilities(flag);
     }
     if volume.has_lasting_links() {
@@ -196,7 +194,6 @@ pub(crate) fn ask_kernel(config: &mut KernelConfig, volume: &dyn Volume) -> Feat
     let _ = config.set_max_background(BACKGROUND_MAX);
     let modern = config.kernel_abi().1 >= LONG_LISTINGS_MINOR;
     Features {
-        map_uncached: config.capabilities().contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP),
         recall_names: config.capabilities().contains(InitFlags::FUSE_HAS_EXPIRE_ONLY),
         listing_bytes: if modern { 32 << 10 } else { 4 << 10 },
     }

@@ -116,7 +116,6 @@ const fn request(direction: u64, number: u64, bytes: usize) -> u64 {
 
 const API: u64 = request(3, 0x3f, size_of::<Api>());
 const REGISTER: u64 = request(3, 0x00, size_of::<Register>());
-const UNREGISTER: u64 = request(2, 0x01, size_of::<Range>());
 const WAKE: u64 = request(2, 0x02, size_of::<Range>());
 const COPY: u64 = request(3, 0x03, size_of::<Copy>());
 const ZERO: u64 = request(3, 0x04, size_of::<Zero>());
@@ -232,14 +231,6 @@ impl Userfault {
         Ok(())
     }
 
-    /// Lets the kernel serve a range's faults again. Dropping the descriptor does that for all.
-    pub fn unregister(&self, start: u64, bytes: u64) -> Result<()> {
-        let range = Range { start, bytes };
-        // SAFETY: `range` has the layout and size that UNREGISTER encodes.
-        check(unsafe { libc::ioctl(self.raw(), UNREGISTER, &raw const range) }.into())?;
-        Ok(())
-    }
-
     /// Appends what waits, at most 32 events. Faults come before events that are older.
     ///
     /// # Errors
@@ -346,7 +337,6 @@ mod tests {
     fn requests_have_the_kernels_numbers() {
         assert_eq!(API, 0xc018_aa3f);
         assert_eq!(REGISTER, 0xc020_aa00);
-        assert_eq!(UNREGISTER, 0x8010_aa01);
         assert_eq!(WAKE, 0x8010_aa02);
         assert_eq!(COPY, 0xc028_aa03);
         assert_eq!(ZERO, 0xc020_aa04);

@@ -36,12 +36,6 @@ impl Errno {
     pub const REMOTE: Errno = Errno(66);
     /// The peer's node does not answer.
     pub const HOSTUNREACH: Errno = Errno(113);
-
-    /// Returns the number as system calls return it: negative.
-    #[must_use]
-    pub const fn as_return(self) -> i64 {
-        -(self.0 as i64)
-    }
 }
 
 /// In the words of errno(3), if it is one that moves and starts meet.
