@@ -34,9 +34,7 @@ use std::thread::JoinHandle;
 
 pub use anchor::anchor_main;
 pub use anchors::AnchorProgram;
-pub use dunix_job_control::{
-    Access, Caller, Operation, Refusal, Request, TerminalId, Verdict, View,
-};
+pub use dunix_job_control::{Caller, Refusal, Request, TerminalId, View};
 pub use rustix::termios::{Winsize, tcsetwinsize};
 
 /// `ioctl` request: make this terminal the caller's controlling terminal.
@@ -115,7 +113,7 @@ impl Terminals {
     /// Handles a call of `caller` on a duplicate `fd` of its descriptor. Returns the PID of those
     /// that read, else 0.
     ///
-    /// The caller's shim has made the check for background changes ([`Terminals::access`]).
+    /// The caller's shim has made the check for background changes.
     ///
     /// # Errors
     /// As tty_ioctl(4); `EIO` if the host refuses the terminal; `EINVAL` for another request.
@@ -173,13 +171,6 @@ impl Terminals {
             Err(Errno::NOENT | Errno::IO) => Err(Errno::NXIO),
             other => other,
         }
-    }
-
-    /// Handles that `caller` uses its controlling terminal from the background, perhaps: by the
-    /// time this is asked the foreground may have changed. Signals the group if it must stop.
-    #[must_use]
-    pub fn access(&self, caller: Caller, access: Access) -> Verdict {
-        self.shared.access(caller, access)
     }
 
     /// Makes a new terminal in this devpts for a user outside the fabric (`dunix run`): the

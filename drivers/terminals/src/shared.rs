@@ -5,7 +5,7 @@ use crate::Fabric;
 use crate::anchors::{Anchor, AnchorProgram};
 use crate::line::{Devpts, Side};
 use dunix_ids::Pid;
-use dunix_job_control::{Access, Caller, Effect, JobControl, Request, TerminalId, Verdict, View};
+use dunix_job_control::{Caller, Effect, JobControl, Request, TerminalId, View};
 use rustix::buffer::spare_capacity;
 use rustix::event::{EventfdFlags, epoll, eventfd};
 use rustix::io::Errno;
@@ -109,16 +109,6 @@ impl Shared {
         let view = state.control.session_of(terminal).and_then(|it| state.control.view(it));
         self.deliver(state);
         view.map(|view| view.foreground)
-    }
-
-    pub(crate) fn access(&self, caller: Caller, access: Access) -> Verdict {
-        let mut state = self.lock();
-        let Some(terminal) = state.control.terminal_of(caller) else { return Verdict::Proceed };
-        let mut effects = Vec::new();
-        let verdict = state.control.handle_access(caller, terminal, access, &mut effects);
-        state.outbox.extend(effects);
-        self.deliver(state);
-        verdict
     }
 
     pub(crate) fn note_attributes(&self, terminal: TerminalId, tostop: bool) {

@@ -3,8 +3,8 @@
 
 use dunix_ids::Pid;
 use dunix_terminals::{
-    Access, AnchorProgram, Caller, Fabric, Operation, TIOCGPGRP, TIOCGSID, TIOCNOTTY, TIOCSCTTY,
-    TIOCSPGRP, TerminalCall, Terminals, TerminalsConfig, Verdict, View, Winsize, tcsetwinsize,
+    AnchorProgram, Caller, Fabric, TIOCGPGRP, TIOCGSID, TIOCNOTTY, TIOCSCTTY, TIOCSPGRP,
+    TerminalCall, Terminals, TerminalsConfig, View, Winsize, tcsetwinsize,
 };
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::OFlags;
@@ -20,7 +20,6 @@ const SIGINT: u8 = 2;
 const SIGQUIT: u8 = 3;
 const SIGCONT: u8 = 18;
 const SIGTSTP: u8 = 20;
-const SIGTTIN: u8 = 21;
 const SIGWINCH: u8 = 28;
 const TCSETSW: u64 = 0x5403;
 /// The longest wait for a report; passing takes a thousandth of it.
@@ -247,20 +246,14 @@ fn the_controlling_terminal_can_be_opened_by_its_session_only() {
 }
 
 #[test]
-fn background_use_stops_the_group() {
+fn a_change_of_tostop_is_published() {
     let rig = Rig::start();
     let (_host, slave) = rig.open();
-    let job = member(131, 130);
-    let access = |operation| Access { operation, shielded: false, orphaned: false };
-    assert_eq!(rig.terminals.access(job, access(Operation::Write)), Verdict::Proceed);
-    assert_eq!(rig.terminals.access(job, access(Operation::Read)), Verdict::Signalled);
-    rig.expect(Seen::Group(130, SIGTTIN));
     let mut modes = tcgetattr(&slave).unwrap();
     modes.local_modes |= LocalModes::TOSTOP;
     tcsetattr(&slave, OptionalActions::Drain, &modes).unwrap();
     assert_eq!(rig.control(member(100, 100), &slave, TCSETSW, 0), Ok(0));
     rig.expect(Seen::View(100, Some((100, true))));
-    assert_eq!(rig.terminals.access(job, access(Operation::Write)), Verdict::Signalled);
 }
 
 /// The anchors that are children of this process.

@@ -1,5 +1,5 @@
 //! The terminal calls of `tty_ioctl(4)`. Refuses: the check for background changes, which
-//! [`access`](crate::access) makes before.
+//! the caller's shim makes before.
 
 use crate::signal::{SIGCONT, SIGHUP};
 use crate::{Caller, Controlling, Effect, JobControl, Refusal, TERMINALS_MAX, TerminalId};

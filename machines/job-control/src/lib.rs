@@ -23,16 +23,13 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
-mod access;
 mod control;
 mod lifecycle;
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_HAS_TERMINAL, SLOT_TOSTOP};
 use dunix_ids::Pid;
 
-pub use access::{Access, Operation, Verdict};
 pub use control::Request;
 
 /// Greatest number of controlling terminals of a node: the default limit of Linux' devpts. One
@@ -80,25 +77,12 @@ pub struct View {
     pub tostop: bool,
 }
 
-impl View {
-    /// Returns the `SLOT_*` bits of a member of the session that is in `group`.
-    #[must_use]
-    pub fn slot_flags(&self, group: Pid) -> u32 {
-        let background = if group == self.foreground { 0 } else { SLOT_BACKGROUND };
-        SLOT_HAS_TERMINAL | background | if self.tostop { SLOT_TOSTOP } else { 0 }
-    }
-}
-
 /// The signals that the machine itself sends; the line's own are passed on by number.
 pub mod signal {
     /// Hang-up.
     pub const SIGHUP: u8 = 1;
     /// Continue.
     pub const SIGCONT: u8 = 18;
-    /// Background read.
-    pub const SIGTTIN: u8 = 21;
-    /// Background write or change.
-    pub const SIGTTOU: u8 = 22;
 }
 
 /// What the driver has to carry out, in this order.

@@ -1,10 +1,7 @@
 //! Job control as a shell sees it, one scenario a rule; each names its source.
 
-use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_HAS_TERMINAL, SLOT_TOSTOP};
 use dunix_ids::Pid;
-use dunix_job_control::{
-    Access, Caller, Effect, JobControl, Operation, Refusal, Request, TerminalId, Verdict, View,
-};
+use dunix_job_control::{Caller, Effect, JobControl, Refusal, Request, TerminalId, View};
 
 const T: TerminalId = TerminalId(3);
 const SIGINT: u8 = 2;
@@ -64,8 +61,7 @@ fn a_shell_moves_the_foreground() {
     let (mut control, shell) = shell();
     ask(&mut control, shell, set_foreground(20));
     let view = control.view(pid(10)).unwrap();
-    assert_eq!(view.slot_flags(pid(20)), SLOT_HAS_TERMINAL);
-    assert_eq!(view.slot_flags(pid(10)), SLOT_HAS_TERMINAL | SLOT_BACKGROUND);
+    assert_eq!(view.foreground, pid(20));
     let mut effects = Vec::new();
     let asked = Request::Foreground { master: false };
     assert_eq!(control.handle_request(member(20, 20), T, asked, &mut effects), Ok(20));
@@ -119,8 +115,8 @@ fn root_steals_a_terminal() {
     assert_eq!(effects[1..3], [Effect::Detach(T), Effect::Attach(T)]);
     assert_eq!(control.session_of(T), Some(pid(30)));
     assert_eq!(control.view(pid(30)).unwrap().serial, 2);
-    let flags = control.view(pid(30)).unwrap().slot_flags(pid(30));
-    assert_eq!(flags, SLOT_HAS_TERMINAL | SLOT_TOSTOP);
+    let view = control.view(pid(30)).unwrap();
+    assert_eq!((view.foreground, view.tostop), (pid(30), true));
 }
 
 /// tcsetpgrp(3): ENOTTY, EINVAL, ESRCH, EPERM.
@@ -154,35 +150,6 @@ fn the_master_tells_the_foreground_group() {
         &mut effects,
     );
     assert_eq!(free, Err(Refusal::NotControlling));
-}
-
-/// POSIX 11.1.4: terminal access control, all its cases.
-#[test]
-fn background_access() {
-    let (mut control, shell) = shell();
-    ask(&mut control, shell, set_foreground(20));
-    let job = member(31, 30);
-    let verdict = |control: &JobControl, caller, operation, shielded, orphaned| {
-        let mut effects = Vec::new();
-        let access = Access { operation, shielded, orphaned };
-        (control.handle_access(caller, T, access, &mut effects), effects)
-    };
-    let ttin = vec![Effect::SignalGroup { group: pid(30), signal: 21 }];
-    let ttou = vec![Effect::SignalGroup { group: pid(30), signal: 22 }];
-    let none = Vec::new;
-    use Operation::{Change, Read, Write};
-    assert_eq!(verdict(&control, job, Read, false, false), (Verdict::Signalled, ttin));
-    assert_eq!(verdict(&control, job, Read, true, false), (Verdict::Fail, none()));
-    assert_eq!(verdict(&control, job, Read, false, true), (Verdict::Fail, none()));
-    assert_eq!(verdict(&control, job, Write, false, false), (Verdict::Proceed, none()));
-    assert_eq!(verdict(&control, job, Change, false, false), (Verdict::Signalled, ttou.clone()));
-    assert_eq!(verdict(&control, job, Change, true, true), (Verdict::Proceed, none()));
-    assert_eq!(verdict(&control, job, Change, false, true), (Verdict::Fail, none()));
-    assert_eq!(verdict(&control, member(20, 20), Read, false, false), (Verdict::Proceed, none()));
-    let stranger = leader(40);
-    assert_eq!(verdict(&control, stranger, Read, false, false), (Verdict::Proceed, none()));
-    control.handle_tostop(T, true, &mut Vec::new());
-    assert_eq!(verdict(&control, job, Write, false, false), (Verdict::Signalled, ttou));
 }
 
 /// Linux `tty_signal_session_leader`, `disassociate_ctty`: at the hang-up the leader, at its exit
