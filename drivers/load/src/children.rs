@@ -27,7 +27,7 @@ impl Load {
         if !may {
             return None;
         }
-        let placed = self.decide_now(wish, program, is_working).ok()?;
+        let placed = self.decide_now(wish, program, is_working);
         Some(self.child_placed(placed, is_working))
     }
 
@@ -40,17 +40,16 @@ impl Load {
         host_pid: u32,
         program: &Program<'_>,
         is_working: bool,
-    ) -> Option<(Placed, Option<Underway>)> {
+    ) -> (Placed, Option<Underway>) {
         let own = self.shared.mesh.node();
         let turn = tokio::time::timeout(TURN_WAIT_MAX, self.shared.child_turn.lock()).await;
-        let likely = self.decide_now(Wish::Best, program, is_working).ok()?;
-        let confirmed = match turn.is_ok() && likely.node != own {
+        let likely = self.decide_now(Wish::Best, program, is_working);
+        let (placed, reserved) = match turn.is_ok() && likely.node != own {
             true => self.decide_afresh(likely.node, program, is_working).await,
-            false => None,
+            false => (likely, None),
         };
-        let (placed, reserved) = confirmed.unwrap_or((likely, None));
         let underway = (placed.node != own).then(|| self.departs(host_pid, placed.node, reserved));
-        Some((self.child_placed(placed, is_working), underway))
+        (self.child_placed(placed, is_working), underway)
     }
 
     /// The last sample may not show one that is just made. One that goes is [underway](Load::departs).

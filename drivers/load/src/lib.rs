@@ -21,7 +21,7 @@ mod window;
 
 pub use dunix_placement::{ChildDid, NodeLoad, Reason, Wish};
 pub use memory::{Memory, MemoryLimit};
-pub use place::{PlaceError, Placed, Program, Reserved};
+pub use place::{Placed, Program, Reserved};
 pub use sample::SampleConfig;
 pub use underway::Underway;
 

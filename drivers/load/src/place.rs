@@ -51,23 +51,6 @@ impl Drop for Reserved {
     }
 }
 
-/// Why a program can run nowhere.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PlaceError {
-    /// The node that was asked for is not up.
-    NotUp(NodeId),
-}
-
-impl std::fmt::Display for PlaceError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            PlaceError::NotUp(node) => write!(f, "node {node} is not up"),
-        }
-    }
-}
-
-impl std::error::Error for PlaceError {}
-
 impl Load {
     /// Asks afresh before a program goes where [`Load::place_now`] has said: that peer and another one, a partner's if that seems to have room.
     /// Each holds a place for it.
@@ -76,9 +59,9 @@ impl Load {
         &self,
         likely: NodeId,
         program: &Program<'_>,
-    ) -> Option<(Placed, Option<Reserved>)> {
-        let (placed, reserved) = self.decide_afresh(likely, program, false).await?;
-        Some((self.placed(placed.node, placed.why), reserved))
+    ) -> (Placed, Option<Reserved>) {
+        let (placed, reserved) = self.decide_afresh(likely, program, false).await;
+        (self.placed(placed.node, placed.why), reserved)
     }
 
     /// As [`Load::confirm`], but that only the peer counts it; `is_running`: it is a part of this node's load.
@@ -87,7 +70,7 @@ impl Load {
         likely: NodeId,
         program: &Program<'_>,
         is_running: bool,
-    ) -> Option<(Placed, Option<Reserved>)> {
+    ) -> (Placed, Option<Reserved>) {
         let (peers, ties) = (self.peers(), self.ties(program));
         let mut input = self.input(Wish::Best, program, &peers, &ties);
         if is_running {
@@ -100,36 +83,27 @@ impl Load {
                 let other = partners.chain([first]).find(|node| *node != likely);
                 [likely, other.unwrap_or(second)]
             }
-            Placement::On { node, why } => return Some((Placed { node, why }, None)),
-            Placement::Nowhere(_) => return None,
+            Placement::On { node, why } => return (Placed { node, why }, None),
         };
-        Some(self.ask(&input, asked).await)
+        self.ask(&input, asked).await
     }
 
     /// Decides at once where a program is to run, from what is known of others. Nothing is reserved at the other
     /// node, only remembered here; some peers are asked for next time.
-    ///
-    /// # Errors
-    /// A node was asked for that is not up.
-    pub fn place_now(&self, wish: Wish, program: &Program<'_>) -> Result<Placed, PlaceError> {
-        self.decide_now(wish, program, false).map(|placed| self.placed(placed.node, placed.why))
+    pub fn place_now(&self, wish: Wish, program: &Program<'_>) -> Placed {
+        let placed = self.decide_now(wish, program, false);
+        self.placed(placed.node, placed.why)
     }
 
     /// As [`Load::place_now`], but that it is counted nowhere; `is_running`: it is a part of this node's load.
-    pub(crate) fn decide_now(
-        &self,
-        wish: Wish,
-        program: &Program<'_>,
-        is_running: bool,
-    ) -> Result<Placed, PlaceError> {
+    pub(crate) fn decide_now(&self, wish: Wish, program: &Program<'_>, is_running: bool) -> Placed {
         let (peers, ties) = (self.peers(), self.ties(program));
         let mut input = self.input(wish, program, &peers, &ties);
         if is_running {
             input.own_load = without(input.own_load, input.weights, 0);
         }
         match place(&input) {
-            Placement::On { node, why } => Ok(Placed { node, why }),
-            Placement::Nowhere(node) => Err(PlaceError::NotUp(node)),
+            Placement::On { node, why } => Placed { node, why },
             Placement::Ask(asked) => {
                 self.shared.ask_some(&peers);
                 let known = self.peers_load();
@@ -141,7 +115,7 @@ impl Load {
                     .map(|entry| (entry.node, Some(self.peer_load(*entry))))
                     .collect();
                 let (node, why) = settle(&input, &loads);
-                Ok(Placed { node, why })
+                Placed { node, why }
             }
         }
     }

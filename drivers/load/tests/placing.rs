@@ -4,7 +4,7 @@
 mod support;
 
 use dunix_ids::NodeId;
-use dunix_load::{Load, PlaceError, Program, Reason, SampleConfig, Wish};
+use dunix_load::{Load, Program, Reason, SampleConfig, Wish};
 use dunix_transport::{Mesh, keys};
 use dunix_wire::{Topic, load::Probe};
 use std::{fs, path::PathBuf, time::Duration};
@@ -85,7 +85,7 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     let program = Program { path: b"/bin/program", ..Program::default() };
 
     // Node 1 is full, node 2 idle. What was known counts for nothing: two peers are asked.
-    let (placed, reserved) = load.confirm(NodeId(3), &program).await.expect("answered");
+    let (placed, reserved) = load.confirm(NodeId(3), &program).await;
     assert_eq!(placed.node, NodeId(2));
     assert!(matches!(placed.why, Reason::LessBusy { .. }), "{}", placed.why);
     // The place is held: node 2 counts it before any program has come; node 3's was given back.
@@ -99,20 +99,16 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
         tokio::join!(load.confirm(NodeId(2), &program), loads[2].1.confirm(NodeId(2), &program));
     let (third, fourth) =
         (load.confirm(NodeId(2), &program).await, load.confirm(NodeId(2), &program).await);
-    let answers = [one, other, third, fourth].map(|answer| answer.expect("answered"));
+    let answers = [one, other, third, fourth];
     assert_eq!(answers.each_ref().map(|(placed, _)| placed.node.0), [2, 2, 2, 1]);
     drop(answers);
 
     until("node 2 idle", || load.peers_load()[0].runnable_centi == 0).await;
-    assert_eq!(load.place_now(Wish::Best, &program).expect("placed").node, NodeId(2));
-    let nodes: Vec<u32> =
-        (0..4).map(|_| load.place_now(Wish::Spread, &program).expect("placed").node.0).collect();
+    assert_eq!(load.place_now(Wish::Best, &program).node, NodeId(2));
+    let nodes: Vec<u32> = (0..4).map(|_| load.place_now(Wish::Spread, &program).node.0).collect();
     assert_eq!(nodes, [2, 3, 1, 2]);
-    assert_eq!(load.place_now(Wish::Local, &program).expect("placed").node, NodeId(1));
-    assert_eq!(load.place_now(Wish::Forced(NodeId(3)), &program).expect("placed").node, NodeId(3));
-    let refused = load.place_now(Wish::Forced(NodeId(9)), &program);
-    assert_eq!(refused, Err(PlaceError::NotUp(NodeId(9))));
-    let (idle, _) = loads[1].1.confirm(NodeId(1), &program).await.expect("there is room");
+    assert_eq!(load.place_now(Wish::Local, &program).node, NodeId(1));
+    let (idle, _) = loads[1].1.confirm(NodeId(1), &program).await;
     assert!(matches!(idle.why, Reason::Room { .. }));
 
     // Who is on his way counts there, whatever that node says meanwhile, and not here.
@@ -128,7 +124,7 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     until("node 2 idle once more", || load.peers_load()[0].runnable_centi == 0).await;
     let child = |host_pid| load.confirm_child(host_pid, &program, false);
     let children = tokio::join!(child(7), child(8), child(9), child(10));
-    let children = <[_; 4]>::from(children).map(|child| child.expect("placed"));
+    let children = <[_; 4]>::from(children);
     assert_eq!(children.each_ref().map(|(placed, _)| placed.node.0), [2, 2, 2, 1]);
     assert_eq!(loads[1].1.own().runnable_centi, 300);
 
@@ -143,7 +139,7 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     // A node that goes down is not chosen and not listed.
     loads[1].0.stop().await;
     until("node 2 gone", || load.peers_load().iter().all(|entry| entry.node != NodeId(2))).await;
-    assert_ne!(load.place_now(Wish::Best, &program).expect("placed").node, NodeId(2));
+    assert_ne!(load.place_now(Wish::Best, &program).node, NodeId(2));
     for (mesh, _) in &loads {
         mesh.stop().await;
     }

@@ -5,7 +5,6 @@
 //! caller brings loads, randomness and the spread's cursor.
 //!
 //! ```text
-//! forced node ------> there, or nowhere if it is not up
 //! local only -------> here
 //! bound to CPUs ----> here: they are this node's
 //! spread -----------> the next node in turn
@@ -121,8 +120,6 @@ pub enum Tied {
 /// What the user or the lab wants.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wish {
-    /// On this node and no other.
-    Forced(NodeId),
     /// Each program on the next node, loads notwithstanding.
     Spread,
     /// Here.
@@ -161,8 +158,6 @@ pub enum Placement {
     On { node: NodeId, why: Reason },
     /// Ask these peers (twice the same if there is only one) and call [`settle`].
     Ask([NodeId; 2]),
-    /// Nowhere: the forced node is not up.
-    Nowhere(NodeId),
 }
 
 /// Decides, or says whom to ask first.
@@ -170,10 +165,6 @@ pub enum Placement {
 pub fn place(input: &PlacementInput<'_>) -> Placement {
     let own = input.own;
     match input.wish {
-        Wish::Forced(node) if node == own || input.peers.contains(&node) => {
-            Placement::On { node, why: Reason::Forced }
-        }
-        Wish::Forced(node) => Placement::Nowhere(node),
         Wish::Local => Placement::On { node: own, why: Reason::Local },
         Wish::Bound => Placement::On { node: own, why: Reason::Bound },
         Wish::Spread => Placement::On { node: in_turn(input), why: Reason::Spread },

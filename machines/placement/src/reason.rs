@@ -7,7 +7,6 @@ use dunix_ids::NodeId;
 /// Why a program was placed where it was; its text is what `dunix explain` shows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reason {
-    Forced,
     Local,
     Bound,
     Spread,
@@ -23,7 +22,6 @@ pub enum Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Reason::Forced => f.write_str("this node was asked for"),
             Reason::Local => f.write_str("it was to stay where it was started"),
             Reason::Bound => f.write_str("it may use only some CPUs, which are this node's"),
             Reason::Nearer { than } => {

@@ -151,7 +151,6 @@ fn choose(rule: Rule, origin: usize, nodes: &[Node], random: &mut Random) -> usi
                 Placement::Ask(asked) => {
                     settle(&input, &asked.map(|node| (node, Some(nodes[node.0 as usize].load())))).0
                 }
-                Placement::Nowhere(_) => panic!("nothing was forced"),
             };
             node.0 as usize
         }

@@ -38,14 +38,6 @@ fn input(peers: &[NodeId], wish: Wish, own_load: NodeLoad) -> PlacementInput<'_>
 const PEERS: [NodeId; 3] = [NodeId(1), NodeId(3), NodeId(4)];
 
 #[test]
-fn a_forced_node_is_taken_or_nothing() {
-    let forced = |node| place(&input(&PEERS, Wish::Forced(NodeId(node)), load(0, 1)));
-    assert_eq!(forced(3), Placement::On { node: NodeId(3), why: Reason::Forced });
-    assert_eq!(forced(2), Placement::On { node: NodeId(2), why: Reason::Forced });
-    assert_eq!(forced(9), Placement::Nowhere(NodeId(9)));
-}
-
-#[test]
 fn spread_takes_every_node_in_turn_beginning_with_the_next() {
     let mut nodes = Vec::new();
     for cursor in 0..8 {
@@ -172,7 +164,7 @@ proptest! {
             };
         let own = NodeId(own);
         let wish = match kind {
-            0 => Wish::Forced(own),
+            0 => Wish::Bound,
             1 => Wish::Spread,
             2 => Wish::Local,
             _ => Wish::Best,
@@ -186,7 +178,6 @@ proptest! {
                 prop_assert_eq!(different.len(), peers.len().min(2));
                 prop_assert!(asked.iter().all(|node| peers.contains(node)));
             }
-            Placement::Nowhere(_) => prop_assert!(false, "this node is up"),
         }
     }
 

@@ -59,11 +59,7 @@ impl Policy for ByLoad {
             }
             wish => wish,
         };
-        match self.load.place_now(wish, &program(&question.exe_path, question.priority)) {
-            Ok(placed) => self.decision(placed),
-            // Only a node that was asked for by name can be missing.
-            Err(error) => here(&error.to_string()),
-        }
+        self.decision(self.load.place_now(wish, &program(&question.exe_path, question.priority)))
     }
 
     fn confirm<'a>(
@@ -84,7 +80,7 @@ impl Policy for ByLoad {
                 partners: &partners,
                 ..program(&question.exe_path, question.priority)
             };
-            let (placed, reserved) = self.load.confirm(to, &program).await?;
+            let (placed, reserved) = self.load.confirm(to, &program).await;
             Some((self.decision(placed), Box::new(reserved) as Departure))
         })
     }
@@ -110,7 +106,7 @@ impl Policy for ByLoad {
             let program = program(&question.program, question.priority);
             let confirming =
                 self.load.confirm_child(question.host_pid, &program, question.is_working);
-            let (placed, underway) = confirming.await?;
+            let (placed, underway) = confirming.await;
             Some((self.decision(placed), Box::new(underway) as Departure))
         })
     }
