@@ -167,11 +167,12 @@ impl ProcTable {
 
     /// Puts a process into another group (and session), and tells those concerned.
     pub(crate) fn change_group(&mut self, pid: Pid, pgid: Pid, session: Option<Pid>) {
-        let Some(process) = self.processes.get_mut(&pid) else { return };
+        let Some(mut process) = self.processes.remove(&pid) else { return };
         process.version += 1;
         let (old, version) = (process.pgid, process.version);
         process.pgid = pgid;
         process.sid = session.unwrap_or(process.sid);
+        self.processes.insert(pid, process);
         self.effects.push_back(Effect::Regrouped { pid });
         // First in, then out: the session must not seem to have ended in between.
         self.announce_member(pid, false);

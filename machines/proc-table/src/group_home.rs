@@ -7,7 +7,7 @@
 
 use crate::{
     Note, ProcTable, SIGCONT, SIGHUP, limits,
-    process::{Held, Process, take_serial},
+    process::{Held, take_serial},
 };
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -261,12 +261,11 @@ impl ProcTable {
         if pgid == EVERYBODY {
             self.spare_later_ones(request.sender.pid, serial);
         }
-        let is_member = |(pid, process): &(&Pid, &Process)| match pgid {
-            EVERYBODY => request.sender.pid != Some(**pid),
-            _ => process.pgid == pgid,
-        };
-        let members = self.processes.iter().filter(is_member);
-        let members: Vec<(Pid, bool)> = members.map(|(pid, it)| (*pid, it.is_zombie())).collect();
+        let spared = request.sender.pid.filter(|_| pgid == EVERYBODY);
+        let members =
+            self.processes.addressed_as(pgid).into_iter().filter(|pid| spared != Some(*pid));
+        let members: Vec<(Pid, bool)> =
+            members.filter_map(|pid| Some((pid, self.processes.get(&pid)?.is_zombie()))).collect();
         let (mut delivered, mut denied) = (0, 0);
         for (pid, is_zombie) in members {
             // Zombies that the group's home still counts can be signalled, to no effect.

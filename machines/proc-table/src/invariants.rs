@@ -18,7 +18,10 @@ impl ProcTable {
     }
 
     fn check_processes(&self) -> Result<(), String> {
-        for (pid, process) in &self.processes {
+        if !self.processes.knows_groups() {
+            return Err(String::from("a process is not found in its group"));
+        }
+        for (pid, process) in self.processes.iter() {
             let fail = |what: &str| Err(format!("process {pid}: {what}"));
             if matches!(process.state, RunState::Leaving(_)) {
                 return fail("the state of one that leaves is kept apart");

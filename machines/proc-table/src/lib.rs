@@ -31,6 +31,7 @@ mod fence;
 mod fork;
 mod group;
 mod group_home;
+mod grouped;
 mod invariants;
 mod kill;
 pub mod limits;

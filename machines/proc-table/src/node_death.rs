@@ -245,7 +245,7 @@ impl ProcTable {
     /// claimed (again).
     fn lose_children_on(&mut self, dead: NodeId) {
         let (mut doubtful, mut lost, mut held) = (Vec::new(), Vec::new(), Vec::new());
-        for (parent, process) in &self.processes {
+        for (parent, process) in self.processes.iter() {
             for (child, entry) in process.children.iter() {
                 // Of an earlier death too: who asked about it may have been on this node.
                 if self.peers.is_buried(entry.node) && !crate::wait::has_ended(entry) {

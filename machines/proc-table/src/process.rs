@@ -340,6 +340,12 @@ impl Process {
     }
 }
 
+impl crate::grouped::InGroup for Process {
+    fn pgid(&self) -> Pid {
+        self.pgid
+    }
+}
+
 /// Notes a serial among the newest ones; returns false if it is there already.
 pub(crate) fn take_serial<T: PartialEq>(serials: &mut Vec<T>, serial: T) -> bool {
     if serials.contains(&serial) {

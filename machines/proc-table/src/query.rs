@@ -74,8 +74,7 @@ impl ProcTable {
     /// The members of a group that are here, zombies included.
     #[must_use]
     pub fn group_here(&self, pgid: Pid) -> Vec<Pid> {
-        let members = self.processes.iter().filter(|(_, process)| process.pgid == pgid);
-        members.map(|(pid, _)| *pid).collect()
+        self.processes.members_of(pgid).collect()
     }
 
     /// The session of a process of this node.

@@ -109,8 +109,7 @@ impl ProcTable {
     }
 
     pub(crate) fn handle_members_terminal_lost(&mut self, pgid: Pid, terminal: ObjectId) {
-        let here = self.processes.iter().filter(|(_, process)| process.pgid == pgid);
-        let mut members: Vec<Pid> = here.map(|(pid, _)| *pid).collect();
+        let mut members = self.group_here(pgid);
         members.extend(self.tombstones.members_of(pgid));
         for pid in members {
             self.send_process(pid, None, ProcessBody::TerminalLost(terminal));

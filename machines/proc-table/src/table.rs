@@ -4,6 +4,7 @@
 //! every public method empties before it returns: there is one implementation of each rule.
 
 use crate::group::Regrouping;
+use crate::grouped::Grouped;
 use crate::{
     Effect, Note, TableConfig, blocks::Blocks, fence::Needed, group_home::Fan, limits,
     number::Numbers, operation::Operations, peers::Peers, process::Process, thread::Threads,
@@ -51,7 +52,7 @@ pub struct ProcTable {
     pub(crate) now: Duration,
     pub(crate) effects: VecDeque<Effect>,
     loopback: VecDeque<ProcMessage>,
-    pub(crate) processes: BTreeMap<Pid, Process>,
+    pub(crate) processes: Grouped<Process>,
     pub(crate) threads: Threads,
     /// Processes by host PID.
     pub(crate) hosts: BTreeMap<u32, Pid>,
@@ -83,7 +84,7 @@ impl ProcTable {
             now: Duration::ZERO,
             effects: VecDeque::new(),
             loopback: VecDeque::new(),
-            processes: BTreeMap::new(),
+            processes: Grouped::default(),
             threads: Threads::default(),
             hosts: BTreeMap::new(),
             former_hosts: FormerHosts::default(),

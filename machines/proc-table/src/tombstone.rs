@@ -1,14 +1,15 @@
 //! Where processes went that were here: what still arrives for them is sent after them.
 
+use crate::grouped::{Grouped, InGroup};
 use crate::limits::{TOMBSTONE_LIFETIME, TOMBSTONES_MAX};
 use crate::process::take_serial;
 use alloc::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
     vec::Vec,
 };
 use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
-use dunix_wire::processes::{ParentLink, SignalSerial, table::EVERYBODY};
+use dunix_wire::processes::{ParentLink, SignalSerial};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Tombstone {
@@ -32,9 +33,15 @@ impl Tombstone {
     }
 }
 
+impl InGroup for (Duration, Tombstone) {
+    fn pgid(&self) -> Pid {
+        self.1.pgid
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Tombstones {
-    by_pid: BTreeMap<Pid, (Duration, Tombstone)>,
+    by_pid: Grouped<(Duration, Tombstone)>,
     /// In order of age; entries that were replaced or removed are skipped.
     ages: VecDeque<(Duration, Pid)>,
     /// Of those whose nodes have died, with when they were made.
@@ -87,16 +94,17 @@ impl Tombstones {
         pgid: Pid,
         serial: SignalSerial,
     ) -> BTreeSet<NodeId> {
-        self.by_pid
-            .values_mut()
-            .filter(|(_, tombstone)| [tombstone.pgid, EVERYBODY].contains(&pgid))
-            .filter_map(|(_, tombstone)| tombstone.take_serial(serial).then_some(tombstone.to))
-            .collect()
+        let members = self.by_pid.addressed_as(pgid).into_iter();
+        let nodes = members.filter_map(|pid| {
+            let (_, tombstone) = self.by_pid.get_mut(&pid)?;
+            tombstone.take_serial(serial).then_some(tombstone.to)
+        });
+        nodes.collect()
     }
 
     /// The processes that were members of this group when they left.
     pub(crate) fn members_of(&self, pgid: Pid) -> impl Iterator<Item = Pid> + '_ {
-        self.by_pid.iter().filter(move |(_, (_, t))| t.pgid == pgid).map(|(pid, _)| *pid)
+        self.by_pid.members_of(pgid)
     }
 
     /// Nothing follows those any more that went to a node that has died. Returns them, and those of earlier deaths: what was said of
@@ -105,7 +113,10 @@ impl Tombstones {
         // The number of an older one may be another process's by now.
         self.expire(now);
         self.lost.retain(|(_, (made, _))| now < *made + TOMBSTONE_LIFETIME);
-        self.lost.extend(self.by_pid.extract_if(.., |_, (_, tombstone)| tombstone.to == node));
+        let there = self.by_pid.iter().filter(|(_, (_, tombstone))| tombstone.to == node);
+        for pid in there.map(|(pid, _)| *pid).collect::<Vec<_>>() {
+            self.lost.extend(self.by_pid.remove(&pid).map(|entry| (pid, entry)));
+        }
         self.lost.drain(..self.lost.len().saturating_sub(TOMBSTONES_MAX));
         self.lost.iter().map(|(pid, (_, tombstone))| (*pid, tombstone.clone())).collect()
     }
