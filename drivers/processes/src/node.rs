@@ -165,8 +165,8 @@ pub(crate) struct State {
     pub(crate) stories: Stories,
     /// What guests have that stands for processes.
     pub(crate) pidfds: Pidfds,
-    /// Calls on remote descriptors, by ticket.
-    pub(crate) in_flight: BTreeMap<u64, InFlight>,
+    /// Calls on remote descriptors, by process and ticket.
+    pub(crate) in_flight: BTreeMap<(Pid, u64), InFlight>,
     /// How often each process has waited for an answer of a node since the last [round](crate::balance).
     pub(crate) questions: BTreeMap<(Pid, NodeId), u32>,
     /// How often a process has come here with an object of another node, until the last lets go.

@@ -47,18 +47,10 @@ pub(super) const FOREVER: Duration = Duration::from_secs(365 * 86400);
 /// A call of a process here.
 #[derive(Debug)]
 pub(crate) struct InFlight {
-    pid: Pid,
     home: NodeId,
     outcome: Option<CallOutcome>,
     /// Descriptors that came with it.
     passed: Vec<Passed>,
-}
-
-impl InFlight {
-    /// Who makes it.
-    pub(super) fn pid(&self) -> Pid {
-        self.pid
-    }
 }
 
 /// What a call has come to that may give its caller another socket: the node of that, the outcome, and the socket if it is of this node.
@@ -211,7 +203,7 @@ impl Node {
             }
         };
         let (outcome, passed) = self.hear_out(pid, home, outcome).await;
-        if self.with(|state, _| state.in_flight.remove(&ticket)).is_none() {
+        if self.with(|state, _| state.in_flight.remove(&(pid, ticket))).is_none() {
             // Its caller has ended meanwhile.
             return self.settle_call(pid, home, ticket, outcome, passed);
         }
@@ -355,7 +347,7 @@ impl Node {
             _ => None,
         };
         let is_awaited = self.with(|state, _| {
-            let Some(call) = state.in_flight.get_mut(&ticket) else { return false };
+            let Some(call) = state.in_flight.get_mut(&(pid, ticket)) else { return false };
             call.home = home;
             call.outcome = Some(outcome);
             call.passed = passed;
@@ -381,7 +373,8 @@ impl Node {
         match self.with(|state, _| state.outcome(pid, asked.ticket))? {
             Turn::Done(home, outcome, passed) => self.give(call, &asked, home, outcome, passed),
             _ => {
-                let home = self.look(|state| state.in_flight.get(&asked.ticket).map(|c| c.home));
+                let home =
+                    self.look(|state| state.in_flight.get(&(pid, asked.ticket)).map(|c| c.home));
                 let message = ProcessesMessage::CancelRemoteCall { ticket: asked.ticket };
                 self.tell(home.ok_or(Errno::INTR)?, &message);
                 Err(Errno::AGAIN)
@@ -608,19 +601,18 @@ impl State {
         }
         let ticket = self.fresh_number();
         self.count_question(pid, home);
-        let call = InFlight { pid, home, outcome: None, passed: Vec::new() };
-        self.in_flight.insert(ticket, call);
+        let call = InFlight { home, outcome: None, passed: Vec::new() };
+        self.in_flight.insert((pid, ticket), call);
         Ok(ticket)
     }
 
     pub(super) fn outcome(&mut self, pid: Pid, ticket: u64) -> Result<Turn> {
-        let call = self.in_flight.get_mut(&ticket).filter(|call| call.pid == pid);
-        let call = call.ok_or(Errno::INVAL)?;
+        let call = self.in_flight.get_mut(&(pid, ticket)).ok_or(Errno::INVAL)?;
         match call.outcome.take() {
             None => Ok(Turn::NotYet),
             Some(outcome) => {
                 let home = call.home;
-                let passed = self.in_flight.remove(&ticket).map(|call| call.passed);
+                let passed = self.in_flight.remove(&(pid, ticket)).map(|call| call.passed);
                 Ok(Turn::Done(home, outcome, passed.unwrap_or_default()))
             }
         }
@@ -629,15 +621,15 @@ impl State {
     /// A process has gone, or its threads have: nobody will ask for these outcomes. Returns [the calls that wait](State::waiting_calls).
     pub(crate) fn forget_calls(&mut self, pid: Pid) -> Vec<(NodeId, u64)> {
         let abandoned = self.waiting_calls(pid);
-        self.in_flight.retain(|_, call| call.pid != pid);
+        self.in_flight.extract_if((pid, 0)..=(pid, u64::MAX), |_, _| true).for_each(drop);
         abandoned
     }
 
     /// Homes and tickets of the calls of a process that have no outcome yet.
     pub(crate) fn waiting_calls(&self, pid: Pid) -> Vec<(NodeId, u64)> {
-        let waiting =
-            self.in_flight.iter().filter(|(_, call)| call.pid == pid && call.outcome.is_none());
-        waiting.map(|(ticket, call)| (call.home, *ticket)).collect()
+        let its = self.in_flight.range((pid, 0)..=(pid, u64::MAX));
+        let waiting = its.filter(|(_, call)| call.outcome.is_none());
+        waiting.map(|((_, ticket), call)| (call.home, *ticket)).collect()
     }
 }
 

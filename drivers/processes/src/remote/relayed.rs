@@ -302,7 +302,7 @@ impl State {
             Some((self.host_pid(**pid)?, shared)).filter(|(_, shared)| !shared.is_empty())
         };
         let suspects = others.iter().filter_map(suspect).collect();
-        if self.in_flight.values().any(|call| pids.contains(&call.pid())) {
+        if self.in_flight.keys().any(|(pid, _)| pids.contains(pid)) {
             // Its outcome is to come to a process that makes calls.
             return (sockets, suspects);
         }
