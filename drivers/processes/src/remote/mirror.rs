@@ -15,7 +15,7 @@ use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::{CallOutcome, ProcessesMessage, Readiness};
-use rustix::fs::{Mode, OFlags, Stat, fstat};
+use rustix::fs::{Mode, OFlags, fstat};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::{
     AddressFamily, SendFlags, Shutdown, SocketFlags, SocketType, send, shutdown, socketpair,
@@ -46,6 +46,8 @@ pub(crate) struct Mirror {
     shape: Shape,
     /// A duplicate of the guests' descriptor.
     placeholder: OwnedFd,
+    /// Its device and inode.
+    file: (u64, u64),
     shown: Mutex<Shown>,
 }
 
@@ -110,10 +112,9 @@ impl Mirrors {
 
     /// Whether a descriptor is a placeholder, of whichever object.
     pub(super) fn have(&self, fd: &OwnedFd) -> Result<bool> {
-        let file = |stat: Stat| (stat.st_dev, stat.st_ino);
-        let wanted = file(fstat(fd)?);
+        let wanted = fstat(fd).map(|stat| (stat.st_dev, stat.st_ino))?;
         let mirrors: Vec<_> = lock(&self.0).values().filter_map(Weak::upgrade).collect();
-        Ok(mirrors.iter().any(|mirror| fstat(&mirror.placeholder).map(file) == Ok(wanted)))
+        Ok(mirrors.iter().any(|mirror| mirror.file == wanted))
     }
 
     /// Takes out of the outcome of a call what has changed at any object of its home. Whoever has made the call must: it is told once.
@@ -178,7 +179,8 @@ impl Mirror {
             has_ended: false,
             serial: 0,
         };
-        let mirror = Mirror { shape, placeholder, shown: Mutex::new(shown) };
+        let file = fstat(&placeholder).map(|stat| (stat.st_dev, stat.st_ino))?;
+        let mirror = Mirror { shape, placeholder, file, shown: Mutex::new(shown) };
         mirror.show(&mut lock(&mirror.shown), 0, 0)?;
         Ok(mirror)
     }
@@ -436,6 +438,8 @@ mod tests {
         let (mirrors, first) = mirror(RemoteKind::Socket, OFlags::RDWR);
         let second = mirrors.of(OBJECT, RemoteKind::Socket, 2, 0).unwrap().unwrap();
         assert!(Arc::ptr_eq(&first, &second));
+        assert_eq!(mirrors.have(&first.duplicate().unwrap()), Ok(true));
+        assert_eq!(mirrors.have(&pipe_with(PipeFlags::CLOEXEC).unwrap().0), Ok(false));
         drop((first, second));
         let third = mirrors.of(OBJECT, RemoteKind::Socket, 2, IN).unwrap().unwrap();
         assert_eq!(ready_now(&third.placeholder), IN);
