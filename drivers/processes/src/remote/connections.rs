@@ -141,8 +141,12 @@ impl Node {
         let socket = is_question(asked.nr).then(|| host::take_fd(host_pid, asked.fd).ok())??;
         let stat = fstat(socket).ok()?;
         let file = (stat.st_dev, stat.st_ino);
-        let object = self
-            .look(|state| state.locals.values().find_map(|local| local.remote.connection(file)))?;
+        let object = self.look(|state| {
+            // Mostly the caller has the relay itself.
+            let own = state.table.from_host(host_pid).and_then(|pid| state.locals.get(&pid));
+            let mut locals = own.into_iter().chain(state.locals.values());
+            locals.find_map(|local| local.remote.connection(file))
+        })?;
         Some(RemoteFd { object, what: RemoteKind::Socket, is_open_here: false, drains: false })
     }
 }

@@ -27,7 +27,7 @@ use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::DescriptorKind;
 use rustix::fs::{FileType, Mode, OFlags, SeekFrom, Stat, fstat, open};
 use rustix::io::fcntl_dupfd_cloexec;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair, sockopt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Mutex, Weak};
@@ -440,7 +440,8 @@ impl Node {
 
     /// A process has got a descriptor of this node, perhaps its sender's end of a socket's relay.
     fn share_relays(&self, pid: Pid, fd: &OwnedFd) {
-        let Some(file) = file_of(fd.as_fd()) else { return };
+        let socket = sockopt::socket_type(fd).ok().and_then(|_| file_of(fd.as_fd()));
+        let Some(file) = socket else { return };
         self.with(|state, _| {
             let relay = state
                 .locals
