@@ -5,9 +5,9 @@
 //! before its process here has it no more, and what comes from there until a process here has it: so whoever asks about one has to
 //! ask whether it is kept, and then whether it was since the processes were looked at.
 //!
-//! A process that sleeps has what it had, and is not read again; but one with a socket is, for what may have come for it.
+//! A process that sleeps has what it had, and is not read again; but one with a socket of unix(7) is, for what may have come for it.
 
-use super::hands::has_passengers;
+use super::hands::passengers;
 use super::past::Instant;
 use crate::host;
 use crate::node::{Node, lock};
@@ -40,6 +40,7 @@ impl Tables {
         *lock(&self.0) = None;
     }
 
+    /// What a process has; `EAGAIN` if further descriptors wait in one of its sockets.
     fn of(&self, pid: u32) -> Result<Table, Errno> {
         let now = std::time::Instant::now();
         let known = lock(&self.0).as_mut().and_then(|idlers| idlers.known(pid, now).cloned());
@@ -53,8 +54,16 @@ impl Tables {
         }
         let numbers = numbers_in::<i32>(&format!("/proc/{pid}/fd"))?;
         let table: Table = numbers.into_iter().filter_map(read).collect();
+        let mut may_receive = false;
+        for (number, _) in table.iter().filter(|(_, link)| link.starts_with(b"socket:")) {
+            match passengers(pid, *number)? {
+                None => {}
+                Some(0) => may_receive = true,
+                Some(_) => return Err(Errno::AGAIN),
+            }
+        }
         // An empty one may be one that could not be read.
-        if !table.is_empty() && !table.iter().any(|(_, link)| link.starts_with(b"socket:")) {
+        if !table.is_empty() && !may_receive {
             lock(&self.0).iter_mut().for_each(|idlers| idlers.keep(pid, now, table.clone()));
         }
         Ok(table)
@@ -80,7 +89,7 @@ impl Holders {
     pub(crate) fn of(node: &Node, links: impl IntoIterator<Item = Vec<u8>>) -> Holders {
         let (start, since) = (node.passing.hands().now(), node.homes.now());
         let by_link = links.into_iter().map(|link| (link, Vec::new())).collect();
-        let mut holders = Holders { by_link, since, is_certain: true };
+        let mut holders = Holders { by_link, since, is_certain: false };
         let mut known = node.halls.strangers();
         known.insert(std::process::id());
         // Also who is only being made: a shell's pipes are its next child's before anybody knows that. And who was made
@@ -95,14 +104,12 @@ impl Holders {
                 break;
             }
             for pid in new {
-                match node.tables.of(pid) {
-                    Ok(table) => holders.look_at(pid, table),
-                    Err(_) => holders.is_certain = false,
-                }
+                let Ok(table) = node.tables.of(pid) else { return holders };
+                holders.look_at(pid, table);
             }
         }
         // The last question covers all that this daemon took out of queues meanwhile.
-        holders.is_certain &= are_all_known
+        holders.is_certain = are_all_known
             && !node.homes.have_passengers()
             && !node.passing.hands().have_passengers()
             && !node.passing.hands().had_any(start);
@@ -111,9 +118,6 @@ impl Holders {
 
     fn look_at(&mut self, pid: u32, table: Table) {
         for (number, link) in table {
-            if self.is_certain && link.starts_with(b"socket:") {
-                self.is_certain = !has_passengers(pid, number);
-            }
             if let Some(its) = self.by_link.get_mut(&link) {
                 its.push((pid, number));
             }
@@ -146,7 +150,19 @@ impl Holders {
 
 #[cfg(test)]
 mod tests {
+    use super::super::hands::has_passengers;
     use super::*;
+    use std::net::TcpListener;
+    use std::os::fd::AsRawFd;
+    use std::os::unix::net::UnixStream;
+
+    #[test]
+    fn descriptors_come_by_sockets_of_unix_only() {
+        let (unix, other) =
+            (UnixStream::pair().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+        assert_eq!(passengers(std::process::id(), unix.0.as_raw_fd()), Ok(Some(0)));
+        assert_eq!(passengers(std::process::id(), other.as_raw_fd()), Ok(None));
+    }
 
     #[test]
     fn who_cannot_be_looked_at_may_have_anything() {

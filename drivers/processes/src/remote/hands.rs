@@ -106,8 +106,13 @@ impl Hands {
 
 /// Whether descriptors wait in the queue of a socket, or may.
 pub(super) fn has_passengers(pid: u32, number: i32) -> bool {
-    let Ok(info) = dunix_linux::shortage::or_nothing(fdinfo::of(pid, number)) else { return true };
-    fdinfo::number(&info, "scm_fds:").is_some_and(|count| count > 0)
+    !matches!(passengers(pid, number), Ok(None | Some(0)))
+}
+
+/// How many do; `None` of a socket that is none of unix(7), and never has any.
+pub(super) fn passengers(pid: u32, number: i32) -> Result<Option<u64>> {
+    let info = dunix_linux::shortage::or_nothing(fdinfo::of(pid, number))?;
+    Ok(fdinfo::number(&info, "scm_fds:"))
 }
 
 #[cfg(test)]
