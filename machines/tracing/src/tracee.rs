@@ -186,7 +186,7 @@ pub struct Tracee {
     /// An interruption was asked for.
     is_interrupted: bool,
     is_stepping: bool,
-    /// A signal that was kept is sent again: it is shown wherever it comes.
+    /// A signal that was kept is sent again: it is shown wherever it comes in this call.
     is_let_in: bool,
     owed: Owed,
     /// The signal that the kernel gets when the thread goes on.
@@ -283,6 +283,7 @@ impl Tracee {
             Stop::Exit { place: Place::Guest, .. } => {
                 self.is_inside = false;
                 self.is_arrived = true;
+                self.is_let_in = false;
                 // With other registers, the step is still to come.
                 let has_stepped = !core::mem::take(&mut self.owed.elsewhere) && self.is_stepping;
                 self.next(has_stepped)

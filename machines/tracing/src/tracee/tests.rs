@@ -144,6 +144,28 @@ fn the_signal_of_a_child_waits_for_the_end_of_the_wait() {
 }
 
 #[test]
+fn the_signal_of_a_child_waits_though_that_of_an_earlier_wait_was_let_in() {
+    let mut tracee = at_entry(61, 0);
+    tracee.resume(Mode::Calls, 0);
+    tracee.handle(filter());
+    let signal = Stop::Signal { number: 17, place: Place::Gadget, nature: Nature::Child };
+    tracee.handle(signal);
+    // The wait is over at once, and the gadget shuts before the signal: it comes after the call.
+    tracee.handle(entry(202, Place::Gadget));
+    assert_eq!(tracee.handle(entry(14, Place::Gadget)), Act::Run(How::ToCall, 17));
+    assert_eq!(kind(tracee.handle(exit(GUEST))), Some(Kind::Exit { is_cut: false }));
+    tracee.resume(Mode::Calls, 0);
+    tracee.handle(Stop::Signal { number: 17, place: GUEST, nature: Nature::Guest });
+    tracee.resume(Mode::Calls, 17);
+
+    tracee.handle(entry(61, GUEST));
+    tracee.resume(Mode::Calls, 0);
+    tracee.handle(filter());
+    assert_eq!(tracee.handle(signal), Act::Run(How::ToCall, 0));
+    assert_eq!(kind(tracee.handle(exit(GUEST))), Some(Kind::Exit { is_cut: false }));
+}
+
+#[test]
 fn a_signal_before_a_call_comes_when_the_call_has_begun() {
     let mut tracee = at_entry(3, 0);
     tracee.resume(Mode::Calls, 0);
