@@ -3,11 +3,11 @@
 mod fake;
 
 use fake::{ABSENT, Fabric};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::{
     io::{BufRead, BufReader, Read, Write},
     os::unix::process::ExitStatusExt,
-    process::{Child, Stdio},
+    process::{Child, ChildStdin, Stdio},
     sync::atomic::Ordering,
     time::{Duration, Instant},
 };
@@ -139,13 +139,37 @@ fn what_outlives_the_program_does_not_delay_the_exit() {
     kill_process(Pid::from_raw(pid.parse().unwrap()).unwrap(), Signal::KILL).unwrap();
 }
 
+/// Gives a restore more of its image than a pipe holds: it is reading then.
+fn feed(image: &mut ChildStdin) {
+    image.write_all(&vec![1; 200_000]).unwrap();
+}
+
+#[test]
+fn a_restore_goes_on_after_a_new_size_or_a_stop() {
+    let fabric = Fabric::start("goes-on");
+    for (pty, sent) in [("always", Signal::WINCH), ("never", Signal::TSTP)] {
+        let mut command = fabric.dunix(&["restore", "--pty", pty, "/dev/stdin"]);
+        let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
+        let mut image = child.stdin.take().unwrap();
+        feed(&mut image);
+        signal(&child, sent);
+        if sent == Signal::TSTP && !dunix_linux::signal::is_ignored(sent.as_raw()) {
+            let changed = waitpid(Some(Pid::from_child(&child)), WaitOptions::UNTRACED);
+            assert!(changed.unwrap().unwrap().1.stopped());
+            signal(&child, Signal::CONT);
+        }
+        feed(&mut image);
+        signal(&child, Signal::TERM);
+        assert_eq!(child.wait().unwrap().code(), Some(128 + 15));
+    }
+}
+
 #[test]
 fn a_signal_ends_a_restore_whose_image_stalls() {
     let fabric = Fabric::start("stalls");
     let mut child = fabric.dunix(&["restore", "/dev/stdin"]).stdin(Stdio::piped()).spawn().unwrap();
     let mut image = child.stdin.take().unwrap();
-    // More than a pipe holds: it has begun to read.
-    image.write_all(&vec![1; 200_000]).unwrap();
+    feed(&mut image);
     while rustix::io::ioctl_fionread(&image).unwrap() > 0 {
         assert_eq!(child.try_wait().unwrap(), None);
         std::thread::yield_now();

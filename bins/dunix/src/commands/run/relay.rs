@@ -44,9 +44,15 @@ impl Signals {
 }
 
 impl Signals {
-    /// The next signal; none if none can come.
-    pub(super) async fn next(&mut self) -> Option<u8> {
-        self.0.recv().await
+    /// The next signal that ends this process while there is no program yet; none if none can come.
+    pub(super) async fn next_fatal(&mut self) -> Option<u8> {
+        loop {
+            match self.0.recv().await? {
+                SIGWINCH => {}
+                SIGTSTP => stop_self(),
+                number => return Some(number),
+            }
+        }
     }
 }
 

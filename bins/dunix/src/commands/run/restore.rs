@@ -31,9 +31,10 @@ fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<u8, Failure> {
     let image = std::fs::File::open(&args.file).map_err(|error| named(error.to_string()))?;
     let with_terminal = terminal::is_wanted(args.pty);
     let groups = rustix::process::getgroups().map_err(|error| dunix_failed(&error.to_string()))?;
+    let size = with_terminal.then(terminal::size);
     let request = RestoreRequest {
         node: args.node.clone(),
-        terminal: with_terminal.then(terminal::size),
+        terminal: size,
         uid: geteuid().as_raw(),
         gid: getegid().as_raw(),
         groups: groups.iter().map(|group| group.as_raw()).collect(),
@@ -44,7 +45,12 @@ fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<u8, Failure> {
         let mut connection = Connection::open(fabric, Request::Restore(request)).await?;
         tokio::select! {
             sent = send(&mut connection, File::from_std(image)) => sent?,
-            Some(signal) = signals.next() => return Ok(SIGNALLED.saturating_add(signal)),
+            Some(signal) = signals.next_fatal() => return Ok(SIGNALLED.saturating_add(signal)),
+        }
+        if size.is_some_and(|size| size != terminal::size()) {
+            // A broken connection shows at the reading side.
+            let _ =
+                client::send(&mut connection.output, &ClientFrame::Resize(terminal::size())).await;
         }
         relay::relay(connection, &mut signals, with_terminal, super::tell_of_rest(fabric)).await
     });
