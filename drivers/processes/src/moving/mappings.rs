@@ -296,6 +296,10 @@ impl Describer<'_> {
             // The state of the vDSO's getrandom(2) lies there: each copy of an image would draw the same bytes.
             _ if mapping.flags & MAPPING_DROPPABLE != 0 => false,
             (Backing::Anonymous, _) if is_whole => {
+                // What the file has under a guard region cannot be read, and shows again when that is removed.
+                if self.has_guards(&range) {
+                    return Err(unmovable(area));
+                }
                 // Pages behind the file's end do not exist.
                 range.end = range.start + existing_bytes(self.host_pid, &range)?;
                 !range.is_empty()
@@ -318,6 +322,12 @@ impl Describer<'_> {
             // The others cannot be written, and pages of no file are in them.
             None => Ok(area.name == b"[vdso]" && self.has_own_pages(&(area.start..area.end))?),
         }
+    }
+
+    /// A kernel that does not tell of guard regions has none in mappings of files.
+    fn has_guards(&self, range: &Range<u64>) -> bool {
+        let mut runs = Vec::new();
+        self.scan.guards(range.clone(), &mut runs).is_ok() && !runs.is_empty()
     }
 
     fn has_own_pages(&self, range: &Range<u64>) -> Result<bool, Refusal> {

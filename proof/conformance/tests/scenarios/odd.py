@@ -133,4 +133,14 @@ def guarded():
         while node('self') != to and not mover.poll(): pass
     print([attempt(memory.madvise, advice, 127 << 20, PAGE) for advice in (102, 103)], memory[127 << 20])
 
+def guarded_file():
+    """madvise(2): a guard in a private mapping of a file without a name costs nothing that is behind it, or under it."""
+    os.write(fd := os.memfd_create('m'), b'x' * 3 * PAGE)
+    memory = mmap.mmap(fd, 3 * PAGE, mmap.MAP_PRIVATE)
+    memory[2 * PAGE] = ord('y')
+    print(attempt(memory.madvise, 102, PAGE, PAGE))
+    try: move(stderr=subprocess.DEVNULL)
+    except subprocess.CalledProcessError: pass
+    print(attempt(memory.madvise, 103, PAGE, PAGE), memory[::PAGE])
+
 globals()[sys.argv[1]]()
