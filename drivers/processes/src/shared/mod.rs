@@ -454,10 +454,7 @@ impl SharedMemory {
 
     /// A thread of a process waits for a page.
     fn fault(self: &Arc<Self>, space: &Arc<Space>, address: u64, writes: bool) {
-        if space
-            .find(address)
-            .is_some_and(|(replica, page)| u64::from(page) * PAGE < replica.bytes())
-        {
+        if space.find(address).is_some_and(|(replica, page)| page * PAGE < replica.bytes()) {
             return self.serve_fault(space, address, writes);
         }
         // What has grown may wait for events that only the watcher reads.
@@ -467,8 +464,8 @@ impl SharedMemory {
 
     fn serve_fault(self: &Arc<Self>, space: &Arc<Space>, address: u64, writes: bool) {
         if let Some((replica, page)) = space.find(address).or_else(|| self.find_new(space, address))
+            && let Some(page) = replica.reach(page)
         {
-            replica.reach(page);
             if !writes && replica.bytes() > OBJECT_BYTES_MAX {
                 for next in (page + 1..).take(PAGES_AHEAD) {
                     self.threads.spawn(self.clone().fetch(replica.clone(), next, false));
@@ -486,7 +483,7 @@ impl SharedMemory {
     }
 
     /// The page at an address of a mapping that mremap(2) has made longer, of which the kernel tells nothing, or made of a part of one.
-    fn find_new(&self, space: &Arc<Space>, address: u64) -> Option<(Arc<Replica>, u32)> {
+    fn find_new(&self, space: &Arc<Space>, address: u64) -> Option<(Arc<Replica>, u64)> {
         let areas = shared_areas_of(space.host_pid).ok()?;
         let area = areas.iter().find(|area| (area.start..area.end).contains(&address))?;
         let shown = Shown::of(area, self.replica_of(&key_of(area))?);

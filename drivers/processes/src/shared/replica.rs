@@ -182,18 +182,19 @@ impl Replica {
         u64::try_from(self.is_theirs.then(|| fstat(&self.file))?.ok()?.st_size).ok()
     }
 
-    /// A thread waits for a page, which the object may have got lately.
-    pub(super) fn reach(&self, page: u32) {
-        if at(page) < self.bytes() || at(page) < self.bytes_by_now() {
-            return;
+    /// A thread waits for a page, which the object may have got lately. Returns it if it may have to be asked for.
+    pub(super) fn reach(&self, page: u64) -> Option<u32> {
+        let offset = page * PAGE;
+        if offset >= self.bytes() && offset >= self.bytes_by_now() {
+            let mut inside = lock(&self.inside);
+            if self.is_theirs || offset >= GROWN_MAX {
+                // No other node gets it.
+                self.provide(&inside, page);
+                return None;
+            }
+            inside.extend(pages_of(offset + PAGE).ok()?, Access::Nothing);
         }
-        let mut inside = lock(&self.inside);
-        if !self.is_theirs && at(page) < GROWN_MAX {
-            inside.extend(page as usize + 1, Access::Nothing);
-        } else {
-            // No other node gets it.
-            self.provide(&inside, page);
-        }
+        u32::try_from(page).ok()
     }
 
     /// A page that was wanted lies behind the object's `bytes`: who waits for it gets `SIGBUS` (mmap(2)).
@@ -206,14 +207,15 @@ impl Replica {
         if !self.is_theirs {
             let _ = ftruncate(&self.file, bytes.max(had).max(self.bytes()));
         }
-        inside.spaces().for_each(|space| space.wake(self, page));
+        inside.spaces().for_each(|space| space.wake(self, page.into()));
     }
 
     /// Fills the hole of a page that is this node's, and lets go on who waits for it.
-    fn provide(&self, inside: &Inside, page: u32) {
+    fn provide(&self, inside: &Inside, page: u64) {
+        let offset = page * PAGE;
         // No further than a file goes: it may be sealed against growing.
-        let room = self.bytes_of_theirs().map_or(PAGE, |bytes| bytes.saturating_sub(at(page)));
-        let _ = fallocate(&self.file, FallocateFlags::KEEP_SIZE, at(page), room.min(PAGE));
+        let room = self.bytes_of_theirs().map_or(PAGE, |bytes| bytes.saturating_sub(offset));
+        let _ = fallocate(&self.file, FallocateFlags::KEEP_SIZE, offset, room.min(PAGE));
         inside.spaces().for_each(|space| space.wake(self, page));
     }
 
@@ -281,7 +283,7 @@ impl Replica {
         let wanted = if writes { Access::Write } else { Access::Read };
         if here.access >= wanted {
             // The thread has been woken since, or its process has given the page back (madvise(2)).
-            self.provide(&inside, page);
+            self.provide(&inside, page.into());
             return Asking::Nothing;
         }
         if std::mem::replace(&mut here.is_asked, true) {
@@ -329,7 +331,7 @@ impl Replica {
         let came = if writes { content.or_else(|| self.read(page).ok()) } else { None };
         let (since, void) = (Some(Instant::now()), here.void);
         inside.pages[page as usize] = Page { access, turn, since, came, is_asked: false, void };
-        inside.spaces().for_each(|space| space.wake(self, page));
+        inside.spaces().for_each(|space| space.wake(self, page.into()));
         drop(inside);
         self.granted.notify_waiters();
         true
@@ -431,7 +433,7 @@ impl Replica {
     }
 
     fn sleepers(&self, space: &Space, page: u32) -> Vec<u32> {
-        let places = space.places(self, page).into_iter();
+        let places = space.places(self, page.into()).into_iter();
         places.flat_map(|start| sleepers(space.host_pid, &(start..start + PAGE))).collect()
     }
 
@@ -502,5 +504,17 @@ mod tests {
         assert_eq!(replica.bytes(), PAGE);
         ftruncate(&file, kept_bytes_max() + 1).unwrap();
         assert_eq!(Replica::of_theirs(object, file).err(), Some(Errno::FBIG));
+    }
+
+    #[test]
+    fn the_home_has_pages_that_are_too_far_for_a_number() {
+        let object = ObjectId { home: NodeId(1), serial: 1 };
+        let file = rustix::fs::memfd_create("sparse", MemfdFlags::CLOEXEC).unwrap();
+        ftruncate(&file, PAGE).unwrap();
+        let replica = Replica::of_theirs(object, file.try_clone().unwrap()).unwrap();
+        ftruncate(&file, 1 << 62).unwrap();
+        assert_eq!((replica.reach(0), fstat(&file).unwrap().st_blocks), (Some(0), 0));
+        assert_eq!(replica.reach(1 << 32), None);
+        assert_ne!(fstat(&file).unwrap().st_blocks, 0);
     }
 }

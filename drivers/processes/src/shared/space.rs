@@ -96,16 +96,15 @@ impl Space {
     }
 
     /// The page at an address.
-    pub(super) fn find(&self, address: u64) -> Option<(Arc<Replica>, u32)> {
+    pub(super) fn find(&self, address: u64) -> Option<(Arc<Replica>, u64)> {
         let shown = lock(&self.shown);
         let one = shown.iter().find(|s| (s.address..s.address + s.bytes).contains(&address))?;
-        let page = (address - one.address + one.offset) / PAGE;
-        Some((one.replica.clone(), u32::try_from(page).ok()?))
+        Some((one.replica.clone(), (address - one.address + one.offset) / PAGE))
     }
 
     /// Where a page of an object is, once or several times.
-    pub(super) fn places(&self, replica: &Replica, page: u32) -> Vec<u64> {
-        let offset = u64::from(page) * PAGE;
+    pub(super) fn places(&self, replica: &Replica, page: u64) -> Vec<u64> {
+        let offset = page * PAGE;
         let shown = lock(&self.shown);
         let has_it = |one: &&Shown| {
             std::ptr::eq(&raw const *one.replica, replica)
@@ -116,7 +115,7 @@ impl Space {
 
     /// Has writes to a page be faults, or no more.
     pub(super) fn protect(&self, replica: &Replica, page: u32, is_protected: bool) {
-        for address in self.places(replica, page) {
+        for address in self.places(replica, page.into()) {
             for _ in 0..TRIES_MAX {
                 match self.fault.protect(address, PAGE, is_protected) {
                     // The process moves its mappings.
@@ -129,7 +128,7 @@ impl Space {
     }
 
     /// Who waits for a page looks again.
-    pub(super) fn wake(&self, replica: &Replica, page: u32) {
+    pub(super) fn wake(&self, replica: &Replica, page: u64) {
         for address in self.places(replica, page) {
             let _ = self.fault.wake(address, PAGE);
         }
