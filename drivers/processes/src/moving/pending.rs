@@ -187,11 +187,14 @@ impl Pending {
             }
         }
         let Some(first) = place.members.first() else { return Err(Refusal::Ended) };
-        while of_process != 0 && self.signals.len() <= TAKEN_MAX {
+        let mut mask = !0;
+        while of_process & mask != 0 && self.signals.len() <= TAKEN_MAX {
             let count = SIGNALS_PER_SCRIPT;
-            if self.take_some(place, first, !0, count, false).await? < count {
+            if self.take_some(place, first, mask, count, false).await? < count {
                 break;
             }
+            // Each that is taken starts `ITIMER_REAL` again, which may be quicker than the next call.
+            mask = !bit(SIGALRM);
             of_process = waiting(host_pid, first.host_tid)?.1;
         }
         Ok(())
@@ -299,14 +302,15 @@ impl Pending {
         };
         asked.stop(&mut script, &timers, of_process);
         let outcome = place.run(member, &script).await?;
-        if outcome.value(fired).is_ok() {
+        let has_fired = outcome.value(fired).is_ok();
+        if has_fired {
             // What the mask holds waited for nobody before.
             self.keep(member.tid, signal_at(&outcome, at), false);
             if rounds > 1 {
                 return Ok(false);
             }
         }
-        asked.intervals(&outcome, &mut self.timers);
+        asked.intervals(&outcome, has_fired, &mut self.timers);
         for (&index, running) in some.iter().zip(asked.posix(&outcome)) {
             self.timers.posix[index].running = running;
         }

@@ -110,10 +110,11 @@ impl Asked {
         self.posix.iter().map(|looks| running(outcome, looks, Unit::Nanos)).collect()
     }
 
-    /// How those of setitimer(2) stood, if they were asked about and stopped.
-    pub(super) fn intervals(&self, outcome: &Outcome, timers: &mut Timers) {
+    /// How those of setitimer(2) stood, if they were asked about and stopped; `has_fired`: a `SIGALRM` was taken in between.
+    pub(super) fn intervals(&self, outcome: &Outcome, has_fired: bool, timers: &mut Timers) {
         if let Some(of_cpu) = self.of_cpu {
-            timers.real = running(outcome, &self.real, Unit::Micros);
+            let again = || restarted(outcome, self.real.last().filter(|_| has_fired)?);
+            timers.real = running(outcome, &self.real, Unit::Micros).or_else(again);
             timers.of_cpu = of_cpu.map(|at| settable(outcome.words(at)));
         }
     }
@@ -163,6 +164,13 @@ fn running(outcome: &Outcome, looks: &[Look], unit: Unit) -> Option<Running> {
         Some(((setting[2..] == [0, 1], apart), running))
     });
     seen.min_by_key(|(closeness, _)| *closeness).map(|(_, running)| running)
+}
+
+/// `ITIMER_REAL` has nothing left from an expiration until its signal is taken. Then it goes on, if it has a period.
+fn restarted(outcome: &Outcome, look: &Look) -> Option<Running> {
+    let now = clocks::nanos(outcome.words(look.after));
+    let [seconds, micros]: [u64; 2] = outcome.words(look.setting);
+    seen(now, [seconds, micros, seconds, micros], now, Unit::Micros).map(|(_, running)| running)
 }
 
 /// One look: how far the clock went on meanwhile, and how the timer stood. Never before its time.

@@ -197,6 +197,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("deep_mappings_part_no_sharers", |lab| odd(lab, "deep_mapping")),
     Scenario::new("empty_core_filters_move", |lab| odd(lab, "no_core")),
     Scenario::new("guards_discard_what_is_to_come", |lab| odd(lab, "guarded")),
+    Scenario::new("hasty_timers_go_on", |lab| odd(lab, "hasty")),
     Scenario::new("guards_cut_no_mapping_short", |lab| odd(lab, "guarded_file")),
     Scenario::new("replaced_files_are_always_there", |lab| contested(lab, "replaced")),
     Scenario::new("removed_files_are_made_again", |lab| contested(lab, "made")),

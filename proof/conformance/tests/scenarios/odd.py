@@ -143,4 +143,9 @@ def guarded_file():
     except subprocess.CalledProcessError: pass
     print(attempt(memory.madvise, 103, PAGE, PAGE), memory[::PAGE])
 
+def hasty():
+    """setitimer(2): a timer goes on though it has expired again whenever it is looked at."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM]), signal.setitimer(signal.ITIMER_REAL, 2e-6, 2e-6), move()
+    print([signal.sigtimedwait([signal.SIGALRM], 5) is not None for _ in range(3)], signal.setitimer(signal.ITIMER_REAL, 0)[1])
+
 globals()[sys.argv[1]]()
