@@ -66,6 +66,8 @@ pub(super) async fn relay(
     output: OwnedWriteHalf,
 ) -> io::Result<()> {
     let (outgoing, frames) = mpsc::channel(OUTGOING_FRAMES_MAX);
+    // Before any output: the client makes its terminal raw for that. The queue is empty, and its receiver is here.
+    let _ = outgoing.try_send(ServerFrame::Started { pid: running.pid, node: running.node });
     let writer = tokio::spawn(write_frames(frames, output));
     let result = Session::new(running, has_terminal, outgoing)?.relay(&mut input).await;
     // The session held the last sender: the writer ends once all is written.
@@ -189,8 +191,6 @@ impl Session {
         &mut self,
         input: &mut FrameReader<OwnedReadHalf>,
     ) -> io::Result<ExitStatus> {
-        let started = ServerFrame::Started { pid: self.running.pid, node: self.running.node };
-        self.send(started).await?;
         loop {
             tokio::select! {
                 status = &mut self.running.exit => return Ok(status),
