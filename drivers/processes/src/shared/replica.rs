@@ -493,26 +493,29 @@ mod tests {
     use super::*;
     use dunix_ids::NodeId;
 
-    #[test]
-    fn no_entries_are_made_for_more_than_the_machine_holds() {
-        let object = ObjectId { home: NodeId(1), serial: 1 };
+    const OBJECT: ObjectId = ObjectId { home: NodeId(1), serial: 1 };
+
+    /// The replica of a file of one page, and that file, which has become huge since.
+    fn grown_far() -> (Replica, OwnedFd) {
         let file = rustix::fs::memfd_create("sparse", MemfdFlags::CLOEXEC).unwrap();
         ftruncate(&file, PAGE).unwrap();
-        let replica = Replica::of_theirs(object, file.try_clone().unwrap()).unwrap();
+        let replica = Replica::of_theirs(OBJECT, file.try_clone().unwrap()).unwrap();
         ftruncate(&file, 1 << 62).unwrap();
+        (replica, file)
+    }
+
+    #[test]
+    fn no_entries_are_made_for_more_than_the_machine_holds() {
+        let (replica, file) = grown_far();
         assert_eq!(replica.fit(1 << 62), Ok(()));
         assert_eq!(replica.bytes(), PAGE);
         ftruncate(&file, kept_bytes_max() + 1).unwrap();
-        assert_eq!(Replica::of_theirs(object, file).err(), Some(Errno::FBIG));
+        assert_eq!(Replica::of_theirs(OBJECT, file).err(), Some(Errno::FBIG));
     }
 
     #[test]
     fn the_home_has_pages_that_are_too_far_for_a_number() {
-        let object = ObjectId { home: NodeId(1), serial: 1 };
-        let file = rustix::fs::memfd_create("sparse", MemfdFlags::CLOEXEC).unwrap();
-        ftruncate(&file, PAGE).unwrap();
-        let replica = Replica::of_theirs(object, file.try_clone().unwrap()).unwrap();
-        ftruncate(&file, 1 << 62).unwrap();
+        let (replica, file) = grown_far();
         assert_eq!((replica.reach(0), fstat(&file).unwrap().st_blocks), (Some(0), 0));
         assert_eq!(replica.reach(1 << 32), None);
         assert_ne!(fstat(&file).unwrap().st_blocks, 0);
