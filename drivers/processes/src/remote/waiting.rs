@@ -8,10 +8,12 @@ use dunix_linux::waiting_call::WaitingCall;
 use dunix_linux::{Errno, Result};
 use rustix::fs::{OFlags, fcntl_getfl};
 use rustix::net::sockopt::{Timeout, socket_timeout};
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
@@ -21,7 +23,18 @@ static THREADS: AtomicUsize = AtomicUsize::new(0);
 /// How often such a call is interrupted until it ends: it may not have begun when it is given up.
 const INTERRUPT_EVERY: Duration = Duration::from_millis(2);
 /// The pause of a call that has to wait though its object has hung up, which it may go on saying.
-pub(super) const WATCH_AGAIN_AFTER: Duration = Duration::from_millis(2);
+const WATCH_AGAIN_AFTER: Duration = Duration::from_millis(2);
+
+/// Registers a copy of a descriptor with the runtime, which knows nothing yet of that.
+pub(super) fn watch_copy(fd: impl AsFd, interest: Interest) -> Result<AsyncFd<OwnedFd>> {
+    watch(rustix::io::fcntl_dupfd_cloexec(fd, 0)?, interest).map_err(|_| Errno::IO)
+}
+
+/// The same after a hang-up: the runtime takes one to be for ever, but a pipe gets new ends, and a terminal is opened again.
+pub(super) async fn watch_anew(fd: impl AsFd, interest: Interest) -> Result<AsyncFd<OwnedFd>> {
+    tokio::time::sleep(WATCH_AGAIN_AFTER).await;
+    watch_copy(fd, interest)
+}
 
 /// Makes a call that may wait in the kernel for ever, on a thread of its own.
 ///
@@ -122,26 +135,18 @@ impl<'a> Waiting<'a> {
         }
         // A datagram that is refused makes its socket neither readable nor writable.
         let interest = self.interest | Interest::ERROR;
-        let watch_anew = || -> Result<_> {
-            let copy = rustix::io::fcntl_dupfd_cloexec(&self.object.original, 0)?;
-            watch(copy, interest).map_err(|_| Errno::IO)
-        };
+        let fd = &self.object.original;
         let wait = async {
+            let mut queue = watch_copy(fd, interest)?;
             loop {
-                let queue = watch_anew()?;
-                loop {
-                    let Ok(mut ready) = queue.ready(interest).await else { return Err(Errno::IO) };
-                    let is_closed =
-                        ready.ready().is_read_closed() || ready.ready().is_write_closed();
-                    match attempt() {
-                        // The runtime takes a hang-up to be for ever, but a FIFO gets new ends, and a terminal is opened again.
-                        Err(Errno::AGAIN) if is_closed => break,
-                        Err(Errno::AGAIN) => ready.clear_ready(),
-                        Err(Errno::INTR) => tokio::task::yield_now().await,
-                        other => return other,
-                    }
+                let Ok(mut ready) = queue.ready(interest).await else { return Err(Errno::IO) };
+                let is_closed = ready.ready().is_read_closed() || ready.ready().is_write_closed();
+                match attempt() {
+                    Err(Errno::AGAIN) if is_closed => queue = watch_anew(fd, interest).await?,
+                    Err(Errno::AGAIN) => ready.clear_ready(),
+                    Err(Errno::INTR) => tokio::task::yield_now().await,
+                    other => return other,
                 }
-                tokio::time::sleep(WATCH_AGAIN_AFTER).await;
             }
         };
         let deadline = self.deadline.unwrap_or_else(|| Instant::now() + FOREVER);
@@ -160,7 +165,6 @@ mod tests {
     use super::*;
     use crate::remote::homes::{Purpose, reopen};
     use dunix_wire::processes::image::RemoteKind;
-    use std::os::fd::AsFd;
 
     #[tokio::test]
     async fn a_call_sleeps_again_when_a_pipe_that_had_hung_up_has_a_new_writer() {

@@ -5,7 +5,7 @@ use crate::remote::bearing::Message;
 use crate::remote::hands::{Hands, InHand};
 use crate::remote::relay::{Course, Relay};
 use crate::remote::senders::Author;
-use crate::remote::waiting::WATCH_AGAIN_AFTER;
+use crate::remote::waiting::{watch_anew, watch_copy};
 use crate::remote::watch::{has_hung_up, ready_now};
 use bytes::Bytes;
 use dunix_linux::messages::{self, Along, Apart};
@@ -254,11 +254,10 @@ impl Local {
         }
     }
 
-    /// Waits by a watch of its own: the runtime takes a hang-up to be for ever, but a pipe may get new ends.
+    /// Waits by a watch of its own, after a hang-up.
     async fn wait_anew(&self, interest: Interest) {
-        tokio::time::sleep(WATCH_AGAIN_AFTER).await;
         // Without one the pause has to do.
-        if let Ok(own) = self.fd().try_clone().and_then(|own| watch(own, interest)) {
+        if let Ok(own) = watch_anew(self.fd(), interest).await {
             let _ = own.ready(interest).await;
         }
     }
@@ -328,8 +327,7 @@ impl Local {
 
     /// Waits until a socket that nobody reads has bytes, or its end; says which.
     pub(super) async fn gets_bytes(&self) -> bool {
-        let own = self.fd.get_ref().try_clone().and_then(|own| watch(own, Interest::READABLE));
-        let Ok(own) = own else { return false };
+        let Ok(own) = watch_copy(self.fd(), Interest::READABLE) else { return false };
         own.readable().await.is_ok()
             && rustix::io::ioctl_fionread(&own).is_ok_and(|bytes| bytes > 0)
     }
