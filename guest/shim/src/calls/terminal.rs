@@ -203,7 +203,10 @@ fn ends(number: u64, args: [u64; 6]) -> [Option<i32>; 2] {
 
 /// Whether a call reads the caller's terminal, in whose background it is.
 pub(crate) fn is_barred(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
-    let [Some(fd), _] = ends(number, args) else { return false };
+    matches!(ends(number, args), [Some(fd), _] if may_not_read(thread, fd))
+}
+
+fn may_not_read(thread: &Thread, fd: i32) -> bool {
     is_background(flags(thread)) && is_controlling(thread, fd) && !is_master(fd)
 }
 
@@ -214,8 +217,8 @@ pub(crate) fn stopped(
     number: u64,
     args: [u64; 6],
 ) -> Option<Answer> {
-    if !is_barred(thread, number, args) {
-        let [_, to] = ends(number, args);
+    let [from, to] = ends(number, args);
+    if !from.is_some_and(|fd| may_not_read(thread, fd)) {
         return stopped_write(thread, context, to?);
     }
     if is_deaf(thread, context.mask, SIGTTIN) {
