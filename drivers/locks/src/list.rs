@@ -189,20 +189,11 @@ mod tests {
         assert_eq!(read_once(&b"1: FLOCK\n"[..]).unwrap(), ("1: FLOCK\n".to_owned(), true));
     }
 
-    /// In a process of its own, which may open nothing.
     #[test]
     fn what_cannot_be_read_is_not_said_to_be_unlocked() {
-        use rustix::process::{Resource, Rlimit, setrlimit};
-        const INSIDE: &str = "DUNIX_TEST_SHORTAGE";
-        if std::env::var_os(INSIDE).is_some() {
-            setrlimit(Resource::Nofile, Rlimit { current: Some(0), maximum: Some(0) }).unwrap();
+        dunix_linux::shortage::with_free_descriptors(0, || {
             assert!(by_descriptors().is_err());
             assert!(may_lock(std::process::id(), 0, Ino(1), None).is_err());
-            return;
-        }
-        let mut own = std::process::Command::new(std::env::current_exe().unwrap());
-        own.args(["--exact", std::thread::current().name().unwrap()]).env(INSIDE, "1");
-        let said = String::from_utf8(own.output().unwrap().stdout).unwrap();
-        assert!(said.contains(" 1 passed"), "{said}");
+        });
     }
 }

@@ -368,24 +368,6 @@ pub(crate) fn arguments(host_pid: u32) -> Vec<String> {
     words
 }
 
-/// Runs the calling test in a process of its own, which may open so many more descriptors.
-#[cfg(test)]
-pub(crate) fn with_free_descriptors(free: u64, test: impl FnOnce()) {
-    use rustix::process::{Resource, Rlimit, setrlimit};
-    use std::os::fd::AsRawFd;
-    const INSIDE: &str = "DUNIX_TEST_SHORTAGE";
-    if std::env::var_os(INSIDE).is_some() {
-        let next = File::open("/dev/null").unwrap().as_raw_fd();
-        let most = Some(u64::try_from(next).unwrap() + free);
-        setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).unwrap();
-        return test();
-    }
-    let mut own = std::process::Command::new(std::env::current_exe().unwrap());
-    own.args(["--exact", std::thread::current().name().unwrap()]).env(INSIDE, "1");
-    let said = String::from_utf8(own.output().unwrap().stdout).unwrap();
-    assert!(said.contains(" 1 passed"), "{said}");
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

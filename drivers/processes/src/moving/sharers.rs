@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn who_cannot_be_looked_at_is_not_said_to_share_nothing() {
-        crate::host::with_free_descriptors(0, || {
+        dunix_linux::shortage::with_free_descriptors(0, || {
             let own = BTreeSet::from([std::process::id()]);
             let found = look(&own, &BTreeSet::new(), &Mapped::new(), &Spread::new());
             assert_eq!(found, Err(Errno::MFILE));

@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn who_cannot_be_looked_at_may_have_anything() {
-        host::with_free_descriptors(0, || {
+        dunix_linux::shortage::with_free_descriptors(0, || {
             assert_eq!(Tables::default().of(std::process::id()), Err(Errno::MFILE));
             assert!(has_passengers(std::process::id(), 0));
         });

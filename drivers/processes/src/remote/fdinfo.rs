@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn a_descriptor_that_cannot_be_read_about_is_not_left_out() {
         // The folder opens, and nothing in it.
-        crate::host::with_free_descriptors(1, || {
+        dunix_linux::shortage::with_free_descriptors(1, || {
             let found = descriptors(std::process::id(), 100);
             assert!(matches!(found, Err(Unmovable::Host(Errno::MFILE))), "{found:?}");
         });

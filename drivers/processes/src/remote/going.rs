@@ -561,7 +561,7 @@ mod tests {
 
     #[test]
     fn what_cannot_be_looked_for_is_not_gone() {
-        crate::host::with_free_descriptors(0, || {
+        dunix_linux::shortage::with_free_descriptors(0, || {
             let number = SharedName::Number(IpcKind::Semaphores, 7);
             let names = vec![number, SharedName::Queues, SharedName::Mapped(Ino(7))];
             assert!(without_object(names).is_empty());
