@@ -204,7 +204,7 @@ pub(crate) struct Local {
     pub(crate) fork_word: Option<u64>,
     pub(crate) ticket: Option<Ticket>,
     pub(crate) exe_path: Arc<[u8]>,
-    /// Its program, if that was started at this node.
+    /// Its program, if that was started at this node, or had a name in the tree when the process came.
     pub(crate) exe: Option<Arc<OwnedFd>>,
     /// What the environment of its program asked for.
     pub(crate) wish: PlaceWish,

@@ -29,6 +29,8 @@ pub struct ResidentImage {
     pub processor: super::processor::Processor,
     /// `/proc/self/exe` as the fabric shows it.
     pub exe_path: Vec<u8>,
+    /// That file, if it still has a name in the tree.
+    pub program: Option<MappedFile>,
     /// What its program's environment asks of placement: flags of an exec request.
     pub place: u32,
     /// How often balancing has sent it away.

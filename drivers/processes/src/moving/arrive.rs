@@ -20,7 +20,7 @@ use super::room::Room;
 use super::script::{Outcome, Particulars, Script, host};
 use super::shell::{FIRST, Shell};
 use super::tracked::held_by;
-use super::{clocks, mappings, timers};
+use super::{clocks, mappings, program, timers};
 use crate::balance::Settled;
 use crate::config::{LocksAnswer, LocksComing, PlaceWish};
 use crate::node::{Local, Node, State};
@@ -36,6 +36,7 @@ use dunix_linux::Errno;
 use dunix_wire::processes::image::UNDRAINED_MAX;
 use dunix_wire::processes::resident::{Backing, Mapping, ResidentImage, Rights, ThreadImage};
 use dunix_wire::processes::{PagesHeader, ProcessRecord, Refusal};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -54,6 +55,7 @@ pub(crate) struct Arrival {
     pid: Pid,
     members: Vec<Member>,
     exe_path: Vec<u8>,
+    exe: Option<Arc<OwnedFd>>,
     wish: PlaceWish,
     settled: Settled,
     ipc: IpcUse,
@@ -106,6 +108,8 @@ impl Arrival {
     ) -> Result<Arrival, Refusal> {
         image.late.clear();
         image.locks.clear();
+        // It would be opened with this daemon's rights, and an image gives none.
+        image.program = None;
         let making = Maker::new(node, record, image, objects, Some(Arc::new(given)))?;
         let pages = std::future::ready(Ok(pages));
         let made = tokio::time::timeout(RESTORE_WAIT, making.make(node.id, pages, None));
@@ -159,7 +163,7 @@ impl Arrival {
             paging: self.paging.get(),
             working_set: WorkingSet::default(),
             lacks_first_thread: false,
-            exe: None,
+            exe: self.exe.take(),
             is_ending: false,
         };
         state.locals.insert(self.pid, local);
@@ -301,9 +305,14 @@ impl Maker {
         let spawned = Instant::now();
         self.limit_to_asker(&hall).await?;
         // While the process maps its memory, this thread makes its descriptors and takes what comes.
-        let mapping =
-            async { tokio::join!(self.map_memory(&hall, laid), self.rebuild(hall.host_pid)) };
-        let (is_mapped, rebuilt) = pages.take_ahead(mapping).await.map_err(not_staged)?;
+        let mapping = async {
+            tokio::join!(
+                self.map_memory(&hall, laid),
+                self.rebuild(hall.host_pid),
+                program::open(&node, hall.host_pid, image.program.clone()),
+            )
+        };
+        let (is_mapped, rebuilt, exe) = pages.take_ahead(mapping).await.map_err(not_staged)?;
         is_mapped?;
         let mut bound = restore::Batch::default();
         super::policies::set(&mut bound, &image.policies);
@@ -386,6 +395,7 @@ impl Maker {
             pid,
             members,
             exe_path,
+            exe,
             wish,
             settled: Settled::arrived(image.moves, image.is_pinned),
             ipc: IpcUse::of_segments(&image.segments),

@@ -409,6 +409,7 @@ fn stand_alone(
     image.undrained.clear();
     // Numbers may change when the fabric starts again.
     image.cwd_inode = None;
+    image.program = None;
     for mapping in &mut image.mappings {
         if let Backing::Private { file, .. } | Backing::Shared { file, .. } = &mut mapping.backing {
             file.inode = None;

@@ -130,7 +130,7 @@ impl OpenedFiles {
 }
 
 /// Opens what a peer or an image names, wherever in the tree of a process of this host that is, and never outside.
-fn open_again(image: &FileImage, host_pid: u32) -> Result<OwnedFd, Errno> {
+pub(super) fn open_again(image: &FileImage, host_pid: u32) -> Result<OwnedFd, Errno> {
     let only_named = OFlags::PATH | OFlags::CLOEXEC;
     let root = open(format!("/proc/{host_pid}/root"), only_named, Mode::empty())?;
     let within = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;

@@ -47,6 +47,7 @@ pub(crate) struct Looked {
     root: Vec<u8>,
     cwd: Vec<u8>,
     cwd_inode: Option<u64>,
+    program: Option<MappedFile>,
 }
 
 /// Looks at the descriptors and directories of a frozen process, given by its threads, for a node. Blocks on the tree.
@@ -74,7 +75,8 @@ pub(crate) fn look(
     let (cwd, cwd_inode) = existing(node, host_pid, "cwd")?;
     // These, and its directory, are opened before it gets its root.
     offer.see_from(b"/");
-    Ok(Looked { offer, undrained, root, cwd, cwd_inode })
+    let program = super::program::describe(node, pid, host_pid);
+    Ok(Looked { offer, undrained, root, cwd, cwd_inode, program })
 }
 
 /// The memory of a process, but for the pages that the shim writes to while it runs scripts.
@@ -176,7 +178,7 @@ pub(crate) fn describe(
 ) -> Result<Described, Refusal> {
     let host_pid = subject.hall.host_pid;
     let reading = |errno| super::freeze::host_or_end(errno, "reading about it");
-    let Looked { mut offer, undrained, root, cwd, cwd_inode } = looked;
+    let Looked { mut offer, undrained, root, cwd, cwd_inode, program } = looked;
     let Memory { mapped, mut source } = memory;
     let status = crate::host::proc_text(host_pid, "status").map_err(|_| Refusal::Ended)?;
     let Mapped { mappings, kernel, looks } = mapped;
@@ -207,11 +209,11 @@ pub(crate) fn describe(
     let late = late.iter().map(|range| (range.start, range.end)).collect();
     let (own, shared) = crate::host::held_bytes(&status);
     let held_bytes = if is_first { own + shared } else { own };
-    let program = |state: &State| {
+    let of_local = |state: &State| {
         let local = state.locals.get(&subject.pid)?;
         Some((local.exe_path.to_vec(), local.wish.flags(), local.settled, local.leaves_for.clone()))
     };
-    let (exe_path, place, settled, why) = node.look(program).ok_or(Refusal::Ended)?;
+    let (exe_path, place, settled, why) = node.look(of_local).ok_or(Refusal::Ended)?;
     let (locks, mut locked): (Vec<_>, Vec<_>) =
         std::mem::take(&mut offer.locks).into_iter().unzip();
     locked.dedup();
@@ -226,6 +228,7 @@ pub(crate) fn describe(
         kernel: KernelPages { fingerprint: node.kernel_fingerprint(), ranges: kernel },
         processor: node.processor,
         exe_path,
+        program,
         place,
         moves: settled.moves,
         is_pinned: settled.is_pinned,

@@ -44,6 +44,7 @@ mod pending;
 mod pipes;
 mod policies;
 mod precopy;
+mod program;
 mod protections;
 mod rehearse;
 mod request;

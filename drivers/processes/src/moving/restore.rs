@@ -124,6 +124,7 @@ pub(crate) fn check(
     let is_lock = |lock: &HeldLock| lock.first <= lock.last && i64::try_from(lock.last).is_ok();
     let signals = image.threads.iter().flat_map(|thread| &thread.signals).chain(&image.signals);
     let sound = paths
+        && image.program.as_ref().is_none_or(|program| is_path(&program.path))
         && threads
         && signals.clone().all(|signal| signal.0.len() == SIGNAL_BYTES)
         && signals.count() <= SIGNALS_MAX

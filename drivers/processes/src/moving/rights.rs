@@ -114,6 +114,7 @@ mod tests {
             kernel: KernelPages { fingerprint: 0, ranges: Vec::new() },
             processor: Default::default(),
             exe_path: Vec::new(),
+            program: None,
             place: 0,
             moves: 0,
             is_pinned: false,

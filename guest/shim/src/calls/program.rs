@@ -1,7 +1,7 @@
 //! `/proc/self/exe` (proc(5)), which to the host is the shim. The program is found by its name as long as it has that; else the daemon has it
 //! open.
 //!
-//! Refuses: to lead to a program that has lost its name, once the process has moved.
+//! Refuses: to lead to a program that had no name when the process moved.
 
 use super::descriptor;
 use crate::doorbell::ring;

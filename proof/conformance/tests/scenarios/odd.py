@@ -48,6 +48,19 @@ def removed():
         print({attempt(lambda: act(name, dir_fd=at)) for act in acts * 50})
     print(attempt(lambda: os.rename('other', 'x', dst_dir_fd=fd)))
 
+def program():
+    """proc(5): /proc/self/exe leads to a program that is renamed before moves, and replaced after them."""
+    shutil.copy('/usr/bin/python3', 'first')
+    os.execv('first', ['/usr/bin/python3', sys.argv[0], 'renamed_program'])
+
+def renamed_program():
+    def look(): print(os.path.basename(os.readlink('/proc/self/exe')), os.stat('/proc/self/exe').st_ino == inode, flush=True)
+    inode = os.stat('first').st_ino
+    os.mkdir('folder'), os.rename('first', 'folder/second'), shutil.copy('/bin/true', 'first')
+    for _ in range(2): move(), look()
+    os.rename('first', 'folder/second'), look()
+    os.execv('/proc/self/exe', ['/usr/bin/python3', '-c', 'print("again")'])
+
 def indirect():
     """inotify_add_watch(2) by the name of a descriptor, as systemd's libraries do."""
     os.mkdir('watched')

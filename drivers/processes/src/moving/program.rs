@@ -1,0 +1,45 @@
+//! The program of a process (`/proc/PID/exe`, proc(5)). Its node keeps it open, since it may lose its name; so does the next one.
+//!
+//! Refuses: what has no name in the tree when the process leaves. Nobody stays for that: the link leads nowhere then.
+
+use super::files::open_again;
+use crate::node::Node;
+use crate::remote::{name_of, shared_inode};
+use dunix_ids::Pid;
+use dunix_wire::processes::resident::{FileImage, MappedFile};
+use rustix::fs::{OFlags, fcntl_getfl, fstat, readlink};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::Arc;
+
+/// How the next node finds the program of a frozen process. Blocks on the tree.
+pub(super) fn describe(node: &Node, pid: Pid, host_pid: u32) -> Option<MappedFile> {
+    let exe = node.look(|state| state.locals.get(&pid)?.exe.clone())?;
+    let (stat, flags) = (fstat(&exe).ok()?, fcntl_getfl(&exe).ok()?);
+    // The guest has said which descriptor it is, and can read by the next one (`OP_EXE_OPEN`).
+    let reads = !flags.intersects(OFlags::PATH | OFlags::WRONLY);
+    // To open it elsewhere would break the lease.
+    if !reads || stat.st_nlink == 0 || node.extension.has_write_lease(stat.st_ino) {
+        return None;
+    }
+    let shown = readlink(format!("/proc/self/fd/{}", exe.as_raw_fd()), Vec::new()).ok()?;
+    let name = name_of(node, host_pid, shown.as_bytes(), (stat.st_dev, stat.st_ino))?;
+    let path = node.below_root(name);
+    let inode = Some(shared_inode(&path, stat.st_ino)?);
+    Some(MappedFile { path, inode })
+}
+
+/// Opens the very file that was described, as a shell sees the tree; none if its name has become another's on the way.
+pub(super) async fn open(
+    node: &Node,
+    host_pid: u32,
+    program: Option<MappedFile>,
+) -> Option<Arc<OwnedFd>> {
+    let MappedFile { path, inode } = program?;
+    let image = FileImage { path, inode: inode?, flags: OFlags::NONBLOCK.bits(), offset: 0 };
+    let device = node.arena.device_of(image.inode)?;
+    let opening = node.runtime.spawn_blocking(move || {
+        let exe = open_again(&image, host_pid).ok()?;
+        fstat(&exe).is_ok_and(|stat| stat.st_dev == device).then_some(exe)
+    });
+    opening.await.ok()?.map(Arc::new)
+}
