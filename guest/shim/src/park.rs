@@ -41,7 +41,7 @@ pub(crate) fn if_asked(thread: &Thread, mask: SigSet) {
             return;
         }
         let record = describe(thread);
-        let policy = Policy::own();
+        let (policy, persona) = (Policy::own(), personality(ONLY_ASK));
         let is_first = thread.tid.get() == thread.process().pid();
         if is_first {
             FIRST.begin();
@@ -51,10 +51,23 @@ pub(crate) fn if_asked(thread: &Thread, mask: SigSet) {
         unsafe { switch::park(record, parked) };
         cpu_time::settle(thread);
         policy.iter().for_each(Policy::set);
+        // Threads that arrive have the first one's.
+        if personality(ONLY_ASK) != persona {
+            personality(persona);
+        }
         spread::note_all(thread.process());
         PARKS.fetch_add(1, Ordering::Relaxed);
         if is_first { FIRST.end(mask) } else { FIRST.give_way(thread) }
     }
+}
+
+/// What personality(2) takes for no change.
+const ONLY_ASK: u64 = 0xffff_ffff;
+
+/// Sets the calling thread's personality(2), and returns the former one.
+fn personality(persona: u64) -> u64 {
+    // SAFETY: has a number only.
+    unsafe { host::call(nr::PERSONALITY, [persona, 0, 0, 0, 0, 0]) }.unwrap_or(ONLY_ASK)
 }
 
 /// Linux gives the signals of a process to its first thread unless that blocks them, and programs count on it: a call of that thread ends by

@@ -24,6 +24,15 @@ def names():
     try: move(), print(open('/proc/self/comm', 'rb').read())
     finally: moved.set(), thread.join()
 
+def personalities():
+    """personality(2) is a thread's."""
+    ASK, UNAME26, ADDR_NO_RANDOMIZE = -1, 0x20000, 0x40000
+    def work(): LIBC.personality(UNAME26), changed.set(), moved.wait(), print(hex(LIBC.personality(ASK)))
+    changed, moved = threading.Event(), threading.Event()
+    (thread := threading.Thread(target=work)).start(), changed.wait(), LIBC.personality(ADDR_NO_RANDOMIZE)
+    try: move(), print(hex(LIBC.personality(ASK)))
+    finally: moved.set(), thread.join()
+
 def directories():
     os.mkdir('mail (deleted)'), os.chdir('mail (deleted)'), move(), print(os.path.basename(os.getcwd()))
     descend(), shutil.copyfile('/bin/echo', 'echo'), os.chmod('echo', 0o755)
