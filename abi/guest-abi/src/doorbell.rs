@@ -260,7 +260,8 @@ pub const NODE_DEVICES: &str = "/dev/node";
 /// The same holds for mmap(2) itself on a descriptor whose object is at another node.
 pub const MAP_FILE: u32 = 1 << 16 | 9;
 /// In [`RemoteCall::nr`]: before a call on the file `fd` that only its own kernel can make, such as `F_SETLEASE` (fcntl(2)). Goes to the node where its
-/// description lives. The answer is as that of [`IPC_GET`]: `EREMOTE` if it cannot go, `EINVAL` for what is neither file nor pipe.
+/// description lives. The answer is as that of [`IPC_GET`]: `EREMOTE` if it cannot go, `EINVAL` for what is neither file nor pipe, nor a directory
+/// that is not open at this node.
 pub const GO_HOME: u32 = 1 << 16 | 72;
 /// In [`RemoteCall::nr`]: `fd` is the master of a new pseudo-terminal (pts(4)). The answer is [`REMOTE_NOT`] if no other node has one of its number,
 /// else 1: the descriptor is another one's now, without `O_CLOEXEC`.

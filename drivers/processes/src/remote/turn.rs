@@ -169,7 +169,8 @@ impl Node {
             let goes = Turn::Go(Wanted::Home(fd.object.home));
             let is_opened =
                 matches!(fd.what, RemoteKind::File | RemoteKind::Pipe | RemoteKind::Queue);
-            return is_opened.then_some(goes).ok_or(Errno::INVAL);
+            let is_left_folder = fd.what == RemoteKind::Directory && !fd.is_open_here;
+            return (is_opened || is_left_folder).then_some(goes).ok_or(Errno::INVAL);
         }
         if fd.is_open_here && !is_about_description(asked, fd.what) {
             return Ok(Turn::Local);

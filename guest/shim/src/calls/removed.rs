@@ -1,8 +1,10 @@
 //! Names in a directory that has been removed, and has stayed at another node for that.
 //!
 //! What stands for it here is no directory, so the host says `ENOTDIR`; its home would find no name in it, and make none.
+//! But `.` and `..` are still there: for those the process goes back.
 
 use super::{Answer, prompt, remote, status};
+use crate::arch::gadget::NOT_BEGUN;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::thread::Thread;
@@ -23,6 +25,8 @@ pub(super) fn answer(
     paths: Paths,
     args: [u64; 6],
 ) -> Option<Answer> {
+    // For one path only: two could send it to and fro.
+    let (Paths::Uses(first) | Paths::Makes(first) | Paths::Names(first, _)) = paths;
     let of = |place: Place| {
         let fd = place.has_folder.then(|| host::int_arg(args[place.at - 1]))?;
         let is_relative = guest::read::<u8>(GuestAddr(args[place.at])).ok()? != b'/';
@@ -30,8 +34,13 @@ pub(super) fn answer(
             return None;
         }
         match remote::status_at_home(thread, prompt::mask(thread, mask), fd).transpose()? {
-            Ok(stat) => (stat.file_type() == FileType::Directory && stat.nlink == 0)
-                .then_some(Answer::Return(Errno::ENOENT.as_result())),
+            Ok(stat) if stat.file_type() == FileType::Directory && stat.nlink == 0 => {
+                let is_anew = place == first
+                    && begins_with_dots(GuestAddr(args[place.at]))
+                    && remote::go_to_file(thread, mask, fd, |_| true);
+                Some(Answer::Return(if is_anew { NOT_BEGUN } else { Errno::ENOENT.as_result() }))
+            }
+            Ok(_) => None,
             Err(error) => Some(status::failed(error)),
         }
     };
@@ -39,4 +48,10 @@ pub(super) fn answer(
         Paths::Uses(place) | Paths::Makes(place) => of(place),
         Paths::Names(old, new) => of(old).or_else(|| of(new)),
     }
+}
+
+/// Whether the first name of a path is `.` or `..`.
+fn begins_with_dots(path: GuestAddr) -> bool {
+    let bytes = [0, 1, 2].map(|at| guest::read::<u8>(path.plus(at)).unwrap_or(0));
+    matches!(bytes, [b'.', 0 | b'/', _] | [b'.', b'.', 0 | b'/'])
 }

@@ -48,7 +48,7 @@ def homeless():
     print(attempt(sender.sendto, b'x', top + '/log'), attempt(bound.bind, top + '/other'), watch(queue, top))
 
 def removed():
-    """rmdir(2): a descriptor of the directory finds no name in it, and makes none."""
+    """rmdir(2): a descriptor of the directory finds no name in it but . and .., and makes none."""
     os.mkdir('gone')
     fd, file = os.open('gone', os.O_RDONLY), os.open('file', os.O_RDWR | os.O_CREAT)
     os.rmdir('gone'), open('other', 'w').close(), os.unlink('file'), move()
@@ -56,6 +56,9 @@ def removed():
     for name, at in ('x', fd), ('x', file), (os.path.abspath('other/x'), fd):
         print({attempt(lambda: act(name, dir_fd=at)) for act in acts * 50})
     print(attempt(lambda: os.rename('other', 'x', dst_dir_fd=fd)))
+    print(os.path.samestat(os.stat('.', dir_fd=fd), os.fstat(fd)))
+    move()
+    print(os.path.samestat(os.fstat(os.open('../other', os.O_RDONLY, dir_fd=fd)), os.stat('other')))
 
 def program():
     """proc(5): /proc/self/exe leads to a program that is renamed before moves, and replaced after them."""
