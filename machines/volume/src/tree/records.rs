@@ -82,11 +82,12 @@ impl Tree {
     /// at anew.
     pub fn resume(&mut self) {
         self.keep_records();
-        let mut paths: BTreeMap<u64, Arc<[u8]>> = BTreeMap::new();
+        let mut paths: BTreeMap<Arc<[u8]>, Arc<[u8]>> = BTreeMap::new();
         for node in self.nodes.values_mut() {
             if let Some(origin) = &mut node.origin {
-                // All that one directory has named share its path.
-                origin.dir = paths.entry(origin.parent).or_insert(Arc::clone(&origin.dir)).clone();
+                // All that one directory has named share its path. The parent of what was restored is not always that one.
+                let shared = paths.entry(Arc::clone(&origin.dir));
+                origin.dir = Arc::clone(shared.or_insert_with_key(Arc::clone));
             }
             if let Some(dir) = &mut node.dir {
                 let names = dir.names.iter().flatten();

@@ -416,6 +416,20 @@ fn what_the_lower_has_got_meanwhile_is_there_after_a_restoration() {
     }
 }
 
+#[test]
+fn a_moved_file_keeps_its_place_in_the_lower_when_a_restored_tree_is_resumed() {
+    let mut tree = Tree::new();
+    tree.keep_records();
+    let (f, d) = (find(&mut tree, "f").expect("f"), find(&mut tree, "d").expect("d"));
+    ask(&mut tree, |tree| tree.rename((Ino::ROOT, b"f"), (d, b"f"), RenameMode::Replace, NOW))
+        .expect("rename");
+    let mut back = restored(tree.take_records());
+    let x = find(&mut back, "d/x").expect("x");
+    back.resume();
+    assert_eq!(back.content(f), Ok((Content::Lower, b"f".to_vec())));
+    assert_eq!(back.content(x), Ok((Content::Lower, b"d/x".to_vec())));
+}
+
 proptest! {
     #[test]
     fn it_behaves_like_directories(
