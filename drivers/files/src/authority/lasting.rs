@@ -416,6 +416,50 @@ mod tests {
         authority.state().tree.check_invariants();
     }
 
+    /// link(2): no name of a file is its first. The other one is in a folder that nobody has looked into.
+    #[test]
+    fn changes_outlast_the_name_by_which_a_file_was_found() {
+        for (folder, removes_folder) in [("", false), ("a", false), ("a", true)] {
+            let place = Place::new("links");
+            let host = |path: &str| place.0.join("lower").join(path);
+            fs::create_dir(host("a")).unwrap();
+            fs::create_dir(host("b")).unwrap();
+            fs::write(host("b/y"), "old").unwrap();
+            fs::hard_link(host("b/y"), host(folder).join("x")).unwrap();
+            let look_up = |authority: &Authority, path: &str| {
+                path.split_terminator('/').fold(Ino::ROOT, |parent, text| {
+                    match ask(authority, &FileRequest::Lookup { parent, name: name(text) }) {
+                        Ok(FileReply::Entry(attr, _)) => attr.ino,
+                        other => panic!("{text}: {other:?}"),
+                    }
+                })
+            };
+            let authority = place.open();
+            let parent = look_up(&authority, folder);
+            let ino = look_up(&authority, if folder.is_empty() { "x" } else { "a/x" });
+            let open = OpenMode { write: true, ..OpenMode::default() };
+            ask(&authority, &FileRequest::Open { ino, open }).unwrap();
+            let (offset, append, from_cache, unprivileged) = (0, false, false, false);
+            let write = FileRequest::Write { ino, offset, append, from_cache, unprivileged };
+            let written = authority.answer(NODE, &write, b"new", Effort::Any).expect("an answer");
+            assert_eq!(written.answer.result, Ok(FileReply::Written(3)));
+            ask(&authority, &FileRequest::Unlink { parent, name: name("x") }).unwrap();
+            if removes_folder {
+                ask(&authority, &FileRequest::Rmdir { parent: Ino::ROOT, name: name("a") })
+                    .unwrap();
+            }
+            drop(authority);
+            // Each life writes the journal anew.
+            drop(place.open());
+            let authority = place.open();
+            assert_eq!(look_up(&authority, "b/y"), ino, "{folder:?} {removes_folder}");
+            let read = FileRequest::Read { ino, offset: 0, size: 9 };
+            let data = authority.answer(NODE, &read, &[], Effort::Any).expect("an answer").payload;
+            assert_eq!(data, b"new");
+            authority.state().tree.check_invariants();
+        }
+    }
+
     /// Data of a removed file go when the removal is on disk, not before.
     #[test]
     fn data_go_after_their_names() {

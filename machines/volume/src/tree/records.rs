@@ -283,8 +283,10 @@ impl Node {
 pub struct Restoring {
     inodes: BTreeMap<u64, Inode>,
     names: BTreeMap<u64, BTreeMap<Vec<u8>, Option<Ino>>>,
-    /// What the lower has in directories that have records.
-    listings: BTreeMap<u64, Vec<LowerEntry>>,
+    /// What the lower has in directories that have records, or had a file that has.
+    listings: BTreeMap<LowerPath, Vec<LowerEntry>>,
+    /// Names of the root below which the lower's counts again.
+    forgotten: Vec<Vec<u8>>,
     /// The numbers that names of the lower had.
     numbers: Numbers,
     /// The greatest number of all records.
@@ -354,29 +356,41 @@ impl Restoring {
 
     /// Forgets what was changed below a name of the root: the lower's counts again.
     pub fn forget(&mut self, name: &[u8]) {
+        self.forgotten.push(name.to_vec());
         let names = self.names.entry(Ino::ROOT.0).or_default();
         if let Some(ino) = names.remove(name).flatten() {
             self.inodes.remove(&ino.0);
         }
     }
 
+    /// Whether an inode comes from below a name that is [forgotten](Restoring::forget).
+    fn is_forgotten(&self, inode: &Inode) -> bool {
+        let top = inode.lower.as_ref().and_then(|(dir, _)| dir.split(|byte| *byte == b'/').next());
+        top.is_some_and(|top| self.forgotten.iter().any(|name| name.as_slice() == top))
+    }
+
     /// Returns what has to be known of the lower as it is now: [`Restoring::listed`] and [`Restoring::statted`] take it.
     #[must_use]
     pub fn needs(&self) -> Vec<Need> {
-        let needs = self.inodes.values().filter_map(|inode| {
-            let path = lower_path(inode.lower.as_ref()?);
-            match inode.kind {
-                Kind::Directory => Some(Need::List(inode.ino, path)),
-                Kind::File if !inode.is_object => Some(Need::Stat(inode.ino, path)),
-                _ => None,
+        let (mut needs, mut asked) = (Vec::new(), BTreeSet::new());
+        for inode in self.inodes.values() {
+            let (Some(place), Some(dir)) = (&inode.lower, inode.lower_dir()) else { continue };
+            let is_wanted = inode.kind == Kind::Directory || !self.is_forgotten(inode);
+            if is_wanted && asked.insert(dir.clone()) {
+                needs.push(Need::List(inode.ino, dir));
             }
-        });
-        needs.collect()
+            if inode.kind == Kind::File && !inode.is_object {
+                needs.push(Need::Stat(inode.ino, lower_path(place)));
+            }
+        }
+        needs
     }
 
-    /// Takes what a directory of the lower has.
+    /// Takes what a directory of the lower has: that which the inode is, or else was found in.
     pub fn listed(&mut self, ino: Ino, entries: Vec<LowerEntry>) {
-        self.listings.insert(ino.0, entries);
+        if let Some(dir) = self.inodes.get(&ino.0).and_then(Inode::lower_dir) {
+            self.listings.insert(dir, entries);
+        }
     }
 
     /// Takes a file whose data are the lower's; one that is not there any more is forgotten.
@@ -389,8 +403,8 @@ impl Restoring {
         }
     }
 
-    /// Returns the tree: all that its root leads to, and what had no name but was open, until it is [buried](Tree::bury_unused). It
-    /// [keeps records](Tree::keep_records).
+    /// Returns the tree: all that its root leads to, also by directories that are yet to be listed, and what had no name but was open, until
+    /// it is [buried](Tree::bury_unused). It [keeps records](Tree::keep_records).
     #[must_use]
     pub fn finish(mut self) -> Tree {
         let mut tree = Tree::new();
@@ -405,6 +419,7 @@ impl Restoring {
         while let Some(dir) = found.pop() {
             self.fill(&mut tree, dir, &mut found);
         }
+        self.keep_unlisted(&mut tree);
         for (ino, inode) in self.inodes.into_iter().filter(|(_, inode)| inode.is_nameless()) {
             let root = tree.root.0;
             tree.nodes.entry(ino).or_insert_with(|| Node::of_record(inode, root));
@@ -418,15 +433,30 @@ impl Restoring {
         let files = self.inodes.values().filter(|inode| inode.kind != Kind::Directory);
         let places: BTreeMap<_, _> =
             files.filter_map(|inode| Some((inode.lower.as_ref()?, inode.ino.0))).collect();
-        for (dir, entries) in &self.listings {
-            let Some(place) = self.inodes.get(dir).and_then(|inode| inode.lower.as_ref()) else {
-                continue;
-            };
-            let path = lower_path(place);
+        for (path, entries) in &self.listings {
             for entry in entries {
                 if let Some(&ino) = places.get(&(path.clone(), entry.name.clone())) {
                     tree.lower_ids.insert(entry.id, ino);
                 }
+            }
+        }
+    }
+
+    /// Keeps files to which no record leads, but which have further names in the lower: they get these when their directories are listed.
+    fn keep_unlisted(&self, tree: &mut Tree) {
+        // What is left of the names is in directories that have not come back.
+        let mut lost: BTreeMap<u64, u32> = BTreeMap::new();
+        for ino in self.names.values().flat_map(BTreeMap::values).flatten() {
+            *lost.entry(ino.0).or_default() += 1;
+        }
+        for ino in tree.lower_ids.values() {
+            let is_left =
+                |inode: &&Inode| !tree.nodes.contains_key(ino) && !self.is_forgotten(inode);
+            let Some(mut inode) = self.inodes.get(ino).filter(is_left).cloned() else { continue };
+            let Some(attr) = &mut inode.attr else { continue };
+            attr.nlink = attr.nlink.saturating_sub(lost.get(ino).copied().unwrap_or(0));
+            if attr.nlink > 0 {
+                tree.nodes.insert(*ino, Node::of_record(inode, tree.root.0));
             }
         }
     }
@@ -472,7 +502,9 @@ impl Restoring {
         let path = tree.nodes.get(&dir).and_then(Node::lower_path).map(Arc::<[u8]>::from);
         let Some(path) = path else { return taken };
         let former = tree.former.remove(&dir).unwrap_or_default();
-        for LowerEntry { name, kind, id } in self.listings.remove(&dir).unwrap_or_default() {
+        for LowerEntry { name, kind, id } in
+            self.listings.get(&path[..]).cloned().unwrap_or_default()
+        {
             if names.contains_key(&name) {
                 taken.hidden.insert(Arc::from(name));
                 continue;
@@ -498,6 +530,12 @@ impl Inode {
             self.attr.as_ref().is_none_or(|attr| (attr.ino, attr.kind) == (self.ino, self.kind));
         let may_be = self.kind != Kind::Directory || !self.is_nameless();
         is_number(self.ino) && is_known && may_be && (self.lower.is_some() || self.attr.is_some())
+    }
+
+    /// The directory of the lower that it is, or else was found in: the listing of that tells a file's other names.
+    fn lower_dir(&self) -> Option<LowerPath> {
+        let place = self.lower.as_ref()?;
+        Some(if self.kind == Kind::Directory { lower_path(place) } else { place.0.clone() })
     }
 
     fn is_nameless(&self) -> bool {

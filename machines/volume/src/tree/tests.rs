@@ -430,6 +430,25 @@ fn a_moved_file_keeps_its_place_in_the_lower_when_a_restored_tree_is_resumed() {
     assert_eq!(back.content(x), Ok((Content::Lower, b"d/x".to_vec())));
 }
 
+/// Not as one that has further names in the lower.
+#[test]
+fn a_file_that_was_moved_below_a_forgotten_name_does_not_come_back() {
+    let mut tree = Tree::new();
+    tree.keep_records();
+    let (f, e) = (find(&mut tree, "f").expect("f"), find(&mut tree, "e").expect("e"));
+    ask(&mut tree, |tree| tree.rename((Ino::ROOT, b"f"), (e, b"f"), RenameMode::Replace, NOW))
+        .expect("rename");
+    let mut restoring = Restoring::default();
+    tree.take_records().into_iter().for_each(|record| restoring.add(record));
+    restoring.forget(b"e");
+    for need in restoring.needs() {
+        if let Need::List(ino, path) = need {
+            restoring.listed(ino, lower_entries(&path));
+        }
+    }
+    assert_eq!(restoring.finish().is_upper(f), None);
+}
+
 proptest! {
     #[test]
     fn it_behaves_like_directories(
