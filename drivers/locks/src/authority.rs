@@ -9,7 +9,7 @@ use std::{
     sync::{MutexGuard, PoisonError},
     time::Duration,
 };
-use tokio::task::JoinSet;
+use tokio::{task::JoinSet, time::Instant};
 
 /// How soon what is waited for is looked at again: at first, and at most. Kernels tell nobody that a lock
 /// has ended.
@@ -19,6 +19,10 @@ const LOOK_MAX: Duration = Duration::from_millis(16);
 /// How often the table is looked at for one wish: after each, entries of it were found to be out of date. One that is
 /// undecided then is refused (`ENOLCK`).
 const LOOKS_MAX: usize = 16;
+
+/// For how long a node is asked again for all its locks, and after what pause. Then the founder serves without them.
+const RECOVERED_WITHIN: Duration = Duration::from_secs(20);
+const RECOVER_PAUSE: Duration = Duration::from_millis(200);
 
 /// What a look at the table came to.
 enum Settled {
@@ -118,7 +122,10 @@ impl Locks {
         let mut asked = JoinSet::new();
         for node in nodes.iter().copied() {
             let locks = self.clone();
-            let answer = async move { (node, locks.call(node, &LockCall::All).await) };
+            let answer = async move {
+                let call = LockCall::All;
+                (node, insist(|| locks.call(node, &call), || locks.0.mesh.is_up(node)).await)
+            };
             asked.spawn_on(answer, &self.0.runtime);
         }
         while let Some(answer) = asked.join_next().await {
@@ -249,6 +256,36 @@ impl Locks {
     }
 }
 
+/// Asks until there is an answer, or no node that could give one: others would be granted what it does not tell of.
+async fn insist<T, F>(ask: impl Fn() -> F, is_up: impl Fn() -> bool) -> Option<T>
+where
+    F: Future<Output = Option<T>>,
+{
+    let end = Instant::now() + RECOVERED_WITHIN;
+    loop {
+        let answer = ask().await;
+        if answer.is_some() || !is_up() || Instant::now() >= end {
+            return answer;
+        }
+        tokio::time::sleep(RECOVER_PAUSE).await;
+    }
+}
+
 fn edges(files: BTreeMap<NodeId, Vec<Ino>>) -> impl Iterator<Item = Edge> {
     files.into_iter().flat_map(|(node, inos)| inos.into_iter().map(move |ino| (node, ino)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{cell::Cell, future::ready};
+
+    #[tokio::test]
+    async fn a_node_is_asked_again_while_it_is_up() {
+        for (is_up, expected) in [(true, Some(1)), (false, None)] {
+            let asked = Cell::new(0);
+            let ask = || ready(Some(asked.replace(asked.get() + 1)).filter(|before| *before > 0));
+            assert_eq!(insist(ask, || is_up).await, expected);
+        }
+    }
 }
