@@ -83,7 +83,7 @@ fn set_up_and_exec(spec: &SpawnSpec, fds: GuestFds, group: Option<u32>) -> Step<
     set_limits(spec).map_err(at(SetUpStep::Limits))?;
     set_treatment(&spec.treatment);
     signal::raise(spec.signals_pending);
-    signal::set_timers(&spec.timers).map_err(at(SetUpStep::Exec))?;
+    signal::set_timers(spec.timers, spec.signals_pending).map_err(at(SetUpStep::Exec))?;
     Err((SetUpStep::Exec, child::exec_fd(own.shim.as_fd(), &argv, &envp)))
 }
 

@@ -106,7 +106,13 @@ pub fn raise(signals: u64) {
 }
 
 /// Starts those interval timers of this process that run: `struct itimerval` by `ITIMER_*` number (setitimer(2)).
-pub fn set_timers(timers: &[[u64; 4]; 3]) -> Result<()> {
+/// `pending`: the signals that have been [raised](raise).
+pub fn set_timers(mut timers: [[u64; 4]; 3], pending: u64) -> Result<()> {
+    // `ITIMER_REAL` has nothing left from an expiration until its signal is taken, and goes on then. So it expires once more.
+    let real = &mut timers[0];
+    if pending & (1 << (libc::SIGALRM - 1)) != 0 && real[..2] != [0; 2] && real[2..] == [0; 2] {
+        real[3] = 1;
+    }
     for (which, timer) in (0_i64..).zip(timers).filter(|(_, timer)| timer[2..] != [0; 2]) {
         // SAFETY: reads the structure only.
         check(unsafe { libc::syscall(libc::SYS_setitimer, which, timer.as_ptr(), 0_i64) })?;

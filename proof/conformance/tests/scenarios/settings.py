@@ -65,6 +65,11 @@ def ask_too_much():
 def timer(which):
     return lambda: signal.setitimer(which, 500, 7), lambda: [(400 < left < 501, period) for left, period in [signal.getitimer(which)]]
 
+def expire():
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM])
+    signal.setitimer(signal.ITIMER_REAL, 0.001, 0.01)
+    while signal.SIGALRM not in signal.sigpending(): time.sleep(0.001)
+
 def compute_until(number):
     signal.pthread_sigmask(signal.SIG_BLOCK, [number])
     while number not in signal.sigpending() and time.process_time() < 5: pass
@@ -139,6 +144,7 @@ KEPT_BY_EXEC = {
     'write and execute': prctl((65, 1), (66,)),
     'merging': prctl((67, 1), (68,)),
     'alarm': timer(signal.ITIMER_REAL),
+    'expired': (expire, lambda: [signal.sigtimedwait([signal.SIGALRM], 5) is not None for _ in range(3)]),
     'profiling': timer(signal.ITIMER_PROF),
     'queued': (queue, lambda: [signal.sigtimedwait([REAL_TIME], 10).si_status for _ in range(3)]),
     'watched': (watch, is_told),
