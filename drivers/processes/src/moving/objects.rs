@@ -30,6 +30,7 @@ use crate::shared::Replica;
 use dunix_guest_abi::moving::SCRIPT_DATA_BYTES;
 use dunix_ids::ObjectId;
 use dunix_linux::guest_memory::GuestMemory;
+use dunix_linux::shortage::or_nothing;
 use dunix_linux::{Errno, kcmp};
 use dunix_wire::processes::Refusal;
 use dunix_wire::processes::image::DescriptorKind;
@@ -539,15 +540,21 @@ pub(super) fn is_known_elsewhere(node: &Node, area: &Area) -> bool {
 /// What others could still come to stays, and who has it mapped.
 fn refuse_names(node: &Node, host_pid: u32, area: &Area, is_hidden: bool) -> Result<(), Refusal> {
     // sem_open(3) makes a file under another name than the one that it then gets.
-    let has_name = !is_hidden && area.name.starts_with(MEMORY_FOLDER) && {
-        let names = std::fs::read_dir(format!("/proc/{host_pid}/root/dev/shm"));
-        names.into_iter().flatten().flatten().any(|entry| entry.ino() == area.inode)
-    };
+    let has_name = !is_hidden
+        && area.name.starts_with(MEMORY_FOLDER)
+        && is_named(host_pid, area.inode)
+            .map_err(|errno| host(errno, "looking for names of shared memory"))?;
     let is_deleted = area.name.ends_with(b" (deleted)") && !area.is_segment();
     if has_name || !is_deleted && !is_hidden || is_known_elsewhere(node, area) {
         return Err(Refusal::SharedMemory { mapping: Refusal::text(&area.shown()) });
     }
     Ok(())
+}
+
+/// Whether a file has a name in the `/dev/shm` of a process.
+fn is_named(host_pid: u32, inode: u64) -> Result<bool, Errno> {
+    let names = std::fs::read_dir(format!("/proc/{host_pid}/root/dev/shm"));
+    or_nothing(names.map(|names| names.flatten().any(|entry| entry.ino() == inode)))
 }
 
 /// The name that the memory has at the next node: for people, who see it in `/proc/PID/maps`.
@@ -586,4 +593,16 @@ async fn pages_of(frozen: &Frozen, address: u64, bytes: u64) -> Result<Vec<Range
         at += part;
     }
     Ok(there)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_cannot_be_looked_for_is_not_said_to_have_no_name() {
+        dunix_linux::shortage::with_free_descriptors(0, || {
+            assert_eq!(is_named(std::process::id(), 1), Err(Errno::MFILE));
+        });
+    }
 }

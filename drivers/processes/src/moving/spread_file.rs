@@ -178,9 +178,12 @@ impl Node {
         let replica = self.shared.make_of(file).map_err(looking)?;
         // Whoever maps it from now on asks.
         self.arena.note_spread_files(true);
-        match self.serve_users(&replica, is_little).await {
+        let told = match self.serve_users(&replica, is_little).await {
+            Ok(()) => self.tell_holders(&replica).await,
+            refused => refused,
+        };
+        match told {
             Ok(()) => {
-                self.tell_holders(&replica).await;
                 tracing::info!(name = %String::from_utf8_lossy(&name), bytes, "shared memory is spread");
                 Ok(replica)
             }
@@ -222,33 +225,35 @@ impl Node {
 
     /// Has all who have a file open stand still for a moment, after which they look at their descriptors. Further looks find whom they have
     /// forked meanwhile. One who is being moved looks when that is done.
-    async fn tell_holders(self: &Arc<Node>, replica: &Arc<Replica>) {
+    async fn tell_holders(self: &Arc<Node>, replica: &Arc<Replica>) -> Result<(), Refusal> {
         const LOOKS: usize = 3;
         let mut told = BTreeSet::new();
         for _ in 0..LOOKS {
             let (node, ours) = (self.clone(), replica.clone());
             let holders = self.runtime.spawn_blocking(move || node.holders_of(&ours)).await;
+            let holders = holders.map_err(|_| Refusal::ShuttingDown)??;
             let mut telling = JoinSet::new();
-            for pid in holders.unwrap_or_default().into_iter().filter(|pid| !told.contains(pid)) {
+            for pid in holders.into_iter().filter(|pid| !told.contains(pid)) {
                 let node = self.clone();
                 let tell = async move { node.freeze(pid).await.ok().map(|_| pid) };
                 telling.spawn_on(tell, &self.runtime);
             }
             if telling.is_empty() {
-                return;
+                break;
             }
             told.extend(telling.join_all().await.into_iter().flatten());
         }
+        Ok(())
     }
 
     /// Who has a file open, and not mapped.
-    fn holders_of(&self, replica: &Replica) -> Vec<Pid> {
-        let holds = |host_pid: &u32| {
-            !self.shared.shows(*host_pid, replica)
-                && memory_opened_by(*host_pid).iter().flatten().any(|(key, _)| *key == replica.key)
-        };
-        let holders = crate::host::all_processes().into_iter().filter(holds);
-        holders.filter_map(|host_pid| self.look(|state| state.table.from_host(host_pid))).collect()
+    fn holders_of(&self, replica: &Replica) -> Result<Vec<Pid>, Refusal> {
+        let looking = |errno| host(errno, "looking who has shared memory open");
+        let openers = openers_of(&replica.key).map_err(looking)?.into_iter();
+        let holders = openers.filter(|host_pid| !self.shared.shows(*host_pid, replica));
+        Ok(holders
+            .filter_map(|host_pid| self.look(|state| state.table.from_host(host_pid)))
+            .collect())
     }
 
     /// Serves the faults of all who have a file mapped.
@@ -368,6 +373,17 @@ impl Node {
     }
 }
 
+/// The host processes that have a file of memory open.
+fn openers_of(key: &FileKey) -> Result<Vec<u32>, Errno> {
+    let mut openers = Vec::new();
+    for host_pid in numbers_in::<u32>("/proc")? {
+        if memory_opened_by(host_pid)?.iter().any(|(its, _)| its == key) {
+            openers.push(host_pid);
+        }
+    }
+    Ok(openers)
+}
+
 /// How the kernel shows a file of shared memory; none if it is another. Asks no file system.
 pub(crate) fn memory_name(file: &OwnedFd) -> Option<Vec<u8>> {
     let name = rustix::fs::readlink(format!("/proc/self/fd/{}", file.as_raw_fd()), Vec::new());
@@ -377,4 +393,17 @@ pub(crate) fn memory_name(file: &OwnedFd) -> Option<Vec<u8>> {
 
 fn is_writable(file: &OwnedFd) -> bool {
     fcntl_getfl(file).is_ok_and(|flags| flags & OFlags::RWMODE == OFlags::RDWR)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_cannot_be_looked_at_is_not_said_to_hold_nothing() {
+        let key = key_of_file(&rustix::fs::stat("/").unwrap());
+        dunix_linux::shortage::with_free_descriptors(0, || {
+            assert_eq!(openers_of(&key), Err(Errno::MFILE));
+        });
+    }
 }
