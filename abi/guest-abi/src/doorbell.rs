@@ -302,7 +302,10 @@ pub const SUBREAPER_ASK: u64 = 2;
 /// the signal.
 pub const OP_DEATH_SIGNAL: u64 = 58;
 /// `a1` = PID or TID. Returns 0, or `-ESRCH` if that has ended, whether or not somebody has waited for it.
+/// With `a2` = [`LIVES_UNTIL_EXEC`] it returns 0 if that process has executed or ended since its fork, else `-EAGAIN` (wait on the slot, ask again).
 pub const OP_LIVES: u64 = 62;
+/// See [`OP_LIVES`].
+pub const LIVES_UNTIL_EXEC: u64 = 1;
 /// syncfs(2): `a1` = the inode of a file of the volume; sync(2): 0. Returns 0 when all that this node has written there is on disk, or the first error.
 pub const OP_SYNC: u64 = 63;
 /// After mount(2), move_mount(2) or umount(2): `a1` = [`MOUNTED`] or [`UNMOUNTED`]. The caller's session stays on its node as long as it has

@@ -130,6 +130,10 @@ impl Node {
         let Some(pending) = self.with(|state, _| state.take_pending(token)) else { return };
         match (pending, result) {
             (Pending::End(inode), result) => self.end_was_watched(inode, result),
+            (Pending::Executed(call, child), Ok(Answer::Node(_))) => self.await_exec(call, child),
+            // Also if too many operations are open: to go on too early is better than never.
+            (Pending::Executed(call, _), _) => call.answer(0),
+            (Pending::Sleeper(pid, _), _) => self.wake(pid),
             (Pending::Leader(session), result) => {
                 self.with(|state, _| state.awaited_leaders.remove(&session));
                 match result {

@@ -290,6 +290,10 @@ pub(crate) enum Pending {
     Pidfd(DoorbellCall, Pid, u64),
     /// A descriptor for a process, by its inode.
     End(u64),
+    /// A guest that wants to know whether this process has executed.
+    Executed(DoorbellCall, Pid),
+    /// A process that is woken, to ask again about that child.
+    Sleeper(Pid, Pid),
     /// A terminal, for the end of its session's leader.
     Leader(Pid),
     /// The daemon itself.
@@ -488,6 +492,14 @@ impl State {
         let token = self.fresh_number();
         self.pending.insert(token, who);
         Token(token)
+    }
+
+    /// Whether a maker is going to be woken for its child.
+    pub(crate) fn will_wake(&self, maker: Pid, child: Pid) -> bool {
+        self.pending.values().any(|who| match who {
+            Pending::Sleeper(sleeper, awaited) => (*sleeper, *awaited) == (maker, child),
+            _ => false,
+        })
     }
 
     pub(crate) fn take_pending(&mut self, token: Token) -> Option<Pending> {

@@ -12,7 +12,7 @@
 
 use crate::{
     Effect, ProcTable, SIGSTOP, fork, limits,
-    process::{Held, Process, Stops, Way},
+    process::{EXEC_WATCH, Held, Process, Stops, Watchers, Way},
     tombstone::Tombstone,
 };
 use alloc::string::String;
@@ -48,10 +48,15 @@ impl ProcTable {
         }
         process.comm = fork::cut_comm(comm);
         process.take_credentials(credentials);
+        let (makers, others): (Watchers, Watchers) = core::mem::take(&mut process.watchers)
+            .into_iter()
+            .partition(|((_, watch), _)| *watch == EXEC_WATCH);
+        process.watchers = others;
         if core::mem::replace(&mut process.exit_signal, crate::SIGCHLD) != crate::SIGCHLD {
             self.tell_parent(pid, ChildChange::Ordinary);
         }
         self.drop_threads(pid);
+        self.tell_watchers(makers, Answer::Done);
         self.finish();
         Ok(())
     }

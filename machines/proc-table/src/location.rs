@@ -4,7 +4,7 @@
 use crate::{
     Note, ProcTable, limits,
     number::Place,
-    process::{Held, Watchers},
+    process::{EXEC_WATCH, Held, Watchers},
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{
@@ -137,13 +137,15 @@ impl ProcTable {
         let answer = match question {
             Question::End { .. } if process.is_zombie() => Answer::Done,
             Question::End { watch } => return self.keep_watcher(pid, watch, reply),
+            Question::Exec { .. } if process.has_execed || process.is_zombie() => Answer::Done,
+            Question::Exec { waits: true } => return self.keep_watcher(pid, EXEC_WATCH, reply),
             Question::Lives if process.is_zombie() => {
                 return self.send_reply(reply, Err(Errno::SRCH));
             }
             Question::Lives => Answer::Done,
             Question::Group => Answer::Pid(process.pgid),
             Question::Session => Answer::Pid(process.sid),
-            Question::Node => Answer::Node(self.config.node),
+            Question::Node | Question::Exec { waits: false } => Answer::Node(self.config.node),
         };
         self.send_reply(reply, Ok(answer));
     }

@@ -43,6 +43,9 @@ impl Held {
 /// their tokens, and when they asked last.
 pub(crate) type Watchers = BTreeMap<(NodeId, u64), (u64, core::time::Duration)>;
 
+/// The name of the watch that an exec ends, too.
+pub(crate) const EXEC_WATCH: u64 = u64::MAX;
+
 /// How a process leaves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Way {

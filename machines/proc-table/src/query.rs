@@ -32,11 +32,24 @@ impl ProcTable {
     /// Waits for the end of a process on any node, as long as an operation may take. Answers `Done`: it
     /// has ended; `Node`: it lives, ask again, by the same `watch`; `ESRCH`: there is none (any more).
     pub fn watch_end(&mut self, now: Duration, token: Token, watch: u64, pid: Pid) {
+        self.watch(now, token, pid, Question::End { watch });
+    }
+
+    /// Asks whether a process of any node has executed or ended since its fork. Answers `Done`: it has; `Node`: not yet; `ESRCH`.
+    pub fn has_executed(&mut self, now: Duration, token: Token, pid: Pid) {
+        self.ask(now, token, pid, Question::Exec { waits: false });
+    }
+
+    /// The same, but waits for that as long as an operation may take.
+    pub fn watch_exec(&mut self, now: Duration, token: Token, pid: Pid) {
+        self.watch(now, token, pid, Question::Exec { waits: true });
+    }
+
+    fn watch(&mut self, now: Duration, token: Token, pid: Pid, question: Question) {
         self.begin(now);
         if pid == Pid::INIT {
             self.reply_now(token, Err(Errno::SRCH));
         } else if let Some(reply) = self.open_operation(Then::Watch(token)) {
-            let question = Question::End { watch };
             self.send_process(pid, None, ProcessBody::Ask { question, reply });
         }
         self.finish();

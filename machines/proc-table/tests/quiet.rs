@@ -3,9 +3,9 @@
 use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
 use dunix_proc_table::{
-    Effect, Kind, ProcTable, RootSpec, TableConfig, WaitFor, WaitOptions, WaitOutcome,
+    Effect, Kind, ProcTable, RootSpec, TableConfig, Token, WaitFor, WaitOptions, WaitOutcome,
 };
-use dunix_wire::processes::{ExitStatus, Rusage};
+use dunix_wire::processes::{Answer, Credentials, ExitStatus, Rusage};
 
 const NOW: Duration = Duration::ZERO;
 const SIGCHLD: u8 = 17;
@@ -73,4 +73,27 @@ fn children_with_another_exit_signal_are_asked_for_each_time() {
     let (mut table, parent) = table_with_parent();
     child(&mut table, parent, 0, 101);
     assert_eq!(table.quiet_children(parent), None);
+}
+
+/// clone(2), `CLONE_VFORK`. Who waits for the end hears nothing of an exec.
+#[test]
+fn an_exec_ends_the_wait_for_it() {
+    let (mut table, parent) = table_with_parent();
+    let child = child(&mut table, parent, SIGCHLD, 101);
+    let replies = |table: &mut ProcTable| -> Vec<(u64, Answer)> {
+        let effects = core::iter::from_fn(|| table.poll_effect());
+        effects
+            .filter_map(|effect| match effect {
+                Effect::Reply { token, result } => Some((token.0, result.expect("it is there"))),
+                _ => None,
+            })
+            .collect()
+    };
+    table.has_executed(NOW, Token(1), child);
+    table.watch_exec(NOW, Token(2), child);
+    table.watch_end(NOW, Token(3), 7, child);
+    assert_eq!(replies(&mut table), [(1, Answer::Node(NodeId(1)))]);
+    table.exec(NOW, child, "cat".into(), Credentials::default()).expect("it lives");
+    table.watch_exec(NOW, Token(4), child);
+    assert_eq!(replies(&mut table), [(2, Answer::Done), (4, Answer::Done)]);
 }

@@ -385,7 +385,8 @@ impl Tracee {
         }
         // The parent waits for its child, which its tracer may hold: it has to know of it.
         if number == NR_FUTEX
-            && let Some(event) = self.owed.born.take_if(|_| place == Place::Shim)
+            && let Some(event) =
+                self.owed.born.take_if(|_| matches!(place, Place::Shim | Place::Gadget))
             && self.options & event.option() != 0
         {
             return self.show_in(Kind::Event(event), View::Caught);

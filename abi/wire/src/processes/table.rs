@@ -211,6 +211,9 @@ pub enum Question {
     End { watch: u64 },
     /// Whether it has not ended; answered [`Answer::Done`], or `ESRCH` also for a zombie.
     Lives,
+    /// Whether it has executed or ended since its fork; answered [`Answer::Done`], else [`Answer::Node`]. If the asker `waits`, that is
+    /// not before it has gone to that node. One node waits once at a time.
+    Exec { waits: bool },
 }
 
 /// How a member of a group stands, as the home sees it.

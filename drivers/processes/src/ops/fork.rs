@@ -16,7 +16,7 @@
 use crate::balance::Settled;
 use crate::call::{Caller, DoorbellCall, errno_of};
 use crate::limits::NO_ROOM;
-use crate::node::{Local, Node, State};
+use crate::node::{Local, Node, Pending, State};
 use crate::shared::Replica;
 use crate::slots::SlotIndex;
 use dunix_guest_abi::doorbell::{ChildInfo, FORK_RINGS, FORK_SLOT_SHIFT};
@@ -148,6 +148,29 @@ impl Node {
             Done::Nothing => {}
         }
         Ok(0)
+    }
+
+    /// The maker of a child with memory of its own waits for its exec or end (`CLONE_VFORK`), wherever the two are by then.
+    pub(crate) fn handle_executed(&self, call: DoorbellCall) {
+        let Ok(Some(child)) = call.pid_arg(1) else { return call.refuse(Errno::SRCH) };
+        self.with(|state, now| {
+            let token = state.expect_reply(Pending::Executed(call, child));
+            state.table.has_executed(now, token, child);
+        });
+    }
+
+    /// It has not come to that yet. The maker waits on its slot, where a move finds it.
+    pub(crate) fn await_exec(&self, call: DoorbellCall, child: Pid) {
+        if let Ok(maker) = call.caller() {
+            self.with(|state, now| {
+                // It asks again at each event of its process, and at the end of each watch: those would add up.
+                if !state.will_wake(maker.pid, child) {
+                    let token = state.expect_reply(Pending::Sleeper(maker.pid, child));
+                    state.table.watch_exec(now, token, child);
+                }
+            });
+        }
+        call.refuse(Errno::AGAIN);
     }
 
     /// Whether a host process has the word of a child of `parent` that does not ring: only who has a copy

@@ -42,6 +42,7 @@ impl Node {
             OP_WAIT => self.handle_wait(call),
             OP_CHILD_POLICY => self.handle_child_policy(call),
             OP_SUBREAPER => self.handle_subreaper(call),
+            OP_LIVES if call.arg(2) == LIVES_UNTIL_EXEC => self.handle_executed(call),
             OP_LIVES => self.handle_lives(call),
             OP_DEATH_SIGNAL => self.handle_death_signal(call),
             OP_MOUNTED => self.handle_mounted(call),

@@ -3,13 +3,14 @@
 //! A child with its own memory goes on in the copied handler. One that shares memory starts on a
 //! slot of its own by resuming a copy of the parent's context. A vfork parent waits here, with all
 //! signals blocked as in the kernel, for the word that the kernel clears at the child's exec or exit.
+//! Of a child with its own memory, which may be at any node by then, the daemon tells that.
 
 use super::pidfd;
 use crate::arch::frame::Context;
 use crate::arch::switch::{self, Clone};
 use crate::arch::syscall;
 use crate::children::Fork;
-use crate::doorbell::ring;
+use crate::doorbell::{ring, ring_until_done};
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
@@ -19,10 +20,10 @@ use crate::signal::{action, veil};
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
-    ChildInfo, FORK_RINGS, FORK_SLOT_SHIFT, OP_FORK_CHILD, OP_FORK_DONE, OP_FORK_PREPARE,
-    OP_THREAD_DONE, OP_THREAD_PREPARE, REMOTE_FD_WORDS,
+    ChildInfo, FORK_RINGS, FORK_SLOT_SHIFT, LIVES_UNTIL_EXEC, OP_FORK_CHILD, OP_FORK_DONE,
+    OP_FORK_PREPARE, OP_LIVES, OP_THREAD_DONE, OP_THREAD_PREPARE, REMOTE_FD_WORDS,
 };
-use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::signal::{DEAF, SigSet};
 use dunix_shim_core::{Errno, nr};
 
 /// Exit signal of fork(2).
@@ -168,7 +169,11 @@ fn fork(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result<u64, 
     process.acting().lock.release();
     if result != 0 {
         process.remote.end_fork();
-        return finish_parent(thread, wanted, &birth, named.pid, result);
+        let child = finish_parent(thread, wanted, &birth, named.pid, result)?;
+        if wanted.flags & CLONE_VFORK != 0 && has_daemon() {
+            let _ = ring_until_done(thread, DEAF, OP_LIVES, [child, LIVES_UNTIL_EXEC, 0, 0]);
+        }
+        return Ok(child);
     }
     thread.forget_others();
     process.others.forget();

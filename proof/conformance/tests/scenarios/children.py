@@ -58,6 +58,16 @@ def forking_thread():
     may_end.set(), thread.join()
     print(os.waitpid(child, 0)[1])
 
+def held_maker():
+    """clone(2), CLONE_VFORK without CLONE_VM: the maker goes on when the child has executed or ended, wherever."""
+    for executes in False, True:
+        theirs, ours = os.pipe()
+        if not (child := clone(0x4000 | signal.SIGCHLD)):
+            move(os.getpid()), os.mkdir(f'was{executes}'), os.dup2(theirs, 0)
+            os.execv('/bin/cat', ['cat']) if executes else os._exit(3)
+        print(attempt(os.rmdir, f'was{executes}'), executes and os.waitpid(child, os.WNOHANG))
+        os.close(ours), print(os.waitpid(child, 0)[1])
+
 def pidfd_without_room():
     """clone(2), CLONE_PIDFD: there is a descriptor, or no child."""
     fd = ctypes.c_int(-7)
