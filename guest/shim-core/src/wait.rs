@@ -23,7 +23,7 @@ pub const WEXITED: u64 = 4;
 pub const WCONTINUED: u64 = 8;
 /// Leave the child waitable.
 pub const WNOWAIT: u64 = 0x0100_0000;
-/// The Linux-only bits `__WNOTHREAD | __WALL | __WCLONE`: every child of the fabric matches.
+/// The Linux-only bits `__WNOTHREAD | __WALL | __WCLONE`.
 pub const WLINUX: u64 = 0xe000_0000;
 
 /// Which children a wait means.

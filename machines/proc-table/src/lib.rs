@@ -57,8 +57,8 @@ mod wait;
 
 pub use effect::{Effect, HostTarget, Note, Token};
 pub use request::{
-    CLD_CONTINUED, CLD_DUMPED, CLD_EXITED, CLD_KILLED, CLD_STOPPED, KillTarget, Kind, RootSpec,
-    TableConfig, WaitFor, WaitOptions, WaitOutcome, Waited, cld_of,
+    CLD_CONTINUED, CLD_DUMPED, CLD_EXITED, CLD_KILLED, CLD_STOPPED, KillTarget, Kind, Maker,
+    RootSpec, TableConfig, WaitFor, WaitOptions, WaitOutcome, Waited, cld_of,
 };
 pub use table::ProcTable;
 

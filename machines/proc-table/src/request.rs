@@ -48,6 +48,16 @@ pub struct WaitOptions {
     /// Which children by exit signal: `None` without `__WCLONE` and `__WALL` is
     /// [`Kind::Ordinary`].
     pub kind: Kind,
+    /// `__WNOTHREAD`: only the children of this thread.
+    pub only_of: Option<Maker>,
+}
+
+/// A thread as the parent of children.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Maker {
+    pub tid: Pid,
+    /// It is the first that lives, and so has those of threads that have ended, and those that were adopted.
+    pub is_heir: bool,
 }
 
 /// Which children by their exit signal.

@@ -71,9 +71,17 @@ impl ProcTable {
         self.begin(now);
         let process = self.processes.get(&parent).ok_or(Errno::SRCH)?;
         let bound = if let WaitFor::Child(pid) = which { Included(pid) } else { Unbounded };
+        let lives = |tid: &Pid| *tid == parent || process.threads.contains(tid);
+        let is_own = |child: &Child| {
+            options.only_of.is_none_or(|own| {
+                child.maker.filter(lives).map_or(own.is_heir, |tid| tid == own.tid)
+            })
+        };
         let is_meant = |pid: &Pid, child: &Child| {
             // Who has ended neither stops nor continues: Linux does not wait for that.
-            is_wanted(which, options.kind, *pid, child) && (options.exited || !has_ended(child))
+            is_wanted(which, options.kind, *pid, child)
+                && (options.exited || !has_ended(child))
+                && is_own(child)
         };
         if !process.children.range((bound, bound)).any(|(pid, child)| is_meant(pid, child)) {
             return Err(Errno::CHILD);

@@ -293,6 +293,7 @@ fn a_family_comes_back_with_its_groups_and_zombies() {
         continued: false,
         keep: false,
         kind: Kind::Ordinary,
+        only_of: None,
     };
     let waited = back.wait(NOW, shell, WaitFor::Group(one), all).expect("it has children");
     assert!(matches!(waited, WaitOutcome::Found(Waited { pid, status: 7, .. }) if pid == one));

@@ -52,6 +52,7 @@ fn children_are_quiet_until_the_parent_is_woken() {
         continued: false,
         keep: false,
         kind: Kind::Ordinary,
+        only_of: None,
     };
     let found = table.wait(NOW, parent, WaitFor::Any, ended).expect("there are children");
     assert!(matches!(found, WaitOutcome::Found(waited) if waited.pid == first));

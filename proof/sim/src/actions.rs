@@ -12,8 +12,14 @@ use dunix_proc_table::{
 use dunix_wire::processes::{ExitStatus, SignalInfo};
 
 /// Every wait is for ends.
-pub(crate) const WAIT: WaitOptions =
-    WaitOptions { exited: true, stopped: false, continued: false, keep: false, kind: Kind::All };
+pub(crate) const WAIT: WaitOptions = WaitOptions {
+    exited: true,
+    stopped: false,
+    continued: false,
+    keep: false,
+    kind: Kind::All,
+    only_of: None,
+};
 
 /// Starts a program without a parent.
 pub(crate) fn spawn(world: &mut World, node: NodeId) {

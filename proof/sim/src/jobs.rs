@@ -90,8 +90,14 @@ impl Truths {
 
 /// When all is quiet: a parent finds those of the children that it has made stopped that are. None has been waited for as such.
 pub(crate) fn check_stops(world: &mut World) {
-    const STOPS: WaitOptions =
-        WaitOptions { exited: false, stopped: true, continued: false, keep: true, kind: Kind::All };
+    const STOPS: WaitOptions = WaitOptions {
+        exited: false,
+        stopped: true,
+        continued: false,
+        keep: true,
+        kind: Kind::All,
+        only_of: None,
+    };
     if !world.truths.is_calm() {
         return; // The word of a stop may be lost with a node that it goes through.
     }

@@ -6,7 +6,7 @@ use crate::tracing::Report;
 use dunix_guest_abi::doorbell::{CHILDREN_REAPED, STOPS_SILENT, SUBREAPER_ASK, WaitResult};
 use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
-use dunix_proc_table::{Kind, WaitFor, WaitOptions, WaitOutcome, Waited};
+use dunix_proc_table::{Kind, Maker, WaitFor, WaitOptions, WaitOutcome, Waited};
 
 /// Options as `waitid` has them (`linux/wait.h`).
 const WNOHANG: u64 = 1;
@@ -59,10 +59,11 @@ impl Node {
     }
 
     fn wait(&self, call: &DoorbellCall) -> Result<i64> {
-        let parent = call.caller()?.pid;
+        let Caller { pid: parent, tid, .. } = call.caller()?;
         // The kernel takes options as an int.
         let flags = call.arg(3) & 0xffff_ffff;
-        let options = options(flags)?;
+        let only_of = (flags & WNOTHREAD != 0).then(|| self.as_maker(parent, tid));
+        let options = WaitOptions { only_of, ..options(flags)? };
         // The shim's own stack: who names another place loses his own child.
         let place = call.arg(4);
         let which = self.which(call, parent)?;
@@ -93,6 +94,15 @@ impl Node {
                 Ok(i64::from(waited.pid.get()))
             }
         }
+    }
+
+    /// A thread of a process, as the parent of children.
+    fn as_maker(&self, pid: Pid, tid: Pid) -> Maker {
+        self.look(|state| {
+            let lacks_first = state.locals.get(&pid).is_some_and(|local| local.lacks_first_thread);
+            let heir = state.table.threads_of(pid).get(usize::from(lacks_first)).copied();
+            Maker { tid, is_heir: heir == Some(tid) }
+        })
     }
 
     /// What a process may know of its children, for its next waits.
@@ -155,6 +165,7 @@ fn options(flags: u64) -> Result<WaitOptions> {
         continued: flags & WCONTINUED != 0,
         keep: flags & WNOWAIT != 0,
         kind,
+        only_of: None,
     })
 }
 

@@ -320,6 +320,7 @@ impl Fabric {
             continued: options.contains(&"continued"),
             keep: options.contains(&"keep"),
             kind: Kind::Ordinary,
+            only_of: None,
         };
         let node = self.at[&pid];
         let mut effects = String::new();

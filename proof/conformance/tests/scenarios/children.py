@@ -68,6 +68,18 @@ def held_maker():
         print(attempt(os.rmdir, f'was{executes}'), executes and os.waitpid(child, os.WNOHANG))
         os.close(ours), print(os.waitpid(child, 0)[1])
 
+def own_children():
+    """wait(2), __WNOTHREAD: a child is its thread's, and after that one's end the first one's."""
+    look = lambda pid: attempt(lambda: os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT | 0x2000_0000).si_status)
+    children, turn = [os.fork() or os._exit(1)], threading.Barrier(2)
+    def work():
+        children.append(os.fork() or os._exit(2))
+        print(*map(look, children)), turn.wait(), turn.wait()
+    (thread := threading.Thread(target=work)).start()
+    turn.wait(), print(*map(look, children)), turn.wait(), thread.join()
+    while len(os.listdir('/proc/self/task')) > 1: pass
+    print(*map(look, children))
+
 def pidfd_without_room():
     """clone(2), CLONE_PIDFD: there is a descriptor, or no child."""
     fd = ctypes.c_int(-7)
