@@ -167,7 +167,7 @@ fn describe(thread: &Thread) -> *mut ParkRecord {
 fn shares_memory() -> bool {
     let mut is_shared = false;
     Thread::for_each(|thread| {
-        is_shared |= thread.is_vfork_child.get() && thread.vfork_word.load(Ordering::Acquire) != 0;
+        is_shared |= thread.is_vfork_child.get() && !thread.has_left_memory();
     });
     is_shared
 }

@@ -18,6 +18,7 @@ use core::cell::{Cell, UnsafeCell};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::layout;
 use dunix_guest_abi::moving::ParkRecord;
+use dunix_shim_core::futex::FUTEX_OWNER_DIED;
 use dunix_shim_core::signal::{
     SIG_BLOCK, SIG_SETMASK, SIG_UNBLOCK, SIGBUS, SIGSEGV, SigSet, VEILED,
 };
@@ -83,8 +84,10 @@ pub(crate) struct Thread {
     process: Cell<*const Process>,
     /// TID of the fabric (of the host when solo).
     pub(crate) tid: Cell<u32>,
-    /// Not zero while a child that shares memory has neither ended nor executed; the kernel clears it.
+    /// The kernel clears it when a child that shares memory ends or executes, or [marks](Thread::have_end_marked) it.
     pub(crate) vfork_word: AtomicU32,
+    /// The kernel's `struct robust_list_head` for that.
+    vfork_list: Cell<[u64; 3]>,
     /// The guest's alternate signal stack.
     pub(crate) altstack: Cell<AltStack>,
     /// The part of the guest's mask that the kernel does not have ([`crate::signal::veil`]); other threads read it.
@@ -335,11 +338,27 @@ impl Thread {
         noted
     }
 
+    /// Has the kernel mark the word when the calling child leaves the memory: the one word that it clears is the guest's. So this one is a
+    /// robust futex that the child holds. The guest's own list is not the kernel's.
+    pub(crate) fn have_end_marked(&self) {
+        let head = self.vfork_list.as_ptr() as u64;
+        // No entries, no offset, and one that is pending.
+        self.vfork_list.set([head, 0, self.vfork_word.as_ptr() as u64]);
+        let args = [head, size_of::<[u64; 3]>() as u64, 0, 0, 0, 0];
+        // SAFETY: list and word are in the slot, which is not freed before the word is marked.
+        let _ = unsafe { host::call(nr::SET_ROBUST_LIST, args) };
+        self.vfork_word.store(host::gettid(), Ordering::Release);
+    }
+
+    /// Whether a child that shared this memory has ended or executed.
+    pub(crate) fn has_left_memory(&self) -> bool {
+        matches!(self.vfork_word.load(Ordering::Acquire), 0 | FUTEX_OWNER_DIED)
+    }
+
     /// Frees the slots of children that shared this memory, had nobody wait for that, and have left it.
     pub(crate) fn free_left() {
         Thread::for_each(|thread| {
-            let has_gone = thread.vfork_word.load(Ordering::Acquire) == 0;
-            if has_gone && thread.is_left.swap(false, Ordering::AcqRel) {
+            if thread.has_left_memory() && thread.is_left.swap(false, Ordering::AcqRel) {
                 thread.free();
             }
         });

@@ -111,6 +111,11 @@ fn leave_memory(thread: &Thread) {
     let unregister = [area, bytes.into(), RSEQ_FLAG_UNREGISTER, signature.into(), 0, 0];
     // SAFETY: the kernel forgets addresses of the guest's.
     let _ = unsafe { (host::call(nr::RSEQ, unregister), host::call(nr::SET_TID_ADDRESS, [0; 6])) };
+    clear_word(thread);
+}
+
+/// Clears the guest's word for a thread's end, in the kernel's place.
+pub(super) fn clear_word(thread: &Thread) {
     let word = thread.clear_tid.take();
     if word != 0 && guest::write(GuestAddr(word), &0_u32).is_ok() {
         wake(word);

@@ -5,7 +5,7 @@
 //! signals blocked as in the kernel, for the word that the kernel clears at the child's exec or exit.
 //! Of a child with its own memory, which may be at any node by then, the daemon tells that.
 
-use super::pidfd;
+use super::{first_thread, pidfd};
 use crate::arch::frame::Context;
 use crate::arch::switch::{self, Clone};
 use crate::arch::syscall;
@@ -23,6 +23,7 @@ use dunix_guest_abi::doorbell::{
     ChildInfo, FORK_RINGS, FORK_SLOT_SHIFT, LIVES_UNTIL_EXEC, OP_FORK_CHILD, OP_FORK_DONE,
     OP_FORK_PREPARE, OP_LIVES, OP_THREAD_DONE, OP_THREAD_PREPARE, REMOTE_FD_WORDS,
 };
+use dunix_shim_core::futex::FUTEX_WAIT;
 use dunix_shim_core::signal::{DEAF, SigSet};
 use dunix_shim_core::{Errno, nr};
 
@@ -48,6 +49,9 @@ const CLONE_CHILD_CLEARTID: u64 = 0x20_0000;
 const CLONE_CHILD_SETTID: u64 = 0x100_0000;
 const SETTID_FLAGS: u64 = CLONE_PARENT_SETTID | CLONE_CHILD_SETTID;
 
+/// [`Thread::vfork_word`] of a child that shares memory, until it has begun or, with `CLONE_VFORK`, left. No guest has this TID at the host.
+const AWAITED: u32 = 1;
+
 /// What clone(2) or clone3(2) is asked for.
 #[derive(Clone, Copy)]
 pub(super) struct Wanted {
@@ -68,6 +72,11 @@ impl Wanted {
     /// The word that the kernel clears at the child's end, or 0.
     fn cleared_tid(&self) -> u64 {
         if self.flags & CLONE_CHILD_CLEARTID == 0 { 0 } else { self.child_tid.0 }
+    }
+
+    /// Whether the kernel clears the guest's word for a child that shares memory, instead of the shim's: no parent waits who could.
+    fn kernel_clears_tid(&self) -> bool {
+        self.flags & CLONE_VFORK == 0 && self.cleared_tid() != 0 && has_daemon()
     }
 }
 
@@ -309,16 +318,18 @@ fn sharing_child(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<
         }
     };
     child.tid.set(named.pid);
-    child.vfork_word.store(1, Ordering::Release);
+    child.clear_tid.set(wanted.cleared_tid());
+    child.vfork_word.store(AWAITED, Ordering::Release);
     parent.process().private.set_words(&[0; REMOTE_FD_WORDS]);
     if has_daemon() && wanted.flags & CLONE_PARENT_SETTID != 0 {
         // The child may look at once.
         let _ = guest::write(wanted.parent_tid, &named.pid);
     }
+    let own_word = child.vfork_word.as_ptr() as u64;
     let clone = Clone {
         flags: host_flags(wanted.flags & !SETTID_FLAGS) | CLONE_CHILD_CLEARTID,
         parent_tid: 0,
-        child_tid: child.vfork_word.as_ptr() as u64,
+        child_tid: if wanted.kernel_clears_tid() { wanted.child_tid.0 } else { own_word },
         tls: wanted.tls,
     };
     let start = SharedStart { thread: child, wanted: *wanted, named };
@@ -332,22 +343,36 @@ fn sharing_child(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<
         child.free();
         return finish_parent(parent, wanted, &birth, named.pid, result);
     }
+    let host_pid = result.cast_unsigned();
     let result = finish_parent(parent, wanted, &birth, named.pid, result);
-    let until = if wanted.flags & CLONE_VFORK != 0 { 0 } else { 2 };
-    loop {
-        let word = child.vfork_word.load(Ordering::Acquire);
-        if word == until || word == 0 {
-            break;
+    while child.vfork_word.load(Ordering::Acquire) == AWAITED {
+        if wanted.kernel_clears_tid() {
+            await_start(child, host_pid);
+        } else {
+            host::futex_wait(&child.vfork_word, AWAITED);
         }
-        host::futex_wait(&child.vfork_word, word);
     }
     if wanted.flags & CLONE_VFORK != 0 {
+        first_thread::clear_word(child);
         child.free();
         rewrite::take_left(parent);
     } else {
         child.is_left.store(true, Ordering::Release);
     }
     result
+}
+
+/// Waits a while for a child of whose end the word tells only once it has begun: it may be killed before.
+fn await_start(child: &Thread, host_pid: u64) {
+    let span: [u64; 2] = [0, 50_000_000];
+    let word = child.vfork_word.as_ptr() as u64;
+    let wait = [word, FUTEX_WAIT, AWAITED.into(), span.as_ptr() as u64, 0, 0];
+    // SAFETY: waits on a word of the shim's.
+    let _ = unsafe { host::call(nr::FUTEX, wait) };
+    // SAFETY: only asks.
+    if unsafe { host::call(nr::KILL, [host_pid, 0, 0, 0, 0, 0]) } == Err(Errno::ESRCH) {
+        child.vfork_word.store(0, Ordering::Release);
+    }
 }
 
 struct SharedStart {
@@ -363,7 +388,10 @@ extern "C" fn sharing_child_main(start: u64) -> ! {
     let thread = unsafe { &*start.thread };
     thread.install_gs();
     start_child(thread, &start.wanted, start.named);
-    if start.wanted.flags & CLONE_VFORK == 0 {
+    if start.wanted.kernel_clears_tid() {
+        thread.have_end_marked();
+        wake(&thread.vfork_word);
+    } else if start.wanted.flags & CLONE_VFORK == 0 {
         thread.vfork_word.store(2, Ordering::Release);
         wake(&thread.vfork_word);
     }

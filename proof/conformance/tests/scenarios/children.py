@@ -80,6 +80,17 @@ def own_children():
     while len(os.listdir('/proc/self/task')) > 1: pass
     print(*map(look, children))
 
+def cleared_word():
+    """clone(2), CLONE_CHILD_CLEARTID: of a process that shares its maker's memory, however it ends. That can move afterwards."""
+    stack = ctypes.create_string_buffer(1 << 16)
+    for vfork, act in (0, LIBC.getpid), (0x4000, LIBC.getpid), (0, LIBC.pause):
+        word, flags = ctypes.c_int(7), 0x100 | 0x20_0000 | vfork | signal.SIGCHLD
+        child = LIBC.clone(act, ctypes.byref(stack, len(stack)), flags, None, None, None, ctypes.byref(word))
+        if vfork or act is LIBC.pause: print(word.value)
+        if act is LIBC.pause: os.kill(child, 9)
+        os.waitpid(child, 0), print(word.value)
+    move()
+
 def pidfd_without_room():
     """clone(2), CLONE_PIDFD: there is a descriptor, or no child."""
     fd = ctypes.c_int(-7)
