@@ -183,12 +183,12 @@ fn value_of(answer: Answer) -> i64 {
 
 /// What a signal carries, with codes that the host accepts from a daemon.
 fn payload(info: SignalInfo, pid: u32, uid: u32) -> Payload {
-    let plain = |real| Payload { code: encode(real), pid, uid, value: 0 };
+    let plain = |real| Payload { code: encode(real), pid, uid, ..Payload::default() };
     match info {
         SignalInfo::User => plain(0),
         SignalInfo::Thread => plain(SI_TKILL),
         SignalInfo::Queued { code, value } if code < 0 && code != SI_TKILL => {
-            Payload { code, pid, uid, value }
+            Payload { code, value, ..plain(0) }
         }
         SignalInfo::Queued { value, .. } => Payload { value, ..plain(0) },
         SignalInfo::Kernel => Payload { pid: 0, uid: 0, ..plain(SI_KERNEL) },
@@ -196,12 +196,13 @@ fn payload(info: SignalInfo, pid: u32, uid: u32) -> Payload {
         SignalInfo::Lease { fd } => {
             Payload { pid: BAND_OF_LEASES, value: fd.cast_unsigned().into(), ..plain(POLL_MSG) }
         }
-        SignalInfo::Child { pid, uid, code, status } => Payload {
+        SignalInfo::Child { pid, uid, code, status, ticks } => Payload {
             code: encode(code),
             pid: pid.get(),
             uid,
             // `si_status` lies over the low half of `si_value`.
             value: u64::from(status.cast_unsigned()),
+            times: ticks.map(u64::from),
         },
     }
 }
@@ -217,7 +218,7 @@ mod tests {
             (SignalInfo::User, 0),
             (SignalInfo::Thread, SI_TKILL),
             (SignalInfo::Kernel, SI_KERNEL),
-            (SignalInfo::Child { pid: Pid::INIT, uid: 0, code: 2, status: 9 }, 2),
+            (SignalInfo::Child { pid: Pid::INIT, uid: 0, code: 2, status: 9, ticks: [0; 2] }, 2),
         ] {
             assert_eq!(decode(payload(info, 7, 0).code), Some(code), "{info:?}");
         }

@@ -135,7 +135,9 @@ impl ProcTable {
             return self.introduce(pid);
         }
         let uid = process.credentials.uid;
-        self.tell_parent(pid, ChildChange::Ended { status, rusage, uid });
+        let (all, of_children) = (rusage.times(), process.children_rusage.times());
+        let ticks = [0, 1].map(|at| ticks_of(all[at].saturating_sub(of_children[at])));
+        self.tell_parent(pid, ChildChange::Ended { status, rusage, uid, ticks });
     }
 
     /// Sends news of a child to its parent, under a version of their own.
@@ -253,10 +255,10 @@ impl ProcTable {
                 let status = i32::from(crate::SIGCONT);
                 self.child_ran(parent, child, uid, crate::CLD_CONTINUED, status);
             }
-            ChildChange::Ended { status, rusage, uid } => {
+            ChildChange::Ended { status, rusage, uid, ticks } => {
                 entry.uid = uid;
                 entry.state = ChildState::Zombie { status, rusage };
-                self.child_ended(parent, child, status, uid);
+                self.child_ended(parent, child, status, uid, ticks);
             }
         }
     }
@@ -265,11 +267,19 @@ impl ProcTable {
     fn child_ran(&mut self, parent: Pid, child: Pid, uid: u32, code: i32, status: i32) {
         self.effects.push_back(Effect::Wake { pid: parent });
         if self.processes.get(&parent).is_some_and(|process| !process.stops_silent) {
-            self.signal_parent(parent, crate::SIGCHLD, child, uid, code, status);
+            let info = SignalInfo::Child { pid: child, uid, code, status, ticks: [0; 2] };
+            self.signal_parent(parent, crate::SIGCHLD, uid, info);
         }
     }
 
-    pub(crate) fn child_ended(&mut self, parent: Pid, child: Pid, status: ExitStatus, uid: u32) {
+    pub(crate) fn child_ended(
+        &mut self,
+        parent: Pid,
+        child: Pid,
+        status: ExitStatus,
+        uid: u32,
+        ticks: [u32; 2],
+    ) {
         let Some(process) = self.processes.get(&parent) else { return };
         let Some(entry) = process.children.get(&child) else { return };
         // The signal needs no permission, and the parent may have become somebody else by an exec.
@@ -279,22 +289,14 @@ impl ProcTable {
             self.reap(parent, child);
         }
         if exit_signal != 0 {
-            let (code, number) = cld_of(status);
-            self.signal_parent(parent, exit_signal, child, uid, code, number);
+            let (code, status) = cld_of(status);
+            let info = SignalInfo::Child { pid: child, uid, code, status, ticks };
+            self.signal_parent(parent, exit_signal, uid, info);
         }
         self.effects.push_back(Effect::Wake { pid: parent });
     }
 
-    fn signal_parent(
-        &mut self,
-        parent: Pid,
-        signal: u8,
-        pid: Pid,
-        uid: u32,
-        code: i32,
-        status: i32,
-    ) {
-        let info = SignalInfo::Child { pid, uid, code, status };
+    fn signal_parent(&mut self, parent: Pid, signal: u8, uid: u32, info: SignalInfo) {
         let sender = Sender { pid: None, uid, euid: 0, is_privileged: true, sid: None };
         let request = SignalRequest { signal, info, sender };
         // A queue that is full loses a SIGCHLD as the kernel's would; the wait finds the child.
@@ -490,8 +492,12 @@ impl ProcTable {
         if !self.owns(child) {
             self.note(Note::LostWithNode { pid: child, node });
         }
-        let change =
-            ChildChange::Ended { status: ExitStatus::Lost, rusage: Rusage::default(), uid: 0 };
+        let change = ChildChange::Ended {
+            status: ExitStatus::Lost,
+            rusage: Rusage::default(),
+            uid: 0,
+            ticks: [0; 2],
+        };
         let body = ProcessBody::ChildChanged { child, node, version, change };
         self.send(self.config.node, ProcMessage::ToProcess { pid: parent, hops: 0, body });
     }
@@ -506,6 +512,11 @@ impl ProcTable {
         let process = self.processes.get(&thread.process)?.host?;
         Some(HostTarget::Thread { process, thread: thread.host? })
     }
+}
+
+/// A time as `clock_t` has it (`USER_HZ`).
+fn ticks_of(time: Duration) -> u32 {
+    u32::try_from(time.as_millis() / 10).unwrap_or(u32::MAX)
 }
 
 /// Only the last stop or continuation while leaving counts.

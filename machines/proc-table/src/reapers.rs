@@ -182,7 +182,7 @@ impl ProcTable {
         };
         self.effects.push_back(Effect::Wake { pid: parent });
         if let ChildState::Zombie { status, .. } = entry.state {
-            self.child_ended(parent, child, status, entry.uid);
+            self.child_ended(parent, child, status, entry.uid, [0; 2]);
             return true;
         }
         let taken = is_new.then_some(ProcessBody::Taken { parent, node: self.config.node });

@@ -50,7 +50,12 @@ fn change() -> impl Strategy<Value = ChildChange> {
         pid().prop_map(ChildChange::Group),
         Just(ChildChange::Stopped { signal: 19, uid: 0 }),
         Just(ChildChange::Continued { uid: 0 }),
-        Just(ChildChange::Ended { status: ended, rusage: Rusage([u64::MAX; 18]), uid: 0 }),
+        Just(ChildChange::Ended {
+            status: ended,
+            rusage: Rusage([u64::MAX; 18]),
+            uid: 0,
+            ticks: [u32::MAX; 2]
+        }),
     ]
 }
 

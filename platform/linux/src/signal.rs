@@ -13,6 +13,8 @@ pub struct Payload {
     pub uid: u32,
     /// `si_value`.
     pub value: u64,
+    /// `si_utime` and `si_stime` of SIGCHLD, which lie behind that.
+    pub times: [u64; 2],
 }
 
 /// The `_rt` form of `siginfo_t` on a 64-bit machine.
@@ -25,12 +27,13 @@ struct Info {
     pid: u32,
     uid: u32,
     value: u64,
-    rest: [u64; 12],
+    times: [u64; 2],
+    rest: [u64; 10],
 }
 
 fn info(signal: i32, payload: &Payload) -> Info {
-    let Payload { code, pid, uid, value } = *payload;
-    Info { signal, errno: 0, code, padding: 0, pid, uid, value, rest: [0; 12] }
+    let Payload { code, pid, uid, value, times } = *payload;
+    Info { signal, errno: 0, code, padding: 0, pid, uid, value, times, rest: [0; 10] }
 }
 
 /// Queues a signal to a process.

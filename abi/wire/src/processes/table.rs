@@ -89,8 +89,8 @@ pub enum SignalInfo {
     Queued { code: i32, value: u64 },
     /// The fabric's own: `SI_KERNEL`.
     Kernel,
-    /// SIGCHLD about this child; `code` is `CLD_*`.
-    Child { pid: Pid, uid: u32, code: i32, status: i32 },
+    /// SIGCHLD about this child; `code` is `CLD_*`, `ticks` as in [`ChildChange::Ended`].
+    Child { pid: Pid, uid: u32, code: i32, status: i32, ticks: [u32; 2] },
     /// Somebody breaks the lease of this descriptor (fcntl(2), `F_SETSIG`): `POLL_MSG`.
     Lease { fd: i32 },
 }
@@ -192,6 +192,8 @@ pub enum ChildChange {
         status: ExitStatus,
         rusage: Rusage,
         uid: u32,
+        /// Its time as user and as system in hundredths of a second, without that of its children.
+        ticks: [u32; 2],
     },
     /// It was made with another exit signal than SIGCHLD, and has that by an exec (execve(2)).
     Ordinary,

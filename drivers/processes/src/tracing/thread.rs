@@ -228,6 +228,7 @@ impl Tracer {
             pid: report.tid.get(),
             uid: self.node.ids_base,
             value: u64::from(report.status.cast_unsigned()),
+            times: [0; 2],
         };
         // One that has ended needs no word.
         let _ = queue_to_process(host, SIGCHLD, &payload);
@@ -345,12 +346,15 @@ fn payload_of(info: &[u8; ptrace::SIGINFO_BYTES], ids_base: u32) -> (i32, Payloa
     let word = |at: usize| i32::from_ne_bytes([info[at], info[at + 1], info[at + 2], info[at + 3]]);
     let (signal, code) = (word(0), word(8));
     let is_refused = code >= 0 || code == SI_TKILL;
-    let value = u64::from(word(24).cast_unsigned()) | u64::from(word(28).cast_unsigned()) << 32;
+    let long = |at: usize| {
+        u64::from(word(at).cast_unsigned()) | u64::from(word(at + 4).cast_unsigned()) << 32
+    };
     let payload = Payload {
         code: if is_refused { encode(code) } else { code },
         pid: word(16).cast_unsigned(),
         uid: word(20).cast_unsigned().saturating_add(ids_base),
-        value,
+        value: long(24),
+        times: [long(32), long(40)],
     };
     (signal, payload)
 }

@@ -91,6 +91,16 @@ def cleared_word():
         os.waitpid(child, 0), print(word.value)
     move()
 
+def times_of_a_child():
+    """sigaction(2), si_utime and si_stime: its own, not those of its children."""
+    def work():
+        while time.process_time() < .15: sum(range(10_000))
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD])
+    wanted, info = (LONG * 16)(1 << signal.SIGCHLD - 1), (LONG * 16)()
+    for act in work, lambda: in_child(work):
+        in_child(act), LIBC.sigwaitinfo(wanted, info)
+        print(5 <= info[4] + info[5] < 100)
+
 def pidfd_without_room():
     """clone(2), CLONE_PIDFD: there is a descriptor, or no child."""
     fd = ctypes.c_int(-7)
