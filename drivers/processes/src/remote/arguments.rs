@@ -1,6 +1,6 @@
 //! Holder: what a call of a guest is about, read from its memory, and its outcome written there.
 
-use super::execute::{INOTIFY_ADD_WATCH, PIDFD_OPEN, READLINK};
+use super::execute::{INOTIFY_ADD_WATCH, PIDFD_OPEN, READLINK, TEE};
 use dunix_guest_abi::doorbell::{AS_ONE, ON_THREAD, PATH_BYTES, REMOTE_BYTES_MAX, RemoteCall};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::messages::{ADDRESS_BYTES_MAX, CONTROL_BYTES_MAX, Control, DESCRIPTORS_MAX};
@@ -118,6 +118,10 @@ pub(super) fn read(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArgum
         READLINK => {
             let arguments = [1, second.min(PATH_BYTES as u64), 0, 0, 0];
             Ok(CallArguments::Plain { number: READLINK, arguments, input: Vec::new() })
+        }
+        TEE => {
+            let arguments = [1, second, 0, 0, 0];
+            Ok(CallArguments::Plain { number: TEE, arguments, input: Vec::new() })
         }
         INOTIFY_ADD_WATCH => {
             let input = memory.read_string(first, PATH_BYTES)?;
@@ -416,7 +420,7 @@ pub(super) fn write(
         READ | READV | PREAD64 | PREADV | PREADV2 => {
             scatter(memory, &buffers(memory, asked)?, data)
         }
-        FSTAT | READLINK => memory.write(first, data),
+        FSTAT | READLINK | TEE => memory.write(first, data),
         IOCTL if !data.is_empty() => memory.write(second, data),
         RECVFROM => {
             scatter(memory, &rest(vec![[first, second]]), data)?;

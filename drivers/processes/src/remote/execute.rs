@@ -29,6 +29,7 @@ use dunix_wire::processes::{
 use rustix::fs::{FileType, Mode, OFlags, SeekFrom, fstat, major, minor};
 use rustix::io::{ReadWriteFlags, pwritev2};
 use rustix::net::sockopt;
+use rustix::pipe::{PipeFlags, SpliceFlags, pipe_with, tee};
 use rustix::pty::OpenptFlags;
 use rustix::termios::{LocalModes, SpecialCodeIndex};
 use std::io::IoSlice;
@@ -46,6 +47,8 @@ pub(super) const INOTIFY_ADD_WATCH: u32 = 254;
 const F_ADD_SEALS: u64 = 1033;
 /// The number of readlink(2): asks for the text of a descriptor's link in `/proc/self/fd`, of at most so many bytes.
 pub(super) const READLINK: u32 = 89;
+/// The number of tee(2): asks for the first bytes of a pipe, at most so many, which stay there.
+pub(super) const TEE: u32 = 276;
 /// The number of pidfd_open(2): asks which process a descriptor is about.
 pub(super) const PIDFD_OPEN: u32 = 434;
 /// getsockopt(2) of `SO_PEERCRED`.
@@ -278,6 +281,7 @@ impl Node {
             CallArguments::Plain { number: READLINK, arguments, .. } => {
                 self.link(&object, arguments[1])
             }
+            CallArguments::Plain { number: TEE, arguments, .. } => peek(&object, arguments[1]),
             CallArguments::Plain { number: FLOCK, arguments, .. } => {
                 self.lock_at_home(&object, flock::of_file(arguments[0])?, cancelled).await
             }
@@ -645,6 +649,17 @@ async fn read(
         Err(Errno::AGAIN) if matches!(rule, Some(Rule::Within(_))) => 0,
         other => other?,
     };
+    data.truncate(got);
+    Ok(CallOutcome { data, ..value(got) })
+}
+
+/// The first bytes of a pipe, which stay there. It does not wait.
+fn peek(object: &Object, bytes: u64) -> Result<Done> {
+    let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+    let (outlet, inlet) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
+    let copied = tee(&object.original, &inlet, bytes.min(CALL_BYTES_MAX), SpliceFlags::NONBLOCK)?;
+    let mut data = vec![0; copied];
+    let got = rustix::io::read(&outlet, &mut data)?;
     data.truncate(got);
     Ok(CallOutcome { data, ..value(got) })
 }

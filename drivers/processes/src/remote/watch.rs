@@ -10,6 +10,7 @@
 //! Invariant: an object is in the epoll set with exactly the events that are news to some node, so that none of them is missed.
 
 use super::Homes;
+use super::execute::TEE;
 use super::homes::{Object, Purpose};
 use crate::node::{Node, lock};
 use dunix_ids::NodeId;
@@ -87,6 +88,9 @@ impl Demand {
             }
             CallArguments::Read { bytes } | CallArguments::Receive { bytes, .. } => {
                 Demand(*bytes as usize, read)
+            }
+            CallArguments::Plain { number: TEE, arguments, .. } => {
+                Demand(usize::try_from(arguments[1]).unwrap_or(usize::MAX), Finding::Peeked)
             }
             CallArguments::Accept { .. } => Demand(0, read),
             CallArguments::Write { data } | CallArguments::Send { data, .. } => {

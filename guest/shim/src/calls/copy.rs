@@ -4,6 +4,7 @@
 //! ```text
 //! from a file:            read at a place, write: what is not written has not been read
 //! from a pipe or socket:  wait until there is room, read no more than that, write all of it, whatever comes
+//! tee(2):                 wait until there is room, peek at no more than that, write: nothing has been taken
 //! ```
 
 use super::{poll, prompt, remote, spread};
@@ -15,10 +16,11 @@ use crate::restart::{self, End};
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
 use dunix_shim_core::fcntl::{
-    F_GETFL, F_GETPIPE_SZ, O_ACCMODE, O_NONBLOCK, O_RDONLY, SEEK_CUR, SEEK_SET,
+    F_GETFL, F_GETPIPE_SZ, O_ACCMODE, O_NONBLOCK, O_PATH, O_RDONLY, O_WRONLY, SEEK_CUR, SEEK_SET,
 };
 use dunix_shim_core::io::FIONREAD;
 use dunix_shim_core::signal::{DEAF, SigSet};
+use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr};
 
 /// Bytes that go at a time by the stack, and by memory that is mapped for a longer call.
@@ -27,9 +29,11 @@ const LARGE_CHUNK: u64 = 128 << 10;
 /// For so much there is room in a pipe that can be written to (pipe(7)).
 const PIPE_BUF: usize = 4096;
 const EAGAIN: i64 = -11;
+const SPLICE_F_NONBLOCK: u64 = 2;
+/// All flags of splice(2).
+const SPLICE_F_ALL: u64 = 0xf;
 
-/// The result of sendfile(2), splice(2), copy_file_range(2) or vmsplice(2) if one of its descriptors lives at another node. Not of
-/// tee(2), which leaves what it reads where it is: that is `EINVAL`, as for descriptors that are no pipes.
+/// The result of sendfile(2), splice(2), copy_file_range(2), vmsplice(2) or tee(2) if one of its descriptors lives at another node.
 pub(crate) fn between(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) -> Option<i64> {
     let descriptors = match number {
         nr::SENDFILE | nr::TEE => &[0, 1][..],
@@ -63,7 +67,7 @@ pub(crate) fn between(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
             }
             _ => call(thread, mask, nr::WRITEV, [first, second, third, 0, 0, 0]),
         },
-        _ => Errno::EINVAL.as_result(),
+        _ => tee(thread, mask, [first, second], third, host::uint_arg(fourth).into()),
     })
 }
 
@@ -237,9 +241,86 @@ fn splice(thread: &Thread, mask: SigSet, ends: [Place; 2], count: u64, flags: u6
     })
 }
 
+/// Copies what is in a pipe, at most `count` bytes, to another one that has room.
+fn tee(thread: &Thread, mask: SigSet, ends: [u64; 2], count: u64, flags: u64) -> i64 {
+    if flags & !SPLICE_F_ALL != 0 {
+        return Errno::EINVAL.as_result();
+    }
+    if count == 0 {
+        return 0;
+    }
+    let held = prompt::mask(thread, mask);
+    let flags = match flags_of_pipes(thread, held, ends) {
+        Ok(status) if status & O_NONBLOCK != 0 => SPLICE_F_NONBLOCK,
+        Ok(_) => flags,
+        Err(error) => return error.as_result(),
+    };
+    let [from, to] = ends.map(|fd| Place { fd, at: 0 });
+    with_buffer(count, |buffer| {
+        loop {
+            match wait_in_turn(thread, mask, to.fd, poll::POLLOUT, flags) {
+                1.. => {}
+                0 => continue,
+                error => return error,
+            }
+            let most = count.min(buffer.len() as u64);
+            let most = if most <= PIPE_BUF as u64 { most } else { most.min(to.room(thread, mask)) };
+            let (at, fd) = (buffer.as_mut_ptr() as u64, host::int_arg(from.fd));
+            let got = remote::peek(thread, held, fd, [at, most]).unwrap_or_else(|| {
+                peek_here(from.fd, &mut buffer[..host::to_usize(most)])
+                    .map_or_else(Errno::as_result, u64::cast_signed)
+            });
+            match got {
+                // What there is room for goes before the handler: else nothing might ever go.
+                1.. => {
+                    let mask = if is_signalled(thread, mask) { held } else { mask };
+                    return to.write(thread, mask, [at, got.unsigned_abs()], 0);
+                }
+                EAGAIN => {}
+                end => return end,
+            }
+            let ready = wait_in_turn(thread, mask, from.fd, poll::POLLIN, flags);
+            if ready < 0 {
+                return ready;
+            }
+        }
+    })
+}
+
+/// The status flags that either has of two different pipes, of which the first can be read and the second written.
+#[inline(never)] // Its structures would stay on the stack while the call waits.
+fn flags_of_pipes(thread: &Thread, mask: SigSet, [from, to]: [u64; 2]) -> Result<u64, Errno> {
+    let flags_of = |fd: u64, refused: u64| -> Result<u64, Errno> {
+        let flags = Errno::check(call(thread, mask, nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0]))?;
+        (flags & O_PATH == 0 && flags & O_ACCMODE != refused).then_some(flags).ok_or(Errno::EBADF)
+    };
+    let pipe_of = |fd: u64| -> Result<(u64, u64), Errno> {
+        let stat = remote::status(thread, mask, host::int_arg(fd))?;
+        (stat.file_type() == FileType::Fifo).then_some((stat.dev, stat.ino)).ok_or(Errno::EINVAL)
+    };
+    let flags = flags_of(from, O_WRONLY)? | flags_of(to, O_RDONLY)?;
+    if pipe_of(from)? == pipe_of(to)? { Err(Errno::EINVAL) } else { Ok(flags) }
+}
+
+/// As [`remote::peek`], of a pipe of this node: by one of the shim's own, which is closed before the process can move.
+fn peek_here(fd: u64, to: &mut [u8]) -> Result<u64, Errno> {
+    let mut ends = [0_i32; 2];
+    // SAFETY: writes the two numbers only.
+    unsafe { host::call(nr::PIPE2, [ends.as_mut_ptr() as u64, host::O_CLOEXEC, 0, 0, 0, 0]) }?;
+    let [outlet, inlet] = ends.map(host::fd_arg);
+    let (at, most) = (to.as_mut_ptr() as u64, to.len() as u64);
+    // SAFETY: takes numbers only, and does not wait.
+    let got = match unsafe { host::call(nr::TEE, [fd, inlet, most, SPLICE_F_NONBLOCK, 0, 0]) } {
+        // SAFETY: writes `to` only; the bytes are there.
+        Ok(1..) => unsafe { host::call(nr::READ, [outlet, at, most, 0, 0, 0]) },
+        nothing => nothing,
+    };
+    ends.into_iter().for_each(host::close);
+    got
+}
+
 /// Waits until a descriptor is ready, unless it or the call's flags say not to: then that is `EAGAIN`.
 fn wait_in_turn(thread: &Thread, mask: SigSet, fd: u64, events: u32, flags: u64) -> i64 {
-    const SPLICE_F_NONBLOCK: u64 = 2;
     let held = prompt::mask(thread, mask);
     let wait = |may_wait| {
         let mask = if may_wait { mask } else { held };

@@ -628,6 +628,20 @@ pub(crate) fn link(thread: &Thread, mask: SigSet, fd: i32, buffer: [u64; 2]) -> 
     }
 }
 
+/// Copies the first bytes of a pipe to a buffer with its length, and leaves them there. It does not wait: 0 is the end, `EAGAIN` too early.
+/// `None`: the pipe is of this node.
+pub(super) fn peek(thread: &Thread, mask: SigSet, fd: i32, [to, room]: [u64; 2]) -> Option<i64> {
+    if !thread.process().remote.has(fd) {
+        return None;
+    }
+    let args = [host::fd_arg(fd), to, room, 0, 0, 0];
+    match Call::new(thread, mask, nr::TEE, args).ask_home(thread, mask) {
+        Outcome::Done(REMOTE_NOT) | Outcome::Here => None,
+        Outcome::Done(result) => Some(result),
+        Outcome::Interrupted => Some(gadget::NOT_BEGUN),
+    }
+}
+
 /// The kernel would have sent this signal with an error; it comes when the guest's mask is back.
 fn raise(thread: &Thread, signal: u32) {
     let _ = deliver::send_thread(&crate::signal::from_own(thread, signal, SI_USER));

@@ -1,6 +1,6 @@
 """Moves of who has odd names, directories and descriptors."""
 import ctypes, fcntl, mmap, os, select, shutil, signal, socket, struct, subprocess, sys, threading
-from nodes import IS_FABRIC, attempt, move, next_node, node
+from nodes import IS_FABRIC, attempt, move, next_node, node, until_asleep
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 IN_CREATE, PAGE = 0x100, 4096
@@ -143,6 +143,23 @@ def errors():
         select.select([near], [], [], 20)
         print({attempt(lambda: near.recvmsg(1, room, socket.MSG_ERRQUEUE | socket.MSG_PEEK)[0]) for room in [0, 99] * 100}, near.recv(9))
     pairs[0][0].send(b'.'), os.wait()
+
+def teed():
+    """tee(2) from, to and between pipes that have stayed behind: it takes nothing, and waits unless it is told not to."""
+    def tee(source, sink, count=1 << 30, flags=0):
+        copied = LIBC.tee(source, sink, ctypes.c_size_t(count), flags)
+        return copied if copied >= 0 else os.strerror(ctypes.get_errno())
+    far, other, (hear, tell) = os.pipe(), os.pipe(), os.pipe()
+    if (child := os.fork()) == 0:
+        os.read(hear, 1), until_asleep(os.getppid()), os.write(far[1], b'late'), os._exit(0)
+    move()
+    near, file = os.pipe(), os.open('file', os.O_RDWR | os.O_CREAT)
+    for (source, feed), (drain, sink) in (far, near), (near, far), (far, other):
+        print(tee(source, sink, flags=os.SPLICE_F_NONBLOCK), os.write(feed, b'bytes'), tee(source, sink, 2), tee(source, sink))
+        print(tee(source, feed), tee(feed, sink), tee(source, drain), tee(source, file), tee(source, sink, 0), tee(source, sink, flags=16))
+        print(os.read(drain, 99), os.read(source, 99))
+    os.close(far[1]), os.write(tell, b'.')
+    print(tee(far[0], near[1]), os.read(near[0], 99), os.read(far[0], 99), tee(far[0], near[1])), os.waitpid(child, 0)
 
 def no_core():
     with open('/proc/self/coredump_filter', 'w') as file: file.write('0')
