@@ -203,8 +203,8 @@ pub const OP_NAME_BOUND: u64 = 43;
 /// Before bind(2) of a socket to an abstract name: `a1` = fd, `a2` = `*const sockaddr`, `a3` = its bytes; afterwards
 /// again with `a4` = 1. Returns 0, or `-EADDRINUSE` if another node has the name.
 pub const OP_NAME_CLAIM: u64 = 44;
-/// In [`RemoteCall::nr`]: connect the socket `fd`, which this node's kernel has refused, to the address of `args[1]`
-/// bytes at `args[0]`; `args[2]` = a handle on the file (`O_PATH`) or -1 for an abstract name, `args[3]` = `SOCK_*`,
+/// In [`RemoteCall::nr`]: connect the socket `fd`, which this node's kernel has refused, to the address at `args[0]`; `args[1]` = its
+/// bytes, and from bit 32 on the milliseconds of `SO_SNDTIMEO`; `args[2]` = a handle on the file (`O_PATH`) or -1 for an abstract name, `args[3]` = `SOCK_*`,
 /// and [`CONNECT_AT_ONCE`], [`CONNECT_WITH_CREDENTIALS`]; `args[4]` = the address of the socket's own name (`sun_path`) behind a byte that counts it, or 0. The answer is 0
 /// if the descriptor stands for a socket at another node then, 1 if it is another one of this node, or [`CONNECTED_ITSELF`].
 pub const CONNECT_NAMED: u32 = 1 << 16 | 42;

@@ -82,6 +82,8 @@ pub struct ConnectWish {
     pub user: User,
     /// It does not wait for room, nor later (`O_NONBLOCK`).
     pub is_nonblocking: bool,
+    /// How long it waits for room else (`SO_SNDTIMEO`); 0: for ever.
+    pub wait_ms_max: u32,
     /// `SO_PASSCRED`.
     pub wants_credentials: bool,
     /// The asker's own name: a path, or the byte 0 and an abstract name; empty: it has none.

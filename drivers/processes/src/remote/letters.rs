@@ -93,6 +93,7 @@ impl Node {
             pid,
             user,
             is_nonblocking: !waits,
+            wait_ms_max: 0,
             wants_credentials: false,
             own_name,
             is_for_letter: true,

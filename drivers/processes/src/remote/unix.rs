@@ -200,7 +200,7 @@ impl Node {
         address: &[u8],
         own_name: Vec<u8>,
     ) -> Result<u64> {
-        let ([_, _, handle, asked_for, _], number) = (asked.args, asked.fd);
+        let ([_, bytes, handle, asked_for, _], number) = (asked.args, asked.fd);
         let kind = u32::try_from(asked_for & 0xffff_ffff).map_err(|_| Errno::INVAL)?;
         let kind = SocketType::from_raw(kind);
         let name = Named::of(host_pid, handle, kind, address)?;
@@ -215,6 +215,7 @@ impl Node {
                 pid,
                 user,
                 is_nonblocking: asked_for & CONNECT_AT_ONCE != 0,
+                wait_ms_max: u32::try_from(bytes >> 32).unwrap_or(u32::MAX),
                 wants_credentials: asked_for & CONNECT_WITH_CREDENTIALS != 0,
                 own_name,
                 is_for_letter: false,
@@ -435,6 +436,10 @@ fn connect_as(
     place::become_user((wish.user.uid, wish.user.gid), &wish.user.groups)?;
     let flags = |waits| if waits { OFlags::empty() } else { OFlags::NONBLOCK };
     fcntl_setfl(&socket, flags(waits))?;
+    if waits && wish.wait_ms_max > 0 {
+        let span = Duration::from_millis(wish.wait_ms_max.into());
+        sockopt::set_socket_timeout(&socket, sockopt::Timeout::Send, Some(span))?;
+    }
     sockopt::set_socket_passcred(&socket, wish.wants_credentials)?;
     if wish.is_for_letter {
         // How long a datagram may be its sender's own socket has judged.

@@ -160,7 +160,7 @@ pub(crate) fn wait_for(thread: &Thread, mask: SigSet, fd: i32, events: u32, may_
 }
 
 /// A span as poll(2) takes it, rounded up.
-fn millis(span: Time) -> u64 {
+pub(super) fn millis(span: Time) -> u64 {
     let millis =
         span.seconds.saturating_mul(1000).saturating_add((span.nanos + 999_999) / 1_000_000);
     u64::try_from(millis.min(i64::from(i32::MAX))).unwrap_or(0)

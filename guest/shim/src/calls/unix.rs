@@ -3,13 +3,14 @@
 
 use super::limit::option;
 use super::remote::{self, Attempt};
-use super::{Answer, socket};
+use super::{Answer, poll, socket};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::{ring, ring_until_done};
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
+use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
     CONNECT_AT_ONCE, CONNECT_NAMED, CONNECT_WITH_CREDENTIALS, OP_NAME_BOUND, OP_NAME_CLAIM,
@@ -17,7 +18,10 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_shim_core::fcntl::{F_GETFL, O_NOFOLLOW, O_NONBLOCK, O_PATH};
 use dunix_shim_core::signal::DEAF;
-use dunix_shim_core::socket::{MSG_DONTWAIT, SO_PASSCRED, SO_TYPE, SOCK_DGRAM};
+use dunix_shim_core::socket::{
+    MSG_DONTWAIT, SO_PASSCRED, SO_RCVTIMEO, SO_SNDTIMEO, SO_TYPE, SOCK_DGRAM, SOL_SOCKET,
+};
+use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
 const AF_UNIX: u8 = 1;
@@ -297,9 +301,11 @@ fn elsewhere(thread: &Thread, context: &Context, args: [u64; 6], name: &Name) ->
         Ok(handle) => handle,
         Err(error) => return Attempt::Ended(error.as_result()),
     };
+    let limits = [SO_RCVTIMEO, SO_SNDTIMEO].map(|name| (name, limit_of(thread, args[0], name)));
+    let [_, (_, span)] = limits;
     let wish = [
         args[1],
-        args[2],
+        args[2] | poll::millis(span) << 32,
         handle.unwrap_or(u64::MAX),
         u64::from(kind) | at_once | credentials,
         own,
@@ -308,7 +314,31 @@ fn elsewhere(thread: &Thread, context: &Context, args: [u64; 6], name: &Name) ->
     if let Some(handle) = handle {
         close(handle);
     }
-    attempt
+    match attempt {
+        Attempt::Ended(0) => {
+            for (name, span) in limits.into_iter().filter(|(_, span)| !span.is_zero()) {
+                set_limit(thread, args[0], name, span);
+            }
+            attempt
+        }
+        // With a time limit it never begins anew (signal(7)).
+        Attempt::Ended(NOT_BEGUN) if !span.is_zero() => Attempt::Ended(INTERRUPTED),
+        _ => attempt,
+    }
+}
+
+/// A socket's `SO_RCVTIMEO` or `SO_SNDTIMEO`; zero: it has none.
+fn limit_of(thread: &Thread, fd: u64, name: u64) -> Time {
+    option(thread, fd, name).and_then(Time::of_timeval).unwrap_or(Time::ZERO)
+}
+
+/// Gives one to the socket that has taken the place of the guest's.
+fn set_limit(thread: &Thread, fd: u64, name: u64, span: Time) {
+    let value = span.as_timeval();
+    let args = [fd, SOL_SOCKET, name, value.as_ptr() as u64, size_of_val(&value) as u64, 0];
+    remote::run(thread, DEAF, nr::SETSOCKOPT, args);
+    // The daemon reads it.
+    core::hint::black_box(&value);
 }
 
 /// Writes the address that a socket or its peer has (getsockname(2), getpeername(2)), and tells how many bytes its name has.

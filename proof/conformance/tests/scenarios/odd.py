@@ -161,6 +161,17 @@ def teed():
     os.close(far[1]), os.write(tell, b'.')
     print(tee(far[0], near[1]), os.read(near[0], 99), os.read(far[0], 99), tee(far[0], near[1])), os.waitpid(child, 0)
 
+def impatient():
+    """socket(7): the time limits of a client hold while it connects to a Unix socket of another node, and afterwards."""
+    listener = socket.socket(socket.AF_UNIX)
+    listener.bind('door'), listener.listen(0), move()
+    first, second = (socket.socket(socket.AF_UNIX) for _ in range(2))
+    limits = socket.SO_RCVTIMEO, socket.SO_SNDTIMEO
+    for client in first, second:
+        for limit in limits: client.setsockopt(socket.SOL_SOCKET, limit, struct.pack('ll', 0, 20_000))
+        print(attempt(client.connect, 'door'), [client.getsockopt(socket.SOL_SOCKET, limit, 16) for limit in limits])
+    print(attempt(first.recv, 1))
+
 def no_core():
     with open('/proc/self/coredump_filter', 'w') as file: file.write('0')
     move(), print(open('/proc/self/coredump_filter').read())
