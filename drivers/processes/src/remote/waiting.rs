@@ -4,6 +4,7 @@
 
 use super::homes::Object;
 use super::pump::watch;
+use super::sockets::is_unix;
 use dunix_linux::waiting_call::WaitingCall;
 use dunix_linux::{Errno, Result};
 use rustix::fs::{OFlags, fcntl_getfl};
@@ -24,6 +25,8 @@ static THREADS: AtomicUsize = AtomicUsize::new(0);
 const INTERRUPT_EVERY: Duration = Duration::from_millis(2);
 /// The pause of a call that has to wait though its object has hung up, which it may go on saying.
 const WATCH_AGAIN_AFTER: Duration = Duration::from_millis(2);
+/// How often a write to a full Unix socket is tried all the same: poll(2) does not tell of a shutdown(2) of that direction alone.
+pub(super) const WRITE_AGAIN_AFTER: Duration = Duration::from_millis(250);
 
 /// Registers a copy of a descriptor with the runtime, which knows nothing yet of that.
 pub(super) fn watch_copy(fd: impl AsFd, interest: Interest) -> Result<AsyncFd<OwnedFd>> {
@@ -136,10 +139,18 @@ impl<'a> Waiting<'a> {
         // A datagram that is refused makes its socket neither readable nor writable.
         let interest = self.interest | Interest::ERROR;
         let fd = &self.object.original;
+        let is_unix_write = self.interest.is_writable() && is_unix(self.object);
+        let pause = if is_unix_write { WRITE_AGAIN_AFTER } else { FOREVER };
         let wait = async {
             let mut queue = watch_copy(fd, interest)?;
             loop {
-                let Ok(mut ready) = queue.ready(interest).await else { return Err(Errno::IO) };
+                let Ok(ready) = tokio::time::timeout(pause, queue.ready(interest)).await else {
+                    match attempt() {
+                        Err(Errno::AGAIN | Errno::INTR) => continue,
+                        other => return other,
+                    }
+                };
+                let Ok(mut ready) = ready else { return Err(Errno::IO) };
                 let is_closed = ready.ready().is_read_closed() || ready.ready().is_write_closed();
                 match attempt() {
                     Err(Errno::AGAIN) if is_closed => queue = watch_anew(fd, interest).await?,

@@ -172,6 +172,19 @@ def impatient():
         print(attempt(client.connect, 'door'), [client.getsockopt(socket.SOL_SOCKET, limit, 16) for limit in limits])
     print(attempt(first.recv, 1))
 
+def shut():
+    """shutdown(2) of one direction, at either end, wakes who waits to write to a full Unix socket that has stayed behind."""
+    pairs, (hear, tell) = [socket.socketpair() for _ in range(2)], os.pipe()
+    if (child := os.fork()) == 0:
+        for end, how in (pairs[0][0], socket.SHUT_WR), (pairs[1][1], socket.SHUT_RD):
+            os.read(hear, 1), until_asleep(os.getppid()), end.shutdown(how)
+        os.read(hear, 1), os._exit(0)
+    for ours, _ in pairs:
+        while isinstance(attempt(ours.send, bytes(1 << 16), socket.MSG_DONTWAIT), int): pass
+    move()
+    for ours, _ in pairs: os.write(tell, b'.'), print(attempt(ours.send, b'x'))
+    os.write(tell, b'.'), os.waitpid(child, 0)
+
 def no_core():
     with open('/proc/self/coredump_filter', 'w') as file: file.write('0')
     move(), print(open('/proc/self/coredump_filter').read())

@@ -5,7 +5,7 @@ use crate::remote::bearing::Message;
 use crate::remote::hands::{Hands, InHand};
 use crate::remote::relay::{Course, Relay};
 use crate::remote::senders::Author;
-use crate::remote::waiting::{watch_anew, watch_copy};
+use crate::remote::waiting::{WRITE_AGAIN_AFTER, watch_anew, watch_copy};
 use crate::remote::watch::{has_hung_up, ready_now};
 use bytes::Bytes;
 use dunix_linux::messages::{self, Along, Apart};
@@ -238,7 +238,19 @@ impl Local {
     pub(super) async fn write(&self, from: &[u8], descriptors: &[BorrowedFd<'_>]) -> Result<usize> {
         let along = Along { descriptors, sender: self.author.sender().await, control: &[] };
         loop {
-            let mut ready = self.fd.writable().await.map_err(|_| Errno::IO)?;
+            let ready = match self.end {
+                End::UnixSocket => {
+                    tokio::time::timeout(WRITE_AGAIN_AFTER, self.fd.writable()).await
+                }
+                End::Pipe | End::Socket => Ok(self.fd.writable().await),
+            };
+            let Ok(ready) = ready else {
+                match self.try_write(from, along) {
+                    Err(Errno::AGAIN) => continue,
+                    result => return result,
+                }
+            };
+            let mut ready = ready.map_err(|_| Errno::IO)?;
             let is_closed = ready.ready().is_write_closed();
             match self.try_write(from, along) {
                 Err(Errno::AGAIN) => {
@@ -363,6 +375,17 @@ mod tests {
     use crate::remote::homes::reopen;
     use rustix::fs::OFlags;
     use rustix::pipe::{PIPE_BUF, PipeFlags, pipe_with};
+    use std::os::unix::net::UnixStream;
+
+    #[tokio::test]
+    async fn a_write_to_a_full_socket_ends_when_its_peer_reads_no_more() {
+        let (ours, theirs) = UnixStream::pair().unwrap();
+        let local = Local::new(ours.into(), End::UnixSocket, Interest::WRITABLE).unwrap();
+        while local.try_write(&[0; PIPE_BUF], Along::default()).is_ok() {}
+        rustix::net::shutdown(&theirs, Shutdown::Read).unwrap();
+        let written = tokio::time::timeout(Duration::from_secs(10), local.write(b"x", &[])).await;
+        assert_eq!(written, Ok(Err(Errno::PIPE)));
+    }
 
     #[tokio::test]
     async fn a_read_sleeps_again_when_a_pipe_that_had_hung_up_has_a_new_writer() {
