@@ -11,6 +11,7 @@
 
 use super::arguments::{self, FCNTL, OPENAT};
 use super::execute::failed;
+use super::fdinfo;
 use super::inside;
 use super::turn::{Turn, act_on_name};
 use super::{Mirror, Passed, RemoteFd};
@@ -20,7 +21,7 @@ use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, BIND_SHARED, CONNECT_NAMED, CONNECTED_ITSELF, MEMORY_LIST, MEMORY_LOOK,
     MEMORY_OPEN, OPENED_REMOTE, REMOTE_FDS, REMOTE_NOT, RemoteCall, SEND_NAMED, TERMINAL_LOOK,
-    TERMINAL_MADE, TERMINAL_OPEN,
+    TERMINAL_MADE, TERMINAL_OPEN, WATCH_LOOK,
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, Result};
@@ -100,7 +101,7 @@ impl Node {
 
     fn remote_call(self: &Arc<Node>, call: &DoorbellCall) -> Result<Answer> {
         let (caller, memory, at) = (call.caller()?, call.memory(), call.arg(1));
-        let Caller { pid, host_pid, .. } = caller;
+        let Caller { pid, host_pid, host_tid, .. } = caller;
         let asked: RemoteCall = memory.read_plain(at)?;
         let turn = self.turn(caller, &memory, &asked)?;
         // Where pages were lost, what was read may be zeros. It is being killed.
@@ -126,6 +127,12 @@ impl Node {
             Turn::Terminal(number, flags) => self.begin_named_terminal(caller, number, flags)?,
             Turn::Go(wanted) => self.begin_going(pid, wanted)?,
             Turn::Ask(question) => self.begin_telling(pid, question)?,
+            Turn::Member(set, fd) => self.begin_own(pid, |node, _| async move {
+                // Whoever holds the set's lock may be waiting for a page.
+                let look = node.runtime.spawn_blocking(move || fdinfo::event_in(host_tid, set, fd));
+                let data = look.await.unwrap_or(Err(Errno::IO))?;
+                Ok(CallOutcome { data, ..CallOutcome::default() })
+            })?,
             Turn::Map(fd, wish) => self.begin_mapping(pid, fd, wish)?,
             Turn::Spread(file, call) => {
                 self.begin_own(pid, |node, _| node.on_spread(file, call))?
@@ -419,7 +426,7 @@ impl Node {
             let object = ObjectId { home, serial: *object };
             return self.give_object(call, object, RemoteKind::File, *ready);
         }
-        if matches!(asked.nr, MEMORY_LIST | MEMORY_LOOK | TERMINAL_LOOK) {
+        if matches!(asked.nr, MEMORY_LIST | MEMORY_LOOK | TERMINAL_LOOK | WATCH_LOOK) {
             return memory.write(asked.args[2], &outcome.data).map(|()| outcome.value);
         }
         if act_on_name(asked).is_some() || asked.nr == SEND_NAMED {

@@ -88,6 +88,13 @@ pub(super) fn epoll_members(info: &str) -> Option<Vec<(EpollMember, u64)>> {
         .collect()
 }
 
+/// The bytes of the `struct epoll_event` with which a process's epoll set watches its descriptor; `ENOENT` if it does not.
+pub(super) fn event_in(host_pid: u32, set: i32, fd: i32) -> Result<Vec<u8>, Errno> {
+    let members = epoll_members(&of(host_pid, set)?).ok_or(Errno::PROTO)?;
+    let (member, _) = members.into_iter().find(|(it, _)| it.fd == fd).ok_or(Errno::NOENT)?;
+    Ok(member.events.to_ne_bytes().into_iter().chain(member.data.to_ne_bytes()).collect())
+}
+
 /// A lock of a part of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct PartLock {

@@ -20,7 +20,7 @@ use dunix_guest_abi::doorbell::{
     BIND_SHARED, CONNECT_NAMED, GO_HOME, IPC_GET, IPC_GOT, IPC_USE, MAP_FILE, MEMORY_LINK,
     MEMORY_LINK_AS, MEMORY_LIST, MEMORY_LOOK, MEMORY_OPEN, MEMORY_REACH, MEMORY_UNLINK, ON_THREAD,
     PATH_BYTES, RemoteCall, SEND_NAMED, TERMINAL_LOOK, TERMINAL_MADE, TERMINAL_OPEN,
-    TERMINAL_REACH, USE_DEVICE,
+    TERMINAL_REACH, USE_DEVICE, WATCH_LOOK,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
@@ -55,6 +55,8 @@ pub(super) enum Turn {
     Go(Wanted),
     /// It asks about what may be another node's.
     Ask(ThreadQuestion),
+    /// It asks how its epoll set, the first, watches its descriptor.
+    Member(i32, i32),
     /// It maps what another node has.
     Map(RemoteFd, MapWish),
     /// It has been mapped: the outcome.
@@ -109,6 +111,10 @@ impl Node {
             let path = memory.read_string(asked.args[0], PATH_BYTES)?;
             let node = self.node_of_device(&path, asked.args[1] != 0);
             return Ok(node.map_or(Turn::Local, |node| Turn::Go(Wanted::Device(node))));
+        }
+        if asked.nr == WATCH_LOOK {
+            let [set, fd, ..] = asked.args.map(arguments::int);
+            return Ok(Turn::Member(set, fd));
         }
         if asked.nr == TERMINAL_MADE {
             return Ok(Turn::Number);

@@ -3,10 +3,12 @@
 //! To the host's kernel a file of the tree is one of FUSE, which might answer poll: it would take it into
 //! the set and call it ready for ever.
 
+use super::remote::{self, Attempt};
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::thread::Thread;
-use dunix_guest_abi::doorbell::REMOTE_FD_WORDS;
+use dunix_guest_abi::doorbell::{REMOTE_FD_WORDS, WATCH_LOOK};
+use dunix_shim_core::signal::DEAF;
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr, proc_path};
 
@@ -32,7 +34,7 @@ impl Watches {
             return watches;
         }
         let sets = (0..64 * REMOTE_FD_WORDS as u64).filter(|&set| may_be_set(set));
-        let members = sets.filter_map(|set| Some((set, event_in(set, fd)?)));
+        let members = sets.filter_map(|set| Some((set, event_in(thread, set, fd)?)));
         for (to, member) in watches.sets.iter_mut().zip(members) {
             *to = Some(member);
         }
@@ -60,12 +62,14 @@ fn may_be_set(fd: u64) -> bool {
 }
 
 /// For which events a set has a descriptor, and with which data.
-fn event_in(set: u64, fd: i32) -> Option<Event> {
+fn event_in(thread: &Thread, set: u64, fd: i32) -> Option<Event> {
     const FOLDER: &[u8] = b"/proc/self/fdinfo/";
     let mut path = [0u8; 40];
     path[..FOLDER.len()].copy_from_slice(FOLDER);
     proc_path::write_number(set, &mut path[FOLDER.len()..])?;
-    let info = host::openat(host::AT_FDCWD, &path, host::O_CLOEXEC).ok()?;
+    let Ok(info) = host::openat(host::AT_FDCWD, &path, host::O_CLOEXEC) else {
+        return ask_for_event(thread, set, fd);
+    };
     let (mut text, mut at) = ([0u8; 1024], 0);
     let found = loop {
         let got = host::pread(info, &mut text, at).unwrap_or(0);
@@ -83,6 +87,15 @@ fn event_in(set: u64, fd: i32) -> Option<Event> {
     event[..4].copy_from_slice(&events.to_ne_bytes());
     event[4..].copy_from_slice(&data.to_ne_bytes());
     Some(event)
+}
+
+/// The same for who has no `/proc`, as after chroot(2): the daemon has one.
+fn ask_for_event(thread: &Thread, set: u64, fd: i32) -> Option<Event> {
+    let mut event: Event = [0; 12];
+    let asked = [set, host::fd_arg(fd), event.as_mut_ptr() as u64, 0, 0];
+    let is_told = matches!(remote::use_name(thread, DEAF, WATCH_LOOK, asked), Attempt::Ended(0));
+    // The daemon has written it.
+    is_told.then_some(core::hint::black_box(event))
 }
 
 /// Whether the call adds a file of the tree. What is none is remembered until it is closed: programs take the same

@@ -1,5 +1,5 @@
 """Processes that have not the tree's root, /proc or /dev."""
-import ctypes, mmap, os, pty, shutil, socket, subprocess, sys
+import ctypes, mmap, os, pty, select, shutil, socket, subprocess, sys
 from nodes import attempt, move
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -69,6 +69,16 @@ def files():
         jail(), os.write(fd := os.open('/file', os.O_RDWR | os.O_CREAT), b'abc')
         return fd
     moved(before, lambda fd: print(os.pread(fd, 9, 0)))
+
+def watched():
+    """epoll(7): a socket stays in its set when it is connected to one of another node."""
+    os.mkdir('jail'), (listener := socket.socket(socket.AF_UNIX)).bind('jail/door'), listener.listen()
+    def inside():
+        jail()
+        client, other, watch = socket.socket(socket.AF_UNIX), select.epoll(), select.epoll()
+        watch.register(client, select.EPOLLOUT), client.connect('/door')
+        print(watch.poll(5) == [(client.fileno(), select.EPOLLOUT)], attempt(watch.unregister, client), attempt(other.unregister, client))
+    elsewhere(inside)
 
 def terminal():
     """tty(4): a jail without /dev has no /dev/tty."""

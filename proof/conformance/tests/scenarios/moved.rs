@@ -217,6 +217,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("jails_outlast_their_libraries", |lab| jailed(lab, "upgraded")),
     Scenario::new("directories_outside_of_jails_move", |lab| jailed(lab, "outside")),
     Scenario::new("jailed_files_move", |lab| jailed(lab, "files")),
+    Scenario::new("jailed_clients_stay_in_their_sets", |lab| jailed(lab, "watched")),
     Scenario::new("jails_have_no_terminal", |lab| jailed(lab, "terminal")),
     Scenario::new("inherited_folders_are_locked", |lab| inherited(lab, "folder_lock")),
     Scenario::new("folders_of_processes_stay_theirs", |lab| inherited(lab, "own_folder")),
