@@ -644,13 +644,27 @@ async fn read(
         None => waiting,
     };
     let turn = (what, waiting.waits(), READABLE);
-    let attempt = || at_once(object, turn, |fd| rustix::io::read(fd, &mut data));
+    let mut has_waited = false;
+    let attempt = || match at_once(object, turn, |fd| rustix::io::read(fd, &mut data)) {
+        // The kernel tells that to who waits in it; who comes later finds the end.
+        Ok(0) if has_waited && has_lost_master(object, what) => Err(Errno::IO),
+        outcome => {
+            has_waited = true;
+            outcome
+        }
+    };
     let got = match waiting.until_done(attempt).await {
         Err(Errno::AGAIN) if matches!(rule, Some(Rule::Within(_))) => 0,
         other => other?,
     };
     data.truncate(got);
     Ok(CallOutcome { data, ..value(got) })
+}
+
+/// Whether it is a terminal whose master is closed: that takes its name away, as no other hang-up does (pts(4)).
+fn has_lost_master(object: &Object, what: RemoteKind) -> bool {
+    matches!(what, RemoteKind::Terminal { .. })
+        && fstat(&object.original).is_ok_and(|stat| stat.st_nlink == 0)
 }
 
 /// The first bytes of a pipe, which stay there. It does not wait.

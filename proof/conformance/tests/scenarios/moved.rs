@@ -235,6 +235,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("pipes_left_behind_are_teed", |lab| odd(lab, "teed")),
     Scenario::new("clients_keep_their_time_limits", |lab| odd(lab, "impatient")),
     Scenario::new("shutdowns_wake_who_waits_to_write", |lab| odd(lab, "shut")),
+    Scenario::new("hang_ups_fail_reads_that_wait", |lab| odd(lab, "hung_up")),
     Scenario::new("resets_outlast_a_part", |lab| odd(lab, "reset")),
     Scenario::new("ports_are_shared", |lab| same(lab, include_str!("ports.py"), "shared")),
     Scenario::new("ports_and_names_are_not_taken", |lab| {

@@ -185,6 +185,14 @@ def shut():
     for ours, _ in pairs: os.write(tell, b'.'), print(attempt(ours.send, b'x'))
     os.write(tell, b'.'), os.waitpid(child, 0)
 
+def hung_up():
+    """pty(7): a read that waits when the master is closed fails, and the next one finds the end."""
+    (master, slave), (hear, tell) = os.openpty(), os.pipe()
+    if (child := os.fork()) == 0:
+        os.read(hear, 1), until_asleep(os.getppid()), os._exit(0)
+    os.close(master), move(), os.write(tell, b'.')
+    print(attempt(os.read, slave, 1), attempt(os.read, slave, 1)), os.waitpid(child, 0)
+
 def no_core():
     with open('/proc/self/coredump_filter', 'w') as file: file.write('0')
     move(), print(open('/proc/self/coredump_filter').read())
