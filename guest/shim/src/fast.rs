@@ -10,7 +10,7 @@
 //! call. So no handler waits for a lock that its own thread holds.
 
 use crate::arch::fast::{
-    self, CLASS_PID, CLASS_QUICK, CLASS_TID, CLASS_TRANSFER, CLASS_TRAP, Frame,
+    self, CLASS_PID, CLASS_QUICK, CLASS_RECEIVE, CLASS_TID, CLASS_TRANSFER, CLASS_TRAP, Frame,
 };
 use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget::{self, NOT_BEGUN};
@@ -50,7 +50,8 @@ impl From<Result<u64, Errno>> for Quick {
 /// How a call begins while the fast path is open.
 const fn class(number: u64) -> u8 {
     match number {
-        nr::READ | nr::WRITE | nr::READV | nr::WRITEV | nr::RECVFROM | nr::LSEEK => CLASS_TRANSFER,
+        nr::READ | nr::WRITE | nr::READV | nr::WRITEV | nr::LSEEK => CLASS_TRANSFER,
+        nr::RECVFROM => CLASS_RECEIVE,
         nr::GETPID => CLASS_PID,
         nr::GETTID => CLASS_TID,
         _ if calls::quick::rule(number).is_some() => CLASS_QUICK,

@@ -18,6 +18,7 @@ use dunix_shim_core::fcntl::{F_DUPFD, F_DUPFD_CLOEXEC};
 use dunix_shim_core::io::FIONREAD;
 use dunix_shim_core::nr;
 use dunix_shim_core::paths::{self, Paths};
+use dunix_shim_core::socket::MSG_ERRQUEUE;
 
 const TCGETS: u32 = 0x5401;
 const TIOCGWINSZ: u32 = 0x5413;
@@ -33,7 +34,8 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         nr::READ | nr::WRITE | nr::READV | nr::WRITEV => {
             |thread, _, args| transfer(thread, host::int_arg(args[0]))
         }
-        nr::LSEEK | nr::RECVFROM | nr::ACCEPT | nr::ACCEPT4 => {
+        nr::RECVFROM => |thread, _, args| if_near_and(args[3] & MSG_ERRQUEUE == 0, thread, args),
+        nr::LSEEK | nr::ACCEPT | nr::ACCEPT4 => {
             |thread, _, args| if_near(thread, host::int_arg(args[0]))
         }
         nr::SENDTO => {

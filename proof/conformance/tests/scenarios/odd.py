@@ -132,7 +132,7 @@ def reset():
     print(near.recvmsg(100, 0, socket.MSG_WAITALL)[0], attempt(near.recv, 9))
 
 def errors():
-    """recvmsg(2), MSG_ERRQUEUE: the bytes of TCP are no errors; unix(7) does not look at the flag."""
+    """recv(2), recvmsg(2), MSG_ERRQUEUE: the bytes of TCP are no errors; unix(7) does not look at the flag."""
     with socket.create_server(('127.0.0.1', 0)) as listener:
         pairs = (socket.create_connection(listener.getsockname()), listener.accept()[0]), socket.socketpair()
     if os.fork() == 0:
@@ -141,6 +141,7 @@ def errors():
     move()
     for near, _ in pairs:
         select.select([near], [], [], 20)
+        print({attempt(near.recv, 1, socket.MSG_ERRQUEUE | socket.MSG_PEEK) for _ in range(200)})
         print({attempt(lambda: near.recvmsg(1, room, socket.MSG_ERRQUEUE | socket.MSG_PEEK)[0]) for room in [0, 99] * 100}, near.recv(9))
     pairs[0][0].send(b'.'), os.wait()
 

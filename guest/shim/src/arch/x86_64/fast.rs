@@ -37,6 +37,8 @@ pub(crate) const CLASS_PID: u8 = 2;
 pub(crate) const CLASS_TID: u8 = 3;
 /// Calls that [`crate::fast::quick`] looks at.
 pub(crate) const CLASS_QUICK: u8 = 4;
+/// recvfrom(2): [`CLASS_QUICK`] with `MSG_ERRQUEUE`, else [`CLASS_TRANSFER`].
+pub(crate) const CLASS_RECEIVE: u8 = 5;
 
 /// Numbers that have a class of their own; greater ones are [`CLASS_QUICK`].
 pub(crate) const CLASSES: usize = 256;
@@ -97,6 +99,14 @@ global_asm!(
     "dunix_fast_tid:",
     "mov eax, gs:[{tid}]",
     "jmp qword ptr gs:[{ret}]",
+    "dunix_fast_receive:",
+    // Bit 13 of the fourth argument, `MSG_ERRQUEUE`, by instructions that leave the flags alone.
+    "lea ecx, [r10 * 4]",
+    "movzx ecx, ch",
+    "lea ecx, [rcx + rcx]",
+    "movzx ecx, ch",
+    "jrcxz dunix_fast_transfer",
+    "jmp dunix_fast_save",
     ".balign 16",
     "dunix_fast_transfer:",
     "mov r11, gs:[{slot_flags}]",
@@ -243,6 +253,7 @@ global_asm!(
     ".balign 8",
     "dunix_fast_table:",
     ".quad dunix_fast_trap, dunix_fast_transfer, dunix_fast_pid, dunix_fast_tid, dunix_fast_save",
+    ".quad dunix_fast_receive",
     ".popsection",
     ret = const offset_of!(Thread, pass_return),
     number = const offset_of!(Thread, pass_number),
