@@ -13,6 +13,11 @@ pub enum ProcPath<'a> {
     },
     /// `exe` of the caller: the program, not the shim.
     OwnExe,
+    /// A text below `/proc/thread-self` that has numbers of processes.
+    OwnThread {
+        /// Its name, beginning with `/`.
+        rest: &'a [u8],
+    },
     /// `/proc/<pid>` and what follows, `rest` being empty or beginning with `/`.
     Process {
         /// The PID of the fabric.
@@ -34,6 +39,7 @@ pub fn parse(path: &[u8], own_pid: u32) -> Option<ProcPath<'_>> {
         return match rest {
             b"" => Some(ProcPath::SelfLink { of_thread }),
             b"/exe" => Some(ProcPath::OwnExe),
+            b"/stat" | b"/status" | CHILDREN if of_thread => Some(ProcPath::OwnThread { rest }),
             b"/stat" | b"/status" | b"/mountinfo" if !of_thread => {
                 Some(ProcPath::Process { pid: own_pid, rest })
             }
@@ -345,6 +351,9 @@ mod tests {
             Some(ProcPath::Process { pid: 7, rest: b"/stat" })
         );
         assert_eq!(parse(b"/proc/self/fd/3", 7), None);
+        let of_thread = ProcPath::OwnThread { rest: b"/status" };
+        assert_eq!(parse(b"/proc/thread-self/status", 7), Some(of_thread));
+        assert_eq!(parse(b"/proc/thread-self/comm", 7), None);
         let tasks = ProcPath::Process { pid: 7, rest: b"/task" };
         assert_eq!(parse(b"/proc/self/task", 7), Some(tasks));
         let task = ProcPath::Process { pid: 7, rest: b"/task/8/comm" };

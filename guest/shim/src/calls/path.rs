@@ -323,20 +323,28 @@ fn open_text(thread: &Thread, mask: SigSet, path: &[u8], flags: u64) -> Option<A
         let subject = pidfd::subject(thread, fd.into()).ok().filter(|_| proc_text::has_room())?;
         return Some(pidfd::open_info(subject, fd, flags).into());
     }
-    let ProcPath::Process { pid, rest } = proc_path::parse(path, own)? else { return None };
+    let (pid, tid, rest) = match proc_path::parse(path, own)? {
+        ProcPath::Process { pid, rest } => (pid, None, rest),
+        ProcPath::OwnThread { rest } => (own, Some(thread.tid.get()), rest),
+        _ => return None,
+    };
     if pid == own && proc_text::is_mounts(rest) {
         return proc_text::has_room().then(|| proc_text::open_mounts(flags).into());
     }
     if !proc_text::is_text(rest) || pid != own && sees_process_files() || !proc_text::has_room() {
         return None;
     }
-    let place = if pid == own { Path::join(&[b"/proc/self", rest]) } else { on_host(pid, rest) };
+    let place = match tid {
+        Some(_) => Path::join(&[b"/proc/thread-self", rest]),
+        None if pid == own => Path::join(&[b"/proc/self", rest]),
+        None => on_host(pid, rest),
+    };
     // The host's are those of the shim, which is at work now.
     let signals = (pid == own).then(|| {
         let [ignored, caught] = exec::ignored_and_caught(thread);
         [veil::with(thread, mask), ignored, caught].map(|set| set.0)
     });
-    let open = |path: Path| proc_text::open(pid, path.with_zero(), rest, flags, signals);
+    let open = |path: Path| proc_text::open((pid, tid), path.with_zero(), rest, flags, signals);
     Some(place.and_then(open).into())
 }
 
@@ -375,6 +383,13 @@ fn composed(pid: u32, rest: &[u8]) -> Result<Path, Errno> {
     let mut digits = [0u8; 12];
     let used = proc_path::write_number(u64::from(pid), &mut digits).unwrap_or(0);
     Path::join(&[PROCESS_FILES.as_bytes(), b"/", &digits[..used], rest])
+}
+
+/// The same for a file of the calling thread.
+#[inline(never)] // Its path would be on the stack of others.
+fn composed_of_thread(thread: &Thread, rest: &[u8]) -> Result<Path, Errno> {
+    let below = named(b"/task/", thread.tid.get().into(), rest)?;
+    composed(thread.process().pid(), &below.bytes[..below.len])
 }
 
 /// The path that the host has for a file of a process of this node.
@@ -527,6 +542,13 @@ fn meaning(thread: &Thread, path: &[u8], is_followed: bool) -> Result<Meaning, E
         Some(ProcPath::OwnExe) if is_followed => Ok(Meaning::OwnProgram),
         Some(ProcPath::OwnExe) => Ok(Meaning::OwnExe),
         Some(ProcPath::SelfLink { of_thread }) => Ok(Meaning::SelfLink { of_thread }),
+        // What the shim does not write itself.
+        Some(ProcPath::OwnThread { rest })
+            if !(proc_text::is_text(rest) && proc_text::has_room()) && sees_process_files() =>
+        {
+            composed_of_thread(thread, rest).map(Meaning::Other)
+        }
+        Some(ProcPath::OwnThread { .. }) => Ok(Meaning::Plain),
         Some(ProcPath::Process { .. }) if !has_daemon() => Ok(Meaning::Plain),
         Some(ProcPath::Process { pid, rest: b"/exe" }) if !sees_process_files() => {
             let exe = exe_of(pid)?;

@@ -25,18 +25,18 @@ pub(crate) fn is_text(rest: &[u8]) -> bool {
     rest == b"/stat" || rest == b"/status"
 }
 
-/// Opens the text of a process of this node, which the host has at `path` (zero-terminated). `signals`: as in [`Names`].
+/// Opens the text of a process of this node, or with `tid` of the calling thread, which the host has at `path` (zero-terminated). `signals`: as in [`Names`].
 ///
 /// # Errors
 /// What opening or reading reports; `ESRCH` if it makes no sense.
 pub(crate) fn open(
-    pid: u32,
+    (pid, tid): (u32, Option<u32>),
     path: &[u8],
     rest: &[u8],
     flags: u64,
     signals: Option<[u64; 3]>,
 ) -> Result<u64, Errno> {
-    let open_in = |room: &mut [u8]| open_in(room, (pid, path, rest), flags, signals);
+    let open_in = |room: &mut [u8]| open_in(room, (pid, tid), (path, rest), flags, signals);
     match open_in(&mut [0; 2 * (TEXT_BYTES + GROWTH_BYTES)]) {
         Err(Errno::ERANGE) => host::with_room(LARGE_BYTES, open_in)?,
         opened => opened,
@@ -46,7 +46,8 @@ pub(crate) fn open(
 /// The same with room for the host's text and the fabric's; `ERANGE` if that is too small.
 fn open_in(
     room: &mut [u8],
-    (pid, path, rest): (u32, &[u8], &[u8]),
+    (pid, tid): (u32, Option<u32>),
+    (path, rest): (&[u8], &[u8]),
     flags: u64,
     signals: Option<[u64; 3]>,
 ) -> Result<u64, Errno> {
@@ -58,8 +59,16 @@ fn open_in(
     for (bytes, word) in node.chunks_mut(8).zip(&words[PROC_NODE_AT..]) {
         bytes.copy_from_slice(&word.to_ne_bytes());
     }
+    let id = tid.unwrap_or(pid);
+    if id != pid {
+        // What the process has used at earlier nodes counts as its first thread's.
+        words[6..8].fill(0);
+    }
+    // Its own may have moved just now, and not have told yet.
+    let lacks_first_thread =
+        words[10] != 0 || signals.is_some() && Thread::current().process().others.are_alone();
     let names = Names {
-        id: pid,
+        id,
         pid,
         parent: host::uint_arg(words[0]),
         tracer: host::uint_arg(words[11]),
@@ -70,9 +79,7 @@ fn open_in(
         start_ticks: words[5],
         used_ticks: [words[6], words[7], words[8], words[9]],
         ids_base: 0,
-        // Its own may have moved just now, and not have told yet.
-        has_ended: words[10] != 0
-            || signals.is_some() && Thread::current().process().others.are_alone(),
+        has_ended: lacks_first_thread && tid.is_none(),
         signals,
         node: &node[..node.iter().position(|&b| b == 0).unwrap_or(node.len())],
     };

@@ -328,6 +328,23 @@ def terminal_names():
     os.close(master), os.close(tty)
 
 
+def thread_knows_itself():
+    numbers = [get_native_id(), os.getpid(), os.getppid()]
+    with open("/proc/thread-self/stat") as stat, open("/proc/thread-self/status") as status:
+        stat, status = stat.read().split(), dict(line.split(":", 1) for line in status)
+    in_status = [int(status[name]) for name in ("Pid", "Tgid", "PPid")]
+    return in_status == numbers, [int(stat[at]) for at in (0, 3, 4)] == [*numbers[::2], os.getpgrp()]
+
+
+@case
+def thread_self():
+    """proc(5): `/proc/thread-self` has the numbers that the thread knows."""
+    a = Party()
+    say("first", a("thread_knows_itself()"), "second", a("eval(thread(thread_knows_itself)[1].readline())"))
+    with open("/proc/thread-self/children") as children:
+        say("children", str(a.pid) in children.read().split())
+
+
 @case
 def descriptor_names():
     """linkat(2), utimes(2): a file without a name, by the name of its descriptor."""
