@@ -100,7 +100,8 @@ impl ProcTable {
         rusage.add(&process.children_rusage);
         process.end = Some((status, rusage));
         let children = process.children.take();
-        let hang_up = process.terminal.take().filter(|_| process.sid == pid);
+        // A leader gives its terminal up; any other keeps it until it is waited for, as on Linux.
+        let hang_up = if process.sid == pid { process.terminal.take() } else { None };
         process.version += 1;
         let watchers = core::mem::take(&mut process.watchers);
         let session = process.sid;
