@@ -53,7 +53,13 @@ pub(crate) fn take_fd_and_users(
     let users = dunix_linux::pidfd::users_of(&process).ok().and_then(|users| {
         // Its capabilities are looked at when it signals.
         let (uid, suid) = (id(users.uid)?, id(users.suid)?);
-        Some(Credentials { uid, suid, ..Credentials::of_user(id(users.euid)?) })
+        let [gid, egid, sgid] = users.gids.map(id);
+        Some(Credentials {
+            uid,
+            suid,
+            gids: [gid?, egid?, sgid?],
+            ..Credentials::of_user(id(users.euid)?)
+        })
     });
     Ok((Taken::new(take_fd_by((host_pid, &process), number)?), users))
 }
@@ -170,7 +176,8 @@ impl Status {
     /// The users of the process.
     pub(crate) fn credentials(&self) -> Credentials {
         let [uid, euid, suid] = self.uids;
-        Credentials { uid, euid, suid, is_privileged: self.capabilities & SIGNAL_ANY != 0 }
+        let is_privileged = self.capabilities & SIGNAL_ANY != 0;
+        Credentials { uid, euid, suid, gids: self.gids, is_privileged }
     }
 }
 

@@ -5,7 +5,7 @@ use alloc::{format, string::String, vec::Vec};
 use core::time::Duration;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_wire::processes::{
-    Errno, ProcessBody, ProcessSummary, RunState, Rusage, table::Question,
+    Credentials, Errno, ProcessBody, ProcessSummary, RunState, Rusage, table::Question,
 };
 
 impl ProcTable {
@@ -94,6 +94,12 @@ impl ProcTable {
     #[must_use]
     pub fn session(&self, pid: Pid) -> Option<Pid> {
         self.processes.get(&pid).map(|process| process.sid)
+    }
+
+    /// The users and groups of a process of this node, as the driver has last told them.
+    #[must_use]
+    pub fn credentials(&self, pid: Pid) -> Option<Credentials> {
+        self.processes.get(&pid).map(|process| process.credentials)
     }
 
     /// The controlling terminal of a process of this node.

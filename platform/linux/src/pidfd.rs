@@ -12,6 +12,8 @@ pub struct Users {
     pub euid: u32,
     /// Saved.
     pub suid: u32,
+    /// Its groups, in the same order.
+    pub gids: [u32; 3],
 }
 
 /// `struct pidfd_info`, its first version.
@@ -40,8 +42,8 @@ pub fn users_of(process: impl AsFd) -> Result<Users> {
     let fd = process.as_fd().as_raw_fd();
     // SAFETY: `info` has the layout and size that GET_INFO encodes.
     check(unsafe { libc::ioctl(fd, GET_INFO, &raw mut info) }.into())?;
-    let [[uid, _], [euid, _], [suid, _], _] = info.ids;
-    Ok(Users { uid, euid, suid })
+    let [[uid, gid], [euid, egid], [suid, sgid], _] = info.ids;
+    Ok(Users { uid, euid, suid, gids: [gid, egid, sgid] })
 }
 
 #[cfg(test)]

@@ -59,12 +59,14 @@ pub enum ExitStatus {
     Lost,
 }
 
-/// The users of a process, as guests number them.
+/// The users and groups of a process, as guests number them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Credentials {
     pub uid: u32,
     pub euid: u32,
     pub suid: u32,
+    /// Real, effective and saved; for `/proc` to tell when the host has the process no more.
+    pub gids: [u32; 3],
     /// It may signal everybody (`CAP_KILL`).
     pub is_privileged: bool,
 }
@@ -76,10 +78,10 @@ impl Default for Credentials {
 }
 
 impl Credentials {
-    /// Those of who is this user in every way, and has capabilities if that is root.
+    /// Those of who is this user in every way, in the group of that number, and has capabilities if that is root.
     #[must_use]
     pub const fn of_user(uid: u32) -> Credentials {
-        Credentials { uid, euid: uid, suid: uid, is_privileged: uid == 0 }
+        Credentials { uid, euid: uid, suid: uid, gids: [uid; 3], is_privileged: uid == 0 }
     }
 }
 

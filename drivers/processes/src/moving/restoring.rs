@@ -259,7 +259,8 @@ async fn send_pages(sender: &mut StreamSender, address: u64, bytes: Vec<u8>) -> 
 fn record_of(description: &Description, resident: &ResidentImage) -> ProcessRecord {
     let mut record = description.record.clone();
     let [uid, euid, suid] = resident.identity.rights.uids;
-    record.credentials = Credentials { uid, suid, ..Credentials::of_user(euid) };
+    let gids = resident.identity.rights.gids;
+    record.credentials = Credentials { uid, suid, gids, ..Credentials::of_user(euid) };
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     record.version = record.version.max(seconds.saturating_mul(VERSIONS_PER_SECOND));
     record

@@ -10,7 +10,9 @@ use dunix_ids::Pid;
 use dunix_linux::Errno;
 use dunix_proc_table::HostTarget;
 use dunix_wire::processes::procfs::{PROC_PATH_BYTES_MAX, PROC_TEXT_BYTES_MAX};
-use dunix_wire::processes::{ProcFile, ProcQuestion, ProcessSummary, RunState, Rusage};
+use dunix_wire::processes::{
+    Credentials, ProcFile, ProcQuestion, ProcessSummary, RunState, Rusage,
+};
 use std::fmt::Write;
 use std::io::{Read, Seek, SeekFrom};
 use std::os::fd::AsRawFd;
@@ -29,6 +31,7 @@ const TERMINAL_MINORS: u32 = 256;
 pub(super) struct About {
     id: Pid,
     process: ProcessSummary,
+    credentials: Credentials,
     terminal: Option<(u32, Pid)>,
     used: (Rusage, Rusage),
     /// It is the first thread, which has ended before the others.
@@ -96,11 +99,15 @@ impl About {
         const NONE: &str = "0000000000000000";
         let state =
             if self.process.state == RunState::Zombie { "Z (zombie)" } else { "S (sleeping)" };
-        let (name, uid) = (&self.process.comm, self.process.uid + self.ids_base);
-        let name = name.replace('\\', "\\\\").replace('\n', "\\n");
+        let Credentials { uid, euid, suid, gids, .. } = self.credentials;
+        let [uids, gids] = [[uid, euid, suid], gids].map(|ids| {
+            let [real, effective, saved] = ids.map(|id| id.saturating_add(self.ids_base));
+            format!("{real}\t{effective}\t{saved}\t{effective}")
+        });
+        let name = self.process.comm.replace('\\', "\\\\").replace('\n', "\\n");
         format!(
             "Name:\t{name}\nState:\t{state}\nTgid:\t0\nNgid:\t0\nPid:\t0\nPPid:\t0\nTracerPid:\t0\n\
-             Uid:\t{uid}\t{uid}\t{uid}\t{uid}\nGid:\t{uid}\t{uid}\t{uid}\t{uid}\nFDSize:\t0\nGroups:\t \n\
+             Uid:\t{uids}\nGid:\t{gids}\nFDSize:\t0\nGroups:\t \n\
              Threads:\t1\nSigPnd:\t{NONE}\nShdPnd:\t{NONE}\nSigBlk:\t{NONE}\nSigIgn:\t{NONE}\nSigCgt:\t{NONE}\n\
              voluntary_ctxt_switches:\t0\nnonvoluntary_ctxt_switches:\t0\n"
         )
@@ -148,14 +155,16 @@ impl Node {
         pid: Pid,
         terminal: Option<(u32, Pid)>,
     ) -> Result<About, Errno> {
-        let (process, used) = self
-            .look(|state| Some((state.table.summary(pid)?, state.table.used_beside(pid)?)))
-            .ok_or(Errno::SRCH)?;
+        let known = self.look(|state| {
+            let table = &state.table;
+            Some((table.summary(pid)?, table.credentials(pid)?, table.used_beside(pid)?))
+        });
+        let (process, credentials, used) = known.ok_or(Errno::SRCH)?;
         let (ids_base, facts) = (self.ids_base, self.proc_facts());
         let has_ended =
             self.look(|state| state.locals.get(&id).is_some_and(|it| it.lacks_first_thread));
         let tracer = self.tracing.tracer_of(pid);
-        Ok(About { id, process, terminal, used, has_ended, tracer, ids_base, facts })
+        Ok(About { id, process, credentials, terminal, used, has_ended, tracer, ids_base, facts })
     }
 
     fn compose(
@@ -174,8 +183,8 @@ impl Node {
             about.used.0 = Rusage::default();
         }
         let without_host = || {
-            let uid = about.process.uid;
-            Ok(ProcFile { process: pid, uid, gid: uid, mode: 0, contents: bare(&about, question)? })
+            let (uid, gid) = (about.credentials.euid, about.credentials.gids[1]);
+            Ok(ProcFile { process: pid, uid, gid, mode: 0, contents: bare(&about, question)? })
         };
         let is_ending = self.look(|state| state.locals.get(&pid).is_some_and(|it| it.is_ending));
         let Some(host) = about.process.host_pid.filter(|_| !is_ending) else {
@@ -316,6 +325,7 @@ impl Node {
         let about = About {
             id: Pid::INIT,
             process,
+            credentials: Credentials::of_user(0),
             terminal: None,
             used,
             has_ended: false,

@@ -350,10 +350,11 @@ def zombie():
     """proc(5): a zombie is what it was, but that the leader of a session has given its terminal up."""
     master, tty = os.openpty()
     a = Party(tty, setsid=True)
-    a(f"fcntl.ioctl({tty}, termios.TIOCSCTTY, 0)")
+    a(f"fcntl.ioctl({tty}, termios.TIOCSCTTY, 0), os.setgid(1234)")
     child = a("os.waitid(os.P_PID, os.posix_spawn('/bin/true', ['true'], os.environ), os.WEXITED | os.WNOWAIT).si_pid")
     stat = lambda pid: open(f"/proc/{pid}/stat").read().split()
     say("terminal", stat(child)[2], stat(child)[6:8] == [str(os.fstat(tty).st_rdev), str(a.pid)])
+    say("group", os.stat(f"/proc/{child}").st_gid, [line.split() for line in open(f"/proc/{child}/status") if line[1:4] == "id:" and line[0] in "UG"])
     a("os.wait()"), os.kill(a.pid, SIGKILL), os.waitid(os.P_PID, a.pid, os.WEXITED | os.WNOWAIT)
     say("leader", stat(a.pid)[2], stat(a.pid)[6:8])
     os.close(master), os.close(tty)
