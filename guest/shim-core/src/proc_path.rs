@@ -269,6 +269,12 @@ pub fn numbered_link(kind: &'static [u8], number: u64, out: &mut [u8; 32]) -> us
     kind.len() + digits + 1
 }
 
+/// Reads the number in the link of a namespace, such as `net:[N]` (namespaces(7)).
+#[must_use]
+pub fn namespace_number(link: &[u8]) -> Option<u64> {
+    decimal(link.strip_suffix(b"]")?.rsplit(|&byte| byte == b'[').next()?)
+}
+
 /// Reads a line of an epoll set's `fdinfo` (proc_pid_fdinfo(5)): the descriptor that is watched, for which events, and its data.
 #[must_use]
 pub fn watched(line: &[u8]) -> Option<(u32, u32, u64)> {
@@ -426,6 +432,8 @@ mod tests {
         for other in [&b"pipe:[]"[..], b"pipe:[7", b"net:[7]", b"pipe:[07]", b"/pipe:[7]"] {
             assert_eq!(numbered(other), None);
         }
+        assert_eq!(namespace_number(b"net:[4026531840]"), Some(4_026_531_840));
+        assert_eq!(namespace_number(b"net:[4026"), None);
     }
 
     #[test]

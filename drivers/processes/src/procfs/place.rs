@@ -41,7 +41,21 @@ pub(super) const FILES: [(&str, bool); 24] = [
 /// The one of them that only threads have.
 const CHILDREN: &str = "children";
 /// Links of a process, which its owner alone may read.
-pub(super) const LINKS: [&str; 3] = ["exe", "cwd", "root"];
+pub(super) const LINKS: [&str; 13] = [
+    "exe",
+    "cwd",
+    "root",
+    "ns/cgroup",
+    "ns/ipc",
+    "ns/mnt",
+    "ns/net",
+    "ns/pid",
+    "ns/pid_for_children",
+    "ns/time",
+    "ns/time_for_children",
+    "ns/user",
+    "ns/uts",
+];
 
 /// What an inode is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,6 +71,8 @@ pub(super) enum What {
     /// `fdinfo`.
     Infos,
     Info(u32),
+    /// `ns`.
+    Namespaces,
     Link(usize),
     File(usize),
     ThreadFile(usize),
@@ -75,6 +91,7 @@ const LINK_CODES: u64 = 16;
 const FILE_CODES: u64 = 32;
 const THREAD_FILE_CODES: u64 = 96;
 const LIST_CODES: u64 = 160;
+const _: () = assert!(LINK_CODES + LINKS.len() as u64 <= FILE_CODES);
 
 impl Place {
     pub(super) fn of_ino(ino: Ino) -> Option<Place> {
@@ -93,6 +110,7 @@ impl Place {
             5 => What::Descriptor(middle),
             6 => What::Infos,
             7 => What::Info(middle),
+            8 => What::Namespaces,
             code => below(code, LINK_CODES, LINKS.len())
                 .map(What::Link)
                 .or_else(|| below(code, LIST_CODES, PROC_LISTS.len()).map(What::List))
@@ -118,6 +136,7 @@ impl Place {
             What::Descriptor(_) => 5,
             What::Infos => 6,
             What::Info(_) => 7,
+            What::Namespaces => 8,
             What::List(index) => LIST_CODES + index as u64,
             What::Link(index) => LINK_CODES + index as u64,
             What::File(index) => FILE_CODES + index as u64,
@@ -150,6 +169,11 @@ impl Place {
             What::Process if name == "fdinfo" => (What::Infos, self.id),
             What::Process if name == "task" => (What::Tasks, self.id),
             What::Process if name == "fd" => (What::Descriptors, self.id),
+            What::Process if name == "ns" => (What::Namespaces, self.id),
+            What::Namespaces => {
+                let index = LINKS.iter().position(|link| link.strip_prefix("ns/") == Some(name))?;
+                (What::Link(index), self.id)
+            }
             What::Process => match LINKS.iter().position(|link| *link == name) {
                 Some(index) => (What::Link(index), self.id),
                 None => (What::File(file()?), self.id),
@@ -172,6 +196,7 @@ impl Place {
         match self.what {
             What::Root | What::Process | What::Thread | What::Tasks => (Kind::Directory, 0o555),
             What::Descriptors | What::Infos => (Kind::Directory, 0o500),
+            What::Namespaces => (Kind::Directory, 0o511),
             What::List(_) => (Kind::File, 0o444),
             What::Info(_) => (Kind::File, 0o400),
             What::Descriptor(_) => (Kind::Symlink, 0o700),
@@ -195,6 +220,7 @@ impl Place {
             What::Tasks => b"task".to_vec(),
             What::Descriptors => b"fd".to_vec(),
             What::Descriptor(number) => format!("fd/{number}").into_bytes(),
+            What::Namespaces => b"ns".to_vec(),
             What::Infos => b"fdinfo".to_vec(),
             What::Info(number) => format!("fdinfo/{number}").into_bytes(),
             What::Link(index) => LINKS[index].as_bytes().to_vec(),
@@ -227,6 +253,8 @@ mod tests {
             &["7", "stat"],
             &["7", "auxv"],
             &["7", "root"],
+            &["7", "ns"],
+            &["7", "ns", "uts"],
             &["7", "fd"],
             &["7", "fd", "1023"],
             &["7", "fdinfo", "1023"],
@@ -248,6 +276,7 @@ mod tests {
             &["1073741824"],
             &["self"],
             &["7", "mem"],
+            &["7", "ns", "exe"],
             &["7", "children"],
             &["7", "stat", "x"],
             &["7", "fd", "99999999"],

@@ -304,24 +304,23 @@ impl Files {
 
     async fn entries(&self, folder: Place, ino: Ino) -> Result<Vec<Dirent>, Errno> {
         let mut names: Vec<Vec<u8>> = vec![b".".to_vec(), b"..".to_vec()];
-        let static_names = |names: &mut Vec<Vec<u8>>| {
-            let all = FILES.iter().map(|(name, _)| name.as_bytes().to_vec());
-            names.extend(all.filter(|name| folder.child(name).is_some()));
-        };
         match folder.what {
             What::Root => {
                 let all = self.node.all_processes().await;
                 names.extend(all.iter().map(|pid| pid.to_string().into_bytes()));
             }
-            What::Process => {
+            What::Process | What::Thread => {
                 self.ask(folder, false).await?;
-                names.extend(LINKS.iter().map(|name| name.as_bytes().to_vec()));
-                names.extend([b"task".to_vec(), b"fd".to_vec(), b"fdinfo".to_vec()]);
-                static_names(&mut names);
+                let links = LINKS.into_iter().filter(|link| !link.contains('/'));
+                let folders = ["task", "fd", "fdinfo", "ns"];
+                let all = links.chain(folders).chain(FILES.map(|(name, _)| name));
+                let its = all.map(str::as_bytes).filter(|name| folder.child(name).is_some());
+                names.extend(its.map(<[u8]>::to_vec));
             }
-            What::Thread => {
+            What::Namespaces => {
                 self.ask(folder, false).await?;
-                static_names(&mut names);
+                let kinds = LINKS.into_iter().filter_map(|link| link.strip_prefix("ns/"));
+                names.extend(kinds.map(|kind| kind.as_bytes().to_vec()));
             }
             What::Tasks | What::Descriptors | What::Infos => {
                 let list = self.ask(folder, true).await?.contents;

@@ -120,7 +120,7 @@ fn folder_in_proc(
     room: &mut [u8; FOLDER_BYTES],
 ) -> Option<&[u8]> {
     let is_number = proc_path::may_begin_number(start);
-    if (is_number || start.starts_with(b"fd/"))
+    if (is_number || start.starts_with(b"fd/") || start.starts_with(b"ns/"))
         && at != 0
         && host::int_arg(args[0]) >= 0
         && let Some(link) = descriptor::link_of(args[0], room)
@@ -379,7 +379,7 @@ fn place_of(own: u32, pid: u32, rest: &[u8]) -> Result<Path, Errno> {
 }
 
 /// The path that the nodes compose.
-fn composed(pid: u32, rest: &[u8]) -> Result<Path, Errno> {
+pub(super) fn composed(pid: u32, rest: &[u8]) -> Result<Path, Errno> {
     let mut digits = [0u8; 12];
     let used = proc_path::write_number(u64::from(pid), &mut digits).unwrap_or(0);
     Path::join(&[PROCESS_FILES.as_bytes(), b"/", &digits[..used], rest])

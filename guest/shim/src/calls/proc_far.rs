@@ -3,6 +3,7 @@
 //! ```text
 //! open of a list ───────────────► the daemon's file with the rows of all nodes
 //! stat, readlink of PID/fd/N ───► OP_DESCRIBE
+//! stat of PID/ns/KIND ──────────► by the number in its link
 //! open of PID/fd/N, PID/mem ────► by its name, if it has one; else the caller goes to the node of the process,
 //!                                 or takes a duplicate and opens that, if the object may be at a third
 //! ```
@@ -48,16 +49,34 @@ pub(super) fn try_handle(
     }
     let asks = path::is_readlink(number) || is_followed && (opens || status::describes(number));
     let fd = proc_path::descriptor(rest).filter(|_| asks);
+    let is_namespace = asks && rest.starts_with(b"/ns/") && proc_path::is_object(rest);
     let writes = || args[at + 1] & O_ACCMODE != 0 && proc_path::thread_of(rest).is_none();
     let goes_there = opens && (is_followed && proc_path::is_object(rest) || writes());
     // Asked first: what is told of its descriptors holds only as long as it is there.
-    let place = (goes_there || fd.is_some()).then(|| ask_for_host(pid.into(), true))?;
+    let place =
+        (goes_there || fd.is_some() || is_namespace).then(|| ask_for_host(pid.into(), true))?;
+    if is_namespace && status::describes(number) && place == Err(Errno::EREMOTE) {
+        return match namespace_elsewhere(pid, rest) {
+            Ok(stat) => status::tell_call(number, args, &stat),
+            Err(error) => Some(status::failed(error)),
+        };
+    }
     if let Some(fd) = fd
         && let Some(answer) = by_description(thread, context, call, at, (pid, fd))
     {
         return Some(answer);
     }
     at_its_node(thread, context, call, at, (pid, rest), place)
+}
+
+/// The status of a namespace of a process at another node. All are alike but for their numbers.
+#[inline(never)] // Its path would be on the stack of every call.
+fn namespace_elsewhere(pid: u32, rest: &[u8]) -> Result<Stat, Errno> {
+    let mut room = [0; 32];
+    let link = host::readlink(path::composed(pid, rest)?.with_zero(), &mut room)?;
+    let mut stat = host::fstatat(host::AT_FDCWD, c"/proc/thread-self/ns/mnt".as_ptr() as u64, 0)?;
+    stat.ino = proc_path::namespace_number(link).ok_or(Errno::ENOENT)?;
+    Ok(stat)
 }
 
 /// `None`: the caller has a namespace of his own.

@@ -361,6 +361,22 @@ def zombie():
 
 
 @case
+def namespaces():
+    """namespaces(7): others see those that a process sees, by a path as ps(1) does, or from its folder as lsns(8) does."""
+    a, node = Party(), node_of(os.getpid())
+    folder = os.open(f"/proc/{a.pid}", os.O_RDONLY)
+    for kind in "ns/pid", "ns/net":
+        its = a(f"os.readlink('/proc/self/{kind}'), os.stat('/proc/self/{kind}')[:2]")
+        ways = (f"/proc/{a.pid}/{kind}", None), (kind, folder)
+        say(kind, [(os.readlink(path, dir_fd=fd), os.stat(path, dir_fd=fd)[:2]) == its for path, fd in ways])
+    say("listed", "ns" in os.listdir(folder), {"mnt", "uts"} < set(os.listdir(f"/proc/{a.pid}/ns")), tried(os.stat, f"/proc/{a.pid}/ns/none"))
+    say("stayed", node_of(os.getpid()) == node)
+    a(f"become({USER})")
+    say("another user's", a(f"[tried(look, '/proc/{os.getpid()}/ns/pid') for look in (os.readlink, os.stat)]"))
+    os.close(folder)
+
+
+@case
 def descriptor_names():
     """linkat(2), utimes(2): a file without a name, by the name of its descriptor."""
     fd = os.open(".", os.O_TMPFILE | os.O_RDWR, 0o600)
