@@ -273,6 +273,8 @@ pub const TERMINAL_OPEN: u32 = 1 << 16 | 257;
 pub const TERMINAL_LOOK: u32 = 1 << 16 | 262;
 /// The same before any other call: goes to the node that has it. The answer is as that of [`IPC_GET`].
 pub const TERMINAL_REACH: u32 = 1 << 16 | 90;
+/// As [`MEMORY_LIST`], of `/dev/pts`.
+pub const TERMINAL_LIST: u32 = 1 << 16 | 78;
 /// In [`RemoteCall::nr`], for who has no `/proc`: how the epoll set `args[0]` watches the descriptor `args[1]`. `struct epoll_event` goes to
 /// `args[2]`. The answer is 0, or `-ENOENT` if it does not.
 pub const WATCH_LOOK: u32 = 1 << 16 | 233;

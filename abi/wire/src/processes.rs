@@ -173,6 +173,8 @@ pub enum ProcessesCall {
     Stages(ObjectId),
     /// All who use this pipe at the sender stand still: have what is in it carried on. Answered `Settled`.
     Settle(Stage),
+    /// The callee's next names of `/dev/pts` behind a place. Answered `Entries`.
+    ListTerminals { after: u32 },
 }
 
 /// The node that keeps what has a name.
@@ -280,7 +282,7 @@ pub enum ProcessesAnswer {
     Limits(Option<LimitsAnswer>),
     /// Some nodes.
     Nodes(Vec<NodeId>),
-    /// Names of `/dev/shm`, by their places.
+    /// Names of `/dev/shm` or `/dev/pts`, by their places.
     Entries(Vec<MemoryEntry>),
     /// That of a terminal; `None`: there is no further one.
     Number(Option<u32>),

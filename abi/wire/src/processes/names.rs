@@ -145,7 +145,7 @@ pub enum MemoryAct {
     Reach { makes: bool },
 }
 
-/// A name in `/dev/shm` itself.
+/// A name in `/dev/shm` itself, or in `/dev/pts`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct MemoryEntry {
     /// Where it stands in a listing: a function of the name, the same at every node.

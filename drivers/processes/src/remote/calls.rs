@@ -20,8 +20,8 @@ use crate::host;
 use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, BIND_SHARED, CONNECT_NAMED, CONNECTED_ITSELF, MEMORY_LIST, MEMORY_LOOK,
-    MEMORY_OPEN, OPENED_REMOTE, REMOTE_FDS, REMOTE_NOT, RemoteCall, SEND_NAMED, TERMINAL_LOOK,
-    TERMINAL_MADE, TERMINAL_OPEN, WATCH_LOOK,
+    MEMORY_OPEN, OPENED_REMOTE, REMOTE_FDS, REMOTE_NOT, RemoteCall, SEND_NAMED, TERMINAL_LIST,
+    TERMINAL_LOOK, TERMINAL_MADE, TERMINAL_OPEN, WATCH_LOOK,
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, Result};
@@ -122,7 +122,7 @@ impl Node {
             Turn::Bind(address) => self.begin_bind(caller, asked.fd, address)?,
             Turn::Send(letter) => self.begin_letter(caller, *letter)?,
             Turn::Name(named) => self.begin_named(caller, named)?,
-            Turn::List(after, room) => self.begin_listing(pid, after, room)?,
+            Turn::List(folder, after, room) => self.begin_listing(pid, folder, after, room)?,
             Turn::Number => self.begin_numbering(caller, asked.fd)?,
             Turn::Terminal(number, flags) => self.begin_named_terminal(caller, number, flags)?,
             Turn::Go(wanted) => self.begin_going(pid, wanted)?,
@@ -426,7 +426,10 @@ impl Node {
             let object = ObjectId { home, serial: *object };
             return self.give_object(call, object, RemoteKind::File, *ready);
         }
-        if matches!(asked.nr, MEMORY_LIST | MEMORY_LOOK | TERMINAL_LOOK | WATCH_LOOK) {
+        if matches!(
+            asked.nr,
+            MEMORY_LIST | MEMORY_LOOK | TERMINAL_LIST | TERMINAL_LOOK | WATCH_LOOK
+        ) {
             return memory.write(asked.args[2], &outcome.data).map(|()| outcome.value);
         }
         if act_on_name(asked).is_some() || asked.nr == SEND_NAMED {

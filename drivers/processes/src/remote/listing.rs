@@ -1,9 +1,9 @@
-//! `/dev/shm` as one folder: a listing has the names of all nodes that keep any.
+//! `/dev/shm` and `/dev/pts`, each as one folder: a listing has the names of all nodes that keep any.
 //!
 //! Names stand in the order of a hash, which is the position of the descriptor, too. So a listing goes on where it was, whatever is made or
 //! removed meanwhile and wherever its process is then.
 
-use super::memory::FOLDER;
+use super::{memory, terminals};
 use crate::moving::is_hidden_name;
 use crate::node::Node;
 use dunix_guest_abi::doorbell::MEMORY_LIST_BYTES;
@@ -26,26 +26,59 @@ const DOTS: [(u32, &[u8]); 2] = [(1, b"."), (2, b"..")];
 /// How long a node may take; then the listing fails with `EIO`.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
+/// What is listed.
+#[derive(Clone, Copy)]
+pub(super) enum Folder {
+    Memory,
+    Terminals,
+}
+
 impl Node {
     /// Begins to list, for a process, what stands behind a position; the ticket.
-    pub(super) fn begin_listing(self: &Arc<Node>, pid: Pid, after: u64, room: u64) -> Result<u64> {
+    pub(super) fn begin_listing(
+        self: &Arc<Node>,
+        pid: Pid,
+        folder: Folder,
+        after: u64,
+        room: u64,
+    ) -> Result<u64> {
         let after = u32::try_from(after).unwrap_or(u32::MAX);
         let room = usize::try_from(room).unwrap_or(usize::MAX).min(MEMORY_LIST_BYTES);
         self.begin_own(pid, |node, _| async move {
-            let mut asked = JoinSet::new();
-            for keeper in node.memory_keepers().await? {
-                let node = node.clone();
-                asked.spawn(async move { node.names_at(keeper, after).await });
-            }
-            let mut entries = Vec::from(DOTS.map(dot));
+            let mut entries = match folder {
+                Folder::Memory => node.all_of_memory(after).await?,
+                Folder::Terminals => node.all_terminals(after).await?,
+            };
+            entries.extend(DOTS.map(dot));
             entries.retain(|entry| entry.place > after);
-            for told in asked.join_all().await {
-                entries.extend(told?);
-            }
             let (next, records) = records_of(entries, room)?;
             let data = [&u64::from(next.unwrap_or(after)).to_ne_bytes()[..], &records].concat();
             Ok(CallOutcome { data, ..super::execute::value(records.len()) })
         })
+    }
+
+    async fn all_of_memory(self: &Arc<Node>, after: u32) -> Result<Vec<MemoryEntry>> {
+        let mut asked = JoinSet::new();
+        for keeper in self.memory_keepers().await? {
+            let node = self.clone();
+            asked.spawn(async move { node.names_at(keeper, after).await });
+        }
+        let mut entries = Vec::new();
+        for told in asked.join_all().await {
+            entries.extend(told?);
+        }
+        Ok(entries)
+    }
+
+    /// Those of all nodes that answer.
+    async fn all_terminals(self: &Arc<Node>, after: u32) -> Result<Vec<MemoryEntry>> {
+        let mut entries = self.names_here(Folder::Terminals, after).await?;
+        for answer in self.ask_all(&ProcessesCall::ListTerminals { after }).await {
+            if let ProcessesAnswer::Entries(told) = answer {
+                entries.extend(told);
+            }
+        }
+        Ok(entries)
     }
 
     /// The nodes that may have names, and this one.
@@ -66,24 +99,29 @@ impl Node {
 
     async fn names_at(self: &Arc<Node>, keeper: NodeId, after: u32) -> Result<Vec<MemoryEntry>> {
         let Some(mesh) = self.mesh.as_ref().filter(|_| keeper != self.id) else {
-            return self.names_here(after).await;
+            return self.names_here(Folder::Memory, after).await;
         };
         let body = dunix_wire::encode(&ProcessesCall::ListMemory { after });
         let answer = mesh.call(keeper, Topic::Processes, body, ANSWER_WITHIN).await;
         match answer.map(|answer| dunix_wire::decode(&answer)) {
-            Ok(Ok(ProcessesAnswer::Entries(mut entries))) => {
-                entries.retain(|entry| entry.place > after);
-                Ok(entries)
-            }
+            Ok(Ok(ProcessesAnswer::Entries(entries))) => Ok(entries),
             _ => Err(Errno::IO),
         }
     }
 
     /// This node's next names behind a place.
-    pub(super) async fn names_here(self: &Arc<Node>, after: u32) -> Result<Vec<MemoryEntry>> {
+    pub(super) async fn names_here(
+        self: &Arc<Node>,
+        folder: Folder,
+        after: u32,
+    ) -> Result<Vec<MemoryEntry>> {
+        let path = match folder {
+            Folder::Memory => memory::FOLDER,
+            Folder::Terminals => terminals::FOLDER.as_bytes(),
+        };
         let node = self.clone();
         let list = move || {
-            let folder = open(FOLDER, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+            let folder = open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
             let mut names = BTreeSet::new();
             for entry in Dir::read_from(&folder)? {
                 let name = entry?.file_name().to_bytes().to_vec();

@@ -1,6 +1,7 @@
 //! What peers say about processes.
 
 use super::execute::failed;
+use super::listing::Folder;
 use crate::launch::LaunchError;
 use crate::node::Node;
 use bytes::Bytes;
@@ -119,15 +120,8 @@ impl Handler for MeshFace {
             ProcessesCall::MemoryKeepers => {
                 reply.send(encode(&ProcessesAnswer::Nodes(node.names.memory_keepers())));
             }
-            ProcessesCall::ListMemory { after } => {
-                let node = node.clone();
-                node.runtime.clone().spawn(async move {
-                    // Dropping the reply tells the peer that there is no answer.
-                    if let Ok(entries) = node.names_here(after).await {
-                        reply.send(encode(&ProcessesAnswer::Entries(entries)));
-                    }
-                });
-            }
+            ProcessesCall::ListMemory { after } => list(node, Folder::Memory, after, reply),
+            ProcessesCall::ListTerminals { after } => list(node, Folder::Terminals, after, reply),
             ProcessesCall::NamedMemory(wish) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
@@ -389,6 +383,17 @@ fn checked_target(message: &ProcMessage) -> Option<KillTarget> {
         _ => return None,
     };
     (!request.sender.is_privileged).then_some(target)
+}
+
+/// Answers with this node's names of a folder.
+fn list(node: &Arc<Node>, folder: Folder, after: u32, reply: Responder) {
+    let node = node.clone();
+    node.runtime.clone().spawn(async move {
+        // Dropping the reply tells the peer that there is no answer.
+        if let Ok(entries) = node.names_here(folder, after).await {
+            reply.send(encode(&ProcessesAnswer::Entries(entries)));
+        }
+    });
 }
 
 fn refusal(error: &LaunchError) -> ProcessesAnswer {

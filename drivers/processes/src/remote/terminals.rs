@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The node's devpts, for the daemon and for guests.
-const FOLDER: &str = "/dev/pts";
+pub(super) const FOLDER: &str = "/dev/pts";
 /// How long the founder or a keeper may take. A new terminal keeps its number then, which another one may have; all else is `EIO`.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// How often a node that keeps numbers gives back those whose terminals have ended.

@@ -9,6 +9,7 @@ use super::execute::{BIND, INOTIFY_ADD_WATCH};
 use super::flock::FLOCK;
 use super::going::Wanted;
 use super::letters::Letter;
+use super::listing::Folder;
 use super::memory::NamedCall;
 use super::{Passed, RemoteFd, unix};
 use crate::call::Caller;
@@ -19,7 +20,7 @@ use crate::terminal::Deaf;
 use dunix_guest_abi::doorbell::{
     BIND_SHARED, CONNECT_NAMED, GO_HOME, IPC_GET, IPC_GOT, IPC_USE, MAP_FILE, MEMORY_LINK,
     MEMORY_LINK_AS, MEMORY_LIST, MEMORY_LOOK, MEMORY_OPEN, MEMORY_REACH, MEMORY_UNLINK, ON_THREAD,
-    PATH_BYTES, RemoteCall, SEND_NAMED, TERMINAL_LOOK, TERMINAL_MADE, TERMINAL_OPEN,
+    PATH_BYTES, RemoteCall, SEND_NAMED, TERMINAL_LIST, TERMINAL_LOOK, TERMINAL_MADE, TERMINAL_OPEN,
     TERMINAL_REACH, USE_DEVICE, WATCH_LOOK,
 };
 use dunix_ids::{NodeId, Pid};
@@ -45,8 +46,8 @@ pub(super) enum Turn {
     Send(Box<Letter>),
     /// It uses a name of shared memory.
     Name(NamedCall),
-    /// It lists these names, behind a position, in so many bytes.
-    List(u64, u64),
+    /// It lists a folder, behind a position, in so many bytes.
+    List(Folder, u64, u64),
     /// It has made a terminal.
     Number,
     /// It opens the terminal of this number with these flags, or else describes it.
@@ -155,8 +156,9 @@ impl Node {
                 false => Turn::Go(Wanted::Process(id)),
             });
         }
-        if asked.nr == MEMORY_LIST {
-            let lists = Turn::List(asked.args[0], asked.args[1]);
+        if matches!(asked.nr, MEMORY_LIST | TERMINAL_LIST) {
+            let folder = if asked.nr == MEMORY_LIST { Folder::Memory } else { Folder::Terminals };
+            let lists = Turn::List(folder, asked.args[0], asked.args[1]);
             return Ok(if self.mesh.is_some() { lists } else { Turn::Local });
         }
         if let Some(mut act) = act_on_name(asked) {

@@ -1,14 +1,14 @@
-//! getdents64(2) on `/proc` and on a process's `task`, whose numbers are the fabric's, and on `/dev/shm`, whose names are.
+//! getdents64(2) on `/proc` and on a process's `task`, whose numbers are the fabric's, and on `/dev/shm` and `/dev/pts`, whose names are.
 
 use super::remote::{self, Attempt};
-use super::{Answer, memory_names, other};
+use super::{Answer, memory_names, other, terminal_names};
 use crate::arch::frame::Context;
 use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::process::Process;
 use crate::thread::Thread;
-use dunix_guest_abi::doorbell::{MEMORY_LIST, MEMORY_LIST_BYTES, OP_PROCESSES};
+use dunix_guest_abi::doorbell::{MEMORY_LIST, MEMORY_LIST_BYTES, OP_PROCESSES, TERMINAL_LIST};
 use dunix_shim_core::entries::{
     PROCESS_BYTES, process_entry, rename_processes, room_for_rewriting,
 };
@@ -17,9 +17,10 @@ use dunix_shim_core::proc_path::write_number;
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
-/// `f_type` of procfs and of tmpfs.
+/// `f_type` of procfs, tmpfs and devpts.
 const PROC_SUPER_MAGIC: u64 = 0x9fa0;
 const TMPFS_MAGIC: u64 = 0x0102_1994;
+const DEVPTS_SUPER_MAGIC: u64 = 0x1cd1;
 /// Inode of their roots.
 const PROC_ROOT_INO: u64 = 1;
 /// Type and mode of procfs's other folders that list threads.
@@ -33,10 +34,10 @@ const PROCESSES_AT: u64 = 1 << 30;
 /// No process has a greater number.
 const LAST: u64 = (1 << 30) - 1;
 
-/// Lists processes, threads or shared memory, if that is what the descriptor's folder has.
+/// Lists processes, threads, shared memory or terminals, if that is what the descriptor's folder has.
 pub(crate) fn getdents64(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     match folder(args[0]) {
-        Some(Folder::Memory) => list_memory(thread, context, args),
+        Some(Folder::Common(wish)) => list_common(thread, context, wish, args),
         Some(Folder::Root) => list(args).into(),
         Some(Folder::Other) if is_named_task(args[0]) => list_threads(args).into(),
         _ => Answer::PassOn,
@@ -50,7 +51,7 @@ pub(crate) fn is_the_fabrics(process: &Process, fd: u64) -> bool {
         return false;
     }
     let lists = match folder(fd) {
-        Some(Folder::Root | Folder::Memory) => true,
+        Some(Folder::Root | Folder::Common(_)) => true,
         Some(Folder::Other) => is_named_task(fd),
         None => false,
     };
@@ -78,9 +79,10 @@ fn kind_of(stat: &Stat) -> Option<Folder> {
     (stat.mode == TASK_MODE).then_some(Folder::Other)
 }
 
-/// A folder of procfs that may list processes or threads, or `/dev/shm`.
+/// A folder of procfs that may list processes or threads, or one that all nodes have in common.
 enum Folder {
-    Memory,
+    /// With the call that lists it.
+    Common(u32),
     Root,
     Other,
 }
@@ -92,21 +94,22 @@ fn folder(fd: u64) -> Option<Folder> {
     unsafe { host::call(nr::FSTATFS, [fd, statfs.as_mut_ptr() as u64, 0, 0, 0, 0]) }.ok()?;
     match statfs[0] {
         PROC_SUPER_MAGIC => Some(folder),
-        TMPFS_MAGIC if memory_names::is_itself(fd) => Some(Folder::Memory),
+        TMPFS_MAGIC if memory_names::is_itself(fd) => Some(Folder::Common(MEMORY_LIST)),
+        DEVPTS_SUPER_MAGIC if terminal_names::is_itself(fd) => Some(Folder::Common(TERMINAL_LIST)),
         _ => None,
     }
 }
 
 /// The names of all nodes; the descriptor's position is the daemon's to say.
 #[inline(never)] // Its buffer would be on the stack of every call.
-fn list_memory(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
+fn list_common(thread: &Thread, context: &Context, wish: u32, args: [u64; 6]) -> Answer {
     const WORD: usize = size_of::<u64>();
     let mut told = [0u8; WORD + MEMORY_LIST_BYTES];
     let room = host::to_usize(host::uint_arg(args[2]).into()).min(MEMORY_LIST_BYTES);
     // One that cannot be asked the host refuses to list.
     let Ok(after) = seek(args[0], 0, SEEK_CUR) else { return Answer::PassOn };
     let asked = [after, room as u64, told.as_mut_ptr() as u64, 0, 0];
-    let bytes = match remote::use_name(thread, context.mask, MEMORY_LIST, asked) {
+    let bytes = match remote::use_name(thread, context.mask, wish, asked) {
         Attempt::Here(_) => return Answer::PassOn,
         Attempt::Ended(bytes @ 1..) => host::to_usize(bytes.unsigned_abs()).min(room),
         Attempt::Ended(result) => return Answer::Return(result),

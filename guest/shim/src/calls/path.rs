@@ -84,7 +84,7 @@ pub(crate) fn try_handle(
         Ok(start) if start.starts_with(b"/dev/") && has_daemon() => {}
         Ok(start) => {
             let mut room = [0; FOLDER_BYTES];
-            let folder = folder_in_proc(start, args, at, &mut room)?;
+            let folder = special_folder(start, args, at, &mut room)?;
             return handle_relative(thread, context, (number, args), at, is_followed, folder);
         }
         Err(_) => return None,
@@ -92,7 +92,7 @@ pub(crate) fn try_handle(
     handle_special(thread, context, number, args, at, is_followed)
 }
 
-/// The same for a path that is looked up in a folder of proc(5).
+/// The same for a path that is looked up in a folder of proc(5), or in `/dev/pts`.
 #[inline(never)] // Its path would be on the stack of every call.
 fn handle_relative(
     thread: &Thread,
@@ -100,25 +100,28 @@ fn handle_relative(
     (number, args): (u64, [u64; 6]),
     at: usize,
     is_followed: bool,
-    folder: &[u8],
+    [root, below]: [&[u8]; 2],
 ) -> Option<Answer> {
     let mut buffer = [0u8; 64];
     let path = guest::read_str(GuestAddr(args[at]), &mut buffer).ok()?;
-    let path = Path::join(&[b"/proc", folder, b"/", path]).ok()?;
+    let path = Path::join(&[root, below, b"/", path]).ok()?;
     handle_named(thread, context, (number, args), at, is_followed, &path.bytes[..path.len])
 }
 
 /// Room for the path of a process's folder of descriptors.
 const FOLDER_BYTES: usize = 32;
+/// Of procfs, devpts and FUSE.
+const ROOT_INODE: u64 = 1;
 
-/// What follows `/proc` in the path of its folder in which the path at `args[at]`, which begins like this, is looked up, if it needs care then:
-/// nothing, `/self`, `/PID` or `/PID/fd`.
-fn folder_in_proc(
+/// The path, in two parts, of the folder in which the path at `args[at]`, which begins like this, is looked up, if it needs care then:
+/// `/proc`, its `self`, `PID` or `PID/fd`, or `/dev/pts`.
+fn special_folder(
     start: [u8; 6],
     args: [u64; 6],
     at: usize,
     room: &mut [u8; FOLDER_BYTES],
-) -> Option<&[u8]> {
+) -> Option<[&[u8]; 2]> {
+    const PROC: &[u8] = b"/proc";
     let is_number = proc_path::may_begin_number(start);
     if (is_number || start.starts_with(b"fd/") || start.starts_with(b"ns/"))
         && at != 0
@@ -126,20 +129,20 @@ fn folder_in_proc(
         && let Some(link) = descriptor::link_of(args[0], room)
         && let Some(folder) = link.strip_prefix(PROCESS_FILES.as_bytes())
     {
-        return (folder.ends_with(b"/fd") == is_number).then_some(folder);
+        return (folder.ends_with(b"/fd") == is_number).then_some([PROC, folder]);
     }
-    let (folder, below): (_, &[u8]) = match start {
-        _ if proc_path::may_begin_process(start) => (c"/proc/", b""),
-        _ if proc_path::may_begin_own(start) => (c"/proc/self/", b"/self"),
-        _ => return None,
-    };
-    is_in(folder, args, at).then_some(below)
-}
-
-/// Whether the relative path at `args[at]` is looked up in a folder.
-fn is_in(wanted: &CStr, args: [u64; 6], at: usize) -> bool {
     let folder = if at == 0 { host::AT_FDCWD } else { host::fd_arg(host::int_arg(args[0])) };
-    is_folder(folder, wanted)
+    if proc_path::may_begin_own(start) {
+        return is_folder(folder, c"/proc/self/").then_some([PROC, &b"/self"[..]]);
+    }
+    if !proc_path::may_begin_process(start) && !start.starts_with(b"0\0") {
+        return None;
+    }
+    // Few folders have the number of a root, so most cost one look.
+    let here = identity(folder, c"").filter(|[_, inode]| *inode == ROOT_INODE)?;
+    let mut roots = [c"/proc", c"/dev/pts"].into_iter();
+    let root = roots.find(|root| identity(host::AT_FDCWD, root) == Some(here))?;
+    Some([root.to_bytes(), &b""[..]])
 }
 
 /// Whether the node [has them](has_process_files), and the process has no other `/dev`.
@@ -147,7 +150,6 @@ fn is_in(wanted: &CStr, args: [u64; 6], at: usize) -> bool {
 pub(super) fn sees_process_files() -> bool {
     /// Nobody is asked: a call that takes long here may never begin between signals.
     const AT_STATX_DONT_SYNC: u64 = 0x4000;
-    const ROOT_INODE: u64 = 1;
     let is_mounted = |path: Path| {
         host::fstatat(host::AT_FDCWD, path.with_zero().as_ptr() as u64, AT_STATX_DONT_SYNC)
             .is_ok_and(|stat| stat.ino == ROOT_INODE)
@@ -157,12 +159,14 @@ pub(super) fn sees_process_files() -> bool {
 
 /// Whether a descriptor, or `AT_FDCWD`, is the folder that has a path.
 pub(super) fn is_folder(folder: u64, wanted: &CStr) -> bool {
-    let place = |folder: u64, path: &CStr| {
-        let stat = host::fstatat(folder, path.as_ptr() as u64, host::AT_EMPTY_PATH).ok()?;
-        Some([stat.dev, stat.ino])
-    };
-    let here = place(folder, c"");
-    here.is_some() && here == place(host::AT_FDCWD, wanted)
+    let here = identity(folder, c"");
+    here.is_some() && here == identity(host::AT_FDCWD, wanted)
+}
+
+/// The numbers of device and inode of what a path leads to from a folder; an empty one, to that itself.
+fn identity(folder: u64, path: &CStr) -> Option<[u64; 2]> {
+    let stat = host::fstatat(folder, path.as_ptr() as u64, host::AT_EMPTY_PATH).ok()?;
+    Some([stat.dev, stat.ino])
 }
 
 /// The same for a path at `args[at]` that is below `/proc` or a device.
@@ -300,7 +304,7 @@ pub(crate) fn is_plain(number: u64, args: [u64; 6]) -> bool {
             start != *b"/proc/"
                 && !start.starts_with(b"/dev/")
                 && (start[0] == b'/' || !memory_names::is_near())
-                && folder_in_proc(start, args, at, &mut [0; FOLDER_BYTES]).is_none()
+                && special_folder(start, args, at, &mut [0; FOLDER_BYTES]).is_none()
         }
         Err(_) => false,
     }

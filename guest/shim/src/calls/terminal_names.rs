@@ -3,7 +3,7 @@
 //! Refuses: a devpts that the process has mounted itself, which is the host's alone.
 
 use super::remote::{self, Attempt};
-use super::{Answer, blocking_here, by_name, descriptor, prompt, status, terminal};
+use super::{Answer, blocking_here, by_name, descriptor, path, prompt, status, terminal};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::host;
@@ -37,6 +37,11 @@ pub(super) fn try_handle(
         // SAFETY: the guest's own call.
         None => unsafe { blocking_here(context, number, args) },
     })
+}
+
+/// Whether a descriptor is the fabric's `/dev/pts` itself.
+pub(super) fn is_itself(fd: u64) -> bool {
+    path::is_folder(fd, c"/dev/pts") && is_the_fabrics()
 }
 
 fn is_the_fabrics() -> bool {

@@ -313,6 +313,10 @@ def terminal_names():
     names = [os.ttyname(tty), *(p("os.ttyname((pair := os.openpty())[1])") for p in (a, b))]
     mine, its = map(repr, names[:2])
     say("apart", len(set(names)), a("fcntl.fcntl(pair[0], fcntl.F_GETFD), os.get_blocking(pair[0])"))
+    folder, numbers = os.open("/dev/pts", os.O_RDONLY), [os.path.basename(name) for name in names]
+    listed = os.listdir(folder)
+    say("listed", [listed.count(name) for name in (*numbers, "ptmx")], [os.stat(n, dir_fd=folder).st_rdev for n in numbers] == [os.stat(n).st_rdev for n in names])
+    os.close(folder)
     say("written", b(f"os.write(fd := os.open({its}, os.O_WRONLY | os.O_NOCTTY), b'hello')"), a("os.read(pair[0], 9)"))
     say("opened", b(f"os.ttyname(fd) == {its}, os.fstat(fd)[:6] == os.lstat({its})[:6], tried(os.read, fd, 1)"))
     say("not made", b(f"tried(os.open, {its}, os.O_CREAT | os.O_EXCL), tried(os.readlink, {its})"))
