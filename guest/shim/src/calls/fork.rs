@@ -345,7 +345,7 @@ fn sharing_child(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<
     }
     let host_pid = result.cast_unsigned();
     let result = finish_parent(parent, wanted, &birth, named.pid, result);
-    while child.vfork_word.load(Ordering::Acquire) == AWAITED {
+    while is_awaited(child) {
         if wanted.kernel_clears_tid() {
             await_start(child, host_pid);
         } else {
@@ -360,6 +360,11 @@ fn sharing_child(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<
         child.is_left.store(true, Ordering::Release);
     }
     result
+}
+
+/// Whether a parent waits for the kernel to clear the shim's word of this thread. It clears the guest's then.
+pub(super) fn is_awaited(thread: &Thread) -> bool {
+    thread.vfork_word.load(Ordering::Acquire) == AWAITED
 }
 
 /// Waits a while for a child of whose end the word tells only once it has begun: it may be killed before.

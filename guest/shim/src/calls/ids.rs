@@ -1,6 +1,6 @@
 //! Who am I: process, parent, group, session. With a daemon, all are the fabric's.
 
-use super::Answer;
+use super::{Answer, fork};
 use crate::doorbell::{ring, slot};
 use crate::host;
 use crate::process::has_daemon;
@@ -52,7 +52,12 @@ pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option
 /// set_tid_address(2).
 pub(crate) fn set_tid_address(thread: &Thread, args: [u64; 6]) -> u64 {
     thread.clear_tid.set(args[0]);
-    // SAFETY: the kernel clears the guest's word at the thread's end, as without the shim.
-    let _ = unsafe { host::call(nr::SET_TID_ADDRESS, args) };
+    if !fork::is_awaited(thread) {
+        // SAFETY: the kernel clears the guest's word at the thread's end, as without the shim.
+        let _ = unsafe { host::call(nr::SET_TID_ADDRESS, args) };
+        if thread.is_vfork_child.get() {
+            thread.have_end_marked();
+        }
+    }
     u64::from(thread.tid.get())
 }

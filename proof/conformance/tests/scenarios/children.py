@@ -91,6 +91,17 @@ def cleared_word():
         os.waitpid(child, 0), print(word.value)
     move()
 
+def named_word():
+    """set_tid_address(2), by a process that shares its maker's memory. That goes on, and can move afterwards."""
+    stack, code = ctypes.create_string_buffer(1 << 16), mmap.mmap(-1, 4096, mmap.MAP_PRIVATE, 7)
+    code.write(bytes.fromhex('b8da000000 0f05 31c0 c3'))
+    act = ctypes.byref(ctypes.c_char.from_buffer(code))
+    for vfork in 0x4000, 0:
+        word = ctypes.c_int(7)
+        child = LIBC.clone(act, ctypes.byref(stack, len(stack)), 0x100 | vfork | signal.SIGCHLD, ctypes.byref(word))
+        print(os.waitpid(child, 0)[1], word.value)
+    move()
+
 def times_of_a_child():
     """sigaction(2), si_utime and si_stime: its own, not those of its children."""
     def work():
