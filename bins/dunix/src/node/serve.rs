@@ -166,6 +166,8 @@ async fn serve_node(start: Start) -> Result<End> {
     let is_back = left.is_some();
     let (earlier, Parts { locks, ports, keepers, .. }, asks) =
         known.map(Known::split).unwrap_or_default();
+    // Before this node waits for the tree: a founder that has crashed serves that only when all have told it their locks.
+    let locks = Locks::start(&mesh, config.node, locks);
     let tree = match fuse {
         Some(fuse) => Some(tree::serve(&config, &mesh, fuse, space.id_first, earlier).await?),
         None => None,
@@ -178,7 +180,6 @@ async fn serve_node(start: Start) -> Result<End> {
     let load =
         Load::start(mesh.clone(), SampleConfig { cpus_centi, memory, ..SampleConfig::default() });
     let names = Names::start(mesh.clone(), config.node, ports);
-    let locks = Locks::start(&mesh, config.node, locks);
     let runtime = tokio::runtime::Handle::current();
     let volumes = Volumes::start(&mesh, config.node);
     let calls =
