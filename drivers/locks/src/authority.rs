@@ -21,7 +21,7 @@ const LOOK_MAX: Duration = Duration::from_millis(16);
 const LOOKS_MAX: usize = 16;
 
 /// For how long a node is asked again for all its locks, and after what pause. Then the founder serves without them.
-const RECOVERED_WITHIN: Duration = Duration::from_secs(20);
+const RECOVERED_WITHIN: Duration = dunix_transport::PATIENCE;
 const RECOVER_PAUSE: Duration = Duration::from_millis(200);
 
 /// What a look at the table came to.

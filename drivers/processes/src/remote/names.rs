@@ -13,6 +13,7 @@ use crate::config::Keepers;
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, VolumeId};
 use dunix_linux::{Errno, Result};
+use dunix_transport::PATIENCE;
 use dunix_wire::Topic;
 use dunix_wire::processes::{Keeper, ProcessesAnswer, ProcessesCall, ProcessesMessage, SharedName};
 use rustix::fs::fstat;
@@ -228,7 +229,7 @@ impl Node {
         let mut asked = JoinSet::new();
         for node in nodes.iter().copied() {
             let question = dunix_wire::encode(&ProcessesCall::Names);
-            let answer = mesh.call(node, Topic::Processes, question, ANSWER_WITHIN);
+            let answer = mesh.call(node, Topic::Processes, question, PATIENCE);
             asked.spawn(async move { (node, answer.await) });
         }
         while let Some(Ok((node, answer))) = asked.join_next().await {
