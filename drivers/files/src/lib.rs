@@ -64,7 +64,7 @@ use serving::{Question, to_peer};
 use std::{
     io,
     sync::{Arc, OnceLock, Weak},
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tokio::{
     runtime::Handle,
@@ -267,17 +267,18 @@ impl Files {
         body: Bytes,
         reply: impl FnOnce(Vec<u8>) + Send + 'static,
     ) -> Result<(), Malformed> {
+        let in_time = |reply| self.clone().in_time(from, Instant::now() + REQUEST_DEADLINE, reply);
         match unpack::<FileCall>(&body) {
             Ok((FileCall::Ask(request), at)) => {
                 let question = Question { from, once: None, request, payload: body.slice(at..) };
-                self.ask_authority(question, to_peer(reply));
+                self.ask_authority(question, in_time(reply));
             }
             Ok((FileCall::Change(once, request), at)) => {
                 let (once, payload) = (Some(once), body.slice(at..));
-                self.ask_authority(Question { from, once, request, payload }, to_peer(reply));
+                self.ask_authority(Question { from, once, request, payload }, in_time(reply));
             }
             Ok((FileCall::Changes(once, changes, then), at)) if changes.len() <= CHANGES_MAX => {
-                self.apply(from, (once, changes), then, body.slice(at..), to_peer(reply));
+                self.apply(from, (once, changes), then, body.slice(at..), in_time(reply));
             }
             Ok((FileCall::Claim(file), _)) => {
                 self.have_done(move |authority| authority.claim(from, file), to_peer(reply));

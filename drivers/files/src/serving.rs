@@ -21,6 +21,7 @@ use dunix_volume::claims::Claim;
 use dunix_wire::files::{
     Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Once, RECALLS_MAX, Recall, pack,
 };
+use std::time::Instant;
 
 /// What a node asks the authority.
 pub(crate) struct Question {
@@ -221,6 +222,27 @@ impl Files {
         Some(told)
     }
 
+    /// As [`to_peer`], for a question that may open a file. From `due` on the asker waits no more, and would never close that.
+    pub(crate) fn in_time(
+        self,
+        from: NodeId,
+        due: Instant,
+        reply: impl FnOnce(Vec<u8>) + Send + 'static,
+    ) -> impl FnOnce(FileAnswer, &[u8]) + Send + 'static {
+        move |answer: FileAnswer, payload: &[u8]| match answer.result {
+            Ok(FileReply::Opened { handle, .. } | FileReply::Created { handle, .. })
+                if Instant::now() >= due =>
+            {
+                self.0.runtime.clone().spawn_blocking(move || {
+                    self.release_at_authority(from, handle);
+                    // An asker that was held up itself may still hear it.
+                    to_peer(reply)(FileAnswer::of(Err(Errno::EIO)), &[]);
+                });
+            }
+            _ => to_peer(reply)(answer, payload),
+        }
+    }
+
     /// Has the authority do something that may block.
     pub(crate) fn have_done(
         &self,
@@ -325,5 +347,48 @@ fn delegate(authority: &dyn Serve, node: NodeId, outcome: &mut Outcome) {
         && let Some(numbers) = authority.delegate(attr.ino, node)
     {
         outcome.answer.result = Ok(FileReply::Delegated { attr, lease, numbers });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Earlier, LowerConfig, REQUEST_DEADLINE, VolumeConfig, loopback::Loopback};
+    use dunix_wire::files::{Caller, Name, OpenMode, unpack};
+    use std::fs;
+
+    const ME: NodeId = NodeId(1);
+    const ASKER: NodeId = NodeId(2);
+
+    async fn ask(files: &Files, request: FileRequest, due: Instant) -> Result<FileReply, Errno> {
+        let (reply, replied) = tokio::sync::oneshot::channel::<Vec<u8>>();
+        let done = files.clone().in_time(ASKER, due, move |body| reply.send(body).unwrap());
+        let question = Question { from: ASKER, once: None, request, payload: Bytes::new() };
+        files.ask_authority(question, done);
+        let body = replied.await.unwrap();
+        unpack::<FileAnswer>(&body).unwrap().0.result
+    }
+
+    #[tokio::test]
+    async fn what_is_opened_too_late_for_its_asker_is_closed() {
+        let place = std::env::temp_dir().join(format!("dunix-late-{}", std::process::id()));
+        let (lower, upper) = (place.join("lower"), place.join("upper"));
+        fs::create_dir_all(&lower).unwrap();
+        fs::create_dir_all(&upper).unwrap();
+        let shown = LowerConfig::default();
+        let volume = VolumeConfig { lower, upper, lasts: false, earlier: Earlier::Over, shown };
+        let files = Files::with_link(Loopback::default().link(ME), ME, ME, Some(volume)).unwrap();
+
+        let open = OpenMode { write: true, ..OpenMode::default() };
+        let (name, caller) = (Name("file".into()), Caller { uid: 0, gid: 0, umask: 0 });
+        let create = FileRequest::Create { parent: Ino::ROOT, name, mode: 0o644, open, caller };
+        let ino = match ask(&files, create, Instant::now() + REQUEST_DEADLINE).await {
+            Ok(FileReply::Created { attr, .. }) => attr.ino,
+            other => panic!("{other:?}"),
+        };
+        let late = ask(&files, FileRequest::Open { ino, open }, Instant::now()).await;
+        assert_eq!(late, Err(Errno::EIO));
+        assert_eq!(files.0.authority.as_ref().unwrap().store.opens(ino), [(ASKER, true)]);
+        fs::remove_dir_all(place).unwrap();
     }
 }
