@@ -251,7 +251,7 @@ impl Node {
 fn program_of(run: &RunSpec) -> Program {
     let path = run.envp.iter().find_map(|v| v.strip_prefix(b"PATH="));
     let search = Some(path.unwrap_or(DEFAULT_PATH).to_vec());
-    Program { path: run.program.clone(), search, inode: None }
+    Program { path: run.program.clone(), search, meant: None }
 }
 
 fn root_image(run: &RunSpec) -> ExecImage {

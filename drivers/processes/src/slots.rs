@@ -3,6 +3,7 @@
 use dunix_guest_abi::arena::{SLOT_PARK, SLOTS, STEADY_LEAVES, Slot, volume_device};
 use dunix_guest_abi::renumbering::{Full, Renumbering};
 use dunix_ids::{Ino, NodeId, Pid, VolumeId};
+use dunix_keeper::protocol::Meant;
 use dunix_linux::arena::Arena;
 use dunix_linux::{Errno, Result};
 use rustix::fs::Stat;
@@ -95,6 +96,11 @@ impl SlotArena {
             self.0.facts.devices.pairs().find(|(_, its)| *its == shown).map(|(own, _)| own.into())
         };
         own(VolumeId::TREE).map(|_| own(Ino(inode).volume()).unwrap_or(0))
+    }
+
+    /// What tells the file of the tree that has this number from all others of this node.
+    pub(crate) fn meant(&self, inode: u64) -> Meant {
+        Meant { inode, device: self.device_of(inode) }
     }
 
     /// The numbers of a file and of its file system as guests see them (`st_dev`, `st_ino`).

@@ -7,7 +7,7 @@
 
 use crate::program;
 use crate::protocol::{
-    EXE_FD, OpenSpec, RESOLVED, Resolved, SET_UP_FAILED, SetUpFailure, SetUpStep, SpawnSpec,
+    EXE_FD, Meant, OpenSpec, RESOLVED, Resolved, SET_UP_FAILED, SetUpFailure, SetUpStep, SpawnSpec,
 };
 use dunix_guest_abi::doorbell::BOOT_FD;
 use dunix_guest_abi::signal::MOVE_SIGNAL;
@@ -111,8 +111,13 @@ fn enter(spec: &SpawnSpec, fds: &GuestFds) -> Step<()> {
 
 fn enter_directory(spec: &SpawnSpec) -> Result<(), Errno> {
     process::chdir(spec.cwd.as_slice())?;
-    let found = || rustix::fs::stat(".").map(|stat| stat.st_ino);
-    if spec.cwd_inode.is_none_or(|inode| found() == Ok(inode)) { Ok(()) } else { Err(Errno::NOENT) }
+    check_directory(spec.cwd_meant)
+}
+
+/// Makes sure that a path has led into the very directory that was meant.
+fn check_directory(meant: Option<Meant>) -> Result<(), Errno> {
+    let is_in = |meant: Meant| rustix::fs::stat(".").is_ok_and(|found| meant.is_found(&found));
+    if meant.is_none_or(is_in) { Ok(()) } else { Err(Errno::NOENT) }
 }
 
 /// Opens the program at its number, tells the daemon which it is, and returns its arguments.

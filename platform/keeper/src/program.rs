@@ -23,10 +23,10 @@ pub(crate) fn find(program: &Program, argv: &[Vec<u8>]) -> Result<Found, Errno> 
     let named = candidate(program)?;
     let mut argv = argv.to_vec();
     let mut path = named.clone();
-    let mut meant = program.inode;
+    let mut meant = program.meant;
     for _ in 0..=script::DEPTH_MAX {
         let file = open_executable(&path)?;
-        if meant.take().is_some_and(|inode| fstat(&file).map(|stat| stat.st_ino) != Ok(inode)) {
+        if meant.take().is_some_and(|it| !fstat(&file).is_ok_and(|found| it.is_found(&found))) {
             return Err(Errno::NOENT);
         }
         let mut head = [0; script::HEAD_BYTES];
@@ -96,6 +96,19 @@ fn open_executable(path: &[u8]) -> Result<OwnedFd, Errno> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::Meant;
+
+    #[test]
+    fn a_program_is_the_one_that_was_meant_or_none() {
+        let stat = rustix::fs::stat("/bin/sh").unwrap();
+        let refusal = |device, inode| {
+            let meant = Some(Meant { inode, device: Some(device) });
+            find(&Program { path: b"/bin/sh".to_vec(), search: None, meant }, &[]).err()
+        };
+        assert_eq!(refusal(stat.st_dev, stat.st_ino), None);
+        assert_eq!(refusal(stat.st_dev, stat.st_ino + 1), Some(Errno::NOENT));
+        assert_eq!(refusal(stat.st_dev + 1, stat.st_ino), Some(Errno::NOENT));
+    }
 
     #[test]
     fn an_interpreter_whose_name_may_be_cut_is_refused() {
@@ -108,11 +121,11 @@ mod tests {
     #[test]
     fn programs_are_searched_and_scripts_followed() {
         let search = Some(b"/nonexistent:/usr/bin:/bin".to_vec());
-        let program = Program { path: b"sh".to_vec(), search: search.clone(), inode: None };
+        let program = Program { path: b"sh".to_vec(), search: search.clone(), meant: None };
         let found = find(&program, &[b"sh".to_vec()]).unwrap();
         assert!(found.path.starts_with(b"/"), "{:?}", found.path);
         assert_eq!(found.argv, [b"sh".to_vec()]);
-        let missing = Program { path: b"no-such-program-here".to_vec(), search, inode: None };
+        let missing = Program { path: b"no-such-program-here".to_vec(), search, meant: None };
         assert_eq!(find(&missing, &[]).err(), Some(Errno::NOENT));
         let directory = Program { path: b"/tmp".to_vec(), ..Program::default() };
         assert_eq!(find(&directory, &[]).err(), Some(Errno::ACCESS));

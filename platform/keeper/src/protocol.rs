@@ -15,7 +15,7 @@
 
 use dunix_linux::child::Change;
 use dunix_wire::processes::Treatment;
-use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::fs::{FileType, MemfdFlags, Stat, fstat, memfd_create};
 use serde::{Deserialize, Serialize};
 use std::io::{Read, Seek, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -85,8 +85,8 @@ pub struct SpawnSpec {
     pub root: Vec<u8>,
     /// Working directory below the root.
     pub cwd: Vec<u8>,
-    /// Its number, if that is known: with another one at the path it is not found.
-    pub cwd_inode: Option<u64>,
+    /// Which that is, if it is known: with another one at the path it is not found.
+    pub cwd_meant: Option<Meant>,
     /// Real, effective and saved ids, of the guests' user namespace.
     pub uids: [u32; 3],
     pub gids: [u32; 3],
@@ -125,8 +125,31 @@ pub struct Program {
     pub path: Vec<u8>,
     /// `PATH` to search if the path has no slash; `None`: no search.
     pub search: Option<Vec<u8>>,
-    /// The number of the file that is meant, if that is known: with another at the path it is not found.
-    pub inode: Option<u64>,
+    /// Which file that is, if it is known: with another at the path it is not found.
+    pub meant: Option<Meant>,
+}
+
+/// The file that a path has to lead to: whoever may write to a directory on the way can have it lead to any other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Meant {
+    /// Its `st_ino`, which files of other file systems have, too.
+    pub inode: u64,
+    /// Its `st_dev` at this node; not known where the host's root is the tree.
+    pub device: Option<u64>,
+}
+
+impl Meant {
+    /// Whether a file with these numbers is it.
+    #[must_use]
+    pub fn is(self, device: u64, inode: u64) -> bool {
+        inode == self.inode && self.device.is_none_or(|it| it == device)
+    }
+
+    /// The same by what stat(2) says.
+    #[must_use]
+    pub fn is_found(self, found: &Stat) -> bool {
+        self.is(found.st_dev, found.st_ino)
+    }
 }
 
 /// What the child found in the tree, said on the boot socket before the shim runs.
@@ -147,10 +170,8 @@ pub struct OpenSpec {
     pub flags: i32,
     /// File offset to seek to; `None` for what cannot seek.
     pub offset: Option<u64>,
-    /// The inode number that it must have: its name may have become another file's.
-    pub inode: Option<u64>,
-    /// The same of its file system (`st_dev`).
-    pub device: Option<u64>,
+    /// Which file that is; `None` of what each node has its own of.
+    pub meant: Option<Meant>,
     /// The numbers it gets.
     pub numbers: Vec<i32>,
 }
@@ -159,11 +180,11 @@ impl OpenSpec {
     /// Whether what its path has led to is the file that is meant.
     #[must_use]
     pub fn is(&self, file: impl std::os::fd::AsFd) -> bool {
-        rustix::fs::fstat(file).is_ok_and(|found| match self.inode {
-            Some(inode) => found.st_ino == inode && self.device.is_none_or(|it| it == found.st_dev),
+        fstat(file).is_ok_and(|found| match self.meant {
+            Some(meant) => meant.is_found(&found),
             // Below a root of the guest's own anything may have such a name.
             None if self.path.starts_with(b"/dev/") => {
-                !rustix::fs::FileType::from_raw_mode(found.st_mode).is_file()
+                !FileType::from_raw_mode(found.st_mode).is_file()
             }
             None => true,
         })

@@ -488,7 +488,7 @@ impl Maker {
 
     async fn rebuild(&self, host_pid: u32) -> Result<Rebuilt, Refusal> {
         let node = &self.node;
-        self.objects.files.open_for(&self.image.descriptors, host_pid).await?;
+        self.objects.files.open_for(node, &self.image.descriptors, host_pid).await?;
         let id = |id: u32| node.ids_base.checked_add(id).ok_or(Refusal::Protocol);
         let rights = &self.image.identity.rights;
         let owner = Owner { uid: id(rights.uids[1])?, gid: id(rights.gids[1])? };

@@ -9,6 +9,7 @@ use super::opened::Opened;
 use super::script::host;
 use crate::node::{Node, lock};
 use crate::remote::{Aside, FileSystems, shared_file};
+use dunix_keeper::protocol::Meant;
 use dunix_linux::{Errno, kcmp};
 use dunix_wire::processes::image::DescriptorKind;
 use dunix_wire::processes::resident::{FILES_MAX, FileImage};
@@ -94,6 +95,7 @@ impl OpenedFiles {
     /// [`Refusal::Protocol`], or what the host says.
     pub(super) async fn open_for(
         &self,
+        node: &Node,
         descriptors: &[DescriptorImage],
         host_pid: u32,
     ) -> Result<(), Refusal> {
@@ -101,8 +103,10 @@ impl OpenedFiles {
             let DescriptorKind::OwnFile { file } = descriptor.kind else { continue };
             let found = lock(&self.0).get(file as usize).cloned();
             let (place, image) = found.ok_or(Refusal::Protocol)?;
+            let meant = node.arena.meant(image.inode);
             let opening = || async {
-                let opened = tokio::task::spawn_blocking(move || open_again(&image, host_pid));
+                let opened =
+                    tokio::task::spawn_blocking(move || open_again(&image, meant, host_pid));
                 opened.await.unwrap_or(Err(Errno::IO)).map(Aside::from)
             };
             let opened = place.get_or_try_init(opening).await;
@@ -130,7 +134,7 @@ impl OpenedFiles {
 }
 
 /// Opens what a peer or an image names, wherever in the tree of a process of this host that is, and never outside.
-pub(super) fn open_again(image: &FileImage, host_pid: u32) -> Result<OwnedFd, Errno> {
+pub(super) fn open_again(image: &FileImage, meant: Meant, host_pid: u32) -> Result<OwnedFd, Errno> {
     let only_named = OFlags::PATH | OFlags::CLOEXEC;
     let root = open(format!("/proc/{host_pid}/root"), only_named, Mode::empty())?;
     let within = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
@@ -138,7 +142,7 @@ pub(super) fn open_again(image: &FileImage, host_pid: u32) -> Result<OwnedFd, Er
     let handle = openat2(&root, image.path.as_slice(), flags, Mode::empty(), within)?;
     let stat = fstat(&handle)?;
     let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-    if !is_file || stat.st_ino != image.inode {
+    if !is_file || !meant.is_found(&stat) {
         return Err(Errno::STALE);
     }
     // The kernel shows how it was opened (F_GETFL).
@@ -159,14 +163,18 @@ mod tests {
         let own = std::process::id();
         let file = std::env::temp_dir().join(format!("dunix-files-{own}"));
         std::fs::write(&file, "0123456789").unwrap();
-        let inode = std::fs::metadata(&file).unwrap().ino();
+        let metadata = std::fs::metadata(&file).unwrap();
+        let (device, inode) = (metadata.dev(), metadata.ino());
+        let meant = Meant { inode, device: Some(device) };
         let path = file.as_os_str().as_encoded_bytes().to_vec();
         let image = FileImage { path, inode, flags: 2, offset: 7 };
-        let opened = open_again(&image, own);
-        let other = open_again(&FileImage { inode: inode + 1, ..image.clone() }, own);
+        let opened = open_again(&image, meant, own);
+        let other = open_again(&image, Meant { inode: inode + 1, ..meant }, own);
+        let namesake = open_again(&image, Meant { device: Some(device + 1), ..meant }, own);
         std::fs::remove_file(file).unwrap();
         assert_eq!(seek(opened.unwrap(), SeekFrom::Current(0)), Ok(7));
         assert_eq!(other.err(), Some(Errno::STALE));
-        assert_eq!(open_again(&image, own).err(), Some(Errno::NOENT));
+        assert_eq!(namesake.err(), Some(Errno::STALE));
+        assert_eq!(open_again(&image, meant, own).err(), Some(Errno::NOENT));
     }
 }

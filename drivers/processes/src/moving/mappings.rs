@@ -92,10 +92,7 @@ pub(super) fn check_mapped(
     let areas = areas_of(host_pid, "maps").map_err(|e| host_or_end(e, "reading mappings"))?;
     let is_it = |(start, inode)| {
         let at = areas.partition_point(|area| area.start <= start).checked_sub(1);
-        let device = node.arena.device_of(inode);
-        at.is_some_and(|at| {
-            areas[at].inode == inode && device.is_none_or(|it| it == areas[at].st_dev())
-        })
+        at.is_some_and(|at| node.arena.meant(inode).is(areas[at].st_dev(), areas[at].inode))
     };
     if meant.all(is_it) {
         return Ok(());

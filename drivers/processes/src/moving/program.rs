@@ -36,10 +36,7 @@ pub(super) async fn open(
 ) -> Option<Arc<OwnedFd>> {
     let MappedFile { path, inode } = program?;
     let image = FileImage { path, inode: inode?, flags: OFlags::NONBLOCK.bits(), offset: 0 };
-    let device = node.arena.device_of(image.inode)?;
-    let opening = node.runtime.spawn_blocking(move || {
-        let exe = open_again(&image, host_pid).ok()?;
-        fstat(&exe).is_ok_and(|stat| stat.st_dev == device).then_some(exe)
-    });
+    let meant = Some(node.arena.meant(image.inode)).filter(|meant| meant.device.is_some())?;
+    let opening = node.runtime.spawn_blocking(move || open_again(&image, meant, host_pid).ok());
     opening.await.ok()?.map(Arc::new)
 }

@@ -12,12 +12,12 @@ use crate::node::Node;
 use crate::remote::Late;
 use dunix_guest_abi::doorbell::NR;
 use dunix_guest_abi::{layout, tree};
-use dunix_keeper::protocol::OpenSpec;
+use dunix_keeper::protocol::{Meant, OpenSpec};
 use dunix_wire::processes::image::{DESCRIPTORS_MAX, REASON_BYTES_MAX};
 use dunix_wire::processes::moving::THREADS_MAX;
 use dunix_wire::processes::resident::*;
 use dunix_wire::processes::{ProcessRecord, Refusal};
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Where the kernel's pages wait until their places are free.
@@ -34,10 +34,8 @@ const ADVICE: [(u32, u64); 8] = [
     (MAPPING_NO_DUMP, 16),
     (MAPPING_WIPE_ON_FORK, 18),
 ];
-/// Of `struct stat`: its size, and where `st_ino` is.
+/// Of `struct stat`, which begins with `st_dev` and `st_ino`.
 const STAT_BYTES: usize = 144;
-const STAT_DEVICE: u64 = 0;
-const STAT_INODE: u64 = 8;
 /// Most groups of a process (`NGROUPS_MAX`).
 const GROUPS_MAX: usize = 65536;
 
@@ -377,8 +375,8 @@ pub(crate) fn layout_of(batch: &mut Batch, memory: &MemoryLayout) {
 pub(crate) struct Opened {
     /// Calls that must have given the number 0.
     opens: Vec<usize>,
-    /// Where the numbers of inodes and devices will be, and what they must be.
-    numbers: Vec<(u64, u64)>,
+    /// Where a `struct stat` will be, and which file's it must be.
+    stats: Vec<(u64, Meant)>,
 }
 
 /// Looks at what the scripts of [`descriptors`] opened.
@@ -394,8 +392,11 @@ impl Opened {
         if !self.opens.iter().all(|index| outcome.value(*index) == Ok(0)) {
             return Err(Refusal::Protocol);
         }
-        let is_it = |(at, number): &(u64, u64)| outcome.bytes(*at, 8) == number.to_ne_bytes();
-        if self.numbers.iter().all(is_it) {
+        let is_it = |&(at, meant): &(u64, Meant)| {
+            let [device, inode] = outcome.words::<2>(at);
+            meant.is(device, inode)
+        };
+        if self.stats.iter().all(is_it) {
             return Ok(());
         }
         Err(Refusal::Renamed { what: "a file that it has open".into() })
@@ -414,33 +415,30 @@ pub(crate) fn descriptors(opens: &[OpenSpec]) -> (Batch, Vec<Opened>) {
     for open in sorted {
         let before = batch.0.len();
         let script = batch.room(5 + open.numbers.len(), open.path.len() + 8 + STAT_BYTES + 8);
-        let (index, numbers) = open_at(script, open);
+        let (index, stat) = open_at(script, open);
         if batch.0.len() > before {
             opened.push(Opened::default());
         }
         if let Some(opened) = opened.last_mut() {
             opened.opens.push(index);
-            opened.numbers.extend(numbers);
+            opened.stats.extend(stat);
         }
     }
     batch.room(1, 0).must("taking descriptors", NR, TAKE);
     (batch, opened)
 }
 
-/// Opens at number 0, seeks, duplicates to the other numbers. Returns the index of the open; where the
-/// numbers of its inode and device will be, and what they must be.
-fn open_at(script: &mut Script, open: &OpenSpec) -> (usize, Vec<(u64, u64)>) {
+/// Opens at number 0, seeks, duplicates to the other numbers. Returns the index of the open; where its
+/// `struct stat` will be, and which file's it must be.
+fn open_at(script: &mut Script, open: &OpenSpec) -> (usize, Option<(u64, Meant)>) {
     const NOT_AGAIN: u64 = 0o100 | 0o200 | 0o1000;
     let path = script.put_path(&open.path);
     let flags = u64::from(open.flags.cast_unsigned()) & !NOT_AGAIN | O_NOCTTY;
     let args = [AT_FDCWD, path, flags & !O_CLOEXEC, 0, 0, 0];
     let index = script.must("opening a file", OPENAT, args);
-    let mut numbers = Vec::new();
-    if let Some(inode) = open.inode {
-        let at = script.put(&[0; STAT_BYTES]);
+    let stat = open.meant.map(|meant| (script.put(&[0; STAT_BYTES]), meant));
+    if let Some((at, _)) = stat {
         script.must("looking at a file", FSTAT, [0, at, 0, 0, 0, 0]);
-        numbers.push((at + STAT_INODE, inode));
-        numbers.extend(open.device.map(|device| (at + STAT_DEVICE, device)));
     }
     if let Some(offset) = open.offset {
         script.must("seeking in a file", LSEEK, [0, offset, 0, 0, 0, 0]);
@@ -451,7 +449,7 @@ fn open_at(script: &mut Script, open: &OpenSpec) -> (usize, Vec<(u64, u64)>) {
     if !open.numbers.contains(&0) {
         script.must("closing a file", CLOSE, [0; 6]);
     }
-    (index, numbers)
+    (index, stat)
 }
 
 /// What the process does with its descriptors once it has all.
@@ -509,19 +507,18 @@ pub(crate) fn check_directory(
     image: &ResidentImage,
 ) -> Result<(), Refusal> {
     let Some(inode) = image.cwd_inode else { return Ok(()) };
+    check_link(host_pid, "cwd", node.arena.meant(inode))
+}
+
+/// The same for a process's `cwd` or `root`.
+fn check_link(host_pid: u32, name: &str, meant: Meant) -> Result<(), Refusal> {
     // What the kernel knows already: nobody waits for the tree.
-    let link = format!("/proc/{host_pid}/cwd");
-    // A link may lead to another file system, and so out of its root.
-    let is_trees = |device| node.arena.device_of(inode).is_none_or(|trees| trees == device);
-    match statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::INO) {
-        Ok(found)
-            if found.stx_ino == inode
-                && is_trees(rustix::fs::makedev(found.stx_dev_major, found.stx_dev_minor)) =>
-        {
-            Ok(())
-        }
-        Ok(_) => Err(Refusal::Renamed { what: "its directory".into() }),
-        Err(errno) => Err(host(errno, "looking at its directory")),
+    let link = format!("/proc/{host_pid}/{name}");
+    let found = statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::INO);
+    let found = found.map_err(|errno| host(errno, "looking at its directories"))?;
+    match meant.is(makedev(found.stx_dev_major, found.stx_dev_minor), found.stx_ino) {
+        true => Ok(()),
+        false => Err(Refusal::Renamed { what: format!("its {name}") }),
     }
 }
 

@@ -47,13 +47,14 @@ impl Node {
         let came_by = || CameBy::new(from, Departure::Exec(pid), image.waits_for_source);
         table.came_by = (!is_root).then(came_by);
         let search = is_root.then(|| path.unwrap_or(crate::run::DEFAULT_PATH).to_vec());
+        let meant = |inode: Option<u64>| inode.map(|inode| self.arena.meant(inode));
         let spec = SpawnSpec {
-            program: Program { path: image.exe_path, search, inode: image.exe_inode },
+            program: Program { path: image.exe_path, search, meant: meant(image.exe_inode) },
             argv: image.argv,
             envp: image.envp,
             root: [self.root.as_slice(), root_below(&image.root)].concat(),
             cwd: image.cwd,
-            cwd_inode: image.cwd_inode,
+            cwd_meant: meant(image.cwd_inode),
             // As the exec leaves them.
             uids: [credentials.uid, credentials.euid, credentials.euid],
             gids: [image.gid, image.egid, image.sgid],

@@ -84,6 +84,10 @@ impl Capture {
                 Ok(kind)
             }
             FileType::Directory => self.describe_file(fd, stat, !self.is_locked(number)?),
+            // Who mounts a file system chooses the paths and numbers that it shows.
+            FileType::Symlink if !self.offer.node.arena.meant(stat.st_ino).is_found(stat) => {
+                Err(unmovable("a symbolic link that is not the tree's"))
+            }
             FileType::Symlink => {
                 let (path, flags) = (path_of(fd.as_fd())?, fcntl_getfl(fd)? | OFlags::NOFOLLOW);
                 let inode = Some(stat.st_ino);

@@ -144,7 +144,7 @@ pub(crate) fn name_of(
     (device, inode): (u64, u64),
 ) -> Option<Vec<u8>> {
     let is_of_node = shared_inode(&node.below_root(shown.to_vec()), inode).is_none();
-    if !is_of_node && node.arena.device_of(inode).is_some_and(|trees| trees != device) {
+    if !is_of_node && !node.arena.meant(inode).is(device, inode) {
         return None;
     }
     let is_it = |stat: Stat| stat.st_ino == inode && (!is_of_node || stat.st_dev == device);

@@ -9,7 +9,7 @@ use super::{Homes, Mirrors, RemoteFd, RemoteTable, restore};
 use crate::moving::Made;
 use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId};
-use dunix_keeper::protocol::OpenSpec;
+use dunix_keeper::protocol::{Meant, OpenSpec};
 use dunix_linux::Errno;
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::{DESCRIPTORS_MAX, DescriptorKind, RemoteKind};
@@ -83,7 +83,7 @@ impl Node {
         let here = Here { homes, mirrors, own, owner, objects };
         let mut rebuilt = Rebuilt::of(&here, images)?;
         for open in &mut rebuilt.opens {
-            open.device = open.inode.and_then(|inode| self.arena.device_of(inode));
+            open.meant = open.meant.map(|meant| self.arena.meant(meant.inode));
         }
         for (object, mirror) in rebuilt.table.mirrors() {
             self.watch(object, mirror);
@@ -264,8 +264,7 @@ impl Rebuilt {
             path,
             flags: flags.cast_signed(),
             offset,
-            inode,
-            device: None,
+            meant: inode.map(|inode| Meant { inode, device: None }),
             numbers,
         });
         Place::Open(self.opens.len() - 1)
