@@ -268,6 +268,7 @@ fn root_image(run: &RunSpec) -> ExecImage {
         cwd: run.cwd.clone(),
         cwd_inode: None,
         root: b"/".to_vec(),
+        root_inode: None,
         umask: run.umask,
         gid: run.gid,
         egid: run.gid,

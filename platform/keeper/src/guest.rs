@@ -104,7 +104,8 @@ fn enter(spec: &SpawnSpec, fds: &GuestFds) -> Step<()> {
         if !spec.root.is_empty() {
             process::chroot(spec.root.as_slice())?;
         }
-        process::chdir("/")
+        process::chdir("/")?;
+        check_directory(spec.root_meant)
     };
     into_root().map_err(|errno| (SetUpStep::Root, errno))
 }

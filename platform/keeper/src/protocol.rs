@@ -83,6 +83,8 @@ pub struct SpawnSpec {
     pub envp: Vec<Vec<u8>>,
     /// Directory to chroot to inside the namespaces; empty: the mount namespace's root.
     pub root: Vec<u8>,
+    /// Which that is, if the guest has chosen it: with another one at the path it is not found.
+    pub root_meant: Option<Meant>,
     /// Working directory below the root.
     pub cwd: Vec<u8>,
     /// Which that is, if it is known: with another one at the path it is not found.

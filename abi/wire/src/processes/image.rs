@@ -39,6 +39,8 @@ pub struct ExecImage {
     pub cwd_inode: Option<u64>,
     /// Absolute path of the process's root directory in the tree; `/` unless it called chroot.
     pub root: Vec<u8>,
+    /// Its number, unless it is `/`: the path may be another's by now.
+    pub root_inode: Option<u64>,
     pub umask: u32,
     pub gid: u32,
     pub egid: u32,

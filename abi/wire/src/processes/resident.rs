@@ -44,6 +44,8 @@ pub struct ResidentImage {
     pub cwd_inode: Option<u64>,
     /// Absolute path of the root directory in the tree.
     pub root: Vec<u8>,
+    /// Its number, unless it is `/`: the path may be another's by now.
+    pub root_inode: Option<u64>,
     pub identity: Identity,
     pub memory: MemoryLayout,
     /// What its monotonic clock showed while it was frozen, in nanoseconds.

@@ -355,7 +355,7 @@ impl Maker {
         let clock = clocks::read(batch.room(1, 16));
         let outcomes = self.run_batch(&hall, batch).await?;
         restore::check_opened(&opened, &outcomes)?;
-        restore::check_directory(&node, hall.host_pid, &image)?;
+        restore::check_directories(&node, hall.host_pid, &image)?;
         if are_alike {
             compare_capabilities(hall.host_pid, &image.identity.rights)?;
         }

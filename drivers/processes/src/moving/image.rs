@@ -13,7 +13,7 @@ use super::{calls, clocks};
 use crate::config::LocksLeaving;
 use crate::host::Status;
 use crate::node::{Node, State};
-use crate::remote::{Capture, Offer, Unmovable, directory, shortened};
+use crate::remote::{Capture, Offer, Unmovable, directory, numbered_root, shortened};
 use dunix_guest_abi::moving::{PARK_STRICT, PARK_TILES, ParkRecord};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
@@ -45,6 +45,7 @@ pub(crate) struct Looked {
     undrained: Vec<ObjectId>,
     /// Absolute paths in the tree.
     root: Vec<u8>,
+    root_inode: Option<u64>,
     cwd: Vec<u8>,
     cwd_inode: Option<u64>,
     program: Option<MappedFile>,
@@ -71,12 +72,13 @@ pub(crate) fn look(
     let undrained = remote.undrained(&node.homes, node.id);
     let capture = Capture::for_move(node.clone(), to, host_pid, remote, objects.clone());
     let mut offer = capture.run().map_err(refusal_of)?;
-    let (root, _) = existing(node, host_pid, "root")?;
+    let (root, root_inode) =
+        numbered_root(existing(node, host_pid, "root")?).map_err(refusal_of)?;
     let (cwd, cwd_inode) = existing(node, host_pid, "cwd")?;
     // These, and its directory, are opened before it gets its root.
     offer.see_from(b"/");
     let program = super::program::describe(node, pid, host_pid);
-    Ok(Looked { offer, undrained, root, cwd, cwd_inode, program })
+    Ok(Looked { offer, undrained, root, root_inode, cwd, cwd_inode, program })
 }
 
 /// The memory of a process, but for the pages that the shim writes to while it runs scripts.
@@ -178,7 +180,7 @@ pub(crate) fn describe(
 ) -> Result<Described, Refusal> {
     let host_pid = subject.hall.host_pid;
     let reading = |errno| super::freeze::host_or_end(errno, "reading about it");
-    let Looked { mut offer, undrained, root, cwd, cwd_inode, program } = looked;
+    let Looked { mut offer, undrained, root, root_inode, cwd, cwd_inode, program } = looked;
     let Memory { mapped, mut source } = memory;
     let status = crate::host::proc_text(host_pid, "status").map_err(|_| Refusal::Ended)?;
     let Mapped { mappings, kernel, looks } = mapped;
@@ -236,6 +238,7 @@ pub(crate) fn describe(
         cwd,
         cwd_inode,
         root,
+        root_inode,
         identity,
         monotonic_ns: said.monotonic_ns,
         memory,

@@ -497,17 +497,19 @@ pub(crate) fn surroundings(batch: &mut Batch, image: &ResidentImage) {
     }
 }
 
-/// Makes sure that [`surroundings`] have led into the very directory that was meant.
+/// Makes sure that [`surroundings`] have led into the very directories that were meant.
 ///
 /// # Errors
-/// [`Refusal::Renamed`] if its name has become another's on the way.
-pub(crate) fn check_directory(
+/// [`Refusal::Renamed`] if a name has become another's on the way.
+pub(crate) fn check_directories(
     node: &Node,
     host_pid: u32,
     image: &ResidentImage,
 ) -> Result<(), Refusal> {
-    let Some(inode) = image.cwd_inode else { return Ok(()) };
-    check_link(host_pid, "cwd", node.arena.meant(inode))
+    for (name, inode) in [("cwd", image.cwd_inode), ("root", image.root_inode)] {
+        inode.map_or(Ok(()), |inode| check_link(host_pid, name, node.arena.meant(inode)))?;
+    }
+    Ok(())
 }
 
 /// The same for a process's `cwd` or `root`.
@@ -639,5 +641,22 @@ pub(crate) fn limits(batch: &mut Batch, image: &ResidentImage) {
         let script = batch.room(1, 16);
         let limit = script.put_words(&[soft.min(most), hard.min(most)]);
         script.may(PRLIMIT64, [0, resource.into(), limit, 0, 0, 0]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_root_is_the_one_that_was_meant_or_none() {
+        let root = rustix::fs::stat("/").unwrap();
+        let check = |device, inode| {
+            check_link(std::process::id(), "root", Meant { inode, device: Some(device) })
+        };
+        let renamed = Err(Refusal::Renamed { what: "its root".into() });
+        assert_eq!(check(root.st_dev, root.st_ino), Ok(()));
+        assert_eq!(check(root.st_dev, root.st_ino + 1), renamed);
+        assert_eq!(check(root.st_dev + 1, root.st_ino), renamed);
     }
 }

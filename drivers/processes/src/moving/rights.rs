@@ -122,6 +122,7 @@ mod tests {
             cwd: b"/".to_vec(),
             cwd_inode: None,
             root: b"/".to_vec(),
+            root_inode: None,
             identity,
             memory: MemoryLayout { addresses: [0; 11], auxv: Vec::new() },
             monotonic_ns: 0,

@@ -53,6 +53,7 @@ impl Node {
             argv: image.argv,
             envp: image.envp,
             root: [self.root.as_slice(), root_below(&image.root)].concat(),
+            root_meant: meant(image.root_inode),
             cwd: image.cwd,
             cwd_meant: meant(image.cwd_inode),
             // As the exec leaves them.

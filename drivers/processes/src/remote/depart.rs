@@ -2,7 +2,7 @@
 
 use super::Closing;
 use super::capture::{Capture, Unmovable};
-use super::offer::{Offer, directory, inside};
+use super::offer::{Offer, directory, inside, numbered_root};
 use crate::call::{Caller, DoorbellCall, errno_of};
 use crate::config::{Decision, Departure, PlaceQuestion, Placement};
 use crate::host::Status;
@@ -308,7 +308,7 @@ fn image_of(
     let rlimits = identity::limits_of(host_tid)?;
     let [argv, envp] = arguments_of(memory, request, rlimits[RLIMIT_STACK].0)?;
     let [gid, egid, sgid] = status.gids;
-    let (root, _) = directory(node, host_tid, "root")?;
+    let (root, root_inode) = numbered_root(directory(node, host_tid, "root")?)?;
     let (cwd, cwd_inode) = directory(node, host_tid, "cwd")?;
     Ok(ExecImage {
         record: empty_record(),
@@ -321,6 +321,7 @@ fn image_of(
         cwd: inside(&root, cwd),
         cwd_inode,
         root,
+        root_inode,
         umask: status.umask,
         gid,
         egid,

@@ -208,6 +208,20 @@ fn known_directory(
     Ok((path, inode))
 }
 
+/// The [`directory`] that is a process's root; `/` needs no number, since no name leads to it.
+///
+/// # Errors
+/// It has none: at another node its path is another directory's, which anybody may have made.
+pub(crate) fn numbered_root(
+    (path, inode): (Vec<u8>, Option<u64>),
+) -> Result<(Vec<u8>, Option<u64>), Unmovable> {
+    match inode {
+        _ if path == b"/" => Ok((path, None)),
+        Some(_) => Ok((path, inode)),
+        None => Err(Unmovable::Sandbox("a root directory in /dev, /proc or /sys")),
+    }
+}
+
 /// A path as the process sees it, if it lies inside of the process's root.
 pub(crate) fn inside(root: &[u8], path: Vec<u8>) -> Vec<u8> {
     match path.strip_prefix(root) {

@@ -1,6 +1,6 @@
 """Processes that have not the tree's root, /proc or /dev."""
 import ctypes, mmap, os, pty, select, shutil, socket, subprocess, sys
-from nodes import attempt, move
+from nodes import IS_FABRIC, attempt, move, next_node
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 
@@ -62,6 +62,18 @@ def outside():
     """chroot(2) does not change the working directory."""
     os.mkdir('jail')
     moved(lambda: os.chroot('jail'), lambda _: print('jail' in os.listdir('.')))
+
+def unshared():
+    """chroot(2): a root stays the one it is, also if other nodes have another folder by its name."""
+    os.mkdir(folder := f'/dev/shm/root-{os.getpid()}'), os.mkdir(folder + '/inside')
+    ours, theirs = socket.socketpair()
+    if (child := os.fork()) == 0:
+        os.chroot(folder), theirs.send(b'.'), theirs.recv(1), print(os.listdir('/'), flush=True), os._exit(0)
+    ours.recv(1)
+    if IS_FABRIC:
+        asked = subprocess.run([os.environ['DUNIX'], 'move', str(child), next_node(child)], capture_output=True, text=True)
+        assert 'a root directory in /dev' in asked.stderr, asked
+    ours.send(b'.'), os.waitpid(child, 0), os.rmdir(folder + '/inside'), os.rmdir(folder)
 
 def files():
     """Who has a file of his root open moves."""

@@ -217,6 +217,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("descriptors_are_executed_in_jails", |lab| jailed(lab, "descriptor")),
     Scenario::new("jails_outlast_their_libraries", |lab| jailed(lab, "upgraded")),
     Scenario::new("directories_outside_of_jails_move", |lab| jailed(lab, "outside")),
+    Scenario::new("jails_of_one_node_stay", |lab| jailed(lab, "unshared")),
     Scenario::new("jailed_files_move", |lab| jailed(lab, "files")),
     Scenario::new("jailed_clients_stay_in_their_sets", |lab| jailed(lab, "watched")),
     Scenario::new("jails_have_no_terminal", |lab| jailed(lab, "terminal")),
