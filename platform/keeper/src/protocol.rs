@@ -15,7 +15,7 @@
 
 use dunix_linux::child::Change;
 use dunix_wire::processes::Treatment;
-use rustix::fs::{FileType, MemfdFlags, Stat, fstat, memfd_create};
+use rustix::fs::{FileType, MemfdFlags, PROC_SUPER_MAGIC, Stat, fstat, fstatfs, memfd_create};
 use serde::{Deserialize, Serialize};
 use std::io::{Read, Seek, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -182,13 +182,13 @@ impl OpenSpec {
     /// Whether what its path has led to is the file that is meant.
     #[must_use]
     pub fn is(&self, file: impl std::os::fd::AsFd) -> bool {
-        fstat(file).is_ok_and(|found| match self.meant {
+        fstat(&file).is_ok_and(|found| match self.meant {
             Some(meant) => meant.is_found(&found),
-            // Below a root of the guest's own anything may have such a name.
+            // Below a root of the guest's own anything may have the name of a device, or of a file of proc(5).
             None if self.path.starts_with(b"/dev/") => {
-                !FileType::from_raw_mode(found.st_mode).is_file()
+                FileType::from_raw_mode(found.st_mode) == FileType::CharacterDevice
             }
-            None => true,
+            None => fstatfs(&file).is_ok_and(|its| its.f_type == PROC_SUPER_MAGIC),
         })
     }
 }
@@ -315,6 +315,19 @@ mod tests {
             ..SpawnSpec::default()
         };
         assert_eq!(unpack_spec(pack_spec(&spec).unwrap()).unwrap(), spec);
+    }
+
+    #[test]
+    fn nothing_else_passes_for_what_each_node_has() {
+        let passes = |found: &str, named: &str| {
+            let spec = OpenSpec { path: named.as_bytes().to_vec(), ..OpenSpec::default() };
+            spec.is(std::fs::File::open(found).unwrap())
+        };
+        for named in ["/dev/null", "/proc/self/status"] {
+            assert!(passes(named, named));
+            assert!(!passes("/bin/sh", named));
+            assert!(!passes("/", named));
+        }
     }
 
     #[test]
