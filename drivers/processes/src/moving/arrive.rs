@@ -304,6 +304,8 @@ impl Maker {
         let hall = shell.hall.clone();
         let spawned = Instant::now();
         self.limit_to_asker(&hall).await?;
+        // With the numbers of its files, if it comes from a file.
+        let image = self.image.clone();
         // While the process maps its memory, this thread makes its descriptors and takes what comes.
         let mapping = async {
             tokio::join!(
@@ -413,14 +415,14 @@ impl Maker {
     }
 
     /// What an image names is looked at first, and opened with the rights of who restores it.
-    async fn limit_to_asker(&self, hall: &Hall) -> Result<(), Refusal> {
+    async fn limit_to_asker(&mut self, hall: &Hall) -> Result<(), Refusal> {
         let Some(given) = self.given.clone() else { return Ok(()) };
         let asker = given.asker.clone();
-        let (image, host_pid) = (self.image.clone(), hall.host_pid);
+        let (image, host_pid) = (ResidentImage::clone(&self.image), hall.host_pid);
         let looked = self.node.runtime.spawn_blocking(move || {
-            super::checkpoint::check_files(host_pid, &given.description.files, &image)
+            super::checkpoint::check_files(host_pid, &given.description.files, image)
         });
-        looked.await.unwrap_or(Err(Refusal::Ended))?;
+        self.image = Arc::new(looked.await.unwrap_or(Err(Refusal::Ended))?);
         match asker.is_root() {
             true => Ok(()),
             false => self.run(hall, FIRST, &restore::access_of(&asker)).await.map(drop),

@@ -9,6 +9,7 @@
 //! ```
 //! An asker that leaves gets nothing, and the process goes on. Everything waits for a bounded time.
 
+use super::files::look_up;
 use super::freeze::thaw_all;
 use super::joined::{SHARED, Streams, join};
 use super::objects::Journey;
@@ -16,6 +17,7 @@ use super::pager::{Incoming, StageError};
 use super::script::host;
 use super::{Frozen, Hidden, Objects, leave::micros};
 use crate::node::Node;
+use crate::remote::shared_inode;
 use crate::{Boxed, Processes};
 use bytes::{Buf, Bytes, BytesMut};
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -30,8 +32,9 @@ use dunix_wire::processes::{
     DescriptorImage, Errno, MoveId, PagesHeader, ProcessRecord, Refusal, StreamOpening,
 };
 use dunix_wire::{Malformed, Topic, decode, encode};
+use rustix::fs::ResolveFlags;
 use std::collections::BTreeMap;
-use std::os::unix::ffi::OsStrExt;
+use std::fs::{File, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -504,9 +507,11 @@ async fn files_of(
     image: ResidentImage,
 ) -> Result<(Vec<FileIdentity>, ResidentImage), Refusal> {
     let looked = node.runtime.spawn_blocking(move || {
+        // Better refused now, while the process lives, than when it is to come back.
+        look_at(host_pid, &image, &image.cwd)?;
         let files = named_files(&image)
             .into_iter()
-            .map(|(path, counts)| identity_of(host_pid, path, counts))
+            .map(|(path, counts)| Ok(identity_of(path, &look_at(host_pid, &image, path)?, counts)))
             .collect::<Result<Vec<_>, Refusal>>()?;
         Ok((files, image))
     });
@@ -548,43 +553,67 @@ fn named_files(image: &ResidentImage) -> BTreeMap<&[u8], Counts> {
     files
 }
 
-/// Makes sure that the files of an image are what they were, as seen by a process of this host.
+/// Makes sure that the files of an image are what they were, as seen by a process of this host. Returns the image with the numbers that its
+/// directory and its mapped files have now: they are opened by their names later, and checked as in a move.
 pub(super) fn check_files(
     host_pid: u32,
     files: &[FileIdentity],
-    image: &ResidentImage,
-) -> Result<(), Refusal> {
+    mut image: ResidentImage,
+) -> Result<ResidentImage, Refusal> {
+    let mut numbers = BTreeMap::new();
     for file in files {
         let counts = Counts { inode: file.inode.is_some(), content: file.content.is_some() };
-        let now = identity_of(host_pid, &file.path, counts)?;
+        let metadata = look_at(host_pid, &image, &file.path)?;
+        let now = identity_of(&file.path, &metadata, counts);
         if now.inode != file.inode {
             return Err(differs(&file.path, "is another one than when the image was taken"));
         }
         if now.content != file.content {
             return Err(differs(&file.path, "has been changed since the image was taken"));
         }
+        numbers.insert(file.path.as_slice(), metadata.ino());
     }
-    let named = |path: &&[u8]| files.iter().any(|file| file.path == **path);
-    match named_files(image).into_keys().find(|path| !named(path)) {
-        Some(path) => Err(differs(path, "is not among those that the image tells apart")),
-        None => Ok(()),
+    if let Some(path) = named_files(&image).into_keys().find(|path| !numbers.contains_key(*path)) {
+        return Err(differs(path, "is not among those that the image tells apart"));
     }
+    for mapping in &mut image.mappings {
+        if let Backing::Private { file, .. } | Backing::Shared { file, .. } = &mut mapping.backing {
+            let number = numbers.get(file.path.as_slice()).copied();
+            file.inode = number.and_then(|inode| shared_inode(&file.path, inode));
+        }
+    }
+    image.cwd_inode = shared_inode(&image.cwd, look_at(host_pid, &image, &image.cwd)?.ino());
+    Ok(image)
 }
 
-/// Looks at a file as a process of this host sees it.
+/// Looks at a file of an image as a process of this host sees it. A link may be its user's, to what he may not have. One may be there from the
+/// start: the kernel goes on telling the old name of what another node has renamed.
 ///
 /// # Errors
-/// [`Refusal::FileDiffers`]: there is none.
-fn identity_of(host_pid: u32, path: &[u8], counts: Counts) -> Result<FileIdentity, Refusal> {
-    let seen = [format!("/proc/{host_pid}/root").as_bytes(), path].concat();
-    let found = std::fs::symlink_metadata(std::ffi::OsStr::from_bytes(&seen));
-    let metadata = found.map_err(|_| differs(path, "is missing"))?;
+/// [`Refusal::FileDiffers`]: there is none, or only behind a link.
+fn look_at(host_pid: u32, image: &ResidentImage, path: &[u8]) -> Result<Metadata, Refusal> {
+    let missing = || differs(path, "is missing");
+    let linked = || differs(path, "is behind a symbolic link");
+    let metadata = match look_up(host_pid, path, ResolveFlags::NO_SYMLINKS) {
+        Ok(handle) => File::from(handle).metadata().map_err(|_| missing())?,
+        Err(rustix::io::Errno::LOOP) => return Err(linked()),
+        Err(_) => return Err(missing()),
+    };
+    // A descriptor has a number of its own, and may be a handle on the link itself.
+    let mut mapped = image.mappings.iter().filter_map(|mapping| mapping.backing.file());
+    if metadata.is_symlink() && (image.cwd == path || mapped.any(|file| file.path == path)) {
+        return Err(linked());
+    }
+    Ok(metadata)
+}
+
+fn identity_of(path: &[u8], metadata: &Metadata, counts: Counts) -> FileIdentity {
     let seconds = u64::try_from(metadata.mtime()).unwrap_or(0);
     let nanos = u64::try_from(metadata.mtime_nsec()).unwrap_or(0);
     let modified_ns = seconds.saturating_mul(1_000_000_000).saturating_add(nanos);
     let content = counts.content.then_some(FileContent { bytes: metadata.len(), modified_ns });
     let inode = counts.inode.then_some(metadata.ino());
-    Ok(FileIdentity { path: path.to_vec(), inode, content })
+    FileIdentity { path: path.to_vec(), inode, content }
 }
 
 fn differs(path: &[u8], what: &str) -> Refusal {

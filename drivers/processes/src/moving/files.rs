@@ -133,13 +133,18 @@ impl OpenedFiles {
     }
 }
 
-/// Opens what a peer or an image names, wherever in the tree of a process of this host that is, and never outside.
-pub(super) fn open_again(image: &FileImage, meant: Meant, host_pid: u32) -> Result<OwnedFd, Errno> {
+/// A handle on what a peer or an image names, wherever in the tree of a process of this host that is, and never outside; `links`: those that are
+/// not followed on the way. One at its end never is.
+pub(super) fn look_up(host_pid: u32, path: &[u8], links: ResolveFlags) -> Result<OwnedFd, Errno> {
     let only_named = OFlags::PATH | OFlags::CLOEXEC;
     let root = open(format!("/proc/{host_pid}/root"), only_named, Mode::empty())?;
-    let within = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    let flags = only_named | OFlags::NOFOLLOW;
-    let handle = openat2(&root, image.path.as_slice(), flags, Mode::empty(), within)?;
+    let (flags, within) = (only_named | OFlags::NOFOLLOW, ResolveFlags::IN_ROOT | links);
+    openat2(&root, path, flags, Mode::empty(), within)
+}
+
+/// Opens what is named, if that is the file that is meant.
+pub(super) fn open_again(image: &FileImage, meant: Meant, host_pid: u32) -> Result<OwnedFd, Errno> {
+    let handle = look_up(host_pid, &image.path, ResolveFlags::NO_MAGICLINKS)?;
     let stat = fstat(&handle)?;
     let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
     if !is_file || !meant.is_found(&stat) {

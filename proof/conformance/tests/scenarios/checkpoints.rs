@@ -23,6 +23,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_job_that_is_stopped_comes_back_continued", job_comes_back_continued),
     Scenario::new("what_an_image_cannot_hold_is_refused", what_an_image_cannot_hold_is_refused),
     Scenario::new("damaged_images_are_refused", damaged_images_are_refused),
+    Scenario::new("links_lead_an_image_nowhere", links_lead_an_image_nowhere),
     Scenario::new("an_image_gives_no_rights", an_image_gives_no_rights),
 ];
 
@@ -436,6 +437,35 @@ fn damaged_images_are_refused(lab: &Lab) -> Verdict {
     let mut back = Run::spawn(lab, &["restore", image.path()])?;
     expect("from the whole image", back.ask("end")?, String::new())?;
     expect("its status", back.end()?, 7)
+}
+
+/// Root opens what it names, and its user may have put links there since: to a file of the same size and date, or to another directory.
+fn links_lead_an_image_nowhere(lab: &Lab) -> Verdict {
+    let folder = format!("/var/tmp/{}-links", lab.name);
+    let image = Image::new(lab, "links");
+    let shell = |line: &str| {
+        let line = format!("mkdir -p {folder} && cd {folder} && {line}");
+        done(&line, lab.dunix(&["run", "--node", "n2", "--", "sh", "-c", &line])?).map(drop)
+    };
+    shell("mkdir own other here && cp /bin/sh own/sh && cp -p own/sh other/sh")?;
+    let (program, wait) =
+        (format!("{folder}/own/sh"), format!("cd {folder}/here; echo $$; read _"));
+    let run = Run::start(lab, &["run", "--node", "n1", "--", &program, "-c", &wait])?;
+    // Its kernel still tells the old name. It is not ended for an image that could not come back.
+    shell("mv own/sh own/old && ln -s old own/sh")?;
+    let early = lab.dunix(&["checkpoint", "--stop", &run.pid, image.path()])?;
+    refused(&early, 1, "own/sh is behind a symbolic link")?;
+    shell("mv own/old own/sh")?;
+    let taken = lab.dunix(&["checkpoint", "--stop", &run.pid, image.path()])?;
+    done("dunix checkpoint --stop", taken)?;
+    expect("its status", run.end()?, 137)?;
+    for (name, path) in [("own", "own/sh"), ("here", "here")] {
+        shell(&format!("mv {name} old && ln -s other {name}"))?;
+        let words = format!("{path} is behind a symbolic link");
+        refused(&lab.dunix(&["restore", image.path()])?, 125, &words)?;
+        shell(&format!("rm {name} && mv old {name}"))?;
+    }
+    Ok(())
 }
 
 /// A user restores what ran as himself, and nothing of root's.
