@@ -4,6 +4,7 @@
 //! have one that is his in every respect; its files are opened with his rights besides.
 
 use dunix_wire::processes::Refusal;
+use dunix_wire::processes::image::DescriptorKind;
 use dunix_wire::processes::resident::{ResidentImage, Rights};
 
 /// Policies of sched(7) that everybody may have: `SCHED_OTHER`, `SCHED_BATCH`, `SCHED_IDLE`.
@@ -51,12 +52,27 @@ fn lacking_for(asker: &Asker, rights: &Rights) -> Option<String> {
     has_any.then(|| "it had capabilities, which only root gives".into())
 }
 
+/// Whether a descriptor is had by its number at a home alone. No checkpoint writes such a one.
+fn has_home(kind: &DescriptorKind) -> bool {
+    matches!(
+        kind,
+        DescriptorKind::SharedFile { .. }
+            | DescriptorKind::PipeWrite { .. }
+            | DescriptorKind::PipeRead { .. }
+            | DescriptorKind::Stream { .. }
+            | DescriptorKind::Remote { .. }
+    )
+}
+
 fn lacking(asker: &Asker, image: &ResidentImage) -> Option<String> {
     if let Some(what) = image.all_rights().find_map(|rights| lacking_for(asker, rights)) {
         return Some(what);
     }
     if !image.common.files.is_empty() {
         return Some("its processes shared open files, which only root opens again".into());
+    }
+    if image.descriptors.iter().any(|descriptor| has_home(&descriptor.kind)) {
+        return Some("it names objects of nodes, which may be anybody's".into());
     }
     if image.root != b"/" {
         return Some("it had a root directory of its own".into());
@@ -71,7 +87,8 @@ fn lacking(asker: &Asker, image: &ResidentImage) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunix_ids::Pid;
+    use dunix_ids::{NodeId, Pid};
+    use dunix_wire::processes::DescriptorImage;
     use dunix_wire::processes::resident::{
         Common, Identity, KernelPages, MemoryLayout, ThreadImage, Timers,
     };
@@ -169,6 +186,10 @@ mod tests {
         assert!(is_refused(&alice, |image| image.threads[0].policy = 1));
         let roots = Rights { uids: [0; 3], ..alices().identity.rights };
         assert!(is_refused(&alice, |image| image.threads[0].rights = Some(roots.clone())));
+        let kind = DescriptorKind::PipeRead { flags: 0, capacity: 0, home: NodeId(0), object: 1 };
+        let signalling = Default::default();
+        let others = DescriptorImage { fd: 3, cloexec: false, same_as: None, kind, signalling };
+        assert!(is_refused(&alice, |image| image.descriptors.push(others.clone())));
         let bob = Asker { uid: 1001, gid: 100, groups: vec![27] };
         assert!(is_refused(&bob, |_| {}));
     }
