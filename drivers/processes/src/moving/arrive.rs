@@ -108,6 +108,9 @@ impl Arrival {
     ) -> Result<Arrival, Refusal> {
         image.late.clear();
         image.locks.clear();
+        // Numbers of what may be anybody's.
+        image.undrained.clear();
+        image.segments.clear();
         // It would be opened with this daemon's rights, and an image gives none.
         image.program = None;
         let making = Maker::new(node, record, image, objects, Some(Arc::new(given)))?;

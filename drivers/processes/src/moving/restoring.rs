@@ -23,7 +23,7 @@ use dunix_wire::Topic;
 use dunix_wire::checkpoint::{
     Description, ImageError, ImageReader, PROCESSES_MAX, Section, StreamImage, decode_description,
 };
-use dunix_wire::processes::resident::{MemoryKind, ResidentImage};
+use dunix_wire::processes::resident::{Common, MemoryKind, ResidentImage};
 use dunix_wire::processes::table::BLOCK_PIDS;
 use dunix_wire::processes::{
     Answer, Child, ChildState, Credentials, Errno, MoveWish, PageFrame, ProcessRecord, Refusal,
@@ -144,12 +144,18 @@ async fn make_shared(node: &Arc<Node>, first: &ResidentImage) -> Result<Arc<Made
     let mut common = first.common.clone();
     // Nobody is made to seem somebody by an image.
     common.pairs.iter_mut().for_each(|pair| pair.maker = None);
-    let names_others = common.objects.iter().any(|object| object.kind != MemoryKind::Anonymous)
-        || common.pipes.iter().any(|pipe| pipe.relay.is_some());
-    if names_others {
+    if names_others(&common) {
         return Err(Refusal::Protocol);
     }
     Made::make(node, node.id, &common).await.map(Arc::new)
+}
+
+/// Whether any of it is had by a name or a number, and so may be anybody's. No checkpoint writes that.
+fn names_others(common: &Common) -> bool {
+    let mut objects = common.objects.iter();
+    objects.any(|object| object.kind != MemoryKind::Anonymous || object.copied.is_some())
+        || common.pipes.iter().any(|pipe| pipe.relay.is_some())
+        || !common.connections.is_empty()
 }
 
 /// A process of an image that could run.
@@ -438,5 +444,32 @@ impl Node {
             self.note(record.pid, "was restored here from an image".into());
         }
         Ok(RunHandle { pid, end })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunix_wire::processes::resident::{ConnectionImage, Copied, MemoryObject, SocketImage};
+
+    #[test]
+    fn an_image_shares_only_what_it_holds() {
+        let memory = |copied| {
+            let objects = vec![MemoryObject { copied, ..MemoryObject::default() }];
+            Common { objects, ..Common::default() }
+        };
+        assert!(!names_others(&memory(None)));
+        assert!(names_others(&memory(Some(Copied { precopy: 1, object: 0 }))));
+        let socket = SocketImage {
+            number: 1,
+            content: Vec::new(),
+            uid: 0,
+            gid: 0,
+            is_write_shut: true,
+            flags: 0,
+            options: Vec::new(),
+        };
+        let others = ConnectionImage::new(ObjectId { home: NodeId(0), serial: 1 }, socket);
+        assert!(names_others(&Common { connections: vec![others], ..Common::default() }));
     }
 }
