@@ -146,15 +146,16 @@ pub(crate) fn check(
     if sound { Ok(()) } else { Err(Refusal::Protocol) }
 }
 
-/// Has all that follows be opened as a user: with another user for files than root go the rights to pass over
-/// permissions (capabilities(7)), until [`rights`] sets all.
+/// Has all that follows be opened as a user: with another effective user than root go all effective capabilities (capabilities(7)), until
+/// [`rights`] sets all. The real and the saved one stay, so that he cannot get at the process.
 pub(crate) fn access_of(asker: &Asker) -> Script {
+    let same = int(-1);
     let mut script = Script::new();
     let groups: Vec<u8> = asker.groups.iter().flat_map(|group| group.to_ne_bytes()).collect();
     let at = script.put(&groups);
     script.must("setgroups", SETGROUPS, [asker.groups.len() as u64, at, 0, 0, 0, 0]);
-    script.may(SETFSGID, [u64::from(asker.gid), 0, 0, 0, 0, 0]);
-    script.may(SETFSUID, [u64::from(asker.uid), 0, 0, 0, 0, 0]);
+    script.must("setresgid", SETRESGID, [same, u64::from(asker.gid), same, 0, 0, 0]);
+    script.must("setresuid", SETRESUID, [same, u64::from(asker.uid), same, 0, 0, 0]);
     script
 }
 
@@ -526,6 +527,8 @@ fn check_link(host_pid: u32, name: &str, meant: Meant) -> Result<(), Refusal> {
 
 /// Makes a thread of the image who it is; `own` is what the shell may have (its permitted capabilities). Its user cannot get at it before [`open_up`].
 pub(crate) fn rights(batch: &mut Batch, rights: &Rights, own: u64) {
+    // Before the bounding set is lowered, above which the inheritable one cannot be raised; and none is effective after `access_of`.
+    set_capabilities(batch.room(1, 64), [own, own, rights.capabilities[2]]);
     let script = batch.room(6, rights.groups.len() * 4 + 8);
     // A change of users takes none of the rights that are still needed.
     set(script, "setting secure bits", PR_SET_SECUREBITS, NO_SETUID_FIXUP);
@@ -584,8 +587,6 @@ fn set(script: &mut Script, doing: &'static str, option: u64, value: u64) {
 fn capabilities(batch: &mut Batch, rights: &Rights, own: u64) {
     let [effective, permitted, inheritable, bounding, ambient] = rights.capabilities;
     let bits = |set: u64| (0..u64::from(u64::BITS)).filter(move |bit| set & 1 << bit != 0);
-    // Before the bounding set is lowered, above which it cannot be raised.
-    set_capabilities(batch.room(1, 64), [own, own, inheritable]);
     for bit in bits(own & !bounding) {
         set(batch.room(1, 0), "lowering the bounding set", PR_CAPBSET_DROP, bit);
     }
