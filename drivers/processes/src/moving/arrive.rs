@@ -421,6 +421,8 @@ impl Maker {
     async fn limit_to_asker(&mut self, hall: &Hall) -> Result<(), Refusal> {
         let Some(given) = self.given.clone() else { return Ok(()) };
         let asker = given.asker.clone();
+        let whole = Facts::of(hall.host_pid)?.capabilities[3];
+        super::rights::check_bounding(&asker, &self.image, whole)?;
         let (image, host_pid) = (ResidentImage::clone(&self.image), hall.host_pid);
         let looked = self.node.runtime.spawn_blocking(move || {
             super::checkpoint::check_files(host_pid, &given.description.files, image)

@@ -317,7 +317,7 @@ fn rights_of(status: Status, parked: &ParkRecord) -> Rights {
 }
 
 /// Whether a thread says that it has secure bits which would mislead a set-uid program (capabilities(7)). No kernel tells whether it has.
-fn claims_too_much(rights: &Rights) -> bool {
+pub(super) fn claims_too_much(rights: &Rights) -> bool {
     /// `SECBIT_NOROOT` and `SECBIT_NO_SETUID_FIXUP`; `CAP_SETPCAP`.
     const MISLEADING: u32 = 0b101;
     const SETS_THEM: u64 = 1 << 8;

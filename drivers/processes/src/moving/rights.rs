@@ -3,6 +3,7 @@
 //! An image is a file that its owner may have written himself. Root of the fabric may have any process. A user may
 //! have one that is his in every respect; its files are opened with his rights besides.
 
+use super::image::claims_too_much;
 use dunix_wire::processes::Refusal;
 use dunix_wire::processes::image::DescriptorKind;
 use dunix_wire::processes::resident::{ResidentImage, Rights};
@@ -38,6 +39,23 @@ pub(super) fn check(asker: &Asker, image: &ResidentImage) -> Result<(), Refusal>
     }
 }
 
+/// A set-uid program must not be made to lack what it counts on, such as the right to give up its user; `whole`: the bounding set that
+/// guests begin with.
+///
+/// # Errors
+/// [`Refusal::NotPermitted`]
+pub(super) fn check_bounding(
+    asker: &Asker,
+    image: &ResidentImage,
+    whole: u64,
+) -> Result<(), Refusal> {
+    let is_lowered = |rights: &Rights| whole & !rights.capabilities[3] != 0 && !rights.no_new_privs;
+    if asker.is_root() || !image.all_rights().any(is_lowered) {
+        return Ok(());
+    }
+    Err(Refusal::NotPermitted { what: "it had a bounding set that only root gives".into() })
+}
+
 fn lacking_for(asker: &Asker, rights: &Rights) -> Option<String> {
     let [user, group] = rights.fs_ids;
     if let Some(uid) = rights.uids.iter().chain([&user]).find(|uid| **uid != asker.uid) {
@@ -46,6 +64,9 @@ fn lacking_for(asker: &Asker, rights: &Rights) -> Option<String> {
     let mut groups = rights.gids.iter().chain([&group]).chain(&rights.groups);
     if let Some(gid) = groups.find(|gid| !asker.is_in(**gid)) {
         return Some(format!("it ran in group {gid}, and user {} is not in it", asker.uid));
+    }
+    if claims_too_much(rights) {
+        return Some("it had secure bits, which only root sets".into());
     }
     let [effective, permitted, inheritable, _, ambient] = rights.capabilities;
     let has_any = effective | permitted | inheritable | ambient != 0;
@@ -192,6 +213,22 @@ mod tests {
         assert!(is_refused(&alice, |image| image.descriptors.push(others.clone())));
         let bob = Asker { uid: 1001, gid: 100, groups: vec![27] };
         assert!(is_refused(&bob, |_| {}));
+    }
+
+    #[test]
+    fn a_user_misleads_no_set_uid_program() {
+        let alice = Asker { uid: 1000, gid: 100, groups: vec![27] };
+        for (bits, is_misleading) in [(1, true), (1 << 2, true), (1 << 4, false)] {
+            let refused = is_refused(&alice, |image| image.identity.rights.securebits = bits);
+            assert_eq!(refused, is_misleading);
+        }
+        let (mut image, whole) = (alices(), 0xffff);
+        assert_eq!(check_bounding(&alice, &image, whole), Ok(()));
+        image.identity.rights.capabilities[3] = whole & !(1 << 7);
+        assert!(check_bounding(&alice, &image, whole).is_err());
+        assert_eq!(check_bounding(&Asker::default(), &image, whole), Ok(()));
+        image.identity.rights.no_new_privs = true;
+        assert_eq!(check_bounding(&alice, &image, whole), Ok(()));
     }
 
     #[test]
