@@ -7,13 +7,16 @@
 //! session is led by one of them, be it a zombie.
 
 use crate::{ProcTable, limits, process::Process, table::Root, wait::has_ended};
-use alloc::{collections::BTreeSet, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 use core::time::Duration;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_wire::checkpoint::PROCESSES_MAX;
 use dunix_wire::processes::{
     Child, ChildState, Credentials, Errno, ParentLink, ProcessRecord, Refusal, RunState,
-    moving::THREADS_MAX,
+    moving::THREADS_MAX, record::CHILDREN_MAX,
 };
 
 /// Whose numbers those of an image are.
@@ -125,6 +128,9 @@ impl ProcTable {
     fn check_revived(&self, family: &Family, records: &[ProcessRecord]) -> Result<(), Errno> {
         let (mut numbers, mut parents) = (BTreeSet::new(), BTreeSet::new());
         let (mut threads, mut processes) = (0, 0);
+        // The first one is nobody's child, whatever its record says.
+        let parent_of: BTreeMap<Pid, Pid> =
+            records.iter().skip(1).map(|record| (record.pid, record.parent.pid)).collect();
         for record in records {
             let has_parent = record.pid == family.root || parents.contains(&record.parent.pid);
             parents.insert(record.pid);
@@ -132,7 +138,17 @@ impl ProcTable {
             let zombies: Vec<Pid> = zombies_of(record).map(|(pid, _)| *pid).collect();
             processes += 1 + zombies.len();
             let mut its = record.threads.iter().chain(&zombies).chain([&record.pid]);
+            let is_stray = |(pid, child): &(Pid, Child)| {
+                child.exit_signal > crate::SIGNAL_MAX
+                    || !has_ended(child)
+                        && family.members.contains(pid)
+                        && parent_of.get(pid) != Some(&record.pid)
+            };
             let is_sound = has_parent
+                && record.children.len() <= CHILDREN_MAX
+                && !record.children.iter().any(is_stray)
+                && record.exit_signal.max(record.death_signal) <= crate::SIGNAL_MAX
+                && record.stopped_by.is_none_or(|signal| signal <= crate::SIGNAL_MAX)
                 && record.threads.len() <= THREADS_MAX
                 && record.version < u64::MAX / 2
                 && family.place_of(record).is_some()

@@ -278,6 +278,16 @@ fn a_family_comes_back_with_its_groups_and_zombies() {
         assert_eq!(fabric.claim(2, pid, &[pid]), [Ok(Answer::Done)]);
     }
     let back = &mut fabric.0[1];
+    // Whoever writes an image may make anybody anybody's child.
+    let (_, running) = records[1].children[0].clone();
+    for (of, stray) in [(0, shell), (2, shell), (2, two), (2, below), (2, one), (0, below)] {
+        let mut forged = records.clone();
+        forged[of].children.push((stray, running.clone()));
+        assert_eq!(back.revive(NOW, forged, None), Err(Errno::PROTO), "{stray} in record {of}");
+    }
+    let mut forged = records.clone();
+    forged[2].death_signal = 200;
+    assert_eq!(back.revive(NOW, forged, None), Err(Errno::PROTO), "no such signal");
     back.revive(NOW, records, None).expect("all that they need is there");
     for (pid, host) in [(shell, 200), (two, 201), (below, 202)] {
         back.bind_host(NOW, pid, host).expect("it starts");

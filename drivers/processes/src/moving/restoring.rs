@@ -23,6 +23,7 @@ use dunix_wire::Topic;
 use dunix_wire::checkpoint::{
     Description, ImageError, ImageReader, PROCESSES_MAX, Section, StreamImage, decode_description,
 };
+use dunix_wire::processes::moving::THREADS_MAX;
 use dunix_wire::processes::resident::{Common, MemoryKind, ResidentImage};
 use dunix_wire::processes::table::BLOCK_PIDS;
 use dunix_wire::processes::{
@@ -102,7 +103,10 @@ impl Processes {
             let mut image = Image { reader: ImageReader::default(), parts, ahead: None };
             let (mut coming, mut objects) = (Vec::new(), None);
             while let Some((description, resident)) = image.head().await? {
-                if coming.len() == PROCESSES_MAX {
+                // Zombies count, too.
+                if coming.iter().map(|one: &Coming| one.claimed.len()).sum::<usize>()
+                    >= PROCESSES_MAX
+                {
                     return Err(Refusal::Protocol.into());
                 }
                 let shared = match &objects {
@@ -346,7 +350,7 @@ impl Node {
         let has_ended = |child: &Child| matches!(child.state, ChildState::Zombie { .. });
         let zombies = record.children.iter().filter(|(_, child)| has_ended(child));
         let zombies: Vec<_> = zombies.map(|(pid, _)| (*pid, &[][..])).collect();
-        if zombies.len() > PROCESSES_MAX {
+        if zombies.len() > PROCESSES_MAX || record.threads.len() > THREADS_MAX {
             return Err(Refusal::Protocol);
         }
         for (process, threads) in [(record.pid, &record.threads[..])].into_iter().chain(zombies) {
