@@ -11,6 +11,7 @@ use dunix_linux::{Errno, Result};
 use dunix_wire::Topic;
 use dunix_wire::processes::limits::{LimitsAnswer, LimitsCall, Subject};
 use dunix_wire::processes::{ProcessesAnswer, ProcessesCall};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +58,17 @@ impl State {
         self.room.lacks(user, |subject| self.count(subject))
     }
 
+    /// The same for processes that come all at once, given by their users: what is used when the last one comes.
+    pub(crate) fn lacks_room_for(&self, users: &[u32]) -> Option<(Subject, i64)> {
+        let before_last = |subject: Subject| {
+            let counts = |user: &u32| [Subject::All, Subject::User(*user)].contains(&subject);
+            let coming: i64 = users.iter().map(|user| i64::from(counts(user))).sum();
+            self.count(subject) + coming - 1
+        };
+        let distinct: BTreeSet<u32> = users.iter().copied().collect();
+        distinct.into_iter().find_map(|user| self.room.lacks(user, before_last))
+    }
+
     fn count(&self, subject: Subject) -> i64 {
         let user = match subject {
             Subject::All => None,
@@ -72,9 +84,21 @@ impl Node {
     /// # Errors
     /// `EAGAIN`: there is none in the whole fabric, or the founder does not answer.
     pub(crate) async fn borrow_room(self: &Arc<Node>, user: u32) -> Result<()> {
-        let Some((subject, used)) = self.look(|state| state.lacks_room(user)) else {
-            return Ok(());
-        };
+        let Some(lacked) = self.look(|state| state.lacks_room(user)) else { return Ok(()) };
+        self.borrow_more(lacked).await
+    }
+
+    /// The same for processes that come all at once, given by their users.
+    pub(crate) async fn borrow_room_for(self: &Arc<Node>, users: &[u32]) -> Result<()> {
+        // A loan for each user, and one for everybody.
+        for _ in 0..=users.len() {
+            let Some(lacked) = self.look(|state| state.lacks_room_for(users)) else { break };
+            self.borrow_more(lacked).await?;
+        }
+        Ok(())
+    }
+
+    async fn borrow_more(self: &Arc<Node>, (subject, used): (Subject, i64)) -> Result<()> {
         let lent = self.ask_limits(None, LimitsCall::Borrow { subject, used }).await;
         let Some(LimitsAnswer::Lent { room: Some(room), turn }) = lent else {
             return Err(Errno::AGAIN);

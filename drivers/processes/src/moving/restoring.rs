@@ -119,7 +119,9 @@ impl Processes {
                 image = rest;
             }
             objects.ok_or(Refusal::Protocol)?.seal()?;
-            let handle = node.let_in(coming, spec.terminal)?;
+            let users: Vec<u32> = coming.iter().flat_map(|one| users_of(&one.record)).collect();
+            node.borrow_room_for(&users).await.map_err(|_| no_room())?;
+            let handle = node.let_in(coming, &users, spec.terminal)?;
             if let Some(to) = spec.node.filter(|to| *to != node.id) {
                 // How it went is in its story, and on events.
                 let wish = MoveWish { safe: true, company: Company::Family, ..MoveWish::default() };
@@ -266,14 +268,36 @@ async fn send_pages(sender: &mut StreamSender, address: u64, bytes: Vec<u8>) -> 
 }
 
 /// What the table is to know of a process of an image.
-fn record_of(description: &Description, resident: &ResidentImage) -> ProcessRecord {
+fn record_of(
+    description: &Description,
+    resident: &ResidentImage,
+    asker: &rights::Asker,
+) -> ProcessRecord {
     let mut record = description.record.clone();
+    if !asker.is_root() {
+        // Zombies count for their users' limits.
+        record.children.iter_mut().for_each(|(_, child)| child.uid = asker.uid);
+    }
     let [uid, euid, suid] = resident.identity.rights.uids;
     let gids = resident.identity.rights.gids;
     record.credentials = Credentials { uid, suid, gids, ..Credentials::of_user(euid) };
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     record.version = record.version.max(seconds.saturating_mul(VERSIONS_PER_SECOND));
     record
+}
+
+fn has_ended(child: &Child) -> bool {
+    matches!(child.state, ChildState::Zombie { .. })
+}
+
+/// Whose a process is, and each that it has not waited for.
+fn users_of(record: &ProcessRecord) -> Vec<u32> {
+    let zombies = record.children.iter().filter(|(_, child)| has_ended(child));
+    zombies.map(|(_, child)| child.uid).chain([record.credentials.uid]).collect()
+}
+
+fn no_room() -> Refusal {
+    Refusal::Host { errno: Errno::AGAIN, doing: "counting it for `dunix limit`".into() }
 }
 
 fn given(description: Description, spec: &RestoreSpec) -> Result<Given, Refusal> {
@@ -320,7 +344,7 @@ impl Node {
         image: Image,
     ) -> Result<(Coming, Image), RestoreError> {
         rights::check(&spec.asker, &resident)?;
-        let record = record_of(&description, &resident);
+        let record = record_of(&description, &resident, &spec.asker);
         let (node, claimant) = (self.clone(), record.clone());
         // Only the answer tells what is to be given back: it is heard also if this is dropped.
         let claiming = self.runtime.spawn(async move { node.claim_all(&claimant).await });
@@ -347,7 +371,6 @@ impl Node {
     /// Claims the numbers of a process with its threads, and of those that it has not waited for.
     async fn claim_all(self: &Arc<Node>, record: &ProcessRecord) -> Result<Vec<Claimed>, Refusal> {
         let mut claimed = Vec::new();
-        let has_ended = |child: &Child| matches!(child.state, ChildState::Zombie { .. });
         let zombies = record.children.iter().filter(|(_, child)| has_ended(child));
         let zombies: Vec<_> = zombies.map(|(pid, _)| (*pid, &[][..])).collect();
         if zombies.len() > PROCESSES_MAX || record.threads.len() > THREADS_MAX {
@@ -410,6 +433,7 @@ impl Node {
     fn let_in(
         self: &Arc<Node>,
         mut coming: Vec<Coming>,
+        users: &[u32],
         terminal: Option<ObjectId>,
     ) -> Result<RunHandle, Refusal> {
         let pid = coming.first().ok_or(Refusal::Protocol)?.record.pid;
@@ -421,6 +445,9 @@ impl Node {
             }
             if coming.iter().any(|one| one.arrival.has_ended()) {
                 return Err(Refusal::Ended);
+            }
+            if state.lacks_room_for(users).is_some() {
+                return Err(no_room());
             }
             let revived = state.table.revive(now, records, terminal);
             revived.map_err(|errno| Refusal::Host { errno, doing: "making it a process".into() })?;

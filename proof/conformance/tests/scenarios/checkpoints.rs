@@ -25,6 +25,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("damaged_images_are_refused", damaged_images_are_refused),
     Scenario::new("links_lead_an_image_nowhere", links_lead_an_image_nowhere),
     Scenario::new("an_image_gives_no_rights", an_image_gives_no_rights),
+    Scenario::new("an_image_counts_for_limits", an_image_counts_for_limits),
 ];
 
 /// How long a command may take.
@@ -488,6 +489,31 @@ fn an_image_gives_no_rights(lab: &Lab) -> Verdict {
         }
     }
     Ok(())
+}
+
+/// A process and its zombie need room for two.
+fn an_image_counts_for_limits(lab: &Lab) -> Verdict {
+    const PARENT: &str = "
+import os, sys
+os.setgid(4245), os.setuid(4245)
+os.fork() or os._exit(0)
+os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT)
+print(os.getpid(), flush=True), sys.stdin.read()
+";
+    let image = Image::new(lab, "limits");
+    let limit = |processes: &str| {
+        done("dunix limit", lab.dunix(&["limit", "4245", "--processes", processes])?).map(drop)
+    };
+    limit("2")?;
+    let run = Run::start(lab, &["run", "--local", "--", "python3", "-c", PARENT])?;
+    let taken = lab.dunix(&["checkpoint", "--stop", &run.pid, image.path()])?;
+    done("dunix checkpoint --stop", taken)?;
+    expect("its status", run.end()?, 137)?;
+    limit("1")?;
+    refused(&lab.dunix(&["restore", image.path()])?, 125, "dunix limit")?;
+    limit("2")?;
+    done("dunix restore", lab.dunix(&["restore", image.path()])?)?;
+    limit("none")
 }
 
 /// Restores as a user, with a copy of dunix and a name of the node's socket that everybody may open.
