@@ -45,13 +45,21 @@ pub fn leave_descriptors() -> Result<()> {
     unsafe { check(libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, flags)) }.map(drop)
 }
 
-/// Gives a thread that has [entered](enter) a place further groups, and a mask for the modes of what it makes (umask(2)).
+/// Gives a thread that has [entered](enter) a place another root and directory, and a mask for the modes of what it makes (umask(2)). It
+/// becomes this user with these groups, and has no capabilities in effect.
 ///
 /// # Errors
-/// What setgroups(2) reports.
-pub fn settle(groups: &[u32], mask: u32) -> Result<()> {
+/// What chroot(2) and fchdir(2) report; as [`become_user`].
+pub fn settle(
+    [root, cwd]: [BorrowedFd<'_>; 2],
+    user: (u32, u32),
+    groups: &[u32],
+    mask: u32,
+) -> Result<()> {
+    fchdir(root).and_then(|()| chroot(".")).and_then(|()| fchdir(cwd))?;
     umask(Mode::from_bits_truncate(mask));
-    set_groups(groups)
+    use_files_as(user)?;
+    become_user(user, groups)
 }
 
 /// Makes the calling thread this user with these groups, as the peers of its sockets see it (unix(7),

@@ -2,7 +2,7 @@
 //! what its arguments point to. One list for whoever takes a call down and for whoever runs it.
 //!
 //! Listed is what takes its structures by value, installs no descriptor, names no process, and does not wait for a peer. Who runs
-//! one that names a path is where its caller is (bind(2), inotify_add_watch(2)).
+//! one that names a path sees to it that this means what its caller does (bind(2), inotify_add_watch(2)).
 //!
 //! Beside these: what the kernel tells anybody of a thread ([`run_on_thread`]).
 

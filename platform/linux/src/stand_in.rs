@@ -6,11 +6,11 @@
 use crate::{Errno, Result, check};
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::net::{
-    AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, listen, socketpair,
+    AddressFamily, SocketAddrUnix, SocketFlags, SocketType, bind, connect, listen, socketpair,
 };
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, kill_process,
-    set_parent_process_death_signal, waitid, waitpid,
+    Pid, PidfdFlags, PidfdGetfdFlags, Signal, WaitId, WaitIdOptions, WaitOptions, getpid,
+    kill_process, pidfd_getfd, pidfd_open, set_parent_process_death_signal, waitid, waitpid,
 };
 use rustix::thread::futex;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
@@ -53,6 +53,25 @@ pub fn listen_as_process(
     begins: impl FnOnce(u32),
 ) -> Result<()> {
     as_process(&|| listen(socket, backlog), begins)
+}
+
+/// Binds a socket as a process that has no other descriptors but the first three: where the path leads through `/proc`, it finds none of the
+/// caller's. It has the calling thread's root, directory and rights.
+///
+/// # Errors
+/// As [`connect_as_process`]; what bind(2) reports.
+pub fn bind_as_process(socket: BorrowedFd<'_>, address: &SocketAddrUnix) -> Result<()> {
+    let number = socket.as_raw_fd();
+    let apart = || {
+        crate::place::leave_descriptors()?;
+        let process = pidfd_open(getpid(), PidfdFlags::empty())?;
+        let socket = pidfd_getfd(process, number, PidfdGetfdFlags::empty())?;
+        as_process(&|| bind(&socket, address), |_| {})
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, apart);
+        thread.map_err(|_| Errno::AGAIN)?.join().unwrap_or(Err(Errno::IO))
+    })
 }
 
 /// Makes a pair of sockets of this type, `FD_CLOEXEC`, the same way.
@@ -203,6 +222,17 @@ mod tests {
         let peer = sockopt::socket_peercred(accept(&server).unwrap()).unwrap();
         assert_eq!(peer.pid.as_raw_pid().cast_unsigned(), told);
         assert_ne!(told, std::process::id());
+    }
+
+    #[test]
+    fn who_binds_has_none_of_the_callers_descriptors() {
+        let folder = std::fs::File::open(std::env::temp_dir()).unwrap();
+        let name = format!("dunix-stand-in-{}", std::process::id());
+        let by_link = format!("/proc/self/fd/{}/{name}", folder.as_raw_fd());
+        let (socket, path) = (socket(), std::env::temp_dir().join(name));
+        assert!(bind_as_process(socket.as_fd(), &SocketAddrUnix::new(by_link).unwrap()).is_err());
+        bind_as_process(socket.as_fd(), &SocketAddrUnix::new(path.as_path()).unwrap()).unwrap();
+        std::fs::remove_file(path).unwrap();
     }
 
     #[test]

@@ -336,11 +336,13 @@ pub struct FileRights {
     pub capabilities: u64,
 }
 
-/// Where a process looks up names: paths in the tree, the directory as seen below the root.
+/// Where a process looks up names: paths in the tree, and the numbers of the directories that they have to lead to.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Place {
     pub root: Vec<u8>,
+    pub root_inode: u64,
     pub cwd: Vec<u8>,
+    pub cwd_inode: u64,
     pub user: User,
     pub umask: u32,
 }

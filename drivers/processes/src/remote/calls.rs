@@ -12,11 +12,9 @@
 use super::arguments::{self, FCNTL, OPENAT};
 use super::execute::failed;
 use super::fdinfo;
-use super::inside;
 use super::turn::{Turn, act_on_name};
 use super::{Mirror, Passed, RemoteFd};
 use crate::call::{Caller, DoorbellCall};
-use crate::host;
 use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, BIND_SHARED, CONNECT_NAMED, CONNECTED_ITSELF, MEMORY_LIST, MEMORY_LOOK,
@@ -29,7 +27,7 @@ use dunix_transport::PATIENCE;
 use dunix_wire::Topic;
 use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, RemoteKind};
 use dunix_wire::processes::{
-    CallArguments, CallExtra, CallOutcome, CallerJob, Place, ProcessesAnswer, ProcessesCall,
+    CallArguments, CallExtra, CallOutcome, CallerJob, ProcessesAnswer, ProcessesCall,
     ProcessesMessage, RemoteCallRequest,
 };
 use rustix::fs::OFlags;
@@ -649,17 +647,6 @@ impl Node {
         for (home, ticket) in calls {
             self.tell(home, &ProcessesMessage::CancelRemoteCall { ticket });
         }
-    }
-
-    /// Where a thread of this node looks up a path. Its working directory, which may have been removed, counts only for a relative one.
-    pub(super) fn place_of(&self, host_tid: u32, path: &[u8]) -> Result<Place> {
-        let root = self.below_root(host::link(host_tid, "root")?);
-        let cwd = match path.starts_with(b"/") {
-            true => b"/".to_vec(),
-            false => inside(&root, self.below_root(host::link(host_tid, "cwd")?)),
-        };
-        let status = host::Status::of(host_tid, self.ids_base)?;
-        Ok(Place { root, cwd, umask: status.umask, user: status.into() })
     }
 }
 

@@ -18,14 +18,11 @@ use crate::node::Node;
 use crate::shared::{Hold, Replica};
 use crate::terminal::{Gate, Job, TIOCSCTTY, TerminalCall};
 use dunix_guest_abi::doorbell::{IS_BOUND, OP_BIND, OP_CONNECT, OP_SEND, REMOTE_BACKGROUND};
-use dunix_guest_abi::tree;
 use dunix_ids::NodeId;
 use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result, plain_calls, terminal_calls};
-use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind, User};
-use dunix_wire::processes::{
-    CallArguments, CallExtra, CallOutcome, CallerJob, Place, RemoteCallRequest,
-};
+use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind};
+use dunix_wire::processes::{CallArguments, CallExtra, CallOutcome, CallerJob, RemoteCallRequest};
 use rustix::fs::{FileType, Mode, OFlags, SeekFrom, fstat, major, minor};
 use rustix::io::{ReadWriteFlags, pwritev2};
 use rustix::net::sockopt;
@@ -88,26 +85,6 @@ impl Node {
         let found = demand.and_then(|demand| demand.finding(outcome.value));
         outcome.ready = self.homes.watches.changes_for(from, called, found);
         outcome
-    }
-
-    /// Runs a call that names a file, on a thread that looks names up as the process does.
-    async fn run_from_place(
-        self: &Arc<Node>,
-        from: NodeId,
-        place: Place,
-        call: (Arc<Object>, RemoteCallRequest),
-        cancelled: Arc<Notify>,
-    ) -> Result<Done> {
-        let User { uid, gid, groups } = self.own_user(&place.user)?;
-        let below = if place.root == b"/" { &[] } else { &place.root[..] };
-        let root = [self.root.as_slice(), below, b"/"].concat();
-        let node = self.clone();
-        let run = move || {
-            dunix_linux::place::settle(&groups, place.umask)?;
-            let runtime = node.runtime.clone();
-            runtime.block_on(node.run_call(from, call, &cancelled))
-        };
-        self.run_in_place(root, place.cwd, (uid, gid), run)?.await.unwrap_or(Err(Errno::IO))
     }
 
     /// Runs `work` on a thread of its own that looks names up from the guests' root, as this user and group.
@@ -204,7 +181,7 @@ impl Node {
         words.iter().flat_map(|word| word.to_ne_bytes()).collect()
     }
 
-    async fn run_call(
+    pub(super) async fn run_call(
         self: &Arc<Node>,
         from: NodeId,
         (object, request): (Arc<Object>, RemoteCallRequest),
@@ -376,9 +353,6 @@ impl Node {
         if address == unix::FAMILY {
             self.note_autobound(&object.original).await;
         }
-        if let Some(path) = unix::path(&address) {
-            self.note_bound_at(path).await;
-        }
         Ok(done)
     }
 
@@ -463,14 +437,8 @@ impl Node {
         if u64::from(number) == TIMERFD_SETTIME && arguments[0] & TFD_TIMER_ABSTIME != 0 {
             super::timer::to_own_clock(&object.original, &self.clock_offsets, &mut input);
         }
-        if number == INOTIFY_ADD_WATCH {
-            for path in [&input[..], tree::folder_of(&input)] {
-                // Only the fabric's file systems know the name.
-                let _ = rustix::fs::getxattr(path, tree::WATCHES, &mut [0; 0]);
-            }
-        }
         if matches!(number, BIND | INOTIFY_ADD_WATCH) {
-            // On the thread that is where its caller is.
+            // A port waits for nothing, and a watch is on a thread of its own.
             let (value, data) =
                 plain_calls::run(object.original.as_fd(), number, arguments, &input)?;
             return Ok(CallOutcome { value, data, ..CallOutcome::default() });

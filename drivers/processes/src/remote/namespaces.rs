@@ -94,6 +94,11 @@ impl Node {
         Ok(Some(digits.fold(0, |number, digit| number * 10 + u64::from(digit - b'0'))))
     }
 
+    /// Whether a thread has left the mounts with which guests begin: its paths mean other files then.
+    pub(super) fn has_own_mounts(&self, host_tid: u32) -> Result<bool> {
+        Ok(self.guests_namespaces()?.get(1) != Some(&namespace_of(host_tid, KINDS[1])?))
+    }
+
     /// As [`Status::of`], without capabilities that count in a namespace of its own only.
     pub(crate) fn rights_of(&self, host_pid: u32, ids_base: u32) -> Result<Status> {
         let status = Status::of(host_pid, ids_base)?;

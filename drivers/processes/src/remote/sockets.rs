@@ -313,7 +313,6 @@ impl Node {
             if Waiting::to_write(object, cancelled).waits() { cancelled } else { &never };
         let (User { uid, gid, groups }, begins) = (self.own_user(user)?, self.standing_for(pid));
         let object = object.clone();
-        // The thread looks names up as this one.
         let connect = move || {
             become_user((uid, gid), &groups)?;
             connect_as_process(object.original.as_fd(), &address, begins)

@@ -11,6 +11,7 @@ use super::going::Wanted;
 use super::letters::Letter;
 use super::listing::Folder;
 use super::memory::NamedCall;
+use super::paths::left_to_caller;
 use super::{Passed, RemoteFd, unix};
 use crate::call::Caller;
 use crate::host;
@@ -211,7 +212,10 @@ impl Node {
             self.check_port(caller.host_tid, input)?;
         }
         if let Some(name) = file_named(fd.what, &arguments) {
-            let place = self.place_of(caller.host_tid, name)?;
+            let place = match arguments {
+                CallArguments::Plain { .. } => self.place_of(caller.host_tid, name)?,
+                _ => self.place_of(caller.host_tid, name).map_err(left_to_caller)?,
+            };
             arguments = CallArguments::At { place, call: Box::new(arguments) };
         }
         Ok(Turn::Begin(fd, job, arguments, sent))

@@ -37,7 +37,7 @@ use dunix_wire::processes::{
     CallExtra, CallOutcome, ConnectWish, ProcessesAnswer, ProcessesCall, ProcessesMessage,
     SharedName,
 };
-use rustix::fs::{FileType, Mode, OFlags, fcntl_setfl, fstat, open};
+use rustix::fs::{FileType, OFlags, fcntl_setfl, fstat};
 use rustix::net::{
     AddressFamily, Shutdown, SocketAddrUnix, SocketFlags, SocketType, bind, connect, getsockname,
     shutdown, socket_with, sockopt,
@@ -99,18 +99,6 @@ impl Node {
         let looked = self.runtime.spawn_blocking(move || Ok((socket_of(&handle)?, handle)));
         let (name, handle) = looked.await.unwrap_or(Err(Errno::IO))?;
         self.keep_name(&name, handle).await.map(drop)
-    }
-
-    /// The same for a path as the calling thread looks it up.
-    pub(super) async fn note_bound_at(self: &Arc<Node>, path: &[u8]) {
-        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let handle = open(OsStr::from_bytes(path), flags, Mode::empty());
-        // What is not the tree's is this node's alone; without a keeper it is, too.
-        if let Ok(handle) = handle
-            && let Err(error) = self.note_bound(handle).await
-        {
-            tracing::debug!(node = %self.id, %error, "a socket's name is known here only");
-        }
     }
 
     /// `OP_NAME_CLAIM`: a program of this node is about to bind a socket to an abstract name, or has been.

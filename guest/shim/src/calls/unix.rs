@@ -137,10 +137,7 @@ pub(crate) fn connect(thread: &Thread, context: &Context, args: [u64; 6]) -> Ans
     for _ in 0..TURNS_MAX {
         let parks = park::count();
         let result = remote::run(thread, context.mask, nr::CONNECT, args);
-        // A home looks the path up without the caller's groups and capabilities.
-        let is_denied =
-            result == Errno::EACCES.as_result() && remote::takes(thread, nr::CONNECT, &args);
-        if result != refused && !is_denied {
+        if result != refused {
             return Answer::Return(result);
         }
         match elsewhere(thread, context, args, &name) {

@@ -75,6 +75,45 @@ def unshared():
         assert 'a root directory in /dev' in asked.stderr, asked
     ours.send(b'.'), os.waitpid(child, 0), os.rmdir(folder + '/inside'), os.rmdir(folder)
 
+def afar():
+    """bind(2), sendto(2) and inotify_add_watch(2) on what the caller has made, for a child of another node; each tells whether it has worked."""
+    named, sender = (socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) for _ in range(2))
+    queue = LIBC.inotify_init()
+    return (lambda path: attempt(named.bind, path) is None, lambda path: attempt(sender.sendto, b'.', path) == 1,
+        lambda path: LIBC.inotify_add_watch(queue, path.encode(), 0x100) >= 0)
+
+def supplanted():
+    """path_resolution(7): a root or a directory is not what has its path."""
+    bind, send, watch = afar()
+    os.mkdir('other'), (door := socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)).bind('other/door')
+    def removed():
+        os.mkdir('gone'), os.symlink('other', 'gone (deleted)'), os.chdir('gone'), os.rmdir('../gone')
+        print(bind('new'), send('door'), watch('door'))
+        os.chroot('.'), print(bind('/new'), send('/door'), watch('/door'))
+    def outside():
+        os.mkdir('jail'), os.chroot('jail'), print(bind('other/last'), send('other/door'), watch('other'))
+    elsewhere(removed), elsewhere(outside), print(sorted(os.listdir('other')))
+
+def linked():
+    """proc(5): the links of a process are its own, not those of who makes a call for it."""
+    bind, send, watch = afar()
+    (door := socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)).bind('door')
+    def inside():
+        print(send('/proc/self/cwd/door'))
+        os.closerange(10, 256)
+        print([number for number in range(10, 64) if watch(f'/proc/self/fd/{number}/.') or bind(f'/proc/self/fd/{number}/new')])
+        print(watch('/proc/self/root/tree') and not os.path.exists('/tree'))
+        print(bind('/proc/self/cwd/last') == os.path.exists('last'))
+    elsewhere(inside)
+
+def overriding():
+    """capabilities(7): root sends to a socket that is somebody else's alone; others do not."""
+    (door := socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)).bind('door')
+    sender = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    os.chown('door', 1, 1), os.chmod('door', 0o600), os.chmod('.', 0o755)
+    def send(): print(attempt(sender.sendto, b'.', 'door'))
+    elsewhere(lambda: (send(), os.setuid(2), send()))
+
 def files():
     """Who has a file of his root open moves."""
     def before():
