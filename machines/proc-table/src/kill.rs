@@ -58,7 +58,7 @@ impl ProcTable {
     }
 
     /// A signal from the fabric itself (a terminal's ^C, `dunix kill`): always permitted, shown as
-    /// sent by the kernel. Answers as [`ProcTable::kill`], if a token is given.
+    /// sent by the kernel, unless it would be a fault then. Answers as [`ProcTable::kill`], if a token is given.
     pub fn kill_by_fabric(
         &mut self,
         now: Duration,

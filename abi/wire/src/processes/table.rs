@@ -109,7 +109,13 @@ impl SignalRequest {
     #[must_use]
     pub const fn of_fabric(signal: u8) -> SignalRequest {
         let sender = Sender { pid: None, uid: 0, euid: 0, is_privileged: true, sid: None };
-        SignalRequest { signal, info: SignalInfo::Kernel, sender }
+        let info = match signal {
+            // From the kernel, SIGILL, SIGTRAP, SIGBUS, SIGFPE and SIGSEGV are faults, which happen again when their instruction does.
+            // Somebody has asked for these: they are as kill(2)'s from outside a PID namespace.
+            4 | 5 | 7 | 8 | 11 => SignalInfo::User,
+            _ => SignalInfo::Kernel,
+        };
+        SignalRequest { signal, info, sender }
     }
 }
 

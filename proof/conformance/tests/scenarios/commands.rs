@@ -232,7 +232,12 @@ fn kill_from_outside(lab: &Lab) -> Verdict {
         return Err(format!("explain: {explained}"));
     }
     expect(&lab.dunix(&["kill", "-s", "TERM", &pid])?, 0, "")?;
-    finish(child, 143)
+    finish(child, 143)?;
+    // SIGSEGV that is sent is no fault, which would happen again by itself.
+    let child = spawn(lab, &["run", "sleep", "59.25"], Stdio::null())?;
+    let pid = wait_for(lab, "59.25", 1)?[0]["pid"].to_string();
+    expect(&lab.dunix(&["kill", "-s", "SEGV", &pid])?, 0, "")?;
+    finish(child, 139)
 }
 
 /// A caller that is killed hangs its program up.
