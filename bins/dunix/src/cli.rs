@@ -395,7 +395,7 @@ pub struct MoveArgs {
 ///
 /// The image holds all threads, all memory and what the kernel keeps for the process. The process stands still until its image is written, and
 /// then goes on, or ends with --stop. Files of the tree are in the image by name: their content is not. FILE is written beside its place and
-/// renamed when it is complete and on the disk; what was there before is replaced. It belongs to the caller, and nobody else
+/// renamed when it is complete and on the disk; a regular file that was there before is replaced. It belongs to the caller, and nobody else
 /// can read it: it holds what the process had in memory, passwords included.
 ///
 /// Descriptors 0, 1 and 2 that are pipes or sockets of `dunix run` are not in the image, nor are terminals and whatever

@@ -271,6 +271,12 @@ fn checkpoint_leaves_all_of_an_image_or_nothing() {
     assert_eq!(fs::read(&place).unwrap(), b"before");
     assert_eq!(names(), ["image"], "nothing half is left");
 
+    let link = folder.join("link");
+    std::os::unix::fs::symlink(&place, &link).unwrap();
+    let no_file = fabric.output(&["checkpoint", &known, link.to_str().unwrap()]);
+    assert!(stderr(&no_file).contains("not a regular file"), "{}", stderr(&no_file));
+    assert!(link.is_symlink());
+
     let nowhere = fabric.output(&["checkpoint", &known, "/nowhere/image"]);
     assert_eq!(nowhere.status.code(), Some(1));
     assert!(stderr(&nowhere).starts_with("dunix: /nowhere/image: "), "{}", stderr(&nowhere));

@@ -172,6 +172,10 @@ impl Image {
             _ => Path::new("."),
         };
         let name = place.file_name().ok_or_else(|| failed(place, "not the name of a file"))?;
+        // It would take the place of /dev/null, or of the link /dev/stdout, for the whole machine.
+        if place.symlink_metadata().is_ok_and(|there| !there.is_file()) {
+            return Err(failed(place, "not a regular file; an image replaces no other"));
+        }
         let mut prefix = OsString::from(".");
         prefix.extend([name, ".".as_ref()]);
         let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
