@@ -346,8 +346,12 @@ pub struct KillArgs {
     #[arg(long, conflicts_with = "list")]
     pub json: bool,
     /// PIDs; a negative one means a process group; a leading -SIGNAL is as -s SIGNAL
-    #[arg(required_unless_present = "list", allow_hyphen_values = true, value_name = "PID")]
+    #[arg(required_unless_present_any = ["list", "only_targets"])]
+    #[arg(allow_hyphen_values = true, value_name = "PID")]
     pub targets: Vec<String>,
+    /// The same, but none of these is a signal
+    #[arg(last = true, value_name = "PID")]
+    pub only_targets: Vec<String>,
 }
 
 /// Move a running process to another node

@@ -48,10 +48,9 @@ fn parse(args: &KillArgs) -> Result<(u8, Vec<Target<'_>>), Failure> {
         Some(text) => Some(parse_signal(text)?),
         None => None,
     };
-    // `kill -9 4711`: the first argument is a signal, unless one was named by -s.
+    // `kill -9 4711`: the first argument is a signal, unless one was named by -s. So it is in `kill -9 $pid` without a PID.
     if signal.is_none()
-        && texts.len() > 1
-        && let Some(text) = texts[0].strip_prefix('-')
+        && let Some(text) = args.targets.first().and_then(|first| first.strip_prefix('-'))
     {
         signal = Some(parse_signal(text)?);
         texts.remove(0);
@@ -59,6 +58,7 @@ fn parse(args: &KillArgs) -> Result<(u8, Vec<Target<'_>>), Failure> {
     if texts.first() == Some(&"--") {
         texts.remove(0);
     }
+    texts.extend(args.only_targets.iter().map(String::as_str));
     if texts.is_empty() {
         return Err(usage("no PID is given".to_owned()));
     }
@@ -129,8 +129,10 @@ mod tests {
         assert_eq!(parsed("-TERM -7"), Ok((15, vec![group(7)])));
         assert_eq!(parsed("-s SIGHUP -7"), Ok((1, vec![group(7)])));
         assert_eq!(parsed("-s 0 7"), Ok((0, vec![process(7)])));
-        assert_eq!(parsed("-7"), Ok((15, vec![group(7)])));
-        for wrong in ["-NONE 7", "0", "x", "-s 99 7"] {
+        assert_eq!(parsed("-- -7"), Ok((15, vec![group(7)])));
+        assert_eq!(parsed("-- -7 -8"), Ok((15, vec![group(7), group(8)])));
+        assert_eq!(parsed("-s INT -- -7"), Ok((2, vec![group(7)])));
+        for wrong in ["-9", "-NONE 7", "0", "x", "-s 99 7"] {
             assert_eq!(parsed(wrong), Err(EXIT_USAGE), "{wrong}");
         }
     }
