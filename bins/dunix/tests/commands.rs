@@ -210,6 +210,19 @@ fn without_a_fabric_errors_say_what_to_do() {
 }
 
 #[test]
+fn output_that_nobody_reads_changes_no_outcome() {
+    let fabric = Fabric::start("unread");
+    let status = |arguments: &[&str]| {
+        let full = || fs::File::options().write(true).open("/dev/full").unwrap();
+        fabric.dunix(arguments).stdout(full()).stderr(full()).status().unwrap().code()
+    };
+    assert_eq!(status(&["ps", "--node", "n7"]), Some(1));
+    let keys = fabric.run_dir.join("keys");
+    assert_eq!(status(&["init", "home", "--nodes", "2", "--dir", keys.to_str().unwrap()]), Some(0));
+    assert!(keys.join("n2.json").exists());
+}
+
+#[test]
 fn usage_errors_of_run_are_no_status_of_a_program() {
     let fabric = Fabric::start("usage");
     assert_eq!(fabric.output(&["run", "--nonsense", "--", "true"]).status.code(), Some(125));

@@ -251,14 +251,14 @@ impl Progress {
             return;
         }
         (self.is_shown, self.last) = (true, Instant::now());
-        eprint!("\r{:>8}", table::bytes(bytes));
+        let _ = write!(std::io::stderr(), "\r{:>8}", table::bytes(bytes));
     }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
         if self.is_shown {
-            eprint!("\r        \r");
+            let _ = write!(std::io::stderr(), "\r        \r");
         }
     }
 }

@@ -28,7 +28,7 @@ pub async fn run(fabric: &Fabric, args: &ExposeArgs) -> Result<(), Failure> {
             .map_err(|error| Failure::failed(format!("port {outside} of this machine: {error}")))?;
         let exposed = client::expose(fabric, inside, listener.as_fd()).await?;
         let (kind, name) = (if is_udp { "/udp" } else { "" }, &fabric.name);
-        eprintln!("port {outside}{kind} leads to port {inside} of fabric {name}; ^C ends it");
+        say!("port {outside}{kind} leads to port {inside} of fabric {name}; ^C ends it");
         open.spawn(exposed.ended());
     }
     match open.join_next().await {

@@ -28,7 +28,7 @@ pub fn run(args: &InitArgs) -> ExitCode {
     match write_all(args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("dunix: {error}");
+            say!("dunix: {error}");
             ExitCode::from(EXIT_FAILED)
         }
     }
@@ -50,7 +50,9 @@ fn write_all(args: &InitArgs) -> Result<(), LabError> {
         Ok((keys, members))
     })?;
     for member in members {
-        println!("{}", write_member(&args.dir, &member)?.display());
+        let path = write_member(&args.dir, &member)?;
+        // The others' numbers are given: their files are written, whether or not anybody reads this.
+        let _ = writeln!(io::stdout(), "{}", path.display());
     }
     Ok(())
 }

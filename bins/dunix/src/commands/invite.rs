@@ -23,7 +23,7 @@ pub fn invite(args: &InviteArgs) -> ExitCode {
     match wait_for_guest(args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("dunix: {error}");
+            say!("dunix: {error}");
             ExitCode::from(EXIT_FAILED)
         }
     }
@@ -38,7 +38,7 @@ fn wait_for_guest(args: &InviteArgs) -> Result<(), LabError> {
         let place = args.address.unwrap_or_else(own_address);
         let place = SocketAddr::new(place, port);
         let minutes = args.minutes;
-        eprintln!("one machine may join fabric {fabric} within {minutes} minutes, by:");
+        say!("one machine may join fabric {fabric} within {minutes} minutes, by:");
         let shown = writeln!(std::io::stdout(), "dunix join {place} {}", invitation.token());
         shown.map_err(|source| step("print the token", source))?;
         let mut name = String::new();
@@ -52,7 +52,7 @@ fn wait_for_guest(args: &InviteArgs) -> Result<(), LabError> {
             return Err(LabError::Config("nobody came: the invitation has expired".to_owned()));
         };
         let guest = guest?.ip().to_canonical();
-        eprintln!("{guest} is {name} of fabric {fabric} now");
+        say!("{guest} is {name} of fabric {fabric} now");
         Ok(())
     })
 }
@@ -82,7 +82,7 @@ pub fn join(args: &JoinArgs) -> ExitCode {
     }) {
         Ok(status) => ExitCode::from(status),
         Err(error) => {
-            eprintln!("dunix: {error}");
+            say!("dunix: {error}");
             ExitCode::from(EXIT_DUNIX)
         }
     }
@@ -103,7 +103,7 @@ fn get_file(args: &JoinArgs) -> Result<(std::path::PathBuf, IpAddr), LabError> {
     let member = NodeConfig { key_pem: key.key_pem, ..member };
     let file = init::write_member(&args.dir, &member)?;
     let (name, fabric, file_shown) = (&member.name, &member.fabric, file.display());
-    eprintln!("this machine is {name} of fabric {fabric}; from now on: dunix node {file_shown}");
+    say!("this machine is {name} of fabric {fabric}; from now on: dunix node {file_shown}");
     Ok((file, host.ip()))
 }
 

@@ -32,7 +32,7 @@ pub fn run(fabric: Option<&str>, args: &KillArgs) -> Result<(), Failure> {
                 let line = serde_json::json!({ "target": text, "signal": signal, "error": error });
                 writeln!(std::io::stdout(), "{line}")?;
             } else if let Some(error) = error {
-                eprintln!("dunix: kill {text}: {error}");
+                say!("dunix: kill {text}: {error}");
             }
         }
         if failed { Err(Failure::failed("")) } else { Ok(()) }

@@ -153,7 +153,7 @@ impl Log {
         match &mut self.source {
             Source::File(file, path) => {
                 if file.metadata()?.len() < file.stream_position()? {
-                    eprintln!("dunix: {}'s log was full, and begins anew", self.node);
+                    say!("dunix: {}'s log was full, and begins anew", self.node);
                     file.rewind()?;
                     self.rest.clear();
                 }
@@ -178,9 +178,7 @@ impl Log {
                 };
                 if part.offset > *known {
                     let (node, lost) = (&self.node, part.offset - *known);
-                    eprintln!(
-                        "dunix: {lost} earlier bytes of {node}'s log are on its machine only"
-                    );
+                    say!("dunix: {lost} earlier bytes of {node}'s log are on its machine only");
                 }
                 *known = part.offset + part.bytes.len() as u64;
                 self.rest.extend_from_slice(&part.bytes);

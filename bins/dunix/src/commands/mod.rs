@@ -1,5 +1,15 @@
 //! One file per command; what they share: dispatch, exit statuses, how errors are shown.
 
+/// As `eprintln!`, which panics if standard error is full or its reader has left: a command goes on then, and has its own exit status.
+macro_rules! say {
+    ($($line:tt)*) => {{
+        let _ = std::io::Write::write_fmt(
+            &mut std::io::stderr(),
+            format_args!("{}\n", format_args!($($line)*)),
+        );
+    }};
+}
+
 pub mod checkpoint;
 pub mod drain;
 pub mod events;
@@ -113,7 +123,7 @@ pub struct Failure {
 impl Failure {
     fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
-            eprintln!("dunix: {}", self.message);
+            say!("dunix: {}", self.message);
         }
         ExitCode::from(self.status)
     }

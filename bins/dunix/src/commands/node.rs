@@ -23,7 +23,7 @@ pub fn run(args: &NodeArgs) -> ExitCode {
         Some(file) => match be_node(file, &args.place) {
             Ok(status) => ExitCode::from(status),
             Err(error) => {
-                eprintln!("dunix: {error}");
+                say!("dunix: {error}");
                 ExitCode::from(EXIT_DUNIX)
             }
         },

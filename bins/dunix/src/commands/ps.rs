@@ -41,7 +41,7 @@ pub async fn run(fabric: &Fabric, args: &PsArgs) -> Result<(), Failure> {
             // The screen is cleared for each list.
             match args.list.watch.is_some() && !args.list.json {
                 true => out.extend(warning.bytes()),
-                false => eprint!("{warning}"),
+                false => say!("{}", warning.trim_end()),
             }
         }
         Ok(out)

@@ -38,7 +38,7 @@ pub fn run(args: &LabArgs) -> ExitCode {
     match run_lab(args) {
         Ok(status) => ExitCode::from(status),
         Err(error) => {
-            eprintln!("dunix: {error}");
+            say!("dunix: {error}");
             ExitCode::from(EXIT_DUNIX)
         }
     }
@@ -58,7 +58,7 @@ fn run_lab(args: &LabArgs) -> Result<u8, LabError> {
         (started, _) => started?,
     };
     if std::io::stderr().is_terminal() {
-        eprintln!("{}", greeting(args, &lab, &name));
+        say!("{}", greeting(args, &lab, &name));
     }
     let storm = begin_storm(args, &lab)?;
     let mut program =
@@ -73,7 +73,7 @@ fn run_lab(args: &LabArgs) -> Result<u8, LabError> {
         end_program(program);
     }
     if let Some(report) = storm.and_then(Storm::end) {
-        eprintln!("{}", in_form(&report, args.json));
+        say!("{}", in_form(&report, args.json));
     }
     lab.shutdown().inspect(|end| report_end("lab", end));
     status
@@ -95,7 +95,7 @@ pub(super) fn run_until_ended(
         (Err(LabError::Abandoned), Some(signal)) => return Ok((signal_status(signal), None)),
         (started, _) => started?,
     };
-    eprintln!("{up}");
+    say!("{up}");
     let status = supervise(&lab, &signals, None)?;
     if lab.ended().is_none() {
         lab.nodes().iter().for_each(rest);
@@ -111,14 +111,14 @@ fn rest(node: &NodeHandle) {
         Ok(others) if others.is_empty() => {}
         Ok(others) => {
             let names: Vec<&str> = others.iter().map(|node| node.name.as_str()).collect();
-            eprintln!(
+            say!(
                 "what runs on {} needs this node's files, and waits for half an hour until it is back",
                 names.join(", ")
             );
         }
         Err(error) => {
             let Failure { message, .. } = error.into();
-            eprintln!("dunix: the other nodes do not wait for this one: {message}");
+            say!("dunix: the other nodes do not wait for this one: {message}");
         }
     }
 }

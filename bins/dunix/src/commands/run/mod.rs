@@ -58,7 +58,7 @@ pub fn run_in(fabric: &Fabric, args: &RunArgs) -> Result<u8, Failure> {
             Err(ClientError::Refused(error))
                 if error.kind == ErrorKind::NoSuchDirectory && args.cwd.is_none() =>
             {
-                eprintln!("dunix: {}; running in /", error.message);
+                say!("dunix: {}; running in /", error.message);
                 ask(fabric, request::in_root(request), &mut signals).await
             }
             outcome => outcome,
@@ -85,7 +85,7 @@ async fn tell_of_rest(fabric: &Fabric) {
     let nodes = client::nodes(fabric).await.unwrap_or_default();
     let is_awaited = |node: &&NodeInfo| node.tree_authority && node.state == NodeState::Down;
     if let Some(node) = nodes.iter().find(is_awaited) {
-        eprintln!("dunix: {}, which has the fabric's files, is away; waiting for it", node.name);
+        say!("dunix: {}, which has the fabric's files, is away; waiting for it", node.name);
     }
 }
 
