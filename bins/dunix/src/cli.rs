@@ -743,10 +743,12 @@ pub fn refuse(error: &clap::Error) -> ExitCode {
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
         return ExitCode::SUCCESS;
     }
-    let passes_status_on = std::env::args_os()
-        .skip(1)
-        .take_while(|argument| argument != "--")
-        .any(|argument| argument == "run" || argument == "restore" || argument == "lab");
+    // The command is the first word that is neither an option nor the name of the fabric.
+    let words: Vec<OsString> = std::env::args_os().collect();
+    let command = words.iter().zip(words.iter().skip(1)).find_map(|(before, word)| {
+        word.to_str().filter(|word| before != "--fabric" && !word.starts_with('-'))
+    });
+    let passes_status_on = matches!(command, Some("run" | "restore" | "lab"));
     ExitCode::from(if passes_status_on { crate::commands::EXIT_DUNIX } else { 2 })
 }
 

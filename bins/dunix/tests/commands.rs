@@ -227,6 +227,9 @@ fn usage_errors_of_run_are_no_status_of_a_program() {
     let fabric = Fabric::start("usage");
     assert_eq!(fabric.output(&["run", "--nonsense", "--", "true"]).status.code(), Some(125));
     assert_eq!(fabric.output(&["ps", "--nonsense"]).status.code(), Some(2));
+    assert_eq!(fabric.output(&["--fabric", "lab", "ps", "--nonsense"]).status.code(), Some(2));
+    assert_eq!(fabric.output(&["--fabric", "fake", "run"]).status.code(), Some(125));
+    assert_eq!(fabric.output(&["volume", "mount", "run"]).status.code(), Some(2));
     assert_eq!(fabric.output(&["run", "--help"]).status.code(), Some(0));
 }
 
