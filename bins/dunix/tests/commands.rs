@@ -115,6 +115,8 @@ fn volumes_are_listed_and_changed() {
         VolumeRequest::Remove { name: name() },
     ];
     assert_eq!(*fabric.backend.volumes.lock().unwrap(), wanted);
+    let socket = fabric.output(&["volume", "create", "s", "--9p", "none.sock"]);
+    assert!(stderr(&socket).contains("none.sock: No such file"), "{}", stderr(&socket));
     assert_eq!(fabric.output(&["volume", "create", "s"]).status.code(), Some(2));
 }
 
@@ -241,6 +243,8 @@ fn man_pages_and_completions_come_from_the_definitions() {
     let page = fs::read_to_string(dir.join("dunix-run.1")).unwrap();
     assert!(page.contains("make \\-j12"), "the examples are in the page");
     fs::remove_dir_all(&dir).unwrap();
+    let nowhere = dunix().args(["man", "--dir", "/dev/null/man"]).output().unwrap();
+    assert!(stderr(&nowhere).starts_with("dunix: /dev/null/man: "), "{}", stderr(&nowhere));
     for shell in ["bash", "zsh", "fish"] {
         let script = dunix().args(["completions", shell]).output().unwrap();
         assert!(stdout(&script).contains("explain"), "{shell}");
@@ -324,6 +328,7 @@ fn restore_relays_and_exits_as_run_does() {
     let refused = fabric.output(&["restore", file]);
     assert_eq!(refused.status.code(), Some(125));
     assert_eq!(stderr(&refused), format!("dunix: {file}: the image is damaged at byte 0\n"));
+    assert_eq!(stderr(&fabric.output(&["restore", "/"])), "dunix: /: a directory is no image\n");
     let missing = fabric.output(&["restore", "/nowhere/image"]);
     assert_eq!(missing.status.code(), Some(125));
     assert_eq!(fabric.output(&["restore"]).status.code(), Some(125));

@@ -15,7 +15,7 @@ pub fn completions(args: &CompletionsArgs) -> Result<(), Failure> {
 
 /// Writes `dunix.1` and a page for each command that is not hidden.
 pub fn write_pages(args: &ManArgs) -> Result<(), Failure> {
-    fs::create_dir_all(&args.dir)?;
-    clap_mangen::generate_to(Cli::command(), &args.dir)?;
-    Ok(())
+    fs::create_dir_all(&args.dir)
+        .and_then(|()| clap_mangen::generate_to(Cli::command(), &args.dir))
+        .map_err(|error| Failure::failed(format!("{}: {error}", args.dir.display())))
 }

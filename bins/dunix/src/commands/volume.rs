@@ -75,9 +75,9 @@ fn create(mut fabric: Fabric, args: &VolumeCreateArgs) -> Result<(), Failure> {
     })
 }
 
-/// Connects to a server of files: a path is a Unix socket's, all else a TCP port's.
+/// Connects to a server of files: at a TCP port if it is host:port, else at the path of a Unix socket.
 fn connect(address: &str) -> Result<OwnedFd, Failure> {
-    let connected = if address.contains('/') {
+    let connected = if address.contains('/') || !address.contains(':') {
         UnixStream::connect(address).map(OwnedFd::from)
     } else {
         TcpStream::connect(address).and_then(|stream| {

@@ -29,6 +29,9 @@ pub fn restore(fabric: Option<&str>, args: &RestoreArgs) -> ExitCode {
 fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<u8, Failure> {
     let named = |message: String| dunix_failed(&format!("{}: {message}", args.file.display()));
     let image = std::fs::File::open(&args.file).map_err(|error| named(error.to_string()))?;
+    if image.metadata().is_ok_and(|image| image.is_dir()) {
+        return Err(named("a directory is no image".to_owned()));
+    }
     let with_terminal = terminal::is_wanted(args.pty);
     let groups = rustix::process::getgroups().map_err(|error| dunix_failed(&error.to_string()))?;
     let size = with_terminal.then(terminal::size);

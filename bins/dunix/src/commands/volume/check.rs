@@ -11,7 +11,10 @@ use std::{
 
 /// Checks the files of a fabric, and says what was found.
 pub(super) fn run(fabric: Option<&str>, args: &VolumeFsckArgs) -> Result<(), Failure> {
-    let kept = dunix_lab::kept_fabrics()?;
+    let kept = dunix_lab::kept_fabrics().map_err(|error| match error.kind() {
+        io::ErrorKind::PermissionDenied => Failure::failed("permission denied; run dunix as root"),
+        _ => Failure::from(error),
+    })?;
     let fabric = choose(fabric, &kept).map_err(Failure::failed)?;
     let directory = dunix_lab::files_directory(fabric).join("tree");
     let failed = |error: io::Error| Failure::failed(format!("{}: {error}", directory.display()));
