@@ -90,7 +90,7 @@ pub enum Command {
 Examples:
   dunix run -- make -j12                     compile on every node
   dunix run bash                             a shell in the fabric
-  dunix run --node n2 -- hostname            on a certain node
+  dunix run --node n2 -- ./server            on a certain node
   dunix run --spread -- sh -c 'sort f | uniq -c'
   dunix run --near 4711 -- gdb -p 4711       on the node of a process
   dunix run --pin -- ./benchmark             placed by load, and then not moved

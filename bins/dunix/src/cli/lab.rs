@@ -17,7 +17,8 @@ Examples:
   dunix lab --latency 1ms --loss 0.1% -- bash    as on a network that is not so good
   dunix lab --storm 50ms --seed 7 -- make -j4    while everything is being moved
 
-The other commands are for outside of the fabric: a second terminal, not a program in the lab.
+Programs in the lab may use dunix ps, nodes, top, explain, move, kill and run; commands that are for
+the machine, such as drain and logs, need a second terminal.
 
 At its end a storm reports on standard error which moves were asked for, done, and refused for which
 reason. It does not change the exit status.")]
