@@ -15,6 +15,8 @@ mod lists;
 mod place;
 mod volume;
 
+pub(crate) use place::is_process_folder;
+
 use crate::Processes;
 use crate::call::{DoorbellCall, errno_of};
 use crate::node::Node;

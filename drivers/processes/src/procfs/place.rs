@@ -7,7 +7,7 @@
 //! Each time that a file is looked up its number has another serial, so that each open has an inode, and with it a text,
 //! of its own.
 
-use dunix_guest_abi::doorbell::PROC_LISTS;
+use dunix_guest_abi::doorbell::{PROC_LISTS, PROCESS_FILES};
 use dunix_ids::{Ino, Pid};
 use dunix_wire::files::Kind;
 
@@ -234,9 +234,28 @@ impl Place {
     }
 }
 
+/// Whether a path below the guests' root is that of a folder of these files, by no link. Every node has the same one there.
+pub(crate) fn is_process_folder(path: &[u8]) -> bool {
+    let below = path.strip_prefix(PROCESS_FILES.as_bytes()).and_then(|it| it.strip_prefix(b"/"));
+    let root = Place { what: What::Root, id: Pid::INIT };
+    let place = below.and_then(|it| it.split(|byte| *byte == b'/').try_fold(root, Place::child));
+    place.is_some_and(|place| matches!(place.mode().0, Kind::Directory))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_folder_of_a_process_is_behind_a_link() {
+        let is_one = |rest: &str| is_process_folder(format!("{PROCESS_FILES}{rest}").as_bytes());
+        for rest in ["/7", "/7/fd", "/7/task/8"] {
+            assert!(is_one(rest), "{rest}");
+        }
+        for rest in ["7", "/7/stat", "/7/cwd", "/7/root/7", "/7/fd/3", "/7/.."] {
+            assert!(!is_one(rest), "{rest}");
+        }
+    }
 
     fn place(path: &[&str]) -> Option<Place> {
         let root = Place { what: What::Root, id: Pid::INIT };

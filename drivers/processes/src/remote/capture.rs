@@ -17,6 +17,7 @@ use super::{RemoteFd, RemoteTable};
 use crate::host;
 use crate::moving::Objects;
 use crate::node::Node;
+use crate::procfs::is_process_folder;
 use dunix_guest_abi::doorbell::{REMOTE_FD_WORDS, REMOTE_FDS};
 use dunix_guest_abi::tree;
 use dunix_ids::{NodeId, ObjectId};
@@ -619,7 +620,10 @@ impl Capture {
                 true => 0,
                 false => rustix::fs::seek(fd, SeekFrom::Current(0))?,
             };
-            let (flags, inode) = (flags.bits(), Some(inode));
+            // Such a folder is no file of the tree, and nobody can rename it. Who sends a message may have mounts of his own, though.
+            let goes_by_name =
+                !self.is_message() && is_process_folder(&self.offer.node.below_root(path.clone()));
+            let (flags, inode) = (flags.bits(), (!goes_by_name).then_some(inode));
             return Ok(DescriptorKind::File { path, flags, offset, inode });
         }
         let copy = rustix::io::fcntl_dupfd_cloexec(fd, 0)?;

@@ -73,6 +73,15 @@ def renamed_program():
     os.rename('first', 'folder/second'), look()
     os.execv('/proc/self/exe', ['/usr/bin/python3', '-c', 'print("again")'])
 
+def watching():
+    """proc(5): the folders of another process stay that one's, as lsns(8) and lsof(8) hold them."""
+    child = subprocess.Popen(['cat'], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+    child.stdin.write(b'x'), child.stdout.read(1)
+    folder, numbers = (os.open(f'/proc/{child.pid}{rest}', os.O_RDONLY) for rest in ('', '/fd'))
+    move()
+    print(os.read(os.open('comm', os.O_RDONLY, dir_fd=folder), 9), '0' in os.listdir(numbers))
+    os.close(os.open('ns/uts', os.O_RDONLY, dir_fd=folder)), child.communicate()
+
 def indirect():
     """inotify_add_watch(2) by the name of a descriptor, as systemd's libraries do."""
     os.mkdir('watched')
