@@ -277,6 +277,18 @@ impl Thread {
         self.is_vfork_child.set(true);
     }
 
+    /// In the child of a fork by a child that shares memory: this one does not. The state of its process stays where it is.
+    pub(crate) fn forget_sharing(&self) {
+        self.is_vfork_child.set(false);
+        self.is_left.store(false, Ordering::Relaxed);
+        self.vfork_word.store(0, Ordering::Relaxed);
+    }
+
+    /// Whether the state of its process is in its slot.
+    pub(crate) fn holds_process(&self) -> bool {
+        core::ptr::eq(self.process.get(), self.own_process.get().cast_const())
+    }
+
     /// The shim's stack of this thread.
     pub(crate) fn shim_stack(&self) -> AltStack {
         let start = slot_start(self.index()) + GUARD_BYTES;

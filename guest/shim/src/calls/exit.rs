@@ -27,6 +27,10 @@ pub(crate) fn exit(thread: &Thread, status: u64) -> ! {
             thread.process().others.remove(status);
         }
     }
+    if thread.holds_process() {
+        // Other threads cannot do without its slot.
+        exit_group(thread, status);
+    }
     thread.exit(status)
 }
 

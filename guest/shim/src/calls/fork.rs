@@ -185,6 +185,9 @@ fn fork(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result<u64, 
         return Ok(child);
     }
     thread.forget_others();
+    if thread.is_vfork_child.get() {
+        thread.forget_sharing();
+    }
     process.others.forget();
     process.remote.forget_others();
     super::memory::forget_future_locks();

@@ -1,6 +1,6 @@
 """What parents and children learn of each other, and what children begin with."""
 import ctypes, mmap, os, resource, signal, subprocess, sys, threading, time
-from nodes import attempt, become, move
+from nodes import attempt, become, move, until_asleep
 
 LIBC, LONG = ctypes.CDLL(None, use_errno=True), ctypes.c_long
 WALL = 0x4000_0000
@@ -101,6 +101,20 @@ def named_word():
         child = LIBC.clone(act, ctypes.byref(stack, len(stack)), 0x100 | vfork | signal.SIGCHLD, ctypes.byref(word))
         print(os.waitpid(child, 0)[1], word.value)
     move()
+
+def forked_by_a_sharer():
+    """vfork(2), then fork(2): the second child shares no memory, and can move."""
+    stack, code = ctypes.create_string_buffer(1 << 16), mmap.mmap(-1, 4096, mmap.MAP_PRIVATE, 7)
+    # fork; the parent keeps the answer and ends; the child calls pause for ever.
+    code.write(bytes.fromhex('b839000000 0f05 85c0 7405 8907 31c0 c3 b822000000 0f05 ebf7'))
+    act = ctypes.byref(ctypes.c_char.from_buffer(code))
+    for vfork in 0x4000, 0:
+        forked = ctypes.c_int()
+        child = LIBC.clone(act, ctypes.byref(stack, len(stack)), 0x100 | vfork | signal.SIGCHLD, ctypes.byref(forked))
+        print(os.waitpid(child, 0)[1])
+        assert forked.value > 0
+        try: until_asleep(forked.value), move(forked.value)
+        finally: os.kill(forked.value, 9)
 
 def times_of_a_child():
     """sigaction(2), si_utime and si_stime: its own, not those of its children."""
