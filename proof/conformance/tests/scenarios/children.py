@@ -68,6 +68,14 @@ def held_maker():
         print(attempt(os.rmdir, f'was{executes}'), executes and os.waitpid(child, os.WNOHANG))
         os.close(ours), print(os.waitpid(child, 0)[1])
 
+def killed_maker():
+    """clone(2), CLONE_VFORK: a signal that kills ends the wait."""
+    (theirs, ours), (begun, begins) = os.pipe(), os.pipe()
+    if not (maker := os.fork()):
+        if not clone(0x4000 | signal.SIGCHLD): os.close(ours), os.write(begins, b'x'), os.read(theirs, 1)
+        os._exit(0)
+    os.read(begun, 1), os.kill(maker, signal.SIGTERM), print(os.waitpid(maker, 0)[1])
+
 def own_children():
     """wait(2), __WNOTHREAD: a child is its thread's, and after that one's end the first one's."""
     look = lambda pid: attempt(lambda: os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT | 0x2000_0000).si_status)

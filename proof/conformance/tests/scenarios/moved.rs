@@ -175,6 +175,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("who_has_executed_gets_sigchld", |lab| children(lab, "exit_signal")),
     Scenario::new("children_hear_of_their_threads_end", |lab| children(lab, "forking_thread")),
     Scenario::new("makers_wait_for_an_exec_or_end", |lab| children(lab, "held_maker")),
+    Scenario::new("makers_are_killed_while_they_wait", |lab| children(lab, "killed_maker")),
     Scenario::new("threads_wait_for_their_own_children", |lab| children(lab, "own_children")),
     Scenario::new("sharers_of_memory_have_their_word_cleared", |lab| children(lab, "cleared_word")),
     Scenario::new("sharers_of_memory_may_name_their_word", |lab| children(lab, "named_word")),
