@@ -95,8 +95,9 @@ impl ProcTable {
         process.awaits = None;
         process.way = Way::Exec;
         let held = core::mem::take(&mut process.held);
-        let mut rusage = own;
-        rusage.add(&process.used);
+        // The host tells nothing of it any more.
+        process.used.add(&own);
+        let mut rusage = process.used;
         rusage.add(&process.children_rusage);
         process.end = Some((status, rusage));
         let children = process.children.take();

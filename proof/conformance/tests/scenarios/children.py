@@ -134,6 +134,14 @@ def times_of_a_child():
         in_child(act), LIBC.sigwaitinfo(wanted, info)
         print(5 <= info[4] + info[5] < 100)
 
+def times_of_a_zombie():
+    """proc_pid_stat(5): utime and stime are there until it is waited for."""
+    if not (child := os.fork()):
+        while time.process_time() < .1: sum(range(10_000))
+        os._exit(0)
+    os.waitid(os.P_PID, child, os.WEXITED | os.WNOWAIT)
+    print(5 <= sum(map(int, open(f'/proc/{child}/stat').read().rpartition(') ')[2].split()[11:13])) < 100)
+
 def pidfd_without_room():
     """clone(2), CLONE_PIDFD: there is a descriptor, or no child."""
     fd = ctypes.c_int(-7)
