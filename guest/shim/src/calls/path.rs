@@ -365,6 +365,8 @@ fn place_of(own: u32, pid: u32, rest: &[u8]) -> Result<Path, Errno> {
     let is_elsewhere =
         !is_own || rest.starts_with(b"/task") || proc_text::is_text(rest) && !proc_text::has_room();
     match proc_path::thread_of(rest) {
+        // The host's leads to the shim.
+        Some((tid, file @ b"/exe")) if sees_process_files() => composed(tid, file),
         Some((tid, file)) if !is_composed || is_hosts(file) => match thread_on_host(pid, tid, file)
         {
             // A thread has a folder as a process does, which is not listed.

@@ -70,6 +70,7 @@ def renamed_program():
     inode = os.stat('first').st_ino
     os.mkdir('folder'), os.rename('first', 'folder/second'), shutil.copy('/bin/true', 'first')
     for _ in range(2): move(), look()
+    print(os.path.samefile(f'/proc/self/task/{os.getpid()}/exe', '/proc/self/exe'))
     os.rename('first', 'folder/second'), look()
     os.execv('/proc/self/exe', ['/usr/bin/python3', '-c', 'print("again")'])
 
