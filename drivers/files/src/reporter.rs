@@ -19,7 +19,10 @@ use dunix_wire::files::{
 };
 use rustix::{
     fd::{AsFd, OwnedFd},
-    fs::{AtFlags, CWD, FileType, Mode, OFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT},
+    fs::{
+        AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, StatxFlags, Timespec, Timestamps,
+        UTIME_NOW, UTIME_OMIT, makedev,
+    },
 };
 use std::{
     collections::BTreeSet,
@@ -42,8 +45,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// How often threads that did not start are tried again at most; news are dropped meanwhile.
 const START_EVERY: Duration = Duration::from_secs(1);
 
-/// Makes the calling thread see names as guests do, and use no descriptors of others; returns where the volume lies.
-pub(crate) type Viewpoint = Arc<dyn Fn() -> io::Result<PathBuf> + Send + Sync>;
+/// Makes the calling thread see names as guests do, and use no descriptors of others; returns where the volume lies, and its `st_dev`.
+pub(crate) type Viewpoint = Arc<dyn Fn() -> io::Result<(PathBuf, u64)> + Send + Sync>;
 
 /// The thread that does again what others did.
 #[derive(Default)]
@@ -78,10 +81,10 @@ struct Watched {
 
 impl Files {
     /// Has guests hear of changes by other nodes that they watch for. `viewpoint` makes the calling thread see names as guests do, with
-    /// a table of descriptors of its own, and returns where this volume lies. Once.
+    /// a table of descriptors of its own, and returns where this volume lies and its `st_dev` at this node. Once.
     pub fn set_viewpoint(
         &self,
-        viewpoint: impl Fn() -> io::Result<PathBuf> + Send + Sync + 'static,
+        viewpoint: impl Fn() -> io::Result<(PathBuf, u64)> + Send + Sync + 'static,
     ) {
         let _ = self.0.viewpoint.set(Arc::new(viewpoint));
     }
@@ -284,19 +287,21 @@ fn report_all(
 /// Does again what is given, and answers with this thread's number, once before all. Uses no descriptor that it has not opened.
 fn repeat_all(viewpoint: &Viewpoint, given: &Receiver<News>, answer: &SyncSender<io::Result<u32>>) {
     let number = rustix::thread::gettid().as_raw_pid().cast_unsigned();
-    let (root, begun) = match viewpoint() {
-        Ok(root) => (root, Ok(number)),
-        Err(error) => (PathBuf::new(), Err(error)),
+    let ((root, device), begun) = match viewpoint() {
+        Ok(volume) => (volume, Ok(number)),
+        Err(error) => ((PathBuf::new(), 0), Err(error)),
     };
     let mut said = answer.send(begun);
     while let (Ok(()), Ok(news)) = (&said, given.recv()) {
-        said = answer.send(repeat(&root, &news).map(|()| number).map_err(io::Error::from));
+        said = answer.send(
+            repeat((root.as_path(), device), &news).map(|()| number).map_err(io::Error::from),
+        );
     }
 }
 
 /// Does again what others did, for the kernel to report it.
-fn repeat(root: &Path, News { at, what }: &News) -> rustix::io::Result<()> {
-    let folder = open_folder(root, at)?;
+fn repeat(volume: (&Path, u64), News { at, what }: &News) -> rustix::io::Result<()> {
+    let folder = open_folder(volume, at)?;
     let name = OsStr::from_bytes(&at.name.0);
     match what {
         Happening::Made(kind) => make(&folder, name, *kind),
@@ -306,7 +311,7 @@ fn repeat(root: &Path, News { at, what }: &News) -> rustix::io::Result<()> {
             rustix::fs::unlinkat(&folder, name, flags)
         }
         Happening::Moved(to, _) => {
-            let there = open_folder(root, to)?;
+            let there = open_folder(volume, to)?;
             rustix::fs::renameat(&folder, name, &there, OsStr::from_bytes(&to.name.0))
         }
         Happening::Written => date(&folder, name, UTIME_OMIT),
@@ -318,12 +323,17 @@ fn repeat(root: &Path, News { at, what }: &News) -> rustix::io::Result<()> {
     }
 }
 
-fn open_folder(root: &Path, spot: &Spot) -> rustix::io::Result<OwnedFd> {
+/// In a folder of any other file system, what this thread does would have an effect.
+fn open_folder((root, device): (&Path, u64), spot: &Spot) -> rustix::io::Result<OwnedFd> {
     let path = root.join(OsStr::from_bytes(&spot.folder));
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let folder = rustix::fs::openat(CWD, &path, flags, Mode::empty())?;
-    // Something else may be mounted there, or have got its name.
-    let is_it = spot.dir == Ino::ROOT || rustix::fs::fstat(&folder)?.st_ino == spot.dir.0;
+    let folder =
+        rustix::fs::openat2(CWD, &path, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?;
+    // Something else may be mounted there, or have got a name on the way: a link, for one.
+    let how = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+    let found = rustix::fs::statx(&folder, c"", how, StatxFlags::INO)?;
+    let is_it = makedev(found.stx_dev_major, found.stx_dev_minor) == device
+        && (spot.dir == Ino::ROOT || found.stx_ino == spot.dir.0);
     if is_it { Ok(folder) } else { Err(rustix::io::Errno::STALE) }
 }
 
@@ -362,6 +372,17 @@ fn is_anything_watched() -> dunix_linux::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nothing_is_repeated_in_another_file_system() {
+        let found = rustix::fs::stat("/dev").unwrap();
+        for dir in [Ino(found.st_ino), Ino::ROOT] {
+            let spot = Spot { dir, folder: b"dev".to_vec(), name: Name(b"x".to_vec()) };
+            let open = |device| open_folder((Path::new("/"), device), &spot).map(drop);
+            assert_eq!(open(found.st_dev), Ok(()));
+            assert_eq!(open(found.st_dev + 1), Err(rustix::io::Errno::STALE));
+        }
+    }
 
     #[test]
     fn threads_that_did_not_start_are_tried_again() {

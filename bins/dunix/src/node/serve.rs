@@ -176,6 +176,7 @@ async fn serve_node(start: Start) -> Result<End> {
     // Looks into the tree, so it may wait for the authority's node.
     let namespaces = tokio::task::spawn_blocking(move || unserved.finish()).await??;
     let guests = namespaces.mount.try_clone()?;
+    let tree_device = namespaces.tree_device.unwrap_or_default();
     let cpus_centi = cpus_centi(config.cpus);
     let load =
         Load::start(mesh.clone(), SampleConfig { cpus_centi, memory, ..SampleConfig::default() });
@@ -208,7 +209,7 @@ async fn serve_node(start: Start) -> Result<End> {
         tree.set_listener(move |thread, node| askers.has_asked(thread, node));
         let runners = processes.clone();
         tree.set_programs(move |ino| runners.runs(ino));
-        tree.set_viewpoint(viewpoint(guests.try_clone()?, PathBuf::from("/")));
+        tree.set_viewpoint(viewpoint(guests.try_clone()?, PathBuf::from("/"), tree_device));
     }
     let (served, name, zero) = (processes.clone(), config.name.clone(), config.clock_zero_s);
     let served = move || served.serve_files(process_files, &name, zero);

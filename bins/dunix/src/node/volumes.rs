@@ -153,8 +153,8 @@ impl Site for GuestMounts {
         files.set_listener(move |thread, node| askers.has_asked(thread, node));
         let runners = self.processes.clone();
         files.set_programs(move |ino| runners.runs(ino));
-        files.set_viewpoint(viewpoint(self.mounts.try_clone()?, PathBuf::from(path)));
         let (mount, fuse) = ServedMount::make(&volume.name, self.id_first)?;
+        files.set_viewpoint(viewpoint(self.mounts.try_clone()?, PathBuf::from(path), mount.device));
         files.mount_shifted(fuse, self.id_first)?;
         let (id, device, path) = (mount.id, mount.device, PathBuf::from(path));
         // Before anybody can see another number.
@@ -219,16 +219,17 @@ impl Site for GuestMounts {
     }
 }
 
-/// Has threads see names as guests do, to whom `path` is where a volume lies, and gives them descriptors of their own.
+/// Has threads see names as guests do, to whom `path` is where the volume of this device lies, and gives them descriptors of their own.
 pub(super) fn viewpoint(
     mounts: OwnedFd,
     path: PathBuf,
-) -> impl Fn() -> io::Result<PathBuf> + Send + Sync + 'static {
+    device: u32,
+) -> impl Fn() -> io::Result<(PathBuf, u64)> + Send + Sync + 'static {
     let root = Path::new("/");
     move || {
         place::enter(mounts.as_fd(), root, root, (0, 0))?;
         place::leave_descriptors()?;
-        Ok(path.clone())
+        Ok((path.clone(), u64::from(device)))
     }
 }
 
