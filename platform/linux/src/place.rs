@@ -2,7 +2,7 @@
 
 use crate::capabilities::{set_groups, use_files_as};
 use crate::{Errno, Result, check};
-use rustix::fs::{Mode, OFlags, open};
+use rustix::fs::{CWD, Mode, OFlags, PROC_SUPER_MAGIC, ResolveFlags, fstatfs, open, openat2};
 use rustix::net::{SocketAddrUnix, bind};
 use rustix::process::{chdir, chroot, fchdir, umask};
 use std::ffi::CString;
@@ -31,6 +31,17 @@ pub fn enter(mounts: BorrowedFd<'_>, root: &Path, cwd: &Path, user: (u32, u32)) 
         check(libc::chdir(cwd.as_ptr()).into())?;
     }
     use_files_as(user)
+}
+
+/// Opens a path for a thread that has [entered](enter) somebody else's place. To proc(5) that is still a thread of its own process: links
+/// there lead to that one's root and descriptors, and files tell of its memory.
+///
+/// # Errors
+/// What openat2(2) reports: `ELOOP` for such a link. `EACCES` for anything else of proc(5), wherever it is mounted.
+pub fn open_inside(path: impl rustix::path::Arg, flags: OFlags) -> Result<OwnedFd> {
+    let flags = flags | OFlags::CLOEXEC;
+    let file = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?;
+    if fstatfs(&file)?.f_type == PROC_SUPER_MAGIC { Err(Errno::ACCESS) } else { Ok(file) }
 }
 
 /// Gives the calling thread a table of descriptors of its own, with the first three alone. A process that is killed ends with its last
@@ -132,6 +143,14 @@ mod tests {
             scope.spawn(leave).join().unwrap()
         });
         assert_eq!((alone, metadata()), (Err(Some(libc::EBADF)), Ok(())));
+    }
+
+    #[test]
+    fn nothing_of_the_own_process_is_inside() {
+        let open = |path: &str| open_inside(path, OFlags::PATH).map(drop);
+        assert_eq!(open("/dev"), Ok(()));
+        assert_eq!(open("/proc/self/root/dev"), Err(Errno::LOOP));
+        assert_eq!(open("/proc/self/mem"), Err(Errno::ACCESS));
     }
 
     #[test]

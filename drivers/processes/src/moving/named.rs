@@ -23,10 +23,9 @@ use rustix::fs::{
 };
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
 use std::fs::DirEntry;
 use std::os::fd::OwnedFd;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::DirEntryExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -47,10 +46,6 @@ fn new_place() -> Vec<u8> {
 /// Whether a name is one of memory that is on its way.
 pub(crate) fn is_hidden_name(name: &[u8]) -> bool {
     name.starts_with(PLACE)
-}
-
-pub(super) fn path_of(name: &[u8]) -> Vec<u8> {
-    [MEMORY_FOLDER, name].concat()
 }
 
 /// Names whose memory is leaving this node, or not; and files of memory that are.
@@ -268,7 +263,7 @@ impl Hidden {
             self.note(node, key.clone(), object);
             if !links.is_empty() {
                 has_names = true;
-                let path = path_of(&place);
+                let path = place.clone();
                 node.at_memory((0, 0), move || hide(&place, &links)).await?;
                 let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
                 let open = move || rustix::fs::open(path, flags, Mode::empty());
@@ -321,9 +316,7 @@ impl Hidden {
             }
             let removed = match object.kind {
                 MemoryKind::Anonymous | MemoryKind::Spread(_) => Ok(()),
-                MemoryKind::File(_) => {
-                    node.at_memory((0, 0), move || unlink(path_of(&object.place))).await
-                }
+                MemoryKind::File(_) => node.at_memory((0, 0), move || unlink(object.place)).await,
                 MemoryKind::Segment(segment) if segment.is_removed => Ok(()),
                 MemoryKind::Segment(segment) => dunix_linux::segments::remove(segment.id),
             };
@@ -397,7 +390,7 @@ fn find(keys: BTreeSet<FileKey>, arena: &SlotArena) -> Result<Vec<(FileKey, Memo
     let mut files: BTreeMap<FileKey, MemoryFile> =
         keys.into_iter().map(|key| (key, nothing())).collect();
     for name in entries()?.map(|entry| entry.file_name().into_vec()) {
-        let Ok(stat) = lstat(path_of(&name)) else { continue };
+        let Ok(stat) = lstat(&name) else { continue };
         let Some(file) = files.get_mut(&key_of_file(&stat)) else { continue };
         if file.names.len() == LINKS_MAX {
             return Err(Errno::MLINK);
@@ -409,9 +402,9 @@ fn find(keys: BTreeSet<FileKey>, arena: &SlotArena) -> Result<Vec<(FileKey, Memo
     Ok(files.into_iter().collect())
 }
 
-/// What this node has in the folder.
+/// What this node has in the folder, for a thread that works there ([`Node::at_memory`]).
 fn entries() -> Result<impl Iterator<Item = DirEntry>, Errno> {
-    let entries = std::fs::read_dir(OsStr::from_bytes(MEMORY_FOLDER));
+    let entries = std::fs::read_dir(".");
     Ok(entries.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?.flatten())
 }
 
@@ -425,17 +418,17 @@ fn keep_number(file: &OwnedFd, number: u64, arena: &SlotArena) -> Option<()> {
 
 fn hide(place: &[u8], names: &[Vec<u8>]) -> Result<(), Errno> {
     let Some((first, others)) = names.split_first() else { return Ok(()) };
-    rustix::fs::rename(path_of(first), path_of(place))?;
-    others.iter().try_for_each(|other| unlink(path_of(other)))
+    rustix::fs::rename(first, place)?;
+    others.iter().try_for_each(unlink)
 }
 
 /// Has a file at a hidden place be called so, and no more by the place.
 fn give(place: &[u8], names: &[Vec<u8>]) -> Result<(), Errno> {
     let Some((first, others)) = names.split_first() else { return Ok(()) };
-    let linked = others.iter().try_for_each(|other| link(path_of(place), path_of(other)));
-    let named = renameat_with(CWD, path_of(place), CWD, path_of(first), RenameFlags::NOREPLACE);
+    let linked = others.iter().try_for_each(|other| link(place, other));
+    let named = renameat_with(CWD, place, CWD, first, RenameFlags::NOREPLACE);
     if named.is_err() {
-        let _ = unlink(path_of(place));
+        let _ = unlink(place);
     }
     named.and(linked)
 }
@@ -443,7 +436,7 @@ fn give(place: &[u8], names: &[Vec<u8>]) -> Result<(), Errno> {
 /// An empty file at a hidden place.
 fn make(place: &[u8], mode: u32) -> Result<OwnedFd, Errno> {
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    let made = open(path_of(place), flags, Mode::RUSR | Mode::WUSR)?;
+    let made = open(place, flags, Mode::RUSR | Mode::WUSR)?;
     fchmod(&made, Mode::from_raw_mode(mode & 0o7777))?;
     Ok(made)
 }
@@ -508,9 +501,7 @@ impl Drop for Unnamed {
             return;
         }
         let (node, place) = (self.node.clone(), std::mem::take(&mut self.place));
-        self.node
-            .runtime
-            .spawn(async move { node.at_memory((0, 0), move || unlink(path_of(&place))).await });
+        self.node.runtime.spawn(async move { node.at_memory((0, 0), move || unlink(place)).await });
     }
 }
 

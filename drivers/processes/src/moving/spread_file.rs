@@ -10,14 +10,14 @@ use super::calls::{CLOSE, MMAP};
 use super::freeze::Frozen;
 use super::late::TAKE;
 use super::mappings::shared_areas_of;
-use super::named::{files_of, path_of};
+use super::named::files_of;
 use super::script::{Script, host};
 use super::sharers::{FileKey, is_memory, key_of, key_of_file, memory_opened_by};
 use super::smaps::{Area, WRITE};
 use super::spread::free_numbers;
 use crate::call::DoorbellCall;
 use crate::node::Node;
-use crate::remote::MEMORY_FOLDER;
+use crate::remote::{MEMORY_FOLDER, open_beneath};
 use crate::shared::{Replica, Shown};
 use dunix_ids::Pid;
 use dunix_linux::Errno;
@@ -25,7 +25,7 @@ use dunix_linux::shortage::{numbers_in, or_nothing};
 use dunix_linux::userfault::PAGE;
 use dunix_wire::memory::{FILE_BYTES_MAX, OBJECT_BYTES_MAX};
 use dunix_wire::processes::Refusal;
-use rustix::fs::{Mode, OFlags, SealFlags, Stat, fcntl_get_seals, fcntl_getfl, fstat, open};
+use rustix::fs::{OFlags, SealFlags, Stat, fcntl_get_seals, fcntl_getfl, fstat};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
@@ -79,7 +79,7 @@ impl Node {
         match files.into_iter().find_map(|(_, file)| file.names.into_iter().next()) {
             None => Ok(None),
             Some(name) => {
-                let file = self.open_memory(path_of(&name), key.clone()).await;
+                let file = self.open_memory(name, key.clone()).await;
                 file.map(Some).ok_or(Refusal::AlreadyMoving)
             }
         }
@@ -119,8 +119,7 @@ impl Node {
     /// Opens a path below `/dev/shm` if it is that file's.
     async fn open_memory(&self, path: Vec<u8>, key: FileKey) -> Option<OwnedFd> {
         let opened = self.at_memory((0, 0), move || {
-            let flags = OFlags::RDWR | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-            let file = open(path, flags, Mode::empty())?;
+            let file = open_beneath(&path, OFlags::RDWR | OFlags::NOFOLLOW, 0)?;
             if key_of_file(&fstat(&file)?) == key { Ok(file) } else { Err(Errno::STALE) }
         });
         opened.await.ok()
@@ -171,7 +170,8 @@ impl Node {
         let file = match is_writable(&file) {
             true => file,
             false if name.starts_with(MEMORY_FOLDER) => {
-                self.open_memory(name.clone(), key.clone()).await.ok_or_else(refused)?
+                let below = name[MEMORY_FOLDER.len()..].to_vec();
+                self.open_memory(below, key.clone()).await.ok_or_else(refused)?
             }
             false => self.shared_as_opened(key.clone()).await.ok_or_else(refused)?,
         };

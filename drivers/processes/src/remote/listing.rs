@@ -8,10 +8,11 @@ use crate::moving::is_hidden_name;
 use crate::node::Node;
 use dunix_guest_abi::doorbell::MEMORY_LIST_BYTES;
 use dunix_ids::{NodeId, Pid};
+use dunix_linux::place::open_inside;
 use dunix_linux::{Errno, Result};
 use dunix_wire::Topic;
 use dunix_wire::processes::{CallOutcome, MemoryEntry, ProcessesAnswer, ProcessesCall};
-use rustix::fs::{AtFlags, Dir, Mode, OFlags, open, statat};
+use rustix::fs::{AtFlags, Dir, OFlags, statat};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,7 +122,7 @@ impl Node {
         };
         let node = self.clone();
         let list = move || {
-            let folder = open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+            let folder = open_inside(path, OFlags::DIRECTORY)?;
             let mut names = BTreeSet::new();
             for entry in Dir::read_from(&folder)? {
                 let name = entry?.file_name().to_bytes().to_vec();
@@ -137,7 +138,8 @@ impl Node {
             let behind = names.into_iter().filter(|(place, _)| *place > after);
             Ok(behind.filter_map(entry).take(TOLD_MAX).collect())
         };
-        self.at_memory((0, 0), list).await
+        // Terminals are listed whatever has become of `/dev/shm`.
+        self.run_at_root((self.ids_base, self.ids_base), list)?.await.unwrap_or(Err(Errno::IO))
     }
 }
 

@@ -20,7 +20,7 @@ use crate::node::{Node, lock};
 use crate::shared::Replica;
 use dunix_guest_abi::doorbell::REMOTE_NOT;
 use dunix_ids::{NodeId, Pid};
-use dunix_linux::{Errno, Result};
+use dunix_linux::{Errno, Result, place};
 use dunix_wire::Topic;
 use dunix_wire::memory::OBJECT_BYTES_MAX;
 use dunix_wire::processes::image::{FileRights, RemoteKind};
@@ -28,9 +28,10 @@ use dunix_wire::processes::{
     CallExtra, CallOutcome, MemoryAct, MemoryWish, ProcessesCall, ProcessesMessage, SharedName,
 };
 use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat, fstat, linkat, lstat, open, openat2, stat,
+    AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat, fstat, linkat, lstat, openat2, stat,
     unlinkat,
 };
+use rustix::process::fchdir;
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
@@ -206,7 +207,7 @@ impl Node {
         if !self.shared.has_files() {
             return;
         }
-        let path = [FOLDER, name].concat();
+        let path = name.to_vec();
         let found = self.at_memory((0, 0), move || Ok(key_of_file(&stat(path)?))).await;
         let replica = found.ok().and_then(|key| self.shared.replica_of(&key));
         let is_for_file =
@@ -277,13 +278,14 @@ impl Node {
         self.look(|state| state.locals.contains_key(&pid) && state.moves.leaving_by(pid).is_none())
     }
 
-    /// Works on the names of this node's shared memory, as a user and group of guests.
+    /// Works on the names of this node's shared memory, as a user and group of guests whose working directory [`FOLDER`] is.
     pub(crate) async fn at_memory<T: Send + 'static>(
         &self,
         (uid, gid): (u32, u32),
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let owner = |id: u32| self.ids_base.checked_add(id).ok_or(Errno::PROTO);
+        let work = move || open_folder().and_then(fchdir).and_then(|()| work());
         self.run_at_root((owner(uid)?, owner(gid)?), work)?.await.unwrap_or(Err(Errno::IO))
     }
 
@@ -320,9 +322,7 @@ impl Node {
         let (mut files, others): (Vec<_>, Vec<_>) = names.into_iter().partition(is_file);
         let look = move || {
             files.retain(|name| match name {
-                SharedName::Memory(name) => {
-                    lstat([FOLDER, name].concat()).err() == Some(Errno::NOENT)
-                }
+                SharedName::Memory(name) => lstat(name).err() == Some(Errno::NOENT),
                 _ => false,
             });
             Ok(files)
@@ -385,9 +385,14 @@ fn use_here(call: &NamedCall, is_new: bool) -> Result<Option<OwnedFd>> {
     done.map_err(|errno| if is_elsewhere(errno) { Errno::STALE } else { errno })
 }
 
+/// A handle on [`FOLDER`], in whose place the guests' root may have put anything.
+fn open_folder() -> Result<OwnedFd> {
+    place::open_inside(FOLDER, OFlags::PATH)
+}
+
 /// Opens what is below [`FOLDER`]. `EREMOTE` if a link or a mount leads out of it: that could be to what is this daemon's.
-fn open_beneath(name: &[u8], flags: OFlags, mode: u32) -> Result<OwnedFd> {
-    let folder = open(FOLDER, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+pub(crate) fn open_beneath(name: &[u8], flags: OFlags, mode: u32) -> Result<OwnedFd> {
+    let folder = open_folder()?;
     let mode = Mode::from_raw_mode(if flags.contains(OFlags::CREATE) { mode } else { 0 });
     let ways = ResolveFlags::BENEATH | ResolveFlags::NO_XDEV | ResolveFlags::NO_MAGICLINKS;
     let opened = openat2(folder, name, flags | OFlags::CLOEXEC, mode, ways);

@@ -91,7 +91,7 @@ pub(crate) use going::IpcUse;
 pub(crate) use homes::{Homes, Object, Purpose};
 pub(crate) use late::Late;
 pub(crate) use mapping::MapJob;
-pub(crate) use memory::{Claims, FOLDER as MEMORY_FOLDER};
+pub(crate) use memory::{Claims, FOLDER as MEMORY_FOLDER, open_beneath};
 pub(crate) use messages::MeshFace;
 pub(crate) use mirror::{Mirror, Mirrors};
 pub(crate) use moving::shared_file;
