@@ -25,7 +25,9 @@ use dunix_linux::messages::DESCRIPTORS_MAX;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::DescriptorKind;
-use rustix::fs::{FileType, Mode, OFlags, SeekFrom, Stat, fstat, open};
+use rustix::fs::{
+    CWD, FileType, Mode, OFlags, ResolveFlags, SeekFrom, Stat, fstat, open, openat, openat2,
+};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair, sockopt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +37,7 @@ use tokio::io::Interest;
 
 /// Most tokens of a node; at the limit descriptors are not sent (`ETOOMANYREFS`).
 const TOKENS_MAX: usize = 4096;
+const OWN_DESCRIPTORS: &str = "/proc/self/fd";
 
 /// What messages of this node hold of other nodes' objects.
 #[derive(Debug, Default)]
@@ -260,16 +263,13 @@ impl Node {
     }
 
     fn open_in_tree(&self, spec: &OpenSpec) -> Result<OwnedFd> {
-        let flags =
-            OFlags::from_bits_retain(spec.flags.cast_unsigned()) | OFlags::CLOEXEC | OFlags::NOCTTY;
-        let path = spec.path.clone();
-        let open = move || open(path, flags, Mode::empty());
+        // The guests' root may have mounted something else at their `/proc`.
+        let own = open(OWN_DESCRIPTORS, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+        let spec = spec.clone();
         // As root: who sent it had the right, and has given it away.
         let owner = (self.ids_base, self.ids_base);
-        let opened = self.run_at_root(owner, open)?;
-        let opened = opened.blocking_recv().unwrap_or(Err(Errno::IO))?;
-        // To that file, and not to what has its name by now.
-        if spec.is(&opened) { Ok(opened) } else { Err(Errno::STALE) }
+        let opened = self.run_at_root(owner, move || open_meant(&spec, &own))?;
+        opened.blocking_recv().unwrap_or(Err(Errno::IO))
     }
 
     /// Describes what a process here sends to a socket whose home is elsewhere.
@@ -474,6 +474,23 @@ fn is_socket(stat: &Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::Socket
 }
 
+/// Opens the file that is meant, and not what has its name by now: to open a FIFO or a device has effects, and may take for ever. `own`: a
+/// handle on [`OWN_DESCRIPTORS`].
+fn open_meant(spec: &OpenSpec, own: &OwnedFd) -> Result<OwnedFd> {
+    let flags = OFlags::from_bits_retain(spec.flags.cast_unsigned()) | OFlags::CLOEXEC;
+    let only_named =
+        OFlags::PATH | (flags & (OFlags::NOFOLLOW | OFlags::DIRECTORY | OFlags::CLOEXEC));
+    let handle = openat2(CWD, &spec.path, only_named, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?;
+    if !spec.is(&handle) {
+        return Err(Errno::STALE);
+    }
+    if flags.contains(OFlags::PATH) {
+        return Ok(handle);
+    }
+    let flags = flags.difference(OFlags::NOFOLLOW) | OFlags::NOCTTY;
+    openat(own, handle.as_raw_fd().to_string(), flags, Mode::empty())
+}
+
 /// Opens null(4).
 pub(super) fn nothing() -> Result<OwnedFd> {
     open("/dev/null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())
@@ -498,5 +515,33 @@ fn object_of(image: &DescriptorImage) -> Option<ObjectId> {
             Some(ObjectId { home, serial: object })
         }
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunix_keeper::protocol::Meant;
+
+    #[test]
+    fn only_the_file_that_is_meant_is_opened() {
+        let path = std::env::temp_dir().join(format!("dunix-passing-{}", std::process::id()));
+        let file = std::fs::File::create(&path).unwrap();
+        let stat = fstat(&file).unwrap();
+        let own = open(OWN_DESCRIPTORS, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).unwrap();
+        let opens = |path: &[u8], flags: OFlags| {
+            let meant = Some(Meant { inode: stat.st_ino, device: Some(stat.st_dev) });
+            let (path, flags) = (path.to_vec(), flags.bits().cast_signed());
+            open_meant(&OpenSpec { path, flags, meant, ..OpenSpec::default() }, &own).map(drop)
+        };
+        let name = path.as_os_str().as_encoded_bytes();
+        assert_eq!(opens(name, OFlags::WRONLY | OFlags::NOFOLLOW), Ok(()));
+        let linked = [&b"/proc/self/root"[..], name].concat();
+        assert_eq!(opens(&linked, OFlags::RDONLY), Err(Errno::LOOP));
+        std::fs::remove_file(&path).unwrap();
+        rustix::fs::mknodat(CWD, &path, FileType::Fifo, Mode::RWXU, 0).unwrap();
+        // Without a reader, an open would say `ENXIO`.
+        assert_eq!(opens(name, OFlags::WRONLY | OFlags::NONBLOCK), Err(Errno::STALE));
+        std::fs::remove_file(&path).unwrap();
     }
 }
