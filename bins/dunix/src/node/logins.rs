@@ -1,8 +1,8 @@
 //! The record of who is logged in (utmp(5)), which an init makes when its machine starts: login(1) and sshd(8) only write to one that is there.
 
-use super::{users::Users, volumes::among_guests_as};
+use super::{settings, users::Users, volumes::among_guests_as};
 use std::{
-    fs::{self, File, Permissions},
+    fs::Permissions,
     io,
     os::{fd::OwnedFd, unix::fs::PermissionsExt},
 };
@@ -18,9 +18,6 @@ const GROUP: &str = "utmp";
 pub(super) async fn begin(guests: &OwnedFd, root: u32) -> io::Result<()> {
     let group = Users::read_groups(guests).await.number_of(GROUP).unwrap_or(0);
     let (guests, owner) = (guests.try_clone()?, (root, root.saturating_add(group)));
-    let make = || match fs::remove_file(FILE) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => File::create_new(FILE)?.set_permissions(Permissions::from_mode(0o664)),
-    };
+    let make = || settings::replace(FILE)?.set_permissions(Permissions::from_mode(0o664));
     tokio::task::spawn_blocking(move || among_guests_as(&guests, owner, make)).await?
 }

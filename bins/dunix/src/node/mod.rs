@@ -22,6 +22,7 @@ mod quotas;
 mod resolver;
 mod rest;
 mod serve;
+mod settings;
 mod terminals;
 mod tree;
 mod users;

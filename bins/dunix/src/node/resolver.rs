@@ -3,9 +3,13 @@
 //! The tree's first file is the machine's. What that names on the machine's loopback, as systemd-resolved(8) does, no program of the
 //! fabric reaches; and a link to a file in `/run` leads nowhere. Then the fabric gets a file of its own, once.
 
-use super::volumes::among_guests;
+use super::{settings, volumes::among_guests};
 use dunix_lab::NAME_SERVER;
-use std::{fs, io, net::IpAddr, os::fd::OwnedFd};
+use std::{
+    io::{self, Write},
+    net::IpAddr,
+    os::fd::OwnedFd,
+};
 
 const FILE: &str = "/etc/resolv.conf";
 
@@ -15,13 +19,10 @@ const FILE: &str = "/etc/resolv.conf";
 /// The tree cannot be written.
 pub(super) fn provide(guests: &OwnedFd, root: u32) -> io::Result<()> {
     among_guests(guests, root, || {
-        let Some(text) = own_text(&dunix_linux::read_text(FILE).unwrap_or_default()) else {
+        let Some(text) = own_text(&settings::read(FILE).unwrap_or_default()) else {
             return Ok(());
         };
-        match fs::remove_file(FILE) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => fs::write(FILE, text),
-        }
+        settings::replace(FILE)?.write_all(text.as_bytes())
     })
 }
 

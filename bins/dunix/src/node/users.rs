@@ -1,8 +1,8 @@
 //! The fabric's users by name, as its passwd(5) has them.
 
-use super::volumes::among_guests;
+use super::{settings, volumes::among_guests};
 use dunix_admin_api::{AdminError, ErrorKind};
-use std::{fs, os::fd::OwnedFd};
+use std::os::fd::OwnedFd;
 
 pub(super) struct Users(Vec<(String, u32)>);
 
@@ -19,13 +19,13 @@ impl Users {
 
     async fn of_file(guests: &OwnedFd, path: &'static str) -> Users {
         let guests = guests.try_clone();
-        let read = move || among_guests(&guests?, 0, || fs::read(path));
+        let read = move || among_guests(&guests?, 0, || settings::read(path));
         let text = tokio::task::spawn_blocking(read).await.ok().and_then(Result::ok);
         let user = |line: &str| {
             let mut fields = line.split(':');
             Some((fields.next()?.to_owned(), fields.nth(1)?.parse().ok()?))
         };
-        Users(String::from_utf8_lossy(&text.unwrap_or_default()).lines().filter_map(user).collect())
+        Users(text.unwrap_or_default().lines().filter_map(user).collect())
     }
 
     pub(super) fn name_of(&self, uid: u32) -> Option<String> {
