@@ -30,6 +30,7 @@ use crate::tracing::Tracing;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_keeper::protocol::ChildChange;
 use dunix_limits::Room;
+use dunix_linux::capabilities::is_lent;
 use dunix_proc_table::{Effect, HostTarget, KillTarget, ProcTable, Token};
 use dunix_transport::Mesh;
 use dunix_wire::processes::processor::Processor;
@@ -423,12 +424,19 @@ impl Node {
         }
     }
 
+    /// Notes the host's number of a process that stands for another. This is for threads that have become a guest's user, and so carries out
+    /// no effects: those that wait may be anybody's, and a signal to another user would be refused, and lost.
+    pub(crate) fn note_stand_in(&self, host_pid: u32, pid: Pid) {
+        lock(&self.state).table.note_former_host(host_pid, pid);
+    }
+
     /// Looks at the state without changing the table.
     pub(crate) fn look<R>(&self, look: impl FnOnce(&State) -> R) -> R {
         look(&lock(&self.state))
     }
 
     fn carry_out_effects(&self) {
+        assert!(!is_lent(), "effects need the daemon's own rights");
         while !lock(&self.effects).is_empty() {
             // Another thread is at it: it looks again after it has let go.
             let Ok(_order) = self.carrying_out.try_lock() else { return };

@@ -5,6 +5,7 @@
 //! brings pages must not be who serves pipes, and neither may be who shows other nodes that this one lives.
 
 use crate::remote::watch_fd;
+use dunix_linux::capabilities::is_lent;
 use dunix_linux::{Errno, Result};
 use dunix_transport::cause;
 use rustix::time::{
@@ -73,6 +74,7 @@ impl Tasks {
         &self,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> JoinHandle<R> {
+        assert!(!is_lent(), "a thread of the pool would inherit a guest's rights");
         let span = cause::current();
         self.0.spawn_blocking(move || span.in_scope(work))
     }

@@ -8,6 +8,18 @@ use rustix::fs::Access;
 use rustix::process::Gid;
 pub use rustix::thread::CapabilitySet;
 use rustix::thread::{CapabilitySets, capabilities, set_capabilities, set_thread_groups};
+use std::cell::Cell;
+
+thread_local! {
+    static IS_LENT: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether the calling thread has taken somebody else's rights or place. Such a one is to do nobody else's work, which would be judged by
+/// them, and to start no thread that stays, which would inherit them.
+#[must_use]
+pub fn is_lent() -> bool {
+    IS_LENT.get()
+}
 
 /// Takes capabilities out of effect for the calling thread, and for those that it makes from now on.
 ///
@@ -57,11 +69,13 @@ pub fn check_access(file: BorrowedFd<'_>, wanted: Access) -> Result<()> {
 
 /// setgroups(2), of the calling thread alone.
 pub(crate) fn set_groups(groups: &[u32]) -> Result<()> {
+    IS_LENT.set(true);
     set_thread_groups(&groups.iter().map(|group| Gid::from_raw(*group)).collect::<Vec<_>>())
 }
 
 /// setfsuid(2), setfsgid(2).
 pub(crate) fn use_files_as((uid, gid): (u32, u32)) -> Result<()> {
+    IS_LENT.set(true);
     // What these return is the id before; the second call tells whether the first had an effect.
     // SAFETY: numbers only; they change the calling thread alone.
     let is_taken = unsafe {
@@ -71,4 +85,22 @@ pub(crate) fn use_files_as((uid, gid): (u32, u32)) -> Result<()> {
         (uid_now.cast_unsigned(), gid_now.cast_unsigned()) == (uid, gid)
     };
     if is_taken { Ok(()) } else { Err(Errno::PERM) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::place::become_user;
+
+    #[test]
+    fn only_who_takes_a_user_is_lent() {
+        let takers: [fn() -> Result<()>; 2] =
+            [|| use_files_as((1, 1)), || become_user((1, 1), &[])];
+        for take in takers {
+            // Also if it fails: a part may have been taken.
+            let lent = std::thread::spawn(move || (is_lent(), take(), is_lent()));
+            assert!(matches!(lent.join().unwrap(), (false, _, true)));
+        }
+        assert!(!is_lent());
+    }
 }

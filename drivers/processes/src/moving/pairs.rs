@@ -315,9 +315,7 @@ fn pair_by(
     let (user, node) = ((uid?, gid?), node.clone());
     let make = move || {
         place::become_user(user, &[])?;
-        pair_as_process(kind, |host| {
-            node.with(|state, _| state.table.note_former_host(host, pid));
-        })
+        pair_as_process(kind, |host| node.note_stand_in(host, pid))
     };
     // Whoever becomes a user stays it.
     let made = std::thread::Builder::new().name("pairs".to_owned()).spawn(make);

@@ -323,7 +323,7 @@ impl Node {
     /// Notes the host's number of a process that stands for one of another node.
     pub(super) fn standing_for(self: &Arc<Node>, pid: Pid) -> impl Fn(u32) + Clone + use<> {
         let node = self.clone();
-        move |host| node.with(|state, _| state.table.note_former_host(host, pid))
+        move |host| node.note_stand_in(host, pid)
     }
 }
 
