@@ -120,11 +120,15 @@ fn as_process(make: &(dyn Fn() -> Result<()> + Sync), begins: impl FnOnce(u32)) 
     call.begins.store(1, Ordering::Release);
     let _ = futex::wake(&call.begins, futex::Flags::PRIVATE, 1);
     // Its end sends no signal, so only this finds it.
-    while let Err(errno) = waitpid(Some(pid), WaitOptions::from_bits_retain(ALL_CHILDREN)) {
-        if errno != Errno::INTR {
-            break;
-        }
-        let _ = kill_process(pid, Signal::KILL);
+    let changes = WaitOptions::from_bits_retain(ALL_CHILDREN) | WaitOptions::UNTRACED;
+    loop {
+        let signal = match waitpid(Some(pid), changes) {
+            Err(Errno::INTR) => Signal::KILL,
+            // A program may choose `SIGSTOP` for the owner of a terminal, and nobody else would have it go on.
+            Ok(Some((_, status))) if status.stopped() => Signal::CONT,
+            _ => break,
+        };
+        let _ = kill_process(pid, signal);
     }
     match call.outcome.load(Ordering::Acquire) {
         0 => Ok(()),
@@ -263,6 +267,11 @@ mod tests {
         let told: Vec<u8> = [sender.pid, 7, 8].iter().flat_map(|w| w.to_ne_bytes()).collect();
         assert_eq!(message.control.get(16..28), Some(&told[..]));
         assert_eq!(message.descriptors.len(), 1);
+    }
+
+    #[test]
+    fn one_that_is_stopped_goes_on() {
+        assert_eq!(as_process(&|| kill_process(getpid(), Signal::STOP), drop), Ok(()));
     }
 
     #[test]
