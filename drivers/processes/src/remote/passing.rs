@@ -266,9 +266,10 @@ impl Node {
         // The guests' root may have mounted something else at their `/proc`.
         let own = open(OWN_DESCRIPTORS, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
         let spec = spec.clone();
-        // As root: who sent it had the right, and has given it away.
-        let owner = (self.ids_base, self.ids_base);
-        let opened = self.run_at_root(owner, move || open_meant(&spec, &own))?;
+        // With all rights: who sent it had the right, and has given it away. As the guests' root a thread has none over others' files.
+        // Not so a device, which has no number to check: he could have its name lead to one that is closed to him.
+        let user = if spec.meant.is_some() { 0 } else { self.ids_base };
+        let opened = self.run_at_root((user, user), move || open_meant(&spec, &own))?;
         opened.blocking_recv().unwrap_or(Err(Errno::IO))
     }
 

@@ -114,6 +114,15 @@ def overriding():
     def send(): print(attempt(sender.sendto, b'.', 'door'))
     elsewhere(lambda: (send(), os.setuid(2), send()))
 
+def private():
+    """unix(7): a descriptor is passed whoever may look its file up."""
+    os.mkdir('own', 0o700), open('own/file', 'w').close(), os.chown('own', 1, 1)
+    (door := socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)).bind('door'), door.setblocking(False)
+    sender, sent = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM), [('own', os.O_RDONLY), ('own/file', os.O_PATH)]
+    sender.connect('door')
+    elsewhere(lambda: print([attempt(socket.send_fds, sender, [b'.'], [os.open(*what)]) for what in sent]))
+    for name, _ in sent: print(os.path.samestat(os.fstat(socket.recv_fds(door, 1, 1)[1][0]), os.stat(name)))
+
 def files():
     """Who has a file of his root open moves."""
     def before():

@@ -225,6 +225,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("paths_at_homes_begin_where_the_caller_is", |lab| jailed(lab, "supplanted")),
     Scenario::new("paths_at_homes_do_not_lead_to_the_daemon", |lab| jailed(lab, "linked")),
     Scenario::new("paths_at_homes_are_open_to_root", |lab| jailed(lab, "overriding")),
+    Scenario::new("private_folders_are_passed", |lab| jailed(lab, "private")),
     Scenario::new("jailed_files_move", |lab| jailed(lab, "files")),
     Scenario::new("jailed_clients_stay_in_their_sets", |lab| jailed(lab, "watched")),
     Scenario::new("jails_have_no_terminal", |lab| jailed(lab, "terminal")),
