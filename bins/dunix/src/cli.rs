@@ -345,11 +345,15 @@ pub struct KillArgs {
     /// Print what became of each signal as JSON, an object a line
     #[arg(long, conflicts_with = "list")]
     pub json: bool,
-    /// PIDs; a negative one means a process group; a leading -SIGNAL is as -s SIGNAL
+    /// The first PID, or -SIGNAL, which is as -s SIGNAL
+    // By itself: a list that may hold -SIGNAL would take all options behind it, too.
     #[arg(required_unless_present_any = ["list", "only_targets"])]
-    #[arg(allow_hyphen_values = true, value_name = "PID")]
+    #[arg(allow_hyphen_values = true, value_name = "PID|-SIGNAL")]
+    pub first: Option<String>,
+    /// PIDs; a negative one means a process group
+    #[arg(allow_negative_numbers = true, value_name = "PID")]
     pub targets: Vec<String>,
-    /// The same, but none of these is a signal
+    /// The same; a group that comes first needs the -- unless -s names the signal
     #[arg(last = true, value_name = "PID")]
     pub only_targets: Vec<String>,
 }
@@ -782,6 +786,7 @@ mod tests {
     fn kill_takes_negative_targets() {
         let cli = Cli::try_parse_from(["dunix", "kill", "-9", "-4711", "12"]).unwrap();
         let Command::Kill(kill) = cli.command else { panic!("not kill") };
-        assert_eq!(kill.targets, ["-9", "-4711", "12"]);
+        assert_eq!(kill.first.as_deref(), Some("-9"));
+        assert_eq!(kill.targets, ["-4711", "12"]);
     }
 }

@@ -43,22 +43,16 @@ pub fn run(fabric: Option<&str>, args: &KillArgs) -> Result<(), Failure> {
 type Target<'a> = (&'a str, KillTarget);
 
 fn parse(args: &KillArgs) -> Result<(u8, Vec<Target<'_>>), Failure> {
-    let mut texts: Vec<&str> = args.targets.iter().map(String::as_str).collect();
-    let mut signal = match &args.signal {
-        Some(text) => Some(parse_signal(text)?),
-        None => None,
-    };
+    let (mut first, mut signal) = (args.first.as_deref(), args.signal.as_deref());
     // `kill -9 4711`: the first argument is a signal, unless one was named by -s. So it is in `kill -9 $pid` without a PID.
     if signal.is_none()
-        && let Some(text) = args.targets.first().and_then(|first| first.strip_prefix('-'))
+        && let Some(text) = first.and_then(|first| first.strip_prefix('-'))
     {
-        signal = Some(parse_signal(text)?);
-        texts.remove(0);
+        (first, signal) = (None, Some(text));
     }
-    if texts.first() == Some(&"--") {
-        texts.remove(0);
-    }
-    texts.extend(args.only_targets.iter().map(String::as_str));
+    let signal = signal.map(parse_signal).transpose()?;
+    let others = args.targets.iter().chain(&args.only_targets).map(String::as_str);
+    let texts: Vec<&str> = first.into_iter().chain(others).collect();
     if texts.is_empty() {
         return Err(usage("no PID is given".to_owned()));
     }
@@ -132,6 +126,9 @@ mod tests {
         assert_eq!(parsed("-- -7"), Ok((15, vec![group(7)])));
         assert_eq!(parsed("-- -7 -8"), Ok((15, vec![group(7), group(8)])));
         assert_eq!(parsed("-s INT -- -7"), Ok((2, vec![group(7)])));
+        assert_eq!(parsed("7 --json"), Ok((15, vec![process(7)])));
+        assert_eq!(parsed("7 -8 -s INT --fabric lab"), Ok((2, vec![process(7), group(8)])));
+        assert_eq!(parsed("-9 7 --json -- -8"), Ok((9, vec![process(7), group(8)])));
         for wrong in ["-9", "-NONE 7", "0", "x", "-s 99 7"] {
             assert_eq!(parsed(wrong), Err(EXIT_USAGE), "{wrong}");
         }
