@@ -13,7 +13,8 @@ pub use limit::{LimitArgs, Processes};
 pub use machines::{DrainArgs, InitArgs, InviteArgs, JoinArgs, NodeArgs, NodePlaceArgs};
 pub use quota::QuotaArgs;
 
-use clap::{Args, Parser, Subcommand, ValueEnum, error::ErrorKind};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{error::ErrorKind, parser::ValueSource};
 use dunix_ids::Pid;
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
@@ -739,6 +740,23 @@ fn size(text: &str) -> Result<u64, String> {
     }
 }
 
+/// Reads this process's command line.
+///
+/// # Errors
+/// It is wrong, or asks for help or the version: see [`refuse`].
+pub fn parse() -> Result<Cli, clap::Error> {
+    let matches = Cli::command().try_get_matches()?;
+    let mut cli = Cli::from_arg_matches(&matches)?;
+    // The environment names a fabric that runs, beside which a lab is to be possible.
+    if let Command::Lab(lab) = &mut cli.command
+        && lab.name.is_none()
+        && matches.value_source("fabric") == Some(ValueSource::CommandLine)
+    {
+        lab.name.clone_from(&cli.fabric);
+    }
+    Ok(cli)
+}
+
 /// Prints what clap says and tells the exit status: 125 for the commands that pass a program's
 /// status on, so that it cannot be mistaken for the program's.
 pub fn refuse(error: &clap::Error) -> ExitCode {
@@ -759,7 +777,6 @@ pub fn refuse(error: &clap::Error) -> ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn definitions_are_consistent() {

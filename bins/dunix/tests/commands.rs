@@ -224,6 +224,21 @@ fn output_that_nobody_reads_changes_no_outcome() {
     assert!(keys.join("n2.json").exists());
 }
 
+/// A name that is none ends a lab before anything is built, as do two nodes on the host's root.
+#[test]
+fn a_lab_is_named_by_the_option_and_not_by_the_environment() {
+    let fabric = Fabric::start("named");
+    let is_named = |command: &mut Command| {
+        let output = command.args(["--nodes", "2", "--root", "host", "true"]).output().unwrap();
+        assert_eq!(output.status.code(), Some(125));
+        stderr(&output).contains("the name \"no/name\"")
+    };
+    assert!(is_named(&mut fabric.dunix(&["--fabric", "no/name", "lab"])));
+    assert!(is_named(&mut fabric.dunix(&["lab", "--fabric", "no/name"])));
+    assert!(!is_named(&mut fabric.dunix(&["--fabric", "no/name", "lab", "--name", "other"])));
+    assert!(!is_named(fabric.dunix(&["lab"]).env("DUNIX_FABRIC", "no/name")));
+}
+
 #[test]
 fn usage_errors_of_run_are_no_status_of_a_program() {
     let fabric = Fabric::start("usage");

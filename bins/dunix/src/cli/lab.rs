@@ -26,7 +26,7 @@ pub struct LabArgs {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub nodes: u32,
-    /// Name of the fabric [default: lab, or lab2, lab3, ... if taken]
+    /// Name of the fabric [default: that of --fabric; else lab, or lab2, lab3, ... if taken]
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
     /// Place every exec, and forked workers, on the next node in turn
