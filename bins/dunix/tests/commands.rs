@@ -240,6 +240,16 @@ fn a_lab_is_named_by_the_option_and_not_by_the_environment() {
 }
 
 #[test]
+fn keys_that_are_refused_leave_no_directory() {
+    let fabric = Fabric::start("refused");
+    let keys = fabric.run_dir.join("keys");
+    for [name, how] in [["no/name", "--nodes"], ["home", "--add"]] {
+        let output = fabric.output(&["init", name, how, "1", "--dir", keys.to_str().unwrap()]);
+        assert_eq!((output.status.code(), keys.exists()), (Some(1), false), "{name} {how}");
+    }
+}
+
+#[test]
 fn usage_errors_of_run_are_no_status_of_a_program() {
     let fabric = Fabric::start("usage");
     assert_eq!(fabric.output(&["run", "--nonsense", "--", "true"]).status.code(), Some(125));

@@ -35,15 +35,17 @@ pub fn run(args: &InitArgs) -> ExitCode {
 }
 
 fn write_all(args: &InitArgs) -> Result<(), LabError> {
-    let failed = |source| LabError::State { path: args.dir.clone(), source };
-    DirBuilder::new().recursive(true).mode(0o700).create(&args.dir).map_err(failed)?;
-    let (count, begin) = match (args.nodes, args.add) {
-        (_, Some(count)) => (count, None),
-        (count, None) => (count.unwrap_or(1), Some(args)),
-    };
+    // The directory is made last, and only for a new fabric: what is refused leaves none.
+    let fresh = args.add.is_none().then(|| found(args)).transpose()?;
+    if fresh.is_some() {
+        let failed = |source| LabError::State { path: args.dir.clone(), source };
+        DirBuilder::new().recursive(true).mode(0o700).create(&args.dir).map_err(failed)?;
+    }
+    let count = args.add.or(args.nodes).unwrap_or(1);
     let members = change(&args.dir, |path| {
-        let mut keys = match begin {
-            Some(args) => found(path, args)?,
+        let mut keys = match fresh {
+            Some(_) if path.exists() => return Err(taken(path, args)),
+            Some(keys) => keys,
             None => open(path, Some(&args.name))?,
         };
         let members = (0..count).map(|_| keys.next_member()).collect::<Result<Vec<_>, _>>()?;
@@ -82,13 +84,15 @@ fn change<T>(
     Ok(made)
 }
 
-/// Begins a fabric where there is none yet.
-fn found(path: &Path, args: &InitArgs) -> Result<FabricKeys, LabError> {
-    if path.exists() {
-        let (path, name, dir) = (path.display(), &args.name, args.dir.display());
-        let hint = format!("add nodes to it with: dunix init {name} --add 1 --dir {dir}");
-        return Err(LabError::Config(format!("{path} is there already, a fabric's; {hint}")));
-    }
+/// Why no fabric begins where the file of one's authority is.
+fn taken(path: &Path, args: &InitArgs) -> LabError {
+    let (path, name, dir) = (path.display(), &args.name, args.dir.display());
+    let hint = format!("add nodes to it with: dunix init {name} --add 1 --dir {dir}");
+    LabError::Config(format!("{path} is there already, a fabric's; {hint}"))
+}
+
+/// Makes the authority of a new fabric.
+fn found(args: &InitArgs) -> Result<FabricKeys, LabError> {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let clock_zero_s = now.ok().map(|now| now.as_secs());
     let mut keys = FabricKeys::new(&args.name)?;

@@ -45,5 +45,5 @@ fn nothing_is_overwritten_and_errors_say_what_to_do() {
     assert_eq!(keys.init(&["--add", "1"]), format!("{}\n", keys.file(3)));
     let empty = keys.directory.join("empty");
     let output = init("once", &empty, &["--add", "1"]);
-    assert!(String::from_utf8_lossy(&output.stderr).contains("ca.json: No such file"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("empty: No such file"));
 }
