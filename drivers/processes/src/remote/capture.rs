@@ -9,7 +9,7 @@ use super::fdinfo::{self, Descriptor};
 use super::file_systems::FileSystems;
 use super::homes::{Object, Purpose};
 use super::moving::is_opened;
-use super::offer::{Offer, name_of, shared_inode};
+use super::offer::{Offer, name_in_tree, name_of, shared_inode};
 use super::renamed::learn_names;
 use super::timer;
 use super::watch::ready_now;
@@ -403,7 +403,7 @@ impl Capture {
         }
         let (shown, stat) = (path_of(fd.as_fd())?, fstat(fd)?);
         let inode = stat.st_ino;
-        let kind = match name_of(&self.offer.node, self.host_pid, &shown, (stat.st_dev, inode)) {
+        let kind = match name_in_tree(&self.offer.node, self.host_pid, &shown, &stat) {
             Some(path) => {
                 let listed = listed(fd, what)?;
                 DescriptorKind::SharedFile { path, inode, flags, home, object, listed }
@@ -438,6 +438,13 @@ impl Capture {
                 self.leave_for_calls(fd, stat, RemoteKind::Socket)
             }
             FileType::Socket => self.describe_socket(number, fd, stat),
+            // That of a process, for one. It would stay here, where the program could look nothing up in it.
+            FileType::Directory
+                if matches!(self.reason, Reason::Exec { must: false })
+                    && !self.offer.node.arena.meant(stat.st_ino).is_found(stat) =>
+            {
+                Err(unmovable("a file of this node alone"))
+            }
             FileType::RegularFile | FileType::Directory => {
                 if self.file_systems.is_of_this_node(fd, stat)? {
                     return Err(unmovable("a file of this node alone"));
@@ -612,17 +619,22 @@ impl Capture {
             return self.leave_for_calls(fd, stat, what);
         }
         let inode = stat.st_ino;
-        let Some(path) = self.name_of(fd, stat)? else {
+        let (path, node) = (self.name_of(fd, stat)?, &self.offer.node);
+        let is_its_own = flags.contains(OFlags::PATH) || is_private;
+        // Such a folder is no file of the tree, and nobody can rename it. Who sends a message may have mounts of his own, though.
+        let goes_by_name = is_its_own
+            && !self.is_message()
+            && path.clone().is_some_and(|path| is_process_folder(&node.below_root(path)));
+        // All else goes with its number, which has to be the tree's: see `name_in_tree`.
+        let may_go = goes_by_name || node.arena.meant(inode).is_found(stat);
+        let Some(path) = path.filter(|_| may_go) else {
             return self.leave_for_calls(fd, stat, what);
         };
-        if flags.contains(OFlags::PATH) || is_private {
+        if is_its_own {
             let offset = match flags.contains(OFlags::PATH) {
                 true => 0,
                 false => rustix::fs::seek(fd, SeekFrom::Current(0))?,
             };
-            // Such a folder is no file of the tree, and nobody can rename it. Who sends a message may have mounts of his own, though.
-            let goes_by_name =
-                !self.is_message() && is_process_folder(&self.offer.node.below_root(path.clone()));
             let (flags, inode) = (flags.bits(), (!goes_by_name).then_some(inode));
             return Ok(DescriptorKind::File { path, flags, offset, inode });
         }

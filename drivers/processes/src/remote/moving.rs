@@ -5,7 +5,8 @@
 use super::capture::{Capture, LOCKED, Unmovable, is_handle, path_of};
 use super::fdinfo::{self, PartLock};
 use super::file_systems::{FileSystems, PROC, QUEUES};
-use super::{MEMORY_FOLDER, name_of, timer};
+use super::offer::name_in_tree;
+use super::{MEMORY_FOLDER, timer};
 use crate::host;
 use crate::node::Node;
 use dunix_linux::{Errno, kcmp, notices};
@@ -278,8 +279,7 @@ pub(crate) fn shared_file(
     }
     let is_locked = fdinfo::of(host_pid, number)?.lines().any(|line| line.starts_with("lock:"));
     let (shown, inode) = (path_of(fd.as_fd())?, stat.st_ino);
-    let Some(path) = name_of(node, host_pid, &shown, (stat.st_dev, inode)).filter(|_| !is_locked)
-    else {
+    let Some(path) = name_in_tree(node, host_pid, &shown, &stat).filter(|_| !is_locked) else {
         return Ok(None);
     };
     let offset = rustix::fs::seek(&fd, SeekFrom::Current(0))?;

@@ -162,6 +162,18 @@ pub(crate) fn name_of(
     })
 }
 
+/// The same for a name that goes with the file's number. Other nodes take that for a number of the tree wherever the path begins, and a link
+/// in their `/dev/shm` may lead there.
+pub(super) fn name_in_tree(
+    node: &Node,
+    host_pid: u32,
+    shown: &[u8],
+    stat: &Stat,
+) -> Option<Vec<u8>> {
+    name_of(node, host_pid, shown, (stat.st_dev, stat.st_ino))
+        .filter(|_| node.arena.meant(stat.st_ino).is_found(stat))
+}
+
 /// The way to the guests' root by that of a process, which does not stop the `..` of others.
 pub(crate) fn way_to_root(node: &Node, host_pid: u32) -> Option<String> {
     let root = node.below_root(crate::host::link(host_pid, "root").ok()?);

@@ -31,6 +31,26 @@ def paths():
     as_user(lambda: None, forge)
     print(os.pread(socket.recv_fds(receiver, 1, 1)[1][0], 9, 0))
 
+def numbers():
+    """Nor is it another's if it has that one's number, and a path of /dev that is a link at its receiver's node."""
+    name, number = f'forged.{os.getpid()}', os.stat('/etc/passwd').st_ino
+    os.symlink('/etc/passwd', '/dev/shm/' + name), os.mkdir('own')
+    sender, receiver = socket.socketpair()
+    def forge(_):
+        ids = {'setgroups': 'deny', 'uid_map': f'0 {os.getuid()} 1', 'gid_map': f'0 {os.getgid()} 1'}
+        assert LIBC.unshare(NEW_USERS | NEW_MOUNTS) == 0
+        for file, text in ids.items():
+            with open('/proc/self/' + file, 'w') as told: told.write(text)
+        assert LIBC.mount(b'none', b'own', b'tmpfs', 0, None) == 0
+        os.mkdir('own/a'), os.mkdir('own/b')
+        # tmpfs(5) counts its files. The tree's first ones have small numbers.
+        for count in range(os.stat('own/b').st_ino + 1, min(number, 2000)): os.mknod(f'own/{count}')
+        with open('own/a/' + name, 'w') as own: own.write('own')
+        assert LIBC.mount(b'none', b'/dev/shm', b'overlay', 0, b'lowerdir=own/a:own/b') == 0
+        return socket.send_fds(sender, [b'.'], [os.open('/dev/shm/' + name, os.O_RDONLY)])
+    as_user(lambda: None, forge), sender.close(), os.unlink('/dev/shm/' + name)
+    print(os.pread(socket.recv_fds(receiver, 1, 1)[1][0], 4, 0))
+
 def handles():
     """open(2): `O_PATH` gives no right to read."""
     master, slave = os.openpty()
