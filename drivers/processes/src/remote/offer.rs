@@ -9,7 +9,7 @@ use dunix_linux::Errno;
 use dunix_wire::processes::image::DescriptorKind;
 use dunix_wire::processes::resident::HeldLock;
 use dunix_wire::processes::{DescriptorImage, ProcessesMessage};
-use rustix::fs::Stat;
+use rustix::fs::{Mode, OFlags, ResolveFlags, Stat, fstat, open, openat2};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -150,7 +150,10 @@ pub(crate) fn name_of(
     let is_it = |stat: Stat| stat.st_ino == inode && (!is_of_node || stat.st_dev == device);
     let top = way_to_root(node, host_pid)?;
     let way = |path: &[u8]| [top.as_bytes(), &node.below_root(path.to_vec())].concat();
-    let names_it = |path: &&[u8]| rustix::fs::stat(way(path)).is_ok_and(is_it);
+    let names_it = |path: &&[u8]| match is_of_node {
+        true => stat_by_no_link(&top, &node.below_root(path.to_vec())).is_ok_and(is_it),
+        false => rustix::fs::stat(way(path)).is_ok_and(is_it),
+    };
     let known = shown.strip_suffix(DROPPED).into_iter().chain([shown]).find(names_it);
     known.map(<[u8]>::to_vec).or_else(|| {
         let folder = &shown[..=shown.iter().rposition(|byte| *byte == b'/')?];
@@ -162,7 +165,7 @@ pub(crate) fn name_of(
     })
 }
 
-/// The same for a name that goes with the file's number. Other nodes take that for a number of the tree wherever the path begins, and a link
+/// As [`name_of`], for a name that goes with the file's number. Other nodes take that for a number of the tree wherever the path begins, and a link
 /// in their `/dev/shm` may lead there.
 pub(super) fn name_in_tree(
     node: &Node,
@@ -172,6 +175,14 @@ pub(super) fn name_in_tree(
 ) -> Option<Vec<u8>> {
     name_of(node, host_pid, shown, (stat.st_dev, stat.st_ino))
         .filter(|_| node.arena.meant(stat.st_ino).is_found(stat))
+}
+
+/// What is at an absolute path below `top`. A link could lead into a guest's own mounts here (`/proc/PID/root`) and to any file at another node,
+/// which has no number to check if it is mapped.
+fn stat_by_no_link(top: &str, path: &[u8]) -> Result<Stat, Errno> {
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    let (top, path) = (open(top, flags, Mode::empty())?, [&b"."[..], path].concat());
+    fstat(openat2(top, path, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS)?)
 }
 
 /// The way to the guests' root by that of a process, which does not stop the `..` of others.
@@ -240,5 +251,18 @@ pub(crate) fn inside(root: &[u8], path: Vec<u8>) -> Vec<u8> {
         Some([]) => b"/".to_vec(),
         Some(rest) if rest.starts_with(b"/") => rest.to_vec(),
         _ => path,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_each_node_has_is_named_by_no_link() {
+        let found = |path: &[u8]| stat_by_no_link("/proc/self/root", path).map(drop);
+        assert_eq!(found(b"/dev/zero"), Ok(()));
+        let linked = format!("/proc/{}/root/dev/zero", std::process::id());
+        assert_eq!(found(linked.as_bytes()), Err(Errno::LOOP));
     }
 }
