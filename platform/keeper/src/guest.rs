@@ -62,12 +62,15 @@ pub(crate) type Step<T> = Result<T, (SetUpStep, Errno)>;
 fn set_up_and_exec(spec: &SpawnSpec, fds: GuestFds, group: Option<u32>) -> Step<Never> {
     let at = |step| move |errno| (step, errno);
     join_group(group);
-    enter(spec, &fds)?;
+    enter_namespaces(&fds).map_err(at(SetUpStep::Namespaces))?;
     let own = place_descriptors(spec, fds).map_err(at(SetUpStep::Descriptors))?;
-    for file in &spec.opens {
-        open_in_tree(file).map_err(at(SetUpStep::Opens))?;
-    }
+    // With root's rights, and no number to check: below a root of the guest's own its user may choose where these names lead.
+    let mut of_node = spec.opens.iter().filter(|file| file.meant.is_none());
+    of_node.try_for_each(open_in_tree).map_err(at(SetUpStep::Opens))?;
     set_files_about_self(&spec.treatment);
+    enter_root(spec).map_err(at(SetUpStep::Root))?;
+    let mut of_tree = spec.opens.iter().filter(|file| file.meant.is_some());
+    of_tree.try_for_each(open_in_tree).map_err(at(SetUpStep::Opens))?;
     set_credentials(spec).map_err(at(SetUpStep::Credentials))?;
     enter_directory(spec).map_err(at(SetUpStep::WorkingDirectory))?;
     // Signals come as soon as the daemon has heard of the program.
@@ -95,19 +98,19 @@ pub(crate) fn enter_control_groups(doors: &[OwnedFd]) -> Step<()> {
     Ok(())
 }
 
-fn enter(spec: &SpawnSpec, fds: &GuestFds) -> Step<()> {
+fn enter_namespaces(fds: &GuestFds) -> Result<(), Errno> {
     for namespace in &fds.namespaces {
-        thread::move_into_link_name_space(namespace.as_fd(), None)
-            .map_err(|errno| (SetUpStep::Namespaces, errno))?;
+        thread::move_into_link_name_space(namespace.as_fd(), None)?;
     }
-    let into_root = || {
-        if !spec.root.is_empty() {
-            process::chroot(spec.root.as_slice())?;
-        }
-        process::chdir("/")?;
-        check_directory(spec.root_meant)
-    };
-    into_root().map_err(|errno| (SetUpStep::Root, errno))
+    Ok(())
+}
+
+fn enter_root(spec: &SpawnSpec) -> Result<(), Errno> {
+    if !spec.root.is_empty() {
+        process::chroot(spec.root.as_slice())?;
+    }
+    process::chdir("/")?;
+    check_directory(spec.root_meant)
 }
 
 fn enter_directory(spec: &SpawnSpec) -> Result<(), Errno> {

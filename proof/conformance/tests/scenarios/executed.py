@@ -35,13 +35,15 @@ def clones():
         os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT | 0x4000_0000), print(os.waitpid(pid, 0)[1], flush=True)
 
 def jails():
-    """chroot(2): a descriptor of a device is not of what has its name there."""
-    os.makedirs('jail/dev')
+    """chroot(2): a descriptor of a device is not of what has its name there, and nothing is written to what has a name of proc(5)."""
+    os.makedirs('jail/dev'), os.makedirs('jail/proc/self'), open('jail/proc/self/oom_score_adj', 'w').close()
+    with open('/proc/self/oom_score_adj', 'w') as file: file.write('900')
     with open('jail/dev/null', 'w') as file: file.write('not null')
     for path in ['/bin/cat'] + [word for word in subprocess.getoutput('ldd /bin/cat').split() if word[0] == '/']:
         os.makedirs('jail' + os.path.dirname(path), exist_ok=True), shutil.copy(path, 'jail' + path)
     null = os.open('/dev/null', os.O_RDONLY)
     os.chroot('jail'), os.chdir('/')
     print([subprocess.run(['/bin/cat'], stdin=null, stdout=subprocess.PIPE).stdout for _ in range(3)])
+    subprocess.run(['/bin/cat'], input=b''), subprocess.run(['/bin/cat'], input=b''), print(os.listdir('/proc/self'), os.stat('/proc/self/oom_score_adj').st_size)
 
 globals()[sys.argv[1]]()
