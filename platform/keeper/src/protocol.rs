@@ -15,7 +15,9 @@
 
 use dunix_linux::child::Change;
 use dunix_wire::processes::Treatment;
-use rustix::fs::{FileType, MemfdFlags, PROC_SUPER_MAGIC, Stat, fstat, fstatfs, memfd_create};
+use rustix::fs::{
+    FileType, MemfdFlags, PROC_SUPER_MAGIC, Stat, fstat, fstatfs, makedev, memfd_create,
+};
 use serde::{Deserialize, Serialize};
 use std::io::{Read, Seek, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -166,7 +168,7 @@ pub struct Resolved {
 /// A file to open in the guest's tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenSpec {
-    /// Absolute path below the guest's root.
+    /// Absolute path below the guest's root; if no file is meant, below that of all guests.
     pub path: Vec<u8>,
     /// Open flags; what creates, truncates or makes a controlling terminal is left out.
     pub flags: i32,
@@ -184,13 +186,29 @@ impl OpenSpec {
     pub fn is(&self, file: impl std::os::fd::AsFd) -> bool {
         fstat(&file).is_ok_and(|found| match self.meant {
             Some(meant) => meant.is_found(&found),
-            // Below a root of the guest's own anything may have the name of a device, or of a file of proc(5).
+            // The guests' root may have put anything in the place of a device.
             None if self.path.starts_with(b"/dev/") => {
-                FileType::from_raw_mode(found.st_mode) == FileType::CharacterDevice
+                common_device(&found) == Some(self.path.as_slice())
             }
             None => fstatfs(&file).is_ok_and(|its| its.f_type == PROC_SUPER_MAGIC),
         })
     }
+}
+
+/// The path that every node has for a file, if that is one of the devices that are everybody's.
+#[must_use]
+pub fn common_device(file: &Stat) -> Option<&'static [u8]> {
+    const MEMORY_DEVICES: u32 = 1;
+    const PATHS: [(u32, &[u8]); 5] = [
+        (3, b"/dev/null"),
+        (5, b"/dev/zero"),
+        (7, b"/dev/full"),
+        (8, b"/dev/random"),
+        (9, b"/dev/urandom"),
+    ];
+    let is_device = FileType::from_raw_mode(file.st_mode) == FileType::CharacterDevice;
+    let is_it = |minor| is_device && file.st_rdev == makedev(MEMORY_DEVICES, minor);
+    PATHS.into_iter().find_map(|(minor, path)| is_it(minor).then_some(path))
 }
 
 /// A set-up step that failed in the child.
@@ -327,6 +345,7 @@ mod tests {
             assert!(passes(named, named));
             assert!(!passes("/bin/sh", named));
             assert!(!passes("/", named));
+            assert!(!passes("/dev/zero", named));
         }
     }
 

@@ -21,6 +21,7 @@ use crate::procfs::is_process_folder;
 use dunix_guest_abi::doorbell::{REMOTE_FD_WORDS, REMOTE_FDS};
 use dunix_guest_abi::tree;
 use dunix_ids::{NodeId, ObjectId};
+use dunix_keeper::protocol::common_device;
 use dunix_linux::{Errno, kcmp, notices};
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::{DESCRIPTORS_MAX, DescriptorKind, RemoteKind, Signalling};
@@ -477,21 +478,13 @@ impl Capture {
         fd: &OwnedFd,
         stat: &Stat,
     ) -> Result<Option<DescriptorKind>, Unmovable> {
-        let flags = fcntl_getfl(fd)?.bits();
-        let what = (major(stat.st_rdev), minor(stat.st_rdev));
-        let path: &[u8] = match what {
-            (1, 3) => b"/dev/null",
-            (1, 5) => b"/dev/zero",
-            (1, 7) => b"/dev/full",
-            (1, 8) => b"/dev/random",
-            (1, 9) => b"/dev/urandom",
-            (136..=143, pts) => {
-                let pts = (what.0 - 136) * 256 + pts;
-                return self.leave_for_calls(fd, stat, RemoteKind::Terminal { pts }).map(Some);
-            }
-            _ => return Ok(None),
-        };
-        Ok(Some(DescriptorKind::Device { path: path.to_vec(), flags }))
+        if let Some(path) = common_device(stat) {
+            let flags = fcntl_getfl(fd)?.bits();
+            return Ok(Some(DescriptorKind::Device { path: path.to_vec(), flags }));
+        }
+        let group @ 136..=143 = major(stat.st_rdev) else { return Ok(None) };
+        let pts = (group - 136) * 256 + minor(stat.st_rdev);
+        self.leave_for_calls(fd, stat, RemoteKind::Terminal { pts }).map(Some)
     }
 
     fn describe_pipe(&mut self, fd: &OwnedFd, stat: &Stat) -> Result<DescriptorKind, Unmovable> {
