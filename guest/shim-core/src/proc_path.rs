@@ -187,6 +187,27 @@ pub fn may_begin_number(start: [u8; 6]) -> bool {
     start[0] != 0 && start.iter().take_while(|byte| **byte != 0).all(u8::is_ascii_digit)
 }
 
+/// Whether a path that begins like this may need the kernel of a process if it is looked up in that one's folder: it leads to an
+/// [object](is_object), or to what another process may write.
+#[must_use]
+pub fn may_begin_kernels(start: [u8; 6]) -> bool {
+    matches!(
+        &start,
+        [b'f', b'd', b'/', ..]
+            | [b'n', b's', b'/', ..]
+            | [b'm', b'e', b'm', 0, ..]
+            | b"pagema"
+            | b"map_fi"
+            | b"oom_sc"
+            | b"oom_ad"
+            | b"clear_"
+            | b"coredu"
+            | b"uid_ma"
+            | b"gid_ma"
+            | b"setgro"
+    )
+}
+
 /// The last name of a path if it is that of one of `lists`, which are given below `/proc`. The caller's folder has those of `net`, too.
 #[must_use]
 pub fn list<'a>(path: &'a [u8], lists: &[&str]) -> Option<&'a [u8]> {
@@ -322,6 +343,8 @@ mod tests {
         assert!(is_object(b"/fd/3") && is_object(b"/ns/net") && is_object(b"/mem"));
         assert!(!is_object(b"/fd/") && !is_object(b"/ns/") && !is_object(b"/maps"));
         assert!(may_begin_number(*b"0\0abcd") && !may_begin_number(*b"12/sta"));
+        assert!([*b"fd/3\0x", *b"mem\0ab", *b"oom_sc"].into_iter().all(may_begin_kernels));
+        assert!(![*b"fdinfo", *b"memory", *b"status"].into_iter().any(may_begin_kernels));
     }
 
     #[test]

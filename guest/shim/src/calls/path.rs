@@ -123,7 +123,7 @@ fn special_folder(
 ) -> Option<[&[u8]; 2]> {
     const PROC: &[u8] = b"/proc";
     let is_number = proc_path::may_begin_number(start);
-    if (is_number || start.starts_with(b"fd/") || start.starts_with(b"ns/"))
+    if (is_number || proc_path::may_begin_kernels(start))
         && at != 0
         && host::int_arg(args[0]) >= 0
         && let Some(link) = descriptor::link_of(args[0], room)

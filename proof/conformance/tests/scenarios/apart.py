@@ -245,6 +245,8 @@ def theirs():
     opened(f'fd/{terminal}', os.O_WRONLY | os.O_NOCTTY, os.isatty)
     opened('mem', os.O_RDONLY, lambda fd: os.pread(fd, 4, ctypes.addressof(word)))
     opened('oom_score_adj', os.O_WRONLY, lambda fd: os.write(fd, b'900')), opened('oom_score_adj', os.O_RDONLY, lambda fd: os.read(fd, 9))
+    opened('', os.O_DIRECTORY, lambda folder: os.write(os.open('oom_score_adj', os.O_WRONLY, dir_fd=folder), b'950'))
+    opened('', os.O_DIRECTORY, lambda folder: os.pread(os.open('mem', os.O_RDONLY, dir_fd=folder), 4, ctypes.addressof(word)))
     opened('fd', os.O_RDONLY, lambda folder: [os.stat(str(fd), dir_fd=folder).st_mode >> 12 for fd in (log, gone, memory, read)])
     os.mkdir('old'), os.rename('log', 'old/log'), filled(os.open('log', os.O_WRONLY | os.O_CREAT), b'new')
     opened(f'fd/{own_log}', os.O_RDONLY, lambda fd: os.read(fd, 9))
