@@ -11,7 +11,7 @@ use rustix::process::{Pid as HostPid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read;
-use std::os::fd::{OwnedFd, RawFd};
+use std::os::fd::{AsFd, OwnedFd, RawFd};
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
@@ -337,6 +337,20 @@ pub(crate) fn unix_seconds() -> u64 {
 pub(crate) fn link(host_pid: u32, name: &str) -> Result<Vec<u8>> {
     let target = rustix::fs::readlink(format!("/proc/{host_pid}/{name}"), Vec::new())?;
     Ok(target.into_bytes())
+}
+
+/// The text of a link to a file, which tells if that has lost its last name: the kernel does not know what other nodes have removed.
+pub(crate) fn with_removal(mut text: Vec<u8>, is_removed: bool) -> Vec<u8> {
+    const DELETED: &[u8] = b" (deleted)";
+    if is_removed && text.starts_with(b"/") && !text.ends_with(DELETED) {
+        text.extend(DELETED);
+    }
+    text
+}
+
+/// Whether a file has lost its last name. May wait for the tree.
+pub(crate) fn is_removed(file: impl AsFd) -> bool {
+    rustix::fs::fstat(file).is_ok_and(|stat| stat.st_nlink == 0)
 }
 
 /// Reads the first `most` bytes of a file of `/proc/PID`, as a rule in one call.

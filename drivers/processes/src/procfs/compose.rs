@@ -3,7 +3,7 @@
 use super::ProcFacts;
 use super::descriptors::{DESCRIBED, descriptor_in};
 use super::place::{FILES, LINKS};
-use crate::host::link;
+use crate::host::{is_removed, link, with_removal};
 use crate::node::Node;
 use dunix_guest_abi::proc_text::{MOUNT_GROWTH_BYTES, Names, mountinfo, stat, status};
 use dunix_ids::Pid;
@@ -269,18 +269,13 @@ impl Node {
 
     /// The name that a process's program has, or had.
     fn program_link(&self, pid: Pid) -> Result<Vec<u8>, Errno> {
-        const DELETED: &[u8] = b" (deleted)";
         let known = self
             .look(|state| state.locals.get(&pid).map(|it| (it.exe.clone(), it.exe_path.clone())));
         let (exe, started_by) = known.ok_or(Errno::NOENT)?;
         let Some(exe) = exe else { return Ok(started_by.to_vec()) };
         let link = format!("/proc/self/fd/{}", exe.as_raw_fd());
-        let mut name = rustix::fs::readlink(link, Vec::new())?.into_bytes();
-        // The kernel does not know what other nodes have removed.
-        if !name.ends_with(DELETED) && rustix::fs::fstat(&exe).is_ok_and(|it| it.st_nlink == 0) {
-            name.extend(DELETED);
-        }
-        Ok(name)
+        let name = rustix::fs::readlink(link, Vec::new())?.into_bytes();
+        Ok(with_removal(name, is_removed(&exe)))
     }
 
     /// A text of `mountinfo` in which the tree and volumes have the fabric's numbers.

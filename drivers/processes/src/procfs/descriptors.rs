@@ -7,7 +7,7 @@
 
 use super::volume::may_look_into;
 use crate::call::DoorbellCall;
-use crate::host::link;
+use crate::host::{link, with_removal};
 use crate::node::Node;
 use dunix_ids::{ObjectId, Pid};
 use dunix_linux::{Errno, Result};
@@ -69,7 +69,8 @@ impl Node {
         if has_server && self.arena.shown_device(device) == device {
             return Ok(Vec::new());
         }
-        Ok([self.shown_status(&fstat(&file)?), text].concat())
+        let stat = fstat(&file)?;
+        Ok([self.shown_status(&stat), with_removal(text, stat.st_nlink == 0)].concat())
     }
 
     /// The description of an object elsewhere.

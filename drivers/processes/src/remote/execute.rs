@@ -13,6 +13,7 @@ use super::waiting::{Waiting, until_cancelled};
 use super::watch::Demand;
 use super::watch::ready_now;
 use crate::config::PortCall;
+use crate::host;
 use crate::moving::{key_of_file, memory_name};
 use crate::node::Node;
 use crate::shared::{Hold, Replica};
@@ -123,10 +124,10 @@ impl Node {
     }
 
     /// The text of a descriptor's link in `/proc/self/fd`, of at most so many bytes.
-    fn link(&self, object: &Object, room: u64) -> Result<Done> {
+    fn link(&self, object: &Object, room: u64, is_removed: bool) -> Result<Done> {
         let link = format!("/proc/self/fd/{}", object.original.as_raw_fd());
         let text = rustix::fs::readlink(link, Vec::new())?.into_bytes();
-        let mut data = self.arena.shown_link(text);
+        let mut data = host::with_removal(self.arena.shown_link(text), is_removed);
         data.truncate(usize::try_from(room).unwrap_or(usize::MAX));
         Ok(CallOutcome { data: data.clone(), ..value(data.len()) })
     }
@@ -135,7 +136,8 @@ impl Node {
     pub(crate) fn describe_object(&self, serial: u64) -> Result<Done> {
         let object = self.homes.get(serial).or_else(|| self.connection(serial));
         let object = object.ok_or(Errno::BADF)?;
-        let data = [self.status(&object)?.data, self.link(&object, u64::MAX)?.data].concat();
+        let link = self.link(&object, u64::MAX, host::is_removed(&object.original))?;
+        let data = [self.status(&object)?.data, link.data].concat();
         Ok(CallOutcome { data, ..CallOutcome::default() })
     }
 
@@ -255,8 +257,14 @@ impl Node {
                 Ok(CallOutcome { value, ..CallOutcome::default() })
             }
             CallArguments::Plain { number: SOCKET, .. } => self.tell_socket(&object),
+            CallArguments::Plain { number: READLINK, arguments, .. } if is_file => {
+                let node = self.clone();
+                let link =
+                    move || node.link(&object, arguments[1], host::is_removed(&object.original));
+                self.runtime.spawn_blocking(link).await.unwrap_or(Err(Errno::IO))
+            }
             CallArguments::Plain { number: READLINK, arguments, .. } => {
-                self.link(&object, arguments[1])
+                self.link(&object, arguments[1], false)
             }
             CallArguments::Plain { number: TEE, arguments, .. } => peek(&object, arguments[1]),
             CallArguments::Plain { number: FLOCK, arguments, .. } => {

@@ -112,6 +112,8 @@ fn handle_relative(
 const FOLDER_BYTES: usize = 32;
 /// Of procfs, devpts and FUSE.
 const ROOT_INODE: u64 = 1;
+/// The kernel tells what it has of a file's status, and asks no server.
+const AT_STATX_DONT_SYNC: u64 = 0x4000;
 
 /// The path, in two parts, of the folder in which the path at `args[at]`, which begins like this, is looked up, if it needs care then:
 /// `/proc`, its `self`, `PID` or `PID/fd`, or `/dev/pts`.
@@ -148,8 +150,7 @@ fn special_folder(
 /// Whether the node [has them](has_process_files), and the process has no other `/dev`.
 #[inline(never)] // Its path would be on the stack of every call.
 pub(super) fn sees_process_files() -> bool {
-    /// Nobody is asked: a call that takes long here may never begin between signals.
-    const AT_STATX_DONT_SYNC: u64 = 0x4000;
+    // Nobody is asked: a call that takes long here may never begin between signals.
     let is_mounted = |path: Path| {
         host::fstatat(host::AT_FDCWD, path.with_zero().as_ptr() as u64, AT_STATX_DONT_SYNC)
             .is_ok_and(|stat| stat.ino == ROOT_INODE)
@@ -252,7 +253,7 @@ fn handle_named(
         Ok(_) if number == nr::OPENAT2 && path.ends_with(b"/exe") && refuses_links(args) => {
             Answer::from(Err(Errno::ELOOP))
         }
-        Ok(Meaning::OwnExe) => program::with(thread, |way| program_link(&way, args, at)).into(),
+        Ok(Meaning::OwnExe) => program::with(thread, |way| file_link(&way, args, at)).into(),
         Ok(Meaning::OwnProgram) => {
             let by_path = |path: &[u8]| by_path(path, descriptor::opened_here);
             program::with(thread, |way| way.path().map_or_else(status::failed, by_path))
@@ -268,9 +269,17 @@ fn handle_named(
     })
 }
 
-/// readlink(2) of `/proc/self/exe`.
+/// readlink(2) of the host's link of a descriptor, with its zero, if that is of a file of the fabric that has lost its last name.
+pub(super) fn removed_link(link: &[u8], args: [u64; 6], at: usize) -> Option<Answer> {
+    // Another server of files may never answer.
+    let known = host::fstatat(host::AT_FDCWD, link.as_ptr() as u64, AT_STATX_DONT_SYNC).ok()?;
+    status::fabrics_device(u32::try_from(known.dev).ok()?)?;
+    program::has_no_name(link).then(|| file_link(&Way::Link(link), args, at).into())
+}
+
+/// readlink(2) of `/proc/self/exe`, or of another link to an open file.
 #[inline(never)] // Its path would be on the stack of every call.
-fn program_link(way: &Way<'_>, args: [u64; 6], at: usize) -> Result<u64, Errno> {
+fn file_link(way: &Way<'_>, args: [u64; 6], at: usize) -> Result<u64, Errno> {
     let mut buffer = [0; PATH_BYTES];
     let (name, is_deleted) = match way {
         Way::Name => (EXE_PATH.get(), false),

@@ -199,6 +199,11 @@ fn at_its_node(
         // SAFETY: the guest's own call with a path in the shim's memory.
         false => unsafe { blocking_here(context, number, args) },
     };
+    let is_link_read = path::is_readlink(number) && matches!(answer, Answer::Return(1..));
+    let answer = match is_link_read {
+        true => path::removed_link(path.with_zero(), args, at).unwrap_or(answer),
+        false => answer,
+    };
     let has_left = match ask_for_host(pid.into(), true) {
         Ok(now) => now != host_pid,
         Err(error) => error != Errno::ESRCH,

@@ -252,6 +252,20 @@ def theirs():
     opened(f'fd/{own_log}', os.O_RDONLY, lambda fd: os.read(fd, 9))
     os.kill(child, signal.SIGKILL), os.waitpid(child, 0)
 
+def deleted():
+    """proc_pid_fd(5): the link of a file that has lost its last name says so, wherever it was removed and whoever reads it."""
+    shared, (ready, is_ready) = os.open('shared', os.O_WRONLY | os.O_CREAT), os.pipe()
+    if (child := os.fork()) == 0:
+        move(os.getpid())
+        os.write(is_ready, b'%d %d' % (os.open('own', os.O_RDONLY | os.O_CREAT), os.open('kept', os.O_RDONLY | os.O_CREAT)))
+        signal.pause()
+    numbers = shared, *map(int, os.read(ready, 99).split())
+    def look(): print([os.path.basename(os.readlink(f'/proc/{child}/fd/{fd}')) for fd in numbers], flush=True)
+    move(), move(), os.unlink('shared'), os.unlink('own')
+    print(os.path.basename(os.readlink(f'/proc/self/fd/{shared}')))
+    look(), move(), look(), move(), look()
+    os.kill(child, signal.SIGKILL), os.waitpid(child, 0)
+
 def queues():
     """sigqueue(3): no signal is lost for lack of room; its sender is told."""
     (ready, is_ready), (told, tell) = os.pipe(), os.pipe()

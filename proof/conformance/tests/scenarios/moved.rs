@@ -122,6 +122,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("masters_stop_nobody", |lab| apart(lab, "masters")),
     Scenario::new("orphaned_groups_are_not_suspended", |lab| apart(lab, "suspends")),
     Scenario::new("objects_of_others_are_opened", |lab| apart(lab, "theirs")),
+    Scenario::new("links_tell_of_removed_files", |lab| apart(lab, "deleted")),
     Scenario::new("full_queues_refuse_signals", |lab| apart(lab, "queues")),
     Scenario::new("huge_pages_come_whole", |lab| carried(lab, "huge")),
     Scenario::new("what_is_not_mapped_goes_along", |lab| carried(lab, "unmapped")),
