@@ -14,7 +14,7 @@ use crate::{
 };
 use dunix_volume::HostId;
 use dunix_wire::{
-    files::{Attr, Errno, Kind, RenameMode, SetAttr, SetTime, Statfs, Time},
+    files::{Attr, Errno, Kind, RenameMode, SetAttr, SetTime, Statfs, Time, is_acl},
     mounts::Mark,
 };
 use rustix::{
@@ -186,6 +186,9 @@ impl Store for Host {
     ) -> Result<(), Errno> {
         let flags = u32::try_from(flags).ok().and_then(XattrFlags::from_bits);
         let flags = flags.ok_or(Errno::EINVAL)?;
+        if is_acl(name) {
+            disarm(file)?;
+        }
         rustix::fs::setxattr(link(file), name, value, flags).map_err(errno)
     }
 
@@ -208,6 +211,7 @@ impl Store for Host {
     }
 
     fn resize(&self, data: &File, size: u64) -> Result<(), Errno> {
+        disarm(data)?;
         data.set_len(size).map_err(|error| io_errno(&error))
     }
 
@@ -307,6 +311,21 @@ fn settle(file: File, new: &New<'_>) -> Result<File, Errno> {
         rustix::fs::chmod(link(&file), Mode::from_raw_mode(new.mode)).map_err(errno)?;
     }
     Ok(file)
+}
+
+/// Takes the set-id bits from a program of the host, which guests do not see. The kernel would leave them when a list of access lets
+/// others run it, and when a steward cuts it.
+fn disarm(file: &File) -> Result<(), Errno> {
+    let stat = rustix::fs::fstat(file).map_err(errno)?;
+    let mode = harmless(stat.st_mode, kind(&stat)?);
+    if mode == stat.st_mode & 0o7777 {
+        return Ok(());
+    }
+    match rustix::fs::chmod(link(file), Mode::from_raw_mode(mode)) {
+        // Who is no root there, as at a server that squashes him, sets no list either, and the bits go with his cut.
+        Err(rustix::io::Errno::PERM) => Ok(()),
+        changed => changed.map_err(errno),
+    }
 }
 
 /// Where the host shows what a descriptor is open on, for calls that take a path only. It leads to the file, not to what a

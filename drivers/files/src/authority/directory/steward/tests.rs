@@ -47,6 +47,23 @@ fn it_gives_no_rights_on_the_machine() {
 }
 
 #[test]
+fn a_set_id_program_that_is_changed_is_none_any_more() {
+    /// `u::rwx,g::r-x,o::r-x`
+    const FOR_ALL: &[u8] = b"\x02\0\0\0\x01\0\x07\0\xff\xff\xff\xff\x04\0\x05\0\xff\xff\xff\xff\x20\0\x05\0\xff\xff\xff\xff";
+    let store = Remote::new(start().0);
+    let file = store.make((&store.find(b".").unwrap(), b"f"), &FILE).unwrap();
+    let data = store.open(&file, true).unwrap();
+    let arm = || rustix::fs::fchmod(&data.file, rustix::fs::Mode::from_raw_mode(0o6750)).unwrap();
+    let mode = || rustix::fs::fstat(&data.file).unwrap().st_mode & 0o7777;
+    arm();
+    store.resize(&data, 1).unwrap();
+    assert_eq!(mode(), 0o750);
+    arm();
+    store.set_attribute(&file, b"system.posix_acl_access", FOR_ALL, 0).unwrap();
+    assert_eq!(mode(), 0o755);
+}
+
+#[test]
 fn files_of_other_mounts_are_refused() {
     let store = Remote::new(start().0);
     let mut other = store.find(b".").unwrap();
