@@ -1,4 +1,4 @@
-//! Limits of a child between fork and exec.
+//! Limits and keys of a child between fork and exec.
 
 use crate::{Result, check};
 
@@ -32,6 +32,18 @@ pub fn set_limit_of(pid: u32, resource: u32, limit: Limit) -> Result<()> {
     prlimit(pid, resource, Some(limit)).map(drop)
 }
 
+/// Gives this thread an empty keyring for its session. Whoever has inherited one may use its keys, as whichever user and in whichever
+/// namespaces (keyrings(7), "Possession").
+pub fn leave_keyring() -> Result<()> {
+    let (join, no_name) = (i64::from(libc::KEYCTL_JOIN_SESSION_KEYRING), 0_i64);
+    // SAFETY: without a name the call touches no memory.
+    match check(unsafe { libc::syscall(libc::SYS_keyctl, join, no_name) }) {
+        // The kernel has no keys, or a filter that children inherit keeps them from all.
+        Ok(_) | Err(crate::Errno::NOSYS | crate::Errno::PERM) => Ok(()),
+        Err(errno) => Err(errno),
+    }
+}
+
 fn prlimit(pid: u32, resource: u32, new: Option<Limit>) -> Result<Limit> {
     let new = new.map(|(rlim_cur, rlim_max)| libc::rlimit64 { rlim_cur, rlim_max });
     let new_pointer = new.as_ref().map_or(core::ptr::null(), core::ptr::from_ref);
@@ -47,4 +59,18 @@ fn prlimit(pid: u32, resource: u32, new: Option<Limit>) -> Result<Limit> {
         )
     })?;
     Ok((old.rlim_cur, old.rlim_max))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_keyring_that_is_left_is_not_the_session_s() {
+        let (ask, session) =
+            (i64::from(libc::KEYCTL_GET_KEYRING_ID), i64::from(libc::KEY_SPEC_SESSION_KEYRING));
+        // SAFETY: the call takes numbers alone.
+        let keyring = || unsafe { libc::syscall(libc::SYS_keyctl, ask, session, 0_i64) };
+        let before = keyring();
+        super::leave_keyring().unwrap();
+        assert!(before < 0 || keyring() != before);
+    }
 }

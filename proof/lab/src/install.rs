@@ -27,6 +27,7 @@ use dunix_admin_api::{
 use dunix_linux::clone::{Forked, Namespaces, Parent, become_root, fork_into};
 use dunix_linux::descriptors::keep_only;
 use dunix_linux::guest_space::make_root;
+use dunix_linux::identity::leave_keyring;
 use dunix_linux::rtnetlink::RouteSocket;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags, open};
@@ -200,6 +201,8 @@ fn enter_node(plan: &Plan, descriptors: &[OwnedFd]) -> Result<std::convert::Infa
     if read.map_err(LabError::step("wait for the owner"))? != 1 {
         return Err(LabError::Abandoned);
     }
+    // No filter keeps a guest from the keys who issues calls as the shim does.
+    host("leave the keyring", leave_keyring())?;
     host("become the node's root", become_root())?;
     // Changing ids has cleared it; an owner that died before this line shows on the lifeline.
     host("death signal", set_parent_process_death_signal(Some(Signal::KILL)))?;
