@@ -35,6 +35,9 @@ pub struct ProcFile {
     pub gid: u32,
     /// Its permissions, if the host has it. Those of a descriptor's link tell what it is open for (proc(5)).
     pub mode: u32,
+    /// What its owner needs to look into the process (ptrace(2), "access mode checking"): this group, and these capabilities. `None` if
+    /// that has ids of several users or groups, is root's, or no contents were asked for.
+    pub needs: Option<(u32, u64)>,
     /// What is in it: a text, a link's target, or the names in a folder, each ended by NUL.
     #[serde(with = "serde_bytes")]
     pub contents: Vec<u8>,

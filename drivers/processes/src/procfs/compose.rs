@@ -3,7 +3,7 @@
 use super::ProcFacts;
 use super::descriptors::{DESCRIBED, descriptor_in};
 use super::place::{FILES, LINKS};
-use crate::host::{is_removed, link, with_removal};
+use crate::host::{ADMINISTER, is_removed, link, with_removal};
 use crate::node::Node;
 use dunix_guest_abi::proc_text::{MOUNT_GROWTH_BYTES, Names, mountinfo, stat, status};
 use dunix_ids::Pid;
@@ -184,7 +184,8 @@ impl Node {
         }
         let without_host = || {
             let (uid, gid) = (about.credentials.euid, about.credentials.gids[1]);
-            Ok(ProcFile { process: pid, uid, gid, mode: 0, contents: bare(&about, question)? })
+            let (needs, contents) = (Some((gid, 0)), bare(&about, question)?);
+            Ok(ProcFile { process: pid, uid, gid, mode: 0, needs, contents })
         };
         let is_ending = self.look(|state| state.locals.get(&pid).is_some_and(|it| it.is_ending));
         let Some(host) = about.process.host_pid.filter(|_| !is_ending) else {
@@ -208,6 +209,7 @@ impl Node {
         // It may have got privileges meanwhile, or given them up.
         let is_roots = owner.as_ref().is_ok_and(|owner| guest(owner.uid()) == 0);
         let owner = if is_roots { owner } else { owner.and(owner_of(&folder, &question.path)) };
+        let needs = if question.contents && !is_roots { self.needs_of(thread) } else { None };
         let is_reaped = (owner.is_err() || contents.is_err())
             && !std::fs::exists(format!("/proc/{host}")).unwrap_or(true);
         // It may have left while it was read, and its number at the host have become another's.
@@ -220,7 +222,16 @@ impl Node {
         }
         let (owner, contents) = (owner?, contents?);
         let (uid, gid) = (guest(owner.uid()), guest(owner.gid()));
-        Ok(ProcFile { process: pid, uid, gid, mode: owner.mode() & 0o777, contents })
+        Ok(ProcFile { process: pid, uid, gid, mode: owner.mode() & 0o777, needs, contents })
+    }
+
+    /// See [`ProcFile::needs`].
+    fn needs_of(&self, host_tid: u32) -> Option<(u32, u64)> {
+        let its = self.rights_of(host_tid, self.ids_base).ok()?;
+        let is_plain = its.uids == [its.uids[0]; 3] && its.gids == [its.gids[0]; 3];
+        // That one alone is lent to the shim while a program starts.
+        let capabilities = if its.permitted == ADMINISTER { 0 } else { its.permitted };
+        is_plain.then_some((its.gids[0], capabilities))
     }
 
     fn contents(
@@ -334,7 +345,7 @@ impl Node {
             b"task" => listed(std::iter::once("1".to_owned())),
             _ => bare(&about, question)?,
         };
-        Ok(ProcFile { process: Pid::INIT, uid: 0, gid: 0, mode: 0, contents })
+        Ok(ProcFile { process: Pid::INIT, uid: 0, gid: 0, mode: 0, needs: None, contents })
     }
 }
 

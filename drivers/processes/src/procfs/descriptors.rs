@@ -5,7 +5,6 @@
 //! ```
 //! A *description* is x86-64's `struct stat`, then the text.
 
-use super::volume::may_look_into;
 use crate::call::DoorbellCall;
 use crate::host::{link, with_removal};
 use crate::node::Node;
@@ -53,8 +52,13 @@ impl Node {
         let question = ProcQuestion { id, as_thread: false, path, contents: true, from: 0 };
         let (file, _) = self.ask_file(&question, None).await?;
         let [user, _] = self.rights_of(call.caller()?.host_tid, self.ids_base)?.fs_ids;
+        let who = self.onlooker(user, call.caller()?.host_tid);
         let is_whole = file.contents.len() > STATUS_BYTES;
-        if is_whole && may_look_into(&file, user) { Ok(file.contents) } else { Err(Errno::ACCESS) }
+        if is_whole && self.may_look_into(&file, who) {
+            Ok(file.contents)
+        } else {
+            Err(Errno::ACCESS)
+        }
     }
 
     /// The description that this node's kernel gives; empty for a file of a server that may never answer.

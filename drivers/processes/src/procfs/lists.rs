@@ -87,7 +87,14 @@ impl Node {
         let (_, mut contents) = self.own_list(path)?;
         contents.truncate(PROC_TEXT_BYTES_MAX);
         contents.truncate(contents.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1));
-        Ok(ProcFile { process: dunix_ids::Pid::INIT, uid: 0, gid: 0, mode: 0, contents })
+        Ok(ProcFile {
+            process: dunix_ids::Pid::INIT,
+            uid: 0,
+            gid: 0,
+            mode: 0,
+            needs: None,
+            contents,
+        })
     }
 
     /// The heading and this node's rows.

@@ -4,6 +4,7 @@
 //! beginning.
 
 use super::lists;
+use super::onlooker::Onlooker;
 use super::place::{FILES, LINKS, Place, What};
 use crate::node::{Node, lock};
 use dunix_fuse::{Errno, FileReply, FileRequest, Reply, Volume};
@@ -54,7 +55,7 @@ struct Text {
     bytes: Arc<Vec<u8>>,
     opens: usize,
     /// Who has opened it.
-    user: u32,
+    user: Onlooker,
     /// Nobody has read from its beginning yet.
     is_fresh: bool,
 }
@@ -89,8 +90,8 @@ impl Volume for ProcVolume {
     }
 
     fn read_link(&self, ino: Ino, reply: Reply) {
-        let (files, user) = (self.0.clone(), reply.user());
-        self.0.node.runtime.spawn(async move { send(reply, files.link(ino, user).await) });
+        let (files, who) = (self.0.clone(), (reply.user(), reply.asker()));
+        self.0.node.runtime.spawn(async move { send(reply, files.link(ino, who).await) });
     }
 
     fn has_lasting_links(&self) -> bool {
@@ -140,6 +141,7 @@ impl Files {
             }
             FileRequest::Open { open, .. } if open.write => Err(Errno::EACCES),
             FileRequest::Open { ino, .. } => {
+                let user = self.node.onlooker(user, host_tid);
                 let text = self.text_for(place(ino)?, user).await?;
                 let handle = self.fresh_serial();
                 lock(&self.open).open(handle, ino, user, text)?;
@@ -252,7 +254,7 @@ impl Files {
     }
 
     /// The text of a file as this user is to see it.
-    async fn text_for(&self, place: Place, user: u32) -> Result<Vec<u8>, Errno> {
+    async fn text_for(&self, place: Place, user: Onlooker) -> Result<Vec<u8>, Errno> {
         if let What::List(index) = place.what {
             return self.node.whole_list(PROC_LISTS[index]).await.map_err(errno_of);
         }
@@ -264,10 +266,10 @@ impl Files {
             let part = self.ask_from(place, true, text.len() as u64).await?;
             let is_last = part.contents.len() != PROC_TEXT_BYTES_MAX;
             text.extend(match &place.path()[..] {
-                _ if may_look_into(&part, user) => part.contents,
+                _ if self.node.may_look_into(&part, user) => part.contents,
                 b"stat" => without_addresses(&part.contents),
                 b"wchan" => b"0".to_vec(),
-                // The process has got privileges since the kernel let him open this.
+                // The kernel has gone by its owner alone, and that may be another by now.
                 _ if place.is_private() => return Ok(Vec::new()),
                 _ => part.contents,
             });
@@ -290,13 +292,13 @@ impl Files {
         Ok(text[from..to].to_vec())
     }
 
-    async fn link(&self, ino: Ino, user: u32) -> Answer {
+    async fn link(&self, ino: Ino, (user, host_tid): (u32, u32)) -> Answer {
         let place = place(ino)?;
         let file = self.ask(place, true).await.map_err(|errno| match errno {
             ESRCH => Errno::ENOENT,
             errno => errno,
         })?;
-        if !may_look_into(&file, user) {
+        if !self.node.may_look_into(&file, self.node.onlooker(user, host_tid)) {
             return Err(Errno::EACCES);
         }
         Ok((FileReply::Bytes, file.contents))
@@ -350,12 +352,7 @@ fn place(ino: Ino) -> Result<Place, Errno> {
     Place::of_ino(ino).ok_or(Errno::ESTALE)
 }
 
-/// Whether a user may know what goes on inside a process. The files of one that is not its user's to look into are root's (proc(5)).
-pub(super) fn may_look_into(file: &ProcFile, user: u32) -> bool {
-    user == 0 || user == file.uid
-}
-
-/// `stat` for those who may not: without the fields that `proc_pid_stat(5)` marks with `[PT]`.
+/// `stat` for those who may not look into the process: without the fields that `proc_pid_stat(5)` marks with `[PT]`.
 fn without_addresses(stat: &[u8]) -> Vec<u8> {
     // The command, the second field, may hold anything.
     let behind = stat.iter().rposition(|byte| *byte == b')').unwrap_or(0);
@@ -370,8 +367,8 @@ fn without_addresses(stat: &[u8]) -> Vec<u8> {
 }
 
 impl Open {
-    fn open(&mut self, handle: u64, ino: Ino, user: u32, text: Vec<u8>) -> Result<(), Errno> {
-        self.check_room(user, 1, &text)?;
+    fn open(&mut self, handle: u64, ino: Ino, user: Onlooker, text: Vec<u8>) -> Result<(), Errno> {
+        self.check_room(user.user, 1, &text)?;
         let opens = self.texts.get(&ino).map_or(0, |text| text.opens) + 1;
         self.put(ino, Text { bytes: Arc::new(text), opens, user, is_fresh: true });
         self.handles.insert(handle, ino);
@@ -405,14 +402,14 @@ impl Open {
     }
 
     /// Who has opened a file, if this read from its beginning is not the first.
-    fn read_again(&mut self, ino: Ino) -> Option<u32> {
+    fn read_again(&mut self, ino: Ino) -> Option<Onlooker> {
         let text = self.texts.get_mut(&ino)?;
         (!std::mem::replace(&mut text.is_fresh, false)).then_some(text.user)
     }
 
     fn renew(&mut self, ino: Ino, text: Vec<u8>) -> Result<(), Errno> {
         let &Text { opens, user, .. } = self.texts.get(&ino).ok_or(Errno::EBADF)?;
-        self.check_room(user, 0, &text)?;
+        self.check_room(user.user, 0, &text)?;
         self.put(ino, Text { bytes: Arc::new(text), opens, user, is_fresh: false });
         Ok(())
     }
@@ -422,7 +419,7 @@ impl Open {
 mod tests {
     use super::*;
 
-    const USER: u32 = 1000;
+    const USER: Onlooker = Onlooker::of_user(1000);
 
     #[test]
     fn texts_go_with_their_last_open() {
@@ -447,7 +444,7 @@ mod tests {
         open.open(1, Ino(7), USER, vec![0; TEXT_BYTES_MAX]).unwrap();
         assert_eq!(open.open(2, Ino(8), USER, vec![0]), Err(Errno::ENFILE));
         assert_eq!(open.renew(Ino(7), vec![0]), Err(Errno::ENFILE));
-        assert_eq!(open.open(3, Ino(9), 0, vec![0]), Ok(()));
+        assert_eq!(open.open(3, Ino(9), Onlooker::of_user(0), vec![0]), Ok(()));
         open.close(1);
         assert_eq!(open.open(2, Ino(8), USER, vec![0]), Ok(()));
     }

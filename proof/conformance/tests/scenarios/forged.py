@@ -5,6 +5,7 @@ from nodes import attempt, become, move, ring
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.mmap.restype = ctypes.c_void_p
 NEW_USERS, NEW_MOUNTS, BIND = 0x1000_0000, 0x2_0000, 0x1000
+DUMPABLE, KEEP_CAPABILITIES = 4, 8
 
 def of_root(path, mode):
     fd = os.open(path, os.O_RDWR | os.O_CREAT)
@@ -80,6 +81,26 @@ def modes():
         attempt(os.getxattr, 'secret', 'system.dunix.named'), attempt(os.mknod, 'folder/link', 0o107001)
         return os.stat('secret').st_nlink
     as_user(allow), as_user(link)
+
+def onlookers():
+    """ptrace(2), "access mode checking": being a process's user is not enough to look into it."""
+    def be(uids=(1000,) * 3, gid=1000, capabilities=0):
+        os.setgroups([]), LIBC.prctl(KEEP_CAPABILITIES, 1, 0, 0, 0), os.setresgid(gid, gid, gid), os.setresuid(*uids)
+        assert LIBC.capset(struct.pack('Ii', 0x20080522, 0), struct.pack('6I', capabilities, capabilities, 0, 0, 0, 0)) == 0
+        LIBC.prctl(DUMPABLE, 1, 0, 0, 0)
+    def shows(look, path):
+        try: return bool(look(path))
+        except PermissionError: return False
+    for its, is_apart in ({}, False), ({}, True), ({'uids': (1000, 1000, 0)}, False), ({'gid': 42}, False), ({'capabilities': 1}, False):
+        (heard, saying), (told, telling) = os.pipe(), os.pipe()
+        if (pid := os.fork()) == 0:
+            os.close(telling), be(**its), os.write(saying, b'.'), os.read(told, 1), os._exit(0)
+        os.close(saying), os.read(heard, 1)
+        if (onlooker := os.fork()) == 0:
+            be(), is_apart and LIBC.unshare(NEW_USERS)
+            print(its, is_apart, shows(lambda path: open(path, 'rb').read(1), f'/proc/{pid}/maps'), shows(os.readlink, f'/proc/{pid}/exe'), flush=True)
+            os._exit(0)
+        os.waitpid(onlooker, 0), os.close(telling), os.waitpid(pid, 0)
 
 def texts():
     """proc(5): files that he has opened of his own child say nothing of it once it is root's."""

@@ -142,6 +142,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("spread_memory_gives_no_rights", |lab| forged(lab, "memory")),
     Scenario::new("names_and_lists_give_no_rights", |lab| forged(lab, "modes")),
     Scenario::new("open_files_of_processes_give_no_rights", |lab| forged(lab, "texts")),
+    Scenario::new("users_look_into_their_equals_alone", |lab| forged(lab, "onlookers")),
     Scenario::new("given_up_execs_stall_no_node", |lab| lied(lab, "tickets")),
     Scenario::new("own_namespaces_give_no_rights_by_a_move", |lab| lied(lab, "capabilities")),
     Scenario::new("wild_results_end_no_daemon", |lab| lied(lab, "results")),
