@@ -115,11 +115,15 @@ impl Lower {
     }
 
     pub(crate) fn stat(&self, path: &[u8]) -> Result<LowerStat, Errno> {
-        let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::EMPTY_PATH;
-        let stat = rustix::fs::statat(&self.root, path, flags).map_err(errno)?;
+        // A user of the host may have put a link in the place of a directory: to what is hidden, or to this daemon's `/proc/self`.
+        let found = match self.open_at(path, OFlags::PATH) {
+            Err(Errno::ELOOP) => Err(Errno::ENOENT),
+            found => found,
+        }?;
+        let stat = rustix::fs::fstat(&found).map_err(errno)?;
         let kind = kind_of(FileType::from_raw_mode(stat.st_mode)).ok_or(Errno::EIO)?;
         let target = if kind == Kind::Symlink {
-            let target = rustix::fs::readlinkat(&self.root, path, Vec::new()).map_err(errno)?;
+            let target = rustix::fs::readlinkat(&found, "", Vec::new()).map_err(errno)?;
             target.into_bytes()
         } else {
             Vec::new()
@@ -233,6 +237,18 @@ mod tests {
         assert_eq!(shown("known", &[other]), plain, "another file");
         let other = SetIdProgram { bits: 0o4000, ..known };
         assert_eq!(shown("known", &[other]), plain, "it had other bits");
+        std::fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn attributes_are_not_found_through_links() {
+        let dir = std::env::temp_dir().join(format!("dunix-lower-links-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        std::os::unix::fs::symlink("/proc/self", dir.join("link")).unwrap();
+        let lower = Lower::open_root(&dir, LowerConfig::default()).unwrap();
+        assert_eq!(lower.stat(b"").unwrap().attr.kind, Kind::Directory);
+        assert_eq!(lower.stat(b"link").unwrap().target, b"/proc/self");
+        assert_eq!(lower.stat(b"link/exe"), Err(Errno::ENOENT));
         std::fs::remove_dir_all(dir).unwrap();
     }
 }
