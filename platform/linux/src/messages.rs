@@ -1,6 +1,7 @@
 //! Socket calls whose addresses and control data are taken as they are (socket(7)).
 
 use crate::{Errno, Result, check};
+use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 use rustix::net::RecvFlags;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -70,6 +71,35 @@ pub fn send_with(
     if along.descriptors.len() > DESCRIPTORS_MAX || along.control.iter().any(is_of_socket) {
         return Err(Errno::INVAL);
     }
+    let send = |body: &[u8]| send_message(socket, body, address, along, flags);
+    if flags & libc::MSG_ZEROCOPY != 0 && !body.is_empty() {
+        return with_own_pages(body, send);
+    }
+    send(body)
+}
+
+/// Sends a copy in pages that are never used again. With `MSG_ZEROCOPY` the kernel reads them after the call has returned, and would send
+/// whatever this process has put there by then.
+fn with_own_pages(body: &[u8], send: impl FnOnce(&[u8]) -> Result<usize>) -> Result<usize> {
+    let (bytes, rights) = (body.len(), ProtFlags::READ | ProtFlags::WRITE);
+    // SAFETY: a new mapping, wherever there is room.
+    let at = unsafe { mmap_anonymous(std::ptr::null_mut(), bytes, rights, MapFlags::PRIVATE) }?;
+    // SAFETY: it has so many bytes, and nobody else knows of it.
+    let copy = unsafe { std::slice::from_raw_parts_mut(at.cast::<u8>(), bytes) };
+    copy.copy_from_slice(body);
+    let sent = send(copy);
+    // SAFETY: the copy is no longer used. The kernel keeps the pages that it has yet to send.
+    let _ = unsafe { munmap(at, bytes) };
+    sent
+}
+
+fn send_message(
+    socket: BorrowedFd<'_>,
+    body: &[u8],
+    address: &[u8],
+    along: Along<'_>,
+    flags: i32,
+) -> Result<usize> {
     let (mut control, control_bytes) = control_of(along);
     let mut part = libc::iovec { iov_base: body.as_ptr().cast_mut().cast(), iov_len: body.len() };
     // SAFETY: a structure of numbers and pointers, null as yet.

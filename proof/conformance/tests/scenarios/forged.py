@@ -120,5 +120,17 @@ def locks():
         os.write(saying, b'.'), os.read(told, 1), os._exit(0)
     os.read(heard, 1), print(attempt(fcntl.lockf, fd, fcntl.LOCK_EX | fcntl.LOCK_NB)), os.write(telling, b'.'), os.waitpid(pid, 0)
 
+def uncopied():
+    """What he sends without a copy (`MSG_ZEROCOPY`) is his own bytes, however late the kernel reads them."""
+    with socket.create_server(('127.0.0.1', 0)) as server: sender, receiver = socket.create_connection(server.getsockname()), server.accept()[0]
+    sender.setsockopt(socket.SOL_SOCKET, 60, 1), sender.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+    own = b'A' * 2000
+    def send(_):
+        sender.send(own, 0x400_0000)
+        for _ in range(20): receiver.send(b'B' * len(own))
+        sender.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
+        return receiver.recv(len(own), socket.MSG_WAITALL) == own
+    as_user(lambda: None, send)
+
 os.chmod('.', 0o777)
 globals()[sys.argv[1]]()
