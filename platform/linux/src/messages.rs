@@ -59,7 +59,7 @@ pub fn send(socket: BorrowedFd<'_>, body: &[u8], address: &[u8], flags: i32) -> 
 /// sendmsg(2) with control data.
 ///
 /// # Errors
-/// `EINVAL` beyond [`DESCRIPTORS_MAX`], or for control data of `SOL_SOCKET`, which could name descriptors; else the call's.
+/// `EINVAL` beyond [`DESCRIPTORS_MAX`], or for control data of `SOL_SOCKET` or of rds(7), which could name descriptors or memory; else the call's.
 pub fn send_with(
     socket: BorrowedFd<'_>,
     body: &[u8],
@@ -67,8 +67,9 @@ pub fn send_with(
     along: Along<'_>,
     flags: i32,
 ) -> Result<usize> {
-    let is_of_socket = |(level, ..): &Control| *level == libc::SOL_SOCKET;
-    if along.descriptors.len() > DESCRIPTORS_MAX || along.control.iter().any(is_of_socket) {
+    const SOL_RDS: i32 = 276;
+    let is_not_plain = |(level, ..): &Control| matches!(*level, libc::SOL_SOCKET | SOL_RDS);
+    if along.descriptors.len() > DESCRIPTORS_MAX || along.control.iter().any(is_not_plain) {
         return Err(Errno::INVAL);
     }
     let send = |body: &[u8]| send_message(socket, body, address, along, flags);

@@ -148,6 +148,8 @@ fn is_plain_option(args: &[u64; ARGUMENTS]) -> bool {
     const NETFILTER: u64 = 64;
     /// IP, TCP, UDP, IPv6.
     const INTERNET: [u64; 2] = [0, 41];
+    /// Those of IPv6's own that lie above it, from `IPV6_RECVTCLASS` on.
+    const LATER: std::ops::RangeInclusive<u64> = 66..=80;
     /// `TCP_ZEROCOPY_RECEIVE`.
     const ZERO_COPY: u64 = 35;
     let (level, name) = (args[0] & 0xffff_ffff, args[1] & 0xffff_ffff);
@@ -155,7 +157,9 @@ fn is_plain_option(args: &[u64; ARGUMENTS]) -> bool {
         SOL_SOCKET => !NOT_PLAIN.contains(&name),
         6 => name != ZERO_COPY,
         17 => true,
-        _ => INTERNET.contains(&level) && (name < NETFILTER || level == 41 && name <= 80),
+        _ => {
+            INTERNET.contains(&level) && (name < NETFILTER || level == 41 && LATER.contains(&name))
+        }
     }
 }
 
@@ -387,6 +391,8 @@ mod tests {
             (libc::SYS_fcntl, [0; ARGUMENTS]),
             (libc::SYS_setsockopt, [1, 26, 1, 16, 0]),
             (libc::SYS_getsockopt, [6, 35, 1, 1, 0]),
+            // `IP6T_SO_SET_REPLACE` says where the old counters go.
+            (libc::SYS_setsockopt, [41, 64, 1, 96, 0]),
         ] {
             assert_eq!(run(read.as_fd(), raw(number), args, &[]), Err(Errno::NOSYS));
         }
