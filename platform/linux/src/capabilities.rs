@@ -42,6 +42,14 @@ pub fn with<T>(needed: CapabilitySet, work: impl FnOnce() -> Result<T>) -> Resul
     set_capabilities(None, own).and(done)
 }
 
+/// Does something with no capabilities in effect.
+pub(crate) fn without_any<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let own = capabilities(None)?;
+    set_capabilities(None, CapabilitySets { effective: CapabilitySet::empty(), ..own })?;
+    let done = work();
+    set_capabilities(None, own).and(done)
+}
+
 /// Has the kernel judge what the calling thread does with files as it would for this user and his groups,
 /// with these capabilities at most. For good: the thread is to end soon.
 ///

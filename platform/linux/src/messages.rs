@@ -1,6 +1,6 @@
 //! Socket calls whose addresses and control data are taken as they are (socket(7)).
 
-use crate::{Errno, Result, check};
+use crate::{Errno, Result, capabilities, check};
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 use rustix::net::RecvFlags;
 use std::mem::MaybeUninit;
@@ -73,6 +73,12 @@ pub fn send_with(
         return Err(Errno::INVAL);
     }
     let send = |body: &[u8]| send_message(socket, body, address, along, flags);
+    // A message of netlink(7) with an address is judged by who sends it alone, whoever has made the socket.
+    let family = address.first_chunk().map(|family| i32::from(u16::from_ne_bytes(*family)));
+    let send = |body: &[u8]| match family {
+        Some(libc::AF_NETLINK) => capabilities::without_any(|| send(body)),
+        _ => send(body),
+    };
     if flags & libc::MSG_ZEROCOPY != 0 && !body.is_empty() {
         return with_own_pages(body, send);
     }

@@ -132,5 +132,12 @@ def uncopied():
         return receiver.recv(len(own), socket.MSG_WAITALL) == own
     as_user(lambda: None, send)
 
+def events():
+    """netlink(7): he has the kernel announce no event of a device. It would not understand this one."""
+    def announce(kernel):
+        kernel.sendto(struct.pack('IHHII', 16 + 4096, 16, 5, 1, 0) + bytes(4096), (0, 0))
+        return os.strerror(-struct.unpack_from('i', kernel.recv(8192), 16)[0])
+    as_user(lambda: socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 15), announce)
+
 os.chmod('.', 0o777)
 globals()[sys.argv[1]]()
