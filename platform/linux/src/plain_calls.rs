@@ -110,7 +110,10 @@ pub fn roles(number: u32, args: &[u64; ARGUMENTS]) -> Option<[Role; ARGUMENTS]> 
 
 /// Whether the kernel judges a listed call by who makes it, and not by how the file was opened.
 #[must_use]
-pub fn is_by_rights(number: u32) -> bool {
+pub fn is_by_rights(number: u32, args: [u64; ARGUMENTS]) -> bool {
+    if let Some(flags) = flags_set(number, args) {
+        return flags.contains(OFlags::NOATIME);
+    }
     matches!(
         libc::c_long::from(number),
         libc::SYS_fchmod
@@ -215,7 +218,8 @@ pub fn run(
     if is_on_thread(number) {
         return Err(Errno::NOSYS);
     }
-    if let Some(flags) = signalling_flags(number, args)
+    if let Some(flags) = flags_set(number, args)
+        && flags.contains(OFlags::ASYNC)
         && FileType::from_raw_mode(fstat(fd)?.st_mode) == FileType::CharacterDevice
     {
         return stand_in::signal_as_process(fd, flags).map(|()| (0, Vec::new()));
@@ -223,11 +227,11 @@ pub fn run(
     run_on(fd.as_raw_fd().into(), number, args, input)
 }
 
-/// The status flags that a call sets, if `O_ASYNC` is among them.
-fn signalling_flags(number: u32, [command, flags, ..]: [u64; ARGUMENTS]) -> Option<OFlags> {
+/// The status flags that a call sets, if it is `F_SETFL`.
+fn flags_set(number: u32, [command, flags, ..]: [u64; ARGUMENTS]) -> Option<OFlags> {
     let [command, flags] = [command, flags].map(|word| (word & 0xffff_ffff) as u32);
     let sets = i64::from(number) == libc::SYS_fcntl && command.cast_signed() == libc::F_SETFL;
-    Some(OFlags::from_bits_retain(flags)).filter(|flags| sets && flags.contains(OFlags::ASYNC))
+    sets.then_some(OFlags::from_bits_retain(flags))
 }
 
 /// Runs a listed call [on a thread](is_on_thread), whose number the host has; `args` are those after it.

@@ -223,7 +223,9 @@ impl Node {
             CallArguments::ByRights { rights, number, arguments, input } => {
                 self.run_by_rights(object, &rights, (number, arguments, input)).await
             }
-            CallArguments::Plain { number, .. } if plain_calls::is_by_rights(number) => {
+            CallArguments::Plain { number, arguments, .. }
+                if plain_calls::is_by_rights(number, arguments) =>
+            {
                 Err(Errno::PROTO)
             }
             // The kernel may ask this very daemon about a file, whose answer needs the runtime's threads.

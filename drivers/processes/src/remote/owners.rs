@@ -1,4 +1,4 @@
-//! Calls at a home that the kernel judges by who makes them: fchmod(2), fchown(2), futimens(3), those on extended attributes and on names. A thread of their own makes them with the rights of
+//! Calls at a home that the kernel judges by who makes them: fchmod(2), fchown(2), futimens(3), setting `O_NOATIME`, those on extended attributes and on names. A thread of their own makes them with the rights of
 //! the caller's.
 
 use super::execute::Done;

@@ -200,7 +200,7 @@ impl Node {
                 CallArguments::Connect { address, user: Some(self.user_of(caller.host_tid)?) }
             }
             CallArguments::Plain { number, arguments, input }
-                if plain_calls::is_by_rights(number) =>
+                if plain_calls::is_by_rights(number, arguments) =>
             {
                 let rights = self.file_rights(caller.host_tid)?;
                 CallArguments::ByRights { rights, number, arguments, input }

@@ -139,5 +139,10 @@ def events():
         return os.strerror(-struct.unpack_from('i', kernel.recv(8192), 16)[0])
     as_user(lambda: socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 15), announce)
 
+def unnoticed():
+    """fcntl(2): `O_NOATIME` is for a file's owner."""
+    theirs = os.memfd_create('root')
+    as_user(lambda: os.memfd_create('own'), lambda own: [attempt(fcntl.fcntl, fd, fcntl.F_SETFL, os.O_NOATIME) for fd in (theirs, own)])
+
 os.chmod('.', 0o777)
 globals()[sys.argv[1]]()

@@ -148,6 +148,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("wild_results_end_no_daemon", |lab| lied(lab, "results")),
     Scenario::new("secure_bits_are_not_believed", |lab| lied(lab, "bits")),
     Scenario::new("handles_lock_nothing", |lab| forged(lab, "locks")),
+    Scenario::new("only_owners_read_unnoticed", |lab| forged(lab, "unnoticed")),
     Scenario::new("users_make_up_no_events_of_devices", |lab| forged(lab, "events")),
     Scenario::new("sends_without_a_copy_show_no_daemon", |lab| forged(lab, "uncopied")),
     Scenario::new("signals_go_to_the_first_thread", |_| {
