@@ -227,7 +227,7 @@ pub(crate) fn use_name(thread: &Thread, mask: SigSet, wish: u32, args: [u64; 5])
 }
 
 /// Has the node of a process or thread make a call on it that is anybody's to make, or else goes there. `args` are those after the one that
-/// names it.
+/// names it. Who does not get there is told `EPERM`.
 pub(crate) fn reach(
     thread: &Thread,
     mask: SigSet,
@@ -236,7 +236,12 @@ pub(crate) fn reach(
     args: [u64; 5],
 ) -> Attempt {
     let (nr, fd) = (host::uint_arg(number) | ON_THREAD, host::int_arg(id));
-    until(thread, mask, RemoteCall { ticket: 0, nr, fd, args, marks: 0, done: 0 }, || false)
+    match until(thread, mask, RemoteCall { ticket: 0, nr, fd, args, marks: 0, done: 0 }, || false) {
+        Attempt::Ended(result) if result == Errno::ENODEV.as_result() => {
+            Attempt::Ended(Errno::EPERM.as_result())
+        }
+        attempt => attempt,
+    }
 }
 
 /// Has the daemon map a descriptor for mmap(2) with these arguments, or bring the process to where the host can. `number`:
