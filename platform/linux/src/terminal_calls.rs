@@ -2,6 +2,7 @@
 //! (tty_ioctl(4)): a closed list, each with the size of its structure.
 
 use crate::{Errno, Result, check};
+use rustix::fs::{AtFlags, FileType, OFlags, StatxFlags, fcntl_getfl, statx};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// Bytes of the structure that a request reads and writes through its argument; `Some(0)`: the
@@ -47,9 +48,13 @@ pub const fn structure_bytes(request: u32) -> Option<usize> {
 /// Runs one listed request; `structure` must have exactly its bytes.
 pub fn ioctl(fd: BorrowedFd<'_>, request: u32, value: u64, structure: &mut [u8]) -> Result<i32> {
     let bytes = structure_bytes(request).ok_or(Errno::NOTTY)?;
+    if is_for_file_system(fd, request) {
+        let is_handle = fcntl_getfl(fd)?.contains(OFlags::PATH);
+        return Err(if is_handle { Errno::BADF } else { Errno::NOTTY });
+    }
     let number = libc::c_ulong::from(request);
     let result = if bytes == 0 {
-        // SAFETY: these requests take their argument by value.
+        // SAFETY: these requests take their argument by value, and reach no file system.
         unsafe { libc::ioctl(fd.as_raw_fd(), number, value) }
     } else if structure.len() == bytes {
         // SAFETY: the request reads and writes at most `bytes`, which `structure` has.
@@ -59,6 +64,20 @@ pub fn ioctl(fd: BorrowedFd<'_>, request: u32, value: u64, structure: &mut [u8])
     };
     let result = check(result.into())?;
     i32::try_from(result).map_err(|_| Errno::OVERFLOW)
+}
+
+/// Whether the kernel would hand a request to a file system, none of which knows it. For fuse(4) it goes by the number of `TIOCSIG`, which
+/// says that the argument points to an int: it would read this process's memory where the caller likes, and tell him if there is none.
+fn is_for_file_system(fd: BorrowedFd<'_>, request: u32) -> bool {
+    const FIGETBSZ: u32 = 0x2;
+    const FIONREAD: u32 = 0x541b;
+    // What the kernel knows already: nobody waits for a server.
+    let stat = statx(fd, c"", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
+    match stat.map(|stat| FileType::from_raw_mode(stat.stx_mode.into())) {
+        Ok(FileType::RegularFile) => !matches!(request, FIGETBSZ | FIONREAD),
+        Ok(FileType::Directory) | Err(_) => request != FIGETBSZ,
+        Ok(_) => false,
+    }
 }
 
 #[cfg(test)]
@@ -75,5 +94,16 @@ mod tests {
         assert_eq!(u32::from_ne_bytes(count), 3);
         assert_eq!(ioctl(read.as_fd(), 0x541b, 0, &mut [0; 3]), Err(Errno::INVAL));
         assert_eq!(ioctl(read.as_fd(), 0x5412, 0, &mut [0; 1]), Err(Errno::NOTTY));
+    }
+
+    #[test]
+    fn a_file_answers_what_the_kernel_knows_of_it() {
+        let file = rustix::fs::memfd_create("t", rustix::fs::MemfdFlags::CLOEXEC).unwrap();
+        rustix::fs::ftruncate(&file, 3).unwrap();
+        let mut count = [0; 4];
+        assert_eq!(ioctl(file.as_fd(), 0x541b, 0, &mut count), Ok(0));
+        assert_eq!(u32::from_ne_bytes(count), 3);
+        assert_eq!(ioctl(file.as_fd(), 0x2, 0, &mut count), Ok(0));
+        assert!(is_for_file_system(file.as_fd(), 0x4004_5436));
     }
 }

@@ -144,5 +144,13 @@ def unnoticed():
     theirs = os.memfd_create('root')
     as_user(lambda: os.memfd_create('own'), lambda own: [attempt(fcntl.fcntl, fd, fcntl.F_SETFL, os.O_NOATIME) for fd in (theirs, own)])
 
+def probes():
+    """ioctl(2): the value of `TIOCSIG` is no address at a file's home, where `EFAULT` would tell what the daemon has mapped."""
+    own = ctypes.c_int()
+    def nameless():
+        fd = os.open('probed', os.O_RDWR | os.O_CREAT)
+        return os.unlink('probed') or fd
+    as_user(nameless, lambda fd: (LIBC.ioctl(fd, 0x4004_5436, ctypes.byref(own)), os.strerror(ctypes.get_errno())))
+
 os.chmod('.', 0o777)
 globals()[sys.argv[1]]()

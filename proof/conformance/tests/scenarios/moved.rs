@@ -151,6 +151,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("only_owners_read_unnoticed", |lab| forged(lab, "unnoticed")),
     Scenario::new("users_make_up_no_events_of_devices", |lab| forged(lab, "events")),
     Scenario::new("sends_without_a_copy_show_no_daemon", |lab| forged(lab, "uncopied")),
+    Scenario::new("requests_of_terminals_probe_no_daemon", |lab| forged(lab, "probes")),
     Scenario::new("signals_go_to_the_first_thread", |_| {
         carried_here(&Lab::start_distant(3, "20ms")?, "first")
     }),
