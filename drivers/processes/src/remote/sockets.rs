@@ -12,6 +12,7 @@ use dunix_guest_abi::doorbell::OP_BOUND;
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::messages::{self, Along};
 use dunix_linux::place::become_user;
+use dunix_linux::socket_options::is_of_another_network;
 use dunix_linux::stand_in::{connect_as_process, listen_as_process};
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, User};
@@ -42,6 +43,13 @@ pub(super) fn is_unix(object: &Object) -> bool {
     sockopt::socket_domain(&object.original) == Ok(AddressFamily::UNIX)
 }
 
+/// Whether it is a socket of netlink(7) in a network that a guest has made. This daemon owns the guests' namespace of users, so it has all
+/// capabilities in every such network, whichever are in effect; and a request may name another one by a process or descriptor of the daemon's.
+fn rules_a_network(object: &Object) -> bool {
+    sockopt::socket_domain(&object.original) == Ok(AddressFamily::NETLINK)
+        && is_of_another_network(object.original.as_fd())
+}
+
 /// send(2) and kin: bytes, address and flags; descriptors go with the first bytes. A stream
 /// takes all before it returns, unless it is cancelled.
 async fn send(
@@ -50,6 +58,9 @@ async fn send(
     mut along: Along<'_>,
     cancelled: &Notify,
 ) -> Result<Done> {
+    if rules_a_network(object) {
+        return Err(Errno::PERM);
+    }
     let mut waiting = Waiting::to_write(object, cancelled).for_socket();
     if flags & DONT_WAIT != 0 {
         waiting = waiting.at_once();

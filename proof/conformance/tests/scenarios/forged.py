@@ -139,6 +139,21 @@ def events():
         return os.strerror(-struct.unpack_from('i', kernel.recv(8192), 16)[0])
     as_user(lambda: socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 15), announce)
 
+def networks():
+    """rtnetlink(7): a socket of a network that another has made gives him no rights in that."""
+    NEW_NETWORK, SET_LINK, UP = 0x4000_0000, 19, 1
+    sender, receiver = socket.socketpair()
+    if (pid := os.fork()) == 0:
+        assert LIBC.unshare(NEW_USERS | NEW_NETWORK) == 0
+        made = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)
+        socket.send_fds(sender, [b'.'], [made.fileno()]), os._exit(0)
+    sender.close(), os.waitpid(pid, 0)
+    kernel = socket.socket(fileno=socket.recv_fds(receiver, 1, 1)[1][0])
+    def switch_on(*address):
+        (kernel.sendto if address else kernel.send)(struct.pack('IHHIIBBHiII', 32, SET_LINK, 5, 1, 0, 0, 0, 0, 1, UP, UP), *address)
+        return os.strerror(-struct.unpack_from('i', kernel.recv(8192), 16)[0])
+    as_user(lambda: None, lambda _: (attempt(switch_on), attempt(switch_on, (0, 0))))
+
 def unnoticed():
     """fcntl(2): `O_NOATIME` is for a file's owner."""
     theirs = os.memfd_create('root')

@@ -150,6 +150,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("handles_lock_nothing", |lab| forged(lab, "locks")),
     Scenario::new("only_owners_read_unnoticed", |lab| forged(lab, "unnoticed")),
     Scenario::new("users_make_up_no_events_of_devices", |lab| forged(lab, "events")),
+    Scenario::new("users_rule_no_networks_of_others", |lab| forged(lab, "networks")),
     Scenario::new("sends_without_a_copy_show_no_daemon", |lab| forged(lab, "uncopied")),
     Scenario::new("requests_of_terminals_probe_no_daemon", |lab| forged(lab, "probes")),
     Scenario::new("signals_go_to_the_first_thread", |_| {
