@@ -2,8 +2,9 @@
 //!
 //! A pipe is locked as long as somebody waits in splice(2) for what is to go into it, and close(2) waits for the lock: perhaps for a word
 //! that only this node's next message brings. A file of the tree is locked by who writes to it, until this very daemon has served him.
-//! A socket may linger until its peer has read (socket(7), `SO_LINGER`).
+//! A socket may linger until its peer has read (socket(7), `SO_LINGER`). Any of these may wait in the queue of a socket, and end with that.
 
+use super::hands::has_passengers;
 use rustix::fs::{FileType, fstat, readlink};
 use rustix::net::sockopt::socket_linger;
 use std::ops::Deref;
@@ -64,7 +65,9 @@ impl Drop for Aside {
         // Its name says what it is without asking the tree.
         let name = readlink(format!("/proc/self/fd/{}", fd.as_raw_fd()), Vec::new());
         let name = name.as_ref().map_or(&[][..], |name| name.as_bytes());
-        let may_wait = name.starts_with(b"pipe:") || name.starts_with(b"/");
+        let may_wait = name.starts_with(b"pipe:")
+            || name.starts_with(b"/")
+            || name.starts_with(b"socket:") && has_passengers(std::process::id(), fd.as_raw_fd());
         let lingers = || socket_linger(&fd).is_ok_and(|span| span.is_some_and(|it| !it.is_zero()));
         if !may_wait && !lingers() {
             return;
@@ -93,6 +96,7 @@ fn is_file(fd: &OwnedFd) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunix_linux::messages::{self, Along};
     use rustix::io::read;
     use rustix::net::sockopt::set_socket_linger;
     use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, send, socketpair};
@@ -123,6 +127,21 @@ mod tests {
 
     #[test]
     fn a_socket_that_lingers_keeps_nobody_waiting() {
+        ends_at_once(|socket| socket);
+    }
+
+    #[test]
+    fn nor_does_one_that_lingers_in_a_queue() {
+        ends_at_once(|socket| {
+            let (sender, queue) = std::os::unix::net::UnixDatagram::pair().unwrap();
+            let along = Along { descriptors: &[socket.as_fd()], sender: None, control: &[] };
+            messages::send_with(sender.as_fd(), b"x", &[], along, 0).unwrap();
+            queue.into()
+        });
+    }
+
+    /// Drops what is made of a socket that lingers.
+    fn ends_at_once(make: impl FnOnce(OwnedFd) -> OwnedFd) {
         const LINGERS: Duration = Duration::from_secs(30);
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let _inside = runtime.enter();
@@ -132,7 +151,7 @@ mod tests {
         while send(&near, &[0; 1 << 16], SendFlags::DONTWAIT).is_ok() {}
         set_socket_linger(&near, Some(LINGERS)).unwrap();
         let before = Instant::now();
-        drop(Aside::from(OwnedFd::from(near)));
+        drop(Aside::from(make(near.into())));
         assert!(before.elapsed() < LINGERS / 2);
         drop(far);
     }
