@@ -31,7 +31,7 @@ use dunix_linux::userfault::Userfault;
 use dunix_wire::memory::OBJECT_BYTES_MAX;
 use dunix_wire::processes::Refusal;
 use rustix::mm::{MapFlags, ProtFlags};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -80,18 +80,20 @@ impl Node {
         {
             return Ok(());
         }
-        let mut are_files = true;
+        let mut nameless = BTreeSet::new();
         for (key, area) in new {
             match self.open_shared(&key, area).await? {
                 Some(file) => drop(self.spread_file(file, true).await?),
-                None => are_files = false,
+                None => drop(nameless.insert(key)),
             }
         }
-        if are_files {
+        if nameless.is_empty() {
             return Ok(());
         }
-        let frozen = self.freeze_sharers(pid).await?;
-        let contents = self.read_shared(&frozen)?;
+        let mut frozen = self.freeze_sharers(pid).await?;
+        let contents = self.read_shared(&frozen, &nameless)?;
+        let is_exchanged = |area: &Area| is_memory(area) && contents.contains_key(&key_of(area));
+        frozen.retain(|one| one.areas().iter().any(is_exchanged));
         // What can fail for other reasons than the end of a process comes first.
         let mut faults = Vec::new();
         for one in &frozen {
@@ -176,11 +178,17 @@ impl Node {
         }
     }
 
-    /// What frozen processes share, whole.
-    fn read_shared(&self, frozen: &[Frozen]) -> Result<BTreeMap<FileKey, Content>, Refusal> {
+    /// What frozen processes have of these objects, whole. Whatever else they have mapped, or have mapped meanwhile, may have a name, which
+    /// would not lead to a copy.
+    fn read_shared(
+        &self,
+        frozen: &[Frozen],
+        nameless: &BTreeSet<FileKey>,
+    ) -> Result<BTreeMap<FileKey, Content>, Refusal> {
         let mut contents: BTreeMap<FileKey, Content> = BTreeMap::new();
         for one in frozen {
-            for area in self.to_spread(one.areas())? {
+            let areas = self.to_spread(one.areas())?.into_iter();
+            for area in areas.filter(|area| nameless.contains(&key_of(area))) {
                 let content = contents
                     .entry(key_of(area))
                     .or_insert_with(|| Content { name: name_of(area), bytes: Vec::new() });
@@ -352,6 +360,6 @@ pub(super) async fn userfault_of(
 pub(super) fn free_numbers(host_pid: u32, count: usize) -> Result<Vec<i32>, Refusal> {
     let used = std::fs::read_dir(format!("/proc/{host_pid}/fd")).map_err(|_| Refusal::Ended)?;
     let used = used.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    let used: std::collections::BTreeSet<i32> = used.collect();
+    let used: BTreeSet<i32> = used.collect();
     Ok((0..).filter(|number| !used.contains(number)).take(count).collect())
 }

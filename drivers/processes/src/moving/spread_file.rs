@@ -60,7 +60,7 @@ impl Node {
     /// Opens a file of shared memory for reading and writing, if any program can.
     ///
     /// # Errors
-    /// [`Refusal::AlreadyMoving`]: it is leaving, or its name is just being changed.
+    /// [`Refusal::AlreadyMoving`]: it is leaving, or its name is just being changed. [`Refusal::SharedMemory`]: its name is in a folder.
     pub(super) async fn open_shared(
         self: &Arc<Node>,
         key: &FileKey,
@@ -77,6 +77,9 @@ impl Node {
         let files = files_of(self, BTreeSet::from([key.clone()])).await;
         let files = files.map_err(|errno| host(errno, "looking for names of shared memory"))?;
         match files.into_iter().find_map(|(_, file)| file.names.into_iter().next()) {
+            None if is_below_a_folder(area) => {
+                Err(Refusal::SharedMemory { mapping: Refusal::text(&area.shown()) })
+            }
             None => Ok(None),
             Some(name) => {
                 let file = self.open_memory(name, key.clone()).await;
@@ -371,6 +374,12 @@ impl Node {
         self.serve_memory((frozen.hall(), frozen.pid().get()), shown).await?;
         Ok(address.cast_signed())
     }
+}
+
+/// Whether a mapped file has its name in a folder of `/dev/shm`, where none is looked for.
+fn is_below_a_folder(area: &Area) -> bool {
+    let below = area.name.strip_prefix(MEMORY_FOLDER);
+    below.is_some_and(|below| below.contains(&b'/') && !below.ends_with(b" (deleted)"))
 }
 
 /// The host processes that have a file of memory open.

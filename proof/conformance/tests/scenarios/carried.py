@@ -163,6 +163,26 @@ def grows():
     memory[200], memory[PAGE] = 1, 2
     print(lengthens(), ctypes.string_at(beyond + 2 * PAGE, 1), oversteps())
 
+def named():
+    """shm_overview(7): a name leads to what is mapped, whoever has left: one who does not share it, or one whose file is in a folder."""
+    def by_name(path):
+        fd = os.open(path, os.O_RDWR | os.O_CREAT)
+        os.ftruncate(fd, PAGE)
+        at = mapped(PAGE, mmap.MAP_SHARED, fd)
+        return os.close(fd) or at
+    top = f'/dev/shm/carried-{os.getpid()}'
+    mapped(PAGE, mmap.MAP_SHARED | mmap.MAP_ANONYMOUS), os.mkdir(top + '.d')
+    for path, is_inherited in (top, False), (top + '.d/file', True):
+        at = by_name(path)
+        LIBC.madvise(ctypes.c_void_p(at), PAGE, mmap.MADV_DOFORK if is_inherited else mmap.MADV_DONTFORK)
+        told, telling = os.pipe()
+        pid = child(lambda: os.read(told, 1))
+        if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', '--alone', str(pid), next_node(pid)], capture_output=True, check=not is_inherited)
+        ctypes.memset(at, 7, 1), os.write(telling, b'.'), os.waitpid(pid, 0)
+        with open(path, 'rb') as file: print(file.read(1), flush=True)
+        os.unlink(path), LIBC.munmap(ctypes.c_void_p(at), PAGE)
+    os.rmdir(top + '.d')
+
 def safely(pid):
     if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', '--safe', str(pid), next_node(pid)], stdout=subprocess.DEVNULL, check=True)
 
