@@ -225,6 +225,11 @@ impl Balance {
         let Some(host_pid) = here else {
             return Sent::Stays; // It has ended, or gone with another.
         };
+        // To find who goes with it spreads its memory, for good.
+        let mut peers = node.mesh.iter().flat_map(|mesh| mesh.peers());
+        if !peers.any(|peer| node.policy.takes_programs(peer.node)) {
+            return Sent::Nowhere;
+        }
         let all = who_goes_with(node, pid, candidates).await;
         let Some((programs, all)) = all.and_then(|all| Some((programs(&all)?, all))) else {
             self.let_alone(pid, now);
