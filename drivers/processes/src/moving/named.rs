@@ -203,7 +203,12 @@ impl Hidden {
     ) -> Result<bool, Refusal> {
         self.claim(node, frozen)?;
         let hidden = self.hide_names(node, frozen).await;
-        hidden.map_err(|errno| host(errno, "hiding names of shared memory"))
+        let has_names = hidden.map_err(|errno| host(errno, "hiding names of shared memory"))?;
+        // A link in a folder, or one that was made since the names were listed, would lead to what is left here.
+        if self.files().any(|(_, file)| fstat(file).is_ok_and(|stat| stat.st_nlink > 1)) {
+            return Err(Refusal::SharedMemory { mapping: "a file with a further name".into() });
+        }
+        Ok(has_names)
     }
 
     async fn hide_names(&mut self, node: &Arc<Node>, frozen: &[Frozen]) -> Result<bool, Errno> {

@@ -183,6 +183,22 @@ def named():
         os.unlink(path), LIBC.munmap(ctypes.c_void_p(at), PAGE)
     os.rmdir(top + '.d')
 
+def try_to_move(pid):
+    if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', '--alone', str(pid), next_node(pid)], capture_output=True)
+
+def linked():
+    """link(2): a second name, in a folder, leads to what is mapped, whether or not who has that could leave."""
+    path = f'/dev/shm/carried-{os.getpid()}'
+    os.mkdir(path + '.d')
+    fd = os.open(path, os.O_RDWR | os.O_CREAT)
+    os.ftruncate(fd, PAGE), os.link(path, path + '.d/file')
+    at = mapped(PAGE, mmap.MAP_SHARED, fd)
+    os.close(fd), try_to_move(os.getpid()), ctypes.memset(at, 7, 1)
+    for name in path, path + '.d/file':
+        with open(name, 'rb') as file: print(file.read(1))
+        os.unlink(name)
+    os.rmdir(path + '.d')
+
 def safely(pid):
     if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', '--safe', str(pid), next_node(pid)], stdout=subprocess.DEVNULL, check=True)
 
