@@ -531,24 +531,34 @@ pub(super) fn find(places: &[u64], at: u64) -> Option<(usize, u64)> {
 
 /// Whether processes of other nodes have what is mapped open, or somebody is about to receive a descriptor of it.
 pub(super) fn is_known_elsewhere(node: &Node, area: &Area) -> bool {
+    is_open_elsewhere(node, area) || node.shared.was_sent(&key_of(area))
+}
+
+/// Whether processes of other nodes have what is mapped open.
+pub(super) fn is_open_elsewhere(node: &Node, area: &Area) -> bool {
     let number = |hexadecimal: &str| u32::from_str_radix(hexadecimal, 16).ok();
     let device = area.device.split_once(':');
     let device = device.and_then(|(a, b)| Some(makedev(number(a)?, number(b)?))).unwrap_or(0);
-    node.homes.has_same_file(device, area.inode) || node.shared.was_sent(&key_of(area))
+    node.homes.has_same_file(device, area.inode)
 }
 
 /// What others could still come to stays, and who has it mapped.
 fn refuse_names(node: &Node, host_pid: u32, area: &Area, is_hidden: bool) -> Result<(), Refusal> {
+    if has_name(host_pid, area, is_hidden)? || is_known_elsewhere(node, area) {
+        return Err(Refusal::SharedMemory { mapping: Refusal::text(&area.shown()) });
+    }
+    Ok(())
+}
+
+/// Whether what a frozen process has mapped has a name that is not hidden.
+pub(super) fn has_name(host_pid: u32, area: &Area, is_hidden: bool) -> Result<bool, Refusal> {
     // sem_open(3) makes a file under another name than the one that it then gets.
-    let has_name = !is_hidden
+    let is_listed = !is_hidden
         && area.name.starts_with(MEMORY_FOLDER)
         && is_named(host_pid, area.inode)
             .map_err(|errno| host(errno, "looking for names of shared memory"))?;
     let is_deleted = area.name.ends_with(b" (deleted)") && !area.is_segment();
-    if has_name || !is_deleted && !is_hidden || is_known_elsewhere(node, area) {
-        return Err(Refusal::SharedMemory { mapping: Refusal::text(&area.shown()) });
-    }
-    Ok(())
+    Ok(is_listed || !is_deleted && !is_hidden)
 }
 
 /// Whether a file has a name in the `/dev/shm` of a process.

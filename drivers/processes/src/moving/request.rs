@@ -209,7 +209,8 @@ impl Node {
                         Refusal::Companion { pid, .. } => *pid,
                         _ => request.pid,
                     };
-                    if self.spread_memory(holder).await.is_err() {
+                    let spread = self.spread_memory(holder).await;
+                    if spread.is_err_and(|refusal| !refusal.is_passing()) {
                         self.forget_sent(holder);
                     }
                 }

@@ -17,12 +17,13 @@ use super::freeze::Frozen;
 use super::hall::Hall;
 use super::late::{TAKE, make_userfault};
 use super::mappings::shared_areas_of;
-use super::objects::{is_known_elsewhere, name_of};
+use super::objects::{has_name, is_known_elsewhere, is_open_elsewhere, name_of};
 use super::script::{Particulars, Script, host};
 use super::sharers::{FileKey, is_memory, key_of, memory_opened_by, shared_file};
 use super::smaps::Area;
 use crate::Boxed;
 use crate::node::Node;
+use crate::remote::Holders;
 use crate::shared::{Replica, Shown, Users};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
@@ -91,6 +92,7 @@ impl Node {
             return Ok(());
         }
         let mut frozen = self.freeze_sharers(pid).await?;
+        self.refuse_reachable(&frozen, &nameless).await?;
         let contents = self.read_shared(&frozen, &nameless)?;
         let is_exchanged = |area: &Area| is_memory(area) && contents.contains_key(&key_of(area));
         frozen.retain(|one| one.areas().iter().any(is_exchanged));
@@ -156,6 +158,43 @@ impl Node {
             }
         }
         Err(Refusal::TooLarge { what: "those that share memory with it fork too often".into() })
+    }
+
+    /// Refuses to copy files to which others than these frozen processes can still come. It was looked for their names while all ran, and only
+    /// for descriptors that write and have been received.
+    async fn refuse_reachable(
+        self: &Arc<Node>,
+        frozen: &[Frozen],
+        nameless: &BTreeSet<FileKey>,
+    ) -> Result<(), Refusal> {
+        let mut files = BTreeSet::new();
+        for one in frozen {
+            for area in one.areas().iter() {
+                let is_file = is_memory(area) && !area.name.starts_with(b"/dev/zero");
+                if is_file
+                    && nameless.contains(&key_of(area))
+                    && files.insert(key_of(area))
+                    && (has_name(one.host_pid(), area, false)? || is_open_elsewhere(self, area))
+                {
+                    return Err(Refusal::SharedMemory { mapping: Refusal::text(&area.shown()) });
+                }
+            }
+        }
+        if files.is_empty() {
+            return Ok(());
+        }
+        if files.iter().any(|file| self.shared.was_sent(file)) {
+            let node = self.clone();
+            let asked = self.runtime.spawn_blocking(move || Holders::may_any_be_received(&node));
+            if asked.await.map_err(|_| Refusal::ShuttingDown)? {
+                return Err(Refusal::AlreadyMoving);
+            }
+        }
+        // Somebody may have come to one just before the way there was found to be gone.
+        let pids: Vec<Pid> = frozen.iter().map(Frozen::pid).collect();
+        let mapped = frozen.iter().map(|one| (one.host_pid(), one.areas().clone())).collect();
+        let late = self.sharers_of(&pids, mapped).await?;
+        if late.is_empty() { Ok(()) } else { Err(Refusal::Starting) }
     }
 
     /// The shared memory in these mappings that is not spread yet.

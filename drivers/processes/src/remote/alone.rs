@@ -116,6 +116,11 @@ impl Holders {
         holders
     }
 
+    /// Whether a descriptor may be on its way to a process of the node.
+    pub(crate) fn may_any_be_received(node: &Node) -> bool {
+        !Holders::of(node, []).is_certain
+    }
+
     fn look_at(&mut self, pid: u32, table: Table) {
         for (number, link) in table {
             if let Some(its) = self.by_link.get_mut(&link) {

@@ -199,6 +199,18 @@ def linked():
         os.unlink(name)
     os.rmdir(path + '.d')
 
+def posted():
+    """unix(7): a descriptor that waits in a socket leads to what is mapped, whether or not who has that could leave."""
+    fd, (sending, receiving) = os.memfd_create('carried'), socket.socketpair()
+    os.ftruncate(fd, PAGE)
+    at = mapped(PAGE, mmap.MAP_SHARED, fd)
+    socket.send_fds(sending, [b'.'], [fd]), os.close(fd)
+    told, telling = os.pipe()
+    pid = child(lambda: os.read(told, 1))
+    try_to_move(pid), ctypes.memset(at, 7, 1)
+    os.write(telling, b'.'), os.waitpid(pid, 0)
+    print(os.pread(socket.recv_fds(receiving, 1, 1)[1][0], 1, 0))
+
 def safely(pid):
     if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', '--safe', str(pid), next_node(pid)], stdout=subprocess.DEVNULL, check=True)
 

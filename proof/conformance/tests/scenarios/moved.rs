@@ -138,6 +138,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("spread_memory_grows", |lab| carried_here(lab, "grows")),
     Scenario::new("names_lead_to_what_is_mapped", |lab| carried_here(lab, "named")),
     Scenario::new("further_names_lead_to_what_is_mapped", |lab| carried_here(lab, "linked")),
+    Scenario::new("memory_in_a_message_is_what_is_mapped", |lab| carried_here(lab, "posted")),
     Scenario::new("shown_paths_give_no_rights", |lab| forged(lab, "paths")),
     Scenario::new("shown_numbers_give_no_rights", |lab| forged(lab, "numbers")),
     Scenario::new("handles_give_no_rights", |lab| forged(lab, "handles")),
