@@ -4,6 +4,9 @@
 //! starting guests, and one seccomp listener for each tree of guests. Nothing here blocks: what has
 //! to wait is answered later, from a task or by the table.
 //!
+//! A guest waits for its answer, so this thread is to run on the processor that the guest leaves: to wake another one takes longer than
+//! most answers. epoll(7) does not pass that wish of a listener on, poll(2) does; so the thread sleeps in the latter ([`Server::sleep`]).
+//!
 //! A call of a host thread that no record names yet is kept for [`UNBOUND_WAIT`]: the parent's word
 //! on a fork or the keeper's on a spawn may come after the child's first ring.
 
@@ -16,10 +19,10 @@ use dunix_keeper::protocol::{
 use dunix_linux::seccomp::Listener;
 use dunix_linux::{Errno, scm};
 use dunix_wire::processes::Rusage;
-use rustix::event::epoll;
+use rustix::event::{PollFd, PollFlags, epoll, poll};
 use rustix::time::Timespec;
-use std::collections::BTreeMap;
-use std::os::fd::{AsFd, OwnedFd};
+use std::collections::{BTreeMap, VecDeque};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -29,6 +32,8 @@ const UNBOUND_WAIT: Duration = Duration::from_secs(2);
 const UNBOUND_MAX: usize = 4096;
 /// Most bytes of a message on a boot socket: two paths.
 const BOOT_BYTES_MAX: usize = 16 * 1024;
+/// Most listeners that are polled beside the set. Each costs every sleep a little; further ones wake this thread on any processor.
+const RECENT_MAX: usize = 4;
 
 const BELL: u64 = 0;
 const KEEPER: u64 = 1;
@@ -40,6 +45,8 @@ pub(crate) struct Server {
     epoll: OwnedFd,
     sources: BTreeMap<u64, Source>,
     next_source: u64,
+    /// The listeners that were heard last, the latest first.
+    recent: VecDeque<u64>,
     unbound: Vec<(Instant, DoorbellCall)>,
     keeper_is_gone: bool,
 }
@@ -53,6 +60,15 @@ enum Source {
     },
 }
 
+impl AsFd for Source {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match self {
+            Source::Listener(listener) => listener.as_fd(),
+            Source::Boot { socket, .. } => socket.as_fd(),
+        }
+    }
+}
+
 impl Server {
     pub(crate) fn new(node: Arc<Node>) -> Result<Server, Errno> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
@@ -64,6 +80,7 @@ impl Server {
             epoll,
             sources: BTreeMap::new(),
             next_source: FIRST_SOURCE,
+            recent: VecDeque::new(),
             unbound: Vec::new(),
             keeper_is_gone: false,
         })
@@ -73,13 +90,9 @@ impl Server {
     pub(crate) fn run(mut self) {
         let mut events = Vec::with_capacity(64);
         while !self.keeper_is_gone {
-            let timeout = self.until_next_deadline();
             events.clear();
-            match epoll::wait(
-                &self.epoll,
-                rustix::buffer::spare_capacity(&mut events),
-                Some(&timeout),
-            ) {
+            let (room, at_once) = (rustix::buffer::spare_capacity(&mut events), Timespec::default());
+            match self.sleep().and_then(|_| epoll::wait(&self.epoll, room, Some(&at_once))) {
                 Ok(_) | Err(Errno::INTR) => {}
                 Err(error) => {
                     tracing::error!(node = %self.node.id, %error, "the doorbell cannot wait");
@@ -92,6 +105,20 @@ impl Server {
             self.handle_deadlines();
         }
         self.node.handle_keeper_gone();
+    }
+
+    /// Waits until the set has something, or a deadline has come.
+    fn sleep(&self) -> Result<usize, Errno> {
+        let recent = self.recent.iter().filter_map(|number| self.sources.get(number));
+        let all = recent.map(AsFd::as_fd).chain([self.epoll.as_fd()]);
+        let mut all: Vec<_> = all.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
+        poll(&mut all, Some(&self.until_next_deadline()))
+    }
+
+    fn note_recent(&mut self, listener: u64) {
+        self.recent.retain(|known| *known != listener && self.sources.contains_key(known));
+        self.recent.truncate(RECENT_MAX - 1);
+        self.recent.push_front(listener);
     }
 
     fn handle_event(&mut self, source: u64, flags: epoll::EventFlags) {
@@ -124,11 +151,7 @@ impl Server {
         let number = self.next_source;
         self.next_source += 1;
         let data = epoll::EventData::new_u64(number);
-        let fd = match &source {
-            Source::Listener(listener) => listener.as_fd(),
-            Source::Boot { socket, .. } => socket.as_fd(),
-        };
-        match epoll::add(&self.epoll, fd, data, epoll::EventFlags::IN) {
+        match epoll::add(&self.epoll, &source, data, epoll::EventFlags::IN) {
             Ok(()) => drop(self.sources.insert(number, source)),
             Err(error) => {
                 tracing::error!(%error, "a guest's socket cannot be watched");
@@ -142,11 +165,7 @@ impl Server {
     /// Closing the descriptor takes it out of the epoll set.
     fn remove(&mut self, number: u64) -> Option<Source> {
         let source = self.sources.remove(&number)?;
-        let fd = match &source {
-            Source::Listener(listener) => listener.as_fd(),
-            Source::Boot { socket, .. } => socket.as_fd(),
-        };
-        let _ = epoll::delete(&self.epoll, fd);
+        let _ = epoll::delete(&self.epoll, &source);
         Some(source)
     }
 
@@ -161,6 +180,7 @@ impl Server {
             }
             return;
         }
+        self.note_recent(source);
         match listener.receive() {
             Ok(notification) if i64::from(notification.nr) == NR.cast_signed() => {
                 let call = DoorbellCall::new(&self.node, listener.clone(), notification);
