@@ -2,9 +2,11 @@
 //!
 //! Each process has one [`Slot`]. The shim waits for daemon events with `FUTEX_WAIT` (a shared
 //! futex: a read-only mapping suffices) on its slot's `event_seq`.
+//!
+//! It lies in the shim's own file, at [`ARENA_AT`]: so a process has what its next image needs, and is given no descriptor for an exec.
 
 use crate::renumbering::Renumbering;
-use core::sync::atomic::{AtomicU32, Ordering};
+use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 /// Slots of an arena: the most processes that a node runs at a time.
 pub const SLOTS: usize = 16384;
@@ -44,6 +46,8 @@ pub const SLOT_TRACED: u32 = 1 << 4;
 pub struct NodeFacts {
     /// What `cpuid` answers, in the order of [`STEADY_LEAVES`].
     pub answers: [CpuidAnswer; STEADY_LEAVES.len()],
+    /// The file of shim and arena (`st_dev`, `st_ino`).
+    pub file: [AtomicU64; 2],
     /// Goes up before another node is told what is locked here (flock(2)): whoever was granted a lock of a file
     /// earlier asks again.
     pub lock_epoch: AtomicU32,
@@ -168,5 +172,7 @@ pub struct Contents {
 
 /// Where [`NodeFacts`] are.
 pub const FACTS_AT: usize = core::mem::offset_of!(Contents, facts);
+/// Where in its file an arena begins; the shim is shorter.
+pub const ARENA_AT: u64 = 16 << 20;
 /// Bytes of an arena.
 pub const ARENA_BYTES: usize = size_of::<Contents>();

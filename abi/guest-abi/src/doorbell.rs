@@ -17,7 +17,7 @@ pub const NR: u64 = 0x4d55;
 pub const BOOT_FD: i32 = 1000;
 
 /// First doorbell of every image: after boot and after every host exec.
-/// `a1` = `*mut StartInfo`, `a2` = its size, `a3` = [`ABI_VERSION`](crate::ABI_VERSION), `a4` = room for [`HIGH_FD_WORDS`] ([`START_HIGH_FDS`]). Returns a descriptor of the arena, read-only, which the shim maps and closes
+/// `a1` = `*mut StartInfo`, `a2` = its size, `a3` = [`ABI_VERSION`](crate::ABI_VERSION), `a4` = room for [`HIGH_FD_WORDS`] ([`START_HIGH_FDS`]). Returns a descriptor of the arena's file, read-only, which the shim maps and closes
 /// (with [`START_EXECUTE`] 0); `-EPROTO` on a version mismatch.
 pub const OP_START: u64 = 0;
 /// Before a fork: allocates the child's PID. `a1` = clone flags, `a2` = where the child will have its fork word, in the
@@ -482,8 +482,9 @@ pub struct ExecRequest {
     pub private_fds: [u64; REMOTE_FD_WORDS],
     /// prctl(2), `PR_GET_SECUREBITS`.
     pub securebits: u32,
-    /// Padding.
-    pub reserved: u32,
+    /// With [`EXEC_KEEPS_PROGRAM`]: the file of the node's shim, if the caller has it open; else -1. If this is what [`OP_EXEC`] returns the caller
+    /// leaves it open, too, and [`OP_START`] returns it again.
+    pub shim_fd: i32,
     /// What the calling thread has set by prctl(2).
     pub settings: crate::settings::Settings,
     /// Its interval timers, which an exec keeps (getitimer(2)): `struct itimerval` by `ITIMER_*` number.

@@ -20,4 +20,4 @@ pub mod slot;
 pub mod tree;
 
 /// The version of everything in this crate; shim and daemon refuse each other if it differs.
-pub const ABI_VERSION: u32 = 27;
+pub const ABI_VERSION: u32 = 28;

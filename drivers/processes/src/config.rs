@@ -42,8 +42,8 @@ pub struct ProcessesConfig {
     pub mesh: Option<Mesh>,
     /// The daemon's end of the socket to the keeper.
     pub keeper: OwnedFd,
-    /// The shim, opened for reading.
-    pub shim: OwnedFd,
+    /// The shim's executable.
+    pub shim: &'static [u8],
     /// Where files give privileges; `None`: nowhere.
     pub privileges: Option<FilePrivileges>,
     /// What guests join, in this order (the guests' user namespace first, their mount namespace last).

@@ -154,7 +154,7 @@ impl Node {
         let node = self.clone();
         let asked = self.runtime.spawn_blocking(move || {
             let fds = SpawnFds {
-                shim: node.shim.as_fd(),
+                shim: node.arena.as_fd(),
                 boot: boot.as_fd(),
                 namespaces: node.namespaces.iter().map(AsFd::as_fd).collect(),
                 descriptors: descriptors.iter().map(AsFd::as_fd).collect(),
@@ -390,6 +390,7 @@ impl State {
         let ticket = Ticket {
             exe: TicketExe::AtGuest,
             shim: None,
+            kept_shim: None,
             exe_path: resolved.exe_path,
             exec_fn: launching.exec_fn.take().unwrap_or(resolved.exec_fn),
             wish: launching.wish,

@@ -102,7 +102,7 @@ impl Processes {
         if let Some(blocks) = config.pid_blocks.clone() {
             table.grant_within(blocks);
         }
-        let arena = slots::SlotArena::new(config.node)?;
+        let arena = slots::SlotArena::new(config.node, config.shim)?;
         for (own, shown) in &config.devices {
             arena.share_device(*own, *shown)?;
         }

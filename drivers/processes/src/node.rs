@@ -37,6 +37,7 @@ use dunix_wire::processes::processor::Processor;
 use dunix_wire::processes::{Answer, Credentials, Errno, ExitStatus, MoveId, Rusage};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
@@ -55,9 +56,10 @@ pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) mesh: Option<Mesh>,
     pub(crate) keeper: OwnedFd,
-    pub(crate) shim: OwnedFd,
-    /// What the shim's file has, once it was copied.
-    pub(crate) shim_image: OnceLock<Vec<u8>>,
+    /// The shim's executable.
+    pub(crate) shim: &'static [u8],
+    /// There may be others than that of the arena, which give privileges.
+    pub(crate) has_copied_shim: AtomicBool,
     pub(crate) privileges: Option<FilePrivileges>,
     pub(crate) namespaces: Vec<OwnedFd>,
     pub(crate) clock_offsets: String,
@@ -243,6 +245,8 @@ pub(crate) struct Ticket {
     pub(crate) exe: TicketExe,
     /// The shim that starts it, if the program gives privileges.
     pub(crate) shim: Option<PrivilegedShim>,
+    /// Where the guest keeps the plain one open, as it says; never with privileges.
+    pub(crate) kept_shim: Option<u32>,
     pub(crate) exe_path: Vec<u8>,
     pub(crate) exec_fn: Vec<u8>,
     pub(crate) wish: PlaceWish,
@@ -333,7 +337,7 @@ impl Node {
             mesh: config.mesh,
             keeper: config.keeper,
             shim: config.shim,
-            shim_image: OnceLock::new(),
+            has_copied_shim: AtomicBool::new(false),
             privileges: config.privileges,
             namespaces: config.namespaces,
             clock_offsets: config.clock_offsets,

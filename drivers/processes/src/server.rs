@@ -91,7 +91,8 @@ impl Server {
         let mut events = Vec::with_capacity(64);
         while !self.keeper_is_gone {
             events.clear();
-            let (room, at_once) = (rustix::buffer::spare_capacity(&mut events), Timespec::default());
+            let (room, at_once) =
+                (rustix::buffer::spare_capacity(&mut events), Timespec::default());
             match self.sleep().and_then(|_| epoll::wait(&self.epoll, room, Some(&at_once))) {
                 Ok(_) | Err(Errno::INTR) => {}
                 Err(error) => {

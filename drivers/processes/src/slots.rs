@@ -30,7 +30,7 @@ pub(crate) enum Numbered {
     Socket,
 }
 
-/// The page range that every guest reads.
+/// The page range that every guest reads; its file is the shim that they execute.
 #[derive(Debug)]
 pub(crate) struct SlotArena(Arena);
 
@@ -55,8 +55,14 @@ fn wake_all(word: &AtomicU32) {
 }
 
 impl SlotArena {
-    pub(crate) fn new(node: NodeId) -> Result<SlotArena> {
-        let arena = SlotArena(Arena::new()?);
+    pub(crate) fn new(node: NodeId, shim: &[u8]) -> Result<SlotArena> {
+        let arena = SlotArena(Arena::new(shim).inspect_err(|errno| {
+            tracing::error!(%errno, "the shim cannot be put into memory; vm.memfd_noexec must not be 2");
+        })?);
+        // Once the kernel has tried to reclaim its pages it maps them one by one: forty faults more for every exec.
+        if let Err(error) = arena.0.keep_resident(shim.len()) {
+            tracing::debug!(%error, "the shim may be paged out");
+        }
         for (answer, leaf) in arena.0.facts.answers.iter().zip(STEADY_LEAVES) {
             let registers = [&answer.eax, &answer.ebx, &answer.ecx, &answer.edx];
             for (register, value) in registers.into_iter().zip(dunix_linux::cpuid(leaf, 0)) {
@@ -341,7 +347,7 @@ mod tests {
 
     #[test]
     fn a_shared_file_system_has_one_number_until_it_is_gone() {
-        let arena = SlotArena::new(NodeId(0)).unwrap();
+        let arena = SlotArena::new(NodeId(0), &[]).unwrap();
         let (data, shown) = (VolumeId(300), volume_device(300));
         arena.share_device(45, volume_device(0)).unwrap();
         arena.share_device(46, shown).unwrap();
@@ -357,7 +363,7 @@ mod tests {
 
     #[test]
     fn a_file_of_memory_keeps_its_number_while_there_is_room() {
-        let (arena, far) = (SlotArena::new(NodeId(0)).unwrap(), 3 << 32);
+        let (arena, far) = (SlotArena::new(NodeId(0), &[]).unwrap(), 3 << 32);
         let all = 2..2 + u32::try_from(MEMORY_FILES_MAX).unwrap();
         for own in all.clone() {
             arena.renumber_memory(own, far + u64::from(own), || panic!("there is room")).unwrap();
@@ -372,7 +378,7 @@ mod tests {
 
     #[test]
     fn a_pipe_keeps_the_number_that_it_was_made_with() {
-        let arena = SlotArena::new(NodeId(0)).unwrap();
+        let arena = SlotArena::new(NodeId(0), &[]).unwrap();
         let none = || panic!("there is room");
         arena.renumber(Numbered::Pipe, (14, 70), 7, none).unwrap();
         assert_eq!((arena.shown_number(70), arena.shown_number(71)), (7, 71));
@@ -394,7 +400,7 @@ mod tests {
 
     #[test]
     fn a_wake_shows_in_the_arena() {
-        let arena = SlotArena::new(NodeId(0)).unwrap();
+        let arena = SlotArena::new(NodeId(0), &[]).unwrap();
         arena.wake(SlotIndex(2));
         arena.set_flags(SlotIndex(2), 5);
         let mut bytes = [0; 8];

@@ -23,7 +23,7 @@ use crate::{arrive, calls, doorbell, filter, host, load, report, rewrite, signal
 use core::cell::UnsafeCell;
 use core::ffi::CStr;
 use core::sync::atomic::Ordering;
-use dunix_guest_abi::arena::ARENA_BYTES;
+use dunix_guest_abi::arena::{ARENA_AT, ARENA_BYTES};
 use dunix_guest_abi::doorbell::{
     OP_START, PATH_BYTES, REMOTE_FD_WORDS, START_ARRIVAL, START_CONNECTIONS, START_EXECUTE,
     START_HIGH_FDS, START_PROCESS_FILES, START_REWRITE, START_SIGNALS, StartInfo,
@@ -249,7 +249,7 @@ fn map_arena(info: &StartInfo) {
             host::PROT_READ,
             host::MAP_SHARED | host::MAP_FIXED,
             info.arena_fd,
-            0,
+            ARENA_AT,
         )
     };
     if let Err(error) = mapped {

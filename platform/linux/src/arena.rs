@@ -1,15 +1,18 @@
-//! A node's arena, which this process writes and others may only read: a sealed memfd with a mapping.
+//! A node's arena, which this process writes and others may only read: a sealed memfd, which begins with the shim, and a mapping.
 //!
 //! Invariant: after [`Arena::new`] nobody can write, map writable, shrink or grow the file except
 //! through the one mapping that the arena holds, whatever descriptor he has.
 
-use crate::Result;
-use dunix_guest_abi::arena::{ARENA_BYTES, Contents};
-use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, ftruncate, memfd_create};
-use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
+use crate::{Errno, Result};
+use dunix_guest_abi::arena::{ARENA_AT, ARENA_BYTES, Contents};
+use rustix::fs::{
+    MemfdFlags, Mode, SealFlags, fchmod, fcntl_add_seals, fstat, ftruncate, memfd_create,
+};
+use rustix::mm::{MapFlags, ProtFlags, mlock, mmap, munmap};
 use std::ops::Deref;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::ptr::NonNull;
+use std::sync::atomic::Ordering;
 
 /// Shared [`Contents`].
 #[derive(Debug)]
@@ -24,14 +27,19 @@ unsafe impl Send for Arena {}
 unsafe impl Sync for Arena {}
 
 impl Arena {
-    /// Makes an arena of zeroes.
-    pub fn new() -> Result<Arena> {
-        let fd = memfd_create("arena", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
-        ftruncate(&fd, ARENA_BYTES as u64)?;
+    /// Makes an arena that knows nothing but its file, behind a program that everybody may execute.
+    ///
+    /// # Errors
+    /// `EACCES` where no memory may be executed (`vm.memfd_noexec` is 2); `EFBIG` for a program that reaches [`ARENA_AT`].
+    pub fn new(shim: &[u8]) -> Result<Arena> {
+        let fd = executable(shim)?;
+        let file = fstat(&fd)?;
+        ftruncate(&fd, ARENA_AT + ARENA_BYTES as u64)?;
         let prot = ProtFlags::READ | ProtFlags::WRITE;
         // SAFETY: a new mapping at an address of the kernel's choice overlaps nothing.
-        let address =
-            unsafe { mmap(core::ptr::null_mut(), ARENA_BYTES, prot, MapFlags::SHARED, &fd, 0) }?;
+        let address = unsafe {
+            mmap(core::ptr::null_mut(), ARENA_BYTES, prot, MapFlags::SHARED, &fd, ARENA_AT)
+        }?;
         fcntl_add_seals(
             &fd,
             SealFlags::FUTURE_WRITE | SealFlags::SHRINK | SealFlags::GROW | SealFlags::SEAL,
@@ -40,9 +48,40 @@ impl Arena {
             std::fs::File::open(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&fd)));
         // Without /proc the seals alone keep readers from writing.
         let fd = read_only.map_or(fd, OwnedFd::from);
-        let contents = NonNull::new(address.cast()).ok_or(crate::Errno::NOMEM)?;
-        Ok(Arena { fd, contents })
+        let contents = NonNull::new(address.cast()).ok_or(Errno::NOMEM)?;
+        let arena = Arena { fd, contents };
+        for (word, number) in arena.facts.file.iter().zip([file.st_dev, file.st_ino]) {
+            word.store(number, Ordering::Relaxed);
+        }
+        Ok(arena)
     }
+
+    /// Keeps the first `bytes` of the file in memory until this process ends.
+    ///
+    /// # Errors
+    /// Those of mmap(2) and mlock(2): `ENOMEM` or `EPERM` beyond `RLIMIT_MEMLOCK`.
+    pub fn keep_resident(&self, bytes: usize) -> Result<()> {
+        let anywhere = core::ptr::null_mut();
+        // SAFETY: a new mapping at an address of the kernel's choice overlaps nothing, and nothing reads it.
+        unsafe { mlock(mmap(anywhere, bytes, ProtFlags::READ, MapFlags::SHARED, self, 0)?, bytes) }
+    }
+}
+
+fn executable(program: &[u8]) -> Result<OwnedFd> {
+    let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
+    let fd = match memfd_create("shim", flags | MemfdFlags::EXEC) {
+        // Before Linux 6.3 all are.
+        Err(Errno::INVAL) => memfd_create("shim", flags),
+        made => made,
+    }?;
+    if program.len() as u64 > ARENA_AT {
+        return Err(Errno::FBIG);
+    }
+    if rustix::io::write(&fd, program)? != program.len() {
+        return Err(Errno::NOMEM);
+    }
+    fchmod(&fd, Mode::from_raw_mode(0o555))?;
+    Ok(fd)
 }
 
 impl Deref for Arena {
@@ -71,18 +110,18 @@ impl Drop for Arena {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::atomic::Ordering;
 
     #[test]
     fn readers_see_and_cannot_write() {
-        let arena = Arena::new().unwrap();
+        let arena = Arena::new(b"shim").unwrap();
         arena.slots[0].park_epoch.store(9, Ordering::Release);
         let mut bytes = [0; 4];
-        assert_eq!(rustix::io::pread(&arena, &mut bytes, 12), Ok(4));
+        assert_eq!((rustix::io::pread(&arena, &mut bytes, 0), &bytes), (Ok(4), b"shim"));
+        assert_eq!(rustix::io::pread(&arena, &mut bytes, ARENA_AT + 12), Ok(4));
         assert_eq!(u32::from_ne_bytes(bytes), 9);
         let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&arena.as_fd()));
         if let Ok(file) = std::fs::OpenOptions::new().write(true).open(path) {
-            assert_eq!(rustix::io::pwrite(&file, b"x", 0), Err(crate::Errno::PERM));
+            assert_eq!(rustix::io::pwrite(&file, b"x", 0), Err(Errno::PERM));
         }
     }
 }

@@ -30,7 +30,6 @@ pub mod pidfd;
 pub mod place;
 pub mod plain_calls;
 pub mod ptrace;
-pub mod resident;
 pub mod rtnetlink;
 pub mod scm;
 pub mod seccomp;

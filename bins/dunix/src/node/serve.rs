@@ -50,7 +50,7 @@ use std::{
         fd::{AsFd, OwnedFd},
         unix::{fs::PermissionsExt, net::UnixListener},
     },
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::ExitCode,
     sync::Arc,
 };
@@ -60,8 +60,6 @@ use tokio::signal::unix::{SignalKind, signal};
 const CONFIG_BYTES_MAX: u64 = 1 << 20;
 /// Threads of the daemon's runtime: the doorbell and FUSE have threads of their own.
 const RUNTIME_THREADS: usize = 2;
-/// Where the daemon keeps the shim: its own copy, in the node's private root.
-const SHIM: &str = "/run/shim";
 
 /// Why the daemon ends.
 enum End {
@@ -341,7 +339,7 @@ fn start_processes(
         processor: Processor::of(dunix_linux::cpuid),
         mesh: Some(mesh.clone()),
         keeper,
-        shim: install_shim(Path::new(SHIM))?,
+        shim: dunix_shim_image::SHIM,
         privileges: Some(FilePrivileges {
             tree_mount: namespaces.tree_mount,
             vault: namespaces.vault,
@@ -374,19 +372,6 @@ fn listen_inside(guests: &OwnedFd, root: u32) -> std::io::Result<UnixListener> {
         dunix_linux::socket_options::refuse_descriptors(listener.as_fd());
         Ok(listener)
     })
-}
-
-/// Writes the shim where guests can execute it, and opens it for reading: the writing descriptor
-/// must be closed before the first exec (`ETXTBSY`).
-fn install_shim(path: &Path) -> Result<OwnedFd> {
-    fs::write(path, dunix_shim_image::SHIM)?;
-    fs::set_permissions(path, Permissions::from_mode(0o755))?;
-    let shim = File::open(path)?;
-    // Once the kernel has tried to reclaim its pages it maps them one by one: forty faults more for every exec.
-    if let Err(error) = dunix_linux::resident::keep(shim.as_fd(), dunix_shim_image::SHIM.len()) {
-        tracing::debug!(%error, "the shim may be paged out");
-    }
-    Ok(shim.into())
 }
 
 /// Hundredths of a processor; `None` if the configuration sets no limit.

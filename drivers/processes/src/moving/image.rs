@@ -22,7 +22,6 @@ use dunix_wire::processes::resident::*;
 use dunix_wire::processes::{Refusal, Treatment};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 /// Whose threads have run times that a node has admitted (sched(7)).
@@ -541,17 +540,7 @@ impl Node {
 
     /// Names the build of this node's shim.
     pub(crate) fn shim_fingerprint(&self) -> u64 {
-        *self.shim_name.get_or_init(|| {
-            let Ok(copy) = self.shim.try_clone() else { return 0 };
-            let file = std::fs::File::from(copy);
-            let mut buffer = vec![0; 64 * 1024];
-            let (mut name, mut at) = (FINGERPRINT_START, 0);
-            while let Ok(got @ 1..) = file.read_at(&mut buffer, at) {
-                name = fingerprint(name, buffer.get(..got).unwrap_or_default());
-                at += got as u64;
-            }
-            name
-        })
+        *self.shim_name.get_or_init(|| fingerprint(FINGERPRINT_START, self.shim))
     }
 }
 

@@ -4,7 +4,6 @@ use crate::call::DoorbellCall;
 use crate::config::{Decision, PlaceQuestion, PlaceWish, Placement, Policy, Priority, StayHere};
 use crate::host;
 use crate::node::{Node, State, Ticket, TicketExe};
-use crate::ops::PrivilegedShim;
 use crate::remote::Destination;
 use dunix_guest_abi::doorbell::{EXEC_KEEPS_PROGRAM, ExecRequest, PATH_BYTES};
 use dunix_linux::{Errno, Result};
@@ -43,7 +42,7 @@ impl Node {
                 Ok(_) if !call.is_pending() => {}
                 Ok(None) => node.exec_placed(call, request, ticket),
                 Ok(shim) => {
-                    ticket.shim = shim;
+                    (ticket.shim, ticket.kept_shim) = (shim, None);
                     node.exec_here(call, ticket, "its file gives it privileges".into());
                 }
                 Err(errno) => call.refuse(errno),
@@ -78,7 +77,7 @@ impl Node {
 
     /// Grants the exec: the caller gets the shim, its next image the ticket's program.
     pub(crate) fn exec_here(&self, call: DoorbellCall, ticket: Ticket, why: String) {
-        let shim = ticket.shim.clone();
+        let (shim, kept) = (ticket.shim.clone(), ticket.kept_shim);
         let granted = call.caller().and_then(|caller| {
             self.with(|state, _| {
                 let local = state.locals.get_mut(&caller.pid).ok_or(Errno::SRCH)?;
@@ -87,10 +86,20 @@ impl Node {
             })
         });
         match granted.map(drop) {
-            Ok(()) => {
-                call.answer_fd(shim.as_ref().map_or(self.shim.as_fd(), PrivilegedShim::as_fd))
-            }
+            Ok(()) => match shim {
+                Some(privileged) => call.answer_fd(privileged.as_fd()),
+                None => self.answer_with_shim(call, kept),
+            },
             Err(errno) => call.refuse(errno),
+        }
+    }
+
+    /// Answers with a descriptor of the file that has shim and arena. To give one takes two wakes, both on other processors; so one will do that
+    /// the caller has `kept`.
+    pub(crate) fn answer_with_shim(&self, call: DoorbellCall, kept: Option<u32>) {
+        match kept {
+            Some(number) => call.answer(number.into()),
+            None => call.answer_fd(self.arena.as_fd()),
         }
     }
 
@@ -126,5 +135,6 @@ fn read_request(call: &DoorbellCall, ids_base: u32) -> Result<(ExecRequest, Tick
     let keeps = request.flags & EXEC_KEEPS_PROGRAM != 0;
     let exe = if keeps { TicketExe::Kept(exe, request.exe_fd) } else { TicketExe::Held(exe) };
     let ignored = Some(request.signals_ignored);
-    Ok((request, Ticket { exe, shim: None, exe_path, exec_fn, wish, ignored, users }))
+    let kept_shim = u32::try_from(request.shim_fd).ok().filter(|_| keeps);
+    Ok((request, Ticket { exe, shim: None, kept_shim, exe_path, exec_fn, wish, ignored, users }))
 }

@@ -20,8 +20,8 @@ use rustix::fs::{
 use std::fs::File;
 use std::io::Write;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 const SET_IDS: u32 = 0o6000;
 const EXECUTE: u32 = 0o111;
@@ -107,7 +107,7 @@ impl Node {
 
     /// Whether the image of a host process is the shim that gives no privileges.
     pub(crate) fn runs_plain_shim(&self, host_pid: u32) -> bool {
-        runs(host_pid, self.shim.as_fd()) == Ok(true)
+        runs(host_pid, self.arena.as_fd()) == Ok(true)
     }
 
     fn copy_shim(
@@ -118,7 +118,8 @@ impl Node {
     ) -> Result<OwnedFd> {
         let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
         let mut copy = File::from(openat(&privileges.vault, c".", flags, Mode::RUSR)?);
-        copy.write_all(self.shim_bytes()?).map_err(|_| Errno::NOMEM)?;
+        self.has_copied_shim.store(true, Ordering::SeqCst);
+        copy.write_all(self.shim).map_err(|_| Errno::NOMEM)?;
         // In this order: a change of the owner takes the rest away.
         fchown(&copy, Some(Uid::from_raw(like.stx_uid)), Some(Gid::from_raw(like.stx_gid)))?;
         let mode = u32::from(like.stx_mode) & (SET_IDS | EXECUTE) | READ;
@@ -131,28 +132,16 @@ impl Node {
         rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
     }
 
-    fn shim_bytes(&self) -> Result<&[u8]> {
-        if let Some(bytes) = self.shim_image.get() {
-            return Ok(bytes);
-        }
-        let file = File::from(self.shim.try_clone().map_err(|e| errno_of_io(&e))?);
-        let bytes = file.metadata().map_err(|e| errno_of_io(&e))?.len();
-        let mut image = vec![0; usize::try_from(bytes).map_err(|_| Errno::FBIG)?];
-        file.read_exact_at(&mut image, 0).map_err(|e| errno_of_io(&e))?;
-        Ok(self.shim_image.get_or_init(|| image))
-    }
-
     /// Whether a new image is the shim that its ticket is for, and nobody who began to trace it
     /// meanwhile has privileges in his hands.
     ///
     /// # Errors
     /// `EPERM`: it is to end.
     pub(crate) fn check_shim(&self, caller: Caller, ticket: &Ticket) -> Result<()> {
-        if ticket.shim.is_none() && self.shim_image.get().is_none() {
-            // No other shim was ever made here.
+        if ticket.shim.is_none() && !self.has_copied_shim.load(Ordering::SeqCst) {
             return Ok(());
         }
-        let wanted = ticket.shim.as_ref().map_or(self.shim.as_fd(), |shim| shim.as_fd());
+        let wanted = ticket.shim.as_ref().map_or(self.arena.as_fd(), |shim| shim.as_fd());
         let is_it = runs(caller.host_pid, wanted)?;
         let is_free = ticket.shim.is_none() || !self.tracing.is_watched(caller.host_tid);
         if is_it && is_free { Ok(()) } else { Err(Errno::PERM) }
@@ -176,8 +165,4 @@ fn attribute(file: BorrowedFd<'_>, name: &str) -> Result<Option<Vec<u8>>> {
         Err(Errno::NODATA | Errno::NOTSUP | Errno::OVERFLOW) => Ok(None),
         Err(errno) => Err(errno),
     }
-}
-
-fn errno_of_io(error: &std::io::Error) -> Errno {
-    Errno::from_io_error(error).unwrap_or(Errno::IO)
 }

@@ -48,11 +48,10 @@ impl Node {
             tracing::warn!(node = %self.id, caller = ?call.caller(), %errno, "an image cannot start");
         }
         match result {
-            Ok(Begun::Program(closing)) => {
+            Ok(Begun::Program { closing, kept_shim }) => {
                 let node = self.clone();
                 return self.when_closed(closing, move || {
-                    // With the answer: a descriptor that is given before it costs the caller another way to wake and sleep.
-                    call.answer_fd(node.arena.as_fd());
+                    node.answer_with_shim(call, kept_shim);
                     node.arrived.notify_waiters();
                 });
             }
@@ -178,7 +177,7 @@ impl Node {
         self.started(&ticket, caller.pid, caller.host_pid);
         let closing = self.close_on_exec(caller.pid, &closed);
         self.keep_program(call, caller.pid, ticket.exe);
-        Ok(Begun::Program(closing))
+        Ok(Begun::Program { closing, kept_shim: ticket.kept_shim })
     }
 
     /// Keeps a program open, which may lose its name. Not that of a file system which a guest has mounted.
@@ -234,7 +233,7 @@ impl Node {
 /// What an image is answered.
 enum Begun {
     /// It runs its program.
-    Program(Closing),
+    Program { closing: Closing, kept_shim: Option<u32> },
     /// It executes another shim.
     Shim,
 }

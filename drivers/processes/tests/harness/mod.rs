@@ -44,21 +44,6 @@ pub(crate) fn fork_keeper() -> OwnedFd {
     }
 }
 
-/// The shim, or another program with the shim's manners that `DUNIX_TEST_SHIM` names.
-fn shim(node: u32) -> OwnedFd {
-    let path = std::env::temp_dir().join(format!("dunix-shim-{}-{node}", std::process::id()));
-    let image = match std::env::var_os("DUNIX_TEST_SHIM") {
-        Some(other) => std::fs::read(other).unwrap(),
-        None => dunix_shim_image::SHIM.to_vec(),
-    };
-    let mut options = File::options();
-    let mode = std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o755);
-    mode.write(true).create(true).truncate(true).open(&path).unwrap().write_all(&image).unwrap();
-    let file = File::open(&path).unwrap();
-    std::fs::remove_file(&path).unwrap();
-    file.into()
-}
-
 /// Starts a node's driver and waits until it can run processes.
 pub(crate) async fn start(
     number: u32,
@@ -74,7 +59,7 @@ pub(crate) async fn start(
         keepers: BTreeMap::new(),
         mesh,
         keeper,
-        shim: shim(number),
+        shim: dunix_shim_image::SHIM,
         privileges: None,
         namespaces: Vec::new(),
         clock_offsets: String::new(),

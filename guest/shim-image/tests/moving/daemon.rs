@@ -41,7 +41,7 @@ pub(crate) struct Fabric {
 
 impl Fabric {
     pub(crate) fn new() -> Arc<Fabric> {
-        let arena = Arena::new().unwrap();
+        let arena = Arena::new(&[]).unwrap();
         Arc::new(Fabric {
             arena,
             next_slot: AtomicU32::new(0),

@@ -9,7 +9,7 @@ use super::{Answer, lease, remote};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
 use crate::boot::{MARK, SOLO_ARGUMENTS};
-use crate::doorbell::ring;
+use crate::doorbell::{node_facts, ring};
 use crate::filter;
 use crate::guest::{self, GuestAddr};
 use crate::host;
@@ -17,6 +17,7 @@ use crate::load::{self, Headers, Start};
 use crate::process::{SHIM_PATH, has_daemon};
 use crate::signal::veil;
 use crate::thread::Thread;
+use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
     EXEC_FILTERED, EXEC_KEEPS_PROGRAM, EXEC_PLACE_LOCAL, EXEC_PLACE_PIN, EXEC_PLACE_SPREAD,
     ExecRequest, OP_EXEC, OP_EXEC_FAILED,
@@ -25,7 +26,7 @@ use dunix_guest_abi::script;
 use dunix_guest_abi::settings;
 use dunix_guest_abi::signal::MOVE_SIGNAL;
 use dunix_shim_core::fcntl::{
-    AT_EACCESS, F_DUPFD_CLOEXEC, F_GETFD, F_SETFD, O_NOFOLLOW, O_NONBLOCK,
+    AT_EACCESS, F_DUPFD_CLOEXEC, F_GETFD, F_SETFD, O_NOCTTY, O_NOFOLLOW, O_NONBLOCK,
 };
 use dunix_shim_core::signal::{SIGNAL_MAX, SigSet};
 use dunix_shim_core::stat::FileType;
@@ -325,8 +326,7 @@ fn solo(mask: SigSet, target: &Target, wanted: &Wanted, argv: u64) -> Result<i64
     list[1] = number.as_ptr() as u64;
     list[2] = EMPTY.as_ptr() as u64;
     list[3] = wanted.name.as_ptr() as u64;
-    // SAFETY: a flag of the shim's own descriptor.
-    unsafe { host::call(nr::FCNTL, [host::fd_arg(target.fd), F_SETFD, 0, 0, 0, 0]) }?;
+    leave_open(target.fd);
     let shim = SHIM_PATH.with_zero().as_ptr() as u64;
     // SAFETY: replaces the image, or fails without effect.
     Ok(unsafe { issue(mask, nr::EXECVE, [shim, argv, wanted.envp, 0, 0, 0]) })
@@ -341,6 +341,7 @@ fn with_ticket(
     argv: u64,
 ) -> Result<i64, Errno> {
     let keeps = thread.has_own_files();
+    let own = keeps.then(open_shim).flatten();
     let flag = |is_on, flag| if is_on { flag } else { 0 };
     let request = ExecRequest {
         exe_fd: target.fd,
@@ -354,20 +355,41 @@ fn with_ticket(
         signals_blocked: veil::with(thread, mask).0,
         private_fds: thread.process().private.words(),
         securebits: securebits(),
-        reserved: 0,
+        shim_fd: own.unwrap_or(-1),
         settings: settings::ask(host::setting),
         timers: [0, 1, 2].map(timer),
     };
-    let granted = ring(OP_EXEC, [&raw const request as u64, 0, 0, 0])?;
-    let granted = host::int_arg(granted);
+    let granted = ring(OP_EXEC, [&raw const request as u64, 0, 0, 0]).map(host::int_arg);
+    match own {
+        Some(own) if granted == Ok(own) => leave_open(own),
+        Some(own) => host::close(own),
+        None => {}
+    }
+    let granted = granted?;
     if keeps {
-        // SAFETY: a flag of the shim's own descriptor.
-        let _ = unsafe { host::call(nr::FCNTL, [host::fd_arg(target.fd), F_SETFD, 0, 0, 0, 0]) };
+        leave_open(target.fd);
     }
     let result = execute_shim(veil::with(thread, mask), granted, argv, wanted.envp);
     host::close(granted);
     let _ = ring(OP_EXEC_FAILED, [0; 4]);
     Ok(result)
+}
+
+/// Opens the node's shim, if that is this image, and the process has its node's `/proc`.
+fn open_shim() -> Option<i32> {
+    let fd = open_file(host::AT_FDCWD, b"/proc/self/exe\0", O_NOCTTY).ok()?;
+    let wanted = node_facts().file.each_ref().map(|number| number.load(Ordering::Relaxed));
+    if host::fstat(host::fd_arg(fd)).is_ok_and(|found| [found.dev, found.ino] == wanted) {
+        return Some(fd);
+    }
+    host::close(fd);
+    None
+}
+
+/// Has a descriptor of the shim's own outlive the exec.
+fn leave_open(fd: i32) {
+    // SAFETY: sets a flag of it.
+    let _ = unsafe { host::call(nr::FCNTL, [host::fd_arg(fd), F_SETFD, 0, 0, 0, 0]) };
 }
 
 /// Executes a shim by its descriptor; comes back only with an error.
