@@ -11,7 +11,7 @@ PROVIDE(rust_eh_personality = 0);
 SECTIONS
 {
   . = 0x567f00000000;
-  .vdso : { KEEP(*(.vdso)) } :text
+  .vdso : { KEEP(*(.vdso)) *(.cpuid) . = ALIGN(4096); } :text
   ASSERT(. == 0x567f00001000, "the vDSO is one page")
   .points : { KEEP(*(.points)) } :text
   .rodata : { *(.rodata .rodata.*) *(.got .got.*) *(.data.rel.ro .data.rel.ro.*) } :text

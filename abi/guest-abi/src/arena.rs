@@ -5,6 +5,7 @@
 //!
 //! It lies in the shim's own file, at [`ARENA_AT`]: so a process has what its next image needs, and is given no descriptor for an exec.
 
+use crate::cpuid;
 use crate::renumbering::Renumbering;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
@@ -44,8 +45,8 @@ pub const SLOT_TRACED: u32 = 1 << 4;
 /// What is the same for all processes of the node, behind the slots.
 #[repr(C, align(4096))]
 pub struct NodeFacts {
-    /// What `cpuid` answers, in the order of [`STEADY_LEAVES`].
-    pub answers: [CpuidAnswer; STEADY_LEAVES.len()],
+    /// What `cpuid` answers, in the order of [`cpuid::questions`].
+    pub answers: [cpuid::Answer; cpuid::ANSWERS],
     /// The file of shim and arena (`st_dev`, `st_ino`).
     pub file: [AtomicU64; 2],
     /// Goes up before another node is told what is locked here (flock(2)): whoever was granted a lock of a file
@@ -136,32 +137,6 @@ pub const fn split_device(packed: u32) -> (u32, u32) {
 
 /// Words of a bit for each port.
 pub const PORT_WORDS: usize = 65536 / 32;
-
-/// Registers after `cpuid`.
-#[repr(C, align(16))]
-pub struct CpuidAnswer {
-    pub eax: AtomicU32,
-    pub ebx: AtomicU32,
-    pub ecx: AtomicU32,
-    pub edx: AtomicU32,
-}
-
-/// Leaves of `cpuid` that answer the same for every value of ecx, and on every processor of a machine, but
-/// for the number of the asking one in leaf 1.
-pub const STEADY_LEAVES: [u32; 12] = [
-    0,
-    1,
-    2,
-    0x8000_0000,
-    0x8000_0001,
-    0x8000_0002,
-    0x8000_0003,
-    0x8000_0004,
-    0x8000_0005,
-    0x8000_0006,
-    0x8000_0007,
-    0x8000_0008,
-];
 
 /// All of an arena. It has nothing but atomic words, all 0 at first.
 #[repr(C)]

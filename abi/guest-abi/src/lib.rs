@@ -8,6 +8,7 @@
 #![no_std]
 
 pub mod arena;
+pub mod cpuid;
 pub mod doorbell;
 pub mod layout;
 pub mod moving;

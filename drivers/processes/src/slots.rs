@@ -1,6 +1,7 @@
 //! The node's arena and who has which of its slots.
 
-use dunix_guest_abi::arena::{SLOT_PARK, SLOTS, STEADY_LEAVES, Slot, volume_device};
+use dunix_guest_abi::arena::{SLOT_PARK, SLOTS, Slot, volume_device};
+use dunix_guest_abi::cpuid;
 use dunix_guest_abi::renumbering::{Full, Renumbering};
 use dunix_ids::{Ino, NodeId, Pid, VolumeId};
 use dunix_keeper::protocol::Meant;
@@ -63,16 +64,23 @@ impl SlotArena {
         if let Err(error) = arena.0.keep_resident(shim.len()) {
             tracing::debug!(%error, "the shim may be paged out");
         }
-        for (answer, leaf) in arena.0.facts.answers.iter().zip(STEADY_LEAVES) {
-            let registers = [&answer.eax, &answer.ebx, &answer.ecx, &answer.edx];
-            for (register, value) in registers.into_iter().zip(dunix_linux::cpuid(leaf, 0)) {
-                register.store(value, Ordering::Relaxed);
-            }
-        }
+        arena.answer_cpuid();
         arena.0.facts.node.store(node.0, Ordering::Relaxed);
         // What a process remembers of no epoch is nothing.
         arena.recall_locks();
         Ok(arena)
+    }
+
+    fn answer_cpuid(&self) {
+        for (answer, (leaf, subleaf)) in self.0.facts.answers.iter().zip(cpuid::questions()) {
+            let (mask, subleaf) = subleaf.map_or((0, 0), |subleaf| (u32::MAX, subleaf));
+            let question =
+                [(&answer.leaf, leaf), (&answer.subleaf_mask, mask), (&answer.subleaf, subleaf)];
+            let registers = answer.registers.iter().zip(dunix_linux::cpuid(leaf, subleaf));
+            registers
+                .chain(question)
+                .for_each(|(word, value)| word.store(value, Ordering::Relaxed));
+        }
     }
 
     /// Whatever was granted for flock(2) is to be asked for again.

@@ -1,11 +1,11 @@
-//! The image of the fabric's vDSO: an ELF shared object of one page that C libraries and Go parse.
+//! The image of the fabric's vDSO: an ELF shared object of half a page that C libraries and Go parse.
 //!
 //! Each function is a stub that jumps where a table says: to the host's own vDSO, or the shim's
 //! system call if the host has none. `PT_DYNAMIC` lies in the read-only segment (glibc 2.36
 //! ignores the image otherwise), and symbols carry the version `LINUX_2.6`.
 
 /// Bytes of the image.
-pub const IMAGE_BYTES: usize = 4096;
+pub const IMAGE_BYTES: usize = 2048;
 /// Functions of the image, in the order of [`Image::build`]'s table.
 pub const FUNCTIONS: [&str; 5] = [
     "__vdso_clock_gettime",
@@ -46,7 +46,7 @@ pub const fn elf_hash(name: &[u8]) -> u32 {
     hash
 }
 
-/// An image being built in one page.
+/// An image being built.
 pub struct Image {
     page: [u8; IMAGE_BYTES],
     strings: u32,

@@ -83,7 +83,10 @@ fn check_known(object: &PathBuf) -> usize {
     let text = disassembled(object);
     let mut code = Vec::new();
     let mut starts = std::collections::BTreeMap::new();
-    for (bytes, text) in text.lines().filter_map(instruction) {
+    let mut addresses = starts.clone();
+    for line in text.lines() {
+        let Some((bytes, text)) = instruction(line) else { continue };
+        addresses.extend(line.split_once(':').map(|(address, _)| (code.len(), address.trim())));
         starts.insert(code.len(), text);
         code.extend(bytes);
     }
@@ -93,7 +96,16 @@ fn check_known(object: &PathBuf) -> usize {
         let name = if matches!(known, Known::Cpuid(_)) { "cpuid" } else { "syscall" };
         assert_eq!(starts.get(&at).copied(), Some(name), "{place}");
         match known {
-            Known::Cpuid(loaded) | Known::Call(Form::Loaded(loaded)) => {
+            Known::Cpuid(lead) => {
+                assert!(
+                    starts.get(&(at - lead)).is_some_and(|it| it.starts_with("mov")),
+                    "{place}"
+                );
+                for (_, hidden) in addresses.range(at - lead + 1..at - lead + 5) {
+                    assert!(!text.contains(&format!(" {hidden} <")), "a branch leads into {place}");
+                }
+            }
+            Known::Call(Form::Loaded(loaded)) => {
                 let before = starts.range(..at).next_back().map(|(_, text)| text.replace(' ', ""));
                 assert_eq!(before, Some(format!("mov${loaded:#x},%eax")), "{place}");
             }

@@ -56,10 +56,13 @@ pub(crate) fn read_code(input: &[u8]) {
     let number = u64::from(u16::from_le_bytes([n0, n1]));
     let call = u64::from_le_bytes(address) % ADDRESSES;
     let mut from = 0;
-    while let Some((at, _)) = known::find(text, from, |_| true) {
+    while let Some((at, known)) = known::find(text, from, |_| true) {
         let is_one = matches!(text[at..], [0x0f, 0x05 | 0xa2, ..]);
         assert!(at >= from && is_one, "neither a call nor cpuid at {at}");
-        let _ = cpuid::slot(call, call ^ number);
+        if let known::Known::Cpuid(lead) = known {
+            let stub = cpuid::stub(&text[at - lead..at], call, call ^ number, number);
+            assert!(stub.is_some(), "no stub for a lead of {lead} bytes");
+        }
         from = at + 1;
     }
     for at in 0..text.len() {

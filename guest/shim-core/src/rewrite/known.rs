@@ -1,16 +1,16 @@
 //! Sites that are known by their bytes, before anything has trapped there.
 //!
 //! ```text
-//! b8 leaf, 0f a2                      `cpuid` behind the load of its leaf
+//! .., 0f a2                           `cpuid` behind what loads its question
 //! b8 number, 0f 05                    a hot call behind the load of its number
 //! 31 c0, 0f 05, 48 3d 00 f0 ff ff     read(2), and the test for an error that C libraries make
 //! b8 number .. 0f 05, 48 3d 00 f0 ff ff   a hot call whose load is a few instructions away
 //! ```
-//! Nothing proves that such bytes begin an instruction but that there are seven or more of them; a disassembler is asked about
+//! Nothing proves that such bytes begin an instruction but that there are six or more of them; a disassembler is asked about
 //! a machine's text (`tests/disassembler.rs`). They are looked for only in a dynamic linker, and in a page of text where
 //! calls have trapped. A wrong guess of a number does no harm: the shim goes by the one that the call is made with.
 
-use super::{Form, SYSCALL, loaded_by};
+use super::{Form, SYSCALL, cpuid, loaded_by};
 
 /// How both instructions begin.
 const ESCAPE: u8 = 0x0f;
@@ -31,8 +31,8 @@ const CHUNK: usize = 64;
 pub enum Known {
     /// A call, and how it is rewritten.
     Call(Form),
-    /// `cpuid`, and its leaf.
-    Cpuid(u32),
+    /// `cpuid`, and the bytes of its [lead](cpuid::lead).
+    Cpuid(usize),
 }
 
 /// Finds the first site whose instruction lies at or behind `from`; of calls only those whose number `is_hot`.
@@ -64,7 +64,7 @@ fn holds(chunk: &[u8; CHUNK + 1]) -> bool {
 fn known(text: &[u8], at: usize, is_hot: fn(u64) -> bool) -> Option<Known> {
     let (before, from) = text.split_at(at);
     if from.starts_with(&CPUID) {
-        return loaded_by(before).map(Known::Cpuid);
+        return cpuid::lead(text, at).map(Known::Cpuid);
     }
     let after = from.strip_prefix(&SYSCALL)?;
     if let Some(number) = loaded_by(before) {
@@ -96,7 +96,7 @@ mod tests {
         for shift in 0..200 {
             let mut text = std::vec![0x90; shift + 3];
             text.extend([0xb8, 1, 0, 0, 0, 0x0f, 0x05, 0x90, 0xb8, 7, 0, 0, 0x80, 0x0f, 0xa2]);
-            let (call, cpuid) = (Known::Call(Form::Loaded(1)), Known::Cpuid(0x8000_0007));
+            let (call, cpuid) = (Known::Call(Form::Loaded(1)), Known::Cpuid(5));
             assert_eq!(all(&text), [(shift + 8, call), (shift + 16, cpuid)], "{shift}");
         }
     }
@@ -122,12 +122,12 @@ mod tests {
             assert_eq!(behind_nops(&[&[0xc7, 0x44, 0x24, 0xb8, 1, 0, 0, 0], &instruction]), []);
             // mov r8d, 1
             assert_eq!(behind_nops(&[&[0x41, 0xb8, 1, 0, 0, 0], &instruction]), []);
-            // xor ecx, ecx between
-            assert_eq!(behind_nops(&[&[0xb8, 1, 0, 0, 0, 0x31, 0xc9], &instruction]), []);
             assert_eq!(all(&[&[0xb8, 1, 0, 0, 0][..], &instruction].concat()), []);
         }
+        // xor ecx, ecx between
+        assert_eq!(behind_nops(&[&[0xb8, 1, 0, 0, 0, 0x31, 0xc9], &SYSCALL]), []);
         assert!(all(&[0x0f]).is_empty() && all(&[]).is_empty());
-        // jbe +0x43; mov eax, 6; cpuid
-        assert_eq!(all(&[0x90, 0x76, 0x43, 0xb8, 6, 0, 0, 0, 0x0f, 0xa2]), [(8, Known::Cpuid(6))]);
+        // jbe +0x43; mov eax, 7; cpuid
+        assert_eq!(all(&[0x90, 0x76, 0x43, 0xb8, 7, 0, 0, 0, 0x0f, 0xa2]), [(8, Known::Cpuid(5))]);
     }
 }

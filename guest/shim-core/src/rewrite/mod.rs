@@ -96,8 +96,13 @@ fn loaded_by(text: &[u8]) -> Option<u32> {
 #[must_use]
 pub fn jump(form: Form, call: u64, slot: u64) -> Option<Jump> {
     let end = call.wrapping_sub(form.bytes_before()).wrapping_add(JUMP_BYTES);
-    let [a, b, c, d] = i32::try_from(slot.wrapping_sub(end).cast_signed()).ok()?.to_le_bytes();
-    (matches!(form, Form::Loaded(_)) || b == INVALID).then_some([JUMP, a, b, c, d])
+    near_jump(end, slot).filter(|jump| matches!(form, Form::Loaded(_)) || jump[2] == INVALID)
+}
+
+/// The jump that ends at `end` and leads to `to`, if that is near enough.
+fn near_jump(end: u64, to: u64) -> Option<Jump> {
+    let [a, b, c, d] = i32::try_from(to.wrapping_sub(end).cast_signed()).ok()?.to_le_bytes();
+    Some([JUMP, a, b, c, d])
 }
 
 /// The few slots of an arena whose distance from a followed site has the byte that its jump needs.
@@ -135,10 +140,7 @@ pub fn stub(form: Form, call: u64, slot: u64, from: &[u8], entry: u32) -> Option
         Form::Followed(length) => {
             out.put(from.get(2..2 + usize::from(length))?);
             let behind = call + CALL_BYTES + u64::from(length);
-            let here = slot + out.at as u64 + 5;
-            let distance = i32::try_from(behind.wrapping_sub(here).cast_signed()).ok()?;
-            out.put(&[0xe9]);
-            out.put(&distance.to_le_bytes());
+            out.put(&near_jump(slot + out.at as u64 + JUMP_BYTES, behind)?);
         }
         Form::Loaded(_) => {
             // jmp [rip + 0]

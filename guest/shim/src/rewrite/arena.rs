@@ -77,12 +77,12 @@ pub(super) fn is_near(address: u64) -> bool {
     all().iter().any(|arena| arena.start().abs_diff(address) <= (1 << 31) + ARENA_BYTES)
 }
 
-/// The written slot that an address lies in, and what it says of its site.
+/// The written slot of a call that an address lies in, and what it says of its site.
 pub(super) fn slot_of(address: u64) -> Option<(u64, Site)> {
     let slot = address & !(SLOT_BYTES - 1);
     // SAFETY: a written slot is readable and never changes again.
-    let site = || Site::of(unsafe { &*(slot as *const Slot) });
-    all().iter().any(|arena| arena.is_used(slot)).then(|| (slot, site()))
+    let site = || Site::found(unsafe { &*(slot as *const Slot) });
+    all().iter().any(|arena| arena.is_used(slot)).then(site)?.map(|site| (slot, site))
 }
 
 /// Writes slots, under the lock. Arenas are writable until it is dropped.

@@ -8,20 +8,18 @@
 //! membarrier(2)'s, which make all processors fetch anew; without them only one thread's text is written.
 
 use super::arena::Writer;
+use crate::arch::cpuid::routine;
 use crate::arch::fast::ENTRY_OFFSET;
 use crate::fast::is_hot;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::process::has_daemon;
 use crate::thread::Thread;
-use core::mem::offset_of;
 use core::ops::Range;
 use core::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use dunix_guest_abi::arena::{CpuidAnswer, FACTS_AT, NodeFacts, STEADY_LEAVES};
-use dunix_guest_abi::layout;
 use dunix_shim_core::rewrite::known::{self, Known};
 use dunix_shim_core::rewrite::{
-    CALL_BYTES, Form, INVALID, JUMP_BYTES, Jump, choose, cpuid, jump, stub,
+    CALL_BYTES, Form, INVALID, JUMP_BYTES, Jump, Slot, choose, cpuid, jump, stub,
 };
 use dunix_shim_core::{Errno, nr};
 
@@ -88,7 +86,7 @@ impl Trapped {
             // SAFETY: writable now, and nobody else runs.
             unsafe {
                 (start as *mut Jump).write(jump);
-                rewrite_known(&mut slots, pages.clone(), false);
+                rewrite_known(&mut slots, pages.clone());
             }
         } else {
             write_among_threads(form, call, jump);
@@ -105,16 +103,19 @@ impl Trapped {
 /// The text is mapped privately, readable and writable, and nobody executes it yet.
 pub(super) unsafe fn rewrite_linker(text: Range<u64>) -> Result<(), Errno> {
     let mut slots = Writer::beside_linker()?;
-    let mut from = text.start;
-    // SAFETY: forwarded from the caller, for parts of the text.
+    let page = |(call, _): (u64, Known)| call / PAGE;
+    // SAFETY: forwarded from the caller.
     unsafe {
-        while let Some((first, _)) = next_known(from..text.end, from) {
-            let page =
-                (first & !(PAGE - 1)).max(text.start)..((first | (PAGE - 1)) + 1).min(text.end);
-            from = page.end;
-            if next_known(page.clone(), first + CALL_BYTES).is_some() {
-                rewrite_known(&mut slots, page, has_daemon());
+        let (mut last, mut next) = (None, next_known(text.clone(), text.start));
+        while let Some(site @ (call, known)) = next {
+            next = next_known(text.clone(), call + CALL_BYTES);
+            match known {
+                _ if ![last, next.map(page)].contains(&Some(page(site))) => {}
+                Known::Call(form) => rewrite_call(&mut slots, call, form),
+                Known::Cpuid(lead) if has_daemon() => rewrite_cpuid(&mut slots, call, lead),
+                Known::Cpuid(_) => {}
             }
+            last = Some(page(site));
         }
     }
     Ok(())
@@ -132,42 +133,62 @@ unsafe fn next_known(text: Range<u64>, from: u64) -> Option<(u64, Known)> {
     Some((text.start + at as u64, known))
 }
 
-/// Rewrites the known sites of a text, as far as there are slots.
+/// Rewrites the known calls of a text, as far as there are slots.
 ///
 /// # Safety
 /// The text is readable and writable, and nobody else runs.
-unsafe fn rewrite_known(slots: &mut Writer, text: Range<u64>, answers_cpuid: bool) {
+unsafe fn rewrite_known(slots: &mut Writer, text: Range<u64>) {
     let mut from = text.start;
     // SAFETY: forwarded from the caller.
-    while let Some((call, known)) = unsafe { next_known(text.clone(), from) } {
-        from = call + CALL_BYTES;
-        let (form, slot) = match known {
-            Known::Call(_) if super::is_call(call) => continue,
-            Known::Call(form) => {
-                let moved = if let Form::Followed(moved) = form { moved } else { 0 };
-                // SAFETY: the call and the instruction by which it is known.
-                let code =
-                    unsafe { &*core::ptr::slice_from_raw_parts(call as _, 2 + moved as usize) };
-                (form, slots.write(form, call, |slot| stub(form, call, slot, code, ENTRY_OFFSET)))
+    unsafe {
+        while let Some((call, known)) = next_known(text.clone(), from) {
+            from = call + CALL_BYTES;
+            if let Known::Call(form) = known
+                && !super::is_call(call)
+            {
+                rewrite_call(slots, call, form);
             }
-            Known::Cpuid(leaf) => {
-                let Some(answer) = answer_to(leaf).filter(|_| answers_cpuid) else { continue };
-                let form = Form::Loaded(leaf);
-                (form, slots.write(form, call, |_| cpuid::slot(call, answer)))
-            }
-        };
-        if let Some(jump) = slot.ok().and_then(|slot| jump(form, call, slot)) {
-            // SAFETY: the site lies in the text.
-            unsafe { ((call - form.bytes_before()) as *mut Jump).write(jump) };
         }
     }
 }
 
-/// Where the node's table has the answer to a leaf of `cpuid`.
-fn answer_to(leaf: u32) -> Option<u64> {
-    let index = STEADY_LEAVES.iter().position(|steady| *steady == leaf)?;
-    let at = FACTS_AT + offset_of!(NodeFacts, answers) + index * size_of::<CpuidAnswer>();
-    Some(layout::ARENA_START + at as u64)
+/// # Safety
+/// It is a known site of such a text.
+unsafe fn rewrite_call(slots: &mut Writer, call: u64, form: Form) {
+    let moved = if let Form::Followed(moved) = form { moved } else { 0 };
+    // SAFETY: the call and the instruction by which it is known; the rest is forwarded.
+    unsafe {
+        let code = || core::slice::from_raw_parts(call as _, 2 + moved as usize);
+        divert(slots, (form, call), |slot| stub(form, call, slot, code(), ENTRY_OFFSET));
+    }
+}
+
+/// # Safety
+/// As for [`rewrite_call`].
+unsafe fn rewrite_cpuid(slots: &mut Writer, call: u64, lead: usize) {
+    let start = call - lead as u64;
+    // Its jump lies as that of a load at the lead's start would.
+    let place = (Form::Loaded(0), start + JUMP_BYTES);
+    // SAFETY: the instructions by which it is known; the rest is forwarded.
+    unsafe {
+        let code = || core::slice::from_raw_parts(start as _, lead);
+        divert(slots, place, |slot| cpuid::stub(code(), call, slot, routine()));
+    }
+}
+
+/// Makes a site a jump to its stub, if there is a slot.
+///
+/// # Safety
+/// As for [`rewrite_call`].
+unsafe fn divert(
+    slots: &mut Writer,
+    (form, call): (Form, u64),
+    stub: impl FnOnce(u64) -> Option<Slot>,
+) {
+    if let Some(jump) = slots.write(form, call, stub).ok().and_then(|slot| jump(form, call, slot)) {
+        // SAFETY: the site lies in the text.
+        unsafe { ((call - form.bytes_before()) as *mut Jump).write(jump) };
+    }
 }
 
 /// Whether a page is text that a private mapping of a file holds, and that cannot be written.

@@ -1,6 +1,7 @@
 //! x86-64: entry, system calls, the gadgets, signal frames.
 
 pub(crate) mod copy;
+pub(crate) mod cpuid;
 pub(crate) mod fast;
 pub(crate) mod frame;
 pub(crate) mod gadget;
