@@ -97,7 +97,8 @@ pub const WIDE_PROBE: u64 = doorbell::NR + 1;
 pub const GUEST_PROBE: u64 = doorbell::NR + 2;
 
 /// A second filter, behind the first, for a process that may have descriptors of other nodes: traps
-/// the guest's calls of [`crate::table::WIDE`], and mmap(2) without `MAP_ANONYMOUS`.
+/// the guest's calls of [`crate::table::WIDE`], and mmap(2) without `MAP_ANONYMOUS`. It allows others by their number alone: the kernel runs
+/// no filter for a call that all of them allow so.
 pub const WIDE: [Instruction; WIDE_LENGTH] = wide();
 
 #[expect(clippy::cast_possible_truncation, reason = "small numbers, checked by the test")]
@@ -106,34 +107,44 @@ const fn wide() -> [Instruction; WIDE_LENGTH] {
         Instruction { code, jt, jf, k }
     }
     let calls = crate::table::WIDE;
-    let mut code = [at(RETURN, 0, 0, RET_ALLOW); WIDE_LENGTH];
-    code[0] = at(LOAD, 0, 0, AT_ARCH);
-    code[1] = at(EQUAL, 1, 0, ARCH_X86_64);
-    code[2] = at(RETURN, 0, 0, RET_ALLOW);
-    code[3] = at(LOAD, 0, 0, AT_IP_HIGH);
-    code[4] = at(EQUAL, 0, 6, RESERVED_HIGH);
-    code[5] = at(LOAD, 0, 0, AT_IP_LOW);
-    code[6] = at(GREATER_EQUAL, 4, 0, low(layout::TEXT_END));
-    code[7] = at(LOAD, 0, 0, AT_NR);
-    code[8] = at(EQUAL, 0, 1, low(WIDE_PROBE));
-    code[9] = at(RETURN, 0, 0, ret_errno(Errno::EALREADY));
-    code[10] = at(RETURN, 0, 0, RET_ALLOW);
-    code[11] = at(LOAD, 0, 0, AT_NR);
-    code[12] = at(EQUAL, calls.len() as u8 + 2, 0, low(nr::MMAP));
+    let (count, allow) = (calls.len() as u8, at(RETURN, 0, 0, RET_ALLOW));
+    let head = [
+        at(LOAD, 0, 0, AT_ARCH),
+        at(EQUAL, 0, count + 3, ARCH_X86_64),
+        at(LOAD, 0, 0, AT_NR),
+        at(EQUAL, count + 10, 0, low(WIDE_PROBE)),
+        at(EQUAL, count + 1, 0, low(nr::MMAP)),
+    ];
+    let tail = [
+        allow,
+        // mmap(2).
+        at(LOAD, 0, 0, at_arg(MMAP_FLAGS)),
+        at(AND, 0, 0, MAP_ANONYMOUS),
+        at(EQUAL, 0, 10, 0),
+        // The calls.
+        at(LOAD, 0, 0, AT_IP_HIGH),
+        at(EQUAL, 0, 2, RESERVED_HIGH),
+        at(LOAD, 0, 0, AT_IP_LOW),
+        at(GREATER_EQUAL, 0, 6, low(layout::TEXT_END)),
+        at(RETURN, 0, 0, RET_TRAP),
+        // The probe.
+        at(LOAD, 0, 0, AT_IP_HIGH),
+        at(EQUAL, 0, 3, RESERVED_HIGH),
+        at(LOAD, 0, 0, AT_IP_LOW),
+        at(GREATER_EQUAL, 1, 0, low(layout::TEXT_END)),
+        at(RETURN, 0, 0, ret_errno(Errno::EALREADY)),
+        allow,
+    ];
+    let mut code = [allow; WIDE_LENGTH];
+    let (first, rest) = code.split_at_mut(head.len());
+    let (tests, last) = rest.split_at_mut(calls.len());
+    first.copy_from_slice(&head);
+    last.copy_from_slice(&tail);
     let mut index = 0;
     while index < calls.len() {
-        let to_trap = (calls.len() - index) as u8;
-        code[13 + index] = at(EQUAL, to_trap, 0, low(calls[index]));
+        tests[index] = at(EQUAL, count - index as u8 + 3, 0, low(calls[index]));
         index += 1;
     }
-    let end = 13 + calls.len();
-    code[end] = at(RETURN, 0, 0, RET_ALLOW);
-    code[end + 1] = at(RETURN, 0, 0, RET_TRAP);
-    code[end + 2] = at(LOAD, 0, 0, at_arg(MMAP_FLAGS));
-    code[end + 3] = at(AND, 0, 0, MAP_ANONYMOUS);
-    code[end + 4] = at(EQUAL, 0, 1, 0);
-    code[end + 5] = at(RETURN, 0, 0, RET_TRAP);
-    code[end + 6] = at(RETURN, 0, 0, RET_ALLOW);
     code
 }
 

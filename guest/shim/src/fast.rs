@@ -86,7 +86,7 @@ pub(crate) fn shut() {
 
 /// Whether a rewritten site would serve a call better than a trap.
 pub(crate) fn is_hot(number: u64) -> bool {
-    IS_ON.load(Ordering::Relaxed) && class(number) != CLASS_TRAP
+    IS_ON.load(Ordering::Relaxed) && class(number) != CLASS_TRAP && crate::filter::may_trap(number)
 }
 
 /// Whether a tracer is to be shown this process's calls, which it is only of those that trap.

@@ -5,6 +5,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use dunix_guest_abi::doorbell::BOOT_FD;
 use dunix_shim_core::bpf::{Bell, GUEST_PROBE, Instruction, Program, STRICT, WIDE, WIDE_PROBE};
 use dunix_shim_core::socket::{SO_TYPE, SOCK_SEQPACKET, SOL_SOCKET};
+use dunix_shim_core::table::{self, Class};
 use dunix_shim_core::{Errno, nr};
 
 const SET_MODE_FILTER: u64 = 1;
@@ -184,4 +185,10 @@ pub(crate) fn send_listener(listener: i32) -> Result<(), Errno> {
     host::close(listener);
     host::close(BOOT_FD);
     sent.map(|_| ())
+}
+
+/// Whether the shim's own filters trap calls of this number, with some arguments at least.
+pub(crate) fn may_trap(number: u64) -> bool {
+    let class = table::class(u32::try_from(number).unwrap_or(u32::MAX));
+    !matches!(class, Class::Native | Class::Refuse(_)) || is_wide() && table::WIDE.contains(&number)
 }

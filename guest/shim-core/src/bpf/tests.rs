@@ -280,6 +280,26 @@ fn arguments_decide_where_the_class_says_so() {
     assert_eq!(guest(nr::PRLIMIT64, [5, 0, 0, 0, 0, 0]), RET_TRAP);
 }
 
+/// As `seccomp_is_const_allow` of the kernel has it: any other load ends the program here.
+#[test]
+fn native_calls_are_allowed_by_their_number_alone() {
+    let blind = |code: &[Instruction]| -> Vec<Instruction> {
+        let looks = |it: &Instruction| it.code == LOAD && ![AT_NR, AT_ARCH].contains(&it.k);
+        let trap = Instruction { code: RETURN, jt: 0, jf: 0, k: RET_TRAP };
+        code.iter().map(|it| if looks(it) { trap } else { *it }).collect()
+    };
+    let (first, second) = (blind(Program::filter(Bell::Notify).instructions()), blind(&WIDE));
+    for nr in (0..END).filter(|nr| class(*nr) == Class::Native) {
+        let call = Call { arch: ARCH_X86_64, nr, ip: 0, args: [0; 6] };
+        assert_eq!(run_code(&first, &call), RET_ALLOW, "{nr}");
+        let is_wide = crate::table::WIDE.contains(&nr.into());
+        assert_eq!(run_code(&second, &call) == RET_ALLOW, !is_wide, "{nr}");
+    }
+    let anonymous = [0, 0, 0, MAP_ANONYMOUS.into(), 0, 0];
+    let call = Call { arch: ARCH_X86_64, nr: low(nr::MMAP), ip: 0, args: anonymous };
+    assert_eq!(run_code(&WIDE, &call), RET_ALLOW);
+}
+
 #[test]
 fn the_second_filter_traps_its_calls_of_the_guest_only() {
     let ask = |nr, ip| run_code(&WIDE, &Call { arch: ARCH_X86_64, nr: low(nr), ip, args: [0; 6] });

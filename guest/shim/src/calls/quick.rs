@@ -14,7 +14,7 @@ use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_PARK};
-use dunix_shim_core::fcntl::{F_DUPFD, F_DUPFD_CLOEXEC};
+use dunix_shim_core::fcntl::{F_DUPFD, F_DUPFD_CLOEXEC, F_GETFD, F_SETFL};
 use dunix_shim_core::io::FIONREAD;
 use dunix_shim_core::nr;
 use dunix_shim_core::paths::{self, Paths};
@@ -31,18 +31,30 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
     Some(match number {
         nr::RT_SIGACTION => |thread, _, args| rt_sigaction(thread, args),
         nr::RT_SIGPROCMASK => |thread, _, args| rt_sigprocmask(thread, args),
-        nr::READ | nr::WRITE | nr::READV | nr::WRITEV => {
-            |thread, _, args| transfer(thread, host::int_arg(args[0]))
-        }
+        nr::READ
+        | nr::WRITE
+        | nr::READV
+        | nr::WRITEV
+        | nr::PREAD64
+        | nr::PWRITE64
+        | nr::PREADV
+        | nr::PWRITEV => |thread, _, args| transfer(thread, host::int_arg(args[0])),
         nr::RECVFROM => |thread, _, args| if_near_and(args[3] & MSG_ERRQUEUE == 0, thread, args),
-        nr::LSEEK | nr::ACCEPT | nr::ACCEPT4 => {
-            |thread, _, args| if_near(thread, host::int_arg(args[0]))
-        }
+        nr::LSEEK
+        | nr::ACCEPT
+        | nr::ACCEPT4
+        | nr::FADVISE64
+        | nr::FCHMOD
+        | nr::FCHOWN
+        | nr::TIMERFD_SETTIME => |thread, _, args| if_near(thread, host::int_arg(args[0])),
         nr::SENDTO => {
             |thread, _, args| if_near_and(args[4] == 0 || socket::goes_at_once(args), thread, args)
         }
         nr::SENDMSG | nr::RECVMSG => {
             |thread, number, args| if_near_and(socket::is_only_bytes(number, args), thread, args)
+        }
+        nr::GETSOCKOPT | nr::SETSOCKOPT | nr::GETSOCKNAME | nr::GETPEERNAME => {
+            |thread, number, args| if_near_and(socket::is_the_kernels(number, args), thread, args)
         }
         nr::IOCTL => |thread, _, args| {
             let only_asks = matches!(host::uint_arg(args[1]), TCGETS | TIOCGWINSZ | FIONREAD);
@@ -75,6 +87,7 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         nr::DUP | nr::DUP2 | nr::DUP3 => duplicate,
         nr::FCNTL => |thread, number, args| match host::uint_arg(args[1]).into() {
             F_DUPFD | F_DUPFD_CLOEXEC => duplicate(thread, number, args),
+            F_GETFD..=F_SETFL => if_near(thread, host::int_arg(args[0])),
             _ => Quick::Trap,
         },
         nr::GETPPID | nr::GETPGRP | nr::GETPGID | nr::GETSID => {

@@ -294,6 +294,12 @@ fn is_question(number: u64, args: [u64; 6]) -> bool {
     has_connections() && is_asked() && domain_of(args[0]) == Ok(AF_UNIX)
 }
 
+/// Whether a call about the options or names of a socket of this node needs nothing of the shim.
+pub(super) fn is_the_kernels(number: u64, args: [u64; 6]) -> bool {
+    !matches!(option_named(args), [SOL_SOCKET, SO_PEERCRED | SO_PASSCRED])
+        && !is_question(number, args)
+}
+
 /// Whether a call receives from the queue of errors (recv(2)).
 fn wants_errors(number: u64, args: [u64; 6]) -> bool {
     match number {

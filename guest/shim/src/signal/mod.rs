@@ -32,7 +32,6 @@ use crate::rewrite;
 use crate::thread::Thread;
 use dunix_guest_abi::signal::{ALWAYS_CAUGHT, MOVE_SIGNAL, is_writers};
 use dunix_shim_core::signal::{SHIM_MASK, SIGBUS, SIGSEGV, SIGSYS};
-use dunix_shim_core::table::{self, Class};
 use dunix_shim_core::verdict::{self, Verdict};
 use dunix_shim_core::{Errno, nr};
 
@@ -162,7 +161,8 @@ fn trapped(thread: &Thread, info: &mut SigInfo, context: &mut Context) -> bool {
             return false;
         }
         Verdict::End => crate::calls::exit::end_strictly(thread),
-        Verdict::Shim if !is_trapped_class(context) => return false,
+        // A filter of the guest's did.
+        Verdict::Shim if !crate::filter::may_trap(context.call().0) => return false,
         Verdict::Shim => {
             if tail.is_none() {
                 rewrite::trapped(thread, context);
@@ -200,16 +200,6 @@ fn poked(thread: &Thread, info: &SigInfo, context: &mut Context) {
             end_gadget(context, place);
         }
     }
-}
-
-/// Whether the call is one that the shim's own filter traps; else a filter of the guest's did.
-fn is_trapped_class(context: &Context) -> bool {
-    let number = context.call().0;
-    if crate::filter::is_wide() && table::WIDE.contains(&number) {
-        return true;
-    }
-    let number = u32::try_from(number).unwrap_or(u32::MAX);
-    !matches!(table::class(number), Class::Native | Class::Refuse(_))
 }
 
 /// Whether the processor raised it here and now, rather than a sender.
