@@ -14,24 +14,29 @@ SECTIONS
   .vdso : { KEEP(*(.vdso)) *(.cpuid) . = ALIGN(4096); } :text
   ASSERT(. == 0x567f00001000, "the vDSO is one page")
   .points : { KEEP(*(.points)) } :text
+  /* The kernel maps 64 KiB for a fault, after every exec and in every child: so what every process runs lies together. */
   .rodata : { *(.rodata .rodata.*) *(.got .got.*) *(.data.rel.ro .data.rel.ro.*) } :text
-  /* What every process runs lies together: the kernel maps 64 KiB for a fault, after every exec and in every child. */
   .text : {
+    /* From a fork to the child's end. */
     *(.text.start .text.gadget .text.fast .text.switch .text.mem .text.copy .text.*dunix_shim6signal* .text.*5calls8dispatch* .text.*5calls6handle*)
-    *(.text.*5calls4fork* .text.*5calls4exit* .text.*5calls6robust* .text.*5calls4wait* .text.*dunix_shim8doorbell* .text.*dunix_shim6thread*)
+    *(.text.*5calls13dispatch_* .text.*5calls8conclude* .text.*11may_concern* .text.*6use_of* .text.*core5paths* .text.*5calls6passed* .text.*dunix_shim6filter8may_trap*)
+    *(.text.*5calls4fork* .text.*5calls4exit* .text.*5calls6robust* .text.*dunix_shim8doorbell* .text.*dunix_shim6thread* .text.*dunix_shim4park*)
     *(.text.*dunix_shim5guest* .text.*dunix_shim7process* .text.*dunix_shim8children* .text.*dunix_shim4fast* .text.*dunix_shim4host*)
-    *(.text.*or_else* .text.*dunix_shim4park* .text.*dunix_shim7restart* .text.*dunix_shim7rewrite* .text.*5calls4exec* .text.*5calls6clone3*)
+    *(.text.*dunix_shim7rewrite* .text.*5calls5quick* .text.*9call_once* .text.*5calls4exec* .text.*5calls4path8for_exec*)
+    /* From an exec to the program's own code. */
     *(.text.*dunix_shim4boot* .text.*dunix_shim4load* .text.*dunix_shim5stack* .text.*core3elf* .text.*core4vdso* .text.*core7rewrite*)
-    *(.text.*5calls5quick* .text.*5calls10descriptor* .text.*5calls6status* .text.*5calls6passed* .text.*5calls5lease* .text.*5calls3ids*)
-    *(.text.*5calls4path10try_handle* .text.*5calls4path8is_plain* .text.*5calls4path13path_argument* .text.*5calls4path8for_exec* .text.*17may_begin_process*)
-    *(.text.*dunix_shim6filter* .text.*5calls7entries* .text.*5calls8terminal* .text.*5calls10renumbered* .text.*5calls8nameless*)
-    *(.text.*10is_at_home*)
+    *(.text.*dunix_shim6filter* .text.*10remote_fds* .text.*14note_directory* .text.*5calls6spread* .text.*8Iterator4find*)
+    *(.text.*5calls10descriptor* .text.*5calls6status* .text.*5calls3ids* .text.*5calls10renumbered* .text.*10is_at_home* .text.*9add_usage* .text.*9may_be_it*)
+    *(.text.*5calls4path10try_handle* .text.*5calls4path8is_plain* .text.*5calls4path13path_argument* .text.*14special_folder* .text.*17may_begin_process*)
+    /* What most programs come to. */
+    *(.text.*or_else* .text.*dunix_shim7restart* .text.*5calls4wait* .text.*5calls6clone3*)
+    *(.text.*5calls5lease* .text.*5calls7entries* .text.*5calls8terminal* .text.*5calls8nameless*)
     *(.text .text.*)
   } :text
   ASSERT(. < 0x567f00060000, "the shim's text exceeds its range")
   . = 0x567f00060000;
   /* Each page that is written costs every exec and every fork. First what a fork writes, then what only a start does, and what is long. */
-  .bss : { KEEP(*(.bss.vdso)) *(.bss .bss._*) *(COMMON) *(.bss.steady .bss.dunix_fast_classes) *(SORT(.bss.long.*)) *(.bss.*) } :data
+  .bss : { KEEP(*(.bss.vdso)) *(.bss.*7rewrite* .bss.*7PROCESS*) *(.bss .bss._*) *(COMMON) *(.bss.steady .bss.dunix_fast_classes) *(SORT(.bss.long.*)) *(.bss.*) } :data
   .data : { *(.data .data.*) } :data
   ASSERT(SIZEOF(.data) == 0, "data that is not zero would be a mapping more")
   ASSERT(. < 0x567f000a0000, "the shim's data exceeds its range")

@@ -49,6 +49,7 @@ pub fn questions() -> impl Iterator<Item = (u32, Option<u32>)> {
 }
 
 /// Whether the table has a row of this leaf.
+#[inline]
 #[must_use]
 pub fn has_leaf(leaf: u32) -> bool {
     LEAVES.iter().any(|(known, _)| *known == leaf)

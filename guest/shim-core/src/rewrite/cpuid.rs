@@ -22,6 +22,8 @@ const MOVES_BYTES: usize = 4;
 /// How far from those branches are looked for. Compilers put such moves into the block of their instruction; this guards against one that has merged
 /// the ends of two blocks.
 const NEARBY_BYTES: usize = 1024;
+/// How far a branch of two bytes leads, from its first.
+const SHORT_REACH: usize = 130;
 
 /// Bytes of the lead of the `cpuid` at `at`, if it has one.
 #[must_use]
@@ -53,17 +55,20 @@ fn ends_with_moves(text: &[u8]) -> bool {
 
 /// Whether any bytes nearby would lead to one of these places if they were a relative branch.
 fn may_branch_to(text: &[u8], places: Range<usize>) -> bool {
-    let leads_there = |end: usize, distance: i32| {
-        end.checked_add_signed(distance as isize).is_some_and(|to| places.contains(&to))
+    let around = |bytes: usize| {
+        let first = places.start.saturating_sub(bytes);
+        let to_places = i32::try_from(places.start - first).unwrap_or(0);
+        (to_places, &text[first..text.len().min(places.end + bytes)])
     };
-    let first = places.start.saturating_sub(NEARBY_BYTES);
-    let nearby = &text[first..text.len().min(places.end + NEARBY_BYTES)];
-    let short = (first + 2..).zip(nearby.array_windows()).any(|(end, [opcode, distance])| {
-        leads_there(end, distance.cast_signed().into())
+    let is_among = |offset: i32| (offset.cast_unsigned() as usize) < places.len();
+    let (to_places, near) = around(SHORT_REACH);
+    let short = (2 - to_places..).zip(near.array_windows()).any(|(end, [opcode, distance])| {
+        is_among(end + i32::from(distance.cast_signed()))
             && matches!(opcode, 0x70..=0x7f | 0xe0..=0xe3 | 0xeb)
     });
-    let mut long = (first + 4..).zip(nearby.array_windows());
-    short || long.any(|(end, distance)| leads_there(end, i32::from_le_bytes(*distance)))
+    let (to_places, near) = around(NEARBY_BYTES);
+    let mut long = (4 - to_places..).zip(near.array_windows());
+    short || long.any(|(end, distance)| is_among(end.wrapping_add(i32::from_le_bytes(*distance))))
 }
 
 /// The stub of a site whose `cpuid` lies at `call`, for the slot at `slot`.
