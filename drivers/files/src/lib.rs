@@ -33,6 +33,7 @@ mod own;
 mod reporter;
 mod running;
 mod serving;
+mod tasks;
 mod volumes;
 mod watches;
 
@@ -66,6 +67,7 @@ use std::{
     sync::{Arc, OnceLock, Weak},
     time::{Duration, Instant},
 };
+use tasks::Tasks;
 use tokio::{
     runtime::Handle,
     task::{JoinHandle, JoinSet},
@@ -82,8 +84,8 @@ pub const RECALL_DEADLINE: Duration = Duration::from_secs(12);
 /// How long a node may take to tell an authority that has forgotten everything what it has open.
 const RECLAIMED_WITHIN: Duration = Duration::from_secs(30);
 /// How many of the kernel's requests are read at the same time; an answer from elsewhere, or one that
-/// takes time, does not hold a thread.
-const THREADS: usize = 4;
+/// takes time, does not hold a thread. One of them becomes the escort.
+const THREADS: usize = 5;
 
 /// This node's part in the tree, or in another volume. Cheap to clone.
 #[derive(Clone)]
@@ -96,7 +98,7 @@ struct Inner {
     authority: Option<Arc<Served>>,
     link: Arc<dyn Link>,
     /// Nothing that runs there may wait for a file of the tree.
-    runtime: Handle,
+    runtime: Tasks,
     /// Lives as long as the kernel has the mount.
     mount: OnceLock<Weak<Mount>>,
     fifos: OnceLock<FifoGate>,
@@ -175,7 +177,7 @@ impl Files {
             authority_node,
             authority,
             link,
-            runtime,
+            runtime: Tasks(runtime),
             mount: OnceLock::new(),
             fifos: OnceLock::new(),
             questions: OnceLock::new(),

@@ -102,8 +102,8 @@ impl Files {
                     tracing::warn!(%error, "who watches files does not hear of other nodes");
                 }
             };
-            // Without a thread the news are not received, and dropped.
-            let _ = thread("news").spawn(run);
+            // Without a thread the news are not received, and dropped. The caller may be an escort.
+            self.0.runtime.spawn(async { drop(thread("news").spawn(run)) });
         });
     }
 }

@@ -16,6 +16,7 @@
 
 mod acl;
 mod convert;
+mod escort;
 mod linger;
 mod mount;
 mod readers;
@@ -26,6 +27,7 @@ mod session;
 
 use dunix_ids::Ino;
 pub use dunix_wire::files::{Errno, FileReply, FileRequest};
+pub use escort::is_escort;
 pub use mount::{MAX_READ_BYTES, mount_at};
 pub use reply::Reply;
 pub use requests::Requests;
@@ -42,7 +44,7 @@ pub enum Instead {
     Ask(FileRequest),
 }
 
-/// Answers the requests of one mount. No method may block for long: each has one of few threads.
+/// Answers the requests of one mount. No method may block for long: each has one of few threads. None may start a thread if that [`is_escort`].
 pub trait Volume: Send + Sync + 'static {
     /// The number that the root directory shows (stat(2)). Requests and answers have [`Ino::ROOT`] for it.
     fn root(&self) -> Ino {

@@ -9,9 +9,12 @@
 //!     └────────── no request was taken for [`PATIENCE`] ─────────┘
 //! ```
 //!
+//! During a streak of requests the [escort](crate::escort) reads in the place of that one. It is relieved in the same way.
+//!
 //! Invariants: while requests can come, a thread reads, or one answers that began less than twice [`PATIENCE`] ago, or
 //! all answer; when the connection has ended nobody stays aside for longer than [`REST`].
 
+use crate::escort::{self, Advice, Asker, Escort, Streaks, is_escort};
 use crate::linger::Linger;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
@@ -19,11 +22,13 @@ use rustix::{
 };
 use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// How long an answer may take until another thread reads.
 const PATIENCE: Duration = Duration::from_millis(5);
+/// An escort that takes fewer requests in that time starves, or is of no use.
+const ESCORTED_MIN: u64 = 8;
 /// After so many times [`PATIENCE`] without a request nobody looks after the reader until the next one.
 const IDLE_MAX: u32 = 20;
 /// How often it is looked whether the connection has ended.
@@ -37,11 +42,14 @@ pub(crate) struct Readers {
     watcher: Condvar,
     /// For the others aside.
     others: Condvar,
+    /// For the escort aside.
+    duty: Condvar,
     linger: Mutex<Linger>,
 }
 
+#[derive(Default)]
 struct State {
-    /// Threads that wait for a request or are about to.
+    /// Threads that wait for a request or are about to, without the escort.
     reading: usize,
     /// Requests that were taken.
     taken: u64,
@@ -49,44 +57,132 @@ struct State {
     /// The watcher is to be told of the next request.
     is_resting: bool,
     has_ended: bool,
+    streaks: Streaks,
+    escort: Option<Escort>,
+    duty: Duty,
+}
+
+impl State {
+    /// Whether the calling thread is the one that reads next; and if that is not the escort, whether another is there to relieve it.
+    fn leads(&self) -> bool {
+        match is_escort() {
+            true => self.duty == Duty::On,
+            false => self.duty == Duty::Off && self.reading == 0 && self.is_watched,
+        }
+    }
+}
+
+/// What the escort does.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Duty {
+    /// It is aside, or there is none.
+    #[default]
+    Off,
+    On,
+    /// Another thread reads. Nothing calls the escort back from the kernel, which may give it one more request.
+    Relieved,
+    /// It has stepped aside, and no other thread reads yet.
+    Left,
 }
 
 /// A thread answers; when this is dropped it reads again, or steps aside.
-pub(crate) struct Answering<'a>(&'a Readers);
+pub(crate) struct Answering<'a>(&'a Readers, Asker);
 
 impl Readers {
     /// Makes the record of `threads` that all read.
     pub(crate) fn new(device: Arc<OwnedFd>, threads: usize) -> Readers {
-        let state = State {
-            reading: threads,
-            taken: 0,
-            is_watched: false,
-            is_resting: false,
-            has_ended: false,
-        };
-        let (watcher, others) = (Condvar::new(), Condvar::new());
-        Readers { device, state: Mutex::new(state), watcher, others, linger: Mutex::default() }
+        let state = Mutex::new(State { reading: threads, ..State::default() });
+        let [watcher, others, duty] = Default::default();
+        Readers { device, state, watcher, others, duty, linger: Mutex::default() }
     }
 
     /// The calling thread has taken a request.
-    pub(crate) fn answering(&self) -> Answering<'_> {
+    pub(crate) fn answering(&self, asker: Asker) -> Answering<'_> {
         let mut state = self.lock();
-        state.reading -= 1;
+        state.reading -= usize::from(!is_escort());
         state.taken += 1;
         if std::mem::take(&mut state.is_resting) {
             self.watcher.notify_one();
         }
-        Answering(self)
+        Answering(self, asker)
     }
 
-    /// Returns when the calling thread is to read.
+    /// Has the escort begin, go on or end after a request.
+    fn steer(&self, asker: Asker) {
+        let now = Instant::now();
+        let mut state = self.lock();
+        let advice = state.streaks.note(asker, now);
+        let leads = state.leads();
+        drop(state);
+        match advice {
+            Advice::Follow(thread) if leads && escort::has_room() => self.follow(thread),
+            Advice::Follow(_) if leads => {
+                self.lock().streaks.note_crowd(now);
+                self.leave();
+            }
+            Advice::Leave if leads => self.leave(),
+            _ => {}
+        }
+    }
+
+    fn follow(&self, thread: u32) {
+        let begins = !is_escort();
+        let mut state = self.lock();
+        if !state.leads() {
+            return;
+        }
+        state.escort = state.escort.or_else(Escort::enlist);
+        let Some(escort) = state.escort else { return };
+        if begins {
+            state.duty = Duty::On;
+        }
+        drop(state);
+        escort.follow(thread);
+        if begins {
+            self.duty.notify_one();
+        }
+    }
+
+    fn leave(&self) {
+        let mut state = self.lock();
+        if state.duty == Duty::On && is_escort() {
+            state.duty = Duty::Left;
+            drop(state);
+            self.watcher.notify_one();
+        }
+    }
+
+    /// Returns when the escort is to read.
+    fn await_duty(&self) {
+        let mut state = self.lock();
+        while state.duty != Duty::On && !state.has_ended {
+            if state.duty == Duty::Relieved {
+                state.duty = Duty::Off;
+            }
+            state = self.duty.wait_timeout(state, REST).unwrap_or_else(PoisonError::into_inner).0;
+            state.has_ended |= state.duty != Duty::On && self.has_ended();
+        }
+    }
+
+    /// Returns when another thread is to read.
     fn step_aside(&self) {
         let mut state = self.lock();
-        while state.reading > 0 && !state.has_ended {
+        while (state.reading > 0 || state.duty == Duty::On) && !state.has_ended {
             state =
                 if state.is_watched { self.wait(&self.others, state) } else { self.watch(state) };
         }
         state.reading += 1;
+        if state.duty == Duty::Left {
+            state.duty = Duty::Off;
+        }
+        let has_straggler = state.duty == Duty::Relieved;
+        drop(state);
+        if has_straggler {
+            // The kernel wakes one of those who read, which would be the escort; but all who poll.
+            self.poll(None);
+        } else if let Ok(mut linger) = self.linger.try_lock() {
+            linger.wait(|| !self.look().is_empty());
+        }
     }
 
     /// Looks after the reader until it is late.
@@ -100,15 +196,21 @@ impl Readers {
             let waited = self.watcher.wait_timeout(state, span);
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
             state.has_ended |= rests && state.taken == seen && self.has_ended();
-            let is_late = state.reading == 0 && state.taken == seen;
-            if is_late || state.has_ended {
+            let least = if state.duty == Duty::On { ESCORTED_MIN } else { 1 };
+            let is_late = state.taken - seen < least || state.duty == Duty::Left;
+            if state.reading == 0 && is_late || state.has_ended {
                 break;
             }
             idle = if state.taken == seen { idle + 1 } else { 0 };
             seen = state.taken;
         }
         (state.is_watched, state.is_resting) = (false, false);
+        if let (Duty::On, Some(escort)) = (state.duty, state.escort) {
+            state.duty = Duty::Relieved;
+            escort.release();
+        }
         if state.has_ended {
+            self.duty.notify_one();
             self.others.notify_all()
         } else {
             self.others.notify_one()
@@ -122,9 +224,13 @@ impl Readers {
     }
 
     fn look(&self) -> PollFlags {
-        let at_once = Timespec { tv_sec: 0, tv_nsec: 0 };
+        self.poll(Some(&Timespec::default()))
+    }
+
+    /// Waits for a request, or for the connection's end.
+    fn poll(&self, longest: Option<&Timespec>) -> PollFlags {
         let mut device = [PollFd::new(&*self.device, PollFlags::IN)];
-        poll(&mut device, Some(&at_once)).map_or(PollFlags::empty(), |_| device[0].revents())
+        poll(&mut device, longest).map_or(PollFlags::empty(), |_| device[0].revents())
     }
 
     fn wait<'a>(&self, on: &Condvar, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
@@ -138,9 +244,7 @@ impl Readers {
 
 impl Drop for Answering<'_> {
     fn drop(&mut self) {
-        self.0.step_aside();
-        if let Ok(mut linger) = self.0.linger.try_lock() {
-            linger.wait(|| !self.0.look().is_empty());
-        }
+        self.0.steer(self.1);
+        if is_escort() { self.0.await_duty() } else { self.0.step_aside() }
     }
 }

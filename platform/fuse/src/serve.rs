@@ -3,6 +3,7 @@
 use crate::{
     Instead, Requests, Volume, acl,
     convert::{self, O_APPEND, O_DSYNC, O_SYNC},
+    escort::Asker,
     readers::Readers,
     reply::{Ends, Form, Listing, Reply},
     requests,
@@ -33,6 +34,8 @@ use std::{
 /// What no file has: see [`tree`].
 const MAPS: &[u8] = tree::MAPS.to_bytes();
 const WATCHES: &[u8] = tree::WATCHES.to_bytes();
+/// From this size on the kernel is likely to read ahead of a program.
+const READ_AHEAD_BYTES: u32 = 64 << 10;
 const SEEK_DATA: i32 = 3;
 const SEEK_HOLE: i32 = 4;
 const ENOTTY: Errno = Errno(25);
@@ -57,7 +60,9 @@ impl Server {
     }
 
     fn ask(&self, who: &Request, request: FileRequest, payload: &[u8], form: Form) {
-        let _answering = self.readers.answering();
+        let is_ahead = matches!(request, FileRequest::Read { size: READ_AHEAD_BYTES.., .. });
+        let asker = if is_ahead { Asker::Working } else { Asker::Waiting(who.pid()) };
+        let _answering = self.readers.answering(asker);
         self.requests.count(requests::name(&request));
         self.volume.ask(request, payload, self.reply(who, form));
     }
@@ -124,7 +129,7 @@ impl Filesystem for Server {
     }
 
     fn getattr(&self, request: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        let _answering = self.readers.answering();
+        let _answering = self.readers.answering(Asker::Waiting(request.pid()));
         self.requests.count("getattr");
         let volume = Some(Arc::clone(&self.volume));
         let reply = Reply { volume, ..self.reply(request, Form::Attr(reply)) };
@@ -161,7 +166,7 @@ impl Filesystem for Server {
     }
 
     fn readlink(&self, request: &Request, ino: INodeNo, reply: ReplyData) {
-        let _answering = self.readers.answering();
+        let _answering = self.readers.answering(Asker::Waiting(request.pid()));
         self.requests.count("readlink");
         let reply = self.reply(request, Form::Data(reply));
         self.volume.read_link(convert::ino(ino), reply);
@@ -365,7 +370,7 @@ impl Filesystem for Server {
         _: bool,
         reply: ReplyEmpty,
     ) {
-        let _answering = self.readers.answering();
+        let _answering = self.readers.answering(Asker::Nobody);
         self.requests.count("release");
         self.volume.release(handle.0);
         reply.ok();
@@ -386,7 +391,7 @@ impl Filesystem for Server {
     /// Listings are by cookie: there is nothing to open. A kernel that is told so by the first answer opens and closes
     /// directories by itself, and keeps their listings.
     fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        let _answering = self.readers.answering();
+        let _answering = self.readers.answering(Asker::Nobody);
         self.requests.count("opendir");
         if self.volume.dates_listings() {
             reply.error(convert::errno(Errno::ENOSYS));
@@ -396,7 +401,7 @@ impl Filesystem for Server {
     }
 
     fn releasedir(&self, _: &Request, _: INodeNo, _: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        let _answering = self.readers.answering();
+        let _answering = self.readers.answering(Asker::Nobody);
         self.requests.count("releasedir");
         reply.ok();
     }
@@ -411,7 +416,7 @@ impl Filesystem for Server {
     ) {
         let (thread, dir) = (request.pid(), convert::ino(ino));
         if self.ends.take(thread, dir, after) {
-            let _answering = self.readers.answering();
+            let _answering = self.readers.answering(Asker::Waiting(request.pid()));
             self.requests.count("readdir");
             return reply.ok();
         }

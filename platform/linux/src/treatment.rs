@@ -16,6 +16,18 @@ pub fn set_policy(policy: u8, priority: u8) -> Result<()> {
     check(set).map(drop)
 }
 
+/// Puts it under `SCHED_IDLE`, with the shortest slice (since Linux 6.12): such a thread waits for hundreds of times its slice where others
+/// want its processor. There is no way back without `CAP_SYS_NICE`, also for the threads that it starts.
+pub fn set_idle() -> Result<()> {
+    const SLICE_NS: u64 = 100_000;
+    let nice = u64::from(rustix::process::getpriority_process(None)?.cast_unsigned());
+    // `struct sched_attr`: size and policy (`SCHED_OTHER`), flags, nice and priority, runtime, deadline, period.
+    let attributes: [u64; 6] = [48, 0, nice, SLICE_NS, 0, 0];
+    // SAFETY: the kernel reads as many bytes as the first field says.
+    check(unsafe { libc::syscall(libc::SYS_sched_setattr, 0, attributes.as_ptr(), 0) })?;
+    set_policy(u8::try_from(libc::SCHED_IDLE).map_err(|_| Errno::INVAL)?, 0)
+}
+
 /// Sets the processors that it may use, a bit each (sched_setaffinity(2)).
 pub fn set_processors(processors: &[u8]) -> Result<()> {
     // SAFETY: the kernel reads as many bytes as it is told.

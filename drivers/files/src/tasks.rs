@@ -1,0 +1,34 @@
+//! The runtime, as the threads that read the kernel's requests may use it.
+
+use std::{ops::Deref, panic::resume_unwind};
+use tokio::{
+    runtime::Handle,
+    task::{JoinHandle, spawn_blocking},
+};
+
+/// A [`Handle`] that lets no [escort](dunix_fuse::is_escort) start a thread of the pool.
+#[derive(Clone)]
+pub(crate) struct Tasks(pub(crate) Handle);
+
+impl Tasks {
+    /// As [`Handle::spawn_blocking`].
+    pub(crate) fn spawn_blocking<R: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> JoinHandle<R> {
+        if !dunix_fuse::is_escort() {
+            return self.0.spawn_blocking(work);
+        }
+        let done = async { spawn_blocking(work).await };
+        // Its task fails as that of the work did.
+        self.0.spawn(async { done.await.unwrap_or_else(|error| resume_unwind(Box::new(error))) })
+    }
+}
+
+impl Deref for Tasks {
+    type Target = Handle;
+
+    fn deref(&self) -> &Handle {
+        &self.0
+    }
+}
