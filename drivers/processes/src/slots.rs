@@ -412,7 +412,7 @@ mod tests {
         arena.wake(SlotIndex(2));
         arena.set_flags(SlotIndex(2), 5);
         let mut bytes = [0; 8];
-        rustix::io::pread(&arena, &mut bytes, 128).unwrap();
+        rustix::io::pread(&arena, &mut bytes, dunix_guest_abi::arena::ARENA_AT + 128).unwrap();
         assert_eq!(bytes, [1, 0, 0, 0, 5, 0, 0, 0]);
     }
 }
