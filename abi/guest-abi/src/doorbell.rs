@@ -259,6 +259,9 @@ pub const NODE_DEVICES: &str = "/dev/node";
 /// others have the file mapped for writing. The answer is as that of [`IPC_GET`], or the mapping's address: its pages go from node to node.
 /// The same holds for mmap(2) itself on a descriptor whose object is at another node.
 pub const MAP_FILE: u32 = 1 << 16 | 9;
+/// In [`RemoteCall::nr`]: before mprotect(2) lets the `args[1]` bytes at `args[0]` be written. As [`MAP_FILE`] for the files that are shared there,
+/// and their file systems are [told](crate::tree::MAPS). The answer is as that of [`IPC_GET`]: `EACCES` if it cannot go.
+pub const UNPROTECT_FILES: u32 = 1 << 16 | 10;
 /// In [`RemoteCall::nr`]: before a call on the file `fd` that only its own kernel can make, such as `F_SETLEASE` (fcntl(2)). Goes to the node where its
 /// description lives. The answer is as that of [`IPC_GET`]: `EREMOTE` if it cannot go, `EINVAL` for what is neither file nor pipe, nor a directory
 /// that is not open at this node.

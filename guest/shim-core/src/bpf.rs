@@ -316,6 +316,7 @@ impl Program {
             Class::Refuse(errno) => program.give(ret_errno(errno)),
             Class::Mapping => program.mapping(),
             Class::Sharing => program.sharing(),
+            Class::Protecting => program.protecting(),
             Class::Advising => program.advising(),
             Class::Remapping => program.remapping(),
             Class::Futex => program.futex(),
@@ -347,7 +348,6 @@ impl Program {
     }
 
     fn sharing(&mut self) {
-        const PROT_WRITE: u32 = 2;
         self.emit(LOAD, 0, 0, at_arg(MMAP_FLAGS));
         self.emit(AND, 0, 0, MARKING_FLAGS);
         self.emit(EQUAL, 1, 0, 0);
@@ -355,6 +355,11 @@ impl Program {
         self.emit(LOAD, 0, 0, at_arg(MMAP_FLAGS));
         self.emit(AND, 0, 0, MAP_SHARED | MAP_ANONYMOUS);
         self.emit(EQUAL, 0, 4, MAP_SHARED);
+        self.protecting();
+    }
+
+    fn protecting(&mut self) {
+        const PROT_WRITE: u32 = 2;
         self.emit(LOAD, 0, 0, at_arg(2));
         self.emit(AND, 0, 0, PROT_WRITE);
         self.emit(EQUAL, 0, 1, PROT_WRITE);

@@ -20,6 +20,8 @@ pub enum Class {
     Mapping,
     /// mmap(2): the same, and trapped if a file is shared for writing or with [`memory::MARKING_FLAGS`](crate::memory::MARKING_FLAGS).
     Sharing,
+    /// mprotect(2): the same, and trapped with `PROT_WRITE`.
+    Protecting,
     /// madvise(2): the same, and trapped unless the advice certainly [leaves no mark](crate::memory::leaves_mark).
     Advising,
     /// mremap(2): as for `Mapping`, and trapped if it says where to.
@@ -178,7 +180,7 @@ table! {
     7 POLL Trap, "waits with a deadline";
     8 LSEEK Trap, "the offset may live at another node";
     9 MMAP Sharing, "the reserved range is not the guest's; who shares a file for writing is at one node; moves ask for marks";
-    10 MPROTECT Mapping, "the reserved range is not the guest's";
+    10 MPROTECT Protecting, "the reserved range is not the guest's; a shared file is written at one node";
     11 MUNMAP Mapping, "the reserved range is not the guest's";
     12 BRK Native, "cannot block; no name of a process";
     13 RT_SIGACTION Trap, "the shim owns handlers, masks and signal stacks";
@@ -497,7 +499,7 @@ table! {
     326 COPY_FILE_RANGE Trap, "may wait with a partial effect";
     327 PREADV2 Trap, "at offset -1 as readv: may wait with a partial effect";
     328 PWRITEV2 Trap, "at offset -1 as writev: may wait with a partial effect";
-    329 PKEY_MPROTECT Mapping, "the reserved range is not the guest's";
+    329 PKEY_MPROTECT Protecting, "the reserved range is not the guest's; a shared file is written at one node";
     330 PKEY_ALLOC Trap, "moves ask for keys; the shim takes its caller's rights from then on";
     331 PKEY_FREE Native, "cannot block; no name of a process";
     332 STATX Trap, "the path may name a process under /proc or be /proc/self/exe";

@@ -26,6 +26,7 @@ fn class_of(row: &Row) -> String {
         Class::Sharing => {
             "native; trapped in the reserved range, and if a file is shared for writing".into()
         }
+        Class::Protecting => "native; trapped in the reserved range, and with PROT_WRITE".into(),
         Class::Advising => {
             "native for MADV_DONTNEED and MADV_FREE; trapped in the reserved range".into()
         }

@@ -316,3 +316,11 @@ pub(crate) fn setting([option, first, second]: dunix_guest_abi::settings::Argume
     // SAFETY: these take numbers only.
     unsafe { syscall(nr::PRCTL, [option, first, second, 0, 0, 0]) }
 }
+
+/// Whether an address is in a shared mapping: only those can be doubled by mremap(2), for which there is no room in their own place.
+pub(crate) fn is_shared(address: u64) -> bool {
+    const PAGE: u64 = 4096;
+    // SAFETY: fails in any case.
+    let doubled = unsafe { call(nr::MREMAP, [address & !(PAGE - 1), 0, PAGE, 0, 0, 0]) };
+    matches!(doubled, Err(Errno::ENOMEM | Errno::EAGAIN))
+}

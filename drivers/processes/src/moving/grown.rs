@@ -30,14 +30,23 @@ impl Node {
 fn learn_size(node: &Node, host_tid: u32, address: u64) -> Option<bool> {
     let areas = areas_of(host_tid, "maps").ok()?;
     let area = areas.iter().find(|area| (area.start..area.end).contains(&address))?;
-    // Nobody else makes other files longer, and their servers may be guests, who need not answer.
-    node.arena.device_of(area.inode).filter(|trees| *trees == area.st_dev())?;
-    let file = opened(host_tid, area).or_else(|| named(node, host_tid, area))?;
+    let file = mapped_file(node, host_tid, area)?;
     let offset = area.offset.checked_add(address - area.start)?;
     let size = |how: AtFlags| {
         Some(statx(&file, "", AtFlags::EMPTY_PATH | how, StatxFlags::SIZE).ok()?.stx_size)
     };
     Some(size(AtFlags::empty())? > offset && size(AtFlags::STATX_DONT_SYNC)? <= offset)
+}
+
+/// Whether a mapping is of a file of the tree. Nobody else changes other files, and their servers may be guests, who need not answer.
+pub(crate) fn is_of_tree(node: &Node, area: &Area) -> bool {
+    node.arena.device_of(area.inode) == Some(area.st_dev())
+}
+
+/// The file of the tree that a thread has mapped (`O_PATH`), unless it has neither name nor descriptor. Blocks on the tree.
+pub(crate) fn mapped_file(node: &Node, host_tid: u32, area: &Area) -> Option<OwnedFd> {
+    is_of_tree(node, area)
+        .then(|| opened(host_tid, area).or_else(|| named(node, host_tid, area)))?
 }
 
 /// A mapped file, by a descriptor of the thread.

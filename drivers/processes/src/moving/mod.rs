@@ -69,6 +69,7 @@ pub(crate) use connections::{Begin, MadeConnection, new_to_relay, relayable};
 pub(crate) use donor::Donor;
 pub(crate) use draft::{Draft, Laid};
 pub(crate) use freeze::Frozen;
+pub(crate) use grown::{is_of_tree, mapped_file};
 pub(crate) use hall::Halls;
 pub(crate) use handover::Moves;
 pub(crate) use image::{program_of, treatment_of};

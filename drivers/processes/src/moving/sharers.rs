@@ -6,7 +6,7 @@
 use super::mappings::shared_areas_of;
 use super::pages::is_shims;
 use super::script::host;
-use super::smaps::{Area, WRITE, device_name};
+use super::smaps::{Area, device_name};
 use crate::node::{Node, State};
 use dunix_ids::Pid;
 use dunix_linux::Errno;
@@ -39,7 +39,7 @@ pub(super) fn is_memory(area: &Area) -> bool {
 
 /// The inode of a file of the tree that a mapping shares for writing.
 pub(super) fn shared_file(area: &Area) -> Option<u64> {
-    let is_it = is_shared(area) && area.protection & WRITE != 0 && !is_memory(area);
+    let is_it = is_shared(area) && area.is_writable() && !is_memory(area);
     (is_it && area.inode != 0).then_some(area.inode)
 }
 
@@ -95,7 +95,7 @@ fn mapped_by(
     spread: &Spread,
 ) -> Result<(BTreeSet<FileKey>, bool), Errno> {
     let links = |area: &Area| {
-        (is_memory(area) || is_shared(area) && area.inode != 0 && area.protection & WRITE != 0)
+        (is_memory(area) || is_shared(area) && area.inode != 0 && area.is_writable())
             && !spread.contains(&key_of(area))
     };
     let areas: Arc<[Area]> = match known.get(&host_pid) {

@@ -50,6 +50,10 @@ impl Area {
         rustix::fs::makedev(number(major), number(minor))
     }
 
+    pub(crate) fn is_writable(&self) -> bool {
+        self.protection & WRITE != 0
+    }
+
     /// Whether it is known to have a flag.
     pub(crate) fn has(&self, flag: &[u8; 2]) -> bool {
         self.details.as_ref().is_some_and(|details| details.flags.contains(flag))

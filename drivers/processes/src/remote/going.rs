@@ -200,6 +200,8 @@ pub(super) enum Wanted {
     Queue { name: Vec<u8>, makes: bool },
     /// A file that it maps with `MAP_SHARED`.
     File(OwnedFd, MapWish),
+    /// A file of the tree that it has mapped so, and is to write from now on.
+    Mapping(Ino),
     /// A process or thread that it makes a call on.
     Process(Pid),
     /// A device of this other node.
@@ -259,6 +261,7 @@ impl Wanted {
                 let name = SharedName::Mapped(Ino(fstat(file)?.st_ino));
                 Ok(is_trees(file)?.then_some((name, true)))
             }
+            Wanted::Mapping(ino) => Ok(Some((SharedName::Mapped(*ino), true))),
             Wanted::Numbered(..)
             | Wanted::Process(_)
             | Wanted::Device(_)
@@ -275,6 +278,7 @@ impl Wanted {
                 Errno::NOENT
             }
             Wanted::File(..) | Wanted::Device(_) => Errno::NODEV,
+            Wanted::Mapping(_) => Errno::ACCESS,
             Wanted::Numbered(..) => Errno::INVAL,
             Wanted::Process(_) => Errno::PERM,
             Wanted::Home(_) | Wanted::Terminal(_) => Errno::REMOTE,
@@ -337,7 +341,7 @@ impl Node {
     }
 
     /// Brings a process to the node that has what it wants, which may itself be moving; ends without an error if that is here.
-    async fn go_to_keeper(
+    pub(super) async fn go_to_keeper(
         self: &Arc<Node>,
         pid: Pid,
         wanted: &Arc<Wanted>,

@@ -72,6 +72,7 @@ mod timer;
 mod transfer;
 mod turn;
 mod unix;
+mod unprotected;
 mod waiting;
 mod watch;
 

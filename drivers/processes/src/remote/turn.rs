@@ -22,7 +22,7 @@ use dunix_guest_abi::doorbell::{
     BIND_SHARED, CONNECT_NAMED, GO_HOME, IPC_GET, IPC_GOT, IPC_USE, MAP_FILE, MEMORY_LINK,
     MEMORY_LINK_AS, MEMORY_LIST, MEMORY_LOOK, MEMORY_OPEN, MEMORY_REACH, MEMORY_UNLINK, ON_THREAD,
     PATH_BYTES, RemoteCall, SEND_NAMED, TERMINAL_LIST, TERMINAL_LOOK, TERMINAL_MADE, TERMINAL_OPEN,
-    TERMINAL_REACH, USE_DEVICE, WATCH_LOOK,
+    TERMINAL_REACH, UNPROTECT_FILES, USE_DEVICE, WATCH_LOOK,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
@@ -61,6 +61,8 @@ pub(super) enum Turn {
     Member(i32, i32),
     /// It maps what another node has.
     Map(RemoteFd, MapWish),
+    /// It makes these mappings of files writable.
+    Unprotect(Vec<crate::moving::Area>),
     /// It has been mapped: the outcome.
     Mapped(i64),
     /// It reads or writes this file of memory, of which other nodes may have pages.
@@ -148,6 +150,12 @@ impl Node {
                 Some(_) => Ok(Turn::Go(Wanted::File(host::take_fd(host_pid, asked.fd)?, wish))),
                 None => Ok(Turn::Local),
             };
+        }
+        if asked.nr == UNPROTECT_FILES {
+            let [start, bytes, ..] = asked.args;
+            let areas =
+                self.protected_files(caller.host_tid, start..start.saturating_add(bytes))?;
+            return Ok(if areas.is_empty() { Turn::Local } else { Turn::Unprotect(areas) });
         }
         if asked.nr & ON_THREAD != 0 {
             let id = Pid::new(asked.fd.cast_unsigned()).ok_or(Errno::SRCH)?;

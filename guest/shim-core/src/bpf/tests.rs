@@ -77,8 +77,13 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
         Class::Remapping if low(fourth) & 2 != 0 => RET_TRAP,
         Class::Sharing if low(fourth) & 0x21 == 1 && low(third) & 2 != 0 => RET_TRAP,
         Class::Sharing if low(fourth) & 0x4_2108 != 0 => RET_TRAP,
+        Class::Protecting if low(third) & 2 != 0 => RET_TRAP,
         Class::Advising if !matches!(low(third), 4 | 8) => RET_TRAP,
-        Class::Mapping | Class::Sharing | Class::Advising | Class::Remapping => {
+        Class::Mapping
+        | Class::Protecting
+        | Class::Sharing
+        | Class::Advising
+        | Class::Remapping => {
             let is_long = second >> 32 != 0;
             let before = layout::BASE - (1 << 32);
             native(!is_long && !(before..layout::END).contains(&first))
@@ -191,9 +196,12 @@ fn every_number_answers_its_class() {
     for nr in 0..1200u32 {
         let got = run(&program, &Call { arch: ARCH_X86_64, nr, ip: 0x40_0000, args: [0; 6] });
         let want = match class(nr) {
-            Class::Native | Class::Mapping | Class::Sharing | Class::Remapping | Class::Futex => {
-                RET_ALLOW
-            }
+            Class::Native
+            | Class::Mapping
+            | Class::Protecting
+            | Class::Sharing
+            | Class::Remapping
+            | Class::Futex => RET_ALLOW,
             Class::PeerCredentials | Class::PassCredentials => RET_ALLOW,
             Class::OtherProcess | Class::Random => RET_ALLOW,
             Class::CpuClock | Class::Watch | Class::Terminal => RET_ALLOW,

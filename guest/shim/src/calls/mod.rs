@@ -264,6 +264,11 @@ fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64
                 .or_else(|| shared_memory::follow(thread, context, args))
                 .unwrap_or(Answer::PassOn)
         }
+        nr::MPROTECT | nr::PKEY_MPROTECT if shared_memory::unprotects(&args) => {
+            memory::try_handle(number, args)
+                .or_else(|| shared_memory::unprotect(thread, context, args))
+                .unwrap_or(Answer::PassOn)
+        }
         nr::MMAP
         | nr::MUNMAP
         | nr::MPROTECT

@@ -104,6 +104,7 @@ pub(crate) fn leave_if_remote(thread: &Thread, context: &mut Context, parks: u64
     // sendfile(2) and kin have two descriptors. Who only looks like one is made anew in vain.
     let is_about_place = || match number {
         nr::MMAP => shared_memory::is_about_place(thread, &args),
+        nr::MPROTECT | nr::PKEY_MPROTECT => shared_memory::unprotects(&args),
         nr::CLOSE_RANGE => !remote.is_empty(),
         _ => {
             [first, second, third]

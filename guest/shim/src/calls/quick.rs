@@ -4,7 +4,7 @@
 
 use super::{
     Answer, descriptor, entries, epoll, fifo, ids, lease, memory_names, nameless, path, poll,
-    priority, removed, robust, socket, spread, stale, status, timed,
+    priority, removed, robust, shared_memory, socket, spread, stale, status, timed,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -16,6 +16,7 @@ use core::sync::atomic::Ordering;
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_PARK};
 use dunix_shim_core::fcntl::{F_DUPFD, F_DUPFD_CLOEXEC, F_GETFD, F_SETFL};
 use dunix_shim_core::io::FIONREAD;
+use dunix_shim_core::memory::outside;
 use dunix_shim_core::nr;
 use dunix_shim_core::paths::{self, Paths};
 use dunix_shim_core::socket::MSG_ERRQUEUE;
@@ -59,6 +60,9 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         nr::IOCTL => |thread, _, args| {
             let only_asks = matches!(host::uint_arg(args[1]), TCGETS | TIOCGWINSZ | FIONREAD);
             if_near_and(only_asks, thread, args)
+        },
+        nr::MPROTECT => |_, _, args| {
+            pass_if(outside(args[0], args[1]).is_none() && !shared_memory::unprotects(&args))
         },
         nr::FUTEX => |_, _, args| pass_if(priority::waits_until(args)),
         nr::OPEN | nr::OPENAT => open,

@@ -8,10 +8,11 @@ use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::node_facts;
 use crate::host::{self, MAP_ANONYMOUS, MAP_SHARED, PROT_WRITE};
 use crate::park;
+use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
-    MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_LOOK, MEMORY_OPEN, MEMORY_UNLINK,
+    MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_LOOK, MEMORY_OPEN, MEMORY_UNLINK, UNPROTECT_FILES,
 };
 use dunix_guest_abi::tree;
 use dunix_shim_core::fcntl::{O_CREAT, O_PATH, O_RDONLY, O_RDWR, O_WRONLY};
@@ -233,4 +234,23 @@ pub(crate) fn follow(thread: &Thread, context: &Context, args: [u64; 6]) -> Opti
         };
     }
     mapped
+}
+
+/// Whether it matters where mprotect(2) is called: it lets shared memory be written. That is looked for at the ends of its range.
+pub(super) fn unprotects(&[start, bytes, protection, ..]: &[u64; 6]) -> bool {
+    let ends = [start, start.wrapping_add(bytes).wrapping_sub(1)];
+    has_daemon()
+        && protection & PROT_WRITE != 0
+        && bytes > 0
+        && ends.into_iter().any(host::is_shared)
+}
+
+/// mprotect(2) [where it matters](unprotects): the process goes to where others write the same files.
+pub(super) fn unprotect(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {
+    unless_here(remote::use_name(
+        thread,
+        context.mask,
+        UNPROTECT_FILES,
+        [args[0], args[1], 0, 0, 0],
+    ))
 }

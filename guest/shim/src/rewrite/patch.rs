@@ -29,7 +29,6 @@ const BEFORE: usize = 8;
 const FROM: usize = 17;
 const MADV_WIPEONFORK: u64 = 18;
 const MADV_KEEPONFORK: u64 = 19;
-const MREMAP_MAYMOVE: u64 = 1;
 const BARRIER_SYNC_CORE: u64 = 1 << 5;
 const BARRIER_REGISTER_SYNC_CORE: u64 = 1 << 6;
 
@@ -193,7 +192,7 @@ unsafe fn divert(
 
 /// Whether a page is text that a private mapping of a file holds, and that cannot be written.
 fn check_text(page: u64) -> Result<(), Errno> {
-    if is_writable(page) || is_anonymous(page) || is_shared(page) {
+    if is_writable(page) || is_anonymous(page) || host::is_shared(page) {
         return Err(Errno::EACCES);
     }
     Ok(())
@@ -216,19 +215,6 @@ fn is_anonymous(page: u64) -> bool {
         let _ = unsafe { host::call(nr::MADVISE, [page, PAGE, MADV_KEEPONFORK, 0, 0, 0]) };
     }
     wiped.is_ok()
-}
-
-/// Only shared mappings can be doubled by mremap(2).
-fn is_shared(page: u64) -> bool {
-    // SAFETY: the old mapping stays; the new one, if there is one, goes.
-    match unsafe { host::call(nr::MREMAP, [page, 0, PAGE, MREMAP_MAYMOVE, 0, 0]) } {
-        Ok(double) => {
-            // SAFETY: just mapped.
-            unsafe { host::munmap(double, PAGE) };
-            true
-        }
-        Err(_) => false,
-    }
 }
 
 /// Whether no other thread, of this process or one that shares its memory, can be in the text.

@@ -13,6 +13,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("changes_are_reported_elsewhere", changes_are_reported_elsewhere),
     Scenario::new("watches_are_added_after_a_move", watches_are_added_after_a_move),
     Scenario::new("what_a_mapping_has_shows_elsewhere", what_a_mapping_has_shows_elsewhere),
+    Scenario::new(
+        "what_an_unprotected_mapping_has_shows_elsewhere",
+        what_an_unprotected_mapping_has_shows_elsewhere,
+    ),
 ];
 
 /// What a node does, what all look at then, and what they see.
@@ -178,10 +182,19 @@ fn an_open_file_stays(shells: &mut [Shell], reader: usize) -> Verdict {
 /// mmap(2): what is written to a mapping is what read(2) returns on any node, and what write(2) changes beside it stays, also when
 /// the mapping has moved.
 fn what_a_mapping_has_shows_elsewhere(lab: &Lab) -> Verdict {
+    mapping_shows_elsewhere(lab, "maps")
+}
+
+/// mprotect(2): so it is with a mapping that has become writable.
+fn what_an_unprotected_mapping_has_shows_elsewhere(lab: &Lab) -> Verdict {
+    mapping_shows_elsewhere(lab, "unprotects")
+}
+
+fn mapping_shows_elsewhere(lab: &Lab, way: &str) -> Verdict {
     const AGENT: &str = include_str!("mapped.py");
-    let file = lab.folder("mapped");
+    let file = lab.folder(way);
     let mut shells = Vec::new();
-    for (node, way) in [("n2", "reads"), ("n3", "writes"), ("n1", "maps")] {
+    for (node, way) in [("n2", "reads"), ("n3", "writes"), ("n1", way)] {
         let mut shell = Shell::start(lab, node)?;
         if way == "reads" {
             let write = format!("cat > {file}.py <<'END'\n{AGENT}\nEND");

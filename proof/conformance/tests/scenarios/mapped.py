@@ -1,5 +1,6 @@
 """Uses a file as it is told: by a mapping, or by calls."""
 
+import ctypes
 import mmap
 import os
 import sys
@@ -8,6 +9,13 @@ import threading
 path, way = sys.argv[1:]
 fd = os.open(path, os.O_RDONLY if way == "reads" else os.O_RDWR)
 mapping = mmap.mmap(fd, 0) if way == "maps" else None
+if way == "unprotects":
+    libc = ctypes.CDLL(None)
+    libc.mmap.restype = ctypes.c_void_p
+    start = libc.mmap(None, 8192, mmap.PROT_READ, mmap.MAP_SHARED, fd, 0)
+    os.close(fd)
+    assert libc.mprotect(ctypes.c_void_p(start), 8192, mmap.PROT_READ | mmap.PROT_WRITE) == 0
+    mapping = (ctypes.c_char * 8192).from_address(start)
 print(os.getpid(), flush=True)
 
 
