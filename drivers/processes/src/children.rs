@@ -10,6 +10,7 @@
 //! children execute at once, and are placed then.
 
 use crate::config::{ChildQuestion, Decision, Departure, Placement, Priority};
+use crate::moving::ChildMove;
 use crate::node::{Local, Node, lock};
 use dunix_ids::{NodeId, Pid};
 use dunix_placement::ChildDid;
@@ -26,6 +27,9 @@ const FIRST_LOOK: Duration = Duration::from_millis(25);
 const ROUND: Duration = Duration::from_millis(10);
 /// A child that has slept, or waited for a processor, until this age is young no more: it is balanced as any process is.
 const LAST_LOOK: Duration = Duration::from_secs(2);
+/// How often one that works tries to leave, and the pause before the second try; each further one is longer by as much.
+const TRIES_MAX: u32 = 8;
+const PAUSE: Duration = Duration::from_millis(5);
 
 impl Node {
     /// Places a child that is bound and has not run, and then lets it: if it goes away, its threads have been asked to
@@ -150,47 +154,64 @@ impl Node {
             true => (ChildDid::Stays, "works, and goes to"),
         };
         self.explain_move(pid, to, story, &decision.why);
-        if !self.has_shared_memory(pid) {
-            return self.send_child(pid, (to, departure), program, refused);
-        }
+        let begun = (!self.has_shared_memory(pid)).then(|| self.move_child(pid, to));
         let node = self.clone();
         self.runtime.spawn(async move {
-            // What cannot be spread is found to be shared when the child is to go.
-            if let Err(refusal) = node.spread_memory(pid).await {
-                tracing::debug!(%pid, %refusal, "memory is not spread");
+            let sent =
+                node.send_child((pid, to), begun, if is_working { TRIES_MAX } else { 1 }).await;
+            drop(departure);
+            if let (Err(refusal), Some(program)) = (sent, program) {
+                node.child_stays(pid, &program, &refusal, refused);
             }
-            node.send_child(pid, (to, departure), program, refused);
         });
     }
 
-    /// Has a child begin to move, and its siblings stay if it cannot for a reason that they would meet, too. One that had run nothing is
-    /// looked at again when it works.
-    fn send_child(
+    /// Moves a child without those who share its memory. It runs between the look at that memory and its freeze, and may map more; and a sibling
+    /// that is leaving has it stand still for a moment. So it has several `tries`.
+    async fn send_child(
+        self: &Arc<Node>,
+        (pid, to): (Pid, NodeId),
+        mut begun: Option<ChildMove>,
+        tries: u32,
+    ) -> Result<(), Refusal> {
+        let mut tried = 0;
+        loop {
+            // What cannot be spread is found to be shared when the child is to go, or is its own.
+            let spread = if begun.is_some() { Ok(()) } else { self.spread_memory(pid).await };
+            let moving = begun.take().unwrap_or_else(|| self.move_child(pid, to));
+            let Err(refusal) = moving.ended().await else { return Ok(()) };
+            let may_pass = match (&refusal, &spread) {
+                (Refusal::SharedMemory { .. }, Ok(())) => true,
+                (Refusal::SharedMemory { .. }, Err(cause)) | (cause, _) => cause.is_passing(),
+            };
+            tracing::debug!(%pid, %refusal, ?spread, "a child has not left");
+            tried += 1;
+            if !may_pass || tried >= tries {
+                return Err(refusal);
+            }
+            tokio::time::sleep(PAUSE * tried).await;
+        }
+    }
+
+    /// Has a child's siblings stay if they would meet its refusal, too. One that had run nothing is looked at again when it works.
+    fn child_stays(
         self: &Arc<Node>,
         pid: Pid,
-        (to, departure): (NodeId, Departure),
-        program: Option<Arc<[u8]>>,
+        program: &[u8],
+        refusal: &Refusal,
         refused: ChildDid,
     ) {
-        let Ok(answer) = self.move_child(pid, to) else { return };
-        let node = Arc::downgrade(self);
-        self.runtime.spawn(async move {
-            let answer = answer.await;
-            drop(departure);
-            let (Ok(Err(refusal)), Some(program)) = (answer, program) else { return };
-            let Some(node) = node.upgrade() else { return };
-            if is_lasting(&refusal) {
-                node.policy.child_did(&program, refused);
-            }
-            if refused == ChildDid::StaysAtFirst {
-                node.with(|state, _| {
-                    if let Some(local) = state.locals.get_mut(&pid) {
-                        local.is_young = true;
-                    }
-                });
-                node.nursery.add(&node, pid);
-            }
-        });
+        if is_lasting(refusal) {
+            self.policy.child_did(program, refused);
+        }
+        if refused == ChildDid::StaysAtFirst {
+            self.with(|state, _| {
+                if let Some(local) = state.locals.get_mut(&pid) {
+                    local.is_young = true;
+                }
+            });
+            self.nursery.add(self, pid);
+        }
     }
 }
 

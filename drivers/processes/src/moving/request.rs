@@ -67,6 +67,16 @@ impl Processes {
     }
 }
 
+/// The move of a child, or why it has not begun.
+pub(crate) struct ChildMove(Result<oneshot::Receiver<Result<MoveReport, Refusal>>, Refusal>);
+
+impl ChildMove {
+    /// Waits for its last page.
+    pub(crate) async fn ended(self) -> Result<MoveReport, Refusal> {
+        self.0?.await.unwrap_or(Err(Refusal::ShuttingDown))
+    }
+}
+
 /// A move and its orders.
 type Started = (MoveId, mpsc::Receiver<Order>);
 
@@ -243,22 +253,16 @@ impl Node {
     }
 
     /// Moves a child of this node's that fork(2) made, if it shares memory with nobody. Its threads have been asked to park when this
-    /// returns; how it goes comes with its last page, or not at all if the node ends.
-    ///
-    /// # Errors
-    /// Why it cannot begin to move now.
-    pub(crate) fn move_child(
-        self: &Arc<Node>,
-        pid: Pid,
-        to: NodeId,
-    ) -> Result<oneshot::Receiver<Result<MoveReport, Refusal>>, Refusal> {
-        let wish = MoveWish { if_welcome: true, ..MoveWish::default() };
-        let (id, orders) = self.start_move(pid, &[], to)?;
-        let begun = self.begin_freeze(pid);
-        let family = Family { is_alone: true, ..Family::default() };
-        let (leaving, answer) = self.leaving((id, orders), MoveRequest { pid, to, wish }, family);
-        self.runtime.spawn(leaving.run(Some(begun)));
-        Ok(answer)
+    /// returns.
+    pub(crate) fn move_child(self: &Arc<Node>, pid: Pid, to: NodeId) -> ChildMove {
+        ChildMove(self.start_move(pid, &[], to).map(|started| {
+            let wish = MoveWish { if_welcome: true, ..MoveWish::default() };
+            let begun = self.begin_freeze(pid);
+            let family = Family { is_alone: true, ..Family::default() };
+            let (leaving, answer) = self.leaving(started, MoveRequest { pid, to, wish }, family);
+            self.runtime.spawn(leaving.run(Some(begun)));
+            answer
+        }))
     }
 
     /// A move that has been started, and what its asker hears in the end.
