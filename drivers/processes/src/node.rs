@@ -181,6 +181,8 @@ pub(crate) struct State {
     /// Until when all that descends from a process [stays here](State::is_gathered).
     pub(crate) gathered: BTreeMap<Pid, Instant>,
     pub(crate) is_shutting_down: bool,
+    /// When the doorbell's thread looks at deadlines next, at the latest.
+    pub(crate) next_look: Duration,
     early_ends: VecDeque<(Instant, u32, ExitStatus, Rusage)>,
     /// Stops and continuations of host processes that nobody has claimed yet.
     early_stops: VecDeque<(Instant, u32, ChildChange)>,
@@ -457,6 +459,13 @@ impl Node {
         drop(lock(&self.carrying_out));
     }
 
+    /// Wakes the doorbell's thread if it would sleep beyond a deadline.
+    pub(crate) fn heed_deadlines(&self) {
+        if self.look(|state| state.next_deadline().is_some_and(|at| at < state.next_look)) {
+            self.ring_bell();
+        }
+    }
+
     /// Makes the doorbell's thread look at arrivals and deadlines.
     pub(crate) fn ring_bell(&self) {
         let _ = rustix::io::write(&self.bell, &1_u64.to_ne_bytes());
@@ -485,12 +494,18 @@ impl State {
             mounters: BTreeMap::new(),
             sharers: BTreeSet::new(),
             is_shutting_down: false,
+            next_look: Duration::ZERO,
             early_ends: VecDeque::new(),
             early_stops: VecDeque::new(),
             gathered: BTreeMap::new(),
             pending: BTreeMap::new(),
             next_token: 0,
         }
+    }
+
+    /// When the table or a move wants to look at the clock.
+    pub(crate) fn next_deadline(&self) -> Option<Duration> {
+        self.table.next_deadline().into_iter().chain(self.moves.deadline()).min()
     }
 
     /// A number that no other operation, launch or ticket of this node has.

@@ -374,14 +374,13 @@ impl Server {
     fn until_next_deadline(&self) -> Timespec {
         /// Longest sleep, so that a missed wake is a delay and not a hang.
         const IDLE: Duration = Duration::from_secs(5);
-        let table = self.node.look(|state| {
-            let moves = state.moves.deadline();
-            state.table.next_deadline().into_iter().chain(moves).min()
+        let table = self.node.with(|state, now| {
+            state.next_look = state.next_deadline().map_or(now + IDLE, |at| at.min(now + IDLE));
+            state.next_look.saturating_sub(now)
         });
-        let table = table.map_or(IDLE, |at| at.saturating_sub(self.node.now()));
         let unbound =
             self.unbound.iter().map(|(at, _)| at.saturating_duration_since(Instant::now()));
-        let wait = unbound.min().unwrap_or(IDLE).min(table).min(IDLE);
+        let wait = unbound.fold(table, Duration::min);
         Timespec {
             tv_sec: i64::try_from(wait.as_secs()).unwrap_or(5),
             tv_nsec: i64::from(wait.subsec_nanos()),

@@ -201,7 +201,7 @@ impl Node {
                 state.table.watch_end(now, token, WATCH, session);
             }
         });
-        self.ring_bell();
+        self.heed_deadlines();
     }
 
     /// A node is gone. Its terminals have hung up; and leaders may have ended with it, who tell those of this node nothing.

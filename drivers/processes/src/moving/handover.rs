@@ -138,7 +138,7 @@ impl Node {
             }
         }
         // The machine's next deadline may have come nearer.
-        self.ring_bell();
+        self.heed_deadlines();
     }
 
     fn advance_with(self: &Arc<Node>, input: Input, mut offered: Option<Package>) {

@@ -72,7 +72,7 @@ impl Leaving {
             Err(refusal) => Input::NotPacked { id: self.id, refusal },
         };
         self.node.advance_move(input);
-        self.node.ring_bell();
+        self.node.heed_deadlines();
         match self.orders.recv().await {
             Some(Order::Thaw(refusal)) => {
                 self.stay(frozen).await;

@@ -87,7 +87,7 @@ impl Node {
             let token = state.expect_reply(Pending::Daemon(sender));
             state.table.locate(now, token, pid);
         });
-        self.ring_bell();
+        self.heed_deadlines();
         match answer.await {
             Ok(Ok(Answer::Node(node))) => Some(node),
             _ => None,

@@ -324,7 +324,7 @@ impl Handler for MeshFace {
             }
         }
         // The table's next deadline may have come nearer.
-        self.0.ring_bell();
+        self.0.heed_deadlines();
     }
 }
 
@@ -339,7 +339,7 @@ impl Node {
                     }
                     state.table.handle_message(now, from, message);
                 });
-                self.ring_bell();
+                self.heed_deadlines();
             }
             ProcessesMessage::CancelRemoteCall { ticket } => self.homes.cancel_call(from, ticket),
             ProcessesMessage::RemoteClosed { object, times, .. } => {
