@@ -75,5 +75,16 @@ pub fn cpuid(leaf: u32, subleaf: u32) -> [u32; 4] {
 /// # Errors
 /// Those of open(2) and read(2).
 pub fn read_text(path: impl AsRef<std::path::Path>) -> std::io::Result<String> {
-    std::fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+    read_bytes(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Reads a file that tells no size, as those of `/proc`: [`std::fs::read`] would ask for that, and begin with 32 bytes.
+///
+/// # Errors
+/// Those of open(2) and read(2).
+pub fn read_bytes(path: impl AsRef<std::path::Path>) -> std::io::Result<Vec<u8>> {
+    use std::io::Read;
+    let mut bytes = Vec::with_capacity(4096);
+    std::fs::File::open(path)?.take(u64::MAX).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }

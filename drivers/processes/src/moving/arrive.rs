@@ -5,7 +5,6 @@
 //!       -> threads are made -> each resumes -> bind (the table has it) -> release
 //! ```
 
-use super::calls::{PR_SET_THP_DISABLE, PRCTL};
 use super::draft::{Laid, kept, not_kept};
 use super::hall::{Hall, Parked};
 use super::image::Facts;
@@ -34,7 +33,7 @@ use dunix_guest_abi::moving::{
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
 use dunix_wire::processes::image::UNDRAINED_MAX;
-use dunix_wire::processes::resident::{Backing, Mapping, ResidentImage, Rights, ThreadImage};
+use dunix_wire::processes::resident::{Mapping, ResidentImage, Rights, ThreadImage};
 use dunix_wire::processes::{PagesHeader, ProcessRecord, Refusal};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -296,6 +295,7 @@ impl Maker {
         let filled = laid.as_ref().filter(|laid| laid.is_filled);
         let filled = filled.and_then(|laid| held_by(laid.shell.hall.host_pid)).unwrap_or(0);
         let room = node.hold_room(image.held_bytes.saturating_sub(copied + filled))?;
+        let has_huge_pages = laid.as_ref().is_none_or(|laid| laid.is_filled);
         let shell = async {
             match laid {
                 Some(Laid { shell, mappings, bytes, .. }) => Ok((shell, Some(mappings), bytes)),
@@ -312,7 +312,7 @@ impl Maker {
         // While the process maps its memory, this thread makes its descriptors and takes what comes.
         let mapping = async {
             tokio::join!(
-                self.map_memory(&hall, laid),
+                self.map_memory(&shell, laid, has_huge_pages),
                 self.rebuild(hall.host_pid),
                 program::open(&node, hall.host_pid, image.program.clone()),
             )
@@ -341,7 +341,7 @@ impl Maker {
             (bits(&remote), high_bits(&remote).map_or(Vec::new(), Vec::from));
         self.particulars.flags = if table.has_connections() { HAS_CONNECTIONS } else { 0 };
         hall.offer_descriptors(descriptors.into_iter().zip(numbers).collect());
-        let own = Facts::of(hall.host_pid)?.capabilities[1];
+        let own = shell.capabilities;
         let (mut batch, mut opened) = restore::descriptors(&opens);
         restore::layout_of(&mut batch, &image.memory);
         restore::late_descriptors(&mut batch, hall.host_pid, &late);
@@ -384,10 +384,9 @@ impl Maker {
         }
         restore::late_descriptors(&mut closing, hall.host_pid, &Late::after(&late, hall.host_pid));
         super::protections::set(&mut closing, &image);
-        self.run_batch(&hall, closing).await?;
-        let members = self.resume_threads(&hall, (!are_alike).then_some(own)).await?;
+        let members = self.resume_threads(&hall, closing, (!are_alike).then_some(own)).await?;
         self.give_pending(&hall, &members).await?;
-        tracing::info!(
+        tracing::debug!(
             pid = %members[0].tid, %from, bytes, shell = ?(spawned - started),
             map = ?(mapped - spawned), identity = ?(identified - mapped),
             pages = ?(filled - mapped), threads = ?filled.elapsed(), "a process is prepared"
@@ -455,7 +454,12 @@ impl Maker {
     }
 
     /// Has the shell map what the image has; `laid`: what it has mapped already.
-    async fn map_memory(&self, hall: &Hall, laid: Option<Vec<Mapping>>) -> Result<(), Refusal> {
+    async fn map_memory(
+        &self,
+        shell: &Shell,
+        laid: Option<Vec<Mapping>>,
+        has_huge_pages: bool,
+    ) -> Result<(), Refusal> {
         if self.node.kernel_fingerprint() != self.image.kernel.fingerprint {
             return Err(Refusal::KernelDiffers);
         }
@@ -465,13 +469,9 @@ impl Maker {
         let kept = kept(there, &image.mappings);
         let new = not_kept(&image.mappings, &kept);
         let new: Vec<&Mapping> = new.iter().collect();
-        let mut areas = Vec::new();
-        if laid.is_none() || new.iter().any(|mapping| mapping.backing == Backing::Shim) {
-            areas = mappings::areas_of(hall.host_pid, "maps")
-                .map_err(|e| host(e, "reading mappings"))?;
-        }
+        let Shell { hall, areas, .. } = shell;
         if laid.is_none() {
-            restore::clear(&mut batch, &image.kernel, &areas)?;
+            restore::clear(&mut batch, &image.kernel, areas)?;
         }
         restore::unmap(&mut batch, not_kept(there, &kept).iter());
         let shared = restore::Shared::of(image, |object| self.objects.segment(object));
@@ -480,12 +480,9 @@ impl Maker {
             opened.map(|fd| (fd, vec![number])).map_err(|e| host(e, "opening shared memory"))
         });
         hall.offer_descriptors(opened.collect::<Result<_, Refusal>>()?);
-        restore::map(&mut batch, &new, &areas, &shared)?;
-        if !image.late.is_empty() {
-            // A page that comes ahead would bring a huge one, with zeros in the place of those that follow. The process sets this again
-            // as it had it when it goes on.
-            let off = [PR_SET_THP_DISABLE, 1, 0, 0, 0, 0];
-            batch.room(1, 0).must("doing without huge pages", PRCTL, off);
+        restore::map(&mut batch, &new, areas, &shared)?;
+        if has_huge_pages != image.late.is_empty() {
+            restore::huge_pages(batch.room(1, 0), image.late.is_empty());
         }
         self.run_batch(hall, batch).await?;
         mappings::check_mapped(&self.node, hall.host_pid, &new)?;
@@ -574,9 +571,11 @@ impl Maker {
 
     /// Makes the further threads and lets all resume, the first one last: it makes the others. `own`: the capabilities of the shell, if
     /// the first one has them still. No thread has them when any resumes: that goes by the process's memory, and could write scripts.
+    /// `batch`: what the first one does before anything else.
     async fn resume_threads(
         &self,
         hall: &Hall,
+        mut batch: Batch,
         mut own: Option<u64>,
     ) -> Result<Vec<Member>, Refusal> {
         let threads = &self.image.threads;
@@ -590,7 +589,7 @@ impl Maker {
             return Err(Refusal::TooLarge { what });
         }
         for group in further.chunks(at_once) {
-            let host_tids = self.clone_threads(hall, group).await?;
+            let host_tids = self.clone_threads(hall, std::mem::take(&mut batch), group).await?;
             let made: Vec<_> = group.iter().copied().zip(host_tids).collect();
             if let Some(own) = own.take() {
                 self.take_rights(hall, &made, own).await?;
@@ -603,7 +602,6 @@ impl Maker {
                 members.push(Member { tid: thread.tid, host_tid });
             }
         }
-        let mut batch = Batch::default();
         restore::thread(batch.room(8, 2048), &self.image, first);
         let host_tid =
             |tid| members.iter().find(|member| member.tid == tid).map(|member| member.host_tid);
@@ -664,9 +662,10 @@ impl Maker {
     async fn clone_threads(
         &self,
         hall: &Hall,
+        mut batch: Batch,
         threads: &[&ThreadImage],
     ) -> Result<Vec<u32>, Refusal> {
-        let mut script = Script::new();
+        let script = batch.room(threads.len(), 0);
         let calls: Vec<usize> = (2_u64..)
             .zip(threads)
             .map(|(number, thread)| {
@@ -675,7 +674,7 @@ impl Maker {
                 script.must("making a thread", SCRIPT_CLONE, args)
             })
             .collect();
-        let Some(outcome) = self.run(hall, FIRST, &script).await? else { return Ok(Vec::new()) };
+        let Some(outcome) = self.run_batch(hall, batch).await?.pop() else { return Ok(Vec::new()) };
         let made = calls.iter().map(|&call| {
             outcome
                 .value(call)

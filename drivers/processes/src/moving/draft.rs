@@ -7,15 +7,15 @@
 //! ```
 //! Invariant: the source knows what the target has. Without its word that all of a draft is there, there is no draft.
 
+use super::Made;
 use super::mappings::{self, Foreseen, Known};
 use super::pager::{Content, PageSource, without};
 use super::pages::{self, Sink, is_shims};
 use super::restore::{self, Batch};
-use super::script::{Particulars, host};
+use super::script::{Particulars, Script, host};
 use super::shell::{FIRST, READY_LIFETIME, Shell};
 use super::smaps::Area;
 use super::tracked::{Copied, NotCopied, Pages, Tracked, held_by, outside};
-use super::{Made, freeze::host_or_end};
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
@@ -198,10 +198,19 @@ pub(crate) struct Laid {
     pub(super) mappings: Vec<Mapping>,
     /// Of pages that have come.
     pub(super) bytes: u64,
-    /// Slices of the process's own memory have come, too.
+    /// Slices of the process's own memory have come, too. Until then it does without huge pages.
     pub(super) is_filled: bool,
     /// When its node was last heard of it.
     since: Instant,
+}
+
+impl Laid {
+    /// All of its pages are going to be there before it runs.
+    pub(super) async fn allow_huge_pages(&self, node: &Node) -> Result<(), Refusal> {
+        let mut script = Script::new();
+        restore::huge_pages(&mut script, true);
+        node.run_script(&self.shell.hall, FIRST, &script, &Particulars::default()).await.map(drop)
+    }
 }
 
 impl Node {
@@ -356,12 +365,11 @@ impl Node {
 
     /// Has a shell map what the process has mapped, each file the one that it was.
     async fn map_draft(&self, shell: &Shell, draft: &DraftImage) -> Result<(), Refusal> {
-        let before = mappings::areas_of(shell.hall.host_pid, "maps");
-        let before = before.map_err(|errno| host_or_end(errno, "reading mappings"))?;
         let mut batch = Batch::default();
-        restore::clear(&mut batch, &draft.kernel, &before)?;
+        restore::clear(&mut batch, &draft.kernel, &shell.areas)?;
         let mappings: Vec<&Mapping> = draft.mappings.iter().collect();
-        restore::map(&mut batch, &mappings, &before, &restore::Shared::default())?;
+        restore::map(&mut batch, &mappings, &shell.areas, &restore::Shared::default())?;
+        restore::huge_pages(batch.room(1, 0), false);
         for script in &batch.0 {
             self.run_script(&shell.hall, FIRST, script, &Particulars::default()).await?;
         }

@@ -7,7 +7,7 @@
 //! ```
 
 use super::donor::{Donor, close_all};
-use super::draft::{Compared, Draft};
+use super::draft::Draft;
 use super::hall::Hall;
 use super::image;
 use super::image::Described;
@@ -208,8 +208,8 @@ impl Freezing {
         let (hall, since) = (self.frozen.hall.clone(), self.frozen.since);
         let host_pid = hall.host_pid;
         let deadline = since + self.within;
+        let mut tasks = self.asked.clone();
         loop {
-            let tasks = tasks_of(host_pid)?;
             self.ask(&tasks);
             let parked = hall.parked();
             if parked.values().any(|p| p.flags & u64::from(PARK_SHARES_MEMORY) != 0) {
@@ -222,7 +222,7 @@ impl Freezing {
                 tasks.iter().find(|task| parked.get(task).is_none_or(|p| p.epoch != epoch));
             let Some(&missing) = missing else {
                 // A thread may have been made just before its maker parked.
-                if tasks_of(host_pid)? == tasks {
+                if std::mem::replace(&mut tasks, tasks_of(host_pid)?) == tasks {
                     return Ok(tasks);
                 }
                 continue;
@@ -236,7 +236,9 @@ impl Freezing {
             if Instant::now() >= deadline && !waits_for_processor() {
                 return Err(self.frozen.not_parked(missing));
             }
-            let _ = tokio::time::timeout(LOOK_AGAIN, hall.changed.notified()).await;
+            if tokio::time::timeout(LOOK_AGAIN, hall.changed.notified()).await.is_err() {
+                tasks = tasks_of(host_pid)?;
+            }
         }
     }
 }
@@ -274,22 +276,16 @@ impl Frozen {
             self.node.runtime.spawn_blocking(move || image::look(&node, &members, to, &objects))
         };
         let looking_at_memory = {
-            let (node, objects) = (node.clone(), objects.clone());
+            let (node, objects, draft) = (node.clone(), objects.clone(), draft.clone());
             let (host_pid, areas) = (self.hall.host_pid, self.areas.clone());
-            let draft = draft.clone().filter(|_| !self.is_marked);
+            let is_marked = self.is_marked;
             self.node.runtime.spawn_blocking(move || {
-                let known = (&*areas, draft.as_deref());
-                image::look_at_memory(&node, host_pid, &objects, known, is_safe)
+                let known = (&*areas, draft.as_deref().filter(|_| !is_marked));
+                let memory = image::look_at_memory(&node, host_pid, &objects, known, is_safe)?;
+                let compared = draft.map(|draft| draft.compare(host_pid)).unwrap_or_default();
+                Ok((memory, compared, (pages.member == 0).then(|| objects.lacking())))
             })
         };
-        let comparing = draft.clone().map(|draft| {
-            let host_pid = self.hall.host_pid;
-            self.node.runtime.spawn_blocking(move || draft.compare(host_pid))
-        });
-        let comparing_shared = (pages.member == 0).then(|| {
-            let objects = objects.clone();
-            self.node.runtime.spawn_blocking(move || objects.lacking())
-        });
         let taken = self.pending.take(&node, &self.hall, &self.members).await;
         let bound = if self.is_bound { &self.areas[..] } else { &[] };
         let said = match taken {
@@ -299,16 +295,8 @@ impl Frozen {
         // Whatever went wrong, nobody looks at it any more.
         let looked = looking.await.unwrap_or(Err(Refusal::ShuttingDown));
         let memory = looking_at_memory.await.unwrap_or(Err(Refusal::ShuttingDown));
-        let mut compared = match comparing {
-            Some(comparing) => comparing.await.unwrap_or_default(),
-            None => Compared::default(),
-        };
+        let (said, looked, (memory, mut compared, shared)) = (said?, looked?, memory?);
         compared.copied = copied;
-        let shared = match comparing_shared {
-            Some(comparing) => Some(comparing.await.map_err(|_| Refusal::ShuttingDown)?),
-            None => None,
-        };
-        let (said, looked, memory) = (said?, looked?, memory?);
         let taken = Instant::now();
         let subject = image::Subject {
             pid: self.pid,
@@ -330,7 +318,7 @@ impl Frozen {
         if body.len() > IMAGE_BYTES_MAX {
             return Err(Refusal::TooLarge { what: "its description is too long".into() });
         }
-        tracing::info!(
+        tracing::debug!(
             pid = %self.pid, %to, threads = self.members.len(), mappings = image.mappings.len(),
             image = body.len(), park = ?(self.parked - self.since),
             kernel = ?(taken - self.parked), describe = ?taken.elapsed(), "a process is frozen"

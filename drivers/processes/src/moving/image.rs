@@ -22,7 +22,7 @@ use dunix_wire::processes::resident::*;
 use dunix_wire::processes::{Refusal, Treatment};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Whose threads have run times that a node has admitted (sched(7)).
 const SCHED_DEADLINE: u8 = 6;
@@ -223,7 +223,9 @@ pub(crate) fn describe(
     let identity = identity_of(node, host_pid, (&status, first), said).map_err(reading)?;
     let threads = threads_of(node, &subject, &parked, (&status, &identity.rights), said.filters)?;
     // Again, when its rights have been read: those in a namespace of its own are none here, and nobody comes back from there.
-    node.check_namespaces(host_pid).map_err(refusal_of)?;
+    if node.own_users(host_pid).map_err(reading)?.is_some() {
+        return Err(refusal_of(Unmovable::Sandbox("a namespace")));
+    }
     let image = ResidentImage {
         shim: node.shim_fingerprint(),
         kernel: KernelPages { fingerprint: node.kernel_fingerprint(), ranges: kernel },
@@ -339,8 +341,7 @@ fn threads_of(
     filters: u32,
 ) -> Result<Vec<ThreadImage>, Refusal> {
     let host_pid = subject.hall.host_pid;
-    let own = crate::host::proc_text(std::process::id(), "status").map_err(|_| Refusal::Ended)?;
-    let (all, filters) = (treatment::processors_of(0), Facts::parse(&own).filters + filters);
+    let (all, filters) = (treatment::processors_of(0), own_filters()? + filters);
     let mut threads = Vec::new();
     let records = subject.records.iter().zip(parked);
     for (member, (&record, parked)) in subject.members.iter().zip(records) {
@@ -361,7 +362,8 @@ fn threads_of(
         if parked.flags & PARK_TILES != 0 {
             return Err(Refusal::KernelState { what: "the tile registers of AMX".into() });
         }
-        let name = std::fs::read(format!("{directory}/comm")).map_err(|_| Refusal::Ended)?;
+        let name =
+            dunix_linux::read_bytes(format!("{directory}/comm")).map_err(|_| Refusal::Ended)?;
         let times =
             dunix_linux::read_text(format!("{directory}/stat")).map_err(|_| Refusal::Ended)?;
         let nice = stat_field(&times, 19).unwrap_or(0);
@@ -390,6 +392,15 @@ fn threads_of(
         });
     }
     Ok(threads)
+}
+
+/// How many filters for system calls this daemon was started under.
+fn own_filters() -> Result<u32, Refusal> {
+    static KNOWN: OnceLock<u32> = OnceLock::new();
+    if let Some(known) = KNOWN.get() {
+        return Ok(*known);
+    }
+    Facts::of(std::process::id()).map(|own| *KNOWN.get_or_init(|| own.filters))
 }
 
 /// How its kernel treats a process that is about to execute a program at another node.
@@ -471,7 +482,7 @@ fn layout_of(host_pid: u32, heap_end: u64) -> Option<MemoryLayout> {
         field(50)?,
         field(51)?,
     ];
-    let auxv = std::fs::read(format!("/proc/{host_pid}/auxv")).ok()?;
+    let auxv = dunix_linux::read_bytes(format!("/proc/{host_pid}/auxv")).ok()?;
     Some(MemoryLayout { addresses, auxv })
 }
 

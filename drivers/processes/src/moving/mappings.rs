@@ -71,7 +71,7 @@ const KEPT: [(&[u8; 2], u32); 12] = [
 
 /// Reads the mappings of a host process; `file`: `smaps`, or `maps` for all that is cheap to know.
 pub(crate) fn areas_of(host_pid: u32, file: &str) -> Result<Vec<Area>, Errno> {
-    let text = std::fs::read(format!("/proc/{host_pid}/{file}"));
+    let text = dunix_linux::read_bytes(format!("/proc/{host_pid}/{file}"));
     Ok(smaps::parse(&text.map_err(|e| crate::host::proc_errno(&e))?))
 }
 

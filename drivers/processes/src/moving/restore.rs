@@ -248,6 +248,12 @@ pub(crate) fn map(
     Ok(())
 }
 
+/// Lets a shell have huge pages, or not: a page that comes ahead would bring one, with zeros in the place of those that follow. The process sets
+/// this again as it had it when it goes on.
+pub(crate) fn huge_pages(script: &mut Script, are_allowed: bool) {
+    set(script, "choosing the size of pages", PR_SET_THP_DISABLE, (!are_allowed).into());
+}
+
 /// Attaches a segment of System V's shared memory.
 fn attach(script: &mut Script, mapping: &Mapping, id: i32, is_writable: bool) {
     const SHM_RDONLY: u64 = 0o10000;

@@ -2,7 +2,10 @@
 //! nothing but the shim.
 
 use super::hall::{ARRIVING_TID, Hall};
+use super::image::Facts;
 use super::late;
+use super::mappings::areas_of;
+use super::smaps::Area;
 use crate::node::{Node, lock};
 use crate::slots::SlotIndex;
 use dunix_keeper::protocol::SpawnSpec;
@@ -32,6 +35,9 @@ pub(crate) struct Shell {
     pub(crate) hall: Arc<Hall>,
     /// For pages that follow.
     userfault: Option<Result<Userfault, Refusal>>,
+    /// What it had mapped, and its permitted capabilities, when it was made.
+    pub(super) areas: Vec<Area>,
+    pub(super) capabilities: u64,
     is_settled: bool,
 }
 
@@ -104,6 +110,10 @@ impl Node {
         loop {
             if shell.hall.parked().contains_key(&shell.hall.host_pid) {
                 shell.userfault = Some(late::userfault_of(self, &shell.hall).await);
+                let areas = areas_of(shell.hall.host_pid, "maps");
+                shell.areas =
+                    areas.map_err(|errno| super::script::host(errno, "reading mappings"))?;
+                shell.capabilities = Facts::of(shell.hall.host_pid)?.capabilities[1];
                 return Ok(shell);
             }
             if shell.hall.has_ended() {
@@ -158,7 +168,13 @@ impl Node {
         let pinned = self.with(|state, _| state.slots.pin(slot));
         match self.halls.open(host_pid, pinned, true) {
             // It ends if nobody waits for it any more, or gives up before he has taken it.
-            Some(hall) => drop(done.send(Ok(Shell { hall, userfault: None, is_settled: false }))),
+            Some(hall) => drop(done.send(Ok(Shell {
+                hall,
+                userfault: None,
+                areas: Vec::new(),
+                capabilities: 0,
+                is_settled: false,
+            }))),
             None => {
                 crate::launch::kill(host_pid);
                 self.with(|state, _| state.slots.give_back(slot));

@@ -297,7 +297,7 @@ fn make_and_delete(script: &mut Script, id: u32) {
 
 /// The timers of timer_create(2), as `/proc/PID/timers` shows them.
 pub(super) fn posix_timers(host_pid: u32, members: &[Member]) -> Result<Vec<PosixTimer>, Refusal> {
-    let text = std::fs::read_to_string(format!("/proc/{host_pid}/timers"))
+    let text = dunix_linux::read_text(format!("/proc/{host_pid}/timers"))
         .map_err(|e| host_or_end(crate::host::proc_errno(&e), "reading timers"))?;
     let timers = parse_timers(&text, members).ok_or(Refusal::KernelState {
         what: "a timer of timer_create(2) for another process or a thread that has ended".into(),

@@ -193,6 +193,9 @@ impl Node {
             return stream.reset();
         };
         let Ok(_room) = self.hold_room(bytes_lacking) else { return stream.reset() };
+        if !laid.is_filled && laid.allow_huge_pages(&self).await.is_err() {
+            return stream.reset();
+        }
         let (node, mut pages) = (self.clone(), Incoming::over(stream));
         let filling = self.runtime.spawn_blocking(move || {
             let Laid { shell, mappings, .. } = &laid;

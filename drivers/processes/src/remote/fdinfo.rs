@@ -23,7 +23,7 @@ pub(super) fn descriptors(host_pid: u32, max: usize) -> Result<Vec<Descriptor>, 
         let Some(number) = entry.file_name().to_str().and_then(|n| n.parse().ok()) else {
             continue;
         };
-        let info = or_nothing(std::fs::read_to_string(entry.path()).map(Some))?;
+        let info = or_nothing(dunix_linux::read_text(entry.path()).map(Some))?;
         let Some(info) = info else { continue };
         found.push(Descriptor { number, flags: flags(&info) });
         if found.len() > max {
@@ -36,7 +36,7 @@ pub(super) fn descriptors(host_pid: u32, max: usize) -> Result<Vec<Descriptor>, 
 
 /// All that is told of one descriptor.
 pub(super) fn of(host_pid: u32, number: i32) -> Result<String, Errno> {
-    std::fs::read_to_string(format!("/proc/{host_pid}/fdinfo/{number}"))
+    dunix_linux::read_text(format!("/proc/{host_pid}/fdinfo/{number}"))
         .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::BADF))
 }
 
