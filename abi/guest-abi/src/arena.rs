@@ -49,7 +49,7 @@ pub struct NodeFacts {
     pub answers: [cpuid::Answer; cpuid::ANSWERS],
     /// The file of shim and arena (`st_dev`, `st_ino`).
     pub file: [AtomicU64; 2],
-    /// Goes up before another node is told what is locked here (flock(2)): whoever was granted a lock of a file
+    /// Goes up before another node is told what is locked here: whoever was granted a lock of a file
     /// earlier asks again.
     pub lock_epoch: AtomicU32,
     /// The file systems whose numbers (`st_dev`) guests see as the fabric's: [`volume_device`] or [`node_device`].

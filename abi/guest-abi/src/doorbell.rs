@@ -190,7 +190,7 @@ pub const PIDFD_NONBLOCK: u64 = 0o4000;
 /// With [`OP_PIDFD`]: only the status of the process may be left.
 pub const PIDFD_ENDED: u64 = 1 << 32;
 /// Before a lock of a file or of a part of it (flock(2), fcntl(2)): `a1` = fd, `a2` = `*const LockWish`, `a3` = `*mut LockFound` or
-/// 0. Returns [`LOCK_HOST`], [`LOCK_GRANTED`] (then [`OP_LOCK_DONE`]), [`LOCK_TAKEN`], `-EAGAIN` (wait on the
+/// 0, `a4` = `*const Locking` or 0. Returns [`LOCK_HOST`], [`LOCK_GRANTED`] (then [`OP_LOCK_DONE`]), [`LOCK_TAKEN`], `-EAGAIN` (wait on the
 /// slot, ask again, or [`OP_LOCK_GIVE_UP`]), `-EDEADLK` or `-ENOLCK`.
 pub const OP_LOCK: u64 = 40;
 /// The host's call that [`OP_LOCK`] granted has been made.
@@ -533,7 +533,7 @@ pub const WAIT_AGAIN: u32 = u32::MAX;
 
 /// What [`OP_LOCK`] asks for.
 #[repr(C)]
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub struct LockWish {
     /// The first byte of the file.
     pub first: u64,
@@ -543,6 +543,19 @@ pub struct LockWish {
     pub flags: u32,
     /// Padding.
     pub reserved: u32,
+}
+
+/// What a process is locking unasked, because it was granted that in this [epoch](crate::arena::NodeFacts::lock_epoch). It writes this before it
+/// looks at the epoch, and the daemon reads it after changing that: so either the process asks, or the lock counts as held.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct Locking {
+    /// The lock.
+    pub wish: LockWish,
+    /// The descriptor of its file.
+    pub fd: i32,
+    /// The process, whose memory may be another's or a copy of that; 0 while nothing is being locked.
+    pub pid: u32,
 }
 
 /// A lock that is in the way.

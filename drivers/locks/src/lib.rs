@@ -12,10 +12,11 @@
 //! anybody for an entry, the holder's node looks into its kernel's list (`/proc/locks`, proc(5)).
 //!
 //! What is granted for flock(2) is granted to the node, whose descriptions lock and unlock the file as they like: nobody is
-//! asked again until the authority has asked here. Before that is answered, the grant is recalled.
+//! asked again until the authority has asked here. Before that is answered, the grant is recalled. For as long a process
+//! locks again the parts that it was granted.
 //!
 //! Refuses: files that are not the tree's; which process a lock's holder is to another node's programs is told by number
-//! only. Invariants: between 1 and 3 a lock counts as held; a grant for flock(2) is in the authority's table as long as it is
+//! only. Invariants: between 1 and 3 a lock counts as held; a grant is in the authority's table as long as it is
 //! not recalled.
 
 mod authority;
@@ -23,6 +24,7 @@ mod flocked;
 mod here;
 mod list;
 mod moving;
+mod unasked;
 
 use bytes::Bytes;
 use dunix_ids::{Ino, NodeId, Pid, VolumeId};
@@ -49,7 +51,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// The tree has one number, or a few, and each volume one; what a guest mounts under their name comes after.
 const DEVICES_MAX: usize = 128;
 
-/// Files whose descriptions here may lock them unasked; when they are more, all are recalled.
+/// Files that may be locked here unasked; when they are more, all are recalled.
 const GRANTS_MAX: usize = 4096;
 
 /// This node's part in the locks. Cheap to clone.
@@ -86,6 +88,10 @@ struct Local {
     /// What this node's descriptions may lock (flock(2)).
     grants: BTreeMap<Ino, LockKind>,
     flocked: Flocked,
+    /// Files of which parts may be locked unasked.
+    standing: BTreeSet<Ino>,
+    /// Who may do so: his number on this host, and where in his memory he tells of it.
+    lockers: BTreeMap<Pid, (u32, u64)>,
     /// Files with locks of processes that may be about to leave, by the number of the move.
     leaving: BTreeMap<u64, Vec<Ino>>,
     /// The numbers under which the kernel lists this node's mounts. It gives them again, also to other nodes of the same machine.
@@ -148,6 +154,18 @@ pub struct Wish {
     pub by: By,
     /// What about it.
     pub how: How,
+}
+
+impl Wish {
+    /// The lock that a process of a node means.
+    fn lock(self, pid: Pid, node: NodeId) -> Lock {
+        let owner = match self.by {
+            By::Process => LockOwner::Process(pid),
+            By::Description => LockOwner::Descriptions(node),
+            By::File => LockOwner::Flocks(node),
+        };
+        Lock { owner, kind: self.kind, first: self.first, last: self.last }
+    }
 }
 
 /// Who is to have a lock.
@@ -244,8 +262,9 @@ impl Locks {
         is_of_tree(rustix::fs::makedev(major, minor), ino).then_some(file)
     }
 
-    /// Asks about a lock. What was granted counts as held until [`Locks::done`].
-    pub async fn ask(&self, asker: Asker, wish: Wish) -> Answer {
+    /// Asks about a lock. What was granted counts as held until [`Locks::done`]; who gives the address of a
+    /// [`Locking`](dunix_guest_abi::doorbell::Locking) may take it again until it is recalled.
+    pub async fn ask(&self, asker: Asker, wish: Wish, locking: Option<u64>) -> Answer {
         let Some((device, ino)) = self.file_of(asker.host_pid, wish.descriptor) else {
             return Answer::NotOurs;
         };
@@ -258,13 +277,10 @@ impl Locks {
                 Err(_) => return Answer::None,
             }
         }
-        let owner = match wish.by {
-            By::Process => LockOwner::Process(asker.pid),
-            By::Description => LockOwner::Descriptions(self.0.me),
-            By::File => LockOwner::Flocks(self.0.me),
-        };
-        let Wish { kind, first, last, .. } = wish;
-        let lock = Lock { owner, kind, first, last };
+        let lock = wish.lock(asker.pid, self.0.me);
+        if let Some(address) = locking {
+            self.let_stand(asker, address, ino);
+        }
         self.local().know(device, ino);
         if wish.by != By::File {
             self.wait_for_leavers(ino).await;
@@ -317,18 +333,11 @@ impl Locks {
         let mut local = self.local();
         if local.grants.len() >= GRANTS_MAX {
             local.grants.clear();
-            self.recall();
+            self.recall(&mut local);
         }
         local.flocked.add(ino);
         let known = local.grants.entry(ino).or_insert(kind);
         *known = kind.max(*known);
-    }
-
-    /// Locked within `local`.
-    fn recall(&self) {
-        if let Some(recall) = self.0.recall.get() {
-            recall();
-        }
     }
 
     /// A thread has made use of what it was granted, or has not.
@@ -345,6 +354,7 @@ impl Locks {
     pub fn gone(&self, pid: Pid) {
         let mut local = self.local();
         local.pending.retain(|call, _| !matches!(call, Call::Thread { pid: of, .. } if *of == pid));
+        local.lockers.remove(&pid);
         let before = local.users.len();
         local.users.retain(|_, user| *user != pid);
         let was_user = local.users.len() < before;
@@ -368,7 +378,9 @@ impl Locks {
 
     /// All files that processes of this node may have locked, or are about to.
     fn files(&self) -> std::io::Result<Vec<Ino>> {
+        self.recall(&mut self.local());
         let mut files = self.local().about_to_be_locked();
+        files.extend(self.being_locked()?.into_iter().map(|(ino, _)| ino));
         let text = list::read(self.0.lists_ended)?;
         let devices = self.local().devices.clone();
         let ours = list::entries(&text).filter(|entry| devices.contains(&entry.mount()));
@@ -383,8 +395,8 @@ impl Locks {
             let mut local = self.local();
             let granted = local.grants.len();
             local.grants.retain(|ino, _| !inos.contains(ino));
-            if local.grants.len() < granted {
-                self.recall();
+            if local.grants.len() < granted || inos.iter().any(|ino| local.standing.contains(ino)) {
+                self.recall(&mut local);
             }
             let asks =
                 |call: &Call| matches!(call, Call::Thread { tid, .. } if Some(*tid) == asker);
@@ -396,6 +408,7 @@ impl Locks {
             let is_flocked = flocked.may_have(inos);
             (pending, users.clone(), devices.clone(), is_flocked, flocked.grants, about_to)
         };
+        held.extend(self.being_locked()?.into_iter().filter(|(ino, _)| inos.contains(ino)));
         let text = list::read(self.0.lists_ended || !is_flocked)?;
         held.extend(list::entries(&text).filter_map(|entry| {
             let owner = match entry.holder {

@@ -1,4 +1,6 @@
-//! Which bytes of a file a `struct flock` means (fcntl(2)).
+//! Which bytes of a file a `struct flock` means (fcntl(2)), and which were granted.
+
+use dunix_guest_abi::doorbell::{LOCK_OF_DESCRIPTION, LOCK_WRITE, LockWish};
 
 /// Kinds of locks.
 pub const F_RDLCK: i16 = 0;
@@ -38,6 +40,44 @@ pub const fn start_and_length(first: u64, last: u64) -> (i64, i64) {
     (first.cast_signed(), length.cast_signed())
 }
 
+/// `st_dev` and `st_ino`.
+pub type File = (u64, u64);
+
+/// How many grants are remembered; a further one takes the place of the oldest.
+const GRANTS_MAX: usize = 24;
+
+/// The latest locks that a process was granted.
+#[derive(Debug)]
+pub struct Grants {
+    granted: [(File, LockWish); GRANTS_MAX],
+    count: usize,
+}
+
+impl Grants {
+    /// None.
+    pub const NONE: Grants = Grants {
+        granted: [((0, 0), LockWish { first: 0, last: 0, flags: 0, reserved: 0 }); GRANTS_MAX],
+        count: 0,
+    };
+
+    /// Notes one.
+    pub fn note(&mut self, file: File, wish: LockWish) {
+        self.granted[self.count % GRANTS_MAX] = (file, wish);
+        self.count += 1;
+    }
+
+    /// Whether one of them is the same owner's, and excludes all whom a wish would.
+    #[must_use]
+    pub fn cover(&self, file: File, wish: &LockWish) -> bool {
+        self.granted.iter().take(self.count).any(|(of, granted)| {
+            *of == file
+                && (granted.first <= wish.first && wish.last <= granted.last)
+                && (granted.flags ^ wish.flags) & LOCK_OF_DESCRIPTION == 0
+                && wish.flags & !granted.flags & LOCK_WRITE == 0
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -53,6 +93,21 @@ mod tests {
         assert_eq!(place(F_WRLCK, i64::MAX, 1, 1), None);
         assert_eq!(place(F_UNLCK, 0, i64::MAX, 2), None);
         assert_eq!(place(3, 0, 0, 1), None);
+    }
+
+    #[test]
+    fn a_grant_covers_what_is_less() {
+        let wish = |first, last, flags| LockWish { first, last, flags, reserved: 0 };
+        let (mut grants, file) = (Grants::NONE, (1, 2));
+        grants.note(file, wish(10, 19, LOCK_WRITE));
+        grants.note(file, wish(30, 39, 0));
+        for less in [wish(10, 19, LOCK_WRITE), wish(11, 12, 0), wish(39, 39, 0)] {
+            assert!(grants.cover(file, &less) && !grants.cover((1, 3), &less), "{less:?}");
+        }
+        let others = wish(10, 19, LOCK_OF_DESCRIPTION);
+        for more in [wish(9, 19, 0), wish(10, 20, 0), wish(30, 39, LOCK_WRITE), others] {
+            assert!(!grants.cover(file, &more), "{more:?}");
+        }
     }
 
     #[test]

@@ -7,6 +7,8 @@ use crate::nr;
 pub const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
 /// The same: an empty path means the folder's descriptor, whatever that is.
 pub const AT_EMPTY_PATH: u64 = 0x1000;
+/// The kernel tells what it has of a file's status, and asks no server.
+pub const AT_STATX_DONT_SYNC: u64 = 0x4000;
 const AT_SYMLINK_FOLLOW: u64 = 0x400;
 
 /// A path among the arguments of a call.

@@ -33,7 +33,7 @@ pub(crate) const MAP_FIXED_NOREPLACE: u64 = 0x10_0000;
 
 /// `AT_FDCWD`.
 pub(crate) const AT_FDCWD: u64 = -100i64 as u64;
-pub(crate) use dunix_shim_core::paths::{AT_EMPTY_PATH, AT_SYMLINK_NOFOLLOW};
+pub(crate) use dunix_shim_core::paths::{AT_EMPTY_PATH, AT_STATX_DONT_SYNC, AT_SYMLINK_NOFOLLOW};
 /// `O_CLOEXEC`.
 pub(crate) const O_CLOEXEC: u64 = 0o2_000_000;
 /// `SIG_DFL`.

@@ -1,7 +1,7 @@
 //! Arithmetic on the entries of one file.
 
 use crate::{Entry, Held};
-use alloc::{collections::BTreeSet, vec::Vec};
+use alloc::vec::Vec;
 use dunix_ids::NodeId;
 use dunix_wire::locks::{Lock, LockKind, LockOwner};
 
@@ -27,14 +27,10 @@ fn is_many(owner: LockOwner) -> bool {
 }
 
 /// Puts a lock in, in place of what its owner has of these bytes at the node, joined to what it has beside them. What excludes
-/// more stays where descriptions of the node have locks: it may be another one's, or the kernel may refuse the new lock. What it
+/// more stays: it may be taken again unasked, it may be another description's, or the kernel may refuse the new lock. What it
 /// has at another node, from where it moves, stays until that is said to be over.
 pub(crate) fn put(entries: &mut Vec<Entry>, new: Entry) {
     let (mut joined, own) = (new, new.held.lock);
-    let is_kernels = entries.iter().any(|entry| {
-        let lock = entry.held.lock;
-        is_many(lock.owner) && entry.held.node == new.held.node && overlap(lock, own).is_some()
-    });
     let mut kept = Vec::with_capacity(entries.len() + 2);
     for entry in entries.drain(..) {
         let lock = entry.held.lock;
@@ -44,7 +40,7 @@ pub(crate) fn put(entries: &mut Vec<Entry>, new: Entry) {
         } else if lock.kind == own.kind {
             joined.held.lock.first = joined.held.lock.first.min(lock.first);
             joined.held.lock.last = joined.held.lock.last.max(lock.last);
-        } else if is_kernels && lock.kind > own.kind {
+        } else if lock.kind > own.kind {
             // The new one is noted beside it: an answer that ends this one may be older than that.
             kept.push(entry);
         } else {
@@ -81,7 +77,7 @@ fn outside(entry: Entry, without: Lock) -> impl Iterator<Item = Entry> {
 
 /// Reduces a node's entries of the first `grants` to what it says that their owners hold.
 pub(crate) fn shrink(entries: &mut Vec<Entry>, node: NodeId, truth: &[Lock], grants: u64) {
-    let (truth, mut seen) = (joined(truth), BTreeSet::new());
+    let (truth, mut parts) = (joined(truth), Vec::new());
     for entry in core::mem::take(entries) {
         if entry.held.node != node || entry.grant > grants {
             entries.push(entry);
@@ -100,12 +96,28 @@ pub(crate) fn shrink(entries: &mut Vec<Entry>, node: NodeId, truth: &[Lock], gra
             let Some((first, last)) = overlap(*own, lock) else { continue };
             let mut part = entry.part(first, last);
             part.held.lock.kind = own.kind.min(lock.kind);
-            // A node names what is about to be locked beside what is.
-            if seen.insert((part.held, part.grant)) {
-                entries.push(part);
-            }
+            parts.push(part);
         }
     }
+    // What a kernel has as one lock is told as one (`F_GETLK`), by however many grants it has come about.
+    parts.sort_unstable_by_key(|part| part.held);
+    parts.dedup_by(|next, part| {
+        let is_one = try_join(&mut part.held.lock, next.held.lock);
+        if is_one {
+            part.grant = part.grant.max(next.grant);
+        }
+        is_one
+    });
+    entries.append(&mut parts);
+}
+
+/// Extends a lock by one that begins no earlier, if a kernel would.
+fn try_join(lock: &mut Lock, next: Lock) -> bool {
+    let is_one = (next.owner, next.kind) == (lock.owner, lock.kind) && is_near(next, *lock);
+    if is_one {
+        lock.last = lock.last.max(next.last);
+    }
+    is_one
 }
 
 /// The same locks, but those of one owner and kind do not overlap: descriptions may share bytes, and with every
@@ -113,12 +125,6 @@ pub(crate) fn shrink(entries: &mut Vec<Entry>, node: NodeId, truth: &[Lock], gra
 fn joined(locks: &[Lock]) -> Vec<Lock> {
     let mut locks = locks.to_vec();
     locks.sort_unstable_by_key(|lock| (lock.owner, lock.kind, lock.first));
-    locks.dedup_by(|next, lock| {
-        let is_one = (next.owner, next.kind) == (lock.owner, lock.kind) && is_near(*next, *lock);
-        if is_one {
-            lock.last = lock.last.max(next.last);
-        }
-        is_one
-    });
+    locks.dedup_by(|next, lock| try_join(lock, *next));
     locks
 }

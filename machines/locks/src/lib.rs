@@ -90,15 +90,17 @@ pub struct Waiter {
 pub struct Full;
 
 impl LockTable {
-    /// The entries that are in the way of a lock for a process of a node.
+    /// The entries that are in the way of a lock for a process of a node, by their first bytes.
     #[must_use]
     pub fn in_the_way(&self, ino: Ino, wanted: Held) -> Vec<Held> {
         let entries = self.files.get(&ino).map_or(&[][..], |file| &file.held);
         let held = entries.iter().map(|entry| entry.held);
-        held.filter(|held| held::excludes(*held, wanted)).collect()
+        let mut held: Vec<_> = held.filter(|held| held::excludes(*held, wanted)).collect();
+        held.sort_by_key(|held| held.lock.first);
+        held
     }
 
-    /// Notes a lock that nothing is in the way of; it takes the place of the owner's own on its bytes. Returns the grant's
+    /// Notes a lock that nothing is in the way of; it takes the place of the owner's own on its bytes, unless that excludes more. Returns the grant's
     /// number: later ones have greater numbers.
     ///
     /// # Errors

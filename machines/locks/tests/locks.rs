@@ -58,11 +58,27 @@ fn a_lock_replaces_its_owners_own() {
     let mut table = LockTable::default();
     table.grant(FILE, write(1, 10, 0, 9)).expect("room");
     table.grant(FILE, read(1, 10, 4, 5)).expect("room");
+    assert_eq!(
+        table.in_the_way(FILE, read(2, 20, 4, 5)),
+        [write(1, 10, 0, 9)],
+        "it may be taken again"
+    );
+    let truth = [write(1, 10, 0, 3), read(1, 10, 4, 5), write(1, 10, 6, 9)].map(|held| held.lock);
+    table.confirm(FILE, NodeId(1), &truth, table.grants());
     assert_eq!(table.in_the_way(FILE, read(2, 20, 4, 5)), []);
     assert_eq!(table.in_the_way(FILE, read(2, 20, 3, 6)).len(), 2);
     table.grant(FILE, write(1, 10, 4, 5)).expect("room");
     assert_eq!(table.in_the_way(FILE, read(2, 20, 0, 9)), [write(1, 10, 0, 9)], "one again");
     table.check_invariants();
+}
+
+#[test]
+fn what_a_kernel_has_joined_is_one_entry() {
+    let mut table = LockTable::default();
+    table.grant(FILE, write(1, 10, 0, 4)).expect("room");
+    table.grant(FILE, read(1, 10, 3, 9)).expect("room");
+    table.confirm(FILE, NodeId(1), &[read(1, 10, 0, 9).lock], table.grants());
+    assert_eq!(table.in_the_way(FILE, write(2, 20, 0, 9)), [read(1, 10, 0, 9)]);
 }
 
 #[test]

@@ -1,12 +1,11 @@
 //! The doorbell's calls about locks of files, for the driver of locks.
 
 use dunix_guest_abi::doorbell::{
-    LOCK_GRANTED, LOCK_HOST, LOCK_OF_DESCRIPTION, LOCK_OF_FILE, LOCK_TAKEN, LOCK_TEST, LOCK_WAIT,
-    LOCK_WRITE, OP_LOCK, OP_LOCK_DONE, OP_LOCK_GIVE_UP,
+    LOCK_GRANTED, LOCK_HOST, LOCK_TAKEN, LOCK_WRITE, OP_LOCK, OP_LOCK_DONE, OP_LOCK_GIVE_UP,
 };
 use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
-use dunix_locks::{Answer, Asker, By, Coming, ComingLock, How, Locks, Wish};
+use dunix_locks::{Answer, Asker, Coming, ComingLock, Locks, Wish};
 use dunix_processes::{DoorbellCall, LocksAnswer, LocksComing};
 use dunix_wire::locks::{Lock, LockKind, LockOwner};
 use dunix_wire::processes::resident::HeldLock;
@@ -41,7 +40,8 @@ pub(super) fn handle(locks: &Locks, runtime: &Handle, call: DoorbellCall) -> Opt
             Ok(wish) => {
                 let locks = locks.clone();
                 runtime.spawn(async move {
-                    let answer = locks.ask(asker, wish).await;
+                    let locking = Some(call.arg(4)).filter(|address| *address != 0);
+                    let answer = locks.ask(asker, wish, locking).await;
                     conclude(call, answer);
                 });
             }
@@ -89,28 +89,7 @@ impl LocksComing for ComingLocks {
 fn wish_of(call: &DoorbellCall) -> Result<Wish> {
     let mut bytes = [0; WISH_BYTES];
     call.memory().read(call.arg(2), &mut bytes)?;
-    let word = |at: usize| bytes.get(at..)?.first_chunk().map(|bytes| u64::from_ne_bytes(*bytes));
-    let flags =
-        bytes.get(16..).and_then(<[u8]>::first_chunk).map(|bytes| u32::from_ne_bytes(*bytes));
-    let (Some(first), Some(last), Some(flags)) = (word(0), word(8), flags) else {
-        return Err(Errno::INVAL);
-    };
-    Ok(Wish {
-        descriptor: call.int_arg(1),
-        first,
-        last,
-        kind: if flags & LOCK_WRITE == 0 { LockKind::Read } else { LockKind::Write },
-        by: match flags {
-            flags if flags & LOCK_OF_FILE != 0 => By::File,
-            flags if flags & LOCK_OF_DESCRIPTION != 0 => By::Description,
-            _ => By::Process,
-        },
-        how: match flags {
-            flags if flags & LOCK_TEST != 0 => How::Test,
-            flags if flags & LOCK_WAIT != 0 => How::Wait,
-            _ => How::Try,
-        },
-    })
+    Ok(Wish::read(call.int_arg(1), &bytes))
 }
 
 fn conclude(call: DoorbellCall, answer: Answer) {

@@ -2,6 +2,7 @@
 //! kernel keeps the locks of its processes and ends them at close, exec and exit. Those of a description are kept at its home.
 
 use super::remote::{self, Attempt};
+use super::unasked::{self, Occasion};
 use super::{Answer, lease};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{NOT_BEGUN, Request};
@@ -101,36 +102,55 @@ fn at_home(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer>
     }
 }
 
+/// The result of `F_SETLK` and kin with a descriptor of this node, if nobody has to be asked or waited for.
+pub(super) fn set_quickly(thread: &Thread, args: [u64; 6]) -> Option<Result<u64, Errno>> {
+    let flock: Flock = guest::read(GuestAddr(args[2])).ok()?;
+    let base = (flock.whence == lock::SEEK_SET).then_some(0)?;
+    let place = lock::place(flock.kind, base, flock.start, flock.length)?;
+    set_unasked(thread, args[0], &flock, wish(args, flock.kind, place))
+}
+
+/// Gives a lock up, or takes one that was granted before.
+fn set_unasked(
+    thread: &Thread,
+    fd: u64,
+    flock: &Flock,
+    wish: LockWish,
+) -> Option<Result<u64, Errno>> {
+    let set = || set_at_host(fd, flock, wish);
+    if flock.kind == F_UNLCK {
+        return Some(set());
+    }
+    Occasion::now(thread, host::int_arg(fd))?
+        .try_lock(thread, wish, || set().is_ok())
+        .then_some(Ok(0))
+}
+
+fn set_at_host(fd: u64, flock: &Flock, wish: LockWish) -> Result<u64, Errno> {
+    let command = if wish.flags & LOCK_OF_DESCRIPTION == 0 { F_SETLK } else { F_OFD_SETLK };
+    // SAFETY: the structure outlives the call, which does not wait.
+    unsafe { host::call(nr::FCNTL, [fd, command, core::ptr::from_ref(flock) as u64, 0, 0, 0]) }
+}
+
 fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     let mut flock: Flock = match guest::read(GuestAddr(args[2])) {
         Ok(flock) => flock,
         Err(error) => return Answer::from(Err(error)),
     };
     // What is wrong with the call, the host finds out.
-    let Some((first, last)) = place(thread, args[0], &mut flock) else {
+    let Some(place) = place(thread, args[0], &mut flock) else {
         return Answer::PassOn;
     };
-    let command = u64::from(host::uint_arg(args[1]));
-    let own = [args[0], args[1], &raw const flock as u64, 0, 0, 0];
-    if flock.kind == F_UNLCK {
-        // SAFETY: the structure is here; giving up a lock does not wait.
-        return unsafe { host::call(nr::FCNTL, own) }.into();
+    let wish = wish(args, flock.kind, place);
+    if let Some(result) = set_unasked(thread, args[0], &flock, wish) {
+        return result.into();
     }
     if !may_lock(args[0], flock.kind) {
         return Answer::PassOn;
     }
-    let mut flags = kind_flag(flock.kind);
-    if matches!(command, F_SETLKW | F_OFD_SETLKW) {
-        flags |= LOCK_WAIT;
-    }
-    if matches!(command, F_OFD_SETLK | F_OFD_SETLKW) {
-        flags |= LOCK_OF_DESCRIPTION;
-    }
-    let wish = LockWish { first, last, flags, reserved: 0 };
-    let ask = [args[0], &raw const wish as u64, 0, 0];
+    let (flags, own) = (wish.flags, [args[0], args[1], &raw const flock as u64, 0, 0, 0]);
+    let ask = [args[0], &raw const wish as u64, 0, unasked::address()];
     let request = Request { mask: context.mask, nr: nr::FCNTL, args: own };
-    let mut at_once = own;
-    at_once[1] = if flags & LOCK_OF_DESCRIPTION == 0 { F_SETLK } else { F_OFD_SETLK };
     let mut earlier = Earlier::Nothing;
     let parks = park::count();
     let has_left = || park::count() != parks && thread.process().remote.has(host::int_arg(args[0]));
@@ -139,7 +159,12 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
         Answer::Return(NOT_BEGUN)
     };
     loop {
-        match ring_until_done(thread, context.mask, OP_LOCK, ask) {
+        let occasion = Occasion::now(thread, host::int_arg(args[0]));
+        let answer = ring_until_done(thread, context.mask, OP_LOCK, ask);
+        if let (Ok(LOCK_GRANTED | LOCK_HOST), Some(occasion)) = (answer, occasion) {
+            occasion.note(thread, wish);
+        }
+        match answer {
             Ok(LOCK_GRANTED) => {}
             Ok(_) if has_left() => return anew(),
             Ok(LOCK_TAKEN) => return Answer::from(Err(Errno::EAGAIN)),
@@ -152,12 +177,11 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
         }
         // What is granted counts as held here until it is done, so no move comes in between, unless the kernel has to wait:
         // descriptions of this node may be in the way.
-        // SAFETY: the structure outlives the call.
-        let lock = || match unsafe { host::call(nr::FCNTL, at_once) } {
+        let lock = || match set_at_host(args[0], &flock, wish) {
             Err(Errno::EAGAIN) if flags & LOCK_WAIT != 0 && thread.has_signal(context.mask) => {
                 Some(restart::anew_or_interrupted(thread))
             }
-            // SAFETY: as before.
+            // SAFETY: the structure outlives the call.
             Err(Errno::EAGAIN) if flags & LOCK_WAIT != 0 => unsafe {
                 restart::turn(thread, &request, &mut earlier).map(|end| end.result)
             },
@@ -196,12 +220,8 @@ fn test(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
     }
     let mut found = LockFound { first: 0, last: 0, flags: 0, pid: 0 };
     let answer = match place {
-        Some((first, last)) => {
-            let mut flags = kind_flag(wanted) | LOCK_TEST;
-            if u64::from(host::uint_arg(args[1])) == F_OFD_GETLK {
-                flags |= LOCK_OF_DESCRIPTION;
-            }
-            let wish = LockWish { first, last, flags, reserved: 0 };
+        Some(place) => {
+            let wish = wish(args, wanted, place);
             ring(OP_LOCK, [args[0], &raw const wish as u64, &raw mut found as u64, 0])?
         }
         None => LOCK_HOST,
@@ -218,8 +238,22 @@ fn test(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
     Ok(0)
 }
 
-fn kind_flag(kind: i16) -> u32 {
-    if kind == F_WRLCK { LOCK_WRITE } else { 0 }
+/// What a call asks of the fabric.
+fn wish(args: [u64; 6], kind: i16, (first, last): Place) -> LockWish {
+    let how = match host::uint_arg(args[1]).into() {
+        F_GETLK => LOCK_TEST,
+        F_SETLKW => LOCK_WAIT,
+        F_OFD_GETLK => LOCK_OF_DESCRIPTION | LOCK_TEST,
+        F_OFD_SETLK => LOCK_OF_DESCRIPTION,
+        F_OFD_SETLKW => LOCK_OF_DESCRIPTION | LOCK_WAIT,
+        _ => 0,
+    };
+    LockWish {
+        first,
+        last,
+        flags: if kind == F_WRLCK { how | LOCK_WRITE } else { how },
+        reserved: 0,
+    }
 }
 
 /// The bytes that are meant, which `flock` then names from the file's beginning; `None` if there are none.

@@ -62,6 +62,7 @@ mod terminal;
 mod terminal_names;
 mod timed;
 mod trace;
+mod unasked;
 mod unix;
 mod wait;
 mod watch;

@@ -112,8 +112,6 @@ fn handle_relative(
 const FOLDER_BYTES: usize = 32;
 /// Of procfs, devpts and FUSE.
 const ROOT_INODE: u64 = 1;
-/// The kernel tells what it has of a file's status, and asks no server.
-const AT_STATX_DONT_SYNC: u64 = 0x4000;
 
 /// The path, in two parts, of the folder in which the path at `args[at]`, which begins like this, is looked up, if it needs care then:
 /// `/proc`, its `self`, `PID` or `PID/fd`, or `/dev/pts`.
@@ -152,7 +150,7 @@ fn special_folder(
 pub(super) fn sees_process_files() -> bool {
     // Nobody is asked: a call that takes long here may never begin between signals.
     let is_mounted = |path: Path| {
-        host::fstatat(host::AT_FDCWD, path.with_zero().as_ptr() as u64, AT_STATX_DONT_SYNC)
+        host::fstatat(host::AT_FDCWD, path.with_zero().as_ptr() as u64, host::AT_STATX_DONT_SYNC)
             .is_ok_and(|stat| stat.ino == ROOT_INODE)
     };
     has_process_files() && Path::join(&[PROCESS_FILES.as_bytes()]).is_ok_and(is_mounted)
@@ -272,7 +270,8 @@ fn handle_named(
 /// readlink(2) of the host's link of a descriptor, with its zero, if that is of a file of the fabric that has lost its last name.
 pub(super) fn removed_link(link: &[u8], args: [u64; 6], at: usize) -> Option<Answer> {
     // Another server of files may never answer.
-    let known = host::fstatat(host::AT_FDCWD, link.as_ptr() as u64, AT_STATX_DONT_SYNC).ok()?;
+    let known =
+        host::fstatat(host::AT_FDCWD, link.as_ptr() as u64, host::AT_STATX_DONT_SYNC).ok()?;
     status::fabrics_device(u32::try_from(known.dev).ok()?)?;
     program::has_no_name(link).then(|| file_link(&Way::Link(link), args, at).into())
 }

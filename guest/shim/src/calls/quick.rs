@@ -3,7 +3,7 @@
 //! Each answer is that of [`super::dispatch`], or [`Quick::Trap`], which asks it.
 
 use super::{
-    Answer, descriptor, entries, epoll, fifo, ids, lease, memory_names, nameless, path, poll,
+    Answer, descriptor, entries, epoll, fifo, ids, lease, lock, memory_names, nameless, path, poll,
     priority, removed, robust, shared_memory, socket, spread, stale, status, timed,
 };
 use crate::arch::fast;
@@ -14,7 +14,9 @@ use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_PARK};
-use dunix_shim_core::fcntl::{F_DUPFD, F_DUPFD_CLOEXEC, F_GETFD, F_SETFL};
+use dunix_shim_core::fcntl::{
+    F_DUPFD, F_DUPFD_CLOEXEC, F_GETFD, F_OFD_SETLK, F_OFD_SETLKW, F_SETFL, F_SETLK, F_SETLKW,
+};
 use dunix_shim_core::io::FIONREAD;
 use dunix_shim_core::memory::outside;
 use dunix_shim_core::nr;
@@ -23,6 +25,7 @@ use dunix_shim_core::socket::MSG_ERRQUEUE;
 
 const TCGETS: u32 = 0x5401;
 const TIOCGWINSZ: u32 = 0x5413;
+const FIONBIO: u32 = 0x5421;
 
 /// Decides what becomes of a call with this number and these arguments; it may have been issued already.
 type Rule = fn(&Thread, u64, [u64; 6]) -> Quick;
@@ -58,8 +61,9 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
             |thread, number, args| if_near_and(socket::is_the_kernels(number, args), thread, args)
         }
         nr::IOCTL => |thread, _, args| {
-            let only_asks = matches!(host::uint_arg(args[1]), TCGETS | TIOCGWINSZ | FIONREAD);
-            if_near_and(only_asks, thread, args)
+            let is_plain =
+                matches!(host::uint_arg(args[1]), TCGETS | TIOCGWINSZ | FIONREAD | FIONBIO);
+            if_near_and(is_plain, thread, args)
         },
         nr::MPROTECT => |_, _, args| {
             pass_if(outside(args[0], args[1]).is_none() && !shared_memory::unprotects(&args))
@@ -92,6 +96,7 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         nr::FCNTL => |thread, number, args| match host::uint_arg(args[1]).into() {
             F_DUPFD | F_DUPFD_CLOEXEC => duplicate(thread, number, args),
             F_GETFD..=F_SETFL => if_near(thread, host::int_arg(args[0])),
+            F_SETLK | F_SETLKW | F_OFD_SETLK | F_OFD_SETLKW => set_lock(thread, args),
             _ => Quick::Trap,
         },
         nr::GETPPID | nr::GETPGRP | nr::GETPGID | nr::GETSID => {
@@ -265,6 +270,15 @@ fn duplicate(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
     match descriptor::try_handle(thread, number, args) {
         Some(Answer::Return(result)) => Quick::Return(result),
         _ => Quick::Trap,
+    }
+}
+
+fn set_lock(thread: &Thread, args: [u64; 6]) -> Quick {
+    match if_near(thread, host::int_arg(args[0])) {
+        Quick::Pass if has_daemon() => {
+            lock::set_quickly(thread, args).map_or(Quick::Trap, Quick::from)
+        }
+        quick => quick,
     }
 }
 

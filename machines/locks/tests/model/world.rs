@@ -66,6 +66,8 @@ pub(crate) struct World {
     held: BTreeMap<(u64, u64, Owner), bool>,
     waiting: BTreeMap<Pid, Wait>,
     answers: Vec<Answer>,
+    /// What may be locked unasked, by the file.
+    standing: Vec<(Owner, u64, Range)>,
     /// Who has come where, and by which grant, on its way.
     words: Vec<(u32, Pid, u64)>,
     /// Where processes are that have moved.
@@ -116,7 +118,16 @@ impl Owner {
 impl World {
     pub(crate) fn new(seed: u64) -> World {
         let (table, held, waiting, moved, words) = Default::default();
-        World { table, held, waiting, answers: Vec::new(), words, moved, rng: Rng::new(seed) }
+        World {
+            table,
+            held,
+            waiting,
+            answers: Vec::new(),
+            standing: Vec::new(),
+            words,
+            moved,
+            rng: Rng::new(seed),
+        }
     }
 
     /// Something happens.
@@ -234,10 +245,15 @@ impl World {
         }
     }
 
-    /// Panics if the table knows less than the kernels have.
+    /// Panics if the table knows less than the kernels have, or may get unasked.
     pub(crate) fn check(&self) {
         self.table.check_invariants();
-        for ((file, byte, owner), is_write) in &self.held {
+        let standing = self.standing.iter().flat_map(|&(owner, file, (is_write, first, last))| {
+            (first..=last).map(move |byte| ((file, byte, owner), is_write))
+        });
+        for ((file, byte, owner), is_write) in
+            &standing.chain(self.held.clone()).collect::<Vec<_>>()
+        {
             // What excludes readers shows to a reader, too.
             let elsewhere = Owner { node: NODES + 1, ..*owner };
             let probe = self.wish(elsewhere, (!is_write, *byte, *byte));
@@ -262,6 +278,7 @@ impl World {
             return false;
         }
         self.table.grant(Ino(file), wanted).expect("room");
+        self.standing.push((owner, file, range));
         let clashes = self.clashes(owner, file, range);
         assert!(
             clashes.iter().all(|other| self.place(*other) == self.place(owner)),
@@ -280,6 +297,7 @@ impl World {
         if !owner.is_process() || from == to {
             return;
         }
+        self.standing.retain(|(by, ..)| *by != owner);
         let held: Vec<_> = self.held.iter().filter(|((.., by), _)| *by == owner).collect();
         let locks: Vec<(u64, Range)> = held
             .iter()
@@ -329,7 +347,8 @@ impl World {
     fn owners(&self) -> impl Iterator<Item = Owner> {
         let held = self.held.keys().map(|(.., owner)| *owner);
         let waiting = self.waiting.values().map(|wait| wait.owner);
-        held.chain(waiting).chain(self.moved.keys().copied())
+        let granted = self.standing.iter().map(|(owner, ..)| *owner);
+        held.chain(granted).chain(waiting).chain(self.moved.keys().copied())
     }
 
     fn wish(&self, owner: Owner, range: Range) -> Held {
@@ -344,6 +363,7 @@ impl World {
 
     fn ends(&mut self, owner: Owner) {
         self.held.retain(|(.., by), _| *by != owner);
+        self.standing.retain(|(by, ..)| *by != owner);
         if owner.is_process() {
             self.waiting.retain(|_, wait| wait.owner != owner);
             self.table.process_gone(NodeId(self.place(owner)), owner.pid());
@@ -354,6 +374,7 @@ impl World {
         let dead: BTreeSet<Owner> =
             self.owners().filter(|owner| self.place(*owner) == node).collect();
         self.held.retain(|(.., by), _| !dead.contains(by));
+        self.standing.retain(|(by, ..)| !dead.contains(by));
         self.waiting.retain(|_, wait| !dead.contains(&wait.owner));
         self.moved.retain(|owner, _| !dead.contains(owner));
         self.answers.retain(|answer| answer.node != node);
@@ -377,8 +398,11 @@ impl World {
         self.table.confirm(Ino(file), NodeId(node), &truth, grants);
     }
 
-    /// What a node's kernel lists, byte by byte.
-    fn truth(&self, node: u32, file: u64) -> Vec<Lock> {
+    /// What a node's kernel lists, byte by byte; what was granted there is recalled first.
+    fn truth(&mut self, node: u32, file: u64) -> Vec<Lock> {
+        let standing = std::mem::take(&mut self.standing).into_iter();
+        self.standing =
+            standing.filter(|(by, of, _)| (self.place(*by), *of) != (node, file)).collect();
         let own =
             self.held.iter().filter(|((of, _, by), _)| *of == file && self.place(*by) == node);
         own.map(|((_, byte, by), is_write)| by.lock((*is_write, *byte, *byte))).collect()

@@ -298,6 +298,8 @@ except PermissionError: policy = os.SCHED_OTHER
 print(policy)'; done";
     /// fcntl(2): locks of parts of a file exclude others wherever they run, until they end in any of the ways there are.
     parts_are_locked = concat!("cat > l.py <<'END'\n", include_str!("locks.py"), "END\npython3 l.py");
+    /// fcntl(2): so they do when they are taken again, for which nobody is asked.
+    parts_are_locked_again = concat!("cat > r.py <<'END'\n", include_str!("relocks.py"), "END\npython3 r.py");
     /// flock(2): files are locked for descriptions wherever they are used, and shared, converted, waited for, interrupted,
     /// passed on, and given up in any of the ways there are.
     files_are_locked = concat!("cat > f.py <<'END'\n", include_str!("flock.py"), "END\npython3 f.py");

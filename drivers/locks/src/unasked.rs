@@ -1,0 +1,88 @@
+//! Parts of files that processes lock again without a question, by what they were granted ([`Locking`]).
+
+use crate::{Asker, By, GRANTS_MAX, How, Local, Locks, Wish, list};
+use dunix_guest_abi::doorbell::{
+    LOCK_OF_DESCRIPTION, LOCK_OF_FILE, LOCK_TEST, LOCK_WAIT, LOCK_WRITE, LockWish, Locking,
+};
+use dunix_ids::{Ino, Pid};
+use dunix_linux::{Errno, guest_memory::GuestMemory};
+use dunix_wire::locks::{Lock, LockKind};
+use std::{io, mem::offset_of};
+
+impl Wish {
+    /// Reads a shim's [`LockWish`].
+    #[must_use]
+    pub fn read(descriptor: i32, bytes: &[u8; size_of::<LockWish>()]) -> Wish {
+        let flags = u32::from_ne_bytes(field(bytes, offset_of!(LockWish, flags)));
+        Wish {
+            descriptor,
+            first: u64::from_ne_bytes(field(bytes, offset_of!(LockWish, first))),
+            last: u64::from_ne_bytes(field(bytes, offset_of!(LockWish, last))),
+            kind: if flags & LOCK_WRITE == 0 { LockKind::Read } else { LockKind::Write },
+            by: match flags {
+                flags if flags & LOCK_OF_FILE != 0 => By::File,
+                flags if flags & LOCK_OF_DESCRIPTION != 0 => By::Description,
+                _ => By::Process,
+            },
+            how: match flags {
+                flags if flags & LOCK_TEST != 0 => How::Test,
+                flags if flags & LOCK_WAIT != 0 => How::Wait,
+                _ => How::Try,
+            },
+        }
+    }
+}
+
+fn field<const BYTES: usize>(bytes: &[u8], at: usize) -> [u8; BYTES] {
+    std::array::from_fn(|index| bytes[at + index])
+}
+
+impl Locks {
+    /// A process asks about a file, and may go by the answer until it is recalled. Its [`Locking`] is at `address`.
+    pub(crate) fn let_stand(&self, asker: Asker, address: u64, ino: Ino) {
+        let mut local = self.local();
+        if local.standing.len() >= GRANTS_MAX {
+            self.recall(&mut local);
+        }
+        local.standing.insert(ino);
+        local.lockers.insert(asker.pid, (asker.host_pid, address));
+    }
+
+    /// Has all processes ask again before they lock anything.
+    pub(crate) fn recall(&self, local: &mut Local) {
+        local.standing.clear();
+        if let Some(recall) = self.0.recall.get() {
+            recall();
+        }
+    }
+
+    /// What is being locked by those who have not seen a [recall](Locks::recall), and may not be in the kernel's list yet.
+    pub(crate) fn being_locked(&self) -> io::Result<Vec<(Ino, Lock)>> {
+        let (lockers, mut locks) = (self.local().lockers.clone(), Vec::new());
+        for (pid, (host_pid, address)) in lockers {
+            if let Some(wish) = locking(pid, host_pid, address)?
+                && let Some((_, ino)) = self.file_of(host_pid, wish.descriptor)
+                && list::may_lock(host_pid, wish.descriptor, ino, Some(wish.kind))?
+            {
+                locks.push((ino, wish.lock(pid, self.0.me)));
+            }
+        }
+        Ok(locks)
+    }
+}
+
+/// What a process says that it is locking. If that changes while it is read, the earlier call is over and the later one sees the recall.
+fn locking(pid: Pid, host_pid: u32, address: u64) -> io::Result<Option<Wish>> {
+    let mut looks = [[0; size_of::<Locking>()]; 2];
+    for bytes in &mut looks {
+        match GuestMemory::of(host_pid).read(address, bytes) {
+            Ok(()) if u32::from_ne_bytes(field(bytes, offset_of!(Locking, pid))) == pid.get() => {}
+            Err(Errno::NOMEM) => return Err(Errno::NOMEM.into()),
+            // Nothing; or it ends, or executes a program.
+            _ => return Ok(None),
+        }
+    }
+    let descriptor = i32::from_ne_bytes(field(&looks[0], offset_of!(Locking, fd)));
+    let wish = Wish::read(descriptor, &field(&looks[0], offset_of!(Locking, wish)));
+    Ok((looks[0] == looks[1] && wish.first <= wish.last).then_some(wish))
+}
