@@ -51,6 +51,8 @@ const SETTID_FLAGS: u64 = CLONE_PARENT_SETTID | CLONE_CHILD_SETTID;
 
 /// [`Thread::vfork_word`] of a child that shares memory, until it has begun or, with `CLONE_VFORK`, left. No guest has this TID at the host.
 const AWAITED: u32 = 1;
+/// The same of one that has begun, and has not left.
+const BEGUN: u32 = 2;
 
 /// What clone(2) or clone3(2) is asked for.
 #[derive(Clone, Copy)]
@@ -410,7 +412,7 @@ extern "C" fn sharing_child_main(start: u64) -> ! {
         thread.have_end_marked();
         wake(&thread.vfork_word);
     } else if start.wanted.flags & CLONE_VFORK == 0 {
-        thread.vfork_word.store(2, Ordering::Release);
+        thread.vfork_word.store(BEGUN, Ordering::Release);
         wake(&thread.vfork_word);
     }
     // SAFETY: prepared by the parent.
