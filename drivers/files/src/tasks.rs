@@ -1,5 +1,6 @@
 //! The runtime, as the threads that read the kernel's requests may use it.
 
+use dunix_transport::eager;
 use std::{ops::Deref, panic::resume_unwind};
 use tokio::{
     runtime::Handle,
@@ -11,6 +12,11 @@ use tokio::{
 pub(crate) struct Tasks(pub(crate) Handle);
 
 impl Tasks {
+    /// As [`eager::spawn`], but for an escort: that may starve with a peer's connection in its hands.
+    pub(crate) fn spawn_eagerly(&self, task: impl Future<Output = ()> + Send + 'static) {
+        if dunix_fuse::is_escort() { drop(self.0.spawn(task)) } else { eager::spawn(&self.0, task) }
+    }
+
     /// As [`Handle::spawn_blocking`].
     pub(crate) fn spawn_blocking<R: Send + 'static>(
         &self,

@@ -394,7 +394,7 @@ impl Core {
         let runtime = self.runtime.lock().expect("no panic under this lock").take();
         if let Some(runtime) = runtime {
             // Does not wait: this may be one of its own threads.
-            runtime.shutdown_background();
+            crate::eager::shut_down(runtime);
         }
     }
 

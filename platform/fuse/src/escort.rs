@@ -18,6 +18,8 @@ use std::time::{Duration, Instant};
 /// So many requests of one thread, none later than [`GAP_MAX`] after the last, are a streak.
 const STREAK: u32 = 6;
 const GAP_MAX: Duration = Duration::from_millis(1);
+/// So many of them an answer by another thread undoes.
+const DEFERRED_WEIGHT: u32 = 2;
 /// After so many requests outside of streaks nobody is to be followed.
 const SCATTERED_MAX: u32 = 32;
 /// How long a look at processors counts, which takes some 15 us; and how long one that has found too few.
@@ -41,6 +43,8 @@ pub fn is_escort() -> bool {
 pub(crate) enum Asker {
     /// A thread of the host, which waits for the answer.
     Waiting(u32),
+    /// One whom another thread is going to answer, from any processor.
+    Deferred,
     /// One that works on meanwhile, for which it needs its processor.
     Working,
     /// The kernel, in passing.
@@ -71,6 +75,10 @@ impl Streaks {
         let thread = match asker {
             Asker::Waiting(thread) => thread,
             Asker::Nobody => return Advice::AsBefore,
+            Asker::Deferred => {
+                self.length = self.length.saturating_sub(DEFERRED_WEIGHT);
+                return self.note_scattered();
+            }
             Asker::Working => {
                 self.length = 0;
                 return Advice::Leave;
@@ -85,8 +93,7 @@ impl Streaks {
             return Advice::Leave;
         }
         if self.length < STREAK {
-            self.scattered = SCATTERED_MAX.min(self.scattered + 1);
-            return if self.scattered < SCATTERED_MAX { Advice::AsBefore } else { Advice::Leave };
+            return self.note_scattered();
         }
         self.scattered = 0;
         if self.next_look.is_some_and(|next| now < next) {
@@ -94,6 +101,11 @@ impl Streaks {
         }
         self.next_look = Some(now + LOOK_EVERY);
         Advice::Follow(thread)
+    }
+
+    fn note_scattered(&mut self) -> Advice {
+        self.scattered = SCATTERED_MAX.min(self.scattered + 1);
+        if self.scattered < SCATTERED_MAX { Advice::AsBefore } else { Advice::Leave }
     }
 
     /// There are too few processors.
@@ -177,9 +189,12 @@ mod tests {
     #[test]
     fn others_are_left() {
         let (one, other, soon) = (Asker::Waiting(7), Asker::Waiting(8), LOOK_EVERY / 100);
-        for (askers, apart) in
-            [([one, other], soon), ([one, Asker::Working], soon), ([one; 2], GAP_MAX * 2)]
-        {
+        for (askers, apart) in [
+            ([one, other], soon),
+            ([one, Asker::Working], soon),
+            ([one, Asker::Deferred], soon),
+            ([one; 2], GAP_MAX * 2),
+        ] {
             let mut said = advice(askers.into_iter().cycle().take(100), apart);
             said.dedup();
             assert_eq!(said, [Advice::Leave], "{askers:?}");

@@ -21,6 +21,7 @@ use rustix::{
     fd::OwnedFd,
 };
 use std::{
+    cell::Cell,
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -33,6 +34,11 @@ const ESCORTED_MIN: u64 = 8;
 const IDLE_MAX: u32 = 20;
 /// How often it is looked whether the connection has ended.
 const REST: Duration = Duration::from_secs(5);
+
+thread_local! {
+    /// Whether this thread has given an answer since its last request.
+    pub(crate) static HAS_ANSWERED: Cell<bool> = const { Cell::new(false) };
+}
 
 /// The threads of one connection.
 pub(crate) struct Readers {
@@ -244,7 +250,10 @@ impl Readers {
 
 impl Drop for Answering<'_> {
     fn drop(&mut self) {
-        self.0.steer(self.1);
+        self.0.steer(match (self.1, HAS_ANSWERED.take()) {
+            (Asker::Waiting(_), false) => Asker::Deferred,
+            (asker, _) => asker,
+        });
         if is_escort() { self.0.await_duty() } else { self.0.step_aside() }
     }
 }

@@ -69,6 +69,7 @@ impl Reply {
 
     /// Gives the answer; an answer to another question is EIO. One to a write may have the volume asked for more.
     pub fn send(self, answer: Result<FileReply, Errno>, payload: &[u8]) {
+        crate::readers::HAS_ANSWERED.set(true);
         match answer {
             Ok(answer) => self.succeed(answer, payload),
             Err(errno) => self.fail(errno),

@@ -416,7 +416,7 @@ impl Filesystem for Server {
     ) {
         let (thread, dir) = (request.pid(), convert::ino(ino));
         if self.ends.take(thread, dir, after) {
-            let _answering = self.readers.answering(Asker::Waiting(request.pid()));
+            let _answering = self.readers.answering(Asker::Nobody);
             self.requests.count("readdir");
             return reply.ok();
         }

@@ -6,6 +6,7 @@ use dunix_guest_abi::doorbell::{IS_BOUND, OP_BIND, OP_BOUND, OP_CONNECT, OP_SEND
 use dunix_linux::{Errno, Result, plain_calls, socket_options};
 use dunix_names::{Kind, Names, NamesError, is_own};
 use dunix_processes::{DoorbellCall, PortCall};
+use dunix_transport::eager;
 use rustix::net::{AddressFamily, SocketType, ipproto, sockopt};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
@@ -50,7 +51,11 @@ pub(super) fn handle(
             }
             Ok(Some((socket, kind, address))) => {
                 let names = names.clone();
-                runtime.spawn(async move {
+                eager::spawn(runtime, async move {
+                    // It may wait for the socket's lock, which the doorbell's thread must not.
+                    if call.op() == OP_BIND {
+                        tokio::task::yield_now().await;
+                    }
                     let socket = (socket, kind);
                     let prepared = prepare(&names, call.op(), &socket, &address).await;
                     drop(socket);

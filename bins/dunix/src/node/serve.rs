@@ -118,7 +118,7 @@ fn start() -> Result<End> {
     let start = Start { config, admin, keeper, lease, machine, memory, space, unserved, fuse };
     let result = runtime.block_on(serve_node(start));
     // Threads of a half-started node may wait for what never comes: they end with the process.
-    runtime.shutdown_background();
+    dunix_transport::eager::shut_down(runtime);
     result
 }
 

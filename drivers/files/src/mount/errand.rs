@@ -119,7 +119,7 @@ impl Errand {
                 let span =
                     cause::begin(files.me, format_args!("a program asks: {:?}", referred.request));
                 let asked = self.refer(referred, Bytes::copy_from_slice(payload), after_changes);
-                files.runtime.spawn(asked.instrument(span));
+                files.runtime.spawn_eagerly(asked.instrument(span));
             }
         }
     }

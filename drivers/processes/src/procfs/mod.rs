@@ -34,8 +34,8 @@ use std::sync::Arc;
 
 /// How often a process is followed that moves on before it could be asked.
 const FOLLOWED_MAX: usize = 8;
-/// Threads that take the kernel's requests; none of them waits for an answer.
-const THREADS: usize = 1;
+/// Threads that take the kernel's requests; none of them waits for an answer. With fewer none would keep to a busy asker's processor.
+const THREADS: usize = 3;
 
 /// What files about processes tell of their node.
 #[derive(Clone, Debug, Default)]

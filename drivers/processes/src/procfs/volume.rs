@@ -2,6 +2,8 @@
 //!
 //! Nothing is kept by the kernel. The text of an open file is of the moment of its opening, or of the last read from its
 //! beginning.
+//!
+//! Invariant: the thread that has taken a request answers only what is known here, and [hands over](hand_over) before it would look at processes.
 
 use super::lists;
 use super::onlooker::Onlooker;
@@ -10,6 +12,7 @@ use crate::node::{Node, lock};
 use dunix_fuse::{Errno, FileReply, FileRequest, Reply, Volume};
 use dunix_guest_abi::doorbell::PROC_LISTS;
 use dunix_ids::{Ino, NodeId, Pid};
+use dunix_transport::eager;
 use dunix_wire::files::{Attr, Dirent, Lease, Name, Statfs, Time};
 use dunix_wire::processes::procfs::PROC_TEXT_BYTES_MAX;
 use dunix_wire::processes::{ProcFile, ProcQuestion};
@@ -86,7 +89,10 @@ impl ProcVolume {
 impl Volume for ProcVolume {
     fn ask(&self, request: FileRequest, _payload: &[u8], reply: Reply) {
         let (files, who) = (self.0.clone(), (reply.user(), reply.asker()));
-        self.0.node.runtime.spawn(async move { send(reply, files.answer(request, who).await) });
+        eager::spawn(
+            &self.0.node.runtime,
+            async move { send(reply, files.answer(request, who).await) },
+        );
     }
 
     fn read_link(&self, ino: Ino, reply: Reply) {
@@ -100,6 +106,13 @@ impl Volume for ProcVolume {
 
     fn release(&self, handle: u64) {
         lock(&self.0.open).close(handle);
+    }
+}
+
+/// Goes on as a task of the runtime: who holds the processes' state may be waiting for one of these files.
+async fn hand_over() {
+    if tokio::task::try_id().is_none() {
+        tokio::task::yield_now().await;
     }
 }
 
@@ -141,6 +154,7 @@ impl Files {
             }
             FileRequest::Open { open, .. } if open.write => Err(Errno::EACCES),
             FileRequest::Open { ino, .. } => {
+                hand_over().await;
                 let user = self.node.onlooker(user, host_tid);
                 let text = self.text_for(place(ino)?, user).await?;
                 let handle = self.fresh_serial();
@@ -151,6 +165,7 @@ impl Files {
                 Ok((FileReply::Bytes, self.read(ino, offset, size).await?))
             }
             FileRequest::Readdir { ino, after, .. } => {
+                hand_over().await;
                 let mut entries = self.entries(place(ino)?, ino).await?;
                 entries.retain(|entry| entry.cookie > after);
                 plain(FileReply::Entries { entries, end: true })
@@ -186,6 +201,7 @@ impl Files {
 
     /// The same for what lies from this byte on.
     async fn ask_from(&self, place: Place, contents: bool, from: u64) -> Result<ProcFile, Errno> {
+        hand_over().await;
         let near = self.owner(place.id).map(|owner| owner.node);
         let question = ProcQuestion {
             id: place.id,
@@ -282,6 +298,7 @@ impl Files {
     async fn read(&self, ino: Ino, offset: u64, size: u32) -> Result<Vec<u8>, Errno> {
         let opener = if offset == 0 { lock(&self.open).read_again(ino) } else { None };
         if let Some(user) = opener {
+            hand_over().await;
             let text = self.text_for(place(ino)?, user).await?;
             lock(&self.open).renew(ino, text)?;
         }
