@@ -105,7 +105,14 @@ impl Body {
         let mut place = self.lock();
         let file = match &*place {
             Place::Object { file: Some(file) } => return Ok(Arc::clone(file)),
-            Place::Object { file: None } => Arc::new(stores.objects.obtain(self.ino)?),
+            Place::Object { file: None } => {
+                let file = stores.objects.obtain(self.ino)?;
+                // A file may be much older than its object.
+                if file.metadata().is_ok_and(|object| object.len() == 0) {
+                    set_times(&file, attr.atime, attr.mtime);
+                }
+                Arc::new(file)
+            }
             Place::Lower { path, .. } => Arc::new(self.copy_up(stores, keep, attr, path)?),
         };
         *place = Place::Object { file: Some(Arc::clone(&file)) };

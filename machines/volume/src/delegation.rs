@@ -7,7 +7,8 @@
 //!
 //! Owns: names and attributes below such a directory, by the same [`Tree`] as the authority's, so that both come to the
 //! same; at the authority, who has which. Refuses: data: what depends on them is the authority's to answer, after it was
-//! told of all changes. Invariant: what changes something is answered here only with a [`Change`] that says so.
+//! told of all changes; but for the attributes of a file that was only written here, without holes.
+//! Invariant: what changes something is answered here only with a [`Change`] that says so.
 
 use crate::tree::{Need, New, Tree};
 use alloc::{collections::BTreeMap, vec::Vec};
@@ -15,7 +16,7 @@ use core::ops::Range;
 use dunix_ids::{Ino, NodeId};
 use dunix_wire::files::{
     Attr, Change, DELEGATED_INODES, Errno, FileReply, FileRequest, Kind, Lease, Name, OWN_HANDLE,
-    SetAttr, Time,
+    SetAttr, SetTime, Time,
 };
 
 /// An answer of this node.
@@ -45,12 +46,32 @@ pub struct Delegation {
     root: Ino,
     numbers: Range<u64>,
     tree: Tree,
-    /// The files that have data, with their sizes. Their dates are the authority's.
-    sizes: BTreeMap<Ino, u64>,
+    /// The files that have data.
+    files: BTreeMap<Ino, Data>,
+}
+
+/// What is known of a file's data.
+#[derive(Clone, Copy)]
+struct Data {
+    size: u64,
+    modified: Modified,
+}
+
+/// When they were changed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Modified {
+    /// The authority will say the same.
+    At(Time),
+    /// By a write that the authority dates, unless it is [made here](Delegation::written).
+    Being,
+    /// Only the authority knows, or how much room they take.
+    Unknown,
 }
 
 const LEASED: Lease = Lease { attr: true, entry: true };
 const SECTOR_BYTES: u64 = 512;
+/// What stores allocate at a time, as a rule.
+const BLOCK_BYTES: u64 = 4096;
 
 impl Delegation {
     /// Begins with a directory that was just made. Inodes get numbers from `first` on.
@@ -58,7 +79,7 @@ impl Delegation {
     pub fn new(place: (Ino, Name), attr: Attr, first: Ino) -> Delegation {
         let numbers = first.0..first.0.saturating_add(DELEGATED_INODES);
         let tree = Tree::of_directory(attr, place.0, first);
-        Delegation { place, root: attr.ino, numbers, tree, sizes: BTreeMap::new() }
+        Delegation { place, root: attr.ino, numbers, tree, files: BTreeMap::new() }
     }
 
     /// Returns the first number that inodes get here.
@@ -127,6 +148,7 @@ impl Delegation {
             }
             FileRequest::Setattr { ino, set } if set.size.is_none() => {
                 self.tree.set_attr(*ino, *set, now)?;
+                self.redate(*ino, set.mtime, now);
                 let (attr, lease) = self.shown(*ino)?;
                 FileReply::Attr(attr, Lease { entry: false, ..lease })
             }
@@ -179,12 +201,18 @@ impl Delegation {
     fn data(&mut self, request: &FileRequest, bytes: u64, now: Time) -> Result<Referral, Need> {
         match *request {
             FileRequest::Write { ino, offset, append, unprivileged, .. } => {
-                if unprivileged {
-                    self.tree.drop_privilege(ino);
-                }
-                let size = self.sizes.entry(ino).or_default();
-                let offset = if append { *size } else { offset };
-                *size = offset.saturating_add(bytes).max(*size);
+                let has_lost = unprivileged && self.tree.drop_privilege(ino);
+                let data =
+                    self.files.entry(ino).or_insert(Data { size: 0, modified: Modified::At(now) });
+                let offset = if append { data.size } else { offset };
+                data.modified = match data.modified {
+                    Modified::At(_) if offset <= data.size && !has_lost => Modified::Being,
+                    _ => Modified::Unknown,
+                };
+                data.size = offset.saturating_add(bytes).max(data.size);
+            }
+            FileRequest::Map { ino } => {
+                self.files.entry(ino).and_modify(|data| data.modified = Modified::Unknown);
             }
             FileRequest::Setattr { ino, set } => self.resize(ino, set, now)?,
             FileRequest::Open { ino, open } if open.truncate => {
@@ -195,7 +223,6 @@ impl Delegation {
             | FileRequest::Fsync { .. }
             | FileRequest::Lseek { .. }
             | FileRequest::Readdir { .. }
-            | FileRequest::Map { .. }
             | FileRequest::Lease { .. }
             | FileRequest::Getxattr { .. }
             | FileRequest::Listxattr { .. }
@@ -208,9 +235,30 @@ impl Delegation {
 
     fn resize(&mut self, ino: Ino, set: SetAttr, now: Time) -> Result<(), Need> {
         if self.tree.set_attr(ino, set, now)?.kind == Kind::File {
-            self.sizes.insert(ino, set.size.unwrap_or_default());
+            self.files.insert(
+                ino,
+                Data { size: set.size.unwrap_or_default(), modified: Modified::Unknown },
+            );
         }
         Ok(())
+    }
+
+    /// The write that was just referred is made by this node after all, and told with this time.
+    pub fn written(&mut self, ino: Ino, at: Time) {
+        if let Some(data) = self.files.get_mut(&ino).filter(|data| data.modified == Modified::Being)
+        {
+            data.modified = Modified::At(at);
+        }
+    }
+
+    /// With a time that lies ahead a file's change of status is dated by the authority's store.
+    fn redate(&mut self, ino: Ino, mtime: Option<SetTime>, now: Time) {
+        let (Some(data), Some(mtime)) = (self.files.get_mut(&ino), mtime) else { return };
+        let at = if let SetTime::At(at) = mtime { at } else { now };
+        data.modified = match data.modified {
+            Modified::At(_) if (Time::default()..=now).contains(&at) => Modified::At(at),
+            _ => Modified::Unknown,
+        };
     }
 
     /// A file that was created here is closed.
@@ -237,20 +285,21 @@ impl Delegation {
         ino: Ino,
         reply: impl Fn(Attr) -> FileReply,
     ) -> Result<Result<Answer, Referral>, Need> {
-        let attr = self.tree.attr(ino)?;
-        let has_data = self.sizes.contains_key(&ino);
-        Ok(if has_data { Err(Referral::Authority) } else { here(Ok(reply(attr))) })
+        let (attr, lease) = self.shown(ino)?;
+        Ok(if lease.attr { here(Ok(reply(attr))) } else { Err(Referral::Authority) })
     }
 
-    /// Attributes with the size that a file has by now; its dates are to be asked for.
+    /// Attributes with the size that a file has by now; without a lease if its dates are to be asked for.
     fn shown(&self, ino: Ino) -> Result<(Attr, Lease), Need> {
         let attr = self.tree.attr(ino)?;
-        Ok(match self.sizes.get(&ino) {
-            None => (attr, LEASED),
-            Some(&size) => {
-                let blocks = size.div_ceil(SECTOR_BYTES);
-                (Attr { size, blocks, ..attr }, Lease { attr: false, ..LEASED })
-            }
+        let Some(&Data { size, modified }) = self.files.get(&ino) else {
+            return Ok((attr, LEASED));
+        };
+        let blocks = size.div_ceil(BLOCK_BYTES) * (BLOCK_BYTES / SECTOR_BYTES);
+        let attr = Attr { size, blocks, ..attr };
+        Ok(match modified {
+            Modified::At(mtime) => (Attr { mtime, ctime: attr.ctime.max(mtime), ..attr }, LEASED),
+            Modified::Being | Modified::Unknown => (attr, Lease { attr: false, ..LEASED }),
         })
     }
 

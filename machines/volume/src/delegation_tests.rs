@@ -123,6 +123,38 @@ fn only_what_needs_data_or_others_goes_to_the_authority() {
 }
 
 #[test]
+fn attributes_are_known_of_what_was_only_written_here_and_without_holes() {
+    let after = |writes: [(u64, bool); 2]| {
+        let (_, mut own) = begin();
+        let (parent, ino) = (own.root, own.numbers());
+        let create =
+            FileRequest::Create { parent, name: name("f"), mode: 0o644, open: WRITES, caller: ME };
+        own.answer(&create, &[], at(2)).expect("it is made here");
+        for (offset, is_made_here) in writes {
+            let write = FileRequest::Write {
+                ino,
+                offset,
+                append: false,
+                from_cache: false,
+                unprivileged: false,
+            };
+            assert_eq!(own.answer(&write, b"data", at(3)), Err(Referral::Authority));
+            if is_made_here {
+                own.written(ino, at(4));
+            }
+        }
+        match own.answer(&FileRequest::Getattr { ino }, &[], at(5)).ok()?.result {
+            Ok(FileReply::Attr(attr, _)) => Some((attr.size, attr.mtime, attr.ctime)),
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(after([(0, true), (2, true)]), Some((6, at(4), at(4))));
+    for writes in [[(0, true), (5, true)], [(0, false), (4, true)], [(0, true), (4, false)]] {
+        assert_eq!(after(writes), None, "{writes:?}");
+    }
+}
+
+#[test]
 fn numbers_belong_to_who_has_the_directory() {
     let mut all = Delegations::default();
     assert!(all.grant(Ino(5), A, Ino(100)));

@@ -46,6 +46,7 @@ impl Delegated {
                 let (bytes, at) = (u32::try_from(payload.len()).ok()?, self.outlook.now());
                 let answer = FileAnswer::of(Ok(FileReply::Written(bytes)));
                 self.keep(ino, (!append).then_some(offset), payload);
+                self.directories.iter_mut().for_each(|dir| dir.delegation.written(ino, at));
                 let change = Change::Made { request: request.clone(), bytes, ino: Ino(0), at };
                 let excess = self.note(change, payload);
                 Some(Turn::Here(FileAnswer { drop_pages, ..answer }, Vec::new(), excess))

@@ -38,6 +38,8 @@ use std::collections::{HashMap, VecDeque};
 const DIRECTORIES_MAX: usize = 16;
 /// A directory whose grant more recalls have overtaken is taken to be among them.
 const RECALLED_MAX: usize = 64;
+/// More bytes are copied by the authority (copy_file_range(2)), which has the directory back for that.
+const COPIED_HERE_MAX: u64 = 256 << 10;
 
 #[derive(Default)]
 pub(crate) struct Delegated {
@@ -99,6 +101,11 @@ impl Delegated {
     ) -> Turn {
         if let Some(errno) = self.loss_for(request) {
             return Turn::Here(FileAnswer::of(Err(errno)), Vec::new(), None);
+        }
+        if matches!(*request, FileRequest::CopyRange { to, length: ..=COPIED_HERE_MAX, .. } if self.has(to))
+        {
+            // The kernel reads and writes instead.
+            return Turn::Here(FileAnswer::of(Err(Errno::EOPNOTSUPP)), Vec::new(), None);
         }
         let is_concerned = match self.answer_in_directory(request, payload) {
             Some(Ok(Answer { result, payload: target, change })) => {

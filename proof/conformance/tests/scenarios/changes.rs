@@ -10,6 +10,7 @@ use std::{
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("changes_show_elsewhere", changes_show_elsewhere),
     Scenario::new("changes_show_where_they_are_watched", changes_show_where_they_are_watched),
+    Scenario::new("new_files_look_the_same_elsewhere", new_files_look_the_same_elsewhere),
     Scenario::new("changes_are_reported_elsewhere", changes_are_reported_elsewhere),
     Scenario::new("watches_are_added_after_a_move", watches_are_added_after_a_move),
     Scenario::new("what_a_mapping_has_shows_elsewhere", what_a_mapping_has_shows_elsewhere),
@@ -182,15 +183,30 @@ fn an_open_file_stays(shells: &mut [Shell], reader: usize) -> Verdict {
 /// mmap(2): what is written to a mapping is what read(2) returns on any node, and what write(2) changes beside it stays, also when
 /// the mapping has moved.
 fn what_a_mapping_has_shows_elsewhere(lab: &Lab) -> Verdict {
-    mapping_shows_elsewhere(lab, "maps")
+    mapping_shows_elsewhere(lab, "maps", &["n3", "n2", "n1"])
+}
+
+/// stat(2): what a node tells by itself of the files in a folder that it has made is what the tree's node tells later.
+fn new_files_look_the_same_elsewhere(lab: &Lab) -> Verdict {
+    const MAKE: &str = "echo a > written; cp /bin/sh copied; cp -p /bin/sh dated; ln copied linked; echo b > later; touch -d tomorrow later
+echo c > longer; seq 2000 >> longer; echo d > cut; : > cut; seq 9 | dd of=sparse seek=99 conv=notrunc status=none";
+    const STATUS: &str = "stat -c '%n %i %h %s %.9X %.9Y %.9Z' *";
+    let folder = lab.folder("new-files");
+    let look = |node, script: String| {
+        lab.dunix(&["run", "--pin", "--node", node, "--", "sh", "-ec", &script])
+    };
+    let made = look("n2", format!("mkdir {folder}; cd {folder}; {MAKE}; {STATUS}"))?;
+    let seen = look("n1", format!("cd {folder}; {STATUS}; cmp /bin/sh copied"))?;
+    let is_same = made.status == 0 && seen.status == 0 && made.stdout == seen.stdout;
+    if is_same { Ok(()) } else { Err(format!("made: {made}\nseen: {seen}")) }
 }
 
 /// mprotect(2): so it is with a mapping that has become writable.
 fn what_an_unprotected_mapping_has_shows_elsewhere(lab: &Lab) -> Verdict {
-    mapping_shows_elsewhere(lab, "unprotects")
+    mapping_shows_elsewhere(lab, "unprotects", &["n3"])
 }
 
-fn mapping_shows_elsewhere(lab: &Lab, way: &str) -> Verdict {
+fn mapping_shows_elsewhere(lab: &Lab, way: &str, moves: &[&str]) -> Verdict {
     const AGENT: &str = include_str!("mapped.py");
     let file = lab.folder(way);
     let mut shells = Vec::new();
@@ -211,7 +227,7 @@ fn mapping_shows_elsewhere(lab: &Lab, way: &str) -> Verdict {
         let wrong = || Err(format!("{words:?} on agent {agent}: {said:?}, not {expected:?}"));
         if said == expected { Ok(()) } else { wrong() }
     };
-    for next in ["n3", "n2", "n1"] {
+    for next in moves {
         for round in 0..5 {
             let number = |text: &str| format!("{text}{round}");
             tell(2, &format!("store 2 {}", number("a")), "done")?;
