@@ -75,49 +75,45 @@ fn outside(entry: Entry, without: Lock) -> impl Iterator<Item = Entry> {
     before.into_iter().chain(after).filter_map(part)
 }
 
-/// Reduces a node's entries of the first `grants` to what it says that their owners hold.
+/// Reduces a node's entries of the first `grants` to what it says that their owners hold. They are then parted as its kernel has them
+/// (`F_GETLK`), by whichever grants they have come about, and count as of the latest.
 pub(crate) fn shrink(entries: &mut Vec<Entry>, node: NodeId, truth: &[Lock], grants: u64) {
-    let (truth, mut parts) = (joined(truth), Vec::new());
-    for entry in core::mem::take(entries) {
-        if entry.held.node != node || entry.grant > grants {
-            entries.push(entry);
-            continue;
-        }
+    let (truth, mut parts, mut grant) = (joined(truth), Vec::new(), 0);
+    for entry in entries.extract_if(.., |entry| entry.held.node == node && entry.grant <= grants) {
         let lock = entry.held.lock;
-        let of_kind = |kind| {
-            let sort = (lock.owner, kind);
-            let from =
-                truth.partition_point(|own| ((own.owner, own.kind), own.last) < (sort, lock.first));
-            truth[from..]
-                .iter()
-                .take_while(move |own| (own.owner, own.kind) == sort && own.first <= lock.last)
-        };
-        for own in [LockKind::Read, LockKind::Write].into_iter().flat_map(of_kind) {
-            let Some((first, last)) = overlap(*own, lock) else { continue };
-            let mut part = entry.part(first, last);
-            part.held.lock.kind = own.kind.min(lock.kind);
-            parts.push(part);
+        for kind in [LockKind::Read, LockKind::Write] {
+            let held = within(&truth, Lock { kind, ..lock });
+            parts.extend(held.map(|part| Lock { kind: kind.min(lock.kind), ..part }));
         }
+        grant = grant.max(entry.grant);
     }
-    // What a kernel has as one lock is told as one (`F_GETLK`), by however many grants it has come about.
-    parts.sort_unstable_by_key(|part| part.held);
-    parts.dedup_by(|next, part| {
-        let is_one = try_join(&mut part.held.lock, next.held.lock);
-        if is_one {
-            part.grant = part.grant.max(next.grant);
+    let parts = joined(&parts);
+    for &lock in &parts {
+        let (entry, mut first) = (Entry { held: Held { node, lock }, grant }, Some(lock.first));
+        for more in
+            within(&parts, Lock { kind: LockKind::Write, ..lock }).filter(|it| it.kind > lock.kind)
+        {
+            entries.extend(
+                first
+                    .filter(|first| *first < more.first)
+                    .map(|first| entry.part(first, more.first - 1)),
+            );
+            first = (more.last < lock.last).then(|| more.last + 1);
         }
-        is_one
-    });
-    entries.append(&mut parts);
+        entries.extend(first.map(|first| entry.part(first, lock.last)));
+    }
 }
 
-/// Extends a lock by one that begins no earlier, if a kernel would.
-fn try_join(lock: &mut Lock, next: Lock) -> bool {
-    let is_one = (next.owner, next.kind) == (lock.owner, lock.kind) && is_near(next, *lock);
-    if is_one {
-        lock.last = lock.last.max(next.last);
-    }
-    is_one
+/// The parts of a lock that [`joined`] ones of its owner and kind have, in order.
+fn within(locks: &[Lock], lock: Lock) -> impl Iterator<Item = Lock> {
+    let sort = (lock.owner, lock.kind);
+    let from = locks.partition_point(|own| ((own.owner, own.kind), own.last) < (sort, lock.first));
+    let own = locks[from..].iter().take_while(move |own| (own.owner, own.kind) == sort);
+    own.map_while(move |own| overlap(*own, lock)).map(move |(first, last)| Lock {
+        first,
+        last,
+        ..lock
+    })
 }
 
 /// The same locks, but those of one owner and kind do not overlap: descriptions may share bytes, and with every
@@ -125,6 +121,12 @@ fn try_join(lock: &mut Lock, next: Lock) -> bool {
 fn joined(locks: &[Lock]) -> Vec<Lock> {
     let mut locks = locks.to_vec();
     locks.sort_unstable_by_key(|lock| (lock.owner, lock.kind, lock.first));
-    locks.dedup_by(|next, lock| try_join(lock, *next));
+    locks.dedup_by(|next, lock| {
+        let is_one = (next.owner, next.kind) == (lock.owner, lock.kind) && is_near(*next, *lock);
+        if is_one {
+            lock.last = lock.last.max(next.last);
+        }
+        is_one
+    });
     locks
 }

@@ -73,12 +73,16 @@ fn a_lock_replaces_its_owners_own() {
 }
 
 #[test]
-fn what_a_kernel_has_joined_is_one_entry() {
-    let mut table = LockTable::default();
-    table.grant(FILE, write(1, 10, 0, 4)).expect("room");
-    table.grant(FILE, read(1, 10, 3, 9)).expect("room");
-    table.confirm(FILE, NodeId(1), &[read(1, 10, 0, 9).lock], table.grants());
-    assert_eq!(table.in_the_way(FILE, write(2, 20, 0, 9)), [read(1, 10, 0, 9)]);
+fn what_is_confirmed_is_parted_as_its_kernel_has_it() {
+    let parted = [read(1, 10, 0, 2), write(1, 10, 3, 4), read(1, 10, 5, 9)];
+    for truth in [&[read(1, 10, 0, 9)], &[write(1, 10, 3, 4)], &parted[..]] {
+        let mut table = LockTable::default();
+        table.grant(FILE, write(1, 10, 0, 4)).expect("room");
+        table.grant(FILE, read(1, 10, 3, 9)).expect("room");
+        let locks: Vec<_> = truth.iter().map(|held| held.lock).collect();
+        table.confirm(FILE, NodeId(1), &locks, table.grants());
+        assert_eq!(table.in_the_way(FILE, write(2, 20, 0, 9)), truth);
+    }
 }
 
 #[test]
