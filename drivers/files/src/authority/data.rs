@@ -18,6 +18,8 @@ use std::{fs::File, io::IoSlice, io::IoSliceMut, os::unix::fs::FileExt, sync::Ar
 
 /// Copying more than this at once would let the asker wait for too long.
 pub(super) const COPY_BYTES_MAX: u64 = 8 << 20;
+/// So much is copied from memory in less time than it takes to wake another thread.
+const COPIED_PROMPTLY_MAX: u32 = 128 << 10;
 const ENXIO: Errno = Errno(6);
 
 /// How data are written.
@@ -160,6 +162,19 @@ impl Ask<'_> {
     }
 
     pub(super) fn copy_range(self, from: (Ino, u64), to: (Ino, u64), length: u64) -> Verdict {
+        if let (Effort::Prompt, Ok(size @ ..=COPIED_PROMPTLY_MAX)) =
+            (self.effort, u32::try_from(length))
+        {
+            let data = self.read(from.0, from.1, size)?.payload;
+            if !data.is_empty() {
+                return self.write(
+                    to.0,
+                    to.1,
+                    How { append: false, from_cache: false, unprivileged: true },
+                    &data,
+                );
+            }
+        }
         self.may_take_long()?;
         let Some(source) = self.body(from.0)?.reader(self.authority.stores())? else {
             return Ok(Outcome::of(FileReply::Written(0)));
