@@ -133,9 +133,13 @@ impl Node {
         let (node, asked, before) = (self.clone(), question.clone(), host_pid());
         let descriptor = descriptor_in(&question);
         let object = descriptor.and_then(|(number, _)| self.object_of(question.id, number));
-        // The host's files wait for locks of the process that they tell of.
-        let composed = self.runtime.spawn_blocking(move || node.compose(&asked, terminal));
-        let mut file = composed.await.unwrap_or(Err(Errno::IO))?;
+        let compose = move || node.compose(&asked, terminal);
+        // What is in the host's files and folders waits for locks of the process that they tell of.
+        let mut file = if question.contents || question.path.contains(&b'/') {
+            self.runtime.spawn_blocking(compose).await.unwrap_or(Err(Errno::IO))?
+        } else {
+            compose()?
+        };
         let Some((_, from)) = descriptor else { return Ok(file) };
         if let Some(object) = object {
             if let Some(mut description) = self.description_from_home(object).await {
