@@ -52,9 +52,11 @@ impl Locks {
         wish: LockWish,
     ) -> LockReply {
         let wanted = Held { node: from, lock };
-        let in_the_way = self.table().in_the_way(ino, wanted);
+        // What he asks for would confirm what he was granted earlier, and has given up or never got.
+        let asker = if let LockWish::Wait { thread, .. } = wish { Some(thread) } else { None };
+        let in_the_way = in_the_way(&self.table(), ino, wanted, wish);
         if !in_the_way.is_empty() {
-            self.confirm(in_the_way.iter().map(|held| (held.node, ino)), None).await;
+            self.confirm(in_the_way.iter().map(|held| (held.node, ino)), asker).await;
         }
         let (mut confirmed, mut has_made_room) = (BTreeSet::new(), false);
         for _ in 0..LOOKS_MAX {
@@ -72,9 +74,6 @@ impl Locks {
                 }
                 // Without what has ended there may be another circle, of which nothing is confirmed.
                 Settled::Circle(circle) => {
-                    // What he asks for would confirm what he has just given up.
-                    let asker =
-                        if let LockWish::Wait { thread, .. } = wish { Some(thread) } else { None };
                     self.confirm(circle.iter().copied(), asker).await;
                     confirmed.extend(circle);
                 }
@@ -86,7 +85,7 @@ impl Locks {
     /// Grants, lets wait, or says what is in the way.
     fn settle(&self, ino: Ino, wanted: Held, wish: LockWish) -> Settled {
         let mut table = self.table();
-        let in_the_way = table.in_the_way(ino, wanted);
+        let in_the_way = in_the_way(&table, ino, wanted, wish);
         let reply = match (in_the_way.first(), wish) {
             (None, LockWish::Test) => LockReply::Granted { grant: 0 },
             (None, LockWish::Try | LockWish::Wait { .. }) => {
@@ -268,6 +267,13 @@ where
             return answer;
         }
         tokio::time::sleep(RECOVER_PAUSE).await;
+    }
+}
+
+fn in_the_way(table: &LockTable, ino: Ino, wanted: Held, wish: LockWish) -> Vec<Held> {
+    match wish {
+        LockWish::Try => table.in_the_way_elsewhere(ino, wanted),
+        LockWish::Wait { .. } | LockWish::Test => table.in_the_way(ino, wanted),
     }
 }
 

@@ -22,6 +22,9 @@ use std::{
 
 /// How long somebody waits at most for a process that leaves with a lock; then the kernel has the word.
 const LEAVING_WAIT: Duration = Duration::from_secs(2);
+/// How often a lock that comes is asked for, and after what pause; then its process stays where it is.
+const TRIES_MAX: u32 = 100;
+const TRY_EVERY: Duration = Duration::from_millis(2);
 
 /// A lock that comes with a process.
 #[derive(Clone, Copy, Debug)]
@@ -73,13 +76,24 @@ impl Locks {
                 local.pending.insert(call, (ino, lock));
             }
             coming.calls.push(call);
-            let ask = LockCall::Ask { ino, lock, wish: LockWish::Try };
-            match self.ask_authority(&ask).await {
-                Some(LockReply::Granted { grant }) => coming.grant = coming.grant.or(Some(grant)),
-                _ => return Err(descriptor),
-            }
+            let grant = self.ask_for_own(ino, lock).await.ok_or(descriptor)?;
+            coming.grant.get_or_insert(grant);
         }
         Ok(coming)
+    }
+
+    /// Asks for a lock that its owner has at another node. A process that is in its way is about to be refused by the kernel there.
+    async fn ask_for_own(&self, ino: Ino, lock: Lock) -> Option<u64> {
+        for _ in 0..TRIES_MAX {
+            match self.ask_authority(&LockCall::Ask { ino, lock, wish: LockWish::Try }).await? {
+                LockReply::Granted { grant } => return Some(grant),
+                LockReply::Taken(Lock { owner: LockOwner::Process(_), .. }) => {
+                    tokio::time::sleep(TRY_EVERY).await
+                }
+                _ => break,
+            }
+        }
+        None
     }
 
     /// A process may leave, with locks of these files, from now on.

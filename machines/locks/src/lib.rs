@@ -17,7 +17,7 @@
 //!
 //! Refuses: clocks, messages, the order of those who wait (any may be first, as when they ask again).
 //! Invariants: of two overlapping entries of different owners, neither is of kind write, unless both are of one
-//! node of which one is of descriptions: those its kernel settles.
+//! node: those its kernel settles.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
@@ -100,7 +100,16 @@ impl LockTable {
         held
     }
 
-    /// Notes a lock that nothing is in the way of; it takes the place of the owner's own on its bytes, unless that excludes more. Returns the grant's
+    /// Those of other nodes. They are all that counts for who does not wait: his kernel refuses him what a neighbour has, and so both keep
+    /// what they were granted.
+    #[must_use]
+    pub fn in_the_way_elsewhere(&self, ino: Ino, wanted: Held) -> Vec<Held> {
+        let mut held = self.in_the_way(ino, wanted);
+        held.retain(|held| held.node != wanted.node);
+        held
+    }
+
+    /// Notes a lock that nothing of another node is in the way of; it takes the place of the owner's own on its bytes, unless that excludes more. Returns the grant's
     /// number: later ones have greater numbers.
     ///
     /// # Errors
@@ -249,7 +258,11 @@ impl LockTable {
             for (at, one) in file.held.iter().enumerate() {
                 assert!(one.held.lock.first <= one.held.lock.last, "{one:?} is empty");
                 for other in &file.held[at + 1..] {
-                    assert!(!held::excludes(one.held, other.held), "{one:?} beside {other:?}");
+                    let are_neighbours = one.held.node == other.held.node;
+                    assert!(
+                        are_neighbours || !held::excludes(one.held, other.held),
+                        "{one:?} beside {other:?}"
+                    );
                 }
             }
         }

@@ -195,7 +195,10 @@ proptest! {
                 prop_assert_eq!(!table.in_the_way(FILE, wanted).is_empty(), clash);
                 if !clash {
                     table.grant(FILE, wanted).expect("room");
-                    bytes.extend(range.map(|at| ((at, owner), wanted.lock.kind)));
+                    for at in range {
+                        let kind = bytes.entry((at, owner)).or_insert(wanted.lock.kind);
+                        *kind = (*kind).max(wanted.lock.kind);
+                    }
                 }
             }
             table.check_invariants();

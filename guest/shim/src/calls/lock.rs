@@ -121,9 +121,20 @@ fn set_unasked(
     if flock.kind == F_UNLCK {
         return Some(set());
     }
-    Occasion::now(thread, host::int_arg(fd))?
-        .try_lock(thread, wish, || set().is_ok())
-        .then_some(Ok(0))
+    let result = Occasion::now(thread, host::int_arg(fd))?.try_lock(thread, wish, set)?;
+    (result.is_ok() || wish.flags & LOCK_WAIT == 0).then_some(result)
+}
+
+/// Whether a process that lives at this node has a lock in the way of another one's.
+fn is_neighbours(fd: u64, mut flock: Flock, wish: LockWish) -> bool {
+    // SAFETY: the structure is here; testing a lock does not wait for it.
+    let mut test =
+        || unsafe { host::call(nr::FCNTL, [fd, F_GETLK, &raw mut flock as u64, 0, 0, 0]) };
+    wish.flags & LOCK_OF_DESCRIPTION == 0
+        && test().is_ok()
+        && flock.kind != F_UNLCK
+        && flock.pid > 0
+        && super::other::from_host(flock.pid.unsigned_abs()) != 0
 }
 
 fn set_at_host(fd: u64, flock: &Flock, wish: LockWish) -> Result<u64, Errno> {
@@ -147,6 +158,9 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     }
     if !may_lock(args[0], flock.kind) {
         return Answer::PassOn;
+    }
+    if wish.flags & LOCK_WAIT == 0 && is_neighbours(args[0], flock, wish) {
+        return Answer::from(Err(Errno::EAGAIN));
     }
     let (flags, own) = (wish.flags, [args[0], args[1], &raw const flock as u64, 0, 0, 0]);
     let ask = [args[0], &raw const wish as u64, 0, unasked::address()];
@@ -180,6 +194,10 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
         let lock = || match set_at_host(args[0], &flock, wish) {
             Err(Errno::EAGAIN) if flags & LOCK_WAIT != 0 && thread.has_signal(context.mask) => {
                 Some(restart::anew_or_interrupted(thread))
+            }
+            // He was quicker. Processes wait for each other at the authority, which sees their circles.
+            Err(Errno::EAGAIN) if flags & LOCK_WAIT != 0 && is_neighbours(args[0], flock, wish) => {
+                None
             }
             // SAFETY: the structure outlives the call.
             Err(Errno::EAGAIN) if flags & LOCK_WAIT != 0 => unsafe {

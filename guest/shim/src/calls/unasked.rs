@@ -49,18 +49,18 @@ static STANDING: Standing = Standing {
     locking: UnsafeCell::new(unsafe { core::mem::zeroed() }),
 };
 
-/// Uses the grants; `false` if another thread does, or did when this process was forked.
-fn with(work: impl FnOnce(&mut (Term, Grants)) -> bool) -> bool {
+/// Uses the grants; `None` if another thread does, or did when this process was forked.
+fn with<T>(work: impl FnOnce(&mut (Term, Grants)) -> T) -> Option<T> {
     for _ in 0..TRIES_MAX {
         if !STANDING.is_used.swap(true, Ordering::Acquire) {
             // SAFETY: ours now.
             let result = work(unsafe { &mut *STANDING.granted.get() });
             STANDING.is_used.store(false, Ordering::Release);
-            return result;
+            return Some(result);
         }
         core::hint::spin_loop();
     }
-    false
+    None
 }
 
 /// Where the daemon finds the process's [`Locking`].
@@ -93,20 +93,19 @@ impl Occasion {
                 (*term, *grants) = (self.term, Grants::NONE);
             }
             grants.note(self.file, wish);
-            true
         });
     }
 
-    /// Has the host `lock` if a grant stands; whether that has succeeded.
-    pub(super) fn try_lock(
+    /// Has the host `lock` if a grant stands.
+    pub(super) fn try_lock<T>(
         self,
         thread: &Thread,
         wish: LockWish,
-        lock: impl FnOnce() -> bool,
-    ) -> bool {
+        lock: impl FnOnce() -> T,
+    ) -> Option<T> {
         with(|(term, grants)| {
             if *term != self.term || !grants.cover(self.file, &wish) {
-                return false;
+                return None;
             }
             let locking = STANDING.locking.get();
             // SAFETY: ours, as the grants are; volatile, because the daemon reads it.
@@ -115,9 +114,9 @@ impl Occasion {
             unsafe { locking.write_volatile(Locking { wish, fd: self.fd, pid: 0 }) };
             sign(term.pid);
             fence(Ordering::SeqCst);
-            let is_locked = Term::now(thread) == *term && lock();
+            let result = (Term::now(thread) == *term).then(lock);
             sign(0);
-            is_locked
-        })
+            result
+        })?
     }
 }

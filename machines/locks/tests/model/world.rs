@@ -171,7 +171,9 @@ impl World {
 
     /// A lock that is had at once or not: who is in the way is asked first, as the driver does.
     pub(crate) fn attempt(&mut self, owner: Owner, file: u64, range: Range) -> Came {
-        self.confirm_in_the_way(owner, file, range);
+        for entry in self.table.in_the_way_elsewhere(Ino(file), self.wish(owner, range)) {
+            self.confirm(entry.node.0, file);
+        }
         let is_free = self.clashes(owner, file, range).is_empty();
         let came = if self.lock(owner, file, range) { Came::Had } else { Came::Refused };
         assert_eq!(came == Came::Had, is_free, "{owner:?} {file} {range:?}");
@@ -274,7 +276,7 @@ impl World {
     /// Notes the lock and asks its owner's kernel for it; whether both let it.
     fn lock(&mut self, owner: Owner, file: u64, range: Range) -> bool {
         let wanted = self.wish(owner, range);
-        if !self.table.in_the_way(Ino(file), wanted).is_empty() {
+        if !self.table.in_the_way_elsewhere(Ino(file), wanted).is_empty() {
             return false;
         }
         self.table.grant(Ino(file), wanted).expect("room");
