@@ -54,6 +54,8 @@ pub(crate) struct Mount {
     pub(crate) reporter: Reporter,
     /// Whether everything is being forgotten because no more can be lent.
     emptying: AtomicBool,
+    /// From when on pages are [dropped at once](Mount::try_drop_pages); held by who does so.
+    drops_from: Mutex<Instant>,
 }
 
 /// An answer that came just before a recall may take effect just after it: the recall of names and of
@@ -65,6 +67,9 @@ const UNBORN: Duration = Duration::from_secs(2);
 /// How long a recall waits for such an inode, and how often it looks.
 const BIRTH_WITHIN: Duration = Duration::from_millis(200);
 const LOOK_EVERY: Duration = Duration::from_millis(1);
+/// To drop pages takes so long if one is being read; and for how long that is left to other threads then.
+const SLOW_DROP: Duration = Duration::from_millis(4);
+const DROPS_PAUSE: Duration = Duration::from_secs(2);
 
 impl Mount {
     pub(crate) fn new(files: Files) -> Mount {
@@ -80,6 +85,7 @@ impl Mount {
             numbers: Arc::default(),
             reporter: Reporter::default(),
             emptying: AtomicBool::new(false),
+            drops_from: Mutex::new(Instant::now()),
         }
     }
 
@@ -259,6 +265,22 @@ impl Mount {
 
     fn held(&self) -> MutexGuard<'_, Held> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Drops a file's pages on a thread that takes requests, if that is likely to be quick. Mostly there are none; but one that is being read is
+    /// waited for, and its request until the thread is relieved.
+    fn try_drop_pages(&self, ino: Ino) -> bool {
+        let (now, Ok(mut from)) = (Instant::now(), self.drops_from.try_lock()) else {
+            return false;
+        };
+        if now < *from || !dunix_fuse::would_be_relieved() {
+            return false;
+        }
+        self.drop_inode(Recall::Pages(ino));
+        if now.elapsed() >= SLOW_DROP {
+            *from = Instant::now() + DROPS_PAUSE;
+        }
+        true
     }
 
     /// Returns whether the kernel knew the inode.

@@ -29,6 +29,7 @@ use dunix_ids::Ino;
 pub use dunix_wire::files::{Errno, FileReply, FileRequest};
 pub use escort::is_escort;
 pub use mount::{MAX_READ_BYTES, mount_at};
+pub use readers::would_be_relieved;
 pub use reply::Reply;
 pub use requests::Requests;
 pub use session::{Caches, Features, Session};

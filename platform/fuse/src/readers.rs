@@ -38,6 +38,13 @@ const REST: Duration = Duration::from_secs(5);
 thread_local! {
     /// Whether this thread has given an answer since its last request.
     pub(crate) static HAS_ANSWERED: Cell<bool> = const { Cell::new(false) };
+    static IS_WATCHED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether the calling thread answers a request, and another will take the next ones if that lasts for some milliseconds.
+#[must_use]
+pub fn would_be_relieved() -> bool {
+    IS_WATCHED.get()
 }
 
 /// The threads of one connection.
@@ -107,6 +114,7 @@ impl Readers {
         let mut state = self.lock();
         state.reading -= usize::from(!is_escort());
         state.taken += 1;
+        IS_WATCHED.set(state.is_watched);
         if std::mem::take(&mut state.is_resting) {
             self.watcher.notify_one();
         }
@@ -250,6 +258,7 @@ impl Readers {
 
 impl Drop for Answering<'_> {
     fn drop(&mut self) {
+        IS_WATCHED.set(false);
         self.0.steer(match (self.1, HAS_ANSWERED.take()) {
             (Asker::Waiting(_), false) => Asker::Deferred,
             (asker, _) => asker,

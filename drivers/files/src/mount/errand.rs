@@ -154,6 +154,9 @@ impl Errand {
             });
             return;
         }
+        if self.mount.try_drop_pages(ino) {
+            return self.give(answer.result, payload);
+        }
         let payload = payload.to_vec();
         let runtime = self.mount.files.0.runtime.clone();
         runtime.spawn_blocking(move || {
