@@ -9,7 +9,7 @@ use super::{
 use crate::{
     fabric::Fabric,
     interrupt,
-    packages::{self, GIT, MAKE},
+    packages::{self, GIT, MAKE, Tool},
     source::{self, Scratch},
 };
 use anyhow::{Context, Result};
@@ -36,7 +36,7 @@ tar cf files.tar files
 cd files && git init -q && git add . && git -c user.name=bench -c user.email=bench@localhost commit -qm all
 ";
 
-const WORKS: [Work; 13] = [
+const WORKS: [Work; 14] = [
     Work {
         name: "attributes of one file, 100,000 times",
         prepare: "true",
@@ -117,6 +117,14 @@ const WORKS: [Work; 13] = [
         bounds: None,
     },
     Work {
+        name: "SQLite with a write-ahead log, 2,000 inserts and 8,000 queries",
+        prepare: "(echo 'pragma journal_mode = wal; pragma synchronous = off; create table t(a);'
+                  seq 10000 | sed -E 's/^.*[05]$/insert into t values (&);/; s/^[0-9]+$/select a from t where rowid = & \\/ 5;/') > q",
+        script: "sqlite3 -bail d < q",
+        what: "SQLite",
+        bounds: None,
+    },
+    Work {
         name: "a program linked statically",
         prepare: "echo 'int main(void) {}' > m.c && cc -c m.c",
         script: "cc -static m.o",
@@ -133,7 +141,7 @@ const WORKS: [Work; 13] = [
 ];
 
 pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> {
-    packages::ensure(&[GIT, MAKE])?;
+    packages::ensure(&[GIT, MAKE, Tool { program: "sqlite3", package: "sqlite3" }])?;
     compile(scratch, "looks")?;
     source::unpack_libgit2(&scratch.path().join("libgit2"))?;
     interrupt::run(Command::new("bash").args(["-ec", SOURCES]).current_dir(scratch.path()))?;
