@@ -8,7 +8,7 @@ use dunix_ids::{Ino, NodeId};
 use dunix_wire::files::NamePart;
 use serde::{Deserialize, Serialize};
 
-/// For so long after a change of a name that several nodes use it is not leased, ms. It bounds how often nodes that
+/// For so long after a change that has recalled a name, and after each further one within that time, it is not leased, ms. It bounds how often nodes that
 /// work beside each other have to forget.
 pub(crate) const QUIET_MS: u64 = 2000;
 
@@ -60,8 +60,10 @@ impl LentNames {
         now_ms: u64,
     ) -> Vec<NodeId> {
         let part = self.part(dir, part, now_ms);
-        part.changed = Some((by, now_ms));
-        let others = part.granted.iter().copied().filter(|&node| node != by).collect();
+        let others: Vec<_> = part.granted.iter().copied().filter(|&node| node != by).collect();
+        if !others.is_empty() || !part.is_quiet(now_ms) {
+            part.changed = Some((by, now_ms));
+        }
         part.granted.retain(|&node| node == by);
         others
     }
@@ -125,6 +127,14 @@ mod tests {
         assert!(names.lend(D, X, B, 30), "a node alone is not disturbed by its own changes");
         assert!(names.lend(D, X, A, 30 + QUIET_MS));
         assert_eq!(names.changed(D, X, A, 31 + QUIET_MS), vec![B]);
+    }
+
+    #[test]
+    fn what_one_node_has_made_undisputed_is_lent_at_once() {
+        let mut names = LentNames::default();
+        assert!(names.lend(D, X, A, 0));
+        assert_eq!(names.changed(D, X, A, 10), vec![]);
+        assert!(names.lend(D, X, B, 20));
     }
 
     #[test]
