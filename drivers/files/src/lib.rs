@@ -30,6 +30,7 @@ mod objects;
 mod once;
 mod opens;
 mod own;
+mod prefetch;
 mod reporter;
 mod running;
 mod serving;
@@ -52,8 +53,8 @@ use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder
 use dunix_wire::{
     Malformed, Topic,
     files::{
-        CHANGES_MAX, Errno, FileAnswer, FileCall, FileNotice, FileRequest, Opening, RECLAIMS_MAX,
-        Recall, pack, unpack,
+        CHANGES_MAX, Errno, FileAnswer, FileCall, FileNotice, FileRequest, GUESSES_MAX, Opening,
+        RECLAIMS_MAX, Recall, pack, unpack,
     },
 };
 use mapped::Fills;
@@ -285,6 +286,9 @@ impl Files {
             Ok((FileCall::Claim(file), _)) => {
                 self.have_done(move |authority| authority.claim(from, file), to_peer(reply));
             }
+            Ok((FileCall::Prefetch(guesses), _)) if guesses.len() <= GUESSES_MAX => {
+                self.prefetch(from, guesses, in_time(reply));
+            }
             Ok((FileCall::Quotas(change), _)) => {
                 self.have_done(move |authority| authority.quotas.answer(change), to_peer(reply));
             }
@@ -345,9 +349,11 @@ impl Files {
     /// The bytes are none.
     pub fn notice(&self, from: NodeId, body: &[u8]) -> Result<(), Malformed> {
         match unpack::<FileNotice>(body) {
-            Ok((FileNotice::Release { handle }, _)) => {
+            Ok((FileNotice::Release(handles), _)) => {
                 let files = self.clone();
-                self.0.runtime.spawn_blocking(move || files.release_at_authority(from, handle));
+                self.0.runtime.spawn_blocking(move || {
+                    handles.into_iter().for_each(|handle| files.release_at_authority(from, handle));
+                });
             }
             Ok((FileNotice::Unleased(ino, lease), _)) => {
                 if let Some(authority) = &self.0.authority {

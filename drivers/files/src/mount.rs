@@ -12,6 +12,7 @@
 mod errand;
 mod leased;
 mod patient;
+mod prefetch;
 mod telling;
 
 pub(crate) use leased::Leased;
@@ -22,7 +23,6 @@ use crate::{
     held::{Held, Leaving, Lent, changes, name_of},
     mapped::cuts,
     once::Numbers,
-    opens,
     reporter::Reporter,
     serving::asked_for_path,
     watches::asked_if_watched,
@@ -30,7 +30,7 @@ use crate::{
 use dunix_fuse::{Caches, Instead, Reply, Requests, Volume};
 use dunix_ids::{Ino, VolumeId};
 use dunix_wire::files::{
-    Errno, FileNotice, FileReply, FileRequest, Lease, NamePart, Recall, Reclaim,
+    Errno, FileNotice, FileReply, FileRequest, Lease, NamePart, RECLAIMS_MAX, Recall, Reclaim,
 };
 use errand::{Changing, Errand};
 use patient::Patient;
@@ -104,6 +104,15 @@ impl Mount {
         self.delegated.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Does something to that, and sees to what follows from it.
+    fn with_delegated<T>(self: &Arc<Self>, work: impl FnOnce(&mut Delegated) -> T) -> T {
+        let mut delegated = self.delegated();
+        let (done, errands) = (work(&mut delegated), delegated.take_errands());
+        drop(delegated);
+        self.run(errands);
+        done
+    }
+
     /// The authority can neither recall anything any more nor be told.
     pub(crate) fn lose_authority(self: &Arc<Self>) {
         self.delegated().lose();
@@ -112,6 +121,8 @@ impl Mount {
 
     /// Makes the kernel forget; blocks until it has.
     pub(crate) fn forget(self: &Arc<Self>, recalls: &[Recall]) {
+        // Before they are counted: who has taken a prefetched answer has read the count by then.
+        self.with_delegated(|delegated| delegated.prefetched.recall(recalls));
         *self.recalls.write().unwrap_or_else(PoisonError::into_inner) += 1;
         for recall in recalls {
             match *recall {
@@ -137,6 +148,7 @@ impl Mount {
 
     /// Makes the kernel forget everything: the authority cannot recall it any more.
     pub(crate) fn forget_all(self: &Arc<Self>) {
+        self.with_delegated(|delegated| delegated.prefetched.clear());
         let (mut inodes, dirs, unused) = {
             let held = &mut *self.held();
             let dirs = held.names.keys().copied().collect::<Vec<_>>();
@@ -236,14 +248,17 @@ impl Mount {
         if inner.authority.is_some() {
             return self.files.release_at_authority(inner.me, handle);
         }
-        let (is_change, errands) = {
-            let mut delegated = self.delegated();
-            (delegated.released(handle), delegated.take_errands())
-        };
-        match self.files.mounted().filter(|_| is_change) {
-            Some(mount) => mount.run(errands),
-            // A mount that goes has told all.
-            None => self.files.tell_authority(&FileNotice::Release { handle }),
+        let is_change = |mount: Arc<Mount>| mount.with_delegated(|own| own.released(handle));
+        // A mount that goes has told all.
+        if !self.files.mounted().is_some_and(is_change) {
+            self.release_all(&[handle]);
+        }
+    }
+
+    /// Closes opens that the authority knows all about.
+    fn release_all(&self, handles: &[u64]) {
+        for some in handles.chunks(RECLAIMS_MAX) {
+            self.files.tell_authority(&FileNotice::Release(some.to_vec()));
         }
     }
 
@@ -251,7 +266,7 @@ impl Mount {
     /// of size that the authority is asked for.
     fn open_here(&self, request: &FileRequest) -> Option<FileReply> {
         match request {
-            FileRequest::Open { ino, open } if opens::only_reads(*open) => {
+            FileRequest::Open { ino, open } if open.only_reads() => {
                 let handle = self.held().opens.share(*ino)?;
                 Some(FileReply::Opened { handle, cached: true })
             }
@@ -471,5 +486,8 @@ impl Drop for Mount {
     fn drop(&mut self) {
         let opens = self.held().opens.list();
         opens.into_iter().for_each(|open| self.give_back(open.handle));
+        let prefetched = &mut self.delegated().prefetched;
+        prefetched.clear();
+        self.release_all(&prefetched.take_unused());
     }
 }

@@ -39,17 +39,12 @@ struct Open {
     resting: Option<u64>,
 }
 
-/// Whether an open only reads what is there.
-pub(crate) fn only_reads(open: OpenMode) -> bool {
-    open.read && !open.write && !open.truncate
-}
-
 impl Opens {
     /// Notes an open that the authority has granted; `shareable` if nothing was recalled meanwhile.
     pub(crate) fn add(&mut self, handle: u64, ino: Ino, mode: OpenMode, shareable: bool) {
         self.all.insert(handle, Open { ino, mode, users: 1, resting: None });
         *self.counts.entry(ino).or_default() += 1;
-        if shareable && only_reads(mode) {
+        if shareable && mode.only_reads() {
             self.shared.entry(ino).or_insert(handle);
         }
     }
@@ -138,7 +133,7 @@ impl Opens {
 mod tests {
     use super::*;
 
-    const READ: OpenMode = OpenMode { read: true, write: false, truncate: false, exclusive: false };
+    const READ: OpenMode = OpenMode::READ;
     const F: Ino = Ino(7);
 
     #[test]

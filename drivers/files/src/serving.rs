@@ -229,12 +229,11 @@ impl Files {
         due: Instant,
         reply: impl FnOnce(Vec<u8>) + Send + 'static,
     ) -> impl FnOnce(FileAnswer, &[u8]) + Send + 'static {
-        move |answer: FileAnswer, payload: &[u8]| match answer.result {
-            Ok(FileReply::Opened { handle, .. } | FileReply::Created { handle, .. })
-                if Instant::now() >= due =>
-            {
+        move |answer: FileAnswer, payload: &[u8]| match &answer.result {
+            Ok(late) if Instant::now() >= due && !late.handles().is_empty() => {
+                let handles = late.handles();
                 self.0.runtime.clone().spawn_blocking(move || {
-                    self.release_at_authority(from, handle);
+                    handles.into_iter().for_each(|handle| self.release_at_authority(from, handle));
                     // An asker that was held up itself may still hear it.
                     to_peer(reply)(FileAnswer::of(Err(Errno::EIO)), &[]);
                 });

@@ -6,6 +6,7 @@
 //!
 //! Invariants: changes keep their order; no call is longer than a message may be.
 
+use crate::held::changes;
 use dunix_ids::Ino;
 use dunix_wire::files::{Change, FileRequest, NAME_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use std::collections::{HashMap, VecDeque};
@@ -25,6 +26,8 @@ pub(super) struct Backlog {
     told: u64,
     /// The files with writes that are not told, and how many calls it takes until they are.
     written: HashMap<Ino, u64>,
+    /// The same of all inodes that changes name.
+    changed: HashMap<Ino, u64>,
 }
 
 /// The changes of one call.
@@ -47,6 +50,11 @@ impl Backlog {
         }
         if let Change::Made { request: FileRequest::Write { ino, .. }, .. } = change {
             self.written.insert(ino, self.begun);
+        }
+        if let Change::Made { request, .. } = &change
+            && changes(request)
+        {
+            self.changed.extend(request.inodes().map(|ino| (ino, self.begun)));
         }
         self.waiting.back_mut()?.push(change, payload);
         is_new.then_some(self.begun)
@@ -72,6 +80,11 @@ impl Backlog {
         self.written.keys().copied()
     }
 
+    /// The inodes that changes name which the authority does not have yet.
+    pub(super) fn changed(&self) -> impl Iterator<Item = Ino> {
+        self.changed.keys().copied()
+    }
+
     pub(super) fn is_written(&self, ino: Ino) -> bool {
         self.written.contains_key(&ino)
     }
@@ -86,6 +99,7 @@ impl Backlog {
         self.told = self.told.max(number);
         self.waiting.retain(|batch| batch.number > number);
         self.written.retain(|_, last| *last > number);
+        self.changed.retain(|_, last| *last > number);
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: blocks are kept only of what the authority has answered while this node had the file to itself and did not change it.
 
-use super::{Delegated, Turn, blocks};
+use super::{Delegated, Turn, blocks, prefetched::disturbed};
 use crate::{held::changes, mapped::data_of};
 use dunix_ids::Ino;
 use dunix_wire::files::{Change, FileAnswer, FileReply, FileRequest, OpenMode, OwnFile};
@@ -14,6 +14,8 @@ const OFFSET_MAX: u64 = 1 << 40;
 pub(crate) struct Referred {
     /// What it is asked.
     pub(crate) request: FileRequest,
+    /// It has to know all changes first.
+    pub(crate) after_changes: bool,
     /// Offset and size of the read for which whole blocks are asked.
     wanted: Option<(u64, u32)>,
     tick: u64,
@@ -90,7 +92,8 @@ impl Delegated {
     }
 
     /// Says what to ask the authority, whose [turn](Turn) it has just been found to be.
-    pub(crate) fn refer(&self, mut request: FileRequest) -> Referred {
+    pub(super) fn refer(&mut self, mut request: FileRequest, after_changes: bool) -> Referred {
+        disturbed(&request).for_each(|ino| self.prefetched.races.enter(ino));
         let mut wanted = None;
         if let FileRequest::Read { ino, offset, size } = &mut request
             && let Some(around) = blocks::around(*offset, *size).filter(|_| self.is_kept(*ino))
@@ -98,7 +101,7 @@ impl Delegated {
             wanted = Some((*offset, *size));
             (*offset, *size) = around;
         }
-        Referred { request, wanted, tick: self.tick }
+        Referred { request, after_changes, wanted, tick: self.tick }
     }
 
     /// Takes notice of what the authority has granted, done with a payload, or read. Returns the part of its `data` that was wanted.
@@ -108,6 +111,8 @@ impl Delegated {
         answer: &FileAnswer,
         data: &'a [u8],
     ) -> &'a [u8] {
+        disturbed(&referred.request).for_each(|ino| self.prefetched.races.leave(ino));
+        self.prefetched.overhear(&referred.request, answer);
         let is_same = |ino| self.files.get(&ino).is_some_and(|file| file.changed <= referred.tick);
         match (&referred.request, &answer.result) {
             (&FileRequest::Read { ino, offset, size }, Ok(_))

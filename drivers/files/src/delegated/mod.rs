@@ -3,6 +3,7 @@
 //! ```text
 //!  request ─┬─ about a directory that this node has made ──► its [`Delegation`] ─┬─► answered here; changes join the [`Backlog`]
 //!           ├─ reads or writes a file there, or one that it has claimed ─────────┘
+//!           ├─ was guessed, and its answer [`Prefetched`] ──► answered here
 //!           └─ anything else ──► the authority, after the backlog if that matters
 //! ```
 //!
@@ -14,9 +15,11 @@ mod blocks;
 mod data;
 mod file;
 mod outlook;
+mod prefetched;
 
 pub(crate) use backlog::Batch;
 pub(crate) use data::Referred;
+pub(crate) use prefetched::KEPT_FOR;
 
 use crate::{held::changes, mapped::is_written_back};
 use backlog::Backlog;
@@ -25,6 +28,7 @@ use dunix_ids::Ino;
 use dunix_volume::{
     Delegation, Losses,
     delegation::{Answer, Referral},
+    races::Ticket,
 };
 use dunix_wire::files::{
     Attr, Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Name, OWN_HANDLE,
@@ -32,6 +36,7 @@ use dunix_wire::files::{
 };
 use file::OpenFile;
 use outlook::Outlook;
+use prefetched::Prefetched;
 use std::collections::{HashMap, VecDeque};
 
 /// A further directory is asked about as ever.
@@ -48,6 +53,7 @@ pub(crate) struct Delegated {
     files: HashMap<Ino, OpenFile>,
     handles: HashMap<u64, Ino>,
     blocks: Blocks,
+    pub(crate) prefetched: Prefetched,
     backlog: Backlog,
     outlook: Outlook,
     losses: Losses,
@@ -73,15 +79,14 @@ pub(crate) struct Errands {
     pub(crate) call: Option<u64>,
     /// This file is to be [claimed](Delegated::claimed), with this tick.
     pub(crate) claim: Option<(OwnFile, u64)>,
+    /// These opens, which nobody has used, are to be closed.
+    pub(crate) unused: Vec<u64>,
 }
 
 /// Who answers a question.
-#[expect(clippy::large_enum_variant, reason = "it is returned, and kept nowhere")]
 pub(crate) enum Turn {
-    /// The authority, now.
-    Authority,
-    /// The authority, when it knows all changes.
-    AfterChanges,
+    /// The authority, which is to be asked in any case, and its answer [noticed](Delegated::answered).
+    Authority(Referred),
     /// This node has, with a payload. If so much waits to be told, the asker waits for this call.
     Here(FileAnswer, Vec<u8>, Option<u64>),
 }
@@ -92,37 +97,50 @@ impl Delegated {
         self.losses.report(request)
     }
 
-    /// Answers a question if it is about what this node has to itself. `opens` says how often a file is open here.
+    /// Answers a question if this node can. `opens` says how often a file is open here.
     pub(crate) fn answer(
         &mut self,
-        request: &FileRequest,
+        request: FileRequest,
         payload: &[u8],
         opens: impl FnOnce(Ino) -> u32,
     ) -> Turn {
-        if let Some(errno) = self.loss_for(request) {
+        if let Some(errno) = self.loss_for(&request) {
             return Turn::Here(FileAnswer::of(Err(errno)), Vec::new(), None);
         }
-        if matches!(*request, FileRequest::CopyRange { to, length: ..=COPIED_HERE_MAX, .. } if self.has(to))
+        if matches!(request, FileRequest::CopyRange { to, length: ..=COPIED_HERE_MAX, .. } if self.has(to))
         {
             // The kernel reads and writes instead.
             return Turn::Here(FileAnswer::of(Err(Errno::EOPNOTSUPP)), Vec::new(), None);
         }
-        let is_concerned = match self.answer_in_directory(request, payload) {
+        self.prefetched.make_way(&request);
+        let is_concerned = match self.answer_in_directory(&request, payload) {
             Some(Ok(Answer { result, payload: target, change })) => {
                 let excess = change.and_then(|change| self.note(change, payload));
                 return Turn::Here(FileAnswer::of(result), target, excess);
             }
             referral => referral.is_some(),
         };
-        if let Some(turn) = self.answer_about_data(request, payload, opens) {
+        if let Some(turn) = self.answer_about_data(&request, payload, opens) {
             return turn;
         }
-        let is_later = changes(request) || matches!(request, FileRequest::Fsync { .. });
+        if let Some((reply, payload)) = self.prefetched.take(&request) {
+            let answer = FileAnswer::of(Ok(reply));
+            self.prefetched.guesses.hit(&request);
+            self.prefetched.overhear(&request, &answer);
+            return Turn::Here(answer, payload, None);
+        }
+        let is_later = changes(&request) || matches!(request, FileRequest::Fsync { .. });
         let waits = is_concerned
             || request.inodes().any(|ino| self.backlog.is_written(ino))
             || is_later && self.backlog.written().next().is_some();
         // The authority knows a file since it was mapped, and may wait for its pages before it answers who tells it changes.
-        if waits && !is_written_back(request) { Turn::AfterChanges } else { Turn::Authority }
+        let after_changes = waits && !is_written_back(&request);
+        Turn::Authority(self.refer(request, after_changes))
+    }
+
+    /// The authority is about to be asked about inodes that are not known yet.
+    pub(crate) fn begin_race(&mut self) -> Ticket {
+        self.prefetched.races.begin(self.backlog.changed())
     }
 
     /// `None`: it concerns none.
@@ -159,7 +177,7 @@ impl Delegated {
     }
 
     pub(crate) fn take_errands(&mut self) -> Errands {
-        std::mem::take(&mut self.errands)
+        Errands { unused: self.prefetched.take_unused(), ..std::mem::take(&mut self.errands) }
     }
 
     /// Takes notice of what an answer of the authority says besides.
@@ -232,7 +250,8 @@ impl Delegated {
     }
 
     /// Names all that this node has to itself.
-    pub(crate) fn reclaim(&self) -> FileCall {
+    pub(crate) fn reclaim(&mut self) -> FileCall {
+        self.prefetched.clear();
         let own = |of: &Directory| OwnDirectory { dir: of.ino, numbers: of.delegation.numbers() };
         let claimed = |ino| self.files.get(&ino).and_then(OpenFile::claimed_by);
         // What is closed, and not told yet, is this node's until it is recalled.

@@ -95,11 +95,8 @@ impl Errand {
     /// Asks the authority's node, unless this one can answer.
     pub(super) fn run_there(self, request: FileRequest, payload: &[u8]) {
         let mount = Arc::clone(&self.mount);
-        let mut delegated = mount.delegated();
-        let turn = delegated.answer(&request, payload, |ino| mount.held().opens.count(ino));
-        let (referred, errands) = (delegated.refer(request), delegated.take_errands());
-        drop(delegated);
-        mount.run(errands);
+        let opens = |ino| mount.held().opens.count(ino);
+        let turn = mount.with_delegated(|delegated| delegated.answer(request, payload, opens));
         let files = &mount.files.0;
         match turn {
             Turn::Here(answer, payload, None) => self.finish(answer, &payload),
@@ -111,24 +108,22 @@ impl Errand {
                     self.finish(answer, &payload);
                 });
             }
-            Turn::Authority | Turn::AfterChanges => {
+            Turn::Authority(referred) => {
                 if let Some(listener) = files.questions.get() {
                     listener(self.reply.asker(), files.authority_node);
                 }
-                let after_changes = matches!(turn, Turn::AfterChanges);
                 let span =
                     cause::begin(files.me, format_args!("a program asks: {:?}", referred.request));
-                let asked = self.refer(referred, Bytes::copy_from_slice(payload), after_changes);
+                let asked = self.refer(referred, Bytes::copy_from_slice(payload));
                 files.runtime.spawn_eagerly(asked.instrument(span));
             }
         }
     }
 
     /// Has the authority answer.
-    async fn refer(self, referred: Referred, payload: Bytes, after_changes: bool) {
-        let question = (&referred.request, &payload);
+    async fn refer(self, referred: Referred, payload: Bytes) {
         let (answer, data) =
-            answer_of(ask(&self.mount, self.reply.asker(), question, after_changes).await);
+            answer_of(ask(&self.mount, self.reply.asker(), &referred, &payload).await);
         let data = self.mount.delegated().answered((&referred, &payload), &answer, &data);
         self.finish(answer, data);
     }
@@ -224,12 +219,20 @@ impl Errand {
 }
 
 /// Asks the authority's node for a thread; if it matters, after that knows what this node did by itself.
-async fn ask(
-    mount: &Arc<Mount>,
-    thread: u32,
-    (request, payload): (&FileRequest, &Bytes),
-    after_changes: bool,
-) -> Heard {
+async fn ask(mount: &Arc<Mount>, thread: u32, referred: &Referred, payload: &Bytes) -> Heard {
+    let (request, after_changes) = (&referred.request, referred.after_changes);
+    if let Some(plan) = mount.plan(request) {
+        let (asker, request) = (Arc::clone(mount), request.clone());
+        let fetched = async move {
+            if after_changes {
+                asker.tell_changes().await;
+            }
+            asker.prefetch(request, plan).await.transpose()
+        };
+        if let Some(heard) = unless_killed(&mount.files, thread, fetched).await {
+            return heard;
+        }
+    }
     if after_changes {
         let (teller, request, payload) = (Arc::clone(mount), request.clone(), payload.clone());
         let told = async move { teller.tell_before(&request, &payload).await };
@@ -266,7 +269,7 @@ fn note_opened(mount: &Mount, reply: &FileReply, (ino, mode): (Option<Ino>, Open
     delegated.opened(file, mode, ino.is_none(), opens);
 }
 
-/// Has a thread wait until changes are told. That goes on without one that is [killed](killed_in_vain).
+/// Has a thread wait for what is not given up half way. That goes on without one that is [killed](killed_in_vain).
 async fn unless_killed(
     files: &Files,
     thread: u32,

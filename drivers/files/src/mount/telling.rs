@@ -89,6 +89,7 @@ impl Mount {
 
     /// Sees to what nobody waits for.
     pub(super) fn run(self: &Arc<Self>, errands: Errands) {
+        self.release_all(&errands.unused);
         if let Some(call) = errands.call {
             let mount = Arc::clone(self);
             self.files.0.runtime.spawn(async move {
@@ -106,7 +107,7 @@ impl Mount {
         }
     }
 
-    async fn call(&self, call: &FileCall, payload: &[u8]) -> Heard {
+    pub(super) async fn call(&self, call: &FileCall, payload: &[u8]) -> Heard {
         let body = self.files.ask_authority_node(pack(call, payload), REQUEST_DEADLINE).await;
         let body = body.map_err(|error| {
             tracing::warn!(%error, "the authority's node gives no answer");

@@ -8,6 +8,12 @@
 //! directory can have ([`Name::check`]), bodies of another shape. Invariant: a header is never
 //! longer than [`HEADER_BYTES_MAX`], a payload never longer than [`PAYLOAD_BYTES_MAX`].
 
+mod delegation;
+mod prefetch;
+
+pub use delegation::*;
+pub use prefetch::*;
+
 use crate::{
     Malformed,
     quotas::{Quota, QuotaChange},
@@ -118,7 +124,7 @@ impl Name {
 }
 
 /// A part of the names that a directory can have: those are lent and recalled together.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct NamePart(pub u16);
 
 impl NamePart {
@@ -246,6 +252,18 @@ pub struct OpenMode {
     pub truncate: bool,
     /// A file that exists already is refused (`O_EXCL`; of [`FileRequest::Create`]).
     pub exclusive: bool,
+}
+
+impl OpenMode {
+    /// `O_RDONLY`.
+    pub const READ: OpenMode =
+        OpenMode { read: true, write: false, truncate: false, exclusive: false };
+
+    /// Whether it only reads what is there.
+    #[must_use]
+    pub fn only_reads(self) -> bool {
+        self.read && !self.write && !self.truncate
+    }
 }
 
 /// How a name is moved (renameat2(2)).
@@ -501,6 +519,22 @@ pub enum FileReply {
     Statfs(Statfs),
     /// The volume's quotas.
     Quotas(Vec<Quota>),
+    /// One for each of the first guesses: for the others there was no time, or no room.
+    Fetched(Vec<Fetched>),
+}
+
+impl FileReply {
+    /// The opens that the asker has by it.
+    #[must_use]
+    pub fn handles(&self) -> Vec<u64> {
+        match self {
+            FileReply::Opened { handle, .. } | FileReply::Created { handle, .. } => {
+                [*handle].into()
+            }
+            FileReply::Fetched(all) => all.iter().filter_map(Fetched::handle).collect(),
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// The header of an answer.
@@ -551,34 +585,6 @@ pub enum Recall {
     Delegation(Ino),
 }
 
-/// How many inodes a node can make in a directory that it has to itself.
-pub const DELEGATED_INODES: u64 = 1 << 20;
-/// Marks the handle of a file that was created there; the rest is the inode's number.
-pub const OWN_HANDLE: u64 = 1 << 63;
-/// The most changes in one call.
-pub const CHANGES_MAX: usize = 4096;
-
-/// What a node did in a directory, or to a file, that it had to itself.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Change {
-    /// It answered this by itself.
-    Made {
-        /// The question.
-        request: FileRequest,
-        /// How long its payload is. Those of all changes lie one behind the other in the call's.
-        bytes: u32,
-        /// What was made; 0 if nothing was.
-        ino: Ino,
-        /// When, by the authority's clock.
-        at: Time,
-    },
-    /// A file that was created or written so is closed.
-    Released {
-        /// Its handle.
-        handle: u64,
-    },
-}
-
 /// An open that a node had before the authority took the node to be gone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Reclaim {
@@ -599,25 +605,7 @@ pub struct Once {
     pub answered: u64,
 }
 
-/// A directory that a node has to itself.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct OwnDirectory {
-    /// The directory.
-    pub dir: Ino,
-    /// The first of the [`DELEGATED_INODES`] numbers that go with it.
-    pub numbers: Ino,
-}
-
-/// A file that a node has to itself.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct OwnFile {
-    /// The file.
-    pub ino: Ino,
-    /// An open of it for writing.
-    pub handle: u64,
-}
-
-/// A call on the files' topic. The answer to `Ask`, `Change`, `Changes`, `Claim`, `Quotas`, `Break` and `Runs` is a [`FileAnswer`], to the others an empty body.
+/// A call on the files' topic. The answer to `Recall`, `Reclaim`, `ReclaimOwn` and `Recover` is an empty body, to the others a [`FileAnswer`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FileCall {
     /// From a node to the authority.
@@ -647,6 +635,8 @@ pub enum FileCall {
     /// From the authority to a node that has a file open for reading, which somebody is about to change. The answer is `ETXTBSY` if it is the
     /// program of a process there, else [`FileReply::Done`].
     Runs(Ino),
+    /// From a node to the authority; at most [`GUESSES_MAX`], the likeliest first. The answer is [`FileReply::Fetched`].
+    Prefetch(Vec<Guess>),
 }
 
 /// The most recalls in one call.
@@ -700,11 +690,8 @@ pub enum FileNotice {
     Unwatch,
     /// To the authority in this life: the node's kernel has cached nothing that an earlier one has told it.
     Forgotten(NodeId),
-    /// The handle is closed.
-    Release {
-        /// Its number.
-        handle: u64,
-    },
+    /// These handles are closed.
+    Release(Vec<u64>),
     /// To the authority: the node has closed a file, of which this was its last lease.
     Unleased(Ino, FileLease),
 }

@@ -1,0 +1,49 @@
+//! What a node asks for before its programs do.
+
+use super::{Attr, Dirent, Name};
+use alloc::vec::Vec;
+use dunix_ids::Ino;
+use serde::{Deserialize, Serialize};
+
+/// The most guesses in one call.
+pub const GUESSES_MAX: usize = 512;
+
+/// What a program is likely to want soon.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Guess {
+    /// What a name in a directory leads to.
+    Name(Ino, Name),
+    /// To read a file.
+    File(Ino),
+    /// The first entries of a directory, as many as so many bytes hold.
+    Listing(Ino, u32),
+}
+
+/// The answer to a [`Guess`]. It holds until something about its inode, or its name, is recalled.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Fetched {
+    /// It fails, cannot be lent, or would take a word with another node.
+    Nothing,
+    /// The inode's attributes, and a symbolic link's target.
+    Name(Attr, Option<Vec<u8>>),
+    /// It is open for reading through the node's cache.
+    File {
+        /// The number of that open.
+        handle: u64,
+        /// Its size, if all of it comes along. The data of all files lie one behind the other in the payload.
+        bytes: Option<u32>,
+    },
+    /// The entries, and whether there are no more.
+    Listing(Vec<Dirent>, bool),
+}
+
+impl Fetched {
+    /// The open that the node has by it.
+    #[must_use]
+    pub fn handle(&self) -> Option<u64> {
+        match self {
+            Fetched::File { handle, .. } => Some(*handle),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! Answers that have come before their questions.
+//!
+//! ```text
+//!  guessed ──► fetched, and not overtaken ──► kept ─┬─► given to the kernel, once
+//!                                                   └─► recalled, changed by this node, or too old: an open is given back
+//! ```
+//!
+//! Invariant: what is kept is what the authority would answer now.
+
+use crate::held::changes;
+use dunix_ids::Ino;
+use dunix_volume::{Guesses, Races, guesses::Plan, races::Ticket};
+use dunix_wire::files::{
+    Attr, Dirent, Fetched, FileAnswer, FileReply, FileRequest, Guess, Kind, Lease, Name, NamePart,
+    Recall,
+};
+use std::{collections::HashMap, time::Duration};
+
+/// For how long at least, and twice that at most: others may change a directory of a host, and nobody recalls that.
+pub(crate) const KEPT_FOR: Duration = Duration::from_secs(1);
+/// With so many bytes of files, or inodes, nothing more is guessed.
+const BYTES_MAX: usize = 32 << 20;
+const INODES_MAX: usize = 1 << 16;
+
+#[derive(Default)]
+pub(crate) struct Prefetched {
+    pub(crate) guesses: Guesses,
+    pub(super) races: Races,
+    inodes: HashMap<Ino, Kept>,
+    /// Of two names of one part the later one.
+    names: HashMap<(Ino, NamePart), (Name, Ino)>,
+    bytes: usize,
+    /// Opens that are to be given back.
+    unused: Vec<u64>,
+    /// Somebody sees to it that what is kept [expires](Prefetched::expire).
+    is_timed: bool,
+}
+
+#[derive(Default)]
+struct Kept {
+    attr: Option<Attr>,
+    target: Option<Vec<u8>>,
+    handle: Option<u64>,
+    data: Option<Vec<u8>>,
+    listing: Option<(Vec<Dirent>, bool)>,
+    is_old: bool,
+}
+
+/// The inodes that a request changes, or announces a change of, beside those that it takes a name from.
+pub(super) fn disturbed(request: &FileRequest) -> impl Iterator<Item = Ino> + use<> {
+    let announces = matches!(request, FileRequest::Map { .. } | FileRequest::Watch { .. })
+        || request.opening().is_some_and(|opening| opening.writes);
+    let disturbs = announces || changes(request);
+    request.inodes().filter(move |_| disturbs)
+}
+
+impl Prefetched {
+    /// [`Guesses::plan`], while there is room.
+    pub(crate) fn plan(
+        &mut self,
+        request: &FileRequest,
+        is_open: impl Fn(Ino) -> bool,
+    ) -> Option<Plan> {
+        let has_room = self.bytes < BYTES_MAX && self.inodes.len() < INODES_MAX;
+        has_room.then(|| self.guesses.plan(request, is_open))?
+    }
+
+    /// Learns from an answer what there is to guess.
+    pub(crate) fn overhear(&mut self, request: &FileRequest, answer: &FileAnswer) {
+        if let (&FileRequest::Readdir { ino, after, .. }, Ok(FileReply::Entries { entries, .. })) =
+            (request, &answer.result)
+        {
+            self.guesses.listed(ino, after, entries);
+        }
+    }
+
+    /// Keeps what nothing has overtaken. Returns whether the caller is to have it [expire](Prefetched::expire).
+    pub(crate) fn keep(
+        &mut self,
+        ticket: Ticket,
+        answers: impl Iterator<Item = (Guess, Fetched)>,
+        mut payload: &[u8],
+    ) -> bool {
+        let overtaken = self.races.end(ticket);
+        let holds = |ino| overtaken.as_ref().is_some_and(|overtaken| !overtaken.contains(&ino));
+        for answer in answers {
+            match answer {
+                // This node could take another of its names away, and not know whose that is.
+                (_, Fetched::Name(attr, _)) if attr.kind != Kind::Directory && attr.nlink > 1 => {}
+                (Guess::Name(dir, name), Fetched::Name(attr, target))
+                    if holds(dir) && holds(attr.ino) =>
+                {
+                    self.names.insert((dir, NamePart::of(&name.0)), (name, attr.ino));
+                    let kept = self.inodes.entry(attr.ino).or_default();
+                    (kept.attr, kept.target) = (Some(attr), target);
+                }
+                (Guess::File(ino), Fetched::File { handle, bytes }) => {
+                    let data = bytes.and_then(|bytes| payload.split_off(..bytes as usize));
+                    if holds(ino) {
+                        self.keep_file(ino, handle, data)
+                    } else {
+                        self.unused.push(handle)
+                    }
+                }
+                (Guess::Listing(dir, _), Fetched::Listing(entries, end)) if holds(dir) => {
+                    self.inodes.entry(dir).or_default().listing = Some((entries, end));
+                }
+                _ => {}
+            }
+        }
+        !std::mem::replace(&mut self.is_timed, true)
+    }
+
+    fn keep_file(&mut self, ino: Ino, handle: u64, data: Option<&[u8]>) {
+        let kept = self.inodes.entry(ino).or_default();
+        self.unused.extend(kept.handle.replace(handle));
+        self.bytes -= kept.bytes();
+        kept.data = data.map(<[u8]>::to_vec);
+        self.bytes += kept.bytes();
+    }
+
+    /// Takes the answer to a request, with its payload.
+    pub(crate) fn take(&mut self, request: &FileRequest) -> Option<(FileReply, Vec<u8>)> {
+        let reply = match *request {
+            FileRequest::Lookup { parent, ref name } => {
+                let named = self.names.remove(&(parent, NamePart::of(&name.0)));
+                let (_, ino) = named.filter(|(kept, _)| kept == name)?;
+                FileReply::Entry(
+                    self.inodes.get_mut(&ino)?.attr.take()?,
+                    Lease { attr: true, entry: true },
+                )
+            }
+            FileRequest::Open { ino, open } if open.only_reads() => FileReply::Opened {
+                handle: self.inodes.get_mut(&ino)?.handle.take()?,
+                cached: true,
+            },
+            FileRequest::Readdir { ino, after: 0, .. } => {
+                let (entries, end) = self.inodes.get_mut(&ino)?.listing.take()?;
+                FileReply::Entries { entries, end }
+            }
+            FileRequest::Readlink { ino } => {
+                return Some((FileReply::Bytes, self.inodes.get_mut(&ino)?.target.take()?));
+            }
+            FileRequest::Read { ino, offset, size } => {
+                return Some((FileReply::Bytes, self.read(ino, offset, size)?));
+            }
+            _ => return None,
+        };
+        Some((reply, Vec::new()))
+    }
+
+    /// The data go with their last byte.
+    fn read(&mut self, ino: Ino, offset: u64, size: u32) -> Option<Vec<u8>> {
+        let (kept, offset) = (self.inodes.get_mut(&ino)?, usize::try_from(offset).ok()?);
+        let rest = kept.data.as_ref()?.get(offset..)?;
+        if rest.len() > size as usize {
+            return Some(rest[..size as usize].to_vec());
+        }
+        self.bytes -= kept.bytes();
+        kept.data.take().map(|mut data| data.split_off(offset))
+    }
+
+    /// Forgets what a request of this node is about to change: nobody recalls that.
+    pub(super) fn make_way(&mut self, request: &FileRequest) {
+        disturbed(request).for_each(|ino| self.forget(ino));
+        let mut unname = |dir, name: &Name| self.names.remove(&(dir, NamePart::of(&name.0)));
+        match request {
+            FileRequest::Unlink { parent, name } | FileRequest::Rmdir { parent, name } => {
+                unname(*parent, name);
+            }
+            FileRequest::Rename { parent, name, new_parent, new_name, .. } => {
+                unname(*parent, name);
+                unname(*new_parent, new_name);
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn recall(&mut self, recalls: &[Recall]) {
+        for recall in recalls {
+            match *recall {
+                Recall::Names(dir, part) => {
+                    self.races.touch(dir);
+                    self.names.remove(&(dir, part));
+                }
+                Recall::Pages(ino)
+                | Recall::Attr(ino)
+                | Recall::Listing(ino)
+                | Recall::Delegation(ino) => {
+                    self.forget(ino);
+                }
+            }
+        }
+    }
+
+    /// Forgets what was here at the last time already. Returns whether that is to be done again, [`KEPT_FOR`] later.
+    pub(crate) fn expire(&mut self) -> bool {
+        self.forget_if(|kept| std::mem::replace(&mut kept.is_old, true));
+        self.is_timed = !self.inodes.is_empty();
+        self.is_timed
+    }
+
+    /// Nothing would be recalled.
+    pub(crate) fn clear(&mut self) {
+        self.races.touch_all();
+        self.forget_if(|_| true);
+    }
+
+    pub(crate) fn take_unused(&mut self) -> Vec<u64> {
+        std::mem::take(&mut self.unused)
+    }
+
+    fn forget(&mut self, ino: Ino) {
+        self.races.touch(ino);
+        if let Some(kept) = self.inodes.remove(&ino) {
+            self.bytes -= kept.bytes();
+            self.unused.extend(kept.handle);
+        }
+    }
+
+    fn forget_if(&mut self, mut goes: impl FnMut(&mut Kept) -> bool) {
+        for (_, kept) in self.inodes.extract_if(|_, kept| goes(kept)) {
+            self.bytes -= kept.bytes();
+            self.unused.extend(kept.handle);
+        }
+        self.names.retain(|_, (_, ino)| self.inodes.contains_key(ino));
+        self.inodes.shrink_to_fit();
+        self.names.shrink_to_fit();
+    }
+}
+
+impl Kept {
+    fn bytes(&self) -> usize {
+        self.data.as_ref().map_or(0, Vec::len)
+    }
+}

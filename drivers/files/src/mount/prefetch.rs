@@ -1,0 +1,70 @@
+//! A question goes to the authority with [guesses](dunix_volume::guesses) of the next ones.
+
+use super::{Mount, telling::answer_of};
+use crate::delegated::KEPT_FOR;
+use bytes::Bytes;
+use dunix_volume::guesses::Plan;
+use dunix_wire::files::{Errno, FileAnswer, FileCall, FileReply, FileRequest};
+use std::sync::Arc;
+
+impl Mount {
+    /// Says what to ask for in the place of a request. Nothing of a volume that lends nothing.
+    pub(super) fn plan(&self, request: &FileRequest) -> Option<Plan> {
+        let (mut delegated, held) = (self.delegated(), self.held());
+        held.leased.get(&request.inodes().next()?)?.attr?;
+        delegated.prefetched.plan(request, |ino| held.opens.count(ino) > 0)
+    }
+
+    /// Follows a plan. Returns the answer to its request; `None`: that is to be asked for as ever.
+    ///
+    /// # Errors
+    /// The authority does not answer.
+    pub(super) async fn prefetch(
+        self: Arc<Self>,
+        request: FileRequest,
+        mut plan: Plan,
+    ) -> Result<Option<(FileAnswer, Bytes)>, Errno> {
+        let (guesses, picked) = loop {
+            let list = match plan {
+                Plan::Fetch(guesses, picked) => break (guesses, picked),
+                Plan::List(list) => list,
+            };
+            let (answer, _) = self.ask_there(&list, &[]).await?;
+            self.delegated().prefetched.overhear(&list, &answer);
+            let Some(next) = self.plan(&request) else { return Ok(None) };
+            plan = next;
+        };
+        let ticket = self.delegated().begin_race();
+        let (answer, data) = answer_of(self.call(&FileCall::Prefetch(guesses.clone()), &[]).await);
+        let (fetched, failure) = match answer.result {
+            Ok(FileReply::Fetched(fetched)) => (fetched, None),
+            other => (Vec::new(), other.err()),
+        };
+        let (is_first, kept) = self.with_delegated(|delegated| {
+            let prefetched = &mut delegated.prefetched;
+            prefetched.guesses.tried(&picked, fetched.len());
+            (
+                prefetched.keep(ticket, guesses.into_iter().zip(fetched), &data),
+                prefetched.take(&request),
+            )
+        });
+        if is_first {
+            self.expire_prefetched();
+        }
+        let kept = kept.map(|(reply, data)| (FileAnswer::of(Ok(reply)), data.into()));
+        failure.filter(|_| kept.is_none()).map_or(Ok(kept), Err)
+    }
+
+    fn expire_prefetched(self: &Arc<Self>) {
+        let mount = Arc::downgrade(self);
+        self.files.0.runtime.spawn(async move {
+            let expire = |mount: Arc<Mount>| mount.with_delegated(|own| own.prefetched.expire());
+            loop {
+                tokio::time::sleep(KEPT_FOR).await;
+                if !mount.upgrade().is_some_and(expire) {
+                    return;
+                }
+            }
+        });
+    }
+}

@@ -1,0 +1,130 @@
+//! The authority answers a node's [guesses](dunix_volume::guesses), as it would the questions.
+//!
+//! Invariant: for a guess nothing is taken from another node, and no slow store is waited for twice.
+
+use crate::{
+    Files,
+    authority::{Effort, Outcome, Served},
+};
+use dunix_ids::{Ino, NodeId};
+use dunix_wire::files::{
+    Attr, Fetched, FileAnswer, FileReply, FileRequest, Guess, HEADER_BYTES_MAX, Kind, Lease, Name,
+    OpenMode, PAYLOAD_BYTES_MAX,
+};
+use std::time::{Duration, Instant};
+
+/// A larger file is only opened: its reader's kernel reads ahead.
+const FILE_BYTES_MAX: u32 = 128 << 10;
+/// Somebody waits for the first guess: the others get about the time of a call, and that of a look at the host's caches for each.
+const TIME: Duration = Duration::from_micros(500);
+const TIME_EACH: Duration = Duration::from_micros(50);
+/// With a header of so many bytes the longest listing still fits.
+const HEADER_BYTES_ENOUGH: usize = HEADER_BYTES_MAX / 4;
+
+/// One call at work.
+struct Fetch<'a> {
+    files: &'a Files,
+    authority: &'a Served,
+    from: NodeId,
+    outcome: Outcome,
+    /// Of listings and targets, about.
+    header_bytes: usize,
+}
+
+impl Files {
+    /// Answers [`FileCall::Prefetch`](dunix_wire::files::FileCall::Prefetch).
+    pub(crate) fn prefetch(
+        &self,
+        from: NodeId,
+        guesses: Vec<Guess>,
+        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+    ) {
+        let files = self.clone();
+        let work = move |authority: &Served| {
+            let outcome = Outcome::of(FileReply::Done);
+            Fetch { files: &files, authority, from, outcome, header_bytes: 0 }.all(guesses)
+        };
+        self.have_done(work, done);
+    }
+}
+
+impl Fetch<'_> {
+    fn all(mut self, guesses: Vec<Guess>) -> Outcome {
+        let due = guesses.iter().fold(Instant::now() + TIME, |due, _| due + TIME_EACH);
+        let mut all = Vec::with_capacity(guesses.len());
+        for guess in guesses {
+            let fetched = match guess {
+                Guess::Name(dir, name) => self.name(dir, name),
+                Guess::File(ino) => self.file(ino),
+                Guess::Listing(dir, size) => self.listing(dir, size),
+            };
+            all.push(fetched.unwrap_or(Fetched::Nothing));
+            let is_full = self.header_bytes > HEADER_BYTES_ENOUGH
+                || self.outcome.payload.len() + FILE_BYTES_MAX as usize > PAYLOAD_BYTES_MAX;
+            if is_full || Instant::now() > due {
+                break;
+            }
+        }
+        self.outcome.answer.result = Ok(FileReply::Fetched(all));
+        self.outcome
+    }
+
+    fn name(&mut self, parent: Ino, name: Name) -> Option<Fetched> {
+        let FileReply::Entry(attr, Lease { attr: true, entry: true }) =
+            self.ask(&FileRequest::Lookup { parent, name })?.0
+        else {
+            return None;
+        };
+        let link = (attr.kind == Kind::Symlink).then_some(FileRequest::Readlink { ino: attr.ino });
+        let target = link.and_then(|link| Some(self.ask(&link)?.1));
+        self.header_bytes += target.as_ref().map_or(0, Vec::len);
+        Some(Fetched::Name(attr, target))
+    }
+
+    fn file(&mut self, ino: Ino) -> Option<Fetched> {
+        let attr = self.lend(ino).filter(|attr| attr.kind == Kind::File)?;
+        let open = FileRequest::Open { ino, open: OpenMode::READ };
+        let FileReply::Opened { handle, cached } = self.ask(&open)?.0 else { return None };
+        if !cached {
+            self.authority.release(self.from, handle);
+            return None;
+        }
+        let bytes = u32::try_from(attr.size).ok().filter(|bytes| *bytes <= FILE_BYTES_MAX);
+        Some(Fetched::File { handle, bytes: bytes.and_then(|bytes| self.data(ino, bytes)) })
+    }
+
+    /// Has all of a file come along, if it has this size still.
+    fn data(&mut self, ino: Ino, bytes: u32) -> Option<u32> {
+        let (_, data) = self.ask(&FileRequest::Read { ino, offset: 0, size: bytes + 1 })?;
+        (data.len() == bytes as usize).then(|| {
+            self.outcome.payload.extend_from_slice(&data);
+            bytes
+        })
+    }
+
+    fn listing(&mut self, ino: Ino, size: u32) -> Option<Fetched> {
+        self.lend(ino)?;
+        let list = FileRequest::Readdir { ino, after: 0, size };
+        let FileReply::Entries { entries, end } = self.ask(&list)?.0 else { return None };
+        self.header_bytes +=
+            entries.iter().map(|entry| size_of_val(entry) + entry.name.0.len()).sum::<usize>();
+        Some(Fetched::Listing(entries, end))
+    }
+
+    /// Returns attributes that the next change recalls.
+    fn lend(&mut self, ino: Ino) -> Option<Attr> {
+        match self.ask(&FileRequest::Getattr { ino })?.0 {
+            FileReply::Attr(attr, Lease { attr: true, .. }) => Some(attr),
+            _ => None,
+        }
+    }
+
+    fn ask(&mut self, request: &FileRequest) -> Option<(FileReply, Vec<u8>)> {
+        if !self.files.is_settled(self.from, request) {
+            return None;
+        }
+        let outcome = self.authority.answer(self.from, request, &[], Effort::Any).ok()?;
+        self.outcome.recalls.extend(outcome.recalls);
+        Some((outcome.answer.result.ok()?, outcome.payload))
+    }
+}
