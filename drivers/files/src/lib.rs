@@ -17,6 +17,7 @@ mod authority;
 mod body;
 mod check;
 mod delegated;
+mod handing;
 mod held;
 mod host;
 mod journal;
@@ -286,6 +287,10 @@ impl Files {
             Ok((FileCall::Claim(file), _)) => {
                 self.have_done(move |authority| authority.claim(from, file), to_peer(reply));
             }
+            Ok((FileCall::ClaimDirectory(offer), _)) => {
+                let answer = self.clone().hand_over(from, offer);
+                self.0.runtime.spawn(async move { to_peer(reply)(answer.await, &[]) });
+            }
             Ok((FileCall::Prefetch(guesses), _)) if guesses.len() <= GUESSES_MAX => {
                 self.prefetch(from, guesses, in_time(reply));
             }
@@ -310,7 +315,9 @@ impl Files {
             }
             Ok((FileCall::ReclaimOwn(directories, files), _)) => {
                 if let Some(authority) = &self.0.authority {
-                    authority.store.reclaim_directories(from, &directories);
+                    if let Some(tree) = self.tree() {
+                        tree.reclaim_directories(from, directories);
+                    }
                     for file in files {
                         authority.claims().grant(from, file);
                     }
@@ -358,6 +365,11 @@ impl Files {
             Ok((FileNotice::Unleased(ino, lease), _)) => {
                 if let Some(authority) = &self.0.authority {
                     authority.leases().yielded(from, lease, Opening { ino, writes: true });
+                }
+            }
+            Ok((FileNotice::Returned(numbers), _)) => {
+                if let Some(tree) = self.tree() {
+                    tree.returned(from, numbers);
                 }
             }
             Ok((FileNotice::Unwatch, _)) => self.0.watches.end(from),
@@ -463,11 +475,11 @@ impl Files {
     /// Tells an authority that has forgotten everything what this node has.
     async fn reclaim_all(&self, authority: NodeId) {
         let Some(mount) = self.mounted() else { return };
+        let own = mount.delegated().reclaim();
         let opens = mount.opens();
         let opens = opens.chunks(RECLAIMS_MAX).map(|some| FileCall::Reclaim(some.to_vec()));
-        let own = mount.delegated().reclaim();
         let others = mount.announcements().into_iter().map(FileCall::Ask);
-        for call in opens.chain([own]).chain(others) {
+        for call in opens.chain(own).chain(others) {
             let call = self.0.link.call(authority, pack(&call, &[]), RECALL_DEADLINE);
             if let Err(error) = call.await {
                 tracing::warn!(%error, "open files are not reclaimed");
@@ -484,8 +496,8 @@ impl Files {
     /// The authority gives no node anything to itself any more, and has them tell what they did.
     pub async fn end_delegations(&self) {
         let Some(authority) = &self.0.authority else { return };
-        for (node, dir) in authority.store.stop_delegating() {
-            self.recall_directory(node, dir).await;
+        for grant in self.tree().map(Authority::stop_delegating).unwrap_or_default() {
+            self.recall_directory(grant).await;
         }
         let claims = authority.claims().close();
         for claim in claims {

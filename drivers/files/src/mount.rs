@@ -132,6 +132,7 @@ impl Mount {
                     self.forget_inode(*recall, lent);
                 }
                 Recall::Names(dir, part) => self.forget_names(dir, Some(part)),
+                Recall::AllNames(dir) => self.forget_names(dir, None),
                 // What is answered from now on is no lease: see `Files::forget`.
                 Recall::Delegation(_) => {}
                 Recall::Listing(dir) => {
@@ -304,7 +305,7 @@ impl Mount {
         let known = match recall {
             Recall::Pages(ino) | Recall::Listing(ino) => caches.drop_pages(ino),
             Recall::Attr(ino) => caches.drop_attr(ino),
-            Recall::Names(..) | Recall::Delegation(_) => return true,
+            Recall::Names(..) | Recall::AllNames(_) | Recall::Delegation(_) => return true,
         };
         known.unwrap_or_else(|error| {
             // Only a kernel without the mount refuses.

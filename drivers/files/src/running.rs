@@ -50,8 +50,9 @@ impl Files {
         let Some(authority) = &self.0.authority else { return false };
         let outcome =
             authority.store.answer(self.0.me, &FileRequest::Getattr { ino }, &[], Effort::Any);
-        let reply = outcome.map(|outcome| outcome.answer.result);
-        matches!(reply, Ok(Ok(FileReply::Attr(attr, _))) if is_program(&attr))
+        // Of one that a node has to itself nothing is known.
+        let Ok(outcome) = outcome else { return true };
+        matches!(outcome.answer.result, Ok(FileReply::Attr(attr, _)) if is_program(&attr))
     }
 
     async fn runs_at(self, node: NodeId, ino: Ino) -> bool {

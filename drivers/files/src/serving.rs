@@ -8,7 +8,7 @@
 
 use crate::{
     Files, RECALL_DEADLINE,
-    authority::{Again, Done, Effort, Outcome, Serve, Served},
+    authority::{Again, Done, Effort, Outcome, Served},
     host,
     mapped::Closed,
     once::is_made_once,
@@ -116,17 +116,9 @@ impl Files {
         drop(closed);
         match outcome {
             Ok(mut outcome) => {
-                if from != self.0.me && matches!(request, FileRequest::Mkdir { .. }) {
-                    delegate(authority.store.as_ref(), from, &mut outcome);
-                    if let Some((node, dir)) = authority.store.take_excess_delegation() {
-                        let files = self.clone();
-                        self.0
-                            .runtime
-                            .spawn(async move { files.recall_directory(node, dir).await });
-                    }
-                }
                 if from != self.0.me && !only_reads(&request) {
                     outcome.answer.room = Some(authority.room(from));
+                    self.delegate(from, &request, &mut outcome.answer);
                 }
                 if let FileRequest::Read { ino, .. } = request
                     && !authority.store.mappings(ino, Some(from)).is_empty()
@@ -139,11 +131,11 @@ impl Files {
                     done(answer, payload);
                 });
             }
-            Err(Again::After(node, dir)) => {
+            Err(Again::After(grant)) => {
                 let files = self.clone();
                 self.0.runtime.spawn(async move {
-                    files.recall_directory(node, dir).await;
-                    files.ask_patiently(Question { from, once, request, payload }, done);
+                    files.recall_directory(grant).await;
+                    files.ask_authority(Question { from, once, request, payload }, done);
                 });
             }
             Err(Again::Without(claim)) => {
@@ -204,12 +196,14 @@ impl Files {
     ) -> Option<Outcome> {
         let authority = self.0.authority.as_ref()?;
         let mut told = Outcome::of(FileReply::Done);
-        for (later, change) in (0..).zip(changes) {
+        for (earlier, change) in (0..).zip(changes) {
             match *change {
                 Change::Released { handle } => self.release_at_authority(from, handle),
                 Change::Made { ref request, bytes, ino: made, at } => {
-                    let once = Once { number: first.number.saturating_add(later), ..first };
-                    let done = Done { request, payload: payloads.get(..bytes as usize)?, made, at };
+                    let once = Once { number: first.number.saturating_add(earlier), ..first };
+                    let later = changes.len() as u64 - earlier - 1;
+                    let done =
+                        Done { request, payload: payloads.get(..bytes as usize)?, made, at, later };
                     let draft = self.draft(authority.store.as_ref(), from, request);
                     let outcome = authority.redo(from, once, &done);
                     self.publish(draft, &outcome.answer);
@@ -254,14 +248,6 @@ impl Files {
                 files.conclude(work(authority), done);
             }
         });
-    }
-
-    /// Makes a directory everybody's again.
-    pub(crate) async fn recall_directory(&self, node: NodeId, dir: Ino) {
-        let has_told = self.recall_from(node, vec![Recall::Delegation(dir)]).await;
-        if let Some(authority) = &self.0.authority {
-            authority.store.end_delegation(dir, has_told);
-        }
     }
 
     /// Makes a file everybody's again. What a node tells later, which does not answer in time, still counts.
@@ -336,17 +322,6 @@ impl Files {
 /// Returns what sends an answer to another node.
 pub(crate) fn to_peer(reply: impl FnOnce(Vec<u8>) + Send) -> impl FnOnce(FileAnswer, &[u8]) + Send {
     |answer, payload| reply(pack(&FileAnswer { now: Some(host::now()), ..answer }, payload))
-}
-
-/// Gives a node the directory that it has just made to itself.
-fn delegate(authority: &dyn Serve, node: NodeId, outcome: &mut Outcome) {
-    // One with lists of access has them for what is made there.
-    if let Ok(FileReply::Entry(attr, lease)) = outcome.answer.result
-        && !attr.xattrs
-        && let Some(numbers) = authority.delegate(attr.ino, node)
-    {
-        outcome.answer.result = Ok(FileReply::Delegated { attr, lease, numbers });
-    }
 }
 
 #[cfg(test)]

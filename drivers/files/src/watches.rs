@@ -172,6 +172,12 @@ impl Watches {
             || self.draft(from, request).is_some()
     }
 
+    /// Whether any of these is a directory that is watched.
+    pub(crate) fn has_any(&self, mut inodes: impl Iterator<Item = Ino>) -> bool {
+        let table = self.lock();
+        inodes.any(|ino| table.watchers.contains_key(&ino))
+    }
+
     /// Whether a request asks if a file is [watched](tree::WATCHED), and it is.
     pub(crate) fn is_found_watched(&self, request: &FileRequest) -> bool {
         asked_if_watched(request).is_some_and(|ino| self.lock().files.contains_key(&ino))

@@ -4,7 +4,7 @@
 mod common;
 
 use common::{Fabric, Shared, in_private_namespace};
-use proptest::{prelude::*, test_runner::TestRunner};
+use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
 use std::{
     collections::BTreeMap,
     fs::{self, OpenOptions},
@@ -17,6 +17,9 @@ const ESTALE: i32 = 116;
 
 #[derive(Clone, Debug)]
 enum Verb {
+    Read(&'static str),
+    Stat(&'static str),
+    Count(&'static str),
     Write(&'static str, u64, u8),
     Append(&'static str, u8),
     Truncate(&'static str, u64),
@@ -44,9 +47,20 @@ fn fill(root: &Path) {
     symlink("d/a", root.join("l")).expect("symlink");
 }
 
-fn run(root: &Path, verb: &Verb) -> io::Result<()> {
+/// Returns what was seen.
+fn run(root: &Path, verb: &Verb) -> io::Result<Vec<u8>> {
     let at = |path: &str| root.join(path);
-    match verb {
+    let done = match verb {
+        Verb::Read(path) => return fs::read(at(path)),
+        Verb::Stat(path) => {
+            let meta = fs::symlink_metadata(at(path))?;
+            return Ok(format!(
+                "{:?}",
+                (meta.mode(), meta.nlink(), meta.is_file().then_some(meta.len()))
+            )
+            .into());
+        }
+        Verb::Count(path) => return Ok(fs::read_dir(at(path))?.count().to_string().into()),
         Verb::Write(path, offset, byte) => {
             let file =
                 OpenOptions::new().write(true).create(true).truncate(false).open(at(path))?;
@@ -73,7 +87,8 @@ fn run(root: &Path, verb: &Verb) -> io::Result<()> {
         Verb::Rmdir(path) => fs::remove_dir(at(path)),
         Verb::RemoveAll(path) => fs::remove_dir_all(at(path)),
         Verb::Chmod(path, mode) => fs::set_permissions(at(path), fs::Permissions::from_mode(*mode)),
-    }
+    };
+    done.map(|()| Vec::new())
 }
 
 fn verbs() -> impl Strategy<Value = Verb> {
@@ -86,12 +101,15 @@ fn verbs() -> impl Strategy<Value = Verb> {
         (path(), path()).prop_map(|(a, b)| Verb::Rename(a, b)),
         (path(), path()).prop_map(|(a, b)| Verb::Rename(a, b)),
         (path(), path()).prop_map(|(a, b)| Verb::Link(a, b)),
+        path().prop_map(Verb::Read),
+        path().prop_map(Verb::Stat),
+        path().prop_map(Verb::Count),
         path().prop_map(Verb::Symlink),
         path().prop_map(Verb::Unlink),
         path().prop_map(Verb::Mkdir),
         path().prop_map(Verb::Rmdir),
         path().prop_map(Verb::RemoveAll),
-        (path(), 0o400..0o777_u32).prop_map(|(p, m)| Verb::Chmod(p, m | 0o700)),
+        (path(), 0o400..0o777_u32).prop_map(|(p, m)| Verb::Chmod(p, m)),
     ]
 }
 
@@ -151,7 +169,7 @@ fn a_shared_directory_behaves_like_a_plain_one() {
 fn behaves_like_a_plain_directory(test: &str, shared: Shared) {
     in_private_namespace(test, || {
         const CASES: u32 = 48;
-        let fabric = Fabric::start(2, shared, |lower| {
+        let fabric = Fabric::start(3, shared, |lower| {
             for case in 0..CASES * 2 {
                 let root = lower.join(case.to_string());
                 fs::create_dir(&root).expect("mkdir");
@@ -168,20 +186,27 @@ fn behaves_like_a_plain_directory(test: &str, shared: Shared) {
             max_shrink_iters: CASES - 1,
             ..ProptestConfig::default()
         };
-        let steps = proptest::collection::vec((verbs(), 0..2_usize), 1..40);
+        // Who goes on for long gets directories to himself.
+        let turn = prop_oneof![vec(verbs(), 1..3), vec(verbs(), 20..80)];
+        let turns = vec((turn, 0..3_usize, proptest::option::of(0..3_usize)), 1..12);
         TestRunner::new(config)
-            .run(&steps, |steps| {
+            .run(&turns, |turns| {
                 let root = case.get().to_string();
                 case.set(case.get() + 1);
                 clear(&plain);
                 fill(&plain);
-                for (verb, node) in steps {
-                    let expected = run(&plain, &verb).map_err(|error| error.raw_os_error());
-                    let got = run(&fabric.at(node, &root), &verb).map_err(|e| e.raw_os_error());
-                    prop_assert_eq!(expected, got, "{:?} on node {}", verb, node);
+                for (verbs, node, looker) in turns {
+                    for verb in verbs {
+                        let expected = run(&plain, &verb).map_err(|error| error.raw_os_error());
+                        let got = run(&fabric.at(node, &root), &verb).map_err(|e| e.raw_os_error());
+                        prop_assert_eq!(expected, got, "{:?} on node {}", verb, node);
+                    }
+                    if let Some(looker) = looker {
+                        prop_assert_eq!(describe(&plain), describe(&fabric.at(looker, &root)));
+                    }
                 }
                 let expected = describe(&plain);
-                for node in 0..2 {
+                for node in 0..3 {
                     prop_assert_eq!(&expected, &describe(&fabric.at(node, &root)));
                 }
                 Ok(())

@@ -36,6 +36,12 @@ impl Answered {
         self.0.contains_key(&(node, number))
     }
 
+    /// Whether a change was made, or one of so many after it.
+    #[must_use]
+    pub fn has_any(&self, node: NodeId, number: u64, later: u64) -> bool {
+        self.0.range((node, number)..=(node, number.saturating_add(later))).next().is_some()
+    }
+
     /// Notes a change that is made now. Returns the record of it, once.
     pub fn note(
         &mut self,

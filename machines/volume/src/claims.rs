@@ -71,6 +71,12 @@ impl Claims {
         self.granted.get(&ino).copied().filter(|claim| claim.node != from)
     }
 
+    /// Whether another node than `node` is being answered about an inode.
+    #[must_use]
+    pub fn is_asked(&self, node: NodeId, ino: Ino) -> bool {
+        self.asked.iter().any(|&(asked, from)| asked == ino && from != node)
+    }
+
     /// How many claims have ended: who has come upon a file meanwhile may have seen it without its last writes.
     #[must_use]
     pub fn ends(&self) -> u64 {
@@ -79,7 +85,7 @@ impl Claims {
 
     /// Gives a file to a node, also anew. `None`: somebody has it by another handle, another node is asking about it, or there are too many.
     pub fn grant(&mut self, node: NodeId, file: OwnFile) -> Option<Claim> {
-        let is_asked = self.asked.iter().any(|&(ino, from)| ino == file.ino && from != node);
+        let is_asked = self.is_asked(node, file.ino);
         let is_full = self.is_closed || self.granted.len() >= CLAIMS_MAX;
         let is_other = |claim: &Claim| (claim.node, claim.file) != (node, file);
         if is_asked || is_full || self.granted.get(&file.ino).is_some_and(is_other) {

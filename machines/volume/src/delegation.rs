@@ -1,22 +1,24 @@
-//! Directories that a node has to itself: it made them, and no other node has looked at them yet.
+//! Directories that a node has to itself: it has made them or [worked there alone](crate::streaks), and no other node has looked since.
 //!
 //! ```text
-//!  authority: mkdir ──numbers for inodes──► node: [`Delegation`] ──[`Change`]s, in order──► authority: the same again
+//!  authority: what is there, and numbers ──► node: [`Delegation`] ──[`Change`]s, in order──► authority: the same again
 //!                                                     └──recalled, because another node looks: all changes are told first
 //! ```
 //!
-//! Owns: names and attributes below such a directory, by the same [`Tree`] as the authority's, so that both come to the
-//! same; at the authority, who has which. Refuses: data: what depends on them is the authority's to answer, after it was
-//! told of all changes; but for the attributes of a file that was only written here, without holes.
-//! Invariant: what changes something is answered here only with a [`Change`] that says so.
+//! Owns: names, attributes and opens in such a directory, by the same [`Tree`] as the authority's, so that both come to the
+//! same. Refuses: data; and the attributes of a file that has holes, or whose data the authority was asked to change.
+//! Invariants: what changes something is answered here only with a [`Change`] that says so; no such change takes names or pages from another node.
 
 use crate::tree::{Need, New, Tree};
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 use core::ops::Range;
-use dunix_ids::{Ino, NodeId};
+use dunix_ids::Ino;
 use dunix_wire::files::{
-    Attr, Change, DELEGATED_INODES, Errno, FileReply, FileRequest, Kind, Lease, Name, OWN_HANDLE,
-    SetAttr, SetTime, Time,
+    Attr, Change, DELEGATED_INODES, Errno, FileReply, FileRequest, HandedEntry, Kind, Lease, Name,
+    OWN_HANDLE, OpenMode, OwnDirectory, SetAttr, SetTime, Time, is_acl,
 };
 
 /// An answer of this node.
@@ -46,28 +48,47 @@ pub struct Delegation {
     root: Ino,
     numbers: Range<u64>,
     tree: Tree,
-    /// The files that have data.
-    files: BTreeMap<Ino, Data>,
+    /// What was there before, the directory too.
+    adopted: BTreeSet<Ino>,
+    /// The files that the authority opens and writes.
+    shared: BTreeSet<Ino>,
+    /// The files whose attributes only the authority knows.
+    unknown: BTreeSet<Ino>,
+    /// The file that the last question has made one of those, and its size if that write is [made here](Delegation::written).
+    write: Option<(Ino, u64)>,
+    /// What was opened here.
+    handles: BTreeMap<u64, Ino>,
 }
 
-/// What is known of a file's data.
-#[derive(Clone, Copy)]
-struct Data {
-    size: u64,
-    modified: Modified,
+/// Why a verb is not done here.
+enum Not {
+    Possible(Errno),
+    Here(Referral),
 }
 
-/// When they were changed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Modified {
-    /// The authority will say the same.
-    At(Time),
-    /// By a write that the authority dates, unless it is [made here](Delegation::written).
-    Being,
-    /// Only the authority knows, or how much room they take.
-    Unknown,
+impl From<Need> for Not {
+    fn from(need: Need) -> Not {
+        match need {
+            // It was removed long ago.
+            Need::Refused(Errno::ESTALE) => ASK,
+            Need::Refused(errno) => Not::Possible(errno),
+            // It was not handed over.
+            Need::List(..) | Need::Stat(..) => END,
+        }
+    }
 }
 
+impl From<Errno> for Not {
+    fn from(errno: Errno) -> Not {
+        Need::Refused(errno).into()
+    }
+}
+
+const ASK: Not = Not::Here(Referral::Authority);
+const END: Not = Not::Here(Referral::End);
+/// With any of these bits a file may be running somewhere, or lose a privilege when it is cut.
+const PROGRAM_BITS: u32 = 0o6111;
+const ATTR_LEASED: Lease = Lease { attr: true, entry: false };
 const LEASED: Lease = Lease { attr: true, entry: true };
 const SECTOR_BYTES: u64 = 512;
 /// What stores allocate at a time, as a rule.
@@ -77,15 +98,55 @@ impl Delegation {
     /// Begins with a directory that was just made. Inodes get numbers from `first` on.
     #[must_use]
     pub fn new(place: (Ino, Name), attr: Attr, first: Ino) -> Delegation {
-        let numbers = first.0..first.0.saturating_add(DELEGATED_INODES);
         let tree = Tree::of_directory(attr, place.0, first);
-        Delegation { place, root: attr.ino, numbers, tree, files: BTreeMap::new() }
+        Delegation::of(place, attr.ino, tree)
     }
 
-    /// Returns the first number that inodes get here.
+    /// Begins with one that was [handed over](FileReply::Handed); `None`: that is malformed.
     #[must_use]
-    pub fn numbers(&self) -> Ino {
-        Ino(self.numbers.start)
+    pub fn adopt(entries: &[HandedEntry], first: Ino) -> Option<Delegation> {
+        let (tree, own) = (Tree::of_handed(entries, first)?, entries.first()?);
+        let inodes = || entries.iter().filter_map(|entry| entry.inode.as_ref());
+        Some(Delegation {
+            adopted: inodes().map(|inode| inode.attr.ino).collect(),
+            shared: inodes().filter(|inode| !inode.with_data).map(|inode| inode.attr.ino).collect(),
+            ..Delegation::of((own.dir, own.dirent.name.clone()), own.dirent.ino, tree)
+        })
+    }
+
+    fn of(place: (Ino, Name), root: Ino, tree: Tree) -> Delegation {
+        let numbers = tree.next_number()..tree.next_number().saturating_add(DELEGATED_INODES);
+        let (adopted, shared, unknown) = ([root].into(), BTreeSet::new(), BTreeSet::new());
+        Delegation {
+            place,
+            root,
+            numbers,
+            tree,
+            adopted,
+            shared,
+            unknown,
+            write: None,
+            handles: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the directory.
+    #[must_use]
+    pub fn root(&self) -> Ino {
+        self.root
+    }
+
+    /// Returns the numbers that inodes get here.
+    #[must_use]
+    pub fn numbers(&self) -> Range<Ino> {
+        Ino(self.numbers.start)..Ino(self.numbers.end)
+    }
+
+    /// Returns what the authority has granted.
+    #[must_use]
+    pub fn granted(&self) -> OwnDirectory {
+        let adopted = self.adopted.iter().copied().collect();
+        OwnDirectory { dir: self.root, numbers: self.numbers().start, adopted }
     }
 
     /// Whether a question is about the directory, its name, or anything below it.
@@ -105,18 +166,11 @@ impl Delegation {
         payload: &[u8],
         now: Time,
     ) -> Result<Answer, Referral> {
-        if request.inodes().any(|ino| !self.has(ino)) {
-            // Its own attributes are not older than its last change, whoever says them.
-            let looks = matches!(request, FileRequest::Lookup { .. });
-            return Err(if looks { Referral::Authority } else { Referral::End });
-        }
+        self.write = None;
         match self.try_answer(request, payload, now) {
-            Ok(answer) => answer,
-            // It was removed long ago.
-            Err(Need::Refused(Errno::ESTALE)) => Err(Referral::Authority),
-            Err(Need::Refused(errno)) => here(Err(errno)),
-            // Nothing here was ever in a lower directory.
-            Err(Need::List(..) | Need::Stat(..)) => Err(Referral::End),
+            Ok(answer) => Ok(answer),
+            Err(Not::Possible(errno)) => Ok(Answer::of(Err(errno))),
+            Err(Not::Here(referral)) => Err(referral),
         }
     }
 
@@ -125,188 +179,229 @@ impl Delegation {
         request: &FileRequest,
         payload: &[u8],
         now: Time,
-    ) -> Result<Result<Answer, Referral>, Need> {
-        let mut made = Ino(0);
-        let reply = match request {
-            FileRequest::Lookup { parent, name } => {
-                return match self.tree.lookup(*parent, name.check()?) {
-                    Ok(ino) => self.known(ino, |attr| FileReply::Entry(attr, LEASED)),
-                    // The authority does not know that this is asked: it could not recall the answer.
-                    Err(Need::Refused(Errno::ENOENT)) => {
-                        Ok(here(Ok(FileReply::Absent { lease: false })))
-                    }
-                    Err(need) => Err(need),
-                };
+    ) -> Result<Answer, Not> {
+        let bytes = u32::try_from(payload.len()).map_err(|_| Errno::EINVAL)?;
+        let told = |reply, request, ino| Answer {
+            change: Some(Change::Made { request, bytes, ino, at: now }),
+            ..Answer::of(Ok(reply))
+        };
+        match *request {
+            FileRequest::Lookup { parent, ref name } => {
+                Ok(Answer::of(Ok(self.look_up(parent, name)?)))
             }
+            FileRequest::CopyRange { to: ino, .. } | FileRequest::Fallocate { ino, .. } => {
+                self.unknown.extend(self.has(ino).then_some(ino));
+                self.tree.drop_privilege(ino);
+                Err(ASK)
+            }
+            _ if request.inodes().any(|ino| !self.has(ino)) => Err(END),
+            _ if self.tree.next_number() >= self.numbers.end => Err(END),
             FileRequest::Getattr { ino } => {
-                let lease = Lease { entry: false, ..LEASED };
-                return self.known(*ino, |attr| FileReply::Attr(attr, lease));
+                Ok(Answer::of(Ok(FileReply::Attr(self.known(ino)?, ATTR_LEASED))))
             }
             FileRequest::Readlink { ino } => {
-                let payload = self.tree.readlink(*ino)?.to_vec();
-                return Ok(Ok(Answer { result: Ok(FileReply::Bytes), payload, change: None }));
+                let payload = self.tree.readlink(ino)?.to_vec();
+                Ok(Answer { payload, ..Answer::of(Ok(FileReply::Bytes)) })
             }
-            FileRequest::Setattr { ino, set } if set.size.is_none() => {
-                self.tree.set_attr(*ino, *set, now)?;
-                self.redate(*ino, set.mtime, now);
-                let (attr, lease) = self.shown(*ino)?;
-                FileReply::Attr(attr, Lease { entry: false, ..lease })
+            FileRequest::Readdir { ino, after, size } => {
+                let (entries, end) = self.tree.readdir(ino, after, size as usize)?;
+                // The authority has to know who keeps a listing.
+                Ok(told(
+                    FileReply::Entries { entries, end },
+                    FileRequest::Readdir { ino, after, size: 0 },
+                    Ino(0),
+                ))
             }
-            FileRequest::Mknod { .. }
-            | FileRequest::Mkdir { .. }
-            | FileRequest::Symlink { .. }
-            | FileRequest::Create { .. } => {
-                if self.tree.next_number() >= self.numbers.end {
-                    return Ok(Err(Referral::End));
-                }
+            FileRequest::Write { ino, offset, append, unprivileged, .. } => {
+                self.notice_write(ino, (!append).then_some(offset), bytes, unprivileged);
+                Err(ASK)
+            }
+            FileRequest::Map { ino } => {
+                self.unknown.insert(ino);
+                self.shared.insert(ino);
+                Err(ASK)
+            }
+            FileRequest::Read { .. }
+            | FileRequest::Fsync { .. }
+            | FileRequest::Lseek { .. }
+            | FileRequest::Lease { .. }
+            | FileRequest::Getxattr { .. }
+            | FileRequest::Listxattr { .. } => Err(ASK),
+            _ => {
+                let next = self.tree.next_number();
+                let reply = self.change(request, payload, now)?;
+                Ok(told(
+                    reply,
+                    request.clone(),
+                    Ino(if self.tree.next_number() > next { next } else { 0 }),
+                ))
+            }
+        }
+    }
+
+    fn look_up(&self, parent: Ino, name: &Name) -> Result<FileReply, Not> {
+        match self.tree.lookup(parent, name.check()?) {
+            Ok(ino) => Ok(FileReply::Entry(self.known(ino)?, LEASED)),
+            // The authority does not know that this is asked: it could not recall the answer.
+            Err(Need::Refused(Errno::ENOENT)) => Ok(FileReply::Absent { lease: false }),
+            // The directory's own name, or that of something which was not handed over.
+            Err(_) => Err(ASK),
+        }
+    }
+
+    fn change(
+        &mut self,
+        request: &FileRequest,
+        payload: &[u8],
+        now: Time,
+    ) -> Result<FileReply, Not> {
+        match request {
+            FileRequest::Setattr { ino, set } => {
+                return Ok(FileReply::Attr(self.set_attr(*ino, *set, now)?, ATTR_LEASED));
+            }
+            FileRequest::Open { ino, open } => return self.open(*ino, *open, now),
+            FileRequest::Mknod { .. } | FileRequest::Mkdir { .. } | FileRequest::Symlink { .. } => {
+                return Ok(FileReply::Entry(self.make(request, payload, now)?, LEASED));
+            }
+            FileRequest::Create { open, .. } => {
                 let attr = self.make(request, payload, now)?;
-                made = attr.ino;
-                match request {
-                    FileRequest::Create { open, .. } => {
-                        self.tree.opened(made)?;
-                        let handle = made.0 | OWN_HANDLE;
-                        FileReply::Created { attr, lease: LEASED, handle, cached: !open.write }
-                    }
-                    _ => FileReply::Entry(attr, LEASED),
-                }
+                let handle = self.add_handle(attr.ino, attr.ino)?;
+                return Ok(FileReply::Created { attr, lease: LEASED, handle, cached: !open.write });
             }
-            FileRequest::Link { ino, parent, name, is_first } => {
+            FileRequest::Link { ino, parent, name, is_first } if self.known(*ino).is_ok() => {
                 self.tree.check_link(*ino, *is_first)?;
-                self.tree.link(*ino, *parent, name.check()?, now)?;
-                let (attr, lease) = self.shown(*ino)?;
-                FileReply::Entry(attr, lease)
+                return Ok(FileReply::Entry(
+                    self.tree.link(*ino, *parent, name.check()?, now)?,
+                    LEASED,
+                ));
             }
             FileRequest::Unlink { parent, name } => {
-                self.tree.unlink(*parent, name.check()?, now)?;
-                FileReply::Done
+                self.tree.unlink(*parent, name.check()?, now).map(drop)?
             }
             FileRequest::Rmdir { parent, name } => {
-                self.tree.rmdir(*parent, name.check()?, now)?;
-                FileReply::Done
+                self.tree.rmdir(*parent, name.check()?, now).map(drop)?
             }
             FileRequest::Rename { parent, name, new_parent, new_name, mode } => {
                 let (from, to) = ((*parent, name.check()?), (*new_parent, new_name.check()?));
+                if self.is_adopted_directory(from) || self.is_adopted_directory(to) {
+                    return Err(END);
+                }
                 self.tree.rename(from, to, *mode, now)?;
-                FileReply::Done
             }
-            other => return self.data(other, payload.len() as u64, now).map(Err),
-        };
-        let request = request.clone();
-        let bytes = u32::try_from(payload.len()).map_err(|_| Errno::EINVAL)?;
-        let change = Some(Change::Made { request, bytes, ino: made, at: now });
-        Ok(Ok(Answer { result: Ok(reply), payload: Vec::new(), change }))
-    }
-
-    /// Takes notice of what the authority is asked for.
-    fn data(&mut self, request: &FileRequest, bytes: u64, now: Time) -> Result<Referral, Need> {
-        match *request {
-            FileRequest::Write { ino, offset, append, unprivileged, .. } => {
-                let has_lost = unprivileged && self.tree.drop_privilege(ino);
-                let data =
-                    self.files.entry(ino).or_insert(Data { size: 0, modified: Modified::At(now) });
-                let offset = if append { data.size } else { offset };
-                data.modified = match data.modified {
-                    Modified::At(_) if offset <= data.size && !has_lost => Modified::Being,
-                    _ => Modified::Unknown,
-                };
-                data.size = offset.saturating_add(bytes).max(data.size);
+            // cp(1) and sed(1) set modes so.
+            FileRequest::Setxattr { ino, name, flags } if is_acl(&name.0) => {
+                self.tree.set_xattr(*ino, &name.0, payload, *flags, now)?;
             }
-            FileRequest::Map { ino } => {
-                self.files.entry(ino).and_modify(|data| data.modified = Modified::Unknown);
+            FileRequest::Removexattr { ino, name } if is_acl(&name.0) => {
+                self.tree.remove_xattr(*ino, &name.0, now)?;
             }
-            FileRequest::Setattr { ino, set } => self.resize(ino, set, now)?,
-            FileRequest::Open { ino, open } if open.truncate => {
-                self.resize(ino, SetAttr { size: Some(0), ..SetAttr::default() }, now)?;
-            }
-            FileRequest::Open { .. }
-            | FileRequest::Read { .. }
-            | FileRequest::Fsync { .. }
-            | FileRequest::Lseek { .. }
-            | FileRequest::Readdir { .. }
-            | FileRequest::Lease { .. }
-            | FileRequest::Getxattr { .. }
-            | FileRequest::Listxattr { .. }
-            | FileRequest::Statfs => {}
             // What others do in a folder that is watched is told by the authority, which has to know its files.
-            _ => return Ok(Referral::End),
+            _ => return Err(END),
         }
-        Ok(Referral::Authority)
+        Ok(FileReply::Done)
     }
 
-    fn resize(&mut self, ino: Ino, set: SetAttr, now: Time) -> Result<(), Need> {
-        if self.tree.set_attr(ino, set, now)?.kind == Kind::File {
-            self.files.insert(
-                ino,
-                Data { size: set.size.unwrap_or_default(), modified: Modified::Unknown },
-            );
-        }
-        Ok(())
+    /// Programs of other nodes may be at work below such a one, and ask for their path.
+    fn is_adopted_directory(&self, (dir, name): (Ino, &[u8])) -> bool {
+        let attr = self.tree.lookup(dir, name).and_then(|ino| self.tree.attr(ino));
+        attr.is_ok_and(|attr| attr.kind == Kind::Directory && self.adopted.contains(&attr.ino))
     }
 
-    /// The write that was just referred is made by this node after all, and told with this time.
-    pub fn written(&mut self, ino: Ino, at: Time) {
-        if let Some(data) = self.files.get_mut(&ino).filter(|data| data.modified == Modified::Being)
-        {
-            data.modified = Modified::At(at);
+    fn make(&mut self, request: &FileRequest, payload: &[u8], now: Time) -> Result<Attr, Not> {
+        let (parent, name, new) = New::asked(request, payload)?;
+        match self.tree.create(parent, name, new, now) {
+            Err(Need::Refused(Errno::EEXIST)) if New::may_exist(request) => {
+                Err(Not::Possible(Errno::ESTALE))
+            }
+            made => Ok(made?),
         }
     }
 
-    /// With a time that lies ahead a file's change of status is dated by the authority's store.
-    fn redate(&mut self, ino: Ino, mtime: Option<SetTime>, now: Time) {
-        let (Some(data), Some(mtime)) = (self.files.get_mut(&ino), mtime) else { return };
-        let at = if let SetTime::At(at) = mtime { at } else { now };
-        data.modified = match data.modified {
-            Modified::At(_) if (Time::default()..=now).contains(&at) => Modified::At(at),
-            _ => Modified::Unknown,
-        };
+    fn open(&mut self, ino: Ino, open: OpenMode, now: Time) -> Result<FileReply, Not> {
+        if open.truncate {
+            self.set_attr(ino, SetAttr { size: Some(0), ..SetAttr::default() }, now)?;
+        }
+        if !self.may_open(&self.tree.attr(ino)?, !open.only_reads()) {
+            return Err(ASK);
+        }
+        let number = self.tree.reserve(1);
+        Ok(FileReply::Opened { handle: self.add_handle(ino, number)?, cached: !open.write })
     }
 
-    /// A file that was created here is closed.
+    /// Whether a file without a name is still there depends on opens that only the authority knows.
+    fn may_open(&self, attr: &Attr, writes: bool) -> bool {
+        self.has_data(attr.ino) && attr.nlink > 0 && !(writes && attr.mode & PROGRAM_BITS != 0)
+    }
+
+    fn add_handle(&mut self, ino: Ino, number: Ino) -> Result<u64, Errno> {
+        self.tree.opened(ino)?;
+        self.handles.insert(number.0 | OWN_HANDLE, ino);
+        Ok(number.0 | OWN_HANDLE)
+    }
+
+    /// A handle is closed.
     pub fn released(&mut self, handle: u64) {
-        let ino = Ino(handle & !OWN_HANDLE);
-        if self.has(ino) {
+        if let Some(ino) = self.handles.remove(&handle) {
             self.tree.closed(ino);
         }
     }
 
-    fn make(&mut self, request: &FileRequest, payload: &[u8], now: Time) -> Result<Attr, Need> {
-        let (parent, name, new) = New::asked(request, payload)?;
-        match self.tree.create(parent, name, new, now) {
-            Err(Need::Refused(Errno::EEXIST)) if New::may_exist(request) => {
-                Err(Errno::ESTALE.into())
-            }
-            made => made,
+    /// Also what the authority is asked for is done here: a file is known again once it is emptied.
+    fn set_attr(&mut self, ino: Ino, set: SetAttr, now: Time) -> Result<Attr, Not> {
+        let before = self.tree.attr(ino)?;
+        self.tree.set_attr(ino, set, now)?;
+        let is_emptied = set.size == Some(0) && self.may_open(&before, true);
+        // With a time that lies ahead a file's change of status is dated by the authority's store.
+        let is_odd =
+            matches!(set.mtime, Some(SetTime::At(at)) if !(Time::default()..=now).contains(&at));
+        if before.kind == Kind::File && (is_odd || set.size.is_some() && !is_emptied) {
+            self.unknown.insert(ino);
+        } else if is_emptied {
+            self.unknown.remove(&ino);
+            self.tree.attr_mut(ino)?.blocks = 0;
+        }
+        self.known(ino)
+    }
+
+    /// So many bytes are about to be written at an offset, or at the end.
+    fn notice_write(&mut self, ino: Ino, offset: Option<u64>, bytes: u32, unprivileged: bool) {
+        let has_lost = unprivileged && self.tree.drop_privilege(ino);
+        if let Ok(Attr { size, blocks, .. }) = self.known(ino)
+            && let offset = offset.unwrap_or(size)
+            && offset <= size
+            && size.div_ceil(SECTOR_BYTES) <= blocks
+            && !has_lost
+        {
+            self.write = Some((ino, offset.saturating_add(bytes.into()).max(size)));
+        }
+        self.unknown.insert(ino);
+    }
+
+    /// The write that was just referred is made by this node after all, and told with this time.
+    pub fn written(&mut self, ino: Ino, at: Time) {
+        if let Some((_, size)) = self.write.take_if(|(of, _)| *of == ino)
+            && let Ok(attr) = self.tree.attr_mut(ino)
+        {
+            let blocks = attr.blocks.max(size.div_ceil(BLOCK_BYTES) * (BLOCK_BYTES / SECTOR_BYTES));
+            *attr = Attr { size, blocks, mtime: at, ctime: attr.ctime.max(at), ..*attr };
+            self.unknown.remove(&ino);
         }
     }
 
-    /// Tells attributes that are wholly known here.
-    fn known(
-        &self,
-        ino: Ino,
-        reply: impl Fn(Attr) -> FileReply,
-    ) -> Result<Result<Answer, Referral>, Need> {
-        let (attr, lease) = self.shown(ino)?;
-        Ok(if lease.attr { here(Ok(reply(attr))) } else { Err(Referral::Authority) })
+    fn known(&self, ino: Ino) -> Result<Attr, Not> {
+        if self.unknown.contains(&ino) { Err(ASK) } else { Ok(self.tree.attr(ino)?) }
     }
 
-    /// Attributes with the size that a file has by now; without a lease if its dates are to be asked for.
-    fn shown(&self, ino: Ino) -> Result<(Attr, Lease), Need> {
-        let attr = self.tree.attr(ino)?;
-        let Some(&Data { size, modified }) = self.files.get(&ino) else {
-            return Ok((attr, LEASED));
-        };
-        let blocks = size.div_ceil(BLOCK_BYTES) * (BLOCK_BYTES / SECTOR_BYTES);
-        let attr = Attr { size, blocks, ..attr };
-        Ok(match modified {
-            Modified::At(mtime) => (Attr { mtime, ctime: attr.ctime.max(mtime), ..attr }, LEASED),
-            Modified::Being | Modified::Unknown => (attr, Lease { attr: false, ..LEASED }),
-        })
-    }
-
-    /// Whether an inode is the directory or lies below it.
+    /// Whether an inode was handed over, or made here.
     #[must_use]
     pub fn has(&self, ino: Ino) -> bool {
-        ino == self.root || self.numbers.contains(&ino.0)
+        self.numbers.contains(&ino.0) || self.adopted.contains(&ino)
+    }
+
+    /// Whether no other node knows its data, either.
+    #[must_use]
+    pub fn has_data(&self, ino: Ino) -> bool {
+        self.has(ino) && !self.shared.contains(&ino)
     }
 
     /// Whose an inode here is.
@@ -320,8 +415,10 @@ impl Delegation {
     }
 }
 
-fn here(result: Result<FileReply, Errno>) -> Result<Answer, Referral> {
-    Ok(Answer { result, payload: Vec::new(), change: None })
+impl Answer {
+    fn of(result: Result<FileReply, Errno>) -> Answer {
+        Answer { result, payload: Vec::new(), change: None }
+    }
 }
 
 /// The names of directories that a question looks at, moves or takes away.
@@ -334,86 +431,6 @@ fn names(request: &FileRequest) -> [Option<(Ino, &Name)>; 2] {
             [Some((*parent, name)), Some((*new_parent, new_name))]
         }
         _ => [None, None],
-    }
-}
-
-/// Which nodes have which directories to themselves: the authority's record.
-#[derive(Default)]
-pub struct Delegations {
-    /// By the first of the numbers that go with it.
-    granted: BTreeMap<u64, (Ino, NodeId)>,
-    /// The first number, by directory.
-    firsts: BTreeMap<Ino, u64>,
-    /// The first number of the last one that was found [too many](Delegations::take_excess).
-    excess: u64,
-    /// No further ones are granted.
-    is_closed: bool,
-}
-
-/// A further directory is not delegated: who would answer for it asks, as ever.
-const DELEGATIONS_MAX: usize = 4096;
-
-impl Delegations {
-    /// Grants none any more. Returns those that there are.
-    pub fn close(&mut self) -> Vec<(NodeId, Ino)> {
-        self.is_closed = true;
-        self.firsts
-            .values()
-            .filter_map(|first| self.granted.get(first))
-            .map(|(root, node)| (*node, *root))
-            .collect()
-    }
-
-    /// Notes that `node` has a directory to itself, with the inode numbers from `first` on; `false`: there are too many.
-    pub fn grant(&mut self, root: Ino, node: NodeId, first: Ino) -> bool {
-        if self.is_closed || self.granted.len() >= DELEGATIONS_MAX {
-            return false;
-        }
-        self.granted.insert(first.0, (root, node));
-        self.firsts.insert(root, first.0);
-        true
-    }
-
-    /// Returns the oldest, and each once, if there are many: nodes do not say of which they make no use any more.
-    pub fn take_excess(&mut self) -> Option<(NodeId, Ino)> {
-        if self.granted.len() <= DELEGATIONS_MAX / 2 {
-            return None;
-        }
-        let (first, (root, node)) = self.granted.range(self.excess + 1..).next()?;
-        self.excess = *first;
-        Some((*node, *root))
-    }
-
-    /// Returns who has a directory to itself.
-    #[must_use]
-    pub fn holder(&self, root: Ino) -> Option<NodeId> {
-        self.granted.get(self.firsts.get(&root)?).map(|(_, node)| *node)
-    }
-
-    /// Whether `node` may give an inode this number.
-    #[must_use]
-    pub fn may_number(&self, node: NodeId, ino: Ino) -> bool {
-        let below = self.granted.range(..=ino.0).next_back();
-        below
-            .is_some_and(|(first, (_, holder))| *holder == node && ino.0 - first < DELEGATED_INODES)
-    }
-
-    /// The directory is everybody's, though its holder has not told all: what it tells later still counts.
-    pub fn open(&mut self, root: Ino) {
-        self.firsts.remove(&root);
-    }
-
-    /// The directory is everybody's, or gone.
-    pub fn end(&mut self, root: Ino) {
-        if let Some(first) = self.firsts.remove(&root) {
-            self.granted.remove(&first);
-        }
-    }
-
-    /// A node is gone, with what it had not told.
-    pub fn node_gone(&mut self, node: NodeId) {
-        self.granted.retain(|_, (_, holder)| *holder != node);
-        self.firsts.retain(|_, first| self.granted.contains_key(first));
     }
 }
 

@@ -3,11 +3,9 @@
 use super::*;
 use crate::tree::{LowerEntry, LowerStat};
 use alloc::vec;
-use dunix_wire::files::{Caller, OpenMode, RenameMode, SetTime};
+use dunix_wire::files::{Caller, Offer, OpenMode, RenameMode, SetTime};
 use proptest::prelude::*;
 
-const A: NodeId = NodeId(2);
-const B: NodeId = NodeId(3);
 const ME: Caller = Caller { uid: 1000, gid: 1000, umask: 0 };
 const WRITES: OpenMode = OpenMode { read: false, write: true, truncate: false, exclusive: false };
 
@@ -103,12 +101,16 @@ fn only_what_needs_data_or_others_goes_to_the_authority() {
     assert_eq!(own.answer(&write, b"data", at(3)), Err(Referral::Authority));
     assert_eq!(own.answer(&FileRequest::Getattr { ino }, &[], at(3)), Err(Referral::Authority));
     let set = SetAttr { mtime: Some(SetTime::At(at(1))), ..SetAttr::default() };
-    match own.answer(&FileRequest::Setattr { ino, set }, &[], at(4)) {
-        Ok(Answer { result: Ok(FileReply::Attr(attr, lease)), change: Some(_), .. }) => {
-            assert_eq!((attr.size, lease.attr), (14, false));
-        }
-        other => panic!("{other:?}"),
-    }
+    assert_eq!(
+        own.answer(&FileRequest::Setattr { ino, set }, &[], at(4)),
+        Err(Referral::Authority)
+    );
+    let empty = FileRequest::Open { ino, open: OpenMode { truncate: true, ..WRITES } };
+    assert!(own.answer(&empty, &[], at(4)).is_ok_and(|answer| answer.change.is_some()));
+    assert!(own.known(ino).is_ok_and(|attr| (attr.size, attr.mtime) == (0, at(4))));
+    let set = SetAttr { mode: Some(0o755), ..SetAttr::default() };
+    own.answer(&FileRequest::Setattr { ino, set }, &[], at(4)).expect("it is known");
+    assert_eq!(own.answer(&empty, &[], at(4)), Err(Referral::Authority), "it may be running");
     let lookup = |parent, text| FileRequest::Lookup { parent, name: name(text) };
     assert_eq!(own.answer(&lookup(Ino::ROOT, "root"), &[], at(4)), Err(Referral::Authority));
     assert!(!own.concerns(&lookup(Ino::ROOT, "other")));
@@ -126,7 +128,7 @@ fn only_what_needs_data_or_others_goes_to_the_authority() {
 fn attributes_are_known_of_what_was_only_written_here_and_without_holes() {
     let after = |writes: [(u64, bool); 2]| {
         let (_, mut own) = begin();
-        let (parent, ino) = (own.root, own.numbers());
+        let (parent, ino) = (own.root, own.numbers().start);
         let create =
             FileRequest::Create { parent, name: name("f"), mode: 0o644, open: WRITES, caller: ME };
         own.answer(&create, &[], at(2)).expect("it is made here");
@@ -154,44 +156,11 @@ fn attributes_are_known_of_what_was_only_written_here_and_without_holes() {
     }
 }
 
-#[test]
-fn numbers_belong_to_who_has_the_directory() {
-    let mut all = Delegations::default();
-    assert!(all.grant(Ino(5), A, Ino(100)));
-    assert!(all.grant(Ino(6), B, Ino(100 + DELEGATED_INODES)));
-    assert_eq!((all.holder(Ino(5)), all.holder(Ino(7))), (Some(A), None));
-    assert!(all.may_number(A, Ino(100)) && all.may_number(A, Ino(99 + DELEGATED_INODES)));
-    assert!(!all.may_number(A, Ino(99)) && !all.may_number(A, Ino(100 + DELEGATED_INODES)));
-    all.open(Ino(6));
-    assert_eq!(all.holder(Ino(6)), None);
-    assert!(all.may_number(B, Ino(100 + DELEGATED_INODES)), "it may be late");
-    all.end(Ino(5));
-    assert!(!all.may_number(A, Ino(100)));
-    all.node_gone(B);
-    assert!(all.granted.is_empty() && all.firsts.is_empty());
-}
-
-#[test]
-fn directories_are_delegated_however_many_were_before() {
-    let (mut delegations, node) = (Delegations::default(), NodeId(2));
-    let mut recalled = Vec::new();
-    for dir in 1..3 * DELEGATIONS_MAX as u64 {
-        assert!(delegations.grant(Ino(dir), node, Ino(dir * DELEGATED_INODES)), "{dir}");
-        recalled.extend(delegations.take_excess());
-        // Recalls take their time.
-        if recalled.len() == 10 {
-            recalled.drain(..).for_each(|(_, root)| delegations.end(root));
-        }
-    }
-    let last = 3 * DELEGATIONS_MAX as u64 - 1;
-    assert_eq!([1, last].map(|dir| delegations.holder(Ino(dir))), [None, Some(node)]);
-}
-
 proptest! {
-    /// Whatever is done, the authority comes to the same names and attributes.
+    /// Whatever is done, the authority comes to the same names and attributes, also if parts are handed over anew in between.
     #[test]
     fn both_come_to_the_same(
-        steps in proptest::collection::vec((0_u8..9, 0_usize..6, "[abc]", 0_usize..6, "[abc]"), 1..80)
+        steps in proptest::collection::vec((0_u8..10, 0_usize..6, "[abc]", 0_usize..6, "[abc]"), 1..80)
     ) {
         let (mut tree, mut own) = begin();
         let mut inos = vec![own.root];
@@ -210,6 +179,12 @@ proptest! {
                     let set = SetAttr { mode: Some(0o700), ..SetAttr::default() };
                     FileRequest::Setattr { ino: parent, set }
                 }
+                8 => {
+                    let (offer, numbers) = (Offer { dir: own.root, is_deep: dir > 0 }, tree.reserve(DELEGATED_INODES));
+                    let entries = tree.hand(offer, usize::MAX, |ino| ino == offer.dir || ino != new_parent);
+                    own = Delegation::adopt(&entries.expect("a directory"), numbers).expect("a tree");
+                    continue;
+                }
                 _ => {
                     let mode = if first < second { RenameMode::Replace } else { RenameMode::Exchange };
                     FileRequest::Rename { parent, name, new_parent, new_name, mode }
@@ -226,7 +201,7 @@ proptest! {
         }
         tree.check_invariants();
         own.tree.check_invariants();
-        for ino in inos {
+        for ino in inos.into_iter().filter(|ino| own.has(*ino)) {
             prop_assert_eq!(own.tree.attr(ino), tree.attr(ino));
             prop_assert_eq!(own.tree.readdir(ino, 0, 1 << 20), tree.readdir(ino, 0, 1 << 20));
         }

@@ -94,6 +94,11 @@ impl Guesses {
         }
     }
 
+    /// Nothing of a directory is here any more.
+    pub fn forget(&mut self, dir: Ino) {
+        self.folders.remove(&dir);
+    }
+
     /// A request was answered by what was guessed.
     pub fn hit(&mut self, request: &FileRequest) {
         if let Some(want) = Want::of(request) {
@@ -256,10 +261,10 @@ mod tests {
     /// Their three orders have nothing in common.
     fn files() -> Vec<Dirent> {
         let file = |number: u64| Dirent {
-            ino: Ino(10 + number * 389 % 1009),
+            ino: Ino(10 + (number + 1) * 389 % 1009),
             cookie: 1 + number,
             kind: Kind::File,
-            name: Name(format!("{:04}", number * 701 % 1009).into()),
+            name: Name(format!("{:04}", (number + 2) * 701 % 1009).into()),
         };
         (0..1009).map(file).collect()
     }

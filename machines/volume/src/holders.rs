@@ -19,7 +19,7 @@ use alloc::{
     vec::Vec,
 };
 use dunix_ids::{Ino, NodeId};
-use dunix_wire::files::{NamePart, Recall};
+use dunix_wire::files::{HandedEntry, NamePart, Recall};
 use serde::{Deserialize, Serialize};
 
 /// How a file is open on a node.
@@ -46,6 +46,7 @@ pub struct Changed {
 struct Holding {
     cached_opens: u32,
     direct_opens: u32,
+    blind_opens: u32,
     pages: bool,
     attr: bool,
     listing: bool,
@@ -110,9 +111,8 @@ impl Holders {
                 holding.pages = true;
             }
             Access::Direct => holding.direct_opens += 1,
-            Access::Blind => {}
+            Access::Blind => holding.blind_opens += 1,
         }
-        self.prune(ino, node);
         access
     }
 
@@ -126,7 +126,7 @@ impl Holders {
                     holding.pages = true;
                     &mut holding.direct_opens
                 }
-                Access::Blind => return,
+                Access::Blind => &mut holding.blind_opens,
             };
             *opens = opens.saturating_sub(1);
             if holding.direct_opens == 0 {
@@ -186,15 +186,59 @@ impl Holders {
     /// Whether another node than `node` has looked at an inode.
     #[must_use]
     pub fn is_known_elsewhere(&self, ino: Ino, node: NodeId) -> bool {
-        let knows = |nodes: &BTreeMap<NodeId, Holding>| nodes.keys().any(|other| *other != node);
-        self.inodes.get(&ino).is_some_and(knows) || self.doubtful.iter().any(|other| *other != node)
+        self.others(ino, node).next().is_some() || self.doubtful.iter().any(|other| *other != node)
+    }
+
+    fn others(&self, ino: Ino, node: NodeId) -> impl Iterator<Item = (NodeId, Holding)> {
+        let all = self.inodes.get(&ino).into_iter().flatten();
+        all.map(|(of, holding)| (*of, *holding)).filter(move |(of, _)| *of != node)
+    }
+
+    /// Whether `node` may get an inode with its directory: no other one is writing it, and nobody by a mapping.
+    #[must_use]
+    pub fn may_hand(&self, ino: Ino, node: NodeId) -> bool {
+        self.doubtful.is_empty()
+            && !self.mapped.contains_key(&ino)
+            && self
+                .others(ino, node)
+                .all(|(_, holding)| holding.direct_opens + holding.blind_opens == 0)
+    }
+
+    /// Whether another node than `node` may have pages of a file.
+    #[must_use]
+    pub fn is_read_elsewhere(&self, ino: Ino, node: NodeId) -> bool {
+        self.others(ino, node).any(|(_, holding)| holding.pages)
+    }
+
+    /// What the others are to forget before `node` gets an inode. They hold it until it is [handed](Holders::handed): that may not come about.
+    pub fn before_handing(&self, ino: Ino, node: NodeId) -> impl Iterator<Item = (NodeId, Recall)> {
+        let knowers =
+            self.others(ino, node).filter(|(_, holding)| holding.attr || holding.cached_opens > 0);
+        let keepers = self.names.keepers(ino).into_iter().filter(move |of| *of != node);
+        knowers
+            .map(move |(of, _)| (of, Recall::Attr(ino)))
+            .chain(keepers.map(move |of| (of, Recall::AllNames(ino))))
+    }
+
+    /// The others have forgotten that, and `node` may keep all that it was handed.
+    pub fn handed(&mut self, entries: &[HandedEntry], node: NodeId, now_ms: u64) {
+        let inodes = entries.iter().enumerate().filter(|(_, entry)| entry.inode.is_some());
+        for (index, HandedEntry { dir, dirent, .. }) in inodes {
+            self.changed_attr(dirent.ino, node);
+            self.lend_attr(dirent.ino, node);
+            self.names.leave_to(dirent.ino, node);
+            if index > 0 {
+                self.lend_name(*dir, &dirent.name.0, node, now_ms);
+            }
+        }
     }
 
     /// `node` is about to change data of `ino` without a word. Returns what the others are to forget before; `None`: they may read it
     /// at any time, or it is mapped.
     pub fn cede(&mut self, ino: Ino, node: NodeId) -> Option<Vec<(NodeId, Recall)>> {
-        let mut others = self.inodes.get(&ino).into_iter().flatten().filter(|(of, _)| **of != node);
-        let is_read = others.any(|(_, holding)| holding.cached_opens + holding.direct_opens > 0);
+        let is_read = self
+            .others(ino, node)
+            .any(|(_, holding)| holding.cached_opens + holding.direct_opens > 0);
         if is_read || self.mapped.contains_key(&ino) || !self.doubtful.is_empty() {
             return None;
         }

@@ -82,6 +82,20 @@ impl LentNames {
         }
     }
 
+    /// The nodes that may keep any name of a directory.
+    pub(crate) fn keepers(&self, dir: Ino) -> BTreeSet<NodeId> {
+        let parts = self.0.get(&dir).into_iter().flat_map(|dir| dir.parts.values());
+        parts.flat_map(|part| &part.granted).copied().collect()
+    }
+
+    /// No other node keeps any, and this one may keep all.
+    pub(crate) fn leave_to(&mut self, dir: Ino, node: NodeId) {
+        for part in self.0.get_mut(&dir).into_iter().flat_map(|dir| dir.parts.values_mut()) {
+            part.granted.retain(|of| *of == node);
+            part.changed = None;
+        }
+    }
+
     /// Forgets a directory that is no more.
     pub(crate) fn discard(&mut self, dir: Ino) {
         self.0.remove(&dir);

@@ -27,7 +27,7 @@ decodable! {
     }
     wire::files: {
         Errno Name NamePart Kind Time Attr Caller SetTime SetAttr OpenMode RenameMode FileRequest
-        Dirent Statfs Lease FileReply FileAnswer Recall Change Reclaim Once OwnDirectory Guess Fetched FileCall FileNotice
+        Dirent Statfs Lease FileReply FileAnswer Recall Change Reclaim Once OwnDirectory Offer HandedEntry HandedInode Guess Fetched FileCall FileNotice
         OwnFile FileLease Opening Room Spot Happening News
     }
     wire::frame: { Lane Hello }

@@ -521,6 +521,13 @@ pub enum FileReply {
     Quotas(Vec<Quota>),
     /// One for each of the first guesses: for the others there was no time, or no room.
     Fetched(Vec<Fetched>),
+    /// As [`FileReply::Delegated`], of a directory that was there.
+    Handed {
+        /// Its own, and then all of each directory that is handed over, after that one's own.
+        entries: Vec<HandedEntry>,
+        /// The first number.
+        numbers: Ino,
+    },
 }
 
 impl FileReply {
@@ -548,13 +555,15 @@ pub struct FileAnswer {
     pub now: Option<Time>,
     /// To another node, if the authority has looked.
     pub room: Option<Room>,
+    /// To another node: it would do well to [claim](FileCall::ClaimDirectory) this.
+    pub offer: Option<Offer>,
 }
 
 impl FileAnswer {
     /// An answer that says nothing else.
     #[must_use]
     pub fn of(result: Result<FileReply, Errno>) -> FileAnswer {
-        FileAnswer { result, drop_pages: None, now: None, room: None }
+        FileAnswer { result, drop_pages: None, now: None, room: None, offer: None }
     }
 }
 
@@ -583,6 +592,8 @@ pub enum Recall {
     Listing(Ino),
     /// The directory or the file that the node had to itself: it tells all [`Change`]s there first.
     Delegation(Ino),
+    /// As [`Recall::Names`], of all parts.
+    AllNames(Ino),
 }
 
 /// An open that a node had before the authority took the node to be gone.
@@ -637,6 +648,9 @@ pub enum FileCall {
     Runs(Ino),
     /// From a node to the authority; at most [`GUESSES_MAX`], the likeliest first. The answer is [`FileReply::Fetched`].
     Prefetch(Vec<Guess>),
+    /// From a node to the authority: it wants a directory to itself, until that is [recalled](Recall::Delegation) or
+    /// [returned](FileNotice::Returned). The answer is [`FileReply::Handed`]; `EBUSY` if others use it.
+    ClaimDirectory(Offer),
 }
 
 /// The most recalls in one call.
@@ -694,6 +708,8 @@ pub enum FileNotice {
     Release(Vec<u64>),
     /// To the authority: the node has closed a file, of which this was its last lease.
     Unleased(Ino, FileLease),
+    /// To the authority: the node has told all about the directory with these [numbers](OwnDirectory::numbers), and has it no more.
+    Returned(Ino),
 }
 
 /// Encodes a header and appends its payload.

@@ -16,8 +16,8 @@ impl Ask<'_> {
 
     pub(super) fn setattr(self, ino: Ino, set: SetAttr) -> Verdict {
         if let Some(size) = set.size {
-            let before = self.with_state(|state| state.tree.attr(ino))?;
-            self.resize(&before, size)?;
+            let before = self.unnumbered().with_state(|state| state.tree.attr(ino))?;
+            self.unnumbered().resize(&before, size)?;
         }
         let (attr, lease, changed) = self.with_state(|state| {
             let attr = state.tree.set_attr(ino, set, self.now())?;

@@ -32,14 +32,14 @@ pub(super) struct How {
 
 impl Ask<'_> {
     pub(super) fn open(self, ino: Ino, open: OpenMode) -> Verdict {
-        let attr = self.with_state(|state| state.tree.attr(ino))?;
-        if open.read && !open.truncate {
+        let attr = self.unnumbered().with_state(|state| state.tree.attr(ino))?;
+        if open.read && !open.truncate && self.told.is_none() {
             // What cannot be read is refused now, not at the first read.
             self.body(ino)?.reader(self.authority.stores())?;
         }
         let mut changed = None;
         if open.truncate {
-            self.resize(&attr, 0)?;
+            self.unnumbered().resize(&attr, 0)?;
             let set = SetAttr { size: Some(0), ..SetAttr::default() };
             self.with_state(|state| {
                 // First: the change of the size takes privileges without a word.
@@ -75,7 +75,7 @@ impl Ask<'_> {
     }
 
     pub(super) fn write(self, ino: Ino, offset: u64, how: How, data: &[u8]) -> Verdict {
-        let (number, this) = (self.number, Ask { number: None, ..self });
+        let (number, this) = (self.number, self.unnumbered());
         let file = this.writer(ino, Keep::All)?;
         let written = match number {
             _ if !how.append => {
@@ -232,7 +232,17 @@ impl Ask<'_> {
         ino: Ino,
         open: OpenMode,
     ) -> Result<(u64, bool), Errno> {
-        let handle = if self.told.is_some() { ino.0 | OWN_HANDLE } else { state.next_handle };
+        let handle = self.told.map_or(state.next_handle, |(number, _)| number.0 | OWN_HANDLE);
+        if let Some((number, _)) = self.told {
+            if !state.grants.may_number(self.from, number) {
+                return Err(Errno::EINVAL);
+            }
+            // Who has emptied a file knows its attributes again.
+            state.holders.lend_attr(ino, self.from);
+            if let Some(reclaimed) = state.handles.get(&handle) {
+                return Ok((handle, reclaimed.access == Access::Cached));
+            }
+        }
         let access = state.add_open(self.from, handle, ino, open)?;
         state.next_handle += u64::from(self.told.is_none());
         Ok((handle, access == Access::Cached))

@@ -13,6 +13,7 @@
 
 mod attributes;
 mod data;
+mod delegating;
 mod directory;
 mod lasting;
 mod names;
@@ -21,6 +22,7 @@ mod quotas;
 mod serve;
 mod served;
 
+pub(crate) use delegating::Handing;
 pub use directory::steward;
 use directory::{Directory, Host};
 pub use serve::{Backing, User, mark};
@@ -29,6 +31,7 @@ pub(crate) use served::Served;
 
 use crate::{
     body::{Body, Stores, overlay},
+    held::changes,
     host::now,
     journal::Journal,
     lower::{Lower, LowerConfig},
@@ -37,12 +40,12 @@ use crate::{
 };
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{
-    Access, Answered, Appended, Changed, Content, Delegations, Holders, Need, Tree, Weight,
-    claims::Claim, tree::Record,
+    Access, Answered, Appended, Changed, Content, Grant, Grants, Holders, Need, Streaks, Tree,
+    Weight, claims::Claim, tree::Record,
 };
 use dunix_wire::files::{
-    DELEGATED_INODES, Errno, FileAnswer, FileLease, FileReply, FileRequest, Lease, OWN_HANDLE,
-    Once, OpenMode, Opening, OwnDirectory, OwnFile, PAYLOAD_BYTES_MAX, Recall, Reclaim, Time,
+    Errno, FileAnswer, FileLease, FileReply, FileRequest, Lease, OWN_HANDLE, Once, OpenMode,
+    Opening, OwnFile, PAYLOAD_BYTES_MAX, Recall, Reclaim, Time,
 };
 use dunix_wire::quotas::Amount;
 use serde::{Deserialize, Serialize};
@@ -104,7 +107,7 @@ pub(crate) enum Fail {
     /// It would take too long; to be asked again with [`Effort::Any`].
     Deferred,
     /// A node has this directory to itself.
-    Delegated(NodeId, Ino),
+    Delegated(Grant),
 }
 
 /// When a question is to be asked again.
@@ -112,8 +115,8 @@ pub(crate) enum Fail {
 pub(crate) enum Again {
     /// Where it may take time, with [`Effort::Any`].
     Elsewhere,
-    /// When this node has told what it did in a directory that it has to itself.
-    After(NodeId, Ino),
+    /// When a node has told what it did in a directory that it has to itself.
+    After(Grant),
     /// When this file is everybody's again.
     Without(Claim),
     /// When other nodes have given up the leases that this breaks.
@@ -188,7 +191,9 @@ struct State {
     tree: Tree,
     holders: Holders,
     #[serde(skip)]
-    delegations: Delegations,
+    grants: Grants,
+    #[serde(skip)]
+    streaks: Streaks,
     handles: HashMap<u64, Handle>,
     next_handle: u64,
     answered: Answered,
@@ -279,7 +284,6 @@ impl Authority {
             overlay(attr, &stat);
         }
         state.holders.discard(ino);
-        state.delegations.end(ino);
         drop(state);
         self.bodies().remove(&ino);
         match &self.journal {
@@ -374,10 +378,12 @@ impl Serve for Authority {
 
     fn redo(&self, from: NodeId, once: Once, done: &Done<'_>) -> Result<Outcome, Again> {
         self.state().answered.settle(from, once);
-        if self.state().answered.has(from, once.number) {
+        // A write has no record of its own, and must not come once more after its file was cut.
+        if self.state().answered.has_any(from, once.number, done.later) {
             return Ok(Outcome::of(FileReply::Done));
         }
-        let (told, number) = (Some((done.made, done.at)), Some(once.number));
+        let (told, number) =
+            (Some((done.made, done.at)), changes(done.request).then_some(once.number));
         Ask { authority: self, from, effort: Effort::Any, told, number }
             .answer(done.request, done.payload)
     }
@@ -401,31 +407,12 @@ impl Serve for Authority {
         std::iter::successors(next(&Ino(0)), next).all(|ino| census(&|| self.weigh(ino)));
     }
 
-    fn delegate(&self, dir: Ino, node: NodeId) -> Option<Ino> {
-        let state = &mut *self.state();
-        if state.holders.is_known_elsewhere(dir, node) || state.tree.last_attr(dir).is_some() {
-            return None;
-        }
-        let first = state.tree.reserve(DELEGATED_INODES);
-        self.record(state, None);
-        state.delegations.grant(dir, node, first).then_some(first)
-    }
-
-    fn take_excess_delegation(&self) -> Option<(NodeId, Ino)> {
-        self.state().delegations.take_excess()
-    }
-
-    fn stop_delegating(&self) -> Vec<(NodeId, Ino)> {
-        self.state().delegations.close()
+    fn tree(&self) -> Option<&Authority> {
+        Some(self)
     }
 
     fn left(&self) -> Vec<u8> {
         lasting::left(self)
-    }
-
-    fn end_delegation(&self, dir: Ino, has_told: bool) {
-        let delegations = &mut self.state().delegations;
-        if has_told { delegations.end(dir) } else { delegations.open(dir) }
     }
 
     fn path(&self, dir: Ino) -> Option<Vec<u8>> {
@@ -461,22 +448,12 @@ impl Serve for Authority {
         let mut state = self.state();
         for &Reclaim { handle, ino, open } in opens {
             // A number that was never given out is no reclaim.
-            let was_given = handle < state.next_handle || handle == ino.0 | OWN_HANDLE;
+            let was_given =
+                handle < state.next_handle || handle ^ OWN_HANDLE < state.tree.next_number();
             if was_given && !state.handles.contains_key(&handle) {
                 // A file that went with its last open is ESTALE to those who still use it.
                 let _ = state.add_open(node, handle, ino, open);
             }
-        }
-    }
-
-    fn reclaim_directories(&self, node: NodeId, directories: &[OwnDirectory]) {
-        let state = &mut *self.state();
-        // Whatever it makes there is below the numbers that were given away.
-        let was_given =
-            |numbers: Ino| numbers.0.saturating_add(DELEGATED_INODES) <= state.tree.next_number();
-        let given = directories.iter().filter(|own| was_given(own.numbers));
-        for own in given.filter(|_| state.holders.is_in_doubt(node)) {
-            state.delegations.grant(own.dir, node, own.numbers);
         }
     }
 
@@ -494,7 +471,7 @@ impl Serve for Authority {
         let open = state.handles.iter().filter(|(_, open)| open.node == node);
         let handles: Vec<u64> = open.map(|(&handle, _)| handle).collect();
         state.holders.node_gone(node);
-        state.delegations.node_gone(node);
+        state.grants.node_gone(node);
         state.answered.node_gone(node);
         drop(state);
         for handle in handles {
@@ -506,9 +483,10 @@ impl Serve for Authority {
 impl State {
     /// That of a tree which nobody uses yet.
     fn of(tree: Tree) -> State {
-        let (holders, delegations) = (Holders::default(), Delegations::default());
+        let (holders, grants, streaks) =
+            (Holders::default(), Grants::default(), Streaks::default());
         let (handles, answered) = (HashMap::new(), Answered::default());
-        State { tree, holders, delegations, handles, next_handle: 1, answered }
+        State { tree, holders, grants, streaks, handles, next_handle: 1, answered }
     }
 
     /// What a journal has to have.
@@ -547,7 +525,7 @@ impl Ask<'_> {
     fn answer(self, request: &FileRequest, payload: &[u8]) -> Result<Outcome, Again> {
         let was_made = |number| self.authority.state().answered.has(self.from, number);
         let verdict = if self.number.is_some_and(was_made) {
-            Ask { number: None, ..self }.made_before(request, payload)
+            self.unnumbered().made_before(request, payload)
         } else {
             self.find_room(request, payload)
         };
@@ -555,7 +533,7 @@ impl Ask<'_> {
             Ok(outcome) => Ok(outcome),
             Err(Fail::Errno(errno)) => Ok(Outcome::failed(errno)),
             Err(Fail::Deferred) => Err(Again::Elsewhere),
-            Err(Fail::Delegated(node, dir)) => Err(Again::After(node, dir)),
+            Err(Fail::Delegated(grant)) => Err(Again::After(grant)),
         }
     }
 
@@ -599,6 +577,7 @@ impl Ask<'_> {
             return Err(Errno::EINVAL.into());
         }
         if self.told.is_none() {
+            self.authority.admit(self.from, request).map_err(Fail::Delegated)?;
             self.authority.make_room(request)?;
         }
         match request {
@@ -683,6 +662,11 @@ impl Ask<'_> {
         Ask { effort: Effort::Any, ..self }
     }
 
+    /// For what comes before the step by which a change counts as made.
+    fn unnumbered(self) -> Self {
+        Ask { number: None, ..self }
+    }
+
     fn may_take_long(self) -> Result<(), Fail> {
         if self.effort == Effort::Prompt { Err(Fail::Deferred) } else { Ok(()) }
     }
@@ -720,6 +704,9 @@ impl Ask<'_> {
         let attr = state.tree.last_attr(ino).is_none();
         if attr {
             state.holders.lend_attr(ino, self.from);
+        }
+        if let Some((dir, _)) = entry {
+            state.tree.found_in(ino, dir);
         }
         let now_ms = self.authority.now_ms();
         let may_keep = |(dir, name)| state.holders.lend_name(dir, name, self.from, now_ms);

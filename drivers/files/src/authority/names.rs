@@ -4,7 +4,7 @@ use super::{Ask, Fail, Outcome, State, Verdict};
 use crate::body::overlay;
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{
-    Content, Need,
+    Content, Grant, Need,
     tree::{New, Removed},
 };
 use dunix_wire::files::{
@@ -24,8 +24,8 @@ enum Found {
     Inode(Attr, Lease),
     /// Whether the asker may keep that.
     Nothing(bool),
-    /// A directory that this node has to itself.
-    Delegated(NodeId, Ino),
+    /// Something that another node has to itself.
+    Delegated(Grant),
 }
 
 impl Ask<'_> {
@@ -39,8 +39,8 @@ impl Ask<'_> {
                 }
                 found => found?,
             };
-            if let Some(holder) = state.delegations.holder(ino).filter(|node| *node != self.from) {
-                return Ok(Found::Delegated(holder, ino));
+            if let Some(grant) = state.grants.against(self.from, ino) {
+                return Ok(Found::Delegated(grant));
             }
             let attr = state.tree.attr(ino)?;
             Ok(Found::Inode(attr, self.lease(state, ino, Some((parent, name)))))
@@ -55,7 +55,7 @@ impl Ask<'_> {
         Ok(Outcome::of(match found? {
             Found::Inode(attr, lease) => FileReply::Entry(self.present(attr)?, lease),
             Found::Nothing(lease) => FileReply::Absent { lease },
-            Found::Delegated(node, dir) => return Err(Fail::Delegated(node, dir)),
+            Found::Delegated(grant) => return Err(Fail::Delegated(grant)),
         }))
     }
 
@@ -126,7 +126,7 @@ impl Ask<'_> {
             let (new, now) = (new.clone(), self.now());
             let attr = match self.told {
                 None => state.tree.create(parent, name, new, now)?,
-                Some((ino, _)) if state.delegations.may_number(self.from, ino) => {
+                Some((ino, _)) if state.grants.may_number(self.from, ino) => {
                     state.tree.create_as(ino, parent, name, new, now)?
                 }
                 Some(_) => return Err(Errno::EINVAL.into()),
@@ -171,8 +171,7 @@ impl Ask<'_> {
         let done = self.with_state(|state| {
             delegated = names.iter().find_map(|&(dir, name)| {
                 let ino = state.tree.lookup(dir, name).ok()?;
-                let holder = state.delegations.holder(ino).filter(|node| *node != self.from)?;
-                Some(Fail::Delegated(holder, ino))
+                state.grants.against(self.from, ino).map(Fail::Delegated)
             });
             if delegated.is_some() { Err(Errno::EBUSY.into()) } else { verb(state) }
         });

@@ -1,12 +1,10 @@
 //! What every authority does, whatever its volume's files are.
 
-use super::{Again, Directory, Effort, Host, Outcome, Served, directory::Remote, ninep};
+use super::{Again, Authority, Directory, Effort, Host, Outcome, Served, directory::Remote, ninep};
 use crate::host::io_error;
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::Weight;
-use dunix_wire::files::{
-    Attr, FileReply, FileRequest, Name, Once, OwnDirectory, OwnFile, Recall, Reclaim, Time,
-};
+use dunix_wire::files::{Attr, FileReply, FileRequest, Name, Once, OwnFile, Recall, Reclaim, Time};
 use dunix_wire::mounts::Mark;
 use rustix::fs::{FileType, fstat};
 use std::{io, os::fd::OwnedFd, sync::Arc};
@@ -78,6 +76,8 @@ pub(crate) struct Done<'a> {
     /// The number that it gave to what it made.
     pub(crate) made: Ino,
     pub(crate) at: Time,
+    /// How many changes follow it in its call.
+    pub(crate) later: u64,
 }
 
 /// Is given what weighs a file, for each that there is. Returns whether it wants more.
@@ -134,29 +134,16 @@ pub(crate) trait Serve: Send + Sync {
     /// Ends all that a node had open or held.
     fn node_gone(&self, node: NodeId);
 
-    /// Gives a directory that a node has just made to that node alone, unless another has looked at it already. Returns the first of the numbers that go with it, or
-    /// `None`: it stays everybody's.
-    fn delegate(&self, _dir: Ino, _node: NodeId) -> Option<Ino> {
+    /// Itself, if it is of the kind that gives nodes directories to themselves: others' inode numbers are their hosts'.
+    fn tree(&self) -> Option<&Authority> {
         None
     }
-    /// [`dunix_volume::Delegations::take_excess`].
-    fn take_excess_delegation(&self) -> Option<(NodeId, Ino)> {
-        None
-    }
-    /// Has a node keep such directories, which it had before the authority forgot everything.
-    fn reclaim_directories(&self, _node: NodeId, _directories: &[OwnDirectory]) {}
     /// A node has cached nothing of what an earlier life told it.
     fn forgotten_by(&self, _node: NodeId) {}
     /// All nodes that had files open have said so.
     fn end_recovery(&self) {}
-    /// Gives no further one away. Returns those that nodes have.
-    fn stop_delegating(&self) -> Vec<(NodeId, Ino)> {
-        Vec::new()
-    }
     /// All that is in memory, for the authority's next life; empty: nothing outlives it.
     fn left(&self) -> Vec<u8> {
         Vec::new()
     }
-    /// Such a directory is everybody's again. `has_told`: its node has told all that it did there.
-    fn end_delegation(&self, _dir: Ino, _has_told: bool) {}
 }

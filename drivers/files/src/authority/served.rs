@@ -8,6 +8,7 @@
 //! Invariant: no answer shows a file without what another node has written to it by itself.
 
 use super::{Again, Done, Effort, Outcome, Serve, quotas::Quotas};
+use crate::mapped::data_of;
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{Claims, Leases, Losses, leases::NotGranted};
 use dunix_wire::files::{
@@ -190,8 +191,8 @@ impl Served {
             Err(errno) => errno,
         };
         tracing::warn!(%from, ?errno, request = ?done.request, "what a node did cannot be done here");
-        if let FileRequest::Write { ino, .. } = done.request {
-            lock(&self.losses).note(*ino, errno);
+        if let Some(ino) = data_of(done.request).next() {
+            lock(&self.losses).note(ino, errno);
             *lock(&self.has_room) = (false, Instant::now() + SHORT_AFTER_LOSS);
         }
         outcome

@@ -6,7 +6,7 @@
 //!
 //! Invariants: changes keep their order; no call is longer than a message may be.
 
-use crate::held::changes;
+use crate::{held::changes, mapped::data_of};
 use dunix_ids::Ino;
 use dunix_wire::files::{Change, FileRequest, NAME_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use std::collections::{HashMap, VecDeque};
@@ -48,12 +48,10 @@ impl Backlog {
             self.begun += 1;
             self.waiting.push_back(Batch { number: self.begun, ..Batch::default() });
         }
-        if let Change::Made { request: FileRequest::Write { ino, .. }, .. } = change {
-            self.written.insert(ino, self.begun);
-        }
         if let Change::Made { request, .. } = &change
             && changes(request)
         {
+            self.written.extend(data_of(request).map(|ino| (ino, self.begun)));
             self.changed.extend(request.inodes().map(|ino| (ino, self.begun)));
         }
         self.waiting.back_mut()?.push(change, payload);
@@ -136,7 +134,7 @@ fn name_bytes(change: &Change) -> usize {
     let Change::Made { request, .. } = change else { return 0 };
     match request {
         FileRequest::Rename { name, new_name, .. } => name.0.len() + new_name.0.len(),
-        FileRequest::Setattr { .. } | FileRequest::Write { .. } => 0,
+        FileRequest::Setattr { .. } | FileRequest::Write { .. } | FileRequest::Open { .. } => 0,
         // One name at most.
         _ => NAME_BYTES_MAX,
     }

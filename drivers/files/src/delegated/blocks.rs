@@ -1,27 +1,31 @@
-//! What is known here of the data of files that this node has to itself: who has a file open for writing reads it past the kernel's pages.
+//! What is known here of the data of files that this node has to itself: who has a file open for writing reads and writes it past the kernel's pages.
 //!
-//! Invariants: a block is as the file is with all that was written here, and has zeros beyond its end; if a block reaches beyond
+//! Invariants: a block is as the file is with all that was written here, and zeros follow its bytes; if a block reaches beyond
 //! the end, that is known; nothing is here only, so that any block may go.
 
 use dunix_ids::Ino;
 use std::{
-    collections::{BTreeMap, HashMap},
-    ops::Range,
+    collections::BTreeMap,
+    ops::{Range, RangeBounds},
 };
 
 const BLOCK_BYTES: usize = 16 << 10;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 /// Beyond, blocks go in turn.
-const BLOCKS_MAX: usize = 2048;
+const BYTES_MAX: usize = 32 << 20;
+/// What a block takes beside its bytes, about.
+const BLOCK_EXTRA_BYTES: usize = 128;
 /// What is read or written in larger pieces is not kept: a question weighs little beside them.
 const PIECE_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Default)]
 pub(super) struct Blocks {
     /// By file and offset.
-    blocks: BTreeMap<(Ino, u64), Box<[u8]>>,
+    blocks: BTreeMap<(Ino, u64), Vec<u8>>,
+    /// What they take.
+    bytes: usize,
     /// The sizes of files.
-    ends: HashMap<Ino, u64>,
+    ends: BTreeMap<Ino, u64>,
     /// The block that went last.
     hand: Option<(Ino, u64)>,
 }
@@ -41,7 +45,11 @@ impl Blocks {
         let size = usize::try_from(left.min(size.into())).ok()?;
         let mut data = Vec::new();
         for (block, part) in parts(offset, size) {
-            data.extend_from_slice(&self.blocks.get(&(ino, block))?[part]);
+            let (bytes, end) = (self.blocks.get(&(ino, block))?, data.len() + part.len());
+            data.extend_from_slice(
+                bytes.get(part.start..part.end.min(bytes.len())).unwrap_or_default(),
+            );
+            data.resize(end, 0);
         }
         Some(data)
     }
@@ -52,7 +60,7 @@ impl Blocks {
             self.ends.insert(ino, offset + data.len() as u64);
         }
         for (block, data) in (offset..).step_by(BLOCK_BYTES).zip(data.chunks(BLOCK_BYTES)) {
-            self.block(ino, block)[..data.len()].copy_from_slice(data);
+            self.put((ino, block), 0, data);
         }
     }
 
@@ -69,13 +77,23 @@ impl Blocks {
             let (piece, rest) = data.split_at(part.len());
             let is_whole = part.len() == BLOCK_BYTES || end.is_some_and(|end| end <= block);
             if is_kept && is_whole || self.blocks.contains_key(&(ino, block)) {
-                self.block(ino, block)[part].copy_from_slice(piece);
+                self.put((ino, block), part.start, piece);
             }
             data = rest;
         }
     }
 
-    /// A file is new.
+    /// A file's size, if that is known.
+    pub(super) fn end(&self, ino: Ino) -> Option<u64> {
+        self.ends.get(&ino).copied()
+    }
+
+    /// Whether who begins to read a file finds something here.
+    pub(super) fn has_start(&self, ino: Ino) -> bool {
+        self.end(ino) == Some(0) || self.blocks.contains_key(&(ino, 0))
+    }
+
+    /// A file is empty.
     pub(super) fn begin(&mut self, ino: Ino) {
         self.ends.insert(ino, 0);
     }
@@ -83,17 +101,36 @@ impl Blocks {
     /// Nothing is known of a file any more.
     pub(super) fn forget(&mut self, ino: Ino) {
         self.ends.remove(&ino);
-        self.blocks.extract_if((ino, 0)..=(ino, u64::MAX), |_, _| true).for_each(drop);
+        self.remove((ino, 0)..=(ino, u64::MAX));
     }
 
-    /// Returns a block, one of zeros if it was not here.
-    fn block(&mut self, ino: Ino, offset: u64) -> &mut [u8] {
-        if self.blocks.len() >= BLOCKS_MAX && !self.blocks.contains_key(&(ino, offset)) {
+    /// The same of several.
+    pub(super) fn forget_all(&mut self, files: Range<Ino>) {
+        self.remove((files.start, 0)..(files.end, 0));
+        self.ends.extract_if(files, |_, _| true).for_each(drop);
+    }
+
+    fn remove(&mut self, keys: impl RangeBounds<(Ino, u64)>) {
+        let gone = self.blocks.extract_if(keys, |_, _| true);
+        self.bytes -= gone.map(|(_, block)| BLOCK_EXTRA_BYTES + block.capacity()).sum::<usize>();
+    }
+
+    /// Changes a block, one of zeros if it was not here.
+    fn put(&mut self, key: (Ino, u64), at: usize, data: &[u8]) {
+        let block = self.blocks.entry(key).or_insert_with(|| {
+            self.bytes += BLOCK_EXTRA_BYTES;
+            Vec::new()
+        });
+        let (before, end) = (block.capacity(), at + data.len());
+        block.resize(block.len().max(end), 0);
+        block[at..end].copy_from_slice(data);
+        self.bytes += block.capacity() - before;
+        while self.bytes > BYTES_MAX {
             let later = self.hand.and_then(|hand| self.blocks.range(hand..).next());
-            self.hand = later.or(self.blocks.first_key_value()).map(|(key, _)| *key);
-            self.hand.and_then(|hand| self.blocks.remove(&hand));
+            let Some((&next, _)) = later.or(self.blocks.first_key_value()) else { return };
+            self.hand = Some(next);
+            self.remove(next..=next);
         }
-        self.blocks.entry((ino, offset)).or_insert_with(|| vec![0; BLOCK_BYTES].into())
     }
 }
 
@@ -111,6 +148,8 @@ fn parts(offset: u64, mut left: usize) -> impl Iterator<Item = (u64, Range<usize
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const BLOCKS_MAX: usize = BYTES_MAX / (BLOCK_EXTRA_BYTES + BLOCK_BYTES);
     use proptest::prelude::*;
 
     const FILE: Ino = Ino(7);

@@ -3,12 +3,18 @@
 //! Invariant: blocks are kept only of what the authority has answered while this node had the file to itself and did not change it.
 
 use super::{Delegated, Turn, blocks, prefetched::disturbed};
-use crate::{held::changes, mapped::data_of};
+use crate::{
+    held::changes,
+    mapped::{cuts, data_of},
+};
 use dunix_ids::Ino;
 use dunix_wire::files::{Change, FileAnswer, FileReply, FileRequest, OpenMode, OwnFile};
 
 /// Further into a file each write is asked for: its store may have no such offset (`EFBIG`).
 const OFFSET_MAX: u64 = 1 << 40;
+
+/// Of a longer file nothing is kept unless its writer reads, too.
+const UNREAD_BYTES_MAX: u64 = 256 << 10;
 
 /// A request that the authority is to answer.
 pub(crate) struct Referred {
@@ -48,7 +54,8 @@ impl Delegated {
                 let (bytes, at) = (u32::try_from(payload.len()).ok()?, self.outlook.now());
                 let answer = FileAnswer::of(Ok(FileReply::Written(bytes)));
                 self.keep(ino, (!append).then_some(offset), payload);
-                self.directories.iter_mut().for_each(|dir| dir.delegation.written(ino, at));
+                let answering = self.directories.iter_mut().filter(|dir| dir.ended.is_none());
+                answering.for_each(|dir| dir.delegation.written(ino, at));
                 let change = Change::Made { request: request.clone(), bytes, ino: Ino(0), at };
                 let excess = self.note(change, payload);
                 Some(Turn::Here(FileAnswer { drop_pages, ..answer }, Vec::new(), excess))
@@ -69,12 +76,29 @@ impl Delegated {
 
     fn keep(&mut self, ino: Ino, offset: Option<u64>, data: &[u8]) {
         self.touch(ino);
-        if self.is_kept(ino) {
+        let is_short = self.blocks.end(ino).is_some_and(|end| end < UNREAD_BYTES_MAX);
+        if self.is_kept(ino) || is_short && self.has(ino) {
             self.blocks.write(ino, offset, data);
+        } else {
+            self.blocks.forget(ino);
         }
     }
 
-    /// Whether blocks of a file are kept.
+    /// Takes notice of what a directory of this node has answered.
+    pub(super) fn answered_here(&mut self, request: &FileRequest, answer: &FileAnswer) {
+        self.prefetched.overhear(request, answer);
+        let empty = match answer.result {
+            Ok(FileReply::Created { attr, .. }) => Some(attr.ino),
+            Ok(_) if cuts(request) => data_of(request).next(),
+            _ => None,
+        };
+        if let Some(ino) = empty {
+            self.forget_data(ino);
+            self.blocks.begin(ino);
+        }
+    }
+
+    /// Whether blocks of a file are kept however long it is.
     fn is_kept(&self, ino: Ino) -> bool {
         self.files.get(&ino).is_some_and(|file| file.is_read) && self.has(ino)
     }
@@ -86,7 +110,7 @@ impl Delegated {
         }
     }
 
-    fn forget_data(&mut self, ino: Ino) {
+    pub(super) fn forget_data(&mut self, ino: Ino) {
         self.touch(ino);
         self.blocks.forget(ino);
     }
@@ -147,7 +171,7 @@ impl Delegated {
     }
 
     /// A file was opened, or created; `opens` counts this one.
-    pub(crate) fn opened(&mut self, file: OwnFile, mode: OpenMode, is_new: bool, opens: u32) {
+    pub(crate) fn opened(&mut self, file: OwnFile, mode: OpenMode, opens: u32) {
         let OwnFile { ino, handle } = file;
         if mode.write {
             let file = self.files.entry(ino).or_default();
@@ -159,9 +183,6 @@ impl Delegated {
         if let Some(file) = self.files.get_mut(&ino) {
             file.has_pages |= opens > 1;
         }
-        if is_new && self.is_kept(ino) {
-            self.blocks.begin(ino);
-        }
     }
 
     /// Returns the file if the handle was one for writing.
@@ -171,7 +192,9 @@ impl Delegated {
         file.close(handle);
         if file.handles.is_empty() {
             self.files.remove(&ino);
-            self.blocks.forget(ino);
+            if !self.has(ino) {
+                self.blocks.forget(ino);
+            }
         }
         Some(ino)
     }

@@ -1,7 +1,7 @@
 //! The directories and files that this node has to itself, and what it did to them that the authority has yet to be told.
 //!
 //! ```text
-//!  request ─┬─ about a directory that this node has made ──► its [`Delegation`] ─┬─► answered here; changes join the [`Backlog`]
+//!  request ─┬─ about one of its [`directories`] ─────────────────────────────────┬─► answered here; changes join the [`Backlog`]
 //!           ├─ reads or writes a file there, or one that it has claimed ─────────┘
 //!           ├─ was guessed, and its answer [`Prefetched`] ──► answered here
 //!           └─ anything else ──► the authority, after the backlog if that matters
@@ -13,6 +13,7 @@
 mod backlog;
 mod blocks;
 mod data;
+mod directories;
 mod file;
 mod outlook;
 mod prefetched;
@@ -24,26 +25,20 @@ pub(crate) use prefetched::KEPT_FOR;
 use crate::{held::changes, mapped::is_written_back};
 use backlog::Backlog;
 use blocks::Blocks;
+use directories::Directory;
 use dunix_ids::Ino;
-use dunix_volume::{
-    Delegation, Losses,
-    delegation::{Answer, Referral},
-    races::Ticket,
-};
+use dunix_volume::{Losses, delegation::Answer, races::Ticket};
 use dunix_wire::files::{
-    Attr, Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Name, OWN_HANDLE,
-    OwnDirectory, OwnFile,
+    Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, OWN_HANDLE, OwnFile,
 };
 use file::OpenFile;
 use outlook::Outlook;
 use prefetched::Prefetched;
 use std::collections::{HashMap, VecDeque};
 
-/// A further directory is asked about as ever.
-const DIRECTORIES_MAX: usize = 16;
 /// A directory whose grant more recalls have overtaken is taken to be among them.
 const RECALLED_MAX: usize = 64;
-/// More bytes are copied by the authority (copy_file_range(2)), which has the directory back for that.
+/// More bytes are copied by the authority (copy_file_range(2)).
 const COPIED_HERE_MAX: u64 = 256 << 10;
 
 #[derive(Default)]
@@ -65,13 +60,6 @@ pub(crate) struct Delegated {
     errands: Errands,
 }
 
-struct Directory {
-    ino: Ino,
-    delegation: Delegation,
-    /// Nothing is answered here any more; it goes when this call is told.
-    ended: Option<u64>,
-}
-
 /// What nobody waits for, and the mount has to see to.
 #[derive(Default)]
 pub(crate) struct Errands {
@@ -81,6 +69,8 @@ pub(crate) struct Errands {
     pub(crate) claim: Option<(OwnFile, u64)>,
     /// These opens, which nobody has used, are to be closed.
     pub(crate) unused: Vec<u64>,
+    /// The directories with these numbers are to be given back.
+    pub(crate) returned: Vec<Ino>,
 }
 
 /// Who answers a question.
@@ -116,7 +106,9 @@ impl Delegated {
         let is_concerned = match self.answer_in_directory(&request, payload) {
             Some(Ok(Answer { result, payload: target, change })) => {
                 let excess = change.and_then(|change| self.note(change, payload));
-                return Turn::Here(FileAnswer::of(result), target, excess);
+                let answer = FileAnswer::of(result);
+                self.answered_here(&request, &answer);
+                return Turn::Here(answer, target, excess);
             }
             referral => referral.is_some(),
         };
@@ -132,7 +124,7 @@ impl Delegated {
         let is_later = changes(&request) || matches!(request, FileRequest::Fsync { .. });
         let waits = is_concerned
             || request.inodes().any(|ino| self.backlog.is_written(ino))
-            || is_later && self.backlog.written().next().is_some();
+            || is_later && self.backlog.changed().next().is_some();
         // The authority knows a file since it was mapped, and may wait for its pages before it answers who tells it changes.
         let after_changes = waits && !is_written_back(&request);
         Turn::Authority(self.refer(request, after_changes))
@@ -143,35 +135,11 @@ impl Delegated {
         self.prefetched.races.begin(self.backlog.changed())
     }
 
-    /// `None`: it concerns none.
-    fn answer_in_directory(
-        &mut self,
-        request: &FileRequest,
-        payload: &[u8],
-    ) -> Option<Result<Answer, Referral>> {
-        self.forget_ended();
-        let has_room = request.maker().is_none_or(|maker| self.outlook.had_room(maker.uid));
-        let concerned = self.directories.iter_mut().filter(|dir| dir.delegation.concerns(request));
-        let mut concerned: Vec<_> = concerned.collect();
-        let answer = match concerned.as_mut_slice() {
-            [] => return None,
-            [dir] if dir.ended.is_none() && has_room => {
-                dir.delegation.answer(request, payload, self.outlook.now())
-            }
-            _ => Err(Referral::End),
-        };
-        if answer == Err(Referral::End) {
-            concerned.into_iter().for_each(|dir| dir.end(&self.backlog));
-        }
-        Some(answer)
-    }
-
-    fn forget_ended(&mut self) {
-        self.directories.retain(|dir| dir.ended.is_none_or(|call| !self.backlog.is_told(call)));
-    }
-
     /// Has a change told. Returns the call that its maker is to wait for.
     fn note(&mut self, change: Change, payload: &[u8]) -> Option<u64> {
+        if let Change::Made { request, .. } = &change {
+            request.inodes().for_each(|ino| self.prefetched.races.touch(ino));
+        }
         self.errands.call = self.backlog.push(change, payload).or(self.errands.call);
         self.backlog.excess()
     }
@@ -187,22 +155,6 @@ impl Delegated {
             && let Some(file) = self.files.get_mut(&attr.ino)
         {
             file.owner = Some(attr.uid);
-        }
-    }
-
-    /// Begins with a directory that was asked for at a tick, unless its recall has come first.
-    fn begin(&mut self, place: (Ino, Name), attr: Attr, numbers: Ino, asked: u64) {
-        if asked < self.forgotten || self.recalled.iter().any(|(ino, _)| *ino == attr.ino) {
-            return;
-        }
-        if self.directories.len() >= DIRECTORIES_MAX {
-            // The oldest makes room, for the next one if it has something to tell.
-            self.directories[0].end(&self.backlog);
-            self.forget_ended();
-        }
-        if self.directories.len() < DIRECTORIES_MAX {
-            let delegation = Delegation::new(place, attr, numbers);
-            self.directories.push(Directory { ino: attr.ino, delegation, ended: None });
         }
     }
 
@@ -225,9 +177,10 @@ impl Delegated {
 
     /// Answers nothing about these directories and files any more.
     pub(crate) fn end(&mut self, own: &[Ino]) {
-        let ended = self.directories.iter_mut().filter(|dir| own.contains(&dir.ino));
-        ended.for_each(|dir| dir.end(&self.backlog));
+        let ended = self.directories.iter_mut().filter(|dir| own.contains(&dir.delegation.root()));
+        ended.for_each(|dir| dir.take_back(&self.backlog));
         for &ino in own {
+            self.prefetched.races.touch(ino);
             self.give_up(ino);
             self.recalled.push_back((ino, self.tick));
         }
@@ -239,7 +192,7 @@ impl Delegated {
     /// Whether this node has an inode to itself.
     fn has(&self, ino: Ino) -> bool {
         let file = self.files.get(&ino);
-        let is_below = |dir: &Directory| dir.ended.is_none() && dir.delegation.has(ino);
+        let is_below = |dir: &Directory| dir.ended.is_none() && dir.delegation.has_data(ino);
         !file.is_some_and(|file| file.is_mapped)
             && (file.is_some_and(OpenFile::is_own) || self.directories.iter().any(is_below))
     }
@@ -249,19 +202,22 @@ impl Delegated {
         !matches!(request, FileRequest::Fsync { .. }) && request.inodes().all(|ino| self.has(ino))
     }
 
-    /// Names all that this node has to itself.
-    pub(crate) fn reclaim(&mut self) -> FileCall {
+    /// Names all that this node has to itself, for an authority that has forgotten what was lent with the directories: so those end.
+    pub(crate) fn reclaim(&mut self) -> Vec<FileCall> {
         self.prefetched.clear();
-        let own = |of: &Directory| OwnDirectory { dir: of.ino, numbers: of.delegation.numbers() };
+        self.directories.iter_mut().for_each(|dir| dir.end(&self.backlog));
+        let own =
+            |dir: &Directory| FileCall::ReclaimOwn(vec![dir.delegation.granted()], Vec::new());
+        let untold = self.directories.iter().filter(|dir| !dir.is_over(&self.backlog));
         let claimed = |ino| self.files.get(&ino).and_then(OpenFile::claimed_by);
         // What is closed, and not told yet, is this node's until it is recalled.
         let closed = self.backlog.written().map(|ino| OwnFile { ino, handle: 0 });
         let open =
             self.files.keys().filter_map(|&ino| Some(OwnFile { ino, handle: claimed(ino)? }));
-        FileCall::ReclaimOwn(
-            self.directories.iter().map(own).collect(),
-            closed.chain(open).collect(),
-        )
+        untold
+            .map(own)
+            .chain([FileCall::ReclaimOwn(Vec::new(), closed.chain(open).collect())])
+            .collect()
     }
 
     /// The authority is lost, and with it what it was not told.
@@ -269,6 +225,7 @@ impl Delegated {
         self.backlog.written().for_each(|ino| self.losses.note(ino, Errno::EIO));
         self.backlog.settle(self.backlog.last());
         self.directories.clear();
+        self.prefetched.clear();
         self.tick += 1;
         self.forgotten = self.tick;
         self.files.values_mut().for_each(OpenFile::give_up);
@@ -292,11 +249,5 @@ impl Delegated {
 
     pub(crate) fn told(&mut self, call: u64) {
         self.backlog.settle(call);
-    }
-}
-
-impl Directory {
-    fn end(&mut self, backlog: &Backlog) {
-        self.ended.get_or_insert(backlog.last());
     }
 }

@@ -183,6 +183,11 @@ impl Prefetched {
                     self.races.touch(dir);
                     self.names.remove(&(dir, part));
                 }
+                Recall::AllNames(dir) => {
+                    self.races.touch(dir);
+                    self.names.retain(|(of, _), _| *of != dir);
+                    self.guesses.forget(dir);
+                }
                 Recall::Pages(ino)
                 | Recall::Attr(ino)
                 | Recall::Listing(ino)

@@ -125,6 +125,15 @@ impl Errand {
         let (answer, data) =
             answer_of(ask(&self.mount, self.reply.asker(), &referred, &payload).await);
         let data = self.mount.delegated().answered((&referred, &payload), &answer, &data);
+        if let Some(offer) = answer.offer {
+            // The asker's next change would overtake it.
+            let claimed = Arc::clone(&self.mount).claim_directory(offer);
+            unless_killed(&self.mount.files, self.reply.asker(), async {
+                claimed.await;
+                None
+            })
+            .await;
+        }
         self.finish(answer, data);
     }
 
@@ -266,7 +275,7 @@ fn note_opened(mount: &Mount, reply: &FileReply, (ino, mode): (Option<Ino>, Open
     };
     let mut delegated = mount.delegated();
     let opens = mount.held().opens.count(file.ino);
-    delegated.opened(file, mode, ino.is_none(), opens);
+    delegated.opened(file, mode, opens);
 }
 
 /// Has a thread wait for what is not given up half way. That goes on without one that is [killed](killed_in_vain).

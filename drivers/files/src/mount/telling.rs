@@ -15,11 +15,15 @@ use crate::{
     once::is_made_once,
 };
 use bytes::Bytes;
-use dunix_wire::files::{Errno, FileAnswer, FileCall, FileRequest, pack, unpack};
+use dunix_wire::files::{
+    Errno, FileAnswer, FileCall, FileNotice, FileRequest, Offer, pack, unpack,
+};
 use std::{sync::Arc, time::Duration};
 
 /// How long the authority may not know of a change for which nobody asks.
 const TELL_WITHIN: Duration = Duration::from_millis(5);
+/// A directory that was handed over and not changed for so long is given back: others would wait for it if this node were to vanish.
+const IDLE_FOR: Duration = Duration::from_secs(1);
 
 /// An answer with its payload, or why there is none.
 pub(super) type Heard = Result<(FileAnswer, Bytes), Errno>;
@@ -87,9 +91,31 @@ impl Mount {
         heard
     }
 
+    /// Takes a directory that the authority has offered, if nothing comes in between.
+    pub(super) async fn claim_directory(self: Arc<Self>, offer: Offer) {
+        let ticket = self.delegated().begin_claim();
+        self.tell_changes().await;
+        let (answer, _) = answer_of(self.call(&FileCall::ClaimDirectory(offer), &[]).await);
+        let numbers = self.with_delegated(|delegated| delegated.adopt(ticket, &answer));
+        tracing::debug!(?offer, refusal = ?answer.result.err(), ?numbers, "a directory was claimed");
+        let (Some(numbers), mount) = (numbers, Arc::downgrade(&self)) else { return };
+        self.files.0.runtime.spawn(async move {
+            let look =
+                |since| mount.upgrade()?.with_delegated(|own| own.end_if_idle(numbers, since));
+            let mut changed = look(0);
+            while let Some(since) = changed {
+                tokio::time::sleep(IDLE_FOR).await;
+                changed = look(since);
+            }
+        });
+    }
+
     /// Sees to what nobody waits for.
     pub(super) fn run(self: &Arc<Self>, errands: Errands) {
         self.release_all(&errands.unused);
+        for numbers in errands.returned {
+            self.files.tell_authority(&FileNotice::Returned(numbers));
+        }
         if let Some(call) = errands.call {
             let mount = Arc::clone(self);
             self.files.0.runtime.spawn(async move {

@@ -68,6 +68,14 @@ impl Tree {
         Ok(*attr)
     }
 
+    /// The attributes, for who knows better what has become of the data.
+    ///
+    /// # Errors
+    /// A [`Need`]; ESTALE.
+    pub fn attr_mut(&mut self, ino: Ino) -> Result<&mut Attr, Need> {
+        Ok(&mut self.meta_mut(ino)?.attr)
+    }
+
     /// Notes a write: privileges go, as Linux has it for a writer without CAP_FSETID. Returns whether
     /// attributes changed.
     pub fn drop_privilege(&mut self, ino: Ino) -> bool {

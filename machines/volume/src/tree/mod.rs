@@ -16,6 +16,7 @@
 //! has one name; every listed name leads to an inode.
 
 mod attributes;
+mod handing;
 mod names;
 mod records;
 
@@ -120,6 +121,9 @@ struct Node {
     awaits_name: bool,
     /// A record of it was made.
     is_recorded: bool,
+    /// The directory in which it was [found](Tree::found_in) last; 0: none.
+    #[serde(skip)]
+    folder: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -194,6 +198,7 @@ impl Tree {
             opens: 0,
             awaits_name: false,
             is_recorded: false,
+            folder: 0,
         };
         Tree::of_root(attr.ino, root, first.0)
     }
@@ -506,7 +511,7 @@ impl Node {
         });
         let (origin, content) = (Some(origin), Content::Lower);
         let (opens, awaits_name, is_recorded) = (0, false, false);
-        Node { kind, origin, content, meta: None, dir, opens, awaits_name, is_recorded }
+        Node { kind, origin, content, meta: None, dir, opens, awaits_name, is_recorded, folder: 0 }
     }
 
     fn is_dead(&self) -> bool {

@@ -174,6 +174,7 @@ impl Tree {
                 opens: 0,
                 awaits_name: name.is_empty(),
                 is_recorded: false,
+                folder: 0,
             },
         );
         self.changed(ino);

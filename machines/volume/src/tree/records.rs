@@ -274,6 +274,7 @@ impl Node {
             opens: 0,
             awaits_name: false,
             is_recorded: true,
+            folder: 0,
         }
     }
 }

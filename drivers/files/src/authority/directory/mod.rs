@@ -189,7 +189,7 @@ impl<S: Store> Serve for Directory<S> {
             Ok(outcome) => Ok(outcome),
             Err(Fail::Errno(errno)) => Ok(Outcome::failed(errno)),
             Err(Fail::Deferred) => Err(Again::Elsewhere),
-            Err(Fail::Delegated(node, dir)) => Err(Again::After(node, dir)),
+            Err(Fail::Delegated(grant)) => Err(Again::After(grant)),
         }
     }
 

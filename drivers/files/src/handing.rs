@@ -1,0 +1,79 @@
+//! The authority's node gives other nodes directories to themselves, and takes them back.
+//!
+//! ```text
+//!  made by the node ────────────────────────────────────────────────────────────────────┐
+//!  offered ─► claimed ─► granted: others are kept off ─► they forget it ─► handed over ─┴─► returned, or recalled
+//! ```
+//!
+//! Invariant: a recall of the directory does not wait until it is handed over. Who causes that may keep his kernel from forgetting.
+
+use crate::{Authority, Files, authority::Handing};
+use dunix_ids::NodeId;
+use dunix_volume::Grant;
+use dunix_wire::files::{
+    Errno, FileAnswer, FileReply, FileRequest, HEADER_BYTES_MAX, Offer, Recall, Room,
+};
+
+/// What an answer takes beside the entries, at most.
+const ANSWER_BYTES: usize = 256;
+
+impl Files {
+    /// The authority, if this node is it and it gives directories away.
+    pub(crate) fn tree(&self) -> Option<&Authority> {
+        self.0.authority.as_ref()?.store.tree()
+    }
+
+    /// Has an answer give a node the directory that it has just made, and offer one that it works in.
+    pub(crate) fn delegate(&self, node: NodeId, request: &FileRequest, answer: &mut FileAnswer) {
+        let (Some(tree), Ok(reply)) = (self.tree(), &mut answer.result) else { return };
+        // One with lists of access has them for what is made there.
+        if let (FileRequest::Mkdir { .. }, &FileReply::Entry(attr, lease)) = (request, &*reply)
+            && !attr.xattrs
+            && let Some(Grant { numbers, .. }) = tree.delegate(attr.ino, node)
+        {
+            *reply = FileReply::Delegated { attr, lease, numbers };
+        }
+        if answer.room != Some(Room::Short) {
+            answer.offer = tree.offer(node, request);
+        }
+        if let Some(grant) = tree.take_excess_grant() {
+            let files = self.clone();
+            self.0.runtime.spawn(async move { files.recall_directory(grant).await });
+        }
+    }
+
+    /// Answers [`FileCall::ClaimDirectory`](dunix_wire::files::FileCall::ClaimDirectory).
+    pub(crate) async fn hand_over(self, node: NodeId, offer: Offer) -> FileAnswer {
+        let files = self.clone();
+        let begun = self.0.runtime.spawn_blocking(move || files.begin_handing(node, offer));
+        if let Ok(Some(Handing { grant, entries, recalls })) = begun.await {
+            self.recall(recalls).await;
+            if self.tree().is_some_and(|tree| tree.end_handing(grant, &entries)) {
+                return FileAnswer::of(Ok(FileReply::Handed { entries, numbers: grant.numbers }));
+            }
+        }
+        FileAnswer::of(Err(Errno::EBUSY))
+    }
+
+    fn begin_handing(&self, node: NodeId, offer: Offer) -> Option<Handing> {
+        let tree = self.tree()?;
+        let handing = tree.begin_handing(self.0.authority.as_ref()?, node, offer)?;
+        let handed = handing.entries.iter().filter(|entry| entry.inode.is_some());
+        // Watchers would hear late.
+        if self.0.watches.has_any(handed.map(|entry| entry.dirent.ino))
+            || dunix_wire::encode(&handing.entries).len() + ANSWER_BYTES > HEADER_BYTES_MAX
+        {
+            tree.recalled(handing.grant, true);
+            return None;
+        }
+        Some(handing)
+    }
+
+    /// Makes a directory everybody's again.
+    pub(crate) async fn recall_directory(&self, grant: Grant) {
+        let has_told = self.recall_from(grant.node, vec![Recall::Delegation(grant.dir)]).await;
+        if let Some(tree) = self.tree() {
+            tree.recalled(grant, has_told);
+        }
+    }
+}
