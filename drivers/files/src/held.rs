@@ -7,7 +7,7 @@
 use crate::{mount::Leased, opens::Opens};
 use dunix_ids::Ino;
 use dunix_wire::files::{
-    Attr, FileReply, FileRequest, Lease, Name, NamePart, OpenMode, RenameMode,
+    Attr, FileReply, FileRequest, Kind, Lease, Name, NamePart, OpenMode, RenameMode,
 };
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -33,8 +33,71 @@ pub(crate) struct Held {
     pub(crate) names_count: usize,
     /// Directories whose names this node is changing: its kernel has them locked.
     pub(crate) changing: HashMap<Ino, u32>,
-    /// How often this node began or ended a change of anything, of which nobody recalls what it knows.
-    pub(crate) changes: u64,
+    pub(crate) changes: OwnChanges,
+}
+
+/// When this node began or ended changes: nobody recalls what it knows of their inodes.
+pub(crate) struct OwnChanges {
+    count: u64,
+    /// The count after the last one of each inode, and of those that share its slot.
+    of_inodes: Box<[u64; 1 << u8::BITS]>,
+    /// The same of names that were taken from directories, and from any: a request does not say whose they were.
+    of_names: Box<[u64; 1 << u8::BITS]>,
+    of_any_name: u64,
+}
+
+/// Whose attributes a request may change.
+#[derive(Clone, Copy)]
+pub(crate) struct Changed {
+    inodes: [Ino; 2],
+    /// Also those of something in these.
+    takes_name: bool,
+}
+
+impl Changed {
+    pub(crate) fn by(request: &FileRequest) -> Option<Changed> {
+        let inodes = match request {
+            FileRequest::CopyRange { to, .. } => [*to; 2],
+            _ => [request.inodes().next()?, request.inodes().last()?],
+        };
+        changes(request).then_some(Changed { inodes, takes_name: request.takes_name() })
+    }
+}
+
+impl OwnChanges {
+    /// Counts one, if there is one. Returns how many there were.
+    pub(crate) fn count(&mut self, changed: Option<Changed>) -> u64 {
+        let Some(Changed { inodes, takes_name }) = changed else { return self.count };
+        self.count += 1;
+        for slot in inodes.map(slot) {
+            self.of_inodes[slot] = self.count;
+            if takes_name {
+                (self.of_names[slot], self.of_any_name) = (self.count, self.count);
+            }
+        }
+        self.count
+    }
+
+    /// The count after the last one that may have been of an inode, whose only name may be known to be in `folder`.
+    fn last_of(&self, ino: Ino, folder: Option<Ino>) -> u64 {
+        self.of_inodes[slot(ino)]
+            .max(folder.map_or(self.of_any_name, |dir| self.of_names[slot(dir)]))
+    }
+}
+
+impl Default for OwnChanges {
+    fn default() -> OwnChanges {
+        OwnChanges {
+            count: 0,
+            of_inodes: Box::new([0; _]),
+            of_names: Box::new([0; _]),
+            of_any_name: 0,
+        }
+    }
+}
+
+fn slot(ino: Ino) -> usize {
+    ino.0.to_le_bytes()[0].into()
 }
 
 /// By part and name: when the kernel got it.
@@ -48,6 +111,8 @@ pub(crate) struct Lent {
     pub(crate) bare: bool,
     /// Its attributes, and after how many changes of this node's own they were asked for.
     pub(crate) attr: Option<(Attr, u64)>,
+    /// Where its only name was then.
+    folder: Option<Ino>,
 }
 
 /// A request, as far as it decides what is noted of its answer.
@@ -56,7 +121,7 @@ pub(crate) struct Noted {
     pub(crate) opening: Option<(Option<Ino>, OpenMode)>,
     /// The name that it looks up or makes.
     pub(crate) naming: Option<(Ino, Name)>,
-    /// [`Held::changes`] when it was asked, or if it changes something, when it was answered.
+    /// The count of [`Held::changes`] when it was asked, or if it changes something, when it was answered.
     pub(crate) changes: u64,
     /// Something was recalled while the answer was on its way.
     pub(crate) recalled: bool,
@@ -121,16 +186,17 @@ impl Held {
         (keys.into_iter().map(|(_, name)| name).collect(), last)
     }
 
-    /// The attributes of an inode, if they are lent and this node has changed nothing since.
+    /// The attributes of an inode, if they are lent and this node has not changed them since.
     pub(crate) fn attr(&self, ino: Ino) -> Option<Attr> {
-        let (attr, changes) = self.leased.get(&ino)?.attr?;
-        (changes == self.changes).then_some(attr)
+        let lent = self.leased.get(&ino)?;
+        let (attr, changes) = lent.attr?;
+        (self.changes.last_of(ino, lent.folder) <= changes).then_some(attr)
     }
 
     /// Notes what the kernel is about to get; of what cannot be noted, the lease is taken.
     pub(crate) fn note(&mut self, reply: &mut FileReply, request: Noted) {
         let Noted { opening, naming, changes, recalled } = request;
-        let at = Instant::now();
+        let (at, folder) = (Instant::now(), naming.as_ref().map(|(dir, _)| *dir));
         self.note_name(reply, naming, at);
         if let FileReply::Entry(attr, _) | FileReply::Created { attr, .. } = reply {
             *self.named.entry(attr.ino).or_default() += 1;
@@ -141,16 +207,22 @@ impl Held {
                 take_leases(reply);
             }
             (FileReply::Entry(attr, lease) | FileReply::Attr(attr, lease), _) if lease.attr => {
-                let lent = Lent { at, bare: !attr.xattrs, attr: Some((*attr, changes)) };
+                let folder = folder.filter(|_| attr.nlink == 1 || attr.kind == Kind::Directory);
+                let lent = Lent { at, bare: !attr.xattrs, attr: Some((*attr, changes)), folder };
                 self.leased.insert(attr.ino, lent);
             }
             (&FileReply::Opened { handle, cached }, Some((Some(ino), open))) => {
-                self.leased.entry(ino).or_insert(Lent { at, bare: false, attr: None });
+                self.leased.entry(ino).or_insert(Lent {
+                    at,
+                    bare: false,
+                    attr: None,
+                    folder: None,
+                });
                 self.opens.add(handle, ino, open, cached && !recalled);
             }
             (&FileReply::Created { ref attr, handle, lease, cached }, Some((_, open))) => {
                 let bare = lease.attr && !attr.xattrs;
-                self.leased.insert(attr.ino, Lent { at, bare, attr: None });
+                self.leased.insert(attr.ino, Lent { at, bare, attr: None, folder: None });
                 self.opens.add(handle, attr.ino, open, cached && !recalled);
             }
             _ => {}
@@ -267,7 +339,7 @@ pub(crate) fn take_leases(reply: &mut FileReply) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunix_wire::files::{Kind, Time};
+    use dunix_wire::files::Time;
 
     #[test]
     fn an_inode_is_forgotten_with_the_last_answer_that_named_it() {

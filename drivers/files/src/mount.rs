@@ -10,6 +10,7 @@
 //! ```
 
 mod errand;
+mod haste;
 mod leased;
 mod patient;
 mod prefetch;
@@ -20,7 +21,7 @@ pub(crate) use leased::Leased;
 use crate::{
     Files,
     delegated::Delegated,
-    held::{Held, Leaving, Lent, changes, name_of},
+    held::{Changed, Held, Leaving, Lent, name_of},
     mapped::cuts,
     once::Numbers,
     reporter::Reporter,
@@ -33,6 +34,7 @@ use dunix_wire::files::{
     Errno, FileNotice, FileReply, FileRequest, Lease, NamePart, RECLAIMS_MAX, Recall, Reclaim,
 };
 use errand::{Changing, Errand};
+use haste::Haste;
 use patient::Patient;
 use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, atomic::AtomicBool},
@@ -54,8 +56,10 @@ pub(crate) struct Mount {
     pub(crate) reporter: Reporter,
     /// Whether everything is being forgotten because no more can be lent.
     emptying: AtomicBool,
-    /// From when on pages are [dropped at once](Mount::try_drop_pages); held by who does so.
-    drops_from: Mutex<Instant>,
+    /// Dropping a file's pages. Mostly there are none; but one that is being read is waited for, and its request until the thread is relieved.
+    dropping: Arc<Haste>,
+    /// Asking the store of this node's own authority, whose host has most in its caches.
+    asking: Arc<Haste>,
 }
 
 /// An answer that came just before a recall may take effect just after it: the recall of names and of
@@ -67,9 +71,6 @@ const UNBORN: Duration = Duration::from_secs(2);
 /// How long a recall waits for such an inode, and how often it looks.
 const BIRTH_WITHIN: Duration = Duration::from_millis(200);
 const LOOK_EVERY: Duration = Duration::from_millis(1);
-/// To drop pages takes so long if one is being read; and for how long that is left to other threads then.
-const SLOW_DROP: Duration = Duration::from_millis(4);
-const DROPS_PAUSE: Duration = Duration::from_secs(2);
 
 impl Mount {
     pub(crate) fn new(files: Files) -> Mount {
@@ -85,7 +86,8 @@ impl Mount {
             numbers: Arc::default(),
             reporter: Reporter::default(),
             emptying: AtomicBool::new(false),
-            drops_from: Mutex::new(Instant::now()),
+            dropping: Haste::new(Duration::from_millis(4), 500),
+            asking: Haste::new(Duration::from_micros(300), 10),
         }
     }
 
@@ -121,9 +123,7 @@ impl Mount {
 
     /// Makes the kernel forget; blocks until it has.
     pub(crate) fn forget(self: &Arc<Self>, recalls: &[Recall]) {
-        // Before they are counted: who has taken a prefetched answer has read the count by then.
-        self.with_delegated(|delegated| delegated.prefetched.recall(recalls));
-        *self.recalls.write().unwrap_or_else(PoisonError::into_inner) += 1;
+        self.begin_recall(recalls);
         for recall in recalls {
             match *recall {
                 Recall::Pages(ino) | Recall::Attr(ino) => {
@@ -145,6 +145,13 @@ impl Mount {
                 }
             }
         }
+    }
+
+    /// No answer that has not reached the kernel lends anything.
+    fn begin_recall(self: &Arc<Self>, recalls: &[Recall]) {
+        // Before they are counted: who has taken a prefetched answer has read the count by then.
+        self.with_delegated(|delegated| delegated.prefetched.recall(recalls));
+        *self.recalls.write().unwrap_or_else(PoisonError::into_inner) += 1;
     }
 
     /// Makes the kernel forget everything: the authority cannot recall it any more.
@@ -283,22 +290,6 @@ impl Mount {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Drops a file's pages on a thread that takes requests, if that is likely to be quick. Mostly there are none; but one that is being read is
-    /// waited for, and its request until the thread is relieved.
-    fn try_drop_pages(&self, ino: Ino) -> bool {
-        let (now, Ok(mut from)) = (Instant::now(), self.drops_from.try_lock()) else {
-            return false;
-        };
-        if now < *from || !dunix_fuse::would_be_relieved() {
-            return false;
-        }
-        self.drop_inode(Recall::Pages(ino));
-        if now.elapsed() >= SLOW_DROP {
-            *from = Instant::now() + DROPS_PAUSE;
-        }
-        true
-    }
-
     /// Returns whether the kernel knew the inode.
     fn drop_inode(&self, recall: Recall) -> bool {
         let Some((caches, _)) = self.kernel.get() else { return true };
@@ -335,13 +326,6 @@ impl Mount {
         if let Some(lent) = self.held().leased.get_mut(&ino) {
             lent.bare = false;
         }
-    }
-
-    /// Counts a change of this node's own, if it is one. Returns how many there were.
-    fn count_change(&self, is_change: bool) -> u64 {
-        let mut held = self.held();
-        held.changes += u64::from(is_change);
-        held.changes
     }
 
     fn recall_count(&self) -> u64 {
@@ -389,8 +373,8 @@ impl Volume for Mount {
             _ => {}
         }
         let recalls_before = self.recall_count();
-        let changes = changes(&request);
-        let changes_before = self.count_change(changes);
+        let changed = Changed::by(&request);
+        let changes_before = self.held().changes.count(changed);
         let opening = match &request {
             FileRequest::Open { ino, open } => Some((Some(*ino), *open)),
             FileRequest::Create { open, .. } => Some((None, *open)),
@@ -427,7 +411,7 @@ impl Volume for Mount {
             watches: matches!(request, FileRequest::Watch { .. }),
             reads: matches!(request, FileRequest::Read { .. }),
             cuts: cuts(&request),
-            changes,
+            changed,
             changes_before,
             changing,
         };

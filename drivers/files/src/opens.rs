@@ -73,6 +73,11 @@ impl Opens {
         self.count(ino) > u32::from(shared.is_some_and(|open| open.users == 0))
     }
 
+    /// Whether a file is open through the cache, and nothing of it was recalled since.
+    pub(crate) fn is_shared(&self, ino: Ino) -> bool {
+        self.shared.contains_key(&ino)
+    }
+
     /// Serves another reader of the file, if one is shared.
     pub(crate) fn share(&mut self, ino: Ino) -> Option<u64> {
         let handle = *self.shared.get(&ino)?;

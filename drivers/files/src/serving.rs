@@ -4,7 +4,7 @@
 //!  question ─► what others have changed is fetched ─► the authority answers ─► what others have cached is recalled ─► answer
 //! ```
 //!
-//! Invariant: the threads of the mesh and of FUSE answer only what memory has.
+//! Invariant: the threads of the mesh answer only what memory has.
 
 use crate::{
     Files, RECALL_DEADLINE,
@@ -91,7 +91,8 @@ impl Files {
         self.0.runtime.spawn_blocking(move || files.ask_now(Closed::default(), question, done));
     }
 
-    fn ask_now(
+    /// The same, on this thread.
+    pub(crate) fn ask_now(
         &self,
         closed: Closed,
         question: Question,

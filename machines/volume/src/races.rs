@@ -64,6 +64,12 @@ impl Races {
         }
     }
 
+    /// Whether a change of an inode is under way.
+    #[must_use]
+    pub fn is_changing(&self, ino: Ino) -> bool {
+        self.changing.contains_key(&ino)
+    }
+
     /// Anything may have changed.
     pub fn touch_all(&mut self) {
         self.answers.clear();

@@ -365,6 +365,15 @@ pub struct Opening {
 }
 
 impl FileRequest {
+    /// Whether it may take a name from an inode, which is not among [its own](FileRequest::inodes).
+    #[must_use]
+    pub fn takes_name(&self) -> bool {
+        matches!(
+            self,
+            FileRequest::Unlink { .. } | FileRequest::Rmdir { .. } | FileRequest::Rename { .. }
+        )
+    }
+
     /// On whose behalf it makes an inode, if it does.
     #[must_use]
     pub fn maker(&self) -> Option<Caller> {
@@ -551,6 +560,8 @@ pub struct FileAnswer {
     pub result: Result<FileReply, Errno>,
     /// The asker drops its own pages of this inode before it passes the answer on, or if that brings some, soon after.
     pub drop_pages: Option<Ino>,
+    /// The asker has taken a name from this file, which it may have open for nobody: it closes that.
+    pub unnamed: Option<Ino>,
     /// To another node: the authority's present time, by which that node dates what it does by itself.
     pub now: Option<Time>,
     /// To another node, if the authority has looked.
@@ -563,7 +574,7 @@ impl FileAnswer {
     /// An answer that says nothing else.
     #[must_use]
     pub fn of(result: Result<FileReply, Errno>) -> FileAnswer {
-        FileAnswer { result, drop_pages: None, now: None, room: None, offer: None }
+        FileAnswer { result, drop_pages: None, unnamed: None, now: None, room: None, offer: None }
     }
 }
 

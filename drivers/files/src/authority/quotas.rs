@@ -192,11 +192,7 @@ impl Quotas {
         if !self.is_weighed(request) {
             return answer();
         }
-        let replaces = matches!(
-            request,
-            FileRequest::Unlink { .. } | FileRequest::Rmdir { .. } | FileRequest::Rename { .. }
-        );
-        let _turn = replaces.then(|| self.replacing.lock());
+        let _turn = request.takes_name().then(|| self.replacing.lock());
         let victim = self.victim(from, request);
         let outcome = answer()?;
         let made = match outcome.answer.result {

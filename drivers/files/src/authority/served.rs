@@ -12,7 +12,7 @@ use crate::mapped::data_of;
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{Claims, Leases, Losses, leases::NotGranted};
 use dunix_wire::files::{
-    Errno, FileLease, FileReply, FileRequest, Kind, Once, Opening, OwnFile, Room,
+    Errno, FileLease, FileReply, FileRequest, Kind, Once, Opening, OwnFile, Recall, Room,
 };
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -100,6 +100,12 @@ impl Served {
         let mut claims = self.claims();
         claims.leave(from, request);
         let mut outcome = outcome?;
+        if let [(node, Recall::Attr(ino))] = outcome.recalls[..]
+            && node == from
+            && request.takes_name()
+        {
+            (outcome.recalls, outcome.answer.unnamed) = (Vec::new(), Some(ino));
+        }
         // Only now it is known which file a name means.
         if let (FileRequest::Lookup { .. }, Ok(FileReply::Entry(attr, lease))) =
             (request, &mut outcome.answer.result)

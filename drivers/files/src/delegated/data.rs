@@ -115,6 +115,11 @@ impl Delegated {
         self.blocks.forget(ino);
     }
 
+    /// Whether the authority has yet to hear of writes to a file.
+    pub(crate) fn is_written(&self, ino: Ino) -> bool {
+        self.backlog.is_written(ino)
+    }
+
     /// Says what to ask the authority, whose [turn](Turn) it has just been found to be.
     pub(super) fn refer(&mut self, mut request: FileRequest, after_changes: bool) -> Referred {
         disturbed(&request).for_each(|ino| self.prefetched.races.enter(ino));

@@ -17,10 +17,12 @@ mod directories;
 mod file;
 mod outlook;
 mod prefetched;
+mod run;
 
 pub(crate) use backlog::Batch;
 pub(crate) use data::Referred;
 pub(crate) use prefetched::KEPT_FOR;
+pub(crate) use run::{PIECE_BYTES, Piece};
 
 use crate::{held::changes, mapped::is_written_back};
 use backlog::Backlog;
@@ -71,6 +73,8 @@ pub(crate) struct Errands {
     pub(crate) unused: Vec<u64>,
     /// The directories with these numbers are to be given back.
     pub(crate) returned: Vec<Ino>,
+    /// What is prefetched is to [expire](Prefetched::expire).
+    pub(crate) expiry: bool,
 }
 
 /// Who answers a question.
@@ -145,7 +149,11 @@ impl Delegated {
     }
 
     pub(crate) fn take_errands(&mut self) -> Errands {
-        Errands { unused: self.prefetched.take_unused(), ..std::mem::take(&mut self.errands) }
+        Errands {
+            unused: self.prefetched.take_unused(),
+            expiry: self.prefetched.take_expiry(),
+            ..std::mem::take(&mut self.errands)
+        }
     }
 
     /// Takes notice of what an answer of the authority says besides.

@@ -7,6 +7,7 @@
 //!
 //! Invariant: what is kept is what the authority would answer now.
 
+use super::run::{Order, Piece, Run};
 use crate::held::changes;
 use dunix_ids::Ino;
 use dunix_volume::{Guesses, Races, guesses::Plan, races::Ticket};
@@ -14,7 +15,7 @@ use dunix_wire::files::{
     Attr, Dirent, Fetched, FileAnswer, FileReply, FileRequest, Guess, Kind, Lease, Name, NamePart,
     Recall,
 };
-use std::{collections::HashMap, time::Duration};
+use std::{collections::HashMap, ops::Range, time::Duration};
 
 /// For how long at least, and twice that at most: others may change a directory of a host, and nobody recalls that.
 pub(crate) const KEPT_FOR: Duration = Duration::from_secs(1);
@@ -43,6 +44,7 @@ struct Kept {
     handle: Option<u64>,
     data: Option<Vec<u8>>,
     listing: Option<(Vec<Dirent>, bool)>,
+    run: Run,
     is_old: bool,
 }
 
@@ -61,8 +63,7 @@ impl Prefetched {
         request: &FileRequest,
         is_open: impl Fn(Ino) -> bool,
     ) -> Option<Plan> {
-        let has_room = self.bytes < BYTES_MAX && self.inodes.len() < INODES_MAX;
-        has_room.then(|| self.guesses.plan(request, is_open))?
+        self.has_room().then(|| self.guesses.plan(request, is_open))?
     }
 
     /// Learns from an answer what there is to guess.
@@ -74,13 +75,13 @@ impl Prefetched {
         }
     }
 
-    /// Keeps what nothing has overtaken. Returns whether the caller is to have it [expire](Prefetched::expire).
+    /// Keeps what nothing has overtaken.
     pub(crate) fn keep(
         &mut self,
         ticket: Ticket,
         answers: impl Iterator<Item = (Guess, Fetched)>,
         mut payload: &[u8],
-    ) -> bool {
+    ) {
         let overtaken = self.races.end(ticket);
         let holds = |ino| overtaken.as_ref().is_some_and(|overtaken| !overtaken.contains(&ino));
         for answer in answers {
@@ -108,7 +109,6 @@ impl Prefetched {
                 _ => {}
             }
         }
-        !std::mem::replace(&mut self.is_timed, true)
     }
 
     fn keep_file(&mut self, ino: Ino, handle: u64, data: Option<&[u8]>) {
@@ -156,8 +156,32 @@ impl Prefetched {
         if rest.len() > size as usize {
             return Some(rest[..size as usize].to_vec());
         }
+        let mut data = kept.data.take()?;
+        self.bytes -= data.len();
+        Some(data.split_off(offset))
+    }
+
+    /// [`Run::read`], of a file whose pages are recalled, and about which the authority knows all.
+    pub(crate) fn read_ahead(
+        &mut self,
+        ino: Ino,
+        wanted: Range<u64>,
+        size: u64,
+    ) -> (Vec<Piece>, Vec<Order>) {
+        let is_running = self.inodes.get(&ino).is_some_and(|kept| kept.run.bytes() > 0);
+        if self.races.is_changing(ino) || !(is_running || self.has_room()) {
+            return Default::default();
+        }
+        let kept = self.inodes.entry(ino).or_default();
         self.bytes -= kept.bytes();
-        kept.data.take().map(|mut data| data.split_off(offset))
+        let read = kept.run.read(wanted, size);
+        self.bytes += kept.bytes();
+        kept.is_old = false;
+        read
+    }
+
+    fn has_room(&self) -> bool {
+        self.bytes < BYTES_MAX && self.inodes.len() < INODES_MAX
     }
 
     /// Forgets what a request of this node is about to change: nobody recalls that.
@@ -211,6 +235,11 @@ impl Prefetched {
         self.forget_if(|_| true);
     }
 
+    /// Whether the caller is to see to it that what is kept [expires](Prefetched::expire).
+    pub(super) fn take_expiry(&mut self) -> bool {
+        !self.inodes.is_empty() && !std::mem::replace(&mut self.is_timed, true)
+    }
+
     pub(crate) fn take_unused(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.unused)
     }
@@ -236,6 +265,6 @@ impl Prefetched {
 
 impl Kept {
     fn bytes(&self) -> usize {
-        self.data.as_ref().map_or(0, Vec::len)
+        self.data.as_ref().map_or(0, Vec::len) + self.run.bytes()
     }
 }

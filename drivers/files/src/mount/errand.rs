@@ -8,8 +8,9 @@ use crate::{
     Files, Question,
     authority::Effort,
     delegated::{Referred, Turn},
-    held::{Leaving, Noted, take_leases},
+    held::{Changed, Leaving, Noted, take_leases},
     host,
+    mapped::Closed,
 };
 use bytes::Bytes;
 use dunix_fuse::Reply;
@@ -49,8 +50,7 @@ pub(super) struct Errand {
     pub(super) reads: bool,
     /// Whether it [cuts](crate::mapped::cuts) a file.
     pub(super) cuts: bool,
-    /// Whether it may change attributes.
-    pub(super) changes: bool,
+    pub(super) changed: Option<Changed>,
     /// This node's own changes when it was asked.
     pub(super) changes_before: u64,
     /// Given up just before the answer is passed on.
@@ -84,12 +84,22 @@ impl Errand {
             }
             _ => {
                 let payload = Bytes::copy_from_slice(payload);
-                files.ask_patiently(
-                    Question { from: me, once: None, request, payload },
-                    self.in_time(),
-                );
+                self.ask_store(Question { from: me, once: None, request, payload });
             }
         }
+    }
+
+    /// The same, of what memory does not have.
+    fn ask_store(self, question: Question) {
+        let is_long =
+            matches!(question.request, FileRequest::Fsync { .. } | FileRequest::Read { .. });
+        let hasty = if is_long { None } else { self.mount.asking.try_begin() };
+        let (files, done) = (self.mount.files.clone(), self.in_time());
+        let Some(hasty) = hasty else { return files.ask_patiently(question, done) };
+        files.ask_now(Closed::default(), question, move |answer, payload| {
+            drop(hasty);
+            done(answer, payload);
+        });
     }
 
     /// Asks the authority's node, unless this one can answer.
@@ -139,7 +149,12 @@ impl Errand {
 
     /// Passes an answer on, after this node's own pages were dropped if it says so. Those that it reads are locked until then,
     /// and are used before they go; those of a file that it cuts are the kernel's to drop.
-    pub(super) fn finish(self, answer: FileAnswer, payload: &[u8]) {
+    pub(super) fn finish(mut self, answer: FileAnswer, payload: &[u8]) {
+        if let Some(ino) = answer.unnamed {
+            self.mount.begin_recall(&[Recall::Attr(ino)]);
+            self.recalls_before += 1;
+            self.mount.give_back_open(ino);
+        }
         if self.watches {
             let mount = Arc::clone(&self.mount);
             return mount.reporter.when_reported(move || self.reply.send(answer.result, &[]));
@@ -158,7 +173,9 @@ impl Errand {
             });
             return;
         }
-        if self.mount.try_drop_pages(ino) {
+        if let Some(hasty) = self.mount.dropping.try_begin() {
+            self.mount.drop_inode(Recall::Pages(ino));
+            drop(hasty);
             return self.give(answer.result, payload);
         }
         let payload = payload.to_vec();
@@ -175,8 +192,10 @@ impl Errand {
         }
         let recalls = self.mount.recalls.read().unwrap_or_else(PoisonError::into_inner);
         // Also of one that failed: it may have changed something all the same.
-        let changes =
-            if self.changes { self.mount.count_change(true) } else { self.changes_before };
+        let changes = match self.changed {
+            None => self.changes_before,
+            changed => self.mount.held().changes.count(changed),
+        };
         let mut overtaken = Vec::new();
         if let Ok(reply) = &mut result {
             let recalled = *recalls != self.recalls_before;
@@ -255,8 +274,14 @@ async fn ask(mount: &Arc<Mount>, thread: u32, referred: &Referred, payload: &Byt
     }
     let looks_up = matches!(request, FileRequest::Lookup { .. });
     let written = if looks_up { mount.delegated().written() } else { Vec::new() };
+    let asked = async {
+        match mount.read_ahead(request).await {
+            Some(data) => Ok((FileAnswer::of(Ok(FileReply::Bytes)), data)),
+            None => mount.ask_there(request, payload).await,
+        }
+    };
     let heard = tokio::select! {
-        heard = mount.ask_there(request, payload) => heard?,
+        heard = asked => heard?,
         () = killed_in_vain(&mount.files, thread) => return Err(Errno::EINTR),
     };
     // Only now it is known which file a name means.

@@ -3,7 +3,7 @@
 //! Invariant: each is answered once, by the authority or after [`REQUEST_DEADLINE`] with `EIO`.
 
 use super::{Mount, errand::Errand};
-use crate::REQUEST_DEADLINE;
+use crate::{REQUEST_DEADLINE, held::Changed};
 use dunix_wire::files::{Errno, FileAnswer, FileReply};
 use std::{
     collections::BTreeMap,
@@ -26,13 +26,13 @@ pub(super) struct Patient {
 impl Errand {
     /// Returns what passes the authority's answer on, unless that is late.
     pub(super) fn in_time(self) -> impl FnOnce(FileAnswer, &[u8]) + Send + 'static {
-        let (mount, changes) = (Arc::clone(&self.mount), self.changes);
+        let (mount, changed) = (Arc::clone(&self.mount), self.changed);
         let number = mount.wait_for(self);
         move |answer, payload| {
             let waiting = mount.patient().errands.remove(&number);
             match waiting {
                 Some((_, errand)) => errand.finish(answer, payload),
-                None => mount.too_late(&answer, changes),
+                None => mount.too_late(&answer, changed),
             }
         }
     }
@@ -72,14 +72,14 @@ impl Mount {
     }
 
     /// The authority has done what the kernel takes to have failed.
-    fn too_late(self: Arc<Self>, answer: &FileAnswer, changes: bool) {
+    fn too_late(self: Arc<Self>, answer: &FileAnswer, changed: Option<Changed>) {
         if let Ok(FileReply::Opened { handle, .. } | FileReply::Created { handle, .. }) =
             answer.result
         {
             self.give_back(handle);
         }
-        if changes {
-            self.count_change(true);
+        if changed.is_some() {
+            self.held().changes.count(changed);
             self.files.0.runtime.clone().spawn_blocking(move || self.forget_all());
         }
     }

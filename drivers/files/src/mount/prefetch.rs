@@ -1,7 +1,7 @@
 //! A question goes to the authority with [guesses](dunix_volume::guesses) of the next ones.
 
 use super::{Mount, telling::answer_of};
-use crate::delegated::KEPT_FOR;
+use crate::delegated::{Delegated, KEPT_FOR, PIECE_BYTES, Piece};
 use bytes::Bytes;
 use dunix_volume::guesses::Plan;
 use dunix_wire::files::{Errno, FileAnswer, FileCall, FileReply, FileRequest};
@@ -40,22 +40,40 @@ impl Mount {
             Ok(FileReply::Fetched(fetched)) => (fetched, None),
             other => (Vec::new(), other.err()),
         };
-        let (is_first, kept) = self.with_delegated(|delegated| {
-            let prefetched = &mut delegated.prefetched;
+        let kept = self.with_delegated(|Delegated { prefetched, .. }| {
             prefetched.guesses.tried(&picked, fetched.len());
-            (
-                prefetched.keep(ticket, guesses.into_iter().zip(fetched), &data),
-                prefetched.take(&request),
-            )
+            prefetched.keep(ticket, guesses.into_iter().zip(fetched), &data);
+            prefetched.take(&request)
         });
-        if is_first {
-            self.expire_prefetched();
-        }
         let kept = kept.map(|(reply, data)| (FileAnswer::of(Ok(reply)), data.into()));
         failure.filter(|_| kept.is_none()).map_or(Ok(kept), Err)
     }
 
-    fn expire_prefetched(self: &Arc<Self>) {
+    /// Has what follows a read asked for, if that goes on where the last one ended. Returns its own data, if they were.
+    pub(super) async fn read_ahead(self: &Arc<Self>, request: &FileRequest) -> Option<Bytes> {
+        let FileRequest::Read { ino, offset, size } = *request else { return None };
+        let (pieces, orders) = self.with_delegated(|delegated| {
+            let held = self.held();
+            let (attr, _) = held.leased.get(&ino)?.attr?;
+            let wanted = offset..offset.checked_add(size.into())?;
+            (held.opens.is_shared(ino) && !delegated.is_written(ino))
+                .then(|| delegated.prefetched.read_ahead(ino, wanted, attr.size))
+        })?;
+        for (offset, order) in orders {
+            let mount = Arc::clone(self);
+            self.files.0.runtime.spawn_eagerly(async move {
+                let read = FileRequest::Read { ino, offset, size: PIECE_BYTES };
+                if let Ok((FileAnswer { result: Ok(_), drop_pages: None, .. }, data)) =
+                    mount.ask_there(&read, &[]).await
+                {
+                    order.send_replace(Some(data));
+                }
+            });
+        }
+        Piece::join(pieces, offset, size).await
+    }
+
+    pub(super) fn expire_prefetched(self: &Arc<Self>) {
         let mount = Arc::downgrade(self);
         self.files.0.runtime.spawn(async move {
             let expire = |mount: Arc<Mount>| mount.with_delegated(|own| own.prefetched.expire());

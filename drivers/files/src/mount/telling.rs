@@ -113,6 +113,9 @@ impl Mount {
     /// Sees to what nobody waits for.
     pub(super) fn run(self: &Arc<Self>, errands: Errands) {
         self.release_all(&errands.unused);
+        if errands.expiry {
+            self.expire_prefetched();
+        }
         for numbers in errands.returned {
             self.files.tell_authority(&FileNotice::Returned(numbers));
         }
