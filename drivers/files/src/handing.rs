@@ -7,7 +7,7 @@
 //!
 //! Invariant: a recall of the directory does not wait until it is handed over. Who causes that may keep his kernel from forgetting.
 
-use crate::{Authority, Files, authority::Handing};
+use crate::{Authority, Files, authority::Handing, held::changes};
 use dunix_ids::NodeId;
 use dunix_volume::Grant;
 use dunix_wire::files::{
@@ -33,7 +33,7 @@ impl Files {
         {
             *reply = FileReply::Delegated { attr, lease, numbers };
         }
-        if answer.room != Some(Room::Short) {
+        if is_spared(request) && answer.room != Some(Room::Short) {
             answer.offer = tree.offer(node, request);
         }
         if let Some(grant) = tree.take_excess_grant() {
@@ -75,5 +75,17 @@ impl Files {
         if let Some(tree) = self.tree() {
             tree.recalled(grant, has_told);
         }
+    }
+}
+
+/// Whether a request is a change that a node would not ask for if it had the directory.
+pub(crate) fn is_spared(request: &FileRequest) -> bool {
+    match request {
+        FileRequest::Open { open, .. } => !open.only_reads(),
+        FileRequest::Setattr { set, .. } => set.size.is_none_or(|size| size == 0),
+        FileRequest::Write { .. }
+        | FileRequest::Fallocate { .. }
+        | FileRequest::CopyRange { .. } => false,
+        _ => changes(request),
     }
 }

@@ -103,6 +103,9 @@ fn slot(ino: Ino) -> usize {
 /// By part and name: when the kernel got it.
 pub(crate) type Names = BTreeMap<(NamePart, Vec<u8>), Instant>;
 
+/// Names of a directory, and when the kernel got the last of them.
+pub(crate) type Kept = (Vec<Vec<u8>>, Option<Instant>);
+
 /// What the kernel was last told of an inode.
 #[derive(Clone, Copy)]
 pub(crate) struct Lent {
@@ -166,13 +169,13 @@ impl Held {
         }
     }
 
-    /// Takes the names of a part of a directory out of the record, and says when the kernel got the last of them; of
-    /// `None`, those of all parts.
-    pub(crate) fn take_names(
-        &mut self,
-        dir: Ino,
-        part: Option<NamePart>,
-    ) -> (Vec<Vec<u8>>, Option<Instant>) {
+    pub(crate) fn all_names(&self, dir: Ino) -> Kept {
+        let names = || self.names.get(&dir).into_iter().flatten();
+        (names().map(|((_, name), _)| name.clone()).collect(), names().map(|(_, at)| *at).max())
+    }
+
+    /// Takes the names of a part of a directory out of the record; of `None`, those of all parts.
+    pub(crate) fn take_names(&mut self, dir: Ino, part: Option<NamePart>) -> Kept {
         let Some(names) = self.names.get_mut(&dir) else { return (Vec::new(), None) };
         let first = (part.unwrap_or(NamePart(0)), Vec::new());
         let is_meant = |key: &&(NamePart, Vec<u8>)| part.is_none_or(|part| part == key.0);

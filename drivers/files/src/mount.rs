@@ -21,7 +21,7 @@ pub(crate) use leased::Leased;
 use crate::{
     Files,
     delegated::Delegated,
-    held::{Changed, Held, Leaving, Lent, name_of},
+    held::{Changed, Held, Kept, Leaving, Lent, name_of},
     mapped::cuts,
     once::Numbers,
     reporter::Reporter,
@@ -31,7 +31,7 @@ use crate::{
 use dunix_fuse::{Caches, Instead, Reply, Requests, Volume};
 use dunix_ids::{Ino, VolumeId};
 use dunix_wire::files::{
-    Errno, FileNotice, FileReply, FileRequest, Lease, NamePart, RECLAIMS_MAX, Recall, Reclaim,
+    Errno, FileNotice, FileReply, FileRequest, Lease, RECLAIMS_MAX, Recall, Reclaim,
 };
 use errand::{Changing, Errand};
 use haste::Haste;
@@ -131,8 +131,11 @@ impl Mount {
                     self.give_back_open(ino);
                     self.forget_inode(*recall, lent);
                 }
-                Recall::Names(dir, part) => self.forget_names(dir, Some(part)),
-                Recall::AllNames(dir) => self.forget_names(dir, None),
+                Recall::Names(dir, part) => {
+                    self.forget_names(dir, |held| held.take_names(dir, Some(part)))
+                }
+                // They stay in the record: the authority may recall one of them before all are forgotten.
+                Recall::AllNames(dir) => self.forget_names(dir, |held| held.all_names(dir)),
                 // What is answered from now on is no lease: see `Files::forget`.
                 Recall::Delegation(_) => {}
                 Recall::Listing(dir) => {
@@ -172,7 +175,7 @@ impl Mount {
         );
         let recalls: Vec<_> = inodes.drain().map(Recall::Pages).collect();
         self.forget(&recalls);
-        dirs.into_iter().for_each(|dir| self.forget_names(dir, None));
+        dirs.into_iter().for_each(|dir| self.forget_names(dir, |held| held.take_names(dir, None)));
     }
 
     fn forget_inode(&self, recall: Recall, lent: Option<Lent>) {
@@ -183,13 +186,13 @@ impl Mount {
         }
     }
 
-    /// Has a part of the names in a directory asked for anew, or all. If this node is changing the directory, its kernel
+    /// Has names in a directory asked for anew. If this node is changing the directory, its kernel
     /// has it locked until the authority has answered, which may in turn wait for the node that caused
     /// this recall: then the names follow as soon as the kernel lets go.
-    fn forget_names(self: &Arc<Self>, dir: Ino, part: Option<NamePart>) {
+    fn forget_names(self: &Arc<Self>, dir: Ino, which: impl FnOnce(&mut Held) -> Kept) {
         let (names, last, changing) = {
             let held = &mut *self.held();
-            let (names, last) = held.take_names(dir, part);
+            let (names, last) = which(held);
             (names, last, held.changing.contains_key(&dir))
         };
         let Some(last) = last else { return };

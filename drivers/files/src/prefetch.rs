@@ -21,6 +21,11 @@ const TIME_EACH: Duration = Duration::from_micros(50);
 /// With a header of so many bytes the longest listing still fits.
 const HEADER_BYTES_ENOUGH: usize = HEADER_BYTES_MAX / 4;
 
+/// Whether a directory may be listed for nobody: its store reads all of it, however little is asked for.
+pub(crate) fn is_soon_listed(attr: &Attr) -> bool {
+    attr.size <= 256 << 10
+}
+
 /// One call at work.
 struct Fetch<'a> {
     files: &'a Files,
@@ -41,7 +46,8 @@ impl Files {
     ) {
         let files = self.clone();
         let work = move |authority: &Served| {
-            let outcome = Outcome::of(FileReply::Done);
+            // It changes nothing: what it recalls only makes room.
+            let outcome = Outcome { at_once: true, ..Outcome::of(FileReply::Done) };
             Fetch { files: &files, authority, from, outcome, header_bytes: 0 }.all(guesses)
         };
         self.have_done(work, done);
@@ -103,7 +109,7 @@ impl Fetch<'_> {
     }
 
     fn listing(&mut self, ino: Ino, size: u32) -> Option<Fetched> {
-        self.lend(ino)?;
+        self.lend(ino).filter(is_soon_listed)?;
         let list = FileRequest::Readdir { ino, after: 0, size };
         let FileReply::Entries { entries, end } = self.ask(&list)?.0 else { return None };
         self.header_bytes +=

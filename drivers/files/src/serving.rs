@@ -100,9 +100,10 @@ impl Files {
     ) {
         let Some(authority) = &self.0.authority else { return };
         let Question { from, once, request, payload } = question;
-        if let FileRequest::Watch { ino } = request {
-            self.watch(authority.store.as_ref(), from, ino);
-        }
+        let watched = match request {
+            FileRequest::Watch { ino } => self.watch(authority.store.as_ref(), from, ino),
+            _ => Ok(()),
+        };
         if self.0.watches.is_found_watched(&request) {
             return done(FileAnswer::of(Ok(FileReply::Bytes)), &[]);
         }
@@ -110,10 +111,10 @@ impl Files {
             return done(FileAnswer::of(Ok(FileReply::Bytes)), &path);
         }
         let draft = self.draft(authority.store.as_ref(), from, &request);
-        let outcome = match once {
+        let outcome = watched.and_then(|()| match once {
             Some(once) => authority.answer_once(from, once, &request, &payload),
             None => authority.answer(from, &request, &payload, Effort::Any),
-        };
+        });
         drop(closed);
         match outcome {
             Ok(mut outcome) => {

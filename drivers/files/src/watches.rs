@@ -9,12 +9,12 @@
 
 use crate::{
     Files,
-    authority::{Effort, Serve},
+    authority::{Again, Effort, Serve},
 };
 use dunix_guest_abi::tree;
 use dunix_ids::{Ino, NodeId};
 use dunix_wire::files::{
-    Attr, Errno, FileAnswer, FileNotice, FileReply, FileRequest, Happening, Name, News, OpenMode,
+    Attr, FileAnswer, FileNotice, FileReply, FileRequest, Happening, Name, News, OpenMode,
     RenameMode, SetAttr, Spot, pack,
 };
 use std::{
@@ -217,16 +217,19 @@ impl Watches {
 
 impl Files {
     /// Processes of a node watch a directory from now on; what is none is not noted. May take long.
-    pub(crate) fn watch(&self, authority: &dyn Serve, from: NodeId, dir: Ino) {
+    ///
+    /// # Errors
+    /// When to try again.
+    pub(crate) fn watch(&self, authority: &dyn Serve, from: NodeId, dir: Ino) -> Result<(), Again> {
         let watches = &self.0.watches;
         watches.sweep(authority, dir);
         {
             let table = &mut *watches.lock();
             if table.watchers.len() >= DIRECTORIES_MAX && !table.watchers.contains_key(&dir) {
-                return;
+                return Ok(());
             }
             if !table.watchers.entry(dir).or_default().insert(from) {
-                return;
+                return Ok(());
             }
             watches.is_used.store(true, Ordering::Relaxed);
         }
@@ -234,12 +237,11 @@ impl Files {
         loop {
             let ask = FileRequest::Readdir { ino: dir, after, size: LISTING_BYTES };
             let outcome = authority.answer(from, &ask, &[], Effort::Any);
-            let Ok(FileReply::Entries { entries, end }) =
-                outcome.map_or_else(|_| Err(Errno::EIO), |outcome| outcome.answer.result)
-            else {
-                // No directory.
+            let result = outcome.map(|outcome| outcome.answer.result);
+            let Ok(Ok(FileReply::Entries { entries, end })) = result else {
+                // No directory, or one that another node has.
                 watches.lock().forget(dir, from);
-                return;
+                return result.map(drop);
             };
             let table = &mut *watches.lock();
             for entry in entries {
@@ -249,7 +251,7 @@ impl Files {
                 }
             }
             if end {
-                return;
+                return Ok(());
             }
         }
     }

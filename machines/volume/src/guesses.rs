@@ -17,6 +17,8 @@ use dunix_wire::files::{Dirent, FileRequest, GUESSES_MAX, Guess, Kind};
 const HINTS_MAX: usize = 1 << 16;
 /// Of one directory; later ones are not guessed.
 const ENTRIES_MAX: usize = 1 << 14;
+/// So many entries are gone through for one guess at most.
+const SEARCHED_EACH: usize = 1024;
 /// A directory that no program has listed is, after so many look-ups there; at the first one with so much credit.
 const LOOKUPS_UNLISTED: u32 = 6;
 const CREDIT_TO_LIST: usize = 128;
@@ -163,6 +165,10 @@ impl Guesses {
             _ => request.inodes().eq([dirent.ino]),
         })?;
         if core::mem::replace(entries[first].is_asked(want), true) {
+            return None;
+        }
+        if credit < entries.len() / SEARCHED_EACH {
+            self.credit[want as usize] = credit;
             return None;
         }
         let kind = entries[first].dirent.kind;

@@ -299,8 +299,8 @@ impl Holders {
         changed
     }
 
-    /// The size of `ino` was set by `by`, whose kernel keeps its pages if that is the same as before.
-    pub fn resized(&mut self, ino: Ino, by: NodeId) -> Changed {
+    /// The same by a node whose kernel may keep its pages, as it does if a size is set that is the same as before.
+    pub fn changed_in_place(&mut self, ino: Ino, by: NodeId) -> Changed {
         let own = self.inodes.get(&ino).and_then(|nodes| nodes.get(&by));
         let had_pages = own.is_some_and(|holding| holding.pages);
         let changed = self.changed_data(ino, by, false);

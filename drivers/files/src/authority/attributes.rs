@@ -22,7 +22,7 @@ impl Ask<'_> {
         let (attr, lease, changed) = self.with_state(|state| {
             let attr = state.tree.set_attr(ino, set, self.now())?;
             let mut changed = if set.size.is_some() {
-                state.holders.resized(ino, self.from)
+                state.holders.changed_in_place(ino, self.from)
             } else {
                 let recalls = state.holders.changed_attr(ino, self.from);
                 dunix_volume::Changed { recalls, drop_own: false }

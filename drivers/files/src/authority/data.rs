@@ -146,7 +146,11 @@ impl Ask<'_> {
 
     fn change_data(self, state: &mut State, ino: Ino, from_cache: bool, drops: bool) -> Changed {
         let dropped = drops && state.tree.drop_privilege(ino);
-        let mut changed = state.holders.changed_data(ino, self.from, from_cache);
+        let mut changed = match self.told {
+            // Its node does not hear that it is to drop its pages.
+            Some(_) => state.holders.changed_in_place(ino, self.from),
+            None => state.holders.changed_data(ino, self.from, from_cache),
+        };
         if dropped {
             changed.recalls.extend(state.holders.lost_privilege(ino));
         }

@@ -1,7 +1,6 @@
 //! Verbs on directories that nodes get [to themselves](dunix_volume::delegation).
 
 use super::{Ask, Authority, Effort, Served, State};
-use crate::held::changes;
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{Grant, Need};
 use dunix_wire::files::{DELEGATED_INODES, FileRequest, HandedEntry, Offer, OwnDirectory, Recall};
@@ -40,15 +39,7 @@ impl Authority {
 
     /// Counts a request that was answered, and that its node could have answered in a directory of its own. Returns one that is worth having by now.
     pub(crate) fn offer(&self, node: NodeId, request: &FileRequest) -> Option<Offer> {
-        let counts = match request {
-            FileRequest::Open { open, .. } => !open.only_reads(),
-            FileRequest::Setattr { set, .. } => set.size.is_none_or(|size| size == 0),
-            FileRequest::Write { .. }
-            | FileRequest::Fallocate { .. }
-            | FileRequest::CopyRange { .. } => false,
-            _ => changes(request),
-        };
-        let ino = request.inodes().last().filter(|_| counts)?;
+        let ino = request.inodes().last()?;
         let state = &mut *self.state();
         let offers = state.streaks.changed(node, state.tree.folders(ino), self.now_ms());
         let is_light = |&(offer, weight_max): &(Offer, usize)| {
@@ -78,7 +69,9 @@ impl Authority {
             // Who is not being answered now finds the grant.
             let (claims, state) = (served.claims(), &mut *self.state());
             let mut entries = state.hand(node, offer, ENTRIES_MAX)?;
-            if inodes(&entries).any(|ino| claims.is_asked(node, ino)) {
+            if inodes(&entries)
+                .any(|ino| claims.is_asked(node, ino) || claims.against(node, ino).is_some())
+            {
                 return None;
             }
             for inode in entries.iter_mut().filter_map(|entry| entry.inode.as_mut()) {

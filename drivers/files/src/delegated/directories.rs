@@ -7,14 +7,14 @@
 //! Invariant: no two have the same inode.
 
 use super::{Backlog, Delegated};
-use crate::held::changes;
+use crate::{handing::is_spared, held::changes};
 use dunix_ids::Ino;
 use dunix_volume::{
     Delegation,
     delegation::{Answer, Referral},
     races::{Overtaken, Ticket},
 };
-use dunix_wire::files::{Attr, FileAnswer, FileReply, FileRequest, HandedEntry, Name};
+use dunix_wire::files::{Attr, FileAnswer, FileReply, FileRequest, HandedEntry, Name, Offer};
 
 /// With a further one the one ends that was changed longest ago.
 const DIRECTORIES_MAX: usize = 16;
@@ -70,6 +70,11 @@ impl Delegated {
         if asked >= self.forgotten && self.recalled.iter().all(|(ino, _)| *ino != attr.ino) {
             self.add(Delegation::new(place, attr, numbers));
         }
+    }
+
+    /// What is to be claimed before a request is looked at.
+    pub(crate) fn take_offer(&mut self, request: &FileRequest) -> Option<Offer> {
+        is_spared(request).then(|| self.outlook.take_offer())?
     }
 
     /// A directory is about to be claimed, once all changes so far are told.

@@ -207,7 +207,9 @@ impl Delegated {
 
     /// Whether the authority answers a question soon, and without a word to any node that may wait for this one's changes.
     pub(crate) fn is_undisputed(&self, request: &FileRequest) -> bool {
-        !matches!(request, FileRequest::Fsync { .. }) && request.inodes().all(|ino| self.has(ino))
+        // A name may lead to what another node has.
+        !matches!(request, FileRequest::Fsync { .. } | FileRequest::Lookup { .. })
+            && request.inodes().all(|ino| self.has(ino))
     }
 
     /// Names all that this node has to itself, for an authority that has forgotten what was lent with the directories: so those end.

@@ -31,6 +31,8 @@ pub(crate) struct Prefetched {
     /// Of two names of one part the later one.
     names: HashMap<(Ino, NamePart), (Name, Ino)>,
     bytes: usize,
+    /// How often this node has moved something to another directory, which may be the `..` of a listing since.
+    moves: u64,
     /// Opens that are to be given back.
     unused: Vec<u64>,
     /// Somebody sees to it that what is kept [expires](Prefetched::expire).
@@ -43,7 +45,8 @@ struct Kept {
     target: Option<Vec<u8>>,
     handle: Option<u64>,
     data: Option<Vec<u8>>,
-    listing: Option<(Vec<Dirent>, bool)>,
+    /// With [`Prefetched::moves`] as it was.
+    listing: Option<(Vec<Dirent>, bool, u64)>,
     run: Run,
     is_old: bool,
 }
@@ -103,8 +106,14 @@ impl Prefetched {
                         self.unused.push(handle)
                     }
                 }
-                (Guess::Listing(dir, _), Fetched::Listing(entries, end)) if holds(dir) => {
-                    self.inodes.entry(dir).or_default().listing = Some((entries, end));
+                (Guess::Listing(dir, _), Fetched::Listing(entries, end))
+                    if entries
+                        .iter()
+                        .filter(|entry| entry.name.0 == b"..")
+                        .all(|above| holds(above.ino))
+                        && holds(dir) =>
+                {
+                    self.inodes.entry(dir).or_default().listing = Some((entries, end, self.moves));
                 }
                 _ => {}
             }
@@ -135,7 +144,8 @@ impl Prefetched {
                 cached: true,
             },
             FileRequest::Readdir { ino, after: 0, .. } => {
-                let (entries, end) = self.inodes.get_mut(&ino)?.listing.take()?;
+                let (entries, end, _) =
+                    self.inodes.get_mut(&ino)?.listing.take_if(|kept| kept.2 == self.moves)?;
                 FileReply::Entries { entries, end }
             }
             FileRequest::Readlink { ino } => {
@@ -195,6 +205,7 @@ impl Prefetched {
             FileRequest::Rename { parent, name, new_parent, new_name, .. } => {
                 unname(*parent, name);
                 unname(*new_parent, new_name);
+                self.moves += u64::from(parent != new_parent);
             }
             _ => {}
         }

@@ -10,14 +10,15 @@ use crate::{
     delegated::{Referred, Turn},
     held::{Changed, Leaving, Noted, take_leases},
     host,
-    mapped::Closed,
+    mapped::{Closed, data_of, is_written_back},
 };
 use bytes::Bytes;
 use dunix_fuse::Reply;
 use dunix_ids::Ino;
 use dunix_transport::cause;
 use dunix_wire::files::{
-    Errno, FileAnswer, FileReply, FileRequest, Name, OpenMode, OwnFile, Recall,
+    Errno, FileAnswer, FileReply, FileRequest, Name, Offer, OpenMode, OwnFile, PAYLOAD_BYTES_MAX,
+    Recall,
 };
 use std::{
     sync::{Arc, PoisonError, atomic::Ordering},
@@ -91,8 +92,17 @@ impl Errand {
 
     /// The same, of what memory does not have.
     fn ask_store(self, question: Question) {
-        let is_long =
-            matches!(question.request, FileRequest::Fsync { .. } | FileRequest::Read { .. });
+        let is_long = match question.request {
+            FileRequest::Fsync { .. }
+            | FileRequest::Read { .. }
+            | FileRequest::Fallocate { .. } => true,
+            FileRequest::CopyRange { length, .. } if length > PAYLOAD_BYTES_MAX as u64 => true,
+            // It has all of the file copied from the lower.
+            ref other => {
+                self.mount.files.tree().is_some() && data_of(other).next().is_some()
+                    || is_written_back(other)
+            }
+        };
         let hasty = if is_long { None } else { self.mount.asking.try_begin() };
         let (files, done) = (self.mount.files.clone(), self.in_time());
         let Some(hasty) = hasty else { return files.ask_patiently(question, done) };
@@ -105,6 +115,10 @@ impl Errand {
     /// Asks the authority's node, unless this one can answer.
     pub(super) fn run_there(self, request: FileRequest, payload: &[u8]) {
         let mount = Arc::clone(&self.mount);
+        let offer = mount.delegated().take_offer(&request);
+        if let Some(offer) = offer {
+            return self.run_after_claim(offer, request, payload.to_vec());
+        }
         let opens = |ino| mount.held().opens.count(ino);
         let turn = mount.with_delegated(|delegated| delegated.answer(request, payload, opens));
         let files = &mount.files.0;
@@ -114,7 +128,8 @@ impl Errand {
                 files.runtime.spawn(async move {
                     let mount = Arc::clone(&self.mount);
                     let told = async move { mount.tell(call, None).await };
-                    unless_killed(&self.mount.files, self.reply.asker(), told).await;
+                    // It is done, whatever becomes of its maker.
+                    let _ = unless_killed(&self.mount.files, self.reply.asker(), told).await;
                     self.finish(answer, &payload);
                 });
             }
@@ -130,20 +145,22 @@ impl Errand {
         }
     }
 
+    /// A change waits for the claim of a directory, which it would overtake.
+    fn run_after_claim(self, offer: Offer, request: FileRequest, payload: Vec<u8>) {
+        let claimed = Arc::clone(&self.mount).claim_directory(offer);
+        self.mount.files.0.runtime.clone().spawn_eagerly(async move {
+            match unless_killed(&self.mount.files, self.reply.asker(), claimed).await {
+                Ok(Ok(())) => self.run_there(request, &payload),
+                Ok(Err(errno)) | Err(errno) => self.give(Err(errno), &[]),
+            }
+        });
+    }
+
     /// Has the authority answer.
     async fn refer(self, referred: Referred, payload: Bytes) {
         let (answer, data) =
             answer_of(ask(&self.mount, self.reply.asker(), &referred, &payload).await);
         let data = self.mount.delegated().answered((&referred, &payload), &answer, &data);
-        if let Some(offer) = answer.offer {
-            // The asker's next change would overtake it.
-            let claimed = Arc::clone(&self.mount).claim_directory(offer);
-            unless_killed(&self.mount.files, self.reply.asker(), async {
-                claimed.await;
-                None
-            })
-            .await;
-        }
         self.finish(answer, data);
     }
 
@@ -255,16 +272,17 @@ async fn ask(mount: &Arc<Mount>, thread: u32, referred: &Referred, payload: &Byt
             if after_changes {
                 asker.tell_changes().await;
             }
-            asker.prefetch(request, plan).await.transpose()
+            asker.prefetch(request, plan).await
         };
-        if let Some(heard) = unless_killed(&mount.files, thread, fetched).await {
-            return heard;
+        unless_killed(&mount.files, thread, fetched).await??;
+        if let Some((reply, data)) = mount.delegated().prefetched.take(&referred.request) {
+            return Ok((FileAnswer::of(Ok(reply)), data.into()));
         }
     }
     if after_changes {
         let (teller, request, payload) = (Arc::clone(mount), request.clone(), payload.clone());
         let told = async move { teller.tell_before(&request, &payload).await };
-        if let Some(heard) = unless_killed(&mount.files, thread, told).await {
+        if let Some(heard) = unless_killed(&mount.files, thread, told).await? {
             return heard;
         }
     }
@@ -304,17 +322,20 @@ fn note_opened(mount: &Mount, reply: &FileReply, (ino, mode): (Option<Ino>, Open
 }
 
 /// Has a thread wait for what is not given up half way. That goes on without one that is [killed](killed_in_vain).
-async fn unless_killed(
+///
+/// # Errors
+/// `EINTR` then.
+async fn unless_killed<T: Send + 'static>(
     files: &Files,
     thread: u32,
-    told: impl Future<Output = Option<Heard>> + Send + 'static,
-) -> Option<Heard> {
-    let mut told = Box::pin(told);
+    work: impl Future<Output = T> + Send + 'static,
+) -> Result<T, Errno> {
+    let mut work = Box::pin(work);
     tokio::select! {
-        heard = &mut told => heard,
+        done = &mut work => Ok(done),
         () = killed_in_vain(files, thread) => {
-            files.0.runtime.spawn(told);
-            Some(Err(Errno::EINTR))
+            files.0.runtime.spawn(work);
+            Err(Errno::EINTR)
         }
     }
 }

@@ -1,7 +1,10 @@
 //! A question goes to the authority with [guesses](dunix_volume::guesses) of the next ones.
 
 use super::{Mount, telling::answer_of};
-use crate::delegated::{Delegated, KEPT_FOR, PIECE_BYTES, Piece};
+use crate::{
+    delegated::{Delegated, KEPT_FOR, PIECE_BYTES, Piece},
+    prefetch::is_soon_listed,
+};
 use bytes::Bytes;
 use dunix_volume::guesses::Plan;
 use dunix_wire::files::{Errno, FileAnswer, FileCall, FileReply, FileRequest};
@@ -11,11 +14,12 @@ impl Mount {
     /// Says what to ask for in the place of a request. Nothing of a volume that lends nothing.
     pub(super) fn plan(&self, request: &FileRequest) -> Option<Plan> {
         let (mut delegated, held) = (self.delegated(), self.held());
-        held.leased.get(&request.inodes().next()?)?.attr?;
-        delegated.prefetched.plan(request, |ino| held.opens.count(ino) > 0)
+        let (attr, _) = held.leased.get(&request.inodes().next()?)?.attr?;
+        let plan = delegated.prefetched.plan(request, |ino| held.opens.count(ino) > 0);
+        plan.filter(|plan| matches!(plan, Plan::Fetch(..)) || is_soon_listed(&attr))
     }
 
-    /// Follows a plan. Returns the answer to its request; `None`: that is to be asked for as ever.
+    /// Follows a plan, after which the answer to its request is likely to be here.
     ///
     /// # Errors
     /// The authority does not answer.
@@ -23,7 +27,7 @@ impl Mount {
         self: Arc<Self>,
         request: FileRequest,
         mut plan: Plan,
-    ) -> Result<Option<(FileAnswer, Bytes)>, Errno> {
+    ) -> Result<(), Errno> {
         let (guesses, picked) = loop {
             let list = match plan {
                 Plan::Fetch(guesses, picked) => break (guesses, picked),
@@ -31,7 +35,7 @@ impl Mount {
             };
             let (answer, _) = self.ask_there(&list, &[]).await?;
             self.delegated().prefetched.overhear(&list, &answer);
-            let Some(next) = self.plan(&request) else { return Ok(None) };
+            let Some(next) = self.plan(&request) else { return Ok(()) };
             plan = next;
         };
         let ticket = self.delegated().begin_race();
@@ -40,13 +44,11 @@ impl Mount {
             Ok(FileReply::Fetched(fetched)) => (fetched, None),
             other => (Vec::new(), other.err()),
         };
-        let kept = self.with_delegated(|Delegated { prefetched, .. }| {
+        self.with_delegated(|Delegated { prefetched, .. }| {
             prefetched.guesses.tried(&picked, fetched.len());
             prefetched.keep(ticket, guesses.into_iter().zip(fetched), &data);
-            prefetched.take(&request)
         });
-        let kept = kept.map(|(reply, data)| (FileAnswer::of(Ok(reply)), data.into()));
-        failure.filter(|_| kept.is_none()).map_or(Ok(kept), Err)
+        failure.map_or(Ok(()), Err)
     }
 
     /// Has what follows a read asked for, if that goes on where the last one ended. Returns its own data, if they were.

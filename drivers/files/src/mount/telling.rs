@@ -15,6 +15,7 @@ use crate::{
     once::is_made_once,
 };
 use bytes::Bytes;
+use dunix_ids::Ino;
 use dunix_wire::files::{
     Errno, FileAnswer, FileCall, FileNotice, FileRequest, Offer, pack, unpack,
 };
@@ -92,13 +93,24 @@ impl Mount {
     }
 
     /// Takes a directory that the authority has offered, if nothing comes in between.
-    pub(super) async fn claim_directory(self: Arc<Self>, offer: Offer) {
+    ///
+    /// # Errors
+    /// It does not answer.
+    pub(super) async fn claim_directory(self: Arc<Self>, offer: Offer) -> Result<(), Errno> {
         let ticket = self.delegated().begin_claim();
         self.tell_changes().await;
         let (answer, _) = answer_of(self.call(&FileCall::ClaimDirectory(offer), &[]).await);
         let numbers = self.with_delegated(|delegated| delegated.adopt(ticket, &answer));
-        tracing::debug!(?offer, refusal = ?answer.result.err(), ?numbers, "a directory was claimed");
-        let (Some(numbers), mount) = (numbers, Arc::downgrade(&self)) else { return };
+        let refusal = answer.result.err();
+        tracing::debug!(?offer, ?refusal, ?numbers, "a directory was claimed");
+        if let Some(numbers) = numbers {
+            self.return_when_idle(numbers);
+        }
+        refusal.filter(|errno| *errno != Errno::EBUSY).map_or(Ok(()), Err)
+    }
+
+    fn return_when_idle(self: &Arc<Self>, numbers: Ino) {
+        let mount = Arc::downgrade(self);
         self.files.0.runtime.spawn(async move {
             let look =
                 |since| mount.upgrade()?.with_delegated(|own| own.end_if_idle(numbers, since));

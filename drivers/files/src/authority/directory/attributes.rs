@@ -23,7 +23,7 @@ impl<S: Store> Ask<'_, S> {
         let changed = {
             let mut state = self.directory.state();
             match set.size {
-                Some(_) => state.holders.resized(ino, self.from),
+                Some(_) => state.holders.changed_in_place(ino, self.from),
                 None => {
                     let recalls = state.holders.changed_attr(ino, self.from);
                     Changed { recalls, drop_own: false }

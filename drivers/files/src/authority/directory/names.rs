@@ -287,7 +287,9 @@ impl<S: Store> Ask<'_, S> {
         match other {
             Some(other) if mode == RenameMode::Exchange => {
                 let (id, kind) = store.identity(&other)?;
-                self.directory.state().saw(id, kind, from)?;
+                let mut state = self.directory.state();
+                let ino = state.saw(id, kind, from)?;
+                recalls.extend(state.holders.changed_attr(ino, self.from));
             }
             Some(other) => recalls.extend(self.lost_name(to, other)?),
             None => {}
