@@ -38,6 +38,13 @@ const MOVES_AT_ONCE: usize = 16;
 /// How long a refusal answers who asked for a move, and asks again because that parked him.
 const REFUSED_FOR: Duration = Duration::from_secs(1);
 
+/// How often a process has waited for answers of one node.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Questions {
+    all: u32,
+    about_files: u32,
+}
+
 /// Since when a process runs on its node, and how firmly.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settled {
@@ -266,7 +273,7 @@ impl Balance {
         let now = Instant::now();
         let is_open = |to: NodeId| to != node.id && node.policy.takes_programs(to);
         for ((pid, to), questions) in asked.into_iter().filter(|((_, to), _)| is_open(*to)) {
-            let recent = waits(questions);
+            let recent = waits(questions.all);
             let wanted = before.get(&(pid, to)).map_or(recent, |before| *before + recent);
             self.waited.insert((pid, to), wanted);
             let found = node.look(|state| {
@@ -275,8 +282,8 @@ impl Balance {
             });
             let Some((host_pid, settled)) = found else { continue };
             let one = candidate(pid, host_pid, settled, now, (wanted, recent));
-            if follows(&load, &one) {
-                let why = format!("it asked that {questions} times in half a second");
+            if follows(&load, &one, questions.about_files > questions.all / 2) {
+                let why = format!("it asked that {} times in half a second", questions.all);
                 self.send_to(node, pid, to, &why).await;
             }
         }
@@ -394,6 +401,13 @@ impl State {
         self.count_questions(pid, of, 1);
     }
 
+    /// The same, of a volume's authority.
+    pub(crate) fn count_file_question(&mut self, pid: Pid, of: NodeId) {
+        self.count_question(pid, of);
+        let asked = self.questions.entry((pid, of)).or_default();
+        asked.about_files = asked.about_files.saturating_add(1);
+    }
+
     /// Counts what processes were answered by connections whose bytes are relayed.
     fn count_relayed(&mut self) {
         let relays = self.locals.iter().flat_map(|(pid, local)| {
@@ -407,6 +421,6 @@ impl State {
     /// The same of as many answers.
     pub(crate) fn count_questions(&mut self, pid: Pid, of: NodeId, count: u32) {
         let asked = self.questions.entry((pid, of)).or_default();
-        *asked = asked.saturating_add(count);
+        asked.all = asked.all.saturating_add(count);
     }
 }

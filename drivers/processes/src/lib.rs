@@ -239,7 +239,7 @@ impl Processes {
     pub fn has_asked(&self, host_tid: u32, of: NodeId) {
         self.0.if_free(|state| {
             if let Some(caller) = state.caller(host_tid) {
-                state.count_question(caller.pid, of);
+                state.count_file_question(caller.pid, of);
             }
         });
     }

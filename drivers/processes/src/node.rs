@@ -171,7 +171,7 @@ pub(crate) struct State {
     /// Calls on remote descriptors, by process and ticket.
     pub(crate) in_flight: BTreeMap<(Pid, u64), InFlight>,
     /// How often each process has waited for an answer of a node since the last [round](crate::balance).
-    pub(crate) questions: BTreeMap<(Pid, NodeId), u32>,
+    pub(crate) questions: BTreeMap<(Pid, NodeId), crate::balance::Questions>,
     /// How often a process has come here with an object of another node, until the last lets go.
     pub(crate) arrivals: BTreeMap<ObjectId, u32>,
     /// How many mounts of this node's own each session has made that has a process here.

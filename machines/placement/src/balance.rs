@@ -20,6 +20,8 @@ pub const BALANCE_ROUND: Duration = Duration::from_millis(500);
 pub const MOVES_PER_ROUND: usize = 32;
 /// A process stays so long where it is, and twice as long after each move.
 const STAY: Duration = Duration::from_secs(2);
+/// So many times less who waits for descriptors or pages of another node: he may be a hundred times slower for it.
+const SOONER: u32 = 8;
 /// Doublings of [`STAY`], at most: about four minutes.
 const DOUBLINGS_MAX: u32 = 7;
 /// CPU time that a move of a small process costs: two nodes work for it.
@@ -61,10 +63,12 @@ pub fn questions(waited: Duration) -> u32 {
 }
 
 /// Whether a process is to go to the node that it asks, about files or descriptors that are there: it waits for answers as long as others
-/// compute who leave a busy node, [`wanted`](Candidate::wanted) and [`recent`](Candidate::recent) being times of that.
+/// compute who leave a busy node, [`wanted`](Candidate::wanted) and [`recent`](Candidate::recent) being times of that. Questions
+/// `about_files` may end when they have filled this node's caches; who has others goes sooner.
 #[must_use]
-pub fn follows(load: &NodeLoad, one: &Candidate) -> bool {
-    may_leave(load, one)
+pub fn follows(load: &NodeLoad, one: &Candidate, about_files: bool) -> bool {
+    let here_for = one.here_for.saturating_mul(if about_files { 1 } else { SOONER });
+    may_leave(load, &Candidate { here_for, ..*one })
 }
 
 /// How many programs of a node wait while others have its CPUs.
@@ -168,11 +172,18 @@ mod tests {
     fn who_waits_for_answers_half_of_the_time_goes_there() {
         let asks = |in_round, before| {
             let (recent, wanted) = (waits(in_round), waits(in_round + before));
-            follows(&BUSY, &Candidate { recent, wanted, ..worker(1) })
+            follows(&BUSY, &Candidate { recent, wanted, ..worker(1) }, true)
         };
         assert!(asks(500, 1000));
         assert!(!asks(499, 10_000), "it does something else, too");
         assert!(!asks(400, 0) && !asks(479, 0), "the move costs 60 ms, four times");
+    }
+
+    #[test]
+    fn who_has_just_come_follows_descriptors_but_not_files() {
+        let new = Candidate { here_for: BALANCE_ROUND, moves: 0, ..worker(1) };
+        assert!(follows(&BUSY, &new, false) && !follows(&BUSY, &new, true));
+        assert!(!follows(&BUSY, &Candidate { moves: 2, ..new }, false), "it goes to and fro");
     }
 
     #[test]
