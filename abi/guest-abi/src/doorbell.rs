@@ -533,7 +533,7 @@ pub const WAIT_AGAIN: u32 = u32::MAX;
 
 /// What [`OP_LOCK`] asks for.
 #[repr(C)]
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LockWish {
     /// The first byte of the file.
     pub first: u64,
@@ -548,7 +548,7 @@ pub struct LockWish {
 /// What a process is locking unasked, because it was granted that in this [epoch](crate::arena::NodeFacts::lock_epoch). It writes this before it
 /// looks at the epoch, and the daemon reads it after changing that: so either the process asks, or the lock counts as held.
 #[repr(C)]
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Locking {
     /// The lock.
     pub wish: LockWish,

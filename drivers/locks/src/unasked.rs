@@ -7,17 +7,16 @@ use dunix_guest_abi::doorbell::{
 use dunix_ids::{Ino, Pid};
 use dunix_linux::{Errno, guest_memory::GuestMemory};
 use dunix_wire::locks::{Lock, LockKind};
-use std::{io, mem::offset_of};
+use std::io;
 
 impl Wish {
     /// Reads a shim's [`LockWish`].
     #[must_use]
-    pub fn read(descriptor: i32, bytes: &[u8; size_of::<LockWish>()]) -> Wish {
-        let flags = u32::from_ne_bytes(field(bytes, offset_of!(LockWish, flags)));
+    pub fn read(descriptor: i32, LockWish { first, last, flags, .. }: LockWish) -> Wish {
         Wish {
             descriptor,
-            first: u64::from_ne_bytes(field(bytes, offset_of!(LockWish, first))),
-            last: u64::from_ne_bytes(field(bytes, offset_of!(LockWish, last))),
+            first,
+            last,
             kind: if flags & LOCK_WRITE == 0 { LockKind::Read } else { LockKind::Write },
             by: match flags {
                 flags if flags & LOCK_OF_FILE != 0 => By::File,
@@ -31,10 +30,6 @@ impl Wish {
             },
         }
     }
-}
-
-fn field<const BYTES: usize>(bytes: &[u8], at: usize) -> [u8; BYTES] {
-    std::array::from_fn(|index| bytes[at + index])
 }
 
 impl Locks {
@@ -73,16 +68,12 @@ impl Locks {
 
 /// What a process says that it is locking. If that changes while it is read, the earlier call is over and the later one sees the recall.
 fn locking(pid: Pid, host_pid: u32, address: u64) -> io::Result<Option<Wish>> {
-    let mut looks = [[0; size_of::<Locking>()]; 2];
-    for bytes in &mut looks {
-        match GuestMemory::of(host_pid).read(address, bytes) {
-            Ok(()) if u32::from_ne_bytes(field(bytes, offset_of!(Locking, pid))) == pid.get() => {}
-            Err(Errno::NOMEM) => return Err(Errno::NOMEM.into()),
-            // Nothing; or it ends, or executes a program.
-            _ => return Ok(None),
-        }
-    }
-    let descriptor = i32::from_ne_bytes(field(&looks[0], offset_of!(Locking, fd)));
-    let wish = Wish::read(descriptor, &field(&looks[0], offset_of!(Locking, wish)));
-    Ok((looks[0] == looks[1] && wish.first <= wish.last).then_some(wish))
+    let look = || match GuestMemory::of(host_pid).read_plain::<Locking>(address) {
+        Err(Errno::NOMEM) => Err(Errno::NOMEM),
+        // Or it ends, or executes a program.
+        said => Ok(said.ok().filter(|said| said.pid == pid.get())),
+    };
+    let Some(said) = look()? else { return Ok(None) };
+    let wish = Wish::read(said.fd, said.wish);
+    Ok((look()? == Some(said) && wish.first <= wish.last).then_some(wish))
 }

@@ -4,7 +4,8 @@
 
 use crate::guest_memory::Plain;
 use dunix_guest_abi::doorbell::{
-    ChildInfo, ExecRequest, PATH_BYTES, REMOTE_FD_WORDS, RemoteCall, SigInfo, StartInfo, WaitResult,
+    ChildInfo, ExecRequest, LockWish, Locking, PATH_BYTES, REMOTE_FD_WORDS, RemoteCall, SigInfo,
+    StartInfo, WaitResult,
 };
 use dunix_guest_abi::moving::{ParkRecord, ScriptCall, ScriptHeader};
 use dunix_guest_abi::settings::SETTINGS;
@@ -19,6 +20,8 @@ const _: () = {
     assert!(size_of::<ParkRecord>() == 8 * 4 + 8 * (7 + SETTINGS));
     assert!(size_of::<ScriptHeader>() == 8 * 4 + 8 * REMOTE_FD_WORDS);
     assert!(size_of::<ScriptCall>() == 9 * 8);
+    assert!(size_of::<LockWish>() == 2 * 8 + 2 * 4);
+    assert!(size_of::<Locking>() == size_of::<LockWish>() + 2 * 4);
 };
 
 // SAFETY: repr(C), integers and arrays of integers only, no padding (asserted above).
@@ -39,3 +42,7 @@ unsafe impl Plain for ParkRecord {}
 unsafe impl Plain for ScriptHeader {}
 // SAFETY: as above.
 unsafe impl Plain for ScriptCall {}
+// SAFETY: as above.
+unsafe impl Plain for LockWish {}
+// SAFETY: as above.
+unsafe impl Plain for Locking {}

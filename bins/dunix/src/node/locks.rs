@@ -11,9 +11,6 @@ use dunix_wire::locks::{Lock, LockKind, LockOwner};
 use dunix_wire::processes::resident::HeldLock;
 use tokio::runtime::Handle;
 
-/// Bytes of [`dunix_guest_abi::doorbell::LockWish`].
-const WISH_BYTES: usize = 24;
-
 /// Answers a call if it is about locks, else gives it back.
 pub(super) fn handle(locks: &Locks, runtime: &Handle, call: DoorbellCall) -> Option<DoorbellCall> {
     let asker = match call.op() {
@@ -87,9 +84,7 @@ impl LocksComing for ComingLocks {
 }
 
 fn wish_of(call: &DoorbellCall) -> Result<Wish> {
-    let mut bytes = [0; WISH_BYTES];
-    call.memory().read(call.arg(2), &mut bytes)?;
-    Ok(Wish::read(call.int_arg(1), &bytes))
+    Ok(Wish::read(call.int_arg(1), call.memory().read_plain(call.arg(2))?))
 }
 
 fn conclude(call: DoorbellCall, answer: Answer) {
@@ -117,7 +112,7 @@ fn tell(call: &DoorbellCall, lock: Lock) -> Result<()> {
         LockOwner::Process(pid) => pid.get(),
         LockOwner::Descriptions(_) | LockOwner::Flocks(_) => 0,
     };
-    let mut bytes = Vec::with_capacity(WISH_BYTES);
+    let mut bytes = Vec::new();
     bytes.extend(lock.first.to_ne_bytes());
     bytes.extend(lock.last.to_ne_bytes());
     bytes.extend(flags.to_ne_bytes());
