@@ -124,7 +124,7 @@ impl Node {
             Turn::Number => self.begin_numbering(caller, asked.fd)?,
             Turn::Terminal(number, flags) => self.begin_named_terminal(caller, number, flags)?,
             Turn::Go(wanted) => self.begin_going(pid, wanted)?,
-            Turn::Unprotect(areas) => self.begin_unprotecting(caller, areas)?,
+            Turn::Unprotect(range) => self.begin_unprotecting(caller, range)?,
             Turn::Ask(question) => self.begin_telling(pid, question)?,
             Turn::Member(set, fd) => self.begin_own(pid, |node, _| async move {
                 // Whoever holds the set's lock may be waiting for a page.

@@ -61,8 +61,8 @@ pub(super) enum Turn {
     Member(i32, i32),
     /// It maps what another node has.
     Map(RemoteFd, MapWish),
-    /// It makes these mappings of files writable.
-    Unprotect(Vec<crate::moving::Area>),
+    /// It makes this range writable, in which files may be mapped.
+    Unprotect(std::ops::Range<u64>),
     /// It has been mapped: the outcome.
     Mapped(i64),
     /// It reads or writes this file of memory, of which other nodes may have pages.
@@ -153,9 +153,7 @@ impl Node {
         }
         if asked.nr == UNPROTECT_FILES {
             let [start, bytes, ..] = asked.args;
-            let areas =
-                self.protected_files(caller.host_tid, start..start.saturating_add(bytes))?;
-            return Ok(if areas.is_empty() { Turn::Local } else { Turn::Unprotect(areas) });
+            return Ok(Turn::Unprotect(start..start.saturating_add(bytes)));
         }
         if asked.nr & ON_THREAD != 0 {
             let id = Pid::new(asked.fd.cast_unsigned()).ok_or(Errno::SRCH)?;

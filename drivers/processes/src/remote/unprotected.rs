@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 impl Node {
     /// The mappings in a range that are such and cannot be written yet, one for each file.
-    pub(super) fn protected_files(&self, host_tid: u32, range: Range<u64>) -> Result<Vec<Area>> {
+    fn protected_files(&self, host_tid: u32, range: Range<u64>) -> Result<Vec<Area>> {
         let mut areas = shared_areas_of(host_tid)?;
         areas.retain(|area| {
             let is_met = area.start < range.end && range.start < area.end;
@@ -24,13 +24,16 @@ impl Node {
         Ok(areas)
     }
 
-    /// Begins to bring the caller to those who write these files, and tells their authorities; the ticket of the call.
+    /// Begins to bring the caller to those who write the files in a range, and tells their authorities; the ticket of the call.
     pub(super) fn begin_unprotecting(
         self: &Arc<Node>,
         caller: Caller,
-        areas: Vec<Area>,
+        range: Range<u64>,
     ) -> Result<u64> {
         self.begin_own(caller.pid, |node, cancelled| async move {
+            let looker = node.clone();
+            let look = move || looker.protected_files(caller.host_tid, range);
+            let areas = node.runtime.spawn_blocking(look).await.map_err(|_| Errno::NOMEM)??;
             // Who went to each would go back and forth for ever if they are written at several nodes.
             if let Some(first) = areas.first() {
                 let wanted = Arc::new(Wanted::Mapping(Ino(first.inode)));
