@@ -121,6 +121,8 @@ pub(crate) struct Escort(Pid);
 impl Escort {
     /// Makes the calling thread one, for good.
     pub(crate) fn enlist() -> Option<Escort> {
+        // Else disks, too, would take it for idle: best effort, level 4 (ioprio_set(2)).
+        treatment::set_io_priority(2 << 13 | 4).ok()?;
         treatment::set_idle().ok()?;
         IS_ESCORT.set(true);
         Some(Escort(gettid()))
