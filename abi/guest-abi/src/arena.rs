@@ -106,8 +106,16 @@ pub const NODE_FILE_SYSTEMS: [&str; 6] =
 /// file systems without a device (major 0) they are some that kernels do not reach, as they give the lowest that is free.
 #[must_use]
 pub const fn volume_device(volume: u16) -> u32 {
-    const FIRST_MINOR: u32 = 0xd_0000;
-    join_device(0, FIRST_MINOR + volume as u32)
+    join_device(0, FIRST_VOLUME_MINOR + volume as u32)
+}
+
+const FIRST_VOLUME_MINOR: u32 = 0xd_0000;
+
+/// Whether a number is a [`volume_device`].
+#[must_use]
+pub const fn is_volume_device(device: u32) -> bool {
+    let (major, minor) = split_device(device);
+    major == 0 && minor >> u16::BITS == FIRST_VOLUME_MINOR >> u16::BITS
 }
 
 /// The same for a file system that each node has of its own, by its place in [`NODE_FILE_SYSTEMS`].

@@ -8,6 +8,8 @@ pub const PARTS_MAX: u64 = 1024;
 pub const RWF_APPEND: u64 = 0x10;
 /// Of ioctl(2): how many bytes there are to read.
 pub const FIONREAD: u32 = 0x541b;
+/// Of ioctl(2): sets or clears `O_NONBLOCK`.
+pub const FIONBIO: u32 = 0x5421;
 
 /// What such a call asks for. Its first argument is the descriptor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -8,7 +8,7 @@
 use super::opened::Opened;
 use super::script::host;
 use crate::node::{Node, lock};
-use crate::remote::{Aside, FileSystems, shared_file};
+use crate::remote::{Aside, shared_file};
 use dunix_keeper::protocol::Meant;
 use dunix_linux::{Errno, kcmp};
 use dunix_wire::processes::image::DescriptorKind;
@@ -33,7 +33,7 @@ pub(super) struct Files {
 impl Files {
     /// Looks for those of frozen processes, given by their host numbers. Blocks on the tree.
     pub(super) fn of(node: &Node, host_pids: &BTreeSet<u32>, opened: &Opened) -> Files {
-        let (mut files, mut file_systems) = (Files::default(), FileSystems::default());
+        let mut files = Files::default();
         for link in opened.shared_files() {
             for holders in descriptions(opened.holders_of(link)) {
                 let pids: BTreeSet<u32> = holders.iter().map(|(pid, _)| *pid).collect();
@@ -41,7 +41,7 @@ impl Files {
                     continue;
                 }
                 // One that cannot be looked at stays.
-                let found = shared_file(node, holders[0], &mut file_systems);
+                let found = shared_file(node, holders[0]);
                 let Ok(Some((fd, image))) = found else { continue };
                 if fstat(&fd).is_ok_and(|stat| opened.may_lack(node, &stat)) {
                     continue;

@@ -6,7 +6,6 @@
 
 use super::alone::Holders;
 use super::fdinfo::{self, Descriptor};
-use super::file_systems::FileSystems;
 use super::homes::{Object, Purpose};
 use super::moving::is_opened;
 use super::offer::{Offer, name_in_tree, name_of, shared_inode};
@@ -110,7 +109,6 @@ pub(crate) struct Capture {
     held: Vec<Held>,
     /// Where they are in it, in the [order](kcmp::order) of their descriptions.
     ordered: Vec<usize>,
-    pub(super) file_systems: FileSystems,
     pub(super) offer: Offer,
     /// Files with locks that go along.
     pub(super) locked: Vec<(u64, u64)>,
@@ -139,7 +137,6 @@ impl Capture {
             looks: 0,
             held,
             ordered: Vec::new(),
-            file_systems: FileSystems::default(),
             offer,
             locked: Vec::new(),
             objects: None,
@@ -447,7 +444,7 @@ impl Capture {
                 Err(unmovable("a file of this node alone"))
             }
             FileType::RegularFile | FileType::Directory => {
-                if self.file_systems.is_of_this_node(fd, stat)? {
+                if self.offer.node.has_alone(fd, stat)? {
                     return Err(unmovable("a file of this node alone"));
                 }
                 let is_locked = self.is_locked(number)?;
@@ -539,7 +536,8 @@ impl Capture {
     fn other_readers(&mut self, fd: &OwnedFd, file: (u64, u64)) -> Readers {
         let (node, own) = (self.offer.node.clone(), self.host_pid);
         // Before the processes are looked at and after: see `alone.rs`.
-        let is_kept = || node.homes.has_same_file(file.0, file.1);
+        let is_kept =
+            || node.homes.of_file(file).iter().any(|(_, end)| !only_writes_bytes(&end.original));
         if is_kept() {
             return Readers::Staying;
         }
@@ -553,7 +551,9 @@ impl Capture {
         match others.map(|(_, number)| *number == 0).max() {
             Some(true) => Readers::Staying,
             Some(false) => Readers::Passing,
-            None if is_kept() || holders.may_lack(&node, file) => Readers::Staying,
+            None if is_kept() => Readers::Staying,
+            // Mostly a writer has ended.
+            None if holders.may_lack(&node, file) => Readers::Passing,
             None => Readers::Nobody,
         }
     }
@@ -703,6 +703,11 @@ pub(super) fn is_unix_name(name: &SocketAddrAny) -> bool {
 
 pub(super) fn access(fd: BorrowedFd<'_>) -> OFlags {
     fcntl_getfl(fd).map_or(OFlags::RDWR, |flags| flags & OFlags::RWMODE)
+}
+
+/// Whether an end of a pipe neither reads nor writes packets.
+fn only_writes_bytes(end: &OwnedFd) -> bool {
+    fcntl_getfl(end).is_ok_and(|flags| flags & (OFlags::RWMODE | OFlags::DIRECT) == OFlags::WRONLY)
 }
 
 /// Whether a descriptor only stands for a file (`O_PATH`).

@@ -10,7 +10,6 @@
 //! so that both ends meet there wherever they are.
 
 use super::execute::failed;
-use super::file_systems::is_trees;
 use super::homes::{Object, Purpose};
 use super::waiting::until_cancelled;
 use super::watch::ready_now;
@@ -99,7 +98,9 @@ impl Node {
     /// The number of a FIFO of the tree that a thread may open so.
     fn check(&self, host_tid: u32, handle: &OwnedFd, flags: OFlags) -> Result<Ino> {
         let stat = fstat(handle)?;
-        if FileType::from_raw_mode(stat.st_mode) != FileType::Fifo || !is_trees(handle)? {
+        if FileType::from_raw_mode(stat.st_mode) != FileType::Fifo
+            || !self.is_trees(handle, &stat)?
+        {
             return Err(Errno::PROTO);
         }
         let wanted = match flags & OFlags::RWMODE {

@@ -1,13 +1,12 @@
 //! Which file system a file is of, by the magic numbers of statfs(2).
 //!
-//! The tree sends that question to its authority. So who looks at many files asks once for each device
-//! ([`FileSystems`]), and nobody asks where he must not wait for the tree.
+//! A volume would send that question to its authority: it is known by its device.
 
+use crate::node::Node;
+use dunix_guest_abi::arena::is_volume_device;
 use dunix_linux::Result;
 use rustix::fs::{Stat, fstatfs};
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 
 /// FUSE, which the tree's volumes are to a node's kernel; guests have no other of this kind.
 const TREE: u64 = 0x6573_5546;
@@ -28,34 +27,22 @@ const OF_A_NODE: [u64; 9] = [
     0x5346_4846,
 ];
 
-fn of(fd: impl AsFd) -> Result<u64> {
-    Ok(u64::try_from(fstatfs(fd)?.f_type).unwrap_or(0))
-}
-
-/// Whether a file is the tree's, and not one of a root that is this host's.
-pub(super) fn is_trees(fd: impl AsFd) -> Result<bool> {
-    Ok(of(fd)? == TREE)
-}
-
-/// Whether a file is this node's alone.
-pub(super) fn is_of_this_node(fd: impl AsFd) -> Result<bool> {
-    Ok(OF_A_NODE.contains(&of(fd)?))
-}
-
-/// The file systems of files that stay open meanwhile, by their devices.
-#[derive(Debug, Default)]
-pub(crate) struct FileSystems(BTreeMap<u64, u64>);
-
-impl FileSystems {
-    pub(super) fn of(&mut self, fd: &OwnedFd, stat: &Stat) -> Result<u64> {
-        match self.0.entry(stat.st_dev) {
-            Entry::Occupied(known) => Ok(*known.get()),
-            Entry::Vacant(place) => Ok(*place.insert(of(fd)?)),
+impl Node {
+    /// May wait for what a user has mounted for himself.
+    pub(super) fn file_system_of(&self, fd: impl AsFd, stat: &Stat) -> Result<u64> {
+        if u32::try_from(self.arena.shown_device(stat.st_dev)).is_ok_and(is_volume_device) {
+            return Ok(TREE);
         }
+        Ok(u64::try_from(fstatfs(fd)?.f_type).unwrap_or(0))
     }
 
-    /// As the function of this name.
-    pub(super) fn is_of_this_node(&mut self, fd: &OwnedFd, stat: &Stat) -> Result<bool> {
-        Ok(OF_A_NODE.contains(&self.of(fd, stat)?))
+    /// Whether a file is the tree's, and not one of a root that is this host's.
+    pub(super) fn is_trees(&self, fd: impl AsFd, stat: &Stat) -> Result<bool> {
+        Ok(self.file_system_of(fd, stat)? == TREE)
+    }
+
+    /// Whether a file is this node's alone.
+    pub(super) fn has_alone(&self, fd: impl AsFd, stat: &Stat) -> Result<bool> {
+        Ok(OF_A_NODE.contains(&self.file_system_of(fd, stat)?))
     }
 }

@@ -1,7 +1,6 @@
 //! Locks of a description that has its home here, for a process elsewhere: flock(2), and `F_OFD_SETLK` of fcntl(2) with its kin.
 
 use super::execute::Done;
-use super::file_systems::is_of_this_node;
 use super::homes::Object;
 use crate::config::LockCall;
 use crate::node::Node;
@@ -48,11 +47,11 @@ impl Node {
         (act, waits): (LockAct, bool),
         cancelled: &Notify,
     ) -> Result<Done> {
-        let described = object.clone();
+        let (node, described) = (self.clone(), object.clone());
         let describe = move || {
             let descriptor = described.duplicate()?;
             // Asks the tree, and may wait for it.
-            let is_trees = !is_of_this_node(&descriptor)?;
+            let is_trees = !node.has_alone(&descriptor, &rustix::fs::fstat(&descriptor)?)?;
             Ok::<_, Errno>((descriptor, described.file().filter(|_| is_trees)))
         };
         let described = self.runtime.spawn_blocking(describe).await;

@@ -9,7 +9,6 @@
 //! says that he may leave. Segments that are attached move with all who have them, as mapped files do. Who has a message queue open stays,
 //! so these are all made at one node.
 
-use super::file_systems::is_trees;
 use super::unix::is_listed;
 use crate::moving::MapWish;
 use crate::node::Node;
@@ -251,15 +250,17 @@ impl Wanted {
     }
 
     /// By which nodes find it, and whether the asker keeps it if nobody does. None: it is this node's alone. May ask the tree.
-    fn name(&self) -> Result<Option<(SharedName, bool)>> {
+    fn name(&self, node: &Node) -> Result<Option<(SharedName, bool)>> {
         match self {
             Wanted::Object { kind, key, makes } => Ok(Some((SharedName::Key(*kind, *key), *makes))),
             Wanted::Queue { name, makes } => Ok(Some((SharedName::Queue(name.clone()), *makes))),
             // Who only reads sees what others write, wherever they are.
             Wanted::File(_, wish) if !wish.writes() => Ok(None),
             Wanted::File(file, _) => {
-                let name = SharedName::Mapped(Ino(fstat(file)?.st_ino));
-                Ok(is_trees(file)?.then_some((name, true)))
+                let stat = fstat(file)?;
+                Ok(node
+                    .is_trees(file, &stat)?
+                    .then_some((SharedName::Mapped(Ino(stat.st_ino)), true)))
             }
             Wanted::Mapping(ino) => Ok(Some((SharedName::Mapped(*ino), true))),
             Wanted::Numbered(..)
@@ -448,8 +449,8 @@ impl Node {
             return Ok(None);
         }
         // The tree may be asked.
-        let asked = wanted.clone();
-        let named = self.runtime.spawn_blocking(move || asked.name());
+        let (node, asked) = (self.clone(), wanted.clone());
+        let named = self.runtime.spawn_blocking(move || asked.name(&node));
         let name = named.await.unwrap_or(Err(Errno::IO))?;
         let Some((name, claims)) = name else { return Ok(None) };
         let keeper = self.other_keeper_of(pid, name, claims).await?;

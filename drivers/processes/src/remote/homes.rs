@@ -286,7 +286,7 @@ impl Homes {
         files.for_each(|file| self.past.note(file));
     }
 
-    /// Whether the object of a descriptor is kept for someone's calls (a pipe has further readers).
+    /// Whether the object of a descriptor is kept for someone's calls.
     pub(crate) fn has_same_file(&self, device: u64, inode: u64) -> bool {
         lock(&self.kept).of_file((device, inode)).next().is_some()
     }

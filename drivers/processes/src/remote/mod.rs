@@ -87,7 +87,6 @@ pub(crate) use correspondents::Correspondents;
 pub(crate) use depart::Destination;
 pub(crate) use depart::{NotGone, empty_record, shortened};
 pub(crate) use drain::Written;
-pub(crate) use file_systems::FileSystems;
 pub(crate) use going::IpcUse;
 pub(crate) use homes::{Homes, Object, Purpose};
 pub(crate) use late::Late;

@@ -4,7 +4,7 @@
 
 use super::capture::{Capture, LOCKED, Unmovable, is_handle, path_of};
 use super::fdinfo::{self, PartLock};
-use super::file_systems::{FileSystems, PROC, QUEUES};
+use super::file_systems::{PROC, QUEUES};
 use super::offer::name_in_tree;
 use super::{MEMORY_FOLDER, timer};
 use crate::host;
@@ -64,7 +64,7 @@ impl Capture {
             }
             FileType::Socket => self.leave_for_calls(fd, stat, RemoteKind::Socket),
             FileType::RegularFile | FileType::Directory
-                if self.file_systems.is_of_this_node(fd, stat)? =>
+                if self.offer.node.has_alone(fd, stat)? =>
             {
                 self.describe_own_file(number, fd, stat)
             }
@@ -110,7 +110,7 @@ impl Capture {
         if self.has_locked(number)? {
             return Err(Unmovable::Descriptor { fd: number, what: LOCKED });
         }
-        let file_system = self.file_systems.of(fd, stat)?;
+        let file_system = self.offer.node.file_system_of(fd, stat)?;
         if file_system == QUEUES && !is_directory {
             return Err(Unmovable::Descriptor { fd: number, what: "a POSIX message queue" });
         }
@@ -264,17 +264,13 @@ pub(super) fn is_opened(kind: &DescriptorKind) -> bool {
 pub(crate) fn shared_file(
     node: &Node,
     (host_pid, number): (u32, i32),
-    file_systems: &mut FileSystems,
 ) -> Result<Option<(OwnedFd, FileImage)>, Errno> {
     let fd = host::take_fd(host_pid, number)?;
     let (stat, flags) = (fstat(&fd)?, fcntl_getfl(&fd)?);
     let is_plain = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile
         && stat.st_nlink > 0
         && !flags.intersects(OFlags::PATH | OFlags::ASYNC);
-    if !is_plain
-        || file_systems.is_of_this_node(&fd, &stat)?
-        || node.homes.has_description(fd.as_fd())
-    {
+    if !is_plain || node.has_alone(&fd, &stat)? || node.homes.has_description(fd.as_fd()) {
         return Ok(None);
     }
     let is_locked = fdinfo::of(host_pid, number)?.lines().any(|line| line.starts_with("lock:"));

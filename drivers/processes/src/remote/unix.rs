@@ -13,7 +13,6 @@
 use super::calls::{Exchanged, FOREVER, outcome_of};
 use super::correspondents;
 use super::execute::failed;
-use super::file_systems::is_trees;
 use super::going::without_object;
 use super::homes::{Object, Purpose};
 use super::passing::Passed;
@@ -96,7 +95,8 @@ impl Node {
     /// Keeps the name of a socket that has been bound here.
     pub(super) async fn note_bound(self: &Arc<Node>, handle: OwnedFd) -> Result<()> {
         // The tree is asked.
-        let looked = self.runtime.spawn_blocking(move || Ok((socket_of(&handle)?, handle)));
+        let node = self.clone();
+        let looked = self.runtime.spawn_blocking(move || Ok((socket_of(&node, &handle)?, handle)));
         let (name, handle) = looked.await.unwrap_or(Err(Errno::IO))?;
         self.keep_name(&name, handle).await.map(drop)
     }
@@ -354,10 +354,10 @@ fn claimed_by(call: &DoorbellCall) -> Result<Option<SharedName>> {
 }
 
 /// The name of a socket of the tree.
-fn socket_of(handle: &OwnedFd) -> Result<SharedName> {
+fn socket_of(node: &Node, handle: &OwnedFd) -> Result<SharedName> {
     let stat = fstat(handle)?;
     let is_socket = FileType::from_raw_mode(stat.st_mode) == FileType::Socket;
-    if is_socket && is_trees(handle)? {
+    if is_socket && node.is_trees(handle, &stat)? {
         Ok(SharedName::Socket(Ino(stat.st_ino)))
     } else {
         Err(Errno::CONNREFUSED)
@@ -398,7 +398,7 @@ fn named(node: &Node, host_tid: u32, name: Named) -> Result<(SharedName, User)> 
         }
         Named::Abstract(name) => name,
         Named::File(handle) => {
-            let name = socket_of(&handle)?;
+            let name = socket_of(node, &handle)?;
             node.check_file_access(host_tid, &handle, rustix::fs::Access::WRITE_OK)?;
             name
         }

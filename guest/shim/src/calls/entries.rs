@@ -187,7 +187,7 @@ fn list_processes(after: u64, answer: &mut [u8]) -> Result<(usize, u64), Errno> 
     Ok((used, if is_end { LAST } else { u64::from(pids[count - 1]) }))
 }
 
-fn seek(fd: u64, to: u64, from: u64) -> Result<u64, Errno> {
+pub(super) fn seek(fd: u64, to: u64, from: u64) -> Result<u64, Errno> {
     // SAFETY: moves the position only.
     unsafe { host::call(nr::LSEEK, [fd, to, from, 0, 0, 0]) }
 }

@@ -133,6 +133,10 @@ pub(super) fn is_file_of_tree(fd: u64) -> bool {
     {
         return false;
     }
+    if super::status::is_of_volume(fd) {
+        return true;
+    }
+    // What a user has mounted for himself.
     let mut system = [0u64; 15];
     // SAFETY: writes the structure only.
     let is_known = unsafe { host::call(nr::FSTATFS, [fd, system.as_mut_ptr() as u64, 0, 0, 0, 0]) };

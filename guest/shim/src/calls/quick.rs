@@ -16,16 +16,16 @@ use core::sync::atomic::Ordering;
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_PARK};
 use dunix_shim_core::fcntl::{
     F_DUPFD, F_DUPFD_CLOEXEC, F_GETFD, F_OFD_SETLK, F_OFD_SETLKW, F_SETFL, F_SETLK, F_SETLKW,
+    SEEK_CUR,
 };
-use dunix_shim_core::io::FIONREAD;
+use dunix_shim_core::io::{FIONBIO, FIONREAD};
 use dunix_shim_core::memory::outside;
-use dunix_shim_core::nr;
 use dunix_shim_core::paths::{self, Paths};
 use dunix_shim_core::socket::MSG_ERRQUEUE;
+use dunix_shim_core::{Errno, nr};
 
 const TCGETS: u32 = 0x5401;
 const TIOCGWINSZ: u32 = 0x5413;
-const FIONBIO: u32 = 0x5421;
 
 /// Decides what becomes of a call with this number and these arguments; it may have been issued already.
 type Rule = fn(&Thread, u64, [u64; 6]) -> Quick;
@@ -60,11 +60,7 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         nr::GETSOCKOPT | nr::SETSOCKOPT | nr::GETSOCKNAME | nr::GETPEERNAME => {
             |thread, number, args| if_near_and(socket::is_the_kernels(number, args), thread, args)
         }
-        nr::IOCTL => |thread, _, args| {
-            let is_plain =
-                matches!(host::uint_arg(args[1]), TCGETS | TIOCGWINSZ | FIONREAD | FIONBIO);
-            if_near_and(is_plain, thread, args)
-        },
+        nr::IOCTL => |thread, _, args| control(thread, args),
         nr::MPROTECT => |_, _, args| {
             pass_if(outside(args[0], args[1]).is_none() && !shared_memory::unprotects(&args))
         },
@@ -270,6 +266,19 @@ fn duplicate(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
     match descriptor::try_handle(thread, number, args) {
         Some(Answer::Return(result)) => Quick::Return(result),
         _ => Quick::Trap,
+    }
+}
+
+/// ioctl(2). Shells and interpreters ask of each file whether it is a terminal, which the kernel would ask the daemon.
+fn control(thread: &Thread, args: [u64; 6]) -> Quick {
+    let request = host::uint_arg(args[1]);
+    // No terminal, pipe or handle (`O_PATH`) has an offset.
+    let is_file = || {
+        has_daemon() && entries::seek(args[0], 0, SEEK_CUR).is_ok() && status::is_of_volume(args[0])
+    };
+    match if_near_and(matches!(request, TCGETS | TIOCGWINSZ | FIONREAD | FIONBIO), thread, args) {
+        Quick::Pass if request == TCGETS && is_file() => Err(Errno::ENOTTY).into(),
+        quick => quick,
     }
 }
 

@@ -12,7 +12,7 @@ use crate::host;
 use crate::park;
 use crate::process::has_daemon;
 use crate::thread::Thread;
-use dunix_guest_abi::arena::{join_device, split_device};
+use dunix_guest_abi::arena::{is_volume_device, join_device, split_device};
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
@@ -59,6 +59,16 @@ pub(crate) fn is_translated() -> bool {
 /// The fabric's number of a file system that has another one at each node; both as the kernel packs them.
 pub(crate) fn fabrics_device(own: u32) -> Option<u32> {
     node_facts().devices.shown(own.into()).map(host::uint_arg)
+}
+
+/// Whether a descriptor is of a file or a directory of a volume. Its daemon is not asked, and so no other node.
+pub(super) fn is_of_volume(fd: u64) -> bool {
+    let stat =
+        host::fstatat(fd, c"".as_ptr() as u64, host::AT_EMPTY_PATH | host::AT_STATX_DONT_SYNC);
+    stat.is_ok_and(|stat| {
+        matches!(stat.file_type(), FileType::Directory | FileType::Regular)
+            && fabrics_device(host::uint_arg(stat.dev)).is_some_and(is_volume_device)
+    })
 }
 
 /// Puts the fabric's number of a file system into what the host has told a guest by this call.

@@ -5,6 +5,7 @@ use dunix_conformance::{Lab, Outcome, Scenario, Verdict};
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("much_is_piped", much_is_piped),
     Scenario::new("a_writer_waits_for_its_reader", a_writer_waits_for_its_reader),
+    Scenario::new("a_lone_reader_makes_no_calls", a_lone_reader_makes_no_calls),
 ];
 
 const PROGRAM: &str = include_str!("../programs/bulk.py");
@@ -29,4 +30,26 @@ fn a_writer_waits_for_its_reader(lab: &Lab) -> Verdict {
     let outcome = piped(lab, "flood", "stall")?;
     let ahead = outcome.stderr.lines().next().and_then(|line| line.parse::<u64>().ok());
     if ahead.is_some_and(|it| it <= AHEAD_BYTES_MAX) { Ok(()) } else { Err(outcome.to_string()) }
+}
+
+/// Also if the writer leaves at the same moment. On a busy machine a shell may be late to close its own end.
+fn a_lone_reader_makes_no_calls(_: &Lab) -> Verdict {
+    const BYTES: u64 = 1000;
+    let lab = Lab::start(3)?;
+    let script = format!(
+        "for n in $(seq 60); do head -c {BYTES} /dev/zero | dd bs=1 of=/dev/null status=none; done; echo done"
+    );
+    let (outcome, mut calls) = (lab.script("--spread", &script)?, 0);
+    for node in ["n1", "n2", "n3"] {
+        let metrics = lab.dunix(&["metrics", "-n", node])?.stdout;
+        let count = |line: &str| {
+            line.strip_prefix("dunix_doorbell_calls_total{call=\"remote\"} ")?.parse::<u64>().ok()
+        };
+        calls += metrics.lines().find_map(count).unwrap_or(0);
+    }
+    if outcome.stdout == "done\n" && calls < 6 * BYTES {
+        Ok(())
+    } else {
+        Err(format!("{calls} calls: {outcome}"))
+    }
 }
