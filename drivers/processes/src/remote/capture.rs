@@ -70,8 +70,9 @@ const NUMBERS_END: i32 = dunix_guest_abi::doorbell::BOOT_FD;
 
 /// How often a process's pipes are looked at again while another one still has a read end in passing: a
 /// shell closes its own copies just after it forked.
-const LOOKS_MAX: u32 = 3;
-const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(3);
+const LOOKS_MAX: u32 = 4;
+/// The first time; then twice as long each time.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_micros(750);
 
 /// Why a process is described.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -357,12 +358,15 @@ impl Capture {
 
     /// Whether its parent runs here and has the same description by the same number, which spares a look at all processes.
     fn parent_has(&self, number: i32) -> bool {
-        let parent = self
-            .offer
-            .node
-            .look(|state| state.host_pid(state.table.parent(state.caller(self.host_pid)?.pid)?));
         let has = |parent| kcmp::same_description_of((self.host_pid, number), (parent, number));
-        parent.map(has) == Some(Ok(true))
+        self.parent().map(has) == Some(Ok(true))
+    }
+
+    /// The host's number of its parent, if that runs here.
+    fn parent(&self) -> Option<u32> {
+        self.offer
+            .node
+            .look(|state| state.host_pid(state.table.parent(state.caller(self.host_pid)?.pid)?))
     }
 
     fn holders(&mut self) -> &Holders {
@@ -527,8 +531,8 @@ impl Capture {
                 Readers::Passing if self.looks < LOOKS_MAX => {}
                 _ => return false,
             }
+            std::thread::sleep(LOOK_AGAIN_AFTER * (1 << self.looks));
             self.looks += 1;
-            std::thread::sleep(LOOK_AGAIN_AFTER);
             self.holders = None;
         }
     }
@@ -545,10 +549,10 @@ impl Capture {
         if host::link(own, "fd/0").as_ref() == Ok(&link) && can_read(own, 0) && self.parent_has(0) {
             return Readers::Staying;
         }
-        let holders = self.holders();
+        let (parent, holders) = (self.parent(), self.holders());
         let Some(all) = holders.of_link(&link) else { return Readers::Passing };
         let others = all.iter().filter(|(pid, number)| *pid != own && can_read(*pid, *number));
-        match others.map(|(_, number)| *number == 0).max() {
+        match others.map(|&(pid, number)| number == 0 || Some(pid) == parent && waits(pid)).max() {
             Some(true) => Readers::Staying,
             Some(false) => Readers::Passing,
             None if is_kept() => Readers::Staying,
@@ -740,8 +744,14 @@ enum Readers {
     Nobody,
     /// At another number than 0: perhaps about to be closed. Or it is not known.
     Passing,
-    /// As its standard input, which nobody closes after a fork, or at another node.
+    /// As its standard input, which nobody closes after a fork; a parent that waits; or at another node.
     Staying,
+}
+
+/// Whether a process is in read(2) or futex(2), as who waits for a child's exec, output or end.
+fn waits(pid: u32) -> bool {
+    host::proc_text(pid, "syscall")
+        .is_ok_and(|call| matches!(call.split(' ').next(), Some("0" | "202")))
 }
 
 fn can_read(pid: u32, number: i32) -> bool {
