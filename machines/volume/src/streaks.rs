@@ -14,6 +14,8 @@ use dunix_wire::files::Offer;
 
 /// The shortest streak that is worth a directory.
 const CHANGES_MIN: u32 = 4;
+/// In a long one: the directory may have become smaller.
+const OFFERED_EVERY: u32 = 256;
 /// To hand over so many entries, or take them from one other node, costs as much as one call.
 const WEIGHT_EACH: usize = 32;
 /// A pause that ends a streak, and how long a recall is remembered; ms.
@@ -37,6 +39,8 @@ pub struct Streaks {
 struct Streak {
     node: NodeId,
     changes: u32,
+    /// Those in the directory itself.
+    own: u32,
     changed_ms: u64,
 }
 
@@ -57,16 +61,16 @@ impl Streaks {
         for dir in folders.take(DEPTH_MAX) {
             let goes_on =
                 |streak: &&Streak| streak.node == node && now_ms < streak.changed_ms + PAUSE_MS;
-            let changes = self
-                .all
-                .get(&dir)
-                .filter(goes_on)
-                .map_or(0, |streak| streak.changes)
-                .saturating_add(1);
-            self.all.insert(dir, Streak { node, changes, changed_ms: now_ms });
-            let worth = changes.unbounded_shr(self.recalls(dir, now_ms));
+            let before = self.all.get(&dir).filter(goes_on);
+            let (changes, own) = before.map_or((0, 0), |streak| (streak.changes, streak.own));
+            let (changes, own) =
+                (changes.saturating_add(1), own.saturating_add((below == 0).into()));
+            self.all.insert(dir, Streak { node, changes, own, changed_ms: now_ms });
+            let count = if below == 0 { own } else { changes };
+            let is_due = count.is_power_of_two() || count.is_multiple_of(OFFERED_EVERY);
+            let worth = count.unbounded_shr(self.recalls(dir, now_ms));
             // Who works in one directory has no use for those above.
-            if changes.is_power_of_two() && worth >= CHANGES_MIN && below <= changes / 2 {
+            if is_due && worth >= CHANGES_MIN && below <= changes / 2 {
                 offers.push((Offer { dir, is_deep: below > 0 }, worth as usize * WEIGHT_EACH));
             }
             below = changes;

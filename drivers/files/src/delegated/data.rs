@@ -13,7 +13,7 @@ use dunix_wire::files::{Change, FileAnswer, FileReply, FileRequest, OpenMode, Ow
 /// Further into a file each write is asked for: its store may have no such offset (`EFBIG`).
 const OFFSET_MAX: u64 = 1 << 40;
 
-/// Of a longer file nothing is kept unless its writer reads, too.
+/// Of a longer file nothing is kept unless it is being read, too.
 const UNREAD_BYTES_MAX: u64 = 256 << 10;
 
 /// A request that the authority is to answer.
@@ -181,12 +181,12 @@ impl Delegated {
         if mode.write {
             let file = self.files.entry(ino).or_default();
             file.handles.push(handle);
-            file.is_read |= mode.read;
             self.handles.insert(handle, ino);
             self.touch(ino);
         }
         if let Some(file) = self.files.get_mut(&ino) {
             file.has_pages |= opens > 1;
+            file.is_read |= mode.read || opens as usize > file.handles.len();
         }
     }
 

@@ -20,7 +20,7 @@ pub(super) struct OpenFile {
     pub(super) handles: Vec<u64>,
     /// Whose it is, as the authority has said last.
     pub(super) owner: Option<u32>,
-    /// One of them reads, too.
+    /// It is read, too: past the kernel's pages, or by pages that each write takes.
     pub(super) is_read: bool,
     /// It is mapped for writing: the kernel's pages are the truth.
     pub(super) is_mapped: bool,

@@ -198,7 +198,7 @@ impl Delegated {
     }
 
     /// Whether this node has an inode to itself.
-    fn has(&self, ino: Ino) -> bool {
+    pub(crate) fn has(&self, ino: Ino) -> bool {
         let file = self.files.get(&ino);
         let is_below = |dir: &Directory| dir.ended.is_none() && dir.delegation.has_data(ino);
         !file.is_some_and(|file| file.is_mapped)

@@ -37,10 +37,9 @@ pub(crate) type Order = (u64, watch::Sender<Option<Bytes>>);
 impl Run {
     /// Takes notice of a read. Returns the pieces that have something of it, and which further ones of a file of this size are wanted now.
     pub(super) fn read(&mut self, wanted: Range<u64>, size: u64) -> (Vec<Piece>, Vec<Order>) {
-        // Of what was asked for ahead the kernel may have a part already.
-        if !(self.read.end..=self.pieces.back().map_or(self.read.end, Piece::end))
-            .contains(&wanted.start)
-        {
+        // Reads of whole blocks overlap, and of what was asked for ahead the kernel may have a part already.
+        let last = self.pieces.back().map_or(self.read.end, Piece::end);
+        if wanted.end <= self.read.end || !(self.read.start..=last).contains(&wanted.start) {
             *self = Run { read: wanted.clone(), pieces: VecDeque::new() };
         }
         self.read.end = wanted.end;

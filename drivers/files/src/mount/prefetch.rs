@@ -58,7 +58,7 @@ impl Mount {
             let held = self.held();
             let (attr, _) = held.leased.get(&ino)?.attr?;
             let wanted = offset..offset.checked_add(size.into())?;
-            (held.opens.is_shared(ino) && !delegated.is_written(ino))
+            ((held.opens.is_shared(ino) || delegated.has(ino)) && !delegated.is_written(ino))
                 .then(|| delegated.prefetched.read_ahead(ino, wanted, attr.size))
         })?;
         for (offset, order) in orders {
