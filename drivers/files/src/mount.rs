@@ -293,6 +293,16 @@ impl Mount {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Drops pages after a change of this node's own. Of a file that is being read only those that it `writes`, if that is known.
+    fn drop_own_pages(&self, ino: Ino, writes: Option<(u64, u64)>) {
+        let part = writes.filter(|_| self.held().opens.is_read(ino)).zip(self.kernel.get());
+        if part.is_none_or(|((offset, bytes), (caches, _))| {
+            caches.drop_part(ino, offset, bytes).is_err()
+        }) {
+            self.drop_inode(Recall::Pages(ino));
+        }
+    }
+
     /// Returns whether the kernel knew the inode.
     fn drop_inode(&self, recall: Recall) -> bool {
         let Some((caches, _)) = self.kernel.get() else { return true };
@@ -414,6 +424,12 @@ impl Volume for Mount {
             watches: matches!(request, FileRequest::Watch { .. }),
             reads: matches!(request, FileRequest::Read { .. }),
             cuts: cuts(&request),
+            writes: match request {
+                FileRequest::Write { offset, append: false, .. } => {
+                    Some((offset, payload.len() as u64))
+                }
+                _ => None,
+            },
             changed,
             changes_before,
             changing,

@@ -22,8 +22,8 @@ pub(crate) const IDLE_MAX: usize = 1 << 15;
 #[derive(Default)]
 pub(crate) struct Opens {
     all: HashMap<u64, Open>,
-    /// How many there are of a file.
-    counts: HashMap<Ino, u32>,
+    /// How many there are of a file, and how many of them read.
+    counts: HashMap<Ino, (u32, u32)>,
     /// The one of a file that is shared.
     shared: HashMap<Ino, u64>,
     /// Those without a user, by the time of their last close.
@@ -43,23 +43,29 @@ impl Opens {
     /// Notes an open that the authority has granted; `shareable` if nothing was recalled meanwhile.
     pub(crate) fn add(&mut self, handle: u64, ino: Ino, mode: OpenMode, shareable: bool) {
         self.all.insert(handle, Open { ino, mode, users: 1, resting: None });
-        *self.counts.entry(ino).or_default() += 1;
+        let (all, readers) = self.counts.entry(ino).or_default();
+        (*all, *readers) = (*all + 1, *readers + u32::from(mode.read));
         if shareable && mode.only_reads() {
             self.shared.entry(ino).or_insert(handle);
         }
     }
 
     fn remove(&mut self, handle: u64) -> Option<Ino> {
-        let ino = self.all.remove(&handle)?.ino;
-        if let Some(count @ 2..) = self.counts.remove(&ino) {
-            self.counts.insert(ino, count - 1);
+        let Open { ino, mode, .. } = self.all.remove(&handle)?;
+        if let Some((all @ 2.., readers)) = self.counts.remove(&ino) {
+            self.counts.insert(ino, (all - 1, readers - u32::from(mode.read)));
         }
         Some(ino)
     }
 
     /// How many opens a file has, the idle one too.
     pub(crate) fn count(&self, ino: Ino) -> u32 {
-        self.counts.get(&ino).copied().unwrap_or_default()
+        self.counts.get(&ino).map_or(0, |(all, _)| *all)
+    }
+
+    /// Whether one of them reads: the authority counts on pages here then.
+    pub(crate) fn is_read(&self, ino: Ino) -> bool {
+        self.counts.get(&ino).is_some_and(|(_, readers)| *readers > 0)
     }
 
     /// The file of an open.

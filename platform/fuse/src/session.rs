@@ -41,7 +41,15 @@ impl Caches {
     /// # Errors
     /// The connection is gone.
     pub fn drop_pages(&self, ino: Ino) -> io::Result<bool> {
-        self.drop_inode(ino, 0)
+        self.drop_inode(ino, 0, 0)
+    }
+
+    /// The same of the pages with so many bytes from an offset; 0: up to the end.
+    ///
+    /// # Errors
+    /// The connection is gone.
+    pub fn drop_part(&self, ino: Ino, offset: u64, bytes: u64) -> io::Result<bool> {
+        self.drop_inode(ino, offset.cast_signed(), bytes)
     }
 
     /// Drops attributes of an inode. Does not block. Returns whether the kernel knows the inode.
@@ -49,7 +57,7 @@ impl Caches {
     /// # Errors
     /// The connection is gone.
     pub fn drop_attr(&self, ino: Ino) -> io::Result<bool> {
-        self.drop_inode(ino, -1)
+        self.drop_inode(ino, -1, 0)
     }
 
     /// Has the kernel ask again what a name leads to, when it is next used. Waits for changes of the
@@ -74,11 +82,12 @@ impl Caches {
         }
     }
 
-    /// `from` is where pages are dropped from, to the end; below 0, none are.
-    fn drop_inode(&self, ino: Ino, from: i64) -> io::Result<bool> {
+    /// `from` is where pages are dropped from; below 0, none are.
+    fn drop_inode(&self, ino: Ino, from: i64, bytes: u64) -> io::Result<bool> {
         let mut body = [0; 24];
         body[..8].copy_from_slice(&ino.0.to_ne_bytes());
         body[8..16].copy_from_slice(&from.to_ne_bytes());
+        body[16..].copy_from_slice(&bytes.to_ne_bytes());
         match self.notify(NOTIFY_INVAL_INODE, &body) {
             Ok(()) => Ok(true),
             Err(rustix::io::Errno::NOENT) => Ok(false),

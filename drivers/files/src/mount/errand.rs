@@ -51,6 +51,8 @@ pub(super) struct Errand {
     pub(super) reads: bool,
     /// Whether it [cuts](crate::mapped::cuts) a file.
     pub(super) cuts: bool,
+    /// Offset and length of what it writes.
+    pub(super) writes: Option<(u64, u64)>,
     pub(super) changed: Option<Changed>,
     /// This node's own changes when it was asked.
     pub(super) changes_before: u64,
@@ -191,14 +193,14 @@ impl Errand {
             return;
         }
         if let Some(hasty) = self.mount.dropping.try_begin() {
-            self.mount.drop_inode(Recall::Pages(ino));
+            self.mount.drop_own_pages(ino, self.writes);
             drop(hasty);
             return self.give(answer.result, payload);
         }
         let payload = payload.to_vec();
         let runtime = self.mount.files.0.runtime.clone();
         runtime.spawn_blocking(move || {
-            self.mount.drop_inode(Recall::Pages(ino));
+            self.mount.drop_own_pages(ino, self.writes);
             self.give(answer.result, &payload);
         });
     }
