@@ -176,10 +176,36 @@ pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> 
             });
         }
     }
+    ratios.extend(work_after_another(&fabric, scratch)?);
     ratios.push(read_cold(&fabric, &Peers::find(binaries, &fabric)?)?);
     drop(fabric);
     ratios.push(make_side_by_side(binaries, scratch)?);
     Ok(ratios)
+}
+
+/// On files that the tree's node has just made.
+fn work_after_another(fabric: &Fabric, scratch: &Scratch) -> Result<Vec<Ratio>> {
+    const STEPS: [&str; 4] =
+        ["ls -lR files", "grep -rc ELF files", "sed -i s/ELF/elf/ files/?/*", "rm -r files"];
+    let script = |step| {
+        format!("mkdir -p {0}/after && cd {0}/after && {1}", scratch.path().display(), timed(step))
+    };
+    let mut all = STEPS
+        .map(|step| (step, Series::new("native", "s"), Series::new("dunix, on another node", "s")));
+    for _ in 0..RUNS {
+        let unpack = script("tar xf ../files.tar");
+        on(fabric, "n1", &unpack)?;
+        natively(&unpack)?;
+        for (step, native, away) in &mut all {
+            native.push(natively(&script(step))?.real);
+            away.push(on(fabric, "n2", &script(step))?.real);
+        }
+    }
+    let ratios = all.map(|(step, native, away)| {
+        println!(" {step}, of 4,600 that another node has made\n{native}\n{away}");
+        Ratio::new(&format!("{step}, after another node / native"), &away, &native)
+    });
+    Ok(ratios.into())
 }
 
 /// Of a file that only the tree's node has in memory.
