@@ -91,6 +91,18 @@ fn who_works_alone_in_a_directory_asks_little() {
     });
 }
 
+#[test]
+fn a_missed_name_is_found_once_it_is_made() {
+    in_private_namespace("a_missed_name_is_found_once_it_is_made", || {
+        let fabric = Fabric::start(3, Shared::View, |_| ());
+        fill(&fabric, "d", 1);
+        take(&fabric, "d");
+        assert!((0..3).all(|_| !fabric.at(1, "d/new").exists()));
+        fs::write(fabric.at(2, "d/new"), "").expect("write");
+        assert!(fabric.at(1, "d/new").exists());
+    });
+}
+
 /// It asks by no name, and has all in its caches.
 #[test]
 fn who_has_a_file_open_sees_what_the_node_with_its_directory_does() {

@@ -18,7 +18,7 @@ use core::ops::Range;
 use dunix_ids::Ino;
 use dunix_wire::files::{
     Attr, Change, DELEGATED_INODES, Errno, FileReply, FileRequest, HandedEntry, Kind, Lease, Name,
-    OWN_HANDLE, OpenMode, OwnDirectory, SetAttr, SetTime, Time, is_acl,
+    NamePart, OWN_HANDLE, OpenMode, OwnDirectory, SetAttr, SetTime, Time, is_acl,
 };
 
 /// An answer of this node.
@@ -56,6 +56,8 @@ pub struct Delegation {
     unknown: BTreeSet<Ino>,
     /// The file that the last question has made one of those, and its size if that write is [made here](Delegation::written).
     write: Option<(Ino, u64)>,
+    /// Names that were looked up in vain.
+    missed: BTreeSet<(Ino, NamePart)>,
     /// What was opened here.
     handles: BTreeMap<u64, Ino>,
 }
@@ -88,6 +90,8 @@ const ASK: Not = Not::Here(Referral::Authority);
 const END: Not = Not::Here(Referral::End);
 /// With any of these bits a file may be running somewhere, or lose a privilege when it is cut.
 const PROGRAM_BITS: u32 = 0o6111;
+/// With more it begins anew.
+const MISSED_MAX: usize = 1 << 13;
 const ATTR_LEASED: Lease = Lease { attr: true, entry: false };
 const LEASED: Lease = Lease { attr: true, entry: true };
 const SECTOR_BYTES: u64 = 512;
@@ -126,6 +130,7 @@ impl Delegation {
             shared,
             unknown,
             write: None,
+            missed: BTreeSet::new(),
             handles: BTreeMap::new(),
         }
     }
@@ -186,9 +191,11 @@ impl Delegation {
             ..Answer::of(Ok(reply))
         };
         match *request {
-            FileRequest::Lookup { parent, ref name } => {
-                Ok(Answer::of(Ok(self.look_up(parent, name)?)))
-            }
+            FileRequest::Lookup { parent, ref name } => Ok(match self.look_up(parent, name)? {
+                // The authority has to know who keeps that, and who keeps a listing.
+                kept @ FileReply::Absent { lease: true } => told(kept, request.clone(), Ino(0)),
+                reply => Answer::of(Ok(reply)),
+            }),
             FileRequest::CopyRange { to: ino, .. } | FileRequest::Fallocate { ino, .. } => {
                 self.unknown.extend(self.has(ino).then_some(ino));
                 self.tree.drop_privilege(ino);
@@ -205,7 +212,6 @@ impl Delegation {
             }
             FileRequest::Readdir { ino, after, size } => {
                 let (entries, end) = self.tree.readdir(ino, after, size as usize)?;
-                // The authority has to know who keeps a listing.
                 Ok(told(
                     FileReply::Entries { entries, end },
                     FileRequest::Readdir { ino, after, size: 0 },
@@ -239,11 +245,18 @@ impl Delegation {
         }
     }
 
-    fn look_up(&self, parent: Ino, name: &Name) -> Result<FileReply, Not> {
+    fn look_up(&mut self, parent: Ino, name: &Name) -> Result<FileReply, Not> {
         match self.tree.lookup(parent, name.check()?) {
             Ok(ino) => Ok(FileReply::Entry(self.known(ino)?, LEASED)),
-            // The authority does not know that this is asked: it could not recall the answer.
-            Err(Need::Refused(Errno::ENOENT)) => Ok(FileReply::Absent { lease: false }),
+            // The first time it is likely to be made next.
+            Err(Need::Refused(Errno::ENOENT)) => {
+                if self.missed.len() >= MISSED_MAX {
+                    self.missed.clear();
+                }
+                Ok(FileReply::Absent {
+                    lease: !self.missed.insert((parent, NamePart::of(&name.0))),
+                })
+            }
             // The directory's own name, or that of something which was not handed over.
             Err(_) => Err(ASK),
         }
