@@ -171,6 +171,10 @@ const WORK: &str = "mkdir -p /srv/$1 && cd /srv/$1 && git init -q . && n=0
     until test -e /srv/enough; do
         n=$((n + 1)); seq $n $((n + 99)) > $((n % 9)); mkfifo pipe; (tac $((n % 9)) > pipe) &
         sort -n < pipe | cmp - $((n % 9)) || exit 3; wait $! || exit 4; rm pipe
+        : > log; for i in $(seq 100); do
+            echo longer > last; printf $i > last; echo >> last; read i < last; echo $i >> log
+        done
+        seq 100 | cmp - log && echo 100 | cmp - last || exit 6
         git add . && git -c user.name=n -c user.email=e commit -qm $n || exit 5
         echo $n >> /srv/done
     done

@@ -162,9 +162,11 @@ mod tests {
     use super::*;
     use crate::{
         LowerConfig, VolumeConfig,
-        authority::{Earlier, Effort, Serve},
+        authority::{Done, Earlier, Effort, Serve},
     };
-    use dunix_wire::files::{Caller, FileReply, Name, Once, OpenMode, Reclaim, RenameMode};
+    use dunix_wire::files::{
+        Attr, Caller, FileReply, Name, Once, OpenMode, Reclaim, RenameMode, SetAttr,
+    };
     use std::{fs, path::PathBuf};
 
     const NODE: NodeId = NodeId(1);
@@ -414,6 +416,38 @@ mod tests {
         let authority = place.open();
         assert_eq!(look_up(&authority, "d"), made.ino);
         authority.state().tree.check_invariants();
+    }
+
+    #[test]
+    fn a_write_does_not_come_back_after_its_file_was_emptied() {
+        let place = Place::new("emptied");
+        let mut authority = place.open();
+        let (name, caller) = (name("f"), Caller { uid: 0, gid: 0, umask: 0 });
+        let make = FileRequest::Mknod { parent: Ino::ROOT, name, mode: 0o644, rdev: 0, caller };
+        let Ok(FileReply::Entry(Attr { ino, .. }, _)) = ask(&authority, &make) else {
+            panic!("no file")
+        };
+        let (append, from_cache, unprivileged) = (false, false, false);
+        let write = FileRequest::Write { ino, offset: 0, append, from_cache, unprivileged };
+        let empty =
+            FileRequest::Setattr { ino, set: SetAttr { size: Some(0), ..SetAttr::default() } };
+        for _ in 0..2 {
+            for (number, (request, text)) in
+                (0..).zip([(&write, "longer"), (&empty, ""), (&write, "new")])
+            {
+                let done = Done {
+                    request,
+                    payload: text.as_bytes(),
+                    made: Ino(0),
+                    at: now(),
+                    later: 2 - number,
+                };
+                authority.redo(NODE, Once { number, answered: 0 }, &done).expect("an answer");
+            }
+            assert_eq!(authority.objects.stat(ino).map(|stat| stat.st_size), Some(3));
+            drop(authority);
+            authority = place.go_on(Earlier::Crashed(vec![NODE]));
+        }
     }
 
     /// link(2): no name of a file is its first. The other one is in a folder that nobody has looked into.
