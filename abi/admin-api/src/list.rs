@@ -23,7 +23,7 @@ pub struct NodeInfo {
     /// Runnable processes, averaged, in thousandths; `None` if unknown.
     pub load_milli: Option<u32>,
     pub processes: u32,
-    /// Descriptors of processes elsewhere that live on it, and end with it.
+    /// Descriptors of processes elsewhere that live on it, and end with it. While it is drained, also processes that are just coming, leaving or ending.
     pub kept_objects: u32,
     pub memory_bytes_total: u64,
     pub memory_bytes_free: u64,

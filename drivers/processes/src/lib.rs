@@ -257,6 +257,16 @@ impl Processes {
         (locals, self.0.homes.count(self.0.id) + self.0.shared.kept_for_others(), calls)
     }
 
+    /// How many processes are coming, leaving or ending: no list need have them here, and they would be killed with this node.
+    #[must_use]
+    pub fn in_passing(&self) -> usize {
+        self.0.look(|state| {
+            let (leaving, coming) = state.moves.counts();
+            let ending = state.locals.values().filter(|local| local.is_ending).count();
+            state.adoptions + leaving + coming + ending
+        })
+    }
+
     /// Returns who keeps what has a name; only the founder knows that.
     #[must_use]
     pub fn keepers(&self) -> Keepers {

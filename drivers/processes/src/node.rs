@@ -170,6 +170,8 @@ pub(crate) struct State {
     pub(crate) pidfds: Pidfds,
     /// Calls on remote descriptors, by process and ticket.
     pub(crate) in_flight: BTreeMap<(Pid, u64), InFlight>,
+    /// How many execs from other nodes are under way.
+    pub(crate) adoptions: usize,
     /// How often each process has waited for an answer of a node since the last [round](crate::balance).
     pub(crate) questions: BTreeMap<(Pid, NodeId), crate::balance::Questions>,
     /// How often a process has come here with an object of another node, until the last lets go.
@@ -489,6 +491,7 @@ impl State {
             pidfds: Pidfds::default(),
             in_flight: BTreeMap::new(),
             room: Room::default(),
+            adoptions: 0,
             questions: BTreeMap::new(),
             arrivals: BTreeMap::new(),
             mounters: BTreeMap::new(),

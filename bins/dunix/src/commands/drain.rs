@@ -56,6 +56,10 @@ pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
         moved = move_all(fabric, how, of_node, || places.next()).await;
         node = settled(fabric, &args.node).await?;
     }
+    if node.as_ref().is_some_and(|node| node.kept_objects == 0) {
+        // Who has ended since may not have said so yet.
+        node = settled(fabric, &args.node).await?;
+    }
     if let Some(node) = node.filter(|_| !args.json) {
         let volumes = client::volumes(fabric, VolumeRequest::List).await?;
         for volume in volumes.iter().filter(|it| it.node == id && it.others.is_empty()) {

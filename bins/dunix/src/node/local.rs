@@ -128,7 +128,8 @@ impl Local for ThisNode {
 
     fn node(&self) -> NodeInfo {
         let memory = self.load.memory();
-        let (_, kept_objects, _) = self.processes.counts();
+        let in_passing = if self.load.is_draining() { self.processes.in_passing() } else { 0 };
+        let kept_objects = self.processes.counts().1 + in_passing;
         let own = self.load.own();
         let Coordinate { point_ns: [x, y], height_ns, .. } = own.coordinate;
         NodeInfo {

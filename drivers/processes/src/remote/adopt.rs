@@ -22,6 +22,18 @@ impl Node {
         from: NodeId,
         image: ExecImage,
     ) -> Result<(), LaunchError> {
+        // Before it is looked whether this node takes programs: who drains it waits for those that it has taken.
+        self.with(|state, _| state.adoptions += 1);
+        let adopted = self.try_adopt(from, image).await;
+        self.with(|state, _| state.adoptions -= 1);
+        adopted
+    }
+
+    async fn try_adopt(
+        self: &Arc<Node>,
+        from: NodeId,
+        image: ExecImage,
+    ) -> Result<(), LaunchError> {
         check(&image).map_err(LaunchError::Table)?;
         if !image.must && !self.policy.takes_programs(self.id) {
             // Whoever sent it has not heard of that yet.
