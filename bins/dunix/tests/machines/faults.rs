@@ -98,7 +98,7 @@ enum Death {
 
 fn check(faults: &[Fault], death: Death) {
     let link = Link::new(3);
-    let keys = Keys::new("faults", 3);
+    let keys = Keys::new(if death == Death::Killed { "killed" } else { "unheard" }, 3);
     let one = up(&link, &keys, 1);
     let mut others: Vec<Machine> = [SOURCE, TARGET].map(|node| up(&link, &keys, node)).into();
     let mut dead = None;

@@ -12,7 +12,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     // The limit is ext4's; the host's file system may have another one, and so has a volume there.
     Scenario::long("a_file_has_65000_names", |lab| {
-        expect(&in_fabric(lab, &lab.folder("links"), "links")?, "65000 b'0' EMLINK\n1 ['0']\n")
+        expect(&in_fabric(lab, &lab.folder("many-links"), "links")?, "65000 b'0' EMLINK\n1 ['0']\n")
     }),
     Scenario::long("a_store_may_stall", a_store_may_stall),
 ];

@@ -15,9 +15,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 
 const GUIDE: &str = include_str!("../programs/walks/guide.py");
 const WALKER: &str = include_str!("../programs/walks/walker.py");
-/// Walks of a theme, and of one script, whose text is one argument of a shell's.
+/// Walks of a theme, and of one script, whose text is one argument of a shell's: 128 KiB at most.
 const WALKS: u32 = 40;
-const AT_A_TIME: u32 = 10;
+const AT_A_TIME: u32 = 5;
 
 /// `offset`: of its seeds, by which walks have their ports.
 fn walk(lab: &Lab, theme: &str, offset: u32) -> Verdict {
