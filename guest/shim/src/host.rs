@@ -156,6 +156,28 @@ pub(crate) fn fstatat(dir: u64, path: u64, flags: u64) -> Result<Stat, Errno> {
     unsafe { call(nr::NEWFSTATAT, [dir, path, &raw mut stat as u64, flags, 0, 0]) }.map(|_| stat)
 }
 
+/// Device, inode and type of a descriptor's file, for which no file system is asked. fstatat(2) of a descriptor may ignore that wish.
+pub(crate) fn identity(fd: u64) -> Result<Stat, Errno> {
+    const TYPE_AND_INODE: u64 = 0x101;
+    // `struct statx`
+    let mut words = [0u64; 32];
+    let args = [
+        fd,
+        c"".as_ptr() as u64,
+        AT_EMPTY_PATH | AT_STATX_DONT_SYNC,
+        TYPE_AND_INODE,
+        words.as_mut_ptr() as u64,
+        0,
+    ];
+    // SAFETY: the kernel reads the path, and writes the structure only.
+    unsafe { call(nr::STATX, args) }?;
+    let mut stat = Stat::default();
+    stat.dev =
+        dunix_guest_abi::arena::join_device(uint_arg(words[17]), uint_arg(words[17] >> 32)).into();
+    (stat.ino, stat.mode) = (words[4], uint_arg(words[3] >> 32));
+    Ok(stat)
+}
+
 pub(crate) fn pread(fd: i32, to: &mut [u8], offset: u64) -> Result<usize, Errno> {
     let args = [fd_arg(fd), to.as_mut_ptr() as u64, to.len() as u64, offset, 0, 0];
     // SAFETY: writes `to` only.

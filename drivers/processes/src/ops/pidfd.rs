@@ -156,6 +156,8 @@ impl Node {
 
     pub(crate) fn handle_pidfd(&self, call: DoorbellCall) {
         let found = call.take_fd(call.int_arg(1)).and_then(|fd| {
+            // The status of a file may have to come from another node.
+            rustix::net::sockopt::socket_type(&fd).map_err(|_| Errno::BADF)?;
             let stat = fstat(&fd)?;
             self.look(|state| state.pidfd_value(&stat)).ok_or(Errno::BADF)
         });

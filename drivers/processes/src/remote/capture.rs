@@ -448,7 +448,7 @@ impl Capture {
                 Err(unmovable("a file of this node alone"))
             }
             FileType::RegularFile | FileType::Directory => {
-                if self.offer.node.has_alone(fd, stat)? {
+                if self.offer.node.has_alone(fd, stat.st_dev)? {
                     return Err(unmovable("a file of this node alone"));
                 }
                 let is_locked = self.is_locked(number)?;

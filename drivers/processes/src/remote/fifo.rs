@@ -99,7 +99,7 @@ impl Node {
     fn check(&self, host_tid: u32, handle: &OwnedFd, flags: OFlags) -> Result<Ino> {
         let stat = fstat(handle)?;
         if FileType::from_raw_mode(stat.st_mode) != FileType::Fifo
-            || !self.is_trees(handle, &stat)?
+            || !self.is_trees(handle, stat.st_dev)?
         {
             return Err(Errno::PROTO);
         }

@@ -5,7 +5,7 @@
 use crate::node::Node;
 use dunix_guest_abi::arena::is_volume_device;
 use dunix_linux::Result;
-use rustix::fs::{Stat, fstatfs};
+use rustix::fs::fstatfs;
 use std::os::fd::AsFd;
 
 /// FUSE, which the tree's volumes are to a node's kernel; guests have no other of this kind.
@@ -29,20 +29,20 @@ const OF_A_NODE: [u64; 9] = [
 
 impl Node {
     /// May wait for what a user has mounted for himself.
-    pub(super) fn file_system_of(&self, fd: impl AsFd, stat: &Stat) -> Result<u64> {
-        if u32::try_from(self.arena.shown_device(stat.st_dev)).is_ok_and(is_volume_device) {
+    pub(super) fn file_system_of(&self, fd: impl AsFd, device: u64) -> Result<u64> {
+        if u32::try_from(self.arena.shown_device(device)).is_ok_and(is_volume_device) {
             return Ok(TREE);
         }
         Ok(u64::try_from(fstatfs(fd)?.f_type).unwrap_or(0))
     }
 
     /// Whether a file is the tree's, and not one of a root that is this host's.
-    pub(super) fn is_trees(&self, fd: impl AsFd, stat: &Stat) -> Result<bool> {
-        Ok(self.file_system_of(fd, stat)? == TREE)
+    pub(super) fn is_trees(&self, fd: impl AsFd, device: u64) -> Result<bool> {
+        Ok(self.file_system_of(fd, device)? == TREE)
     }
 
     /// Whether a file is this node's alone.
-    pub(super) fn has_alone(&self, fd: impl AsFd, stat: &Stat) -> Result<bool> {
-        Ok(OF_A_NODE.contains(&self.file_system_of(fd, stat)?))
+    pub(super) fn has_alone(&self, fd: impl AsFd, device: u64) -> Result<bool> {
+        Ok(OF_A_NODE.contains(&self.file_system_of(fd, device)?))
     }
 }

@@ -50,8 +50,8 @@ impl Node {
         let (node, described) = (self.clone(), object.clone());
         let describe = move || {
             let descriptor = described.duplicate()?;
-            // Asks the tree, and may wait for it.
-            let is_trees = !node.has_alone(&descriptor, &rustix::fs::fstat(&descriptor)?)?;
+            let device = described.file().map_or(0, |(device, _)| device);
+            let is_trees = !node.has_alone(&descriptor, device)?;
             Ok::<_, Errno>((descriptor, described.file().filter(|_| is_trees)))
         };
         let described = self.runtime.spawn_blocking(describe).await;

@@ -64,7 +64,7 @@ impl Capture {
             }
             FileType::Socket => self.leave_for_calls(fd, stat, RemoteKind::Socket),
             FileType::RegularFile | FileType::Directory
-                if self.offer.node.has_alone(fd, stat)? =>
+                if self.offer.node.has_alone(fd, stat.st_dev)? =>
             {
                 self.describe_own_file(number, fd, stat)
             }
@@ -110,7 +110,7 @@ impl Capture {
         if self.has_locked(number)? {
             return Err(Unmovable::Descriptor { fd: number, what: LOCKED });
         }
-        let file_system = self.offer.node.file_system_of(fd, stat)?;
+        let file_system = self.offer.node.file_system_of(fd, stat.st_dev)?;
         if file_system == QUEUES && !is_directory {
             return Err(Unmovable::Descriptor { fd: number, what: "a POSIX message queue" });
         }
@@ -270,7 +270,7 @@ pub(crate) fn shared_file(
     let is_plain = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile
         && stat.st_nlink > 0
         && !flags.intersects(OFlags::PATH | OFlags::ASYNC);
-    if !is_plain || node.has_alone(&fd, &stat)? || node.homes.has_description(fd.as_fd()) {
+    if !is_plain || node.has_alone(&fd, stat.st_dev)? || node.homes.has_description(fd.as_fd()) {
         return Ok(None);
     }
     let is_locked = fdinfo::of(host_pid, number)?.lines().any(|line| line.starts_with("lock:"));

@@ -25,9 +25,7 @@ use dunix_linux::messages::DESCRIPTORS_MAX;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::DescriptorKind;
-use rustix::fs::{
-    CWD, FileType, Mode, OFlags, ResolveFlags, SeekFrom, Stat, fstat, open, openat, openat2,
-};
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, SeekFrom, fstat, open, openat, openat2};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair, sockopt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,8 +130,9 @@ impl Passing {
 
     /// What a descriptor stands for, if it is a token.
     fn look_up(&self, fd: &OwnedFd) -> Option<(OwnedFd, RemoteFd, Option<Arc<Mirror>>)> {
-        let stat = fstat(fd).ok()?;
-        let inode = Some(stat.st_ino).filter(|_| is_socket(&stat))?;
+        // The status of a file may have to come from another node.
+        rustix::net::sockopt::socket_type(fd).ok()?;
+        let inode = fstat(fd).ok()?.st_ino;
         let underway = lock(&self.underway);
         let token = underway.tokens.get(&inode)?;
         let fd = fcntl_dupfd_cloexec(&token.fd, 0).ok()?;
@@ -470,11 +469,6 @@ impl Node {
     }
 }
 
-/// Other file systems number their files by themselves.
-fn is_socket(stat: &Stat) -> bool {
-    FileType::from_raw_mode(stat.st_mode) == FileType::Socket
-}
-
 /// Opens the file that is meant, and not what has its name by now: to open a FIFO or a device has effects, and may take for ever. `own`: a
 /// handle on [`OWN_DESCRIPTORS`].
 fn open_meant(spec: &OpenSpec, own: &OwnedFd) -> Result<OwnedFd> {
@@ -540,7 +534,7 @@ mod tests {
         let linked = [&b"/proc/self/root"[..], name].concat();
         assert_eq!(opens(&linked, OFlags::RDONLY), Err(Errno::LOOP));
         std::fs::remove_file(&path).unwrap();
-        rustix::fs::mknodat(CWD, &path, FileType::Fifo, Mode::RWXU, 0).unwrap();
+        rustix::fs::mknodat(CWD, &path, rustix::fs::FileType::Fifo, Mode::RWXU, 0).unwrap();
         // Without a reader, an open would say `ENXIO`.
         assert_eq!(opens(name, OFlags::WRONLY | OFlags::NONBLOCK), Err(Errno::STALE));
         std::fs::remove_file(&path).unwrap();

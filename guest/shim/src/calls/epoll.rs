@@ -128,7 +128,7 @@ pub(crate) fn refused(thread: &Thread, args: [u64; 6]) -> Option<Errno> {
 
 pub(super) fn is_file_of_tree(fd: u64) -> bool {
     const FUSE_SUPER_MAGIC: u64 = 0x6573_5546;
-    if !host::fstat(fd)
+    if !host::identity(fd)
         .is_ok_and(|stat| matches!(stat.file_type(), FileType::Directory | FileType::Regular))
     {
         return false;

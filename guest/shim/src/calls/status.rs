@@ -63,9 +63,7 @@ pub(crate) fn fabrics_device(own: u32) -> Option<u32> {
 
 /// Whether a descriptor is of a file or a directory of a volume. Its daemon is not asked, and so no other node.
 pub(super) fn is_of_volume(fd: u64) -> bool {
-    let stat =
-        host::fstatat(fd, c"".as_ptr() as u64, host::AT_EMPTY_PATH | host::AT_STATX_DONT_SYNC);
-    stat.is_ok_and(|stat| {
+    host::identity(fd).is_ok_and(|stat| {
         matches!(stat.file_type(), FileType::Directory | FileType::Regular)
             && fabrics_device(host::uint_arg(stat.dev)).is_some_and(is_volume_device)
     })

@@ -78,8 +78,7 @@ pub(super) struct Occasion {
 
 impl Occasion {
     pub(super) fn now(thread: &Thread, fd: i32) -> Option<Occasion> {
-        let flags = host::AT_EMPTY_PATH | host::AT_STATX_DONT_SYNC;
-        let stat = host::fstatat(host::fd_arg(fd), c"".as_ptr() as u64, flags).ok()?;
+        let stat = host::identity(host::fd_arg(fd)).ok()?;
         Some(Occasion { fd, file: (stat.dev, stat.ino), term: Term::now(thread) })
     }
 
