@@ -22,8 +22,8 @@ pub(crate) const IDLE_MAX: usize = 1 << 15;
 #[derive(Default)]
 pub(crate) struct Opens {
     all: HashMap<u64, Open>,
-    /// How many there are of a file, and how many of them read.
-    counts: HashMap<Ino, (u32, u32)>,
+    /// How many there are of a file: that only read, that read and write, and others.
+    counts: HashMap<Ino, [u32; 3]>,
     /// The one of a file that is shared.
     shared: HashMap<Ino, u64>,
     /// Those without a user, by the time of their last close.
@@ -43,8 +43,7 @@ impl Opens {
     /// Notes an open that the authority has granted; `shareable` if nothing was recalled meanwhile.
     pub(crate) fn add(&mut self, handle: u64, ino: Ino, mode: OpenMode, shareable: bool) {
         self.all.insert(handle, Open { ino, mode, users: 1, resting: None });
-        let (all, readers) = self.counts.entry(ino).or_default();
-        (*all, *readers) = (*all + 1, *readers + u32::from(mode.read));
+        self.counts.entry(ino).or_default()[sort(mode)] += 1;
         if shareable && mode.only_reads() {
             self.shared.entry(ino).or_insert(handle);
         }
@@ -52,20 +51,22 @@ impl Opens {
 
     fn remove(&mut self, handle: u64) -> Option<Ino> {
         let Open { ino, mode, .. } = self.all.remove(&handle)?;
-        if let Some((all @ 2.., readers)) = self.counts.remove(&ino) {
-            self.counts.insert(ino, (all - 1, readers - u32::from(mode.read)));
+        let counts = self.counts.get_mut(&ino)?;
+        counts[sort(mode)] -= 1;
+        if *counts == [0; 3] {
+            self.counts.remove(&ino);
         }
         Some(ino)
     }
 
     /// How many opens a file has, the idle one too.
     pub(crate) fn count(&self, ino: Ino) -> u32 {
-        self.counts.get(&ino).map_or(0, |(all, _)| *all)
+        self.counts.get(&ino).map_or(0, |counts| counts.iter().sum())
     }
 
-    /// Whether one of them reads: the authority counts on pages here then.
+    /// Whether it is read by another one than a writer's: the authority counts on pages here at each write then.
     pub(crate) fn is_read(&self, ino: Ino) -> bool {
-        self.counts.get(&ino).is_some_and(|(_, readers)| *readers > 0)
+        self.counts.get(&ino).is_some_and(|&[readers, both, _]| readers > 0 || both > 1)
     }
 
     /// The file of an open.
@@ -138,6 +139,11 @@ impl Opens {
         let all = self.all.iter();
         all.map(|(&handle, open)| Reclaim { handle, ino: open.ino, open: open.mode }).collect()
     }
+}
+
+/// Its place in [`Opens::counts`].
+fn sort(mode: OpenMode) -> usize {
+    if mode.read { mode.write.into() } else { 2 }
 }
 
 #[cfg(test)]

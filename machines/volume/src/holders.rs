@@ -145,7 +145,9 @@ impl Holders {
             return Vec::new();
         }
         self.mapped.entry(ino).or_default().insert(node);
-        let others = nodes.iter_mut().filter(|(other, holding)| **other != node && holding.pages);
+        let others = nodes.iter_mut().filter(|(other, holding)| {
+            **other != node && (holding.pages || holding.direct_opens > 0)
+        });
         let recalls = others.map(|(&other, holding)| {
             holding.pages = holding.cached_opens > 0;
             (other, Recall::Pages(ino))
@@ -496,6 +498,14 @@ mod tests {
         assert_eq!(holders.mappings(F, None), vec![]);
         assert_eq!(holders.opened(F, B, Access::Cached), Access::Cached);
         holders.check_invariants();
+    }
+
+    #[test]
+    fn who_may_read_by_a_mapping_forgets_it_when_another_writes_by_one() {
+        let mut holders = Holders::default();
+        holders.opened(F, A, Access::Direct);
+        holders.opened(F, B, Access::Direct);
+        assert_eq!(holders.mapped(F, A), vec![(B, Recall::Pages(F))]);
     }
 
     #[test]

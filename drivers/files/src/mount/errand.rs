@@ -32,6 +32,9 @@ const READ_PAGES_LIVE: Duration = Duration::from_millis(1);
 /// How often it is looked whether somebody is being killed who waits for an authority that rests.
 const LOOK_FOR_KILLS: Duration = Duration::from_millis(500);
 
+/// A claim that takes longer waits for a node that the change may have nothing to do with.
+const CLAIMED_WITHIN: Duration = Duration::from_millis(200);
+
 /// One request on its way.
 pub(super) struct Errand {
     pub(super) mount: Arc<Mount>,
@@ -148,13 +151,15 @@ impl Errand {
     }
 
     /// A change waits for the claim of a directory, which it would overtake.
-    fn run_after_claim(self, offer: Offer, request: FileRequest, payload: Vec<u8>) {
-        let claimed = Arc::clone(&self.mount).claim_directory(offer);
-        self.mount.files.0.runtime.clone().spawn_eagerly(async move {
-            match unless_killed(&self.mount.files, self.reply.asker(), claimed).await {
-                Ok(Ok(())) => self.run_there(request, &payload),
-                Ok(Err(errno)) | Err(errno) => self.give(Err(errno), &[]),
-            }
+    fn run_after_claim(mut self, offer: Offer, request: FileRequest, payload: Vec<u8>) {
+        // Recalls of names can wait for it as long as it has not been asked for.
+        self.changing = None;
+        let runtime = self.mount.files.0.runtime.clone();
+        let claimed = runtime.spawn(Arc::clone(&self.mount).claim_directory(offer));
+        runtime.spawn(async move {
+            let _ = tokio::time::timeout(CLAIMED_WITHIN, claimed).await;
+            self.changing = Changing::of(&self.mount, &request);
+            self.run_there(request, &payload);
         });
     }
 

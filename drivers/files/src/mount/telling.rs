@@ -93,10 +93,7 @@ impl Mount {
     }
 
     /// Takes a directory that the authority has offered, if nothing comes in between.
-    ///
-    /// # Errors
-    /// It does not answer.
-    pub(super) async fn claim_directory(self: Arc<Self>, offer: Offer) -> Result<(), Errno> {
+    pub(super) async fn claim_directory(self: Arc<Self>, offer: Offer) {
         let ticket = self.delegated().begin_claim();
         self.tell_changes().await;
         let (answer, _) = answer_of(self.call(&FileCall::ClaimDirectory(offer), &[]).await);
@@ -106,7 +103,6 @@ impl Mount {
         if let Some(numbers) = numbers {
             self.return_when_idle(numbers);
         }
-        refusal.filter(|errno| *errno != Errno::EBUSY).map_or(Ok(()), Err)
     }
 
     fn return_when_idle(self: &Arc<Self>, numbers: Ino) {
