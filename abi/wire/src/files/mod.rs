@@ -9,9 +9,11 @@
 //! longer than [`HEADER_BYTES_MAX`], a payload never longer than [`PAYLOAD_BYTES_MAX`].
 
 mod delegation;
+mod news;
 mod prefetch;
 
 pub use delegation::*;
+pub use news::*;
 pub use prefetch::*;
 
 use crate::{
@@ -668,43 +670,6 @@ pub enum FileCall {
 pub const RECALLS_MAX: usize = 64;
 /// The most reclaims in one call.
 pub const RECLAIMS_MAX: usize = 4096;
-
-/// A name, and the way to it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Spot {
-    /// Its directory.
-    pub dir: Ino,
-    /// The path of that, from the volume's root; `.` for the root itself.
-    pub folder: Vec<u8>,
-    /// The name there.
-    pub name: Name,
-}
-
-/// What another node did, as inotify(7) knows it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Happening {
-    /// The name is new (`IN_CREATE`).
-    Made(Kind),
-    /// The name is gone from what was this (`IN_DELETE`).
-    Removed(Attr),
-    /// The name is there now, where this was before (`IN_MOVED_FROM`, `IN_MOVED_TO`).
-    Moved(Spot, Option<Attr>),
-    /// Data have changed (`IN_MODIFY`).
-    Written,
-    /// Who wrote has closed the file (`IN_CLOSE_WRITE`).
-    Closed,
-    /// Attributes have changed (`IN_ATTRIB`).
-    Described,
-}
-
-/// What happened where.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct News {
-    /// The name by which it happened.
-    pub at: Spot,
-    /// What happened.
-    pub what: Happening,
-}
 
 /// A one-way message on the files' topic.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
