@@ -8,8 +8,9 @@ use dunix_ids::{Ino, NodeId};
 use dunix_wire::files::NamePart;
 use serde::{Deserialize, Serialize};
 
-/// For so long after a change that has recalled a name, and after each further one within that time, it is not leased, ms. It bounds how often nodes that
-/// work beside each other have to forget.
+/// After a change that has recalled a name it is not leased for the first of these, ms; for twice as long after each further change that
+/// comes within the second, up to that. It bounds how often nodes that work beside each other have to forget.
+const QUIET_MS_MIN: u64 = 50;
 pub(crate) const QUIET_MS: u64 = 2000;
 
 /// A directory of fewer parts is not searched for some that say nothing any more.
@@ -30,6 +31,8 @@ struct Directory {
 struct Part {
     granted: BTreeSet<NodeId>,
     changed: Option<(NodeId, u64)>,
+    /// For how long after that it is not leased.
+    pause_ms: u64,
 }
 
 impl Part {
@@ -44,7 +47,8 @@ impl LentNames {
         let part = self.part(dir, part, now_ms);
         let alone = part.granted.iter().all(|&other| other == node);
         let by_itself = alone && part.changed.is_some_and(|(by, _)| by == node);
-        let may = by_itself || part.is_quiet(now_ms);
+        let may =
+            by_itself || part.changed.is_none_or(|(_, at_ms)| now_ms >= at_ms + part.pause_ms);
         if may {
             part.granted.insert(node);
         }
@@ -62,6 +66,8 @@ impl LentNames {
         let part = self.part(dir, part, now_ms);
         let others: Vec<_> = part.granted.iter().copied().filter(|&node| node != by).collect();
         if !others.is_empty() || !part.is_quiet(now_ms) {
+            part.pause_ms =
+                if part.is_quiet(now_ms) { QUIET_MS_MIN } else { QUIET_MS.min(2 * part.pause_ms) };
             part.changed = Some((by, now_ms));
         }
         part.granted.retain(|&node| node == by);
@@ -141,6 +147,16 @@ mod tests {
         assert!(names.lend(D, X, B, 30), "a node alone is not disturbed by its own changes");
         assert!(names.lend(D, X, A, 30 + QUIET_MS));
         assert_eq!(names.changed(D, X, A, 31 + QUIET_MS), vec![B]);
+    }
+
+    #[test]
+    fn the_quiet_time_grows_with_the_changes() {
+        let mut names = LentNames::default();
+        assert!(names.lend(D, X, A, 0));
+        names.changed(D, X, B, 0);
+        assert!(names.lend(D, X, A, QUIET_MS_MIN));
+        (0..10).for_each(|_| drop(names.changed(D, X, B, 100)));
+        assert!(!names.lend(D, X, A, 99 + QUIET_MS) && names.lend(D, X, A, 100 + QUIET_MS));
     }
 
     #[test]
