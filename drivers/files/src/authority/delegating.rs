@@ -145,8 +145,11 @@ impl Authority {
 
 impl State {
     fn hand(&self, node: NodeId, offer: Offer, entries_max: usize) -> Option<Vec<HandedEntry>> {
-        let may_have =
-            |ino| self.holders.may_hand(ino, node) && self.grants.against(node, ino).is_none();
+        let may_have = |ino| {
+            self.holders.may_hand(ino, node)
+                && !self.former_parents.contains_key(&ino)
+                && self.grants.against(node, ino).is_none()
+        };
         self.tree.hand(offer, entries_max.min(ENTRIES_MAX), may_have)
     }
 

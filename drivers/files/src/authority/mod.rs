@@ -61,6 +61,8 @@ use std::{
 pub const HANDLES_MAX: usize = 1 << 20;
 /// So many files of the host stay open for later questions.
 const BODIES_MAX: usize = 1024;
+/// See [`State::former_parents`].
+const UNLENT_MS: u64 = 10_000;
 /// How many facts about the lower one verb can need.
 const NEEDS_MAX: usize = 32;
 
@@ -194,6 +196,10 @@ struct State {
     grants: Grants,
     #[serde(skip)]
     streaks: Streaks,
+    /// Directories from which a directory was moved away, and when, ms. A kernel that knows it there has to find them unlocked to use it by its
+    /// new name (`d_splice_alias`, fs/dcache.c), and who keeps changing them has them locked unless he has to ask on his way there. So they are
+    /// not handed over, and their attributes not lent for [`UNLENT_MS`].
+    former_parents: HashMap<Ino, u64>,
     handles: HashMap<u64, Handle>,
     next_handle: u64,
     answered: Answered,
@@ -284,6 +290,7 @@ impl Authority {
             overlay(attr, &stat);
         }
         state.holders.discard(ino);
+        state.former_parents.remove(&ino);
         drop(state);
         self.bodies().remove(&ino);
         match &self.journal {
@@ -486,7 +493,16 @@ impl State {
         let (holders, grants, streaks) =
             (Holders::default(), Grants::default(), Streaks::default());
         let (handles, answered) = (HashMap::new(), Answered::default());
-        State { tree, holders, grants, streaks, handles, next_handle: 1, answered }
+        State {
+            tree,
+            holders,
+            grants,
+            streaks,
+            former_parents: HashMap::new(),
+            handles,
+            next_handle: 1,
+            answered,
+        }
     }
 
     /// What a journal has to have.
@@ -710,7 +726,9 @@ impl Ask<'_> {
         }
         let now_ms = self.authority.now_ms();
         let may_keep = |(dir, name)| state.holders.lend_name(dir, name, self.from, now_ms);
-        Lease { attr, entry: entry.is_some_and(may_keep) }
+        let is_left =
+            state.former_parents.get(&ino).is_some_and(|at_ms| now_ms < at_ms + UNLENT_MS);
+        Lease { attr: attr && !is_left, entry: entry.is_some_and(may_keep) }
     }
 
     /// A name in a directory was changed, and with it the directory's attributes.

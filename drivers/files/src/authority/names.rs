@@ -103,10 +103,15 @@ impl Ask<'_> {
                 RenameMode::Exchange => state.tree.lookup(from.0, from.1).ok(),
                 _ => None,
             };
-            for ino in [Some(moved), exchanged].into_iter().flatten() {
+            for (ino, parent) in [Some(moved), exchanged].into_iter().flatten().zip([from.0, to.0])
+            {
+                let is_known = state.holders.is_known_elsewhere(ino, self.from);
                 recalls.extend(state.holders.changed_attr(ino, self.from));
-                if from.0 != to.0 {
-                    // A directory has another `..` now.
+                if from.0 != to.0 && state.tree.attr(ino)?.kind == Kind::Directory {
+                    if is_known {
+                        state.former_parents.insert(parent, now_ms);
+                    }
+                    // It has another `..` now.
                     recalls.extend(state.holders.changed_listing(ino));
                 }
             }

@@ -6,11 +6,14 @@
 
 use super::Answer;
 use crate::host;
-use dunix_shim_core::Errno;
 use dunix_shim_core::paths::Paths;
+use dunix_shim_core::{Errno, nr};
 
 /// How often others may be faster.
 const TRIES_MAX: u32 = 256;
+/// Before each further try it waits so much longer, a third of a second in all: a node that has the directory answers all tries sooner than the
+/// holder of the lock may get a processor, and nothing tells when he lets go.
+const PAUSE_NS: u64 = 10_000;
 
 /// Whether a call has ended so.
 pub(super) fn is_it(result: i64) -> bool {
@@ -24,11 +27,19 @@ pub(super) fn outlast(paths: Paths, args: [u64; 6], mut call: impl FnMut() -> An
     let is_lost = || {
         host::fstatat(folder, c"".as_ptr() as u64, host::AT_EMPTY_PATH).err() == Some(Errno::ESTALE)
     };
-    for _ in 0..TRIES_MAX {
+    for tried in 0..TRIES_MAX {
         match call() {
-            Answer::Return(result) if is_it(result) && !is_lost() => {}
+            Answer::Return(result) if is_it(result) && !is_lost() => {
+                pause(u64::from(tried) * PAUSE_NS)
+            }
             answer => return answer,
         }
     }
     Answer::Return(Errno::ESTALE.as_result())
+}
+
+fn pause(nanoseconds: u64) {
+    let span = [0, nanoseconds];
+    // SAFETY: reads the `timespec`. A signal only makes it shorter.
+    let _ = unsafe { host::call(nr::NANOSLEEP, [span.as_ptr() as u64, 0, 0, 0, 0, 0]) };
 }
