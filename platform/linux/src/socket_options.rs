@@ -144,6 +144,20 @@ pub fn least_round_trip(socket: BorrowedFd<'_>) -> Option<Duration> {
     (us != u32::MAX).then(|| Duration::from_micros(us.into()))
 }
 
+/// Has a TCP connection to a near peer do without BBR. That spaces its packets by timers, which takes a third of what a fast stream costs, to keep queues
+/// short that are not there. Any other choice of the machine's stands.
+pub fn stop_pacing_if_near(socket: BorrowedFd<'_>) {
+    /// Within one building.
+    const NEAR: Duration = Duration::from_millis(1);
+    if sockopt::tcp_congestion(socket).is_ok_and(|name| name.starts_with("bbr"))
+        && least_round_trip(socket).is_some_and(|time| time < NEAR)
+    {
+        // Every kernel has the second, for everybody (tcp(7)).
+        let _ = sockopt::set_tcp_congestion(socket, "cubic")
+            .or_else(|_| sockopt::set_tcp_congestion(socket, "reno"));
+    }
+}
+
 fn listed() -> impl Iterator<Item = (i32, i32)> {
     LISTED.into_iter().flat_map(|(level, names)| names.iter().map(move |name| (level, *name)))
 }

@@ -19,6 +19,7 @@ use std::{
     fs,
     io::{self, BufReader, BufWriter, PipeReader, PipeWriter, Read, Write},
     net::{Ipv6Addr, SocketAddrV6, TcpListener, TcpStream},
+    os::fd::AsFd,
     sync::Arc,
     thread,
     time::Instant,
@@ -94,6 +95,8 @@ fn send(
     let bytes = bytes.parse()?;
     let stream = TcpStream::connect(target)?;
     stream.set_nodelay(true)?;
+    // As between nodes.
+    dunix_linux::socket_options::stop_pacing_if_near(stream.as_fd());
     let start = Instant::now();
     match certificate {
         None => pour(stream, bytes, is_piped)?,
