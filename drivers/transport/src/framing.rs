@@ -33,6 +33,11 @@ impl FrameWriter {
         }
     }
 
+    /// Adds one before all that have not been begun.
+    pub(crate) fn add_next(&mut self, frame: Frame) {
+        if self.is_empty() { self.add(frame) } else { self.frames.insert(1, frame) }
+    }
+
     /// Prepares the first frame's header; call when the first frame has changed.
     pub(crate) fn begin(&mut self) {
         if let Some(frame) = self.frames.front() {

@@ -210,14 +210,16 @@ impl<S: Sink> Lane<S> {
         if self.reader.sink.poll_ready(cx).is_pending() {
             // Who does not listen has no silence to complain of.
             self.watch.handle_heard(self.began.elapsed());
+            self.watch.handle_answer();
             return Poll::Pending;
         }
         ready!(self.connection.poll_receive(cx, &mut self.reader))?;
         self.watch.handle_heard(self.began.elapsed());
         if let Some(id) = self.reader.pinged.take() {
-            self.writer.add(Frame::new(Kind::Pong, None, id, Bytes::new()));
+            self.writer.add_next(Frame::new(Kind::Pong, None, id, Bytes::new()));
         }
         if let Some(asked) = self.reader.ponged.take() {
+            self.watch.handle_answer();
             let least = self.connection.least_round_trip();
             self.reader.sink.handle_pong(Duration::from_micros(asked), least);
         }
@@ -265,9 +267,10 @@ impl<S: Sink> Lane<S> {
             self.watch.set_watched(now, self.outbox.is_watched());
             match self.watch.poll_pulse(now) {
                 Pulse::Dead => return Poll::Ready(LaneError::Silent),
+                Pulse::Deaf => return Poll::Ready(LaneError::Rules("reads nothing".to_owned())),
                 Pulse::Doubt => self.reader.sink.handle_doubt(),
                 Pulse::Ping => {
-                    self.writer.add(ping());
+                    self.writer.add_next(ping());
                     // The next poll writes it.
                     cx.waker().wake_by_ref();
                 }

@@ -33,6 +33,10 @@ use tracing::Span;
 
 /// Greatest number of unanswered calls to one peer.
 const CALLS_MAX: usize = 65_536;
+/// A call is refused when so many bytes wait for its connection.
+const CALLED_BYTES_MAX: usize = 64 << 20;
+/// The same of what is only [offered](Link::offer): a flood of that leaves room for calls.
+const OFFERED_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) type Answer = Result<Bytes, MeshError>;
 
@@ -89,7 +93,12 @@ impl Link {
 
     /// Queues a one-way message.
     pub(crate) fn send(&self, topic: Topic, body: Bytes) -> Result<(), MeshError> {
-        self.push(Kind::Message, topic, 0, body)
+        self.push((Kind::Message, topic), 0, body, usize::MAX)
+    }
+
+    /// The same, unless much waits.
+    pub(crate) fn offer(&self, topic: Topic, body: Bytes) -> Result<(), MeshError> {
+        self.push((Kind::Message, topic), 0, body, OFFERED_BYTES_MAX)
     }
 
     /// Queues a call; the answer comes through the receiver returned.
@@ -110,7 +119,8 @@ impl Link {
         let id = calls.last;
         calls.waiting.insert(id, sender);
         drop(calls);
-        self.push(Kind::Call, topic, id, body).inspect_err(|_| self.forget_call(id))?;
+        self.push((Kind::Call, topic), id, body, CALLED_BYTES_MAX)
+            .inspect_err(|_| self.forget_call(id))?;
         Ok((id, receiver))
     }
 
@@ -129,13 +139,19 @@ impl Link {
         Ok(stream)
     }
 
-    fn push(&self, kind: Kind, topic: Topic, id: u64, body: Bytes) -> Result<(), MeshError> {
+    fn push(
+        &self,
+        (kind, topic): (Kind, Topic),
+        id: u64,
+        body: Bytes,
+        limit: usize,
+    ) -> Result<(), MeshError> {
         if body.len() > MESSAGE_BYTES_MAX {
             return Err(MeshError::TooLong(body.len()));
         }
         let bytes = body.len();
         let frame = self.frame_for(&cause::current(), (kind, topic), id, body);
-        let pushed = self.outbox(Lane::of_topic(topic)).push(frame);
+        let pushed = self.outbox(Lane::of_topic(topic)).push_within(frame, limit);
         pushed.map_err(|refused| self.error_of(refused))?;
         self.counters.count_message_sent(topic, bytes);
         Ok(())

@@ -162,6 +162,14 @@ impl Mesh {
         self.core.deliver(topic, |body| Delivery::Message(topic, body), body.into())
     }
 
+    /// As [`Mesh::send`] to a peer, for what programs can send without an end.
+    ///
+    /// # Errors
+    /// Nothing was sent; [`MeshError::Congested`] if much waits for the peer.
+    pub fn offer(&self, to: NodeId, topic: Topic, body: Vec<u8>) -> Result<(), MeshError> {
+        self.core.link(to)?.offer(topic, body.into())
+    }
+
     /// Calls a node, this one too. The call is queued before this returns, so that order is that of
     /// the calls of this function; the future waits for the answer. Dropping it forgets the answer.
     ///

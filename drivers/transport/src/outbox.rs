@@ -1,7 +1,7 @@
 //! What waits to be written to one connection.
 //!
-//! Bounds: messages and calls are refused when [`WAITING_BYTES_MAX`] wait already; frames of streams
-//! are bounded by the streams' own credit and are always taken.
+//! Bounds: who can do without says how much may wait; frames of streams are bounded by their credit. All else is taken, since nobody would make up
+//! for its loss, and a peer that reads nothing is cut off ([`Pulse::Deaf`](dunix_membership::Pulse::Deaf)).
 //!
 //! Who queues little while the connection's task sleeps writes it himself: to wake the task would take longer.
 
@@ -16,9 +16,6 @@ use std::{
     sync::{Mutex, Weak},
     task::{Context, Poll, Waker},
 };
-
-/// Greatest bytes of messages and calls that wait for a connection.
-const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// A frame on its way out.
 pub(crate) struct Frame {
@@ -69,9 +66,9 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    /// Queues a message or call.
-    pub(crate) fn push(&self, frame: Frame) -> Result<(), Refused> {
-        self.add([frame], WAITING_BYTES_MAX)
+    /// Queues a frame, unless more than so many bytes would wait then.
+    pub(crate) fn push_within(&self, frame: Frame, limit: usize) -> Result<(), Refused> {
+        self.add([frame], limit)
     }
 
     /// Queues a frame that must not be lost while the connection stands.

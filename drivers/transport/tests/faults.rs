@@ -191,6 +191,17 @@ impl ByHand {
         ByHand { stream: stream.into() }
     }
 
+    /// One for each lane, greeted.
+    async fn link(ca: &keys::Ca, address: SocketAddrV6) -> Vec<ByHand> {
+        let mut lanes = Vec::new();
+        for lane in Lane::ALL {
+            let mut by_hand = ByHand::dial(ca, address).await;
+            by_hand.greet(lane).await;
+            lanes.push(by_hand);
+        }
+        lanes
+    }
+
     async fn greet(&mut self, lane: Lane) {
         let hello = Hello {
             version: PROTOCOL_VERSION,
@@ -301,12 +312,7 @@ async fn malformed_bytes_end_the_connection_and_nothing_else() {
     for bytes in nonsense {
         let (ca, bytes) = (ca.clone(), bytes.to_vec());
         let spoken = runtime.spawn(async move {
-            let mut lanes = Vec::new();
-            for lane in Lane::ALL {
-                let mut by_hand = ByHand::dial(&ca, address).await;
-                by_hand.greet(lane).await;
-                lanes.push(by_hand);
-            }
+            let mut lanes = ByHand::link(&ca, address).await;
             lanes[0].stream.write_all(&bytes).await.expect("connected");
             // A body for the frame that is well formed but on the wrong lane.
             let _ = lanes[0].stream.write_all(&[0]).await;
@@ -324,6 +330,72 @@ async fn malformed_bytes_end_the_connection_and_nothing_else() {
     let mut one = Node::start(&segment.places[0], &ca, 1).await;
     one.until_up(2).await;
     two.until_up(1).await;
+}
+
+/// Node 2, which has a peer that shows its life and reads nothing.
+async fn with_deaf_peer(segment: &Segment) -> (Node, tokio::runtime::Runtime) {
+    let ca = keys::make_ca(FABRIC).expect("keys");
+    let mut two = Node::start(&segment.places[1], &ca, 2).await;
+    let (runtime, address) = find(&segment.places[0]).await;
+    runtime.spawn(async move {
+        let mut lanes = ByHand::link(&ca, address).await;
+        let mut ticks = tokio::time::interval(KeepAlive::ANSWER_WAIT);
+        loop {
+            ticks.tick().await;
+            for lane in &mut lanes {
+                lane.frame(Kind::Ping, &[]).await;
+            }
+        }
+    });
+    two.until_up(1).await;
+    (two, runtime)
+}
+
+#[tokio::test]
+async fn a_flood_of_offers_displaces_no_message() {
+    let segment = Segment::new(2);
+    let (two, runtime) = with_deaf_peer(&segment).await;
+    let (peer, body) = (NodeId(1), || vec![0; 1 << 19]);
+    let refusal = (0..200).find_map(|_| two.mesh.offer(peer, TOPIC, body()).err());
+    let lost = (0..200).find_map(|_| two.mesh.send(peer, TOPIC, body()).err());
+    runtime.shutdown_background();
+    assert_eq!((refusal, lost), (Some(MeshError::Congested(peer)), None));
+}
+
+#[tokio::test]
+#[ignore = "takes a minute: part of `cargo xtask test --full`"]
+async fn who_reads_nothing_is_cut_off() {
+    let segment = Segment::new(2);
+    let (mut two, runtime) = with_deaf_peer(&segment).await;
+    let (start, borne) = (Instant::now(), KeepAlive::INTERVAL * KeepAlive::UNANSWERED_MAX);
+    let seen = timeout(borne + PATIENCE, two.seen.recv()).await;
+    runtime.shutdown_background();
+    assert!(matches!(seen, Ok(Some(Seen::Peer(PeerEvent::Down(NodeId(1)))))), "{seen:?}");
+    assert!(start.elapsed() >= borne, "it has not been silent");
+}
+
+#[tokio::test]
+async fn a_frame_that_comes_again_or_too_late_ends_the_link() {
+    let segment = Segment::new(2);
+    let ca = Arc::new(keys::make_ca(FABRIC).expect("keys"));
+    let mut two = Node::start(&segment.places[1], &ca, 2).await;
+    let (runtime, address) = find(&segment.places[0]).await;
+    let head = |kind, topic, length| Header { kind, topic, length, id: 2 }.encode().to_vec();
+    let open = head(Kind::StreamOpen, Some(TOPIC), 0);
+    let late = [head(Kind::StreamFinish, None, 0), head(Kind::StreamData, None, 1), vec![0]];
+    for bytes in [open.repeat(2), [open, late.concat()].concat()] {
+        let ca = ca.clone();
+        let spoken = runtime.spawn(async move {
+            let mut lanes = ByHand::link(&ca, address).await;
+            let lane = &mut lanes[Lane::Streams as usize];
+            lane.stream.write_all(&bytes).await.expect("connected");
+            lane.is_closed().await
+        });
+        // Sooner than for its silence.
+        assert!(timeout(A_WHILE, spoken).await.expect("closed").expect("no panic"));
+        while !matches!(two.next().await, Seen::Peer(PeerEvent::Down(_))) {}
+    }
+    runtime.shutdown_background();
 }
 
 #[tokio::test]

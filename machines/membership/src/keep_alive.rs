@@ -21,6 +21,8 @@ pub enum Pulse {
     Doubt,
     /// The peer was silent for too long.
     Dead,
+    /// The peer speaks, but has answered none of [`KeepAlive::UNANSWERED_MAX`] pings: it reads nothing.
+    Deaf,
 }
 
 /// The first ping since the peer was heard.
@@ -43,6 +45,8 @@ pub struct KeepAlive {
     silence: Duration,
     said: Duration,
     question: Question,
+    /// Pings since the last answer.
+    unanswered: u32,
     is_watched: bool,
     /// What was said may be answered until then.
     spoken_until: Duration,
@@ -59,6 +63,9 @@ impl KeepAlive {
     /// Looks are [`KeepAlive::INTERVAL`] apart at most; one that is this late was held up.
     pub const LOOK_MAX: Duration = Duration::from_millis(2500);
 
+    /// A minute of them.
+    pub const UNANSWERED_MAX: u32 = 30;
+
     /// How long after something was said the connection is watched by who said it.
     pub const SPOKEN: Duration = Duration::from_secs(8);
     /// An idle connection is looked after this seldom: nothing is due on it.
@@ -73,6 +80,7 @@ impl KeepAlive {
             silence: Duration::ZERO,
             said: now,
             question: Question::None,
+            unanswered: 0,
             is_watched: false,
             spoken_until,
         }
@@ -114,6 +122,11 @@ impl KeepAlive {
         self.question = Question::None;
     }
 
+    /// A ping was answered.
+    pub fn handle_answer(&mut self) {
+        self.unanswered = 0;
+    }
+
     /// Returns what is due; a [`Pulse::Ping`] counts as said.
     pub fn poll_pulse(&mut self, now: Duration) -> Pulse {
         if self.is_idle(now) {
@@ -133,6 +146,10 @@ impl KeepAlive {
             Question::None | Question::Late => Self::SILENCE_MAX,
         };
         if now.saturating_sub(self.said) >= Self::INTERVAL {
+            if self.unanswered == Self::UNANSWERED_MAX {
+                return Pulse::Deaf;
+            }
+            self.unanswered += 1;
             self.said = now;
             if self.question == Question::None {
                 self.question = Question::Open(self.silence + Self::ANSWER_WAIT);
@@ -169,6 +186,19 @@ mod tests {
         assert_eq!(watch.poll_pulse(at(14)), Pulse::Ping);
         assert_eq!(watch.poll_pulse(at(15)), Pulse::Wait(at(16)));
         assert_eq!(watch.poll_pulse(at(16)), Pulse::Dead);
+    }
+
+    #[test]
+    fn who_speaks_and_answers_no_more_is_deaf_a_minute_later() {
+        let mut watch = watched(at(0));
+        let is_deaf_at = |second: &u64| {
+            watch.handle_heard(at(*second));
+            if *second < 100 {
+                watch.handle_answer();
+            }
+            watch.poll_pulse(at(*second)) == Deaf
+        };
+        assert_eq!((0..1000).find(is_deaf_at), Some(160));
     }
 
     #[test]

@@ -156,7 +156,7 @@ impl World {
                 }
                 self.after(Duration::ZERO, node, Event::Pulse { peer, link });
             }
-            Pulse::Dead => {
+            Pulse::Dead | Pulse::Deaf => {
                 self.link_down(node, peer, link);
                 if self.flaw == Some(Flaw::AlarmComesLate) {
                     self.members(node, Input::Doubt);

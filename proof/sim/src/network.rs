@@ -149,6 +149,8 @@ impl World {
         let end = here.ends.get_mut(&from).filter(|end| end.link == link);
         if let Some(end) = end {
             end.watch.handle_heard(now);
+            // Nobody here speaks without reading.
+            end.watch.handle_answer();
         } else if !matches!(payload, Payload::End) {
             return; // Another link counts.
         }
