@@ -20,5 +20,8 @@ pub mod signal;
 pub mod slot;
 pub mod tree;
 
+/// The address that all nodes have beside loopback, and that leads to all; no network has it (RFC 2544).
+pub const FABRIC_ADDRESS: core::net::Ipv4Addr = core::net::Ipv4Addr::new(198, 18, 0, 100);
+
 /// The version of everything in this crate; shim and daemon refuse each other if it differs.
 pub const ABI_VERSION: u32 = 28;

@@ -15,7 +15,7 @@
 
 use crate::sockets::Kind;
 use crate::stand_ins::{Original, Removed, StandIns};
-use crate::{Names, NamesError, is_own, lock, refusal};
+use crate::{Names, NamesError, is_local, is_own, lock, refusal};
 use dunix_ids::NodeId;
 use dunix_linux::datagrams::{self as host, Ends, Marks};
 use dunix_registry::{Reservation, WatchedPorts};
@@ -251,8 +251,8 @@ impl Names {
     /// Sends a peer's datagram to the program that it is for, from the sender's stand-in.
     pub(crate) fn deliver(&self, node: NodeId, datagram: Datagram) {
         let Datagram { from, to, marks, bytes } = datagram;
-        if !to.ip().is_loopback() || !from.ip().is_loopback() || from.is_ipv4() != to.is_ipv4() {
-            tracing::warn!(%node, %to, "a datagram for no loopback address");
+        if !is_local(to.ip()) || !is_local(from.ip()) || from.is_ipv4() != to.is_ipv4() {
+            tracing::warn!(%node, %to, "a datagram for no address of the fabric");
             return;
         }
         let sender = Original::at(node, from);
@@ -304,13 +304,13 @@ impl Names {
 
     async fn pass_on(&self, at: SocketAddr, ends: Ends, marks: Marks, bytes: Vec<u8>) {
         let original = lock(&self.0.datagrams.known).stand_ins.used_at(at);
-        let is_loopback = ends.own.is_loopback() && ends.other.ip().is_loopback();
-        let Some(Original { node, address }) = original.filter(|_| is_loopback) else { return };
+        let is_within = is_local(ends.own) && is_local(ends.other.ip());
+        let Some(Original { node, address }) = original.filter(|_| is_within) else { return };
         let (from, to) = (ends.other, SocketAddr::new(ends.own, address.port()));
         let message = NameMessage::Datagram(Datagram { from, to, marks, bytes });
         let message = dunix_wire::encode(&message);
         for _ in 0..ROOM_TURNS_MAX {
-            match self.0.mesh.send(node, Topic::Names, message.clone()) {
+            match self.0.mesh.offer(node, Topic::Names, message.clone()) {
                 Err(MeshError::Congested(_)) => time::sleep(ROOM_PAUSE).await,
                 Ok(()) => return,
                 Err(error) => {
@@ -336,13 +336,13 @@ impl Names {
     fn refuse(&self, node: NodeId, from: SocketAddr, to: SocketAddr) {
         let message = NameMessage::Refused { from, to };
         // A sender that does not hear of it is as one on a machine that sends no ICMP.
-        let _ = self.0.mesh.send(node, Topic::Names, dunix_wire::encode(&message));
+        let _ = self.0.mesh.offer(node, Topic::Names, dunix_wire::encode(&message));
     }
 
     /// Tells a program of this node that nobody received its datagram at `node`.
     pub(crate) fn pass_refusal(&self, node: NodeId, from: SocketAddr, to: SocketAddr) {
         let at = lock(&self.0.datagrams.known).stand_ins.address_of(Original::at(node, to));
-        if let Some(at) = at.filter(|_| from.ip().is_loopback() && to.ip().is_loopback())
+        if let Some(at) = at.filter(|_| is_local(from.ip()) && is_local(to.ip()))
             && let Err(error) = refusal::tell(from, SocketAddr::new(to.ip(), at.port()))
         {
             tracing::debug!(%from, %to, %error, "a sender does not hear of a refusal");

@@ -1,17 +1,17 @@
 //! Leads one loopback connection between the client's node and the listener's.
 
 use crate::{Names, lock, sockets};
-use bytes::BytesMut;
+use bytes::Bytes;
 use dunix_ids::NodeId;
-use dunix_linux::messages;
-use dunix_transport::{MeshStream, StreamEnd, StreamReceiver, StreamSender};
+use dunix_linux::{messages, socket_options::stop_pacing_if_near};
+use dunix_transport::{MeshStream, StreamEnd, StreamReceiver, StreamSender, room::Room};
 use dunix_wire::{
     Topic,
     names::{Connection, NameCall},
 };
 use rustix::{
-    io::{Errno, fcntl_dupfd_cloexec},
-    net::{RecvFlags, SendFlags, recv, send, sockopt},
+    io::Errno,
+    net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown, sockopt},
 };
 use std::{
     io,
@@ -24,15 +24,13 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    io::{AsyncWriteExt, Interest},
-    net::{TcpListener, TcpStream, tcp::WriteHalf},
+    io::Interest,
+    net::{TcpListener, TcpStream},
     sync::{oneshot, watch},
     time,
 };
 
 const AT_ONCE: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
-/// Bytes read from a socket at a time.
-const CHUNK_BYTES: usize = 64 << 10;
 /// What a socket of ours holds each way if its peer is a program of this node; the kernel doubles it. Left to itself it takes megabytes,
 /// by which a writer would be further ahead of his reader than on one machine.
 const BUFFER_BYTES: usize = 128 << 10;
@@ -110,26 +108,24 @@ fn keep_small(socket: &TcpStream) {
 }
 
 /// Carries bytes both ways, each direction with its own end; a failure of one ends both by a reset.
-async fn relay(names: &Names, connection: Connection, mut socket: TcpStream, stream: MeshStream) {
+async fn relay(names: &Names, connection: Connection, socket: TcpStream, stream: MeshStream) {
     // Small replies must not wait for more. An urgent byte is not waited for unless it is among the others.
     let _ = socket.set_nodelay(true);
     let _ = sockopt::set_socket_oobinline(&socket, true);
+    stop_pacing_if_near(socket.as_fd());
     let (reset_seen, is_full) = Default::default();
     let side = Side { names, name: (stream.peer(), connection), reset: reset_seen, is_full };
     let (sender, mut receiver) = stream.split();
-    if let Ok(own) = fcntl_dupfd_cloexec(&socket, 0).map(Arc::new) {
-        lock(&names.0.relayed).insert(side.name, Arc::downgrade(&own));
-        // What fails is tried again where errors are told.
-        let reset = side.reset.clone();
-        receiver.set_taker(Box::new(move |bytes| {
-            send(&own, bytes, AT_ONCE).inspect_err(|errno| reset.note(errno.kind())).unwrap_or(0)
-        }));
-    }
-    // Borrowed halves: one that is owned says when it is dropped that the stream has ended, which would come before a reset.
-    let (read, write) = socket.split();
+    let socket = Arc::new(socket);
+    lock(&names.0.relayed).insert(side.name, Arc::downgrade(&socket));
+    // What fails is tried again where errors are told.
+    let (own, seen) = (socket.clone(), side.reset.clone());
+    receiver.set_taker(Box::new(move |bytes| {
+        send(&own, bytes, AT_ONCE).inspect_err(|errno| seen.note(errno.kind())).unwrap_or(0)
+    }));
     let (writing, has_written) = oneshot::channel();
-    let outwards = outwards(&side, read.as_ref(), sender, has_written);
-    match tokio::try_join!(outwards, inwards(&side, receiver, write, writing)) {
+    let outwards = outwards(&side, &socket, sender, has_written);
+    match tokio::try_join!(outwards, inwards(&side, receiver, &socket, writing)) {
         Ok(_) => {}
         Err(Failure::Socket(error)) => tracing::debug!(%error, "a led connection broke"),
         Err(Failure::Peer) => {
@@ -224,17 +220,14 @@ async fn send_all(
     sender: &mut StreamSender,
     has_written: &mut oneshot::Receiver<io::ErrorKind>,
 ) -> Result<(), Failure> {
-    let mut buffer = BytesMut::new();
     let error = loop {
-        let read = socket.async_io(Interest::READABLE, || read(socket, &mut buffer));
+        let read = socket.async_io(Interest::READABLE, || read(socket));
         let read = tokio::select! {
             read = read => read,
             _ = sender.closed() => return Err(Failure::Peer),
         };
         match read {
-            Ok(Read::Bytes) => {
-                sender.send(buffer.split().freeze()).await.map_err(|_| Failure::Peer)?;
-            }
+            Ok(Read::Bytes(bytes)) => sender.send(bytes).await.map_err(|_| Failure::Peer)?,
             Ok(Read::Urgent(byte)) => {
                 sender.drained().await.map_err(|_| Failure::Peer)?;
                 let (peer, connection) = side.name;
@@ -263,14 +256,13 @@ async fn send_all(
 
 /// What comes next from a socket.
 enum Read {
-    /// They are in the buffer.
-    Bytes,
+    Bytes(Bytes),
     Urgent(u8),
     End,
 }
 
 /// Reads without waiting. The kernel ends a read before an urgent byte, and tells of one that is next only when that has come.
-fn read(socket: &TcpStream, buffer: &mut BytesMut) -> io::Result<Read> {
+fn read(socket: &TcpStream) -> io::Result<Read> {
     let mut next = [0];
     if recv(socket, &mut next, RecvFlags::PEEK | RecvFlags::DONTWAIT)?.0 == 0 {
         return Ok(Read::End);
@@ -279,24 +271,25 @@ fn read(socket: &TcpStream, buffer: &mut BytesMut) -> io::Result<Read> {
         recv(socket, &mut next, RecvFlags::DONTWAIT)?;
         return Ok(Read::Urgent(next[0]));
     }
-    buffer.reserve(CHUNK_BYTES);
-    socket.try_read_buf(buffer).map(|_| Read::Bytes)
+    let mut room = Room::take();
+    let count = socket.try_read(room.as_mut())?;
+    Ok(Read::Bytes(room.into_bytes(count)))
 }
 
 /// `writing`: lasts as long as this, or is told why that fails.
 async fn inwards(
     side: &Side<'_>,
     mut receiver: StreamReceiver,
-    mut write: WriteHalf<'_>,
+    socket: &TcpStream,
     writing: oneshot::Sender<io::ErrorKind>,
 ) -> Result<(), Failure> {
     let written = loop {
         match receiver.recv().await {
-            Some(bytes) => match write_all(side, write.as_ref(), &bytes).await {
+            Some(bytes) => match write_all(side, socket, &bytes).await {
                 Ok(()) => receiver.consumed(bytes.len()),
                 failed => break failed,
             },
-            None if receiver.end() == Some(StreamEnd::Finished) => break write.shutdown().await,
+            None if receiver.end() == Some(StreamEnd::Finished) => break end(socket),
             None => return Err(Failure::Peer),
         }
     };
@@ -306,6 +299,14 @@ async fn inwards(
         let _ = writing.send(error.kind());
     }
     Ok(())
+}
+
+/// Passes the end of file on. That the connection is over already is the other direction's to find.
+fn end(socket: &TcpStream) -> io::Result<()> {
+    match shutdown(socket, Shutdown::Write) {
+        Ok(()) | Err(Errno::NOTCONN) => Ok(()),
+        Err(errno) => Err(errno.into()),
+    }
 }
 
 async fn write_all(side: &Side<'_>, socket: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {

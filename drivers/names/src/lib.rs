@@ -14,7 +14,9 @@
 //!
 //! Datagrams have ports of their own, and [stand-ins](datagrams) in the place of sockets at other nodes.
 //!
-//! Refuses: Unix sockets and addresses other than loopback: they are the host's.
+//! What is said of loopback holds for [the fabric's address](dunix_guest_abi::FABRIC_ADDRESS), too.
+//!
+//! Refuses: Unix sockets and other addresses: they are the host's.
 //! Invariant: a node never listens on behalf of others on a port that it holds itself.
 
 mod datagrams;
@@ -39,11 +41,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    os::fd::OwnedFd,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::{Duration, Instant},
 };
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::{
+    net::TcpStream,
+    task::{JoinHandle, JoinSet},
+};
 
 /// How long a question to a peer may take: longer than it takes to give a node up, which ends it. A connection is refused for want of
 /// an answer, and must not be because a node is slow.
@@ -86,7 +90,7 @@ struct Inner {
     /// Listeners of this driver, by the address that clients connect to.
     led: Mutex<BTreeMap<SocketAddr, Led>>,
     /// The sockets of connections that are led, by the node of their other side.
-    relayed: Mutex<BTreeMap<(NodeId, Connection), Weak<OwnedFd>>>,
+    relayed: Mutex<BTreeMap<(NodeId, Connection), Weak<TcpStream>>>,
     datagrams: datagrams::Datagrams,
     /// Ports that this node was ever granted.
     held: Mutex<BTreeSet<(Kind, u16)>>,
@@ -211,7 +215,7 @@ impl Names {
             ip => ip,
         };
         let address = SocketAddr::new(ip, address.port());
-        if !ip.is_loopback() || address.port() == 0 {
+        if !is_local(ip) || address.port() == 0 {
             return Ok(());
         }
         match self.listener_of(address).await? {
@@ -455,10 +459,10 @@ impl Handler for Names {
         stream: MeshStream,
     ) -> Result<(), Malformed> {
         match dunix_wire::decode::<Connection>(&header)? {
-            connection if connection.server.ip().is_loopback() => {
+            connection if is_local(connection.server.ip()) => {
                 tokio::spawn(lead::arrive(self.clone(), connection, stream));
             }
-            _ => tracing::warn!(%from, "a connection to no loopback address is refused"),
+            _ => tracing::warn!(%from, "a connection to no address of the fabric is refused"),
         }
         Ok(())
     }
@@ -471,10 +475,15 @@ impl Handler for Names {
     }
 }
 
-/// Whether an address is one of the fabric's own: loopback, or any (ip(7)).
+/// Whether every node has an address.
+fn is_local(ip: IpAddr) -> bool {
+    ip.is_loopback() || ip == dunix_guest_abi::FABRIC_ADDRESS
+}
+
+/// Whether an address is one that every node has, or any (ip(7)).
 #[must_use]
 pub fn is_own(ip: IpAddr) -> bool {
-    ip.is_loopback() || ip.is_unspecified()
+    is_local(ip) || ip.is_unspecified()
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

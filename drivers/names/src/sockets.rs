@@ -1,5 +1,6 @@
 //! What the host's sockets of this node say about a port.
 
+use crate::is_local;
 use dunix_linux::{sock_diag::SocketDiag, transparent};
 use std::{
     collections::BTreeSet,
@@ -44,7 +45,7 @@ pub(crate) fn socket_for(address: SocketAddr) -> io::Result<TcpSocket> {
 
 /// Binds a socket to its client's address, which may be another machine's.
 pub(crate) fn bind_as(socket: &TcpSocket, client: SocketAddr) -> io::Result<()> {
-    if !client.ip().is_loopback() {
+    if !is_local(client.ip()) {
         transparent::allow(socket.as_fd(), client.is_ipv6())?;
     }
     socket.bind(client)

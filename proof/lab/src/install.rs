@@ -39,7 +39,6 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::io;
-use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -241,13 +240,11 @@ fn bring_network_up(has_link: bool) -> io::Result<()> {
     for interface in ["lo"].into_iter().chain(link) {
         route.set_up(route.index(interface)?, true)?;
     }
-    route.add_own_address(route.index("lo")?, OWN_ADDRESS, 8)?;
+    // Before a way out has it, too: what programs send to it then comes by `lo`. And without any address beside 127.0.0.1 they would ask
+    // for no name's IPv4 addresses (`AI_ADDRCONFIG`, getaddrinfo(3)).
+    route.add_own_address(route.index("lo")?, dunix_guest_abi::FABRIC_ADDRESS, 32)?;
     Ok(())
 }
-
-/// Programs ask for IPv4 addresses of a name (`AI_ADDRCONFIG`, getaddrinfo(3)) only where there is one
-/// beside 127.0.0.1; without, `localhost` is unknown to them if the hosts file knows it by IPv4 alone.
-const OWN_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
 fn execute(plan: &Plan, descriptors: &[OwnedFd]) -> Result<std::convert::Infallible, LabError> {
     let flags = OFlags::RDWR | OFlags::CLOEXEC;

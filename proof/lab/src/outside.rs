@@ -17,7 +17,7 @@ use std::time::Duration;
 const PROGRAM: &str = "slirp4netns";
 /// The node's interface.
 const INTERFACE: &str = "tap0";
-/// Addresses that no network has (RFC 2544); the node's is the hundredth of them.
+/// The node gets the hundredth of them, which is [the fabric's](dunix_guest_abi::FABRIC_ADDRESS).
 const ADDRESSES: &str = "198.18.0.0/24";
 /// One of them, which asks the name servers of this machine.
 pub const NAME_SERVER: &str = "198.18.0.3";

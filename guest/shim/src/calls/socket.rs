@@ -12,6 +12,7 @@ use crate::host;
 use crate::park;
 use crate::process::{has_connections, has_daemon, set_has_connections};
 use crate::thread::Thread;
+use dunix_guest_abi::FABRIC_ADDRESS;
 use dunix_guest_abi::doorbell::{
     BIND_SHARED, OP_BIND, OP_BOUND, OP_CONNECT, OP_KNOWS_SENDERS, OP_PASS, OP_RECEIVED, OP_SEND,
     OP_SENT, REMOTE_FD_WORDS, is_connections_option, is_option_of_both,
@@ -92,14 +93,15 @@ pub(crate) fn try_handle(
     }
 }
 
-/// The port of an address if it is one of the machine's own: loopback or wildcard.
+/// The port of an address if it is one of the machine's own: loopback, the fabric's or wildcard.
 fn own_port(at: GuestAddr, bytes: u64) -> Option<u16> {
     let mut address = [0u8; 28];
     let bytes = usize::try_from(bytes).unwrap_or(0).min(address.len());
     if bytes < 8 || guest::read_bytes(at, &mut address[..bytes]).is_err() {
         return None;
     }
-    let is_own_short = |host: &[u8]| host[0] == 127 || host == [0; 4];
+    let is_own_short =
+        |host: &[u8]| host[0] == 127 || host == [0; 4] || host == FABRIC_ADDRESS.octets();
     let is_own = match address[0] {
         // bind(2) takes either, for old programs.
         AF_INET | AF_UNSPEC => is_own_short(&address[4..8]),
