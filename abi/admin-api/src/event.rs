@@ -18,8 +18,8 @@ pub struct Event {
 /// What happened.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum EventKind {
-    /// A process came into being by fork (or as the root of a `dunix run`).
-    Started { pid: Pid, ppid: Pid, args: Vec<String> },
+    /// A process came into being by fork.
+    Started { pid: Pid, ppid: Pid },
     /// A process runs a new program, here; `reason` says why it was placed here.
     Executed { pid: Pid, args: Vec<String>, reason: String },
     /// A process ended.
@@ -30,8 +30,8 @@ pub enum EventKind {
     MoveRefused { pid: Pid, to: NodeId, message: String },
     /// A node joined or answers again.
     NodeUp { name: String },
-    /// A node is gone; `lost` processes were reported killed.
-    NodeDown { name: String, lost: u32 },
+    /// A node is gone, and all that ran there.
+    NodeDown { name: String },
     /// The receiver was too slow; this many events are missing here.
     Lost { events: u64 },
 }

@@ -27,6 +27,8 @@ pub struct NodeInfo {
     pub kept_objects: u32,
     pub memory_bytes_total: u64,
     pub memory_bytes_free: u64,
+    /// Share of the last ten seconds in which somebody on its machine waited for memory, in thousandths; 0 if its kernel does not tell.
+    pub memory_pressure_milli: u32,
     /// Round trip to the answering node.
     pub rtt_us: Option<u32>,
     /// Where it is in the network, microseconds: a point in a plane, and a height. A round trip between two nodes takes about the distance

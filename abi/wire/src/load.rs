@@ -4,6 +4,7 @@
 //! first; the cost does not grow with the fabric. An entry that decides something is asked for
 //! afresh, with a reservation.
 
+use crate::processes::processor::Processor;
 use alloc::vec::Vec;
 use dunix_ids::NodeId;
 use serde::{Deserialize, Serialize};
@@ -23,8 +24,8 @@ pub struct LoadEntry {
     pub yielding_centi: u32,
     /// CPUs that the node may use; hundredths. 0: it is being emptied, and takes no programs.
     pub cpus_centi: u32,
-    /// Share of the last seconds in which some guest waited for a CPU; hundredths of a per cent.
-    pub pressure: u16,
+    /// Share of the last seconds in which somebody on its machine waited for memory; hundredths of a per cent.
+    pub memory_pressure: u16,
     /// Memory that the node's programs may use, MiB.
     pub memory_mib: u32,
     /// What of it could be used without paging, MiB.
@@ -56,6 +57,8 @@ pub enum LoadMessage {
     Release(u64),
     /// Please send a window soon: the sender has no room and is about to look for some.
     Ask,
+    /// What the sender's processors can do; the first such is answered in kind.
+    Processor(Processor),
 }
 
 /// A call: how busy are you? The callee holds a place for the caller for [`RESERVATION_MS`].
@@ -132,7 +135,7 @@ mod tests {
         runnable_centi: 150,
         yielding_centi: 50,
         cpus_centi: 200,
-        pressure: 42,
+        memory_pressure: 42,
         memory_mib: 4096,
         memory_free_mib: 1024,
         coordinate: Coordinate { point_ns: [-7, 70_000], height_ns: 5, confidence_milli: 900 },

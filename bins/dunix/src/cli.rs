@@ -320,6 +320,7 @@ pub struct TopArgs {
 /// List the nodes of the fabric
 ///
 /// One that does not answer within 2 seconds is shown as suspect, until it does or counts as dead.
+/// STALL is its memory pressure: for how much of the last 10 seconds somebody there waited for memory.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Examples:
@@ -498,6 +499,9 @@ pub struct EventsArgs {
     /// Print one JSON object a line
     #[arg(long)]
     pub json: bool,
+    /// Go on until interrupted, as it does anyway
+    #[arg(long, short = 'w')]
+    pub watch: bool,
 }
 
 /// Print a node's counts in Prometheus' text form

@@ -32,10 +32,12 @@ use dunix_transport::{Handler, Mesh, MeshStream, PeerEvent, Responder};
 use dunix_wire::{
     Malformed, Topic,
     load::{LoadEntry, LoadMessage, Probe, Probed},
+    processes::processor::Processor,
 };
 use reservations::Reservations;
 use sample::Sampler;
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, Weak},
     time::{Duration, Instant},
 };
@@ -59,6 +61,7 @@ pub struct Load {
 struct Shared {
     mesh: Mesh,
     weights: Weights,
+    processor: Processor,
     state: Mutex<State>,
     /// Held while peers are asked for a child.
     child_turn: tokio::sync::Mutex<()>,
@@ -67,6 +70,8 @@ struct Shared {
 struct State {
     sampler: Sampler,
     window: Window,
+    /// Whether a peer's processors can go on with what has run here.
+    fits: BTreeMap<NodeId, bool>,
     reservations: Reservations,
     departures: Departures,
     turns: Turns,
@@ -85,9 +90,11 @@ impl Load {
     /// Begins to measure and to exchange; needs a tokio runtime. Ends when the last clone is dropped.
     #[must_use]
     pub fn start(mesh: Mesh, config: SampleConfig) -> Load {
+        let (weights, processor) = (Weights::DEFAULT, config.processor);
         let state = State {
             sampler: Sampler::new(config),
             window: Window::default(),
+            fits: BTreeMap::new(),
             reservations: Reservations::default(),
             departures: Departures::default(),
             turns: Turns::default(),
@@ -99,7 +106,7 @@ impl Load {
             is_draining: false,
         };
         let (state, child_turn) = (Mutex::new(state), tokio::sync::Mutex::new(()));
-        let shared = Arc::new(Shared { mesh, weights: Weights::DEFAULT, state, child_turn });
+        let shared = Arc::new(Shared { mesh, weights, processor, state, child_turn });
         let handler = LoadHandler { shared: Arc::downgrade(&shared) };
         shared.mesh.register(Topic::Load, Arc::new(handler));
         tokio::spawn(exchange(Arc::downgrade(&shared)));
@@ -174,11 +181,24 @@ impl Shared {
                 }
             }
             LoadMessage::Release(reservation) => state.reservations.release(reservation),
+            LoadMessage::Processor(theirs) => {
+                let fits = theirs.lacks(&self.processor).is_none();
+                if state.fits.insert(from, fits).is_none() {
+                    drop(state);
+                    // It may not have listened yet when it came.
+                    self.tell_processor(from);
+                }
+            }
             LoadMessage::Ask => {
                 drop(state);
                 self.tell_own(from);
             }
         }
+    }
+
+    fn tell_processor(&self, to: NodeId) {
+        // A peer that cannot be reached is about to be forgotten.
+        let _ = self.mesh.send(to, Topic::Load, LoadMessage::Processor(self.processor).encode());
     }
 
     /// Sends this node's own entry to a peer.
@@ -249,7 +269,7 @@ impl State {
             runnable_centi: runnable.saturating_mul(100),
             yielding_centi: self.sampler.yielding_centi(stays),
             cpus_centi: if self.is_draining { 0 } else { sample.cpus_centi },
-            pressure: sample.pressure,
+            memory_pressure: sample.memory_pressure,
             memory_mib: mib(sample.memory.total),
             memory_free_mib: mib(sample.memory.free),
             coordinate: self.coordinate,
@@ -305,9 +325,16 @@ impl Handler for LoadHandler {
     fn handle_peer(&self, event: &PeerEvent) {
         let Some(shared) = self.shared.upgrade() else { return };
         match event {
-            // So that both know each other before the first tick.
-            PeerEvent::Up(peer) => shared.tell_own(peer.node),
-            PeerEvent::Down(node) => shared.lock().window.forget(*node),
+            PeerEvent::Up(peer) => {
+                // So that both know each other before the first tick.
+                shared.tell_processor(peer.node);
+                shared.tell_own(peer.node);
+            }
+            PeerEvent::Down(node) => {
+                let mut state = shared.lock();
+                state.window.forget(*node);
+                state.fits.remove(node);
+            }
         }
     }
 }

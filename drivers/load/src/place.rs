@@ -26,6 +26,10 @@ pub struct Program<'a> {
     pub files: Option<NodeId>,
     /// The nodes where its streams lead.
     pub partners: &'a [NodeId],
+    /// It may have asked what its processor can do.
+    pub has_begun: bool,
+    /// The memory that would go with it, MiB.
+    pub memory_mib: u32,
 }
 
 /// Where a program is to run, and why.
@@ -71,7 +75,7 @@ impl Load {
         program: &Program<'_>,
         is_running: bool,
     ) -> (Placed, Option<Reserved>) {
-        let (peers, ties) = (self.peers(), self.ties(program));
+        let (peers, ties) = (self.peers(program), self.ties(program));
         let mut input = self.input(Wish::Best, program, &peers, &ties);
         if is_running {
             input.own_load = without(input.own_load, input.weights, 0);
@@ -97,7 +101,7 @@ impl Load {
 
     /// As [`Load::place_now`], but that it is counted nowhere; `is_running`: it is a part of this node's load.
     pub(crate) fn decide_now(&self, wish: Wish, program: &Program<'_>, is_running: bool) -> Placed {
-        let (peers, ties) = (self.peers(), self.ties(program));
+        let (peers, ties) = (self.peers(program), self.ties(program));
         let mut input = self.input(wish, program, &peers, &ties);
         if is_running {
             input.own_load = without(input.own_load, input.weights, 0);
@@ -129,12 +133,13 @@ impl Load {
     /// Looks for a peer that is better off, even with so many of the programs that run here, which hold so much memory,
     /// than this node would be without them, and reserves a place there. `None`: none of two was.
     pub async fn relieve(&self, programs: u32, memory_mib: u32) -> Option<(Placed, Reserved)> {
-        let peers = self.peers();
         // They compute, and wait for no file or stream; and the CPUs of all nodes are to be used, also by who gives way.
-        let program = Program { is_nice: true, ..Program::default() };
+        let program = Program { is_nice: true, has_begun: true, memory_mib, ..Program::default() };
+        let peers = self.peers(&program);
         let mut input = self.input(Wish::Best, &program, &peers, &[]);
         input.weights.program_centi = input.weights.program_centi.saturating_mul(programs);
-        input.memory_mib = memory_mib;
+        // They were chosen for being worth their moves.
+        input.weights.gib_centi = 0;
         input.own_load = without(self.running_load(), input.weights, memory_mib);
         let Placement::Ask(asked) = place(&input) else { return None };
         let (placed, reserved) = self.ask(&input, asked).await;
@@ -160,11 +165,12 @@ impl Load {
         node_load(&self.shared.lock().departures.added_to(entry, Instant::now()))
     }
 
-    /// The peers that take programs.
-    fn peers(&self) -> Vec<NodeId> {
-        let peers = self.shared.mesh.peers();
+    /// The peers that would take a program.
+    fn peers(&self, program: &Program<'_>) -> Vec<NodeId> {
+        let peers = self.shared.mesh.peers().into_iter().map(|peer| peer.node);
         let state = self.shared.lock();
-        peers.into_iter().map(|peer| peer.node).filter(|node| state.window.takes(*node)).collect()
+        let is_unfit = |node: &NodeId| program.has_begun && state.fits.get(node) == Some(&false);
+        peers.filter(|node| state.window.takes(*node) && !is_unfit(node)).collect()
     }
 
     /// Whether a peer had a CPU free when it was last heard of.
@@ -200,13 +206,15 @@ impl Load {
         let wish = if may_stay && state.is_draining { Wish::Best } else { wish };
         // Measuring takes longer than deciding: not where there is no choice.
         let is_choice = wish == Wish::Best && !peers.is_empty();
-        let own_load = match is_choice {
+        let mut own_load = match is_choice {
             true => node_load(&state.entry_without(1, own, Instant::now())),
             false => NodeLoad::default(),
         };
         let cursor = if wish == Wish::Spread { state.turns.take(program.path) } else { 0 };
         let (random, weights) = (state.random.next(), self.shared.weights);
-        let (is_nice, memory_mib) = (program.is_nice, 0);
+        let Program { is_nice, memory_mib, .. } = *program;
+        // Here it has that already.
+        own_load.memory_free_mib = own_load.memory_free_mib.saturating_add(memory_mib);
         PlacementInput {
             own,
             own_load,
@@ -271,6 +279,7 @@ fn node_load(entry: &LoadEntry) -> NodeLoad {
         cpus_centi: entry.cpus_centi,
         memory_mib: entry.memory_mib,
         memory_free_mib: entry.memory_free_mib,
+        memory_pressure: entry.memory_pressure,
         coordinate: entry.coordinate,
     }
 }

@@ -4,13 +4,14 @@
 //! waits for files now, and will want a CPU in a moment. One that has ended does not, so a sequence of
 //! short programs never looks like as many at once.
 //!
-//! Reads the node's own `/proc` (which lists the node's processes only), and its cgroup's
-//! `cpu.pressure` where the host has it. What cannot be read counts as zero load, or as all the
+//! Reads the node's own `/proc` (which lists the node's processes only), with
+//! `pressure/memory` where the host has it. What cannot be read counts as zero load, or as all the
 //! memory there could be: a node that cannot measure itself still takes work.
 
 use crate::memory::{Memory, MemoryLimit};
 use dunix_linux::idlers::Idlers;
 use dunix_placement::yielding_centi;
+use dunix_wire::processes::processor::Processor;
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -33,8 +34,8 @@ pub struct SampleConfig {
     pub cpus_centi: Option<u32>,
     /// Memory that it may use; `None`: all of its machine's.
     pub memory: Option<MemoryLimit>,
-    /// The node's cgroup (version 2) directory, for `cpu.pressure`; `None`: no pressure is known.
-    pub cgroup: Option<PathBuf>,
+    /// What its processors can do.
+    pub processor: Processor,
     /// Where `/proc` of the node's PID namespace is; `None`: `/proc`.
     pub proc: Option<PathBuf>,
 }
@@ -43,14 +44,13 @@ pub struct SampleConfig {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Sample {
     pub(crate) cpus_centi: u32,
-    pub(crate) pressure: u16,
+    pub(crate) memory_pressure: u16,
     pub(crate) memory: Memory,
 }
 
 /// Takes samples, at most one in [`FRESH`], fewer if that costs much.
 pub(crate) struct Sampler {
     proc: PathBuf,
-    pressure: Option<PathBuf>,
     own_pid: u32,
     cpus_centi: u32,
     memory: Option<MemoryLimit>,
@@ -74,7 +74,6 @@ impl Sampler {
         Sampler {
             idlers: config.proc.is_none().then(Idlers::default),
             proc: config.proc.unwrap_or_else(|| PathBuf::from("/proc")),
-            pressure: config.cgroup.map(|cgroup| cgroup.join("cpu.pressure")),
             own_pid: std::process::id(),
             cpus_centi: config.cpus_centi.unwrap_or_else(all_cpus).max(1),
             memory: config.memory,
@@ -94,7 +93,7 @@ impl Sampler {
         self.counted = self.count(start);
         let sample = Sample {
             cpus_centi: self.cpus_centi,
-            pressure: self.pressure(),
+            memory_pressure: self.memory_pressure(),
             memory: self.memory(),
         };
         let keep = FRESH.max(start.elapsed().saturating_mul(EFFORT));
@@ -157,8 +156,8 @@ impl Sampler {
         u32::try_from(running.count()).unwrap_or(u32::MAX)
     }
 
-    fn pressure(&self) -> u16 {
-        let text = self.pressure.as_ref().and_then(|path| fs::read_to_string(path).ok());
+    fn memory_pressure(&self) -> u16 {
+        let text = fs::read_to_string(self.proc.join("pressure/memory")).ok();
         text.as_deref().and_then(pressure_of).unwrap_or(0)
     }
 

@@ -86,14 +86,14 @@ mod tests {
     use super::*;
 
     fn entry(node: u32, runnable_centi: u32, age_ms: u32) -> LoadEntry {
-        let (cpus_centi, pressure, memory_mib, memory_free_mib) = (100, 0, 2, 1);
+        let (cpus_centi, memory_pressure, memory_mib, memory_free_mib) = (100, 0, 2, 1);
         let node = NodeId(node);
         LoadEntry {
             node,
             runnable_centi,
             yielding_centi: 0,
             cpus_centi,
-            pressure,
+            memory_pressure,
             memory_mib,
             memory_free_mib,
             coordinate: dunix_wire::load::Coordinate::default(),

@@ -9,6 +9,7 @@ use dunix_transport::{Mesh, keys};
 use dunix_wire::{Topic, load::Probe};
 use std::{fs, path::PathBuf, time::Duration};
 use support::{FABRIC, PATIENCE, Segment, config};
+use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 
 /// A directory like `/proc`, gone at the end of the test.
@@ -56,18 +57,12 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     waited.await.unwrap_or_else(|_| panic!("never: {what}"));
 }
 
-#[tokio::test]
-async fn programs_leave_a_busy_node_for_an_idle_one() {
-    let segment = Segment::new(3);
+/// Three nodes, of which the first knows the loads of the others.
+async fn start(segment: &Segment, samples: [SampleConfig; 3]) -> (Vec<(Mesh, Load)>, Vec<Runtime>) {
     let ca = keys::make_ca(FABRIC).expect("keys");
-    let processes = [("busy", 3), ("idle", 0), ("alsobusy", 3)];
-    let processes = processes.map(|(name, running)| Processes::new(name, running));
-    let mut loads = Vec::new();
-    let mut runtimes = Vec::new();
-    for (place, number) in segment.places.iter().zip(1u32..) {
-        let runtime = place.runtime();
-        let sample = processes[number as usize - 1].config();
-        let config = config(&ca, number);
+    let (mut loads, mut runtimes) = (Vec::new(), Vec::new());
+    for ((place, sample), number) in segment.places.iter().zip(samples).zip(1u32..) {
+        let (runtime, config) = (place.runtime(), config(&ca, number));
         let started = runtime.spawn(async move {
             let mesh = Mesh::start(config).await.expect("the mesh starts");
             (mesh.clone(), Load::start(mesh, sample))
@@ -77,6 +72,33 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     }
     let (mesh, load) = &loads[0];
     until("peers known", || mesh.peers().len() == 2 && load.peers_load().len() == 2).await;
+    (loads, runtimes)
+}
+
+#[tokio::test]
+async fn what_has_begun_is_not_sent_to_a_lesser_processor() {
+    let segment = Segment::new(3);
+    let processes = [("full", 9), ("older", 0), ("alike", 3)];
+    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let mut samples = processes.each_ref().map(Processes::config);
+    (samples[0].processor.features, samples[2].processor.features) = (1, 1);
+    let (loads, runtimes) = start(&segment, samples).await;
+    let load = &loads[0].1;
+    let new = load.confirm(NodeId(2), &Program::default()).await.0.node;
+    let begun = Program { has_begun: true, ..Program::default() };
+    let child = load.confirm_child(7, &begun, false).await.0.node;
+    let balanced = load.relieve(1, 1).await.map(|(placed, _)| placed.node);
+    runtimes.into_iter().for_each(Runtime::shutdown_background);
+    assert_eq!((new, child, balanced), (NodeId(2), NodeId(3), Some(NodeId(3))));
+}
+
+#[tokio::test]
+async fn programs_leave_a_busy_node_for_an_idle_one() {
+    let segment = Segment::new(3);
+    let processes = [("busy", 3), ("idle", 0), ("alsobusy", 3)];
+    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let (loads, runtimes) = start(&segment, processes.each_ref().map(Processes::config)).await;
+    let (mesh, load) = &loads[0];
     assert_eq!(load.own().runnable_centi, 300);
     let known = load.peers_load();
     assert_eq!((known[0].node, known[0].runnable_centi), (NodeId(2), 0));

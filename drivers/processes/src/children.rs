@@ -133,7 +133,8 @@ impl Node {
         let Some(to) = self.peer_of(&meant) else { return then() };
         let node = self.clone();
         self.runtime.spawn(async move {
-            let confirmed = node.policy.confirm_child(&question).await;
+            let ties = node.ties_of(question.pid, question.host_pid);
+            let confirmed = node.policy.confirm_child(&question, ties).await;
             let as_meant = || (meant, node.policy.departs(question.host_pid, to));
             node.follow(&question, confirmed.unwrap_or_else(as_meant), program);
             then();

@@ -85,6 +85,7 @@ pub trait Policy: Send + Sync + 'static {
     fn confirm_child<'a>(
         &'a self,
         _question: &'a ChildQuestion,
+        _ties: Boxed<'a, Ties>,
     ) -> Boxed<'a, Option<(Decision, Departure)>> {
         Box::pin(std::future::ready(None))
     }
@@ -163,6 +164,8 @@ pub struct Ties {
     pub volume: Option<VolumeId>,
     /// The nodes that have the pipes, sockets and terminals of its standard streams.
     pub partners: Vec<NodeId>,
+    /// Memory that it holds, MiB, and loses by an exec.
+    pub resident_mib: u32,
 }
 
 /// What is known of a child that fork(2) has made and that has executed nothing since.

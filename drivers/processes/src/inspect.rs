@@ -21,8 +21,8 @@ pub(crate) const EVENTS_KEPT: usize = 4096;
 pub enum ProcessEvent {
     /// A fork made it.
     Started { pid: Pid, parent: Pid },
-    /// It runs a new program here.
-    Executed { pid: Pid, arguments: Vec<String> },
+    /// It runs a new program here, for this reason.
+    Executed { pid: Pid, arguments: Vec<String>, reason: String },
     /// It came here while it ran, and stood still for so long.
     Moved { pid: Pid, from: NodeId, frozen_micros: u64 },
     /// It was to move to a node and did not, for this reason.

@@ -1,11 +1,14 @@
 //! What the policy is told of a process, out of the host's knowledge of it.
 
+use crate::Boxed;
 use crate::config::{Priority, Ties};
+use crate::host::Status;
 use crate::node::Node;
 use crate::remote::directory;
 use dunix_ids::{Ino, Pid};
 use dunix_linux::treatment::processors_of;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 impl Priority {
     /// That of a thread of the host; the usual one if it is gone.
@@ -21,7 +24,13 @@ impl Priority {
 
 impl Node {
     /// What a thread of a process uses. Looks into the tree, and may wait for it.
-    pub(crate) fn ties_of(&self, pid: Pid, host_tid: u32) -> Ties {
+    pub(crate) fn ties_of(self: &Arc<Node>, pid: Pid, host_tid: u32) -> Boxed<'_, Ties> {
+        let node = self.clone();
+        let look = move || node.find_ties(pid, host_tid);
+        Box::pin(async move { self.runtime.spawn_blocking(look).await.unwrap_or_default() })
+    }
+
+    fn find_ties(&self, pid: Pid, host_tid: u32) -> Ties {
         let remote = self.look(|state| Some(state.locals.get(&pid)?.remote.snapshot()));
         let remote = remote.unwrap_or_default();
         // By what it is, so that a stream counts once.
@@ -35,7 +44,9 @@ impl Node {
             partners.extend(node.map(|node| (link, node)));
         }
         let directory = directory(self, host_tid, "cwd").ok().and_then(|(_, inode)| inode);
+        let resident = Status::of(host_tid, self.ids_base).map_or(0, |it| it.resident_bytes);
         Ties {
+            resident_mib: u32::try_from(resident >> 20).unwrap_or(u32::MAX),
             volume: directory.map(|inode| Ino(inode).volume()),
             partners: partners.into_values().collect(),
         }

@@ -138,6 +138,7 @@ mod tests {
         cpus_centi: 100,
         memory_mib: 2000,
         memory_free_mib: 1000,
+        memory_pressure: 0,
         coordinate: crate::Coordinate { point_ns: [0, 0], height_ns: 0, confidence_milli: 0 },
     };
 

@@ -58,6 +58,10 @@ pub struct Weights {
     pub stream_ms_centi: u32,
     /// The same of a round trip to the node that has the files, for which a program waits.
     pub files_ms_centi: u32,
+    /// The same of each GiB of memory that has to go along.
+    pub gib_centi: u32,
+    /// The same of each per cent of the time in which somebody at a node waits for memory.
+    pub pressure_centi: u32,
     /// A node is short of memory when less than one part in so many of it is free. Then it takes nothing while another has
     /// more, and sends away what runs.
     pub memory_low_part: u32,
@@ -72,6 +76,8 @@ impl Weights {
         stream_centi: 5,
         stream_ms_centi: 5,
         files_ms_centi: 20,
+        gib_centi: 50,
+        pressure_centi: 4,
         memory_low_part: 16,
         memory_low_mib: (64, 4096),
     };
@@ -90,6 +96,8 @@ pub struct NodeLoad {
     pub memory_mib: u32,
     /// What is free of it, MiB.
     pub memory_free_mib: u32,
+    /// Share of the last seconds in which somebody waited for memory; hundredths of a per cent.
+    pub memory_pressure: u16,
     pub coordinate: Coordinate,
 }
 
@@ -200,7 +208,8 @@ fn best(input: &PlacementInput<'_>, answers: &[(NodeId, Option<NodeLoad>)]) -> (
     };
     let (is_short, price) = cost(input, node, &load);
     let loads = (input.own_load, load);
-    match (is_short, price + u64::from(input.weights.distance_centi)) < here {
+    let carried = u64::from(input.memory_mib) * u64::from(input.weights.gib_centi) / 1024;
+    match (is_short, price + u64::from(input.weights.distance_centi) + carried) < here {
         true if here.0 && !is_short => (node, Reason::MoreMemory { here: loads.0, there: loads.1 }),
         true => (node, Reason::LessBusy { here: loads.0, there: loads.1 }),
         false => (input.own, Reason::NoBetter { here: loads.0, there: loads.1 }),
@@ -223,12 +232,13 @@ fn is_short(input: &PlacementInput<'_>, load: &NodeLoad) -> bool {
     memory::after(load, input.memory_mib) < memory::low(load, input.weights)
 }
 
-/// Short of memory first, then hundredths of programs per CPU with the price of its ties; less is better.
+/// Short of memory first, then hundredths of programs per CPU with the prices of its ties and of waits for memory; less is better.
 fn cost(input: &PlacementInput<'_>, node: NodeId, load: &NodeLoad) -> (bool, u64) {
     let per_cpu = rivals_centi(input, load) * 100 / u64::from(load.cpus_centi.max(1));
     let far = input.ties.iter().filter(|tie| tie.node != node);
     let ties: u64 = far.map(|tie| price(tie, &load.coordinate, input.weights)).sum();
-    (is_short(input, load), per_cpu + ties)
+    let pressure = u64::from(load.memory_pressure) * u64::from(input.weights.pressure_centi) / 100;
+    (is_short(input, load), per_cpu + ties + pressure)
 }
 
 /// What it costs to use something of another node from here.

@@ -66,6 +66,23 @@ fn with_room_it_stays_and_without_two_are_asked() {
 }
 
 #[test]
+fn much_memory_goes_only_to_a_much_better_node() {
+    let roomy = |runnable| NodeLoad { memory_free_mib: 64_000, ..load(runnable, 2) };
+    let goes = |memory_mib, runnable| {
+        let here = PlacementInput { memory_mib, ..input(&PEERS, Wish::Best, roomy(runnable)) };
+        settle(&here, &[(NodeId(1), Some(roomy(0)))]).0 == NodeId(1)
+    };
+    assert_eq!([goes(10, 2), goes(4096, 2), goes(4096, 6)], [true, false, true]);
+}
+
+#[test]
+fn a_node_that_waits_for_memory_is_worse_than_a_busier_one() {
+    let paging = NodeLoad { memory_pressure: 2000, ..load(0, 2) };
+    let answers = [(NodeId(1), Some(paging)), (NodeId(3), Some(load(1, 2)))];
+    assert_eq!(settle(&input(&PEERS, Wish::Best, load(6, 2)), &answers).0, NodeId(3));
+}
+
+#[test]
 fn the_better_answer_wins_only_if_it_is_worth_the_way() {
     let here = input(&PEERS, Wish::Best, load(4, 2));
     let answers = [(NodeId(1), Some(load(3, 2))), (NodeId(3), Some(load(0, 2)))];

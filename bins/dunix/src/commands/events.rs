@@ -38,9 +38,7 @@ fn in_words(event: &Event) -> String {
 fn what(kind: &EventKind) -> String {
     let line = |args: &[String]| table::printable(&args.join(" "));
     match kind {
-        EventKind::Started { pid, ppid, args } => {
-            format!("{pid:>7} started by {ppid}: {}", line(args))
-        }
+        EventKind::Started { pid, ppid } => format!("{pid:>7} started by {ppid}"),
         EventKind::Executed { pid, args, reason } => {
             format!("{pid:>7} runs {} [{}]", line(args), table::printable(reason))
         }
@@ -52,7 +50,7 @@ fn what(kind: &EventKind) -> String {
             format!("{pid:>7} does not move to {to}: {}", table::printable(message))
         }
         EventKind::NodeUp { name } => format!("node {name} is up"),
-        EventKind::NodeDown { name, lost } => format!("node {name} is down, {lost} processes lost"),
+        EventKind::NodeDown { name } => format!("node {name} is down"),
         EventKind::Lost { events } => format!("{events} events were lost: too slow a reader"),
     }
 }

@@ -146,6 +146,7 @@ impl Local for ThisNode {
             kept_objects: u32::try_from(kept_objects).unwrap_or(u32::MAX),
             memory_bytes_total: memory.total,
             memory_bytes_free: memory.free,
+            memory_pressure_milli: u32::from(own.memory_pressure) / 10,
             rtt_us: None,
             coordinate_us: [x, y, height_ns.cast_signed()].map(|ns| ns / 1000),
             traffic: self.traffic(),
@@ -189,11 +190,9 @@ impl Events {
     /// the driver has ended.
     pub(super) async fn next(&mut self) -> Option<Event> {
         let kind = match self.source.recv().await {
-            Ok(ProcessEvent::Started { pid, parent }) => {
-                EventKind::Started { pid, ppid: parent, args: Vec::new() }
-            }
-            Ok(ProcessEvent::Executed { pid, arguments }) => {
-                EventKind::Executed { pid, args: arguments, reason: String::new() }
+            Ok(ProcessEvent::Started { pid, parent }) => EventKind::Started { pid, ppid: parent },
+            Ok(ProcessEvent::Executed { pid, arguments, reason }) => {
+                EventKind::Executed { pid, args: arguments, reason }
             }
             Ok(ProcessEvent::Exited { pid, status }) => {
                 EventKind::Exited { pid, status: exit_status(status) }
@@ -212,7 +211,7 @@ impl Events {
 }
 
 /// Milliseconds since 1970.
-fn unix_ms() -> u64 {
+pub(super) fn unix_ms() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
 }

@@ -61,6 +61,8 @@ fn register_node(registry: &mut Registry, node: &NodeInfo) {
     registry.register_with_unit("memory", memory, Unit::Bytes, gauge(node.memory_bytes_total));
     let free = "Memory that programs could get";
     registry.register_with_unit("memory_free", free, Unit::Bytes, gauge(node.memory_bytes_free));
+    let waited = "Share of the last ten seconds in which somebody waited for memory";
+    registry.register("memory_pressure", waited, fraction(node.memory_pressure_milli));
 }
 
 fn register_totals(registry: &mut Registry, totals: &Totals) {

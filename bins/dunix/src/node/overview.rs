@@ -3,11 +3,14 @@
 //! Owns: asking the peers, answering them, and event subscriptions. Refuses: knowing anything of a
 //! node by itself; [`Local`] does. Nothing is broadcast: a node sends only to those who asked.
 
-use super::{local::Events, log};
+use super::{
+    local::{Events, unix_ms},
+    log,
+};
 use bytes::Bytes;
 use dunix_admin_api::{
-    Event, Explanation, LIST_ITEMS_MAX, LogPart, NodeInfo, NodeState, PeerCall, PeerReply,
-    ProcessInfo, SubscribeEvents, Traffic,
+    Event, EventKind, Explanation, LIST_ITEMS_MAX, LogPart, NodeInfo, NodeState, PeerCall,
+    PeerReply, ProcessInfo, SubscribeEvents, Traffic,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_processes::Processes;
@@ -20,7 +23,10 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::{sync::mpsc, task::JoinSet};
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinSet,
+};
 
 /// How long a peer may take to answer; one that does not is left out.
 const CALL_DEADLINE: Duration = Duration::from_secs(2);
@@ -61,7 +67,11 @@ pub(super) struct Overview {
     local: Arc<dyn Local>,
     /// Knows which processes there are, and where.
     table: Processes,
+    /// The names of the peers that are up.
+    peers: watch::Sender<Names>,
 }
+
+type Names = BTreeMap<NodeId, String>;
 
 impl Overview {
     /// Starts to answer peers.
@@ -71,7 +81,8 @@ impl Overview {
         local: Arc<dyn Local>,
         table: Processes,
     ) -> Overview {
-        let overview = Overview { mesh: mesh.clone(), me, local, table };
+        let overview =
+            Overview { mesh: mesh.clone(), me, local, table, peers: watch::Sender::default() };
         mesh.register(Topic::Administration, Arc::new(overview.clone()));
         overview
     }
@@ -160,6 +171,7 @@ impl Overview {
             kept_objects: 0,
             memory_bytes_total: 0,
             memory_bytes_free: 0,
+            memory_pressure_milli: 0,
             rtt_us: None,
             coordinate_us: [0; 3],
             traffic: Traffic::default(),
@@ -247,20 +259,50 @@ impl Overview {
         dunix_wire::decode(&answer).map_err(|_| MeshError::Unanswered(to))
     }
 
-    /// Subscribes to the events of all nodes that are up now.
+    /// Subscribes to the events of all nodes.
     pub(super) async fn events(&self) -> mpsc::Receiver<Event> {
         let (sender, receiver) = mpsc::channel(EVENTS_QUEUED_MAX);
         tokio::spawn(forward(self.local.events(), sender.clone()));
-        for node in self.everyone() {
-            if node == self.me {
-                continue;
+        let mut peers = self.peers.subscribe();
+        let known = peers.borrow_and_update().clone();
+        for node in known.keys() {
+            self.subscribe(*node, &sender).await;
+        }
+        tokio::spawn(self.clone().follow_peers(peers, known, sender));
+        receiver
+    }
+
+    async fn subscribe(&self, node: NodeId, sender: &mpsc::Sender<Event>) {
+        let header = dunix_wire::encode(&SubscribeEvents);
+        if let Ok(stream) = self.mesh.open_stream(node, Topic::Administration, header).await {
+            tokio::spawn(receive(stream, sender.clone()));
+        }
+    }
+
+    /// Tells a subscriber of peers that come and go, and has those that come tell him the rest.
+    async fn follow_peers(
+        self,
+        mut peers: watch::Receiver<Names>,
+        mut known: Names,
+        sender: mpsc::Sender<Event>,
+    ) -> Option<()> {
+        let tell = |node, kind| sender.send(Event { at_unix_ms: unix_ms(), node, kind });
+        loop {
+            tokio::select! {
+                changed = peers.changed() => changed.ok()?,
+                () = sender.closed() => return None,
             }
-            let header = dunix_wire::encode(&SubscribeEvents);
-            if let Ok(stream) = self.mesh.open_stream(node, Topic::Administration, header).await {
-                tokio::spawn(receive(stream, sender.clone()));
+            let mut come = peers.borrow_and_update().clone();
+            for (node, name) in std::mem::replace(&mut known, come.clone()) {
+                if come.remove(&node).is_none() {
+                    tell(node, EventKind::NodeDown { name }).await.ok()?;
+                }
+            }
+            for (node, name) in come {
+                self.subscribe(node, &sender).await;
+                tell(node, EventKind::NodeUp { name }).await.ok()?;
             }
         }
-        receiver
     }
 
     fn answer(&self, call: &PeerCall) -> PeerReply {
@@ -312,7 +354,12 @@ impl Handler for Overview {
         Ok(())
     }
 
-    fn handle_peer(&self, _event: &PeerEvent) {}
+    fn handle_peer(&self, event: &PeerEvent) {
+        self.peers.send_modify(|peers| match event {
+            PeerEvent::Up(peer) => drop(peers.insert(peer.node, peer.name.clone())),
+            PeerEvent::Down(node) => drop(peers.remove(node)),
+        });
+    }
 }
 
 /// Hands local events on.
@@ -384,7 +431,6 @@ fn take_event(buffer: &mut Vec<u8>) -> Result<Option<Event>, Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunix_admin_api::EventKind;
 
     fn event(at: u64) -> Event {
         Event { at_unix_ms: at, node: NodeId(1), kind: EventKind::Lost { events: at } }

@@ -31,7 +31,17 @@ fn program(path: &[u8], priority: Priority) -> Program<'_> {
     Program { path, is_nice: priority.is_nice, ..Program::default() }
 }
 
+fn child(question: &ChildQuestion) -> Program<'_> {
+    Program { has_begun: true, ..program(&question.program, question.priority) }
+}
+
 impl ByLoad {
+    fn tied<'a>(&self, program: Program<'a>, ties: &'a Ties) -> Program<'a> {
+        let files = ties.volume.and_then(|volume| self.volumes.node_of(volume));
+        let memory_mib = if program.has_begun { ties.resident_mib } else { 0 };
+        Program { files, partners: &ties.partners, memory_mib, ..program }
+    }
+
     fn decision(&self, placed: Placed) -> Decision {
         let away = placed.node != self.node;
         let placement = if away { Placement::At(placed.node) } else { Placement::Here };
@@ -73,13 +83,8 @@ impl Policy for ByLoad {
             if self.wish(question.wish, question.priority) != Wish::Best {
                 return None;
             }
-            let Ties { volume, partners } = ties.await;
-            let files = volume.and_then(|volume| self.volumes.node_of(volume));
-            let program = Program {
-                files,
-                partners: &partners,
-                ..program(&question.exe_path, question.priority)
-            };
+            let ties = ties.await;
+            let program = self.tied(program(&question.exe_path, question.priority), &ties);
             let (placed, reserved) = self.load.confirm(to, &program).await;
             Some((self.decision(placed), Box::new(reserved) as Departure))
         })
@@ -90,20 +95,21 @@ impl Policy for ByLoad {
             return None;
         }
         let wish = self.wish(question.wish, question.priority);
-        let program = program(&question.program, question.priority);
-        let placed = self.load.place_child(wish, &program, question.is_working)?;
+        let placed = self.load.place_child(wish, &child(question), question.is_working)?;
         Some(Decision { placement: Placement::At(placed.node), why: placed.why.to_string() })
     }
 
     fn confirm_child<'a>(
         &'a self,
         question: &'a ChildQuestion,
+        ties: Boxed<'a, Ties>,
     ) -> Boxed<'a, Option<(Decision, Departure)>> {
         Box::pin(async move {
             if self.wish(question.wish, question.priority) != Wish::Best {
                 return None;
             }
-            let program = program(&question.program, question.priority);
+            let ties = ties.await;
+            let program = self.tied(child(question), &ties);
             let confirming =
                 self.load.confirm_child(question.host_pid, &program, question.is_working);
             let (placed, underway) = confirming.await;

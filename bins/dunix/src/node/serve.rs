@@ -176,8 +176,15 @@ async fn serve_node(start: Start) -> Result<End> {
     let guests = namespaces.mount.try_clone()?;
     let tree_device = namespaces.tree_device.unwrap_or_default();
     let cpus_centi = cpus_centi(config.cpus);
-    let load =
-        Load::start(mesh.clone(), SampleConfig { cpus_centi, memory, ..SampleConfig::default() });
+    let load = Load::start(
+        mesh.clone(),
+        SampleConfig {
+            cpus_centi,
+            memory,
+            processor: Processor::of(dunix_linux::cpuid),
+            proc: None,
+        },
+    );
     let names = Names::start(mesh.clone(), config.node, ports);
     let runtime = tokio::runtime::Handle::current();
     let volumes = Volumes::start(&mesh, config.node);

@@ -147,6 +147,7 @@ impl AdminBackend for Fake {
             kept_objects: 0,
             memory_bytes_total: 1 << 30,
             memory_bytes_free: 1 << 29,
+            memory_pressure_milli: 125,
             rtt_us: Some(70),
             coordinate_us: [0; 3],
             traffic: Traffic::default(),

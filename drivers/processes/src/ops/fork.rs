@@ -135,6 +135,7 @@ impl Node {
         })?;
         if host_pid != 0 {
             self.counts.count_fork();
+            self.announce(|| crate::ProcessEvent::Started { pid: child, parent });
         }
         match done {
             // The child has ended before its parent could name it.

@@ -209,7 +209,8 @@ impl Node {
         self.counts.count_exec_here();
         self.announce(|| {
             let arguments = crate::host::arguments(host_pid);
-            ProcessEvent::Executed { pid, arguments }
+            let reason = self.look(|state| Some(state.locals.get(&pid)?.placed.to_string()));
+            ProcessEvent::Executed { pid, arguments, reason: reason.unwrap_or_default() }
         });
         let name = ticket.exec_fn.rsplit(|&b| b == b'/').next().unwrap_or(&[]);
         let comm: String = String::from_utf8_lossy(name).chars().take(15).collect();

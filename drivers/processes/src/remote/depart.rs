@@ -133,12 +133,7 @@ impl Node {
         if meant.must {
             return Ok((meant, None));
         }
-        let node = self.clone();
-        let ties = Box::pin(async move {
-            let ties = self.runtime.spawn_blocking(move || node.ties_of(pid, host_tid));
-            ties.await.unwrap_or_default()
-        });
-        match self.policy.confirm(question, meant.node, ties).await {
+        match self.policy.confirm(question, meant.node, self.ties_of(pid, host_tid)).await {
             None => Ok((meant, None)),
             Some((Decision { placement: Placement::At(node), why }, place)) if node != self.id => {
                 Ok((Destination { node, must: false, why }, Some(place)))

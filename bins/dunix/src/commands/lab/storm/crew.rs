@@ -173,7 +173,7 @@ mod tests {
     }
 
     fn started(raw: u32) -> Event {
-        event(1, EventKind::Started { pid: pid(raw), ppid: Pid::INIT, args: Vec::new() })
+        event(1, EventKind::Started { pid: pid(raw), ppid: Pid::INIT })
     }
 
     fn ended(raw: u32) -> Event {

@@ -17,6 +17,7 @@ fn node(number: u32) -> NodeInfo {
         processes: 2,
         memory_bytes_total: 4 << 30,
         memory_bytes_free: 3 << 30,
+        memory_pressure_milli: 0,
         rtt_us: None,
         coordinate_us: [0; 3],
         kept_objects: 0,
