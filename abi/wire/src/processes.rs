@@ -110,6 +110,10 @@ pub enum ProcessesCall {
     /// Processes that wrote to an object of the callee by a relay of the sender do so by one of `to` from now on. All that they wrote before
     /// has come. Answered `Drained`.
     PassRelay { object: u64, to: NodeId, turn: relay::Turn },
+    /// The sender wants a write end of the pipe into which the callee reads this object of the sender's. Answered `Kept`.
+    WriteBeside { object: u64 },
+    /// The callee's relay to this object of the sender's is to take another way. Answered `Is`, when all that it has sent before has come.
+    Redirect { object: u64, way: relay::Redirection },
     /// The processes of these sockets, which the sender relays, are frozen and may go to `to`: end the relays. Who has them afterwards opens
     /// new streams, which [follow](relay::Follows::Halted) these, or says that he does not. `called`: nobody else at the sender makes calls on
     /// these; those that can be relayed are to be, from then on. Answered `Halted`.
@@ -292,4 +296,6 @@ pub enum ProcessesAnswer {
     Stages(Vec<Stage>),
     /// What is in one of them.
     Settled(Settled),
+    /// An object that the answerer keeps for the asker.
+    Kept(Option<u64>),
 }

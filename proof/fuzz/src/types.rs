@@ -55,7 +55,7 @@ decodable! {
         ProcessRecord ProcessSummary
     }
     wire::processes::refusal: { Refusal }
-    wire::processes::relay: { StreamOpening StreamHeader Follows Turn Direction BorneKind BorneMessage Stage Settled }
+    wire::processes::relay: { StreamOpening StreamHeader Follows Redirection Turn Direction BorneKind BorneMessage Stage Settled }
     wire::processes::resident: {
         ResidentImage DraftImage DraftPages HeldLock KernelPages Identity Rights MemoryLayout Mapping Backing MemoryObject Copied PrecopyHeader SliceHeader MemoryKind MemoryFile MemorySegment
         MappedFile PipeImage PipeRelay PairImage SocketImage ConnectionImage FileImage Common

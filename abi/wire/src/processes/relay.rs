@@ -53,6 +53,13 @@ pub struct Turn {
     pub serial: u64,
 }
 
+/// Where the relay of a pipe goes on: at another one, after who has given the turn.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Redirection {
+    pub to: ObjectId,
+    pub turn: Turn,
+}
+
 /// Which way bytes flow, seen from the process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Direction {

@@ -137,7 +137,7 @@ fn describe(
         }
     }
     let some = match relay {
-        Some(relay) if !ends.readers.is_empty() || !relay.may_have_heir() => None,
+        Some(_) if !ends.readers.is_empty() => None,
         Some(_) => ends.writers.first(),
         None => ends.readers.first(),
     };
@@ -152,14 +152,14 @@ fn describe(
     if !is_theirs || opened.may_lack(node, &stat) {
         return Ok(None);
     }
+    let Some(relay) = relay else {
+        let Some(content) = content_of(&end)? else { return Ok(None) };
+        return image_of(node, &end, &stat, content, None);
+    };
+    let Some((object, behind)) = relay.bequeath() else { return Ok(None) };
+    let (drains, turn) = (relay.beyond().is_some(), node.give_turn());
     // The relay that ends here brings what is in it.
-    let content = if relay.is_some() { Some(Vec::new()) } else { content_of(&end)? };
-    let Some(content) = content else { return Ok(None) };
-    let relay = relay.and_then(|relay| {
-        let (drains, behind) = (relay.beyond().is_some(), relay.behind() + 1);
-        Some(PipeRelay { object: relay.pipe()?, drains, behind, turn: node.give_turn() })
-    });
-    image_of(node, &end, &stat, content, relay)
+    image_of(node, &end, &stat, Vec::new(), Some(PipeRelay { object, drains, behind, turn }))
 }
 
 fn image_of(

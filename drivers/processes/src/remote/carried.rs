@@ -7,7 +7,7 @@ use dunix_ids::{NodeId, ObjectId};
 use rustix::fs::fstat;
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 /// The ends of pipes (device and inode) that are relayed.
 #[derive(Clone, Debug)]
@@ -26,15 +26,17 @@ struct Ends {
 /// What a relay that has begun does with its end of a pipe.
 #[derive(Clone, Debug)]
 pub(super) enum Link {
-    /// It writes what comes from the object's home; at that, from all who [write there](super::heirs).
+    /// At the object's home, it writes what comes from all who [write there](super::heirs).
     Inlet(ObjectId),
+    /// It writes what comes from there, by this descriptor.
+    Intake(ObjectId, Weak<OwnedFd>),
     /// It reads, for a node.
     Outlet(ObjectId, NodeId, Arc<Relay>),
 }
 
 impl Link {
     fn object(&self) -> ObjectId {
-        let (Link::Inlet(object) | Link::Outlet(object, ..)) = self;
+        let (Link::Inlet(object) | Link::Intake(object, _) | Link::Outlet(object, ..)) = self;
         *object
     }
 }
@@ -82,6 +84,13 @@ impl Carried {
     pub(super) fn links(&self, file: (u64, u64)) -> Vec<Option<Link>> {
         let all = lock(&self.ends);
         all.get(&file).into_iter().flat_map(|ends| ends.links.values().cloned()).collect()
+    }
+
+    /// What the relays of an object do here.
+    pub(super) fn of(&self, object: ObjectId) -> Vec<Link> {
+        let all = lock(&self.ends);
+        let links = all.values().flat_map(|ends| ends.links.values().flatten());
+        links.filter(|link| link.object() == object).cloned().collect()
     }
 
     /// The pipes that relays of an object have an end of.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A reader may take its time; a home that dies ends the wait.
-const FOREVER: Duration = Duration::from_secs(365 * 86400);
+pub(super) const FOREVER: Duration = Duration::from_secs(365 * 86400);
 
 /// Where what a process wrote may still be on its way.
 #[derive(Debug)]

@@ -26,7 +26,7 @@ pub(super) type Heir = (NodeId, Turn);
 #[derive(Debug)]
 pub(super) struct End {
     pub(super) fd: OwnedFd,
-    _carried: CarriedEnd,
+    pub(super) carried: CarriedEnd,
 }
 
 /// The pipes of this node that relays write to, by the objects that they were.
@@ -59,7 +59,7 @@ impl Heirs {
         carrier: NodeId,
         (fd, end): (OwnedFd, CarriedEnd),
     ) -> Arc<End> {
-        let end = Arc::new(End { fd, _carried: end });
+        let end = Arc::new(End { fd, carried: end });
         let (promised, waiting) = (Vec::new(), Vec::new());
         let pipe = Pipe { end: Arc::downgrade(&end), carriers: vec![carrier], promised, waiting };
         lock(&self.0).insert(object, pipe);
@@ -119,6 +119,14 @@ impl Heirs {
         let waiting = waiting.iter().filter(|(_, claim)| !claim.is_closed()).map(|(heir, _)| heir);
         let heirs = promised.iter().map(|(heir, _)| heir).chain(waiting);
         carriers.iter().chain(heirs.map(|(node, _)| node)).copied().collect()
+    }
+
+    /// The node of the one relay that writes to a pipe, if no other is about to.
+    pub(super) fn only_carrier(&self, object: u64) -> Option<NodeId> {
+        let pipes = lock(&self.0);
+        let Pipe { carriers, promised, waiting, .. } = pipes.get(&object)?;
+        let is_alone = carriers.len() + promised.len() + waiting.len() == 1;
+        carriers.first().copied().filter(|_| is_alone)
     }
 
     /// A node's relay has ended.

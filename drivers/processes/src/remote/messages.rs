@@ -166,6 +166,16 @@ impl Handler for MeshFace {
                 node.expect_heir(object, from, (to, turn));
                 reply.send(encode(&ProcessesAnswer::Drained));
             }
+            ProcessesCall::WriteBeside { object } => {
+                let kept = node.keep_beside(ObjectId { home: from, serial: object });
+                reply.send(encode(&ProcessesAnswer::Kept(kept)));
+            }
+            ProcessesCall::Redirect { object, way } => {
+                let (node, object) = (node.clone(), ObjectId { home: from, serial: object });
+                node.runtime.clone().spawn(async move {
+                    reply.send(encode(&ProcessesAnswer::Is(node.redirect(object, way).await)));
+                });
+            }
             ProcessesCall::HaltRelays { objects, called, to } => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {

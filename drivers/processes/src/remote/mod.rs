@@ -62,6 +62,7 @@ mod remains;
 mod renamed;
 mod restore;
 mod senders;
+mod shortcut;
 mod sockets;
 mod stages;
 mod sweeps;

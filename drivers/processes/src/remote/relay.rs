@@ -10,6 +10,7 @@
 use super::pump::Socket;
 use crate::node::lock;
 use dunix_ids::ObjectId;
+use dunix_wire::processes::relay::Redirection;
 use dunix_wire::processes::resident::PIPE_RELAYS_MAX;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -34,14 +35,12 @@ pub(crate) struct Relay {
     file: (u64, u64),
     /// Where a further relay carries on what this one has brought.
     beyond: Option<ObjectId>,
-    stands_for: StandsFor,
+    aim: Mutex<Aim>,
     /// It is done, but the process has its end yet, and may ask for the connection's names.
     lingers: AtomicBool,
     passing: watch::Sender<Passing>,
     /// Whether the home of a pipe has taken this relay for one of its own, or never will.
     is_admitted: watch::Sender<bool>,
-    /// How many earlier relays it waits for until then, at most.
-    behind: u8,
     course: watch::Sender<Course>,
     /// Its pump hears no order until somebody at the other side reads.
     waits_for_reader: AtomicBool,
@@ -50,6 +49,16 @@ pub(crate) struct Relay {
     answers: AtomicU32,
     /// Who gets the socket when the relay has ended by [`Halt::end_for`].
     ended: Mutex<Option<oneshot::Sender<Socket>>>,
+}
+
+/// Where a relay leads, which a [shortcut](super::shortcut) changes.
+#[derive(Debug)]
+struct Aim {
+    stands_for: StandsFor,
+    /// How many earlier relays it waits for until it is admitted, at most.
+    behind: u8,
+    /// An heir has been told of it.
+    is_fixed: bool,
 }
 
 /// What the process's end of a relay is to the process.
@@ -93,6 +102,8 @@ pub(super) enum Order {
     Drain(oneshot::Sender<()>),
     /// To take nothing more, to say so, and then to look at its [`Course`].
     Halt(oneshot::Sender<()>),
+    /// To end its stream for another one, and to say when all has arrived.
+    Redirect(Redirection, oneshot::Sender<()>),
 }
 
 /// The pump's side of a [`Relay`].
@@ -120,11 +131,10 @@ impl Relay {
             is_done,
             file,
             beyond,
-            stands_for,
+            aim: Mutex::new(Aim { stands_for, behind: 0, is_fixed: false }),
             lingers: AtomicBool::new(false),
             passing,
             is_admitted: watch::Sender::new(false),
-            behind: 0,
             course,
             waits_for_reader: AtomicBool::new(false),
             is_asking,
@@ -136,17 +146,41 @@ impl Relay {
 
     /// It goes on where so many earlier ones end.
     pub(crate) fn after(self, behind: u8) -> Relay {
-        Relay { behind, ..self }
+        lock(&self.aim).behind = behind;
+        self
     }
 
-    /// How many earlier ones it may still be waiting for.
-    pub(crate) fn behind(&self) -> u8 {
-        if *self.is_admitted.borrow() { 0 } else { self.behind }
+    /// The pipe for another relay that is to go on where this one ends, and how many that may have to wait for. `None`: the home does not know of
+    /// the pipe's first relay, or many wait for their turn.
+    pub(crate) fn bequeath(&self) -> Option<(ObjectId, u8)> {
+        let mut aim = lock(&self.aim);
+        let StandsFor::Pipe(object) = aim.stands_for else { return None };
+        let behind = match *self.is_admitted.borrow() {
+            true => 0,
+            false => Some(aim.behind).filter(|behind| (1..PIPE_RELAYS_MAX).contains(behind))?,
+        };
+        aim.is_fixed = true;
+        Some((object, behind + 1))
     }
 
-    /// Whether another one may go on where it ends: the home knows of the pipe's first relay, and few wait for their turn.
-    pub(crate) fn may_have_heir(&self) -> bool {
-        *self.is_admitted.borrow() || (1..PIPE_RELAYS_MAX).contains(&self.behind)
+    /// Has it write to another pipe; says whether it does, when the former has all that was sent.
+    pub(super) async fn redirect(&self, way: Redirection) -> bool {
+        let (done, told) = oneshot::channel();
+        self.order(Order::Redirect(way, done), told).await
+    }
+
+    /// For its pump: it leads to another pipe from now on, unless anybody counts on the former.
+    pub(super) fn try_aim_at(&self, pipe: ObjectId) -> bool {
+        let mut aim = lock(&self.aim);
+        let may = !aim.is_fixed && self.is_admitted.send_replace(false);
+        if may {
+            (aim.stands_for, aim.behind) = (StandsFor::Pipe(pipe), 1);
+        }
+        may
+    }
+
+    fn stands_for(&self) -> StandsFor {
+        lock(&self.aim).stands_for
     }
 
     /// The process's end: device and inode.
@@ -156,7 +190,7 @@ impl Relay {
 
     /// The pipe at its home that it writes to; `None` of other relays.
     pub(crate) fn pipe(&self) -> Option<ObjectId> {
-        match self.stands_for {
+        match self.stands_for() {
             StandsFor::Pipe(object) => Some(object),
             _ => None,
         }
@@ -164,7 +198,7 @@ impl Relay {
 
     /// The connection at its home that the process takes its end for; `None` of other relays.
     pub(crate) fn connection(&self) -> Option<ObjectId> {
-        match self.stands_for {
+        match self.stands_for() {
             StandsFor::Connection(object) | StandsFor::Pair(object) => Some(object),
             _ => None,
         }
@@ -172,12 +206,12 @@ impl Relay {
 
     /// Whether it stands for a connection that is no pair.
     pub(crate) fn is_unpaired_connection(&self) -> bool {
-        matches!(self.stands_for, StandsFor::Connection(_))
+        matches!(self.stands_for(), StandsFor::Connection(_))
     }
 
     /// The socket at its home; `None` of other relays.
     pub(crate) fn socket(&self) -> Option<ObjectId> {
-        match self.stands_for {
+        match self.stands_for() {
             StandsFor::Carried(object) => Some(object),
             _ => self.connection(),
         }
@@ -258,17 +292,17 @@ impl Relay {
         }
     }
 
-    /// Gives the pump an order and waits for its answer, or its end.
-    async fn order(&self, order: Order, answer: oneshot::Receiver<()>) {
+    /// Gives the pump an order and waits for its answer, or its end; says whether it has answered.
+    async fn order(&self, order: Order, answer: oneshot::Receiver<()>) -> bool {
         let orders = lock(&self.orders).clone();
-        if orders.send(order).await.is_ok() {
-            // A pump that ends answers by dropping what waits; what was on its way in just then stays
-            // in the channel, unanswered.
-            tokio::select! {
-                _ = answer => {}
-                () = orders.closed() => {}
+        // A pump that ends answers by dropping what waits; what was on its way in just then stays
+        // in the channel, unanswered.
+        orders.send(order).await.is_ok()
+            && tokio::select! {
+                biased;
+                answer = answer => answer.is_ok(),
+                () = orders.closed() => false,
             }
-        }
     }
 
     /// Has a socket's relay take nothing more, neither from its socket nor from its stream; none if it does not stop soon, or somebody
@@ -393,6 +427,7 @@ mod tests {
     use super::*;
     use dunix_ids::NodeId;
 
+    const PIPE: ObjectId = ObjectId { home: NodeId(1), serial: 6 };
     const SOCKET: StandsFor = StandsFor::Carried(ObjectId { home: NodeId(1), serial: 7 });
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -418,11 +453,23 @@ mod tests {
 
     #[test]
     fn a_first_relay_has_no_heir_before_its_home_knows_it() {
-        let relay = |behind| Relay::new((0, 0), None, StandsFor::Itself).0.after(behind);
+        let relay = |behind| Relay::new((0, 0), None, StandsFor::Pipe(PIPE)).0.after(behind);
         let relays = [0, 1, PIPE_RELAYS_MAX].map(relay);
-        assert_eq!(relays.each_ref().map(Relay::may_have_heir), [false, true, false]);
+        assert_eq!(relays.each_ref().map(Relay::bequeath), [None, Some((PIPE, 2)), None]);
         relays.iter().for_each(Relay::note_admitted);
-        assert!(relays.iter().all(Relay::may_have_heir));
+        assert_eq!(relays.each_ref().map(Relay::bequeath), [Some((PIPE, 1)); 3]);
+    }
+
+    #[test]
+    fn a_relay_keeps_to_the_pipe_that_its_heir_was_told() {
+        let (relay, _) = Relay::new((0, 0), None, StandsFor::Pipe(PIPE));
+        let other = ObjectId { home: NodeId(2), ..PIPE };
+        assert!(!relay.try_aim_at(other), "it has not had its turn");
+        relay.note_admitted();
+        assert!(relay.try_aim_at(other));
+        assert_eq!(relay.bequeath(), Some((other, 2)));
+        relay.note_admitted();
+        assert!(!relay.try_aim_at(PIPE));
     }
 
     #[tokio::test]

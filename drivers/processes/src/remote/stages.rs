@@ -41,9 +41,9 @@ impl Node {
         for link in self.homes.carried.links(file).into_iter().flatten() {
             match link {
                 Link::Outlet(object, to, _) => outlets.push((object, to)),
+                Link::Intake(object, _) => inlets.push((object, object.home)),
                 Link::Inlet(object) => {
-                    let is_home = object.home == self.id;
-                    let heirs = is_home.then(|| self.homes.heirs.nodes(object.serial));
+                    let heirs = Some(self.homes.heirs.nodes(object.serial));
                     let heirs = heirs.filter(|heirs| !heirs.is_empty());
                     let from = heirs.unwrap_or_else(|| [object.home].into());
                     inlets.extend(from.into_iter().map(|from| (object, from)));
@@ -64,7 +64,7 @@ impl Node {
         let links = self.homes.carried.links(known.file);
         for link in &links {
             match link {
-                Some(Link::Inlet(_)) => {}
+                Some(Link::Inlet(_) | Link::Intake(..)) => {}
                 Some(Link::Outlet(.., relay)) => {
                     if tokio::time::timeout(DRAINED_WITHIN, relay.drain()).await.is_err() {
                         return Settled::Full;

@@ -77,10 +77,11 @@ impl Node {
                 node.take_in_bytes(header.object, from, pipe, stream).await;
             }),
             Direction::Read => on.spawn(async move {
-                let (relay, orders) = Relay::new(end.file(), None, StandsFor::Itself);
+                let (relay, mut orders) = Relay::new(end.file(), None, StandsFor::Itself);
                 end.link(Link::Outlet(object, from, relay.into()));
+                node.look_for_shortcut(end.file());
                 let (sender, _) = stream.split();
-                send_pipe(fd, sender, orders, None).await;
+                send_pipe(fd.into(), sender, &mut orders, None).await;
             }),
             Direction::Both => {
                 let to_carry = self.begin_to_carry((header.object, end, connected), fd, from);
@@ -92,7 +93,7 @@ impl Node {
 
     /// Home: what comes goes into a pipe.
     async fn take_in_bytes(
-        &self,
+        self: &Arc<Node>,
         object: u64,
         from: NodeId,
         pipe: Arc<heirs::End>,
@@ -100,9 +101,10 @@ impl Node {
     ) {
         let (mut sender, mut receiver) = stream.split();
         sender.finish();
+        self.look_for_shortcut(pipe.carried.file());
         // Heirs have the same end.
         if let Ok(own) = pipe.fd.try_clone() {
-            receive_into(own, &mut receiver).await;
+            receive_into(own.into(), &mut receiver).await;
         }
         self.homes.heirs.end(object, from, pipe);
     }
@@ -120,66 +122,89 @@ impl Node {
 
     /// Holder: the process lives here, its bytes may flow.
     pub(crate) fn start_relay(self: &Arc<Node>, pid: Pid, pending: PendingRelay) {
-        let Some(mesh) = self.mesh.clone() else { return };
-        let PendingRelay { object, direction, socket, end, relay, orders, follows } = pending;
+        let (node, on) = (self.clone(), self.carriers(pending.direction));
+        match pending.direction {
+            Direction::Read => on.spawn(node.relay_reading(pid, pending)),
+            Direction::Write => on.spawn(node.relay_writing(pid, pending)),
+            Direction::Both => on.spawn(node.relay_both(pid, pending)),
+        };
+    }
+
+    /// Holder: opens an object's stream. `None`: the home is gone, and closing the descriptor tells the process.
+    pub(super) async fn open_relay(
+        &self,
+        object: ObjectId,
+        pid: Pid,
+        direction: Direction,
+        follows: Follows,
+    ) -> Option<MeshStream> {
         let header = StreamHeader { object: object.serial, pid, direction, follows };
-        let header = StreamOpening::Descriptor(header);
-        let node = self.clone();
-        self.carriers(direction).spawn(async move {
-            match direction {
-                Direction::Read => end.link(Link::Inlet(object)),
-                Direction::Write => end.link(Link::Outlet(object, object.home, relay.clone())),
-                Direction::Both => {}
-            }
-            let header = dunix_wire::encode(&header);
-            let mut opened = mesh.open_stream(object.home, Topic::Processes, header).await;
+        let header = dunix_wire::encode(&StreamOpening::Descriptor(header));
+        let opened = self.mesh.as_ref()?.open_stream(object.home, Topic::Processes, header).await;
+        let tell = |error| tracing::debug!(?object, %error, "a relay could not start");
+        let mut stream = opened.map_err(tell).ok()?;
+        if follows != Follows::Nothing {
             // Else each move would let a writer get a further window ahead of a reader who takes nothing.
-            opened.iter_mut().filter(|_| follows != Follows::Nothing).for_each(MeshStream::hold);
-            match opened {
-                Ok(stream) if direction == Direction::Both => {
-                    let bearing = node.bearing(object.home, (object, false));
-                    let (stream, is_closed) = (stream.split(), std::future::ready(false));
-                    let halted =
-                        relay_socket(socket, &relay, stream, orders, bearing, None, is_closed);
-                    match halted.await {
-                        Ok(Relayed::Halted(halted)) => return relay.give_back(halted),
-                        Ok(Relayed::Broken(fd)) => node.reset_peer_of(fd, Some(&relay)).await,
-                        Ok(Relayed::Over) | Err(_) => {}
-                    }
-                    if relay.connection().is_some() {
-                        relay.linger(connections::closed(relay.file())).await;
-                    }
-                    let closed = ProcessesMessage::RelayClosed { object: object.serial };
-                    node.tell(object.home, &closed);
+            stream.hold();
+        }
+        Some(stream)
+    }
+
+    async fn relay_reading(self: Arc<Node>, pid: Pid, pending: PendingRelay) {
+        let PendingRelay { object, direction, socket, end, relay, follows, .. } = pending;
+        let pipe = Arc::new(socket.fd);
+        end.link(Link::Intake(object, Arc::downgrade(&pipe)));
+        if let Some(stream) = self.open_relay(object, pid, direction, follows).await {
+            let (mut sender, mut receiver) = stream.split();
+            sender.finish();
+            receive_into(pipe.clone(), &mut receiver).await;
+        }
+        // Before its reader sees the end.
+        relay.set_done();
+    }
+
+    async fn relay_writing(self: Arc<Node>, pid: Pid, pending: PendingRelay) {
+        let PendingRelay { object, direction, socket, end, relay, mut orders, follows } = pending;
+        let (pipe, mut next) = (Arc::new(socket.fd), Some((object, follows)));
+        while let Some((object, follows)) = next {
+            end.link(Link::Outlet(object, object.home, relay.clone()));
+            let Some(stream) = self.open_relay(object, pid, direction, follows).await else {
+                break;
+            };
+            let (sender, mut receiver) = stream.split();
+            let admitted = async {
+                // The home ends its direction when it begins to take this one's bytes.
+                receiver.recv().await;
+                relay.note_admitted();
+                std::future::pending().await
+            };
+            next = tokio::select! {
+                way = send_pipe(pipe.clone(), sender, &mut orders, Some(relay.clone())) => {
+                    way.map(|way| (way.to, Follows::Passed(way.turn)))
                 }
-                Ok(stream) if direction == Direction::Write => {
-                    let (sender, mut receiver) = stream.split();
-                    let known = Some(relay.clone());
-                    let sending = send_pipe(socket.fd, sender, orders, known);
-                    let admitted = async {
-                        // The home ends its direction when it begins to take this one's bytes.
-                        receiver.recv().await;
-                        relay.note_admitted();
-                        std::future::pending().await
-                    };
-                    tokio::select! {
-                        () = sending => {}
-                        () = admitted => {}
-                    }
-                }
-                Ok(stream) => {
-                    let (mut sender, mut receiver) = stream.split();
-                    sender.finish();
-                    let _pipe = receive_into(socket.fd, &mut receiver).await;
-                    drop(receiver);
-                    // Before its reader sees the end.
-                    return relay.set_done();
-                }
-                // The home is gone: closing the descriptor tells the process.
-                Err(error) => tracing::debug!(?object, %error, "a relay could not start"),
+                never = admitted => never,
+            };
+        }
+        drop(pipe);
+        relay.set_done();
+    }
+
+    async fn relay_both(self: Arc<Node>, pid: Pid, pending: PendingRelay) {
+        let PendingRelay { object, direction, socket, end: _end, relay, orders, follows } = pending;
+        if let Some(stream) = self.open_relay(object, pid, direction, follows).await {
+            let bearing = self.bearing(object.home, (object, false));
+            let (stream, is_closed) = (stream.split(), std::future::ready(false));
+            match relay_socket(socket, &relay, stream, orders, bearing, None, is_closed).await {
+                Ok(Relayed::Halted(halted)) => return relay.give_back(halted),
+                Ok(Relayed::Broken(fd)) => self.reset_peer_of(fd, Some(&relay)).await,
+                Ok(Relayed::Over) | Err(_) => {}
             }
-            relay.set_done();
-        });
+            if relay.connection().is_some() {
+                relay.linger(connections::closed(relay.file())).await;
+            }
+            self.tell(object.home, &ProcessesMessage::RelayClosed { object: object.serial });
+        }
+        relay.set_done();
     }
 
     /// Holder: a turn for a relay that may go on where one of this node is.

@@ -16,6 +16,7 @@ use dunix_wire::processes::BorneKind;
 use rustix::event::PollFlags;
 use rustix::net::{RecvFlags, SendFlags, Shutdown};
 use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
+use std::borrow::Borrow;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -63,12 +64,15 @@ impl End {
 
 /// Registers a descriptor with the runtime.
 #[expect(deprecated, reason = "sound for an OwnedFd; the successor is an unsafe function")]
-pub(crate) fn watch(fd: OwnedFd, interest: Interest) -> std::io::Result<AsyncFd<OwnedFd>> {
+pub(crate) fn watch<F: AsRawFd + Borrow<OwnedFd>>(
+    fd: F,
+    interest: Interest,
+) -> std::io::Result<AsyncFd<F>> {
     AsyncFd::with_interest(fd, interest)
 }
 
 pub(super) struct Local {
-    fd: AsyncFd<OwnedFd>,
+    fd: AsyncFd<Arc<OwnedFd>>,
     pub(super) end: End,
     /// Where descriptors are in that come with the bytes.
     pub(super) hands: Option<Arc<Hands>>,
@@ -107,9 +111,13 @@ impl AsRawFd for Local {
 }
 
 impl Local {
-    pub(super) fn new(fd: OwnedFd, end: End, interest: Interest) -> std::io::Result<Local> {
+    pub(super) fn new(
+        fd: impl Into<Arc<OwnedFd>>,
+        end: End,
+        interest: Interest,
+    ) -> std::io::Result<Local> {
         Ok(Local {
-            fd: watch(fd, interest)?,
+            fd: watch(fd.into(), interest)?,
             end,
             hands: None,
             author: Author::default(),
@@ -120,10 +128,6 @@ impl Local {
 
     pub(super) fn fd(&self) -> &OwnedFd {
         self.fd.get_ref()
-    }
-
-    pub(super) fn into_fd(self) -> OwnedFd {
-        self.fd.into_inner()
     }
 
     /// Counts bytes, and widens a pipe that has carried many.
@@ -309,7 +313,7 @@ impl Local {
             return None;
         }
         let is_nobody = self.author.is_nobody();
-        let own = rustix::io::fcntl_dupfd_cloexec(self.fd.get_ref(), 0).ok()?;
+        let own = Arc::clone(self.fd.get_ref());
         let (relay, course) = (relay.clone(), relay.course());
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         Some(Box::new(move |bytes| {
@@ -380,7 +384,7 @@ mod tests {
     #[tokio::test]
     async fn a_write_to_a_full_socket_ends_when_its_peer_reads_no_more() {
         let (ours, theirs) = UnixStream::pair().unwrap();
-        let local = Local::new(ours.into(), End::UnixSocket, Interest::WRITABLE).unwrap();
+        let local = Local::new(OwnedFd::from(ours), End::UnixSocket, Interest::WRITABLE).unwrap();
         while local.try_write(&[0; PIPE_BUF], Along::default()).is_ok() {}
         rustix::net::shutdown(&theirs, Shutdown::Read).unwrap();
         let written = tokio::time::timeout(Duration::from_secs(10), local.write(b"x", &[])).await;

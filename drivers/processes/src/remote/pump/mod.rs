@@ -19,6 +19,7 @@ use bytes::{Buf, Bytes};
 use dunix_linux::Errno;
 use dunix_transport::{StreamEnd, StreamReceiver, StreamSender};
 use dunix_wire::frame::STREAM_WINDOW_BYTES;
+use dunix_wire::processes::relay::Redirection;
 use local::{End, Local, Taken};
 use rustix::net::{AddressFamily, Shutdown, sockopt};
 use rustix::pipe::PIPE_BUF;
@@ -36,20 +37,24 @@ const UNDER_WAY: u64 = STREAM_WINDOW_BYTES / 2;
 
 /// Carries what comes out of a pipe to the other node, as [`send_from`].
 pub(crate) async fn send_pipe(
-    pipe: OwnedFd,
+    pipe: Arc<OwnedFd>,
     stream: StreamSender,
-    orders: Orders,
+    orders: &mut Orders,
     relay: Option<Arc<Relay>>,
-) {
-    let Ok(local) = Local::new(pipe, End::Pipe, Interest::READABLE) else { return };
-    send_from(Sending::new(local, stream), orders, relay).await;
+) -> Option<Redirection> {
+    let local = Local::new(pipe, End::Pipe, Interest::READABLE).ok()?;
+    send_from(Sending::new(local, stream), orders, relay).await
 }
 
-/// Carries what comes out of a descriptor to the other node, until its end or the reader's.
+/// Carries what comes out of a descriptor to the other node, until its end or the reader's, or until it is to take the way that is returned.
 ///
 /// Bytes are taken from the descriptor only when the stream has credit for them, so that a reader
 /// there that leaves loses no more than a pipe's buffer would. `relay`: how others see this pump, if they do.
-async fn send_from(mut sending: Sending, mut orders: Orders, relay: Option<Arc<Relay>>) {
+async fn send_from(
+    mut sending: Sending,
+    orders: &mut Orders,
+    relay: Option<Arc<Relay>>,
+) -> Option<Redirection> {
     let set_waiting = |waits| relay.iter().for_each(|relay| relay.set_waiting(waits));
     let all_sent = loop {
         set_waiting(false);
@@ -63,6 +68,13 @@ async fn send_from(mut sending: Sending, mut orders: Orders, relay: Option<Arc<R
                             return sending.give_up();
                         }
                         let _ = done.send(());
+                    }
+                    Order::Redirect(way, done) => {
+                        if relay.as_ref().is_some_and(|relay| relay.try_aim_at(way.to)) {
+                            sending.stream.finish();
+                            sending.stream.drained().await.ok()?;
+                            return done.send(()).ok().map(|()| way);
+                        }
                     }
                     Order::Halt(halted) => {
                         let _ = halted.send(());
@@ -96,6 +108,7 @@ async fn send_from(mut sending: Sending, mut orders: Orders, relay: Option<Arc<R
     // Whoever waits for this pump waits for the bytes' arrival; new drains are answered by the end.
     let _ = sending.stream.drained().await;
     let _ = all_sent.map(|all_sent| all_sent.send(()));
+    None
 }
 
 /// Waits until it is decided whether a relay that was halted ends.
@@ -131,11 +144,12 @@ impl Sending {
         self.all_sent.take()
     }
 
-    /// Nothing is sent any more.
-    fn give_up(self) {
+    /// Nothing is sent any more, by any way.
+    fn give_up(self) -> Option<Redirection> {
         if self.stream.is_refused() {
             let _ = [self.refused, self.all_sent].map(|told| told.map(|told| told.send(())));
         }
+        None
     }
 
     /// Reads some bytes once the stream takes any; none are the end of file. `None`: nobody takes them any
@@ -236,11 +250,10 @@ impl Waiting {
     }
 }
 
-/// Carries a stream's bytes into a pipe until either side ends; gives the pipe back.
-pub(crate) async fn receive_into(pipe: OwnedFd, stream: &mut StreamReceiver) -> Option<OwnedFd> {
-    let local = Local::new(pipe, End::Pipe, Interest::WRITABLE).ok()?;
+/// Carries a stream's bytes into a pipe until either side ends.
+pub(crate) async fn receive_into(pipe: Arc<OwnedFd>, stream: &mut StreamReceiver) {
+    let Ok(local) = Local::new(pipe, End::Pipe, Interest::WRITABLE) else { return };
     take_in(&local, stream, None, &mut Waiting::default(), None).await;
-    Some(local.into_fd())
 }
 
 /// Carries a stream's bytes into a descriptor until either side ends, or the relay is halted for good.
@@ -357,7 +370,7 @@ pub(super) async fn relay_socket(
     socket: Socket,
     relay: &Arc<Relay>,
     (sender, mut receiver): (StreamSender, StreamReceiver),
-    orders: Orders,
+    mut orders: Orders,
     (bearer, borne): (Bearer, Borne),
     writer: Option<Writer>,
     is_closed: impl Future<Output = bool>,
@@ -379,7 +392,8 @@ pub(super) async fn relay_socket(
         refused,
         ..Sending::new(reading, sender)
     };
-    let outgoing = tokio::spawn(send_from(sending, orders, Some(relay.clone())));
+    let known = Some(relay.clone());
+    let outgoing = tokio::spawn(async move { send_from(sending, &mut orders, known).await });
     let inherited = socket.waiting.len();
     let pieces = Some(Bytes::from(socket.waiting)).filter(|piece| !piece.is_empty());
     let mut waiting = Waiting { pieces: pieces.into_iter().collect(), inherited };
