@@ -142,6 +142,22 @@ impl Body {
         }
     }
 
+    /// The lower has it elsewhere now, or nowhere. A descriptor serves on.
+    pub(crate) fn moved_to(&self, now: Vec<u8>) {
+        if let Place::Lower { path, .. } = &mut *self.lock() {
+            *path = now;
+        }
+    }
+
+    /// Whether its descriptor may be all that leads to data which are wanted later: the host has removed the file, or may do so while it is
+    /// read bit by bit, as programs are.
+    pub(crate) fn is_dear(&self) -> bool {
+        /// So much a kernel reads at once.
+        const SMALL_BYTES: u64 = 128 << 10;
+        let Place::Lower { path, file: Some(file) } = &*self.lock() else { return false };
+        path.is_empty() || file.metadata().is_ok_and(|file| file.len() > SMALL_BYTES)
+    }
+
     /// Closes the descriptor; it is opened again when needed.
     pub(crate) fn rest(&self) {
         match &mut *self.lock() {

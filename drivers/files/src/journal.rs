@@ -16,7 +16,7 @@ use rustix::fs::FallocateFlags;
 use std::{
     fs::{self, File},
     io::{self, BufWriter, Seek, Write},
-    ops::Range,
+    ops::{Range, RangeInclusive},
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -26,9 +26,9 @@ use std::{
 /// How long a change that nobody has synced may be lost with the machine.
 pub(crate) const SYNC_EVERY: Duration = Duration::from_secs(5);
 /// The last byte is the version of entries and records.
-const HEADING: &[u8; 16] = b"dunix journal \0\x02";
-/// That of journals which all had one mark. They are read alike.
-const FORMER_HEADING: &[u8; 16] = b"dunix journal \0\x01";
+const HEADING: &[u8; 16] = b"dunix journal \0\x03";
+/// Earlier ones are read alike.
+const VERSIONS: RangeInclusive<u8> = 1..=HEADING[HEADING.len() - 1];
 /// By which entries are found behind damage. Each journal has its own, by chance: records hold bytes of users, which must not pass for entries.
 type Mark = [u8; 4];
 /// Of an entry: its mark, the bytes of its records, and their CRC-32.
@@ -121,7 +121,8 @@ impl Journal {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(scan),
             other => other?,
         };
-        if !bytes.starts_with(HEADING) && !bytes.starts_with(FORMER_HEADING) {
+        let version = bytes.strip_prefix(&HEADING[..HEADING.len() - 1]).and_then(<[u8]>::first);
+        if !version.is_some_and(|version| VERSIONS.contains(version)) {
             let what = format!("{} is no journal of this version", path.display());
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }

@@ -17,12 +17,14 @@ mod authority;
 mod body;
 mod check;
 mod delegated;
+mod following;
 mod handing;
 mod held;
 mod host;
 mod journal;
 mod leases;
 mod link;
+mod lookout;
 pub mod loopback;
 mod lower;
 mod mapped;
@@ -111,6 +113,8 @@ struct Inner {
     viewpoint: OnceLock<Viewpoint>,
     /// Each [sync](Files::sync) takes one of the authority's threads for long.
     syncing: tokio::sync::Mutex<()>,
+    /// Held by who [catches up](Files::catch_up).
+    following: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Says of a FIFO and a thread of this host whether the thread may open it here.
@@ -148,7 +152,9 @@ impl Files {
         let runtime = Handle::current();
         let authority = volume.map(Authority::open).transpose()?;
         let authority = authority.map(|authority| shared(authority, me, &runtime));
-        Ok(Files::over(link, runtime, me, authority_node, authority))
+        let files = Files::over(link, runtime, me, authority_node, authority);
+        files.keep_up();
+        Ok(files)
     }
 
     /// As [`Files::with_link`], for a volume whose files are elsewhere already; where is given to its authority.
@@ -188,6 +194,7 @@ impl Files {
             watches: Watches::default(),
             viewpoint: OnceLock::new(),
             syncing: tokio::sync::Mutex::new(()),
+            following: Arc::default(),
         };
         Files(Arc::new(inner))
     }

@@ -1,4 +1,4 @@
-//! The lower directory of a copy-on-write volume: read, never written, and taken to be at rest.
+//! The lower directory of a copy-on-write volume: read, and never written.
 //!
 //! Owns: the open root, what is hidden below it, how its owners and modes are shown. Refuses: symbolic
 //! links on the way. Invariants: a path never leads out of the root; a set-id bit is shown only with the
@@ -10,7 +10,7 @@
 
 use crate::host::{errno, kind_of, time};
 use dunix_ids::Ino;
-use dunix_volume::{LowerEntry, LowerStat};
+use dunix_volume::{LowerEntry, LowerStat, tree::LowerFile};
 use dunix_wire::files::{Attr, Errno, Kind};
 use rustix::{
     fd::{AsFd, OwnedFd},
@@ -74,10 +74,7 @@ impl Lower {
     /// Lists a directory; one that this daemon may not read is shown empty, so that a guest's root
     /// can use its home though the host's is closed to it.
     pub(crate) fn list(&self, path: &[u8]) -> Result<Vec<LowerEntry>, Errno> {
-        if self.config.hollow.iter().any(|hollow| hollow.as_bytes() == path) {
-            return Ok(Vec::new());
-        }
-        let fd = match self.open_at(path, OFlags::DIRECTORY) {
+        let fd = match self.open_directory(path) {
             Ok(fd) => fd,
             // The host may have put something else in its place since it was seen.
             Err(Errno::EACCES | Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => {
@@ -104,17 +101,41 @@ impl Lower {
         Ok(entries)
     }
 
+    /// Opens a directory whose names show.
+    pub(crate) fn open_directory(&self, path: &[u8]) -> Result<OwnedFd, Errno> {
+        let is_hollow = self.config.hollow.iter().any(|hollow| hollow.as_bytes() == path);
+        if is_hollow { Err(Errno::EACCES) } else { self.open_at(path, OFlags::DIRECTORY) }
+    }
+
+    /// What a name of such a directory shows.
+    pub(crate) fn find(&self, dir: &[u8], name: &[u8]) -> Result<Option<LowerFile>, Errno> {
+        let found = self.open_directory(dir).and_then(|opened| {
+            // As in listings: an overlay gives files other devices than their directories.
+            let device = rustix::fs::fstat(opened).map_err(errno)?.st_dev;
+            let (inode, stat) = self.file(&joined(dir, name))?;
+            Ok(LowerFile { id: (device, inode), stat, is_touched: false })
+        });
+        match found {
+            Err(Errno::EACCES | Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => Ok(None),
+            found => Ok(Some(found?).filter(|_| !self.hides(dir, name))),
+        }
+    }
+
     /// Whether a name of a directory and another path lead to one file now.
     pub(crate) fn are_one(&self, (dir, name): (&[u8], &[u8]), other: &[u8]) -> bool {
         let id = |path: &[u8]| {
             let stat = rustix::fs::statat(&self.root, path, AtFlags::SYMLINK_NOFOLLOW).ok()?;
             Some((stat.st_dev, stat.st_ino))
         };
-        let path = if dir.is_empty() { name.to_vec() } else { [dir, name].join(&b'/') };
-        id(&path) == id(other)
+        id(&joined(dir, name)) == id(other)
     }
 
     pub(crate) fn stat(&self, path: &[u8]) -> Result<LowerStat, Errno> {
+        Ok(self.file(path)?.1)
+    }
+
+    /// With the host's number.
+    fn file(&self, path: &[u8]) -> Result<(u64, LowerStat), Errno> {
         // A user of the host may have put a link in the place of a directory: to what is hidden, or to this daemon's `/proc/self`.
         let found = match self.open_at(path, OFlags::PATH) {
             Err(Errno::ELOOP) => Err(Errno::ENOENT),
@@ -129,7 +150,7 @@ impl Lower {
             Vec::new()
         };
         let attr = self.with_set_ids(path, &stat, shown(&stat, kind));
-        Ok(LowerStat { attr, target })
+        Ok((stat.st_ino, LowerStat { attr, target }))
     }
 
     /// Adds the set-id bits of a program whose owner and group are known, and these.
@@ -150,7 +171,11 @@ impl Lower {
         }
     }
 
+    /// Opens a file; one that the host has removed has no path.
     pub(crate) fn open(&self, path: &[u8]) -> Result<File, Errno> {
+        if path.is_empty() {
+            return Err(Errno::EIO);
+        }
         self.open_at(path, OFlags::NONBLOCK).map(File::from)
     }
 
@@ -168,6 +193,10 @@ impl Lower {
             None => dir.is_empty() && hidden.as_bytes() == name,
         })
     }
+}
+
+fn joined(dir: &[u8], name: &[u8]) -> Vec<u8> {
+    if dir.is_empty() { name.to_vec() } else { [dir, name].join(&b'/') }
 }
 
 pub(crate) fn kind_at(dir: impl AsFd, name: &[u8]) -> Option<Kind> {

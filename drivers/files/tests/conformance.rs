@@ -644,7 +644,7 @@ fn a_node_that_was_cut_off_shows_nothing_old() {
     });
 }
 
-/// The lower should be at rest; a file that goes there all the same leaves no ghost.
+/// Also before the host's word of it has come.
 #[test]
 fn what_vanishes_below_leaves_no_ghost() {
     with_a_view("what_vanishes_below_leaves_no_ghost", |fabric| {

@@ -187,17 +187,23 @@ pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> 
 fn work_after_another(fabric: &Fabric, scratch: &Scratch) -> Result<Vec<Ratio>> {
     const STEPS: [&str; 4] =
         ["ls -lR files", "grep -rc ELF files", "sed -i s/ELF/elf/ files/?/*", "rm -r files"];
-    let script = |step| {
-        format!("mkdir -p {0}/after && cd {0}/after && {1}", scratch.path().display(), timed(step))
+    // Apart, since the tree shows what is done natively.
+    let within = |folder: &str, step| {
+        format!(
+            "mkdir -p {0}/{folder} && cd {0}/{folder} && {1}",
+            scratch.path().display(),
+            timed(step)
+        )
     };
+    let (script, native_script) = (|step| within("after", step), |step| within("natively", step));
     let mut all = STEPS
         .map(|step| (step, Series::new("native", "s"), Series::new("dunix, on another node", "s")));
     for _ in 0..RUNS {
-        let unpack = script("tar xf ../files.tar");
-        on(fabric, "n1", &unpack)?;
-        natively(&unpack)?;
+        let unpack = "tar xf ../files.tar";
+        on(fabric, "n1", &script(unpack))?;
+        natively(&native_script(unpack))?;
         for (step, native, away) in &mut all {
-            native.push(natively(&script(step))?.real);
+            native.push(natively(&native_script(step))?.real);
             away.push(on(fabric, "n2", &script(step))?.real);
         }
     }

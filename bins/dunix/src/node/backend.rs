@@ -43,6 +43,7 @@ pub(super) struct Backend {
     processes: Processes,
     overview: Overview,
     terminals: Arc<NodeTerminals>,
+    tree: Option<dunix_files::Files>,
     volumes: Volumes,
     mounts: Mounts,
     names: Names,
@@ -58,10 +59,21 @@ impl Backend {
         processes: Processes,
         overview: Overview,
         terminals: Arc<NodeTerminals>,
-        (volumes, mounts): (Volumes, Mounts),
+        (tree, volumes, mounts): (Option<dunix_files::Files>, Volumes, Mounts),
         (names, founder, guests): (Names, Option<Founder>, OwnedFd),
     ) -> Backend {
-        Backend { config, processes, overview, terminals, volumes, mounts, names, founder, guests }
+        Backend {
+            config,
+            processes,
+            overview,
+            terminals,
+            tree,
+            volumes,
+            mounts,
+            names,
+            founder,
+            guests,
+        }
     }
 
     /// Which node a run asks for; `None` leaves it to the policy.
@@ -439,6 +451,10 @@ impl AdminBackend for Backend {
 
     async fn run(&self, request: RunRequest) -> Result<Running, AdminError> {
         let node = self.node_of(&request.placement).await?;
+        if let Some(tree) = &self.tree {
+            // Its user may have saved a file just now.
+            tree.catch_up().await;
+        }
         match request.terminal {
             None => self.run_with_pipes(request, node).await,
             Some(size) => self.run_at_terminal(request, node, size).await,

@@ -24,7 +24,7 @@ use std::{
 };
 
 /// Of what is kept.
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 /// Names the present life of the machine's kernel (random(4)).
 const BOOT: &str = "/proc/sys/kernel/random/boot_id";
 /// How long programs of this node may take to end.

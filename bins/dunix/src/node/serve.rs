@@ -247,6 +247,7 @@ async fn serve_node(start: Start) -> Result<End> {
         // Before volumes are mounted: the others look into the tree for that.
         founder.go_on(left, asks).await;
     }
+    tree.iter().for_each(dunix_files::Files::keep_up);
     let table = store.map(|store| Kept { store, others_went_on: is_back });
     let mounts = Mounts::start(&mesh, config.node, Arc::new(site), table).await;
     let mounts = mounts.with_context(|| {
@@ -259,7 +260,7 @@ async fn serve_node(start: Start) -> Result<End> {
     admin.set_nonblocking(true)?;
     let admin = tokio::net::UnixListener::from_std(admin)?;
     let admits = config.admits;
-    let volumes = (volumes, mounts);
+    let volumes = (tree.clone(), volumes, mounts);
     let parts = (names, founder, tree_users);
     let backend = Backend::new(config, processes.clone(), overview, terminals, volumes, parts);
     let (backend, first) = (Arc::new(backend), space.id_first);

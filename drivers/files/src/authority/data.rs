@@ -33,9 +33,13 @@ pub(super) struct How {
 impl Ask<'_> {
     pub(super) fn open(self, ino: Ino, open: OpenMode) -> Verdict {
         let attr = self.unnumbered().with_state(|state| state.tree.attr(ino))?;
+        let mut recalls = Vec::new();
         if open.read && !open.truncate && self.told.is_none() {
             // What cannot be read is refused now, not at the first read.
-            self.body(ino)?.reader(self.authority.stores())?;
+            let file = self.body(ino)?.reader(self.authority.stores())?;
+            if let (Some(file), false) = (file, self.is_object(ino)?) {
+                recalls = self.check_size(&attr, &file)?;
+            }
         }
         let mut changed = None;
         if open.truncate {
@@ -48,7 +52,7 @@ impl Ask<'_> {
             })?;
         }
         let (handle, cached) = self.with_state(|state| Ok(self.add_handle(state, ino, open)?))?;
-        let outcome = Outcome::of(FileReply::Opened { handle, cached });
+        let outcome = Outcome::of(FileReply::Opened { handle, cached }).recalling(recalls);
         Ok(match changed {
             Some(changed) => outcome.changing(ino, changed),
             None => outcome,

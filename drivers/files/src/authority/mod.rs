@@ -15,6 +15,7 @@ mod attributes;
 mod data;
 mod delegating;
 mod directory;
+mod following;
 mod lasting;
 mod names;
 mod ninep;
@@ -34,6 +35,7 @@ use crate::{
     held::changes,
     host::now,
     journal::Journal,
+    lookout::{Lookout, Suspect},
     lower::{Lower, LowerConfig},
     objects::Objects,
     running::is_program,
@@ -177,6 +179,7 @@ type Verdict = Result<Outcome, Fail>;
 /// The authority of one volume.
 pub struct Authority {
     lower: Lower,
+    pub(crate) lookout: Lookout,
     objects: Objects,
     /// Of a volume that lasts.
     journal: Option<Journal>,
@@ -259,8 +262,12 @@ impl Authority {
             stat.is_some_and(|stat| u64::try_from(stat.st_size).is_ok_and(|size| size >= end))
         });
         let journal = config.lasts.then(|| Journal::begin(upper, || state.all_records()));
+        let lookout = Lookout::new();
+        // What has come back is not watched.
+        lookout.suspect(Suspect::Everything);
         Ok(Authority {
             lower,
+            lookout,
             objects,
             journal: journal.transpose()?,
             state: Mutex::new(state),
@@ -324,28 +331,6 @@ impl Authority {
 
     fn bodies(&self) -> MutexGuard<'_, HashMap<Ino, Arc<Body>>> {
         self.bodies.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn fetch(&self, need: Need) -> Result<(), Errno> {
-        match need {
-            Need::List(ino, path) => {
-                let entries = self.lower.list(&path)?;
-                // The host may have removed a file that was listed long ago, and given its number to one of these.
-                for entry in &entries {
-                    let Some(first) = self.state().tree.first_name(entry) else { continue };
-                    if !self.lower.are_one((&path[..], &entry.name[..]), &first) {
-                        self.state().tree.forget_first_name(entry);
-                    }
-                }
-                self.state().tree.listed(ino, entries);
-            }
-            Need::Stat(ino, path) => {
-                let stat = self.lower.stat(&path)?;
-                self.state().tree.statted(ino, stat);
-            }
-            Need::Refused(errno) => return Err(errno),
-        }
-        Ok(())
     }
 }
 
@@ -696,7 +681,10 @@ impl Ask<'_> {
                 // Asked with the map locked: a body that was at work on the copy is still in it.
                 if bodies.len() >= BODIES_MAX {
                     // What nobody works on is opened again when it is needed.
-                    bodies.retain(|_, body| Arc::strong_count(body) > 1);
+                    let mut dear = 0..BODIES_MAX / 2;
+                    bodies.retain(|_, body| {
+                        Arc::strong_count(body) > 1 || body.is_dear() && dear.next().is_some()
+                    });
                 }
                 let body = match self.authority.state().tree.content(ino)? {
                     (Content::Lower, path) => Arc::new(Body::in_lower(ino, path)),

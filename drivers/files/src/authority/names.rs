@@ -46,7 +46,7 @@ impl Ask<'_> {
             Ok(Found::Inode(attr, self.lease(state, ino, Some((parent, name)))))
         });
         if found == Err(Fail::Errno(Errno::ENOENT)) {
-            // The lower is not quite at rest: the name was listed, and is gone.
+            // The name was listed, and the host has just removed it.
             let mut state = self.authority.state();
             state.tree.vanished(parent, name);
             let recalls = state.holders.changed_listing(parent);

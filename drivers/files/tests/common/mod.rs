@@ -61,6 +61,7 @@ pub(crate) struct Fabric {
     pub(crate) mounts: Vec<PathBuf>,
     pub(crate) lower: PathBuf,
     pub(crate) shared: Shared,
+    authority: Option<Files>,
     dir: PathBuf,
     server: Option<Child>,
     runtime: Option<Runtime>,
@@ -91,7 +92,7 @@ impl Fabric {
         let mut shown = LowerConfig::default();
         shown.hidden.push(dir.to_string_lossy().trim_start_matches('/').to_string());
         let nodes = Loopback::default();
-        let (mut mounts, mut server) = (Vec::new(), None);
+        let (mut mounts, mut server, mut first) = (Vec::new(), None, None);
         for number in 1..=count {
             let (node, authority) = (NodeId(number), NodeId(1));
             let link = nodes.link(node);
@@ -125,9 +126,26 @@ impl Fabric {
             let device = dunix_fuse::mount_at(&mount, "dunix").expect("a mount");
             files.mount(device).expect("a session");
             mounts.push(mount);
+            first.get_or_insert(files);
         }
         drop(entered);
-        Fabric { nodes, mounts, lower, shared, dir, server, runtime: Some(runtime) }
+        Fabric {
+            nodes,
+            mounts,
+            lower,
+            shared,
+            authority: first,
+            dir,
+            server,
+            runtime: Some(runtime),
+        }
+    }
+
+    /// Runs a script in the lower, and has the nodes catch up.
+    pub(crate) fn on_host(&self, script: &str) {
+        shell(&self.lower, script);
+        let (runtime, files) = self.runtime.as_ref().zip(self.authority.as_ref()).expect("it runs");
+        runtime.block_on(files.catch_up());
     }
 
     /// Ends all nodes at once, without a word to anyone, and starts them anew. `meanwhile` is given the lower.

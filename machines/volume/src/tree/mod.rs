@@ -1,8 +1,8 @@
-//! The names and attributes of a volume: a lower directory that never changes, and everything that
+//! The names and attributes of a volume: a lower directory that is never written, and everything that
 //! was made, changed or removed on top of it.
 //!
 //! A directory of the lower is taken over whole, at its first use; from then on its map of names is
-//! the truth, so that there are no whiteouts and no opaque marks, and a rename moves one entry
+//! the truth, which [follows](following) the lower, so that there are no whiteouts and no opaque marks, and a rename moves one entry
 //! however much lies below it. A file of the lower keeps its place there until its data change.
 //!
 //! ```text
@@ -16,6 +16,7 @@
 //! has one name; every listed name leads to an inode.
 
 mod attributes;
+mod following;
 mod handing;
 mod names;
 mod records;
@@ -30,6 +31,7 @@ use dunix_ids::Ino;
 use dunix_wire::files::{Attr, Dirent, Errno, Kind, Name, Time};
 use serde::{Deserialize, Serialize};
 
+pub use following::{Drift, LowerFile};
 pub use names::{New, Removed};
 pub use records::{Inode, Record, Restoring};
 
@@ -99,6 +101,8 @@ pub struct Tree {
     nodes: BTreeMap<u64, Node>,
     next_ino: u64,
     lower_ids: BTreeMap<(u64, u64), u64>,
+    /// Where else than at its origin the lower has a file.
+    twins: BTreeMap<u64, Vec<Origin>>,
     dead: VecDeque<Ino>,
     /// The numbers that names of lower directories had in an earlier life, by directory.
     #[serde(skip)]
@@ -119,6 +123,8 @@ struct Node {
     opens: u32,
     /// It was made without a name, and may get one.
     awaits_name: bool,
+    /// It is not just as the lower has it.
+    is_changed: bool,
     /// A record of it was made.
     is_recorded: bool,
     /// The directory in which it was [found](Tree::found_in) last; 0: none.
@@ -197,6 +203,7 @@ impl Tree {
             dir: Some(Box::new(Dir::empty(parent.0))),
             opens: 0,
             awaits_name: false,
+            is_changed: true,
             is_recorded: false,
             folder: 0,
         };
@@ -210,6 +217,7 @@ impl Tree {
             nodes,
             next_ino,
             lower_ids: BTreeMap::new(),
+            twins: BTreeMap::new(),
             dead: VecDeque::new(),
             former: BTreeMap::new(),
             unrecorded: None,
@@ -424,8 +432,9 @@ impl Tree {
     fn adopt(&mut self, kind: Kind, id: (u64, u64), origin: Origin, former: Option<Ino>) -> u64 {
         if kind != Kind::Directory
             && let Some(&known) = self.lower_ids.get(&id)
-            && self.nodes.get(&known).is_some_and(|node| !node.is_dead())
+            && self.nodes.get(&known).is_some_and(|node| !node.is_dead() && node.origin.is_some())
         {
+            self.twins.entry(known).or_default().push(origin);
             return known;
         }
         let former = former.filter(|ino| !self.nodes.contains_key(&ino.0));
@@ -446,6 +455,7 @@ impl Tree {
         }
         node.content = Content::Gone;
         self.changed(ino);
+        self.twins.remove(&ino.0);
         self.dead.push_back(ino);
         if self.dead.len() > DEAD_MAX
             && let Some(oldest) = self.dead.pop_front()
@@ -487,7 +497,9 @@ impl Tree {
     fn meta_mut(&mut self, ino: Ino) -> Result<&mut Meta, Need> {
         self.meta(ino)?;
         self.changed(ino);
-        self.node_mut(ino)?.meta.as_deref_mut().ok_or(Need::Refused(Errno::ESTALE))
+        let node = self.node_mut(ino)?;
+        node.is_changed = true;
+        node.meta.as_deref_mut().ok_or(Need::Refused(Errno::ESTALE))
     }
 
     fn touch(&mut self, ino: Ino, now: Time) {
@@ -510,8 +522,19 @@ impl Node {
             Box::new(Dir { name: Arc::clone(&origin.name), ..Dir::unlisted(origin.parent) })
         });
         let (origin, content) = (Some(origin), Content::Lower);
-        let (opens, awaits_name, is_recorded) = (0, false, false);
-        Node { kind, origin, content, meta: None, dir, opens, awaits_name, is_recorded, folder: 0 }
+        let (opens, awaits_name, is_changed, is_recorded) = (0, false, false, false);
+        Node {
+            kind,
+            origin,
+            content,
+            meta: None,
+            dir,
+            opens,
+            awaits_name,
+            is_changed,
+            is_recorded,
+            folder: 0,
+        }
     }
 
     fn is_dead(&self) -> bool {

@@ -38,6 +38,8 @@ pub enum Record {
     Numbered(Ino),
     /// A change that a node has asked for is among the records taken together. [`Answered`](crate::Answered) wants to know; the tree does not.
     Answered { node: NodeId, number: u64, appended: Option<Appended> },
+    /// A name is the lower's, whatever was said of it before, and has got this number.
+    Followed { dir: Ino, name: Vec<u8>, ino: Option<Ino> },
 }
 
 /// Names in one [`Record::Listed`].
@@ -68,6 +70,8 @@ pub(super) struct Unrecorded {
     names: BTreeSet<(u64, Arc<[u8]>)>,
     /// Directories that were taken over from the lower.
     listed: BTreeSet<u64>,
+    /// Names that the lower has changed.
+    followed: Vec<Record>,
     /// Numbers were given away.
     gave_numbers: bool,
 }
@@ -78,8 +82,7 @@ impl Tree {
         self.unrecorded.get_or_insert_default();
     }
 
-    /// Goes on where another life of the same tree has stopped, and keeps records. The lower may have changed: what only it says is looked
-    /// at anew.
+    /// Goes on where another life of the same tree has stopped, and keeps records.
     pub fn resume(&mut self) {
         self.keep_records();
         let mut paths: BTreeMap<Arc<[u8]>, Arc<[u8]>> = BTreeMap::new();
@@ -92,9 +95,6 @@ impl Tree {
             if let Some(dir) = &mut node.dir {
                 let names = dir.names.iter().flatten();
                 dir.order = names.map(|(name, entry)| (entry.cookie, Arc::clone(name))).collect();
-            }
-            if node.content == Content::Lower && !node.is_recorded && !node.is_dead() {
-                node.meta = None;
             }
         }
         self.name_directories();
@@ -139,12 +139,12 @@ impl Tree {
 
     /// Returns what has changed since the last time. Of what comes from the lower, all that leads there is told once.
     pub fn take_records(&mut self) -> Vec<Record> {
-        let Some(Unrecorded { inodes, names, listed, gave_numbers }) =
+        let Some(Unrecorded { inodes, names, listed, followed, gave_numbers }) =
             self.unrecorded.as_mut().map(core::mem::take)
         else {
             return Vec::new();
         };
-        let mut records = Vec::new();
+        let mut records = followed;
         records.extend(gave_numbers.then_some(Record::Numbered(Ino(self.next_ino))));
         records.extend(listed.into_iter().flat_map(|dir| self.listing(dir)));
         for ino in inodes {
@@ -205,6 +205,12 @@ impl Tree {
         }
     }
 
+    pub(super) fn followed_name(&mut self, dir: Ino, name: &[u8], ino: Option<Ino>) {
+        if let Some(unrecorded) = &mut self.unrecorded {
+            unrecorded.followed.push(Record::Followed { dir, name: name.to_vec(), ino });
+        }
+    }
+
     pub(super) fn gave_numbers(&mut self) {
         if let Some(unrecorded) = &mut self.unrecorded {
             unrecorded.gave_numbers = true;
@@ -242,7 +248,7 @@ impl Tree {
         records.push(Record::Name { dir: Ino(dir), name: name.to_vec(), ino: child.map(Ino) });
     }
 
-    fn entry(&self, dir: u64, name: &[u8]) -> Option<Entry> {
+    pub(super) fn entry(&self, dir: u64, name: &[u8]) -> Option<Entry> {
         self.nodes.get(&dir)?.dir.as_ref()?.names.as_ref()?.get(name).copied()
     }
 }
@@ -273,6 +279,7 @@ impl Node {
             dir: (kind == Kind::Directory).then(|| Box::new(Dir::empty(parent))),
             opens: 0,
             awaits_name: false,
+            is_changed: true,
             is_recorded: true,
             folder: 0,
         }
@@ -311,6 +318,14 @@ impl Restoring {
             Record::Listed { dir, numbers } if numbers.iter().all(|(_, ino)| is_number(*ino)) => {
                 numbers.iter().for_each(|(_, ino)| self.note_number(*ino));
                 self.numbers.entry(dir.0).or_default().extend(numbers);
+            }
+            Record::Followed { dir, name, ino } => {
+                self.names.get_mut(&dir.0).and_then(|names| names.remove(&name));
+                self.numbers.get_mut(&dir.0).and_then(|numbers| numbers.remove(&name));
+                self.add(Record::Listed {
+                    dir,
+                    numbers: ino.map(|ino| (name, ino)).into_iter().collect(),
+                });
             }
             Record::Gone(ino) => {
                 self.note_number(ino);

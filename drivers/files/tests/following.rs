@@ -1,0 +1,126 @@
+//! What the host changes below a view shows on all nodes.
+
+mod common;
+
+use common::{Fabric, Shared, in_private_namespace, shell};
+use std::{
+    fs,
+    os::unix::fs::FileExt,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+/// Names, kinds, modes, targets and data.
+const ALL: &str = "find . -mindepth 1 -printf '%p %y %m %l\\n' | sort; grep -r '' . | sort";
+
+fn with(test: &str, lower: &str, body: impl FnOnce(&mut Fabric)) {
+    in_private_namespace(test, || {
+        let mut fabric = Fabric::start(2, Shared::LastingView, |at| drop(shell(at, lower)));
+        assert_shows(&fabric, &fabric.lower, "at first");
+        body(&mut fabric);
+    });
+}
+
+#[track_caller]
+fn assert_shows(fabric: &Fabric, model: &Path, when: &str) {
+    let expected = shell(model, ALL);
+    fabric.mounts.iter().for_each(|mount| assert_eq!(shell(mount, ALL), expected, "{when}"));
+}
+
+#[test]
+fn each_kind_of_change_shows() {
+    let lower = "mkdir -p d/e; echo one > f; echo deep > d/e/g; ln -s f l; echo both > a; ln a d/b";
+    with("each_kind_of_change_shows", lower, |fabric| {
+        for change in [
+            "echo two > f",
+            "echo longer >> f",
+            "echo saved > f.new; mv f.new f",
+            "rm f; echo again > f",
+            "chmod 600 f; chmod 711 d",
+            "rm l; ln -s d l",
+            "echo edited > d/b",
+            "rm a",
+            "echo alone >> d/b",
+            "mv d moved",
+            "echo there > moved/e/g",
+            "cp -r moved d; echo other > d/e/h",
+            "mv d x; mv moved d; mv x moved",
+            "echo swapped | tee d/e/i > moved/e/j",
+            "rm -r d f; echo file > d; mkdir f",
+            "rm -r moved; mkdir -p moved/e; echo anew > moved/e/g",
+            // More events than the kernel keeps.
+            "for n in $(seq 30000); do echo >> d; echo >> moved/e/g; done; : > d; rm -r moved",
+        ] {
+            fabric.on_host(change);
+            assert_shows(fabric, &fabric.lower, change);
+        }
+    });
+}
+
+#[test]
+fn what_the_fabric_has_changed_stays_also_over_a_restart() {
+    let lower = "mkdir d; for f in written removed closed touched d/old; do echo host > $f; done";
+    with("what_the_fabric_has_changed_stays_also_over_a_restart", lower, |fabric| {
+        shell(
+            &fabric.mounts[1],
+            "echo own | tee d/new made > written; rm removed; chmod 600 closed; touch touched",
+        );
+        fabric.on_host("rm -r d touched");
+        fabric.on_host("echo later | tee made written removed closed > touched");
+        let seen = |fabric: &Fabric| {
+            shell(&fabric.mounts[1], "grep -r '' . | sort | xargs; stat -c %a closed")
+        };
+        let expected = "./closed:later ./d/new:own ./made:own ./touched:later ./written:own\n600\n";
+        assert_eq!(seen(fabric), expected);
+        fabric.restart(|_| ());
+        assert_eq!(seen(fabric), expected);
+        fabric.on_host("echo latest | tee closed > touched");
+        assert_eq!(seen(fabric), expected.replace("later", "latest"));
+    });
+}
+
+#[test]
+fn a_folder_that_a_node_has_to_itself_follows_too() {
+    with("a_folder_that_a_node_has_to_itself_follows_too", "mkdir d; echo old > d/f", |fabric| {
+        let work = || shell(&fabric.at(1, "d"), "for n in $(seq 200); do : > $n; done; rm [0-9]*");
+        let before = fabric.nodes.calls();
+        work();
+        assert!(fabric.nodes.calls() - before < 400, "it has not got the folder");
+        fabric.on_host("echo new | tee d/g >> d/f");
+        assert_eq!(shell(&fabric.at(1, "d"), "cat f g"), "old\nnew\nnew\n");
+    });
+}
+
+/// As a library is in an upgrade, while so many others are read that descriptors are given up.
+#[test]
+fn an_open_file_outlives_its_replacement() {
+    with("an_open_file_outlives_its_replacement", "true", |fabric| {
+        fabric.on_host("yes old | head -c 8000000 > f; for n in $(seq 1500); do echo > $n; done");
+        let (open, mut last) = (fs::File::open(fabric.at(1, "f")).expect("open"), [0; 4]);
+        shell(&fabric.mounts[0], "cat [0-9]*");
+        fabric.on_host("yes new | head -c 8000000 > g; mv g f");
+        open.read_exact_at(&mut last, 8_000_000 - 4).expect("read");
+        assert_eq!((&last, &shell(&fabric.mounts[1], "tail -1 f")[..]), (b"old\n", "new\n"));
+    });
+}
+
+#[test]
+fn a_file_that_has_grown_unheard_is_read_whole() {
+    with("a_file_that_has_grown_unheard_is_read_whole", "true", |fabric| {
+        fabric.on_host("echo one > f; ln f ../elsewhere");
+        assert_eq!(shell(&fabric.mounts[0], "stat -c %s f"), "4\n");
+        fabric.on_host("echo two >> ../elsewhere");
+        assert_eq!(shell(&fabric.mounts[0], "cat f"), "one\ntwo\n");
+    });
+}
+
+#[test]
+fn nobody_has_to_ask() {
+    with("nobody_has_to_ask", "echo old > f", |fabric| {
+        shell(&fabric.lower, "echo new > f");
+        let deadline = Instant::now() + Duration::from_secs(10);
+        while shell(&fabric.mounts[1], "cat f") != "new\n" {
+            assert!(Instant::now() < deadline, "it does not show");
+        }
+    });
+}
