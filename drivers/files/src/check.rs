@@ -40,6 +40,9 @@ pub fn check(upper: &Path, reads: bool) -> io::Result<Checked> {
         )
     });
     checked.faults.extend(damaged);
+    if scan.is_missing && !objects.is_empty() {
+        checked.faults.push("the journal is missing; all files have lost their names".to_owned());
+    }
     (checked.directories, checked.files) = restoring.counts();
     for (dir, name) in restoring.broken_names() {
         let name = String::from_utf8_lossy(name);

@@ -57,6 +57,8 @@ pub(crate) struct Journal {
 /// What is wrong with a journal.
 #[derive(Default)]
 pub(crate) struct Scan {
+    /// There is none.
+    pub(crate) is_missing: bool,
     /// Bytes that make no entry.
     pub(crate) damaged: Vec<Range<usize>>,
     /// The length of a last entry that was not written whole: its change was never acknowledged, or not synced.
@@ -83,6 +85,8 @@ struct State {
     failure: Option<Errno>,
     /// Files that are no more, whose data go after the next sync.
     condemned: Vec<Ino>,
+    /// Files that have taken the names of others.
+    successors: Vec<Ino>,
 }
 
 impl Journal {
@@ -90,7 +94,7 @@ impl Journal {
     ///
     /// # Errors
     /// The host's; `InvalidData`: the file is none of this version.
-    pub(crate) fn read(directory: &Path, take: impl FnMut(Record)) -> io::Result<()> {
+    pub(crate) fn read(directory: &Path, take: impl FnMut(Record)) -> io::Result<Scan> {
         let scan = Journal::scan(directory, take)?;
         if scan.cut > 0 {
             tracing::info!(bytes = scan.cut, "the last change was not written whole");
@@ -107,7 +111,7 @@ impl Journal {
         if !scan.damaged.is_empty() {
             fs::copy(&path, path.with_extension("damaged"))?;
         }
-        Ok(())
+        Ok(scan)
     }
 
     /// As [`Journal::read`], without a word or a copy.
@@ -118,7 +122,9 @@ impl Journal {
         let path = path(directory);
         let mut scan = Scan::default();
         let bytes = match fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(scan),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(Scan { is_missing: true, ..scan });
+            }
             other => other?,
         };
         let version = bytes.strip_prefix(&HEADING[..HEADING.len() - 1]).and_then(<[u8]>::first);
@@ -192,16 +198,21 @@ impl Journal {
         self.lock().condemned.push(ino);
     }
 
+    /// Notes that a file is about to take the name of another: its data are to be on disk before that is, or both could be lost.
+    pub(crate) fn note_successor(&self, ino: Ino) {
+        self.lock().successors.push(ino);
+    }
+
     /// Whether the next sync lets data go.
     pub(crate) fn has_condemned(&self) -> bool {
         !self.lock().condemned.is_empty()
     }
 
-    /// Waits until all that was appended is on disk. Returns the files whose data can go.
+    /// Waits until all that was appended is on disk, after `sync_data` has had the [successors](Journal::note_successor). Returns the files whose data can go.
     ///
     /// # Errors
     /// It is not, and may never be.
-    pub(crate) fn sync(&self) -> Result<Vec<Ino>, Errno> {
+    pub(crate) fn sync(&self, sync_data: impl FnOnce(&[Ino])) -> Result<Vec<Ino>, Errno> {
         let _syncing = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.lock();
         if let Some(errno) = state.failure {
@@ -213,8 +224,9 @@ impl Journal {
         if state.synced == length {
             return Ok(condemned);
         }
-        let file = Arc::clone(&state.file);
+        let (file, successors) = (Arc::clone(&state.file), std::mem::take(&mut state.successors));
         drop(state);
+        sync_data(&successors);
         let synced = file.sync_data();
         let mut state = self.lock();
         if let Err(error) = synced {
@@ -314,6 +326,8 @@ impl State {
             let some: Vec<Record> = records.by_ref().take(RECORDS_AT_ONCE).collect();
             file.write_all(&encode(mark, &some))?;
         }
+        // Damage to the last entry looks like a change that was cut off.
+        file.write_all(&encode(mark, &[]))?;
         let mut file = file.into_inner()?;
         let length = file.stream_position()?;
         // What an earlier attempt has left.
@@ -335,6 +349,7 @@ impl State {
             numbered: Ino(0),
             failure: None,
             condemned: Vec::new(),
+            successors: Vec::new(),
         };
         // On a full disk that of the journal before, so that somebody can make more.
         if state.reserve(length + 2 * REMOVAL_BYTES) {

@@ -551,9 +551,10 @@ impl Files {
     /// That disk's; `EIO` without an answer within [`SYNC_DEADLINE`].
     pub async fn sync(self) -> Result<(), Errno> {
         let Some(mount) = self.mounted() else { return Ok(()) };
+        let teller = Arc::clone(&mount);
         // It is not given up half way.
         let asked = self.0.runtime.clone().spawn(async move {
-            mount.tell_changes().await;
+            teller.tell_changes().await;
             let _turn = self.0.syncing.lock().await;
             let question = pack(&FileCall::Ask(FileRequest::Syncfs), &[]);
             self.0.link.ask(self.0.authority_node, question, SYNC_DEADLINE).await
@@ -561,7 +562,8 @@ impl Files {
         let Ok(Ok(Ok(answer))) = tokio::time::timeout(SYNC_DEADLINE, asked).await else {
             return Err(Errno::EIO);
         };
-        unpack::<FileAnswer>(&answer).map_err(|_| Errno::EIO)?.0.result.map(drop)
+        unpack::<FileAnswer>(&answer).map_err(|_| Errno::EIO)?.0.result?;
+        mount.delegated().loss_for(&FileRequest::Syncfs).map_or(Ok(()), Err)
     }
 
     /// Forgets, as a node that mounts the tree.

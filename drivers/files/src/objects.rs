@@ -85,6 +85,19 @@ impl Objects {
         sizes(&self.root)
     }
 
+    /// Has the data of some files on disk, as far as the host can: errors are for who syncs them himself.
+    pub(crate) fn flush(&self, files: &[Ino]) {
+        /// More are sooner done with all else.
+        const SINGLY_MAX: usize = 32;
+        if files.len() > SINGLY_MAX {
+            let _ = self.sync();
+            return;
+        }
+        for object in files.iter().filter_map(|ino| self.open(*ino).ok()?) {
+            let _ = object.sync_data();
+        }
+    }
+
     pub(crate) fn sync(&self) -> Result<(), Errno> {
         sync_all(&self.root)
     }

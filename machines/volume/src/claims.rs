@@ -134,22 +134,23 @@ impl Claims {
     }
 }
 
-/// Files that have lost a write which was acknowledged. The next write is told, and so is the next fsync(2), as where a disk has failed.
+/// Files and directories that have lost a change which was acknowledged. The next write is told, and so are the next fsync(2) and syncfs(2), as where a disk has failed.
 #[derive(Default)]
 pub struct Losses(BTreeMap<Ino, Loss>);
 
 struct Loss {
     errno: Errno,
     writer_knows: bool,
+    syncer_knows: bool,
 }
 
 impl Losses {
-    /// A write to this file has failed.
+    /// A change of this inode has failed.
     pub fn note(&mut self, ino: Ino, errno: Errno) {
         if self.0.len() >= LOSSES_MAX {
             self.0.pop_first();
         }
-        self.0.insert(ino, Loss { errno, writer_knows: false });
+        self.0.insert(ino, Loss { errno, writer_knows: false, syncer_knows: false });
     }
 
     /// Returns the error with which a request is to fail.
@@ -160,6 +161,9 @@ impl Losses {
                 let loss = self.0.get_mut(ino)?;
                 (!core::mem::replace(&mut loss.writer_knows, true)).then_some(loss.errno)
             }
+            FileRequest::Syncfs => self.0.values_mut().fold(None, |found, loss| {
+                (!core::mem::replace(&mut loss.syncer_knows, true)).then_some(loss.errno).or(found)
+            }),
             FileRequest::Open { ino, open } if open.truncate => {
                 self.0.remove(ino);
                 None
@@ -173,6 +177,21 @@ impl Losses {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn a_sync_of_all_hears_of_losses_once_and_leaves_them_to_their_files() {
+        let mut losses = Losses::default();
+        [5, 6].into_iter().for_each(|ino| losses.note(Ino(ino), Errno::ENOSPC));
+        let asked = [
+            FileRequest::Syncfs,
+            FileRequest::Syncfs,
+            FileRequest::Fsync { ino: Ino(5), data_only: false },
+        ];
+        assert_eq!(
+            asked.map(|it| losses.report(&it)),
+            [Some(Errno::ENOSPC), None, Some(Errno::ENOSPC)]
+        );
+    }
 
     const A: NodeId = NodeId(2);
     const B: NodeId = NodeId(3);

@@ -22,8 +22,7 @@ const VOLATILE: [&[u8]; 2] = [b"run", b"tmp"];
 
 /// Returns the tree that the journal in `upper` has, over the lower as it is now, and that nobody uses.
 pub(super) fn restore(upper: &Path, lower: &Lower) -> io::Result<Tree> {
-    let mut restoring = Restoring::default();
-    Journal::read(upper, |record| restoring.add(record))?;
+    let (mut restoring, _) = read(upper)?;
     VOLATILE.iter().for_each(|name| restoring.forget(name));
     let mut tree = rebuild(restoring, lower)?;
     tree.forget_former();
@@ -33,13 +32,7 @@ pub(super) fn restore(upper: &Path, lower: &Lower) -> io::Result<Tree> {
 
 /// Returns what the journal in `upper` has for nodes that have files open still.
 pub(super) fn recover(upper: &Path, lower: &Lower, nodes: &[NodeId]) -> io::Result<State> {
-    let (mut restoring, mut answered) = (Restoring::default(), Answered::default());
-    Journal::read(upper, |record| match record {
-        Record::Answered { node, number, appended } => {
-            answered.note(node, number, appended);
-        }
-        record => restoring.add(record),
-    })?;
+    let (restoring, answered) = read(upper)?;
     let mut tree = rebuild(restoring, lower)?;
     let mut last = Ino(0);
     while let Some((dir, path)) = tree.next_former(last) {
@@ -59,11 +52,37 @@ pub(super) fn recover(upper: &Path, lower: &Lower, nodes: &[NodeId]) -> io::Resu
 /// More handles than any authority gives in a second, as a power of two.
 const HANDLES_A_SECOND_BITS: u32 = 24;
 
+/// Reads the journal, and makes up for what it has lost: data to which nothing leads are removed next.
+fn read(upper: &Path) -> io::Result<(Restoring, Answered)> {
+    let (mut restoring, mut answered) = (Restoring::default(), Answered::default());
+    let scan = Journal::read(upper, |record| match record {
+        Record::Answered { node, number, appended } => {
+            answered.note(node, number, appended);
+        }
+        record => restoring.add(record),
+    })?;
+    if scan.is_missing || !scan.damaged.is_empty() {
+        let objects = crate::objects::list(upper)?.into_iter().map(|(ino, _)| ino);
+        if let Some(name) = restoring.mend(objects, now()) {
+            tracing::error!("files have lost their names, and are in /{}", name.escape_ascii());
+        }
+    }
+    Ok((restoring, answered))
+}
+
 fn rebuild(mut restoring: Restoring, lower: &Lower) -> io::Result<Tree> {
     for need in restoring.needs() {
         match need {
             Need::List(ino, path) => restoring.listed(ino, lower.list(&path).map_err(io_error)?),
-            Need::Stat(ino, path) => restoring.statted(ino, lower.stat(&path).ok()),
+            Need::Stat(ino, path) => match lower.stat(&path) {
+                Ok(stat) => restoring.statted(ino, Some(stat)),
+                Err(Errno::ENOENT | Errno::ENOTDIR) => {
+                    tracing::warn!(path = %path.escape_ascii(), "the machine has removed a file that the tree had renamed or touched");
+                    restoring.statted(ino, None);
+                }
+                // It may be there again later.
+                Err(_) => {}
+            },
             Need::Refused(errno) => return Err(io_error(errno)),
         }
     }
@@ -122,7 +141,8 @@ impl Authority {
 
     /// Waits until all that was changed is on disk, if this volume lasts.
     pub(super) fn sync(&self) -> Result<(), Errno> {
-        let condemned = self.journal.as_ref().map_or(Ok(Vec::new()), Journal::sync)?;
+        let Some(journal) = &self.journal else { return Ok(()) };
+        let condemned = journal.sync(|successors| self.objects.flush(successors))?;
         condemned.into_iter().for_each(|ino| self.objects.remove(ino));
         Ok(())
     }
@@ -144,15 +164,15 @@ impl Authority {
     }
 
     fn tidy(&self) {
+        if let Err(errno) = self.sync() {
+            tracing::error!(?errno, "changes of files are not on disk");
+        }
         if let Some(journal) = self.journal.as_ref().filter(|journal| journal.is_long()) {
             let mut state = self.state();
             self.record(&mut state, None);
             if let Err(error) = journal.begin_anew(state.all_records()) {
                 tracing::warn!(%error, "the journal cannot be written anew, and grows on");
             }
-        }
-        if let Err(errno) = self.sync() {
-            tracing::error!(?errno, "changes of files are not on disk");
         }
     }
 }
@@ -293,6 +313,40 @@ mod tests {
         assert_eq!(names(&place, Ino::ROOT), ["first", "third"]);
         let kept = fs::read(place.journal().with_extension("damaged")).unwrap();
         assert_eq!(kept, bytes, "a copy for who wants to look");
+    }
+
+    /// Whichever byte it is, of a journal that was just written anew and then added to, and if all are lost.
+    #[test]
+    fn no_damage_to_the_journal_costs_data() {
+        let place = Place::new("mended");
+        let fill = |authority: &Authority, folder| {
+            let parent = make(authority, make(authority, Ino::ROOT, folder), "inner");
+            let (caller, open) = (Caller { uid: 0, gid: 0, umask: 0 }, OpenMode::default());
+            let create = FileRequest::Create { parent, name: name("f"), mode: 0o644, open, caller };
+            let Ok(FileReply::Created { attr, .. }) = ask(authority, &create) else {
+                panic!("no file")
+            };
+            authority.objects.create(attr.ino).unwrap();
+            make(authority, parent, "last");
+            attr.ino
+        };
+        let files = ["early", "late"].map(|folder| fill(&place.open(), folder));
+        let lower = Lower::open_root(&place.0.join("lower"), LowerConfig::default()).unwrap();
+        let has_all = || {
+            let tree = restore(&place.0.join("upper"), &lower).unwrap();
+            tree.check_invariants();
+            files.iter().all(|ino| tree.is_upper(*ino) == Some(true))
+        };
+        let whole = fs::read(place.journal()).unwrap();
+        for at in (16..whole.len()).step_by(7) {
+            let mut bytes = whole.clone();
+            bytes[at] ^= 1;
+            fs::write(place.journal(), bytes).unwrap();
+            assert!(has_all(), "byte {at}");
+        }
+        fs::remove_file(place.journal()).unwrap();
+        assert_eq!(crate::check(&place.0.join("upper"), false).unwrap().faults.len(), 1);
+        assert!(has_all() && names(&place, Ino::ROOT)[0].starts_with("lost+found."));
     }
 
     #[test]

@@ -116,6 +116,7 @@ impl Ask<'_> {
                 }
             }
             if let Some(removed) = removed {
+                self.authority.journal.iter().for_each(|journal| journal.note_successor(moved));
                 recalls.extend(self.unnamed(state, removed));
             }
             Ok((removed, recalls))

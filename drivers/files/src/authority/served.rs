@@ -93,6 +93,10 @@ impl Served {
         let outcome = self.unleased(from, request, || {
             let lost = lock(&self.losses).report(request);
             match lost {
+                // All else is synced.
+                Some(errno) if *request == FileRequest::Syncfs => {
+                    answer().map(|_| Outcome::failed(errno))
+                }
                 Some(errno) => Ok(Outcome::failed(errno)),
                 None => self.quotas.guard((from, request, payload), answer),
             }
@@ -197,8 +201,8 @@ impl Served {
             Err(errno) => errno,
         };
         tracing::warn!(%from, ?errno, request = ?done.request, "what a node did cannot be done here");
-        if let Some(ino) = data_of(done.request).next() {
-            lock(&self.losses).note(ino, errno);
+        done.request.inodes().for_each(|ino| lock(&self.losses).note(ino, errno));
+        if data_of(done.request).next().is_some() {
             *lock(&self.has_room) = (false, Instant::now() + SHORT_AFTER_LOSS);
         }
         outcome

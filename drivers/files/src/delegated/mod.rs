@@ -232,7 +232,8 @@ impl Delegated {
 
     /// The authority is lost, and with it what it was not told.
     pub(crate) fn lose(&mut self) {
-        self.backlog.written().for_each(|ino| self.losses.note(ino, Errno::EIO));
+        let lost = self.backlog.written().chain(self.backlog.changed());
+        lost.for_each(|ino| self.losses.note(ino, Errno::EIO));
         self.backlog.settle(self.backlog.last());
         self.directories.clear();
         self.prefetched.clear();

@@ -5,9 +5,11 @@
 //! ```
 //!
 //! A record says how something is, not what was done, so that the last one of an inode or a name counts and one that is lost
-//! harms nothing else. What only the lower has is looked at anew by the tree that comes back; recorded are the numbers that it got, for
+//! harms nothing else, once the rest is [mended](mending). What only the lower has is looked at anew by the tree that comes back; recorded are the numbers that it got, for
 //! nodes that have outlived the tree and know files by them.
 //! Records taken together belong together: a name that moved is in both directories or in neither otherwise.
+
+mod mending;
 
 use super::{
     Content, Dir, Entry, LowerEntry, LowerPath, LowerStat, Meta, Need, Node, Origin, Tree,
