@@ -21,6 +21,7 @@ mod ports;
 mod quotas;
 mod resolver;
 mod rest;
+mod secrets;
 mod serve;
 mod settings;
 mod terminals;

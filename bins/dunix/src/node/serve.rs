@@ -227,11 +227,13 @@ async fn serve_node(start: Start) -> Result<End> {
             tracing::warn!(%error, "the tree names no name server that answers");
         }
     }
-    if config.node == config.authority
-        && !is_back
-        && let Err(error) = logins::begin(&guests, space.id_first).await
-    {
-        tracing::warn!(%error, "who(1) will know of nobody");
+    if config.node == config.authority && !is_back {
+        if let Err(error) = logins::begin(&guests, space.id_first).await {
+            tracing::warn!(%error, "who(1) will know of nobody");
+        }
+        if let Err(error) = super::secrets::provide(&guests, space.id_first).await {
+            tracing::warn!(%error, "users cannot be given passwords");
+        }
     }
     let inside = {
         let (guests, root) = (guests.try_clone()?, space.id_first);

@@ -33,7 +33,8 @@ macro_rules! scripts {
             $(Scenario::new(stringify!($name), $name),)+
             Scenario::new("privileged_processes_are_closed", privileged_processes_are_closed),
             Scenario::new("users_become_root_by_password", users_become_root_by_password),
-            Scenario::new("sudo_goes_by_its_rules", sudo_goes_by_its_rules),
+            Scenario::new("a_new_user_logs_in", a_new_user_logs_in),
+    Scenario::new("sudo_goes_by_its_rules", sudo_goes_by_its_rules),
             Scenario::new("privileges_move", privileges_move),
             Scenario::new("shims_that_were_kept_start_nothing", shims_that_were_kept_start_nothing),
             Scenario::new("lies_at_the_doorbell_harm_nobody", lies_at_the_doorbell_harm_nobody),
@@ -227,6 +228,24 @@ stat -c '%a %U %G' /run/utmp"#;
         }
     }
     Ok(())
+}
+
+/// In a fresh fabric, by the usual commands, and at a terminal.
+fn a_new_user_logs_in(_: &Lab) -> Verdict {
+    const SESSION: &str = r#"set timeout 20; expect_after timeout {exit 1}
+expect login: {send newcomer\r}; expect Password: {send secret\r}
+expect -ex {$ } {send "sudo -p again: id -un; exit\r"}; expect -re {\nagain:} {send secret\r}; expect root {exit 7}"#;
+    let lab = Lab::start(2)?;
+    let added =
+        lab.script("--local", "useradd -m -G sudo newcomer && echo newcomer:secret | chpasswd")?;
+    let login = lab.command(&["login"]);
+    let words = [login.get_program()].into_iter().chain(login.get_args());
+    let words: Vec<_> = words.map(|word| format!("{{{}}}", word.display())).collect();
+    let mut expect = std::process::Command::new("expect");
+    expect.args(["-c", &format!("spawn {}; {SESSION}", words.join(" "))]);
+    expect.envs(login.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let session = dunix_conformance::run_within(&mut expect, Duration::from_secs(90))?;
+    if session.status == 7 { Ok(()) } else { Err(format!("{added}; {session}")) }
 }
 
 /// sudo(8), the host's own, with the fabric's `/etc/sudoers`: who may, whose terminal the command has, how it ends.
