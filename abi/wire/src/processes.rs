@@ -88,6 +88,8 @@ pub enum ProcessesMessage {
     RelayLeft { object: u64, halts: u32, is_over: bool },
     /// The sender's relay of a socket has ended, and nobody there asks for its names any more.
     RelayClosed { object: u64 },
+    /// Nobody waits any more for the [move](ProcessesCall::Move) of this process to that node.
+    CancelMove { pid: Pid, to: NodeId },
 }
 
 /// A request that has exactly one answer.

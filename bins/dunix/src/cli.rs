@@ -370,7 +370,7 @@ pub struct KillArgs {
 /// Its threads, memory, descriptors and PID go with it, and it cannot tell. Mostly it runs at the target before all of its memory is
 /// there: until the last page has come, the end of either node ends the process. Memory is copied ahead instead, while it runs, with
 /// --safe, or if it has 512 MiB and writes little. A process that cannot move goes on where it is. Processes that share writable memory with
-/// it move at the same instant, all or none.
+/// it move at the same instant, all or none. ^C cancels a move until the process runs at the target.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Examples:

@@ -82,7 +82,7 @@ impl Processes {
             working_directory: String::from_utf8_lossy(&working_directory).into_owned(),
             terminal: self.0.look(|state| state.table.terminal(pid)),
             waits_in: waits_in(host_pid),
-            unmovable: self.0.look(|state| state.table.check_move(pid)).err(),
+            unmovable: self.0.check_movable(pid, host_pid).err(),
             descriptors: self.0.descriptors(pid, host_pid),
             summary,
         })

@@ -69,6 +69,9 @@ pub const DEAD_MAX: usize = 65536;
 pub const PACK_WAIT: Duration = Duration::from_secs(20);
 /// How long a target may take to make everything ready; then the process stays.
 pub const PREPARE_WAIT: Duration = Duration::from_secs(60);
+/// The same if much memory has to be there before; and the slowest link that is waited for.
+pub const PREPARE_WAIT_MAX: Duration = Duration::from_secs(540);
+const BYTES_A_SECOND_MIN: u64 = 4 << 20;
 /// How often a word that was not answered is said again. A decided move waits for its answer until
 /// the other node is declared dead.
 pub const REPEAT: Duration = Duration::from_millis(500);
@@ -83,6 +86,8 @@ pub enum Input {
     NotPacked { id: MoveId, refusal: Refusal },
     /// Source: a host process (or later the donor of its pages) ended by itself.
     HostEnded { id: MoveId, pid: Pid },
+    /// Source: the move is not wanted any more, if it is to this node. One that is decided goes on.
+    Cancel { id: MoveId, to: NodeId },
     /// Target: a package came.
     Offered { from: NodeId, id: MoveId, order: u64, pids: Vec<Pid> },
     /// Target: everything is ready.
@@ -216,12 +221,21 @@ impl Migration {
     /// Gives a move more time, up to [`PACK_WAIT`] from now, while memory of its processes is copied ahead: they still run.
     ///
     /// # Errors
-    /// [`Refusal::Ended`]: the move is over.
+    /// [`Refusal::Ended`]: the move is over, or is to be.
     pub fn postpone(&mut self, now: Duration, id: MoveId) -> Result<(), Refusal> {
         self.now = self.now.max(now);
         let until = self.now + PACK_WAIT;
-        self.in_phase(id, source::Phase::Freezing).ok_or(Refusal::Ended)?.until = until;
+        let wanted = self.in_phase(id, source::Phase::Freezing).filter(|it| !it.is_cancelled);
+        wanted.ok_or(Refusal::Ended)?.until = until;
         Ok(())
+    }
+
+    /// Gives the target the time for so many bytes that it needs before it is ready, up to [`PREPARE_WAIT_MAX`] in all.
+    pub fn allow_for(&mut self, id: MoveId, bytes: u64) {
+        if let Some(outgoing) = self.outgoing.get_mut(&id) {
+            let more = Duration::from_secs(bytes / BYTES_A_SECOND_MIN);
+            outgoing.patience = PREPARE_WAIT_MAX.min(PREPARE_WAIT + more);
+        }
     }
 
     /// None of these is on its way, and they are not too many with those that move already.
@@ -246,6 +260,7 @@ impl Migration {
         self.now = self.now.max(now);
         match input {
             Input::Packed { id } => self.handle_packed(id),
+            Input::Cancel { id, to } => self.handle_cancel(id, to),
             Input::NotPacked { id, refusal } => self.handle_not_packed(id, refusal),
             Input::HostEnded { id, pid } => self.handle_host_ended(id, pid),
             Input::Offered { from, id, order, pids } => self.handle_offered(from, id, order, pids),

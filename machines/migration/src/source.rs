@@ -25,6 +25,10 @@ pub(crate) struct Outgoing {
     pub(crate) phase: Phase,
     /// Who goes is settled ([`Migration::hold`]).
     pub(crate) is_held: bool,
+    /// It ends when they are packed: nothing interrupts that.
+    pub(crate) is_cancelled: bool,
+    /// How long the target may prepare.
+    pub(crate) patience: Duration,
     /// Whose host processes ended: pages of them that are not there yet will never come.
     lost_donors: Vec<Pid>,
     /// When patience ends (freezing, preparing).
@@ -41,6 +45,8 @@ impl Outgoing {
             to,
             phase,
             is_held,
+            is_cancelled: false,
+            patience: PREPARE_WAIT,
             lost_donors: Vec::new(),
             until: now + PACK_WAIT,
             repeat: now,
@@ -63,11 +69,13 @@ impl Outgoing {
 
 impl Migration {
     pub(crate) fn handle_packed(&mut self, id: MoveId) {
-        let until = self.now + PREPARE_WAIT;
-        let order = self.next_order;
+        let (now, order) = (self.now, self.next_order);
         let Some(outgoing) = self.in_phase(id, Phase::Freezing) else { return };
+        if outgoing.is_cancelled {
+            return self.stay(id, Refusal::Cancelled);
+        }
         outgoing.phase = Phase::Preparing;
-        outgoing.until = until;
+        outgoing.until = now + outgoing.patience;
         let to = outgoing.to;
         self.next_order += 1;
         self.effects.push(Effect::Offer { id, to, order });
@@ -76,6 +84,15 @@ impl Migration {
     pub(crate) fn handle_not_packed(&mut self, id: MoveId, refusal: Refusal) {
         if self.in_phase(id, Phase::Freezing).is_some() {
             self.stay(id, refusal);
+        }
+    }
+
+    pub(crate) fn handle_cancel(&mut self, id: MoveId, to: NodeId) {
+        let Some(outgoing) = self.outgoing.get_mut(&id).filter(|it| it.to == to) else { return };
+        match outgoing.phase {
+            Phase::Freezing => outgoing.is_cancelled = true,
+            Phase::Preparing => self.stay(id, Refusal::Cancelled),
+            Phase::Committing | Phase::Donating => {}
         }
     }
 
@@ -226,5 +243,48 @@ impl Migration {
     /// The move of this name, if it goes to that peer.
     fn of(&self, peer: NodeId, id: MoveId) -> Option<&Outgoing> {
         self.outgoing.get(&id).filter(|outgoing| outgoing.to == peer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Input;
+
+    const TO: NodeId = NodeId(2);
+
+    fn begun() -> (Migration, MoveId) {
+        let mut source = Migration::new(NodeId(1));
+        let id = source.start(Duration::ZERO, &[Pid::INIT], TO).unwrap();
+        (source, id)
+    }
+
+    #[test]
+    fn a_move_can_be_cancelled_until_it_is_decided() {
+        let fates = [0, 1, 2].map(|at| {
+            let (mut source, id) = begun();
+            let prepared = Input::Message { from: TO, message: MoveMessage::Prepared { id } };
+            let mut inputs = alloc::vec![Input::Packed { id }, prepared];
+            inputs.insert(at, Input::Cancel { id, to: TO });
+            let effects = inputs.into_iter().flat_map(|input| source.step(Duration::ZERO, input));
+            let fate = |effect| match effect {
+                Effect::Stay { refusal, .. } => Some(refusal.name()),
+                Effect::Decide { .. } => Some("decided"),
+                _ => None,
+            };
+            effects.filter_map(fate).collect::<Vec<_>>()
+        });
+        assert_eq!(fates, [["cancelled"], ["cancelled"], ["decided"]]);
+    }
+
+    #[test]
+    fn much_memory_is_waited_for_longer() {
+        let seconds = [0, 400 << 20, u64::MAX].map(|bytes| {
+            let (mut source, id) = begun();
+            source.allow_for(id, bytes);
+            source.step(Duration::ZERO, Input::Packed { id });
+            source.deadline().unwrap().as_secs()
+        });
+        assert_eq!(seconds, [60, 160, 540]);
     }
 }

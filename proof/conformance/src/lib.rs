@@ -11,4 +11,4 @@ pub mod witness;
 
 pub use harness::{Scenario, Verdict, is_full, main};
 pub use lab::{Lab, Scratch, binary};
-pub use outcome::{Outcome, run_within, wait_within};
+pub use outcome::{Outcome, run_within, until, wait_within};

@@ -77,6 +77,20 @@ pub fn run_within(command: &mut Command, limit: Duration) -> Result<Outcome, Str
     Ok(Outcome { stdout, stderr, status })
 }
 
+/// Asks again and again, for half a minute, about what nobody announces; `otherwise` is the error then.
+pub fn until(
+    otherwise: &str,
+    mut holds: impl FnMut() -> Result<bool, String>,
+) -> Result<(), String> {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while !holds()? {
+        if Instant::now() > deadline {
+            return Err(otherwise.to_owned());
+        }
+    }
+    Ok(())
+}
+
 /// Waits for a child, at most so long; `None`: it has not ended.
 ///
 /// # Errors

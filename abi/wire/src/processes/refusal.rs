@@ -93,6 +93,8 @@ pub enum Refusal {
     Protocol,
     /// A file or directory that it uses has just lost the name by which the target was to find it.
     Renamed { what: String },
+    /// Who had asked for the move has given it up.
+    Cancelled,
     /// Another process, which has to move at the same instant, does not; its reason,
     /// by its place in [`Refusal::NAMES`] and in words.
     Companion { pid: Pid, reason: u8, words: String },
@@ -100,7 +102,7 @@ pub enum Refusal {
 
 impl Refusal {
     /// The names of all reasons, in the order of the variants; [`Refusal::Companion`] has that of its reason.
-    pub const NAMES: [&'static str; 35] = [
+    pub const NAMES: [&'static str; 36] = [
         "no-such-process",
         "already-there",
         "node-not-live",
@@ -136,6 +138,7 @@ impl Refusal {
         "shutting-down",
         "protocol",
         "renamed",
+        "cancelled",
     ];
 
     /// The reason's name, without details: for counting, `--json` and the manual.
@@ -183,6 +186,7 @@ impl Refusal {
             Refusal::ShuttingDown => 32,
             Refusal::Protocol => 33,
             Refusal::Renamed { .. } => 34,
+            Refusal::Cancelled => 35,
             Refusal::Companion { reason, .. } => *reason,
         }
     }
@@ -292,6 +296,7 @@ impl fmt::Display for Refusal {
             }
             Refusal::LostWithTarget => f.write_str("the target died and it with it"),
             Refusal::ShuttingDown => f.write_str("the node is shutting down"),
+            Refusal::Cancelled => f.write_str("the move was cancelled"),
             Refusal::Protocol => f.write_str("a node said what makes no sense"),
             Refusal::Companion { pid, words, .. } => {
                 write!(f, "process {pid}, which has to move with it, does not: {words}")
@@ -349,6 +354,7 @@ mod tests {
             Refusal::ShuttingDown,
             Refusal::Protocol,
             Refusal::Renamed { what: text() },
+            Refusal::Cancelled,
         ]
     }
 

@@ -34,7 +34,10 @@ pub(crate) fn in_words(explanation: &Explanation) -> String {
         ("waits for", explanation.waits_for.clone().unwrap_or_else(|| "nothing".to_owned())),
         (
             "movable",
-            explanation.unmovable.as_ref().map_or_else(|| "yes".into(), |why| format!("no: {why}")),
+            explanation.unmovable.as_ref().map_or_else(
+                || "yes, as far as shows while it runs".into(),
+                |why| format!("no: {why}"),
+            ),
         ),
         ("parent", process.ppid.to_string()),
         ("group", format!("{} (home {})", process.pgid, explanation.group_home)),

@@ -32,6 +32,7 @@ use dunix_guest_abi::moving::{
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
+use dunix_migration::PREPARE_WAIT_MAX;
 use dunix_wire::processes::image::UNDRAINED_MAX;
 use dunix_wire::processes::resident::{Mapping, ResidentImage, Rights, ThreadImage};
 use dunix_wire::processes::{PagesHeader, ProcessRecord, Refusal};
@@ -40,10 +41,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// Longest time from the image to a process that could run.
-pub(crate) const PREPARE_WAIT: Duration = Duration::from_secs(30);
-
-/// The same for an image: who reads it may have much to read.
+/// Longest time from an image to a process that could run: who reads it may have much to read.
 const RESTORE_WAIT: Duration = Duration::from_secs(600);
 
 /// A process that is complete here and does not run. Dropping it ends the host process; it never was
@@ -73,7 +71,7 @@ pub(crate) struct Arrival {
 }
 
 impl Arrival {
-    /// Makes everything ready; `laid`: what is already. Waits at most [`PREPARE_WAIT`]; the pages that must be here before it
+    /// Makes everything ready; `laid`: what is already. Waits at most [`PREPARE_WAIT_MAX`], if the source has not given up before; the pages that must be here before it
     /// runs are.
     ///
     /// # Errors
@@ -89,7 +87,7 @@ impl Arrival {
     ) -> Result<Arrival, Refusal> {
         let making = Maker::new(node, record, image, objects, None)?;
         let pages = open_pages(node, from, pages);
-        let made = tokio::time::timeout(PREPARE_WAIT, making.make(from, pages, laid));
+        let made = tokio::time::timeout(PREPARE_WAIT_MAX, making.make(from, pages, laid));
         made.await.unwrap_or(Err(Refusal::TooSlow))
     }
 

@@ -67,6 +67,8 @@ pub(crate) const MREMAP_MAYMOVE_FIXED: u64 = 3;
 
 /// Of membarrier(2), since Linux 6.3.
 pub(crate) const GET_REGISTRATIONS: u64 = 1 << 9;
+/// `MEMBARRIER_CMD_PRIVATE_EXPEDITED`, and the same with `_SYNC_CORE` and `_RSEQ`.
+pub(crate) const PRIVATE_BARRIERS: [u64; 3] = [1 << 3, 1 << 5, 1 << 7];
 
 pub(crate) const PR_GET_DUMPABLE: u64 = 3;
 pub(crate) const PR_SET_DUMPABLE: u64 = 4;

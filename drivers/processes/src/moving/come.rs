@@ -39,7 +39,11 @@ impl Node {
             // Whoever sends them has not heard of that yet.
             Err(Refusal::TargetFull)
         } else {
-            self.prepare_all((id, from), members).await
+            tokio::select! {
+                prepared = self.prepare_all((id, from), members) => prepared,
+                // The only one before they are ready is to discard them.
+                _ = orders.recv() => Err(Refusal::Cancelled),
+            }
         };
         self.forget_laid(id);
         let (arrivals, objects) = match prepared {

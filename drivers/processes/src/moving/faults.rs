@@ -26,7 +26,7 @@ pub(super) fn name_of(input: &Input) -> &'static str {
         Input::CannotAdopt { .. } => "cannot-adopt",
         Input::Whole { .. } => "whole",
         Input::NodeDown { .. } => "node-down",
-        Input::Tick => "tick",
+        Input::Cancel { .. } | Input::Tick => "tick",
         Input::Message { message, .. } => match message {
             MoveMessage::Prepare(_) => "prepare",
             MoveMessage::Prepared { .. } => "prepared",

@@ -155,8 +155,12 @@ pub(crate) async fn ask_kernel(
     let clock = clocks::read(&mut script);
     let wide = script.may(calls::WIDE_PROBE, [0; 6]);
     let barriers = script.may(calls::MEMBARRIER, [calls::GET_REGISTRATIONS, 0, 0, 0, 0, 0]);
+    // Where the kernel does not tell: a barrier is refused to who has not registered, by the command of the next bit.
+    let tried = calls::PRIVATE_BARRIERS
+        .map(|it| (it << 1, script.may(calls::MEMBARRIER, [it, 0, 0, 0, 0, 0])));
     let none = Particulars::default();
     let done = node.run_script(hall, pid.get(), &script, &none).await?;
+    let granted = tried.into_iter().filter(|(_, at)| done.value(*at).is_ok()).map(|(bit, _)| bit);
     let value = |index| done.value(index).unwrap_or(0);
     let small = |value: u64| u8::try_from(value).unwrap_or(0);
     Ok(Said {
@@ -164,7 +168,8 @@ pub(crate) async fn ask_kernel(
         monotonic_ns: clocks::nanos(done.words(clock)),
         dumpable: small(value(dumpable)),
         personality: u32::try_from(value(personality)).unwrap_or(0),
-        barriers: u32::try_from(value(barriers)).unwrap_or(0),
+        barriers: u32::try_from(done.value(barriers).unwrap_or_else(|_| granted.sum()))
+            .unwrap_or(0),
         filters: if done.value(wide) == Err(Errno::ALREADY) { 2 } else { 1 },
         policies,
     })
@@ -262,7 +267,7 @@ pub(crate) fn describe(
     Ok(Described { image, is_drafted, offer, source, locks: leaving })
 }
 
-fn refusal_of(error: Unmovable) -> Refusal {
+pub(super) fn refusal_of(error: Unmovable) -> Refusal {
     match error {
         Unmovable::Descriptor { fd, what } => Refusal::Descriptor { fd, what: what.into() },
         Unmovable::Capabilities

@@ -207,7 +207,14 @@ impl Leaving {
         let if_welcome = self.wish.if_welcome;
         let given_up = node.only_held_by(&pids, to);
         let package = Package { id, order: 0, frozen_micros, if_welcome, members, given_up };
-        node.with(|state, _| state.moves.put_package(package));
+        // Shared memory never follows.
+        let eager = frozen.iter().filter(|_| self.wish.safe || frozen.len() > 1);
+        let eager = eager.filter_map(|one| crate::host::Status::of(one.host_pid(), 0).ok());
+        let bytes = eager.map(|status| status.resident_bytes).sum();
+        node.with(|state, _| {
+            state.moves.machine().allow_for(id, bytes);
+            state.moves.put_package(package);
+        });
         self.relays.clone_from(&objects.pipes.relays);
         Ok(())
     }
@@ -339,15 +346,12 @@ impl Leaving {
     }
 
     fn refuse(&mut self, refusal: Refusal) {
-        self.node.counts.count_refusal(&refusal);
+        self.node.report_refusal(self.pid, self.to, &refusal);
         if !std::mem::take(&mut self.drafts).is_empty() {
             // It may never have heard that the process was to come.
             let closed = MoveMessage::Closed { id: self.id };
             self.node.tell(self.to, &ProcessesMessage::Move(closed));
         }
-        let line = format!("did not move to {}: {refusal}", self.to);
-        tracing::info!(node = %self.node.id, pid = %self.pid, "{line}");
-        self.node.note(self.pid, line);
         // For who goes to what he uses, and has not heard it since he was parked. Tracing is found out before that, and may end at any moment.
         if self.wish.no_wait && !refusal.is_passing() && refusal != Refusal::Traced {
             self.node.with(|state, _| {
@@ -355,8 +359,6 @@ impl Leaving {
                 local.into_iter().for_each(|local| local.settled.note_refusal(self.to));
             });
         }
-        let (pid, to, message) = (self.pid, self.to, refusal.to_string());
-        self.node.announce(|| ProcessEvent::MoveRefused { pid, to, message });
         self.answer(Err(refusal));
     }
 
@@ -364,6 +366,17 @@ impl Leaving {
         if let Some(asker) = self.asker.take() {
             let _ = asker.send(result);
         }
+    }
+}
+
+impl Node {
+    /// Counts and tells that a process stays.
+    pub(super) fn report_refusal(&self, pid: Pid, to: NodeId, refusal: &Refusal) {
+        self.counts.count_refusal(refusal);
+        let line = format!("did not move to {to}: {refusal}");
+        tracing::info!(node = %self.id, %pid, "{line}");
+        self.note(pid, line);
+        self.announce(|| ProcessEvent::MoveRefused { pid, to, message: refusal.to_string() });
     }
 }
 

@@ -342,7 +342,7 @@ fn usual_flags(area: &Area) -> u32 {
     grows | if is_sparse { MAPPING_NO_RESERVE } else { 0 }
 }
 
-fn unmovable(area: &Area) -> Refusal {
+pub(super) fn unmovable(area: &Area) -> Refusal {
     Refusal::Mapping { mapping: Refusal::text(&area.shown()) }
 }
 

@@ -36,6 +36,7 @@ mod made;
 mod mappings;
 mod named;
 mod objects;
+mod obstacles;
 mod opened;
 pub(crate) mod pager;
 mod pages;

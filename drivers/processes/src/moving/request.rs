@@ -10,7 +10,7 @@ use dunix_ids::{Company, NodeId, Pid};
 use dunix_wire::Topic;
 use dunix_wire::processes::{
     Answer, Errno, MoveId, MoveReport, MoveRequest, MoveWish, ProcessesAnswer, ProcessesCall,
-    Refusal,
+    ProcessesMessage, Refusal,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ const MOVE_WAIT: Duration = Duration::from_secs(600);
 
 impl Processes {
     /// Moves a running process to a node, from wherever it runs or is going. Answers when its last page has
-    /// arrived, or with [`MoveWish::no_wait`] when it runs there. Dropping the future stops nothing.
+    /// arrived, or with [`MoveWish::no_wait`] when it runs there. Dropping the future cancels a move that has begun and is not decided.
     ///
     /// # Errors
     /// The reason why it did not move; [`Refusal::is_fatal`] tells whether it still lives.
@@ -77,6 +77,31 @@ impl ChildMove {
     }
 }
 
+/// A move that a node was asked for. Dropped before its end, it is cancelled.
+struct Wanted<'a> {
+    node: &'a Arc<Node>,
+    at: NodeId,
+    request: MoveRequest,
+    is_over: bool,
+}
+
+impl Wanted<'_> {
+    fn end(&mut self) {
+        self.is_over = true;
+    }
+}
+
+impl Drop for Wanted<'_> {
+    fn drop(&mut self) {
+        let MoveRequest { pid, to, .. } = self.request;
+        match self.is_over {
+            true => {}
+            false if self.at == self.node.id => self.node.cancel_move(pid, to),
+            false => self.node.tell(self.at, &ProcessesMessage::CancelMove { pid, to }),
+        }
+    }
+}
+
 /// A move and its orders.
 type Started = (MoveId, mpsc::Receiver<Order>);
 
@@ -94,10 +119,20 @@ impl Node {
         }
     }
 
+    /// Nobody waits any more for a move of a process of this node.
+    pub(crate) fn cancel_move(self: &Arc<Node>, pid: Pid, to: NodeId) {
+        if let Some(id) = self.look(|state| state.moves.leaving_by(pid)) {
+            self.advance_move(dunix_migration::Input::Cancel { id, to });
+        }
+    }
+
     async fn find_and_move(self: &Arc<Node>, request: MoveRequest) -> Result<MoveReport, Refusal> {
         for _ in 0..LOOKS_MAX {
             let at = self.locate(request.pid).await.ok_or(Refusal::NoSuchProcess)?;
-            if let Some(result) = self.move_at(at, request).await {
+            let mut wanted = Wanted { node: self, at, request, is_over: false };
+            let moved = self.move_at(at, request).await;
+            wanted.end();
+            if let Some(result) = moved {
                 return result;
             }
         }
@@ -240,7 +275,14 @@ impl Node {
         let MoveRequest { pid, to, .. } = request;
         let ((id, orders), companions) = match self.start_when_arrived(request).await {
             Err(Refusal::NoSuchProcess) => return None,
-            Err(refusal) => return Some(Err(refusal)),
+            // Nothing is in the way of the one, and the other is asked for again.
+            Err(refusal @ (Refusal::AlreadyThere | Refusal::AlreadyMoving)) => {
+                return Some(Err(refusal));
+            }
+            Err(refusal) => {
+                self.report_refusal(pid, to, &refusal);
+                return Some(Err(refusal));
+            }
             Ok(started) => started,
         };
         let all: Vec<Pid> = [pid].into_iter().chain(companions.iter().copied()).collect();

@@ -23,6 +23,7 @@ impl Handler for MeshFace {
     fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed> {
         match decode::<ProcessesMessage>(&body)? {
             ProcessesMessage::Move(message) => self.0.hear_of_move(from, message),
+            ProcessesMessage::CancelMove { pid, to } => self.0.cancel_move(pid, to),
             message => self.0.hear(from, message),
         }
         Ok(())
@@ -376,7 +377,7 @@ impl Node {
                 self.homes.connections.release(object, from)
             }
             // A node has nothing to say to itself about its moves.
-            ProcessesMessage::Move(_) => {}
+            ProcessesMessage::Move(_) | ProcessesMessage::CancelMove { .. } => {}
         }
     }
 }

@@ -1,12 +1,13 @@
 //! Memory that is copied while its process runs, and changes it.
 
 use super::dialogue::Dialogue;
-use dunix_conformance::{Lab, Scenario, Verdict};
+use dunix_conformance::{Lab, Scenario, Verdict, until};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { lacks, ..Scenario::new("safe_moves_copy_ahead", safe_moves_copy_ahead) },
     Scenario { lacks, ..Scenario::new("large_memory_goes_ahead", large_memory_goes_ahead) },
     Scenario::new("who_writes_much_is_followed", who_writes_much_is_followed),
+    Scenario::new("an_interrupted_move_is_cancelled", an_interrupted_move_is_cancelled),
 ];
 
 const MIB: u64 = 1 << 20;
@@ -74,4 +75,27 @@ fn who_writes_much_is_followed(lab: &Lab) -> Verdict {
     move_around(lab, &["python3", "-c", WRITES], (&[], 2), |[_, before, after]| {
         before < 8 * MIB && after >= 600 * MIB
     })
+}
+
+/// On a link that would take ten seconds for it.
+fn an_interrupted_move_is_cancelled(_: &Lab) -> Verdict {
+    const HOLDS: &str = "import os, sys; kept = os.urandom(256 << 20); print(os.getpid(), flush=True); sys.stdin.read(); print(len(kept) >> 20)";
+    let lab = Lab::start_distant(2, "20ms")?;
+    let (dialogue, pid) =
+        Dialogue::start(lab.command(&["run", "--local", "python3", "-c", HOLDS]))?;
+    let mut moving = lab
+        .command(&["move", "--safe", pid.trim(), "n2"])
+        .spawn()
+        .map_err(|error| error.to_string())?;
+    let sent = |nodes: Vec<serde_json::Value>| nodes[0]["traffic"]["stream_bytes_sent"].as_u64();
+    let begun = until("it has not begun", || Ok(sent(lab.list("nodes")?) > Some(4 * MIB)));
+    moving.kill().and_then(|()| moving.wait()).map_err(|error| error.to_string())?;
+    begun?;
+    let told =
+        || Ok(lab.dunix(&["explain", pid.trim()])?.stdout.contains("the move was cancelled"));
+    until("it was not cancelled", told)?;
+    match sent(lab.list("nodes")?) {
+        Some(bytes) if bytes < 200 * MIB => dialogue.end("256\n"),
+        bytes => Err(format!("{bytes:?} bytes were sent all the same")),
+    }
 }

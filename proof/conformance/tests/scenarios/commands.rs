@@ -1,6 +1,7 @@
 //! The command line against a running lab.
 
-use dunix_conformance::{Lab, Outcome, Scenario, Verdict, run_within};
+use super::dialogue::Dialogue;
+use dunix_conformance::{Lab, Outcome, Scenario, Scratch, Verdict, run_within};
 use serde_json::Value;
 use std::{
     io::Write,
@@ -22,6 +23,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("spread_spreads", spread_spreads),
     Scenario::new("who_moves_is_listed", who_moves_is_listed),
     Scenario::new("kill_from_outside", kill_from_outside),
+    Scenario::new("obstacles_are_explained", obstacles_are_explained),
+    Scenario::new("a_run_sees_what_was_saved_before", a_run_sees_what_was_saved_before),
     Scenario::new("programs_have_commands", programs_have_commands),
     Scenario::new("interrupted_runs_leave_nothing", interrupted_runs_leave_nothing),
 ];
@@ -41,6 +44,44 @@ fn run_passes_statuses_on(lab: &Lab) -> Verdict {
     expect(&lab.dunix(&["run", "--node", "n3", "no-such-program"])?, 127, "no-such-program")?;
     expect(&lab.dunix(&["run", "/etc/passwd"])?, 126, "/etc/passwd")?;
     expect(&lab.dunix(&["run", "--cwd", "/no/such", "true"])?, 125, "/no/such")
+}
+
+/// Before any move, which is then refused in the same words.
+fn obstacles_are_explained(lab: &Lab) -> Verdict {
+    const IO_SETUP: &str = "c.syscall(206, 1, ctypes.byref(ctypes.c_long()))";
+    const UNSHARE: &str = "c.unshare(0x20000)";
+    for (call, moves) in [("0", true), (IO_SETUP, false), (UNSHARE, false)] {
+        let program = format!(
+            "import ctypes, os, sys; c = ctypes.CDLL(None); {call}; print(os.getpid(), flush=True); sys.stdin.read()"
+        );
+        let (dialogue, pid) =
+            Dialogue::start(lab.command(&["run", "--node", "n1", "python3", "-c", &program]))?;
+        let told = lab.dunix(&["explain", "--json", pid.trim()])?;
+        let told: Value = serde_json::from_str(&told.stdout).map_err(|_| told.to_string())?;
+        let moved = lab.dunix(&["move", pid.trim(), "n2"])?;
+        match (told["unmovable"].as_str(), moves) {
+            (None, true) => expect(&moved, 0, "")?,
+            (Some(why), false) => expect(&moved, 1, why)?,
+            (why, _) => return Err(format!("{call}: {why:?}")),
+        }
+        dialogue.end("")?;
+    }
+    Ok(())
+}
+
+/// On the machine, however shortly before.
+fn a_run_sees_what_was_saved_before(lab: &Lab) -> Verdict {
+    let scratch = Scratch::new()?;
+    let file = scratch.path().join("edited");
+    for count in 1..10 {
+        let text = count.to_string().repeat(count);
+        std::fs::write(&file, &text).map_err(|error| error.to_string())?;
+        let seen = lab.dunix(&["run", "--node", "n2", "cat", &file.to_string_lossy()])?;
+        if seen.stdout != text {
+            return Err(format!("{seen}; expected {text}"));
+        }
+    }
+    Ok(())
 }
 
 /// Programs of the fabric use the same commands, with the rights of their user.

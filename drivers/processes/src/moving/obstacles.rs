@@ -1,0 +1,48 @@
+//! What keeps a process where it is, as far as that shows while it runs.
+
+use super::image::refusal_of;
+use super::mappings::{areas_of, unmovable};
+use crate::host;
+use crate::node::Node;
+use dunix_ids::Pid;
+use dunix_keeper::protocol::common_device;
+use dunix_linux::shortage::numbers_in;
+use dunix_wire::processes::Refusal;
+use rustix::fs::{FileType, major, minor};
+
+impl Node {
+    /// Looks for a reason why a move would be refused. Blocks.
+    pub(crate) fn check_movable(&self, pid: Pid, host_pid: u32) -> Result<(), Refusal> {
+        self.look(|state| state.table.check_move(pid))?;
+        if self.tracing.is_traced(host_pid) {
+            return Err(Refusal::Traced);
+        }
+        self.check_namespaces(host_pid).map_err(refusal_of)?;
+        let numbers = numbers_in::<i32>(&format!("/proc/{host_pid}/fd")).unwrap_or_default();
+        if let Some(fd) = numbers.into_iter().find(|fd| is_own_device(host_pid, *fd)) {
+            return Err(Refusal::Descriptor { fd, what: "a device of this node".into() });
+        }
+        // Devices, hugetlbfs, and the rings of io_setup(2).
+        let areas = areas_of(host_pid, "smaps").unwrap_or_default();
+        let mut files = areas.iter().filter_map(|area| Some((area, area.path()?)));
+        let bound = files.find(|(area, path)| {
+            [b"io", b"pf", b"ht"].iter().any(|flag| area.has(flag)) || path.starts_with(b"/[aio]")
+        });
+        bound.map_or(Ok(()), |(area, _)| Err(unmovable(area)))
+    }
+}
+
+/// Whether a descriptor is of a device that is neither every node's nor a terminal.
+fn is_own_device(host_pid: u32, fd: i32) -> bool {
+    let is_own = |stat: rustix::fs::Stat| match FileType::from_raw_mode(stat.st_mode) {
+        FileType::CharacterDevice => {
+            let is_terminal =
+                matches!((major(stat.st_rdev), minor(stat.st_rdev)), (136..=143, _) | (5, 2));
+            !is_terminal && common_device(&stat).is_none()
+        }
+        kind => kind == FileType::BlockDevice,
+    };
+    // Nobody waits for the tree.
+    host::link(host_pid, &format!("fd/{fd}")).is_ok_and(|link| link.starts_with(b"/dev/"))
+        && rustix::fs::stat(format!("/proc/{host_pid}/fd/{fd}")).is_ok_and(is_own)
+}
