@@ -51,6 +51,10 @@ pub(crate) fn run(full: bool) -> Result<()> {
     if !full && std::env::var_os(SEED_VARIABLE).is_none() {
         tests.env(SEED_VARIABLE, "1");
     }
+    if full {
+        // The decoder meets every library of the machine.
+        tests.env("DUNIX_TEST_ALL_TEXT", "1");
+    }
     let status = watched::run(&mut tests, silence, |line| figures.count(line))?;
     let succeeded = status.success();
     if !succeeded && figures.failed == 0 {

@@ -55,7 +55,7 @@ pub use node_config::{
     DESCRIPTOR_LIFELINE, DESCRIPTOR_MACHINE, DESCRIPTOR_MEMORY, GUEST_DOORS_VARIABLE, NodeConfig,
     Root,
 };
-pub use peer::{PeerCall, PeerReply, SubscribeEvents};
+pub use peer::{Answering, PeerCall, PeerReply, SubscribeEvents};
 pub use quota::{QuotaInfo, QuotaRequest};
 pub use run::{ExitStatus, KillTarget, Placement, RunRequest, Stream, TerminalSize};
 pub use volume::{VolumeInfo, VolumeRequest, VolumeSource};

@@ -40,3 +40,7 @@ pub enum PeerReply {
 /// [`Event`](crate::Event) behind its length as `u32`, little endian.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SubscribeEvents;
+
+/// A message: the sender, which has this name, answers from now on. The first such is answered in kind.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Answering(pub String);

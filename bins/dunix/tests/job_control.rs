@@ -206,6 +206,13 @@ fn jobs_on_other_nodes() {
     }
 }
 
+#[test]
+fn jobs_in_a_storm() {
+    if let Some(shell) = Shell::start("jobs-storm", &["--storm", "50ms"]) {
+        job_control(shell);
+    }
+}
+
 /// Programs that take the terminal for themselves, or make further ones, on another node than the terminal.
 #[test]
 fn full_screen_programs_on_another_node() {

@@ -116,6 +116,7 @@ impl Load {
                 let loads: Vec<_> = known
                     .iter()
                     .filter(useful)
+                    .filter(|entry| peers.binary_search(&entry.node).is_ok())
                     .map(|entry| (entry.node, Some(self.peer_load(*entry))))
                     .collect();
                 let (node, why) = settle(&input, &loads);

@@ -9,8 +9,8 @@ use super::{
 };
 use bytes::Bytes;
 use dunix_admin_api::{
-    Event, EventKind, Explanation, LIST_ITEMS_MAX, LogPart, NodeInfo, NodeState, PeerCall,
-    PeerReply, ProcessInfo, SubscribeEvents, Traffic,
+    Answering, Event, EventKind, Explanation, LIST_ITEMS_MAX, LogPart, NodeInfo, NodeState,
+    PeerCall, PeerReply, ProcessInfo, SubscribeEvents, Traffic,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_processes::Processes;
@@ -67,7 +67,7 @@ pub(super) struct Overview {
     local: Arc<dyn Local>,
     /// Knows which processes there are, and where.
     table: Processes,
-    /// The names of the peers that are up.
+    /// The names of the peers that answer. One that has just come up does not yet.
     peers: watch::Sender<Names>,
 }
 
@@ -272,6 +272,12 @@ impl Overview {
         receiver
     }
 
+    fn greet(&self, peer: NodeId) {
+        let greeting = dunix_wire::encode(&Answering(self.local.name().to_owned()));
+        // A peer that cannot be reached is about to be forgotten.
+        let _ = self.mesh.send(peer, Topic::Administration, greeting);
+    }
+
     async fn subscribe(&self, node: NodeId, sender: &mpsc::Sender<Event>) {
         let header = dunix_wire::encode(&SubscribeEvents);
         if let Ok(stream) = self.mesh.open_stream(node, Topic::Administration, header).await {
@@ -327,8 +333,12 @@ impl Overview {
 }
 
 impl Handler for Overview {
-    fn handle_message(&self, _from: NodeId, _body: Bytes) -> Result<(), Malformed> {
-        Err(Malformed)
+    fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed> {
+        let Answering(name) = dunix_wire::decode(&body)?;
+        if self.peers.send_if_modified(|peers| peers.insert(from, name).is_none()) {
+            self.greet(from);
+        }
+        Ok(())
     }
 
     fn handle_call(&self, _from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
@@ -355,10 +365,10 @@ impl Handler for Overview {
     }
 
     fn handle_peer(&self, event: &PeerEvent) {
-        self.peers.send_modify(|peers| match event {
-            PeerEvent::Up(peer) => drop(peers.insert(peer.node, peer.name.clone())),
-            PeerEvent::Down(node) => drop(peers.remove(node)),
-        });
+        match event {
+            PeerEvent::Up(peer) => self.greet(peer.node),
+            PeerEvent::Down(node) => self.peers.send_modify(|peers| drop(peers.remove(node))),
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Fabrics of several machines: `dunix init`, and `dunix node` on each.
 
+mod death;
 mod faults;
 mod first_node;
 mod keys;

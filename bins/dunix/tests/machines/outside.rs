@@ -96,6 +96,32 @@ fn programs_reach_other_machines_as_those_of_theirs_do_even_if_their_way_is_kill
     machine.end();
 }
 
+/// Programs find it as that of their way out, and tell it each other. Only n1 has such a way.
+#[test]
+fn the_address_of_the_fabric_reaches_all_nodes() {
+    const FIND: &str = "import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.connect(('10.0.1.2', 9)); print(end=s.getsockname()[0])";
+    let routes = Routes::new(2);
+    let keys = Keys::new("address", 2);
+    let mut one = Machine::start(&routes.spaces()[0], &["node", &keys.file(1), "--outside"]);
+    one.wait_until_says(UP);
+    let mut two =
+        Machine::start(&routes.spaces()[1], &["node", &keys.file(2), "--peer", "10.0.0.2"]);
+    two.wait_until_says(UP);
+    let run = |node| ["run", "--node", node, "--", "/usr/bin/python3", "-c"];
+    let address = &one.dunix(&[&run("n1")[..], &[FIND]].concat())[..];
+    for (server, client, port) in [("n1", "n2", "8001"), ("n2", "n1", "8002")] {
+        let serve = |node, program: &[&str]| one.command(&[&run(node)[..], program].concat());
+        let _servers = [&[SERVER, address, port][..], &[UDP_SERVER, port]]
+            .map(|it| Working::start(serve(server, it)));
+        let ask = |program| one.dunix(&[&run(client)[..], &[program, address, port]].concat());
+        assert_eq!([ask(CLIENT).trim(), ask(UDP_CLIENT).trim()], [address, "[True, True]"]);
+        let second = serve(client, &[SERVER, address, port]).output().expect("nsenter runs");
+        assert!(String::from_utf8_lossy(&second.stderr).contains("already in use"), "{second:?}");
+    }
+    two.end();
+    one.end();
+}
+
 /// Whichever node a server is on.
 #[test]
 fn servers_see_the_addresses_of_clients_from_outside() {

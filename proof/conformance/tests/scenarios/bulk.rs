@@ -6,6 +6,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("much_is_piped", much_is_piped),
     Scenario::new("a_writer_waits_for_its_reader", a_writer_waits_for_its_reader),
     Scenario::new("a_lone_reader_makes_no_calls", a_lone_reader_makes_no_calls),
+    Scenario::new("pipes_go_round_their_shell", pipes_go_round_their_shell),
 ];
 
 const PROGRAM: &str = include_str!("../programs/bulk.py");
@@ -51,5 +52,24 @@ fn a_lone_reader_makes_no_calls(_: &Lab) -> Verdict {
         Ok(())
     } else {
         Err(format!("{calls} calls: {outcome}"))
+    }
+}
+
+/// Between two other nodes, and within one: every line comes, in order, and few by the shell's node.
+fn pipes_go_round_their_shell(_: &Lab) -> Verdict {
+    // Each program takes the nodes in a turn of its own.
+    const SCRIPT: &str = r#"cp /usr/bin/perl a; cp a b; cp a c
+for p in a b c; do until ./$p -ne 'exit 1 if /^Node:.n[23]/' /proc/self/status; do :; done; done
+write='for (1..12800) { select undef, undef, undef, 0.01 unless $_ % 64; print pack "N x4092", $_ }'
+read='while (read STDIN, $_, 4096) { unpack("N", $_) == ++$n or die } print "$n\n"'
+./a -e "$write" | ./a -e "$read"
+./b -e "$write" | ./c -e "$read""#;
+    let lab = Lab::start(3)?;
+    let outcome = lab.script("--spread", SCRIPT)?;
+    let mib = |node: &serde_json::Value| Some(node["traffic"]["stream_bytes_sent"].as_u64()? >> 20);
+    let sent: Vec<u64> = lab.list("nodes")?.iter().filter_map(mib).collect();
+    match (outcome.stdout.as_str(), &sent[..]) {
+        ("12800\n12800\n", [..40, two, three]) if two + three >= 50 => Ok(()),
+        _ => Err(format!("{outcome}; the nodes have sent {sent:?} MiB")),
     }
 }

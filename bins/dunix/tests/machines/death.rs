@@ -1,0 +1,54 @@
+//! A machine that falls silent: what its peers' programs, and who watches the fabric, learn of it and when.
+
+use crate::rig::{Keys, Link};
+use crate::{nodes_of, up};
+use std::io::{BufRead, BufReader, Read};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+/// Has a child on the next node, with a pipe, a connection of TCP and one of unix(7); says how each ends.
+const PARENT: &str = r#"
+import socket, subprocess, sys
+tcp, unix = socket.create_server(('127.0.0.1', 8000)), socket.create_server('/tmp/death', family=socket.AF_UNIX)
+child = subprocess.Popen([sys.executable, '-c', """import socket, signal
+tcp, unix = socket.create_connection(('127.0.0.1', 8000)), socket.socket(socket.AF_UNIX)
+unix.connect('/tmp/death'); signal.pause()""", '4711.12'], stdout=subprocess.PIPE, env={'DUNIX_PLACE': 'spread'})
+ends = [child.stdout, *[server.accept()[0].makefile('rb') for server in (tcp, unix)]]
+print('connected', flush=True)
+for end in ends:
+    try: print(end.read())
+    except ConnectionResetError: print('reset')
+print(child.wait())
+"#;
+
+#[test]
+fn all_hear_of_a_silent_node_within_ten_seconds() {
+    let link = Link::new(2);
+    let keys = Keys::new("death", 2);
+    let one = up(&link, &keys, 1);
+    let mut watcher =
+        one.command(&["events", "--watch"]).stdout(Stdio::piped()).spawn().expect("nsenter runs");
+    let mut events = watcher.stdout.take().expect("piped");
+    // Until it has subscribed.
+    one.wait_until_prints(&["run", "true"], |_| rustix::io::ioctl_fionread(&events) != Ok(0));
+    let _two = up(&link, &keys, 2);
+    let mut parent = one.command(&["run", "/usr/bin/python3", "-c", PARENT]);
+    let mut parent = parent.stdout(Stdio::piped()).spawn().expect("nsenter runs");
+    let mut said =
+        BufReader::new(parent.stdout.take().expect("piped")).lines().map_while(Result::ok);
+    assert_eq!(said.next().as_deref(), Some("connected"));
+    assert!(nodes_of(&one.dunix(&["ps", "--json"]), "4711.12").contains(&2));
+
+    link.cut(1);
+    let cut = Instant::now();
+    assert_eq!(said.collect::<Vec<_>>(), ["b''", "reset", "b''", "-9"]);
+    assert!(cut.elapsed() < Duration::from_secs(10), "after {:?}", cut.elapsed());
+    parent.wait().expect("wait");
+    one.end();
+    let mut told = String::new();
+    events.read_to_string(&mut told).and_then(|_| watcher.wait()).expect("it ends with its node");
+    for part in ["node n2 is up", " started by ", "4711.12 [", "node n2 is down"] {
+        assert!(told.contains(part), "{part:?} is not in {told}");
+    }
+    assert!(!told.contains(" []"), "a program without a reason: {told}");
+}
