@@ -17,6 +17,7 @@ use dunix_wire::files::{Attr, Errno, Time};
 use rustix::fs::{Stat, Timespec, Timestamps};
 use std::{
     fs::File,
+    os::fd::AsRawFd,
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, TryLockError},
 };
 
@@ -113,7 +114,15 @@ impl Body {
                 }
                 Arc::new(file)
             }
-            Place::Lower { path, .. } => Arc::new(self.copy_up(stores, keep, attr, path)?),
+            Place::Lower { path, file } => {
+                // A descriptor of its own: a copy moves the offset.
+                let open = || match file.as_ref().filter(|_| path.is_empty()) {
+                    Some(kept) => File::open(format!("/proc/self/fd/{}", kept.as_raw_fd()))
+                        .map_err(|_| Errno::EIO),
+                    None => stores.lower.open(path),
+                };
+                Arc::new(self.copy_up(stores, keep, attr, open)?)
+            }
         };
         *place = Place::Object { file: Some(Arc::clone(&file)) };
         Ok(file)
@@ -170,12 +179,11 @@ impl Body {
         stores: Stores<'_>,
         keep: Keep,
         attr: &Attr,
-        path: &[u8],
+        open: impl FnOnce() -> Result<File, Errno>,
     ) -> Result<File, Errno> {
         let object = stores.objects.create(self.ino)?;
         if keep == Keep::All {
-            // A descriptor of its own: a copy moves the offset.
-            let copied = stores.lower.open(path).and_then(|file| objects::copy(&file, &object));
+            let copied = open().and_then(|file| objects::copy(&file, &object));
             // The journal may say at any time that this is the file: without a sync a loss of power would take what it held before.
             let copied = copied
                 .and_then(|()| object.sync_all().map_err(|error| crate::host::io_errno(&error)));

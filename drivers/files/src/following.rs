@@ -43,6 +43,11 @@ impl Files {
         let _ = followed.await;
     }
 
+    /// Follows nothing while the result lives: what is [left](Files::left) must not count recalls as made that are not.
+    pub async fn hold_still(&self) -> impl Send + use<> {
+        Arc::clone(&self.0.following).lock_owned().await
+    }
+
     /// Catches up whenever there is something, as long as anybody else has the tree. Once, when nodes that have waited for the tree go on.
     pub fn keep_up(&self) {
         let Some(lookout) = self.tree().map(|tree| &tree.lookout) else { return };

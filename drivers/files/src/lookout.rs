@@ -116,7 +116,7 @@ impl Lookout {
 
     /// All since the last time. Does not wait.
     pub(crate) fn take(&self) -> BTreeSet<Suspect> {
-        let Some(events) = &self.events else { return BTreeSet::new() };
+        let Some(events) = &self.events else { return std::mem::take(&mut self.lock().suspects) };
         let (state, mut room) = (&mut *self.lock(), [MaybeUninit::uninit(); 4096]);
         let mut events = inotify::Reader::new(events, &mut room);
         for count in 0.. {

@@ -63,10 +63,10 @@ fn what_the_fabric_has_changed_stays_also_over_a_restart() {
     with("what_the_fabric_has_changed_stays_also_over_a_restart", lower, |fabric| {
         shell(
             &fabric.mounts[1],
-            "echo own | tee d/new made > written; rm removed; chmod 600 closed; touch touched",
+            "echo own | tee d/new made > written; rm removed; chmod 4600 closed; touch touched",
         );
         fabric.on_host("rm -r d touched");
-        fabric.on_host("echo later | tee made written removed closed > touched");
+        fabric.on_host("echo later | tee made written removed saved > touched; mv saved closed");
         let seen = |fabric: &Fabric| {
             shell(&fabric.mounts[1], "grep -r '' . | sort | xargs; stat -c %a closed")
         };

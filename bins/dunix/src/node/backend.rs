@@ -37,6 +37,9 @@ use tokio::sync::{mpsc, oneshot};
 const SIGHUP: u8 = 1;
 const SIGCONT: u8 = 18;
 
+/// How long a run waits for the tree to follow its machine, which may have a file system that hangs.
+const CAUGHT_UP_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// The daemon behind the admin socket.
 pub(super) struct Backend {
     config: NodeConfig,
@@ -451,9 +454,11 @@ impl AdminBackend for Backend {
 
     async fn run(&self, request: RunRequest) -> Result<Running, AdminError> {
         let node = self.node_of(&request.placement).await?;
-        if let Some(tree) = &self.tree {
-            // Its user may have saved a file just now.
-            tree.catch_up().await;
+        // Its user may have saved a file just now.
+        if let Some(tree) = &self.tree
+            && tokio::time::timeout(CAUGHT_UP_WITHIN, tree.catch_up()).await.is_err()
+        {
+            tracing::warn!("a program starts before the last changes on this machine show");
         }
         match request.terminal {
             None => self.run_with_pipes(request, node).await,

@@ -195,6 +195,7 @@ impl Founder {
     /// What is known cannot be written: the others do not wait.
     pub(super) async fn rest(&self) -> io::Result<()> {
         self.processes.end_guests(PROGRAMS_END_WITHIN).await;
+        let _still = self.tree.hold_still().await;
         self.tree.end_delegations().await;
         let mesh = self.mesh.rest().await;
         let (tree, locks, ports) = (self.tree.clone(), self.locks.granted(), self.names.ports());

@@ -71,7 +71,7 @@ impl Tree {
         let node = self.nodes.get(&ino.0)?;
         let is_same = |found: &&LowerFile| {
             found.stat.attr.kind == node.kind
-                && (node.dir.is_some() || self.lower_ids.get(&found.id) == Some(&ino.0))
+                && (node.dir.is_some() || node.lower_number == found.id.1)
                 && node.meta.as_ref().is_none_or(|meta| meta.target == found.stat.target)
         };
         let Some(found) = found.filter(is_same) else {
@@ -92,6 +92,10 @@ impl Tree {
             && let Some((attr, meta)) = node.edited(now).zip(node.meta.as_mut())
         {
             meta.attr = attr;
+            if node.is_changed && node.kind == Kind::File {
+                // Whoever may write it there must not get what was given to it here.
+                self.drop_privilege(ino);
+            }
         }
     }
 
@@ -113,7 +117,11 @@ impl Tree {
         let new = found.map(|found| {
             // The file that had this number there may be one of whose end nobody has told yet.
             self.lower_ids.remove(&found.id);
-            self.adopt(found.stat.attr.kind, found.id, origin, None)
+            let new = self.adopt(found.stat.attr.kind, found.id, origin, None);
+            if let Some(old) = old {
+                self.hand_down(Ino(old.ino), Ino(new), found.stat);
+            }
+            new
         });
         if self.lower_ids.len() > 2 * self.nodes.len() {
             self.lower_ids.retain(|_, ino| self.nodes.contains_key(ino));
@@ -132,6 +140,22 @@ impl Tree {
             attr.nlink = (attr.nlink + u32::from(is_dir) - u32::from(was_dir)).max(1);
         }
         removed
+    }
+
+    /// A file that takes the place of one whose owner or mode may have been set gets these: that is how editors save.
+    fn hand_down(&mut self, old: Ino, new: Ino, stat: LowerStat) {
+        let is_alike =
+            |node: &&Node| node.is_changed && [node.kind, stat.attr.kind] == [Kind::File; 2];
+        let Some(old) = self.nodes.get(&old.0).filter(is_alike).and_then(|it| it.meta.as_ref())
+        else {
+            return;
+        };
+        let (Attr { mode, uid, gid, xattrs, .. }, all) = (old.attr, old.xattrs.clone());
+        self.statted(new, stat);
+        if let Ok(meta) = self.meta_mut(new) {
+            (meta.attr, meta.xattrs) = (Attr { mode, uid, gid, xattrs, ..meta.attr }, all);
+        }
+        self.drop_privilege(new);
     }
 
     /// An inode is not at this place of the lower any more. Returns whether that was its end.

@@ -116,6 +116,8 @@ pub struct Tree {
 struct Node {
     kind: Kind,
     origin: Option<Origin>,
+    /// Its inode there. Not its device, which may be another one after the machine has started again.
+    lower_number: u64,
     content: Content,
     /// Unknown as long as only a listing of the lower named the inode.
     meta: Option<Box<Meta>>,
@@ -198,6 +200,7 @@ impl Tree {
         let root = Node {
             kind: Kind::Directory,
             origin: None,
+            lower_number: 0,
             content: Content::Object,
             meta: Some(Box::new(meta)),
             dir: Some(Box::new(Dir::empty(parent.0))),
@@ -443,7 +446,7 @@ impl Tree {
         if kind != Kind::Directory {
             self.lower_ids.insert(id, ino);
         }
-        self.nodes.insert(ino, Node::of_lower(kind, origin));
+        self.nodes.insert(ino, Node { lower_number: id.1, ..Node::of_lower(kind, origin) });
         ino
     }
 
@@ -526,6 +529,7 @@ impl Node {
         Node {
             kind,
             origin,
+            lower_number: 0,
             content,
             meta: None,
             dir,

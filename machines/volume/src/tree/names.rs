@@ -168,6 +168,7 @@ impl Tree {
             Node {
                 kind: new.kind,
                 origin: None,
+                lower_number: 0,
                 content: Content::Object,
                 meta: Some(Box::new(meta)),
                 dir: is_dir.then(|| Box::new(Dir::empty(parent.0))),

@@ -210,6 +210,7 @@ impl Tree {
     pub(super) fn followed_name(&mut self, dir: Ino, name: &[u8], ino: Option<Ino>) {
         if let Some(unrecorded) = &mut self.unrecorded {
             unrecorded.followed.push(Record::Followed { dir, name: name.to_vec(), ino });
+            unrecorded.gave_numbers = true;
         }
     }
 
@@ -228,7 +229,9 @@ impl Tree {
     fn record(&mut self, ino: u64, records: &mut Vec<Record>) {
         let Some(node) = self.nodes.get_mut(&ino) else { return };
         if node.content == Content::Gone {
-            return records.push(Record::Gone(Ino(ino)));
+            // Else the lower has ended what only it had.
+            return records
+                .extend((node.is_recorded || node.is_changed).then_some(Record::Gone(Ino(ino))));
         }
         let is_first = !core::mem::replace(&mut node.is_recorded, true);
         records.push(Record::Inode(node.to_record(ino)));
@@ -276,6 +279,7 @@ impl Node {
         Node {
             kind,
             origin,
+            lower_number: 0,
             content: if is_object { Content::Object } else { Content::Lower },
             meta: attr.map(|attr| Box::new(Meta { attr, target, xattrs })),
             dir: (kind == Kind::Directory).then(|| Box::new(Dir::empty(parent))),
@@ -441,6 +445,9 @@ impl Restoring {
         for (ino, inode) in self.inodes.into_iter().filter(|(_, inode)| inode.is_nameless()) {
             let root = tree.root.0;
             tree.nodes.entry(ino).or_insert_with(|| Node::of_record(inode, root));
+        }
+        for (&(_, number), ino) in &tree.lower_ids {
+            tree.nodes.get_mut(ino).into_iter().for_each(|node| node.lower_number = number);
         }
         tree.name_directories();
         tree

@@ -24,7 +24,11 @@ impl Restoring {
         }
         for ino in objects {
             self.note_number(ino);
-            self.inodes.entry(ino.0).or_insert_with(|| Inode::bare(ino, Kind::File, now));
+            let file =
+                self.inodes.entry(ino.0).or_insert_with(|| Inode::bare(ino, Kind::File, now));
+            // What is lost may have told of its copy, or of its first name.
+            file.is_object = true;
+            file.attr.iter_mut().for_each(|attr| attr.nlink = attr.nlink.max(1));
         }
         let named = self.names.values().flat_map(|names| names.values().flatten());
         let named: BTreeSet<Ino> = named.copied().chain([Ino::ROOT]).collect();
