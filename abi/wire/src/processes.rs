@@ -88,8 +88,6 @@ pub enum ProcessesMessage {
     RelayLeft { object: u64, halts: u32, is_over: bool },
     /// The sender's relay of a socket has ended, and nobody there asks for its names any more.
     RelayClosed { object: u64 },
-    /// Nobody waits any more for the [move](ProcessesCall::Move) of this process to that node.
-    CancelMove { pid: Pid, to: NodeId },
 }
 
 /// A request that has exactly one answer.
@@ -102,8 +100,8 @@ pub enum ProcessesCall {
     Remote(RemoteCallRequest),
     /// Put a message with descriptors into a relayed socket of the callee. Answered `Remote`.
     Bear(BorneMessage),
-    /// Move a process that runs here. Answered `Moved`; takes as long as the move.
-    Move(MoveRequest),
+    /// Move a process that runs here. Answered `Moved`; takes as long as the move, unless it is [cancelled](ProcessesMessage::CancelRemoteCall).
+    Move { request: MoveRequest, ticket: u64 },
     /// Open the controlling terminal of the sender's process, which is the callee's. Answered
     /// `Remote`.
     OpenTerminal { pid: Pid, job: CallerJob, flags: u32 },

@@ -82,8 +82,11 @@ impl Load {
         }
         let asked = match place(&input) {
             Placement::Ask([first, second]) => {
-                let partners =
-                    program.partners.iter().copied().filter(|node| self.seems_free(*node));
+                let partners = program
+                    .partners
+                    .iter()
+                    .copied()
+                    .filter(|node| peers.contains(node) && self.seems_free(*node));
                 let other = partners.chain([first]).find(|node| *node != likely);
                 [likely, other.unwrap_or(second)]
             }

@@ -224,7 +224,7 @@ impl Node {
         if self.hall_ended(host_pid) {
             return;
         }
-        let mut is_moving = None;
+        let (mut is_moving, mut ended) = (None, None);
         let draining = self.with(|state, now| {
             let starting = state.launches.values_mut().find(|l| l.host_pid == Some(host_pid));
             if let Some(launching) = starting {
@@ -241,7 +241,7 @@ impl Node {
                 tracing::error!(node = %self.id, %pid, host_pid, "an end of a process unknown here");
                 return None;
             };
-            local.is_ending = true;
+            (local.is_ending, ended) = (true, Some(pid));
             if state.table.from_host(host_pid).is_none() {
                 state.table.note_former_host(host_pid, pid);
             }
@@ -256,6 +256,9 @@ impl Node {
             }
             Some((pid, written, files))
         });
+        if let Some(pid) = ended {
+            self.announce(|| crate::ProcessEvent::Exited { pid, status });
+        }
         if let Some(ended) = is_moving {
             self.advance_move(ended);
         }

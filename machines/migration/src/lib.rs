@@ -86,8 +86,8 @@ pub enum Input {
     NotPacked { id: MoveId, refusal: Refusal },
     /// Source: a host process (or later the donor of its pages) ended by itself.
     HostEnded { id: MoveId, pid: Pid },
-    /// Source: the move is not wanted any more, if it is to this node. One that is decided goes on.
-    Cancel { id: MoveId, to: NodeId },
+    /// Source: the move is not wanted any more. One that is decided goes on.
+    Cancel { id: MoveId },
     /// Target: a package came.
     Offered { from: NodeId, id: MoveId, order: u64, pids: Vec<Pid> },
     /// Target: everything is ready.
@@ -260,7 +260,7 @@ impl Migration {
         self.now = self.now.max(now);
         match input {
             Input::Packed { id } => self.handle_packed(id),
-            Input::Cancel { id, to } => self.handle_cancel(id, to),
+            Input::Cancel { id } => self.handle_cancel(id),
             Input::NotPacked { id, refusal } => self.handle_not_packed(id, refusal),
             Input::HostEnded { id, pid } => self.handle_host_ended(id, pid),
             Input::Offered { from, id, order, pids } => self.handle_offered(from, id, order, pids),

@@ -87,8 +87,8 @@ impl Migration {
         }
     }
 
-    pub(crate) fn handle_cancel(&mut self, id: MoveId, to: NodeId) {
-        let Some(outgoing) = self.outgoing.get_mut(&id).filter(|it| it.to == to) else { return };
+    pub(crate) fn handle_cancel(&mut self, id: MoveId) {
+        let Some(outgoing) = self.outgoing.get_mut(&id) else { return };
         match outgoing.phase {
             Phase::Freezing => outgoing.is_cancelled = true,
             Phase::Preparing => self.stay(id, Refusal::Cancelled),
@@ -265,7 +265,7 @@ mod tests {
             let (mut source, id) = begun();
             let prepared = Input::Message { from: TO, message: MoveMessage::Prepared { id } };
             let mut inputs = alloc::vec![Input::Packed { id }, prepared];
-            inputs.insert(at, Input::Cancel { id, to: TO });
+            inputs.insert(at, Input::Cancel { id });
             let effects = inputs.into_iter().flat_map(|input| source.step(Duration::ZERO, input));
             let fate = |effect| match effect {
                 Effect::Stay { refusal, .. } => Some(refusal.name()),

@@ -86,6 +86,8 @@ pub struct ConnectWish {
     pub wait_ms_max: u32,
     /// `SO_PASSCRED`.
     pub wants_credentials: bool,
+    /// Level, name and value of further options that were set (setsockopt(2)).
+    pub settings: Vec<(i32, i32, Vec<u8>)>,
     /// The asker's own name: a path, or the byte 0 and an abstract name; empty: it has none.
     pub own_name: Vec<u8>,
     /// The socket is for one datagram, and the asker keeps its own.

@@ -47,7 +47,7 @@ fn all_hear_of_a_silent_node_within_ten_seconds() {
     one.end();
     let mut told = String::new();
     events.read_to_string(&mut told).and_then(|_| watcher.wait()).expect("it ends with its node");
-    for part in ["node n2 is up", " started by ", "4711.12 [", "node n2 is down"] {
+    for part in ["node n2 is up", " started by ", "4711.12 [", "node n2 is down", "exited with 0"] {
         assert!(told.contains(part), "{part:?} is not in {told}");
     }
     assert!(!told.contains(" []"), "a program without a reason: {told}");

@@ -39,11 +39,7 @@ impl Node {
             // Whoever sends them has not heard of that yet.
             Err(Refusal::TargetFull)
         } else {
-            tokio::select! {
-                prepared = self.prepare_all((id, from), members) => prepared,
-                // The only one before they are ready is to discard them.
-                _ = orders.recv() => Err(Refusal::Cancelled),
-            }
+            self.prepare_all((id, from), members, &mut orders).await
         };
         self.forget_laid(id);
         let (arrivals, objects) = match prepared {
@@ -79,6 +75,7 @@ impl Node {
         self: &Arc<Node>,
         (id, from): (MoveId, NodeId),
         members: Vec<Member>,
+        orders: &mut mpsc::Receiver<Order>,
     ) -> Result<(Vec<Arrival>, Arc<Made>), Refusal> {
         let decoded = members.iter().map(|member| decode::<ResidentImage>(&member.image));
         let images = decoded.collect::<Result<Vec<_>, _>>().map_err(|_| Refusal::Protocol)?;
@@ -105,7 +102,11 @@ impl Node {
             );
         }
         let mut arrivals = BTreeMap::new();
-        while let Some(prepared) = preparing.join_next().await {
+        while let Some(prepared) = tokio::select! {
+            prepared = preparing.join_next() => prepared,
+            // The only one before they are ready is to discard them.
+            _ = orders.recv() => return Err(Refusal::Cancelled),
+        } {
             let (member, pid, arrival) = prepared.map_err(|_| Refusal::ShuttingDown)?;
             arrivals.insert(member, arrival.map_err(|refusal| refusal.about(pid, asked))?);
         }

@@ -15,7 +15,7 @@ use dunix_wire::processes::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 /// How often a process is looked for that has gone on when it is asked for.
@@ -34,7 +34,7 @@ const MOVE_WAIT: Duration = Duration::from_secs(600);
 
 impl Processes {
     /// Moves a running process to a node, from wherever it runs or is going. Answers when its last page has
-    /// arrived, or with [`MoveWish::no_wait`] when it runs there. Dropping the future cancels a move that has begun and is not decided.
+    /// arrived, or with [`MoveWish::no_wait`] when it runs there. Dropping the future cancels a move that is not decided.
     ///
     /// # Errors
     /// The reason why it did not move; [`Refusal::is_fatal`] tells whether it still lives.
@@ -77,28 +77,15 @@ impl ChildMove {
     }
 }
 
-/// A move that a node was asked for. Dropped before its end, it is cancelled.
-struct Wanted<'a> {
-    node: &'a Arc<Node>,
-    at: NodeId,
-    request: MoveRequest,
-    is_over: bool,
-}
+/// Whether anybody still wants a move: until the sender is dropped. `None`: it is wanted in any case.
+type Interest = Option<watch::Receiver<()>>;
 
-impl Wanted<'_> {
-    fn end(&mut self) {
-        self.is_over = true;
-    }
-}
+/// A move that another node was asked for, by its ticket. Dropped, it is cancelled, which means nothing after its end.
+struct Asked<'a>(&'a Node, NodeId, u64);
 
-impl Drop for Wanted<'_> {
+impl Drop for Asked<'_> {
     fn drop(&mut self) {
-        let MoveRequest { pid, to, .. } = self.request;
-        match self.is_over {
-            true => {}
-            false if self.at == self.node.id => self.node.cancel_move(pid, to),
-            false => self.node.tell(self.at, &ProcessesMessage::CancelMove { pid, to }),
-        }
+        self.0.tell(self.1, &ProcessesMessage::CancelRemoteCall { ticket: self.2 });
     }
 }
 
@@ -119,20 +106,10 @@ impl Node {
         }
     }
 
-    /// Nobody waits any more for a move of a process of this node.
-    pub(crate) fn cancel_move(self: &Arc<Node>, pid: Pid, to: NodeId) {
-        if let Some(id) = self.look(|state| state.moves.leaving_by(pid)) {
-            self.advance_move(dunix_migration::Input::Cancel { id, to });
-        }
-    }
-
     async fn find_and_move(self: &Arc<Node>, request: MoveRequest) -> Result<MoveReport, Refusal> {
         for _ in 0..LOOKS_MAX {
             let at = self.locate(request.pid).await.ok_or(Refusal::NoSuchProcess)?;
-            let mut wanted = Wanted { node: self, at, request, is_over: false };
-            let moved = self.move_at(at, request).await;
-            wanted.end();
-            if let Some(result) = moved {
+            if let Some(result) = self.move_at(at, request).await {
                 return result;
             }
         }
@@ -145,10 +122,12 @@ impl Node {
         request: MoveRequest,
     ) -> Option<Result<MoveReport, Refusal>> {
         if at == self.id {
-            return self.move_away(request).await;
+            return self.move_while_wanted(request).await;
         }
         let Some(mesh) = &self.mesh else { return Some(Err(Refusal::NodeNotLive)) };
-        let body = dunix_wire::encode(&ProcessesCall::Move(request));
+        let ticket = self.with(|state, _| state.fresh_number());
+        let _asked = Asked(self, at, ticket);
+        let body = dunix_wire::encode(&ProcessesCall::Move { request, ticket });
         let answer = mesh.call(at, Topic::Processes, body, MOVE_WAIT).await;
         match answer.map(|body| dunix_wire::decode(&body)) {
             Ok(Ok(ProcessesAnswer::Moved(moved))) => moved,
@@ -221,14 +200,33 @@ impl Node {
         self: &Arc<Node>,
         request: MoveRequest,
     ) -> Option<Result<MoveReport, Refusal>> {
+        self.move_apart(request, None).await
+    }
+
+    /// The same, but that dropping the future cancels it.
+    pub(crate) async fn move_while_wanted(
+        self: &Arc<Node>,
+        request: MoveRequest,
+    ) -> Option<Result<MoveReport, Refusal>> {
+        let (_wanted, interest) = watch::channel(());
+        self.move_apart(request, Some(interest)).await
+    }
+
+    async fn move_apart(
+        self: &Arc<Node>,
+        request: MoveRequest,
+        interest: Interest,
+    ) -> Option<Result<MoveReport, Refusal>> {
         let node = self.clone();
-        let moving = self.runtime.spawn(async move { node.move_in_tries(request).await });
+        let moving =
+            self.runtime.spawn(async move { node.move_in_tries(request, &interest).await });
         moving.await.unwrap_or(Some(Err(Refusal::ShuttingDown)))
     }
 
     async fn move_in_tries(
         self: &Arc<Node>,
         request: MoveRequest,
+        interest: &Interest,
     ) -> Option<Result<MoveReport, Refusal>> {
         if request.wish.pins {
             // Its image takes that along.
@@ -246,7 +244,7 @@ impl Node {
         }
         let mut has_spread = false;
         for _ in 1..TRIES_MAX {
-            match self.try_move_away(request).await {
+            match self.try_move_away(request, interest).await {
                 // Others can come to it here. What cannot be spread leaves them.
                 Some(Err(refusal)) if refusal.name() == "shared-memory" && !has_spread => {
                     has_spread = true;
@@ -265,12 +263,13 @@ impl Node {
                 moved => return moved,
             }
         }
-        self.try_move_away(request).await
+        self.try_move_away(request, interest).await
     }
 
     async fn try_move_away(
         self: &Arc<Node>,
         request: MoveRequest,
+        interest: &Interest,
     ) -> Option<Result<MoveReport, Refusal>> {
         let MoveRequest { pid, to, .. } = request;
         let ((id, orders), companions) = match self.start_when_arrived(request).await {
@@ -285,6 +284,14 @@ impl Node {
             }
             Ok(started) => started,
         };
+        if let Some(mut interest) = interest.clone() {
+            let node = self.clone();
+            self.runtime.spawn(async move {
+                // Nothing is ever sent.
+                let _ = interest.changed().await;
+                node.advance_move(dunix_migration::Input::Cancel { id });
+            });
+        }
         let all: Vec<Pid> = [pid].into_iter().chain(companions.iter().copied()).collect();
         let precopy = self.precopy(id, &all, to).await;
         let drafts = self.foretell_all(id, all.into_iter(), (to, request.wish)).await;

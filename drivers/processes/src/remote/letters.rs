@@ -95,6 +95,7 @@ impl Node {
             is_nonblocking: !waits,
             wait_ms_max: 0,
             wants_credentials: false,
+            settings: Vec::new(),
             own_name,
             is_for_letter: true,
         };

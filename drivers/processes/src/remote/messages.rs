@@ -23,7 +23,6 @@ impl Handler for MeshFace {
     fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed> {
         match decode::<ProcessesMessage>(&body)? {
             ProcessesMessage::Move(message) => self.0.hear_of_move(from, message),
-            ProcessesMessage::CancelMove { pid, to } => self.0.cancel_move(pid, to),
             message => self.0.hear(from, message),
         }
         Ok(())
@@ -261,10 +260,14 @@ impl Handler for MeshFace {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move { node.give_taken(from, wish, reply).await });
             }
-            ProcessesCall::Move(request) => {
-                let node = node.clone();
+            ProcessesCall::Move { request, ticket } => {
+                let (node, cancelled) = (node.clone(), node.homes.begin_call(from, ticket));
                 node.runtime.clone().spawn(async move {
-                    let moved = node.move_away(request).await;
+                    let moved = tokio::select! {
+                        moved = node.move_while_wanted(request) => moved,
+                        () = cancelled.notified() => Some(Err(dunix_wire::processes::Refusal::Cancelled)),
+                    };
+                    node.homes.end_call(from, ticket);
                     reply.send(encode(&ProcessesAnswer::Moved(moved)));
                 });
             }
@@ -377,7 +380,7 @@ impl Node {
                 self.homes.connections.release(object, from)
             }
             // A node has nothing to say to itself about its moves.
-            ProcessesMessage::Move(_) | ProcessesMessage::CancelMove { .. } => {}
+            ProcessesMessage::Move(_) => {}
         }
     }
 }

@@ -13,9 +13,9 @@ use super::drain::FOREVER;
 use super::{Holders, Object, Purpose, Relay};
 use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId, Pid};
-use dunix_transport::MeshStream;
+use dunix_transport::{MeshError, MeshStream, StreamEnd};
 use dunix_wire::processes::relay::{Direction, Follows, Redirection};
-use dunix_wire::processes::{ProcessesAnswer, ProcessesCall};
+use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, ProcessesMessage};
 use dunix_wire::{Topic, decode, encode};
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,13 +78,22 @@ impl Node {
         let writer = is_deserted.await.ok()?.then(|| self.homes.heirs.only_carrier(inlet))??;
         let (to, _writing) = self.write_beside(reader, outlet).await?;
         let turn = self.give_turn();
-        let redirect =
-            encode(&ProcessesCall::Redirect { object: inlet, way: Redirection { to, turn } });
-        let answer = self.mesh.as_ref()?.call(writer, Topic::Processes, redirect, FOREVER);
-        let Ok(ProcessesAnswer::Is(true)) = decode(&answer.await.ok()?) else { return None };
+        let redirect = ProcessesCall::Redirect { object: inlet, way: Redirection { to, turn } };
+        let ProcessesAnswer::Is(true) = self.insist(writer, &redirect).await? else { return None };
         to_reader.drain().await;
         let pass = ProcessesCall::PassRelay { object: to.serial, to: writer, turn };
-        self.ask_peer(reader, &pass).await.ok().map(drop)
+        self.insist(reader, &pass).await.map(drop)
+    }
+
+    /// Makes a call that ends with its answer or its node: a step that is left undone would end the pipe early, or never.
+    async fn insist(&self, node: NodeId, call: &ProcessesCall) -> Option<ProcessesAnswer> {
+        loop {
+            match self.mesh.as_ref()?.call(node, Topic::Processes, encode(call), FOREVER).await {
+                // Nothing tells when there is room again.
+                Err(MeshError::Congested(_)) => tokio::time::sleep(FIRST_LOOK).await,
+                answer => return decode(&answer.ok()?).ok(),
+            }
+        }
     }
 
     /// Whether nobody has an end of a pipe but two relays.
@@ -103,14 +112,19 @@ impl Node {
 
     /// Becomes a writer of the pipe into which a node reads an object of this one, until the stream is dropped.
     async fn write_beside(&self, reader: NodeId, object: u64) -> Option<(ObjectId, MeshStream)> {
-        let answer = self.ask_peer(reader, &ProcessesCall::WriteBeside { object }).await;
-        let Ok(ProcessesAnswer::Kept(Some(serial))) = answer else { return None };
-        let end = ObjectId { home: reader, serial };
-        let mut stream =
-            self.open_relay(end, Pid::INIT, Direction::Write, Follows::Nothing).await?;
+        let answer = self.insist(reader, &ProcessesCall::WriteBeside { object }).await?;
+        let ProcessesAnswer::Kept(Some(serial)) = answer else { return None };
+        let (end, pid) = (ObjectId { home: reader, serial }, Pid::INIT);
         // It ends its direction when it knows this one.
-        stream.recv().await;
-        Some((end, stream))
+        if let Some(mut stream) =
+            self.open_relay(end, pid, Direction::Write, Follows::Nothing).await
+            && stream.recv().await.is_none()
+            && stream.end() == Some(StreamEnd::Finished)
+        {
+            return Some((end, stream));
+        }
+        self.tell(reader, &ProcessesMessage::RemoteClosed { object: serial, pid, times: 1 });
+        None
     }
 
     /// Reader's node: keeps a write end of the pipe that an object is read into, for that one's home.

@@ -26,7 +26,7 @@ use dunix_guest_abi::doorbell::{
     CONNECT_AT_ONCE, CONNECT_WITH_CREDENTIALS, CONNECTED_ITSELF, RemoteCall,
 };
 use dunix_ids::{Ino, NodeId};
-use dunix_linux::socket_options::is_of_another_network;
+use dunix_linux::socket_options::{is_of_another_network, set, settings_of};
 use dunix_linux::stand_in::connect_as_process;
 use dunix_linux::{Errno, Result, messages, place};
 use dunix_transport::{Mesh, PATIENCE};
@@ -196,8 +196,14 @@ impl Node {
             self.look(|state| Some(state.locals.get(&pid)?.remote.get(asked.fd).is_some()));
         self.begin_exchange(pid, move |node, ticket, cancelled| async move {
             let (name, user) = node.look_up_named(host_tid, name).await?;
+            let is_far = is_far == Some(true);
+            let settings = match is_far {
+                true => Vec::new(),
+                false => settings_of(host::take_fd(host_pid, number)?.as_fd())?,
+            };
             let wish = ConnectWish {
                 ticket,
+                settings,
                 name,
                 kind: kind.as_raw(),
                 pid,
@@ -208,7 +214,6 @@ impl Node {
                 own_name,
                 is_for_letter: false,
             };
-            let is_far = is_far == Some(true);
             if kind == SocketType::DGRAM && wish.own_name.first().is_some_and(|first| *first != 0) {
                 if is_far {
                     return Err(Errno::CONNREFUSED);
@@ -429,6 +434,7 @@ fn connect_as(
         sockopt::set_socket_timeout(&socket, sockopt::Timeout::Send, Some(span))?;
     }
     sockopt::set_socket_passcred(&socket, wish.wants_credentials)?;
+    wish.settings.iter().try_for_each(|setting| set(socket.as_fd(), setting))?;
     if wish.is_for_letter {
         // How long a datagram may be its sender's own socket has judged.
         sockopt::set_socket_send_buffer_size(&socket, DATAGRAM_BYTES_MAX)?;

@@ -26,6 +26,8 @@ use tokio::io::Interest;
 
 /// Most objects that are looked at after one call; changes of others come as messages.
 const LOOKED_AT_MAX: usize = 256;
+/// Who has not looked again after so many edges is told of no more: a writer could make them faster than a link carries them.
+const EDGES_MAX: u32 = 1024;
 /// Events taken from the epoll set at a time.
 const EVENTS_AT_ONCE: usize = 64;
 
@@ -55,8 +57,8 @@ struct Watched {
     object: Arc<Object>,
     /// What each node was told last.
     told: BTreeMap<NodeId, u16>,
-    /// Those that have peeked at all there was, since there was nothing last.
-    peekers: BTreeSet<NodeId>,
+    /// Those that have peeked at all there was, since there was nothing last, and of how many more edges each is told.
+    peekers: BTreeMap<NodeId, u32>,
     /// What the epoll set waits for.
     armed: u16,
 }
@@ -137,7 +139,7 @@ impl Watches {
     pub(super) fn watch(&self, serial: u64, object: Arc<Object>, node: NodeId, told: u16) {
         let mut state = lock(&self.state);
         let fresh =
-            Watched { object, told: BTreeMap::new(), peekers: BTreeSet::new(), armed: WAITED_FOR };
+            Watched { object, told: BTreeMap::new(), peekers: BTreeMap::new(), armed: WAITED_FOR };
         if let std::collections::btree_map::Entry::Vacant(entry) = state.watched.entry(serial) {
             let data = EventData::new_u64(serial);
             if epoll::add(&self.set, &fresh.object.original, data, interest(WAITED_FOR)).is_err() {
@@ -172,7 +174,7 @@ impl Watches {
             && let Some(watched) = state.watched.get_mut(&called)
             && watched.told.contains_key(&node)
         {
-            watched.peekers.insert(node);
+            watched.peekers.insert(node, EDGES_MAX);
             watched.arm(&self.set, called);
         }
         let objects: Vec<Arc<Object>> =
@@ -255,6 +257,8 @@ impl State {
         *told = events;
         if events & IN == 0 {
             watched.peekers.remove(&node);
+        } else if let Some(edges) = watched.peekers.get_mut(&node) {
+            *edges = edges.saturating_sub(1);
         }
         watched.arm(set, serial);
         Some(self.word(serial, events, anew))
@@ -269,7 +273,8 @@ impl State {
 impl Watched {
     /// The events that would be news to each node.
     fn news(&self) -> impl Iterator<Item = (NodeId, u16)> {
-        let more = |node| if self.peekers.contains(node) { IN } else { 0 };
+        let more =
+            |node| if self.peekers.get(node).is_some_and(|edges| *edges > 0) { IN } else { 0 };
         self.told.iter().map(move |(node, told)| (*node, !told | more(node)))
     }
 

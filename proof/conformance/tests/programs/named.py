@@ -289,6 +289,10 @@ def client():
             with open(rest[1]) as passed:
                 rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [passed.fileno()]))]
                 say(name_of(socks[name].sendmsg, [b"a", b"bc"], rights, 0, address_of(rest[0])))
+        elif word == "buffer":
+            for size in rest:
+                socks[name].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, int(size))
+            say(socks[name].getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF))
         elif word == "names":
             say(socks[name].getsockname(), name_of(socks[name].getpeername))
         elif word == "peer":
@@ -372,13 +376,13 @@ def unix_packets():
 
 @case
 def unix_clients():
-    """Who connects has a name, too, which its peer sees."""
+    """Who connects has a name, too, which its peer sees; and keeps his options."""
     for kind in ("stream", "packets"):
         server, other = unix(kind), Other("client")
         server.bind("server." + kind)
         server.listen()
-        say(other.ask("make s " + kind), other.ask("bind s client." + kind))
-        say(other.ask("connect s server." + kind), other.ask("names s x"))
+        say(other.ask("make s " + kind), other.ask("bind s client." + kind), other.ask("buffer s 20000"))
+        say(other.ask("connect s server." + kind), other.ask("names s x"), other.ask("buffer s"))
         here, name = server.accept()
         say(name, here.getpeername(), here.getsockname())
         here.close()
