@@ -139,7 +139,11 @@ async fn settle(
         tokio::time::sleep(LOOK_AGAIN_AFTER).await;
         stages = Stages::around(node, &ends[0]).await;
     }
-    (stages.settle(node, ends, frozen).await, stages)
+    match stages.settle(node, ends, frozen).await {
+        // A pipe that changes its way is not whole until the old one is empty.
+        Settled::Shared if stages.are_full(node, frozen).await => (Settled::Full, stages),
+        settled => (settled, stages),
+    }
 }
 
 impl Stages {
@@ -215,6 +219,16 @@ impl Stages {
             };
         }
         settled
+    }
+
+    /// Whether one of them cannot pass its bytes on.
+    async fn are_full(&self, node: &Arc<Node>, frozen: &Arc<BTreeSet<u32>>) -> bool {
+        for ((at, _), stage) in self.all.iter().filter(|(_, stage)| !stage.outlets.is_empty()) {
+            if settle_at(node, *at, stage.clone(), frozen).await == Settled::Full {
+                return true;
+            }
+        }
+        false
     }
 
     /// Says whether there was room.
