@@ -54,7 +54,11 @@ impl Locks {
         let wanted = Held { node: from, lock };
         // What he asks for would confirm what he was granted earlier, and has given up or never got.
         let asker = if let LockWish::Wait { thread, .. } = wish { Some(thread) } else { None };
-        let in_the_way = in_the_way(&self.table(), ino, wanted, wish);
+        let in_the_way = {
+            let table = self.table();
+            let earlier = in_the_way_ahead(&table, ino, wanted, wish).unwrap_or_default();
+            [in_the_way(&table, ino, wanted, wish), earlier].concat()
+        };
         if !in_the_way.is_empty() {
             self.confirm(in_the_way.iter().map(|held| (held.node, ino)), asker).await;
         }
@@ -86,21 +90,10 @@ impl Locks {
     fn settle(&self, ino: Ino, wanted: Held, wish: LockWish) -> Settled {
         let mut table = self.table();
         let in_the_way = in_the_way(&table, ino, wanted, wish);
+        let yields = in_the_way_ahead(&table, ino, wanted, wish).is_some_and(|it| it.is_empty());
         let reply = match (in_the_way.first(), wish) {
             (None, LockWish::Test) => LockReply::Granted { grant: 0 },
-            (None, LockWish::Try | LockWish::Wait { .. }) => {
-                let Ok(grant) = table.grant(ino, wanted) else { return Settled::Full };
-                if let LockWish::Wait { thread, .. } = wish {
-                    table.stop_waiting(thread);
-                }
-                if let Some(all) = table.poll_sweep() {
-                    let locks = self.clone();
-                    self.0.runtime.spawn(async move { locks.confirm(edges(all), None).await });
-                }
-                LockReply::Granted { grant }
-            }
-            (Some(held), LockWish::Try | LockWish::Test) => LockReply::Taken(held.lock),
-            (Some(_), LockWish::Wait { thread, process }) => {
+            (held, LockWish::Wait { thread, process }) if held.is_some() || yields => {
                 if let Some(circle) = table.circle(ino, wanted) {
                     table.stop_waiting(thread);
                     return Settled::Circle(circle);
@@ -112,6 +105,18 @@ impl Locks {
                 self.begin_to_watch();
                 LockReply::Waits
             }
+            (None, LockWish::Try) | (_, LockWish::Wait { .. }) => {
+                let Ok(grant) = table.grant(ino, wanted) else { return Settled::Full };
+                if let LockWish::Wait { thread, .. } = wish {
+                    table.stop_waiting(thread);
+                }
+                if let Some(all) = table.poll_sweep() {
+                    let locks = self.clone();
+                    self.0.runtime.spawn(async move { locks.confirm(edges(all), None).await });
+                }
+                LockReply::Granted { grant }
+            }
+            (Some(held), LockWish::Try | LockWish::Test) => LockReply::Taken(held.lock),
         };
         Settled::Answered(reply)
     }
@@ -241,6 +246,7 @@ impl Locks {
             self.confirm(edges(in_the_way), None).await;
             if !self.table().may_go_on().is_empty() {
                 self.tell_free();
+                self.table().note_called();
                 pause = LOOK_FIRST;
             }
         }
@@ -275,6 +281,17 @@ fn in_the_way(table: &LockTable, ino: Ino, wanted: Held, wish: LockWish) -> Vec<
         LockWish::Try => table.in_the_way_elsewhere(ino, wanted),
         LockWish::Wait { .. } | LockWish::Test => table.in_the_way(ino, wanted),
     }
+}
+
+/// What is in the way of who is [ahead](LockTable::ahead_of) of one who would wait, if anybody is.
+fn in_the_way_ahead(
+    table: &LockTable,
+    ino: Ino,
+    wanted: Held,
+    wish: LockWish,
+) -> Option<Vec<Held>> {
+    let LockWish::Wait { thread, .. } = wish else { return None };
+    Some(table.in_the_way(ino, table.ahead_of(thread, ino, wanted)?))
 }
 
 fn edges(files: BTreeMap<NodeId, Vec<Ino>>) -> impl Iterator<Item = Edge> {

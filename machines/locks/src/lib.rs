@@ -15,7 +15,7 @@
 //! A process that moves has its locks at both nodes until it runs at the new one ([`LockTable::process_came`]) or stays at the
 //! old one ([`LockTable::process_gone`] at the new one).
 //!
-//! Refuses: clocks, messages, the order of those who wait (any may be first, as when they ask again).
+//! Refuses: clocks, messages.
 //! Invariants: of two overlapping entries of different owners, neither is of kind write, unless both are of one
 //! node: those its kernel settles.
 #![no_std]
@@ -24,6 +24,7 @@ extern crate alloc;
 
 mod circle;
 mod held;
+mod queue;
 
 pub use circle::{CIRCLE_MAX, Edge};
 
@@ -44,6 +45,11 @@ pub const WAITING_MAX: usize = 1 << 14;
 pub struct LockTable {
     files: BTreeMap<Ino, File>,
     waiting: BTreeMap<Pid, Waiter>,
+    /// Their places, and those of some who wait no more.
+    #[serde(skip)]
+    turns: BTreeMap<Pid, queue::Turn>,
+    #[serde(skip)]
+    tickets: u64,
     held: usize,
     grants: u64,
     /// The fewest entries that were seen since all were last to be confirmed.
@@ -162,7 +168,7 @@ impl LockTable {
         self.waiting.retain(|_, waiter| waiter.node != node);
     }
 
-    /// A thread waits, in place of what it waited for before.
+    /// A thread waits, in place of what it waited for before; if that was the same, it keeps its place.
     ///
     /// # Errors
     /// [`Full`].
@@ -170,7 +176,11 @@ impl LockTable {
         if self.waiting.len() >= WAITING_MAX && !self.waiting.contains_key(&thread) {
             return Err(Full);
         }
-        self.waiting.insert(thread, waiter);
+        let is_same = self.waiting.insert(thread, waiter) == Some(waiter);
+        self.tickets += 1;
+        let ticket =
+            self.turns.get(&thread).filter(|_| is_same).map_or(self.tickets, |it| it.ticket);
+        self.turns.insert(thread, queue::Turn { ticket, calls: 0 });
         Ok(())
     }
 
@@ -183,15 +193,16 @@ impl LockTable {
     /// A thread waits no more.
     pub fn stop_waiting(&mut self, thread: Pid) {
         self.waiting.remove(&thread);
+        self.turns.remove(&thread);
     }
 
     /// Those who wait and have nothing in their way: the node and the process of each.
     #[must_use]
     pub fn may_go_on(&self) -> Vec<(NodeId, Pid)> {
-        let free = self.waiting.iter().filter(|(_, waiter)| {
-            let wanted = Held { node: waiter.node, lock: waiter.lock };
-            self.in_the_way(waiter.ino, wanted).is_empty()
-        });
+        let free = self
+            .waiting
+            .iter()
+            .filter(|(_, waiter)| self.in_the_way(waiter.ino, waiter.wanted()).is_empty());
         free.map(|(_, waiter)| (waiter.node, waiter.pid)).collect()
     }
 
@@ -199,8 +210,7 @@ impl LockTable {
     #[must_use]
     pub fn waited_for(&self) -> BTreeMap<NodeId, Vec<Ino>> {
         let entries = self.waiting.values().flat_map(|waiter| {
-            let wanted = Held { node: waiter.node, lock: waiter.lock };
-            let in_the_way = self.in_the_way(waiter.ino, wanted);
+            let in_the_way = self.in_the_way(waiter.ino, waiter.wanted());
             in_the_way.into_iter().map(|entry| (entry.node, waiter.ino))
         });
         by_node(entries)

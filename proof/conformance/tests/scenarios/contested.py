@@ -124,6 +124,19 @@ def jailed():
     other = elsewhere(lambda: (os.chroot('.'), os.read(told, 1), print(lock())))
     print(lock(), flush=True), os.write(tell, b'.'), os.waitpid(other, 0)
 
+def queued():
+    """Who waits for a lock gets it, though its holder takes it again at once."""
+    for how in fcntl.lockf, fcntl.flock:
+        def hog():
+            fd = os.open('lock', os.O_RDWR)
+            while True: how(fd, fcntl.LOCK_EX), os.write(fd, b'.'), time.sleep(.01), how(fd, fcntl.LOCK_UN)
+        write('lock', b''), (other := elsewhere(hog))
+        fd, passed = os.open('lock', os.O_RDWR), []
+        for _ in range(9):
+            while (before := os.fstat(fd).st_size) == os.lseek(fd, 0, os.SEEK_CUR): pass
+            how(fd, fcntl.LOCK_EX), passed.append(os.lseek(fd, 0, os.SEEK_END) - before), how(fd, fcntl.LOCK_UN)
+        os.kill(other, 9), os.waitpid(other, 0), print(sorted(passed)[4] <= 2 or passed, flush=True)
+
 def lines():
     """unix(7): an abstract name is any bytes."""
     name, (told, tell) = b'\0one\ntwo %d' % os.getpid(), os.pipe()

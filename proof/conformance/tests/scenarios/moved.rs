@@ -226,6 +226,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("what_is_changed_later_is_not_older", |lab| contested(lab, "later")),
     Scenario::new("uncut_pages_are_recalled", |lab| contested(lab, "uncut")),
     Scenario::new("locks_hold_in_jails", |lab| contested(lab, "jailed")),
+    Scenario::new("locks_are_fair", locks_are_fair),
     Scenario::new("abstract_names_have_lines", |lab| contested(lab, "lines")),
     Scenario::new("jails_have_their_own_memory_files", |lab| jailed(lab, "memory")),
     Scenario::new("proc_needs_no_dev", |lab| jailed(lab, "devices")),
@@ -421,6 +422,12 @@ fn odd(lab: &Lab, case: &str) -> Verdict {
 
 fn contested(lab: &Lab, case: &str) -> Verdict {
     same_here(lab, include_str!("contested.py"), case)
+}
+
+/// Not compared with the host: Linux promises no order.
+fn locks_are_fair(lab: &Lab) -> Verdict {
+    let found = lab.script("--local", &script(include_str!("contested.py"), "queued")?)?;
+    if found.stdout == "True\nTrue\n" { Ok(()) } else { Err(found.to_string()) }
 }
 
 fn jailed(lab: &Lab, case: &str) -> Verdict {

@@ -1,0 +1,78 @@
+//! The order of those who wait: nobody who would wait gets what an earlier one could have now.
+//!
+//! Nobody waits behind one who cannot, so the order makes no circles, and readers pass a writer as they do on Linux.
+
+use crate::{Held, LockTable, Waiter, held::excludes};
+use dunix_ids::{Ino, Pid};
+
+/// Who has been called so often and does not come is passed over: he may be stopped.
+const CALLS_MAX: u32 = 128;
+
+/// A waiter's place.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Turn {
+    pub(crate) ticket: u64,
+    /// How often he was called since he last asked.
+    pub(crate) calls: u32,
+}
+
+impl Waiter {
+    /// The lock as it would be granted.
+    #[must_use]
+    pub fn wanted(&self) -> Held {
+        Held { node: self.node, lock: self.lock }
+    }
+}
+
+impl LockTable {
+    /// What the first one wants of those who wait longer than a thread, and whom its lock would exclude.
+    #[must_use]
+    pub fn ahead_of(&self, thread: Pid, ino: Ino, wanted: Held) -> Option<Held> {
+        let own = self.waiting.get(&thread).and(self.turns.get(&thread));
+        let is_earlier =
+            |turn: &&Turn| turn.calls < CALLS_MAX && own.is_none_or(|own| turn.ticket < own.ticket);
+        let rivals =
+            self.waiting.iter().filter(|(_, it)| it.ino == ino && excludes(wanted, it.wanted()));
+        let earlier = rivals.filter_map(|(other, it)| {
+            Some((self.turns.get(other).filter(is_earlier)?.ticket, it.wanted()))
+        });
+        earlier.min().map(|(_, first)| first)
+    }
+
+    /// Those who [may go on](LockTable::may_go_on) have been told once more.
+    pub fn note_called(&mut self) {
+        let mut turns = core::mem::take(&mut self.turns);
+        turns.retain(|thread, turn| {
+            let Some(waiter) = self.waiting.get(thread) else { return false };
+            let is_free = self.in_the_way(waiter.ino, waiter.wanted()).is_empty();
+            turn.calls = turn.calls.saturating_add(is_free.into());
+            true
+        });
+        self.turns = turns;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunix_ids::NodeId;
+    use dunix_wire::locks::{Lock, LockKind, LockOwner};
+
+    #[test]
+    fn who_asks_again_keeps_his_place_and_who_stays_away_is_passed_over() {
+        let [first, second] = [9, 3].map(|raw| {
+            let pid = Pid::new(raw).unwrap();
+            let lock =
+                Lock { owner: LockOwner::Process(pid), kind: LockKind::Write, first: 0, last: 0 };
+            Waiter { node: NodeId(raw), pid, ino: Ino(5), lock }
+        });
+        let mut table = LockTable::default();
+        [first, second, first].into_iter().for_each(|it| table.wait(it.pid, it).unwrap());
+        let ahead = |table: &LockTable| {
+            [first, second].map(|it| table.ahead_of(it.pid, it.ino, it.wanted()))
+        };
+        assert_eq!(ahead(&table), [None, Some(first.wanted())]);
+        (0..CALLS_MAX).for_each(|_| table.note_called());
+        assert_eq!(ahead(&table), [None, None]);
+    }
+}
