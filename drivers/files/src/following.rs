@@ -1,41 +1,55 @@
-//! The tree's node keeps the tree in step with its machine.
+//! A volume's node keeps all nodes in step with what its machine changes by itself.
 //!
 //! ```text
-//!  lookout: suspects ─► the authority holds them against the lower ─► nodes forget what has changed
+//!  news ─► the authority looks what has changed ─► nodes forget that
 //! ```
 
 use crate::Files;
-use std::{sync::Arc, time::Duration};
-use tokio::io::{Interest, unix::AsyncFd};
+use std::{os::fd::OwnedFd, sync::Arc, time::Duration};
+use tokio::{
+    io::{Interest, unix::AsyncFd},
+    sync::Notify,
+};
 
 /// The least time between two rounds: a log that the machine writes must not keep nodes busy.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// Tells when an authority has something to [follow](crate::authority::Serve::follow).
+pub(crate) struct News {
+    /// Is readable then.
+    pub(crate) events: Arc<OwnedFd>,
+    /// Rings for what no event tells, and at the authority's end.
+    pub(crate) alarm: Arc<Notify>,
+}
+
+impl News {
+    pub(crate) fn of(events: rustix::io::Result<OwnedFd>) -> Option<News> {
+        let warn = |error| tracing::warn!(%error, "changes of files on this machine will not show");
+        Some(News { events: Arc::new(events.map_err(warn).ok()?), alarm: Arc::default() })
+    }
+}
+
+impl Drop for News {
+    fn drop(&mut self) {
+        self.alarm.notify_one();
+    }
+}
+
 impl Files {
-    /// On the tree's node, waits until all nodes see what its machine has changed so far.
+    /// On the volume's node, waits until all nodes see what its machine has changed so far.
     pub async fn catch_up(&self) {
-        let Some(tree) = self.tree() else { return };
-        let turn = Arc::clone(&self.0.following).lock_owned().await;
-        let mut suspects: Vec<_> = tree.lookout.take().into_iter().map(|it| (it, false)).collect();
-        if suspects.is_empty() {
-            return;
-        }
-        let files = self.clone();
+        let Some(authority) = self.0.authority.clone() else { return };
+        let (turn, files) = (self.hold_still().await, self.clone());
         // It is not given up half way.
         let followed = self.0.runtime.spawn(async move {
-            while !suspects.is_empty() {
-                let own = files.clone();
-                let follow = move || Some((own.tree()?.follow(&mut suspects), suspects));
-                let Ok(Some(((recalls, grant), left))) =
-                    files.0.runtime.spawn_blocking(follow).await
-                else {
-                    break;
-                };
+            let follow = || {
+                let store = Arc::clone(&authority.store);
+                files.0.runtime.spawn_blocking(move || store.follow())
+            };
+            while let Ok((recalls, grant)) = follow().await {
                 files.recall(recalls).await;
-                if let Some(grant) = grant {
-                    files.recall_directory(grant).await;
-                }
-                suspects = left;
+                let Some(grant) = grant else { break };
+                files.recall_directory(grant).await;
             }
             drop(turn);
         });
@@ -48,11 +62,16 @@ impl Files {
         Arc::clone(&self.0.following).lock_owned().await
     }
 
-    /// Catches up whenever there is something, as long as anybody else has the tree. Once, when nodes that have waited for the tree go on.
+    /// Catches up whenever there is something, as long as anybody else has this. Once, when nodes that have waited for the tree go on.
     pub fn keep_up(&self) {
-        let Some(lookout) = self.tree().map(|tree| &tree.lookout) else { return };
-        let Some(events) = lookout.events.clone() else { return };
-        let (files, alarm) = (Arc::downgrade(&self.0), Arc::clone(&lookout.alarm));
+        let files = Arc::downgrade(&self.0);
+        self.keep_up_by(move || files.upgrade().map(Files));
+    }
+
+    /// The same by whichever part this node has in the volume at the time.
+    pub(crate) fn keep_up_by(&self, part: impl Fn() -> Option<Files> + Send + 'static) {
+        let Some(news) = self.0.authority.as_ref().and_then(|it| it.store.news()) else { return };
+        let (events, alarm) = (Arc::clone(&news.events), Arc::clone(&news.alarm));
         self.0.runtime.spawn(async move {
             // Not while it pauses, or each event would wake a thread.
             #[expect(
@@ -66,8 +85,10 @@ impl Files {
                     () = alarm.notified() => {}
                 }
                 drop(watched);
-                let Some(files) = files.upgrade() else { return };
-                Files(files).catch_up().await;
+                match part() {
+                    Some(files) => files.catch_up().await,
+                    None => return,
+                }
                 tokio::time::sleep(PAUSE).await;
             }
             tracing::warn!("changes on this machine show only when a program is started from it");

@@ -2,15 +2,15 @@
 //!
 //! Invariant: a directory is watched before it is listed, if it can be.
 
+use crate::following::News;
 use dunix_ids::Ino;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use std::{
     collections::{BTreeSet, HashMap},
     mem::MaybeUninit,
     os::fd::{AsRawFd, OwnedFd},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
 };
-use tokio::sync::Notify;
 
 /// The most watches, of which the machine's root has some thousands for each GiB of memory; and no more than a quarter of his.
 const WATCHES_MAX: usize = 1 << 16;
@@ -33,9 +33,7 @@ pub(crate) enum Suspect {
 
 pub(crate) struct Lookout {
     /// `None`: the host gives none.
-    pub(crate) events: Option<Arc<OwnedFd>>,
-    /// There are suspects of which no event tells.
-    pub(crate) alarm: Arc<Notify>,
+    pub(crate) news: Option<News>,
     watches_max: usize,
     state: Mutex<State>,
 }
@@ -52,14 +50,10 @@ struct State {
 
 impl Lookout {
     pub(crate) fn new() -> Lookout {
-        let events = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK);
-        let warn =
-            |error| tracing::warn!(%error, "changes on this machine will not show in the tree");
         let granted = std::fs::read_to_string("/proc/sys/fs/inotify/max_user_watches");
         let granted = granted.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(usize::MAX);
         Lookout {
-            events: events.map_err(warn).ok().map(Arc::new),
-            alarm: Arc::default(),
+            news: News::of(inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)),
             watches_max: WATCHES_MAX.min(granted / 4),
             state: Mutex::default(),
         }
@@ -67,7 +61,7 @@ impl Lookout {
 
     /// Watches what the lower has for a directory now, if anything. Says whether that very one was watched before.
     pub(crate) fn watch(&self, dir: Ino, opened: Option<&OwnedFd>) -> bool {
-        let Some(events) = &self.events else { return false };
+        let Some(News { events, .. }) = &self.news else { return false };
         let state = &mut *self.lock();
         let former = state.watches.remove(&dir).inspect(|former| {
             state.watched.remove(&(*former, dir));
@@ -111,17 +105,18 @@ impl Lookout {
 
     pub(crate) fn suspect(&self, suspect: Suspect) {
         self.lock().suspects.insert(suspect);
-        self.alarm.notify_one();
+        self.news.iter().for_each(|news| news.alarm.notify_one());
     }
 
     /// All since the last time. Does not wait.
     pub(crate) fn take(&self) -> BTreeSet<Suspect> {
-        let Some(events) = &self.events else { return std::mem::take(&mut self.lock().suspects) };
+        let Some(News { events, .. }) = &self.news else {
+            return std::mem::take(&mut self.lock().suspects);
+        };
         let (state, mut room) = (&mut *self.lock(), [MaybeUninit::uninit(); 4096]);
         let mut events = inotify::Reader::new(events, &mut room);
         for count in 0.. {
             if count > EVENTS_MAX && events.is_buffer_empty() {
-                self.alarm.notify_one();
                 break;
             }
             let Ok(event) = events.next() else { break };

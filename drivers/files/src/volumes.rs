@@ -64,7 +64,15 @@ impl Volumes {
     pub fn serve(&self, volume: VolumeId, backing: Backing) -> io::Result<()> {
         let authority = backing.open(volume, self.me)?;
         let files = self.part(volume, self.me, Some(authority.clone()));
-        let former = self.lock().insert(volume, Part { files, authority: Some(authority) });
+        let (all, served) = (Arc::downgrade(&self.all), Arc::downgrade(&authority));
+        let former =
+            self.lock().insert(volume, Part { files: files.clone(), authority: Some(authority) });
+        files.keep_up_by(move || {
+            let all = all.upgrade()?;
+            let all = all.lock().unwrap_or_else(PoisonError::into_inner);
+            let Part { files, authority } = all.get(&volume)?;
+            (Arc::as_ptr(authority.as_ref()?) == served.as_ptr()).then(|| files.clone())
+        });
         if let Some(former) = former {
             former.files.lose_authority();
         }

@@ -1,4 +1,4 @@
-//! What the host changes below a view shows on all nodes.
+//! What the host changes below a view, or in a directory that it shares, shows on all nodes.
 
 mod common;
 
@@ -14,8 +14,12 @@ use std::{
 const ALL: &str = "find . -mindepth 1 -printf '%p %y %m %l\\n' | sort; grep -r '' . | sort";
 
 fn with(test: &str, lower: &str, body: impl FnOnce(&mut Fabric)) {
+    with_kind(test, Shared::LastingView, lower, body);
+}
+
+fn with_kind(test: &str, shared: Shared, lower: &str, body: impl FnOnce(&mut Fabric)) {
     in_private_namespace(test, || {
-        let mut fabric = Fabric::start(2, Shared::LastingView, |at| drop(shell(at, lower)));
+        let mut fabric = Fabric::start(2, shared, |at| drop(shell(at, lower)));
         assert_shows(&fabric, &fabric.lower, "at first");
         body(&mut fabric);
     });
@@ -28,9 +32,18 @@ fn assert_shows(fabric: &Fabric, model: &Path, when: &str) {
 }
 
 #[test]
-fn each_kind_of_change_shows() {
+fn all_changes_show_in_a_view() {
+    each_kind_of_change_shows("all_changes_show_in_a_view", Shared::LastingView);
+}
+
+#[test]
+fn all_changes_show_in_a_directory() {
+    each_kind_of_change_shows("all_changes_show_in_a_directory", Shared::Directory);
+}
+
+fn each_kind_of_change_shows(test: &str, shared: Shared) {
     let lower = "mkdir -p d/e; echo one > f; echo deep > d/e/g; ln -s f l; echo both > a; ln a d/b";
-    with("each_kind_of_change_shows", lower, |fabric| {
+    with_kind(test, shared, lower, |fabric| {
         for change in [
             "echo two > f",
             "echo longer >> f",
@@ -49,7 +62,7 @@ fn each_kind_of_change_shows() {
             "rm -r d f; echo file > d; mkdir f",
             "rm -r moved; mkdir -p moved/e; echo anew > moved/e/g",
             // More events than the kernel keeps.
-            "for n in $(seq 30000); do echo >> d; echo >> moved/e/g; done; : > d; rm -r moved",
+            "seq 20000 | xargs touch; rm [0-9]*; : > d; rm -r moved",
         ] {
             fabric.on_host(change);
             assert_shows(fabric, &fabric.lower, change);

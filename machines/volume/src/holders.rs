@@ -312,6 +312,14 @@ impl Holders {
         changed
     }
 
+    /// Anything of `ino` may have been changed by `by`, which has nothing of it: data, attributes, names in it.
+    pub fn changed_wholly(&mut self, ino: Ino, by: NodeId) -> Vec<(NodeId, Recall)> {
+        let mut recalls = self.changed_data(ino, by, false).recalls;
+        recalls.extend(self.changed_listing(ino));
+        recalls.extend(self.names.keepers(ino).into_iter().map(|of| (of, Recall::AllNames(ino))));
+        recalls
+    }
+
     /// Attributes of `ino` were changed by `by`, whose kernel knows.
     pub fn changed_attr(&mut self, ino: Ino, by: NodeId) -> Vec<(NodeId, Recall)> {
         let mut recalls: Vec<_> = self.doubtful_but(Some(by), Recall::Attr(ino)).collect();

@@ -100,6 +100,11 @@ impl Places {
         self.volume.ino(self.next_fresh - 1)
     }
 
+    /// Returns the numbers of all files.
+    pub fn all(&self) -> impl Iterator<Item = Ino> {
+        self.files.keys().copied()
+    }
+
     /// Returns the number of a file that has been seen.
     #[must_use]
     pub fn ino_of(&self, id: HostId) -> Option<Ino> {

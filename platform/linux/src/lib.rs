@@ -15,6 +15,7 @@ pub mod cpu_clocks;
 pub mod datagrams;
 pub mod description_locks;
 pub mod descriptors;
+pub mod fanotify;
 pub mod guest_memory;
 mod guest_plain;
 pub mod guest_space;

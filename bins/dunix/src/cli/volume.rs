@@ -45,8 +45,8 @@ pub enum VolumeCommand {
 ///
 /// With --path it is a directory of the machine where this command runs, whose root decides that: nothing outside of it can be
 /// reached. Its files are changed for good. Owners have the same numbers in the fabric as on the disk, up to 65535; the fabric's root
-/// may do there what the machine's may, but cannot make set-id programs or devices. What others change there meanwhile
-/// may show late in the fabric.
+/// may do there what the machine's may, but cannot make set-id programs or devices. What other programs of this machine
+/// change there shows a moment later. On a file system of a network, what is changed from outside the fabric may never show.
 ///
 /// With --shared the directory is on a file system that several machines have, such as CephFS. Run the same on each of them: when
 /// the node goes that serves the volume, another one does. Programs that used it have to open their files again.

@@ -37,7 +37,7 @@ use tokio::sync::{mpsc, oneshot};
 const SIGHUP: u8 = 1;
 const SIGCONT: u8 = 18;
 
-/// How long a run waits for the tree to follow its machine, which may have a file system that hangs.
+/// How long a run waits for volumes to follow this machine, which may have a file system that hangs.
 const CAUGHT_UP_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// The daemon behind the admin socket.
@@ -455,9 +455,17 @@ impl AdminBackend for Backend {
     async fn run(&self, request: RunRequest) -> Result<Running, AdminError> {
         let node = self.node_of(&request.placement).await?;
         // Its user may have saved a file just now.
-        if let Some(tree) = &self.tree
-            && tokio::time::timeout(CAUGHT_UP_WITHIN, tree.catch_up()).await.is_err()
-        {
+        let catch_up = async {
+            for files in self
+                .tree
+                .iter()
+                .cloned()
+                .chain(self.volumes.parts().into_iter().map(|(_, files)| files))
+            {
+                files.catch_up().await;
+            }
+        };
+        if tokio::time::timeout(CAUGHT_UP_WITHIN, catch_up).await.is_err() {
             tracing::warn!("a program starts before the last changes on this machine show");
         }
         match request.terminal {

@@ -11,12 +11,12 @@ use dunix_wire::files::{Attr, Errno, Kind, Recall};
 use std::{collections::BTreeSet, fs::File};
 
 /// No node has this number.
-const HOST: NodeId = NodeId(0);
+pub(super) const HOST: NodeId = NodeId(0);
 
-type Recalls = Vec<(NodeId, Recall)>;
+pub(super) type Recalls = Vec<(NodeId, Recall)>;
 
 /// What is yet to be held against the lower, the next last; each says whether all below it has been.
-pub(crate) type Suspects = Vec<(Suspect, bool)>;
+pub(super) type Suspects = Vec<(Suspect, bool)>;
 
 impl Authority {
     /// Tells the tree what it needs of the lower.
@@ -49,8 +49,11 @@ impl Authority {
         Ok(())
     }
 
-    /// Follows the lower as far as it can. Returns what nodes are to forget, and what is to be recalled before it goes on. May block.
-    pub(crate) fn follow(&self, suspects: &mut Suspects) -> (Recalls, Option<Grant>) {
+    /// [`Serve::follow`](super::Serve::follow).
+    pub(super) fn follow_lower(&self, suspects: &mut Suspects) -> (Recalls, Option<Grant>) {
+        if suspects.is_empty() {
+            suspects.extend(self.lookout.take().into_iter().map(|suspect| (suspect, false)));
+        }
         let mut recalls = Vec::new();
         while let Some((suspect, is_ripe)) = suspects.pop() {
             if !is_ripe {

@@ -179,7 +179,8 @@ type Verdict = Result<Outcome, Fail>;
 /// The authority of one volume.
 pub struct Authority {
     lower: Lower,
-    pub(crate) lookout: Lookout,
+    lookout: Lookout,
+    suspects: Mutex<following::Suspects>,
     objects: Objects,
     /// Of a volume that lasts.
     journal: Option<Journal>,
@@ -268,6 +269,7 @@ impl Authority {
         Ok(Authority {
             lower,
             lookout,
+            suspects: Mutex::default(),
             objects,
             journal: journal.transpose()?,
             state: Mutex::new(state),
@@ -401,6 +403,14 @@ impl Serve for Authority {
 
     fn tree(&self) -> Option<&Authority> {
         Some(self)
+    }
+
+    fn news(&self) -> Option<&crate::following::News> {
+        self.lookout.news.as_ref()
+    }
+
+    fn follow(&self) -> (Vec<(NodeId, Recall)>, Option<Grant>) {
+        self.follow_lower(&mut self.suspects.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn left(&self) -> Vec<u8> {

@@ -131,6 +131,10 @@ pub(crate) trait Serve: Send + Sync {
     fn release(&self, node: NodeId, handle: u64) -> Option<Ino>;
     /// Takes back opens of a node that was taken to be gone. What is no more stays closed.
     fn reclaim(&self, node: NodeId, opens: &[Reclaim]);
+    /// What tells that the machine has changed files by itself.
+    fn news(&self) -> Option<&crate::following::News>;
+    /// Takes such changes in. Returns what nodes are to forget, and what is to be recalled before it is called again. May block.
+    fn follow(&self) -> (Vec<(NodeId, Recall)>, Option<dunix_volume::Grant>);
     /// Ends all that a node had open or held.
     fn node_gone(&self, node: NodeId);
 

@@ -18,7 +18,7 @@ use dunix_wire::{
     mounts::Mark,
 };
 use rustix::{
-    fd::{AsRawFd, OwnedFd},
+    fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
     fs::{
         AtFlags, CWD, Dir, FallocateFlags, FileType, Gid, Mode, OFlags, RenameFlags, ResolveFlags,
         SeekFrom, Stat, Timespec, Timestamps, Uid, XattrFlags,
@@ -50,9 +50,12 @@ impl Host {
 impl Store for Host {
     type File = File;
 
-    /// What others do there shows late.
     const IS_STEADY: bool = true;
     const HAS_ACLS: bool = true;
+
+    fn descriptor(file: &File) -> Option<BorrowedFd<'_>> {
+        Some(file.as_fd())
+    }
 
     fn find(&self, path: &[u8]) -> Result<File, Errno> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;

@@ -90,7 +90,10 @@ impl<S: Store> Ask<'_, S> {
             return Ok(());
         };
         let store = &self.directory.store;
-        let found = store.list(&store.find(&path)?)?;
+        let folder = store.find(&path)?;
+        self.directory.mark(ino, &folder);
+        self.directory.state().holders.listed(ino, self.from);
+        let found = store.list(&folder)?;
         let mut state = self.directory.state();
         let mut entries = Vec::with_capacity(found.len());
         for Listed { name, id, kind } in found {

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Owns: which numbers nodes know files by, the table of opens, files that have no known name. Refuses: permissions (the kernels
-//! of the nodes check them). Others may use the directory meanwhile; what nodes have cached does not show their changes.
+//! of the nodes check them). Others may use the directory meanwhile; their changes show if they are [of this machine](outsiders).
 //!
 //! Invariants: a node is noted as a holder before what it is told is looked up, so that whoever changes that later recalls it; no
 //! lock of the tables is held during the store's calls; names are not changed while one is used.
@@ -17,6 +17,7 @@ mod host;
 mod listing;
 mod nameless;
 mod names;
+mod outsiders;
 mod steward;
 mod store;
 
@@ -26,7 +27,7 @@ pub use steward::serve as steward;
 pub(crate) use store::{At, Listed, New, Store, harmless, own};
 
 use super::{Again, Census, Done, Effort, Fail, Handle, Outcome, Serve, Verdict};
-use crate::host::io_error;
+use crate::{following::News, host::io_error};
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{Access, Holders, Places, Weight};
 use dunix_wire::files::{
@@ -48,6 +49,8 @@ const DESCRIPTORS_SHARE: usize = 8;
 /// A directory that is served as a volume.
 pub(crate) struct Directory<S: Store> {
     store: S,
+    /// Of what others change there, if the host tells that.
+    news: Option<News>,
     /// Written to by who changes a name.
     names: RwLock<()>,
     state: Mutex<State<S>>,
@@ -67,6 +70,7 @@ struct State<S: Store> {
     open_max: usize,
     nameless: Nameless<S::File>,
     listings: Listings,
+    marks: outsiders::Marks,
 }
 
 /// What all opens of a file share.
@@ -107,7 +111,8 @@ impl<S: Store> Directory<S> {
     }
 
     fn open(volume: VolumeId, store: S) -> Result<Directory<S>, Errno> {
-        let (id, kind) = store.identity(&store.find(b".")?)?;
+        let root = store.find(b".")?;
+        let (id, kind) = store.identity(&root)?;
         if kind != Kind::Directory {
             return Err(Errno::ENOTDIR);
         }
@@ -121,9 +126,11 @@ impl<S: Store> Directory<S> {
             open_max: descriptors_max() / DESCRIPTORS_SHARE,
             nameless: Nameless::default(),
             listings: Listings::default(),
+            marks: outsiders::Marks::default(),
         };
         let (names, state) = (RwLock::new(()), Mutex::new(state));
-        Ok(Directory { store, names, state, started: Instant::now() })
+        let news = S::descriptor(&root).and_then(|_| News::of(dunix_linux::fanotify::listen()));
+        Ok(Directory { store, news, names, state, started: Instant::now() })
     }
 
     fn state(&self) -> MutexGuard<'_, State<S>> {
@@ -173,7 +180,7 @@ impl<S: Store> Directory<S> {
     fn folder(&self, dir: Ino) -> Result<S::File, Errno> {
         // One that was removed has none.
         let path = self.state().places.path(dir).map_err(|_| Errno::ENOENT)?;
-        self.store.find(&path)
+        self.store.find(&path).inspect(|folder| self.mark(dir, folder))
     }
 }
 
@@ -245,6 +252,14 @@ impl<S: Store> Serve for Directory<S> {
                 }
             }
         }
+    }
+
+    fn news(&self) -> Option<&News> {
+        self.news.as_ref()
+    }
+
+    fn follow(&self) -> (Vec<(NodeId, Recall)>, Option<dunix_volume::Grant>) {
+        (self.hear_outsiders(), None)
     }
 
     fn path(&self, dir: Ino) -> Option<Vec<u8>> {

@@ -53,6 +53,7 @@ impl<S: Store> State<S> {
     pub(super) fn forget(&mut self, ino: Ino) {
         self.places.gone(ino);
         self.holders.discard(ino);
+        self.marks.forget(ino);
         self.nameless.remove(ino);
     }
 

@@ -17,6 +17,10 @@ pub(crate) trait Store: Send + Sync + 'static {
     /// Whether files have lists of access (acl(5)).
     const HAS_ACLS: bool;
 
+    /// A file's descriptor, if this very process changes it by the host's calls. Does not block.
+    fn descriptor(_file: &Self::File) -> Option<std::os::fd::BorrowedFd<'_>> {
+        None
+    }
     /// Finds a file by its path; `.` is the served directory.
     fn find(&self, path: &[u8]) -> Result<Self::File, Errno>;
     /// Finds a file by its name in a directory.

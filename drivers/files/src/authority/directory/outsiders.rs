@@ -1,0 +1,108 @@
+//! What other programs of this machine change in the directory, which nodes are to forget.
+//!
+//! Invariant: a folder is marked before a name in it is told, if it can be.
+
+use super::{Directory, Store};
+use crate::authority::following::{HOST, Recalls};
+use dunix_ids::Ino;
+use dunix_linux::fanotify::{self, Change, Handle};
+use std::{
+    collections::{BTreeSet, HashMap},
+    os::fd::AsFd,
+};
+
+/// The most folders that are marked: the kernel keeps each in memory.
+const MARKS_MAX: usize = 1 << 16;
+/// Enough reads for all events that the kernel keeps.
+const READS_MAX: usize = 256;
+
+/// The folders that were used, and what events call those that could be marked.
+#[derive(Default)]
+pub(super) struct Marks {
+    handles: HashMap<Ino, Option<Handle>>,
+    folders: HashMap<Handle, Ino>,
+    has_warned: bool,
+}
+
+impl Marks {
+    pub(super) fn forget(&mut self, dir: Ino) {
+        self.handles.remove(&dir).flatten().and_then(|handle| self.folders.remove(&handle));
+    }
+}
+
+impl<S: Store> Directory<S> {
+    /// Hears of a folder from now on.
+    pub(super) fn mark(&self, dir: Ino, folder: &S::File) {
+        let Some((news, folder)) = self.news.as_ref().zip(S::descriptor(folder)) else { return };
+        let has_room = match &self.state().marks {
+            marks if marks.handles.contains_key(&dir) => return,
+            marks => marks.folders.len() < MARKS_MAX,
+        };
+        let marked = if has_room {
+            fanotify::mark(news.events.as_fd(), folder)
+        } else {
+            Err(rustix::io::Errno::NOSPC)
+        };
+        let marks = &mut self.state().marks;
+        if let Err(error) = marked
+            && !std::mem::replace(&mut marks.has_warned, true)
+        {
+            tracing::warn!(%error, "not all that others change in a volume's directory will show");
+        }
+        marks.folders.extend(marked.clone().map(|handle| (handle, dir)));
+        marks.handles.insert(dir, marked.ok());
+    }
+
+    /// Returns what nodes are to forget of the changes so far.
+    pub(super) fn hear_outsiders(&self) -> Recalls {
+        let read = |_| fanotify::read(self.news.as_ref()?.events.as_fd()).ok();
+        let changes: BTreeSet<Change> = (0..READS_MAX).map_while(read).flatten().collect();
+        changes.iter().filter_map(|change| self.recalls_for(change)).flatten().collect()
+    }
+
+    fn recalls_for(&self, change: &Change) -> Option<Recalls> {
+        let mut state = self.state();
+        let (handle, name) = match change {
+            Change::Name(handle, name) | Change::File(handle, name) => (handle, name),
+            Change::Removed(handle) => {
+                // The next one that is made may get its number.
+                let dir = *state.marks.folders.get(handle)?;
+                state.marks.forget(dir);
+                return Some(state.holders.changed_wholly(dir, HOST));
+            }
+            Change::Unknown => {
+                state.marks = Marks::default();
+                let all: Vec<Ino> = state.places.all().collect();
+                return Some(
+                    all.into_iter()
+                        .flat_map(|ino| state.holders.changed_wholly(ino, HOST))
+                        .collect(),
+                );
+            }
+        };
+        let (dir, mut recalls) = (*state.marks.folders.get(handle)?, Vec::new());
+        if matches!(change, Change::Name(..)) {
+            recalls = state.holders.changed_name(dir, name, HOST, self.now_ms());
+            recalls.extend(state.holders.changed_attr(dir, HOST));
+            recalls.extend(state.holders.changed_listing(dir));
+        }
+        drop(state);
+        if let Some(ino) = self.known_as(dir, name) {
+            recalls.extend(self.state().holders.changed_data(ino, HOST, false).recalls);
+        }
+        Some(recalls)
+    }
+
+    /// What a name leads to, if nodes know that; it may have been renamed, and is found there from now on.
+    fn known_as(&self, dir: Ino, name: &[u8]) -> Option<Ino> {
+        if name == b"." {
+            return Some(dir);
+        }
+        let _names = self.using_names();
+        let file = self.store.child(&self.folder(dir).ok()?, name).ok()?;
+        let (id, kind) = self.store.identity(&file).ok()?;
+        let mut state = self.state();
+        state.places.ino_of(id)?;
+        state.saw(id, kind, (dir, name)).ok()
+    }
+}
