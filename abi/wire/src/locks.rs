@@ -55,6 +55,11 @@ pub enum LockWish {
     },
     /// Whether somebody at another node is in its way.
     Test,
+    /// A try that does not go before those who wait.
+    Yield {
+        /// Who tries.
+        thread: Pid,
+    },
 }
 
 /// A question.

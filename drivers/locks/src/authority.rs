@@ -53,11 +53,12 @@ impl Locks {
     ) -> LockReply {
         let wanted = Held { node: from, lock };
         // What he asks for would confirm what he was granted earlier, and has given up or never got.
-        let asker = if let LockWish::Wait { thread, .. } = wish { Some(thread) } else { None };
+        let asker = patient(wish);
         let in_the_way = {
             let table = self.table();
-            let earlier = in_the_way_ahead(&table, ino, wanted, wish).unwrap_or_default();
-            [in_the_way(&table, ino, wanted, wish), earlier].concat()
+            let earlier = asker.into_iter().flat_map(|asker| table.ahead_of(asker, ino, wanted));
+            let theirs = earlier.flat_map(|rival| table.in_the_way(ino, rival.wanted()));
+            theirs.chain(in_the_way(&table, ino, wanted, wish)).collect::<Vec<Held>>()
         };
         if !in_the_way.is_empty() {
             self.confirm(in_the_way.iter().map(|held| (held.node, ino)), asker).await;
@@ -90,10 +91,15 @@ impl Locks {
     fn settle(&self, ino: Ino, wanted: Held, wish: LockWish) -> Settled {
         let mut table = self.table();
         let in_the_way = in_the_way(&table, ino, wanted, wish);
-        let yields = in_the_way_ahead(&table, ino, wanted, wish).is_some_and(|it| it.is_empty());
-        let reply = match (in_the_way.first(), wish) {
+        let next = || {
+            let is_free = |rival: &Waiter| table.in_the_way(ino, rival.wanted()).is_empty();
+            let next = table.ahead_of(patient(wish)?, ino, wanted).into_iter().find(is_free)?;
+            self.tell(next.node, LockNotice::Retry(next.pid));
+            Some(next.wanted())
+        };
+        let reply = match (in_the_way.first().copied().or_else(next), wish) {
             (None, LockWish::Test) => LockReply::Granted { grant: 0 },
-            (held, LockWish::Wait { thread, process }) if held.is_some() || yields => {
+            (Some(_), LockWish::Wait { thread, process }) => {
                 if let Some(circle) = table.circle(ino, wanted) {
                     table.stop_waiting(thread);
                     return Settled::Circle(circle);
@@ -105,7 +111,7 @@ impl Locks {
                 self.begin_to_watch();
                 LockReply::Waits
             }
-            (None, LockWish::Try) | (_, LockWish::Wait { .. }) => {
+            (None, _) => {
                 let Ok(grant) = table.grant(ino, wanted) else { return Settled::Full };
                 if let LockWish::Wait { thread, .. } = wish {
                     table.stop_waiting(thread);
@@ -116,7 +122,7 @@ impl Locks {
                 }
                 LockReply::Granted { grant }
             }
-            (Some(held), LockWish::Try | LockWish::Test) => LockReply::Taken(held.lock),
+            (Some(held), _) => LockReply::Taken(held.lock),
         };
         Settled::Answered(reply)
     }
@@ -278,20 +284,17 @@ where
 
 fn in_the_way(table: &LockTable, ino: Ino, wanted: Held, wish: LockWish) -> Vec<Held> {
     match wish {
-        LockWish::Try => table.in_the_way_elsewhere(ino, wanted),
+        LockWish::Try | LockWish::Yield { .. } => table.in_the_way_elsewhere(ino, wanted),
         LockWish::Wait { .. } | LockWish::Test => table.in_the_way(ino, wanted),
     }
 }
 
-/// What is in the way of who is [ahead](LockTable::ahead_of) of one who would wait, if anybody is.
-fn in_the_way_ahead(
-    table: &LockTable,
-    ino: Ino,
-    wanted: Held,
-    wish: LockWish,
-) -> Option<Vec<Held>> {
-    let LockWish::Wait { thread, .. } = wish else { return None };
-    Some(table.in_the_way(ino, table.ahead_of(thread, ino, wanted)?))
+/// The thread that would wait for what it wishes.
+fn patient(wish: LockWish) -> Option<Pid> {
+    match wish {
+        LockWish::Wait { thread, .. } | LockWish::Yield { thread } => Some(thread),
+        LockWish::Try | LockWish::Test => None,
+    }
 }
 
 fn edges(files: BTreeMap<NodeId, Vec<Ino>>) -> impl Iterator<Item = Edge> {

@@ -184,6 +184,8 @@ pub enum By {
 pub enum How {
     /// To have it, or not.
     Try,
+    /// The same, but not before those who wait.
+    Yield,
     /// To have it, or to be woken when it may be worth to ask again.
     Wait,
     /// Whether somebody at another node is in its way.
@@ -308,6 +310,7 @@ impl Locks {
         }
         let wish = match (how, call) {
             (How::Wait, Call::Thread { pid, tid }) => LockWish::Wait { thread: tid, process: pid },
+            (How::Yield, Call::Thread { tid, .. }) => LockWish::Yield { thread: tid },
             (How::Test, _) => LockWish::Test,
             _ => LockWish::Try,
         };

@@ -2,7 +2,8 @@
 
 use crate::{Asker, By, GRANTS_MAX, How, Local, Locks, Wish, list};
 use dunix_guest_abi::doorbell::{
-    LOCK_OF_DESCRIPTION, LOCK_OF_FILE, LOCK_TEST, LOCK_WAIT, LOCK_WRITE, LockWish, Locking,
+    LOCK_OF_DESCRIPTION, LOCK_OF_FILE, LOCK_TEST, LOCK_WAIT, LOCK_WRITE, LOCK_YIELD, LockWish,
+    Locking,
 };
 use dunix_ids::{Ino, Pid};
 use dunix_linux::{Errno, guest_memory::GuestMemory};
@@ -26,6 +27,7 @@ impl Wish {
             how: match flags {
                 flags if flags & LOCK_TEST != 0 => How::Test,
                 flags if flags & LOCK_WAIT != 0 => How::Wait,
+                flags if flags & LOCK_YIELD != 0 => How::Yield,
                 _ => How::Try,
             },
         }

@@ -3,10 +3,13 @@
 //! Nobody waits behind one who cannot, so the order makes no circles, and readers pass a writer as they do on Linux.
 
 use crate::{Held, LockTable, Waiter, held::excludes};
+use alloc::{collections::BTreeMap, vec::Vec};
 use dunix_ids::{Ino, Pid};
 
 /// Who has been called so often and does not come is passed over: he may be stopped.
 const CALLS_MAX: u32 = 128;
+/// For so many it is found out whether they could go first.
+const RIVALS_MAX: usize = 16;
 
 /// A waiter's place.
 #[derive(Clone, Copy, Debug)]
@@ -25,18 +28,18 @@ impl Waiter {
 }
 
 impl LockTable {
-    /// What the first one wants of those who wait longer than a thread, and whom its lock would exclude.
+    /// The first few of those who wait longer than a thread, and whom its lock would exclude.
     #[must_use]
-    pub fn ahead_of(&self, thread: Pid, ino: Ino, wanted: Held) -> Option<Held> {
+    pub fn ahead_of(&self, thread: Pid, ino: Ino, wanted: Held) -> Vec<Waiter> {
         let own = self.waiting.get(&thread).and(self.turns.get(&thread));
         let is_earlier =
             |turn: &&Turn| turn.calls < CALLS_MAX && own.is_none_or(|own| turn.ticket < own.ticket);
         let rivals =
             self.waiting.iter().filter(|(_, it)| it.ino == ino && excludes(wanted, it.wanted()));
         let earlier = rivals.filter_map(|(other, it)| {
-            Some((self.turns.get(other).filter(is_earlier)?.ticket, it.wanted()))
+            Some((self.turns.get(other).filter(is_earlier)?.ticket, *it))
         });
-        earlier.min().map(|(_, first)| first)
+        earlier.collect::<BTreeMap<_, _>>().into_values().take(RIVALS_MAX).collect()
     }
 
     /// Those who [may go on](LockTable::may_go_on) have been told once more.
@@ -69,7 +72,8 @@ mod tests {
         let mut table = LockTable::default();
         [first, second, first].into_iter().for_each(|it| table.wait(it.pid, it).unwrap());
         let ahead = |table: &LockTable| {
-            [first, second].map(|it| table.ahead_of(it.pid, it.ino, it.wanted()))
+            [first, second]
+                .map(|it| table.ahead_of(it.pid, it.ino, it.wanted()).first().map(Waiter::wanted))
         };
         assert_eq!(ahead(&table), [None, Some(first.wanted())]);
         (0..CALLS_MAX).for_each(|_| table.note_called());

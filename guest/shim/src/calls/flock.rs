@@ -19,8 +19,8 @@ use crate::process::Process;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicU64, Ordering, fence};
 use dunix_guest_abi::doorbell::{
-    LOCK_GRANTED, LOCK_OF_FILE, LOCK_TAKEN, LOCK_WAIT, LOCK_WRITE, LockWish, OP_LOCK, OP_LOCK_DONE,
-    OP_LOCK_GIVE_UP,
+    LOCK_GRANTED, LOCK_OF_FILE, LOCK_TAKEN, LOCK_WAIT, LOCK_WRITE, LOCK_YIELD, LockWish, OP_LOCK,
+    OP_LOCK_DONE, OP_LOCK_GIVE_UP,
 };
 use dunix_shim_core::{Errno, nr};
 
@@ -192,7 +192,7 @@ impl Call<'_> {
 
     /// Asks before the host is; waits for other nodes if it may.
     fn ask_first(&self) -> Result<Word, Answer> {
-        match self.ask(0) {
+        match self.ask(if self.waits { LOCK_YIELD } else { 0 }) {
             Ok(Word::Taken) => {}
             Ok(word) => return Ok(word),
             Err(error) => return Err(Answer::from(Err(error))),
