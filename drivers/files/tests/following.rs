@@ -5,7 +5,7 @@ mod common;
 use common::{Fabric, Shared, in_private_namespace, shell};
 use std::{
     fs,
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, MetadataExt},
     path::Path,
     time::{Duration, Instant},
 };
@@ -67,6 +67,21 @@ fn each_kind_of_change_shows(test: &str, shared: Shared) {
             fabric.on_host(change);
             assert_shows(fabric, &fabric.lower, change);
         }
+    });
+}
+
+#[test]
+fn a_directory_is_followed_where_no_name_is_used() {
+    let test = "a_directory_is_followed_where_no_name_is_used";
+    with_kind(test, Shared::Directory, "mkdir d; echo one > d/f", |fabric| {
+        let open = fs::File::open(fabric.at(1, "d/f")).expect("open");
+        let seen = || open.metadata().map(|stat| (stat.len(), stat.nlink())).expect("fstat");
+        fabric.on_host("seq 20000 | xargs touch; mkdir new");
+        assert_eq!(seen(), (4, 1));
+        assert_eq!(shell(&fabric.mounts[1], "stat -c %h new"), "2\n");
+        fabric.on_host("echo two >> d/f; rm d/f; mkdir new/e");
+        assert_eq!(seen(), (8, 0));
+        assert_eq!(shell(&fabric.mounts[1], "stat -c %h new"), "3\n");
     });
 }
 

@@ -24,6 +24,8 @@ const GIVEN_MAX: usize = 1 << 22;
 
 /// Device and inode at the host.
 pub type HostId = (u64, u64);
+/// A folder and a name there.
+type Name = (Ino, Arc<[u8]>);
 
 /// The files of one directory of the host.
 #[derive(Debug)]
@@ -33,14 +35,16 @@ pub struct Places {
     next_fresh: u64,
     files: BTreeMap<Ino, Place>,
     ids: BTreeMap<HostId, Ino>,
+    /// The file that was last seen by a name, while it is known by that.
+    named: BTreeMap<Name, Ino>,
 }
 
 #[derive(Debug)]
 struct Place {
     id: HostId,
     kind: Kind,
-    /// The folder and the name there; `None`: it has lost the one that was known.
-    name: Option<(Ino, Arc<[u8]>)>,
+    /// `None`: it has lost the one that was known.
+    name: Option<Name>,
 }
 
 impl Places {
@@ -52,7 +56,7 @@ impl Places {
         let mut given = Given::default();
         given.take(Ino::ROOT.0);
         let ids = BTreeMap::from([(root, Ino::ROOT)]);
-        Places { volume, given, next_fresh: FRESH_FIRST, files, ids }
+        Places { volume, given, next_fresh: FRESH_FIRST, files, ids, named: BTreeMap::new() }
     }
 
     /// A file was seen under a name. Returns its number.
@@ -61,13 +65,31 @@ impl Places {
     /// ENFILE with too many.
     pub fn saw(&mut self, id: HostId, kind: Kind, dir: Ino, name: &[u8]) -> Result<Ino, Errno> {
         let ino = self.saw_nameless(id, kind)?;
-        if let Some(place) = self.files.get_mut(&ino).filter(|_| ino != Ino::ROOT) {
-            let is_same = place.name.as_ref().is_some_and(|(of, is)| *of == dir && **is == *name);
-            if !is_same {
-                place.name = Some((dir, Arc::from(name)));
-            }
+        if ino != Ino::ROOT && !self.is_known_by(ino, dir, name) {
+            self.rename(ino, Some((dir, Arc::from(name))));
         }
         Ok(ino)
+    }
+
+    fn is_known_by(&self, ino: Ino, dir: Ino, name: &[u8]) -> bool {
+        let known = self.files.get(&ino).and_then(|place| place.name.as_ref());
+        known.is_some_and(|(of, is)| *of == dir && **is == *name)
+    }
+
+    fn rename(&mut self, ino: Ino, name: Option<Name>) {
+        let Some(place) = self.files.get_mut(&ino) else { return };
+        if let Some(former) = core::mem::replace(&mut place.name, name.clone())
+            && self.named.get(&former) == Some(&ino)
+        {
+            self.named.remove(&former);
+        }
+        self.named.extend(name.map(|name| (name, ino)));
+    }
+
+    /// Returns the file that was last seen by a name.
+    #[must_use]
+    pub fn named(&self, dir: Ino, name: &[u8]) -> Option<Ino> {
+        self.named.get(&(dir, Arc::from(name))).copied()
     }
 
     /// As [`Places::saw`], of a file that has no name, or whose name does not matter.
@@ -86,7 +108,7 @@ impl Places {
         let ino = self.number(id);
         // The host has given the number of a file that is gone to another one.
         if let Some(gone) = self.ids.insert(id, ino) {
-            self.files.remove(&gone);
+            self.gone(gone);
         }
         self.files.insert(ino, Place { id, kind, name: None });
         Ok(ino)
@@ -152,15 +174,14 @@ impl Places {
 
     /// A name no longer leads to a file.
     pub fn lost_name(&mut self, ino: Ino, dir: Ino, name: &[u8]) {
-        if let Some(place) = self.files.get_mut(&ino)
-            && place.name.as_ref().is_some_and(|(of, is)| *of == dir && **is == *name)
-        {
-            place.name = None;
+        if self.is_known_by(ino, dir, name) {
+            self.rename(ino, None);
         }
     }
 
     /// The file is no more: its number at the host may become another's.
     pub fn gone(&mut self, ino: Ino) {
+        self.rename(ino, None);
         if let Some(place) = self.files.remove(&ino)
             && self.ids.get(&place.id) == Some(&ino)
         {
@@ -171,6 +192,8 @@ impl Places {
     /// Panics if the table contradicts itself.
     pub fn check_invariants(&self) {
         assert_eq!(self.files.len(), self.ids.len(), "a file has one number");
+        let is_its = |((dir, name), ino): (&Name, &Ino)| self.is_known_by(*ino, *dir, name);
+        assert!(self.named.iter().all(is_its), "a name of nothing");
         for (id, ino) in &self.ids {
             assert_eq!(self.files.get(ino).map(|place| place.id), Some(*id), "a number of nothing");
         }

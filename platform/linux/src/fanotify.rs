@@ -15,12 +15,14 @@ const HANDLE_HEAD: usize = 8;
 pub type Handle = Vec<u8>;
 
 /// What somebody else has done.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Debug)]
 pub enum Change {
     /// A name leads to another file, or to none.
     Name(Handle, Vec<u8>),
     /// The data or attributes of what it leads to; `.` is the directory.
     File(Handle, Vec<u8>),
+    /// The listener himself has renamed something to this: earlier events may mean it by its former name.
+    Renamed(Handle, Vec<u8>),
     /// The directory is no more.
     Removed(Handle),
     /// Anything: events were lost.
@@ -60,7 +62,7 @@ pub fn mark(listener: BorrowedFd<'_>, directory: BorrowedFd<'_>) -> Result<Handl
     Ok(split_handle(&room).ok_or(crate::Errno::OVERFLOW)?.0)
 }
 
-/// Takes some hundred events, and returns those that are not this process's.
+/// Takes some hundred events, and returns what they tell, in its order.
 ///
 /// # Errors
 /// `EAGAIN` if there is none.
@@ -86,10 +88,14 @@ fn change_of(event: &[u8], own: u32) -> Option<Change> {
     if mask & libc::FAN_Q_OVERFLOW != 0 {
         return Some(Change::Unknown);
     }
-    word(event, PID_AT).filter(|pid| *pid != own)?;
+    let is_own = word(event, PID_AT)? == own;
+    if is_own && mask & libc::FAN_MOVED_TO == 0 {
+        return None;
+    }
     let (directory, name) = split_handle(event.get(HANDLE_AT..)?)?;
     let name = name.split(|byte| *byte == 0).next()?.to_vec();
     Some(match mask {
+        _ if is_own => Change::Renamed(directory, name),
         _ if mask & libc::FAN_DELETE_SELF != 0 => Change::Removed(directory),
         _ if mask & NAMES != 0 => Change::Name(directory, name),
         _ => Change::File(directory, name),

@@ -455,17 +455,11 @@ impl AdminBackend for Backend {
     async fn run(&self, request: RunRequest) -> Result<Running, AdminError> {
         let node = self.node_of(&request.placement).await?;
         // Its user may have saved a file just now.
-        let catch_up = async {
-            for files in self
-                .tree
-                .iter()
-                .cloned()
-                .chain(self.volumes.parts().into_iter().map(|(_, files)| files))
-            {
-                files.catch_up().await;
-            }
-        };
-        if tokio::time::timeout(CAUGHT_UP_WITHIN, catch_up).await.is_err() {
+        let volumes = self.volumes.parts().into_iter().map(|(_, files)| files);
+        let each = self.tree.iter().cloned().chain(volumes);
+        let each: tokio::task::JoinSet<()> =
+            each.map(|files| async move { files.catch_up().await }).collect();
+        if tokio::time::timeout(CAUGHT_UP_WITHIN, each.join_all()).await.is_err() {
             tracing::warn!("a program starts before the last changes on this machine show");
         }
         match request.terminal {

@@ -3,7 +3,7 @@
 use super::{Ask, Outcome, Store, Verdict, store::is_own};
 use dunix_ids::Ino;
 use dunix_volume::Changed;
-use dunix_wire::files::{Attr, Errno, FileReply, Lease, SetAttr, XATTR_BYTES_MAX, is_acl};
+use dunix_wire::files::{Attr, Errno, FileReply, Kind, Lease, SetAttr, XATTR_BYTES_MAX, is_acl};
 
 impl<S: Store> Ask<'_, S> {
     pub(super) fn getattr(self, ino: Ino) -> Verdict {
@@ -87,7 +87,12 @@ impl<S: Store> Ask<'_, S> {
     /// Lends a file's attributes, and then looks at them.
     pub(super) fn lend(self, ino: Ino, file: &S::File) -> Result<(Attr, Lease), Errno> {
         if S::IS_STEADY {
-            self.directory.state().holders.lend_attr(ino, self.from);
+            let mut state = self.directory.state();
+            state.holders.lend_attr(ino, self.from);
+            if let Ok((_, Kind::Directory)) = state.places.file(ino) {
+                drop(state);
+                self.directory.mark(ino, file);
+            }
         }
         let attr = self.directory.store.attr(file)?;
         Ok((Attr { ino, ..attr }, Lease { attr: S::IS_STEADY, entry: false }))

@@ -6,10 +6,8 @@ use super::{Directory, Store};
 use crate::authority::following::{HOST, Recalls};
 use dunix_ids::Ino;
 use dunix_linux::fanotify::{self, Change, Handle};
-use std::{
-    collections::{BTreeSet, HashMap},
-    os::fd::AsFd,
-};
+use dunix_wire::files::Kind;
+use std::{collections::HashMap, os::fd::AsFd};
 
 /// The most folders that are marked: the kernel keeps each in memory.
 const MARKS_MAX: usize = 1 << 16;
@@ -32,12 +30,17 @@ impl Marks {
 
 impl<S: Store> Directory<S> {
     /// Hears of a folder from now on.
-    pub(super) fn mark(&self, dir: Ino, folder: &S::File) {
-        let Some((news, folder)) = self.news.as_ref().zip(S::descriptor(folder)) else { return };
+    pub(super) fn mark(&self, dir: Ino, file: &S::File) {
+        let Some((news, folder)) = self.news.as_ref().zip(S::descriptor(file)) else { return };
         let has_room = match &self.state().marks {
             marks if marks.handles.contains_key(&dir) => return,
             marks => marks.folders.len() < MARKS_MAX,
         };
+        // Its path may lead to another one by now.
+        let known = self.state().places.file(dir);
+        if known != self.store.identity(file) {
+            return;
+        }
         let marked = if has_room {
             fanotify::mark(news.events.as_fd(), folder)
         } else {
@@ -56,14 +59,17 @@ impl<S: Store> Directory<S> {
     /// Returns what nodes are to forget of the changes so far.
     pub(super) fn hear_outsiders(&self) -> Recalls {
         let read = |_| fanotify::read(self.news.as_ref()?.events.as_fd()).ok();
-        let changes: BTreeSet<Change> = (0..READS_MAX).map_while(read).flatten().collect();
-        changes.iter().filter_map(|change| self.recalls_for(change)).flatten().collect()
+        let changes = (0..READS_MAX).map_while(read).flatten();
+        let changes = changes.skip_while(|change| matches!(change, Change::Renamed(..)));
+        changes.filter_map(|change| self.recalls_for(&change)).flatten().collect()
     }
 
     fn recalls_for(&self, change: &Change) -> Option<Recalls> {
         let mut state = self.state();
         let (handle, name) = match change {
-            Change::Name(handle, name) | Change::File(handle, name) => (handle, name),
+            Change::Name(handle, name)
+            | Change::File(handle, name)
+            | Change::Renamed(handle, name) => (handle, name),
             Change::Removed(handle) => {
                 // The next one that is made may get its number.
                 let dir = *state.marks.folders.get(handle)?;
@@ -71,7 +77,8 @@ impl<S: Store> Directory<S> {
                 return Some(state.holders.changed_wholly(dir, HOST));
             }
             Change::Unknown => {
-                state.marks = Marks::default();
+                // Numbers may be of other folders now.
+                state.marks.handles.clear();
                 let all: Vec<Ino> = state.places.all().collect();
                 return Some(
                     all.into_iter()
@@ -81,15 +88,22 @@ impl<S: Store> Directory<S> {
             }
         };
         let (dir, mut recalls) = (*state.marks.folders.get(handle)?, Vec::new());
+        let former = state.places.named(dir, name);
         if matches!(change, Change::Name(..)) {
+            // Kernels keep a link's target for good, and the host may give its number to the next one.
+            let is_link = |ino: &Ino| matches!(state.places.file(*ino), Ok((_, Kind::Symlink)));
+            former.filter(is_link).into_iter().for_each(|link| state.places.gone(link));
             recalls = state.holders.changed_name(dir, name, HOST, self.now_ms());
             recalls.extend(state.holders.changed_attr(dir, HOST));
             recalls.extend(state.holders.changed_listing(dir));
         }
         drop(state);
-        if let Some(ino) = self.known_as(dir, name) {
-            recalls.extend(self.state().holders.changed_data(ino, HOST, false).recalls);
+        let found = self.known_as(dir, name);
+        let (holders, former) = (&mut self.state().holders, former.filter(|_| former != found));
+        for ino in found.into_iter().chain(former) {
+            recalls.extend(holders.changed_data(ino, HOST, false).recalls);
         }
+        recalls.extend(former.into_iter().flat_map(|ino| holders.lost_name(ino)));
         Some(recalls)
     }
 
