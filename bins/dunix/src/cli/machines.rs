@@ -128,6 +128,9 @@ pub struct DrainArgs {
     /// Let it take programs again; what has moved stays where it is
     #[arg(long)]
     pub undo: bool,
+    /// Move each as `dunix move --safe` does: nothing is lost that runs elsewhere if the node dies meanwhile
+    #[arg(long, conflicts_with = "undo")]
+    pub safe: bool,
     /// Print JSON, an object for each process
     #[arg(long)]
     pub json: bool,

@@ -45,7 +45,7 @@ pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
         let there = processes.iter().filter(|one| one.node == id);
         there.filter(|one| one.state != ProcessState::Zombie).map(|one| one.pid).collect()
     };
-    let how = How { safe: false, wait: true, json: args.json };
+    let how = How { safe: args.safe, wait: true, json: args.json };
     let mut moved = move_all(fabric, how, of_node, || places.next()).await;
     let mut node = settled(fabric, &args.node).await?;
     for _ in 0..LATE_MAX {
