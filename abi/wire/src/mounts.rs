@@ -48,6 +48,17 @@ pub struct Mark {
     pub bytes: u64,
 }
 
+impl Mark {
+    /// Whether both may be of one directory, at different times.
+    #[must_use]
+    pub fn matches(&self, other: &Mark) -> bool {
+        /// Ceph, FUSE, NFS and Lustre (statfs(2)): their sizes change with their disks, pools and quotas.
+        const ELASTIC: [u64; 4] = [0x00c3_6400, 0x6573_5546, 0x6969, 0x0bd0_0bd0];
+        (self.inode, self.file_system) == (other.inode, other.file_system)
+            && (self.bytes == other.bytes || ELASTIC.contains(&self.file_system))
+    }
+}
+
 /// One volume.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Volume {

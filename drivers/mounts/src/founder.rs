@@ -4,7 +4,11 @@ use crate::{Mounts, reply_of};
 use dunix_ids::{NodeId, VolumeId};
 use dunix_volume::Volumes;
 use dunix_wire::mounts::{MountsCall, MountsReply, VolumeRefusal, VolumeTable};
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use tokio::task::JoinSet;
+
+/// Pause before nodes are asked again to serve a volume that nobody does.
+const APPOINT_AGAIN: Duration = Duration::from_secs(2);
 
 impl Mounts {
     /// Decides on a wish; `None`: it is none to the founder.
@@ -148,7 +152,7 @@ impl Mounts {
         }
     }
 
-    /// Returns whether something has changed.
+    /// Returns whether something has changed. Who could not is asked again later: a shared file system stalls for a while when one of its machines dies.
     async fn replace_gone(&self, volumes: &mut Volumes) -> bool {
         let peers = self.0.mesh.peers().into_iter().map(|peer| peer.node);
         let up: Vec<NodeId> = peers.chain([self.0.me]).collect();
@@ -163,9 +167,22 @@ impl Mounts {
                     is_changed = true;
                     break;
                 }
+                self.replace_later();
             }
         }
         is_changed
+    }
+
+    fn replace_later(&self) {
+        if self.0.replaces_later.swap(true, Relaxed) {
+            return;
+        }
+        let mounts = self.clone();
+        self.0.runtime.spawn(async move {
+            tokio::time::sleep(APPOINT_AGAIN).await;
+            mounts.0.replaces_later.store(false, Relaxed);
+            mounts.replace_node().await;
+        });
     }
 
     /// Has a node serve a volume, before others ask it; returns whether it does.

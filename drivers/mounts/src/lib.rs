@@ -24,7 +24,11 @@ use dunix_wire::{
     mounts::{MountsCall, MountsReply, Source, Volume, VolumeRefusal, VolumeTable},
 };
 use here::Here;
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 use tokio::{runtime::Handle, sync::Mutex};
 
 /// How long the founder may take for an answer, which waits for every node to follow a change.
@@ -118,6 +122,8 @@ struct Inner {
     /// Where the table is kept, if it outlives the fabric.
     kept: Option<Register<Volumes>>,
     here: Mutex<Here>,
+    /// The founder will look again for who serves what nobody does.
+    replaces_later: AtomicBool,
 }
 
 impl Mounts {
@@ -147,7 +153,9 @@ impl Mounts {
             }
         }
         let (table, here) = (Mutex::new(table), Mutex::default());
-        let mounts = Mounts(Arc::new(Inner { mesh, me, runtime, site, table, kept, here }));
+        let replaces_later = AtomicBool::new(false);
+        let mounts =
+            Mounts(Arc::new(Inner { mesh, me, runtime, site, table, kept, here, replaces_later }));
         mounts.0.mesh.register(Topic::Mounts, Arc::new(mounts.clone()));
         match tokio::time::timeout(FOUNDER_WITHIN, mounts.first_table()).await {
             Ok(Ok(table)) => {

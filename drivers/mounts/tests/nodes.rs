@@ -6,7 +6,7 @@ mod support;
 use dunix_coordination::Directory;
 use dunix_ids::{NodeId, VolumeId};
 use dunix_mounts::{Kept, Mounts, MountsError, Site};
-use dunix_wire::mounts::{Source, Volume, VolumeRefusal};
+use dunix_wire::mounts::{Mark, Source, Volume, VolumeRefusal};
 use std::{
     io,
     path::Path,
@@ -79,6 +79,9 @@ impl Site for Noted {
     }
 
     fn take_over(&self, volume: VolumeId) -> io::Result<()> {
+        if self.refuses.swap(false, Relaxed) {
+            return Err(io::Error::other("not yet"));
+        }
         self.note(format!("take over {volume}"));
         Ok(())
     }
@@ -152,6 +155,22 @@ fn what_a_node_cannot_mount_it_mounts_later() {
     assert_eq!(there.take(), [""; 0]);
     there.refuses.store(false, Relaxed);
     assert_eq!(there.await_done(), ["mount 1 /data"]);
+}
+
+#[test]
+fn what_a_node_cannot_take_over_it_takes_later() {
+    let runtime = Runtime::new().unwrap();
+    let (_segment, _, one, two) = runtime.block_on(pair());
+    let here = Arc::<Noted>::default();
+    let (first, second) = (start(&one, 1, &here, None), start(&two, 2, &Arc::default(), None));
+    for mounts in [second, first] {
+        let mark = Mark { inode: 1, file_system: 2, bytes: 3 };
+        let source = Source::Shared { path: "/srv".into(), mark };
+        runtime.block_on(mounts.create("data", source, |_, _| Ok(()))).unwrap();
+    }
+    here.refuses.store(true, Relaxed);
+    drop(two);
+    assert_eq!(here.await_done(), ["take over 1"]);
 }
 
 #[test]

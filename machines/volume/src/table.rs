@@ -74,7 +74,7 @@ impl Volumes {
         let volume = &mut self.table.volumes[at];
         match (&volume.source, source) {
             (Source::Shared { mark, .. }, Source::Shared { mark: other, .. }) => {
-                if mark != other {
+                if !mark.matches(other) {
                     return Err(VolumeRefusal::OtherDirectory(name.to_owned()));
                 }
             }
@@ -307,6 +307,21 @@ mod tests {
         volumes.serve(again, &[data]);
         assert_eq!(nodes(&volumes), [again, one.absent()]);
         volumes.check_invariants();
+    }
+
+    #[test]
+    fn a_file_system_of_a_network_may_have_grown() {
+        let joins = |file_system| {
+            let shared = |bytes| Source::Shared {
+                path: "/".into(),
+                mark: Mark { inode: 1, file_system, bytes },
+            };
+            let mut volumes = Volumes::default();
+            volumes.create(NodeId(1), "data", shared(1)).unwrap();
+            volumes.join(NodeId(2), "data", &shared(2)).is_ok()
+        };
+        let (ceph, ext4) = (0x00c3_6400, 0xef53);
+        assert!(joins(ceph) && !joins(ext4));
     }
 
     #[test]
