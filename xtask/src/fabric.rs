@@ -28,12 +28,23 @@ pub(crate) struct Fabric {
 impl Fabric {
     /// Starts `dunix lab` and waits until every node is up.
     pub(crate) fn start(binaries: &Path, name: &str, nodes: u32, more: &[&str]) -> Result<Fabric> {
+        Fabric::start_saying(binaries, name, nodes, more, Stdio::inherit())
+    }
+
+    /// The same with this for the lab's standard error.
+    pub(crate) fn start_saying(
+        binaries: &Path,
+        name: &str,
+        nodes: u32,
+        more: &[&str],
+        errors: Stdio,
+    ) -> Result<Fabric> {
         let dunix = binaries.join("dunix");
         let name = format!("{name}-{}", std::process::id());
         let mut command = Command::new(&dunix);
         command.args(["lab", "--nodes", &nodes.to_string(), "--name", &name]).args(more);
         // ^C is for this process, which then takes the lab down in order.
-        command.stdin(Stdio::null()).process_group(0);
+        command.stdin(Stdio::null()).stderr(errors).process_group(0);
         let lab = command.spawn().context("dunix lab")?;
         let mut fabric = Fabric { dunix, name, lab };
         fabric.wait_until_up(nodes)?;

@@ -20,6 +20,7 @@ mod native;
 mod results;
 mod shares;
 mod shells;
+mod storm;
 mod stress;
 mod volume;
 
@@ -40,6 +41,7 @@ use std::{
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
+use storm::Weathered;
 use volume::Volume;
 
 /// Further native runs of a case that differs.
@@ -115,7 +117,10 @@ impl Place {
         };
         let every = every.as_deref().unwrap_or(module.storm);
         let seed = seed.iter().map(|seed| format!("--seed={seed}"));
-        ["--spread".to_owned(), format!("--storm={every}")].into_iter().chain(seed).collect()
+        ["--spread".to_owned(), "--json".to_owned(), format!("--storm={every}")]
+            .into_iter()
+            .chain(seed)
+            .collect()
     }
 }
 
@@ -141,6 +146,7 @@ struct Line {
     exempt: Vec<String>,
     /// Where programs were to be spread.
     shares: Option<Shares>,
+    storm: Option<Weathered>,
 }
 
 /// Runs suites or modules, all if none is named; `--local`, `--spread` and `--storm` choose places
@@ -219,14 +225,17 @@ fn compare(
     let options = place.options(module);
     let options: Vec<&str> = options.iter().map(String::as_str).collect();
     let shared = Scratch::new("compat-volume")?;
-    let fabric = Fabric::start(binaries, "compat", place.nodes(), &options)?;
+    let said = matches!(place, Place::Storm(_)).then(|| folder.join("said"));
+    let errors = said.as_ref().map(File::create).transpose()?.map_or(Stdio::inherit(), Stdio::from);
+    let fabric = Fabric::start_saying(binaries, "compat", place.nodes(), &options, errors)?;
     let mut command = fabric.dunix(&["run", "--cwd", "/", "--", "bash", "-c", WRAPPER]);
     command.env("COMPAT_FILES", volume.mount(&fabric, place.nodes(), &shared)?);
     let found = run_one(&mut command, module, &[], folder)?;
     let shares = matches!(place, Place::Spread).then(|| Shares::of(&fabric)).transpose()?;
-    let moves = matches!(place, Place::Storm(_)).then(|| shares::moves(&fabric)).transpose()?;
     let logs = interrupt::output(fabric.dunix(&["logs"]).stderr(Stdio::null())).unwrap_or_default();
     drop(fabric);
+    let weathered =
+        |said| Weathered::of(&std::fs::read_to_string(said)?, native.seconds / found.seconds);
     let mut line = Line {
         module: module.name.clone(),
         place: place.to_string(),
@@ -235,6 +244,7 @@ fn compare(
         differences: Vec::new(),
         exempt: native.failed(),
         shares,
+        storm: said.map(weathered).transpose()?,
     };
     let suspects = native.differences(&found);
     let cases: Vec<&str> = suspects.iter().map(|(case, _)| *case).collect();
@@ -262,9 +272,7 @@ fn compare(
     if line.native == 0 {
         line.differences.push("no case passes natively: nothing is compared".to_owned());
     }
-    if moves == Some(0) {
-        line.differences.push("the storm has moved nothing".to_owned());
-    }
+    line.differences.extend(line.storm.iter().flat_map(Weathered::faults));
     if line.shares.as_ref().is_some_and(|shares| !shares.are_fair()) {
         line.differences.push("a node has less than a fifth of the programs".to_owned());
     }
@@ -316,7 +324,8 @@ fn run_one(
     command.env_remove("MAKEFLAGS").env_remove("MAKELEVEL");
     command.stdout(File::create(&output)?).stderr(Stdio::inherit());
     let mut child = native::started(command)?;
-    let deadline = Instant::now() + Duration::from_secs(module.seconds) + GRACE;
+    let begun = Instant::now();
+    let deadline = begun + Duration::from_secs(module.seconds) + GRACE;
     while child.try_wait()?.is_none() {
         if interrupt::sleep(Duration::from_millis(50)).is_err() || Instant::now() > deadline {
             // It may have ended by itself meanwhile.
@@ -324,7 +333,9 @@ fn run_one(
         }
     }
     interrupt::check()?;
-    Ok(Results::parse(&String::from_utf8_lossy(&std::fs::read(&output)?)))
+    let mut results = Results::parse(&String::from_utf8_lossy(&std::fs::read(&output)?));
+    results.seconds = begun.elapsed().as_secs_f64();
+    Ok(results)
 }
 
 fn report(lines: &[Line]) -> Result<()> {
@@ -352,6 +363,9 @@ impl std::fmt::Display for Line {
         write!(f, "{}", self.row())?;
         if let Some(shares) = &self.shares {
             write!(f, "   {shares}")?;
+        }
+        if let Some(storm) = &self.storm {
+            write!(f, "   {storm}")?;
         }
         for difference in &self.differences {
             write!(f, "\n    {difference}")?;

@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 pub(super) struct Results {
     /// How the run ended, as a shell gives it; -1: it did not say.
     pub(super) status: i32,
+    /// How long it took.
+    pub(super) seconds: f64,
     cases: BTreeMap<String, Verdict>,
     log: Vec<String>,
 }

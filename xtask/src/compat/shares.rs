@@ -1,4 +1,4 @@
-//! Whether a suite that passes in a lab that spreads has been spread at all, and one that passes in a storm has been moved.
+//! Whether a suite that passes in a lab that spreads has been spread at all.
 
 use crate::{fabric::Fabric, interrupt};
 use anyhow::{Context, Result};
@@ -6,8 +6,6 @@ use std::fmt;
 
 /// The metric that counts the programs of a node.
 const STARTED: &str = "dunix_execs_total{at=\"here\"} ";
-/// The one that counts the processes that have left it.
-const MOVED: &str = "dunix_moves_total ";
 /// Each node is to have one of so many programs at least.
 const ONE_IN: u64 = 5;
 /// Of fewer programs, most are those that start the suite.
@@ -34,11 +32,6 @@ impl fmt::Display for Shares {
         let each: Vec<_> = self.0.iter().map(|(node, count)| format!("{node} {count}")).collect();
         write!(f, "programs: {}", each.join(", "))
     }
-}
-
-/// How many moves there have been.
-pub(super) fn moves(fabric: &Fabric) -> Result<u64> {
-    Ok(counts(fabric, MOVED)?.iter().map(|(_, count)| count).sum())
 }
 
 /// The nodes' names, each with its value of a metric.

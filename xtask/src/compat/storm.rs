@@ -1,0 +1,66 @@
+//! Whether a suite that passes in a storm has been moved as often as that was asked, and has got on meanwhile.
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+use std::fmt;
+
+/// The least share of moves that is done, of those whose processes were still there to be moved.
+const DONE_MIN: f64 = 0.8;
+/// The least share of the native speed.
+const SPEED_MIN: f64 = 0.1;
+
+/// What a storm came to.
+pub(super) struct Weathered {
+    /// As `dunix lab --storm --json` prints it.
+    report: Value,
+    /// Native time / time in the storm.
+    speed: f64,
+}
+
+impl Weathered {
+    /// Finds the report in what a lab has said, and passes the rest on.
+    pub(super) fn of(said: &str, speed: f64) -> Result<Weathered> {
+        let (reports, rest): (Vec<_>, Vec<_>) = said.lines().partition(|it| it.starts_with('{'));
+        rest.iter().for_each(|line| eprintln!("{line}"));
+        let report = serde_json::from_str(reports.last().context("the storm has no report")?)?;
+        Ok(Weathered { report, speed })
+    }
+
+    /// The bounds that it misses.
+    pub(super) fn faults(&self) -> impl Iterator<Item = String> {
+        let is_moved = self.count("done") >= DONE_MIN * self.possible().max(1.0);
+        let moved = (!is_moved).then(|| format!("less than {DONE_MIN} of the moves are done"));
+        let slow = (self.speed < SPEED_MIN).then(|| format!("slower than {SPEED_MIN} of native"));
+        moved.into_iter().chain(slow)
+    }
+
+    fn count(&self, name: &str) -> f64 {
+        self.report[name].as_f64().unwrap_or_default()
+    }
+
+    fn possible(&self) -> f64 {
+        self.count("asked") - self.count("ended") - self.count("overtaken")
+    }
+}
+
+impl fmt::Display for Weathered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Weathered { report, speed }, possible) = (self, self.possible());
+        let (seed, asked, done) = (&report["seed"], &report["asked"], &report["done"]);
+        write!(
+            f,
+            "seed {seed}: {asked} moves asked, {possible} in time, {done} done; speed {speed:.2}"
+        )?;
+        for (reason, refused) in report["refused"].as_object().into_iter().flatten() {
+            write!(
+                f,
+                "\n    refused, {reason}: {}, first {}",
+                refused["count"], refused["example"]
+            )?;
+        }
+        for (why, count) in report["failed"].as_object().into_iter().flatten() {
+            write!(f, "\n    without an answer: {count}, {why}")?;
+        }
+        Ok(())
+    }
+}
