@@ -17,6 +17,7 @@ mod authority;
 mod body;
 mod check;
 mod delegated;
+mod faults;
 mod following;
 mod handing;
 mod held;

@@ -9,7 +9,7 @@
 use crate::{
     Files, RECALL_DEADLINE,
     authority::{Again, Done, Effort, Outcome, Served},
-    host,
+    faults, host,
     mapped::Closed,
     once::is_made_once,
     only_reads,
@@ -118,6 +118,7 @@ impl Files {
         drop(closed);
         match outcome {
             Ok(mut outcome) => {
+                faults::reach(&request, "asked");
                 if from != self.0.me && !only_reads(&request) {
                     outcome.answer.room = Some(authority.room(from));
                     self.delegate(from, &request, &mut outcome.answer);
@@ -208,6 +209,7 @@ impl Files {
                         Done { request, payload: payloads.get(..bytes as usize)?, made, at, later };
                     let draft = self.draft(authority.store.as_ref(), from, request);
                     let outcome = authority.redo(from, once, &done);
+                    faults::reach(request, "told");
                     self.publish(draft, &outcome.answer);
                     told.recalls.extend(outcome.recalls);
                     payloads.advance(bytes as usize);

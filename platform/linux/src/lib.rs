@@ -16,6 +16,7 @@ pub mod datagrams;
 pub mod description_locks;
 pub mod descriptors;
 pub mod fanotify;
+pub mod fault;
 pub mod guest_memory;
 mod guest_plain;
 pub mod guest_space;

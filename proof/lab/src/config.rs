@@ -71,6 +71,8 @@ pub struct LabConfig {
     pub outside: bool,
     /// What the lab's own link does to frames.
     pub impairment: Impairment,
+    /// The [point](dunix_linux::fault) at which daemons have a fault; by default what the environment says.
+    pub fault: Option<String>,
     /// See [`NodeConfig::trusted`].
     pub trusted: Vec<String>,
     /// Devices of this machine that programs may use.
@@ -96,6 +98,7 @@ impl LabConfig {
             root: Root::Cow,
             outside: false,
             impairment: Impairment::default(),
+            fault: std::env::var(dunix_linux::fault::VARIABLE).ok(),
             trusted: Vec::new(),
             devices: Vec::new(),
             node_arguments: vec!["node".into(), "--keeper".into()],

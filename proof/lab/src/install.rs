@@ -61,6 +61,7 @@ pub(crate) struct Plan {
     /// It gets an interface on the link.
     pub(crate) has_link: bool,
     pub(crate) arguments: Vec<OsString>,
+    pub(crate) fault: Option<String>,
 }
 
 /// What an installer answers; the node's network namespace comes beside, and then what it may share.
@@ -262,7 +263,8 @@ fn execute(plan: &Plan, descriptors: &[OwnedFd]) -> Result<std::convert::Infalli
     command.args(&plan.arguments).env_clear().current_dir("/");
     command.env("PATH", "/usr/local/bin:/usr/bin:/bin");
     command.env(GUEST_DOORS_VARIABLE, doors.to_string());
-    for name in ["DUNIX_FAULT", "DUNIX_LOG", "DUNIX_REWRITE", "RUST_LOG", "RUST_BACKTRACE"] {
+    command.envs(plan.fault.iter().map(|point| (dunix_linux::fault::VARIABLE, point)));
+    for name in ["DUNIX_LOG", "DUNIX_REWRITE", "RUST_LOG", "RUST_BACKTRACE"] {
         if let Some(value) = std::env::var_os(name) {
             command.env(name, value);
         }

@@ -318,6 +318,7 @@ impl Parts {
             devices: granted(&config.devices, node)?,
             has_link: !matches!(self.link, Link::Sockets(_)),
             arguments: config.node_arguments.clone(),
+            fault: config.fault.clone(),
         };
         let borrowed: Vec<BorrowedFd<'_>> = descriptors.iter().map(AsFd::as_fd).collect();
         socket.send(&plan, &borrowed).map_err(LabError::step("instruct the installer"))?;

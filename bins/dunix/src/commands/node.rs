@@ -66,7 +66,10 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
     let mut early_crashes = 0;
     loop {
         let started = Instant::now();
-        match run_until_ended(&config, &up)? {
+        let ended = run_until_ended(&config, &up)?;
+        // Its next life is asked the same again.
+        config.fault = None;
+        match ended {
             // Not if somebody ended it just then: the other nodes end, too, and their ends cut it off.
             (EXIT_DUNIX, Some(end)) if end.status == Some(node::EXIT_CUT_OFF.into()) => {
                 // Its terminal may be gone.

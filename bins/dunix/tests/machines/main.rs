@@ -1,5 +1,6 @@
 //! Fabrics of several machines: `dunix init`, and `dunix node` on each.
 
+mod authority;
 mod death;
 mod faults;
 mod first_node;
@@ -20,7 +21,7 @@ fn start(link: &Link, keys: &Keys, node: u32) -> Machine {
     start_with_fault(link, keys, node, "")
 }
 
-/// Starts a node that has a fault at this point of a move.
+/// Starts a node that has a fault at this point.
 fn start_with_fault(link: &Link, keys: &Keys, node: u32, fault: &str) -> Machine {
     let space = &link.spaces[node as usize - 1];
     Machine::start_with_fault(space, &["node", &keys.file(node), "--interface", "port"], fault)

@@ -154,7 +154,7 @@ impl Machine {
         Machine::start_with_fault(space, arguments, "")
     }
 
-    /// The same of a node that has a fault at this point of a move (`DUNIX_FAULT`).
+    /// The same of a node that has a fault at this point (`DUNIX_FAULT`).
     pub(crate) fn start_with_fault(space: &str, arguments: &[&str], fault: &str) -> Machine {
         // What a machine keeps there is its own, and outlives its node. Not over /var/lib/dunix: a lab on the host that
         // ends removes that folder, and the kernel what is mounted over it elsewhere.

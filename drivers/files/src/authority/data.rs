@@ -6,6 +6,7 @@ use crate::{
     host::{date, errno},
 };
 use dunix_ids::Ino;
+use dunix_linux::fault;
 use dunix_volume::{Access, Appended, Changed, tree::New};
 use dunix_wire::files::{
     Attr, Errno, FileReply, FileRequest, Kind, OWN_HANDLE, OpenMode, PAYLOAD_BYTES_MAX, SetAttr,
@@ -105,6 +106,7 @@ impl Ask<'_> {
             let answered = state.answered.note(self.from, number, Some(appended));
             self.authority.record(&mut state, answered);
             drop(state);
+            fault::reach("append", "noted");
             write_at_end(file, data)
         });
         Ok(written?)
@@ -216,17 +218,22 @@ impl Ask<'_> {
         }
         let file = self.writer(attr.ino, if size == 0 { Keep::Nothing } else { Keep::All })?;
         file.set_len(size).map_err(|error| crate::host::io_errno(&error))?;
+        fault::reach("resize", "cut");
         Ok(date(&file, self.now())?)
     }
 
     /// Returns the file that a change of data goes to, an object from now on.
     fn writer(self, ino: Ino, keep: Keep) -> Result<Arc<File>, Fail> {
         let body = self.body(ino)?;
-        if !self.is_object(ino)? {
+        let copies = !self.is_object(ino)?;
+        if copies {
             self.may_take_long()?;
         }
         let attr = self.with_state(|state| state.tree.attr(ino))?;
         let file = body.writer(self.authority.stores(), keep, &attr)?;
+        if copies {
+            fault::reach("copy-up", "copied");
+        }
         self.with_state(|state| {
             state.tree.copied_up(ino);
             Ok(())

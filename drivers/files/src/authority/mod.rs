@@ -565,6 +565,10 @@ impl Ask<'_> {
             | FileRequest::Mkdir { parent, name, .. }
             | FileRequest::Symlink { parent, name, .. }
             | FileRequest::Link { parent, name, .. } => self.lookup(*parent, name.check()?),
+            // Nothing leads to the first one.
+            FileRequest::Create { name, .. } if name.0.is_empty() => {
+                self.find_room(request, payload)
+            }
             FileRequest::Create { parent, name, open, .. } => {
                 let outcome = self.lookup(*parent, name.check()?)?;
                 let Ok(FileReply::Entry(attr, lease)) = outcome.answer.result else {

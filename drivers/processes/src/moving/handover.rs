@@ -143,9 +143,9 @@ impl Node {
 
     fn advance_with(self: &Arc<Node>, input: Input, mut offered: Option<Package>) {
         let name = faults::name_of(&input);
-        faults::reach(name, "before");
+        dunix_linux::fault::reach(name, "before");
         let todos = self.with(|state, now| state.advance_move(now, input));
-        faults::reach(name, "after");
+        dunix_linux::fault::reach(name, "after");
         for todo in todos {
             match todo {
                 Todo::Send { to, message } => {
