@@ -99,8 +99,8 @@ pub enum Input {
     /// Target: the other answer.
     CannotAdopt { id: MoveId, refusal: Refusal },
     /// Target: so many bytes came after the adoption, and they were the last (or the process has
-    /// ended and needs none). `is_lost`: the others will not come, and it was killed.
-    Whole { id: MoveId, bytes: u64, is_lost: bool },
+    /// ended and needs none). `lost`: who was killed for pages that did not come.
+    Whole { id: MoveId, bytes: u64, lost: Vec<Pid> },
     /// A peer speaks ([`MoveMessage::Prepare`] comes as [`Input::Offered`]).
     Message { from: NodeId, message: MoveMessage },
     /// A node was declared dead.
@@ -124,9 +124,8 @@ pub enum Effect {
     Stay { id: MoveId, pids: Vec<Pid>, refusal: Refusal },
     /// Source: they run at the target. What is left here gives its pages, if any are wanted.
     Left { id: MoveId, pids: Vec<Pid>, bytes: u64 },
-    /// Source: no page is wanted any more: what is left here may go. `is_lost`: pages did not come,
-    /// and who lacked them was killed.
-    Finish { id: MoveId, pids: Vec<Pid>, bytes: u64, is_lost: bool },
+    /// Source: no page is wanted any more: what is left here may go. `lost`: who was killed for pages that did not come.
+    Finish { id: MoveId, pids: Vec<Pid>, bytes: u64, lost: Vec<Pid> },
     /// Source: the target has died, and they with it or nobody knows: what is left here must go and
     /// never run.
     Lose { id: MoveId, pids: Vec<Pid> },
@@ -268,7 +267,7 @@ impl Migration {
             Input::Failed { id, refusal } => self.handle_failed(id, refusal),
             Input::Adopted { id, bytes, is_whole } => self.handle_adopted(id, bytes, is_whole),
             Input::CannotAdopt { id, refusal } => self.handle_cannot_adopt(id, refusal),
-            Input::Whole { id, bytes, is_lost } => self.handle_whole(id, bytes, is_lost),
+            Input::Whole { id, bytes, lost } => self.handle_whole(id, bytes, lost),
             Input::Message { from, message } => self.handle_message(from, message),
             Input::NodeDown { node } => self.handle_node_down(node),
             Input::Tick => {}
@@ -326,7 +325,7 @@ impl Migration {
             M::Prepared { id } => self.handle_prepared(from, id),
             M::Refused { id, refusal } => self.handle_refused(from, id, refusal),
             M::Committed { id, bytes } => self.handle_committed(from, id, bytes),
-            M::Complete { id, bytes, is_lost } => self.handle_complete(from, id, bytes, is_lost),
+            M::Complete { id, bytes, lost } => self.handle_complete(from, id, bytes, lost),
             M::Commit { id } if id.source == from => self.handle_commit(id),
             M::Closed { id } if id.source == from => self.handle_closed(id),
             M::DonorLost { id, pids } if id.source == from => self.handle_donor_lost(id, &pids),

@@ -206,7 +206,7 @@ impl State {
             }
             Task::Prepare(id) => self.step(node, Input::Ready { id }),
             Task::Adopt(id) => self.adopt(node, id, true),
-            Task::Fetch(id) => self.step(node, Input::Whole { id, bytes: 1, is_lost: false }),
+            Task::Fetch(id) => self.step(node, Input::Whole { id, bytes: 1, lost: Vec::new() }),
         }
     }
 
@@ -260,7 +260,7 @@ impl State {
                     |(at, task): &&(NodeId, Task)| *at == node && matches!(task, Task::Fetch(_));
                 if let Some(&(_, Task::Fetch(id))) = self.tasks.iter().find(fetches) {
                     self.tasks.remove(&(node, Task::Fetch(id)));
-                    self.step(node, Input::Whole { id, bytes: 0, is_lost: false });
+                    self.step(node, Input::Whole { id, bytes: 0, lost: Vec::new() });
                 }
             }
             Host::Frozen(id) => {

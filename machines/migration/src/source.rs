@@ -162,7 +162,7 @@ impl Migration {
         }
     }
 
-    pub(crate) fn handle_complete(&mut self, from: NodeId, id: MoveId, bytes: u64, is_lost: bool) {
+    pub(crate) fn handle_complete(&mut self, from: NodeId, id: MoveId, bytes: u64, lost: Vec<Pid>) {
         // It says that the move was committed, too.
         self.handle_committed(from, id, 0);
         let Some(outgoing) = self.of(from, id) else { return };
@@ -171,7 +171,7 @@ impl Migration {
         }
         let pids = outgoing.pids.clone();
         self.outgoing.remove(&id);
-        self.effects.push(Effect::Finish { id, pids, bytes, is_lost });
+        self.effects.push(Effect::Finish { id, pids, bytes, lost });
         self.close(from, id);
     }
 

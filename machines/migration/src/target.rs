@@ -23,6 +23,8 @@ enum Phase {
 #[derive(Clone, Debug)]
 pub(crate) struct Incoming {
     pub(crate) pids: Vec<Pid>,
+    /// No longer among them: killed for want of their donors.
+    killed: Vec<Pid>,
     order: u64,
     phase: Phase,
     /// When the last word is said again.
@@ -70,7 +72,8 @@ impl Migration {
             None => Phase::Preparing,
             Some(refusal) => Phase::Ended(MoveMessage::Refused { id, refusal }),
         };
-        self.incoming.insert(id, Incoming { pids, order, phase, repeat: self.now });
+        self.incoming
+            .insert(id, Incoming { pids, killed: Vec::new(), order, phase, repeat: self.now });
     }
 
     /// Whether these are as many as may move as one, each once, and none of them came by a move that is not over.
@@ -139,7 +142,7 @@ impl Migration {
         incoming.phase = Phase::Running { bytes };
         self.send(id.source, MoveMessage::Committed { id, bytes });
         if is_whole {
-            self.handle_whole(id, 0, false);
+            self.handle_whole(id, 0, Vec::new());
         } else {
             self.kill(id, &cut_off);
         }
@@ -155,9 +158,13 @@ impl Migration {
         }
     }
 
-    pub(crate) fn handle_whole(&mut self, id: MoveId, bytes: u64, is_lost: bool) {
-        if let Some(Phase::Running { .. }) = self.incoming.get(&id).map(|i| &i.phase) {
-            self.end(id, MoveMessage::Complete { id, bytes, is_lost });
+    pub(crate) fn handle_whole(&mut self, id: MoveId, bytes: u64, mut lost: Vec<Pid>) {
+        if let Some(Incoming { phase: Phase::Running { .. }, killed, .. }) =
+            self.incoming.get_mut(&id)
+        {
+            lost.retain(|pid| !killed.contains(pid));
+            lost.append(killed);
+            self.end(id, MoveMessage::Complete { id, bytes, lost });
         }
     }
 
@@ -176,12 +183,13 @@ impl Migration {
     fn kill(&mut self, id: MoveId, pids: &[Pid]) {
         let Some(incoming) = self.incoming.get_mut(&id) else { return };
         let lost: Vec<Pid> = incoming.pids.extract_if(.., |pid| pids.contains(pid)).collect();
+        incoming.killed.extend(&lost);
         let is_over = incoming.pids.is_empty();
         if !lost.is_empty() {
             self.effects.push(Effect::Kill { id, pids: lost });
         }
         if is_over {
-            self.end(id, MoveMessage::Complete { id, bytes: 0, is_lost: true });
+            self.handle_whole(id, 0, Vec::new());
         }
     }
 

@@ -53,8 +53,8 @@ pub enum MoveMessage {
     /// Target to source: it lives here; so many bytes of pages have arrived.
     Committed { id: MoveId, bytes: u64 },
     /// Target to source: no page is wanted any more; so many bytes came since
-    /// [`MoveMessage::Committed`]. `is_lost`: pages did not come, and it was killed.
-    Complete { id: MoveId, bytes: u64, is_lost: bool },
+    /// [`MoveMessage::Committed`]. `lost`: who was killed for pages that did not come.
+    Complete { id: MoveId, bytes: u64, lost: Vec<Pid> },
     /// Source to target: there is no such move any more; what was prepared is void.
     Closed { id: MoveId },
     /// Source to target: pages of these processes that have not arrived will never come.
@@ -164,7 +164,7 @@ mod tests {
         #[test]
         fn a_cut_message_is_refused(epoch in any::<u64>(), source in any::<u32>(), bytes in any::<u64>()) {
             let id = MoveId { source: NodeId(source), epoch };
-            let whole = encode(&MoveMessage::Complete { id, bytes, is_lost: false });
+            let whole = encode(&MoveMessage::Complete { id, bytes, lost: Vec::new() });
             for length in 0..whole.len() {
                 prop_assert!(decode::<MoveMessage>(&whole[..length]).is_err());
             }

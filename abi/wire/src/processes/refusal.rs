@@ -298,6 +298,9 @@ impl fmt::Display for Refusal {
             Refusal::ShuttingDown => f.write_str("the node is shutting down"),
             Refusal::Cancelled => f.write_str("the move was cancelled"),
             Refusal::Protocol => f.write_str("a node said what makes no sense"),
+            Refusal::Companion { pid, words, .. } if Self::LOSING.contains(&self.name()) => {
+                write!(f, "process {pid}, which moved with it, is lost: {words}")
+            }
             Refusal::Companion { pid, words, .. } => {
                 write!(f, "process {pid}, which has to move with it, does not: {words}")
             }

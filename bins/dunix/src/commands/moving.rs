@@ -35,7 +35,7 @@ pub async fn run(fabric: &Fabric, args: &MoveArgs) -> Result<(), Failure> {
         }
         MoveOutcome::Moved(_) => Ok(()),
         MoveOutcome::Refused(refused) => {
-            let what = if refused.gone { "is gone" } else { "stays where it is" };
+            let what = if refused.gone { "is gone" } else { moving_tree::whereabouts(&refused) };
             let why = table::printable(&refused.message);
             Err(Failure::failed(format!("process {pid} {what}: {why}")))
         }

@@ -266,12 +266,21 @@ impl Progress {
     fn judge(&self) -> Result<(), Failure> {
         let all: BTreeMap<_, _> = self.stay.iter().chain(&self.later).collect();
         let why = |(pid, refused): (&Pid, &MoveRefused)| {
-            let what = if refused.gone { "is lost" } else { "stays where it is" };
+            let what = if refused.gone { "is lost" } else { whereabouts(refused) };
             format!("process {pid} {what}: {}", table::printable(&refused.message))
         };
         let lines: Vec<String> =
             all.into_iter().map(|(pid, refused)| why((pid, refused))).collect();
         if lines.is_empty() { Ok(()) } else { Err(Failure::failed(lines.join("\ndunix: "))) }
+    }
+}
+
+/// Where a process is that has outlived a failed move.
+pub(super) fn whereabouts(refused: &MoveRefused) -> &'static str {
+    if Refusal::LOSING.contains(&refused.reason.as_str()) {
+        "has moved"
+    } else {
+        "stays where it is"
     }
 }
 

@@ -53,19 +53,18 @@ impl Node {
             let taken_in = self.take_in((id, from), records, arrivals, (&objects, given_up));
             let Some(arriving) = taken_in.await else { return };
             let frozen_micros = frozen_micros.saturating_add(micros(came.elapsed()));
-            for pid in pids {
+            for &pid in &pids {
                 self.announce(|| ProcessEvent::Moved { pid, from, frozen_micros });
             }
-            let (mut bytes, mut is_lost) = (0, false);
-            for (member, arriving) in arriving.into_iter().enumerate() {
+            let (mut bytes, mut lost) = (0, Vec::new());
+            for (pid, arriving) in pids.into_iter().zip(arriving) {
                 // Pages that never come are the end of the process, which needs none then.
                 match arriving.complete().await {
                     Ok(more) => bytes += more,
-                    // The report is about the first.
-                    Err(_) => is_lost |= member == 0,
+                    Err(_) => lost.push(pid),
                 }
             }
-            self.advance_move(Input::Whole { id, bytes, is_lost });
+            self.advance_move(Input::Whole { id, bytes, lost });
             self.arrived.notify_waiters();
         }
     }

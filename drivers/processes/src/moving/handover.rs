@@ -32,7 +32,7 @@ pub(super) enum Order {
     Donate { bytes: u64, heard: Instant },
     /// Source: the target wants no more pages; so many bytes came since, or they were lost and who lacked
     /// them was killed.
-    Finish { bytes: u64, is_lost: bool },
+    Finish { bytes: u64, lost: Vec<Pid> },
     /// Source: nothing of them may go on here.
     Lose,
     /// Target: take them into the table and let them run.
@@ -224,8 +224,8 @@ impl State {
             Effect::Left { id, bytes, .. } => {
                 self.moves.order(id, Order::Donate { bytes, heard: Instant::now() });
             }
-            Effect::Finish { id, bytes, is_lost, .. } => {
-                self.moves.order(id, Order::Finish { bytes, is_lost });
+            Effect::Finish { id, bytes, lost, .. } => {
+                self.moves.order(id, Order::Finish { bytes, lost });
             }
             Effect::Lose { id, .. } => self.moves.order(id, Order::Lose),
             Effect::Prepare { id, from, .. } => {

@@ -293,10 +293,11 @@ impl Leaving {
 
     fn end(&mut self, order: Option<Order>, report: MoveReport) {
         self.answer(match order {
-            Some(Order::Finish { is_lost: true, .. }) => Err(Refusal::LostPages),
-            Some(Order::Finish { bytes, .. }) => {
-                Ok(MoveReport { bytes_after: Some(bytes), ..report })
-            }
+            Some(Order::Finish { lost, .. }) if lost.contains(&self.pid) => Err(Refusal::LostPages),
+            Some(Order::Finish { bytes, lost }) => match lost.first() {
+                Some(&pid) => Err(self.about(pid, Refusal::LostPages)),
+                None => Ok(MoveReport { bytes_after: Some(bytes), ..report }),
+            },
             _ => Err(Refusal::LostWithTarget),
         });
     }

@@ -63,7 +63,7 @@ impl Stage for Nodes {
                 self.at(node, id, out, |id| Input::CannotAdopt { id, refusal });
             }
             ["whole", node, id] => {
-                self.at(node, id, out, |id| Input::Whole { id, bytes: 9, is_lost: false });
+                self.at(node, id, out, |id| Input::Whole { id, bytes: 9, lost: Vec::new() });
             }
             ["down", at, dead] => {
                 self.step(node_of(at), Input::NodeDown { node: node_of(dead) }, out);
@@ -175,7 +175,7 @@ fn words(effect: &Effect) -> String {
                 MoveMessage::Refused { refusal, .. } => &format!("refused, {}", refusal.name()),
                 MoveMessage::Commit { .. } => "commit",
                 MoveMessage::Committed { .. } => "committed",
-                MoveMessage::Complete { is_lost: true, .. } => "complete, but killed",
+                MoveMessage::Complete { lost, .. } if !lost.is_empty() => "complete, but killed",
                 MoveMessage::Complete { .. } => "complete",
                 MoveMessage::Closed { .. } => "closed",
                 MoveMessage::DonorLost { .. } => "donor lost",
@@ -186,7 +186,9 @@ fn words(effect: &Effect) -> String {
         Effect::Decide { pids, .. } => format!("{} runs there or nowhere", list(pids)),
         Effect::Stay { pids, refusal, .. } => format!("{} stays: {refusal}", list(pids)),
         Effect::Left { pids, bytes, .. } => format!("{} has left with {bytes} bytes", list(pids)),
-        Effect::Finish { pids, is_lost: true, .. } => format!("{} was killed there", list(pids)),
+        Effect::Finish { lost, .. } if !lost.is_empty() => {
+            format!("{} was killed there", list(lost))
+        }
         Effect::Finish { pids, bytes, .. } => {
             format!("{} has its last page, {bytes} bytes", list(pids))
         }

@@ -175,7 +175,7 @@ impl World {
                     self.step(node, Input::HostEnded { id, pid });
                 }
                 if let Some(id) = self.needs_no_pages(node, pid) {
-                    self.step(node, Input::Whole { id, bytes: 0, is_lost: false });
+                    self.step(node, Input::Whole { id, bytes: 0, lost: Vec::new() });
                 }
             }
             Host::Frozen(id) => {
@@ -314,7 +314,7 @@ impl World {
         let has_donor = |pid: &Pid| self.hosts.contains(&(id.source, *pid, Host::Frozen(id)));
         if pids.iter().all(has_donor) {
             self.arriving.remove(&id);
-            self.step(at, Input::Whole { id, bytes: 1, is_lost: false });
+            self.step(at, Input::Whole { id, bytes: 1, lost: Vec::new() });
         }
     }
 
