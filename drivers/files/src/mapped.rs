@@ -10,6 +10,9 @@
 //! [`FILLS_WAIT`] only, and pages that are filled in between are recalled again. Once a recall has ended with none, the file is
 //! sealed: the write waits for no page any more, and whoever fills one waits for the write, however long it takes.
 //!
+//! A node counts as one that maps a file until it has closed that, so two may fill pages, each waiting for the recall of the other's. Then the one that
+//! has mapped it later goes on: what the other had changed was fetched at that time.
+//!
 //! Whose kernel cuts a file writes nothing of it back until that is answered, and drops what lies beyond the new end by itself: of its
 //! pages none are recalled.
 
@@ -21,12 +24,17 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
-use tokio::sync::{Notify, OwnedRwLockReadGuard, RwLock};
+use tokio::{
+    sync::{Notify, OwnedRwLockReadGuard, RwLock},
+    time::timeout,
+};
 
 /// How long pages are not filled while those of a file are recalled.
 const FILLS_WAIT: Duration = Duration::from_millis(2);
 /// Time for pages to be filled between two recalls.
 const FILLS_TIME: Duration = Duration::from_millis(1);
+/// How often it is looked whether a recall waits for a fill that waits for it.
+const CROSSED_AFTER: Duration = Duration::from_millis(10);
 
 /// Files whose pages nobody should fill now.
 #[derive(Clone, Default)]
@@ -36,6 +44,8 @@ pub(crate) struct Fills(Arc<Inner>);
 struct Inner {
     closed: Mutex<BTreeMap<Ino, Gate>>,
     opened: Notify,
+    /// Who waits for recalls to fill pages of which file, once for each request.
+    fetching: Mutex<Vec<(Ino, NodeId)>>,
 }
 
 #[derive(Default)]
@@ -77,11 +87,30 @@ impl Files {
         data_of(request).flat_map(|ino| authority.store.mappings(ino, but)).collect()
     }
 
+    /// Has written back what other nodes' mappings have changed.
+    async fn fetch_for(&self, reader: NodeId, ino: Ino) {
+        let Some(authority) = &self.0.authority else { return };
+        let (mappers, fills) = (authority.store.mappings(ino, None), &self.0.fills);
+        let own = mappers.iter().position(|(node, _)| *node == reader);
+        fills.fetching().push((ino, reader));
+        let others = mappers.into_iter().enumerate().filter(|(at, _)| Some(*at) != own);
+        let begin = |(at, (node, recall))| {
+            let files = self.clone();
+            let recalled = tokio::spawn(async move { files.recall_from(node, vec![recall]).await });
+            (node, Some(at) < own, recalled)
+        };
+        for (node, is_former, mut recalled) in others.map(begin).collect::<Vec<_>>() {
+            let is_crossed = || is_former && fills.fetching().contains(&(ino, node));
+            while timeout(CROSSED_AFTER, &mut recalled).await.is_err() && !is_crossed() {}
+        }
+        fills.fetching().extract_if(.., |fill| *fill == (ino, reader)).next();
+    }
+
     /// Sees to it that a request can be answered, until what it returns is dropped.
     pub(crate) async fn settle(&self, from: NodeId, request: &FileRequest) -> Closed {
         if let Some(ino) = filled_by(request) {
             self.0.fills.wait(ino).await;
-            self.recall(self.unwritten(from, request)).await;
+            self.fetch_for(from, ino).await;
             return Closed::default();
         }
         let begin = Instant::now();
@@ -144,6 +173,10 @@ impl Fills {
         self.0.closed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn fetching(&self) -> MutexGuard<'_, Vec<(Ino, NodeId)>> {
+        self.0.fetching.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn close(&self, files: BTreeSet<Ino>) -> Closed {
         let mut closed = self.lock();
         files.iter().for_each(|ino| closed.entry(*ino).or_default().writers += 1);
@@ -164,7 +197,7 @@ impl Fills {
                 opened.await;
             }
         };
-        if tokio::time::timeout(FILLS_WAIT, open).await.is_err()
+        if timeout(FILLS_WAIT, open).await.is_err()
             && let Some(seal) = self.pass(ino)
         {
             drop(seal.write().await);

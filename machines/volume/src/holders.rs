@@ -63,7 +63,7 @@ impl Holding {
 pub struct Holders {
     inodes: BTreeMap<Ino, BTreeMap<NodeId, Holding>>,
     /// Which nodes may write to a file by a mapping, of which nobody hears.
-    mapped: BTreeMap<Ino, BTreeSet<NodeId>>,
+    mapped: BTreeMap<Ino, Vec<NodeId>>,
     names: LentNames,
     /// Nodes that may hold anything.
     doubtful: BTreeSet<NodeId>,
@@ -144,7 +144,9 @@ impl Holders {
         if nodes.get(&node).is_none_or(|holding| holding.direct_opens == 0) {
             return Vec::new();
         }
-        self.mapped.entry(ino).or_default().insert(node);
+        let mappers = self.mapped.entry(ino).or_default();
+        mappers.retain(|other| *other != node);
+        mappers.push(node);
         let others = nodes.iter_mut().filter(|(other, holding)| {
             **other != node && (holding.pages || holding.direct_opens > 0)
         });
@@ -156,7 +158,7 @@ impl Holders {
     }
 
     /// What is to be recalled before data of `ino` are read by `reader`, or written by anybody: the pages of those who may write to
-    /// them by mappings. A reader's kernel looks at its own.
+    /// them by mappings, the latest last. A reader's kernel looks at its own.
     #[must_use]
     pub fn mappings(&self, ino: Ino, reader: Option<NodeId>) -> Vec<(NodeId, Recall)> {
         let mappers = self.mapped.get(&ino).into_iter().flatten();
@@ -173,7 +175,7 @@ impl Holders {
 
     fn unmap(&mut self, ino: Ino, node: NodeId) {
         if let Some(mappers) = self.mapped.get_mut(&ino) {
-            mappers.remove(&node);
+            mappers.retain(|other| *other != node);
             if mappers.is_empty() {
                 self.mapped.remove(&ino);
             }
@@ -408,7 +410,7 @@ impl Holders {
             !nodes.is_empty()
         });
         self.mapped.retain(|_, nodes| {
-            nodes.remove(&node);
+            nodes.retain(|other| *other != node);
             !nodes.is_empty()
         });
         self.names.node_gone(node);

@@ -30,12 +30,12 @@ use dunix_guest_abi::moving::{
     ARRIVAL_STACK_BYTES, ARRIVAL_STACKS_MAX, HAS_CONNECTIONS, RESUME_PROCESS, SCRIPT_CLONE,
     SCRIPT_RESUME,
 };
-use dunix_ids::{NodeId, Pid};
+use dunix_ids::{Ino, NodeId, Pid};
 use dunix_linux::Errno;
 use dunix_migration::PREPARE_WAIT_MAX;
 use dunix_wire::processes::image::UNDRAINED_MAX;
-use dunix_wire::processes::resident::{Mapping, ResidentImage, Rights, ThreadImage};
-use dunix_wire::processes::{PagesHeader, ProcessRecord, Refusal};
+use dunix_wire::processes::resident::{Backing, Mapping, ResidentImage, Rights, ThreadImage};
+use dunix_wire::processes::{PagesHeader, ProcessRecord, Refusal, SharedName};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -114,6 +114,22 @@ impl Arrival {
         let pages = std::future::ready(Ok(pages));
         let made = tokio::time::timeout(RESTORE_WAIT, making.make(node.id, pages, None));
         made.await.unwrap_or(Err(Refusal::TooSlow))
+    }
+
+    /// The files of the tree that it shares for writing.
+    pub(super) fn shared_files(&self) -> Vec<SharedName> {
+        let shared = |mapping: &Mapping| match &mapping.backing {
+            Backing::Shared { file, .. } if mapping.protection & super::smaps::WRITE != 0 => {
+                file.inode
+            }
+            _ => None,
+        };
+        self.image
+            .mappings
+            .iter()
+            .filter_map(shared)
+            .map(|ino| SharedName::Mapped(Ino(ino)))
+            .collect()
     }
 
     /// Bytes of pages that have come.

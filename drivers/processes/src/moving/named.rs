@@ -490,13 +490,7 @@ impl Unnamed {
         let names = std::mem::take(&mut self.file.names);
         let file = MemoryFile { names: names.clone(), ..self.file };
         self.node.give_names(std::mem::take(&mut self.place), file).await;
-        for name in names.into_iter().map(SharedName::Memory) {
-            self.node.note_name(name.clone(), None);
-            // The other node tells the founder, too, but perhaps only after this one has given it away again.
-            if let Err(error) = self.node.take_name(name).await {
-                tracing::warn!(node = %self.node.id, %error, "nodes may not find shared memory");
-            }
-        }
+        self.node.adopt_names(names.into_iter().map(SharedName::Memory).collect()).await;
     }
 }
 
@@ -511,6 +505,17 @@ impl Drop for Unnamed {
 }
 
 impl Node {
+    /// Keeps the names of what has come.
+    pub(super) async fn adopt_names(self: &Arc<Node>, names: BTreeSet<SharedName>) {
+        for name in names {
+            self.note_name(name.clone(), None);
+            // The other node tells the founder, too, but perhaps only after this one has given it away again.
+            if let Err(error) = self.take_name(name).await {
+                tracing::warn!(node = %self.id, %error, "nodes may not find shared memory");
+            }
+        }
+    }
+
     /// As the file's owner, who alone may link it.
     async fn give_names(&self, place: Vec<u8>, file: MemoryFile) {
         let owner = (file.uid, file.gid);

@@ -168,6 +168,14 @@ impl Node {
     /// Whether something here has this name, or is about to get it. May look at all processes.
     pub(super) fn is_bound(&self, name: &SharedName) -> bool {
         let is_there = || self.is_being_made(name) || without_object(vec![name.clone()]).is_empty();
+        if let SharedName::Mapped(_) = name {
+            // Who is about to map it is found by the second look, or asks anew.
+            let is_there_still = || {
+                self.arena.note_memory_left();
+                is_there()
+            };
+            return is_there() || is_there_still() || self.away.has(name);
+        }
         let SharedName::Abstract { kind, name: bytes } = name else { return is_there() };
         let is_new = |binding: &BTreeMap<_, Instant>| {
             binding.get(name).is_some_and(|since| since.elapsed() < BINDS_WITHIN)

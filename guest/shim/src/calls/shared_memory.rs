@@ -6,7 +6,9 @@ use super::{Answer, blocking, blocking_here, descriptor, memory_names, prompt, s
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::node_facts;
-use crate::host::{self, MAP_ANONYMOUS, MAP_SHARED, PROT_WRITE};
+use crate::host::{
+    self, MAP_ANONYMOUS, MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_PRIVATE, MAP_SHARED, PROT_WRITE,
+};
 use crate::park;
 use crate::process::has_daemon;
 use crate::thread::Thread;
@@ -226,14 +228,37 @@ pub(crate) fn follow(thread: &Thread, context: &Context, args: [u64; 6]) -> Opti
     if args[3] & MAP_SHARED == 0 || !writes && !spread::may_be_any() {
         return None;
     }
+    let since = departures();
     let mapped = unless_here(remote::map(thread, context.mask, MAP_FILE.into(), args));
-    if mapped.is_none() && writes {
-        // SAFETY: reads the name. Only the fabric's file systems know it.
-        let _ = unsafe {
-            host::call(nr::FGETXATTR, [host::fd_arg(fd), tree::MAPS.as_ptr() as u64, 0, 0, 0, 0])
-        };
+    mapped.or_else(|| writes.then(|| map_beside_others(args, since)))
+}
+
+/// Maps a file for writing at the node that was found to have its pages `since` these [`departures`]. Once it is mapped the others do not leave without
+/// the caller; if they may have until then, he begins anew.
+fn map_beside_others(args: [u64; 6], since: (u64, u32)) -> Answer {
+    let [_, bytes, _, flags, fd, _] = args;
+    // SAFETY: reads the name. Only the fabric's file systems know it.
+    let told = unsafe { host::call(nr::FGETXATTR, [fd, tree::MAPS.as_ptr() as u64, 0, 0, 0, 0]) };
+    if told.is_err() {
+        return Answer::PassOn;
     }
-    mapped
+    // SAFETY: the guest's own call.
+    let mapped = unsafe { host::call(nr::MMAP, args) };
+    match mapped {
+        Ok(at) if departures() != since => {
+            // What is to be replaced is never free, for other threads to take.
+            if flags & (MAP_FIXED | MAP_FIXED_NOREPLACE) == MAP_FIXED {
+                let (held, protection) = (MAP_PRIVATE | MAP_FIXED, args[2]);
+                // SAFETY: the guest has given this range up.
+                let _ = unsafe { host::call(nr::MMAP, [at, bytes, protection, held, fd, args[5]]) };
+            } else {
+                // SAFETY: the guest has not heard of it.
+                unsafe { host::munmap(at, bytes) };
+            }
+            Answer::Return(NOT_BEGUN)
+        }
+        _ => mapped.into(),
+    }
 }
 
 /// Whether it matters where mprotect(2) is called: it lets shared memory be written. That is looked for at the ends of its range.

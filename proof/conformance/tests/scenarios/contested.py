@@ -137,6 +137,35 @@ def queued():
             how(fd, fcntl.LOCK_EX), passed.append(os.lseek(fd, 0, os.SEEK_END) - before), how(fd, fcntl.LOCK_UN)
         os.kill(other, 9), os.waitpid(other, 0), print(sorted(passed)[4] <= 2 or passed, flush=True)
 
+def crossed():
+    """A node that has had a file mapped reads it through its cache, while another one fills the pages of a mapping: neither is held up."""
+    write('file', bytes(1 << 16))
+    mapped, begun = mmap.mmap(fd := os.open('file', os.O_RDWR), 0), time.monotonic()
+    drop = lambda fd: os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+    if (pid := os.fork()) == 0:
+        while not mapped[0]: pass
+        move(os.getpid()), (fd := os.open('file', os.O_RDONLY))
+        for _ in range(80): mapped.write_byte(2), mapped.flush(), mapped.madvise(mmap.MADV_DONTNEED), drop(fd)
+        os._exit(0)
+    mapped.close(), (cached := os.open('file', os.O_RDONLY)), os.write(fd, b'!')
+    while (is_prompt := time.monotonic() < begun + 11) and os.pread(cached, 1, 79) != b'\2': drop(cached)
+    os.waitpid(pid, 0), print(is_prompt, read('file').count(2))
+
+def joined():
+    """sem_post(3) in files that several map at about the same time, in a storm: none is lost, and nobody is held up."""
+    libc, seen = ctypes.CDLL(None), set()
+    def post(delay):
+        with open('file', 'r+b') as file:
+            time.sleep(delay)
+            at = ctypes.byref(ctypes.c_int.from_buffer(mmap.mmap(file.fileno(), 0)))
+            for _ in range(50): libc.sem_post(at), time.sleep(.001)
+        os._exit(0)
+    for _ in range(5):
+        write('file', bytes(1 << 15)), (begun := time.monotonic())
+        for pid in [os.fork() or post(number / 200) for number in range(6)]: os.waitpid(pid, 0)
+        seen.add((read('file')[:4], time.monotonic() < begun + 11)), os.unlink('file')
+    print(seen)
+
 def lines():
     """unix(7): an abstract name is any bytes."""
     name, (told, tell) = b'\0one\ntwo %d' % os.getpid(), os.pipe()

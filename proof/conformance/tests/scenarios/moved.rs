@@ -226,6 +226,14 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("what_is_changed_later_is_not_older", |lab| contested(lab, "later")),
     Scenario::new("uncut_pages_are_recalled", |lab| contested(lab, "uncut")),
     Scenario::new("locks_hold_in_jails", |lab| contested(lab, "jailed")),
+    Scenario::new("former_mappers_read", |lab| contested(lab, "crossed")),
+    Scenario::new("mappers_find_who_moves", |_| {
+        same_with(
+            &Lab::start_storm(3, "20ms", 1)?,
+            &script(include_str!("contested.py"), "joined")?,
+            &["--spread"],
+        )
+    }),
     Scenario::new("locks_are_fair", locks_are_fair),
     Scenario::new("abstract_names_have_lines", |lab| contested(lab, "lines")),
     Scenario::new("jails_have_their_own_memory_files", |lab| jailed(lab, "memory")),
