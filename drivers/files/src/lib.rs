@@ -18,6 +18,7 @@ mod body;
 mod check;
 mod delegated;
 mod faults;
+mod fixed;
 mod following;
 mod handing;
 mod held;
@@ -107,6 +108,7 @@ struct Inner {
     /// Lives as long as the kernel has the mount.
     mount: OnceLock<Weak<Mount>>,
     fifos: OnceLock<FifoGate>,
+    fixed: OnceLock<fixed::FixedNames>,
     questions: OnceLock<Listener>,
     programs: OnceLock<Programs>,
     fills: Fills,
@@ -189,6 +191,7 @@ impl Files {
             runtime: Tasks(runtime),
             mount: OnceLock::new(),
             fifos: OnceLock::new(),
+            fixed: OnceLock::new(),
             questions: OnceLock::new(),
             programs: OnceLock::new(),
             fills: Fills::default(),

@@ -365,6 +365,9 @@ impl Volume for Mount {
         let Some(mount) = self.files.mounted() else {
             return reply.send(Err(Errno::EIO), &[]);
         };
+        if self.files.takes_fixed_name(&request) {
+            return reply.send(Err(Errno::EBUSY), &[]);
+        }
         if let Some(opened) = self.open_here(&request) {
             return reply.send(Ok(opened), &[]);
         }

@@ -95,6 +95,8 @@ pub struct VolumeCreateArgs {
 }
 
 /// Mount a volume at the same path on all nodes
+///
+/// While it is mounted the folders and links of that path are neither renamed nor removed (EBUSY).
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Example:

@@ -242,6 +242,7 @@ async fn serve_node(start: Start) -> Result<End> {
     let tree_users = guests.try_clone()?;
     let users = (processes.clone(), locks.clone());
     let site = GuestMounts::new(own, volumes.clone(), users, guests, space.id_first);
+    tree.iter().for_each(|tree| tree.set_fixed_names(site.fixed_names()));
     let founder = diary.zip(tree.clone()).map(|(diary, tree)| {
         Founder::new(mesh.clone(), tree, (locks, names.clone()), processes.clone(), diary)
     });

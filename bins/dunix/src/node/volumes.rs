@@ -2,7 +2,7 @@
 
 use dunix_admin_api::{AdminError, ErrorKind, NodeInfo, NodeState, VolumeInfo, VolumeSource};
 use dunix_files::{Backing, Volumes};
-use dunix_ids::{NodeId, VolumeId};
+use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_lab::Machine;
 use dunix_linux::{
     mounts::make_memory,
@@ -16,7 +16,10 @@ use dunix_wire::mounts::{Source, Volume, VolumeRefusal};
 use std::{
     collections::BTreeMap,
     io,
-    os::fd::{AsFd, OwnedFd},
+    os::{
+        fd::{AsFd, OwnedFd},
+        unix::{ffi::OsStrExt, fs::MetadataExt},
+    },
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -39,13 +42,15 @@ pub(super) struct GuestMounts {
     mounts: OwnedFd,
     /// This node's id for the guests' id 0.
     id_first: u32,
-    mounted: Mutex<BTreeMap<VolumeId, Mounted>>,
+    mounted: Arc<Mutex<BTreeMap<VolumeId, Mounted>>>,
 }
 
 struct Mounted {
     path: PathBuf,
     /// The kernel's number of the mount.
     id: u64,
+    /// The names that lead there, with their directories.
+    way: Vec<(Ino, Vec<u8>)>,
 }
 
 impl GuestMounts {
@@ -56,12 +61,21 @@ impl GuestMounts {
         mounts: OwnedFd,
         id_first: u32,
     ) -> GuestMounts {
-        let mounted = Mutex::default();
+        let mounted = Arc::default();
         GuestMounts { me, machine, volumes, processes, locks, mounts, id_first, mounted }
     }
 
     fn mounted(&self) -> MutexGuard<'_, BTreeMap<VolumeId, Mounted>> {
         self.mounted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Says whether a name leads to a mount point. Other nodes' kernels would drop their mounts if it changed.
+    pub(super) fn fixed_names(&self) -> impl Fn(Ino, &[u8]) -> bool + Send + Sync + use<> {
+        let mounted = Arc::clone(&self.mounted);
+        move |dir, name| {
+            let mounted = mounted.lock().unwrap_or_else(PoisonError::into_inner);
+            mounted.values().flat_map(|mount| &mount.way).any(|(of, is)| *of == dir && is == name)
+        }
     }
 
     /// Serves what a volume of an earlier life had, or as much room of memory.
@@ -144,9 +158,20 @@ pub(super) fn among_guests_as<T: Send>(
     })
 }
 
+/// The names of a path, as it is written and without links, as far as they can be looked up.
+fn way_to(path: &Path) -> Vec<(Ino, Vec<u8>)> {
+    let step = |at: &Path| {
+        Some((Ino(at.parent()?.metadata().ok()?.ino()), at.file_name()?.as_bytes().to_vec()))
+    };
+    let real = path.canonicalize().unwrap_or_default();
+    path.ancestors().chain(real.ancestors()).filter_map(step).collect()
+}
+
 impl Site for GuestMounts {
     fn mount(&self, volume: &Volume, path: &str) -> io::Result<()> {
+        let way = among_guests(&self.mounts, 0, || Ok(way_to(Path::new(path))))?;
         let files = self.volumes.open(volume.id, volume.node)?;
+        files.set_fixed_names(self.fixed_names());
         let openers = self.processes.clone();
         files.set_fifo_gate(move |ino, thread| openers.lets_open(ino, thread));
         let askers = self.processes.clone();
@@ -163,7 +188,7 @@ impl Site for GuestMounts {
             self.processes.forget_volume(volume.id);
             return Err(error);
         }
-        self.mounted().insert(volume.id, Mounted { path, id });
+        self.mounted().insert(volume.id, Mounted { path, id, way });
         Ok(())
     }
 

@@ -21,6 +21,7 @@ use std::{
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_directory_is_a_volume", a_directory_is_a_volume),
     Scenario::new("a_volume_in_memory_has_its_size", a_volume_in_memory_has_its_size),
+    Scenario::new("the_way_to_a_volume_stays", the_way_to_a_volume_stays),
     Scenario::new("a_volume_in_use_stays", a_volume_in_use_stays),
     Scenario::new("volumes_are_refused_with_a_reason", volumes_are_refused_with_a_reason),
     Scenario::new("shared_volumes_move", shared_volumes_move),
@@ -207,6 +208,18 @@ fn a_volume_in_memory_has_its_size(lab: &Lab) -> Verdict {
     let found = everywhere(lab, &format!("df --output=avail {at} | tail -1 | tr -d ' '"))?;
     expect(&found, "4096\n")?;
     scratch.remove()
+}
+
+/// Else some nodes would lose the mount, and write beneath it.
+fn the_way_to_a_volume_stays(lab: &Lab) -> Verdict {
+    done(lab, &["volume", "create", "way", "--size", "1M"])?;
+    done(lab, &["run", "--", "mkdir", "-p", "/way/to/it"])?;
+    done(lab, &["volume", "mount", "way", "/way/to/it"])?;
+    let said = everywhere(lab, "(mv /way/to /way/x || mv /way /x) 2>&1 | grep -c busy")?;
+    expect(&said, "2\n")?;
+    done(lab, &["volume", "umount", "way"])?;
+    done(lab, &["volume", "rm", "way"])?;
+    done(lab, &["run", "--", "rm", "-r", "/way"]).map(drop)
 }
 
 /// umount2(2): `EBUSY` while a program has a file open there, on whichever node; it stays on all of them.
