@@ -292,7 +292,7 @@ impl State {
     /// Leaves out which names have which numbers. After a crash those mean no file then, but never another one.
     fn without_listings(&mut self, records: &[Record]) -> Vec<Record> {
         let kept = records.iter().filter_map(|record| match *record {
-            Record::Listed { .. } | Record::Followed { .. } => None,
+            _ if is_listing(record) => None,
             Record::Numbered(next) if next <= self.numbered => None,
             Record::Numbered(next) => {
                 self.numbered = Ino(next.0 + NUMBERS_AHEAD);
@@ -360,7 +360,7 @@ impl State {
 }
 
 fn is_listing(record: &Record) -> bool {
-    matches!(record, Record::Listed { .. } | Record::Followed { .. })
+    matches!(record, Record::Listed { .. } | Record::Followed { .. } | Record::Ordered { .. })
 }
 
 fn path(directory: &Path) -> PathBuf {

@@ -71,9 +71,13 @@ impl Answered {
         self.0.retain(|(of, _), _| *of != node);
     }
 
-    /// Keeps only appended data that `is_there`: others were never written.
-    pub fn check_appended(&mut self, is_there: impl Fn(Appended) -> bool) {
-        self.0.retain(|_, appended| appended.is_none_or(&is_there));
+    /// Keeps only appended data that `is_there`: others were not written, or in part. Returns these, by node and number.
+    pub fn check_appended(
+        &mut self,
+        is_there: impl Fn(Appended) -> bool,
+    ) -> BTreeMap<(NodeId, u64), Appended> {
+        let missing = self.0.extract_if(.., |_, appended| !appended.is_none_or(&is_there));
+        missing.filter_map(|(change, appended)| Some((change, appended?))).collect()
     }
 
     /// Returns records of all.

@@ -35,6 +35,15 @@ def alone():
     for name in 'x', 'y', 'x': os.close(write(name, os.O_CREAT | os.O_APPEND))
     os.mkdir('f'), os.rename('x', 'f/z'), os.unlink('y'), write('y', os.O_CREAT | os.O_EXCL)
 
+def listings():
+    """Of a folder of the fabric's and of one of the machine's, which are begun before and ended after."""
+    for number in reversed(range(300)): os.mknod(f'd/{number:0200}')
+    os.utime('/usr/bin')
+    lists = {folder: os.scandir(folder) for folder in ('d', '/usr/bin')}
+    first = {folder: next(entries).name for folder, entries in lists.items()}
+    os.fsync(write('a', 0))
+    for folder, entries in lists.items(): assert sorted([first[folder], *(entry.name for entry in entries)]) == sorted(os.listdir(folder))
+
 def of_the_machine():
     """Appends to a file that the fabric has not changed yet."""
     path = next(path for path in Path('/usr/share/common-licenses').iterdir() if not path.read_bytes().endswith(b'new'))

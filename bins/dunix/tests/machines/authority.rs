@@ -7,7 +7,9 @@ use crate::{UP, start_with_fault, up};
 /// A point, and what `authority.py` does to get there.
 type Fault = (&'static str, &'static str);
 
-const SOME: [Fault; 3] = [
+const SOME: [Fault; 5] = [
+    ("fsync.asked", "listings()"),
+    ("write.asked", "nameless('c')"),
     ("rename.asked", "exchange('a', 'b')"),
     ("append.noted", "write('a', os.O_APPEND)"),
     ("unlink.told", "alone()"),

@@ -101,13 +101,15 @@ impl Ask<'_> {
         let body = self.body(ino)?;
         let written = body.append_alone(|| {
             let size = file.metadata().map_err(|error| crate::host::io_errno(&error))?.len();
+            let there = self.authority.torn.written((self.from, number), size, data.len());
+            let data = &data[there..];
             let appended = Appended { ino, end: size.saturating_add(data.len() as u64) };
             let mut state = self.authority.state();
             let answered = state.answered.note(self.from, number, Some(appended));
             self.authority.record(&mut state, answered);
             drop(state);
             fault::reach("append", "noted");
-            write_at_end(file, data)
+            write_at_end(file, data).map(|written| there + written)
         });
         Ok(written?)
     }
@@ -150,7 +152,13 @@ impl Ask<'_> {
         self.with_state(|state| Ok(self.change_data(state, ino, from_cache, drops)))
     }
 
-    fn change_data(self, state: &mut State, ino: Ino, from_cache: bool, drops: bool) -> Changed {
+    pub(super) fn change_data(
+        self,
+        state: &mut State,
+        ino: Ino,
+        from_cache: bool,
+        drops: bool,
+    ) -> Changed {
         let dropped = drops && state.tree.drop_privilege(ino);
         let mut changed = match self.told {
             // Its node does not hear that it is to drop its pages.

@@ -463,6 +463,15 @@ mod tests {
             let data = authority.answer(NODE, &read, &[], Effort::Any).expect("an answer").payload;
             assert_eq!(data, b"once");
         }
+        // It ends in the midst of an append.
+        assert_eq!(ask_once(&authority, 5, &append, b" more"), Ok(FileReply::Written(5)));
+        let object = authority.objects.obtain(ino).unwrap();
+        object.set_len(7).unwrap();
+        drop(authority);
+        authority = place.go_on(Earlier::Crashed(vec![NODE]));
+        authority.reclaim(NODE, &[Reclaim { handle, ino, open }]);
+        assert_eq!(ask_once(&authority, 5, &append, b" more"), Ok(FileReply::Written(5)));
+        assert_eq!(io::read_to_string(object).unwrap(), "once more");
         authority.release(NODE, handle);
         authority.sync().unwrap();
         assert!(authority.objects.stat(ino).is_none(), "nobody has it any more");

@@ -11,6 +11,7 @@
 //! change; a change is acknowledged after the recalls that it caused; no lock is held during host I/O
 //! but that of the one file concerned.
 
+mod again;
 mod attributes;
 mod data;
 mod delegating;
@@ -40,10 +41,11 @@ use crate::{
     objects::Objects,
     running::is_program,
 };
+use again::Torn;
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{
-    Access, Answered, Appended, Changed, Content, Grant, Grants, Holders, Need, Streaks, Tree,
-    Weight, claims::Claim, tree::Record,
+    Access, Answered, Changed, Content, Grant, Grants, Holders, Need, Streaks, Tree, Weight,
+    claims::Claim, tree::Record,
 };
 use dunix_wire::files::{
     Errno, FileAnswer, FileLease, FileReply, FileRequest, Lease, OWN_HANDLE, Once, OpenMode,
@@ -181,6 +183,7 @@ pub struct Authority {
     lower: Lower,
     lookout: Lookout,
     suspects: Mutex<following::Suspects>,
+    torn: Torn,
     objects: Objects,
     /// Of a volume that lasts.
     journal: Option<Journal>,
@@ -258,10 +261,7 @@ impl Authority {
         };
         let has_object = |ino| matches!(state.tree.content(ino), Ok((Content::Object, _)));
         let objects = Objects::open_store(upper, has_object)?;
-        state.answered.check_appended(|Appended { ino, end }| {
-            let stat = objects.stat(ino);
-            stat.is_some_and(|stat| u64::try_from(stat.st_size).is_ok_and(|size| size >= end))
-        });
+        let torn = Torn::find(&mut state.answered, &objects);
         let journal = config.lasts.then(|| Journal::begin(upper, || state.all_records()));
         let lookout = Lookout::new();
         // What has come back is not watched.
@@ -270,6 +270,7 @@ impl Authority {
             lower,
             lookout,
             suspects: Mutex::default(),
+            torn,
             objects,
             journal: journal.transpose()?,
             state: Mutex::new(state),
@@ -459,6 +460,10 @@ impl Serve for Authority {
         }
     }
 
+    fn has_made(&self, from: NodeId, once: Once) -> bool {
+        self.state().answered.has(from, once.number)
+    }
+
     fn forgotten_by(&self, node: NodeId) {
         self.state().holders.settle(node);
     }
@@ -555,35 +560,6 @@ impl Ask<'_> {
                 self.dispatch(request, payload)
             }
             verdict => verdict,
-        }
-    }
-
-    /// Answers what an earlier life has done, and had not answered yet.
-    fn made_before(self, request: &FileRequest, payload: &[u8]) -> Verdict {
-        match request {
-            FileRequest::Mknod { parent, name, .. }
-            | FileRequest::Mkdir { parent, name, .. }
-            | FileRequest::Symlink { parent, name, .. }
-            | FileRequest::Link { parent, name, .. } => self.lookup(*parent, name.check()?),
-            // Nothing leads to the first one.
-            FileRequest::Create { name, .. } if name.0.is_empty() => {
-                self.find_room(request, payload)
-            }
-            FileRequest::Create { parent, name, open, .. } => {
-                let outcome = self.lookup(*parent, name.check()?)?;
-                let Ok(FileReply::Entry(attr, lease)) = outcome.answer.result else {
-                    return Err(Errno::ESTALE.into());
-                };
-                let handle =
-                    self.with_state(|state| Ok(self.add_handle(state, attr.ino, *open)?))?;
-                let (handle, cached) = handle;
-                Ok(Outcome::of(FileReply::Created { attr, lease, handle, cached }))
-            }
-            FileRequest::Write { .. } => {
-                let written = u32::try_from(payload.len()).map_err(|_| Errno::EINVAL)?;
-                Ok(Outcome::of(FileReply::Written(written)))
-            }
-            _ => Ok(Outcome::of(FileReply::Done)),
         }
     }
 

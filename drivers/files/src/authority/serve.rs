@@ -142,6 +142,10 @@ pub(crate) trait Serve: Send + Sync {
     fn tree(&self) -> Option<&Authority> {
         None
     }
+    /// Whether an earlier life has made a change.
+    fn has_made(&self, _from: NodeId, _once: Once) -> bool {
+        false
+    }
     /// A node has cached nothing of what an earlier life told it.
     fn forgotten_by(&self, _node: NodeId) {}
     /// All nodes that had files open have said so.

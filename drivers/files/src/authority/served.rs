@@ -62,7 +62,7 @@ impl Served {
         payload: &[u8],
         effort: Effort,
     ) -> Result<Outcome, Again> {
-        self.unclaimed((from, request, payload), || {
+        self.unclaimed((from, request, payload), None, || {
             self.store.answer(from, request, payload, effort)
         })
     }
@@ -75,7 +75,7 @@ impl Served {
         request: &FileRequest,
         payload: &[u8],
     ) -> Result<Outcome, Again> {
-        self.unclaimed((from, request, payload), || {
+        self.unclaimed((from, request, payload), Some(once), || {
             self.store.answer_once(from, once, request, payload)
         })
     }
@@ -84,6 +84,7 @@ impl Served {
     fn unclaimed(
         &self,
         (from, request, payload): (NodeId, &FileRequest, &[u8]),
+        once: Option<Once>,
         answer: impl FnOnce() -> Result<Outcome, Again>,
     ) -> Result<Outcome, Again> {
         let mut claims = self.claims();
@@ -98,6 +99,10 @@ impl Served {
                     answer().map(|_| Outcome::failed(errno))
                 }
                 Some(errno) => Ok(Outcome::failed(errno)),
+                // It is counted already, and may have taken the last room.
+                None if once.is_some_and(|once| self.store.has_made(from, once)) => {
+                    self.quotas.book(from, request, answer)
+                }
                 None => self.quotas.guard((from, request, payload), answer),
             }
         });

@@ -107,6 +107,9 @@ pub struct Tree {
     /// The numbers that names of lower directories had in an earlier life, by directory.
     #[serde(skip)]
     former: records::Numbers,
+    /// And where they stood.
+    #[serde(skip)]
+    former_orders: BTreeMap<u64, records::Order>,
     /// `None`: nobody asks for records.
     #[serde(skip)]
     unrecorded: Option<records::Unrecorded>,
@@ -223,6 +226,7 @@ impl Tree {
             twins: BTreeMap::new(),
             dead: VecDeque::new(),
             former: BTreeMap::new(),
+            former_orders: BTreeMap::new(),
             unrecorded: None,
         }
     }
@@ -290,6 +294,7 @@ impl Tree {
             dir.names = Some(names);
             dir.order = order;
         }
+        self.order_as_before(ino.0);
         self.took_over(ino);
     }
 

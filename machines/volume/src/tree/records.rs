@@ -10,6 +10,9 @@
 //! Records taken together belong together: a name that moved is in both directories or in neither otherwise.
 
 mod mending;
+mod order;
+
+pub(super) use order::Order;
 
 use super::{
     Content, Dir, Entry, LowerEntry, LowerPath, LowerStat, Meta, Need, Node, Origin, Tree,
@@ -42,6 +45,10 @@ pub enum Record {
     Answered { node: NodeId, number: u64, appended: Option<Appended> },
     /// A name is the lower's, whatever was said of it before, and has got this number.
     Followed { dir: Ino, name: Vec<u8>, ino: Option<Ino> },
+    /// Where names stand in their directory's listing.
+    Ordered { dir: Ino, order: Order },
+    /// The file, as its last record has it, was made without a name and may get one (`O_TMPFILE`, open(2)).
+    AwaitsName(Ino),
 }
 
 /// Names in one [`Record::Listed`].
@@ -130,6 +137,7 @@ impl Tree {
     /// Forgets the numbers of an earlier life: nobody knows them.
     pub fn forget_former(&mut self) {
         self.former.clear();
+        self.former_orders.clear();
     }
 
     /// Ends inodes that have no name, and that nobody has opened since the tree is back. Returns them: their data can go.
@@ -146,7 +154,12 @@ impl Tree {
         else {
             return Vec::new();
         };
-        let mut records = followed;
+        let place = |record: &Record| match record {
+            Record::Followed { dir, name, .. } => self.place_of(dir.0, name),
+            _ => None,
+        };
+        let mut records: Vec<Record> = followed.iter().filter_map(place).collect();
+        records.extend(followed);
         records.extend(gave_numbers.then_some(Record::Numbered(Ino(self.next_ino))));
         records.extend(listed.into_iter().flat_map(|dir| self.listing(dir)));
         for ino in inodes {
@@ -164,19 +177,20 @@ impl Tree {
         let known = self.nodes.iter().filter(move |(_, node)| is_known(node));
         let known = known.flat_map(move |(&ino, node)| {
             let names = node.dir.iter().flat_map(move |dir| self.names_of(ino, dir));
-            core::iter::once(Record::Inode(node.to_record(ino))).chain(names)
+            node.records(ino).chain(names)
         });
         let numbered = core::iter::once(Record::Numbered(Ino(self.next_ino)));
         numbered.chain(self.nodes.keys().flat_map(|dir| self.listing(*dir))).chain(known)
     }
 
-    /// Says which numbers the names have that a directory took over from the lower.
+    /// Says which numbers the names have that a directory took over from the lower, and where all stand.
     fn listing(&self, dir: u64) -> Vec<Record> {
         let taken = self.nodes.get(&dir).and_then(|node| node.dir.as_ref()?.names.as_ref());
         let lower = taken.into_iter().flatten().filter(|(_, entry)| entry.is_lower);
         let numbers: Vec<_> = lower.map(|(name, entry)| (name.to_vec(), Ino(entry.ino))).collect();
         let some = numbers.chunks(LISTED_MAX);
-        some.map(|some| Record::Listed { dir: Ino(dir), numbers: some.to_vec() }).collect()
+        let listed = some.map(|some| Record::Listed { dir: Ino(dir), numbers: some.to_vec() });
+        listed.chain(self.order_of(dir)).collect()
     }
 
     fn names_of<'a>(&'a self, ino: u64, dir: &'a Dir) -> impl Iterator<Item = Record> + 'a {
@@ -234,7 +248,7 @@ impl Tree {
                 .extend((node.is_recorded || node.is_changed).then_some(Record::Gone(Ino(ino))));
         }
         let is_first = !core::mem::replace(&mut node.is_recorded, true);
-        records.push(Record::Inode(node.to_record(ino)));
+        records.extend(node.records(ino));
         let origin = node.origin.as_ref().filter(|_| is_first && ino != self.root.0);
         if let Some((parent, name)) = origin.map(|origin| (origin.parent, Arc::clone(&origin.name)))
             && self.entry(parent, &name).is_some_and(|entry| entry.ino == ino)
@@ -251,6 +265,7 @@ impl Tree {
             }
         }
         records.push(Record::Name { dir: Ino(dir), name: name.to_vec(), ino: child.map(Ino) });
+        records.extend(self.place_of(dir, name));
     }
 
     pub(super) fn entry(&self, dir: u64, name: &[u8]) -> Option<Entry> {
@@ -259,6 +274,11 @@ impl Tree {
 }
 
 impl Node {
+    fn records(&self, ino: u64) -> impl Iterator<Item = Record> + use<> {
+        let awaits = self.awaits_name.then_some(Record::AwaitsName(Ino(ino)));
+        core::iter::once(Record::Inode(self.to_record(ino))).chain(awaits)
+    }
+
     fn to_record(&self, ino: u64) -> Inode {
         let meta = self.meta.as_deref();
         Inode {
@@ -303,6 +323,9 @@ pub struct Restoring {
     forgotten: Vec<Vec<u8>>,
     /// The numbers that names of the lower had.
     numbers: Numbers,
+    orders: BTreeMap<u64, Order>,
+    /// Files that may get a first name.
+    awaiting: BTreeSet<u64>,
     /// The greatest number of all records.
     highest: u64,
 }
@@ -313,8 +336,11 @@ impl Restoring {
         match record {
             Record::Inode(inode) if inode.is_sound() => {
                 self.note_number(inode.ino);
+                self.awaiting.remove(&inode.ino.0);
                 self.inodes.insert(inode.ino.0, inode);
             }
+            Record::AwaitsName(ino) => drop(self.awaiting.insert(ino.0)),
+            Record::Ordered { dir, order } => self.orders.entry(dir.0).or_default().add(order),
             Record::Name { dir, name, ino } if ino.is_none_or(is_number) => {
                 if Name(name.clone()).check().is_ok() {
                     ino.into_iter().for_each(|ino| self.note_number(ino));
@@ -432,6 +458,7 @@ impl Restoring {
         let mut tree = Tree::new();
         tree.keep_records();
         tree.next_ino = self.highest.max(tree.root.0) + 1;
+        tree.former_orders = core::mem::take(&mut self.orders);
         tree.former = core::mem::take(&mut self.numbers);
         let root = self.inodes.remove(&tree.root.0);
         let Some(root) = root.filter(|root| root.kind == Kind::Directory) else { return tree };
@@ -443,8 +470,10 @@ impl Restoring {
         }
         self.keep_unlisted(&mut tree);
         for (ino, inode) in self.inodes.into_iter().filter(|(_, inode)| inode.is_nameless()) {
-            let root = tree.root.0;
-            tree.nodes.entry(ino).or_insert_with(|| Node::of_record(inode, root));
+            let (root, awaits_name) = (tree.root.0, self.awaiting.contains(&ino));
+            tree.nodes
+                .entry(ino)
+                .or_insert_with(|| Node { awaits_name, ..Node::of_record(inode, root) });
         }
         for (&(_, number), ino) in &tree.lower_ids {
             tree.nodes.get_mut(ino).into_iter().for_each(|node| node.lower_number = number);
@@ -513,6 +542,7 @@ impl Restoring {
             filled.parent = node.dir.as_ref().map_or(dir, |known| known.parent);
             node.dir = Some(Box::new(filled));
         }
+        tree.order_as_before(dir);
     }
 
     /// Takes over what a directory of the lower has now, but for `names`, which have records. Further links of a file that has
