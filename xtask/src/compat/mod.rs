@@ -151,7 +151,7 @@ struct Line {
 
 /// Runs suites or modules, all if none is named; `--local`, `--spread` and `--storm` choose places
 /// (the first two if none is chosen). `--storm=20ms` says how often each process is moved, and `--seeds=N` has as many storms.
-/// `--volume=KIND` has them work on a volume of the last node.
+/// `--volume=KIND` has them work on a volume of the last node. With `--check` it fails, too, if a storm slows them beyond its bound.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let (flags, names): (Vec<&str>, Vec<&str>) =
         arguments.iter().partition(|argument| argument.starts_with("--"));
@@ -172,7 +172,13 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
             lines.push(line);
         }
     }
-    report(&lines)
+    report(&lines)?;
+    let is_slow = lines.iter().filter_map(|line| line.storm.as_ref()).any(Weathered::is_slow);
+    if is_slow && flags.contains(&"--check") {
+        bail!("programs are too slow in a storm")
+    } else {
+        Ok(())
+    }
 }
 
 fn places(flags: &[&str]) -> Result<Vec<Place>> {
@@ -183,6 +189,7 @@ fn places(flags: &[&str]) -> Result<Vec<Place>> {
             ("--spread", "") => places.push(Place::Spread),
             ("--storm", every) => storm = Some(Some(every.to_owned()).filter(|e| !e.is_empty())),
             ("--seeds", count) => seeds = Some(count.parse::<u64>().context("--seeds")?),
+            ("--check", "") => {}
             ("--volume", kind) if !kind.is_empty() => {}
             _ => bail!("{flag}: unknown option"),
         }
@@ -272,7 +279,9 @@ fn compare(
     if line.native == 0 {
         line.differences.push("no case passes natively: nothing is compared".to_owned());
     }
-    line.differences.extend(line.storm.iter().flat_map(Weathered::faults));
+    if line.storm.as_ref().is_some_and(|storm| !storm.has_moved()) {
+        line.differences.push("more than a fifth of the moves were not done".to_owned());
+    }
     if line.shares.as_ref().is_some_and(|shares| !shares.are_fair()) {
         line.differences.push("a node has less than a fifth of the programs".to_owned());
     }

@@ -26,12 +26,12 @@ impl Weathered {
         Ok(Weathered { report, speed })
     }
 
-    /// The bounds that it misses.
-    pub(super) fn faults(&self) -> impl Iterator<Item = String> {
-        let is_moved = self.count("done") >= DONE_MIN * self.possible().max(1.0);
-        let moved = (!is_moved).then(|| format!("less than {DONE_MIN} of the moves are done"));
-        let slow = (self.speed < SPEED_MIN).then(|| format!("slower than {SPEED_MIN} of native"));
-        moved.into_iter().chain(slow)
+    pub(super) fn has_moved(&self) -> bool {
+        self.count("done") >= DONE_MIN * self.possible().max(1.0)
+    }
+
+    pub(super) fn is_slow(&self) -> bool {
+        self.speed < SPEED_MIN
     }
 
     fn count(&self, name: &str) -> f64 {
@@ -51,6 +51,9 @@ impl fmt::Display for Weathered {
             f,
             "seed {seed}: {asked} moves asked, {possible} in time, {done} done; speed {speed:.2}"
         )?;
+        if self.is_slow() {
+            write!(f, ", MISSES {SPEED_MIN}")?;
+        }
         for (reason, refused) in report["refused"].as_object().into_iter().flatten() {
             write!(
                 f,
