@@ -38,7 +38,7 @@ pub struct Volumes {
     me: NodeId,
     all: Arc<Mutex<BTreeMap<VolumeId, Part>>>,
     /// Directories that this node can serve, too.
-    ready: Arc<Mutex<BTreeMap<VolumeId, OwnedFd>>>,
+    ready: Arc<Mutex<BTreeMap<VolumeId, Arc<Mutex<OwnedFd>>>>>,
 }
 
 /// This node's part in a volume.
@@ -81,18 +81,19 @@ impl Volumes {
 
     /// Keeps a directory for [`Volumes::take_over`].
     pub fn stand_by(&self, volume: VolumeId, directory: OwnedFd) {
+        let directory = Arc::new(Mutex::new(directory));
         self.ready.lock().unwrap_or_else(PoisonError::into_inner).insert(volume, directory);
     }
 
     /// Serves a volume that another node has served. May block.
     ///
     /// # Errors
-    /// The host's; `NotFound`: there is no directory for it.
+    /// The host's; `NotFound`: there is no directory for it; `ResourceBusy`: an earlier call waits for the host still.
     pub fn take_over(&self, volume: VolumeId) -> io::Result<()> {
-        let ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
-        let directory = ready.get(&volume).map(OwnedFd::try_clone);
-        drop(ready);
-        self.serve(volume, Backing::Directory(directory.ok_or(io::ErrorKind::NotFound)??))
+        let ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner).get(&volume).cloned();
+        let ready = ready.ok_or(io::ErrorKind::NotFound)?;
+        let directory = ready.try_lock().map_err(|_| io::ErrorKind::ResourceBusy)?;
+        self.serve(volume, Backing::Directory(directory.try_clone()?))
     }
 
     /// Returns what serves a fresh mount of a volume here; its authority is `node`.
