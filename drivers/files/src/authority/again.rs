@@ -5,7 +5,7 @@ use crate::objects::Objects;
 use dunix_ids::NodeId;
 use dunix_volume::{Answered, Appended};
 use dunix_wire::files::{Errno, FileReply, FileRequest};
-use std::{collections::BTreeMap, ops::Range};
+use std::{collections::BTreeMap, fs::File, ops::Range, os::unix::fs::FileExt};
 
 /// Appends that an earlier life had begun, by node and number: from where their files ended then to where they were to.
 pub(super) struct Torn(BTreeMap<(NodeId, u64), Range<u64>>);
@@ -19,10 +19,18 @@ impl Torn {
         Torn(missing.into_iter().filter_map(gap).collect())
     }
 
-    /// How many of an append's `bytes` a file of this size ends with.
-    pub(super) fn written(&self, change: (NodeId, u64), size: u64, bytes: usize) -> usize {
-        let gap = self.0.get(&change).filter(|gap| gap.start == size);
-        gap.and_then(|gap| bytes.checked_sub(usize::try_from(gap.end - size).ok()?)).unwrap_or(0)
+    /// How many bytes of an append a file of this size ends with, if any.
+    pub(super) fn written(
+        &self,
+        change: (NodeId, u64),
+        (file, size): (&File, u64),
+        data: &[u8],
+    ) -> Option<usize> {
+        let gap = self.0.get(&change).filter(|gap| gap.start == size)?;
+        let mut tail = vec![0; data.len().checked_sub(usize::try_from(gap.end - size).ok()?)?];
+        let start = size.checked_sub(tail.len() as u64)?;
+        file.read_exact_at(&mut tail, start).ok()?;
+        data.starts_with(&tail).then_some(tail.len())
     }
 }
 

@@ -101,7 +101,8 @@ impl Ask<'_> {
         let body = self.body(ino)?;
         let written = body.append_alone(|| {
             let size = file.metadata().map_err(|error| crate::host::io_errno(&error))?.len();
-            let there = self.authority.torn.written((self.from, number), size, data.len());
+            let there =
+                self.authority.torn.written((self.from, number), (file, size), data).unwrap_or(0);
             let data = &data[there..];
             let appended = Appended { ino, end: size.saturating_add(data.len() as u64) };
             let mut state = self.authority.state();
