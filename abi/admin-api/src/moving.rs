@@ -60,6 +60,6 @@ pub struct MoveRefused {
     pub reason: String,
     /// The reason in words, with what it is about.
     pub message: String,
-    /// The process is no more; otherwise it goes on where it was.
+    /// The process is no more; otherwise it goes on where it was, or at the target if only a companion was lost.
     pub gone: bool,
 }

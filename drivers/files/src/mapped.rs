@@ -11,7 +11,8 @@
 //! sealed: the write waits for no page any more, and whoever fills one waits for the write, however long it takes.
 //!
 //! A node counts as one that maps a file until it has closed that, so two may fill pages, each waiting for the recall of the other's. Then the one that
-//! has mapped it later goes on: what the other had changed was fetched at that time.
+//! has mapped it later goes on: what the other had changed was fetched at that time. If it is the target of a move that has failed, it reads
+//! what may be a moment old.
 //!
 //! Whose kernel cuts a file writes nothing of it back until that is answered, and drops what lies beyond the new end by itself: of its
 //! pages none are recalled.
@@ -90,18 +91,20 @@ impl Files {
     /// Has written back what other nodes' mappings have changed.
     async fn fetch_for(&self, reader: NodeId, ino: Ino) {
         let Some(authority) = &self.0.authority else { return };
-        let (mappers, fills) = (authority.store.mappings(ino, None), &self.0.fills);
-        let own = mappers.iter().position(|(node, _)| *node == reader);
-        fills.fetching().push((ino, reader));
-        let others = mappers.into_iter().enumerate().filter(|(at, _)| Some(*at) != own);
-        let begin = |(at, (node, recall))| {
-            let files = self.clone();
-            let recalled = tokio::spawn(async move { files.recall_from(node, vec![recall]).await });
-            (node, Some(at) < own, recalled)
+        let fills = &self.0.fills;
+        let is_crossed = |other| {
+            let mappers = authority.store.mappings(ino, None);
+            let turn = |of| mappers.iter().position(|(node, _)| *node == of);
+            turn(other) < turn(reader) && fills.fetching().contains(&(ino, other))
         };
-        for (node, is_former, mut recalled) in others.map(begin).collect::<Vec<_>>() {
-            let is_crossed = || is_former && fills.fetching().contains(&(ino, node));
-            while timeout(CROSSED_AFTER, &mut recalled).await.is_err() && !is_crossed() {}
+        let begin = |(node, recall)| {
+            let files = self.clone();
+            (node, tokio::spawn(async move { files.recall_from(node, vec![recall]).await }))
+        };
+        fills.fetching().push((ino, reader));
+        let others = authority.store.mappings(ino, Some(reader));
+        for (node, mut recalled) in others.into_iter().map(begin).collect::<Vec<_>>() {
+            while timeout(CROSSED_AFTER, &mut recalled).await.is_err() && !is_crossed(node) {}
         }
         fills.fetching().extract_if(.., |fill| *fill == (ino, reader)).next();
     }

@@ -300,9 +300,10 @@ impl Node {
             // In this order: names of memory that moves are hidden, and may come back.
             let (began, left) = (Instant::now(), node.arena.memory_left());
             names.retain(|name| !node.away.has(name));
-            let gone = node.missing(names).await;
+            let mut gone = node.missing(names).await;
             if node.arena.memory_left() != left {
-                return;
+                // Mappings are not hidden.
+                gone.retain(|name| matches!(name, SharedName::Mapped(_)) && !node.away.has(name));
             }
             // Under the lock: who claims a name again tells the founder after this.
             let mut claimed = lock(&node.claims.0);

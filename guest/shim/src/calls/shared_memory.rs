@@ -237,6 +237,9 @@ pub(crate) fn follow(thread: &Thread, context: &Context, args: [u64; 6]) -> Opti
 /// the caller; if they may have until then, he begins anew.
 fn map_beside_others(args: [u64; 6], since: (u64, u32)) -> Answer {
     let [_, bytes, _, flags, fd, _] = args;
+    if departures() != since {
+        return Answer::Return(NOT_BEGUN);
+    }
     // SAFETY: reads the name. Only the fabric's file systems know it.
     let told = unsafe { host::call(nr::FGETXATTR, [fd, tree::MAPS.as_ptr() as u64, 0, 0, 0, 0]) };
     if told.is_err() {
