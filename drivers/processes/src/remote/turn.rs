@@ -190,6 +190,7 @@ impl Node {
         if fd.is_open_here && !is_about_description(asked, fd.what) {
             return Ok(Turn::Local);
         }
+        check_kind(asked, fd.what)?;
         if asked.nr == MMAP {
             return Ok(Turn::Map(fd, wish));
         }
@@ -273,6 +274,19 @@ fn file_named(what: RemoteKind, call: &CallArguments) -> Option<&[u8]> {
     };
     let name = address.strip_prefix(&unix::FAMILY).filter(|_| what == RemoteKind::Socket)?;
     (*name.first()? != 0).then_some(name)
+}
+
+/// Refuses what no pipe or socket can do, without asking its home: some programs call isatty(3) or lseek(2) for each line.
+fn check_kind(asked: &RemoteCall, what: RemoteKind) -> Result<()> {
+    const TCGETS: u32 = 0x5401;
+    /// The last that lseek(2) knows.
+    const SEEK_HOLE: u32 = 4;
+    let is_stream = matches!(what, RemoteKind::Pipe | RemoteKind::Socket);
+    match asked.nr {
+        IOCTL if is_stream && low_half(asked.args[0]) == TCGETS => Err(Errno::NOTTY),
+        LSEEK if is_stream && low_half(asked.args[1]) <= SEEK_HOLE => Err(Errno::SPIPE),
+        _ => Ok(()),
+    }
 }
 
 /// Whether a call on a file that is open here too is about what its holders share: flags and locks

@@ -262,6 +262,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("mappings_show_what_was_appended", |lab| contested(lab, "outgrown")),
     Scenario::new("sockets_left_behind_answer_alike", |lab| odd(lab, "sockets")),
     Scenario::new("relayed_bytes_are_no_errors", |lab| odd(lab, "errors")),
+    Scenario::new("streams_left_behind_do_not_seek", |lab| odd(lab, "unseekable")),
     Scenario::new("pipes_left_behind_are_teed", |lab| odd(lab, "teed")),
     Scenario::new("clients_keep_their_time_limits", |lab| odd(lab, "impatient")),
     Scenario::new("shutdowns_wake_who_waits_to_write", |lab| odd(lab, "shut")),

@@ -155,6 +155,15 @@ def errors():
         print({attempt(lambda: near.recvmsg(1, room, socket.MSG_ERRQUEUE | socket.MSG_PEEK)[0]) for room in [0, 99] * 100}, near.recv(9))
     pairs[0][0].send(b'.'), os.wait()
 
+def unseekable():
+    """lseek(2), isatty(3) of a pipe and a socket that have stayed behind."""
+    (hear, tell), pair = os.pipe(), socket.socketpair()
+    if (child := os.fork()) == 0: os.read(hear, 1), os._exit(0)
+    move()
+    for fd in hear, pair[0].fileno():
+        print(attempt(fcntl.ioctl, fd, 0x5401, bytes(64)), [attempt(os.lseek, fd, 0, whence) for whence in (0, 4, 5)])
+    os.write(tell, b'.'), os.waitpid(child, 0)
+
 def teed():
     """tee(2) from, to and between pipes that have stayed behind: it takes nothing, and waits unless it is told not to."""
     def tee(source, sink, count=1 << 30, flags=0):
