@@ -12,7 +12,7 @@ use dunix_volume::{
     Answered, Holders, Need, Tree,
     tree::{Record, Restoring},
 };
-use dunix_wire::files::{Errno, FileRequest};
+use dunix_wire::files::{Errno, FileRequest, Time};
 use std::{io, path::Path, sync::Arc, time::Duration};
 use tokio::runtime::Handle;
 
@@ -44,13 +44,11 @@ pub(super) fn recover(upper: &Path, lower: &Lower, nodes: &[NodeId]) -> io::Resu
     }
     tree.forget_former();
     let holders = Holders::in_doubt(nodes.iter().copied());
-    // Greater than all of earlier lives.
-    let next_handle = now().secs.unsigned_abs() << HANDLES_A_SECOND_BITS;
+    // Greater than all of earlier lives, also of one that began within this second.
+    let Time { secs, nanos } = now();
+    let next_handle = secs.unsigned_abs() * 1_000_000_000 + u64::from(nanos);
     Ok(State { holders, answered, next_handle, ..State::of(tree) })
 }
-
-/// More handles than any authority gives in a second, as a power of two.
-const HANDLES_A_SECOND_BITS: u32 = 24;
 
 /// Reads the journal, and makes up for what it has lost: data to which nothing leads are removed next.
 fn read(upper: &Path) -> io::Result<(Restoring, Answered)> {
@@ -467,11 +465,14 @@ mod tests {
         assert_eq!(ask_once(&authority, 5, &append, b" more"), Ok(FileReply::Written(5)));
         let object = authority.objects.obtain(ino).unwrap();
         object.set_len(7).unwrap();
+        authority.state().next_handle += 1;
+        let given = authority.state().next_handle;
         drop(authority);
         authority = place.go_on(Earlier::Crashed(vec![NODE]));
         authority.reclaim(NODE, &[Reclaim { handle, ino, open }]);
         assert_eq!(ask_once(&authority, 5, &append, b" more"), Ok(FileReply::Written(5)));
         assert_eq!(io::read_to_string(object).unwrap(), "once more");
+        assert!(authority.state().next_handle >= given, "a short life's opens would be lost");
         authority.release(NODE, handle);
         authority.sync().unwrap();
         assert!(authority.objects.stat(ino).is_none(), "nobody has it any more");
