@@ -11,8 +11,8 @@
 //! sealed: the write waits for no page any more, and whoever fills one waits for the write, however long it takes.
 //!
 //! A node counts as one that maps a file until it has closed that, so two may fill pages, each waiting for the recall of the other's. Then the one that
-//! has mapped it later goes on: what the other had changed was fetched at that time. If it is the target of a move that has failed, it reads
-//! what may be a moment old.
+//! has mapped it later goes on: what the other had changed was fetched at that time. If the other writes on, after a move that has failed or that of
+//! a mapping which only reads, it gets what may be a moment old.
 //!
 //! Whose kernel cuts a file writes nothing of it back until that is answered, and drops what lies beyond the new end by itself: of its
 //! pages none are recalled.

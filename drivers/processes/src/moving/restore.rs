@@ -335,7 +335,7 @@ fn map_one<'a>(
         script.must("opening a mapped file", OPENAT, [AT_FDCWD, name, access, 0, 0, 0]);
         *open = Some(file);
     }
-    if matches!(backing, Backing::Shared { .. }) && mapping.protection & super::smaps::WRITE != 0 {
+    if matches!(backing, Backing::Shared { writable: true, .. }) {
         let name = script.put(tree::MAPS.to_bytes_with_nul());
         script.may(FGETXATTR, [0, name, 0, 0, 0, 0]);
     }
