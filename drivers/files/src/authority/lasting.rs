@@ -44,7 +44,7 @@ pub(super) fn recover(upper: &Path, lower: &Lower, nodes: &[NodeId]) -> io::Resu
     }
     tree.forget_former();
     let holders = Holders::in_doubt(nodes.iter().copied());
-    // Greater than all of earlier lives, also of one that began within this second.
+    // Greater than all of earlier lives, also of one that began within this second, unless the date was set back.
     let Time { secs, nanos } = now();
     let next_handle = secs.unsigned_abs() * 1_000_000_000 + u64::from(nanos);
     Ok(State { holders, answered, next_handle, ..State::of(tree) })
