@@ -62,6 +62,8 @@ pub enum VolumeSource {
         /// What of it is shown, as the server names it.
         export: String,
     },
+    /// Those of a directory of the node's machine, copy-on-write; its path there.
+    View(String),
 }
 
 /// The options of `dunix volume create` that mean the same.
@@ -70,6 +72,7 @@ impl core::fmt::Display for VolumeSource {
         match self {
             VolumeSource::Directory(path) => write!(f, "--path {path}"),
             VolumeSource::Shared(path) => write!(f, "--shared --path {path}"),
+            VolumeSource::View(path) => write!(f, "--cow --path {path}"),
             VolumeSource::Memory(bytes) => write!(f, "--size {bytes}"),
             VolumeSource::Server { address, export } if export.is_empty() => {
                 write!(f, "--9p {address}")

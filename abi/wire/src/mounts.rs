@@ -35,6 +35,8 @@ pub enum Source {
         /// By what it is known.
         mark: Mark,
     },
+    /// Those of a directory of its node's machine, copy-on-write; its path there.
+    View(String),
 }
 
 /// What all machines see alike of a directory that they share, and hardly of another one.

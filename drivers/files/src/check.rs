@@ -1,6 +1,7 @@
 //! Looks at what a tree has on disk, as its next life would find it. Changes nothing, and can be done while the tree is served.
 
 use crate::{journal::Journal, objects};
+use dunix_ids::VolumeId;
 use dunix_volume::tree::Restoring;
 use std::{fs, io, path::Path};
 
@@ -21,16 +22,16 @@ pub struct Checked {
     pub faults: Vec<String>,
 }
 
-/// Checks the tree whose journal and data are in `upper` ([`VolumeConfig::upper`](crate::VolumeConfig::upper)). `reads`: all data are read, which finds
+/// Checks the tree or view whose journal and data are in `upper` ([`VolumeConfig::upper`](crate::VolumeConfig::upper)). `reads`: all data are read, which finds
 /// out what the disk cannot give back.
 ///
 /// # Errors
 /// The host's; `InvalidData`: the journal is of another version.
-pub fn check(upper: &Path, reads: bool) -> io::Result<Checked> {
+pub fn check(volume: VolumeId, upper: &Path, reads: bool) -> io::Result<Checked> {
     let mut checked = Checked::default();
     // First: what is new by the time that the journal is read has its record there.
     let objects = objects::list(upper)?;
-    let mut restoring = Restoring::default();
+    let mut restoring = Restoring::of_volume(volume);
     let scan = Journal::scan(upper, |record| restoring.add(record))?;
     checked.cut = scan.cut;
     let damaged = scan.damaged.into_iter().map(|part| {

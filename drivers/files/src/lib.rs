@@ -43,7 +43,9 @@ mod tasks;
 mod volumes;
 mod watches;
 
-pub use authority::{Authority, Backing, Earlier, HANDLES_MAX, User, VolumeConfig, mark, steward};
+pub use authority::{
+    Authority, Backing, Earlier, HANDLES_MAX, User, View, VolumeConfig, mark, path_of, steward,
+};
 pub use check::{Checked, check};
 pub use link::Link;
 pub use lower::{LowerConfig, SetIdProgram};

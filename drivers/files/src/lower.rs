@@ -60,6 +60,19 @@ impl Default for LowerConfig {
     }
 }
 
+impl LowerConfig {
+    /// For the directory at this absolute path of the host: hides what is hidden there of the host's root.
+    #[must_use]
+    pub fn below(directory: &Path) -> LowerConfig {
+        let within = |hidden: String| {
+            let hidden = Path::new("/").join(hidden);
+            hidden.strip_prefix(directory).ok()?.to_str().map(str::to_owned)
+        };
+        let hidden = LowerConfig::default().hidden.into_iter().filter_map(within).collect();
+        LowerConfig { hidden, hollow: Vec::new(), set_ids: Vec::new() }
+    }
+}
+
 pub(crate) struct Lower {
     root: OwnedFd,
     config: LowerConfig,

@@ -19,7 +19,7 @@ use crate::devices::Device;
 use crate::error::LabError;
 use crate::node_root::{self, HostMounts};
 use crate::packets::Packets;
-use crate::shared::Share;
+use crate::shared::{Share, Sharing};
 use crate::switch::NODE_INTERFACE;
 use dunix_admin_api::{
     DESCRIPTOR_ADMIN, DESCRIPTOR_GUEST_DOORS, DESCRIPTOR_LIFELINE, GUEST_DOORS_VARIABLE,
@@ -142,7 +142,8 @@ fn open_shares(plan: &Plan) -> (BTreeMap<String, OwnedFd>, Vec<String>) {
         match share.open(plan.node) {
             Ok(directory) => drop(shared.insert(volume.clone(), directory)),
             Err(error) => lacks.push(format!(
-                "volume {volume} is not shared: {error}; to share it again: dunix volume create {volume} --path {}",
+                "volume {volume} is not shared: {error}; to share it again: dunix volume create {volume} {}--path {}",
+                if share.sharing == Sharing::View { "--cow " } else { "" },
                 share.path.display()
             )),
         }

@@ -1,16 +1,25 @@
-//! What a fabric of machines keeps when it ends: the files that were written in it, on the machine of its first node.
+//! What a fabric of machines keeps when it ends: the files that were written in it, on the machine of the node that serves them.
 //!
 //! ```text
 //! /var/lib/dunix/<fabric>.files/ca.pem    whose they are: a fabric's name may be given again
-//!                               tree/     names, data, volumes and which PIDs were given: the node's own
+//!                               tree/     names, data, volumes and which PIDs were given: the first node's own
+//!                               views.<node>/<number>-<volume>/     names and data of a copy-on-write volume
 //! ```
 
 use crate::config::NodeConfig;
 use crate::error::LabError;
+use crate::owner::id_first;
 use crate::state::{STORE_DIRECTORY, make_private};
+use dunix_ids::VolumeId;
+use rustix::fs::CWD;
+use rustix::mount::{OpenTreeFlags, open_tree};
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+
+/// Before the name of a node, the directory of its views.
+const VIEWS: &str = "views.";
 
 /// Where the files of a fabric are kept. No lab is called so: its name has no dot.
 #[must_use]
@@ -22,7 +31,7 @@ pub fn files_directory(fabric: &str) -> PathBuf {
 ///
 /// # Errors
 /// The host's.
-pub fn kept_fabrics() -> std::io::Result<Vec<String>> {
+pub fn kept_fabrics() -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(STORE_DIRECTORY) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         other => other?,
@@ -36,18 +45,64 @@ pub fn kept_fabrics() -> std::io::Result<Vec<String>> {
     Ok(names)
 }
 
+/// Names the folder that has the changes of a copy-on-write volume.
+#[must_use]
+pub fn view_folder(volume: VolumeId, name: &str) -> String {
+    format!("{}-{name}", volume.0)
+}
+
+/// Returns all such folders that this machine keeps for a fabric.
+///
+/// # Errors
+/// The host's.
+pub fn kept_views(fabric: &str) -> io::Result<Vec<(VolumeId, PathBuf)>> {
+    let mut found = Vec::new();
+    for views in fs::read_dir(files_directory(fabric))? {
+        let views = views?;
+        if !views.file_name().to_string_lossy().starts_with(VIEWS) {
+            continue;
+        }
+        for folder in fs::read_dir(views.path())? {
+            let folder = folder?;
+            let name = folder.file_name().into_string().unwrap_or_default();
+            let number = name.split_once('-').and_then(|(number, _)| number.parse::<u16>().ok());
+            found.extend(number.map(|number| (VolumeId(number), folder.path())));
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
+/// Opens the directory of a node's views, as a mount from which no way leads up. `makes`: also if there is none yet.
+pub(crate) fn views(node: &NodeConfig, makes: bool) -> io::Result<OwnedFd> {
+    let name = format!("{VIEWS}{}", node.name);
+    if !makes {
+        fs::metadata(files_directory(&node.fabric).join(&name))?;
+    }
+    let views = part(node, &name).map_err(|error| io::Error::other(error.to_string()))?;
+    let id = id_first(node.node.member());
+    std::os::unix::fs::chown(&views, Some(id), Some(id))?;
+    let copy = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+    Ok(open_tree(CWD, &views, copy)?)
+}
+
 /// Returns the directory for what the fabric's guests write; makes it at its first start.
 ///
 /// # Errors
 /// It has the files of another fabric; the host's.
 pub(crate) fn tree(node: &NodeConfig) -> Result<PathBuf, LabError> {
+    part(node, "tree")
+}
+
+fn part(node: &NodeConfig, name: &str) -> Result<PathBuf, LabError> {
     let directory = files_directory(&node.fabric);
     let failed = LabError::state(&directory);
-    let (owner, tree) = (directory.join("ca.pem"), directory.join("tree"));
+    let (owner, part) = (directory.join("ca.pem"), directory.join(name));
+    let has_views = || !kept_views(&node.fabric).is_ok_and(|views| views.is_empty());
     let prepared = match fs::read_to_string(&owner) {
-        Ok(owner) if owner == node.ca_pem => Ok(()),
+        Ok(owner) if owner == node.ca_pem => make_private(&part),
         // A fabric that never began has none.
-        Ok(_) if tree.join("journal").exists() => {
+        Ok(_) if directory.join("tree/journal").exists() || has_views() => {
             let (directory, fabric) = (directory.display(), &node.fabric);
             return Err(LabError::Config(format!(
                 "{directory} has the files of another fabric that was called {fabric}; move it away, or remove it"
@@ -57,11 +112,11 @@ pub(crate) fn tree(node: &NodeConfig) -> Result<PathBuf, LabError> {
         _ => {
             // The owner last and at once: without one there were no files yet.
             let fresh = owner.with_extension("new");
-            make_private(&tree)
+            make_private(&part)
                 .and_then(|()| fs::write(&fresh, &node.ca_pem))
                 .and_then(|()| fs::rename(&fresh, &owner))
         }
     };
     prepared.map_err(failed)?;
-    Ok(tree)
+    Ok(part)
 }

@@ -1,5 +1,5 @@
 //! What a node asks of its machine: sockets, if it has no interface on a link to the others (its own network reaches nobody); the
-//! directories that it may share; and to share one no longer.
+//! directories that it may share; room for the changes of its views; and to share one no longer.
 //!
 //! ```text
 //! owner, in the machine's network: listens; a thread lends --the listener, sockets to connect--> the node's daemon
@@ -32,6 +32,8 @@ enum Wish {
     Shared,
     /// The directory of this volume is not to be shared when the node comes back.
     Forget(String),
+    /// The directory for the changes of the node's views.
+    Views { makes: bool },
 }
 
 /// With [`Wish::Shared`], the volumes of the descriptors that come beside.
@@ -51,6 +53,7 @@ pub(crate) fn serve(
     listener: Option<TcpListener>,
     shares: Shares,
     opened: Opened,
+    views: impl Fn(bool) -> io::Result<OwnedFd> + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
     let node = Packets::of(node);
     let run = move || {
@@ -66,6 +69,7 @@ pub(crate) fn serve(
                     let mut opened = opened.lock().unwrap_or_else(PoisonError::into_inner);
                     Ok(std::mem::take(&mut *opened).into_iter().unzip())
                 }
+                Wish::Views { makes } => views(makes).map(nameless),
                 Wish::Forget(volume) => shares.forget(&volume).map(|()| (Vec::new(), Vec::new())),
             };
             let sent = match lent {
@@ -117,8 +121,16 @@ impl Machine {
         self.ask(&Wish::Forget(volume.to_owned())).map(drop)
     }
 
+    /// Opens the directory in which this node has [a folder](crate::view_folder) for each view. `makes`: also if there is none yet.
+    ///
+    /// # Errors
+    /// The machine's; it has the files of another fabric of this name.
+    pub fn views(&self, makes: bool) -> io::Result<OwnedFd> {
+        self.borrow(&Wish::Views { makes })
+    }
+
     fn borrow(&self, wish: &Wish) -> io::Result<OwnedFd> {
-        self.ask(wish)?.1.into_iter().next().ok_or_else(|| io::Error::other("no socket came"))
+        self.ask(wish)?.1.into_iter().next().ok_or_else(|| io::Error::other("no descriptor came"))
     }
 
     fn ask(&self, wish: &Wish) -> io::Result<(Vec<String>, Vec<OwnedFd>)> {
@@ -151,7 +163,10 @@ mod tests {
         let listener = listen(0).unwrap();
         let port = listener.local_addr().unwrap().port();
         let (ours, theirs) = dunix_linux::scm::packet_pair().unwrap();
-        serve(ours, Some(listener), Shares::default(), Opened::default()).unwrap();
+        serve(ours, Some(listener), Shares::default(), Opened::default(), |_| {
+            Err(io::ErrorKind::NotFound.into())
+        })
+        .unwrap();
         let node = Machine::of(theirs);
         let lent = node.listener().unwrap();
         assert_eq!(lent.local_addr().unwrap().port(), port);

@@ -60,7 +60,7 @@ const LINKS: [(&str, &str); 5] = [
 /// Mounts of the host's kernel that a node has no business with.
 const UNMOUNTED: [&str; 3] = ["/proc", "/sys", "/dev"];
 /// What else of the host's tree no guest sees.
-const HIDDEN: [&str; 2] = [RUN_DIRECTORY, STORE_DIRECTORY];
+pub(crate) const HIDDEN: [&str; 2] = [RUN_DIRECTORY, STORE_DIRECTORY];
 /// What the node's root may write in.
 const OWNED: [&str; 4] = ["", "/run", "/tmp", "/tree"];
 

@@ -304,7 +304,8 @@ impl Parts {
         let (lifeline_end, lifeline) = io::pipe().map_err(LabError::step("make the lifeline"))?;
         let upper = (node == AUTHORITY).then(|| self.make_upper(config)).transpose()?;
         let opened = Opened::default();
-        let machine = self.serve(opened.clone()).map_err(LabError::step("serve the node"))?;
+        let machine =
+            self.serve(config, opened.clone()).map_err(LabError::step("serve the node"))?;
         let mut descriptors: Vec<OwnedFd> =
             vec![admin.into(), configuration.into(), lifeline_end.into(), machine];
         descriptors.extend(of_guests);
@@ -375,14 +376,16 @@ impl Parts {
     }
 
     /// The node's end of a socket on which it asks its machine; nobody answers a lab's.
-    fn serve(&mut self, opened: Opened) -> io::Result<OwnedFd> {
+    fn serve(&mut self, config: &LabConfig, opened: Opened) -> io::Result<OwnedFd> {
         let (ours, theirs) = scm::packet_pair()?;
-        if let Some(shares) = &self.state.manifest.shares {
+        if let (Some(shares), Some(member)) = (&self.state.manifest.shares, &config.member) {
             let listener = match &self.link {
                 Link::Sockets(listener) => Some(listener.try_clone()?),
                 Link::Switch(_) | Link::Interface(_) => None,
             };
-            self.machine = Some(machine::serve(ours, listener, shares.clone(), opened)?);
+            let node = member.node.clone();
+            let views = move |makes| kept::views(&node, makes);
+            self.machine = Some(machine::serve(ours, listener, shares.clone(), opened, views)?);
         }
         Ok(theirs)
     }

@@ -12,12 +12,13 @@ use crate::{
     config::NodeConfig,
     error::LabError,
     install::users_from,
+    node_root::HIDDEN,
     owner::id_first,
     packets::Packets,
     roles::{Role, start},
     state::{STORE_DIRECTORY, make_private, manifest_of},
 };
-use dunix_linux::mounts::map_ids_recursively;
+use dunix_linux::mounts::{map_ids_recursively, restrict_recursively};
 use rustix::{
     fs::{CWD, Mode, OFlags, ResolveFlags, fstat, openat2},
     io::Errno,
@@ -36,16 +37,25 @@ use std::{
 /// How long a steward may take until it is ready.
 const STEWARD_WITHIN: Duration = Duration::from_secs(30);
 
+/// What a node may do in a directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub enum Sharing {
+    /// What the machine's root may. Files have the ids for the node that they have on the disk, and those that it makes have the node's there.
+    #[default]
+    Whole,
+    /// Read what everybody may.
+    View,
+}
+
 /// Opens a directory of this machine for a node: whoever has the descriptor can use what lies beneath the directory, and nothing
-/// else. Files there have the ids for the node that they have on the disk, and those that it makes have the node's there.
-/// Where the file system has no idmapped mounts (mount_setattr(2)) it is a socket, which leads to a [steward](dunix_files::steward).
+/// else. Where it is shared [whole](Sharing::Whole)
+/// and the file system has no idmapped mounts (mount_setattr(2)) it is a socket, which leads to a [steward](dunix_files::steward).
 /// To be called by the host's root, in a process of one thread.
 ///
 /// # Errors
-/// The host's; `ELOOP` if a symbolic link leads there.
-pub fn open_for_node(node: u32, directory: &Path) -> Result<OwnedFd, LabError> {
+/// The host's; `ELOOP` if a symbolic link leads there; a view would be of what fabrics keep.
+pub fn open_for_node(node: u32, directory: &Path, sharing: Sharing) -> Result<OwnedFd, LabError> {
     let path = directory.display();
-    let users = users_from(id_first(node)).map_err(LabError::step("map the node's ids"))?;
     let open = || {
         // Who may write in a folder above could have put a link to anything there.
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -54,6 +64,10 @@ pub fn open_for_node(node: u32, directory: &Path) -> Result<OwnedFd, LabError> {
         open_tree(found, "", copy | OpenTreeFlags::AT_EMPTY_PATH)
     };
     let tree = open().map_err(io::Error::from).map_err(LabError::step(format!("open {path}")))?;
+    if sharing == Sharing::View {
+        return restrict(tree, directory);
+    }
+    let users = users_from(id_first(node)).map_err(LabError::step("map the node's ids"))?;
     match map_ids_recursively(tree.as_fd(), users.as_fd()) {
         Ok(()) => Ok(tree),
         Err(Errno::INVAL) => {
@@ -64,6 +78,20 @@ pub fn open_for_node(node: u32, directory: &Path) -> Result<OwnedFd, LabError> {
             Err(LabError::step(step)(error.into()))
         }
     }
+}
+
+/// Makes the mount of a directory read-only. Its ids stay the machine's, to which a node is anybody.
+fn restrict(tree: OwnedFd, directory: &Path) -> Result<OwnedFd, LabError> {
+    let path = directory.display();
+    // Some of it is the node's own.
+    if HIDDEN.iter().flat_map(fs::canonicalize).any(|state| directory.starts_with(state)) {
+        return Err(LabError::Config(format!(
+            "{path} has the state of fabrics, which no view shows"
+        )));
+    }
+    let restricted = restrict_recursively(tree.as_fd()).map_err(io::Error::from);
+    restricted.map_err(LabError::step(format!("show {path} read-only")))?;
+    Ok(tree)
 }
 
 /// Returns the connection to a new steward of a directory, which ends when that is closed.
@@ -102,9 +130,16 @@ fn confine() -> rustix::io::Result<()> {
 ///
 /// # Errors
 /// The host's.
-pub fn share_lastingly(fabric: &str, volume: &str, directory: &Path) -> Result<(), LabError> {
+pub fn share_lastingly(
+    fabric: &str,
+    volume: &str,
+    directory: &Path,
+    sharing: Sharing,
+) -> Result<(), LabError> {
     match manifest_of(fabric).and_then(|manifest| manifest.shares) {
-        Some(shares) => shares.add(volume, directory).map_err(LabError::state(shares.directory)),
+        Some(shares) => {
+            shares.add(volume, directory, sharing).map_err(LabError::state(shares.directory))
+        }
         None => Ok(()),
     }
 }
@@ -124,6 +159,8 @@ pub(crate) struct Share {
     pub(crate) path: PathBuf,
     /// Its number: the disk that it is on may not be mounted.
     inode: u64,
+    #[serde(default)]
+    pub(crate) sharing: Sharing,
 }
 
 impl Shares {
@@ -132,10 +169,11 @@ impl Shares {
         Shares { directory: Path::new(STORE_DIRECTORY).join(name), fabric: node.ca_pem.clone() }
     }
 
-    fn add(&self, volume: &str, directory: &Path) -> io::Result<()> {
+    fn add(&self, volume: &str, directory: &Path, sharing: Sharing) -> io::Result<()> {
         let path = self.file(volume)?;
         let inode = fstat(File::open(directory)?)?.st_ino;
-        let share = Share { fabric: self.fabric.clone(), path: directory.to_owned(), inode };
+        let share =
+            Share { fabric: self.fabric.clone(), path: directory.to_owned(), inode, sharing };
         make_private(&self.directory)?;
         // No volume is called so.
         let fresh = self.directory.join(".new");
@@ -191,7 +229,7 @@ impl Shares {
 impl Share {
     /// As [`open_for_node`], if it is the directory that was shared.
     pub(crate) fn open(&self, node: u32) -> Result<OwnedFd, LabError> {
-        let tree = open_for_node(node, &self.path)?;
+        let tree = open_for_node(node, &self.path, self.sharing)?;
         let path = self.path.display();
         let found = dunix_files::mark(&tree).map_err(LabError::step(format!("look at {path}")))?;
         if found.inode == self.inode {
@@ -210,8 +248,8 @@ mod tests {
         let place = std::env::temp_dir().join(format!("dunix-shares-{}", std::process::id()));
         let shares = Shares { directory: place.join("shares"), fabric: "one".into() };
         fs::create_dir(&place).unwrap();
-        shares.add("data", &place).unwrap();
-        shares.add("other", &place).unwrap();
+        shares.add("data", &place, Sharing::Whole).unwrap();
+        shares.add("other", &place, Sharing::Whole).unwrap();
         let volumes = |shares: &Shares| {
             let mut names: Vec<_> = shares.all().into_iter().map(|(volume, _)| volume).collect();
             names.sort();
@@ -221,7 +259,10 @@ mod tests {
         let another = Shares { fabric: "two".into(), ..shares.clone() };
         assert!(volumes(&another).is_empty(), "another fabric of that name gets nothing");
         for bad in ["", "..", "../shares/data", ".new"] {
-            assert!(shares.forget(bad).is_err() && shares.add(bad, &place).is_err(), "{bad}");
+            assert!(
+                shares.forget(bad).is_err() && shares.add(bad, &place, Sharing::Whole).is_err(),
+                "{bad}"
+            );
         }
         let path = shares.file("data").unwrap();
         let whole = fs::read(&path).unwrap();

@@ -48,6 +48,10 @@ pub enum VolumeCommand {
 /// may do there what the machine's may, but cannot make set-id programs or devices. What other programs of this machine
 /// change there shows a moment later. On a file system of a network, what is changed from outside the fabric may never show.
 ///
+/// With --cow the directory is never written: programs see what every user of this machine may read there, as root's, but not what is
+/// mounted below it. What they change is kept apart until the volume is removed: in /var/lib/dunix of this machine, or in a lab in
+/// up to 2G of the node's memory. What the machine changes shows, except in files that the fabric has written.
+///
 /// With --shared the directory is on a file system that several machines have, such as CephFS. Run the same on each of them: when
 /// the node goes that serves the volume, another one does. Programs that used it have to open their files again.
 ///
@@ -58,6 +62,7 @@ pub enum VolumeCommand {
 #[command(after_long_help = "\
 Examples:
   dunix volume create data --path /srv/data
+  dunix volume create src --cow --path /srv/src              stays as it is
   dunix volume create data --shared --path /mnt/ceph/data    on each machine that has it
   dunix volume create scratch --size 512M --node n2
   diod --no-auth --listen 127.0.0.1:5640 --export /srv/notes
@@ -74,6 +79,9 @@ pub struct VolumeCreateArgs {
     /// Other machines have the same directory, and can serve it as well
     #[arg(long, requires = "path")]
     pub shared: bool,
+    /// Never write the directory: keep changes apart (copy-on-write)
+    #[arg(long, conflicts_with_all = ["shared", "size", "server"])]
+    pub cow: bool,
     /// Bytes of the node's memory that its files may take, such as 512M; they are lost with the volume, and with its node
     #[arg(long, value_name = "BYTES", group = "source", value_parser = size)]
     pub size: Option<u64>,
@@ -156,16 +164,16 @@ pub struct VolumeMoveArgs {
     pub node: String,
 }
 
-/// Forget a volume that is not mounted: one in memory is lost with its files, a directory stays as it is
+/// Forget a volume that is not mounted: files in memory and changes of --cow are lost, a directory stays as it is
 #[derive(Debug, Args)]
 pub struct VolumeRemoveArgs {
     /// The volume
     pub name: String,
 }
 
-/// Check the files that a fabric of machines keeps on its first one
+/// Check the files that a fabric of machines keeps on this one: the tree, and volumes made with --cow
 ///
-/// Looks at them as that machine's node does when it starts, whether it runs or not, and changes nothing. The node uses all that is whole.
+/// Looks at them as this machine's node does when it starts, whether it runs or not, and changes nothing. The node uses all that is whole.
 /// Exits with 1 if anything is damaged. Other volumes are directories: fsck(8) checks the disks that they are on.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\

@@ -13,6 +13,7 @@ use crate::{
 };
 use dunix_admin_api::{NodeState, VolumeInfo, VolumeRequest, VolumeSource};
 use dunix_ids::NodeId;
+use dunix_lab::Sharing;
 use std::{
     io::Write,
     net::TcpStream,
@@ -64,13 +65,16 @@ fn create(mut fabric: Fabric, args: &VolumeCreateArgs) -> Result<(), Failure> {
     let path = path.canonicalize().map_err(|error| failed(path, &error.to_string()))?;
     let shown = path.to_str().ok_or_else(|| failed(&path, "not a name in UTF-8"))?.to_owned();
     let node = runtime()?.block_on(node_here(&mut fabric, args.node.as_deref()))?;
+    let (source, sharing) = match (args.cow, args.shared) {
+        (true, _) => (VolumeSource::View(shown), Sharing::View),
+        (_, true) => (VolumeSource::Shared(shown), Sharing::Whole),
+        _ => (VolumeSource::Directory(shown), Sharing::Whole),
+    };
     // Between two runtimes, while this process has one thread.
-    let directory = dunix_lab::open_for_node(node.member(), &path);
+    let directory = dunix_lab::open_for_node(node.member(), &path, sharing);
     let directory = directory.map_err(|error| Failure::failed(error.to_string()))?;
-    let source =
-        if args.shared { VolumeSource::Shared(shown) } else { VolumeSource::Directory(shown) };
     runtime()?.block_on(client::share(&fabric, name, source, directory.as_fd()))?;
-    dunix_lab::share_lastingly(&fabric.name, &args.name, &path).map_err(|error| {
+    dunix_lab::share_lastingly(&fabric.name, &args.name, &path, sharing).map_err(|error| {
         Failure::failed(format!("the volume is there until the node ends, no longer: {error}"))
     })
 }
@@ -189,6 +193,7 @@ fn state(volume: &VolumeInfo) -> &'static str {
 fn source(source: &VolumeSource) -> String {
     match source {
         VolumeSource::Directory(path) | VolumeSource::Shared(path) => path.clone(),
+        VolumeSource::View(path) => format!("cow {path}"),
         VolumeSource::Memory(_) => "in memory".to_owned(),
         VolumeSource::Server { address, export } => {
             format!("9p {address} {export}").trim_end().to_owned()

@@ -20,6 +20,7 @@ use dunix_admin_api::{
 };
 use dunix_files::Volumes;
 use dunix_ids::{NodeId, ObjectId, Pid};
+use dunix_lab::Machine;
 use dunix_linux::Errno;
 use dunix_mounts::Mounts;
 use dunix_names::Names;
@@ -49,6 +50,8 @@ pub(super) struct Backend {
     tree: Option<dunix_files::Files>,
     volumes: Volumes,
     mounts: Mounts,
+    /// `None` in a lab.
+    machine: Option<Arc<Machine>>,
     names: Names,
     /// Of machines whose nodes come and go, at the first one.
     founder: Option<Founder>,
@@ -62,7 +65,12 @@ impl Backend {
         processes: Processes,
         overview: Overview,
         terminals: Arc<NodeTerminals>,
-        (tree, volumes, mounts): (Option<dunix_files::Files>, Volumes, Mounts),
+        (tree, volumes, mounts, machine): (
+            Option<dunix_files::Files>,
+            Volumes,
+            Mounts,
+            Option<Arc<Machine>>,
+        ),
         (names, founder, guests): (Names, Option<Founder>, OwnedFd),
     ) -> Backend {
         Backend {
@@ -73,6 +81,7 @@ impl Backend {
             tree,
             volumes,
             mounts,
+            machine,
             names,
             founder,
             guests,
@@ -437,7 +446,8 @@ impl AdminBackend for Backend {
         source: VolumeSource,
         shared: OwnedFd,
     ) -> Result<(), AdminError> {
-        volumes::share(&self.mounts, &self.volumes, (name, source), shared).await
+        volumes::share(&self.mounts, &self.volumes, self.machine.as_deref(), (name, source), shared)
+            .await
     }
 
     async fn expose(&self, port: u16, listener: OwnedFd) -> Result<Infallible, AdminError> {

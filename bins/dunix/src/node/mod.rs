@@ -27,6 +27,7 @@ mod settings;
 mod terminals;
 mod tree;
 mod users;
+mod views;
 mod volumes;
 
 pub use serve::run_daemon;

@@ -219,7 +219,8 @@ async fn serve_node(start: Start) -> Result<End> {
     let (served, name, zero) = (processes.clone(), config.name.clone(), config.clock_zero_s);
     let served = move || served.serve_files(process_files, &name, zero);
     let _process_files = tokio::task::spawn_blocking(served).await??;
-    let own = (config.node, config.admits.then_some(machine));
+    let machine = config.admits.then_some(machine);
+    let own = (config.node, machine.clone());
     if config.outside && config.node == config.authority {
         let (guests, root) = (guests.try_clone()?, space.id_first);
         let provided = tokio::task::spawn_blocking(move || resolver::provide(&guests, root));
@@ -263,7 +264,7 @@ async fn serve_node(start: Start) -> Result<End> {
     admin.set_nonblocking(true)?;
     let admin = tokio::net::UnixListener::from_std(admin)?;
     let admits = config.admits;
-    let volumes = (tree.clone(), volumes, mounts);
+    let volumes = (tree.clone(), volumes, mounts, machine);
     let parts = (names, founder, tree_users);
     let backend = Backend::new(config, processes.clone(), overview, terminals, volumes, parts);
     let (backend, first) = (Arc::new(backend), space.id_first);

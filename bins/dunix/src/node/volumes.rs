@@ -1,5 +1,6 @@
 //! The fabric's volumes at this node: served from directories of the machine or from memory, mounted where guests see them.
 
+use super::views;
 use dunix_admin_api::{AdminError, ErrorKind, NodeInfo, NodeState, VolumeInfo, VolumeSource};
 use dunix_files::{Backing, Volumes};
 use dunix_ids::{Ino, NodeId, VolumeId};
@@ -90,6 +91,11 @@ impl GuestMounts {
             let what = "its machine does not share it; if it is to, run there: dunix volume create";
             io::Error::other(format!("{what} {name} {source}"))
         })?;
+        if let Source::View(path) = &volume.source {
+            let (machine, name) = (self.machine.as_deref(), volume.name.as_str());
+            let view = views::backing(machine, (volume.id, name), (directory, path.as_str()))?;
+            return self.volumes.serve(volume.id, view);
+        }
         if !matches!(volume.source, Source::Shared { .. }) {
             return self.volumes.serve(volume.id, Backing::Directory(directory));
         }
@@ -227,6 +233,7 @@ impl Site for GuestMounts {
         }
         // Their volumes were removed while this node was away.
         shared.into_keys().for_each(|volume| self.forget_shared(&volume));
+        self.machine.iter().for_each(|machine| views::retain(machine, volumes));
         served
     }
 
@@ -236,10 +243,12 @@ impl Site for GuestMounts {
 
     fn remove(&self, volume: &Volume) {
         self.volumes.remove(volume.id);
-        let is_directory = matches!(volume.source, Source::Directory(_) | Source::Shared { .. });
+        let is_directory =
+            matches!(volume.source, Source::Directory(_) | Source::View(_) | Source::Shared { .. });
         let is_its = volume.servers().any(|server| server.member() == self.me.member());
         if is_directory && is_its {
             self.forget_shared(&volume.name);
+            self.machine.iter().for_each(|machine| views::remove(machine, volume));
         }
     }
 }
@@ -291,6 +300,7 @@ fn shown(source: Source) -> VolumeSource {
     match source {
         Source::Directory(path) => VolumeSource::Directory(path),
         Source::Shared { path, .. } => VolumeSource::Shared(path),
+        Source::View(path) => VolumeSource::View(path),
         Source::Memory(bytes) => VolumeSource::Memory(bytes),
         Source::Server { address, export } => VolumeSource::Server { address, export },
     }
@@ -300,6 +310,7 @@ fn shown(source: Source) -> VolumeSource {
 pub(super) async fn share(
     mounts: &Mounts,
     volumes: &Volumes,
+    machine: Option<&Machine>,
     (name, source): (&str, VolumeSource),
     shared: OwnedFd,
 ) -> Result<(), AdminError> {
@@ -312,6 +323,16 @@ pub(super) async fn share(
                 if duty == Duty::Serve { volumes.take_over(volume) } else { Ok(()) }
             };
             let created = mounts.create(name, Source::Shared { path, mark }, serve);
+            return created.await.map_err(|error| explain(&error));
+        }
+        VolumeSource::View(path) => {
+            let serve = |volume, _| {
+                tokio::task::block_in_place(|| {
+                    let view = views::backing(machine, (volume, name), (shared, path.as_str()));
+                    view.and_then(|view| volumes.serve(volume, view))
+                })
+            };
+            let created = mounts.create(name, Source::View(path.clone()), serve);
             return created.await.map_err(|error| explain(&error));
         }
         VolumeSource::Directory(path) => (Source::Directory(path), Backing::Directory(shared)),

@@ -123,6 +123,46 @@ fn volumes_come_back_with_their_machines() {
     one.end();
 }
 
+/// What was changed in a copy-on-write volume outlives its node and the fabric, but not the volume.
+#[test]
+fn a_view_keeps_its_changes() {
+    let link = Link::new(2);
+    let keys = Keys::new("views", 2);
+    let path = to_share(&keys, "src");
+    let [one, two] = [1, 2].map(|node| up(&link, &keys, node));
+    for name in ["src", "unused"] {
+        two.dunix(&["volume", "create", name, "--cow", "--path", &path]);
+    }
+    one.dunix(&["run", "--", "mkdir", "/view"]);
+    one.dunix(&["volume", "mount", "src", "/view"]);
+    on_both(&one, "cd /view && echo more >> f && mkdir -p tmp && echo new > tmp/g");
+    let look = "cd /view && stat -c '%d %i %n' . f tmp/g && cat f tmp/g";
+    let before = on_both(&one, look);
+    assert!(before.ends_with("of src\nmore\nmore\nnew\n"), "{before}");
+    drop((one, two));
+    let [one, two] = [1, 2].map(|node| up(&link, &keys, node));
+    assert_eq!(on_both(&one, look), before);
+
+    // One is removed while its machine is away.
+    let kept = disk(&link.spaces[1]).join("lib/dunix/views.files/views.n2");
+    drop(two);
+    one.wait_until_prints(&["volume", "ls"], is_absent("src"));
+    one.dunix(&["volume", "rm", "unused"]);
+    assert!(kept.join("2-unused").exists());
+    let two = up(&link, &keys, 2);
+    assert!(!kept.join("2-unused").exists());
+    assert_eq!(on_both(&one, look), before);
+    let checked = two.dunix(&["volume", "fsck", "--data"]);
+    assert!(checked.contains("1-src: 2 files"), "{checked}");
+
+    one.dunix(&["volume", "umount", "src"]);
+    one.dunix(&["volume", "rm", "src"]);
+    assert!(!kept.join("1-src").exists());
+    assert_eq!(std::fs::read_to_string(format!("{path}/f")).expect("read"), "of src\n");
+    two.end();
+    one.end();
+}
+
 /// A file system in memory, until this is dropped.
 struct Ramfs<'a>(&'a str);
 

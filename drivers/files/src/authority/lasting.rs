@@ -7,7 +7,7 @@ use crate::{
     lower::Lower,
     only_reads,
 };
-use dunix_ids::{Ino, NodeId};
+use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{
     Answered, Holders, Need, Tree,
     tree::{Record, Restoring},
@@ -21,9 +21,11 @@ use tokio::runtime::Handle;
 const VOLATILE: [&[u8]; 2] = [b"run", b"tmp"];
 
 /// Returns the tree that the journal in `upper` has, over the lower as it is now, and that nobody uses.
-pub(super) fn restore(upper: &Path, lower: &Lower) -> io::Result<Tree> {
-    let (mut restoring, _) = read(upper)?;
-    VOLATILE.iter().for_each(|name| restoring.forget(name));
+pub(super) fn restore(volume: VolumeId, upper: &Path, lower: &Lower) -> io::Result<Tree> {
+    let (mut restoring, _) = read(volume, upper)?;
+    if volume == VolumeId::TREE {
+        VOLATILE.iter().for_each(|name| restoring.forget(name));
+    }
     let mut tree = rebuild(restoring, lower)?;
     tree.forget_former();
     tree.bury_unused();
@@ -32,7 +34,7 @@ pub(super) fn restore(upper: &Path, lower: &Lower) -> io::Result<Tree> {
 
 /// Returns what the journal in `upper` has for nodes that have files open still.
 pub(super) fn recover(upper: &Path, lower: &Lower, nodes: &[NodeId]) -> io::Result<State> {
-    let (restoring, answered) = read(upper)?;
+    let (restoring, answered) = read(VolumeId::TREE, upper)?;
     let mut tree = rebuild(restoring, lower)?;
     let mut last = Ino(0);
     while let Some((dir, path)) = tree.next_former(last) {
@@ -51,8 +53,8 @@ pub(super) fn recover(upper: &Path, lower: &Lower, nodes: &[NodeId]) -> io::Resu
 }
 
 /// Reads the journal, and makes up for what it has lost: data to which nothing leads are removed next.
-fn read(upper: &Path) -> io::Result<(Restoring, Answered)> {
-    let (mut restoring, mut answered) = (Restoring::default(), Answered::default());
+fn read(volume: VolumeId, upper: &Path) -> io::Result<(Restoring, Answered)> {
+    let (mut restoring, mut answered) = (Restoring::of_volume(volume), Answered::default());
     let scan = Journal::read(upper, |record| match record {
         Record::Answered { node, number, appended } => {
             answered.note(node, number, appended);
@@ -254,7 +256,7 @@ mod tests {
     /// What a directory has in the tree that comes back.
     fn names(place: &Place, ino: Ino) -> Vec<String> {
         let lower = Lower::open_root(&place.0.join("lower"), LowerConfig::default()).unwrap();
-        let tree = restore(&place.0.join("upper"), &lower).unwrap();
+        let tree = restore(VolumeId::TREE, &place.0.join("upper"), &lower).unwrap();
         let (entries, _) = tree.readdir(ino, 2, 1 << 16).unwrap();
         let text = |name: Name| String::from_utf8(name.0).unwrap();
         let mut names: Vec<_> = entries.into_iter().map(|entry| text(entry.name)).collect();
@@ -301,7 +303,7 @@ mod tests {
         let mut bytes = fs::read(place.journal()).unwrap();
         bytes[from + 20] ^= 1;
         fs::write(place.journal(), &bytes).unwrap();
-        let checked = crate::check(&place.0.join("upper"), true).unwrap();
+        let checked = crate::check(VolumeId::TREE, &place.0.join("upper"), true).unwrap();
         assert_eq!(
             (checked.directories, checked.files, checked.faults.len()),
             (3, 0, 1),
@@ -331,7 +333,7 @@ mod tests {
         let files = ["early", "late"].map(|folder| fill(&place.open(), folder));
         let lower = Lower::open_root(&place.0.join("lower"), LowerConfig::default()).unwrap();
         let has_all = || {
-            let tree = restore(&place.0.join("upper"), &lower).unwrap();
+            let tree = restore(VolumeId::TREE, &place.0.join("upper"), &lower).unwrap();
             tree.check_invariants();
             files.iter().all(|ino| tree.is_upper(*ino) == Some(true))
         };
@@ -343,7 +345,10 @@ mod tests {
             assert!(has_all(), "byte {at}");
         }
         fs::remove_file(place.journal()).unwrap();
-        assert_eq!(crate::check(&place.0.join("upper"), false).unwrap().faults.len(), 1);
+        assert_eq!(
+            crate::check(VolumeId::TREE, &place.0.join("upper"), false).unwrap().faults.len(),
+            1
+        );
         assert!(has_all() && names(&place, Ino::ROOT)[0].starts_with("lost+found."));
     }
 
@@ -355,7 +360,8 @@ mod tests {
         bytes[15] += 1;
         fs::write(place.journal(), &bytes).unwrap();
         let lower = Lower::open_root(&place.0, LowerConfig::default()).unwrap();
-        let error = restore(&place.0.join("upper"), &lower).err().expect("an error");
+        let error =
+            restore(VolumeId::TREE, &place.0.join("upper"), &lower).err().expect("an error");
         assert!(error.to_string().contains("is no journal of this version"), "{error}");
     }
 
@@ -575,7 +581,7 @@ mod tests {
         let unlink = FileRequest::Unlink { parent: Ino::ROOT, name: name("f") };
         assert_eq!(ask(&authority, &unlink), Ok(FileReply::Done));
         assert!(authority.objects.stat(ino).is_some(), "the removal may be lost yet");
-        let checked = crate::check(&place.0.join("upper"), true).unwrap();
+        let checked = crate::check(VolumeId::TREE, &place.0.join("upper"), true).unwrap();
         assert_eq!((checked.left, checked.faults.len()), (1, 0), "{checked:?}");
         authority.sync().unwrap();
         assert!(authority.objects.stat(ino).is_none());

@@ -23,6 +23,7 @@ mod ninep;
 mod quotas;
 mod serve;
 mod served;
+mod view;
 
 pub(crate) use delegating::Handing;
 pub use directory::steward;
@@ -30,6 +31,7 @@ use directory::{Directory, Host};
 pub use serve::{Backing, User, mark};
 pub(crate) use serve::{Census, Done, Serve};
 pub(crate) use served::Served;
+pub use view::{View, path_of};
 
 use crate::{
     body::{Body, Stores, overlay},
@@ -42,7 +44,7 @@ use crate::{
     running::is_program,
 };
 use again::Torn;
-use dunix_ids::{Ino, NodeId};
+use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{
     Access, Answered, Changed, Content, Grant, Grants, Holders, Need, Streaks, Tree, Weight,
     claims::Claim, tree::Record,
@@ -56,6 +58,7 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::HashMap,
     io,
+    os::fd::OwnedFd,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
@@ -180,6 +183,9 @@ type Verdict = Result<Outcome, Fail>;
 
 /// The authority of one volume.
 pub struct Authority {
+    volume: VolumeId,
+    /// Those of a [`View`], which its paths lead through.
+    directories: Vec<OwnedFd>,
     lower: Lower,
     lookout: Lookout,
     suspects: Mutex<following::Suspects>,
@@ -249,15 +255,19 @@ impl Authority {
     /// # Errors
     /// The host's, about either directory.
     pub fn open(config: VolumeConfig) -> io::Result<Authority> {
+        Authority::of_volume(VolumeId::TREE, config)
+    }
+
+    fn of_volume(volume: VolumeId, config: VolumeConfig) -> io::Result<Authority> {
         let lower = Lower::open_root(&config.lower, config.shown)?;
         let upper = &config.upper;
         let (mut state, age) = match &config.earlier {
             Earlier::Rested(left) => lasting::resume(left)?,
             Earlier::Crashed(nodes) => (lasting::recover(upper, &lower, nodes)?, Duration::ZERO),
             Earlier::Over if config.lasts => {
-                (State::of(lasting::restore(upper, &lower)?), Duration::ZERO)
+                (State::of(lasting::restore(volume, upper, &lower)?), Duration::ZERO)
             }
-            Earlier::Over => (State::of(Tree::new()), Duration::ZERO),
+            Earlier::Over => (State::of(Tree::of_volume(volume)), Duration::ZERO),
         };
         let has_object = |ino| matches!(state.tree.content(ino), Ok((Content::Object, _)));
         let objects = Objects::open_store(upper, has_object)?;
@@ -267,6 +277,8 @@ impl Authority {
         // What has come back is not watched.
         lookout.suspect(Suspect::Everything);
         Ok(Authority {
+            volume,
+            directories: Vec::new(),
             lower,
             lookout,
             suspects: Mutex::default(),
@@ -282,6 +294,11 @@ impl Authority {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether it serves the fabric's tree, and no [`View`].
+    fn is_tree(&self) -> bool {
+        self.volume == VolumeId::TREE
     }
 
     fn stores(&self) -> Stores<'_> {
@@ -355,7 +372,7 @@ impl Serve for Authority {
         request: &FileRequest,
         payload: &[u8],
     ) -> Result<Outcome, Again> {
-        let number = Some(once.number);
+        let number = self.is_tree().then_some(once.number);
         let ask = Ask { authority: self, from, effort: Effort::Any, told: None, number };
         self.state().answered.settle(from, once);
         ask.answer(request, payload)
@@ -377,8 +394,10 @@ impl Serve for Authority {
         if self.state().answered.has_any(from, once.number, done.later) {
             return Ok(Outcome::of(FileReply::Done));
         }
-        let (told, number) =
-            (Some((done.made, done.at)), changes(done.request).then_some(once.number));
+        let (told, number) = (
+            Some((done.made, done.at)),
+            (self.is_tree() && changes(done.request)).then_some(once.number),
+        );
         Ask { authority: self, from, effort: Effort::Any, told, number }
             .answer(done.request, done.payload)
     }
@@ -403,7 +422,11 @@ impl Serve for Authority {
     }
 
     fn tree(&self) -> Option<&Authority> {
-        Some(self)
+        self.is_tree().then_some(self)
+    }
+
+    fn copies_up(&self) -> bool {
+        true
     }
 
     fn news(&self) -> Option<&crate::following::News> {

@@ -1,6 +1,8 @@
 //! What every authority does, whatever its volume's files are.
 
-use super::{Again, Authority, Directory, Effort, Host, Outcome, Served, directory::Remote, ninep};
+use super::{
+    Again, Authority, Directory, Effort, Host, Outcome, Served, View, directory::Remote, ninep,
+};
 use crate::host::io_error;
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::Weight;
@@ -8,12 +10,15 @@ use dunix_wire::files::{Attr, FileReply, FileRequest, Name, Once, OwnFile, Recal
 use dunix_wire::mounts::Mark;
 use rustix::fs::{FileType, fstat};
 use std::{io, os::fd::OwnedFd, sync::Arc};
+use tokio::runtime::Handle;
 
 /// Where the files of a volume are that a node serves.
 #[derive(Debug)]
 pub enum Backing {
     /// Beneath a directory of this host: the open directory, or a socket that leads to its [steward](crate::steward).
     Directory(OwnedFd),
+    /// Beneath a directory that is never written, and in another that has the changes. To be served within a tokio runtime.
+    View(View),
     /// At a server that speaks 9P2000.L or 9P2000.
     Server {
         /// A stream socket that leads to it.
@@ -47,6 +52,9 @@ impl Backing {
                 Directory::serve(volume, Remote::new(root))?
             }
             Backing::Directory(root) => Directory::serve(volume, Host::new(root))?,
+            Backing::View(view) => {
+                return Ok(crate::shared(view.open(volume)?, me, &Handle::current()));
+            }
             Backing::Server { connection, export, user } => {
                 ninep::attach(volume, connection, &export, user)?
             }
@@ -141,6 +149,10 @@ pub(crate) trait Serve: Send + Sync {
     /// Itself, if it is of the kind that gives nodes directories to themselves: others' inode numbers are their hosts'.
     fn tree(&self) -> Option<&Authority> {
         None
+    }
+    /// Whether a change of data may have all of the file copied first.
+    fn copies_up(&self) -> bool {
+        false
     }
     /// Whether an earlier life has made a change.
     fn has_made(&self, _from: NodeId, _once: Once) -> bool {

@@ -104,7 +104,8 @@ impl Errand {
             FileRequest::CopyRange { length, .. } if length > PAYLOAD_BYTES_MAX as u64 => true,
             // It has all of the file copied from the lower.
             ref other => {
-                self.mount.files.tree().is_some() && data_of(other).next().is_some()
+                let authority = self.mount.files.0.authority.as_ref();
+                authority.is_some_and(|it| it.store.copies_up()) && data_of(other).next().is_some()
                     || is_written_back(other)
             }
         };

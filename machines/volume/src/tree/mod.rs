@@ -27,7 +27,7 @@ use alloc::{
     sync::Arc,
     vec::Vec,
 };
-use dunix_ids::Ino;
+use dunix_ids::{Ino, VolumeId};
 use dunix_wire::files::{Attr, Dirent, Errno, Kind, Name, Time};
 use serde::{Deserialize, Serialize};
 
@@ -189,10 +189,16 @@ impl Tree {
     /// Makes the tree whose root is the lower's.
     #[must_use]
     pub fn new() -> Tree {
+        Tree::of_volume(VolumeId::TREE)
+    }
+
+    /// The same for any volume: all inodes but the root get numbers of that.
+    #[must_use]
+    pub fn of_volume(volume: VolumeId) -> Tree {
         let nothing = || Arc::from(&b""[..]);
         let origin = Origin { dir: nothing(), name: nothing(), parent: Ino::ROOT.0 };
         let root = Node::of_lower(Kind::Directory, origin);
-        let next_ino = Ino::ROOT.0 + 1;
+        let next_ino = volume.ino(Ino::ROOT.0 + 1).0;
         Tree::of_root(Ino::ROOT, root, next_ino)
     }
 

@@ -24,7 +24,7 @@ use alloc::{
     sync::Arc,
     vec::Vec,
 };
-use dunix_ids::{Ino, NodeId};
+use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_wire::files::{Attr, Kind, Name};
 use serde::{Deserialize, Serialize};
 
@@ -326,28 +326,36 @@ pub struct Restoring {
     orders: BTreeMap<u64, Order>,
     /// Files that may get a first name.
     awaiting: BTreeSet<u64>,
-    /// The greatest number of all records.
+    /// The greatest number of all records, and one of the tree's volume.
     highest: u64,
 }
 
 impl Restoring {
+    /// Begins with no records of [a volume's tree](Tree::of_volume).
+    #[must_use]
+    pub fn of_volume(volume: VolumeId) -> Restoring {
+        Restoring { highest: volume.ino(Ino::ROOT.0).0, ..Restoring::default() }
+    }
+
     /// Takes the next record, in the order in which they were made. One that no tree makes is ignored.
     pub fn add(&mut self, record: Record) {
         match record {
-            Record::Inode(inode) if inode.is_sound() => {
+            Record::Inode(inode) if self.is_number(inode.ino) && inode.is_sound() => {
                 self.note_number(inode.ino);
                 self.awaiting.remove(&inode.ino.0);
                 self.inodes.insert(inode.ino.0, inode);
             }
             Record::AwaitsName(ino) => drop(self.awaiting.insert(ino.0)),
             Record::Ordered { dir, order } => self.orders.entry(dir.0).or_default().add(order),
-            Record::Name { dir, name, ino } if ino.is_none_or(is_number) => {
+            Record::Name { dir, name, ino } if ino.is_none_or(|ino| self.is_number(ino)) => {
                 if Name(name.clone()).check().is_ok() {
                     ino.into_iter().for_each(|ino| self.note_number(ino));
                     self.names.entry(dir.0).or_default().insert(name, ino);
                 }
             }
-            Record::Listed { dir, numbers } if numbers.iter().all(|(_, ino)| is_number(*ino)) => {
+            Record::Listed { dir, numbers }
+                if numbers.iter().all(|(_, ino)| self.is_number(*ino)) =>
+            {
                 numbers.iter().for_each(|(_, ino)| self.note_number(*ino));
                 self.numbers.entry(dir.0).or_default().extend(numbers);
             }
@@ -396,8 +404,13 @@ impl Restoring {
         broken.map(|(dir, (name, _))| (Ino(dir), name.as_slice()))
     }
 
+    /// Whether the tree may have given it.
+    fn is_number(&self, ino: Ino) -> bool {
+        ino == Ino::ROOT || ino > Ino::ROOT && ino.volume() == Ino(self.highest).volume()
+    }
+
     fn note_number(&mut self, ino: Ino) {
-        if is_number(ino) {
+        if self.is_number(ino) {
             self.highest = self.highest.max(ino.0);
         }
     }
@@ -584,7 +597,7 @@ impl Inode {
         let is_known =
             self.attr.as_ref().is_none_or(|attr| (attr.ino, attr.kind) == (self.ino, self.kind));
         let may_be = self.kind != Kind::Directory || !self.is_nameless();
-        is_number(self.ino) && is_known && may_be && (self.lower.is_some() || self.attr.is_some())
+        is_known && may_be && (self.lower.is_some() || self.attr.is_some())
     }
 
     /// The directory of the lower that it is, or else was found in: the listing of that tells a file's other names.
@@ -596,11 +609,6 @@ impl Inode {
     fn is_nameless(&self) -> bool {
         self.attr.as_ref().is_some_and(|attr| attr.nlink == 0)
     }
-}
-
-/// Whether the tree may have given it: the upper 16 bits are a volume's.
-fn is_number(ino: Ino) -> bool {
-    (Ino::ROOT.0..1 << 48).contains(&ino.0)
 }
 
 fn lower_path((dir, name): &(LowerPath, Vec<u8>)) -> LowerPath {

@@ -20,6 +20,7 @@ use std::{
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_directory_is_a_volume", a_directory_is_a_volume),
+    Scenario::new("a_view_leaves_its_directory_alone", a_view_leaves_its_directory_alone),
     Scenario::new("a_volume_in_memory_has_its_size", a_volume_in_memory_has_its_size),
     Scenario::new("the_way_to_a_volume_stays", the_way_to_a_volume_stays),
     Scenario::new("a_volume_in_use_stays", a_volume_in_use_stays),
@@ -183,6 +184,37 @@ fn a_directory_is_a_volume(lab: &Lab) -> Verdict {
     data.remove()?;
     let left = fs::read_to_string(shared.path().join("from-n3")).unwrap_or_default();
     expect(&left, "0\n")
+}
+
+/// All nodes see the changes of a copy-on-write volume, and its directory none; it shows what anybody may read there, as that is now.
+fn a_view_leaves_its_directory_alone(lab: &Lab) -> Verdict {
+    let lower = Scratch::new()?;
+    let path = lower.path().display().to_string();
+    lower
+        .script("for f in a b c secret; do echo $f > $f; done; chmod 755 . ?; chmod 600 secret")?;
+    let source = ["--node", "n2", "--cow", "--path", &path];
+    let view = Mounted::new(lab, "view", &source)?;
+    let at = view.path.clone();
+    let change = format!("cd {at}; echo more >> a; rm -f b; mkdir -p d; seq 2 >> d/new");
+    let change = ["run", "--node", "n3", "--", "sh", "-euc", &change];
+    done(lab, &change)?;
+    done(lab, &["volume", "umount", "view"])?;
+    done(lab, &["volume", "mount", "view", &at])?;
+    done(lab, &change)?;
+    let look = format!("cd {at}; echo *; cat a c d/new; ! cat secret");
+    expect(&everywhere(lab, &look)?, "a c d secret\na\nmore\nmore\nc\n1\n2\n1\n2\n")?;
+    everywhere(lab, &format!("test $(stat -c %i {at}/d/new) -gt $((1 << 48))"))?;
+    expect(&lower.script("echo *; cat a; echo later > c")?.stdout, "a b c secret\na\n")?;
+    everywhere(lab, &format!("until grep -q later {at}/c; do sleep 0.05; done"))?;
+    let listed = dunix(lab, &["volume", "ls"])?;
+    let state = dunix(lab, &["volume", "create", "state", "--cow", "--path", "/var/lib/dunix"])?;
+    if !listed.stdout.contains(&format!("cow {path}")) || state.status == 0 {
+        return Err(format!("{listed}; {state}"));
+    }
+    view.remove()?;
+    let view = Mounted::new(lab, "view", &["--cow", "--path", "/var/lib"])?;
+    everywhere(lab, &format!("cd {at}; test ! -e dunix; test ! -e d"))?;
+    view.remove()
 }
 
 /// write(2), statvfs(3): `ENOSPC`, and room again after unlink(2), whoever wrote and removed.

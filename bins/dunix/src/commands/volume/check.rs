@@ -1,9 +1,10 @@
-//! `dunix volume fsck`: what a fabric of machines keeps on its first one.
+//! `dunix volume fsck`: what a fabric of machines keeps on this one.
 
 use super::{Failure, table};
 use crate::cli::VolumeFsckArgs;
 use dunix_coordination::{Directory, Key};
 use dunix_files::Checked;
+use dunix_ids::VolumeId;
 use std::{
     io::{self, Write},
     path::Path,
@@ -16,21 +17,32 @@ pub(super) fn run(fabric: Option<&str>, args: &VolumeFsckArgs) -> Result<(), Fai
         _ => Failure::from(error),
     })?;
     let fabric = choose(fabric, &kept).map_err(Failure::failed)?;
-    let directory = dunix_lab::files_directory(fabric).join("tree");
+    let tree = dunix_lab::files_directory(fabric).join("tree");
+    let tree = tree.exists().then_some((VolumeId::TREE, tree));
+    let all: Vec<_> = tree.into_iter().chain(dunix_lab::kept_views(fabric)?).collect();
+    if all.is_empty() {
+        writeln!(io::stdout(), "this machine keeps no files of {fabric} any more")?;
+    }
+    let mut is_sound = true;
+    for (volume, directory) in all {
+        is_sound &= check(volume, &directory, args.data)?;
+    }
+    if is_sound { Ok(()) } else { Err(Failure::failed("")) }
+}
+
+/// Tells of the tree or a view. Returns whether nothing is damaged.
+fn check(volume: VolumeId, directory: &Path, reads: bool) -> Result<bool, Failure> {
     let failed = |error: io::Error| Failure::failed(format!("{}: {error}", directory.display()));
-    let mut checked = dunix_files::check(&directory, args.data).map_err(failed)?;
-    for key in dunix_coordination::damaged(&Directory::new(&directory)).map_err(failed)? {
+    let mut checked = dunix_files::check(volume, directory, reads).map_err(failed)?;
+    for key in dunix_coordination::damaged(&Directory::new(directory)).map_err(failed)? {
         let outcome = match key {
             Key::Members => "the other nodes begin anew with the next start",
             Key::Blocks | Key::Volumes | Key::Limits => "the node does not start",
         };
         checked.faults.push(format!("{}: the table is damaged; {outcome}", key.name()));
     }
-    tell(&directory, &checked)?;
-    match checked.faults.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::failed("")),
-    }
+    tell(directory, &checked)?;
+    Ok(checked.faults.is_empty())
 }
 
 fn choose<'a>(wanted: Option<&str>, kept: &'a [String]) -> Result<&'a str, String> {
