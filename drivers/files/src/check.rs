@@ -1,9 +1,9 @@
 //! Looks at what a tree has on disk, as its next life would find it. Changes nothing, and can be done while the tree is served.
 
 use crate::{journal::Journal, objects};
-use dunix_ids::VolumeId;
+use dunix_ids::{Ino, VolumeId};
 use dunix_volume::tree::Restoring;
-use std::{fs, io, path::Path};
+use std::{collections::BTreeSet, fs, io, path::Path};
 
 /// What was found.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -49,14 +49,32 @@ pub fn check(volume: VolumeId, upper: &Path, reads: bool) -> io::Result<Checked>
         let name = String::from_utf8_lossy(name);
         checked.faults.push(format!("{name:?} in directory {} leads nowhere", dir.0));
     }
+    let mut unseen = restoring.needed_objects();
     for (ino, path) in objects {
+        unseen.remove(&ino);
         if !restoring.has_object(ino) {
             checked.left += 1;
         } else if let Err(error) = measure(&path, reads).map(|bytes| checked.bytes += bytes) {
             checked.faults.push(format!("the data of file {} cannot be read: {error}", ino.0));
         }
     }
+    for ino in missing(volume, upper, unseen)? {
+        checked.faults.push(format!("the data of file {} are missing", ino.0));
+    }
     Ok(checked)
+}
+
+/// Leaves out of files whose objects were not seen those that have been written or removed meanwhile.
+fn missing(volume: VolumeId, upper: &Path, mut unseen: BTreeSet<Ino>) -> io::Result<BTreeSet<Ino>> {
+    if unseen.is_empty() {
+        return Ok(unseen);
+    }
+    for (ino, _) in objects::list(upper)? {
+        unseen.remove(&ino);
+    }
+    let mut restoring = Restoring::of_volume(volume);
+    Journal::scan(upper, |record| restoring.add(record))?;
+    Ok(&unseen & &restoring.needed_objects())
 }
 
 fn measure(object: &Path, reads: bool) -> io::Result<u64> {

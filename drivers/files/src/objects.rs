@@ -1,6 +1,6 @@
 //! The store of file data: one object a file, named by its inode, in a directory on disk.
 //!
-//! A file without an object is empty. Owns: the directory `objects` below the upper. Refuses:
+//! A file that was never written has none. Owns: the directory `objects` below the upper. Refuses:
 //! everything but data and their times; names, owners and modes are the tree's. Invariant: no object
 //! is shared by two inodes, and none is left from an earlier life of the volume.
 

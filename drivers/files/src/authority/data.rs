@@ -37,7 +37,7 @@ impl Ask<'_> {
         let mut recalls = Vec::new();
         if open.read && !open.truncate && self.told.is_none() {
             // What cannot be read is refused now, not at the first read.
-            let file = self.body(ino)?.reader(self.authority.stores())?;
+            let file = self.reader(ino)?;
             if let (Some(file), false) = (file, self.is_object(ino)?) {
                 recalls = self.check_size(&attr, &file)?;
             }
@@ -73,7 +73,7 @@ impl Ask<'_> {
 
     pub(super) fn read(self, ino: Ino, offset: u64, size: u32) -> Verdict {
         let size = usize::try_from(size).unwrap_or(usize::MAX).min(PAYLOAD_BYTES_MAX);
-        let Some(file) = self.body(ino)?.reader(self.authority.stores())? else {
+        let Some(file) = self.reader(ino)? else {
             return Ok(Outcome::bytes(Vec::new()));
         };
         Ok(Outcome::bytes(read(&file, offset, size, self.effort)?))
@@ -120,7 +120,7 @@ impl Ask<'_> {
         let attr = self.with_state(|state| state.tree.attr(ino))?;
         if attr.kind == Kind::File
             && self.is_object(ino)?
-            && let Some(file) = self.body(ino)?.reader(self.authority.stores())?
+            && let Some(file) = self.reader(ino)?
         {
             let synced = if data_only { file.sync_data() } else { file.sync_all() };
             synced.map_err(|error| crate::host::io_errno(&error))?;
@@ -173,7 +173,7 @@ impl Ask<'_> {
     }
 
     pub(super) fn lseek(self, ino: Ino, offset: u64, hole: bool) -> Verdict {
-        let Some(file) = self.body(ino)?.reader(self.authority.stores())? else {
+        let Some(file) = self.reader(ino)? else {
             return Err(ENXIO.into());
         };
         let to = if hole { SeekFrom::Hole(offset) } else { SeekFrom::Data(offset) };
@@ -195,7 +195,7 @@ impl Ask<'_> {
             }
         }
         self.may_take_long()?;
-        let Some(source) = self.body(from.0)?.reader(self.authority.stores())? else {
+        let Some(source) = self.reader(from.0)? else {
             return Ok(Outcome::of(FileReply::Written(0)));
         };
         let target = self.writer(to.0, Keep::All)?;
@@ -229,6 +229,17 @@ impl Ask<'_> {
         file.set_len(size).map_err(|error| crate::host::io_errno(&error))?;
         fault::reach("resize", "cut");
         Ok(date(&file, self.now())?)
+    }
+
+    /// Returns a file to read from; `None` is an empty one. EIO if its object is lost.
+    fn reader(self, ino: Ino) -> Result<Option<Arc<File>>, Fail> {
+        let (body, stores) = (self.body(ino)?, self.authority.stores());
+        let file = body.reader(stores)?;
+        if file.is_some() || !self.authority.state().tree.needs_object(ino) {
+            return Ok(file);
+        }
+        // It may have got one just now.
+        Ok(Some(body.reader(stores)?.ok_or(Errno::EIO)?))
     }
 
     /// Returns the file that a change of data goes to, an object from now on.

@@ -564,6 +564,32 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_file_that_has_lost_its_object_is_not_an_empty_one() {
+        let place = Place::new("lost");
+        let authority = place.open();
+        let [empty, ino] = ["empty", "written"].map(|text| {
+            let (name, caller) = (name(text), Caller { uid: 0, gid: 0, umask: 0 });
+            let make = FileRequest::Mknod { parent: Ino::ROOT, name, mode: 0o644, rdev: 0, caller };
+            let Ok(FileReply::Entry(attr, _)) = ask(&authority, &make) else { panic!("no file") };
+            attr.ino
+        });
+        let (offset, append, from_cache, unprivileged) = (0, false, false, false);
+        let write = FileRequest::Write { ino, offset, append, from_cache, unprivileged };
+        authority.answer(NODE, &write, b"data", Effort::Any).expect("an answer");
+        let faults = || crate::check(VolumeId::TREE, &place.0.join("upper"), false).unwrap().faults;
+        assert!(faults().is_empty());
+        authority.objects.remove(ino);
+        drop(authority);
+
+        let authority = place.open();
+        assert_eq!(faults(), [format!("the data of file {} are missing", ino.0)]);
+        let open = |ino| ask(&authority, &FileRequest::Open { ino, open: OpenMode::READ }).err();
+        assert_eq!((open(empty), open(ino)), (None, Some(Errno::EIO)));
+        ask(&authority, &FileRequest::Unlink { parent: Ino::ROOT, name: name("written") }).unwrap();
+        assert!(faults().is_empty());
+    }
+
     /// Data of a removed file go when the removal is on disk, not before.
     #[test]
     fn data_go_after_their_names() {

@@ -379,12 +379,21 @@ impl Tree {
 
     /// Notes that the data are in an object from now on.
     pub fn copied_up(&mut self, ino: Ino) {
-        if let Some(node) = self.nodes.get_mut(&ino.0)
-            && node.content == Content::Lower
+        if !self.needs_object(ino)
+            && let Some(node) = self.nodes.get_mut(&ino.0)
+            && node.content != Content::Gone
         {
             node.content = Content::Object;
+            // Nobody sees this count beside an object's own. It tells the file from one that was never written.
+            node.meta.iter_mut().for_each(|meta| meta.attr.blocks = meta.attr.blocks.max(1));
             self.changed(ino);
         }
+    }
+
+    /// Whether a file [has got an object](Tree::copied_up): without that it is not empty, but has lost its data.
+    #[must_use]
+    pub fn needs_object(&self, ino: Ino) -> bool {
+        self.is_upper(ino) == Some(true) && self.meta(ino).is_ok_and(|meta| has_data(&meta.attr))
     }
 
     /// Notes an open.
@@ -522,6 +531,10 @@ impl Tree {
             meta.attr.ctime = now;
         }
     }
+}
+
+fn has_data(attr: &Attr) -> bool {
+    attr.kind == Kind::File && attr.blocks > 0
 }
 
 impl Default for Tree {

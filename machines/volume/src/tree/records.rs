@@ -15,7 +15,7 @@ mod order;
 pub(super) use order::Order;
 
 use super::{
-    Content, Dir, Entry, LowerEntry, LowerPath, LowerStat, Meta, Need, Node, Origin, Tree,
+    Content, Dir, Entry, LowerEntry, LowerPath, LowerStat, Meta, Need, Node, Origin, Tree, has_data,
 };
 use crate::answered::Appended;
 use alloc::{
@@ -392,6 +392,16 @@ impl Restoring {
     #[must_use]
     pub fn has_object(&self, ino: Ino) -> bool {
         self.inodes.get(&ino.0).is_some_and(|inode| inode.is_object && inode.kind == Kind::File)
+    }
+
+    /// Returns the files that have names and [need objects](Tree::needs_object).
+    #[must_use]
+    pub fn needed_objects(&self) -> BTreeSet<Ino> {
+        let named = self.inodes.values().filter(|inode| inode.is_object && !inode.is_nameless());
+        named
+            .filter(|inode| inode.attr.as_ref().is_some_and(has_data))
+            .map(|inode| inode.ino)
+            .collect()
     }
 
     /// Returns the names whose inode has no record, each with its directory: whatever made them is lost.
