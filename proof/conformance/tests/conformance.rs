@@ -5,7 +5,7 @@ mod scenarios;
 use dunix_conformance::{Scenario, main as run};
 use scenarios::{
     ahead, bulk, changes, checkpoints, commands, companions, connections, datagrams, descriptors,
-    devices, drains, extremes, faults, limits, memory, moved, moved_locks, named, posix,
+    devices, drains, extremes, faults, limits, memory, moved, moved_locks, named, native, posix,
     privileges, processes, quotas, renames, scripts, stewards, strict, terminals, tracing, volumes,
     waits, walks,
 };
@@ -19,6 +19,7 @@ fn main() -> ExitCode {
         descriptors::SCENARIOS,
         bulk::SCENARIOS,
         named::SCENARIOS,
+        native::SCENARIOS,
         datagrams::SCENARIOS,
         posix::SCENARIOS,
         walks::SCENARIOS,

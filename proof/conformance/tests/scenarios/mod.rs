@@ -20,6 +20,7 @@ pub(crate) mod memory;
 pub(crate) mod moved;
 pub(crate) mod moved_locks;
 pub(crate) mod named;
+pub(crate) mod native;
 pub(crate) mod posix;
 pub(crate) mod privileges;
 pub(crate) mod processes;

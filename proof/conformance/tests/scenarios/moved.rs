@@ -308,7 +308,7 @@ def move(pid=os.getpid(), **how):
     if asked.returncode and node(pid) != to: asked.check_returncode()
 ";
 
-fn same(lab: &Lab, program: &str, case: &str) -> Verdict {
+pub(super) fn same(lab: &Lab, program: &str, case: &str) -> Verdict {
     same_everywhere(lab, &script(program, case)?)
 }
 
