@@ -7,7 +7,8 @@ use dunix_ids::Pid;
 use fake::{Fabric, KNOWN};
 use std::{
     fs,
-    process::{Command, Output},
+    io::Read,
+    process::{Command, Output, Stdio},
 };
 
 fn stdout(output: &Output) -> String {
@@ -55,6 +56,47 @@ fn nodes_are_in_order() {
     let text = stdout(&fabric.output(&["nodes"]));
     let first: Vec<&str> = text.lines().filter_map(|line| line.split_whitespace().next()).collect();
     assert_eq!(first, ["NODE", "n1*", "n2"]);
+}
+
+#[test]
+fn watched_lists_come_again() {
+    let (fabric, known) = (Fabric::start("watch"), KNOWN.to_string());
+    let lists: [&[&str]; 6] =
+        [&["ps"], &["nodes"], &["explain", &known], &["limit"], &["quota"], &["volume", "ls"]];
+    // An empty line parts tables; JSON is a value a line.
+    let forms: [(&[&str], &str); 2] = [(&[], "\n"), (&["--json"], "")];
+    for list in lists {
+        for (form, between) in forms {
+            let arguments = [list, form].concat();
+            let once = fabric.output(&arguments);
+            assert!(once.status.success(), "{arguments:?}: {}", stderr(&once));
+            assert!(form.is_empty() || stdout(&once).lines().count() == 1, "{arguments:?}");
+            let wanted = (stdout(&once) + between).repeat(2);
+            let mut watcher =
+                fabric.dunix(&arguments).arg("--watch=0.1").stdout(Stdio::piped()).spawn().unwrap();
+            let mut shown = vec![0; wanted.len()];
+            let read = watcher.stdout.as_mut().unwrap().read_exact(&mut shown);
+            watcher.kill().unwrap();
+            watcher.wait().unwrap();
+            assert!(read.is_ok(), "{arguments:?} ends");
+            assert_eq!(String::from_utf8_lossy(&shown), wanted, "{arguments:?}");
+        }
+    }
+    for wrong in [&["ps", "--watch=0"][..], &["limit", "--watch", "--processes", "9"]] {
+        assert_eq!(fabric.output(wrong).status.code(), Some(2));
+    }
+}
+
+#[test]
+fn a_process_is_watched_until_it_has_ended() {
+    let (fabric, known) = (Fabric::start("watch-end"), KNOWN.to_string());
+    let mut command = fabric.dunix(&["explain", "--watch=0.1", &known]);
+    let mut watcher = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    watcher.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    assert!(fabric.output(&["kill", "-s", "KILL", &known]).status.success());
+    let output = watcher.wait_with_output().unwrap();
+    assert_eq!(stderr(&output), "dunix: no process 4711; see dunix ps\n");
+    assert_eq!(output.status.code(), Some(1));
 }
 
 #[test]
@@ -332,7 +374,6 @@ fn checkpoint_leaves_all_of_an_image_or_nothing() {
 #[test]
 fn restore_relays_and_exits_as_run_does() {
     use std::io::Write;
-    use std::process::Stdio;
     let fabric = Fabric::start("restore");
     let place = fabric.run_dir.join("image");
     fs::write(&place, vec![1; 200_000]).unwrap();

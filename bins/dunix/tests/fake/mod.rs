@@ -162,7 +162,8 @@ impl AdminBackend for Fake {
     }
 
     async fn explain(&self, pid: Pid) -> Result<Explanation, AdminError> {
-        if pid.get() != KNOWN {
+        let is_killed = self.killed.lock().unwrap().contains(&(KillTarget::Process(pid), 9));
+        if pid.get() != KNOWN || is_killed {
             return Err(no_such_process(pid));
         }
         Ok(Explanation {
