@@ -152,21 +152,30 @@ pub(super) async fn gather(fabric: &Fabric, pid: Pid) -> Result<(), Failure> {
         let requests: Vec<MoveRequest> = strays.into_iter().map(request).collect();
         for some in requests.chunks(AT_ONCE) {
             for (request, outcome) in move_some(fabric, some).await? {
-                match outcome {
-                    MoveOutcome::Refused(refused)
-                        if !with_children && !refused.gone && !is_for_now(&refused) =>
-                    {
-                        let (pid, why) = (request.pid, table::printable(&refused.message));
-                        let message = format!("process {pid} does not come to its node: {why}");
-                        return Err(Failure::failed(message));
-                    }
-                    _ => {}
+                if let MoveOutcome::Refused(refused) = outcome {
+                    judge_stray(request.pid, with_children, &refused)?;
                 }
             }
         }
         tokio::time::sleep(PAUSE).await;
     }
     Err(Failure::failed("its processes go elsewhere faster than they can be brought back"))
+}
+
+/// Fails if gathering cannot go on: the move has cost a process, or one does not come even alone.
+fn judge_stray(pid: Pid, with_children: bool, refused: &MoveRefused) -> Result<(), Failure> {
+    let what = if Refusal::LOSING.contains(&refused.reason.as_str()) {
+        if refused.gone { "is lost" } else { whereabouts(refused) }
+    } else if with_children
+        || refused.gone
+        || is_for_now(refused)
+        || refused.reason == "already-there"
+    {
+        return Ok(());
+    } else {
+        "does not come to its node"
+    };
+    Err(Failure::failed(format!("process {pid} {what}: {}", table::printable(&refused.message))))
 }
 
 /// The process and its descendants, parents first, without those that have ended.
@@ -308,6 +317,22 @@ mod tests {
             comm: String::new(),
             args: Vec::new(),
         }
+    }
+
+    #[test]
+    fn gathering_ends_with_a_loss() {
+        let told = |reason: &str, gone, with_children| {
+            let refused = MoveRefused { reason: reason.into(), message: "why".into(), gone };
+            judge_stray(Pid::INIT, with_children, &refused).err().map(|failure| failure.message)
+        };
+        for reason in Refusal::LOSING {
+            assert_eq!(told(reason, true, false).unwrap(), "process 1 is lost: why");
+            assert_eq!(told(reason, false, true).unwrap(), "process 1 has moved: why");
+        }
+        assert_eq!(told("no-such-process", true, false), None);
+        assert_eq!(told("already-there", false, false), None);
+        assert_eq!(told("for-good", false, true), None);
+        assert!(told("for-good", false, false).is_some());
     }
 
     #[test]
