@@ -2,7 +2,7 @@
 //!
 //! | point | what is done there | and what is not |
 //! |---|---|---|
-//! | `rename.asked`, and so for each change | it is made and in the journal | others have not been recalled, the asker has no answer |
+//! | `rename.asked`, and so for each request by its [name](FileRequest::name) | it is made and in the journal | others have not been recalled, the asker has no answer |
 //! | `rename.told` | the same of one that a node has made by itself | those that it has made later |
 //! | `append.noted` | the journal has the size to come | the bytes are not written |
 //! | `copy-up.copied` | a file of the machine has an object | the journal does not know it |
@@ -12,23 +12,5 @@ use dunix_wire::files::FileRequest;
 
 /// Has the fault, if this is its point.
 pub(crate) fn reach(request: &FileRequest, when: &str) {
-    let name = match request {
-        FileRequest::Setattr { .. } => "setattr",
-        FileRequest::Mknod { .. } => "mknod",
-        FileRequest::Mkdir { .. } => "mkdir",
-        FileRequest::Symlink { .. } => "symlink",
-        FileRequest::Link { .. } => "link",
-        FileRequest::Unlink { .. } => "unlink",
-        FileRequest::Rmdir { .. } => "rmdir",
-        FileRequest::Rename { .. } => "rename",
-        FileRequest::Create { .. } => "create",
-        FileRequest::Write { .. } => "write",
-        FileRequest::Fsync { .. } => "fsync",
-        FileRequest::Fallocate { .. } => "fallocate",
-        FileRequest::CopyRange { .. } => "copy",
-        FileRequest::Setxattr { .. } => "setxattr",
-        FileRequest::Removexattr { .. } => "removexattr",
-        _ => return,
-    };
-    dunix_linux::fault::reach(name, when);
+    dunix_linux::fault::reach(request.name(), when);
 }

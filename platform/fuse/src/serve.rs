@@ -6,7 +6,6 @@ use crate::{
     escort::Asker,
     readers::Readers,
     reply::{Ends, Form, Listing, Reply},
-    requests,
     session::{Features, ask_kernel},
 };
 use dunix_guest_abi::tree;
@@ -63,7 +62,7 @@ impl Server {
         let is_ahead = matches!(request, FileRequest::Read { size: READ_AHEAD_BYTES.., .. });
         let asker = if is_ahead { Asker::Working } else { Asker::Waiting(who.pid()) };
         let _answering = self.readers.answering(asker);
-        self.requests.count(requests::name(&request));
+        self.requests.count(request.name());
         self.volume.ask(request, payload, self.reply(who, form));
     }
 

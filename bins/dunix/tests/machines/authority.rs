@@ -33,7 +33,7 @@ const OTHERS: [Fault; 25] = [
     ("resize.cut", "write('a', os.O_TRUNC)"),
     ("fsync.asked", "os.fsync(write('a', 0))"),
     ("fallocate.asked", "os.posix_fallocate(write('a', 0), 0, 20)"),
-    ("copy.asked", "os.copy_file_range(os.open('b', 0), write('a', 0), 2)"),
+    ("copy_file_range.asked", "os.copy_file_range(os.open('b', 0), write('a', 0), 2)"),
     ("setxattr.asked", "os.setxattr('b', 'user.new', b'1', os.XATTR_CREATE)"),
     ("removexattr.asked", "os.removexattr('a', 'user.old')"),
     ("copy-up.copied", "of_the_machine()"),
