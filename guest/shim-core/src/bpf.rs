@@ -441,9 +441,9 @@ impl Program {
     }
 
     fn cpu_clock(&mut self) {
-        // Of the process, of the thread, and the negative ones, which name whose they are.
+        // Of the process, of the thread, and those that name whose they are.
         self.emit(LOAD, 0, 0, at_arg(0));
-        self.emit(GREATER_EQUAL, 3, 0, 0x8000_0000);
+        self.emit(GREATER_EQUAL, 3, 0, crate::cpu_clock::NAMING_FROM);
         self.emit(GREATER_EQUAL, 0, 1, 2);
         self.emit(GREATER_EQUAL, 0, 1, 4);
         self.allow_or_trap();

@@ -11,6 +11,7 @@
 extern crate std;
 
 pub mod bpf;
+pub mod cpu_clock;
 pub mod elf;
 pub mod entries;
 pub mod errno;

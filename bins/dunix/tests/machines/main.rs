@@ -7,6 +7,7 @@ mod first_node;
 mod keys;
 mod lease;
 mod outside;
+mod pids;
 mod rig;
 mod volumes;
 

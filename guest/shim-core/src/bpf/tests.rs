@@ -101,7 +101,7 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
         Class::PassCredentials => native(low(third) != 16),
         Class::Watch => native(low(second) != 1),
         Class::OtherProcess => native(low(first) == 0),
-        Class::CpuClock => native(matches!(low(first), 0 | 1 | 4..0x8000_0000)),
+        Class::CpuClock => native(matches!(low(first), 0 | 1 | 4..24)),
         Class::ThreadPointer => native(low(first) == 0x1002),
         Class::Random => native(second <= 256),
     }

@@ -15,13 +15,12 @@ use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicU64, Ordering};
 use dunix_guest_abi::doorbell::StartInfo;
+use dunix_shim_core::cpu_clock::{self, KIND_BITS, NAMING_FROM};
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
 const CLOCK_PROCESS: u64 = 2;
 const CLOCK_THREAD: u64 = 3;
-/// Bits of a negative clock besides its subject: what it counts, and whether for a thread.
-const CLOCK_KIND_BITS: u32 = 3;
 const PER_THREAD: u32 = 4;
 /// `CPUCLOCK_SCHED`, which the two clocks above stand for; the last kind that counts CPU time.
 const EXACT: u32 = 2;
@@ -99,7 +98,7 @@ pub(crate) fn inherit(thread: &Thread, info: &StartInfo) {
 /// Whether a clock counts CPU time.
 pub(crate) fn is_one(clock: u32) -> bool {
     matches!(clock.into(), CLOCK_PROCESS | CLOCK_THREAD)
-        || clock.cast_signed() < 0 && kind(clock) & !PER_THREAD <= EXACT
+        || clock >= NAMING_FROM && kind(clock) & !PER_THREAD <= EXACT
 }
 
 /// The host's name for any clock, and what the guest's shows more than that: what other nodes have counted.
@@ -113,10 +112,10 @@ pub(crate) fn at_host(thread: &Thread, clock: u32) -> Result<(u64, Time), Errno>
     let nanos = match u64::from(clock) {
         CLOCK_PROCESS => thread.process().spent.before()[0],
         CLOCK_THREAD => thread.spent.before()[0],
-        _ => spent_by(thread, subject(clock), clock & PER_THREAD != 0),
+        _ => spent_by(thread, subject(thread, clock), clock & PER_THREAD != 0),
     };
     let [seconds, nanos] = [nanos / NSEC_PER_SEC, nanos % NSEC_PER_SEC].map(u64::cast_signed);
-    Ok((to_host_clock(clock)?, Time { seconds, nanos }))
+    Ok((to_host_clock(thread, clock)?, Time { seconds, nanos }))
 }
 
 /// What a clock shows to the guest.
@@ -178,7 +177,7 @@ pub(crate) fn try_handle(
     let clock = host::uint_arg(args[0]);
     match number {
         nr::CLOCK_GETTIME | nr::CLOCK_GETRES if is_of_another_process(thread, clock) => {
-            let question = (number, subject(clock).into(), [args[1], kind(clock).into()]);
+            let question = (number, subject(thread, clock).into(), [args[1], kind(clock).into()]);
             Some(match at_its_node(thread, context.mask, question, || Err(Errno::EREMOTE)) {
                 Answer::Return(result) if result == Errno::ESRCH.as_result() => {
                     Err(Errno::EINVAL).into()
@@ -187,7 +186,7 @@ pub(crate) fn try_handle(
             })
         }
         nr::CLOCK_GETTIME => Some(clock_gettime(thread, args).into()),
-        nr::CLOCK_GETRES => Some(clock_getres(args).into()),
+        nr::CLOCK_GETRES => Some(clock_getres(thread, args).into()),
         nr::GETRUSAGE => Some(getrusage(thread, args).into()),
         nr::TIMES => Some(times(thread, args).into()),
         _ => None,
@@ -197,9 +196,9 @@ pub(crate) fn try_handle(
 /// Whether only a daemon can read a clock: its process may be at another node, or have been.
 fn is_of_another_process(thread: &Thread, clock: u32) -> bool {
     let own = [0, 1, thread.process().pid.load(Ordering::Relaxed), thread.tid.get()];
-    clock.cast_signed() < 0
+    clock >= NAMING_FROM
         && kind(clock) <= EXACT
-        && !own.contains(&subject(clock))
+        && !own.contains(&subject(thread, clock))
         && has_daemon()
 }
 
@@ -211,39 +210,39 @@ fn clock_gettime(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
 }
 
 /// clock_getres(2), by which clock_getcpuclockid(3) finds out whether a process exists.
-fn clock_getres(mut args: [u64; 6]) -> Result<u64, Errno> {
-    args[0] = to_host_clock(host::uint_arg(args[0]))?;
+fn clock_getres(thread: &Thread, mut args: [u64; 6]) -> Result<u64, Errno> {
+    args[0] = to_host_clock(thread, host::uint_arg(args[0]))?;
     // SAFETY: the guest's own call.
     unsafe { host::call(nr::CLOCK_GETRES, args) }
 }
 
-/// The process or thread that a negative clock names by the complement of its number.
-fn subject(clock: u32) -> u32 {
-    !(clock.cast_signed() >> CLOCK_KIND_BITS).cast_unsigned()
+/// The process or thread that a clock names by the complement of its number.
+fn subject(thread: &Thread, clock: u32) -> u32 {
+    cpu_clock::subject(clock, thread.process().pid())
 }
 
-/// What a negative clock counts, and whether for a thread.
+/// What such a clock counts, and whether for a thread.
 fn kind(clock: u32) -> u32 {
-    clock & ((1 << CLOCK_KIND_BITS) - 1)
+    clock & ((1 << KIND_BITS) - 1)
 }
 
 /// The same clock with the host's number in it.
-fn to_host_clock(clock: u32) -> Result<u64, Errno> {
-    if clock.cast_signed() >= 0 {
+fn to_host_clock(thread: &Thread, clock: u32) -> Result<u64, Errno> {
+    if clock < NAMING_FROM {
         return Ok(u64::from(clock));
     }
-    let host_id = to_host(u64::from(subject(clock))).map_err(|_| Errno::EINVAL)?;
-    Ok(u64::from(!host::uint_arg(host_id) << CLOCK_KIND_BITS | kind(clock)))
+    let host_id = to_host(u64::from(subject(thread, clock))).map_err(|_| Errno::EINVAL)?;
+    Ok(u64::from(!host::uint_arg(host_id) << KIND_BITS | kind(clock)))
 }
 
 /// The host's clock for a timer. That of the calling thread gets its number, which alone tells a move whose it is.
-pub(super) fn clock_of_timer(clock: u32) -> Result<u64, Errno> {
+pub(super) fn clock_of_timer(thread: &Thread, clock: u32) -> Result<u64, Errno> {
     let kind = match clock {
         _ if u64::from(clock) == CLOCK_THREAD => PER_THREAD | EXACT,
-        _ if subject(clock) == 0 && clock & PER_THREAD != 0 => kind(clock),
-        _ => return to_host_clock(clock),
+        _ if subject(thread, clock) == 0 && clock & PER_THREAD != 0 => kind(clock),
+        _ => return to_host_clock(thread, clock),
     };
-    Ok(u64::from(!host::gettid() << CLOCK_KIND_BITS | kind))
+    Ok(u64::from(!host::gettid() << KIND_BITS | kind))
 }
 
 /// What was used elsewhere by a thread of this process, or the process itself.

@@ -138,7 +138,7 @@ pub(crate) fn try_handle(
         nr::GETPRIORITY | nr::SETPRIORITY if args[0] == PRIO_PROCESS => &[1],
         nr::IOPRIO_GET | nr::IOPRIO_SET if args[0] == IOPRIO_WHO_PROCESS => &[1],
         nr::CAPGET | nr::CAPSET => return capabilities(thread, context, number, args),
-        nr::TIMER_CREATE => return Some(timer_create(args).into()),
+        nr::TIMER_CREATE => return Some(timer_create(thread, args).into()),
         nr::GET_ROBUST_LIST => return Some(get_robust_list(thread, args).into()),
         nr::UNSHARE if args[0] & (CLONE_NEWPID | CLONE_NEWTIME) != 0 => {
             return Some(Answer::from(Err(Errno::EPERM)));
@@ -191,7 +191,7 @@ fn capabilities(
 }
 
 /// timer_create(2): `SIGEV_THREAD_ID` names a thread.
-fn timer_create(mut args: [u64; 6]) -> Result<u64, Errno> {
+fn timer_create(thread: &Thread, mut args: [u64; 6]) -> Result<u64, Errno> {
     const SIGEV_THREAD_ID: u32 = 4;
     /// `struct sigevent`: value, signal and kind, thread.
     const KIND_AT: usize = 3;
@@ -202,7 +202,7 @@ fn timer_create(mut args: [u64; 6]) -> Result<u64, Errno> {
         event[THREAD_AT] = host::uint_arg(host);
         args[1] = event.as_ptr() as u64;
     }
-    args[0] = super::cpu_time::clock_of_timer(host::uint_arg(args[0]))?;
+    args[0] = super::cpu_time::clock_of_timer(thread, host::uint_arg(args[0]))?;
     // SAFETY: reads the structure, writes the guest's timer id.
     unsafe { host::call(nr::TIMER_CREATE, args) }
 }
