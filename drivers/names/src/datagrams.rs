@@ -204,6 +204,8 @@ impl Names {
         match news.holder {
             Some(holder) if holder != self.0.me => {
                 self.0.datagrams.make_room(&mut known);
+                // Who looks whether the port is bound has it for a moment.
+                let _alone = lock(&self.0.binding);
                 known.stand_ins.lead(news.port, holder, |socket, at| self.serve(socket, at));
                 None
             }

@@ -5,7 +5,7 @@
 //!  plan, descriptors ->
 //!                     forks into all namespaces         -> waits for a byte on the lifeline
 //!                     writes the id maps
-//!                     makes the root, as the host's root
+//!                     makes the root and the loopback, as the host's root
 //!  <- its number, its network namespace, and exits
 //!  plugs the switch in
 //!  a byte on the lifeline                               -> network up, proc, pivot_root, exec
@@ -132,7 +132,18 @@ fn install(plan: Plan, descriptors: Vec<OwnedFd>) -> Result<Installed, LabError>
         .map_err(io::Error::from)
         .map_err(LabError::step("join the mounts"))?;
     node_root::prepare(&plan, &programs, host)?;
+    bring_loopback_up(&network).map_err(LabError::step("loopback"))?;
     Ok(Installed { pid: pid.as_raw_nonzero().get(), network, shared, lacks })
+}
+
+/// Gives `lo` the fabric's address before the owner can start a way out, which has it too: what programs send to it comes by the interface
+/// that had it first. And without any address beside 127.0.0.1 they would ask for no name's IPv4 addresses (`AI_ADDRCONFIG`, getaddrinfo(3)).
+fn bring_loopback_up(network: &OwnedFd) -> io::Result<()> {
+    move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
+    let route = RouteSocket::open()?;
+    let loopback = route.index("lo")?;
+    route.set_up(loopback, true)?;
+    Ok(route.add_own_address(loopback, dunix_guest_abi::FABRIC_ADDRESS, 32)?)
 }
 
 /// Opens what the node may share; and says what there is not, without which it starts all the same.
@@ -229,7 +240,7 @@ fn has_closed(lifeline: &OwnedFd) -> rustix::io::Result<bool> {
     Ok(polled[0].revents().contains(PollFlags::HUP))
 }
 
-/// Takes the node's interfaces up. The link-local address is usable at once: the link is the lab's
+/// Takes the node's link up. The link-local address is usable at once: the link is the lab's
 /// own, nobody else can have the address.
 fn bring_network_up(has_link: bool) -> io::Result<()> {
     let link = has_link.then_some(NODE_INTERFACE);
@@ -238,13 +249,10 @@ fn bring_network_up(has_link: bool) -> io::Result<()> {
     }
     // The guests' root does not own the network namespace, and yet serves on low ports.
     fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")?;
-    let route = RouteSocket::open()?;
-    for interface in ["lo"].into_iter().chain(link) {
+    if let Some(interface) = link {
+        let route = RouteSocket::open()?;
         route.set_up(route.index(interface)?, true)?;
     }
-    // Before a way out has it, too: what programs send to it then comes by `lo`. And without any address beside 127.0.0.1 they would ask
-    // for no name's IPv4 addresses (`AI_ADDRCONFIG`, getaddrinfo(3)).
-    route.add_own_address(route.index("lo")?, dunix_guest_abi::FABRIC_ADDRESS, 32)?;
     Ok(())
 }
 
