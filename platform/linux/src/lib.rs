@@ -20,6 +20,7 @@ pub mod fault;
 pub mod guest_memory;
 mod guest_plain;
 pub mod guest_space;
+pub mod huge_pages;
 pub mod identity;
 pub mod idlers;
 pub mod kcmp;

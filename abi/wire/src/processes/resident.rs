@@ -252,6 +252,8 @@ pub const MAPPING_RANDOM: u32 = 1 << 9;
 pub const MAPPING_MERGEABLE: u32 = 1 << 10;
 /// `MAP_DROPPABLE`: the kernel may make zeroes of it at any time.
 pub const MAPPING_DROPPABLE: u32 = 1 << 11;
+/// `MAP_HUGETLB`, with pages of 2 MiB and of 1 GiB: the bit's number is the logarithm of their size.
+pub const MAPPING_HUGE_PAGES: u32 = 1 << 21 | 1 << 30;
 
 /// What a mapping shows.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -428,6 +430,8 @@ pub struct MemoryObject {
     pub name: Vec<u8>,
     /// `F_SEAL_*` bits (fcntl(2)).
     pub seals: u32,
+    /// The logarithm of the size of its pages, if they are huge ones (`MAP_HUGETLB`, `MFD_HUGETLB`).
+    pub huge_shift: Option<u8>,
     pub kind: MemoryKind,
     /// What the target has of it already.
     pub copied: Option<Copied>,

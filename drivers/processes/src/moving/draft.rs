@@ -24,7 +24,7 @@ use dunix_migration::Rounds;
 use dunix_wire::Topic;
 use dunix_wire::processes::resident::{
     Backing, DRAFT_BYTES_MAX, DraftImage, DraftPages, KernelPages, MAPPING_GROWS_DOWN,
-    MAPPING_LOCKED, MAPPING_WIPE_ON_FORK, Mapping,
+    MAPPING_HUGE_PAGES, MAPPING_LOCKED, MAPPING_WIPE_ON_FORK, Mapping,
 };
 use dunix_wire::processes::{MoveId, MoveWish, ProcessesAnswer, ProcessesCall, Refusal};
 use std::collections::BTreeMap;
@@ -158,7 +158,7 @@ fn bytes_of(range: &Range<u64>) -> usize {
 
 /// Whether a mapping is memory of no file, of which a draft has no pages but those that are tracked.
 pub(super) fn is_plain(mapping: &Mapping) -> bool {
-    let special = MAPPING_GROWS_DOWN | MAPPING_LOCKED | MAPPING_WIPE_ON_FORK;
+    let special = MAPPING_GROWS_DOWN | MAPPING_LOCKED | MAPPING_WIPE_ON_FORK | MAPPING_HUGE_PAGES;
     mapping.backing == Backing::Anonymous
         && mapping.flags & special == 0
         && !is_shims(mapping.start)

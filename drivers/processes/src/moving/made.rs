@@ -12,8 +12,8 @@ use crate::node::{Node, lock};
 use crate::remote::{PendingRelay, Relay, set_flags};
 use crate::shared::{Replica, Shown};
 use dunix_ids::{NodeId, Pid};
-use dunix_linux::Errno;
 use dunix_linux::guest_memory::GuestMemory;
+use dunix_linux::{Errno, huge_pages};
 use dunix_wire::processes::Refusal;
 use dunix_wire::processes::resident::{
     Backing, CONNECTIONS_MAX, Common, Copied, FILES_MAX, Mapping, MemoryKind, MemoryObject,
@@ -25,7 +25,7 @@ use rustix::fs::{
 use rustix::io::pwrite;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::{Arc, Mutex};
 
 /// Bytes of a block of stat(2).
@@ -112,7 +112,9 @@ impl Made {
         objects: &[MemoryObject],
     ) -> Result<Made, Refusal> {
         let places = places_of(objects).filter(|places| places.len() <= OBJECTS_MAX);
-        let places = places.ok_or(Refusal::Protocol)?;
+        let mut shifts = objects.iter().filter_map(|object| object.huge_shift);
+        let are_known = shifts.all(|shift| huge_pages::SHIFTS.contains(&shift));
+        let places = places.filter(|_| are_known).ok_or(Refusal::Protocol)?;
         let mut made = Made { places, described: objects.to_vec(), ..Made::default() };
         for (object, at) in objects.iter().zip(0..) {
             let piece = match (&object.kind, object.copied) {
@@ -242,6 +244,9 @@ impl Made {
             Piece::Segment(segment) => return segment.write(offset, bytes),
             Piece::Spread(_) => return Err(Errno::PROTO),
         };
+        if let Some(shift) = self.described[object].huge_shift {
+            return huge_pages::write_at(file.as_fd(), shift, offset, bytes);
+        }
         while !bytes.is_empty() {
             let written = pwrite(file, bytes, offset)?;
             (bytes, offset) = (&bytes[written..], offset + written as u64);
@@ -384,7 +389,8 @@ impl Piece {
 fn make_one(object: &MemoryObject) -> Result<OwnedFd, Errno> {
     let name = CString::new(object.name.as_slice()).map_err(|_| Errno::PROTO)?;
     let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
-    rustix::fs::memfd_create(name, flags)
+    let huge = object.huge_shift.map_or(MemfdFlags::empty(), huge_pages::memfd_flags);
+    rustix::fs::memfd_create(name, flags | huge)
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ pub(crate) struct Look {
     /// Every page travels, not only those that belong to no file.
     pub(crate) is_whole: bool,
     /// Its pages may follow while the process runs: private memory of no file, at both ends, that is
-    /// neither locked nor wiped by a fork.
+    /// neither locked, nor wiped by a fork, nor of huge pages.
     pub(crate) may_follow: bool,
 }
 
@@ -50,9 +50,8 @@ pub(crate) const SHIM_DATA: Range<u64> = layout::DATA_START..layout::ARENA_START
 /// Where user space ends.
 pub(crate) const USER_END: u64 = 0x7fff_ffff_f000;
 
-/// `VmFlags` that cannot be made again: I/O memory, page frames, huge pages of hugetlbfs, shadow stacks,
-/// guests' own userfaultfd.
-const UNMOVABLE: [&[u8; 2]; 7] = [b"io", b"pf", b"ht", b"ss", b"um", b"uw", b"ui"];
+/// `VmFlags` that cannot be made again: I/O memory, page frames, shadow stacks, guests' own userfaultfd.
+const UNMOVABLE: [&[u8; 2]; 6] = [b"io", b"pf", b"ss", b"um", b"uw", b"ui"];
 /// `VmFlags` that a target sets again.
 const KEPT: [(&[u8; 2], u32); 12] = [
     (b"gd", MAPPING_GROWS_DOWN),
@@ -224,7 +223,8 @@ struct Describer<'a> {
 impl Describer<'_> {
     /// How the target maps it, and whether all of its pages have to travel.
     fn describe(&mut self, area: &Area) -> Result<(Mapping, bool), Refusal> {
-        if UNMOVABLE.iter().any(|flag| area.has(flag)) && !self.objects.is_spread(area) {
+        let is_bound = UNMOVABLE.iter().any(|flag| area.has(flag)) || has_bound_pages(area);
+        if is_bound && !self.objects.is_spread(area) {
             return Err(unmovable(area));
         }
         let (backing, is_whole) = self.backing(area)?;
@@ -232,6 +232,7 @@ impl Describer<'_> {
             Some(_) => KEPT.iter().filter(|(flag, _)| area.has(flag)).map(|(_, bit)| bit).sum(),
             None => usual_flags(area),
         };
+        let flags = flags | area.huge_shift().map_or(0, |shift| 1 << shift);
         let (start, end, protection) = (area.start, area.end, area.protection);
         let key = area.details.as_ref().map_or(0, |details| details.key);
         Ok((Mapping { start, end, protection, key, flags, backing }, is_whole))
@@ -242,7 +243,8 @@ impl Describer<'_> {
         if SHIM_DATA.contains(&area.start) {
             return Ok((Backing::Shim, false));
         }
-        if area.inode == 0 && !area.is_shared {
+        let is_huge = area.name == smaps::ANONYMOUS_HUGE && area.huge_shift().is_some();
+        if (area.inode == 0 || is_huge) && !area.is_shared {
             return Ok((Backing::Anonymous, false));
         }
         let Some(shown) = area.path() else { return Err(unmovable(area)) };
@@ -301,13 +303,16 @@ impl Describer<'_> {
                 range.end = range.start + existing_bytes(self.host_pid, &range)?;
                 !range.is_empty()
             }
+            // The details do not count them.
+            _ if mapping.flags & MAPPING_HUGE_PAGES != 0 => true,
             (Backing::Private { .. }, Some(details)) => details.anonymous + details.swapped > 0,
             (_, Some(details)) => details.resident + details.swapped > 0,
             (Backing::Anonymous, None) => self.has_own_pages(&range)?,
             // These are looked through anyway.
             (_, None) => true,
         };
-        let must_come = is_whole || mapping.flags & (MAPPING_LOCKED | MAPPING_WIPE_ON_FORK) != 0;
+        let special = MAPPING_LOCKED | MAPPING_WIPE_ON_FORK | MAPPING_HUGE_PAGES;
+        let must_come = is_whole || mapping.flags & special != 0;
         let may_follow = mapping.backing == Backing::Anonymous && !must_come;
         Ok(has_any.then_some(Look { range, is_whole, may_follow }))
     }
@@ -340,6 +345,11 @@ fn usual_flags(area: &Area) -> u32 {
     let is_sparse = area.inode == 0 && area.end - area.start >= SPARSE_BYTES;
     let grows = if area.name == b"[stack]" { MAPPING_GROWS_DOWN } else { 0 };
     grows | if is_sparse { MAPPING_NO_RESERVE } else { 0 }
+}
+
+/// Whether it has huge pages that no other node can make: those of a segment, or of a mounted hugetlbfs.
+pub(super) fn has_bound_pages(area: &Area) -> bool {
+    area.has(b"ht") && area.huge_shift().is_none()
 }
 
 pub(super) fn unmovable(area: &Area) -> Refusal {

@@ -193,8 +193,7 @@ impl Objects {
         let object = *self.by_file.entry(key_of(area)).or_insert(next) as usize;
         if object == self.described.len() {
             let (kind, bytes) = kind.unwrap_or_default();
-            let name = name_of(area);
-            self.described.push(MemoryObject { bytes, name, kind, ..MemoryObject::default() });
+            self.described.push(MemoryObject { bytes, ..object_of(area, kind) });
             self.opened.push(None);
         }
         let offsets = area.offset..area.offset + (area.end - area.start);
@@ -213,9 +212,8 @@ impl Objects {
     fn add_spread(&mut self, area: &Area, replica: &Replica) {
         let next = u32::try_from(self.described.len()).unwrap_or(u32::MAX);
         if *self.by_file.entry(key_of(area)).or_insert(next) == next {
-            let (name, kind) = (name_of(area), MemoryKind::Spread(replica.object));
-            let bytes = replica.bytes();
-            self.described.push(MemoryObject { bytes, name, kind, ..MemoryObject::default() });
+            let object = object_of(area, MemoryKind::Spread(replica.object));
+            self.described.push(MemoryObject { bytes: replica.bytes(), ..object });
             self.opened.push(None);
         }
     }
@@ -299,7 +297,11 @@ impl Objects {
         for shown in self.shown.iter().filter(|shown| self.opened[shown.object].is_none()) {
             let place = self.places[shown.object] + shown.offsets.start;
             let bytes = shown.offsets.end - shown.offsets.start;
-            let there = pages_of(&frozen[shown.member], shown.address, bytes).await?;
+            let there = match self.described[shown.object].huge_shift {
+                None => pages_of(&frozen[shown.member], shown.address, bytes).await?,
+                // Of these the kernel tells only which the asker has touched himself.
+                Some(_) => std::iter::once(0..bytes).collect(),
+            };
             self.extents.extend(there.into_iter().map(|r| place + r.start..place + r.end));
         }
         Ok(())
@@ -565,6 +567,12 @@ pub(super) fn has_name(host_pid: u32, area: &Area, is_hidden: bool) -> Result<bo
 fn is_named(host_pid: u32, inode: u64) -> Result<bool, Errno> {
     let names = std::fs::read_dir(format!("/proc/{host_pid}/root/dev/shm"));
     or_nothing(names.map(|names| names.flatten().any(|entry| entry.ino() == inode)))
+}
+
+/// What a mapping shows, without a size.
+pub(super) fn object_of(area: &Area, kind: MemoryKind) -> MemoryObject {
+    let (name, huge_shift) = (name_of(area), area.huge_shift());
+    MemoryObject { name, huge_shift, kind, ..MemoryObject::default() }
 }
 
 /// The name that the memory has at the next node: for people, who see it in `/proc/PID/maps`.

@@ -1,7 +1,7 @@
 //! What keeps a process where it is, as far as that shows while it runs.
 
 use super::image::refusal_of;
-use super::mappings::{areas_of, unmovable};
+use super::mappings::{areas_of, has_bound_pages, unmovable};
 use crate::host;
 use crate::node::Node;
 use dunix_ids::Pid;
@@ -26,7 +26,10 @@ impl Node {
         let areas = areas_of(host_pid, "smaps").unwrap_or_default();
         let mut files = areas.iter().filter_map(|area| Some((area, area.path()?)));
         let bound = files.find(|(area, path)| {
-            [b"io", b"pf", b"ht"].iter().any(|flag| area.has(flag)) || path.starts_with(b"/[aio]")
+            area.has(b"io")
+                || area.has(b"pf")
+                || has_bound_pages(area)
+                || path.starts_with(b"/[aio]")
         });
         bound.map_or(Ok(()), |(area, _)| Err(unmovable(area)))
     }

@@ -11,7 +11,7 @@
 use super::Made;
 use super::mappings::shared_areas_of;
 use super::named::files_of;
-use super::objects::name_of;
+use super::objects::object_of;
 use super::pager::{Frames, Item};
 use super::segments::number_of;
 use super::sharers::{FileKey, is_memory, key_of};
@@ -105,8 +105,10 @@ impl Copies {
     ) -> impl Iterator<Item = Range<u64>> + 'a {
         let place = self.places[copied.object as usize];
         let pages = pages.chunks(PAGE).zip((offset..).step_by(PAGE));
-        let is_other = move |(page, offset): &(&[u8], u64)| {
-            self.pages.get(&(place + offset)).is_none_or(|known| known.hash != xxh3_128(page))
+        let is_other = move |(page, offset): &(&[u8], u64)| match self.pages.get(&(place + offset))
+        {
+            Some(known) => known.hash != xxh3_128(page),
+            None => **page != [0; PAGE],
         };
         pages.filter(is_other).map(|(_, offset)| offset..offset + PAGE_BYTES)
     }
@@ -166,7 +168,7 @@ impl Copies {
             let hash = xxh3_128(page);
             let is_there = match self.pages.insert(at, Page { hash, round }) {
                 Some(before) => before.hash == hash,
-                None => page.iter().all(|byte| *byte == 0),
+                None => *page == [0; PAGE],
             };
             match changed.last_mut() {
                 _ if is_there => {}
@@ -234,8 +236,7 @@ async fn look(node: &Arc<Node>, host_pids: Vec<u32>) -> Option<(Copies, Vec<Part
         if at == objects.len() {
             let file = named.get(&key).filter(|file| !file.names.is_empty());
             let kind = file.map_or(MemoryKind::Anonymous, |file| MemoryKind::File(file.clone()));
-            let name = name_of(area);
-            objects.push(MemoryObject { name, kind, ..MemoryObject::default() });
+            objects.push(object_of(area, kind));
             held.push(0);
         }
         let end = area.offset + (area.end - area.start);

@@ -13,6 +13,7 @@ use crate::remote::Late;
 use dunix_guest_abi::doorbell::NR;
 use dunix_guest_abi::{layout, tree};
 use dunix_keeper::protocol::{Meant, OpenSpec};
+use dunix_linux::huge_pages::{SHIFTS, map_flags};
 use dunix_wire::processes::image::{DESCRIPTORS_MAX, REASON_BYTES_MAX};
 use dunix_wire::processes::moving::THREADS_MAX;
 use dunix_wire::processes::resident::*;
@@ -237,8 +238,9 @@ pub(crate) fn map(
                 let fd = at.map_or(u64::MAX, |at| at as u64 + 1);
                 let (bytes, protection) =
                     (mapping.end - mapping.start, u64::from(mapping.protection));
-                let args = [mapping.start, bytes, protection, MAP_SHARED | MAP_FIXED, fd, *offset];
-                batch.room(1, 0).must("mapping shared memory", MMAP, args);
+                let flags = flags_of(mapping) | MAP_SHARED;
+                let args = [mapping.start, bytes, protection, flags, fd, *offset];
+                batch.room(1, 0).must(doing(mapping), MMAP, args);
             }
             backing => map_one(batch.room(5, 4300), mapping, backing, &mut open),
         }
@@ -305,12 +307,7 @@ fn map_one<'a>(
     backing: &'a Backing,
     open: &mut Option<&'a MappedFile>,
 ) {
-    let mut flags = MAP_FIXED;
-    for (bit, flag) in [(MAPPING_GROWS_DOWN, MAP_GROWSDOWN), (MAPPING_NO_RESERVE, MAP_NORESERVE)] {
-        if mapping.flags & bit != 0 {
-            flags |= flag;
-        }
-    }
+    let flags = flags_of(mapping);
     let (start, bytes) = (mapping.start, mapping.end - mapping.start);
     let protection = u64::from(mapping.protection);
     let (file, offset, access, kind) = match backing {
@@ -323,7 +320,7 @@ fn map_one<'a>(
             let flags =
                 flags | MAP_ANONYMOUS | if is_droppable { MAP_DROPPABLE } else { MAP_PRIVATE };
             let args = [start, bytes, protection, flags, u64::MAX, 0];
-            script.must("mapping memory", MMAP, args);
+            script.must(doing(mapping), MMAP, args);
             return;
         }
     };
@@ -343,6 +340,22 @@ fn map_one<'a>(
     script.must("mapping a file", MMAP, args);
     if !may_stay {
         close(script, open);
+    }
+}
+
+/// Those of mmap(2), whatever it shows.
+fn flags_of(mapping: &Mapping) -> u64 {
+    let huge = SHIFTS.map(|shift| (1 << shift, map_flags(shift)));
+    let all = [(MAPPING_GROWS_DOWN, MAP_GROWSDOWN), (MAPPING_NO_RESERVE, MAP_NORESERVE)];
+    let its = all.into_iter().chain(huge).filter(|(bit, _)| mapping.flags & bit != 0);
+    its.fold(MAP_FIXED, |flags, (_, flag)| flags | flag)
+}
+
+/// For people, should memory not be there.
+fn doing(mapping: &Mapping) -> &'static str {
+    match mapping.flags & MAPPING_HUGE_PAGES {
+        0 => "mapping memory",
+        _ => "reserving huge pages (vm.nr_hugepages)",
     }
 }
 

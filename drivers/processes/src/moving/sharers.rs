@@ -6,7 +6,7 @@
 use super::mappings::shared_areas_of;
 use super::pages::is_shims;
 use super::script::host;
-use super::smaps::{Area, device_name};
+use super::smaps::{ANONYMOUS_HUGE, Area, device_name};
 use crate::node::{Node, State};
 use dunix_ids::Pid;
 use dunix_linux::Errno;
@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(2);
 pub(crate) type FileKey = (String, u64);
 
 /// What the kernel shows for files that only memory is in (proc_pid_maps(5)).
-const MEMORY: [&[u8]; 3] = [b"/dev/zero (deleted)", b"/memfd:", b"/dev/shm/"];
+const MEMORY: [&[u8]; 4] = [b"/dev/zero (deleted)", ANONYMOUS_HUGE, b"/memfd:", b"/dev/shm/"];
 
 /// Whether it is a shared mapping of the program's: the shim's own, which all guests have, do not link them.
 fn is_shared(area: &Area) -> bool {

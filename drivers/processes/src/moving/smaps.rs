@@ -2,6 +2,7 @@
 //!
 //! A pure reader: text in, mappings out; what it does not understand it leaves out.
 
+use dunix_linux::huge_pages;
 use dunix_linux::map_query::SharedMapping;
 
 /// One mapping as the host shows it.
@@ -38,6 +39,9 @@ pub(crate) struct Details {
     pub(crate) anonymous: u64,
 }
 
+/// The name of memory that mmap(2) has made with `MAP_HUGETLB`.
+pub(super) const ANONYMOUS_HUGE: &[u8] = b"/anon_hugepage (deleted)";
+
 pub(crate) const READ: u8 = 1;
 pub(crate) const WRITE: u8 = 2;
 pub(crate) const EXECUTE: u8 = 4;
@@ -48,6 +52,11 @@ impl Area {
         let number = |text| u32::from_str_radix(text, 16).unwrap_or(0);
         let (major, minor) = self.device.split_once(':').unwrap_or_default();
         rustix::fs::makedev(number(major), number(minor))
+    }
+
+    /// The [size](huge_pages) of its pages, if they are huge ones that can be had again at another node.
+    pub(crate) fn huge_shift(&self) -> Option<u8> {
+        huge_pages::shift_of(self.st_dev()).filter(|_| !self.is_segment())
     }
 
     pub(crate) fn is_writable(&self) -> bool {

@@ -124,6 +124,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("objects_of_others_are_opened", |lab| apart(lab, "theirs")),
     Scenario::new("links_tell_of_removed_files", |lab| apart(lab, "deleted")),
     Scenario::new("full_queues_refuse_signals", |lab| apart(lab, "queues")),
+    Scenario {
+        lacks: lacks_huge_pages,
+        ..Scenario::new("reserved_huge_pages_move", |lab| {
+            same_here(lab, include_str!("huge.py"), "")
+        })
+    },
     Scenario::new("huge_pages_come_whole", |lab| carried(lab, "huge")),
     Scenario::new("what_is_not_mapped_goes_along", |lab| carried(lab, "unmapped")),
     Scenario::new("unreadable_pages_go_along", |lab| carried(lab, "unreadable")),
@@ -455,4 +461,14 @@ fn leases(lab: &Lab, case: &str) -> Verdict {
 /// open(2), truncate(2): `ETXTBSY`, wherever the program runs, and only while it does.
 fn running_programs_are_not_changed(lab: &Lab) -> Verdict {
     same(lab, include_str!("running.py"), "")
+}
+
+fn lacks_huge_pages() -> Option<&'static str> {
+    let count = |name: &str| -> u64 {
+        let text =
+            std::fs::read_to_string(format!("/sys/kernel/mm/hugepages/hugepages-2048kB/{name}"));
+        text.unwrap_or_default().trim().parse().unwrap_or(0)
+    };
+    (count("free_hugepages") + count("nr_overcommit_hugepages") < 32)
+        .then_some("the machine gives no huge pages: sysctl vm.nr_overcommit_hugepages=32")
 }

@@ -411,7 +411,7 @@ fn left(_: StreamError) -> ServeError {
 }
 
 fn is_zero_page(page: &[u8]) -> bool {
-    page.iter().take(PAGE).all(|&byte| byte == 0)
+    [0; PAGE].starts_with(&page[..page.len().min(PAGE)])
 }
 
 /// Reads shared memory; what is behind its end reads as zeros.
