@@ -1,6 +1,6 @@
 //! Where this node keeps what is changed in its copy-on-write volumes: on its machine's disk, or in a lab in its memory.
 //!
-//! Invariant: changes go when the table of volumes does not have theirs, and not because its directory is away.
+//! Invariant: changes go only when this node hears that their volume is removed. A table that lacks it may be one that was lost.
 
 use dunix_files::{Backing, LowerConfig, View, path_of};
 use dunix_ids::VolumeId;
@@ -12,10 +12,13 @@ use std::{
     io,
     os::fd::OwnedFd,
     path::Path,
+    time::UNIX_EPOCH,
 };
 
 /// What the changes of a lab's view may take; more is ENOSPC.
 const LAB_BYTES_MAX: u64 = 2 << 30;
+/// How the names of folders begin that no volume has.
+const ASIDE: &str = "removed.";
 
 /// Returns the view of a directory that is at `path` on the machine, with the changes that it has had. `machine`: `None` in a lab.
 pub(super) fn backing(
@@ -33,24 +36,33 @@ pub(super) fn backing(
 
 /// Frees the changes of a view that is no more.
 pub(super) fn remove(machine: &Machine, volume: &Volume) {
-    let gone = view_folder(volume.id, &volume.name);
-    remove_if(machine, |folder| folder == gone);
-}
-
-/// Frees those of all but these volumes.
-pub(super) fn retain(machine: &Machine, volumes: &[Volume]) {
-    remove_if(machine, |folder| volumes.iter().all(|it| folder != view_folder(it.id, &it.name)));
-}
-
-fn remove_if(machine: &Machine, is_gone: impl Fn(&str) -> bool) {
     // Most machines have never had one.
     let Ok(views) = machine.views(false) else { return };
+    let folder = view_folder(volume.id, &volume.name);
+    if let Err(error) = fs::remove_dir_all(path_of(&views).join(&folder))
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(%error, folder, "changes of a removed volume stay");
+    }
+}
+
+/// Puts those of all but these volumes aside, where no new volume finds them.
+pub(super) fn retain(machine: &Machine, volumes: &[Volume]) {
+    let Ok(views) = machine.views(false) else { return };
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     for folder in fs::read_dir(path_of(&views)).into_iter().flatten().flatten() {
-        let name = folder.file_name();
-        if name.to_str().is_some_and(&is_gone)
-            && let Err(error) = fs::remove_dir_all(folder.path())
+        let name = folder.file_name().into_string().unwrap_or_default();
+        if name.starts_with(ASIDE) || volumes.iter().any(|it| name == view_folder(it.id, &it.name))
         {
-            tracing::warn!(%error, ?name, "changes of a removed volume stay until the next start");
+            continue;
+        }
+        let aside = format!("{ASIDE}{now}.{name}");
+        match fs::rename(folder.path(), path_of(&views).join(&aside)) {
+            Ok(()) => tracing::warn!(
+                aside,
+                "changes of a volume that is no more are kept in /var/lib/dunix; they may be deleted"
+            ),
+            Err(error) => tracing::error!(%error, name, "changes of a removed volume stay"),
         }
     }
 }

@@ -151,6 +151,7 @@ fn a_view_keeps_its_changes() {
     assert!(kept.join("2-unused").exists());
     let two = up(&link, &keys, 2);
     assert!(!kept.join("2-unused").exists());
+    assert_eq!(std::fs::read_dir(&kept).expect("listed").count(), 2, "it is put aside");
     assert_eq!(on_both(&one, look), before);
     let checked = two.dunix(&["volume", "fsck", "--data"]);
     assert!(checked.contains("1-src: 2 files"), "{checked}");
