@@ -9,6 +9,7 @@
 //! longer than [`HEADER_BYTES_MAX`], a payload never longer than [`PAYLOAD_BYTES_MAX`].
 
 mod delegation;
+mod naming;
 mod news;
 mod prefetch;
 
@@ -367,43 +368,6 @@ pub struct Opening {
 }
 
 impl FileRequest {
-    /// The kernel's name of what it was made from (`linux/fuse.h`).
-    #[must_use]
-    pub fn name(&self) -> &'static str {
-        match self {
-            FileRequest::Lookup { .. } => "lookup",
-            FileRequest::Getattr { .. } => "getattr",
-            FileRequest::Setattr { .. } => "setattr",
-            FileRequest::Readlink { .. } => "readlink",
-            FileRequest::Mknod { .. } => "mknod",
-            FileRequest::Mkdir { .. } => "mkdir",
-            FileRequest::Symlink { .. } => "symlink",
-            FileRequest::Link { .. } => "link",
-            FileRequest::Unlink { .. } => "unlink",
-            FileRequest::Rmdir { .. } => "rmdir",
-            FileRequest::Rename { .. } => "rename",
-            FileRequest::Open { .. } => "open",
-            FileRequest::Create { .. } => "create",
-            FileRequest::Read { .. } => "read",
-            FileRequest::Write { .. } => "write",
-            FileRequest::Fsync { .. } => "fsync",
-            FileRequest::Fallocate { .. } => "fallocate",
-            FileRequest::Lseek { .. } => "lseek",
-            FileRequest::CopyRange { .. } => "copy_file_range",
-            FileRequest::Readdir { .. } => "readdir",
-            FileRequest::Statfs => "statfs",
-            FileRequest::Syncfs => "syncfs",
-            // It comes as one.
-            FileRequest::Map { .. } | FileRequest::Watch { .. } | FileRequest::Lease { .. } => {
-                "getxattr"
-            }
-            FileRequest::Setxattr { .. } => "setxattr",
-            FileRequest::Getxattr { .. } => "getxattr",
-            FileRequest::Listxattr { .. } => "listxattr",
-            FileRequest::Removexattr { .. } => "removexattr",
-        }
-    }
-
     /// Whether it may take a name from an inode, which is not among [its own](FileRequest::inodes).
     #[must_use]
     pub fn takes_name(&self) -> bool {
