@@ -4,7 +4,7 @@
 //! source  MOVE_SIGNAL, SLOT_PARK -> each thread: ParkRecord, OP_PARKED, waits on command_seq
 //!         script -> its owner runs it -> OP_SCRIPT_DONE          SLOT_PARK cleared -> goes on
 //! target  START_ARRIVAL -> first thread on ARRIVAL_STACKS: OP_PARKED (no record), serves scripts
-//!         (memory, descriptors) -> SCRIPT_CLONE -> each new thread: OP_PARKED (no record), serves
+//!         (memory, descriptors) -> SCRIPT_CLONE -> each new thread: its own calls, OP_PARKED, serves
 //!         SCRIPT_RESUME -> the thread is the parked one: OP_SCRIPT_DONE, waits as at the source
 //! ```
 //! A thread parks on its shim stack, deep inside whatever it did. Its registers lie on that stack,
@@ -13,7 +13,7 @@
 //!
 //! **A script** is published thus: the daemon writes calls and data, then the whole
 //! [`ScriptHeader`] with `serial` = the next value of the slot's `command_seq` (never 0), then
-//! stores that value there and wakes all waiters. The thread `owner` runs it if `serial` equals the
+//! stores that value there and wakes who [may be meant](wake_bit). The thread `owner` runs it if `serial` equals the
 //! value that it read and differs from `finished`; it sets `done` and `finished` and rings
 //! `OP_SCRIPT_DONE`. One script at a time in a process.
 //!
@@ -33,9 +33,15 @@ pub const SCRIPT_CALLS_MAX: u32 = 1024;
 pub const SCRIPT_DATA_BYTES: u64 = crate::layout::SCRIPT_END - crate::layout::SCRIPT_DATA;
 /// Bytes of a stack for a thread that arrives.
 pub const ARRIVAL_STACK_BYTES: u64 = 16 * 1024;
-/// How many such stacks there are. A thread leaves its stack by [`SCRIPT_RESUME`]: once that
-/// rang `OP_SCRIPT_DONE`, the stack serves the next. The first thread has stack 0.
+/// How many such stacks there are. A thread leaves its stack by [`SCRIPT_RESUME`]: once it
+/// has rung after that, the stack serves the next. The first thread has stack 0.
 pub const ARRIVAL_STACKS_MAX: u64 = 64;
+
+/// With which a thread waits for scripts (futex(2), `FUTEX_WAIT_BITSET`), so that one script wakes few.
+#[must_use]
+pub const fn wake_bit(tid: u32) -> u32 {
+    1 << (tid % u32::BITS)
+}
 
 /// What a parked thread says of itself, at the address that `OP_PARKED` names (in its thread
 /// state). Valid until it is thawed.
@@ -154,13 +160,14 @@ pub const CALL_STOP_ON_SUCCESS: u64 = 1 << 1;
 
 /// Makes a thread in arrival mode. `args` = TID in the fabric, address of the word to clear at its
 /// end (or 0: [`SCRIPT_RESUME`] sets it), top of its stack (`ARRIVAL_STACKS + (n + 1) *
-/// ARRIVAL_STACK_BYTES`). The result is the host's TID. It rings `OP_PARKED` (a1 = TID, a2 = 0) and
-/// serves scripts.
+/// ARRIVAL_STACK_BYTES`), and how many of the next calls are its own: it does them while its maker goes
+/// on behind them. The result is the host's TID. Then it rings `OP_PARKED` (a1 = TID; a2 = 0 unless it
+/// has resumed), before which no further script may be written, and serves scripts.
 pub const SCRIPT_CLONE: u64 = 1 << 32;
 /// Makes the calling thread, which is in arrival mode, the parked one whose [`ParkRecord`] is at
 /// `args[0]`: FS and GS bases, the word cleared at its end, rseq, signal stack; then it leaves the
 /// arrival stack. `args[1]` = `RESUME_*` bits, `args[2]` = where the
-/// [`HIGH_FD_WORDS`](crate::doorbell::HIGH_FD_WORDS) are that go with the header's `remote_fds`, or 0. Must be the script's last call. If it fails, the
+/// [`HIGH_FD_WORDS`](crate::doorbell::HIGH_FD_WORDS) are that go with the header's `remote_fds`, or 0. Must be the thread's last call. If it fails, the
 /// thread stays in arrival mode.
 pub const SCRIPT_RESUME: u64 = (1 << 32) + 1;
 /// Starts the timer `ITIMER_REAL` (setitimer(2)) so that it expires at an instant: `args[0]` = nanoseconds
@@ -172,7 +179,7 @@ pub const SCRIPT_START_REAL: u64 = (1 << 32) + 2;
 /// virtual machine has late, and tells nobody when that instant was. `args[0]` = getitimer(2) or timer_gettime(2), `args[1]` =
 /// which timer. Gives up after 50 ms. For a parked thread.
 pub const SCRIPT_AWAIT_TIMER: u64 = (1 << 32) + 3;
-/// In [`SCRIPT_RESUME`]'s `args[1]`, for the first thread that resumes, and only for it: also
+/// In [`SCRIPT_RESUME`]'s `args[1]`, for one of the threads: also
 /// applies the header's `slot`, `flags` and `remote_fds`, and installs the signal actions. The shim's data
 /// and the states of all threads must be in place before.
 pub const RESUME_PROCESS: u64 = 1 << 0;

@@ -197,11 +197,10 @@ pub(crate) fn guest_id(id: u32, base: u32) -> Option<u32> {
     Some(id.checked_sub(base).unwrap_or(65534))
 }
 
-/// CPU time in microseconds and niceness (`/proc/<pid>/stat`).
+/// CPU time in microseconds (`/proc/<pid>/stat`).
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Times {
     pub(crate) cpu_micros: u64,
-    pub(crate) nice: i32,
 }
 
 /// Clock ticks a second in `/proc` (`USER_HZ`, fixed in the ABI of x86-64).
@@ -217,10 +216,7 @@ impl Times {
         let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
         let ticks: u64 =
             fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?;
-        Some(Times {
-            cpu_micros: ticks.saturating_mul(1_000_000 / TICKS),
-            nice: fields.get(16)?.parse().ok()?,
-        })
+        Some(Times { cpu_micros: ticks.saturating_mul(1_000_000 / TICKS) })
     }
 }
 
@@ -422,6 +418,6 @@ mod tests {
         let mut text = "7 (a) b) R 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20 5 1 0 4242 0".to_owned();
         text.push_str(" 0 0");
         let times = Times::parse(&text).unwrap();
-        assert_eq!((times.cpu_micros, times.nice), (2_000_000, 5));
+        assert_eq!(times.cpu_micros, 2_000_000);
     }
 }

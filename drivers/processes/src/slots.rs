@@ -2,6 +2,7 @@
 
 use dunix_guest_abi::arena::{SLOT_PARK, SLOTS, Slot, volume_device};
 use dunix_guest_abi::cpuid;
+use dunix_guest_abi::moving::wake_bit;
 use dunix_guest_abi::renumbering::{Full, Renumbering};
 use dunix_ids::{Ino, NodeId, Pid, VolumeId};
 use dunix_keeper::protocol::Meant;
@@ -10,6 +11,7 @@ use dunix_linux::{Errno, Result};
 use rustix::fs::Stat;
 use rustix::thread::futex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZero;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
@@ -248,7 +250,9 @@ impl SlotArena {
     /// Lets parked threads go on.
     pub(crate) fn end_park(&self, slot: SlotIndex) {
         self.slot(slot).flags.fetch_and(!SLOT_PARK, Ordering::AcqRel);
-        self.command(slot, self.next_command(slot));
+        let word = &self.slot(slot).command_seq;
+        word.store(self.next_command(slot), Ordering::Release);
+        wake_all(word);
     }
 
     /// The serial that the next script has; never 0.
@@ -256,11 +260,12 @@ impl SlotArena {
         self.slot(slot).command_seq.load(Ordering::Acquire).wrapping_add(1).max(1)
     }
 
-    /// Publishes a script, which is in its place.
-    pub(crate) fn command(&self, slot: SlotIndex, serial: u32) {
+    /// Publishes a script for a thread, which is in its place.
+    pub(crate) fn command(&self, slot: SlotIndex, serial: u32, owner: u32) {
         let word = &self.slot(slot).command_seq;
         word.store(serial, Ordering::Release);
-        wake_all(word);
+        let bit = NonZero::new(wake_bit(owner)).unwrap_or(NonZero::<u32>::MAX);
+        let _ = futex::wake_bitset(word, futex::Flags::empty(), i32::MAX.cast_unsigned(), bit);
     }
 
     fn slot(&self, slot: SlotIndex) -> &Slot {

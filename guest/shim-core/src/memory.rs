@@ -10,8 +10,8 @@ pub const MADV_DONTNEED: u32 = 4;
 pub const MADV_FREE: u32 = 8;
 /// `MADV_GUARD_INSTALL`.
 pub const MADV_GUARD_INSTALL: u32 = 102;
-/// `MAP_DROPPABLE`, `MAP_GROWSDOWN`, `MAP_LOCKED`, `MAP_HUGETLB`.
-pub const MARKING_FLAGS: u32 = 0x8 | 0x100 | 0x2000 | 0x4_0000;
+/// `MAP_DROPPABLE`, `MAP_GROWSDOWN`, `MAP_LOCKED`.
+pub const MARKING_FLAGS: u32 = 0x8 | 0x100 | 0x2000;
 
 /// Whether a call may leave a mark on memory that only `/proc/PID/smaps` shows, and that means something: mmap(2) may leave
 /// hints for the kernel besides.

@@ -1,7 +1,7 @@
 //! Arriving: a fresh process becomes one that moves here.
 //!
 //! ```text
-//! boot -> begin -> serve (arrival stack 0) -- SCRIPT_CLONE --> serve (another arrival stack)
+//! boot -> begin -> serve (arrival stack 0) -- SCRIPT_CLONE --> born, serve (another arrival stack)
 //!                    SCRIPT_RESUME -> resume -> park::resumed (the parked thread's own shim stack)
 //! ```
 //! Invariant: between `begin` and `resume` a thread reads and writes nothing but the script region, its
@@ -51,26 +51,31 @@ extern "C" fn serve(tid: u64) -> ! {
         if let Some(done) = script::run(host::uint_arg(tid), seen, Role::Arriving) {
             let _ = ring_raw(OP_SCRIPT_DONE, [tid, u64::from(done), 0, 0]);
         }
-        host::futex_wait(&slot.command_seq, seen);
+        script::wait(&slot.command_seq, seen, host::uint_arg(tid));
     }
 }
 
-/// `SCRIPT_CLONE`: another thread in arrival mode.
-pub(crate) fn clone(args: [u64; 6]) -> i64 {
-    let [tid, clear_tid, stack_top, ..] = args;
+/// A further thread, which the call at this index has made.
+extern "C" fn born(made_at: u64) -> ! {
+    serve(script::run_own(host::uint_arg(made_at)))
+}
+
+/// `SCRIPT_CLONE` at an index of its script: another thread in arrival mode.
+pub(crate) fn clone(args: [u64; 6], at: u32) -> i64 {
+    let [_, clear_tid, stack_top, ..] = args;
     let is_stack = (ARRIVAL_STACKS + ARRIVAL_STACK_BYTES..=ARRIVAL_END).contains(&stack_top);
     if !is_stack || !stack_top.is_multiple_of(ARRIVAL_STACK_BYTES) {
         return Errno::EINVAL.as_result();
     }
     let clears = if clear_tid == 0 { 0 } else { CLONE_CHILD_CLEARTID };
     let wanted = Clone { flags: CLONE_FLAGS | clears, parent_tid: 0, child_tid: clear_tid, tls: 0 };
-    // SAFETY: an arrival stack that the daemon says is free; `serve` never returns.
-    unsafe { switch::clone_onto(&wanted, stack_top, serve, tid) }
+    // SAFETY: an arrival stack that the daemon says is free; `born` never returns.
+    unsafe { switch::clone_onto(&wanted, stack_top, born, at.into()) }
 }
 
 /// `SCRIPT_RESUME`: becomes the thread that parked with the record at `args[0]`; comes back only with an
-/// error. `finish` is told the result first.
-pub(crate) fn resume(args: [u64; 6], finish: impl FnOnce(i64)) -> i64 {
+/// error. Otherwise it calls `finish`, and goes on in `then`.
+pub(crate) fn resume(args: [u64; 6], then: park::Waiting, finish: impl FnOnce()) -> i64 {
     let Some(thread) = park::thread_of(args[0]) else { return Errno::EINVAL.as_result() };
     // SAFETY: the record of a thread state that the daemon has brought here.
     let record = unsafe { &*(args[0] as *const ParkRecord) };
@@ -82,9 +87,9 @@ pub(crate) fn resume(args: [u64; 6], finish: impl FnOnce(i64)) -> i64 {
     if let Err(error) = outcome {
         return error.as_result();
     }
-    finish(0);
+    finish();
     // SAFETY: the record's stack holds what `park` put there, and the same shim runs here.
-    unsafe { switch::unpark(record, park::resumed) }
+    unsafe { switch::unpark(record, then) }
 }
 
 /// What the kernel keeps of a thread.

@@ -177,12 +177,15 @@ pub(crate) fn thread_of(address: u64) -> Option<&'static Thread> {
     Thread::at(address).filter(|thread| thread.park_record.get() as u64 == address)
 }
 
+/// Where a thread waits whose registers lie on its stack.
+pub(crate) type Waiting = extern "C" fn(*const ParkRecord);
+
 /// Waits, with the registers on the stack, until the thread may go on.
-extern "C" fn parked(record: *const ParkRecord) {
+pub(crate) extern "C" fn parked(record: *const ParkRecord) {
     wait(record, None);
 }
 
-/// The same at the target, entered from an arrival stack.
+/// The same for a thread whose script has ended by its resuming.
 pub(crate) extern "C" fn resumed(record: *const ParkRecord) {
     // SAFETY: the record that the caller resumes.
     let tid = u64::from(unsafe { (*record).tid });
@@ -211,6 +214,6 @@ fn wait(record: *const ParkRecord, mut rung: Option<u32>) {
         if let Some(done) = script::run(tid, seen, Role::Parked) {
             let _ = ring_raw(OP_SCRIPT_DONE, [u64::from(tid), u64::from(done), 0, 0]);
         }
-        host::futex_wait(&slot.command_seq, seen);
+        script::wait(&slot.command_seq, seen, tid);
     }
 }

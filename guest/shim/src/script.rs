@@ -4,14 +4,16 @@
 //! stack only, because at an arrival the daemon overwrites the shim's data meanwhile.
 
 use crate::arch::syscall;
-use crate::{arrive, host, interval};
+use crate::{arrive, host, interval, park};
+use core::ops::Range;
 use core::sync::atomic::{AtomicU32, Ordering};
 use dunix_guest_abi::layout::{ARRIVAL_END, SCRIPT_CALLS, SCRIPT_END, SCRIPT_START};
 use dunix_guest_abi::moving::{
     CALL_STOP_ON_ERROR, CALL_STOP_ON_SUCCESS, SCRIPT_AWAIT_TIMER, SCRIPT_CALLS_MAX, SCRIPT_CLONE,
-    SCRIPT_RESUME, SCRIPT_START_REAL, ScriptCall, ScriptHeader,
+    SCRIPT_RESUME, SCRIPT_START_REAL, ScriptCall, ScriptHeader, wake_bit,
 };
-use dunix_shim_core::Errno;
+use dunix_shim_core::futex::FUTEX_WAIT_BITSET;
+use dunix_shim_core::{Errno, nr};
 
 const HEADER: *mut ScriptHeader = SCRIPT_START as *mut ScriptHeader;
 const CALLS: *mut ScriptCall = SCRIPT_CALLS as *mut ScriptCall;
@@ -77,37 +79,63 @@ pub(crate) fn run(owner: u32, seen: u32, role: Role) -> Option<u32> {
     if header.owner != owner || header.serial != seen || header.finished == seen {
         return None;
     }
-    let count = header.count.min(SCRIPT_CALLS_MAX);
-    let mut done = 0;
-    while done < count {
+    let calls = 0..header.count.min(SCRIPT_CALLS_MAX);
+    let done = perform(calls, role, |done| end(done, seen), park::resumed);
+    end(done, seen);
+    Some(done)
+}
+
+/// Does the calls of a thread that the call at this index has made; returns its TID, unless it has resumed.
+pub(crate) fn run_own(made_at: u32) -> u64 {
+    // SAFETY: inside the region, which stays as it is until this thread has rung.
+    let made_by = unsafe { CALLS.add(made_at as usize).read_volatile() };
+    perform(made_at + 1..behind(made_at, &made_by), Role::Arriving, drop, park::parked);
+    made_by.args[0]
+}
+
+/// Sleeps until there may be a later script than `seen` for this thread, or a thaw.
+pub(crate) fn wait(command_seq: &AtomicU32, seen: u32, tid: u32) {
+    let (word, bit) = (command_seq.as_ptr() as u64, wake_bit(tid).into());
+    // SAFETY: the word is alive during the call.
+    let _ = unsafe { host::call(nr::FUTEX, [word, FUTEX_WAIT_BITSET, seen.into(), 0, 0, bit]) };
+}
+
+/// Does calls, and returns the index behind the last that it did. A thread that resumes tells that to `leaving`, and goes on in `resumed`.
+fn perform(calls: Range<u32>, role: Role, leaving: impl Fn(u32), resumed: park::Waiting) -> u32 {
+    let mut next = calls.start;
+    while next < calls.end {
+        let at = next;
         // SAFETY: below the limit, hence inside the region.
-        let call = unsafe { CALLS.add(done as usize) };
-        done += 1;
+        let call = unsafe { CALLS.add(at as usize) };
         // SAFETY: as above; volatile, because the daemon wrote it.
-        let (wanted, is_last) = (unsafe { call.read_volatile() }, done == count);
+        let wanted = unsafe { call.read_volatile() };
+        // SAFETY: as above.
+        let note = |result| unsafe { (&raw mut (*call).result).write_volatile(result) };
+        next = behind(at, &wanted);
         let result = match wanted.nr {
-            SCRIPT_RESUME if role == Role::Arriving && is_last => {
-                arrive::resume(wanted.args, |result| finish(call, result, done, seen))
+            SCRIPT_CLONE if role == Role::Arriving => arrive::clone(wanted.args, at),
+            SCRIPT_RESUME if role == Role::Arriving && next == calls.end => {
+                arrive::resume(wanted.args, resumed, || {
+                    note(0);
+                    leaving(next);
+                })
             }
             _ => execute(&wanted, role),
         };
-        // SAFETY: as above.
-        unsafe { (&raw mut (*call).result).write_volatile(result) };
+        note(result);
         let ends_it =
             if Errno::check(result).is_ok() { CALL_STOP_ON_SUCCESS } else { CALL_STOP_ON_ERROR };
         if wanted.flags & ends_it != 0 {
             break;
         }
     }
-    end(done, seen);
-    Some(done)
+    next
 }
 
-/// Ends a script whose last call does not come back.
-fn finish(call: *mut ScriptCall, result: i64, done: u32, serial: u32) {
-    // SAFETY: a call of the region.
-    unsafe { (&raw mut (*call).result).write_volatile(result) };
-    end(done, serial);
+/// The index behind a call, and behind those of the thread that it makes.
+fn behind(at: u32, call: &ScriptCall) -> u32 {
+    let its = if call.nr == SCRIPT_CLONE { host::uint_arg(call.args[3]) } else { 0 };
+    (at + 1).saturating_add(its).min(SCRIPT_CALLS_MAX)
 }
 
 fn end(done: u32, serial: u32) {
@@ -120,7 +148,6 @@ fn end(done: u32, serial: u32) {
 
 fn execute(call: &ScriptCall, role: Role) -> i64 {
     match call.nr {
-        SCRIPT_CLONE if role == Role::Arriving => arrive::clone(call.args),
         SCRIPT_START_REAL if role == Role::Parked => interval::start(call.args[0], call.args[1]),
         SCRIPT_AWAIT_TIMER if role == Role::Parked => {
             interval::await_interrupt(call.args[0], call.args[1])

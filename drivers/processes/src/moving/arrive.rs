@@ -16,7 +16,7 @@ use super::pending::{Member, Pending};
 use super::restore::{self, Batch};
 use super::restoring::Given;
 use super::room::Room;
-use super::script::{Outcome, Particulars, Script, host};
+use super::script::{Outcome, Particulars, Script, collect, host};
 use super::shell::{FIRST, Shell};
 use super::tracked::held_by;
 use super::{clocks, mappings, program, timers};
@@ -27,14 +27,16 @@ use crate::ops::{bits, high_bits};
 use crate::remote::{IpcUse, Late, Owner, PendingRelay, Rebuilt, RemoteTable};
 use dunix_guest_abi::layout::ARRIVAL_STACKS;
 use dunix_guest_abi::moving::{
-    ARRIVAL_STACK_BYTES, ARRIVAL_STACKS_MAX, HAS_CONNECTIONS, RESUME_PROCESS, SCRIPT_CLONE,
+    ARRIVAL_STACK_BYTES, ARRIVAL_STACKS_MAX, HAS_CONNECTIONS, RESUME_PROCESS, SCRIPT_DATA_BYTES,
     SCRIPT_RESUME,
 };
 use dunix_ids::{Ino, NodeId, Pid};
 use dunix_linux::Errno;
 use dunix_migration::PREPARE_WAIT_MAX;
 use dunix_wire::processes::image::UNDRAINED_MAX;
-use dunix_wire::processes::resident::{Backing, Mapping, ResidentImage, Rights, ThreadImage};
+use dunix_wire::processes::resident::{
+    Backing, Mapping, PROCESSORS_BYTES_MAX, ResidentImage, Rights, ThreadImage,
+};
 use dunix_wire::processes::{PagesHeader, ProcessRecord, Refusal, SharedName};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -43,6 +45,10 @@ use tokio::sync::oneshot;
 
 /// Longest time from an image to a process that could run: who reads it may have much to read.
 const RESTORE_WAIT: Duration = Duration::from_secs(600);
+/// What a script needs at most to make a thread and resume it.
+const THREAD_CALLS: usize = 8;
+const THREAD_BYTES: usize = PROCESSORS_BYTES_MAX + 64;
+const _: () = assert!(ARRIVAL_STACKS_MAX * THREAD_BYTES as u64 <= SCRIPT_DATA_BYTES);
 
 /// A process that is complete here and does not run. Dropping it ends the host process; it never was
 /// here.
@@ -198,7 +204,6 @@ impl Arrival {
         shell.settle();
         node.refresh_slot(pid);
         node.let_run(pid, hall.clone());
-        node.ready_a_shell();
         for relay in relays {
             node.start_relay(pid, relay);
         }
@@ -323,15 +328,12 @@ impl Maker {
         self.limit_to_asker(&hall).await?;
         // With the numbers of its files, if it comes from a file.
         let image = self.image.clone();
+        let exe = program::open(&node, hall.host_pid, image.program.clone());
         // While the process maps its memory, this thread makes its descriptors and takes what comes.
         let mapping = async {
-            tokio::join!(
-                self.map_memory(&shell, laid, has_huge_pages),
-                self.rebuild(hall.host_pid),
-                program::open(&node, hall.host_pid, image.program.clone()),
-            )
+            tokio::join!(self.map_memory(&shell, laid, has_huge_pages), self.rebuild(hall.host_pid))
         };
-        let (is_mapped, rebuilt, exe) = pages.take_ahead(mapping).await.map_err(not_staged)?;
+        let (is_mapped, rebuilt) = pages.take_ahead(mapping).await.map_err(not_staged)?;
         is_mapped?;
         let mut bound = restore::Batch::default();
         super::policies::set(&mut bound, &image.policies);
@@ -413,7 +415,7 @@ impl Maker {
             pid,
             members,
             exe_path,
-            exe,
+            exe: exe.await,
             wish,
             settled: Settled::arrived(image.moves, image.is_pinned),
             ipc: IpcUse::of_segments(&image.segments),
@@ -603,20 +605,20 @@ impl Maker {
             return Err(Refusal::TooLarge { what });
         }
         for group in further.chunks(at_once) {
-            let host_tids = self.clone_threads(hall, std::mem::take(&mut batch), group).await?;
-            let made: Vec<_> = group.iter().copied().zip(host_tids).collect();
+            hall.expect_parked(members.len() + group.len());
+            let making = self.clone_threads(hall, std::mem::take(&mut batch), group, own.is_none());
+            let made: Vec<_> = group.iter().copied().zip(making.await?).collect();
             if let Some(own) = own.take() {
                 self.take_rights(hall, &made, own).await?;
+                for (thread, _) in &made {
+                    let mut script = Script::new();
+                    self.resume_further(&mut script, thread);
+                    self.run(hall, thread.tid.get(), &script).await?;
+                }
             }
-            for (thread, host_tid) in made {
-                let mut script = Script::new();
-                restore::thread(&mut script, &self.image, thread);
-                self.resume(&mut script, thread, members.len() == 1);
-                self.run(hall, thread.tid.get(), &script).await?;
-                members.push(Member { tid: thread.tid, host_tid });
-            }
+            members.extend(made.into_iter().map(|(it, host_tid)| Member { tid: it.tid, host_tid }));
         }
-        restore::thread(batch.room(8, 2048), &self.image, first);
+        restore::thread(batch.room(THREAD_CALLS, THREAD_BYTES), &self.image, first);
         let host_tid =
             |tid| members.iter().find(|member| member.tid == tid).map(|member| member.host_tid);
         self.create_timers(hall, host_tid).await?;
@@ -624,7 +626,9 @@ impl Maker {
         if self.pending().is_empty() {
             restore::limits(&mut batch, &self.image);
         }
-        self.resume(batch.room(1, 8 * self.high_fds.len()), first, members.len() == 1);
+        let script = batch.room(1, 8 * self.high_fds.len());
+        let high = if self.high_fds.is_empty() { 0 } else { script.put_words(&self.high_fds) };
+        script.must("resuming", SCRIPT_RESUME, [first.record, RESUME_PROCESS, high, 0, 0, 0]);
         self.run_batch(hall, batch).await?;
         Ok(members)
     }
@@ -666,29 +670,32 @@ impl Maker {
         Pending::of_image(&image.timers, &image.signals, of_threads)
     }
 
-    fn resume(&self, script: &mut Script, thread: &ThreadImage, is_first_to_resume: bool) {
-        let flags = if is_first_to_resume { RESUME_PROCESS } else { 0 };
-        let has_high = is_first_to_resume && !self.high_fds.is_empty();
-        let high = if has_high { script.put_words(&self.high_fds) } else { 0 };
-        script.must("resuming a thread", SCRIPT_RESUME, [thread.record, flags, high, 0, 0, 0]);
+    fn resume_further(&self, script: &mut Script, thread: &ThreadImage) {
+        restore::thread(script, &self.image, thread);
+        script.must("resuming a thread", SCRIPT_RESUME, [thread.record, 0, 0, 0, 0, 0]);
     }
 
+    /// Makes threads, which may `resume` at once, side by side; returns their host numbers.
     async fn clone_threads(
         &self,
         hall: &Hall,
         mut batch: Batch,
         threads: &[&ThreadImage],
+        resume: bool,
     ) -> Result<Vec<u32>, Refusal> {
-        let script = batch.room(threads.len(), 0);
-        let calls: Vec<usize> = (2_u64..)
-            .zip(threads)
-            .map(|(number, thread)| {
-                let top = ARRIVAL_STACKS + number * ARRIVAL_STACK_BYTES;
-                let args = [u64::from(thread.tid.get()), 0, top, 0, 0, 0];
-                script.must("making a thread", SCRIPT_CLONE, args)
+        let script = batch.room(threads.len() * THREAD_CALLS, threads.len() * THREAD_BYTES);
+        let spawn = |(number, thread): (u64, &&ThreadImage)| {
+            let top = ARRIVAL_STACKS + number * ARRIVAL_STACK_BYTES;
+            script.spawn(thread.tid.get(), top, |own| {
+                if resume {
+                    self.resume_further(own, thread);
+                }
             })
-            .collect();
-        let Some(outcome) = self.run_batch(hall, batch).await?.pop() else { return Ok(Vec::new()) };
+        };
+        let calls: Vec<usize> = (2..).zip(threads).map(spawn).collect();
+        let script = batch.0.pop().ok_or(Refusal::Protocol)?;
+        self.run_batch(hall, batch).await?;
+        let outcome = self.node.run_script(hall, FIRST, &script, &self.particulars).await?;
         let made = calls.iter().map(|&call| {
             outcome
                 .value(call)
@@ -703,7 +710,8 @@ impl Maker {
                 parked.get(tid).is_some_and(|parked: &Parked| parked.tid == thread.tid.get())
             };
             if made.iter().zip(threads).all(is_there) {
-                return Ok(made);
+                // Only now it shows whether their own calls have failed.
+                return collect(hall, &script).map(|_| made);
             }
             if hall.has_ended() {
                 return Err(Refusal::Ended);

@@ -9,7 +9,7 @@
 //! ```
 //! An asker that leaves gets nothing, and the process goes on. Everything waits for a bounded time.
 
-use super::files::look_up;
+use super::files::{look_up, root_of};
 use super::freeze::thaw_all;
 use super::joined::{SHARED, Streams, join};
 use super::objects::Journey;
@@ -594,7 +594,8 @@ pub(super) fn check_files(
 fn look_at(host_pid: u32, image: &ResidentImage, path: &[u8]) -> Result<Metadata, Refusal> {
     let missing = || differs(path, "is missing");
     let linked = || differs(path, "is behind a symbolic link");
-    let metadata = match look_up(host_pid, path, ResolveFlags::NO_SYMLINKS) {
+    let found = root_of(host_pid).and_then(|root| look_up(&root, path, ResolveFlags::NO_SYMLINKS));
+    let metadata = match found {
         Ok(handle) => File::from(handle).metadata().map_err(|_| missing())?,
         Err(rustix::io::Errno::LOOP) => return Err(linked()),
         Err(_) => return Err(missing()),

@@ -35,6 +35,7 @@ impl Node {
         let Package { members, frozen_micros, if_welcome, given_up, .. } = package;
         let records: Vec<ProcessRecord> =
             members.iter().map(|member| member.record.clone()).collect();
+        let is_drafted = members.iter().all(|member| member.is_drafted);
         let prepared = if if_welcome && !self.policy.takes_programs(self.id) {
             // Whoever sends them has not heard of that yet.
             Err(Refusal::TargetFull)
@@ -56,6 +57,10 @@ impl Node {
             for &pid in &pids {
                 self.announce(|| ProcessEvent::Moved { pid, from, frozen_micros });
             }
+            // Who comes without a draft stands still for want of one. Otherwise the pages go first.
+            if !is_drafted {
+                self.ready_a_shell();
+            }
             let (mut bytes, mut lost) = (0, Vec::new());
             for (pid, arriving) in pids.into_iter().zip(arriving) {
                 // Pages that never come are the end of the process, which needs none then.
@@ -66,6 +71,9 @@ impl Node {
             }
             self.advance_move(Input::Whole { id, bytes, lost });
             self.arrived.notify_waiters();
+            if is_drafted {
+                self.ready_a_shell();
+            }
         }
     }
 

@@ -105,8 +105,9 @@ impl OpenedFiles {
             let (place, image) = found.ok_or(Refusal::Protocol)?;
             let meant = node.arena.meant(image.inode);
             let opening = || async {
-                let opened =
-                    tokio::task::spawn_blocking(move || open_again(&image, meant, host_pid));
+                let opened = tokio::task::spawn_blocking(move || {
+                    open_again(&image, meant, &root_of(host_pid)?)
+                });
                 opened.await.unwrap_or(Err(Errno::IO)).map(Aside::from)
             };
             let opened = place.get_or_try_init(opening).await;
@@ -133,18 +134,25 @@ impl OpenedFiles {
     }
 }
 
-/// A handle on what a peer or an image names, wherever in the tree of a process of this host that is, and never outside; `links`: those that are
+/// A handle on the root of a process of this host.
+pub(super) fn root_of(host_pid: u32) -> Result<OwnedFd, Errno> {
+    open(format!("/proc/{host_pid}/root"), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
+}
+
+/// A handle on what a peer or an image names, wherever below a root that is, and never outside; `links`: those that are
 /// not followed on the way. One at its end never is.
-pub(super) fn look_up(host_pid: u32, path: &[u8], links: ResolveFlags) -> Result<OwnedFd, Errno> {
-    let only_named = OFlags::PATH | OFlags::CLOEXEC;
-    let root = open(format!("/proc/{host_pid}/root"), only_named, Mode::empty())?;
-    let (flags, within) = (only_named | OFlags::NOFOLLOW, ResolveFlags::IN_ROOT | links);
-    openat2(&root, path, flags, Mode::empty(), within)
+pub(super) fn look_up(root: &OwnedFd, path: &[u8], links: ResolveFlags) -> Result<OwnedFd, Errno> {
+    let flags = OFlags::PATH | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+    openat2(root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT | links)
 }
 
 /// Opens what is named, if that is the file that is meant.
-pub(super) fn open_again(image: &FileImage, meant: Meant, host_pid: u32) -> Result<OwnedFd, Errno> {
-    let handle = look_up(host_pid, &image.path, ResolveFlags::NO_MAGICLINKS)?;
+pub(super) fn open_again(
+    image: &FileImage,
+    meant: Meant,
+    root: &OwnedFd,
+) -> Result<OwnedFd, Errno> {
+    let handle = look_up(root, &image.path, ResolveFlags::NO_MAGICLINKS)?;
     let stat = fstat(&handle)?;
     let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
     if !is_file || !meant.is_found(&stat) {
@@ -173,6 +181,7 @@ mod tests {
         let meant = Meant { inode, device: Some(device) };
         let path = file.as_os_str().as_encoded_bytes().to_vec();
         let image = FileImage { path, inode, flags: 2, offset: 7 };
+        let own = &root_of(own).unwrap();
         let opened = open_again(&image, meant, own);
         let other = open_again(&image, Meant { inode: inode + 1, ..meant }, own);
         let namesake = open_again(&image, Meant { device: Some(device + 1), ..meant }, own);

@@ -16,7 +16,7 @@ use super::leave::gone_is_ended;
 use super::mappings::areas_of;
 use super::objects::Objects;
 use super::pager::{PageSource, PagingEnd, Serving, WorkingSet};
-use super::pending::{Member, Pending};
+use super::pending::{Member, Pending, status_of};
 use super::script::{Outcome, Particulars, Script, host};
 use super::smaps::Area;
 use super::tracked::Copied;
@@ -211,6 +211,7 @@ impl Freezing {
         let mut tasks = self.asked.clone();
         loop {
             self.ask(&tasks);
+            hall.expect_parked(tasks.len());
             let parked = hall.parked();
             if parked.values().any(|p| p.flags & u64::from(PARK_SHARES_MEMORY) != 0) {
                 return Err(Refusal::SharedMemory {
@@ -286,16 +287,18 @@ impl Frozen {
                 Ok((memory, compared, (pages.member == 0).then(|| objects.lacking())))
             })
         };
-        let taken = self.pending.take(&node, &self.hall, &self.members).await;
-        let bound = if self.is_bound { &self.areas[..] } else { &[] };
-        let said = match taken {
-            Ok(()) => image::ask_kernel(&node, &self.hall, self.pid, bound).await,
-            Err(refusal) => Err(refusal),
+        let said = async {
+            let statuses = self.members.iter().map(|it| status_of(self.hall.host_pid, it.host_tid));
+            let statuses = statuses.collect::<Result<Vec<_>, _>>()?;
+            self.pending.take(&node, &self.hall, (&self.members, &statuses)).await?;
+            let bound = if self.is_bound { &self.areas[..] } else { &[] };
+            image::ask_kernel(&node, &self.hall, self.pid, bound).await.map(|said| (said, statuses))
         };
+        let said = said.await;
         // Whatever went wrong, nobody looks at it any more.
         let looked = looking.await.unwrap_or(Err(Refusal::ShuttingDown));
         let memory = looking_at_memory.await.unwrap_or(Err(Refusal::ShuttingDown));
-        let (said, looked, (memory, mut compared, shared)) = (said?, looked?, memory?);
+        let ((said, statuses), looked, (memory, mut compared, shared)) = (said?, looked?, memory?);
         compared.copied = copied;
         let taken = Instant::now();
         let subject = image::Subject {
@@ -303,6 +306,7 @@ impl Frozen {
             hall: self.hall.clone(),
             members: self.members.clone(),
             records: self.records.clone(),
+            statuses,
             signals: self.pending.signals.clone(),
             of_threads: self.pending.of_threads.clone(),
             timers: self.pending.timers.clone(),

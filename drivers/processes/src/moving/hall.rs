@@ -46,6 +46,8 @@ struct Inside {
     has_ended: bool,
     /// By host TID.
     parked: BTreeMap<u32, Parked>,
+    /// With fewer of them nothing has [changed](Hall::changed) that anybody waits for.
+    awaited: usize,
     done: Option<oneshot::Sender<()>>,
     /// What `OP_MOVE_DESCRIPTORS` hands over.
     descriptors: Vec<(OwnedFd, Vec<i32>)>,
@@ -54,6 +56,11 @@ struct Inside {
 impl Hall {
     pub(crate) fn parked(&self) -> BTreeMap<u32, Parked> {
         lock(&self.inside).parked.clone()
+    }
+
+    /// Nobody is woken for a thread that parks until so many have.
+    pub(super) fn expect_parked(&self, threads: usize) {
+        lock(&self.inside).awaited = threads;
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -140,12 +147,12 @@ impl Halls {
 
     /// The hall of a host thread that the table does not know.
     fn of_stranger(&self, host_tid: u32) -> Option<Arc<Hall>> {
-        let halls: Vec<Arc<Hall>> =
-            lock(&self.0).values().filter(|hall| lock(&hall.inside).is_its_own).cloned().collect();
-        let is_its = |hall: &&Arc<Hall>| {
-            hall.host_pid == host_tid || crate::host::has_thread(hall.host_pid, host_tid)
-        };
-        halls.iter().find(is_its).cloned()
+        let is_strange = |hall: &Arc<Hall>| lock(&hall.inside).is_its_own;
+        self.of(host_tid).filter(is_strange).or_else(|| {
+            let halls: Vec<Arc<Hall>> = lock(&self.0).values().cloned().collect();
+            let mut strange = halls.into_iter().filter(is_strange);
+            strange.find(|hall| crate::host::has_thread(hall.host_pid, host_tid))
+        })
     }
 
     /// The host processes that the table does not know.
@@ -253,8 +260,11 @@ impl Hall {
             epoch: call.arg(4),
         };
         inside.parked.insert(call.host_tid(), parked);
+        let is_news = inside.parked.len() >= inside.awaited;
         drop(inside);
-        self.changed.notify_one();
+        if is_news {
+            self.changed.notify_one();
+        }
     }
 
     fn give_descriptors(&self, call: &DoorbellCall) -> Result<()> {

@@ -115,6 +115,8 @@ pub(crate) struct Subject {
     pub(crate) members: Vec<Member>,
     /// Addresses of their records.
     pub(crate) records: Vec<u64>,
+    /// Their `status` in `/proc`, read while they were parked.
+    pub(crate) statuses: Vec<String>,
     pub(crate) signals: Vec<SignalImage>,
     pub(crate) of_threads: BTreeMap<u32, Vec<SignalImage>>,
     pub(crate) timers: Timers,
@@ -186,7 +188,8 @@ pub(crate) fn describe(
     let reading = |errno| super::freeze::host_or_end(errno, "reading about it");
     let Looked { mut offer, undrained, root, root_inode, cwd, cwd_inode, program } = looked;
     let Memory { mapped, mut source } = memory;
-    let status = crate::host::proc_text(host_pid, "status").map_err(|_| Refusal::Ended)?;
+    let status = subject.statuses.first().ok_or(Refusal::Ended)?;
+    let stat = stat_of(host_pid, host_pid)?;
     let Mapped { mappings, kernel, looks } = mapped;
     let ipc = node.look(|state| Some(state.locals.get(&subject.pid)?.ipc.clone()));
     let (ipc, attached) = (ipc.ok_or(Refusal::Ended)?, subject.objects.segments());
@@ -195,7 +198,7 @@ pub(crate) fn describe(
         return Err(Refusal::KernelState { what });
     }
     let parked = records_of(&subject).map_err(reading)?;
-    let memory = layout_of(host_pid, said.heap_end).ok_or(reading(Errno::SRCH))?;
+    let memory = layout_of(host_pid, &stat, said.heap_end).ok_or(reading(Errno::SRCH))?;
     source.needed.extend(super::late::touched_at_once(&parked, &memory.shown(), &looks));
     let of_shim = looks.iter().filter(|look| is_shims(look.range.start));
     let of_shim = pages::source_of(host_pid, of_shim, subject.is_safe).map_err(not_found)?;
@@ -213,7 +216,7 @@ pub(crate) fn describe(
     };
     let late = if subject.is_safe { &[][..] } else { &source.rest };
     let late = late.iter().map(|range| (range.start, range.end)).collect();
-    let (own, shared) = crate::host::held_bytes(&status);
+    let (own, shared) = crate::host::held_bytes(status);
     let held_bytes = if is_first { own + shared } else { own };
     let of_local = |state: &State| {
         let local = state.locals.get(&subject.pid)?;
@@ -225,8 +228,8 @@ pub(crate) fn describe(
     locked.dedup();
     let leaving = (!locked.is_empty()).then(|| node.extension.handle_locks_leaving(locked));
     let first = parked.first().ok_or(Refusal::Ended)?;
-    let identity = identity_of(node, host_pid, (&status, first), said).map_err(reading)?;
-    let threads = threads_of(node, &subject, &parked, (&status, &identity.rights), said.filters)?;
+    let identity = identity_of(node, host_pid, (status, &stat, first), said).map_err(reading)?;
+    let threads = threads_of(node, &subject, &parked, (&stat, &identity.rights), said.filters)?;
     // Again, when its rights have been read: those in a namespace of its own are none here, and nobody comes back from there.
     if node.own_users(host_pid).map_err(reading)?.is_some() {
         return Err(refusal_of(Unmovable::Sandbox("a namespace")));
@@ -293,15 +296,15 @@ fn existing(node: &Node, host_pid: u32, name: &str) -> Result<(Vec<u8>, Option<u
     })
 }
 
-/// `status`, `parked`: of its first thread.
+/// `status`, `stat`, `parked`: of its first thread.
 fn identity_of(
     node: &Node,
     host_pid: u32,
-    (status, parked): (&str, &ParkRecord),
+    (status, stat, parked): (&str, &str, &ParkRecord),
     said: &Said,
 ) -> Result<Identity, Errno> {
     let status = Status::parse(status, node.ids_base);
-    let nice = crate::host::Times::of(host_pid).map_or(0, |times| times.nice);
+    let nice = stat_field(stat, 19).unwrap_or(0);
     Ok(Identity {
         umask: status.umask,
         rights: rights_of(status, parked),
@@ -337,7 +340,7 @@ fn records_of(subject: &Subject) -> Result<Vec<ParkRecord>, Errno> {
 }
 
 /// Describes the threads, of which each may have `filters` filters for system calls more than this daemon; `first`: the
-/// status of the first one, and its rights.
+/// `stat` of the first one, and its rights.
 fn threads_of(
     node: &Node,
     subject: &Subject,
@@ -349,16 +352,8 @@ fn threads_of(
     let (all, filters) = (treatment::processors_of(0), own_filters()? + filters);
     let mut threads = Vec::new();
     let records = subject.records.iter().zip(parked);
-    for (member, (&record, parked)) in subject.members.iter().zip(records) {
-        let directory = format!("/proc/{host_pid}/task/{}", member.host_tid);
-        let further;
-        let status = if member.host_tid == host_pid {
-            first
-        } else {
-            let file = format!("task/{}/status", member.host_tid);
-            further = crate::host::proc_text(host_pid, &file).map_err(|_| Refusal::Ended)?;
-            &further
-        };
+    let members = subject.members.iter().zip(&subject.statuses);
+    for ((member, status), (&record, parked)) in members.zip(records) {
         // That of strict mode is the shim's, which installs it again.
         let strict = u32::from(parked.flags & PARK_STRICT != 0);
         if Facts::parse(status).filters > filters + strict {
@@ -368,9 +363,10 @@ fn threads_of(
             return Err(Refusal::KernelState { what: "the tile registers of AMX".into() });
         }
         let name =
-            dunix_linux::read_bytes(format!("{directory}/comm")).map_err(|_| Refusal::Ended)?;
-        let times =
-            dunix_linux::read_text(format!("{directory}/stat")).map_err(|_| Refusal::Ended)?;
+            dunix_linux::read_bytes(format!("/proc/{host_pid}/task/{}/comm", member.host_tid));
+        let name = name.map_err(|_| Refusal::Ended)?;
+        let is_first = member.host_tid == host_pid;
+        let times = if is_first { first.to_owned() } else { stat_of(host_pid, member.host_tid)? };
         let nice = stat_field(&times, 19).unwrap_or(0);
         let small = |number| stat_field(&times, number).and_then(|field| u8::try_from(field).ok());
         let policy = small(41).unwrap_or(0);
@@ -463,6 +459,10 @@ fn core_filter_of(host_pid: u32) -> Option<u32> {
     u32::from_str_radix(text.trim(), 16).ok()
 }
 
+fn stat_of(host_pid: u32, host_tid: u32) -> Result<String, Refusal> {
+    crate::host::proc_text(host_pid, &format!("task/{host_tid}/stat")).map_err(|_| Refusal::Ended)
+}
+
 /// A field of `/proc/PID/stat` by its number in proc_pid_stat(5), from 3 on.
 fn stat_field(text: &str, number: usize) -> Option<i64> {
     let fields = text.rsplit_once(')')?.1;
@@ -470,9 +470,8 @@ fn stat_field(text: &str, number: usize) -> Option<i64> {
 }
 
 /// `struct prctl_mm_map` as the kernel has it.
-fn layout_of(host_pid: u32, heap_end: u64) -> Option<MemoryLayout> {
-    let text = crate::host::proc_text(host_pid, "stat").ok()?;
-    let field = |number| stat_field(&text, number).map(i64::cast_unsigned);
+fn layout_of(host_pid: u32, stat: &str, heap_end: u64) -> Option<MemoryLayout> {
+    let field = |number| stat_field(stat, number).map(i64::cast_unsigned);
     let (code, data, heap, stack) = (26, 45, 47, 28);
     let addresses = [
         field(code)?,

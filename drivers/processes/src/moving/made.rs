@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::{Arc, Mutex};
+use tokio::task::JoinSet;
 
 /// Bytes of a block of stat(2).
 const BLOCK_BYTES: u64 = 512;
@@ -210,9 +211,8 @@ impl Made {
             }
         }
         let unnamed = std::mem::take(&mut *lock(&self.unnamed));
-        for object in unnamed.into_values() {
-            object.publish().await;
-        }
+        let mut publishing: JoinSet<()> = unnamed.into_values().map(Unnamed::publish).collect();
+        while publishing.join_next().await.is_some() {}
     }
 
     /// The number of an object that is a segment.

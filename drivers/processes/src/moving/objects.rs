@@ -25,7 +25,7 @@ use super::script::{Script, host};
 use super::sharers::{FileKey, is_memory, key_of, memory_opened_by};
 use super::smaps::Area;
 use crate::node::{Node, lock};
-use crate::remote::{MEMORY_FOLDER, Unmovable};
+use crate::remote::{Holders, MEMORY_FOLDER, Unmovable};
 use crate::shared::Replica;
 use dunix_guest_abi::moving::SCRIPT_DATA_BYTES;
 use dunix_ids::ObjectId;
@@ -75,6 +75,8 @@ pub(crate) struct Objects {
     pairs: Pairs,
     connections: Connections,
     pub(super) files: Files,
+    /// Who has what the processes have open, if that is known.
+    pub(crate) holders: Option<Arc<Holders>>,
     /// Open file descriptions of all that have been described, in their [order](kcmp::order): a descriptor of ours, and a number.
     descriptions: Mutex<Vec<(OwnedFd, u32)>>,
 }
@@ -119,16 +121,16 @@ impl Objects {
         copies: Option<Arc<Copies>>,
         (journey, departing): (Journey, Arc<Departing>),
     ) -> Result<Objects, Refusal> {
-        let mut objects = Objects { copies, ..Objects::default() };
+        let mut objects = Objects::default();
         if journey != Journey::MoveOfChild {
             let host_pids = frozen.iter().map(Frozen::host_pid).collect();
             let relays = match journey {
                 Journey::WithoutRelays => Relays::default(),
                 _ => relays_of(node, &host_pids),
             };
-            (objects.pipes, objects.pairs, objects.connections, objects.files) =
-                look_at_opened(node, host_pids, relays, departing).await;
+            objects = look_at_opened(node, host_pids, relays, departing).await;
         }
+        objects.copies = copies;
         for (member, frozen) in frozen.iter().enumerate() {
             let host_pid = frozen.host_pid();
             for area in frozen.areas().iter().filter(|area| is_memory(area)) {
@@ -508,14 +510,16 @@ async fn look_at_opened(
     host_pids: BTreeSet<u32>,
     relays: Relays,
     departing: Arc<Departing>,
-) -> (Pipes, Pairs, Connections, Files) {
+) -> Objects {
     let ours = node.clone();
     let looked = node.runtime.spawn_blocking(move || {
         let opened = Opened::by(&ours, &host_pids, &relays);
         let pipes = Pipes::of(&ours, &host_pids, &opened, &relays);
         let pairs = Pairs::of(&ours, &host_pids, &opened);
         let connections = Connections::of(&ours, &host_pids, &opened, &departing);
-        (pipes, pairs, connections, Files::of(&ours, &host_pids, &opened))
+        let files = Files::of(&ours, &host_pids, &opened);
+        let holders = Some(opened.holders).filter(|holders| holders.is_certain);
+        Objects { pipes, pairs, connections, files, holders, ..Objects::default() }
     });
     // Without an answer all stays at its home.
     looked.await.unwrap_or_default()

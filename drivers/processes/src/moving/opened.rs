@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::PermissionsExt;
+use std::sync::Arc;
 
 /// Permission bits of a link in `/proc/PID/fd`: the descriptor reads, or writes.
 const READS: u32 = 0o400;
@@ -35,7 +36,8 @@ pub(super) type ByLink = BTreeMap<Vec<u8>, Ends>;
 #[derive(Default)]
 pub(super) struct Opened {
     by_link: ByLink,
-    holders: Holders,
+    /// Of all that they have, if anything has called for a look.
+    pub(super) holders: Arc<Holders>,
     /// A descriptor of each pipe that they only read.
     only_read: Vec<(u32, i32)>,
     /// Their sockets of unix(7), by number.
@@ -47,8 +49,8 @@ impl Opened {
     /// Looks at processes, given by their host numbers.
     pub(super) fn by(node: &Node, host_pids: &BTreeSet<u32>, relays: &Relays) -> Opened {
         let mut by_link = ByLink::new();
-        let is_wanted = |link: &[u8]| is_pipe(link) || is_file(link) || is_socket(link);
-        host_pids.iter().for_each(|pid| note(*pid, is_wanted, &mut by_link));
+        host_pids.iter().for_each(|pid| note(*pid, |_| true, &mut by_link));
+        let links: Vec<Vec<u8>> = by_link.keys().cloned().collect();
         let unwritten =
             by_link.iter().filter(|(link, ends)| is_pipe(link) && ends.writers.is_empty());
         let only_read = unwritten.filter_map(|(_, ends)| ends.readers.first().copied()).collect();
@@ -61,12 +63,12 @@ impl Opened {
             match is_pipe(link) {
                 true => !readers.is_empty() && !writers.is_empty() || relays.contains_key(link),
                 false if is_socket(link) => true,
-                false => all.any(|(pid, _)| Some(*pid) != first),
+                false => is_file(link) && all.any(|(pid, _)| Some(*pid) != first),
             }
         });
-        let holders = match by_link.is_empty() {
-            true => Holders::default(),
-            false => Holders::of(node, by_link.keys().cloned()),
+        let holders = match by_link.is_empty() && host_pids.len() == 1 {
+            true => Arc::default(),
+            false => Arc::new(Holders::of(node, links)),
         };
         Opened { by_link, holders, only_read, peers, pairs }
     }

@@ -139,21 +139,26 @@ impl Pending {
         !self.has_begun
     }
 
-    /// Takes everything; `members` are all threads, the first one first. What was taken before an
+    /// Takes everything; `members` are all threads, the first one first, with their [statuses](status_of). What was taken before an
     /// error is in `self`.
     pub(crate) async fn take(
         &mut self,
         node: &Node,
         hall: &Hall,
-        members: &[Member],
+        (members, statuses): (&[Member], &[String]),
     ) -> Result<(), Refusal> {
         let place = Place { node, hall, members };
         self.timers.posix = timers::posix_timers(hall.host_pid, members)?;
         self.has_begun = true;
-        self.take_signals(place).await?;
+        let signalled = members.iter().zip(statuses).filter(|(_, it)| masks_in(it) != (0, 0));
+        self.take_signals(place, signalled.map(|(member, _)| member).collect()).await?;
         self.stop_timers(place).await?;
         self.is_stopped = true;
-        self.take_signals(place).await?;
+        let is_timed = |member: &&Member| {
+            member.host_tid == hall.host_pid
+                || self.timers.posix.iter().any(|timer| timer.thread == Some(member.tid))
+        };
+        self.take_signals(place, members.iter().filter(is_timed).collect()).await?;
         self.leave_to_timers();
         let count = self.signals.len() + self.of_threads.values().map(Vec::len).sum::<usize>();
         if count > SIGNALS_MAX {
@@ -162,11 +167,11 @@ impl Pending {
         Ok(())
     }
 
-    /// Takes all signals that wait: first each thread's own, which it gets before those of the process.
-    async fn take_signals(&mut self, place: Place<'_>) -> Result<(), Refusal> {
+    /// Takes all signals that wait for these threads: first each one's own, which it gets before those of the process.
+    async fn take_signals(&mut self, place: Place<'_>, of: Vec<&Member>) -> Result<(), Refusal> {
         let host_pid = place.hall.host_pid;
         let mut of_process = 0;
-        for member in place.members {
+        for member in of {
             // Of these none was left: timers may go on to send them.
             let mut taken = 0;
             for _ in 0..TAKEN_MAX {
@@ -426,13 +431,21 @@ fn is_ours(signal: &SignalImage) -> bool {
 
 /// The signals that wait for a thread and for its process, bit `n - 1` for signal `n`.
 fn waiting(host_pid: u32, host_tid: u32) -> Result<(u64, u64), Refusal> {
-    let text = crate::host::proc_text(host_pid, &format!("task/{host_tid}/status"));
-    let text = text.map_err(|_| Refusal::Ended)?;
+    Ok(masks_in(&status_of(host_pid, host_tid)?))
+}
+
+/// A thread's `status` in `/proc`.
+pub(super) fn status_of(host_pid: u32, host_tid: u32) -> Result<String, Refusal> {
+    crate::host::proc_text(host_pid, &format!("task/{host_tid}/status")).map_err(|_| Refusal::Ended)
+}
+
+/// What is [`waiting`] by such a text.
+fn masks_in(text: &str) -> (u64, u64) {
     let mask = |name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
         line.and_then(|value| u64::from_str_radix(value.trim(), 16).ok()).unwrap_or(0)
     };
-    Ok((mask("SigPnd:"), mask("ShdPnd:")))
+    (mask("SigPnd:"), mask("ShdPnd:"))
 }
 
 /// The bit of a signal in a mask.

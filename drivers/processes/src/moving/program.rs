@@ -2,7 +2,7 @@
 //!
 //! Refuses: what has no name in the tree when the process leaves. Nobody stays for that: the link leads nowhere then.
 
-use super::files::open_again;
+use super::files::{open_again, root_of};
 use crate::node::Node;
 use crate::remote::{name_of, shared_inode};
 use dunix_ids::Pid;
@@ -28,15 +28,17 @@ pub(super) fn describe(node: &Node, pid: Pid, host_pid: u32) -> Option<MappedFil
     Some(MappedFile { path, inode })
 }
 
-/// Opens the very file that was described, as a shell sees the tree; none if its name has become another's on the way.
-pub(super) async fn open(
+/// Begins to open the very file that was described, as a shell sees the tree now; none if its name has become another's on the way.
+pub(super) fn open(
     node: &Node,
     host_pid: u32,
     program: Option<MappedFile>,
-) -> Option<Arc<OwnedFd>> {
-    let MappedFile { path, inode } = program?;
-    let image = FileImage { path, inode: inode?, flags: OFlags::NONBLOCK.bits(), offset: 0 };
-    let meant = Some(node.arena.meant(image.inode)).filter(|meant| meant.device.is_some())?;
-    let opening = node.runtime.spawn_blocking(move || open_again(&image, meant, host_pid).ok());
-    opening.await.ok()?.map(Arc::new)
+) -> impl Future<Output = Option<Arc<OwnedFd>>> + use<> {
+    let opening = program.and_then(|MappedFile { path, inode }| {
+        let image = FileImage { path, inode: inode?, flags: OFlags::NONBLOCK.bits(), offset: 0 };
+        let meant = Some(node.arena.meant(image.inode)).filter(|meant| meant.device.is_some())?;
+        let root = root_of(host_pid).ok()?;
+        Some(node.runtime.spawn_blocking(move || open_again(&image, meant, &root).ok()))
+    });
+    async { opening?.await.ok()?.map(Arc::new) }
 }

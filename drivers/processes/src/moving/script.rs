@@ -9,8 +9,8 @@ use crate::node::Node;
 use dunix_guest_abi::doorbell::REMOTE_FD_WORDS;
 use dunix_guest_abi::layout::{SCRIPT_CALLS, SCRIPT_DATA, SCRIPT_START};
 use dunix_guest_abi::moving::{
-    CALL_STOP_ON_ERROR, CALL_STOP_ON_SUCCESS, SCRIPT_CALLS_MAX, SCRIPT_DATA_BYTES, ScriptCall,
-    ScriptHeader,
+    CALL_STOP_ON_ERROR, CALL_STOP_ON_SUCCESS, SCRIPT_CALLS_MAX, SCRIPT_CLONE, SCRIPT_DATA_BYTES,
+    ScriptCall, ScriptHeader,
 };
 use dunix_linux::Errno;
 use dunix_linux::guest_memory::{GuestMemory, plain_bytes};
@@ -46,6 +46,19 @@ impl Script {
     /// Adds a call that ends the script if it succeeds, and returns its index.
     pub(crate) fn unless(&mut self, nr: u64, args: [u64; 6]) -> usize {
         self.push("", nr, args, CALL_STOP_ON_SUCCESS)
+    }
+
+    /// Adds the making of a thread on a stack, and returns its index. What `own` adds is done by that thread, beside all that follows.
+    pub(super) fn spawn(
+        &mut self,
+        tid: u32,
+        stack_top: u64,
+        own: impl FnOnce(&mut Script),
+    ) -> usize {
+        let at = self.must("making a thread", SCRIPT_CLONE, [tid.into(), 0, stack_top, 0, 0, 0]);
+        own(self);
+        self.calls[at].args[3] = (self.calls.len() - at - 1) as u64;
+        at
     }
 
     fn push(&mut self, doing: &'static str, nr: u64, args: [u64; 6], flags: u64) -> usize {
@@ -184,12 +197,13 @@ impl Node {
             (SCRIPT_DATA, &script.data),
             (SCRIPT_START, plain_bytes(&header)),
         ])?;
-        self.arena.command(hall.slot, serial);
+        self.arena.command(hall.slot, serial, owner);
         Ok(())
     }
 }
 
-fn collect(hall: &Hall, script: &Script) -> Result<Outcome, Refusal> {
+/// Reads what the last script has done so far.
+pub(super) fn collect(hall: &Hall, script: &Script) -> Result<Outcome, Refusal> {
     let memory = GuestMemory::of(hall.host_pid);
     let read = |at, bytes: &mut [u8]| {
         memory.read(at, bytes).map_err(|errno| host(errno, "reading what a script did"))

@@ -81,7 +81,7 @@ pub(crate) struct Holders {
     by_link: BTreeMap<Vec<u8>, Vec<(u32, i32)>>,
     since: Instant,
     /// All have been looked at, and no descriptor is on its way that nobody has received yet.
-    is_certain: bool,
+    pub(crate) is_certain: bool,
 }
 
 impl Holders {
@@ -140,16 +140,28 @@ impl Holders {
         node.homes.has_let_go(file, self.since)
     }
 
-    /// Whether nobody but the process itself has the description of its descriptor `number`.
-    pub(super) fn is_alone(&self, node: &Node, own: (u32, i32), fd: BorrowedFd<'_>) -> bool {
+    /// Whether nobody but the process itself has the description of its descriptor `number`. None if somebody has let go of the file
+    /// meanwhile: he may have left it to a child.
+    pub(super) fn is_alone(
+        &self,
+        node: &Node,
+        own: (u32, i32),
+        fd: BorrowedFd<'_>,
+    ) -> Option<bool> {
         if node.homes.had_description(fd, self.since) {
-            return false;
+            return Some(false);
         }
         let link = host::link(own.0, &format!("fd/{}", own.1)).unwrap_or_default();
-        let Some(holders) = self.of_link(&link) else { return false };
-        let mut others = holders.iter().filter(|(pid, _)| *pid != own.0);
-        // A holder that has gone meanwhile holds it no more.
-        !others.any(|&other| kcmp::same_description_of(own, other).unwrap_or(false))
+        let Some(holders) = self.of_link(&link) else { return Some(false) };
+        let mut is_alone = Some(true);
+        for &other in holders.iter().filter(|(pid, _)| *pid != own.0) {
+            match kcmp::same_description_of(own, other) {
+                Ok(true) => return Some(false),
+                Ok(false) => {}
+                Err(_) => is_alone = None,
+            }
+        }
+        is_alone
     }
 }
 

@@ -104,7 +104,7 @@ pub(crate) struct Capture {
     /// All of its descriptors.
     all: Vec<Descriptor>,
     /// Who on this node has what it has, looked up once.
-    holders: Option<Holders>,
+    holders: Option<Arc<Holders>>,
     /// How often they were looked up again.
     looks: u32,
     held: Vec<Held>,
@@ -159,7 +159,8 @@ impl Capture {
         objects: Arc<Objects>,
     ) -> Capture {
         let capture = Capture::new(node, to, host_pid, remote, [0; REMOTE_FD_WORDS]);
-        Capture { reason: Reason::Move, objects: Some(objects), ..capture }
+        let holders = objects.holders.clone();
+        Capture { reason: Reason::Move, holders, objects: Some(objects), ..capture }
     }
 
     /// Prepares to describe descriptors that a process sends to another node.
@@ -353,7 +354,14 @@ impl Capture {
             return false;
         }
         let (node, own) = (self.offer.node.clone(), (self.host_pid, number));
-        self.holders().is_alone(&node, own, fd.as_fd())
+        loop {
+            match self.holders().is_alone(&node, own, fd.as_fd()) {
+                None if self.looks < LOOKS_MAX => {
+                    (self.looks, self.holders) = (self.looks + 1, None)
+                }
+                is_alone => return is_alone.unwrap_or(true),
+            }
+        }
     }
 
     /// Whether its parent runs here and has the same description by the same number, which spares a look at all processes.
@@ -373,7 +381,7 @@ impl Capture {
         let (node, own) = (&self.offer.node, self.host_pid);
         let link =
             |descriptor: &Descriptor| host::link(own, &format!("fd/{}", descriptor.number)).ok();
-        let look = || Holders::of(node, self.all.iter().filter_map(link));
+        let look = || Arc::new(Holders::of(node, self.all.iter().filter_map(link)));
         self.holders.get_or_insert_with(look)
     }
 

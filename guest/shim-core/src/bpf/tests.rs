@@ -76,7 +76,7 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
         Class::Refuse(errno) => ret_errno(errno),
         Class::Remapping if low(fourth) & 2 != 0 => RET_TRAP,
         Class::Sharing if low(fourth) & 0x21 == 1 && low(third) & 2 != 0 => RET_TRAP,
-        Class::Sharing if low(fourth) & 0x4_2108 != 0 => RET_TRAP,
+        Class::Sharing if low(fourth) & 0x2108 != 0 => RET_TRAP,
         Class::Protecting if low(third) & 2 != 0 => RET_TRAP,
         Class::Advising if !matches!(low(third), 4 | 8) => RET_TRAP,
         Class::Mapping

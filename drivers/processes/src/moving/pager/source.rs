@@ -31,6 +31,8 @@ const WANTS_MAX: usize = 1 << 16;
 const PAGE: usize = dunix_linux::userfault::PAGE_BYTES;
 /// Pages of so many bytes go as they were read; shorter ones with others.
 const LONG_BYTES: usize = 16 << 10;
+/// Bytes that go in one write, unless somebody waits for the first of them.
+const BATCH_BYTES: usize = 240 << 10;
 /// How often it is looked for pages that nobody asked for before it is looked who asks.
 const LOOKS_PER_PUSH: usize = 32;
 /// Room that the stream must have for pages that nobody waits for: half its window, so that pages
@@ -79,7 +81,7 @@ pub(crate) enum ServeError {
 
 /// Serves the pages to the end: the target says that all is in place.
 ///
-/// Reads at most [`WINDOW_BYTES`] of the frozen process between two waits.
+/// Reads about [`BATCH_BYTES`] of the frozen process between two waits.
 pub(super) async fn serve(
     source: PageSource,
     sender: StreamSender,
@@ -163,6 +165,8 @@ struct Server {
     is_safe: bool,
     /// Frames, and pages of them, that wait for more: each message costs as much as some pages.
     together: BytesMut,
+    /// What goes before that.
+    pieces: Vec<Bytes>,
     compression: Compression,
     began: Instant,
     sender: StreamSender,
@@ -201,6 +205,7 @@ impl Server {
             working_set,
             is_safe,
             together,
+            pieces: Vec::new(),
             compression,
             began,
             sender,
@@ -289,11 +294,13 @@ impl Server {
         if has_room { self.push().await } else { Ok(()) }
     }
 
-    /// Sends the next pages that nobody asked for: about a window of them.
+    /// Sends the next pages that nobody asked for: about a batch of them.
     async fn push(&mut self) -> core::result::Result<(), ServeError> {
         let mut bytes = 0;
         for _ in 0..LOOKS_PER_PUSH {
-            let Some(range) = self.left.first().filter(|_| bytes < WINDOW_BYTES) else { break };
+            let Some(range) = self.left.first().filter(|_| bytes < BATCH_BYTES as u64) else {
+                break;
+            };
             bytes += self.settle_start(range).await?;
         }
         self.flush().await
@@ -383,20 +390,23 @@ impl Server {
         };
         let (frame, pages) = compressed.unwrap_or((frame, pages));
         self.together.extend_from_slice(&frame.encode());
-        if pages.len() < LONG_BYTES {
+        let is_long = pages.len() >= LONG_BYTES;
+        if !is_long {
             self.together.extend_from_slice(&pages);
-            return if self.together.len() as u64 >= WINDOW_BYTES {
-                self.flush().await
-            } else {
-                Ok(())
-            };
         }
-        self.flush().await?;
-        self.sender.send(pages).await.map_err(left)
+        if is_long || self.together.len() as u64 >= WINDOW_BYTES {
+            self.pieces.push(self.together.split().freeze());
+            self.pieces.extend(is_long.then_some(pages));
+        }
+        if self.pieces.iter().map(Bytes::len).sum::<usize>() >= BATCH_BYTES {
+            self.flush().await?;
+        }
+        Ok(())
     }
 
     async fn flush(&mut self) -> core::result::Result<(), ServeError> {
-        self.sender.send(self.together.split().freeze()).await.map_err(left)
+        self.pieces.push(self.together.split().freeze());
+        self.sender.send_pieces(std::mem::take(&mut self.pieces)).await.map_err(left)
     }
 
     fn note_sent(&self, bytes: usize) {
