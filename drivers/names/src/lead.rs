@@ -3,7 +3,7 @@
 use crate::{Names, lock, sockets};
 use bytes::Bytes;
 use dunix_ids::NodeId;
-use dunix_linux::{messages, socket_options::stop_pacing_if_near};
+use dunix_linux::messages;
 use dunix_transport::{MeshStream, StreamEnd, StreamReceiver, StreamSender, room::Room};
 use dunix_wire::{
     Topic,
@@ -112,7 +112,6 @@ async fn relay(names: &Names, connection: Connection, socket: TcpStream, stream:
     // Small replies must not wait for more. An urgent byte is not waited for unless it is among the others.
     let _ = socket.set_nodelay(true);
     let _ = sockopt::set_socket_oobinline(&socket, true);
-    stop_pacing_if_near(socket.as_fd());
     let (reset_seen, is_full) = Default::default();
     let side = Side { names, name: (stream.peer(), connection), reset: reset_seen, is_full };
     let (sender, mut receiver) = stream.split();

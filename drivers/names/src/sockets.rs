@@ -1,7 +1,7 @@
 //! What the host's sockets of this node say about a port.
 
 use crate::is_local;
-use dunix_linux::{sock_diag::SocketDiag, transparent};
+use dunix_linux::{sock_diag::SocketDiag, socket_options::avoid_pacing, transparent};
 use std::{
     collections::BTreeSet,
     fs::File,
@@ -40,7 +40,9 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 pub(crate) fn socket_for(address: SocketAddr) -> io::Result<TcpSocket> {
-    if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    avoid_pacing(socket.as_fd());
+    Ok(socket)
 }
 
 /// Binds a socket to its client's address, which may be another machine's.

@@ -8,6 +8,7 @@
 
 use crate::{MeshConfig, MeshError, Peer, Sockets, connection::Connection, tls};
 use dunix_ids::NodeId;
+use dunix_linux::socket_options::avoid_pacing;
 use dunix_membership::Endpoint;
 use dunix_wire::{
     frame::{HEADER_BYTES, Header, Hello, Kind, Lane, PROTOCOL_VERSION},
@@ -16,6 +17,7 @@ use dunix_wire::{
 use std::{
     io,
     net::{Ipv6Addr, SocketAddr, SocketAddrV6},
+    os::fd::AsFd,
     sync::Arc,
     time::Duration,
 };
@@ -92,13 +94,15 @@ pub(crate) struct Way {
 impl Way {
     async fn connect(&self, endpoint: Endpoint) -> io::Result<TcpStream> {
         let address = SocketAddrV6::new(endpoint.address, endpoint.port, 0, self.scope);
-        let tcp = match self.sockets.clone() {
-            None => TcpStream::connect(SocketAddr::V6(address)).await?,
+        let socket = match self.sockets.clone() {
+            None => TcpSocket::new_v6()?,
             Some(sockets) => {
                 let socket = tokio::task::spawn_blocking(move || sockets.stream()).await??;
-                TcpSocket::from_std_stream(socket).connect(address.into()).await?
+                TcpSocket::from_std_stream(socket)
             }
         };
+        avoid_pacing(socket.as_fd());
+        let tcp = socket.connect(SocketAddr::V6(address)).await?;
         tcp.set_nodelay(true)?;
         Ok(tcp)
     }

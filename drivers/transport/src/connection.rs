@@ -9,7 +9,7 @@ use crate::{
     room,
 };
 use bytes::{BufMut, Bytes, BytesMut};
-use dunix_linux::socket_options::{least_round_trip, stop_pacing_if_near};
+use dunix_linux::socket_options::{least_round_trip, pace_if_far};
 use dunix_wire::frame::Kind;
 use std::{
     io::{self, BufRead, ErrorKind, IoSlice, Write},
@@ -40,14 +40,14 @@ pub(crate) struct Connection {
 impl Connection {
     /// Goes on with the session of the handshake.
     pub(crate) fn encrypted(tcp: TcpStream, mut tls: rustls::Connection) -> Connection {
-        stop_pacing_if_near(tcp.as_fd());
+        pace_if_far(tcp.as_fd());
         tls.set_buffer_limit(Some(TLS_BUFFER_BYTES));
         Connection { tcp, tls: Some(Box::new(tls)), input: room::of(TLS_READ_BYTES) }
     }
 
     /// Goes on without.
     pub(crate) fn plain(tcp: TcpStream) -> Connection {
-        stop_pacing_if_near(tcp.as_fd());
+        pace_if_far(tcp.as_fd());
         Connection { tcp, tls: None, input: room::of(PLAIN_READ_BYTES) }
     }
 

@@ -4,12 +4,14 @@
 
 use crate::{MeshError, Network};
 use dunix_ids::NodeId;
+use dunix_linux::socket_options::avoid_pacing;
 use dunix_membership::Endpoint;
 use dunix_wire::beacon::{BEACON_BYTES_MAX, BEACON_GROUP, BEACON_PORT, Beacon};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
     io,
     net::{Ipv6Addr, SocketAddr, SocketAddrV6},
+    os::fd::AsFd,
     sync::Arc,
     time::Duration,
 };
@@ -37,6 +39,7 @@ pub(crate) fn open(network: &Network) -> Result<Place, MeshError> {
             let host =
                 |error: io::Error| MeshError::Host(format!("the machine's sockets: {error}"));
             let listener = sockets.listener().and_then(TcpListener::from_std).map_err(host)?;
+            avoid_pacing(listener.as_fd());
             let port = listener.local_addr().map_err(host)?.port();
             Ok(Place { beacons: None, listener, scope: 0, port })
         }
@@ -53,6 +56,7 @@ fn open_on(interface: &str) -> Result<Place, MeshError> {
     let beacons = UdpSocket::from_std(beacons.into()).map_err(host)?;
     let listener = listening_socket(interface).map_err(host)?;
     let listener = TcpListener::from_std(listener.into()).map_err(host)?;
+    avoid_pacing(listener.as_fd());
     let port = listener.local_addr().map_err(host)?.port();
     Ok(Place { beacons: Some(Arc::new(beacons)), listener, scope, port })
 }

@@ -144,19 +144,36 @@ pub fn least_round_trip(socket: BorrowedFd<'_>) -> Option<Duration> {
     (us != u32::MAX).then(|| Duration::from_micros(us.into()))
 }
 
-/// Has a TCP connection to a near peer do without BBR. That spaces its packets by timers, which takes a third of what a fast stream costs, to keep queues
-/// short that are not there. Any other choice of the machine's stands.
-pub fn stop_pacing_if_near(socket: BorrowedFd<'_>) {
-    /// Within one building.
-    const NEAR: Duration = Duration::from_millis(1);
-    if sockopt::tcp_congestion(socket).is_ok_and(|name| name.starts_with("bbr"))
-        && least_round_trip(socket).is_some_and(|time| time < NEAR)
-    {
+/// Has the connections of a TCP socket do without BBR, which spaces packets by timers to keep queues short that near peers do not have. Any other
+/// choice of the machine's stands.
+///
+/// For a socket that has no connection yet. One that has begun with BBR stays paced under any other algorithm, at a rate that delayed
+/// acknowledgements bring down to a few MB/s.
+pub fn avoid_pacing(socket: BorrowedFd<'_>) {
+    if PACER.is_some() {
         // Every kernel has the second, for everybody (tcp(7)).
         let _ = sockopt::set_tcp_congestion(socket, "cubic")
             .or_else(|_| sockopt::set_tcp_congestion(socket, "reno"));
     }
 }
+
+/// Takes [`avoid_pacing`] back for a connection that has turned out to lead far.
+pub fn pace_if_far(socket: BorrowedFd<'_>) {
+    /// Within one building.
+    const NEAR: Duration = Duration::from_millis(1);
+    if let Some(name) = &*PACER
+        && least_round_trip(socket).is_some_and(|time| time >= NEAR)
+    {
+        // It works either way.
+        let _ = sockopt::set_tcp_congestion(socket, name);
+    }
+}
+
+/// The machine's algorithm of congestion control, if that is BBR.
+static PACER: LazyLock<Option<String>> = LazyLock::new(|| {
+    let any = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
+    sockopt::tcp_congestion(any.ok()?).ok().filter(|name| name.starts_with("bbr"))
+});
 
 fn listed() -> impl Iterator<Item = (i32, i32)> {
     LISTED.into_iter().flat_map(|(level, names)| names.iter().map(move |name| (level, *name)))

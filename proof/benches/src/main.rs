@@ -11,6 +11,7 @@
 //! The interface of a link-local address is the one that has one.
 
 use anyhow::{Context, Result, anyhow, bail};
+use rustix::net::{AddressFamily, SocketType, connect, socket};
 use rustls::{
     ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName},
@@ -93,10 +94,11 @@ fn send(
     let scope = if address.is_unicast_link_local() { interface()? } else { 0 };
     let target = SocketAddrV6::new(address, port.parse()?, 0, scope);
     let bytes = bytes.parse()?;
-    let stream = TcpStream::connect(target)?;
-    stream.set_nodelay(true)?;
+    let stream = TcpStream::from(socket(AddressFamily::INET6, SocketType::STREAM, None)?);
     // As between nodes.
-    dunix_linux::socket_options::stop_pacing_if_near(stream.as_fd());
+    dunix_linux::socket_options::avoid_pacing(stream.as_fd());
+    connect(&stream, &target)?;
+    stream.set_nodelay(true)?;
     let start = Instant::now();
     match certificate {
         None => pour(stream, bytes, is_piped)?,
