@@ -45,6 +45,7 @@ use tokio::sync::oneshot;
 
 /// Longest time from an image to a process that could run: who reads it may have much to read.
 const RESTORE_WAIT: Duration = Duration::from_secs(600);
+const HUGE_PAGE_BYTES: u64 = 2 << 20;
 /// What a script needs at most to make a thread and resume it.
 const THREAD_CALLS: usize = 8;
 const THREAD_BYTES: usize = PROCESSORS_BYTES_MAX + 64;
@@ -497,8 +498,9 @@ impl Maker {
         });
         hall.offer_descriptors(opened.collect::<Result<_, Refusal>>()?);
         restore::map(&mut batch, &new, areas, &shared)?;
-        if has_huge_pages != image.late.is_empty() {
-            restore::huge_pages(batch.room(1, 0), image.late.is_empty());
+        let wants_huge_pages = image.late.is_empty() && image.held_bytes >= HUGE_PAGE_BYTES;
+        if has_huge_pages != wants_huge_pages {
+            restore::huge_pages(batch.room(1, 0), wants_huge_pages);
         }
         self.run_batch(hall, batch).await?;
         mappings::check_mapped(&self.node, hall.host_pid, &new)?;

@@ -26,6 +26,9 @@ use std::sync::{Arc, OnceLock};
 
 /// Whose threads have run times that a node has admitted (sched(7)).
 const SCHED_DEADLINE: u8 = 6;
+/// So little memory, in mappings of so many bytes, is sent sooner than the target has prepared for pages that follow.
+const LITTLE_BYTES: u64 = 512 << 10;
+const LITTLE_SPAN_BYTES: u64 = 256 << 20;
 
 /// A description and what it promises.
 pub(crate) struct Described {
@@ -214,9 +217,11 @@ pub(crate) fn describe(
     } else {
         Common::default()
     };
-    let late = if subject.is_safe { &[][..] } else { &source.rest };
-    let late = late.iter().map(|range| (range.start, range.end)).collect();
     let (own, shared) = crate::host::held_bytes(status);
+    let spanned: u64 = source.rest.iter().map(|range| range.end - range.start).sum();
+    source.is_safe |= own <= LITTLE_BYTES && spanned <= LITTLE_SPAN_BYTES;
+    let late = if source.is_safe { &[][..] } else { &source.rest };
+    let late = late.iter().map(|range| (range.start, range.end)).collect();
     let held_bytes = if is_first { own + shared } else { own };
     let of_local = |state: &State| {
         let local = state.locals.get(&subject.pid)?;
