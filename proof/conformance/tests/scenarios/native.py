@@ -55,12 +55,13 @@ def i386():
 
 def addresses():
     """personality(2): text, heap, libraries and stack are elsewhere after each exec, but for `ADDR_NO_RANDOMIZE`."""
-    def run(): return subprocess.check_output('./p', stdin=subprocess.DEVNULL).split()
+    def run(): return [int(word, 16) for word in subprocess.check_output('./p', stdin=subprocess.DEVNULL).split()]
     for persona in 0, 0x40000:
         ctypes.CDLL(None).personality(persona)
         before = [run(), run()]
         move()
-        print([len(set(places)) for places in zip(*before, run(), run())])
+        # At the top of the stack lies the name by which the shim was executed, which is another at another node.
+        print([max(places) - min(places) > 16 for places in zip(*before, run(), run())])
 
 subprocess.run(['cc', '-g', '-fPIE', '-pie', '-o', 'p', '-xc', '-'], input=SOURCE, text=True, check=True)
 globals()[sys.argv[1]]()
