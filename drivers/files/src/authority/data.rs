@@ -124,6 +124,13 @@ impl Ask<'_> {
         {
             let synced = if data_only { file.sync_data() } else { file.sync_all() };
             synced.map_err(|error| crate::host::io_errno(&error))?;
+            // A full disk does without this record.
+            if self.authority.journal.as_ref().is_some_and(|it| it.make_room(false).is_ok()) {
+                self.with_state(|state| {
+                    state.tree.synced(ino);
+                    Ok(())
+                })?;
+            }
         }
         self.authority.sync()?;
         Ok(Outcome::of(FileReply::Done))

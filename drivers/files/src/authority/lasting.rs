@@ -577,6 +577,7 @@ mod tests {
         let (offset, append, from_cache, unprivileged) = (0, false, false, false);
         let write = FileRequest::Write { ino, offset, append, from_cache, unprivileged };
         authority.answer(NODE, &write, b"data", Effort::Any).expect("an answer");
+        ask(&authority, &FileRequest::Fsync { ino, data_only: false }).unwrap();
         let faults = || crate::check(VolumeId::TREE, &place.0.join("upper"), false).unwrap().faults;
         assert!(faults().is_empty());
         authority.objects.remove(ino);

@@ -379,18 +379,27 @@ impl Tree {
 
     /// Notes that the data are in an object from now on.
     pub fn copied_up(&mut self, ino: Ino) {
-        if !self.needs_object(ino)
-            && let Some(node) = self.nodes.get_mut(&ino.0)
-            && node.content != Content::Gone
+        if let Some(node) = self.nodes.get_mut(&ino.0)
+            && node.content == Content::Lower
         {
             node.content = Content::Object;
-            // Nobody sees this count beside an object's own. It tells the file from one that was never written.
-            node.meta.iter_mut().for_each(|meta| meta.attr.blocks = meta.attr.blocks.max(1));
+            node.meta.iter_mut().for_each(|meta| meta.attr.blocks = 0);
             self.changed(ino);
         }
     }
 
-    /// Whether a file [has got an object](Tree::copied_up): without that it is not empty, but has lost its data.
+    /// Notes that a file's object is on disk.
+    pub fn synced(&mut self, ino: Ino) {
+        if !self.needs_object(ino)
+            && let Some(node) = self.nodes.get_mut(&ino.0)
+        {
+            // Nobody sees this count beside an object's own.
+            node.meta.iter_mut().for_each(|meta| meta.attr.blocks = 1);
+            self.changed(ino);
+        }
+    }
+
+    /// Whether a file's object was [on disk](Tree::synced): without that it is not empty, but has lost its data.
     #[must_use]
     pub fn needs_object(&self, ino: Ino) -> bool {
         self.is_upper(ino) == Some(true) && self.meta(ino).is_ok_and(|meta| has_data(&meta.attr))
