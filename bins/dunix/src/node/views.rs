@@ -1,6 +1,6 @@
 //! Where this node keeps what is changed in its copy-on-write volumes: on its machine's disk, or in a lab in its memory.
 //!
-//! Invariant: changes go only when this node hears that their volume is removed. A table that lacks it may be one that was lost.
+//! Invariant: changes go only when this node has seen their volume unmounted, and then gone. A table that just lacks it may be one that was lost.
 
 use dunix_files::{Backing, LowerConfig, View, path_of};
 use dunix_ids::VolumeId;
@@ -36,6 +36,10 @@ pub(super) fn backing(
 
 /// Frees the changes of a view that is no more.
 pub(super) fn remove(machine: &Machine, volume: &Volume) {
+    if volume.mounted_at.is_some() {
+        // Nobody removes what is mounted.
+        return;
+    }
     // Most machines have never had one.
     let Ok(views) = machine.views(false) else { return };
     let folder = view_folder(volume.id, &volume.name);
