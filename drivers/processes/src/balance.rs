@@ -389,7 +389,7 @@ fn candidate(
         pid,
         wanted,
         recent,
-        resident_mib: mib(own + shared),
+        resident_mib: mib(own + shared + crate::host::huge_bytes(&status)),
         here_for: now.saturating_duration_since(settled.since),
         moves: settled.moves,
     }

@@ -253,12 +253,18 @@ fn wanted_time(path: &std::path::Path) -> Duration {
 /// Bytes of memory that a process needs wherever it is, by its `/proc/PID/status`: its own, and what it may share. Pages of files are
 /// not among them: they are read again.
 pub(crate) fn held_bytes(status: &str) -> (u64, u64) {
-    let field = |name: &str| {
-        let value = status.lines().find_map(|line| line.strip_prefix(name))?;
-        value.split_whitespace().next()?.parse::<u64>().ok()
-    };
-    let bytes = |name| field(name).unwrap_or(0) * 1024;
+    let bytes = |name| bytes_in(status, name);
     (bytes("RssAnon:") + bytes("VmSwap:"), bytes("RssShmem:"))
+}
+
+/// Bytes of huge pages that it has besides, of its machine's pool of those.
+pub(crate) fn huge_bytes(status: &str) -> u64 {
+    bytes_in(status, "HugetlbPages:")
+}
+
+fn bytes_in(status: &str, name: &str) -> u64 {
+    let value = status.lines().find_map(|line| line.strip_prefix(name));
+    value.and_then(|value| value.split_whitespace().next()?.parse().ok()).unwrap_or(0_u64) * 1024
 }
 
 /// The descriptors of a process that are sockets, or objects of its kernel such as epoll sets (`/proc/PID/fd`).

@@ -64,6 +64,8 @@ pub(crate) struct Frozen {
     is_marked: bool,
     /// Some of it may have a policy (mbind(2)).
     is_bound: bool,
+    /// Its first thread's in `/proc`, once it is described.
+    status: String,
     since: Instant,
     /// When its threads had parked.
     parked: Instant,
@@ -127,6 +129,7 @@ impl Node {
             areas: Arc::default(),
             is_marked: false,
             is_bound: false,
+            status: String::new(),
             since,
             parked: since,
             pending: Pending::default(),
@@ -300,6 +303,7 @@ impl Frozen {
         let memory = looking_at_memory.await.unwrap_or(Err(Refusal::ShuttingDown));
         let ((said, statuses), looked, (memory, mut compared, shared)) = (said?, looked?, memory?);
         compared.copied = copied;
+        self.status = statuses.first().cloned().unwrap_or_default();
         let taken = Instant::now();
         let subject = image::Subject {
             pid: self.pid,
@@ -332,6 +336,12 @@ impl Frozen {
         let source = PageSource { working_set: self.working_set.take(), ..source };
         self.serving = Some(node.offers.offer(pages, to, source));
         Ok((body, is_drafted))
+    }
+
+    /// About how much of it has to be at its next node before it runs: shared memory and huge pages never follow.
+    pub(super) fn eager_bytes(&self, is_safe: bool) -> u64 {
+        let (own, shared) = crate::host::held_bytes(&self.status);
+        shared + crate::host::huge_bytes(&self.status) + if is_safe { own } else { 0 }
     }
 
     /// The draft, unless too much has changed since its pages were copied; and what has not.
@@ -496,6 +506,7 @@ impl Drop for Frozen {
             areas: self.areas.clone(),
             is_marked: self.is_marked,
             is_bound: self.is_bound,
+            status: String::new(),
             since: self.since,
             parked: self.parked,
             pending: std::mem::take(&mut self.pending),

@@ -207,10 +207,7 @@ impl Leaving {
         let if_welcome = self.wish.if_welcome;
         let given_up = node.only_held_by(&pids, to);
         let package = Package { id, order: 0, frozen_micros, if_welcome, members, given_up };
-        // Shared memory never follows.
-        let eager = frozen.iter().filter(|_| self.wish.safe || frozen.len() > 1);
-        let eager = eager.filter_map(|one| crate::host::Status::of(one.host_pid(), 0).ok());
-        let bytes = eager.map(|status| status.resident_bytes).sum();
+        let bytes = frozen.iter().map(|one| one.eager_bytes(self.wish.safe)).sum();
         node.with(|state, _| {
             state.moves.machine().allow_for(id, bytes);
             state.moves.put_package(package);

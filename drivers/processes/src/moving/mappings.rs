@@ -347,9 +347,10 @@ fn usual_flags(area: &Area) -> u32 {
     grows | if is_sparse { MAPPING_NO_RESERVE } else { 0 }
 }
 
-/// Whether it has huge pages that no other node can make: those of a segment, or of a mounted hugetlbfs.
+/// Whether it has huge pages that no other node can make: those of a segment, or of a mounted hugetlbfs. Or shared ones that are not reserved:
+/// all would be read, which may take the last that the machine has.
 pub(super) fn has_bound_pages(area: &Area) -> bool {
-    area.has(b"ht") && area.huge_shift().is_none()
+    area.has(b"ht") && (area.huge_shift().is_none() || area.is_shared && area.has(b"nr"))
 }
 
 pub(super) fn unmovable(area: &Area) -> Refusal {

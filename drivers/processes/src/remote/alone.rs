@@ -151,14 +151,17 @@ impl Holders {
         if node.homes.had_description(fd, self.since) {
             return Some(false);
         }
-        let link = host::link(own.0, &format!("fd/{}", own.1)).unwrap_or_default();
+        let link_of = |(pid, number): (u32, i32)| {
+            host::link(pid, &format!("fd/{number}")).unwrap_or_default()
+        };
+        let link = link_of(own);
         let Some(holders) = self.of_link(&link) else { return Some(false) };
         let mut is_alone = Some(true);
         for &other in holders.iter().filter(|(pid, _)| *pid != own.0) {
             match kcmp::same_description_of(own, other) {
                 Ok(true) => return Some(false),
-                Ok(false) => {}
-                Err(_) => is_alone = None,
+                Ok(false) if node.halls.has(other.0) || link_of(other) == link => {}
+                _ => is_alone = None,
             }
         }
         is_alone

@@ -354,14 +354,13 @@ impl Capture {
             return false;
         }
         let (node, own) = (self.offer.node.clone(), (self.host_pid, number));
-        loop {
+        for _ in 0..LOOKS_MAX {
             match self.holders().is_alone(&node, own, fd.as_fd()) {
-                None if self.looks < LOOKS_MAX => {
-                    (self.looks, self.holders) = (self.looks + 1, None)
-                }
-                is_alone => return is_alone.unwrap_or(true),
+                Some(is_alone) => return is_alone,
+                None => self.holders = None,
             }
         }
+        false
     }
 
     /// Whether its parent runs here and has the same description by the same number, which spares a look at all processes.

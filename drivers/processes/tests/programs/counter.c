@@ -5,6 +5,9 @@
 #include <string.h>
 
 int main(void) {
+    // So much that pages follow a move.
+    static volatile char ballast[600 << 10];
+    for (unsigned at = 0; at < sizeof ballast; at += 4096) ballast[at]++;
     char line[64];
     int *count = malloc(sizeof *count);
     *count = 0;

@@ -76,6 +76,9 @@ static void reap(int pid) {
 }
 
 int main(int argc, char **argv) {
+    // So much that pages follow a move.
+    static volatile char ballast[600 << 10];
+    for (unsigned at = 0; at < sizeof ballast; at += 4096) ballast[at]++;
     if (argc == 4 && !strcmp(argv[1], "sender"))
         return send_all(atoi(argv[2]), atoi(argv[3]));
     struct sigaction action = {.sa_sigaction = note, .sa_flags = SA_SIGINFO | SA_RESTART};
