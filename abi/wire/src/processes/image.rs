@@ -117,6 +117,9 @@ pub struct Signalling {
     pub signal: u8,
 }
 
+/// The number (`st_ino`), user and group that a process has seen of a pipe which is made anew.
+pub type KnownAs = (u32, [u32; 2]);
+
 /// How a descriptor is made at the target.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum DescriptorKind {
@@ -137,9 +140,16 @@ pub enum DescriptorKind {
     Device { path: Vec<u8>, flags: u32 },
     /// The end of a pipe that the process writes: a pipe there, pumped to the home. `drains`: a
     /// further relay carries it on from there, which an exit has to wait for. `capacity`: `F_GETPIPE_SZ`, bytes.
-    PipeWrite { flags: u32, capacity: u32, home: NodeId, object: u64, drains: bool },
+    PipeWrite {
+        flags: u32,
+        capacity: u32,
+        known: Option<KnownAs>,
+        home: NodeId,
+        object: u64,
+        drains: bool,
+    },
     /// The end that it reads and nobody else does: a pipe there, fed by the home.
-    PipeRead { flags: u32, capacity: u32, home: NodeId, object: u64 },
+    PipeRead { flags: u32, capacity: u32, known: Option<KnownAs>, home: NodeId, object: u64 },
     /// A connected stream socket: a socket pair there, relayed both ways. Names and options are asked for at the
     /// home. `is_pair`: it is one there, too, which is used as pipes are.
     Stream { flags: u32, home: NodeId, object: u64, drains: bool, is_pair: bool },

@@ -192,7 +192,8 @@ impl Leaving {
         let pids: Vec<Pid> = frozen.iter().map(Frozen::pid).collect();
         self.departing = Departing::of(node, &pids, to, journey).await.into();
         let journey = (journey, self.departing.clone());
-        let objects = Objects::of(node, frozen, &self.hidden, copies, journey).await?;
+        let mut objects = Objects::of(node, frozen, &self.hidden, copies, journey).await?;
+        objects.wish = Some(self.wish);
         let objects = Arc::new(objects);
         let (mut members, mut bytes) = (Vec::new(), 0);
         for (record, image) in records.into_iter().zip(self.describe_all(frozen, &objects).await) {

@@ -32,10 +32,10 @@ use dunix_ids::ObjectId;
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::shortage::or_nothing;
 use dunix_linux::{Errno, kcmp};
-use dunix_wire::processes::Refusal;
 use dunix_wire::processes::image::DescriptorKind;
 use dunix_wire::processes::pages::PAGE_BYTES;
 use dunix_wire::processes::resident::{Common, MemoryKind, MemoryObject, OBJECTS_MAX, places_of};
+use dunix_wire::processes::{MoveWish, Refusal};
 use rustix::fs::{FileType, OFlags, SeekFrom, Stat, fcntl_get_seals, fcntl_getfl, fstat, makedev};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::io::pread;
@@ -75,6 +75,8 @@ pub(crate) struct Objects {
     pairs: Pairs,
     connections: Connections,
     pub(super) files: Files,
+    /// What their move was asked for with; none for an image.
+    pub(crate) wish: Option<MoveWish>,
     /// Who has what the processes have open, if that is known.
     pub(crate) holders: Option<Arc<Holders>>,
     /// Open file descriptions of all that have been described, in their [order](kcmp::order): a descriptor of ours, and a number.

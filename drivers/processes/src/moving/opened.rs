@@ -143,7 +143,7 @@ fn living(node: &Node) -> BTreeSet<u32> {
 
 /// Gives a pipe or socket that has been made anew the number and the owner, user and group, that guests know. Until its processes have it, the
 /// result shows that it is there.
-pub(super) fn make_known(
+pub(crate) fn make_known(
     node: &Node,
     end: &OwnedFd,
     kind: Numbered,

@@ -207,7 +207,13 @@ mod tests {
         assert!(is_refused(&alice, |image| image.threads[0].policy = 1));
         let roots = Rights { uids: [0; 3], ..alices().identity.rights };
         assert!(is_refused(&alice, |image| image.threads[0].rights = Some(roots.clone())));
-        let kind = DescriptorKind::PipeRead { flags: 0, capacity: 0, home: NodeId(0), object: 1 };
+        let kind = DescriptorKind::PipeRead {
+            flags: 0,
+            capacity: 0,
+            known: None,
+            home: NodeId(0),
+            object: 1,
+        };
         let signalling = Default::default();
         let others = DescriptorImage { fd: 3, cloexec: false, same_as: None, kind, signalling };
         assert!(is_refused(&alice, |image| image.descriptors.push(others.clone())));

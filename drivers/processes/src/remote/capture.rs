@@ -23,7 +23,9 @@ use dunix_ids::{NodeId, ObjectId};
 use dunix_keeper::protocol::common_device;
 use dunix_linux::{Errno, kcmp, notices};
 use dunix_wire::processes::DescriptorImage;
-use dunix_wire::processes::image::{DESCRIPTORS_MAX, DescriptorKind, RemoteKind, Signalling};
+use dunix_wire::processes::image::{
+    DESCRIPTORS_MAX, DescriptorKind, KnownAs, RemoteKind, Signalling,
+};
 use rustix::fs::{FileType, OFlags, SeekFrom, Stat, fcntl_getfl, fstat, major, minor};
 use rustix::net::sockopt::{
     Timeout, socket_acceptconn, socket_domain, socket_oobinline, socket_passcred, socket_timeout,
@@ -98,7 +100,7 @@ struct Held {
 pub(crate) struct Capture {
     reason: Reason,
     pub(super) host_pid: u32,
-    remote: RemoteTable,
+    pub(super) remote: RemoteTable,
     /// Descriptors whose offset nobody else has, a bit each.
     private: [u64; REMOTE_FD_WORDS],
     /// All of its descriptors.
@@ -376,7 +378,7 @@ impl Capture {
             .look(|state| state.host_pid(state.table.parent(state.caller(self.host_pid)?.pid)?))
     }
 
-    fn holders(&mut self) -> &Holders {
+    pub(super) fn holders(&mut self) -> &Holders {
         let (node, own) = (&self.offer.node, self.host_pid);
         let link =
             |descriptor: &Descriptor| host::link(own, &format!("fd/{}", descriptor.number)).ok();
@@ -442,7 +444,7 @@ impl Capture {
                 self.describe_file(fd, stat, true)
             }
             FileType::Fifo if !is_anonymous(fd) => self.leave_for_calls(fd, stat, RemoteKind::Pipe),
-            FileType::Fifo => self.describe_pipe(fd, stat),
+            FileType::Fifo => self.describe_pipe(fd, stat, None),
             FileType::Socket if self.is_pidfd(stat) => {
                 self.leave_for_calls(fd, stat, RemoteKind::Socket)
             }
@@ -495,25 +497,29 @@ impl Capture {
         self.leave_for_calls(fd, stat, RemoteKind::Terminal { pts }).map(Some)
     }
 
-    fn describe_pipe(&mut self, fd: &OwnedFd, stat: &Stat) -> Result<DescriptorKind, Unmovable> {
+    pub(super) fn describe_pipe(
+        &mut self,
+        fd: &OwnedFd,
+        stat: &Stat,
+        known: Option<KnownAs>,
+    ) -> Result<DescriptorKind, Unmovable> {
         let (flags, home) = (fcntl_getfl(fd)?.bits(), self.offer.node.id);
         let is_broken = ready_now(fd) & rustix::event::PollFlags::ERR.bits() != 0;
         if self.has_both_ends(fd) || flags & OFlags::DIRECT.bits() != 0 || is_broken {
             // What it has written it can read at once; a relay would join packets, and take what nobody reads.
             return self.leave_for_calls(fd, stat, RemoteKind::Pipe);
         }
-        let capacity =
-            || fcntl_getpipe_size(fd).map(|bytes| u32::try_from(bytes).unwrap_or(u32::MAX));
+        let capacity = u32::try_from(fcntl_getpipe_size(fd)?).unwrap_or(u32::MAX);
         match access(fd.as_fd()) {
             OFlags::WRONLY => {
                 let own = super::homes::reopen(fd.as_fd(), OFlags::WRONLY)?;
                 let (object, drains) = self.leave_for_relay(own, stat)?;
-                Ok(DescriptorKind::PipeWrite { flags, capacity: capacity()?, home, object, drains })
+                Ok(DescriptorKind::PipeWrite { flags, capacity, known, home, object, drains })
             }
             OFlags::RDONLY if self.is_only_reader(fd, stat) => {
                 let own = super::homes::reopen(fd.as_fd(), OFlags::RDONLY)?;
                 let (object, _) = self.leave_for_relay(own, stat)?;
-                Ok(DescriptorKind::PipeRead { flags, capacity: capacity()?, home, object })
+                Ok(DescriptorKind::PipeRead { flags, capacity, known, home, object })
             }
             _ => self.leave_for_calls(fd, stat, RemoteKind::Pipe),
         }

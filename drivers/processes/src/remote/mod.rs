@@ -32,6 +32,7 @@ mod execute;
 mod fdinfo;
 mod fifo;
 mod file_systems;
+mod filters;
 mod flock;
 mod going;
 mod hands;

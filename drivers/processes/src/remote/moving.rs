@@ -57,7 +57,10 @@ impl Capture {
             FileType::Fifo | FileType::Socket if is_handle(fd) => {
                 self.describe_file(fd, stat, true)
             }
-            FileType::Fifo => self.leave_for_calls(fd, stat, RemoteKind::Pipe),
+            FileType::Fifo => match self.describe_stage(number, fd, stat)? {
+                Some(kind) => Ok(kind),
+                None => self.leave_for_calls(fd, stat, RemoteKind::Pipe),
+            },
             // The ports of others are the fabric's: a socket here and one that is made at the next node reach each other.
             FileType::Socket if sockopt::socket_protocol(fd)? == Some(ipproto::UDPLITE) => {
                 Err(unmovable("a UDP-Lite socket, whose port is this node's alone"))

@@ -6,8 +6,9 @@ use super::late::Late;
 use super::pump::Socket;
 use super::relay::{Orders, Relay, StandsFor};
 use super::{Homes, Mirrors, RemoteFd, RemoteTable, restore};
-use crate::moving::Made;
+use crate::moving::{Made, make_known};
 use crate::node::Node;
+use crate::slots::Numbered;
 use dunix_ids::{NodeId, ObjectId};
 use dunix_keeper::protocol::{Meant, OpenSpec};
 use dunix_linux::Errno;
@@ -84,6 +85,15 @@ impl Node {
         let mut rebuilt = Rebuilt::of(&here, images)?;
         for open in &mut rebuilt.opens {
             open.meant = open.meant.map(|meant| self.arena.meant(meant.inode));
+        }
+        for image in images.iter().filter(|image| image.same_as.is_none()) {
+            if let DescriptorKind::PipeWrite { known: Some(known), .. }
+            | DescriptorKind::PipeRead { known: Some(known), .. } = image.kind
+                && let Some(at) = rebuilt.numbers.iter().position(|its| its.contains(&image.fd))
+            {
+                // Its relay shows that it is there.
+                make_known(self, &rebuilt.descriptors[at], Numbered::Pipe, known)?;
+            }
         }
         for (object, mirror) in rebuilt.table.mirrors() {
             self.watch(object, mirror);
@@ -185,7 +195,7 @@ impl Rebuilt {
                 };
                 Ok((place, Some(RemoteFd { object, what, is_open_here: false, drains })))
             }
-            DescriptorKind::PipeWrite { flags, capacity, home, object, drains } => {
+            DescriptorKind::PipeWrite { flags, capacity, home, object, drains, .. } => {
                 let (read, write) = pipe_of(here.owner, *capacity)?;
                 set_flags(&write, *flags)?;
                 set_flags(&read, OFlags::NONBLOCK.bits())?;
@@ -194,7 +204,7 @@ impl Rebuilt {
                 self.relay(here, pipe, read, &write, *drains)?;
                 Ok((self.hand_over(write), None))
             }
-            DescriptorKind::PipeRead { flags, capacity, home, object } => {
+            DescriptorKind::PipeRead { flags, capacity, home, object, .. } => {
                 let (read, write) = pipe_of(here.owner, *capacity)?;
                 set_flags(&read, *flags)?;
                 set_flags(&write, OFlags::NONBLOCK.bits())?;
@@ -330,7 +340,14 @@ mod tests {
 
     fn image(fd: i32, same_as: Option<u32>) -> DescriptorImage {
         let (capacity, home) = (4096, NodeId(2));
-        let kind = DescriptorKind::PipeWrite { flags: 1, capacity, home, object: 7, drains: false };
+        let kind = DescriptorKind::PipeWrite {
+            flags: 1,
+            capacity,
+            known: None,
+            home,
+            object: 7,
+            drains: false,
+        };
         DescriptorImage { fd, cloexec: false, same_as, kind, signalling: Default::default() }
     }
 

@@ -242,4 +242,23 @@ def hasty():
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM]), signal.setitimer(signal.ITIMER_REAL, 2e-6, 2e-6), move()
     print([signal.sigtimedwait([signal.SIGALRM], 5) is not None for _ in range(3)], signal.setitimer(signal.ITIMER_REAL, 0)[1])
 
+def stage():
+    """Copies its input in small pieces, and says whether its pipes have stayed the same and its kernel has made most of the calls."""
+    def pipes(): return [os.fstat(fd)[:2] + os.fstat(fd)[4:6] for fd in (0, 1)]
+    before = pipes()
+    while piece := os.read(0, PAGE): os.write(1, piece)
+    counts = dict(line.split(': ') for line in open('/proc/self/io'))
+    print(pipes() == before, [int(counts[name]) > 3 << 20 for name in sys.argv[2:]], file=sys.stderr)
+
+def pipelines():
+    """pipe(7): a stage passes all on in its order, moved in the middle of its work or started by `dunix run`."""
+    data, elsewhere = os.urandom(8 << 20), [os.environ['DUNIX'], 'run', '--node', next_node(os.getpid()), '--'] if IS_FABRIC else []
+    for way, moves, counts in ([], 4, ['wchar']), (elsewhere, 0, ['wchar', 'rchar']):
+        child = subprocess.Popen([*way, sys.executable, sys.argv[0], 'stage', *counts], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=1)
+        threading.Thread(target=lambda to: (to.write(data), to.close()), args=[child.stdin]).start()
+        got = child.stdout.read(1200 << 10)
+        for _ in range(moves): move(child.pid); got += child.stdout.read(100_000)
+        got += child.stdout.read()
+        print(child.wait(), got == data, flush=True)
+
 globals()[sys.argv[1]]()
