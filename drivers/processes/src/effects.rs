@@ -90,8 +90,12 @@ impl Node {
 
     /// Queues a signal; false: too many wait already.
     fn signal(&self, pid: Pid, target: HostTarget, signal: u8, payload: &Payload) -> bool {
-        // The host number of an ended process may already be another's.
-        if self.look(|state| state.locals.get(&pid).is_none_or(|local| local.is_ending)) {
+        let has_ended = self.look(|state| {
+            let local = state.locals.get(&pid).inspect(|local| local.dismissal.note(signal));
+            local.is_none_or(|local| local.is_ending)
+        });
+        // Its host number may already be another's.
+        if has_ended {
             return true;
         }
         let payload = &Payload { uid: payload.uid.saturating_add(self.ids_base), ..*payload };

@@ -13,7 +13,7 @@ use crate::call::wire_errno;
 use crate::config::PlaceWish;
 use crate::moving::pager::WorkingSet;
 use crate::node::{Local, Node, State, Ticket, TicketExe, lock};
-use crate::remote::{IpcUse, RemoteTable};
+use crate::remote::{Dismissal, IpcUse, RemoteTable};
 use dunix_ids::{NodeId, Pid};
 use dunix_keeper::protocol::{self, Resolved, SetUpFailure, SetUpStep, SpawnFds, SpawnSpec};
 use dunix_linux::{Errno, scm};
@@ -246,7 +246,7 @@ impl Node {
                 state.table.note_former_host(host_pid, pid);
             }
             is_moving = state.moves.leaving_by(pid).map(|id| Input::HostEnded { id, pid });
-            let written = local.remote.written();
+            let (written, dismissal) = (local.remote.written(), local.dismissal.clone());
             // A parent that is here shares the fate of what this node has written.
             let stays_here = state.table.parent(pid).is_some_and(|of| state.table.is_here(of));
             let files = if stays_here { Vec::new() } else { self.extension.flush_files() };
@@ -254,7 +254,7 @@ impl Node {
                 state.table.exited(now, pid, status, rusage);
                 return None;
             }
-            Some((pid, written, files))
+            Some((pid, written, dismissal, files))
         });
         if let Some(pid) = ended {
             self.announce(|| crate::ProcessEvent::Exited { pid, status });
@@ -262,10 +262,16 @@ impl Node {
         if let Some(ended) = is_moving {
             self.advance_move(ended);
         }
-        if let Some((pid, written, files)) = draining {
+        if let Some((pid, written, dismissal, files)) = draining {
+            if let ExitStatus::Killed { signal, .. } = status {
+                dismissal.note(signal);
+            }
             let node = self.clone();
             self.runtime.spawn(async move {
-                node.drain(written).await;
+                tokio::select! {
+                    () = node.drain(written) => {}
+                    () = dismissal.due() => {}
+                }
                 for flushed in files {
                     flushed.await;
                 }
@@ -429,6 +435,7 @@ impl State {
                 lacks_first_thread: false,
                 exe: None,
                 is_ending: false,
+                dismissal: Dismissal::default(),
             },
         );
         Ok(())

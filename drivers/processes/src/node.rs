@@ -18,8 +18,8 @@ use crate::moving::{Away, Halls, Laid, Made, Moves, Promised, Shell, Spawning};
 use crate::ops::{FilePrivileges, Pidfds, PrivilegedShim};
 use crate::procfs::ProcFacts;
 use crate::remote::{
-    Bearings, Binding, Claims, Correspondents, Homes, InFlight, IpcUse, MapJob, Mirrors, Names,
-    Passing, RemoteTable, Senders,
+    Bearings, Binding, Claims, Correspondents, Dismissal, Homes, InFlight, IpcUse, MapJob, Mirrors,
+    Names, Passing, RemoteTable, Senders,
 };
 use crate::shared::{Replica, SharedMemory};
 use crate::slots::{SlotArena, SlotIndex, SlotPool};
@@ -241,6 +241,7 @@ pub(crate) struct Local {
     pub(crate) lacks_first_thread: bool,
     /// Its host process has ended; the end is told when its relays have drained.
     pub(crate) is_ending: bool,
+    pub(crate) dismissal: Dismissal,
 }
 
 /// The right to start one image.

@@ -24,7 +24,7 @@ use crate::balance::Settled;
 use crate::config::{LocksAnswer, LocksComing, PlaceWish};
 use crate::node::{Local, Node, State};
 use crate::ops::{bits, high_bits};
-use crate::remote::{IpcUse, Late, Owner, PendingRelay, Rebuilt, RemoteTable};
+use crate::remote::{Dismissal, IpcUse, Late, Owner, PendingRelay, Rebuilt, RemoteTable};
 use dunix_guest_abi::layout::ARRIVAL_STACKS;
 use dunix_guest_abi::moving::{
     ARRIVAL_STACK_BYTES, ARRIVAL_STACKS_MAX, HAS_CONNECTIONS, RESUME_PROCESS, SCRIPT_DATA_BYTES,
@@ -188,6 +188,7 @@ impl Arrival {
             lacks_first_thread: false,
             exe: self.exe.take(),
             is_ending: false,
+            dismissal: Dismissal::default(),
         };
         state.locals.insert(self.pid, local);
         self.shell.hall.own(false);

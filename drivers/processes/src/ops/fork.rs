@@ -17,6 +17,7 @@ use crate::balance::Settled;
 use crate::call::{Caller, DoorbellCall, errno_of};
 use crate::limits::NO_ROOM;
 use crate::node::{Local, Node, Pending, State};
+use crate::remote::Dismissal;
 use crate::shared::Replica;
 use crate::slots::SlotIndex;
 use dunix_guest_abi::doorbell::{ChildInfo, FORK_RINGS, FORK_SLOT_SHIFT};
@@ -344,6 +345,7 @@ impl State {
                     working_set,
                     lacks_first_thread: false,
                     is_ending: false,
+                    dismissal: Dismissal::default(),
                 };
                 self.locals.insert(pid, local);
                 self.unbound.insert(pid, Instant::now());

@@ -6,12 +6,38 @@ use crate::node::Node;
 use dunix_ids::ObjectId;
 use dunix_wire::Topic;
 use dunix_wire::processes::ProcessesCall;
+use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// A reader may take its time; a home that dies ends the wait.
 pub(super) const FOREVER: Duration = Duration::from_secs(365 * 86400);
+/// How long the end of a process waits for its readers once it [is to end](Dismissal).
+const GRACE: Duration = Duration::from_secs(1);
+const DISMISSING: [Signal; 6] =
+    [Signal::HUP, Signal::INT, Signal::QUIT, Signal::KILL, Signal::ALARM, Signal::TERM];
+
+/// Whether a process has been told to end. A relay takes more than a pipe holds: natively the signal would have found the process in a
+/// write, and its sender may wait for the end without reading.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Dismissal(Arc<Notify>);
+
+impl Dismissal {
+    /// It is sent this signal, before or after its host process has ended, or dies of it.
+    pub(crate) fn note(&self, signal: u8) {
+        if DISMISSING.iter().any(|it| it.as_raw() == i32::from(signal)) {
+            self.0.notify_one();
+        }
+    }
+
+    /// Waits until its end waits no longer. What it wrote still arrives, if anybody reads.
+    pub(crate) async fn due(&self) {
+        self.0.notified().await;
+        tokio::time::sleep(GRACE).await;
+    }
+}
 
 /// Where what a process wrote may still be on its way.
 #[derive(Debug)]

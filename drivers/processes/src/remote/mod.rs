@@ -88,7 +88,7 @@ pub(crate) use closing::Closing;
 pub(crate) use correspondents::Correspondents;
 pub(crate) use depart::Destination;
 pub(crate) use depart::{NotGone, empty_record, shortened};
-pub(crate) use drain::Written;
+pub(crate) use drain::{Dismissal, Written};
 pub(crate) use going::IpcUse;
 pub(crate) use homes::{Homes, Object, Purpose};
 pub(crate) use late::Late;

@@ -261,4 +261,15 @@ def pipelines():
         got += child.stdout.read()
         print(child.wait(), got == data, flush=True)
 
+def unread():
+    """Who is told to end does so, though nobody reads what he wrote: he dies, exits, or may have written all by then."""
+    start, endless = 'import os, signal\n', 'while True: os.write(1, bytes(4096))'
+    handler = 'signal.signal(signal.SIGTERM, lambda *_: os._exit(0))\n'
+    children = []
+    for text in endless, handler + endless, handler + 'for _ in range(500): os.write(1, bytes(4096))\nos._exit(0)':
+        children.append(child := subprocess.Popen([sys.executable, '-c', start + text], stdout=subprocess.PIPE))
+        child.stdout.read(1200 << 10), move(child.pid), child.stdout.read(300 << 10)
+    for child in children: child.terminate()
+    print([child.wait(20) for child in children])
+
 globals()[sys.argv[1]]()
