@@ -22,6 +22,8 @@ pub const MOVES_PER_ROUND: usize = 32;
 const STAY: Duration = Duration::from_secs(2);
 /// So many times less who waits for descriptors or pages of another node: he may be a hundred times slower for it.
 const SOONER: u32 = 8;
+/// So many times as long a question is taken to last on a busy node, at most.
+const SLOWER_MAX: u32 = 4;
 /// Doublings of [`STAY`], at most: about four minutes.
 const DOUBLINGS_MAX: u32 = 7;
 /// CPU time that a move of a small process costs: two nodes work for it.
@@ -64,11 +66,17 @@ pub fn questions(waited: Duration) -> u32 {
 
 /// Whether a process is to go to the node that it asks, about files or descriptors that are there: it waits for answers as long as others
 /// compute who leave a busy node, [`wanted`](Candidate::wanted) and [`recent`](Candidate::recent) being times of that. Questions
-/// `about_files` may end when they have filled this node's caches; who has others goes sooner.
+/// `about_files` may end when they have filled this node's caches; who has others goes sooner, and the more so the busier the node is:
+/// each of their steps waits for a CPU there.
 #[must_use]
 pub fn follows(load: &NodeLoad, one: &Candidate, about_files: bool) -> bool {
-    let here_for = one.here_for.saturating_mul(if about_files { 1 } else { SOONER });
-    may_leave(load, &Candidate { here_for, ..*one })
+    if about_files {
+        return may_leave(load, one);
+    }
+    let slower = (load.runnable_centi / load.cpus_centi.max(1)).clamp(1, SLOWER_MAX);
+    let [wanted, recent] = [one.wanted, one.recent].map(|time| time.saturating_mul(slower));
+    let here_for = one.here_for.saturating_mul(SOONER);
+    may_leave(load, &Candidate { wanted, recent, here_for, ..*one })
 }
 
 /// How many programs of a node wait while others have its CPUs.
@@ -178,6 +186,13 @@ mod tests {
         assert!(asks(500, 1000));
         assert!(!asks(499, 10_000), "it does something else, too");
         assert!(!asks(400, 0) && !asks(479, 0), "the move costs 60 ms, four times");
+    }
+
+    #[test]
+    fn fewer_questions_are_enough_on_a_busy_node() {
+        let one = Candidate { recent: waits(200), wanted: waits(1000), ..worker(1) };
+        assert!(follows(&BUSY, &one, false));
+        assert!(!follows(&NodeLoad { runnable_centi: 100, ..BUSY }, &one, false));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The rules of one end of a byte stream between two nodes: credit, half-close, break-off.
 //!
 //! Owns: what may be sent, what the peer must be told, when a stream is over. Refuses: the bytes
-//! themselves (only their counts pass through here), connections, time.
+//! themselves (only their counts pass through here), connections, clocks.
 //!
 //! A stream has two directions; an end sends in one ([`Sending`]) and receives in the other
 //! ([`Receiving`]), and the two are independent:
@@ -23,9 +23,11 @@
 #![no_std]
 #![forbid(unsafe_code)]
 
+mod gathering;
 mod receiving;
 mod sending;
 
+pub use gathering::Gathering;
 pub use receiving::{Ended, Receiving};
 pub use sending::{Refusal, Sending};
 

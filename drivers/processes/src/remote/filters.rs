@@ -5,6 +5,7 @@
 //! lag behind nothing.
 
 use super::capture::{Capture, Unmovable, access, is_anonymous, path_of};
+use super::carried::Link;
 use super::fdinfo;
 use crate::host;
 use dunix_linux::kcmp;
@@ -13,8 +14,9 @@ use rustix::fs::{OFlags, Stat, fcntl_getfl};
 use rustix::io::ioctl_fionread;
 use std::os::fd::{AsFd, OwnedFd};
 
-/// What a process has read or written at this node if it is such a stage.
-const MUCH_BYTES: u64 = 1 << 20;
+/// What a process has read or written at this node if it is such a stage, or by how many calls (proc_pid_io(5)).
+const MUCH_READ: [(&str, u64); 2] = [("rchar:", 1 << 20), ("syscr:", 500)];
+const MUCH_WRITTEN: [(&str, u64); 2] = [("wchar:", 1 << 20), ("syscw:", 200)];
 
 impl Capture {
     /// Describes such an end of a pipe; none if it is another one.
@@ -44,9 +46,9 @@ impl Capture {
         let Some(wish) = self.objects.as_ref().and_then(|objects| objects.wish) else {
             return false;
         };
-        let is_much = |name| {
+        let is_much = |much: [(&str, u64); 2]| {
             let counts = host::proc_text(self.host_pid, "io").unwrap_or_default();
-            fdinfo::number(&counts, name).is_some_and(|bytes| bytes >= MUCH_BYTES)
+            much.into_iter().any(|(name, least)| fdinfo::number(&counts, name) >= Some(least))
         };
         match (number, access(fd.as_fd())) {
             // It is about to become a program that stays there.
@@ -55,9 +57,9 @@ impl Capture {
             (0, OFlags::RDONLY) => {
                 wish.if_welcome
                     && ioctl_fionread(fd).is_ok_and(|bytes| bytes > 0)
-                    && is_much("rchar:")
+                    && is_much(MUCH_READ)
             }
-            (1, OFlags::WRONLY) => is_much("wchar:"),
+            (1, OFlags::WRONLY) => is_much(MUCH_WRITTEN),
             _ => false,
         }
     }
@@ -72,6 +74,7 @@ impl Capture {
             false => fdinfo::of(pid, number)
                 .is_ok_and(|info| fdinfo::flags(&info) & OFlags::RWMODE.bits() == other_end.bits()),
         };
+        let has_other_end = |link: &Link| matches!(link, Link::Outlet(..)) == (number == 1);
         let holders = self.holders();
         holders.of_link(&link).is_some_and(|all| all.iter().all(is_apart))
             && node
@@ -79,6 +82,7 @@ impl Capture {
                 .of_file(file)
                 .iter()
                 .all(|(_, it)| access(it.original.as_fd()) == other_end)
+            && node.homes.carried.links(file).iter().flatten().all(has_other_end)
             && !holders.may_lack(&node, file)
     }
 }

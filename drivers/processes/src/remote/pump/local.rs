@@ -99,8 +99,12 @@ pub(super) struct Taken {
 }
 
 impl Taken {
+    pub(super) fn len(&self) -> usize {
+        self.plain.iter().chain([&self.message]).map(Bytes::len).sum()
+    }
+
     pub(super) fn is_end(&self) -> bool {
-        self.plain.iter().all(Bytes::is_empty) && self.message.is_empty() && self.urgent.is_none()
+        self.len() == 0 && self.urgent.is_none()
     }
 }
 

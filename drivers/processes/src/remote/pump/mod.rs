@@ -15,8 +15,10 @@ use super::bearing::{Bearer, Borne, Message};
 use super::relay::{Course, Order, Orders, Relay};
 use super::senders::{Author, Writer};
 use super::watch::has_hung_up;
+use crate::threads::pause;
 use bytes::{Buf, Bytes};
 use dunix_linux::Errno;
+use dunix_streams::Gathering;
 use dunix_transport::{StreamEnd, StreamReceiver, StreamSender};
 use dunix_wire::frame::STREAM_WINDOW_BYTES;
 use dunix_wire::processes::relay::Redirection;
@@ -26,6 +28,7 @@ use rustix::pipe::PIPE_BUF;
 use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Instant;
 use tokio::io::Interest;
 use tokio::sync::{oneshot, watch};
 
@@ -129,11 +132,14 @@ struct Sending {
     refused: Option<oneshot::Sender<()>>,
     /// The control data of the last bytes.
     control: Vec<u8>,
+    /// Of a pipe that has carried anything, with when it last did.
+    gathering: Option<Box<(Gathering, Instant)>>,
 }
 
 impl Sending {
     fn new(local: Local, stream: StreamSender) -> Sending {
-        Sending { local, stream, bearer: None, all_sent: None, refused: None, control: Vec::new() }
+        let (bearer, all_sent, refused, control, gathering) = Default::default();
+        Sending { local, stream, bearer, all_sent, refused, control, gathering }
     }
 
     /// The end of file was read; if its peer is closed, that takes nothing either. Returns [`Sending::all_sent`].
@@ -159,12 +165,23 @@ impl Sending {
         let others = usize::try_from(STREAM_WINDOW_BYTES - UNDER_WAY).unwrap_or(usize::MAX);
         let most = self.local.end.chunk();
         let least = if self.local.end == End::Pipe { PIPE_BUF } else { others + most };
-        let credit = self.stream.writable_for(least).await.ok()?.clamp(1, most);
-        tokio::select! {
-            biased;
-            taken = self.local.read(credit) => taken.ok(),
-            _ = self.stream.closed() => None,
+        if let Some(time) = self.gathering.as_ref().and_then(|it| it.0.pause()) {
+            // Boxed: most pumps are idle, and small.
+            Box::pin(pause(time)).await;
         }
+        let credit = self.stream.writable_for(least).await.ok()?.clamp(1, most);
+        let taken = tokio::select! {
+            biased;
+            taken = self.local.read(credit) => taken.ok()?,
+            _ = self.stream.closed() => return None,
+        };
+        if self.local.end == End::Pipe {
+            let now = Instant::now();
+            let (gathering, last) =
+                &mut **self.gathering.get_or_insert_with(|| (Gathering::default(), now).into());
+            gathering.note(taken.len() as u64, now - std::mem::replace(last, now));
+        }
+        Some(taken)
     }
 
     /// Whether nothing [is borne](Bearer) beside what was read.
@@ -200,8 +217,7 @@ impl Sending {
                 Err(Errno::AGAIN) => break,
                 Ok(taken) if taken.is_end() => break,
                 Ok(taken) => {
-                    sent +=
-                        taken.plain.iter().chain([&taken.message]).map(Bytes::len).sum::<usize>();
+                    sent += taken.len();
                     self.send(taken).await?;
                 }
                 Err(_) => return Err(()),
