@@ -403,6 +403,8 @@ mod tests {
         let mut now = vec![0; bytes];
         memory.read(start, &mut now).unwrap();
         let offset = 4 * PAGE_BYTES;
+        assert_eq!(copies.differ(copied, 0, &now).count(), 1, "zeros need not be sent");
+        now[38 * PAGE] = 1;
         let different: Vec<_> = copies.differ(copied, 0, &now).collect();
         assert_eq!(different, [offset..offset + PAGE_BYTES, 38 * PAGE_BYTES..39 * PAGE_BYTES]);
         assert_eq!(copies.pages_of(copied).count(), PAGES - 1);
