@@ -68,7 +68,11 @@ def sigchld():
     a = Party()
     signal(SIGCHLD, SIG_IGN)
     a.tell("os._exit(1)")
-    say("ignored", tried(os.wait), tried(os.kill, a.pid, 0))
+    waited, end = tried(os.wait), time.monotonic() + WAIT
+    # Linux ends the wait a moment before it frees the PID.
+    while not tried(os.kill, a.pid, 0) and time.monotonic() < end:
+        os.sched_yield()
+    say("ignored", waited, tried(os.kill, a.pid, 0))
     signal(SIGCHLD, SIG_DFL)
 
 
