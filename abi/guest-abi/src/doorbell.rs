@@ -380,6 +380,8 @@ pub const REMOTE_BYTES_MAX: u64 = 256 * 1024;
 /// The answer of [`OP_REMOTE`] for a call that the host can do on the descriptor itself: a file that
 /// is open here too, of which only the offset lives elsewhere.
 pub const REMOTE_NOT: i64 = -513;
+/// The answer of [`OP_REMOTE`] for a call that has had no effect, and is to be made anew: its object may have another home.
+pub const REMOTE_ANEW: i64 = -514;
 /// Added to [`OP_OPEN_TERMINAL`]'s answer: calls on the descriptor ring [`OP_REMOTE`].
 pub const OPENED_REMOTE: u64 = 1 << 32;
 /// Added to the descriptor that accept(2) returns by [`OP_REMOTE`], if it is a socket of this node that brings the connection's bytes.

@@ -12,6 +12,8 @@ pub enum NameCall {
     Reserve(u16),
     /// To the coordinator: who holds this TCP port?
     Holder(u16),
+    /// To the coordinator: this TCP port of the asker's is that node's now.
+    Pass(u16, NodeId),
     /// To a holder: is any socket bound to this TCP port?
     IsBound(u16),
     /// To a holder: does a socket listen where a connection to this loopback address arrives?

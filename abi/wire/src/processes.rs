@@ -20,6 +20,7 @@ pub mod processor;
 pub mod procfs;
 pub mod record;
 pub mod refusal;
+pub mod rehoming;
 pub mod relay;
 pub mod resident;
 pub mod table;
@@ -112,8 +113,12 @@ pub enum ProcessesCall {
     PassRelay { object: u64, to: NodeId, turn: relay::Turn },
     /// The sender wants a write end of the pipe into which the callee reads this object of the sender's. Answered `Kept`.
     WriteBeside { object: u64 },
-    /// The callee's relay to this object of the sender's is to take another way. Answered `Is`, when all that it has sent before has come.
-    Redirect { object: u64, way: relay::Redirection },
+    /// The callee's relay of this object, which leads to the sender, is to take another way. Answered `Is`, when all that it has sent before has come.
+    Redirect { object: ObjectId, way: relay::Redirection },
+    /// The callee is to make this, and to keep it for the sender. Answered `Successors`.
+    Rehome(rehoming::ObjectImage),
+    /// Who holds this object of the sender's at the callee holds `next` instead, of which one arrival has been counted. Answered `Passed`.
+    Rehomed { object: u64, next: rehoming::Successor },
     /// The processes of these sockets, which the sender relays, are frozen and may go to `to`: end the relays. Who has them afterwards opens
     /// new streams, which [follow](relay::Follows::Halted) these, or says that he does not. `called`: nobody else at the sender makes calls on
     /// these; those that can be relayed are to be, from then on. Answered `Halted`.
@@ -298,4 +303,6 @@ pub enum ProcessesAnswer {
     Settled(Settled),
     /// An object that the answerer keeps for the asker.
     Kept(Option<u64>),
+    /// One for each description; none if the answerer does not take them.
+    Successors(Vec<rehoming::Successor>),
 }

@@ -15,7 +15,6 @@ use rustix::{
 };
 use std::{
     io,
-    net::SocketAddr,
     os::fd::AsFd,
     sync::{
         Arc, Weak,
@@ -38,21 +37,18 @@ const BUFFER_BYTES: usize = 128 << 10;
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Accepts connections for a listener on `holder` until the task is aborted.
-pub(crate) async fn accept(
-    names: Names,
-    listener: TcpListener,
-    server: SocketAddr,
-    holder: NodeId,
-) {
+pub(crate) async fn accept(names: Names, listener: TcpListener, holder: NodeId) {
     loop {
-        match listener.accept().await {
-            Ok((socket, client)) => {
+        let accepted = listener.accept().await;
+        match accepted.and_then(|(socket, client)| Ok(([socket.local_addr()?, client], socket))) {
+            Ok((ends, socket)) => {
+                let [server, client] = ends.map(|it| (it.ip().to_canonical(), it.port()).into());
                 let connection = Connection { server, client };
                 keep_small(&socket);
                 tokio::spawn(depart(names.clone(), socket, connection, holder));
             }
             Err(error) => {
-                tracing::warn!(%server, %error, "cannot accept in a peer's place");
+                tracing::warn!(%holder, %error, "cannot accept in a peer's place");
                 time::sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -23,6 +23,7 @@ mod datagrams;
 mod lead;
 mod outside;
 mod outside_datagrams;
+mod passing;
 mod refusal;
 mod sockets;
 mod stand_ins;
@@ -98,6 +99,8 @@ struct Inner {
     about_to_bind: Mutex<BTreeMap<(Kind, u16), u32>>,
     /// Held by who binds a socket, in earnest or to see whether it could: these would fail for each other.
     binding: Mutex<()>,
+    /// Written while a listener takes the place of one that led elsewhere.
+    inheriting: tokio::sync::RwLock<()>,
 }
 
 /// Who has which port.
@@ -129,6 +132,7 @@ impl Names {
             held: Mutex::default(),
             about_to_bind: Mutex::default(),
             binding: Mutex::default(),
+            inheriting: tokio::sync::RwLock::default(),
         }));
         mesh.register(Topic::Names, Arc::new(names.clone()));
         names
@@ -223,6 +227,7 @@ impl Names {
             Some(holder) => self.lead(address, holder).await,
             None => self.stop_leading(|at, _| *at == address).await,
         }
+        drop(self.0.inheriting.read().await);
         Ok(())
     }
 
@@ -285,7 +290,7 @@ impl Names {
         }
         match sockets::listen(address) {
             Ok(listener) => {
-                let task = tokio::spawn(lead::accept(self.clone(), listener, address, holder));
+                let task = tokio::spawn(lead::accept(self.clone(), listener, holder));
                 led.insert(address, Led { holder, task, wanted: Instant::now() });
             }
             Err(error) => tracing::warn!(%address, %error, "cannot listen in a peer's place"),
@@ -333,6 +338,11 @@ impl Names {
                 NameReply::Done
             }
             NameCall::Reserve(port) => NameReply::Reserved(self.reserve(from, port).await),
+            NameCall::Pass(port, to) => {
+                lock(&self.0.table).settle(to, port, from, false);
+                self.forget_if_gone(to);
+                NameReply::Done
+            }
             NameCall::Holder(port) => NameReply::Holder(lock(&self.0.table).holder(port)),
             NameCall::IsBound(port) => NameReply::Is(self.is_bound(Kind::Stream, port)),
             NameCall::IsListening(address) => {

@@ -257,13 +257,20 @@ impl Processes {
         (locals, self.0.homes.count(self.0.id) + self.0.shared.kept_for_others(), calls)
     }
 
-    /// How many processes are coming, leaving or ending: no list need have them here, and they would be killed with this node.
+    /// Gives what this node keeps for processes elsewhere to their nodes, from now until it [takes programs](Policy::takes_programs).
+    pub fn rehome(&self) {
+        self.0.runtime.spawn(self.0.clone().rehome_all());
+    }
+
+    /// How many processes are coming, leaving or ending, and how many streams have bytes of theirs yet: no list need have them here, and they
+    /// would end with this node.
     #[must_use]
     pub fn in_passing(&self) -> usize {
+        let streams = self.0.homes.count_passing(self.0.id);
         self.0.look(|state| {
             let (leaving, coming) = state.moves.counts();
             let ending = state.locals.values().filter(|local| local.is_ending).count();
-            state.adoptions + leaving + coming + ending
+            state.adoptions + leaving + coming + ending + streams
         })
     }
 

@@ -144,6 +144,14 @@ pub fn least_round_trip(socket: BorrowedFd<'_>) -> Option<Duration> {
     (us != u32::MAX).then(|| Duration::from_micros(us.into()))
 }
 
+/// The argument of listen(2) of a TCP socket that listens, which `TCP_INFO` has as `tcpi_sacked`.
+#[must_use]
+pub fn backlog(socket: BorrowedFd<'_>) -> Option<i32> {
+    const SACKED_AT: usize = 28;
+    let info = get(socket, IPPROTO_TCP, libc::TCP_INFO).ok()?;
+    Some(i32::from_ne_bytes(*info.get(SACKED_AT..)?.first_chunk()?))
+}
+
 /// Has the connections of a TCP socket do without BBR, which spaces packets by timers to keep queues short that near peers do not have. Any other
 /// choice of the machine's stands.
 ///

@@ -55,6 +55,7 @@ decodable! {
         ProcessRecord ProcessSummary
     }
     wire::processes::refusal: { Refusal }
+    wire::processes::rehoming: { ObjectImage PipeLink ListenerImage Successor }
     wire::processes::relay: { StreamOpening StreamHeader Follows Redirection Turn Direction BorneKind BorneMessage Stage Settled }
     wire::processes::resident: {
         ResidentImage DraftImage DraftPages HeldLock KernelPages Identity Rights MemoryLayout Mapping Backing MemoryObject Copied PrecopyHeader SliceHeader MemoryKind MemoryFile MemorySegment

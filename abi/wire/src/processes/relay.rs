@@ -57,6 +57,8 @@ pub struct Turn {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Redirection {
     pub to: ObjectId,
+    /// A further relay carries on from there.
+    pub drains: bool,
     pub turn: Turn,
 }
 

@@ -16,8 +16,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long it is waited for programs elsewhere that have something on the node, and how often it is looked.
-const SETTLES_WITHIN: Duration = Duration::from_secs(3);
+/// How long it is waited for one more of the things to leave that programs elsewhere have on the node, and how often it is looked.
+const SETTLES_WITHIN: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// How often it is looked for programs that come all the same; some may be sent there by name.
@@ -70,15 +70,17 @@ pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
     moved.map(drop)
 }
 
-/// The node when nobody elsewhere needs anything of it any more, or after a while: programs that were started from there may end soon.
+/// The node when nobody elsewhere needs anything of it any more, or when that has not got less for a while.
 async fn settled(fabric: &Fabric, name: &str) -> Result<Option<NodeInfo>, Failure> {
-    let begun = Instant::now();
+    let (mut least, mut since) = (u32::MAX, Instant::now());
     loop {
         let nodes = client::nodes(fabric).await?;
         let node = find(&nodes, name).filter(|node| node.state != NodeState::Suspect).cloned();
-        if node.as_ref().is_none_or(|node| node.kept_objects == 0)
-            || begun.elapsed() > SETTLES_WITHIN
-        {
+        let kept = node.as_ref().map_or(0, |node| node.kept_objects);
+        if kept < least {
+            (least, since) = (kept, Instant::now());
+        }
+        if kept == 0 || since.elapsed() > SETTLES_WITHIN {
             return Ok(node);
         }
         tokio::time::sleep(LOOK_EVERY).await;

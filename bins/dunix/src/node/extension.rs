@@ -114,6 +114,22 @@ impl Extension for GuestCalls {
         Box::pin(async move { self.names.holder(kind, port).await.ok().flatten() })
     }
 
+    fn handle_port_coming<'a>(
+        &'a self,
+        port: u16,
+        listen: &'a (dyn Fn() -> Result<(), Errno> + Sync),
+    ) -> Boxed<'a, Result<(), Errno>> {
+        Box::pin(self.names.inherit(port, listen))
+    }
+
+    fn handle_port_leaving(&self, listeners: Vec<OwnedFd>, to: NodeId) -> Boxed<'_, ()> {
+        Box::pin(async move {
+            if let Err(error) = self.names.pass(listeners, to).await {
+                tracing::error!(%to, %error, "a server is reached from its own node only");
+            }
+        })
+    }
+
     fn handle_lock_call(&self, call: LockCall) -> Boxed<'_, Result<Option<PartLock>, Errno>> {
         let LockCall { descriptor, file, act, waits } = call;
         let lock =

@@ -11,6 +11,7 @@ use dunix_admin_api::{
 use dunix_files::Files;
 use dunix_ids::Pid;
 use dunix_load::Load;
+use dunix_names::Names;
 use dunix_processes::{Place, ProcessDetails, ProcessEvent, Processes};
 use dunix_transport::Mesh;
 use dunix_wire::load::Coordinate;
@@ -32,6 +33,7 @@ pub(super) struct ThisNode {
     mesh: Mesh,
     load: Load,
     processes: Processes,
+    names: Names,
     /// `None`: the kernel serves the tree.
     tree: Option<Files>,
 }
@@ -42,9 +44,10 @@ impl ThisNode {
         mesh: Mesh,
         load: Load,
         processes: Processes,
+        names: Names,
         tree: Option<Files>,
     ) -> ThisNode {
-        ThisNode { config, mesh, load, processes, tree }
+        ThisNode { config, mesh, load, processes, names, tree }
     }
 
     fn traffic(&self) -> Traffic {
@@ -128,8 +131,11 @@ impl Local for ThisNode {
 
     fn node(&self) -> NodeInfo {
         let memory = self.load.memory();
-        let in_passing = if self.load.is_draining() { self.processes.in_passing() } else { 0 };
-        let kept_objects = self.processes.counts().1 + in_passing;
+        let mut kept_objects = self.processes.counts().1;
+        if self.load.is_draining() {
+            // Most connections that are led have been counted by their sockets.
+            kept_objects = self.names.connections().max(kept_objects + self.processes.in_passing());
+        }
         let own = self.load.own();
         let Coordinate { point_ns: [x, y], height_ns, .. } = own.coordinate;
         NodeInfo {
@@ -172,6 +178,7 @@ impl Local for ThisNode {
 
     fn drain(&self, is_draining: bool) {
         self.load.set_draining(is_draining);
+        self.processes.rehome();
     }
 
     fn events(&self) -> Events {

@@ -259,7 +259,14 @@ async fn serve_node(start: Start) -> Result<End> {
     })?;
     let terminals = NodeTerminals::start(config.node, processes.clone(), space.id_first)?;
     calls.set_terminals(terminals.clone());
-    let local = ThisNode::new(config.clone(), mesh.clone(), load, processes.clone(), tree.clone());
+    let local = ThisNode::new(
+        config.clone(),
+        mesh.clone(),
+        load,
+        processes.clone(),
+        names.clone(),
+        tree.clone(),
+    );
     let overview = Overview::start(mesh.clone(), config.node, Arc::new(local), processes.clone());
     admin.set_nonblocking(true)?;
     let admin = tokio::net::UnixListener::from_std(admin)?;

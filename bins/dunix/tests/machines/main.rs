@@ -8,6 +8,7 @@ mod keys;
 mod lease;
 mod outside;
 mod pids;
+mod rehoming;
 mod rig;
 mod volumes;
 

@@ -9,7 +9,7 @@ use super::precopy::Precopy;
 use super::{Donor, Draft, Hidden, Objects};
 use crate::inspect::ProcessEvent;
 use crate::node::Node;
-use crate::remote::Relay;
+use crate::remote::Fixed;
 use crate::remote::Remainder;
 use dunix_ids::{NodeId, Pid};
 use dunix_migration::Input;
@@ -47,7 +47,7 @@ pub(super) struct Leaving {
     /// The same of memory that they share.
     pub(super) precopy: Option<Precopy>,
     /// Relays that go along.
-    pub(super) relays: Vec<(Arc<Relay>, Turn)>,
+    pub(super) relays: Vec<(Fixed, Turn)>,
     /// What their connections need until it is known where they live.
     pub(super) departing: Arc<Departing>,
     /// It goes without others, or not at all.

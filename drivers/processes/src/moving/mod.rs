@@ -79,7 +79,7 @@ pub(crate) use mappings::shared_areas_of;
 pub(crate) use named::{Away, Hidden, is_hidden_name};
 pub(crate) use objects::Objects;
 pub(crate) use opened::make_known;
-pub(crate) use pipes::pipe_image;
+pub(crate) use pipes::{MadePipe, empty_pipe_image, pipe_image};
 pub(crate) use request::ChildMove;
 pub use restoring::{RestoreError, RestoreSpec};
 pub use rights::Asker;

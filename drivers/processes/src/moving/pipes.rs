@@ -14,10 +14,11 @@
 use super::opened::{Ends, Opened, make_known};
 use crate::host;
 use crate::node::Node;
-use crate::remote::{CarriedEnd, PendingRelay, Relay, StandsFor, ready_now, set_flags};
+use crate::remote::{CarriedEnd, Fixed, PendingRelay, Relay, StandsFor, ready_now, set_flags};
 use crate::slots::Numbered;
 use dunix_ids::ObjectId;
 use dunix_linux::Errno;
+use dunix_wire::processes::rehoming::PipeLink;
 use dunix_wire::processes::relay::{Direction, Follows, Turn};
 use dunix_wire::processes::resident::{PIPE_BYTES_MAX, PIPES_MAX, PipeImage, PipeRelay};
 use rustix::event::PollFlags;
@@ -40,7 +41,7 @@ pub(super) struct Pipes {
     by_object: BTreeMap<ObjectId, (u32, u32)>,
     pub(super) described: Vec<PipeImage>,
     /// Relays that go along, and the turns of those that go on after them.
-    pub(super) relays: Vec<(Arc<Relay>, Turn)>,
+    pub(super) relays: Vec<(Fixed, Turn)>,
 }
 
 /// Relays that carry on what frozen processes write to pipes, by the texts of their links in `/proc/PID/fd`.
@@ -72,13 +73,15 @@ impl Pipes {
                 continue;
             }
             // One that cannot be looked at stays.
-            let relay = relays.get(link);
-            let Ok(Some((inode, image))) = describe(node, ends, opened, relay) else { continue };
+            let relay = relays.get(link).map(Relay::fix);
+            let Ok(Some((inode, image))) = describe(node, ends, opened, relay.as_deref()) else {
+                continue;
+            };
             bytes += image.content.len();
             if bytes > PIPE_BYTES_MAX || pipes.described.len() == PIPES_MAX {
                 break;
             }
-            pipes.relays.extend(relay.cloned().zip(image.relay.map(|next| next.turn)));
+            pipes.relays.extend(relay.zip(image.relay.map(|next| next.turn)));
             pipes.add(inode, image);
         }
         for &end in opened.only_read().iter().take(PIPES_MAX - pipes.described.len()) {
@@ -187,6 +190,11 @@ pub(crate) fn pipe_image(node: &Node, reader: &OwnedFd) -> Result<Option<PipeIma
     Ok(Some(image))
 }
 
+/// The same by any end, without what it holds.
+pub(crate) fn empty_pipe_image(node: &Node, end: &OwnedFd) -> Option<PipeImage> {
+    Some(image_of(node, end, &fstat(end).ok()?, Vec::new(), None).ok()??.1)
+}
+
 /// Describes a pipe that nobody will write to any more and that has been read to its end: whoever else has it, there is nothing that
 /// they share.
 fn describe_ended(
@@ -225,7 +233,7 @@ fn content_of(reader: &OwnedFd) -> Result<Option<Vec<u8>>, Errno> {
 }
 
 /// A pipe that has come.
-pub(super) struct MadePipe {
+pub(crate) struct MadePipe {
     read: OwnedFd,
     write: OwnedFd,
     /// Until its processes have it, nobody else shows that it is there.
@@ -239,7 +247,7 @@ impl MadePipe {
     ///
     /// # Errors
     /// `NOSPC` if this host does not let it hold so much, `NFILE` if too many have come.
-    pub(super) fn make(
+    pub(crate) fn make(
         node: &Node,
         image: &PipeImage,
     ) -> Result<(MadePipe, Option<PendingRelay>), Errno> {
@@ -253,24 +261,38 @@ impl MadePipe {
         {
             return Err(Errno::NOSPC);
         }
-        let pending = image.relay.map(|PipeRelay { object, drains, behind, turn }| {
-            let stat = fstat(&read)?;
-            let file = (stat.st_dev, stat.st_ino);
-            let (relay, orders) =
-                Relay::new(file, drains.then_some(object), StandsFor::Pipe(object));
-            let (direction, end, relay) =
-                (Direction::Write, node.homes.note_end(&read), relay.after(behind).into());
-            let socket = rustix::io::fcntl_dupfd_cloexec(&read, 0)?.into();
-            let follows = Follows::Passed(turn);
-            Ok(PendingRelay { object, direction, socket, end, relay, orders, follows })
-        });
-        let pending = pending.transpose()?;
-        let relay = pending.as_ref().map(|pending| pending.relay.clone());
-        Ok((MadePipe { read, write, _end: end, relay }, pending))
+        let mut made = MadePipe { read, write, _end: end, relay: None };
+        let Some(PipeRelay { object, drains, behind, turn }) = image.relay else {
+            return Ok((made, None));
+        };
+        let link = PipeLink { object, direction: Direction::Write, drains };
+        let pending = made.link(node, link, behind)?;
+        made.relay = Some(pending.relay.clone());
+        Ok((made, Some(PendingRelay { follows: Follows::Passed(turn), ..pending })))
+    }
+
+    /// A relay at the end that its processes do not have, which waits for so many earlier ones.
+    pub(crate) fn link(
+        &self,
+        node: &Node,
+        link: PipeLink,
+        behind: u8,
+    ) -> Result<PendingRelay, Errno> {
+        let PipeLink { object, direction, drains } = link;
+        let (own, stands_for) = match direction {
+            Direction::Write => (&self.read, StandsFor::Pipe(object)),
+            Direction::Read => (&self.write, StandsFor::Itself),
+            Direction::Both => return Err(Errno::PROTO),
+        };
+        let file = fstat(own).map(|stat| (stat.st_dev, stat.st_ino))?;
+        let (relay, orders) = Relay::new(file, drains.then_some(object), stands_for);
+        let (end, relay) = (node.homes.note_end(own), relay.after(behind).into());
+        let (socket, follows) = (rustix::io::fcntl_dupfd_cloexec(own, 0)?.into(), Follows::Nothing);
+        Ok(PendingRelay { object, direction, socket, end, relay, orders, follows })
     }
 
     /// A description of an end, or of both.
-    pub(super) fn open(&self, flags: u32) -> Result<OwnedFd, Errno> {
+    pub(crate) fn open(&self, flags: u32) -> Result<OwnedFd, Errno> {
         let access = OFlags::from_bits_retain(flags) & OFlags::RWMODE;
         let end = if access == OFlags::RDONLY { &self.read } else { &self.write };
         let opened = if flags & OPENED == 0 {

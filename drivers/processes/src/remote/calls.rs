@@ -438,6 +438,12 @@ impl Node {
             arguments::write(&memory, asked, &outcome.data, &outcome.extra)?;
         }
         match outcome.extra {
+            // The listener has followed its process here.
+            CallExtra::Accepted { object, .. } if home == self.id => {
+                let given = self.homes.get(object).map(|it| call.add_fd(it.original.as_fd()));
+                self.homes.release(object, home, 1);
+                Ok(i64::from(given.ok_or(Errno::CONNABORTED)??) | ACCEPTED_RELAYED.cast_signed())
+            }
             CallExtra::Accepted { object, image: Some(image), .. } => {
                 let object = ObjectId { home, serial: object };
                 let number = self.give_relayed(call, object, *image)?;

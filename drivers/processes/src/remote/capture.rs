@@ -128,7 +128,7 @@ impl Capture {
         remote: RemoteTable,
         private: [u64; REMOTE_FD_WORDS],
     ) -> Capture {
-        let offer = Offer::new(node, to);
+        let offer = Offer::new(node, to).out_of(&remote);
         let (reason, held, all) = (Reason::Exec { must: false }, Vec::new(), Vec::new());
         Capture {
             reason,
@@ -172,7 +172,7 @@ impl Capture {
         host_pid: u32,
         remote: RemoteTable,
     ) -> Capture {
-        let offer = Offer::of_message(node.clone(), to);
+        let offer = Offer::of_message(node.clone(), to).out_of(&remote);
         let capture = Capture::new(node, to, host_pid, remote, [0; REMOTE_FD_WORDS]);
         Capture { reason: Reason::Message, offer, ..capture }
     }

@@ -18,7 +18,9 @@ use crate::moving::{key_of_file, memory_name};
 use crate::node::Node;
 use crate::shared::{Hold, Replica};
 use crate::terminal::{Gate, Job, TIOCSCTTY, TerminalCall};
-use dunix_guest_abi::doorbell::{IS_BOUND, OP_BIND, OP_CONNECT, OP_SEND, REMOTE_BACKGROUND};
+use dunix_guest_abi::doorbell::{
+    IS_BOUND, OP_BIND, OP_CONNECT, OP_SEND, REMOTE_ANEW, REMOTE_BACKGROUND,
+};
 use dunix_ids::NodeId;
 use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result, plain_calls, terminal_calls};
@@ -34,6 +36,7 @@ use std::io::IoSlice;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -70,22 +73,36 @@ impl Node {
         let (ticket, called) = (request.ticket, request.object);
         let kept = self.homes.get(called);
         let demand = kept.as_ref().and_then(|object| Demand::of(&request.call, object.purpose));
-        let outcome = match (kept.or_else(|| self.connection(called)), request.call) {
-            (None, _) => Err(Errno::BADF),
-            (Some(object), CallArguments::At { place, call }) => {
-                let request = RemoteCallRequest { call: *call, ..request };
-                self.run_from_place(from, place, (object, request), cancelled).await
-            }
-            (Some(object), call) => {
-                let request = RemoteCallRequest { call, ..request };
-                self.run_call(from, (object, request), &cancelled).await
+        let outcome = match kept.or_else(|| self.connection(called)) {
+            _ if self.homes.is_replaced(called) => None,
+            None => Some(Err(Errno::BADF)),
+            Some(object) => {
+                let run = pin!(self.run_request(from, (object.clone(), request), &cancelled));
+                object.gate.pass(&cancelled, run).await
             }
         };
         self.homes.end_call(from, ticket);
+        let Some(outcome) = outcome else {
+            self.tell_successor(called, from).await;
+            return CallOutcome { value: REMOTE_ANEW, ..CallOutcome::default() };
+        };
         let mut outcome = outcome.unwrap_or_else(failed);
         let found = demand.and_then(|demand| demand.finding(outcome.value));
         outcome.ready = self.homes.watches.changes_for(from, called, found);
         outcome
+    }
+
+    async fn run_request(
+        self: &Arc<Node>,
+        from: NodeId,
+        (object, request): (Arc<Object>, RemoteCallRequest),
+        cancelled: &Arc<Notify>,
+    ) -> Result<Done> {
+        let CallArguments::At { place, call } = request.call else {
+            return self.run_call(from, (object, request), cancelled).await;
+        };
+        let request = RemoteCallRequest { call: *call, ..request };
+        self.run_from_place(from, place, (object, request), cancelled.clone()).await
     }
 
     /// Runs `work` on a thread of its own that looks names up from the guests' root, as this user and group.

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::oneshot;
 
 /// Most relays that wait for their turn at a pipe; a further one is refused.
-const WAITING_MAX: usize = 64;
+pub(super) const WAITING_MAX: usize = 1024;
 
 /// A relay that goes on where another one is, and its node.
 pub(super) type Heir = (NodeId, Turn);
@@ -121,12 +121,11 @@ impl Heirs {
         carriers.iter().chain(heirs.map(|(node, _)| node)).copied().collect()
     }
 
-    /// The node of the one relay that writes to a pipe, if no other is about to.
-    pub(super) fn only_carrier(&self, object: u64) -> Option<NodeId> {
+    /// The nodes whose relays write to a pipe, if no other is about to.
+    pub(super) fn settled_carriers(&self, object: u64) -> Option<BTreeSet<NodeId>> {
         let pipes = lock(&self.0);
         let Pipe { carriers, promised, waiting, .. } = pipes.get(&object)?;
-        let is_alone = carriers.len() + promised.len() + waiting.len() == 1;
-        carriers.first().copied().filter(|_| is_alone)
+        (promised.is_empty() && waiting.is_empty()).then(|| carriers.iter().copied().collect())
     }
 
     /// A node's relay has ended.

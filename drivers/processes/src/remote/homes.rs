@@ -12,6 +12,7 @@ use super::connections::{Connected, Connections};
 use super::hands::has_passengers;
 use super::heirs::Heirs;
 use super::past::{Instant, Past};
+use super::rehoming::Gate;
 use super::relay::Relay;
 use super::watch::{Watches, ready_now};
 use crate::node::lock;
@@ -19,6 +20,7 @@ use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result, kcmp};
 use dunix_wire::processes::image::RemoteKind;
+use dunix_wire::processes::rehoming::Successor;
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, fcntl_getfl, makedev, open, statx};
 use rustix::io::fcntl_dupfd_cloexec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +58,7 @@ pub(crate) struct Object {
     pub(super) is_connecting: AtomicBool,
     /// Its lease is [looked at](super::lease) for a holder elsewhere until this is dropped.
     pub(super) lease_watch: Mutex<Option<oneshot::Sender<()>>>,
+    pub(super) gate: Gate,
 }
 
 /// How an object is used.
@@ -65,6 +68,8 @@ pub(crate) enum Purpose {
     Relay,
     /// Calls are run on it one by one.
     Calls(RemoteKind),
+    /// It has [another home](super::rehoming), of which not all holders know.
+    Forward(Successor),
 }
 
 impl Purpose {
@@ -88,6 +93,8 @@ pub(crate) struct Homes {
     pub(super) carriers: Arc<Carriers>,
     /// What there is to ask of them.
     pub(super) connections: Connections,
+    /// Held by who [gives them away](super::rehoming).
+    pub(super) rehoming: tokio::sync::Mutex<()>,
     past: Past,
 }
 
@@ -119,6 +126,8 @@ struct Kept {
     calls: BTreeMap<(NodeId, u64), Arc<Notify>>,
     /// Nodes that have died: words about what they hold may come later.
     dead: BTreeSet<NodeId>,
+    /// The last [`OBJECTS_MAX`] that have got another home: a call may come after its node has let go.
+    replaced: BTreeSet<u64>,
     last: u64,
 }
 
@@ -126,9 +135,9 @@ impl Homes {
     pub(crate) fn new() -> Result<Homes> {
         let past = Past::default();
         let carried = Carried::new(past.clone());
-        let (kept, heirs, carriers, connections) = Default::default();
+        let (kept, heirs, carriers, connections, rehoming) = Default::default();
         let watches = Watches::new()?;
-        Ok(Homes { kept, watches, carried, heirs, carriers, connections, past })
+        Ok(Homes { kept, watches, carried, heirs, carriers, connections, rehoming, past })
     }
 
     /// Keeps an object for a node and names it; a description that is kept for calls already has
@@ -162,6 +171,42 @@ impl Homes {
     /// The object, if it is here.
     pub(crate) fn get(&self, serial: u64) -> Option<Arc<Object>> {
         lock(&self.kept).objects.get(&serial).map(|held| held.object.clone())
+    }
+
+    /// The same, unless it has another home or is getting one.
+    pub(super) fn get_staying(&self, serial: u64) -> Option<Arc<Object>> {
+        self.get(serial).filter(|object| object.gate.is_open() && !self.is_replaced(serial))
+    }
+
+    /// All objects, by their numbers.
+    pub(super) fn all(&self) -> Vec<(u64, Arc<Object>)> {
+        let kept = lock(&self.kept);
+        kept.objects.iter().map(|(serial, held)| (*serial, held.object.clone())).collect()
+    }
+
+    /// The nodes that hold an object, or are about to.
+    pub(super) fn holders_of(&self, serial: u64) -> Vec<NodeId> {
+        let kept = lock(&self.kept);
+        let counts = kept.objects.get(&serial).into_iter().flat_map(|held| &held.by);
+        counts.filter(|(_, count)| **count > 0).map(|(node, _)| *node).collect()
+    }
+
+    /// Lets go of an object, which the caller still has, and keeps its [`Purpose::Forward`] for the same holders.
+    pub(super) fn replace(&self, serial: u64, forward: Object) {
+        let mut kept = lock(&self.kept);
+        if kept.replaced.len() >= OBJECTS_MAX {
+            kept.replaced.pop_first();
+        }
+        kept.replaced.insert(serial);
+        let Some(held) = kept.remove(serial) else { return };
+        self.watches.forget_object(serial);
+        self.note_unused([&held]);
+        kept.objects.insert(serial, Held { object: forward.into(), ..held });
+    }
+
+    /// Whether an object has got another home.
+    pub(super) fn is_replaced(&self, serial: u64) -> bool {
+        lock(&self.kept).replaced.contains(&serial)
     }
 
     /// Has names and options of a socket be told when it is no object any more.
@@ -416,6 +461,12 @@ impl Homes {
         let relayed = self.carriers.count() + self.carried.count_of(own);
         lock(&self.kept).objects.len() + relayed + self.connections.lingering()
     }
+
+    /// Of how many further pipes and sockets this daemon has an end.
+    pub(crate) fn count_passing(&self, own: NodeId) -> usize {
+        let counted = self.carriers.count() + self.carried.count_of(own);
+        self.carried.files().len().saturating_sub(counted)
+    }
 }
 
 impl Kept {
@@ -481,6 +532,7 @@ impl Object {
             turn,
             is_connecting,
             lease_watch: Mutex::default(),
+            gate: Gate::default(),
         }
     }
 

@@ -171,10 +171,24 @@ impl Handler for MeshFace {
                 reply.send(encode(&ProcessesAnswer::Kept(kept)));
             }
             ProcessesCall::Redirect { object, way } => {
-                let (node, object) = (node.clone(), ObjectId { home: from, serial: object });
+                let node = node.clone();
                 node.runtime.clone().spawn(async move {
-                    reply.send(encode(&ProcessesAnswer::Is(node.redirect(object, way).await)));
+                    let does = node.redirect((object, from), way).await;
+                    reply.send(encode(&ProcessesAnswer::Is(does)));
                 });
+            }
+            ProcessesCall::Rehome(image) => {
+                let node = node.clone();
+                node.runtime.clone().spawn(async move {
+                    let tell =
+                        |errno: &_| tracing::debug!(%from, %errno, "objects get no home here");
+                    let made = node.give_home(from, image).await.inspect_err(tell);
+                    reply.send(encode(&ProcessesAnswer::Successors(made.unwrap_or_default())));
+                });
+            }
+            ProcessesCall::Rehomed { object, next } => {
+                node.follow_successor(ObjectId { home: from, serial: object }, next);
+                reply.send(encode(&ProcessesAnswer::Passed));
             }
             ProcessesCall::HaltRelays { objects, called, to } => {
                 let node = node.clone();

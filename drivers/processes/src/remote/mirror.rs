@@ -36,9 +36,10 @@ const BUFFER_BYTES: usize = 4096;
 /// Most writes that fill the smallest buffers.
 const WRITES_MAX: usize = 64;
 
-/// The placeholders of a node, by what they stand for; each lives as long as a table names it.
+/// The placeholders of a node, by what they stand for; each lives as long as a table names it. An object has several only if they
+/// were made for it at different [homes](super::rehoming).
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Mirrors(Arc<Mutex<BTreeMap<ObjectId, Weak<Mirror>>>>);
+pub(crate) struct Mirrors(Arc<Mutex<BTreeMap<ObjectId, Vec<Weak<Mirror>>>>>);
 
 /// What stands for one object.
 #[derive(Debug)]
@@ -62,6 +63,8 @@ struct Shown {
     has_ended: bool,
     /// Of the home's last word.
     serial: u64,
+    /// Whose words count no more.
+    former_home: Option<NodeId>,
 }
 
 /// What a placeholder is made of.
@@ -100,20 +103,20 @@ impl Mirrors {
     ) -> Result<Option<Arc<Mirror>>> {
         let Some(shape) = Shape::of(what, flags) else { return Ok(None) };
         let mut mirrors = lock(&self.0);
-        if let Some(mirror) = mirrors.get(&object).and_then(Weak::upgrade) {
+        if let Some(mirror) = living(mirrors.get(&object)).pop() {
             return Ok(Some(mirror));
         }
         let mirror = Arc::new(Mirror::new(shape)?);
         mirror.show(&mut lock(&mirror.shown), ready, 0)?;
-        mirrors.retain(|_, mirror| mirror.strong_count() > 0);
-        mirrors.insert(object, Arc::downgrade(&mirror));
+        mirrors.retain(|_, its| its.iter().any(|mirror| mirror.strong_count() > 0));
+        mirrors.insert(object, vec![Arc::downgrade(&mirror)]);
         Ok(Some(mirror))
     }
 
     /// Whether a descriptor is a placeholder, of whichever object.
     pub(super) fn have(&self, fd: &OwnedFd) -> Result<bool> {
         let wanted = fstat(fd).map(|stat| (stat.st_dev, stat.st_ino))?;
-        let mirrors: Vec<_> = lock(&self.0).values().filter_map(Weak::upgrade).collect();
+        let mirrors = living(lock(&self.0).values());
         Ok(mirrors.iter().any(|mirror| mirror.file == wanted))
     }
 
@@ -126,30 +129,47 @@ impl Mirrors {
     /// The home says what is ready.
     pub(crate) fn set(&self, home: NodeId, readiness: Readiness) {
         let object = ObjectId { home, serial: readiness.object };
-        let mirror = lock(&self.0).get(&object).and_then(Weak::upgrade);
-        let Some(mirror) = mirror else { return };
-        let mut shown = lock(&mirror.shown);
-        // Of a word that was overtaken only the edges count.
-        let events = if readiness.serial > shown.serial { readiness.events } else { shown.events };
-        shown.serial = shown.serial.max(readiness.serial);
-        if let Err(error) = mirror.show(&mut shown, events, readiness.anew & events) {
-            tracing::warn!(?object, %error, "a placeholder does not show what is ready");
+        let mirrors = living(lock(&self.0).get(&object));
+        for mirror in mirrors {
+            let mut shown = lock(&mirror.shown);
+            if shown.former_home == Some(home) {
+                continue;
+            }
+            // Of a word that was overtaken only the edges count.
+            let events =
+                if readiness.serial > shown.serial { readiness.events } else { shown.events };
+            shown.serial = shown.serial.max(readiness.serial);
+            if let Err(error) = mirror.show(&mut shown, events, readiness.anew & events) {
+                tracing::warn!(?object, %error, "a placeholder does not show what is ready");
+            }
         }
+    }
+
+    /// What stood for an object stands for another one. Returns what all of that one's show, if it has any.
+    pub(super) fn rename(&self, former: ObjectId, next: ObjectId) -> Option<u16> {
+        let mut mirrors = lock(&self.0);
+        for mirror in living(&mirrors.remove(&former)) {
+            let mut shown = lock(&mirror.shown);
+            (shown.serial, shown.former_home) = (0, Some(former.home));
+            mirrors.entry(next).or_default().push(Arc::downgrade(&mirror));
+        }
+        living(mirrors.get(&next)).iter().map(|it| it.events()).reduce(|one, other| one & other)
     }
 
     /// A home died: calls on its objects fail at once, which is what readiness promises.
     pub(crate) fn lose(&self, home: NodeId) {
-        let lost: Vec<Arc<Mirror>> = lock(&self.0)
-            .iter()
-            .filter(|(object, _)| object.home == home)
-            .filter_map(|(_, mirror)| mirror.upgrade())
-            .collect();
+        let its = ObjectId { home, serial: 0 }..=ObjectId { home, serial: u64::MAX };
+        let lost = living(lock(&self.0).range(its).map(|(_, mirrors)| mirrors));
         for mirror in lost {
             let mut shown = lock(&mirror.shown);
             shown.serial = u64::MAX;
             let _ = mirror.show(&mut shown, IN | OUT | ERR | HUP | RDHUP, IN | OUT);
         }
     }
+}
+
+fn living<'a>(mirrors: impl IntoIterator<Item = &'a Vec<Weak<Mirror>>>) -> Vec<Arc<Mirror>> {
+    mirrors.into_iter().flatten().filter_map(Weak::upgrade).collect()
 }
 
 impl Mirror {
@@ -178,6 +198,7 @@ impl Mirror {
             is_writable: true,
             has_ended: false,
             serial: 0,
+            former_home: None,
         };
         let file = fstat(&placeholder).map(|stat| (stat.st_dev, stat.st_ino))?;
         let mirror = Mirror { shape, placeholder, file, shown: Mutex::new(shown) };
@@ -328,8 +349,12 @@ fn fill(end: &OwnedFd) -> Result<()> {
 impl Node {
     /// Asks the home of an object to say when what is not shown as ready becomes so.
     pub(super) fn watch(&self, object: ObjectId, mirror: &Mirror) {
-        let (serial, events) = (object.serial, mirror.events());
-        self.tell(object.home, &ProcessesMessage::RemoteWatch { object: serial, events });
+        self.watch_from(object, mirror.events());
+    }
+
+    /// The same; these events are shown.
+    pub(super) fn watch_from(&self, object: ObjectId, events: u16) {
+        self.tell(object.home, &ProcessesMessage::RemoteWatch { object: object.serial, events });
     }
 }
 

@@ -8,6 +8,7 @@
 //!  watch    - what becomes ready           word ----> mirror  - a placeholder as ready as the object
 //!  pump     - bytes to and from a pipe    <-stream-> pump    - bytes from and to a local pipe
 //!  carriers - connections, whoever has them          relayed - sockets that bring their bytes
+//!  rehoming - objects leave an empty node  --------> rehoming - descriptors follow them
 //! ```
 //!
 //! Invariant: an object is kept exactly while a node holds it or an image that names it is under
@@ -57,6 +58,7 @@ mod paths;
 mod ports;
 mod pump;
 mod rebuild;
+mod rehoming;
 mod relay;
 mod relayed;
 mod remains;
@@ -100,7 +102,7 @@ pub(crate) use moving::shared_file;
 pub(crate) use names::Names;
 pub(crate) use passing::{Passed, Passing};
 pub(crate) use pump::{Socket, watch as watch_fd};
-pub(crate) use relay::{Relay, StandsFor};
+pub(crate) use relay::{Fixed, Relay, StandsFor};
 pub(crate) use relayed::HaltedRelays;
 pub(crate) use remains::{CameBy, Remainder, Remains};
 pub(crate) use senders::Senders;
@@ -118,7 +120,7 @@ use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_wire::processes::ProcessesMessage;
 use dunix_wire::processes::image::{RemoteKind, UNDRAINED_MAX};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// One descriptor of a process that lives elsewhere.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -146,6 +148,7 @@ pub(crate) struct RemoteTable {
     pub(crate) came_by: Option<Arc<CameBy>>,
     /// The address of the shim's word that is not 0 while this table and the kernel's differ.
     changing_at: Option<u64>,
+    snapshots: OnceLock<Arc<rehoming::Snapshots>>,
 }
 
 impl RemoteTable {
@@ -157,14 +160,23 @@ impl RemoteTable {
 
     /// The table as it is now.
     pub(crate) fn snapshot(&self) -> RemoteTable {
-        self.copy_with(self.drained_at.clone())
+        let snapshots = self.snapshots.get_or_init(Arc::default).clone().into();
+        RemoteTable { snapshots, ..self.copy_with(self.drained_at.clone()) }
     }
 
     fn copy_with(&self, drained_at: BTreeSet<ObjectId>) -> RemoteTable {
         let relays = self.relays.iter().filter(|relay| !relay.is_spent()).cloned().collect();
         let (fds, by_object) = (self.fds.clone(), self.by_object.clone());
         let (mirrors, came_by) = (self.mirrors.clone(), self.came_by.clone());
-        RemoteTable { fds, by_object, relays, drained_at, mirrors, came_by, changing_at: None }
+        RemoteTable {
+            fds,
+            by_object,
+            relays,
+            drained_at,
+            mirrors,
+            came_by,
+            ..RemoteTable::default()
+        }
     }
 
     /// The relays that carry on what is written to pipes of this node.

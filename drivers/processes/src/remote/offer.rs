@@ -1,7 +1,9 @@
 //! A description under way: what the home keeps for it until the other node has said yes.
 
+use super::RemoteTable;
 use super::capture::Unmovable;
 use super::homes::Object;
+use super::rehoming::Snapshots;
 use super::renamed::{entry_of, learn_names};
 use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId};
@@ -33,6 +35,7 @@ pub(crate) struct Offer {
     /// It goes in a message, which may outlive all that holds an object here: also the objects of the
     /// other node itself are held for it until it has them.
     is_message: bool,
+    _snapshots: Option<Arc<Snapshots>>,
 }
 
 impl Offer {
@@ -49,7 +52,14 @@ impl Offer {
             passed_on,
             is_announced,
             is_message,
+            _snapshots: None,
         }
+    }
+
+    /// What a snapshot of a table names stays this node's as long as this lasts.
+    pub(super) fn out_of(mut self, table: &RemoteTable) -> Offer {
+        self._snapshots = table.snapshots.get().cloned();
+        self
     }
 
     /// The same for descriptors of a message.
@@ -141,6 +151,16 @@ pub(crate) fn name_of(
     node: &Node,
     host_pid: u32,
     shown: &[u8],
+    file: (u64, u64),
+) -> Option<Vec<u8>> {
+    name_below(node, &way_to_root(node, host_pid)?, shown, file)
+}
+
+/// The same; `top` leads to the guests' root.
+pub(super) fn name_below(
+    node: &Node,
+    top: &str,
+    shown: &[u8],
     (device, inode): (u64, u64),
 ) -> Option<Vec<u8>> {
     let is_of_node = shared_inode(&node.below_root(shown.to_vec()), inode).is_none();
@@ -148,10 +168,9 @@ pub(crate) fn name_of(
         return None;
     }
     let is_it = |stat: Stat| stat.st_ino == inode && (!is_of_node || stat.st_dev == device);
-    let top = way_to_root(node, host_pid)?;
     let way = |path: &[u8]| [top.as_bytes(), &node.below_root(path.to_vec())].concat();
     let names_it = |path: &&[u8]| match is_of_node {
-        true => stat_by_no_link(&top, &node.below_root(path.to_vec())).is_ok_and(is_it),
+        true => stat_by_no_link(top, &node.below_root(path.to_vec())).is_ok_and(is_it),
         false => rustix::fs::stat(way(path)).is_ok_and(is_it),
     };
     let known = shown.strip_suffix(DROPPED).into_iter().chain([shown]).find(names_it);

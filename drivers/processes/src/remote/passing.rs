@@ -85,14 +85,14 @@ pub(super) type Standing = (RemoteFd, Option<Arc<Mirror>>);
 
 /// Keeps an object of another node while a message names it.
 #[derive(Debug)]
-struct Held {
+pub(super) struct Held {
     node: Weak<Node>,
     remote: RemoteFd,
     mirror: Option<Arc<Mirror>>,
 }
 
 impl Held {
-    fn new(node: &Arc<Node>, remote: RemoteFd, mirror: Option<Arc<Mirror>>) -> Held {
+    pub(super) fn new(node: &Arc<Node>, remote: RemoteFd, mirror: Option<Arc<Mirror>>) -> Held {
         *lock(&node.passing.underway).held.entry(remote.object).or_default() += 1;
         Held { node: Arc::downgrade(node), remote, mirror }
     }
@@ -261,7 +261,7 @@ impl Node {
         if passed.len() == count { Ok(passed) } else { Err(Errno::PROTO) }
     }
 
-    fn open_in_tree(&self, spec: &OpenSpec) -> Result<OwnedFd> {
+    pub(super) fn open_in_tree(&self, spec: &OpenSpec) -> Result<OwnedFd> {
         // The guests' root may have mounted something else at their `/proc`.
         let own = open(OWN_DESCRIPTORS, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
         let spec = spec.clone();

@@ -100,6 +100,13 @@ impl Node {
     /// # Errors
     /// `EINVAL` if it is bound, as of bind(2); `EADDRINUSE` if no other can take its place.
     fn unbound(&self, socket: &OwnedFd) -> Result<UnboundSocket> {
+        let described = self.as_unbound(socket)?;
+        let port = SocketAddr::try_from(getsockname(socket)?)?.port();
+        if port == 0 { Ok(described) } else { Err(Errno::INVAL) }
+    }
+
+    /// The same, whether or not it is bound.
+    pub(super) fn as_unbound(&self, socket: &OwnedFd) -> Result<UnboundSocket> {
         let is_datagram = match sockopt::socket_protocol(socket)? {
             _ if socket_options::is_of_another_network(socket.as_fd()) => Err(Errno::ADDRINUSE),
             Some(ipproto::TCP) => Ok(false),
@@ -107,9 +114,6 @@ impl Node {
             _ => Err(Errno::ADDRINUSE),
         }?;
         let own = SocketAddr::try_from(getsockname(socket)?)?;
-        if own.port() != 0 {
-            return Err(Errno::INVAL);
-        }
         let stat = fstat(socket)?;
         let id = |id: u32| id.checked_sub(self.ids_base).ok_or(Errno::ADDRINUSE);
         Ok(UnboundSocket {
@@ -153,7 +157,7 @@ impl Node {
         Ok(CallOutcome { extra, ..CallOutcome::default() })
     }
 
-    async fn bound(&self, wanted: &UnboundSocket, address: &[u8]) -> Result<Object> {
+    pub(super) fn make_socket(&self, wanted: &UnboundSocket) -> Result<OwnedFd> {
         let family = if wanted.is_ipv6 { AddressFamily::INET6 } else { AddressFamily::INET };
         let kind = if wanted.is_datagram { SocketType::DGRAM } else { SocketType::STREAM };
         let mut flags = SocketFlags::CLOEXEC;
@@ -170,6 +174,11 @@ impl Node {
             // This kernel may lack one, such as a way to control congestion.
             let _ = socket_options::set(socket.as_fd(), setting);
         }
+        Ok(socket)
+    }
+
+    async fn bound(&self, wanted: &UnboundSocket, address: &[u8]) -> Result<Object> {
+        let socket = self.make_socket(wanted)?;
         let object = Object::new(socket, Purpose::Calls(RemoteKind::Socket), Vec::new());
         match self.prepare_port(&object, OP_BIND, address).await? {
             IS_BOUND => Ok(object),

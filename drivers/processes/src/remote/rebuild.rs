@@ -165,7 +165,7 @@ impl Rebuilt {
                 if *home == here.own =>
             {
                 // It comes home: the description itself is here.
-                let description = here.homes.get(*object).ok_or(Errno::PROTO)?;
+                let description = here.homes.get_staying(*object).ok_or(Errno::PROTO)?;
                 // Its end is told here from now on, and waits for what it writes.
                 for relay in here.homes.relays(*object) {
                     self.table.add_relay(relay);

@@ -33,8 +33,6 @@ pub(crate) struct Relay {
     is_done: AtomicBool,
     /// The file of the process's end: device and inode.
     file: (u64, u64),
-    /// Where a further relay carries on what this one has brought.
-    beyond: Option<ObjectId>,
     aim: Mutex<Aim>,
     /// It is done, but the process has its end yet, and may ask for the connection's names.
     lingers: AtomicBool,
@@ -57,8 +55,34 @@ struct Aim {
     stands_for: StandsFor,
     /// How many earlier relays it waits for until it is admitted, at most.
     behind: u8,
-    /// An heir has been told of it.
-    is_fixed: bool,
+    /// Where a further relay carries on what this one has brought.
+    beyond: Option<ObjectId>,
+    /// How many [count on it](Fixed).
+    fixed: u32,
+}
+
+/// A relay that keeps to its pipe while this lasts: heirs are told of that.
+#[derive(Debug)]
+pub(crate) struct Fixed(Arc<Relay>);
+
+impl std::ops::Deref for Fixed {
+    type Target = Arc<Relay>;
+
+    fn deref(&self) -> &Arc<Relay> {
+        &self.0
+    }
+}
+
+impl Clone for Fixed {
+    fn clone(&self) -> Fixed {
+        self.fix()
+    }
+}
+
+impl Drop for Fixed {
+    fn drop(&mut self) {
+        lock(&self.aim).fixed -= 1;
+    }
 }
 
 /// What the process's end of a relay is to the process.
@@ -130,8 +154,7 @@ impl Relay {
             orders,
             is_done,
             file,
-            beyond,
-            aim: Mutex::new(Aim { stands_for, behind: 0, is_fixed: false }),
+            aim: Mutex::new(Aim { stands_for, behind: 0, beyond, fixed: 0 }),
             lingers: AtomicBool::new(false),
             passing,
             is_admitted: watch::Sender::new(false),
@@ -150,31 +173,46 @@ impl Relay {
         self
     }
 
+    pub(crate) fn fix(self: &Arc<Relay>) -> Fixed {
+        lock(&self.aim).fixed += 1;
+        Fixed(self.clone())
+    }
+
+    /// The same, if it has had its turn and nobody else counts on it.
+    pub(super) fn fix_alone(self: &Arc<Relay>) -> Option<Fixed> {
+        let mut aim = lock(&self.aim);
+        (aim.fixed == 0 && *self.is_admitted.borrow()).then(|| {
+            aim.fixed = 1;
+            Fixed(self.clone())
+        })
+    }
+
     /// The pipe for another relay that is to go on where this one ends, and how many that may have to wait for. `None`: the home does not know of
     /// the pipe's first relay, or many wait for their turn.
     pub(crate) fn bequeath(&self) -> Option<(ObjectId, u8)> {
-        let mut aim = lock(&self.aim);
+        let aim = lock(&self.aim);
         let StandsFor::Pipe(object) = aim.stands_for else { return None };
         let behind = match *self.is_admitted.borrow() {
             true => 0,
             false => Some(aim.behind).filter(|behind| (1..PIPE_RELAYS_MAX).contains(behind))?,
         };
-        aim.is_fixed = true;
         Some((object, behind + 1))
     }
 
     /// Has it write to another pipe; says whether it does, when the former has all that was sent.
     pub(super) async fn redirect(&self, way: Redirection) -> bool {
         let (done, told) = oneshot::channel();
-        self.order(Order::Redirect(way, done), told).await
+        let is_admitted = *self.is_admitted.borrow();
+        is_admitted && self.order(Order::Redirect(way, done), told).await
     }
 
     /// For its pump: it leads to another pipe from now on, unless anybody counts on the former.
-    pub(super) fn try_aim_at(&self, pipe: ObjectId) -> bool {
+    pub(super) fn try_aim_at(&self, pipe: ObjectId, drains: bool) -> bool {
         let mut aim = lock(&self.aim);
-        let may = !aim.is_fixed && self.is_admitted.send_replace(false);
+        let may = aim.fixed == 0 && self.is_admitted.send_replace(false);
         if may {
             (aim.stands_for, aim.behind) = (StandsFor::Pipe(pipe), 1);
+            aim.beyond = drains.then_some(pipe);
         }
         may
     }
@@ -278,7 +316,7 @@ impl Relay {
 
     /// Where a further relay carries on what this one has brought.
     pub(crate) fn beyond(&self) -> Option<ObjectId> {
-        self.beyond
+        lock(&self.aim).beyond
     }
 
     /// Waits until all that was written so far has reached its home, or never will; for a connection's not for long.
@@ -462,14 +500,17 @@ mod tests {
 
     #[test]
     fn a_relay_keeps_to_the_pipe_that_its_heir_was_told() {
-        let (relay, _) = Relay::new((0, 0), None, StandsFor::Pipe(PIPE));
+        let relay = Arc::new(Relay::new((0, 0), None, StandsFor::Pipe(PIPE)).0);
         let other = ObjectId { home: NodeId(2), ..PIPE };
-        assert!(!relay.try_aim_at(other), "it has not had its turn");
+        assert!(!relay.try_aim_at(other, false), "it has not had its turn");
         relay.note_admitted();
-        assert!(relay.try_aim_at(other));
-        assert_eq!(relay.bequeath(), Some((other, 2)));
+        assert!(relay.try_aim_at(other, false));
+        let fixed = relay.fix();
+        assert_eq!(fixed.bequeath(), Some((other, 2)));
         relay.note_admitted();
-        assert!(!relay.try_aim_at(PIPE));
+        assert!(!relay.try_aim_at(PIPE, false));
+        drop(fixed);
+        assert!(relay.try_aim_at(PIPE, false), "the move was given up");
     }
 
     #[tokio::test]

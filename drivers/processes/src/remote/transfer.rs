@@ -1,18 +1,19 @@
 //! Streams between an object's home and the node of its holder.
 
-use super::carried::Link;
+use super::carried::{CarriedEnd, Link};
 use super::carriers::Carrier;
 use super::homes::Object;
 use super::pump::{Relayed, receive_into, relay_socket, send_pipe};
 use super::rebuild::PendingRelay;
-use super::relay::{Relay, StandsFor};
+use super::relay::{Fixed, Orders, Relay, StandsFor};
 use super::{connections, heirs};
 use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_transport::MeshStream;
 use dunix_wire::Topic;
-use dunix_wire::processes::relay::{Direction, Follows, Turn};
+use dunix_wire::processes::relay::{Direction, Follows, Redirection, Turn};
 use dunix_wire::processes::{ProcessesCall, ProcessesMessage, StreamHeader, StreamOpening};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -78,10 +79,14 @@ impl Node {
             }),
             Direction::Read => on.spawn(async move {
                 let (relay, mut orders) = Relay::new(end.file(), None, StandsFor::Itself);
-                end.link(Link::Outlet(object, from, relay.into()));
+                let (pipe, relay) = (Arc::new(fd), Arc::new(relay));
+                relay.note_admitted();
+                end.link(Link::Outlet(object, from, relay.clone()));
                 node.look_for_shortcut(end.file());
                 let (sender, _) = stream.split();
-                send_pipe(fd.into(), sender, &mut orders, None).await;
+                let way = send_pipe(pipe.clone(), sender, &mut orders, Some(relay.clone())).await;
+                // Boxed: most pumps are idle, and small.
+                Box::pin(node.take_ways(way, (pipe, end), relay, orders)).await;
             }),
             Direction::Both => {
                 let to_carry = self.begin_to_carry((header.object, end, connected), fd, from);
@@ -165,12 +170,9 @@ impl Node {
 
     async fn relay_writing(self: Arc<Node>, pid: Pid, pending: PendingRelay) {
         let PendingRelay { object, direction, socket, end, relay, mut orders, follows } = pending;
-        let (pipe, mut next) = (Arc::new(socket.fd), Some((object, follows)));
-        while let Some((object, follows)) = next {
-            end.link(Link::Outlet(object, object.home, relay.clone()));
-            let Some(stream) = self.open_relay(object, pid, direction, follows).await else {
-                break;
-            };
+        let (pipe, mut way) = (Arc::new(socket.fd), None);
+        end.link(Link::Outlet(object, object.home, relay.clone()));
+        if let Some(stream) = self.open_relay(object, pid, direction, follows).await {
             let (sender, mut receiver) = stream.split();
             let admitted = async {
                 // The home ends its direction when it begins to take this one's bytes.
@@ -178,12 +180,30 @@ impl Node {
                 relay.note_admitted();
                 std::future::pending().await
             };
-            next = tokio::select! {
-                way = send_pipe(pipe.clone(), sender, &mut orders, Some(relay.clone())) => {
-                    way.map(|way| (way.to, Follows::Passed(way.turn)))
-                }
+            way = tokio::select! {
+                way = send_pipe(pipe.clone(), sender, &mut orders, Some(relay.clone())) => way,
                 never = admitted => never,
             };
+        }
+        Box::pin(self.take_ways(way, (pipe, end), relay, orders)).await;
+    }
+
+    /// Carries what comes out of a pipe wherever its relay is [redirected](super::shortcut), if it is; then that is done.
+    async fn take_ways(
+        &self,
+        mut way: Option<Redirection>,
+        (pipe, end): (Arc<OwnedFd>, CarriedEnd),
+        relay: Arc<Relay>,
+        mut orders: Orders,
+    ) {
+        while let Some(Redirection { to, turn, .. }) = way {
+            end.link(Link::Outlet(to, to.home, relay.clone()));
+            let opened = self.open_relay(to, Pid::INIT, Direction::Write, Follows::Passed(turn));
+            let Some((sender, mut receiver)) = opened.await.map(MeshStream::split) else { break };
+            // Its turn comes when what it has sent by the last way has arrived. Who drains it waits for that, too.
+            receiver.recv().await;
+            relay.note_admitted();
+            way = send_pipe(pipe.clone(), sender, &mut orders, Some(relay.clone())).await;
         }
         drop(pipe);
         relay.set_done();
@@ -214,7 +234,7 @@ impl Node {
     }
 
     /// Holder: processes that wrote to a pipe by a relay of this node do so by one of another node from now on.
-    pub(crate) fn pass_relay(self: &Arc<Node>, relay: Arc<Relay>, to: NodeId, turn: Turn) {
+    pub(crate) fn pass_relay(self: &Arc<Node>, relay: Fixed, to: NodeId, turn: Turn) {
         let (Some(object), Some(mesh)) = (relay.pipe(), self.mesh.clone()) else { return };
         relay.begin_to_pass();
         self.runtime.spawn(async move {

@@ -230,6 +230,12 @@ impl Watches {
         }
     }
 
+    /// No node has it any more.
+    pub(super) fn forget_object(&self, serial: u64) {
+        let told = lock(&self.state).watched.get(&serial).map(|watched| watched.told.clone());
+        told.into_iter().flatten().for_each(|(node, _)| self.forget(serial, node));
+    }
+
     /// A node died.
     pub(super) fn forget_node(&self, node: NodeId) {
         let serials = lock(&self.state).by_node.remove(&node).unwrap_or_default();
@@ -294,6 +300,9 @@ impl Homes {
     pub(crate) fn watch(&self, serial: u64, node: NodeId, told: u16) {
         if let Some(object) = self.get(serial) {
             self.watches.watch(serial, object, node, told);
+            if self.is_replaced(serial) {
+                self.watches.forget_object(serial);
+            }
         }
     }
 }

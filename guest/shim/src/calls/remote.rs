@@ -17,7 +17,7 @@ use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, AS_ONE, CONNECTED_ITSELF, GO_HOME, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL,
-    REMOTE_BACKGROUND, REMOTE_BYTES_MAX, REMOTE_NOT, RemoteCall,
+    REMOTE_ANEW, REMOTE_BACKGROUND, REMOTE_BYTES_MAX, REMOTE_NOT, RemoteCall,
 };
 use dunix_guest_abi::signal::SI_USER;
 use dunix_shim_core::fcntl::{
@@ -530,6 +530,9 @@ fn ask_home(thread: &Thread, mask: SigSet, mut call: RemoteCall) -> Outcome {
     loop {
         let seen = event(thread);
         let result = ring_raw(OP_REMOTE, at);
+        if result == REMOTE_ANEW {
+            continue;
+        }
         if result == deliver::INTERRUPTED {
             // The daemon has given it up while the process was stopped.
             return Outcome::Interrupted;
@@ -576,7 +579,7 @@ fn cancel(thread: &Thread, call: *mut RemoteCall) -> Outcome {
                 // The home's last word is on its way; guest signals wait that long.
                 host::futex_wait(&slot(thread.process()).event_seq, seen);
             }
-            deliver::INTERRUPTED => return Outcome::Interrupted,
+            deliver::INTERRUPTED | REMOTE_ANEW => return Outcome::Interrupted,
             result => return Outcome::Done(result),
         }
     }

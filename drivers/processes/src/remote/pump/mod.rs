@@ -73,7 +73,7 @@ async fn send_from(
                         let _ = done.send(());
                     }
                     Order::Redirect(way, done) => {
-                        if relay.as_ref().is_some_and(|relay| relay.try_aim_at(way.to)) {
+                        if relay.as_ref().is_some_and(|relay| relay.try_aim_at(way.to, way.drains)) {
                             sending.stream.finish();
                             sending.stream.drained().await.ok()?;
                             return done.send(()).ok().map(|()| way);

@@ -1,0 +1,255 @@
+//! Which objects can have another home, how they are described, and how they are made there.
+//!
+//! A pipe on which only calls are made goes as a whole, with what is in it. Of one that has relays, the ends that write get a pipe of
+//! their own with a further relay, and so do those that read: then it has relays only.
+//!
+//! Refuses: terminals, FIFOs, counters and timers, files that are locked or have no name, and all sockets but listeners of TCP.
+
+use crate::moving::{MadePipe, empty_pipe_image, make_known, pipe_image};
+use crate::node::Node;
+use crate::remote::capture::{access, is_anonymous, path_of};
+use crate::remote::carried::Link;
+use crate::remote::homes::{Object, Purpose, reopen};
+use crate::remote::offer::name_below;
+use crate::remote::{Offer, PendingRelay, fdinfo};
+use crate::slots::Numbered;
+use dunix_ids::{NodeId, ObjectId, Pid};
+use dunix_keeper::protocol::OpenSpec;
+use dunix_linux::{Errno, Result, socket_options};
+use dunix_wire::processes::image::RemoteKind;
+use dunix_wire::processes::rehoming::{
+    DESCRIPTIONS_MAX, ListenerImage, ObjectImage, PipeLink, Successor,
+};
+use dunix_wire::processes::relay::Direction;
+use dunix_wire::processes::resident::{FileImage, PipeImage};
+use rustix::fs::{FileType, OFlags, SeekFrom, fcntl_getfl, fstat, seek};
+use rustix::net::{bind, getsockname, listen, sockopt};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::sync::Arc;
+
+/// Objects that leave together, with their numbers.
+#[derive(Clone, Debug)]
+pub(super) struct Group {
+    bond: Bond,
+    pub(super) objects: Vec<(u64, Arc<Object>)>,
+}
+
+/// What they have in common. Pipes are given by device and inode.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Bond {
+    Pipe((u64, u64)),
+    Writers((u64, u64)),
+    Readers((u64, u64)),
+    /// Nothing: the number of a file's description.
+    File(u64),
+    Port(u16),
+}
+
+impl Bond {
+    fn of(node: &Node, serial: u64, object: &Object) -> Option<Bond> {
+        let (Purpose::Calls(what), fd) = (object.purpose, &*object.original) else { return None };
+        match what {
+            RemoteKind::File | RemoteKind::Directory => Some(Bond::File(serial)),
+            RemoteKind::Socket if sockopt::socket_acceptconn(fd) == Ok(true) => {
+                Some(Bond::Port(address_of(fd)?.port()))
+            }
+            RemoteKind::Pipe if is_anonymous(fd) => {
+                let file = object.file()?;
+                let links = node.homes.carried.links(file);
+                let is_read = links.iter().any(|it| matches!(it, None | Some(Link::Outlet(..))));
+                match access(fd.as_fd()) {
+                    _ if links.is_empty() => Some(Bond::Pipe(file)),
+                    OFlags::WRONLY => Some(Bond::Writers(file)),
+                    OFlags::RDONLY if !is_read => Some(Bond::Readers(file)),
+                    _ => None,
+                }
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Group {
+    pub(super) fn all(node: &Node) -> Vec<Group> {
+        let mut groups = BTreeMap::<Bond, Vec<_>>::new();
+        for (serial, object) in node.homes.all() {
+            if let Some(bond) = Bond::of(node, serial, &object) {
+                groups.entry(bond).or_default().push((serial, object));
+            }
+        }
+        groups.retain(|_, objects| objects.len() <= DESCRIPTIONS_MAX);
+        groups.into_iter().map(|(bond, objects)| Group { bond, objects }).collect()
+    }
+
+    /// Describes them for a node; none if they have to stay. Blocks on the tree.
+    pub(super) fn describe(&self, node: &Arc<Node>, to: NodeId) -> Option<(ObjectImage, Offer)> {
+        let flags = self.descriptions().map(|fd| fcntl_getfl(fd).ok());
+        let flags: Vec<OFlags> = flags.collect::<Option<_>>()?;
+        let is_special =
+            |flags: &OFlags| flags.intersects(OFlags::ASYNC | OFlags::DIRECT | OFlags::PATH);
+        let first = self.descriptions().next().filter(|_| !flags.iter().any(is_special))?;
+        let ends = flags.iter().map(OFlags::bits).collect();
+        let mut offer = Offer::new(node.clone(), to);
+        let image = match self.bond {
+            Bond::File(_) => ObjectImage::File(file_image(node, first)?),
+            Bond::Port(_) => {
+                let all = self.descriptions().map(|socket| listener_image(node, socket));
+                ObjectImage::Listeners(all.collect::<Option<_>>()?)
+            }
+            Bond::Pipe(file) => {
+                // In this order: see `Homes::has_end_of`.
+                (self.has_all(node, file, |_| true) && !node.homes.carried.has(file))
+                    .then_some(())?;
+                let pipe = match self.descriptions().find(|end| reads(end)) {
+                    Some(reader) => pipe_image(node, reader).ok()?,
+                    None => empty_pipe_image(node, first),
+                };
+                ObjectImage::Pipe { pipe: pipe?, ends, link: None }
+            }
+            Bond::Readers(file) if !self.has_all(node, file, reads) => return None,
+            Bond::Readers(_) | Bond::Writers(_) => {
+                let direction = if reads(first) { Direction::Read } else { Direction::Write };
+                let relays = node.homes.relays(self.objects[0].0);
+                let (drains, own) =
+                    (!relays.is_empty(), reopen(first.as_fd(), access(first.as_fd())));
+                let serial = offer.keep(Object::new(own.ok()?, Purpose::Relay, relays)).ok()?;
+                let link =
+                    PipeLink { object: ObjectId { home: node.id, serial }, direction, drains };
+                ObjectImage::Pipe { pipe: empty_pipe_image(node, first)?, ends, link: Some(link) }
+            }
+        };
+        Some((image, offer))
+    }
+
+    fn descriptions(&self) -> impl Iterator<Item = &OwnedFd> {
+        self.objects.iter().map(|(_, object)| &*object.original)
+    }
+
+    /// Whether no other end of a pipe is kept that `counts`.
+    fn has_all(&self, node: &Node, pipe: (u64, u64), counts: fn(&OwnedFd) -> bool) -> bool {
+        let has = |serial| self.objects.iter().any(|(its, _)| *its == serial);
+        node.homes.of_file(pipe).iter().all(|(serial, end)| has(*serial) || !counts(&end.original))
+    }
+}
+
+fn reads(end: &OwnedFd) -> bool {
+    access(end.as_fd()) != OFlags::WRONLY
+}
+
+fn address_of(socket: &OwnedFd) -> Option<SocketAddr> {
+    getsockname(socket).ok()?.try_into().ok()
+}
+
+fn file_image(node: &Arc<Node>, file: &OwnedFd) -> Option<FileImage> {
+    let (stat, shown) = (fstat(file).ok()?, path_of(file.as_fd()).ok()?);
+    let is_locked = fdinfo::of(std::process::id(), file.as_raw_fd()).ok()?.contains("\nlock:");
+    if is_locked || stat.st_nlink == 0 || !node.arena.meant(stat.st_ino).is_found(&stat) {
+        return None;
+    }
+    let ours = node.clone();
+    let find =
+        move || name_below(&ours, "/", &shown, (stat.st_dev, stat.st_ino)).ok_or(Errno::NOENT);
+    let path = node.below_root(node.run_at_root((0, 0), find).ok()?.blocking_recv().ok()?.ok()?);
+    let (flags, offset) = (fcntl_getfl(file).ok()?.bits(), seek(file, SeekFrom::Current(0)).ok()?);
+    Some(FileImage { path, inode: stat.st_ino, flags, offset })
+}
+
+fn listener_image(node: &Node, socket: &OwnedFd) -> Option<ListenerImage> {
+    Some(ListenerImage {
+        socket: node.as_unbound(socket).ok()?,
+        number: node.arena.shown_number(fstat(socket).ok()?.st_ino).try_into().ok()?,
+        address: address_of(socket)?,
+        backlog: socket_options::backlog(socket.as_fd())?,
+    })
+}
+
+impl Node {
+    /// Makes what another node describes, and keeps it for that one: all of it, in its order, or nothing.
+    pub(crate) async fn give_home(
+        self: &Arc<Node>,
+        from: NodeId,
+        image: ObjectImage,
+    ) -> Result<Vec<Successor>> {
+        if !self.policy.takes_programs(self.id) {
+            return Err(Errno::BUSY);
+        }
+        match image {
+            ObjectImage::Pipe { pipe, ends, link } if ends.len() <= DESCRIPTIONS_MAX => {
+                let (pipe, _) = MadePipe::make(self, &PipeImage { relay: None, ..pipe })?;
+                let ends = ends.into_iter().map(|flags| pipe.open(flags));
+                let relay = link.map(|link| pipe.link(self, link, 0)).transpose()?;
+                self.keep_all(from, ends.collect::<Result<_>>()?, RemoteKind::Pipe, relay)
+            }
+            ObjectImage::File(image) => {
+                let node = self.clone();
+                let kept = self.runtime.spawn_blocking(move || node.keep_file(from, image));
+                kept.await.unwrap_or(Err(Errno::IO))
+            }
+            ObjectImage::Listeners(all) if (1..=DESCRIPTIONS_MAX).contains(&all.len()) => {
+                self.keep_listeners(from, &all).await
+            }
+            ObjectImage::Pipe { .. } | ObjectImage::Listeners(_) => Err(Errno::PROTO),
+        }
+    }
+
+    fn keep_file(self: &Arc<Node>, from: NodeId, image: FileImage) -> Result<Vec<Successor>> {
+        let FileImage { path, inode, flags, offset } = image;
+        let flags = (flags & !(OFlags::CREATE | OFlags::TRUNC).bits()).cast_signed();
+        let (meant, numbers) = (Some(self.arena.meant(inode)), Vec::new());
+        let file = self.open_in_tree(&OpenSpec { path, flags, offset: None, meant, numbers })?;
+        seek(&file, SeekFrom::Start(offset))?;
+        let what = match FileType::from_raw_mode(fstat(&file)?.st_mode) {
+            FileType::RegularFile => RemoteKind::File,
+            FileType::Directory => RemoteKind::Directory,
+            _ => return Err(Errno::PROTO),
+        };
+        self.keep_all(from, vec![file], what, None)
+    }
+
+    async fn keep_listeners(
+        self: &Arc<Node>,
+        from: NodeId,
+        all: &[ListenerImage],
+    ) -> Result<Vec<Successor>> {
+        let (mut sockets, mut known) = (Vec::new(), Vec::new());
+        for ListenerImage { socket: wanted, number, .. } in all {
+            let (socket, owner) = (self.make_socket(wanted)?, [wanted.uid, wanted.gid]);
+            known.push(make_known(self, &socket, Numbered::Socket, (*number, owner))?);
+            sockets.push(socket);
+        }
+        let listen_all = || {
+            sockets.iter().zip(all).try_for_each(|(socket, image)| {
+                // Connections that this node has led to the old home have the port, too.
+                let reuses = sockopt::socket_reuseaddr(socket)?;
+                sockopt::set_socket_reuseaddr(socket, true)?;
+                bind(socket, &image.address)?;
+                listen(socket, image.backlog)?;
+                sockopt::set_socket_reuseaddr(socket, reuses)
+            })
+        };
+        self.extension.handle_port_coming(all[0].address.port(), &listen_all).await?;
+        self.keep_all(from, sockets, RemoteKind::Socket, None)
+    }
+
+    fn keep_all(
+        self: &Arc<Node>,
+        from: NodeId,
+        descriptions: Vec<OwnedFd>,
+        what: RemoteKind,
+        relay: Option<PendingRelay>,
+    ) -> Result<Vec<Successor>> {
+        let writing = relay.iter().filter(|it| it.direction == Direction::Write);
+        let relays: Vec<_> = writing.map(|it| it.relay.clone()).collect();
+        let (mut offer, mut successors) = (Offer::new(self.clone(), from), Vec::new());
+        for fd in descriptions {
+            let kept = offer.keep(Object::new(fd, Purpose::Calls(what), relays.clone()));
+            let object = ObjectId { home: self.id, serial: kept.map_err(|_| Errno::NFILE)? };
+            successors.push(Successor { object, drains: !relays.is_empty() });
+        }
+        offer.was_taken();
+        relay.into_iter().for_each(|relay| self.start_relay(Pid::INIT, relay));
+        Ok(successors)
+    }
+}

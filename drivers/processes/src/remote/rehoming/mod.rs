@@ -1,0 +1,142 @@
+//! A node that is being emptied gives what it keeps for processes elsewhere to a node of these, so that its end is not theirs.
+//!
+//! ```text
+//!  kept --gates shut--> described --Rehome--> forwarded --Rehomed, to each holder--> let go by all: forgotten
+//!    ^--------- refused ----'
+//! ```
+//! A call that meets a shut [`Gate`], or waits behind one, has had no effect, and its shim makes it anew. Relays get a [shortcut](super::shortcut).
+//!
+//! Refuses: all that has no [image](images); and everything while a process is here or coming, which may have the descriptions, too.
+//! Invariant: the old home holds a successor as long as anybody holds what that has replaced, or is on his way with it.
+
+mod gate;
+mod holder;
+mod images;
+
+pub(super) use gate::Gate;
+pub(super) use holder::Snapshots;
+
+use super::homes::{Object, Purpose};
+use super::{Holders, passing};
+use crate::node::Node;
+use dunix_ids::{NodeId, ObjectId, Pid};
+use dunix_wire::processes::rehoming::{ObjectImage, Successor};
+use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, ProcessesMessage};
+use images::Group;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause between two looks at what is kept: nothing tells when the last process has closed something, or has arrived with it. It
+/// doubles while nothing changes.
+const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const LOOK_AGAIN_MAX: Duration = Duration::from_secs(1);
+/// How long calls that are under way may take to end. New ones wait meanwhile.
+const SHUT_WITHIN: Duration = Duration::from_secs(1);
+
+impl Node {
+    /// Gives away what can be, until the node takes programs again.
+    pub(crate) async fn rehome_all(self: Arc<Node>) {
+        let Ok(_alone) = self.homes.rehoming.try_lock() else { return };
+        let (mut pause, mut before) = (LOOK_AGAIN, None);
+        while !self.policy.takes_programs(self.id) {
+            if self.is_vacant() {
+                for group in Group::all(&self) {
+                    self.rehome(&group).await;
+                }
+                self.cut_all_short();
+            }
+            let now = Some((self.is_vacant(), self.homes.count(self.id)));
+            pause = if now == before { LOOK_AGAIN_MAX.min(pause * 2) } else { LOOK_AGAIN };
+            before = now;
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Whether no process runs here, is coming or has yet to leave.
+    fn is_vacant(&self) -> bool {
+        self.look(|state| {
+            state.locals.values().all(|local| local.is_ending)
+                && state.launches.is_empty()
+                && state.adoptions == 0
+                && state.moves.counts() == (0, 0)
+        })
+    }
+
+    /// `None`: it stays, and nobody notices.
+    async fn rehome(self: &Arc<Node>, group: &Group) -> Option<()> {
+        let holders = group.objects.iter().flat_map(|(serial, _)| self.homes.holders_of(*serial));
+        let to = holders.filter(|it| *it != self.id).find(|it| self.policy.takes_programs(*it))?;
+        // No call is disturbed for what stays anyway.
+        drop(self.image_of(group, to).await?);
+        let mut shut = Vec::new();
+        for (_, object) in &group.objects {
+            let gate = tokio::time::timeout(SHUT_WITHIN, object.gate.shut()).await.ok()?;
+            shut.push((gate, passing::nothing().ok()?));
+        }
+        self.is_vacant().then_some(())?;
+        let (image, offer) = self.image_of(group, to).await?;
+        let listens = matches!(image, ObjectImage::Listeners(_));
+        let answer = self.insist(to, &ProcessesCall::Rehome(image)).await?;
+        let ProcessesAnswer::Successors(successors) = answer else { return None };
+        (successors.len() == shut.len()).then_some(())?;
+        offer.was_taken();
+        tracing::debug!(node = %self.id, %to, ?successors, "objects have another home");
+        let listeners = group.objects.iter().filter(|_| listens);
+        let listeners: Vec<_> = listeners.filter_map(|(_, it)| it.duplicate().ok()).collect();
+        let ends: Vec<_> = listeners.iter().map(|it| self.homes.note_end(it)).collect();
+        for ((&(serial, _), next), (mut gate, nothing)) in
+            group.objects.iter().zip(successors).zip(shut)
+        {
+            self.homes.replace(serial, Object::new(nothing, Purpose::Forward(next), Vec::new()));
+            *gate = true;
+            self.runtime.spawn(self.clone().spread_word(serial, next));
+        }
+        if listens {
+            let extension = self.extension.clone();
+            self.runtime.spawn(async move {
+                extension.handle_port_leaving(listeners, to).await;
+                drop(ends);
+            });
+        }
+        Some(())
+    }
+
+    async fn image_of(
+        self: &Arc<Node>,
+        group: &Group,
+        to: NodeId,
+    ) -> Option<(ObjectImage, super::Offer)> {
+        let (node, group) = (self.clone(), group.clone());
+        let describe = move || {
+            (!Holders::may_any_be_received(&node)).then(|| group.describe(&node, to)).flatten()
+        };
+        self.runtime.spawn_blocking(describe).await.ok()?
+    }
+
+    /// Tells all who hold an object of its successor, and then lets go of that.
+    async fn spread_word(self: Arc<Node>, serial: u64, next: Successor) {
+        let mut pause = LOOK_AGAIN;
+        loop {
+            for holder in self.homes.holders_of(serial) {
+                self.tell_successor(serial, holder).await;
+            }
+            if self.homes.get(serial).is_none() {
+                break;
+            }
+            tokio::time::sleep(pause).await;
+            pause = LOOK_AGAIN_MAX.min(pause * 2);
+        }
+        let (ObjectId { home, serial: object }, pid) = (next.object, Pid::INIT);
+        self.tell(home, &ProcessesMessage::RemoteClosed { object, pid, times: 1 });
+    }
+
+    /// Has the processes of a node use the successor of an object, if it has one.
+    pub(super) async fn tell_successor(&self, object: u64, with: NodeId) {
+        let Some(Purpose::Forward(next)) = self.homes.get(object).map(|it| it.purpose) else {
+            return;
+        };
+        let shared = ProcessesMessage::RemoteShared { object: next.object.serial, with };
+        self.tell(next.object.home, &shared);
+        self.insist(with, &ProcessesCall::Rehomed { object, next }).await;
+    }
+}
