@@ -130,7 +130,8 @@ impl Attached {
             // SAFETY: takes numbers only.
             let made = check(unsafe { libc::shmget(key, size, flags) }.into())?;
             if made == i64::from(id) {
-                let attached = Attached::attach(id, size);
+                // It has whole pages.
+                let attached = Attached::attach(id, size.next_multiple_of(4096));
                 if attached.is_err() {
                     remove(id)?;
                 }

@@ -15,6 +15,7 @@ use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, huge_pages};
 use dunix_wire::processes::Refusal;
+use dunix_wire::processes::pages::PAGE_BYTES;
 use dunix_wire::processes::resident::{
     Backing, CONNECTIONS_MAX, Common, Copied, FILES_MAX, Mapping, MemoryKind, MemoryObject,
     OBJECTS_MAX, PAIRS_MAX, PIPES_MAX, places_of,
@@ -234,7 +235,10 @@ impl Made {
     /// [`Errno::PROTO`] for a place that no object has, or what the host says.
     pub(super) fn write(&self, at: u64, mut bytes: &[u8]) -> Result<(), Errno> {
         let (object, mut offset) = find(&self.places, at).ok_or(Errno::PROTO)?;
-        let end = self.described[object].bytes;
+        let described = &self.described[object];
+        // shmget(2) gives whole pages.
+        let unit = if described.is_segment() { PAGE_BYTES } else { 1 };
+        let end = described.bytes.checked_next_multiple_of(unit).ok_or(Errno::PROTO)?;
         if offset >= end {
             return Err(Errno::PROTO);
         }

@@ -103,12 +103,14 @@ impl Copies {
         offset: u64,
         pages: &'a [u8],
     ) -> impl Iterator<Item = Range<u64>> + 'a {
-        let place = self.places[copied.object as usize];
+        let at = copied.object as usize;
+        let (place, bytes) = (self.places[at], self.objects[at].bytes);
+        // It may have grown since, into the places of the next one.
+        let known = move |offset| self.pages.get(&(place + offset)).filter(|_| offset < bytes);
         let pages = pages.chunks(PAGE).zip((offset..).step_by(PAGE));
-        let is_other = move |(page, offset): &(&[u8], u64)| match self.pages.get(&(place + offset))
-        {
+        let is_other = move |&(page, offset): &(&[u8], u64)| match known(offset) {
             Some(known) => known.hash != xxh3_128(page),
-            None => **page != [0; PAGE],
+            None => *page != [0; PAGE],
         };
         pages.filter(is_other).map(|(_, offset)| offset..offset + PAGE_BYTES)
     }
@@ -408,5 +410,8 @@ mod tests {
         let different: Vec<_> = copies.differ(copied, 0, &now).collect();
         assert_eq!(different, [offset..offset + PAGE_BYTES, 38 * PAGE_BYTES..39 * PAGE_BYTES]);
         assert_eq!(copies.pages_of(copied).count(), PAGES - 1);
+        let grown =
+            copies.differ(Copied { object: 0, ..copied }, places[1] - places[0], &now[..PAGE]);
+        assert_eq!(grown.count(), 1, "the target has these bytes of another object only");
     }
 }

@@ -132,6 +132,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
     Scenario::new("stages_of_pipelines_get_relays", |lab| odd(lab, "pipelines")),
     Scenario::new("writers_end_unread_when_told", |lab| odd(lab, "unread")),
+    Scenario::new("segments_move_by_whole_pages", |lab| odd(lab, "short_segment")),
     Scenario::new("huge_pages_come_whole", |lab| carried(lab, "huge")),
     Scenario::new("what_is_not_mapped_goes_along", |lab| carried(lab, "unmapped")),
     Scenario::new("unreadable_pages_go_along", |lab| carried(lab, "unreadable")),

@@ -272,4 +272,12 @@ def unread():
     for child in children: child.terminate()
     print([child.wait(20) for child in children])
 
+def short_segment():
+    """shmget(2) rounds a size up to whole pages."""
+    LIBC.shmat.restype = ctypes.POINTER(ctypes.c_byte)
+    memory = LIBC.shmat(number := LIBC.shmget(0, 100, 0o600), None, 0)
+    memory[PAGE - 1] = 7
+    try: move(), print(memory[PAGE - 1])
+    finally: LIBC.shmctl(number, 0, None)
+
 globals()[sys.argv[1]]()
