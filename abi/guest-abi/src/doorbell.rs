@@ -21,7 +21,7 @@ pub const BOOT_FD: i32 = 1000;
 /// (with [`START_EXECUTE`] 0); `-EPROTO` on a version mismatch.
 pub const OP_START: u64 = 0;
 /// Before a fork: allocates the child's PID. `a1` = clone flags, `a2` = where the child will have its fork word, in the
-/// state of a thread. Returns the PID, the child's slot shifted by [`FORK_SLOT_SHIFT`], and perhaps [`FORK_RINGS`]; or
+/// state of a thread, `a3` = 1 after `MADV_WIPEONFORK`. Returns the PID, the child's slot shifted by [`FORK_SLOT_SHIFT`], and perhaps [`FORK_RINGS`]; or
 /// `-EAGAIN` (out of PIDs or slots: the shim fails the fork with it). The shim keeps PID and slot, as they come, in the
 /// fork word from before the clone until the child rings: only who has a copy of its memory, or shares it, has them there.
 pub const OP_FORK_PREPARE: u64 = 1;

@@ -39,10 +39,11 @@ impl Node {
     pub(crate) fn handle_fork_prepare(self: &Arc<Node>, call: DoorbellCall) {
         let caller = call.caller().ok();
         let paging = caller.and_then(|caller| self.look(|state| state.paging_of(caller.pid)));
-        let Some(paging) = paging.filter(|paging| !paging.allows_forks()) else {
+        let Some(paging) = paging.filter(|paging| !paging.allows_forks() || call.arg(3) != 0)
+        else {
             return self.make_numbered(call, Node::prepare_fork);
         };
-        // The child would find zeros where pages are missing.
+        // The child would find zeros where pages are missing, or get those that are to be wiped.
         let node = self.clone();
         self.runtime.spawn(async move {
             paging.ended().await;

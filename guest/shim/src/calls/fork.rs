@@ -227,7 +227,8 @@ fn prepare(wanted: &Wanted, keeper: &Thread) -> Result<Named, Errno> {
     if !has_daemon() {
         return Ok(Named::default());
     }
-    let answer = ring(OP_FORK_PREPARE, [wanted.flags, keeper.fork_word.as_ptr() as u64, 0, 0])?;
+    let (word_at, is_wiped) = (keeper.fork_word.as_ptr() as u64, super::memory::is_wiped());
+    let answer = ring(OP_FORK_PREPARE, [wanted.flags, word_at, is_wiped.into(), 0])?;
     let word = answer & !FORK_RINGS;
     keeper.fork_word.set(word);
     let slot = host::uint_arg(word >> FORK_SLOT_SHIFT);

@@ -25,6 +25,14 @@ pub(crate) fn is_guarded() -> bool {
     IS_GUARDED.load(Ordering::Relaxed)
 }
 
+/// Some memory is empty in a child (`MADV_WIPEONFORK`), or was.
+static IS_WIPED: AtomicBool = AtomicBool::new(false);
+
+/// Whether a child may have zeros where the process has other bytes.
+pub(crate) fn is_wiped() -> bool {
+    IS_WIPED.load(Ordering::Relaxed)
+}
+
 /// `MCL_*` of the last mlockall(2), if they are for the future. A fork ends them, as does munlockall(2).
 static FUTURE_LOCKS: AtomicU32 = AtomicU32::new(0);
 
@@ -74,6 +82,10 @@ fn guard(args: [u64; 6]) -> Result<u64, Errno> {
 /// Handles a call of [`Class::Mapping`](dunix_shim_core::table::Class::Mapping) or
 /// [`Class::Remapping`](dunix_shim_core::table::Class::Remapping), shmat(2), or one that [`leaves_mark`]s.
 pub(crate) fn try_handle(number: u64, args: [u64; 6]) -> Option<Answer> {
+    const MADV_WIPEONFORK: u32 = 18;
+    if number == nr::MADVISE && host::uint_arg(args[2]) == MADV_WIPEONFORK {
+        IS_WIPED.store(true, Ordering::Relaxed);
+    }
     if leaves_mark(number, &args) {
         IS_MARKED.store(true, Ordering::Relaxed);
     }
