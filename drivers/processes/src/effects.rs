@@ -90,9 +90,10 @@ impl Node {
 
     /// Queues a signal; false: too many wait already.
     fn signal(&self, pid: Pid, target: HostTarget, signal: u8, payload: &Payload) -> bool {
-        let has_ended = self.look(|state| {
-            let local = state.locals.get(&pid).inspect(|local| local.dismissal.note(signal));
-            local.is_none_or(|local| local.is_ending)
+        let has_ended = self.with(|state, _| {
+            let Some(local) = state.locals.get_mut(&pid) else { return true };
+            local.dismissal.note(signal);
+            local.is_ending
         });
         // Its host number may already be another's.
         if has_ended {

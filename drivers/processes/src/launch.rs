@@ -246,7 +246,10 @@ impl Node {
                 state.table.note_former_host(host_pid, pid);
             }
             is_moving = state.moves.leaving_by(pid).map(|id| Input::HostEnded { id, pid });
-            let (written, dismissal) = (local.remote.written(), local.dismissal.clone());
+            if let ExitStatus::Killed { signal, .. } = status {
+                local.dismissal.note(signal);
+            }
+            let (written, dismissed) = (local.remote.written(), local.dismissal.due());
             // A parent that is here shares the fate of what this node has written.
             let stays_here = state.table.parent(pid).is_some_and(|of| state.table.is_here(of));
             let files = if stays_here { Vec::new() } else { self.extension.flush_files() };
@@ -254,7 +257,7 @@ impl Node {
                 state.table.exited(now, pid, status, rusage);
                 return None;
             }
-            Some((pid, written, dismissal, files))
+            Some((pid, written, dismissed, files))
         });
         if let Some(pid) = ended {
             self.announce(|| crate::ProcessEvent::Exited { pid, status });
@@ -262,15 +265,12 @@ impl Node {
         if let Some(ended) = is_moving {
             self.advance_move(ended);
         }
-        if let Some((pid, written, dismissal, files)) = draining {
-            if let ExitStatus::Killed { signal, .. } = status {
-                dismissal.note(signal);
-            }
+        if let Some((pid, written, dismissed, files)) = draining {
             let node = self.clone();
             self.runtime.spawn(async move {
                 tokio::select! {
                     () = node.drain(written) => {}
-                    () = dismissal.due() => {}
+                    () = dismissed => {}
                 }
                 for flushed in files {
                     flushed.await;

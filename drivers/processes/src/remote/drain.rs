@@ -10,32 +10,45 @@ use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// A reader may take its time; a home that dies ends the wait.
 pub(super) const FOREVER: Duration = Duration::from_secs(365 * 86400);
 /// How long the end of a process waits for its readers once it [is to end](Dismissal).
 const GRACE: Duration = Duration::from_secs(1);
+/// Who has outlived such a signal for longer ends for another reason.
+const OBEYED_WITHIN: Duration = Duration::from_secs(30);
 const DISMISSING: [Signal; 6] =
     [Signal::HUP, Signal::INT, Signal::QUIT, Signal::KILL, Signal::ALARM, Signal::TERM];
 
 /// Whether a process has been told to end. A relay takes more than a pipe holds: natively the signal would have found the process in a
 /// write, and its sender may wait for the end without reading.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Dismissal(Arc<Notify>);
+#[derive(Debug, Default)]
+pub(crate) struct Dismissal {
+    last: Option<Instant>,
+    /// Dropped for who waits.
+    awaited: Option<oneshot::Sender<()>>,
+}
 
 impl Dismissal {
     /// It is sent this signal, before or after its host process has ended, or dies of it.
-    pub(crate) fn note(&self, signal: u8) {
+    pub(crate) fn note(&mut self, signal: u8) {
         if DISMISSING.iter().any(|it| it.as_raw() == i32::from(signal)) {
-            self.0.notify_one();
+            *self = Dismissal { last: Some(Instant::now()), awaited: None };
         }
     }
 
-    /// Waits until its end waits no longer. What it wrote still arrives, if anybody reads.
-    pub(crate) async fn due(&self) {
-        self.0.notified().await;
-        tokio::time::sleep(GRACE).await;
+    /// Its host process has ended: waits until its end waits no longer. What it wrote still arrives, if anybody reads.
+    pub(crate) fn due(&mut self) -> impl Future<Output = ()> + use<> {
+        let (awaited, told) = oneshot::channel();
+        self.awaited =
+            self.last.is_none_or(|last| last.elapsed() > OBEYED_WITHIN).then_some(awaited);
+        async {
+            // Nothing is ever sent.
+            let _ = told.await;
+            tokio::time::sleep(GRACE).await;
+        }
     }
 }
 
@@ -79,5 +92,20 @@ impl Node {
     /// The relays that carry on what was written to an object of this node.
     pub(crate) fn written_to(&self, serial: u64) -> Written {
         Written { relays: self.homes.relays(serial), at: BTreeSet::new() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_signal_that_was_outlived_cuts_no_output_short() {
+        let long_ago = Instant::now().checked_sub(OBEYED_WITHIN * 2);
+        let mut dismissal = Dismissal { last: long_ago, awaited: None };
+        let due = dismissal.due();
+        assert!(dismissal.awaited.is_some());
+        dismissal.note(15);
+        assert!(tokio::time::timeout(OBEYED_WITHIN, due).await.is_ok());
     }
 }
