@@ -185,6 +185,8 @@ pub enum MountsCall {
     IsUsed(VolumeId),
     /// From the founder: mount and unmount until it is as the table says.
     Apply(VolumeTable),
+    /// From the founder: somebody has removed this volume. A table that only lacks it may be one that was lost.
+    Discard(Volume),
 }
 
 /// The answer to a [`MountsCall`].

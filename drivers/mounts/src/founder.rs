@@ -51,15 +51,11 @@ impl Mounts {
             MountsCall::Move { name, to } => self.move_volume(volumes, &name, to).await,
             MountsCall::Mount { name, path } => self.mount_all(volumes, &name, &path).await,
             MountsCall::Unmount { name } => self.unmount_all(volumes, &name).await,
-            MountsCall::Remove { name } => {
-                match self.change(volumes, |table| table.remove(&name)).await {
-                    Ok(()) => self.publish(volumes.table()).await,
-                    refused => refused,
-                }
-            }
+            MountsCall::Remove { name } => self.remove_all(volumes, &name).await,
             MountsCall::Lend { .. }
             | MountsCall::IsUsed(_)
             | MountsCall::TakeOver(_)
+            | MountsCall::Discard(_)
             | MountsCall::Apply(_) => return None,
         };
         Some(reply_of(result))
@@ -80,6 +76,14 @@ impl Mounts {
         }
         *volumes = changed;
         Ok(done)
+    }
+
+    async fn remove_all(&self, volumes: &mut Volumes, name: &str) -> Result<(), VolumeRefusal> {
+        let volume = volumes.named(name)?.clone();
+        self.change(volumes, |table| table.remove(name)).await?;
+        let followed = self.publish(volumes.table()).await;
+        self.ask_all(&MountsCall::Discard(volume)).join_all().await;
+        followed
     }
 
     async fn mount_all(

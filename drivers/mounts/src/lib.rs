@@ -71,6 +71,8 @@ pub trait Site: Send + Sync + 'static {
     fn take_over(&self, volume: VolumeId) -> io::Result<()>;
     /// Forgets a volume that is no more.
     fn remove(&self, volume: &Volume);
+    /// Deletes what this machine keeps of such a one, which somebody has asked for.
+    fn discard(&self, volume: &Volume);
 }
 
 /// What a node that makes a volume has to do for it.
@@ -310,6 +312,10 @@ impl Mounts {
                 return Some(MountsReply::Used(self.is_used(volume).await));
             }
             MountsCall::Apply(table) if self.0.mesh.is_founder(from) => self.follow(table).await,
+            MountsCall::Discard(volume) if self.0.mesh.is_founder(from) => {
+                self.at_site(move |site| site.discard(&volume)).await;
+                Ok(())
+            }
             MountsCall::TakeOver(volume) if self.0.mesh.is_founder(from) => {
                 let taken = self.at_site(move |site| site.take_over(volume)).await;
                 // The founder asks another one.

@@ -89,6 +89,10 @@ impl Site for Noted {
     fn remove(&self, volume: &Volume) {
         self.note(format!("remove {}", volume.id));
     }
+
+    fn discard(&self, volume: &Volume) {
+        self.note(format!("discard {}", volume.id));
+    }
 }
 
 fn start(node: &Node, number: u32, site: &Arc<Noted>, kept: Option<&Path>) -> Mounts {
@@ -132,7 +136,7 @@ fn all_nodes_follow_or_none() {
     assert_eq!(failed.to_string(), "node n2 cannot mount volume scratch: no");
     assert_eq!(here.take(), ["mount 2 /scratch", "unmount 2"]);
     runtime.block_on(first.remove("scratch")).unwrap();
-    assert_eq!((here.take(), there.take()), (vec!["remove 2".into()], vec!["remove 2".into()]));
+    assert_eq!([here.take(), there.take()], [["remove 2", "discard 2"]; 2]);
     // A volume that its node cannot serve is none.
     let broken = runtime
         .block_on(second.create("b", Source::Memory(1), |_, _| Err(io::Error::other("no room"))));

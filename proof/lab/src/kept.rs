@@ -114,6 +114,7 @@ fn part(node: &NodeConfig, name: &str) -> Result<PathBuf, LabError> {
             let fresh = owner.with_extension("new");
             make_private(&part)
                 .and_then(|()| fs::write(&fresh, &node.ca_pem))
+                .and_then(|()| fs::File::open(&fresh)?.sync_all())
                 .and_then(|()| fs::rename(&fresh, &owner))
         }
     };

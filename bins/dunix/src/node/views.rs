@@ -1,6 +1,6 @@
 //! Where this node keeps what is changed in its copy-on-write volumes: on its machine's disk, or in a lab in its memory.
 //!
-//! Invariant: changes go only when this node has seen their volume unmounted, and then gone. A table that just lacks it may be one that was lost.
+//! Invariant: changes go only when the founder says that somebody has removed their volume. A table that just lacks it may be one that was lost.
 
 use dunix_files::{Backing, LowerConfig, View, path_of};
 use dunix_ids::VolumeId;
@@ -36,10 +36,6 @@ pub(super) fn backing(
 
 /// Frees the changes of a view that is no more.
 pub(super) fn remove(machine: &Machine, volume: &Volume) {
-    if volume.mounted_at.is_some() {
-        // Nobody removes what is mounted.
-        return;
-    }
     // Most machines have never had one.
     let Ok(views) = machine.views(false) else { return };
     let folder = view_folder(volume.id, &volume.name);
@@ -52,12 +48,20 @@ pub(super) fn remove(machine: &Machine, volume: &Volume) {
 
 /// Puts those of all but these volumes aside, where no new volume finds them.
 pub(super) fn retain(machine: &Machine, volumes: &[Volume]) {
+    put_aside(machine, |folder| !volumes.iter().any(|it| folder == view_folder(it.id, &it.name)));
+}
+
+/// The same of what a new volume would take for its own.
+pub(super) fn begin_afresh(machine: &Machine, volume: VolumeId, name: &str) {
+    put_aside(machine, |folder| folder == view_folder(volume, name));
+}
+
+fn put_aside(machine: &Machine, is_meant: impl Fn(&str) -> bool) {
     let Ok(views) = machine.views(false) else { return };
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     for folder in fs::read_dir(path_of(&views)).into_iter().flatten().flatten() {
         let name = folder.file_name().into_string().unwrap_or_default();
-        if name.starts_with(ASIDE) || volumes.iter().any(|it| name == view_folder(it.id, &it.name))
-        {
+        if name.starts_with(ASIDE) || !is_meant(&name) {
             continue;
         }
         let aside = format!("{ASIDE}{now}.{name}");

@@ -248,6 +248,11 @@ impl Site for GuestMounts {
         let is_its = volume.servers().any(|server| server.member() == self.me.member());
         if is_directory && is_its {
             self.forget_shared(&volume.name);
+        }
+    }
+
+    fn discard(&self, volume: &Volume) {
+        if matches!(volume.source, Source::View(_)) && volume.node.member() == self.me.member() {
             self.machine.iter().for_each(|machine| views::remove(machine, volume));
         }
     }
@@ -326,8 +331,13 @@ pub(super) async fn share(
             return created.await.map_err(|error| explain(&error));
         }
         VolumeSource::View(path) => {
+            let table = mounts.table().await.map_err(|error| explain(&error))?;
             let serve = |volume, _| {
                 tokio::task::block_in_place(|| {
+                    // After the loss of a table, names and numbers come again.
+                    if !table.volumes.iter().any(|known| known.id == volume) {
+                        machine.iter().for_each(|it| views::begin_afresh(it, volume, name));
+                    }
                     let view = views::backing(machine, (volume, name), (shared, path.as_str()));
                     view.and_then(|view| volumes.serve(volume, view))
                 })
