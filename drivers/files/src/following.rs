@@ -4,7 +4,8 @@
 //!  news ─► the authority looks what has changed ─► nodes forget that
 //! ```
 
-use crate::Files;
+use crate::{Files, authority::HOST};
+use dunix_wire::files::Recall;
 use std::{os::fd::OwnedFd, sync::Arc, time::Duration};
 use tokio::{
     io::{Interest, unix::AsyncFd},
@@ -47,6 +48,12 @@ impl Files {
                 files.0.runtime.spawn_blocking(move || store.follow())
             };
             while let Ok((recalls, grant)) = follow().await {
+                for &(_, recall) in &recalls {
+                    // Who is alone with a file answers reads by himself.
+                    let (Recall::Pages(ino) | Recall::Attr(ino)) = recall else { continue };
+                    let Some(claim) = authority.claims().against(HOST, ino) else { continue };
+                    files.recall_claim(claim).await;
+                }
                 files.recall(recalls).await;
                 let Some(grant) = grant else { break };
                 files.recall_directory(grant).await;

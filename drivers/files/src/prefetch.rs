@@ -9,7 +9,7 @@ use crate::{
 use dunix_ids::{Ino, NodeId};
 use dunix_wire::files::{
     Attr, Fetched, FileAnswer, FileReply, FileRequest, Guess, HEADER_BYTES_MAX, Kind, Lease, Name,
-    OpenMode, PAYLOAD_BYTES_MAX,
+    OpenMode, PAYLOAD_BYTES_MAX, Recall,
 };
 use std::time::{Duration, Instant};
 
@@ -130,6 +130,8 @@ impl Fetch<'_> {
             return None;
         }
         let outcome = self.authority.answer(self.from, request, &[], Effort::Any).ok()?;
+        // The file has turned out to have another size.
+        self.outcome.at_once &= !outcome.recalls.iter().any(|it| matches!(it.1, Recall::Pages(_)));
         self.outcome.recalls.extend(outcome.recalls);
         Some((outcome.answer.result.ok()?, outcome.payload))
     }

@@ -152,3 +152,31 @@ fn nobody_has_to_ask() {
         }
     });
 }
+
+#[test]
+fn so_is_one_in_a_folder_that_a_node_has() {
+    with("so_is_one_in_a_folder_that_a_node_has", "mkdir d", |fabric| {
+        fabric.on_host("echo one > d/f");
+        shell(&fabric.at(1, "d"), "stat f; for n in $(seq 200); do : > $n; done; rm [0-9]*");
+        fabric.on_host("ln d/f ../elsewhere; echo two >> ../elsewhere");
+        assert_eq!(shell(&fabric.at(1, "d"), "cat f"), "one\ntwo\n");
+    });
+}
+
+#[test]
+fn who_is_alone_with_a_file_follows_too() {
+    with_kind(
+        "who_is_alone_with_a_file_follows_too",
+        Shared::Directory,
+        "echo old > f",
+        |fabric| {
+            let file =
+                fs::File::options().read(true).write(true).open(fabric.at(1, "f")).expect("open");
+            let mut bytes = [0; 3];
+            (0..200).for_each(|_| file.read_exact_at(&mut bytes, 0).expect("read"));
+            fabric.on_host("echo newer > f");
+            file.read_exact_at(&mut bytes, 0).expect("read");
+            assert_eq!(&bytes, b"new");
+        },
+    );
+}

@@ -10,7 +10,10 @@
 //! Owns: the authority's record of who has which, and of writes that failed when their writers had gone on. Refuses: who has a file
 //! open or cached, which [`Holders`](crate::Holders) know. Invariant: no question about a file is being answered while another node has it.
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 use dunix_ids::{Ino, NodeId};
 use dunix_wire::files::{Errno, FileRequest, OwnFile};
 
@@ -135,28 +138,45 @@ impl Claims {
 }
 
 /// Files and directories that have lost a change which was acknowledged. The next write is told, and so are the next fsync(2) and syncfs(2), as where a disk has failed.
-#[derive(Default)]
-pub struct Losses(BTreeMap<Ino, Loss>);
+/// `Who` tells writers apart: the fsync(2) of another one does not take the news away.
+pub struct Losses<Who>(BTreeMap<Ino, Loss<Who>>);
 
-struct Loss {
+struct Loss<Who> {
     errno: Errno,
+    writer: Who,
+    /// Others that have been told by fsync(2).
+    told: BTreeSet<Who>,
     writer_knows: bool,
     syncer_knows: bool,
 }
 
-impl Losses {
+impl<Who> Default for Losses<Who> {
+    fn default() -> Self {
+        Losses(BTreeMap::new())
+    }
+}
+
+impl<Who: Ord> Losses<Who> {
     /// A change of this inode has failed.
-    pub fn note(&mut self, ino: Ino, errno: Errno) {
+    pub fn note(&mut self, writer: Who, ino: Ino, errno: Errno) {
         if self.0.len() >= LOSSES_MAX {
             self.0.pop_first();
         }
-        self.0.insert(ino, Loss { errno, writer_knows: false, syncer_knows: false });
+        let (told, writer_knows, syncer_knows) = Default::default();
+        self.0.insert(ino, Loss { errno, writer, told, writer_knows, syncer_knows });
     }
 
     /// Returns the error with which a request is to fail.
-    pub fn report(&mut self, request: &FileRequest) -> Option<Errno> {
+    pub fn report(&mut self, from: Who, request: &FileRequest) -> Option<Errno> {
         match request {
-            FileRequest::Fsync { ino, .. } => self.0.remove(ino).map(|loss| loss.errno),
+            FileRequest::Fsync { ino, .. } => {
+                let loss = self.0.get_mut(ino)?;
+                if loss.writer == from {
+                    return self.0.remove(ino).map(|loss| loss.errno);
+                }
+                loss.writer_knows = true;
+                loss.told.insert(from).then_some(loss.errno)
+            }
             FileRequest::Write { ino, from_cache: false, .. } => {
                 let loss = self.0.get_mut(ino)?;
                 (!core::mem::replace(&mut loss.writer_knows, true)).then_some(loss.errno)
@@ -181,16 +201,25 @@ mod tests {
     #[test]
     fn a_sync_of_all_hears_of_losses_once_and_leaves_them_to_their_files() {
         let mut losses = Losses::default();
-        [5, 6].into_iter().for_each(|ino| losses.note(Ino(ino), Errno::ENOSPC));
+        [5, 6].into_iter().for_each(|ino| losses.note(A, Ino(ino), Errno::ENOSPC));
         let asked = [
             FileRequest::Syncfs,
             FileRequest::Syncfs,
             FileRequest::Fsync { ino: Ino(5), data_only: false },
         ];
         assert_eq!(
-            asked.map(|it| losses.report(&it)),
+            asked.map(|it| losses.report(A, &it)),
             [Some(Errno::ENOSPC), None, Some(Errno::ENOSPC)]
         );
+    }
+
+    #[test]
+    fn a_writer_hears_of_his_loss_though_another_has() {
+        let mut losses = Losses::default();
+        losses.note(A, FILE.ino, Errno::ENOSPC);
+        let sync = FileRequest::Fsync { ino: FILE.ino, data_only: false };
+        let told = [B, B, A, A].map(|from| losses.report(from, &sync).is_some());
+        assert_eq!(told, [true, false, true, false]);
     }
 
     const A: NodeId = NodeId(2);
@@ -224,8 +253,8 @@ mod tests {
         let (append, from_cache, unprivileged) = (false, false, false);
         let write = FileRequest::Write { ino, offset: 0, append, from_cache, unprivileged };
         let sync = FileRequest::Fsync { ino, data_only: false };
-        losses.note(ino, Errno::ENOSPC);
-        let told = [&LOOK, &write, &write, &sync, &sync].map(|request| losses.report(request));
+        losses.note(A, ino, Errno::ENOSPC);
+        let told = [&LOOK, &write, &write, &sync, &sync].map(|it| losses.report(A, it));
         assert_eq!(told, [None, Some(Errno::ENOSPC), None, Some(Errno::ENOSPC), None]);
     }
 

@@ -255,6 +255,9 @@ impl Ask<'_> {
         let copies = !self.is_object(ino)?;
         if copies {
             self.may_take_long()?;
+        } else if matches!(keep, Keep::All) && self.authority.state().tree.needs_object(ino) {
+            // A new object would hide the loss of its last one.
+            self.reader(ino)?;
         }
         let attr = self.with_state(|state| state.tree.attr(ino))?;
         let file = body.writer(self.authority.stores(), keep, &attr)?;

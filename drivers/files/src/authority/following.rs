@@ -11,7 +11,7 @@ use dunix_wire::files::{Attr, Errno, Kind, Recall};
 use std::{collections::BTreeSet, fs::File};
 
 /// No node has this number.
-pub(super) const HOST: NodeId = NodeId(0);
+pub(crate) const HOST: NodeId = NodeId(0);
 
 pub(super) type Recalls = Vec<(NodeId, Recall)>;
 
@@ -163,6 +163,10 @@ impl Ask<'_> {
             return Ok(Vec::new());
         }
         self.may_take_long()?;
-        Ok(self.authority.state().follow_edit(known.ino, now))
+        let mut state = self.authority.state();
+        match state.grants.against(HOST, known.ino) {
+            Some(grant) => Err(Fail::Delegated(grant)),
+            None => Ok(state.follow_edit(known.ino, now)),
+        }
     }
 }

@@ -584,6 +584,8 @@ mod tests {
         drop(authority);
 
         let authority = place.open();
+        let written = authority.answer(NODE, &write, b"more", Effort::Any).expect("an answer");
+        assert_eq!(written.answer.result.err(), Some(Errno::EIO));
         assert_eq!(faults(), [format!("the data of file {} are missing", ino.0)]);
         let open = |ino| ask(&authority, &FileRequest::Open { ino, open: OpenMode::READ }).err();
         assert_eq!((open(empty), open(ino)), (None, Some(Errno::EIO)));

@@ -28,6 +28,7 @@ mod view;
 pub(crate) use delegating::Handing;
 pub use directory::steward;
 use directory::{Directory, Host};
+pub(crate) use following::HOST;
 pub use serve::{Backing, User, mark};
 pub(crate) use serve::{Census, Done, Serve};
 pub(crate) use served::Served;
@@ -385,6 +386,8 @@ impl Serve for Authority {
     fn cede(&self, node: NodeId, file: OwnFile) -> Option<Vec<(NodeId, Recall)>> {
         let mut state = self.state();
         state.handles.get(&file.handle).filter(|open| open.writes(node, file.ino))?;
+        // The first write to a file of the lower copies all of it, which may fail, or take long.
+        state.tree.content(file.ino).ok().filter(|(content, _)| *content == Content::Object)?;
         state.holders.cede(file.ino, node)
     }
 

@@ -34,7 +34,7 @@ pub(crate) struct Served {
     claims: Mutex<Claims>,
     /// Locked before the store's state where both are.
     leases: Mutex<Leases>,
-    losses: Mutex<Losses>,
+    losses: Mutex<Losses<NodeId>>,
     /// Whether the store has room, and until when that is taken to be so.
     has_room: Mutex<(bool, Instant)>,
 }
@@ -92,7 +92,7 @@ impl Served {
         let ends = claims.ends();
         drop(claims);
         let outcome = self.unleased(from, request, || {
-            let lost = lock(&self.losses).report(request);
+            let lost = lock(&self.losses).report(from, request);
             match lost {
                 // All else is synced.
                 Some(errno) if *request == FileRequest::Syncfs => {
@@ -206,7 +206,7 @@ impl Served {
             Err(errno) => errno,
         };
         tracing::warn!(%from, ?errno, request = ?done.request, "what a node did cannot be done here");
-        done.request.inodes().for_each(|ino| lock(&self.losses).note(ino, errno));
+        done.request.inodes().for_each(|ino| lock(&self.losses).note(from, ino, errno));
         if data_of(done.request).next().is_some() {
             *lock(&self.has_room) = (false, Instant::now() + SHORT_AFTER_LOSS);
         }

@@ -53,7 +53,7 @@ pub(crate) struct Delegated {
     pub(crate) prefetched: Prefetched,
     backlog: Backlog,
     outlook: Outlook,
-    losses: Losses,
+    losses: Losses<()>,
     /// Orders what happens to files.
     tick: u64,
     /// What was recalled last, with the ticks; and the tick up to which that is not known any more.
@@ -88,7 +88,7 @@ pub(crate) enum Turn {
 impl Delegated {
     /// The error that a request is to report because changes were lost.
     pub(crate) fn loss_for(&mut self, request: &FileRequest) -> Option<Errno> {
-        self.losses.report(request)
+        self.losses.report((), request)
     }
 
     /// Answers a question if this node can. `opens` says how often a file is open here.
@@ -233,7 +233,7 @@ impl Delegated {
     /// The authority is lost, and with it what it was not told.
     pub(crate) fn lose(&mut self) {
         let lost = self.backlog.written().chain(self.backlog.changed());
-        lost.for_each(|ino| self.losses.note(ino, Errno::EIO));
+        lost.for_each(|ino| self.losses.note((), ino, Errno::EIO));
         self.backlog.settle(self.backlog.last());
         self.directories.clear();
         self.prefetched.clear();

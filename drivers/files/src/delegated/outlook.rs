@@ -17,6 +17,8 @@ const OFFER_BELIEVED: Duration = Duration::from_millis(250);
 pub(super) struct Outlook {
     /// What was said, and when it was heard.
     time: Option<(Time, Instant)>,
+    /// What the time was taken to be when a slower answer was believed.
+    floor: Option<Time>,
     room: Option<(Room, Instant)>,
     offer: Option<(Offer, Instant)>,
 }
@@ -29,6 +31,9 @@ impl Outlook {
         self.offer = answer.offer.map(|offer| (offer, Instant::now())).or(self.offer);
         let is_old = self.time.is_none_or(|(_, heard)| heard.elapsed() > TIME_BELIEVED);
         if let Some(now) = answer.now.filter(|now| is_old || *now > self.now()) {
+            // A clock that is further behind has been set.
+            let before = self.time.map(|_| self.now());
+            self.floor = before.filter(|before| before.secs.saturating_sub(now.secs) <= 1);
             self.time = Some((now, Instant::now()));
         }
     }
@@ -44,10 +49,9 @@ impl Outlook {
     pub(super) fn now(&self) -> Time {
         let Some((said, heard)) = self.time else { return host::now() };
         let since = heard.elapsed() + Duration::from_nanos(said.nanos.into());
-        Time {
-            secs: said.secs.saturating_add_unsigned(since.as_secs()),
-            nanos: since.subsec_nanos(),
-        }
+        let secs = said.secs.saturating_add_unsigned(since.as_secs());
+        let now = Time { secs, nanos: since.subsec_nanos() };
+        self.floor.map_or(now, |floor| floor.max(now))
     }
 
     /// Whether there was room for a user's files when the authority said so last.
@@ -59,5 +63,23 @@ impl Outlook {
     pub(super) fn has_room(&self, user: u32) -> bool {
         self.had_room(user)
             && self.room.as_ref().is_some_and(|(_, heard)| heard.elapsed() < ROOM_BELIEVED)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunix_wire::files::FileReply;
+
+    #[test]
+    fn a_slow_answer_sets_no_time_back_and_a_clock_does() {
+        for (said, secs) in [(101, 102), (50, 50)] {
+            let heard = Instant::now() - TIME_BELIEVED * 2;
+            let time = Some((Time { secs: 100, nanos: 0 }, heard));
+            let mut outlook = Outlook { time, ..Outlook::default() };
+            let answer = crate::authority::Outcome::of(FileReply::Done).answer;
+            outlook.hear(&FileAnswer { now: Some(Time { secs: said, nanos: 0 }), ..answer });
+            assert_eq!(outlook.now().secs, secs);
+        }
     }
 }
