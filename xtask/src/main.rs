@@ -35,7 +35,7 @@ usage: cargo xtask CHORE
 
   layers            check dependencies between layers and where unsafe code is
   ci                format, lints, layers, test
-  test [--full]     build and run every test; --full: long ones too
+  test [--full]     build and run every test; --full: long ones too, and `compat --local`
   test --vm         a fabric of two virtual machines (QEMU, software emulation, Linux 6.1)
   fuzz [TARGET...] [--seconds N] [--keep]
                     arbitrary bytes for all that reads what peers, clients and guests say (`fuzz --help`)
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
         ["layers"] => layers::run(),
         ["ci"] => ci::run(),
         ["test"] => test::run(false),
-        ["test", "--full"] => test::run(true),
+        ["test", "--full"] => test::run(true).and_then(|()| compat::run(&["--local"])),
         ["test", "--vm"] => vm::run(),
         ["fuzz", "--help"] => {
             println!("{}", fuzz::USAGE);

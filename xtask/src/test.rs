@@ -44,6 +44,9 @@ pub(crate) fn run(full: bool) -> Result<()> {
     interrupt::run(build.arg("--no-run"))?;
     if full {
         arguments.extend(["--", "--include-ignored"]);
+    } else {
+        // No comment has an example, and to find that out compiles each library once more.
+        arguments.push("--tests");
     }
     let silence = if full { SILENCE_FULL } else { SILENCE };
     let mut figures = Figures::default();
