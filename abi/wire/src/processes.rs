@@ -117,8 +117,10 @@ pub enum ProcessesCall {
     Redirect { object: ObjectId, way: relay::Redirection },
     /// The callee is to make this, and to keep it for the sender. Answered `Successors`.
     Rehome(rehoming::ObjectImage),
-    /// Who holds this object of the sender's at the callee holds `next` instead, of which one arrival has been counted. Answered `Passed`.
+    /// Who holds this object of the sender's at the callee holds `next` instead. Answered `Passed`.
     Rehomed { object: u64, next: rehoming::Successor },
+    /// This object of the callee's has arrived at the sender once more. Answered `Passed`.
+    Hold { object: u64 },
     /// The processes of these sockets, which the sender relays, are frozen and may go to `to`: end the relays. Who has them afterwards opens
     /// new streams, which [follow](relay::Follows::Halted) these, or says that he does not. `called`: nobody else at the sender makes calls on
     /// these; those that can be relayed are to be, from then on. Answered `Halted`.

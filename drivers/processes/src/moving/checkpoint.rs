@@ -20,7 +20,7 @@ use crate::node::Node;
 use crate::remote::shared_inode;
 use crate::{Boxed, Processes};
 use bytes::{Buf, Bytes, BytesMut};
-use dunix_ids::{NodeId, ObjectId, Pid};
+use dunix_ids::{NodeId, Pid};
 use dunix_transport::{MeshStream, StreamReceiver, StreamSender};
 use dunix_wire::checkpoint::{
     CheckpointReport, CheckpointWish, CheckpointWord, DURABLE, Description, FileContent,
@@ -302,11 +302,11 @@ impl Node {
 
     /// What stands here for an object of another node has status flags of its own.
     async fn ask_for_flags(&self, pid: Pid, image: &mut ResidentImage) -> Result<(), Refusal> {
-        for DescriptorImage { kind, .. } in &mut image.descriptors {
-            if let DescriptorKind::Remote { flags, home, object, .. } = kind
-                && *home != self.id
+        for DescriptorImage { fd, kind, .. } in &mut image.descriptors {
+            let far = || self.look(|state| state.locals.get(&pid)?.remote.get(*fd));
+            if let DescriptorKind::Remote { flags, .. } = kind
+                && let Some(object) = far().map(|fd| fd.object)
             {
-                let object = ObjectId { home: *home, serial: *object };
                 let asked = self.flags_at_home(pid, object).await;
                 *flags = asked.map_err(|errno| host(errno, "asking for a descriptor's flags"))?;
             }

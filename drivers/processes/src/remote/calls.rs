@@ -166,6 +166,15 @@ impl Node {
             });
             return;
         }
+        if home == self.id {
+            // Not by the mesh: the word that gives it up would overtake it.
+            let cancelled = self.homes.begin_call(home, ticket);
+            self.runtime.spawn(async move {
+                let outcome = Box::pin(node.execute(home, request, cancelled));
+                node.follow_call((pid, home), held, outcome).await;
+            });
+            return;
+        }
         // The calls of one process go out in the order in which it makes them.
         let outcome = self.send_home(home, request, FOREVER);
         self.runtime.spawn(async move { node.follow_call((pid, home), held, outcome).await });

@@ -121,11 +121,18 @@ impl Heirs {
         carriers.iter().chain(heirs.map(|(node, _)| node)).copied().collect()
     }
 
-    /// The nodes whose relays write to a pipe, if no other is about to.
-    pub(super) fn settled_carriers(&self, object: u64) -> Option<BTreeSet<NodeId>> {
+    /// The node of each relay that writes to a pipe, if no other is about to.
+    pub(super) fn settled_carriers(&self, object: u64) -> Option<Vec<NodeId>> {
         let pipes = lock(&self.0);
         let Pipe { carriers, promised, waiting, .. } = pipes.get(&object)?;
-        (promised.is_empty() && waiting.is_empty()).then(|| carriers.iter().copied().collect())
+        (promised.is_empty() && waiting.is_empty()).then(|| carriers.clone())
+    }
+
+    /// A node died: the turns that it has given never come.
+    pub(super) fn giver_died(&self, giver: NodeId) {
+        for pipe in lock(&self.0).values_mut() {
+            pipe.waiting.retain(|((_, turn), _)| turn.giver != giver);
+        }
     }
 
     /// A node's relay has ended.

@@ -178,10 +178,9 @@ impl Homes {
         self.get(serial).filter(|object| object.gate.is_open() && !self.is_replaced(serial))
     }
 
-    /// All objects, by their numbers.
-    pub(super) fn all(&self) -> Vec<(u64, Arc<Object>)> {
-        let kept = lock(&self.kept);
-        kept.objects.iter().map(|(serial, held)| (*serial, held.object.clone())).collect()
+    /// The numbers of all objects.
+    pub(super) fn serials(&self) -> Vec<u64> {
+        lock(&self.kept).objects.keys().copied().collect()
     }
 
     /// The nodes that hold an object, or are about to.

@@ -187,7 +187,14 @@ impl Handler for MeshFace {
                 });
             }
             ProcessesCall::Rehomed { object, next } => {
-                node.follow_successor(ObjectId { home: from, serial: object }, next);
+                let node = node.clone();
+                node.runtime.clone().spawn(async move {
+                    node.follow_successor(ObjectId { home: from, serial: object }, next).await;
+                    reply.send(encode(&ProcessesAnswer::Passed));
+                });
+            }
+            ProcessesCall::Hold { object } => {
+                node.homes.share(object, from);
                 reply.send(encode(&ProcessesAnswer::Passed));
             }
             ProcessesCall::HaltRelays { objects, called, to } => {
@@ -343,6 +350,7 @@ impl Handler for MeshFace {
                 self.0.advance_move(Input::NodeDown { node: *node });
                 self.0.homes.release_all(*node);
                 self.0.carrier_died(*node);
+                self.0.homes.heirs.giver_died(*node);
                 self.0.terminals_lose(*node);
                 self.0.mirrors.lose(*node);
                 self.0.names.node_gone(*node);

@@ -13,7 +13,7 @@
 
 use super::carried::Link;
 use super::drain::FOREVER;
-use super::heirs::WAITING_MAX;
+use super::heirs::{Heir, WAITING_MAX};
 use super::{Holders, Object, Purpose, Relay};
 use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -21,6 +21,7 @@ use dunix_transport::{MeshError, MeshStream, StreamEnd};
 use dunix_wire::processes::relay::{Direction, Follows, Redirection};
 use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, ProcessesMessage};
 use dunix_wire::{Topic, decode, encode};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -29,6 +30,8 @@ use tokio::task::JoinSet;
 /// each after four times as long.
 const FIRST_LOOK: Duration = Duration::from_millis(50);
 const LOOKS_MAX: u32 = 6;
+/// How often a writer that is just moving is asked to take another way, each [`FIRST_LOOK`], while the others wait. Then they go without him.
+const ASKED_MAX: u32 = 20;
 
 /// A pipe of this node that relays write and one reads.
 struct Detour {
@@ -41,16 +44,16 @@ struct Detour {
 }
 
 impl Detour {
-    /// Whether it is one between two stages of a pipeline.
-    fn is_plain(&self) -> bool {
-        self.inlets.len() == 1 && self.to_reader.pipe().is_none()
+    /// Whether the pipe is one that its writers and its reader have left, and no stage on their ways.
+    fn is_at_home(&self) -> bool {
+        self.to_reader.pipe().is_none() && self.inlets.iter().all(|it| matches!(it, Link::Inlet(_)))
     }
 }
 
 impl Node {
     /// Home: a relay has begun at a pipe.
     pub(super) fn look_for_shortcut(self: &Arc<Node>, file: (u64, u64)) {
-        if self.detour(file).is_none_or(|detour| detour.to_reader.pipe().is_some()) {
+        if self.detour(file).is_none_or(|detour| !detour.is_at_home()) {
             return;
         }
         let node = Arc::downgrade(self);
@@ -59,7 +62,7 @@ impl Node {
                 tokio::time::sleep(FIRST_LOOK * 4u32.pow(look)).await;
                 let node = node.upgrade()?;
                 let detour = node.detour(file)?;
-                if detour.is_plain() && node.cut_short(detour).await.is_some() {
+                if node.cut_short(detour, 1).await.is_some() {
                     break;
                 }
             }
@@ -70,7 +73,8 @@ impl Node {
     /// Begins to lead all pipes round this node that can be now. That takes as long as their readers do for what is on its way.
     pub(super) fn cut_all_short(self: &Arc<Node>) {
         for detour in self.homes.carried.files().into_iter().filter_map(|file| self.detour(file)) {
-            self.runtime.spawn(self.clone().cut_short(detour));
+            // Heirs of moves need places to wait, too.
+            self.runtime.spawn(self.clone().cut_short(detour, WAITING_MAX / 2));
         }
     }
 
@@ -84,16 +88,17 @@ impl Node {
         (!inlets.is_empty()).then_some(Detour { file, inlets, outlet, reader, to_reader })
     }
 
-    /// `None`: not now, or a node has died, and the pipe with it.
-    async fn cut_short(self: Arc<Node>, detour: Detour) -> Option<()> {
+    /// `None`: not now, it has more than `most` writers, or a node has died, and the pipe with it.
+    async fn cut_short(self: Arc<Node>, detour: Detour, most: usize) -> Option<()> {
         let Detour { file, inlets, outlet, reader, to_reader } = detour;
         let to_reader = to_reader.fix_alone()?;
+        if self.writers_of(file).filter(|all| all.len() <= most)?.len() > 1 {
+            // All will wait for its reader, who must not be waiting for the end of one of them.
+            to_reader.drain().await;
+        }
         let (node, relays) = (self.clone(), inlets.len() + 1);
         let is_deserted = self.runtime.spawn_blocking(move || node.is_deserted(file, relays));
         is_deserted.await.ok()?.then_some(())?;
-        // Heirs of moves need places to wait, too.
-        let writers = inlets.iter().take(WAITING_MAX / 2).map(|inlet| self.writers_by(inlet));
-        let writers = writers.collect::<Option<Vec<_>>>()?.concat();
         let (to, _writing) = match to_reader.pipe() {
             Some(next) => (next, None),
             None => {
@@ -101,38 +106,62 @@ impl Node {
             }
         };
         to_reader.begin_to_pass();
-        let mut redirecting = JoinSet::new();
-        for (object, writer) in writers {
-            let (node, turn, drains) =
-                (self.clone(), self.give_turn(), to_reader.beyond().is_some());
-            redirecting.spawn(async move {
-                let redirect =
-                    ProcessesCall::Redirect { object, way: Redirection { to, drains, turn } };
-                let does = node.insist(writer, &redirect).await == Some(ProcessesAnswer::Is(true));
-                does.then_some(ProcessesCall::PassRelay { object: to.serial, to: writer, turn })
-            });
-        }
-        let passes: Vec<_> = redirecting.join_all().await.into_iter().flatten().collect();
-        if !passes.is_empty() {
+        let heirs = self.redirect_all(file, to, to_reader.beyond().is_some()).await;
+        if !heirs.is_empty() {
             to_reader.gone_written().await;
         }
-        for pass in &passes {
-            self.insist(to.home, pass).await;
+        for &(writer, turn) in &heirs {
+            let pass = ProcessesCall::PassRelay { object: to.serial, to: writer, turn };
+            self.insist(to.home, &pass).await;
         }
         to_reader.passed();
-        passes.first().map(drop)
+        heirs.first().map(drop)
     }
 
-    /// The relays that write by an end, as their object and node; none while one is about to go on for another.
-    fn writers_by(&self, inlet: &Link) -> Option<Vec<(ObjectId, NodeId)>> {
-        match *inlet {
-            Link::Intake(object, _) => Some(vec![(object, object.home)]),
-            Link::Inlet(object) => {
-                let nodes = self.homes.heirs.settled_carriers(object.serial)?;
-                Some(nodes.into_iter().map(|node| (object, node)).collect())
+    /// Has the relays that write to a pipe wait for their turns at another one.
+    async fn redirect_all(
+        self: &Arc<Node>,
+        file: (u64, u64),
+        to: ObjectId,
+        drains: bool,
+    ) -> Vec<Heir> {
+        let mut heirs = Vec::new();
+        for _ in 0..ASKED_MAX {
+            let (writers, mut asked) = (self.writers_of(file), JoinSet::new());
+            // A node with several for one object takes one at a time.
+            for &(object, writer) in writers.iter().flatten().collect::<BTreeSet<_>>() {
+                let (node, way) =
+                    (self.clone(), Redirection { to, drains, turn: self.give_turn() });
+                asked.spawn(async move {
+                    let answer =
+                        node.insist(writer, &ProcessesCall::Redirect { object, way }).await;
+                    (answer? == ProcessesAnswer::Is(true)).then_some((writer, way.turn))
+                });
             }
-            Link::Outlet(..) => None,
+            let all = writers.map(|writers| heirs.len() + writers.len());
+            heirs.extend(asked.join_all().await.into_iter().flatten());
+            if heirs.is_empty() || all == Some(heirs.len()) {
+                break;
+            }
+            tokio::time::sleep(FIRST_LOOK).await;
         }
+        heirs
+    }
+
+    /// The relays that write to a pipe, as their objects and nodes; none while one is about to go on for another.
+    fn writers_of(&self, file: (u64, u64)) -> Option<Vec<(ObjectId, NodeId)>> {
+        let mut writers = Vec::new();
+        for link in self.homes.carried.links(file) {
+            match link? {
+                Link::Intake(object, _) => writers.push((object, object.home)),
+                Link::Inlet(object) => {
+                    let nodes = self.homes.heirs.settled_carriers(object.serial)?;
+                    writers.extend(nodes.into_iter().map(|node| (object, node)));
+                }
+                Link::Outlet(..) => {}
+            }
+        }
+        Some(writers)
     }
 
     /// Makes a call that ends with its answer or its node: a step that is left undone would end the pipe early, or never.

@@ -4,6 +4,7 @@ use crate::node::{Node, lock};
 use crate::remote::passing::Held;
 use crate::remote::{RemoteFd, RemoteTable};
 use dunix_ids::{ObjectId, Pid};
+use dunix_wire::processes::ProcessesCall;
 use dunix_wire::processes::rehoming::Successor;
 use std::sync::{Arc, Mutex};
 
@@ -12,8 +13,9 @@ use std::sync::{Arc, Mutex};
 pub(crate) struct Snapshots(Mutex<Vec<Held>>);
 
 impl Node {
-    /// The home of an object has counted one arrival of its successor here.
-    pub(crate) fn follow_successor(self: &Arc<Node>, former: ObjectId, next: Successor) {
+    /// The home of an object names its successor, and holds that meanwhile.
+    pub(crate) async fn follow_successor(self: &Arc<Node>, former: ObjectId, next: Successor) {
+        self.insist(next.object.home, &ProcessesCall::Hold { object: next.object.serial }).await;
         self.with(|state, _| {
             *state.arrivals.entry(next.object).or_default() += 1;
             for table in state.locals.values_mut().map(|local| &mut local.remote) {
@@ -22,7 +24,7 @@ impl Node {
                 {
                     lock(&snapshots.0).push(Held::new(self, fd, None));
                 }
-                // All of its snapshots have ended, or else when this node is told again.
+                // While a snapshot lasts the object stays held, so that this node is told again.
                 if table.snapshots.get().is_some_and(|it| Arc::strong_count(it) == 1) {
                     table.snapshots.take();
                 }
@@ -30,6 +32,9 @@ impl Node {
         });
         if let Some(events) = self.mirrors.rename(former, next.object) {
             self.watch_from(next.object, events);
+        }
+        if self.mesh.as_ref().is_some_and(|mesh| !mesh.is_up(next.object.home)) {
+            self.mirrors.lose(next.object.home);
         }
         self.release_object(Pid::INIT, former);
         self.release_object(Pid::INIT, next.object);

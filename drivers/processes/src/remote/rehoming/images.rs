@@ -72,15 +72,19 @@ impl Bond {
 }
 
 impl Group {
-    pub(super) fn all(node: &Node) -> Vec<Group> {
-        let mut groups = BTreeMap::<Bond, Vec<_>>::new();
-        for (serial, object) in node.homes.all() {
-            if let Some(bond) = Bond::of(node, serial, &object) {
-                groups.entry(bond).or_default().push((serial, object));
+    /// Each is taken when its turn comes: who closes one must not find it open because others take their time.
+    pub(super) fn all(node: &Node) -> impl Iterator<Item = Group> {
+        let mut groups = BTreeMap::<Bond, Vec<u64>>::new();
+        for serial in node.homes.serials() {
+            if let Some(bond) = node.homes.get(serial).and_then(|it| Bond::of(node, serial, &it)) {
+                groups.entry(bond).or_default().push(serial);
             }
         }
-        groups.retain(|_, objects| objects.len() <= DESCRIPTIONS_MAX);
-        groups.into_iter().map(|(bond, objects)| Group { bond, objects }).collect()
+        groups.retain(|_, serials| serials.len() <= DESCRIPTIONS_MAX);
+        groups.into_iter().map(|(bond, serials)| {
+            let take = |serial| Some((serial, node.homes.get(serial)?));
+            Group { bond, objects: serials.into_iter().filter_map(take).collect() }
+        })
     }
 
     /// Describes them for a node; none if they have to stay. Blocks on the tree.
@@ -111,7 +115,8 @@ impl Group {
             Bond::Readers(file) if !self.has_all(node, file, reads) => return None,
             Bond::Readers(_) | Bond::Writers(_) => {
                 let direction = if reads(first) { Direction::Read } else { Direction::Write };
-                let relays = node.homes.relays(self.objects[0].0);
+                let relays = self.objects.iter().flat_map(|(serial, _)| node.homes.relays(*serial));
+                let relays: Vec<_> = relays.collect();
                 let (drains, own) =
                     (!relays.is_empty(), reopen(first.as_fd(), access(first.as_fd())));
                 let serial = offer.keep(Object::new(own.ok()?, Purpose::Relay, relays)).ok()?;

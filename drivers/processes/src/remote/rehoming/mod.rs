@@ -131,12 +131,10 @@ impl Node {
     }
 
     /// Has the processes of a node use the successor of an object, if it has one.
-    pub(super) async fn tell_successor(&self, object: u64, with: NodeId) {
+    pub(super) async fn tell_successor(&self, object: u64, holder: NodeId) {
         let Some(Purpose::Forward(next)) = self.homes.get(object).map(|it| it.purpose) else {
             return;
         };
-        let shared = ProcessesMessage::RemoteShared { object: next.object.serial, with };
-        self.tell(next.object.home, &shared);
-        self.insist(with, &ProcessesCall::Rehomed { object, next }).await;
+        self.insist(holder, &ProcessesCall::Rehomed { object, next }).await;
     }
 }
