@@ -16,6 +16,9 @@ type Failures = Vec<(VolumeId, io::Error)>;
 #[derive(Debug, Default)]
 pub(crate) struct Here {
     version: u64,
+    /// Until the founder knows what this node serves again, tables are only kept: a mount by an older one would end that service.
+    has_begun: bool,
+    kept: Option<VolumeTable>,
     /// Those of the last table.
     known: BTreeMap<VolumeId, Volume>,
     mounted: BTreeMap<VolumeId, Mounted>,
@@ -29,6 +32,10 @@ struct Mounted {
 }
 
 impl Here {
+    fn newest(&mut self, table: VolumeTable) -> VolumeTable {
+        self.kept.take().filter(|kept| kept.version > table.version).unwrap_or(table)
+    }
+
     /// Mounts of files that another node serves now, and what is mounted below them: those above others first.
     fn outdated(&self) -> Vec<VolumeId> {
         let is_moved = |(id, mounted): &(&VolumeId, &Mounted)| {
@@ -70,6 +77,23 @@ impl Mounts {
     /// The first volume that was changed and with which that is not possible; the others are as they are to be.
     pub(crate) async fn follow(&self, table: VolumeTable) -> Result<(), VolumeRefusal> {
         let here = &mut *self.0.here.lock().await;
+        if here.has_begun {
+            return self.apply(here, table).await;
+        }
+        here.kept = Some(here.newest(table));
+        Ok(())
+    }
+
+    /// Follows this table or a newer one that has come, and all from now on.
+    pub(crate) async fn begin_to_follow(&self, table: VolumeTable) {
+        let here = &mut *self.0.here.lock().await;
+        here.has_begun = true;
+        let table = here.newest(table);
+        // It has said what is missing.
+        let _ = self.apply(here, table).await;
+    }
+
+    async fn apply(&self, here: &mut Here, table: VolumeTable) -> Result<(), VolumeRefusal> {
         if table.version <= here.version {
             return Ok(());
         }

@@ -159,18 +159,19 @@ impl Mounts {
         let mounts =
             Mounts(Arc::new(Inner { mesh, me, runtime, site, table, kept, here, replaces_later }));
         mounts.0.mesh.register(Topic::Mounts, Arc::new(mounts.clone()));
+        let mut first = VolumeTable::default();
         match tokio::time::timeout(FOUNDER_WITHIN, mounts.first_table()).await {
             Ok(Ok(table)) => {
                 mounts.serve_again(&table).await;
-                // It has said what is missing.
-                let _ = mounts.follow(table).await;
-                if others_went_on {
-                    // Not all may have.
-                    mounts.replace_node().await;
-                }
+                first = table;
             }
             Ok(Err(error)) => tracing::warn!(%error, "no volumes are mounted here"),
             Err(_) => tracing::warn!("the founder has no table of volumes; none are mounted here"),
+        }
+        mounts.begin_to_follow(first).await;
+        if others_went_on {
+            // Not all may have.
+            mounts.replace_node().await;
         }
         Ok(mounts)
     }

@@ -11,13 +11,13 @@ use std::{
     io,
     path::Path,
     sync::{
-        Arc, Condvar, Mutex,
+        Arc, Condvar, Mutex, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
 };
 use support::{Node, pair};
-use tokio::runtime::Runtime;
+use tokio::runtime::{Handle, Runtime};
 
 #[derive(Default)]
 struct Noted {
@@ -25,6 +25,8 @@ struct Noted {
     has_done: Condvar,
     is_used: AtomicBool,
     refuses: AtomicBool,
+    /// A founder that changes its table just when this node has begun to serve.
+    meddler: OnceLock<Mounts>,
 }
 
 impl Noted {
@@ -75,6 +77,11 @@ impl Site for Noted {
 
     fn serve_again(&self, volumes: &[Volume]) -> Vec<VolumeId> {
         volumes.iter().for_each(|volume| self.note(format!("serve {}", volume.id)));
+        if let Some(founder) = self.meddler.get() {
+            Handle::current()
+                .block_on(founder.create("new", Source::Memory(1), |_, _| Ok(())))
+                .unwrap();
+        }
         volumes.iter().map(|volume| volume.id).collect()
     }
 
@@ -200,6 +207,7 @@ fn a_volume_comes_back_with_the_fabric_and_then_with_its_node() {
     assert_eq!(here.take(), [&["serve 2"], &both[..]].concat());
     let node = || runtime.block_on(first.table()).unwrap().volumes[0].node;
     assert_eq!(node(), NodeId(2).absent());
+    there.meddler.get_or_init(|| first.clone());
     start(&two, 2, &there, None);
     // What is mounted below goes with the mount, and comes again.
     assert_eq!(here.take(), [&["abandon 1", "abandon 2"], &both[..]].concat());
