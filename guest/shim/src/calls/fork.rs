@@ -227,7 +227,8 @@ fn prepare(wanted: &Wanted, keeper: &Thread) -> Result<Named, Errno> {
     if !has_daemon() {
         return Ok(Named::default());
     }
-    let (word_at, is_wiped) = (keeper.fork_word.as_ptr() as u64, super::memory::is_wiped());
+    let word_at = keeper.fork_word.as_ptr() as u64;
+    let is_wiped = super::memory::is_wiped() && wanted.flags & CLONE_VM == 0;
     let answer = ring(OP_FORK_PREPARE, [wanted.flags, word_at, is_wiped.into(), 0])?;
     let word = answer & !FORK_RINGS;
     keeper.fork_word.set(word);
