@@ -386,8 +386,6 @@ impl Serve for Authority {
     fn cede(&self, node: NodeId, file: OwnFile) -> Option<Vec<(NodeId, Recall)>> {
         let mut state = self.state();
         state.handles.get(&file.handle).filter(|open| open.writes(node, file.ino))?;
-        // The first write to a file of the lower copies all of it, which may fail, or take long.
-        state.tree.content(file.ino).ok().filter(|(content, _)| *content == Content::Object)?;
         state.holders.cede(file.ino, node)
     }
 

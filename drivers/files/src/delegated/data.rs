@@ -46,6 +46,7 @@ impl Delegated {
             }
             FileRequest::Write { ino, offset, append, from_cache: false, .. }
                 if offset < OFFSET_MAX
+                    && self.may_change(ino)
                     && self.owner(ino).is_some_and(|user| self.outlook.has_room(user)) =>
             {
                 let file = self.files.get_mut(&ino)?;
@@ -142,6 +143,9 @@ impl Delegated {
     ) -> &'a [u8] {
         disturbed(&referred.request).for_each(|ino| self.prefetched.races.leave(ino));
         self.prefetched.overhear(&referred.request, answer);
+        if let (FileRequest::Write { ino, .. }, Ok(_)) = (&referred.request, &answer.result) {
+            self.files.entry(*ino).and_modify(|file| file.is_copied = true);
+        }
         let is_same = |ino| self.files.get(&ino).is_some_and(|file| file.changed <= referred.tick);
         match (&referred.request, &answer.result) {
             (&FileRequest::Read { ino, offset, size }, Ok(_))

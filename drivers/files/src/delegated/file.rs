@@ -24,6 +24,8 @@ pub(super) struct OpenFile {
     pub(super) is_read: bool,
     /// It is mapped for writing: the kernel's pages are the truth.
     pub(super) is_mapped: bool,
+    /// The authority has made a write. The first one may have to copy the whole file, which may fail, or take long.
+    pub(super) is_copied: bool,
     /// The kernel may have pages of it, by another open.
     pub(super) has_pages: bool,
     /// The tick at which its data may have changed last.

@@ -199,17 +199,26 @@ impl Delegated {
 
     /// Whether this node has an inode to itself.
     pub(crate) fn has(&self, ino: Ino) -> bool {
+        self.has_if(ino, OpenFile::is_own)
+    }
+
+    /// The same, and it is known to be no file of a view's lower directory.
+    fn may_change(&self, ino: Ino) -> bool {
+        self.has_if(ino, |file| file.is_own() && file.is_copied)
+    }
+
+    fn has_if(&self, ino: Ino, is_claimed: fn(&OpenFile) -> bool) -> bool {
         let file = self.files.get(&ino);
         let is_below = |dir: &Directory| dir.ended.is_none() && dir.delegation.has_data(ino);
         !file.is_some_and(|file| file.is_mapped)
-            && (file.is_some_and(OpenFile::is_own) || self.directories.iter().any(is_below))
+            && (file.is_some_and(is_claimed) || self.directories.iter().any(is_below))
     }
 
     /// Whether the authority answers a question soon, and without a word to any node that may wait for this one's changes.
     pub(crate) fn is_undisputed(&self, request: &FileRequest) -> bool {
         // A name may lead to what another node has.
         !matches!(request, FileRequest::Fsync { .. } | FileRequest::Lookup { .. })
-            && request.inodes().all(|ino| self.has(ino))
+            && request.inodes().all(|ino| self.may_change(ino))
     }
 
     /// Names all that this node has to itself, for an authority that has forgotten what was lent with the directories: so those end.
