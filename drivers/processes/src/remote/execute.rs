@@ -78,7 +78,7 @@ impl Node {
             None => Some(Err(Errno::BADF)),
             Some(object) => {
                 let run = pin!(self.run_request(from, (object.clone(), request), &cancelled));
-                object.gate.pass(&cancelled, run).await
+                object.gate().pass(&cancelled, run).await
             }
         };
         self.homes.end_call(from, ticket);

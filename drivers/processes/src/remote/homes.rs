@@ -58,7 +58,8 @@ pub(crate) struct Object {
     pub(super) is_connecting: AtomicBool,
     /// Its lease is [looked at](super::lease) for a holder elsewhere until this is dropped.
     pub(super) lease_watch: Mutex<Option<oneshot::Sender<()>>>,
-    pub(super) gate: Gate,
+    /// Made for the first call: most objects are idle, and small.
+    gate: OnceLock<Box<Gate>>,
 }
 
 /// How an object is used.
@@ -175,7 +176,7 @@ impl Homes {
 
     /// The same, unless it has another home or is getting one.
     pub(super) fn get_staying(&self, serial: u64) -> Option<Arc<Object>> {
-        self.get(serial).filter(|object| object.gate.is_open() && !self.is_replaced(serial))
+        self.get(serial).filter(|object| object.gate().is_open() && !self.is_replaced(serial))
     }
 
     /// The numbers of all objects.
@@ -531,7 +532,7 @@ impl Object {
             turn,
             is_connecting,
             lease_watch: Mutex::default(),
-            gate: Gate::default(),
+            gate: OnceLock::new(),
         }
     }
 
@@ -573,6 +574,10 @@ impl Object {
             return Err(Errno::AGAIN);
         }
         briefly(|| call(&self.original))
+    }
+
+    pub(super) fn gate(&self) -> &Gate {
+        self.gate.get_or_init(Box::default)
     }
 
     /// The connection that it only brings the bytes of.

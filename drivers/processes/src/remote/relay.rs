@@ -126,8 +126,8 @@ pub(super) enum Order {
     Drain(oneshot::Sender<()>),
     /// To take nothing more, to say so, and then to look at its [`Course`].
     Halt(oneshot::Sender<()>),
-    /// To end its stream for another one, and to say when all has arrived.
-    Redirect(Redirection, oneshot::Sender<()>),
+    /// To end its stream for another one, and to say when all has arrived. Boxed: each relay has room for dozens of orders.
+    Redirect(Box<Redirection>, oneshot::Sender<()>),
 }
 
 /// The pump's side of a [`Relay`].
@@ -203,7 +203,7 @@ impl Relay {
     pub(super) async fn redirect(&self, way: Redirection) -> bool {
         let (done, told) = oneshot::channel();
         let is_admitted = *self.is_admitted.borrow();
-        is_admitted && self.order(Order::Redirect(way, done), told).await
+        is_admitted && self.order(Order::Redirect(way.into(), done), told).await
     }
 
     /// For its pump: it leads to another pipe from now on, unless anybody counts on the former.

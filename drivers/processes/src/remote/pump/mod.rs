@@ -76,7 +76,7 @@ async fn send_from(
                         if relay.as_ref().is_some_and(|relay| relay.try_aim_at(way.to, way.drains)) {
                             sending.stream.finish();
                             sending.stream.drained().await.ok()?;
-                            return done.send(()).ok().map(|()| way);
+                            return done.send(()).ok().map(|()| *way);
                         }
                     }
                     Order::Halt(halted) => {

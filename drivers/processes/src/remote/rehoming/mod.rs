@@ -70,7 +70,7 @@ impl Node {
         drop(self.image_of(group, to).await?);
         let mut shut = Vec::new();
         for (_, object) in &group.objects {
-            let gate = tokio::time::timeout(SHUT_WITHIN, object.gate.shut()).await.ok()?;
+            let gate = tokio::time::timeout(SHUT_WITHIN, object.gate().shut()).await.ok()?;
             shut.push((gate, passing::nothing().ok()?));
         }
         self.is_vacant().then_some(())?;
