@@ -55,10 +55,22 @@ impl Locks {
         // What he asks for would confirm what he was granted earlier, and has given up or never got.
         let asker = patient(wish);
         let in_the_way = {
-            let table = self.table();
+            let mut table = self.table();
+            let own = in_the_way(&table, ino, wanted, wish);
+            // Nodes may take long to confirm. Until he has his place, the holder takes the lock again and again.
+            match (own.first(), wish) {
+                (Some(held), LockWish::Yield { .. }) => return LockReply::Taken(held.lock),
+                (Some(_), LockWish::Wait { thread, process })
+                    if table.circle(ino, wanted).is_none() =>
+                {
+                    // That there is no room is found out again below.
+                    let _ = table.wait(thread, Waiter { node: from, pid: process, ino, lock });
+                }
+                _ => {}
+            }
             let earlier = asker.into_iter().flat_map(|asker| table.ahead_of(asker, ino, wanted));
             let theirs = earlier.flat_map(|rival| table.in_the_way(ino, rival.wanted()));
-            theirs.chain(in_the_way(&table, ino, wanted, wish)).collect::<Vec<Held>>()
+            theirs.chain(own).collect::<Vec<Held>>()
         };
         if !in_the_way.is_empty() {
             self.confirm(in_the_way.iter().map(|held| (held.node, ino)), asker).await;
@@ -83,6 +95,9 @@ impl Locks {
                     confirmed.extend(circle);
                 }
             }
+        }
+        if let Some(thread) = asker {
+            self.waits_no_more(from, thread);
         }
         LockReply::Full
     }

@@ -384,7 +384,7 @@ impl Locks {
         self.recall(&mut self.local());
         let mut files = self.local().about_to_be_locked();
         files.extend(self.being_locked()?.into_iter().map(|(ino, _)| ino));
-        let text = list::read(self.0.lists_ended)?;
+        let text = list::read(|_| self.0.lists_ended)?;
         let devices = self.local().devices.clone();
         let ours = list::entries(&text).filter(|entry| devices.contains(&entry.mount()));
         files.extend(ours.map(|entry| entry.ino));
@@ -412,7 +412,14 @@ impl Locks {
             (pending, users.clone(), devices.clone(), is_flocked, flocked.grants, about_to)
         };
         held.extend(self.being_locked()?.into_iter().filter(|(ino, _)| inos.contains(ino)));
-        let text = list::read(self.0.lists_ended || !is_flocked)?;
+        // One lock of a whole file tells of all: no other kind can be beside it.
+        let shows_all = |text: &str| {
+            let flocks = list::entries(text)
+                .filter(|entry| entry.holder == Holder::Flock && devices.contains(&entry.mount()));
+            let flocked: Vec<Ino> = flocks.map(|entry| entry.ino).collect();
+            about_to.is_none() && inos.iter().all(|ino| flocked.contains(ino))
+        };
+        let text = list::read(|text| self.0.lists_ended || !is_flocked || shows_all(text))?;
         held.extend(list::entries(&text).filter_map(|entry| {
             let owner = match entry.holder {
                 Holder::Process(host_pid) => LockOwner::Process(*users.get(&host_pid)?),

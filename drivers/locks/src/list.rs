@@ -49,10 +49,10 @@ pub(crate) fn entries(text: &str) -> impl Iterator<Item = Entry> {
     text.lines().filter_map(entry)
 }
 
-/// All locks of this node, as lines of `/proc/locks`; `lists_ended`: that has also those that [`lists_ended`] is about, or there are none.
-pub(crate) fn read(lists_ended: bool) -> io::Result<String> {
+/// All locks of this node, as lines of `/proc/locks`; `is_complete`: whether that file's text lacks none that [`lists_ended`] is about.
+pub(crate) fn read(is_complete: impl FnOnce(&str) -> bool) -> io::Result<String> {
     let (text, is_of_one_instant) = read_once(File::open("/proc/locks")?)?;
-    Ok(if lists_ended && is_of_one_instant { text } else { text + &by_descriptors()? })
+    Ok(if is_of_one_instant && is_complete(&text) { text } else { text + &by_descriptors()? })
 }
 
 /// Reads a list of the kernel, and tells whether that took it one look. Between two it goes on by the count of entries: one is

@@ -125,11 +125,12 @@ def jailed():
     print(lock(), flush=True), os.write(tell, b'.'), os.waitpid(other, 0)
 
 def queued():
-    """Who waits for a lock gets it, though its holder takes it again at once."""
+    """Who waits for a lock gets it, though its holder takes it again at once, and its node has many descriptors to look through."""
     for how in fcntl.lockf, fcntl.flock:
         def hog():
             fd = os.open('lock', os.O_RDWR)
-            while True: how(fd, fcntl.LOCK_EX), os.write(fd, b'.'), time.sleep(.01), how(fd, fcntl.LOCK_UN)
+            resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096)), [os.eventfd(0) for _ in range(3000)]
+            while True: how(fd, fcntl.LOCK_EX), os.write(fd, b'.'), time.sleep(.02), how(fd, fcntl.LOCK_UN)
         write('lock', b''), (other := elsewhere(hog))
         fd, passed = os.open('lock', os.O_RDWR), []
         for _ in range(9):
