@@ -19,6 +19,13 @@ pub(crate) fn root() -> &'static Path {
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(arguments).current_dir(root());
+    // What `cargo run` has said of this package. Build scripts watch it, and a plain `cargo build` would compile all anew.
+    for (name, _) in std::env::vars_os() {
+        let begins = |start: &str| name.as_encoded_bytes().starts_with(start.as_bytes());
+        if begins("CARGO_PKG_") || begins("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
     command
 }
 
