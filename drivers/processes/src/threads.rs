@@ -13,6 +13,7 @@ use rustix::time::{
     timerfd_settime,
 };
 use std::ops::Deref;
+use std::pin::Pin;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::runtime::{Builder, EnterGuard, Handle, Runtime};
@@ -61,11 +62,12 @@ impl OwnThreads {
 pub(crate) struct Tasks(pub(crate) Handle);
 
 impl Tasks {
-    /// As [`Handle::spawn`].
+    /// As [`Handle::spawn`]. Boxed, so that the runtime's code is compiled for each type of result, not for each task.
     pub(crate) fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send> + Send + 'static,
     {
+        let task: Pin<Box<dyn Future<Output = F::Output> + Send>> = Box::pin(task);
         self.0.spawn(task.instrument(cause::current()))
     }
 
@@ -76,7 +78,8 @@ impl Tasks {
     ) -> JoinHandle<R> {
         assert!(!is_lent(), "a thread of the pool would inherit a guest's rights");
         let span = cause::current();
-        self.0.spawn_blocking(move || span.in_scope(work))
+        self.0
+            .spawn_blocking(Box::new(move || span.in_scope(work)) as Box<dyn FnOnce() -> R + Send>)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tasks that begin on the thread that has them made: to wake another one takes longer than many an answer, or than sending a question.
 
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
@@ -15,7 +16,8 @@ static BEGINNING: AtomicUsize = AtomicUsize::new(0);
 /// As [`Handle::spawn`], but the caller runs the task until it first waits, or [yields](tokio::task::yield_now). The runtime must
 /// be ended by [`shut_down`].
 pub fn spawn(runtime: &Handle, task: impl Future<Output = ()> + Send + 'static) {
-    let (mut task, _entered) = (Box::pin(task), runtime.enter());
+    let mut task: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(task);
+    let _entered = runtime.enter();
     BEGINNING.fetch_add(1, SeqCst);
     let is_done = !HAS_ENDED.load(SeqCst)
         && task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
