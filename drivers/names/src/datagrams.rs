@@ -58,6 +58,8 @@ struct Known {
     /// The versions of the last news.
     versions: BTreeMap<u16, u64>,
     settled: BTreeSet<u16>,
+    /// Ports of other nodes that a client here had when their stand-ins were to be bound. None is settled: nobody tells when he goes.
+    blocked: BTreeSet<u16>,
 }
 
 impl Datagrams {
@@ -79,13 +81,19 @@ impl Datagrams {
     /// Makes room for the stand-ins of a port. Others go whose port nobody has used for longest; this node has to ask about that anew.
     fn make_room(&self, known: &mut Known) {
         for port in known.stand_ins.excess() {
-            known.settled.remove(&port);
-            if let Some(settled) = self.settled.get() {
-                // First: nobody sends any more to where they were.
-                settled(port, false);
-            }
+            // First: nobody sends any more to where they were.
+            self.mark(known, port, false);
             // Nobody waits for its addresses.
             let _ = known.stand_ins.leave_port(port);
+        }
+    }
+
+    /// Notes whether a port is settled, and tells of a change.
+    fn mark(&self, known: &mut Known, port: u16, is_settled: bool) {
+        let is_changed =
+            if is_settled { known.settled.insert(port) } else { known.settled.remove(&port) };
+        if is_changed && let Some(settled) = self.settled.get() {
+            settled(port, is_settled);
         }
     }
 
@@ -128,6 +136,9 @@ impl Names {
         {
             return Ok(());
         }
+        if self.is_blocked(port) {
+            return self.watch(port).await.map(drop);
+        }
         if self.stands_in_at(port) {
             // The coordinator has been asked since there is a stand-in.
             return Ok(());
@@ -148,20 +159,23 @@ impl Names {
             _ => return Err(NamesError::Malformed(self.0.mesh.founder())),
         };
         if self.is_outdated(news).await {
-            lock(&self.0.datagrams.known).versions.entry(port).or_default();
+            let mut known = lock(&self.0.datagrams.known);
+            if *known.versions.entry(port).or_default() <= news.version {
+                known.blocked.remove(&port);
+            }
         } else {
             self.heed(news).await;
         }
-        let is_new = lock(&self.0.datagrams.known).settled.insert(port);
-        if is_new && let Some(settled) = self.0.datagrams.settled.get() {
-            settled(port, true);
-        }
+        let mut known = lock(&self.0.datagrams.known);
+        let is_settled = !known.blocked.contains(&port);
+        self.0.datagrams.mark(&mut known, port, is_settled);
         Ok(news.holder)
     }
 
-    /// Whether news would give a sender's stand-in to a holder that has closed its socket long ago; the coordinator is not told of that.
+    /// Whether news would give a sender's port or stand-in to a holder that has closed its socket long ago; the coordinator is not told of that.
     async fn is_outdated(&self, PortNews { port, holder, .. }: PortNews) -> bool {
-        let other = holder.filter(|holder| *holder != self.0.me && self.stands_in_at(port));
+        let is_used = self.stands_in_at(port) || self.is_blocked(port);
+        let other = holder.filter(|holder| *holder != self.0.me && is_used);
         let Some(holder) = other else { return false };
         matches!(self.ask(holder, NameCall::IsBoundDatagrams(port)).await, Ok(NameReply::Is(false)))
     }
@@ -186,6 +200,10 @@ impl Names {
         lock(&self.0.datagrams.known).stand_ins.has_port(port)
     }
 
+    fn is_blocked(&self, port: u16) -> bool {
+        lock(&self.0.datagrams.known).blocked.contains(&port)
+    }
+
     /// Does what news of a port ask for, unless later ones have come.
     pub(crate) async fn heed(&self, news: PortNews) {
         let removed = self.apply(news);
@@ -201,12 +219,16 @@ impl Names {
             return None;
         }
         *version = news.version;
+        known.blocked.remove(&news.port);
         match news.holder {
             Some(holder) if holder != self.0.me => {
                 self.0.datagrams.make_room(&mut known);
                 // Who looks whether the port is bound has it for a moment.
                 let _alone = lock(&self.0.binding);
-                known.stand_ins.lead(news.port, holder, |socket, at| self.serve(socket, at));
+                if known.stand_ins.lead(news.port, holder, |socket, at| self.serve(socket, at)) {
+                    known.blocked.insert(news.port);
+                    self.0.datagrams.mark(&mut known, news.port, false);
+                }
                 None
             }
             _ => Some(known.stand_ins.stop_leading(news.port)),

@@ -134,13 +134,14 @@ impl StandIns {
         self.add(original, false, socket, open)
     }
 
-    /// Has stand-ins at a port for the sockets that a node has bound to it.
+    /// Has stand-ins at a port for the sockets that a node has bound to it. Returns whether a socket of this node is in the way.
     pub(crate) fn lead(
         &mut self,
         port: u16,
         holder: NodeId,
         open: impl Fn(Arc<UdpSocket>, SocketAddr) -> JoinHandle<()>,
-    ) {
+    ) -> bool {
+        let mut is_blocked = false;
         for ip in LOOPBACKS {
             let address = SocketAddr::new(ip, port);
             let original = Original { node: holder, address };
@@ -155,8 +156,10 @@ impl StandIns {
                 socket_at(address).and_then(|socket| self.add(original, true, socket, &open));
             if let Err(error) = added {
                 tracing::debug!(%address, %error, "cannot receive in a peer's place");
+                is_blocked |= error.kind() == io::ErrorKind::AddrInUse;
             }
         }
+        is_blocked
     }
 
     fn add(

@@ -167,4 +167,44 @@ def taken():
     child, server = Child(roundabout), made(SOCK_DGRAM, family=AF_UNIX)
     os.mkdir('folder'), server.bind('server'), print(child.tell(0), server.recvfrom(9, socket.MSG_DONTWAIT))
 
+def client_at(wish, port):
+    """A client of `port` to which its kernel gives the port `wish`, if it could by chance."""
+    IP_LOCAL_PORT_RANGE = 51
+    end = made(SOCK_DGRAM)
+    try: end.setsockopt(socket.IPPROTO_IP, IP_LOCAL_PORT_RANGE, struct.pack('HH', wish, wish)), end.connect(('127.0.0.1', port))
+    except OSError: (end := made(SOCK_DGRAM)).connect(('127.0.0.1', port))
+    end.settimeout(10)
+    return end
+
+def namesakes():
+    """Clients that have one port on three nodes get their own answers."""
+    server, port = first(SOCK_DGRAM)
+    def act(wish):
+        yield (end := client_at(wish, port)).send(own := b'%d' % os.getpid())
+        yield end.recv(20) == own
+    children = [Child(act, moves) for moves in (1, 2)]
+    (end := client_at(0, port)).send(b'here'), server.settimeout(10)
+    for child in children: child.tell(end.getsockname()[1])
+    for asked in [server.recvfrom(20) for _ in range(3)]: server.sendto(*asked)
+    print(end.recv(20), [child.hear() for child in children])
+
+def successor():
+    """A server is reached when a client that had its port has gone."""
+    def act(port):
+        yield (is_bound := bind(end := made(SOCK_DGRAM), '127.0.0.1', port))
+        os.read(gone, 1)
+        yield is_bound is True or bind(end, '127.0.0.1', port)
+        serve(end, b'served')
+    gone, going = os.pipe()
+    child = Child(act)
+    with client_at(0, 9) as end:
+        address = end.getsockname()
+        made(SOCK_DGRAM).connect(address), child.tell(address[1]), made(SOCK_DGRAM).connect(address)
+    os.write(going, b'.')
+    try: print(child.hear(), ask(SOCK_DGRAM, *address))
+    finally: child.end()
+
+def chosen():
+    namesakes(), successor()
+
 globals()[sys.argv[1]]()
