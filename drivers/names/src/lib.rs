@@ -58,6 +58,8 @@ const LED_PORTS_MAX: usize = 1024;
 
 /// How many free ports of this node are tried for one that no other node has.
 const TRIES_MAX: usize = 64;
+/// So many of those are ports of UDP [that no client gets](sockets::beyond_clients); then any will do.
+const TRIES_BEYOND_MAX: usize = 8;
 
 /// Why a port cannot be had.
 #[derive(Debug, thiserror::Error)]
@@ -159,8 +161,15 @@ impl Names {
         if address.port() != 0 {
             return self.bind_to(kind, address, &bind).await;
         }
-        for _ in 0..TRIES_MAX {
-            let port = sockets::free_port(kind, address).map_err(NamesError::Exhausted)?;
+        for turn in 0..TRIES_MAX {
+            let mut port = sockets::free_port(kind, address).map_err(NamesError::Exhausted)?;
+            if kind == Kind::Datagram && turn < TRIES_BEYOND_MAX {
+                port = sockets::beyond_clients(port);
+                // With `SO_REUSEADDR` the bind would share it.
+                if self.stands_in_at(port) || self.is_bound(kind, port) {
+                    continue;
+                }
+            }
             match self.bind_to(kind, SocketAddr::new(address.ip(), port), &bind).await {
                 Err(NamesError::InUse(_)) => {}
                 // Somebody here was faster.

@@ -64,6 +64,14 @@ pub(crate) fn free_port(kind: Kind, address: SocketAddr) -> io::Result<u16> {
     Ok(socket.local_addr()?.port())
 }
 
+/// Makes of a random port one that no node's kernel gives to a client, which it does without asking who has it elsewhere. TCP needs
+/// none: there connect(2) prefers even ports and bind(2) odd ones.
+pub(crate) fn beyond_clients(port: u16) -> u16 {
+    /// The end of `ip_local_port_range` in a new network namespace (ip(7)).
+    const CLIENTS_LAST: u16 = 60999;
+    u16::MAX - port % (u16::MAX - CLIENTS_LAST)
+}
+
 /// Tells whether any socket is bound to `port`: a bind(2) of ours would fail.
 ///
 /// `SO_REUSEADDR` keeps connections in TIME_WAIT from counting; and also sockets that have it themselves and have yet to listen.

@@ -204,7 +204,18 @@ def successor():
     try: print(child.hear(), ask(SOCK_DGRAM, *address))
     finally: child.end()
 
+def distinct():
+    """No client gets the port that was chosen for a server."""
+    def act(_):
+        end, port = first(SOCK_DGRAM)
+        yield port
+        serve(end, b'served')
+    child = Child(act)
+    port = int(child.tell(0))
+    try: (end := client_at(port, 9)).connect(('127.0.0.1', port)), end.send(b'?'), print(end.recv(9))
+    finally: child.end()
+
 def chosen():
-    namesakes(), successor()
+    namesakes(), successor(), distinct()
 
 globals()[sys.argv[1]]()
