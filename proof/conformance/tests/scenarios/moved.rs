@@ -278,6 +278,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("hang_ups_fail_reads_that_wait", |lab| odd(lab, "hung_up")),
     Scenario::new("resets_outlast_a_part", |lab| odd(lab, "reset")),
     Scenario::new("ports_are_shared", |lab| same(lab, include_str!("ports.py"), "shared")),
+    Scenario::new("chosen_ports_do_not_clash", |lab| same(lab, include_str!("ports.py"), "chosen")),
     Scenario::new("ports_and_names_are_not_taken", |lab| {
         same(lab, include_str!("ports.py"), "taken")
     }),
