@@ -137,7 +137,7 @@ pub enum VolumeRefusal {
 /// A question.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum MountsCall {
-    /// To the founder: the table as it is.
+    /// To the founder: the table as it is. From one that has none: the table that a node follows.
     Table,
     /// To the founder: the asker has a new volume.
     Create {

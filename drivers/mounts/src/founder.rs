@@ -61,6 +61,22 @@ impl Mounts {
         Some(reply_of(result))
     }
 
+    /// Goes on with the newest table that others follow, in place of a lost one. They would pass a new one over as older, and
+    /// what they have open would lead into new volumes of the same numbers.
+    pub(crate) async fn recover(&self, volumes: &mut Volumes) {
+        let others: Vec<NodeId> = self.0.mesh.peers().into_iter().map(|peer| peer.node).collect();
+        let answers = self.ask_each(others.into_iter(), &MountsCall::Table);
+        for (_, answer) in answers.join_all().await {
+            if let Some(MountsReply::Table(table)) = answer {
+                volumes.catch_up(table);
+            }
+        }
+        if volumes.table().version > 0 {
+            let kept = self.change(volumes, |_| Ok(())).await;
+            tracing::warn!(?kept, "the table of volumes was lost, and is taken from other nodes");
+        }
+    }
+
     /// Changes the table, and keeps it before anybody hears of the change.
     async fn change<T>(
         &self,
@@ -235,9 +251,17 @@ impl Mounts {
     }
 
     fn ask_all(&self, call: &MountsCall) -> JoinSet<(NodeId, Option<MountsReply>)> {
-        let mut answers = JoinSet::new();
         let others = self.0.mesh.peers().into_iter().map(|peer| peer.node);
-        for node in others.chain([self.0.me]) {
+        self.ask_each(others.chain([self.0.me]), call)
+    }
+
+    fn ask_each(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+        call: &MountsCall,
+    ) -> JoinSet<(NodeId, Option<MountsReply>)> {
+        let mut answers = JoinSet::new();
+        for node in nodes {
             let (mounts, call) = (self.clone(), call.clone());
             answers.spawn_on(
                 async move { (node, mounts.ask_one(node, &call).await) },

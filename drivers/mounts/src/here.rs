@@ -32,6 +32,11 @@ struct Mounted {
 }
 
 impl Here {
+    pub(crate) fn table(&self) -> VolumeTable {
+        let volumes = self.known.values().cloned().collect();
+        self.kept.clone().unwrap_or(VolumeTable { version: self.version, volumes })
+    }
+
     fn newest(&mut self, table: VolumeTable) -> VolumeTable {
         self.kept.take().filter(|kept| kept.version > table.version).unwrap_or(table)
     }

@@ -101,7 +101,7 @@ pub enum MountsError {
 /// Where the founder keeps its table.
 #[derive(Clone, Debug)]
 pub struct Kept {
-    /// Without a table in it there are no volumes.
+    /// Without a table in it there are only the volumes that others know who went on.
     pub store: Arc<dyn Store>,
     /// Whether this is another life of the founder only, and not of the whole fabric.
     pub others_went_on: bool,
@@ -146,7 +146,7 @@ impl Mounts {
         let kept = kept.map(|kept| Register::new(kept.store, Key::Volumes, VERSION));
         if let Some(kept) = &kept {
             let read = kept.read().map_err(|error| {
-                let what = "without the file there are no volumes";
+                let what = "without the file there are only those that waiting nodes know";
                 io::Error::new(error.kind(), format!("the table of volumes: {error}; {what}"))
             });
             table = read?.unwrap_or_default();
@@ -158,7 +158,14 @@ impl Mounts {
         let replaces_later = AtomicBool::new(false);
         let mounts =
             Mounts(Arc::new(Inner { mesh, me, runtime, site, table, kept, here, replaces_later }));
-        mounts.0.mesh.register(Topic::Mounts, Arc::new(mounts.clone()));
+        {
+            // Who asks meanwhile waits.
+            let volumes = &mut *mounts.0.table.lock().await;
+            mounts.0.mesh.register(Topic::Mounts, Arc::new(mounts.clone()));
+            if others_went_on && volumes.table().version == 0 {
+                mounts.recover(volumes).await;
+            }
+        }
         let mut first = VolumeTable::default();
         match tokio::time::timeout(FOUNDER_WITHIN, mounts.first_table()).await {
             Ok(Ok(table)) => {
@@ -327,6 +334,9 @@ impl Mounts {
             }
             MountsCall::Lend { name, bytes } => return self.lend(&name, bytes).await,
             call if self.0.me == self.0.mesh.founder() => return self.decide(from, call).await,
+            MountsCall::Table if self.0.mesh.is_founder(from) => {
+                return Some(MountsReply::Table(self.0.here.lock().await.table()));
+            }
             _ => return None,
         };
         Some(reply_of(result))

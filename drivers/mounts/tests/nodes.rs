@@ -6,7 +6,10 @@ mod support;
 use dunix_coordination::Directory;
 use dunix_ids::{NodeId, VolumeId};
 use dunix_mounts::{Kept, Mounts, MountsError, Site};
-use dunix_wire::mounts::{Mark, Source, Volume, VolumeRefusal};
+use dunix_wire::{
+    Topic,
+    mounts::{Mark, MountsCall, Source, Volume, VolumeRefusal, VolumeTable},
+};
 use std::{
     io,
     path::Path,
@@ -150,6 +153,19 @@ fn all_nodes_follow_or_none() {
     assert!(matches!(broken, Err(MountsError::Host(_))));
     let left = runtime.block_on(second.table()).unwrap().volumes;
     assert_eq!(left.iter().map(|volume| volume.name.as_str()).collect::<Vec<_>>(), ["data"]);
+}
+
+#[test]
+fn a_table_that_lacks_a_view_discards_nothing() {
+    let runtime = Runtime::new().unwrap();
+    let (_segment, _, one, two) = runtime.block_on(pair());
+    let there = Arc::<Noted>::default();
+    let (_first, second) = (start(&one, 1, &Arc::default(), None), start(&two, 2, &there, None));
+    runtime.block_on(second.create("src", Source::View("/srv".into()), |_, _| Ok(()))).unwrap();
+    let empty = MountsCall::Apply(VolumeTable { version: 9, volumes: Vec::new() });
+    let (body, limit) = (dunix_wire::encode(&empty), Duration::from_secs(30));
+    runtime.block_on(async { one.mesh.call(NodeId(2), Topic::Mounts, body, limit).await }).unwrap();
+    assert_eq!(there.take(), ["remove 1"]);
 }
 
 #[test]

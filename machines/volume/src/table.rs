@@ -100,6 +100,14 @@ impl Volumes {
         true
     }
 
+    /// Takes the table that a node follows, if that is newer. It does not tell of removed volumes, whose numbers may come again.
+    pub fn catch_up(&mut self, table: VolumeTable) {
+        if table.version > self.table.version {
+            self.last = table.volumes.iter().map(|volume| volume.id.0).fold(self.last, u16::max);
+            self.table = table;
+        }
+    }
+
     /// The fabric comes back: all nodes have gone, and begin new lives.
     pub fn come_back(&mut self) {
         for volume in &mut self.table.volumes {

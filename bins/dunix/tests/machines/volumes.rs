@@ -164,6 +164,44 @@ fn a_view_keeps_its_changes() {
     one.end();
 }
 
+/// A lost table comes back from who has waited for the founder. If nobody has, what was changed in a view is put aside.
+#[test]
+fn a_lost_table_costs_no_changes() {
+    let link = Link::new(2);
+    let keys = Keys::new("tables", 2);
+    let path = to_share(&keys, "src");
+    let table = disk(&link.spaces[0]).join("lib/dunix/tables.files/tree/volumes");
+    let [one, two] = [1, 2].map(|node| up(&link, &keys, node));
+    let create = ["volume", "create", "src", "--cow", "--path", &path];
+    two.dunix(&create);
+    one.dunix(&["run", "--", "mkdir", "/view"]);
+    let show = |one: &Machine| {
+        one.dunix(&["volume", "mount", "src", "/view"]);
+        on_both(one, "cat /view/f")
+    };
+    show(&one);
+    on_both(&one, "echo changed > /view/f");
+    one.dunix(&["volume", "umount", "src"]);
+    one.end();
+    std::fs::remove_file(&table).expect("removed");
+    let one = up(&link, &keys, 1);
+    assert!(table.exists());
+    assert_eq!(show(&one), "changed\n");
+
+    drop((one, two));
+    std::fs::remove_file(&table).expect("removed");
+    let [one, two] = [1, 2].map(|node| up(&link, &keys, node));
+    two.dunix(&create);
+    assert_eq!(show(&one), "of src\n");
+    one.dunix(&["volume", "umount", "src"]);
+    one.dunix(&["volume", "rm", "src"]);
+    let kept = disk(&link.spaces[1]).join("lib/dunix/tables.files/views.n2");
+    let found = std::process::Command::new("grep").args(["-rqx", "changed"]).arg(kept).status();
+    assert!(found.expect("grep runs").success(), "the changes are deleted");
+    two.end();
+    one.end();
+}
+
 /// A file system in memory, until this is dropped.
 struct Ramfs<'a>(&'a str);
 
