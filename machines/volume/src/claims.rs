@@ -138,15 +138,17 @@ impl Claims {
 }
 
 /// Files and directories that have lost a change which was acknowledged. The next write is told, and so are the next fsync(2) and syncfs(2), as where a disk has failed.
-/// `Who` tells writers apart: the fsync(2) of another one does not take the news away.
+/// `Who` tells writers apart: the write, the fsync(2) or the loss of another one does not take the news away.
 pub struct Losses<Who>(BTreeMap<Ino, Loss<Who>>);
 
 struct Loss<Who> {
     errno: Errno,
-    writer: Who,
+    /// Who has lost a change and not synced since, and whether a write has told him.
+    writers: BTreeMap<Who, bool>,
     /// Others that have been told by fsync(2).
     told: BTreeSet<Who>,
-    writer_knows: bool,
+    /// Until then anybody's write is told: the program may have moved.
+    somebody_knows: bool,
     syncer_knows: bool,
 }
 
@@ -159,11 +161,13 @@ impl<Who> Default for Losses<Who> {
 impl<Who: Ord> Losses<Who> {
     /// A change of this inode has failed.
     pub fn note(&mut self, writer: Who, ino: Ino, errno: Errno) {
+        let mut writers = self.0.remove(&ino).map(|loss| loss.writers).unwrap_or_default();
+        writers.insert(writer, false);
         if self.0.len() >= LOSSES_MAX {
             self.0.pop_first();
         }
-        let (told, writer_knows, syncer_knows) = Default::default();
-        self.0.insert(ino, Loss { errno, writer, told, writer_knows, syncer_knows });
+        let (told, somebody_knows, syncer_knows) = Default::default();
+        self.0.insert(ino, Loss { errno, writers, told, somebody_knows, syncer_knows });
     }
 
     /// Returns the error with which a request is to fail.
@@ -171,15 +175,17 @@ impl<Who: Ord> Losses<Who> {
         match request {
             FileRequest::Fsync { ino, .. } => {
                 let loss = self.0.get_mut(ino)?;
-                if loss.writer == from {
+                if loss.writers.remove(&from).is_some() && loss.writers.is_empty() {
                     return self.0.remove(ino).map(|loss| loss.errno);
                 }
-                loss.writer_knows = true;
+                loss.somebody_knows = true;
                 loss.told.insert(from).then_some(loss.errno)
             }
             FileRequest::Write { ino, from_cache: false, .. } => {
                 let loss = self.0.get_mut(ino)?;
-                (!core::mem::replace(&mut loss.writer_knows, true)).then_some(loss.errno)
+                let tell = |knows: &mut bool| !core::mem::replace(knows, true);
+                let is_first = tell(&mut loss.somebody_knows);
+                loss.writers.get_mut(&from).map_or(is_first, tell).then_some(loss.errno)
             }
             FileRequest::Syncfs => self.0.values_mut().fold(None, |found, loss| {
                 (!core::mem::replace(&mut loss.syncer_knows, true)).then_some(loss.errno).or(found)
@@ -220,6 +226,24 @@ mod tests {
         let sync = FileRequest::Fsync { ino: FILE.ino, data_only: false };
         let told = [B, B, A, A].map(|from| losses.report(from, &sync).is_some());
         assert_eq!(told, [true, false, true, false]);
+    }
+
+    #[test]
+    fn nothing_that_another_does_takes_the_news_from_a_writer() {
+        let (ino, append, from_cache, unprivileged) = (FILE.ino, false, false, false);
+        let write = FileRequest::Write { ino, offset: 0, append, from_cache, unprivileged };
+        let sync = FileRequest::Fsync { ino, data_only: false };
+        for (other, loses_too) in [(&sync, false), (&write, false), (&sync, true)] {
+            let mut losses = Losses::default();
+            losses.note(A, ino, Errno::ENOSPC);
+            if loses_too {
+                losses.note(B, ino, Errno::ENOSPC);
+            }
+            for (from, request) in [(B, other), (A, &write), (A, &sync)] {
+                let told = [(); 2].map(|()| losses.report(from, request));
+                assert_eq!(told, [Some(Errno::ENOSPC), None]);
+            }
+        }
     }
 
     const A: NodeId = NodeId(2);
