@@ -245,15 +245,23 @@ impl Journal {
     }
 
     /// Puts these records, which are all there are, in place of those that are written. Nothing may be appended meanwhile.
+    /// That puts them on disk, so `sync_data` is as for [`Journal::sync`].
     ///
     /// # Errors
     /// The host's; then all is as before.
-    pub(crate) fn begin_anew(&self, records: impl Iterator<Item = Record>) -> io::Result<()> {
+    pub(crate) fn begin_anew(
+        &self,
+        records: impl Iterator<Item = Record>,
+        sync_data: impl FnOnce(&[Ino]),
+    ) -> io::Result<()> {
         let _syncing = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let successors = self.lock().successors.clone();
+        sync_data(&successors);
         let fresh = State::begin(&self.directory, records)?;
         let mut state = self.lock();
         let condemned = std::mem::take(&mut state.condemned);
-        *state = State { condemned, ..fresh };
+        let successors = state.successors.split_off(successors.len());
+        *state = State { condemned, successors, ..fresh };
         Ok(())
     }
 
@@ -335,8 +343,10 @@ impl State {
             file.set_len(length)?;
         }
         file.sync_all()?;
+        let directory = File::open(directory)?;
         fs::rename(&fresh, path)?;
-        File::open(directory)?.sync_all()?;
+        // There is no way back: what is appended to the former file nobody reads.
+        let failure = directory.sync_all().err().map(|error| io_errno(&error));
         let mut state = State {
             file: Arc::new(file),
             spare: open_fresh().ok(),
@@ -347,7 +357,7 @@ impl State {
             begun: length,
             unwritten: Vec::new(),
             numbered: Ino(0),
-            failure: None,
+            failure,
             condemned: Vec::new(),
             successors: Vec::new(),
         };
@@ -386,6 +396,16 @@ fn entry(bytes: &[u8]) -> Option<(Vec<Record>, usize)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_journal_comes_after_the_data_of_successors() {
+        let directory = tempfile::tempdir().unwrap();
+        let journal = Journal::begin(directory.path(), std::iter::empty).unwrap();
+        journal.note_successor(Ino(7));
+        let mut synced: Vec<Ino> = Vec::new();
+        journal.begin_anew(std::iter::empty(), |files| synced = files.to_vec()).unwrap();
+        assert_eq!(synced, [Ino(7)]);
+    }
 
     #[test]
     fn bytes_of_a_user_in_a_torn_entry_are_no_records() {

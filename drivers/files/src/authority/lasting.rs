@@ -170,7 +170,8 @@ impl Authority {
         if let Some(journal) = self.journal.as_ref().filter(|journal| journal.is_long()) {
             let mut state = self.state();
             self.record(&mut state, None);
-            if let Err(error) = journal.begin_anew(state.all_records()) {
+            let flush = |successors: &[Ino]| self.objects.flush(successors);
+            if let Err(error) = journal.begin_anew(state.all_records(), flush) {
                 tracing::warn!(%error, "the journal cannot be written anew, and grows on");
             }
         }
