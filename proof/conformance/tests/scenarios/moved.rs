@@ -110,8 +110,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("masters_signal_from_afar", |lab| interrupted(lab, "masters")),
     Scenario::new("numbers_of_ipc_count_everywhere", |lab| apart(lab, "numbers")),
     Scenario::new("connections_end_and_urge", |lab| apart(lab, "connections")),
-    Scenario::new("any_number_of_ports_is_reached", |lab| apart(lab, "listeners")),
-    Scenario::new("connected_sockets_outlast_other_senders", |lab| apart(lab, "senders")),
+    // Each of these two leaves a thousand sockets with a daemon, which would slow down what follows.
+    Scenario::new("any_number_of_ports_is_reached", |_| apart(&Lab::start(3)?, "listeners")),
+    Scenario::new("connected_sockets_outlast_other_senders", |_| apart(&Lab::start(3)?, "senders")),
     Scenario::long("any_number_of_fifos_is_opened", |lab| apart(lab, "fifos")),
     Scenario::new("abstract_names_exclude_each_other", |lab| apart(lab, "rivals")),
     Scenario::new("homes_lend_no_rights", |lab| apart(lab, "rights")),

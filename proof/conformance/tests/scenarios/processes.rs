@@ -142,7 +142,7 @@ for kid, file in zip(kids, held):
     for what in file.seek, lambda _: open(f\"/proc/{kid.pid}/stat\"), lambda _: os.listdir(f\"/proc/{kid.pid}\"):
         try: what(0); print(len(file.read()))
         except OSError as error: print(error.errno)
-' | tail -n +1";
+' | tail -n +1; kill $(jobs -p)";
     let wanted = "[True, True, True]\n[True, True, True] ['Z', 'Z', 'Z']\n[False, False, False]\n\
                   3\n2\n2\n3\n2\n2\n3\n2\n2\n";
     shows(lab, script, wanted)
