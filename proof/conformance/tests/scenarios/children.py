@@ -3,7 +3,7 @@ import ctypes, mmap, os, resource, signal, subprocess, sys, threading, time
 from nodes import attempt, become, move, until_asleep
 
 LIBC, LONG = ctypes.CDLL(None, use_errno=True), ctypes.c_long
-WALL = 0x4000_0000
+WALL, SAMPLED_CLOCK = 0x4000_0000, -8
 
 def clone(flags, place=None):
     child = LIBC.syscall(*map(LONG, (56, flags, 0)), place, None, None)
@@ -127,7 +127,8 @@ def forked_by_a_sharer():
 def times_of_a_child():
     """sigaction(2), si_utime and si_stime: its own, not those of its children."""
     def work():
-        while time.process_time() < .15: sum(range(10_000))
+        # The kernel tells its samples, of which a machine that stalls takes fewer.
+        while min(time.process_time(), time.clock_gettime(SAMPLED_CLOCK)) < .15: sum(range(10_000))
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD])
     wanted, info = (LONG * 16)(1 << signal.SIGCHLD - 1), (LONG * 16)()
     for act in work, lambda: in_child(work):

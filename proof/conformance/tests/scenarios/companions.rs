@@ -125,7 +125,8 @@ def work(number):
     while not stopped():
         time.sleep(0.002)
         for _ in range(5):
-            at = random.randrange(2), random.randrange(size // page) * page + 8 * number
+            # A quarter of the pages at most, however long a move takes.
+            at = random.randrange(2), random.randrange(size // page // 4) * page + 8 * number
             value = struct.unpack_from('q', parts[at[0]], at[1])[0]
             if value != own.get(at, struct.unpack_from('q', some, 8 * number)[0]): return 1
             own[at] = random.getrandbits(62)

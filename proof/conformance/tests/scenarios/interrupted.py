@@ -266,8 +266,8 @@ def ghosts():
         else:
             os.kill(child, signal.SIGUSR1)
             os.read(told, 1)
-        # There is nothing to wait for but that nothing happens.
-        time.sleep(0.3)
+        # There is nothing to wait for but that nothing happens. Each look takes both daemons, so no time counts in which one stalls.
+        for _ in range(30): status(child), time.sleep(0.01)
         os.write(sink, b'left')
         time.sleep(0.3)
         print(how, select.select([source], [], [], 0)[0] == [source])

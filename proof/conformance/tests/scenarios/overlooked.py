@@ -62,13 +62,13 @@ def computed():
             pass
     start, span = time.process_time(), struct.pack("2l", 0, 600_000_000)
     (sleeper := threading.Thread(target=ctypes.CDLL(None).clock_nanosleep, args=(time.CLOCK_PROCESS_CPUTIME_ID, 0, span, None), daemon=True)).start()
-    compute(start + 0.45), move(), compute(start + 1)
+    compute(start + 0.45), move(), compute(start + 1), sleeper.join(10)
     print(time.process_time() - start >= 0.6, sleeper.is_alive())
     # Until an instant of another thread's clock, which this node's kernel would reach much later.
     clock, start = time.pthread_getcpuclockid(threading.get_ident()), time.process_time()
     end = struct.pack("2l", *divmod(time.clock_gettime_ns(clock) + 100_000_000, 10**9))
     (sleeper := threading.Thread(target=lambda: print(ctypes.CDLL(None).clock_nanosleep(clock, 1, end, None)), daemon=True)).start()
-    move(), compute(start + 0.5)
+    move(), compute(start + 0.5), sleeper.join(10)
     print(time.process_time() - start >= 0.1, sleeper.is_alive())
 
 

@@ -652,8 +652,8 @@ END
 /usr/bin/python3 w.py; timeout 5 sleep 0.1; echo $?; for i in 1 2 3 4 5 6 7 8; do timeout 5 /bin/true; done; echo $?";
     /// fifo(7): a named pipe joins whoever opens it, wherever.
     named_pipes = "mkfifo f; /bin/echo through > f & timeout 5 cat f; echo $?; wait";
-    /// bash(1): process substitution and coprocesses.
+    /// bash(1): process substitution and coprocesses, whose descriptors the shell closes as soon as they end.
     substitutions = "cat <(/bin/echo in); /bin/echo out | tee >(tr a-z A-Z > o) > /dev/null; \
         until [ -s o ]; do sleep 0.02; done; cat o; \
-        coproc tr a-z A-Z; echo co >&${COPROC[1]}; exec {COPROC[1]}>&-; cat <&${COPROC[0]}";
+        coproc tr a-z A-Z; exec 5<&${COPROC[0]}; echo co >&${COPROC[1]}; exec {COPROC[1]}>&-; cat <&5";
 }

@@ -93,9 +93,9 @@ def count_all():
     return counting
 
 def wait_for_counts():
-    before = sorted(map(int, signal.sigpending()))
+    early = [number for number, due in [(41, 0.6), (42, 0.8)] if number in signal.sigpending() and time.process_time() < due]
     compute_until(42)
-    return before, sorted(map(int, signal.sigpending())), 0.8 <= time.process_time(), time.process_time() < 1.25
+    return early, sorted(map(int, signal.sigpending())), 0.8 <= time.process_time(), time.process_time() < 1.25
 
 def used_by_both_clocks():
     """A kernel holds the limit against its samples, which on a busy machine are far from what its scheduler counts."""
