@@ -54,6 +54,12 @@ pub fn is_full() -> bool {
     std::env::args().any(|argument| argument == "--include-ignored")
 }
 
+/// How often something is repeated: a few times, or many if [`is_full`].
+#[must_use]
+pub fn rounds(few: usize, many: usize) -> usize {
+    if is_full() { many } else { few }
+}
+
 /// Runs the scenarios whose names contain one of the arguments, or all of them.
 pub fn main(scenarios: &[Scenario], nodes: usize) -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -9,6 +9,6 @@ mod outcome;
 pub mod storm;
 pub mod witness;
 
-pub use harness::{Scenario, Verdict, is_full, main};
+pub use harness::{Scenario, Verdict, is_full, main, rounds};
 pub use lab::{Lab, Scratch, binary};
 pub use outcome::{Outcome, run_within, until, wait_within};

@@ -100,14 +100,14 @@ print(sorted(numbers) == [750000 + i for i in range(12)], *sorted(nodes))
 /// The same with workers that are programs of their own, and find the locks by their names.
 const PROGRAMS: &str = "
 import multiprocessing as mp, time
-work = '(sum(i & 1 for i in range(1500000)), open(\"/proc/self/status\").read().split(\"Node:\")[1].split()[0])'
+work = '(sum(i & 1 for i in range(300000)), open(\"/proc/self/status\").read().split(\"Node:\")[1].split()[0])'
 for method in 'spawn', 'forkserver':
     with mp.get_context(method).Pool(6) as pool:
         numbers, nodes, deadline = set(), set(), time.monotonic() + 20
         # The first worker may be done with them before another has started.
         while len(nodes) < 2 and time.monotonic() < deadline:
             for number, node in pool.map(eval, [work] * 12, chunksize=1): numbers.add(number), nodes.add(node)
-    print(numbers == {750000} and len(nodes) > 1)
+    print(numbers == {150000} and len(nodes) > 1)
 ";
 
 /// Processes that write to memory without a name and with one, each to words of its own, and look whether what they wrote before is there.

@@ -2,7 +2,7 @@
 //!
 //! Each runs natively, and with every program on the next node in turn; with `cargo xtask test --full` also on one node.
 
-use dunix_conformance::{Lab, Outcome, Scenario, Scratch, Verdict, is_full};
+use dunix_conformance::{Lab, Outcome, Scenario, Scratch, Verdict, is_full, rounds};
 
 macro_rules! scripts {
     ($($(#[doc = $why:literal])+ $name:ident = $script:expr;)+) => {
@@ -37,6 +37,11 @@ pub(super) fn same_with(lab: &Lab, script: &str, placements: &[&str]) -> Verdict
 /// Whether an exception has ended a process or thread of Python. Both runs may end so alike, and a child's end may show nowhere else.
 fn has_raised(outcome: &Outcome) -> bool {
     outcome.stderr.contains("Traceback (most recent call last)")
+}
+
+/// A script that finds the number of its [`rounds`] in `$rounds`.
+fn with_rounds(few: usize, many: usize, script: &str) -> String {
+    format!("rounds={}\n{script}", rounds(few, many))
 }
 
 scripts! {
@@ -575,7 +580,7 @@ END
     /// Threads on all processors that fork, start programs, write code and fault, each interrupted 5,000 times a second.
     nothing_tears = concat!("cat > t.c << 'END'\n", include_str!("../../../../guest/programs/tears.c"), "\nEND\ncc -w -O1 -pthread -o t t.c && DUNIX_PLACE=local ./t 200; echo $?");
     /// sigqueue(3): all that another process sends is handled once, while threads come and go and programs start.
-    every_signal_is_handled_once = concat!("cat > v.c << 'END'\n", include_str!("../../../../guest/programs/volleys.c"), "\nEND\ncc -w -O1 -pthread -o v v.c && DUNIX_PLACE=local ./v 20; echo $?");
+    every_signal_is_handled_once = &with_rounds(5, 20, concat!("cat > v.c << 'END'\n", include_str!("../../../../guest/programs/volleys.c"), "\nEND\ncc -w -O1 -pthread -o v v.c && DUNIX_PLACE=local ./v $rounds; echo $?"));
     /// bind(2): a port is one's alone, on whichever node the others are, and free as soon as it is given up.
     ports_come_free = "cat > b.py <<'END'
 import os, signal, socket, sys
@@ -590,10 +595,10 @@ END
 for i in 1 2 3 4; do [ $(/usr/bin/python3 b.py $port) = $port ] && echo $i; done
 for i in 1 2 3 4; do port=$(/usr/bin/python3 b.py 0); [ $(/usr/bin/python3 b.py $port) = $port ] && echo $i; done";
     /// fork(2) of a process that is killed meanwhile: its child is there, with a name and another parent, or never was.
-    killed_while_forking = "cat > k.py <<'END'
-import os, signal, time
-wrong = 0
-for round in range(30):
+    killed_while_forking = &with_rounds(10, 30, "cat > k.py <<'END'
+import os, signal, sys, time
+wrong, rounds = 0, int(sys.argv[1])
+for round in range(rounds):
     ours, theirs = os.pipe()
     forker = os.fork()
     if forker == 0:
@@ -601,14 +606,14 @@ for round in range(30):
             if os.fork(): continue
             time.sleep(0.1); os.kill(os.getpid(), 0); os.setpgid(0, 0)
             os.write(theirs, b'%d %d\\n' % (os.getpid(), os.getpgrp())); os._exit(0)
-    os.close(theirs); time.sleep(0.005 + round * 0.0007); os.kill(forker, signal.SIGKILL)
+    os.close(theirs); time.sleep(0.005 + 0.021 * round / rounds); os.kill(forker, signal.SIGKILL)
     wrong += os.waitpid(forker, 0)[1] != signal.SIGKILL
     # Ends when all children have.
     said = [line.split() for line in open(ours)]
     wrong += sum(pid != group for pid, group in said) + (len({pid for pid, _ in said}) != len(said))
 print(wrong)
 END
-/usr/bin/python3 k.py; echo $?";
+/usr/bin/python3 k.py $rounds; echo $?");
     /// wait(2): what changes shows to a wait that does not block as soon as anything else tells of it; threads and
     /// handlers reap at the same time; a child with another exit signal is nobody's to an ordinary wait.
     children_are_reaped_once = "cat > w.py <<'END'
