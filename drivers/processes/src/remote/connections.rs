@@ -179,7 +179,7 @@ impl Object {
     pub(super) fn called_as(&self, call: &CallArguments) -> Option<RemoteKind> {
         match self.purpose {
             Purpose::Calls(what) => Some(what),
-            Purpose::Forward(_) => None,
+            Purpose::Forward => None,
             Purpose::Relay => asks_question(call).then_some(RemoteKind::Socket),
         }
     }

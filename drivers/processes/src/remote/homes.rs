@@ -70,7 +70,7 @@ pub(crate) enum Purpose {
     /// Calls are run on it one by one.
     Calls(RemoteKind),
     /// It has [another home](super::rehoming), of which not all holders know.
-    Forward(Successor),
+    Forward,
 }
 
 impl Purpose {
@@ -127,8 +127,8 @@ struct Kept {
     calls: BTreeMap<(NodeId, u64), Arc<Notify>>,
     /// Nodes that have died: words about what they hold may come later.
     dead: BTreeSet<NodeId>,
-    /// The last [`OBJECTS_MAX`] that have got another home: a call may come after its node has let go.
-    replaced: BTreeSet<u64>,
+    /// Those that have got another home; up to [`OBJECTS_MAX`] also if nobody holds them: a call may come after its node has let go.
+    replaced: BTreeMap<u64, Successor>,
     last: u64,
 }
 
@@ -192,12 +192,16 @@ impl Homes {
     }
 
     /// Lets go of an object, which the caller still has, and keeps its [`Purpose::Forward`] for the same holders.
-    pub(super) fn replace(&self, serial: u64, forward: Object) {
+    pub(super) fn replace(&self, serial: u64, nothing: OwnedFd, next: Successor) {
+        let forward = Object::new(nothing, Purpose::Forward, Vec::new());
         let mut kept = lock(&self.kept);
         if kept.replaced.len() >= OBJECTS_MAX {
-            kept.replaced.pop_first();
+            let oldest = kept.replaced.keys().copied().find(|it| !kept.objects.contains_key(it));
+            if let Some(oldest) = oldest {
+                kept.replaced.remove(&oldest);
+            }
         }
-        kept.replaced.insert(serial);
+        kept.replaced.insert(serial, next);
         let Some(held) = kept.remove(serial) else { return };
         self.watches.forget_object(serial);
         self.note_unused([&held]);
@@ -206,7 +210,13 @@ impl Homes {
 
     /// Whether an object has got another home.
     pub(super) fn is_replaced(&self, serial: u64) -> bool {
-        lock(&self.kept).replaced.contains(&serial)
+        lock(&self.kept).replaced.contains_key(&serial)
+    }
+
+    /// What has taken the place of an object that somebody still holds.
+    pub(super) fn successor(&self, serial: u64) -> Option<Successor> {
+        let kept = lock(&self.kept);
+        kept.replaced.get(&serial).copied().filter(|_| kept.objects.contains_key(&serial))
     }
 
     /// Has names and options of a socket be told when it is no object any more.

@@ -23,6 +23,7 @@ use rustix::net::{
 };
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::{Arc, Mutex, Weak};
 
@@ -39,7 +40,10 @@ const WRITES_MAX: usize = 64;
 /// The placeholders of a node, by what they stand for; each lives as long as a table names it. An object has several only if they
 /// were made for it at different [homes](super::rehoming).
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Mirrors(Arc<Mutex<BTreeMap<ObjectId, Vec<Weak<Mirror>>>>>);
+pub(crate) struct Mirrors(Arc<Mutex<BTreeMap<Key, Weak<Mirror>>>>);
+
+/// An object's home and number, and which of its placeholders is meant. Flat, it is no larger than an [`ObjectId`].
+type Key = (NodeId, u64, u32);
 
 /// What stands for one object.
 #[derive(Debug)]
@@ -103,20 +107,20 @@ impl Mirrors {
     ) -> Result<Option<Arc<Mirror>>> {
         let Some(shape) = Shape::of(what, flags) else { return Ok(None) };
         let mut mirrors = lock(&self.0);
-        if let Some(mirror) = living(mirrors.get(&object)).pop() {
+        if let Some(mirror) = living(mirrors.range(keys_of(object))).pop() {
             return Ok(Some(mirror));
         }
         let mirror = Arc::new(Mirror::new(shape)?);
         mirror.show(&mut lock(&mirror.shown), ready, 0)?;
-        mirrors.retain(|_, its| its.iter().any(|mirror| mirror.strong_count() > 0));
-        mirrors.insert(object, vec![Arc::downgrade(&mirror)]);
+        mirrors.retain(|_, mirror| mirror.strong_count() > 0);
+        mirrors.insert((object.home, object.serial, 0), Arc::downgrade(&mirror));
         Ok(Some(mirror))
     }
 
     /// Whether a descriptor is a placeholder, of whichever object.
     pub(super) fn have(&self, fd: &OwnedFd) -> Result<bool> {
         let wanted = fstat(fd).map(|stat| (stat.st_dev, stat.st_ino))?;
-        let mirrors = living(lock(&self.0).values());
+        let mirrors = living(lock(&self.0).iter());
         Ok(mirrors.iter().any(|mirror| mirror.file == wanted))
     }
 
@@ -129,7 +133,7 @@ impl Mirrors {
     /// The home says what is ready.
     pub(crate) fn set(&self, home: NodeId, readiness: Readiness) {
         let object = ObjectId { home, serial: readiness.object };
-        let mirrors = living(lock(&self.0).get(&object));
+        let mirrors = living(lock(&self.0).range(keys_of(object)));
         for mirror in mirrors {
             let mut shown = lock(&mirror.shown);
             if shown.former_home == Some(home) {
@@ -148,18 +152,20 @@ impl Mirrors {
     /// What stood for an object stands for another one. Returns what all of that one's show, if it has any.
     pub(super) fn rename(&self, former: ObjectId, next: ObjectId) -> Option<u16> {
         let mut mirrors = lock(&self.0);
-        for mirror in living(&mirrors.remove(&former)) {
+        let its: BTreeMap<_, _> = mirrors.extract_if(keys_of(former), |_, _| true).collect();
+        let free = mirrors.range(keys_of(next)).next_back().map_or(0, |(key, _)| key.2 + 1);
+        for (which, mirror) in (free..).zip(living(its.iter())) {
             let mut shown = lock(&mirror.shown);
             (shown.serial, shown.former_home) = (0, Some(former.home));
-            mirrors.entry(next).or_default().push(Arc::downgrade(&mirror));
+            mirrors.insert((next.home, next.serial, which), Arc::downgrade(&mirror));
         }
-        living(mirrors.get(&next)).iter().map(|it| it.events()).reduce(|one, other| one & other)
+        let all = living(mirrors.range(keys_of(next)));
+        all.iter().map(|it| it.events()).reduce(|one, other| one & other)
     }
 
     /// A home died: calls on its objects fail at once, which is what readiness promises.
     pub(crate) fn lose(&self, home: NodeId) {
-        let its = ObjectId { home, serial: 0 }..=ObjectId { home, serial: u64::MAX };
-        let lost = living(lock(&self.0).range(its).map(|(_, mirrors)| mirrors));
+        let lost = living(lock(&self.0).range((home, 0, 0)..=(home, u64::MAX, u32::MAX)));
         for mirror in lost {
             let mut shown = lock(&mirror.shown);
             shown.serial = u64::MAX;
@@ -168,8 +174,12 @@ impl Mirrors {
     }
 }
 
-fn living<'a>(mirrors: impl IntoIterator<Item = &'a Vec<Weak<Mirror>>>) -> Vec<Arc<Mirror>> {
-    mirrors.into_iter().flatten().filter_map(Weak::upgrade).collect()
+fn keys_of(ObjectId { home, serial }: ObjectId) -> RangeInclusive<Key> {
+    (home, serial, 0)..=(home, serial, u32::MAX)
+}
+
+fn living<'a>(mirrors: impl Iterator<Item = (&'a Key, &'a Weak<Mirror>)>) -> Vec<Arc<Mirror>> {
+    mirrors.filter_map(|(_, mirror)| mirror.upgrade()).collect()
 }
 
 impl Mirror {
@@ -374,6 +384,17 @@ mod tests {
     fn shows(mirrors: &Mirrors, mirror: &Mirror, serial: u64, events: u16) -> u16 {
         mirrors.set(NodeId(1), Readiness { object: 7, events, anew: 0, serial });
         ready_now(&mirror.placeholder)
+    }
+
+    #[test]
+    fn placeholders_of_two_homes_both_follow_the_last() {
+        let (mirrors, new) = mirror(RemoteKind::Socket, OFlags::RDWR);
+        let former = ObjectId { home: NodeId(2), serial: 3 };
+        let old = mirrors.of(former, RemoteKind::Socket, OFlags::RDWR.bits(), 0).unwrap().unwrap();
+        assert_eq!(mirrors.rename(former, OBJECT), Some(0));
+        mirrors.lose(former.home);
+        assert_eq!(shows(&mirrors, &old, 1, IN), IN);
+        assert_eq!(ready_now(&new.placeholder), IN);
     }
 
     #[test]

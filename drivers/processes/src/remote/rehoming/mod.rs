@@ -16,7 +16,6 @@ mod images;
 pub(super) use gate::Gate;
 pub(super) use holder::Snapshots;
 
-use super::homes::{Object, Purpose};
 use super::{Holders, passing};
 use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -87,7 +86,7 @@ impl Node {
         for ((&(serial, _), next), (mut gate, nothing)) in
             group.objects.iter().zip(successors).zip(shut)
         {
-            self.homes.replace(serial, Object::new(nothing, Purpose::Forward(next), Vec::new()));
+            self.homes.replace(serial, nothing, next);
             *gate = true;
             self.runtime.spawn(self.clone().spread_word(serial, next));
         }
@@ -132,9 +131,7 @@ impl Node {
 
     /// Has the processes of a node use the successor of an object, if it has one.
     pub(super) async fn tell_successor(&self, object: u64, holder: NodeId) {
-        let Some(Purpose::Forward(next)) = self.homes.get(object).map(|it| it.purpose) else {
-            return;
-        };
+        let Some(next) = self.homes.successor(object) else { return };
         self.insist(holder, &ProcessesCall::Rehomed { object, next }).await;
     }
 }
