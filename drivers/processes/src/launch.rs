@@ -249,7 +249,7 @@ impl Node {
             if let ExitStatus::Killed { signal, .. } = status {
                 local.dismissal.note(signal);
             }
-            let (written, dismissed) = (local.remote.written(), local.dismissal.due());
+            let written = local.remote.written();
             // A parent that is here shares the fate of what this node has written.
             let stays_here = state.table.parent(pid).is_some_and(|of| state.table.is_here(of));
             let files = if stays_here { Vec::new() } else { self.extension.flush_files() };
@@ -257,7 +257,7 @@ impl Node {
                 state.table.exited(now, pid, status, rusage);
                 return None;
             }
-            Some((pid, written, dismissed, files))
+            Some((pid, written, state.locals.get_mut(&pid)?.dismissal.due(), files))
         });
         if let Some(pid) = ended {
             self.announce(|| crate::ProcessEvent::Exited { pid, status });

@@ -74,7 +74,8 @@ impl Node {
         let kept = self.homes.get(called);
         let demand = kept.as_ref().and_then(|object| Demand::of(&request.call, object.purpose));
         let outcome = match kept.or_else(|| self.connection(called)) {
-            _ if self.homes.is_replaced(called) => None,
+            Some(object) if object.purpose == Purpose::Forward => None,
+            None if self.homes.is_replaced(called) => None,
             None => Some(Err(Errno::BADF)),
             Some(object) => {
                 let run = pin!(self.run_request(from, (object.clone(), request), &cancelled));

@@ -176,7 +176,7 @@ impl Homes {
 
     /// The same, unless it has another home or is getting one.
     pub(super) fn get_staying(&self, serial: u64) -> Option<Arc<Object>> {
-        self.get(serial).filter(|object| object.gate().is_open() && !self.is_replaced(serial))
+        self.get(serial).filter(|it| it.purpose != Purpose::Forward && it.gate().is_open())
     }
 
     /// The numbers of all objects.
