@@ -284,11 +284,8 @@ impl MadePipe {
             Direction::Read => (&self.write, StandsFor::Itself),
             Direction::Both => return Err(Errno::PROTO),
         };
-        let file = fstat(own).map(|stat| (stat.st_dev, stat.st_ino))?;
-        let (relay, orders) = Relay::new(file, drains.then_some(object), stands_for);
-        let (end, relay) = (node.homes.note_end(own), relay.after(behind).into());
-        let (socket, follows) = (rustix::io::fcntl_dupfd_cloexec(own, 0)?.into(), Follows::Nothing);
-        Ok(PendingRelay { object, direction, socket, end, relay, orders, follows })
+        let ours = rustix::io::fcntl_dupfd_cloexec(own, 0)?;
+        PendingRelay::new(&node.homes, (object, direction, stands_for), ours, own, drains, behind)
     }
 
     /// A description of an end, or of both.

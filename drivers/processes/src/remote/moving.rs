@@ -276,14 +276,25 @@ pub(crate) fn shared_file(
     if !is_plain || node.has_alone(&fd, stat.st_dev)? || node.homes.has_description(fd.as_fd()) {
         return Ok(None);
     }
-    let is_locked = fdinfo::of(host_pid, number)?.lines().any(|line| line.starts_with("lock:"));
-    let (shown, inode) = (path_of(fd.as_fd())?, stat.st_ino);
-    let Some(path) = name_in_tree(node, host_pid, &shown, &stat).filter(|_| !is_locked) else {
+    let name = |shown: Vec<u8>| name_in_tree(node, host_pid, &shown, &stat);
+    let image = file_image(node, &fd, stat.st_ino, (host_pid, number), name)?;
+    Ok(image.map(|image| (fd, image)))
+}
+
+/// Describes a file that a host process has by a number; none if it is locked by that, or the path that it shows leads to no `name`.
+pub(super) fn file_image(
+    node: &Node,
+    fd: &OwnedFd,
+    inode: u64,
+    (host_pid, number): (u32, i32),
+    name: impl FnOnce(Vec<u8>) -> Option<Vec<u8>>,
+) -> Result<Option<FileImage>, Errno> {
+    if fdinfo::of(host_pid, number)?.lines().any(|line| line.starts_with("lock:")) {
         return Ok(None);
-    };
-    let offset = rustix::fs::seek(&fd, SeekFrom::Current(0))?;
-    let (path, flags) = (node.below_root(path), flags.bits());
-    Ok(Some((fd, FileImage { path, inode, flags, offset })))
+    }
+    let Some(path) = name(path_of(fd.as_fd())?) else { return Ok(None) };
+    let (flags, offset) = (fcntl_getfl(fd)?.bits(), rustix::fs::seek(fd, SeekFrom::Current(0))?);
+    Ok(Some(FileImage { path: node.below_root(path), inode, flags, offset }))
 }
 
 /// What a file of proc(5) tells of the process itself, under the name by which it finds that at every node: `/proc/self/...`.

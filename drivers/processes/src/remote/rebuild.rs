@@ -290,22 +290,35 @@ impl Rebuilt {
     fn relay(
         &mut self,
         here: &Here<'_>,
-        (object, direction, stands_for): (ObjectId, Direction, StandsFor),
+        way: (ObjectId, Direction, StandsFor),
         ours: OwnedFd,
         theirs: &OwnedFd,
         drains: bool,
     ) -> Result<(), Errno> {
-        let stat = rustix::fs::fstat(theirs)?;
-        let (file, beyond) = ((stat.st_dev, stat.st_ino), drains.then_some(object));
-        let (relay, orders) = Relay::new(file, beyond, stands_for);
-        let relay = Arc::new(relay);
-        if direction != Direction::Read {
-            self.table.add_relay(relay.clone());
+        let pending = PendingRelay::new(here.homes, way, ours, theirs, drains, 0)?;
+        if pending.direction != Direction::Read {
+            self.table.add_relay(pending.relay.clone());
         }
-        let end = here.homes.carried.note(&ours);
-        let (socket, follows) = (Socket::from(ours), Follows::Nothing);
-        self.relays.push(PendingRelay { object, direction, socket, end, relay, orders, follows });
+        self.relays.push(pending);
         Ok(())
+    }
+}
+
+impl PendingRelay {
+    /// A relay between `ours` and an object, for the processes' end, which waits `behind` so many earlier ones.
+    pub(crate) fn new(
+        homes: &Homes,
+        (object, direction, stands_for): (ObjectId, Direction, StandsFor),
+        ours: OwnedFd,
+        theirs: &OwnedFd,
+        drains: bool,
+        behind: u8,
+    ) -> Result<PendingRelay, Errno> {
+        let file = rustix::fs::fstat(theirs).map(|stat| (stat.st_dev, stat.st_ino))?;
+        let (relay, orders) = Relay::new(file, drains.then_some(object), stands_for);
+        let (end, relay) = (homes.note_end(&ours), Arc::new(relay.after(behind)));
+        let (socket, follows) = (Socket::from(ours), Follows::Nothing);
+        Ok(PendingRelay { object, direction, socket, end, relay, orders, follows })
     }
 }
 

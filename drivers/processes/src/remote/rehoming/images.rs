@@ -7,11 +7,12 @@
 
 use crate::moving::{MadePipe, empty_pipe_image, make_known, pipe_image};
 use crate::node::Node;
-use crate::remote::capture::{access, is_anonymous, path_of};
+use crate::remote::capture::{access, is_anonymous};
 use crate::remote::carried::Link;
 use crate::remote::homes::{Object, Purpose, reopen};
+use crate::remote::moving::file_image;
 use crate::remote::offer::name_below;
-use crate::remote::{Offer, PendingRelay, fdinfo};
+use crate::remote::{Offer, PendingRelay};
 use crate::slots::Numbered;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_keeper::protocol::OpenSpec;
@@ -97,7 +98,7 @@ impl Group {
         let ends = flags.iter().map(OFlags::bits).collect();
         let mut offer = Offer::new(node.clone(), to);
         let image = match self.bond {
-            Bond::File(_) => ObjectImage::File(file_image(node, first)?),
+            Bond::File(_) => ObjectImage::File(kept_file(node, first)?),
             Bond::Port(_) => {
                 let all = self.descriptions().map(|socket| listener_image(node, socket));
                 ObjectImage::Listeners(all.collect::<Option<_>>()?)
@@ -147,18 +148,15 @@ fn address_of(socket: &OwnedFd) -> Option<SocketAddr> {
     getsockname(socket).ok()?.try_into().ok()
 }
 
-fn file_image(node: &Arc<Node>, file: &OwnedFd) -> Option<FileImage> {
-    let (stat, shown) = (fstat(file).ok()?, path_of(file.as_fd()).ok()?);
-    let is_locked = fdinfo::of(std::process::id(), file.as_raw_fd()).ok()?.contains("\nlock:");
-    if is_locked || stat.st_nlink == 0 || !node.arena.meant(stat.st_ino).is_found(&stat) {
-        return None;
-    }
-    let ours = node.clone();
-    let find =
-        move || name_below(&ours, "/", &shown, (stat.st_dev, stat.st_ino)).ok_or(Errno::NOENT);
-    let path = node.below_root(node.run_at_root((0, 0), find).ok()?.blocking_recv().ok()?.ok()?);
-    let (flags, offset) = (fcntl_getfl(file).ok()?.bits(), seek(file, SeekFrom::Current(0)).ok()?);
-    Some(FileImage { path, inode: stat.st_ino, flags, offset })
+fn kept_file(node: &Arc<Node>, file: &OwnedFd) -> Option<FileImage> {
+    let stat = fstat(file).ok()?;
+    (stat.st_nlink > 0 && node.arena.meant(stat.st_ino).is_found(&stat)).then_some(())?;
+    let name = |shown: Vec<u8>| {
+        let (ours, it) = (node.clone(), (stat.st_dev, stat.st_ino));
+        let find = move || name_below(&ours, "/", &shown, it).ok_or(Errno::NOENT);
+        node.run_at_root((0, 0), find).ok()?.blocking_recv().ok()?.ok()
+    };
+    file_image(node, file, stat.st_ino, (std::process::id(), file.as_raw_fd()), name).ok()?
 }
 
 fn listener_image(node: &Node, socket: &OwnedFd) -> Option<ListenerImage> {
