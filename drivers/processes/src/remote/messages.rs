@@ -195,7 +195,7 @@ impl Handler for MeshFace {
             }
             ProcessesCall::Hold { object } => {
                 node.homes.share(object, from);
-                reply.send(encode(&ProcessesAnswer::Passed));
+                reply.send(encode(&ProcessesAnswer::Is(node.homes.get(object).is_some())));
             }
             ProcessesCall::HaltRelays { objects, called, to } => {
                 let node = node.clone();

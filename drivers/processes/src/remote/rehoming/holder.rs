@@ -4,8 +4,8 @@ use crate::node::{Node, lock};
 use crate::remote::passing::Held;
 use crate::remote::{RemoteFd, RemoteTable};
 use dunix_ids::{ObjectId, Pid};
-use dunix_wire::processes::ProcessesCall;
 use dunix_wire::processes::rehoming::Successor;
+use dunix_wire::processes::{ProcessesAnswer, ProcessesCall};
 use std::sync::{Arc, Mutex};
 
 /// Shared by a table, its snapshots and what is described from these. It holds what they name and the table does no more.
@@ -15,7 +15,11 @@ pub(crate) struct Snapshots(Mutex<Vec<Held>>);
 impl Node {
     /// The home of an object names its successor, and holds that meanwhile.
     pub(crate) async fn follow_successor(self: &Arc<Node>, former: ObjectId, next: Successor) {
-        self.insist(next.object.home, &ProcessesCall::Hold { object: next.object.serial }).await;
+        let hold = ProcessesCall::Hold { object: next.object.serial };
+        if self.insist(next.object.home, &hold).await == Some(ProcessesAnswer::Is(false)) {
+            // It has ended with the old home, whose death has to find the placeholders.
+            return;
+        }
         self.with(|state, _| {
             *state.arrivals.entry(next.object).or_default() += 1;
             for table in state.locals.values_mut().map(|local| &mut local.remote) {
