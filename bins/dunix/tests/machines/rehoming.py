@@ -4,7 +4,7 @@ import fcntl, itertools, os, select, socket, subprocess, sys, tempfile, time, tr
 DUNIX = sys.argv[1]
 os.chdir(tempfile.mkdtemp(dir="/var/tmp"))
 reports, report = os.pipe()
-REPORTERS = 9
+REPORTERS = 10
 RUN = f"{DUNIX} run --node"
 COUNT = "perl -e '$| = 1; until (-e q(end)) { print qq($ARGV[0] ), $n++, qq(\\n) for 1..20; select undef, undef, undef, 0.005 } print qq($ARGV[0] end\\n)'"
 THREE = f"{RUN} n1 -- {COUNT} a & {RUN} n3 -- {COUNT} b & {COUNT} c; wait"
@@ -130,7 +130,23 @@ def server():
     assert look() == before
 
 
-for work in tokens, log, server:
+def reopened():
+    """Only the kernel that has a pipe opens it anew, also for a process to which it has come."""
+    read, write = os.pipe()
+
+    def reopen():
+        own = None
+        for _ in rounds():
+            if own is None and os.path.exists("1"):
+                own = os.open(f"/proc/self/fd/{read}", os.O_RDONLY | os.O_NONBLOCK)
+                assert (os.get_blocking(own), os.get_blocking(read)) == (False, True)
+        os.write(write, b"x")
+        assert os.read(own, 9) == b"x"
+
+    start("n1", reopen)
+
+
+for work in tokens, log, server, reopened:
     start("n2", work)
 start("n1", script, f"{COUNT} a | {RUN} n2 cat | {RUN} n3 cat", "a")
 start("n1", script, f'{RUN} n2 -- bash -c "$0"', "abc")

@@ -431,8 +431,9 @@ impl Node {
     ) -> Result<Option<NodeId>> {
         if matches!(**wanted, Wanted::Home(home) if home == self.id) {
             // It has followed the process here, which gets the description itself only by arriving.
-            let peers = self.mesh.iter().flat_map(|mesh| mesh.peers()).map(|peer| peer.node);
-            let detour = peers.max_by_key(|node| self.policy.takes_programs(*node));
+            let mut peers = self.mesh.iter().flat_map(|mesh| mesh.peers()).map(|peer| peer.node);
+            // One that was emptied may be switched off at any moment.
+            let detour = peers.find(|node| self.policy.takes_programs(*node));
             return detour.map(Some).ok_or(wanted.refusal());
         }
         if let Wanted::Device(node) | Wanted::Home(node) = **wanted {
