@@ -119,7 +119,7 @@ pub enum ProcessesCall {
     Rehome(rehoming::ObjectImage),
     /// Who holds this object of the sender's at the callee holds `next` instead. Answered `Passed`.
     Rehomed { object: u64, next: rehoming::Successor },
-    /// This object of the callee's has arrived at the sender once more. Answered `Passed`.
+    /// This object of the callee's has arrived at the sender once more. Answered `Is`: whether it is still there.
     Hold { object: u64 },
     /// The processes of these sockets, which the sender relays, are frozen and may go to `to`: end the relays. Who has them afterwards opens
     /// new streams, which [follow](relay::Follows::Halted) these, or says that he does not. `called`: nobody else at the sender makes calls on
