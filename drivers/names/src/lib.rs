@@ -407,15 +407,17 @@ impl Names {
     /// The ports that this node holds and watches.
     fn own_ports(&self) -> NodePorts {
         let mut held = lock(&self.0.held).clone();
-        // This node's own listener, which leads to another node, has no port.
-        let is_led = |port| lock(&self.0.led).keys().any(|at| at.port() == port);
-        held.retain(|&(kind, port)| {
-            self.is_bound(kind, port) && !(kind == Kind::Stream && is_led(port))
-        });
+        held.retain(|&(kind, port)| self.is_in_use(kind, port));
         let of = |kind| held.iter().filter(move |(of, _)| *of == kind).map(|(_, port)| *port);
         let (watched, version) = self.0.datagrams.watched();
         let (streams, datagrams) = (of(Kind::Stream).collect(), of(Kind::Datagram).collect());
         NodePorts { streams, datagrams, watched, version }
+    }
+
+    /// Whether a program has a port here. This node's own listener, which leads to another node, has none.
+    fn is_in_use(&self, kind: Kind, port: u16) -> bool {
+        let is_led = || lock(&self.0.led).keys().any(|at| at.port() == port);
+        self.is_bound(kind, port) && !(kind == Kind::Stream && is_led())
     }
 
     /// Whether a socket of this node is bound to a port, or about to be.

@@ -125,7 +125,7 @@ impl Extension for GuestCalls {
     fn handle_port_leaving(&self, listeners: Vec<OwnedFd>, to: NodeId) -> Boxed<'_, ()> {
         Box::pin(async move {
             if let Err(error) = self.names.pass(listeners, to).await {
-                tracing::error!(%to, %error, "a server is reached from its own node only");
+                tracing::warn!(%to, %error, "a port was not passed: its next node has to claim it");
             }
         })
     }
