@@ -3,9 +3,10 @@
 //!
 //! A seed is one lab of three nodes in which every process is moved each 50 ms on average, and in
 //! it one run of each program. One seed runs always, twenty with `cargo xtask test --full`.
+//! In a script, `@usual|full@` stands for the first without `--full` and for the second with it.
 
 use dunix_conformance::{
-    Lab, Outcome, Scratch,
+    Lab, Outcome, Scratch, is_full,
     storm::{Report, in_lab},
     witness,
 };
@@ -13,7 +14,7 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
     sync::{Arc, Mutex, Weak},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 const NODES: usize = 3;
@@ -49,8 +50,10 @@ impl Programs {
     fn make() -> Result<Programs, String> {
         let scratch = Scratch::new()?;
         let (native, inside) = (scratch.path().join("native"), scratch.path().join("inside"));
-        for folder in [&native, &inside] {
-            furnish(folder)?;
+        furnish(&native)?;
+        let copied = scratch.script("cp -a native inside")?;
+        if copied.status != 0 {
+            return Err(format!("cp: {copied}"));
         }
         let scripts = [
             ("bash", "mkdir bash; cd bash; bash ../session.sh 2>/dev/null"),
@@ -71,32 +74,48 @@ impl Programs {
             ("make", BUILD),
             ("privileges", PRIVILEGES),
             // Processes that count in memory that they share: they move as one.
-            ("sharers", "./sharers 3000"),
+            ("sharers", "./sharers @1500|3000@"),
             // What the kernel says of descriptors and of their process, the same whenever it is asked.
-            ("answers", "./answers 3000"),
+            ("answers", "./answers @1000|3000@"),
             // The same of connections whose bytes begin and cease to be relayed.
-            ("connected", "./connected 2000"),
+            ("connected", "./connected @700|2000@"),
             // Children that are made while other threads close descriptors.
-            ("churned", "./churned 8"),
+            ("churned", "./churned @3|8@"),
             // Objects of all kinds, which threads make, renumber and close.
-            ("juggled", "./juggled 3000; ./juggled 2000 parts"),
+            ("juggled", "./juggled @1500|3000@; ./juggled @700|2000@ parts"),
             // Timers that expire all the time.
-            ("ticks", "./ticks 3000"),
+            ("ticks", "./ticks @1000|3000@"),
             // Signals that another process queues, while threads come and go: each is handled once.
-            ("volleys", "./volleys 10"),
+            ("volleys", "./volleys @4|10@"),
             (CONNECTIONS, "mkdir sockets; cd sockets; ../witness 2000 --only sockets"),
         ];
         let mut all = Vec::new();
         for (name, script) in scripts {
+            let script = with_amounts(script);
             let run = format!("cd {}; {script}", native.display());
             let expected = scratch.script(&run)?;
             if expected.stdout.is_empty() {
                 return Err(format!("{name} shows nothing on the host: {expected}"));
             }
-            all.push(Program { name, script: script.to_owned(), expected });
+            all.push(Program { name, script, expected });
         }
         Ok(Programs { inside, all, _scratch: scratch })
     }
+}
+
+/// Chooses of each `@usual|full@`.
+fn with_amounts(script: &str) -> String {
+    let parts = script.split('@').enumerate().map(|(at, part)| match part.split_once('|') {
+        Some((usual, full)) if at % 2 == 1 => {
+            if is_full() {
+                full
+            } else {
+                usual
+            }
+        }
+        _ => part,
+    });
+    parts.collect()
 }
 
 /// The program that shares descriptors with its children.
@@ -128,7 +147,7 @@ for worker in range(4):
     if child == 0:
         fd, spare = opened(), opened()
         lock = fcntl.lockf if worker < 2 else of_description
-        for i in range(150):
+        for i in range(@50|150@):
             at = (worker + i) % 3 * 8
             lock(fd, fcntl.LOCK_EX, 8, at)
             add(fd, at)
@@ -149,7 +168,7 @@ children = []
 for worker in range(4):
     child = os.fork()
     if child == 0:
-        for i in range(60):
+        for i in range(@15|60@):
             fd = os.open('n', os.O_RDWR | os.O_CREAT)
             fcntl.lockf(fd, fcntl.LOCK_EX)
             if os.fstat(fd).st_size == 0:
@@ -171,7 +190,7 @@ const WRITERS: &str = "writers";
 /// locked while it waits for one. Whoever carries the pipe's bytes to another node waits with it, and must not be who brings the page.
 const WRITING: &str = "mkdir writers; cd writers; cat > w.py <<'END'
 import os
-for n in range(25):
+for n in range(@10|25@):
     made = b''.join((i * 61 + n).to_bytes(4, 'little') * 1024 for i in range(1024))
     at = 0
     while at < len(made):
@@ -184,8 +203,8 @@ const PIECES: &str = "pieces";
 const IN_PIECES: &str = "cat > pieces.py <<'END'
 import os
 data, file, wrong = b''.join(n.to_bytes(4, 'little') for n in range(300_000)), os.memfd_create('m'), 0
-for turn in range(1, 400):
-    new = [data[turn * 3001:], data[:turn * 3001]]
+for turn in range(1, @130|400@):
+    new = [data[turn * @9001|3001@:], data[:turn * @9001|3001@]]
     whole, parts = b''.join(new), [bytearray(len(part)) for part in new]
     writes = [(os.write, whole), (os.writev, new), (os.pwrite, whole, 0), (os.pwritev, new, 0)]
     reads = [(os.read, 2 << 20), (os.readv, parts), (os.pread, 2 << 20, 0), (os.preadv, parts, 0)]
@@ -199,7 +218,7 @@ END
 python3 pieces.py";
 /// Writers that move again and again with nothing to write: their pipes stay open.
 const PAUSING: &str = "for i in 1 2 3 4 5 6; do
-python3 -uc 'import time; [print(time.sleep(0.6), n) for n in range(5)]' | cksum & done; wait";
+python3 -uc 'import time; [print(time.sleep(0.6), n) for n in range(@2|5@)]' | cksum & done; wait";
 /// Who sends descriptors waits, most of the time, until there is room for his message: moves find him with it in hand.
 const SENDING: &str = "cat > s.py <<'END'
 import collections, os, socket, time
@@ -207,7 +226,7 @@ ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
 if os.fork() == 0:
     ours.close()
     wrong = 0
-    for n in range(200):
+    for n in range(@60|200@):
         _, ends, _, _ = socket.recv_fds(theirs, 4096, 3)
         wrong += [os.read(end, 9) for end in ends] != [b'%d' % (n + i) for i in range(3)]
         for end in ends: os.close(end)
@@ -224,7 +243,7 @@ def prepare(n):
         os.close(writer)
     waiting.append([reader for reader, _ in pipes])
 for n in range(30): prepare(n)
-for n in range(200):
+for n in range(@60|200@):
     ends = waiting.popleft()
     socket.send_fds(ours, [bytes(4096)], ends)
     for end in ends: os.close(end)
@@ -237,7 +256,7 @@ const OPENING: &str = "cat > n.py <<'END'
 import os, subprocess, sys, time
 from _multiprocessing import SemLock, sem_unlink
 if len(sys.argv) > 1:
-    for i in range(100):
+    for i in range(@30|100@):
         with SemLock._rebuild(0, 1, 1, sys.argv[1]):
             pass
         time.sleep(0.01)
@@ -256,7 +275,7 @@ def work():
     folder = os.open('.', os.O_RDONLY)
     fcntl.flock(folder, fcntl.LOCK_EX)
     pairs = [os.openpty() for _ in range(3)]
-    for n in range(100):
+    for n in range(@30|100@):
         pairs.append(os.openpty())
         assert len({os.ttyname(tty) for _, tty in pairs}) == 4
         master, tty = pairs.pop(0)
@@ -279,12 +298,12 @@ const PRIVILEGES: &str = "mkdir privileges; cd privileges
 give() { cp ../p $1; chown $2 $1; chmod $3 $1; }
 give p 0:0 755; give root 0:0 4755; give both 7:8 6755
 as='setpriv --reuid 1000 --regid 1000 --groups 5,6'
-for i in 1 2 3; do for p in p root both; do $as ./$p often 60 ./p > $i.$p & done; done
+for i in @1|1 2 3@; do for p in p root both; do $as ./$p often 60 ./p > $i.$p & done; done
 $as ./root odd > odd & $as ./root swap > swap & $as ./root drop ./root > drop & $as ./both x ./root > both.root &
 wait; tail -n +1 ?.* odd swap drop both.root";
 /// Part of the library, once; then what was made of it, to the byte.
 const BUILD: &str = "cd zstd && env -u MAKEFLAGS make -s -j4 \
-    $(ls lib/common/*.c lib/decompress/*.c lib/legacy/zstd_v0[12].c | sed 's/c$/o/'); \
+    $(ls lib/common/*.c @|lib/decompress/*.c lib/legacy/zstd_v0[12].c@ | sed 's/c$/o/'); \
     echo $?; sha256sum lib/*/*.o";
 
 fn furnish(folder: &Path) -> Result<(), String> {
@@ -355,11 +374,13 @@ fn under(seed: u64, programs: &Programs, chosen: fn(&Program) -> bool) -> Vec<St
     let mut wrong = Vec::new();
     for program in programs.all.iter().filter(|program| chosen(program)) {
         let Program { name, script, expected } = program;
+        let begun = Instant::now();
         match in_lab(&lab, &programs.inside, script, LIMIT) {
             Ok(found) if found.agrees_with(expected) => {}
             Ok(found) => wrong.push(format!("{name}: {}", found.difference(expected))),
             Err(error) => wrong.push(format!("{name}: {error}")),
         }
+        println!("seed {seed}: {name} took {:.1?}", begun.elapsed());
         if let Err(lost) = lab.check_nodes() {
             wrong.push(format!("after {name}: {lost}"));
             break;
