@@ -3,6 +3,7 @@
 mod common;
 
 use common::{Fabric, Shared, in_private_namespace, shell};
+use dunix_scenarios::amount;
 use std::{
     fs::{self, File, OpenOptions},
     io::{ErrorKind, Read, Seek, SeekFrom, Write},
@@ -309,7 +310,7 @@ print("ok")
 #[test]
 fn names_and_attributes_show_at_once_on_the_other_node() {
     with_two("names_and_attributes_show_at_once_on_the_other_node", |fabric| {
-        for round in 0..100 {
+        for round in 0..amount(25, 100) {
             for (node, other) in [(0, 1), (1, 0)] {
                 let name = format!("d/n{round}");
                 assert!(fs::metadata(fabric.at(other, &name)).is_err());
@@ -511,7 +512,7 @@ touch empty old; mv empty old; printf 12345 > large; truncate -s 1M large; chown
 ! mkdir a 2> /dev/null; ! rmdir a 2> /dev/null; test ! -e a/g; test $(stat -c %s a/f) = 8";
     const SHOW: &str = "find . -printf '%p %y %m %s %n %U:%G %l %i %T@\\n' | sort; cat a/f a/b/h";
     with_two("a_new_directory_shows_whole_to_whoever_looks", |fabric| {
-        for round in 0..10 {
+        for round in 0..amount(4, 10) {
             let dir = format!("new{round}");
             fs::create_dir(fabric.at(1, &dir)).expect("mkdir");
             shell(&fabric.at(1, &dir), MAKE);
@@ -533,7 +534,7 @@ touch empty old; mv empty old; printf 12345 > large; truncate -s 1M large; chown
 #[test]
 fn a_new_directory_is_shared_while_it_is_filled() {
     with_two("a_new_directory_is_shared_while_it_is_filled", |fabric| {
-        for round in 0..30 {
+        for round in (0..30).step_by(amount(4, 1)) {
             let dir = format!("new{round}");
             fs::create_dir(fabric.at(1, &dir)).expect("mkdir");
             thread::scope(|scope| {
@@ -580,9 +581,13 @@ fn an_unlinked_file_of_a_new_directory_lives_while_it_is_open() {
 #[test]
 fn a_large_directory_is_listed_whole_and_removed_while_listed() {
     with_two("a_large_directory_is_listed_whole_and_removed_while_listed", |fabric| {
-        let script = "mkdir big; cd big; seq 3000 | xargs touch; ls | wc -l; rm -r ../big; ls ..";
-        let printed = shell(&fabric.mounts[1], script);
-        assert_eq!(printed.split_whitespace().collect::<Vec<_>>(), ["3000", "d", "f", "l"]);
+        // Fewer names are longer: a listing still has several parts.
+        let (count, digits) = amount(("500", 200), ("3000", 1));
+        let script = format!(
+            "mkdir big; cd big; seq -f %0{digits}g {count} | xargs touch; ls | wc -l; rm -r ../big; ls .."
+        );
+        let printed = shell(&fabric.mounts[1], &script);
+        assert_eq!(printed.split_whitespace().collect::<Vec<_>>(), [count, "d", "f", "l"]);
         assert_eq!(fs::read_dir(&fabric.mounts[0]).expect("list").count(), 3);
     });
 }

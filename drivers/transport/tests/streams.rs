@@ -4,6 +4,7 @@ mod support;
 
 use bytes::Bytes;
 use dunix_ids::NodeId;
+use dunix_scenarios::amount;
 use dunix_transport::{MeshStream, StreamEnd, StreamError};
 use dunix_wire::frame::STREAM_WINDOW_BYTES;
 use std::time::{Duration, Instant};
@@ -115,14 +116,14 @@ async fn a_node_streams_to_itself() {
     let mut one = Node::start(&segment.places[0], &ca, 1).await;
     let near = one.mesh.open_stream(NodeId(1), TOPIC, b"header".to_vec()).await.expect("opened");
     let far = one.until_stream().await;
-    pump(near, far, 64 << 20).await;
+    pump(near, far, amount(16, 64) << 20).await;
 }
 
 #[tokio::test]
 async fn many_streams_share_a_link_in_order() {
     let (_segment, _ca, one, mut two) = pair().await;
     let mut pumps = Vec::new();
-    for _ in 0..20 {
+    for _ in 0..amount(6, 20) {
         let (near, far) = stream(&one, &mut two).await;
         pumps.push(tokio::spawn(pump(near, far, 4 << 20)));
     }
@@ -167,12 +168,13 @@ fn byte_at(offset: usize) -> u8 {
 
 /// A sanity check of speed, not a benchmark: prints its figure, fails only far below it.
 #[tokio::test]
-async fn a_gibibyte_passes_quickly() {
+async fn many_bytes_pass_quickly() {
     let (_segment, _ca, one, mut two) = pair().await;
     let (near, far) = stream(&one, &mut two).await;
     let (mut sender, _near_receiver) = near.split();
     let (_far_sender, mut receiver) = far.split();
-    let bytes: usize = 1 << 30;
+    let mebibytes: usize = amount(256, 1024);
+    let bytes = mebibytes << 20;
     let chunk = Bytes::from(vec![7; 64 << 10]);
     let start = Instant::now();
     let sending = one.runtime.as_ref().expect("running").spawn(async move {
@@ -193,6 +195,6 @@ async fn a_gibibyte_passes_quickly() {
     assert_eq!(receiving.await.expect("no panic"), bytes);
     sending.await.expect("no panic");
     let seconds = start.elapsed().as_secs_f64();
-    println!("1 GiB in {seconds:.2} s: {:.2} GiB/s", 1.0 / seconds);
-    assert!(seconds < 60.0, "1 GiB took {seconds} s");
+    println!("{mebibytes} MiB in {seconds:.2} s: {:.0} MiB/s", mebibytes as f64 / seconds);
+    assert!(seconds < amount(30.0, 60.0), "{mebibytes} MiB took {seconds} s");
 }

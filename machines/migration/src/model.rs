@@ -492,6 +492,16 @@ fn one_move_and_every_misfortune() {
 }
 
 #[test]
+fn two_moves_and_one_misfortune() {
+    let calm = check(Budget { moves: 2, deaths: 0, ends: 0, failures: 0 });
+    for (deaths, ends, failures) in [(1, 0, 0), (0, 1, 0), (0, 0, 1)] {
+        let states = check(Budget { moves: 2, deaths, ends, failures });
+        assert!(states > calm, "{states}");
+    }
+}
+
+#[test]
+#[ignore = "takes long: part of `cargo xtask test --full`"]
 fn two_moves_and_one_misfortune_of_each_kind() {
     let states = check(Budget { moves: 2, deaths: 1, ends: 1, failures: 1 });
     assert!(states > 50_000, "{states}");

@@ -1,5 +1,5 @@
 //! What the tests of protocol machines share: scenarios as text; chance that a seed repeats, what is
-//! to happen, and the trace of what has happened.
+//! to happen, and the trace of what has happened. Other tests, too, ask here how much they are to do.
 //!
 //! A scenario is a file of blocks. A block is one or more lines of commands (`#` begins a comment),
 //! `----`, and the trace that they must leave, up to the next empty line. Environment variable
@@ -16,6 +16,17 @@ pub use rng::Rng;
 pub use trace::Trace;
 
 use std::{fmt::Write, fs, path::Path};
+
+/// Whether what takes long is wanted, too: `cargo xtask test --full`.
+#[must_use]
+pub fn is_full() -> bool {
+    std::env::args().any(|argument| argument == "--include-ignored")
+}
+
+/// Chooses how much a test does, such as rounds or seeds.
+pub fn amount<T>(usual: T, full: T) -> T {
+    if is_full() { full } else { usual }
+}
 
 /// What a scenario's commands act on: some nodes with a machine each, and the links between them.
 pub trait Stage: Default {

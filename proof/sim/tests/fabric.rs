@@ -2,6 +2,7 @@
 //! many, `DUNIX_WATCH=text` prints the events that contain it.
 
 use dunix_membership::KeepAlive;
+use dunix_scenarios::amount;
 use dunix_sim::{CLEAN_UP_MAX, Flaw, Piped, Plan, Report, idle, run, run_with};
 
 /// How much the cost per idle node may differ between fabrics of different size.
@@ -22,7 +23,7 @@ fn reports(count: u64, plan: Plan) -> Vec<Report> {
 #[test]
 fn a_fabric_without_faults_keeps_every_promise() {
     for nodes in [5, 20] {
-        for report in reports(4, Plan::calm(nodes)) {
+        for report in reports(amount(2, 4), Plan::calm(nodes)) {
             let is_enough = report.execs > 50 && report.moves > 50 && report.refusals > 10;
             assert!(is_enough && report.answers > 500, "the plan does too little: {report}");
             assert_eq!(report.fenced, 0, "nobody was cut off");
@@ -32,7 +33,7 @@ fn a_fabric_without_faults_keeps_every_promise() {
 
 #[test]
 fn slow_links_do_not_reorder_what_matters() {
-    reports(6, Plan { latency_us_max: 200_000, ..Plan::calm(4) });
+    reports(amount(2, 6), Plan { latency_us_max: 200_000, ..Plan::calm(4) });
 }
 
 #[test]
@@ -42,39 +43,39 @@ fn numbers_come_round_without_meeting_their_last_holder() {
 
 #[test]
 fn deaths_of_nodes_lose_only_what_was_there() {
-    reports(12, Plan { crashes: 3, ..Plan::calm(6) });
-    reports(2, Plan { crashes: 5, ..Plan::calm(20) });
+    reports(amount(4, 12), Plan { crashes: 3, ..Plan::calm(6) });
+    reports(amount(1, 2), Plan { crashes: 5, ..Plan::calm(20) });
 }
 
 #[test]
 fn slow_links_and_deaths_together() {
-    reports(8, Plan { crashes: 2, latency_us_max: 100_000, ..Plan::calm(5) });
+    reports(amount(3, 8), Plan { crashes: 2, latency_us_max: 100_000, ..Plan::calm(5) });
 }
 
 #[test]
 fn who_is_cut_off_is_fenced_and_nobody_else_notices() {
-    reports(12, Plan { cuts: 3, ..Plan::calm(6) });
+    reports(amount(4, 12), Plan { cuts: 3, ..Plan::calm(6) });
 }
 
 /// On slow links subreapers end, and orphans and siblings move, before they have heard of one another; and who moves meets kill(2) of -1.
 #[test]
 fn rare_things_work_as_the_usual_ones() {
     let rare = |nodes| Plan { rare: true, ..Plan::calm(nodes) };
-    reports(12, Plan { latency_us_max: 500_000, ..rare(3) });
-    reports(8, Plan { crashes: 2, latency_us_max: 100_000, ..rare(5) });
-    reports(4, Plan { cuts: 3, ..rare(6) });
+    reports(amount(4, 12), Plan { latency_us_max: 500_000, ..rare(3) });
+    reports(amount(3, 8), Plan { crashes: 2, latency_us_max: 100_000, ..rare(5) });
+    reports(amount(2, 4), Plan { cuts: 3, ..rare(6) });
 }
 
 /// Who comes back is another node: what was on its way to its former life, or known of it, does not reach it.
 #[test]
 fn nodes_that_died_come_back_as_new_ones() {
-    for report in reports(8, Plan { crashes: 4, returns: true, ..Plan::calm(5) }) {
+    for report in reports(amount(3, 8), Plan { crashes: 4, returns: true, ..Plan::calm(5) }) {
         assert!(
             report.deaths > 0 && report.returned == report.deaths,
             "nobody came back: {report}"
         );
     }
-    reports(8, Plan { cuts: 4, returns: true, ..Plan::calm(5) });
+    reports(amount(3, 8), Plan { cuts: 4, returns: true, ..Plan::calm(5) });
 }
 
 /// The runs themselves check each byte; here it is seen that all that a pipe can meet was met.
@@ -216,7 +217,7 @@ fn the_same_seed_gives_the_same_trace() {
 /// Five of fifty nodes work; the others hear nothing of it (checked by the run itself).
 #[test]
 fn bystanders_hear_of_nothing() {
-    for report in reports(2, Plan { active: 5, ..Plan::calm(50) }) {
+    for report in reports(amount(1, 2), Plan { active: 5, ..Plan::calm(50) }) {
         assert!(report.forks > 100 && report.execs + report.moves > 100, "too little: {report}");
     }
 }

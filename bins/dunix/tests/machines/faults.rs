@@ -3,6 +3,7 @@
 
 use crate::rig::{Keys, Link, Machine};
 use crate::{UP, first_line, nodes_of, start_with_fault, up};
+use dunix_scenarios::is_full;
 use rustix::process::Signal;
 use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStdout, Stdio};
@@ -152,7 +153,9 @@ fn check(faults: &[Fault], death: Death) {
 
 #[test]
 fn a_node_dies_at_each_step_of_a_move() {
-    check(&FAULTS, Death::Killed);
+    let mut faults = FAULTS.to_vec();
+    faults.retain(|(step, ..)| is_full() || step.ends_with(".after"));
+    check(&faults, Death::Killed);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use crate::rig::{Keys, Link, Machine};
 use crate::{UP, first_line, line_of, lists, nodes_of, pids_of, start, up};
+use dunix_scenarios::amount;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -69,7 +70,7 @@ fn the_first_machine_can_be_switched_off_for_a_while() {
     assert!(said.contains("n1, which has the fabric's files, is away"), "{said}");
     let mut one = up(&link, &keys, 1);
     assert!(late.wait().expect("wait").success());
-    for _ in 0..2 {
+    for _ in 0..amount(1, 2) {
         one.end();
         assert_eq!(nodes_of(&three.dunix(&["ps", "--json"]), "4711.9"), [2]);
         one = up(&link, &keys, 1);
@@ -132,7 +133,7 @@ while s.accept()[0].send(b'served'): pass";
 try: socket.create_server(('127.0.0.1', 4711))
 except OSError as error: print(errno.errorcode[error.errno])";
     let client = &["run", "--node", "n3", "--", "/usr/bin/python3", "-c", client];
-    for crash in 0..4 {
+    for crash in 0..amount(2, 4) {
         if crash % 2 == 0 {
             one.kill_daemon();
             one.wait_until_says("it comes back");
@@ -199,7 +200,7 @@ fn others_work_on_while_the_first_node_crashes() {
     let [mut one, two, three] = [1, 2, 3].map(|node| up(&link, &keys, node));
     let programs = [begin_work(&two, "--local", "one"), begin_work(&three, "--local", "two")];
     let count = &["run", "--", "sh", "-c", "cat /srv/done 2>/dev/null | wc -l"];
-    for _ in 0..8 {
+    for _ in 0..amount(3, 8) {
         let before: u32 = two.dunix(count).trim().parse().expect("a number");
         let more = |now: &str| now.trim().parse::<u32>().is_ok_and(|now| now > before + 2);
         two.wait_until_prints(count, more);
@@ -268,7 +269,7 @@ fn machines_are_switched_off_and_on_while_others_work() {
     };
     let programs = [begin(&machines[1], "one"), begin(&machines[2], "two")];
     let count = &["run", "--", "sh", "-c", "cat /srv/done 2>/dev/null | wc -l"];
-    for _ in 0..6 {
+    for _ in 0..amount(2, 6) {
         let machine = machines[0].take().expect("it is up");
         let before: u32 = machine.dunix(count).trim().parse().expect("a number");
         let more = |now: &str| now.trim().parse::<u32>().is_ok_and(|now| now > before + 2);

@@ -23,7 +23,8 @@ pub(crate) fn in_private_namespace(test: &str, body: impl FnOnce()) {
     let status = Command::new("unshare")
         .args(["--mount", "--propagation", "private", "--fork", "--kill-child"])
         .arg(exe)
-        .args(["--exact", test, "--nocapture", "--test-threads=1", "--include-ignored"])
+        .args(["--exact", test, "--nocapture", "--test-threads=1"])
+        .args(std::env::args().filter(|argument| argument.ends_with("-ignored")))
         .env(INSIDE, "1")
         .status()
         .expect("unshare(1) runs");

@@ -11,6 +11,7 @@ use dunix_guest_abi::layout::{self, ARRIVAL_STACKS};
 use dunix_guest_abi::moving::{
     ARRIVAL_STACK_BYTES, RESUME_PROCESS, SCRIPT_CLONE, SCRIPT_RESUME, ScriptCall,
 };
+use dunix_scenarios::amount;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use std::collections::BTreeMap;
@@ -265,7 +266,8 @@ fn moves(words: &[&str], pause: Duration, moves_least: usize) {
     let said = poll(&mut [PollFd::new(&written, PollFlags::IN)], Some(&patience)).unwrap();
     assert_eq!(said, 1, "the program says nothing");
     let found = loop {
-        std::thread::sleep(pause);
+        // With moves to spare, it may get on faster.
+        std::thread::sleep(if moved < 2 * moves_least { pause } else { amount(pause * 10, pause) });
         let Some(threads) = guest.freeze() else { break guest.wait() };
         let next = transplant(&fabric, &guest, &threads, &output);
         guest = next;

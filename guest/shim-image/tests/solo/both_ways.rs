@@ -2,10 +2,10 @@
 //!
 //! What a machine lacks (a compiler, Go) is skipped, and the test says so.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// Writes the shim once, to a file of this test run.
 pub(crate) fn shim() -> &'static Path {
@@ -37,6 +37,13 @@ pub(crate) fn native(words: &[&str]) -> Output {
     let mut command = Command::new(words[0]);
     command.args(&words[1..]);
     run(command)
+}
+
+/// What a checker does natively, which several tests compare with.
+pub(crate) fn native_once(program: &str) -> Output {
+    static RUNS: Mutex<BTreeMap<String, Arc<OnceLock<Output>>>> = Mutex::new(BTreeMap::new());
+    let output = RUNS.lock().expect("nobody panics").entry(program.to_owned()).or_default().clone();
+    output.get_or_init(|| native(&[program])).clone()
 }
 
 pub(crate) fn under_shim(words: &[&str]) -> Output {

@@ -4,9 +4,10 @@ mod both_ways;
 mod storm;
 
 use both_ways::{
-    checker, checker_with, compare, has, native, python, same, same_script, scratch, shim,
-    under_shim, under_shim_without_rewriting,
+    checker, checker_with, compare, has, native, native_once, python, same, same_script, scratch,
+    shim, under_shim, under_shim_without_rewriting,
 };
+use dunix_scenarios::amount;
 use std::collections::BTreeMap;
 
 #[test]
@@ -22,7 +23,7 @@ fn small_programs() {
         "exe\n"
     );
     same(&["/bin/ls", "-ld", "/etc", "/nonexistent"]);
-    same(&["/usr/bin/find", "/usr/share", "-name", "*.gz"]);
+    same(&["/usr/bin/find", amount("/usr/share/doc", "/usr/share"), "-name", "*.gz"]);
 }
 
 #[test]
@@ -128,7 +129,8 @@ fn strict_mode_is_the_kernels() {
 #[test]
 fn waits_end_as_signal7_says() {
     if let Some(program) = checker("restart") {
-        assert_eq!(same(&[&program]).lines().count(), 46);
+        let text = compare(&[&program], &native_once(&program), &under_shim(&[&program]));
+        assert_eq!(text.lines().count(), 46);
     }
 }
 
@@ -158,7 +160,7 @@ fn nothing_tears_in_thousands_of_rounds() {
 #[test]
 fn every_shot_of_a_volley_is_handled_once() {
     if let Some(program) = checker("volleys") {
-        assert_eq!(same(&[&program, "20"]), "volleys ok\n");
+        assert_eq!(same(&[&program, amount("8", "20")]), "volleys ok\n");
     }
 }
 
@@ -174,7 +176,7 @@ fn every_shot_is_handled_once_in_thousands_of_volleys() {
 #[test]
 fn rewritten_sites_lose_nothing() {
     if let Some(program) = checker("sites") {
-        assert_eq!(same(&[&program, "80"]), "sites ok\n");
+        assert_eq!(same(&[&program, amount("24", "80")]), "sites ok\n");
     }
 }
 
@@ -205,7 +207,7 @@ fn sites_that_are_not_rewritten_lose_nothing_either() {
         if let Some(program) = checker(name) {
             let words = [&*program];
             let found = under_shim_without_rewriting(&words);
-            assert!(!compare(&words, &native(&words), &found).contains("FAILED"));
+            assert!(!compare(&words, &native_once(&program), &found).contains("FAILED"));
         }
     }
 }
@@ -291,9 +293,15 @@ fn python_threads_processes_and_signals() {
     }
 }
 
+/// A script that packs many files, and lists them.
+fn archiving() -> String {
+    let files = amount("[a-d]*", ".");
+    format!("cd /usr/share/doc; tar -cf - {files} 2>/dev/null | tar -tf - | sort | md5sum")
+}
+
 #[test]
 fn perl_and_tar_and_git() {
-    same_script("tar -C /usr/share/doc -cf - . 2>/dev/null | tar -tf - | sort | md5sum");
+    same_script(&archiving());
     if has("perl") {
         same_script(
             "perl -e '$SIG{CHLD}=sub{$c++}; for(1..5){if(!fork){exit $_}} while((my $p=wait())>0){$s+=$?>>8} print \"$s\\n\"'",

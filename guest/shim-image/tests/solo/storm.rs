@@ -2,8 +2,9 @@
 //! in bursts. Without a request to park none of it may show, so each command is compared with its
 //! native run.
 
-use super::PYTHON;
-use super::both_ways::{checker, compare, has, native, python, shim};
+use super::both_ways::{checker, compare, has, native, native_once, python, shim};
+use super::{PYTHON, archiving};
+use dunix_scenarios::amount;
 use std::process::Output;
 
 const USUAL_RATE: &str = "1000";
@@ -63,7 +64,8 @@ fn is_good(line: &str) -> bool {
 fn the_shims_other_checkers_notice_nothing() {
     for name in ["restart", "storm", "handlers", "threads", "sites", "tears", "volleys"] {
         if let Some(program) = checker(name) {
-            let text = same_in_storm(&[&program]).unwrap_or_default();
+            let Some(found) = poked(USUAL_RATE, &[&program]) else { return };
+            let text = compare(&[&program], &native_once(&program), &found);
             assert!(!text.contains("FAILED"), "{text}");
         }
     }
@@ -81,7 +83,7 @@ fn what_is_blocked_waits() {
 fn hot_calls_have_their_results() {
     let Some(program) = checker("hot") else { return };
     for rate in [USUAL_RATE, FAST_RATE] {
-        if let Some(found) = poked(rate, &[&program, "3"]) {
+        if let Some(found) = poked(rate, &[&program, amount("1", "3")]) {
             assert_eq!(compare(&[&program], &native(&[&program, "0.2"]), &found), "hot ok\n");
         }
     }
@@ -97,9 +99,8 @@ fn shells() {
     same_script("trap 'echo chld' CHLD; sleep 0.1 & wait; sleep 0.05; echo $?");
     same_script("set -m; sleep 0.3 & kill -STOP %1; kill -CONT %1; wait %1; echo $?");
     same_script("yes | head -1; seq 100000 | tail -1; echo ${PIPESTATUS[@]}");
-    same_script(
-        "seq 200000 | sort -R | sort -n | md5sum; dd if=/dev/zero bs=4M count=8 2>/dev/null | wc -c",
-    );
+    same_script(&format!("seq {} | sort -R | sort -n | md5sum", amount(30_000, 200_000)));
+    same_script("dd if=/dev/zero bs=4M count=8 2>/dev/null | wc -c");
     same_script("dd if=/dev/zero of=/dev/null bs=16M count=8 2>&1 | head -2");
     same_script(
         "timeout 0.2 sleep 5; echo $?; timeout 5 sleep 0.1; echo $?; read -t 0.2 x < <(sleep 1); echo $?",
@@ -174,7 +175,7 @@ asyncio.run(main())
 
 #[test]
 fn builds_perl_git_and_tar() {
-    same_script("tar -C /usr/share/doc -cf - . 2>/dev/null | tar -tf - | sort | md5sum");
+    same_script(&archiving());
     if has("perl") {
         same_script(
             "perl -e '$SIG{CHLD}=sub{$c++}; for(1..5){if(!fork){exit $_}} while((my $p=wait())>0){$s+=$?>>8} print \"$s\\n\"'",
