@@ -370,32 +370,34 @@ fn a_machine_joins_by_invitation() {
     std::fs::remove_dir_all(elsewhere).expect("removed");
 }
 
-/// What cannot join is told why, and what to do.
+/// What cannot join is told why, and what to do. Each tries for a long while, so they do it at the same time.
 #[test]
-fn who_is_not_let_in_is_told_why() {
-    let link = Link::new(3);
-    let keys = Keys::new("refused", 2);
-    let mut machines = [1, 2].map(|node| start(&link, &keys, node));
-    machines.iter_mut().for_each(|machine| machine.wait_until_says(UP));
-    let others = Keys::new_in(keys.directory.join("others"), "refused", 2);
+fn a_node_that_is_not_let_in_is_told_why() {
     let refused = [
-        (keys.file(2), "n2 of fabric refused lives already, at fe80:"),
-        (others.file(2), "take files of the same `dunix init`"),
+        ("refused", false, "n2 of fabric refused lives already, at fe80:"),
+        ("strangers", true, "take files of the same `dunix init`"),
     ];
-    for (file, why) in refused {
+    let trying = refused.map(|(fabric, is_stranger, why)| {
+        let link = Link::new(3);
+        let keys = Keys::new(fabric, 2);
+        let machines = [1, 2].map(|node| up(&link, &keys, node));
+        let others = Keys::new_in(keys.directory.join("others"), fabric, 2);
+        let file = if is_stranger { others.file(2) } else { keys.file(2) };
         // The machines of a test share a kernel, where nodes are told apart by name.
         let text = std::fs::read_to_string(&file).expect("readable");
         let file = format!("{file}.twin");
         std::fs::write(&file, text.replace("\"n2\"", "\"twin\"")).expect("writable");
         let twin = Machine::start(&link.spaces[2], &["node", &file, "--interface", "port"]);
+        ((others, keys, link), machines, twin, why)
+    });
+    for (_kept, [one, two], twin, why) in trying {
         let (status, said) = twin.wait_until_ended();
         assert_eq!(status, Some(125));
         assert!(said.contains(why), "{said}");
+        assert!(lists(&["n1", "n2"])(&two.dunix(&["nodes", "--json"])));
+        two.end();
+        one.end();
     }
-    let [one, two] = machines;
-    assert!(lists(&["n1", "n2"])(&two.dunix(&["nodes", "--json"])));
-    two.end();
-    one.end();
 }
 
 #[test]
