@@ -28,7 +28,7 @@ fn main() {
 }
 
 async fn everything(places: &[Place]) {
-    let wanted = std::env::args().nth(1).unwrap_or_default();
+    let wanted = std::env::args().nth(1).filter(|word| !word.starts_with("--")).unwrap_or_default();
     let (lasting, mortal) = places.split_at(LASTING);
     if "itself".contains(&wanted) {
         a_process_stays_itself(lasting).await;

@@ -43,7 +43,7 @@ fn main() {
 }
 
 async fn everything(nodes: [&Processes; 2]) {
-    let wanted = std::env::args().nth(1).unwrap_or_default();
+    let wanted = std::env::args().nth(1).filter(|word| !word.starts_with("--")).unwrap_or_default();
     let times = std::env::args().nth(2).map_or(10, |times| times.parse().unwrap());
     // First: no shell is ready yet.
     if "restore".contains(&wanted) {

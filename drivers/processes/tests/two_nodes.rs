@@ -110,7 +110,7 @@ fn main() {
 }
 
 async fn everything(one: &Processes, two: &Processes) {
-    let only = std::env::args().nth(1);
+    let only = std::env::args().nth(1).filter(|word| !word.starts_with("--"));
     for (script, output, status) in SCRIPTS {
         if only.as_ref().is_some_and(|only| !script.contains(only.as_str())) {
             continue;
