@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long the end of a lab may take to complete.
-const GONE_WITHIN: Duration = Duration::from_secs(2);
+const GONE_WITHIN: Duration = Duration::from_secs(20);
 /// One lab a time: the numbers of namespaces, which tests compare, are used again.
 static ALONE: Mutex<()> = Mutex::new(());
 

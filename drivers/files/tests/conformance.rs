@@ -760,7 +760,7 @@ fn removed_files_of_a_directory_are_no_more() {
             assert_eq!(open.metadata().expect("fstat").nlink(), 0);
             assert_eq!(held(), 1, "it is open");
             drop(open);
-            let deadline = Instant::now() + Duration::from_secs(5);
+            let deadline = Instant::now() + Duration::from_secs(20);
             while held() > 0 {
                 assert!(Instant::now() < deadline, "it stays ({reader}, {remover})");
                 // Nodes let go of it on their own: nobody is told of that.

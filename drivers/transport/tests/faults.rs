@@ -157,7 +157,7 @@ async fn a_node_that_stops_is_gone_at_once() {
     let start = Instant::now();
     two.mesh.stop().await;
     one.until_down(2).await;
-    assert!(start.elapsed() < Duration::from_secs(1));
+    assert!(start.elapsed() < KeepAlive::SILENCE_MAX / 2, "only its silence was noticed");
     assert_eq!(two.mesh.peers(), vec![]);
     let late = two.mesh.call(NodeId(1), TOPIC, vec![], PATIENCE).await;
     assert_eq!(late, Err(MeshError::Unreachable(NodeId(1))));

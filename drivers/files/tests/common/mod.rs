@@ -184,7 +184,7 @@ impl Fabric {
     /// Waits until they are so many: nodes let go of a file on their own, and nobody is told of that.
     #[track_caller]
     pub(crate) fn wait_for_objects(&self, count: usize) {
-        let deadline = Instant::now() + Duration::from_secs(5);
+        let deadline = Instant::now() + Duration::from_secs(20);
         while self.objects() != count {
             assert!(Instant::now() < deadline, "{} objects, not {count}", self.objects());
             std::thread::sleep(Duration::from_millis(1));

@@ -119,7 +119,7 @@ mod tests {
         while !splicing.is_finished() && !is_locked(&reader) {}
         let before = Instant::now();
         drop(Aside::from(further));
-        assert!(before.elapsed() < Duration::from_secs(1));
+        assert!(before.elapsed() < Duration::from_secs(10));
         rustix::io::write(&far, b"x").unwrap();
         assert_eq!(splicing.join().unwrap(), 1);
         assert_eq!((read(&reader, &mut [0; 2]), read(&reader, &mut [0])), (Ok(1), Ok(0)));

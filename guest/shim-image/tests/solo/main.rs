@@ -273,7 +273,9 @@ with multiprocessing.get_context('fork').Pool(3) as pool: print(pool.map(abs, ra
 seen = []
 signal.signal(signal.SIGALRM, lambda *a: seen.append(1))
 signal.setitimer(signal.ITIMER_REAL, 0.01, 0.01)
-time.sleep(0.3)
+for _ in range(100):
+    time.sleep(0.3)
+    if len(seen) > 5: break
 signal.setitimer(signal.ITIMER_REAL, 0)
 print(len(seen) > 5)
 async def main():

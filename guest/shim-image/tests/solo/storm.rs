@@ -103,7 +103,7 @@ fn shells() {
     same_script("dd if=/dev/zero bs=4M count=8 2>/dev/null | wc -c");
     same_script("dd if=/dev/zero of=/dev/null bs=16M count=8 2>&1 | head -2");
     same_script(
-        "timeout 0.2 sleep 5; echo $?; timeout 5 sleep 0.1; echo $?; read -t 0.2 x < <(sleep 1); echo $?",
+        "timeout 0.2 sleep 5; echo $?; timeout 5 sleep 0.1; echo $?; coproc cat; read -t 0.2 x <&${COPROC[0]}; echo $?",
     );
     same_script(
         "coproc cat; echo hi >&${COPROC[1]}; read x <&${COPROC[0]}; echo $x; kill $COPROC_PID",

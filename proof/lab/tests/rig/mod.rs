@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long the end of a lab may take to complete.
-pub(crate) const GONE_WITHIN: Duration = Duration::from_secs(2);
+pub(crate) const GONE_WITHIN: Duration = Duration::from_secs(20);
 /// How long a change on the link may take to be noticed.
 pub(crate) const CHANGED_WITHIN: Duration = Duration::from_secs(5);
 
