@@ -15,6 +15,7 @@
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN, Request};
 use crate::calls::copy;
 use crate::calls::limit::{self, Limit};
+use crate::calls::poll;
 use crate::calls::remote::{self, Attempt};
 use crate::calls::socket;
 use crate::host;
@@ -30,7 +31,7 @@ use dunix_shim_core::time::Time;
 #[derive(Clone, Copy)]
 pub(crate) struct Timeout {
     /// Which argument points to the span.
-    argument: usize,
+    pub(crate) argument: usize,
     end: Time,
     left: Time,
 }
@@ -93,7 +94,7 @@ pub(crate) struct End {
 /// As for [`gadget::once`].
 pub(crate) unsafe fn keep(thread: &Thread, request: Request, timeout: Option<Timeout>) -> End {
     // SAFETY: forwarded from the caller.
-    unsafe { keep_after(thread, request, timeout, Earlier::Nothing) }
+    unsafe { keep_from(thread, request, timeout, Earlier::Nothing, false) }
 }
 
 /// The same for a call that has been issued before.
@@ -102,12 +103,31 @@ pub(crate) unsafe fn keep(thread: &Thread, request: Request, timeout: Option<Tim
 /// As for [`gadget::once`].
 pub(crate) unsafe fn keep_after(
     thread: &Thread,
+    request: Request,
+    timeout: Option<Timeout>,
+    earlier: Earlier,
+) -> End {
+    // SAFETY: forwarded from the caller.
+    unsafe { keep_from(thread, request, timeout, earlier, true) }
+}
+
+/// # Safety
+/// As for [`gadget::once`].
+unsafe fn keep_from(
+    thread: &Thread,
     mut request: Request,
     mut timeout: Option<Timeout>,
     mut earlier: Earlier,
+    mut may_have_moved: bool,
 ) -> End {
     let start = limit::option_of(request.nr).map(|_| host::now());
     loop {
+        if may_have_moved && poll::is_one(request.nr) {
+            // SAFETY: forwarded from the caller.
+            if let Some(result) = unsafe { poll::go_on(thread, request, timeout, earlier) } {
+                return End { result, is_cut: false };
+            }
+        }
         if let Some(timeout) = &mut timeout {
             if earlier != Earlier::Nothing {
                 timeout.left = timeout.left();
@@ -118,6 +138,7 @@ pub(crate) unsafe fn keep_after(
         if let Some(end) = unsafe { step(thread, &request, &mut earlier) } {
             return end;
         }
+        may_have_moved = true;
         // The kernel would count the object's own limit anew at each turn.
         if let (Some(start), Limit::Some(span)) = (start, limit::of(thread, &request)) {
             // SAFETY: forwarded from the caller.

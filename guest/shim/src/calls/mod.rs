@@ -36,7 +36,7 @@ pub(crate) mod passed;
 mod path;
 mod pidfd;
 pub(crate) mod policy;
-mod poll;
+pub(crate) mod poll;
 mod priority;
 mod proc_far;
 mod proc_text;
@@ -222,11 +222,8 @@ fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64
             if has_daemon() && !thread.process().remote.is_empty() =>
         {
             poll::try_handle(thread, context, number, args)
-                .or_else(|| poll::try_handle_here(thread, context, number, args))
+                .or_else(|| timed::try_handle(thread, context, number, args))
                 .unwrap_or(Answer::PassOn)
-        }
-        nr::POLL | nr::PPOLL => {
-            poll::try_handle_here(thread, context, number, args).unwrap_or(Answer::PassOn)
         }
         nr::FUTEX if has_daemon() => priority::try_handle(thread, context, args)
             .or_else(|| timed::try_handle(thread, context, number, args))

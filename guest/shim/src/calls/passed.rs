@@ -7,7 +7,7 @@
 //! ```
 
 use super::rest::Transfer;
-use super::{Answer, conclude, limit, shared_memory, socket, spread, terminal, timed};
+use super::{Answer, conclude, limit, poll, shared_memory, socket, spread, terminal, timed};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN};
 use crate::fast;
@@ -105,6 +105,7 @@ pub(crate) fn leave_if_remote(thread: &Thread, context: &mut Context, parks: u64
     let is_about_place = || match number {
         nr::MMAP => shared_memory::is_about_place(thread, &args),
         nr::MPROTECT | nr::PKEY_MPROTECT => shared_memory::unprotects(&args),
+        _ if poll::is_one(number) => poll::has_remote(thread, number, args),
         nr::CLOSE_RANGE => !remote.is_empty(),
         _ => {
             [first, second, third]
@@ -148,7 +149,6 @@ fn go_on(thread: &Thread, context: &mut Context, result: i64) {
             Transfer::new(thread, context.mask, number, args, start).complete(result)
         })
     };
-    let result = super::poll::after_move(thread, number, args, result);
     context.regs.rip = thread.pass_return.get();
     conclude(thread, context, Answer::Return(result));
     deliver::finish(thread, context);

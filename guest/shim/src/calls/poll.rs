@@ -9,7 +9,7 @@ use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
 use crate::guest::{self, GuestAddr};
 use crate::host;
-use crate::park;
+use crate::restart::{self, Earlier, Timeout};
 use crate::signal::deliver;
 use crate::thread::Thread;
 use dunix_shim_core::signal::SigSet;
@@ -73,7 +73,7 @@ pub(crate) fn try_handle(
         if found <= 0 {
             return Some(answer);
         }
-        let ready = match set.look(thread, context, found) {
+        let ready = match set.look(thread, context.mask, found) {
             // Who does not wait is not interrupted.
             Ok(ready) if only_looks => ready,
             Err(Errno::EINTR) if only_looks && matches!(answer, Answer::Return(_)) => {
@@ -97,26 +97,54 @@ pub(crate) fn try_handle(
     Some(Answer::Return(0))
 }
 
-/// The result of a call during which the process has moved, given what the host has `found`. Members of poll(2) may be other nodes' by now: it is made anew then.
-pub(crate) fn after_move(thread: &Thread, number: u64, args: [u64; 6], found: i64) -> i64 {
-    let is_poll = matches!(number, nr::POLL | nr::PPOLL);
-    if found > 0 && is_poll && has_remote(thread, number, args) { gadget::NOT_BEGUN } else { found }
+/// Whether a call is poll(2), select(2) or of their kin.
+pub(crate) fn is_one(number: u64) -> bool {
+    matches!(number, nr::POLL | nr::PPOLL | nr::SELECT | nr::PSELECT6)
 }
 
-/// [`timed::try_handle`] of a call without members of other nodes.
-pub(crate) fn try_handle_here(
+/// Completes a call that a move signal has met, and whose sets are still as they were asked; `None` if no member is another node's.
+///
+/// # Safety
+/// As for [`gadget::once`].
+#[inline(never)] // The sets would be on the stack of every wait.
+pub(crate) unsafe fn go_on(
     thread: &Thread,
-    context: &Context,
-    number: u64,
-    args: [u64; 6],
-) -> Option<Answer> {
-    let parks = park::count();
-    Some(match timed::try_handle(thread, context, number, args)? {
-        Answer::Return(found) if park::count() != parks => {
-            Answer::Return(after_move(thread, number, args, found))
+    request: Request,
+    timeout: Option<Timeout>,
+    mut earlier: Earlier,
+) -> Option<i64> {
+    let set = Set::read(request.nr, request.args).filter(|set| set.has_remote(thread))?;
+    let only_looks = timeout.is_none() && only_looks(request.nr, request.args);
+    // Around a call with a mask of its own all signals are blocked.
+    let mask = request.mask.for_kernel();
+    let mut turns = 0;
+    loop {
+        let (mut request, mut left) = (request, timeout.map_or(Time::ZERO, |it| it.left()));
+        if let Some(timeout) = timeout {
+            request.args[timeout.argument] = &raw mut left as u64;
         }
-        answer => answer,
-    })
+        // SAFETY: forwarded from the caller; the span lives until the call's end.
+        let Some(end) = (unsafe { restart::turn(thread, &request, &mut earlier) }) else {
+            continue;
+        };
+        if end.result <= 0 {
+            return Some(end.result);
+        }
+        turns += 1;
+        let is_over = only_looks || turns == TURNS_MAX || timeout.is_some() && left.is_zero();
+        match set.look(thread, mask, end.result) {
+            Ok(0) if !is_over => earlier = Earlier::Final,
+            Ok(ready) => return Some(ready),
+            Err(Errno::EINTR) if only_looks => return Some(set.fail(gadget::NOT_BEGUN)),
+            Err(error) => return Some(set.fail(error.as_result())),
+        }
+        if thread.first_noted().is_some() {
+            return Some(set.fail(deliver::INTERRUPTED));
+        }
+        if let Err(error) = set.ask_again() {
+            return Some(error.as_result());
+        }
+    }
 }
 
 /// Whether a call waits for an object of another node.
@@ -197,10 +225,10 @@ impl Set {
     }
 
     /// Looks at the ready members of other nodes; returns how many members are ready then.
-    fn look(&self, thread: &Thread, context: &Context, found: i64) -> Result<i64, Errno> {
+    fn look(&self, thread: &Thread, mask: SigSet, found: i64) -> Result<i64, Errno> {
         match self {
-            Set::Poll(at, count) => look_at_members(thread, context, (*at, *count), found),
-            Set::Select(count, at, asked) => look_at_bits(thread, context, *count, at, asked),
+            Set::Poll(at, count) => look_at_members(thread, mask, (*at, *count), found),
+            Set::Select(count, at, asked) => look_at_bits(thread, mask, *count, at, asked),
         }
     }
 
@@ -218,7 +246,7 @@ impl Set {
 
 fn look_at_members(
     thread: &Thread,
-    context: &Context,
+    mask: SigSet,
     (at, count): (u64, u64),
     mut ready: i64,
 ) -> Result<i64, Errno> {
@@ -229,7 +257,7 @@ fn look_at_members(
         if shown == 0 || !thread.process().remote.has(fd.cast_signed()) {
             continue;
         }
-        let now = look(thread, context, fd.cast_signed(), asked)?;
+        let now = look(thread, mask, fd.cast_signed(), asked)?;
         guest::write(at.plus(EVENTS_AT), &(asked | now << 16))?;
         ready -= i64::from(now == 0);
     }
@@ -238,7 +266,7 @@ fn look_at_members(
 
 fn look_at_bits(
     thread: &Thread,
-    context: &Context,
+    mask: SigSet,
     count: u64,
     at: &[u64; 3],
     asked: &[Bits; 3],
@@ -259,7 +287,7 @@ fn look_at_bits(
         }
         let events = (0..3).filter(|set| asked[*set][word] & bit != 0);
         let events = events.fold(0, |events, set| events | EVENTS[set]);
-        let now = look(thread, context, number, events)?;
+        let now = look(thread, mask, number, events)?;
         for set in 0..3 {
             let is_ready = asked[set][word] & bit != 0 && now & MEANS[set] != 0;
             shown[set][word] = shown[set][word] & !bit | if is_ready { bit } else { 0 };
@@ -273,8 +301,8 @@ fn look_at_bits(
 }
 
 /// What is ready at the home; a home that is gone fails every call.
-fn look(thread: &Thread, context: &Context, fd: i32, events: u32) -> Result<u32, Errno> {
-    match remote::look(thread, context.mask, fd, events) {
+fn look(thread: &Thread, mask: SigSet, fd: i32, events: u32) -> Result<u32, Errno> {
+    match remote::look(thread, mask, fd, events) {
         Err(Errno::EINTR) if thread.first_noted().is_some() => Err(Errno::EINTR),
         Err(_) => Ok(POLLERR),
         found => found,

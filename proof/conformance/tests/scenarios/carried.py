@@ -100,6 +100,15 @@ def polls():
         move(pid := waiting(lambda: (os.close(slave), watched.poll(limit)[0][1])))
         os.close(slave), os.close(master), os.waitpid(pid, 0)
 
+def selects():
+    """select(2) does not show what has come and gone while its caller was stopped. A neighbour of his has seen it come."""
+    (master, slave), (told, telling) = os.openpty(), os.pipe()
+    pids = [waiting(lambda: select.select([master, told], [], [], limit)[0] == [told]) for limit in (None, 60)]
+    for pid in pids: move(pid), until_asleep(pid), os.kill(pid, signal.SIGSTOP), os.waitpid(pid, os.WUNTRACED)
+    move(neighbour := waiting(lambda: select.select([master], [], [])[0] == [master]))
+    os.write(slave, b'x'), os.waitpid(neighbour, 0), os.read(master, 1), os.write(telling, b'.')
+    for pid in pids: os.kill(pid, signal.SIGCONT), os.waitpid(pid, 0)
+
 def copies():
     """sendfile(2) from a file of another node, to a socket that is full."""
     file, (told, telling), (heard, saying) = os.memfd_create('carried'), os.pipe(), os.pipe()
