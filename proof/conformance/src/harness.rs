@@ -1,6 +1,6 @@
 //! Runs scenarios over two labs side by side, which are taken down whatever happens, and prints what libtest would print.
 
-use crate::Lab;
+use crate::{Lab, is_full};
 use std::{
     process::ExitCode,
     sync::{
@@ -46,18 +46,6 @@ impl Scenario {
     fn excuse(&self) -> Option<&'static str> {
         self.ignored.filter(|_| !is_full()).or_else(self.lacks)
     }
-}
-
-/// Whether what takes long is wanted, too: `cargo xtask test --full`.
-#[must_use]
-pub fn is_full() -> bool {
-    std::env::args().any(|argument| argument == "--include-ignored")
-}
-
-/// How often something is repeated: a few times, or many if [`is_full`].
-#[must_use]
-pub fn rounds(few: usize, many: usize) -> usize {
-    if is_full() { many } else { few }
 }
 
 /// Runs the scenarios whose names contain one of the arguments, or all of them.

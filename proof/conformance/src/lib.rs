@@ -9,6 +9,7 @@ mod outcome;
 pub mod storm;
 pub mod witness;
 
-pub use harness::{Scenario, Verdict, is_full, main, rounds};
+pub use dunix_scenarios::{amount, is_full};
+pub use harness::{Scenario, Verdict, main};
 pub use lab::{Lab, Scratch, binary};
 pub use outcome::{Outcome, run_within, until, wait_within};

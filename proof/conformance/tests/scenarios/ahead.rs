@@ -1,7 +1,7 @@
 //! Memory that is copied while its process runs, and changes it.
 
 use super::dialogue::Dialogue;
-use dunix_conformance::{Lab, Scenario, Verdict, rounds, until};
+use dunix_conformance::{Lab, Scenario, Verdict, amount, until};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { lacks, ..Scenario::new("safe_moves_copy_ahead", safe_moves_copy_ahead) },
@@ -59,20 +59,20 @@ fn move_around(
 /// What it leaves alone does not travel while it stands still; the rest is 48 MiB at most.
 fn safe_moves_copy_ahead(lab: &Lab) -> Verdict {
     let program = ["bash", "-c", CHURNS, "churns", "64", "100"];
-    move_around(lab, &program, (&["--safe"], rounds(3, 9)), |[ahead, before, after]| {
+    move_around(lab, &program, (&["--safe"], amount(3, 9)), |[ahead, before, after]| {
         ahead >= 64 * MIB && before < 64 * MIB && after == 0
     })
 }
 
 fn large_memory_goes_ahead(lab: &Lab) -> Verdict {
     let program = ["bash", "-c", CHURNS, "churns", "600", "200000"];
-    move_around(lab, &program, (&[], rounds(1, 2)), |[ahead, before, after]| {
+    move_around(lab, &program, (&[], amount(1, 2)), |[ahead, before, after]| {
         ahead >= 600 * MIB && before < 64 * MIB && after == 0
     })
 }
 
 fn who_writes_much_is_followed(lab: &Lab) -> Verdict {
-    move_around(lab, &["python3", "-c", WRITES], (&[], rounds(1, 2)), |[_, before, after]| {
+    move_around(lab, &["python3", "-c", WRITES], (&[], amount(1, 2)), |[_, before, after]| {
         before < 8 * MIB && after >= 600 * MIB
     })
 }

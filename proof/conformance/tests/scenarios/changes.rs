@@ -1,7 +1,7 @@
 //! What one node changes in the tree shows on all others as soon as the changing call has returned, whatever
 //! their kernels have kept: listings, names, attributes and data.
 
-use dunix_conformance::{Lab, Scenario, Verdict, rounds};
+use dunix_conformance::{Lab, Scenario, Verdict, amount};
 use std::{
     io::{BufRead, BufReader, Write},
     process::{Child, ChildStdin, ChildStdout, Stdio},
@@ -238,7 +238,7 @@ fn mapping_shows_elsewhere(lab: &Lab, way: &str, moves: &[&str]) -> Verdict {
             }
         }
         tell(2, "spin", "done")?;
-        tell(1, &format!("volley {}", rounds(40, 200)), "done")?;
+        tell(1, &format!("volley {}", amount(40, 200)), "done")?;
         tell(2, "rest", "done")?;
         tell(2, "store 0 000000000000", "done")?;
         let moved = lab.dunix(&["move", &mapper, next])?;

@@ -1,6 +1,6 @@
 """What a process had is closed before anybody hears that it is (close(2), dup(2), execve(2), _exit(2))."""
 import errno, fcntl, mmap, os, signal, socket, subprocess, threading
-from nodes import IS_FABRIC, move, next_node, rounds
+from nodes import IS_FABRIC, move, next_node, amount
 
 def tried(call, *arguments):
     try: return call(*arguments)
@@ -51,7 +51,7 @@ KINDS = listener, named, locked, pair, packets, terminal, reader, writer
 
 def after(how):
     """The objects are at one node, who has them is at the next, and who looks at the third. They are many, so that closing takes a while."""
-    made, (told, telling), (heard, saying) = [kind() for kind in KINDS for _ in range(rounds(4, 10))], os.pipe(), os.pipe()
+    made, (told, telling), (heard, saying) = [kind() for kind in KINDS for _ in range(amount(4, 10))], os.pipe(), os.pipe()
     if not (child := os.fork()):
         os.read(told, 1)
         if how == 'exit': os._exit(0)

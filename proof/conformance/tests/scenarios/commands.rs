@@ -1,7 +1,7 @@
 //! The command line against a running lab.
 
 use super::dialogue::Dialogue;
-use dunix_conformance::{Lab, Outcome, Scenario, Scratch, Verdict, rounds, run_within};
+use dunix_conformance::{Lab, Outcome, Scenario, Scratch, Verdict, amount, run_within};
 use serde_json::Value;
 use std::{
     io::Write,
@@ -205,7 +205,7 @@ fn who_moves_is_listed(_: &Lab) -> Verdict {
     let script = format!("for i in $(seq {SLEEPERS}); do sleep 1000.3 & done; wait");
     let shell = spawn(&lab, &["run", "sh", "-c", &script], Stdio::null())?;
     let sleepers = wait_for(&lab, "1000.3", SLEEPERS)?;
-    for sleeper in sleepers.iter().cycle().take(rounds(36, 120)) {
+    for sleeper in sleepers.iter().cycle().take(amount(36, 120)) {
         let (pid, list) = (&sleeper["pid"], lab.list("ps")?);
         let is_listed = |it: &&Value| list.iter().any(|process| process["pid"] == it["pid"]);
         if let Some(missing) = sleepers.iter().find(|it| !is_listed(it)) {

@@ -1,6 +1,6 @@
 """Files and names that two nodes use."""
 import ctypes, fcntl, mmap, os, resource, socket, sys, time
-from nodes import attempt, move, rounds
+from nodes import attempt, move, amount
 
 def write(path, data, flags=os.O_CREAT | os.O_TRUNC):
     fd = os.open(path, os.O_WRONLY | flags, 0o644)
@@ -161,7 +161,7 @@ def joined():
             at = ctypes.byref(ctypes.c_int.from_buffer(mmap.mmap(file.fileno(), 0)))
             for _ in range(50): libc.sem_post(at), time.sleep(.001)
         os._exit(0)
-    for _ in range(rounds(2, 5)):
+    for _ in range(amount(2, 5)):
         write('file', bytes(1 << 15)), (begun := time.monotonic())
         for pid in [os.fork() or post(number / 200) for number in range(6)]: os.waitpid(pid, 0)
         seen.add((read('file')[:4], time.monotonic() < begun + 11)), os.unlink('file')

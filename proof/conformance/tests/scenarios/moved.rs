@@ -1,7 +1,7 @@
 //! Programs that move themselves from node to node between their steps, and say what they say on the host, where they stay.
 
 use super::scripts::{same_everywhere, same_with};
-use dunix_conformance::{Lab, Scenario, Verdict, is_full};
+use dunix_conformance::{Lab, Scenario, Verdict, amount};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("memory_policies_move", memory_policies_move),
@@ -330,8 +330,7 @@ fn same_here(lab: &Lab, program: &str, case: &str) -> Verdict {
 }
 
 fn script(program: &str, case: &str) -> Result<String, String> {
-    let rounds =
-        format!("def rounds(few, many): return {}", if is_full() { "many" } else { "few" });
+    let rounds = format!("def amount(few, many): return {}", amount("few", "many"));
     let files =
         format!("cat > nodes.py <<'END'{MODULE}{rounds}\nEND\ncat > p.py <<'END'\n{program}END");
     let dunix = dunix_conformance::binary()?;

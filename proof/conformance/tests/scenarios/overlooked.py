@@ -1,6 +1,6 @@
 # What of descriptors is easily overlooked when a process moves.
 import contextlib, ctypes, errno, fcntl, itertools, mmap, os, resource, select, signal, socket, struct, subprocess, sys, tempfile, threading, time
-from nodes import IS_FABRIC, move, next_node, rounds
+from nodes import IS_FABRIC, move, next_node, amount
 
 
 def unaccepted():
@@ -32,7 +32,7 @@ def anywhere():
 def attached():
     """ptrace(2): who attaches to a process at any moment of its move, or of his own, finds it stopped."""
     ATTACH, found, statuses = 16, set(), set()
-    for turn in (turn for turn in range(60) if turn % rounds(4, 1) == 0 or 0 not in statuses):
+    for turn in (turn for turn in range(60) if turn % amount(4, 1) == 0 or 0 not in statuses):
         if (child := os.fork()) == 0:
             time.sleep(60), os._exit(0)
         who = os.getpid() if turn % 3 == 0 else child
@@ -238,7 +238,7 @@ def replaced():
         for turn in range(200):
             with contextlib.suppress(subprocess.CalledProcessError):
                 move(pid), os.write(tell, b"x")
-                if turn >= rounds(15, 60):
+                if turn >= amount(15, 60):
                     break
         os._exit(0)
     os.close(tell)
@@ -260,7 +260,7 @@ def managed():
     if (other := os.fork()) == 0:
         signal.pause()
     if (mover := os.fork()) == 0:
-        for _ in range(rounds(12, 40)):
+        for _ in range(amount(12, 40)):
             move(other)
         os._exit(0)
     place, processors = struct.pack("QQ", ctypes.addressof(word), 8), sorted(os.sched_getaffinity(0))
@@ -798,7 +798,7 @@ def dismissed():
             serve(listener)
         address = listener.getsockname()
         listener.close(), move()
-        for turn in range(rounds(12, 60)):
+        for turn in range(amount(12, 60)):
             with socket.socket(family) as client:
                 client.connect(address), turn % 4 or move()
                 while isinstance(outcome(client.send, bytes(7 if turn % 3 else 1 << 16)), int):
@@ -974,7 +974,7 @@ def turned():
 def bereaved():
     """wait(2): who is killed at any moment of a move that takes him along is waited for."""
     shared, found, visited = mmap.mmap(-1, 4 << 20), set(), set()
-    for turn in (turn for turn in range(80) if turn % rounds(4, 1) == 0 or IS_FABRIC and len(visited) < 2):
+    for turn in (turn for turn in range(80) if turn % amount(4, 1) == 0 or IS_FABRIC and len(visited) < 2):
         if (child := os.fork()) == 0:
             signal.pause()
         if (killer := os.fork()) == 0:

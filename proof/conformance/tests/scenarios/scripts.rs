@@ -2,7 +2,7 @@
 //!
 //! Each runs natively, and with every program on the next node in turn; with `cargo xtask test --full` also on one node.
 
-use dunix_conformance::{Lab, Outcome, Scenario, Scratch, Verdict, is_full, rounds};
+use dunix_conformance::{Lab, Outcome, Scenario, Scratch, Verdict, amount, is_full};
 
 macro_rules! scripts {
     ($($(#[doc = $why:literal])+ $name:ident = $script:expr;)+) => {
@@ -39,9 +39,9 @@ fn has_raised(outcome: &Outcome) -> bool {
     outcome.stderr.contains("Traceback (most recent call last)")
 }
 
-/// A script that finds the number of its [`rounds`] in `$rounds`.
+/// A script that finds the number of its rounds in `$rounds`.
 fn with_rounds(few: usize, many: usize, script: &str) -> String {
-    format!("rounds={}\n{script}", rounds(few, many))
+    format!("rounds={}\n{script}", amount(few, many))
 }
 
 scripts! {

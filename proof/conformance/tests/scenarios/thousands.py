@@ -1,7 +1,7 @@
 import fcntl, os, resource, select, socket, subprocess, sys
-from nodes import move, rounds
+from nodes import move, amount
 
-COUNT, HIGH = rounds(1100, 1500), 4000
+COUNT, HIGH = amount(1100, 1500), 4000
 resource.setrlimit(resource.RLIMIT_NOFILE, (4096, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
 listener = socket.create_server(('127.0.0.1', 0), backlog=COUNT)
 if (clients := os.fork()) == 0:

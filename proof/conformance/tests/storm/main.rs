@@ -6,7 +6,7 @@
 //! In a script, `@usual|full@` stands for the first without `--full` and for the second with it.
 
 use dunix_conformance::{
-    Lab, Outcome, Scratch, is_full,
+    Lab, Outcome, Scratch, amount,
     storm::{Report, in_lab},
     witness,
 };
@@ -106,13 +106,7 @@ impl Programs {
 /// Chooses of each `@usual|full@`.
 fn with_amounts(script: &str) -> String {
     let parts = script.split('@').enumerate().map(|(at, part)| match part.split_once('|') {
-        Some((usual, full)) if at % 2 == 1 => {
-            if is_full() {
-                full
-            } else {
-                usual
-            }
-        }
+        Some((usual, full)) if at % 2 == 1 => amount(usual, full),
         _ => part,
     });
     parts.collect()
