@@ -298,6 +298,8 @@ pub const OP_LEARN_CWD: u64 = 53;
 /// Has the host learn the size of the file that the caller has mapped at the page `a1`: other nodes may have made it longer. Returns 1 if the file
 /// has that page and the host does not know yet, else 0.
 pub const OP_LEARN_SIZE: u64 = 64;
+/// Is answered when no page of the caller is on its way from another node.
+pub const OP_AWAIT_PAGES: u64 = 65;
 /// Before sendmsg(2) of a descriptor of a regular file: `a1` = fd. Shared memory stays then where who receives it looks for it.
 pub const OP_SENT: u64 = 54;
 /// The caller has a socket tell who sends (unix(7), `SO_PASSCRED`): those of other nodes are asked who they are from now on.

@@ -377,9 +377,9 @@ impl Program {
     }
 
     fn remapping(&mut self) {
-        const MREMAP_FIXED: u32 = 2;
+        const MREMAP_MAYMOVE: u32 = 1;
         self.emit(LOAD, 0, 0, at_arg(3));
-        self.emit(AND, 0, 0, MREMAP_FIXED);
+        self.emit(AND, 0, 0, MREMAP_MAYMOVE);
         self.emit(EQUAL, 1, 0, 0);
         self.give(RET_TRAP);
         self.mapping();

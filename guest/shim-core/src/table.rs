@@ -24,7 +24,7 @@ pub enum Class {
     Protecting,
     /// madvise(2): the same, and trapped unless the advice certainly [leaves no mark](crate::memory::leaves_mark).
     Advising,
-    /// mremap(2): as for `Mapping`, and trapped if it says where to.
+    /// mremap(2): as for `Mapping`, and trapped if it may move.
     Remapping,
     /// futex(2): native without a deadline; robust locks and those that inherit priority are trapped.
     Futex,
@@ -195,7 +195,7 @@ table! {
     22 PIPE Native, "cannot block; no name of a process";
     23 SELECT Trap, "waits with a deadline";
     24 SCHED_YIELD Native, "cannot block; no name of a process";
-    25 MREMAP Remapping, "the reserved range is not the guest's";
+    25 MREMAP Remapping, "the reserved range is not the guest's; pages that follow a move must find their place";
     26 MSYNC Native, "cannot block; no name of a process";
     27 MINCORE Native, "cannot block; no name of a process";
     28 MADVISE Advising, "the reserved range is not the guest's; moves ask for marks";

@@ -30,7 +30,7 @@ fn class_of(row: &Row) -> String {
         Class::Advising => {
             "native for MADV_DONTNEED and MADV_FREE; trapped in the reserved range".into()
         }
-        Class::Remapping => "native; trapped in the reserved range, and if it says where to".into(),
+        Class::Remapping => "native; trapped in the reserved range, and if it may move".into(),
         Class::Futex => "native; trapped with a deadline and for priority inheritance".into(),
         Class::Terminal => "native; trapped for terminals and owners".into(),
         Class::DescriptorFlags => "trapped; flags native".into(),

@@ -74,7 +74,7 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
         Class::Native => RET_ALLOW,
         Class::Trap => RET_TRAP,
         Class::Refuse(errno) => ret_errno(errno),
-        Class::Remapping if low(fourth) & 2 != 0 => RET_TRAP,
+        Class::Remapping if low(fourth) & 1 != 0 => RET_TRAP,
         Class::Sharing if low(fourth) & 0x21 == 1 && low(third) & 2 != 0 => RET_TRAP,
         Class::Sharing if low(fourth) & 0x2108 != 0 => RET_TRAP,
         Class::Protecting if low(third) & 2 != 0 => RET_TRAP,

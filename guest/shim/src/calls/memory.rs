@@ -2,9 +2,13 @@
 //! guest nothing is mapped there. And what marks memory, which a move has to know.
 
 use super::Answer;
+use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
 use crate::host::{self, MAP_FIXED, MAP_FIXED_NOREPLACE};
-use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use crate::park;
+use crate::thread::Thread;
+use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use dunix_guest_abi::doorbell::OP_AWAIT_PAGES;
 use dunix_shim_core::io::PARTS_MAX;
 use dunix_shim_core::memory::{MADV_GUARD_INSTALL, leaves_mark, outside};
 use dunix_shim_core::{Errno, nr};
@@ -173,13 +177,48 @@ fn map(mut args: [u64; 6]) -> Result<u64, Errno> {
     }
 }
 
+const MREMAP_MAYMOVE: u64 = 1;
+const MREMAP_FIXED: u64 = 2;
+
 fn remap(args: [u64; 6]) -> Option<Result<u64, Errno>> {
-    const MREMAP_FIXED: u64 = 2;
-    if outside(args[0], args[1].max(1)).is_some() {
-        return Some(Err(Errno::EFAULT));
+    if let Some(error) = refusal_to_remap(args) {
+        return Some(Err(error));
     }
-    let to = args[3] & MREMAP_FIXED != 0 && outside(args[4], args[2]).is_some();
-    to.then_some(Err(Errno::EINVAL))
+    needs_all_pages(args).then(|| {
+        let parks = park::count();
+        let _ = ring(OP_AWAIT_PAGES, [0; 4]);
+        COMPLETE_AT.store(parks, Ordering::Relaxed);
+        // SAFETY: the guest's own call, outside of the shim's memory. If it were passed on, another move could come first.
+        unsafe { host::call(nr::MREMAP, args) }
+    })
+}
+
+/// Whether an mremap(2) needs nothing of the shim.
+pub(super) fn is_plain_remap(args: [u64; 6]) -> bool {
+    refusal_to_remap(args).is_none() && !needs_all_pages(args)
+}
+
+fn refusal_to_remap(args: [u64; 6]) -> Option<Errno> {
+    if outside(args[0], args[1].max(1)).is_some() {
+        return Some(Errno::EFAULT);
+    }
+    (args[3] & MREMAP_FIXED != 0 && outside(args[4], args[2]).is_some()).then_some(Errno::EINVAL)
+}
+
+/// The [count of parks](park::count) at which no page was on its way here.
+static COMPLETE_AT: AtomicU64 = AtomicU64::new(0);
+
+/// The kernel tells who places pages of an mremap(2) when all else is done (userfaultfd(2)). By then another thread may have used
+/// either place and told of that; and pages that are to be locked would wait for one who waits to be told.
+fn needs_all_pages(args: [u64; 6]) -> bool {
+    let has_threads = || {
+        let mut count = 0;
+        Thread::for_each(|_| count += 1);
+        count > 1
+    };
+    args[3] & MREMAP_MAYMOVE != 0
+        && COMPLETE_AT.load(Ordering::Relaxed) != park::count()
+        && (is_marked() || has_threads())
 }
 
 /// The size of a segment of System V; `None` if it cannot be attached anyway.

@@ -7,7 +7,9 @@
 //! ```
 
 use super::rest::Transfer;
-use super::{Answer, conclude, limit, poll, shared_memory, socket, spread, terminal, timed};
+use super::{
+    Answer, conclude, limit, memory, poll, shared_memory, socket, spread, terminal, timed,
+};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN};
 use crate::fast;
@@ -75,7 +77,7 @@ pub(crate) fn before(thread: &Thread, context: &mut Context) {
         return;
     }
     let has_parked = park::count() != parks;
-    let has_waited = gadget::has_waited(context) && number != nr::MMAP;
+    let has_waited = gadget::has_waited(context) && !matches!(number, nr::MMAP | nr::MREMAP);
     let is_read = matches!(number, nr::READ | nr::READV);
     // A signal that waits ends the call, or has the guest make it anew.
     let is_cut = || has_waited && host::pending().without(context.mask).for_kernel().0 != 0;
@@ -105,6 +107,7 @@ pub(crate) fn leave_if_remote(thread: &Thread, context: &mut Context, parks: u64
     let is_about_place = || match number {
         nr::MMAP => shared_memory::is_about_place(thread, &args),
         nr::MPROTECT | nr::PKEY_MPROTECT => shared_memory::unprotects(&args),
+        nr::MREMAP => !memory::is_plain_remap(args),
         _ if poll::is_one(number) => poll::has_remote(thread, number, args),
         nr::CLOSE_RANGE => !remote.is_empty(),
         _ => {

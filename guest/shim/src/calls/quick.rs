@@ -3,8 +3,8 @@
 //! Each answer is that of [`super::dispatch`], or [`Quick::Trap`], which asks it.
 
 use super::{
-    Answer, descriptor, entries, epoll, fifo, ids, lease, lock, memory_names, nameless, path, poll,
-    priority, removed, robust, shared_memory, socket, spread, stale, status, timed,
+    Answer, descriptor, entries, epoll, fifo, ids, lease, lock, memory, memory_names, nameless,
+    path, poll, priority, removed, robust, shared_memory, socket, spread, stale, status, timed,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -64,6 +64,7 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         nr::MPROTECT => |_, _, args| {
             pass_if(outside(args[0], args[1]).is_none() && !shared_memory::unprotects(&args))
         },
+        nr::MREMAP => |_, _, args| pass_if(memory::is_plain_remap(args)),
         nr::FUTEX => |_, _, args| pass_if(priority::waits_until(args)),
         nr::OPEN | nr::OPENAT => open,
         nr::STAT | nr::LSTAT | nr::NEWFSTATAT | nr::STATX => {

@@ -229,6 +229,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("memory_files_for_writing_move", |lab| odd(lab, "memory_files")),
     Scenario::new("deep_mappings_part_no_sharers", |lab| odd(lab, "deep_mapping")),
     Scenario::new("empty_core_filters_move", |lab| odd(lab, "no_core")),
+    Scenario::new("locked_memory_grows_while_pages_come", |lab| odd(lab, "remapped")),
     Scenario::new("guards_discard_what_is_to_come", |lab| odd(lab, "guarded")),
     Scenario::new("hasty_timers_go_on", |lab| odd(lab, "hasty")),
     Scenario::new("guards_cut_no_mapping_short", |lab| odd(lab, "guarded_file")),

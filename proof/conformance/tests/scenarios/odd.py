@@ -217,14 +217,25 @@ def no_core():
     with open('/proc/self/coredump_filter', 'w') as file: file.write('0')
     move(), print(open('/proc/self/coredump_filter').read())
 
-def guarded():
-    """madvise(2): a guard discards a page, also one that is still to come. A kernel before Linux 6.13 has none."""
+def following():
+    """Moves, and returns memory that is still to come."""
     memory = mmap.mmap(-1, 128 << 20, mmap.MAP_PRIVATE)
     for _ in range(128): memory.write(b'x' * (1 << 20))
     if IS_FABRIC:
         to = next_node('self')
         mover = subprocess.Popen([os.environ['DUNIX'], 'move', '--no-wait', str(os.getpid()), to], stdout=subprocess.DEVNULL)
         while node('self') != to and not mover.poll(): pass
+    return memory
+
+def remapped():
+    """mremap(2) makes locked memory longer at another place, while pages are still to come."""
+    LIBC.mremap.restype, long, MAYMOVE = ctypes.c_long, ctypes.c_long, 1
+    at = long(ctypes.addressof(ctypes.c_char.from_buffer(memory := following())))
+    print(LIBC.mlock(at, long(PAGE)), ctypes.string_at(LIBC.mremap(at, long(PAGE), long(2 * PAGE), MAYMOVE) + PAGE - 1, 2), memory[-1], flush=True), os._exit(0)
+
+def guarded():
+    """madvise(2): a guard discards a page, also one that is still to come. A kernel before Linux 6.13 has none."""
+    memory = following()
     print([attempt(memory.madvise, advice, 127 << 20, PAGE) for advice in (102, 103)], memory[127 << 20])
 
 def guarded_file():
