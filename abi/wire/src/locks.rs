@@ -55,7 +55,7 @@ pub enum LockWish {
     },
     /// Whether somebody at another node is in its way.
     Test,
-    /// A try of who waits if it fails. It does not go before others that wait, and may fail for a lock that has ended.
+    /// A try of who waits if it fails. It does not go before others that wait, and may fail for a write lock that has ended.
     Yield {
         /// Who tries.
         thread: Pid,

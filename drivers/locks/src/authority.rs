@@ -3,7 +3,9 @@
 use crate::Locks;
 use dunix_ids::{Ino, NodeId, Pid};
 use dunix_locks_table::{Edge, Held, LockTable, Waiter};
-use dunix_wire::locks::{FILES_MAX, Lock, LockCall, LockNotice, LockOwner, LockReply, LockWish};
+use dunix_wire::locks::{
+    FILES_MAX, Lock, LockCall, LockKind, LockNotice, LockOwner, LockReply, LockWish,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{MutexGuard, PoisonError},
@@ -59,7 +61,10 @@ impl Locks {
             let own = in_the_way(&table, ino, wanted, wish);
             // Nodes may take long to confirm. Until he has his place, the holder takes the lock again and again.
             match (own.first(), wish) {
-                (Some(held), LockWish::Yield { .. }) => return LockReply::Taken(held.lock),
+                // Beside a reader he may have a lock himself, which he gives up when he is refused.
+                (Some(held), LockWish::Yield { .. }) if held.lock.kind == LockKind::Write => {
+                    return LockReply::Taken(held.lock);
+                }
                 (Some(_), LockWish::Wait { thread, process })
                     if table.circle(ino, wanted).is_none() =>
                 {

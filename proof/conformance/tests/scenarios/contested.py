@@ -1,6 +1,6 @@
 """Files and names that two nodes use."""
 import ctypes, fcntl, mmap, os, resource, socket, sys, time
-from nodes import attempt, move, amount
+from nodes import attempt, move, amount, until_asleep
 
 def write(path, data, flags=os.O_CREAT | os.O_TRUNC):
     fd = os.open(path, os.O_WRONLY | flags, 0o644)
@@ -137,6 +137,18 @@ def queued():
             while (before := os.fstat(fd).st_size) == os.lseek(fd, 0, os.SEEK_CUR): pass
             how(fd, fcntl.LOCK_EX), passed.append(os.lseek(fd, 0, os.SEEK_END) - before), how(fd, fcntl.LOCK_UN)
         os.kill(other, 9), os.waitpid(other, 0), print(sorted(passed)[4] <= 2 or passed, flush=True)
+
+def converted():
+    """The last reader becomes a writer before one who waits, though another node's reader has only just left."""
+    write('lock', b''), (fd := os.open('lock', os.O_RDWR))
+    (told, tell), (heard, say) = os.pipe(), os.pipe()
+    def step(): os.write(say, b'.'), os.read(told, 1)
+    def reader(): fcntl.flock(own := os.open('lock', os.O_RDWR), fcntl.LOCK_SH), step(), fcntl.flock(own, fcntl.LOCK_UN), os.write(say, b'.')
+    def writer(): move(os.getpid()), (own := os.open('lock', os.O_RDWR)), os.write(say, b'.'), fcntl.flock(own, fcntl.LOCK_EX), os.write(own, b'.')
+    fcntl.flock(fd, fcntl.LOCK_SH), elsewhere(reader), os.read(heard, 1)
+    other = elsewhere(writer)
+    os.read(heard, 1), until_asleep(other), os.write(tell, b'.'), os.read(heard, 1)
+    fcntl.flock(fd, fcntl.LOCK_EX), print(read('lock')), fcntl.flock(fd, fcntl.LOCK_UN), os.wait(), os.wait()
 
 def crossed():
     """A node that has had a file mapped reads it through its cache, while another one fills the pages of a mapping: neither is held up."""
