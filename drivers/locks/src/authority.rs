@@ -65,11 +65,9 @@ impl Locks {
                 (Some(held), LockWish::Yield { .. }) if held.lock.kind == LockKind::Write => {
                     return LockReply::Taken(held.lock);
                 }
-                (Some(_), LockWish::Wait { thread, process })
-                    if table.circle(ino, wanted).is_none() =>
-                {
+                (Some(_), LockWish::Wait { thread, process }) => {
                     // That there is no room is found out again below.
-                    let _ = table.wait(thread, Waiter { node: from, pid: process, ino, lock });
+                    let _ = table.line_up(thread, Waiter { node: from, pid: process, ino, lock });
                 }
                 _ => {}
             }

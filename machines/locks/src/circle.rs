@@ -39,7 +39,7 @@ impl LockTable {
             }
             let is_process = matches!(entry.lock.owner, LockOwner::Process(_));
             if is_process && path.len() < CIRCLE_MAX && seen.insert(entry.lock.owner) {
-                let waits = self.waiting.values().filter(|w| w.lock.owner == entry.lock.owner);
+                let waits = self.known_to_wait().filter(|w| w.lock.owner == entry.lock.owner);
                 for waiter in waits {
                     let next = Held { node: waiter.node, lock: waiter.lock };
                     if self.leads_to(goal, waiter.ino, next, seen, path) {

@@ -180,7 +180,7 @@ impl LockTable {
         self.tickets += 1;
         let ticket =
             self.turns.get(&thread).filter(|_| is_same).map_or(self.tickets, |it| it.ticket);
-        self.turns.insert(thread, queue::Turn { ticket, calls: 0 });
+        self.turns.insert(thread, queue::Turn { ticket, calls: 0, is_undecided: false });
         Ok(())
     }
 

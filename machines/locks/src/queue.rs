@@ -2,7 +2,7 @@
 //!
 //! Nobody waits behind one who cannot, so the order makes no circles, and readers pass a writer as they do on Linux.
 
-use crate::{Held, LockTable, Waiter, held::excludes};
+use crate::{Full, Held, LockTable, Waiter, held::excludes};
 use alloc::{collections::BTreeMap, vec::Vec};
 use dunix_ids::{Ino, Pid};
 
@@ -17,6 +17,8 @@ pub(crate) struct Turn {
     pub(crate) ticket: u64,
     /// How often he was called since he last asked.
     pub(crate) calls: u32,
+    /// He has asked, and has no answer yet.
+    pub(crate) is_undecided: bool,
 }
 
 impl Waiter {
@@ -28,6 +30,23 @@ impl Waiter {
 }
 
 impl LockTable {
+    /// Gives a thread its place before it is known whether it has to [wait](LockTable::wait). Until then it is in no circle of others:
+    /// its node tells them of its wish as if that were held.
+    ///
+    /// # Errors
+    /// [`Full`].
+    pub fn line_up(&mut self, thread: Pid, waiter: Waiter) -> Result<(), Full> {
+        self.wait(thread, waiter)?;
+        self.turns.entry(thread).and_modify(|turn| turn.is_undecided = true);
+        Ok(())
+    }
+
+    pub(crate) fn known_to_wait(&self) -> impl Iterator<Item = &Waiter> {
+        self.waiting.iter().filter_map(|(thread, waiter)| {
+            self.turns.get(thread).is_none_or(|turn| !turn.is_undecided).then_some(waiter)
+        })
+    }
+
     /// The first few of those who wait longer than a thread, and whom its lock would exclude.
     #[must_use]
     pub fn ahead_of(&self, thread: Pid, ino: Ino, wanted: Held) -> Vec<Waiter> {
@@ -61,14 +80,32 @@ mod tests {
     use dunix_ids::NodeId;
     use dunix_wire::locks::{Lock, LockKind, LockOwner};
 
-    #[test]
-    fn who_asks_again_keeps_his_place_and_who_stays_away_is_passed_over() {
-        let [first, second] = [9, 3].map(|raw| {
+    fn writers() -> [Waiter; 2] {
+        [9, 3].map(|raw| {
             let pid = Pid::new(raw).unwrap();
             let lock =
                 Lock { owner: LockOwner::Process(pid), kind: LockKind::Write, first: 0, last: 0 };
             Waiter { node: NodeId(raw), pid, ino: Ino(5), lock }
-        });
+        })
+    }
+
+    #[test]
+    fn who_has_no_answer_yet_has_a_place_and_is_in_no_circle() {
+        let ([first, second], mut table) = (writers(), LockTable::default());
+        for it in [first, second] {
+            let lock = Lock { kind: LockKind::Read, ..it.lock };
+            table.grant(it.ino, Held { node: it.node, lock }).unwrap();
+        }
+        table.line_up(first.pid, first).unwrap();
+        assert_eq!(table.ahead_of(second.pid, second.ino, second.wanted()), [first]);
+        assert!(table.circle(second.ino, second.wanted()).is_none());
+        table.wait(first.pid, first).unwrap();
+        assert!(table.circle(second.ino, second.wanted()).is_some());
+    }
+
+    #[test]
+    fn who_asks_again_keeps_his_place_and_who_stays_away_is_passed_over() {
+        let [first, second] = writers();
         let mut table = LockTable::default();
         [first, second, first].into_iter().for_each(|it| table.wait(it.pid, it).unwrap());
         let ahead = |table: &LockTable| {
