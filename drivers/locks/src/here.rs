@@ -1,18 +1,23 @@
 //! Locks for open file descriptions that live here and are used from other nodes.
 
 use crate::{Answer, Call, How, Locks};
-use dunix_ids::Ino;
+use dunix_ids::{Ino, Pid};
 use dunix_linux::description_locks::{LockAct, PartLock};
 use dunix_wire::locks::{Lock, LockKind, LockOwner};
 use rustix::io::Errno;
 use std::{
     os::fd::{AsFd, OwnedFd},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
+use tokio::sync::Notify;
 
-/// How soon it is tried again, at first and at most.
+/// How soon what this node's kernel has refused is tried again, at first and at most.
 const TRY_FIRST: Duration = Duration::from_millis(1);
 const TRY_MAX: Duration = Duration::from_millis(16);
+
+/// When the authority is asked again though it has not called: it forgets those who wait when it ends, or their process leaves this node.
+const ASK_AGAIN: Duration = Duration::from_millis(250);
 
 /// What a description that lives here is to do about a lock.
 #[derive(Debug)]
@@ -23,33 +28,77 @@ pub struct FileLock {
     pub file: Option<((u32, u32), Ino)>,
     /// What.
     pub act: LockAct,
-    /// To wait for it.
-    pub waits: bool,
+    /// The process and the thread that wait for it, if the call is one that does.
+    pub waiter: Option<(Pid, Pid)>,
 }
 
 /// What is about to be locked counts as held until this is dropped.
 struct Pending<'a>(&'a Locks, Call);
 
+/// A thread elsewhere is woken here until this is dropped.
+struct Waiting<'a>(&'a Locks, Call);
+
+/// What a try came to, unless it is refused.
+enum Tried {
+    Done(Option<PartLock>),
+    /// The caller has a place at the authority.
+    Waits,
+}
+
 impl Locks {
-    /// As [`LockAct::run`], for all nodes. What is dropped before its end has locked nothing.
+    /// As [`LockAct::run`], for all nodes. Only a wait is `cancelled`: a lock that is free is had, however often signals come.
     ///
     /// # Errors
-    /// `EAGAIN` if somebody else has it and the call does not wait, `ENOLCK` without a word from the authority, else the host's.
-    pub async fn lock_here(&self, lock: &FileLock) -> Result<Option<PartLock>, Errno> {
-        let mut pause = TRY_FIRST;
-        loop {
-            match self.try_here(lock).await {
-                Err(Errno::AGAIN) if lock.waits => {}
-                other => return other,
+    /// `EAGAIN` if somebody else has it and the call does not wait, `EINTR`, `ENOLCK` without a word from the authority, else the host's.
+    pub async fn lock_here(
+        &self,
+        lock: &FileLock,
+        cancelled: &Notify,
+    ) -> Result<Option<PartLock>, Errno> {
+        let Some((pid, tid)) = lock.waiter else {
+            return match self.try_here(lock, self.number_call(), How::Try).await? {
+                Tried::Done(found) => Ok(found),
+                Tried::Waits => Err(Errno::NOLCK),
+            };
+        };
+        let call = Call::Afar { pid, tid, number: self.0.calls.fetch_add(1, Ordering::Relaxed) };
+        let (woken, _waiting) = (Arc::new(Notify::new()), Waiting(self, call));
+        self.local().afar.insert(call, woken.clone());
+        let mut next = TRY_FIRST;
+        let errno = loop {
+            // A question is not cancelled: the authority would give him a place after he has given it up.
+            let pause = match self.try_here(lock, call, How::Wait).await {
+                Ok(Tried::Done(found)) => return Ok(found),
+                Ok(Tried::Waits) => ASK_AGAIN,
+                Err(Errno::AGAIN) => next,
+                Err(errno) => break errno,
+            };
+            next = (next * 2).min(TRY_MAX);
+            tokio::select! {
+                biased;
+                () = cancelled.notified() => break Errno::INTR,
+                _ = tokio::time::timeout(pause, woken.notified()) => {}
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(TRY_MAX);
-        }
+        };
+        self.give_up(tid);
+        Err(errno)
     }
 
-    async fn try_here(&self, lock: &FileLock) -> Result<Option<PartLock>, Errno> {
-        let run = |act: LockAct| {
-            Ok(act.run(lock.descriptor.as_fd())?.map(|found| self.with_holder(found)))
+    /// Has the threads of a process elsewhere ask again; returns whether any waits here.
+    pub(crate) fn wake_afar(&self, process: Pid) -> bool {
+        let mut waits = false;
+        for (call, woken) in &self.local().afar {
+            if call.caller().is_some_and(|(pid, _)| pid == process) {
+                woken.notify_one();
+                waits = true;
+            }
+        }
+        waits
+    }
+
+    async fn try_here(&self, lock: &FileLock, call: Call, how: How) -> Result<Tried, Errno> {
+        let run = |act: LockAct| -> Result<Tried, Errno> {
+            Ok(Tried::Done(act.run(lock.descriptor.as_fd())?.map(|found| self.with_holder(found))))
         };
         let PartLock { is_exclusive, first, last, .. } = lock.act.lock();
         let (Some((device, ino)), Some(is_exclusive)) = (lock.file, is_exclusive) else {
@@ -57,15 +106,15 @@ impl Locks {
         };
         self.local().know(device, ino);
         let (owner, how) = match lock.act {
-            LockAct::Whole(_) => (LockOwner::Flocks(self.0.me), How::Try),
-            LockAct::Set(_) => (LockOwner::Descriptions(self.0.me), How::Try),
+            LockAct::Whole(_) => (LockOwner::Flocks(self.0.me), how),
+            LockAct::Set(_) => (LockOwner::Descriptions(self.0.me), how),
             LockAct::Test(_) => (LockOwner::Descriptions(self.0.me), How::Test),
         };
         if matches!(owner, LockOwner::Descriptions(_)) {
             self.wait_for_leavers(ino).await;
         }
         let kind = if is_exclusive { LockKind::Write } else { LockKind::Read };
-        let pending = Pending(self, self.number_call());
+        let pending = Pending(self, call);
         match (
             self.ask_about(pending.1, (ino, Lock { owner, kind, first, last }), how).await,
             lock.act,
@@ -75,11 +124,14 @@ impl Locks {
             (Answer::Taken(_), LockAct::Whole(_)) => {
                 run(LockAct::Whole(None)).and(Err(Errno::AGAIN))
             }
+            (Answer::Waits, LockAct::Whole(_)) => run(LockAct::Whole(None)).and(Ok(Tried::Waits)),
+            (Answer::Waits, _) => Ok(Tried::Waits),
             (Answer::Taken(_), LockAct::Set(_)) => Err(Errno::AGAIN),
             (Answer::Taken(Lock { owner, kind, first, last }), LockAct::Test(_)) => {
                 let pid =
                     if let LockOwner::Process(pid) = owner { pid.get().cast_signed() } else { -1 };
-                Ok(Some(PartLock { is_exclusive: Some(kind == LockKind::Write), first, last, pid }))
+                let is_exclusive = Some(kind == LockKind::Write);
+                Ok(Tried::Done(Some(PartLock { is_exclusive, first, last, pid })))
             }
             _ => Err(Errno::NOLCK),
         }
@@ -92,6 +144,12 @@ impl Locks {
             pid: self.local().users.get(&host_pid).map_or(0, |pid| pid.get().cast_signed()),
             ..found
         }
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.local().afar.remove(&self.1);
     }
 }
 

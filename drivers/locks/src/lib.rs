@@ -85,6 +85,8 @@ struct Local {
     users: BTreeMap<u32, Pid>,
     /// What is about to be locked.
     pending: BTreeMap<Call, (Ino, Lock)>,
+    /// Who waits from elsewhere, and how he is woken.
+    afar: BTreeMap<Call, Arc<Notify>>,
     /// What this node's descriptions may lock (flock(2)).
     grants: BTreeMap<Ino, LockKind>,
     flocked: Flocked,
@@ -120,6 +122,18 @@ enum Call {
     Thread { pid: Pid, tid: Pid },
     /// This driver, for a process elsewhere.
     Here(u64),
+    /// The same for a thread that waits.
+    Afar { pid: Pid, tid: Pid, number: u64 },
+}
+
+impl Call {
+    /// The process and the thread by which the authority knows it, if it may wait.
+    fn caller(self) -> Option<(Pid, Pid)> {
+        match self {
+            Call::Thread { pid, tid } | Call::Afar { pid, tid, .. } => Some((pid, tid)),
+            Call::Here(_) => None,
+        }
+    }
 }
 
 impl Asker {
@@ -302,15 +316,15 @@ impl Locks {
             if is_of_file && local.grants.get(&ino).is_some_and(|kind| *kind >= lock.kind) {
                 drop(local);
                 // The authority may have it among those who wait.
-                if let (How::Wait, Call::Thread { tid, .. }) = (how, call) {
+                if let (How::Wait, Some((_, tid))) = (how, call.caller()) {
                     self.give_up(tid);
                 }
                 return Answer::Granted;
             }
         }
-        let wish = match (how, call) {
-            (How::Wait, Call::Thread { pid, tid }) => LockWish::Wait { thread: tid, process: pid },
-            (How::Yield, Call::Thread { tid, .. }) => LockWish::Yield { thread: tid },
+        let wish = match (how, call.caller()) {
+            (How::Wait, Some((pid, tid))) => LockWish::Wait { thread: tid, process: pid },
+            (How::Yield, Some((_, tid))) => LockWish::Yield { thread: tid },
             (How::Test, _) => LockWish::Test,
             _ => LockWish::Try,
         };
@@ -401,8 +415,7 @@ impl Locks {
             if local.grants.len() < granted || inos.iter().any(|ino| local.standing.contains(ino)) {
                 self.recall(&mut local);
             }
-            let asks =
-                |call: &Call| matches!(call, Call::Thread { tid, .. } if Some(*tid) == asker);
+            let asks = |call: &Call| call.caller().is_some_and(|(_, tid)| Some(tid) == asker);
             let pending =
                 local.pending.iter().filter(|(call, (ino, _))| !asks(call) && inos.contains(ino));
             let pending = pending.map(|(_, wish)| *wish).collect::<Vec<_>>();
@@ -493,9 +506,10 @@ impl Handler for Locks {
     fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed> {
         match dunix_wire::decode(&body)? {
             LockNotice::Retry(pid) if self.0.mesh.is_founder(from) => {
+                let waits_afar = self.wake_afar(pid);
                 if self.local().users.values().any(|user| *user == pid) {
                     self.wake(pid);
-                } else {
+                } else if !waits_afar {
                     // It was killed while the authority considered its wish.
                     self.tell_authority(LockNotice::Gone(pid));
                 }

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 /// The nodes that keep what has a name.
 pub type Keepers = BTreeMap<SharedName, NodeId>;
@@ -306,11 +306,15 @@ pub trait Extension: Send + Sync + 'static {
     fn handle_port_leaving(&self, _listeners: Vec<OwnedFd>, _to: NodeId) -> Boxed<'_, ()> {
         Box::pin(async {})
     }
-    /// Answers as [`LockAct::run`] does, for all nodes. What is dropped before its end has locked nothing.
-    fn handle_lock_call(&self, call: LockCall) -> Boxed<'_, Result<Option<PartLock>, Errno>> {
+    /// Answers as [`LockAct::run`] does, for all nodes. A wait that is cancelled ends with `EINTR`.
+    fn handle_lock_call<'a>(
+        &'a self,
+        call: LockCall,
+        _cancelled: &'a Notify,
+    ) -> Boxed<'a, Result<Option<PartLock>, Errno>> {
         Box::pin(async move {
             match call.act.run(call.descriptor.as_fd()) {
-                Err(Errno::AGAIN) if call.waits => Err(Errno::NOLCK),
+                Err(Errno::AGAIN) if call.waiter.is_some() => Err(Errno::NOLCK),
                 other => other,
             }
         })
@@ -382,8 +386,8 @@ pub struct LockCall {
     /// The file, if it may be the tree's: the number of its file system (major, minor), and its own.
     pub file: Option<((u32, u32), u64)>,
     pub act: LockAct,
-    /// To wait for it.
-    pub waits: bool,
+    /// The process and the thread that wait for it, if the call is one that does.
+    pub waiter: Option<(Pid, Pid)>,
 }
 
 /// Lasts while a process leaves with locks.

@@ -225,6 +225,8 @@ pub struct RemoteCallRequest {
     pub ticket: u64,
     pub object: u64,
     pub pid: Pid,
+    /// The thread, if it calls on a descriptor itself; else as `pid`.
+    pub tid: Pid,
     pub job: CallerJob,
     pub call: CallArguments,
 }

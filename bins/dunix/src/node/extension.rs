@@ -15,7 +15,7 @@ use dunix_wire::processes::resident::HeldLock;
 use rustix::fs::OFlags;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, OnceLock};
-use tokio::{runtime::Handle, task::JoinSet};
+use tokio::{runtime::Handle, sync::Notify, task::JoinSet};
 
 /// Answers guests for ports and terminals.
 pub(super) struct GuestCalls {
@@ -130,11 +130,19 @@ impl Extension for GuestCalls {
         })
     }
 
-    fn handle_lock_call(&self, call: LockCall) -> Boxed<'_, Result<Option<PartLock>, Errno>> {
-        let LockCall { descriptor, file, act, waits } = call;
-        let lock =
-            FileLock { descriptor, file: file.map(|(device, ino)| (device, Ino(ino))), act, waits };
-        Box::pin(async move { self.locks.lock_here(&lock).await })
+    fn handle_lock_call<'a>(
+        &'a self,
+        call: LockCall,
+        cancelled: &'a Notify,
+    ) -> Boxed<'a, Result<Option<PartLock>, Errno>> {
+        let LockCall { descriptor, file, act, waiter } = call;
+        let lock = FileLock {
+            descriptor,
+            file: file.map(|(device, ino)| (device, Ino(ino))),
+            act,
+            waiter,
+        };
+        Box::pin(async move { self.locks.lock_here(&lock, cancelled).await })
     }
 
     fn handle_locks_leaving(&self, files: Vec<u64>) -> LocksLeaving {

@@ -65,6 +65,7 @@ enum Answer {
 /// A call on a descriptor, with the descriptors that it sends.
 struct Beginning {
     pid: Pid,
+    tid: Pid,
     asked: RemoteCall,
     fd: RemoteFd,
     job: CallerJob,
@@ -99,7 +100,7 @@ impl Node {
 
     fn remote_call(self: &Arc<Node>, call: &DoorbellCall) -> Result<Answer> {
         let (caller, memory, at) = (call.caller()?, call.memory(), call.arg(1));
-        let Caller { pid, host_pid, host_tid, .. } = caller;
+        let Caller { pid, tid, host_pid, host_tid } = caller;
         let asked: RemoteCall = memory.read_plain(at)?;
         let turn = self.turn(caller, &memory, &asked)?;
         // Where pages were lost, what was read may be zeros. It is being killed.
@@ -137,7 +138,7 @@ impl Node {
                 self.begin_own(pid, |node, _| node.on_spread(file, call))?
             }
             Turn::Begin(fd, job, call, sent) => {
-                let begun = Beginning { pid, asked, fd, job, call, host_pid, sent };
+                let begun = Beginning { pid, tid, asked, fd, job, call, host_pid, sent };
                 return Ok(Answer::Begin(begun.into()));
             }
         };
@@ -147,7 +148,7 @@ impl Node {
 
     /// Lets the home make a call, whose caller waits in his ring for now.
     fn begin(self: &Arc<Node>, ring: DoorbellCall, beginning: Beginning) {
-        let Beginning { pid, asked, fd, job, call, host_pid, sent } = beginning;
+        let Beginning { pid, tid, asked, fd, job, call, host_pid, sent } = beginning;
         let home = fd.object.home;
         // The home cannot give up a call before it has it, and descriptors take their time to be described.
         let first = if sent.is_empty() { home } else { self.id };
@@ -155,7 +156,7 @@ impl Node {
             Ok(ticket) => ticket,
             Err(errno) => return ring.refuse(errno),
         };
-        let request = RemoteCallRequest { ticket, object: fd.object.serial, pid, job, call };
+        let request = RemoteCallRequest { ticket, object: fd.object.serial, pid, tid, job, call };
         let (node, held) = (self.clone(), Held { ring, asked, ticket });
         if !sent.is_empty() {
             let cancelled = self.homes.begin_call(self.id, ticket);
@@ -271,7 +272,7 @@ impl Node {
         call: CallArguments,
     ) -> impl Future<Output = CallOutcome> + use<> {
         let ticket = self.with(|state, _| state.fresh_number());
-        let request = RemoteCallRequest { ticket, object: object.serial, pid, job, call };
+        let request = RemoteCallRequest { ticket, object: object.serial, pid, tid: pid, job, call };
         self.send_home(object.home, request, PATIENCE)
     }
 

@@ -288,12 +288,14 @@ impl Node {
             }
             CallArguments::Plain { number: TEE, arguments, .. } => peek(&object, arguments[1]),
             CallArguments::Plain { number: FLOCK, arguments, .. } => {
-                self.lock_at_home(&object, flock::of_file(arguments[0])?, cancelled).await
+                let wish = flock::of_file(arguments[0])?;
+                self.lock_at_home(&object, (request.pid, request.tid), wish, cancelled).await
             }
             CallArguments::Plain { number: FCNTL, arguments: [command, ..], input }
                 if plain_calls::is_lock_command(command) =>
             {
-                self.lock_at_home(&object, flock::of_part(command, &input)?, cancelled).await
+                let wish = flock::of_part(command, &input)?;
+                self.lock_at_home(&object, (request.pid, request.tid), wish, cancelled).await
             }
             CallArguments::Plain { number: BIND, arguments, input }
                 if what == RemoteKind::Socket =>

@@ -4,11 +4,11 @@ use super::execute::Done;
 use super::homes::Object;
 use crate::config::LockCall;
 use crate::node::Node;
+use dunix_ids::Pid;
 use dunix_linux::description_locks::{LockAct, PartLock};
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::CallOutcome;
 use rustix::fs::{major, minor};
-use rustix::io::fcntl_dupfd_cloexec;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -44,6 +44,7 @@ impl Node {
     pub(super) async fn lock_at_home(
         self: &Arc<Node>,
         object: &Arc<Object>,
+        caller: (Pid, Pid),
         (act, waits): (LockAct, bool),
         cancelled: &Notify,
     ) -> Result<Done> {
@@ -57,18 +58,8 @@ impl Node {
         let described = self.runtime.spawn_blocking(describe).await;
         let (descriptor, file) = described.unwrap_or(Err(Errno::IO))?;
         let file = file.map(|(device, ino)| ((major(device), minor(device)), ino));
-        let make = |descriptor, waits| {
-            self.extension.handle_lock_call(LockCall { descriptor, file, act, waits })
-        };
-        // Only a wait is given up: a lock that is free is had, however often signals come.
-        let found = match make(fcntl_dupfd_cloexec(&descriptor, 0)?, false).await {
-            Err(Errno::AGAIN) if waits => tokio::select! {
-                biased;
-                found = make(descriptor, true) => found?,
-                () = cancelled.notified() => return Err(Errno::INTR),
-            },
-            found => found?,
-        };
+        let call = LockCall { descriptor, file, act, waiter: waits.then_some(caller) };
+        let found = self.extension.handle_lock_call(call, cancelled).await?;
         let data = match act {
             LockAct::Test(asked) => {
                 found.unwrap_or(PartLock { is_exclusive: None, ..asked }).bytes()

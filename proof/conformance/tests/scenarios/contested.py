@@ -1,5 +1,5 @@
 """Files and names that two nodes use."""
-import ctypes, fcntl, mmap, os, resource, socket, sys, time
+import ctypes, fcntl, mmap, os, resource, signal, socket, struct, sys, time
 from nodes import attempt, move, amount, until_asleep
 
 def write(path, data, flags=os.O_CREAT | os.O_TRUNC):
@@ -137,6 +137,31 @@ def queued():
             while (before := os.fstat(fd).st_size) == os.lseek(fd, 0, os.SEEK_CUR): pass
             how(fd, fcntl.LOCK_EX), passed.append(os.lseek(fd, 0, os.SEEK_END) - before), how(fd, fcntl.LOCK_UN)
         os.kill(other, 9), os.waitpid(other, 0), print(sorted(passed)[4] <= 2 or passed, flush=True)
+
+def of_description(fd, how):
+    fcntl.fcntl(fd, fcntl.F_OFD_SETLKW, struct.pack('h30x', fcntl.F_WRLCK if how == fcntl.LOCK_EX else fcntl.F_UNLCK))
+
+def queued_afar():
+    """Descriptions that are used from other nodes are not passed, and pass nobody. A signal ends their wait."""
+    def interrupt(*_):
+        if signal.setitimer(signal.ITIMER_REAL, 0)[1]: raise KeyboardInterrupt
+    write('lock', b''), signal.signal(signal.SIGALRM, interrupt)
+    (told, tell), (heard, say), hows = os.pipe(), os.pipe(), (fcntl.flock, of_description)
+    def left_behind(): return fcntl.flock(fd := os.open('lock', os.O_RDWR), fcntl.LOCK_SH), move(os.getpid()), fcntl.flock(fd, fcntl.LOCK_UN), fd
+    def wait():
+        *_, fd = left_behind()
+        for how in hows:
+            os.write(say, b'.'), os.read(told, 1)
+            try: signal.setitimer(signal.ITIMER_REAL, .02, .02), how(fd, fcntl.LOCK_EX), print('two holders')
+            except KeyboardInterrupt: os.write(say, b'.')
+            how(fd, fcntl.LOCK_EX), os.write(fd, b'.'), how(fd, fcntl.LOCK_UN)
+    other, (*_, fd) = elsewhere(wait), left_behind()
+    for before, how in enumerate(hows):
+        os.read(heard, 1), how(fd, fcntl.LOCK_EX), os.write(tell, b'.'), os.read(heard, 1)
+        def lets_in(): return until_asleep(other), how(fd, fcntl.LOCK_UN), how(fd, fcntl.LOCK_EX), len(read('lock')) > before
+        # Nothing shows when the authority has heard of who sleeps.
+        print(any(lets_in()[-1] for _ in range(4))), how(fd, fcntl.LOCK_UN)
+    os.waitpid(other, 0)
 
 def converted():
     """The last reader becomes a writer before one who waits, though another node's reader has only just left."""

@@ -246,7 +246,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
             &["--spread"],
         )
     }),
-    Scenario::new("locks_are_fair", locks_are_fair),
+    Scenario::new("locks_are_fair", |lab| fair(lab, "queued")),
+    Scenario::new("locks_from_afar_are_fair", |lab| fair(lab, "queued_afar")),
     Scenario::new("the_last_reader_keeps_his_lock", |lab| contested(lab, "converted")),
     Scenario::new("abstract_names_have_lines", |lab| contested(lab, "lines")),
     Scenario::new("jails_have_their_own_memory_files", |lab| jailed(lab, "memory")),
@@ -450,8 +451,8 @@ fn contested(lab: &Lab, case: &str) -> Verdict {
 }
 
 /// Not compared with the host: Linux promises no order.
-fn locks_are_fair(lab: &Lab) -> Verdict {
-    let found = lab.script("--local", &script(include_str!("contested.py"), "queued")?)?;
+fn fair(lab: &Lab, case: &str) -> Verdict {
+    let found = lab.script("--local", &script(include_str!("contested.py"), case)?)?;
     if found.stdout == "True\nTrue\n" { Ok(()) } else { Err(found.to_string()) }
 }
 
