@@ -37,7 +37,10 @@ const AGAIN_AFTER: Duration = Duration::from_millis(2);
 
 /// The relayed sockets of this node, and who is at the other end.
 #[derive(Debug, Default)]
-pub(crate) struct Bearings(Mutex<BTreeMap<Ending, (NodeId, mpsc::Sender<Message>)>>);
+pub(crate) struct Bearings(Mutex<BTreeMap<Ending, (NodeId, Inlet)>>);
+
+/// Takes the messages for one socket. Boxed: a channel has room for dozens from the start.
+type Inlet = mpsc::Sender<Box<Message>>;
 
 /// The object at the home, and whether this is the end there: a node can have both.
 type Ending = (ObjectId, bool);
@@ -66,7 +69,7 @@ pub(super) struct Bearer {
 pub(super) struct Borne {
     node: Weak<Node>,
     own: Ending,
-    messages: mpsc::Receiver<Message>,
+    messages: mpsc::Receiver<Box<Message>>,
 }
 
 impl Drop for Borne {
@@ -78,7 +81,7 @@ impl Drop for Borne {
 }
 
 impl Borne {
-    pub(super) async fn next(&mut self) -> Message {
+    pub(super) async fn next(&mut self) -> Box<Message> {
         match self.messages.recv().await {
             Some(message) => message,
             None => std::future::pending().await,
@@ -217,7 +220,7 @@ impl Node {
             _ => None,
         };
         let message = Message { bytes, descriptors, kind, sender, done };
-        let is_done = messages.send(message).await.is_ok() && told.await.is_ok();
+        let is_done = messages.send(Box::new(message)).await.is_ok() && told.await.is_ok();
         let outcome = if is_done { CallOutcome::default() } else { failed(Errno::PIPE) };
         // Delivered or not, the descriptors were this node's to let go.
         CallOutcome { extra: CallExtra::Taken, ..outcome }

@@ -19,8 +19,15 @@ pub(super) struct Carried {
 /// Those of one pipe, each with a number of its own.
 #[derive(Debug, Default)]
 struct Ends {
-    links: BTreeMap<u64, Option<Link>>,
+    /// Mostly one.
+    links: Vec<(u64, Option<Link>)>,
     last: u64,
+}
+
+impl Ends {
+    fn links(&self) -> impl Iterator<Item = &Option<Link>> {
+        self.links.iter().map(|(_, link)| link)
+    }
 }
 
 /// What a relay that has begun does with its end of a pipe.
@@ -61,14 +68,14 @@ impl Carried {
         let mut all = lock(&self.ends);
         let ends = all.entry(file).or_default();
         ends.last += 1;
-        ends.links.insert(ends.last, None);
+        ends.links.reserve_exact(1);
+        ends.links.push((ends.last, None));
         CarriedEnd { all: self.clone(), file, number: ends.last }
     }
 
     /// How many pipes of a node are relayed.
     pub(super) fn count_of(&self, home: NodeId) -> usize {
-        let is_its =
-            |ends: &&Ends| ends.links.values().flatten().any(|it| it.object().home == home);
+        let is_its = |ends: &&Ends| ends.links().flatten().any(|it| it.object().home == home);
         lock(&self.ends).values().filter(is_its).count()
     }
 
@@ -83,19 +90,19 @@ impl Carried {
     /// What each end of a pipe is for; `None` of one whose relay has not begun.
     pub(super) fn links(&self, file: (u64, u64)) -> Vec<Option<Link>> {
         let all = lock(&self.ends);
-        all.get(&file).into_iter().flat_map(|ends| ends.links.values().cloned()).collect()
+        all.get(&file).into_iter().flat_map(|ends| ends.links().cloned()).collect()
     }
 
     /// What the relays of an object do here.
     pub(super) fn of(&self, object: ObjectId) -> Vec<Link> {
         let all = lock(&self.ends);
-        let links = all.values().flat_map(|ends| ends.links.values().flatten());
+        let links = all.values().flat_map(|ends| ends.links().flatten());
         links.filter(|link| link.object() == object).cloned().collect()
     }
 
     /// The pipes that relays of an object have an end of.
     pub(super) fn linked(&self, object: ObjectId) -> Vec<(u64, u64)> {
-        let is_its = |ends: &Ends| ends.links.values().flatten().any(|it| it.object() == object);
+        let is_its = |ends: &Ends| ends.links().flatten().any(|it| it.object() == object);
         lock(&self.ends).iter().filter(|(_, ends)| is_its(ends)).map(|(file, _)| *file).collect()
     }
 }
@@ -108,8 +115,10 @@ impl CarriedEnd {
 
     /// Its relay begins.
     pub(super) fn link(&self, link: Link) {
-        if let Some(ends) = lock(&self.all.ends).get_mut(&self.file) {
-            ends.links.insert(self.number, Some(link));
+        if let Some(ends) = lock(&self.all.ends).get_mut(&self.file)
+            && let Some((_, own)) = ends.links.iter_mut().find(|(number, _)| *number == self.number)
+        {
+            *own = Some(link);
         }
     }
 }
@@ -118,7 +127,7 @@ impl Drop for CarriedEnd {
     fn drop(&mut self) {
         let mut all = lock(&self.all.ends);
         if let Some(ends) = all.get_mut(&self.file) {
-            ends.links.remove(&self.number);
+            ends.links.retain(|(number, _)| *number != self.number);
             if ends.links.is_empty() {
                 self.all.past.note(self.file);
                 all.remove(&self.file);

@@ -47,6 +47,7 @@ mod mapping;
 mod memory;
 mod messages;
 mod mirror;
+mod monitor;
 mod moving;
 mod names;
 mod namespaces;

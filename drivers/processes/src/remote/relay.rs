@@ -7,15 +7,17 @@
 //!                     `---dropped----'              `--again: the next stream goes on from the very byte
 //! ```
 
+use super::monitor::Monitor;
 use super::pump::Socket;
 use crate::node::lock;
 use dunix_ids::ObjectId;
 use dunix_wire::processes::relay::Redirection;
 use dunix_wire::processes::resident::PIPE_RELAYS_MAX;
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::oneshot;
 
 /// Most orders that wait for one pump; a further one waits for room.
 const ORDERS_MAX: usize = 64;
@@ -29,17 +31,17 @@ const SENT_WITHIN: Duration = Duration::from_secs(1);
 /// A pump away from this node.
 #[derive(Debug)]
 pub(crate) struct Relay {
-    orders: Mutex<mpsc::Sender<Order>>,
+    orders: Mutex<Arc<Queue>>,
     is_done: AtomicBool,
     /// The file of the process's end: device and inode.
     file: (u64, u64),
     aim: Mutex<Aim>,
     /// It is done, but the process has its end yet, and may ask for the connection's names.
     lingers: AtomicBool,
-    passing: watch::Sender<Passing>,
+    passing: Monitor<Passing>,
     /// Whether the home of a pipe has taken this relay for one of its own, or never will.
-    is_admitted: watch::Sender<bool>,
-    course: watch::Sender<Course>,
+    is_admitted: Monitor<bool>,
+    course: Monitor<Course>,
     /// Its pump hears no order until somebody at the other side reads.
     waits_for_reader: AtomicBool,
     /// Whether something has been sent since something came, and how often something came after that.
@@ -126,13 +128,16 @@ pub(super) enum Order {
     Drain(oneshot::Sender<()>),
     /// To take nothing more, to say so, and then to look at its [`Course`].
     Halt(oneshot::Sender<()>),
-    /// To end its stream for another one, and to say when all has arrived. Boxed: each relay has room for dozens of orders.
+    /// To end its stream for another one, and to say when all has arrived. Boxed: the others are small.
     Redirect(Box<Redirection>, oneshot::Sender<()>),
 }
 
-/// The pump's side of a [`Relay`].
+/// The orders that wait for a pump; `None` when that has ended.
+type Queue = Monitor<Option<VecDeque<Order>>>;
+
+/// The pump's side of a [`Relay`]. Dropping it drops the orders that wait.
 #[derive(Debug)]
-pub(crate) struct Orders(mpsc::Receiver<Order>);
+pub(crate) struct Orders(Arc<Queue>);
 
 /// While it lives, a socket's relay takes nothing.
 #[derive(Debug)]
@@ -145,10 +150,10 @@ impl Relay {
         beyond: Option<ObjectId>,
         stands_for: StandsFor,
     ) -> (Relay, Orders) {
-        let (orders, asked) = mpsc::channel(ORDERS_MAX);
-        let (orders, is_done) = (Mutex::new(orders), AtomicBool::new(false));
-        let passing = watch::Sender::new(Passing::default());
-        let (course, ended) = (watch::Sender::new(Course::Runs), Mutex::default());
+        let asked = Orders::new();
+        let (orders, is_done) = (Mutex::new(asked.0.clone()), AtomicBool::new(false));
+        let passing = Monitor::new(Passing::default());
+        let (course, ended) = (Monitor::new(Course::Runs), Mutex::default());
         let (is_asking, answers) = Default::default();
         let relay = Relay {
             orders,
@@ -157,14 +162,14 @@ impl Relay {
             aim: Mutex::new(Aim { stands_for, behind: 0, beyond, fixed: 0 }),
             lingers: AtomicBool::new(false),
             passing,
-            is_admitted: watch::Sender::new(false),
+            is_admitted: Monitor::new(false),
             course,
             waits_for_reader: AtomicBool::new(false),
             is_asking,
             answers,
             ended,
         };
-        (relay, Orders(asked))
+        (relay, asked)
     }
 
     /// It goes on where so many earlier ones end.
@@ -181,7 +186,7 @@ impl Relay {
     /// The same, if it has had its turn and nobody else counts on it.
     pub(super) fn fix_alone(self: &Arc<Relay>) -> Option<Fixed> {
         let mut aim = lock(&self.aim);
-        (aim.fixed == 0 && *self.is_admitted.borrow()).then(|| {
+        (aim.fixed == 0 && self.is_admitted.get()).then(|| {
             aim.fixed = 1;
             Fixed(self.clone())
         })
@@ -192,7 +197,7 @@ impl Relay {
     pub(crate) fn bequeath(&self) -> Option<(ObjectId, u8)> {
         let aim = lock(&self.aim);
         let StandsFor::Pipe(object) = aim.stands_for else { return None };
-        let behind = match *self.is_admitted.borrow() {
+        let behind = match self.is_admitted.get() {
             true => 0,
             false => Some(aim.behind).filter(|behind| (1..PIPE_RELAYS_MAX).contains(behind))?,
         };
@@ -202,14 +207,14 @@ impl Relay {
     /// Has it write to another pipe; says whether it does, when the former has all that was sent.
     pub(super) async fn redirect(&self, way: Redirection) -> bool {
         let (done, told) = oneshot::channel();
-        let is_admitted = *self.is_admitted.borrow();
+        let is_admitted = self.is_admitted.get();
         is_admitted && self.order(Order::Redirect(way.into(), done), told).await
     }
 
     /// For its pump: it leads to another pipe from now on, unless anybody counts on the former.
     pub(super) fn try_aim_at(&self, pipe: ObjectId, drains: bool) -> bool {
         let mut aim = lock(&self.aim);
-        let may = aim.fixed == 0 && self.is_admitted.send_replace(false);
+        let may = aim.fixed == 0 && self.is_admitted.replace(false);
         if may {
             (aim.stands_for, aim.behind) = (StandsFor::Pipe(pipe), 1);
             aim.beyond = drains.then_some(pipe);
@@ -257,40 +262,37 @@ impl Relay {
 
     /// Processes that write here go on at another node. The home is not told of an end before [`Relay::passed`].
     pub(super) fn begin_to_pass(&self) {
-        self.passing.send_modify(|passing| passing.heirs += 1);
+        self.passing.change(|passing| passing.heirs += 1);
     }
 
     /// The home has answered its stream.
     pub(super) fn note_admitted(&self) {
-        self.is_admitted.send_replace(true);
+        self.is_admitted.replace(true);
     }
 
     /// Waits until all that they wrote has arrived, and the home knows this relay: if they wrote nothing it may not yet, and would not heed
     /// whom it names.
     pub(super) async fn gone_written(&self) {
-        let _ = self.is_admitted.subscribe().wait_for(|is_admitted| *is_admitted).await;
-        let mut passing = self.passing.subscribe();
+        self.is_admitted.until(|is_admitted| is_admitted.then_some(())).await;
         tokio::select! {
             () = self.drain() => {}
-            // The sender lives as long as this.
-            _ = passing.wait_for(|passing| passing.is_drained) => {}
+            () = self.passing.until(|passing| passing.is_drained.then_some(())) => {}
         }
     }
 
     /// The home knows of one who goes on.
     pub(super) fn passed(&self) {
-        self.passing.send_modify(|passing| passing.heirs -= 1);
+        self.passing.change(|passing| passing.heirs -= 1);
     }
 
     /// Whether the home is to hear of others before it hears of the end.
     pub(super) fn is_passing(&self) -> bool {
-        self.passing.borrow().heirs > 0
+        self.passing.get().heirs > 0
     }
 
     pub(super) async fn wait_until_passed(&self) {
-        self.passing.send_modify(|passing| passing.is_drained = true);
-        let mut passing = self.passing.subscribe();
-        let _ = passing.wait_for(|passing| passing.heirs == 0).await;
+        self.passing.change(|passing| passing.is_drained = true);
+        self.passing.until(|passing| (passing.heirs == 0).then_some(())).await;
     }
 
     /// Something is on its way to the other end.
@@ -333,14 +335,15 @@ impl Relay {
     /// Gives the pump an order and waits for its answer, or its end; says whether it has answered.
     async fn order(&self, order: Order, answer: oneshot::Receiver<()>) -> bool {
         let orders = lock(&self.orders).clone();
-        // A pump that ends answers by dropping what waits; what was on its way in just then stays
-        // in the channel, unanswered.
-        orders.send(order).await.is_ok()
-            && tokio::select! {
-                biased;
-                answer = answer => answer.is_ok(),
-                () = orders.closed() => false,
-            }
+        let mut order = Some(order);
+        let given = orders.until(|queue| {
+            let Some(queue) = queue else { return Some(false) };
+            (queue.len() < ORDERS_MAX).then(|| {
+                queue.extend(order.take());
+                true
+            })
+        });
+        given.await && answer.await.is_ok()
     }
 
     /// Has a socket's relay take nothing more, neither from its socket nor from its stream; none if it does not stop soon, or somebody
@@ -351,7 +354,7 @@ impl Relay {
             *course = if begins { Course::Halts } else { *course };
             begins
         };
-        if !self.course.send_if_modified(begins) {
+        if !self.course.change(begins) {
             return None;
         }
         let halt = Halt(self.clone());
@@ -373,23 +376,28 @@ impl Relay {
         self.waits_for_reader.store(waits, Ordering::Relaxed);
     }
 
-    /// How it goes on; changes can be waited for.
-    pub(super) fn course(&self) -> watch::Receiver<Course> {
-        self.course.subscribe()
+    /// How it goes on.
+    pub(super) fn course(&self) -> Course {
+        self.course.get()
+    }
+
+    /// Waits until its course is another one than this, and returns that.
+    pub(super) async fn turn_from(&self, former: Course) -> Course {
+        self.course.until(move |course| (*course != former).then_some(*course)).await
     }
 
     /// It has ended and is to begin anew: the side of its next pump.
     pub(super) fn again(&self) -> Orders {
-        let (orders, asked) = mpsc::channel(ORDERS_MAX);
-        *lock(&self.orders) = orders;
-        self.course.send_replace(Course::Runs);
+        let asked = Orders::new();
+        *lock(&self.orders) = asked.0.clone();
+        self.course.replace(Course::Runs);
         self.set_waiting(false);
-        Orders(asked)
+        asked
     }
 
     pub(crate) fn is_done(&self) -> bool {
         // Who writes nothing more to a socket may still read from it.
-        let is_written = || self.socket().is_none() && lock(&self.orders).is_closed();
+        let is_written = || self.socket().is_none() && lock(&self.orders).look(Option::is_none);
         self.is_done.load(Ordering::Acquire) || is_written()
     }
 
@@ -425,7 +433,7 @@ impl Relay {
 impl Halt {
     /// Ends the relay's stream; the socket has all that came then, but for what it had no room for.
     pub(super) fn end(self) {
-        self.0.course.send_replace(Course::Ends);
+        self.0.course.replace(Course::Ends);
     }
 
     /// The same; the socket comes when the relay has ended, or never if that broke.
@@ -447,16 +455,23 @@ impl Drop for Halt {
             *course = if goes_on { Course::Runs } else { *course };
             goes_on
         };
-        self.0.course.send_if_modified(goes_on);
+        self.0.course.change(goes_on);
     }
 }
 
 impl Orders {
+    fn new() -> Orders {
+        Orders(Arc::new(Monitor::new(Some(VecDeque::new()))))
+    }
+
     pub(super) async fn next(&mut self) -> Order {
-        match self.0.recv().await {
-            Some(order) => order,
-            None => std::future::pending().await,
-        }
+        self.0.until(|queue| queue.as_mut()?.pop_front()).await
+    }
+}
+
+impl Drop for Orders {
+    fn drop(&mut self) {
+        self.0.replace(None);
     }
 }
 
@@ -487,6 +502,23 @@ mod tests {
         assert!(tokio::time::timeout(Duration::ZERO, &mut gone).await.is_err());
         relay.note_admitted();
         gone.await;
+    }
+
+    #[tokio::test]
+    async fn orders_wait_for_room_until_their_pump_takes_others_or_ends() {
+        let (relay, mut orders) = Relay::new((0, 0), None, StandsFor::Itself);
+        let (relay, mut drains) = (Arc::new(relay), tokio::task::JoinSet::new());
+        for _ in 0..4 * ORDERS_MAX {
+            let relay = relay.clone();
+            drains.spawn(async move { relay.drain().await });
+        }
+        for _ in 0..2 * ORDERS_MAX {
+            orders.next().await;
+            tokio::task::yield_now().await;
+            assert!(orders.0.look(|queue| queue.as_ref().unwrap().len()) <= ORDERS_MAX);
+        }
+        drop(orders);
+        drains.join_all().await;
     }
 
     #[test]
@@ -538,15 +570,15 @@ mod tests {
         let halt = relay.halt().await.unwrap();
         assert!(relay.halt().await.is_none());
         drop(halt);
-        assert_eq!(*relay.course().borrow(), Course::Runs);
+        assert_eq!(relay.course(), Course::Runs);
         relay.halt().await.unwrap().end();
-        assert!(relay.halt().await.is_none() && *relay.course().borrow() == Course::Ends);
+        assert!(relay.halt().await.is_none() && relay.course() == Course::Ends);
         relay.drain().await;
         pump.await.unwrap();
         let _orders = relay.again();
-        assert_eq!(*relay.course().borrow(), Course::Runs);
+        assert_eq!(relay.course(), Course::Runs);
         assert!(relay.halt().await.is_none(), "its pump does not answer");
-        assert_eq!(*relay.course().borrow(), Course::Runs);
+        assert_eq!(relay.course(), Course::Runs);
     }
 
     #[tokio::test]

@@ -90,7 +90,8 @@ impl Author {
         }
         let Writer { node, pid, known } =
             self.writer.as_ref().filter(|it| it.node.senders.are_asked_for())?;
-        known.get_or_init(|| node.sender(*pid, None)).await.as_ref().map(Known::sender)
+        // Boxed: most pumps never ask.
+        Box::pin(known.get_or_init(|| node.sender(*pid, None))).await.as_ref().map(Known::sender)
     }
 }
 

@@ -235,7 +235,7 @@ impl Local {
             let mut ready = self.fd.ready(interest).await.map_err(|_| Errno::IO)?;
             let is_closed = ready.ready().is_read_closed();
             match self.try_read(most) {
-                Err(Errno::AGAIN) if is_closed => self.wait_anew(interest).await,
+                Err(Errno::AGAIN) if is_closed => Box::pin(self.wait_anew(interest)).await,
                 Err(Errno::AGAIN) => ready.clear_ready(),
                 other => return other,
             }
@@ -266,7 +266,7 @@ impl Local {
                     self.filled.notify_one();
                     self.widen_if_cramped(from.len()).await;
                     if is_closed {
-                        self.wait_anew(Interest::WRITABLE).await;
+                        Box::pin(self.wait_anew(Interest::WRITABLE)).await;
                     }
                 }
                 result => return result,
@@ -318,10 +318,10 @@ impl Local {
         }
         let is_nobody = self.author.is_nobody();
         let own = Arc::clone(self.fd.get_ref());
-        let (relay, course) = (relay.clone(), relay.course());
+        let relay = relay.clone();
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         Some(Box::new(move |bytes| {
-            if !is_nobody() || *course.borrow() != Course::Runs {
+            if !is_nobody() || relay.course() != Course::Runs {
                 return 0;
             }
             relay.note_come();

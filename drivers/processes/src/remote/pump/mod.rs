@@ -7,6 +7,8 @@
 //! End of file follows the last byte. A reader that leaves stops the stream, the other side's pump
 //! then closes its descriptor, and the writer there gets SIGPIPE as it would here.
 //! A socket whose peer is closed says so before its end of file, so that the other side hangs up at once (`POLLHUP`), or closes its connection.
+//!
+//! Most pumps are idle, and a future is as large as its largest state: so what they rarely wait for is boxed.
 
 mod local;
 mod writes;
@@ -30,7 +32,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::io::Interest;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
 pub(crate) use local::watch;
 
@@ -46,7 +48,7 @@ pub(crate) async fn send_pipe(
     relay: Option<Arc<Relay>>,
 ) -> Option<Redirection> {
     let local = Local::new(pipe, End::Pipe, Interest::READABLE).ok()?;
-    send_from(Sending::new(local, stream), orders, relay).await
+    send_from(Box::new(Sending::new(local, stream)), orders, relay).await
 }
 
 /// Carries what comes out of a descriptor to the other node, until its end or the reader's, or until it is to take the way that is returned.
@@ -54,7 +56,7 @@ pub(crate) async fn send_pipe(
 /// Bytes are taken from the descriptor only when the stream has credit for them, so that a reader
 /// there that leaves loses no more than a pipe's buffer would. `relay`: how others see this pump, if they do.
 async fn send_from(
-    mut sending: Sending,
+    mut sending: Box<Sending>,
     orders: &mut Orders,
     relay: Option<Arc<Relay>>,
 ) -> Option<Redirection> {
@@ -67,7 +69,7 @@ async fn send_from(
                 match order {
                     Order::Drain(done) => {
                         set_waiting(true);
-                        if sending.drain_now().await.is_err() {
+                        if Box::pin(sending.drain_now()).await.is_err() {
                             return sending.give_up();
                         }
                         let _ = done.send(());
@@ -116,9 +118,7 @@ async fn send_from(
 
 /// Waits until it is decided whether a relay that was halted ends.
 async fn has_to_end(relay: &Relay) -> bool {
-    let mut course = relay.course();
-    let course = course.wait_for(|course| *course != Course::Halts).await;
-    course.is_ok_and(|course| *course == Course::Ends)
+    relay.turn_from(Course::Halts).await == Course::Ends
 }
 
 /// A pump away from this node.
@@ -166,7 +166,6 @@ impl Sending {
         let most = self.local.end.chunk();
         let least = if self.local.end == End::Pipe { PIPE_BUF } else { others + most };
         if let Some(time) = self.gathering.as_ref().and_then(|it| it.0.pause()) {
-            // Boxed: most pumps are idle, and small.
             Box::pin(pause(time)).await;
         }
         let credit = self.stream.writable_for(least).await.ok()?.clamp(1, most);
@@ -193,16 +192,16 @@ impl Sending {
     async fn send(&mut self, taken: Taken) -> Result<(), ()> {
         let Taken { plain, message, descriptors, control, in_hand: _in_hand, urgent } = taken;
         if let (Some(byte), Some(bearer)) = (urgent, &self.bearer) {
-            return bearer.bear_urgent(&mut self.stream, byte).await;
+            return Box::pin(bearer.bear_urgent(&mut self.stream, byte)).await;
         }
         if let Some(bearer) = self.bearer.as_ref().filter(|_| control != self.control) {
             self.control.clone_from(&control);
-            bearer.bear_sender(&mut self.stream, control).await?;
+            Box::pin(bearer.bear_sender(&mut self.stream, control)).await?;
         }
         self.stream.send_pieces(plain).await.map_err(drop)?;
         match &self.bearer {
             Some(bearer) if !descriptors.is_empty() => {
-                bearer.bear(&mut self.stream, message, descriptors).await
+                Box::pin(bearer.bear(&mut self.stream, message, descriptors)).await
             }
             _ => self.stream.send(message).await.map_err(drop),
         }
@@ -283,9 +282,9 @@ async fn take_in(
     if let Some(taker) = relay.and_then(|relay| local.taker(relay)) {
         stream.set_taker(taker);
     }
-    let (mut has_ended, mut course) = (false, relay.map(|relay| relay.course()));
+    let mut has_ended = false;
     loop {
-        let now = course.as_mut().map_or(Course::Runs, |course| *course.borrow_and_update());
+        let now = relay.map_or(Course::Runs, |relay| relay.course());
         if let Some(piece) = waiting.pieces.front().filter(|_| now == Course::Runs) {
             tokio::select! {
                 biased;
@@ -293,7 +292,7 @@ async fn take_in(
                     Ok(count) => waiting.written(count, stream),
                     Err(_) => return Received::ReaderGone,
                 },
-                () = turn(&mut course) => {}
+                () = turn(relay, now) => {}
             }
             continue;
         }
@@ -318,26 +317,25 @@ async fn take_in(
                     // It would write in this daemon's name.
                     stream.set_taker(Box::new(|_| 0));
                 }
-                if local.write_message(&mut message).await.is_err() {
+                if Box::pin(local.write_message(&mut message)).await.is_err() {
                     return Received::ReaderGone;
                 }
                 // Who sent it may be gone.
                 let _ = message.done.send(());
             }
             () = local.reader_gone(), if local.end == End::Pipe => return Received::ReaderGone,
-            () = turn(&mut course) => {}
+            () = turn(relay, now) => {}
         }
     }
 }
 
 /// Waits until a relay's course is another one.
-async fn turn(course: &mut Option<watch::Receiver<Course>>) {
-    let Some(course) = course else { return std::future::pending().await };
-    // The sender lives as long as the relay.
-    let _ = course.changed().await;
+async fn turn(relay: Option<&Arc<Relay>>, former: Course) {
+    let Some(relay) = relay else { return std::future::pending().await };
+    relay.turn_from(former).await;
 }
 
-async fn next_borne(borne: &mut Option<Borne>) -> Message {
+async fn next_borne(borne: &mut Option<Borne>) -> Box<Message> {
     match borne {
         Some(borne) => borne.next().await,
         None => std::future::pending().await,
@@ -371,7 +369,7 @@ pub(super) enum Relayed {
 /// drops those, as the kernel's would have (tcp(7)).
 async fn release_writer(local: &Local, was_refused: oneshot::Receiver<()>) -> Option<()> {
     was_refused.await.ok()?;
-    local.gets_bytes().await.then_some(())?;
+    Box::pin(local.gets_bytes()).await.then_some(())?;
     local.full().await;
     if local.end == End::UnixSocket {
         local.refuse();
@@ -402,12 +400,12 @@ pub(super) async fn relay_socket(
     reading.hands = Some(bearer.hands().clone());
     let ((all_sent, has_sent), (refused, was_refused)) = (oneshot::channel(), oneshot::channel());
     let (all_sent, refused) = (Some(all_sent), Some(refused));
-    let sending = Sending {
+    let sending = Box::new(Sending {
         bearer: Some(bearer.clone()),
         all_sent,
         refused,
         ..Sending::new(reading, sender)
-    };
+    });
     let known = Some(relay.clone());
     let outgoing = tokio::spawn(async move { send_from(sending, &mut orders, known).await });
     let inherited = socket.waiting.len();
@@ -415,7 +413,7 @@ pub(super) async fn relay_socket(
     let mut waiting = Waiting { pieces: pieces.into_iter().collect(), inherited };
     let hung_up = async {
         has_sent.await.ok()?;
-        local.hung_up().await.ok()
+        Box::pin(local.hung_up()).await.ok()
     };
     let ended = tokio::select! {
         biased;
@@ -441,9 +439,29 @@ pub(super) async fn relay_socket(
     let fd = rustix::io::fcntl_dupfd_cloexec(&fd, 0)?;
     Ok(match ended {
         Received::Broken => Relayed::Broken(fd),
-        _ if *relay.course().borrow() == Course::Ends => {
+        _ if relay.course() == Course::Ends => {
             Relayed::Halted(Socket { fd, waiting: waiting.into_bytes() })
         }
         _ => Relayed::Over,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::remote::relay::StandsFor;
+    use dunix_ids::NodeId;
+    use dunix_transport::MeshStream;
+    use dunix_wire::Topic;
+
+    #[test]
+    fn the_pumps_of_a_pipe_are_small() {
+        let (read, write) = rustix::pipe::pipe().unwrap();
+        let [stream, _far] = MeshStream::pair(NodeId(1), Topic::Processes);
+        let (sender, mut receiver) = stream.split();
+        let (_relay, mut orders) = Relay::new((0, 0), None, StandsFor::Itself);
+        let sending = size_of_val(&send_pipe(read.into(), sender, &mut orders, None));
+        let receiving = size_of_val(&receive_into(write.into(), &mut receiver));
+        assert!(sending + receiving <= 3072, "{sending} and {receiving} bytes");
+    }
 }
