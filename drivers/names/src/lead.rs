@@ -1,4 +1,6 @@
 //! Leads one loopback connection between the client's node and the listener's.
+//!
+//! Most connections are idle, and a future is as large as its largest state: so what an idle one does not wait for is boxed.
 
 use crate::{Names, lock, sockets};
 use bytes::Bytes;
@@ -25,7 +27,7 @@ use std::{
 use tokio::{
     io::Interest,
     net::{TcpListener, TcpStream},
-    sync::{oneshot, watch},
+    sync::{Notify, oneshot},
     time,
 };
 
@@ -64,7 +66,7 @@ pub(crate) async fn depart(
 ) {
     let header = dunix_wire::encode(&connection);
     match names.0.mesh.open_stream(holder, Topic::Names, header).await {
-        Ok(stream) => relay(&names, connection, socket, stream).await,
+        Ok(stream) => relay(&names, &connection, socket, stream).await,
         Err(error) => {
             tracing::debug!(?connection, %error, "the listener's node cannot be reached");
             reset(&socket);
@@ -77,7 +79,7 @@ pub(crate) async fn arrive(names: Names, connection: Connection, stream: MeshStr
     match connect(&connection).await {
         Ok(socket) => {
             keep_small(&socket);
-            relay(&names, connection, socket, stream).await;
+            relay(&names, &connection, socket, stream).await;
         }
         Err(error) => tracing::debug!(?connection, %error, "the listener refuses"),
     }
@@ -104,12 +106,13 @@ fn keep_small(socket: &TcpStream) {
 }
 
 /// Carries bytes both ways, each direction with its own end; a failure of one ends both by a reset.
-async fn relay(names: &Names, connection: Connection, socket: TcpStream, stream: MeshStream) {
+async fn relay(names: &Names, connection: &Connection, socket: TcpStream, stream: MeshStream) {
     // Small replies must not wait for more. An urgent byte is not waited for unless it is among the others.
     let _ = socket.set_nodelay(true);
     let _ = sockopt::set_socket_oobinline(&socket, true);
-    let (reset_seen, is_full) = Default::default();
-    let side = Side { names, name: (stream.peer(), connection), reset: reset_seen, is_full };
+    let (reset_seen, is_full, filled) = Default::default();
+    let side =
+        Side { names, name: (stream.peer(), *connection), reset: reset_seen, is_full, filled };
     let (sender, mut receiver) = stream.split();
     let socket = Arc::new(socket);
     lock(&names.0.relayed).insert(side.name, Arc::downgrade(&socket));
@@ -137,7 +140,9 @@ struct Side<'a> {
     name: (NodeId, Connection),
     reset: Arc<Reset>,
     /// Whether bytes wait for room in the socket.
-    is_full: watch::Sender<bool>,
+    is_full: AtomicBool,
+    /// Told when they begin to.
+    filled: Notify,
 }
 
 /// Whether a write was told of a reset. The kernel tells that once: a read finds the end afterwards, as if all had come.
@@ -197,7 +202,7 @@ async fn outwards(
         // The other side was reset, and its last bytes are on their way.
         tokio::select! {
             _ = has_written => {}
-            Some(()) = stuck(side, socket) => {}
+            Some(()) = Box::pin(stuck(side, socket)) => {}
         }
     }
     sent
@@ -206,7 +211,10 @@ async fn outwards(
 /// Waits until the program writes and has no room for what has come. Only a reset ends that, which drops those bytes, as the kernel's would (tcp(7)).
 async fn stuck(side: &Side<'_>, socket: &TcpStream) -> Option<()> {
     socket.peek(&mut [0]).await.ok().filter(|bytes| *bytes > 0)?;
-    side.is_full.subscribe().wait_for(|is_full| *is_full).await.ok().map(drop)
+    while !side.is_full.load(Ordering::Relaxed) {
+        side.filled.notified().await;
+    }
+    Some(())
 }
 
 async fn send_all(
@@ -226,8 +234,8 @@ async fn send_all(
             Ok(Read::Urgent(byte)) => {
                 sender.drained().await.map_err(|_| Failure::Peer)?;
                 let (peer, connection) = side.name;
-                let passed = side.names.ask(peer, NameCall::Urgent(connection, byte)).await;
-                passed.map_err(|_| Failure::Peer)?;
+                let passed = Box::pin(side.names.ask(peer, NameCall::Urgent(connection, byte)));
+                passed.await.map_err(|_| Failure::Peer)?;
             }
             Ok(Read::End) if side.reset.has_come() => break io::ErrorKind::ConnectionReset.into(),
             Ok(Read::End) => {
@@ -280,7 +288,7 @@ async fn inwards(
 ) -> Result<(), Failure> {
     let written = loop {
         match receiver.recv().await {
-            Some(bytes) => match write_all(side, socket, &bytes).await {
+            Some(bytes) => match Box::pin(write_all(side, socket, &bytes)).await {
                 Ok(()) => receiver.consumed(bytes.len()),
                 failed => break failed,
             },
@@ -309,7 +317,9 @@ async fn write_all(side: &Side<'_>, socket: &TcpStream, mut bytes: &[u8]) -> io:
         let write = || {
             let sent = send(socket, bytes, AT_ONCE);
             let is_full = sent == Err(Errno::AGAIN);
-            side.is_full.send_if_modified(|was| std::mem::replace(was, is_full) != is_full);
+            if !side.is_full.swap(is_full, Ordering::Relaxed) && is_full {
+                side.filled.notify_one();
+            }
             Ok(sent?)
         };
         bytes = &bytes[socket.async_io(Interest::WRITABLE, write).await?..];
