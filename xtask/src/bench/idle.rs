@@ -1,4 +1,4 @@
-//! What pipes between two nodes take while nothing flows: memory and processor time of both daemons.
+//! What pipes and connections between two nodes take while nothing flows: memory and processor time of both daemons.
 
 use super::{
     peers::daemons,
@@ -15,46 +15,72 @@ use std::{
     time::Duration,
 };
 
-/// Pipes of a program: fewer than 1,024 descriptors, or what it starts stays with it.
-const PIPES: u64 = 480;
-/// Homes of the pipes, by turns: a daemon has two descriptors for each of its own and one for each of the other's, and may have 20,000 only.
+/// Streams of a program: fewer than 1,024 descriptors, or what it starts stays with it.
+const STREAMS: u64 = 480;
+/// Homes of the streams, by turns: a daemon has up to two descriptors for each of its own and one for each of the other's, and may have 20,000 only.
 const NODES: [&str; 2] = ["n1", "n2"];
 /// So many lead to the other node at least.
 const COUNT: u64 = 10_000;
-/// How long the daemons are watched, with the pipes and without.
+/// How long the daemons are watched, with the streams and without.
 const WATCHED_FOR: Duration = Duration::from_secs(5);
 /// Daemons look closely at a process until it has slept for a second.
 const SETTLED_AFTER: Duration = Duration::from_secs(3);
 /// What is taken for no processor time, in ms a second.
 const MS_MAX: f64 = 1.0;
-/// What 10,000 pipes may take, in KiB for each: 20 MiB together.
+/// What 10,000 streams may take, in KiB for each: 20 MiB together.
 const KIB_MAX: f64 = 20.0 * 1024.0 / 10_000.0;
 
-/// Makes pipes whose read ends a program on the next node has; tells on which node that is.
+/// Makes streams of a [`Kind`] with a program on the next node; tells on which node that is. Each has carried a byte, unless it is called.
 const HOLDER: &str = "
-import os, subprocess, sys
-pipes = [os.pipe() for _ in range(int(sys.argv[1]))]
-child = subprocess.Popen(['sh', '-c', 'grep Node: /proc/$$/status; read line'], stdin=subprocess.PIPE,
-    stdout=subprocess.PIPE, pass_fds=[read for read, _ in pipes], env={**os.environ, 'DUNIX_PLACE': 'spread'})
-for read, _ in pipes: os.close(read)
-print(child.stdout.readline().split()[1].decode(), flush=True)
+import os, socket, subprocess, sys
+kind, count = sys.argv[1], int(sys.argv[2])
+def start(code, ends):
+    code = f'''import os, socket, sys; {code}
+print(open('/proc/%d/status' % os.getpid()).read().split('Node:')[1].split()[0], flush=True); sys.stdin.readline()'''
+    child = subprocess.Popen([sys.executable, '-c', code], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+        pass_fds=ends, env={**os.environ, 'DUNIX_PLACE': 'spread'})
+    for end in ends: os.close(end)
+    return child
+if kind == 'Tcp':
+    socket.setdefaulttimeout(60)
+    server = socket.create_server(('127.0.0.1', 0), backlog=count)
+    child = start(f'own = [socket.create_connection({server.getsockname()}) for _ in range({count})]; [it.send(bytes(1)) for it in own]', [])
+    own = [server.accept()[0] for _ in range(count)]
+    assert all(it.recv(1) for it in own)
+else:
+    reads, writes = zip(*(os.pipe() for _ in range(count)))
+    child = start('pass', reads) if kind == 'Called' else start(f'[os.write(it, bytes(1)) for it in {writes}]', writes)
+    assert kind == 'Called' or all(os.read(it, 1) for it in reads)
+print(child.stdout.readline().split()[0].decode(), flush=True)
 sys.stdin.readline()
 ";
 
-/// A program with its pipes; dropped, it ends.
+/// What a stream is; [`HOLDER`] knows these names.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kind {
+    /// A pipe whose reader makes calls at its home.
+    Called,
+    /// A pipe whose writer has a relay.
+    Relayed,
+    /// A connection over the fabric's loopback.
+    Tcp,
+}
+
+/// A program with its streams; dropped, it ends.
 struct Holder(Child);
 
 impl Holder {
-    /// Starts it on a node; whether its pipes lead to the other one.
-    fn start(fabric: &Fabric, home: &str, pipes: u64) -> Result<(Holder, bool)> {
-        let arguments = ["run", "--node", home, "--", "python3", "-c", HOLDER, &pipes.to_string()];
+    /// Starts it on a node; whether its streams lead to the other one.
+    fn start(fabric: &Fabric, kind: Kind, home: &str, count: u64) -> Result<(Holder, bool)> {
+        let (kind, count) = (format!("{kind:?}"), count.to_string());
+        let arguments = ["run", "--node", home, "--", "python3", "-c", HOLDER, &kind, &count];
         let mut command: Command = fabric.dunix(&arguments);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = child.stdout.take().context("no output")?;
         let holder = Holder(child);
         let mut node = String::new();
         BufReader::new(output).read_line(&mut node)?;
-        ensure!(!node.is_empty(), "a program with {pipes} pipes did not start");
+        ensure!(!node.is_empty(), "a program with {count} streams did not start");
         Ok((holder, node.trim() != home))
     }
 }
@@ -67,37 +93,59 @@ impl Drop for Holder {
 }
 
 pub(super) fn measure(binaries: &Path) -> Result<Vec<Ratio>> {
-    println!("\nidle pipes between nodes");
+    let mut ratios = measure_kind(binaries, Kind::Called, "called pipes")?;
+    ratios.extend(measure_kind(binaries, Kind::Relayed, "relayed pipes")?);
+    ratios.extend(measure_kind(binaries, Kind::Tcp, "TCP connections")?);
+    Ok(ratios)
+}
+
+/// Measures in a lab of its own: daemons keep what others have freed.
+fn measure_kind(binaries: &Path, kind: Kind, name: &str) -> Result<Vec<Ratio>> {
+    println!("\nidle {name} between nodes");
     let fabric = Fabric::start(binaries, "bench-idle", 2, &[])?;
-    // What the first programs take is not the pipes'.
+    // What the first programs take is not the streams'.
     let _first = NODES
         .repeat(2)
         .into_iter()
-        .map(|home| Holder::start(&fabric, home, 1))
+        .map(|home| Holder::start(&fabric, kind, home, 1))
         .collect::<Result<Vec<_>>>()?;
+    let sent_before = bytes_sent(&fabric)?;
     let (before, mut count, mut holders) = (memory_kib(&fabric)?, 0, Vec::new());
     while count < COUNT {
-        ensure!(holders.len() as u64 * PIPES < 4 * COUNT, "few pipes lead to the other node");
-        let (holder, is_elsewhere) = Holder::start(&fabric, NODES[holders.len() % 2], PIPES)?;
+        ensure!(holders.len() as u64 * STREAMS < 4 * COUNT, "few {name} lead to the other node");
+        let (holder, is_elsewhere) =
+            Holder::start(&fabric, kind, NODES[holders.len() % 2], STREAMS)?;
         holders.push(holder);
-        count += if is_elsewhere { PIPES } else { 0 };
+        count += if is_elsewhere { STREAMS } else { 0 };
     }
-    let mut each = Series::new("memory of both daemons, a pipe", "KiB");
+    let sent = bytes_sent(&fabric)? - sent_before;
+    ensure!(
+        kind == Kind::Called || sent >= count,
+        "only {sent} bytes of {count} {name} have crossed"
+    );
+    let mut each = Series::new("memory of both daemons, each", "KiB");
     each.push(memory_kib(&fabric)?.saturating_sub(before) as f64 / count as f64);
     let with = ms_a_second(&fabric)?;
-    // Daemons look at each process, too: as many, with a pipe each.
+    // Daemons look at each process, too: as many, with one each.
     let homes = NODES.into_iter().cycle().take(holders.len());
     drop(holders);
-    let _few = homes.map(|home| Holder::start(&fabric, home, 1)).collect::<Result<Vec<_>>>()?;
+    let _few =
+        homes.map(|home| Holder::start(&fabric, kind, home, 1)).collect::<Result<Vec<_>>>()?;
     let without = ms_a_second(&fabric)?;
     println!(
-        "{each}\n  {count} pipes; ms of CPU time a second: {with:.1}, with the same programs but a pipe each {without:.1}"
+        "{each}\n  {count} {name}; ms of CPU time a second: {with:.1}, with the same programs but one each {without:.1}"
     );
     let share = each.median() / KIB_MAX;
     Ok(vec![
-        Ratio::of("memory of 10,000 idle pipes / 20 MiB", share).at_most(1.0),
+        Ratio::of(&format!("memory of 10,000 idle {name} / 20 MiB"), share).at_most(1.0),
         Ratio::of("ms of CPU time that they add to a second", with - without).at_most(MS_MAX),
     ])
+}
+
+/// What streams have carried from node to node.
+fn bytes_sent(fabric: &Fabric) -> Result<u64> {
+    let nodes = fabric.nodes()?;
+    Ok(nodes.iter().filter_map(|node| node["traffic"]["stream_bytes_sent"].as_u64()).sum())
 }
 
 /// What the daemons of a lab take of a second, in which nothing happens.

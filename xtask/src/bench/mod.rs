@@ -5,7 +5,7 @@
 //! exec    a shell's loop of `true` on one node and over two        : the same natively
 //! stream  pipes and a connection between nodes, with bounds        : TCP with and without TLS, bare relays
 //! answer  a server on the other node, and a program at a terminal  : TCP, a relay, with bounds
-//! idle    memory of pipes between nodes through which nothing flows, with a bound
+//! idle    memory of pipes and connections between nodes through which nothing flows, with a bound
 //! move    a running process to the other node and back, with bounds : waking a CPU, copying memory
 //! fork    children that begin on the other node, with bounds
 //! place   64 programs that compute, on six small nodes              : the same natively under equal quotas
