@@ -384,6 +384,10 @@ pub const REMOTE_BYTES_MAX: u64 = 256 * 1024;
 pub const REMOTE_NOT: i64 = -513;
 /// The answer of [`OP_REMOTE`] for a call that has had no effect, and is to be made anew: its object may have another home.
 pub const REMOTE_ANEW: i64 = -514;
+/// The answer of [`OP_REMOTE`] for a read or write that has had no effect, and is the host's to do: the descriptor is a pipe of this node now.
+pub const REMOTE_OWN_PIPE: i64 = -515;
+/// The same, if it is a socket that brings the bytes of a connection.
+pub const REMOTE_OWN_SOCKET: i64 = -516;
 /// Added to [`OP_OPEN_TERMINAL`]'s answer: calls on the descriptor ring [`OP_REMOTE`].
 pub const OPENED_REMOTE: u64 = 1 << 32;
 /// Added to the descriptor that accept(2) returns by [`OP_REMOTE`], if it is a socket of this node that brings the connection's bytes.

@@ -186,6 +186,9 @@ pub enum ProcessesCall {
     Settle(Stage),
     /// The callee's next names of `/dev/pts` behind a place. Answered `Entries`.
     ListTerminals { after: u32 },
+    /// One process of the sender has this object, which has arrived there so many `times`, and would rather have a relay than make calls.
+    /// Answered `ToRelay`.
+    Relay { object: u64, times: u32 },
 }
 
 /// The node that keeps what has a name.
@@ -307,4 +310,6 @@ pub enum ProcessesAnswer {
     Kept(Option<u64>),
     /// One for each description; none if the answerer does not take them.
     Successors(Vec<rehoming::Successor>),
+    /// A further object of the same end, which is kept for the asker's relay; `None`: he is to go on with calls.
+    ToRelay(Option<(u64, Box<relay::EndImage>)>),
 }

@@ -1,7 +1,7 @@
 //! Headers of byte streams: of those that carry the descriptors of a process that runs elsewhere,
 //! and of those that carry its pages.
 
-use super::resident::{PipeImage, PrecopyHeader, SliceHeader};
+use super::resident::{PipeImage, PrecopyHeader, SliceHeader, SocketImage};
 use super::{DescriptorImage, PagesHeader};
 use crate::checkpoint::CheckpointWish;
 use alloc::vec::Vec;
@@ -127,4 +127,13 @@ pub enum Settled {
     Drained,
     /// It has no outlet, and holds this.
     Last(PipeImage),
+}
+
+/// An end on which calls were made so far, without its bytes: its relay brings those.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum EndImage {
+    /// That of a pipe, with its flags (`F_GETFL`).
+    Reader { pipe: PipeImage, flags: u32 },
+    /// One of a pair.
+    Socket(SocketImage),
 }

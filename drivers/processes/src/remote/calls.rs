@@ -60,6 +60,8 @@ enum Answer {
     Now(i64),
     /// The call has begun, and its outcome is the answer.
     Begin(Box<Beginning>),
+    /// This descriptor may get a [relay](super::belated) first.
+    Relay(i32),
 }
 
 /// A call on a descriptor, with the descriptors that it sends.
@@ -94,6 +96,7 @@ impl Node {
         match self.remote_call(&call) {
             Ok(Answer::Now(value)) => call.answer(value),
             Ok(Answer::Begin(beginning)) => self.begin(call, *beginning),
+            Ok(Answer::Relay(number)) => self.ask_for_relay(call, number),
             Err(errno) => call.refuse(errno),
         }
     }
@@ -136,6 +139,9 @@ impl Node {
             Turn::Map(fd, wish) => self.begin_mapping(pid, fd, wish)?,
             Turn::Spread(file, call) => {
                 self.begin_own(pid, |node, _| node.on_spread(file, call))?
+            }
+            Turn::Begin(fd, ..) if self.is_relay_due(pid, &asked, fd) => {
+                return Ok(Answer::Relay(asked.fd));
             }
             Turn::Begin(fd, job, call, sent) => {
                 let begun = Beginning { pid, tid, asked, fd, job, call, host_pid, sent };

@@ -707,7 +707,7 @@ impl Capture {
 }
 
 /// Whether either end of a connected socket has a name of unix(7).
-fn has_unix_name(fd: &OwnedFd) -> bool {
+pub(super) fn has_unix_name(fd: &OwnedFd) -> bool {
     let ends = [getsockname(fd).ok(), getpeername(fd).ok().flatten()];
     ends.into_iter().flatten().any(|name| is_unix_name(&name))
 }

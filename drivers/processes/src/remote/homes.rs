@@ -292,9 +292,14 @@ impl Homes {
         holder: NodeId,
         times: u32,
     ) -> Option<impl Future<Output = ()> + use<>> {
-        let times = i64::from(times);
-        let is_all = lock(&self.kept).objects.get(&serial)?.by.iter().eq([(&holder, &times)]);
-        is_all.then(|| self.close(serial, holder, times, true))
+        let is_all = self.is_all_at(serial, holder, times);
+        is_all.then(|| self.close(serial, holder, times.into(), true))
+    }
+
+    /// Whether an object is kept for a single node, and is not on its way there: it has arrived so many times.
+    pub(super) fn is_all_at(&self, serial: u64, holder: NodeId, times: u32) -> bool {
+        let (kept, times) = (lock(&self.kept), i64::from(times));
+        kept.objects.get(&serial).is_some_and(|held| held.by.iter().eq([(&holder, &times)]))
     }
 
     /// The object, if nobody holds it then.

@@ -193,6 +193,13 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Passed));
                 });
             }
+            ProcessesCall::Relay { object, times } => {
+                let node = node.clone();
+                node.runtime.clone().spawn_blocking(move || {
+                    let kept = node.keep_to_relay(object, from, times);
+                    reply.send(encode(&ProcessesAnswer::ToRelay(kept)));
+                });
+            }
             ProcessesCall::Hold { object } => {
                 node.homes.share(object, from);
                 reply.send(encode(&ProcessesAnswer::Is(node.homes.get(object).is_some())));

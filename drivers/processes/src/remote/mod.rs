@@ -19,6 +19,7 @@ mod alone;
 mod arguments;
 mod aside;
 mod bearing;
+mod belated;
 mod calls;
 mod capture;
 mod carried;
@@ -149,6 +150,8 @@ pub(crate) struct RemoteTable {
     pub(crate) came_by: Option<Arc<CameBy>>,
     /// The address of the shim's word that is not 0 while this table and the kernel's differ.
     changing_at: Option<u64>,
+    /// Reads of its standard input and writes to its standard output, which may earn these a [relay](belated).
+    standard_calls: [u64; 2],
     snapshots: OnceLock<Arc<rehoming::Snapshots>>,
 }
 

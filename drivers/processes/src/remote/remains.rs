@@ -88,6 +88,11 @@ impl CameBy {
         Arc::new(CameBy { source, departure, is_awaited, has_left: OnceCell::new() })
     }
 
+    /// Whether it was an exec, and no move.
+    pub(super) fn is_exec(&self) -> bool {
+        matches!(self.departure, Departure::Exec(_))
+    }
+
     /// Whether the start of a program is to wait for [`CameBy::has_left`].
     pub(super) fn holds_up_start(&self) -> bool {
         self.is_awaited && !self.has_left.initialized()

@@ -17,7 +17,8 @@ use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, AS_ONE, CONNECTED_ITSELF, GO_HOME, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL,
-    REMOTE_ANEW, REMOTE_BACKGROUND, REMOTE_BYTES_MAX, REMOTE_NOT, RemoteCall,
+    REMOTE_ANEW, REMOTE_BACKGROUND, REMOTE_BYTES_MAX, REMOTE_NOT, REMOTE_OWN_PIPE,
+    REMOTE_OWN_SOCKET, RemoteCall,
 };
 use dunix_guest_abi::signal::SI_USER;
 use dunix_shim_core::fcntl::{
@@ -132,6 +133,13 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
         match result {
             REMOTE_NOT => {
                 thread.process().spread.remove(call.fd);
+                return Attempt::Here(done);
+            }
+            REMOTE_OWN_PIPE | REMOTE_OWN_SOCKET => {
+                thread.process().remote.remove(call.fd);
+                if result == REMOTE_OWN_SOCKET {
+                    set_has_connections();
+                }
                 return Attempt::Here(done);
             }
             REMOTE_BACKGROUND if done == 0 => {

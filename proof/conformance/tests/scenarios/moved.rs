@@ -4,6 +4,8 @@ use super::scripts::{same_everywhere, same_with};
 use dunix_conformance::{Lab, Scenario, Verdict, amount};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
+    Scenario::new("ends_that_the_parent_closes_get_relays", |lab| belated(lab, "closed")),
+    Scenario::new("ends_that_the_parent_keeps_lose_nothing", |lab| belated(lab, "kept")),
     Scenario::new("memory_policies_move", memory_policies_move),
     Scenario::new("random_state_stays_behind", |lab| same(lab, include_str!("droppable.py"), "")),
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
@@ -338,6 +340,11 @@ fn script(program: &str, case: &str) -> Result<String, String> {
         format!("cat > nodes.py <<'END'{MODULE}{rounds}\nEND\ncat > p.py <<'END'\n{program}END");
     let dunix = dunix_conformance::binary()?;
     Ok(format!("{files}\nDUNIX={dunix:?} python3 p.py {case}"))
+}
+
+/// pipe(7), unix(7): a child reads much of what its parent had, too, at the exec.
+fn belated(lab: &Lab, case: &str) -> Verdict {
+    same_with(lab, &script(include_str!("belated.py"), case)?, &["--spread"])
 }
 
 /// set_mempolicy(2), mbind(2): those of each thread and of each range, with their flags.

@@ -59,11 +59,10 @@ impl Bond {
             RemoteKind::Pipe if is_anonymous(fd) => {
                 let file = object.file()?;
                 let links = node.homes.carried.links(file);
-                let is_read = links.iter().any(|it| matches!(it, None | Some(Link::Outlet(..))));
                 match access(fd.as_fd()) {
                     _ if links.is_empty() => Some(Bond::Pipe(file)),
                     OFlags::WRONLY => Some(Bond::Writers(file)),
-                    OFlags::RDONLY if !is_read => Some(Bond::Readers(file)),
+                    OFlags::RDONLY if !is_read(&links) => Some(Bond::Readers(file)),
                     _ => None,
                 }
             }
@@ -114,6 +113,8 @@ impl Group {
                 ObjectImage::Pipe { pipe: pipe?, ends, link: None }
             }
             Bond::Readers(file) if !self.has_all(node, file, reads) => return None,
+            // Their holder has got a relay meanwhile.
+            Bond::Readers(file) if is_read(&node.homes.carried.links(file)) => return None,
             Bond::Readers(_) | Bond::Writers(_) => {
                 let direction = if reads(first) { Direction::Read } else { Direction::Write };
                 let relays = self.objects.iter().flat_map(|(serial, _)| node.homes.relays(*serial));
@@ -138,6 +139,11 @@ impl Group {
         let has = |serial| self.objects.iter().any(|(its, _)| *its == serial);
         node.homes.of_file(pipe).iter().all(|(serial, end)| has(*serial) || !counts(&end.original))
     }
+}
+
+/// Whether a relay may be reading a pipe.
+fn is_read(links: &[Option<Link>]) -> bool {
+    links.iter().any(|it| matches!(it, None | Some(Link::Outlet(..))))
 }
 
 fn reads(end: &OwnedFd) -> bool {

@@ -1,0 +1,41 @@
+"""A program whose parent has its standard input and output until after its exec."""
+import json, os, socket, subprocess, sys
+from nodes import IS_FABRIC, node
+
+PIECE, PIECES = 8, 300
+DATA = b''.join(b'%08d' % number for number in range(2 * PIECES))
+HALF = len(DATA) // 2
+
+def start(make, *words):
+    """Starts dd, at another node if there is one; with its ends, and those of this process."""
+    # Nodes take turns, so that one of two is another.
+    for _ in range(2):
+        (its_input, say), (hear, its_output) = make(), make()
+        child = subprocess.Popen(['dd', f'bs={PIECE}', 'status=none', *words], stdin=its_input, stdout=its_output)
+        if not IS_FABRIC or node(child.pid) != node(os.getpid()):
+            return child, (its_input, its_output), open(say, 'wb', 0), open(hear, 'rb')
+        child.kill(), child.wait()
+    raise AssertionError('it starts here')
+
+def called(child):
+    if not IS_FABRIC: return []
+    told = json.loads(subprocess.check_output([os.environ['DUNIX'], 'explain', '--json', str(child.pid)]))
+    return [it['fd'] for it in told['descriptors'] if it['fd'] < 2 and it['mode'] == 'remote']
+
+def pair():
+    return [end.detach() for end in socket.socketpair()]
+
+def closed(make):
+    child, its, say, hear = start(make)
+    for end in its: os.close(end)
+    say.write(DATA)
+    print(hear.read(len(DATA)) == DATA, called(child))
+    say.write(b'the last'), say.close()
+    print(hear.read(), child.wait())
+
+def kept(make):
+    child, its, say, hear = start(make, f'count={PIECES}')
+    say.write(DATA), say.close()
+    print(hear.read(HALF) == DATA[:HALF], child.wait(), open(its[0], 'rb').read() == DATA[HALF:])
+
+for make in os.pipe, pair: globals()[sys.argv[1]](make)
