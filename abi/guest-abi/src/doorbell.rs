@@ -298,7 +298,7 @@ pub const OP_LEARN_CWD: u64 = 53;
 /// Has the host learn the size of the file that the caller has mapped at the page `a1`: other nodes may have made it longer. Returns 1 if the file
 /// has that page and the host does not know yet, else 0.
 pub const OP_LEARN_SIZE: u64 = 64;
-/// Is answered when no page of the caller is on its way from another node.
+/// Is answered when no page of the process or thread `a1` (0: the caller) is on its way to this node.
 pub const OP_AWAIT_PAGES: u64 = 65;
 /// Before sendmsg(2) of a descriptor of a regular file: `a1` = fd. Shared memory stays then where who receives it looks for it.
 pub const OP_SENT: u64 = 54;

@@ -220,6 +220,7 @@ pub(crate) fn describe(
     let (own, shared) = crate::host::held_bytes(status);
     let spanned: u64 = source.rest.iter().map(|range| range.end - range.start).sum();
     source.is_safe |= own <= LITTLE_BYTES && spanned <= LITTLE_SPAN_BYTES;
+    source.is_safe |= offer.descriptors.iter().any(super::late::is_own_memory);
     let late = if source.is_safe { &[][..] } else { &source.rest };
     let late = late.iter().map(|range| (range.start, range.end)).collect();
     let held_bytes = if is_first { own + shared } else { own };

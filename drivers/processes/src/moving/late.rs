@@ -12,7 +12,7 @@ use dunix_guest_abi::doorbell::{NR, OP_MOVE_DESCRIPTORS};
 use dunix_guest_abi::moving::ParkRecord;
 use dunix_ids::Pid;
 use dunix_linux::userfault::{DEVICE, MAKE, MAKE_FLAGS, PAGE, Userfault};
-use dunix_wire::processes::Refusal;
+use dunix_wire::processes::{DescriptorImage, DescriptorKind, Refusal};
 use rustix::fs::{Mode, OFlags, open};
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -53,6 +53,11 @@ pub(crate) fn touched_at_once(
         }
     }
     within
+}
+
+/// Whether a process reaches its own memory by a descriptor, for which the kernel waits for no pager: no page may follow then.
+pub(super) fn is_own_memory(descriptor: &DescriptorImage) -> bool {
+    matches!(&descriptor.kind, DescriptorKind::File { path, .. } if path == b"/proc/self/mem")
 }
 
 fn word(address: u64) -> Range<u64> {

@@ -120,6 +120,11 @@ impl Tracing {
                 state.table.locate(now, token, pid);
             });
         }
+        if let Some(tid) = requests::accessed(&call) {
+            // The kernel would not wait for a page that follows a move, but fail.
+            let sender = sender.clone();
+            return node.after_pages(tid, move || drop(sender.send(Message::Request(call))));
+        }
         // Whoever is gone drops the call, which then answers.
         let _ = sender.send(Message::Request(call));
     }

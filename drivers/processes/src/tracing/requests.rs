@@ -41,6 +41,12 @@ pub(super) fn attached(call: &DoorbellCall) -> Option<Pid> {
     matches!(call.arg(1), ATTACH | SEIZE).then(|| call.pid_arg(2).ok().flatten())?
 }
 
+/// Whose memory a request reads or writes, if that is what it does.
+pub(super) fn accessed(call: &DoorbellCall) -> Option<Pid> {
+    let is_access = matches!(call.arg(1), PEEKTEXT | PEEKDATA | POKETEXT | POKEDATA);
+    call.pid_arg(2).ok()?.filter(|_| is_access)
+}
+
 impl Tracer {
     /// Serves a request and answers it.
     pub(super) fn request(&mut self, call: DoorbellCall) {

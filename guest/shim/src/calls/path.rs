@@ -13,7 +13,9 @@ use crate::process::{EXE_PATH, has_daemon, has_process_files};
 use crate::signal::veil;
 use crate::thread::Thread;
 use core::ffi::CStr;
-use dunix_guest_abi::doorbell::{OP_EXE_PATH, OP_TO_HOST, PATH_BYTES, PROCESS_FILES};
+use dunix_guest_abi::doorbell::{
+    OP_AWAIT_PAGES, OP_EXE_PATH, OP_TO_HOST, PATH_BYTES, PROCESS_FILES,
+};
 use dunix_shim_core::paths::{self, Paths};
 use dunix_shim_core::proc_path::{self, ProcPath};
 use dunix_shim_core::signal::SigSet;
@@ -213,6 +215,13 @@ fn handle_named(
     {
         return Some(answer);
     }
+    let opens_memory = has_daemon()
+        && descriptor::is_open(number)
+        && path.starts_with(b"/proc/")
+        && path.ends_with(b"/mem");
+    if opens_memory {
+        await_pages(thread, path);
+    }
     if has_process_files()
         && let Some(answer) =
             proc_far::try_handle(thread, context, (number, args), (at, is_followed), path)
@@ -247,6 +256,10 @@ fn handle_named(
         Ok(Meaning::Plain) if changes_descriptor(number, path) => unsafe {
             blocking_here(context, number, args)
         },
+        // If it were passed on, another move could come first.
+        Ok(Meaning::Plain) if opens_memory => {
+            descriptor::opened_here(thread, context, number, args)
+        }
         Ok(Meaning::Plain) => return None,
         Ok(_) if number == nr::OPENAT2 && path.ends_with(b"/exe") && refuses_links(args) => {
             Answer::from(Err(Errno::ELOOP))
@@ -265,6 +278,15 @@ fn handle_named(
         Ok(Meaning::Exe(_) | Meaning::SelfLink { .. }) => return None,
         Ok(Meaning::Other(other)) => by_path(other.with_zero(), descriptor::opened),
     })
+}
+
+/// Waits for the pages that follow the process whose `mem` a path names: the kernel would say `EIO` for them.
+fn await_pages(thread: &Thread, path: &[u8]) {
+    let whose = match proc_path::parse(path, thread.process().pid()) {
+        Some(ProcPath::Process { pid, .. }) => u64::from(pid),
+        _ => 0,
+    };
+    let _ = ring(OP_AWAIT_PAGES, [whose, 0, 0, 0]);
 }
 
 /// readlink(2) of the host's link of a descriptor, with its zero, if that is of a file of the fabric that has lost its last name.

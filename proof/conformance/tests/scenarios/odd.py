@@ -217,21 +217,60 @@ def no_core():
     with open('/proc/self/coredump_filter', 'w') as file: file.write('0')
     move(), print(open('/proc/self/coredump_filter').read())
 
-def following():
-    """Moves, and returns memory that is still to come."""
+def filled():
     memory = mmap.mmap(-1, 128 << 20, mmap.MAP_PRIVATE)
     for _ in range(128): memory.write(b'x' * (1 << 20))
-    if IS_FABRIC:
-        to = next_node('self')
-        mover = subprocess.Popen([os.environ['DUNIX'], 'move', '--no-wait', str(os.getpid()), to], stdout=subprocess.DEVNULL)
-        while node('self') != to and not mover.poll(): pass
     return memory
+
+def late_in(memory):
+    return ctypes.addressof(ctypes.c_char.from_buffer(memory)) + (120 << 20)
+
+def send_ahead(pid):
+    if not IS_FABRIC: return
+    to = next_node(pid)
+    mover = subprocess.Popen([os.environ['DUNIX'], 'move', '--no-wait', str(pid), to], stdout=subprocess.DEVNULL)
+    while node(pid) != to and not mover.poll(): pass
+
+def following():
+    """Moves, and returns memory that is still to come."""
+    memory = filled()
+    send_ahead(os.getpid())
+    return memory
+
+def following_child():
+    """Returns a child that has just come to this one's node, and an address of its that is still to come."""
+    with filled() as memory:
+        at, (end, life) = late_in(memory), os.pipe()
+        if not (child := os.fork()): os.close(life), os.read(end, 1), os._exit(0)
+    move(), send_ahead(child)
+    return child, at
 
 def remapped():
     """mremap(2) makes locked memory longer at another place, while pages are still to come."""
     LIBC.mremap.restype, long, MAYMOVE = ctypes.c_long, ctypes.c_long, 1
     at = long(ctypes.addressof(ctypes.c_char.from_buffer(memory := following())))
     print(LIBC.mlock(at, long(PAGE)), ctypes.string_at(LIBC.mremap(at, long(PAGE), long(2 * PAGE), MAYMOVE) + PAGE - 1, 2), memory[-1], flush=True), os._exit(0)
+
+def own_memory():
+    """proc_pid_mem(5), opened after a move."""
+    at = late_in(memory := following())
+    print(attempt(os.pread, os.open('/proc/self/mem', os.O_RDONLY), 1, at), memory[0])
+
+def open_memory():
+    """The same, opened before."""
+    file, memory = os.open('/proc/self/mem', os.O_RDONLY), following()
+    print(attempt(os.pread, file, 1, late_in(memory)))
+
+def other_memory():
+    """The same of another process."""
+    child, at = following_child()
+    print(attempt(os.pread, os.open(f'/proc/{child}/mem', os.O_RDONLY), 1, at))
+
+def peeked():
+    """ptrace(2) reads a page that is still to come."""
+    (child, at), PEEKDATA, ATTACH = following_child(), 2, 16
+    if LIBC.ptrace(ATTACH, child, None, None) == 0: os.waitpid(child, 0)
+    print(LIBC.ptrace(PEEKDATA, child, ctypes.c_long(at), None)), os.kill(child, signal.SIGKILL)
 
 def guarded():
     """madvise(2): a guard discards a page, also one that is still to come. A kernel before Linux 6.13 has none."""
