@@ -3,7 +3,9 @@
 use super::{first_thread, robust};
 use crate::arch::syscall;
 use crate::doorbell::ring;
+use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::park;
 use crate::process::has_daemon;
 use crate::signal::veil;
 use crate::thread::Thread;
@@ -26,6 +28,11 @@ pub(crate) fn exit(thread: &Thread, status: u64) -> ! {
             let _ = ring(OP_THREAD_EXIT, [u64::from(thread.tid.get()), 0, 0, 0]);
             thread.process().others.remove(status);
         }
+    }
+    let word = GuestAddr(thread.clear_tid.get());
+    if park::count() != 0 && !word.is_null() {
+        // The kernel is to clear it, but waits for no page that follows a move once the thread is ending.
+        let _ = guest::read::<u32>(word);
     }
     if thread.holds_process() {
         // Other threads cannot do without its slot.

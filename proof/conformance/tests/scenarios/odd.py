@@ -272,6 +272,15 @@ def peeked():
     if LIBC.ptrace(ATTACH, child, None, None) == 0: os.waitpid(child, 0)
     print(LIBC.ptrace(PEEKDATA, child, ctypes.c_long(at), None)), os.kill(child, signal.SIGKILL)
 
+def cleared():
+    """set_tid_address(2) of a word that is still to come."""
+    at, SET_TID_ADDRESS = late_in(memory := following()), 218
+    threading.Thread(target=LIBC.syscall, args=(SET_TID_ADDRESS, ctypes.c_long(at))).start()
+    while len(os.listdir('/proc/self/task')) > 1: pass
+    FUTEX, WAIT, PATIENCE = 202, 0, struct.pack('qq', 10, 0)
+    LIBC.syscall(FUTEX, ctypes.c_long(at), WAIT, 0x78787878, PATIENCE)
+    print(ctypes.string_at(at, 5), memory[0])
+
 def guarded():
     """madvise(2): a guard discards a page, also one that is still to come. A kernel before Linux 6.13 has none."""
     memory = following()
