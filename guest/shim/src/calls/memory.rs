@@ -104,6 +104,7 @@ pub(crate) fn try_handle(number: u64, args: [u64; 6]) -> Option<Answer> {
         nr::PKEY_ALLOC => return Some(super::keys::allocate()),
         nr::MMAP => outside(args[0] & !0xfff, args[1]).map(|_| map(args))?,
         nr::MUNMAP => on_parts(number, args, outside(args[0], args[1])?),
+        nr::MADVISE if collapses_early(args) => with_all_pages(number, args),
         nr::MPROTECT | nr::PKEY_MPROTECT | nr::MADVISE => {
             on_parts(number, args, outside(args[0], args[1])?).and(Err(Errno::ENOMEM))
         }
@@ -138,6 +139,7 @@ pub(crate) fn advise_own(parts: GuestAddr, count: u64, advice: u64) -> Result<u6
         let args = [start, bytes, advice, 0, 0, 0];
         let result = match outside(start, bytes) {
             Some(parts) => on_parts(nr::MADVISE, args, parts).and(Err(Errno::ENOMEM)),
+            None if collapses_early(args) => with_all_pages(nr::MADVISE, args),
             // SAFETY: the guest's own memory, which loses nothing by these advices.
             None => unsafe { host::call(nr::MADVISE, args) },
         };
@@ -184,13 +186,28 @@ fn remap(args: [u64; 6]) -> Option<Result<u64, Errno>> {
     if let Some(error) = refusal_to_remap(args) {
         return Some(Err(error));
     }
-    needs_all_pages(args).then(|| {
-        let parks = park::count();
-        let _ = ring(OP_AWAIT_PAGES, [0; 4]);
-        COMPLETE_AT.store(parks, Ordering::Relaxed);
-        // SAFETY: the guest's own call, outside of the shim's memory. If it were passed on, another move could come first.
-        unsafe { host::call(nr::MREMAP, args) }
-    })
+    needs_all_pages(args).then(|| with_all_pages(nr::MREMAP, args))
+}
+
+/// Makes a call about the guest's memory when no page is on its way here any more.
+fn with_all_pages(number: u64, args: [u64; 6]) -> Result<u64, Errno> {
+    let parks = park::count();
+    let _ = ring(OP_AWAIT_PAGES, [0; 4]);
+    COMPLETE_AT.store(parks, Ordering::Relaxed);
+    // SAFETY: the guest's own call, outside of the shim's memory. If it were passed on, another move could come first.
+    unsafe { host::call(number, args) }
+}
+
+fn may_lack_pages() -> bool {
+    COMPLETE_AT.load(Ordering::Relaxed) != park::count()
+}
+
+/// Whether an madvise(2) may fail because the kernel makes no huge page of which parts are still to come.
+fn collapses_early(args: [u64; 6]) -> bool {
+    const MADV_COLLAPSE: u32 = 25;
+    host::uint_arg(args[2]) == MADV_COLLAPSE
+        && may_lack_pages()
+        && outside(args[0], args[1]).is_none()
 }
 
 /// Whether an mremap(2) needs nothing of the shim.
@@ -216,9 +233,7 @@ fn needs_all_pages(args: [u64; 6]) -> bool {
         Thread::for_each(|_| count += 1);
         count > 1
     };
-    args[3] & MREMAP_MAYMOVE != 0
-        && COMPLETE_AT.load(Ordering::Relaxed) != park::count()
-        && (is_marked() || has_threads())
+    args[3] & MREMAP_MAYMOVE != 0 && may_lack_pages() && (is_marked() || has_threads())
 }
 
 /// The size of a segment of System V; `None` if it cannot be attached anyway.

@@ -1,5 +1,5 @@
 """Moves of who has odd names, directories and descriptors."""
-import ctypes, fcntl, mmap, os, select, shutil, signal, socket, struct, subprocess, sys, threading
+import ctypes, errno, fcntl, mmap, os, select, shutil, signal, socket, struct, subprocess, sys, threading
 from nodes import IS_FABRIC, attempt, move, next_node, node, until_asleep
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -280,6 +280,12 @@ def cleared():
     FUTEX, WAIT, PATIENCE = 202, 0, struct.pack('qq', 10, 0)
     LIBC.syscall(FUTEX, ctypes.c_long(at), WAIT, 0x78787878, PATIENCE)
     print(ctypes.string_at(at, 5), memory[0])
+
+def collapsed():
+    """madvise(2) makes a huge page of which parts are still to come. It may fail for other reasons."""
+    memory, COLLAPSE, HUGE = following(), 25, 2 << 20
+    at = late_in(memory) & -HUGE
+    print(ctypes.string_at(at, 1), LIBC.madvise(ctypes.c_long(at), HUGE, COLLAPSE) != 0 and ctypes.get_errno() == errno.EBUSY)
 
 def guarded():
     """madvise(2): a guard discards a page, also one that is still to come. A kernel before Linux 6.13 has none."""
