@@ -21,19 +21,19 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("threads_outlive_the_first", |lab| threads(lab, "alone")),
     Scenario::new("settings_move", |lab| settings(lab, "moved")),
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
-    Scenario::new("who_is_not_accepted_yet_moves", |lab| overlooked(lab, "unaccepted")),
-    Scenario::new("any_address_is_the_machines_own", |lab| overlooked(lab, "anywhere")),
+    Scenario::new("who_is_not_accepted_yet_moves", |lab| sockets(lab, "unaccepted")),
+    Scenario::new("any_address_is_the_machines_own", |lab| sockets(lab, "anywhere")),
     Scenario::new("tracers_attach_to_who_moves", |lab| overlooked(lab, "attached")),
-    Scenario::new("shutdown_ends_a_wait_for_datagrams", |lab| overlooked(lab, "shut")),
+    Scenario::new("shutdown_ends_a_wait_for_datagrams", |lab| sockets(lab, "shut")),
     Scenario::new("sleeps_count_processor_time_over_moves", |lab| overlooked(lab, "computed")),
-    Scenario::new("control_data_is_sent_from_afar", |lab| overlooked(lab, "control")),
+    Scenario::new("control_data_is_sent_from_afar", |lab| sockets(lab, "control")),
     Scenario::long("any_step_with_sockets_moves", |lab| steps(lab, "sockets")),
     Scenario::long("any_step_with_pairs_moves", |lab| steps(lab, "pairs")),
     Scenario::long("any_step_with_files_moves", |lab| steps(lab, "files")),
     Scenario::long("any_step_with_signals_moves", |lab| steps(lab, "signals")),
     Scenario::long("any_step_with_processes_moves", |lab| steps(lab, "processes")),
-    Scenario::new("moves_give_writers_no_room", |lab| overlooked(lab, "stalled")),
-    Scenario::new("connections_hold_little_more", |lab| overlooked(lab, "ahead")),
+    Scenario::new("moves_give_writers_no_room", |lab| sockets(lab, "stalled")),
+    Scenario::new("connections_hold_little_more", |lab| sockets(lab, "ahead")),
     Scenario::new("watches_hear_nothing_of_the_past", |lab| overlooked(lab, "past")),
     Scenario::new("watchers_hear_when_writers_are_done", |lab| overlooked(lab, "unfinished")),
     Scenario::new("mappings_keep_their_files", |lab| overlooked(lab, "replaced")),
@@ -41,30 +41,30 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("what_others_renamed_moves", |lab| overlooked(lab, "renamed")),
     Scenario::new("directories_are_found_at_other_parents", |lab| overlooked(lab, "carried")),
     Scenario::new("files_without_names_are_gone_to", |lab| overlooked(lab, "nameless")),
-    Scenario::new("no_readiness_is_lost", |lab| overlooked(lab, "woken")),
-    Scenario::new("refusals_end_waits_from_afar", |lab| overlooked(lab, "refused")),
-    Scenario::new("rare_calls_work_from_afar", |lab| overlooked(lab, "rare")),
+    Scenario::new("no_readiness_is_lost", |lab| sockets(lab, "woken")),
+    Scenario::new("refusals_end_waits_from_afar", |lab| sockets(lab, "refused")),
+    Scenario::new("rare_calls_work_from_afar", |lab| sockets(lab, "rare")),
     Scenario::new("calls_find_what_was_mapped", |lab| overlooked(lab, "gathered")),
     Scenario::new("no_processor_time_is_lost", |lab| overlooked(lab, "timed")),
     Scenario::new("offsets_are_shared_with_sleepers", |lab| overlooked(lab, "sleeper")),
-    Scenario::new("halves_of_sockets_are_polled", |lab| overlooked(lab, "halved")),
-    Scenario::new("closed_pairs_hang_up", |lab| overlooked(lab, "hung_up")),
-    Scenario::new("closed_connections_hang_up", |lab| overlooked(lab, "left")),
+    Scenario::new("halves_of_sockets_are_polled", |lab| sockets(lab, "halved")),
+    Scenario::new("closed_pairs_hang_up", |lab| sockets(lab, "hung_up")),
+    Scenario::new("closed_connections_hang_up", |lab| sockets(lab, "left")),
     Scenario::new("who_has_memory_goes_to_a_mapping", |lab| overlooked(lab, "followed")),
     Scenario::new("sets_mistake_no_counter", |lab| overlooked(lab, "mistaken")),
-    Scenario::new("names_end_with_their_listeners", |lab| overlooked(lab, "freed")),
+    Scenario::new("names_end_with_their_listeners", |lab| sockets(lab, "freed")),
     Scenario::new("long_reads_and_writes_are_whole", |lab| overlooked(lab, "long")),
-    Scenario::new("long_datagrams_are_whole", |lab| overlooked(lab, "wide")),
+    Scenario::new("long_datagrams_are_whole", |lab| sockets(lab, "wide")),
     Scenario::new("files_elsewhere_keep_to_the_limit", |lab| overlooked(lab, "limited")),
     Scenario::new("status_has_all_groups", |lab| overlooked(lab, "member")),
-    Scenario::new("sockets_elsewhere_know_their_user", |lab| overlooked(lab, "known")),
-    Scenario::new("connections_wait_for_a_descriptor", |lab| overlooked(lab, "full")),
+    Scenario::new("sockets_elsewhere_know_their_user", |lab| sockets(lab, "known")),
+    Scenario::new("connections_wait_for_a_descriptor", |lab| sockets(lab, "full")),
     Scenario::new("status_needs_no_room_in_files", |lab| overlooked(lab, "forbidden")),
     Scenario::new("writes_elsewhere_keep_their_flags", |lab| overlooked(lab, "flagged")),
     Scenario::new("others_open_what_was_left_behind", |lab| overlooked(lab, "borrowed")),
     Scenario::new("what_is_taken_outlives_its_close", |lab| overlooked(lab, "snatched")),
     Scenario::new("endless_timers_move", |lab| overlooked(lab, "endless")),
-    Scenario::new("sockets_are_owned_by_ioctl", |lab| overlooked(lab, "owned")),
+    Scenario::new("sockets_are_owned_by_ioctl", |lab| sockets(lab, "owned")),
     Scenario::new("scripts_are_executed_by_descriptor", |lab| overlooked(lab, "scripted")),
     Scenario::new("conditions_inherit_priority", |lab| overlooked(lab, "requeued")),
     Scenario::new("waits_end_without_zombies", |lab| overlooked(lab, "unreaped")),
@@ -72,13 +72,13 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("signals_are_raised_again", |lab| overlooked(lab, "reraised")),
     Scenario::new("who_ends_is_still_there", |lab| overlooked(lab, "ending")),
     Scenario::new("descriptors_name_their_processes", |lab| overlooked(lab, "identified")),
-    Scenario::new("peekers_hear_of_further_bytes", |lab| overlooked(lab, "peeked")),
-    Scenario::new("last_bytes_outlast_a_reset", |lab| overlooked(lab, "dismissed")),
-    Scenario::new("closes_release_writers", |lab| overlooked(lab, "stuck")),
-    Scenario::new("names_outlast_a_hang_up", |lab| overlooked(lab, "forsaken")),
-    Scenario::new("who_reads_no_more_cuts_writers_off", |lab| overlooked(lab, "unheard")),
-    Scenario::new("shut_ends_and_errors_move", |lab| overlooked(lab, "deafened")),
-    Scenario::new("relays_tell_who_sends", |lab| overlooked(lab, "introduced")),
+    Scenario::new("peekers_hear_of_further_bytes", |lab| sockets(lab, "peeked")),
+    Scenario::new("last_bytes_outlast_a_reset", |lab| sockets(lab, "dismissed")),
+    Scenario::new("closes_release_writers", |lab| sockets(lab, "stuck")),
+    Scenario::new("names_outlast_a_hang_up", |lab| sockets(lab, "forsaken")),
+    Scenario::new("who_reads_no_more_cuts_writers_off", |lab| sockets(lab, "unheard")),
+    Scenario::new("shut_ends_and_errors_move", |lab| sockets(lab, "deafened")),
+    Scenario::new("relays_tell_who_sends", |lab| sockets(lab, "introduced")),
     Scenario::new("terminals_signal_from_afar", |lab| overlooked(lab, "prodded")),
     Scenario::new("pipes_are_opened_the_other_way", |lab| overlooked(lab, "turned")),
     Scenario::new("who_is_killed_while_taken_along_ends", |lab| often(lab, "bereaved")),
@@ -87,7 +87,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::long("streams_end_for_who_blocks", |lab| ends(lab, "blocking")),
     Scenario::long("streams_end_for_who_polls", |lab| ends(lab, "levels")),
     Scenario::long("streams_end_for_who_waits_for_edges", |lab| ends(lab, "edges")),
-    Scenario::new("no_edge_is_lost", |lab| often(lab, "edged")),
+    Scenario::new("no_edge_is_lost", |lab| same_here(lab, include_str!("sockets.py"), "edged")),
     Scenario::new("calls_find_the_pages_of_a_memfd", |lab| unmapped(lab, "memfd")),
     Scenario::new("calls_find_the_pages_of_named_memory", |lab| unmapped(lab, "named")),
     Scenario::new("locks_of_memory_files_hold", |lab| overlooked(lab, "held")),
@@ -304,12 +304,15 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 /// A module for them. `move` takes the caller, or another process, to another node; `become` makes it a plain user; `ring` rings the doorbell
 /// behind the shim's back, and says `-ENOSYS` on the host.
 const MODULE: &str = "
-import ctypes, os, subprocess, time
+import contextlib, ctypes, errno, os, signal, subprocess, time
 USER, SHIM = 1000, 0x567f_0000_0000
 IS_FABRIC = os.path.exists('/dev/dunix')
 def attempt(act, *arguments):
     try: return act(*arguments)
     except OSError as error: return error.strerror
+def outcome(act, *arguments):
+    try: return act(*arguments)
+    except OSError as error: return errno.errorcode[error.errno]
 def become():
     os.setgroups([]), os.setgid(USER), os.setuid(USER), ctypes.CDLL(None).prctl(4, 1, 0, 0, 0)
 def ring(*words):
@@ -329,6 +332,13 @@ def move(pid=os.getpid(), **how):
     asked = subprocess.run([os.environ['DUNIX'], 'move', str(pid), to], stdout=subprocess.DEVNULL, **how)
     # The fabric may have been faster: it moves busy processes by itself.
     if asked.returncode and node(pid) != to: asked.check_returncode()
+@contextlib.contextmanager
+def away():
+    '''Leaves all descriptors behind, with a child.'''
+    if (child := os.fork()) == 0: signal.pause()
+    move()
+    yield
+    os.kill(child, signal.SIGKILL), os.wait()
 ";
 
 pub(super) fn same(lab: &Lab, program: &str, case: &str) -> Verdict {
@@ -386,7 +396,12 @@ fn ends(lab: &Lab, way: &str) -> Verdict {
         .try_for_each(|kind| same_here(lab, include_str!("ends.py"), &format!("{way} {kind}")))
 }
 
-/// What of descriptors is easily overlooked.
+/// What of sockets is easily overlooked.
+fn sockets(lab: &Lab, case: &str) -> Verdict {
+    same(lab, include_str!("sockets.py"), case)
+}
+
+/// The same of files, terminals and processes.
 fn overlooked(lab: &Lab, case: &str) -> Verdict {
     same(lab, include_str!("overlooked.py"), case)
 }
