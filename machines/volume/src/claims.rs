@@ -185,7 +185,7 @@ impl<Who: Ord> Losses<Who> {
                 let loss = self.0.get_mut(ino)?;
                 let tell = |knows: &mut bool| !core::mem::replace(knows, true);
                 let is_first = tell(&mut loss.somebody_knows);
-                loss.writers.get_mut(&from).map_or(is_first, tell).then_some(loss.errno)
+                (loss.writers.get_mut(&from).is_some_and(tell) || is_first).then_some(loss.errno)
             }
             FileRequest::Syncfs => self.0.values_mut().fold(None, |found, loss| {
                 (!core::mem::replace(&mut loss.syncer_knows, true)).then_some(loss.errno).or(found)
@@ -243,6 +243,17 @@ mod tests {
                 let told = [(); 2].map(|()| losses.report(from, request));
                 assert_eq!(told, [Some(Errno::ENOSPC), None]);
             }
+        }
+    }
+
+    #[test]
+    fn a_writer_who_has_moved_is_told_where_an_earlier_loss_is_known() {
+        let (ino, append, from_cache, unprivileged) = (FILE.ino, false, false, false);
+        let write = FileRequest::Write { ino, offset: 0, append, from_cache, unprivileged };
+        let mut losses = Losses::default();
+        for loser in [A, B] {
+            losses.note(loser, ino, Errno::ENOSPC);
+            assert_eq!([(); 2].map(|()| losses.report(A, &write)), [Some(Errno::ENOSPC), None]);
         }
     }
 
