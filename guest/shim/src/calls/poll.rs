@@ -228,7 +228,7 @@ impl Set {
     fn look(&self, thread: &Thread, mask: SigSet, found: i64) -> Result<i64, Errno> {
         match self {
             Set::Poll(at, count) => look_at_members(thread, mask, (*at, *count), found),
-            Set::Select(count, at, asked) => look_at_bits(thread, mask, *count, at, asked),
+            Set::Select(count, at, asked) => look_at_bits(thread, mask, *count, at, asked, found),
         }
     }
 
@@ -270,6 +270,7 @@ fn look_at_bits(
     count: u64,
     at: &[u64; 3],
     asked: &[Bits; 3],
+    mut ready: i64,
 ) -> Result<i64, Errno> {
     const MEANS: [u32; 3] = [POLLIN | POLLHUP | POLLERR, POLLOUT | POLLERR, POLLPRI];
     const EVENTS: [u32; 3] = [POLLIN, POLLOUT, POLLPRI];
@@ -290,14 +291,14 @@ fn look_at_bits(
         let now = look(thread, mask, number, events)?;
         for set in 0..3 {
             let is_ready = asked[set][word] & bit != 0 && now & MEANS[set] != 0;
+            ready += i64::from(is_ready) - i64::from(shown[set][word] & bit != 0);
             shown[set][word] = shown[set][word] & !bit | if is_ready { bit } else { 0 };
         }
     }
     for (at, bits) in at.iter().zip(&shown) {
         write_bits(*at, count, bits)?;
     }
-    let ready: u32 = shown.iter().flatten().map(|word| word.count_ones()).sum();
-    Ok(i64::from(ready))
+    Ok(ready)
 }
 
 /// What is ready at the home; a home that is gone fails every call.

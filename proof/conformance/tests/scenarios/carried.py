@@ -109,6 +109,15 @@ def selects():
     os.write(slave, b'x'), os.waitpid(neighbour, 0), os.read(master, 1), os.write(telling, b'.')
     for pid in pids: os.kill(pid, signal.SIGCONT), os.waitpid(pid, 0)
 
+def long_sets():
+    """select(2) counts a member beyond `FD_SETSIZE`, beside one that has stayed behind."""
+    HIGH, (master, slave) = 1100, os.openpty()
+    resource.setrlimit(resource.RLIMIT_NOFILE, (2048, 2048)), move(), os.dup2(os.eventfd(1), HIGH)
+    for limit in 0, 60:
+        if limit: os.write(slave, b'x'), select.select([master], [], [])
+        members = ctypes.create_string_buffer((1 << master | 1 << HIGH).to_bytes(256, 'little'))
+        print(LIBC.select(HIGH + 1, members, None, None, (ctypes.c_long * 2)(limit)))
+
 def copies():
     """sendfile(2) from a file of another node, to a socket that is full."""
     file, (told, telling), (heard, saying) = os.memfd_create('carried'), os.pipe(), os.pipe()

@@ -145,6 +145,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("waits_go_on_at_their_homes", |lab| carried(lab, "waits")),
     Scenario::new("polls_hear_of_hang_ups_after_moves", |lab| carried(lab, "polls")),
     Scenario::new("selects_ask_homes_after_moves", |lab| carried_here(lab, "selects")),
+    Scenario::new("selects_count_high_numbers", |lab| carried_here(lab, "long_sets")),
     Scenario::new("copies_go_on_after_moves", |lab| carried(lab, "copies")),
     Scenario::new("who_waits_locks_his_own_description", |lab| carried(lab, "flocks")),
     Scenario::new("given_up_locks_close_no_circle", |lab| carried(lab, "circles")),
