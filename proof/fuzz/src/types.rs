@@ -78,12 +78,10 @@ decodable! {
     }
 }
 
-/// The first byte says which type the others are to be.
+/// The first byte says which type the others are to be; types that are 256 apart share one.
 pub(crate) fn read(input: &[u8]) {
-    if let Some((&index, bytes)) = input.split_first()
-        && let Some((_, decode)) = DECODABLE.get(usize::from(index))
-    {
-        decode(bytes);
+    if let Some((&index, bytes)) = input.split_first() {
+        DECODABLE.iter().skip(index.into()).step_by(256).for_each(|(_, decode)| decode(bytes));
     }
 }
 
