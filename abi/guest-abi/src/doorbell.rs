@@ -300,6 +300,8 @@ pub const OP_LEARN_CWD: u64 = 53;
 pub const OP_LEARN_SIZE: u64 = 64;
 /// Is answered when no page of the process or thread `a1` (0: the caller) is on its way to this node.
 pub const OP_AWAIT_PAGES: u64 = 65;
+/// Is answered when the kernel has taken those pages of the caller that it had refused. Returns 1 if further ones may be on their way, else 0.
+pub const OP_AWAIT_PLACING: u64 = 66;
 /// Before sendmsg(2) of a descriptor of a regular file: `a1` = fd. Shared memory stays then where who receives it looks for it.
 pub const OP_SENT: u64 = 54;
 /// The caller has a socket tell who sends (unix(7), `SO_PASSCRED`): those of other nodes are asked who they are from now on.

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 /// The doorbell's operations, and what they are called in counts.
-const OPERATIONS: [(u64, &str); 63] = [
+const OPERATIONS: [(u64, &str); 64] = [
     (OP_START, "start"),
     (OP_FORK_PREPARE, "fork_prepare"),
     (OP_FORK_DONE, "fork_done"),
@@ -72,6 +72,7 @@ const OPERATIONS: [(u64, &str); 63] = [
     (OP_SYNC, "sync"),
     (OP_LEARN_SIZE, "learn_size"),
     (OP_AWAIT_PAGES, "await_pages"),
+    (OP_AWAIT_PLACING, "await_placing"),
 ];
 /// What an operation without a name is counted as: a guest may ask anything.
 const OTHER: &str = "other";

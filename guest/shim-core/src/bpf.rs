@@ -10,7 +10,7 @@
 //! interpreter over all numbers).
 
 use crate::Errno;
-use crate::memory::{MADV_DONTNEED, MADV_FREE, MARKING_FLAGS};
+use crate::memory::MARKING_FLAGS;
 use crate::table::{Class, END, class, nr};
 use dunix_guest_abi::{doorbell, layout};
 
@@ -317,7 +317,6 @@ impl Program {
             Class::Mapping => program.mapping(),
             Class::Sharing => program.sharing(),
             Class::Protecting => program.protecting(),
-            Class::Advising => program.advising(),
             Class::Remapping => program.remapping(),
             Class::Futex => program.futex(),
             Class::Terminal => program.terminal(),
@@ -363,15 +362,6 @@ impl Program {
         self.emit(LOAD, 0, 0, at_arg(2));
         self.emit(AND, 0, 0, PROT_WRITE);
         self.emit(EQUAL, 0, 1, PROT_WRITE);
-        self.give(RET_TRAP);
-        self.mapping();
-    }
-
-    fn advising(&mut self) {
-        // What allocators do all the time; the shim judges the others.
-        self.emit(LOAD, 0, 0, at_arg(2));
-        self.emit(EQUAL, 2, 0, MADV_DONTNEED);
-        self.emit(EQUAL, 1, 0, MADV_FREE);
         self.give(RET_TRAP);
         self.mapping();
     }

@@ -22,8 +22,6 @@ pub enum Class {
     Sharing,
     /// mprotect(2): the same, and trapped with `PROT_WRITE`.
     Protecting,
-    /// madvise(2): the same, and trapped unless the advice certainly [leaves no mark](crate::memory::leaves_mark).
-    Advising,
     /// mremap(2): as for `Mapping`, and trapped if it may move.
     Remapping,
     /// futex(2): native without a deadline; robust locks and those that inherit priority are trapped.
@@ -198,7 +196,7 @@ table! {
     25 MREMAP Remapping, "the reserved range is not the guest's; pages that follow a move must find their place";
     26 MSYNC Native, "cannot block; no name of a process";
     27 MINCORE Native, "cannot block; no name of a process";
-    28 MADVISE Advising, "the reserved range is not the guest's; moves ask for marks";
+    28 MADVISE Trap, "the reserved range is not the guest's; moves ask for marks, and no page that follows one is placed meanwhile";
     29 SHMGET Trap, "keys are the fabric's, objects a node's";
     30 SHMAT Trap, "the reserved range is not the guest's; the segment may be another node's";
     31 SHMCTL Trap, "names processes";

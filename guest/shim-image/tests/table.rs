@@ -27,9 +27,6 @@ fn class_of(row: &Row) -> String {
             "native; trapped in the reserved range, and if a file is shared for writing".into()
         }
         Class::Protecting => "native; trapped in the reserved range, and with PROT_WRITE".into(),
-        Class::Advising => {
-            "native for MADV_DONTNEED and MADV_FREE; trapped in the reserved range".into()
-        }
         Class::Remapping => "native; trapped in the reserved range, and if it may move".into(),
         Class::Futex => "native; trapped with a deadline and for priority inheritance".into(),
         Class::Terminal => "native; trapped for terminals and owners".into(),

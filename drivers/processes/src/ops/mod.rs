@@ -66,6 +66,7 @@ impl Node {
             OP_EXE_PATH => self.handle_exe_path(call),
             OP_LEARN_CWD => self.handle_learn_cwd(call),
             OP_AWAIT_PAGES => self.handle_await_pages(call),
+            OP_AWAIT_PLACING => self.handle_await_placing(call),
             OP_LEARN_SIZE => self.handle_learn_size(call),
             OP_SENT => self.handle_sent(call),
             OP_KNOWS_SENDERS => {

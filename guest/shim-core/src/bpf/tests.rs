@@ -78,12 +78,7 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
         Class::Sharing if low(fourth) & 0x21 == 1 && low(third) & 2 != 0 => RET_TRAP,
         Class::Sharing if low(fourth) & 0x2108 != 0 => RET_TRAP,
         Class::Protecting if low(third) & 2 != 0 => RET_TRAP,
-        Class::Advising if !matches!(low(third), 4 | 8) => RET_TRAP,
-        Class::Mapping
-        | Class::Protecting
-        | Class::Sharing
-        | Class::Advising
-        | Class::Remapping => {
+        Class::Mapping | Class::Protecting | Class::Sharing | Class::Remapping => {
             let is_long = second >> 32 != 0;
             let before = layout::BASE - (1 << 32);
             native(!is_long && !(before..layout::END).contains(&first))
@@ -205,7 +200,7 @@ fn every_number_answers_its_class() {
             Class::PeerCredentials | Class::PassCredentials => RET_ALLOW,
             Class::OtherProcess | Class::Random => RET_ALLOW,
             Class::CpuClock | Class::Watch | Class::Terminal => RET_ALLOW,
-            Class::Trap | Class::DescriptorFlags | Class::Advising => RET_TRAP,
+            Class::Trap | Class::DescriptorFlags => RET_TRAP,
             Class::ThreadPointer => RET_TRAP,
             Class::Refuse(errno) => ret_errno(errno),
         };

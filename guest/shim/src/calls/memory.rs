@@ -8,9 +8,9 @@ use crate::host::{self, MAP_FIXED, MAP_FIXED_NOREPLACE};
 use crate::park;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use dunix_guest_abi::doorbell::OP_AWAIT_PAGES;
+use dunix_guest_abi::doorbell::{OP_AWAIT_PAGES, OP_AWAIT_PLACING};
 use dunix_shim_core::io::PARTS_MAX;
-use dunix_shim_core::memory::{MADV_GUARD_INSTALL, leaves_mark, outside};
+use dunix_shim_core::memory::{MADV_DONTNEED, MADV_FREE, MADV_GUARD_INSTALL, leaves_mark, outside};
 use dunix_shim_core::{Errno, nr};
 
 /// Some memory has a mark, or had one. Who shares the memory shares this.
@@ -75,11 +75,10 @@ fn lock_all(number: u64, args: [u64; 6]) -> Result<u64, Errno> {
 
 /// `MADV_GUARD_INSTALL` discards pages, but does not say so to who still has to place them after a move (userfaultfd(2)).
 fn guard(args: [u64; 6]) -> Result<u64, Errno> {
-    const MADV_DONTNEED: u64 = 4;
     // SAFETY: the guest's own call, outside of the shim's memory.
     unsafe { host::call(nr::MADVISE, args) }?;
     // SAFETY: nothing is there any more, and guards stay.
-    let _ = unsafe { host::call(nr::MADVISE, [args[0], args[1], MADV_DONTNEED, 0, 0, 0]) };
+    let _ = unsafe { host::call(nr::MADVISE, [args[0], args[1], MADV_DONTNEED.into(), 0, 0, 0]) };
     Ok(0)
 }
 
@@ -104,6 +103,10 @@ pub(crate) fn try_handle(number: u64, args: [u64; 6]) -> Option<Answer> {
         nr::PKEY_ALLOC => return Some(super::keys::allocate()),
         nr::MMAP => outside(args[0] & !0xfff, args[1]).map(|_| map(args))?,
         nr::MUNMAP => on_parts(number, args, outside(args[0], args[1])?),
+        nr::MADVISE if discards(args) => {
+            give_way_to_pages();
+            return None;
+        }
         nr::MADVISE if collapses_early(args) => with_all_pages(number, args),
         nr::MPROTECT | nr::PKEY_MPROTECT | nr::MADVISE => {
             on_parts(number, args, outside(args[0], args[1])?).and(Err(Errno::ENOMEM))
@@ -202,6 +205,25 @@ fn may_lack_pages() -> bool {
     COMPLETE_AT.load(Ordering::Relaxed) != park::count()
 }
 
+/// Whether an madvise(2) gives up pages of the guest, as allocators do all the time.
+fn discards(args: [u64; 6]) -> bool {
+    matches!(host::uint_arg(args[2]), MADV_DONTNEED | MADV_FREE)
+        && outside(args[0], args[1]).is_none()
+}
+
+/// Whether an madvise(2) needs nothing of the shim.
+pub(super) fn is_plain_advice(args: [u64; 6]) -> bool {
+    discards(args) && !may_lack_pages()
+}
+
+/// The kernel takes no page while any thread discards some: threads that took turns would keep them out for ever.
+fn give_way_to_pages() {
+    let parks = park::count();
+    if may_lack_pages() && ring(OP_AWAIT_PLACING, [0; 4]) == Ok(0) {
+        COMPLETE_AT.store(parks, Ordering::Relaxed);
+    }
+}
+
 /// Whether an madvise(2) may fail because the kernel makes no huge page of which parts are still to come.
 fn collapses_early(args: [u64; 6]) -> bool {
     const MADV_COLLAPSE: u32 = 25;
@@ -233,7 +255,8 @@ fn needs_all_pages(args: [u64; 6]) -> bool {
         Thread::for_each(|_| count += 1);
         count > 1
     };
-    args[3] & MREMAP_MAYMOVE != 0 && may_lack_pages() && (is_marked() || has_threads())
+    let may_move = if args[3] == MREMAP_MAYMOVE { args[2] > args[1] } else { args[3] != 0 };
+    may_move && may_lack_pages() && (is_marked() || has_threads())
 }
 
 /// The size of a segment of System V; `None` if it cannot be attached anyway.

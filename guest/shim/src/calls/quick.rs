@@ -64,6 +64,7 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         nr::MPROTECT => |_, _, args| {
             pass_if(outside(args[0], args[1]).is_none() && !shared_memory::unprotects(&args))
         },
+        nr::MADVISE => |_, _, args| pass_if(memory::is_plain_advice(args)),
         nr::MREMAP => |_, _, args| pass_if(memory::is_plain_remap(args)),
         nr::FUTEX => |_, _, args| pass_if(priority::waits_until(args)),
         nr::OPEN | nr::OPENAT => open,

@@ -239,6 +239,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("tracers_peek_while_pages_come", |lab| odd(lab, "peeked")),
     Scenario::new("ends_of_threads_show_while_pages_come", |lab| odd(lab, "cleared")),
     Scenario::new("memory_collapses_while_pages_come", |lab| odd(lab, "collapsed")),
+    Scenario::new("pages_come_while_threads_discard_others", |lab| odd(lab, "discarding")),
     Scenario::new("guards_discard_what_is_to_come", |lab| odd(lab, "guarded")),
     Scenario::new("hasty_timers_go_on", |lab| odd(lab, "hasty")),
     Scenario::new("guards_cut_no_mapping_short", |lab| odd(lab, "guarded_file")),

@@ -251,6 +251,13 @@ def remapped():
     at = long(ctypes.addressof(ctypes.c_char.from_buffer(memory := following())))
     print(LIBC.mlock(at, long(PAGE)), ctypes.string_at(LIBC.mremap(at, long(PAGE), long(2 * PAGE), MAYMOVE) + PAGE - 1, 2), memory[-1], flush=True), os._exit(0)
 
+def discarding():
+    """madvise(2): pages come though threads do nothing but discard others."""
+    subprocess.run(['cc', '-w', '-shared', '-fPIC', '-o', 'd.so', '-xc', '-'], input=b'void discard(char *at) { for (;;) madvise(at, 4096L, 4); }', check=True)
+    discard, memory = ctypes.CDLL('./d.so').discard, filled()
+    for _ in range(4): threading.Thread(target=discard, args=[ctypes.byref(ctypes.c_char.from_buffer(memory))], daemon=True).start()
+    move(), print(set(memory[PAGE::PAGE]), flush=True), os._exit(0)
+
 def own_memory():
     """proc_pid_mem(5), opened after a move."""
     at = late_in(memory := following())

@@ -86,6 +86,11 @@ impl Paging {
         }
     }
 
+    /// Waits until no page is refused by the kernel, or for the end.
+    pub(crate) async fn unhindered(&self) {
+        let _ = self.0.is_hindered.subscribe().wait_for(|is_hindered| !is_hindered).await;
+    }
+
     /// What it did so far.
     pub(crate) fn figures(&self) -> PagingFigures {
         self.0.lock().figures
@@ -114,6 +119,7 @@ pub(super) struct Shared {
     /// Wakes the task that reads from the source.
     pub(super) placed: Notify,
     pub(super) end: watch::Sender<Option<PagingEnd>>,
+    is_hindered: watch::Sender<bool>,
 }
 
 #[derive(Default, Debug)]
@@ -140,6 +146,7 @@ impl Shared {
             to_source: Notify::new(),
             placed: Notify::new(),
             end: watch::Sender::new(None),
+            is_hindered: watch::Sender::new(false),
         })
     }
 
@@ -155,6 +162,11 @@ impl Shared {
         inner.source_end = inner.source_end.or(end);
         drop(inner);
         let _ = rustix::io::write(&self.bell, &1_u64.to_ne_bytes());
+    }
+
+    /// Pager's thread: says whether it has pages that the kernel has refused.
+    pub(super) fn set_hindered(&self, is_so: bool) {
+        self.is_hindered.send_if_modified(|was| std::mem::replace(was, is_so) != is_so);
     }
 
     /// Pager's thread: forgets that the bell rang.

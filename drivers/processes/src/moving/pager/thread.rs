@@ -89,6 +89,7 @@ impl Pager {
             kill(lost);
         }
         self.spaces.clear();
+        self.shared.set_hindered(false);
         self.shared.to_source.notify_one();
         self.shared.placed.notify_one();
     }
@@ -100,6 +101,7 @@ impl Pager {
         }
         self.retry()?;
         self.take_inbox()?;
+        self.shared.set_hindered(!self.refused.is_empty());
         let is_to_look = std::mem::take(&mut self.shared.lock().may_have_fewer_spaces);
         self.spaces.retain(|_, space| !(space.pending.is_empty() || is_to_look && space.is_gone()));
         let is_complete = self.spaces.is_empty();
