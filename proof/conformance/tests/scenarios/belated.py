@@ -35,7 +35,10 @@ def closed(make):
 
 def kept(make):
     child, its, say, hear = start(make, f'count={PIECES}')
-    say.write(DATA), say.close()
-    print(hear.read(HALF) == DATA[:HALF], child.wait(), open(its[0], 'rb').read() == DATA[HALF:])
+    say.write(DATA)
+    print(hear.read(HALF) == DATA[:HALF], child.wait())
+    # Not earlier: a socket that has hung up gets no relay, whoever has it.
+    say.close()
+    print(open(its[0], 'rb').read() == DATA[HALF:])
 
 for make in os.pipe, pair: globals()[sys.argv[1]](make)
