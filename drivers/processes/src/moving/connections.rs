@@ -376,6 +376,7 @@ impl MadeConnection {
     pub(crate) fn make(
         node: &Node,
         image: &ConnectionImage,
+        stands_for: fn(ObjectId) -> StandsFor,
     ) -> Result<(MadeConnection, Begin), Errno> {
         let ConnectionImage { home, object, inherits, socket, waiting, unsent, is_read_shut } =
             image;
@@ -409,7 +410,7 @@ impl MadeConnection {
         }
         let (object, stat) = (ObjectId { home: *home, serial: *object }, fstat(&theirs)?);
         let file = (stat.st_dev, stat.st_ino);
-        let (relay, orders) = Relay::new(file, None, StandsFor::Connection(object));
+        let (relay, orders) = Relay::new(file, None, stands_for(object));
         let (relay, end) = (Arc::new(relay), node.homes.note_end(&ours));
         let direction = Direction::Both;
         let follows = if *inherits { Follows::Halted } else { Follows::Nothing };

@@ -9,7 +9,7 @@ use super::pipes::MadePipe;
 use super::script::host;
 use super::segments::Segment;
 use crate::node::{Node, lock};
-use crate::remote::{PendingRelay, Relay, set_flags};
+use crate::remote::{PendingRelay, Relay, StandsFor, set_flags};
 use crate::shared::{Replica, Shown};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
@@ -84,7 +84,7 @@ impl Made {
         let pairs = pairs.collect::<Result<Vec<_>, _>>().map_err(|e| host(e, "pairing sockets"))?;
         let (mut made, mut at_home) = (Vec::new(), Vec::new());
         for connection in connections {
-            let connection = MadeConnection::make(node, connection);
+            let connection = MadeConnection::make(node, connection, StandsFor::Connection);
             let (connection, begin) =
                 connection.map_err(|e| host(e, "making a connection's end"))?;
             made.push(connection);

@@ -14,7 +14,7 @@ use super::arguments::{READ, READV, WRITE, WRITEV};
 use super::capture::{has_unix_name, is_anonymous, path_of};
 use super::carried::Link;
 use super::homes::reopen;
-use super::{Holders, Object, Offer, Purpose, RemoteFd, fdinfo};
+use super::{Holders, Object, Offer, Purpose, RemoteFd, StandsFor, fdinfo};
 use crate::call::DoorbellCall;
 use crate::host;
 use crate::moving::{Begin, MadeConnection, MadePipe, empty_pipe_image, new_to_relay, relayable};
@@ -114,7 +114,7 @@ impl Node {
             }
             EndImage::Socket(socket) => {
                 let image = ConnectionImage::new(object, socket);
-                let (made, begin) = MadeConnection::make(self, &image)?;
+                let (made, begin) = MadeConnection::make(self, &image, StandsFor::Pair)?;
                 let Begin::Relay(pending) = begin else { return Err(Errno::PROTO) };
                 ring.set_fd(made.open()?.as_fd(), number)?;
                 self.with(|state, _| {

@@ -9,7 +9,7 @@
 use super::RemoteFd;
 use super::pump::Socket;
 use super::rebuild::PendingRelay;
-use super::relay::{Halt, Relay};
+use super::relay::{Halt, Relay, StandsFor};
 use crate::call::DoorbellCall;
 use crate::host::{self, Status};
 use crate::moving::{Begin, MadeConnection};
@@ -156,7 +156,8 @@ impl Node {
         let caller = call.caller()?;
         let made = Status::of(caller.host_tid, self.ids_base).and_then(|status| {
             [socket.uid, socket.gid] = [status.uids[1], status.gids[1]];
-            let (made, begin) = MadeConnection::make(self, &ConnectionImage::new(object, socket))?;
+            let image = ConnectionImage::new(object, socket);
+            let (made, begin) = MadeConnection::make(self, &image, StandsFor::Connection)?;
             Ok((call.add_fd(made.open()?.as_fd())?, made.relay, begin))
         });
         match made {

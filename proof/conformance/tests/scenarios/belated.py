@@ -41,4 +41,18 @@ def kept(make):
     say.close()
     print(open(its[0], 'rb').read() == DATA[HALF:])
 
-for make in os.pipe, pair: globals()[sys.argv[1]](make)
+def unread():
+    child, its, say, hear = start(pair)
+    os.close(its[0])
+    with socket.socket(fileno=its[1]) as output: output.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1)
+    say.write(DATA)
+    print(hear.read(len(DATA)) == DATA, called(child))
+    say.write(4 * DATA), say.close()
+    # Longer than an end waits for what was sent by a connection that is no pair.
+    try: print('it ends before its output has room', child.wait(1.3))
+    except subprocess.TimeoutExpired: pass
+    print(hear.read() == 4 * DATA, child.wait())
+
+if sys.argv[1] == 'unread': unread()
+else:
+    for make in os.pipe, pair: globals()[sys.argv[1]](make)

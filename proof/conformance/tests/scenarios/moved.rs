@@ -6,6 +6,7 @@ use dunix_conformance::{Lab, Scenario, Verdict, amount};
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("ends_that_the_parent_closes_get_relays", |lab| belated(lab, "closed")),
     Scenario::new("ends_that_the_parent_keeps_lose_nothing", |lab| belated(lab, "kept")),
+    Scenario::new("an_end_waits_for_a_late_relay", |lab| belated(lab, "unread")),
     Scenario::new("memory_policies_move", memory_policies_move),
     Scenario::new("random_state_stays_behind", |lab| same(lab, include_str!("droppable.py"), "")),
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
