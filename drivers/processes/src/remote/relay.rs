@@ -126,8 +126,8 @@ pub(super) enum Course {
 pub(super) enum Order {
     /// To say when all that was written so far has arrived.
     Drain(oneshot::Sender<()>),
-    /// To take nothing more, to say so, and then to look at its [`Course`].
-    Halt(oneshot::Sender<()>),
+    /// To take nothing more, to say so, and to look at its [`Course`] when this very [`Halt`] is over: the next one may have begun by then.
+    Halt(oneshot::Sender<()>, oneshot::Receiver<()>),
     /// To end its stream for another one, and to say when all has arrived. Boxed: the others are small.
     Redirect(Box<Redirection>, oneshot::Sender<()>),
 }
@@ -141,7 +141,11 @@ pub(crate) struct Orders(Arc<Queue>);
 
 /// While it lives, a socket's relay takes nothing.
 #[derive(Debug)]
-pub(super) struct Halt(Arc<Relay>);
+pub(super) struct Halt {
+    relay: Arc<Relay>,
+    /// Dropped for the pump.
+    _lasts: oneshot::Sender<()>,
+}
 
 impl Relay {
     /// A relay for the process's end `file` (device and inode), and its pump's side.
@@ -357,9 +361,10 @@ impl Relay {
         if !self.course.change(begins) {
             return None;
         }
-        let halt = Halt(self.clone());
+        let (lasts, over) = oneshot::channel();
+        let halt = Halt { relay: self.clone(), _lasts: lasts };
         let (halted, told) = oneshot::channel();
-        let mut halting = std::pin::pin!(self.order(Order::Halt(halted), told));
+        let mut halting = std::pin::pin!(self.order(Order::Halt(halted, over), told));
         for _ in 0..HALT_ROUNDS {
             if tokio::time::timeout(READ_WITHIN, &mut halting).await.is_ok() {
                 return Some(halt);
@@ -381,9 +386,9 @@ impl Relay {
         self.course.get()
     }
 
-    /// Waits until its course is another one than this, and returns that.
-    pub(super) async fn turn_from(&self, former: Course) -> Course {
-        self.course.until(move |course| (*course != former).then_some(*course)).await
+    /// Waits until its course is another one than this.
+    pub(super) async fn turn_from(&self, former: Course) {
+        self.course.until(move |course| (*course != former).then_some(())).await;
     }
 
     /// It has ended and is to begin anew: the side of its next pump.
@@ -433,15 +438,15 @@ impl Relay {
 impl Halt {
     /// Ends the relay's stream; the socket has all that came then, but for what it had no room for.
     pub(super) fn end(self) {
-        self.0.course.replace(Course::Ends);
+        self.relay.course.replace(Course::Ends);
     }
 
     /// The same; the socket comes when the relay has ended, or never if that broke.
     pub(super) fn end_for(self) -> oneshot::Receiver<Socket> {
         let (ended, socket) = oneshot::channel();
-        *lock(&self.0.ended) = Some(ended);
-        if self.0.is_done() {
-            drop(lock(&self.0.ended).take());
+        *lock(&self.relay.ended) = Some(ended);
+        if self.relay.is_done() {
+            drop(lock(&self.relay.ended).take());
         }
         self.end();
         socket
@@ -455,7 +460,7 @@ impl Drop for Halt {
             *course = if goes_on { Course::Runs } else { *course };
             goes_on
         };
-        self.0.course.change(goes_on);
+        self.relay.course.change(goes_on);
     }
 }
 
@@ -563,7 +568,7 @@ mod tests {
         let (relay, mut orders) = Relay::new((0, 0), None, SOCKET);
         let relay = Arc::new(relay);
         let pump = tokio::spawn(async move {
-            while let Order::Halt(halted) = orders.next().await {
+            while let Order::Halt(halted, _) = orders.next().await {
                 let _ = halted.send(());
             }
         });

@@ -81,9 +81,10 @@ async fn send_from(
                             return done.send(()).ok().map(|()| *way);
                         }
                     }
-                    Order::Halt(halted) => {
+                    Order::Halt(halted, over) => {
                         let _ = halted.send(());
-                        if let Some(relay) = &relay && has_to_end(relay).await {
+                        let _ = over.await;
+                        if relay.as_ref().is_some_and(|relay| relay.course() == Course::Ends) {
                             break None;
                         }
                     }
@@ -114,11 +115,6 @@ async fn send_from(
     let _ = sending.stream.drained().await;
     let _ = all_sent.map(|all_sent| all_sent.send(()));
     None
-}
-
-/// Waits until it is decided whether a relay that was halted ends.
-async fn has_to_end(relay: &Relay) -> bool {
-    relay.turn_from(Course::Halts).await == Course::Ends
 }
 
 /// A pump away from this node.
@@ -453,6 +449,20 @@ mod tests {
     use dunix_ids::NodeId;
     use dunix_transport::MeshStream;
     use dunix_wire::Topic;
+
+    #[tokio::test]
+    async fn a_pump_halts_anew_before_it_has_gone_on() {
+        let (read, _write) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::NONBLOCK).unwrap();
+        let [stream, _far] = MeshStream::pair(NodeId(1), Topic::Processes);
+        let (sender, _receiver) = stream.split();
+        let (relay, mut orders) = Relay::new((0, 0), None, StandsFor::Itself);
+        let relay = Arc::new(relay);
+        let known = Some(relay.clone());
+        tokio::spawn(async move { send_pipe(read.into(), sender, &mut orders, known).await });
+        for _ in 0..2 {
+            assert!(relay.halt().await.is_some());
+        }
+    }
 
     #[test]
     fn the_pumps_of_a_pipe_are_small() {
