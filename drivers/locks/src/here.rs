@@ -84,18 +84,6 @@ impl Locks {
         Err(errno)
     }
 
-    /// Has the threads of a process elsewhere ask again; returns whether any waits here.
-    pub(crate) fn wake_afar(&self, process: Pid) -> bool {
-        let mut waits = false;
-        for (call, woken) in &self.local().afar {
-            if call.caller().is_some_and(|(pid, _)| pid == process) {
-                woken.notify_one();
-                waits = true;
-            }
-        }
-        waits
-    }
-
     async fn try_here(&self, lock: &FileLock, call: Call, how: How) -> Result<Tried, Errno> {
         let run = |act: LockAct| -> Result<Tried, Errno> {
             Ok(Tried::Done(act.run(lock.descriptor.as_fd())?.map(|found| self.with_holder(found))))

@@ -374,11 +374,33 @@ impl Locks {
         local.lockers.remove(&pid);
         let before = local.users.len();
         local.users.retain(|_, user| *user != pid);
-        let was_user = local.users.len() < before;
-        drop(local);
-        if was_user {
-            self.tell_authority(LockNotice::Gone(pid));
+        if local.users.len() < before {
+            self.tell_gone(local, pid);
         }
+    }
+
+    /// Has the threads of a process ask again that wait here, or from elsewhere.
+    fn handle_retry(&self, pid: Pid) {
+        let (local, mut waits_afar) = (self.local(), false);
+        for (call, woken) in &local.afar {
+            if call.caller().is_some_and(|(of, _)| of == pid) {
+                woken.notify_one();
+                waits_afar = true;
+            }
+        }
+        if local.users.values().any(|user| *user == pid) {
+            drop(local);
+            self.wake(pid);
+        } else if !waits_afar {
+            // It may have been killed while the authority considered its wish.
+            self.tell_gone(local, pid);
+        }
+    }
+
+    /// Says that a process has nothing here, before it can come and ask: a later word would end what it is granted then.
+    fn tell_gone(&self, local: MutexGuard<'_, Local>, pid: Pid) {
+        self.tell_authority(LockNotice::Gone(pid));
+        drop(local);
     }
 
     /// A volume is not mounted at this node any more.
@@ -505,15 +527,7 @@ fn tell_held(reply: Responder, held: std::io::Result<Vec<(Ino, Lock)>>) {
 impl Handler for Locks {
     fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed> {
         match dunix_wire::decode(&body)? {
-            LockNotice::Retry(pid) if self.0.mesh.is_founder(from) => {
-                let waits_afar = self.wake_afar(pid);
-                if self.local().users.values().any(|user| *user == pid) {
-                    self.wake(pid);
-                } else if !waits_afar {
-                    // It was killed while the authority considered its wish.
-                    self.tell_authority(LockNotice::Gone(pid));
-                }
-            }
+            LockNotice::Retry(pid) if self.0.mesh.is_founder(from) => self.handle_retry(pid),
             LockNotice::GivenUp(thread) => self.waits_no_more(from, thread),
             LockNotice::Gone(pid) => self.process_gone(from, pid),
             LockNotice::Came { pid, grant } => self.process_came(from, pid, grant),
