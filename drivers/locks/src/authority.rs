@@ -56,6 +56,7 @@ impl Locks {
         let wanted = Held { node: from, lock };
         // What he asks for would confirm what he was granted earlier, and has given up or never got.
         let asker = patient(wish);
+        let mut place = None;
         let in_the_way = {
             let mut table = self.table();
             let own = in_the_way(&table, ino, wanted, wish);
@@ -66,8 +67,9 @@ impl Locks {
                     return LockReply::Taken(held.lock);
                 }
                 (Some(_), LockWish::Wait { thread, process }) => {
+                    let waiter = Waiter { node: from, pid: process, ino, lock };
                     // That there is no room is found out again below.
-                    let _ = table.line_up(thread, Waiter { node: from, pid: process, ino, lock });
+                    place = table.line_up(thread, waiter).is_ok().then_some((thread, waiter));
                 }
                 _ => {}
             }
@@ -77,6 +79,13 @@ impl Locks {
         };
         if !in_the_way.is_empty() {
             self.confirm(in_the_way.iter().map(|held| (held.node, ino)), asker).await;
+        }
+        // Who has given up meanwhile does not get his place back. If he has lost it otherwise, he asks again.
+        if let Some((thread, waiter)) = place
+            && self.table().waiter(thread) != Some(&waiter)
+        {
+            self.tell(from, LockNotice::Retry(waiter.pid));
+            return LockReply::Waits;
         }
         let (mut confirmed, mut has_made_room) = (BTreeSet::new(), false);
         for _ in 0..LOOKS_MAX {

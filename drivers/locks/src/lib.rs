@@ -281,6 +281,17 @@ impl Locks {
     /// Asks about a lock. What was granted counts as held until [`Locks::done`]; who gives the address of a
     /// [`Locking`](dunix_guest_abi::doorbell::Locking) may take it again until it is recalled.
     pub async fn ask(&self, asker: Asker, wish: Wish, locking: Option<u64>) -> Answer {
+        let answer = self.ask_by_descriptor(asker, wish, locking).await;
+        // He may have a place: by an earlier question, when the descriptor was still open, or by one without an answer.
+        if matches!((wish.how, answer), (How::Wait, Answer::NotOurs | Answer::None))
+            && self.local().users.contains_key(&asker.host_pid)
+        {
+            self.give_up(asker.tid);
+        }
+        answer
+    }
+
+    async fn ask_by_descriptor(&self, asker: Asker, wish: Wish, locking: Option<u64>) -> Answer {
         let Some((device, ino)) = self.file_of(asker.host_pid, wish.descriptor) else {
             return Answer::NotOurs;
         };

@@ -1,5 +1,5 @@
 """Files and names that two nodes use."""
-import ctypes, fcntl, mmap, os, resource, signal, socket, struct, sys, time
+import ctypes, fcntl, mmap, os, resource, signal, socket, struct, sys, threading, time
 from nodes import attempt, move, amount, until_asleep
 
 def write(path, data, flags=os.O_CREAT | os.O_TRUNC):
@@ -174,6 +174,21 @@ def converted():
     other = elsewhere(writer)
     os.read(heard, 1), until_asleep(other), os.write(tell, b'.'), os.read(heard, 1)
     fcntl.flock(fd, fcntl.LOCK_EX), print(read('lock')), fcntl.flock(fd, fcntl.LOCK_UN), os.wait(), os.wait()
+
+def withdrawn():
+    """A wait whose descriptor was closed is over when it has failed, and closes no circle."""
+    write('one', b''), write('two', b'')
+    (told, tell), (heard, say) = os.pipe(), os.pipe()
+    def step(): os.write(say, b'.'), os.read(told, 1)
+    def holder():
+        one, two = os.open('one', os.O_RDWR), os.open('two', os.O_RDWR)
+        fcntl.lockf(one, fcntl.LOCK_EX), step(), fcntl.lockf(one, fcntl.LOCK_UN), os.read(told, 1)
+        fcntl.lockf(one, fcntl.LOCK_EX | fcntl.LOCK_NB), os.write(say, b'.'), print(attempt(fcntl.lockf, two, fcntl.LOCK_EX)), os.read(told, 1)
+    other, one, two = elsewhere(holder), os.open('one', os.O_RDWR), os.open('two', os.O_RDWR)
+    os.read(heard, 1), (thread := threading.Thread(target=attempt, args=(fcntl.lockf, one, fcntl.LOCK_EX))).start()
+    until_asleep(f'self/task/{thread.native_id}'), os.close(one), os.write(tell, b'.'), thread.join()
+    fcntl.lockf(two, fcntl.LOCK_EX), os.write(tell, b'.'), os.read(heard, 1)
+    until_asleep(other), os.close(two), os.write(tell, b'.'), os.waitpid(other, 0)
 
 def crossed():
     """A node that has had a file mapped reads it through its cache, while another one fills the pages of a mapping: neither is held up."""

@@ -260,6 +260,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("locks_are_fair", |lab| fair(lab, "queued")),
     Scenario::new("locks_from_afar_are_fair", |lab| fair(lab, "queued_afar")),
     Scenario::new("the_last_reader_keeps_his_lock", |lab| contested(lab, "converted")),
+    Scenario::new("failed_waits_close_no_circle", |lab| contested(lab, "withdrawn")),
     Scenario::new("abstract_names_have_lines", |lab| contested(lab, "lines")),
     Scenario::new("jails_have_their_own_memory_files", |lab| jailed(lab, "memory")),
     Scenario::new("proc_needs_no_dev", |lab| jailed(lab, "devices")),
