@@ -64,6 +64,8 @@ pub(crate) struct Frozen {
     is_marked: bool,
     /// Some of it may have a policy (mbind(2)).
     is_bound: bool,
+    /// None of its pages follow, as its image has turned out.
+    is_safe: bool,
     /// Its first thread's in `/proc`, once it is described.
     status: String,
     since: Instant,
@@ -129,6 +131,7 @@ impl Node {
             areas: Arc::default(),
             is_marked: false,
             is_bound: false,
+            is_safe: false,
             status: String::new(),
             since,
             parked: since,
@@ -333,15 +336,16 @@ impl Frozen {
         );
         self.offer = Some(offer);
         self.locks = locks;
+        self.is_safe = source.is_safe;
         let source = PageSource { working_set: self.working_set.take(), ..source };
         self.serving = Some(node.offers.offer(pages, to, source));
         Ok((body, is_drafted))
     }
 
     /// About how much of it has to be at its next node before it runs: shared memory and huge pages never follow.
-    pub(super) fn eager_bytes(&self, is_safe: bool) -> u64 {
+    pub(super) fn eager_bytes(&self) -> u64 {
         let (own, shared) = crate::host::held_bytes(&self.status);
-        shared + crate::host::huge_bytes(&self.status) + if is_safe { own } else { 0 }
+        shared + crate::host::huge_bytes(&self.status) + if self.is_safe { own } else { 0 }
     }
 
     /// The draft, unless too much has changed since its pages were copied; and what has not.
@@ -506,6 +510,7 @@ impl Drop for Frozen {
             areas: self.areas.clone(),
             is_marked: self.is_marked,
             is_bound: self.is_bound,
+            is_safe: self.is_safe,
             status: String::new(),
             since: self.since,
             parked: self.parked,

@@ -208,7 +208,7 @@ impl Leaving {
         let if_welcome = self.wish.if_welcome;
         let given_up = node.only_held_by(&pids, to);
         let package = Package { id, order: 0, frozen_micros, if_welcome, members, given_up };
-        let bytes = frozen.iter().map(|one| one.eager_bytes(self.wish.safe)).sum();
+        let bytes = frozen.iter().map(Frozen::eager_bytes).sum();
         node.with(|state, _| {
             state.moves.machine().allow_for(id, bytes);
             state.moves.put_package(package);
