@@ -11,9 +11,6 @@ use std::ops::Range;
 pub(super) struct Space {
     pub(super) fault: Userfault,
     pub(super) pending: Pending,
-    /// Old places of mremap(2), whose unmapping is still to be told; it concerns nothing that came
-    /// there since.
-    vacated: Vec<Range<u64>>,
 }
 
 /// What became of a request.
@@ -25,30 +22,18 @@ pub(super) enum Done {
 
 impl Space {
     pub(super) fn new(fault: Userfault, pending: Pending) -> Space {
-        Space { fault, pending, vacated: Vec::new() }
+        Space { fault, pending }
     }
 
-    /// mremap(2) has moved pages.
+    /// mremap(2) has moved pages. Its events are in order with all others: the shim lets only a lone thread move any.
     pub(super) fn move_pages(&mut self, from: u64, to: u64, bytes: u64) {
         self.pending.remap(from, to, bytes);
-        self.vacated.push(from..from.saturating_add(bytes));
         self.look_again(from, bytes);
     }
 
     /// What is lacking there will not be asked for any more.
     pub(super) fn forget(&mut self, start: u64, end: u64) {
         self.pending.forget(start..end);
-        self.look_again(start, end.saturating_sub(start));
-    }
-
-    /// munmap(2). `arrived`: where mremap(2) has put pages in the same breath: nobody knows yet that
-    /// they are there, so an unmapping of that place is older.
-    pub(super) fn unmap(&mut self, start: u64, end: u64, arrived: &[Range<u64>]) {
-        let known = self.vacated.iter().position(|range| *range == (start..end));
-        match known {
-            Some(at) => drop(self.vacated.swap_remove(at)),
-            None => without(start..end, arrived).for_each(|range| self.pending.forget(range)),
-        }
         self.look_again(start, end.saturating_sub(start));
     }
 

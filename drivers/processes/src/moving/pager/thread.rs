@@ -135,9 +135,8 @@ impl Pager {
         }
         let (faults, changes): (Vec<Event>, Vec<Event>) =
             events.into_iter().partition(|event| matches!(event, Event::Fault { .. }));
-        let arrived: Vec<Range<u64>> = changes.iter().filter_map(new_place).collect();
         for change in changes {
-            self.follow(id, change, &arrived)?;
+            self.follow(id, change)?;
         }
         for fault in faults {
             if let Event::Fault { address, is_write } = fault {
@@ -147,13 +146,12 @@ impl Pager {
         Ok(())
     }
 
-    /// Follows a change of a space's mappings. `arrived`: see [`Space::unmap`].
-    fn follow(&mut self, id: u64, change: Event, arrived: &[Range<u64>]) -> Result<(), Lost> {
+    /// Follows a change of a space's mappings.
+    fn follow(&mut self, id: u64, change: Event) -> Result<(), Lost> {
         let Some(space) = self.spaces.get_mut(&id) else { return Ok(()) };
         match change {
             Event::Remap { from, to, bytes } => space.move_pages(from, to, bytes),
-            Event::Remove { start, end } => space.forget(start, end),
-            Event::Unmap { start, end } => space.unmap(start, end, arrived),
+            Event::Remove { start, end } | Event::Unmap { start, end } => space.forget(start, end),
             Event::Fork(fault) => {
                 let pending = space.pending.clone();
                 return self.add_child(id, fault, pending);
@@ -306,12 +304,5 @@ impl Pager {
                 space.look_again(piece.place, piece.bytes);
             }
         }
-    }
-}
-
-fn new_place(change: &Event) -> Option<Range<u64>> {
-    match change {
-        Event::Remap { to, bytes, .. } => Some(*to..to.saturating_add(*bytes)),
-        _ => None,
     }
 }
