@@ -225,7 +225,7 @@ fn give_way_to_pages() {
 }
 
 /// Whether an madvise(2) may fail because the kernel makes no huge page of which parts are still to come.
-fn collapses_early(args: [u64; 6]) -> bool {
+pub(super) fn collapses_early(args: [u64; 6]) -> bool {
     const MADV_COLLAPSE: u32 = 25;
     host::uint_arg(args[2]) == MADV_COLLAPSE
         && may_lack_pages()

@@ -107,6 +107,7 @@ pub(crate) fn leave_if_remote(thread: &Thread, context: &mut Context, parks: u64
     let is_about_place = || match number {
         nr::MMAP => shared_memory::is_about_place(thread, &args),
         nr::MPROTECT | nr::PKEY_MPROTECT => shared_memory::unprotects(&args),
+        nr::MADVISE => memory::collapses_early(args),
         nr::MREMAP => !memory::is_plain_remap(args),
         _ if poll::is_one(number) => poll::has_remote(thread, number, args),
         nr::CLOSE_RANGE => !remote.is_empty(),
