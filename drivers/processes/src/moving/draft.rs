@@ -9,7 +9,7 @@
 
 use super::Made;
 use super::mappings::{self, Foreseen, Known};
-use super::pager::{Content, PageSource, without};
+use super::pager::{Content, PageSource};
 use super::pages::{self, Sink, is_shims};
 use super::restore::{self, Batch};
 use super::script::{Particulars, Script, host};
@@ -394,6 +394,26 @@ impl Node {
         drop(laid);
         drop::<BTreeMap<_, _>>(forgotten);
     }
+}
+
+/// The parts of a range that are in none of the others.
+pub(super) fn without(
+    range: Range<u64>,
+    others: &[Range<u64>],
+) -> impl Iterator<Item = Range<u64>> {
+    let mut parts = vec![range];
+    for other in others {
+        parts = parts
+            .into_iter()
+            .flat_map(|part| {
+                let before = part.start..part.end.min(other.start);
+                let after = part.start.max(other.end)..part.end;
+                [before, after]
+            })
+            .filter(|part| part.start < part.end)
+            .collect();
+    }
+    parts.into_iter()
 }
 
 #[cfg(test)]

@@ -13,11 +13,11 @@
 
 use super::calls::MINCORE;
 use super::connections::{Connections, Departing};
+use super::draft::without;
 use super::files::Files;
 use super::freeze::Frozen;
 use super::named::Hidden;
 use super::opened::Opened;
-use super::pager::without;
 use super::pairs::Pairs;
 use super::pipes::{Pipes, Relays, relays_of};
 use super::precopy::Copies;

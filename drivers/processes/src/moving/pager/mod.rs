@@ -34,7 +34,6 @@ pub(crate) use incoming::{Content, Incoming, StageError};
 pub(crate) use offers::{Offers, Serving};
 pub(crate) use shared::{Paging, PagingEnd};
 pub(crate) use source::{PageSource, ServeError, send};
-pub(super) use space::without;
 pub(crate) use working_set::WorkingSet;
 
 /// Most address spaces (a process and its children by fork) that wait for the pages of one move.

@@ -118,23 +118,3 @@ impl Space {
         }
     }
 }
-
-/// The parts of a range that are in none of the others.
-pub(in crate::moving) fn without(
-    range: Range<u64>,
-    others: &[Range<u64>],
-) -> impl Iterator<Item = Range<u64>> {
-    let mut parts = vec![range];
-    for other in others {
-        parts = parts
-            .into_iter()
-            .flat_map(|part| {
-                let before = part.start..part.end.min(other.start);
-                let after = part.start.max(other.end)..part.end;
-                [before, after]
-            })
-            .filter(|part| part.start < part.end)
-            .collect();
-    }
-    parts.into_iter()
-}
