@@ -112,7 +112,10 @@ impl Mirrors {
         }
         let mirror = Arc::new(Mirror::new(shape)?);
         mirror.show(&mut lock(&mirror.shown), ready, 0)?;
-        mirrors.retain(|_, mirror| mirror.strong_count() > 0);
+        // Not for each of the thousands that one process may bring.
+        if mirrors.len().is_power_of_two() {
+            mirrors.retain(|_, mirror| mirror.strong_count() > 0);
+        }
         mirrors.insert((object.home, object.serial, 0), Arc::downgrade(&mirror));
         Ok(Some(mirror))
     }
