@@ -1,7 +1,11 @@
 //! The `dunix` binary: parses the command line and dispatches.
 
 use dunix::{cli, commands};
+use dunix_linux::jitter;
 use std::process::ExitCode;
+
+#[global_allocator]
+static ALLOCATOR: jitter::Allocator = jitter::Allocator;
 
 fn main() -> ExitCode {
     abort_on_panic();

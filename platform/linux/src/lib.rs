@@ -23,6 +23,7 @@ pub mod guest_space;
 pub mod huge_pages;
 pub mod identity;
 pub mod idlers;
+pub mod jitter;
 pub mod kcmp;
 pub mod map_query;
 pub mod messages;

@@ -88,6 +88,7 @@ pub fn run_daemon() -> ExitCode {
 
 /// What must happen while the daemon has one thread; then the rest.
 fn start() -> Result<End> {
+    dunix_linux::jitter::begin().context(dunix_linux::jitter::VARIABLE)?;
     let given = |number, what| inherited(number).with_context(|| format!("{what} is missing"));
     let admin = UnixListener::from(given(DESCRIPTOR_ADMIN, "the admin socket")?);
     let config = read_config(given(DESCRIPTOR_CONFIG, "the configuration")?)?;
