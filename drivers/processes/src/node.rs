@@ -141,10 +141,16 @@ pub(crate) struct Node {
     pub(crate) arrivals: Mutex<Vec<(u64, OwnedFd)>>,
     started: Instant,
     state: Mutex<State>,
-    /// Each with the span of the system call that led to it: another thread may carry it out.
-    effects: Mutex<VecDeque<(Effect, tracing::Span)>>,
+    effects: Mutex<VecDeque<Due>>,
     /// Held by the thread that carries out effects.
     carrying_out: Mutex<()>,
+}
+
+/// What is to be done in its turn.
+enum Due {
+    /// With the span of the system call that led to it: another thread may carry it out.
+    Effect(Effect, tracing::Span),
+    Answer(DoorbellCall, dunix_linux::Result<i64>),
 }
 
 /// What is decided upon.
@@ -418,7 +424,7 @@ impl Node {
                     // Before anybody can hear of the change in another way and ask.
                     self.arena.note(local.slot);
                 }
-                effects.push_back((effect, dunix_transport::cause::current()));
+                effects.push_back(Due::Effect(effect, dunix_transport::cause::current()));
             }
             result
         };
@@ -448,18 +454,32 @@ impl Node {
         assert!(!is_lent(), "effects need the daemon's own rights");
         while !lock(&self.effects).is_empty() {
             // Another thread is at it: it looks again after it has let go.
-            let Ok(_order) = self.carrying_out.try_lock() else { return };
-            loop {
-                let Some((effect, span)) = lock(&self.effects).pop_front() else { break };
-                span.in_scope(|| self.carry_out(effect));
+            let Ok(turn) = self.carrying_out.try_lock() else { return };
+            self.do_what_is_due(turn);
+        }
+    }
+
+    fn do_what_is_due(&self, _turn: MutexGuard<'_, ()>) {
+        loop {
+            let Some(due) = lock(&self.effects).pop_front() else { return };
+            match due {
+                Due::Effect(effect, span) => span.in_scope(|| self.carry_out(effect)),
+                Due::Answer(call, result) => call.conclude(result),
             }
         }
     }
 
     /// Waits until every effect decided so far has been carried out.
     pub(crate) fn settle_effects(&self) {
+        self.do_what_is_due(lock(&self.carrying_out));
+        // Others may have left theirs to this thread.
         self.carry_out_effects();
-        drop(lock(&self.carrying_out));
+    }
+
+    /// Answers a call when every effect decided so far has been carried out; does not wait for that.
+    pub(crate) fn conclude_in_order(&self, call: DoorbellCall, result: dunix_linux::Result<i64>) {
+        lock(&self.effects).push_back(Due::Answer(call, result));
+        self.carry_out_effects();
     }
 
     /// Wakes the doorbell's thread if it would sleep beyond a deadline.
@@ -675,6 +695,7 @@ impl State {
 
 /// Locks, whoever panicked: the state's invariants are the table's to check.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    dunix_linux::jitter::point();
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

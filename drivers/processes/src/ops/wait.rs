@@ -30,7 +30,8 @@ const P_PGID: u64 = 2;
 impl Node {
     pub(crate) fn handle_wait(&self, call: DoorbellCall) {
         let result = self.wait(&call);
-        call.conclude(result);
+        // A child's SIGCHLD is there when it has been waited for: a later one would interrupt whatever comes next.
+        self.conclude_in_order(call, result);
     }
 
     /// `OP_CHILD_POLICY`: what SIGCHLD means to the caller.
