@@ -1,6 +1,7 @@
 /* waitpid(2) with handlers that do not restart it. */
 #include <errno.h>
 #include <poll.h>
+#include <sched.h>
 #include <signal.h>
 #include <stdio.h>
 #include <sys/ptrace.h>
@@ -29,6 +30,18 @@ int main(void) {
 			interrupted += errno == EINTR;
 	}
 	printf("interrupted %d, handled %d\n", interrupted, handled);
+
+	/* The signal has come when the child is found, also to who has not slept. */
+	int late = 0;
+	for (int turn = 0; turn < 100; turn++) {
+		int before = handled, child = fork();
+		if (!child)
+			_exit(0);
+		while (!waitpid(child, NULL, WNOHANG))
+			sched_yield();
+		late += handled == before;
+	}
+	printf("late %d\n", late);
 
 	int enough[2];
 	pipe(enough);
