@@ -66,7 +66,7 @@ pub struct TerminalCall {
 /// The processes of the fabric, as the terminals see them.
 ///
 /// The calls come one at a time and in order, from any thread, while no lock of this crate is
-/// held. They may call [`Terminals`] back.
+/// held. They may call [`Terminals`] back, but not wait for another thread that does.
 pub trait Fabric: Send + Sync {
     /// Sends `signal` to all members of `group`, wherever they are, as the kernel would.
     fn signal_group(&self, group: Pid, signal: u8);

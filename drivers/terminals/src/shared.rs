@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::ThreadId;
 
 /// The line's hang-up signal, as an anchor that ended stands for.
 const SIGHUP: u8 = dunix_job_control::signal::SIGHUP;
@@ -39,8 +40,8 @@ struct State {
     spare: Option<Anchor>,
     /// Decided, not yet handed to the fabric. Bounded by what the fabric's own calls cause.
     outbox: VecDeque<Effect>,
-    /// Somebody is handing effects over; new ones are his to deliver.
-    delivering: bool,
+    /// Who is handing effects over; new ones are his to deliver.
+    delivering: Option<ThreadId>,
     stopping: bool,
 }
 
@@ -101,8 +102,7 @@ impl Shared {
     }
 
     pub(crate) fn flush_signals(&self, terminal: TerminalId) -> Option<Pid> {
-        let state = self.delivered.wait_while(self.lock(), |state| state.delivering);
-        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.after_delivery(self.lock());
         // An anchor that does not answer is replaced by who reads its reports.
         let signals = state.anchors.get(&terminal)?.sync().unwrap_or_default();
         self.handle_signals(&mut state, terminal, &signals);
@@ -209,19 +209,26 @@ impl Shared {
         Ok(anchor)
     }
 
-    /// Hands effects to the fabric in order, with the lock released. If another thread (or a
-    /// caller further up this one) is at it, the effects are left to it.
-    fn deliver<'a>(&'a self, mut state: MutexGuard<'a, State>) {
-        if state.delivering {
+    fn after_delivery<'a>(&self, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+        let state = self.delivered.wait_while(state, |state| state.delivering.is_some());
+        state.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Hands effects to the fabric in order, with the lock released. Another thread that is at it is waited for: a call is answered
+    /// after its effects. To a caller further up this one they are left.
+    fn deliver<'a>(&'a self, state: MutexGuard<'a, State>) {
+        let this = Some(std::thread::current().id());
+        if state.delivering == this {
             return;
         }
-        state.delivering = true;
+        let mut state = self.after_delivery(state);
+        state.delivering = this;
         while let Some(effect) = state.outbox.pop_front() {
             drop(state);
             self.hand_over(effect);
             state = self.lock();
         }
-        state.delivering = false;
+        state.delivering = None;
         self.delivered.notify_all();
     }
 

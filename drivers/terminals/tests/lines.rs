@@ -34,11 +34,14 @@ enum Seen {
 
 struct Recorder {
     seen: Sender<Seen>,
+    /// How long a signal to a group takes.
+    pause: Duration,
 }
 
 impl Fabric for Recorder {
     fn signal_group(&self, group: Pid, signal: u8) {
         self.seen.send(Seen::Group(group.get(), signal)).unwrap();
+        std::thread::sleep(self.pause);
     }
 
     fn signal_process(&self, pid: Pid, signal: u8) {
@@ -62,13 +65,18 @@ struct Rig {
 
 impl Rig {
     fn start() -> Self {
+        Self::with_pause(Duration::ZERO)
+    }
+
+    fn with_pause(pause: Duration) -> Self {
         let (sender, seen) = channel();
         let anchor = AnchorProgram {
             program: env!("CARGO_BIN_EXE_anchor-for-tests").into(),
             arguments: Vec::new(),
         };
         let config = TerminalsConfig { devpts: "/dev/pts".into(), anchor };
-        let terminals = Terminals::start(config, Arc::new(Recorder { seen: sender })).unwrap();
+        let terminals =
+            Terminals::start(config, Arc::new(Recorder { seen: sender, pause })).unwrap();
         Self { terminals, seen }
     }
 
@@ -135,6 +143,18 @@ fn keys_and_window_changes_signal_the_foreground_group() {
     rig.expect(Seen::Group(120, SIGWINCH));
     type_at(&host, b"\x03");
     rig.expect(Seen::Group(120, SIGINT));
+}
+
+#[test]
+fn a_change_is_published_before_its_answer_while_another_thread_delivers() {
+    let rig = Rig::with_pause(Duration::from_millis(100));
+    let (host, slave) = rig.open();
+    type_at(&host, b"\x03");
+    rig.expect(Seen::Group(100, SIGINT));
+    assert_eq!(rig.control(member(100, 100), &slave, TIOCSPGRP, 120), Ok(0));
+    assert_eq!(rig.seen.try_recv(), Ok(Seen::View(100, Some((120, false)))));
+    // Before the master, whose hang-up nobody is to report any more.
+    drop(rig);
 }
 
 #[test]
