@@ -7,8 +7,8 @@ use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::Errno;
 use dunix_processes::{self as elsewhere, DoorbellCall, Processes, TerminalState};
 use dunix_terminals::{
-    AnchorProgram, Caller, Fabric, TIOCSPGRP, TIOCSWINSZ, TerminalCall, TerminalId, Terminals,
-    TerminalsConfig, View, Winsize,
+    AnchorProgram, Caller, Fabric, TIOCNOTTY, TIOCSPGRP, TIOCSWINSZ, TerminalCall, TerminalId,
+    Terminals, TerminalsConfig, View, Winsize,
 };
 use rustix::fs::OFlags;
 use std::{
@@ -111,6 +111,14 @@ impl NodeTerminals {
                 Ok(Some(group)) => self.jobs.processes.after_signals(group, || then(Ok(0))),
                 other => then(other.map(|_| 0)),
             };
+        }
+        if ask.request == TIOCNOTTY
+            && ask.caller.pid == ask.caller.session
+            && let Some(View { foreground, .. }) = self.terminals.view(ask.caller.session)
+        {
+            // The leader may be in the group that is hung up, and ignore that only during this call.
+            let result = self.control(ask, None);
+            return self.jobs.processes.after_signals(foreground, move || then(result));
         }
         let group = u32::try_from(ask.argument).ok().and_then(Pid::new);
         let Some(group) = group.filter(|_| ask.request == TIOCSPGRP) else {
