@@ -8,6 +8,7 @@ use dunix_linux::signal::{Payload, queue_to_process, queue_to_thread, send_to_pr
 use dunix_proc_table::{Effect, HostTarget, Note, SIGCONT, Token};
 use dunix_wire::processes::{Answer, Errno, ProcMessage, ProcessesMessage, SignalInfo};
 use dunix_wire::{Topic, encode as encode_message};
+use std::os::fd::AsFd;
 
 /// `POLLIN`, `POLLRDNORM` and `POLLMSG`.
 const BAND_OF_LEASES: u32 = 0x441;
@@ -148,7 +149,7 @@ impl Node {
                     _ => self.extension.handle_leader_end(session),
                 }
             }
-            (Pending::Pidfd(call, pid, flags), Ok(_)) => self.make_pidfd(call, pid, flags),
+            (Pending::Pidfd(call, pidfd), Ok(_)) => call.answer_fd(pidfd.as_fd()),
             (Pending::Call(call), Ok(answer)) => call.answer(value_of(answer)),
             (Pending::Location(call), Ok(_)) => call.refuse(dunix_linux::Errno::REMOTE),
             (

@@ -302,8 +302,8 @@ pub(crate) enum Pending {
     Call(DoorbellCall),
     /// A guest that asked for a process's host number: wherever it is, it is not here.
     Location(DoorbellCall),
-    /// A guest that wants a descriptor for a process of another node; the process and its flags.
-    Pidfd(DoorbellCall, Pid, u64),
+    /// A guest that gets this descriptor for a process if that exists.
+    Pidfd(DoorbellCall, OwnedFd),
     /// A descriptor for a process, by its inode.
     End(u64),
     /// A guest that wants to know whether this process has executed.

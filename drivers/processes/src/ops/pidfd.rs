@@ -18,7 +18,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, OFlags, Stat, fcntl_setfl, fstat};
 use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, shutdown, socketpair};
 use std::collections::BTreeMap;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 
 /// Most descriptors for processes that guests of a node have made and not closed; at the limit a new one
 /// answers `ENFILE`.
@@ -44,6 +44,11 @@ struct Pidfd {
 }
 
 impl Pidfd {
+    fn make_ready(&mut self) {
+        self.has_ended = true;
+        let _ = shutdown(&self.end, Shutdown::Write);
+    }
+
     /// Whether nobody has the guest's end any more.
     fn is_closed(&self) -> bool {
         let mut look = [PollFd::new(&self.end, PollFlags::empty())];
@@ -58,6 +63,12 @@ impl Pidfds {
         let is_socket = FileType::from_raw_mode(stat.st_mode) == FileType::Socket;
         let inode = is_socket.then_some(stat.st_ino)?;
         self.open.get(&inode).map(|pidfd| (pidfd.pid, pidfd.has_ended))
+    }
+
+    /// A wait has found the end of a process, of which the watches may hear later.
+    pub(crate) fn note_end(&mut self, pid: Pid) {
+        let its = self.open.values_mut().filter(|pidfd| pidfd.pid == pid && !pidfd.has_ended);
+        its.for_each(Pidfd::make_ready);
     }
 
     fn make(&mut self, pid: Pid, flags: u64) -> Result<(OwnedFd, u64)> {
@@ -93,8 +104,7 @@ impl Pidfds {
             return None;
         }
         // Too many operations are open: to be ready too early is better than never.
-        pidfd.has_ended = true;
-        let _ = shutdown(&pidfd.end, Shutdown::Write);
+        pidfd.make_ready();
         None
     }
 }
@@ -107,32 +117,29 @@ impl Node {
             Ok(_) => return call.refuse(Errno::INVAL),
             Err(errno) => return call.refuse(errno),
         };
+        let made = self.with(|state, _| match state.table.process_of(pid) {
+            // A thread that is not its process's first.
+            Some(process) if process != pid => Err(Errno::INVAL),
+            _ => state.pidfds.make(pid, flags),
+        });
+        let (guests, inode) = match made {
+            Ok(made) => made,
+            Err(errno) => return call.refuse(errno),
+        };
         if pid == Pid::INIT {
             // No program runs as process 1, and it does not end.
-            return self.make_pidfd(call, pid, flags);
+            return call.answer_fd(guests.as_fd());
         }
-        match self.look(|state| state.table.process_of(pid)) {
-            Some(process) if process == pid => self.make_pidfd(call, pid, flags),
-            // A thread that is not its process's first.
-            Some(_) => call.refuse(Errno::INVAL),
-            None => self.with(|state, now| {
-                let token = state.expect_reply(Pending::Pidfd(call, pid, flags));
-                state.table.locate(now, token, pid);
-            }),
+        let runs_here = self.look(|state| state.host_pid(pid).is_some());
+        self.watch_end(inode, pid);
+        if runs_here {
+            return call.answer_fd(guests.as_fd());
         }
-    }
-
-    /// Gives the caller a descriptor for a process that exists.
-    pub(crate) fn make_pidfd(&self, call: DoorbellCall, pid: Pid, flags: u64) {
-        match self.with(|state, _| state.pidfds.make(pid, flags)) {
-            Ok((guests, inode)) => {
-                if pid != Pid::INIT {
-                    self.watch_end(inode, pid);
-                }
-                call.answer_fd(std::os::fd::AsFd::as_fd(&guests));
-            }
-            Err(errno) => call.refuse(errno),
-        }
+        // Whether it exists is asked behind the watch: a zombie's descriptor is ready when the caller gets it.
+        self.with(|state, now| {
+            let token = state.expect_reply(Pending::Pidfd(call, guests));
+            state.table.locate(now, token, pid);
+        });
     }
 
     fn watch_end(&self, inode: u64, pid: Pid) {

@@ -6,7 +6,9 @@ use crate::tracing::Report;
 use dunix_guest_abi::doorbell::{CHILDREN_REAPED, STOPS_SILENT, SUBREAPER_ASK, WaitResult};
 use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
-use dunix_proc_table::{Kind, Maker, WaitFor, WaitOptions, WaitOutcome, Waited};
+use dunix_proc_table::{
+    CLD_DUMPED, CLD_EXITED, Kind, Maker, WaitFor, WaitOptions, WaitOutcome, Waited,
+};
 
 /// Options as `waitid` has them (`linux/wait.h`).
 const WNOHANG: u64 = 1;
@@ -76,6 +78,11 @@ impl Node {
         }
         let (outcome, rest) = self.with(|state, now| {
             let outcome = state.table.wait(now, parent, which, options).map_err(errno_of);
+            if let Ok(WaitOutcome::Found(waited)) = &outcome
+                && (CLD_EXITED..=CLD_DUMPED).contains(&waited.code)
+            {
+                state.pidfds.note_end(waited.pid);
+            }
             (outcome, self.rest(state, parent))
         });
         let outcome = match outcome {

@@ -101,6 +101,8 @@ END
         include_str!("../../../../guest/programs/interrupted.c"),
         "\nEND\ncc -O1 -o i i.c && ./i"
     );
+    /// pidfd_open(2), tty_ioctl(4): a zombie's descriptors are ready, and the hang-up of `TIOCNOTTY` has come when that returns.
+    effects_come_before_answers = concat!("python3 - <<'END'\n", include_str!("at_once.py"), "END");
     /// sigprocmask(2): signals that processors raise are held as others when somebody sends them. rt_sigqueueinfo(2) knows no groups.
     sent_faults_are_held = "python3 - <<'END'
 import ctypes, os, signal, time
