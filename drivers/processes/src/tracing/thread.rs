@@ -220,9 +220,6 @@ impl Tracer {
 
     /// Lets a tracer know.
     fn tell(&self, tracer: Pid, report: Report) {
-        self.node.tracing.report(tracer, report);
-        self.node.wake(tracer);
-        let Some(host) = self.node.look(|state| state.host_pid(tracer)) else { return };
         let payload = Payload {
             code: encode(report.code),
             pid: report.tid.get(),
@@ -230,8 +227,17 @@ impl Tracer {
             value: u64::from(report.status.cast_unsigned()),
             times: [0; 2],
         };
-        // One that has ended needs no word.
-        let _ = queue_to_process(host, SIGCHLD, &payload);
+        // Within the state, as a wait looks: a signal after that one's answer would interrupt whatever comes next.
+        self.node.look(|state| {
+            self.node.tracing.report(tracer, report);
+            if let Some(local) = state.locals.get(&tracer) {
+                self.node.arena.wake(local.slot);
+            }
+            if let Some(host) = state.host_pid(tracer) {
+                // One that has ended needs no word.
+                let _ = queue_to_process(host, SIGCHLD, &payload);
+            }
+        });
     }
 
     fn ended(&mut self, host: u32, code: i32, status: i32) {
