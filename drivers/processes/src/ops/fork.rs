@@ -244,8 +244,10 @@ impl Node {
             Some(Ok(info)) => {
                 let written = call.memory().write_plain(call.arg(2), &info);
                 self.tracing.named();
+                let node = self.clone();
                 // It has run nothing yet, and runs nothing here if it is placed elsewhere.
-                let let_run = move || call.conclude(written.map(|()| 0));
+                // Signals that were held for it come first: their senders have been answered.
+                let let_run = move || node.conclude_in_order(call, written.map(|()| 0));
                 if self.inherits_memory(pid) {
                     self.place_heir(pid);
                     let_run();
