@@ -84,6 +84,9 @@ impl Node {
         members: Vec<Member>,
         orders: &mut mpsc::Receiver<Order>,
     ) -> Result<(Vec<Arrival>, Arc<Made>), Refusal> {
+        for member in &members {
+            self.after_last_stay(member.record.pid).await.map_err(refusal_of)?;
+        }
         let decoded = members.iter().map(|member| decode::<ResidentImage>(&member.image));
         let images = decoded.collect::<Result<Vec<_>, _>>().map_err(|_| Refusal::Protocol)?;
         let (Some(first), Some(asked)) = (images.first(), members.first()) else {

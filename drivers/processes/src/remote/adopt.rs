@@ -4,16 +4,19 @@ use super::CameBy;
 use super::rebuild::{Owner, Rebuilt};
 use crate::launch::{Launch, LaunchError, Origin};
 use crate::node::Node;
-use dunix_ids::NodeId;
+use dunix_ids::{NodeId, Pid};
 use dunix_keeper::protocol::{Program, SpawnSpec};
 use dunix_linux::Errno;
 use dunix_wire::processes::image::{ARGUMENT_BYTES_MAX, REASON_BYTES_MAX, UNDRAINED_MAX};
 use dunix_wire::processes::resident::PROCESSORS_BYTES_MAX;
 use dunix_wire::processes::{Departure, ExecImage};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Most supplementary groups of a process (`NGROUPS_MAX`).
 const GROUPS_MAX: usize = 65536;
+/// How long a process that comes back waits for the end of its departure; then it is refused.
+const LEFT_WITHIN: Duration = Duration::from_secs(2);
 
 impl Node {
     /// Becomes the node of a process; on an error nothing has changed.
@@ -29,6 +32,22 @@ impl Node {
         adopted
     }
 
+    /// Waits until this node is done with an earlier stay of a process that comes: what is forgotten later would be the new one's.
+    ///
+    /// # Errors
+    /// `EPROTO`: it is here.
+    pub(crate) async fn after_last_stay(&self, pid: Pid) -> Result<(), Errno> {
+        let deadline = tokio::time::Instant::now() + LEFT_WITHIN;
+        loop {
+            let gone = self.arrived.notified();
+            if !self.look(|state| state.table.is_here(pid)) {
+                self.settle_effects();
+                return Ok(());
+            }
+            tokio::time::timeout_at(deadline, gone).await.map_err(|_| Errno::PROTO)?;
+        }
+    }
+
     async fn try_adopt(
         self: &Arc<Node>,
         from: NodeId,
@@ -40,6 +59,7 @@ impl Node {
             return Err(LaunchError::Table(Errno::AGAIN));
         }
         let pid = image.record.pid;
+        self.after_last_stay(pid).await.map_err(LaunchError::Table)?;
         let credentials = image.record.credentials;
         let owner = Owner {
             uid: self
