@@ -103,6 +103,8 @@ struct Inner {
     binding: Mutex<()>,
     /// Written while a listener takes the place of one that led elsewhere.
     inheriting: tokio::sync::RwLock<()>,
+    /// Held until listeners that were taken out of `led` are closed: who does not find one there counts on its place.
+    stopping: tokio::sync::Mutex<()>,
 }
 
 /// Who has which port.
@@ -135,6 +137,7 @@ impl Names {
             about_to_bind: Mutex::default(),
             binding: Mutex::default(),
             inheriting: tokio::sync::RwLock::default(),
+            stopping: tokio::sync::Mutex::default(),
         }));
         mesh.register(Topic::Names, Arc::new(names.clone()));
         names
@@ -321,6 +324,7 @@ impl Names {
 
     /// Listens no more in certain places. They are free when this returns.
     async fn stop_leading(&self, is_meant: impl Fn(&SocketAddr, &Led) -> bool) {
+        let _alone = self.0.stopping.lock().await;
         let ended: Vec<Led> = {
             let mut led = lock(&self.0.led);
             led.extract_if(.., |at, led| is_meant(at, led)).map(|(_, led)| led).collect()
