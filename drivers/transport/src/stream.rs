@@ -20,7 +20,7 @@ use std::{
     collections::VecDeque,
     future::poll_fn,
     sync::{Arc, Mutex, MutexGuard, OnceLock, Weak},
-    task::{Poll, Waker},
+    task::{Context, Poll, Waker},
 };
 
 /// Most bytes of a piece that is offered to a [`Taker`]: what is more is worth waking somebody for.
@@ -261,14 +261,16 @@ impl StreamSender {
     /// Waits until nothing can be sent any more: for a driver that waits for its own descriptor and
     /// must notice that the far reader left.
     pub async fn closed(&mut self) -> StreamError {
-        poll_fn(|cx| {
-            let mut state = self.cell.lock();
-            match state.credit() {
-                Ok(_) => state.wait_to_send(cx.waker()),
-                Err(error) => Poll::Ready(error),
-            }
-        })
-        .await
+        poll_fn(|cx| self.poll_closed(cx)).await
+    }
+
+    /// As [`StreamSender::closed`].
+    pub fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<StreamError> {
+        let mut state = self.cell.lock();
+        match state.credit() {
+            Ok(_) => state.wait_to_send(cx.waker()),
+            Err(error) => Poll::Ready(error),
+        }
     }
 
     /// Breaks the direction off; does nothing after [`StreamSender::finish`].
@@ -280,16 +282,14 @@ impl StreamReceiver {
     pub async fn recv(&mut self) -> Option<Bytes> {
         poll_fn(|cx| {
             let mut state = self.cell.lock();
-            if let Some(bytes) = state.unread.pop_front() {
-                return Poll::Ready(Some(bytes));
-            }
-            if state.end().is_some() {
-                return Poll::Ready(None);
-            }
-            state.receive_waker = Some(cx.waker().clone());
-            Poll::Pending
+            state.poll_received(cx.waker()).map(|()| state.unread.pop_front())
         })
         .await
+    }
+
+    /// Waits as [`StreamReceiver::recv`] does, but takes nothing.
+    pub fn poll_received(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.cell.lock().poll_received(cx.waker())
     }
 
     /// Has little pieces taken as they come, while somebody waits in [`StreamReceiver::recv`]: they need not be woken for them. What is taken
@@ -420,6 +420,16 @@ impl State {
 
     fn wait_to_send<T>(&mut self, waker: &Waker) -> Poll<T> {
         self.send_waker = Some(waker.clone());
+        Poll::Pending
+    }
+
+    fn poll_received(&mut self, waker: &Waker) -> Poll<()> {
+        if !self.unread.is_empty() || self.end().is_some() {
+            return Poll::Ready(());
+        }
+        // Nothing may come for long, and it has room for the most pieces that ever waited.
+        self.unread = VecDeque::new();
+        self.receive_waker = Some(waker.clone());
         Poll::Pending
     }
 
