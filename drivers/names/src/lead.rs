@@ -1,6 +1,7 @@
 //! Leads one loopback connection between the client's node and the listener's.
 //!
-//! Most connections are idle, and a future is as large as its largest state: so what an idle one does not wait for is boxed.
+//! Most connections are idle, and a future is as large as its largest state: so an idle one has only its [`Relay`], and the future
+//! that [carries](Relay::carry) its bytes is made when some come.
 
 use crate::{Names, lock, sockets};
 use bytes::Bytes;
@@ -16,18 +17,22 @@ use rustix::{
     net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown, sockopt},
 };
 use std::{
+    future::poll_fn,
     io,
     os::fd::AsFd,
+    pin::{Pin, pin},
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU8, Ordering},
     },
+    task::{Context, Poll},
     time::Duration,
 };
 use tokio::{
     io::Interest,
     net::{TcpListener, TcpStream},
     sync::{Notify, oneshot},
+    task::coop,
     time,
 };
 
@@ -37,6 +42,9 @@ const AT_ONCE: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 const BUFFER_BYTES: usize = 128 << 10;
 /// How long to wait before accepting again when descriptors have run out.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The node of a connection's other side, and which it is.
+pub(crate) type Name = (NodeId, Connection);
 
 /// Accepts connections for a listener on `holder` until the task is aborted.
 pub(crate) async fn accept(names: Names, listener: TcpListener, holder: NodeId) {
@@ -58,31 +66,38 @@ pub(crate) async fn accept(names: Names, listener: TcpListener, holder: NodeId) 
 }
 
 /// The client's side: carries an accepted connection to the listener's node.
-pub(crate) async fn depart(
+pub(crate) fn depart(
     names: Names,
     socket: TcpStream,
     connection: Connection,
     holder: NodeId,
-) {
-    let header = dunix_wire::encode(&connection);
-    match names.0.mesh.open_stream(holder, Topic::Names, header).await {
-        Ok(stream) => relay(&names, &connection, socket, stream).await,
-        Err(error) => {
-            tracing::debug!(?connection, %error, "the listener's node cannot be reached");
-            reset(&socket);
+) -> impl Future<Output = ()> + Send {
+    relay(Box::pin(async move {
+        let header = dunix_wire::encode(&connection);
+        let opened = names.0.mesh.open_stream(holder, Topic::Names, header).await;
+        match opened {
+            Ok(stream) => Some(Relay::new(names, connection, socket, stream)),
+            Err(error) => {
+                tracing::debug!(?connection, %error, "the listener's node cannot be reached");
+                reset(&socket);
+                None
+            }
         }
-    }
+    }))
 }
 
 /// The listener's side: connects to the program; dropping the stream tells the client's side.
-pub(crate) async fn arrive(names: Names, connection: Connection, stream: MeshStream) {
-    match connect(&connection).await {
-        Ok(socket) => {
-            keep_small(&socket);
-            relay(&names, &connection, socket, stream).await;
-        }
-        Err(error) => tracing::debug!(?connection, %error, "the listener refuses"),
-    }
+pub(crate) fn arrive(
+    names: Names,
+    connection: Connection,
+    stream: MeshStream,
+) -> impl Future<Output = ()> + Send {
+    relay(Box::pin(async move {
+        let tell = |error: io::Error| tracing::debug!(?connection, %error, "the listener refuses");
+        let socket = connect(&connection).await.map_err(tell).ok()?;
+        keep_small(&socket);
+        Some(Relay::new(names, connection, socket, stream))
+    }))
 }
 
 /// Connects from the client's own address and port if they can be had here, so that the server sees them.
@@ -106,43 +121,97 @@ fn keep_small(socket: &TcpStream) {
 }
 
 /// Carries bytes both ways, each direction with its own end; a failure of one ends both by a reset.
-async fn relay(names: &Names, connection: &Connection, socket: TcpStream, stream: MeshStream) {
-    // Small replies must not wait for more. An urgent byte is not waited for unless it is among the others.
-    let _ = socket.set_nodelay(true);
-    let _ = sockopt::set_socket_oobinline(&socket, true);
-    let (reset_seen, is_full, filled) = Default::default();
-    let side =
-        Side { names, name: (stream.peer(), *connection), reset: reset_seen, is_full, filled };
-    let (sender, mut receiver) = stream.split();
-    let socket = Arc::new(socket);
-    lock(&names.0.relayed).insert(side.name, Arc::downgrade(&socket));
-    // What fails is tried again where errors are told.
-    let (own, seen) = (socket.clone(), side.reset.clone());
-    receiver.set_taker(Box::new(move |bytes| {
-        send(&own, bytes, AT_ONCE).inspect_err(|errno| seen.note(errno.kind())).unwrap_or(0)
-    }));
-    let (writing, has_written) = oneshot::channel();
-    let outwards = outwards(&side, &socket, sender, has_written);
-    match tokio::try_join!(outwards, inwards(&side, receiver, &socket, writing)) {
-        Ok(_) => {}
+async fn relay(beginning: Pin<Box<dyn Future<Output = Option<Relay>> + Send>>) {
+    let Some(mut relay) = beginning.await else { return };
+    let ended = loop {
+        poll_fn(|cx| relay.poll_news(cx)).await;
+        if let Some(ended) = Box::pin(relay.carry()).await {
+            break ended;
+        }
+        // It may have left its news for lack of budget.
+        coop::consume_budget().await;
+    };
+    match ended {
+        Ok(()) => {}
         Err(Failure::Socket(error)) => tracing::debug!(%error, "a led connection broke"),
         Err(Failure::Peer) => {
-            reset(&socket);
+            reset(&relay.socket);
             tracing::debug!("a led connection lost its peer");
         }
     }
 }
 
-/// This node's side of a connection, while it is relayed.
-struct Side<'a> {
-    names: &'a Names,
-    /// The node of the other side, and which it is.
-    name: (NodeId, Connection),
+/// A connection that is relayed. The ends of its stream go with their directions; `side` has to be dropped last.
+struct Relay {
+    sender: Option<StreamSender>,
+    receiver: Option<StreamReceiver>,
+    socket: Arc<TcpStream>,
+    side: Side,
+}
+
+impl Relay {
+    fn new(names: Names, connection: Connection, socket: TcpStream, stream: MeshStream) -> Relay {
+        // Small replies must not wait for more. An urgent byte is not waited for unless it is among the others.
+        let _ = socket.set_nodelay(true);
+        let _ = sockopt::set_socket_oobinline(&socket, true);
+        let (name, socket) = (Arc::new((stream.peer(), connection)), Arc::new(socket));
+        lock(&names.0.relayed).insert(name.clone(), Arc::downgrade(&socket));
+        let (resting, reset, is_full, filled) = Default::default();
+        let side = Side { names, name, resting, reset, is_full, filled };
+        let (sender, mut receiver) = stream.split();
+        // What fails is tried again where errors are told.
+        let (own, seen) = (socket.clone(), side.reset.clone());
+        receiver.set_taker(Box::new(move |bytes| {
+            send(&own, bytes, AT_ONCE).inspect_err(|errno| seen.note(errno.kind())).unwrap_or(0)
+        }));
+        Relay { sender: Some(sender), receiver: Some(receiver), socket, side }
+    }
+
+    /// Waits for all that ends the [rest](Side::rest) of a direction.
+    fn poll_news(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let has_news = self.socket.poll_read_ready(cx).is_ready()
+            || self.sender.as_mut().is_some_and(|it| it.poll_closed(cx).is_ready())
+            || self.receiver.as_mut().is_some_and(|it| it.poll_received(cx).is_ready());
+        if has_news { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Carries bytes until the connection ends; `None`: until both directions [rest](Side::rest).
+    async fn carry(&mut self) -> Option<Result<(), Failure>> {
+        let (side, socket) = (&self.side, &*self.socket);
+        side.resting.store(0, Ordering::Relaxed);
+        let (writing, has_written) = oneshot::channel();
+        let mut outwards = pin!(outwards(side, socket, &mut self.sender, has_written));
+        let mut inwards = pin!(inwards(side, &mut self.receiver, socket, writing));
+        let mut both = pin!(async { tokio::try_join!(&mut outwards, &mut inwards) });
+        poll_fn(|cx| match both.as_mut().poll(cx) {
+            Poll::Pending if side.resting.load(Ordering::Relaxed) == 2 => Poll::Ready(None),
+            polled => polled.map(|ended| Some(ended.map(drop))),
+        })
+        .await
+    }
+}
+
+/// What the directions of a connection share.
+struct Side {
+    names: Names,
+    name: Arc<Name>,
+    /// How many of them [rest](Side::rest).
+    resting: AtomicU8,
     reset: Arc<Reset>,
     /// Whether bytes wait for room in the socket.
     is_full: AtomicBool,
     /// Told when they begin to.
     filled: Notify,
+}
+
+impl Side {
+    /// Waits for the next bytes of a direction that has none in hand: it may be dropped meanwhile, and begun anew.
+    async fn rest<F: Future>(&self, next: F) -> F::Output {
+        self.resting.fetch_add(1, Ordering::Relaxed);
+        let next = next.await;
+        self.resting.fetch_sub(1, Ordering::Relaxed);
+        next
+    }
 }
 
 /// Whether a write was told of a reset. The kernel tells that once: a read finds the end afterwards, as if all had come.
@@ -159,7 +228,7 @@ impl Reset {
     }
 }
 
-impl Drop for Side<'_> {
+impl Drop for Side {
     fn drop(&mut self) {
         let mut relayed = lock(&self.names.0.relayed);
         // The next connection of the same ports may have begun.
@@ -170,7 +239,7 @@ impl Drop for Side<'_> {
 }
 
 /// Sends an urgent byte (tcp(7), `MSG_OOB`) that the other side of a connection has read. All before it has been written.
-pub(crate) fn pass_urgent(names: &Names, name: (NodeId, Connection), byte: u8) {
+pub(crate) fn pass_urgent(names: &Names, name: Name, byte: u8) {
     let socket = lock(&names.0.relayed).get(&name).and_then(Weak::upgrade);
     let Some(socket) = socket else { return };
     let urge = || send(&socket, &[byte], AT_ONCE | SendFlags::OOB);
@@ -192,12 +261,13 @@ enum Failure {
 
 /// `has_written`: ends with the other direction, and tells if that has failed.
 async fn outwards(
-    side: &Side<'_>,
+    side: &Side,
     socket: &TcpStream,
-    mut sender: StreamSender,
+    direction: &mut Option<StreamSender>,
     mut has_written: oneshot::Receiver<io::ErrorKind>,
 ) -> Result<(), Failure> {
-    let sent = send_all(side, socket, &mut sender, &mut has_written).await;
+    let Some(sender) = direction.as_mut() else { return Ok(()) };
+    let sent = send_all(side, socket, sender, &mut has_written).await;
     if matches!(sent, Err(Failure::Peer)) && sender.is_refused() {
         // The other side was reset, and its last bytes are on their way.
         tokio::select! {
@@ -205,11 +275,12 @@ async fn outwards(
             Some(()) = Box::pin(stuck(side, socket)) => {}
         }
     }
+    *direction = None;
     sent
 }
 
 /// Waits until the program writes and has no room for what has come. Only a reset ends that, which drops those bytes, as the kernel's would (tcp(7)).
-async fn stuck(side: &Side<'_>, socket: &TcpStream) -> Option<()> {
+async fn stuck(side: &Side, socket: &TcpStream) -> Option<()> {
     socket.peek(&mut [0]).await.ok().filter(|bytes| *bytes > 0)?;
     while !side.is_full.load(Ordering::Relaxed) {
         side.filled.notified().await;
@@ -218,22 +289,24 @@ async fn stuck(side: &Side<'_>, socket: &TcpStream) -> Option<()> {
 }
 
 async fn send_all(
-    side: &Side<'_>,
+    side: &Side,
     socket: &TcpStream,
     sender: &mut StreamSender,
     has_written: &mut oneshot::Receiver<io::ErrorKind>,
 ) -> Result<(), Failure> {
     let error = loop {
-        let read = socket.async_io(Interest::READABLE, || read(socket));
-        let read = tokio::select! {
-            read = read => read,
-            _ = sender.closed() => return Err(Failure::Peer),
+        let next = async {
+            tokio::select! {
+                read = socket.async_io(Interest::READABLE, || read(socket)) => Some(read),
+                _ = sender.closed() => None,
+            }
         };
-        match read {
+        let next = side.rest(next).await.ok_or(Failure::Peer)?;
+        match next {
             Ok(Read::Bytes(bytes)) => sender.send(bytes).await.map_err(|_| Failure::Peer)?,
             Ok(Read::Urgent(byte)) => {
                 sender.drained().await.map_err(|_| Failure::Peer)?;
-                let (peer, connection) = side.name;
+                let (peer, connection) = *side.name;
                 let passed = Box::pin(side.names.ask(peer, NameCall::Urgent(connection, byte)));
                 passed.await.map_err(|_| Failure::Peer)?;
             }
@@ -281,21 +354,27 @@ fn read(socket: &TcpStream) -> io::Result<Read> {
 
 /// `writing`: lasts as long as this, or is told why that fails.
 async fn inwards(
-    side: &Side<'_>,
-    mut receiver: StreamReceiver,
+    side: &Side,
+    direction: &mut Option<StreamReceiver>,
     socket: &TcpStream,
     writing: oneshot::Sender<io::ErrorKind>,
 ) -> Result<(), Failure> {
+    let Some(receiver) = direction.as_mut() else { return Ok(()) };
     let written = loop {
-        match receiver.recv().await {
+        let next = side.rest(receiver.recv()).await;
+        match next {
             Some(bytes) => match Box::pin(write_all(side, socket, &bytes)).await {
                 Ok(()) => receiver.consumed(bytes.len()),
                 failed => break failed,
             },
             None if receiver.end() == Some(StreamEnd::Finished) => break end(socket),
-            None => return Err(Failure::Peer),
+            None => {
+                *direction = None;
+                return Err(Failure::Peer);
+            }
         }
     };
+    *direction = None;
     if let Err(error) = written {
         side.reset.note(error.kind());
         // The other direction ends both, when it has passed on what the program has sent before.
@@ -312,7 +391,7 @@ fn end(socket: &TcpStream) -> io::Result<()> {
     }
 }
 
-async fn write_all(side: &Side<'_>, socket: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
+async fn write_all(side: &Side, socket: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         let write = || {
             let sent = send(socket, bytes, AT_ONCE);
@@ -330,4 +409,13 @@ async fn write_all(side: &Side<'_>, socket: &TcpStream, mut bytes: &[u8]) -> io:
 /// Makes the close of `socket` a reset: the other end learns that bytes may be missing.
 fn reset(socket: &TcpStream) {
     let _ = socket.set_zero_linger();
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_idle_connection_is_small() {
+        let bytes = size_of_val(&super::relay(Box::pin(async { None })));
+        assert!(bytes <= 256, "{bytes} bytes");
+    }
 }

@@ -93,7 +93,7 @@ struct Inner {
     /// Listeners of this driver, by the address that clients connect to.
     led: Mutex<BTreeMap<SocketAddr, Led>>,
     /// The sockets of connections that are led, by the node of their other side.
-    relayed: Mutex<BTreeMap<(NodeId, Connection), Weak<TcpStream>>>,
+    relayed: Mutex<BTreeMap<Arc<lead::Name>, Weak<TcpStream>>>,
     datagrams: datagrams::Datagrams,
     /// Ports that this node was ever granted.
     held: Mutex<BTreeSet<(Kind, u16)>>,
