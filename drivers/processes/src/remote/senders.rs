@@ -58,23 +58,23 @@ impl Writer {
     }
 }
 
-/// Whom the bytes are from that a relay writes to a socket.
+/// Whom the bytes are from that a relay writes to a socket. Boxed: most pumps know of nobody.
 #[derive(Default)]
 pub(super) struct Author {
     /// As the other side has said.
-    told: Mutex<Option<Known>>,
+    told: Mutex<Option<Box<Known>>>,
     /// Else, at the socket's home, who has the other side.
-    writer: Option<Writer>,
+    writer: Option<Box<Writer>>,
 }
 
 impl Author {
     pub(super) fn new(writer: Option<Writer>) -> Author {
-        Author { writer, ..Author::default() }
+        Author { writer: writer.map(Box::new), ..Author::default() }
     }
 
     /// The other side says who it is from now on.
     pub(super) fn tell(&self, sender: Option<Known>) {
-        *lock(&self.told) = sender;
+        *lock(&self.told) = sender.map(Box::new);
     }
 
     /// Tells whether nobody has to be asked who it is.
@@ -89,7 +89,7 @@ impl Author {
             return Some(told.sender());
         }
         let Writer { node, pid, known } =
-            self.writer.as_ref().filter(|it| it.node.senders.are_asked_for())?;
+            self.writer.as_deref().filter(|it| it.node.senders.are_asked_for())?;
         // Boxed: most pumps never ask.
         Box::pin(known.get_or_init(|| node.sender(*pid, None))).await.as_ref().map(Known::sender)
     }

@@ -168,24 +168,31 @@ impl Node {
         relay.set_done();
     }
 
-    async fn relay_writing(self: Arc<Node>, pid: Pid, pending: PendingRelay) {
+    /// No `async fn`, whose future would have room for `pending` three times.
+    fn relay_writing(
+        self: Arc<Node>,
+        pid: Pid,
+        pending: PendingRelay,
+    ) -> impl Future<Output = ()> + Send {
         let PendingRelay { object, direction, socket, end, relay, mut orders, follows } = pending;
         let (pipe, mut way) = (Arc::new(socket.fd), None);
-        end.link(Link::Outlet(object, object.home, relay.clone()));
-        if let Some(stream) = self.open_relay(object, pid, direction, follows).await {
-            let (sender, mut receiver) = stream.split();
-            let admitted = async {
-                // The home ends its direction when it begins to take this one's bytes.
-                receiver.recv().await;
-                relay.note_admitted();
-                std::future::pending().await
-            };
-            way = tokio::select! {
-                way = send_pipe(pipe.clone(), sender, &mut orders, Some(relay.clone())) => way,
-                never = admitted => never,
-            };
+        async move {
+            end.link(Link::Outlet(object, object.home, relay.clone()));
+            if let Some(stream) = self.open_relay(object, pid, direction, follows).await {
+                let (sender, mut receiver) = stream.split();
+                let admitted = async {
+                    // The home ends its direction when it begins to take this one's bytes.
+                    receiver.recv().await;
+                    relay.note_admitted();
+                    std::future::pending().await
+                };
+                way = tokio::select! {
+                    way = send_pipe(pipe.clone(), sender, &mut orders, Some(relay.clone())) => way,
+                    never = admitted => never,
+                };
+            }
+            Box::pin(self.take_ways(way, (pipe, end), relay, orders)).await;
         }
-        Box::pin(self.take_ways(way, (pipe, end), relay, orders)).await;
     }
 
     /// Carries what comes out of a pipe wherever its relay is [redirected](super::shortcut), if it is; then that is done.

@@ -8,7 +8,7 @@
 //! then closes its descriptor, and the writer there gets SIGPIPE as it would here.
 //! A socket whose peer is closed says so before its end of file, so that the other side hangs up at once (`POLLHUP`), or closes its connection.
 //!
-//! Most pumps are idle, and a future is as large as its largest state: so what they rarely wait for is boxed.
+//! Most pumps are idle, and a future is as large as its largest state: so what an idle one does not wait for is boxed.
 
 mod local;
 mod writes;
@@ -28,6 +28,7 @@ use local::{End, Local, Taken};
 use rustix::net::{AddressFamily, Shutdown, sockopt};
 use rustix::pipe::PIPE_BUF;
 use std::collections::VecDeque;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Instant;
@@ -60,50 +61,71 @@ async fn send_from(
     orders: &mut Orders,
     relay: Option<Arc<Relay>>,
 ) -> Option<Redirection> {
-    let set_waiting = |waits| relay.iter().for_each(|relay| relay.set_waiting(waits));
-    let all_sent = loop {
-        set_waiting(false);
-        let taken = tokio::select! {
-            biased;
-            order = orders.next() => {
-                match order {
-                    Order::Drain(done) => {
-                        set_waiting(true);
-                        if Box::pin(sending.drain_now()).await.is_err() {
-                            return sending.give_up();
-                        }
-                        let _ = done.send(());
-                    }
-                    Order::Redirect(way, done) => {
-                        if relay.as_ref().is_some_and(|relay| relay.try_aim_at(way.to, way.drains)) {
-                            sending.stream.finish();
-                            sending.stream.drained().await.ok()?;
-                            return done.send(()).ok().map(|()| *way);
-                        }
-                    }
-                    Order::Halt(halted, over) => {
-                        let _ = halted.send(());
-                        let _ = over.await;
-                        if relay.as_ref().is_some_and(|relay| relay.course() == Course::Ends) {
-                            break None;
-                        }
-                    }
-                }
-                continue;
-            }
-            taken = sending.read_on_credit() => taken,
+    loop {
+        relay.iter().for_each(|relay| relay.set_waiting(false));
+        let step = {
+            let next = tokio::select! {
+                biased;
+                order = orders.next() => Next::Order(order),
+                taken = sending.read_on_credit() => taken.map_or(Next::Nothing, Next::Taken),
+            };
+            Box::pin(step(sending, next, relay.as_deref()))
         };
-        match taken {
-            Some(taken) if taken.is_end() => break sending.note_end(),
-            Some(taken) => {
-                relay.iter().for_each(|relay| relay.note_sent());
-                set_waiting(!sending.is_plain(&taken));
-                if sending.send(taken).await.is_err() {
-                    return sending.give_up();
-                }
-            }
-            None => return sending.give_up(),
+        match step.await {
+            Continue(same) => sending = same,
+            Break(way) => return way,
         }
+    }
+}
+
+/// What ends the wait of a pump away from this node.
+enum Next {
+    Order(Order),
+    Taken(Taken),
+    /// Nothing can be sent any more.
+    Nothing,
+}
+
+/// What [`send_from`] does between two waits.
+async fn step(
+    mut sending: Box<Sending>,
+    next: Next,
+    relay: Option<&Relay>,
+) -> ControlFlow<Option<Redirection>, Box<Sending>> {
+    let set_waiting = |waits| relay.iter().for_each(|relay| relay.set_waiting(waits));
+    let all_sent = match next {
+        Next::Order(Order::Drain(done)) => {
+            set_waiting(true);
+            if Box::pin(sending.drain_now()).await.is_err() {
+                return Break(sending.give_up());
+            }
+            let _ = done.send(());
+            return Continue(sending);
+        }
+        Next::Order(Order::Redirect(way, done)) => {
+            if !relay.is_some_and(|relay| relay.try_aim_at(way.to, way.drains)) {
+                return Continue(sending);
+            }
+            sending.stream.finish();
+            let goes_on = sending.stream.drained().await.is_ok() && done.send(()).is_ok();
+            return Break(goes_on.then_some(*way));
+        }
+        Next::Order(Order::Halt(halted, over)) => {
+            let _ = halted.send(());
+            let _ = over.await;
+            if relay.is_none_or(|relay| relay.course() != Course::Ends) {
+                return Continue(sending);
+            }
+            None
+        }
+        Next::Taken(taken) if taken.is_end() => sending.note_end(),
+        Next::Taken(taken) => {
+            relay.iter().for_each(|relay| relay.note_sent());
+            set_waiting(!sending.is_plain(&taken));
+            let is_sent = sending.send(taken).await.is_ok();
+            return if is_sent { Continue(sending) } else { Break(sending.give_up()) };
+        }
+        Next::Nothing => return Break(sending.give_up()),
     };
     set_waiting(true);
     if let Some(relay) = relay.filter(|relay| relay.is_passing()) {
@@ -114,7 +136,7 @@ async fn send_from(
     // Whoever waits for this pump waits for the bytes' arrival; new drains are answered by the end.
     let _ = sending.stream.drained().await;
     let _ = all_sent.map(|all_sent| all_sent.send(()));
-    None
+    Break(None)
 }
 
 /// A pump away from this node.
@@ -264,31 +286,43 @@ impl Waiting {
 /// Carries a stream's bytes into a pipe until either side ends.
 pub(crate) async fn receive_into(pipe: Arc<OwnedFd>, stream: &mut StreamReceiver) {
     let Ok(local) = Local::new(pipe, End::Pipe, Interest::WRITABLE) else { return };
-    take_in(&local, stream, None, &mut Waiting::default(), None).await;
+    stream.admit();
+    loop {
+        let piece = tokio::select! {
+            piece = stream.recv() => piece,
+            () = local.reader_gone() => None,
+        };
+        let Some(mut piece) = piece else { return };
+        while !piece.is_empty() {
+            let Ok(count) = Box::pin(local.write(&piece, &[])).await else { return };
+            piece.advance(count);
+            stream.consumed(count);
+        }
+    }
 }
 
-/// Carries a stream's bytes into a descriptor until either side ends, or the relay is halted for good.
+/// Carries a stream's bytes into a socket until either side ends, or the relay is halted for good.
 async fn take_in(
     local: &Local,
     stream: &mut StreamReceiver,
-    mut borne: Option<Borne>,
+    mut borne: Borne,
     waiting: &mut Waiting,
-    relay: Option<&Arc<Relay>>,
+    relay: &Arc<Relay>,
 ) -> Received {
-    if let Some(taker) = relay.and_then(|relay| local.taker(relay)) {
+    if let Some(taker) = local.taker(relay) {
         stream.set_taker(taker);
     }
     let mut has_ended = false;
     loop {
-        let now = relay.map_or(Course::Runs, |relay| relay.course());
+        let now = relay.course();
         if let Some(piece) = waiting.pieces.front().filter(|_| now == Course::Runs) {
             tokio::select! {
                 biased;
-                written = local.write(piece, &[]) => match written {
+                written = Box::pin(local.write(piece, &[])) => match written {
                     Ok(count) => waiting.written(count, stream),
                     Err(_) => return Received::ReaderGone,
                 },
-                () = turn(relay, now) => {}
+                () = relay.turn_from(now) => {}
             }
             continue;
         }
@@ -302,13 +336,13 @@ async fn take_in(
         tokio::select! {
             piece = stream.recv(), if !has_ended => match piece {
                 Some(piece) => {
-                    relay.into_iter().for_each(|relay| relay.note_come());
+                    relay.note_come();
                     waiting.pieces.push_back(piece);
                 }
                 None if stream.end() == Some(StreamEnd::Finished) => has_ended = true,
                 None => return Received::Broken,
             },
-            mut message = next_borne(&mut borne) => {
+            mut message = borne.next() => {
                 if message.sender.is_some() {
                     // It would write in this daemon's name.
                     stream.set_taker(Box::new(|_| 0));
@@ -319,22 +353,8 @@ async fn take_in(
                 // Who sent it may be gone.
                 let _ = message.done.send(());
             }
-            () = local.reader_gone(), if local.end == End::Pipe => return Received::ReaderGone,
-            () = turn(relay, now) => {}
+            () = relay.turn_from(now) => {}
         }
-    }
-}
-
-/// Waits until a relay's course is another one.
-async fn turn(relay: Option<&Arc<Relay>>, former: Course) {
-    let Some(relay) = relay else { return std::future::pending().await };
-    relay.turn_from(former).await;
-}
-
-async fn next_borne(borne: &mut Option<Borne>) -> Box<Message> {
-    match borne {
-        Some(borne) => borne.next().await,
-        None => std::future::pending().await,
     }
 }
 
@@ -413,7 +433,7 @@ pub(super) async fn relay_socket(
     };
     let ended = tokio::select! {
         biased;
-        ended = take_in(&local, &mut receiver, Some(borne), &mut waiting, Some(relay)) => ended,
+        ended = take_in(&local, &mut receiver, borne, &mut waiting, relay) => ended,
         Some(()) = hung_up => Received::ReaderGone,
         Some(()) = release_writer(&local, was_refused) => Received::Broken,
     };
@@ -472,6 +492,6 @@ mod tests {
         let (_relay, mut orders) = Relay::new((0, 0), None, StandsFor::Itself);
         let sending = size_of_val(&send_pipe(read.into(), sender, &mut orders, None));
         let receiving = size_of_val(&receive_into(write.into(), &mut receiver));
-        assert!(sending + receiving <= 3072, "{sending} and {receiving} bytes");
+        assert!(sending + receiving <= 1536, "{sending} and {receiving} bytes");
     }
 }
