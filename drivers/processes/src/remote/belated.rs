@@ -18,7 +18,7 @@ use super::{Holders, Object, Offer, Purpose, RemoteFd, StandsFor, fdinfo};
 use crate::call::DoorbellCall;
 use crate::host;
 use crate::moving::{Begin, MadeConnection, MadePipe, empty_pipe_image, new_to_relay, relayable};
-use crate::node::Node;
+use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::{REMOTE_ANEW, REMOTE_OWN_PIPE, REMOTE_OWN_SOCKET, RemoteCall};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, Result};
@@ -36,23 +36,23 @@ use std::sync::Arc;
 /// At which call the home is first asked, which looks at all of its processes for it; then whenever their number has doubled.
 const MANY_CALLS: u64 = 256;
 
-impl Node {
-    /// Holder: counts a call, and says whether a relay is to be asked for before it is made.
-    pub(super) fn is_relay_due(&self, pid: Pid, asked: &RemoteCall, fd: RemoteFd) -> bool {
+impl State {
+    /// Holder: counts a call to another node, and says whether a relay is to be asked for before it is made.
+    pub(super) fn is_relay_due(&mut self, pid: Pid, asked: &RemoteCall, fd: RemoteFd) -> bool {
         let which = match (asked.fd, asked.nr, fd.what) {
-            _ if asked.done != 0 || fd.object.home == self.id => return false,
+            _ if asked.done != 0 => return false,
             (0, READ | READV, RemoteKind::Pipe | RemoteKind::Socket) => 0,
             (1, WRITE | WRITEV, RemoteKind::Socket) => 1,
             _ => return false,
         };
-        self.with(|state, _| {
-            let Some(local) = state.locals.get_mut(&pid) else { return false };
-            let calls = &mut local.remote.standard_calls[which];
-            *calls += 1;
-            *calls >= MANY_CALLS && calls.is_power_of_two()
-        })
+        let Some(local) = self.locals.get_mut(&pid) else { return false };
+        let calls = &mut local.remote.standard_calls[which];
+        *calls += 1;
+        *calls >= MANY_CALLS && calls.is_power_of_two()
     }
+}
 
+impl Node {
     /// Holder: gives the caller's descriptor a relay if it may have one. Either way he makes his call anew.
     pub(super) fn ask_for_relay(self: &Arc<Node>, ring: DoorbellCall, number: i32) {
         let node = self.clone();

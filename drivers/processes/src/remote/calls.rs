@@ -60,8 +60,6 @@ enum Answer {
     Now(i64),
     /// The call has begun, and its outcome is the answer.
     Begin(Box<Beginning>),
-    /// This descriptor may get a [relay](super::belated) first.
-    Relay(i32),
 }
 
 /// A call on a descriptor, with the descriptors that it sends.
@@ -96,7 +94,6 @@ impl Node {
         match self.remote_call(&call) {
             Ok(Answer::Now(value)) => call.answer(value),
             Ok(Answer::Begin(beginning)) => self.begin(call, *beginning),
-            Ok(Answer::Relay(number)) => self.ask_for_relay(call, number),
             Err(errno) => call.refuse(errno),
         }
     }
@@ -140,9 +137,6 @@ impl Node {
             Turn::Spread(file, call) => {
                 self.begin_own(pid, |node, _| node.on_spread(file, call))?
             }
-            Turn::Begin(fd, ..) if self.is_relay_due(pid, &asked, fd) => {
-                return Ok(Answer::Relay(asked.fd));
-            }
             Turn::Begin(fd, job, call, sent) => {
                 let begun = Beginning { pid, tid, asked, fd, job, call, host_pid, sent };
                 return Ok(Answer::Begin(begun.into()));
@@ -152,15 +146,20 @@ impl Node {
         Err(Errno::AGAIN)
     }
 
-    /// Lets the home make a call, whose caller waits in his ring for now.
+    /// Lets the home make a call, whose caller waits in his ring for now; unless its descriptor may get a [relay](super::belated) first.
     fn begin(self: &Arc<Node>, ring: DoorbellCall, beginning: Beginning) {
         let Beginning { pid, tid, asked, fd, job, call, host_pid, sent } = beginning;
         let home = fd.object.home;
         // The home cannot give up a call before it has it, and descriptors take their time to be described.
         let first = if sent.is_empty() { home } else { self.id };
-        let ticket = match self.with(|state, _| state.begin_call(pid, first)) {
-            Ok(ticket) => ticket,
-            Err(errno) => return ring.refuse(errno),
+        let begun = self.with(|state, _| {
+            let is_due = home != self.id && state.is_relay_due(pid, &asked, fd);
+            (!is_due).then(|| state.begin_call(pid, first))
+        });
+        let ticket = match begun {
+            Some(Ok(ticket)) => ticket,
+            Some(Err(errno)) => return ring.refuse(errno),
+            None => return self.ask_for_relay(ring, asked.fd),
         };
         let request = RemoteCallRequest { ticket, object: fd.object.serial, pid, tid, job, call };
         let (node, held) = (self.clone(), Held { ring, asked, ticket });
