@@ -73,22 +73,9 @@ pub(crate) fn try_handle(
         if found <= 0 {
             return Some(answer);
         }
-        let ready = match set.look(thread, context.mask, found) {
-            // Who does not wait is not interrupted.
-            Ok(ready) if only_looks => ready,
-            Err(Errno::EINTR) if only_looks && matches!(answer, Answer::Return(_)) => {
-                set.fail(gadget::NOT_BEGUN)
-            }
-            Ok(0) | Err(_) if thread.first_noted().is_some() => set.fail(deliver::INTERRUPTED),
-            Err(error) => set.fail(error.as_result()),
-            Ok(0) => {
-                if let Err(error) = set.ask_again() {
-                    return Some(Answer::from(Err(error)));
-                }
-                continue;
-            }
-            Ok(ready) => ready,
-        };
+        let begins_anew = only_looks && matches!(answer, Answer::Return(_));
+        let looked = set.look(thread, context.mask, found);
+        let Some(ready) = set.end_turn(thread, looked, only_looks, begins_anew) else { continue };
         return Some(match answer {
             Answer::UnderMask(_, mask) => Answer::UnderMask(ready, mask),
             _ => Answer::Return(ready),
@@ -132,18 +119,11 @@ pub(crate) unsafe fn go_on(
         }
         turns += 1;
         let is_over = only_looks || turns == TURNS_MAX || timeout.is_some() && left.is_zero();
-        match set.look(thread, mask, end.result) {
-            Ok(0) if !is_over => earlier = Earlier::Final,
-            Ok(ready) => return Some(ready),
-            Err(Errno::EINTR) if only_looks => return Some(set.fail(gadget::NOT_BEGUN)),
-            Err(error) => return Some(set.fail(error.as_result())),
+        let looked = set.look(thread, mask, end.result);
+        if let Some(result) = set.end_turn(thread, looked, is_over, only_looks) {
+            return Some(result);
         }
-        if thread.first_noted().is_some() {
-            return Some(set.fail(deliver::INTERRUPTED));
-        }
-        if let Err(error) = set.ask_again() {
-            return Some(error.as_result());
-        }
+        earlier = Earlier::Final;
     }
 }
 
@@ -229,6 +209,24 @@ impl Set {
         match self {
             Set::Poll(at, count) => look_at_members(thread, mask, (*at, *count), found),
             Set::Select(count, at, asked) => look_at_bits(thread, mask, *count, at, asked, found),
+        }
+    }
+
+    /// The call's result after a [look](Set::look); `None`: nothing was ready after all, and the sets are as they were asked for another turn.
+    /// `begins_anew`: after a signal, for who does not wait is not interrupted.
+    fn end_turn(
+        &self,
+        thread: &Thread,
+        looked: Result<i64, Errno>,
+        is_last: bool,
+        begins_anew: bool,
+    ) -> Option<i64> {
+        match looked {
+            Ok(ready) if ready != 0 || is_last => Some(ready),
+            Ok(_) if thread.first_noted().is_some() => Some(self.fail(deliver::INTERRUPTED)),
+            Ok(_) => self.ask_again().err().map(Errno::as_result),
+            Err(Errno::EINTR) if begins_anew => Some(self.fail(gadget::NOT_BEGUN)),
+            Err(error) => Some(self.fail(error.as_result())),
         }
     }
 
