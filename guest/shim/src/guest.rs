@@ -45,7 +45,7 @@ pub(crate) fn read_bytes(from: GuestAddr, to: &mut [u8]) -> Result<(), Errno> {
 }
 
 /// Copies as many bytes as are there; returns how many.
-fn read_some(from: GuestAddr, to: &mut [u8]) -> Result<usize, Errno> {
+pub(crate) fn read_some(from: GuestAddr, to: &mut [u8]) -> Result<usize, Errno> {
     from.check(to.len())?;
     // SAFETY: `to` is the shim's; faults on the guest's side end the copy.
     Ok(to.len() - unsafe { fetch(to.as_mut_ptr(), from, to.len()) })

@@ -12,6 +12,7 @@ use crate::host;
 use crate::restart::{self, Earlier, Timeout};
 use crate::signal::deliver;
 use crate::thread::Thread;
+use dunix_shim_core::fcntl::F_GETFL;
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
@@ -24,23 +25,19 @@ const POLLHUP: u32 = 16;
 /// Bytes of `struct pollfd`, and where its events are.
 const MEMBER_BYTES: u64 = 8;
 const EVENTS_AT: u64 = 4;
-/// Descriptors that a set of select(2) can hold.
-const FD_SETSIZE: u64 = 1024;
+/// Bytes of an `fd_set`; programs may make longer sets.
+const SET_BYTES: usize = 128;
+/// Most bytes of a set that are copied, to the stack. No home is asked about members beyond, and a second turn lacks them.
+const SET_BYTES_MAX: usize = 2048;
 /// Most turns in which what was ready no longer is when it is looked at.
 const TURNS_MAX: usize = 1 << 16;
 
-type Bits = [u64; 16];
-
 /// The members of a call, in the guest's memory.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "lives on the stack for one call, and there is no heap"
-)]
-enum Set {
+enum Set<'a> {
     /// poll(2): address and number of members.
     Poll(u64, u64),
     /// select(2): number of descriptors, addresses of the three sets, and what they asked for.
-    Select(u64, [u64; 3], [Bits; 3]),
+    Select(usize, [u64; 3], [&'a [u8]; 3]),
 }
 
 /// Handles a call that waits for a set with remote members.
@@ -50,10 +47,10 @@ pub(crate) fn try_handle(
     number: u64,
     args: [u64; 6],
 ) -> Option<Answer> {
-    let set = Set::read(number, args)?;
-    if !set.has_remote(thread) {
-        return None;
-    }
+    with_remote_set(thread, number, args, |set| wait(thread, context, set, number, args))
+}
+
+fn wait(thread: &Thread, context: &Context, set: &Set<'_>, number: u64, args: [u64; 6]) -> Answer {
     let end = (number == nr::POLL && host::int_arg(args[2]) > 0)
         .then(|| host::now().plus(Time::of_millis(i64::from(host::int_arg(args[2])))));
     let only_looks = only_looks(number, args);
@@ -68,20 +65,20 @@ pub(crate) fn try_handle(
             unsafe { blocking(context, number, args) }
         });
         let (Answer::Return(found) | Answer::UnderMask(found, _)) = answer else {
-            return Some(answer);
+            return answer;
         };
         if found <= 0 {
-            return Some(answer);
+            return answer;
         }
         let begins_anew = only_looks && matches!(answer, Answer::Return(_));
         let looked = set.look(thread, context.mask, found);
         let Some(ready) = set.end_turn(thread, looked, only_looks, begins_anew) else { continue };
-        return Some(match answer {
+        return match answer {
             Answer::UnderMask(_, mask) => Answer::UnderMask(ready, mask),
             _ => Answer::Return(ready),
-        });
+        };
     }
-    Some(Answer::Return(0))
+    Answer::Return(0)
 }
 
 /// Whether a call is poll(2), select(2) or of their kin.
@@ -93,14 +90,27 @@ pub(crate) fn is_one(number: u64) -> bool {
 ///
 /// # Safety
 /// As for [`gadget::once`].
-#[inline(never)] // The sets would be on the stack of every wait.
 pub(crate) unsafe fn go_on(
     thread: &Thread,
     request: Request,
     timeout: Option<Timeout>,
-    mut earlier: Earlier,
+    earlier: Earlier,
 ) -> Option<i64> {
-    let set = Set::read(request.nr, request.args).filter(|set| set.has_remote(thread))?;
+    with_remote_set(thread, request.nr, request.args, |set| {
+        // SAFETY: forwarded from the caller.
+        unsafe { wait_on(thread, set, request, timeout, earlier) }
+    })
+}
+
+/// # Safety
+/// As for [`gadget::once`].
+unsafe fn wait_on(
+    thread: &Thread,
+    set: &Set<'_>,
+    request: Request,
+    timeout: Option<Timeout>,
+    mut earlier: Earlier,
+) -> i64 {
     let only_looks = timeout.is_none() && only_looks(request.nr, request.args);
     // Around a call with a mask of its own all signals are blocked.
     let mask = request.mask.for_kernel();
@@ -115,13 +125,13 @@ pub(crate) unsafe fn go_on(
             continue;
         };
         if end.result <= 0 {
-            return Some(end.result);
+            return end.result;
         }
         turns += 1;
         let is_over = only_looks || turns == TURNS_MAX || timeout.is_some() && left.is_zero();
         let looked = set.look(thread, mask, end.result);
         if let Some(result) = set.end_turn(thread, looked, is_over, only_looks) {
-            return Some(result);
+            return result;
         }
         earlier = Earlier::Final;
     }
@@ -129,7 +139,7 @@ pub(crate) unsafe fn go_on(
 
 /// Whether a call waits for an object of another node.
 pub(crate) fn has_remote(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
-    Set::read(number, args).is_some_and(|set| set.has_remote(thread))
+    with_remote_set(thread, number, args, |_| ()).is_some()
 }
 
 /// Whether a call ends at once, whatever it finds.
@@ -174,22 +184,42 @@ pub(super) fn millis(span: Time) -> u64 {
     u64::try_from(millis.min(i64::from(i32::MAX))).unwrap_or(0)
 }
 
-impl Set {
-    fn read(number: u64, args: [u64; 6]) -> Option<Set> {
-        if matches!(number, nr::POLL | nr::PPOLL) {
-            return Some(Set::Poll(args[0], u64::from(host::uint_arg(args[1]))));
-        }
-        let count = u64::try_from(host::int_arg(args[0])).ok()?.min(FD_SETSIZE);
-        let at = [args[1], args[2], args[3]];
-        let mut asked = [[0; 16]; 3];
-        for (bits, at) in asked.iter_mut().zip(at).filter(|(_, at)| *at != 0) {
-            for (index, word) in bits.iter_mut().take(words(count)).enumerate() {
-                *word = guest::read(GuestAddr(at).plus(index as u64 * 8)).ok()?;
-            }
-        }
-        Some(Set::Select(count, at, asked))
+/// Works with the members of a call; `None` if none is another node's.
+fn with_remote_set<T>(
+    thread: &Thread,
+    number: u64,
+    args: [u64; 6],
+    work: impl FnOnce(&Set<'_>) -> T,
+) -> Option<T> {
+    let work = |set: &Set<'_>| set.has_remote(thread).then(|| work(set));
+    if matches!(number, nr::POLL | nr::PPOLL) {
+        return work(&Set::Poll(args[0], u64::from(host::uint_arg(args[1]))));
     }
+    let (count, at) = (usize::try_from(host::int_arg(args[0])).ok()?, [args[1], args[2], args[3]]);
+    if count <= 8 * SET_BYTES {
+        with_copies::<T, SET_BYTES>(count, at, work)
+    } else {
+        with_copies::<T, SET_BYTES_MAX>(count, at, work)
+    }
+}
 
+/// Works with what is there of the sets of select(2): the host says whether that is enough.
+#[inline(never)] // The copies would be on the stack of every wait.
+fn with_copies<T, const BYTES: usize>(
+    count: usize,
+    at: [u64; 3],
+    work: impl FnOnce(&Set<'_>) -> Option<T>,
+) -> Option<T> {
+    let (count, mut copies) = (count.min(8 * BYTES), [[0_u8; BYTES]; 3]);
+    let mut asked: [&[u8]; 3] = [&[]; 3];
+    for ((bits, copy), at) in asked.iter_mut().zip(&mut copies).zip(at).filter(|(_, at)| *at != 0) {
+        let bytes = guest::read_some(GuestAddr(at), &mut copy[..count.div_ceil(64) * 8]).ok()?;
+        *bits = &copy[..bytes];
+    }
+    work(&Set::Select(count, at, asked))
+}
+
+impl Set<'_> {
     fn has_remote(&self, thread: &Thread) -> bool {
         let remote = &thread.process().remote;
         match self {
@@ -198,8 +228,7 @@ impl Set {
                 .map_while(|index| guest::read(GuestAddr(*at).plus(index * MEMBER_BYTES)).ok())
                 .any(|fd: i32| remote.has(fd)),
             Set::Select(_, _, asked) => {
-                let remote = remote.low();
-                asked.iter().any(|bits| bits.iter().zip(remote).any(|(asked, is)| asked & is != 0))
+                asked.iter().any(|bits| members(bits, 0).any(|fd| remote.has(host::int_arg(fd))))
             }
         }
     }
@@ -237,8 +266,8 @@ impl Set {
 
     /// Makes the guest's sets what they were: select(2) has overwritten them.
     fn ask_again(&self) -> Result<(), Errno> {
-        let Set::Select(count, at, asked) = self else { return Ok(()) };
-        at.iter().zip(asked).try_for_each(|(at, bits)| write_bits(*at, *count, bits))
+        let Set::Select(_, at, asked) = self else { return Ok(()) };
+        at.iter().zip(asked).try_for_each(|(at, bits)| put_back(GuestAddr(*at), bits))
     }
 }
 
@@ -265,36 +294,33 @@ fn look_at_members(
 fn look_at_bits(
     thread: &Thread,
     mask: SigSet,
-    count: u64,
+    count: usize,
     at: &[u64; 3],
-    asked: &[Bits; 3],
+    asked: &[&[u8]; 3],
     mut ready: i64,
 ) -> Result<i64, Errno> {
     const MEANS: [u32; 3] = [POLLIN | POLLHUP | POLLERR, POLLOUT | POLLERR, POLLPRI];
     const EVENTS: [u32; 3] = [POLLIN, POLLOUT, POLLPRI];
-    let mut shown: [Bits; 3] = [[0; 16]; 3];
-    for (bits, at) in shown.iter_mut().zip(at).filter(|(_, at)| **at != 0) {
-        for (index, word) in bits.iter_mut().take(words(count)).enumerate() {
-            *word = guest::read(GuestAddr(*at).plus(index as u64 * 8))?;
+    for (number, fd) in
+        (0..).zip(0..count).filter(|(number, _)| thread.process().remote.has(*number))
+    {
+        let (byte, bit) = (fd / 8, 1_u8 << (fd % 8));
+        let sets =
+            || (0..3_usize).filter(|set| asked[*set].get(byte).is_some_and(|bits| bits & bit != 0));
+        let (at, mut shown) = (at.map(|at| GuestAddr(at).plus(byte as u64)), [0_u8; 3]);
+        for set in sets() {
+            shown[set] = guest::read(at[set])?;
         }
-    }
-    for fd in 0..count {
-        let (word, bit) = ((fd / 64) as usize, 1_u64 << (fd % 64));
-        let number = host::int_arg(fd);
-        if shown.iter().all(|bits| bits[word] & bit == 0) || !thread.process().remote.has(number) {
+        if shown.iter().all(|bits| bits & bit == 0) {
             continue;
         }
-        let events = (0..3).filter(|set| asked[*set][word] & bit != 0);
-        let events = events.fold(0, |events, set| events | EVENTS[set]);
-        let now = look(thread, mask, number, events)?;
-        for set in 0..3 {
-            let is_ready = asked[set][word] & bit != 0 && now & MEANS[set] != 0;
-            ready += i64::from(is_ready) - i64::from(shown[set][word] & bit != 0);
-            shown[set][word] = shown[set][word] & !bit | if is_ready { bit } else { 0 };
+        let now = look(thread, mask, number, sets().fold(0, |events, set| events | EVENTS[set]))?;
+        for set in sets() {
+            let is_ready = now & MEANS[set] != 0;
+            ready += i64::from(is_ready) - i64::from(shown[set] & bit != 0);
+            let bits = if is_ready { shown[set] | bit } else { shown[set] & !bit };
+            guest::write(at[set], &bits)?;
         }
-    }
-    for (at, bits) in at.iter().zip(&shown) {
-        write_bits(*at, count, bits)?;
     }
     Ok(ready)
 }
@@ -308,17 +334,27 @@ fn look(thread: &Thread, mask: SigSet, fd: i32, events: u32) -> Result<u32, Errn
     }
 }
 
-fn write_bits(at: u64, count: u64, bits: &Bits) -> Result<(), Errno> {
-    if at == 0 {
-        return Ok(());
-    }
-    let words = bits.iter().take(words(count)).enumerate();
-    for (index, word) in words {
-        guest::write(GuestAddr(at).plus(index as u64 * 8), word)?;
+/// Writes the words of a set that the host has overwritten. It stops at the end of its table of descriptors, and programs that give their
+/// limit for a count rely on that: a word without an open member may be no part of the set.
+fn put_back(at: GuestAddr, asked: &[u8]) -> Result<(), Errno> {
+    let is_open = |fd: u64| {
+        // SAFETY: only asks.
+        unsafe { host::call(nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0]) }.is_ok()
+    };
+    for (offset, word) in (0_u64..).step_by(8).zip(asked.chunks(8)) {
+        let is_changed =
+            || guest::read::<[u8; 8]>(at.plus(offset)).is_ok_and(|now| now.iter().ne(word));
+        if offset < SET_BYTES as u64 || is_changed() && members(word, 8 * offset).any(is_open) {
+            guest::write_bytes(at.plus(offset), word)?;
+        }
     }
     Ok(())
 }
 
-fn words(count: u64) -> usize {
-    host::to_usize(count.div_ceil(64))
+/// The descriptors in a part of a set that begins with the bit of `first`.
+fn members(bits: &[u8], first: u64) -> impl Iterator<Item = u64> {
+    let bytes = (first..).step_by(8).zip(bits.iter().copied()).filter(|(_, byte)| *byte != 0);
+    bytes.flat_map(|(first, byte)| {
+        (0..8_u64).filter(move |bit| byte & (1_u8 << *bit) != 0).map(move |bit| first + bit)
+    })
 }

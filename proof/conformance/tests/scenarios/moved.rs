@@ -80,6 +80,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("who_reads_no_more_cuts_writers_off", |lab| sockets(lab, "unheard")),
     Scenario::new("shut_ends_and_errors_move", |lab| sockets(lab, "deafened")),
     Scenario::new("relays_tell_who_sends", |lab| sockets(lab, "introduced")),
+    Scenario::new("select_keeps_high_members", |lab| sockets(lab, "selected")),
     Scenario::new("terminals_signal_from_afar", |lab| overlooked(lab, "prodded")),
     Scenario::new("pipes_are_opened_the_other_way", |lab| overlooked(lab, "turned")),
     Scenario::new("who_is_killed_while_taken_along_ends", |lab| often(lab, "bereaved")),

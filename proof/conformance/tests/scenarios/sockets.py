@@ -1,5 +1,5 @@
 # What of sockets is easily overlooked when a process moves.
-import contextlib, errno, fcntl, itertools, mmap, os, resource, select, signal, socket, struct, subprocess, sys, threading, time
+import contextlib, ctypes, errno, fcntl, itertools, mmap, os, resource, select, signal, socket, struct, subprocess, sys, threading, time
 from nodes import IS_FABRIC, amount, away, move, next_node, outcome
 
 
@@ -446,6 +446,23 @@ def introduced():
         found.add((struct.unpack("3i", sender)[0] == int(said), *struct.unpack("3i", sender)[1:])), turn and move()
         os.kill(int(said), signal.SIGKILL), os.wait()
     print(sorted(found))
+
+
+def selected():
+    """select(2): a socket that another has emptied is not ready, and a timer beside it is waited for, whichever is beyond an `fd_set`."""
+    libc, (ours, theirs) = ctypes.CDLL(None), socket.socketpair()
+    resource.setrlimit(resource.RLIMIT_NOFILE, (2048, 2048)), signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+    if (child := os.fork()) == 0:
+        # By signals: the answer to any call would tell what is ready at the home.
+        while signal.sigwait([signal.SIGUSR1]): ours.recv(1), os.kill(os.getppid(), signal.SIGUSR1)
+    move()
+    for emptied, timer in (100, 1500), (1500, 100):
+        os.dup2(ours.fileno(), emptied), os.dup2(libc.timerfd_create(time.CLOCK_MONOTONIC, 0), timer)
+        theirs.send(b"!"), select.select([ours], [], []), os.kill(child, signal.SIGUSR1), signal.sigwait([signal.SIGUSR1])
+        bits = ctypes.create_string_buffer((1 << emptied | 1 << timer).to_bytes(256, "little"))
+        libc.timerfd_settime(timer, 0, struct.pack("4q", 0, 0, 0, 100_000_000), None)
+        print(libc.select(2048, bits, None, None, (ctypes.c_long * 2)(5)), int.from_bytes(bits, "little") == 1 << timer)
+    os.kill(child, signal.SIGKILL), os.wait()
 
 
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
