@@ -37,18 +37,16 @@ const CLONE_FS: u64 = 0x200;
 
 impl Node {
     pub(crate) fn handle_fork_prepare(self: &Arc<Node>, call: DoorbellCall) {
-        let caller = call.caller().ok();
-        let paging = caller.and_then(|caller| self.look(|state| state.paging_of(caller.pid)));
-        let Some(paging) = paging.filter(|paging| !paging.allows_forks() || call.arg(3) != 0)
-        else {
+        let has_to_wait = |pid: &Pid| {
+            let paging = self.look(|state| state.paging_of(*pid));
+            paging.is_some_and(|paging| !paging.allows_forks() || call.arg(3) != 0)
+        };
+        let Some(pid) = call.caller().ok().map(|caller| caller.pid).filter(has_to_wait) else {
             return self.make_numbered(call, Node::prepare_fork);
         };
         // The child would find zeros where pages are missing, or get those that are to be wiped.
         let node = self.clone();
-        self.runtime.spawn(async move {
-            paging.ended().await;
-            node.make_numbered(call, Node::prepare_fork);
-        });
+        self.after_pages(pid, move || node.make_numbered(call, Node::prepare_fork));
     }
 
     fn prepare_fork(&self, call: &DoorbellCall) -> Result<i64> {
