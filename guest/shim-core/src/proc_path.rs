@@ -237,10 +237,11 @@ pub fn pseudo_terminal(path: &[u8]) -> Option<u32> {
     number(path.strip_prefix(b"/dev/pts/")?)
 }
 
-/// Whether a path that begins like this needs the fabric's numbers if it is looked up in `/proc/self`.
+/// Whether a path that begins like this needs the fabric's numbers, or all pages, if it is looked up in `/proc/self`.
 #[must_use]
 pub fn may_begin_own(start: [u8; 6]) -> bool {
-    matches!(&start, b"status" | b"mounti" | [b'e', b'x', b'e', 0, ..])
+    matches!(&start, b"status" | b"mounti")
+        || matches!(start.first_chunk(), Some(b"exe\0" | b"mem\0"))
         || matches!(start.first_chunk(), Some(b"stat\0" | b"task\0" | b"task/"))
 }
 

@@ -236,6 +236,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("empty_core_filters_move", |lab| odd(lab, "no_core")),
     Scenario::new("locked_memory_grows_while_pages_come", |lab| odd(lab, "remapped")),
     Scenario::new("own_memory_is_read_while_pages_come", |lab| odd(lab, "own_memory")),
+    Scenario::new("memory_is_opened_in_its_folder_while_pages_come", |lab| {
+        odd(lab, "memory_in_folder")
+    }),
     Scenario::new("open_memory_is_read_after_a_move", |lab| odd(lab, "open_memory")),
     Scenario::new("other_memory_is_read_while_pages_come", |lab| odd(lab, "other_memory")),
     Scenario::new("tracers_peek_while_pages_come", |lab| odd(lab, "peeked")),

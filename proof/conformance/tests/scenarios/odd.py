@@ -263,6 +263,11 @@ def own_memory():
     at = late_in(memory := following())
     print(attempt(os.pread, os.open('/proc/self/mem', os.O_RDONLY), 1, at), memory[0])
 
+def memory_in_folder():
+    """The same by openat(2)."""
+    at = late_in(memory := following())
+    print(attempt(os.pread, os.open('mem', os.O_RDONLY, dir_fd=os.open('/proc/self', os.O_RDONLY)), 1, at), memory[0])
+
 def open_memory():
     """The same, opened before."""
     file, memory = os.open('/proc/self/mem', os.O_RDONLY), following()
