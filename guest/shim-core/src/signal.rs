@@ -18,10 +18,10 @@ macro_rules! signals {
 }
 
 signals! {
-    SIGHUP = 1, SIGILL = 4, SIGTRAP = 5, SIGABRT = 6, SIGBUS = 7, SIGFPE = 8, SIGKILL = 9,
+    SIGHUP = 1, SIGQUIT = 3, SIGILL = 4, SIGTRAP = 5, SIGABRT = 6, SIGBUS = 7, SIGFPE = 8, SIGKILL = 9,
     SIGSEGV = 11, SIGPIPE = 13, SIGALRM = 14, SIGTERM = 15, SIGCHLD = 17, SIGCONT = 18,
-    SIGSTOP = 19, SIGTSTP = 20, SIGTTIN = 21, SIGTTOU = 22, SIGURG = 23, SIGXFSZ = 25, SIGWINCH = 28,
-    SIGSYS = 31,
+    SIGSTOP = 19, SIGTSTP = 20, SIGTTIN = 21, SIGTTOU = 22, SIGURG = 23, SIGXCPU = 24, SIGXFSZ = 25,
+    SIGWINCH = 28, SIGSYS = 31,
 }
 
 /// Greatest signal number.
@@ -31,6 +31,10 @@ pub const SIGNAL_MAX: u32 = 64;
 /// never blocked while the shim runs.
 pub const SYNCHRONOUS: SigSet =
     SigSet::EMPTY.with(SIGSEGV).with(SIGBUS).with(SIGILL).with(SIGTRAP).with(SIGSYS);
+
+/// Signals whose default action dumps a core (signal(7)).
+pub const DUMPING: SigSet =
+    SYNCHRONOUS.with(SIGQUIT).with(SIGABRT).with(SIGFPE).with(SIGXCPU).with(SIGXFSZ);
 
 /// Everything that is blocked while the shim runs.
 pub const SHIM_MASK: SigSet = SigSet(!SYNCHRONOUS.0);

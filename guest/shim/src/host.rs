@@ -339,6 +339,14 @@ pub(crate) fn setting([option, first, second]: dunix_guest_abi::settings::Argume
     unsafe { syscall(nr::PRCTL, [option, first, second, 0, 0, 0]) }
 }
 
+/// The process's soft limit of a resource (getrlimit(2)), if it has one.
+pub(crate) fn limit(resource: u64) -> Option<u64> {
+    let mut limits = [u64::MAX; 2];
+    // SAFETY: writes the two words only.
+    unsafe { call(nr::GETRLIMIT, [resource, limits.as_mut_ptr() as u64, 0, 0, 0, 0]) }.ok()?;
+    Some(limits[0]).filter(|soft| *soft != u64::MAX)
+}
+
 /// Whether an address is in a shared mapping: only those can be doubled by mremap(2), for which there is no room in their own place.
 pub(crate) fn is_shared(address: u64) -> bool {
     const PAGE: u64 = 4096;

@@ -28,11 +28,7 @@ pub(super) fn fit(thread: &Thread, call: Call) -> Option<Call> {
 /// The process's limit in bytes, if it has one.
 pub(super) fn own() -> Option<u64> {
     const RLIMIT_FSIZE: u64 = 1;
-    let mut limits = [u64::MAX; 2];
-    // SAFETY: writes the two words only.
-    unsafe { host::call(nr::GETRLIMIT, [RLIMIT_FSIZE, limits.as_mut_ptr() as u64, 0, 0, 0, 0]) }
-        .ok()?;
-    Some(limits[0]).filter(|soft| *soft != u64::MAX)
+    host::limit(RLIMIT_FSIZE)
 }
 
 #[inline(never)] // It asks the home in turn.

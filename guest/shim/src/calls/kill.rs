@@ -1,6 +1,6 @@
 //! kill(2) and its kin. A signal to oneself is queued here; others are the daemon's to find.
 
-use super::Answer;
+use super::{Answer, memory};
 use crate::arch::frame::SigInfo as KernelInfo;
 use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
@@ -9,7 +9,7 @@ use crate::signal::{deliver, from_own};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_KILL, OP_TGKILL, SigInfo};
 use dunix_guest_abi::signal::{SI_TKILL, SI_USER};
-use dunix_shim_core::signal::SIGNAL_MAX;
+use dunix_shim_core::signal::{DUMPING, SIGNAL_MAX};
 use dunix_shim_core::{Errno, nr};
 
 /// Handles a call that sends a signal.
@@ -42,7 +42,15 @@ fn kill(thread: &Thread, pid: i32, signal: u64) -> Result<u64, Errno> {
 
 /// Sends a signal to the own process.
 pub(super) fn kill_own(thread: &Thread, signal: u32) -> Result<u64, Errno> {
+    prepare_for(thread, signal);
     deliver::send_process(&from_own(thread, signal, SI_USER))
+}
+
+/// A signal to oneself that has no handler, as that of abort(3), does not enter the shim again.
+fn prepare_for(thread: &Thread, signal: u32) {
+    if DUMPING.has(signal) && thread.process().action(signal).handler == host::SIG_DFL {
+        memory::complete_core(signal);
+    }
 }
 
 /// Sends a signal to a process by its number.
@@ -58,6 +66,7 @@ fn tgkill(thread: &Thread, tgid: u64, tid: u64, signal: u64) -> Result<u64, Errn
         return Err(Errno::EINVAL);
     }
     if id == thread.tid.get() && (group == 0 || group == thread.process().pid()) {
+        prepare_for(thread, signal);
         return deliver::send_thread(&from_own(thread, signal, SI_TKILL));
     }
     ring(OP_TGKILL, [u64::from(group), u64::from(id), u64::from(signal), 0])

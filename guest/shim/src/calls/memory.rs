@@ -11,6 +11,7 @@ use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::doorbell::{OP_AWAIT_PAGES, OP_AWAIT_PLACING};
 use dunix_shim_core::io::PARTS_MAX;
 use dunix_shim_core::memory::{MADV_DONTNEED, MADV_FREE, MADV_GUARD_INSTALL, leaves_mark, outside};
+use dunix_shim_core::signal::DUMPING;
 use dunix_shim_core::{Errno, nr};
 
 /// Some memory has a mark, or had one. Who shares the memory shares this.
@@ -194,11 +195,23 @@ fn remap(args: [u64; 6]) -> Option<Result<u64, Errno>> {
 
 /// Makes a call about the guest's memory when no page is on its way here any more.
 fn with_all_pages(number: u64, args: [u64; 6]) -> Result<u64, Errno> {
+    await_pages();
+    // SAFETY: the guest's own call, outside of the shim's memory. If it were passed on, another move could come first.
+    unsafe { host::call(number, args) }
+}
+
+/// Waits for the pages that follow a move if a signal's default action, which comes next, writes a core: the kernel would put zeros for them.
+pub(crate) fn complete_core(signal: u32) {
+    const RLIMIT_CORE: u64 = 4;
+    if DUMPING.has(signal) && may_lack_pages() && host::limit(RLIMIT_CORE) != Some(0) {
+        await_pages();
+    }
+}
+
+fn await_pages() {
     let parks = park::count();
     let _ = ring(OP_AWAIT_PAGES, [0; 4]);
     COMPLETE_AT.store(parks, Ordering::Relaxed);
-    // SAFETY: the guest's own call, outside of the shim's memory. If it were passed on, another move could come first.
-    unsafe { host::call(number, args) }
 }
 
 fn may_lack_pages() -> bool {

@@ -2,6 +2,7 @@
 
 use super::{SA_NODEFER, SA_ONSTACK, SA_RESETHAND, SA_RESTART, is_fault, is_forced, is_move, veil};
 use crate::arch::frame::{self, AltStack, Context, Handler, SS_AUTODISARM, SigInfo};
+use crate::calls::memory;
 use crate::host;
 use crate::process::Action;
 use crate::rewrite;
@@ -69,6 +70,7 @@ fn by_default(context: &mut Context, info: &SigInfo) {
     if signal::default_action(number) == signal::Default::Ignore {
         return;
     }
+    memory::complete_core(number);
     let plain =
         host::KernelAction { handler: host::SIG_DFL, flags: 0, restorer: 0, mask: SigSet::EMPTY };
     let _ = host::set_action(number, &plain);

@@ -354,7 +354,7 @@ pub(super) fn same(lab: &Lab, program: &str, case: &str) -> Verdict {
 }
 
 /// The same for a program whose children stay with it unless it moves them.
-fn same_here(lab: &Lab, program: &str, case: &str) -> Verdict {
+pub(super) fn same_here(lab: &Lab, program: &str, case: &str) -> Verdict {
     same_with(lab, &script(program, case)?, &["--local"])
 }
 

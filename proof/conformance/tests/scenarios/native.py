@@ -1,16 +1,20 @@
 """What the kernel does for a program of machine code: dumps of its core, calls of i386, addresses by chance."""
 import ctypes, errno, glob, os, re, resource, subprocess, sys
-from nodes import IS_FABRIC, move, node
+from nodes import IS_FABRIC, move, next_node, node
 
 SOURCE = r'''
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
 #include <unistd.h>
 int *kept;
 void inner(int how) { if (how == 'a') abort(); *(volatile int *)0 = 1; }
 void outer(int how) { inner(how); }
-int main(void) {
+int main(int count, char **words) {
     int how, result;
+    // Only what follows a move last is dumped.
+    if (count > 1) madvise(memset(valloc(97 << 20), 0xa5, 97 << 20), 96 << 20, MADV_DONTDUMP);
     *(kept = malloc(sizeof *kept)) = 4711, setbuf(stdout, 0);
     printf("%p %p %p %p\n", main, sbrk(0), stdout, &how);
     while ((how = getchar()) == 'i') {
@@ -21,8 +25,8 @@ int main(void) {
 }
 '''
 
-def start():
-    child = subprocess.Popen('./p', bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+def start(*words):
+    child = subprocess.Popen(['./p', *words], bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     return child, child.stdout.readline().split()
 
 def part_from(pid):
@@ -43,6 +47,16 @@ def cores():
             said = subprocess.check_output(gdb, stderr=subprocess.STDOUT, text=True)
             assert re.search(r'(?s) inner \(.* outer \(.* main \(.*= 4711', said), said
             print(re.findall(r'signal (SIG\w+)', said), oct(os.stat(core).st_mode)), os.remove(core)
+
+def early_cores():
+    """core(5): the file has all memory of who ends just after a move."""
+    resource.setrlimit(resource.RLIMIT_CORE, (resource.RLIM_INFINITY,) * 2)
+    for how in b's', b'a':
+        child, _ = start('large')
+        if IS_FABRIC: subprocess.run([os.environ['DUNIX'], 'move', '--no-wait', str(child.pid), next_node(child.pid)], stdout=subprocess.DEVNULL, check=True)
+        child.stdin.write(how), print(child.wait())
+        [core] = glob.glob('core*')
+        print(open(core, 'rb').read().count(0xa5) >= 1 << 20), os.remove(core)
 
 def i386():
     """getpid(2) by `int 0x80` would tell the host's number: it is refused, and the program goes on. A kernel without such calls kills."""

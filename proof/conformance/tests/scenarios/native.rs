@@ -1,6 +1,6 @@
 //! Core dumps, calls of i386 and random addresses: at another node than the parent's, and after a move.
 
-use super::moved::same;
+use super::moved::{same, same_here};
 use dunix_conformance::Scenario;
 use rustix::process::{Resource, getrlimit};
 
@@ -8,6 +8,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
         lacks: lacks_cores,
         ..Scenario::new("cores_are_dumped", |lab| same(lab, PROGRAM, "cores"))
+    },
+    Scenario {
+        lacks: lacks_cores,
+        ..Scenario::new("cores_are_whole_while_pages_come", |lab| {
+            same_here(lab, PROGRAM, "early_cores")
+        })
     },
     Scenario::new("calls_of_i386_are_refused", |lab| same(lab, PROGRAM, "i386")),
     Scenario {
