@@ -8,6 +8,10 @@ use dunix_guest_abi::layout::{BASE, END};
 pub const MADV_DONTNEED: u32 = 4;
 /// `MADV_FREE`.
 pub const MADV_FREE: u32 = 8;
+/// `MADV_POPULATE_READ`.
+pub const MADV_POPULATE_READ: u32 = 22;
+/// `MADV_POPULATE_WRITE`.
+pub const MADV_POPULATE_WRITE: u32 = 23;
 /// `MADV_GUARD_INSTALL`.
 pub const MADV_GUARD_INSTALL: u32 = 102;
 /// `MAP_DROPPABLE`, `MAP_GROWSDOWN`, `MAP_LOCKED`.

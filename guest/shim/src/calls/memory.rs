@@ -10,7 +10,9 @@ use crate::thread::Thread;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::doorbell::{OP_AWAIT_PAGES, OP_AWAIT_PLACING};
 use dunix_shim_core::io::PARTS_MAX;
-use dunix_shim_core::memory::{MADV_DONTNEED, MADV_FREE, MADV_GUARD_INSTALL, leaves_mark, outside};
+use dunix_shim_core::memory::{
+    MADV_DONTNEED, MADV_FREE, MADV_GUARD_INSTALL, MADV_POPULATE_READ, leaves_mark, outside,
+};
 use dunix_shim_core::signal::DUMPING;
 use dunix_shim_core::{Errno, nr};
 
@@ -190,7 +192,24 @@ fn remap(args: [u64; 6]) -> Option<Result<u64, Errno>> {
     if let Some(error) = refusal_to_remap(args) {
         return Some(Err(error));
     }
-    needs_all_pages(args).then(|| with_all_pages(nr::MREMAP, args))
+    if !needs_pages(args) {
+        return None;
+    }
+    give_way_to_pages();
+    if may_lack_pages() && (is_marked() || !fetch(args[0], args[1])) {
+        await_pages();
+    }
+    // SAFETY: the guest's own call, outside of the shim's memory. If it were passed on, another move could come first.
+    Some(unsafe { host::call(nr::MREMAP, args) })
+}
+
+/// Has the pages of a range come ahead of the others; whether all of them are here now.
+fn fetch(start: u64, bytes: u64) -> bool {
+    /// A longer range is not tried: it may be a file's, which would be read, or hold next to nothing.
+    const BYTES_MAX: u64 = 16 << 20;
+    let args = [start, bytes, MADV_POPULATE_READ.into(), 0, 0, 0];
+    // SAFETY: does what reading would, but fails in place of a signal.
+    bytes <= BYTES_MAX && unsafe { host::call(nr::MADVISE, args) }.is_ok()
 }
 
 /// Makes a call about the guest's memory when no page is on its way here any more.
@@ -229,7 +248,7 @@ pub(super) fn is_plain_advice(args: [u64; 6]) -> bool {
     discards(args) && !may_lack_pages()
 }
 
-/// The kernel takes no page while any thread discards some: threads that took turns would keep them out for ever.
+/// The kernel takes no page while any thread discards or moves some: threads that took turns would keep them out for ever.
 fn give_way_to_pages() {
     let parks = park::count();
     if may_lack_pages() && ring(OP_AWAIT_PLACING, [0; 4]) == Ok(0) {
@@ -247,7 +266,7 @@ pub(super) fn collapses_early(args: [u64; 6]) -> bool {
 
 /// Whether an mremap(2) needs nothing of the shim.
 pub(super) fn is_plain_remap(args: [u64; 6]) -> bool {
-    refusal_to_remap(args).is_none() && !needs_all_pages(args)
+    refusal_to_remap(args).is_none() && !needs_pages(args)
 }
 
 fn refusal_to_remap(args: [u64; 6]) -> Option<Errno> {
@@ -261,8 +280,8 @@ fn refusal_to_remap(args: [u64; 6]) -> Option<Errno> {
 static COMPLETE_AT: AtomicU64 = AtomicU64::new(0);
 
 /// The kernel tells who places pages of an mremap(2) when all else is done (userfaultfd(2)). By then another thread may have used
-/// either place and told of that; and pages that are to be locked would wait for one who waits to be told.
-fn needs_all_pages(args: [u64; 6]) -> bool {
+/// either place and told of that, so no page that moves may be lacking. Pages that are to be locked would wait for one who waits to be told, so none at all may be.
+fn needs_pages(args: [u64; 6]) -> bool {
     let has_threads = || {
         let mut count = 0;
         Thread::for_each(|_| count += 1);

@@ -235,6 +235,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("deep_mappings_part_no_sharers", |lab| odd(lab, "deep_mapping")),
     Scenario::new("empty_core_filters_move", |lab| odd(lab, "no_core")),
     Scenario::new("locked_memory_grows_while_pages_come", |lab| odd(lab, "remapped")),
+    Scenario::new("memory_of_threads_grows_while_pages_come", |lab| odd(lab, "regrown")),
     Scenario::new("own_memory_is_read_while_pages_come", |lab| odd(lab, "own_memory")),
     Scenario::new("memory_is_opened_in_its_folder_while_pages_come", |lab| {
         odd(lab, "memory_in_folder")

@@ -251,6 +251,21 @@ def remapped():
     at = long(ctypes.addressof(ctypes.c_char.from_buffer(memory := following())))
     print(LIBC.mlock(at, long(PAGE)), ctypes.string_at(LIBC.mremap(at, long(PAGE), long(2 * PAGE), MAYMOVE) + PAGE - 1, 2), memory[-1], flush=True), os._exit(0)
 
+def regrown():
+    """mremap(2): threads make memory longer that is still to come, and get places that others have just left."""
+    LIBC.mremap.restype, long, MAYMOVE, PART = ctypes.c_long, ctypes.c_long, 1, 16 * PAGE
+    def grow(first):
+        moved.wait()
+        for at in range(first, first + 32 * PART, PART):
+            to = LIBC.mremap(long(at), long(PART), long(2 * PART), MAYMOVE)
+            found.append(ctypes.string_at(to, 2 * PART) == b'x' * PART + bytes(PART)), LIBC.munmap(long(to), long(2 * PART))
+    memory, moved, found = filled(), threading.Event(), []
+    threads = [threading.Thread(target=grow, args=[late_in(memory) + index * 32 * PART]) for index in range(4)]
+    for thread in threads: thread.start()
+    send_ahead(os.getpid()), moved.set()
+    for thread in threads: thread.join()
+    print(sum(found), set(memory[:120 << 20:PAGE]), flush=True), os._exit(0)
+
 def discarding():
     """madvise(2): pages come though threads do nothing but discard others."""
     subprocess.run(['cc', '-w', '-shared', '-fPIC', '-o', 'd.so', '-xc', '-'], input=b'void discard(char *at) { for (;;) madvise(at, 4096L, 4); }', check=True)

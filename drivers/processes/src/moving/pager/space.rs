@@ -25,7 +25,7 @@ impl Space {
         Space { fault, pending }
     }
 
-    /// mremap(2) has moved pages. Its events are in order with all others: the shim lets only a lone thread move any.
+    /// mremap(2) has moved pages. Its events are in order with all others where that matters: the shim lets only a lone thread move any that are lacking.
     pub(super) fn move_pages(&mut self, from: u64, to: u64, bytes: u64) {
         self.pending.remap(from, to, bytes);
         self.look_again(from, bytes);
