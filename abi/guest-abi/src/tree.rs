@@ -36,6 +36,28 @@ pub const NAMED: &CStr = c"system.dunix.named";
 /// See [`NAMED`].
 pub const NAMED_MODE: u32 = 0o7001;
 
+/// A request of ioctl(2) without an argument: what the calling thread writes by this description goes to the file's end, until it says
+/// [`AS_OPENED`]. Of `RWF_APPEND` FUSE tells nothing but the offset at which its kernel believes the end to be.
+pub const AT_END: u32 = 0xd701;
+
+/// As [`AT_END`], for `RWF_NOAPPEND`: it goes to its offset in spite of `O_APPEND`.
+pub const AT_OFFSET: u32 = 0xd702;
+
+/// See [`AT_END`].
+pub const AS_OPENED: u32 = 0xd700;
+
+/// The request that has to come before pwritev2(2) with these flags, if any.
+#[must_use]
+pub fn aim_of(flags: u64) -> Option<u32> {
+    const RWF_APPEND: u64 = 0x10;
+    const RWF_NOAPPEND: u64 = 0x20;
+    match flags & (RWF_APPEND | RWF_NOAPPEND) {
+        RWF_APPEND => Some(AT_END),
+        RWF_NOAPPEND => Some(AT_OFFSET),
+        _ => None,
+    }
+}
+
 /// The directory that a path's last name lies in, as a path: what becomes of a file is reported by way of it.
 #[must_use]
 pub fn folder_of(path: &[u8]) -> &[u8] {

@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 mod acl;
+mod aims;
 mod convert;
 mod escort;
 mod linger;

@@ -2,6 +2,7 @@
 
 use crate::{
     Instead, Requests, Volume, acl,
+    aims::Aims,
     convert::{self, O_APPEND, O_DSYNC, O_SYNC},
     escort::Asker,
     readers::Readers,
@@ -48,6 +49,7 @@ pub(crate) struct Server {
     pub(crate) ends: Arc<Ends>,
     /// What each thread is about to give a name ([`tree::NAMED`]).
     pub(crate) named: Mutex<HashMap<u32, Ino>>,
+    pub(crate) aims: Aims,
 }
 
 /// So many are remembered; the others find nothing to name.
@@ -325,7 +327,7 @@ impl Filesystem for Server {
         &self,
         request: &Request,
         ino: INodeNo,
-        _: FileHandle,
+        handle: FileHandle,
         offset: u64,
         data: &[u8],
         write: WriteFlags,
@@ -334,10 +336,11 @@ impl Filesystem for Server {
         reply: ReplyWrite,
     ) {
         let from_cache = write.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let aim = self.aims.appends(request.pid(), handle.0);
         let ask = FileRequest::Write {
             ino: convert::ino(ino),
             offset,
-            append: flags.0 & O_APPEND != 0 && !from_cache,
+            append: aim.unwrap_or(flags.0 & O_APPEND != 0) && !from_cache,
             from_cache,
             unprivileged: write.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID),
         };
@@ -371,6 +374,7 @@ impl Filesystem for Server {
     ) {
         let _answering = self.readers.answering(Asker::Nobody);
         self.requests.count("release");
+        self.aims.forget(handle.0);
         self.volume.release(handle.0);
         reply.ok();
     }
@@ -503,16 +507,20 @@ impl Filesystem for Server {
 
     fn ioctl(
         &self,
-        _: &Request,
+        request: &Request,
         _: INodeNo,
-        _: FileHandle,
+        handle: FileHandle,
         _: IoctlFlags,
-        _: u32,
+        command: u32,
         _: &[u8],
         _: u32,
         reply: ReplyIoctl,
     ) {
-        reply.error(convert::errno(ENOTTY));
+        if self.aims.try_note(request.pid(), handle.0, command) {
+            reply.ioctl(0, &[]);
+        } else {
+            reply.error(convert::errno(ENOTTY));
+        }
     }
 
     /// The kernel asks once: files are always ready.

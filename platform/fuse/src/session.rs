@@ -1,6 +1,6 @@
 //! The connection's life, and what the kernel can do.
 
-use crate::{Requests, Volume, mount::MAX_READ_BYTES, readers::Readers, serve::Server};
+use crate::{Requests, Volume, aims::Aims, mount::MAX_READ_BYTES, readers::Readers, serve::Server};
 use dunix_ids::Ino;
 use fuser::{Config, InitFlags, KernelConfig, SessionACL};
 use rustix::fd::OwnedFd;
@@ -139,6 +139,7 @@ impl Session {
             id_first,
             ends: Arc::default(),
             named: Mutex::default(),
+            aims: Aims::default(),
         };
         let mut config = Config::default();
         config.acl = SessionACL::All;

@@ -5,6 +5,7 @@
 //! callers themselves.
 
 pub mod advise;
+pub mod aimed;
 pub mod arena;
 pub mod capabilities;
 pub mod cgroup;

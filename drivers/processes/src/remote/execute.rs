@@ -23,16 +23,14 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_ids::NodeId;
 use dunix_linux::waiting_call::briefly;
-use dunix_linux::{Errno, Result, plain_calls, terminal_calls};
+use dunix_linux::{Errno, Result, aimed, plain_calls, terminal_calls};
 use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind};
 use dunix_wire::processes::{CallArguments, CallExtra, CallOutcome, CallerJob, RemoteCallRequest};
 use rustix::fs::{FileType, Mode, OFlags, SeekFrom, fstat, major, minor};
-use rustix::io::{ReadWriteFlags, pwritev2};
 use rustix::net::sockopt;
 use rustix::pipe::{PipeFlags, SpliceFlags, pipe_with, tee};
 use rustix::pty::OpenptFlags;
 use rustix::termios::{LocalModes, SpecialCodeIndex};
-use std::io::IoSlice;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
@@ -558,8 +556,7 @@ fn on_file(object: &Object, call: CallArguments) -> Result<Done> {
         }
         CallArguments::Write { data } => Ok(value(rustix::io::write(&object.original, &data)?)),
         CallArguments::WriteWith { data, offset, flags } => {
-            let flags = ReadWriteFlags::from_bits_retain(flags);
-            Ok(value(pwritev2(&object.original, &[IoSlice::new(&data)], offset, flags)?))
+            Ok(value(aimed::write(object.original.as_fd(), &data, offset, flags)?))
         }
         CallArguments::Seek { offset, whence } => seek(object, offset, whence),
         // Answered before, for every kind of object.

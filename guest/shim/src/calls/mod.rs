@@ -2,6 +2,7 @@
 //!
 //! What is not named here is passed on: issued unchanged in the guest's own context.
 
+mod aimed;
 mod by_name;
 mod clone3;
 pub(crate) mod copy;
@@ -325,6 +326,7 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         nr::MOUNT | nr::UMOUNT2 | nr::MOVE_MOUNT => {
             return Some(mount::handle(thread, context, number, args));
         }
+        nr::PWRITEV2 => return aimed::try_write(number, args).map(Answer::Return),
         nr::LINKAT => return Some(nameless::link(context, args)),
         nr::FLOCK => return Some(flock::handle(thread, context, args)),
         nr::TRUNCATE => return Some(lease::truncate(thread, context, args)),

@@ -68,6 +68,9 @@ pub(crate) fn run(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) ->
     let done = match takes(thread, number, &args).then(|| attempt(thread, mask, number, args)) {
         Some(Attempt::Ended(result)) => return result,
         Some(Attempt::Here(0)) if thread.has_signal(mask) => return gadget::NOT_BEGUN,
+        Some(Attempt::Here(0)) if let Some(result) = super::aimed::try_write(number, args) => {
+            return result;
+        }
         Some(Attempt::Here(done)) if thread.has_signal(mask) => return done.cast_signed(),
         Some(Attempt::Here(done)) => done,
         None => 0,

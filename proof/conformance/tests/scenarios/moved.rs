@@ -62,6 +62,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("connections_wait_for_a_descriptor", |lab| sockets(lab, "full")),
     Scenario::new("status_needs_no_room_in_files", |lab| overlooked(lab, "forbidden")),
     Scenario::new("writes_elsewhere_keep_their_flags", |lab| overlooked(lab, "flagged")),
+    Scenario::new("appends_by_flag_overwrite_nothing", |lab| overlooked(lab, "appended")),
     Scenario::new("others_open_what_was_left_behind", |lab| overlooked(lab, "borrowed")),
     Scenario::new("what_is_taken_outlives_its_close", |lab| overlooked(lab, "snatched")),
     Scenario::new("endless_timers_move", |lab| overlooked(lab, "endless")),

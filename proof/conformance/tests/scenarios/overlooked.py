@@ -319,6 +319,21 @@ def forbidden():
     print(open("/proc/self/stat").read().split()[0] == str(os.getpid()), "Threads:" in open("/proc/self/status").read(), " / " in open("/proc/self/mountinfo").read())
 
 
+def appended():
+    """pwritev2(2): `RWF_APPEND` by turns at two nodes, and `RWF_NOAPPEND`; each holds for its call alone."""
+    NOAPPEND = 0x20
+    opened = lambda: [os.open("f", os.O_WRONLY | os.O_CREAT | flag) for flag in (0, os.O_APPEND)]
+    far = opened()
+    with away():
+        both = far, opened()
+        for letter, (plain, _) in zip(b"abcdefgh", both * 4):
+            os.pwritev(plain, [bytes([letter])], 0, os.RWF_APPEND)
+        print(open("f").read())
+        for at, (plain, appending) in enumerate(both):
+            os.pwrite(plain, b"P", at), outcome(os.pwritev, appending, [b"N"], 2 + at, NOAPPEND), os.write(appending, b"E")
+        print(open("f").read())
+
+
 def flagged():
     """pwritev2(2): its flags hold for files that have stayed behind; read(2) of no bytes waits for none."""
     files, (reader, writer), counter = [os.memfd_create("m"), os.open("f", os.O_RDWR | os.O_CREAT)], os.pipe(), os.eventfd(0)
