@@ -1,13 +1,13 @@
 //! Locks for open file descriptions that live here and are used from other nodes.
 
-use crate::{Answer, Call, How, Locks};
+use crate::{Answer, Call, How, Locks, list};
 use dunix_ids::{Ino, Pid};
 use dunix_linux::description_locks::{LockAct, PartLock};
 use dunix_wire::locks::{Lock, LockKind, LockOwner};
 use rustix::io::Errno;
 use std::{
-    os::fd::{AsFd, OwnedFd},
-    sync::{Arc, atomic::Ordering},
+    os::fd::{AsFd, BorrowedFd, OwnedFd},
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
     time::Duration,
 };
 use tokio::sync::Notify;
@@ -18,6 +18,9 @@ const TRY_MAX: Duration = Duration::from_millis(16);
 
 /// When the authority is asked again though it has not called: it forgets those who wait when it ends, or their process leaves this node.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
+
+/// Held while a whole file is locked, and from a look at such a lock until it is given up. Neither waits.
+static WHOLE: Mutex<()> = Mutex::new(());
 
 /// What a description that lives here is to do about a lock.
 #[derive(Debug)]
@@ -55,8 +58,10 @@ impl Locks {
         lock: &FileLock,
         cancelled: &Notify,
     ) -> Result<Option<PartLock>, Errno> {
+        let mut converts =
+            lock.act == LockAct::Whole(Some(true)) && list::may_share(lock.descriptor.as_fd());
         let Some((pid, tid)) = lock.waiter else {
-            return match self.try_here(lock, self.number_call(), How::Try).await? {
+            return match self.try_here(lock, self.number_call(), How::Try, converts).await? {
                 Tried::Done(found) => Ok(found),
                 Tried::Waits => Err(Errno::NOLCK),
             };
@@ -67,12 +72,14 @@ impl Locks {
         let mut next = TRY_FIRST;
         let errno = loop {
             // A question is not cancelled: the authority would give him a place after he has given it up.
-            let pause = match self.try_here(lock, call, How::Wait).await {
+            let pause = match self.try_here(lock, call, How::Wait, converts).await {
                 Ok(Tried::Done(found)) => return Ok(found),
                 Ok(Tried::Waits) => ASK_AGAIN,
                 Err(Errno::AGAIN) => next,
                 Err(errno) => break errno,
             };
+            // What the description has from now on, another call has locked.
+            converts = false;
             next = (next * 2).min(TRY_MAX);
             tokio::select! {
                 biased;
@@ -84,7 +91,14 @@ impl Locks {
         Err(errno)
     }
 
-    async fn try_here(&self, lock: &FileLock, call: Call, how: How) -> Result<Tried, Errno> {
+    /// `converts`: a shared lock of the whole file is to become an exclusive one.
+    async fn try_here(
+        &self,
+        lock: &FileLock,
+        call: Call,
+        how: How,
+        converts: bool,
+    ) -> Result<Tried, Errno> {
         let run = |act: LockAct| -> Result<Tried, Errno> {
             Ok(Tried::Done(act.run(lock.descriptor.as_fd())?.map(|found| self.with_holder(found))))
         };
@@ -103,18 +117,18 @@ impl Locks {
         }
         let kind = if is_exclusive { LockKind::Write } else { LockKind::Read };
         let pending = Pending(self, call);
-        match (
-            self.ask_about(pending.1, (ino, Lock { owner, kind, first, last }), how).await,
-            lock.act,
-        ) {
-            (Answer::Granted, act) => run(act),
-            // As the kernel does when a lock is to be another one and is in others' way.
-            (Answer::Taken(_), LockAct::Whole(_)) => {
-                run(LockAct::Whole(None)).and(Err(Errno::AGAIN))
+        let answer = self.ask_about(pending.1, (ino, Lock { owner, kind, first, last }), how).await;
+        if converts && matches!(answer, Answer::Taken(_) | Answer::Waits) {
+            give_up_shared(lock.descriptor.as_fd())?;
+        }
+        match (answer, lock.act) {
+            (Answer::Granted, act @ LockAct::Whole(_)) => {
+                let _turn = WHOLE.lock().unwrap_or_else(PoisonError::into_inner);
+                run(act)
             }
-            (Answer::Waits, LockAct::Whole(_)) => run(LockAct::Whole(None)).and(Ok(Tried::Waits)),
+            (Answer::Granted, act) => run(act),
             (Answer::Waits, _) => Ok(Tried::Waits),
-            (Answer::Taken(_), LockAct::Set(_)) => Err(Errno::AGAIN),
+            (Answer::Taken(_), LockAct::Whole(_) | LockAct::Set(_)) => Err(Errno::AGAIN),
             (Answer::Taken(Lock { owner, kind, first, last }), LockAct::Test(_)) => {
                 let pid =
                     if let LockOwner::Process(pid) = owner { pid.get().cast_signed() } else { -1 };
@@ -135,6 +149,15 @@ impl Locks {
     }
 }
 
+/// As the kernel does when a lock is to be another one and is in others' way. The refusal may be older than what another call was granted.
+fn give_up_shared(descriptor: BorrowedFd<'_>) -> Result<(), Errno> {
+    let _turn = WHOLE.lock().unwrap_or_else(PoisonError::into_inner);
+    if list::may_share(descriptor) {
+        LockAct::Whole(None).run(descriptor)?;
+    }
+    Ok(())
+}
+
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.0.local().afar.remove(&self.1);
@@ -144,5 +167,23 @@ impl Drop for Waiting<'_> {
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
         self.0.local().pending.remove(&self.1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustix::fs::{MemfdFlags, memfd_create};
+    use std::{fs::File, os::fd::AsRawFd};
+
+    #[test]
+    fn a_late_refusal_leaves_an_exclusive_lock() {
+        for (is_exclusive, then) in [(false, Ok(None)), (true, Err(Errno::AGAIN))] {
+            let file = memfd_create("locked", MemfdFlags::CLOEXEC).unwrap();
+            let other = File::open(format!("/proc/self/fd/{}", file.as_raw_fd())).unwrap();
+            LockAct::Whole(Some(is_exclusive)).run(file.as_fd()).unwrap();
+            give_up_shared(file.as_fd()).unwrap();
+            assert_eq!(LockAct::Whole(Some(true)).run(other.as_fd()), then);
+        }
     }
 }

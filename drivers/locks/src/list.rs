@@ -7,6 +7,7 @@ use rustix::fs::{AtFlags, CWD, OFlags, StatxFlags, statx};
 use std::{
     fs::File,
     io::{self, Read},
+    os::fd::{AsRawFd, BorrowedFd},
 };
 
 /// A file system's number: major, minor.
@@ -99,6 +100,14 @@ fn by_descriptors() -> io::Result<String> {
     }
     look_at("self")?;
     Ok(lines)
+}
+
+/// Whether a description has a shared lock of its whole file, or that cannot be found out.
+pub(crate) fn may_share(descriptor: BorrowedFd<'_>) -> bool {
+    let path = format!("/proc/self/fdinfo/{}", descriptor.as_raw_fd());
+    let Ok(info) = std::fs::read_to_string(path) else { return true };
+    let mut locks = info.lines().filter_map(|line| entry(line.strip_prefix("lock:")?));
+    locks.any(|lock| lock.holder == Holder::Flock && lock.kind == LockKind::Read)
 }
 
 fn entry(line: &str) -> Option<Entry> {
