@@ -251,6 +251,8 @@ fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64
         nr::GETPID => Answer::Return(i64::from(thread.process().pid())),
         nr::GETTID => Answer::Return(i64::from(thread.tid.get())),
         nr::PTRACE => trace::ptrace(thread, context, args),
+        // Every child and every program makes it, and would fault in the text that the last arm goes through.
+        nr::SET_ROBUST_LIST if has_daemon() => robust::set_robust_list(thread, args).into(),
         nr::RSEQ => rseq(thread, args).into(),
         nr::LANDLOCK_CREATE_RULESET => landlock::create_ruleset(args),
         nr::LANDLOCK_RESTRICT_SELF => landlock::restrict_self(args),
@@ -344,7 +346,6 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         nr::INOTIFY_ADD_WATCH => return Some(watch::add(GuestAddr(args[1]))),
         nr::EPOLL_CTL => return epoll::refused(thread, args).map(|error| Answer::from(Err(error))),
         nr::GETDENTS64 => return Some(entries::getdents64(thread, context, args)),
-        nr::SET_ROBUST_LIST => return Some(robust::set_robust_list(thread, args).into()),
         _ if descriptor::is_open(number) => {
             return Some(descriptor::opened(thread, context, number, args));
         }
