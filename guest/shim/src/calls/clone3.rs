@@ -64,12 +64,9 @@ fn read(at: GuestAddr, bytes: u64) -> Result<[u64; WORDS], Errno> {
     if bytes < (WORDS_MIN * 8) as u64 {
         return Err(Errno::EINVAL);
     }
-    let mut words = [0; WORDS];
-    for (index, word) in words.iter_mut().enumerate() {
-        let offset = (index * 8) as u64;
-        if offset + 8 <= bytes {
-            *word = guest::read(at.plus(offset))?;
-        }
-    }
-    Ok(words)
+    // At once: C libraries block all signals for this call, and then each read costs a question to the kernel.
+    let mut words = [[0u8; 8]; WORDS];
+    let known = WORDS.min(host::to_usize(bytes / 8));
+    guest::read_bytes(at, words[..known].as_flattened_mut())?;
+    Ok(words.map(u64::from_ne_bytes))
 }
