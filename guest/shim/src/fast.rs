@@ -24,7 +24,7 @@ use crate::thread::Thread;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use dunix_guest_abi::arena::SLOT_TRACED;
 use dunix_shim_core::rewrite::TRAP_FROM_TAIL;
-use dunix_shim_core::signal::{SHIM_MASK, SIGCHLD};
+use dunix_shim_core::signal::SHIM_MASK;
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
@@ -215,10 +215,10 @@ pub(crate) fn end(thread: &Thread, context: &mut Context) -> bool {
 
 /// rt_sigaction(2), unless the daemon has to know.
 pub(crate) fn rt_sigaction(thread: &Thread, args: [u64; 6]) -> Quick {
-    if has_daemon() && args[0] == u64::from(SIGCHLD) {
-        return Quick::Trap;
+    match action::rt_sigaction(thread, args, false) {
+        Err(Errno::EAGAIN) => Quick::Trap,
+        result => result.into(),
     }
-    action::rt_sigaction(thread, args).into()
 }
 
 /// rt_sigprocmask(2) by the kernel, which keeps the guest's mask here.

@@ -210,7 +210,7 @@ fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64
         return answer;
     }
     match number {
-        nr::RT_SIGACTION => action::rt_sigaction(thread, args).into(),
+        nr::RT_SIGACTION => action::rt_sigaction(thread, args, true).into(),
         nr::RT_SIGPROCMASK => mask::rt_sigprocmask(thread, context, args).into(),
         nr::RT_SIGPENDING => mask::rt_sigpending(thread, context, args).into(),
         nr::RT_SIGRETURN => {

@@ -57,8 +57,8 @@ fn for_kernel(number: u32, action: &Action) -> Option<KernelAction> {
     })
 }
 
-/// rt_sigaction(2).
-pub(crate) fn rt_sigaction(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
+/// rt_sigaction(2). Unless it `may_ring`, a change that the daemon has to know of is not made: `EAGAIN`.
+pub(crate) fn rt_sigaction(thread: &Thread, args: [u64; 6], may_ring: bool) -> Result<u64, Errno> {
     let number = u32::try_from(args[0]).map_err(|_| Errno::EINVAL)?;
     let (new, old) = (GuestAddr(args[1]), GuestAddr(args[2]));
     if args[3] != 8 || number == 0 || number > SIGNAL_MAX {
@@ -68,9 +68,13 @@ pub(crate) fn rt_sigaction(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno
     if new.is_some() && (number == SIGKILL || number == SIGSTOP) {
         return Err(Errno::EINVAL);
     }
+    let concerns_daemon = number == SIGCHLD && has_daemon();
     let previous = thread.process().with_action(number, |action| {
         let previous = *action;
         if let Some(new) = new {
+            if concerns_daemon && !may_ring && child_policy(&new) != child_policy(&previous) {
+                return Err(Errno::EAGAIN);
+            }
             *action = Action { mask: new.mask.without(NEVER_BLOCKED), ..new };
             // posix_spawn(3) sets every signal in the child, most to what they are.
             if discards(number, action)
@@ -79,12 +83,12 @@ pub(crate) fn rt_sigaction(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno
                 install(number, action);
             }
         }
-        previous
-    });
+        Ok(previous)
+    })?;
     if new.is_some_and(|new| new.handler == host::SIG_IGN) {
         veil::discard(thread, SigSet::EMPTY.with(number));
     }
-    if number == SIGCHLD && has_daemon() {
+    if concerns_daemon && may_ring {
         tell_child_policy(thread.process());
     }
     if !old.is_null() {
@@ -95,9 +99,15 @@ pub(crate) fn rt_sigaction(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno
 
 /// Tells the daemon what SIGCHLD means to the process: it decides which children leave zombies.
 fn tell_child_policy(process: &Process) {
+    let policy = child_policy(&process.action(SIGCHLD));
+    if process.child_policy.swap(policy, Ordering::Relaxed) != policy {
+        let _ = ring(OP_CHILD_POLICY, [policy, 0, 0, 0]);
+    }
+}
+
+fn child_policy(action: &Action) -> u64 {
     const SA_NOCLDSTOP: u64 = 1;
     const SA_NOCLDWAIT: u64 = 2;
-    let action = process.action(SIGCHLD);
     let mut policy = 0;
     if action.handler == host::SIG_IGN || action.flags & SA_NOCLDWAIT != 0 {
         policy |= CHILDREN_REAPED;
@@ -105,9 +115,7 @@ fn tell_child_policy(process: &Process) {
     if action.flags & SA_NOCLDSTOP != 0 {
         policy |= STOPS_SILENT;
     }
-    if process.child_policy.swap(policy, Ordering::Relaxed) != policy {
-        let _ = ring(OP_CHILD_POLICY, [policy, 0, 0, 0]);
-    }
+    policy
 }
 
 /// Takes over which signals are ignored, which an exec keeps: as the old image has said, or as the kernel knows.
