@@ -1,6 +1,6 @@
 //! Copies between shim and guest memory, and exchanges in it; a fault ends them instead of the process.
 
-use core::arch::global_asm;
+use core::arch::{asm, global_asm};
 
 unsafe extern "C" {
     fn dunix_copy(to: *mut u8, from: *const u8, bytes: usize) -> usize;
@@ -81,8 +81,21 @@ global_asm!(
 /// # Safety
 /// One side is memory of the shim, valid for `bytes`; the other is any address of the guest's.
 pub(crate) unsafe fn copy(to: *mut u8, from: *const u8, bytes: usize) -> usize {
-    // SAFETY: forwarded from the caller; faults are caught by `fixup`.
-    unsafe { dunix_copy(to, from, bytes) }
+    let missing: usize;
+    // The compiler's own call would be an indirect one.
+    // SAFETY: forwarded from the caller; it changes these registers only, and faults are caught by `fixup`.
+    unsafe {
+        asm!(
+            "call {copy}",
+            copy = sym dunix_copy,
+            inout("rdi") to => _,
+            inout("rsi") from => _,
+            in("rdx") bytes,
+            out("rcx") _,
+            out("rax") missing,
+        );
+    }
+    missing
 }
 
 /// Puts `new` in the place of `expected`; returns what was there, `None` after a fault.

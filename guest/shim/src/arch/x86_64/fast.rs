@@ -15,7 +15,7 @@ use super::frame::{Context, Registers};
 use super::gadget::NOT_BEGUN;
 use crate::rewrite;
 use crate::thread::Thread;
-use core::arch::global_asm;
+use core::arch::{asm, global_asm};
 use core::mem::offset_of;
 use core::sync::atomic::{AtomicU8, Ordering};
 use dunix_shim_core::rewrite::TRAP_FROM_TAIL;
@@ -54,7 +54,8 @@ static dunix_fast_special: [AtomicU8; SPECIAL] = [const { AtomicU8::new(0) }; SP
 
 unsafe extern "C" {
     fn dunix_fast();
-    fn dunix_quick(request: *const super::gadget::Request) -> i64;
+    /// Takes and changes the registers that a system call does.
+    fn dunix_quick();
     static dunix_fast_kept: u8;
     static dunix_fast_tsc: u8;
     static dunix_fast_tsc_end: u8;
@@ -234,13 +235,6 @@ global_asm!(
     ".balign 16",
     ".globl dunix_quick",
     "dunix_quick:",
-    "mov rax, [rdi + 8]",
-    "mov rsi, [rdi + 24]",
-    "mov rdx, [rdi + 32]",
-    "mov r10, [rdi + 40]",
-    "mov r8, [rdi + 48]",
-    "mov r9, [rdi + 56]",
-    "mov rdi, [rdi + 16]",
     // A call leaves the address behind it in rcx: what an earlier one left must not be taken for this one's.
     "xor ecx, ecx",
     ".globl dunix_quick_open",
@@ -333,9 +327,24 @@ pub(crate) fn ticks() -> u64 {
 /// # Safety
 /// As for [`super::syscall`].
 pub(crate) unsafe fn call(nr: u64, args: [u64; 6]) -> i64 {
-    let mask = dunix_shim_core::signal::SigSet::EMPTY;
-    // SAFETY: forwarded from the caller.
-    unsafe { dunix_quick(&super::gadget::Request { mask, nr, args }) }
+    let result: i64;
+    // SAFETY: it changes rax, rcx and r11 only; the rest is forwarded from the caller.
+    unsafe {
+        asm!(
+            "call {quick}",
+            quick = sym dunix_quick,
+            inlateout("rax") nr.cast_signed() => result,
+            in("rdi") args[0],
+            in("rsi") args[1],
+            in("rdx") args[2],
+            in("r10") args[3],
+            in("r8") args[4],
+            in("r9") args[5],
+            lateout("rcx") _,
+            lateout("r11") _,
+        );
+    }
+    result
 }
 
 /// Takes a context out of the fast path's machine code, to where the guest is or makes its call anew.
