@@ -3,6 +3,7 @@
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
+#include <poll.h>
 #include <pthread.h>
 #include <setjmp.h>
 #include <signal.h>
@@ -97,6 +98,7 @@ static void probe(int site, uint64_t *seed) {
     struct registers in, out;
     char bytes[8] = "xxxxxxx";
     sigset_t some, old;
+    struct pollfd ready = {zero, POLLIN, 0};
     for (unsigned i = 0; i < sizeof in / 8; i++) ((uint64_t *)&in)[i] = next(seed);
     in.flags = 0x202 | (next(seed) >> 20 & ARITHMETIC);
     long want = 0;
@@ -111,6 +113,7 @@ static void probe(int site, uint64_t *seed) {
         // What a handler is chosen by changes while signals come.
         in.rax = SYS_rt_sigaction; in.rdi = SIGUSR2; in.rsi = (long)&actions[next(seed) >> 33 & 1]; in.rdx = 0; in.r10 = 8;
         break;
+    case 5: in.rax = SYS_poll; in.rdi = (long)&ready; in.rsi = 1; in.rdx = 1000; want = 1; break;
     default: in.rax = SYS_write; in.rdi = sink; in.rsi = (long)bytes; in.rdx = 5; want = 5; break;
     }
     out = in;

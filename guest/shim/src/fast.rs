@@ -10,7 +10,8 @@
 //! call. So no handler waits for a lock that its own thread holds.
 
 use crate::arch::fast::{
-    self, CLASS_PID, CLASS_QUICK, CLASS_RECEIVE, CLASS_TID, CLASS_TRANSFER, CLASS_TRAP, Frame,
+    self, CLASS_PID, CLASS_POLL, CLASS_QUICK, CLASS_RECEIVE, CLASS_TID, CLASS_TRANSFER, CLASS_TRAP,
+    Frame,
 };
 use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget::{self, NOT_BEGUN};
@@ -51,6 +52,8 @@ impl From<Result<u64, Errno>> for Quick {
 const fn class(number: u64) -> u8 {
     match number {
         nr::READ | nr::WRITE | nr::READV | nr::WRITEV | nr::LSEEK => CLASS_TRANSFER,
+        nr::PREAD64 | nr::PWRITE64 | nr::EPOLL_WAIT => CLASS_TRANSFER,
+        nr::POLL => CLASS_POLL,
         nr::RECVFROM => CLASS_RECEIVE,
         nr::GETPID => CLASS_PID,
         nr::GETTID => CLASS_TID,

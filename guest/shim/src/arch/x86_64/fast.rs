@@ -3,7 +3,7 @@
 //! ```text
 //! stub (rcx = tail) -> dunix_fast: by number
 //!    own numbers         answered                                    -> tail
-//!    read, write ...     plain descriptor: time noted                -> pass-on stub -> tail
+//!    read, poll ...      plain descriptors: time noted               -> pass-on stub -> tail
 //!    other hot calls     registers saved on the shim's stack, quick  -> tail | pass-on stub | trap
 //!    all others                                                      -> the slot's trap (SIGSYS)
 //! ```
@@ -31,14 +31,16 @@ pub(crate) struct Frame {
 pub(crate) const CLASS_TRAP: u8 = 0;
 /// read(2) and kin, passed on if the descriptor is plain.
 pub(crate) const CLASS_TRANSFER: u8 = 1;
-/// getpid(2).
-pub(crate) const CLASS_PID: u8 = 2;
-/// gettid(2).
-pub(crate) const CLASS_TID: u8 = 3;
 /// Calls that [`crate::fast::quick`] looks at.
-pub(crate) const CLASS_QUICK: u8 = 4;
+pub(crate) const CLASS_QUICK: u8 = 2;
+/// poll(2), passed on if all descriptors are plain.
+pub(crate) const CLASS_POLL: u8 = 3;
+/// getpid(2).
+pub(crate) const CLASS_PID: u8 = 4;
+/// gettid(2).
+pub(crate) const CLASS_TID: u8 = 5;
 /// recvfrom(2): [`CLASS_QUICK`] with `MSG_ERRQUEUE`, else [`CLASS_TRANSFER`].
-pub(crate) const CLASS_RECEIVE: u8 = 5;
+pub(crate) const CLASS_RECEIVE: u8 = 6;
 
 /// Numbers that have a class of their own; greater ones are [`CLASS_QUICK`].
 pub(crate) const CLASSES: usize = 256;
@@ -51,6 +53,8 @@ static dunix_fast_classes: [AtomicU8; CLASSES] = [const { AtomicU8::new(CLASS_TR
 /// Not 0: the descriptor is or was not plain.
 #[unsafe(no_mangle)]
 static dunix_fast_special: [AtomicU8; SPECIAL] = [const { AtomicU8::new(0) }; SPECIAL];
+/// Not 0: some descriptor is or was not plain. Until then the pages of that table are not touched.
+static HAS_SPECIAL: AtomicU8 = AtomicU8::new(0);
 
 unsafe extern "C" {
     fn dunix_fast();
@@ -82,13 +86,25 @@ global_asm!(
     "mov gs:[{number}], rax",
     "mov ecx, dword ptr gs:[{number} + 1]",
     "jrcxz 2f",
+    "dunix_fast_other:",
     "jmp dunix_fast_save",
     "2:",
     "movzx ecx, al",
     "lea r11, [rip + dunix_fast_classes]",
     "movzx ecx, byte ptr [r11 + rcx]",
-    "lea r11, [rip + dunix_fast_table]",
-    "jmp qword ptr [r11 + rcx * 8]",
+    // The classes in their order. An indirect jump is foreseen badly behind a system call.
+    "jrcxz dunix_fast_trap",
+    "lea ecx, [rcx - 1]",
+    "jrcxz dunix_fast_transfer",
+    "lea ecx, [rcx - 1]",
+    "jrcxz dunix_fast_other",
+    "lea ecx, [rcx - 1]",
+    "jrcxz dunix_fast_poll",
+    "lea ecx, [rcx - 1]",
+    "jrcxz dunix_fast_pid",
+    "lea ecx, [rcx - 1]",
+    "jrcxz dunix_fast_tid",
+    "jmp dunix_fast_receive",
     "dunix_fast_trap:",
     "mov rcx, gs:[{ret}]",
     "lea rcx, [rcx + {trap}]",
@@ -108,16 +124,21 @@ global_asm!(
     "movzx ecx, ch",
     "jrcxz dunix_fast_transfer",
     "jmp dunix_fast_save",
-    ".balign 16",
-    "dunix_fast_transfer:",
-    "mov r11, gs:[{slot_flags}]",
-    "mov ecx, [r11]",
+    "dunix_fast_poll:",
+    "movzx ecx, byte ptr [rip + {has_special}]",
     "jrcxz 3f",
     "jmp dunix_fast_save",
-    "3:",
+    "dunix_fast_transfer:",
+    "movzx ecx, byte ptr [rip + {has_special}]",
+    "jrcxz 3f",
     "movzx ecx, di",
     "lea r11, [rip + dunix_fast_special]",
     "movzx ecx, byte ptr [r11 + rcx]",
+    "jrcxz 3f",
+    "jmp dunix_fast_save",
+    "3:",
+    "mov r11, gs:[{slot_flags}]",
+    "mov ecx, [r11]",
     "jrcxz 4f",
     "jmp dunix_fast_save",
     "4:",
@@ -251,12 +272,6 @@ global_asm!(
     "mov rax, {not_begun}",
     "ret",
     ".popsection",
-    ".pushsection .rodata.fast,\"a\",@progbits",
-    ".balign 8",
-    "dunix_fast_table:",
-    ".quad dunix_fast_trap, dunix_fast_transfer, dunix_fast_pid, dunix_fast_tid, dunix_fast_save",
-    ".quad dunix_fast_receive",
-    ".popsection",
     ret = const offset_of!(Thread, pass_return),
     number = const offset_of!(Thread, pass_number),
     start = const offset_of!(Thread, pass_start),
@@ -274,6 +289,7 @@ global_asm!(
     trap = const TRAP_FROM_TAIL,
     trapped = const TRAPPED_NUMBER,
     not_begun = const NOT_BEGUN,
+    has_special = sym HAS_SPECIAL,
     quick = sym crate::fast::quick,
     r8 = const offset_of!(Frame, regs) + offset_of!(Registers, r8),
     r9 = const offset_of!(Frame, regs) + offset_of!(Registers, r9),
@@ -310,6 +326,7 @@ pub(crate) fn set_classes(classes: &[u8; CLASSES]) {
 
 /// From now on calls on the descriptor are looked at.
 pub(crate) fn note_special(fd: i32) {
+    HAS_SPECIAL.store(1, Ordering::Relaxed);
     if let Some(entry) = usize::try_from(fd).ok().and_then(|fd| dunix_fast_special.get(fd)) {
         entry.store(1, Ordering::Relaxed);
     }
