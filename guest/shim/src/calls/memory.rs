@@ -220,9 +220,14 @@ fn with_all_pages(number: u64, args: [u64; 6]) -> Result<u64, Errno> {
 }
 
 /// Waits for the pages that follow a move if a signal's default action, which comes next, writes a core: the kernel would put zeros for them.
+/// Not with other threads, which would run on, and might end the process as if nothing had happened.
 pub(crate) fn complete_core(signal: u32) {
     const RLIMIT_CORE: u64 = 4;
-    if DUMPING.has(signal) && may_lack_pages() && host::limit(RLIMIT_CORE) != Some(0) {
+    if DUMPING.has(signal)
+        && may_lack_pages()
+        && !has_threads()
+        && host::limit(RLIMIT_CORE) != Some(0)
+    {
         await_pages();
     }
 }
@@ -282,13 +287,14 @@ static COMPLETE_AT: AtomicU64 = AtomicU64::new(0);
 /// The kernel tells who places pages of an mremap(2) when all else is done (userfaultfd(2)). By then another thread may have used
 /// either place and told of that, so no page that moves may be lacking. Pages that are to be locked would wait for one who waits to be told, so none at all may be.
 fn needs_pages(args: [u64; 6]) -> bool {
-    let has_threads = || {
-        let mut count = 0;
-        Thread::for_each(|_| count += 1);
-        count > 1
-    };
     let may_move = if args[3] == MREMAP_MAYMOVE { args[2] > args[1] } else { args[3] != 0 };
     may_move && may_lack_pages() && (is_marked() || has_threads())
+}
+
+fn has_threads() -> bool {
+    let mut count = 0;
+    Thread::for_each(|_| count += 1);
+    count > 1
 }
 
 /// The size of a segment of System V; `None` if it cannot be attached anyway.
