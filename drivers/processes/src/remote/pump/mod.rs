@@ -13,7 +13,7 @@
 mod local;
 mod writes;
 
-use super::bearing::{Bearer, Borne, Message};
+use super::bearing::{Bearer, Borne};
 use super::relay::{Course, Order, Orders, Relay};
 use super::senders::{Author, Writer};
 use super::watch::has_hung_up;
