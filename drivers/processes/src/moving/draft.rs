@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// Longest wait for the target to make ready; that only shortens the time that the process stands still.
+/// Longest wait for the target to make ready, for each process of a move and up to [`COPY_READY_WAIT`]; that only shortens the time that the process stands still.
 const READY_WAIT: Duration = Duration::from_millis(200);
 /// The same if memory is to be copied into the draft, without which the process may stand still for all of it; and how often that is tried:
 /// what is read of a process that changes its mappings need not fit together.
@@ -218,14 +218,17 @@ impl Node {
     pub(super) async fn foretell_all(
         self: &Arc<Node>,
         id: MoveId,
-        pids: impl Iterator<Item = Pid>,
+        pids: &[Pid],
         (to, wish): (NodeId, MoveWish),
     ) -> BTreeMap<Pid, Arc<Draft>> {
         let mut foretelling = JoinSet::new();
-        for pid in pids {
+        // They share the target's processors, and what is late is made a second time while all stand still.
+        let within = pids.iter().map(|_| READY_WAIT).sum::<Duration>().min(COPY_READY_WAIT);
+        for &pid in pids {
             let node = self.clone();
-            let foretold =
-                async move { Some((pid, Arc::new(node.foretell(id, pid, (to, wish)).await?))) };
+            let foretold = async move {
+                Some((pid, Arc::new(node.foretell(id, pid, (to, wish), within).await?)))
+            };
             foretelling.spawn_on(foretold, &self.runtime);
         }
         let mut drafts = BTreeMap::new();
@@ -240,10 +243,11 @@ impl Node {
         id: MoveId,
         pid: Pid,
         (to, wish): (NodeId, MoveWish),
+        within: Duration,
     ) -> Option<Draft> {
         let whom = (pid, self.look(|state| state.host_pid(pid))?);
         let Some(rounds) = Rounds::of(held_by(whom.1)?, wish) else {
-            return self.send_draft((id, to), whom, READY_WAIT).await;
+            return self.send_draft((id, to), whom, within).await;
         };
         let mut tries = 0..TRIES_MAX;
         let draft = loop {
@@ -255,7 +259,7 @@ impl Node {
         match self.copy_ahead((id, to), whom, &draft.image.mappings, rounds).await {
             Ok(tracked) => Some(Draft { tracked: Some(tracked), ..draft }),
             Err(NotCopied::NotBegun) => Some(draft),
-            Err(NotCopied::GivenUp) => self.send_draft((id, to), whom, READY_WAIT).await,
+            Err(NotCopied::GivenUp) => self.send_draft((id, to), whom, within).await,
         }
     }
 

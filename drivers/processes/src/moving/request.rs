@@ -294,7 +294,7 @@ impl Node {
         }
         let all: Vec<Pid> = [pid].into_iter().chain(companions.iter().copied()).collect();
         let precopy = self.precopy(id, &all, to).await;
-        let drafts = self.foretell_all(id, all.into_iter(), (to, request.wish)).await;
+        let drafts = self.foretell_all(id, &all, (to, request.wish)).await;
         let family = Family { companions, drafts, precopy, is_alone: false };
         let (leaving, answer) = self.leaving((id, orders), request, family);
         self.runtime.spawn(leaving.run(None));
