@@ -405,8 +405,9 @@ pub(super) fn without(
     range: Range<u64>,
     others: &[Range<u64>],
 ) -> impl Iterator<Item = Range<u64>> {
-    let mut parts = vec![range];
-    for other in others {
+    let Range { start, end } = range;
+    let mut parts = if start < end { vec![range] } else { Vec::new() };
+    for other in others.iter().filter(|other| other.start < end && start < other.end) {
         parts = parts
             .into_iter()
             .flat_map(|part| {
