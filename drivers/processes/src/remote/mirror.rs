@@ -186,7 +186,7 @@ fn living<'a>(mirrors: impl Iterator<Item = (&'a Key, &'a Weak<Mirror>)>) -> Vec
 }
 
 impl Mirror {
-    /// A pair that shows nothing as ready.
+    /// A pair that has yet to be told what to show.
     fn new(shape: Shape) -> Result<Mirror> {
         let flags = PipeFlags::CLOEXEC | PipeFlags::NONBLOCK;
         let (placeholder, peer) = match shape {
@@ -215,7 +215,10 @@ impl Mirror {
         };
         let file = fstat(&placeholder).map(|stat| (stat.st_dev, stat.st_ino))?;
         let mirror = Mirror { shape, placeholder, file, shown: Mutex::new(shown) };
-        mirror.show(&mut lock(&mirror.shown), 0, 0)?;
+        // It cannot be filled once its reader is gone.
+        if shape == Shape::PipeWriter {
+            mirror.show(&mut lock(&mirror.shown), 0, 0)?;
+        }
         Ok(mirror)
     }
 
