@@ -3,6 +3,7 @@
 //! description and not handed over yet.
 
 use super::fdinfo;
+use super::watch::{IN, ready_now};
 use crate::node::lock;
 use dunix_linux::Result;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -100,13 +101,18 @@ impl Hands {
     /// Whether descriptors wait in the queue of a relayed socket.
     pub(super) fn have_passengers(&self) -> bool {
         let relays: Vec<_> = lock(&self.relays).iter().filter_map(Weak::upgrade).collect();
-        relays.iter().any(|relay| has_passengers(std::process::id(), relay.as_raw_fd()))
+        relays.iter().any(|relay| own_has_passengers(relay))
     }
 }
 
 /// Whether descriptors wait in the queue of a socket, or may.
 pub(super) fn has_passengers(pid: u32, number: i32) -> bool {
     !matches!(passengers(pid, number), Ok(None | Some(0)))
+}
+
+/// The same of a socket of this daemon. Most queues are empty, which is cheaper to find out.
+pub(super) fn own_has_passengers(socket: &OwnedFd) -> bool {
+    ready_now(socket) & IN != 0 && has_passengers(std::process::id(), socket.as_raw_fd())
 }
 
 /// How many do; `None` of a socket that is none of unix(7), and never has any.

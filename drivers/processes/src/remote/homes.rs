@@ -9,7 +9,7 @@ use super::aside::Aside;
 use super::carried::{Carried, CarriedEnd};
 use super::carriers::Carriers;
 use super::connections::{Connected, Connections};
-use super::hands::has_passengers;
+use super::hands::own_has_passengers;
 use super::heirs::Heirs;
 use super::past::{Instant, Past};
 use super::rehoming::Gate;
@@ -424,8 +424,7 @@ impl Homes {
             let objects = kept.objects.values().map(|held| &held.object);
             objects.filter(|object| object.purpose.is_for_socket()).cloned().collect()
         };
-        let own = std::process::id();
-        sockets.iter().any(|socket| has_passengers(own, socket.original.as_raw_fd()))
+        sockets.iter().any(|socket| own_has_passengers(&socket.original))
     }
 
     /// The relays that may still carry what was written to an object, or lead to its names.
