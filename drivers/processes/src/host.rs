@@ -2,7 +2,7 @@
 
 use crate::taken::Taken;
 use dunix_guest_abi::signal::{MOVE_CODE, MOVE_SIGNAL};
-use dunix_linux::shortage::numbers_in;
+use dunix_linux::shortage::{numbers_in, or_nothing};
 use dunix_linux::signal::{Payload, queue_to_thread};
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{Credentials, Rusage};
@@ -38,7 +38,15 @@ pub(crate) fn own_mark() -> Payload {
 
 /// Takes a duplicate of a process's descriptor; the number is its allegation. `EACCES` for a file that a guest [serves](crate::taken).
 pub(crate) fn take_fd(host_pid: u32, number: RawFd) -> Result<OwnedFd> {
-    Taken::new(take_fd_by((host_pid, &open_process(host_pid)?), number)?).harmless()
+    fd_taker(host_pid)?(number)
+}
+
+/// The same for one number after the other.
+pub(crate) fn fd_taker(host_pid: u32) -> Result<impl Fn(RawFd) -> Result<OwnedFd>> {
+    let process = open_process(host_pid)?;
+    Ok(move |number: RawFd| -> Result<OwnedFd> {
+        Taken::new(take_fd_by((host_pid, &process), number)?).harmless()
+    })
 }
 
 /// The same of any file, with the process's users, its ids as guests number them (`base` is their 0), if the kernel tells them by a
@@ -339,6 +347,18 @@ pub(crate) fn unix_seconds() -> u64 {
 pub(crate) fn link(host_pid: u32, name: &str) -> Result<Vec<u8>> {
     let target = rustix::fs::readlink(format!("/proc/{host_pid}/{name}"), Vec::new())?;
     Ok(target.into_bytes())
+}
+
+/// The descriptors of a process with the texts of their links; errors as of [`numbers_in`].
+pub(crate) fn descriptor_links(host_pid: u32) -> Result<Vec<(RawFd, Vec<u8>)>> {
+    let path = format!("/proc/{host_pid}/fd");
+    let numbers = numbers_in::<RawFd>(&path)?;
+    let Some(folder) = or_nothing(File::open(path).map(Some))? else { return Ok(Vec::new()) };
+    let read = |number: RawFd| {
+        let link = rustix::fs::readlinkat(&folder, number.to_string(), Vec::new()).ok()?;
+        Some((number, link.into_bytes()))
+    };
+    Ok(numbers.into_iter().filter_map(read).collect())
 }
 
 /// The text of a link to a file, which tells if that has lost its last name: the kernel does not know what other nodes have removed.

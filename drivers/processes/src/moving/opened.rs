@@ -11,7 +11,6 @@ use dunix_linux::sock_diag::PairedSocket;
 use rustix::fs::{Gid, Stat, Uid, fchown, fstat};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
-use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
@@ -161,14 +160,15 @@ pub(crate) fn make_known(
 
 /// Adds the descriptors of a process whose links are wanted.
 pub(super) fn note(pid: u32, is_wanted: impl Fn(&[u8]) -> bool, by_link: &mut ByLink) {
-    for entry in std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
-        let number = entry.file_name().to_str().and_then(|name| name.parse().ok());
-        let (Some(number), Ok(link)) = (number, std::fs::read_link(entry.path())) else { continue };
-        let link = link.into_os_string().into_vec();
+    for (number, link) in host::descriptor_links(pid).unwrap_or_default() {
         if !is_wanted(&link) {
             continue;
         }
-        let mode = entry.metadata().map_or(0, |link| link.permissions().mode());
+        let mode = match is_socket(&link) {
+            true => READS | WRITES,
+            false => std::fs::symlink_metadata(format!("/proc/{pid}/fd/{number}"))
+                .map_or(0, |link| link.permissions().mode()),
+        };
         let ends = by_link.entry(link).or_default();
         if mode & READS != 0 {
             ends.readers.push((pid, number));

@@ -109,15 +109,12 @@ fn mapped_by(
 
 /// The files of memory that a process has open, with a descriptor each.
 pub(super) fn memory_opened_by(host_pid: u32) -> Result<Vec<(FileKey, i32)>, Errno> {
-    let folder = format!("/proc/{host_pid}/fd");
-    let key = |number: i32| {
-        let path = format!("{folder}/{number}");
-        let link = std::fs::read_link(&path).ok()?;
-        let name = link.as_os_str().as_encoded_bytes();
-        MEMORY.iter().find(|memory| name.starts_with(memory))?;
+    let key = |(number, link): (i32, Vec<u8>)| {
+        MEMORY.iter().find(|memory| link.starts_with(memory))?;
+        let path = format!("/proc/{host_pid}/fd/{number}");
         Some((key_of_file(&rustix::fs::stat(path).ok()?), number))
     };
-    Ok(numbers_in::<i32>(&folder)?.into_iter().filter_map(key).collect())
+    Ok(crate::host::descriptor_links(host_pid)?.into_iter().filter_map(key).collect())
 }
 
 /// What a file is called here.
@@ -136,7 +133,7 @@ fn look(
     let mut may_be_open = false;
     for &pid in some {
         let (mapped, is_file) = mapped_by(pid, known, spread)?;
-        may_be_open |= is_file || !memory_opened_by(pid)?.is_empty();
+        may_be_open = may_be_open || is_file || !memory_opened_by(pid)?.is_empty();
         links.insert(pid, mapped);
     }
     if !may_be_open && links.values().all(BTreeSet::is_empty) {

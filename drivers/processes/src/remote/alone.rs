@@ -52,8 +52,7 @@ impl Tables {
             };
             return Ok(table.into_iter().filter_map(now).collect());
         }
-        let numbers = numbers_in::<i32>(&format!("/proc/{pid}/fd"))?;
-        let table: Table = numbers.into_iter().filter_map(read).collect();
+        let table = host::descriptor_links(pid)?;
         let mut may_receive = false;
         for (number, _) in table.iter().filter(|(_, link)| link.starts_with(b"socket:")) {
             match passengers(pid, *number)? {

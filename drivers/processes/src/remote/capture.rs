@@ -34,6 +34,7 @@ use rustix::net::sockopt::{
 use rustix::net::{AddressFamily, SocketAddrAny, SocketType, getpeername, getsockname};
 use rustix::pipe::fcntl_getpipe_size;
 use rustix::termios::isatty;
+use std::cmp::Ordering;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,7 +111,7 @@ pub(crate) struct Capture {
     /// How often they were looked up again.
     looks: u32,
     held: Vec<Held>,
-    /// Where they are in it, in the [order](kcmp::order) of their descriptions.
+    /// Where they are in it: sockets by their inodes, else in the [order](kcmp::order) of their descriptions.
     ordered: Vec<usize>,
     finder: Finder,
     pub(super) offer: Offer,
@@ -194,14 +195,14 @@ impl Capture {
     /// [announced](Offer::announce), and its paths [seen from](Offer::see_from) the process's root.
     pub(crate) fn run(mut self) -> Result<Offer, Unmovable> {
         self.all = fdinfo::descriptors(self.host_pid, DESCRIPTORS_MAX)?;
+        let take = host::fd_taker(self.host_pid)?;
         for Descriptor { number, flags } in self.all.clone() {
             let cloexec = flags & OFlags::CLOEXEC.bits() != 0;
             if cloexec && self.reason != Reason::Move {
                 self.offer.closes_something = self.offer.closes_something || self.is_missed(number);
                 continue;
             }
-            let fd = host::take_fd(self.host_pid, number)?;
-            self.add(number, cloexec, fd)?;
+            self.add(number, cloexec, take(number)?)?;
         }
         self.check_locked()?;
         timer::look_again(self.host_pid, &mut self.offer.descriptors);
@@ -310,7 +311,13 @@ impl Capture {
                 return Ok(held.index);
             }
         }
-        let found = kcmp::search(&self.ordered, |&at| self.held[at].fd.as_fd(), fd.as_fd());
+        let is_socket = |it: &Stat| FileType::from_raw_mode(it.st_mode) == FileType::Socket;
+        let socket = |it: &Stat| is_socket(it).then_some(it.st_ino);
+        let found = self.ordered.binary_search_by(|&at| {
+            let held = &self.held[at];
+            let ask = || kcmp::order(held.fd.as_fd(), fd.as_fd()).unwrap_or(Ordering::Less);
+            socket(&held.stat).cmp(&socket(stat)).then_with(ask)
+        });
         found.map(|at| self.held[self.ordered[at]].index)
     }
 
