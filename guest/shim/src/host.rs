@@ -156,7 +156,7 @@ pub(crate) fn fstatat(dir: u64, path: u64, flags: u64) -> Result<Stat, Errno> {
     unsafe { call(nr::NEWFSTATAT, [dir, path, &raw mut stat as u64, flags, 0, 0]) }.map(|_| stat)
 }
 
-/// Device, inode and type of a descriptor's file, for which no file system is asked. fstatat(2) of a descriptor may ignore that wish.
+/// Devices, inode and type of a descriptor's file, for which no file system is asked. fstatat(2) of a descriptor may ignore that wish.
 pub(crate) fn identity(fd: u64) -> Result<Stat, Errno> {
     const TYPE_AND_INODE: u64 = 0x101;
     // `struct statx`
@@ -172,8 +172,9 @@ pub(crate) fn identity(fd: u64) -> Result<Stat, Errno> {
     // SAFETY: the kernel reads the path, and writes the structure only.
     unsafe { call(nr::STATX, args) }?;
     let mut stat = Stat::default();
-    stat.dev =
-        dunix_guest_abi::arena::join_device(uint_arg(words[17]), uint_arg(words[17] >> 32)).into();
+    let device =
+        |word: u64| dunix_guest_abi::arena::join_device(uint_arg(word), uint_arg(word >> 32));
+    (stat.rdev, stat.dev) = (u64::from(device(words[16])), u64::from(device(words[17])));
     (stat.ino, stat.mode) = (words[4], uint_arg(words[3] >> 32));
     Ok(stat)
 }

@@ -155,6 +155,8 @@ pub(crate) struct Process {
     pub(crate) watchable: Descriptors,
     /// Folders that list neither processes nor threads.
     pub(crate) plain_folders: Descriptors,
+    /// Descriptors that are no terminals: the background may use them.
+    pub(crate) no_terminals: Descriptors,
     /// CPU time that it used at other nodes.
     pub(crate) spent: Spent,
     /// What waits would find.
@@ -185,6 +187,7 @@ impl Process {
             spread: Descriptors::new(),
             watchable: Descriptors::new(),
             plain_folders: Descriptors::new(),
+            no_terminals: Descriptors::new(),
             spent: Spent::new(),
             children: Children::new(),
             others: Others::new(),
@@ -252,6 +255,7 @@ impl Process {
         self.spread.set_words(&parent.spread.words());
         self.watchable.set_words(&parent.watchable.words());
         self.plain_folders.set_words(&parent.plain_folders.words());
+        self.no_terminals.set_words(&parent.no_terminals.words());
         self.children.reset();
     }
 }

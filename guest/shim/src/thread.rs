@@ -413,7 +413,12 @@ impl Thread {
     /// Whether nobody else uses its table of descriptors.
     pub(crate) fn has_own_files(&self) -> bool {
         let threads: u32 = used().map(|word| word.load(Ordering::Relaxed).count_ones()).sum();
-        !SHARES_FILES.load(Ordering::Relaxed) && (self.is_vfork_child.get() || threads == 1)
+        !Thread::shares_files() && (self.is_vfork_child.get() || threads == 1)
+    }
+
+    /// Whether another process may use the table of descriptors too.
+    pub(crate) fn shares_files() -> bool {
+        SHARES_FILES.load(Ordering::Relaxed)
     }
 
     /// Notes that another process uses the table of descriptors too.

@@ -135,6 +135,7 @@ pub(crate) fn note_closed(process: &Process, fd: i32) {
     process.spread.remove(fd);
     process.watchable.remove(fd);
     process.plain_folders.remove(fd);
+    process.no_terminals.remove(fd);
 }
 
 /// Whether the process may have one more descriptor. The kernel looks for a number before it finds that a folder cannot be written.

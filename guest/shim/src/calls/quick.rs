@@ -4,7 +4,8 @@
 
 use super::{
     Answer, descriptor, entries, epoll, fifo, ids, lease, lock, memory, memory_names, nameless,
-    path, poll, priority, removed, robust, shared_memory, socket, spread, stale, status, timed,
+    path, poll, priority, removed, robust, shared_memory, socket, spread, stale, status, terminal,
+    timed,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -42,7 +43,9 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         | nr::PREAD64
         | nr::PWRITE64
         | nr::PREADV
-        | nr::PWRITEV => |thread, _, args| transfer(thread, host::int_arg(args[0])),
+        | nr::PWRITEV => {
+            |thread, number, args| transfer(thread, number, args, host::int_arg(args[0]))
+        }
         nr::RECVFROM => |thread, _, args| if_near_and(args[3] & MSG_ERRQUEUE == 0, thread, args),
         nr::LSEEK
         | nr::ACCEPT
@@ -190,13 +193,14 @@ fn if_near(thread: &Thread, fd: i32) -> Quick {
 }
 
 /// read(2), write(2): a process in the background may have to stop, a signalfd's bytes are changed, pages may be elsewhere.
-fn transfer(thread: &Thread, fd: i32) -> Quick {
+fn transfer(thread: &Thread, number: u64, args: [u64; 6], fd: i32) -> Quick {
     if !has_daemon() {
         return Quick::Pass;
     }
     let flags = slot(thread.process()).flags.load(Ordering::Relaxed);
     let is_special = thread.process().signalfds.has(fd) || spread::may_be(thread.process(), fd);
-    if flags & (SLOT_BACKGROUND | SLOT_PARK) != 0 || is_special {
+    let may_stop = flags & SLOT_BACKGROUND != 0 && terminal::may_stop(thread, number, args);
+    if flags & SLOT_PARK != 0 || is_special || may_stop {
         return Quick::Trap;
     }
     if_near(thread, fd)
@@ -204,7 +208,7 @@ fn transfer(thread: &Thread, fd: i32) -> Quick {
 
 /// The same between the first argument and another descriptor.
 fn copy(thread: &Thread, number: u64, args: [u64; 6], other: u64) -> Quick {
-    let passes = |fd| matches!(transfer(thread, host::int_arg(fd)), Quick::Pass);
+    let passes = |fd| matches!(transfer(thread, number, args, host::int_arg(fd)), Quick::Pass);
     let is_plain = passes(args[0]) && passes(other);
     if is_plain && has_daemon() {
         super::copy::learn_size(number, args);

@@ -650,6 +650,7 @@ fn adopt_all(
 ) -> Result<(), Errno> {
     for fd in &*list {
         thread.process().private.remove(*fd);
+        thread.process().no_terminals.remove(*fd);
     }
     let result = ring(OP_RECEIVED, [list.as_mut_ptr() as u64, list.len() as u64, 0, 0]);
     if result == Ok(1) {

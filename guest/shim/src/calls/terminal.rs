@@ -29,7 +29,6 @@ const TIOCSCTTY: u64 = 0x540e;
 const TIOCGPGRP: u64 = 0x540f;
 const TIOCSPGRP: u64 = 0x5410;
 const TIOCSWINSZ: u64 = 0x5414;
-const TIOCGPTN: u64 = 0x8004_5430;
 const TIOCSIG: u64 = 0x4004_5436;
 const TIOCNOTTY: u64 = 0x5422;
 const TIOCGSID: u64 = 0x5429;
@@ -132,6 +131,7 @@ fn set_flag(thread: &Thread, args: [u64; 6], flag: u64) -> Result<u64, Errno> {
 pub(crate) fn open_controlling(thread: &Thread, flags: u64) -> Result<u64, Errno> {
     let answer = ring(OP_OPEN_TERMINAL, [flags, 0, 0, 0])?;
     let fd = host::int_arg(answer);
+    descriptor::note_closed(thread.process(), fd);
     if answer & OPENED_REMOTE != 0 {
         thread.process().remote.insert(fd);
         // Without it, calls that are native otherwise meet the placeholder.
@@ -181,12 +181,27 @@ fn is_controlling(thread: &Thread, fd: i32) -> bool {
     ring(OP_TERMINAL, [host::fd_arg(fd), TIOCGSID, 0, 0]).is_ok_and(|its| Some(its) == own())
 }
 
-/// Whether `fd` is the master of a pseudo-terminal of this node, whose bytes are anybody's to read and write.
-fn is_master(fd: i32) -> bool {
-    let mut number = 0_u32;
-    let args = [host::fd_arg(fd), TIOCGPTN, (&raw mut number) as u64, 0, 0, 0];
-    // SAFETY: a terminal writes one number there.
-    unsafe { host::call(nr::IOCTL, args) }.is_ok()
+/// Whether `fd` is the slave of a pseudo-terminal of this node: a master's bytes are anybody's, and a home checks for itself. What is none
+/// is remembered until it is closed.
+fn is_slave(thread: &Thread, fd: i32) -> bool {
+    const SLAVE_MAJOR: u64 = 136;
+    let known = &thread.process().no_terminals;
+    if (known.has(fd) && !Thread::shares_files()) || thread.process().remote.has(fd) {
+        return false;
+    }
+    let look = || {
+        let stat = host::identity(host::fd_arg(fd)).ok()?;
+        Some(matches!(stat.character_device(), Some([SLAVE_MAJOR, _])))
+    };
+    let found = look();
+    if found == Some(false) {
+        known.insert(fd);
+        // Another thread may have replaced it meanwhile.
+        if known.has(fd) && !thread.has_own_files() && look() != found {
+            known.remove(fd);
+        }
+    }
+    found == Some(true)
 }
 
 /// The descriptors that a call reads from and writes to, in a way that a terminal takes.
@@ -201,13 +216,20 @@ fn ends(number: u64, args: [u64; 6]) -> [Option<i32>; 2] {
     }
 }
 
+/// Whether a call of a process in the background may be [`stopped`]. The daemon is not asked.
+pub(super) fn may_stop(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
+    let [from, to] = ends(number, args);
+    let is_one = |end: Option<i32>| end.is_some_and(|fd| is_slave(thread, fd));
+    is_one(from) || (flags(thread) & SLOT_TOSTOP != 0 && is_one(to))
+}
+
 /// Whether a call reads the caller's terminal, in whose background it is.
 pub(crate) fn is_barred(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
     matches!(ends(number, args), [Some(fd), _] if may_not_read(thread, fd))
 }
 
 fn may_not_read(thread: &Thread, fd: i32) -> bool {
-    is_background(flags(thread)) && is_controlling(thread, fd) && !is_master(fd)
+    is_background(flags(thread)) && is_slave(thread, fd) && is_controlling(thread, fd)
 }
 
 /// What a call must do first, if it moves bytes from or to the caller's terminal, in whose background it is.
@@ -229,8 +251,9 @@ pub(crate) fn stopped(
 
 /// The same for a write, which stops only with `TOSTOP`.
 fn stopped_write(thread: &Thread, context: &Context, fd: i32) -> Option<Answer> {
-    let stops = flags(thread) & SLOT_TOSTOP != 0 && may_not_change(thread, context, fd);
-    (stops && !is_master(fd)).then(|| stop(thread, SIGTTOU))
+    let flags = flags(thread);
+    let is_change = is_background(flags) && flags & SLOT_TOSTOP != 0 && is_slave(thread, fd);
+    if is_change { stopped_change(thread, context, fd) } else { None }
 }
 
 /// The same for a change of the terminal, which always stops.

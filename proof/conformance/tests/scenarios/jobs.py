@@ -1,5 +1,5 @@
 """Whose a terminal is, and who may use it (tty_ioctl(4), termios(3))."""
-import ctypes, fcntl, os, signal, sys, termios
+import ctypes, fcntl, os, signal, socket, sys, termios
 from nodes import attempt, become, move, until_asleep
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -61,6 +61,24 @@ def copies():
         writes = lambda: os.splice(out, tty, 1), lambda: os.sendfile(tty, os.open(sys.argv[0], os.O_RDONLY), None, 1)
         for act in reads + writes:
             if (job := os.fork()) == 0: os.setpgid(0, 0), attempt(act), os._exit(0)
+            say(status := os.waitpid(job, os.WUNTRACED)[1] >> 8)
+            if status: os.kill(job, 9), os.waitpid(job, 0)
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    in_session(shell)
+
+def replaced():
+    """The background is stopped at a number by which it has read something else, also after a tour of the nodes."""
+    def shell():
+        (master, tty), (near, far) = os.openpty(), socket.socketpair()
+        take(tty), os.set_blocking(tty, False)
+        def duplicated(fd): os.dup2(tty, fd)
+        def opened(fd): os.close(fd), os.open('/dev/tty', os.O_RDWR | os.O_NONBLOCK)
+        def received(fd): os.closerange(fd, fd + 1), socket.send_fds(near, [b'.'], [tty]), socket.recv_fds(far, 1, 1)
+        def toured(fd): os.dup2(tty, fd), [move(os.getpid()) for _ in range(3)]
+        for replace in duplicated, opened, received, toured:
+            if (job := os.fork()) == 0:
+                fd = os.open('/dev/zero', os.O_RDONLY)
+                os.setpgid(0, 0), [os.read(fd, 1) for _ in range(9)], replace(fd), attempt(os.read, fd, 1), os._exit(0)
             say(status := os.waitpid(job, os.WUNTRACED)[1] >> 8)
             if status: os.kill(job, 9), os.waitpid(job, 0)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)

@@ -196,6 +196,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("sessions_have_one_terminal", |lab| jobs(lab, "second")),
     Scenario::new("readers_stop_in_the_background", |lab| jobs(lab, "background")),
     Scenario::new("copies_stop_in_the_background", |lab| jobs(lab, "copies")),
+    Scenario::new("reused_numbers_stop_the_background", |lab| jobs(lab, "replaced")),
     Scenario::new("old_requests_reach_terminals", |lab| jobs(lab, "termio")),
     Scenario::new("exclusive_terminals_work_from_afar", |lab| jobs(lab, "exclusive")),
     Scenario::new("children_without_zombies_are_none", |lab| children(lab, "unwaited")),
