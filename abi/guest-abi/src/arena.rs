@@ -18,7 +18,7 @@ pub struct Slot {
     /// Goes up (and is woken as a futex) whenever an answer `-EAGAIN` of the doorbell may have
     /// changed: a child changed state, an operation in flight finished.
     pub event_seq: AtomicU32,
-    /// `SLOT_*` bits.
+    /// `SLOT_*` bits. Those of the lowest byte take read(2) and kin off the shim's shortest path.
     pub flags: AtomicU32,
     /// Parked threads wait for this number to change (as a futex): the serial of the last script,
     /// or one more for a thaw. See [`moving`](crate::moving).
@@ -32,11 +32,11 @@ pub struct Slot {
 }
 
 /// The process has a controlling terminal.
-pub const SLOT_HAS_TERMINAL: u32 = 1 << 0;
+pub const SLOT_HAS_TERMINAL: u32 = 1 << 8;
 /// The process's group is not the foreground group of its controlling terminal.
 pub const SLOT_BACKGROUND: u32 = 1 << 1;
 /// A background write stops (`TOSTOP` is set on the controlling terminal).
-pub const SLOT_TOSTOP: u32 = 1 << 2;
+pub const SLOT_TOSTOP: u32 = 1 << 9;
 /// All threads must park, and stay parked: see [`moving`](crate::moving).
 pub const SLOT_PARK: u32 = 1 << 3;
 /// One of its threads is traced: calls of rewritten sites trap, so that the tracer sees them.

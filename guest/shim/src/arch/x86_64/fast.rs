@@ -18,6 +18,7 @@ use crate::thread::Thread;
 use core::arch::{asm, global_asm};
 use core::mem::offset_of;
 use core::sync::atomic::{AtomicU8, Ordering};
+use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_PARK, SLOT_TRACED};
 use dunix_shim_core::rewrite::TRAP_FROM_TAIL;
 
 /// Registers of the guest during Rust code.
@@ -74,6 +75,9 @@ unsafe extern "C" {
 
 /// A call that is sure to trap, for a way out that must be one.
 pub(crate) const TRAPPED_NUMBER: u64 = dunix_shim_core::nr::RT_SIGRETURN;
+
+// The machine code looks at one byte of the slot's flags.
+const _: () = assert!((SLOT_BACKGROUND | SLOT_PARK | SLOT_TRACED).ilog2() < u8::BITS);
 
 global_asm!(
     ".pushsection .text.fast,\"ax\",@progbits",
@@ -138,7 +142,7 @@ global_asm!(
     "jmp dunix_fast_save",
     "3:",
     "mov r11, gs:[{slot_flags}]",
-    "mov ecx, [r11]",
+    "movzx ecx, byte ptr [r11]",
     "jrcxz 4f",
     "jmp dunix_fast_save",
     "4:",
