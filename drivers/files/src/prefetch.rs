@@ -8,8 +8,8 @@ use crate::{
 };
 use dunix_ids::{Ino, NodeId};
 use dunix_wire::files::{
-    Attr, Fetched, FileAnswer, FileReply, FileRequest, Guess, HEADER_BYTES_MAX, Kind, Lease, Name,
-    OpenMode, PAYLOAD_BYTES_MAX, Recall,
+    ACCESS_ACL, Attr, Fetched, FileAnswer, FileReply, FileRequest, Guess, HEADER_BYTES_MAX, Kind,
+    Lease, Name, OpenMode, PAYLOAD_BYTES_MAX, Recall,
 };
 use std::time::{Duration, Instant};
 
@@ -32,7 +32,7 @@ struct Fetch<'a> {
     authority: &'a Served,
     from: NodeId,
     outcome: Outcome,
-    /// Of listings and targets, about.
+    /// Of listings, targets and lists of access, about.
     header_bytes: usize,
 }
 
@@ -81,10 +81,17 @@ impl Fetch<'_> {
         else {
             return None;
         };
-        let link = (attr.kind == Kind::Symlink).then_some(FileRequest::Readlink { ino: attr.ino });
-        let target = link.and_then(|link| Some(self.ask(&link)?.1));
-        self.header_bytes += target.as_ref().map_or(0, Vec::len);
-        Some(Fetched::Name(attr, target))
+        let ino = attr.ino;
+        let next = match attr.kind {
+            Kind::Symlink => Some(FileRequest::Readlink { ino }),
+            // A kernel asks for it before anybody but the owner may use the inode.
+            _ => {
+                attr.xattrs.then(|| FileRequest::Getxattr { ino, name: Name(ACCESS_ACL.to_vec()) })
+            }
+        };
+        let bytes = next.and_then(|next| Some(self.ask(&next)?.1));
+        self.header_bytes += bytes.as_ref().map_or(0, Vec::len);
+        Some(Fetched::Name(attr, bytes))
     }
 
     fn file(&mut self, ino: Ino) -> Option<Fetched> {

@@ -57,6 +57,41 @@ fn who_is_alone_with_a_file_asks_little() {
     });
 }
 
+#[test]
+fn lists_of_access_are_guessed_and_recalled() {
+    const NAME: &str = "system.posix_acl_access";
+    // Owner, user 0, group, mask, others.
+    let list = |rights: u8| {
+        let entries = [(1, 6, 255), (2, rights, 0), (4, 4, 255), (16, 6, 255), (32, 0, 255)];
+        let entries = entries.map(|(tag, may, id)| [tag, 0, may, 0, id, id, id, id]);
+        [&[2_u8, 0, 0, 0][..], entries.as_flattened()].concat()
+    };
+    with_three("lists_of_access_are_guessed_and_recalled", |fabric| {
+        let set = |path: &Path, rights: u8| {
+            rustix::fs::setxattr(path, NAME, &list(rights), rustix::fs::XattrFlags::empty())
+                .expect("setxattr");
+        };
+        let names: Vec<String> = (10..70).map(|number| format!("f{number}")).collect();
+        for name in &names {
+            drop(open(&fabric.at(0, name)));
+            set(&fabric.at(0, name), 6);
+        }
+        let mut was_guessed = false;
+        for (name, changer) in names.iter().zip([None, Some(1), Some(2)].into_iter().cycle()) {
+            let path = fabric.at(1, name);
+            fs::metadata(&path).expect("stat");
+            if let Some(node) = changer {
+                set(&fabric.at(node, name), 0);
+            }
+            let (mut read, before) = ([0_u8; 44], fabric.nodes.calls());
+            rustix::fs::getxattr(&path, NAME, &mut read[..]).expect("getxattr");
+            was_guessed |= changer.is_none() && fabric.nodes.calls() == before;
+            assert_eq!(read.to_vec(), list(if changer.is_some() { 0 } else { 6 }));
+        }
+        assert!(was_guessed, "each list is asked for");
+    });
+}
+
 /// Each has the other forget what it knows of the directory above.
 #[test]
 fn nodes_that_make_directories_side_by_side_have_them_to_themselves() {

@@ -24,7 +24,7 @@ pub enum Guess {
 pub enum Fetched {
     /// It fails, cannot be lent, or would take a word with another node.
     Nothing,
-    /// The inode's attributes, and a symbolic link's target.
+    /// The inode's attributes, and a symbolic link's target or anything else's list of access.
     Name(Attr, Option<Vec<u8>>),
     /// It is open for reading through the node's cache.
     File {

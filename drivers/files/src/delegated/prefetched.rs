@@ -12,8 +12,8 @@ use crate::held::changes;
 use dunix_ids::Ino;
 use dunix_volume::{Guesses, Races, guesses::Plan, races::Ticket};
 use dunix_wire::files::{
-    Attr, Dirent, Fetched, FileAnswer, FileReply, FileRequest, Guess, Kind, Lease, Name, NamePart,
-    Recall,
+    ACCESS_ACL, Attr, Dirent, Fetched, FileAnswer, FileReply, FileRequest, Guess, Kind, Lease,
+    Name, NamePart, Recall,
 };
 use std::{collections::HashMap, ops::Range, time::Duration};
 
@@ -43,6 +43,7 @@ pub(crate) struct Prefetched {
 struct Kept {
     attr: Option<Attr>,
     target: Option<Vec<u8>>,
+    acl: Option<Vec<u8>>,
     handle: Option<u64>,
     data: Option<Vec<u8>>,
     /// With [`Prefetched::moves`] as it was.
@@ -91,12 +92,16 @@ impl Prefetched {
             match answer {
                 // This node could take another of its names away, and not know whose that is.
                 (_, Fetched::Name(attr, _)) if attr.kind != Kind::Directory && attr.nlink > 1 => {}
-                (Guess::Name(dir, name), Fetched::Name(attr, target))
+                (Guess::Name(dir, name), Fetched::Name(attr, bytes))
                     if holds(dir) && holds(attr.ino) =>
                 {
                     self.names.insert((dir, NamePart::of(&name.0)), (name, attr.ino));
                     let kept = self.inodes.entry(attr.ino).or_default();
-                    (kept.attr, kept.target) = (Some(attr), target);
+                    kept.attr = Some(attr);
+                    self.bytes -= kept.bytes();
+                    (kept.target, kept.acl) =
+                        if attr.kind == Kind::Symlink { (bytes, None) } else { (None, bytes) };
+                    self.bytes += kept.bytes();
                 }
                 (Guess::File(ino), Fetched::File { handle, bytes }) => {
                     let data = bytes.and_then(|bytes| payload.split_off(..bytes as usize));
@@ -150,6 +155,11 @@ impl Prefetched {
             }
             FileRequest::Readlink { ino } => {
                 return Some((FileReply::Bytes, self.inodes.get_mut(&ino)?.target.take()?));
+            }
+            FileRequest::Getxattr { ino, ref name } if name.0 == ACCESS_ACL => {
+                let acl = self.inodes.get_mut(&ino)?.acl.take()?;
+                self.bytes -= acl.len();
+                return Some((FileReply::Bytes, acl));
             }
             FileRequest::Read { ino, offset, size } => {
                 return Some((FileReply::Bytes, self.read(ino, offset, size)?));
@@ -276,6 +286,6 @@ impl Prefetched {
 
 impl Kept {
     fn bytes(&self) -> usize {
-        self.data.as_ref().map_or(0, Vec::len) + self.run.bytes()
+        self.data.iter().chain(&self.acl).map(Vec::len).sum::<usize>() + self.run.bytes()
     }
 }
