@@ -2,6 +2,7 @@
 //! the shim rewrites those of its own process, the daemon those of all others.
 
 use crate::arena::{join_device, split_device};
+use crate::tree;
 
 /// What the fabric knows better of a process than the host.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -196,7 +197,8 @@ fn add_ids(out: &mut Text<'_>, line: &[u8], end: usize, base: u32) -> Option<()>
 pub const MOUNT_GROWTH_BYTES: usize = 16;
 
 /// Rewrites lines of `mountinfo` (proc_pid_mountinfo(5)), whose third field is the number of the file system, as
-/// `fabrics` has it; both as the kernel packs them (`st_dev`). Returns the bytes used in `to`, or `None` if they do not fit.
+/// `fabrics` has it; both as the kernel packs them (`st_dev`). The fourth, a path in that file system, loses [`tree::ROOT`].
+/// Returns the bytes used in `to`, or `None` if they do not fit.
 pub fn mountinfo(
     text: &[u8],
     fabrics: impl Fn(u32) -> Option<u32>,
@@ -204,7 +206,7 @@ pub fn mountinfo(
 ) -> Option<usize> {
     let mut out = Text { to, used: 0 };
     for line in text.split_inclusive(|&b| b == b'\n') {
-        for (at, field) in line.splitn(4, |&b| b == b' ').enumerate() {
+        for (at, field) in line.splitn(5, |&b| b == b' ').enumerate() {
             if at > 0 {
                 out.add(b" ")?;
             }
@@ -216,11 +218,20 @@ pub fn mountinfo(
                     out.add(b":")?;
                     out.add_number(minor.into())?;
                 }
+                None if at == 3 => out.add(from_real_root(field))?,
                 None => out.add(field)?,
             }
         }
     }
     Some(out.used)
+}
+
+fn from_real_root(path: &[u8]) -> &[u8] {
+    match path.strip_prefix(b"/").and_then(|names| names.strip_prefix(tree::ROOT.as_bytes())) {
+        Some([]) => b"/",
+        Some(below @ [b'/', ..]) => below,
+        _ => path,
+    }
 }
 
 fn read_device(text: &[u8]) -> Option<u32> {
@@ -304,14 +315,16 @@ mod tests {
     }
 
     #[test]
-    fn mounts_keep_everything_but_the_number_of_the_tree() {
+    fn mounts_keep_everything_but_the_number_and_the_root_of_the_tree() {
         let mut out = [0; 256];
-        let text = b"51 54 0:300 / / rw - fuse.dunix dunix rw\n52 51 0:52 / /a\\040b rw 0:300 - tmpfs x rw\n0:300";
+        let text = b"51 54 0:300 /.dunix-root / rw - fuse.dunix dunix rw\n52 51 0:52 / /a\\040b rw 0:300 - tmpfs x rw\n0:300";
         let wanted = b"51 54 0:851968 / / rw - fuse.dunix dunix rw\n52 51 0:52 / /a\\040b rw 0:300 - tmpfs x rw\n0:300";
         let tree = |own| (own == join_device(0, 300)).then_some(volume_device(0));
         let used = mountinfo(text, tree, &mut out).expect("fits");
         assert_eq!(core::str::from_utf8(&out[..used]), core::str::from_utf8(wanted));
         assert_eq!(mountinfo(text, tree, &mut out[..used - 1]), None);
+        assert_eq!(from_real_root(b"/.dunix-root/usr"), b"/usr");
+        assert_eq!(from_real_root(b"/.dunix-roots"), b"/.dunix-roots");
     }
 
     #[test]

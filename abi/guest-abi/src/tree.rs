@@ -36,6 +36,10 @@ pub const NAMED: &CStr = c"system.dunix.named";
 /// See [`NAMED`].
 pub const NAMED_MODE: u32 = 0o7001;
 
+/// The one name in the porch, which is what a node's kernel takes for the root of the tree or a volume. It leads to the real root, and that is
+/// what guests have mounted.
+pub const ROOT: &str = ".dunix-root";
+
 /// A request of ioctl(2) without an argument: what the calling thread writes by this description goes to the file's end, until it says
 /// [`AS_OPENED`]. Of `RWF_APPEND` FUSE tells nothing but the offset at which its kernel believes the end to be.
 pub const AT_END: u32 = 0xd701;

@@ -120,3 +120,31 @@ fn files_of_a_process_cost_messages_to_its_node_only() {
     // The founder has started the reader, hears of its end, and tells whose the number is: some dozen words.
     assert!(founder < READS / 5.0 && other == 0.0, "{founder}, {other}");
 }
+
+/// A kernel keeps the ACL of the tree's root and of a volume's, until another node changes it (acl(5)).
+#[test]
+fn users_pass_roots_without_requests() {
+    /// Prints the requests for each of a thousand ways through a folder: their asker leaves his processor for each.
+    const PASS: &str = "import os, resource, sys
+def switches(): return sum(resource.getrusage(resource.RUSAGE_THREAD)[-2:])
+os.chdir(sys.argv[1]), os.seteuid(1000), os.access('.', os.F_OK, effective_ids=True)
+before = switches()
+print(os.path.exists('./' * 1000), round((switches() - before) / 1000))";
+    const BAR: &str = "import os, struct, sys
+entries = 1, 7, -1, 2, 0, 1000, 4, 5, -1, 16, 5, -1, 32, 5, -1
+os.setxattr(sys.argv[1], 'system.posix_acl_access', struct.pack('<I' + 'HHi' * 5, 2, *entries))";
+    let name = format!("roots-{}", std::process::id());
+    let Some(lab) = start(&name, 2) else { return };
+    let volume = format!("/{name}");
+    dunix(&name, &["run", "--", "mkdir", &volume]);
+    dunix(&name, &["volume", "create", "data", "--node", "n1", "--size", "1M"]);
+    dunix(&name, &["volume", "mount", "data", &volume]);
+    let told = [volume.as_str(), "/"].map(|root| {
+        let run = |(node, script)| {
+            dunix(&name, &["run", "--node", node, "--", "python3", "-ISc", script, root])
+        };
+        [("n2", PASS), ("n1", BAR), ("n2", PASS)].map(run).concat()
+    });
+    end(lab);
+    assert_eq!(told, ["True 0\nFalse 0\n"; 2]);
+}

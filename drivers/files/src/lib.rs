@@ -54,7 +54,7 @@ pub use volumes::Volumes;
 
 use authority::Served;
 use bytes::Bytes;
-use dunix_fuse::{Features, Session};
+use dunix_fuse::{Features, Root, Session};
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder};
 use dunix_wire::{
@@ -221,20 +221,25 @@ impl Files {
     /// # Errors
     /// The descriptor is not that of a fresh mount; there is a mount already (EBUSY).
     pub fn mount(&self, device: OwnedFd) -> io::Result<Features> {
-        self.mount_shifted(device, 0)
+        self.start_session(device, 0, Root::AtTop)
     }
 
-    /// As [`Files::mount`], for a mount of a user namespace in which the tree's id 0 is `id_first`.
+    /// As [`Files::mount`], for a mount of a user namespace in which the tree's id 0 is `id_first`, and with the root
+    /// [behind a porch](Root::BehindPorch).
     ///
     /// # Errors
     /// As [`Files::mount`].
-    pub fn mount_shifted(&self, device: OwnedFd, id_first: u32) -> io::Result<Features> {
+    pub fn mount_for_guests(&self, device: OwnedFd, id_first: u32) -> io::Result<Features> {
+        self.start_session(device, id_first, Root::BehindPorch)
+    }
+
+    fn start_session(&self, device: OwnedFd, id_first: u32, root: Root) -> io::Result<Features> {
         let mount = Arc::new(Mount::new(self.clone()));
         if self.0.mount.set(Arc::downgrade(&mount)).is_err() {
             return Err(rustix::io::Errno::BUSY.into());
         }
         let volume = Arc::clone(&mount) as Arc<dyn dunix_fuse::Volume>;
-        let session = Session::start(device, volume, THREADS, id_first)?;
+        let session = Session::start(device, volume, THREADS, id_first, root)?;
         let features = session.features();
         mount.serve(session.caches(), session.requests());
         Ok(features)

@@ -1,5 +1,6 @@
 //! Between the library's plain types and ours.
 
+use crate::porch;
 use dunix_ids::Ino;
 use dunix_wire::files::{Attr, Errno, Kind, Lease, Name, OpenMode, SetTime, Time};
 use fuser::{FileAttr, FileType, FopenFlags, INodeNo, OpenAccMode, OpenFlags, TimeOrNow};
@@ -16,12 +17,12 @@ pub(crate) const O_DSYNC: i32 = 0o10_000;
 pub(crate) const O_SYNC: i32 = 0o4_000_000 | O_DSYNC;
 
 /// For how long the kernel keeps what is leased: it is recalled, it does not run out.
-const LEASE: Duration = Duration::from_secs(1 << 30);
+pub(crate) const LEASE: Duration = Duration::from_secs(1 << 30);
 /// Large, so that the C library's streams make few requests; no power above 64 KiB helps.
 const BLOCK_BYTES: u32 = 64 << 10;
 
 pub(crate) fn ino(ino: INodeNo) -> Ino {
-    Ino(ino.0)
+    if ino == porch::ROOT { Ino::ROOT } else { Ino(ino.0) }
 }
 
 pub(crate) fn name(name: &OsStr) -> Name {

@@ -20,6 +20,7 @@ mod convert;
 mod escort;
 mod linger;
 mod mount;
+mod porch;
 mod readers;
 mod reply;
 mod requests;
@@ -33,7 +34,7 @@ pub use mount::{MAX_READ_BYTES, mount_at};
 pub use readers::would_be_relieved;
 pub use reply::Reply;
 pub use requests::Requests;
-pub use session::{Caches, Features, Session};
+pub use session::{Caches, Features, Root, Session};
 
 /// The errno of an open(2) of a FIFO whose pipe is another node's.
 pub const ELSEWHERE: Errno = Errno(66);

@@ -5,9 +5,10 @@ use crate::{
     aims::Aims,
     convert::{self, O_APPEND, O_DSYNC, O_SYNC},
     escort::Asker,
+    porch,
     readers::Readers,
     reply::{Ends, Form, Listing, Reply},
-    session::{Features, ask_kernel},
+    session::{Features, Root, ask_kernel},
 };
 use dunix_guest_abi::tree;
 use dunix_ids::Ino;
@@ -46,6 +47,7 @@ pub(crate) struct Server {
     pub(crate) requests: Arc<Requests>,
     pub(crate) readers: Readers,
     pub(crate) id_first: u32,
+    pub(crate) root: Root,
     pub(crate) ends: Arc<Ends>,
     /// What each thread is about to give a name ([`tree::NAMED`]).
     pub(crate) named: Mutex<HashMap<u32, Ino>>,
@@ -58,6 +60,10 @@ const NAMED_MAX: usize = 1024;
 impl Server {
     fn features(&self) -> Features {
         self.features.get().copied().unwrap_or_default()
+    }
+
+    fn is_porch(&self, ino: INodeNo) -> bool {
+        self.root == Root::BehindPorch && ino == INodeNo::ROOT
     }
 
     fn ask(&self, who: &Request, request: FileRequest, payload: &[u8], form: Form) {
@@ -125,11 +131,17 @@ impl Filesystem for Server {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        if self.is_porch(parent) {
+            return porch::look_up(name, reply);
+        }
         let (parent, name) = (convert::ino(parent), convert::name(name));
         self.ask_for(request, FileRequest::Lookup { parent, name }, &[], Form::Entry(reply));
     }
 
     fn getattr(&self, request: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        if self.is_porch(ino) {
+            return porch::describe(reply);
+        }
         let _answering = self.readers.answering(Asker::Waiting(request.pid()));
         self.requests.count("getattr");
         let volume = Some(Arc::clone(&self.volume));
@@ -475,6 +487,9 @@ impl Filesystem for Server {
         size: u32,
         reply: ReplyXattr,
     ) {
+        if self.is_porch(ino) {
+            return reply.error(fuser::Errno::ENODATA);
+        }
         let (ino, name) = (convert::ino(ino), convert::name(name));
         let form = match is_acl(&name.0) {
             true => Form::Acl(reply, size),

@@ -1,6 +1,8 @@
 //! The connection's life, and what the kernel can do.
 
-use crate::{Requests, Volume, aims::Aims, mount::MAX_READ_BYTES, readers::Readers, serve::Server};
+use crate::{
+    Requests, Volume, aims::Aims, mount::MAX_READ_BYTES, porch, readers::Readers, serve::Server,
+};
 use dunix_ids::Ino;
 use fuser::{Config, InitFlags, KernelConfig, SessionACL};
 use rustix::fd::OwnedFd;
@@ -29,9 +31,21 @@ pub struct Features {
     pub listing_bytes: u32,
 }
 
+/// Where a mount has the volume's root.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Root {
+    /// At its top. The kernel may ask for its list of access on each way through.
+    AtTop,
+    /// At [`tree::ROOT`](dunix_guest_abi::tree::ROOT), of which its maker makes the mount that is used.
+    BehindPorch,
+}
+
 /// Makes the kernel forget. Cheap to clone.
 #[derive(Clone)]
-pub struct Caches(Arc<OwnedFd>);
+pub struct Caches {
+    device: Arc<OwnedFd>,
+    root: Root,
+}
 
 impl Caches {
     /// Drops pages and attributes of an inode; dirty pages are written first. May block until requests
@@ -70,7 +84,7 @@ impl Caches {
     /// The connection is gone, or the kernel cannot (EINVAL).
     pub fn expire_name(&self, dir: Ino, name: &[u8]) -> io::Result<()> {
         let mut body = Vec::with_capacity(16 + name.len() + 1);
-        body.extend_from_slice(&dir.0.to_ne_bytes());
+        body.extend_from_slice(&self.node_id(dir).to_ne_bytes());
         let bytes = u32::try_from(name.len()).map_err(|_| rustix::io::Errno::INVAL)?;
         body.extend_from_slice(&bytes.to_ne_bytes());
         body.extend_from_slice(&EXPIRE_ONLY.to_ne_bytes());
@@ -85,7 +99,7 @@ impl Caches {
     /// `from` is where pages are dropped from; below 0, none are.
     fn drop_inode(&self, ino: Ino, from: i64, bytes: u64) -> io::Result<bool> {
         let mut body = [0; 24];
-        body[..8].copy_from_slice(&ino.0.to_ne_bytes());
+        body[..8].copy_from_slice(&self.node_id(ino).to_ne_bytes());
         body[8..16].copy_from_slice(&from.to_ne_bytes());
         body[16..].copy_from_slice(&bytes.to_ne_bytes());
         match self.notify(NOTIFY_INVAL_INODE, &body) {
@@ -93,6 +107,11 @@ impl Caches {
             Err(rustix::io::Errno::NOENT) => Ok(false),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// The kernel's number of an inode.
+    fn node_id(&self, ino: Ino) -> u64 {
+        if ino == Ino::ROOT && self.root == Root::BehindPorch { porch::ROOT.0 } else { ino.0 }
     }
 
     /// Writes a `fuse_out_header` with the code in place of an error, and its body, at once.
@@ -104,7 +123,7 @@ impl Caches {
         message.extend_from_slice(body);
         let bytes = u32::try_from(message.len()).map_err(|_| rustix::io::Errno::INVAL)?;
         message[..4].copy_from_slice(&bytes.to_ne_bytes());
-        rustix::io::write(&self.0, &message).map(|_| ())
+        rustix::io::write(&self.device, &message).map(|_| ())
     }
 }
 
@@ -127,6 +146,7 @@ impl Session {
         volume: Arc<dyn Volume>,
         threads: usize,
         id_first: u32,
+        root: Root,
     ) -> io::Result<Session> {
         let notify = Arc::new(device.try_clone()?);
         let features = Arc::new(OnceLock::new());
@@ -137,6 +157,7 @@ impl Session {
             requests: Arc::clone(&requests),
             readers: Readers::new(Arc::clone(&notify), threads),
             id_first,
+            root,
             ends: Arc::default(),
             named: Mutex::default(),
             aims: Aims::default(),
@@ -146,7 +167,7 @@ impl Session {
         config.n_threads = Some(threads);
         let session = fuser::Session::from_fd(server, device, SessionACL::All, config)?;
         let background = session.spawn()?;
-        Ok(Session { caches: Caches(notify), features, requests, background })
+        Ok(Session { caches: Caches { device: notify, root }, features, requests, background })
     }
 
     /// Returns what makes the kernel forget.

@@ -12,7 +12,8 @@
 //!   writes the id maps, then `m`       ->  becomes root, attaches the mount at the tree
 //!                                      <-  `a`
 //!   ... a server answers on /dev/fuse ...
-//!   `finish`: `g`                      ->  mounts proc, dev, sys over the tree, makes it the root
+//!   `finish`: `g`                      ->  mounts the real root over the porch, and proc, dev, sys
+//!                                          over that, makes it the root
 //!                                      <-  done, exits
 //! ```
 //!
@@ -29,6 +30,7 @@ use crate::clone::{Forked, Namespaces, Parent, become_root, fork_into, unshare};
 use crate::mounts::{make_memory, restrict_recursively};
 use crate::served_mount::{keep, look_at, make_served};
 use crate::{child, clock, scm};
+use dunix_guest_abi::tree::ROOT;
 use rustix::fs::{self, AtFlags, CWD, Gid, Mode, OFlags, Uid};
 use rustix::io::{self, Errno};
 use rustix::mount::{
@@ -174,8 +176,7 @@ impl UnservedGuestNamespaces {
             Some(_) => keep(tree).map_err(host("keep the tree's mount"))?,
             None => tree,
         };
-        let (tree_mount, device) =
-            look_at(tree.as_fd()).map_err(host("look at the tree's mount"))?;
+        let (_, device) = look_at(tree.as_fd()).map_err(host("look at the tree's mount"))?;
         let vault = make_memory(VAULT_BYTES_MAX, "0700").map_err(host("make a mount in memory"))?;
         let processes = match (&config.processes, open()) {
             (Some(_), Ok(fuse)) => Some(fuse),
@@ -209,7 +210,7 @@ impl UnservedGuestNamespaces {
             ipc: open_namespace(pid, "ipc").map_err(host("open IPC namespace"))?,
             time: offsets.as_ref().map(|offsets| child.set_clocks(offsets)).transpose()?,
             clock_offsets: offsets.unwrap_or_default(),
-            tree_mount,
+            tree_mount: 0,
             tree_device: fuse.is_some().then_some(device),
             devices: Vec::new(),
             vault,
@@ -236,10 +237,11 @@ impl UnservedGuestNamespaces {
     pub fn finish(self) -> Result<GuestNamespaces, GuestSpaceError> {
         self.child.say(b"g")?;
         let said = self.child.hear()?;
-        let numbers = said.strip_prefix(b"done").ok_or_else(|| complaint(&said))?;
+        let done = said.strip_prefix(b"done").and_then(<[u8]>::split_first_chunk::<8>);
+        let (mount, numbers) = done.ok_or_else(|| complaint(&said))?;
         let number = |bytes: &[u8; 4]| Some(u32::from_ne_bytes(*bytes)).filter(|own| *own != 0);
         let devices = numbers.as_chunks().0.iter().map(number).collect();
-        Ok(GuestNamespaces { devices, ..self.namespaces })
+        Ok(GuestNamespaces { tree_mount: u64::from_ne_bytes(*mount), devices, ..self.namespaces })
     }
 }
 
@@ -360,9 +362,9 @@ struct Mounts {
 /// The set-up child's whole life.
 fn run_setup(config: &GuestSpaceConfig, socket: &OwnedFd, mounts: Mounts) -> ! {
     let done = match set_up(config, socket, mounts) {
-        Ok(()) => {
+        Ok(tree_mount) => {
             let numbers = config.looked_at.iter().flat_map(|path| device_at(path).to_ne_bytes());
-            b"done".iter().copied().chain(numbers).collect()
+            b"done".iter().copied().chain(tree_mount.to_ne_bytes()).chain(numbers).collect()
         }
         Err((step, error)) => format!("{step}: {error}").into_bytes(),
     };
@@ -381,7 +383,8 @@ fn step<T>(name: impl Into<String>, result: io::Result<T>) -> Step<T> {
     result.map_err(|error| (name.into(), error))
 }
 
-fn set_up(config: &GuestSpaceConfig, socket: &OwnedFd, mounts: Mounts) -> Step<()> {
+/// Returns the number of the tree's mount.
+fn set_up(config: &GuestSpaceConfig, socket: &OwnedFd, mounts: Mounts) -> Step<u64> {
     let Mounts { tree, vault, processes } = mounts;
     step("death signal", set_parent_process_death_signal(Some(Signal::KILL)))?;
     if config.clock_zero_s.is_some() {
@@ -397,6 +400,13 @@ fn set_up(config: &GuestSpaceConfig, socket: &OwnedFd, mounts: Mounts) -> Step<(
     drop(tree);
     step("say so", send(socket, b"attached", SendFlags::NOSIGNAL))?;
     await_word(socket, b'g')?;
+    if config.source == TreeSource::Server {
+        // The porch goes with the old root.
+        step(
+            "mount the real root",
+            graft(&format!("{}/{ROOT}", config.tree), &config.tree, false),
+        )?;
+    }
     let below = format!("{}/proc", config.tree);
     step(format!("mount point {below}"), ensure_directory(&below))?;
     step("attach the mount in memory", move_mount(vault.as_fd(), "", CWD, &below, flags))?;
@@ -409,7 +419,8 @@ fn set_up(config: &GuestSpaceConfig, socket: &OwnedFd, mounts: Mounts) -> Step<(
         let attached = move_mount(mount.as_fd(), "", CWD, &target, flags);
         step(format!("mount {target}"), attached)?;
     }
-    step("make the tree the root", make_root(&config.tree))
+    step("make the tree the root", make_root(&config.tree))?;
+    step("look at the root", look_at(CWD)).map(|(mount, _)| mount)
 }
 
 fn await_word(socket: &OwnedFd, wanted: u8) -> Step<()> {

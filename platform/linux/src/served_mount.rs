@@ -5,6 +5,7 @@
 
 use crate::clone::as_errno;
 use crate::place;
+use dunix_guest_abi::tree;
 use rustix::fs::{self, AtFlags, CWD, Mode, OFlags, StatxFlags};
 use rustix::io::{self, Errno};
 use rustix::mount::{
@@ -38,6 +39,25 @@ impl ServedMount {
         let mount = make_served(name, id_first, fuse.as_fd(), restricted)?;
         let (id, device) = look_at(mount.as_fd())?;
         Ok((ServedMount { mount, id, device }, fuse))
+    }
+
+    /// Exchanges it for a mount of the real root ([`tree::ROOT`]), once it is served. For who is in the node's own mount namespace.
+    ///
+    /// # Errors
+    /// What mkdir(2), move_mount(2) and open_tree(2) report.
+    pub fn pass_porch(self) -> io::Result<ServedMount> {
+        // Before Linux 6.15 only what is attached can be cloned.
+        let porch = format!("/run/dunix-porch-{}", self.id);
+        fs::mkdir(&porch, Mode::from(0o700))?;
+        // The descriptor stays open, so that no other mount has this number while the directory is there.
+        let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
+        let root = move_mount(&self.mount, "", CWD, &porch, flags).and_then(|()| {
+            let root = clone_at(&format!("{porch}/{}", tree::ROOT));
+            unmount(&porch, UnmountFlags::DETACH).and(root)
+        });
+        let mount = fs::rmdir(&porch).and(root)?;
+        let (id, device) = look_at(mount.as_fd())?;
+        Ok(ServedMount { mount, id, device })
     }
 
     /// Attaches it at a directory of the caller's mount namespace, for all who are in it.
@@ -109,7 +129,11 @@ const KEPT_AT: &str = "/run/dunix-tree";
 pub(crate) fn keep(mount: OwnedFd) -> io::Result<OwnedFd> {
     fs::mkdir(KEPT_AT, Mode::from(0o700))?;
     move_mount(mount, "", CWD, KEPT_AT, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
-    open_tree(CWD, KEPT_AT, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)
+    clone_at(KEPT_AT)
+}
+
+fn clone_at(path: &str) -> io::Result<OwnedFd> {
+    open_tree(CWD, path, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)
 }
 
 /// Ends the connection between the tree and its server, which has died: who waits for an answer gets an error. Else a thread of the

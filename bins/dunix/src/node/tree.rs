@@ -52,7 +52,7 @@ pub(super) async fn serve(
     let files = Files::start(mesh, config.node, volume).context("the tree cannot be opened")?;
     wait_for_authority(config, mesh).await?;
     let served = files.clone();
-    let mount = tokio::task::spawn_blocking(move || served.mount_shifted(fuse, id_first));
+    let mount = tokio::task::spawn_blocking(move || served.mount_for_guests(fuse, id_first));
     let features = mount.await?.context("the tree cannot be mounted")?;
     tracing::info!(?features, "the tree is mounted");
     Ok(files)

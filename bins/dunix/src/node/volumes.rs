@@ -186,7 +186,8 @@ impl Site for GuestMounts {
         files.set_programs(move |ino| runners.runs(ino));
         let (mount, fuse) = ServedMount::make(&volume.name, self.id_first)?;
         files.set_viewpoint(viewpoint(self.mounts.try_clone()?, PathBuf::from(path), mount.device));
-        files.mount_shifted(fuse, self.id_first)?;
+        files.mount_for_guests(fuse, self.id_first)?;
+        let mount = mount.pass_porch()?;
         let (id, device, path) = (mount.id, mount.device, PathBuf::from(path));
         // Before anybody can see another number.
         self.processes.share_device(device, volume.id)?;

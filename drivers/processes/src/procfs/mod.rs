@@ -21,7 +21,7 @@ pub(crate) use place::is_process_folder;
 use crate::Processes;
 use crate::call::{DoorbellCall, errno_of};
 use crate::node::Node;
-use dunix_fuse::Session;
+use dunix_fuse::{Root, Session};
 use dunix_guest_abi::doorbell::{PROC_NODE_AT, PROC_WORDS, PROCESSES_MAX};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::Errno;
@@ -65,7 +65,8 @@ impl Processes {
         // Said once, when the node starts.
         let _ = self.0.proc_facts.set(ProcFacts { node_name, clock_zero_s, is_served });
         let volume = Arc::new(volume::ProcVolume::new(self.0.clone()));
-        device.map(|device| Session::start(device, volume, THREADS, self.0.ids_base)).transpose()
+        let start = |device| Session::start(device, volume, THREADS, self.0.ids_base, Root::AtTop);
+        device.map(start).transpose()
     }
 }
 
