@@ -8,7 +8,7 @@ use super::objects::Objects;
 use super::sharers::is_memory;
 use super::smaps::{self, Area};
 use crate::node::Node;
-use crate::remote::{Finder, MEMORY_FOLDER, shared_inode};
+use crate::remote::{MEMORY_FOLDER, name_of, shared_inode};
 use dunix_guest_abi::layout;
 use dunix_linux::Errno;
 use dunix_linux::map_query;
@@ -140,7 +140,7 @@ pub(crate) fn describe(
     if areas.len() > MAPPINGS_MAX {
         return Err(Refusal::TooLarge { what: "its mappings are too many".into() });
     }
-    let mut describer = Describer::new(node, host_pid, objects, scan);
+    let mut describer = Describer { node, host_pid, objects, scan, named: BTreeMap::new() };
     let mut mapped = Mapped { mappings: Vec::new(), kernel: Vec::new(), looks: Vec::new() };
     for area in areas.iter().filter(|area| !is_everybodys(area)) {
         if area.is_kernels() {
@@ -168,7 +168,7 @@ pub(crate) fn describe(
 /// Describes what a running process has mapped. Blocks on the tree.
 pub(super) fn foresee(node: &Node, host_pid: u32) -> Result<Foreseen, Errno> {
     let (objects, scan) = (&Objects::default(), PageScan::of(host_pid)?);
-    let mut describer = Describer::new(node, host_pid, objects, scan);
+    let mut describer = Describer { node, host_pid, objects, scan, named: BTreeMap::new() };
     let mut foreseen = Foreseen::default();
     for area in areas_of(host_pid, "smaps")?.into_iter().filter(|area| !is_everybodys(area)) {
         if area.is_kernels() {
@@ -218,15 +218,9 @@ struct Describer<'a> {
     scan: PageScan,
     /// Files, by what the host shows, device and inode, and their names in the tree: most are mapped several times.
     named: BTreeMap<(Vec<u8>, u64, u64), Option<Vec<u8>>>,
-    finder: Finder,
 }
 
-impl<'a> Describer<'a> {
-    fn new(node: &'a Node, host_pid: u32, objects: &'a Objects, scan: PageScan) -> Describer<'a> {
-        let (named, finder) = (BTreeMap::new(), Finder::default());
-        Describer { node, host_pid, objects, scan, named, finder }
-    }
-
+impl Describer<'_> {
     /// How the target maps it, and whether all of its pages have to travel.
     fn describe(&mut self, area: &Area) -> Result<(Mapping, bool), Refusal> {
         let is_bound = UNMOVABLE.iter().any(|flag| area.has(flag)) || has_bound_pages(area);
@@ -266,8 +260,7 @@ impl<'a> Describer<'a> {
             if self.node.extension.has_write_lease(area.inode) {
                 return None;
             }
-            let file = (area.st_dev(), area.inode);
-            let name = self.finder.name_of(self.node, self.host_pid, shown, file)?;
+            let name = name_of(self.node, self.host_pid, shown, (area.st_dev(), area.inode))?;
             // At another node such a name is another file's, or nobody's.
             Some(self.node.below_root(name)).filter(|name| !name.starts_with(MEMORY_FOLDER))
         };

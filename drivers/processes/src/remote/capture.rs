@@ -8,7 +8,7 @@ use super::alone::Holders;
 use super::fdinfo::{self, Descriptor};
 use super::homes::{Object, Purpose};
 use super::moving::is_opened;
-use super::offer::{Finder, Offer, name_in_tree, name_of, shared_inode};
+use super::offer::{Offer, name_in_tree, name_of, shared_inode};
 use super::renamed::learn_names;
 use super::timer;
 use super::watch::ready_now;
@@ -113,7 +113,6 @@ pub(crate) struct Capture {
     held: Vec<Held>,
     /// Where they are in it: sockets by their inodes, else in the [order](kcmp::order) of their descriptions.
     ordered: Vec<usize>,
-    finder: Finder,
     pub(super) offer: Offer,
     /// Files with locks that go along.
     pub(super) locked: Vec<(u64, u64)>,
@@ -142,7 +141,6 @@ impl Capture {
             looks: 0,
             held,
             ordered: Vec::new(),
-            finder: Finder::default(),
             offer,
             locked: Vec::new(),
             objects: None,
@@ -664,9 +662,9 @@ impl Capture {
     }
 
     /// The name of a file that has one; none if that is not found, and it can stay here.
-    fn name_of(&mut self, fd: &OwnedFd, stat: &Stat) -> Result<Option<Vec<u8>>, Unmovable> {
+    fn name_of(&self, fd: &OwnedFd, stat: &Stat) -> Result<Option<Vec<u8>>, Unmovable> {
         let (node, shown) = (&self.offer.node, path_of(fd.as_fd())?);
-        let name = self.finder.name_of(node, self.host_pid, &shown, (stat.st_dev, stat.st_ino));
+        let name = name_of(node, self.host_pid, &shown, (stat.st_dev, stat.st_ino));
         let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
         let is_trees = shared_inode(&node.below_root(shown), stat.st_ino).is_some();
         if name.is_some() || !is_directory || !is_trees {

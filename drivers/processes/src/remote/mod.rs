@@ -112,7 +112,7 @@ pub(crate) use terminals::Numbers as TerminalNumbers;
 pub(crate) use watch::{ready_now, tell_readiness};
 pub(crate) use {
     capture::Unmovable,
-    offer::{Finder, Offer, directory, name_of, numbered_root, shared_inode, way_to_root},
+    offer::{Offer, directory, name_of, numbered_root, shared_inode, way_to_root},
     rebuild::{Owner, PendingRelay, Rebuilt, set_flags},
     unix::Binding,
 };

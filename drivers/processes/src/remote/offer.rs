@@ -11,10 +11,9 @@ use dunix_linux::Errno;
 use dunix_wire::processes::image::DescriptorKind;
 use dunix_wire::processes::resident::HeldLock;
 use dunix_wire::processes::{DescriptorImage, ProcessesMessage};
-use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, Stat, fstat, open, openat2, statat};
+use rustix::fs::{Mode, OFlags, ResolveFlags, Stat, fstat, open, openat2};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -185,48 +184,6 @@ pub(super) fn name_below(
     })
 }
 
-/// Finds the names of many files of one process, from the folder in the root where the last one was: a kernel may ask the tree for the
-/// root's ACL on each way through it.
-#[derive(Default)]
-pub(crate) struct Finder {
-    folder: Option<(Vec<u8>, OwnedFd)>,
-}
-
-impl Finder {
-    /// As [`name_of`].
-    pub(crate) fn name_of(
-        &mut self,
-        node: &Node,
-        host_pid: u32,
-        shown: &[u8],
-        (device, inode): (u64, u64),
-    ) -> Option<Vec<u8>> {
-        let path = node.below_root(shown.to_vec());
-        let is_as_shown = !shown.ends_with(DROPPED)
-            && shared_inode(&path, inode).is_some()
-            && node.arena.meant(inode).is(device, inode)
-            && self.inode_at(&path, || way_to_root(node, host_pid)) == Some(inode);
-        if is_as_shown {
-            Some(shown.to_vec())
-        } else {
-            name_of(node, host_pid, shown, (device, inode))
-        }
-    }
-
-    /// The number of what is at an absolute path below `top`; none of what is in the root itself.
-    fn inode_at(&mut self, path: &[u8], top: impl FnOnce() -> Option<String>) -> Option<u64> {
-        let end = path.strip_prefix(b"/")?.iter().position(|byte| *byte == b'/')?;
-        let (first, rest) = path.split_at(end + 2);
-        if self.folder.as_ref().is_none_or(|(known, _)| known.as_slice() != first) {
-            let way = [top()?.as_bytes(), first].concat();
-            let folder = open(way, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
-            self.folder = Some((first.to_vec(), folder));
-        }
-        let (_, folder) = self.folder.as_ref()?;
-        statat(folder, rest, AtFlags::empty()).ok().map(|stat| stat.st_ino)
-    }
-}
-
 /// As [`name_of`], for a name that goes with the file's number. Other nodes take that for a number of the tree wherever the path begins, and a link
 /// in their `/dev/shm` may lead there.
 pub(super) fn name_in_tree(
@@ -319,16 +276,6 @@ pub(crate) fn inside(root: &[u8], path: Vec<u8>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn files_of_one_folder_are_found_by_one_way_through_the_root() {
-        let inode = |path: &str| Some(rustix::fs::stat(path).unwrap().st_ino);
-        let (mut finder, top) = (Finder::default(), || Some("/proc/self/root".to_owned()));
-        assert_eq!(finder.inode_at(b"/dev/zero", top), inode("/dev/zero"));
-        assert_eq!(finder.inode_at(b"/dev/null", || None), inode("/dev/null"));
-        assert_eq!(finder.inode_at(b"/usr/null", top), None);
-        assert_eq!(finder.inode_at(b"/usr/bin", || None), inode("/usr/bin"));
-    }
 
     #[test]
     fn what_each_node_has_is_named_by_no_link() {
