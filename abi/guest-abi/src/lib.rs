@@ -24,4 +24,4 @@ pub mod tree;
 pub const FABRIC_ADDRESS: core::net::Ipv4Addr = core::net::Ipv4Addr::new(198, 18, 0, 100);
 
 /// The version of everything in this crate; shim and daemon refuse each other if it differs.
-pub const ABI_VERSION: u32 = 31;
+pub const ABI_VERSION: u32 = 32;
