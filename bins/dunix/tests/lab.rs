@@ -149,6 +149,34 @@ fn ends_with_a_daemon() {
     assert!(matches!(status, None | Some(125)), "{status:?}");
 }
 
+#[test]
+fn ends_with_a_daemon_that_waits_for_its_own_mount_of_a_volume() {
+    let Some(lab) = start("asking", &format!("mkdir /asked; {WAITS}")) else { return };
+    for volume in ["outer", "inner"] {
+        lab.ask(&["volume", "create", volume, "--node", "n3", "--size", "1M"]);
+    }
+    lab.ask(&["volume", "mount", "outer", "/asked"]);
+    let is_daemon = |pid: &u32| arguments(*pid) == ["dunix", "node", "--daemon"];
+    let mut daemons: Vec<_> = lab.traces.processes.iter().copied().filter(is_daemon).collect();
+    daemons.sort_by_key(|pid| fs::read(format!("/proc/{pid}/cgroup")).unwrap());
+    let threads = |pid: u32| {
+        let all = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+        all.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok())
+    };
+    send(daemons[2], Signal::STOP);
+    let stands = wait_until(GONE_WITHIN, || threads(daemons[2]).all(|it| it.contains(") T ")));
+    // Each daemon looks for the mount point.
+    let mut mount = Command::new(env!("CARGO_BIN_EXE_dunix"))
+        .args(["--fabric", &lab.name, "volume", "mount", "inner", "/asked/inner"])
+        .spawn()
+        .unwrap();
+    let asks = wait_until(GONE_WITHIN, || threads(daemons[0]).any(|it| it.contains("(mounts) S")));
+    send(daemons[0], Signal::KILL);
+    let status = lab.end();
+    mount.wait().unwrap();
+    assert_eq!((stands, asks, status), (true, true, 125));
+}
+
 /// A full disk costs a daemon its log and nothing else: this one gets as far as to find that nobody has given it a socket.
 #[test]
 fn a_daemon_outlives_its_log() {

@@ -187,6 +187,7 @@ impl UnservedGuestNamespaces {
         };
         let mount = processes.as_ref().map(|fuse| {
             make_served(TREE_NAME, config.id_first, fuse.as_fd(), MountAttrFlags::empty())
+                .and_then(keep)
         });
         let mount = mount.transpose().map_err(host("make the mount of processes' files"))?;
         let (ours, theirs) = scm::packet_pair().map_err(host("socket pair"))?;

@@ -16,6 +16,7 @@ use rustix::mount::{
 use rustix::process::Pid;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A mount that is attached nowhere yet.
 #[derive(Debug)]
@@ -41,23 +42,15 @@ impl ServedMount {
         Ok((ServedMount { mount, id, device }, fuse))
     }
 
-    /// Exchanges it for a mount of the real root ([`tree::ROOT`]), once it is served. For who is in the node's own mount namespace.
+    /// Exchanges it for a mount of the real root ([`tree::ROOT`]), once it is served, and for the porch. For who is in the node's own mount namespace.
     ///
     /// # Errors
     /// What mkdir(2), move_mount(2) and open_tree(2) report.
-    pub fn pass_porch(self) -> io::Result<ServedMount> {
-        // Before Linux 6.15 only what is attached can be cloned.
-        let porch = format!("/run/dunix-porch-{}", self.id);
-        fs::mkdir(&porch, Mode::from(0o700))?;
-        // The descriptor stays open, so that no other mount has this number while the directory is there.
-        let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
-        let root = move_mount(&self.mount, "", CWD, &porch, flags).and_then(|()| {
-            let root = clone_at(&format!("{porch}/{}", tree::ROOT));
-            unmount(&porch, UnmountFlags::DETACH).and(root)
-        });
-        let mount = fs::rmdir(&porch).and(root)?;
+    pub fn pass_porch(self) -> io::Result<(ServedMount, KeptMount)> {
+        let porch = KeptMount::attach(self.mount)?;
+        let mount = clone_at(&format!("{}/{}", porch.path, tree::ROOT))?;
         let (id, device) = look_at(mount.as_fd())?;
-        Ok(ServedMount { mount, id, device })
+        Ok((ServedMount { mount, id, device }, porch))
     }
 
     /// Attaches it at a directory of the caller's mount namespace, for all who are in it.
@@ -122,25 +115,54 @@ fn is_mounted(path: &Path, id: u64) -> io::Result<bool> {
     if is_covered { Err(Errno::BUSY) } else { Ok(false) }
 }
 
-/// Where a node's own mount namespace has the tree, for [`let_go`]. Nobody looks into it.
-const KEPT_AT: &str = "/run/dunix-tree";
+/// Where a node's own mount namespace has a mount of all that its daemon serves.
+const KEPT_IN: &str = "/run/dunix-served";
 
-/// Attaches the tree's mount where [`let_go`] finds it, and returns another mount of the same file system, attached nowhere.
+/// A mount by which [`let_go`] finds a connection, which lasts at least as long. To be dropped in the node's own mount namespace; that
+/// may wait for the server.
+#[derive(Debug)]
+pub struct KeptMount {
+    path: String,
+}
+
+impl KeptMount {
+    fn attach(mount: OwnedFd) -> io::Result<KeptMount> {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        let path = format!("{KEPT_IN}/{}", COUNT.fetch_add(1, Ordering::Relaxed));
+        std::fs::create_dir_all(&path).map_err(as_errno)?;
+        let kept = KeptMount { path };
+        move_mount(mount, "", CWD, &kept.path, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
+        Ok(kept)
+    }
+}
+
+impl Drop for KeptMount {
+    fn drop(&mut self) {
+        // What stays goes with the node.
+        let _ = unmount(&self.path, UnmountFlags::DETACH);
+        let _ = fs::rmdir(&self.path);
+    }
+}
+
+/// Attaches a mount for good where [`let_go`] finds it, and returns another mount of the same file system, attached nowhere.
 pub(crate) fn keep(mount: OwnedFd) -> io::Result<OwnedFd> {
-    fs::mkdir(KEPT_AT, Mode::from(0o700))?;
-    move_mount(mount, "", CWD, KEPT_AT, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
-    clone_at(KEPT_AT)
+    let kept = std::mem::ManuallyDrop::new(KeptMount::attach(mount)?);
+    clone_at(&kept.path)
 }
 
 fn clone_at(path: &str) -> io::Result<OwnedFd> {
     open_tree(CWD, path, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)
 }
 
-/// Ends the connection between the tree and its server, which has died: who waits for an answer gets an error. Else a thread of the
+/// Ends the connections between all kept mounts and their server, which has died: who waits for an answer gets an error. Else a thread of the
 /// server's that asked its own process would keep that, and its end of the connection, for ever. For who is in the node's own mount
 /// namespace; elsewhere, and the second time, nothing happens.
 pub fn let_go() {
-    let _ = unmount(KEPT_AT, UnmountFlags::FORCE | UnmountFlags::DETACH);
+    let Ok(all) = std::fs::read_dir(KEPT_IN) else { return };
+    let flags = UnmountFlags::FORCE | UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
+    for kept in all.map_while(Result::ok) {
+        let _ = unmount(kept.path(), flags);
+    }
 }
 
 /// The mount namespace of a process that is there; its first thread may have ended.

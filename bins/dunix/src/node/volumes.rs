@@ -8,7 +8,7 @@ use dunix_lab::Machine;
 use dunix_linux::{
     mounts::make_memory,
     place,
-    served_mount::{ServedMount, abandon, detach, is_used},
+    served_mount::{KeptMount, ServedMount, abandon, detach, is_used},
 };
 use dunix_locks::Locks;
 use dunix_mounts::{Duty, Mounts, MountsError, Site};
@@ -52,6 +52,7 @@ struct Mounted {
     id: u64,
     /// The names that lead there, with their directories.
     way: Vec<(Ino, Vec<u8>)>,
+    _porch: KeptMount,
 }
 
 impl GuestMounts {
@@ -123,7 +124,9 @@ impl GuestMounts {
     }
 
     fn forget_mount(&self, volume: VolumeId) {
-        self.mounted().remove(&volume);
+        let mounted = self.mounted().remove(&volume);
+        // Not under the lock, which the volume's server takes.
+        drop(mounted);
         self.locks.forget_volume(volume);
         self.processes.forget_volume(volume);
     }
@@ -187,7 +190,7 @@ impl Site for GuestMounts {
         let (mount, fuse) = ServedMount::make(&volume.name, self.id_first)?;
         files.set_viewpoint(viewpoint(self.mounts.try_clone()?, PathBuf::from(path), mount.device));
         files.mount_for_guests(fuse, self.id_first)?;
-        let mount = mount.pass_porch()?;
+        let (mount, porch) = mount.pass_porch()?;
         let (id, device, path) = (mount.id, mount.device, PathBuf::from(path));
         // Before anybody can see another number.
         self.processes.share_device(device, volume.id)?;
@@ -195,7 +198,7 @@ impl Site for GuestMounts {
             self.processes.forget_volume(volume.id);
             return Err(error);
         }
-        self.mounted().insert(volume.id, Mounted { path, id, way });
+        self.mounted().insert(volume.id, Mounted { path, id, way, _porch: porch });
         Ok(())
     }
 
