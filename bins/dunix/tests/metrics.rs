@@ -139,6 +139,9 @@ os.setxattr(sys.argv[1], 'system.posix_acl_access', struct.pack('<I' + 'HHi' * 5
     dunix(&name, &["run", "--", "mkdir", &volume]);
     dunix(&name, &["volume", "create", "data", "--node", "n1", "--size", "1M"]);
     dunix(&name, &["volume", "mount", "data", &volume]);
+    // Nobody has looked at it yet, as chmod(1) would.
+    let chmod = format!("import os; os.chmod('{volume}', 0o755)");
+    dunix(&name, &["run", "--node", "n2", "--", "python3", "-ISc", &chmod]);
     let told = [volume.as_str(), "/"].map(|root| {
         let run = |(node, script)| {
             dunix(&name, &["run", "--node", node, "--", "python3", "-ISc", script, root])

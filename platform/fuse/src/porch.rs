@@ -14,10 +14,12 @@ use std::{ffi::OsStr, time::Duration};
 /// The kernel's number of a root behind a porch; no file has it. What stat(2) shows comes with the attributes.
 pub(crate) const ROOT: INodeNo = INodeNo(u64::MAX);
 
-pub(crate) fn look_up(name: &OsStr, reply: ReplyEntry) {
+pub(crate) fn look_up(name: &OsStr, id_first: u32, reply: ReplyEntry) {
     if name == tree::ROOT {
-        // These attributes have run out: the kernel asks for the real ones before it lets anybody in.
-        reply.entry_with_ttls(&Duration::ZERO, &convert::LEASE, &folder(ROOT), Generation(0));
+        // These attributes have run out: the kernel asks for the real ones before it lets anybody in. But chmod(2) and chown(2) go by
+        // the owner that it has, and the guests' root has no rights over one who is no guest.
+        let root = FileAttr { uid: id_first, gid: id_first, ..folder(ROOT) };
+        reply.entry_with_ttls(&Duration::ZERO, &convert::LEASE, &root, Generation(0));
     } else {
         reply.error(Errno::ENOENT);
     }
