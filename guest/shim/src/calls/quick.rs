@@ -50,6 +50,14 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         nr::LSEEK
         | nr::ACCEPT
         | nr::ACCEPT4
+        | nr::SHUTDOWN
+        | nr::FSYNC
+        | nr::FDATASYNC
+        | nr::SYNC_FILE_RANGE
+        | nr::FTRUNCATE
+        | nr::FSTATFS
+        | nr::FGETXATTR
+        | nr::FLISTXATTR
         | nr::FADVISE64
         | nr::FCHMOD
         | nr::FCHOWN
