@@ -12,6 +12,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <sys/mman.h>
+#include <sys/resource.h>
 #include <sys/select.h>
 #include <sys/sendfile.h>
 #include <sys/socket.h>
@@ -184,6 +186,13 @@ static void files(struct objects *o) {
     want("action", syscall(SYS_rt_sigaction, SIGUSR2, 0, more, 8), 0);
 }
 
+static void memory(void) {
+    static _Alignas(4096) char page[4096];
+    struct rusage usage;
+    want("hints", madvise(page, sizeof page, MADV_RANDOM) | madvise(page, sizeof page, MADV_NORMAL), 0);
+    want("usage", getrusage(RUSAGE_SELF, &usage) == 0 && usage.ru_maxrss > 0, 1);
+}
+
 // A call that is made twice finds what it has done.
 static void names(struct objects *o) {
     struct stat status;
@@ -208,7 +217,7 @@ static void *loop(void *unused) {
     make(&o);
     for (double end = now() + seconds; now() < end;) {
         waits(&o);
-        for (int i = 0; i < 20; i++) files(&o), names(&o), messages(&o);
+        for (int i = 0; i < 20; i++) files(&o), names(&o), messages(&o), memory();
         spans(&o);
         words();
     }

@@ -257,7 +257,7 @@ fn spent_by(thread: &Thread, id: u32, is_thread: bool) -> u64 {
     before
 }
 
-fn getrusage(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
+pub(super) fn getrusage(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {
     let who = host::int_arg(args[0]);
     let usage = match who {
         wait::RUSAGE_CHILDREN => wait::children_usage(thread),

@@ -250,6 +250,11 @@ fn discards(args: [u64; 6]) -> bool {
 
 /// Whether an madvise(2) needs nothing of the shim.
 pub(super) fn is_plain_advice(args: [u64; 6]) -> bool {
+    // `MADV_NORMAL` to `_WILLNEED`, `_HUGEPAGE` to `_DODUMP`.
+    if matches!(host::uint_arg(args[2]), 0..=3 | 14..=17) {
+        let is_noted = is_marked() || !leaves_mark(nr::MADVISE, &args);
+        return is_noted && outside(args[0], args[1]).is_none();
+    }
     discards(args) && !may_lack_pages()
 }
 

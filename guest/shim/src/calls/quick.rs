@@ -3,9 +3,9 @@
 //! Each answer is that of [`super::dispatch`], or [`Quick::Trap`], which asks it.
 
 use super::{
-    Answer, descriptor, entries, epoll, fifo, ids, lease, lock, memory, memory_names, nameless,
-    path, poll, priority, removed, robust, shared_memory, socket, spread, stale, status, terminal,
-    timed,
+    Answer, cpu_time, descriptor, entries, epoll, fifo, ids, lease, lock, memory, memory_names,
+    nameless, path, poll, priority, removed, robust, shared_memory, socket, spread, stale, status,
+    terminal, timed,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -120,6 +120,10 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         },
         nr::SET_ROBUST_LIST => |thread, _, args| match has_daemon() {
             true => robust::set_robust_list(thread, args).into(),
+            false => Quick::Pass,
+        },
+        nr::GETRUSAGE => |thread, _, args| match has_daemon() {
+            true => cpu_time::getrusage(thread, args).into(),
             false => Quick::Pass,
         },
         nr::RSEQ => |thread, _, args| super::rseq(thread, args).into(),
