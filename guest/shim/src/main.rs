@@ -35,6 +35,7 @@ mod report;
 mod restart;
 mod rewrite;
 mod script;
+mod siblings;
 mod signal;
 mod stack;
 mod thread;

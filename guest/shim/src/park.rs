@@ -13,6 +13,7 @@ use crate::host;
 use crate::process::has_daemon;
 use crate::report;
 use crate::script::{self, Role};
+use crate::siblings;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::arena::SLOT_PARK;
@@ -47,8 +48,10 @@ pub(crate) fn if_asked(thread: &Thread, mask: SigSet) {
             FIRST.begin();
         }
         cpu_time::note(thread);
+        siblings::forget_all(thread);
         // SAFETY: the thread's own record; `parked` returns when the thread goes on.
         unsafe { switch::park(record, parked) };
+        siblings::note(thread);
         cpu_time::settle(thread);
         policy.iter().for_each(Policy::set);
         // Threads that arrive have the first one's.

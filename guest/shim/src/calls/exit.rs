@@ -7,6 +7,7 @@ use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
 use crate::process::has_daemon;
+use crate::siblings;
 use crate::signal::veil;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::OP_THREAD_EXIT;
@@ -25,6 +26,7 @@ pub(crate) fn exit(thread: &Thread, status: u64) -> ! {
         if thread.tid.get() == thread.process().pid() {
             first_thread::linger(thread);
         } else {
+            siblings::forget(thread);
             let _ = ring(OP_THREAD_EXIT, [u64::from(thread.tid.get()), 0, 0, 0]);
             thread.process().others.remove(status);
         }

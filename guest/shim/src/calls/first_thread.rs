@@ -60,6 +60,11 @@ impl Others {
         }
     }
 
+    /// Whether there are some, or one is being made.
+    pub(crate) fn are_any(&self) -> bool {
+        self.count.load(Ordering::SeqCst) != 0
+    }
+
     /// Whether the first thread has ended.
     pub(crate) fn are_alone(&self) -> bool {
         self.are_alone.load(Ordering::SeqCst)

@@ -16,6 +16,7 @@ use crate::host;
 use crate::park;
 use crate::process::has_daemon;
 use crate::rewrite;
+use crate::siblings;
 use crate::signal::{action, veil};
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
@@ -190,6 +191,7 @@ fn fork(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result<u64, 
     if thread.is_vfork_child.get() {
         thread.forget_sharing();
     }
+    siblings::forget_all(thread);
     process.others.forget();
     process.remote.forget_others();
     super::memory::forget_future_locks();
@@ -480,7 +482,9 @@ extern "C" fn thread_main(thread: u64) -> ! {
     // SAFETY: the slot that the parent allocated for this thread.
     let thread = unsafe { &*(thread as *const Thread) };
     thread.install_gs();
-    if !has_daemon() {
+    if has_daemon() {
+        siblings::note(thread);
+    } else {
         thread.tid.set(host::gettid());
     }
     // A freeze may have counted the threads before this one began.

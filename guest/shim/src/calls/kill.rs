@@ -1,15 +1,16 @@
-//! kill(2) and its kin. A signal to oneself is queued here; others are the daemon's to find.
+//! kill(2) and its kin. A signal to oneself is queued here, and so are most to another thread of one's process; others are the daemon's to find.
 
 use super::{Answer, memory};
 use crate::arch::frame::SigInfo as KernelInfo;
 use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::siblings;
 use crate::signal::{deliver, from_own};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_KILL, OP_TGKILL, SigInfo};
 use dunix_guest_abi::signal::{SI_TKILL, SI_USER};
-use dunix_shim_core::signal::{DUMPING, SIGNAL_MAX};
+use dunix_shim_core::signal::{self, DUMPING, SIGNAL_MAX, SYNCHRONOUS, VEILED};
 use dunix_shim_core::{Errno, nr};
 
 /// Handles a call that sends a signal.
@@ -65,11 +66,25 @@ fn tgkill(thread: &Thread, tgid: u64, tid: u64, signal: u64) -> Result<u64, Errn
     if id.cast_signed() <= 0 || group.cast_signed() < 0 {
         return Err(Errno::EINVAL);
     }
-    if id == thread.tid.get() && (group == 0 || group == thread.process().pid()) {
+    let is_own = group == 0 || group == thread.process().pid();
+    if is_own && id == thread.tid.get() {
         prepare_for(thread, signal);
         return deliver::send_thread(&from_own(thread, signal, SI_TKILL));
     }
+    if is_own
+        && is_only_for_handler(thread, signal)
+        && let Some(sibling) = siblings::at_host(thread, id)
+        && deliver::send_to(sibling.into(), &from_own(thread, signal, SI_TKILL)).is_ok()
+    {
+        return Ok(0);
+    }
     ring(OP_TGKILL, [u64::from(group), u64::from(id), u64::from(signal), 0])
+}
+
+/// Whether a signal changes nothing that the daemon keeps, and waits for a thread that is parked.
+fn is_only_for_handler(thread: &Thread, number: u32) -> bool {
+    thread.process().handled().without(SYNCHRONOUS.union(VEILED)).has(number)
+        && matches!(signal::default_action(number), signal::Default::Ignore | signal::Default::Kill)
 }
 
 /// What a signal carries, which must be this one.

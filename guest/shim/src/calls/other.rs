@@ -8,6 +8,7 @@ use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::siblings;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_FROM_HOST, OP_TO_HOST};
 use dunix_shim_core::signal::SigSet;
@@ -39,6 +40,7 @@ pub(super) fn ask_for_host(id: u64, is_changed: bool) -> Result<u64, Errno> {
         id @ (0 | 1) => Ok(u64::from(id)),
         // Nobody has it; what is wrong then is the kernel's to say.
         id if id.cast_signed() < 0 => Ok(host::fd_arg(id.cast_signed())),
+        id if let Some(own) = siblings::at_host(Thread::current(), id) => Ok(u64::from(own)),
         id => ring(OP_TO_HOST, [u64::from(id), is_changed.into(), 0, 0]).map_err(
             |error| match error {
                 Errno::EREMOTE => error,

@@ -97,7 +97,7 @@ pub(super) fn send_later(thread: &Thread, info: &SigInfo) {
 }
 
 /// Queues a signal to a thread of this process, by its number at the host, as the daemon would.
-pub(super) fn send_to(thread: u64, info: &SigInfo) -> Result<u64, Errno> {
+pub(crate) fn send_to(thread: u64, info: &SigInfo) -> Result<u64, Errno> {
     queue(thread, &disguised(info))
 }
 

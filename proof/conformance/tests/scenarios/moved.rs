@@ -17,6 +17,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::long("thousands_of_descriptors_move_on", |lab| thousands_move(lab, "12")),
     Scenario::new("rights_of_threads_move", |lab| threads(lab, "moved")),
     Scenario::new("rights_of_threads_count", |lab| threads(lab, "calls")),
+    Scenario::new("threads_find_one_another", |lab| threads(lab, "siblings")),
     Scenario::new("threads_keep_what_they_unshare", |lab| threads(lab, "apart")),
     Scenario::new("processes_keep_what_they_have_in_common", |lab| threads(lab, "common")),
     Scenario::new("threads_outlive_the_first", |lab| threads(lab, "alone")),

@@ -90,6 +90,26 @@ os.unlink('{name}')'''], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     other.stdin.close()
     other.wait()
 
+def siblings():
+    """Threads find one another by their numbers wherever they are, and a child does not take them for its own."""
+    TGKILL, sent = 234, {signal.SIGUSR1}
+    signal.signal(signal.SIGUSR1, print), signal.pthread_sigmask(signal.SIG_BLOCK, sent)
+    threads = [attempt, Second(), Second()]
+    ids = [thread(threading.get_native_id) for thread in threads]
+    def send(to): return call(TGKILL, os.getpid(), to, signal.SIGUSR1)
+    def take():
+        info = signal.sigtimedwait(sent, 0)
+        return info and (info.si_code, info.si_pid == os.getpid(), info.si_uid == os.getuid())
+    for turn, to in enumerate(ids):
+        threads[turn - 1](lambda: send(to)), move()
+        print([thread(take) for thread in threads])
+        threads[turn - 1](lambda: send(to))
+        print([thread(take) for thread in threads], flush=True)
+    os.sched_setscheduler(ids[2], os.SCHED_BATCH, os.sched_param(0))
+    print([thread(lambda: os.sched_getscheduler(0)) for thread in threads], flush=True)
+    if os.fork() == 0: print(Second()(lambda: send(ids[1])), flush=True), os._exit(0)
+    os.wait()
+
 def apart():
     """What a thread has of its own it keeps, whether or not its process can move with that."""
     os.mkdir('below')
