@@ -7,7 +7,7 @@
 use crate::{mount::Leased, opens::Opens};
 use dunix_ids::Ino;
 use dunix_wire::files::{
-    Attr, FileReply, FileRequest, Kind, Lease, Name, NamePart, OpenMode, RenameMode,
+    Attr, FileAnswer, FileReply, FileRequest, Kind, Lease, Name, NamePart, OpenMode, RenameMode,
 };
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -61,6 +61,11 @@ impl Changed {
             _ => [request.inodes().next()?, request.inodes().last()?],
         };
         changes(request).then_some(Changed { inodes, takes_name: request.takes_name() })
+    }
+
+    /// Without what it takes a name from, which only its answer tells.
+    pub(crate) fn named(self) -> Changed {
+        Changed { takes_name: false, ..self }
     }
 }
 
@@ -194,6 +199,29 @@ impl Held {
         let lent = self.leased.get(&ino)?;
         let (attr, changes) = lent.attr?;
         (self.changes.last_of(ino, lent.folder) <= changes).then_some(attr)
+    }
+
+    /// Counts the end of a change that has `begun` at that count, and keeps those of its attributes that nothing has overtaken. Returns the count.
+    pub(crate) fn note_change(
+        &mut self,
+        changed: Changed,
+        begun: u64,
+        answer: &FileAnswer,
+        recalled: bool,
+    ) -> u64 {
+        let holds = |attr: &&Attr| !recalled && self.changes.last_of(attr.ino, None) <= begun;
+        let after: Vec<&Attr> = answer.after.iter().filter(holds).collect();
+        for &ino in answer.displaced.iter().flatten() {
+            self.changes.count(Some(Changed { inodes: [ino; 2], takes_name: false }));
+        }
+        let changed = if answer.displaced.is_some() { changed.named() } else { changed };
+        let count = self.changes.count(Some(changed));
+        for attr in after {
+            if let Some(lent) = self.leased.get_mut(&attr.ino) {
+                (lent.attr, lent.folder) = (Some((*attr, count)), None);
+            }
+        }
+        count
     }
 
     /// Notes what the kernel is about to get; of what cannot be noted, the lease is taken.

@@ -390,7 +390,7 @@ impl Volume for Mount {
         }
         let recalls_before = self.recall_count();
         let changed = Changed::by(&request);
-        let changes_before = self.held().changes.count(changed);
+        let changes_before = self.held().changes.count(changed.map(Changed::named));
         let opening = match &request {
             FileRequest::Open { ino, open } => Some((Some(*ino), *open)),
             FileRequest::Create { open, .. } => Some((None, *open)),

@@ -121,6 +121,7 @@ impl Files {
                 faults::reach(&request, "asked");
                 if from != self.0.me && !only_reads(&request) {
                     outcome.answer.room = Some(authority.room(from));
+                    authority.anticipate(from, &request, &mut outcome.answer);
                     self.delegate(from, &request, &mut outcome.answer);
                 }
                 if let FileRequest::Read { ino, .. } = request

@@ -52,6 +52,22 @@ fn who_reads_all_of_a_directory_asks_little() {
 }
 
 #[test]
+fn a_change_in_a_directory_of_a_host_brings_its_attributes() {
+    in_private_namespace("a_change_in_a_directory_of_a_host_brings_its_attributes", || {
+        let fabric = Fabric::start(2, Shared::Directory, |_| ());
+        let here = fabric.at(1, "");
+        shell(&here, "mkdir d; echo text >d/f");
+        let (before, look) = (fabric.nodes.calls(), "stat -c '%s %h %y %z' d d/f");
+        assert_eq!(shell(&here, look), shell(&fabric.lower, look));
+        assert_eq!(fabric.nodes.calls(), before);
+        for change in ["ln d/f g; ln g h", "rm g", "mv h i", ": >j; mv j i", "mv d e; mv e d"] {
+            shell(&here, change);
+            assert_eq!(shell(&here, look), shell(&fabric.lower, look), "{change}");
+        }
+    });
+}
+
+#[test]
 fn what_was_fetched_early_is_not_shown_after_a_change() {
     in_private_namespace("what_was_fetched_early_is_not_shown_after_a_change", || {
         for (shared, changer) in

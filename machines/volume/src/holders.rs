@@ -187,6 +187,12 @@ impl Holders {
         self.inodes.entry(ino).or_default().entry(node).or_default().attr = true;
     }
 
+    /// Whether `node` may keep attributes of `ino`.
+    #[must_use]
+    pub fn has_attr(&self, ino: Ino, node: NodeId) -> bool {
+        self.inodes.get(&ino).and_then(|nodes| nodes.get(&node)).is_some_and(|holding| holding.attr)
+    }
+
     /// Whether another node than `node` has looked at an inode.
     #[must_use]
     pub fn is_known_elsewhere(&self, ino: Ino, node: NodeId) -> bool {

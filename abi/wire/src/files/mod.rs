@@ -571,13 +571,26 @@ pub struct FileAnswer {
     pub room: Option<Room>,
     /// To another node: it would do well to [claim](FileCall::ClaimDirectory) this.
     pub offer: Option<Offer>,
+    /// All inodes that have lost or changed a name by it, if the authority says that.
+    pub displaced: Option<Vec<Ino>>,
+    /// To another node: the attributes of what it has changed, as far as they are lent to it.
+    pub after: Vec<Attr>,
 }
 
 impl FileAnswer {
     /// An answer that says nothing else.
     #[must_use]
     pub fn of(result: Result<FileReply, Errno>) -> FileAnswer {
-        FileAnswer { result, drop_pages: None, unnamed: None, now: None, room: None, offer: None }
+        FileAnswer {
+            result,
+            drop_pages: None,
+            unnamed: None,
+            now: None,
+            room: None,
+            offer: None,
+            displaced: None,
+            after: Vec::new(),
+        }
     }
 }
 

@@ -172,6 +172,11 @@ impl Outcome {
         self
     }
 
+    fn displacing(mut self, ino: Ino) -> Outcome {
+        self.answer.displaced.get_or_insert_default().push(ino);
+        self
+    }
+
     fn changing(mut self, ino: Ino, changed: Changed) -> Outcome {
         self.recalls.extend(changed.recalls);
         self.answer.drop_pages = changed.drop_own.then_some(ino);

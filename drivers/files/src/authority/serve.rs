@@ -150,6 +150,10 @@ pub(crate) trait Serve: Send + Sync {
     fn tree(&self) -> Option<&Authority> {
         None
     }
+    /// Whether a node that has changed an inode is to be told its attributes unasked: it has a lease of them, so that costs nobody a recall.
+    fn renews_attr(&self, _ino: Ino, _node: NodeId) -> bool {
+        false
+    }
     /// Whether a change of data may have all of the file copied first.
     fn copies_up(&self) -> bool {
         false

@@ -8,11 +8,12 @@
 //! Invariant: no answer shows a file without what another node has written to it by itself.
 
 use super::{Again, Done, Effort, Outcome, Serve, quotas::Quotas};
-use crate::mapped::data_of;
+use crate::{held::changes, mapped::data_of};
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{Claims, Leases, Losses, leases::NotGranted};
 use dunix_wire::files::{
-    Errno, FileLease, FileReply, FileRequest, Kind, Once, Opening, OwnFile, Recall, Room,
+    Errno, FileAnswer, FileLease, FileReply, FileRequest, Kind, Once, Opening, OwnFile, Recall,
+    Room,
 };
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -211,6 +212,21 @@ impl Served {
             *lock(&self.has_room) = (false, Instant::now() + SHORT_AFTER_LOSS);
         }
         outcome
+    }
+
+    /// Adds to the answer to another node's change what its kernel is about to ask. May block.
+    pub(crate) fn anticipate(&self, from: NodeId, request: &FileRequest, answer: &mut FileAnswer) {
+        if !changes(request) || matches!(answer.result, Err(_) | Ok(FileReply::Attr(..))) {
+            return;
+        }
+        for ino in request.inodes().filter(|ino| self.store.renews_attr(*ino, from)) {
+            if answer.after.iter().all(|attr| attr.ino != ino)
+                && let Ok(look) = self.answer(from, &FileRequest::Getattr { ino }, &[], Effort::Any)
+                && let Ok(FileReply::Attr(attr, _)) = look.answer.result
+            {
+                answer.after.push(attr);
+            }
+        }
     }
 
     /// Whether a node may write by itself. May block.

@@ -185,11 +185,11 @@ impl Errand {
             return mount.reporter.when_reported(move || self.reply.send(answer.result, &[]));
         }
         let Some(ino) = answer.drop_pages.filter(|_| !self.cuts) else {
-            return self.give(answer.result, payload);
+            return self.give(answer, payload);
         };
         if self.reads {
             let mount = Arc::clone(&self.mount);
-            self.give(answer.result, payload);
+            self.give(answer, payload);
             mount.files.0.runtime.clone().spawn(async move {
                 tokio::time::sleep(READ_PAGES_LIVE).await;
                 let drop = move || mount.drop_inode(Recall::Pages(ino));
@@ -201,29 +201,31 @@ impl Errand {
         if let Some(hasty) = self.mount.dropping.try_begin() {
             self.mount.drop_own_pages(ino, self.writes);
             drop(hasty);
-            return self.give(answer.result, payload);
+            return self.give(answer, payload);
         }
         let payload = payload.to_vec();
         let runtime = self.mount.files.0.runtime.clone();
         runtime.spawn_blocking(move || {
             self.mount.drop_own_pages(ino, self.writes);
-            self.give(answer.result, &payload);
+            self.give(answer, &payload);
         });
     }
 
-    pub(super) fn give(self, mut result: Result<FileReply, Errno>, payload: &[u8]) {
+    pub(super) fn give(self, answer: FileAnswer, payload: &[u8]) {
         if let Some(ino) = self.dressing {
             self.mount.forget_bare(ino);
         }
         let recalls = self.mount.recalls.read().unwrap_or_else(PoisonError::into_inner);
+        let recalled = *recalls != self.recalls_before;
         // Also of one that failed: it may have changed something all the same.
         let changes = match self.changed {
             None => self.changes_before,
-            changed => self.mount.held().changes.count(changed),
+            Some(changed) => {
+                self.mount.held().note_change(changed, self.changes_before, &answer, recalled)
+            }
         };
-        let mut overtaken = Vec::new();
+        let (mut result, mut overtaken) = (answer.result, Vec::new());
         if let Ok(reply) = &mut result {
-            let recalled = *recalls != self.recalls_before;
             if let FileReply::Delegated { attr, lease, .. } = *reply {
                 *reply = FileReply::Entry(attr, lease);
             }

@@ -66,7 +66,7 @@ impl Mount {
         drop(patient);
         for (_, (_, errand)) in late {
             tracing::warn!(volume = ?self.files.0.volume, "the store of a volume gives no answer");
-            errand.give(Err(Errno::EIO), &[]);
+            errand.give(FileAnswer::of(Err(Errno::EIO)), &[]);
         }
         is_watched
     }

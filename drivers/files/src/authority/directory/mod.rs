@@ -231,6 +231,14 @@ impl<S: Store> Serve for Directory<S> {
         Ok(outcome)
     }
 
+    fn renews_attr(&self, ino: Ino, node: NodeId) -> bool {
+        let state = self.state();
+        // With a steward or a server a look takes as long as the question that it may spare.
+        self.news.is_some()
+            && state.holders.has_attr(ino, node)
+            && state.holders.mappings(ino, None).is_empty()
+    }
+
     fn weigh(&self, ino: Ino) -> Option<Weight> {
         let _names = self.using_names();
         let weight = self.weight_of(&*self.locate(ino).ok()?)?;

@@ -256,9 +256,8 @@ impl<S: Store> Ask<'_, S> {
         let (store, dir) = (&self.directory.store, self.directory.folder(at.0)?);
         let file = store.child(&dir, at.1)?;
         store.remove((&dir, at.1), is_dir)?;
-        let mut recalls = self.changed(at);
-        recalls.extend(self.lost_name(at, file)?);
-        Ok(Outcome::of(FileReply::Done).recalling(recalls))
+        let recalls = self.changed(at);
+        Ok(self.lost_name(at, file)?.recalling(recalls))
     }
 
     fn rename(self, from: At<'_>, to: At<'_>, mode: RenameMode) -> Verdict {
@@ -276,7 +275,7 @@ impl<S: Store> Ask<'_, S> {
         let mut recalls = self.changed(from);
         recalls.extend(self.changed(to));
         let now_ms = self.directory.now_ms();
-        {
+        let ino = {
             let mut state = self.directory.state();
             let ino = state.saw(id, kind, to)?;
             state.holders.carried_name(from, to, self.from, now_ms);
@@ -284,25 +283,27 @@ impl<S: Store> Ask<'_, S> {
                 state.holders.carried_name(to, from, self.from, now_ms);
             }
             recalls.extend(state.holders.changed_attr(ino, self.from));
-        }
-        match other {
+            ino
+        };
+        let outcome = match other {
             Some(other) if mode == RenameMode::Exchange => {
                 let (id, kind) = store.identity(&other)?;
                 let mut state = self.directory.state();
                 let ino = state.saw(id, kind, from)?;
                 recalls.extend(state.holders.changed_attr(ino, self.from));
+                Outcome::of(FileReply::Done).displacing(ino)
             }
-            Some(other) => recalls.extend(self.lost_name(to, other)?),
-            None => {}
-        }
-        Ok(Outcome::of(FileReply::Done).recalling(recalls))
+            Some(other) => self.lost_name(to, other)?,
+            None => Outcome::of(FileReply::Done),
+        };
+        Ok(outcome.displacing(ino).recalling(recalls))
     }
 
     /// A name no longer leads to a file: those who keep it open for nobody let it go.
-    fn lost_name(self, (dir, name): At<'_>, file: S::File) -> Result<Vec<(NodeId, Recall)>, Errno> {
+    fn lost_name(self, (dir, name): At<'_>, file: S::File) -> Verdict {
         let id = self.directory.store.identity(&file)?.0;
         let mut state = self.directory.state();
-        let Some(ino) = state.places.ino_of(id) else { return Ok(Vec::new()) };
+        let Some(ino) = state.places.ino_of(id) else { return Ok(Outcome::of(FileReply::Done)) };
         state.places.lost_name(ino, dir, name);
         let mut recalls = state.holders.changed_attr(ino, self.from);
         recalls.extend(state.holders.lost_name(ino));
@@ -311,6 +312,6 @@ impl<S: Store> Ask<'_, S> {
         if !is_found {
             self.directory.rest(ino, Arc::new(file));
         }
-        Ok(recalls)
+        Ok(Outcome::of(FileReply::Done).displacing(ino).recalling(recalls))
     }
 }
