@@ -56,10 +56,14 @@ fn a_change_in_a_directory_of_a_host_brings_its_attributes() {
     in_private_namespace("a_change_in_a_directory_of_a_host_brings_its_attributes", || {
         let fabric = Fabric::start(2, Shared::Directory, |_| ());
         let here = fabric.at(1, "");
-        shell(&here, "mkdir d; echo text >d/f");
-        let (before, look) = (fabric.nodes.calls(), "stat -c '%s %h %y %z' d d/f");
-        assert_eq!(shell(&here, look), shell(&fabric.lower, look));
-        assert_eq!(fabric.nodes.calls(), before);
+        // One by one: a change of one inode counts for some others, and their numbers are the host's.
+        for (change, path) in [("mkdir d; : >d/f", "d"), ("echo text >d/f", "d/f")] {
+            shell(&here, change);
+            let (before, look) = (fabric.nodes.calls(), format!("stat -c '%s %y %z' {path}"));
+            assert_eq!(shell(&here, &look), shell(&fabric.lower, &look));
+            assert_eq!(fabric.nodes.calls(), before, "{change}");
+        }
+        let look = "stat -c '%s %h %y %z' d d/f";
         for change in ["ln d/f g; ln g h", "rm g", "mv h i", ": >j; mv j i", "mv d e; mv e d"] {
             shell(&here, change);
             assert_eq!(shell(&here, look), shell(&fabric.lower, look), "{change}");
