@@ -280,8 +280,8 @@ pub(crate) fn deafness(thread: &Thread, mask: SigSet) -> u64 {
 
 /// Stops for a call that the home of a terminal elsewhere refused to a background process.
 pub(crate) fn stop_for(thread: &Thread, number: u64) -> i64 {
-    let signal = if matches!(number, nr::READ | nr::READV) { SIGTTIN } else { SIGTTOU };
-    stop_result(thread, signal)
+    let reads = matches!(number, nr::READ | nr::READV | nr::PREADV2);
+    stop_result(thread, if reads { SIGTTIN } else { SIGTTOU })
 }
 
 /// Lets the daemon signal the group. The call begins anew once the signal has had its effect.

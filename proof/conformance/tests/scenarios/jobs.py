@@ -59,7 +59,8 @@ def copies():
         take(tty), termios.tcsetattr(tty, termios.TCSANOW, modes), os.write(master, b'one\ntwo\n'), os.write(into, b'x')
         reads = lambda: os.splice(tty, into, 9), lambda: os.preadv(tty, [bytearray(9)], -1, os.RWF_HIPRI)
         writes = lambda: os.splice(out, tty, 1), lambda: os.sendfile(tty, os.open(sys.argv[0], os.O_RDONLY), None, 1)
-        for act in reads + writes:
+        def from_afar(): move(os.getpid()), reads[1]()
+        for act in *reads, *writes, from_afar:
             if (job := os.fork()) == 0: os.setpgid(0, 0), attempt(act), os._exit(0)
             say(status := os.waitpid(job, os.WUNTRACED)[1] >> 8)
             if status: os.kill(job, 9), os.waitpid(job, 0)
