@@ -112,6 +112,12 @@ impl ProcTable {
         are_quiet.then_some(process.children.len())
     }
 
+    /// Whether a process of this node has heard of a child's end, and has yet to wait for it.
+    #[must_use]
+    pub fn has_zombie(&self, parent: Pid, child: Pid) -> bool {
+        self.processes.get(&parent).and_then(|it| it.children.get(&child)).is_some_and(has_ended)
+    }
+
     fn take_change(&mut self, parent: Pid, child: Pid) {
         let Some(process) = self.processes.get_mut(&parent) else { return };
         let Some(entry) = process.children.get_mut(&child) else { return };

@@ -130,6 +130,11 @@ impl Node {
             // No program runs as process 1, and it does not end.
             return call.answer_fd(guests.as_fd());
         }
+        // A parent may know of the end before a node that the child has left knows that: a watch would be kept there.
+        if call.caller().is_ok_and(|it| self.look(|state| state.table.has_zombie(it.pid, pid))) {
+            self.end_was_watched(inode, Ok(Answer::Done));
+            return call.answer_fd(guests.as_fd());
+        }
         let runs_here = self.look(|state| state.host_pid(pid).is_some());
         self.watch_end(inode, pid);
         if runs_here {

@@ -7,7 +7,7 @@ def is_ready(fd):
     return bool(select.select([fd], [], [], 0)[0])
 
 def ended():
-    child = os.posix_spawn('/bin/true', ['true'], os.environ)
+    if (child := os.fork()) == 0: os.execv('/bin/true', ['true'])
     before = os.pidfd_open(child)
     os.waitid(os.P_PID, child, os.WEXITED | os.WNOWAIT)
     ready = is_ready(before), is_ready(after := os.pidfd_open(child))
