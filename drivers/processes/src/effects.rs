@@ -16,7 +16,8 @@ const BAND_OF_LEASES: u32 = 0x441;
 const SI_USER: i32 = 0;
 
 impl Node {
-    /// Does one thing; never blocks.
+    /// Does one thing. It waits for no guest and no peer; a hang-up does for a thread that hands over the terminals' effects, which
+    /// therefore must not [settle](Node::settle_effects) these.
     pub(crate) fn carry_out(&self, effect: Effect) {
         match effect {
             Effect::Send { to, message } => self.send_to_table(to, message),
