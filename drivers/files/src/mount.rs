@@ -384,7 +384,7 @@ impl Volume for Mount {
             FileRequest::Readdir { ino, .. } => {
                 self.held().listed.insert(ino);
             }
-            FileRequest::Watch { ino } => self.reporter.note_watch(ino),
+            FileRequest::Watch { ino } => mount.note_watch(ino),
             FileRequest::Map { ino } => self.held().note_mapped(ino),
             _ => {}
         }

@@ -10,12 +10,12 @@
 //! Nothing that this thread is told is kept by the kernel. It has no descriptors of this process, so that these are closed, and the
 //! kernel answers it, when the process is killed; what needs some is done by another thread, which hands it the news one by one.
 
-use crate::{Files, mount::Mount};
+use crate::{Files, mount::Mount, watches::SWEEP_AFTER};
 use dunix_fuse::Instead;
 use dunix_ids::Ino;
 use dunix_linux::shortage::{numbers_in, or_nothing};
 use dunix_wire::files::{
-    FileNotice, FileReply, FileRequest, Happening, Kind, Lease, Name, News, Spot,
+    Errno, FileNotice, FileReply, FileRequest, Happening, Kind, Lease, Name, News, Spot,
 };
 use rustix::{
     fd::{AsFd, OwnedFd},
@@ -73,6 +73,8 @@ enum Queued {
 #[derive(Default)]
 struct Watched {
     directories: BTreeSet<Ino>,
+    /// How many are new since it was asked which are still there.
+    added: usize,
     /// How often it was told.
     told: u64,
     /// When it was looked whether anybody here watches anything.
@@ -169,11 +171,27 @@ impl Reporter {
         start(receiver);
     }
 
-    /// The authority is about to be told of this directory.
-    pub(crate) fn note_watch(&self, dir: Ino) {
+    /// The authority is about to be told of a directory; `None`: it never has to be again. Returns whether it is time to ask which are still there.
+    pub(crate) fn note_watch(&self, dir: Option<Ino>) -> bool {
         let watched = &mut *self.watched();
         watched.told += 1;
-        watched.directories.insert(dir);
+        watched.added += usize::from(dir.is_some_and(|dir| watched.directories.insert(dir)));
+        let is_due = watched.added >= SWEEP_AFTER.max(watched.directories.len() / 2);
+        if is_due {
+            watched.added = 0;
+        }
+        is_due
+    }
+
+    /// Forgets what is no directory, or no more, by the answer to a question for its attributes.
+    pub(crate) fn forget_if_gone(&self, dir: Ino, answer: &Result<FileReply, Errno>) {
+        let is_gone = match answer {
+            Ok(FileReply::Attr(attr, _)) => attr.kind != Kind::Directory || attr.nlink == 0,
+            other => matches!(other, Err(Errno::ESTALE)),
+        };
+        if is_gone {
+            self.watched().directories.remove(&dir);
+        }
     }
 
     /// Does something when all is reported that this node has heard of; at once if that is too much.
@@ -382,6 +400,20 @@ mod tests {
             assert_eq!(open(found.st_dev), Ok(()));
             assert_eq!(open(found.st_dev + 1), Err(rustix::io::Errno::STALE));
         }
+    }
+
+    #[test]
+    fn directories_that_were_watched_and_removed_do_not_pile_up() {
+        let reporter = Reporter::default();
+        for ino in 1..=3 * SWEEP_AFTER as u64 {
+            if reporter.note_watch(Some(Ino(ino))) {
+                for dir in reporter.directories() {
+                    let errno = if dir == Ino(7) { Errno::EIO } else { Errno::ESTALE };
+                    reporter.forget_if_gone(dir, &Err(errno));
+                }
+            }
+        }
+        assert_eq!(reporter.directories(), [Ino(7)]);
     }
 
     #[test]

@@ -28,7 +28,7 @@ use std::{
 /// So many directories are watched; of others nobody hears.
 const DIRECTORIES_MAX: usize = 1 << 16;
 /// After so many new ones, or a quarter of all, those are looked for that were removed.
-const SWEEP_AFTER: usize = 1024;
+pub(crate) const SWEEP_AFTER: usize = 1024;
 /// Of so many files in them it is known where they are: what happens to the data of others nobody hears.
 const FILES_MAX: usize = 1 << 20;
 /// What is asked for at a time of a directory's entries.

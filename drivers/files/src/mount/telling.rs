@@ -118,6 +118,24 @@ impl Mount {
         });
     }
 
+    /// Notes what is about to be watched, for the authority's next life, and now and then forgets what was removed: nobody tells of that.
+    pub(super) fn note_watch(self: &Arc<Self>, dir: Ino) {
+        if !self.reporter.note_watch(self.files.0.authority.is_none().then_some(dir)) {
+            return;
+        }
+        let mount = Arc::clone(self);
+        self.files.0.runtime.spawn(async move {
+            // In this order: some may have been made here.
+            let watched = mount.reporter.directories();
+            mount.tell_changes().await;
+            for ino in watched {
+                let heard = mount.ask_there(&FileRequest::Getattr { ino }, &[]).await;
+                let Ok((answer, _)) = heard else { return };
+                mount.reporter.forget_if_gone(ino, &answer.result);
+            }
+        });
+    }
+
     /// Sees to what nobody waits for.
     pub(super) fn run(self: &Arc<Self>, errands: Errands) {
         self.release_all(&errands.unused);
