@@ -18,7 +18,7 @@ impl Files {
             self.0.fixed.get().is_some_and(|is_fixed| is_fixed(dir, &name.0))
         };
         match request {
-            FileRequest::Unlink { parent, name } | FileRequest::Rmdir { parent, name } => {
+            FileRequest::Unlink { parent, name, .. } | FileRequest::Rmdir { parent, name, .. } => {
                 is_fixed(*parent, name)
             }
             FileRequest::Rename { parent, name, new_parent, new_name, .. } => {

@@ -347,8 +347,8 @@ impl Leaving {
             FileRequest::Rename { parent, name, mode: RenameMode::Exchange, .. } => {
                 Some(Leaving::Exchanged(*parent, name.clone()))
             }
-            FileRequest::Unlink { parent, name }
-            | FileRequest::Rmdir { parent, name }
+            FileRequest::Unlink { parent, name, .. }
+            | FileRequest::Rmdir { parent, name, .. }
             | FileRequest::Rename { parent, name, .. } => {
                 Some(Leaving::Removed(*parent, name.clone()))
             }

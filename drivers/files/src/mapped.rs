@@ -141,7 +141,7 @@ pub(crate) fn data_of(request: &FileRequest) -> impl Iterator<Item = Ino> + use<
         | FileRequest::Write { ino, from_cache: false, .. }
         | FileRequest::Fallocate { ino, .. }
         | FileRequest::Lseek { ino, .. }
-        | FileRequest::Setattr { ino, set: SetAttr { size: Some(_), .. } }
+        | FileRequest::Setattr { ino, set: SetAttr { size: Some(_), .. }, .. }
         | FileRequest::Open { ino, open: OpenMode { truncate: true, .. } } => [Some(ino), None],
         FileRequest::CopyRange { from, to, .. } => [Some(from), Some(to)],
         _ => [None, None],

@@ -92,7 +92,7 @@ impl Table {
             | FileRequest::Symlink { parent, name, .. }
             | FileRequest::Create { parent, name, .. }
             | FileRequest::Link { parent, name, .. } => ((*parent, name.clone()), Coming::Made),
-            FileRequest::Unlink { parent, name } | FileRequest::Rmdir { parent, name } => {
+            FileRequest::Unlink { parent, name, .. } | FileRequest::Rmdir { parent, name, .. } => {
                 ((*parent, name.clone()), Coming::Removed(None))
             }
             FileRequest::Rename { mode: RenameMode::Exchange, .. } => return None,
@@ -102,7 +102,7 @@ impl Table {
             }
             FileRequest::Write { ino, .. }
             | FileRequest::Fallocate { ino, .. }
-            | FileRequest::Setattr { ino, set: SetAttr { size: Some(_), .. } }
+            | FileRequest::Setattr { ino, set: SetAttr { size: Some(_), .. }, .. }
             | FileRequest::Open { ino, open: OpenMode { truncate: true, .. } }
             | FileRequest::CopyRange { to: ino, .. } => {
                 (self.files.get(ino)?.clone(), Coming::Changed(Happening::Written))

@@ -9,7 +9,10 @@
 //! same. Refuses: data; and the attributes of a file that has holes, or whose data the authority was asked to change.
 //! Invariants: what changes something is answered here only with a [`Change`] that says so; no such change takes names or pages from another node.
 
-use crate::tree::{Need, New, Tree};
+use crate::{
+    owners,
+    tree::{Need, New, Tree},
+};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
@@ -234,11 +237,12 @@ impl Delegation {
             | FileRequest::Getxattr { .. }
             | FileRequest::Listxattr { .. } => Err(ASK),
             _ => {
+                owners::check(&self.tree, request)?;
                 let next = self.tree.next_number();
                 let reply = self.change(request, payload, now)?;
                 Ok(told(
                     reply,
-                    request.clone(),
+                    request.clone().allowed(),
                     Ino(if self.tree.next_number() > next { next } else { 0 }),
                 ))
             }
@@ -269,7 +273,7 @@ impl Delegation {
         now: Time,
     ) -> Result<FileReply, Not> {
         match request {
-            FileRequest::Setattr { ino, set } => {
+            FileRequest::Setattr { ino, set, .. } => {
                 return Ok(FileReply::Attr(self.set_attr(*ino, *set, now)?, ATTR_LEASED));
             }
             FileRequest::Open { ino, open } => return self.open(*ino, *open, now),
@@ -288,13 +292,13 @@ impl Delegation {
                     LEASED,
                 ));
             }
-            FileRequest::Unlink { parent, name } => {
+            FileRequest::Unlink { parent, name, .. } => {
                 self.tree.unlink(*parent, name.check()?, now).map(drop)?
             }
-            FileRequest::Rmdir { parent, name } => {
+            FileRequest::Rmdir { parent, name, .. } => {
                 self.tree.rmdir(*parent, name.check()?, now).map(drop)?
             }
-            FileRequest::Rename { parent, name, new_parent, new_name, mode } => {
+            FileRequest::Rename { parent, name, new_parent, new_name, mode, .. } => {
                 let (from, to) = ((*parent, name.check()?), (*new_parent, new_name.check()?));
                 if self.is_adopted_directory(from) || self.is_adopted_directory(to) {
                     return Err(END);
@@ -302,10 +306,10 @@ impl Delegation {
                 self.tree.rename(from, to, *mode, now)?;
             }
             // cp(1) and sed(1) set modes so.
-            FileRequest::Setxattr { ino, name, flags } if is_acl(&name.0) => {
+            FileRequest::Setxattr { ino, name, flags, .. } if is_acl(&name.0) => {
                 self.tree.set_xattr(*ino, &name.0, payload, *flags, now)?;
             }
-            FileRequest::Removexattr { ino, name } if is_acl(&name.0) => {
+            FileRequest::Removexattr { ino, name, .. } if is_acl(&name.0) => {
                 self.tree.remove_xattr(*ino, &name.0, now)?;
             }
             // What others do in a folder that is watched is told by the authority, which has to know its files.
@@ -437,7 +441,7 @@ impl Answer {
 /// The names of directories that a question looks at, moves or takes away.
 fn names(request: &FileRequest) -> [Option<(Ino, &Name)>; 2] {
     match request {
-        FileRequest::Lookup { parent, name } | FileRequest::Rmdir { parent, name } => {
+        FileRequest::Lookup { parent, name } | FileRequest::Rmdir { parent, name, .. } => {
             [Some((*parent, name)), None]
         }
         FileRequest::Rename { parent, name, new_parent, new_name, .. } => {

@@ -55,13 +55,13 @@ fn plain(kind: Kind) -> Attr {
 fn apply(tree: &mut Tree, change: Change, payload: &[u8]) {
     let Change::Made { request, ino, at, .. } = change else { return };
     let done = match &request {
-        FileRequest::Setattr { ino, set } => tree.set_attr(*ino, *set, at).map(drop),
+        FileRequest::Setattr { ino, set, .. } => tree.set_attr(*ino, *set, at).map(drop),
         FileRequest::Link { ino, parent, name, .. } => {
             tree.link(*ino, *parent, &name.0, at).map(drop)
         }
-        FileRequest::Unlink { parent, name } => tree.unlink(*parent, &name.0, at).map(drop),
-        FileRequest::Rmdir { parent, name } => tree.rmdir(*parent, &name.0, at).map(drop),
-        FileRequest::Rename { parent, name, new_parent, new_name, mode } => {
+        FileRequest::Unlink { parent, name, .. } => tree.unlink(*parent, &name.0, at).map(drop),
+        FileRequest::Rmdir { parent, name, .. } => tree.rmdir(*parent, &name.0, at).map(drop),
+        FileRequest::Rename { parent, name, new_parent, new_name, mode, .. } => {
             tree.rename((*parent, &name.0), (*new_parent, &new_name.0), *mode, at).map(drop)
         }
         makes => {
@@ -102,14 +102,14 @@ fn only_what_needs_data_or_others_goes_to_the_authority() {
     assert_eq!(own.answer(&FileRequest::Getattr { ino }, &[], at(3)), Err(Referral::Authority));
     let set = SetAttr { mtime: Some(SetTime::At(at(1))), ..SetAttr::default() };
     assert_eq!(
-        own.answer(&FileRequest::Setattr { ino, set }, &[], at(4)),
+        own.answer(&FileRequest::Setattr { ino, set, by: None }, &[], at(4)),
         Err(Referral::Authority)
     );
     let empty = FileRequest::Open { ino, open: OpenMode { truncate: true, ..WRITES } };
     assert!(own.answer(&empty, &[], at(4)).is_ok_and(|answer| answer.change.is_some()));
     assert!(own.known(ino).is_ok_and(|attr| (attr.size, attr.mtime) == (0, at(4))));
     let set = SetAttr { mode: Some(0o755), ..SetAttr::default() };
-    own.answer(&FileRequest::Setattr { ino, set }, &[], at(4)).expect("it is known");
+    own.answer(&FileRequest::Setattr { ino, set, by: None }, &[], at(4)).expect("it is known");
     assert_eq!(own.answer(&empty, &[], at(4)), Err(Referral::Authority), "it may be running");
     let lookup = |parent, text| FileRequest::Lookup { parent, name: name(text) };
     assert_eq!(own.answer(&lookup(Ino::ROOT, "root"), &[], at(4)), Err(Referral::Authority));
@@ -120,6 +120,7 @@ fn only_what_needs_data_or_others_goes_to_the_authority() {
         new_parent: Ino::ROOT,
         new_name: name("f"),
         mode: RenameMode::Replace,
+        by: None,
     };
     assert_eq!(own.answer(&rename, &[], at(5)), Err(Referral::End));
 }
@@ -172,12 +173,12 @@ proptest! {
                 0 | 1 => FileRequest::Mkdir { parent, name, mode: 0o755, caller: ME },
                 2 => FileRequest::Create { parent, name, mode: 0o644, open: WRITES, caller: ME },
                 3 => FileRequest::Symlink { parent, name, caller: ME },
-                4 => FileRequest::Unlink { parent, name },
-                5 => FileRequest::Rmdir { parent, name },
+                4 => FileRequest::Unlink { parent, name, by: None },
+                5 => FileRequest::Rmdir { parent, name, by: None },
                 6 => FileRequest::Link { ino: new_parent, parent, name, is_first: false },
                 7 => {
                     let set = SetAttr { mode: Some(0o700), ..SetAttr::default() };
-                    FileRequest::Setattr { ino: parent, set }
+                    FileRequest::Setattr { ino: parent, set, by: None }
                 }
                 8 => {
                     let (offer, numbers) = (Offer { dir: own.root, is_deep: dir > 0 }, tree.reserve(DELEGATED_INODES));
@@ -187,7 +188,7 @@ proptest! {
                 }
                 _ => {
                     let mode = if first < second { RenameMode::Replace } else { RenameMode::Exchange };
-                    FileRequest::Rename { parent, name, new_parent, new_name, mode }
+                    FileRequest::Rename { parent, name, new_parent, new_name, mode, by: None }
                 }
             };
             let now = at(10 + i64::try_from(step).expect("few"));

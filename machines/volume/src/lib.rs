@@ -1,6 +1,6 @@
 //! A volume's decisions: what its names lead to ([`tree`], or [`places`] where a directory of the host knows that), which
 //! nodes have to forget what before a change is acknowledged ([`holders`]), and which have a directory to themselves
-//! ([`delegation`], [`grants`], [`streaks`]) or a file ([`claims`]); whose kernels have given leases ([`leases`]); who has how much ([`ledger`]); what lists of access say ([`acl`]); which changes were made that may be asked for again ([`answered`]); and which volumes there are ([`table`]).
+//! ([`delegation`], [`grants`], [`streaks`]) or a file ([`claims`]); whose kernels have given leases ([`leases`]); who has how much ([`ledger`]); what lists of access say ([`acl`]), and what is for [`owners`] alone; which changes were made that may be asked for again ([`answered`]); and which volumes there are ([`table`]).
 //! At a node: what its programs are about to ask ([`guesses`]), and what has overtaken an answer ([`races`]).
 //!
 //! Pure: facts about the lower directory and the present time are handed in, and what has to be read,
@@ -19,6 +19,7 @@ pub mod holders;
 pub mod leases;
 pub mod ledger;
 mod names;
+pub mod owners;
 pub mod places;
 pub mod races;
 pub mod streaks;

@@ -23,6 +23,7 @@ mod mount;
 mod porch;
 mod readers;
 mod reply;
+mod requester;
 mod requests;
 mod serve;
 mod session;

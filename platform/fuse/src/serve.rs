@@ -8,12 +8,13 @@ use crate::{
     porch,
     readers::Readers,
     reply::{Ends, Form, Listing, Reply},
+    requester,
     session::{Features, Root, ask_kernel},
 };
 use dunix_guest_abi::tree;
 use dunix_ids::Ino;
 use dunix_wire::files::{
-    Caller, Errno, FileReply, FileRequest, Name, OpenMode, RenameMode, SetAttr, is_acl,
+    By, Caller, Errno, FileReply, FileRequest, Name, OpenMode, RenameMode, SetAttr, is_acl,
 };
 use fuser::{
     BsdFileFlags, CopyFileRangeFlags, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
@@ -110,6 +111,19 @@ impl Server {
         convert::guest_id(id, self.id_first)
     }
 
+    /// Only of a node's mounts for its guests: the server of another may be a guest itself, to which the host's numbers of threads mean nothing.
+    fn by(&self, request: &Request, set: SetAttr) -> By {
+        if self.root == Root::BehindPorch {
+            requester::of(request, set, self.id_first)
+        } else {
+            None
+        }
+    }
+
+    fn by_if_acl(&self, request: &Request, name: &Name) -> By {
+        if is_acl(&name.0) { self.by(request, SetAttr::default()) } else { None }
+    }
+
     fn caller(&self, request: &Request, umask: u32) -> Caller {
         Caller { uid: self.id(request.uid()), gid: self.id(request.gid()), umask }
     }
@@ -170,9 +184,10 @@ impl Filesystem for Server {
         let (atime, mtime) = (atime.map(convert::set_time), mtime.map(convert::set_time));
         let (uid, gid) = (uid.map(|id| self.id(id)), gid.map(|id| self.id(id)));
         let set = SetAttr { mode, uid, gid, size, atime, mtime };
+        let by = self.by(request, set);
         self.ask_for(
             request,
-            FileRequest::Setattr { ino: convert::ino(ino), set },
+            FileRequest::Setattr { ino: convert::ino(ino), set, by },
             &[],
             Form::Attr(reply),
         );
@@ -246,12 +261,14 @@ impl Filesystem for Server {
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (parent, name) = (convert::ino(parent), convert::name(name));
-        self.ask_for(request, FileRequest::Unlink { parent, name }, &[], Form::Empty(reply));
+        let by = self.by(request, SetAttr::default());
+        self.ask_for(request, FileRequest::Unlink { parent, name, by }, &[], Form::Empty(reply));
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (parent, name) = (convert::ino(parent), convert::name(name));
-        self.ask_for(request, FileRequest::Rmdir { parent, name }, &[], Form::Empty(reply));
+        let by = self.by(request, SetAttr::default());
+        self.ask_for(request, FileRequest::Rmdir { parent, name, by }, &[], Form::Empty(reply));
     }
 
     fn rename(
@@ -275,7 +292,8 @@ impl Filesystem for Server {
         };
         let (parent, name) = (convert::ino(parent), convert::name(name));
         let (new_parent, new_name) = (convert::ino(new_parent), convert::name(new_name));
-        let ask = FileRequest::Rename { parent, name, new_parent, new_name, mode };
+        let by = self.by(request, SetAttr::default());
+        let ask = FileRequest::Rename { parent, name, new_parent, new_name, mode, by };
         self.ask_for(request, ask, &[], Form::Empty(reply));
     }
 
@@ -476,7 +494,13 @@ impl Filesystem for Server {
             true => Cow::Owned(acl::with_ids(value, |id| self.id(id))),
             false => Cow::Borrowed(value),
         };
-        self.ask(request, FileRequest::Setxattr { ino, name, flags }, &value, Form::Empty(reply));
+        let by = self.by_if_acl(request, &name);
+        self.ask(
+            request,
+            FileRequest::Setxattr { ino, name, flags, by },
+            &value,
+            Form::Empty(reply),
+        );
     }
 
     fn getxattr(
@@ -517,7 +541,8 @@ impl Filesystem for Server {
 
     fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (ino, name) = (convert::ino(ino), convert::name(name));
-        self.ask(request, FileRequest::Removexattr { ino, name }, &[], Form::Empty(reply));
+        let by = self.by_if_acl(request, &name);
+        self.ask(request, FileRequest::Removexattr { ino, name, by }, &[], Form::Empty(reply));
     }
 
     fn ioctl(

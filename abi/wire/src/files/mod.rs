@@ -12,10 +12,12 @@ mod delegation;
 mod naming;
 mod news;
 mod prefetch;
+mod rights;
 
 pub use delegation::*;
 pub use news::*;
 pub use prefetch::*;
+pub use rights::*;
 
 use crate::{
     Malformed,
@@ -289,7 +291,7 @@ pub enum FileRequest {
     /// [`FileReply::Attr`].
     Getattr { ino: Ino },
     /// [`FileReply::Attr`].
-    Setattr { ino: Ino, set: SetAttr },
+    Setattr { ino: Ino, set: SetAttr, by: By },
     /// [`FileReply::Bytes`].
     Readlink { ino: Ino },
     /// [`FileReply::Entry`]. `mode` has the kind.
@@ -301,11 +303,11 @@ pub enum FileRequest {
     /// [`FileReply::Entry`]. `is_first`: no kernel has judged whether the asker may link it, so `EPERM` if the file has a name.
     Link { ino: Ino, parent: Ino, name: Name, is_first: bool },
     /// [`FileReply::Done`].
-    Unlink { parent: Ino, name: Name },
+    Unlink { parent: Ino, name: Name, by: By },
     /// [`FileReply::Done`].
-    Rmdir { parent: Ino, name: Name },
+    Rmdir { parent: Ino, name: Name, by: By },
     /// [`FileReply::Done`].
-    Rename { parent: Ino, name: Name, new_parent: Ino, new_name: Name, mode: RenameMode },
+    Rename { parent: Ino, name: Name, new_parent: Ino, new_name: Name, mode: RenameMode, by: By },
     /// [`FileReply::Opened`].
     Open { ino: Ino, open: OpenMode },
     /// [`FileReply::Created`]. Without a name if that is empty, until it is [given](FileRequest::Link) one.
@@ -337,13 +339,13 @@ pub enum FileRequest {
     /// directory it hears nothing.
     Watch { ino: Ino },
     /// [`FileReply::Done`]. The payload is the value; `flags` as in setxattr(2).
-    Setxattr { ino: Ino, name: Name, flags: i32 },
+    Setxattr { ino: Ino, name: Name, flags: i32, by: By },
     /// [`FileReply::Bytes`].
     Getxattr { ino: Ino, name: Name },
     /// [`FileReply::Bytes`]: names, each ended by NUL.
     Listxattr { ino: Ino },
     /// [`FileReply::Done`].
-    Removexattr { ino: Ino, name: Name },
+    Removexattr { ino: Ino, name: Name, by: By },
     /// [`FileReply::Bytes`], none. The asker's kernel has given a lease of the file: others' opens are to [break](FileCall::Break) it.
     /// `EAGAIN` if another node has the file open in a way that does.
     Lease { ino: Ino, lease: FileLease },
@@ -396,7 +398,9 @@ impl FileRequest {
             FileRequest::Open { ino, open } => {
                 Some(Opening { ino, writes: open.write || open.truncate })
             }
-            FileRequest::Setattr { ino, set } => set.size.map(|_| Opening { ino, writes: true }),
+            FileRequest::Setattr { ino, set, .. } => {
+                set.size.map(|_| Opening { ino, writes: true })
+            }
             _ => None,
         }
     }

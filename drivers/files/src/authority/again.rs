@@ -50,8 +50,8 @@ impl Ask<'_> {
             | FileRequest::Symlink { parent, name, .. }
             | FileRequest::Link { parent, name, .. }
             | FileRequest::Create { parent, name, .. }
-            | FileRequest::Unlink { parent, name }
-            | FileRequest::Rmdir { parent, name } => self.changed_dir(state, *parent, &name.0),
+            | FileRequest::Unlink { parent, name, .. }
+            | FileRequest::Rmdir { parent, name, .. } => self.changed_dir(state, *parent, &name.0),
             FileRequest::Rename { parent, name, new_parent, new_name, .. } => {
                 let both = [(parent, name), (new_parent, new_name)];
                 both.map(|(dir, name)| self.changed_dir(state, *dir, &name.0)).concat()

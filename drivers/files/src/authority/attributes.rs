@@ -2,8 +2,8 @@
 
 use super::{Ask, Outcome, Verdict};
 use dunix_ids::Ino;
-use dunix_volume::Content;
-use dunix_wire::files::{Errno, FileReply, Kind, SetAttr, SetTime, XATTR_BYTES_MAX, is_acl};
+use dunix_volume::{Content, owners};
+use dunix_wire::files::{By, Errno, FileReply, Kind, SetAttr, SetTime, XATTR_BYTES_MAX, is_acl};
 
 impl Ask<'_> {
     pub(super) fn getattr(self, ino: Ino) -> Verdict {
@@ -14,12 +14,13 @@ impl Ask<'_> {
         Ok(Outcome::of(FileReply::Attr(self.present(attr)?, lease)))
     }
 
-    pub(super) fn setattr(self, ino: Ino, set: SetAttr) -> Verdict {
+    pub(super) fn setattr(self, ino: Ino, set: SetAttr, by: &By) -> Verdict {
         if let Some(size) = set.size {
             let before = self.unnumbered().with_state(|state| state.tree.attr(ino))?;
             self.unnumbered().resize(&before, size)?;
         }
         let (attr, lease, changed) = self.with_state(|state| {
+            owners::check_set(by, set, || state.tree.attr(ino))?;
             let attr = state.tree.set_attr(ino, set, self.now())?;
             let mut changed = if set.size.is_some() {
                 state.holders.changed_in_place(ino, self.from)
@@ -52,11 +53,19 @@ impl Ask<'_> {
         Ok(Outcome::bytes(target))
     }
 
-    pub(super) fn setxattr(self, ino: Ino, name: &[u8], value: &[u8], flags: i32) -> Verdict {
+    pub(super) fn setxattr(
+        self,
+        ino: Ino,
+        name: &[u8],
+        value: &[u8],
+        flags: i32,
+        by: &By,
+    ) -> Verdict {
         if value.len() > XATTR_BYTES_MAX {
             return Err(Errno::ERANGE.into());
         }
         let recalls = self.with_state(|state| {
+            owners::check_owner(by, || state.tree.attr(ino))?;
             state.tree.set_xattr(ino, name, value, flags, self.now())?;
             Ok(state.holders.changed_attr(ino, self.from))
         })?;
@@ -78,8 +87,9 @@ impl Ask<'_> {
         Ok(Outcome::bytes(self.with_state(|state| state.tree.xattr_names(ino))?))
     }
 
-    pub(super) fn removexattr(self, ino: Ino, name: &[u8]) -> Verdict {
+    pub(super) fn removexattr(self, ino: Ino, name: &[u8], by: &By) -> Verdict {
         let recalls = self.with_state(|state| {
+            owners::check_owner(by, || state.tree.attr(ino))?;
             state.tree.remove_xattr(ino, name, self.now())?;
             Ok(state.holders.changed_attr(ino, self.from))
         })?;

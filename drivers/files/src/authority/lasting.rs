@@ -250,6 +250,7 @@ mod tests {
             new_parent: Ino::ROOT,
             new_name: name(text),
             mode: RenameMode::Replace,
+            by: None,
         };
         assert_eq!(ask(authority, &request), Ok(FileReply::Done));
     }
@@ -391,7 +392,7 @@ mod tests {
         let (offset, append, from_cache, unprivileged) = (0, false, false, false);
         let write = FileRequest::Write { ino, offset, append, from_cache, unprivileged };
         authority.answer(NODE, &write, b"data", Effort::Any).expect("an answer");
-        let unlink = FileRequest::Unlink { parent: Ino::ROOT, name: name("f") };
+        let unlink = FileRequest::Unlink { parent: Ino::ROOT, name: name("f"), by: None };
         assert_eq!(ask(&authority, &unlink), Ok(FileReply::Done));
 
         let left = authority.left();
@@ -446,7 +447,7 @@ mod tests {
         let (offset, from_cache, unprivileged) = (0, false, false);
         let append = FileRequest::Write { ino, offset, append: true, from_cache, unprivileged };
         assert_eq!(ask_once(&authority, 1, &append, b"once"), Ok(FileReply::Written(4)));
-        let unlink = FileRequest::Unlink { parent: Ino::ROOT, name: name("f") };
+        let unlink = FileRequest::Unlink { parent: Ino::ROOT, name: name("f"), by: None };
         assert_eq!(ask_once(&authority, 2, &unlink, &[]), Ok(FileReply::Done));
         let mkdir = FileRequest::Mkdir { parent: Ino::ROOT, name: name("d"), mode, caller };
         let Ok(FileReply::Entry(made, _)) = ask_once(&authority, 3, &mkdir, &[]) else {
@@ -500,8 +501,11 @@ mod tests {
         };
         let (append, from_cache, unprivileged) = (false, false, false);
         let write = FileRequest::Write { ino, offset: 0, append, from_cache, unprivileged };
-        let empty =
-            FileRequest::Setattr { ino, set: SetAttr { size: Some(0), ..SetAttr::default() } };
+        let empty = FileRequest::Setattr {
+            ino,
+            set: SetAttr { size: Some(0), ..SetAttr::default() },
+            by: None,
+        };
         for _ in 0..2 {
             for (number, (request, text)) in
                 (0..).zip([(&write, "longer"), (&empty, ""), (&write, "new")])
@@ -548,10 +552,13 @@ mod tests {
             let write = FileRequest::Write { ino, offset, append, from_cache, unprivileged };
             let written = authority.answer(NODE, &write, b"new", Effort::Any).expect("an answer");
             assert_eq!(written.answer.result, Ok(FileReply::Written(3)));
-            ask(&authority, &FileRequest::Unlink { parent, name: name("x") }).unwrap();
+            ask(&authority, &FileRequest::Unlink { parent, name: name("x"), by: None }).unwrap();
             if removes_folder {
-                ask(&authority, &FileRequest::Rmdir { parent: Ino::ROOT, name: name("a") })
-                    .unwrap();
+                ask(
+                    &authority,
+                    &FileRequest::Rmdir { parent: Ino::ROOT, name: name("a"), by: None },
+                )
+                .unwrap();
             }
             drop(authority);
             // Each life writes the journal anew.
@@ -590,7 +597,11 @@ mod tests {
         assert_eq!(faults(), [format!("the data of file {} are missing", ino.0)]);
         let open = |ino| ask(&authority, &FileRequest::Open { ino, open: OpenMode::READ }).err();
         assert_eq!((open(empty), open(ino)), (None, Some(Errno::EIO)));
-        ask(&authority, &FileRequest::Unlink { parent: Ino::ROOT, name: name("written") }).unwrap();
+        ask(
+            &authority,
+            &FileRequest::Unlink { parent: Ino::ROOT, name: name("written"), by: None },
+        )
+        .unwrap();
         assert!(faults().is_empty());
     }
 
@@ -608,7 +619,7 @@ mod tests {
         let write = FileRequest::Write { ino, offset, append, from_cache, unprivileged };
         let written = authority.answer(NODE, &write, b"data", Effort::Any).expect("an answer");
         assert_eq!(written.answer.result, Ok(FileReply::Written(4)));
-        let unlink = FileRequest::Unlink { parent: Ino::ROOT, name: name("f") };
+        let unlink = FileRequest::Unlink { parent: Ino::ROOT, name: name("f"), by: None };
         assert_eq!(ask(&authority, &unlink), Ok(FileReply::Done));
         assert!(authority.objects.stat(ino).is_some(), "the removal may be lost yet");
         let checked = crate::check(VolumeId::TREE, &place.0.join("upper"), true).unwrap();

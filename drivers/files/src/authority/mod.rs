@@ -603,7 +603,7 @@ impl Ask<'_> {
         match request {
             FileRequest::Lookup { parent, name } => self.lookup(*parent, name.check()?),
             FileRequest::Getattr { ino } => self.getattr(*ino),
-            FileRequest::Setattr { ino, set } => self.setattr(*ino, *set),
+            FileRequest::Setattr { ino, set, by } => self.setattr(*ino, *set, by),
             FileRequest::Readlink { ino } => self.readlink(*ino),
             FileRequest::Mknod { .. } | FileRequest::Mkdir { .. } | FileRequest::Symlink { .. } => {
                 self.make(request, payload)
@@ -611,11 +611,13 @@ impl Ask<'_> {
             FileRequest::Link { ino, parent, name, is_first } => {
                 self.link(*ino, (*parent, name.check()?), *is_first)
             }
-            FileRequest::Unlink { parent, name } => self.unlink(*parent, name.check()?),
-            FileRequest::Rmdir { parent, name } => self.rmdir(*parent, name.check()?),
-            FileRequest::Rename { parent, name, new_parent, new_name, mode } => {
+            FileRequest::Unlink { parent, name, .. } => {
+                self.unlink(request, *parent, name.check()?)
+            }
+            FileRequest::Rmdir { parent, name, .. } => self.rmdir(request, *parent, name.check()?),
+            FileRequest::Rename { parent, name, new_parent, new_name, mode, .. } => {
                 let (name, new_name) = (name.check()?, new_name.check()?);
-                self.rename((*parent, name), (*new_parent, new_name), *mode)
+                self.rename(request, (*parent, name), (*new_parent, new_name), *mode)
             }
             FileRequest::Open { ino, open } => self.open(*ino, *open),
             FileRequest::Create { open, .. } => self.create(request, *open),
@@ -647,12 +649,14 @@ impl Ask<'_> {
             }
             // Noted by who asks the authority.
             FileRequest::Watch { .. } | FileRequest::Lease { .. } => Ok(Outcome::bytes(Vec::new())),
-            FileRequest::Setxattr { ino, name, flags } => {
-                self.setxattr(*ino, name.of_attribute()?, payload, *flags)
+            FileRequest::Setxattr { ino, name, flags, by } => {
+                self.setxattr(*ino, name.of_attribute()?, payload, *flags, by)
             }
             FileRequest::Getxattr { ino, name } => self.getxattr(*ino, name.of_attribute()?),
             FileRequest::Listxattr { ino } => self.listxattr(*ino),
-            FileRequest::Removexattr { ino, name } => self.removexattr(*ino, name.of_attribute()?),
+            FileRequest::Removexattr { ino, name, by } => {
+                self.removexattr(*ino, name.of_attribute()?, by)
+            }
         }
     }
 

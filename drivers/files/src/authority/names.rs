@@ -4,7 +4,7 @@ use super::{Ask, Fail, Outcome, State, Verdict};
 use crate::body::overlay;
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{
-    Content, Grant, Need,
+    Content, Grant, Need, owners,
     tree::{New, Removed},
 };
 use dunix_wire::files::{
@@ -80,17 +80,24 @@ impl Ask<'_> {
         Ok(Outcome::of(FileReply::Entry(self.committed().present(attr)?, lease)).recalling(recalls))
     }
 
-    pub(super) fn unlink(self, parent: Ino, name: &[u8]) -> Verdict {
-        self.removing((parent, name), |state| state.tree.unlink(parent, name, self.now()))
+    pub(super) fn unlink(self, request: &FileRequest, parent: Ino, name: &[u8]) -> Verdict {
+        self.removing(request, (parent, name), |state| state.tree.unlink(parent, name, self.now()))
     }
 
-    pub(super) fn rmdir(self, parent: Ino, name: &[u8]) -> Verdict {
-        self.removing((parent, name), |state| state.tree.rmdir(parent, name, self.now()))
+    pub(super) fn rmdir(self, request: &FileRequest, parent: Ino, name: &[u8]) -> Verdict {
+        self.removing(request, (parent, name), |state| state.tree.rmdir(parent, name, self.now()))
     }
 
-    pub(super) fn rename(self, from: (Ino, &[u8]), to: (Ino, &[u8]), mode: RenameMode) -> Verdict {
+    pub(super) fn rename(
+        self,
+        request: &FileRequest,
+        from: (Ino, &[u8]),
+        to: (Ino, &[u8]),
+        mode: RenameMode,
+    ) -> Verdict {
         let (removed, recalls) = self.undelegated(&[from, to], |state| {
             let moved = state.tree.lookup(from.0, from.1)?;
+            owners::check(&state.tree, request)?;
             let removed = state.tree.rename(from, to, mode, self.now())?;
             let mut recalls = self.changed_dir(state, from.0, from.1);
             recalls.extend(self.changed_dir(state, to.0, to.1));
@@ -186,10 +193,12 @@ impl Ask<'_> {
 
     fn removing(
         self,
+        request: &FileRequest,
         (parent, name): (Ino, &[u8]),
         mut verb: impl FnMut(&mut State) -> Result<Removed, Need>,
     ) -> Verdict {
         let (removed, recalls) = self.undelegated(&[(parent, name)], |state| {
+            owners::check(&state.tree, request)?;
             let removed = verb(state)?;
             let mut recalls = self.changed_dir(state, parent, name);
             recalls.extend(self.unnamed(state, removed));

@@ -72,8 +72,12 @@ impl Quotas {
     pub(crate) fn answer(self: &Arc<Self>, change: Option<QuotaChange>) -> Outcome {
         let (mut state, mut recalls) = (self.lock(), Vec::new());
         if let Some(limits) = change.map(|change| state.ledger.limits_after(change)) {
-            let keep =
-                FileRequest::Setxattr { ino: Ino::ROOT, name: Name(LIMITS.into()), flags: 0 };
+            let keep = FileRequest::Setxattr {
+                ino: Ino::ROOT,
+                name: Name(LIMITS.into()),
+                flags: 0,
+                by: None,
+            };
             match self.ask(&keep, &dunix_wire::encode(&limits)) {
                 Ok(kept) => recalls = kept.recalls,
                 Err(errno) => return Outcome::failed(errno),
@@ -213,8 +217,8 @@ impl Quotas {
 
     /// The file that is about to lose a name.
     fn victim(&self, from: NodeId, request: &FileRequest) -> Option<(Ino, Option<Weight>)> {
-        let (FileRequest::Unlink { parent, name }
-        | FileRequest::Rmdir { parent, name }
+        let (FileRequest::Unlink { parent, name, .. }
+        | FileRequest::Rmdir { parent, name, .. }
         | FileRequest::Rename { new_parent: parent, new_name: name, .. }) = request
         else {
             return None;

@@ -209,7 +209,7 @@ impl Prefetched {
         disturbed(request).for_each(|ino| self.forget(ino));
         let mut unname = |dir, name: &Name| self.names.remove(&(dir, NamePart::of(&name.0)));
         match request {
-            FileRequest::Unlink { parent, name } | FileRequest::Rmdir { parent, name } => {
+            FileRequest::Unlink { parent, name, .. } | FileRequest::Rmdir { parent, name, .. } => {
                 unname(*parent, name);
             }
             FileRequest::Rename { parent, name, new_parent, new_name, .. } => {

@@ -90,7 +90,7 @@ fn answer(tree: &mut Tree, request: &FileRequest) -> Result<(), Need> {
     match request {
         FileRequest::Lookup { parent, name } => tree.lookup(*parent, name.check()?).map(drop),
         FileRequest::Getattr { ino } => tree.attr(*ino).map(drop),
-        FileRequest::Setattr { ino, set } => tree.set_attr(*ino, *set, NOW).map(drop),
+        FileRequest::Setattr { ino, set, .. } => tree.set_attr(*ino, *set, NOW).map(drop),
         FileRequest::Readlink { ino } => tree.readlink(*ino).map(drop),
         FileRequest::Mknod { .. }
         | FileRequest::Mkdir { .. }
@@ -104,9 +104,13 @@ fn answer(tree: &mut Tree, request: &FileRequest) -> Result<(), Need> {
         FileRequest::Link { ino, parent, name, .. } => {
             tree.link(*ino, *parent, name.check()?, NOW).map(drop)
         }
-        FileRequest::Unlink { parent, name } => tree.unlink(*parent, name.check()?, NOW).map(drop),
-        FileRequest::Rmdir { parent, name } => tree.rmdir(*parent, name.check()?, NOW).map(drop),
-        FileRequest::Rename { parent, name, new_parent, new_name, mode } => {
+        FileRequest::Unlink { parent, name, .. } => {
+            tree.unlink(*parent, name.check()?, NOW).map(drop)
+        }
+        FileRequest::Rmdir { parent, name, .. } => {
+            tree.rmdir(*parent, name.check()?, NOW).map(drop)
+        }
+        FileRequest::Rename { parent, name, new_parent, new_name, mode, .. } => {
             let to = (*new_parent, new_name.check()?);
             tree.rename((*parent, name.check()?), to, *mode, NOW).map(drop)
         }
@@ -123,12 +127,12 @@ fn answer(tree: &mut Tree, request: &FileRequest) -> Result<(), Need> {
         FileRequest::Readdir { ino, after, size } => {
             tree.readdir(*ino, *after, *size as usize).map(drop)
         }
-        FileRequest::Setxattr { ino, name, flags } => {
+        FileRequest::Setxattr { ino, name, flags, .. } => {
             tree.set_xattr(*ino, &name.0, PAYLOAD, *flags, NOW)
         }
         FileRequest::Getxattr { ino, name } => tree.xattr(*ino, &name.0).map(drop),
         FileRequest::Listxattr { ino } => tree.xattr_names(*ino).map(drop),
-        FileRequest::Removexattr { ino, name } => tree.remove_xattr(*ino, &name.0, NOW),
+        FileRequest::Removexattr { ino, name, .. } => tree.remove_xattr(*ino, &name.0, NOW),
         _ => Ok(()),
     }
 }

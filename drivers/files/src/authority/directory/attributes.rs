@@ -2,8 +2,10 @@
 
 use super::{Ask, Outcome, Store, Verdict, store::is_own};
 use dunix_ids::Ino;
-use dunix_volume::Changed;
-use dunix_wire::files::{Attr, Errno, FileReply, Kind, Lease, SetAttr, XATTR_BYTES_MAX, is_acl};
+use dunix_volume::{Changed, owners};
+use dunix_wire::files::{
+    Attr, By, Errno, FileReply, Kind, Lease, SetAttr, XATTR_BYTES_MAX, is_acl,
+};
 
 impl<S: Store> Ask<'_, S> {
     pub(super) fn getattr(self, ino: Ino) -> Verdict {
@@ -13,9 +15,13 @@ impl<S: Store> Ask<'_, S> {
         Ok(Outcome::of(FileReply::Attr(attr, lease)))
     }
 
-    pub(super) fn setattr(self, ino: Ino, set: SetAttr) -> Verdict {
-        let _names = self.directory.using_names();
+    pub(super) fn setattr(self, ino: Ino, set: SetAttr, by: &By) -> Verdict {
+        // No file changes hands between another request's check and its change.
+        let sets_ids = set.uid.or(set.gid).is_some();
+        let _alone = sets_ids.then(|| self.directory.changing_names());
+        let _names = (!sets_ids).then(|| self.directory.using_names());
         let (store, file) = (&self.directory.store, self.directory.locate(ino)?);
+        owners::check_set(by, set, || store.attr(&file))?;
         if let Some(size) = set.size {
             store.resize(&*self.directory.data(ino, true)?, size)?;
         }
@@ -40,26 +46,37 @@ impl<S: Store> Ask<'_, S> {
         Ok(Outcome::bytes(self.directory.store.target(&file)?))
     }
 
-    pub(super) fn setxattr(self, ino: Ino, name: &[u8], value: &[u8], flags: i32) -> Verdict {
+    pub(super) fn setxattr(
+        self,
+        ino: Ino,
+        name: &[u8],
+        value: &[u8],
+        flags: i32,
+        by: &By,
+    ) -> Verdict {
         if value.len() > XATTR_BYTES_MAX {
             return Err(Errno::ERANGE.into());
         }
         check_attribute::<S>(name)?;
-        self.changing_attributes(ino, |store, file| store.set_attribute(file, name, value, flags))
+        self.changing_attributes(ino, by, |store, file| {
+            store.set_attribute(file, name, value, flags)
+        })
     }
 
-    pub(super) fn removexattr(self, ino: Ino, name: &[u8]) -> Verdict {
+    pub(super) fn removexattr(self, ino: Ino, name: &[u8], by: &By) -> Verdict {
         check_attribute::<S>(name)?;
-        self.changing_attributes(ino, |store, file| store.remove_attribute(file, name))
+        self.changing_attributes(ino, by, |store, file| store.remove_attribute(file, name))
     }
 
     fn changing_attributes(
         self,
         ino: Ino,
+        by: &By,
         change: impl FnOnce(&S, &S::File) -> Result<(), Errno>,
     ) -> Verdict {
         let _names = self.directory.using_names();
         let file = self.directory.locate(ino)?;
+        owners::check_owner(by, || self.directory.store.attr(&file))?;
         change(&self.directory.store, &file)?;
         let recalls = self.directory.state().holders.changed_attr(ino, self.from);
         Ok(Outcome::of(FileReply::Done).recalling(recalls))

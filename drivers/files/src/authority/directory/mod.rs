@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Owns: which numbers nodes know files by, the table of opens, files that have no known name. Refuses: permissions (the kernels
-//! of the nodes check them). Others may use the directory meanwhile; their changes show if they are [of this machine](outsiders).
+//! of the nodes check them), but for what is [for owners](dunix_volume::owners). Others may use the directory meanwhile; their changes show if they are [of this machine](outsiders).
 //!
 //! Invariants: a node is noted as a holder before what it is told is looked up, so that whoever changes that later recalls it; no
 //! lock of the tables is held during the store's calls; names are not changed while one is used.
@@ -51,7 +51,7 @@ pub(crate) struct Directory<S: Store> {
     store: S,
     /// Of what others change there, if the host tells that.
     news: Option<News>,
-    /// Written to by who changes a name.
+    /// Written to by who changes a name, an owner or a group.
     names: RwLock<()>,
     state: Mutex<State<S>>,
     started: Instant,
@@ -360,14 +360,16 @@ impl<S: Store> Ask<'_, S> {
             // Noted by who asks the authority.
             FileRequest::Watch { .. } | FileRequest::Lease { .. } => Ok(Outcome::bytes(Vec::new())),
             FileRequest::Getattr { ino } => self.getattr(*ino),
-            FileRequest::Setattr { ino, set } => self.setattr(*ino, *set),
+            FileRequest::Setattr { ino, set, by } => self.setattr(*ino, *set, by),
             FileRequest::Readlink { ino } => self.readlink(*ino),
-            FileRequest::Setxattr { ino, name, flags } => {
-                self.setxattr(*ino, name.of_attribute()?, payload, *flags)
+            FileRequest::Setxattr { ino, name, flags, by } => {
+                self.setxattr(*ino, name.of_attribute()?, payload, *flags, by)
             }
             FileRequest::Getxattr { ino, name } => self.getxattr(*ino, name.of_attribute()?),
             FileRequest::Listxattr { ino } => self.listxattr(*ino),
-            FileRequest::Removexattr { ino, name } => self.removexattr(*ino, name.of_attribute()?),
+            FileRequest::Removexattr { ino, name, by } => {
+                self.removexattr(*ino, name.of_attribute()?, by)
+            }
             names => self.on_names(names, payload),
         }
     }

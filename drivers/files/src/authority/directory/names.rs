@@ -8,9 +8,10 @@ use dunix_ids::{Ino, NodeId};
 use dunix_volume::{
     HostId,
     acl::{self, Acl},
+    owners,
 };
 use dunix_wire::files::{
-    Attr, Caller, DEFAULT_ACL, Errno, FileReply, FileRequest, Kind, Lease, OpenMode, Recall,
+    Attr, By, Caller, DEFAULT_ACL, Errno, FileReply, FileRequest, Kind, Lease, OpenMode, Recall,
     RenameMode, TARGET_BYTES_MAX,
 };
 use std::sync::Arc;
@@ -108,10 +109,14 @@ impl<S: Store> Ask<'_, S> {
             FileRequest::Link { ino, parent, name, is_first } => {
                 self.link(*ino, (*parent, name.check()?), *is_first)
             }
-            FileRequest::Unlink { parent, name } => self.unlink((*parent, name.check()?), false),
-            FileRequest::Rmdir { parent, name } => self.unlink((*parent, name.check()?), true),
-            FileRequest::Rename { parent, name, new_parent, new_name, mode } => {
-                self.rename((*parent, name.check()?), (*new_parent, new_name.check()?), *mode)
+            FileRequest::Unlink { parent, name, by } => {
+                self.unlink((*parent, name.check()?), false, by)
+            }
+            FileRequest::Rmdir { parent, name, by } => {
+                self.unlink((*parent, name.check()?), true, by)
+            }
+            FileRequest::Rename { parent, name, new_parent, new_name, mode, by } => {
+                self.rename((*parent, name.check()?), (*new_parent, new_name.check()?), *mode, by)
             }
             FileRequest::Create { parent, name, mode, open, caller } => {
                 let wish = Wish { kind: Kind::File, mode: *mode, caller: *caller, target: b"" };
@@ -251,20 +256,25 @@ impl<S: Store> Ask<'_, S> {
         Ok(Outcome::of(FileReply::Entry(attr, lease)).recalling(recalls))
     }
 
-    fn unlink(self, at: At<'_>, is_dir: bool) -> Verdict {
+    fn unlink(self, at: At<'_>, is_dir: bool, by: &By) -> Verdict {
         let _names = self.directory.changing_names();
         let (store, dir) = (&self.directory.store, self.directory.folder(at.0)?);
         let file = store.child(&dir, at.1)?;
+        owners::check_sticky(by, || store.attr(&dir), || store.attr(&file))?;
         store.remove((&dir, at.1), is_dir)?;
         let recalls = self.changed(at);
         Ok(self.lost_name(at, file)?.recalling(recalls))
     }
 
-    fn rename(self, from: At<'_>, to: At<'_>, mode: RenameMode) -> Verdict {
+    fn rename(self, from: At<'_>, to: At<'_>, mode: RenameMode, by: &By) -> Verdict {
         let _names = self.directory.changing_names();
         let (old_dir, new_dir) = (self.directory.folder(from.0)?, self.directory.folder(to.0)?);
         let store = &self.directory.store;
         let (moved, other) = (store.child(&old_dir, from.1)?, store.child(&new_dir, to.1).ok());
+        owners::check_sticky(by, || store.attr(&old_dir), || store.attr(&moved))?;
+        if let Some(other) = other.as_ref().filter(|_| mode != RenameMode::NoReplace) {
+            owners::check_sticky(by, || store.attr(&new_dir), || store.attr(other))?;
+        }
         store.rename((&old_dir, from.1), (&new_dir, to.1), mode)?;
         let (id, kind) = store.identity(&moved)?;
         let is_it = |other| store.identity(other).is_ok_and(|(other, _)| other == id);
