@@ -177,12 +177,21 @@ fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6])
     let Some(paths) = dunix_shim_core::paths::of(number, &args).filter(|_| has_daemon()) else {
         return dispatch_once(thread, context, number, args);
     };
-    let answer =
+    let mut call = || {
         stale::outlast(paths, args, || match dispatch_once(thread, context, number, args) {
             // SAFETY: the guest's own call.
             Answer::PassOn => unsafe { blocking_here(context, number, args) },
             answer => answer,
-        });
+        })
+    };
+    let answer = match call() {
+        Answer::Return(result)
+            if stale::may_be_owner(number, result) && stale::renew_owners(paths, args) =>
+        {
+            call()
+        }
+        answer => answer,
+    };
     match answer {
         Answer::Return(result) if removed::may_be_it(result) => {
             removed::answer(thread, context.mask, paths, args).unwrap_or(answer)
