@@ -1,6 +1,6 @@
 //! Volumes: parts of the tree with files of their own, the same on every node, and used as all others.
 
-use super::{changes, moved_locks, named, renames, scripts};
+use super::{changes, moved, moved_locks, named, renames, scripts};
 use dunix_conformance::{Lab, Outcome, Scenario, Scratch, Verdict, run_within};
 use std::{
     fs,
@@ -33,6 +33,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("servers_may_lie_and_go", servers_may_lie_and_go),
     Scenario::new("servers_may_make_errors_up", servers_may_make_errors_up),
     Scenario::new("locks_know_which_mount_is_whose", locks_know_which_mount_is_whose),
+    Scenario::new("calls_go_by_the_present_owner", calls_go_by_the_present_owner),
+    Scenario::new("volumes_go_by_the_present_owner", volumes_go_by_the_present_owner),
     Scenario::new("volumes_are_used_as_the_tree", volumes_are_used_as_the_tree),
     Scenario::long("volumes_are_used_as_the_tree_for_long", volumes_are_used_as_the_tree_for_long),
 ];
@@ -537,6 +539,23 @@ fn locks_know_which_mount_is_whose(lab: &Lab) -> Verdict {
     }
     use_as_the_tree(lab, &volume, |name| name == "parts_are_locked_for_descriptions")?;
     volume.remove()
+}
+
+/// chmod(2), chown(2), utimensat(2), acl(5), inode(7): also just after another node has changed him.
+fn calls_go_by_the_present_owner(lab: &Lab) -> Verdict {
+    moved::same_here(lab, include_str!("owners.py"), "")
+}
+
+/// The same in a directory of a machine, and of its root before anybody has looked at that.
+fn volumes_go_by_the_present_owner(lab: &Lab) -> Verdict {
+    let shared = Scratch::new()?;
+    shared.script("chown 1000 .")?;
+    let path = shared.path().display().to_string();
+    let owned = Mounted::new(lab, "owned", &["--node", "n3", "--path", &path])?;
+    let chmod = format!("import os; os.setuid(1000); os.chmod('{}', 0o755)", owned.path);
+    done(lab, &["run", "--node", "n1", "--", "python3", "-c", &chmod])?;
+    lab.at(&owned.path, calls_go_by_the_present_owner)?;
+    owned.remove()
 }
 
 fn use_a_directory_as_the_tree(lab: &Lab, is_chosen: fn(&str) -> bool) -> Verdict {
