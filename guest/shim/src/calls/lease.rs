@@ -47,6 +47,9 @@ pub(super) fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer 
 fn set_here(process: &Process, fd: i32, kind: u64) -> Result<u64, Errno> {
     let (before, signal) = (fcntl(fd, F_GETLEASE, 0)?, fcntl(fd, F_GETSIG, 0)?);
     let owner = fcntl(fd, F_GETOWN, 0).unwrap_or(0);
+    if kind != F_UNLCK {
+        super::recalled::learn_owner(fd);
+    }
     fcntl(fd, F_SETLEASE, kind)?;
     if kind == F_UNLCK {
         return Ok(0);

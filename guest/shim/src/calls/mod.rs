@@ -44,6 +44,7 @@ mod proc_text;
 pub(crate) mod program;
 mod prompt;
 pub(crate) mod quick;
+mod recalled;
 mod receive;
 pub(crate) mod remote;
 mod removed;
@@ -205,6 +206,9 @@ fn dispatch_once(thread: &Thread, context: &mut Context, number: u64, args: [u64
         && let Some(answer) = by_name::go_to_linked(thread, context, args)
     {
         return answer;
+    }
+    if matches!(number, nr::LINK | nr::LINKAT) && has_daemon() {
+        recalled::learn_linked(number, args);
     }
     if has_daemon() && memory_names::may_concern(number, args) {
         let here = |context: &mut Context| dispatch_here(thread, context, number, args);

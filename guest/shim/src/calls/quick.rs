@@ -4,8 +4,8 @@
 
 use super::{
     Answer, cpu_time, descriptor, entries, epoll, fifo, ids, lease, lock, memory, memory_names,
-    nameless, path, poll, priority, removed, robust, shared_memory, socket, spread, stale, status,
-    terminal, timed,
+    nameless, path, poll, priority, recalled, removed, robust, shared_memory, socket, spread,
+    stale, status, terminal, timed,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -93,7 +93,13 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
             0 => if_near(thread, host::int_arg(args[0])),
             _ => if_plain(thread, number, args),
         },
-        nr::LINK | nr::MKDIR | nr::MKDIRAT | nr::SYMLINK | nr::SYMLINKAT => {
+        nr::LINK => |_, number, args| {
+            if has_daemon() {
+                recalled::learn_linked(number, args);
+            }
+            by_path(!memory_names::may_concern(number, args), number, args)
+        },
+        nr::MKDIR | nr::MKDIRAT | nr::SYMLINK | nr::SYMLINKAT => {
             |_, number, args| by_path(!memory_names::may_concern(number, args), number, args)
         }
         nr::UNLINK | nr::UNLINKAT | nr::RMDIR | nr::READLINK | nr::READLINKAT => if_plain,
@@ -297,6 +303,10 @@ fn control(thread: &Thread, args: [u64; 6]) -> Quick {
     };
     match if_near_and(matches!(request, TCGETS | TIOCGWINSZ | FIONREAD | FIONBIO), thread, args) {
         Quick::Pass if request == TCGETS && is_file() => Err(Errno::ENOTTY).into(),
+        Quick::Pass if request == FIONREAD && is_file() => {
+            super::copy::learn_size(nr::IOCTL, args);
+            Quick::Pass
+        }
         quick => quick,
     }
 }

@@ -19,7 +19,7 @@ use dunix_guest_abi::doorbell::{
 use dunix_shim_core::fcntl::{
     F_GETFL, F_SETFD, F_SETFL, O_ACCMODE, O_ASYNC, O_NOCTTY, O_NONBLOCK, O_WRONLY,
 };
-use dunix_shim_core::io::Io;
+use dunix_shim_core::io::{FIONREAD, Io};
 use dunix_shim_core::signal::{DEAF, SIGTTIN, SIGTTOU, SigSet};
 use dunix_shim_core::{Errno, nr};
 
@@ -79,7 +79,15 @@ pub(crate) fn ioctl(thread: &Thread, context: &Context, args: [u64; 6]) -> Answe
             }
             match request {
                 _ if may_change_tostop(thread, args) => and_tell(thread, context, args, request),
-                _ if !remote::takes(thread, nr::IOCTL, &args) => Answer::PassOn,
+                _ if !remote::takes(thread, nr::IOCTL, &args) => {
+                    if request == u64::from(FIONREAD)
+                        && has_daemon()
+                        && super::status::is_of_volume(args[0])
+                    {
+                        super::copy::learn_size(nr::IOCTL, args);
+                    }
+                    Answer::PassOn
+                }
                 FIONBIO => set_flag(thread, args, O_NONBLOCK).into(),
                 FIOASYNC => set_flag(thread, args, O_ASYNC).into(),
                 _ => remote::execute(thread, context, nr::IOCTL, args),

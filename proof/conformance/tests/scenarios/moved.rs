@@ -87,6 +87,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("pipes_are_opened_the_other_way", |lab| overlooked(lab, "turned")),
     Scenario::new("who_is_killed_while_taken_along_ends", |lab| often(lab, "bereaved")),
     Scenario::new("root_manages_all_objects_of_ipc", |lab| overlooked(lab, "overruled")),
+    Scenario::new("calls_go_by_attributes_set_elsewhere", |lab| {
+        same_here(lab, include_str!("recalled.py"), "")
+    }),
     Scenario::new("masters_hang_up_from_afar", |lab| overlooked(lab, "deserted")),
     Scenario::long("streams_end_for_who_blocks", |lab| ends(lab, "blocking")),
     Scenario::long("streams_end_for_who_polls", |lab| ends(lab, "levels")),
