@@ -9,8 +9,7 @@ pub const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
 pub const AT_EMPTY_PATH: u64 = 0x1000;
 /// The kernel tells what it has of a file's status, and asks no server.
 pub const AT_STATX_DONT_SYNC: u64 = 0x4000;
-/// Of linkat(2): a link at the end of the path is followed.
-pub const AT_SYMLINK_FOLLOW: u64 = 0x400;
+const AT_SYMLINK_FOLLOW: u64 = 0x400;
 
 /// A path among the arguments of a call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

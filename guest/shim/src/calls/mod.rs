@@ -187,7 +187,7 @@ fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6])
     };
     let answer = match call() {
         Answer::Return(result)
-            if stale::may_be_owner(number, result) && stale::renew_owners(paths, args) =>
+            if recalled::may_be_owner(number, result) && recalled::learn_owners(paths, args) =>
         {
             call()
         }

@@ -178,7 +178,7 @@ fn by_path(is_plain: bool, number: u64, args: [u64; 6]) -> Quick {
 fn issue(number: u64, args: [u64; 6]) -> Option<i64> {
     // SAFETY: the guest's own call.
     let result = unsafe { fast::call(number, args) };
-    let is_stale = stale::is_it(result) || stale::may_be_owner(number, result);
+    let is_stale = stale::is_it(result) || recalled::may_be_owner(number, result);
     (!is_stale && !removed::may_be_it(result)).then_some(result)
 }
 

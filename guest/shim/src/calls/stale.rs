@@ -3,12 +3,10 @@
 //! A kernel looks a name up, and then asks about the file that it has found. If that has been replaced or removed in between, the answer is
 //! `ESTALE`. So it is if the kernel finds a directory that it knows by another name, and cannot lock that at once (`d_splice_alias`,
 //! fs/dcache.c). The kernel begins anew then, but only once. Such a call has had no effect, so it is made again.
-//!
-//! So is one that the kernel has refused by the owner that it saw last: it does not ask for that by itself, though it has been recalled.
 
 use super::Answer;
 use crate::host;
-use dunix_shim_core::paths::{AT_EMPTY_PATH, AT_SYMLINK_NOFOLLOW, Paths, Place};
+use dunix_shim_core::paths::{AT_EMPTY_PATH, Paths, Place};
 use dunix_shim_core::{Errno, nr};
 
 /// How often others may be faster.
@@ -16,29 +14,6 @@ const TRIES_MAX: u32 = 256;
 /// Before each further try it waits so much longer, a third of a second in all: a node that has the directory answers all tries sooner than the
 /// holder of the lock may get a processor, and nothing tells when he lets go.
 const PAUSE_NS: u64 = 10_000;
-/// The calls that go by the owner of what their paths name.
-const FOR_OWNERS: &[u64] = &[
-    nr::CHMOD,
-    nr::FCHMODAT,
-    nr::FCHMODAT2,
-    nr::CHOWN,
-    nr::LCHOWN,
-    nr::FCHOWNAT,
-    nr::UTIME,
-    nr::UTIMES,
-    nr::FUTIMESAT,
-    nr::UTIMENSAT,
-    nr::SETXATTR,
-    nr::LSETXATTR,
-    nr::REMOVEXATTR,
-    nr::LREMOVEXATTR,
-    nr::UNLINK,
-    nr::UNLINKAT,
-    nr::RMDIR,
-    nr::RENAME,
-    nr::RENAMEAT,
-    nr::RENAMEAT2,
-];
 
 /// Whether a call has ended so.
 pub(super) fn is_it(result: i64) -> bool {
@@ -62,24 +37,8 @@ pub(super) fn outlast(paths: Paths, args: [u64; 6], mut call: impl FnMut() -> An
     Answer::Return(Errno::ESTALE.as_result())
 }
 
-/// Whether a call may have been refused because of a former owner.
-pub(super) fn may_be_owner(number: u64, result: i64) -> bool {
-    result == Errno::EPERM.as_result() && FOR_OWNERS.contains(&number)
-}
-
-/// Has the kernel know whose the files of a call are. Returns whether there are any.
-pub(super) fn renew_owners(paths: Paths, args: [u64; 6]) -> bool {
-    let look = |place: Place| {
-        let flags = place.flags & (AT_EMPTY_PATH | AT_SYMLINK_NOFOLLOW);
-        host::fstatat(folder_of(place, args), args[place.at], flags).is_ok()
-    };
-    match paths {
-        Paths::Uses(place) | Paths::Makes(place) => look(place),
-        Paths::Names(old, new) => [old, new].map(look).contains(&true),
-    }
-}
-
-fn folder_of(place: Place, args: [u64; 6]) -> u64 {
+/// Where a path begins.
+pub(super) fn folder_of(place: Place, args: [u64; 6]) -> u64 {
     if place.has_folder { args[place.at - 1] } else { host::AT_FDCWD }
 }
 
