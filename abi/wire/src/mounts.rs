@@ -124,7 +124,11 @@ pub enum VolumeRefusal {
         "node {node} cannot serve volume {name}: its machine has to have the same directory (dunix volume create --shared)"
     )]
     NoServer { name: String, node: NodeId },
-    #[error("there are {} volumes already", VOLUMES_MAX)]
+    #[error(
+        "there are {} volumes already, or this fabric has had {} in all",
+        VOLUMES_MAX,
+        u16::MAX
+    )]
     TooMany,
     #[error("volume {name} is in use on {node}")]
     Busy { name: String, node: NodeId },
