@@ -25,6 +25,7 @@ use dunix_linux::Errno;
 use dunix_mounts::Mounts;
 use dunix_names::Names;
 use dunix_processes::{Asker, LaunchError, Processes, RestoreSpec, RunError, RunHandle, RunSpec};
+use dunix_transport::PATIENCE;
 use dunix_wire::processes::StartStep;
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::{SocketType, sockopt::socket_type};
@@ -324,7 +325,10 @@ impl AdminBackend for Backend {
     }
 
     async fn explain(&self, pid: Pid) -> Result<Explanation, AdminError> {
-        self.overview.explain(pid).await.ok_or_else(|| {
+        let found = self.overview.explain(pid, PATIENCE).await.map_err(|error| {
+            AdminError::new(ErrorKind::NodeUnreachable, format!("process {pid}: {error}"))
+        })?;
+        found.ok_or_else(|| {
             AdminError::new(ErrorKind::NoSuchProcess, format!("no process {pid}; see `dunix ps`"))
         })
     }

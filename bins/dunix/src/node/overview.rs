@@ -200,7 +200,8 @@ impl Overview {
         let mut listed = BTreeSet::new();
         all.retain(|process| listed.insert(process.pid));
         for pid in expected.unwrap_or_default().difference(&listed) {
-            all.extend(self.explain(*pid).await.map(|found| found.process));
+            let found = self.explain(*pid, CALL_DEADLINE).await;
+            all.extend(found.ok().flatten().map(|found| found.process));
         }
         all
     }
@@ -218,17 +219,23 @@ impl Overview {
         all
     }
 
-    /// Tells all of a process, wherever it runs; `None` if no node that answers knows it.
-    pub(super) async fn explain(&self, pid: Pid) -> Option<Explanation> {
+    /// Tells all of a process, wherever it runs; `None` if there is none.
+    ///
+    /// # Errors
+    /// Its node has not answered `within` this time. That needs the longer, the more memory and descriptors the process has.
+    pub(super) async fn explain(
+        &self,
+        pid: Pid,
+        within: Duration,
+    ) -> Result<Option<Explanation>, MeshError> {
         for _ in 0..FOLLOWED_MAX {
-            let node = self.table.node_of(pid).await?;
-            if let PeerReply::Explained(Some(found)) =
-                self.ask(node, &PeerCall::Explain(pid)).await.ok()?
-            {
-                return Some(*found);
+            let Some(node) = self.table.node_of(pid).await else { break };
+            let reply = self.ask_within(node, &PeerCall::Explain(pid), within).await?;
+            if let PeerReply::Explained(Some(found)) = reply {
+                return Ok(Some(*found));
             }
         }
-        None
+        Ok(None)
     }
 
     /// Tells a node's counts; `None` if it does not answer.
@@ -254,8 +261,17 @@ impl Overview {
     }
 
     async fn ask(&self, to: NodeId, call: &PeerCall) -> Result<PeerReply, MeshError> {
+        self.ask_within(to, call, CALL_DEADLINE).await
+    }
+
+    async fn ask_within(
+        &self,
+        to: NodeId,
+        call: &PeerCall,
+        within: Duration,
+    ) -> Result<PeerReply, MeshError> {
         let body = dunix_wire::encode(call);
-        let answer = self.mesh.call(to, Topic::Administration, body, CALL_DEADLINE).await?;
+        let answer = self.mesh.call(to, Topic::Administration, body, within).await?;
         dunix_wire::decode(&answer).map_err(|_| MeshError::Unanswered(to))
     }
 
