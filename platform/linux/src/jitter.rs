@@ -79,3 +79,15 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe { System.dealloc(memory, layout) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn some_of_many_points_pause() {
+        let start = std::time::Instant::now();
+        (0..200).for_each(|_| pause_by_chance(2));
+        assert!(start.elapsed() >= 20 * PAUSE_MIN);
+    }
+}

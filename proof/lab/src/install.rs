@@ -273,7 +273,9 @@ fn execute(plan: &Plan, descriptors: &[OwnedFd]) -> Result<std::convert::Infalli
     command.env("PATH", "/usr/local/bin:/usr/bin:/bin");
     command.env(GUEST_DOORS_VARIABLE, doors.to_string());
     command.envs(plan.fault.iter().map(|point| (dunix_linux::fault::VARIABLE, point)));
-    for name in ["DUNIX_JITTER", "DUNIX_LOG", "DUNIX_REWRITE", "RUST_LOG", "RUST_BACKTRACE"] {
+    for name in
+        [dunix_linux::jitter::VARIABLE, "DUNIX_LOG", "DUNIX_REWRITE", "RUST_LOG", "RUST_BACKTRACE"]
+    {
         if let Some(value) = std::env::var_os(name) {
             command.env(name, value);
         }
