@@ -130,7 +130,8 @@ pub(crate) fn note_clock() {
 
 /// When a call began whose time stamp is `ticks`.
 pub(crate) fn time_of(ticks: u64) -> Time {
-    let (now, now_ticks) = (host::now(), self::ticks());
+    // In this order a delay between the two makes the call younger, and its span does not end early.
+    let (now_ticks, now) = (self::ticks(), host::now());
     let passed = u128::from(nanos(now).saturating_sub(STAMP_NANOS.load(Ordering::Relaxed)));
     let counted = u128::from(now_ticks.saturating_sub(STAMP.load(Ordering::Relaxed)).max(1));
     let age = u128::from(now_ticks.saturating_sub(ticks)) * passed / counted;
