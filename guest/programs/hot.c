@@ -118,6 +118,32 @@ static void words(void) {
     pthread_join(other, 0);
 }
 
+// What has begun at `*start` has taken its span, and the next begins.
+static void lasted(const char *what, double *start, double span) {
+    double took = now() - *start;
+    want(what, took >= span && took < 2, 1);
+    *start = now();
+}
+
+static void sleeps(void) {
+    struct timespec span = {0, 3000000}, none = {0, 0};
+    int word = 0;
+    double start = now();
+    want("nanosleep", syscall(SYS_nanosleep, &span, 0), 0);
+    lasted("its span", &start, 0.003);
+    want("usleep", usleep(3000), 0);
+    lasted("its span", &start, 0.003);
+    want("futex, a span", syscall(SYS_futex, &word, FUTEX_WAIT_PRIVATE, 0, &span, 0, 0), -1);
+    want("its errno", errno, ETIMEDOUT);
+    lasted("its span", &start, 0.003);
+    want("sleep, until", clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &none, 0), 0);
+    // So often that signals find who reads the clock for it.
+    for (int i = 0; i < 100; i++) {
+        want("futex, changed", syscall(SYS_futex, &word, FUTEX_WAIT_PRIVATE, 1, &span, 0, 0), -1);
+        want("its errno", errno, EAGAIN);
+    }
+}
+
 static void messages(struct objects *o) {
     char bytes[4] = "abc";
     struct iovec part = {bytes, sizeof bytes};
@@ -220,6 +246,7 @@ static void *loop(void *unused) {
         for (int i = 0; i < 20; i++) files(&o), names(&o), messages(&o), memory();
         spans(&o);
         words();
+        sleeps();
     }
     want("nothing is left", rmdir(o.own), 0);
     return 0;

@@ -150,6 +150,7 @@ pub(crate) extern "C" fn quick(frame: &mut Frame) {
         (u64::from(host::uint_arg(r.rax)), [r.rdi, r.rsi, r.rdx, r.r10, r.r8, r.r9]);
     let tail = thread.pass_return.get();
     thread.fast_result.set(None);
+    passed::forget_wait(thread);
     let decision = match calls::quick::rule(number) {
         Some(rule) if IS_ON.load(Ordering::Relaxed) && !is_traced(thread) => {
             rule(thread, number, args)

@@ -28,12 +28,18 @@ const STAMPED: i64 = -1;
 pub(crate) fn pass_on(thread: &Thread, context: &mut Context) {
     let number = context.regs.rax;
     thread.pass_number.set(number);
+    forget_wait(thread);
     thread.pass_start.set(if may_have_limit(number) { host::now() } else { Time::ZERO });
     thread.pass_return.set(context.regs.rip);
     context.regs.rip = gadget::pass_stub();
     if thread.has_waited.get() {
         gadget::set_waited(context);
     }
+}
+
+/// Forgets what [`timed`] has noted of an earlier call. Machine code does not: it passes on no such calls.
+pub(crate) fn forget_wait(thread: &Thread) {
+    thread.pass_end.set(None);
 }
 
 /// Notes when a call of the fast path begins, as a time stamp: it costs less.

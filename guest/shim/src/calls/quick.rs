@@ -77,7 +77,12 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         },
         nr::MADVISE => |_, _, args| pass_if(memory::is_plain_advice(args)),
         nr::MREMAP => |_, _, args| pass_if(memory::is_plain_remap(args)),
-        nr::FUTEX => |_, _, args| pass_if(priority::waits_until(args)),
+        nr::FUTEX => |thread, number, args| {
+            pass_if(priority::waits_until(args) || timed::try_note_end(thread, number, args))
+        },
+        nr::NANOSLEEP | nr::CLOCK_NANOSLEEP => |thread, number, args| {
+            pass_if(timed::sleeps_until(number, args) || timed::try_note_end(thread, number, args))
+        },
         nr::OPEN | nr::OPENAT => open,
         nr::STAT | nr::LSTAT | nr::NEWFSTATAT | nr::STATX => {
             |thread, number, args| match is_plain(thread, number, args) {

@@ -3,8 +3,10 @@
 //! The span is read once and kept as the instant of its end; whatever form the guest used (milliseconds, `struct timeval`),
 //! the host gets a `struct timespec` with what is left. Spans that are absent or zero, and wrong
 //! arguments, change nothing: those calls are passed on, and the kernel says what is wrong.
+//!
+//! The fast path passes on the guest's own form, and notes what it takes to go on after a move signal.
 
-use super::{Answer, cpu_time};
+use super::{Answer, cpu_time, robust};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{NOT_BEGUN, Request};
 use crate::guest::{self, GuestAddr};
@@ -82,9 +84,14 @@ pub(crate) fn try_handle(
         }
         nr::CLOCK_NANOSLEEP if cpu_time::is_one(host::uint_arg(args[0])) => {
             let (clock, (_, end)) = (host::uint_arg(args[0]), span_at(0, args[2])??);
-            return Some(Answer::Return(sleep_until(thread, context, clock, end)));
+            let result = sleep_until(thread, context.mask, clock, end, Earlier::Nothing);
+            return Some(Answer::Return(result));
         }
-        nr::FUTEX => return futex(thread, context, args),
+        nr::FUTEX if is_futex_wait(args) => {
+            let end = end_of(args[3])?;
+            let result = futex_until(thread, context.mask, args, end, Earlier::Nothing);
+            return Some(Answer::Return(result));
+        }
         nr::IO_GETEVENTS => return events(thread, context, args),
         _ => {}
     }
@@ -92,6 +99,35 @@ pub(crate) fn try_handle(
         Ok(wait) => Some(wait.run(thread, context)),
         Err(error) => Some(Answer::from(Err(error))),
     }
+}
+
+/// Whether a call sleeps until an instant that a move does not change.
+pub(super) fn sleeps_until(number: u64, [clock, flags, ..]: [u64; 6]) -> bool {
+    number == nr::CLOCK_NANOSLEEP
+        && flags & TIMER_ABSTIME != 0
+        && !cpu_time::is_one(host::uint_arg(clock))
+}
+
+/// Notes the end of a sleep or of a wait for a futex, by the clock itself: a time stamp would tell it roughly. `false` if the call is not to be
+/// passed on, as a sleep that asks what is left: the kernel would write that for a move signal, too.
+pub(super) fn try_note_end(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
+    let span = match (number, args) {
+        (nr::NANOSLEEP, [span, 0, ..]) => span,
+        (nr::CLOCK_NANOSLEEP, [host::CLOCK_REALTIME | host::CLOCK_MONOTONIC, 0, span, 0, ..]) => {
+            span
+        }
+        (nr::FUTEX, _) if is_futex_wait(args) && !robust::may_be_wait(args) => args[3],
+        _ => return false,
+    };
+    let end = end_of(span);
+    thread.pass_end.set(end);
+    end.is_some()
+}
+
+/// When the span at this address ends if it begins now; `None` if there is none, or a wrong one.
+fn end_of(span: u64) -> Option<Time> {
+    let (_, span) = span_at(0, span)??;
+    Some(host::now().plus(span))
 }
 
 /// Whether the fast path passes on a call whose span [`complete`] would have to know the start of.
@@ -132,6 +168,9 @@ pub(crate) unsafe fn complete(
     start: Time,
     result: i64,
 ) -> Option<i64> {
+    if result == INTERRUPTED && matches!(number, nr::FUTEX | nr::NANOSLEEP | nr::CLOCK_NANOSLEEP) {
+        return Some(wait_on(thread, mask, number, args, thread.pass_end.get()?));
+    }
     let (wait, argument, span) = span_of(number, args)?;
     let earlier = match result {
         NOT_BEGUN => Earlier::Nothing,
@@ -146,6 +185,17 @@ pub(crate) unsafe fn complete(
         left.write(timeout.left());
     }
     Some(result)
+}
+
+/// Goes on with a call that has waited, until its [noted](try_note_end) end.
+fn wait_on(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6], end: Time) -> i64 {
+    if number == nr::FUTEX {
+        return futex_until(thread, mask, args, end, Earlier::Final);
+    }
+    match sleep_until(thread, mask, host::uint_arg(host::CLOCK_MONOTONIC), end, Earlier::Final) {
+        INTERRUPTED if host::now() >= end => 0,
+        result => result,
+    }
 }
 
 /// Reads the arguments; `None` if there is neither a span nor a mask to look after.
@@ -331,7 +381,7 @@ fn sleep(thread: &Thread, context: &Context, clock: u64, span: u64, left: u64) -
     let clock = host::uint_arg(clock);
     let now = || cpu_time::now(thread, clock).ok();
     let end = now()?.plus(span);
-    let result = sleep_until(thread, context, clock, end);
+    let result = sleep_until(thread, context.mask, clock, end, Earlier::Nothing);
     if result != INTERRUPTED {
         return Some(Answer::Return(result));
     }
@@ -349,15 +399,14 @@ fn sleep(thread: &Thread, context: &Context, clock: u64, span: u64, left: u64) -
 }
 
 /// Sleeps until an instant, as the guest's clock shows it.
-fn sleep_until(thread: &Thread, context: &Context, clock: u32, end: Time) -> i64 {
-    let mut earlier = Earlier::Nothing;
+fn sleep_until(thread: &Thread, mask: SigSet, clock: u32, end: Time, mut earlier: Earlier) -> i64 {
     loop {
         let (clock, here) = match cpu_time::at_host(thread, clock) {
             Ok((clock, elsewhere)) => (clock, end.since(elsewhere)),
             Err(error) => return error.as_result(),
         };
         let args = [clock, TIMER_ABSTIME, &raw const here as u64, 0, 0, 0];
-        let request = Request { mask: context.mask, nr: nr::CLOCK_NANOSLEEP, args };
+        let request = Request { mask, nr: nr::CLOCK_NANOSLEEP, args };
         // SAFETY: reads `here` only.
         if let Some(end) = unsafe { restart::turn(thread, &request, &mut earlier) } {
             return end.result;
@@ -365,25 +414,24 @@ fn sleep_until(thread: &Thread, context: &Context, clock: u32, end: Time) -> i64
     }
 }
 
+/// Whether futex(2) is asked for the wait whose limit is a span.
+fn is_futex_wait([_, operation, ..]: [u64; 6]) -> bool {
+    u64::from(host::uint_arg(operation)) & !FUTEX_PRIVATE == FUTEX_WAIT
+}
+
 /// futex(2): a wait for a span becomes one until an instant.
-fn futex(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {
-    let operation = u64::from(host::uint_arg(args[1]));
-    if operation & !FUTEX_PRIVATE != FUTEX_WAIT {
-        return None;
-    }
-    let (_, span) = span_at(3, args[3])??;
-    let end = host::now().plus(span);
+fn futex_until(thread: &Thread, mask: SigSet, args: [u64; 6], end: Time, earlier: Earlier) -> i64 {
     let args = [
         args[0],
-        FUTEX_WAIT_BITSET | operation & FUTEX_PRIVATE,
+        FUTEX_WAIT_BITSET | args[1] & FUTEX_PRIVATE,
         args[2],
         &raw const end as u64,
         0,
         ANY_BIT,
     ];
-    let request = Request { mask: context.mask, nr: nr::FUTEX, args };
+    let request = Request { mask, nr: nr::FUTEX, args };
     // SAFETY: the guest's own call, its end in the shim's memory.
-    Some(Answer::Return(unsafe { restart::keep(thread, request, None) }.result))
+    unsafe { restart::keep_after(thread, request, None, earlier) }.result
 }
 
 /// io_getevents(2): a move signal may cut it below the number that the guest waits for.

@@ -86,7 +86,7 @@ extern "C" fn entry(signal: i32, info: *mut SigInfo, context: *mut Context) {
     // The handler's mask is added to the one that it interrupts, and taken off at its end.
     thread.note_mask(context.mask);
     // A handler within another serves the same guest.
-    let place = gadget::place(context.regs.rip);
+    let place = place_of(thread, context);
     let is_outermost = matches!(place, Place::Guest | Place::PassBefore | Place::PassAfter);
     if is_outermost {
         thread.caught.set(&raw const *context as u64);
@@ -96,6 +96,15 @@ extern "C" fn entry(signal: i32, info: *mut SigInfo, context: *mut Context) {
         deliver::finish(thread, context);
     }
     thread.note_mask(context.mask);
+}
+
+/// Where a signal found the thread.
+fn place_of(thread: &Thread, context: &Context) -> Place {
+    match gadget::place(context.regs.rip) {
+        // The fast path reads the time in the host's vDSO.
+        Place::Guest if thread.is_fast.get() => Place::Shim,
+        place => place,
+    }
 }
 
 fn caught(thread: &Thread, signal: i32, info: &mut SigInfo, context: &mut Context) {
@@ -119,7 +128,7 @@ fn caught(thread: &Thread, signal: i32, info: &mut SigInfo, context: &mut Contex
         poked(thread, info, context);
         return;
     }
-    match gadget::place(context.regs.rip) {
+    match place_of(thread, context) {
         Place::Guest if grown::is_it(info, context) => {}
         Place::Guest => {
             leave_native(thread, context, info);
@@ -185,7 +194,7 @@ pub(super) fn is_move(thread: &Thread, info: &SigInfo) -> bool {
 
 /// The daemon asks the thread to look at its slot. The guest must not notice.
 fn poked(thread: &Thread, info: &SigInfo, context: &mut Context) {
-    match gadget::place(context.regs.rip) {
+    match place_of(thread, context) {
         Place::Guest => park::if_asked(thread, context.mask),
         Place::PassBefore => passed::before(thread, context),
         Place::PassAfter => passed::after(thread, context),
