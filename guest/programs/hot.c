@@ -144,6 +144,32 @@ static void sleeps(void) {
     }
 }
 
+static __thread sigset_t in_handler;
+static void note_mask(int signal) { (void)signal, pthread_sigmask(SIG_BLOCK, 0, &in_handler); }
+
+static long wait_under(struct objects *o, int kind, int millis, const sigset_t *mask) {
+    struct timespec span = {0, millis * 1000000};
+    struct epoll_event event;
+    if (kind == 0) return ppoll(0, 0, &span, mask);
+    return kind == 1 ? pselect(0, 0, 0, 0, &span, mask) : epoll_pwait(o->set, &event, 1, millis, mask);
+}
+
+// A signal that a wait's mask blocks does not end it; one that it lets in does, and is handled under that mask.
+static void masks(struct objects *o, int kind) {
+    sigset_t usual, open, after;
+    sigemptyset(&usual), sigaddset(&usual, SIGUSR1), sigaddset(&usual, SIGHUP);
+    sigemptyset(&open), sigaddset(&open, SIGWINCH), sigemptyset(&in_handler);
+    want("a signal waits", pthread_sigmask(SIG_SETMASK, &usual, 0) || raise(SIGUSR1), 0);
+    double start = now();
+    want("under a mask, a span", wait_under(o, kind, 3, &usual), 0);
+    lasted("its span", &start, 0.003);
+    want("under a mask, a signal", wait_under(o, kind, 900, &open), -1);
+    want("its errno", errno, EINTR);
+    want("its handler's mask", sigismember(&in_handler, SIGWINCH) && !sigismember(&in_handler, SIGHUP), 1);
+    pthread_sigmask(SIG_BLOCK, 0, &after);
+    want("the mask after it", !sigismember(&after, SIGWINCH) && sigismember(&after, SIGHUP), 1);
+}
+
 static void messages(struct objects *o) {
     char bytes[4] = "abc";
     struct iovec part = {bytes, sizeof bytes};
@@ -247,6 +273,7 @@ static void *loop(void *unused) {
         spans(&o);
         words();
         sleeps();
+        for (int kind = 0; kind < 3; kind++) masks(&o, kind);
     }
     want("nothing is left", rmdir(o.own), 0);
     return 0;
@@ -255,6 +282,7 @@ static void *loop(void *unused) {
 int main(int argc, char **argv) {
     pthread_t threads[THREADS];
     seconds = argc > 1 ? atof(argv[1]) : 2;
+    signal(SIGUSR1, note_mask);
     for (int i = 0; i < THREADS; i++) pthread_create(&threads[i], 0, loop, 0);
     for (int i = 0; i < THREADS; i++) pthread_join(threads[i], 0);
     printf("hot ok\n");

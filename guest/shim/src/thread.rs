@@ -60,6 +60,8 @@ pub(crate) struct Thread {
     pub(crate) pass_tsc: Cell<u64>,
     /// The end of a sleep, or of a wait for a futex, that came by the fast path with a span; on the monotonic clock.
     pub(crate) pass_end: Cell<Option<Time>>,
+    /// The mask that a wait which came by the fast path sets for its own duration.
+    pub(crate) pass_mask: Cell<Option<SigSet>>,
     /// The guest's registers on the fast path, while others are in their place.
     pub(crate) guest_rsp: Cell<u64>,
     pub(crate) guest_rdx: Cell<u64>,

@@ -185,8 +185,8 @@ fn rewritten_sites_lose_nothing() {
 fn hot_calls_stop_trapping() {
     /// Each of three threads may trap at a site until its page is hot, and a call may have several sites. There are some 80 rounds.
     const TRAPS_MAX: usize = 40;
-    /// A thread is made in each round.
-    const ALWAYS: [&str; 2] = ["clone3", "exit"];
+    /// A thread is made in each round, and signals are sent and handled.
+    const ALWAYS: [&str; 4] = ["clone3", "exit", "tgkill", "rt_sigreturn"];
     let Some(program) = checker("hot").filter(|_| has("strace")) else { return };
     let strace = ["/usr/bin/env", "strace", "-f", "-qq", "-e", "trace=none", "-e", "signal=SIGSYS"];
     let found = native(&[&strace[..], &[&shim().display().to_string(), &program, "4"]].concat());

@@ -76,7 +76,7 @@ use crate::host;
 use crate::park;
 use crate::process::has_daemon;
 use crate::restart;
-use crate::signal::{action, deliver, mask, restore, veil};
+use crate::signal::{action, deliver, mask, restore};
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicBool, Ordering};
 use dunix_shim_core::signal::SigSet;
@@ -107,6 +107,11 @@ impl From<Result<u64, Errno>> for Answer {
 /// Handles the call that trapped in `context`.
 pub(crate) fn handle(thread: &Thread, context: &mut Context) {
     let (number, args) = context.call();
+    handle_with(thread, context, number, args);
+}
+
+/// The same with arguments that may differ from the guest's registers.
+fn handle_with(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6]) {
     let (answer, parks) = loop {
         let parks = park::count();
         let answer = if prompt::is_one(number, args) {
@@ -129,9 +134,7 @@ pub(crate) fn handle(thread: &Thread, context: &mut Context) {
     park::if_asked(thread, context.mask);
     passed::leave_if_remote(thread, context, parks);
     deliver::finish(thread, context);
-    if let Some(original) = thread.saved_mask.take() {
-        context.mask = veil::set(thread, original);
-    }
+    mask::restore_saved(thread, context);
 }
 
 /// Gives a context behind its call the answer.

@@ -4,6 +4,7 @@
 //! stub --move signal--> not begun, or put back by the kernel: the stub issues it (again)
 //!                       whole result:                         the guest has it
 //!                       EINTR, or a count cut short:          the gadget does the rest (`rest`)
+//!                       under a mask of its own, no result:   as if it had trapped
 //! ```
 
 use super::rest::Transfer;
@@ -19,6 +20,7 @@ use crate::process::has_daemon;
 use crate::signal::deliver;
 use crate::thread::Thread;
 use dunix_shim_core::nr;
+use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::time::Time;
 
 /// Seconds of a start that is a time stamp; machine code writes them.
@@ -40,6 +42,15 @@ pub(crate) fn pass_on(thread: &Thread, context: &mut Context) {
 /// Forgets what [`timed`] has noted of an earlier call. Machine code does not: it passes on no such calls.
 pub(crate) fn forget_wait(thread: &Thread) {
     thread.pass_end.set(None);
+    thread.pass_mask.set(None);
+}
+
+/// The mask that the stub's call sets for its own duration.
+pub(crate) fn own_mask(thread: &Thread) -> Option<SigSet> {
+    match u64::from(host::uint_arg(thread.pass_number.get())) {
+        nr::PPOLL | nr::PSELECT6 | nr::EPOLL_PWAIT => thread.pass_mask.get(),
+        _ => None,
+    }
 }
 
 /// Notes when a call of the fast path begins, as a time stamp: it costs less.
@@ -69,6 +80,9 @@ fn settle_start(thread: &Thread) {
 /// A move signal found the stub before its call.
 pub(crate) fn before(thread: &Thread, context: &mut Context) {
     settle_start(thread);
+    if let Some(own) = own_mask(thread) {
+        return go_on_under(thread, context, own);
+    }
     if gadget::wants_rest(context) {
         // The kernel keeps the rest of the wait only until a handler has run.
         go_on(thread, context, deliver::INTERRUPTED);
@@ -143,8 +157,22 @@ fn leave(thread: &Thread, context: &mut Context) {
 /// A move signal found the stub after its call.
 pub(crate) fn after(thread: &Thread, context: &mut Context) {
     settle_start(thread);
+    let result = context.regs.rax.cast_signed();
+    if let Some(own) = own_mask(thread).filter(|_| result == deliver::INTERRUPTED) {
+        return go_on_under(thread, context, own);
+    }
     park::if_asked(thread, context.mask);
-    go_on(thread, context, context.regs.rax.cast_signed());
+    go_on(thread, context, result);
+}
+
+/// Handles the rest of a wait as if it had trapped: no signal is let in but by its own mask.
+fn go_on_under(thread: &Thread, context: &mut Context, own: SigSet) {
+    park::if_asked(thread, own);
+    context.regs.rax = thread.pass_number.get();
+    context.regs.rip = thread.pass_return.get();
+    let (number, args) = context.call();
+    let args = timed::count_down(number, args, thread.pass_start.get());
+    super::handle_with(thread, context, number, args);
 }
 
 /// Completes the call, which ended with `result` because of a move signal.

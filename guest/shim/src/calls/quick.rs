@@ -147,14 +147,14 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         nr::PPOLL | nr::PSELECT6 => {
             |thread, number, args| match waits_for_far(thread, number, args) {
                 true => Quick::Trap,
-                false => wait_under(args[if number == nr::PPOLL { 3 } else { 5 }], number, args),
+                false => wait_under(thread, number, args),
             }
         }
         nr::EPOLL_CTL => {
             |thread, _, args| pass_if(!(has_daemon() && epoll::is_refused(thread, args)))
         }
         nr::EPOLL_WAIT => |_, _, _| Quick::Pass,
-        nr::EPOLL_PWAIT => |_, number, args| wait_under(args[4], number, args),
+        nr::EPOLL_PWAIT => wait_under,
         _ => return None,
     })
 }
@@ -204,9 +204,9 @@ fn waits_for_far(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
     has_daemon() && !thread.process().remote.is_empty() && poll::has_remote(thread, number, args)
 }
 
-/// A wait that may have a mask of its own, which is the shim's to set if it does wait.
-fn wait_under(mask: u64, number: u64, args: [u64; 6]) -> Quick {
-    if mask == 0 {
+/// A wait that may have a mask of its own. Some are the shim's to set if it does wait.
+fn wait_under(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
+    if timed::try_note_mask(thread, number, args) {
         return Quick::Pass;
     }
     timed::if_ready(number, args).map_or(Quick::Trap, Quick::Return)

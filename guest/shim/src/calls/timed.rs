@@ -6,17 +6,17 @@
 //!
 //! The fast path passes on the guest's own form, and notes what it takes to go on after a move signal.
 
-use super::{Answer, cpu_time, robust};
+use super::{Answer, cpu_time, poll, robust};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{NOT_BEGUN, Request};
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::restart::{self, Earlier, Timeout};
 use crate::signal::deliver::INTERRUPTED;
-use crate::signal::mask;
+use crate::signal::{mask, veil};
 use crate::thread::Thread;
 use dunix_shim_core::futex::{ANY_BIT, FUTEX_PRIVATE, FUTEX_WAIT, FUTEX_WAIT_BITSET};
-use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::signal::{SYNCHRONOUS, SigSet, VEILED};
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
@@ -124,6 +124,14 @@ pub(super) fn try_note_end(thread: &Thread, number: u64, args: [u64; 6]) -> bool
     end.is_some()
 }
 
+/// Notes the mask of a wait, if it has one. `false` if the call is not to be passed on: it would block what the shim needs, or lift a veil.
+pub(super) fn try_note_mask(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
+    let Ok(own) = own_mask(number, &args) else { return false };
+    let own = own.map(|own| own.mask);
+    thread.pass_mask.set(own);
+    own.is_none_or(|own| veil::with(thread, own).within(VEILED.union(SYNCHRONOUS)) == SigSet::EMPTY)
+}
+
 /// When the span at this address ends if it begins now; `None` if there is none, or a wrong one.
 fn end_of(span: u64) -> Option<Time> {
     let (_, span) = span_at(0, span)??;
@@ -185,6 +193,18 @@ pub(crate) unsafe fn complete(
         left.write(timeout.left());
     }
     Some(result)
+}
+
+/// Takes the time since `start` off the span of ppoll(2), pselect6(2) or epoll_pwait(2); returns the arguments to go on with.
+pub(super) fn count_down(number: u64, mut args: [u64; 6], start: Time) -> [u64; 6] {
+    if let Some(Ok(Wait { span: Some((argument, span)), left, .. })) = wait(number, args) {
+        let rest = start.plus(span).since(host::now());
+        match left {
+            Some(left) => left.write(rest),
+            None => args[argument] = poll::millis(rest),
+        }
+    }
+    args
 }
 
 /// Goes on with a call that has waited, until its [noted](try_note_end) end.

@@ -99,6 +99,13 @@ pub(crate) unsafe fn issue_under(
     Answer::UnderMask(result, mask.for_kernel())
 }
 
+/// Ends a call's own mask, unless the return of a handler is to.
+pub(crate) fn restore_saved(thread: &Thread, context: &mut Context) {
+    if let Some(original) = thread.saved_mask.take() {
+        context.mask = veil::set(thread, original);
+    }
+}
+
 pub(crate) fn guest_set(at: u64, bytes: u64) -> Result<SigSet, Errno> {
     if bytes != SIGSET_BYTES {
         return Err(Errno::EINVAL);

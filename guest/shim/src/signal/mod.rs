@@ -139,8 +139,9 @@ fn caught(thread: &Thread, signal: i32, info: &mut SigInfo, context: &mut Contex
             deliver::to_guest(thread, context, info);
         }
         Place::PassAfter => {
-            context.regs.rip = thread.pass_return.get();
+            leave_stub_after(thread, context, info);
             deliver::to_guest(thread, context, info);
+            mask::restore_saved(thread, context);
         }
         Place::Shim if is_fault(info) => die_of_fault(signal, context),
         // The kernel delivers several at once: this one before the one whose handler is about to begin.
@@ -229,12 +230,26 @@ fn is_verdict(info: &SigInfo) -> bool {
 /// Lets a context in the stub, before its call, look as if it were on the guest's own call, or
 /// behind it if the signal ends the call that waited.
 fn leave_stub_before(thread: &Thread, context: &mut Context, info: &SigInfo) {
-    let has_waited = gadget::has_waited(context);
+    // One with a mask of its own is put back only by a stop, and this signal is none that it has let in.
+    let has_waited = gadget::has_waited(context) && passed::own_mask(thread).is_none();
     context.regs.rip = thread.pass_return.get();
     if gadget::wants_rest(context) || has_waited && !deliver::is_restarting(thread, info) {
         context.set_result(deliver::INTERRUPTED);
     } else {
         context.rewind_call();
+    }
+}
+
+/// Lets a context in the stub, after its call, look as if it were behind the guest's own. A signal that the call's own mask has let in is
+/// delivered under that.
+fn leave_stub_after(thread: &Thread, context: &mut Context, info: &SigInfo) {
+    context.regs.rip = thread.pass_return.get();
+    if let Some(own) = passed::own_mask(thread)
+        && context.regs.rax.cast_signed() == deliver::INTERRUPTED
+        && !own.has(info.signal.unsigned_abs())
+    {
+        thread.saved_mask.set(Some(context.mask));
+        context.mask = own.for_kernel();
     }
 }
 
