@@ -180,6 +180,13 @@ fn rewritten_sites_lose_nothing() {
     }
 }
 
+#[test]
+fn a_signal_that_comes_with_a_move_signal_ends_a_hot_wait() {
+    if let Some(program) = checker("together") {
+        assert_eq!(same(&[&program]).matches(" ok\n").count(), 10);
+    }
+}
+
 /// What is called in each round traps in the first ones only.
 #[test]
 fn hot_calls_stop_trapping() {

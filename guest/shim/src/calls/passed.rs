@@ -172,6 +172,8 @@ fn go_on_under(thread: &Thread, context: &mut Context, own: SigSet) {
     context.regs.rip = thread.pass_return.get();
     let (number, args) = context.call();
     let args = timed::count_down(number, args, thread.pass_start.get());
+    // What the shim never blocks may have been noted by now, and ends the wait.
+    thread.has_waited.set(true);
     super::handle_with(thread, context, number, args);
 }
 

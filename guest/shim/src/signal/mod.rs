@@ -230,7 +230,7 @@ fn is_verdict(info: &SigInfo) -> bool {
 /// Lets a context in the stub, before its call, look as if it were on the guest's own call, or
 /// behind it if the signal ends the call that waited.
 fn leave_stub_before(thread: &Thread, context: &mut Context, info: &SigInfo) {
-    // One with a mask of its own is put back only by a stop, and this signal is none that it has let in.
+    // One with a mask of its own is never put back for a handler, so it has not let this signal in.
     let has_waited = gadget::has_waited(context) && passed::own_mask(thread).is_none();
     context.regs.rip = thread.pass_return.get();
     if gadget::wants_rest(context) || has_waited && !deliver::is_restarting(thread, info) {
