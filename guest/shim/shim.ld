@@ -19,7 +19,7 @@ SECTIONS
   .text : {
     /* From a fork to the child's end. */
     *(.text.start .text.gadget .text.fast .text.switch .text.mem .text.copy .text.*dunix_shim6signal* .text.*5calls8dispatch* .text.*5calls6handle*)
-    *(.text.*5calls13dispatch_* .text.*5calls8conclude* .text.*11may_concern* .text.*6use_of* .text.*core5paths* .text.*5calls6passed* .text.*dunix_shim6filter8may_trap*)
+    *(.text.*5calls11handle_with* .text.*5calls13dispatch_* .text.*5calls8conclude* .text.*11may_concern* .text.*6use_of* .text.*core5paths* .text.*5calls6passed* .text.*dunix_shim6filter8may_trap*)
     *(.text.*5calls4fork* .text.*5calls4exit* .text.*5calls6robust* .text.*dunix_shim8doorbell* .text.*dunix_shim6thread* .text.*dunix_shim4park*)
     *(.text.*dunix_shim5guest* .text.*dunix_shim7process* .text.*dunix_shim8children* .text.*dunix_shim8siblings* .text.*dunix_shim4fast* .text.*dunix_shim4host*)
     *(.text.*dunix_shim7rewrite* .text.*5calls5quick* .text.*9call_once* .text.*5calls4exec* .text.*5calls4path8for_exec*)
