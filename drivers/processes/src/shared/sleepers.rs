@@ -5,6 +5,8 @@ use std::ops::Range;
 /// futex(2) and futex_waitv(2).
 const FUTEX: u64 = 202;
 const FUTEX_WAITV: u64 = 449;
+/// restart_syscall(2): a wait with a limit goes on by it after a stop, its arguments still in their registers.
+const RESTART_SYSCALL: u64 = 219;
 
 /// The threads of a host process that may sleep on a word in a range: also those that run, which may be about to.
 pub(super) fn sleepers(host_pid: u32, range: &Range<u64>) -> Vec<u32> {
@@ -29,7 +31,7 @@ pub(super) fn interrupt(host_pid: u32, tids: &[u32]) {
 fn is_about(call: &str, range: &Range<u64>) -> bool {
     let mut words = call.split_whitespace();
     match words.next().map(|number| number.parse::<u64>()) {
-        Some(Ok(FUTEX)) => {
+        Some(Ok(FUTEX | RESTART_SYSCALL)) => {
             let address = words.next().and_then(|word| word.strip_prefix("0x"));
             let address = address.and_then(|word| u64::from_str_radix(word, 16).ok());
             address.is_some_and(|address| range.contains(&address))
@@ -51,6 +53,7 @@ mod tests {
         assert!(is_about("202 0x7010 0x189 0x0 0x0 0x0 0xffffffff 0x7ffc 0x7f01\n", &page));
         assert!(!is_about("202 0x8000 0x189 0x0 0x0 0x0 0xffffffff 0x7ffc 0x7f01\n", &page));
         assert!(!is_about("0 0x7010 0x189 0x0 0x0 0x0 0xffffffff 0x7ffc 0x7f01\n", &page));
+        assert!(is_about("219 0x7010 0x189 0x0 0x7ff0 0x0 0xffffffff 0x7ffc 0x7f01\n", &page));
         assert!(is_about("running\n", &page));
         assert!(!is_about("-1 0x7ffc 0x7f01\n", &page));
     }
