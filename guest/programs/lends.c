@@ -11,7 +11,9 @@
 #include <unistd.h>
 static volatile double *shared;
 static int ends[2];
-static double half(double x) { return *shared = x / 2; }
+static char folder[4096];
+/* With a call that traps. */
+static double half(double x) { return getcwd(folder, sizeof folder), *shared = x / 2; }
 static long waits(int how) {
     char c = 0;
     int status;
@@ -28,13 +30,19 @@ static long waits(int how) {
     case 5:
         for (int i = 0; i < 20; i++) read(ends[0], &c, 0);
         return read(ends[0], &c, 1) * 1000 + c;
+    case 6:
+        for (int i = 0; i < 20; i++) poll(&one, 1, 0);
+        return waits(3);
+    case 7:
+        for (int i = 0; i < 20; i++) nanosleep(&(struct timespec){-1, 0}, 0);
+        return waits(0);
     }
     return -1;
 }
 int main(void) {
     setbuf(stdout, 0);
     shared = mmap(0, 4096, 3, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    for (int how = 0; how < 6; how++) {
+    for (int how = 0; how < 8; how++) {
         pipe(ends);
         pid_t child = fork();
         if (!child) _exit(waits(how) % 251);

@@ -119,6 +119,10 @@ pub(super) fn change(tid: u32, before: &Registers, wanted: &Registers) -> Result
         match index {
             GS_BASE => {}
             RIP => own[RIP] = sites::real(tid, wanted[RIP]),
+            // Put back after other code has run, any trap of which makes the kernel forget the rest: the call is made anew.
+            RAX if wanted[RAX] == RESTART_BLOCK && wanted[ORIG_RAX].cast_signed() >= 0 => {
+                own[RAX] = RESTART_NO_HANDLER;
+            }
             _ => own[index] = wanted[index],
         }
     }
