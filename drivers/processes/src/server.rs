@@ -1,11 +1,12 @@
 //! The doorbell's thread: receives what guests and the keeper say and answers at once.
 //!
-//! One thread, one epoll: a bell for the other threads, the keeper's socket, boot sockets of
+//! One thread, the keeper's socket and one epoll: a bell for the other threads, boot sockets of
 //! starting guests, and one seccomp listener for each tree of guests. Nothing here blocks: what has
 //! to wait is answered later, from a task or by the table.
 //!
 //! A guest waits for its answer, so this thread is to run on the processor that the guest leaves: to wake another one takes longer than
 //! most answers. epoll(7) does not pass that wish of a listener on, poll(2) does; so the thread sleeps in the latter ([`Server::sleep`]).
+//! The set tells of no calls at listeners that are polled beside it, and so need not be asked for those.
 //!
 //! A call of a host thread that no record names yet is kept for [`UNBOUND_WAIT`]: the parent's word
 //! on a fork or the keeper's on a spawn may come after the child's first ring.
@@ -21,7 +22,8 @@ use dunix_linux::{Errno, scm};
 use dunix_wire::processes::Rusage;
 use rustix::event::{PollFd, PollFlags, epoll, poll};
 use rustix::time::Timespec;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::iter::once;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,10 +36,13 @@ const UNBOUND_MAX: usize = 4096;
 const BOOT_BYTES_MAX: usize = 16 * 1024;
 /// Most listeners that are polled beside the set. Each costs every sleep a little; further ones wake this thread on any processor.
 const RECENT_MAX: usize = 4;
+/// One that was heard no longer ago keeps its place: a change of places takes two system calls.
+const RECENT_FOR: Duration = Duration::from_millis(10);
 
 const BELL: u64 = 0;
 const KEEPER: u64 = 1;
-const FIRST_SOURCE: u64 = 2;
+const SET: u64 = 2;
+const FIRST_SOURCE: u64 = 3;
 
 /// The thread's own state.
 pub(crate) struct Server {
@@ -45,8 +50,8 @@ pub(crate) struct Server {
     epoll: OwnedFd,
     sources: BTreeMap<u64, Source>,
     next_source: u64,
-    /// The listeners that were heard last, the latest first.
-    recent: VecDeque<u64>,
+    /// The listeners that are polled beside the set, and when each was heard last.
+    recent: BTreeMap<u64, Instant>,
     unbound: Vec<(Instant, DoorbellCall)>,
     keeper_is_gone: bool,
 }
@@ -74,13 +79,12 @@ impl Server {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         let flags = epoll::EventFlags::IN;
         epoll::add(&epoll, &node.bell, epoll::EventData::new_u64(BELL), flags)?;
-        epoll::add(&epoll, &node.keeper, epoll::EventData::new_u64(KEEPER), flags)?;
         Ok(Server {
             node,
             epoll,
             sources: BTreeMap::new(),
             next_source: FIRST_SOURCE,
-            recent: VecDeque::new(),
+            recent: BTreeMap::new(),
             unbound: Vec::new(),
             keeper_is_gone: false,
         })
@@ -88,38 +92,77 @@ impl Server {
 
     /// Serves until the node shuts down and the keeper's socket is closed.
     pub(crate) fn run(mut self) {
-        let mut events = Vec::with_capacity(64);
         while !self.keeper_is_gone {
-            events.clear();
-            let (room, at_once) =
-                (rustix::buffer::spare_capacity(&mut events), Timespec::default());
-            match self.sleep().and_then(|_| epoll::wait(&self.epoll, room, Some(&at_once))) {
-                Ok(_) | Err(Errno::INTR) => {}
+            match self.serve_once() {
+                Ok(()) | Err(Errno::INTR) => {}
                 Err(error) => {
                     tracing::error!(node = %self.node.id, %error, "the doorbell cannot wait");
                     return;
                 }
-            }
-            for event in &events {
-                self.handle_event(event.data.u64(), event.flags);
             }
             self.handle_deadlines();
         }
         self.node.handle_keeper_gone();
     }
 
-    /// Waits until the set has something, or a deadline has come.
-    fn sleep(&self) -> Result<usize, Errno> {
-        let recent = self.recent.iter().filter_map(|number| self.sources.get(number));
-        let all = recent.map(AsFd::as_fd).chain([self.epoll.as_fd()]);
-        let mut all: Vec<_> = all.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
-        poll(&mut all, Some(&self.until_next_deadline()))
+    fn serve_once(&mut self) -> Result<(), Errno> {
+        for (source, flags) in self.sleep()? {
+            match source {
+                SET => self.hear_set()?,
+                _ => self.handle_event(source, flags),
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until something is ready, or a deadline has come. The keeper is the first of what it returns: a caller may know of an end already.
+    /// The set is the last: listeners change places when that is heard.
+    fn sleep(&self) -> Result<Vec<(u64, epoll::EventFlags)>, Errno> {
+        let listener = |number: &u64| Some((*number, self.sources.get(number)?.as_fd()));
+        let (keeper, set) = ((KEEPER, self.node.keeper.as_fd()), (SET, self.epoll.as_fd()));
+        let all = || once(keeper).chain(self.recent.keys().filter_map(listener)).chain([set]);
+        let mut polled: Vec<_> =
+            all().map(|(_, fd)| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
+        poll(&mut polled, Some(&self.until_next_deadline()))?;
+        let ready = all().zip(&polled).filter(|(_, it)| !it.revents().is_empty());
+        Ok(ready.map(|((number, _), it)| (number, as_of_set(it.revents()))).collect())
+    }
+
+    fn hear_set(&mut self) -> Result<(), Errno> {
+        let mut events: Vec<epoll::Event> = Vec::with_capacity(64);
+        let room = rustix::buffer::spare_capacity(&mut events);
+        epoll::wait(&self.epoll, room, Some(&Timespec::default()))?;
+        for event in &events {
+            self.handle_event(event.data.u64(), event.flags);
+        }
+        Ok(())
     }
 
     fn note_recent(&mut self, listener: u64) {
-        self.recent.retain(|known| *known != listener && self.sources.contains_key(known));
-        self.recent.truncate(RECENT_MAX - 1);
-        self.recent.push_front(listener);
+        let now = Instant::now();
+        if self.recent.contains_key(&listener)
+            || self.make_room(now) && self.watch_in_set(listener, epoll::EventFlags::empty())
+        {
+            self.recent.insert(listener, now);
+        }
+    }
+
+    /// Whether there is a place among the recent listeners, if need be that of one which has fallen silent.
+    fn make_room(&mut self, now: Instant) -> bool {
+        if self.recent.len() >= RECENT_MAX
+            && let Some((&silent, _)) = self.recent.iter().find(|(_, at)| now - **at > RECENT_FOR)
+            && self.watch_in_set(silent, epoll::EventFlags::IN)
+        {
+            self.recent.remove(&silent);
+        }
+        self.recent.len() < RECENT_MAX
+    }
+
+    /// Changes what the set tells of a source; false if that stays as it is.
+    fn watch_in_set(&self, number: u64, flags: epoll::EventFlags) -> bool {
+        let data = epoll::EventData::new_u64(number);
+        let source = self.sources.get(&number);
+        source.is_some_and(|source| epoll::modify(&self.epoll, source, data, flags).is_ok())
     }
 
     fn handle_event(&mut self, source: u64, flags: epoll::EventFlags) {
@@ -166,6 +209,7 @@ impl Server {
     /// Closing the descriptor takes it out of the epoll set.
     fn remove(&mut self, number: u64) -> Option<Source> {
         let source = self.sources.remove(&number)?;
+        self.recent.remove(&number);
         let _ = epoll::delete(&self.epoll, &source);
         Some(source)
     }
@@ -423,4 +467,12 @@ impl Server {
             }
         }
     }
+}
+
+/// What matters of poll(2)'s findings, as epoll(7) would tell it.
+fn as_of_set(found: PollFlags) -> epoll::EventFlags {
+    let mut flags = epoll::EventFlags::empty();
+    flags.set(epoll::EventFlags::IN, found.contains(PollFlags::IN));
+    flags.set(epoll::EventFlags::HUP, found.contains(PollFlags::HUP));
+    flags
 }
