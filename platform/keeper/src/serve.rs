@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 const LOOK_AFTER: Duration = Duration::from_secs(1);
 /// No more than this share of the time (one in so many) goes to sweeps that find nothing: with 5,000 children each takes 0.2 ms.
 const SWEEP_EFFORT: u32 = 10;
+/// A sweep that takes no longer counts as free: the clock of CPU time is a system call, and takes about as long as one among few children.
+const SWEEP_FREE: Duration = Duration::from_micros(10);
 /// Bytes of `struct signalfd_siginfo`, and where its `ssi_pid` is.
 const SIGNAL_BYTES: usize = 128;
 const SENDER_AT: usize = 12;
@@ -45,6 +47,8 @@ pub struct Keeper {
     owes_sweep: bool,
     /// They are not asked about before this.
     next_sweep: Instant,
+    /// The last sweep was not [free](SWEEP_FREE), so the effort of the next one is measured.
+    sweeps_slowly: bool,
     /// Descriptors that came ahead of their spawn; at most [`SPAWN_FDS_MAX`].
     ahead: Vec<OwnedFd>,
     /// The host group that guests join while it exists.
@@ -75,6 +79,7 @@ impl Keeper {
             children,
             owes_sweep: false,
             next_sweep: Instant::now(),
+            sweeps_slowly: false,
             ahead: Vec::new(),
             group: None,
             doors: Vec::new(),
@@ -196,9 +201,11 @@ impl Keeper {
     fn sweep(&mut self) -> Result<Option<Ending>, ProtocolError> {
         let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
         loop {
-            let before = used();
+            let (before, began) = (self.sweeps_slowly.then(used), Instant::now());
             let Some(report) = child::next_change(None).map_err(std::io::Error::from)? else {
-                self.next_sweep = Instant::now() + used().saturating_sub(before) * SWEEP_EFFORT;
+                self.sweeps_slowly = began.elapsed() > SWEEP_FREE;
+                let effort = before.map_or(Duration::ZERO, |before| used().saturating_sub(before));
+                self.next_sweep = Instant::now() + effort * SWEEP_EFFORT;
                 self.owes_sweep = false;
                 return Ok(None);
             };
