@@ -405,6 +405,9 @@ pub const EXEC_PLACE_PIN: u32 = 1 << 3;
 pub const EXEC_KEEPS_PROGRAM: u32 = 1 << 2;
 /// In [`ExecRequest::flags`]: the program runs under system-call filters of its own, which no other node has.
 pub const EXEC_FILTERED: u32 = 1 << 5;
+/// In [`ExecRequest::flags`]: it lacks what only another node needs to know: [`EXEC_FILTERED`], `securebits`, `settings` and `timers`. If the
+/// image is to go to one the answer is `-EREMOTE`, and the caller asks again with all of it.
+pub const EXEC_BRIEF: u32 = 1 << 6;
 /// Greatest bytes of a path, terminating zero included (`PATH_MAX`).
 pub const PATH_BYTES: usize = 4096;
 /// Bitmap words of [`StartInfo::remote_fds`], for the descriptors 0..1024.

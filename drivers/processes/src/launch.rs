@@ -429,6 +429,7 @@ impl State {
                 settled: Settled { is_pinned: launching.is_pinned, ..Settled::now() },
                 placed: "it was started here".into(),
                 leaves_for: None,
+                exec_decision: None,
                 remote,
                 paging: None,
                 working_set: WorkingSet::default(),

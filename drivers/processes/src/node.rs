@@ -7,7 +7,7 @@
 use crate::balance::Settled;
 use crate::call::{Caller, DoorbellCall};
 use crate::children::Nursery;
-use crate::config::{Extension, PlaceWish, Policy};
+use crate::config::{Decision, Extension, PlaceWish, Policy};
 use crate::counts::Counts;
 use crate::inspect::{EVENTS_KEPT, ProcessEvent};
 use crate::launch::Launching;
@@ -229,6 +229,8 @@ pub(crate) struct Local {
     pub(crate) placed: Arc<str>,
     /// Why it is about to move, unless somebody has just said so.
     pub(crate) leaves_for: Option<Arc<str>>,
+    /// Where its exec is to go, until it has asked again in full: the policy counts its decisions, and takes nodes in turn.
+    pub(crate) exec_decision: Option<Decision>,
     pub(crate) remote: RemoteTable,
     /// Pages that it, or whom it was forked from, has not got yet from its last node.
     pub(crate) paging: Option<Paging>,

@@ -182,6 +182,7 @@ impl Arrival {
             settled: self.settled,
             placed: self.placed.clone(),
             leaves_for: None,
+            exec_decision: None,
             remote,
             paging: self.paging.get(),
             working_set: WorkingSet::default(),

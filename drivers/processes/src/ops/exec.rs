@@ -5,7 +5,8 @@ use crate::config::{Decision, PlaceQuestion, PlaceWish, Placement, Policy, Prior
 use crate::host;
 use crate::node::{Node, State, Ticket, TicketExe};
 use crate::remote::Destination;
-use dunix_guest_abi::doorbell::{EXEC_KEEPS_PROGRAM, ExecRequest, PATH_BYTES};
+use dunix_guest_abi::doorbell::{EXEC_BRIEF, EXEC_KEEPS_PROGRAM, ExecRequest, PATH_BYTES};
+use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::Arc;
@@ -62,17 +63,31 @@ impl Node {
         let exe_path = ticket.exe_path.clone();
         let (wish, priority) = (ticket.wish, Priority::of(caller.host_tid));
         let question = PlaceQuestion { pid: caller.pid, exe_path, is_root: false, wish, priority };
+        let is_brief = request.flags & EXEC_BRIEF != 0;
+        let earlier = if is_brief { None } else { self.replace_decision(caller.pid, None) };
         let Decision { placement, why } = match self.mesh {
-            Some(_) if !self.tracing.concerns(caller.pid) => self.policy.place(&question),
+            Some(_) if !self.tracing.concerns(caller.pid) => {
+                earlier.unwrap_or_else(|| self.policy.place(&question))
+            }
             _ => StayHere.place(&question),
         };
         match placement {
             Placement::At(node) | Placement::OnlyAt(node) if node != self.id => {
+                if is_brief {
+                    self.replace_decision(caller.pid, Some(Decision { placement, why }));
+                    return call.refuse(Errno::REMOTE);
+                }
                 let must = matches!(placement, Placement::OnlyAt(_));
                 self.exec_at(Destination { node, must, why }, question, call, request, ticket);
             }
             _ => self.exec_here(call, ticket, why),
         }
+    }
+
+    fn replace_decision(&self, pid: Pid, next: Option<Decision>) -> Option<Decision> {
+        self.with(|state, _| {
+            std::mem::replace(&mut state.locals.get_mut(&pid)?.exec_decision, next)
+        })
     }
 
     /// Grants the exec: the caller gets the shim, its next image the ticket's program.

@@ -341,6 +341,7 @@ impl State {
                     settled: Settled::now(),
                     placed,
                     leaves_for: None,
+                    exec_decision: None,
                     remote,
                     paging,
                     working_set,

@@ -19,8 +19,8 @@ use crate::signal::veil;
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
-    EXEC_FILTERED, EXEC_KEEPS_PROGRAM, EXEC_PLACE_LOCAL, EXEC_PLACE_PIN, EXEC_PLACE_SPREAD,
-    ExecRequest, OP_EXEC, OP_EXEC_FAILED,
+    EXEC_BRIEF, EXEC_FILTERED, EXEC_KEEPS_PROGRAM, EXEC_PLACE_LOCAL, EXEC_PLACE_PIN,
+    EXEC_PLACE_SPREAD, ExecRequest, OP_EXEC, OP_EXEC_FAILED,
 };
 use dunix_guest_abi::script;
 use dunix_guest_abi::settings;
@@ -342,24 +342,25 @@ fn with_ticket(
 ) -> Result<i64, Errno> {
     let keeps = thread.has_own_files();
     let own = keeps.then(open_shim).flatten();
-    let flag = |is_on, flag| if is_on { flag } else { 0 };
-    let request = ExecRequest {
+    let mut request = ExecRequest {
         exe_fd: target.fd,
-        flags: placement(wanted.envp)
-            | flag(keeps, EXEC_KEEPS_PROGRAM)
-            | flag(filter::has_guests_filter(), EXEC_FILTERED),
+        flags: EXEC_BRIEF | placement(wanted.envp) | if keeps { EXEC_KEEPS_PROGRAM } else { 0 },
         exec_fn: wanted.name.as_ptr() as u64,
         argv,
         envp: wanted.envp,
         signals_ignored: ignored_and_caught(thread)[0].0,
         signals_blocked: veil::with(thread, mask).0,
         private_fds: thread.process().private.words(),
-        securebits: securebits(),
+        securebits: 0,
         shim_fd: own.unwrap_or(-1),
-        settings: settings::ask(host::setting),
-        timers: [0, 1, 2].map(timer),
+        settings: [0; settings::SETTINGS],
+        timers: [[0; 4]; 3],
     };
-    let granted = ring(OP_EXEC, [&raw const request as u64, 0, 0, 0]).map(host::int_arg);
+    let mut granted = ask(&request);
+    if granted == Err(Errno::EREMOTE) {
+        complete(&mut request);
+        granted = ask(&request);
+    }
     match own {
         Some(own) if granted == Ok(own) => leave_open(own),
         Some(own) => host::close(own),
@@ -373,6 +374,21 @@ fn with_ticket(
     host::close(granted);
     let _ = ring(OP_EXEC_FAILED, [0; 4]);
     Ok(result)
+}
+
+fn ask(request: &ExecRequest) -> Result<i32, Errno> {
+    ring(OP_EXEC, [&raw const *request as u64, 0, 0, 0]).map(host::int_arg)
+}
+
+/// Adds what this node's kernel would keep over the exec by itself.
+fn complete(request: &mut ExecRequest) {
+    request.flags &= !EXEC_BRIEF;
+    if filter::has_guests_filter() {
+        request.flags |= EXEC_FILTERED;
+    }
+    request.securebits = securebits();
+    request.settings = settings::ask(host::setting);
+    request.timers = [0, 1, 2].map(timer);
 }
 
 /// Opens the node's shim, if that is this image, and the process has its node's `/proc`.
