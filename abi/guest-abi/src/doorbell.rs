@@ -29,7 +29,8 @@ pub const OP_FORK_PREPARE: u64 = 1;
 pub const FORK_RINGS: u64 = 1 << 48;
 /// See [`OP_FORK_PREPARE`].
 pub const FORK_SLOT_SHIFT: u32 = 32;
-/// After a fork, by the parent. `a1` = the child's PID, `a2` = its host PID, or 0 if clone failed.
+/// After a fork, by the parent. `a1` = the child's PID, `a2` = its host PID, or 0 if clone failed. Returns [`WaitResult::children`], of which this
+/// child is one, in the upper half and [`WaitResult::seq`] in the lower; or 0: a wait has to ask.
 pub const OP_FORK_DONE: u64 = 2;
 /// By the child of a fork, before any guest code, if its parent was told [`FORK_RINGS`]. `a1` = its PID, `a2` = `*mut ChildInfo`.
 pub const OP_FORK_CHILD: u64 = 3;

@@ -90,6 +90,27 @@ fn counts_rise_when_something_happens() {
     }
 }
 
+/// A fork tells what a wait would find, also a process's first.
+#[test]
+fn a_wait_that_finds_nothing_after_a_fork_does_not_ring() {
+    const WAIT: &str = "import os
+read, write = os.pipe()
+if (child := os.fork()) == 0: os.close(write), os.read(read, 1), os._exit(0)
+print(os.waitpid(child, os.WNOHANG), os.waitpid(-1, os.WNOHANG))";
+    const RINGS: &str = "dunix_doorbell_calls_total{call=\"wait\"}";
+    let name = format!("foreseen-{}", std::process::id());
+    let Some(lab) = start(&name, 1) else { return };
+    let rings = || {
+        let text = dunix(&name, &["metrics", "--node", "n1"]);
+        text.contains(RINGS).then(|| value(&text, RINGS))
+    };
+    let before = rings();
+    let found = dunix(&name, &["run", "--", "/usr/bin/python3", "-ISc", WAIT]);
+    let after = rings();
+    end(lab);
+    assert_eq!((found.as_str(), after), ("(0, 0) (0, 0)\n", before));
+}
+
 /// Who reads about a process in /proc asks its node, and no other.
 #[test]
 fn files_of_a_process_cost_messages_to_its_node_only() {

@@ -76,34 +76,12 @@ impl Children {
         self.with(|known| Generation(known.generation))
     }
 
-    /// What the daemon answered to a wait that was asked in `since`; `last` is the child of which it has found
+    /// What the daemon answered to a wait or a fork that was asked in `since`; `last` is the child of which it has found
     /// nothing, or 0. Any other may have gone without a zombie.
     pub(crate) fn note(&self, since: Generation, seq: u32, count: u32, last: u32) {
         self.with(|known| {
             let count = if known.generation == since.0 { count } else { WAIT_AGAIN };
             *known = Known { generation: known.generation + 1, seq, count, last };
-        });
-    }
-
-    /// Before a child is made.
-    pub(crate) fn begin_fork(&self) -> Fork {
-        self.with(|known| {
-            let before = *known;
-            *known = Known { generation: before.generation + 1, count: WAIT_AGAIN, ..before };
-            Fork { since: Generation(known.generation), seq: before.seq, count: before.count }
-        })
-    }
-
-    /// The child is there; `is_ordinary`: its exit signal is SIGCHLD.
-    pub(crate) fn end_fork(&self, fork: &Fork, pid: u32, is_ordinary: bool) {
-        self.with(|known| {
-            let holds = known.generation == fork.since.0 && is_ordinary;
-            let count = match fork.count.checked_add(1) {
-                Some(count) if holds => count,
-                _ => WAIT_AGAIN,
-            };
-            let generation = known.generation + 1;
-            *known = Known { generation, seq: fork.seq, count, last: pid };
         });
     }
 
@@ -119,11 +97,4 @@ impl Children {
             _ => Foreseen::Unknown,
         })
     }
-}
-
-/// A fork in progress.
-pub(crate) struct Fork {
-    since: Generation,
-    seq: u32,
-    count: u32,
 }

@@ -112,6 +112,12 @@ impl ProcTable {
         are_quiet.then_some(process.children.len())
     }
 
+    /// Whether a process of this node has this child, be it a zombie.
+    #[must_use]
+    pub fn has_child(&self, parent: Pid, child: Pid) -> bool {
+        self.processes.get(&parent).is_some_and(|it| it.children.contains_key(&child))
+    }
+
     /// Whether a process of this node has heard of a child's end, and has yet to wait for it.
     #[must_use]
     pub fn has_zombie(&self, parent: Pid, child: Pid) -> bool {

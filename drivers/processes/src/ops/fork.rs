@@ -148,7 +148,7 @@ impl Node {
             }
             Done::Nothing => {}
         }
-        Ok(0)
+        Ok(self.rest_after_fork(parent, child))
     }
 
     /// The maker of a child with memory of its own waits for its exec or end (`CLONE_VFORK`), wherever the two are by then.

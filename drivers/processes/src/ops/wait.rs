@@ -3,7 +3,9 @@
 use crate::call::{Caller, DoorbellCall, errno_of};
 use crate::node::{Node, State};
 use crate::tracing::Report;
-use dunix_guest_abi::doorbell::{CHILDREN_REAPED, STOPS_SILENT, SUBREAPER_ASK, WaitResult};
+use dunix_guest_abi::doorbell::{
+    CHILDREN_REAPED, STOPS_SILENT, SUBREAPER_ASK, WAIT_AGAIN, WaitResult,
+};
 use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
 use dunix_proc_table::{
@@ -123,6 +125,15 @@ impl Node {
             }
             _ => WaitResult::NOTHING,
         }
+    }
+
+    /// The same as `OP_FORK_DONE` answers it. What was made may be a sibling, or have gone without a zombie.
+    pub(super) fn rest_after_fork(&self, parent: Pid, child: Pid) -> i64 {
+        self.look(|state| {
+            let WaitResult { seq, children, .. } = self.rest(state, parent);
+            let is_known = children != WAIT_AGAIN && state.table.has_child(parent, child);
+            if is_known { i64::from(children) << 32 | i64::from(seq) } else { 0 }
+        })
     }
 
     /// What a tracer finds before it looks at its children.

@@ -9,7 +9,6 @@ use super::{first_thread, pidfd};
 use crate::arch::frame::Context;
 use crate::arch::switch::{self, Clone};
 use crate::arch::syscall;
-use crate::children::Fork;
 use crate::doorbell::{ring, ring_until_done};
 use crate::guest::{self, GuestAddr};
 use crate::host;
@@ -33,8 +32,6 @@ pub(crate) const SIGCHLD: u64 = 17;
 /// Flags of vfork(2).
 pub(crate) const VFORK_FLAGS: u64 = CLONE_VM | CLONE_VFORK | SIGCHLD;
 
-/// The byte of the flags that is the exit signal.
-const EXIT_SIGNAL: u64 = 0xff;
 const CLONE_VM: u64 = 0x100;
 const CLONE_FILES: u64 = 0x400;
 const CLONE_SIGHAND: u64 = 0x800;
@@ -166,7 +163,7 @@ fn host_flags(flags: u64) -> u64 {
 /// A child with memory of its own.
 fn fork(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result<u64, Errno> {
     let process = thread.process();
-    let birth = process.children.begin_fork();
+    process.children.forget();
     process.remote.begin_fork();
     let named = prepare(wanted, thread).inspect_err(|_| process.remote.end_fork())?;
     // The child's offsets are shared from here on.
@@ -181,7 +178,7 @@ fn fork(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result<u64, 
     process.acting().lock.release();
     if result != 0 {
         process.remote.end_fork();
-        let child = finish_parent(thread, wanted, &birth, named.pid, result)?;
+        let child = finish_parent(thread, wanted, named.pid, result)?;
         if wanted.flags & CLONE_VFORK != 0 && has_daemon() {
             await_exec(thread, context.mask, child);
         }
@@ -239,25 +236,18 @@ fn prepare(wanted: &Wanted, keeper: &Thread) -> Result<Named, Errno> {
 }
 
 /// The parent's side after the host's clone.
-fn finish_parent(
-    thread: &Thread,
-    wanted: &Wanted,
-    birth: &Fork,
-    pid: u32,
-    result: i64,
-) -> Result<u64, Errno> {
+fn finish_parent(thread: &Thread, wanted: &Wanted, pid: u32, result: i64) -> Result<u64, Errno> {
     let outcome = Errno::check(result);
     if !has_daemon() {
         return outcome;
     }
-    let _ = ring(OP_FORK_DONE, [u64::from(pid), outcome.unwrap_or(0), 0, 0]);
-    outcome?;
-    if wanted.flags & CLONE_PARENT != 0 {
-        // It is a sibling.
-        thread.process().children.forget();
-    } else {
-        thread.process().children.end_fork(birth, pid, wanted.flags & EXIT_SIGNAL == SIGCHLD);
+    let children = &thread.process().children;
+    let since = children.generation();
+    match ring(OP_FORK_DONE, [u64::from(pid), outcome.unwrap_or(0), 0, 0]) {
+        Ok(0) | Err(_) => children.forget(),
+        Ok(rest) => children.note(since, host::uint_arg(rest), host::uint_arg(rest >> 32), pid),
     }
+    outcome?;
     if wanted.flags & CLONE_PARENT_SETTID != 0 {
         let _ = guest::write(wanted.parent_tid, &pid);
     }
@@ -326,7 +316,7 @@ fn sharing_child(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<
     child.detach_process(parent.process(), wanted.flags & CLONE_SIGHAND != 0);
     child.altstack.set(parent.altstack.get());
     child.hides_counter.set(parent.hides_counter.get());
-    let birth = parent.process().children.begin_fork();
+    parent.process().children.forget();
     let named = match prepare_context(child, context, wanted).and_then(|()| prepare(wanted, child))
     {
         Ok(named) => named,
@@ -360,10 +350,10 @@ fn sharing_child(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<
     parent.process().remote.end_fork();
     if result < 0 {
         child.free();
-        return finish_parent(parent, wanted, &birth, named.pid, result);
+        return finish_parent(parent, wanted, named.pid, result);
     }
     let host_pid = result.cast_unsigned();
-    let result = finish_parent(parent, wanted, &birth, named.pid, result);
+    let result = finish_parent(parent, wanted, named.pid, result);
     while is_awaited(child) {
         if wanted.kernel_clears_tid() {
             await_start(child, host_pid);
