@@ -34,7 +34,6 @@ use rustix::net::sockopt::{
 use rustix::net::{AddressFamily, SocketAddrAny, SocketType, getpeername, getsockname};
 use rustix::pipe::fcntl_getpipe_size;
 use rustix::termios::isatty;
-use std::cmp::Ordering;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -311,12 +310,12 @@ impl Capture {
         }
         let is_socket = |it: &Stat| FileType::from_raw_mode(it.st_mode) == FileType::Socket;
         let socket = |it: &Stat| is_socket(it).then_some(it.st_ino);
-        let found = self.ordered.binary_search_by(|&at| {
-            let held = &self.held[at];
-            let ask = || kcmp::order(held.fd.as_fd(), fd.as_fd()).unwrap_or(Ordering::Less);
-            socket(&held.stat).cmp(&socket(stat)).then_with(ask)
-        });
-        found.map(|at| self.held[self.ordered[at]].index)
+        let its = |at: &usize| socket(&self.held[*at].stat);
+        let first = self.ordered.partition_point(|at| its(at) < socket(stat));
+        let alike =
+            &self.ordered[first..self.ordered.partition_point(|at| its(at) <= socket(stat))];
+        let found = kcmp::search(alike, |at| self.held[*at].fd.as_fd(), fd.as_fd());
+        found.map(|at| self.held[alike[at]].index).map_err(|at| first + at)
     }
 
     /// What an exec would rather stay for, described as for a move.
