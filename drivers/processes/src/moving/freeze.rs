@@ -296,9 +296,10 @@ impl Frozen {
         let said = async {
             let statuses = self.members.iter().map(|it| status_of(self.hall.host_pid, it.host_tid));
             let statuses = statuses.collect::<Result<Vec<_>, _>>()?;
-            self.pending.take(&node, &self.hall, (&self.members, &statuses)).await?;
+            let (process, threads) = ((&*self.hall, self.pid), (&self.members[..], &statuses[..]));
             let bound = if self.is_bound { &self.areas[..] } else { &[] };
-            image::ask_kernel(&node, &self.hall, self.pid, bound).await.map(|said| (said, statuses))
+            let said = image::ask_kernel(&node, process, threads, &mut self.pending, bound).await;
+            said.map(|said| (said, statuses))
         };
         let said = said.await;
         // Whatever went wrong, nobody looks at it any more.

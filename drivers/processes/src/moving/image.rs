@@ -1,15 +1,15 @@
 //! Describing a frozen process: what its kernel, its files and the tree say of it.
 
+use super::calls;
 use super::draft::{Compared, Draft};
 use super::hall::Hall;
 use super::mappings::{self, Mapped};
 use super::objects::Objects;
 use super::pager::PageSource;
 use super::pages::{self, is_shims};
-use super::pending::Member;
-use super::script::{Particulars, Script};
+use super::pending::{Member, Pending};
+use super::script::Script;
 use super::smaps::Area;
-use super::{calls, clocks};
 use crate::config::LocksLeaving;
 use crate::host::Status;
 use crate::node::{Node, State};
@@ -145,11 +145,12 @@ pub(crate) struct Said {
     policies: Vec<RangePolicy>,
 }
 
-/// `bound`: those of its mappings that may have a policy.
+/// Asks, and has `pending` [take](Pending::take) what is about to reach its `threads`. `bound`: those of its mappings that may have a policy.
 pub(crate) async fn ask_kernel(
     node: &Node,
-    hall: &Hall,
-    pid: Pid,
+    (hall, pid): (&Hall, Pid),
+    threads: (&[Member], &[String]),
+    pending: &mut Pending,
     bound: &[Area],
 ) -> Result<Said, Refusal> {
     let policies = super::policies::ask(node, (hall, pid), bound).await?;
@@ -157,20 +158,18 @@ pub(crate) async fn ask_kernel(
     let heap = script.must("brk", calls::BRK, [0; 6]);
     let dumpable = script.must("prctl", calls::PRCTL, [calls::PR_GET_DUMPABLE, 0, 0, 0, 0, 0]);
     let personality = script.must("personality", calls::PERSONALITY, [0xffff_ffff, 0, 0, 0, 0, 0]);
-    let clock = clocks::read(&mut script);
     let wide = script.may(calls::WIDE_PROBE, [0; 6]);
     let barriers = script.may(calls::MEMBARRIER, [calls::GET_REGISTRATIONS, 0, 0, 0, 0, 0]);
     // Where the kernel does not tell: a barrier is refused to who has not registered, by the command of the next bit.
     let tried = calls::PRIVATE_BARRIERS
         .map(|it| (it << 1, script.may(calls::MEMBARRIER, [it, 0, 0, 0, 0, 0])));
-    let none = Particulars::default();
-    let done = node.run_script(hall, pid.get(), &script, &none).await?;
+    let done = pending.take(node, hall, threads, &script).await?;
     let granted = tried.into_iter().filter(|(_, at)| done.value(*at).is_ok()).map(|(bit, _)| bit);
     let value = |index| done.value(index).unwrap_or(0);
     let small = |value: u64| u8::try_from(value).unwrap_or(0);
     Ok(Said {
         heap_end: value(heap),
-        monotonic_ns: clocks::nanos(done.words(clock)),
+        monotonic_ns: pending.stopped_ns,
         dumpable: small(value(dumpable)),
         personality: u32::try_from(value(personality)).unwrap_or(0),
         barriers: u32::try_from(done.value(barriers).unwrap_or_else(|_| granted.sum()))

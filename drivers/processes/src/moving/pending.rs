@@ -5,6 +5,7 @@
 //! then what fired in between is taken.
 
 use super::calls::*;
+use super::clocks;
 use super::hall::Hall;
 use super::restore::Batch;
 use super::script::{Outcome, Particulars, Script};
@@ -37,6 +38,8 @@ pub(crate) struct Pending {
     pub(crate) signals: Vec<SignalImage>,
     /// For one thread, by TID of the fabric.
     pub(crate) of_threads: BTreeMap<u32, Vec<SignalImage>>,
+    /// Its monotonic clock, when all that was taken had fired.
+    pub(super) stopped_ns: u64,
     /// Something may have been taken.
     has_begun: bool,
     /// Timers are stopped, and the instants known from which their expirations are nobody's yet.
@@ -119,6 +122,7 @@ impl Pending {
             timers: timers.clone(),
             signals: signals.to_vec(),
             of_threads: of_threads.map(|(tid, signals)| (tid.get(), signals)).collect(),
+            stopped_ns: 0,
             has_begun: true,
             is_stopped: true,
         }
@@ -140,19 +144,20 @@ impl Pending {
     }
 
     /// Takes everything; `members` are all threads, the first one first, with their [statuses](status_of). What was taken before an
-    /// error is in `self`.
+    /// error is in `self`. The first thread answers `questions` on the way, which spares a script; they may be put several times.
     pub(crate) async fn take(
         &mut self,
         node: &Node,
         hall: &Hall,
         (members, statuses): (&[Member], &[String]),
-    ) -> Result<(), Refusal> {
+        questions: &Script,
+    ) -> Result<Outcome, Refusal> {
         let place = Place { node, hall, members };
         self.timers.posix = timers::posix_timers(hall.host_pid, members)?;
         self.has_begun = true;
         let signalled = members.iter().zip(statuses).filter(|(_, it)| masks_in(it) != (0, 0));
         self.take_signals(place, signalled.map(|(member, _)| member).collect()).await?;
-        self.stop_timers(place).await?;
+        let answers = self.stop_timers(place, questions).await?;
         self.is_stopped = true;
         let is_timed = |member: &&Member| {
             member.host_tid == hall.host_pid
@@ -164,7 +169,7 @@ impl Pending {
         if count > SIGNALS_MAX {
             return Err(Refusal::TooLarge { what: "too many signals wait for it".into() });
         }
-        Ok(())
+        Ok(answers)
     }
 
     /// Takes all signals that wait for these threads: first each one's own, which it gets before those of the process.
@@ -252,13 +257,18 @@ impl Pending {
     }
 
     /// Stops all timers and notes how they stood. The signals of each that have come are in `self`.
-    async fn stop_timers(&mut self, place: Place<'_>) -> Result<(), Refusal> {
+    async fn stop_timers(
+        &mut self,
+        place: Place<'_>,
+        questions: &Script,
+    ) -> Result<Outcome, Refusal> {
         let Some(first) = place.members.first() else { return Err(Refusal::Ended) };
         // Only the thread that gets a timer's signal can look whether it is there.
         let mut groups: BTreeMap<Pid, Vec<usize>> = BTreeMap::from([(first.tid, Vec::new())]);
         for (index, timer) in self.timers.posix.iter().enumerate() {
             groups.entry(timer.thread.unwrap_or(first.tid)).or_default().push(index);
         }
+        let mut answers = None;
         for (tid, group) in groups {
             let Some(member) = place.members.iter().find(|member| member.tid == tid) else {
                 return Err(Refusal::Protocol);
@@ -268,7 +278,11 @@ impl Pending {
             let some = of_process.into_iter().chain(group.chunks(TIMERS_PER_SCRIPT));
             let mut left: Vec<(&[usize], usize)> = some.map(|some| (some, ROUNDS_MAX)).collect();
             while let Some((some, rounds)) = left.pop() {
-                if self.stop_some(place, member, some, rounds).await? {
+                let script = if some.is_empty() { questions.clone() } else { Script::new() };
+                if let Some(outcome) = self.stop_some(place, member, script, some, rounds).await? {
+                    if some.is_empty() {
+                        answers = Some(outcome);
+                    }
                     continue;
                 }
                 // Fewer are less likely to be disturbed.
@@ -278,24 +292,24 @@ impl Pending {
                 }
             }
         }
-        Ok(())
+        answers.ok_or(Refusal::Protocol)
     }
 
-    /// Stops some timers of timer_create(2), by index, or, if there are none, those of setitimer(2). `false`: a signal of
+    /// Stops some timers of timer_create(2), by index, or, if there are none, those of setitimer(2), after what a script has. None: a signal of
     /// theirs came and was taken, and nothing is stopped; in the last of the `rounds` all the same.
     async fn stop_some(
         &mut self,
         place: Place<'_>,
         member: &Member,
+        mut script: Script,
         some: &[usize],
         rounds: usize,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<Option<Outcome>, Refusal> {
         let timers: Vec<&PosixTimer> =
             some.iter().filter_map(|&index| self.timers.posix.get(index)).collect();
         let of_process = some.is_empty();
         let mask = timers.iter().fold(0, |mask, timer| mask | bit(timer.signal));
         let mask = if of_process { mask | bit(SIGALRM) } else { mask };
-        let mut script = Script::new();
         let mut asked = Asked::ask(&mut script, &timers, of_process);
         let (set, at_once) = (script.put_words(&[mask]), script.put_words(&[0, 0]));
         let at = script.put(&[0; SIGNAL_BYTES]);
@@ -306,20 +320,22 @@ impl Pending {
             script.may(RT_SIGTIMEDWAIT, args)
         };
         asked.stop(&mut script, &timers, of_process);
+        let clock = clocks::read(&mut script);
         let outcome = place.run(member, &script).await?;
         let has_fired = outcome.value(fired).is_ok();
         if has_fired {
             // What the mask holds waited for nobody before.
             self.keep(member.tid, signal_at(&outcome, at), false);
             if rounds > 1 {
-                return Ok(false);
+                return Ok(None);
             }
         }
         asked.intervals(&outcome, has_fired, &mut self.timers);
         for (&index, running) in some.iter().zip(asked.posix(&outcome)) {
             self.timers.posix[index].running = running;
         }
-        Ok(true)
+        self.stopped_ns = clocks::nanos(outcome.words(clock));
+        Ok(Some(outcome))
     }
 
     /// Leaves signals to the timers that sent them: these go on from the first expiration that nobody

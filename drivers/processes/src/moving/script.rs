@@ -21,7 +21,7 @@ use std::time::Duration;
 const SCRIPT_WAIT: Duration = Duration::from_secs(20);
 
 /// Calls and what they point to.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Script {
     calls: Vec<ScriptCall>,
     labels: Vec<&'static str>,
