@@ -250,29 +250,35 @@ async fn tell_source(mut sender: StreamSender, shared: Arc<Shared>) {
 }
 
 /// Carries what the source sends to the pager, to the end. Credit for pages is given back when they
-/// are in place.
+/// are in place, so that no more than the stream's window is gathered here.
 async fn hear_source(mut receiver: StreamReceiver, mut frames: Frames, shared: Arc<Shared>) {
     let (mut received, mut consumed) = (0, 0);
+    let mut items: Vec<Item> = Vec::new();
     loop {
         let chunk = tokio::select! {
+            biased;
             chunk = receiver.recv() => Some(chunk),
+            // The pager is woken once for all that has come together.
+            () = std::future::ready(()), if !items.is_empty() => None,
             () = shared.placed.notified() => None,
         };
         match chunk {
-            None => {}
+            None if items.is_empty() => {}
+            None => shared.deliver(std::mem::take(&mut items), None),
             Some(Some(chunk)) => {
                 received += chunk.len();
-                let mut items = Vec::new();
                 if frames.take(chunk, &mut items).is_err() {
                     // As if it had ended in order, without what lacks.
                     return shared.deliver(items, Some(StreamEnd::Finished));
                 }
-                shared.deliver(items, None);
+                if !items.is_empty() {
+                    continue;
+                }
             }
             Some(None) => {
                 let is_whole = frames.is_between_frames();
                 let end = receiver.end().filter(|end| is_whole || *end != StreamEnd::Finished);
-                return shared.deliver(Vec::new(), Some(end.unwrap_or(StreamEnd::Aborted)));
+                return shared.deliver(items, Some(end.unwrap_or(StreamEnd::Aborted)));
             }
         }
         if shared.end.borrow().is_some() {
