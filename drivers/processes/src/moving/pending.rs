@@ -42,6 +42,8 @@ pub(crate) struct Pending {
     pub(super) stopped_ns: u64,
     /// Something may have been taken.
     has_begun: bool,
+    /// Only a move signal waits for the first thread, as for a child that has parked inside fork(2): it needs no script of its own.
+    is_poked: bool,
     /// Timers are stopped, and the instants known from which their expirations are nobody's yet.
     is_stopped: bool,
 }
@@ -85,17 +87,9 @@ impl Place<'_> {
         count: usize,
     ) -> Result<Vec<SignalImage>, Refusal> {
         let mut script = Script::new();
-        let (mask, at_once) = (script.put_words(&[mask]), script.put_words(&[0, 0]));
-        let takes: Vec<(u64, usize)> = (0..count)
-            .map(|_| {
-                let at = script.put(&[0; SIGNAL_BYTES]);
-                (at, script.may(RT_SIGTIMEDWAIT, [mask, at, at_once, 8, 0, 0]))
-            })
-            .collect();
+        let takes = Takes::add(&mut script, mask, count);
         let outcome = self.run(member, &script).await?;
-        // One may have come after others found none.
-        let got = takes.iter().filter(|(_, call)| outcome.value(*call).is_ok());
-        Ok(got.map(|(at, _)| self.with_writer(signal_at(&outcome, *at))).collect())
+        Ok(takes.signals(&outcome).into_iter().map(|it| self.with_writer(it)).collect())
     }
 
     /// A signal that a write has raised names its process by the fabric's number: the next host has another.
@@ -108,6 +102,26 @@ impl Place<'_> {
             signal.0[SENDER].copy_from_slice(&first.tid.get().to_ne_bytes());
         }
         signal
+    }
+}
+
+/// Calls of a script that take a waiting signal each: where it will be, and their indices.
+struct Takes(Vec<(u64, usize)>);
+
+impl Takes {
+    fn add(script: &mut Script, mask: u64, count: usize) -> Takes {
+        let (mask, at_once) = (script.put_words(&[mask]), script.put_words(&[0, 0]));
+        let take = |_| {
+            let at = script.put(&[0; SIGNAL_BYTES]);
+            (at, script.may(RT_SIGTIMEDWAIT, [mask, at, at_once, 8, 0, 0]))
+        };
+        Takes((0..count).map(take).collect())
+    }
+
+    fn signals(&self, outcome: &Outcome) -> Vec<SignalImage> {
+        // One may have come after others found none.
+        let got = self.0.iter().filter(|(_, call)| outcome.value(*call).is_ok());
+        got.map(|(at, _)| signal_at(outcome, *at)).collect()
     }
 }
 
@@ -124,6 +138,7 @@ impl Pending {
             of_threads: of_threads.map(|(tid, signals)| (tid.get(), signals)).collect(),
             stopped_ns: 0,
             has_begun: true,
+            is_poked: false,
             is_stopped: true,
         }
     }
@@ -155,7 +170,10 @@ impl Pending {
         let place = Place { node, hall, members };
         self.timers.posix = timers::posix_timers(hall.host_pid, members)?;
         self.has_begun = true;
-        let signalled = members.iter().zip(statuses).filter(|(_, it)| masks_in(it) != (0, 0));
+        self.is_poked = self.timers.posix.is_empty()
+            && statuses.first().is_some_and(|it| masks_in(it) == (bit(MOVE_SIGNAL), 0));
+        let threads = members.iter().zip(statuses).skip(usize::from(self.is_poked));
+        let signalled = threads.filter(|(_, it)| masks_in(it) != (0, 0));
         self.take_signals(place, signalled.map(|(member, _)| member).collect()).await?;
         let answers = self.stop_timers(place, questions).await?;
         self.is_stopped = true;
@@ -305,6 +323,8 @@ impl Pending {
         some: &[usize],
         rounds: usize,
     ) -> Result<Option<Outcome>, Refusal> {
+        let is_poked = std::mem::take(&mut self.is_poked);
+        let poke = Takes::add(&mut script, bit(MOVE_SIGNAL), usize::from(is_poked));
         let timers: Vec<&PosixTimer> =
             some.iter().filter_map(|&index| self.timers.posix.get(index)).collect();
         let of_process = some.is_empty();
@@ -322,6 +342,9 @@ impl Pending {
         asked.stop(&mut script, &timers, of_process);
         let clock = clocks::read(&mut script);
         let outcome = place.run(member, &script).await?;
+        for signal in poke.signals(&outcome) {
+            self.keep(member.tid, signal, true);
+        }
         let has_fired = outcome.value(fired).is_ok();
         if has_fired {
             // What the mask holds waited for nobody before.
