@@ -272,13 +272,15 @@ impl Node {
         let mesh = self.mesh.as_ref()?;
         let node = self.clone();
         let described = self.runtime.spawn_blocking(move || Draft::of(&node, host_pid));
-        let draft = described.await.ok()?.ok()?;
-        let expect = ProcessesCall::Expect { id, pid, draft: draft.image.clone() };
+        let Draft { known, image, tracked } = described.await.ok()?.ok()?;
+        let expect = ProcessesCall::Expect { id, pid, draft: image };
         let body = dunix_wire::encode(&expect);
+        // Taken back, which spares a copy of its pages.
+        let ProcessesCall::Expect { draft: image, .. } = expect else { return None };
         // What is wrong with the node shows when the process is to come.
         let answer = mesh.call(to, Topic::Processes, body, within).await.ok()?;
         let is_laid = dunix_wire::decode(&answer) == Ok(ProcessesAnswer::Ready { is_laid: true });
-        is_laid.then_some(draft)
+        is_laid.then_some(Draft { known, image, tracked })
     }
 
     /// Lays a shell's memory out for a process that may come. A source that has not been answered in time sends another draft: only the one
