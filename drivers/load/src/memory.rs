@@ -26,7 +26,7 @@ pub struct MemoryLimit {
 impl Memory {
     /// Measures; what cannot be read counts as all the memory there could be.
     pub(crate) fn measure(proc: &Path, limit: Option<&MemoryLimit>) -> Memory {
-        let text = std::fs::read_to_string(proc.join("meminfo")).unwrap_or_default();
+        let text = dunix_linux::read_text(proc.join("meminfo")).unwrap_or_default();
         let field = |name| bytes_of(&text, name).unwrap_or(u64::MAX);
         let machine = Memory { total: field("MemTotal:"), free: field("MemAvailable:") };
         let Some(limit) = limit else { return machine };

@@ -230,9 +230,13 @@ impl Times {
 
 /// What a live process has used: CPU time, faults, and the greatest resident set.
 pub(crate) fn usage_of(host_pid: u32) -> Rusage {
-    let read = |name: &str| proc_text(host_pid, name).unwrap_or_default();
+    usage_by(host_pid, &proc_text(host_pid, "status").unwrap_or_default())
+}
+
+/// The same if its `status` has been read.
+pub(crate) fn usage_by(host_pid: u32, status: &str) -> Rusage {
     let times = dunix_linux::cpu_clocks::user_and_system(host_pid).unwrap_or_default();
-    usage(&read("stat"), &read("status"), times)
+    usage(&proc_text(host_pid, "stat").unwrap_or_default(), status, times)
 }
 
 /// The time that a process's first thread has had a processor; zero if that cannot be read

@@ -7,6 +7,7 @@ use super::handover::Order;
 use super::objects::Journey;
 use super::precopy::Precopy;
 use super::{Donor, Draft, Hidden, Objects};
+use crate::host::{self, Status};
 use crate::inspect::ProcessEvent;
 use crate::node::Node;
 use crate::remote::Fixed;
@@ -171,19 +172,25 @@ impl Leaving {
             let what = "descriptors, for a move that nobody has asked for".into();
             return Err(Refusal::TooLarge { what });
         }
+        let read = |one: &Frozen| {
+            let status = host::proc_text(one.host_pid(), "status").ok();
+            let users = status.as_ref().map(|it| Status::parse(it, node.ids_base).credentials());
+            (one.pid(), users, host::usage_by(one.host_pid(), &status.unwrap_or_default()))
+        };
+        let facts: Vec<_> = frozen.iter().map(read).collect();
         let records = node.with(|state, now| {
             state.moves.machine().hold(id);
-            let hold = |frozen: &Frozen| {
-                let pid = frozen.pid();
-                if state.moves.leaving_by(pid) != Some(id) {
+            let held = facts.into_iter().map(|(pid, users, used)| {
+                if state.moves.leaving_by(pid) != Some(id) || state.host_pid(pid).is_none() {
                     return Err(self.about(pid, Refusal::Ended));
                 }
-                state.refresh_credentials(pid, node.ids_base);
-                let host_pid = state.host_pid(pid).ok_or(self.about(pid, Refusal::Ended))?;
-                let held = state.table.begin_move(now, pid, to, crate::host::usage_of(host_pid));
+                if let Some(users) = users {
+                    state.table.set_credentials(pid, users);
+                }
+                let held = state.table.begin_move(now, pid, to, used);
                 held.map_err(|refusal| self.about(pid, refusal))
-            };
-            frozen.iter().map(hold).collect::<Result<Vec<_>, _>>()
+            });
+            held.collect::<Result<Vec<_>, _>>()
         })?;
         // Signals that were decided before are the host's by now.
         node.settle_effects();
