@@ -42,7 +42,7 @@ pub(crate) struct Pending {
     pub(super) stopped_ns: u64,
     /// Something may have been taken.
     has_begun: bool,
-    /// Only a move signal waits for the first thread, as for a child that has parked inside fork(2): it needs no script of its own.
+    /// Nothing but a move signal waits for its only thread, as for a child that has parked inside fork(2): it needs no script of its own.
     is_poked: bool,
     /// Timers are stopped, and the instants known from which their expirations are nobody's yet.
     is_stopped: bool,
@@ -171,7 +171,7 @@ impl Pending {
         self.timers.posix = timers::posix_timers(hall.host_pid, members)?;
         self.has_begun = true;
         self.is_poked = self.timers.posix.is_empty()
-            && statuses.first().is_some_and(|it| masks_in(it) == (bit(MOVE_SIGNAL), 0));
+            && matches!(statuses, [only] if masks_in(only) == (bit(MOVE_SIGNAL), 0));
         let threads = members.iter().zip(statuses).skip(usize::from(self.is_poked));
         let signalled = threads.filter(|(_, it)| masks_in(it) != (0, 0));
         self.take_signals(place, signalled.map(|(member, _)| member).collect()).await?;
