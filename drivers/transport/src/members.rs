@@ -232,6 +232,10 @@ impl Members {
                 if !matches!(error, LaneError::Stopped) {
                     tracing::warn!(peer = %node, ?lane, "connection lost: {error}");
                 }
+                if error.is_death() || matches!(error, LaneError::Closed) {
+                    let mut closed = self.core.closed.lock().expect("no panic under this lock");
+                    closed.insert(node.member(), node);
+                }
                 if error.is_death() || self.core.founder.rests() {
                     self.look_for_founder(node, link);
                 }

@@ -138,6 +138,13 @@ impl Mesh {
         node == self.node() || self.core.link(node).is_ok()
     }
 
+    /// Whether a peer that is down has closed a connection, or its kernel has. Else its machine may have lost what it had in memory.
+    #[must_use]
+    pub fn has_closed(&self, node: NodeId) -> bool {
+        self.core.closed.lock().expect("no panic under this lock").get(&node.member())
+            == Some(&node)
+    }
+
     /// Returns the shortest round trip to a peer that its connection has seen of late; `None` before the first.
     #[must_use]
     pub fn distance(&self, to: NodeId) -> Option<Duration> {
@@ -324,6 +331,8 @@ pub(crate) struct Core {
     /// Who is there, or was admitted, has changed.
     pub(crate) news: watch::Sender<()>,
     pub(crate) links: RwLock<BTreeMap<NodeId, Arc<Link>>>,
+    /// The last life of each member that [has closed](Mesh::has_closed) a connection.
+    pub(crate) closed: Mutex<BTreeMap<u32, NodeId>>,
     pub(crate) local: Local,
     pub(crate) stop: watch::Sender<bool>,
     /// Held while [prompt](events::is_prompt) handlers hear of peers that come and go.
@@ -384,6 +393,7 @@ impl Core {
             unmet: watch::Sender::new(host.map(|host| vec![host])),
             handlers: RwLock::default(),
             counters: Mutex::default(),
+            closed: Mutex::default(),
             task: Mutex::default(),
             telling: Mutex::default(),
             runtime: Mutex::default(),
