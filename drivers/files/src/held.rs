@@ -4,7 +4,7 @@
 //! known here. Invariant: nothing is lent beyond [`LEASED_MAX`] and [`NAMES_MAX`]; whoever finds the
 //! record [full](Held::is_full) has everything forgotten.
 
-use crate::{mount::Leased, opens::Opens};
+use crate::{mount::Leased, opens::Opens, sightings::Sightings};
 use dunix_ids::Ino;
 use dunix_wire::files::{
     Attr, FileAnswer, FileReply, FileRequest, Kind, Lease, Name, NamePart, OpenMode, RenameMode,
@@ -24,6 +24,7 @@ pub(crate) struct Held {
     pub(crate) leased: HashMap<Ino, Lent>,
     /// How many answers have named each inode that the kernel has not given back (`FUSE_FORGET`).
     named: HashMap<Ino, u64>,
+    pub(crate) sightings: Sightings,
     /// Files that were mapped for writing, some of which are open still.
     mapped: HashSet<Ino>,
     /// Directories whose listing it may keep.
@@ -146,6 +147,10 @@ impl Held {
     /// Whether no more can be lent.
     pub(crate) fn is_full(&self) -> bool {
         self.leased.len().max(self.listed.len()) >= LEASED_MAX || self.names_count >= NAMES_MAX
+    }
+
+    pub(crate) fn sweep_sightings(&mut self) {
+        self.sightings.sweep(|ino| self.named.contains_key(&ino));
     }
 
     /// A file is about to be mapped for writing.

@@ -39,6 +39,8 @@ mod prefetch;
 mod reporter;
 mod running;
 mod serving;
+mod sightings;
+mod succession;
 mod tasks;
 mod volumes;
 mod watches;
@@ -56,7 +58,7 @@ use authority::Served;
 use bytes::Bytes;
 use dunix_fuse::{Features, Root, Session};
 use dunix_ids::{Ino, NodeId, VolumeId};
-use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder};
+use dunix_transport::{Handler, Mesh, MeshStream, PeerEvent, Responder};
 use dunix_wire::{
     Malformed, Topic,
     files::{
@@ -75,11 +77,9 @@ use std::{
     sync::{Arc, OnceLock, Weak},
     time::{Duration, Instant},
 };
+use succession::Standing;
 use tasks::Tasks;
-use tokio::{
-    runtime::Handle,
-    task::{JoinHandle, JoinSet},
-};
+use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 use watches::Watches;
 
 /// How long a request of the kernel may take before it fails with EIO.
@@ -102,7 +102,7 @@ pub struct Files(Arc<Inner>);
 struct Inner {
     me: NodeId,
     volume: VolumeId,
-    authority_node: NodeId,
+    standing: watch::Sender<Standing>,
     authority: Option<Arc<Served>>,
     link: Arc<dyn Link>,
     /// Nothing that runs there may wait for a file of the tree.
@@ -187,7 +187,7 @@ impl Files {
         let inner = Inner {
             me,
             volume,
-            authority_node,
+            standing: watch::Sender::new(Standing::new(authority_node)),
             authority,
             link,
             runtime: Tasks(runtime),
@@ -349,6 +349,18 @@ impl Files {
                     reply(Vec::new());
                 });
             }
+            Ok((FileCall::Inherit(after), _)) => {
+                let files = self.clone();
+                self.0.runtime.spawn(async move {
+                    if let Some(heritage) = files.bequeath(from, after).await {
+                        reply(pack(&heritage, &[]));
+                    }
+                });
+            }
+            Ok((FileCall::Resume, _)) if self.is_authority(from) => {
+                self.resume();
+                reply(Vec::new());
+            }
             Ok((FileCall::Break(opening), _)) if self.is_authority(from) => {
                 let files = self.clone();
                 self.0.runtime.spawn(async move {
@@ -406,11 +418,11 @@ impl Files {
     }
 
     fn is_authority(&self, node: NodeId) -> bool {
-        self.0.link.is_authority(self.0.authority_node, node)
+        self.0.link.is_authority(self.authority_node(), node)
     }
 
     /// A node is gone: what it had open is closed. If it is the authority, nothing can be recalled
-    /// any more, so that nothing stays cached, unless it comes back: nobody changes anything before. It is so when the task has ended.
+    /// any more, so that nothing stays cached, unless it comes back or another stands by: nobody changes anything before. It is so when the task has ended.
     pub fn node_gone(&self, node: NodeId) -> JoinHandle<()> {
         let files = self.clone();
         self.0.runtime.spawn_blocking(move || {
@@ -418,7 +430,7 @@ impl Files {
                 authority.node_gone(node);
                 files.0.watches.end(node);
             } else if files.is_authority(node)
-                && !files.0.link.awaits_authority()
+                && !files.awaits_authority()
                 && let Some(mount) = files.mounted()
             {
                 mount.lose_authority();
@@ -462,31 +474,10 @@ impl Files {
         }))
     }
 
-    async fn ask_authority_node(
-        &self,
-        body: Vec<u8>,
-        deadline: Duration,
-    ) -> Result<Bytes, MeshError> {
-        self.0.link.ask(self.0.authority_node, body, deadline).await
-    }
-
     /// The authority, which has [forgotten](Earlier::Crashed) what these nodes have, has them say so. What nobody says is over.
     pub async fn recover(&self, nodes: &[NodeId]) {
         let Some(authority) = &self.0.authority else { return };
-        let mut asked = JoinSet::new();
-        for node in nodes.iter().copied() {
-            let files = self.clone();
-            asked.spawn_on(
-                async move {
-                    let call = pack(&FileCall::Recover, &[]);
-                    if let Err(error) = files.0.link.call(node, call, RECLAIMED_WITHIN).await {
-                        tracing::warn!(%node, %error, "what a node has open is closed");
-                    }
-                },
-                &self.0.runtime,
-            );
-        }
-        while asked.join_next().await.is_some() {}
+        self.call_all(nodes, &FileCall::Recover, RECLAIMED_WITHIN).await;
         authority.store.end_recovery();
     }
 
@@ -503,11 +494,10 @@ impl Files {
                 tracing::warn!(%error, "open files are not reclaimed");
             }
         }
-        let files = self.clone();
         // It may wait for pages that the authority has yet to bring.
         self.0.runtime.spawn_blocking(move || {
             mount.forget_all();
-            files.tell_authority(&FileNotice::Forgotten(authority));
+            mount.files.tell_authority(&FileNotice::Forgotten(authority));
         });
     }
 
@@ -537,17 +527,6 @@ impl Files {
         }
     }
 
-    /// Tells the authority something that needs no answer.
-    fn tell_authority(&self, notice: &FileNotice) {
-        let inner = &self.0;
-        if inner.authority.is_some() {
-            // What this node has packed is not malformed.
-            let _ = self.notice(inner.me, &pack(notice, &[]));
-        } else if let Err(error) = inner.link.tell(inner.authority_node, pack(notice, &[])) {
-            tracing::debug!(%error, ?notice, "a notice is lost with the link");
-        }
-    }
-
     /// Returns what ends when the authority has all that was written here so far, or after [`RECALL_DEADLINE`]; `None`: it has.
     #[must_use]
     pub fn flush(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
@@ -568,7 +547,7 @@ impl Files {
             teller.tell_changes().await;
             let _turn = self.0.syncing.lock().await;
             let question = pack(&FileCall::Ask(FileRequest::Syncfs), &[]);
-            self.0.link.ask(self.0.authority_node, question, SYNC_DEADLINE).await
+            self.ask_authority_node(question, SYNC_DEADLINE).await
         });
         let Ok(Ok(Ok(answer))) = tokio::time::timeout(SYNC_DEADLINE, asked).await else {
             return Err(Errno::EIO);

@@ -46,6 +46,16 @@ pub trait Link: Send + Sync + 'static {
         node == former
     }
 
+    /// [`Mesh::is_up`], where an authority can have a successor.
+    fn is_up(&self, _node: NodeId) -> bool {
+        true
+    }
+
+    /// [`Mesh::has_closed`], likewise.
+    fn has_closed(&self, _node: NodeId) -> bool {
+        false
+    }
+
     /// Whether the authority has gone and comes back, knowing all that it knew.
     fn awaits_authority(&self) -> bool {
         false

@@ -12,6 +12,7 @@
 mod errand;
 mod haste;
 mod leased;
+mod outliving;
 mod patient;
 mod prefetch;
 mod telling;
@@ -42,7 +43,7 @@ use std::{
 };
 
 pub(crate) struct Mount {
-    files: Files,
+    pub(crate) files: Files,
     kernel: OnceLock<(Caches, Arc<Requests>)>,
     /// How many recalls came. Held for reading while an answer is given to the kernel.
     recalls: RwLock<u64>,

@@ -32,7 +32,7 @@ struct Fetch<'a> {
     authority: &'a Served,
     from: NodeId,
     outcome: Outcome,
-    /// Of listings, targets and lists of access, about.
+    /// Of names, listings, targets and lists of access, about.
     header_bytes: usize,
 }
 
@@ -76,6 +76,7 @@ impl Fetch<'_> {
     }
 
     fn name(&mut self, parent: Ino, name: Name) -> Option<Fetched> {
+        self.header_bytes += name.0.len();
         let FileReply::Entry(attr, Lease { attr: true, entry: true }) =
             self.ask(&FileRequest::Lookup { parent, name })?.0
         else {

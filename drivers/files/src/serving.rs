@@ -237,7 +237,10 @@ impl Files {
                     to_peer(reply)(FileAnswer::of(Err(Errno::EIO)), &[]);
                 });
             }
-            _ => to_peer(reply)(answer, payload),
+            _ => {
+                let seen = self.0.authority.as_ref().map(|authority| authority.sightings(&answer));
+                to_peer(reply)(FileAnswer { seen: seen.unwrap_or_default(), ..answer }, payload);
+            }
         }
     }
 

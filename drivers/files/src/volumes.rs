@@ -10,6 +10,7 @@
 use crate::{
     Files, Link, REQUEST_DEADLINE,
     authority::{Backing, Served},
+    mount::Mount,
 };
 use bytes::Bytes;
 use dunix_ids::{Ino, NodeId, VolumeId};
@@ -64,6 +65,60 @@ impl Volumes {
     pub fn serve(&self, volume: VolumeId, backing: Backing) -> io::Result<()> {
         let authority = backing.open(volume, self.me)?;
         let files = self.part(volume, self.me, Some(authority.clone()));
+        if let Some(former) = self.install(&files, authority) {
+            former.lose_authority();
+        }
+        Ok(())
+    }
+
+    /// Serves a directory that a node has served which is gone, perhaps an earlier life of this one. Mounts go on with this one. Blocks.
+    ///
+    /// # Errors
+    /// As [`Volumes::serve`].
+    pub fn succeed(&self, volume: VolumeId, directory: OwnedFd) -> io::Result<()> {
+        // The founder asks again if it could not note the answer.
+        if self.is_served_by(volume, self.me) {
+            return Ok(());
+        }
+        let authority = Backing::Directory(directory).open(volume, self.me)?;
+        let files = self.part(volume, self.me, Some(authority.clone()));
+        let (volumes, (done, is_done)) = (self.clone(), std::sync::mpsc::channel::<()>());
+        self.mesh.runtime().spawn(async move {
+            let mut nodes: Vec<NodeId> =
+                volumes.mesh.peers().iter().map(|peer| peer.node).collect();
+            nodes.push(volumes.me);
+            let told = files.inherit(&nodes).await;
+            match volumes.install(&files, authority) {
+                Some(former) if told.contains(&volumes.me) => files.adopt_mount(former),
+                Some(former) => former.lose_authority(),
+                None => {}
+            }
+            files.succeed(&nodes, &told).await;
+            let _ = done.send(());
+        });
+        is_done.recv().map_err(io::Error::other)
+    }
+
+    /// Says with whom a volume's mount here may go on when its authority dies; with nobody when it has been taken away.
+    pub fn set_servers(&self, volume: VolumeId, servers: Vec<NodeId>) {
+        if let Some(mount) = self.mount(volume) {
+            mount.files.set_servers(servers);
+        }
+    }
+
+    /// Whether a volume's mount here asks this node.
+    #[must_use]
+    pub fn is_served_by(&self, volume: VolumeId, node: NodeId) -> bool {
+        self.mount(volume).is_some_and(|mount| mount.files.is_served_by(node))
+    }
+
+    fn mount(&self, volume: VolumeId) -> Option<Arc<Mount>> {
+        self.lock().get(&volume)?.files.mounted()
+    }
+
+    /// Has an authority answer from now on. Returns this node's former part in its volume.
+    fn install(&self, files: &Files, authority: Arc<Served>) -> Option<Files> {
+        let volume = files.0.volume;
         let (all, served) = (Arc::downgrade(&self.all), Arc::downgrade(&authority));
         let former =
             self.lock().insert(volume, Part { files: files.clone(), authority: Some(authority) });
@@ -73,10 +128,7 @@ impl Volumes {
             let Part { files, authority } = all.get(&volume)?;
             (Arc::as_ptr(authority.as_ref()?) == served.as_ptr()).then(|| files.clone())
         });
-        if let Some(former) = former {
-            former.files.lose_authority();
-        }
-        Ok(())
+        former.map(|part| part.files)
     }
 
     /// Keeps a directory for [`Volumes::take_over`].
@@ -93,7 +145,7 @@ impl Volumes {
         let ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner).get(&volume).cloned();
         let ready = ready.ok_or(io::ErrorKind::NotFound)?;
         let directory = ready.try_lock().map_err(|_| io::ErrorKind::ResourceBusy)?;
-        self.serve(volume, Backing::Directory(directory.try_clone()?))
+        self.succeed(volume, directory.try_clone()?)
     }
 
     /// Returns what serves a fresh mount of a volume here; its authority is `node`.
@@ -119,8 +171,7 @@ impl Volumes {
 
     /// Does something while nothing is done in the volume's mount here but by guests.
     pub fn undisturbed<T>(&self, volume: VolumeId, work: impl FnOnce() -> T) -> T {
-        let files = self.lock().get(&volume).map(|part| part.files.clone());
-        let mount = files.and_then(|files| files.mounted());
+        let mount = self.mount(volume);
         let _turn = mount.as_ref().map(|mount| mount.reporter.turn());
         work()
     }
@@ -208,7 +259,7 @@ impl Volumes {
     /// Returns the node that serves a volume which is known here.
     #[must_use]
     pub fn node_of(&self, volume: VolumeId) -> Option<NodeId> {
-        self.lock().get(&volume).map(|part| part.files.0.authority_node)
+        self.lock().get(&volume).map(|part| part.files.authority_node())
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<VolumeId, Part>> {
@@ -257,5 +308,13 @@ impl Link for VolumeLink {
 
     fn send(&self, to: NodeId, body: Vec<u8>) -> Result<(), MeshError> {
         self.mesh.send(to, Topic::Volumes, address(body, self.volume))
+    }
+
+    fn is_up(&self, node: NodeId) -> bool {
+        self.mesh.is_up(node)
+    }
+
+    fn has_closed(&self, node: NodeId) -> bool {
+        self.mesh.has_closed(node)
     }
 }

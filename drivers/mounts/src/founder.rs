@@ -164,7 +164,7 @@ impl Mounts {
         moved.then_some(()).ok_or_else(no_server)
     }
 
-    /// A node has gone: what it served others serve that can. Who used it there has to open its files again.
+    /// A node has gone: what it served others serve that can.
     pub(crate) async fn replace_node(&self) {
         let volumes = &mut *self.0.table.lock().await;
         if self.replace_gone(volumes).await {

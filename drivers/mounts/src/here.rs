@@ -27,7 +27,7 @@ pub(crate) struct Here {
 #[derive(Debug)]
 struct Mounted {
     path: String,
-    /// Who served it then.
+    /// Whom it asks.
     node: NodeId,
 }
 
@@ -52,6 +52,15 @@ impl Here {
         let mut outdated: Vec<_> = outdated.map(|(id, mounted)| (&mounted.path, *id)).collect();
         outdated.sort();
         outdated.into_iter().map(|(_, id)| id).collect()
+    }
+
+    /// The volume of one of these mounts, unless that is below another one: a kernel drops what is mounted on a name that it cannot look up.
+    fn uppermost(&self, id: VolumeId, among: &[VolumeId]) -> Option<Volume> {
+        let path = Path::new(&self.mounted.get(&id)?.path);
+        let mut others = among.iter().filter(|other| **other != id);
+        let is_below = others
+            .any(|other| self.mounted.get(other).is_some_and(|it| path.starts_with(&it.path)));
+        self.known.get(&id).filter(|_| !is_below).cloned()
     }
 
     /// Mounts that the table does not have.
@@ -131,7 +140,17 @@ impl Mounts {
     /// Mounts and unmounts what can be.
     async fn settle(&self, here: &mut Here) -> Failures {
         let mut failures = Vec::new();
-        for id in here.outdated() {
+        let outdated = here.outdated();
+        let outdated: Vec<_> =
+            outdated.iter().map(|&id| (id, here.uppermost(id, &outdated))).collect();
+        for (id, uppermost) in outdated {
+            if let Some(volume) = uppermost {
+                let node = volume.node;
+                if self.at_site(move |site| site.has_followed(&volume)).await {
+                    here.mounted.entry(id).and_modify(|mounted| mounted.node = node);
+                    continue;
+                }
+            }
             match self.at_site(move |site| site.abandon(id)).await {
                 Ok(()) => drop(here.mounted.remove(&id)),
                 Err(error) => failures.push((id, error)),
@@ -150,6 +169,9 @@ impl Mounts {
                 Err(error) => failures.push((id, error)),
             }
         }
+        let mounted: Vec<Volume> =
+            here.mounted.keys().filter_map(|id| here.known.get(id)).cloned().collect();
+        self.at_site(move |site| mounted.iter().for_each(|volume| site.note_servers(volume))).await;
         failures
     }
 

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A node that comes later asks for the table, and is told of changes from then on. If it served volumes in an earlier life, it
-//! serves them again, and every node mounts them anew. Owns: the table at the founder and its file, the order of
+//! serves them again, and a mount that has not gone on with it is made anew. Owns: the table at the founder and its file, the order of
 //! changes, what is mounted here. Refuses: mounting itself ([`Site`]), and serving files. Invariants: a node never goes back to an
 //! older table; a change is acknowledged when all nodes that are up have followed.
 
@@ -55,6 +55,12 @@ pub trait Site: Send + Sync + 'static {
     /// # Errors
     /// The host's.
     fn abandon(&self, volume: VolumeId) -> io::Result<()>;
+    /// Tells a mount who may serve it when its node dies.
+    fn note_servers(&self, _volume: &Volume) {}
+    /// Whether a mount has gone on with the node that serves the volume now.
+    fn has_followed(&self, _volume: &Volume) -> bool {
+        false
+    }
     /// Whether somebody uses a mount.
     fn is_used(&self, volume: VolumeId) -> bool;
     /// Serves a new volume of this node's memory.

@@ -82,6 +82,11 @@ impl Holders {
         self.doubtful.contains(&node)
     }
 
+    /// A node may hold anything.
+    pub fn doubt(&mut self, node: NodeId) {
+        self.doubtful.insert(node);
+    }
+
     /// A node holds only what is known here.
     pub fn settle(&mut self, node: NodeId) {
         self.doubtful.remove(&node);

@@ -10,7 +10,7 @@
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use dunix_ids::{Ino, VolumeId};
-use dunix_wire::files::{Errno, Kind};
+use dunix_wire::files::{self, Errno, Kind, Sighting, Time};
 
 /// The most files of a volume that have been seen and not removed; a further one is ENFILE.
 pub const FILES_MAX: usize = 1 << 24;
@@ -19,6 +19,8 @@ const DEPTH_MAX: usize = 4096;
 
 /// The first of the numbers that no file has at the host: file systems count from below.
 const FRESH_FIRST: u64 = 1 << 47;
+/// No authority has counted so far.
+const FRESH_MAX: u64 = FRESH_FIRST + (1 << 46);
 /// Of so many times 64 neighbouring numbers it is remembered which were given. With more, all others get fresh ones.
 const GIVEN_MAX: usize = 1 << 22;
 
@@ -37,12 +39,16 @@ pub struct Places {
     ids: BTreeMap<HostId, Ino>,
     /// The file that was last seen by a name, while it is known by that.
     named: BTreeMap<Name, Ino>,
+    /// What is [inherited](Places::inherit) and not [proven](Places::prove), and when it had its name.
+    alleged: BTreeMap<Ino, Time>,
 }
 
 #[derive(Debug)]
 struct Place {
     id: HostId,
     kind: Kind,
+    /// [`Sighting::birth`].
+    birth: u64,
     /// `None`: it has lost the one that was known.
     name: Option<Name>,
 }
@@ -51,12 +57,13 @@ impl Places {
     /// Knows the directory itself, as [`Ino::ROOT`].
     #[must_use]
     pub fn new(volume: VolumeId, root: HostId) -> Places {
-        let place = Place { id: root, kind: Kind::Directory, name: None };
+        let place = Place { id: root, kind: Kind::Directory, birth: 0, name: None };
         let files = BTreeMap::from([(Ino::ROOT, place)]);
         let mut given = Given::default();
         given.take(Ino::ROOT.0);
         let ids = BTreeMap::from([(root, Ino::ROOT)]);
-        Places { volume, given, next_fresh: FRESH_FIRST, files, ids, named: BTreeMap::new() }
+        let (named, alleged) = (BTreeMap::new(), BTreeMap::new());
+        Places { volume, given, next_fresh: FRESH_FIRST, files, ids, named, alleged }
     }
 
     /// A file was seen under a name. Returns its number.
@@ -110,7 +117,7 @@ impl Places {
         if let Some(gone) = self.ids.insert(id, ino) {
             self.gone(gone);
         }
-        self.files.insert(ino, Place { id, kind, name: None });
+        self.files.insert(ino, Place { id, kind, birth: 0, name: None });
         Ok(ino)
     }
 
@@ -120,6 +127,73 @@ impl Places {
         }
         self.next_fresh += 1;
         self.volume.ino(self.next_fresh - 1)
+    }
+
+    /// What a next authority has to know of a number.
+    #[must_use]
+    pub fn sighting(&self, ino: Ino, at: Time) -> Option<Sighting> {
+        let place = self.files.get(&ino).filter(|_| ino != Ino::ROOT)?;
+        let Place { id: (device, at_host), kind, birth, .. } = *place;
+        // Other machines number devices otherwise; and kernels keep a link's target for good, so it must be the very same.
+        let is_certain = device == self.device() && (kind != Kind::Symlink || birth != 0);
+        let name = place.name.as_ref().filter(|_| is_certain);
+        let name = name.map(|(dir, name)| (*dir, files::Name(name.to_vec())));
+        Some(Sighting { ino, kind, at_host, birth, name, at })
+    }
+
+    /// Takes a node's word for a number of an earlier authority, before any is given here; no other file will get it. Of two numbers for one
+    /// inode of the host the later one counts, which is the greater, and so of two names.
+    pub fn inherit(&mut self, sighting: &Sighting) {
+        let Sighting { ino, kind, at_host, birth, at, .. } = *sighting;
+        let number = ino.0.wrapping_sub(self.volume.ino(0).0);
+        if (FRESH_FIRST..FRESH_MAX).contains(&number) {
+            self.next_fresh = self.next_fresh.max(number + 1);
+        } else if number != at_host || !(Ino::ROOT.0 + 1..FRESH_FIRST).contains(&number) {
+            return;
+        }
+        self.given.take(at_host);
+        let Some((dir, name)) = &sighting.name else { return };
+        let Ok(name) = name.check() else { return };
+        let id = (self.device(), at_host);
+        let rival = self.ino_of(id);
+        let is_earlier =
+            |rival: Ino| self.alleged.get(&rival).is_some_and(|was| (rival, *was) < (ino, at));
+        let is_free = rival == Some(ino) || !self.files.contains_key(&ino);
+        if !is_free || !rival.is_none_or(is_earlier) || self.files.len() >= FILES_MAX {
+            return;
+        }
+        if let Some(rival) = rival {
+            self.gone(rival);
+        }
+        self.ids.insert(id, ino);
+        self.files.insert(ino, Place { id, kind, birth, name: None });
+        self.alleged.insert(ino, at);
+        self.rename(ino, Some((*dir, Arc::from(name))));
+    }
+
+    /// Whether there is only a node's word for what a number stands for.
+    #[must_use]
+    pub fn is_alleged(&self, ino: Ino) -> bool {
+        self.alleged.contains_key(&ino)
+    }
+
+    /// The host has such a file. An inherited number stands for it from now on, or for none if it was another's.
+    pub fn prove(&mut self, id: HostId, kind: Kind, birth: u64) {
+        let Some(ino) = self.ino_of(id) else { return };
+        let Some(place) = self.files.get(&ino) else { return };
+        let is_it = place.kind == kind && (place.birth == birth || place.birth.min(birth) == 0);
+        if self.alleged.remove(&ino).is_some() && !is_it {
+            self.gone(ino);
+        }
+    }
+
+    /// Notes a file's [birth](Sighting::birth).
+    pub fn born(&mut self, ino: Ino, birth: u64) {
+        self.files.entry(ino).and_modify(|place| place.birth = birth);
+    }
+
+    fn device(&self) -> u64 {
+        self.files.get(&Ino::ROOT).map_or(0, |root| root.id.0)
     }
 
     /// Returns the numbers of all files.
@@ -181,6 +255,7 @@ impl Places {
 
     /// The file is no more: its number at the host may become another's.
     pub fn gone(&mut self, ino: Ino) {
+        self.alleged.remove(&ino);
         self.rename(ino, None);
         if let Some(place) = self.files.remove(&ino)
             && self.ids.get(&place.id) == Some(&ino)
@@ -194,6 +269,7 @@ impl Places {
         assert_eq!(self.files.len(), self.ids.len(), "a file has one number");
         let is_its = |((dir, name), ino): (&Name, &Ino)| self.is_known_by(*ino, *dir, name);
         assert!(self.named.iter().all(is_its), "a name of nothing");
+        assert!(self.alleged.keys().all(|ino| self.files.contains_key(ino)), "nothing is alleged");
         for (id, ino) in &self.ids {
             assert_eq!(self.files.get(ino).map(|place| place.id), Some(*id), "a number of nothing");
         }
@@ -252,6 +328,30 @@ mod tests {
         assert_eq!(number((5, Ino::ROOT.0), b"c"), VolumeId(3).ino(FRESH_FIRST + 1));
         assert_eq!(number((1, u64::MAX), b"d"), VolumeId(3).ino(FRESH_FIRST + 2));
         places.check_invariants();
+    }
+
+    #[test]
+    fn an_inherited_number_stands_for_its_file_or_for_none() {
+        let mut former = places();
+        let [removed, kept, replaced] = [11, 11, 12].map(|at_host| {
+            let ino = former.saw((1, at_host), DIR, Ino::ROOT, b"d").unwrap();
+            former.born(ino, 7);
+            let sighting = former.sighting(ino, Time::default()).unwrap();
+            former.gone(ino);
+            sighting
+        });
+        let outside = Some((Ino::ROOT, files::Name(b"..".to_vec())));
+        let lie = Sighting { name: outside, at: Time { secs: 1, nanos: 0 }, ..kept.clone() };
+        let mut next = Places::new(VolumeId(3), (9, 2));
+        for sighting in [&removed, &kept, &replaced, &removed, &lie] {
+            next.inherit(sighting);
+        }
+        next.prove((9, 11), DIR, 7);
+        next.prove((9, 12), DIR, 8);
+        assert_eq!(next.path(kept.ino).unwrap(), b"d");
+        assert_eq!([next.file(removed.ino), next.file(replaced.ino)], [Err(Errno::ESTALE); 2]);
+        assert!(next.saw((9, 12), DIR, Ino::ROOT, b"e").unwrap() > kept.ino);
+        next.check_invariants();
     }
 
     #[test]

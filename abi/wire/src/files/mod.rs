@@ -13,11 +13,13 @@ mod naming;
 mod news;
 mod prefetch;
 mod rights;
+mod succession;
 
 pub use delegation::*;
 pub use news::*;
 pub use prefetch::*;
 pub use rights::*;
+pub use succession::*;
 
 use crate::{
     Malformed,
@@ -579,6 +581,8 @@ pub struct FileAnswer {
     pub displaced: Option<Vec<Ino>>,
     /// To another node: the attributes of what it has changed, as far as they are lent to it.
     pub after: Vec<Attr>,
+    /// To another node: what the numbers in it stand for, if a next authority would not know.
+    pub seen: Vec<Sighting>,
 }
 
 impl FileAnswer {
@@ -594,6 +598,7 @@ impl FileAnswer {
             offer: None,
             displaced: None,
             after: Vec::new(),
+            seen: Vec::new(),
         }
     }
 }
@@ -647,7 +652,7 @@ pub struct Once {
     pub answered: u64,
 }
 
-/// A call on the files' topic. The answer to `Recall`, `Reclaim`, `ReclaimOwn` and `Recover` is an empty body, to the others a [`FileAnswer`].
+/// A call on the files' topic. The answer to `Recall`, `Reclaim`, `ReclaimOwn`, `Recover` and `Resume` is an empty body, to `Inherit` a [`Heritage`], to the others a [`FileAnswer`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FileCall {
     /// From a node to the authority.
@@ -682,6 +687,10 @@ pub enum FileCall {
     /// From a node to the authority: it wants a directory to itself, until that is [recalled](Recall::Delegation) or
     /// [returned](FileNotice::Returned). The answer is [`FileReply::Handed`]; `EBUSY` if others use it.
     ClaimDirectory(Offer),
+    /// From the successor of a directory's authority to a node: what do its numbers after this one stand for? It asks nothing until `Resume`.
+    Inherit(Ino),
+    /// From that successor, when all nodes have [reclaimed](FileCall::Recover) what they have.
+    Resume,
 }
 
 /// The most recalls in one call.

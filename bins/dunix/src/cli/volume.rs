@@ -53,7 +53,7 @@ pub enum VolumeCommand {
 /// up to 2G of the node's memory. What the machine changes shows, except in files that the fabric has written.
 ///
 /// With --shared the directory is on a file system that several machines have, such as CephFS. Run the same on each of them: when
-/// the node goes that serves the volume, another one does. Programs that used it have to open their files again.
+/// the node goes that serves the volume, another one does. Programs that use it wait for that, and go on.
 ///
 /// With --9p it is what a server shows that speaks 9P2000.L, such as diod, or 9P2000. This command connects to it, and attaches as root
 /// without authentication; the server decides what that may do. Nothing of its files is cached. If the connection ends, calls on them

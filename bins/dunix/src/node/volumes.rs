@@ -98,7 +98,7 @@ impl GuestMounts {
             return self.volumes.serve(volume.id, view);
         }
         if !matches!(volume.source, Source::Shared { .. }) {
-            return self.volumes.serve(volume.id, Backing::Directory(directory));
+            return self.volumes.succeed(volume.id, directory);
         }
         self.volumes.stand_by(volume.id, directory);
         if is_its { self.volumes.take_over(volume.id) } else { Ok(()) }
@@ -127,6 +127,7 @@ impl GuestMounts {
         let mounted = self.mounted().remove(&volume);
         // Not under the lock, which the volume's server takes.
         drop(mounted);
+        self.volumes.set_servers(volume, Vec::new());
         self.locks.forget_volume(volume);
         self.processes.forget_volume(volume);
     }
@@ -209,9 +210,19 @@ impl Site for GuestMounts {
     }
 
     fn abandon(&self, volume: VolumeId) -> io::Result<()> {
+        // Nobody is to wait for a successor any more, nor the look at the mount.
+        self.volumes.set_servers(volume, Vec::new());
         self.with_mount(volume, abandon)?;
         self.forget_mount(volume);
         Ok(())
+    }
+
+    fn note_servers(&self, volume: &Volume) {
+        self.volumes.set_servers(volume.id, volume.servers().collect());
+    }
+
+    fn has_followed(&self, volume: &Volume) -> bool {
+        self.volumes.is_served_by(volume.id, volume.node)
     }
 
     fn is_used(&self, volume: VolumeId) -> bool {
@@ -329,7 +340,10 @@ pub(super) async fn share(
             let mark = mark.map_err(|error| explain(&error.into()))?;
             let serve = |volume, duty| {
                 volumes.stand_by(volume, shared);
-                if duty == Duty::Serve { volumes.take_over(volume) } else { Ok(()) }
+                match duty {
+                    Duty::Serve => tokio::task::block_in_place(|| volumes.take_over(volume)),
+                    Duty::StandBy => Ok(()),
+                }
             };
             let created = mounts.create(name, Source::Shared { path, mark }, serve);
             return created.await.map_err(|error| explain(&error));

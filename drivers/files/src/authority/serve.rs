@@ -6,7 +6,9 @@ use super::{
 use crate::host::io_error;
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::Weight;
-use dunix_wire::files::{Attr, FileReply, FileRequest, Name, Once, OwnFile, Recall, Reclaim, Time};
+use dunix_wire::files::{
+    Attr, FileReply, FileRequest, Heritage, Name, Once, OwnFile, Recall, Reclaim, Sighting, Time,
+};
 use dunix_wire::mounts::Mark;
 use rustix::fs::{FileType, fstat};
 use std::{io, os::fd::OwnedFd, sync::Arc};
@@ -162,6 +164,12 @@ pub(crate) trait Serve: Send + Sync {
     fn has_made(&self, _from: NodeId, _once: Once) -> bool {
         false
     }
+    /// What a number stands for, if a next authority would not know.
+    fn sighting(&self, _ino: Ino) -> Option<Sighting> {
+        None
+    }
+    /// Takes a node's word for numbers of an earlier authority. It may have cached anything.
+    fn inherit(&self, _node: NodeId, _heritage: &Heritage) {}
     /// A node has cached nothing of what an earlier life told it.
     fn forgotten_by(&self, _node: NodeId) {}
     /// All nodes that had files open have said so.

@@ -12,8 +12,8 @@ use crate::{held::changes, mapped::data_of};
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{Claims, Leases, Losses, leases::NotGranted};
 use dunix_wire::files::{
-    Errno, FileAnswer, FileLease, FileReply, FileRequest, Kind, Once, Opening, OwnFile, Recall,
-    Room,
+    Errno, Fetched, FileAnswer, FileLease, FileReply, FileRequest, Kind, Once, Opening, OwnFile,
+    Recall, Room, Sighting,
 };
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -227,6 +227,28 @@ impl Served {
                 answer.after.push(attr);
             }
         }
+    }
+
+    /// What the numbers in an answer stand for.
+    pub(crate) fn sightings(&self, answer: &FileAnswer) -> Vec<Sighting> {
+        let mut seen = Vec::new();
+        let mut see = |ino: Ino| seen.extend(self.store.sighting(ino));
+        match &answer.result {
+            Ok(
+                FileReply::Entry(attr, _)
+                | FileReply::Attr(attr, _)
+                | FileReply::Created { attr, .. },
+            ) => see(attr.ino),
+            Ok(FileReply::Fetched(all)) => {
+                for fetched in all {
+                    if let Fetched::Name(attr, _) = fetched {
+                        see(attr.ino);
+                    }
+                }
+            }
+            _ => answer.displaced.iter().flatten().copied().for_each(see),
+        }
+        seen
     }
 
     /// Whether a node may write by itself. May block.

@@ -91,6 +91,12 @@ impl Delegated {
         self.losses.report((), request)
     }
 
+    /// What was written to a file and told may be lost all the same.
+    pub(crate) fn note_loss(&mut self, ino: Ino) {
+        self.losses.note((), ino, Errno::EIO);
+        self.give_up(ino);
+    }
+
     /// Answers a question if this node can. `opens` says how often a file is open here.
     pub(crate) fn answer(
         &mut self,

@@ -141,7 +141,7 @@ impl Errand {
             }
             Turn::Authority(referred) => {
                 if let Some(listener) = files.questions.get() {
-                    listener(self.reply.asker(), files.authority_node);
+                    listener(self.reply.asker(), mount.files.authority_node());
                 }
                 let span =
                     cause::begin(files.me, format_args!("a program asks: {:?}", referred.request));
@@ -352,7 +352,7 @@ async fn unless_killed<T: Send + 'static>(
 
 /// Waits until a thread is being killed that still waits for the authority to come back: it ends when it has an answer.
 async fn killed_in_vain(files: &Files, thread: u32) {
-    while !(files.0.link.awaits_authority() && host::is_being_killed(thread)) {
+    while !(files.awaits_authority() && host::is_being_killed(thread)) {
         tokio::time::sleep(LOOK_FOR_KILLS).await;
     }
 }

@@ -10,15 +10,12 @@
 
 use super::Mount;
 use crate::{
-    REQUEST_DEADLINE,
     delegated::{Batch, Errands},
     once::is_made_once,
 };
 use bytes::Bytes;
 use dunix_ids::Ino;
-use dunix_wire::files::{
-    Errno, FileAnswer, FileCall, FileNotice, FileRequest, Offer, pack, unpack,
-};
+use dunix_wire::files::{Errno, FileAnswer, FileCall, FileNotice, FileRequest, Offer};
 use std::{sync::Arc, time::Duration};
 
 /// How long the authority may not know of a change for which nobody asks.
@@ -160,17 +157,6 @@ impl Mount {
                 mount.delegated().claimed(file.ino, tick, &answer);
             });
         }
-    }
-
-    pub(super) async fn call(&self, call: &FileCall, payload: &[u8]) -> Heard {
-        let body = self.files.ask_authority_node(pack(call, payload), REQUEST_DEADLINE).await;
-        let body = body.map_err(|error| {
-            tracing::warn!(%error, "the authority's node gives no answer");
-            Errno::EIO
-        })?;
-        let (answer, at) = unpack::<FileAnswer>(&body).map_err(|_| Errno::EIO)?;
-        self.delegated().hear(&answer);
-        Ok((answer, body.slice(at..)))
     }
 }
 

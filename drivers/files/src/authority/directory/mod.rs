@@ -14,6 +14,7 @@
 mod attributes;
 mod data;
 mod host;
+mod inherited;
 mod listing;
 mod nameless;
 mod names;
@@ -31,8 +32,8 @@ use crate::{following::News, host::io_error};
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{Access, Holders, Places, Weight};
 use dunix_wire::files::{
-    Errno, FileReply, FileRequest, Kind, Once, OwnFile, PAYLOAD_BYTES_MAX, Recall, Reclaim,
-    SetAttr, SetTime,
+    Errno, FileReply, FileRequest, Heritage, Kind, Once, OwnFile, PAYLOAD_BYTES_MAX, Recall,
+    Reclaim, SetAttr, SetTime, Sighting,
 };
 use listing::Listings;
 use nameless::Nameless;
@@ -305,10 +306,25 @@ impl<S: Store> Serve for Directory<S> {
             };
             let _names = self.using_names();
             // A file that went with its last open is ESTALE to those who still use it.
-            if is_free && let Ok(file) = self.data(ino, open.write) {
+            if self.prove(ino).is_err() {
+                // It must not be found later: nobody would recall what is read by this open.
+                self.state().forget(ino);
+            } else if is_free && let Ok(file) = self.data(ino, open.write) {
                 let _ = self.state().add_open((node, handle), ino, open, file);
             }
         }
+    }
+
+    fn sighting(&self, ino: Ino) -> Option<Sighting> {
+        S::IS_STEADY.then(|| self.state().places.sighting(ino, crate::host::now()))?
+    }
+
+    fn inherit(&self, node: NodeId, heritage: &Heritage) {
+        self.take_heritage(node, heritage);
+    }
+
+    fn forgotten_by(&self, node: NodeId) {
+        self.state().holders.settle(node);
     }
 
     fn node_gone(&self, node: NodeId) {
@@ -328,6 +344,7 @@ impl<S: Store> Ask<'_, S> {
         if payload.len() > PAYLOAD_BYTES_MAX {
             return Err(Errno::EINVAL.into());
         }
+        self.prove_all(request)?;
         if let FileRequest::Read { ino, offset, size } = request {
             return self.read(*ino, *offset, *size);
         }

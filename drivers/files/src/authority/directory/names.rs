@@ -2,6 +2,7 @@
 
 use super::{
     Ask, Directory, Outcome, State, Store, Verdict,
+    inherited::birth,
     store::{New, harmless},
 };
 use dunix_ids::{Ino, NodeId};
@@ -152,7 +153,12 @@ impl<S: Store> Ask<'_, S> {
     /// Tells of a file that has a name.
     fn found(self, at: At<'_>, file: &S::File, entry: bool) -> Result<(Attr, Lease), Errno> {
         let (id, kind) = self.directory.store.identity(file)?;
-        let ino = self.directory.state().saw(id, kind, at)?;
+        let birth = birth::<S>(file);
+        let mut state = self.directory.state();
+        state.places.prove(id, kind, birth);
+        let ino = state.saw(id, kind, at)?;
+        state.places.born(ino, birth);
+        drop(state);
         let (attr, lease) = self.lend(ino, file)?;
         Ok((attr, Lease { entry, ..lease }))
     }
@@ -191,6 +197,7 @@ impl<S: Store> Ask<'_, S> {
         let (store, dir) = (&self.directory.store, self.directory.folder(dir)?);
         let file = Arc::new(store.make_nameless(&dir, &self.newcomer(&dir, wish)?)?);
         let (id, kind) = store.identity(&file)?;
+        self.directory.disinherit(id);
         let ino = {
             let mut state = self.directory.state();
             let ino = state.places.saw_nameless(id, kind)?;
@@ -208,6 +215,7 @@ impl<S: Store> Ask<'_, S> {
     fn make(self, at: At<'_>, wish: &Wish<'_>) -> Result<Made, Errno> {
         let (store, dir) = (&self.directory.store, self.directory.folder(at.0)?);
         let file = store.make((&dir, at.1), &self.newcomer(&dir, wish)?)?;
+        self.directory.disinherit(store.identity(&file)?.0);
         let recalls = self.changed(at);
         let (attr, lease) = self.found(at, &file, self.lend_name(at))?;
         Ok(Made { attr, lease, recalls })

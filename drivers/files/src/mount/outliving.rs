@@ -1,0 +1,193 @@
+//! A mount outlives its directory's authority: what it keeps for the [successor](crate::succession), and calls that were under way.
+//!
+//! Nobody knows which of those were carried out. Invariant: what would be another change the second time is asked again only if the files show
+//! that it has not been made.
+
+use super::{Mount, telling::Heard};
+use crate::{REQUEST_DEADLINE, once::is_made_once};
+use bytes::Bytes;
+use dunix_ids::{Ino, VolumeId};
+use dunix_transport::MeshError;
+use dunix_wire::files::{
+    Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Heritage, Name, pack, unpack,
+};
+use std::{sync::Arc, time::Instant};
+
+/// Among so many bytes at the end of a file an append is looked for, by so many of its first. With more behind its offset it may have been made.
+const TAIL_BYTES_MAX: u32 = 1 << 20;
+const HEAD_BYTES_MAX: usize = 256;
+
+/// What shows that a change has not been made.
+enum Sign<'a> {
+    /// A name in a directory leads to this file still, or to none.
+    Name(Ino, &'a Name, Option<Ino>),
+    /// From this offset on a file does not have these bytes.
+    Lack(Ino, u64, &'a [u8]),
+    /// Nothing does.
+    Nothing,
+}
+
+impl Mount {
+    /// Calls the authority; if that dies meanwhile, its successor.
+    pub(super) async fn call(&self, call: &FileCall, payload: &[u8]) -> Heard {
+        // Each further round takes another death.
+        let error = loop {
+            let error = match self.call_once(call, payload).await {
+                Ok(heard) => return Ok(heard),
+                Err(error) => error,
+            };
+            let (MeshError::Broken(lost) | MeshError::Unreachable(lost)) = error else {
+                break error;
+            };
+            if self.files.authority_node() == lost && !self.files.awaits_successor(Some(lost)) {
+                break error;
+            }
+            // Before the successor can tell of other files by these names.
+            let sign = self.first_sign(call, payload);
+            self.files.await_successor(Some(lost)).await;
+            if self.files.authority_node() == lost {
+                break error;
+            }
+            if let Some(sign) = sign
+                && Box::pin(self.shows(sign)).await != Some(true)
+            {
+                break error;
+            }
+        };
+        tracing::warn!(%error, "the authority's node gives no answer");
+        Err(Errno::EIO)
+    }
+
+    async fn call_once(
+        &self,
+        call: &FileCall,
+        payload: &[u8],
+    ) -> Result<(FileAnswer, Bytes), MeshError> {
+        let asked = Instant::now();
+        let body = self.files.ask_authority_node(pack(call, payload), REQUEST_DEADLINE).await?;
+        let (mut answer, at) = unpack::<FileAnswer>(&body)
+            .map_err(|_| MeshError::Unanswered(self.files.authority_node()))?;
+        self.delegated().hear(&answer);
+        if self.files.0.volume != VolumeId::TREE {
+            let held = &mut *self.held();
+            if held.sightings.hear(&mut answer) {
+                held.sweep_sightings();
+            }
+            for (request, _) in requests(call, payload) {
+                held.sightings.note_done(request, asked);
+            }
+        }
+        Ok((answer, body.slice(at..)))
+    }
+
+    /// Changes are made in their order: without the first there is no later one.
+    fn first_sign<'a>(&self, call: &'a FileCall, payload: &'a [u8]) -> Option<Sign<'a>> {
+        requests(call, payload).into_iter().find_map(|(request, data)| self.sign(request, data))
+    }
+
+    /// `None`: it may be made twice.
+    fn sign<'a>(&self, request: &'a FileRequest, payload: &'a [u8]) -> Option<Sign<'a>> {
+        match request {
+            FileRequest::Create { name, open, .. } if name.0.is_empty() || !open.exclusive => None,
+            FileRequest::Setxattr { flags: 0, .. } => None,
+            FileRequest::Mknod { parent, name, .. }
+            | FileRequest::Mkdir { parent, name, .. }
+            | FileRequest::Symlink { parent, name, .. }
+            | FileRequest::Link { parent, name, .. }
+            | FileRequest::Create { parent, name, .. } => Some(Sign::Name(*parent, name, None)),
+            FileRequest::Unlink { parent, name, .. }
+            | FileRequest::Rmdir { parent, name, .. }
+            | FileRequest::Rename { parent, name, .. } => {
+                let file = self.held().sightings.named(*parent, name);
+                Some(if file.is_some() { Sign::Name(*parent, name, file) } else { Sign::Nothing })
+            }
+            // The offset is where the kernel has seen the file end.
+            FileRequest::Write { ino, offset, append: true, .. } => {
+                Some(Sign::Lack(*ino, *offset, payload))
+            }
+            other => is_made_once(other).then_some(Sign::Nothing),
+        }
+    }
+
+    async fn shows(&self, sign: Sign<'_>) -> Option<bool> {
+        match sign {
+            Sign::Name(parent, name, file) => {
+                match self.look(FileRequest::Lookup { parent, name: name.clone() }).await?.0 {
+                    FileReply::Entry(attr, _) => Some(file == Some(attr.ino)),
+                    _ => Some(file.is_none()),
+                }
+            }
+            Sign::Lack(ino, end, data) => {
+                // With the byte before, which a file that has been cut does not have.
+                let (offset, size) = (end.saturating_sub(1), TAIL_BYTES_MAX);
+                let (_, read) = self.look(FileRequest::Read { ino, offset, size }).await?;
+                Some(read.len() < size as usize && lacks(read.get(usize::from(end > 0)..)?, data))
+            }
+            Sign::Nothing => None,
+        }
+    }
+
+    async fn look(&self, request: FileRequest) -> Option<(FileReply, Bytes)> {
+        let (answer, data) = self.call_once(&FileCall::Ask(request), &[]).await.ok()?;
+        Some((answer.result.ok()?, data))
+    }
+
+    /// The authority has a successor. Unless its machine was still there at its end, who has written and not synced hears of a loss.
+    pub(crate) fn leave_authority(self: &Arc<Self>, machine_lives: bool) {
+        let unsynced = {
+            let held = &mut *self.held();
+            held.sweep_sightings();
+            // What is open for nobody is not opened again.
+            held.opens.unshare_all();
+            held.sightings.take_unsynced()
+        };
+        self.with_delegated(|delegated| {
+            delegated.prefetched.clear();
+            if !machine_lives {
+                unsynced.into_iter().for_each(|ino| delegated.note_loss(ino));
+            }
+        });
+    }
+
+    pub(crate) fn heritage(&self, after: Ino) -> Heritage {
+        self.held().sightings.after(after)
+    }
+}
+
+/// What a call asks for, each with its payload.
+fn requests<'a>(call: &'a FileCall, mut payload: &'a [u8]) -> Vec<(&'a FileRequest, &'a [u8])> {
+    let mut all = Vec::new();
+    match call {
+        FileCall::Ask(request) | FileCall::Change(_, request) => all.push((request, payload)),
+        FileCall::Changes(_, changes, then) => {
+            for change in changes {
+                if let Change::Made { request, bytes, .. } = change {
+                    let (own, rest) = payload.split_at(payload.len().min(*bytes as usize));
+                    all.push((request, own));
+                    payload = rest;
+                }
+            }
+            all.extend(then.as_ref().map(|request| (request, payload)));
+        }
+        _ => {}
+    }
+    all
+}
+
+/// Whether data begin nowhere in the tail of a file, not even cut off by its end.
+fn lacks(tail: &[u8], data: &[u8]) -> bool {
+    let head = &data[..data.len().min(HEAD_BYTES_MAX)];
+    (0..tail.len()).all(|at| tail[at..].iter().zip(head).any(|(one, other)| one != other))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::lacks;
+
+    #[test]
+    fn an_append_is_found_among_those_of_others_and_when_it_is_torn() {
+        assert!(lacks(b"", b"mine\n") && lacks(b"other\n", b"mine\n"));
+        assert!(!lacks(b"other\nmine\nother\n", b"mine\n"));
+        assert!(!lacks(b"other\nmi", b"mine\n"));
+    }
+}
