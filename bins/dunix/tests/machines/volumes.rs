@@ -1,9 +1,13 @@
 //! Volumes of several machines: whose node ends, and which outlive it.
 
 use crate::rig::{Keys, Link, Machine, disk};
-use crate::{UP, nodes_of, start, up};
+use crate::{UP, start, up};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
-use std::time::Instant;
+use std::{
+    io::{BufRead, BufReader, Write},
+    process::{Child, ChildStdout, Stdio},
+    time::Instant,
+};
 
 /// A volume's node ends: calls on its files fail at once, all else goes on.
 #[test]
@@ -58,6 +62,33 @@ fn on_both(machine: &Machine, script: &str) -> String {
     one
 }
 
+/// A shell that stays on its node.
+struct Job(Child, BufReader<ChildStdout>);
+
+impl Job {
+    fn on(machine: &Machine, node: &str) -> Job {
+        let shell = "DUNIX_PLACE=local exec bash 2>&1";
+        let mut command = machine.command(&["run", "--node", node, "--", "sh", "-c", shell]);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("runs");
+        let output = BufReader::new(child.stdout.take().expect("piped"));
+        Job(child, output)
+    }
+
+    /// Returns the lines that it prints, with blanks between them.
+    fn does(&mut self, script: &str) -> String {
+        writeln!(self.0.stdin.as_mut().expect("piped"), "{script}; echo END").expect("written");
+        let lines = (&mut self.1).lines().map(|line| line.expect("read"));
+        lines.take_while(|line| line != "END").collect::<Vec<_>>().join(" ")
+    }
+}
+
+impl Drop for Job {
+    /// The end of its input ends it.
+    fn drop(&mut self) {
+        let _ = self.0.wait();
+    }
+}
+
 /// Volumes outlive the fabric and each life of their nodes, with the numbers of their files.
 #[test]
 fn volumes_come_back_with_their_machines() {
@@ -102,16 +133,17 @@ fn volumes_come_back_with_their_machines() {
     assert_eq!(on_both(&one, look), before);
 
     // The second one is killed while somebody on the first works in its directory.
-    let script = "cd /far && DUNIX_PLACE=local exec sleep 4711.4";
-    let mut works =
-        one.command(&["run", "--node", "n1", "--", "sh", "-c", script]).spawn().expect("runs");
-    one.wait_until_prints(&["ps", "--json"], |json| nodes_of(json, "4711.4") == [1_u64]);
+    let mut job = Job::on(&one, "n1");
+    assert_eq!(job.does("cd /far; exec 3<f 4>.replaced"), "");
     drop(two);
     one.wait_until_prints(&["volume", "ls"], is_absent("far"));
+    std::fs::write(format!("{far}/.new"), "another\n").expect("written");
+    std::fs::rename(format!("{far}/.new"), format!("{far}/.replaced")).expect("renamed");
     let two = up(&link, &keys, 2);
     assert_eq!(on_both(&one, look), before);
-    one.dunix(&["run", "--", "pkill", "sleep"]);
-    works.wait().expect("wait");
+    assert!(job.does("(echo lost >&4)").ends_with("Stale file handle"));
+    assert_eq!(job.does("cat - .replaced <&3"), "of far another");
+    drop(job);
 
     // The first one is killed, and the second goes on: in its new life, and with later tables.
     drop(one);
@@ -221,15 +253,13 @@ impl Drop for Ramfs<'_> {
 /// Two machines have one directory, as on a file system that they share: when the node goes that serves it, the other one does.
 #[test]
 fn a_shared_directory_outlives_its_node() {
-    let link = Link::new(2);
-    let keys = Keys::new("failover", 2);
+    let link = Link::new(3);
+    let keys = Keys::new("failover", 3);
     let path = to_share(&keys, "data");
     // Like most that machines share, it has no idmapped mounts.
     let _mounted = Ramfs::on(&path);
     std::fs::write(format!("{path}/f"), "of both\n").expect("written");
-    let mut machines = [1, 2].map(|node| start(&link, &keys, node));
-    machines.iter_mut().for_each(|machine| machine.wait_until_says(UP));
-    let [one, two] = machines;
+    let [one, two, three] = [1, 2, 3].map(|node| up(&link, &keys, node));
     let create = ["volume", "create", "data", "--shared", "--path", &path];
     two.dunix(&create);
     one.dunix(&create);
@@ -245,13 +275,18 @@ fn a_shared_directory_outlives_its_node() {
     };
     assert!(serves("n2")(&one.dunix(&["volume", "ls"])));
 
-    // Somebody works there when the node is killed.
-    let script = "cd /data && DUNIX_PLACE=local exec sleep 4711.7";
-    let mut works =
-        one.command(&["run", "--node", "n1", "--", "sh", "-c", script]).spawn().expect("runs");
-    one.wait_until_prints(&["ps", "--json"], |json| nodes_of(json, "4711.7") == [1_u64]);
+    // Who works there when the node is killed goes on: at its successor, and elsewhere.
+    let (mut near, mut far) = (Job::on(&one, "n1"), Job::on(&one, "n3"));
+    let begin = "mkdir /data/a; cd /data/a; exec 3>>new; flock 3; echo 1 >&3; mv new log";
+    assert_eq!(far.does(begin), "");
+    assert_eq!(near.does("cd /data/a; mv ../a ../b; exec 3<log; cat <&3"), "1");
     drop(two);
     one.wait_until_prints(&["volume", "ls"], serves("n1"));
+    assert_eq!(far.does("echo 2 >&3; cat log"), "1 2");
+    assert_eq!(near.does("cat <&3; flock -n 3 || echo locked; echo 3 >> log"), "2 locked");
+    assert_eq!(far.does("echo 4 >&3; sync log; cat log"), "1 2 3 4");
+    assert_eq!(near.does("cat <&3"), "3 4");
+    drop((near, far));
     assert_eq!(one.dunix(&["run", "--", "sh", "-c", look]), before);
     one.dunix(&["run", "--", "sh", "-c", "echo goes on > /data/g"]);
 
@@ -261,8 +296,7 @@ fn a_shared_directory_outlives_its_node() {
     one.dunix(&["volume", "move", "data", "--node", "n2"]);
     assert!(serves("n2")(&one.dunix(&["volume", "ls"])));
     assert!(on_both(&one, &format!("{look} /data/g")).ends_with("goes on\n"));
-    one.dunix(&["run", "--", "pkill", "sleep"]);
-    works.wait().expect("wait");
+    three.end();
     two.end();
     one.end();
 }
