@@ -239,7 +239,7 @@ impl Header {
 pub enum Lane {
     /// Messages and calls of every other topic.
     Control,
-    /// Messages and calls of [`Topic::Files`], [`Topic::Volumes`] and [`Topic::Memory`]: what a program waits for when it touches memory.
+    /// Messages and calls of [`Topic::Files`], [`Topic::Volumes`], [`Topic::Mounts`] and [`Topic::Memory`]: what a program waits for when it touches memory.
     Files,
     /// Byte streams.
     Streams,
@@ -253,7 +253,7 @@ impl Lane {
     #[must_use]
     pub const fn of_topic(topic: Topic) -> Lane {
         match topic {
-            Topic::Files | Topic::Volumes | Topic::Memory => Lane::Files,
+            Topic::Files | Topic::Volumes | Topic::Mounts | Topic::Memory => Lane::Files,
             _ => Lane::Control,
         }
     }

@@ -223,7 +223,7 @@ impl Mounts {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        match self.0.runtime.spawn_blocking(work).await {
+        match self.0.callers.spawn_blocking(work).await {
             Ok(done) => done,
             // It panicked, which ends the daemon, or the runtime ends: nobody waits.
             Err(_) => std::future::pending().await,

@@ -123,7 +123,10 @@ pub struct Mounts(Arc<Inner>);
 struct Inner {
     mesh: Mesh,
     me: NodeId,
+    /// The mesh's: all workers of the caller's may wait for a volume that needs another node.
     runtime: Handle,
+    /// For what blocks.
+    callers: Handle,
     site: Arc<dyn Site>,
     /// Used at the founder only. Held while nodes follow a change.
     table: Mutex<Volumes>,
@@ -146,7 +149,7 @@ impl Mounts {
         site: Arc<dyn Site>,
         kept: Option<Kept>,
     ) -> io::Result<Mounts> {
-        let (mesh, runtime) = (mesh.clone(), Handle::current());
+        let (mesh, runtime, callers) = (mesh.clone(), mesh.runtime(), Handle::current());
         let mut table = Volumes::default();
         let others_went_on = kept.as_ref().is_some_and(|kept| kept.others_went_on);
         let kept = kept.map(|kept| Register::new(kept.store, Key::Volumes, VERSION));
@@ -162,8 +165,8 @@ impl Mounts {
         }
         let (table, here) = (Mutex::new(table), Mutex::default());
         let replaces_later = AtomicBool::new(false);
-        let mounts =
-            Mounts(Arc::new(Inner { mesh, me, runtime, site, table, kept, here, replaces_later }));
+        let inner = Inner { mesh, me, runtime, callers, site, table, kept, here, replaces_later };
+        let mounts = Mounts(Arc::new(inner));
         {
             // Who asks meanwhile waits.
             let volumes = &mut *mounts.0.table.lock().await;
@@ -381,9 +384,11 @@ impl Handler for Mounts {
     }
 
     fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
-        let call = dunix_wire::decode(&body)?;
+        let call: MountsCall = dunix_wire::decode(&body)?;
+        let blocks = matches!(call, MountsCall::Lend { .. });
+        let runtime = if blocks { &self.0.callers } else { &self.0.runtime };
         let mounts = self.clone();
-        self.0.runtime.spawn(async move {
+        runtime.spawn(async move {
             // Dropping the reply tells the peer that there is no answer.
             if let Some(answer) = mounts.answer(from, call).await {
                 reply.send(dunix_wire::encode(&answer));

@@ -16,6 +16,7 @@ use std::{
     sync::{
         Arc, Condvar, Mutex, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
+        mpsc,
     },
     time::Duration,
 };
@@ -113,6 +114,14 @@ fn start(node: &Node, number: u32, site: &Arc<Noted>, kept: Option<&Path>) -> Mo
     runtime.block_on(started).expect("a table")
 }
 
+/// Blocks a worker of a node's runtime, until the result is dropped.
+fn hold_worker(node: &Node) -> mpsc::SyncSender<()> {
+    let (hold, held) = mpsc::sync_channel::<()>(0);
+    node.runtime.as_ref().expect("it runs").spawn(async move { while held.recv().is_ok() {} });
+    hold.send(()).unwrap();
+    hold
+}
+
 #[test]
 fn all_nodes_follow_or_none() {
     let runtime = Runtime::new().unwrap();
@@ -196,6 +205,8 @@ fn what_a_node_cannot_take_over_it_takes_later() {
         runtime.block_on(mounts.create("data", source, |_, _| Ok(()))).unwrap();
     }
     here.refuses.store(true, Relaxed);
+    // As if both waited for a file of that volume.
+    let _workers = [hold_worker(&one), hold_worker(&one)];
     drop(two);
     assert_eq!(here.await_done(), ["take over 1"]);
 }
