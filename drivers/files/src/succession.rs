@@ -18,7 +18,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::{sync::oneshot, task::JoinSet, time::timeout};
+use tokio::{task::JoinSet, time::timeout};
 
 /// How long calls wait for a successor, from the first one on; then they fail until there is one. A shared file system may stall for a minute
 /// when one of its machines dies.
@@ -35,8 +35,6 @@ pub(crate) struct Standing {
     node: NodeId,
     /// That is a successor, which does not serve yet.
     is_passing: bool,
-    /// Its part, if the successor is this very node. The mount goes on to treat it as another one.
-    own: Option<Files>,
     /// Who may succeed, in this life or a later one; nobody unless the volume is mounted.
     servers: Vec<NodeId>,
     awaited_since: Option<Instant>,
@@ -46,7 +44,7 @@ pub(crate) struct Standing {
 impl Standing {
     pub(crate) fn new(node: NodeId) -> Standing {
         let (servers, unsent) = (Vec::new(), Vec::new());
-        Standing { node, is_passing: false, own: None, servers, awaited_since: None, unsent }
+        Standing { node, is_passing: false, servers, awaited_since: None, unsent }
     }
 }
 
@@ -109,19 +107,14 @@ impl Files {
         deadline: Duration,
     ) -> Result<Bytes, MeshError> {
         self.await_successor(None).await;
-        let (node, is_passing, own) = {
+        let (node, is_passing) = {
             let standing = self.0.standing.borrow();
-            (standing.node, standing.is_passing, standing.own.clone())
+            (standing.node, standing.is_passing)
         };
         if is_passing {
             return Err(MeshError::Unanswered(node));
         }
-        let Some(own) = own else { return self.0.link.ask(node, body, deadline).await };
-        let (reply, replied) = oneshot::channel::<Vec<u8>>();
-        // What this node has packed is not malformed.
-        let _ = own.handle(node, body.into(), move |answer| drop(reply.send(answer)));
-        let answer = timeout(deadline, replied).await.map_err(|_| MeshError::TimedOut(node))?;
-        answer.map(Bytes::from).map_err(|_| MeshError::Unanswered(node))
+        self.0.link.ask(node, body, deadline).await
     }
 
     /// Tells the authority something that needs no answer. To a successor it must not overtake what is reclaimed.
@@ -129,17 +122,16 @@ impl Files {
         let mut way = None;
         self.0.standing.send_if_modified(|standing| {
             if !standing.is_passing {
-                way = Some((standing.node, standing.own.clone()));
+                way = Some(standing.node);
             } else if standing.unsent.len() < UNSENT_MAX {
                 standing.unsent.push(notice.clone());
             }
             false
         });
-        let Some((node, own)) = way else { return };
-        let own = if self.0.authority.is_some() { Some(self) } else { own.as_ref() };
-        if let Some(own) = own {
+        let Some(node) = way else { return };
+        if self.0.authority.is_some() {
             // What this node has packed is not malformed.
-            let _ = own.notice(self.0.me, &pack(notice, &[]));
+            let _ = self.notice(self.0.me, &pack(notice, &[]));
         } else if let Err(error) = self.0.link.tell(node, pack(notice, &[])) {
             tracing::debug!(%error, ?notice, "a notice is lost with the link");
         }
@@ -176,14 +168,11 @@ impl Files {
         let Some(mount) = self.mounted() else { return };
         let mut unsent = Vec::new();
         mount.files.0.standing.send_if_modified(|standing| {
-            if standing.is_passing {
-                standing.own = self.0.authority.is_some().then(|| self.clone());
-                standing.awaited_since = None;
-                unsent = std::mem::take(&mut standing.unsent);
-            }
+            standing.awaited_since = None;
+            unsent = std::mem::take(&mut standing.unsent);
             std::mem::take(&mut standing.is_passing)
         });
-        unsent.iter().for_each(|notice| self.tell_authority(notice));
+        unsent.iter().for_each(|notice| mount.files.tell_authority(notice));
     }
 }
 
