@@ -430,10 +430,14 @@ impl Files {
                 authority.node_gone(node);
                 files.0.watches.end(node);
             } else if files.is_authority(node)
-                && !files.awaits_authority()
+                && !files.0.link.awaits_authority()
                 && let Some(mount) = files.mounted()
             {
-                mount.lose_authority();
+                if files.awaits_successor(None) {
+                    files.0.runtime.spawn(files.clone().outwait(node));
+                } else {
+                    mount.lose_authority();
+                }
             }
         })
     }

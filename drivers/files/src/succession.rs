@@ -20,7 +20,7 @@ use std::{
 };
 use tokio::{task::JoinSet, time::timeout};
 
-/// How long calls wait for a successor, from the first one on; then they fail until there is one. A shared file system may stall for a minute
+/// How long calls wait for a successor, from the death on; then they fail until there is one. A shared file system may stall for a minute
 /// when one of its machines dies.
 const SUCCEEDED_WITHIN: Duration = Duration::from_secs(90);
 /// How often it is looked meanwhile who is up.
@@ -98,6 +98,14 @@ impl Files {
                 });
                 let _ = timeout(LOOK_EVERY, news.changed()).await;
             }
+        }
+    }
+
+    /// Gives up what a node that is gone has lent, unless another one succeeds it in time.
+    pub(crate) async fn outwait(self, gone: NodeId) {
+        self.await_successor(None).await;
+        if self.authority_node() == gone {
+            self.lose_authority();
         }
     }
 
