@@ -274,6 +274,7 @@ impl Held {
             return;
         }
         self.named.remove(&ino);
+        self.sightings.note_evicted(ino);
         self.leased.remove(&ino);
         self.listed.remove(&ino);
         self.take_names(ino, None);

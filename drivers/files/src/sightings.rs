@@ -20,7 +20,7 @@ const SWEEP_MIN: usize = 4096;
 #[derive(Default)]
 pub(crate) struct Sightings {
     files: BTreeMap<Ino, Seen>,
-    /// How many the last sweep has left.
+    /// The fewest that there were since the last sweep.
     left: usize,
     last_handle: u64,
 }
@@ -64,6 +64,14 @@ impl Sightings {
         self.files.iter_mut().filter_map(|(ino, seen)| seen.written.take().map(|_| *ino)).collect()
     }
 
+    /// The kernel has given a number back. One that it may be about to get again is left to a sweep.
+    pub(crate) fn note_evicted(&mut self, ino: Ino) {
+        if self.files.get(&ino).is_some_and(|seen| seen.heard.elapsed() >= PASSED_ON_WITHIN) {
+            self.files.remove(&ino);
+            self.left = self.left.min(self.files.len());
+        }
+    }
+
     /// Drops those of which the kernel knows nothing.
     pub(crate) fn sweep(&mut self, knows: impl Fn(Ino) -> bool) {
         self.files.retain(|ino, seen| knows(*ino) || seen.heard.elapsed() < PASSED_ON_WITHIN);
@@ -82,5 +90,23 @@ impl Sightings {
         let next = self.files.range((Excluded(ino), Unbounded)).take(SIGHTINGS_MAX);
         let files = next.map(|(_, seen)| seen.sighting.clone()).collect();
         Heritage { files, last_handle: self.last_handle }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunix_wire::files::{Kind, Time};
+
+    #[test]
+    fn a_sighting_goes_with_its_inode_unless_it_is_new() {
+        let mut sightings = Sightings::default();
+        let (now, kind, at) = (Instant::now(), Kind::File, Time::default());
+        for (ino, heard) in [(Ino(7), now - PASSED_ON_WITHIN), (Ino(8), now + PASSED_ON_WITHIN)] {
+            let sighting = Sighting { ino, kind, at_host: ino.0, birth: 0, name: None, at };
+            sightings.files.insert(ino, Seen { sighting, heard, written: None });
+            sightings.note_evicted(ino);
+        }
+        assert_eq!(sightings.files.into_keys().collect::<Vec<_>>(), [Ino(8)]);
     }
 }

@@ -177,6 +177,12 @@ impl Places {
         self.alleged.contains_key(&ino)
     }
 
+    /// Whether that is so of any.
+    #[must_use]
+    pub fn has_alleged(&self) -> bool {
+        !self.alleged.is_empty()
+    }
+
     /// The host has such a file. An inherited number stands for it from now on, or for none if it was another's.
     pub fn prove(&mut self, id: HostId, kind: Kind, birth: u64) {
         let Some(ino) = self.ino_of(id) else { return };

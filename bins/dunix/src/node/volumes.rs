@@ -232,7 +232,7 @@ impl Site for GuestMounts {
     }
 
     fn lend_memory(&self, volume: VolumeId, bytes: u64) -> io::Result<()> {
-        self.volumes.serve(volume, Backing::Directory(make_memory(bytes, MEMORY_MODE)?))
+        self.volumes.serve(volume, Backing::Memory(make_memory(bytes, MEMORY_MODE)?))
     }
 
     fn serve_again(&self, volumes: &[Volume]) -> Vec<VolumeId> {

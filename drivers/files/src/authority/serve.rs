@@ -19,6 +19,8 @@ use tokio::runtime::Handle;
 pub enum Backing {
     /// Beneath a directory of this host: the open directory, or a socket that leads to its [steward](crate::steward).
     Directory(OwnedFd),
+    /// Beneath an open directory that ends with this node.
+    Memory(OwnedFd),
     /// Beneath a directory that is never written, and in another that has the changes. To be served within a tokio runtime.
     View(View),
     /// At a server that speaks 9P2000.L or 9P2000.
@@ -54,6 +56,7 @@ impl Backing {
                 Directory::serve(volume, Remote::new(root))?
             }
             Backing::Directory(root) => Directory::serve(volume, Host::new(root))?,
+            Backing::Memory(root) => Directory::serve_transient(volume, Host::new(root))?,
             Backing::View(view) => {
                 return Ok(crate::shared(view.open(volume)?, me, &Handle::current()));
             }

@@ -21,7 +21,7 @@ use rustix::{
     fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
     fs::{
         AtFlags, CWD, Dir, FallocateFlags, FileType, Gid, Mode, OFlags, RenameFlags, ResolveFlags,
-        SeekFrom, Stat, Timespec, Timestamps, Uid, XattrFlags,
+        SeekFrom, Stat, StatxFlags, Timespec, Timestamps, Uid, XattrFlags,
     },
 };
 use std::{fs::File, os::unix::fs::FileExt};
@@ -75,6 +75,18 @@ impl Store for Host {
     fn identity(&self, file: &File) -> Result<(HostId, Kind), Errno> {
         let stat = rustix::fs::fstat(file).map_err(errno)?;
         Ok((host_id(&stat), kind(&stat)?))
+    }
+
+    fn origin(&self, file: &File) -> Result<(HostId, Kind, u64), Errno> {
+        let wanted = StatxFlags::TYPE | StatxFlags::INO | StatxFlags::BTIME;
+        let stat = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, wanted).map_err(errno)?;
+        let id = (rustix::fs::makedev(stat.stx_dev_major, stat.stx_dev_minor), stat.stx_ino);
+        let kind = kind_of(FileType::from_raw_mode(stat.stx_mode.into())).ok_or(Errno::EIO)?;
+        if stat.stx_mask & StatxFlags::BTIME.bits() == 0 {
+            return Ok((id, kind, 0));
+        }
+        let whole = stat.stx_btime.tv_sec.cast_unsigned().wrapping_mul(1_000_000_000);
+        Ok((id, kind, whole.wrapping_add(stat.stx_btime.tv_nsec.into())))
     }
 
     fn attr(&self, file: &File) -> Result<Attr, Errno> {

@@ -6,20 +6,9 @@ use super::{Ask, Directory, Fail, Store};
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::HostId;
 use dunix_wire::files::{Errno, FileRequest, Heritage, OWN_HANDLE};
-use rustix::fs::{AtFlags, StatxFlags, statx};
 
 /// Greater handles are lies.
 const HANDLE_MAX: u64 = OWN_HANDLE / 2;
-
-/// When a file was made, in nanoseconds; 0 if the store does not tell.
-pub(super) fn birth<S: Store>(file: &S::File) -> u64 {
-    let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-    let stat = S::descriptor(file).and_then(|file| statx(file, "", flags, StatxFlags::BTIME).ok());
-    stat.filter(|stat| stat.stx_mask & StatxFlags::BTIME.bits() != 0).map_or(0, |stat| {
-        let whole = stat.stx_btime.tv_sec.cast_unsigned().wrapping_mul(1_000_000_000);
-        whole.wrapping_add(stat.stx_btime.tv_nsec.into())
-    })
-}
 
 impl<S: Store> Directory<S> {
     pub(super) fn take_heritage(&self, node: NodeId, heritage: &Heritage) {
@@ -35,7 +24,7 @@ impl<S: Store> Directory<S> {
             return Ok(());
         }
         let file = self.locate(ino)?;
-        let ((id, kind), birth) = (self.store.identity(&file)?, birth::<S>(&file));
+        let (id, kind, birth) = self.store.origin(&file)?;
         let places = &mut self.state().places;
         places.prove(id, kind, birth);
         places.file(ino).map(drop)

@@ -50,6 +50,8 @@ const DESCRIPTORS_SHARE: usize = 8;
 /// A directory that is served as a volume.
 pub(crate) struct Directory<S: Store> {
     store: S,
+    /// Whether mounts may go on with a next authority.
+    is_heritable: bool,
     /// Of what others change there, if the host tells that.
     news: Option<News>,
     /// Written to by who changes a name, an owner or a group.
@@ -111,6 +113,12 @@ impl<S: Store> Directory<S> {
         Ok(Arc::new(Directory::open(volume, store).map_err(io_error)?))
     }
 
+    /// As [`Directory::serve`], of files that end with this node.
+    pub(crate) fn serve_transient(volume: VolumeId, store: S) -> io::Result<Arc<dyn Serve>> {
+        let directory = Directory::open(volume, store).map_err(io_error)?;
+        Ok(Arc::new(Directory { is_heritable: false, ..directory }))
+    }
+
     fn open(volume: VolumeId, store: S) -> Result<Directory<S>, Errno> {
         let root = store.find(b".")?;
         let (id, kind) = store.identity(&root)?;
@@ -131,7 +139,14 @@ impl<S: Store> Directory<S> {
         };
         let (names, state) = (RwLock::new(()), Mutex::new(state));
         let news = S::descriptor(&root).and_then(|_| News::of(dunix_linux::fanotify::listen()));
-        Ok(Directory { store, news, names, state, started: Instant::now() })
+        Ok(Directory {
+            store,
+            is_heritable: S::IS_STEADY,
+            news,
+            names,
+            state,
+            started: Instant::now(),
+        })
     }
 
     fn state(&self) -> MutexGuard<'_, State<S>> {
@@ -316,7 +331,7 @@ impl<S: Store> Serve for Directory<S> {
     }
 
     fn sighting(&self, ino: Ino) -> Option<Sighting> {
-        S::IS_STEADY.then(|| self.state().places.sighting(ino, crate::host::now()))?
+        self.is_heritable.then(|| self.state().places.sighting(ino, crate::host::now()))?
     }
 
     fn inherit(&self, node: NodeId, heritage: &Heritage) {

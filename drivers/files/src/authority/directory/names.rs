@@ -2,7 +2,6 @@
 
 use super::{
     Ask, Directory, Outcome, State, Store, Verdict,
-    inherited::birth,
     store::{New, harmless},
 };
 use dunix_ids::{Ino, NodeId};
@@ -152,8 +151,7 @@ impl<S: Store> Ask<'_, S> {
 
     /// Tells of a file that has a name.
     fn found(self, at: At<'_>, file: &S::File, entry: bool) -> Result<(Attr, Lease), Errno> {
-        let (id, kind) = self.directory.store.identity(file)?;
-        let birth = birth::<S>(file);
+        let (id, kind, birth) = self.directory.store.origin(file)?;
         let mut state = self.directory.state();
         state.places.prove(id, kind, birth);
         let ino = state.saw(id, kind, at)?;
@@ -215,7 +213,9 @@ impl<S: Store> Ask<'_, S> {
     fn make(self, at: At<'_>, wish: &Wish<'_>) -> Result<Made, Errno> {
         let (store, dir) = (&self.directory.store, self.directory.folder(at.0)?);
         let file = store.make((&dir, at.1), &self.newcomer(&dir, wish)?)?;
-        self.directory.disinherit(store.identity(&file)?.0);
+        if self.directory.state().places.has_alleged() {
+            self.directory.disinherit(store.identity(&file)?.0);
+        }
         let recalls = self.changed(at);
         let (attr, lease) = self.found(at, &file, self.lend_name(at))?;
         Ok(Made { attr, lease, recalls })

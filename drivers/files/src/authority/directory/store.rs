@@ -27,6 +27,10 @@ pub(crate) trait Store: Send + Sync + 'static {
     fn child(&self, dir: &Self::File, name: &[u8]) -> Result<Self::File, Errno>;
     /// What the store knows a file by, and what it is.
     fn identity(&self, file: &Self::File) -> Result<(HostId, Kind), Errno>;
+    /// The same, and when it was made, in nanoseconds; 0 if the store does not tell.
+    fn origin(&self, file: &Self::File) -> Result<(HostId, Kind, u64), Errno> {
+        self.identity(file).map(|(id, kind)| (id, kind, 0))
+    }
     /// A file's attributes. The number is not filled in.
     fn attr(&self, file: &Self::File) -> Result<Attr, Errno>;
     /// Changes all attributes but the size.
