@@ -1,7 +1,7 @@
 //! Volumes of several machines: whose node ends, and which outlive it.
 
 use crate::rig::{Keys, Link, Machine, disk};
-use crate::{UP, start, up};
+use crate::{UP, start, start_with_fault, up};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use std::{
     io::{BufRead, BufReader, Write},
@@ -62,13 +62,17 @@ fn on_both(machine: &Machine, script: &str) -> String {
     one
 }
 
-/// A shell that stays on its node.
+/// A program that runs until its input ends.
 struct Job(Child, BufReader<ChildStdout>);
 
 impl Job {
+    /// A shell that stays on its node.
     fn on(machine: &Machine, node: &str) -> Job {
         let shell = "DUNIX_PLACE=local exec bash 2>&1";
-        let mut command = machine.command(&["run", "--node", node, "--", "sh", "-c", shell]);
+        Job::of(machine.command(&["run", "--node", node, "--", "sh", "-c", shell]))
+    }
+
+    fn of(mut command: std::process::Command) -> Job {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("runs");
         let output = BufReader::new(child.stdout.take().expect("piped"));
         Job(child, output)
@@ -299,6 +303,44 @@ fn a_shared_directory_outlives_its_node() {
     three.end();
     two.end();
     one.end();
+}
+
+/// The authority is killed in the midst of a call of a program that never pauses. All that has succeeded is there, once and in its order.
+#[test]
+fn a_program_works_through_the_death_of_its_volumes_node() {
+    let link = Link::new(3);
+    let keys = Keys::new("books", 3);
+    let path = to_share(&keys, "data");
+    let [one, mut two, three] = [1, 2, 3].map(|node| up(&link, &keys, node));
+    for machine in [&one, &two] {
+        machine.dunix(&["volume", "create", "data", "--shared", "--path", &path]);
+    }
+    one.dunix(&["run", "--", "mkdir", "/data"]);
+    one.dunix(&["volume", "mount", "data", "/data"]);
+    for (point, machine, failures_max) in [
+        ("fsync.asked", &one, 0),
+        ("create.asked", &three, 0),
+        ("rename.asked", &three, 1),
+        ("write.asked", &one, 1),
+        ("write.told", &three, 2),
+    ] {
+        two.end();
+        two = start_with_fault(&link, &keys, 2, point);
+        two.wait_until_says(UP);
+        one.dunix(&["volume", "move", "data", "--node", "n2"]);
+        let mut command = machine.command(&["run", "--local", "--", "/usr/bin/python3", "-Bc"]);
+        command.arg(include_str!("books.py")).arg(format!("/data/{point}"));
+        let mut job = Job::of(command);
+        job.1.read_line(&mut String::new()).expect("it begins");
+        assert!(two.has_crashed(), "it does not get to {point}");
+        assert!(job.0.wait().expect("wait").success(), "{point}");
+        let failed = std::io::read_to_string(&mut job.1).expect("read");
+        assert!(failed.lines().count() <= failures_max, "{point}: {failed}");
+        two.wait_until_says(UP);
+    }
+    for machine in [two, three, one] {
+        machine.end();
+    }
 }
 
 /// A machine shares what its root has said, as long as it is there and the fabric has a volume for it.

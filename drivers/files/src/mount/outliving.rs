@@ -3,7 +3,10 @@
 //! Nobody knows which of those were carried out. Invariant: what would be another change the second time is asked again only if the files show
 //! that it has not been made.
 
-use super::{Mount, telling::Heard};
+use super::{
+    Mount,
+    telling::{Heard, answer_of},
+};
 use crate::{REQUEST_DEADLINE, once::is_made_once};
 use bytes::Bytes;
 use dunix_ids::{Ino, VolumeId};
@@ -30,32 +33,52 @@ enum Sign<'a> {
 impl Mount {
     /// Calls the authority; if that dies meanwhile, its successor.
     pub(super) async fn call(&self, call: &FileCall, payload: &[u8]) -> Heard {
+        let error = match self.call_once(call, payload).await {
+            Ok(heard) => return Ok(heard),
+            Err(error) => error,
+        };
+        Box::pin(self.call_successor(error, call, payload)).await.map_err(|error| {
+            tracing::warn!(%error, "the authority's node gives no answer");
+            Errno::EIO
+        })
+    }
+
+    async fn call_successor(
+        &self,
+        mut error: MeshError,
+        call: &FileCall,
+        payload: &[u8],
+    ) -> Result<(FileAnswer, Bytes), MeshError> {
+        let (mut call, mut payload, mut is_in_doubt) = (call.clone(), payload.to_vec(), false);
         // Each further round takes another death.
-        let error = loop {
-            let error = match self.call_once(call, payload).await {
-                Ok(heard) => return Ok(heard),
-                Err(error) => error,
-            };
-            let (MeshError::Broken(lost) | MeshError::Unreachable(lost)) = error else {
-                break error;
-            };
-            if self.files.authority_node() == lost && !self.files.awaits_successor(Some(lost)) {
-                break error;
+        while let MeshError::Broken(lost) | MeshError::Unreachable(lost) = error {
+            if !self.files.awaits_successor(Some(lost)) && self.files.authority_node() == lost {
+                break;
             }
             // Before the successor can tell of other files by these names.
-            let sign = self.first_sign(call, payload);
+            let asked = requests(&call, &payload);
+            let signs: Vec<_> = asked.into_iter().map(|(it, data)| self.sign(it, data)).collect();
             self.files.await_successor(Some(lost)).await;
             if self.files.authority_node() == lost {
-                break error;
+                break;
             }
-            if let Some(sign) = sign
-                && Box::pin(self.shows(sign)).await != Some(true)
-            {
-                break error;
+            let was_sent = matches!(error, MeshError::Broken(_));
+            let doubts = if was_sent { self.doubts(signs).await } else { Vec::new() };
+            if let FileCall::Changes(_, changes, then) = &mut call {
+                let mut doubts = doubts.into_iter();
+                payload = self.leave_out(changes, &payload, &mut doubts);
+                is_in_doubt |= then.take_if(|_| doubts.next() == Some(true)).is_some();
+            } else if doubts.contains(&true) {
+                break;
             }
-        };
-        tracing::warn!(%error, "the authority's node gives no answer");
-        Err(Errno::EIO)
+            match self.call_once(&call, &payload).await {
+                // The changes are told; the question that went along with them fails.
+                Ok(_) if is_in_doubt => return Ok(answer_of(Err(Errno::EIO))),
+                Ok(heard) => return Ok(heard),
+                Err(next) => error = next,
+            }
+        }
+        Err(error)
     }
 
     async fn call_once(
@@ -80,9 +103,42 @@ impl Mount {
         Ok((answer, body.slice(at..)))
     }
 
-    /// Changes are made in their order: without the first there is no later one.
-    fn first_sign<'a>(&self, call: &'a FileCall, payload: &'a [u8]) -> Option<Sign<'a>> {
-        requests(call, payload).into_iter().find_map(|(request, data)| self.sign(request, data))
+    /// Says of each request whether it must not be asked again, up to the first that was not carried out: no later one was.
+    async fn doubts(&self, signs: Vec<Option<Sign<'_>>>) -> Vec<bool> {
+        let mut doubts = Vec::new();
+        for sign in signs {
+            let is_made_once = sign.is_some();
+            if let Some(sign) = sign
+                && self.shows(sign).await == Some(true)
+            {
+                break;
+            }
+            doubts.push(is_made_once);
+        }
+        doubts
+    }
+
+    /// Takes out the changes that are in doubt, as their writers will hear. Returns the payload without theirs.
+    fn leave_out(
+        &self,
+        changes: &mut Vec<Change>,
+        mut payload: &[u8],
+        doubts: &mut impl Iterator<Item = bool>,
+    ) -> Vec<u8> {
+        let mut kept = Vec::new();
+        changes.retain(|change| {
+            let Change::Made { request, bytes, .. } = change else { return true };
+            let own = payload.split_off(..*bytes as usize).unwrap_or_default();
+            let is_in_doubt = doubts.next() == Some(true);
+            if is_in_doubt {
+                request.inodes().for_each(|ino| self.delegated().note_loss(ino));
+            } else {
+                kept.extend_from_slice(own);
+            }
+            !is_in_doubt
+        });
+        kept.extend_from_slice(payload);
+        kept
     }
 
     /// `None`: it may be made twice.
@@ -162,9 +218,7 @@ fn requests<'a>(call: &'a FileCall, mut payload: &'a [u8]) -> Vec<(&'a FileReque
         FileCall::Changes(_, changes, then) => {
             for change in changes {
                 if let Change::Made { request, bytes, .. } = change {
-                    let (own, rest) = payload.split_at(payload.len().min(*bytes as usize));
-                    all.push((request, own));
-                    payload = rest;
+                    all.push((request, payload.split_off(..*bytes as usize).unwrap_or_default()));
                 }
             }
             all.extend(then.as_ref().map(|request| (request, payload)));
