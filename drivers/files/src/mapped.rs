@@ -16,10 +16,18 @@
 //!
 //! Whose kernel cuts a file writes nothing of it back until that is answered, and drops what lies beyond the new end by itself: of its
 //! pages none are recalled.
+//!
+//! A kernel writes pages back up to the end of the file that it has heard of last, and does not ask. So it is told how far another
+//! node's change reaches, before that is acknowledged. Not under the seal: it waits for the last page then, which may be being filled.
 
-use crate::{Files, RECALL_DEADLINE, serving::asked_for_path};
+use crate::{
+    Files, RECALL_DEADLINE,
+    authority::{Effort, Served},
+    serving::asked_for_path,
+};
 use dunix_ids::{Ino, NodeId};
-use dunix_wire::files::{FileRequest, OpenMode, Recall, SetAttr};
+use dunix_wire::files::{FileReply, FileRequest, OpenMode, Recall, SetAttr};
+use rustix::fs::FallocateFlags;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -131,6 +139,45 @@ impl Files {
             drop(closed);
             tokio::time::sleep(FILLS_TIME).await;
         }
+    }
+}
+
+/// What other nodes that map a file are to hear after a request that may have made it longer. May block.
+pub(crate) fn outgrown_ends(
+    authority: &Served,
+    from: NodeId,
+    request: &FileRequest,
+    reply: &FileReply,
+) -> Vec<(NodeId, Recall)> {
+    let Some(ino) = data_of(request).last() else { return Vec::new() };
+    let size = || {
+        let look = authority.answer(from, &FileRequest::Getattr { ino }, &[], Effort::Any).ok()?;
+        let Ok(FileReply::Attr(attr, _)) = look.answer.result else { return None };
+        Some(attr.size)
+    };
+    let tell = |(node, _)| Some((node, Recall::End(ino, reach(request, reply, size)?)));
+    authority.store.mappings(ino, Some(from)).into_iter().filter_map(tell).collect()
+}
+
+/// How long a request has made its file at least. Not its `size` where less will do: a cut may overtake the word of it.
+fn reach(
+    request: &FileRequest,
+    reply: &FileReply,
+    size: impl FnOnce() -> Option<u64>,
+) -> Option<u64> {
+    match (request, reply) {
+        (FileRequest::Write { append: true, .. }, _) => size(),
+        (
+            FileRequest::Write { offset, .. } | FileRequest::CopyRange { to_offset: offset, .. },
+            FileReply::Written(bytes),
+        ) if *bytes > 0 => offset.checked_add(u64::from(*bytes)),
+        (FileRequest::Fallocate { offset, length, mode, .. }, _)
+            if mode.cast_unsigned() & FallocateFlags::KEEP_SIZE.bits() == 0 =>
+        {
+            offset.checked_add(*length)
+        }
+        (FileRequest::Setattr { set, .. }, _) => set.size,
+        _ => None,
     }
 }
 

@@ -127,7 +127,7 @@ impl Mount {
         self.begin_recall(recalls);
         for recall in recalls {
             match *recall {
-                Recall::Pages(ino) | Recall::Attr(ino) => {
+                Recall::End(ino, _) | Recall::Pages(ino) | Recall::Attr(ino) => {
                     let lent = self.held().leased.remove(&ino);
                     self.give_back_open(ino);
                     self.forget_inode(*recall, lent);
@@ -308,6 +308,7 @@ impl Mount {
     fn drop_inode(&self, recall: Recall) -> bool {
         let Some((caches, _)) = self.kernel.get() else { return true };
         let known = match recall {
+            Recall::End(ino, bytes) => caches.lengthen(ino, bytes),
             Recall::Pages(ino) | Recall::Listing(ino) => caches.drop_pages(ino),
             Recall::Attr(ino) => caches.drop_attr(ino),
             Recall::Names(..) | Recall::AllNames(_) | Recall::Delegation(_) => return true,

@@ -10,7 +10,7 @@ use crate::{
     Files, RECALL_DEADLINE,
     authority::{Again, Done, Effort, Outcome, Served},
     faults, host,
-    mapped::Closed,
+    mapped::{Closed, outgrown_ends},
     once::is_made_once,
     only_reads,
 };
@@ -119,6 +119,9 @@ impl Files {
         match outcome {
             Ok(mut outcome) => {
                 faults::reach(&request, "asked");
+                if let Ok(reply) = &outcome.answer.result {
+                    outcome.recalls.extend(outgrown_ends(authority, from, &request, reply));
+                }
                 if from != self.0.me && !only_reads(&request) {
                     outcome.answer.room = Some(authority.room(from));
                     authority.anticipate(from, &request, &mut outcome.answer);

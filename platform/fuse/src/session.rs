@@ -5,7 +5,7 @@ use crate::{
 };
 use dunix_ids::Ino;
 use fuser::{Config, InitFlags, KernelConfig, SessionACL};
-use rustix::fd::OwnedFd;
+use rustix::fd::{AsFd, OwnedFd};
 use std::{
     io,
     sync::{Arc, Mutex, OnceLock},
@@ -18,6 +18,8 @@ const NOTIFY_INVAL_ENTRY: i32 = 3;
 const EXPIRE_ONLY: u32 = 1;
 /// Code of `FUSE_NOTIFY_INVAL_INODE`. `fuser` hides that the kernel does not know the inode.
 const NOTIFY_INVAL_INODE: i32 = 2;
+/// Code of `FUSE_NOTIFY_STORE`.
+const NOTIFY_STORE: i32 = 4;
 /// Since 7.44 a listing may fill the caller's buffer; before it was one page.
 const LONG_LISTINGS_MINOR: u32 = 44;
 
@@ -74,6 +76,24 @@ impl Caches {
         self.drop_inode(ino, -1, 0)
     }
 
+    /// Has the kernel take a file to have at least so many bytes. Waits for the page of the last one, if that is being read. Returns
+    /// whether the kernel knows the inode.
+    ///
+    /// Only a store of bytes does that, which would replace what a mapping has there. So the last byte is announced and withheld:
+    /// the kernel sets the size before it fetches any (`fuse_notify_store`).
+    ///
+    /// # Errors
+    /// The connection is gone.
+    pub fn lengthen(&self, ino: Ino, bytes: u64) -> io::Result<bool> {
+        let Some(last) = bytes.checked_sub(1) else { return self.drop_attr(ino) };
+        let mut body = [0; 25];
+        body[..8].copy_from_slice(&self.node_id(ino).to_ne_bytes());
+        body[8..16].copy_from_slice(&last.to_ne_bytes());
+        body[16..20].copy_from_slice(&1_u32.to_ne_bytes());
+        let message = notification(NOTIFY_STORE, &body)?;
+        is_known(dunix_linux::withheld::write_but_last(self.device.as_fd(), &message))
+    }
+
     /// Has the kernel ask again what a name leads to, when it is next used. Waits for changes of the
     /// directory's names, and for questions about them, that this node has under way.
     ///
@@ -102,11 +122,7 @@ impl Caches {
         body[..8].copy_from_slice(&self.node_id(ino).to_ne_bytes());
         body[8..16].copy_from_slice(&from.to_ne_bytes());
         body[16..].copy_from_slice(&bytes.to_ne_bytes());
-        match self.notify(NOTIFY_INVAL_INODE, &body) {
-            Ok(()) => Ok(true),
-            Err(rustix::io::Errno::NOENT) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
+        is_known(self.notify(NOTIFY_INVAL_INODE, &body))
     }
 
     /// The kernel's number of an inode.
@@ -114,16 +130,29 @@ impl Caches {
         if ino == Ino::ROOT && self.root == Root::BehindPorch { porch::ROOT.0 } else { ino.0 }
     }
 
-    /// Writes a `fuse_out_header` with the code in place of an error, and its body, at once.
     fn notify(&self, code: i32, body: &[u8]) -> rustix::io::Result<()> {
-        let mut message = Vec::with_capacity(16 + body.len());
-        message.extend_from_slice(&0_u32.to_ne_bytes());
-        message.extend_from_slice(&code.to_ne_bytes());
-        message.extend_from_slice(&0_u64.to_ne_bytes());
-        message.extend_from_slice(body);
-        let bytes = u32::try_from(message.len()).map_err(|_| rustix::io::Errno::INVAL)?;
-        message[..4].copy_from_slice(&bytes.to_ne_bytes());
-        rustix::io::write(&self.device, &message).map(|_| ())
+        rustix::io::write(&self.device, &notification(code, body)?).map(|_| ())
+    }
+}
+
+/// A `fuse_out_header` with the code in place of an error, and its body: to be written at once.
+fn notification(code: i32, body: &[u8]) -> rustix::io::Result<Vec<u8>> {
+    let mut message = Vec::with_capacity(16 + body.len());
+    message.extend_from_slice(&0_u32.to_ne_bytes());
+    message.extend_from_slice(&code.to_ne_bytes());
+    message.extend_from_slice(&0_u64.to_ne_bytes());
+    message.extend_from_slice(body);
+    let bytes = u32::try_from(message.len()).map_err(|_| rustix::io::Errno::INVAL)?;
+    message[..4].copy_from_slice(&bytes.to_ne_bytes());
+    Ok(message)
+}
+
+/// Whether the kernel knows the inode of which it was notified.
+fn is_known(notified: rustix::io::Result<()>) -> io::Result<bool> {
+    match notified {
+        Ok(()) => Ok(true),
+        Err(rustix::io::Errno::NOENT) => Ok(false),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -53,6 +53,7 @@ pub mod transparent;
 pub mod treatment;
 pub mod userfault;
 pub mod waiting_call;
+pub mod withheld;
 
 /// An error of the host kernel.
 pub use rustix::io::Errno;

@@ -233,7 +233,8 @@ impl Prefetched {
                     self.names.retain(|(of, _), _| *of != dir);
                     self.guesses.forget(dir);
                 }
-                Recall::Pages(ino)
+                Recall::End(ino, _)
+                | Recall::Pages(ino)
                 | Recall::Attr(ino)
                 | Recall::Listing(ino)
                 | Recall::Delegation(ino) => {
