@@ -4,7 +4,8 @@ use core::ffi::CStr;
 
 /// Asked for with fgetxattr(2): the file is about to be mapped with `MAP_SHARED` for writing (mmap(2)). Its file
 /// system has what is written there seen by others, for as long as the file is open for writing here. Others say that
-/// there is no such attribute.
+/// there is no such attribute. From then on the kernel is told when other nodes make the file longer; the asker looks at its size
+/// afterwards, for what they did before.
 pub const MAPS: &CStr = c"system.dunix.maps";
 
 /// As [`MAPS`], of a directory that is about to be watched, or has something that is (inotify(7)): its file system has the kernel

@@ -53,6 +53,7 @@ pub(crate) const CLOSE_RANGE: u64 = 436;
 
 pub(crate) const AT_FDCWD: u64 = (-100_i64).cast_unsigned();
 pub(crate) const O_RDWR: u64 = 2;
+pub(crate) const SEEK_END: u64 = 2;
 pub(crate) const O_NOCTTY: u64 = 0o400;
 pub(crate) const O_CLOEXEC: u64 = 0o2_000_000;
 

@@ -242,7 +242,7 @@ pub(crate) fn map(
                 let args = [mapping.start, bytes, protection, flags, fd, *offset];
                 batch.room(1, 0).must(doing(mapping), MMAP, args);
             }
-            backing => map_one(batch.room(5, 4300), mapping, backing, &mut open),
+            backing => map_one(batch.room(6, 4300), mapping, backing, &mut open),
         }
     }
     close(batch.room(1, 0), &mut open);
@@ -335,6 +335,8 @@ fn map_one<'a>(
     if matches!(backing, Backing::Shared { writable: true, .. }) {
         let name = script.put(tree::MAPS.to_bytes_with_nul());
         script.may(FGETXATTR, [0, name, 0, 0, 0, 0]);
+        // Has the kernel ask for the size.
+        script.may(LSEEK, [0, 0, SEEK_END, 0, 0, 0]);
     }
     let args = [start, bytes, protection, flags | kind, 0, offset];
     script.must("mapping a file", MMAP, args);

@@ -44,6 +44,8 @@ impl Node {
                     let link = format!("/proc/self/fd/{}", file.as_raw_fd());
                     // Not every file system knows it.
                     let _ = rustix::fs::getxattr(link, tree::MAPS, &mut [0_u8; 0][..]);
+                    // Has the kernel ask for the size.
+                    let _ = rustix::fs::fstat(&file);
                 }
             });
             told.await.map_err(|_| Errno::NOMEM)?;

@@ -245,6 +245,8 @@ fn map_beside_others(args: [u64; 6], since: (u64, u32)) -> Answer {
     if told.is_err() {
         return Answer::PassOn;
     }
+    // Has the kernel ask for the size.
+    let _ = host::fstat(fd);
     // SAFETY: the guest's own call.
     let mapped = unsafe { host::call(nr::MMAP, args) };
     match mapped {

@@ -1,7 +1,8 @@
 //! Programs that move themselves from node to node between their steps, and say what they say on the host, where they stay.
 
 use super::scripts::{same_everywhere, same_with};
-use dunix_conformance::{Lab, Scenario, Verdict, amount};
+use super::volumes::Mounted;
+use dunix_conformance::{Lab, Scenario, Scratch, Verdict, amount};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("ends_that_the_parent_closes_get_relays", |lab| belated(lab, "closed")),
@@ -297,6 +298,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("copies_take_what_was_appended", |lab| contested(lab, "grown")),
     Scenario::new("mappings_show_what_was_appended", |lab| contested(lab, "outgrown")),
+    Scenario::new("stores_behind_a_former_end_last", stores_behind_a_former_end_last),
     Scenario::new("sockets_left_behind_answer_alike", |lab| odd(lab, "sockets")),
     Scenario::new("relayed_bytes_are_no_errors", |lab| odd(lab, "errors")),
     Scenario::new("streams_left_behind_do_not_seek", |lab| odd(lab, "unseekable")),
@@ -491,6 +493,17 @@ fn odd(lab: &Lab, case: &str) -> Verdict {
 
 fn contested(lab: &Lab, case: &str) -> Verdict {
     same_here(lab, include_str!("contested.py"), case)
+}
+
+/// mmap(2): whoever has made the file longer; on the tree and on a directory.
+fn stores_behind_a_former_end_last(lab: &Lab) -> Verdict {
+    let shared = Scratch::new()?;
+    let path = shared.path().display().to_string();
+    let volume = Mounted::new(lab, "lengthened", &["--node", "n1", "--path", &path])?;
+    let folders = format!(". {}", volume.path);
+    let found = lab.script("--local", &script(include_str!("lengthened.py"), &folders)?)?;
+    volume.remove()?;
+    if found.stdout == "ended with 0\n" { Ok(()) } else { Err(found.to_string()) }
 }
 
 /// Not compared with the host: Linux promises no order.
