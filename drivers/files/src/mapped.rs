@@ -19,6 +19,7 @@
 //!
 //! A kernel writes pages back up to the end of the file that it has heard of last, and does not ask. So it is told how far another
 //! node's change reaches, before that is acknowledged. Not under the seal: it waits for the last page then, which may be being filled.
+//! A cut may overtake that word, and is not told at all: the authority leaves out what is written back beyond the end.
 
 use crate::{
     Files, RECALL_DEADLINE,
@@ -159,7 +160,7 @@ pub(crate) fn outgrown_ends(
     authority.store.mappings(ino, Some(from)).into_iter().filter_map(tell).collect()
 }
 
-/// How long a request has made its file at least. Not its `size` where less will do: a cut may overtake the word of it.
+/// How long a request has made its file at least. Its `size` is looked at only where the request does not tell.
 fn reach(
     request: &FileRequest,
     reply: &FileReply,

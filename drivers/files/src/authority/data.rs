@@ -82,10 +82,12 @@ impl Ask<'_> {
     pub(super) fn write(self, ino: Ino, offset: u64, how: How, data: &[u8]) -> Verdict {
         let (number, this) = (self.number, self.unnumbered());
         let file = this.writer(ino, Keep::All)?;
+        let write = |part: &[u8]| {
+            file.write_at(part, offset).map_err(|error| crate::host::io_errno(&error))
+        };
         let written = match number {
-            _ if !how.append => {
-                file.write_at(data, offset).map_err(|error| crate::host::io_errno(&error))?
-            }
+            _ if how.from_cache => write_back(length_of(&file)?, offset, data, write)?,
+            _ if !how.append => write(data)?,
             None => this.body(ino)?.append(|| write_at_end(&file, data))?,
             Some(number) => this.append_once(ino, number, &file, data)?,
         };
@@ -100,7 +102,7 @@ impl Ask<'_> {
     fn append_once(self, ino: Ino, number: u64, file: &File, data: &[u8]) -> Result<usize, Fail> {
         let body = self.body(ino)?;
         let written = body.append_alone(|| {
-            let size = file.metadata().map_err(|error| crate::host::io_errno(&error))?.len();
+            let size = length_of(file)?;
             let there =
                 self.authority.torn.written((self.from, number), (file, size), data).unwrap_or(0);
             let data = &data[there..];
@@ -336,7 +338,40 @@ fn read_cached(file: &File, data: &mut [u8], offset: u64) -> Result<usize, Fail>
     }
 }
 
+fn length_of(file: &File) -> Result<u64, Errno> {
+    Ok(file.metadata().map_err(|error| crate::host::io_errno(&error))?.len())
+}
+
+/// Has pages of a mapping written up to the `size` of their file: their kernel may not have heard of a cut. The rest counts as written.
+pub(super) fn write_back(
+    size: u64,
+    offset: u64,
+    pages: &[u8],
+    write: impl FnOnce(&[u8]) -> Result<usize, Errno>,
+) -> Result<usize, Errno> {
+    let bytes = usize::try_from(size.saturating_sub(offset)).unwrap_or(usize::MAX).min(pages.len());
+    let written = write(&pages[..bytes])?;
+    Ok(if written == bytes { pages.len() } else { written })
+}
+
 /// Appends; the host's lock of the file makes it one step, whoever else appends.
 pub(super) fn write_at_end(file: &File, data: &[u8]) -> Result<usize, Errno> {
     rustix::io::pwritev2(file, &[IoSlice::new(data)], 0, ReadWriteFlags::APPEND).map_err(errno)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_is_written_back_beyond_the_end() {
+        for (size, kept) in [(0, ""), (10, ""), (12, "pa"), (14, "page"), (u64::MAX, "page")] {
+            let write = |part: &[u8]| {
+                assert_eq!(part, kept.as_bytes());
+                Ok(part.len())
+            };
+            assert_eq!(write_back(size, 10, b"page", write), Ok(4));
+        }
+        assert_eq!(write_back(12, 10, b"page", |_| Ok(1)), Ok(1), "the disk is full");
+    }
 }

@@ -298,7 +298,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("copies_take_what_was_appended", |lab| contested(lab, "grown")),
     Scenario::new("mappings_show_what_was_appended", |lab| contested(lab, "outgrown")),
-    Scenario::new("stores_behind_a_former_end_last", stores_behind_a_former_end_last),
+    Scenario::new("stores_behind_a_former_end_last", |lab| {
+        resized(lab, "lengthened", include_str!("lengthened.py"))
+    }),
+    Scenario::new("stores_undo_no_cut", |lab| {
+        resized(lab, "shortened", include_str!("shortened.py"))
+    }),
     Scenario::new("sockets_left_behind_answer_alike", |lab| odd(lab, "sockets")),
     Scenario::new("relayed_bytes_are_no_errors", |lab| odd(lab, "errors")),
     Scenario::new("streams_left_behind_do_not_seek", |lab| odd(lab, "unseekable")),
@@ -495,13 +500,13 @@ fn contested(lab: &Lab, case: &str) -> Verdict {
     same_here(lab, include_str!("contested.py"), case)
 }
 
-/// mmap(2): whoever has made the file longer; on the tree and on a directory.
-fn stores_behind_a_former_end_last(lab: &Lab) -> Verdict {
+/// mmap(2): whoever has changed the size of the file; on the tree and on a directory.
+fn resized(lab: &Lab, name: &'static str, program: &str) -> Verdict {
     let shared = Scratch::new()?;
     let path = shared.path().display().to_string();
-    let volume = Mounted::new(lab, "lengthened", &["--node", "n1", "--path", &path])?;
+    let volume = Mounted::new(lab, name, &["--node", "n1", "--path", &path])?;
     let folders = format!(". {}", volume.path);
-    let found = lab.script("--local", &script(include_str!("lengthened.py"), &folders)?)?;
+    let found = lab.script("--local", &script(program, &folders)?)?;
     volume.remove()?;
     if found.stdout == "ended with 0\n" { Ok(()) } else { Err(found.to_string()) }
 }

@@ -3,7 +3,10 @@
 use super::{Ask, Directory, Handle, OpenFile, Outcome, State, Store, Verdict};
 use crate::{
     HANDLES_MAX,
-    authority::{access_of, data::COPY_BYTES_MAX},
+    authority::{
+        access_of,
+        data::{COPY_BYTES_MAX, write_back},
+    },
 };
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::Access;
@@ -140,7 +143,14 @@ impl<S: Store> Ask<'_, S> {
         data: &[u8],
     ) -> Verdict {
         let file = self.data(ino, true)?;
-        let written = self.directory.store.write(&file, (!append).then_some(offset), data)?;
+        let store = &self.directory.store;
+        let write = |part: &[u8]| store.write(&file, (!append).then_some(offset), part);
+        // A server may not tell the present size of what is open.
+        let written = if from_cache && S::IS_STEADY {
+            write_back(store.attr(&file)?.size, offset, data, write)?
+        } else {
+            write(data)?
+        };
         let changed = self.directory.state().holders.changed_data(ino, self.from, from_cache);
         let written = u32::try_from(written).map_err(|_| Errno::EIO)?;
         let outcome = Outcome::of(FileReply::Written(written)).changing(ino, changed);
