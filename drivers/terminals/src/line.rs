@@ -1,5 +1,6 @@
 //! Pseudo-terminals of one devpts: which one a descriptor belongs to, and making new ones.
 
+use dunix_guest_abi::PTS_MAJOR;
 use dunix_job_control::TerminalId;
 use rustix::fs::{CWD, FileType, Gid, Mode, OFlags, Uid, fchown, fcntl_getfl, fstat, major, minor};
 use rustix::io::Errno;
@@ -8,8 +9,6 @@ use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-/// Device number (major) of the slaves of a devpts (Linux `Documentation/admin-guide/devices.txt`).
-const SLAVE_MAJOR: u32 = 136;
 /// Device number of `/dev/ptmx`.
 const MASTER: (u32, u32) = (5, 2);
 
@@ -41,7 +40,7 @@ impl Devpts {
             return Err(Errno::NOTTY);
         }
         match (major(stat.st_rdev), minor(stat.st_rdev)) {
-            (SLAVE_MAJOR, number) => Ok((TerminalId(number), Side::Slave)),
+            (PTS_MAJOR, number) => Ok((TerminalId(number), Side::Slave)),
             MASTER => Ok((master_number(fd)?, Side::Master)),
             _ => Err(Errno::NOTTY),
         }

@@ -76,6 +76,13 @@ impl Stat {
         (self.file_type() == FileType::CharacterDevice).then(|| major_and_minor(self.rdev))
     }
 
+    /// The number of a pseudo-terminal, if this is its slave.
+    #[must_use]
+    pub fn terminal_number(&self) -> Option<u32> {
+        let [major, minor] = self.character_device()?;
+        u32::try_from(minor).ok().filter(|_| major == u64::from(dunix_guest_abi::PTS_MAJOR))
+    }
+
     /// The same as the words of `struct statx` (statx(2)).
     #[must_use]
     pub fn extended(&self) -> [u64; 32] {
@@ -111,6 +118,7 @@ mod tests {
         let stat =
             Stat { dev, nlink: 1, mode: 0o020_620, uid: 7, gid: 5, rdev, mtime, ..Stat::default() };
         assert_eq!(stat.character_device(), Some([136, 300]));
+        assert_eq!(stat.terminal_number(), Some(300));
         let words = stat.extended();
         assert_eq!(words[2..4], [7 << 32 | 1, 0o020_620 << 32 | 5]);
         assert_eq!(words[14..18], [1_700_000_000, 5, 300 << 32 | 0x88, 24 << 32]);

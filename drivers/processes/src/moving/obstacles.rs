@@ -4,6 +4,7 @@ use super::image::refusal_of;
 use super::mappings::{areas_of, has_bound_pages, unmovable};
 use crate::host;
 use crate::node::Node;
+use dunix_guest_abi::PTS_MAJOR;
 use dunix_ids::Pid;
 use dunix_keeper::protocol::common_device;
 use dunix_linux::shortage::numbers_in;
@@ -40,7 +41,7 @@ fn is_own_device(host_pid: u32, fd: i32) -> bool {
     let is_own = |stat: rustix::fs::Stat| match FileType::from_raw_mode(stat.st_mode) {
         FileType::CharacterDevice => {
             let is_terminal =
-                matches!((major(stat.st_rdev), minor(stat.st_rdev)), (136..=143, _) | (5, 2));
+                matches!((major(stat.st_rdev), minor(stat.st_rdev)), (PTS_MAJOR, _) | (5, 2));
             !is_terminal && common_device(&stat).is_none()
         }
         kind => kind == FileType::BlockDevice,

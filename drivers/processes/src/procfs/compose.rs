@@ -5,6 +5,8 @@ use super::descriptors::{DESCRIBED, descriptor_in};
 use super::place::{FILES, LINKS};
 use crate::host::{ADMINISTER, is_removed, link, with_removal};
 use crate::node::Node;
+use dunix_guest_abi::PTS_MAJOR;
+use dunix_guest_abi::arena::join_device;
 use dunix_guest_abi::proc_text::{MOUNT_GROWTH_BYTES, Names, mountinfo, stat, status};
 use dunix_ids::Pid;
 use dunix_linux::Errno;
@@ -23,9 +25,6 @@ use std::sync::Arc;
 const TICKS: u64 = 100;
 /// By how much a text grows at most when it is rewritten.
 const GROWTH_BYTES: usize = 512;
-/// The first major number of pseudo-terminals, and how many each has.
-const TERMINAL_MAJOR: u32 = 136;
-const TERMINAL_MINORS: u32 = 256;
 
 /// What the fabric knows of a process.
 pub(super) struct About {
@@ -61,7 +60,7 @@ impl About {
             tracer: self.tracer.map_or(0, Pid::get),
             group: process.pgid.get(),
             session: process.sid.get(),
-            terminal: self.terminal.map_or(0, |(pts, _)| device_of(pts)),
+            terminal: self.terminal.map_or(0, |(pts, _)| join_device(PTS_MAJOR, pts)),
             foreground: self.terminal.map_or(-1, |(_, group)| group.get().cast_signed()),
             start_ticks: if started == 0 { 0 } else { since.saturating_mul(TICKS) },
             used_ticks: [
@@ -428,12 +427,6 @@ fn listed(names: impl Iterator<Item = String>) -> Vec<u8> {
 /// A time of getrusage(2) in ticks.
 fn ticks(seconds: u64, micros: u64) -> u64 {
     seconds.saturating_mul(TICKS).saturating_add(micros / (1_000_000 / TICKS))
-}
-
-/// The device of a pseudo-terminal, as `stat` has it.
-fn device_of(pts: u32) -> u32 {
-    let (major, minor) = (TERMINAL_MAJOR + pts / TERMINAL_MINORS, pts % TERMINAL_MINORS);
-    major << 8 | minor
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use crate::moving::Objects;
 use crate::node::Node;
 use crate::procfs::is_process_folder;
 use dunix_guest_abi::doorbell::{REMOTE_FD_WORDS, REMOTE_FDS};
-use dunix_guest_abi::tree;
+use dunix_guest_abi::{PTS_MAJOR, tree};
 use dunix_ids::{NodeId, ObjectId};
 use dunix_keeper::protocol::common_device;
 use dunix_linux::{Errno, kcmp, notices};
@@ -498,8 +498,7 @@ impl Capture {
             let flags = fcntl_getfl(fd)?.bits();
             return Ok(Some(DescriptorKind::Device { path: path.to_vec(), flags }));
         }
-        let group @ 136..=143 = major(stat.st_rdev) else { return Ok(None) };
-        let pts = (group - 136) * 256 + minor(stat.st_rdev);
+        let (PTS_MAJOR, pts) = (major(stat.st_rdev), minor(stat.st_rdev)) else { return Ok(None) };
         self.leave_for_calls(fd, stat, RemoteKind::Terminal { pts }).map(Some)
     }
 

@@ -26,7 +26,7 @@ use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result, aimed, plain_calls, terminal_calls};
 use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind};
 use dunix_wire::processes::{CallArguments, CallExtra, CallOutcome, CallerJob, RemoteCallRequest};
-use rustix::fs::{FileType, Mode, OFlags, SeekFrom, fstat, major, minor};
+use rustix::fs::{FileType, Mode, OFlags, SeekFrom, fstat, minor};
 use rustix::net::sockopt;
 use rustix::pipe::{PipeFlags, SpliceFlags, pipe_with, tee};
 use rustix::pty::OpenptFlags;
@@ -507,8 +507,7 @@ impl Node {
     }
 
     pub(super) fn keep_terminal(&self, from: NodeId, terminal: OwnedFd) -> Result<Done> {
-        let device = rustix::fs::fstat(&terminal)?.st_rdev;
-        let pts = major(device).saturating_sub(FIRST_MAJOR) * 256 + minor(device);
+        let pts = minor(fstat(&terminal)?.st_rdev);
         let (ready, what) = (ready_now(&terminal), RemoteKind::Terminal { pts });
         let object = Object::new(terminal, Purpose::Calls(what), Vec::new());
         let object = self.homes.keep(object, from)?;
@@ -516,9 +515,6 @@ impl Node {
         Ok(CallOutcome { extra, ..CallOutcome::default() })
     }
 }
-
-/// First major number of the terminals of devpts.
-const FIRST_MAJOR: u32 = 136;
 
 pub(super) fn failed(errno: Errno) -> CallOutcome {
     CallOutcome { value: -i64::from(errno.raw_os_error()), ..CallOutcome::default() }

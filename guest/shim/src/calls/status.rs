@@ -221,18 +221,12 @@ pub(super) fn terminal_number(
     context: &Context,
     fd: i32,
 ) -> Result<Option<u32>, Errno> {
-    const FIRST_MAJOR: u64 = 136;
-    const MAJORS: u64 = 8;
-    const MINORS: u64 = 256;
     if !thread.process().remote.has(fd) {
         return Ok(None);
     }
-    let stat = match remote::status(thread, context.mask, fd) {
-        Ok(stat) => stat,
-        Err(Errno::EINTR) => return Err(Errno::EINTR),
-        Err(_) => return Ok(None),
-    };
-    let Some([major, minor]) = stat.character_device() else { return Ok(None) };
-    let is_terminal = (FIRST_MAJOR..FIRST_MAJOR + MAJORS).contains(&major);
-    Ok(is_terminal.then(|| host::uint_arg((major - FIRST_MAJOR) * MINORS + minor)))
+    match remote::status(thread, context.mask, fd) {
+        Ok(stat) => Ok(stat.terminal_number()),
+        Err(Errno::EINTR) => Err(Errno::EINTR),
+        Err(_) => Ok(None),
+    }
 }

@@ -192,14 +192,13 @@ fn is_controlling(thread: &Thread, fd: i32) -> bool {
 /// Whether `fd` is the slave of a pseudo-terminal of this node: a master's bytes are anybody's, and a home checks for itself. What is none
 /// is remembered until it is closed.
 fn is_slave(thread: &Thread, fd: i32) -> bool {
-    const SLAVE_MAJOR: u64 = 136;
     let known = &thread.process().no_terminals;
     if (known.has(fd) && !Thread::shares_files()) || thread.process().remote.has(fd) {
         return false;
     }
     let look = || {
         let stat = host::identity(host::fd_arg(fd)).ok()?;
-        Some(matches!(stat.character_device(), Some([SLAVE_MAJOR, _])))
+        Some(stat.terminal_number().is_some())
     };
     let found = look();
     if found == Some(false) {
