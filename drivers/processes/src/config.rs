@@ -188,7 +188,7 @@ pub enum PlaceWish {
     /// Nothing: the fabric's policy decides.
     #[default]
     Policy,
-    /// `local`: on the node that it is on.
+    /// `local`: on the node that it is on; also for later programs, unless their environment asks for something else.
     Local,
     /// `spread`: every exec on the next node in turn.
     Spread,

@@ -13,11 +13,15 @@ use std::sync::Arc;
 
 impl Node {
     pub(crate) fn handle_exec(self: &Arc<Node>, call: DoorbellCall) {
-        let (request, ticket) = match read_request(&call, self.ids_base) {
+        let (request, mut ticket) = match read_request(&call, self.ids_base) {
             Ok(read) => read,
             Err(errno) => return call.refuse(errno),
         };
         let Ok(caller) = call.caller() else { return call.refuse(Errno::SRCH) };
+        let wish = |state: &State| Some(state.locals.get(&caller.pid)?.wish);
+        if ticket.wish == PlaceWish::Policy && self.look(wish) == Some(PlaceWish::Local) {
+            ticket.wish = PlaceWish::Local;
+        }
         self.child_executes(caller.pid);
         if ticket.exe.held().is_some_and(|exe| self.may_give_privileges(exe)) {
             return self.look_for_privileges(call, request, ticket);
