@@ -303,6 +303,11 @@ pub const OP_LEARN_SIZE: u64 = 64;
 pub const OP_AWAIT_PAGES: u64 = 65;
 /// Is answered when the kernel has taken those pages of the caller that it had refused. Returns 1 if further ones may be on their way, else 0.
 pub const OP_AWAIT_PLACING: u64 = 66;
+/// `F_SETOWN_EX`, where the description is: `a1` = fd, `a2` = `F_OWNER_*`, `a3` = a number of the fabric, or 0. May return [`REMOTE_ANEW`].
+pub const OP_SET_OWNER: u64 = 67;
+/// `F_GETOWN_EX`: `a1` = fd, `a2` and `a3` = what the host says of it. Returns `F_OWNER_*` in the upper half and the fabric's number in the
+/// lower, or [`REMOTE_ANEW`].
+pub const OP_OWNER: u64 = 68;
 /// Before sendmsg(2) of a descriptor of a regular file: `a1` = fd. Shared memory stays then where who receives it looks for it.
 pub const OP_SENT: u64 = 54;
 /// The caller has a socket tell who sends (unix(7), `SO_PASSCRED`): those of other nodes are asked who they are from now on.

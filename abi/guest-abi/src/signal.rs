@@ -14,8 +14,21 @@ pub const SI_USER: i32 = 0;
 pub const SI_TKILL: i32 = -6;
 /// Sent by the kernel.
 pub const SI_KERNEL: i32 = 128;
-/// Tells that a lease is being broken.
-pub const POLL_MSG: i32 = 3;
+/// Tells of a descriptor, by a signal that has codes of its own.
+pub const SI_SIGIO: i32 = -5;
+
+/// The owner of a description is a thread (fcntl(2), `F_SETOWN_EX`).
+pub const F_OWNER_TID: u32 = 0;
+/// It is a process.
+pub const F_OWNER_PID: u32 = 1;
+/// It is a process group.
+pub const F_OWNER_PGRP: u32 = 2;
+
+/// Whether a signal for the owner of a description has `si_band` and `si_fd`: from `POLL_IN` to `POLL_HUP`.
+#[must_use]
+pub const fn names_descriptor(code: i32) -> bool {
+    matches!(code, 1..=6 | SI_SIGIO)
+}
 
 /// Turns a real `si_code` that a kernel refuses into the private one.
 #[must_use]

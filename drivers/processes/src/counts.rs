@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 /// The doorbell's operations, and what they are called in counts.
-const OPERATIONS: [(u64, &str); 64] = [
+const OPERATIONS: [(u64, &str); 66] = [
     (OP_START, "start"),
     (OP_FORK_PREPARE, "fork_prepare"),
     (OP_FORK_DONE, "fork_done"),
@@ -73,6 +73,8 @@ const OPERATIONS: [(u64, &str); 64] = [
     (OP_LEARN_SIZE, "learn_size"),
     (OP_AWAIT_PAGES, "await_pages"),
     (OP_AWAIT_PLACING, "await_placing"),
+    (OP_SET_OWNER, "set_owner"),
+    (OP_OWNER, "owner"),
 ];
 /// What an operation without a name is counted as: a guest may ask anything.
 const OTHER: &str = "other";

@@ -2,7 +2,7 @@
 
 use crate::call::errno_of;
 use crate::node::{Node, Pending, RootEnd};
-use dunix_guest_abi::signal::{POLL_MSG, SI_KERNEL, SI_TKILL, encode};
+use dunix_guest_abi::signal::{SI_KERNEL, SI_TKILL, encode};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::signal::{Payload, queue_to_process, queue_to_thread, send_to_process};
 use dunix_proc_table::{Effect, HostTarget, Note, SIGCONT, Token};
@@ -10,8 +10,6 @@ use dunix_wire::processes::{Answer, Errno, ProcMessage, ProcessesMessage, Signal
 use dunix_wire::{Topic, encode as encode_message};
 use std::os::fd::AsFd;
 
-/// `POLLIN`, `POLLRDNORM` and `POLLMSG`.
-const BAND_OF_LEASES: u32 = 0x441;
 /// `si_code` of what kill(2) sends.
 const SI_USER: i32 = 0;
 
@@ -200,8 +198,8 @@ fn payload(info: SignalInfo, pid: u32, uid: u32) -> Payload {
         SignalInfo::Queued { value, .. } => Payload { value, ..plain(0) },
         SignalInfo::Kernel => Payload { pid: 0, uid: 0, ..plain(SI_KERNEL) },
         // `si_band` lies where senders are, `si_fd` where values do.
-        SignalInfo::Lease { fd } => {
-            Payload { pid: BAND_OF_LEASES, value: fd.cast_unsigned().into(), ..plain(POLL_MSG) }
+        SignalInfo::Descriptor { code, band, fd } => {
+            Payload { pid: band, uid: 0, value: fd.cast_unsigned().into(), ..plain(code.into()) }
         }
         SignalInfo::Child { pid, uid, code, status, ticks } => Payload {
             code: encode(code),

@@ -21,6 +21,7 @@ mod config;
 mod counts;
 mod cpu_limit;
 mod effects;
+mod heralds;
 mod host;
 mod inspect;
 mod launch;

@@ -9,6 +9,7 @@ use crate::call::{Caller, DoorbellCall};
 use crate::children::Nursery;
 use crate::config::{Decision, Extension, PlaceWish, Policy};
 use crate::counts::Counts;
+use crate::heralds::Heralds;
 use crate::inspect::{EVENTS_KEPT, ProcessEvent};
 use crate::launch::Launching;
 use crate::limits::Limits;
@@ -87,6 +88,8 @@ pub(crate) struct Node {
     pub(crate) correspondents: Correspondents,
     /// Who sends to sockets from other nodes.
     pub(crate) senders: Senders,
+    /// Who owns descriptions for others.
+    pub(crate) heralds: Heralds,
     /// Descriptors in messages of relayed sockets.
     pub(crate) bearings: Bearings,
     /// Pages of processes that leave.
@@ -373,6 +376,7 @@ impl Node {
             passing: Passing::default(),
             correspondents: Correspondents::default(),
             senders: Senders::default(),
+            heralds: Heralds::default(),
             bearings: Bearings::default(),
             offers: Offers::default(),
             page_threads,

@@ -440,10 +440,14 @@ impl Program {
     }
 
     fn descriptor_flags(&mut self) {
-        // F_GETFD, F_SETFD, F_GETFL, F_SETFL.
+        // F_GETFD, F_SETFD, F_GETFL; F_SETFL without `O_ASYNC`.
         self.emit(LOAD, 0, 0, at_arg(1));
-        self.emit(GREATER_EQUAL, 0, 2, 1);
-        self.emit(GREATER_EQUAL, 1, 0, 5);
+        self.emit(GREATER_EQUAL, 0, 6, 1);
+        self.emit(GREATER_EQUAL, 5, 0, 5);
+        self.emit(EQUAL, 0, 3, 4);
+        self.emit(LOAD, 0, 0, at_arg(2));
+        self.emit(AND, 0, 0, low(crate::fcntl::O_ASYNC));
+        self.emit(EQUAL, 0, 1, 0);
         self.allow_or_trap();
     }
 }

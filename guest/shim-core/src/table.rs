@@ -28,7 +28,7 @@ pub enum Class {
     Futex,
     /// ioctl(2): trapped if the request is one of terminals, or about the owner of a socket.
     Terminal,
-    /// fcntl(2): native if it only reads or sets flags.
+    /// fcntl(2): native if it only reads flags, or sets others than `O_ASYNC`.
     DescriptorFlags,
     /// getsockopt(2): trapped for `SO_PEERCRED`.
     PeerCredentials,
@@ -240,7 +240,7 @@ table! {
     69 MSGSND Trap, "waits, and no handler of its restarts it";
     70 MSGRCV Trap, "waits, and no handler of its restarts it";
     71 MSGCTL Trap, "names processes";
-    72 FCNTL DescriptorFlags, "locks and owners name processes, duplicates are tracked; flags alone are not";
+    72 FCNTL DescriptorFlags, "locks and owners name processes, duplicates are tracked; flags alone are not, but O_ASYNC gives a terminal an owner";
     73 FLOCK Trap, "the fabric keeps who may lock a file; waits for other holders";
     74 FSYNC Native, "a file operation: interrupted only before any effect";
     75 FDATASYNC Native, "a file operation: interrupted only before any effect";

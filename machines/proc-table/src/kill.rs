@@ -79,6 +79,19 @@ impl ProcTable {
         self.finish();
     }
 
+    /// A signal whose sender need not run here, or at all. Answers as [`ProcTable::kill`].
+    pub fn kill_for(
+        &mut self,
+        now: Duration,
+        token: Token,
+        target: KillTarget,
+        request: SignalRequest,
+    ) {
+        self.begin(now);
+        self.kill_as(Some(token), target, request);
+        self.finish();
+    }
+
     fn kill_as(&mut self, token: Option<Token>, target: KillTarget, request: SignalRequest) {
         if request.signal > SIGNAL_MAX {
             if let Some(token) = token {

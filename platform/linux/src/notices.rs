@@ -1,11 +1,11 @@
 //! Whom the kernel signals about an open file description, and how (fcntl(2), "Managing signals").
 
 use crate::{Result, check};
+use dunix_guest_abi::signal::F_OWNER_PGRP;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 const F_GETSIG: libc::c_int = 11;
 const F_GETOWN_EX: libc::c_int = 16;
-const F_OWNER_PGRP: u32 = 2;
 
 /// The process or thread that is signalled; `None` for nobody, and for a group.
 ///
@@ -19,6 +19,16 @@ pub fn owner(file: BorrowedFd<'_>) -> Result<Option<u32>> {
     })?;
     let [kind, id] = owner;
     Ok((kind != F_OWNER_PGRP && id != 0).then_some(id))
+}
+
+/// Has a process signalled, as far as the calling thread's user may; 0 is nobody.
+///
+/// # Errors
+/// Those of `F_SETOWN`.
+pub fn set_owner(file: BorrowedFd<'_>, pid: u32) -> Result<()> {
+    // SAFETY: numbers only.
+    check(unsafe { libc::syscall(libc::SYS_fcntl, file.as_raw_fd(), libc::F_SETOWN, pid) })
+        .map(drop)
 }
 
 /// The signal that was chosen in the place of a plain SIGIO, if one was.

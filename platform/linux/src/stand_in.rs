@@ -17,9 +17,9 @@ use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI32, AtomicU32, Ordering};
 
-const STACK_BYTES: usize = 64 * 1024;
+pub(crate) const STACK_BYTES: usize = 64 * 1024;
 /// As waitpid(2) names children whose end sends no signal.
-const ALL_CHILDREN: u32 = libc::__WALL.cast_unsigned();
+pub(crate) const ALL_CHILDREN: u32 = libc::__WALL.cast_unsigned();
 /// No outcome yet; else it is 0 or an errno.
 const NONE: i32 = -1;
 
@@ -139,7 +139,7 @@ fn as_process(make: &(dyn Fn() -> Result<()> + Sync), begins: impl FnOnce(u32)) 
 
 /// # Safety
 /// The new process uses the stack and the argument until it ends, and the memory of this one, `errno` of this thread included.
-unsafe fn begin(
+pub(crate) unsafe fn begin(
     run: extern "C" fn(*mut libc::c_void) -> libc::c_int,
     stack: &mut [u128],
     argument: *mut libc::c_void,

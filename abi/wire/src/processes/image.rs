@@ -283,6 +283,15 @@ pub enum CallArguments {
         request: u32,
         argument: i32,
     },
+    /// `F_SETOWN_EX` of the caller's descriptor `fd`, with his real and effective user.
+    SetOwner {
+        kind: u32,
+        id: Option<Pid>,
+        users: [u32; 2],
+        fd: i32,
+    },
+    /// `F_GETOWN_EX`: the kind is in the upper half of the outcome's value.
+    Owner,
     /// fstat(2); the outcome's data is x86-64's `struct stat`.
     Status,
     /// A call that does not wait, with its number, its arguments after the descriptor, and the

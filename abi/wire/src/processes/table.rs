@@ -68,7 +68,7 @@ pub enum Answer {
 /// Who sends a signal, for the permission check of kill(2).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Sender {
-    /// `None`: the fabric itself (terminals, hang-ups), always permitted, shown as pid 0.
+    /// `None`: the fabric itself (terminals, hang-ups, descriptors), shown as pid 0.
     pub pid: Option<Pid>,
     pub uid: u32,
     pub euid: u32,
@@ -91,8 +91,8 @@ pub enum SignalInfo {
     Kernel,
     /// SIGCHLD about this child; `code` is `CLD_*`, `ticks` as in [`ChildChange::Ended`].
     Child { pid: Pid, uid: u32, code: i32, status: i32, ticks: [u32; 2] },
-    /// Somebody breaks the lease of this descriptor (fcntl(2), `F_SETSIG`): `POLL_MSG`.
-    Lease { fd: i32 },
+    /// A descriptor is ready, or its lease is being broken (fcntl(2), `F_SETSIG`); `code` is `POLL_*`.
+    Descriptor { code: i8, band: u32, fd: i32 },
 }
 
 /// A signal on its way.

@@ -268,7 +268,7 @@ fn image_of(node: &Node, fd: &OwnedFd, stat: &Stat) -> Result<Option<SocketImage
         return Ok(None);
     }
     let events = PollFlags::from_bits_retain(ready_now(fd));
-    let is_plain = !flags.contains(OFlags::ASYNC)
+    let is_plain = !flags.contains(OFlags::ASYNC) && !node.heralds.own(fd)
         && FAMILIES.contains(&sockopt::socket_domain(fd)?)
         // What is over has nothing to bring.
         && !events.intersects(PollFlags::ERR | PollFlags::HUP)

@@ -155,6 +155,7 @@ fn describe(
     for ((image, (number, state)), socket) in images.iter_mut().zip(ends).zip(taken) {
         let flags = fcntl_getfl(socket)?;
         if flags.contains(OFlags::ASYNC)
+            || node.heralds.own(socket)
             || sockopt::socket_passcred(socket)?
             || peer_has_name(socket)
             || option_of(socket, PEEK_OFFSET)? != (-1_i32).to_ne_bytes()

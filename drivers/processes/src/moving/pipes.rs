@@ -134,7 +134,7 @@ fn describe(
     relay: Option<&Arc<Relay>>,
 ) -> Result<Option<(u64, PipeImage)>, Errno> {
     for &(pid, number) in ends.readers.iter().chain(&ends.writers) {
-        let flags = fcntl_getfl(host::take_fd(pid, number)?)?;
+        let flags = node.heralds.flags_of(host::take_fd(pid, number)?)?;
         if flags.intersects(OFlags::DIRECT | OFlags::ASYNC) {
             return Ok(None);
         }

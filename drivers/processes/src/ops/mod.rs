@@ -49,6 +49,8 @@ impl Node {
             OP_MOUNTED => self.handle_mounted(call),
             OP_KILL => self.handle_kill(call),
             OP_TGKILL => self.handle_tgkill(call),
+            OP_SET_OWNER => self.handle_set_owner(call),
+            OP_OWNER => self.handle_owner(call),
             OP_GETPPID => self.handle_getppid(call),
             OP_GETPGID => self.handle_getpgid(call),
             OP_SETPGID => self.handle_setpgid(call),

@@ -27,7 +27,7 @@ use dunix_wire::processes::rehoming::PipeLink;
 use dunix_wire::processes::relay::{Direction, EndImage};
 use dunix_wire::processes::resident::{ConnectionImage, PipeImage};
 use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, ProcessesMessage};
-use rustix::fs::{OFlags, fcntl_getfl};
+use rustix::fs::OFlags;
 use rustix::net::AddressFamily;
 use rustix::net::sockopt::{Timeout, socket_domain, socket_oobinline, socket_timeout};
 use std::os::fd::{AsFd, OwnedFd};
@@ -138,7 +138,7 @@ impl Node {
         times: u32,
     ) -> Option<(u64, Box<EndImage>)> {
         let object = self.homes.get_staying(serial)?;
-        let (file, flags) = (object.file()?, fcntl_getfl(&object.original).ok()?);
+        let (file, flags) = (object.file()?, self.heralds.flags_of(&object.original).ok()?);
         let special = OFlags::NONBLOCK | OFlags::ASYNC | OFlags::DIRECT | OFlags::PATH;
         let only_writes =
             |link: &Option<Link>| matches!(link, Some(Link::Inlet(_) | Link::Intake(..)));

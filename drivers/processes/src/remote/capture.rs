@@ -449,6 +449,9 @@ impl Capture {
             FileType::Fifo | FileType::Socket if is_handle(fd) => {
                 self.describe_file(fd, stat, true)
             }
+            FileType::Fifo | FileType::Socket if self.offer.node.heralds.own(fd) => {
+                Err(unmovable("one that signals others (F_SETOWN)"))
+            }
             FileType::Fifo if !is_anonymous(fd) => self.leave_for_calls(fd, stat, RemoteKind::Pipe),
             FileType::Fifo => self.describe_pipe(fd, stat, None),
             FileType::Socket if self.is_pidfd(stat) => {

@@ -13,6 +13,7 @@ use super::waiting::{Waiting, until_cancelled};
 use super::watch::Demand;
 use super::watch::ready_now;
 use crate::config::PortCall;
+use crate::heralds::Owner;
 use crate::host;
 use crate::moving::{key_of_file, memory_name};
 use crate::node::Node;
@@ -251,6 +252,16 @@ impl Node {
                 done.unwrap_or(Err(Errno::IO))
             }
             CallArguments::Status => self.status(&object),
+            CallArguments::SetOwner { kind, id, users, fd } => {
+                let (node, owner) =
+                    (self.clone(), id.map(|id| Owner { kind, id, users, fd: Some(fd) }));
+                let set = move || node.set_owner(object.original.as_fd(), owner);
+                self.runtime.spawn_blocking(set).await.unwrap_or(Err(Errno::IO)).map(|()| value(0))
+            }
+            CallArguments::Owner => {
+                let value = self.owner_of(object.original.as_fd()).await?;
+                Ok(CallOutcome { value, ..CallOutcome::default() })
+            }
             CallArguments::Poll { events } => Ok(value(usize::from(ready_among(&object, events)))),
             CallArguments::Terminal { request: number, argument } => {
                 let call = (request.pid, Job::from(request.job), number, argument);

@@ -10,7 +10,7 @@ use super::fdinfo;
 use crate::host;
 use dunix_linux::kcmp;
 use dunix_wire::processes::image::DescriptorKind;
-use rustix::fs::{OFlags, Stat, fcntl_getfl};
+use rustix::fs::{OFlags, Stat};
 use rustix::io::ioctl_fionread;
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -35,7 +35,7 @@ impl Capture {
         };
         let is_it = self.carries_much(number, fd)
             && is_anonymous(fd)
-            && !fcntl_getfl(fd)?.intersects(OFlags::NONBLOCK | OFlags::ASYNC)
+            && !node.heralds.flags_of(fd)?.intersects(OFlags::NONBLOCK | OFlags::ASYNC)
             // One that has a relay takes that along if it may.
             && self.remote.relays_of(stat).is_empty()
             && self.has_end_alone(number, fd, stat);

@@ -25,6 +25,9 @@ use tokio::sync::oneshot;
 /// How often a lease is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 const SIGIO: u8 = 29;
+const POLL_MSG: i8 = 3;
+/// `POLLIN`, `POLLRDNORM` and `POLLMSG`.
+const BAND_OF_LEASES: u32 = 0x441;
 
 /// How far a lease is broken; each step is signalled.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -101,7 +104,10 @@ impl Holder {
 
     fn signal(&self, node: &Node) {
         let (signal, info) = match notices::signal(self.description.as_fd()) {
-            Ok(Some(signal)) => (signal, SignalInfo::Lease { fd: self.number }),
+            Ok(Some(signal)) => (
+                signal,
+                SignalInfo::Descriptor { code: POLL_MSG, band: BAND_OF_LEASES, fd: self.number },
+            ),
             _ => (SIGIO, SignalInfo::Kernel),
         };
         node.with(|state, now| state.table.notify(now, self.pid, signal, info));

@@ -90,7 +90,8 @@ impl Node {
         let is_known = now.inlets.iter().all(|inlet| known.inlets.contains(inlet))
             && (&now.called, &now.outlets) == (&known.called, &known.outlets);
         let special = OFlags::DIRECT | OFlags::ASYNC | OFlags::PATH;
-        let is_plain = |end| fcntl_getfl(end).is_ok_and(|flags| !flags.intersects(special));
+        let is_plain =
+            |end| self.heralds.flags_of(end).is_ok_and(|flags| !flags.intersects(special));
         if !is_known || !ends.iter().all(is_plain) {
             return None;
         }

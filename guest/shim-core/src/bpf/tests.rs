@@ -91,7 +91,9 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
         Class::Terminal => {
             native(low(second) & 0xff00 != 0x5400 && !(0x8901..=0x8904).contains(&low(second)))
         }
-        Class::DescriptorFlags => native((1..=4).contains(&low(second))),
+        Class::DescriptorFlags => native(
+            (1..=3).contains(&low(second)) || (low(second) == 4 && low(third) & 0o20_000 == 0),
+        ),
         Class::PeerCredentials => native(low(third) != 17),
         Class::PassCredentials => native(low(third) != 16),
         Class::Watch => native(low(second) != 1),
@@ -275,6 +277,7 @@ fn arguments_decide_where_the_class_says_so() {
     assert_eq!(guest(nr::IOCTL, [0, 0x8912, 0, 0, 0, 0]), RET_ALLOW);
     assert_eq!(guest(nr::FCNTL, [0, 2, 0, 0, 0, 0]), RET_ALLOW);
     assert_eq!(guest(nr::FCNTL, [0, 4, 0, 0, 0, 0]), RET_ALLOW);
+    assert_eq!(guest(nr::FCNTL, [0, 4, 0o20_000, 0, 0, 0]), RET_TRAP);
     assert_eq!(guest(nr::FCNTL, [0, 5, 0, 0, 0, 0]), RET_TRAP);
     assert_eq!(guest(nr::GETSOCKOPT, [0, 1, 17, 0, 0, 0]), RET_TRAP);
     assert_eq!(guest(nr::GETRANDOM, [0, 256, 0, 0, 0, 0]), RET_ALLOW);

@@ -4,20 +4,16 @@
 //! duplicates inside the process, lost by all at fork and when descriptors are sent.
 
 use super::remote::Attempt;
-use super::{Answer, fifo, lease, nameless, spread, terminal};
+use super::{Answer, fifo, lease, nameless, owner, spread, terminal};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
 use crate::doorbell::ring;
-use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::process::Process;
 use crate::restart::{self, Earlier};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{OP_REMOTE_FD, REMOTE_FD_WORDS};
-use dunix_shim_core::fcntl::{
-    F_DUPFD, F_DUPFD_CLOEXEC, F_GETOWN, F_GETOWN_EX, F_SETFD, F_SETOWN, F_SETOWN_EX, O_WRONLY,
-};
-use dunix_shim_core::stat::FileType;
+use dunix_shim_core::fcntl::{F_DUPFD, F_DUPFD_CLOEXEC, F_SETFD, O_WRONLY};
 use dunix_shim_core::{Errno, nr, proc_path};
 
 const CLOSE_RANGE_UNSHARE: u32 = 2;
@@ -49,7 +45,7 @@ pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option
             Some(if has_remote { close_remote(process, remote, close) } else { Answer::PassOn })
         }
         nr::DUP | nr::DUP2 | nr::DUP3 => Some(duplicate(process, number, args).into()),
-        nr::FCNTL => fcntl(process, number, args),
+        nr::FCNTL => fcntl(thread, number, args),
         _ => None,
     }
 }
@@ -229,71 +225,9 @@ fn record_duplicate(process: &Process, old: i32, new: i32) {
     }
 }
 
-fn fcntl(process: &Process, number: u64, args: [u64; 6]) -> Option<Answer> {
+fn fcntl(thread: &Thread, number: u64, args: [u64; 6]) -> Option<Answer> {
     match u64::from(host::uint_arg(args[1])) {
-        F_DUPFD | F_DUPFD_CLOEXEC => Some(duplicate(process, number, args).into()),
-        F_SETOWN => Some(set_plain_owner(args[0], host::int_arg(args[2])).into()),
-        F_GETOWN => Some(plain_owner(args[0]).map(u64::from).into()),
-        F_SETOWN_EX => Some(set_owner(args).into()),
-        F_GETOWN_EX => Some(owner(args).into()),
-        _ => None,
+        F_DUPFD | F_DUPFD_CLOEXEC => Some(duplicate(thread.process(), number, args).into()),
+        _ => owner::fcntl(thread, args).map(Answer::from),
     }
-}
-
-/// ioctl(2) about the owner of a socket: the same as by fcntl(2).
-pub(super) fn socket_owner(sets: bool, [fd, _, at, ..]: [u64; 6]) -> Result<u64, Errno> {
-    if host::fstat(fd)?.file_type() != FileType::Socket {
-        return Err(Errno::ENOTTY);
-    }
-    let at = GuestAddr(at);
-    if sets {
-        return set_plain_owner(fd, guest::read(at)?);
-    }
-    guest::write(at, &plain_owner(fd)?).map(|()| 0)
-}
-
-/// `F_SETOWN`: a process, or a group if the number is negative.
-fn set_plain_owner(fd: u64, id: i32) -> Result<u64, Errno> {
-    if id == i32::MIN {
-        return Err(Errno::EINVAL);
-    }
-    let owner = owner_at_host(id.unsigned_abs(), id < 0)?;
-    // SAFETY: sets the descriptor's owner.
-    unsafe { host::call(nr::FCNTL, [fd, F_SETOWN, owner, 0, 0, 0]) }
-}
-
-/// `F_GETOWN`.
-fn plain_owner(fd: u64) -> Result<u32, Errno> {
-    // SAFETY: only asks.
-    let owner = unsafe { host::call(nr::FCNTL, [fd, F_GETOWN, 0, 0, 0, 0]) }?;
-    Ok(super::other::from_host(host::uint_arg(owner)))
-}
-
-/// `struct f_owner_ex`: what its number is of, and that.
-type Owner = [u32; 2];
-const F_OWNER_PID: u32 = 1;
-const F_OWNER_PGRP: u32 = 2;
-
-/// The host's number for who is to be signalled; 0 is nobody. A group of the fabric has none: the caller stands for it.
-fn owner_at_host(id: u32, is_group: bool) -> Result<u64, Errno> {
-    if is_group { Ok(host::getpid().into()) } else { super::other::to_host(id.into()) }
-}
-
-fn set_owner(mut args: [u64; 6]) -> Result<u64, Errno> {
-    let [kind, id]: Owner = guest::read(GuestAddr(args[2]))?;
-    let is_group = kind == F_OWNER_PGRP && id != 0;
-    let id = host::uint_arg(owner_at_host(id, is_group)?);
-    let owner: Owner = [if is_group { F_OWNER_PID } else { kind }, id];
-    args[2] = owner.as_ptr() as u64;
-    // SAFETY: reads the structure, and sets the descriptor's owner.
-    unsafe { host::call(nr::FCNTL, args) }
-}
-
-fn owner(args: [u64; 6]) -> Result<u64, Errno> {
-    let mut owner: Owner = [0; 2];
-    // SAFETY: writes the structure only.
-    unsafe { host::call(nr::FCNTL, [args[0], args[1], owner.as_mut_ptr() as u64, 0, 0, 0]) }?;
-    let [kind, id] = core::hint::black_box(owner);
-    guest::write(GuestAddr(args[2]), &[kind, super::other::from_host(id)])?;
-    Ok(0)
 }

@@ -33,6 +33,7 @@ pub(crate) mod memory_names;
 mod mount;
 mod nameless;
 pub(crate) mod other;
+mod owner;
 pub(crate) mod passed;
 mod path;
 mod pidfd;
@@ -313,6 +314,9 @@ fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64
 fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> Option<Answer> {
     if let Some(answer) = terminal::stopped(thread, context, number, args) {
         return Some(answer);
+    }
+    if terminal::sets_async(number, args) {
+        terminal::choose_owner(thread, args[0]);
     }
     match number {
         nr::READ | nr::READV | nr::WRITE | nr::WRITEV | nr::LSEEK => {

@@ -115,6 +115,7 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         nr::DUP | nr::DUP2 | nr::DUP3 => duplicate,
         nr::FCNTL => |thread, number, args| match host::uint_arg(args[1]).into() {
             F_DUPFD | F_DUPFD_CLOEXEC => duplicate(thread, number, args),
+            F_SETFL if terminal::sets_async(number, args) => Quick::Trap,
             F_GETFD..=F_SETFL => if_near(thread, host::int_arg(args[0])),
             F_SETLK | F_SETLKW | F_OFD_SETLK | F_OFD_SETLKW => set_lock(thread, args),
             _ => Quick::Trap,

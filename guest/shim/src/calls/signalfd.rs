@@ -60,7 +60,7 @@ pub(crate) fn read(context: &Context, args: [u64; 6]) -> Answer {
 }
 
 /// Gives one record its real code, or the notice of a message queue its sender. The host filled it as for a queued signal: the child's status,
-/// or the descriptor of a lease, is in the value.
+/// or a descriptor, is in the value.
 fn restore(at: GuestAddr) -> Result<(), Errno> {
     let mut words = guest::read::<[u32; WORDS]>(at)?;
     if words[CODE].cast_signed() == SI_MESGQ {
@@ -77,9 +77,9 @@ fn restore(at: GuestAddr) -> Result<(), Errno> {
         return Ok(());
     };
     words[CODE] = real.cast_unsigned();
-    if words[SIGNAL] == SIGCHLD {
+    if words[SIGNAL] == SIGCHLD && real != dunix_guest_abi::signal::SI_SIGIO {
         words[STATUS] = words[VALUE];
-    } else if real == dunix_guest_abi::signal::POLL_MSG {
+    } else if dunix_guest_abi::signal::names_descriptor(real) {
         (words[DESCRIPTOR], words[BAND], words[SENDER]) = (words[VALUE], words[SENDER], 0);
     }
     words[VALUE] = 0;

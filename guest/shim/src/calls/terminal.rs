@@ -1,6 +1,6 @@
 //! Terminals: requests that name groups, and background reads and writes (POSIX.1 11.1.4).
 
-use super::{Answer, blocking, descriptor, ids, remote};
+use super::{Answer, blocking, descriptor, ids, owner, remote};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::{ring, ring_raw, slot};
@@ -68,8 +68,8 @@ pub(crate) fn ioctl(thread: &Thread, context: &Context, args: [u64; 6]) -> Answe
             }
         }
         TIOCSCTTY | TIOCNOTTY => ring(OP_TERMINAL, [host::fd_arg(fd), request, args[2], 0]).into(),
-        FIOSETOWN | SIOCSPGRP => descriptor::socket_owner(true, args).into(),
-        FIOGETOWN | SIOCGPGRP => descriptor::socket_owner(false, args).into(),
+        FIOSETOWN | SIOCSPGRP => owner::of_socket(thread, true, args).into(),
+        FIOGETOWN | SIOCGPGRP => owner::of_socket(thread, false, args).into(),
         TIOCSWINSZ | TIOCSIG if has_daemon() => and_tell(thread, context, args, TIOCSWINSZ),
         _ => {
             if changes_terminal(host::uint_arg(request))
@@ -133,6 +133,34 @@ fn set_flag(thread: &Thread, args: [u64; 6], flag: u64) -> Result<u64, Errno> {
     };
     let flags = call(F_GETFL, 0)? & !flag;
     call(F_SETFL, if is_on == 0 { flags } else { flags | flag })
+}
+
+/// Whether a call has `O_ASYNC` on afterwards.
+pub(super) fn sets_async(number: u64, [_, command, value, ..]: [u64; 6]) -> bool {
+    match (number, u64::from(host::uint_arg(command))) {
+        (nr::FCNTL, F_SETFL) => value & O_ASYNC != 0,
+        (nr::IOCTL, FIOASYNC) => guest::read::<i32>(GuestAddr(value)).is_ok_and(|on| on != 0),
+        _ => false,
+    }
+}
+
+/// Before such a call: if it turns the flag on for the caller's terminal, and that has no owner, the foreground group becomes it.
+pub(super) fn choose_owner(thread: &Thread, fd: u64) {
+    let is_terminal = || {
+        remote::status(thread, DEAF, host::int_arg(fd))
+            .is_ok_and(|it| it.terminal_number().is_some())
+    };
+    let status_flags =
+        || Errno::check(remote::run(thread, DEAF, nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0]));
+    if flags(thread) & SLOT_HAS_TERMINAL != 0
+        && is_terminal()
+        && status_flags().is_ok_and(|flags| flags & O_ASYNC == 0)
+        && owner::plain(thread, fd) == Ok(0)
+        && let Ok(group) = ring(OP_TERMINAL, [fd, TIOCGPGRP, 0, 0])
+    {
+        // A group that has ended is not signalled.
+        let _ = owner::set_plain(thread, fd, -host::int_arg(group));
+    }
 }
 
 /// open(2) of `/dev/tty`.

@@ -11,6 +11,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("memory_policies_move", memory_policies_move),
     Scenario::new("random_state_stays_behind", |lab| same(lab, include_str!("droppable.py"), "")),
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
+    Scenario::new("descriptors_signal_other_nodes", |lab| owners(lab, "process")),
+    Scenario::new("descriptors_signal_groups", |lab| owners(lab, "group")),
+    Scenario::new("descriptors_signal_by_the_setters_rights", |lab| owners(lab, "rights")),
+    Scenario::new("terminals_signal_their_foreground", |lab| owners(lab, "terminal")),
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
     Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
     Scenario::new("thousands_of_descriptors_move", |lab| thousands_move(lab, "2")),
@@ -383,6 +387,11 @@ fn script(program: &str, case: &str) -> Result<String, String> {
 /// pipe(7), unix(7): a child reads much of what its parent had, too, at the exec.
 fn belated(lab: &Lab, case: &str) -> Verdict {
     same_with(lab, &script(include_str!("belated.py"), case)?, &["--spread"])
+}
+
+/// fcntl(2), `F_SETOWN`.
+fn owners(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("owners.py"), case)
 }
 
 /// set_mempolicy(2), mbind(2): those of each thread and of each range, with their flags.

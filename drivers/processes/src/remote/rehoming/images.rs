@@ -23,7 +23,7 @@ use dunix_wire::processes::rehoming::{
 };
 use dunix_wire::processes::relay::Direction;
 use dunix_wire::processes::resident::{FileImage, PipeImage};
-use rustix::fs::{FileType, OFlags, SeekFrom, fcntl_getfl, fstat, seek};
+use rustix::fs::{FileType, OFlags, SeekFrom, fstat, seek};
 use rustix::net::{bind, getsockname, listen, sockopt};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -89,7 +89,7 @@ impl Group {
 
     /// Describes them for a node; none if they have to stay. Blocks on the tree.
     pub(super) fn describe(&self, node: &Arc<Node>, to: NodeId) -> Option<(ObjectImage, Offer)> {
-        let flags = self.descriptions().map(|fd| fcntl_getfl(fd).ok());
+        let flags = self.descriptions().map(|fd| node.heralds.flags_of(fd).ok());
         let flags: Vec<OFlags> = flags.collect::<Option<_>>()?;
         let is_special =
             |flags: &OFlags| flags.intersects(OFlags::ASYNC | OFlags::DIRECT | OFlags::PATH);
