@@ -7,6 +7,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("programs_list_the_fabric", programs_list_the_fabric),
     Scenario::new("programs_tell_of_their_node", programs_tell_of_their_node),
     Scenario::new("files_of_processes_elsewhere", files_of_processes_elsewhere),
+    Scenario::new("local_outlasts_the_environment", local_outlasts_the_environment),
     Scenario::new("a_process_finds_itself", a_process_finds_itself),
     Scenario::new("a_program_outlives_its_name", a_program_outlives_its_name),
     Scenario::new("links_of_processes_are_of_the_moment", links_of_processes_are_of_the_moment),
@@ -201,6 +202,18 @@ kill $children"#
     );
     let here = "here=$(grep ^Node: /proc/$$/status); export DUNIX_PLACE=local";
     shows(lab, &format!("{here}\n{ELSEWHERE}"), "cold EPERM\nrelease EPERM\n")
+}
+
+/// `dunix run --local` holds for what env(1) starts without any variable.
+fn local_outlasts_the_environment(lab: &Lab) -> Verdict {
+    let dunix = dunix_conformance::binary()?;
+    let script = format!("env -i /bin/sh -c '\"$0\" explain --json $$; :' {dunix:?}");
+    let outcome = lab.script("--local", &script)?;
+    if outcome.stdout.contains("DUNIX_PLACE=local keeps it") {
+        Ok(())
+    } else {
+        Err(outcome.to_string())
+    }
 }
 
 /// setpriority(2), ioprio_set(2), sched_setaffinity(2), sched_setscheduler(2), prlimit(2), process_vm_readv(2), ptrace(2): of another process, which may be another
