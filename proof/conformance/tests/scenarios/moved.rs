@@ -11,10 +11,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("memory_policies_move", memory_policies_move),
     Scenario::new("random_state_stays_behind", |lab| same(lab, include_str!("droppable.py"), "")),
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
-    Scenario::new("descriptors_signal_other_nodes", |lab| owners(lab, "process")),
-    Scenario::new("descriptors_signal_groups", |lab| owners(lab, "group")),
-    Scenario::new("descriptors_signal_by_the_setters_rights", |lab| owners(lab, "rights")),
-    Scenario::new("terminals_signal_their_foreground", |lab| owners(lab, "terminal")),
+    Scenario::new("descriptors_signal_other_nodes", |lab| heralds(lab, "process")),
+    Scenario::new("descriptors_signal_groups", |lab| heralds(lab, "group")),
+    Scenario::new("descriptors_signal_by_the_setters_rights", |lab| heralds(lab, "rights")),
+    Scenario::new("terminals_signal_their_foreground", |lab| heralds(lab, "terminal")),
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
     Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
     Scenario::new("thousands_of_descriptors_move", |lab| thousands_move(lab, "2")),
@@ -390,8 +390,8 @@ fn belated(lab: &Lab, case: &str) -> Verdict {
 }
 
 /// fcntl(2), `F_SETOWN`.
-fn owners(lab: &Lab, case: &str) -> Verdict {
-    same_here(lab, include_str!("owners.py"), case)
+fn heralds(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("heralds.py"), case)
 }
 
 /// set_mempolicy(2), mbind(2): those of each thread and of each range, with their flags.
