@@ -14,7 +14,7 @@ use dunix_guest_abi::signal::{
 use dunix_ids::{ObjectId, Pid};
 use dunix_linux::herald::{Herald, Notice};
 use dunix_linux::{Errno, Result, notices};
-use dunix_proc_table::KillTarget;
+use dunix_proc_table::{KillTarget, SIGKILL};
 use dunix_wire::processes::{
     self, Answer, CallArguments, CallerJob, Sender, SignalInfo, SignalRequest,
 };
@@ -29,6 +29,7 @@ const HERALDS_MAX: usize = 1024;
 const USERS_HERALDS_MAX: usize = 256;
 /// After so much silence it is asked whether an owner is still there.
 const LOOK_SECONDS: u32 = 2;
+pub(crate) const SIGIO: u8 = 29;
 
 type Outcome = core::result::Result<Answer, processes::Errno>;
 const NOBODY: Outcome = Err(processes::Errno::SRCH);
@@ -71,14 +72,19 @@ impl Owner {
     }
 }
 
-/// This node's heralds, by their numbers at the host.
+/// This node's heralds.
 #[derive(Default)]
-pub(crate) struct Heralds(Mutex<BTreeMap<u32, (Owner, Arc<Herald>)>>);
+pub(crate) struct Heralds {
+    /// By their numbers at the host.
+    all: Mutex<BTreeMap<u32, (Owner, Arc<Herald>)>>,
+    /// Is held by who may add one. That closes descriptors, perhaps of the tree: the runtime's threads must not wait for it.
+    starting: Mutex<()>,
+}
 
 impl Heralds {
     /// Whether one of them owns a description.
     pub(crate) fn own(&self, fd: impl AsFd) -> bool {
-        let all = lock(&self.0);
+        let all = lock(&self.all);
         !all.is_empty()
             && matches!(notices::owner(fd.as_fd()), Ok(Some(it)) if all.contains_key(&it))
     }
@@ -146,7 +152,7 @@ impl Node {
     }
 
     async fn name_owner(&self, kind: u32, host: u32) -> i64 {
-        let owner = lock(&self.heralds.0).get(&host).map(|(owner, _)| *owner);
+        let owner = lock(&self.heralds.all).get(&host).map(|(owner, _)| *owner);
         let (kind, id) = match owner {
             Some(owner) => {
                 let found = self.signal_owner(owner.target(), SignalRequest::of_fabric(0)).await;
@@ -191,7 +197,8 @@ impl Node {
     }
 
     fn herald_for(self: &Arc<Node>, owner: Owner) -> Result<Arc<Herald>> {
-        let mut all = lock(&self.heralds.0);
+        let _starting = lock(&self.heralds.starting);
+        let all = lock(&self.heralds.all);
         if let Some((_, herald)) = all.values().find(|(its, it)| *its == owner && it.listens()) {
             return Ok(herald.clone());
         }
@@ -199,21 +206,21 @@ impl Node {
         if all.len() >= HERALDS_MAX || his >= USERS_HERALDS_MAX {
             return Err(Errno::NOMEM);
         }
-        let (node, (tell, started)) = (Arc::downgrade(self), mpsc::channel::<Arc<Herald>>());
+        drop(all);
+        let (node, (tell, started)) = (self.clone(), mpsc::channel::<Arc<Herald>>());
         let run = move || {
-            if let Ok(herald) = Herald::start().map(Arc::new)
-                && tell.send(herald.clone()).is_ok()
-            {
-                pass_on(&node, &herald, owner);
-            }
+            let Ok(herald) = Herald::start().map(Arc::new) else { return };
+            lock(&node.heralds.all).insert(herald.pid(), (owner, herald.clone()));
+            let _ = tell.send(herald.clone());
+            let weak = Arc::downgrade(&node);
+            drop(node);
+            pass_on(&weak, &herald, owner);
         };
         std::thread::Builder::new()
             .name("herald".to_owned())
             .spawn(run)
             .map_err(|_| Errno::NOMEM)?;
-        let herald = started.recv().map_err(|_| Errno::NOMEM)?;
-        all.insert(herald.pid(), (owner, herald.clone()));
-        Ok(herald)
+        started.recv().map_err(|_| Errno::NOMEM)
     }
 }
 
@@ -222,11 +229,19 @@ fn pass_on(node: &Weak<Node>, herald: &Herald, owner: Owner) {
     loop {
         let request = herald.hear(LOOK_SECONDS).and_then(|notice| owner.request(notice));
         let Some(node) = node.upgrade() else { return };
+        let send = |request| node.signal_owner(owner.target(), request).blocking_recv();
         let was_there = request.is_some_and(|request| {
-            node.signal_owner(owner.target(), request).blocking_recv() != Ok(NOBODY)
+            let mut outcome = send(request);
+            // So Linux tells that a queue is full.
+            if outcome == Ok(Err(processes::Errno::AGAIN)) {
+                outcome =
+                    send(SignalRequest { signal: SIGIO, info: SignalInfo::Kernel, ..request });
+            }
+            outcome != Ok(NOBODY)
         });
-        if !was_there && (!herald.listens() || node.lacks_owner(owner)) {
-            lock(&node.heralds.0).remove(&herald.pid());
+        let is_last = request.is_some_and(|request| request.signal == SIGKILL);
+        if is_last || (!was_there && node.lacks_owner(owner)) {
+            lock(&node.heralds.all).remove(&herald.pid());
             return;
         }
     }

@@ -4,15 +4,19 @@
 
 use crate::stand_in::{ALL_CHILDREN, STACK_BYTES, begin};
 use crate::{Errno, Result, check};
+use dunix_guest_abi::signal::SI_KERNEL;
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, set_parent_process_death_signal,
-    waitid, waitpid,
+    Pid, Signal, WaitId, WaitIdOptions, WaitIdStatus, WaitOptions, kill_process,
+    set_parent_process_death_signal, setsid, waitid, waitpid,
 };
 use rustix::thread::futex;
 use rustix::time::Timespec;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+
+/// How long it may take to begin; then it is `EAGAIN`.
+const BEGIN_SECONDS_MAX: u32 = 20;
 
 /// The words of `struct signalfd_siginfo` up to `ssi_band`. Further signals wait in the kernel while it is full.
 #[derive(Default)]
@@ -38,16 +42,21 @@ pub struct Herald {
 }
 
 impl Herald {
+    /// Returns when it has let go of the caller's descriptors, and would end with him: from then on a program may have it stopped.
+    ///
     /// # Errors
     /// `EAGAIN` if there is no process to be had.
     pub fn start() -> Result<Herald> {
         let mailbox = Arc::new(Mailbox::default());
         let mut stack = vec![0_u128; STACK_BYTES / size_of::<u128>()];
         let before = swap_mask(u64::MAX);
-        // SAFETY: stack and mailbox live until it has been waited for. It runs no handler, and touches `errno` only if it cannot begin.
+        // SAFETY: stack and mailbox live until it has been waited for. It runs no handler, and touches `errno` only if it cannot begin,
+        // while this thread waits.
         let pid = unsafe { begin(run, &mut stack, Arc::as_ptr(&mailbox).cast_mut().cast()) };
         swap_mask(before);
-        Ok(Herald { pid: pid?, mailbox, _stack: stack })
+        let herald = Herald { pid: pid?, mailbox, _stack: stack };
+        let first = (0..BEGIN_SECONDS_MAX).find_map(|_| herald.hear(1));
+        first.is_some_and(|it| it.signal == 0).then_some(herald).ok_or(Errno::AGAIN)
     }
 
     /// Its number on this host.
@@ -56,14 +65,23 @@ impl Herald {
         self.pid.as_raw_pid().cast_unsigned()
     }
 
-    /// Takes the next signal, for which it waits so long at most. For one thread.
+    /// Takes the next signal, for which it waits so long at most. `SIGSTOP` and `SIGKILL` are found at the end of that time; the latter is
+    /// the last. For one thread.
     #[must_use]
     pub fn hear(&self, seconds: u32) -> Option<Notice> {
         let Mailbox { is_full, words } = &*self.mailbox;
         let span = Timespec { tv_sec: seconds.into(), tv_nsec: 0 };
         let _ = futex::wait(is_full, futex::Flags::PRIVATE, 0, Some(&span));
         if is_full.load(Ordering::Acquire) == 0 {
-            return None;
+            let is_stopped = self.change(WaitIdOptions::STOPPED | WaitIdOptions::NOHANG)?.stopped();
+            let _ = kill_process(self.pid, Signal::CONT);
+            let signal = if is_stopped { libc::SIGSTOP } else { libc::SIGKILL };
+            return Some(Notice {
+                signal: signal.cast_unsigned(),
+                code: SI_KERNEL,
+                fd: 0,
+                band: 0,
+            });
         }
         let [signal, _, code, _, _, fd, _, band] =
             words.each_ref().map(|word| word.load(Ordering::Relaxed));
@@ -71,13 +89,17 @@ impl Herald {
         Some(Notice { signal, code: code.cast_signed(), fd: fd.cast_signed(), band })
     }
 
-    /// Whether it has neither ended nor been stopped.
+    /// Whether it has not ended.
     #[must_use]
     pub fn listens(&self) -> bool {
-        let changes = WaitIdOptions::EXITED | WaitIdOptions::STOPPED;
-        let how = WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        self.change(WaitIdOptions::NOHANG).is_none()
+    }
+
+    /// Its end, or what else is asked for; it is left to be waited for.
+    fn change(&self, how: WaitIdOptions) -> Option<WaitIdStatus> {
         let all = WaitIdOptions::from_bits_retain(ALL_CHILDREN);
-        matches!(waitid(WaitId::Pid(self.pid), changes | how | all), Ok(None))
+        let how = how | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | all;
+        waitid(WaitId::Pid(self.pid), how).ok()?
     }
 }
 
@@ -120,6 +142,8 @@ extern "C" fn run(mailbox: *mut libc::c_void) -> libc::c_int {
 
 fn listen(mailbox: &Mailbox) -> Result<()> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
+    // All of its session may send it `SIGCONT`, with a code of their choice.
+    setsid()?;
     crate::place::leave_descriptors()?;
     let all = u64::MAX;
     // SAFETY: reads the set.
@@ -130,13 +154,14 @@ fn listen(mailbox: &Mailbox) -> Result<()> {
     let signals = unsafe { BorrowedFd::borrow_raw(signals) };
     let mut info = [0_u8; size_of::<libc::signalfd_siginfo>()];
     loop {
-        rustix::io::read(signals, &mut info[..])?;
-        for (word, bytes) in mailbox.words.iter().zip(info.as_chunks::<4>().0) {
-            word.store(u32::from_ne_bytes(*bytes), Ordering::Relaxed);
-        }
+        // At first with signal 0: it has begun.
         mailbox.set_full(true);
         while mailbox.is_full.load(Ordering::Acquire) == 1 {
             let _ = futex::wait(&mailbox.is_full, futex::Flags::PRIVATE, 1, None);
+        }
+        rustix::io::read(signals, &mut info[..])?;
+        for (word, bytes) in mailbox.words.iter().zip(info.as_chunks::<4>().0) {
+            word.store(u32::from_ne_bytes(*bytes), Ordering::Relaxed);
         }
     }
 }
@@ -147,6 +172,25 @@ mod tests {
     use rustix::fs::{OFlags, fcntl_setfl};
     use std::os::fd::AsFd;
 
+    /// A wake-up for the last signal may end the wait for the next.
+    fn next(herald: &Herald) -> Notice {
+        herald.hear(20).or_else(|| herald.hear(20)).unwrap()
+    }
+
+    #[test]
+    fn no_signal_is_lost_on_it() {
+        let herald = Herald::start().unwrap();
+        kill_process(herald.pid, Signal::SEGV).unwrap();
+        assert_eq!(next(&herald).signal, 11);
+        let strike = |signal| {
+            kill_process(herald.pid, signal).unwrap();
+            assert!(herald.change(WaitIdOptions::STOPPED).is_some());
+            herald.hear(0).unwrap().signal
+        };
+        assert_eq!((strike(Signal::STOP), next(&herald).signal), (19, 18));
+        assert_eq!((strike(Signal::KILL), herald.listens()), (9, false));
+    }
+
     #[test]
     fn it_tells_what_an_owner_is_sent() {
         let herald = Herald::start().unwrap();
@@ -154,7 +198,7 @@ mod tests {
         crate::notices::set_owner(reader.as_fd(), herald.pid()).unwrap();
         fcntl_setfl(&reader, OFlags::ASYNC).unwrap();
         rustix::io::write(&writer, b"x").unwrap();
-        assert_eq!(herald.hear(20), Some(Notice { signal: 29, code: 128, fd: 0, band: 0 }));
+        assert_eq!(next(&herald), Notice { signal: 29, code: 128, fd: 0, band: 0 });
         assert!(herald.listens());
         drop(herald);
         assert_eq!(crate::notices::owner(reader.as_fd()), Ok(None));

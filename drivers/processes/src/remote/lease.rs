@@ -10,6 +10,7 @@
 use super::aside::Aside;
 use super::capture::{Capture, LOCKED, Unmovable};
 use super::fdinfo;
+use crate::heralds::SIGIO;
 use crate::node::{Node, lock};
 use dunix_ids::Pid;
 use dunix_linux::notices;
@@ -24,7 +25,6 @@ use tokio::sync::oneshot;
 
 /// How often a lease is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-const SIGIO: u8 = 29;
 const POLL_MSG: i8 = 3;
 /// `POLLIN`, `POLLRDNORM` and `POLLMSG`.
 const BAND_OF_LEASES: u32 = 0x441;
