@@ -228,6 +228,6 @@ fn record_duplicate(process: &Process, old: i32, new: i32) {
 fn fcntl(thread: &Thread, number: u64, args: [u64; 6]) -> Option<Answer> {
     match u64::from(host::uint_arg(args[1])) {
         F_DUPFD | F_DUPFD_CLOEXEC => Some(duplicate(thread.process(), number, args).into()),
-        _ => owner::fcntl(thread, args).map(Answer::from),
+        _ => owner::fcntl(thread, args),
     }
 }

@@ -41,10 +41,10 @@ pub(super) fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer 
         let stays = result == Errno::EREMOTE.as_result();
         return Answer::Return(if stays { Errno::ENOLCK.as_result() } else { result });
     }
-    set_here(thread.process(), fd, u64::from(host::uint_arg(args[2]))).into()
+    set_here(thread, fd, u64::from(host::uint_arg(args[2]))).into()
 }
 
-fn set_here(process: &Process, fd: i32, kind: u64) -> Result<u64, Errno> {
+fn set_here(thread: &Thread, fd: i32, kind: u64) -> Result<u64, Errno> {
     let (before, signal) = (fcntl(fd, F_GETLEASE, 0)?, fcntl(fd, F_GETSIG, 0)?);
     let owner = fcntl(fd, F_GETOWN, 0).unwrap_or(0);
     if kind != F_UNLCK {
@@ -58,13 +58,18 @@ fn set_here(process: &Process, fd: i32, kind: u64) -> Result<u64, Errno> {
         // The kernel would keep one that was this process before it moved.
         fcntl(fd, F_SETOWN, u64::from(host::getpid()))?;
     }
-    HOLDER.store(process.pid(), Ordering::Relaxed);
+    HOLDER.store(thread.process().pid(), Ordering::Relaxed);
     match tell(fd, kind) {
         // Other nodes break more than they need to if they do not hear that it is less now.
         Err(error) if before != F_WRLCK => {
+            let named = (owner != 0).then(|| super::owner::get(thread, host::fd_arg(fd)));
             // With a lease the kernel ends the choice of signal and owner.
             for (command, value) in [(F_SETLEASE, before), (F_SETSIG, signal), (F_SETOWN, owner)] {
                 let _ = fcntl(fd, command, value);
+            }
+            // A herald is signalled only on the daemon's word.
+            if let Some(Ok(named)) = named {
+                let _ = super::owner::set(thread, host::fd_arg(fd), named);
             }
             Err(error)
         }

@@ -88,6 +88,8 @@ use dunix_shim_core::{Errno, nr};
 pub(crate) enum Answer {
     /// The guest sees this result; [`gadget::NOT_BEGUN`] makes the call anew after the handler.
     Return(i64),
+    /// The guest sees this, whatever it is: groups are negative numbers (`F_GETOWN`).
+    Number(i64),
     /// The call is issued unchanged from the stub.
     PassOn,
     /// A signal came while the shim waited for the daemon: signal(7) decides.
@@ -147,7 +149,7 @@ fn conclude(thread: &Thread, context: &mut Context, answer: Answer) {
         }
         Answer::PassOn => passed::pass_on(thread, context),
         Answer::Return(gadget::NOT_BEGUN) => context.rewind_call(),
-        Answer::Return(result) => context.set_result(result),
+        Answer::Return(result) | Answer::Number(result) => context.set_result(result),
         Answer::Interrupted if deliver::restarts(thread) => context.rewind_call(),
         Answer::Interrupted => context.set_result(deliver::INTERRUPTED),
         Answer::UnderMask(result, mask) => {

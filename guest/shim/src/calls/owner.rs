@@ -1,9 +1,9 @@
 //! Whom a description signals (fcntl(2), "Managing signals").
 //!
-//! A process that names itself is signalled by its kernel, by the placeholder if the description is elsewhere. All others are the daemon's to reach.
+//! A process that names itself is signalled by its kernel, by the placeholder if the description is elsewhere. So is one of its node that has
+//! the same descriptor, with which that goes along when it moves. All others are the daemon's to reach.
 
-use super::remote;
-use crate::arch::gadget::NOT_BEGUN;
+use super::{Answer, other, remote};
 use crate::doorbell::ring_raw;
 use crate::guest::{self, GuestAddr};
 use crate::thread::Thread;
@@ -16,27 +16,24 @@ use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr};
 
 /// `struct f_owner_ex`: what its number is of, and that; 0 is nobody.
-type Owner = [u32; 2];
+pub(super) type Owner = [u32; 2];
 /// How often a description is followed that has left its home; then it is `EIO`.
 const TRIES_MAX: u32 = 8;
 
 /// fcntl(2), if it is about the owner.
-pub(super) fn fcntl(
-    thread: &Thread,
-    [fd, command, value, ..]: [u64; 6],
-) -> Option<Result<u64, Errno>> {
+pub(super) fn fcntl(thread: &Thread, [fd, command, value, ..]: [u64; 6]) -> Option<Answer> {
     let at = GuestAddr(value);
-    Some(match u64::from(host::uint_arg(command)) {
+    let result = match u64::from(host::uint_arg(command)) {
         F_SETOWN => set_plain(thread, fd, host::int_arg(value)),
-        F_GETOWN => match plain(thread, fd).map(i64::from) {
-            // The call would be made for ever. C libraries ask by `F_GETOWN_EX`, since low groups look like errors on Linux, too.
-            Ok(NOT_BEGUN) => Err(Errno::ERANGE),
-            id => id.map(i64::cast_unsigned),
+        F_GETOWN => match plain(thread, fd) {
+            Ok(id) => return Some(Answer::Number(id.into())),
+            Err(error) => Err(error),
         },
         F_SETOWN_EX => guest::read::<Owner>(at).and_then(|owner| set(thread, fd, owner)),
         F_GETOWN_EX => get(thread, fd).and_then(|owner| guest::write(at, &owner)).map(|()| 0),
         _ => return None,
-    })
+    };
+    Some(result.into())
 }
 
 /// ioctl(2) about the owner of a socket: the same as by fcntl(2).
@@ -69,7 +66,8 @@ pub(super) fn plain(thread: &Thread, fd: u64) -> Result<i32, Errno> {
     Ok(if kind == F_OWNER_PGRP { -id.cast_signed() } else { id.cast_signed() })
 }
 
-fn set(thread: &Thread, fd: u64, [kind, id]: Owner) -> Result<u64, Errno> {
+/// `F_SETOWN_EX`.
+pub(super) fn set(thread: &Thread, fd: u64, [kind, id]: Owner) -> Result<u64, Errno> {
     at_host(fd, F_GETOWN_EX, [0; 2])?;
     if kind > F_OWNER_PGRP {
         return Err(Errno::EINVAL);
@@ -87,6 +85,13 @@ fn set(thread: &Thread, fd: u64, [kind, id]: Owner) -> Result<u64, Errno> {
     if let Some(own) = own() {
         return at_host(fd, F_SETOWN_EX, [kind, own]).map(|_| 0);
     }
+    if kind != F_OWNER_PGRP && !is_far() && let Some(holder) = holder_here(fd, id)
+        && at_host(fd, F_SETOWN_EX, [kind, holder]).is_ok()
+        // Else he may have left without it.
+        && holder_here(fd, id) == Some(holder)
+    {
+        return Ok(0);
+    }
     ask(thread, OP_SET_OWNER, fd, || Ok([kind, id]))?;
     if is_far() {
         at_host(fd, F_SETOWN_EX, [kind, 0])?;
@@ -94,7 +99,18 @@ fn set(thread: &Thread, fd: u64, [kind, id]: Owner) -> Result<u64, Errno> {
     Ok(0)
 }
 
-fn get(thread: &Thread, fd: u64) -> Result<Owner, Errno> {
+/// The host's number of a process or thread that stays at this node for now, and has the description by the same number.
+fn holder_here(fd: u64, id: u32) -> Option<u32> {
+    const KCMP_FILE: u64 = 0;
+    let holder = other::ask_for_host(id.into(), true).ok()?;
+    // SAFETY: only compares.
+    let order =
+        unsafe { host::call(nr::KCMP, [host::gettid().into(), holder, KCMP_FILE, fd, fd, 0]) };
+    (order == Ok(0)).then_some(host::uint_arg(holder))
+}
+
+/// `F_GETOWN_EX`.
+pub(super) fn get(thread: &Thread, fd: u64) -> Result<Owner, Errno> {
     let here = || at_host(fd, F_GETOWN_EX, [0; 2]);
     let [kind, id] = here()?;
     if id == 0 && !thread.process().remote.has(host::int_arg(fd)) {

@@ -33,6 +33,17 @@ def process():
     move(child), os.write(write, b"x"), finish()
     say(fcntl(read, F_GETOWN), outcome(fcntl, read, F_SETOWN, child), outcome(fcntl, read, F_SETOWN, -child))
 
+def holder():
+    """A child of the same node has the signal when the write returns, and takes the ownership along."""
+    (read, write), (mine, its) = pipe(), socket.socketpair()
+    if (child := os.fork()) == 0:
+        for seconds in [0] * 20 + [10]: its.recv(1), say(heard(SIGIO, seconds)), os.read(read, 1), its.send(b"x")
+        os._exit(0)
+    def turn(): os.write(write, b"x"), mine.send(b"x"), mine.recv(1)
+    fcntl(read, F_SETOWN, child), fcntl(read, F_SETFL, os.O_ASYNC), say(fcntl(read, F_GETOWN) == child)
+    for _ in range(20): turn()
+    move(child), turn(), os.wait()
+
 def group():
     _, finish = far(lambda: heard(SIGURG))
     listener = socket.create_server(("127.0.0.1", 0))

@@ -12,6 +12,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("random_state_stays_behind", |lab| same(lab, include_str!("droppable.py"), "")),
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
     Scenario::new("descriptors_signal_other_nodes", |lab| heralds(lab, "process")),
+    Scenario::new("descriptors_signal_near_holders_at_once", |lab| heralds(lab, "holder")),
     Scenario::new("descriptors_signal_groups", |lab| heralds(lab, "group")),
     Scenario::new("descriptors_signal_by_the_setters_rights", |lab| heralds(lab, "rights")),
     Scenario::new("terminals_signal_their_foreground", |lab| heralds(lab, "terminal")),
