@@ -103,6 +103,9 @@ pub const PARK_GUARDED: u32 = 1 << 4;
 /// The process has asked for the tile registers of AMX (`ARCH_REQ_XCOMP_PERM` of arch_prctl(2)), which a fresh one has not: it must not move.
 pub const PARK_TILES: u32 = 1 << 5;
 
+/// Requests of io_submit(2) may be in flight: the process must not move.
+pub const PARK_IN_FLIGHT: u32 = 1 << 6;
+
 /// Words of a mask of NUMA nodes: no kernel has more nodes than they have bits.
 pub const NUMA_MASK_WORDS: usize = 16;
 /// `maxnode` of such a mask (mbind(2)): kernels take one bit less than they are told.
@@ -180,6 +183,6 @@ pub const SCRIPT_START_REAL: u64 = (1 << 32) + 2;
 /// which timer. Gives up after 50 ms. For a parked thread.
 pub const SCRIPT_AWAIT_TIMER: u64 = (1 << 32) + 3;
 /// In [`SCRIPT_RESUME`]'s `args[1]`, for one of the threads: also
-/// applies the header's `slot`, `flags` and `remote_fds`, and installs the signal actions. The shim's data
+/// applies the header's `slot`, `flags` and `remote_fds`, installs the signal actions and makes the contexts of io_setup(2). Their rings, the shim's data
 /// and the states of all threads must be in place before.
 pub const RESUME_PROCESS: u64 = 1 << 0;

@@ -374,10 +374,10 @@ table! {
     203 SCHED_SETAFFINITY OtherProcess, "native on the caller itself, else the target is a process of the fabric";
     204 SCHED_GETAFFINITY OtherProcess, "native on the caller itself, else the target is a process of the fabric";
     205 SET_THREAD_AREA Refuse(Errno::ENOSYS), "obsolete, never implemented on this architecture, or superseded";
-    206 IO_SETUP Native, "cannot block; no name of a process";
-    207 IO_DESTROY Native, "cannot block; no name of a process";
+    206 IO_SETUP Trap, "a context is made again after a move";
+    207 IO_DESTROY Trap, "a context is made again after a move";
     208 IO_GETEVENTS Trap, "waits with a deadline";
-    209 IO_SUBMIT Native, "cannot block; no name of a process";
+    209 IO_SUBMIT Trap, "a move waits for requests, which may name objects of other nodes";
     210 IO_CANCEL Native, "cannot block; no name of a process";
     211 GET_THREAD_AREA Refuse(Errno::ENOSYS), "obsolete, never implemented on this architecture, or superseded";
     212 LOOKUP_DCOOKIE Refuse(Errno::ENOSYS), "obsolete, never implemented on this architecture, or superseded";

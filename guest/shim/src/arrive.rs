@@ -8,7 +8,7 @@
 //! arrival stack and the arena, because the daemon overwrites the rest. It has no [`Thread`].
 
 use crate::arch::switch::{self, Clone};
-use crate::calls::{lease, memory};
+use crate::calls::{aio, lease, memory};
 use crate::doorbell::{ring_raw, slot_at};
 use crate::park;
 use crate::process::{Process, set_has_connections};
@@ -138,5 +138,5 @@ fn restore_process(process: &Process, high: Option<&High>) -> Result<(), Errno> 
     for signal in 1..=SIGNAL_MAX {
         action::install(signal, &process.action(signal));
     }
-    Ok(())
+    aio::restore()
 }

@@ -7,7 +7,7 @@
 
 use crate::arch::switch;
 use crate::calls::policy::{self, Policy};
-use crate::calls::{cpu_time, exec, keys, memory, spread};
+use crate::calls::{aio, cpu_time, exec, keys, memory, spread};
 use crate::doorbell::{ring_raw, slot};
 use crate::host;
 use crate::process::has_daemon;
@@ -19,7 +19,8 @@ use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::arena::SLOT_PARK;
 use dunix_guest_abi::doorbell::{OP_PARKED, OP_SCRIPT_DONE};
 use dunix_guest_abi::moving::{
-    PARK_BOUND, PARK_GUARDED, PARK_MARKED, PARK_SHARES_MEMORY, PARK_STRICT, PARK_TILES, ParkRecord,
+    PARK_BOUND, PARK_GUARDED, PARK_IN_FLIGHT, PARK_MARKED, PARK_SHARES_MEMORY, PARK_STRICT,
+    PARK_TILES, ParkRecord,
 };
 use dunix_guest_abi::settings;
 use dunix_shim_core::futex::FUTEX_WAIT;
@@ -144,6 +145,7 @@ fn describe(thread: &Thread) -> *mut ParkRecord {
             | if memory::is_marked() { PARK_MARKED } else { 0 }
             | if memory::is_guarded() { PARK_GUARDED } else { 0 }
             | if crate::calls::has_tiles() { PARK_TILES } else { 0 }
+            | if aio::await_idle() { 0 } else { PARK_IN_FLIGHT }
             | if policy::is_bound() { PARK_BOUND } else { 0 },
         stack_pointer: 0,
         fs_base,

@@ -243,6 +243,10 @@ impl Describer<'_> {
         if SHIM_DATA.contains(&area.start) {
             return Ok((Backing::Shim, false));
         }
+        // The shim makes a ring of it again.
+        if area.is_aio_ring() {
+            return Ok((Backing::Anonymous, true));
+        }
         let is_huge = area.name == smaps::ANONYMOUS_HUGE && area.huge_shift().is_some();
         if (area.inode == 0 || is_huge) && !area.is_shared {
             return Ok((Backing::Anonymous, false));

@@ -23,16 +23,11 @@ impl Node {
         if let Some(fd) = numbers.into_iter().find(|fd| is_own_device(host_pid, *fd)) {
             return Err(Refusal::Descriptor { fd, what: "a device of this node".into() });
         }
-        // Devices, hugetlbfs, and the rings of io_setup(2).
+        // Devices and hugetlbfs.
         let areas = areas_of(host_pid, "smaps").unwrap_or_default();
-        let mut files = areas.iter().filter_map(|area| Some((area, area.path()?)));
-        let bound = files.find(|(area, path)| {
-            area.has(b"io")
-                || area.has(b"pf")
-                || has_bound_pages(area)
-                || path.starts_with(b"/[aio]")
-        });
-        bound.map_or(Ok(()), |(area, _)| Err(unmovable(area)))
+        let mut files = areas.iter().filter(|area| area.path().is_some());
+        let bound = files.find(|area| area.has(b"io") || area.has(b"pf") || has_bound_pages(area));
+        bound.map_or(Ok(()), |area| Err(unmovable(area)))
     }
 }
 

@@ -27,9 +27,9 @@ pub(crate) type FileKey = (String, u64);
 /// What the kernel shows for files that only memory is in (proc_pid_maps(5)).
 const MEMORY: [&[u8]; 4] = [b"/dev/zero (deleted)", ANONYMOUS_HUGE, b"/memfd:", b"/dev/shm/"];
 
-/// Whether it is a shared mapping of the program's: the shim's own, which all guests have, do not link them.
+/// Whether it is a shared mapping of the program's: the shim's own, which all guests have, do not link them, nor does a ring that a child has inherited.
 fn is_shared(area: &Area) -> bool {
-    area.is_shared && !is_shims(area.start)
+    area.is_shared && !is_shims(area.start) && !area.is_aio_ring()
 }
 
 /// Whether it is shared memory of no file of the tree.

@@ -87,6 +87,11 @@ impl Area {
         key.is_some_and(|key| key.len() == 8 && key.iter().all(u8::is_ascii_hexdigit))
     }
 
+    /// Whether it is the ring of a context of io_setup(2).
+    pub(crate) fn is_aio_ring(&self) -> bool {
+        self.name == b"/[aio] (deleted)"
+    }
+
     /// The path, if it is one, as the host shows it.
     pub(crate) fn path(&self) -> Option<&[u8]> {
         self.name.starts_with(b"/").then_some(&*self.name)

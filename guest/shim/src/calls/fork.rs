@@ -192,6 +192,7 @@ fn fork(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result<u64, 
     process.others.forget();
     process.remote.forget_others();
     super::memory::forget_future_locks();
+    super::aio::forget();
     thread.spent.reset();
     process.spent.reset();
     thread.clear_tid.set(wanted.cleared_tid());

@@ -3,6 +3,7 @@
 //! What is not named here is passed on: issued unchanged in the guest's own context.
 
 mod aimed;
+pub(crate) mod aio;
 mod by_name;
 mod clone3;
 pub(crate) mod copy;
@@ -350,6 +351,9 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         nr::MOUNT | nr::UMOUNT2 | nr::MOVE_MOUNT => {
             return Some(mount::handle(thread, context, number, args));
         }
+        nr::IO_SETUP => return Some(aio::setup(args).into()),
+        nr::IO_DESTROY => return Some(aio::destroy(args).into()),
+        nr::IO_SUBMIT => return Some(aio::submit(thread, context.mask, args)),
         nr::PWRITEV2 => return aimed::try_write(number, args).map(Answer::Return),
         nr::LINKAT => return Some(nameless::link(context, args)),
         nr::FLOCK => return Some(flock::handle(thread, context, args)),

@@ -50,7 +50,7 @@ fn run_passes_statuses_on(lab: &Lab) -> Verdict {
 fn obstacles_are_explained(lab: &Lab) -> Verdict {
     const IO_SETUP: &str = "c.syscall(206, 1, ctypes.byref(ctypes.c_long()))";
     const UNSHARE: &str = "c.unshare(0x20000)";
-    for (call, moves) in [("0", true), (IO_SETUP, false), (UNSHARE, false)] {
+    for (call, moves) in [("0", true), (IO_SETUP, true), (UNSHARE, false)] {
         let program = format!(
             "import ctypes, os, sys; c = ctypes.CDLL(None); {call}; print(os.getpid(), flush=True); sys.stdin.read()"
         );

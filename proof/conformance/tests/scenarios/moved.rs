@@ -27,6 +27,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("threads_keep_what_they_unshare", |lab| threads(lab, "apart")),
     Scenario::new("processes_keep_what_they_have_in_common", |lab| threads(lab, "common")),
     Scenario::new("threads_outlive_the_first", |lab| threads(lab, "alone")),
+    Scenario::new("unread_events_of_aio_move", |lab| aio(lab, "unread")),
+    Scenario::new("aio_in_flight_holds_a_process", |lab| aio(lab, "flying")),
+    Scenario::new("aio_reaches_what_stayed_behind", |lab| aio(lab, "behind")),
     Scenario::new("settings_move", |lab| settings(lab, "moved")),
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
     Scenario::new("who_is_not_accepted_yet_moves", |lab| sockets(lab, "unaccepted")),
@@ -413,6 +416,11 @@ fn threads(lab: &Lab, case: &str) -> Verdict {
 /// prctl(2), setitimer(2), mlockall(2), madvise(2), pkeys(7): what `/proc/PID/status` and `maps` do not show.
 fn settings(lab: &Lab, case: &str) -> Verdict {
     same(lab, include_str!("settings.py"), case)
+}
+
+/// io_setup(2), io_submit(2), io_getevents(2).
+fn aio(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("aio.py"), case)
 }
 
 /// Short programs, with a move before each of their lines in turn.

@@ -1,0 +1,259 @@
+//! Contexts of io_setup(2), which move while none of their requests is in flight.
+//!
+//! No kernel tells whether one is. But each request ends with one event, and fewer are in flight than the ring has places: so none is if the
+//! ring's tail has come as far as the count of requests. A ring travels as plain memory; at the next node a new one is wound to the same
+//! place, filled, and put over that. Its address is the context's name, and programs read events there by themselves.
+
+use super::Answer;
+use super::remote::{self, Attempt};
+use crate::arch::gadget::{self, ANEW, NOT_BEGUN, Request};
+use crate::guest::{self, GuestAddr};
+use crate::thread::Thread;
+use crate::{host, park};
+use core::sync::atomic::Ordering::SeqCst;
+use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
+use dunix_guest_abi::signal::MOVE_SIGNAL;
+use dunix_shim_core::signal::{DEAF, SigSet};
+use dunix_shim_core::{Errno, nr};
+
+/// A process that has had more at a time stays where it is.
+const RINGS_MAX: usize = 256;
+/// Of `struct io_event`, and of a ring's header.
+const EVENT_BYTES: u64 = 32;
+const IOCB_CMD_POLL: u32 = 5;
+
+#[unsafe(link_section = ".bss.long.rings")]
+static RINGS: [Ring; RINGS_MAX] = [const { Ring::new() }; RINGS_MAX];
+/// How many of them have ever been used: other processes never touch their pages.
+static USED: AtomicUsize = AtomicUsize::new(0);
+/// There may be a context that is not among them.
+static HAS_UNKNOWN: AtomicBool = AtomicBool::new(false);
+
+/// io_setup(2).
+pub(super) fn setup(args: [u64; 6]) -> Result<u64, Errno> {
+    // SAFETY: the guest's own call.
+    unsafe { host::call(nr::IO_SETUP, args) }?;
+    // If the address is known, a ring has been unmapped whose context lives on.
+    let address = guest::read::<u64>(GuestAddr(args[1])).ok().filter(|at| find(*at).is_none());
+    let place = address.and_then(|at| {
+        RINGS.iter().position(|ring| ring.address.compare_exchange(0, at, SeqCst, SeqCst).is_ok())
+    });
+    match place {
+        Some(place) => {
+            RINGS[place].asked.store(host::uint_arg(args[0]), SeqCst);
+            RINGS[place].submitted.store(0, SeqCst);
+            USED.fetch_max(place + 1, SeqCst);
+        }
+        None => HAS_UNKNOWN.store(true, SeqCst),
+    }
+    Ok(0)
+}
+
+/// io_destroy(2), which waits for what is in flight.
+pub(super) fn destroy(args: [u64; 6]) -> Result<u64, Errno> {
+    // First: another thread's new ring may get the address.
+    let known = find(args[0]).inspect(|ring| ring.address.store(0, SeqCst));
+    // SAFETY: the guest's own call.
+    let result = unsafe { host::call(nr::IO_DESTROY, args) };
+    HAS_UNKNOWN.fetch_or(known.is_some() && result.is_err(), SeqCst);
+    result
+}
+
+/// io_submit(2).
+pub(super) fn submit(thread: &Thread, mask: SigSet, mut args: [u64; 6]) -> Answer {
+    let reached = reach(thread, mask, GuestAddr(args[2]), args[1]);
+    thread.has_waited.set(false);
+    args[1] = match reached {
+        Ok(count) => count,
+        Err(answer) => return answer,
+    };
+    // A request that waits within the call would end with `EINTR` by a move signal.
+    let request = Request { mask: mask.with(MOVE_SIGNAL), nr: nr::IO_SUBMIT, args };
+    // SAFETY: the guest's own call, or a first part of it.
+    let result = unsafe { gadget::once(&request) };
+    thread.poked.set(false);
+    if let (Ok(count), Some(ring)) = (u64::try_from(result), find(args[0])) {
+        ring.submitted.fetch_add(count, SeqCst);
+    }
+    Answer::Return(if result == ANEW { NOT_BEGUN } else { result })
+}
+
+/// In a child of fork(2), which has no contexts.
+#[inline(always)] // Each child would fault in this module's text.
+pub(super) fn forget() {
+    // Not written without need: that would cost a child a copy of the page.
+    if USED.load(SeqCst) != 0 {
+        rings().for_each(|ring| ring.address.store(0, SeqCst));
+        HAS_UNKNOWN.store(false, SeqCst);
+    }
+}
+
+/// Waits a while for all requests to end, and tells whether they have. Each thread that parks does, after the last of its own.
+pub(crate) fn await_idle() -> bool {
+    const TURNS_MAX: usize = 50;
+    const TURN: [u64; 2] = [0, 1_000_000];
+    if HAS_UNKNOWN.load(SeqCst) {
+        return false;
+    }
+    for _ in 0..TURNS_MAX {
+        if rings().all(Ring::is_idle) {
+            return true;
+        }
+        // SAFETY: reads the span only.
+        let _ = unsafe { host::call(nr::NANOSLEEP, [TURN.as_ptr() as u64, 0, 0, 0, 0, 0]) };
+    }
+    false
+}
+
+/// Makes the contexts of a process that arrives.
+///
+/// # Errors
+/// `EAGAIN`: the machine has too many (`fs.aio-max-nr`); `ERANGE`: it has so many processors that its rings are longer.
+pub(crate) fn restore() -> Result<(), Errno> {
+    rings().try_for_each(Ring::restore)
+}
+
+fn rings() -> impl Iterator<Item = &'static Ring> {
+    RINGS.iter().take(USED.load(SeqCst)).filter(|ring| ring.address.load(SeqCst) != 0)
+}
+
+fn find(address: u64) -> Option<&'static Ring> {
+    rings().find(|ring| ring.address.load(SeqCst) == address)
+}
+
+/// Brings the process to what a list of requests names; returns how many of them this node's kernel can take, or else the call's answer.
+fn reach(thread: &Thread, mask: SigSet, list: GuestAddr, count: u64) -> Result<u64, Answer> {
+    /// Then it is `EAGAIN`: a request's file and its eventfd may be at different nodes.
+    const MOVES_MAX: usize = 16;
+    if thread.process().remote.is_empty() || count.cast_signed() < 0 {
+        return Ok(count);
+    }
+    let (mut has_asked, mut is_refused) = (false, false);
+    for _ in 0..MOVES_MAX {
+        let parks = park::count();
+        match first_far(thread, list, count) {
+            _ if park::count() != parks => {}
+            None => return Ok(count),
+            Some((before @ 1.., _)) if has_asked => return Ok(before),
+            Some(_) if is_refused => break,
+            Some((_, fd)) => {
+                has_asked = true;
+                is_refused = match remote::go_home(thread, mask, fd) {
+                    Attempt::Ended(NOT_BEGUN) => return Err(Answer::Return(NOT_BEGUN)),
+                    Attempt::Ended(result) => result != Errno::EINTR.as_result(),
+                    Attempt::Here(_) => false,
+                };
+            }
+        }
+    }
+    Err(Answer::Return(Errno::EAGAIN.as_result()))
+}
+
+/// The first request with a descriptor that is open at another node only: its index, and the descriptor.
+fn first_far(thread: &Thread, list: GuestAddr, count: u64) -> Option<(u64, i32)> {
+    const IOCB_FLAG_RESFD: u32 = 1;
+    let is_far = |fd: &i32| {
+        thread.process().remote.has(*fd)
+            && !matches!(remote::status_at_home(thread, DEAF, *fd), Ok(None))
+    };
+    for index in 0..count {
+        // The kernel, too, ends at what it cannot read.
+        let at = GuestAddr(guest::read(list.plus(8 * index)).ok()?);
+        let [_, _, _, _, command, file, .., flags, counter] = guest::read::<[u32; 16]>(at).ok()?;
+        // What stands for an object here is ready when that is.
+        let file = (command & 0xffff != IOCB_CMD_POLL).then_some(file);
+        let counter = (flags & IOCB_FLAG_RESFD != 0).then_some(counter);
+        if let Some(fd) = file.into_iter().chain(counter).map(u32::cast_signed).find(is_far) {
+            return Some((index, fd));
+        }
+    }
+    None
+}
+
+/// What the shim knows of a context.
+struct Ring {
+    /// 0: there is none.
+    address: AtomicU64,
+    /// Requests that the kernel has taken.
+    submitted: AtomicU64,
+    /// The argument of io_setup(2).
+    asked: AtomicU32,
+}
+
+impl Ring {
+    const fn new() -> Ring {
+        Ring { address: AtomicU64::new(0), submitted: AtomicU64::new(0), asked: AtomicU32::new(0) }
+    }
+
+    fn is_idle(&self) -> bool {
+        Header::of(GuestAddr(self.address.load(SeqCst)))
+            .is_ok_and(|header| self.submitted.load(SeqCst) % header.places == header.tail)
+    }
+
+    /// Puts a ring in the place of its copy.
+    fn restore(&self) -> Result<(), Errno> {
+        const MREMAP_MAYMOVE_FIXED: u64 = 3;
+        const EVENTS_PER_PAGE: u64 = 4096 / EVENT_BYTES;
+        let copy = GuestAddr(self.address.load(SeqCst));
+        let header = Header::of(copy)?;
+        // A ring has two places for each request, in whole pages; the last machine may have given more, for its processors.
+        let least = header.places.saturating_sub(EVENTS_PER_PAGE) / 2;
+        let (asked, mut ring) = (least.max(self.asked.load(SeqCst).into()), 0u64);
+        // SAFETY: writes the word, and maps where nothing is.
+        unsafe { host::call(nr::IO_SETUP, [asked, &raw mut ring as u64, 0, 0, 0, 0]) }?;
+        let ring = GuestAddr(ring);
+        if Header::of(ring)?.places != header.places {
+            return Err(Errno::ERANGE);
+        }
+        // SAFETY: has numbers only.
+        let ready = host::int_arg(unsafe { host::call(nr::EVENTFD2, [0; 6]) }?);
+        let wound = wind(ring, &header, ready);
+        host::close(ready);
+        wound?;
+        for at in (1..=header.places).map(|place| place * EVENT_BYTES) {
+            guest::write(ring.plus(at), &guest::read::<[u64; 4]>(copy.plus(at))?)?;
+        }
+        let bytes = (header.places + 1) * EVENT_BYTES;
+        let args = [ring.0, bytes, bytes, MREMAP_MAYMOVE_FIXED, copy.0, 0];
+        // SAFETY: replaces the copy, all of which has just been read as the guest's.
+        unsafe { host::call(nr::MREMAP, args) }.map(drop)
+    }
+}
+
+/// `struct aio_ring`. Events from the head up to the tail are unread.
+struct Header {
+    places: u64,
+    head: u64,
+    tail: u64,
+}
+
+impl Header {
+    const HEAD_AT: u64 = 8;
+    const MAGIC: u32 = 0xa10a_10a1;
+
+    fn of(ring: GuestAddr) -> Result<Header, Errno> {
+        let [_, places @ 1..=u32::MAX, head, tail, Header::MAGIC] = guest::read::<[u32; 5]>(ring)?
+        else {
+            return Err(Errno::EINVAL);
+        };
+        let [places, head, tail] = [places, head % places, tail % places].map(u64::from);
+        Ok(Header { places, head, tail })
+    }
+}
+
+/// Gives a new ring the head and the tail of another. The kernel has a tail of its own, which only requests advance: polls of what is `ready`.
+fn wind(ring: GuestAddr, like: &Header, ready: i32) -> Result<(), Errno> {
+    const POLLOUT: u32 = 4;
+    let mut poll = [0u32; 16];
+    poll[4..7].copy_from_slice(&[IOCB_CMD_POLL, ready.cast_unsigned(), POLLOUT]);
+    let list = [poll.as_mut_ptr() as u64; 32];
+    let all = if like.tail < like.head { like.tail + like.places } else { like.tail };
+    let mut done = 0;
+    while done < all {
+        let args = [ring.0, (all - done).min(list.len() as u64), list.as_ptr() as u64, 0, 0, 0];
+        // SAFETY: reads the list, and writes the request's key. It takes one at least, or fails.
+        done += unsafe { host::call(nr::IO_SUBMIT, args) }?;
+        guest::write(ring.plus(Header::HEAD_AT), &host::uint_arg(done.min(like.head)))?;
+    }
+    Ok(())
+}
