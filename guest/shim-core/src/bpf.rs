@@ -376,12 +376,12 @@ impl Program {
     }
 
     fn futex(&mut self) {
-        // Wake, requeue, wake-op have no deadline; wait and wait-bitset may; the rest inherits priority, and is trapped.
+        // Wake and requeue have no deadline; wait and wait-bitset may; wake-op and what inherits priority are trapped.
         self.emit(LOAD, 0, 0, at_arg(1));
         self.emit(AND, 0, 0, 0x7f);
         self.emit(EQUAL, 4, 0, 0);
         self.emit(EQUAL, 3, 0, 9);
-        self.emit(GREATER_EQUAL, 0, 1, 6);
+        self.emit(GREATER_EQUAL, 0, 1, 5);
         self.emit(EQUAL, 0, 11, 10);
         self.give(RET_ALLOW);
         self.emit(LOAD, 0, 0, at_arg(3));

@@ -24,7 +24,7 @@ pub enum Class {
     Protecting,
     /// mremap(2): as for `Mapping`, and trapped if it may move.
     Remapping,
-    /// futex(2): native without a deadline; robust locks and those that inherit priority are trapped.
+    /// futex(2): native without a deadline; `FUTEX_WAKE_OP`, robust locks and those that inherit priority are trapped.
     Futex,
     /// ioctl(2): trapped if the request is one of terminals, or about the owner of a socket.
     Terminal,

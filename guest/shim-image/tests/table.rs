@@ -28,7 +28,10 @@ fn class_of(row: &Row) -> String {
         }
         Class::Protecting => "native; trapped in the reserved range, and with PROT_WRITE".into(),
         Class::Remapping => "native; trapped in the reserved range, and if it may move".into(),
-        Class::Futex => "native; trapped with a deadline and for priority inheritance".into(),
+        Class::Futex => {
+            "native; trapped with a deadline, for `FUTEX_WAKE_OP` and for priority inheritance"
+                .into()
+        }
         Class::Terminal => "native; trapped for terminals and owners".into(),
         Class::DescriptorFlags => "trapped; flags native".into(),
         Class::PeerCredentials => "native; trapped for SO_PEERCRED".into(),

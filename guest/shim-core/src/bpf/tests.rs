@@ -264,6 +264,7 @@ fn arguments_decide_where_the_class_says_so() {
     assert_eq!(guest(nr::FUTEX, [0, 128 + 9, 0, 8 << 32, 0, 0]), RET_TRAP);
     assert_eq!(guest(nr::FUTEX, [0, 128 + 1, 0, 8, 0, 0]), RET_ALLOW, "wake");
     assert_eq!(guest(nr::FUTEX, [0, 10, 0, 8, 0, 0]), RET_ALLOW, "wake bitset");
+    assert_eq!(guest(nr::FUTEX, [0, 128 + 5, 0, 0, 0, 0]), RET_TRAP, "wake-op");
     assert_eq!(guest(nr::FUTEX, [0, 6, 0, 0, 0, 0]), RET_TRAP, "lock PI");
     assert_eq!(guest(nr::FUTEX, [0, 11, 0, 0, 0, 0]), RET_TRAP, "wait, then lock PI");
     for (clock, want) in [(1, RET_ALLOW), (2, RET_TRAP), (3, RET_TRAP), (4, RET_ALLOW)] {

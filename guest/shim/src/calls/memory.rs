@@ -9,9 +9,11 @@ use crate::park;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::doorbell::{OP_AWAIT_PAGES, OP_AWAIT_PLACING};
+use dunix_shim_core::futex::FUTEX_PRIVATE;
 use dunix_shim_core::io::PARTS_MAX;
 use dunix_shim_core::memory::{
-    MADV_DONTNEED, MADV_FREE, MADV_GUARD_INSTALL, MADV_POPULATE_READ, leaves_mark, outside,
+    MADV_DONTNEED, MADV_FREE, MADV_GUARD_INSTALL, MADV_POPULATE_READ, MADV_POPULATE_WRITE,
+    leaves_mark, outside,
 };
 use dunix_shim_core::signal::DUMPING;
 use dunix_shim_core::{Errno, nr};
@@ -210,6 +212,26 @@ fn fetch(start: u64, bytes: u64) -> bool {
     let args = [start, bytes, MADV_POPULATE_READ.into(), 0, 0, 0];
     // SAFETY: does what reading would, but fails in place of a signal.
     bytes <= BYTES_MAX && unsafe { host::call(nr::MADVISE, args) }.is_ok()
+}
+
+/// `FUTEX_WAKE_OP` of futex(2), for which the kernel does not wait for a page that another node has: it says `EFAULT`, and has done nothing.
+pub(super) fn try_wake_op(args: [u64; 6]) -> Option<Answer> {
+    const FUTEX_WAKE_OP: u64 = 5;
+    /// A page that is spread may be gone again at once. Then the error is the guest's.
+    const TRIES_MAX: usize = 64;
+    if u64::from(host::uint_arg(args[1])) & !FUTEX_PRIVATE != FUTEX_WAKE_OP {
+        return None;
+    }
+    let page = [args[4] & !0xfff, 1, MADV_POPULATE_WRITE.into(), 0, 0, 0];
+    for _ in 0..TRIES_MAX {
+        // SAFETY: the guest's own call.
+        let result = unsafe { host::call(nr::FUTEX, args) };
+        // SAFETY: does what writing would, but changes nothing, and fails in place of a signal.
+        if result != Err(Errno::EFAULT) || unsafe { host::call(nr::MADVISE, page) }.is_err() {
+            return Some(result.into());
+        }
+    }
+    Some(Answer::Return(Errno::EFAULT.as_result()))
 }
 
 /// Makes a call about the guest's memory when no page is on its way here any more.

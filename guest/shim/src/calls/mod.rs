@@ -247,6 +247,7 @@ fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64
                 .unwrap_or(Answer::PassOn)
         }
         nr::FUTEX if has_daemon() => priority::try_handle(thread, context, args)
+            .or_else(|| memory::try_wake_op(args))
             .or_else(|| timed::try_handle(thread, context, number, args))
             .unwrap_or(Answer::PassOn),
         _ if timed::is_timed(number) => {

@@ -30,6 +30,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("unread_events_of_aio_move", |lab| aio(lab, "unread")),
     Scenario::new("aio_in_flight_holds_a_process", |lab| aio(lab, "flying")),
     Scenario::new("aio_reaches_what_stayed_behind", |lab| aio(lab, "behind")),
+    Scenario::new("wake_op_waits_for_its_page", |lab| {
+        same_here(lab, include_str!("wake_op.py"), "")
+    }),
     Scenario::new("settings_move", |lab| settings(lab, "moved")),
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
     Scenario::new("who_is_not_accepted_yet_moves", |lab| sockets(lab, "unaccepted")),
