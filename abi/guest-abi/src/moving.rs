@@ -103,8 +103,8 @@ pub const PARK_GUARDED: u32 = 1 << 4;
 /// The process has asked for the tile registers of AMX (`ARCH_REQ_XCOMP_PERM` of arch_prctl(2)), which a fresh one has not: it must not move.
 pub const PARK_TILES: u32 = 1 << 5;
 
-/// Requests of io_submit(2) may be in flight: the process must not move.
-pub const PARK_IN_FLIGHT: u32 = 1 << 6;
+/// The process has contexts of io_setup(2): see [`SCRIPT_AWAIT_REQUESTS`].
+pub const PARK_AIO: u32 = 1 << 6;
 
 /// Words of a mask of NUMA nodes: no kernel has more nodes than they have bits.
 pub const NUMA_MASK_WORDS: usize = 16;
@@ -182,6 +182,9 @@ pub const SCRIPT_START_REAL: u64 = (1 << 32) + 2;
 /// virtual machine has late, and tells nobody when that instant was. `args[0]` = getitimer(2) or timer_gettime(2), `args[1]` =
 /// which timer. Gives up after 50 ms. For a parked thread.
 pub const SCRIPT_AWAIT_TIMER: u64 = (1 << 32) + 3;
+/// Waits until no request of io_submit(2) is in flight and, unless `args[0]` is 0, eventfds have counted them all. `EBUSY`: some still are
+/// after 50 ms, or may be. For a thread of a process that has parked.
+pub const SCRIPT_AWAIT_REQUESTS: u64 = (1 << 32) + 4;
 /// In [`SCRIPT_RESUME`]'s `args[1]`, for one of the threads: also
 /// applies the header's `slot`, `flags` and `remote_fds`, installs the signal actions and makes the contexts of io_setup(2). Their rings, the shim's data
 /// and the states of all threads must be in place before.

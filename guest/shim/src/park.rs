@@ -19,8 +19,8 @@ use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::arena::SLOT_PARK;
 use dunix_guest_abi::doorbell::{OP_PARKED, OP_SCRIPT_DONE};
 use dunix_guest_abi::moving::{
-    PARK_BOUND, PARK_GUARDED, PARK_IN_FLIGHT, PARK_MARKED, PARK_SHARES_MEMORY, PARK_STRICT,
-    PARK_TILES, ParkRecord,
+    PARK_AIO, PARK_BOUND, PARK_GUARDED, PARK_MARKED, PARK_SHARES_MEMORY, PARK_STRICT, PARK_TILES,
+    ParkRecord,
 };
 use dunix_guest_abi::settings;
 use dunix_shim_core::futex::FUTEX_WAIT;
@@ -52,6 +52,7 @@ pub(crate) fn if_asked(thread: &Thread, mask: SigSet) {
         siblings::forget_all(thread);
         // SAFETY: the thread's own record; `parked` returns when the thread goes on.
         unsafe { switch::park(record, parked) };
+        aio::await_rings();
         siblings::note(thread);
         cpu_time::settle(thread);
         policy.iter().for_each(Policy::set);
@@ -145,7 +146,7 @@ fn describe(thread: &Thread) -> *mut ParkRecord {
             | if memory::is_marked() { PARK_MARKED } else { 0 }
             | if memory::is_guarded() { PARK_GUARDED } else { 0 }
             | if crate::calls::has_tiles() { PARK_TILES } else { 0 }
-            | if aio::await_idle() { 0 } else { PARK_IN_FLIGHT }
+            | if aio::has_contexts() { PARK_AIO } else { 0 }
             | if policy::is_bound() { PARK_BOUND } else { 0 },
         stack_pointer: 0,
         fs_base,

@@ -4,13 +4,15 @@
 //! stack only, because at an arrival the daemon overwrites the shim's data meanwhile.
 
 use crate::arch::syscall;
+use crate::calls::aio;
 use crate::{arrive, host, interval, park};
 use core::ops::Range;
 use core::sync::atomic::{AtomicU32, Ordering};
 use dunix_guest_abi::layout::{ARRIVAL_END, SCRIPT_CALLS, SCRIPT_END, SCRIPT_START};
 use dunix_guest_abi::moving::{
-    CALL_STOP_ON_ERROR, CALL_STOP_ON_SUCCESS, SCRIPT_AWAIT_TIMER, SCRIPT_CALLS_MAX, SCRIPT_CLONE,
-    SCRIPT_RESUME, SCRIPT_START_REAL, ScriptCall, ScriptHeader, wake_bit,
+    CALL_STOP_ON_ERROR, CALL_STOP_ON_SUCCESS, SCRIPT_AWAIT_REQUESTS, SCRIPT_AWAIT_TIMER,
+    SCRIPT_CALLS_MAX, SCRIPT_CLONE, SCRIPT_RESUME, SCRIPT_START_REAL, ScriptCall, ScriptHeader,
+    wake_bit,
 };
 use dunix_shim_core::futex::FUTEX_WAIT_BITSET;
 use dunix_shim_core::{Errno, nr};
@@ -152,9 +154,14 @@ fn execute(call: &ScriptCall, role: Role) -> i64 {
         SCRIPT_AWAIT_TIMER if role == Role::Parked => {
             interval::await_interrupt(call.args[0], call.args[1])
         }
-        SCRIPT_CLONE | SCRIPT_RESUME | SCRIPT_START_REAL | SCRIPT_AWAIT_TIMER => {
-            Errno::EINVAL.as_result()
+        SCRIPT_AWAIT_REQUESTS if role == Role::Parked => {
+            aio::await_requests(call.args[0] != 0).map_or_else(Errno::as_result, |()| 0)
         }
+        SCRIPT_CLONE
+        | SCRIPT_RESUME
+        | SCRIPT_AWAIT_REQUESTS
+        | SCRIPT_START_REAL
+        | SCRIPT_AWAIT_TIMER => Errno::EINVAL.as_result(),
         // SAFETY: the daemon, which started this process, answers for what its calls do.
         number => unsafe { syscall(number, call.args) },
     }

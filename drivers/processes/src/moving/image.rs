@@ -14,7 +14,7 @@ use crate::config::LocksLeaving;
 use crate::host::Status;
 use crate::node::{Node, State};
 use crate::remote::{Capture, Offer, Unmovable, directory, numbered_root, shortened};
-use dunix_guest_abi::moving::{PARK_IN_FLIGHT, PARK_STRICT, PARK_TILES, ParkRecord};
+use dunix_guest_abi::moving::{PARK_STRICT, PARK_TILES, ParkRecord};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, identity, treatment};
@@ -363,10 +363,6 @@ fn threads_of(
         let strict = u32::from(parked.flags & PARK_STRICT != 0);
         if Facts::parse(status).filters > filters + strict {
             return Err(Refusal::KernelState { what: "a system-call filter of its own".into() });
-        }
-        if parked.flags & PARK_IN_FLIGHT != 0 {
-            let state = "requests of io_submit(2) are in flight".into();
-            return Err(Refusal::NotParked { thread: member.tid, state });
         }
         if parked.flags & PARK_TILES != 0 {
             return Err(Refusal::KernelState { what: "the tile registers of AMX".into() });

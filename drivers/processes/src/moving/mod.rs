@@ -13,6 +13,7 @@
 //! lives, which is the hand-over's; until its word both sides hold a process that does not run.
 //! Everything waits for a bounded time, and nothing is left behind when either side gives up.
 
+mod aio;
 mod arrive;
 mod calls;
 mod checkpoint;

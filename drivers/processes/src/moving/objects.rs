@@ -123,6 +123,10 @@ impl Objects {
         copies: Option<Arc<Copies>>,
         (journey, departing): (Journey, Arc<Departing>),
     ) -> Result<Objects, Refusal> {
+        // Before anything that they have is looked at.
+        for one in frozen {
+            one.await_requests().await.map_err(|it| it.about(one.pid(), frozen[0].pid()))?;
+        }
         let mut objects = Objects::default();
         if journey != Journey::MoveOfChild {
             let host_pids = frozen.iter().map(Frozen::host_pid).collect();

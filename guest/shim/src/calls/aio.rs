@@ -8,6 +8,7 @@ use super::Answer;
 use super::remote::{self, Attempt};
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN, Request};
 use crate::guest::{self, GuestAddr};
+use crate::process::Lock;
 use crate::thread::Thread;
 use crate::{host, park};
 use core::sync::atomic::Ordering::SeqCst;
@@ -28,6 +29,8 @@ static RINGS: [Ring; RINGS_MAX] = [const { Ring::new() }; RINGS_MAX];
 static USED: AtomicUsize = AtomicUsize::new(0);
 /// There may be a context that is not among them.
 static HAS_UNKNOWN: AtomicBool = AtomicBool::new(false);
+/// Held while a parked process may lack a ring.
+static RENEWING: Lock = Lock::new();
 
 /// io_setup(2).
 pub(super) fn setup(args: [u64; 6]) -> Result<u64, Errno> {
@@ -85,11 +88,41 @@ pub(super) fn forget() {
     if USED.load(SeqCst) != 0 {
         rings().for_each(|ring| ring.address.store(0, SeqCst));
         HAS_UNKNOWN.store(false, SeqCst);
+        RENEWING.release();
     }
 }
 
-/// Waits a while for all requests to end, and tells whether they have. Each thread that parks does, after the last of its own.
-pub(crate) fn await_idle() -> bool {
+/// Whether the process may have any.
+pub(crate) fn has_contexts() -> bool {
+    HAS_UNKNOWN.load(SeqCst) || rings().next().is_some()
+}
+
+/// `SCRIPT_AWAIT_REQUESTS`. An eventfd gets its count after the ring has got the event, and only io_destroy(2) waits for that.
+///
+/// # Errors
+/// `EBUSY`, or as for [`restore`]. The process can go on.
+pub(crate) fn await_requests(has_eventfd: bool) -> Result<(), Errno> {
+    RENEWING.acquire();
+    let is_idle = park::is_asked(Thread::current()) && await_idle();
+    let result = match is_idle {
+        true if has_eventfd => rings().try_for_each(Ring::renew),
+        true => Ok(()),
+        false => Err(Errno::EBUSY),
+    };
+    RENEWING.release();
+    result
+}
+
+/// For a thread that has been let go: the daemon may have given up in the middle of [`await_requests`].
+pub(crate) fn await_rings() {
+    if has_contexts() {
+        RENEWING.acquire();
+        RENEWING.release();
+    }
+}
+
+/// Waits a while for all events, and tells whether they have come.
+fn await_idle() -> bool {
     const TURNS_MAX: usize = 50;
     const TURN: [u64; 2] = [0, 1_000_000];
     if HAS_UNKNOWN.load(SeqCst) {
@@ -110,7 +143,7 @@ pub(crate) fn await_idle() -> bool {
 /// # Errors
 /// `EAGAIN`: the machine has too many (`fs.aio-max-nr`); `ERANGE`: it has so many processors that its rings are longer.
 pub(crate) fn restore() -> Result<(), Errno> {
-    rings().try_for_each(Ring::restore)
+    rings().try_for_each(Ring::renew)
 }
 
 fn rings() -> impl Iterator<Item = &'static Ring> {
@@ -190,32 +223,25 @@ impl Ring {
             .is_ok_and(|header| self.submitted.load(SeqCst) % header.places == header.tail)
     }
 
-    /// Puts a ring in the place of its copy.
-    fn restore(&self) -> Result<(), Errno> {
+    /// Puts a new ring in the place of an idle one, or of its copy.
+    fn renew(&self) -> Result<(), Errno> {
         const MREMAP_MAYMOVE_FIXED: u64 = 3;
         const EVENTS_PER_PAGE: u64 = 4096 / EVENT_BYTES;
-        let copy = GuestAddr(self.address.load(SeqCst));
-        let header = Header::of(copy)?;
+        let old = GuestAddr(self.address.load(SeqCst));
+        let header = Header::of(old)?;
         // A ring has two places for each request, in whole pages; the last machine may have given more, for its processors.
         let least = header.places.saturating_sub(EVENTS_PER_PAGE) / 2;
         let (asked, mut ring) = (least.max(self.asked.load(SeqCst).into()), 0u64);
         // SAFETY: writes the word, and maps where nothing is.
         unsafe { host::call(nr::IO_SETUP, [asked, &raw mut ring as u64, 0, 0, 0, 0]) }?;
-        let ring = GuestAddr(ring);
-        if Header::of(ring)?.places != header.places {
-            return Err(Errno::ERANGE);
-        }
-        // SAFETY: has numbers only.
-        let ready = host::int_arg(unsafe { host::call(nr::EVENTFD2, [0; 6]) }?);
-        let wound = wind(ring, &header, ready);
-        host::close(ready);
-        wound?;
-        for at in (1..=header.places).map(|place| place * EVENT_BYTES) {
-            guest::write(ring.plus(at), &guest::read::<[u64; 4]>(copy.plus(at))?)?;
-        }
+        let filled = fill(GuestAddr(ring), old, &header);
+        let spare = if filled.is_ok() { old.0 } else { ring };
+        // SAFETY: no thread of the guest's runs. A copy is no context, and is left alone.
+        let _ = unsafe { host::call(nr::IO_DESTROY, [spare, 0, 0, 0, 0, 0]) };
+        filled?;
         let bytes = (header.places + 1) * EVENT_BYTES;
-        let args = [ring.0, bytes, bytes, MREMAP_MAYMOVE_FIXED, copy.0, 0];
-        // SAFETY: replaces the copy, all of which has just been read as the guest's.
+        let args = [ring, bytes, bytes, MREMAP_MAYMOVE_FIXED, old.0, 0];
+        // SAFETY: replaces what has just been read as the guest's.
         unsafe { host::call(nr::MREMAP, args) }.map(drop)
     }
 }
@@ -239,6 +265,22 @@ impl Header {
         let [places, head, tail] = [places, head % places, tail % places].map(u64::from);
         Ok(Header { places, head, tail })
     }
+}
+
+/// Makes a new ring like an old one, which has this header.
+fn fill(ring: GuestAddr, old: GuestAddr, header: &Header) -> Result<(), Errno> {
+    if Header::of(ring)?.places != header.places {
+        return Err(Errno::ERANGE);
+    }
+    // SAFETY: has numbers only.
+    let ready = host::int_arg(unsafe { host::call(nr::EVENTFD2, [0; 6]) }?);
+    let wound = wind(ring, header, ready);
+    host::close(ready);
+    wound?;
+    for at in (1..=header.places).map(|place| place * EVENT_BYTES) {
+        guest::write(ring.plus(at), &guest::read::<[u64; 4]>(old.plus(at))?)?;
+    }
+    Ok(())
 }
 
 /// Gives a new ring the head and the tail of another. The kernel has a tail of its own, which only requests advance: polls of what is `ready`.

@@ -55,7 +55,7 @@ def flying():
     submit(context, 1, counter, POLL)
     if IS_FABRIC:
         asked = subprocess.run([os.environ["DUNIX"], "move", str(os.getpid()), next_node("self")], capture_output=True)
-        assert asked.returncode == 1 and b"in flight" in asked.stdout + asked.stderr, asked
+        assert asked.returncode == 1 and b"made again: requests" in asked.stdout + asked.stderr, asked
     os.eventfd_write(counter, 1), move()
     print(events(context, 1))
 
