@@ -355,9 +355,11 @@ impl Frozen {
             return (draft, Copied::default());
         };
         let (host_pid, is_marked) = (self.hall.host_pid, self.is_marked);
+        // A context that was made meanwhile: what its requests write is not noticed.
+        let has_aio = self.has_aio();
         let looking = self.node.runtime.spawn_blocking(move || {
             let tracked = filled.tracked.as_ref()?;
-            let copied = tracked.copied(host_pid);
+            let copied = tracked.copied(host_pid).filter(|_| !has_aio);
             // Its mappings are described without the draft then.
             if copied.is_none() || is_marked {
                 tracked.end();

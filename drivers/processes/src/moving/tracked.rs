@@ -169,7 +169,7 @@ impl Node {
         };
         let fault = fault.and_then(|fault| {
             // What io_submit(2) has begun goes on writing, whatever threads do.
-            if frozen.areas().iter().any(super::smaps::Area::is_aio_ring) {
+            if frozen.has_aio() {
                 return Err(host(Errno::BUSY, "tracking writes"));
             }
             for area in frozen.areas().iter().filter(is_meant) {
