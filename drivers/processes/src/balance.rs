@@ -12,6 +12,7 @@
 //! the [`Policy`](crate::Policy)'s.
 
 use crate::config::{Departure, PlaceWish, Priority, Relief};
+use crate::moving::{Area, shared_areas_of};
 use crate::node::{Local, Node, State};
 use dunix_ids::{NodeId, Pid};
 use dunix_placement::{
@@ -82,7 +83,7 @@ impl Settled {
 
 impl Node {
     /// Whether a process has descriptors of its own here that would be slow from afar: a server that is moved
-    /// from its connections serves nobody better. So it is with CPUs that it has chosen.
+    /// from its connections serves nobody better. So it is with CPUs that it has chosen, and with io_submit(2), which does not work from afar.
     fn holds_to_here(&self, pid: Pid) -> bool {
         let found = self.look(|state| {
             let remote = state.locals.get(&pid)?.remote.snapshot();
@@ -95,7 +96,9 @@ impl Node {
         };
         let mut own =
             crate::host::objects_of(host_pid).filter(|number| remote.get(*number).is_none());
-        Priority::of(host_pid).is_bound || own.any(|number| !is_relayed(number))
+        Priority::of(host_pid).is_bound
+            || own.any(|number| !is_relayed(number))
+            || shared_areas_of(host_pid).is_ok_and(|areas| areas.iter().any(Area::is_aio_ring))
     }
 }
 

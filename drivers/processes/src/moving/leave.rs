@@ -172,6 +172,10 @@ impl Leaving {
             let what = "descriptors, for a move that nobody has asked for".into();
             return Err(Refusal::TooLarge { what });
         }
+        if self.wish.if_welcome && frozen.iter().any(Frozen::has_aio) {
+            let mapping = "a ring of io_setup(2), for a move that nobody has asked for".into();
+            return Err(Refusal::Mapping { mapping });
+        }
         let read = |one: &Frozen| {
             let status = host::proc_text(one.host_pid(), "status").ok();
             let users = status.as_ref().map(|it| Status::parse(it, node.ids_base).credentials());

@@ -158,6 +158,8 @@ fn find(address: u64) -> Option<&'static Ring> {
 fn reach(thread: &Thread, mask: SigSet, list: GuestAddr, count: u64) -> Result<u64, Answer> {
     /// Then it is `EAGAIN`: a request's file and its eventfd may be at different nodes.
     const MOVES_MAX: usize = 16;
+    /// Of what nobody goes to. After `EAGAIN` a program would try for ever.
+    const NEVER: i64 = Errno::EINVAL.as_result();
     if thread.process().remote.is_empty() || count.cast_signed() < 0 {
         return Ok(count);
     }
@@ -172,7 +174,9 @@ fn reach(thread: &Thread, mask: SigSet, list: GuestAddr, count: u64) -> Result<u
             Some((_, fd)) => {
                 has_asked = true;
                 is_refused = match remote::go_home(thread, mask, fd) {
-                    Attempt::Ended(NOT_BEGUN) => return Err(Answer::Return(NOT_BEGUN)),
+                    Attempt::Ended(result @ (NOT_BEGUN | NEVER)) => {
+                        return Err(Answer::Return(result));
+                    }
                     Attempt::Ended(result) => result != Errno::EINTR.as_result(),
                     Attempt::Here(_) => false,
                 };
