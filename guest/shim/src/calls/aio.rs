@@ -6,6 +6,7 @@
 
 use super::Answer;
 use super::remote::{self, Attempt};
+use crate::arch::fast;
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN, Request};
 use crate::guest::{self, GuestAddr};
 use crate::process::Lock;
@@ -14,7 +15,7 @@ use crate::{host, park};
 use core::sync::atomic::Ordering::SeqCst;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
 use dunix_guest_abi::signal::MOVE_SIGNAL;
-use dunix_shim_core::signal::{DEAF, SigSet};
+use dunix_shim_core::signal::{DEAF, SIG_BLOCK, SIG_UNBLOCK, SigSet};
 use dunix_shim_core::{Errno, nr};
 
 /// A process that has had more at a time stays where it is.
@@ -75,10 +76,36 @@ pub(super) fn submit(thread: &Thread, mask: SigSet, mut args: [u64; 6]) -> Answe
     // SAFETY: the guest's own call, or a first part of it.
     let result = unsafe { gadget::once(&request) };
     thread.poked.set(false);
-    if let (Ok(count), Some(ring)) = (u64::try_from(result), find(args[0])) {
+    note_submitted(args[0], result);
+    Answer::Return(if result == ANEW { NOT_BEGUN } else { result })
+}
+
+/// The same on the fast path, unless it may name an object of another node.
+pub(super) fn submit_quickly(thread: &Thread, args: [u64; 6]) -> Option<i64> {
+    let remote = &thread.process().remote;
+    let is_remote = |fd| remote.has(fd);
+    if !remote.is_empty() && first_with(GuestAddr(args[2]), args[1], is_remote).is_some() {
+        return None;
+    }
+    let held = SigSet::EMPTY.with(MOVE_SIGNAL);
+    let set = &raw const held as u64;
+    // SAFETY: reads the set only.
+    let change = |how| unsafe { fast::call(nr::RT_SIGPROCMASK, [how, set, 0, 8, 0, 0]) };
+    change(SIG_BLOCK);
+    // SAFETY: the guest's own call.
+    let result = unsafe { fast::call(nr::IO_SUBMIT, args) };
+    // Once a signal is kept no call begins, and the mask that it has found is the guest's.
+    if change(SIG_UNBLOCK) == NOT_BEGUN {
+        thread.kept_mask.set(thread.kept_mask.get().without(held));
+    }
+    note_submitted(args[0], result);
+    Some(result)
+}
+
+fn note_submitted(context: u64, result: i64) {
+    if let (Ok(count), Some(ring)) = (u64::try_from(result), find(context)) {
         ring.submitted.fetch_add(count, SeqCst);
     }
-    Answer::Return(if result == ANEW { NOT_BEGUN } else { result })
 }
 
 /// In a child of fork(2), which has no contexts.
@@ -166,7 +193,7 @@ fn reach(thread: &Thread, mask: SigSet, list: GuestAddr, count: u64) -> Result<u
     let (mut has_asked, mut is_refused) = (false, false);
     for _ in 0..MOVES_MAX {
         let parks = park::count();
-        match first_far(thread, list, count) {
+        match first_with(list, count, |fd| is_far(thread, fd)) {
             _ if park::count() != parks => {}
             None => return Ok(count),
             Some((before @ 1.., _)) if has_asked => return Ok(before),
@@ -186,13 +213,14 @@ fn reach(thread: &Thread, mask: SigSet, list: GuestAddr, count: u64) -> Result<u
     Err(Answer::Return(Errno::EAGAIN.as_result()))
 }
 
-/// The first request with a descriptor that is open at another node only: its index, and the descriptor.
-fn first_far(thread: &Thread, list: GuestAddr, count: u64) -> Option<(u64, i32)> {
+/// Whether a descriptor is open at another node only.
+fn is_far(thread: &Thread, fd: i32) -> bool {
+    thread.process().remote.has(fd) && !matches!(remote::status_at_home(thread, DEAF, fd), Ok(None))
+}
+
+/// The first request that needs the object of such a descriptor: its index, and the descriptor.
+fn first_with(list: GuestAddr, count: u64, is_it: impl Fn(i32) -> bool) -> Option<(u64, i32)> {
     const IOCB_FLAG_RESFD: u32 = 1;
-    let is_far = |fd: &i32| {
-        thread.process().remote.has(*fd)
-            && !matches!(remote::status_at_home(thread, DEAF, *fd), Ok(None))
-    };
     for index in 0..count {
         // The kernel, too, ends at what it cannot read.
         let at = GuestAddr(guest::read(list.plus(8 * index)).ok()?);
@@ -200,7 +228,9 @@ fn first_far(thread: &Thread, list: GuestAddr, count: u64) -> Option<(u64, i32)>
         // What stands for an object here is ready when that is.
         let file = (command & 0xffff != IOCB_CMD_POLL).then_some(file);
         let counter = (flags & IOCB_FLAG_RESFD != 0).then_some(counter);
-        if let Some(fd) = file.into_iter().chain(counter).map(u32::cast_signed).find(is_far) {
+        if let Some(fd) =
+            file.into_iter().chain(counter).map(u32::cast_signed).find(|fd| is_it(*fd))
+        {
             return Some((index, fd));
         }
     }

@@ -214,12 +214,17 @@ fn fetch(start: u64, bytes: u64) -> bool {
     bytes <= BYTES_MAX && unsafe { host::call(nr::MADVISE, args) }.is_ok()
 }
 
+/// Whether a futex(2) is one for [`try_wake_op`].
+pub(super) fn is_wake_op(args: [u64; 6]) -> bool {
+    const FUTEX_WAKE_OP: u64 = 5;
+    u64::from(host::uint_arg(args[1])) & !FUTEX_PRIVATE == FUTEX_WAKE_OP
+}
+
 /// `FUTEX_WAKE_OP` of futex(2), for which the kernel does not wait for a page that another node has: it says `EFAULT`, and has done nothing.
 pub(super) fn try_wake_op(args: [u64; 6]) -> Option<Answer> {
-    const FUTEX_WAKE_OP: u64 = 5;
     /// A page that is spread may be gone again at once. Then the error is the guest's.
     const TRIES_MAX: usize = 64;
-    if u64::from(host::uint_arg(args[1])) & !FUTEX_PRIVATE != FUTEX_WAKE_OP {
+    if !is_wake_op(args) {
         return None;
     }
     let page = [args[4] & !0xfff, 1, MADV_POPULATE_WRITE.into(), 0, 0, 0];

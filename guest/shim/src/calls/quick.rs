@@ -3,9 +3,9 @@
 //! Each answer is that of [`super::dispatch`], or [`Quick::Trap`], which asks it.
 
 use super::{
-    Answer, cpu_time, descriptor, entries, epoll, fifo, ids, lease, lock, memory, memory_names,
-    nameless, path, poll, priority, recalled, removed, robust, shared_memory, socket, spread,
-    stale, status, terminal, timed,
+    Answer, aio, cpu_time, descriptor, entries, epoll, fifo, ids, lease, lock, memory,
+    memory_names, nameless, path, poll, priority, recalled, removed, robust, shared_memory, socket,
+    spread, stale, status, terminal, timed,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -77,12 +77,13 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         },
         nr::MADVISE => |_, _, args| pass_if(memory::is_plain_advice(args)),
         nr::MREMAP => |_, _, args| pass_if(memory::is_plain_remap(args)),
-        nr::FUTEX => |thread, number, args| {
-            pass_if(priority::waits_until(args) || timed::try_note_end(thread, number, args))
-        },
+        nr::FUTEX => futex,
         nr::NANOSLEEP | nr::CLOCK_NANOSLEEP => |thread, number, args| {
             pass_if(timed::sleeps_until(number, args) || timed::try_note_end(thread, number, args))
         },
+        nr::IO_SUBMIT => {
+            |thread, _, args| aio::submit_quickly(thread, args).map_or(Quick::Trap, Quick::Return)
+        }
         nr::OPEN | nr::OPENAT => open,
         nr::STAT | nr::LSTAT | nr::NEWFSTATAT | nr::STATX => {
             |thread, number, args| match is_plain(thread, number, args) {
@@ -211,6 +212,15 @@ fn wait_under(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
         return Quick::Pass;
     }
     timed::if_ready(number, args).map_or(Quick::Trap, Quick::Return)
+}
+
+fn futex(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
+    if !memory::is_wake_op(args) {
+        return pass_if(priority::waits_until(args) || timed::try_note_end(thread, number, args));
+    }
+    // SAFETY: the guest's own call.
+    let result = unsafe { fast::call(nr::FUTEX, args) };
+    if result == Errno::EFAULT.as_result() { Quick::Trap } else { Quick::Return(result) }
 }
 
 fn if_near(thread: &Thread, fd: i32) -> Quick {

@@ -1,10 +1,10 @@
 # Contexts of io_setup(2) in a process that moves. `python3 p.py CASE`
-import ctypes, os, select, struct, subprocess, sys, tempfile, threading
+import ctypes, os, select, signal, struct, subprocess, sys, tempfile, threading
 from ctypes import addressof, c_long, create_string_buffer as room
 from nodes import IS_FABRIC, away, move, next_node, until_asleep
 
 SETUP, DESTROY, GETEVENTS, SUBMIT = range(206, 210)
-WRITE, POLL = 1, 5
+READ, WRITE, POLL = 0, 1, 5
 libc, text = ctypes.CDLL(None), room(b"x")
 
 
@@ -18,7 +18,7 @@ def setup(count):
 
 
 def submit(context, number, fd, command=WRITE, counter=0):
-    what = (addressof(text), 1, number) if command == WRITE else (select.POLLIN, 0, 0)
+    what = (addressof(text), 1, number) if command != POLL else (select.POLLIN, 0, 0)
     request = room(struct.pack("Q8xH2xI3Q8x2I", number, command, fd, *what, counter != 0, counter))
     assert call(SUBMIT, context, 1, struct.pack("Q", addressof(request))) == 1
 
@@ -26,6 +26,12 @@ def submit(context, number, fd, command=WRITE, counter=0):
 def events(context, least):
     count = call(GETEVENTS, context, least, 64, found := room(64 * 32), struct.pack("2q", 20, 0))
     return list(struct.iter_unpack("Q8xq8x", found[: 32 * count]))
+
+
+def stays(why):
+    if IS_FABRIC:
+        asked = subprocess.run([os.environ["DUNIX"], "move", str(os.getpid()), next_node("self")], capture_output=True)
+        assert asked.returncode == 1 and why in asked.stderr, asked
 
 
 def unread():
@@ -53,11 +59,23 @@ def unread():
 def flying():
     context, counter = setup(8), os.eventfd(0)
     submit(context, 1, counter, POLL)
-    if IS_FABRIC:
-        asked = subprocess.run([os.environ["DUNIX"], "move", str(os.getpid()), next_node("self")], capture_output=True)
-        assert asked.returncode == 1 and b"made again: requests" in asked.stdout + asked.stderr, asked
+    stays(b"made again: requests")
     os.eventfd_write(counter, 1), move()
     print(events(context, 1))
+
+
+def within():
+    """On the fast path: a request that waits in the call, and one that raises a signal there."""
+    context, (out, into) = setup(8), os.pipe()
+    for command in (WRITE, READ) * 200:
+        submit(context, 0, into if command == WRITE else out, command), events(context, 1)
+    (reader := threading.Thread(target=submit, args=(context, 0, out, READ), daemon=True)).start()
+    until_asleep(f"self/task/{reader.native_id}")
+    stays(b"is busy")
+    os.write(into, b"y"), reader.join(), os.close(out)
+    signal.signal(signal.SIGPIPE, lambda *_: print("broken"))
+    submit(context, 0, into), move()
+    print(events(context, 2), signal.pthread_sigmask(signal.SIG_BLOCK, []))
 
 
 def behind():
