@@ -20,8 +20,8 @@ pub struct Receiving {
     consumed: u64,
     /// The offset that the sender knows to be consumed.
     told: u64,
-    /// The sender waits for the consumption of this offset.
-    sync: Option<u64>,
+    /// The sender waits for the consumption of this offset, unless it has been told.
+    sync: u64,
     ended: Option<Ended>,
     stopped: bool,
     /// The sender waits to be admitted.
@@ -37,7 +37,7 @@ impl Receiving {
             received: 0,
             consumed: 0,
             told: 0,
-            sync: None,
+            sync: 0,
             ended: None,
             stopped: false,
             is_held: false,
@@ -81,7 +81,7 @@ impl Receiving {
         if self.ended.is_some() {
             return Err(Violation::AfterEnd);
         }
-        self.sync = Some(self.received);
+        self.sync = self.received;
         Ok(self.report())
     }
 
@@ -91,7 +91,7 @@ impl Receiving {
     /// The sender had ended before.
     pub fn handle_finish(&mut self) -> Result<Option<Tell>, Violation> {
         self.end(Ended::Finished)?;
-        self.sync = Some(self.received);
+        self.sync = self.received;
         Ok(self.report())
     }
 
@@ -143,11 +143,8 @@ impl Receiving {
 
     /// Credit goes back a quarter of the window at a time, or at once when the sender waits for it.
     fn report(&mut self) -> Option<Tell> {
-        let awaited = self.sync.is_some_and(|offset| self.consumed >= offset);
+        let awaited = self.told < self.sync && self.sync <= self.consumed;
         let due = self.consumed - self.told >= self.window.div_ceil(4);
-        if awaited {
-            self.sync = None;
-        }
         if self.stopped || self.told == self.consumed || !(awaited || due) {
             return None;
         }

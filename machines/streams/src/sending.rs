@@ -26,8 +26,8 @@ pub struct Sending {
     window: u64,
     sent: u64,
     consumed: u64,
-    /// The offset that the receiver was last asked to report.
-    synced: Option<u64>,
+    /// The receiver has been asked to report all that was sent.
+    is_synced: bool,
     /// There is no credit before the receiver's first report.
     is_held: bool,
     has_heard: bool,
@@ -37,8 +37,8 @@ impl Sending {
     /// Starts with this many bytes of credit; both ends must use the same window.
     #[must_use]
     pub fn new(window: u64) -> Sending {
-        let (synced, is_held, has_heard) = (None, false, false);
-        Sending { state: State::Open, window, sent: 0, consumed: 0, synced, is_held, has_heard }
+        let (is_synced, is_held, has_heard) = (false, false, false);
+        Sending { state: State::Open, window, sent: 0, consumed: 0, is_synced, is_held, has_heard }
     }
 
     /// Sends nothing until the receiver [admits](crate::Receiving::admit) it, which may have happened already.
@@ -67,6 +67,7 @@ impl Sending {
     pub fn send(&mut self, count: u64) -> Result<Option<Tell>, Refusal> {
         let fits = count.min(self.credit()?);
         self.sent += fits;
+        self.is_synced &= fits == 0;
         self.check_invariants();
         Ok((fits > 0).then_some(Tell::Data(fits)))
     }
@@ -77,7 +78,6 @@ impl Sending {
             return None;
         }
         self.state = State::Finished;
-        self.synced = Some(self.sent);
         Some(Tell::Finish)
     }
 
@@ -106,10 +106,10 @@ impl Sending {
     /// Makes the receiver report as soon as it has consumed everything sent so far.
     pub fn ask_drained(&mut self) -> Option<Tell> {
         let useful = self.state == State::Open && self.consumed < self.sent;
-        if !useful || self.synced == Some(self.sent) {
+        if !useful || self.is_synced {
             return None;
         }
-        self.synced = Some(self.sent);
+        self.is_synced = true;
         Some(Tell::Sync)
     }
 
@@ -147,6 +147,5 @@ impl Sending {
     pub fn check_invariants(&self) {
         assert!(self.consumed <= self.sent, "more consumed than sent");
         assert!(self.sent - self.consumed <= self.window, "beyond the window");
-        assert!(self.synced.is_none_or(|offset| offset <= self.sent), "asked for the future");
     }
 }
