@@ -22,6 +22,7 @@ pub mod cause;
 mod connect;
 mod connection;
 mod discovery;
+pub mod dormant;
 pub mod eager;
 mod events;
 mod founder;

@@ -19,7 +19,7 @@ use dunix_wire::{
 use std::{
     collections::VecDeque,
     future::poll_fn,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, Weak},
+    sync::{Arc, Mutex, MutexGuard, Weak},
     task::{Context, Poll, Waker},
 };
 
@@ -287,6 +287,11 @@ impl StreamReceiver {
         .await
     }
 
+    /// Takes the next bytes if they have come.
+    pub fn try_recv(&mut self) -> Option<Bytes> {
+        self.cell.lock().unread.pop_front()
+    }
+
     /// Waits as [`StreamReceiver::recv`] does, but takes nothing.
     pub fn poll_received(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.cell.lock().poll_received(cx.waker())
@@ -360,7 +365,7 @@ enum Way {
     /// Over a connection; the table forgets the end when both halves are dropped.
     Lane { outbox: Arc<Outbox>, table: Weak<StreamTable> },
     /// To the other end in this process.
-    Local(OnceLock<Weak<Cell>>),
+    Local(Weak<Cell>),
 }
 
 /// One end of a stream, shared by its two halves and the connection.
@@ -379,6 +384,7 @@ struct State {
     unread: VecDeque<Bytes>,
     broken: bool,
     halves: u8,
+    /// Neither is woken under the lock: see [`crate::dormant`].
     send_waker: Option<Waker>,
     receive_waker: Option<Waker>,
     taker: Option<Taker>,
@@ -433,12 +439,6 @@ impl State {
         Poll::Pending
     }
 
-    fn wake_sender(&mut self) {
-        if let Some(waker) = self.send_waker.take() {
-            waker.wake();
-        }
-    }
-
     /// Has bytes taken at once if nothing else is before them; how many were.
     fn take(&self, bytes: &[u8]) -> usize {
         let waits = self.receive_waker.is_some() && self.unread.is_empty();
@@ -447,12 +447,6 @@ impl State {
                 taker(bytes).min(bytes.len())
             }
             _ => 0,
-        }
-    }
-
-    fn wake_receiver(&mut self) {
-        if let Some(waker) = self.receive_waker.take() {
-            waker.wake();
         }
     }
 }
@@ -477,17 +471,16 @@ impl Cell {
         topic: Topic,
         counters: &Arc<Counters>,
     ) -> [Arc<Cell>; 2] {
-        let end = || {
-            let (way, state) = (Way::Local(OnceLock::new()), Mutex::new(State::new()));
-            Arc::new(Cell { id: 0, peer: own, topic, way, counters: counters.clone(), state })
+        let end = |far| {
+            let (way, state) = (Way::Local(far), Mutex::new(State::new()));
+            Cell { id: 0, peer: own, topic, way, counters: counters.clone(), state }
         };
-        let (a, b) = (end(), end());
-        for (one, other) in [(&a, &b), (&b, &a)] {
-            if let Way::Local(far) = &one.way {
-                let _ = far.set(Arc::downgrade(other));
-            }
-        }
-        [a, b]
+        let mut second = None;
+        let first = Arc::new_cyclic(|first: &Weak<Cell>| {
+            let made: &Arc<Cell> = second.insert(Arc::new(end(first.clone())));
+            end(Arc::downgrade(made))
+        });
+        [first, second.expect("made with the first")]
     }
 
     pub(crate) fn id(&self) -> u64 {
@@ -518,8 +511,7 @@ impl Cell {
                 outbox.push_all(frames).map_err(|_| StreamError::Broken)
             }
             Way::Local(far) => {
-                let far = far.get().and_then(Weak::upgrade);
-                let Some(far) = far else { return Ok(()) };
+                let Some(far) = far.upgrade() else { return Ok(()) };
                 told.try_for_each(|(tell, body)| far.handle(tell, body)).map_err(|violation| {
                     tracing::error!(%violation, "a local stream broke its own rules");
                     StreamError::Broken
@@ -564,13 +556,14 @@ impl Cell {
                 None
             }
         };
-        match tell {
-            Tell::Data(_) if !is_news => {}
-            Tell::Data(_) | Tell::Finish | Tell::Abort => state.wake_receiver(),
-            Tell::Consumed(_) | Tell::Stop => state.wake_sender(),
-            Tell::Sync => {}
-        }
+        let waker = match tell {
+            Tell::Data(_) if !is_news => None,
+            Tell::Data(_) | Tell::Finish | Tell::Abort => state.receive_waker.take(),
+            Tell::Consumed(_) | Tell::Stop => state.send_waker.take(),
+            Tell::Sync => None,
+        };
         drop(state);
+        waker.into_iter().for_each(Waker::wake);
         self.tell_plain(answer);
         Ok(())
     }
@@ -579,8 +572,9 @@ impl Cell {
     pub(crate) fn break_off(&self) {
         let mut state = self.lock();
         state.broken = true;
-        state.wake_sender();
-        state.wake_receiver();
+        let wakers = [state.send_waker.take(), state.receive_waker.take()];
+        drop(state);
+        wakers.into_iter().flatten().for_each(Waker::wake);
     }
 
     fn drop_half(&self) {
