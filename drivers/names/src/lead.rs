@@ -1,13 +1,16 @@
 //! Leads one loopback connection between the client's node and the listener's.
 //!
-//! Most connections are idle, and a future is as large as its largest state: so an idle one has only its [`Relay`], and the future
-//! that [carries](Relay::carry) its bytes is made when some come.
+//! Most connections are idle. Such a one has only its [`Relay`], which is [`Dormant`].
 
 use crate::{Names, lock, sockets};
 use bytes::Bytes;
 use dunix_ids::NodeId;
 use dunix_linux::messages;
-use dunix_transport::{MeshStream, StreamEnd, StreamReceiver, StreamSender, room::Room};
+use dunix_transport::{
+    MeshStream, StreamEnd, StreamReceiver, StreamSender,
+    dormant::{self, Dormant},
+    room::Room,
+};
 use dunix_wire::{
     Topic,
     names::{Connection, NameCall},
@@ -18,9 +21,10 @@ use rustix::{
 };
 use std::{
     future::poll_fn,
+    hash::BuildHasher,
     io,
     os::fd::AsFd,
-    pin::{Pin, pin},
+    pin::pin,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, AtomicU8, Ordering},
@@ -55,7 +59,12 @@ pub(crate) async fn accept(names: Names, listener: TcpListener, holder: NodeId) 
                 let [server, client] = ends.map(|it| (it.ip().to_canonical(), it.port()).into());
                 let connection = Connection { server, client };
                 keep_small(&socket);
-                tokio::spawn(depart(names.clone(), socket, connection, holder));
+                let departure = depart(names.clone(), socket, connection, holder);
+                tokio::spawn(async move {
+                    if let Some(relay) = departure.await {
+                        dormant::spawn(relay);
+                    }
+                });
             }
             Err(error) => {
                 tracing::warn!(%holder, %error, "cannot accept in a peer's place");
@@ -65,39 +74,50 @@ pub(crate) async fn accept(names: Names, listener: TcpListener, holder: NodeId) 
     }
 }
 
-/// The client's side: carries an accepted connection to the listener's node.
-pub(crate) fn depart(
+/// Carries an accepted connection to the listener's node until it ends, or the future is dropped.
+pub(crate) async fn escort(
     names: Names,
     socket: TcpStream,
     connection: Connection,
     holder: NodeId,
-) -> impl Future<Output = ()> + Send {
-    relay(Box::pin(async move {
-        let header = dunix_wire::encode(&connection);
-        let opened = names.0.mesh.open_stream(holder, Topic::Names, header).await;
-        match opened {
-            Ok(stream) => Some(Relay::new(names, connection, socket, stream)),
-            Err(error) => {
-                tracing::debug!(?connection, %error, "the listener's node cannot be reached");
-                reset(&socket);
-                None
-            }
+) {
+    let mut next = depart(names, socket, connection, holder).await;
+    while let Some(mut relay) = next {
+        poll_fn(|cx| relay.poll_news(cx)).await;
+        next = Box::pin(relay.work()).await;
+        // It may have left its news for lack of budget.
+        coop::consume_budget().await;
+    }
+}
+
+/// The client's side: opens the way of an accepted connection to the listener's node.
+async fn depart(
+    names: Names,
+    socket: TcpStream,
+    connection: Connection,
+    holder: NodeId,
+) -> Option<Relay> {
+    let header = dunix_wire::encode(&connection);
+    let opened = names.0.mesh.open_stream(holder, Topic::Names, header).await;
+    match opened {
+        Ok(stream) => Some(Relay::new(names, connection, socket, stream)),
+        Err(error) => {
+            tracing::debug!(?connection, %error, "the listener's node cannot be reached");
+            reset(&socket);
+            None
         }
-    }))
+    }
 }
 
 /// The listener's side: connects to the program; dropping the stream tells the client's side.
-pub(crate) fn arrive(
-    names: Names,
-    connection: Connection,
-    stream: MeshStream,
-) -> impl Future<Output = ()> + Send {
-    relay(Box::pin(async move {
-        let tell = |error: io::Error| tracing::debug!(?connection, %error, "the listener refuses");
-        let socket = connect(&connection).await.map_err(tell).ok()?;
-        keep_small(&socket);
-        Some(Relay::new(names, connection, socket, stream))
-    }))
+pub(crate) async fn arrive(names: Names, connection: Connection, stream: MeshStream) {
+    match connect(&connection).await {
+        Ok(socket) => {
+            keep_small(&socket);
+            dormant::spawn(Relay::new(names, connection, socket, stream));
+        }
+        Err(error) => tracing::debug!(?connection, %error, "the listener refuses"),
+    }
 }
 
 /// Connects from the client's own address and port if they can be had here, so that the server sees them.
@@ -120,33 +140,11 @@ fn keep_small(socket: &TcpStream) {
     let _ = sockopt::set_socket_send_buffer_size(socket, BUFFER_BYTES);
 }
 
-/// Carries bytes both ways, each direction with its own end; a failure of one ends both by a reset.
-async fn relay(beginning: Pin<Box<dyn Future<Output = Option<Relay>> + Send>>) {
-    let Some(mut relay) = beginning.await else { return };
-    let ended = loop {
-        poll_fn(|cx| relay.poll_news(cx)).await;
-        if let Some(ended) = Box::pin(relay.carry()).await {
-            break ended;
-        }
-        // It may have left its news for lack of budget.
-        coop::consume_budget().await;
-    };
-    match ended {
-        Ok(()) => {}
-        Err(Failure::Socket(error)) => tracing::debug!(%error, "a led connection broke"),
-        Err(Failure::Peer) => {
-            reset(&relay.socket);
-            tracing::debug!("a led connection lost its peer");
-        }
-    }
-}
-
-/// A connection that is relayed. The ends of its stream go with their directions; `side` has to be dropped last.
+/// A connection that is relayed. The ends of its stream go with their directions; a failure of one ends both by a reset.
 struct Relay {
     sender: Option<StreamSender>,
     receiver: Option<StreamReceiver>,
-    socket: Arc<TcpStream>,
-    side: Side,
+    side: Arc<Side>,
 }
 
 impl Relay {
@@ -154,57 +152,78 @@ impl Relay {
         // Small replies must not wait for more. An urgent byte is not waited for unless it is among the others.
         let _ = socket.set_nodelay(true);
         let _ = sockopt::set_socket_oobinline(&socket, true);
-        let (name, socket) = (Arc::new((stream.peer(), connection)), Arc::new(socket));
-        lock(&names.0.relayed).insert(name.clone(), Arc::downgrade(&socket));
-        let (resting, reset, is_full, filled) = Default::default();
-        let side = Side { names, name, resting, reset, is_full, filled };
+        let name = (stream.peer(), connection);
+        let side = Arc::new(Side { names, name, socket, reset: Reset::default() });
+        lock(&side.names.0.relayed).insert(key_of(&side.names, name), Arc::downgrade(&side));
         let (sender, mut receiver) = stream.split();
         // What fails is tried again where errors are told.
-        let (own, seen) = (socket.clone(), side.reset.clone());
+        let own = side.clone();
         receiver.set_taker(Box::new(move |bytes| {
-            send(&own, bytes, AT_ONCE).inspect_err(|errno| seen.note(errno.kind())).unwrap_or(0)
+            let sent = send(&own.socket, bytes, AT_ONCE);
+            sent.inspect_err(|errno| own.reset.note(errno.kind())).unwrap_or(0)
         }));
-        Relay { sender: Some(sender), receiver: Some(receiver), socket, side }
+        Relay { sender: Some(sender), receiver: Some(receiver), side }
     }
 
-    /// Waits for all that ends the [rest](Side::rest) of a direction.
-    fn poll_news(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let has_news = self.socket.poll_read_ready(cx).is_ready()
-            || self.sender.as_mut().is_some_and(|it| it.poll_closed(cx).is_ready())
-            || self.receiver.as_mut().is_some_and(|it| it.poll_received(cx).is_ready());
-        if has_news { Poll::Ready(()) } else { Poll::Pending }
-    }
-
-    /// Carries bytes until the connection ends; `None`: until both directions [rest](Side::rest).
+    /// Carries bytes until the connection ends; `None`: until both directions [rest](Flow::rest).
     async fn carry(&mut self) -> Option<Result<(), Failure>> {
-        let (side, socket) = (&self.side, &*self.socket);
-        side.resting.store(0, Ordering::Relaxed);
+        let (side, flow) = (&*self.side, &Flow::default());
         let (writing, has_written) = oneshot::channel();
-        let mut outwards = pin!(outwards(side, socket, &mut self.sender, has_written));
-        let mut inwards = pin!(inwards(side, &mut self.receiver, socket, writing));
+        let mut outwards = pin!(outwards(side, flow, &mut self.sender, has_written));
+        let mut inwards = pin!(inwards(side, flow, &mut self.receiver, writing));
         let mut both = pin!(async { tokio::try_join!(&mut outwards, &mut inwards) });
         poll_fn(|cx| match both.as_mut().poll(cx) {
-            Poll::Pending if side.resting.load(Ordering::Relaxed) == 2 => Poll::Ready(None),
+            Poll::Pending if flow.resting.load(Ordering::Relaxed) == 2 => Poll::Ready(None),
             polled => polled.map(|ended| Some(ended.map(drop))),
         })
         .await
     }
 }
 
-/// What the directions of a connection share.
-struct Side {
+impl Dormant for Relay {
+    /// Waits for all that ends the [rest](Flow::rest) of a direction.
+    fn poll_news(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let has_news = self.side.socket.poll_read_ready(cx).is_ready()
+            || self.sender.as_mut().is_some_and(|it| it.poll_closed(cx).is_ready())
+            || self.receiver.as_mut().is_some_and(|it| it.poll_received(cx).is_ready());
+        if has_news { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    async fn work(mut self) -> Option<Relay> {
+        let ended = self.carry().await;
+        match ended {
+            None => return Some(self),
+            Some(Ok(())) => {}
+            Some(Err(Failure::Socket(error))) => tracing::debug!(%error, "a led connection broke"),
+            Some(Err(Failure::Peer)) => {
+                reset(&self.side.socket);
+                tracing::debug!("a led connection lost its peer");
+            }
+        }
+        None
+    }
+}
+
+/// This node's side of a connection.
+pub(crate) struct Side {
     names: Names,
-    name: Arc<Name>,
-    /// How many of them [rest](Side::rest).
+    name: Name,
+    socket: TcpStream,
+    reset: Reset,
+}
+
+/// What the directions of a connection share while it is [carried](Relay::carry).
+#[derive(Default)]
+struct Flow {
+    /// How many of them [rest](Flow::rest).
     resting: AtomicU8,
-    reset: Arc<Reset>,
     /// Whether bytes wait for room in the socket.
     is_full: AtomicBool,
     /// Told when they begin to.
     filled: Notify,
 }
 
-impl Side {
+impl Flow {
     /// Waits for the next bytes of a direction that has none in hand: it may be dropped meanwhile, and begun anew.
     async fn rest<F: Future>(&self, next: F) -> F::Output {
         self.resting.fetch_add(1, Ordering::Relaxed);
@@ -230,24 +249,30 @@ impl Reset {
 
 impl Drop for Side {
     fn drop(&mut self) {
+        let key = key_of(&self.names, self.name);
         let mut relayed = lock(&self.names.0.relayed);
         // The next connection of the same ports may have begun.
-        if relayed.get(&self.name).is_some_and(|socket| socket.strong_count() == 0) {
-            relayed.remove(&self.name);
+        if relayed.get(&key).is_some_and(|side| side.strong_count() == 0) {
+            relayed.remove(&key);
         }
     }
 }
 
+fn key_of(names: &Names, (peer, Connection { server, client }): Name) -> u64 {
+    names.0.hasher.hash_one((peer.0, server, client))
+}
+
 /// Sends an urgent byte (tcp(7), `MSG_OOB`) that the other side of a connection has read. All before it has been written.
 pub(crate) fn pass_urgent(names: &Names, name: Name, byte: u8) {
-    let socket = lock(&names.0.relayed).get(&name).and_then(Weak::upgrade);
-    let Some(socket) = socket else { return };
-    let urge = || send(&socket, &[byte], AT_ONCE | SendFlags::OOB);
+    let side = lock(&names.0.relayed).get(&key_of(names, name)).and_then(Weak::upgrade);
+    let Some(side) = side.filter(|side| side.name == name) else { return };
+    let socket = &side.socket;
+    let urge = || send(socket, &[byte], AT_ONCE | SendFlags::OOB);
     let with_room = |_| {
-        let doubled = sockopt::socket_send_buffer_size(&socket)?;
-        sockopt::set_socket_send_buffer_size(&socket, doubled)?;
+        let doubled = sockopt::socket_send_buffer_size(socket)?;
+        sockopt::set_socket_send_buffer_size(socket, doubled)?;
         let sent = urge();
-        sockopt::set_socket_send_buffer_size(&socket, doubled / 2).and(sent)
+        sockopt::set_socket_send_buffer_size(socket, doubled / 2).and(sent)
     };
     if let Err(error) = urge().or_else(with_room) {
         tracing::debug!(%error, "an urgent byte is lost");
@@ -262,17 +287,17 @@ enum Failure {
 /// `has_written`: ends with the other direction, and tells if that has failed.
 async fn outwards(
     side: &Side,
-    socket: &TcpStream,
+    flow: &Flow,
     direction: &mut Option<StreamSender>,
     mut has_written: oneshot::Receiver<io::ErrorKind>,
 ) -> Result<(), Failure> {
     let Some(sender) = direction.as_mut() else { return Ok(()) };
-    let sent = send_all(side, socket, sender, &mut has_written).await;
+    let sent = send_all(side, flow, sender, &mut has_written).await;
     if matches!(sent, Err(Failure::Peer)) && sender.is_refused() {
         // The other side was reset, and its last bytes are on their way.
         tokio::select! {
             _ = has_written => {}
-            Some(()) = Box::pin(stuck(side, socket)) => {}
+            Some(()) = Box::pin(stuck(flow, &side.socket)) => {}
         }
     }
     *direction = None;
@@ -280,20 +305,21 @@ async fn outwards(
 }
 
 /// Waits until the program writes and has no room for what has come. Only a reset ends that, which drops those bytes, as the kernel's would (tcp(7)).
-async fn stuck(side: &Side, socket: &TcpStream) -> Option<()> {
+async fn stuck(flow: &Flow, socket: &TcpStream) -> Option<()> {
     socket.peek(&mut [0]).await.ok().filter(|bytes| *bytes > 0)?;
-    while !side.is_full.load(Ordering::Relaxed) {
-        side.filled.notified().await;
+    while !flow.is_full.load(Ordering::Relaxed) {
+        flow.filled.notified().await;
     }
     Some(())
 }
 
 async fn send_all(
     side: &Side,
-    socket: &TcpStream,
+    flow: &Flow,
     sender: &mut StreamSender,
     has_written: &mut oneshot::Receiver<io::ErrorKind>,
 ) -> Result<(), Failure> {
+    let socket = &side.socket;
     let error = loop {
         let next = async {
             tokio::select! {
@@ -301,12 +327,12 @@ async fn send_all(
                 _ = sender.closed() => None,
             }
         };
-        let next = side.rest(next).await.ok_or(Failure::Peer)?;
+        let next = flow.rest(next).await.ok_or(Failure::Peer)?;
         match next {
             Ok(Read::Bytes(bytes)) => sender.send(bytes).await.map_err(|_| Failure::Peer)?,
             Ok(Read::Urgent(byte)) => {
                 sender.drained().await.map_err(|_| Failure::Peer)?;
-                let (peer, connection) = *side.name;
+                let (peer, connection) = side.name;
                 let passed = Box::pin(side.names.ask(peer, NameCall::Urgent(connection, byte)));
                 passed.await.map_err(|_| Failure::Peer)?;
             }
@@ -355,15 +381,16 @@ fn read(socket: &TcpStream) -> io::Result<Read> {
 /// `writing`: lasts as long as this, or is told why that fails.
 async fn inwards(
     side: &Side,
+    flow: &Flow,
     direction: &mut Option<StreamReceiver>,
-    socket: &TcpStream,
     writing: oneshot::Sender<io::ErrorKind>,
 ) -> Result<(), Failure> {
     let Some(receiver) = direction.as_mut() else { return Ok(()) };
+    let socket = &side.socket;
     let written = loop {
-        let next = side.rest(receiver.recv()).await;
+        let next = flow.rest(receiver.recv()).await;
         match next {
-            Some(bytes) => match Box::pin(write_all(side, socket, &bytes)).await {
+            Some(bytes) => match Box::pin(write_all(flow, socket, &bytes)).await {
                 Ok(()) => receiver.consumed(bytes.len()),
                 failed => break failed,
             },
@@ -391,13 +418,13 @@ fn end(socket: &TcpStream) -> io::Result<()> {
     }
 }
 
-async fn write_all(side: &Side, socket: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
+async fn write_all(flow: &Flow, socket: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         let write = || {
             let sent = send(socket, bytes, AT_ONCE);
             let is_full = sent == Err(Errno::AGAIN);
-            if !side.is_full.swap(is_full, Ordering::Relaxed) && is_full {
-                side.filled.notify_one();
+            if !flow.is_full.swap(is_full, Ordering::Relaxed) && is_full {
+                flow.filled.notify_one();
             }
             Ok(sent?)
         };
@@ -415,7 +442,7 @@ fn reset(socket: &TcpStream) {
 mod tests {
     #[test]
     fn an_idle_connection_is_small() {
-        let bytes = size_of_val(&super::relay(Box::pin(async { None })));
-        assert!(bytes <= 256, "{bytes} bytes");
+        let bytes = size_of::<super::Relay>() + size_of::<super::Side>();
+        assert!(bytes <= 160, "{bytes} bytes");
     }
 }

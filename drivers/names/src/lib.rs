@@ -40,15 +40,13 @@ use serde::{Deserialize, Serialize};
 pub use sockets::Kind;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    hash::RandomState,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::{Duration, Instant},
 };
-use tokio::{
-    net::TcpStream,
-    task::{JoinHandle, JoinSet},
-};
+use tokio::task::{JoinHandle, JoinSet};
 
 /// How long a question to a peer may take: longer than it takes to give a node up, which ends it. A connection is refused for want of
 /// an answer, and must not be because a node is slow.
@@ -92,8 +90,9 @@ struct Inner {
     table: Mutex<PortTable>,
     /// Listeners of this driver, by the address that clients connect to.
     led: Mutex<BTreeMap<SocketAddr, Led>>,
-    /// The sockets of connections that are led, by the node of their other side.
-    relayed: Mutex<BTreeMap<Arc<lead::Name>, Weak<TcpStream>>>,
+    /// The connections that are led, by the hashes of their names, which are much shorter.
+    relayed: Mutex<BTreeMap<u64, Weak<lead::Side>>>,
+    hasher: RandomState,
     datagrams: datagrams::Datagrams,
     /// Ports that this node was ever granted.
     held: Mutex<BTreeSet<(Kind, u16)>>,
@@ -132,6 +131,7 @@ impl Names {
             table: Mutex::new(ports.streams),
             led: Mutex::default(),
             relayed: Mutex::default(),
+            hasher: RandomState::new(),
             datagrams: datagrams::Datagrams::new(ports.datagrams),
             held: Mutex::default(),
             about_to_bind: Mutex::default(),

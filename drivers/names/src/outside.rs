@@ -75,7 +75,7 @@ impl Names {
             let client = if is_seen { client } else { SocketAddr::new(ip, 0) };
             let connection = Connection { server, client };
             if listener != self.0.me {
-                lead::depart(self.clone(), socket, connection, listener).await;
+                lead::escort(self.clone(), socket, connection, listener).await;
                 return Ok(());
             }
             let mut server = lead::connect(&connection).await?;
