@@ -141,6 +141,7 @@ pub(crate) struct RemoteTable {
     fds: BTreeMap<i32, RemoteFd>,
     /// The same descriptors, by their objects.
     by_object: BTreeSet<(ObjectId, i32)>,
+    /// Those of sockets first: they are looked at in each round of balancing, and there may be thousands of others.
     relays: Vec<Arc<Relay>>,
     /// Objects from whose homes relays carry on what was written, closed ones too.
     drained_at: BTreeSet<ObjectId>,
@@ -190,7 +191,8 @@ impl RemoteTable {
 
     /// The relays that bring the bytes of sockets.
     pub(crate) fn sockets(&self) -> impl Iterator<Item = &Arc<Relay>> {
-        self.relays.iter().filter(|relay| relay.socket().is_some() && !relay.is_done())
+        let sockets = self.relays.iter().take_while(|relay| relay.socket().is_some());
+        sockets.filter(|relay| !relay.is_done())
     }
 
     /// The relays whose local end is a file that the process has open.
@@ -302,7 +304,11 @@ impl RemoteTable {
     pub(crate) fn add_relay(&mut self, relay: Arc<Relay>) {
         self.relays.retain(|relay| !relay.is_spent());
         if !self.relays.iter().any(|other| Arc::ptr_eq(other, &relay)) {
-            self.relays.push(relay);
+            let at = match relay.socket() {
+                Some(_) => self.relays.partition_point(|other| other.socket().is_some()),
+                None => self.relays.len(),
+            };
+            self.relays.insert(at, relay);
         }
     }
 
@@ -363,6 +369,20 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sockets_are_found_among_pipes() {
+        use super::relay::StandsFor::{Carried, Pipe};
+        let object = ObjectId { home: NodeId(2), serial: 1 };
+        let (mut table, mut pumps) = (RemoteTable::default(), Vec::new());
+        for stands_for in [Pipe(object), Carried(object), Pipe(object), Carried(object)] {
+            let (relay, orders) = Relay::new((0, 0), None, stands_for);
+            table.add_relay(Arc::new(relay));
+            pumps.push(orders);
+        }
+        assert_eq!((table.sockets().count(), table.outgoing().count()), (2, 2));
+        drop(pumps);
+    }
 
     #[test]
     fn an_object_is_held_until_its_last_number_is_closed_or_taken() {
