@@ -16,6 +16,7 @@ use dunix_wire::processes::resident::PIPE_RELAYS_MAX;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -133,7 +134,13 @@ pub(super) enum Order {
 }
 
 /// The orders that wait for a pump; `None` when that has ended.
-type Queue = Monitor<Option<VecDeque<Order>>>;
+type Queue = Monitor<Option<Given>>;
+
+#[derive(Debug, Default)]
+struct Given {
+    orders: VecDeque<Order>,
+    pump: Option<Waker>,
+}
 
 /// The pump's side of a [`Relay`]. Dropping it drops the orders that wait.
 #[derive(Debug)]
@@ -341,13 +348,15 @@ impl Relay {
         let orders = lock(&self.orders).clone();
         let mut order = Some(order);
         let given = orders.until(|queue| {
-            let Some(queue) = queue else { return Some(false) };
-            (queue.len() < ORDERS_MAX).then(|| {
-                queue.extend(order.take());
-                true
+            let Some(given) = queue else { return Some(Err(())) };
+            (given.orders.len() < ORDERS_MAX).then(|| {
+                given.orders.extend(order.take());
+                Ok(given.pump.take())
             })
         });
-        given.await && answer.await.is_ok()
+        let Ok(pump) = given.await else { return false };
+        pump.into_iter().for_each(Waker::wake);
+        answer.await.is_ok()
     }
 
     /// Has a socket's relay take nothing more, neither from its socket nor from its stream; none if it does not stop soon, or somebody
@@ -466,11 +475,22 @@ impl Drop for Halt {
 
 impl Orders {
     fn new() -> Orders {
-        Orders(Arc::new(Monitor::new(Some(VecDeque::new()))))
+        Orders(Arc::new(Monitor::new(Some(Given::default()))))
     }
 
     pub(super) async fn next(&mut self) -> Order {
-        self.0.until(|queue| queue.as_mut()?.pop_front()).await
+        self.0.until(|queue| queue.as_mut()?.orders.pop_front()).await
+    }
+
+    /// Waits as [`Orders::next`] does, but takes nothing.
+    pub(super) fn poll_given(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.0.change(|queue| match queue {
+            Some(given) if given.orders.is_empty() => {
+                *given = Given { orders: VecDeque::new(), pump: Some(cx.waker().clone()) };
+                Poll::Pending
+            }
+            _ => Poll::Ready(()),
+        })
     }
 }
 
@@ -520,7 +540,7 @@ mod tests {
         for _ in 0..2 * ORDERS_MAX {
             orders.next().await;
             tokio::task::yield_now().await;
-            assert!(orders.0.look(|queue| queue.as_ref().unwrap().len()) <= ORDERS_MAX);
+            assert!(orders.0.look(|queue| queue.as_ref().unwrap().orders.len()) <= ORDERS_MAX);
         }
         drop(orders);
         drains.join_all().await;

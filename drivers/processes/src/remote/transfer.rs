@@ -9,7 +9,7 @@ use super::relay::{Fixed, Orders, Relay, StandsFor};
 use super::{connections, heirs};
 use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId, Pid};
-use dunix_transport::MeshStream;
+use dunix_transport::{MeshStream, StreamReceiver, StreamSender};
 use dunix_wire::Topic;
 use dunix_wire::processes::relay::{Direction, Follows, Redirection, Turn};
 use dunix_wire::processes::{ProcessesCall, ProcessesMessage, StreamHeader, StreamOpening};
@@ -23,6 +23,20 @@ use tokio::runtime::Handle;
 const NAMED_WITHIN: Duration = Duration::from_secs(10);
 /// How long a pipe waits for a relay that has been promised.
 const CLAIMED_WITHIN: Duration = Duration::from_secs(30);
+
+/// A pipe that a relay reads.
+struct Outlet {
+    pipe: Arc<OwnedFd>,
+    end: CarriedEnd,
+    relay: Arc<Relay>,
+}
+
+impl Outlet {
+    fn close(self) {
+        drop(self.pipe);
+        self.relay.set_done();
+    }
+}
 
 impl Node {
     /// Home: a holder has opened the stream of an object.
@@ -42,8 +56,9 @@ impl Node {
             Follows::Passed(turn) => {
                 stream.hold();
                 self.carriers(header.direction).spawn(async move {
-                    match node.homes.heirs.claim(header.object, (from, turn)).await {
-                        Some(pipe) => node.take_in_bytes(header.object, from, pipe, stream).await,
+                    let claimed = node.homes.heirs.claim(header.object, (from, turn)).await;
+                    match claimed {
+                        Some(pipe) => node.take_in_bytes(header.object, from, pipe, stream),
                         None => stream.reset(),
                     }
                 });
@@ -75,18 +90,16 @@ impl Node {
             Direction::Write => on.spawn(async move {
                 end.link(Link::Inlet(object));
                 let pipe = node.homes.heirs.begin(header.object, from, (fd, end));
-                node.take_in_bytes(header.object, from, pipe, stream).await;
+                node.take_in_bytes(header.object, from, pipe, stream);
             }),
             Direction::Read => on.spawn(async move {
-                let (relay, mut orders) = Relay::new(end.file(), None, StandsFor::Itself);
+                let (relay, orders) = Relay::new(end.file(), None, StandsFor::Itself);
                 let (pipe, relay) = (Arc::new(fd), Arc::new(relay));
                 relay.note_admitted();
                 end.link(Link::Outlet(object, from, relay.clone()));
                 node.look_for_shortcut(end.file());
                 let (sender, _) = stream.split();
-                let way = send_pipe(pipe.clone(), sender, &mut orders, Some(relay.clone())).await;
-                // Boxed: most pumps are idle, and small.
-                Box::pin(node.take_ways(way, (pipe, end), relay, orders)).await;
+                node.send_out(Outlet { pipe, end, relay }, (sender, None), orders);
             }),
             Direction::Both => {
                 let to_carry = self.begin_to_carry((header.object, end, connected), fd, from);
@@ -97,21 +110,23 @@ impl Node {
     }
 
     /// Home: what comes goes into a pipe.
-    async fn take_in_bytes(
-        self: &Arc<Node>,
+    fn take_in_bytes(
+        self: Arc<Node>,
         object: u64,
         from: NodeId,
         pipe: Arc<heirs::End>,
         stream: MeshStream,
     ) {
-        let (mut sender, mut receiver) = stream.split();
+        let (mut sender, receiver) = stream.split();
         sender.finish();
         self.look_for_shortcut(pipe.carried.file());
         // Heirs have the same end.
-        if let Ok(own) = pipe.fd.try_clone() {
-            receive_into(own.into(), &mut receiver).await;
+        let own = pipe.fd.try_clone();
+        let ended = move || self.homes.heirs.end(object, from, pipe);
+        match own {
+            Ok(own) => receive_into(own.into(), receiver, ended),
+            Err(_) => ended(),
         }
-        self.homes.heirs.end(object, from, pipe);
     }
 
     /// Home: a relay goes on where that of `from` is.
@@ -156,64 +171,55 @@ impl Node {
     }
 
     async fn relay_reading(self: Arc<Node>, pid: Pid, pending: PendingRelay) {
-        let PendingRelay { object, direction, socket, end, relay, follows, .. } = pending;
+        let PendingRelay { object, direction, socket, end, relay, orders, follows } = pending;
         let pipe = Arc::new(socket.fd);
         end.link(Link::Intake(object, Arc::downgrade(&pipe)));
-        if let Some(stream) = self.open_relay(object, pid, direction, follows).await {
-            let (mut sender, mut receiver) = stream.split();
-            sender.finish();
-            receive_into(pipe.clone(), &mut receiver).await;
-        }
-        // Before its reader sees the end.
-        relay.set_done();
+        let Some(stream) = self.open_relay(object, pid, direction, follows).await else {
+            return relay.set_done();
+        };
+        let (mut sender, receiver) = stream.split();
+        sender.finish();
+        receive_into(pipe.clone(), receiver, move || {
+            // Before its reader sees the end.
+            relay.set_done();
+            drop((pipe, end, orders));
+        });
     }
 
-    /// No `async fn`, whose future would have room for `pending` three times.
-    fn relay_writing(
+    async fn relay_writing(self: Arc<Node>, pid: Pid, pending: PendingRelay) {
+        let PendingRelay { object, direction, socket, end, relay, orders, follows } = pending;
+        end.link(Link::Outlet(object, object.home, relay.clone()));
+        let outlet = Outlet { pipe: Arc::new(socket.fd), end, relay };
+        let opened = self.open_relay(object, pid, direction, follows).await;
+        let Some((sender, answer)) = opened.map(MeshStream::split) else { return outlet.close() };
+        self.send_out(outlet, (sender, Some(answer)), orders);
+    }
+
+    /// Begins to carry what comes out of a pipe by a stream, and then wherever its relay is [redirected](super::shortcut); then that is done.
+    fn send_out(
         self: Arc<Node>,
-        pid: Pid,
-        pending: PendingRelay,
-    ) -> impl Future<Output = ()> + Send {
-        let PendingRelay { object, direction, socket, end, relay, mut orders, follows } = pending;
-        let (pipe, mut way) = (Arc::new(socket.fd), None);
-        async move {
-            end.link(Link::Outlet(object, object.home, relay.clone()));
-            if let Some(stream) = self.open_relay(object, pid, direction, follows).await {
-                let (sender, mut receiver) = stream.split();
-                let admitted = async {
-                    // The home ends its direction when it begins to take this one's bytes.
-                    receiver.recv().await;
-                    relay.note_admitted();
-                    std::future::pending().await
-                };
-                way = tokio::select! {
-                    way = send_pipe(pipe.clone(), sender, &mut orders, Some(relay.clone())) => way,
-                    never = admitted => never,
-                };
-            }
-            Box::pin(self.take_ways(way, (pipe, end), relay, orders)).await;
-        }
+        outlet: Outlet,
+        stream: (StreamSender, Option<StreamReceiver>),
+        orders: Orders,
+    ) {
+        let (pipe, relay) = (outlet.pipe.clone(), outlet.relay.clone());
+        send_pipe(pipe, stream, orders, relay, move |way, orders| match way {
+            Some(way) => drop(tokio::spawn(self.take_way(way, outlet, orders))),
+            None => outlet.close(),
+        });
     }
 
-    /// Carries what comes out of a pipe wherever its relay is [redirected](super::shortcut), if it is; then that is done.
-    async fn take_ways(
-        &self,
-        mut way: Option<Redirection>,
-        (pipe, end): (Arc<OwnedFd>, CarriedEnd),
-        relay: Arc<Relay>,
-        mut orders: Orders,
-    ) {
-        while let Some(Redirection { to, turn, .. }) = way {
-            end.link(Link::Outlet(to, to.home, relay.clone()));
-            let opened = self.open_relay(to, Pid::INIT, Direction::Write, Follows::Passed(turn));
-            let Some((sender, mut receiver)) = opened.await.map(MeshStream::split) else { break };
-            // Its turn comes when what it has sent by the last way has arrived. Who drains it waits for that, too.
-            receiver.recv().await;
-            relay.note_admitted();
-            way = send_pipe(pipe.clone(), sender, &mut orders, Some(relay.clone())).await;
-        }
-        drop(pipe);
-        relay.set_done();
+    async fn take_way(self: Arc<Node>, way: Redirection, outlet: Outlet, orders: Orders) {
+        let Redirection { to, turn, .. } = way;
+        outlet.end.link(Link::Outlet(to, to.home, outlet.relay.clone()));
+        let opened = self.open_relay(to, Pid::INIT, Direction::Write, Follows::Passed(turn)).await;
+        let Some((sender, mut answer)) = opened.map(MeshStream::split) else {
+            return outlet.close();
+        };
+        // Its turn comes when what it has sent by the last way has arrived. Who drains it waits for that, too.
+        answer.recv().await;
+        outlet.relay.note_admitted();
+        self.send_out(outlet, (sender, None), orders);
     }
 
     async fn relay_both(self: Arc<Node>, pid: Pid, pending: PendingRelay) {

@@ -17,9 +17,11 @@ use rustix::event::PollFlags;
 use rustix::net::{RecvFlags, SendFlags, Shutdown};
 use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
 use std::borrow::Borrow;
+use std::future::poll_fn;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -242,35 +244,44 @@ impl Local {
         }
     }
 
+    /// Waits until a pipe may have something to read.
+    pub(super) fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.fd.poll_read_ready(cx).map(drop)
+    }
+
+    /// Ends if [`Local::read`], which is to be polled before it, waits for no more than [`Local::poll_readable`] does.
+    pub(super) fn emptied(&self) -> impl Future<Output = ()> {
+        poll_fn(
+            move |cx| {
+                if self.poll_readable(cx).is_ready() { Poll::Pending } else { Poll::Ready(()) }
+            },
+        )
+    }
+
     /// Writes some bytes, with the descriptors. Given up, it has written nothing.
     pub(super) async fn write(&self, from: &[u8], descriptors: &[BorrowedFd<'_>]) -> Result<usize> {
         let along = Along { descriptors, sender: self.author.sender().await, control: &[] };
+        let mut is_closed = false;
         loop {
+            // First: the runtime may have been made to forget that there is room.
+            match self.try_write(from, along) {
+                Err(Errno::AGAIN) => self.filled.notify_one(),
+                result => return result,
+            }
+            self.widen_if_cramped(from.len()).await;
+            if is_closed {
+                Box::pin(self.wait_anew(Interest::WRITABLE)).await;
+            }
             let ready = match self.end {
                 End::UnixSocket => {
                     tokio::time::timeout(WRITE_AGAIN_AFTER, self.fd.writable()).await
                 }
                 End::Pipe | End::Socket => Ok(self.fd.writable().await),
             };
-            let Ok(ready) = ready else {
-                match self.try_write(from, along) {
-                    Err(Errno::AGAIN) => continue,
-                    result => return result,
-                }
-            };
+            let Ok(ready) = ready else { continue };
             let mut ready = ready.map_err(|_| Errno::IO)?;
-            let is_closed = ready.ready().is_write_closed();
-            match self.try_write(from, along) {
-                Err(Errno::AGAIN) => {
-                    ready.clear_ready();
-                    self.filled.notify_one();
-                    self.widen_if_cramped(from.len()).await;
-                    if is_closed {
-                        Box::pin(self.wait_anew(Interest::WRITABLE)).await;
-                    }
-                }
-                result => return result,
-            }
+            is_closed = ready.ready().is_write_closed();
+            ready.clear_ready();
         }
     }
 
@@ -366,11 +377,13 @@ impl Local {
     }
 
     /// Waits until the reader of a pipe has left.
-    pub(super) async fn reader_gone(&self) {
+    pub(super) fn poll_reader_gone(&self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
-            let Ok(mut ready) = self.fd.ready(Interest::ERROR).await else { return };
-            if ready.ready().is_error() {
-                return;
+            let Ok(mut ready) = ready!(self.fd.poll_write_ready(cx)) else {
+                return Poll::Ready(());
+            };
+            if ready.ready().is_write_closed() {
+                return Poll::Ready(());
             }
             ready.clear_ready();
         }

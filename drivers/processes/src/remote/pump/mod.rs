@@ -11,6 +11,7 @@
 //! Most pumps are idle, and a future is as large as its largest state: so what an idle one does not wait for is boxed.
 
 mod local;
+mod pipes;
 mod writes;
 
 use super::bearing::{Bearer, Borne};
@@ -36,23 +37,14 @@ use tokio::io::Interest;
 use tokio::sync::oneshot;
 
 pub(crate) use local::watch;
+pub(crate) use pipes::{receive_into, send_pipe};
 
 /// Bytes that a socket's relay has under way at a time: its process's next node is given what it has not read. Credit comes back by
 /// quarters of the window.
 const UNDER_WAY: u64 = STREAM_WINDOW_BYTES / 2;
 
-/// Carries what comes out of a pipe to the other node, as [`send_from`].
-pub(crate) async fn send_pipe(
-    pipe: Arc<OwnedFd>,
-    stream: StreamSender,
-    orders: &mut Orders,
-    relay: Option<Arc<Relay>>,
-) -> Option<Redirection> {
-    let local = Local::new(pipe, End::Pipe, Interest::READABLE).ok()?;
-    send_from(Box::new(Sending::new(local, stream)), orders, relay).await
-}
-
 /// Carries what comes out of a descriptor to the other node, until its end or the reader's, or until it is to take the way that is returned.
+/// The pump of a pipe is given back when that is empty.
 ///
 /// Bytes are taken from the descriptor only when the stream has credit for them, so that a reader
 /// there that leaves loses no more than a pipe's buffer would. `relay`: how others see this pump, if they do.
@@ -60,21 +52,19 @@ async fn send_from(
     mut sending: Box<Sending>,
     orders: &mut Orders,
     relay: Option<Arc<Relay>>,
-) -> Option<Redirection> {
+) -> ControlFlow<Option<Redirection>, Box<Sending>> {
     loop {
         relay.iter().for_each(|relay| relay.set_waiting(false));
         let step = {
             let next = tokio::select! {
                 biased;
-                order = orders.next() => Next::Order(order),
-                taken = sending.read_on_credit() => taken.map_or(Next::Nothing, Next::Taken),
+                order = orders.next() => Some(Next::Order(order)),
+                next = sending.read_on_credit() => next,
             };
+            let Some(next) = next else { return Continue(sending) };
             Box::pin(step(sending, next, relay.as_deref()))
         };
-        match step.await {
-            Continue(same) => sending = same,
-            Break(way) => return way,
-        }
+        sending = step.await?;
     }
 }
 
@@ -82,7 +72,7 @@ async fn send_from(
 enum Next {
     Order(Order),
     Taken(Taken),
-    /// Nothing can be sent any more.
+    /// Nothing can be sent any more, or a socket was reset, which the other side sees as a stream that breaks off.
     Nothing,
 }
 
@@ -152,12 +142,14 @@ struct Sending {
     control: Vec<u8>,
     /// Of a pipe that has carried anything, with when it last did.
     gathering: Option<Box<(Gathering, Instant)>>,
+    /// The pipe was found empty, after its pause.
+    was_empty: bool,
 }
 
 impl Sending {
     fn new(local: Local, stream: StreamSender) -> Sending {
         let (bearer, all_sent, refused, control, gathering) = Default::default();
-        Sending { local, stream, bearer, all_sent, refused, control, gathering }
+        Sending { local, stream, bearer, all_sent, refused, control, gathering, was_empty: false }
     }
 
     /// The end of file was read; if its peer is closed, that takes nothing either. Returns [`Sending::all_sent`].
@@ -176,29 +168,35 @@ impl Sending {
         None
     }
 
-    /// Reads some bytes once the stream takes any; none are the end of file. `None`: nobody takes them any
-    /// more, or a socket was reset, which the other side sees as a stream that breaks off.
-    async fn read_on_credit(&mut self) -> Option<Taken> {
+    /// Reads some bytes once the stream takes any; none are the end of file. `None`: a pipe is empty.
+    async fn read_on_credit(&mut self) -> Option<Next> {
         // Neither a message with descriptors nor a small write is parted for lack of credit.
         let others = usize::try_from(STREAM_WINDOW_BYTES - UNDER_WAY).unwrap_or(usize::MAX);
         let most = self.local.end.chunk();
         let least = if self.local.end == End::Pipe { PIPE_BUF } else { others + most };
-        if let Some(time) = self.gathering.as_ref().and_then(|it| it.0.pause()) {
+        if !std::mem::take(&mut self.was_empty)
+            && let Some(time) = self.gathering.as_ref().and_then(|it| it.0.pause())
+        {
             Box::pin(pause(time)).await;
         }
-        let credit = self.stream.writable_for(least).await.ok()?.clamp(1, most);
+        let Ok(credit) = self.stream.writable_for(least).await else { return Some(Next::Nothing) };
         let taken = tokio::select! {
             biased;
-            taken = self.local.read(credit) => taken.ok()?,
-            _ = self.stream.closed() => return None,
+            taken = self.local.read(credit.clamp(1, most)) => taken.ok(),
+            _ = self.stream.closed() => None,
+            () = self.local.emptied(), if self.local.end == End::Pipe => {
+                self.was_empty = true;
+                return None;
+            }
         };
+        let Some(taken) = taken else { return Some(Next::Nothing) };
         if self.local.end == End::Pipe {
             let now = Instant::now();
             let (gathering, last) =
                 &mut **self.gathering.get_or_insert_with(|| (Gathering::default(), now).into());
             gathering.note(taken.len() as u64, now - std::mem::replace(last, now));
         }
-        Some(taken)
+        Some(Next::Taken(taken))
     }
 
     /// Whether nothing [is borne](Bearer) beside what was read.
@@ -280,24 +278,6 @@ impl Waiting {
 
     fn into_bytes(self) -> Vec<u8> {
         self.pieces.into_iter().flatten().collect()
-    }
-}
-
-/// Carries a stream's bytes into a pipe until either side ends.
-pub(crate) async fn receive_into(pipe: Arc<OwnedFd>, stream: &mut StreamReceiver) {
-    let Ok(local) = Local::new(pipe, End::Pipe, Interest::WRITABLE) else { return };
-    stream.admit();
-    loop {
-        let piece = tokio::select! {
-            piece = stream.recv() => piece,
-            () = local.reader_gone() => None,
-        };
-        let Some(mut piece) = piece else { return };
-        while !piece.is_empty() {
-            let Ok(count) = Box::pin(local.write(&piece, &[])).await else { return };
-            piece.advance(count);
-            stream.consumed(count);
-        }
     }
 }
 
@@ -460,38 +440,4 @@ pub(super) async fn relay_socket(
         }
         _ => Relayed::Over,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::remote::relay::StandsFor;
-    use dunix_ids::NodeId;
-    use dunix_transport::MeshStream;
-    use dunix_wire::Topic;
-
-    #[tokio::test]
-    async fn a_pump_halts_anew_before_it_has_gone_on() {
-        let (read, _write) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::NONBLOCK).unwrap();
-        let [stream, _far] = MeshStream::pair(NodeId(1), Topic::Processes);
-        let (sender, _receiver) = stream.split();
-        let (relay, mut orders) = Relay::new((0, 0), None, StandsFor::Itself);
-        let relay = Arc::new(relay);
-        let known = Some(relay.clone());
-        tokio::spawn(async move { send_pipe(read.into(), sender, &mut orders, known).await });
-        for _ in 0..2 {
-            assert!(relay.halt().await.is_some());
-        }
-    }
-
-    #[test]
-    fn the_pumps_of_a_pipe_are_small() {
-        let (read, write) = rustix::pipe::pipe().unwrap();
-        let [stream, _far] = MeshStream::pair(NodeId(1), Topic::Processes);
-        let (sender, mut receiver) = stream.split();
-        let (_relay, mut orders) = Relay::new((0, 0), None, StandsFor::Itself);
-        let sending = size_of_val(&send_pipe(read.into(), sender, &mut orders, None));
-        let receiving = size_of_val(&receive_into(write.into(), &mut receiver));
-        assert!(sending + receiving <= 1536, "{sending} and {receiving} bytes");
-    }
 }
