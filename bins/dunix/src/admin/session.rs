@@ -20,6 +20,7 @@ use dunix_admin_api::{
     AdminError, ClientFrame, DATA_BYTES_MAX, EXEC_BYTES_MAX, ErrorKind, ExitStatus, RunRequest,
     ServerFrame, Stream, WINDOW_BYTES,
 };
+use dunix_transport::room::Room;
 use rustix::{fs::OFlags, io::Errno};
 use serde_bytes::ByteBuf;
 use std::{io, os::fd::OwnedFd, sync::Arc};
@@ -311,7 +312,6 @@ async fn pump_output(
     outgoing: Outgoing,
     mut ended: watch::Receiver<bool>,
 ) {
-    let mut buffer = vec![0; DATA_BYTES_MAX];
     // What outlives the program may write faster than the client reads.
     let mut bytes_left: Option<u64> = None;
     while bytes_left != Some(0) {
@@ -324,47 +324,49 @@ async fn pump_output(
             let counted = rustix::io::ioctl_fionread(source.get_ref()).unwrap_or(0);
             bytes_left = Some(counted + UNCOUNTED_BYTES_MAX);
         }
-        match read_output(&source, &mut buffer[..=more], &mut ended).await {
-            0 => break,
-            length => {
-                bytes_left = bytes_left.map(|left| left.saturating_sub(length as u64));
-                credit.add_permits(1 + more - length);
-                let bytes = ByteBuf::from(buffer[..length].to_vec());
-                if outgoing.send(ServerFrame::Output { stream, bytes }).await.is_err() {
-                    return;
-                }
-            }
+        let Some(bytes) = read_output(&source, 1 + more, &mut ended).await else { break };
+        bytes_left = bytes_left.map(|left| left.saturating_sub(bytes.len() as u64));
+        credit.add_permits(1 + more - bytes.len());
+        if outgoing.send(ServerFrame::Output { stream, bytes }).await.is_err() {
+            return;
         }
     }
     // If the client is gone, nobody wants to know.
     let _ = outgoing.send(ServerFrame::OutputEof(stream)).await;
 }
 
-/// Reads something; 0 at the end.
+/// Reads at most so many bytes; `None` at the end.
 async fn read_output(
     source: &AsyncFd<OwnedFd>,
-    buffer: &mut [u8],
+    most: usize,
     ended: &mut watch::Receiver<bool>,
-) -> usize {
+) -> Option<ByteBuf> {
     loop {
         let last_chance = *ended.borrow_and_update();
-        match rustix::io::read(source.get_ref(), &mut *buffer) {
-            Ok(length) => return length,
+        match try_read(source.get_ref(), most) {
+            Ok(bytes) => return Some(bytes).filter(|bytes| !bytes.is_empty()),
             Err(Errno::INTR) => continue,
-            Err(Errno::AGAIN) if last_chance => return 0,
+            Err(Errno::AGAIN) if last_chance => return None,
             Err(Errno::AGAIN) => {}
             // EIO: a terminal without a slave side is at its end.
-            Err(_) => return 0,
+            Err(_) => return None,
         }
         tokio::select! {
             ready = source.readable() => match ready {
                 // The read above found nothing; a read after this wait finds what made it ready.
                 Ok(mut ready) => ready.clear_ready(),
-                Err(_) => return 0,
+                Err(_) => return None,
             },
             _ = ended.changed() => {}
         }
     }
+}
+
+/// Has room for the bytes only meanwhile: most programs are silent.
+fn try_read(source: &OwnedFd, most: usize) -> Result<ByteBuf, Errno> {
+    let mut room = Room::take();
+    let length = rustix::io::read(source, &mut room.as_mut()[..most])?;
+    Ok(ByteBuf::from(room.as_ref()[..length].to_vec()))
 }
 
 /// Writes what the client sends to the program's input, giving credit back as it is taken.
