@@ -263,7 +263,7 @@ impl Local {
         let along = Along { descriptors, sender: self.author.sender().await, control: &[] };
         let mut is_closed = false;
         loop {
-            // First: the runtime may have been made to forget that there is room.
+            // Before any wait: `poll_reader_gone` and this loop have the runtime forget that there is room.
             match self.try_write(from, along) {
                 Err(Errno::AGAIN) => self.filled.notify_one(),
                 result => return result,
@@ -403,8 +403,10 @@ mod tests {
         let (ours, theirs) = UnixStream::pair().unwrap();
         let local = Local::new(OwnedFd::from(ours), End::UnixSocket, Interest::WRITABLE).unwrap();
         while local.try_write(&[0; PIPE_BUF], Along::default()).is_ok() {}
+        let mut write = Box::pin(local.write(b"x", &[]));
+        assert!(tokio::time::timeout(Duration::ZERO, &mut write).await.is_err());
         rustix::net::shutdown(&theirs, Shutdown::Read).unwrap();
-        let written = tokio::time::timeout(Duration::from_secs(10), local.write(b"x", &[])).await;
+        let written = tokio::time::timeout(Duration::from_secs(10), write).await;
         assert_eq!(written, Ok(Err(Errno::PIPE)));
     }
 

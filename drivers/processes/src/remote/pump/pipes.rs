@@ -132,7 +132,11 @@ mod tests {
     use dunix_transport::MeshStream;
     use dunix_wire::Topic;
     use rustix::pipe::{PipeFlags, pipe_with};
+    use std::time::Duration;
     use tokio::sync::oneshot;
+    use tokio::time::timeout;
+
+    const PATIENCE: Duration = Duration::from_secs(10);
 
     /// The ends of a relayed pipe, its relay, and what is dropped when that has ended.
     fn relayed() -> ([OwnedFd; 2], Arc<Relay>, oneshot::Receiver<()>) {
@@ -159,10 +163,10 @@ mod tests {
     async fn idle_pumps_have_no_tasks_and_hear_of_orders_and_ends() {
         for closed in 0..2 {
             let (ends, relay, ended) = relayed();
-            rustix::io::write(&ends[1], b"x").unwrap();
-            for _ in 0..2 {
-                relay.drain().await;
-                assert_eq!(rustix::io::ioctl_fionread(&ends[0]), Ok(1));
+            for (text, held) in [("x", 1), ("", 1), ("y", 2)] {
+                rustix::io::write(&ends[1], text.as_bytes()).unwrap();
+                assert!(timeout(PATIENCE, relay.drain()).await.is_ok());
+                assert_eq!(rustix::io::ioctl_fionread(&ends[0]), Ok(held));
                 let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
                 for _ in 0..8 {
                     tokio::task::yield_now().await;
@@ -171,7 +175,7 @@ mod tests {
             }
             let mut ends = Vec::from(ends);
             drop(ends.remove(closed));
-            assert!(tokio::time::timeout(std::time::Duration::from_secs(10), ended).await.is_ok());
+            assert!(timeout(PATIENCE, ended).await.is_ok());
         }
     }
 }
