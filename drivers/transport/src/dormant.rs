@@ -11,7 +11,7 @@ use tokio::{runtime::Handle, task::coop};
 
 /// What mostly waits.
 pub trait Dormant: Sized + Send + 'static {
-    /// Waits until there is something to do.
+    /// Waits until there is something to do. It leaves the waker with each source of news, each time: [`Dormant::work`] has another one.
     fn poll_news(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 
     /// Does that; returns itself unless it has ended.
@@ -83,6 +83,7 @@ mod tests {
     use bytes::Bytes;
     use dunix_ids::NodeId;
     use dunix_wire::Topic;
+    use tokio::sync::oneshot;
 
     struct Echo(StreamSender, StreamReceiver);
 
@@ -112,6 +113,40 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn no_news_are_slept_through() {
         tokio::time::timeout(std::time::Duration::from_secs(60), echo(5000)).await.unwrap();
+    }
+
+    /// Has no news at the first look, which does this; tells when it works.
+    struct Late(Option<fn(&mut Context<'_>)>, oneshot::Sender<()>);
+
+    impl Dormant for Late {
+        fn poll_news(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+            let Some(look) = self.0.take() else { return Poll::Ready(()) };
+            look(cx);
+            Poll::Pending
+        }
+
+        async fn work(self) -> Option<Late> {
+            self.1.send(()).unwrap();
+            None
+        }
+    }
+
+    async fn works_after(look: fn(&mut Context<'_>)) -> bool {
+        let (works, has_worked) = oneshot::channel();
+        spawn(Late(Some(look), works));
+        has_worked.await.is_ok()
+    }
+
+    #[tokio::test]
+    async fn it_looks_again_if_it_was_woken_meanwhile_or_had_no_budget() {
+        fn spend_budget(cx: &mut Context<'_>) {
+            while let Poll::Ready(unit) = coop::poll_proceed(cx) {
+                unit.made_progress();
+            }
+        }
+        assert!(works_after(|cx| cx.waker().wake_by_ref()).await);
+        assert!(works_after(spend_budget).await);
+        assert!(!works_after(|_| {}).await, "nobody has its waker");
     }
 
     #[test]
