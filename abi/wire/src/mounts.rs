@@ -51,11 +51,20 @@ pub struct Mark {
 }
 
 impl Mark {
+    /// The [type](Mark::file_system) of CephFS.
+    pub const CEPH: u64 = 0x00c3_6400;
+    /// That of all file systems in user space.
+    pub const FUSE: u64 = 0x6573_5546;
+    /// That of NFS.
+    pub const NFS: u64 = 0x6969;
+    /// That of Lustre.
+    pub const LUSTRE: u64 = 0x0bd0_0bd0;
+
     /// Whether both may be of one directory, at different times.
     #[must_use]
     pub fn matches(&self, other: &Mark) -> bool {
-        /// Ceph, FUSE, NFS and Lustre (statfs(2)): their sizes change with their disks, pools and quotas.
-        const ELASTIC: [u64; 4] = [0x00c3_6400, 0x6573_5546, 0x6969, 0x0bd0_0bd0];
+        /// Their sizes change with their disks, pools and quotas.
+        const ELASTIC: [u64; 4] = [Mark::CEPH, Mark::FUSE, Mark::NFS, Mark::LUSTRE];
         (self.inode, self.file_system) == (other.inode, other.file_system)
             && (self.bytes == other.bytes || ELASTIC.contains(&self.file_system))
     }

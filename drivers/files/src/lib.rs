@@ -40,6 +40,7 @@ mod reporter;
 mod running;
 mod serving;
 mod sightings;
+mod straight;
 mod succession;
 mod tasks;
 mod volumes;
@@ -113,6 +114,7 @@ struct Inner {
     fixed: OnceLock<fixed::FixedNames>,
     questions: OnceLock<Listener>,
     programs: OnceLock<Programs>,
+    readers: OnceLock<straight::Readers>,
     fills: Fills,
     watches: Watches,
     viewpoint: OnceLock<Viewpoint>,
@@ -196,6 +198,7 @@ impl Files {
             fixed: OnceLock::new(),
             questions: OnceLock::new(),
             programs: OnceLock::new(),
+            readers: OnceLock::new(),
             fills: Fills::default(),
             watches: Watches::default(),
             viewpoint: OnceLock::new(),
@@ -302,6 +305,7 @@ impl Files {
             Ok((FileCall::Changes(once, changes, then), at)) if changes.len() <= CHANGES_MAX => {
                 self.apply(from, (once, changes), then, body.slice(at..), in_time(reply));
             }
+            Ok((FileCall::Straight(read), _)) => self.answer_straight(from, read, in_time(reply)),
             Ok((FileCall::Claim(file), _)) => {
                 self.have_done(move |authority| authority.claim(from, file), to_peer(reply));
             }

@@ -15,6 +15,7 @@ mod leased;
 mod outliving;
 mod patient;
 mod prefetch;
+mod straight;
 mod telling;
 
 pub(crate) use leased::Leased;

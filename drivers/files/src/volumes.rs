@@ -9,8 +9,10 @@
 
 use crate::{
     Files, Link, REQUEST_DEADLINE,
-    authority::{Backing, Served},
+    authority::{Backing, Served, nearby},
     mount::Mount,
+    straight::{Reader, Readers},
+    tasks::Tasks,
 };
 use bytes::Bytes;
 use dunix_ids::{Ino, NodeId, VolumeId};
@@ -40,6 +42,7 @@ pub struct Volumes {
     all: Arc<Mutex<BTreeMap<VolumeId, Part>>>,
     /// Directories that this node can serve, too.
     ready: Arc<Mutex<BTreeMap<VolumeId, Arc<Mutex<OwnedFd>>>>>,
+    readers: Readers,
 }
 
 /// This node's part in a volume.
@@ -52,8 +55,13 @@ impl Volumes {
     /// Answers peers from now on.
     #[must_use]
     pub fn start(mesh: &Mesh, me: NodeId) -> Volumes {
-        let volumes =
-            Volumes { mesh: mesh.clone(), me, all: Arc::default(), ready: Arc::default() };
+        let volumes = Volumes {
+            mesh: mesh.clone(),
+            me,
+            all: Arc::default(),
+            ready: Arc::default(),
+            readers: Readers::default(),
+        };
         mesh.register(Topic::Volumes, Arc::new(volumes.clone()));
         volumes
     }
@@ -131,8 +139,14 @@ impl Volumes {
         former.map(|part| part.files)
     }
 
-    /// Keeps a directory for [`Volumes::take_over`].
+    /// Keeps a directory for [`Volumes::take_over`], and to read files there.
     pub fn stand_by(&self, volume: VolumeId, directory: OwnedFd) {
+        match nearby(&directory) {
+            Ok(store) => {
+                self.readers.lock().insert(volume, Reader::new(store, Tasks(self.mesh.runtime())));
+            }
+            Err(error) => tracing::warn!(%error, "a shared directory is not read here"),
+        }
         let directory = Arc::new(Mutex::new(directory));
         self.ready.lock().unwrap_or_else(PoisonError::into_inner).insert(volume, directory);
     }
@@ -197,6 +211,7 @@ impl Volumes {
     /// Forgets a volume that is no more.
     pub fn remove(&self, volume: VolumeId) {
         self.lock().remove(&volume);
+        self.readers.lock().remove(&volume);
         self.ready.lock().unwrap_or_else(PoisonError::into_inner).remove(&volume);
     }
 
@@ -248,7 +263,10 @@ impl Volumes {
 
     fn part(&self, volume: VolumeId, node: NodeId, authority: Option<Arc<Served>>) -> Files {
         let link = Arc::new(VolumeLink { mesh: self.mesh.clone(), volume });
-        Files::of_volume(volume, link, self.mesh.runtime(), self.me, node, authority)
+        let files = Files::of_volume(volume, link, self.mesh.runtime(), self.me, node, authority);
+        // It is new, and has none.
+        let _ = files.0.readers.set(self.readers.clone());
+        files
     }
 
     fn find(&self, body: &[u8]) -> Result<Option<(Files, usize)>, Malformed> {

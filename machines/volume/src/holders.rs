@@ -178,6 +178,13 @@ impl Holders {
         holdings.filter(|(_, holding)| holding.cached_opens > 0).map(|(node, _)| *node).collect()
     }
 
+    /// Whether any node has a file open in a way that lets it write.
+    #[must_use]
+    pub fn may_be_written(&self, ino: Ino) -> bool {
+        let mut holdings = self.inodes.get(&ino).into_iter().flat_map(BTreeMap::values);
+        holdings.any(|holding| holding.direct_opens + holding.blind_opens > 0)
+    }
+
     fn unmap(&mut self, ino: Ino, node: NodeId) {
         if let Some(mappers) = self.mapped.get_mut(&ino) {
             mappers.retain(|other| *other != node);

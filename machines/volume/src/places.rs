@@ -198,7 +198,9 @@ impl Places {
         self.files.entry(ino).and_modify(|place| place.birth = birth);
     }
 
-    fn device(&self) -> u64 {
+    /// The device of the directory itself.
+    #[must_use]
+    pub fn device(&self) -> u64 {
         self.files.get(&Ino::ROOT).map_or(0, |root| root.id.0)
     }
 

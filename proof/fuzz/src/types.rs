@@ -28,7 +28,7 @@ decodable! {
     wire::files: {
         Errno Name NamePart Kind Time Attr Caller SetTime SetAttr OpenMode RenameMode FileRequest
         Dirent Statfs Lease FileReply FileAnswer Recall Change Reclaim Once OwnDirectory Offer HandedEntry HandedInode Guess Fetched FileCall FileNotice
-        OwnFile FileLease Opening Room Spot Happening News Requester Sighting Heritage
+        OwnFile FileLease Opening Room Spot Happening News Requester Sighting Heritage Engine StraightRead Whereabouts
     }
     wire::frame: { Lane Hello }
     wire::joining: { JoinQuestion JoinAnswer NodePlace JoinRefusal GuestRequest }

@@ -13,12 +13,14 @@ mod naming;
 mod news;
 mod prefetch;
 mod rights;
+mod straight;
 mod succession;
 
 pub use delegation::*;
 pub use news::*;
 pub use prefetch::*;
 pub use rights::*;
+pub use straight::*;
 pub use succession::*;
 
 use crate::{
@@ -546,6 +548,8 @@ pub enum FileReply {
         /// The first number.
         numbers: Ino,
     },
+    /// The asker is to [read it by itself](FileCall::Straight).
+    There(Whereabouts),
 }
 
 impl FileReply {
@@ -634,17 +638,6 @@ pub enum Recall {
     AllNames(Ino),
 }
 
-/// An open that a node had before the authority took the node to be gone.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Reclaim {
-    /// The handle's number then, and again.
-    pub handle: u64,
-    /// The file.
-    pub ino: Ino,
-    /// How it was opened.
-    pub open: OpenMode,
-}
-
 /// Names a change that must not be made twice: its node asks again if the authority ended before it had answered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Once {
@@ -693,6 +686,8 @@ pub enum FileCall {
     Inherit(Ino),
     /// From that successor, when all nodes have [reclaimed](FileCall::Recover) what they have.
     Resume,
+    /// From a node that has the directory, too, to the authority. The answer is [`FileReply::There`], or that to the read.
+    Straight(StraightRead),
 }
 
 /// The most recalls in one call.

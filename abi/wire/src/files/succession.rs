@@ -1,6 +1,6 @@
 //! What nodes keep for the next authority of a directory: only the present one knows which files its numbers stand for.
 
-use super::{Kind, Name, Time};
+use super::{Kind, Name, OpenMode, Time};
 use alloc::vec::Vec;
 use dunix_ids::Ino;
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,17 @@ pub struct Sighting {
     pub name: Option<(Ino, Name)>,
     /// When that was so, by the authority's clock.
     pub at: Time,
+}
+
+/// An open that a node had before the authority took the node to be gone.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Reclaim {
+    /// The handle's number then, and again.
+    pub handle: u64,
+    /// The file.
+    pub ino: Ino,
+    /// How it was opened.
+    pub open: OpenMode,
 }
 
 /// The answer to [`FileCall::Inherit`](super::FileCall::Inherit).

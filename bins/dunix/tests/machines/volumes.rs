@@ -305,6 +305,54 @@ fn a_shared_directory_outlives_its_node() {
     one.end();
 }
 
+/// A node whose machine has the directory does not get a large file's bytes from the authority, and sees each change all the same.
+#[test]
+fn who_has_a_shared_directory_reads_there() {
+    let link = Link::new(2);
+    let keys = Keys::new("straight", 2);
+    let path = to_share(&keys, "data");
+    let data: Vec<u8> = (0..1_000_001_u32).flat_map(u32::to_le_bytes).collect();
+    for name in ["before", "after"] {
+        std::fs::write(format!("{path}/{name}"), &data).expect("written");
+    }
+    let [one, two] = [1, 2].map(|node| up(&link, &keys, node));
+    let create = ["volume", "create", "data", "--shared", "--path", &path];
+    two.dunix(&create);
+    one.dunix(&["run", "--", "mkdir", "/data"]);
+    one.dunix(&["volume", "mount", "data", "/data"]);
+    let received = || -> usize {
+        let metrics = one.dunix(&["metrics", "--node", "n1"]);
+        let rows = metrics.lines().filter(|row| row.starts_with("dunix_message_bytes_total"));
+        let counts = rows.filter_map(|row| row.split_once(r#""volumes",direction="received"} "#));
+        counts.map(|(_, count)| count.parse::<usize>().expect("a number")).sum()
+    };
+    let (mut reader, mut writer) = (Job::on(&one, "n1"), Job::on(&one, "n2"));
+    let sum = reader.does("cd /data; cksum < before");
+    let asked = received();
+    assert!(asked >= data.len(), "{asked}");
+    one.dunix(&create);
+    assert_eq!(reader.does("cksum < after"), sum);
+    let straight = received() - asked;
+    assert!(straight < data.len() / 10, "{straight}");
+
+    assert_eq!(reader.does("exec 3<before"), "");
+    for change in [
+        "seq 99999 1<>after",
+        "truncate -s 1000001 after",
+        "seq 99999 >>after",
+        "seq 200000 >new; mv new after",
+        "exec 3<>after; echo open >&3",
+    ] {
+        let wanted = writer.does(&format!("cd /data; {change}; cksum < after"));
+        assert_eq!(reader.does("cksum < after"), wanted, "{change}");
+    }
+    let wanted = writer.does("echo more >>before; cksum < before; mv after before");
+    assert_eq!(reader.does("cksum <&3"), wanted, "it has no name");
+    drop((reader, writer));
+    two.end();
+    one.end();
+}
+
 /// The authority is killed in the midst of a call of a program that never pauses. All that has succeeded is there, once and in its order.
 #[test]
 fn a_program_works_through_the_death_of_its_volumes_node() {

@@ -26,11 +26,12 @@ mod served;
 mod view;
 
 pub(crate) use delegating::Handing;
+pub(crate) use directory::Nearby;
 pub use directory::steward;
 use directory::{Directory, Host};
 pub(crate) use following::HOST;
 pub use serve::{Backing, User, mark};
-pub(crate) use serve::{Census, Done, Serve};
+pub(crate) use serve::{Census, Done, Serve, nearby};
 pub(crate) use served::Served;
 pub use view::{View, path_of};
 

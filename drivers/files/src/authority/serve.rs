@@ -1,16 +1,18 @@
 //! What every authority does, whatever its volume's files are.
 
 use super::{
-    Again, Authority, Directory, Effort, Host, Outcome, Served, View, directory::Remote, ninep,
+    Again, Authority, Directory, Effort, Host, Nearby, Outcome, Served, View, directory::Remote,
+    ninep,
 };
 use crate::host::io_error;
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::Weight;
 use dunix_wire::files::{
-    Attr, FileReply, FileRequest, Heritage, Name, Once, OwnFile, Recall, Reclaim, Sighting, Time,
+    Attr, Engine, FileReply, FileRequest, Heritage, Name, Once, OwnFile, Recall, Reclaim, Sighting,
+    Time, Whereabouts,
 };
 use dunix_wire::mounts::Mark;
-use rustix::fs::{FileType, fstat};
+use rustix::{io::Errno, net::sockopt::socket_type};
 use std::{io, os::fd::OwnedFd, sync::Arc};
 use tokio::runtime::Handle;
 
@@ -78,8 +80,20 @@ pub fn mark(directory: &OwnedFd) -> io::Result<Mark> {
     mark.map_err(io_error)
 }
 
+/// A [directory](Backing::Directory), to read files there. Does not block.
+pub(crate) fn nearby(directory: &OwnedFd) -> io::Result<Box<dyn Nearby>> {
+    let copy = directory.try_clone()?;
+    if is_socket(&copy)? { Ok(Box::new(Remote::new(copy))) } else { Ok(Box::new(Host::new(copy))) }
+}
+
+/// Asks no file system, which may stall.
 fn is_socket(descriptor: &OwnedFd) -> io::Result<bool> {
-    Ok(FileType::from_raw_mode(fstat(descriptor)?.st_mode) == FileType::Socket)
+    match socket_type(descriptor) {
+        Ok(_) => Ok(true),
+        // The latter is said of one that is only a path (`O_PATH`).
+        Err(Errno::NOTSOCK | Errno::BADF) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// What a node has answered by itself.
@@ -169,6 +183,10 @@ pub(crate) trait Serve: Send + Sync {
     }
     /// What a number stands for, if a next authority would not know.
     fn sighting(&self, _ino: Ino) -> Option<Sighting> {
+        None
+    }
+    /// Where a file is, if a mount with this engine shows all that was written to it. May block.
+    fn whereabouts(&self, _ino: Ino, _engine: &Engine) -> Option<Whereabouts> {
         None
     }
     /// Takes a node's word for numbers of an earlier authority. It may have cached anything.

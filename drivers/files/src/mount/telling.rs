@@ -29,6 +29,9 @@ pub(super) type Heard = Result<(FileAnswer, Bytes), Errno>;
 impl Mount {
     /// Asks the authority something, which it does once if that matters.
     pub(super) async fn ask_there(&self, request: &FileRequest, payload: &[u8]) -> Heard {
+        if let Some(heard) = self.read_straight(request).await {
+            return heard;
+        }
         let numbered = is_made_once(request).then(|| self.numbers.begin(1));
         let call = match &numbered {
             Some(numbered) => FileCall::Change(numbered.once, request.clone()),

@@ -129,6 +129,7 @@ fn use_shared(lab: &Lab, twice: &Twice, is_chosen: fn(&str) -> bool) -> Verdict 
     twice.script(
         "cd one; mkdir -m 700 hers; echo one > hers/f; chmod 600 hers/f; chown -R 1234:56 hers",
     )?;
+    let sum = twice.script("seq 600000 > one/large; cksum < one/large")?;
     let volume = twice.share(lab, "twice")?;
     let (at, stewards) = (volume.path.clone(), twice.stewards()?);
     expect(&stewards.len().to_string(), "2")?;
@@ -140,6 +141,7 @@ fn use_shared(lab: &Lab, twice: &Twice, is_chosen: fn(&str) -> bool) -> Verdict 
     let wanted = "hers/f 1234:56 600 4\nhers/g 1234:56 751 4\nhers/l 1234:56 777 1\n";
     expect(&everywhere(lab, &format!("cd {at}; {look}"))?, wanted)?;
     expect(&twice.script(&format!("cd other; {look}"))?, wanted)?;
+    read_straight(lab, &format!("{at}/large"), &sum)?;
     use_git(lab, &at)?;
     use_as_the_tree(lab, &volume, is_chosen)?;
     let (numbers, mut lines) = (format!("stat -c '%d %i' {at} {at}/hers/f"), "one\n".to_owned());
@@ -158,6 +160,39 @@ fn use_shared(lab: &Lab, twice: &Twice, is_chosen: fn(&str) -> bool) -> Verdict 
     }
     volume.remove()?;
     stewards.iter().try_for_each(wait_for_end)
+}
+
+/// n3 reads a file of 4 MB by its own mount, and sees at once what n2 writes by the other, also if its time stays the same.
+fn read_straight(lab: &Lab, path: &str, sum: &str) -> Verdict {
+    let on = |node: &str, script: &str| {
+        let script = format!("f={path}; {script} exec cksum < $f");
+        let words =
+            ["run", "--node", node, "--", "env", "DUNIX_PLACE=local", "sh", "-euc", &script];
+        run_within(&mut lab.command(&words), LIMIT).map(|outcome| outcome.stdout)
+    };
+    let before = received_of_volumes(lab, "n3")?;
+    expect(&on("n3", "")?, sum)?;
+    let bytes = received_of_volumes(lab, "n3")? - before;
+    if !(1..400_000).contains(&bytes) {
+        return Err(format!("{bytes} bytes have come from the volume's node"));
+    }
+    for change in
+        ["seq 2 99999 1<>$f", "seq 3 99999 1<>$f", "truncate -s 1000001 $f", "seq 99999 >>$f"]
+    {
+        let wanted = on("n2", &format!("{change}; touch -d @1 $f;"))?;
+        expect(&on("n3", "")?, &wanted)?;
+    }
+    Ok(())
+}
+
+/// Bytes of messages about volumes that a node has got.
+fn received_of_volumes(lab: &Lab, node: &str) -> Result<u64, String> {
+    let metrics = lab.dunix(&["metrics", "--node", node])?.stdout;
+    let count = |row: &str| {
+        let labels = row.strip_prefix("dunix_message_bytes_total")?;
+        labels.split_once(r#""volumes",direction="received"} "#)?.1.parse::<u64>().ok()
+    };
+    Ok(metrics.lines().filter_map(count).sum())
 }
 
 fn a_volume_fails_without_its_steward(lab: &Lab) -> Verdict {

@@ -14,7 +14,7 @@ use crate::{
 };
 use dunix_volume::HostId;
 use dunix_wire::{
-    files::{Attr, Errno, Kind, RenameMode, SetAttr, SetTime, Statfs, Time, is_acl},
+    files::{Attr, Engine, Errno, Kind, RenameMode, SetAttr, SetTime, Statfs, Time, is_acl},
     mounts::Mark,
 };
 use rustix::{
@@ -55,6 +55,10 @@ impl Store for Host {
 
     fn descriptor(file: &File) -> Option<BorrowedFd<'_>> {
         Some(file.as_fd())
+    }
+
+    fn engine(&self) -> Option<Engine> {
+        super::engine::of(&self.0)
     }
 
     fn find(&self, path: &[u8]) -> Result<File, Errno> {

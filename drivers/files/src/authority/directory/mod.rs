@@ -13,6 +13,7 @@
 
 mod attributes;
 mod data;
+mod engine;
 mod host;
 mod inherited;
 mod listing;
@@ -21,26 +22,30 @@ mod names;
 mod outsiders;
 mod steward;
 mod store;
+mod whereabouts;
 
 pub(crate) use host::Host;
 pub(crate) use steward::Remote;
 pub use steward::serve as steward;
 pub(crate) use store::{At, Listed, New, Store, harmless, own};
+pub(crate) use whereabouts::Nearby;
 
 use super::{Again, Census, Done, Effort, Fail, Handle, Outcome, Serve, Verdict};
 use crate::{following::News, host::io_error};
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{Access, Holders, Places, Weight};
 use dunix_wire::files::{
-    Errno, FileReply, FileRequest, Heritage, Kind, Once, OwnFile, PAYLOAD_BYTES_MAX, Recall,
-    Reclaim, SetAttr, SetTime, Sighting,
+    Engine, Errno, FileReply, FileRequest, Heritage, Kind, Once, OwnFile, PAYLOAD_BYTES_MAX,
+    Recall, Reclaim, SetAttr, SetTime, Sighting, Whereabouts,
 };
 use listing::Listings;
 use nameless::Nameless;
 use std::{
     collections::{BTreeMap, HashMap},
     io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+    sync::{
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+    },
     time::Instant,
 };
 
@@ -50,6 +55,8 @@ const DESCRIPTORS_SHARE: usize = 8;
 /// A directory that is served as a volume.
 pub(crate) struct Directory<S: Store> {
     store: S,
+    /// The store's, once a node has asked.
+    engine: OnceLock<Option<Engine>>,
     /// Whether mounts may go on with a next authority.
     is_heritable: bool,
     /// Of what others change there, if the host tells that.
@@ -141,6 +148,7 @@ impl<S: Store> Directory<S> {
         let news = S::descriptor(&root).and_then(|_| News::of(dunix_linux::fanotify::listen()));
         Ok(Directory {
             store,
+            engine: OnceLock::new(),
             is_heritable: S::IS_STEADY,
             news,
             names,
@@ -332,6 +340,10 @@ impl<S: Store> Serve for Directory<S> {
 
     fn sighting(&self, ino: Ino) -> Option<Sighting> {
         self.is_heritable.then(|| self.state().places.sighting(ino, crate::host::now()))?
+    }
+
+    fn whereabouts(&self, ino: Ino, engine: &Engine) -> Option<Whereabouts> {
+        self.tell_whereabouts(ino, engine)
     }
 
     fn inherit(&self, node: NodeId, heritage: &Heritage) {

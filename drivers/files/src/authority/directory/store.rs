@@ -5,7 +5,7 @@
 
 use crate::authority::{Effort, Fail};
 use dunix_volume::HostId;
-use dunix_wire::files::{Attr, Errno, Kind, RenameMode, SetAttr, Statfs, is_acl};
+use dunix_wire::files::{Attr, Engine, Errno, Kind, RenameMode, SetAttr, Statfs, is_acl};
 
 /// Where files are. Every method may block unless it says otherwise; errors are those of the system call that does the same.
 pub(crate) trait Store: Send + Sync + 'static {
@@ -19,6 +19,10 @@ pub(crate) trait Store: Send + Sync + 'static {
 
     /// A file's descriptor, if this very process changes it by the host's calls. Does not block.
     fn descriptor(_file: &Self::File) -> Option<std::os::fd::BorrowedFd<'_>> {
+        None
+    }
+    /// What keeps it coherent with other mounts of the directory, if anything is known to.
+    fn engine(&self) -> Option<Engine> {
         None
     }
     /// Finds a file by its path; `.` is the served directory.

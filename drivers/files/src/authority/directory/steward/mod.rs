@@ -19,7 +19,7 @@ pub use server::serve;
 
 use dunix_volume::HostId;
 use dunix_wire::{
-    files::{Attr, Errno, Kind, RenameMode, SetAttr, Statfs},
+    files::{Attr, Engine, Errno, Kind, RenameMode, SetAttr, Statfs},
     mounts::Mark,
 };
 use serde::{Deserialize, Serialize};
@@ -68,6 +68,7 @@ enum Call<'a> {
     SyncAll,
     Sizes,
     Mark,
+    Engine,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -79,6 +80,7 @@ enum Reply {
     Bytes(Vec<u8>),
     Sizes(Statfs),
     Mark(Mark),
+    Engine(Option<Engine>),
 }
 
 type Answer = Result<Reply, Errno>;

@@ -11,7 +11,7 @@ use crate::authority::{
 use dunix_linux::scm;
 use dunix_volume::HostId;
 use dunix_wire::{
-    files::{Attr, Errno, Kind, RenameMode, SetAttr, Statfs, pack, unpack},
+    files::{Attr, Engine, Errno, Kind, RenameMode, SetAttr, Statfs, pack, unpack},
     mounts::Mark,
 };
 use std::{
@@ -30,6 +30,12 @@ pub(crate) struct Remote {
 pub(crate) struct Lent {
     pub(super) file: File,
     identity: (HostId, Kind),
+}
+
+impl From<Lent> for File {
+    fn from(lent: Lent) -> File {
+        lent.file
+    }
 }
 
 impl Remote {
@@ -83,6 +89,11 @@ impl Store for Remote {
     /// What others do there shows late.
     const IS_STEADY: bool = true;
     const HAS_ACLS: bool = true;
+
+    fn engine(&self) -> Option<Engine> {
+        let (Reply::Engine(engine), _) = self.ask(Call::Engine, &[]).ok()? else { return None };
+        engine
+    }
 
     fn find(&self, path: &[u8]) -> Result<Lent, Errno> {
         self.file(Call::Find(path), &[])

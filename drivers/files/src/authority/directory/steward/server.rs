@@ -132,6 +132,7 @@ impl Steward {
             (Call::SyncAll, []) => host.sync_all().map(done),
             (Call::Sizes, []) => host.sizes().map(Reply::Sizes),
             (Call::Mark, []) => host.mark().map(Reply::Mark),
+            (Call::Engine, []) => Ok(Reply::Engine(host.engine())),
             _ => Err(Errno::EINVAL),
         };
         Ok((reply?, None))

@@ -1,0 +1,222 @@
+//! A node whose machine has a volume's directory, too, does large reads there.
+//!
+//! ```text
+//!  read ─► the authority ─┬─ the bytes
+//!                         └─ where the file is ─► this machine's mount ─┬─ the bytes
+//!                                                                       └─ any doubt ─► the authority is asked for them
+//! ```
+//!
+//! Invariant: the store is read after the authority has answered and before the kernel is, so that to recalls it is an answer on its way.
+
+use crate::{Files, authority::Nearby, serving::Question, tasks::Tasks};
+use bytes::Bytes;
+use dunix_ids::{NodeId, VolumeId};
+use dunix_wire::files::{Engine, FileAnswer, FileReply, FileRequest, StraightRead, Whereabouts};
+use rustix::fs::{OFlags, fcntl_setfl};
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    os::unix::fs::FileExt,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    time::{Duration, Instant},
+};
+use tokio::{sync::Semaphore, time::timeout};
+
+/// Fewer bytes come with the authority's answer.
+pub(crate) const BYTES_MIN: u32 = 64 << 10;
+/// How long the store is waited for: a recall may wait with it, and has [`RECALL_DEADLINE`](crate::RECALL_DEADLINE).
+const DONE_WITHIN: Duration = Duration::from_secs(2);
+/// How long it is left alone after that.
+const SHUNNED_FOR: Duration = Duration::from_secs(30);
+/// So many threads may wait for it; further reads are the authority's.
+const THREADS_MAX: usize = 64;
+/// So many files stay open; a further one is closed after each read.
+const OPEN_MAX: usize = 64;
+/// How long they do at most: one that is removed keeps its room until then.
+const OPEN_FOR: Duration = Duration::from_millis(500);
+
+/// Those of the volumes for which this node stands by. Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct Readers(Arc<Mutex<BTreeMap<VolumeId, Arc<Reader>>>>);
+
+impl Readers {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<VolumeId, Arc<Reader>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Reads in this machine's mount of a directory.
+pub(crate) struct Reader {
+    store: Box<dyn Nearby>,
+    engine: OnceLock<Option<Engine>>,
+    runtime: Tasks,
+    threads: Arc<Semaphore>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// By the host's inode numbers, which no others get meanwhile. To close one may block.
+    open: BTreeMap<u64, Arc<File>>,
+    stalled: Option<Instant>,
+}
+
+impl Reader {
+    pub(crate) fn new(store: Box<dyn Nearby>, runtime: Tasks) -> Arc<Reader> {
+        let (engine, threads) = (OnceLock::new(), Arc::new(Semaphore::new(THREADS_MAX)));
+        Arc::new(Reader { store, engine, runtime, threads, state: Mutex::default() })
+    }
+
+    /// What keeps the mount coherent, if it is to be read now.
+    pub(crate) async fn engine(self: &Arc<Self>) -> Option<Engine> {
+        let is_shunned = self.state().stalled.is_some_and(|at| at.elapsed() < SHUNNED_FOR);
+        if is_shunned || self.threads.available_permits() == 0 {
+            return None;
+        }
+        if let Some(known) = self.engine.get() {
+            return known.clone();
+        }
+        self.in_time(|it| it.engine.get_or_init(|| it.store.kept_coherent_by()).clone()).await
+    }
+
+    /// Reads `size` bytes, or fewer up to where the authority has seen the file end.
+    pub(crate) async fn read(
+        self: &Arc<Self>,
+        whereabouts: Whereabouts,
+        offset: u64,
+        size: u32,
+    ) -> Option<Bytes> {
+        let length = whereabouts.size.saturating_sub(offset).min(size.into());
+        self.in_time(move |reader| {
+            let mut data = vec![0_u8; usize::try_from(length).ok()?];
+            reader.open(&whereabouts)?.read_exact_at(&mut data, offset).ok()?;
+            Some(Bytes::from(data))
+        })
+        .await
+    }
+
+    async fn in_time<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(Arc<Reader>) -> Option<T> + Send + 'static,
+    ) -> Option<T> {
+        let thread = Arc::clone(&self.threads).try_acquire_owned().ok()?;
+        let reader = Arc::clone(self);
+        let done = self.runtime.spawn_blocking(move || {
+            let _thread = thread;
+            work(reader)
+        });
+        let Ok(done) = timeout(DONE_WITHIN, done).await else {
+            tracing::warn!("a shared directory stalls here: its bytes go by the volume's node");
+            self.state().stalled = Some(Instant::now());
+            return None;
+        };
+        done.ok()?
+    }
+
+    fn open(self: &Arc<Self>, whereabouts: &Whereabouts) -> Option<Arc<File>> {
+        if let Some(file) = self.state().open.get(&whereabouts.at_host) {
+            return Some(Arc::clone(file));
+        }
+        let file = self.store.open_at(whereabouts)?;
+        if matches!(self.engine.get(), Some(Some(Engine::CephFuse))) {
+            // It lets another client write before its kernel has dropped the pages.
+            fcntl_setfl(&file, OFlags::DIRECT).ok()?;
+        }
+        let file = Arc::new(file);
+        let mut state = self.state();
+        if state.open.is_empty() {
+            self.runtime.spawn(Arc::clone(self).close_later());
+        }
+        if state.open.len() < OPEN_MAX {
+            state.open.entry(whereabouts.at_host).or_insert_with(|| Arc::clone(&file));
+        }
+        Some(file)
+    }
+
+    async fn close_later(self: Arc<Self>) {
+        tokio::time::sleep(OPEN_FOR).await;
+        let thread = Arc::clone(&self.threads).acquire_owned().await;
+        let open = std::mem::take(&mut self.state().open);
+        self.runtime.spawn_blocking(move || drop((open, thread)));
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Files {
+    /// This node's, if it stands by.
+    pub(crate) fn reader(&self) -> Option<Arc<Reader>> {
+        self.0.readers.get()?.lock().get(&self.0.volume).cloned()
+    }
+
+    /// Answers [`FileCall::Straight`](dunix_wire::files::FileCall::Straight).
+    pub(crate) fn answer_straight(
+        &self,
+        from: NodeId,
+        read: StraightRead,
+        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+    ) {
+        let StraightRead { ino, offset, size, engine } = read;
+        let (files, request) = (self.clone(), FileRequest::Read { ino, offset, size });
+        self.0.runtime.spawn_blocking(move || {
+            if let Some(authority) = &files.0.authority
+                && files.is_settled(from, &request)
+                && let Some(whereabouts) = authority.store.whereabouts(ino, &engine)
+                && whereabouts.size.saturating_sub(offset) >= u64::from(BYTES_MIN)
+            {
+                return done(FileAnswer::of(Ok(FileReply::There(whereabouts))), &[]);
+            }
+            let question = Question { from, once: None, request, payload: Bytes::new() };
+            files.ask_authority(question, done);
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{authority::nearby, host::time};
+    use dunix_wire::files::Time;
+    use std::{fs, os::unix::fs::MetadataExt};
+    use tokio::runtime::Handle;
+
+    fn reader_in(directory: std::os::fd::OwnedFd) -> Arc<Reader> {
+        Reader::new(nearby(&directory).unwrap(), Tasks(Handle::current()))
+    }
+
+    #[tokio::test]
+    async fn only_the_very_file_is_read_and_it_is_closed_soon() {
+        let place = tempfile::Builder::new().tempdir_in("/dev/shm").unwrap();
+        let path = place.path().join("f");
+        fs::write(&path, "0123456789").unwrap();
+        let stat = fs::metadata(&path).unwrap();
+        let mtime = time(stat.mtime(), stat.mtime_nsec());
+        let it = Whereabouts { path: b"f".to_vec(), at_host: stat.ino(), size: 10, mtime };
+        let reader = reader_in(File::open(place.path()).unwrap().into());
+        for other in [
+            Whereabouts { at_host: it.at_host + 1, ..it.clone() },
+            Whereabouts { mtime: Time::default(), ..it.clone() },
+            Whereabouts { path: path.as_os_str().as_encoded_bytes().to_vec(), ..it.clone() },
+        ] {
+            assert!(reader.read(other, 0, 4).await.is_none());
+        }
+        assert_eq!(reader.read(it.clone(), 7, 4).await, Some(Bytes::from_static(b"789")));
+        fs::write(&path, "01234567").unwrap();
+        assert!(reader.read(it, 7, 4).await.is_none(), "it was cut meanwhile");
+        let begun = Instant::now();
+        while !reader.state().open.is_empty() {
+            assert!(begun.elapsed() < 20 * OPEN_FOR, "it stays open");
+            tokio::time::sleep(OPEN_FOR / 10).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_store_that_stalls_is_waited_for_once() {
+        let (connection, _silent_steward) = dunix_linux::scm::packet_pair().unwrap();
+        let reader = reader_in(connection);
+        assert_eq!((reader.engine().await, reader.engine().await), (None, None));
+        assert_eq!(reader.threads.available_permits(), THREADS_MAX - 1);
+    }
+}
