@@ -169,6 +169,8 @@ os.setxattr(sys.argv[1], 'system.posix_acl_access', struct.pack('<I' + 'HHi' * 5
         };
         [("n2", PASS), ("n1", BAR), ("n2", PASS)].map(run).concat()
     });
+    let counts = dunix(&name, &["metrics", "--node", "n2"]);
     end(lab);
+    assert!(counts.contains("dunix_volume_requests_total{volume="), "{counts}");
     assert_eq!(told, ["True 0\nFalse 0\n"; 2]);
 }

@@ -8,7 +8,7 @@ use dunix_admin_api::{
     DescriptorInfo, Event, EventKind, ExitStatus, Explanation, FRAME_BYTES_MAX, NodeConfig,
     NodeInfo, NodeState, ProcessInfo, ProcessState, Traffic,
 };
-use dunix_files::Files;
+use dunix_files::{Files, Volumes};
 use dunix_ids::Pid;
 use dunix_load::Load;
 use dunix_names::Names;
@@ -36,6 +36,7 @@ pub(super) struct ThisNode {
     names: Names,
     /// `None`: the kernel serves the tree.
     tree: Option<Files>,
+    volumes: Volumes,
 }
 
 impl ThisNode {
@@ -46,8 +47,9 @@ impl ThisNode {
         processes: Processes,
         names: Names,
         tree: Option<Files>,
+        volumes: Volumes,
     ) -> ThisNode {
-        ThisNode { config, mesh, load, processes, names, tree }
+        ThisNode { config, mesh, load, processes, names, tree, volumes }
     }
 
     fn traffic(&self) -> Traffic {
@@ -168,10 +170,12 @@ impl Local for ThisNode {
     }
 
     fn metrics(&self) -> String {
+        let volumes = self.volumes.parts().into_iter();
         let counts = Counts {
             totals: self.processes.totals(),
             traffic: self.mesh.traffic(),
             tree_requests: self.tree.as_ref().map(Files::requests).unwrap_or_default(),
+            volume_requests: volumes.map(|(volume, files)| (volume, files.requests())).collect(),
         };
         metrics::in_text(&self.node(), &counts)
     }

@@ -3,6 +3,7 @@
 //! Owns: names and labels of the metrics. Refuses: counting; the drivers do, as things happen.
 
 use dunix_admin_api::NodeInfo;
+use dunix_ids::VolumeId;
 use dunix_processes::Totals;
 use dunix_transport::PeerTraffic;
 use prometheus_client::{
@@ -15,6 +16,7 @@ use std::sync::atomic::AtomicU64;
 /// Names and values of labels.
 type Labels = Vec<(&'static str, String)>;
 type Counters = Family<Labels, Counter>;
+type Requests = Vec<(&'static str, u64)>;
 type Fraction = Gauge<f64, AtomicU64>;
 
 /// What a node has counted.
@@ -22,7 +24,9 @@ pub(super) struct Counts {
     pub(super) totals: Totals,
     pub(super) traffic: Vec<PeerTraffic>,
     /// Of the kernel to the server of the tree.
-    pub(super) tree_requests: Vec<(&'static str, u64)>,
+    pub(super) tree_requests: Requests,
+    /// The same of each volume, since it was mounted.
+    pub(super) volume_requests: Vec<(VolumeId, Requests)>,
 }
 
 /// Writes down what is known.
@@ -35,6 +39,13 @@ pub(super) fn in_text(node: &NodeInfo, counts: &Counts) -> String {
     let requests = requests.map(|(name, count)| (vec![("request", (*name).to_owned())], *count));
     let help = "Requests of the kernel to the server of the tree";
     registry.register("tree_requests", help, counters(requests));
+    let requests = counts.volume_requests.iter().flat_map(|(volume, requests)| {
+        requests.iter().map(move |(name, count)| {
+            (vec![("volume", volume.0.to_string()), ("request", (*name).to_owned())], *count)
+        })
+    });
+    let help = "Requests of the kernel to the server of a volume, by its number";
+    registry.register("volume_requests", help, counters(requests));
     let mut text = String::new();
     // Writing to a string cannot fail.
     let _ = encode(&mut text, &registry);

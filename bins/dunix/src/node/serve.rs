@@ -267,6 +267,7 @@ async fn serve_node(start: Start) -> Result<End> {
         processes.clone(),
         names.clone(),
         tree.clone(),
+        volumes.clone(),
     );
     let overview = Overview::start(mesh.clone(), config.node, Arc::new(local), processes.clone());
     admin.set_nonblocking(true)?;
