@@ -4,7 +4,11 @@
 //! known here. Invariant: nothing is lent beyond [`LEASED_MAX`] and [`NAMES_MAX`]; whoever finds the
 //! record [full](Held::is_full) has everything forgotten.
 
-use crate::{mount::Leased, opens::Opens, sightings::Sightings};
+use crate::{
+    mount::{Leased, Listings},
+    opens::Opens,
+    sightings::Sightings,
+};
 use dunix_ids::Ino;
 use dunix_wire::files::{
     Attr, FileAnswer, FileReply, FileRequest, Kind, Lease, Name, NamePart, OpenMode, RenameMode,
@@ -29,6 +33,7 @@ pub(crate) struct Held {
     mapped: HashSet<Ino>,
     /// Directories whose listing it may keep.
     pub(crate) listed: HashSet<Ino>,
+    pub(crate) listings: Listings,
     /// Names that it may keep, by directory.
     pub(crate) names: HashMap<Ino, Names>,
     pub(crate) names_count: usize,
@@ -277,6 +282,7 @@ impl Held {
         self.sightings.note_evicted(ino);
         self.leased.remove(&ino);
         self.listed.remove(&ino);
+        self.listings.forget(ino);
         self.take_names(ino, None);
     }
 
@@ -368,7 +374,7 @@ pub(crate) fn take_leases(reply: &mut FileReply) {
         FileReply::Entry(_, lease)
         | FileReply::Attr(_, lease)
         | FileReply::Created { lease, .. } => *lease = Lease::default(),
-        FileReply::Absent { lease } => *lease = false,
+        FileReply::Absent { lease } | FileReply::Entries { lease, .. } => *lease = false,
         _ => {}
     }
 }

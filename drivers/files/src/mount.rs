@@ -12,6 +12,7 @@
 mod errand;
 mod haste;
 mod leased;
+mod listings;
 mod outliving;
 mod patient;
 mod prefetch;
@@ -19,6 +20,7 @@ mod straight;
 mod telling;
 
 pub(crate) use leased::Leased;
+pub(crate) use listings::Listings;
 
 use crate::{
     Files,
@@ -140,14 +142,7 @@ impl Mount {
                 Recall::AllNames(dir) => self.forget_names(dir, |held| held.all_names(dir)),
                 // What is answered from now on is no lease: see `Files::forget`.
                 Recall::Delegation(_) => {}
-                Recall::Listing(dir) => {
-                    self.held().listed.remove(&dir);
-                    self.drop_inode(*recall);
-                    let recall = *recall;
-                    self.repeat(move |mount| {
-                        mount.drop_inode(recall);
-                    });
-                }
+                Recall::Listing(dir) => self.forget_listing(dir),
             }
         }
     }
@@ -166,6 +161,7 @@ impl Mount {
             let held = &mut *self.held();
             let dirs = held.names.keys().copied().collect::<Vec<_>>();
             let mut inodes = std::mem::take(&mut held.listed);
+            inodes.iter().for_each(|dir| held.listings.doubt(*dir));
             inodes.extend(held.leased.drain().map(|(ino, _)| ino));
             (inodes, dirs, held.opens.unshare_all())
         };
@@ -429,6 +425,10 @@ impl Volume for Mount {
             leaving,
             watches: matches!(request, FileRequest::Watch { .. }),
             reads: matches!(request, FileRequest::Read { .. }),
+            lists: match request {
+                FileRequest::Readdir { ino, .. } => Some(ino),
+                _ => None,
+            },
             cuts: cuts(&request),
             writes: match request {
                 FileRequest::Write { offset, append: false, .. } => {
@@ -458,6 +458,19 @@ impl Volume for Mount {
     /// Not a directory of the host: two changes can have one time there.
     fn dates_listings(&self) -> bool {
         self.files.0.volume == VolumeId::TREE
+    }
+
+    fn keeps_listings(&self) -> bool {
+        self.dates_listings() || self.held().listings.are_kept
+    }
+
+    fn end_listing(&self, dir: Ino, answer: Box<dyn FnOnce() + Send>) {
+        let is_doubtful = self.held().listings.is_doubtful(dir);
+        let Some(mount) = self.files.mounted().filter(|_| is_doubtful) else { return answer() };
+        self.files.0.runtime.spawn_blocking(move || {
+            mount.drop_listing(dir);
+            answer();
+        });
     }
 
     fn answer_reporter(&self, thread: u32, request: &FileRequest) -> Option<Instead> {

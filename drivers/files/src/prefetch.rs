@@ -119,10 +119,10 @@ impl Fetch<'_> {
     fn listing(&mut self, ino: Ino, size: u32) -> Option<Fetched> {
         self.lend(ino).filter(is_soon_listed)?;
         let list = FileRequest::Readdir { ino, after: 0, size };
-        let FileReply::Entries { entries, end } = self.ask(&list)?.0 else { return None };
+        let FileReply::Entries { entries, end, lease } = self.ask(&list)?.0 else { return None };
         self.header_bytes +=
             entries.iter().map(|entry| size_of_val(entry) + entry.name.0.len()).sum::<usize>();
-        Some(Fetched::Listing(entries, end))
+        Some(Fetched::Listing(entries, end, lease))
     }
 
     /// Returns attributes that the next change recalls.

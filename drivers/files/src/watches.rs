@@ -238,7 +238,7 @@ impl Files {
             let ask = FileRequest::Readdir { ino: dir, after, size: LISTING_BYTES };
             let outcome = authority.answer(from, &ask, &[], Effort::Any);
             let result = outcome.map(|outcome| outcome.answer.result);
-            let Ok(Ok(FileReply::Entries { entries, end })) = result else {
+            let Ok(Ok(FileReply::Entries { entries, end, .. })) = result else {
                 // No directory, or one that another node has.
                 watches.lock().forget(dir, from);
                 return result.map(drop);

@@ -216,7 +216,7 @@ impl Delegation {
             FileRequest::Readdir { ino, after, size } => {
                 let (entries, end) = self.tree.readdir(ino, after, size as usize)?;
                 Ok(told(
-                    FileReply::Entries { entries, end },
+                    FileReply::Entries { entries, end, lease: false },
                     FileRequest::Readdir { ino, after, size: 0 },
                     Ino(0),
                 ))

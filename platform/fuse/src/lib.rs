@@ -74,6 +74,14 @@ pub trait Volume: Send + Sync + 'static {
     fn dates_listings(&self) -> bool {
         false
     }
+    /// Whether the kernel is to keep listings from now on, for good: they are dated, or the volume has them [dropped](Caches::drop_pages).
+    fn keeps_listings(&self) -> bool {
+        self.dates_listings()
+    }
+    /// Tells the kernel that it has all of a listing, which it does not use again before. No answer is EIO.
+    fn end_listing(&self, _dir: Ino, answer: Box<dyn FnOnce() + Send>) {
+        answer();
+    }
     /// Whether files have lists of access (acl(5)). The volume then applies the makers' masks to the modes of what they make.
     fn has_acls(&self) -> bool {
         false

@@ -132,7 +132,7 @@ impl Reply {
                 let ids = |id| convert::kernel_id(id, id_first);
                 send_xattr(reply, size, &acl::with_ids(payload, ids));
             }
-            (Form::Directory(reply, listing), FileReply::Entries { entries, end }) => {
+            (Form::Directory(reply, listing), FileReply::Entries { entries, end, .. }) => {
                 list(reply, &listing, &entries, end, shown_ino);
             }
             (Form::Statfs(reply), FileReply::Statfs(sizes)) => reply.statfs(
@@ -179,6 +179,7 @@ fn lives(attr: &Attr, lease: Lease, names: bool) -> (Duration, Duration) {
 
 /// Who lists which directory.
 pub(crate) struct Listing {
+    pub(crate) volume: Arc<dyn Volume>,
     pub(crate) ends: Arc<Ends>,
     /// The host's number of the thread; 0 if it has none here.
     pub(crate) thread: u32,
@@ -221,6 +222,9 @@ fn list(
     end: bool,
     shown_ino: impl Fn(Ino) -> Ino,
 ) {
+    let Some(last) = entries.last() else {
+        return listing.volume.end_listing(listing.dir, Box::new(move || reply.ok()));
+    };
     for entry in entries {
         let (ino, kind) = (fuser::INodeNo(shown_ino(entry.ino).0), convert::kind(entry.kind));
         if reply.add(ino, entry.cookie, kind, OsStr::from_bytes(&entry.name.0)) {
@@ -228,7 +232,7 @@ fn list(
             return reply.ok();
         }
     }
-    if let (true, Some(last)) = (end, entries.last()) {
+    if end {
         listing.ends.note(listing, last.cookie);
     }
     reply.ok();

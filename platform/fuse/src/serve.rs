@@ -421,12 +421,12 @@ impl Filesystem for Server {
         self.ask(request, ask, &[], Form::Empty(reply));
     }
 
-    /// Listings are by cookie: there is nothing to open. A kernel that is told so by the first answer opens and closes
+    /// Listings are by cookie: there is nothing to open. A kernel that is told so once opens and closes
     /// directories by itself, and keeps their listings.
     fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         let _answering = self.readers.answering(Asker::Nobody);
         self.requests.count("opendir");
-        if self.volume.dates_listings() {
+        if self.volume.keeps_listings() {
             reply.error(convert::errno(Errno::ENOSYS));
         } else {
             reply.opened(FileHandle(0), FopenFlags::empty());
@@ -451,9 +451,10 @@ impl Filesystem for Server {
         if self.ends.take(thread, dir, after) {
             let _answering = self.readers.answering(Asker::Nobody);
             self.requests.count("readdir");
-            return reply.ok();
+            return self.volume.end_listing(dir, Box::new(move || reply.ok()));
         }
-        let listing = Listing { ends: Arc::clone(&self.ends), thread, dir };
+        let listing =
+            Listing { volume: Arc::clone(&self.volume), ends: Arc::clone(&self.ends), thread, dir };
         let size = self.features().listing_bytes;
         let ask = FileRequest::Readdir { ino: dir, after, size };
         self.ask(request, ask, &[], Form::Directory(reply, listing));

@@ -534,6 +534,8 @@ pub enum FileReply {
         entries: Vec<Dirent>,
         /// Whether there were no more after them.
         end: bool,
+        /// Whether [`Recall::Listing`] follows any change but the node's own. The tree goes by times of change instead.
+        lease: bool,
     },
     /// The volume's sizes.
     Statfs(Statfs),

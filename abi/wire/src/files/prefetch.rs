@@ -33,8 +33,8 @@ pub enum Fetched {
         /// Its size, if all of it comes along. The data of all files lie one behind the other in the payload.
         bytes: Option<u32>,
     },
-    /// The entries, and whether there are no more.
-    Listing(Vec<Dirent>, bool),
+    /// The entries, whether there are no more, and whether they have a lease.
+    Listing(Vec<Dirent>, bool, bool),
 }
 
 impl Fetched {

@@ -66,7 +66,7 @@ impl Ask<'_> {
             state.holders.listed(ino, self.from);
             Ok(listed)
         })?;
-        Ok(Outcome::of(FileReply::Entries { entries, end }))
+        Ok(Outcome::of(FileReply::Entries { entries, end, lease: false }))
     }
 
     pub(super) fn link(self, ino: Ino, (parent, name): (Ino, &[u8]), is_first: bool) -> Verdict {

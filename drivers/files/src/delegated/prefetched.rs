@@ -12,8 +12,8 @@ use crate::held::changes;
 use dunix_ids::Ino;
 use dunix_volume::{Guesses, Races, guesses::Plan, races::Ticket};
 use dunix_wire::files::{
-    ACCESS_ACL, Attr, Dirent, Fetched, FileAnswer, FileReply, FileRequest, Guess, Kind, Lease,
-    Name, NamePart, Recall,
+    ACCESS_ACL, Attr, Fetched, FileAnswer, FileReply, FileRequest, Guess, Kind, Lease, Name,
+    NamePart, Recall,
 };
 use std::{collections::HashMap, ops::Range, time::Duration};
 
@@ -47,7 +47,7 @@ struct Kept {
     handle: Option<u64>,
     data: Option<Vec<u8>>,
     /// With [`Prefetched::moves`] as it was.
-    listing: Option<(Vec<Dirent>, bool, u64)>,
+    listing: Option<(FileReply, u64)>,
     run: Run,
     is_old: bool,
 }
@@ -111,14 +111,15 @@ impl Prefetched {
                         self.unused.push(handle)
                     }
                 }
-                (Guess::Listing(dir, _), Fetched::Listing(entries, end))
+                (Guess::Listing(dir, _), Fetched::Listing(entries, end, lease))
                     if entries
                         .iter()
                         .filter(|entry| entry.name.0 == b"..")
                         .all(|above| holds(above.ino))
                         && holds(dir) =>
                 {
-                    self.inodes.entry(dir).or_default().listing = Some((entries, end, self.moves));
+                    let reply = FileReply::Entries { entries, end, lease };
+                    self.inodes.entry(dir).or_default().listing = Some((reply, self.moves));
                 }
                 _ => {}
             }
@@ -149,9 +150,7 @@ impl Prefetched {
                 cached: true,
             },
             FileRequest::Readdir { ino, after: 0, .. } => {
-                let (entries, end, _) =
-                    self.inodes.get_mut(&ino)?.listing.take_if(|kept| kept.2 == self.moves)?;
-                FileReply::Entries { entries, end }
+                self.inodes.get_mut(&ino)?.listing.take_if(|kept| kept.1 == self.moves)?.0
             }
             FileRequest::Readlink { ino } => {
                 return Some((FileReply::Bytes, self.inodes.get_mut(&ino)?.target.take()?));

@@ -52,6 +52,8 @@ pub(super) struct Errand {
     pub(super) watches: bool,
     /// Whether it reads data.
     pub(super) reads: bool,
+    /// The directory that it lists.
+    pub(super) lists: Option<Ino>,
     /// Whether it [cuts](crate::mapped::cuts) a file.
     pub(super) cuts: bool,
     /// Offset and length of what it writes.
@@ -243,6 +245,9 @@ impl Errand {
                     }
                 }
             }
+            if let (FileReply::Entries { lease, .. }, Some(dir)) = (&*reply, self.lists) {
+                held.listings.note(dir, *lease);
+            }
             let (opening, naming) = (self.opening, self.naming);
             held.note(reply, Noted { opening, naming, changes, recalled });
             if held.is_full() && !self.mount.emptying.swap(true, Ordering::Relaxed) {
@@ -257,6 +262,9 @@ impl Errand {
             (&result, self.opening, &self.mount.files.0.authority)
         {
             note_opened(&self.mount, reply, opening);
+        }
+        if let (Err(Errno::EIO | Errno::EINTR), Some(changing)) = (&result, &self.changing) {
+            changing.forget_listings();
         }
         // Whoever acts on the answer may cause the next recall: it must find this change ended.
         drop(self.changing);
@@ -376,6 +384,14 @@ impl Changing {
         }
         drop(held);
         Some(Changing { mount: Arc::clone(mount), dirs })
+    }
+
+    /// The change may have had its effect, and the kernel takes it to have failed.
+    fn forget_listings(&self) {
+        for &dir in &self.dirs {
+            let mount = Arc::clone(&self.mount);
+            self.mount.files.0.runtime.spawn_blocking(move || mount.forget_listing(dir));
+        }
     }
 }
 

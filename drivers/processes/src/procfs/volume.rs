@@ -168,7 +168,7 @@ impl Files {
                 hand_over().await;
                 let mut entries = self.entries(place(ino)?, ino).await?;
                 entries.retain(|entry| entry.cookie > after);
-                plain(FileReply::Entries { entries, end: true })
+                plain(FileReply::Entries { entries, end: true, lease: false })
             }
             FileRequest::Statfs => {
                 plain(FileReply::Statfs(Statfs { block_bytes: 4096, ..Statfs::default() }))

@@ -1,4 +1,6 @@
 //! Listings: a name's cookie is its hash, so that who lists it in pieces misses nothing.
+//!
+//! Invariant: only that of a folder is lent of whose every change the authority [hears](super::outsiders).
 
 use super::{Ask, Outcome, Store, Verdict, store::Listed};
 use dunix_ids::Ino;
@@ -19,8 +21,11 @@ pub(super) struct Listings {
     order: VecDeque<Ino>,
 }
 
-/// Entries by cookie.
-type Listing = BTreeMap<u64, Entry>;
+struct Listing {
+    /// By cookie.
+    entries: BTreeMap<u64, Entry>,
+    lease: bool,
+}
 
 struct Entry {
     name: Vec<u8>,
@@ -35,14 +40,14 @@ fn cookie_of(name: &[u8]) -> u64 {
 
 impl Listings {
     /// Takes over what a directory has now.
-    fn renew(&mut self, dir: Ino, entries: Vec<Entry>) {
-        let mut listing = Listing::new();
+    fn renew(&mut self, dir: Ino, entries: Vec<Entry>, lease: bool) {
+        let mut listing = BTreeMap::<u64, Entry>::new();
         for entry in entries {
             // Names can be made to have one hash.
             let cookie = (cookie_of(&entry.name)..).find(|cookie| !listing.contains_key(cookie));
             listing.extend(cookie.zip(Some(entry)));
         }
-        self.all.insert(dir, listing);
+        self.all.insert(dir, Listing { entries: listing, lease });
         self.order.retain(|listed| *listed != dir);
         self.order.push_back(dir);
         if self.order.len() > LISTINGS_MAX
@@ -65,8 +70,10 @@ impl<S: Store> Ask<'_, S> {
         let dots =
             [(COOKIE_SELF, &b"."[..], ino), (COOKIE_PARENT, b"..", state.places.parent(ino))];
         let dots = dots.map(|(cookie, name, ino)| (cookie, name, ino, Kind::Directory));
-        let listing = state.listings.all.get(&ino).into_iter().flat_map(|listing| {
-            let rest = listing.range(after.saturating_add(1)..);
+        let listing = state.listings.all.get(&ino);
+        let lease = listing.is_some_and(|listing| listing.lease);
+        let listing = listing.into_iter().flat_map(|listing| {
+            let rest = listing.entries.range(after.saturating_add(1)..);
             rest.map(|(cookie, entry)| (*cookie, &entry.name[..], entry.ino, entry.kind))
         });
         let (mut entries, mut bytes) = (Vec::new(), 0);
@@ -74,11 +81,11 @@ impl<S: Store> Ask<'_, S> {
         {
             bytes += DIRENT_BYTES + name.len();
             if bytes > size {
-                return Ok(Outcome::of(FileReply::Entries { entries, end: false }));
+                return Ok(Outcome::of(FileReply::Entries { entries, end: false, lease }));
             }
             entries.push(Dirent { ino, cookie, kind, name: Name(name.to_vec()) });
         }
-        Ok(Outcome::of(FileReply::Entries { entries, end: true }))
+        Ok(Outcome::of(FileReply::Entries { entries, end: true, lease }))
     }
 
     /// Looks what a directory has.
@@ -86,13 +93,17 @@ impl<S: Store> Ask<'_, S> {
         let path = self.directory.state().places.path(ino);
         let Ok(path) = path else {
             // It was removed.
-            self.directory.state().listings.renew(ino, Vec::new());
+            self.directory.state().listings.renew(ino, Vec::new(), false);
             return Ok(());
         };
         let store = &self.directory.store;
         let folder = store.find(&path)?;
         self.directory.mark(ino, &folder);
-        self.directory.state().holders.listed(ino, self.from);
+        if S::IS_STEADY {
+            self.directory.state().holders.listed(ino, self.from);
+        }
+        let heard = self.directory.state().marks.heard(ino);
+        let identity = heard.and_then(|_| store.identity(&folder).ok());
         let found = store.list(&folder)?;
         let mut state = self.directory.state();
         let mut entries = Vec::with_capacity(found.len());
@@ -104,7 +115,10 @@ impl<S: Store> Ask<'_, S> {
             let child = state.saw(id, kind, (ino, &name))?;
             entries.push(Entry { name, ino: child, kind });
         }
-        state.listings.renew(ino, entries);
+        // Its path may lead to another one; and nodes may get this in the place of a later one, when its recall is over.
+        let lease = identity.is_some_and(|identity| state.places.file(ino) == Ok(identity))
+            && state.marks.heard(ino) == heard;
+        state.listings.renew(ino, entries, lease);
         Ok(())
     }
 }
@@ -123,17 +137,17 @@ mod tests {
     fn a_name_keeps_its_cookie_while_others_come_and_go() {
         let mut listings = Listings::default();
         let listed = |listings: &Listings| -> Vec<(u64, String)> {
-            let all = listings.all[&Ino::ROOT].iter();
+            let all = listings.all[&Ino::ROOT].entries.iter();
             all.map(|(at, entry)| (*at, String::from_utf8_lossy(&entry.name).into_owned()))
                 .collect()
         };
-        listings.renew(Ino::ROOT, entries(&["a", "b", "c"]));
+        listings.renew(Ino::ROOT, entries(&["a", "b", "c"]), false);
         let mut before = listed(&listings);
         for dir in 2..LISTINGS_MAX as u64 + 3 {
-            listings.renew(Ino(dir), Vec::new());
+            listings.renew(Ino(dir), Vec::new(), false);
         }
         assert_eq!((listings.all.len(), listings.order.len()), (LISTINGS_MAX, LISTINGS_MAX));
-        listings.renew(Ino::ROOT, entries(&["new", "c", "a"]));
+        listings.renew(Ino::ROOT, entries(&["new", "c", "a"]), false);
         let mut after = listed(&listings);
         before.retain(|(_, name)| name != "b");
         after.retain(|(_, name)| name != "new");

@@ -142,7 +142,7 @@ impl<S: Store> Directory<S> {
             open_max: descriptors_max() / DESCRIPTORS_SHARE,
             nameless: Nameless::default(),
             listings: Listings::default(),
-            marks: outsiders::Marks::default(),
+            marks: outsiders::Marks::below(S::descriptor(&root)),
         };
         let (names, state) = (RwLock::new(()), Mutex::new(state));
         let news = S::descriptor(&root).and_then(|_| News::of(dunix_linux::fanotify::listen()));

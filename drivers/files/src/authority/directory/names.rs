@@ -50,6 +50,14 @@ impl<S: Store> State<S> {
         Ok(ino)
     }
 
+    /// A file may be in another folder: if it is a directory, it lists another `..`.
+    pub(super) fn moved(&mut self, ino: Ino) -> Vec<(NodeId, Recall)> {
+        match self.places.file(ino) {
+            Ok((_, Kind::Directory)) => self.holders.changed_listing(ino),
+            _ => Vec::new(),
+        }
+    }
+
     /// A file is no more, or nobody can find it.
     pub(super) fn forget(&mut self, ino: Ino) {
         self.places.gone(ino);
@@ -161,12 +169,13 @@ impl<S: Store> Ask<'_, S> {
         Ok((attr, Lease { entry, ..lease }))
     }
 
-    /// A name in a directory was changed, and with it the directory's attributes.
+    /// A name in a directory was changed, and with it the directory's attributes and listing.
     fn changed(self, (dir, name): At<'_>) -> Vec<(NodeId, Recall)> {
         let now_ms = self.directory.now_ms();
         let holders = &mut self.directory.state().holders;
         let mut recalls = holders.changed_name(dir, name, self.from, now_ms);
         recalls.extend(holders.changed_attr(dir, self.from));
+        recalls.extend(holders.changed_entry(dir, self.from));
         recalls
     }
 
@@ -301,6 +310,9 @@ impl<S: Store> Ask<'_, S> {
                 state.holders.carried_name(to, from, self.from, now_ms);
             }
             recalls.extend(state.holders.changed_attr(ino, self.from));
+            if from.0 != to.0 {
+                recalls.extend(state.moved(ino));
+            }
             ino
         };
         let outcome = match other {
@@ -309,6 +321,7 @@ impl<S: Store> Ask<'_, S> {
                 let mut state = self.directory.state();
                 let ino = state.saw(id, kind, from)?;
                 recalls.extend(state.holders.changed_attr(ino, self.from));
+                recalls.extend(state.moved(ino));
                 Outcome::of(FileReply::Done).displacing(ino)
             }
             Some(other) => self.lost_name(to, other)?,

@@ -7,12 +7,18 @@ use crate::authority::following::{HOST, Recalls};
 use dunix_ids::Ino;
 use dunix_linux::fanotify::{self, Change, Handle};
 use dunix_wire::files::Kind;
-use std::{collections::HashMap, os::fd::AsFd};
+use std::{
+    collections::HashMap,
+    os::fd::{AsFd, BorrowedFd},
+};
 
 /// The most folders that are marked: the kernel keeps each in memory.
 const MARKS_MAX: usize = 1 << 16;
 /// Enough reads for all events that the kernel keeps.
 const READS_MAX: usize = 256;
+/// File systems that no other machine changes (statfs(2)): ext4, XFS, Btrfs, tmpfs, F2FS, ZFS, bcachefs.
+const LOCAL: [u64; 7] =
+    [0xef53, 0x5846_5342, 0x9123_683e, 0x0102_1994, 0xf2f5_2010, 0x2fc1_2fc1, 0xca45_1a4e];
 
 /// The folders that were used, and what events call those that could be marked.
 #[derive(Default)]
@@ -20,9 +26,24 @@ pub(super) struct Marks {
     handles: HashMap<Ino, Option<Handle>>,
     folders: HashMap<Handle, Ino>,
     has_warned: bool,
+    /// Whether the file system is one of [`LOCAL`].
+    is_local: bool,
+    /// How many changes of names were heard of.
+    heard: u64,
 }
 
 impl Marks {
+    pub(super) fn below(root: Option<BorrowedFd<'_>>) -> Marks {
+        let sizes = root.and_then(|root| rustix::fs::fstatfs(root).ok());
+        let is_local = sizes.is_some_and(|sizes| LOCAL.contains(&sizes.f_type.cast_unsigned()));
+        Marks { is_local, ..Marks::default() }
+    }
+
+    /// A count that rises when a change of a folder's names is heard of; `None`: not each one is.
+    pub(super) fn heard(&self, dir: Ino) -> Option<u64> {
+        (self.is_local && self.handles.get(&dir)?.is_some()).then_some(self.heard)
+    }
+
     pub(super) fn forget(&mut self, dir: Ino) {
         self.handles.remove(&dir).flatten().and_then(|handle| self.folders.remove(&handle));
     }
@@ -66,6 +87,7 @@ impl<S: Store> Directory<S> {
 
     fn recalls_for(&self, change: &Change) -> Option<Recalls> {
         let mut state = self.state();
+        state.marks.heard += u64::from(!matches!(change, Change::File(..) | Change::Renamed(..)));
         let (handle, name) = match change {
             Change::Name(handle, name)
             | Change::File(handle, name)
@@ -99,6 +121,9 @@ impl<S: Store> Directory<S> {
         }
         drop(state);
         let found = self.known_as(dir, name);
+        if matches!(change, Change::Name(..)) {
+            recalls.extend(found.into_iter().chain(former).flat_map(|ino| self.state().moved(ino)));
+        }
         let (holders, former) = (&mut self.state().holders, former.filter(|_| former != found));
         for ino in found.into_iter().chain(former) {
             recalls.extend(holders.changed_data(ino, HOST, false).recalls);

@@ -1,0 +1,43 @@
+//! Kernels keep listings of a host's directory, as long as they are true.
+
+mod common;
+
+use common::{Fabric, Shared, in_private_namespace, shell};
+
+/// Has nodes share a file system of some type, all of which the second one has listed.
+fn with(test: &str, file_system: &str, body: impl FnOnce(&Fabric)) {
+    in_private_namespace(test, || {
+        let fill = format!(
+            "mount -t {file_system} none $PWD; cd $PWD; for d in a b c d e; do mkdir -p $d/old; done; touch -d @1 *"
+        );
+        let fabric = Fabric::start(3, Shared::Directory, |at| drop(shell(at, &fill)));
+        shell(&fabric.mounts[1], "ls -R; ls -R");
+        body(&fabric);
+        shell(&fabric.lower, "umount --lazy $PWD");
+    });
+}
+
+#[test]
+fn a_listing_is_kept_until_it_changes() {
+    with("a_listing_is_kept_until_it_changes", "tmpfs", |fabric| {
+        let calls = fabric.nodes.calls();
+        shell(&fabric.mounts[1], "ls -R; ls -R");
+        assert_eq!(fabric.nodes.calls(), calls);
+        // No time of change tells.
+        shell(&fabric.mounts[0], "rmdir a/old; touch -d @1 a");
+        shell(&fabric.mounts[1], ": >b/new; touch -d @1 b");
+        shell(&fabric.mounts[2], "mv c/old d/new; touch -d @1 c d");
+        fabric.on_host(": >e/new; touch -d @1 e");
+        assert_eq!(shell(&fabric.mounts[1], "ls -R"), shell(&fabric.lower, "ls -R"));
+    });
+}
+
+#[test]
+fn none_is_kept_where_changes_may_go_unheard() {
+    with("none_is_kept_where_changes_may_go_unheard", "ramfs", |fabric| {
+        // At the authority's node, which guesses nothing.
+        shell(&fabric.mounts[0], "ls a; ls a");
+        shell(&fabric.lower, ": >a/new");
+        assert_eq!(shell(&fabric.mounts[0], "ls a"), "new\nold\n");
+    });
+}
