@@ -24,6 +24,13 @@ pub const F_OWNER_PID: u32 = 1;
 /// It is a process group.
 pub const F_OWNER_PGRP: u32 = 2;
 
+/// Whether a description signals nobody more if its `owner` names himself again in the place of its `setter`. Each is a real and an effective
+/// user: the kernel judges signals by those of who has named the owner.
+#[must_use]
+pub fn may_own_again(setter: [u32; 2], owner: [u32; 2]) -> bool {
+    setter[1] == 0 || owner.iter().all(|user| setter.contains(user))
+}
+
 /// Whether a signal for the owner of a description has `si_band` and `si_fd`: from `POLL_IN` to `POLL_HUP`.
 #[must_use]
 pub const fn names_descriptor(code: i32) -> bool {

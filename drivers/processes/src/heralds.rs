@@ -58,7 +58,7 @@ impl Owner {
 
     /// What he gets of a herald's signal, if that is a description's.
     fn request(&self, Notice { signal, code, fd, band }: Notice) -> Option<SignalRequest> {
-        let ([uid, euid], fd) = (self.users, self.fd.unwrap_or(fd));
+        let fd = self.fd.unwrap_or(fd);
         let info = match code {
             SI_KERNEL => SignalInfo::Kernel,
             _ if names_descriptor(code) => {
@@ -66,10 +66,14 @@ impl Owner {
             }
             _ => return None,
         };
-        // Linux goes by no capability here.
-        let sender = Sender { pid: None, uid, euid, is_privileged: euid == 0, sid: None };
+        let sender = sender_of(self.users);
         Some(SignalRequest { signal: signal.try_into().ok()?, info, sender })
     }
+}
+
+/// Who sends a description's signals, by the users of who has named its owner. Linux goes by no capability here.
+pub(crate) fn sender_of([uid, euid]: [u32; 2]) -> Sender {
+    Sender { pid: None, uid, euid, is_privileged: euid == 0, sid: None }
 }
 
 /// This node's heralds.
@@ -179,7 +183,8 @@ impl Node {
         })
     }
 
-    fn signal_owner(
+    /// Signals as kill(2) does, also if nobody waits for the outcome.
+    pub(crate) fn signal_owner(
         &self,
         target: KillTarget,
         request: SignalRequest,

@@ -6,6 +6,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 
 const F_GETSIG: libc::c_int = 11;
 const F_GETOWN_EX: libc::c_int = 16;
+const F_GETOWNER_UIDS: libc::c_int = 17;
 
 /// The process or thread that is signalled; `None` for nobody, and for a group.
 ///
@@ -19,6 +20,19 @@ pub fn owner(file: BorrowedFd<'_>) -> Result<Option<u32>> {
     })?;
     let [kind, id] = owner;
     Ok((kind != F_OWNER_PGRP && id != 0).then_some(id))
+}
+
+/// The real and the effective user of who has named the owner.
+///
+/// # Errors
+/// Those of `F_GETOWNER_UIDS`.
+pub fn setter(file: BorrowedFd<'_>) -> Result<[u32; 2]> {
+    let mut users = [0_u32; 2];
+    // SAFETY: writes two such words.
+    check(unsafe {
+        libc::syscall(libc::SYS_fcntl, file.as_raw_fd(), F_GETOWNER_UIDS, &raw mut users)
+    })?;
+    Ok(users)
 }
 
 /// Has a process signalled, as far as the calling thread's user may; 0 is nobody.

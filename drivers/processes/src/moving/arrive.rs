@@ -375,6 +375,7 @@ impl Maker {
         let are_alike = image.all_rights().count() == 1;
         if are_alike {
             restore::rights(&mut batch, &image.identity.rights, own);
+            restore::owners(&mut batch, hall.host_pid, &image);
         }
         let clock = clocks::read(batch.room(1, 16));
         let outcomes = self.run_batch(&hall, batch).await?;
@@ -585,6 +586,7 @@ impl Maker {
             compare_capabilities(host_tid, rights)?;
         }
         let mut batch = Batch::default();
+        restore::owners(&mut batch, hall.host_pid, &self.image);
         restore::open_up(&mut batch, &self.image);
         self.run_batch(hall, batch).await.map(drop)
     }

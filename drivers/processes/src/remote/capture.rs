@@ -23,9 +23,7 @@ use dunix_ids::{NodeId, ObjectId};
 use dunix_keeper::protocol::common_device;
 use dunix_linux::{Errno, kcmp, notices};
 use dunix_wire::processes::DescriptorImage;
-use dunix_wire::processes::image::{
-    DESCRIPTORS_MAX, DescriptorKind, KnownAs, RemoteKind, Signalling,
-};
+use dunix_wire::processes::image::{DESCRIPTORS_MAX, DescriptorKind, KnownAs, RemoteKind};
 use rustix::fs::{FileType, OFlags, SeekFrom, Stat, fcntl_getfl, fstat, major, minor};
 use rustix::net::sockopt::{
     Timeout, socket_acceptconn, socket_domain, socket_oobinline, socket_passcred, socket_timeout,
@@ -33,7 +31,6 @@ use rustix::net::sockopt::{
 };
 use rustix::net::{AddressFamily, SocketAddrAny, SocketType, getpeername, getsockname};
 use rustix::pipe::fcntl_getpipe_size;
-use rustix::termios::isatty;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -272,6 +269,9 @@ impl Capture {
         let is_its_first = twin.is_none() && self.is_move();
         let signalling =
             is_its_first.then(|| self.signalling(&fd, &stat)).flatten().unwrap_or_default();
+        if signalling.is_owner {
+            self.check_setter(number, &fd)?;
+        }
         let image = DescriptorImage { fd: number, cloexec, same_as: twin, kind, signalling };
         self.offer.descriptors.push(image);
         if twin.is_none() {
@@ -279,20 +279,6 @@ impl Capture {
             self.held.push(Held { fd, stat, index });
         }
         Ok(())
-    }
-
-    /// How a description signals, if it is of a kind that can.
-    fn signalling(&self, fd: &OwnedFd, stat: &Stat) -> Option<Signalling> {
-        let kind = FileType::from_raw_mode(stat.st_mode);
-        let is_terminal = kind == FileType::CharacterDevice && isatty(fd);
-        if !matches!(kind, FileType::Fifo | FileType::Socket | FileType::Unknown) && !is_terminal {
-            return None;
-        }
-        let owner = notices::owner(fd.as_fd()).ok()?;
-        let signal = notices::signal(fd.as_fd()).ok()?.unwrap_or(0);
-        let is_on = fcntl_getfl(fd).ok()?.contains(OFlags::ASYNC);
-        let is_owner = owner.is_some_and(|owner| host::has_thread(self.host_pid, owner));
-        Some(Signalling { is_on, is_owner, signal })
     }
 
     /// An earlier descriptor of the same description; at an exec, for pipes, one of the same pipe

@@ -43,7 +43,7 @@ pub(crate) enum Late {
     Arm { fd: i32, flags: u64, due: u64, period: u64 },
     /// Sets what a timerfd has counted.
     Count { fd: i32, ticks: u64 },
-    /// Becomes the one whom a description signals.
+    /// Becomes the one whom a description signals. The kernel remembers the rights with which that is done.
     Own { fd: i32 },
     /// Says by which signal.
     Signal { fd: i32, signal: u8 },
@@ -98,11 +98,10 @@ impl Late {
         }
     }
 
-    /// Makes a descriptor signal as the original does.
+    /// Makes a descriptor signal as the original does, but for [`Late::Own`].
     pub(crate) fn set_signals(fd: i32, signalling: Signalling) -> impl Iterator<Item = Late> {
-        let Signalling { is_on, is_owner, signal } = signalling;
+        let Signalling { is_on, signal, .. } = signalling;
         let calls = [
-            (is_owner, Late::Own { fd }),
             (signal != 0, Late::Signal { fd, signal }),
             // A signal names the descriptor by which it was turned on, which may have been a daemon's.
             (is_on, Late::Async { fd, is_on: false }),

@@ -10,12 +10,13 @@
 use super::aside::Aside;
 use super::capture::{Capture, LOCKED, Unmovable};
 use super::fdinfo;
-use crate::heralds::SIGIO;
+use crate::heralds::{SIGIO, sender_of};
 use crate::node::{Node, lock};
 use dunix_ids::Pid;
 use dunix_linux::notices;
-use dunix_wire::processes::SignalInfo;
+use dunix_proc_table::KillTarget;
 use dunix_wire::processes::image::{DescriptorKind, RemoteKind};
+use dunix_wire::processes::{SignalInfo, SignalRequest};
 use rustix::fs::{FileType, OFlags, Stat, fcntl_getfl};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
@@ -42,6 +43,8 @@ struct Holder {
     pid: Pid,
     /// Whom the kernel signals.
     host_pid: u32,
+    /// The users of who has named him.
+    setter: [u32; 2],
     /// His number of the descriptor.
     number: i32,
     description: Aside,
@@ -73,10 +76,10 @@ impl Capture {
             && let Some(object) = node.homes.get(object)
             && let Some(pid) = node.look(|state| state.table.from_host(host_pid))
         {
+            let (setter, description) = (self.setter_of(fd)?, object.duplicate()?.into());
             let (watched, is_over) = oneshot::channel();
             *lock(&object.lease_watch) = Some(watched);
-            let holder =
-                Holder { pid, host_pid, number, description: object.duplicate()?.into(), told };
+            let holder = Holder { pid, host_pid, setter, number, description, told };
             node.runtime.spawn(holder.watch(node.clone(), is_over));
         }
         Ok(Some(kind))
@@ -110,7 +113,8 @@ impl Holder {
             ),
             _ => (SIGIO, SignalInfo::Kernel),
         };
-        node.with(|state, now| state.table.notify(now, self.pid, signal, info));
+        let request = SignalRequest { signal, info, sender: sender_of(self.setter) };
+        drop(node.signal_owner(KillTarget::Process(self.pid), request));
     }
 }
 

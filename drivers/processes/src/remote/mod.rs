@@ -68,6 +68,7 @@ mod renamed;
 mod restore;
 mod senders;
 mod shortcut;
+mod signalling;
 mod sockets;
 mod stages;
 mod sweeps;

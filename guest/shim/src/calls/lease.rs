@@ -14,7 +14,7 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use dunix_guest_abi::doorbell::REMOTE_FD_WORDS;
 use dunix_guest_abi::tree;
 use dunix_shim_core::fcntl::{
-    F_GETFL, F_GETLEASE, F_GETOWN, F_GETSIG, F_SETLEASE, F_SETOWN, F_SETSIG, O_ASYNC, O_NONBLOCK,
+    F_GETLEASE, F_GETOWN, F_GETSIG, F_SETLEASE, F_SETOWN, F_SETSIG, O_NONBLOCK,
 };
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::time::Time;
@@ -100,8 +100,11 @@ pub(crate) fn come_back(process: &Process, remote: &[u64; REMOTE_FD_WORDS]) {
     }
     let places = remote.iter().flat_map(|word| (0..u64::BITS).map(move |bit| word >> bit & 1 == 1));
     for (fd, _) in (0..).zip(places).filter(|(fd, is_far)| !is_far && process.remote.has(*fd)) {
-        let signals = fcntl(fd, F_GETFL, 0).is_ok_and(|flags| flags & O_ASYNC != 0);
-        if signals && fcntl(fd, F_GETOWN, 0) == Ok(0) {
+        let signals = fcntl(fd, F_GETLEASE, 0).is_ok_and(|kind| kind != F_UNLCK);
+        if signals
+            && fcntl(fd, F_GETOWN, 0) == Ok(0)
+            && super::owner::may_set_again(host::fd_arg(fd))
+        {
             let _ = fcntl(fd, F_SETOWN, u64::from(host::getpid()));
         }
     }

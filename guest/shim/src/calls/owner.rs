@@ -9,8 +9,10 @@ use crate::guest::{self, GuestAddr};
 use crate::thread::Thread;
 use crate::{host, siblings};
 use dunix_guest_abi::doorbell::{OP_OWNER, OP_SET_OWNER, REMOTE_ANEW};
-use dunix_guest_abi::signal::{F_OWNER_PGRP, F_OWNER_PID};
-use dunix_shim_core::fcntl::{F_GETFL, F_GETOWN, F_GETOWN_EX, F_SETOWN, F_SETOWN_EX};
+use dunix_guest_abi::signal::{F_OWNER_PGRP, F_OWNER_PID, may_own_again};
+use dunix_shim_core::fcntl::{
+    F_GETFL, F_GETOWN, F_GETOWN_EX, F_GETOWNER_UIDS, F_SETOWN, F_SETOWN_EX,
+};
 use dunix_shim_core::signal::DEAF;
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr};
@@ -121,6 +123,14 @@ pub(super) fn get(thread: &Thread, fd: u64) -> Result<Owner, Errno> {
         [_, 0] if id == 0 => [kind, 0],
         owner => owner,
     })
+}
+
+/// Whether the caller has no more rights to signal than who has named the owner last.
+pub(super) fn may_set_again(fd: u64) -> bool {
+    // SAFETY: only asks.
+    let user = |number| unsafe { host::call(number, [0; 6]) }.map_or(0, host::uint_arg);
+    let own = [nr::GETUID, nr::GETEUID].map(user);
+    at_host(fd, F_GETOWNER_UIDS, [0; 2]).is_ok_and(|setter| may_own_again(setter, own))
 }
 
 fn ask(

@@ -16,6 +16,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("descriptors_signal_groups", |lab| heralds(lab, "group")),
     Scenario::new("descriptors_signal_by_the_setters_rights", |lab| heralds(lab, "rights")),
     Scenario::new("terminals_signal_their_foreground", |lab| heralds(lab, "terminal")),
+    Scenario::new("moves_let_nobody_signal_more", |lab| remembered(lab, "owners")),
+    Scenario::new("leases_signal_by_the_setters_rights", |lab| remembered(lab, "leases")),
+    Scenario::new("who_comes_home_becomes_no_owner", |lab| remembered(lab, "ownerless")),
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
     Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
     Scenario::new("thousands_of_descriptors_move", |lab| thousands_move(lab, "2")),
@@ -400,6 +403,11 @@ fn belated(lab: &Lab, case: &str) -> Verdict {
 /// fcntl(2), `F_SETOWN`.
 fn heralds(lab: &Lab, case: &str) -> Verdict {
     same_here(lab, include_str!("heralds.py"), case)
+}
+
+/// credentials(7): what goes by the rights of who has made it.
+fn remembered(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("remembered.py"), case)
 }
 
 /// set_mempolicy(2), mbind(2): those of each thread and of each range, with their flags.

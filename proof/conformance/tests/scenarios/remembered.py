@@ -1,0 +1,40 @@
+"""What a kernel keeps with the rights of who has made it gets no others by a move."""
+import contextlib, mmap, os, shutil, signal, socket, subprocess, sys, tempfile
+from fcntl import F_GETOWN, F_RDLCK, F_SETFL, F_SETLEASE, F_SETOWN, F_SETSIG, fcntl
+from nodes import USER, become, move, outcome
+from signal import SIGUSR1, SIGUSR2
+
+signal.pthread_sigmask(signal.SIG_BLOCK, [SIGUSR1, SIGUSR2])
+def heard(number, seconds): return signal.sigtimedwait([number], seconds) is not None
+def own(fd, user, number):
+    os.setresuid(user, user, 0), fcntl(fd, F_SETOWN, os.getpid()), fcntl(fd, F_SETSIG, number), os.setresuid(0, 0, 0)
+def try_move(pid):
+    with contextlib.suppress(subprocess.CalledProcessError): move(pid, stderr=subprocess.DEVNULL)
+
+def owners():
+    """fcntl(2): a description signals whom he may who has named its owner."""
+    read, write = os.pipe()
+    own(read, USER, SIGUSR1), fcntl(read, F_SETFL, os.O_ASYNC)
+    def ring(seconds): os.write(write, b"x"), print(heard(SIGUSR1, seconds)), os.read(read, 1)
+    try_move(os.getpid()), ring(.1)
+    os.setresuid(USER, USER, 0), move(preexec_fn=lambda: os.setresuid(0, 0, 0)), ring(10)
+    os.setresuid(0, 0, 0), ring(.1)
+
+def leases():
+    """So does a lease, to its holder afar and when he is back."""
+    for moves in 1, 3:
+        names = [f"{folder}/{moves}-{user}" for user in (USER, 0)]
+        files = [os.open(name, os.O_CREAT) for name in names]
+        for fd, user, number in zip(files, [USER, 0], [SIGUSR1, SIGUSR2]): fcntl(fd, F_SETLEASE, F_RDLCK), own(fd, user, number)
+        for _ in range(moves): move()
+        print([outcome(os.open, name, os.O_WRONLY | os.O_NONBLOCK) for name in names], heard(SIGUSR2, 10), heard(SIGUSR1, .05))
+        for fd in files: os.close(fd)
+
+def ownerless():
+    """Neither a terminal nor, for who has had a lease, anything else gets an owner."""
+    fcntl(leased := os.open(f"{folder}/leased", os.O_CREAT), F_SETLEASE, F_RDLCK), os.close(leased)
+    ends = os.openpty()[0], os.pipe()[0]
+    for fd in ends: fcntl(fd, F_SETFL, os.O_ASYNC), fcntl(fd, F_SETOWN, 0)
+    move(), move(), move(), print([fcntl(fd, F_GETOWN) for fd in ends])
+
+with tempfile.TemporaryDirectory() as folder: globals()[sys.argv[1]]()
