@@ -420,6 +420,7 @@ impl State {
                 inherited: Vec::new(),
                 is_executing_away: false,
                 was_taken_from: false,
+                got_privileges: false,
                 forked_by: None,
                 fork_word: None,
                 ticket: Some(ticket),

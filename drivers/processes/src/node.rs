@@ -248,6 +248,8 @@ pub(crate) struct Local {
     pub(crate) is_executing_away: bool,
     /// Another process has taken descriptors of it, which the shim does not know: none of them counts as private.
     pub(crate) was_taken_from: bool,
+    /// Its host process has executed a program that gives privileges, or has tried to.
+    pub(crate) got_privileges: bool,
     /// Its first thread has ended, although the host has it.
     pub(crate) lacks_first_thread: bool,
     /// Its host process has ended; the end is told when its relays have drained.

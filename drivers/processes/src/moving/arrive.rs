@@ -173,6 +173,7 @@ impl Arrival {
             inherited: Vec::new(),
             is_executing_away: false,
             was_taken_from: false,
+            got_privileges: false,
             forked_by: None,
             fork_word: None,
             ticket: None,

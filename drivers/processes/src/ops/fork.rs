@@ -331,6 +331,7 @@ impl State {
                     inherited,
                     is_executing_away: false,
                     was_taken_from: false,
+                    got_privileges: false,
                     forked_by,
                     fork_word,
                     ticket: None,

@@ -102,6 +102,8 @@ impl Node {
             return Ok(None);
         }
         let made = self.copy_shim(privileges, &found, capabilities.as_deref())?;
+        self.with(|state, _| state.locals.get_mut(&caller.pid).map(|it| it.got_privileges = true))
+            .ok_or(Errno::SRCH)?;
         Ok(Some(PrivilegedShim(Arc::new(made))))
     }
 

@@ -118,9 +118,14 @@ impl Capture {
             return Err(Unmovable::Descriptor { fd: number, what: "a POSIX message queue" });
         }
         if file_system == PROC
-            && let Some(path) = own_proc(fd, self.host_pid)?
+            && let Some(path) = own_proc(fd, stat, self.host_pid)?
             && self.is_alone_with(number, fd)
         {
+            // `mem` and its kin show the program that ran when they were opened. Opened again, they would show this one.
+            if !is_directory && self.got_privileges() {
+                let what = "a file of /proc about it that may be older than its privileges";
+                return Err(Unmovable::Descriptor { fd: number, what });
+            }
             let offset = rustix::fs::seek(fd, SeekFrom::Current(0))?;
             let flags = fcntl_getfl(fd)?.bits();
             return Ok(DescriptorKind::File { path, flags, offset, inode: None });
@@ -147,6 +152,13 @@ impl Capture {
         }
         let what = if is_directory { RemoteKind::Directory } else { RemoteKind::File };
         self.leave_for_calls(fd, stat, what)
+    }
+
+    fn got_privileges(&self) -> bool {
+        self.offer.node.look(|state| {
+            let local = state.table.from_host(self.host_pid).and_then(|pid| state.locals.get(&pid));
+            local.is_none_or(|local| local.got_privileges)
+        })
     }
 
     /// What the process has locked of a file by a descriptor (`F_SETLK`) goes with it, if the file is opened again there;
@@ -299,7 +311,7 @@ pub(super) fn file_image(
 
 /// What a file of proc(5) tells of the process itself, under the name by which it finds that at every node: `/proc/self/...`.
 /// Threads have other numbers there.
-fn own_proc(fd: &OwnedFd, host_pid: u32) -> Result<Option<Vec<u8>>, Errno> {
+fn own_proc(fd: &OwnedFd, stat: &Stat, host_pid: u32) -> Result<Option<Vec<u8>>, Errno> {
     let path = path_of(fd.as_fd())?;
     let rest = path.strip_prefix(format!("/proc/{host_pid}").as_bytes());
     // No path of a file of proc(5) goes on behind a link, unless a guest has mounted it there.
@@ -307,7 +319,10 @@ fn own_proc(fd: &OwnedFd, host_pid: u32) -> Result<Option<Vec<u8>>, Errno> {
     let is_ours = |rest: &&[u8]| {
         rest.is_empty() || rest[0] == b'/' && !others.iter().any(|it| rest.starts_with(it))
     };
-    Ok(rest.filter(is_ours).map(|rest| [b"/proc/self", rest].concat()))
+    // The path may be that of an earlier process with its number, or of somebody's own mounts.
+    let is_it = |found: Stat| (found.st_dev, found.st_ino) == (stat.st_dev, stat.st_ino);
+    let rest = rest.filter(is_ours).filter(|_| rustix::fs::lstat(path.as_slice()).is_ok_and(is_it));
+    Ok(rest.map(|rest| [b"/proc/self", rest].concat()))
 }
 
 /// Whether a directory of this node's stands for the one that has its path at whichever node its process is. Names can be looked up only in

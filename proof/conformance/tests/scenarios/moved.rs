@@ -19,6 +19,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("moves_let_nobody_signal_more", |lab| remembered(lab, "owners")),
     Scenario::new("leases_signal_by_the_setters_rights", |lab| remembered(lab, "leases")),
     Scenario::new("who_comes_home_becomes_no_owner", |lab| remembered(lab, "ownerless")),
+    Scenario::new("memory_of_an_earlier_program_stays_gone", |lab| remembered(lab, "memory")),
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
     Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
     Scenario::new("thousands_of_descriptors_move", |lab| thousands_move(lab, "2")),

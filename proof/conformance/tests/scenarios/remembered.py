@@ -37,4 +37,15 @@ def ownerless():
     for fd in ends: fcntl(fd, F_SETFL, os.O_ASYNC), fcntl(fd, F_SETOWN, 0)
     move(), move(), move(), print([fcntl(fd, F_GETOWN) for fd in ends])
 
+def memory():
+    """proc(5): `mem` is that of the program which the process ran when it was opened, not of a set-uid one after it."""
+    os.chmod(folder, 0o755), os.chmod(copy := shutil.copy(sys.executable, folder), 0o4755)
+    mine, its = socket.socketpair()
+    if (child := os.fork()) == 0:
+        become(), os.dup2(its.fileno(), 0), os.dup2(os.open("/proc/self/mem", os.O_RDWR), 9)
+        os.execv(copy, [sys.executable, "-ISc", """import ctypes, os
+word = ctypes.c_int()
+os.write(0, b'x'), os.read(0, 1), os.pwrite(9, b'x', ctypes.addressof(word)), print(word.value)"""])
+    its.close(), mine.recv(1), try_move(child), mine.send(b"x"), os.wait()
+
 with tempfile.TemporaryDirectory() as folder: globals()[sys.argv[1]]()
