@@ -430,6 +430,8 @@ pub struct MemoryObject {
     pub name: Vec<u8>,
     /// `F_SEAL_*` bits (fcntl(2)).
     pub seals: u32,
+    /// User and group, as guests number them, and mode of one without a name that is open: they say who may open it again.
+    pub access: Option<[u32; 3]>,
     /// The logarithm of the size of its pages, if they are huge ones (`MAP_HUGETLB`, `MFD_HUGETLB`).
     pub huge_shift: Option<u8>,
     pub kind: MemoryKind,

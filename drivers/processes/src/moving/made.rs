@@ -21,7 +21,7 @@ use dunix_wire::processes::resident::{
     OBJECTS_MAX, PAIRS_MAX, PIPES_MAX, places_of,
 };
 use rustix::fs::{
-    MemfdFlags, Mode, OFlags, SealFlags, SeekFrom, fcntl_add_seals, fstat, ftruncate,
+    Gid, MemfdFlags, Mode, OFlags, SealFlags, SeekFrom, Uid, fcntl_add_seals, fstat, ftruncate,
 };
 use rustix::io::pwrite;
 use std::collections::{BTreeMap, BTreeSet};
@@ -136,7 +136,8 @@ impl Made {
                     joined.map(Piece::Spread)
                 }
             };
-            let sized = piece.and_then(|piece| piece.with_size(object.bytes));
+            let sized = piece
+                .and_then(|piece| piece.with_size(object.bytes)?.with_access(node, object.access));
             made.pieces.push(sized.map_err(|errno| host(errno, "making shared memory"))?);
         }
         Ok(made)
@@ -363,8 +364,7 @@ impl Made {
                 let sealing = |errno| host(errno, "sealing memory");
                 if seals.contains(SealFlags::EXEC) && !seals.contains(SealFlags::WRITE) {
                     // As by `MFD_NOEXEC_SEAL`: this seal keeps everybody from writing to what can be executed.
-                    rustix::fs::fchmod(file, rustix::fs::Mode::from_raw_mode(0o666))
-                        .map_err(sealing)?;
+                    narrow_mode(file, 0o666).map_err(sealing)?;
                 }
                 fcntl_add_seals(file, seals).map_err(sealing)?;
             }
@@ -388,6 +388,20 @@ impl Piece {
         }
         Ok(self)
     }
+
+    fn with_access(self, node: &Node, access: Option<[u32; 3]>) -> Result<Piece, Errno> {
+        if let (Piece::File(file), Some([uid, gid, mode])) = (&self, access) {
+            let (uid, gid) = (Uid::from_raw(node.own_id(uid)?), Gid::from_raw(node.own_id(gid)?));
+            narrow_mode(file, mode)?;
+            rustix::fs::fchown(file, Some(uid), Some(gid))?;
+        }
+        Ok(self)
+    }
+}
+
+/// Takes all bits but these from a file's mode. None is added: no set-id bit, nor one that this host withholds (`vm.memfd_noexec`).
+fn narrow_mode(file: &OwnedFd, kept: u32) -> Result<(), Errno> {
+    rustix::fs::fchmod(file, Mode::from_raw_mode(fstat(file)?.st_mode & kept & 0o777))
 }
 
 fn make_one(object: &MemoryObject) -> Result<OwnedFd, Errno> {

@@ -158,10 +158,10 @@ impl Objects {
         }
         let looking = |errno| host(errno, "looking at shared memory");
         for (key, file) in hidden.files() {
-            objects.take(key, || fcntl_dupfd_cloexec(file, 0)).map_err(looking)?;
+            objects.take(node, key, || fcntl_dupfd_cloexec(file, 0)).map_err(looking)?;
         }
         for frozen in frozen {
-            objects.open(frozen.host_pid()).map_err(looking)?;
+            objects.open(node, frozen.host_pid()).map_err(looking)?;
         }
         for frozen in frozen {
             objects.refuse_disorder(frozen.areas())?;
@@ -233,9 +233,9 @@ impl Objects {
     }
 
     /// Takes a descriptor of each object that a process has open.
-    fn open(&mut self, host_pid: u32) -> Result<(), Errno> {
+    fn open(&mut self, node: &Node, host_pid: u32) -> Result<(), Errno> {
         for (key, number) in memory_opened_by(host_pid)? {
-            self.take(&key, || crate::host::take_fd(host_pid, number))?;
+            self.take(node, &key, || crate::host::take_fd(host_pid, number))?;
         }
         Ok(())
     }
@@ -243,6 +243,7 @@ impl Objects {
     /// Has an object be read by a descriptor, unless it is by another one.
     fn take(
         &mut self,
+        node: &Node,
         key: &FileKey,
         fd: impl FnOnce() -> Result<OwnedFd, Errno>,
     ) -> Result<(), Errno> {
@@ -257,9 +258,12 @@ impl Objects {
             let name = format!("/proc/self/fd/{}", fd.as_raw_fd());
             fd = rustix::fs::open(name, OFlags::CLOEXEC, rustix::fs::Mode::empty())?;
         }
-        described.bytes = u64::try_from(fstat(&fd)?.st_size).unwrap_or(0);
+        let stat = fstat(&fd)?;
+        described.bytes = u64::try_from(stat.st_size).unwrap_or(0);
         if described.kind == MemoryKind::Anonymous {
             described.seals = fcntl_get_seals(&fd).map_or(0, |seals| seals.bits());
+            let [uid, gid] = [stat.st_uid, stat.st_gid].map(|id| id.checked_sub(node.ids_base));
+            described.access = uid.zip(gid).map(|(uid, gid)| [uid, gid, stat.st_mode]);
         }
         *opened = Some(fd);
         Ok(())

@@ -100,7 +100,7 @@ impl Node {
     }
 
     /// This daemon's number for a user or group of the guests.
-    pub(super) fn own_id(&self, id: u32) -> Result<u32> {
+    pub(crate) fn own_id(&self, id: u32) -> Result<u32> {
         (id <= IDS_LAST).then(|| self.ids_base + id).ok_or(Errno::INVAL)
     }
 }

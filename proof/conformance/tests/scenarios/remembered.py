@@ -48,4 +48,10 @@ word = ctypes.c_int()
 os.write(0, b'x'), os.read(0, 1), os.pwrite(9, b'x', ctypes.addressof(word)), print(word.value)"""])
     its.close(), mine.recv(1), try_move(child), mine.send(b"x"), os.wait()
 
+def nameless():
+    """memfd_create(2): owner and mode say who may open it again by `/dev/fd/N`."""
+    os.ftruncate(fd := os.memfd_create("mine"), 2 << 20), os.fchmod(fd, 0o640), os.fchown(fd, USER, USER + 1)
+    with mmap.mmap(fd, 0):
+        for _ in range(2): move(), print(oct((stat := os.fstat(fd)).st_mode), stat.st_uid, stat.st_gid)
+
 with tempfile.TemporaryDirectory() as folder: globals()[sys.argv[1]]()
