@@ -66,8 +66,8 @@ impl<B: AdminBackend> AdminBackend for ForUser<B> {
 
     async fn kill(&self, target: KillTarget, signal: u8) -> Result<(), AdminError> {
         match target {
+            _ if self.uid == 0 => {}
             KillTarget::Process(pid) => drop(self.own(pid).await?),
-            KillTarget::Group(_) if self.uid == 0 => {}
             KillTarget::Group(_) => {
                 let message = "a group may have members of others: use kill(1)";
                 return Err(AdminError::new(ErrorKind::Denied, message));
@@ -77,7 +77,9 @@ impl<B: AdminBackend> AdminBackend for ForUser<B> {
     }
 
     async fn move_process(&self, request: MoveRequest) -> Result<MoveOutcome, AdminError> {
-        self.own(request.pid).await?;
+        if self.uid != 0 {
+            self.own(request.pid).await?;
+        }
         self.backend.move_process(request).await
     }
 
