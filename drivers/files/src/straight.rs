@@ -56,8 +56,8 @@ pub(crate) struct Reader {
 
 #[derive(Default)]
 struct State {
-    /// By the host's inode numbers, which no others get meanwhile. To close one may block.
-    open: BTreeMap<u64, Arc<File>>,
+    /// By all that was compared: a mount that its engine has given up may not know, and show what it has cached. To close one may block.
+    open: BTreeMap<Whereabouts, Arc<File>>,
     stalled: Option<Instant>,
 }
 
@@ -114,7 +114,7 @@ impl Reader {
     }
 
     fn open(self: &Arc<Self>, whereabouts: &Whereabouts) -> Option<Arc<File>> {
-        if let Some(file) = self.state().open.get(&whereabouts.at_host) {
+        if let Some(file) = self.state().open.get(whereabouts) {
             return Some(Arc::clone(file));
         }
         let file = self.store.open_at(whereabouts)?;
@@ -128,7 +128,7 @@ impl Reader {
             self.runtime.spawn(Arc::clone(self).close_later());
         }
         if state.open.len() < OPEN_MAX {
-            state.open.entry(whereabouts.at_host).or_insert_with(|| Arc::clone(&file));
+            state.open.entry(whereabouts.clone()).or_insert_with(|| Arc::clone(&file));
         }
         Some(file)
     }
@@ -179,11 +179,38 @@ mod tests {
     use super::*;
     use crate::{authority::nearby, host::time};
     use dunix_wire::files::Time;
-    use std::{fs, os::unix::fs::MetadataExt};
+    use rustix::fs::{CWD, FileType, Mode, mknodat};
+    use std::{
+        fs,
+        os::unix::fs::{MetadataExt, symlink},
+        path::Path,
+    };
     use tokio::runtime::Handle;
 
     fn reader_in(directory: std::os::fd::OwnedFd) -> Arc<Reader> {
         Reader::new(nearby(&directory).unwrap(), Tasks(Handle::current()))
+    }
+
+    fn whereabouts(directory: &Path, path: &str) -> Whereabouts {
+        let stat = fs::metadata(directory.join(path)).unwrap();
+        let ctime = time(stat.ctime(), stat.ctime_nsec());
+        Whereabouts { path: path.into(), at_host: stat.ino(), size: stat.len(), ctime }
+    }
+
+    #[tokio::test]
+    async fn nothing_is_opened_but_plain_files_beneath_the_directory() {
+        let place = tempfile::Builder::new().tempdir_in("/dev/shm").unwrap();
+        let shared = place.path().join("shared");
+        fs::create_dir(&shared).unwrap();
+        fs::write(place.path().join("secret"), "0123").unwrap();
+        symlink("../secret", shared.join("link")).unwrap();
+        symlink("..", shared.join("up")).unwrap();
+        mknodat(CWD, shared.join("fifo"), FileType::Fifo, Mode::RWXU, 0).unwrap();
+        let _writer = File::options().read(true).write(true).open(shared.join("fifo")).unwrap();
+        let reader = reader_in(File::open(&shared).unwrap().into());
+        for path in ["../secret", "link", "up/secret", "fifo", ".", "/dev/null"] {
+            assert!(reader.open(&whereabouts(&shared, path)).is_none(), "{path}");
+        }
     }
 
     #[tokio::test]
@@ -191,18 +218,17 @@ mod tests {
         let place = tempfile::Builder::new().tempdir_in("/dev/shm").unwrap();
         let path = place.path().join("f");
         fs::write(&path, "0123456789").unwrap();
-        let stat = fs::metadata(&path).unwrap();
-        let mtime = time(stat.mtime(), stat.mtime_nsec());
-        let it = Whereabouts { path: b"f".to_vec(), at_host: stat.ino(), size: 10, mtime };
+        File::open(&path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        let it = whereabouts(place.path(), "f");
         let reader = reader_in(File::open(place.path()).unwrap().into());
+        assert_eq!(reader.read(it.clone(), 7, 4).await, Some(Bytes::from_static(b"789")));
         for other in [
             Whereabouts { at_host: it.at_host + 1, ..it.clone() },
-            Whereabouts { mtime: Time::default(), ..it.clone() },
+            Whereabouts { ctime: Time::default(), ..it.clone() },
             Whereabouts { path: path.as_os_str().as_encoded_bytes().to_vec(), ..it.clone() },
         ] {
             assert!(reader.read(other, 0, 4).await.is_none());
         }
-        assert_eq!(reader.read(it.clone(), 7, 4).await, Some(Bytes::from_static(b"789")));
         fs::write(&path, "01234567").unwrap();
         assert!(reader.read(it, 7, 4).await.is_none(), "it was cut meanwhile");
         let begun = Instant::now();

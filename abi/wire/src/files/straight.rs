@@ -37,7 +37,7 @@ pub struct StraightRead {
 }
 
 /// Where a file is in the directory, and what it is known by.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Whereabouts {
     /// From the directory.
     pub path: Vec<u8>,
@@ -45,6 +45,6 @@ pub struct Whereabouts {
     pub at_host: u64,
     /// Its length in bytes.
     pub size: u64,
-    /// The last change of its data.
-    pub mtime: Time,
+    /// Its last change, by the time that no program can set back.
+    pub ctime: Time,
 }

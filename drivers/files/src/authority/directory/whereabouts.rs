@@ -22,7 +22,7 @@ impl<S: Store> Directory<S> {
         let (path, file) = (state.places.path(ino).ok()?, state.opened(ino, false)?);
         drop(state);
         let attr = self.store.attr(&file).ok()?;
-        Some(Whereabouts { path, at_host, size: attr.size, mtime: attr.mtime })
+        Some(Whereabouts { path, at_host, size: attr.size, ctime: attr.ctime })
     }
 }
 
@@ -44,7 +44,7 @@ impl<S: Store<File: Into<File>>> Nearby for S {
         let found = self.find(&whereabouts.path).ok()?;
         let attr = self.attr(&found).ok()?;
         if self.identity(&found).ok()? != ((device, whereabouts.at_host), Kind::File)
-            || (attr.size, attr.mtime) != (whereabouts.size, whereabouts.mtime)
+            || (attr.size, attr.ctime) != (whereabouts.size, whereabouts.ctime)
         {
             return None;
         }
