@@ -159,16 +159,21 @@ impl Files {
         done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
     ) {
         let StraightRead { ino, offset, size, engine } = read;
-        let (files, request) = (self.clone(), FileRequest::Read { ino, offset, size });
+        let request = FileRequest::Read { ino, offset, size };
+        let authority = self.0.authority.clone().filter(|authority| {
+            // A successor has claims of files that are closed.
+            let is_claimed = authority.claims().against(from, ino).is_some();
+            !is_claimed && authority.store.may_show(ino, &engine) && self.is_settled(from, &request)
+        });
+        let question = Question { from, once: None, request, payload: Bytes::new() };
+        let Some(authority) = authority else { return self.ask_authority(question, done) };
+        let files = self.clone();
         self.0.runtime.spawn_blocking(move || {
-            if let Some(authority) = &files.0.authority
-                && files.is_settled(from, &request)
-                && let Some(whereabouts) = authority.store.whereabouts(ino, &engine)
+            if let Some(whereabouts) = authority.store.whereabouts(ino, &engine)
                 && whereabouts.size.saturating_sub(offset) >= u64::from(BYTES_MIN)
             {
                 return done(FileAnswer::of(Ok(FileReply::There(whereabouts))), &[]);
             }
-            let question = Question { from, once: None, request, payload: Bytes::new() };
             files.ask_authority(question, done);
         });
     }
@@ -177,17 +182,26 @@ impl Files {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{authority::nearby, host::time};
-    use dunix_wire::files::Time;
+    use crate::{
+        Backing,
+        authority::{Effort, nearby},
+        host::time,
+        loopback::Loopback,
+    };
+    use dunix_ids::Ino;
+    use dunix_wire::files::{Name, OpenMode, OwnFile, Time};
     use rustix::fs::{CWD, FileType, Mode, mknodat};
     use std::{
         fs,
-        os::unix::fs::{MetadataExt, symlink},
+        os::{
+            fd::OwnedFd,
+            unix::fs::{MetadataExt, symlink},
+        },
         path::Path,
     };
     use tokio::runtime::Handle;
 
-    fn reader_in(directory: std::os::fd::OwnedFd) -> Arc<Reader> {
+    fn reader_in(directory: OwnedFd) -> Arc<Reader> {
         Reader::new(nearby(&directory).unwrap(), Tasks(Handle::current()))
     }
 
@@ -236,6 +250,39 @@ mod tests {
             assert!(begun.elapsed() < 20 * OPEN_FOR, "it stays open");
             tokio::time::sleep(OPEN_FOR / 10).await;
         }
+    }
+
+    #[tokio::test]
+    async fn nobody_is_sent_to_a_file_that_is_claimed_or_open_for_writing() {
+        let (volume, [me, reader, writer]) = (VolumeId(7), [1, 2, 3].map(NodeId));
+        let place = tempfile::Builder::new().tempdir_in("/dev/shm").unwrap();
+        File::create(place.path().join("f")).unwrap().set_len(4 << 20).unwrap();
+        let directory = OwnedFd::from(File::open(place.path()).unwrap());
+        let engine = nearby(&directory).unwrap().kept_coherent_by().unwrap();
+        let (link, backing) = (Loopback::default().link(me), Backing::Directory(directory));
+        let files = Files::with_backing(link, (volume, me), me, Some(backing)).unwrap();
+        let authority = files.0.authority.as_ref().unwrap();
+        let ask = |from: NodeId, request: FileRequest| {
+            authority.answer(from, &request, &[], Effort::Any).ok()?.answer.result.ok()
+        };
+        let look = FileRequest::Lookup { parent: volume.ino(Ino::ROOT.0), name: Name("f".into()) };
+        let Some(FileReply::Entry(attr, _)) = ask(reader, look) else { panic!("no file") };
+        let ino = attr.ino;
+        let read = || {
+            let (reply, replied) = tokio::sync::oneshot::channel::<FileReply>();
+            let read = StraightRead { ino, offset: 0, size: BYTES_MIN, engine: engine.clone() };
+            files.answer_straight(reader, read, move |answer, _| {
+                reply.send(answer.result.unwrap()).unwrap()
+            });
+            replied
+        };
+        ask(reader, FileRequest::Open { ino, open: OpenMode::READ }).unwrap();
+        authority.claims().grant(writer, OwnFile { ino, handle: 0 }).unwrap();
+        assert_eq!(read().await.unwrap(), FileReply::Bytes);
+        assert!(matches!(read().await, Ok(FileReply::There(_))), "it has been recalled");
+        let open = OpenMode { write: true, ..OpenMode::READ };
+        ask(writer, FileRequest::Open { ino, open }).unwrap();
+        assert_eq!(read().await.unwrap(), FileReply::Bytes);
     }
 
     #[tokio::test]

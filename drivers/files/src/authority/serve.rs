@@ -185,6 +185,10 @@ pub(crate) trait Serve: Send + Sync {
     fn sighting(&self, _ino: Ino) -> Option<Sighting> {
         None
     }
+    /// Whether a file may have [whereabouts](Serve::whereabouts), by what memory has.
+    fn may_show(&self, _ino: Ino, _engine: &Engine) -> bool {
+        false
+    }
     /// Where a file is, if a mount with this engine shows all that was written to it. May block.
     fn whereabouts(&self, _ino: Ino, _engine: &Engine) -> Option<Whereabouts> {
         None

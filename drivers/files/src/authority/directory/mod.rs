@@ -342,6 +342,11 @@ impl<S: Store> Serve for Directory<S> {
         self.is_heritable.then(|| self.state().places.sighting(ino, crate::host::now()))?
     }
 
+    fn may_show(&self, ino: Ino, engine: &Engine) -> bool {
+        self.engine.get().is_none_or(|own| own.as_ref() == Some(engine))
+            && !self.state().holders.may_be_written(ino)
+    }
+
     fn whereabouts(&self, ino: Ino, engine: &Engine) -> Option<Whereabouts> {
         self.tell_whereabouts(ino, engine)
     }

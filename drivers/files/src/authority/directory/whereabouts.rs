@@ -1,7 +1,7 @@
 //! The authority says where a file is, and a node that [reads straight](crate::straight) finds it there.
 //!
 //! Invariant: that is said only of a file that the authority has open, so that no other one gets its inode number, and that nobody has open for
-//! writing, so that no node has data of it that the store has not.
+//! writing. Refuses: claims, which may outlast their opens.
 
 use super::{Directory, Store};
 use dunix_ids::Ino;
