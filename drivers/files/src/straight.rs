@@ -137,7 +137,9 @@ impl Reader {
         tokio::time::sleep(OPEN_FOR).await;
         let thread = Arc::clone(&self.threads).acquire_owned().await;
         let open = std::mem::take(&mut self.state().open);
-        self.runtime.spawn_blocking(move || drop((open, thread)));
+        // It may be the last that has the mount, whose end waits for the file system.
+        let runtime = self.runtime.clone();
+        runtime.spawn_blocking(move || drop((open, self, thread)));
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
