@@ -267,7 +267,7 @@ mod tests {
         let ask = |from: NodeId, request: FileRequest| {
             authority.answer(from, &request, &[], Effort::Any).ok()?.answer.result.ok()
         };
-        let look = FileRequest::Lookup { parent: volume.ino(Ino::ROOT.0), name: Name("f".into()) };
+        let look = FileRequest::Lookup { parent: Ino::ROOT, name: Name("f".into()) };
         let Some(FileReply::Entry(attr, _)) = ask(reader, look) else { panic!("no file") };
         let ino = attr.ino;
         let read = || {
