@@ -315,6 +315,7 @@ fn who_has_a_shared_directory_reads_there() {
     for name in ["before", "after"] {
         std::fs::write(format!("{path}/{name}"), &data).expect("written");
     }
+    std::fs::write(format!("{path}/small"), &data[..500_000]).expect("written");
     let [one, two] = [1, 2].map(|node| up(&link, &keys, node));
     let create = ["volume", "create", "data", "--shared", "--path", &path];
     two.dunix(&create);
@@ -334,11 +335,13 @@ fn who_has_a_shared_directory_reads_there() {
     assert_eq!(reader.does("cksum < after"), sum);
     let straight = received() - asked;
     assert!(straight < data.len() / 10, "{straight}");
+    assert_eq!(reader.does("cat small >/dev/null"), "");
+    assert!(received() >= asked + straight + 500_000, "a small file is not worth opening");
 
     assert_eq!(reader.does("exec 3<before"), "");
     for change in [
         "seq 99999 1<>after",
-        "truncate -s 1000001 after",
+        "truncate -s 2000001 after",
         "seq 99999 >>after",
         "seq 200000 >new; mv new after",
         "exec 3<>after; echo open >&3",

@@ -4,6 +4,9 @@ use super::{Mount, telling::Heard};
 use crate::straight::BYTES_MIN;
 use dunix_wire::files::{FileAnswer, FileCall, FileReply, FileRequest, StraightRead};
 
+/// A smaller file has come from the authority sooner than it is found, opened and read here.
+const FILE_BYTES_MIN: u64 = 1 << 20;
+
 impl Mount {
     /// `None`: the request is to be asked as any other.
     pub(super) async fn read_straight(&self, request: &FileRequest) -> Option<Heard> {
@@ -11,6 +14,10 @@ impl Mount {
             return None;
         };
         let reader = self.files.reader()?;
+        let known = self.held().leased.get(&ino).and_then(|lent| lent.attr);
+        if known.is_some_and(|(attr, _)| attr.size < FILE_BYTES_MIN) {
+            return None;
+        }
         let engine = reader.engine().await?;
         let call = FileCall::Straight(StraightRead { ino, offset, size, engine });
         match self.call(&call, &[]).await {

@@ -177,7 +177,7 @@ fn read_straight(lab: &Lab, path: &str, sum: &str) -> Verdict {
         return Err(format!("{bytes} bytes have come from the volume's node"));
     }
     for change in
-        ["seq 2 99999 1<>$f", "seq 3 99999 1<>$f", "truncate -s 1000001 $f", "seq 99999 >>$f"]
+        ["seq 2 99999 1<>$f", "seq 3 99999 1<>$f", "truncate -s 2000001 $f", "seq 99999 >>$f"]
     {
         let wanted = on("n2", &format!("{change}; touch -d @1 $f;"))?;
         expect(&on("n3", "")?, &wanted)?;
