@@ -295,6 +295,7 @@ impl Files {
     pub(crate) async fn recall(&self, mut recalls: Vec<(NodeId, Recall)>) {
         recalls.sort_unstable();
         recalls.dedup();
+        let begun = Instant::now();
         let tasks: Vec<_> = recalls
             .chunk_by(|a, b| a.0 == b.0)
             .flat_map(|of_node| of_node.chunks(RECALLS_MAX))
@@ -308,6 +309,12 @@ impl Files {
         for task in tasks {
             // A task that panicked took the process with it.
             let _ = task.await;
+        }
+        let Some(authority) = &self.0.authority else { return };
+        for (node, recall) in recalls {
+            if let Recall::Listing(dir) = recall {
+                authority.store.recalled_listing(dir, node, begun);
+            }
         }
     }
 

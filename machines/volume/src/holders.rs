@@ -282,16 +282,6 @@ impl Holders {
         self.take_back(dir, |holding| core::mem::take(&mut holding.listing), Recall::Listing(dir))
     }
 
-    /// The same after a change of a name by `by`, whose kernel knows.
-    pub fn changed_entry(&mut self, dir: Ino, by: NodeId) -> Vec<(NodeId, Recall)> {
-        let mut recalls = self.changed_listing(dir);
-        if recalls.extract_if(.., |(node, _)| *node == by).count() > 0 {
-            // It may never get the answer.
-            self.listed(dir, by);
-        }
-        recalls
-    }
-
     /// Says whether `node` may keep a name in `dir`, and notes it if so.
     pub fn lend_name(&mut self, dir: Ino, name: &[u8], node: NodeId, now_ms: u64) -> bool {
         self.names.lend(dir, NamePart::of(name), node, now_ms)
@@ -584,9 +574,6 @@ mod tests {
         let listings = vec![(A, Recall::Listing(F)), (B, Recall::Listing(F))];
         assert_eq!(holders.changed_listing(F), listings);
         assert_eq!(holders.changed_listing(F), vec![]);
-        holders.listed(F, A);
-        assert_eq!(holders.changed_entry(F, A), vec![]);
-        assert_eq!(holders.changed_entry(F, B), vec![(A, Recall::Listing(F))]);
         holders.check_invariants();
     }
 

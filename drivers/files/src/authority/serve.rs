@@ -13,7 +13,7 @@ use dunix_wire::files::{
 };
 use dunix_wire::mounts::Mark;
 use rustix::{io::Errno, net::sockopt::socket_type};
-use std::{io, os::fd::OwnedFd, sync::Arc};
+use std::{io, os::fd::OwnedFd, sync::Arc, time::Instant};
 use tokio::runtime::Handle;
 
 /// Where the files of a volume are that a node serves.
@@ -195,6 +195,8 @@ pub(crate) trait Serve: Send + Sync {
     }
     /// Takes a node's word for numbers of an earlier authority. It may have cached anything.
     fn inherit(&self, _node: NodeId, _heritage: &Heritage) {}
+    /// A [`Recall::Listing`] that was begun at some time is over.
+    fn recalled_listing(&self, _dir: Ino, _node: NodeId, _begun: Instant) {}
     /// A node has cached nothing of what an earlier life told it.
     fn forgotten_by(&self, _node: NodeId) {}
     /// All nodes that had files open have said so.

@@ -16,6 +16,7 @@ mod data;
 mod engine;
 mod host;
 mod inherited;
+mod listers;
 mod listing;
 mod nameless;
 mod names;
@@ -38,6 +39,7 @@ use dunix_wire::files::{
     Engine, Errno, FileReply, FileRequest, Heritage, Kind, Once, OwnFile, PAYLOAD_BYTES_MAX,
     Recall, Reclaim, SetAttr, SetTime, Sighting, Whereabouts,
 };
+use listers::Listers;
 use listing::Listings;
 use nameless::Nameless;
 use std::{
@@ -80,6 +82,7 @@ struct State<S: Store> {
     open_max: usize,
     nameless: Nameless<S::File>,
     listings: Listings,
+    listers: Listers,
     marks: outsiders::Marks,
 }
 
@@ -142,6 +145,7 @@ impl<S: Store> Directory<S> {
             open_max: descriptors_max() / DESCRIPTORS_SHARE,
             nameless: Nameless::default(),
             listings: Listings::default(),
+            listers: Listers::default(),
             marks: outsiders::Marks::below(S::descriptor(&root)),
         };
         let (names, state) = (RwLock::new(()), Mutex::new(state));
@@ -355,6 +359,10 @@ impl<S: Store> Serve for Directory<S> {
         self.take_heritage(node, heritage);
     }
 
+    fn recalled_listing(&self, dir: Ino, node: NodeId, begun: Instant) {
+        self.state().listers.recalled(dir, node, begun);
+    }
+
     fn forgotten_by(&self, node: NodeId) {
         self.state().holders.settle(node);
     }
@@ -364,6 +372,7 @@ impl<S: Store> Serve for Directory<S> {
         let open = state.handles.iter().filter(|(_, open)| open.node == node);
         let handles: Vec<u64> = open.map(|(&handle, _)| handle).collect();
         state.holders.node_gone(node);
+        state.listers.node_gone(node);
         drop(state);
         for handle in handles {
             let _ = self.release(node, handle);
