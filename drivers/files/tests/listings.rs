@@ -3,6 +3,8 @@
 mod common;
 
 use common::{Fabric, Shared, in_private_namespace, shell};
+use rustix::fs::RawDir;
+use std::{fs::File, mem::MaybeUninit};
 
 /// Has nodes share a file system of some type, all of which the second one has listed.
 fn with(test: &str, file_system: &str, body: impl FnOnce(&Fabric)) {
@@ -14,6 +16,38 @@ fn with(test: &str, file_system: &str, body: impl FnOnce(&Fabric)) {
         shell(&fabric.mounts[1], "ls -R; ls -R");
         body(&fabric);
         shell(&fabric.lower, "umount --lazy $PWD");
+    });
+}
+
+/// The names of one getdents(2).
+fn read_some(dir: &File, bytes: usize) -> Vec<String> {
+    let mut room = vec![MaybeUninit::<u8>::uninit(); bytes];
+    let (mut entries, mut names) = (RawDir::new(dir, &mut room), Vec::new());
+    while let Some(entry) = entries.next() {
+        names.push(entry.unwrap().file_name().to_string_lossy().into_owned());
+        if entries.is_buffer_empty() {
+            break;
+        }
+    }
+    names
+}
+
+fn count_rest(dir: &File) -> usize {
+    std::iter::repeat_with(|| read_some(dir, 4096).len()).take_while(|count| *count > 0).sum()
+}
+
+#[test]
+fn an_older_reader_hides_no_change_from_a_later_one() {
+    with("an_older_reader_hides_no_change_from_a_later_one", "tmpfs", |fabric| {
+        shell(&fabric.mounts[1], "mkdir f; cd f; touch $(seq 0 4)");
+        let dir = fabric.mounts[1].join("f");
+        let older = File::open(&dir).unwrap();
+        read_some(&older, 4096);
+        shell(&dir, "touch $(seq -f n%g 0 19)");
+        let later = File::open(&dir).unwrap();
+        let first = read_some(&later, 56).len();
+        count_rest(&older);
+        assert_eq!(first + count_rest(&later), 27);
     });
 }
 

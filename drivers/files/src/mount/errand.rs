@@ -381,6 +381,11 @@ impl Changing {
         let mut held = mount.held();
         for dir in &dirs {
             *held.changing.entry(*dir).or_default() += 1;
+            if held.listed.contains(dir) {
+                // The kernel looks for its own changes only at the start of a listing that is whole. One that gets whole later
+                // would serve who has begun after the change.
+                held.listings.doubt(*dir);
+            }
         }
         drop(held);
         Some(Changing { mount: Arc::clone(mount), dirs })
