@@ -4,7 +4,11 @@ mod common;
 
 use common::{Fabric, Shared, in_private_namespace, shell};
 use rustix::fs::RawDir;
-use std::{fs::File, mem::MaybeUninit};
+use std::{
+    fs::File,
+    io::{Seek, SeekFrom},
+    mem::MaybeUninit,
+};
 
 /// Has nodes share a file system of some type, all of which the second one has listed.
 fn with(test: &str, file_system: &str, body: impl FnOnce(&Fabric)) {
@@ -48,6 +52,22 @@ fn an_older_reader_hides_no_change_from_a_later_one() {
         let first = read_some(&later, 56).len();
         count_rest(&older);
         assert_eq!(first + count_rest(&later), 27);
+    });
+}
+
+#[test]
+fn a_reader_goes_on_after_a_name_that_is_gone() {
+    with("a_reader_goes_on_after_a_name_that_is_gone", "tmpfs", |fabric| {
+        // With one less, and the dots, they fill a page of the kernel.
+        shell(&fabric.mounts[1], "mkdir f; cd f; touch $(seq 127)");
+        // Elsewhere: a node keeps nothing for a while of what it has listed and then changed.
+        let first = File::open(fabric.mounts[2].join("f")).unwrap();
+        let names = read_some(&first, 80);
+        shell(&fabric.mounts[1], &format!("rm f/{}; ls f", names[2]));
+        // As after a move.
+        let mut moved = File::open(fabric.mounts[1].join("f")).unwrap();
+        moved.seek(SeekFrom::Start(rustix::fs::tell(&first).unwrap())).unwrap();
+        assert_eq!(count_rest(&moved), 126);
     });
 }
 
