@@ -31,6 +31,8 @@ pub(crate) struct Held {
     pub(crate) sightings: Sightings,
     /// Files that were mapped for writing, some of which are open still.
     mapped: HashSet<Ino>,
+    /// Files of which it has just filled pages that another node may store to.
+    pub(crate) fleeting: HashSet<Ino>,
     /// Directories whose listing it may keep.
     pub(crate) listed: HashSet<Ino>,
     pub(crate) listings: Listings,

@@ -20,6 +20,9 @@
 //! A kernel writes pages back up to the end of the file that it has heard of last, and does not ask. So it is told how far another
 //! node's change reaches, before that is acknowledged. Not under the seal: it waits for the last page then, which may be being filled.
 //! A cut may overtake that word, and is not told at all: the authority leaves out what is written back beyond the end.
+//!
+//! A kernel that is told to forget anything of a file ignores the size in the answers that it is waiting for, that of a short read too, and
+//! goes on with the one it had. So what nobody waits for, the end of a reader's pages, is told only if it [has some](Recall::Fleeting).
 
 use crate::{
     Files, RECALL_DEADLINE,
@@ -212,7 +215,7 @@ pub(crate) fn cuts(request: &FileRequest) -> bool {
 }
 
 /// The file whose pages a request fills.
-fn filled_by(request: &FileRequest) -> Option<Ino> {
+pub(crate) fn filled_by(request: &FileRequest) -> Option<Ino> {
     match request {
         FileRequest::Read { ino, .. } => Some(*ino),
         _ => None,

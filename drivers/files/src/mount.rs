@@ -135,6 +135,9 @@ impl Mount {
                     self.give_back_open(ino);
                     self.forget_inode(*recall, lent);
                 }
+                Recall::Fleeting(_) => {
+                    self.drop_inode(*recall);
+                }
                 Recall::Names(dir, part) => {
                     self.forget_names(dir, |held| held.take_names(dir, Some(part)))
                 }
@@ -306,7 +309,11 @@ impl Mount {
         let Some((caches, _)) = self.kernel.get() else { return true };
         let known = match recall {
             Recall::End(ino, bytes) => caches.lengthen(ino, bytes),
-            Recall::Pages(ino) | Recall::Listing(ino) => caches.drop_pages(ino),
+            Recall::Fleeting(ino) if !self.held().fleeting.contains(&ino) => return true,
+            Recall::Pages(ino) | Recall::Fleeting(ino) | Recall::Listing(ino) => {
+                self.held().fleeting.remove(&ino);
+                caches.drop_pages(ino)
+            }
             Recall::Attr(ino) => caches.drop_attr(ino),
             Recall::Names(..) | Recall::AllNames(_) | Recall::Delegation(_) => return true,
         };

@@ -10,7 +10,7 @@ use crate::{
     Files, RECALL_DEADLINE,
     authority::{Again, Done, Effort, Outcome, Served},
     faults, host,
-    mapped::{Closed, outgrown_ends},
+    mapped::{Closed, filled_by, outgrown_ends},
     once::is_made_once,
     only_reads,
 };
@@ -111,6 +111,9 @@ impl Files {
             return done(FileAnswer::of(Ok(FileReply::Bytes)), &path);
         }
         let draft = self.draft(authority.store.as_ref(), from, &request);
+        // Before the read: a mapping that ends meanwhile recalls no other pages, one that begins all.
+        let fleeting = filled_by(&request)
+            .filter(|ino| !authority.store.mappings(*ino, Some(from)).is_empty());
         let outcome = watched.and_then(|()| match once {
             Some(once) => authority.answer_once(from, once, &request, &payload),
             None => authority.answer(from, &request, &payload, Effort::Any),
@@ -127,11 +130,7 @@ impl Files {
                     authority.anticipate(from, &request, &mut outcome.answer);
                     self.delegate(from, &request, &mut outcome.answer);
                 }
-                if let FileRequest::Read { ino, .. } = request
-                    && !authority.store.mappings(ino, Some(from)).is_empty()
-                {
-                    outcome.answer.drop_pages = Some(ino);
-                }
+                outcome.answer.drop_pages = fleeting.or(outcome.answer.drop_pages);
                 let files = self.clone();
                 self.conclude(outcome, move |answer, payload| {
                     files.publish(draft, &answer);

@@ -295,7 +295,18 @@ impl Holders {
             drop_own: !from_cache && self.doubtful.contains(&by),
         };
         let Some(nodes) = self.inodes.get_mut(&ino) else { return changed };
+        // The others have only pages that they drop by themselves.
+        let is_foreseen = from_cache && self.mapped.get(&ino).is_some_and(|all| all.contains(&by));
         nodes.retain(|&node, holding| {
+            if is_foreseen {
+                if node != by && holding.cached_opens + holding.direct_opens > 0 {
+                    changed.recalls.push((node, Recall::Fleeting(ino)));
+                }
+                if core::mem::take(&mut holding.attr) {
+                    changed.recalls.push((node, Recall::Attr(ino)));
+                }
+                return !holding.is_empty();
+            }
             if node == by && !from_cache {
                 // A kernel drops the pages that it writes past before it does so; another open may
                 // have brought back what was there then. Of the attributes it knows.
@@ -534,6 +545,21 @@ mod tests {
         holders.opened(F, A, Access::Direct);
         holders.opened(F, B, Access::Direct);
         assert_eq!(holders.mapped(F, A), vec![(B, Recall::Pages(F))]);
+    }
+
+    #[test]
+    fn what_a_mapping_writes_back_recalls_only_what_was_lent_since() {
+        let mut holders = Holders::default();
+        holders.opened(F, A, Access::Direct);
+        holders.opened(F, B, Access::Cached);
+        assert_eq!(holders.changed_data(F, A, true).recalls, [(B, Recall::Pages(F))], "untold");
+        holders.mapped(F, A);
+        assert_eq!(holders.changed_data(F, A, true).recalls, [(B, Recall::Fleeting(F))]);
+        holders.closed(F, B, Access::Cached);
+        holders.lend_attr(F, B);
+        assert_eq!(holders.changed_data(F, A, true).recalls, [(B, Recall::Attr(F))]);
+        assert_eq!(holders.changed_data(F, A, false).recalls, [(B, Recall::Pages(F))]);
+        holders.check_invariants();
     }
 
     #[test]

@@ -47,6 +47,8 @@ pub(crate) enum Form {
     Lseek(ReplyLseek),
     Open(ReplyOpen),
     Statfs(ReplyStatfs),
+    /// Data that go past the kernel's pages.
+    Uncached(ReplyData),
     Write(ReplyWrite),
     /// A write that is answered when the volume has done this, too (`O_SYNC`, open(2)); and that, after so many bytes.
     Unsynced(ReplyWrite, Arc<dyn Volume>, FileRequest),
@@ -65,6 +67,12 @@ impl Reply {
     #[must_use]
     pub fn user(&self) -> u32 {
         self.user
+    }
+
+    /// Whether it answers a read that fills no pages.
+    #[must_use]
+    pub fn is_uncached(&self) -> bool {
+        matches!(self.form, Form::Uncached(_))
     }
 
     /// Gives the answer; an answer to another question is EIO. One to a write may have the volume asked for more.
@@ -117,7 +125,7 @@ impl Reply {
             (Form::Open(reply), FileReply::Opened { handle, cached }) => {
                 reply.opened(FileHandle(handle), convert::open_flags(cached));
             }
-            (Form::Data(reply), FileReply::Bytes) => reply.data(payload),
+            (Form::Data(reply) | Form::Uncached(reply), FileReply::Bytes) => reply.data(payload),
             (Form::Write(reply), FileReply::Written(bytes))
             | (Form::Syncing(reply, bytes), FileReply::Done) => reply.written(bytes),
             (Form::Unsynced(reply, volume, sync), FileReply::Written(bytes)) => {
@@ -155,7 +163,7 @@ impl Reply {
         match self.form {
             Form::Attr(reply) => reply.error(errno),
             Form::Create(reply) => reply.error(errno),
-            Form::Data(reply) => reply.error(errno),
+            Form::Data(reply) | Form::Uncached(reply) => reply.error(errno),
             Form::Directory(reply, _) => reply.error(errno),
             Form::Empty(reply) => reply.error(errno),
             Form::Entry(reply) => reply.error(errno),

@@ -346,11 +346,13 @@ impl Filesystem for Server {
         offset: u64,
         size: u32,
         _: OpenFlags,
-        _: Option<LockOwner>,
+        owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
         let ask = FileRequest::Read { ino: convert::ino(ino), offset, size };
-        self.ask(request, ask, &[], Form::Data(reply));
+        // Pages are filled for nobody in particular (`fuse_send_read`).
+        let form = if owner.is_some() { Form::Uncached(reply) } else { Form::Data(reply) };
+        self.ask(request, ask, &[], form);
     }
 
     fn write(

@@ -638,6 +638,8 @@ pub enum Recall {
     Delegation(Ino),
     /// As [`Recall::Names`], of all parts.
     AllNames(Ino),
+    /// As [`Recall::Pages`], if it has filled some that it is to [drop soon](FileAnswer::drop_pages) anyway.
+    Fleeting(Ino),
 }
 
 /// Names a change that must not be made twice: its node asks again if the authority ended before it had answered.

@@ -234,6 +234,7 @@ impl Prefetched {
                 }
                 Recall::End(ino, _)
                 | Recall::Pages(ino)
+                | Recall::Fleeting(ino)
                 | Recall::Attr(ino)
                 | Recall::Listing(ino)
                 | Recall::Delegation(ino) => {

@@ -186,15 +186,17 @@ impl Errand {
             let mount = Arc::clone(&self.mount);
             return mount.reporter.when_reported(move || self.reply.send(answer.result, &[]));
         }
-        let Some(ino) = answer.drop_pages.filter(|_| !self.cuts) else {
+        let Some(ino) = answer.drop_pages.filter(|_| !self.cuts && !self.reply.is_uncached())
+        else {
             return self.give(answer, payload);
         };
         if self.reads {
             let mount = Arc::clone(&self.mount);
             self.give(answer, payload);
+            mount.held().fleeting.insert(ino);
             mount.files.0.runtime.clone().spawn(async move {
                 tokio::time::sleep(READ_PAGES_LIVE).await;
-                let drop = move || mount.drop_inode(Recall::Pages(ino));
+                let drop = move || mount.drop_inode(Recall::Fleeting(ino));
                 // It ends with the runtime.
                 let _ = tokio::task::spawn_blocking(drop).await;
             });
