@@ -321,6 +321,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("stores_undo_no_cut", |lab| {
         resized(lab, "shortened", include_str!("shortened.py"))
     }),
+    Scenario::new("kept_mappings_follow_a_model", |lab| {
+        resized(lab, "modelled", include_str!("modelled.py"))
+    }),
     Scenario::new("sockets_left_behind_answer_alike", |lab| odd(lab, "sockets")),
     Scenario::new("relayed_bytes_are_no_errors", |lab| odd(lab, "errors")),
     Scenario::new("streams_left_behind_do_not_seek", |lab| odd(lab, "unseekable")),
