@@ -216,6 +216,8 @@ pub enum RemoteKind {
     /// What can be read or polled but not opened a second time: terminals' masters, inotify, shared
     /// eventfd, timerfd and the like.
     Queue,
+    /// A regular file of proc(5), which may ask at each call who makes it.
+    Proc,
 }
 
 /// One call to be run at an object's home.
@@ -338,12 +340,10 @@ pub enum CallArguments {
         place: Place,
         call: Box<CallArguments>,
     },
-    /// A plain call that depends on who makes it: fchmod(2), fchown(2), futimens(3), fsetxattr(2) and its kin.
+    /// One of the calls above that depends on who makes it: fchmod(2), fchown(2), futimens(3), fsetxattr(2) and its kin; those on what proc(5) shows.
     ByRights {
         rights: FileRights,
-        number: u32,
-        arguments: [u64; 5],
-        input: Vec<u8>,
+        call: Box<CallArguments>,
     },
 }
 

@@ -482,7 +482,9 @@ fn place_of(
                 Ok(Place::Stream(outlet.or(own).unwrap_or(0)))
             }
             RemoteKind::Pipe | RemoteKind::Socket => pipe,
-            RemoteKind::File => refused("a file that has no name in the tree, or is shared"),
+            RemoteKind::File | RemoteKind::Proc => {
+                refused("a file that has no name in the tree, or is shared")
+            }
             RemoteKind::Directory => refused("a directory that has no name in the tree"),
             RemoteKind::Queue => refused("a kernel object that an image cannot hold"),
         },

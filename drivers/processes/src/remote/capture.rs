@@ -6,6 +6,7 @@
 
 use super::alone::Holders;
 use super::fdinfo::{self, Descriptor};
+use super::file_systems::PROC;
 use super::homes::{Object, Purpose};
 use super::moving::is_opened;
 use super::offer::{Offer, name_in_tree, name_of, shared_inode};
@@ -678,6 +679,9 @@ impl Capture {
         stat: &Stat,
         what: RemoteKind,
     ) -> Result<DescriptorKind, Unmovable> {
+        let is_proc =
+            what == RemoteKind::File && self.offer.node.file_system_of(fd, stat.st_dev) == Ok(PROC);
+        let what = if is_proc { RemoteKind::Proc } else { what };
         let flags = fcntl_getfl(fd)?.bits();
         let original = rustix::io::fcntl_dupfd_cloexec(fd, 0)?;
         let relays = self.remote.relays_of(stat);

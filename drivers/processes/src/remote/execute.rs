@@ -6,6 +6,7 @@ use super::connections::is_left_to_socket;
 use super::flock::{self, FLOCK};
 use super::homes::{Object, Purpose};
 use super::late::{TFD_TIMER_ABSTIME, TIMERFD_SETTIME};
+use super::owners::is_by_rights;
 use super::ports::SOCKET;
 use super::sockets;
 use super::unix;
@@ -227,7 +228,7 @@ impl Node {
             true => self.gather_for_call(&object, &request.call).await?,
             false => None,
         };
-        let is_file = matches!(what, RemoteKind::File | RemoteKind::Directory);
+        let is_file = matches!(what, RemoteKind::File | RemoteKind::Directory | RemoteKind::Proc);
         let call = match request.call {
             // The flags are about files.
             CallArguments::WriteWith { data, offset: OWN_OFFSET, .. } if !is_file => {
@@ -237,14 +238,10 @@ impl Node {
         };
         match call {
             CallArguments::At { .. } => Err(Errno::PROTO),
-            CallArguments::ByRights { rights, number, arguments, input } => {
-                self.run_by_rights(object, &rights, (number, arguments, input)).await
+            CallArguments::ByRights { rights, call } => {
+                self.run_by_rights((object, what), &rights, *call).await
             }
-            CallArguments::Plain { number, arguments, .. }
-                if plain_calls::is_by_rights(number, arguments) =>
-            {
-                Err(Errno::PROTO)
-            }
+            call if is_by_rights(what, &call) => Err(Errno::PROTO),
             // The kernel may ask this very daemon about a file, whose answer needs the runtime's threads.
             CallArguments::Status if is_file => {
                 let node = self.clone();
@@ -553,7 +550,7 @@ fn is_inotify(object: &Object) -> bool {
 }
 
 /// A file: calls do not wait, and its offset lock is the kernel's.
-fn on_file(object: &Object, call: CallArguments) -> Result<Done> {
+pub(super) fn on_file(object: &Object, call: CallArguments) -> Result<Done> {
     match call {
         CallArguments::Read { bytes } => {
             let mut data = vec![0; (bytes as usize).min(CALL_BYTES_MAX)];

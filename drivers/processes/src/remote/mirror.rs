@@ -85,7 +85,7 @@ impl Shape {
     fn of(what: RemoteKind, flags: u32) -> Option<Shape> {
         let access = OFlags::from_bits_retain(flags) & OFlags::RWMODE;
         match what {
-            RemoteKind::File | RemoteKind::Directory => None,
+            RemoteKind::File | RemoteKind::Directory | RemoteKind::Proc => None,
             RemoteKind::Pipe | RemoteKind::Queue if access == OFlags::RDONLY => {
                 Some(Shape::PipeReader)
             }

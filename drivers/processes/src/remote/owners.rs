@@ -1,19 +1,22 @@
-//! Calls at a home that the kernel judges by who makes them: fchmod(2), fchown(2), futimens(3), setting `O_NOATIME`, those on extended attributes and on names. A thread of their own makes them with the rights of
+//! Calls at a home that the kernel judges by who makes them: fchmod(2), fchown(2), futimens(3), setting `O_NOATIME`, those on extended attributes, on names and on what proc(5) shows. A thread of their own makes them with the rights of
 //! the caller's.
 
-use super::execute::Done;
+use super::arguments::{PREAD64, PWRITE64};
+use super::execute::{Done, on_file};
 use super::homes::Object;
 use crate::host::Status;
 use crate::node::Node;
-use dunix_linux::capabilities::{CapabilitySet, act_as, check_access};
-use dunix_linux::{Errno, Result, plain_calls};
-use dunix_wire::processes::CallOutcome;
-use dunix_wire::processes::image::{FileRights, User};
+use dunix_linux::capabilities::{self, CapabilitySet, act_as, check_access};
+use dunix_linux::{Errno, Result, place, plain_calls};
+use dunix_wire::processes::image::{FileRights, RemoteKind, User};
+use dunix_wire::processes::{CallArguments, CallOutcome};
 use rustix::fs::Access;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
+const GETDENTS: u32 = 78;
 const FCHOWN: u32 = 93;
+const GETDENTS64: u32 = 217;
 /// The greatest number of a guests' user or group.
 const IDS_LAST: u32 = 65535;
 const OVER_FILES: CapabilitySet = CapabilitySet::CHOWN
@@ -21,8 +24,33 @@ const OVER_FILES: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::DAC_READ_SEARCH)
     .union(CapabilitySet::FOWNER)
     .union(CapabilitySet::FSETID);
+/// What the files about a process ask for.
+const OVER_PROCESSES: CapabilitySet = CapabilitySet::SYS_PTRACE
+    .union(CapabilitySet::SYS_NICE)
+    .union(CapabilitySet::SYS_RESOURCE)
+    .union(CapabilitySet::SETUID)
+    .union(CapabilitySet::SETGID);
 /// In the place of an owner or a group: it stays.
 const SAME: u32 = u32::MAX;
+
+/// Whether a call on an object of this kind is one of them.
+pub(super) fn is_by_rights(what: RemoteKind, call: &CallArguments) -> bool {
+    may_show_process(what, call)
+        || matches!(call, CallArguments::Plain { number, arguments, .. } if plain_calls::is_by_rights(*number, *arguments))
+}
+
+fn may_show_process(what: RemoteKind, call: &CallArguments) -> bool {
+    match call {
+        CallArguments::Plain { number: GETDENTS | GETDENTS64, .. } => what == RemoteKind::Directory,
+        // A seek has the text made that the next read gets.
+        CallArguments::Seek { .. }
+        | CallArguments::Read { .. }
+        | CallArguments::Write { .. }
+        | CallArguments::WriteWith { .. }
+        | CallArguments::Plain { number: PREAD64 | PWRITE64, .. } => what == RemoteKind::Proc,
+        _ => false,
+    }
+}
 
 impl Node {
     /// The rights of a thread of this node.
@@ -35,19 +63,46 @@ impl Node {
     /// Makes such a call on an object of this node.
     pub(super) async fn run_by_rights(
         &self,
-        object: Arc<Object>,
+        (object, what): (Arc<Object>, RemoteKind),
         rights: &FileRights,
-        (number, mut arguments, input): (u32, [u64; 5], Vec<u8>),
+        mut call: CallArguments,
     ) -> Result<Done> {
-        if number == FCHOWN {
+        if let CallArguments::Plain { number: FCHOWN, arguments, .. } = &mut call {
             for argument in &mut arguments[..2] {
                 let id = u32::try_from(*argument & u64::from(SAME)).unwrap_or(SAME);
                 *argument = if id == SAME { id } else { self.own_id(id)? }.into();
             }
         }
-        let call = move || plain_calls::run(object.original.as_fd(), number, arguments, &input);
-        let (value, data) = self.run_as(rights, call).await?;
-        Ok(CallOutcome { value, data, ..CallOutcome::default() })
+        let shows_process = may_show_process(what, &call);
+        let work = move || -> Result<Done> {
+            let CallArguments::Plain { number, arguments, input } = &call else {
+                return on_file(&object, call);
+            };
+            let (value, data) =
+                plain_calls::run(object.original.as_fd(), *number, *arguments, input)?;
+            Ok(CallOutcome { value, data, ..CallOutcome::default() })
+        };
+        if shows_process {
+            self.run_over_processes(rights, work).await
+        } else {
+            self.run_as(rights, work).await
+        }
+    }
+
+    /// As [`Node::run_as`], with these rights over processes. The effective user changes, too: this daemon's has made the guests' namespace, and so has
+    /// all capabilities there (user_namespaces(7)).
+    async fn run_over_processes(
+        &self,
+        rights: &FileRights,
+        work: impl FnOnce() -> Result<Done> + Send + 'static,
+    ) -> Result<Done> {
+        let User { uid, gid, groups } = self.user_with(rights)?;
+        let his = CapabilitySet::from_bits_retain(rights.capabilities) & OVER_PROCESSES;
+        let done = self.run_at_root((uid, gid), move || {
+            place::become_user((uid, gid), &groups)?;
+            capabilities::with(his, work)
+        });
+        done?.await.unwrap_or(Err(Errno::IO))
     }
 
     /// Runs `work` on a thread of its own that has these rights over files, and looks names up from the guests' root. Its capabilities count for
@@ -57,8 +112,7 @@ impl Node {
         rights: &FileRights,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let FileRights { uid, gid, groups, .. } = rights.clone();
-        let User { uid, gid, groups } = self.own_user(&User { uid, gid, groups })?;
+        let User { uid, gid, groups } = self.user_with(rights)?;
         let his = CapabilitySet::from_bits_retain(rights.capabilities) & OVER_FILES;
         let done = self.run_at_root((0, 0), move || {
             act_as(uid, (gid, &groups), his)?;
@@ -97,6 +151,11 @@ impl Node {
     pub(super) fn own_user(&self, user: &User) -> Result<User> {
         let groups = user.groups.iter().map(|group| self.own_id(*group)).collect::<Result<_>>()?;
         Ok(User { uid: self.own_id(user.uid)?, gid: self.own_id(user.gid)?, groups })
+    }
+
+    fn user_with(&self, rights: &FileRights) -> Result<User> {
+        let FileRights { uid, gid, groups, .. } = rights.clone();
+        self.own_user(&User { uid, gid, groups })
     }
 
     /// This daemon's number for a user or group of the guests.

@@ -11,6 +11,7 @@ use super::going::Wanted;
 use super::letters::Letter;
 use super::listing::Folder;
 use super::memory::NamedCall;
+use super::owners::is_by_rights;
 use super::paths::left_to_caller;
 use super::{Passed, RemoteFd, unix};
 use crate::call::Caller;
@@ -182,8 +183,10 @@ impl Node {
         let Some(fd) = fd else { return self.turn_here(host_pid, memory, asked) };
         if asked.nr == GO_HOME {
             let goes = Turn::Go(Wanted::Home(fd.object.home));
-            let is_opened =
-                matches!(fd.what, RemoteKind::File | RemoteKind::Pipe | RemoteKind::Queue);
+            let is_opened = matches!(
+                fd.what,
+                RemoteKind::File | RemoteKind::Proc | RemoteKind::Pipe | RemoteKind::Queue
+            );
             let is_left_folder = fd.what == RemoteKind::Directory && !fd.is_open_here;
             return (is_opened || is_left_folder).then_some(goes).ok_or(Errno::INVAL);
         }
@@ -206,11 +209,9 @@ impl Node {
             CallArguments::Connect { address, .. } if address.starts_with(&unix::FAMILY) => {
                 CallArguments::Connect { address, user: Some(self.user_of(caller.host_tid)?) }
             }
-            CallArguments::Plain { number, arguments, input }
-                if plain_calls::is_by_rights(number, arguments) =>
-            {
+            call if is_by_rights(fd.what, &call) => {
                 let rights = self.file_rights(caller.host_tid)?;
-                CallArguments::ByRights { rights, number, arguments, input }
+                CallArguments::ByRights { rights, call: Box::new(call) }
             }
             arguments => arguments,
         };

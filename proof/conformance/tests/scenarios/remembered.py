@@ -54,4 +54,18 @@ def nameless():
     with mmap.mmap(fd, 0):
         for _ in range(2): move(), print(oct((stat := os.fstat(fd)).st_mode), stat.st_uid, stat.st_gid)
 
+def afar():
+    """proc(5): some files ask at each call who makes it."""
+    mine, its = socket.socketpair()
+    if (child := os.fork()) == 0:
+        socket.send_fds(its, [b"x"], [os.open("/proc/self/timerslack_ns", os.O_RDWR), os.open("/proc/self/personality", os.O_RDONLY)])
+        mine.close(), its.recv(1), os._exit(0)
+    slack, personality = socket.recv_fds(mine, 1, 2)[1]
+    move()
+    for user in USER, 0:
+        os.seteuid(user)
+        print(outcome(os.write, slack, b"7"), outcome(os.pread, slack, 9, 0))
+        print(outcome(os.lseek, personality, 1, 0), outcome(os.read, personality, 9))
+    mine.send(b"x"), os.waitpid(child, 0)
+
 with tempfile.TemporaryDirectory() as folder: globals()[sys.argv[1]]()
