@@ -67,7 +67,7 @@ pub const OP_GETSID: u64 = 15;
 pub const OP_SETSID: u64 = 16;
 /// `a1` = PID or TID of the fabric. Returns the host's number if it runs on this node,
 /// `-ESRCH`, or `-EREMOTE`. `a2` = 1: the caller changes something of it; `-EBUSY` then while it is another process that is being
-/// described for its next node.
+/// described for its next node. `a3` = 1: `-EPERM` unless its real and effective users are the caller's.
 pub const OP_TO_HOST: u64 = 17;
 /// `a1` = host PID or TID. Returns the fabric's, also of a process that has ended lately, or 0 if it is none of ours.
 pub const OP_FROM_HOST: u64 = 18;

@@ -1,6 +1,7 @@
 //! Parents, groups, sessions, and the host's numbers.
 
 use crate::call::DoorbellCall;
+use crate::host::Status;
 use crate::node::{Node, Pending, State};
 use dunix_guest_abi::doorbell::{OP_FROM_HOST, OP_TGKILL, OP_TO_HOST};
 use dunix_ids::Pid;
@@ -83,6 +84,10 @@ impl Node {
                 call.refuse(Errno::BUSY);
             }
             Some(HostTarget::Process(host) | HostTarget::Thread { thread: host, .. }) => {
+                let users = |id| Status::of(id, 0).map(|it| [it.uids[0], it.uids[1]]);
+                if call.arg(3) != 0 && users(host) != users(call.host_tid()) {
+                    return call.refuse(Errno::PERM);
+                }
                 call.answer(i64::from(host));
             }
             None => self.with(|state, now| {

@@ -1,14 +1,14 @@
 //! Whom a description signals (fcntl(2), "Managing signals").
 //!
 //! A process that names itself is signalled by its kernel, by the placeholder if the description is elsewhere. So is one of its node that has
-//! the same descriptor, with which that goes along when it moves. All others are the daemon's to reach.
+//! the same users and descriptor, with which that goes along when it moves. All others are the daemon's to reach.
 
-use super::{Answer, other, remote};
-use crate::doorbell::ring_raw;
+use super::{Answer, remote};
+use crate::doorbell::{ring, ring_raw};
 use crate::guest::{self, GuestAddr};
 use crate::thread::Thread;
 use crate::{host, siblings};
-use dunix_guest_abi::doorbell::{OP_OWNER, OP_SET_OWNER, REMOTE_ANEW};
+use dunix_guest_abi::doorbell::{OP_OWNER, OP_SET_OWNER, OP_TO_HOST, REMOTE_ANEW};
 use dunix_guest_abi::signal::{F_OWNER_PGRP, F_OWNER_PID, may_own_again};
 use dunix_shim_core::fcntl::{
     F_GETFL, F_GETOWN, F_GETOWN_EX, F_GETOWNER_UIDS, F_SETOWN, F_SETOWN_EX,
@@ -101,10 +101,11 @@ pub(super) fn set(thread: &Thread, fd: u64, [kind, id]: Owner) -> Result<u64, Er
     Ok(0)
 }
 
-/// The host's number of a process or thread that stays at this node for now, and has the description by the same number.
+/// The host's number of a process or thread that stays at this node for now, and has the description by the same number. It needs the caller's
+/// users, too: to the kernel the guests' root is not the one whose descriptions signal anybody.
 fn holder_here(fd: u64, id: u32) -> Option<u32> {
     const KCMP_FILE: u64 = 0;
-    let holder = other::ask_for_host(id.into(), true).ok()?;
+    let holder = ring(OP_TO_HOST, [id.into(), 1, 1, 0]).ok()?;
     // SAFETY: only compares.
     let order =
         unsafe { host::call(nr::KCMP, [host::gettid().into(), holder, KCMP_FILE, fd, fd, 0]) };

@@ -68,4 +68,11 @@ def afar():
         print(outcome(os.lseek, personality, 1, 0), outcome(os.read, personality, 9))
     mine.send(b"x"), os.waitpid(child, 0)
 
+def named():
+    """Root has anybody signalled."""
+    (read, write), (mine, its) = os.pipe(), socket.socketpair()
+    if (child := os.fork()) == 0: become(), its.send(b"x"), os._exit(heard(SIGUSR1, 10))
+    mine.recv(1), fcntl(read, F_SETOWN, child), fcntl(read, F_SETSIG, SIGUSR1), fcntl(read, F_SETFL, os.O_ASYNC)
+    os.write(write, b"x"), print(os.wait()[1])
+
 with tempfile.TemporaryDirectory() as folder: globals()[sys.argv[1]]()
