@@ -119,10 +119,11 @@ impl Capture {
         }
         if file_system == PROC
             && let Some(path) = own_proc(fd, stat, self.host_pid)?
+            && !is_memory_gone(fd, &path)
             && self.is_alone_with(number, fd)
         {
             // `mem` and its kin show the program that ran when they were opened. Opened again, they would show this one.
-            if !is_directory && self.got_privileges() {
+            if !is_directory && may_show_memory(&path) && self.got_privileges() {
                 let what = "a file of /proc about it that may be older than its privileges";
                 return Err(Unmovable::Descriptor { fd: number, what });
             }
@@ -323,6 +324,35 @@ fn own_proc(fd: &OwnedFd, stat: &Stat, host_pid: u32) -> Result<Option<Vec<u8>>,
     let is_it = |found: Stat| (found.st_dev, found.st_ino) == (stat.st_dev, stat.st_ino);
     let rest = rest.filter(is_ours).filter(|_| rustix::fs::lstat(path.as_slice()).is_ok_and(is_it));
     Ok(rest.map(|rest| [b"/proc/self", rest].concat()))
+}
+
+/// Whether a file of `/proc/self` is `mem`, of a program that runs no more: that has an end where any other has nothing mapped.
+fn is_memory_gone(fd: &OwnedFd, path: &[u8]) -> bool {
+    const NOWHERE: u64 = 1 << 56;
+    path == b"/proc/self/mem"
+        && rustix::io::pread(fd, &mut [0_u8; 1], NOWHERE)
+            .or_else(|_| rustix::io::pwrite(fd, &[0], NOWHERE))
+            == Ok(0)
+}
+
+/// Whether a file of `/proc/self` may be bound to the memory that there was at its open: all but those that are known not to be.
+fn may_show_memory(path: &[u8]) -> bool {
+    const UNBOUND: [&str; 12] = [
+        "cgroup",
+        "cmdline",
+        "comm",
+        "io",
+        "limits",
+        "mountinfo",
+        "mounts",
+        "net",
+        "oom_score_adj",
+        "stat",
+        "statm",
+        "status",
+    ];
+    let name = path.split(|byte| *byte == b'/').nth(3);
+    !UNBOUND.iter().any(|it| Some(it.as_bytes()) == name)
 }
 
 /// Whether a directory of this node's stands for the one that has its path at whichever node its process is. Names can be looked up only in

@@ -23,6 +23,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("memory_without_a_name_keeps_its_owner", |lab| remembered(lab, "nameless")),
     Scenario::new("far_files_of_proc_go_by_the_callers_rights", |lab| remembered(lab, "afar")),
     Scenario::new("roots_descriptors_signal_anybody", |lab| remembered(lab, "named")),
+    Scenario::new("memory_stays_gone_after_any_exec", |lab| remembered(lab, "former")),
+    Scenario::new("set_uid_programs_move_with_files_of_proc", |lab| remembered(lab, "privileged")),
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
     Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
     Scenario::new("thousands_of_descriptors_move", |lab| thousands_move(lab, "2")),

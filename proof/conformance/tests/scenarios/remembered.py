@@ -75,4 +75,16 @@ def named():
     mine.recv(1), fcntl(read, F_SETOWN, child), fcntl(read, F_SETSIG, SIGUSR1), fcntl(read, F_SETFL, os.O_ASYNC)
     os.write(write, b"x"), print(os.wait()[1])
 
+def former():
+    """Nor of an ordinary one."""
+    os.dup2(os.open("/proc/self/mem", os.O_RDONLY), 9), os.rmdir(folder)
+    os.execv(sys.executable, [sys.executable, "-c", "import nodes, os; nodes.move(), print(len(os.pread(9, 1, id(os))))"])
+
+def privileged():
+    """What shows no memory keeps no set-uid program from moving."""
+    os.chmod(copy := shutil.copy(shutil.which("sh"), folder), 0o4755)
+    script = "exec 3</proc/self/limits; echo; read a; read a b <&3; echo $a"
+    child = subprocess.Popen([copy, "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    child.stdout.readline(), move(child.pid), print(child.communicate(b"\n"))
+
 with tempfile.TemporaryDirectory() as folder: globals()[sys.argv[1]]()
