@@ -95,6 +95,10 @@ fn lacking(asker: &Asker, image: &ResidentImage) -> Option<String> {
     if image.descriptors.iter().any(|descriptor| has_home(&descriptor.kind)) {
         return Some("it names objects of nodes, which may be anybody's".into());
     }
+    let mut owners = image.common.objects.iter().filter_map(|object| object.access);
+    if owners.any(|[uid, gid, _]| uid != asker.uid || !asker.is_in(gid)) {
+        return Some("it had memory of another user or group open".into());
+    }
     if image.root != b"/" {
         return Some("it had a root directory of its own".into());
     }
@@ -111,7 +115,7 @@ mod tests {
     use dunix_ids::{NodeId, Pid};
     use dunix_wire::processes::DescriptorImage;
     use dunix_wire::processes::resident::{
-        Common, Identity, KernelPages, MemoryLayout, ThreadImage, Timers,
+        Common, Identity, KernelPages, MemoryLayout, MemoryObject, ThreadImage, Timers,
     };
 
     fn alices() -> ResidentImage {
@@ -217,6 +221,11 @@ mod tests {
         let signalling = Default::default();
         let others = DescriptorImage { fd: 3, cloexec: false, same_as: None, kind, signalling };
         assert!(is_refused(&alice, |image| image.descriptors.push(others.clone())));
+        for (uid, gid, is_others) in [(1000, 100, false), (0, 100, true), (1000, 0, true)] {
+            let memory = MemoryObject { access: Some([uid, gid, 0o600]), ..Default::default() };
+            let refused = is_refused(&alice, |image| image.common.objects.push(memory.clone()));
+            assert_eq!(refused, is_others);
+        }
         let bob = Asker { uid: 1001, gid: 100, groups: vec![27] };
         assert!(is_refused(&bob, |_| {}));
     }
