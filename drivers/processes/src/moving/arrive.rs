@@ -19,7 +19,7 @@ use super::room::Room;
 use super::script::{Outcome, Particulars, Script, collect, host};
 use super::shell::{FIRST, Shell};
 use super::tracked::held_by;
-use super::{clocks, mappings, program, timers};
+use super::{clocks, mappings, owned, program, timers};
 use crate::balance::Settled;
 use crate::config::{LocksAnswer, LocksComing, PlaceWish};
 use crate::node::{Local, Node, State};
@@ -376,7 +376,7 @@ impl Maker {
         let are_alike = image.all_rights().count() == 1;
         if are_alike {
             restore::rights(&mut batch, &image.identity.rights, own);
-            restore::owners(&mut batch, hall.host_pid, &image);
+            owned::set(&mut batch, node.id, hall.host_pid, &image);
         }
         let clock = clocks::read(batch.room(1, 16));
         let outcomes = self.run_batch(&hall, batch).await?;
@@ -587,7 +587,7 @@ impl Maker {
             compare_capabilities(host_tid, rights)?;
         }
         let mut batch = Batch::default();
-        restore::owners(&mut batch, hall.host_pid, &self.image);
+        owned::set(&mut batch, self.node.id, hall.host_pid, &self.image);
         restore::open_up(&mut batch, &self.image);
         self.run_batch(hall, batch).await.map(drop)
     }
@@ -663,7 +663,8 @@ impl Maker {
     /// Gives the threads, which have resumed, what waited for them. Not before: the signal actions of
     /// the process, which drop what they ignore, are made when the first one resumes.
     async fn give_pending(&self, hall: &Hall, members: &[Member]) -> Result<(), Refusal> {
-        let pending = self.pending();
+        let mut pending = self.pending();
+        pending.signals.extend(owned::missed(hall.host_pid, &self.image));
         if pending.is_empty() {
             return Ok(());
         }

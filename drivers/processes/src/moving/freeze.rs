@@ -306,6 +306,10 @@ impl Frozen {
         let looked = looking.await.unwrap_or(Err(Refusal::ShuttingDown));
         let memory = looking_at_memory.await.unwrap_or(Err(Refusal::ShuttingDown));
         let ((said, statuses), looked, (memory, mut compared, shared)) = (said?, looked?, memory?);
+        if looked.is_owner() {
+            // Its next node makes up only for what has become ready after that look.
+            self.pending.take_again(&node, &self.hall, &self.members).await?;
+        }
         compared.copied = copied;
         self.status = statuses.first().cloned().unwrap_or_default();
         let taken = Instant::now();

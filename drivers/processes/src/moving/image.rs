@@ -53,6 +53,13 @@ pub(crate) struct Looked {
     program: Option<MappedFile>,
 }
 
+impl Looked {
+    /// Whether a description signals the process.
+    pub(crate) fn is_owner(&self) -> bool {
+        self.offer.descriptors.iter().any(|descriptor| descriptor.signalling.is_owner)
+    }
+}
+
 /// Looks at the descriptors and directories of a frozen process, given by its threads, for a node. Blocks on the tree.
 ///
 /// # Errors

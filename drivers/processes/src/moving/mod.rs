@@ -39,6 +39,7 @@ mod named;
 mod objects;
 mod obstacles;
 mod opened;
+mod owned;
 pub(crate) mod pager;
 mod pages;
 mod pairs;

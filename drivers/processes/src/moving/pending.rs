@@ -190,6 +190,16 @@ impl Pending {
         Ok(answers)
     }
 
+    /// Takes the signals that have come since [`Pending::take`].
+    pub(crate) async fn take_again(
+        &mut self,
+        node: &Node,
+        hall: &Hall,
+        members: &[Member],
+    ) -> Result<(), Refusal> {
+        self.take_signals(Place { node, hall, members }, members.iter().collect()).await
+    }
+
     /// Takes all signals that wait for these threads: first each one's own, which it gets before those of the process.
     async fn take_signals(&mut self, place: Place<'_>, of: Vec<&Member>) -> Result<(), Refusal> {
         let host_pid = place.hall.host_pid;

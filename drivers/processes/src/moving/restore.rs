@@ -484,13 +484,6 @@ pub(crate) fn late_descriptors(batch: &mut Batch, host_pid: u32, late: &[Late]) 
     }
 }
 
-/// Makes the process the owner of the descriptions that signal it. For when its first thread has its own [`rights`].
-pub(crate) fn owners(batch: &mut Batch, host_pid: u32, image: &ResidentImage) {
-    for descriptor in image.descriptors.iter().filter(|it| it.signalling.is_owner) {
-        late_descriptors(batch, host_pid, &[Late::Own { fd: descriptor.fd }]);
-    }
-}
-
 /// Locks what the process has locked: `struct flock` from the file's beginning, and no waiting.
 pub(crate) fn locks(locks: &[HeldLock]) -> Batch {
     const F_SETLK: u64 = 6;

@@ -98,11 +98,12 @@ impl Late {
         }
     }
 
-    /// Makes a descriptor signal as the original does, but for [`Late::Own`].
+    /// Makes a descriptor signal as the original does.
     pub(crate) fn set_signals(fd: i32, signalling: Signalling) -> impl Iterator<Item = Late> {
-        let Signalling { is_on, signal, .. } = signalling;
+        let Signalling { is_on, is_owner, signal } = signalling;
         let calls = [
             (signal != 0, Late::Signal { fd, signal }),
+            (is_owner, Late::Own { fd }),
             // A signal names the descriptor by which it was turned on, which may have been a daemon's.
             (is_on, Late::Async { fd, is_on: false }),
             (is_on, Late::Async { fd, is_on: true }),

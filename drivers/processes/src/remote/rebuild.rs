@@ -141,10 +141,6 @@ impl Rebuilt {
                 }
                 _ => {}
             }
-            let mut signalling = image.signalling;
-            // A terminal without an owner takes who turns `O_ASYNC` on. At its home it is on already.
-            signalling.is_on &= signalling.is_owner || !may_be_terminal_of(here.own, &image.kind);
-            rebuilt.late.extend(Late::set_signals(image.fd, signalling));
             places.push((place, remote));
         }
         rebuilt.late.extend(close_on_exec);
@@ -323,11 +319,6 @@ impl PendingRelay {
         let (socket, follows) = (Socket::from(ours), Follows::Nothing);
         Ok(PendingRelay { object, direction, socket, end, relay, orders, follows })
     }
-}
-
-fn may_be_terminal_of(node: NodeId, kind: &DescriptorKind) -> bool {
-    let DescriptorKind::Remote { home, what, .. } = kind else { return false };
-    *home == node && matches!(what, RemoteKind::Terminal { .. } | RemoteKind::Queue)
 }
 
 fn pipe_of(owner: Owner, capacity: u32) -> Result<(OwnedFd, OwnedFd), Errno> {

@@ -25,6 +25,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("roots_descriptors_signal_anybody", |lab| remembered(lab, "named")),
     Scenario::new("memory_stays_gone_after_any_exec", |lab| remembered(lab, "former")),
     Scenario::new("set_uid_programs_move_with_files_of_proc", |lab| remembered(lab, "privileged")),
+    Scenario::new("owners_miss_nothing_while_they_move", |lab| remembered(lab, "meanwhile")),
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
     Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
     Scenario::new("thousands_of_descriptors_move", |lab| thousands_move(lab, "2")),

@@ -1,5 +1,5 @@
 """What a kernel keeps with the rights of who has made it gets no others by a move."""
-import contextlib, mmap, os, shutil, signal, socket, subprocess, sys, tempfile
+import contextlib, mmap, os, shutil, signal, socket, subprocess, sys, tempfile, threading, time
 from fcntl import F_GETOWN, F_RDLCK, F_SETFL, F_SETLEASE, F_SETOWN, F_SETSIG, fcntl
 from nodes import USER, become, move, outcome
 from signal import SIGUSR1, SIGUSR2
@@ -86,5 +86,28 @@ def privileged():
     script = "exec 3</proc/self/limits; echo; read a; read a b <&3; echo $a"
     child = subprocess.Popen([copy, "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     child.stdout.readline(), move(child.pid), print(child.communicate(b"\n"))
+
+def meanwhile():
+    """No signal is lost for what comes while the owner is on his way."""
+    pipes, (mine, its) = dict(os.pipe() for _ in range(40)), socket.socketpair()
+    if (child := os.fork()) == 0:
+        mine.close(), signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGRTMIN])
+        for fd in pipes: own(fd, 0, signal.SIGRTMIN), fcntl(fd, F_SETFL, os.O_ASYNC)
+        while its.send(b"x") and its.recv(1):
+            left = set(pipes)
+            # `si_fd` lies where `si_status` does.
+            while left and (info := signal.sigtimedwait([signal.SIGRTMIN], 10)): left.discard(info.si_status)
+            for fd in pipes: os.read(fd, 1)
+            print(len(left), flush=True)
+        os._exit(0)
+    mine.recv(1)
+    began = time.monotonic()
+    move(child)
+    pause = (time.monotonic() - began) / len(pipes)
+    for _ in range(3):
+        (mover := threading.Thread(target=move, args=[child])).start()
+        for fd in pipes.values(): time.sleep(pause), os.write(fd, b"x")
+        mover.join(), mine.send(b"x"), mine.recv(1)
+    mine.close(), os.wait()
 
 with tempfile.TemporaryDirectory() as folder: globals()[sys.argv[1]]()
