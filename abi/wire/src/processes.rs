@@ -28,8 +28,8 @@ pub mod taking;
 
 pub use errno::Errno;
 pub use image::{
-    CallArguments, CallExtra, CallOutcome, CallerJob, DescriptorImage, ExecImage, Place, Readiness,
-    RemoteCallRequest, Treatment,
+    CallArguments, CallContext, CallExtra, CallOutcome, CallerJob, DescriptorImage, ExecImage,
+    Place, Readiness, RemoteCallRequest, Treatment,
 };
 pub use moving::{
     Departure, Member, MoveId, MoveMessage, MoveReport, MoveRequest, MoveWish, Package,

@@ -42,7 +42,7 @@ decodable! {
     wire::processes::errno: { Errno }
     wire::processes::image: {
         ExecImage Treatment DescriptorImage Signalling DescriptorKind TimerState EpollMember RemoteKind RemoteCallRequest
-        CallerJob CallArguments FileRights Place User CallOutcome CallExtra Readiness
+        CallContext CallerJob CallArguments FileRights Place User CallOutcome CallExtra Readiness
     }
     wire::processes::limits: { Subject LimitsCall LimitsAnswer }
     wire::processes::moving: { MoveId Departure MoveMessage Package Member MoveWish MoveReport MoveRequest }

@@ -1,9 +1,10 @@
-//! No type is forgotten.
+//! No type is forgotten, and none has a depth that its sender chooses.
 
 use std::{fs, path::Path};
 
-/// The names of all types in the sources of these crates that can be decoded.
-fn declared(crates: &[&str]) -> Vec<String> {
+/// The name and the declaration of each type that can be decoded.
+fn declared() -> Vec<(String, String)> {
+    let crates = ["abi/ids", "abi/wire", "abi/admin-api"];
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut folders: Vec<_> = crates.iter().map(|name| root.join(name).join("src")).collect();
     let mut names = Vec::new();
@@ -21,7 +22,7 @@ fn declared(crates: &[&str]) -> Vec<String> {
 }
 
 /// The public types of a source that derive `Deserialize`.
-fn types(source: &str) -> Vec<String> {
+fn types(source: &str) -> Vec<(String, String)> {
     let behind_derives = source.split("#[derive(").skip(1);
     let decodable = behind_derives.filter(|text| {
         text.split_once(")]").is_some_and(|(derived, _)| derived.contains("Deserialize"))
@@ -29,16 +30,25 @@ fn types(source: &str) -> Vec<String> {
     let name = |text: &str| {
         let (_, item) = text.split_once("\npub ")?;
         let name = item.split(|c: char| !c.is_alphanumeric()).nth(1)?;
-        Some(name.to_owned())
+        let end = if item.lines().next()?.ends_with(';') { "\n" } else { "\n}" };
+        Some((name.to_owned(), item.split(end).next()?.to_owned()))
     };
     decodable.filter_map(name).collect()
 }
 
 #[test]
 fn every_type_that_can_be_decoded_has_a_target() {
-    let mut declared = declared(&["abi/ids", "abi/wire", "abi/admin-api"]);
+    let mut declared: Vec<String> = declared().into_iter().map(|(name, _)| name).collect();
     let mut listed: Vec<&str> = dunix_fuzz::DECODABLE.iter().map(|(name, _)| *name).collect();
     declared.sort_unstable();
     listed.sort_unstable();
     assert_eq!(listed, declared, "proof/fuzz/src/types.rs (left) and the sources (right)");
+}
+
+/// A message could nest it until the decoder's stack overflows, which inputs by chance are too short for.
+#[test]
+fn no_type_holds_itself() {
+    for (name, text) in declared() {
+        assert!(!text.contains(&format!("<{name}>")) && !text.contains("<Self>"), "{text}");
+    }
 }

@@ -231,6 +231,16 @@ pub struct RemoteCallRequest {
     pub tid: Pid,
     pub job: CallerJob,
     pub call: CallArguments,
+    pub context: Option<Box<CallContext>>,
+}
+
+/// What a call depends on beside its arguments.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum CallContext {
+    /// It names a file (unix(7)).
+    At(Place),
+    /// It is judged by who makes it: fchmod(2), fchown(2), futimens(3), fsetxattr(2) and its kin; those on what proc(5) shows.
+    ByRights(FileRights),
 }
 
 /// Where a caller stands in job control; the home of a terminal goes by it.
@@ -334,16 +344,6 @@ pub enum CallArguments {
     Listen {
         backlog: i32,
         user: User,
-    },
-    /// One of the calls above that names a file (unix(7)).
-    At {
-        place: Place,
-        call: Box<CallArguments>,
-    },
-    /// One of the calls above that depends on who makes it: fchmod(2), fchown(2), futimens(3), fsetxattr(2) and its kin; those on what proc(5) shows.
-    ByRights {
-        rights: FileRights,
-        call: Box<CallArguments>,
     },
 }
 

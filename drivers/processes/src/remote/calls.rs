@@ -27,7 +27,7 @@ use dunix_transport::PATIENCE;
 use dunix_wire::Topic;
 use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, RemoteKind};
 use dunix_wire::processes::{
-    CallArguments, CallExtra, CallOutcome, CallerJob, ProcessesAnswer, ProcessesCall,
+    CallArguments, CallContext, CallExtra, CallOutcome, CallerJob, ProcessesAnswer, ProcessesCall,
     ProcessesMessage, RemoteCallRequest,
 };
 use rustix::fs::OFlags;
@@ -70,6 +70,7 @@ struct Beginning {
     fd: RemoteFd,
     job: CallerJob,
     call: CallArguments,
+    context: Option<Box<CallContext>>,
     host_pid: u32,
     sent: Vec<i32>,
 }
@@ -137,8 +138,8 @@ impl Node {
             Turn::Spread(file, call) => {
                 self.begin_own(pid, |node, _| node.on_spread(file, call))?
             }
-            Turn::Begin(fd, job, call, sent) => {
-                let begun = Beginning { pid, tid, asked, fd, job, call, host_pid, sent };
+            Turn::Begin(fd, job, call, context, sent) => {
+                let begun = Beginning { pid, tid, asked, fd, job, call, context, host_pid, sent };
                 return Ok(Answer::Begin(begun.into()));
             }
         };
@@ -148,7 +149,7 @@ impl Node {
 
     /// Lets the home make a call, whose caller waits in his ring for now; unless its descriptor may get a [relay](super::belated) first.
     fn begin(self: &Arc<Node>, ring: DoorbellCall, beginning: Beginning) {
-        let Beginning { pid, tid, asked, fd, job, call, host_pid, sent } = beginning;
+        let Beginning { pid, tid, asked, fd, job, call, context, host_pid, sent } = beginning;
         let home = fd.object.home;
         // The home cannot give up a call before it has it, and descriptors take their time to be described.
         let first = if sent.is_empty() { home } else { self.id };
@@ -161,7 +162,8 @@ impl Node {
             Some(Err(errno)) => return ring.refuse(errno),
             None => return self.ask_for_relay(ring, asked.fd),
         };
-        let request = RemoteCallRequest { ticket, object: fd.object.serial, pid, tid, job, call };
+        let request =
+            RemoteCallRequest { ticket, object: fd.object.serial, pid, tid, job, call, context };
         let (node, held) = (self.clone(), Held { ring, asked, ticket });
         if !sent.is_empty() {
             let cancelled = self.homes.begin_call(self.id, ticket);
@@ -277,7 +279,15 @@ impl Node {
         call: CallArguments,
     ) -> impl Future<Output = CallOutcome> + use<> {
         let ticket = self.with(|state, _| state.fresh_number());
-        let request = RemoteCallRequest { ticket, object: object.serial, pid, tid: pid, job, call };
+        let request = RemoteCallRequest {
+            ticket,
+            object: object.serial,
+            pid,
+            tid: pid,
+            job,
+            call,
+            context: None,
+        };
         self.send_home(object.home, request, PATIENCE)
     }
 
@@ -303,11 +313,7 @@ impl Node {
             Ok(offer) => offer,
             Err(errno) => return failed(errno),
         };
-        let call = match &mut request.call {
-            CallArguments::At { call, .. } => call,
-            call => call,
-        };
-        if let CallArguments::Send { descriptors, .. } = call {
+        if let CallArguments::Send { descriptors, .. } = &mut request.call {
             *descriptors = std::mem::take(&mut offer.descriptors);
         }
         let Some(mesh) = &self.mesh else { return outcome_of(None) };

@@ -226,7 +226,7 @@ impl Node {
     async fn send_on(&self, way: &Way, call: CallArguments) -> CallOutcome {
         let ticket = self.with(|state, _| state.fresh_number());
         let (object, pid, job): (u64, Pid, CallerJob) = (way.object, way.wish.pid, way.job);
-        let request = RemoteCallRequest { ticket, object, pid, tid: pid, job, call };
+        let request = RemoteCallRequest { ticket, object, pid, tid: pid, job, call, context: None };
         match &self.mesh {
             Some(_) => self.send_home(way.keeper, request, FOREVER).await,
             None => failed(Errno::CONNREFUSED),

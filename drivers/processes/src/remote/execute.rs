@@ -27,7 +27,9 @@ use dunix_ids::NodeId;
 use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result, aimed, plain_calls, terminal_calls};
 use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind};
-use dunix_wire::processes::{CallArguments, CallExtra, CallOutcome, CallerJob, RemoteCallRequest};
+use dunix_wire::processes::{
+    CallArguments, CallContext, CallExtra, CallOutcome, CallerJob, RemoteCallRequest,
+};
 use rustix::fs::{FileType, Mode, OFlags, SeekFrom, fstat, minor};
 use rustix::net::sockopt;
 use rustix::pipe::{PipeFlags, SpliceFlags, pipe_with, tee};
@@ -96,14 +98,19 @@ impl Node {
     async fn run_request(
         self: &Arc<Node>,
         from: NodeId,
-        (object, request): (Arc<Object>, RemoteCallRequest),
+        (object, mut request): (Arc<Object>, RemoteCallRequest),
         cancelled: &Arc<Notify>,
     ) -> Result<Done> {
-        let CallArguments::At { place, call } = request.call else {
-            return self.run_call(from, (object, request), cancelled).await;
-        };
-        let request = RemoteCallRequest { call: *call, ..request };
-        self.run_from_place(from, place, (object, request), cancelled.clone()).await
+        match request.context.take().map(|context| *context) {
+            None => self.run_call(from, (object, request), cancelled).await,
+            Some(CallContext::At(place)) => {
+                self.run_from_place(from, place, (object, request), cancelled.clone()).await
+            }
+            Some(CallContext::ByRights(rights)) => {
+                let Purpose::Calls(what) = object.purpose else { return Err(Errno::BADF) };
+                self.run_by_rights((object, what), &rights, request.call).await
+            }
+        }
     }
 
     /// Runs `work` on a thread of its own that looks names up from the guests' root, as this user and group.
@@ -237,10 +244,6 @@ impl Node {
             call => call,
         };
         match call {
-            CallArguments::At { .. } => Err(Errno::PROTO),
-            CallArguments::ByRights { rights, call } => {
-                self.run_by_rights((object, what), &rights, *call).await
-            }
             call if is_by_rights(what, &call) => Err(Errno::PROTO),
             // The kernel may ask this very daemon about a file, whose answer needs the runtime's threads.
             CallArguments::Status if is_file => {

@@ -108,7 +108,7 @@ impl Node {
         let connected =
             self.call_until(mesh, at, &ProcessesCall::ConnectNamed(wish), cancelled).await;
         let CallExtra::Accepted { object, .. } = connected.extra else { return Ok(connected) };
-        let request = RemoteCallRequest { ticket, object, pid, tid: pid, job, call };
+        let request = RemoteCallRequest { ticket, object, pid, tid: pid, job, call, context: None };
         let outcome = match sent.is_empty() {
             true => self.call_until(mesh, at, &ProcessesCall::Remote(request), cancelled).await,
             false => self.send_descriptors(keeper, request, (host_pid, sent), cancelled).await,

@@ -29,13 +29,15 @@ use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, Result, plain_calls};
 use dunix_wire::processes::image::RemoteKind;
-use dunix_wire::processes::{CallArguments, CallOutcome, CallerJob, MemoryAct, ThreadQuestion};
+use dunix_wire::processes::{
+    CallArguments, CallContext, CallOutcome, CallerJob, MemoryAct, ThreadQuestion,
+};
 use std::os::fd::OwnedFd;
 
 /// What a ring comes to.
 pub(super) enum Turn {
     /// With the descriptors that it sends.
-    Begin(RemoteFd, CallerJob, CallArguments, Vec<i32>),
+    Begin(RemoteFd, CallerJob, CallArguments, Option<Box<CallContext>>, Vec<i32>),
     Done(NodeId, CallOutcome, Vec<Passed>),
     NotYet,
     /// It opens the FIFO that its descriptor is a handle on, with these flags.
@@ -209,24 +211,24 @@ impl Node {
             CallArguments::Connect { address, .. } if address.starts_with(&unix::FAMILY) => {
                 CallArguments::Connect { address, user: Some(self.user_of(caller.host_tid)?) }
             }
-            call if is_by_rights(fd.what, &call) => {
-                let rights = self.file_rights(caller.host_tid)?;
-                CallArguments::ByRights { rights, call: Box::new(call) }
-            }
             arguments => arguments,
         };
         self.name_sender(caller, arguments::credentials(memory, asked)?, &mut arguments)?;
         if let CallArguments::Plain { number: BIND, input, .. } = &arguments {
             self.check_port(caller.host_tid, input)?;
         }
-        if let Some(name) = file_named(fd.what, &arguments) {
+        let context = if is_by_rights(fd.what, &arguments) {
+            Some(CallContext::ByRights(self.file_rights(caller.host_tid)?))
+        } else if let Some(name) = file_named(fd.what, &arguments) {
             let place = match arguments {
                 CallArguments::Plain { .. } => self.place_of(caller.host_tid, name)?,
                 _ => self.place_of(caller.host_tid, name).map_err(left_to_caller)?,
             };
-            arguments = CallArguments::At { place, call: Box::new(arguments) };
-        }
-        Ok(Turn::Begin(fd, job, arguments, sent))
+            Some(CallContext::At(place))
+        } else {
+            None
+        };
+        Ok(Turn::Begin(fd, job, arguments, context.map(Box::new), sent))
     }
 
     /// The same for a descriptor of this node. Unless it is of spread memory, a move has just brought its process to the object's home, or the

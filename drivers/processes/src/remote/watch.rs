@@ -98,7 +98,6 @@ impl Demand {
             CallArguments::Write { data } | CallArguments::Send { data, .. } => {
                 Demand(data.len(), written)
             }
-            CallArguments::At { call, .. } => return Demand::of(call, purpose),
             _ => return None,
         })
     }
