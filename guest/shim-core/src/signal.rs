@@ -36,6 +36,10 @@ pub const SYNCHRONOUS: SigSet =
 pub const DUMPING: SigSet =
     SYNCHRONOUS.with(SIGQUIT).with(SIGABRT).with(SIGFPE).with(SIGXCPU).with(SIGXFSZ);
 
+/// Signals whose delivery does nothing by default: SIGCONT has its effect when it is sent.
+pub const IGNORED_BY_DEFAULT: SigSet =
+    SigSet::EMPTY.with(SIGCHLD).with(SIGCONT).with(SIGURG).with(SIGWINCH);
+
 /// Everything that is blocked while the shim runs.
 pub const SHIM_MASK: SigSet = SigSet(!SYNCHRONOUS.0);
 /// The mask of a call that the shim makes for itself: a move may come, but no signal of the guest's.

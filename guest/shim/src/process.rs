@@ -15,7 +15,7 @@ use core::cell::UnsafeCell;
 use core::ffi::CStr;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::doorbell::{PATH_BYTES, REMOTE_FD_WORDS};
-use dunix_shim_core::signal::{SIGNAL_MAX, SigSet};
+use dunix_shim_core::signal::{IGNORED_BY_DEFAULT, SIGNAL_MAX, SigSet};
 
 /// A guest's `struct sigaction`, as the kernel's interface has it.
 #[repr(C)]
@@ -137,6 +137,8 @@ pub(crate) struct Process {
     actions: UnsafeCell<[Action; SIGNAL_MAX as usize + 1]>,
     /// The set of the signals whose actions have handlers.
     handled: AtomicU64,
+    /// That of those whose actions are `SIG_IGN`.
+    ignored: AtomicU64,
     /// The actions are those of [`PROCESS`].
     shares_actions: AtomicBool,
     /// What the daemon was told SIGCHLD means ([`OP_CHILD_POLICY`](dunix_guest_abi::doorbell::OP_CHILD_POLICY)).
@@ -178,6 +180,7 @@ impl Process {
             lock: Lock::new(),
             actions: UnsafeCell::new([Action::DEFAULT; SIGNAL_MAX as usize + 1]),
             handled: AtomicU64::new(0),
+            ignored: AtomicU64::new(0),
             shares_actions: AtomicBool::new(false),
             child_policy: AtomicU64::new(0),
             remote: RemoteFds::new(),
@@ -212,10 +215,13 @@ impl Process {
         // SAFETY: the lock is held, and `change` runs to its end before it is released.
         let action = unsafe { &mut (&mut *acting.actions.get())[signal as usize] };
         let result = change(action);
-        let (others, own) = (acting.handled(), SigSet::EMPTY.with(signal));
-        let has_handler = action.handler > host::SIG_IGN;
-        let handled = if has_handler { others.union(own) } else { others.without(own) };
-        acting.handled.store(handled.0, Ordering::Relaxed);
+        let note = |set: &AtomicU64, is_member: bool| {
+            let others = SigSet(set.load(Ordering::Relaxed)).without(SigSet::EMPTY.with(signal));
+            let all = if is_member { others.with(signal) } else { others };
+            set.store(all.0, Ordering::Relaxed);
+        };
+        note(&acting.handled, action.handler > host::SIG_IGN);
+        note(&acting.ignored, action.handler == host::SIG_IGN);
         acting.lock.release();
         result
     }
@@ -229,6 +235,16 @@ impl Process {
         SigSet(self.acting().handled.load(Ordering::Relaxed))
     }
 
+    /// The signals that are set to be ignored.
+    pub(crate) fn ignored(&self) -> SigSet {
+        SigSet(self.acting().ignored.load(Ordering::Relaxed))
+    }
+
+    /// Those, and the ones that are ignored by default.
+    pub(crate) fn discarded(&self) -> SigSet {
+        IGNORED_BY_DEFAULT.without(self.handled()).union(self.ignored())
+    }
+
     /// Takes the actions of another process, and makes the child that `self` is for while they stay so: the kernel copies its own then.
     pub(crate) fn with_actions_of<R>(&self, parent: &Process, clone: impl FnOnce() -> R) -> R {
         let acting = parent.acting();
@@ -236,6 +252,7 @@ impl Process {
         // SAFETY: the lock is held, and the child does not run yet.
         unsafe { self.actions.get().copy_from_nonoverlapping(acting.actions.get(), 1) };
         self.handled.store(acting.handled().0, Ordering::Relaxed);
+        self.ignored.store(acting.ignored().0, Ordering::Relaxed);
         let result = clone();
         acting.lock.release();
         result

@@ -15,7 +15,7 @@ use crate::{host, park};
 use core::sync::atomic::Ordering::SeqCst;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
 use dunix_guest_abi::signal::MOVE_SIGNAL;
-use dunix_shim_core::signal::{DEAF, SIG_BLOCK, SIG_UNBLOCK, SigSet};
+use dunix_shim_core::signal::{DEAF, SHIM_MASK, SIG_BLOCK, SIG_UNBLOCK, SigSet};
 use dunix_shim_core::{Errno, nr};
 
 /// A process that has had more at a time stays where it is.
@@ -71,8 +71,7 @@ pub(super) fn submit(thread: &Thread, mask: SigSet, mut args: [u64; 6]) -> Answe
         Ok(count) => count,
         Err(answer) => return answer,
     };
-    // A request that waits within the call would end with `EINTR` by a move signal.
-    let request = Request { mask: mask.with(MOVE_SIGNAL), nr: nr::IO_SUBMIT, args };
+    let request = Request { mask: mask.union(held_back(thread)), nr: nr::IO_SUBMIT, args };
     // SAFETY: the guest's own call, or a first part of it.
     let result = unsafe { gadget::once(&request) };
     thread.poked.set(false);
@@ -87,19 +86,35 @@ pub(super) fn submit_quickly(thread: &Thread, args: [u64; 6]) -> Option<i64> {
     if !remote.is_empty() && first_with(GuestAddr(args[2]), args[1], is_remote).is_some() {
         return None;
     }
-    let held = SigSet::EMPTY.with(MOVE_SIGNAL);
-    let set = &raw const held as u64;
-    // SAFETY: reads the set only.
-    let change = |how| unsafe { fast::call(nr::RT_SIGPROCMASK, [how, set, 0, 8, 0, 0]) };
-    change(SIG_BLOCK);
+    let held = held_back(thread);
+    let Some(before) = change_mask(SIG_BLOCK, held) else { return Some(NOT_BEGUN) };
+    let held = held.without(before);
     // SAFETY: the guest's own call.
     let result = unsafe { fast::call(nr::IO_SUBMIT, args) };
     // Once a signal is kept no call begins, and the mask that it has found is the guest's.
-    if change(SIG_UNBLOCK) == NOT_BEGUN {
+    if change_mask(SIG_UNBLOCK, held).is_none() {
         thread.kept_mask.set(thread.kept_mask.get().without(held));
     }
     note_submitted(args[0], result);
     Some(result)
+}
+
+/// The signals that would end a request that waits within io_submit(2) with `EINTR`, as none does on Linux.
+fn held_back(thread: &Thread) -> SigSet {
+    let process = thread.process();
+    // The kernel drops what a process ignores unless its first thread blocks that, as it does in the shim: then another is woken for it.
+    let is_first = thread.tid.get() == process.pid();
+    let ignored = if is_first { SigSet::EMPTY } else { process.discarded() };
+    ignored.within(SHIM_MASK).with(MOVE_SIGNAL)
+}
+
+/// rt_sigprocmask(2) on the fast path: the former mask, or `None` if a signal came first.
+fn change_mask(how: u64, set: SigSet) -> Option<SigSet> {
+    let mut before = SigSet::EMPTY;
+    let args = [how, &raw const set as u64, &raw mut before as u64, 8, 0, 0];
+    // SAFETY: reads one set, and writes the other.
+    let result = unsafe { fast::call(nr::RT_SIGPROCMASK, args) };
+    (result != NOT_BEGUN).then_some(before)
 }
 
 fn note_submitted(context: u64, result: i64) {

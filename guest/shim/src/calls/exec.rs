@@ -28,7 +28,7 @@ use dunix_guest_abi::signal::MOVE_SIGNAL;
 use dunix_shim_core::fcntl::{
     AT_EACCESS, F_DUPFD_CLOEXEC, F_GETFD, F_SETFD, O_NOCTTY, O_NOFOLLOW, O_NONBLOCK,
 };
-use dunix_shim_core::signal::{SIGNAL_MAX, SigSet};
+use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr, proc_path};
 
@@ -348,7 +348,7 @@ fn with_ticket(
         exec_fn: wanted.name.as_ptr() as u64,
         argv,
         envp: wanted.envp,
-        signals_ignored: ignored_and_caught(thread)[0].0,
+        signals_ignored: thread.process().ignored().0,
         signals_blocked: veil::with(thread, mask).0,
         private_fds: thread.process().private.words(),
         securebits: 0,
@@ -475,15 +475,4 @@ fn placement(envp: u64) -> u32 {
         };
     }
     0
-}
-
-/// The signals that the process ignores, which stay ignored, and those that it catches.
-pub(crate) fn ignored_and_caught(thread: &Thread) -> [SigSet; 2] {
-    (1..=SIGNAL_MAX).fold([SigSet::EMPTY; 2], |[ignored, caught], signal| {
-        match thread.process().action(signal).handler {
-            host::SIG_DFL => [ignored, caught],
-            host::SIG_IGN => [ignored.with(signal), caught],
-            _ => [ignored, caught.with(signal)],
-        }
-    })
 }

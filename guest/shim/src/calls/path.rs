@@ -2,7 +2,7 @@
 
 use super::program::Way;
 use super::{
-    Answer, blocking_here, by_name, descriptor, device, exec, ipc, memory_names, pidfd, proc_far,
+    Answer, blocking_here, by_name, descriptor, device, ipc, memory_names, pidfd, proc_far,
     proc_text, program, remote, renumbered, status, terminal, terminal_names,
 };
 use crate::arch::frame::Context;
@@ -375,7 +375,7 @@ fn open_text(thread: &Thread, mask: SigSet, path: &[u8], flags: u64) -> Option<A
     };
     // The host's are those of the shim, which is at work now.
     let signals = (pid == own).then(|| {
-        let [ignored, caught] = exec::ignored_and_caught(thread);
+        let (ignored, caught) = (thread.process().ignored(), thread.process().handled());
         [veil::with(thread, mask), ignored, caught].map(|set| set.0)
     });
     let open = |path: Path| proc_text::open((pid, tid), path.with_zero(), rest, flags, signals);

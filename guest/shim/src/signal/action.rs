@@ -12,7 +12,7 @@ use dunix_guest_abi::doorbell::{CHILDREN_REAPED, OP_CHILD_POLICY, STOPS_SILENT};
 use dunix_guest_abi::signal::ALWAYS_CAUGHT;
 use dunix_shim_core::Errno;
 use dunix_shim_core::signal::{
-    SIGCHLD, SIGCONT, SIGKILL, SIGNAL_MAX, SIGSTOP, SIGURG, SIGWINCH, SigSet, VEILED,
+    IGNORED_BY_DEFAULT, SIGCHLD, SIGKILL, SIGNAL_MAX, SIGSTOP, SigSet, VEILED,
 };
 
 /// Least bytes of an alternate stack.
@@ -31,7 +31,7 @@ pub(crate) fn install(number: u32, action: &Action) {
 fn discards(number: u32, action: &Action) -> bool {
     match action.handler {
         host::SIG_IGN => true,
-        host::SIG_DFL => matches!(number, SIGCHLD | SIGCONT | SIGURG | SIGWINCH),
+        host::SIG_DFL => IGNORED_BY_DEFAULT.has(number),
         _ => false,
     }
 }

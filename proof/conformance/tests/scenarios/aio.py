@@ -78,6 +78,26 @@ def within():
     print(events(context, 2), signal.pthread_sigmask(signal.SIG_BLOCK, []))
 
 
+def ignored():
+    """Signals that come while the first thread is in a call of its own; by the trap, then on the fast path."""
+    context, (out, into), done = setup(8), os.pipe(), threading.Semaphore(0)
+    signal.signal(signal.SIGUSR1, signal.SIG_IGN)
+
+    def read():
+        signal.pthread_sigmask(signal.SIG_SETMASK, [signal.SIGURG])
+        submit(context, 0, out, READ)
+        print(events(context, 1), signal.pthread_sigmask(signal.SIG_BLOCK, [])), done.acquire()
+
+    for turns in 0, 200:
+        for command in (WRITE, READ) * turns:
+            submit(context, 0, into if command == WRITE else out, command), events(context, 1)
+        (reader := threading.Thread(target=read, daemon=True)).start()
+        until_asleep(f"self/task/{reader.native_id}")
+        os.kill(os.getpid(), signal.SIGCHLD), os.kill(os.getpid(), signal.SIGUSR1)
+        until_asleep(f"self/task/{reader.native_id}")
+        os.write(into, b"y"), done.release(), reader.join()
+
+
 def behind():
     context, nameless, counter = setup(8), tempfile.TemporaryFile(dir="."), os.eventfd(0)
     with away():

@@ -40,6 +40,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("unread_events_of_aio_move", |lab| aio(lab, "unread")),
     Scenario::new("aio_in_flight_holds_a_process", |lab| aio(lab, "flying")),
     Scenario::new("no_move_cuts_a_request_of_aio", |lab| aio(lab, "within")),
+    Scenario::new("no_ignored_signal_cuts_a_request_of_aio", |lab| aio(lab, "ignored")),
     Scenario::new("aio_reaches_what_stayed_behind", |lab| aio(lab, "behind")),
     Scenario::new("wake_op_waits_for_its_page", |lab| {
         same_here(lab, include_str!("wake_op.py"), "")
