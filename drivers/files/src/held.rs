@@ -26,6 +26,8 @@ pub(crate) struct Held {
     pub(crate) file_leases: Leased,
     /// Inodes of which it may keep attributes or pages.
     pub(crate) leased: HashMap<Ino, Lent>,
+    /// Those that are being recalled, for a recall that overtakes another.
+    pub(crate) recalling: HashMap<Ino, Lent>,
     /// How many answers have named each inode that the kernel has not given back (`FUSE_FORGET`).
     named: HashMap<Ino, u64>,
     pub(crate) sightings: Sightings,
@@ -186,24 +188,27 @@ impl Held {
         }
     }
 
-    pub(crate) fn all_names(&self, dir: Ino) -> Kept {
-        let names = || self.names.get(&dir).into_iter().flatten();
-        (names().map(|((_, name), _)| name.clone()).collect(), names().map(|(_, at)| *at).max())
+    /// The names of a part of a directory; of `None`, those of all parts.
+    pub(crate) fn kept_names(&self, dir: Ino, part: Option<NamePart>) -> Kept {
+        let Some(names) = self.names.get(&dir) else { return (Vec::new(), None) };
+        let first = (part.unwrap_or(NamePart(0)), Vec::<u8>::new());
+        let meant =
+            names.range(first..).take_while(|(key, _)| part.is_none_or(|part| part == key.0));
+        (meant.clone().map(|(key, _)| key.1.clone()).collect(), meant.map(|(_, at)| *at).max())
     }
 
-    /// Takes the names of a part of a directory out of the record; of `None`, those of all parts.
-    pub(crate) fn take_names(&mut self, dir: Ino, part: Option<NamePart>) -> Kept {
-        let Some(names) = self.names.get_mut(&dir) else { return (Vec::new(), None) };
-        let first = (part.unwrap_or(NamePart(0)), Vec::new());
-        let is_meant = |key: &&(NamePart, Vec<u8>)| part.is_none_or(|part| part == key.0);
-        let keys: Vec<_> =
-            names.range(first..).map(|(key, _)| key).take_while(is_meant).cloned().collect();
-        let last = keys.iter().filter_map(|key| names.remove(key)).max();
-        self.names_count -= keys.len();
+    /// Takes names out of the record, but for those that the kernel has got again since.
+    pub(crate) fn remove_names(&mut self, dir: Ino, (kept, last): Kept) {
+        let Some(names) = self.names.get_mut(&dir) else { return };
+        for key in kept.into_iter().map(|name| (NamePart::of(&name), name)) {
+            if names.get(&key).is_some_and(|at| Some(*at) <= last) {
+                names.remove(&key);
+                self.names_count -= 1;
+            }
+        }
         if names.is_empty() {
             self.names.remove(&dir);
         }
-        (keys.into_iter().map(|(_, name)| name).collect(), last)
     }
 
     /// The attributes of an inode, if they are lent and this node has not changed them since.
@@ -285,7 +290,7 @@ impl Held {
         self.leased.remove(&ino);
         self.listed.remove(&ino);
         self.listings.forget(ino);
-        self.take_names(ino, None);
+        self.names_count -= self.names.remove(&ino).map_or(0, |names| names.len());
     }
 
     fn note_name(&mut self, reply: &mut FileReply, naming: Option<(Ino, Name)>, at: Instant) {

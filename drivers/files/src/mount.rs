@@ -25,7 +25,7 @@ pub(crate) use listings::Listings;
 use crate::{
     Files,
     delegated::Delegated,
-    held::{Changed, Held, Kept, Leaving, Lent, name_of},
+    held::{Changed, Held, Kept, Leaving, name_of},
     mapped::cuts,
     once::Numbers,
     reporter::Reporter,
@@ -35,7 +35,7 @@ use crate::{
 use dunix_fuse::{Caches, Instead, Reply, Requests, Volume};
 use dunix_ids::{Ino, VolumeId};
 use dunix_wire::files::{
-    Errno, FileNotice, FileReply, FileRequest, Lease, RECLAIMS_MAX, Recall, Reclaim,
+    Errno, FileNotice, FileReply, FileRequest, Lease, NamePart, RECLAIMS_MAX, Recall, Reclaim,
 };
 use errand::{Changing, Errand};
 use haste::Haste;
@@ -131,18 +131,16 @@ impl Mount {
         for recall in recalls {
             match *recall {
                 Recall::End(ino, _) | Recall::Pages(ino) | Recall::Attr(ino) => {
-                    let lent = self.held().leased.remove(&ino);
-                    self.give_back_open(ino);
-                    self.forget_inode(*recall, lent);
+                    self.forget_inode(ino, *recall);
                 }
                 Recall::Fleeting(_) => {
                     self.drop_inode(*recall);
                 }
-                Recall::Names(dir, part) => {
-                    self.forget_names(dir, |held| held.take_names(dir, Some(part)))
-                }
+                Recall::Names(dir, part) => self.take_names(dir, Some(part)),
                 // They stay in the record: the authority may recall one of them before all are forgotten.
-                Recall::AllNames(dir) => self.forget_names(dir, |held| held.all_names(dir)),
+                Recall::AllNames(dir) => {
+                    self.forget_names(dir, None);
+                }
                 // What is answered from now on is no lease: see `Files::forget`.
                 Recall::Delegation(_) => {}
                 Recall::Listing(dir) => self.forget_listing(dir),
@@ -176,29 +174,44 @@ impl Mount {
         );
         let recalls: Vec<_> = inodes.drain().map(Recall::Pages).collect();
         self.forget(&recalls);
-        dirs.into_iter().for_each(|dir| self.forget_names(dir, |held| held.take_names(dir, None)));
+        dirs.into_iter().for_each(|dir| self.take_names(dir, None));
     }
 
-    fn forget_inode(&self, recall: Recall, lent: Option<Lent>) {
+    fn forget_inode(&self, ino: Ino, recall: Recall) {
+        let lent = {
+            let held = &mut *self.held();
+            held.recalling.extend(held.leased.remove_entry(&ino));
+            held.recalling.get(&ino).copied()
+        };
+        self.give_back_open(ino);
         let unborn_until = lent.map_or_else(Instant::now, |lent| lent.at + UNBORN);
         let patience = unborn_until.min(Instant::now() + BIRTH_WITHIN);
         while !self.drop_inode(recall) && Instant::now() < patience {
             std::thread::sleep(LOOK_EVERY);
         }
+        let mut held = self.held();
+        if held.recalling.get(&ino).map(|lent| lent.at) == lent.map(|lent| lent.at) {
+            held.recalling.remove(&ino);
+        }
+    }
+
+    /// Names stay in the record until they are forgotten: a second recall must find them meanwhile.
+    fn take_names(self: &Arc<Self>, dir: Ino, part: Option<NamePart>) {
+        let forgotten = self.forget_names(dir, part);
+        self.held().remove_names(dir, forgotten);
     }
 
     /// Has names in a directory asked for anew. If this node is changing the directory, its kernel
     /// has it locked until the authority has answered, which may in turn wait for the node that caused
     /// this recall: then the names follow as soon as the kernel lets go.
-    fn forget_names(self: &Arc<Self>, dir: Ino, which: impl FnOnce(&mut Held) -> Kept) {
-        let (names, last, changing) = {
-            let held = &mut *self.held();
-            let (names, last) = which(held);
-            (names, last, held.changing.contains_key(&dir))
+    fn forget_names(self: &Arc<Self>, dir: Ino, part: Option<NamePart>) -> Kept {
+        let (kept, changing) = {
+            let held = self.held();
+            (held.kept_names(dir, part), held.changing.contains_key(&dir))
         };
-        let Some(last) = last else { return };
+        let Some(last) = kept.1 else { return kept };
         let fresh = last.elapsed() < UNBORN;
-        let names = Arc::new(names);
+        let names = Arc::new(kept.0.clone());
         if changing {
             let (mount, names) = (Arc::clone(self), Arc::clone(&names));
             self.files.0.runtime.spawn_blocking(move || mount.expire(dir, &names));
@@ -208,6 +221,7 @@ impl Mount {
         if fresh {
             self.repeat(move |mount| mount.expire(dir, &names));
         }
+        kept
     }
 
     /// Has the kernel forget again, what it was still taking in when it was told first.
