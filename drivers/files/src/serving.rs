@@ -21,7 +21,7 @@ use dunix_volume::claims::Claim;
 use dunix_wire::files::{
     Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Once, RECALLS_MAX, Recall, pack,
 };
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
 /// What a node asks the authority.
 pub(crate) struct Question {
@@ -292,28 +292,27 @@ impl Files {
 
     /// Has nodes forget, and waits until they did or are taken to be gone.
     pub(crate) async fn recall(&self, mut recalls: Vec<(NodeId, Recall)>) {
+        let Some(authority) = &self.0.authority else { return };
         recalls.sort_unstable();
         recalls.dedup();
-        let begun = Instant::now();
         let tasks: Vec<_> = recalls
             .chunk_by(|a, b| a.0 == b.0)
             .flat_map(|of_node| of_node.chunks(RECALLS_MAX))
             .map(|chunk| {
                 let node = chunk[0].0;
                 let recalls = chunk.iter().map(|&(_, recall)| recall).collect();
-                let files = self.clone();
-                tokio::spawn(async move { files.recall_from(node, recalls).await })
+                let (files, store, chunk) =
+                    (self.clone(), Arc::clone(&authority.store), chunk.to_vec());
+                tokio::spawn(async move {
+                    let begun = store.begin_recalls();
+                    files.recall_from(node, recalls).await;
+                    store.end_recalls(&chunk, begun);
+                })
             })
             .collect();
         for task in tasks {
             // A task that panicked took the process with it.
             let _ = task.await;
-        }
-        let Some(authority) = &self.0.authority else { return };
-        for (node, recall) in recalls {
-            if let Recall::Listing(dir) = recall {
-                authority.store.recalled_listing(dir, node, begun);
-            }
         }
     }
 

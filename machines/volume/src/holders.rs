@@ -6,14 +6,14 @@
 //! A node holds pages of an inode from its first cached open until they are recalled, and may map what
 //! it has open for reading and writing; it holds attributes and names from the answer that carried a
 //! lease. A change computes the recalls and takes the holdings back at
-//! once: what a node is granted later shows the change already.
+//! once: what a node is granted later shows the change already. Until a recall is [over](Holders::recalled), further changes make it again.
 //!
 //! Nodes that have outlived an authority which has forgotten everything may hold anything, until they say that they do not.
 //!
 //! Owns: the table of holdings. Refuses: waiting; the driver waits for the acknowledgements.
 //! Invariant: no holding is empty, and a node that is gone holds nothing.
 
-use crate::names::LentNames;
+use crate::{names::LentNames, pending::Pending};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
@@ -67,6 +67,8 @@ pub struct Holders {
     names: LentNames,
     /// Nodes that may hold anything.
     doubtful: BTreeSet<NodeId>,
+    #[serde(skip)]
+    pending: Pending,
 }
 
 impl Holders {
@@ -90,6 +92,19 @@ impl Holders {
     /// A node holds only what is known here.
     pub fn settle(&mut self, node: NodeId) {
         self.doubtful.remove(&node);
+    }
+
+    /// Dates recalls that are about to be sent.
+    #[must_use]
+    pub fn turn(&self) -> u64 {
+        self.pending.turn
+    }
+
+    /// Recalls are over that were `begun` in that [turn](Holders::turn).
+    pub fn recalled(&mut self, recalls: &[(NodeId, Recall)], begun: u64) {
+        for &(node, recall) in recalls {
+            self.pending.end(node, recall, begun);
+        }
     }
 
     /// Has all nodes in doubt but one forget something.
@@ -157,9 +172,11 @@ impl Holders {
         });
         let recalls = others.map(|(&other, holding)| {
             holding.pages = holding.cached_opens > 0;
-            (other, Recall::Pages(ino))
+            self.pending.note(other, Recall::Pages(ino))
         });
-        recalls.chain(doubtful).collect()
+        let mut recalls: Vec<_> = recalls.chain(doubtful).collect();
+        self.pending.repeat(Recall::Pages(ino), Some(node), &mut recalls);
+        recalls
     }
 
     /// What is to be recalled before data of `ino` are read by `reader`, or written by anybody: the pages of those who may write to
@@ -208,7 +225,9 @@ impl Holders {
     /// Whether another node than `node` has looked at an inode.
     #[must_use]
     pub fn is_known_elsewhere(&self, ino: Ino, node: NodeId) -> bool {
-        self.others(ino, node).next().is_some() || self.doubtful.iter().any(|other| *other != node)
+        self.others(ino, node).next().is_some()
+            || self.doubtful.iter().any(|other| *other != node)
+            || self.pending.nodes(Recall::Attr(ino)).any(|other| other != node)
     }
 
     fn others(&self, ino: Ino, node: NodeId) -> impl Iterator<Item = (NodeId, Holding)> {
@@ -230,23 +249,31 @@ impl Holders {
     #[must_use]
     pub fn is_read_elsewhere(&self, ino: Ino, node: NodeId) -> bool {
         self.others(ino, node).any(|(_, holding)| holding.pages)
+            || self.pending.nodes(Recall::Pages(ino)).any(|other| other != node)
     }
 
     /// What the others are to forget before `node` gets an inode. They hold it until it is [handed](Holders::handed): that may not come about.
-    pub fn before_handing(&self, ino: Ino, node: NodeId) -> impl Iterator<Item = (NodeId, Recall)> {
+    #[must_use]
+    pub fn before_handing(&self, ino: Ino, node: NodeId) -> Vec<(NodeId, Recall)> {
         let knowers =
             self.others(ino, node).filter(|(_, holding)| holding.attr || holding.cached_opens > 0);
         let keepers = self.names.keepers(ino).into_iter().filter(move |of| *of != node);
-        knowers
+        let mut recalls: Vec<_> = knowers
             .map(move |(of, _)| (of, Recall::Attr(ino)))
             .chain(keepers.map(move |of| (of, Recall::AllNames(ino))))
+            .collect();
+        self.pending.repeat(Recall::Attr(ino), Some(node), &mut recalls);
+        self.pending.repeat(Recall::AllNames(ino), Some(node), &mut recalls);
+        recalls
     }
 
     /// The others have forgotten that, and `node` may keep all that it was handed.
     pub fn handed(&mut self, entries: &[HandedEntry], node: NodeId, now_ms: u64) {
         let inodes = entries.iter().enumerate().filter(|(_, entry)| entry.inode.is_some());
         for (index, HandedEntry { dir, dirent, .. }) in inodes {
-            self.changed_attr(dirent.ino, node);
+            for made in self.changed_attr(dirent.ino, node) {
+                self.pending.cancel(made);
+            }
             self.lend_attr(dirent.ino, node);
             self.names.leave_to(dirent.ino, node);
             if index > 0 {
@@ -265,7 +292,9 @@ impl Holders {
             return None;
         }
         // As by a mapping: the node's own pages stay.
-        let recalls = self.changed_data(ino, node, true).recalls;
+        let mut recalls = self.take_data(ino, node, true).recalls;
+        self.repeat_data(ino, node, &mut recalls);
+        self.pending.cancel((node, Recall::Attr(ino)));
         self.lend_attr(ino, node);
         Some(recalls.into_iter().filter(|(of, _)| *of != node).collect())
     }
@@ -279,7 +308,23 @@ impl Holders {
     /// The listing of `dir` may be another one though the directory's time of change does not tell: whoever
     /// keeps it is to forget it, the node that caused that, too.
     pub fn changed_listing(&mut self, dir: Ino) -> Vec<(NodeId, Recall)> {
-        self.take_back(dir, |holding| core::mem::take(&mut holding.listing), Recall::Listing(dir))
+        self.take_back(
+            dir,
+            None,
+            |holding| core::mem::take(&mut holding.listing),
+            Recall::Listing(dir),
+        )
+    }
+
+    /// The same after a change of a name by `by`, whose kernel knows.
+    pub fn changed_entry(&mut self, dir: Ino, by: NodeId) -> Vec<(NodeId, Recall)> {
+        let mut recalls = self.changed_listing(dir);
+        if recalls.extract_if(.., |(node, _)| *node == by).count() > 0 {
+            // It may never get the answer.
+            self.listed(dir, by);
+            self.pending.cancel((by, Recall::Listing(dir)));
+        }
+        recalls
     }
 
     /// Says whether `node` may keep a name in `dir`, and notes it if so.
@@ -290,6 +335,21 @@ impl Holders {
     /// The data (and so the attributes) of `ino` were changed by `by`. `from_cache`: by the writing
     /// back of dirty pages, which `by` still holds and has locked.
     pub fn changed_data(&mut self, ino: Ino, by: NodeId, from_cache: bool) -> Changed {
+        let mut changed = self.take_data(ino, by, from_cache);
+        // A write-back waits for no recall.
+        if !from_cache {
+            self.repeat_data(ino, by, &mut changed.recalls);
+            changed.drop_own |= self.pending.nodes(Recall::Pages(ino)).any(|node| node == by);
+        }
+        changed
+    }
+
+    fn repeat_data(&self, ino: Ino, by: NodeId, recalls: &mut Vec<(NodeId, Recall)>) {
+        self.pending.repeat(Recall::Pages(ino), Some(by), recalls);
+        self.pending.repeat(Recall::Attr(ino), Some(by), recalls);
+    }
+
+    fn take_data(&mut self, ino: Ino, by: NodeId, from_cache: bool) -> Changed {
         let mut changed = Changed {
             recalls: self.doubtful_but(Some(by), Recall::Pages(ino)).collect(),
             drop_own: !from_cache && self.doubtful.contains(&by),
@@ -303,7 +363,7 @@ impl Holders {
                     changed.recalls.push((node, Recall::Fleeting(ino)));
                 }
                 if core::mem::take(&mut holding.attr) {
-                    changed.recalls.push((node, Recall::Attr(ino)));
+                    changed.recalls.push(self.pending.note(node, Recall::Attr(ino)));
                 }
                 return !holding.is_empty();
             }
@@ -314,9 +374,9 @@ impl Holders {
             } else {
                 let maps = holding.pages || holding.direct_opens > 0;
                 if node != by && maps {
-                    changed.recalls.push((node, Recall::Pages(ino)));
+                    changed.recalls.push(self.pending.note(node, Recall::Pages(ino)));
                 } else if holding.attr {
-                    changed.recalls.push((node, Recall::Attr(ino)));
+                    changed.recalls.push(self.pending.note(node, Recall::Attr(ino)));
                 }
                 holding.attr = false;
             }
@@ -348,46 +408,46 @@ impl Holders {
         let mut recalls = self.changed_data(ino, by, false).recalls;
         recalls.extend(self.changed_listing(ino));
         recalls.extend(self.names.keepers(ino).into_iter().map(|of| (of, Recall::AllNames(ino))));
+        self.pending.repeat(Recall::AllNames(ino), None, &mut recalls);
         recalls
     }
 
     /// Attributes of `ino` were changed by `by`, whose kernel knows.
     pub fn changed_attr(&mut self, ino: Ino, by: NodeId) -> Vec<(NodeId, Recall)> {
-        let mut recalls: Vec<_> = self.doubtful_but(Some(by), Recall::Attr(ino)).collect();
-        let Some(nodes) = self.inodes.get_mut(&ino) else { return recalls };
-        nodes.retain(|&node, holding| {
-            if node != by && holding.attr {
-                recalls.push((node, Recall::Attr(ino)));
-                holding.attr = false;
-            }
-            !holding.is_empty()
-        });
-        if nodes.is_empty() {
-            self.inodes.remove(&ino);
-        }
-        recalls
+        self.take_back(
+            ino,
+            Some(by),
+            |holding| core::mem::take(&mut holding.attr),
+            Recall::Attr(ino),
+        )
     }
 
     /// Privileges of `ino` went with a change of its data: no kernel knows, the writer's neither.
     pub fn lost_privilege(&mut self, ino: Ino) -> Vec<(NodeId, Recall)> {
-        self.take_back(ino, |holding| core::mem::take(&mut holding.attr), Recall::Attr(ino))
+        self.take_back(ino, None, |holding| core::mem::take(&mut holding.attr), Recall::Attr(ino))
     }
 
-    /// Recalls what `take` takes of each node's holding.
+    /// Recalls what `take` takes of each node's holding, `but` one's.
     fn take_back(
         &mut self,
         ino: Ino,
+        but: Option<NodeId>,
         take: impl Fn(&mut Holding) -> bool,
         recall: Recall,
     ) -> Vec<(NodeId, Recall)> {
-        let doubtful = self.doubtful_but(None, recall);
-        let Some(nodes) = self.inodes.get_mut(&ino) else { return doubtful.collect() };
-        let holders = nodes.iter_mut().filter_map(|(&node, holding)| take(holding).then_some(node));
-        let recalls = holders.map(|node| (node, recall)).chain(doubtful).collect();
-        nodes.retain(|_, holding| !holding.is_empty());
-        if nodes.is_empty() {
-            self.inodes.remove(&ino);
+        let mut recalls: Vec<_> = self.doubtful_but(but, recall).collect();
+        if let Some(nodes) = self.inodes.get_mut(&ino) {
+            nodes.retain(|&node, holding| {
+                if Some(node) != but && take(holding) {
+                    recalls.push(self.pending.note(node, recall));
+                }
+                !holding.is_empty()
+            });
+            if nodes.is_empty() {
+                self.inodes.remove(&ino);
+            }
         }
+        self.pending.repeat(recall, but, &mut recalls);
         recalls
     }
 
@@ -410,7 +470,10 @@ impl Holders {
         let part = NamePart::of(name);
         let recall = Recall::Names(dir, part);
         let keepers = self.names.changed(dir, part, by, now_ms).into_iter();
-        keepers.map(|node| (node, recall)).chain(self.doubtful_but(Some(by), recall)).collect()
+        let mut recalls: Vec<_> = keepers.map(|node| self.pending.note(node, recall)).collect();
+        recalls.extend(self.doubtful_but(Some(by), recall));
+        self.pending.repeat(recall, Some(by), &mut recalls);
+        recalls
     }
 
     /// `node` moved a name: its kernel moves what it keeps of the name along.
@@ -443,6 +506,7 @@ impl Holders {
             !nodes.is_empty()
         });
         self.names.node_gone(node);
+        self.pending.node_gone(node);
         self.settle(node);
     }
 
@@ -491,6 +555,7 @@ mod tests {
         let changed = holders.changed_data(F, B, false);
         assert_eq!(changed.recalls, vec![(A, Recall::Pages(F))]);
         assert!(!changed.drop_own);
+        holders.recalled(&changed.recalls, holders.turn());
         assert_eq!(holders.changed_data(F, B, false), Changed::default(), "recalled once");
     }
 
@@ -585,7 +650,9 @@ mod tests {
         holders.lend_attr(F, A);
         holders.lend_attr(F, B);
         assert_eq!(holders.changed_data(F, A, false).recalls, vec![(B, Recall::Attr(F))]);
+        holders.recalled(&[(B, Recall::Attr(F))], holders.turn());
         assert_eq!(holders.lost_privilege(F), vec![(A, Recall::Attr(F))]);
+        holders.recalled(&[(A, Recall::Attr(F))], holders.turn());
         assert_eq!(holders.lost_privilege(F), vec![]);
         holders.check_invariants();
     }
@@ -599,7 +666,11 @@ mod tests {
         assert_eq!(holders.changed_attr(F, B), vec![(A, Recall::Attr(F))]);
         let listings = vec![(A, Recall::Listing(F)), (B, Recall::Listing(F))];
         assert_eq!(holders.changed_listing(F), listings);
+        holders.recalled(&listings, holders.turn());
         assert_eq!(holders.changed_listing(F), vec![]);
+        holders.listed(F, A);
+        assert_eq!(holders.changed_entry(F, A), vec![]);
+        assert_eq!(holders.changed_entry(F, B), vec![(A, Recall::Listing(F))]);
         holders.check_invariants();
     }
 
@@ -632,6 +703,7 @@ mod tests {
                         if changed.drop_own {
                             shown.remove(&(node, file));
                         }
+                        holders.recalled(&changed.recalls, holders.turn());
                         for (other, recall) in changed.recalls {
                             prop_assert_eq!(recall, Recall::Pages(ino));
                             shown.remove(&(other, file));

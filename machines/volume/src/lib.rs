@@ -20,6 +20,7 @@ pub mod leases;
 pub mod ledger;
 mod names;
 pub mod owners;
+mod pending;
 pub mod places;
 pub mod races;
 pub mod streaks;

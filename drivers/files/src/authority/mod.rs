@@ -385,6 +385,14 @@ impl Serve for Authority {
         ask.answer(request, payload)
     }
 
+    fn begin_recalls(&self) -> u64 {
+        self.state().holders.turn()
+    }
+
+    fn end_recalls(&self, recalls: &[(NodeId, Recall)], begun: u64) {
+        self.state().holders.recalled(recalls, begun);
+    }
+
     fn mappings(&self, ino: Ino, reader: Option<NodeId>) -> Vec<(NodeId, Recall)> {
         self.state().holders.mappings(ino, reader)
     }

@@ -13,7 +13,7 @@ use dunix_wire::files::{
 };
 use dunix_wire::mounts::Mark;
 use rustix::{io::Errno, net::sockopt::socket_type};
-use std::{io, os::fd::OwnedFd, sync::Arc, time::Instant};
+use std::{io, os::fd::OwnedFd, sync::Arc};
 use tokio::runtime::Handle;
 
 /// Where the files of a volume are that a node serves.
@@ -138,6 +138,10 @@ pub(crate) trait Serve: Send + Sync {
             _ => None,
         }
     }
+    /// [`dunix_volume::Holders::turn`].
+    fn begin_recalls(&self) -> u64;
+    /// [`dunix_volume::Holders::recalled`].
+    fn end_recalls(&self, recalls: &[(NodeId, Recall)], begun: u64);
     /// [`dunix_volume::Holders::mappings`].
     fn mappings(&self, ino: Ino, reader: Option<NodeId>) -> Vec<(NodeId, Recall)>;
     /// [`dunix_volume::Holders::cede`], if the node has the file open for writing and nobody but nodes change it.
@@ -195,8 +199,6 @@ pub(crate) trait Serve: Send + Sync {
     }
     /// Takes a node's word for numbers of an earlier authority. It may have cached anything.
     fn inherit(&self, _node: NodeId, _heritage: &Heritage) {}
-    /// A [`Recall::Listing`] that was begun at some time is over.
-    fn recalled_listing(&self, _dir: Ino, _node: NodeId, _begun: Instant) {}
     /// A node has cached nothing of what an earlier life told it.
     fn forgotten_by(&self, _node: NodeId) {}
     /// All nodes that had files open have said so.

@@ -114,7 +114,7 @@ impl<S: Store> Ask<'_, S> {
         let folder = store.find(&path)?;
         self.directory.mark(ino, &folder);
         if S::IS_STEADY {
-            self.directory.state().listers.note(ino, self.from);
+            self.directory.state().holders.listed(ino, self.from);
         }
         let heard = self.directory.state().marks.heard(ino);
         let identity = heard.and_then(|_| store.identity(&folder).ok());

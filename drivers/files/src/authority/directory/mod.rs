@@ -16,7 +16,6 @@ mod data;
 mod engine;
 mod host;
 mod inherited;
-mod listers;
 mod listing;
 mod nameless;
 mod names;
@@ -39,7 +38,6 @@ use dunix_wire::files::{
     Engine, Errno, FileReply, FileRequest, Heritage, Kind, Once, OwnFile, PAYLOAD_BYTES_MAX,
     Recall, Reclaim, SetAttr, SetTime, Sighting, Whereabouts,
 };
-use listers::Listers;
 use listing::Listings;
 use nameless::Nameless;
 use std::{
@@ -82,7 +80,6 @@ struct State<S: Store> {
     open_max: usize,
     nameless: Nameless<S::File>,
     listings: Listings,
-    listers: Listers,
     marks: outsiders::Marks,
 }
 
@@ -145,7 +142,6 @@ impl<S: Store> Directory<S> {
             open_max: descriptors_max() / DESCRIPTORS_SHARE,
             nameless: Nameless::default(),
             listings: Listings::default(),
-            listers: Listers::default(),
             marks: outsiders::Marks::below(S::descriptor(&root)),
         };
         let (names, state) = (RwLock::new(()), Mutex::new(state));
@@ -226,6 +222,14 @@ impl<S: Store> Serve for Directory<S> {
             Err(Fail::Deferred) => Err(Again::Elsewhere),
             Err(Fail::Delegated(grant)) => Err(Again::After(grant)),
         }
+    }
+
+    fn begin_recalls(&self) -> u64 {
+        self.state().holders.turn()
+    }
+
+    fn end_recalls(&self, recalls: &[(NodeId, Recall)], begun: u64) {
+        self.state().holders.recalled(recalls, begun);
     }
 
     fn mappings(&self, ino: Ino, reader: Option<NodeId>) -> Vec<(NodeId, Recall)> {
@@ -359,10 +363,6 @@ impl<S: Store> Serve for Directory<S> {
         self.take_heritage(node, heritage);
     }
 
-    fn recalled_listing(&self, dir: Ino, node: NodeId, begun: Instant) {
-        self.state().listers.recalled(dir, node, begun);
-    }
-
     fn forgotten_by(&self, node: NodeId) {
         self.state().holders.settle(node);
     }
@@ -372,7 +372,6 @@ impl<S: Store> Serve for Directory<S> {
         let open = state.handles.iter().filter(|(_, open)| open.node == node);
         let handles: Vec<u64> = open.map(|(&handle, _)| handle).collect();
         state.holders.node_gone(node);
-        state.listers.node_gone(node);
         drop(state);
         for handle in handles {
             let _ = self.release(node, handle);

@@ -53,7 +53,7 @@ impl<S: Store> State<S> {
     /// A file may be in another folder: if it is a directory, it lists another `..`.
     pub(super) fn moved(&mut self, ino: Ino) -> Vec<(NodeId, Recall)> {
         match self.places.file(ino) {
-            Ok((_, Kind::Directory)) => self.changed_listing(ino),
+            Ok((_, Kind::Directory)) => self.holders.changed_listing(ino),
             _ => Vec::new(),
         }
     }
@@ -62,7 +62,6 @@ impl<S: Store> State<S> {
     pub(super) fn forget(&mut self, ino: Ino) {
         self.places.gone(ino);
         self.holders.discard(ino);
-        self.listers.forget(ino);
         self.marks.forget(ino);
         self.nameless.remove(ino);
     }
@@ -173,12 +172,10 @@ impl<S: Store> Ask<'_, S> {
     /// A name in a directory was changed, and with it the directory's attributes and listing.
     fn changed(self, (dir, name): At<'_>) -> Vec<(NodeId, Recall)> {
         let now_ms = self.directory.now_ms();
-        let mut state = self.directory.state();
-        let mut recalls = state.changed_listing(dir);
-        // Its kernel knows.
-        recalls.retain(|(node, _)| *node != self.from);
-        recalls.extend(state.holders.changed_name(dir, name, self.from, now_ms));
-        recalls.extend(state.holders.changed_attr(dir, self.from));
+        let holders = &mut self.directory.state().holders;
+        let mut recalls = holders.changed_name(dir, name, self.from, now_ms);
+        recalls.extend(holders.changed_attr(dir, self.from));
+        recalls.extend(holders.changed_entry(dir, self.from));
         recalls
     }
 

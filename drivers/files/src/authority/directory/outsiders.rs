@@ -2,7 +2,7 @@
 //!
 //! Invariant: a folder is marked before a name in it is told, if it can be.
 
-use super::{Directory, State, Store};
+use super::{Directory, Store};
 use crate::authority::following::{HOST, Recalls};
 use dunix_ids::Ino;
 use dunix_linux::fanotify::{self, Change, Handle};
@@ -46,12 +46,6 @@ impl Marks {
 
     pub(super) fn forget(&mut self, dir: Ino) {
         self.handles.remove(&dir).flatten().and_then(|handle| self.folders.remove(&handle));
-    }
-}
-
-impl<S: Store> State<S> {
-    fn changed_wholly(&mut self, ino: Ino) -> Recalls {
-        [self.holders.changed_wholly(ino, HOST), self.changed_listing(ino)].concat()
     }
 }
 
@@ -102,13 +96,17 @@ impl<S: Store> Directory<S> {
                 // The next one that is made may get its number.
                 let dir = *state.marks.folders.get(handle)?;
                 state.marks.forget(dir);
-                return Some(state.changed_wholly(dir));
+                return Some(state.holders.changed_wholly(dir, HOST));
             }
             Change::Unknown => {
                 // Numbers may be of other folders now.
                 state.marks.handles.clear();
                 let all: Vec<Ino> = state.places.all().collect();
-                return Some(all.into_iter().flat_map(|ino| state.changed_wholly(ino)).collect());
+                return Some(
+                    all.into_iter()
+                        .flat_map(|ino| state.holders.changed_wholly(ino, HOST))
+                        .collect(),
+                );
             }
         };
         let (dir, mut recalls) = (*state.marks.folders.get(handle)?, Vec::new());
@@ -119,7 +117,7 @@ impl<S: Store> Directory<S> {
             former.filter(is_link).into_iter().for_each(|link| state.places.gone(link));
             recalls = state.holders.changed_name(dir, name, HOST, self.now_ms());
             recalls.extend(state.holders.changed_attr(dir, HOST));
-            recalls.extend(state.changed_listing(dir));
+            recalls.extend(state.holders.changed_listing(dir));
         }
         drop(state);
         let found = self.known_as(dir, name);
