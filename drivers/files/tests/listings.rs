@@ -1,4 +1,4 @@
-//! Kernels keep listings of a host's directory, as long as they are true.
+//! Kernels keep listings of the tree and of a host's directory, as long as they are true.
 
 mod common;
 
@@ -8,6 +8,7 @@ use std::{
     fs::File,
     io::{Seek, SeekFrom},
     mem::MaybeUninit,
+    path::Path,
 };
 
 /// Has nodes share a file system of some type, all of which the second one has listed.
@@ -20,6 +21,22 @@ fn with(test: &str, file_system: &str, body: impl FnOnce(&Fabric)) {
         shell(&fabric.mounts[1], "ls -R; ls -R");
         body(&fabric);
         shell(&fabric.lower, "umount --lazy $PWD");
+    });
+}
+
+/// Gives folders of the tree with so many names, each by a path to read it and one to change it: at the authority, guessed, delegated, and
+/// changed from afar.
+fn in_tree(test: &str, names: usize, body: impl Fn(&Path, &Path)) {
+    in_private_namespace(test, || {
+        let fill = |dirs: &str| {
+            format!("for d in {dirs}; do mkdir $d; (cd $d; touch $(seq {names})); done")
+        };
+        let fabric = Fabric::start(3, Shared::View, |at| drop(shell(at, &fill("a b c d e"))));
+        shell(&fabric.mounts[1], "ls . a b");
+        shell(&fabric.mounts[1], &fill("own"));
+        for (dir, reader, changer) in [("c", 1, 1), ("own", 1, 1), ("d", 0, 0), ("e", 1, 2)] {
+            body(&fabric.at(reader, dir), &fabric.at(changer, dir));
+        }
     });
 }
 
@@ -68,6 +85,17 @@ fn a_reader_goes_on_after_a_name_that_is_gone() {
         let mut moved = File::open(fabric.mounts[1].join("f")).unwrap();
         moved.seek(SeekFrom::Start(rustix::fs::tell(&first).unwrap())).unwrap();
         assert_eq!(count_rest(&moved), 126);
+    });
+}
+
+#[test]
+fn a_reader_of_the_tree_goes_on_after_a_name_that_is_gone() {
+    in_tree("a_reader_of_the_tree_goes_on_after_a_name_that_is_gone", 127, |dir, changed| {
+        shell(dir, "ls");
+        let reader = File::open(dir).unwrap();
+        std::fs::remove_file(changed.join(&read_some(&reader, 80)[2])).unwrap();
+        shell(dir, "ls");
+        assert_eq!(count_rest(&reader), 126, "{}", dir.display());
     });
 }
 

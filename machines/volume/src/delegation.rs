@@ -216,7 +216,7 @@ impl Delegation {
             FileRequest::Readdir { ino, after, size } => {
                 let (entries, end) = self.tree.readdir(ino, after, size as usize)?;
                 Ok(told(
-                    FileReply::Entries { entries, end, lease: false },
+                    FileReply::Entries { entries, end, lease: self.tree.lends_listing(ino, end) },
                     FileRequest::Readdir { ino, after, size: 0 },
                     Ino(0),
                 ))

@@ -496,7 +496,7 @@ pub enum FileReply {
         entries: Vec<Dirent>,
         /// Whether there were no more after them.
         end: bool,
-        /// Whether [`Recall::Listing`] follows any change but the node's own. The tree goes by times of change instead.
+        /// Whether they may be kept: [`Recall::Listing`] follows any change but the node's own, or in the tree the time of change tells.
         lease: bool,
     },
     /// The volume's sizes.

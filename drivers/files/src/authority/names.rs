@@ -61,12 +61,13 @@ impl Ask<'_> {
 
     pub(super) fn readdir(self, ino: Ino, after: u64, size: u32) -> Verdict {
         let size = usize::try_from(size).unwrap_or(usize::MAX).min(HEADER_BYTES_MAX / 2);
-        let (entries, end) = self.with_state(|state| {
-            let listed = state.tree.readdir(ino, after, size)?;
+        let reply = self.with_state(|state| {
+            let (entries, end) = state.tree.readdir(ino, after, size)?;
             state.holders.listed(ino, self.from);
-            Ok(listed)
+            let lease = self.authority.is_tree() && state.tree.lends_listing(ino, end);
+            Ok(FileReply::Entries { entries, end, lease })
         })?;
-        Ok(Outcome::of(FileReply::Entries { entries, end, lease: false }))
+        Ok(Outcome::of(reply))
     }
 
     pub(super) fn link(self, ino: Ino, (parent, name): (Ino, &[u8]), is_first: bool) -> Verdict {

@@ -233,6 +233,9 @@ impl Errand {
             if let FileReply::Delegated { attr, lease, .. } = *reply {
                 *reply = FileReply::Entry(attr, lease);
             }
+            if let (FileReply::Entries { lease, .. }, Some(dir)) = (&*reply, self.lists) {
+                self.mount.note_entries(dir, *lease, recalled);
+            }
             if recalled {
                 take_leases(reply);
             }
@@ -246,9 +249,6 @@ impl Errand {
                         overtaken.push((dir, name));
                     }
                 }
-            }
-            if let (FileReply::Entries { lease, .. }, Some(dir)) = (&*reply, self.lists) {
-                held.listings.note(dir, *lease);
             }
             let (opening, naming) = (self.opening, self.naming);
             held.note(reply, Noted { opening, naming, changes, recalled });

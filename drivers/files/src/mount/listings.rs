@@ -5,13 +5,14 @@
 //! Invariant: one that has no lease, or that the kernel may have taken in after its recall, is dropped before that is answered.
 
 use super::{Mount, UNBORN};
+use dunix_fuse::Volume;
 use dunix_ids::Ino;
 use dunix_wire::files::Recall;
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
 #[derive(Default)]
 pub(crate) struct Listings {
-    /// Whether any has had a lease.
+    /// Whether any that is not dated has had a lease.
     pub(super) are_kept: bool,
     /// Those that are not to be used again, and when that was last found. Only of inodes that the kernel has.
     doubtful: HashMap<Ino, Instant>,
@@ -19,7 +20,7 @@ pub(crate) struct Listings {
 
 impl Listings {
     /// The kernel is about to get entries.
-    pub(super) fn note(&mut self, dir: Ino, lease: bool) {
+    fn note(&mut self, dir: Ino, lease: bool) {
         self.are_kept |= lease;
         if !lease {
             self.doubt(dir);
@@ -28,8 +29,12 @@ impl Listings {
 
     pub(super) fn doubt(&mut self, dir: Ino) {
         if self.are_kept {
-            self.doubtful.insert(dir, Instant::now());
+            self.refuse(dir);
         }
+    }
+
+    fn refuse(&mut self, dir: Ino) {
+        self.doubtful.insert(dir, Instant::now());
     }
 
     pub(super) fn is_doubtful(&self, dir: Ino) -> bool {
@@ -49,6 +54,15 @@ impl Listings {
 }
 
 impl Mount {
+    /// The kernel is about to get entries. Something may have been `recalled` while they were on their way.
+    pub(super) fn note_entries(&self, dir: Ino, lease: bool, recalled: bool) {
+        if !self.dates_listings() {
+            self.held().listings.note(dir, lease && !recalled);
+        } else if !lease {
+            self.held().listings.refuse(dir);
+        }
+    }
+
     /// Carries out [`Recall::Listing`]. May block.
     pub(super) fn forget_listing(self: &Arc<Self>, dir: Ino) {
         let mut held = self.held();

@@ -21,6 +21,7 @@ mod handing;
 mod names;
 mod records;
 
+use crate::listings::fills_last_page;
 use alloc::{
     boxed::Box,
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -348,6 +349,14 @@ impl Tree {
             entries.push(Dirent { ino: Ino(child), cookie, kind, name: Name(name.to_vec()) });
         }
         Ok((entries, true))
+    }
+
+    /// Whether a kernel may keep a piece of a directory's listing: that at the `end` decides for all.
+    #[must_use]
+    pub fn lends_listing(&self, ino: Ino, end: bool) -> bool {
+        let Ok(dir) = self.dir(ino) else { return false };
+        let is_full = end && fills_last_page(dir.order.values().map(|name| name.len()));
+        !is_full
     }
 
     /// Says where a file's data are and, for [`Content::Lower`], the path there.

@@ -4,6 +4,7 @@
 
 use super::{Ask, Outcome, Store, Verdict, store::Listed};
 use dunix_ids::Ino;
+use dunix_volume::listings::fills_last_page;
 use dunix_wire::files::{Dirent, Errno, FileReply, HEADER_BYTES_MAX, Kind, NAME_BYTES_MAX, Name};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -14,9 +15,6 @@ const COOKIE_SELF: u64 = 1;
 const COOKIE_PARENT: u64 = 2;
 /// What an entry takes in a message beside its name, at most.
 const DIRENT_BYTES: usize = 32;
-/// The same in a page of a kernel (`struct fuse_dirent`), which aligns it to 8.
-const KEPT_DIRENT_BYTES: usize = 24;
-const PAGE_BYTES: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct Listings {
@@ -41,16 +39,6 @@ fn cookie_of(name: &[u8]) -> u64 {
     (BuildHasherDefault::<DefaultHasher>::default().hash_one(name) >> 2) + COOKIE_PARENT + 1
 }
 
-/// Whether a listing would end with a kernel's page. Who goes on there after a name that is gone is told that nothing follows (`fuse_readdir_cached`).
-fn fills_last_page(entries: &BTreeMap<u64, Entry>) -> bool {
-    let names =
-        [".".len(), "..".len()].into_iter().chain(entries.values().map(|entry| entry.name.len()));
-    let sizes = names.map(|bytes| (KEPT_DIRENT_BYTES + bytes).next_multiple_of(8));
-    let used =
-        sizes.fold(0, |used, bytes| if used + bytes > PAGE_BYTES { bytes } else { used + bytes });
-    used == PAGE_BYTES
-}
-
 impl Listings {
     /// Takes over what a directory has now.
     fn renew(&mut self, dir: Ino, entries: Vec<Entry>, lease: bool) {
@@ -60,7 +48,7 @@ impl Listings {
             let cookie = (cookie_of(&entry.name)..).find(|cookie| !listing.contains_key(cookie));
             listing.extend(cookie.zip(Some(entry)));
         }
-        let lease = lease && !fills_last_page(&listing);
+        let lease = lease && !fills_last_page(listing.values().map(|entry| entry.name.len()));
         self.all.insert(dir, Listing { entries: listing, lease });
         self.order.retain(|listed| *listed != dir);
         self.order.push_back(dir);
