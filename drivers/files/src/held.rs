@@ -12,6 +12,7 @@ use crate::{
 use dunix_ids::Ino;
 use dunix_wire::files::{
     Attr, FileAnswer, FileReply, FileRequest, Kind, Lease, Name, NamePart, OpenMode, RenameMode,
+    Time,
 };
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -218,6 +219,11 @@ impl Held {
         (self.changes.last_of(ino, lent.folder) <= changes).then_some(attr)
     }
 
+    /// The time of change that is lent of an inode. This node may have changed it since.
+    pub(crate) fn date(&self, ino: Ino) -> Option<Time> {
+        Some(self.leased.get(&ino)?.attr?.0.mtime)
+    }
+
     /// Counts the end of a change that has `begun` at that count, and keeps those of its attributes that nothing has overtaken. Returns the count.
     pub(crate) fn note_change(
         &mut self,
@@ -389,7 +395,6 @@ pub(crate) fn take_leases(reply: &mut FileReply) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunix_wire::files::Time;
 
     #[test]
     fn an_inode_is_forgotten_with_the_last_answer_that_named_it() {

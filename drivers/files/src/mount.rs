@@ -401,9 +401,7 @@ impl Volume for Mount {
             }
         }
         match request {
-            FileRequest::Readdir { ino, .. } => {
-                self.held().listed.insert(ino);
-            }
+            FileRequest::Readdir { ino, after, .. } => self.note_listing(ino, after),
             FileRequest::Watch { ino } => mount.note_watch(ino),
             FileRequest::Map { ino } => self.held().note_mapped(ino),
             _ => {}
@@ -486,7 +484,8 @@ impl Volume for Mount {
     }
 
     fn end_listing(&self, dir: Ino, answer: Box<dyn FnOnce() + Send>) {
-        let is_doubtful = self.held().listings.is_doubtful(dir);
+        let date = self.held().date(dir);
+        let is_doubtful = self.held().listings.end(dir, date);
         let Some(mount) = self.files.mounted().filter(|_| is_doubtful) else { return answer() };
         self.files.0.runtime.spawn_blocking(move || {
             mount.drop_listing(dir);

@@ -57,18 +57,28 @@ fn count_rest(dir: &File) -> usize {
     std::iter::repeat_with(|| read_some(dir, 4096).len()).take_while(|count| *count > 0).sum()
 }
 
+/// Of a folder with five names.
+fn read_around_a_change(dir: &Path, changed: &Path) {
+    let older = File::open(dir).unwrap();
+    read_some(&older, 4096);
+    shell(changed, "touch $(seq -f n%g 0 19)");
+    let later = File::open(dir).unwrap();
+    let first = read_some(&later, 56).len();
+    count_rest(&older);
+    assert_eq!(first + count_rest(&later), 27, "{}", dir.display());
+}
+
+#[test]
+fn an_older_reader_of_the_tree_hides_no_change() {
+    in_tree("an_older_reader_of_the_tree_hides_no_change", 5, read_around_a_change);
+}
+
 #[test]
 fn an_older_reader_hides_no_change_from_a_later_one() {
     with("an_older_reader_hides_no_change_from_a_later_one", "tmpfs", |fabric| {
         shell(&fabric.mounts[1], "mkdir f; cd f; touch $(seq 0 4)");
-        let dir = fabric.mounts[1].join("f");
-        let older = File::open(&dir).unwrap();
-        read_some(&older, 4096);
-        shell(&dir, "touch $(seq -f n%g 0 19)");
-        let later = File::open(&dir).unwrap();
-        let first = read_some(&later, 56).len();
-        count_rest(&older);
-        assert_eq!(first + count_rest(&later), 27);
+        let dir = fabric.at(1, "f");
+        read_around_a_change(&dir, &dir);
     });
 }
 
@@ -96,6 +106,18 @@ fn a_reader_of_the_tree_goes_on_after_a_name_that_is_gone() {
         std::fs::remove_file(changed.join(&read_some(&reader, 80)[2])).unwrap();
         shell(dir, "ls");
         assert_eq!(count_rest(&reader), 126, "{}", dir.display());
+    });
+}
+
+#[test]
+fn the_first_listing_of_the_tree_after_a_change_is_kept() {
+    in_private_namespace("the_first_listing_of_the_tree_after_a_change_is_kept", || {
+        let fabric = Fabric::start(2, Shared::View, |at| drop(shell(at, "mkdir f")));
+        // The last one has the attributes again.
+        shell(&fabric.mounts[1], "ls f; mkfifo f/new; ls f; stat f");
+        let calls = fabric.nodes.calls();
+        assert_eq!(shell(&fabric.mounts[1], "ls f"), "new\n");
+        assert_eq!(fabric.nodes.calls(), calls);
     });
 }
 
