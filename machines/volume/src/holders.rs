@@ -493,6 +493,7 @@ impl Holders {
         self.inodes.remove(&ino);
         self.mapped.remove(&ino);
         self.names.discard(ino);
+        self.pending.discard(ino);
     }
 
     /// Forgets a node that is gone.

@@ -38,8 +38,21 @@ impl Pending {
         self.turns.retain(|(_, of), _| *of != node);
     }
 
+    /// An inode is no more. The recalls of a change that has failed half way are left to the next one, and none will come.
+    pub(crate) fn discard(&mut self, ino: Ino) {
+        let all = [Recall::Attr(ino), Recall::Listing(ino), Recall::AllNames(ino)];
+        let left: Vec<_> = all.into_iter().flat_map(|recall| self.concerning(recall)).collect();
+        for recall in left {
+            self.cancel(recall);
+        }
+    }
+
     /// The nodes that have yet to forget something, some perhaps twice.
     pub(crate) fn nodes(&self, recall: Recall) -> impl Iterator<Item = NodeId> {
+        self.concerning(recall).map(|(node, _)| node)
+    }
+
+    fn concerning(&self, recall: Recall) -> impl Iterator<Item = (NodeId, Recall)> {
         let names = |dir: Ino, part| Recall::Names(dir, NamePart(part));
         let (first, last) = match recall {
             Recall::AllNames(dir) => (names(dir, 0), names(dir, u16::MAX)),
@@ -50,7 +63,7 @@ impl Pending {
             .flat_map(move |(from, to)| {
                 self.turns.range((from, NodeId(0))..=(to, NodeId(u32::MAX)))
             })
-            .map(|((_, node), _)| *node)
+            .map(|((recall, node), _)| (*node, *recall))
     }
 
     /// Adds a recall for those nodes, `but` one.
@@ -117,6 +130,17 @@ mod tests {
         check(Recall::Names(F, NamePart::of(b"name")), |holders| {
             holders.changed_name(F, b"name", B, 0)
         });
+    }
+
+    #[test]
+    fn recalls_that_were_never_sent_go_with_their_inode() {
+        let holders = &mut Holders::default();
+        lend_all(holders, 0);
+        holders.changed_attr(F, B);
+        holders.changed_name(F, b"name", B, 0);
+        holders.changed_wholly(F, B);
+        holders.discard(F);
+        assert!(holders.changed_wholly(F, B).is_empty());
     }
 
     #[test]
