@@ -1,4 +1,5 @@
-//! Owners of descriptions (fcntl(2), "Managing signals") other than who sets them: groups, and processes wherever they run.
+//! Owners of descriptions (fcntl(2), "Managing signals") that are not left to the kernel: groups, and processes that have other users than who
+//! names them, or do not have the descriptor at his node.
 //!
 //! ```text
 //! description, at its home ──SIGIO──► herald ──► its thread here ──as kill(2), by the setter's users──► the owner

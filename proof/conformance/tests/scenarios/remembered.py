@@ -76,7 +76,7 @@ def named():
     os.write(write, b"x"), print(os.wait()[1])
 
 def former():
-    """Nor of an ordinary one."""
+    """proc(5): `mem` does not show the ordinary program that was executed after its open."""
     os.dup2(os.open("/proc/self/mem", os.O_RDONLY), 9), os.rmdir(folder)
     os.execv(sys.executable, [sys.executable, "-c", "import nodes, os; nodes.move(), print(len(os.pread(9, 1, id(os))))"])
 
@@ -103,6 +103,7 @@ def meanwhile():
     mine.recv(1)
     began = time.monotonic()
     move(child)
+    # Spreads the writes over the time of a move. Any timing passes.
     pause = (time.monotonic() - began) / len(pipes)
     for _ in range(3):
         (mover := threading.Thread(target=move, args=[child])).start()
