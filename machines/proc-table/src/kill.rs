@@ -71,11 +71,10 @@ impl ProcTable {
         self.finish();
     }
 
-    /// As [`ProcTable::kill_by_fabric`], with what the signal carries; nobody is answered.
-    pub fn notify(&mut self, now: Duration, pid: Pid, signal: u8, info: SignalInfo) {
+    /// As [`ProcTable::kill_by_fabric`], for a process; nobody is answered.
+    pub fn notify(&mut self, now: Duration, pid: Pid, signal: u8) {
         self.begin(now);
-        let request = SignalRequest { info, ..SignalRequest::of_fabric(signal) };
-        self.kill_as(None, KillTarget::Process(pid), request);
+        self.kill_as(None, KillTarget::Process(pid), SignalRequest::of_fabric(signal));
         self.finish();
     }
 
