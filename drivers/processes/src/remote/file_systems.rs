@@ -5,11 +5,12 @@
 use crate::node::Node;
 use dunix_guest_abi::arena::is_volume_device;
 use dunix_linux::Result;
+use dunix_wire::mounts::Mark;
 use rustix::fs::fstatfs;
 use std::os::fd::AsFd;
 
 /// FUSE, which the tree's volumes are to a node's kernel; guests have no other of this kind.
-const TREE: u64 = 0x6573_5546;
+const TREE: u64 = Mark::FUSE;
 /// Where the kernel tells of processes (proc(5)).
 pub(super) const PROC: u64 = 0x9fa0;
 /// Where POSIX message queues are (mq_overview(7)).
