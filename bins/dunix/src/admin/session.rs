@@ -38,6 +38,9 @@ const TERMINAL_EOF: u8 = 4;
 /// More than a terminal holds of output beyond what it counts (`FIONREAD`).
 const UNCOUNTED_BYTES_MAX: u64 = 256 << 10;
 
+// Output is read into a `Room`.
+const _: () = assert!(DATA_BYTES_MAX <= dunix_wire::frame::STREAM_CHUNK_BYTES_MAX);
+
 type Outgoing = mpsc::Sender<ServerFrame>;
 
 /// Starts the program and relays until it ends or the client leaves.
