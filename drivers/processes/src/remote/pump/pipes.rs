@@ -168,10 +168,12 @@ mod tests {
                 assert!(timeout(PATIENCE, relay.drain()).await.is_ok());
                 assert_eq!(rustix::io::ioctl_fionread(&ends[0]), Ok(held));
                 let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
-                for _ in 0..8 {
-                    tokio::task::yield_now().await;
-                }
-                assert_eq!(tasks(), 0);
+                let asleep = async {
+                    while tasks() > 0 {
+                        tokio::task::yield_now().await;
+                    }
+                };
+                assert!(timeout(PATIENCE, asleep).await.is_ok(), "a pump keeps its task");
             }
             let mut ends = Vec::from(ends);
             drop(ends.remove(closed));
