@@ -5,7 +5,7 @@ use crate::host::Times;
 use crate::node::Node;
 use dunix_ids::Pid;
 use dunix_linux::identity;
-use dunix_proc_table::SIGKILL;
+use dunix_proc_table::{KillTarget, SIGKILL};
 use dunix_wire::processes::Rusage;
 use std::sync::Weak;
 use std::time::Duration;
@@ -34,7 +34,8 @@ pub(crate) async fn run(node: Weak<Node>) {
         });
         for (pid, host_pid, before) in come {
             if let Some(signal) = due(host_pid, before) {
-                node.with(|state, now| state.table.notify(now, pid, signal));
+                let target = KillTarget::Process(pid);
+                node.with(|state, now| state.table.kill_by_fabric(now, None, target, signal));
             }
         }
     }

@@ -71,13 +71,6 @@ impl ProcTable {
         self.finish();
     }
 
-    /// As [`ProcTable::kill_by_fabric`], for a process; nobody is answered.
-    pub fn notify(&mut self, now: Duration, pid: Pid, signal: u8) {
-        self.begin(now);
-        self.kill_as(None, KillTarget::Process(pid), SignalRequest::of_fabric(signal));
-        self.finish();
-    }
-
     /// A signal whose sender need not run here, or at all. Answers as [`ProcTable::kill`].
     pub fn kill_for(
         &mut self,
