@@ -85,7 +85,7 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
         }
         Class::Futex => match low(second) & 0x7f {
             0 | 9 => native(fourth == 0 && (low(call.args[2]) >> 31 == 0 || second & 128 != 0)),
-            1..=5 | 10 => RET_ALLOW,
+            1..=4 | 10 => RET_ALLOW,
             _ => RET_TRAP,
         },
         Class::Terminal => {
