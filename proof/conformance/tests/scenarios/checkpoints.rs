@@ -148,7 +148,7 @@ fn counter(lab: &Lab, folder: &str, node: &str) -> Result<Run, String> {
 /// It goes on after the image was taken. From the image it goes on from there: memory, threads, timers, offsets,
 /// environment and PID are what they were.
 fn a_process_comes_back_as_it_was(lab: &Lab) -> Verdict {
-    let folder = format!("/var/tmp/{}-counter", lab.name);
+    let folder = lab.folder("counter");
     let image = Image::new(lab, "counter");
     // The one that is asked is another node's.
     for node in ["n1", "n3"] {
@@ -188,7 +188,7 @@ fn a_process_comes_back_as_it_was(lab: &Lab) -> Verdict {
 /// `--stop`: it ends without having run on, and comes back twice.
 fn stopped_with_threads(lab: &Lab) -> Verdict {
     let image = Image::new(lab, "turns");
-    let folder = format!("/var/tmp/{}-turns", lab.name);
+    let folder = lab.folder("turns");
     let make =
         format!("mkdir {folder} && cd {folder} && cat > turns.c && cc -pthread -o turns turns.c");
     let mut cc = Run::spawn(lab, &["run", "--", "sh", "-c", &make])?;
@@ -280,7 +280,7 @@ fn job_comes_back_continued(lab: &Lab) -> Verdict {
 /// the image is taken.
 fn a_tree_comes_back_with_its_pipes(lab: &Lab) -> Verdict {
     let image = Image::new(lab, "tree");
-    let log = format!("/var/tmp/{}-tree.log", lab.name);
+    let log = lab.folder("tree.log");
     let logged =
         "['parent one', 'child 1', 'parent two', 'child 2', 'parent three', 'child 3', '']";
     for (place, is_apart) in [("--local", false), ("--local", true), ("--spread", false)] {
@@ -378,6 +378,7 @@ fn pipes_over_nodes_may_be_refused(lab: &Lab) -> Verdict {
 fn what_an_image_cannot_hold_is_refused(lab: &Lab) -> Verdict {
     let image = Image::new(lab, "refused");
     let wait = "print(os.getpid(), flush=True); input()";
+    let file = lab.folder("refused");
     for (program, words) in [
         (
             format!(
@@ -391,15 +392,15 @@ fn what_an_image_cannot_hold_is_refused(lab: &Lab) -> Verdict {
             "it has children (1) that the image would lack",
         ),
         (
-            format!("import fcntl, os; f = open('/var/tmp/l', 'w'); fcntl.flock(f, 2); {wait}"),
+            format!("import fcntl, os; f = open('{file}.l', 'w'); fcntl.flock(f, 2); {wait}"),
             "a file that is locked (flock(2)), or whose offset other processes share",
         ),
         (
-            format!("import fcntl, os; f = open('/var/tmp/k', 'w'); fcntl.lockf(f, 2); {wait}"),
+            format!("import fcntl, os; f = open('{file}.k', 'w'); fcntl.lockf(f, 2); {wait}"),
             "a file that is locked by it (fcntl(2))",
         ),
         (
-            format!("import os; f = open('/var/tmp/d', 'w'); os.unlink('/var/tmp/d'); {wait}"),
+            format!("import os; f = open('{file}.d', 'w'); os.unlink('{file}.d'); {wait}"),
             "a file that has no name in the tree, or is shared",
         ),
     ] {
@@ -416,7 +417,7 @@ fn what_an_image_cannot_hold_is_refused(lab: &Lab) -> Verdict {
 
 /// Nothing of them runs, and where they are damaged is said.
 fn damaged_images_are_refused(lab: &Lab) -> Verdict {
-    let folder = format!("/var/tmp/{}-damage", lab.name);
+    let folder = lab.folder("damage");
     let image = Image::new(lab, "damage");
     let run = counter(lab, &folder, "n1")?;
     let taken = lab.dunix(&["checkpoint", "--stop", &run.pid, image.path()])?;
@@ -442,7 +443,7 @@ fn damaged_images_are_refused(lab: &Lab) -> Verdict {
 
 /// Root opens what it names, and its user may have put links there since: to a file of the same size and date, or to another directory.
 fn links_lead_an_image_nowhere(lab: &Lab) -> Verdict {
-    let folder = format!("/var/tmp/{}-links", lab.name);
+    let folder = lab.folder("links");
     let image = Image::new(lab, "links");
     let shell = |line: &str| {
         let line = format!("mkdir -p {folder} && cd {folder} && {line}");

@@ -158,7 +158,7 @@ fn dead_pids_are_errors(lab: &Lab) -> Verdict {
 
 /// An ELF file for i386, as far as anyone reads it before refusing it.
 fn foreign_binaries_are_refused(lab: &Lab) -> Verdict {
-    let file = "/var/tmp/foreign";
+    let file = &lab.folder("foreign");
     let header = r"\177ELF\1\1\1\0\0\0\0\0\0\0\0\0\2\0\3\0";
     let script =
         format!("printf '{header}' > {file}; head -c 200 /dev/zero >> {file}; chmod 755 {file}");

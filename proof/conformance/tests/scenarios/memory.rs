@@ -60,7 +60,7 @@ impl Player {
 }
 
 fn take_turns(lab: &Lab, kind: &str) -> Verdict {
-    let name = format!("turns-{kind}");
+    let name = format!("{}-turns-{kind}", lab.name);
     let first = Player::start(lab, "n2", [kind, &name, "0"])?;
     let second = Player::start(lab, "n3", [kind, &name, "1"])?;
     for (mover, with, node) in
@@ -202,9 +202,9 @@ for line in sys.stdin:
 /// Pages of a file that are written back for a write to it wait for no other question, in a directory that the node has to itself, too.
 fn who_writes_to_what_he_has_mapped_does_not_wait(lab: &Lab) -> Verdict {
     const PROGRAM: &str = "
-import mmap, os, time
-os.makedirs('/var/tmp/own/mapped')
-os.chdir('/var/tmp/own/mapped')
+import mmap, os, sys, time
+os.makedirs(sys.argv[1])
+os.chdir(sys.argv[1])
 files, begun = [], time.monotonic()
 for turn in range(20):
     file = os.open(f'{turn}', os.O_RDWR | os.O_CREAT)
@@ -217,7 +217,8 @@ for turn in range(20):
         assert memory[0] == memory[4096] == turn
 print(time.monotonic() - begun < 4)
 ";
-    let run = lab.dunix(&["run", "--node", "n2", "--", "python3", "-c", PROGRAM])?;
+    let folder = lab.folder("own/mapped");
+    let run = lab.dunix(&["run", "--node", "n2", "--", "python3", "-c", PROGRAM, &folder])?;
     if run.stdout == "True\n" { Ok(()) } else { Err(run.to_string()) }
 }
 

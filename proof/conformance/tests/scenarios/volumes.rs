@@ -175,7 +175,7 @@ fn a_directory_is_a_volume(lab: &Lab) -> Verdict {
         "cd {at}; findmnt -no SOURCE,FSTYPE,TARGET {at} | tr -s ' '; mount | grep -c '^data on {at} type fuse.dunix (rw,nosuid,nodev'
          df --output=source,target {at} | tail -1 | tr -s ' '; grep -c ' / {at} rw,nosuid,nodev' /proc/self/mountinfo
          test $(stat -c %d .) = $(python3 -c \"import os; print(os.makedev($(findmnt -no MAJ:MIN {at} | tr : ,)))\"); echo $?
-         ln from-host /var/tmp/x 2>&1 | sed 's/.*: //'; stat -f -c %b ."
+         ln from-host {at}.link 2>&1 | sed 's/.*: //'; stat -f -c %b ."
     );
     let sizes = rustix::fs::statvfs(shared.path()).map_err(|error| error.to_string())?;
     let wanted = format!(
