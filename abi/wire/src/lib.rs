@@ -7,6 +7,7 @@ extern crate alloc;
 
 pub mod beacon;
 pub mod checkpoint;
+mod errno;
 pub mod files;
 pub mod frame;
 pub mod joining;
@@ -17,6 +18,8 @@ pub mod mounts;
 pub mod names;
 pub mod processes;
 pub mod quotas;
+
+pub use errno::Errno;
 
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};

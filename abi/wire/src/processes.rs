@@ -10,7 +10,6 @@
 //! [`ProcessesAnswer`], streams start with a [`relay::StreamOpening`]. All are encoded by
 //! [`encode`](crate::encode).
 
-pub mod errno;
 pub mod image;
 pub mod limits;
 pub mod moving;
@@ -26,7 +25,7 @@ pub mod resident;
 pub mod table;
 pub mod taking;
 
-pub use errno::Errno;
+pub use crate::Errno;
 pub use image::{
     CallArguments, CallContext, CallExtra, CallOutcome, CallerJob, DescriptorImage, ExecImage,
     Place, Readiness, RemoteCallRequest, Treatment,

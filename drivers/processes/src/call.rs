@@ -208,5 +208,5 @@ pub(crate) fn errno_by_number(number: u64) -> Errno {
 
 /// The wire's errno for a host's.
 pub(crate) fn wire_errno(errno: Errno) -> processes::Errno {
-    processes::Errno(u16::try_from(errno.raw_os_error()).unwrap_or(processes::Errno::IO.0))
+    processes::Errno(u16::try_from(errno.raw_os_error()).unwrap_or(processes::Errno::EIO.0))
 }

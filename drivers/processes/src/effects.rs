@@ -144,7 +144,7 @@ impl Node {
                 match result {
                     Ok(Answer::Node(_)) => self.await_leader(session),
                     // Too many operations are open: rather no hang-up than one of a session that lives.
-                    Err(Errno::AGAIN) => {}
+                    Err(Errno::EAGAIN) => {}
                     _ => self.extension.handle_leader_end(session),
                 }
             }

@@ -33,7 +33,7 @@ const LOOK_SECONDS: u32 = 2;
 pub(crate) const SIGIO: u8 = 29;
 
 type Outcome = core::result::Result<Answer, processes::Errno>;
-const NOBODY: Outcome = Err(processes::Errno::SRCH);
+const NOBODY: Outcome = Err(processes::Errno::ESRCH);
 
 /// Whom a description signals, and on whose word.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -239,7 +239,7 @@ fn pass_on(node: &Weak<Node>, herald: &Herald, owner: Owner) {
         let was_there = request.is_some_and(|request| {
             let mut outcome = send(request);
             // So Linux tells that a queue is full.
-            if outcome == Ok(Err(processes::Errno::AGAIN)) {
+            if outcome == Ok(Err(processes::Errno::EAGAIN)) {
                 outcome =
                     send(SignalRequest { signal: SIGIO, info: SignalInfo::Kernel, ..request });
             }

@@ -320,7 +320,7 @@ for line in sys.stdin:
     let other = std::fs::File::options().read(true).write(true).open(name.trim_end()).unwrap();
     let may_lock_part = || fcntl_lock(&other, FlockOperation::NonBlockingLockExclusive);
     match nodes[0].rehearse_move(guest.pid, nodes[1]).await {
-        Err(Refusal::Host { errno: wire::Errno::AGAIN, doing }) => println!("  {doing}"),
+        Err(Refusal::Host { errno: wire::Errno::EAGAIN, doing }) => println!("  {doing}"),
         other => panic!("a lock of fcntl(2): {other:?}"),
     }
     assert_eq!(may_lock_part(), Err(Errno::AGAIN), "it has its lock");

@@ -35,7 +35,7 @@ impl ProcTable {
         self.begin(now);
         let first = numbers.first().copied().filter(|_| !numbers.contains(&Pid::INIT));
         match first {
-            None => self.reply_now(token, Err(Errno::INVAL)),
+            None => self.reply_now(token, Err(Errno::EINVAL)),
             Some(first) => {
                 if let Some(reply) = self.open_operation(Then::Tell(token)) {
                     let claim = ProcMessage::Claim { process, version, numbers, reply };
@@ -75,9 +75,9 @@ impl ProcTable {
             && numbers.iter().all(|n| block_of(*n) == block_of(first) && *n != Pid::INIT)
             && version < u64::MAX / 2;
         let result = if !is_sound {
-            Err(Errno::INVAL)
+            Err(Errno::EINVAL)
         } else if !self.leases(first) && self.is_rebuilding() {
-            Err(Errno::AGAIN)
+            Err(Errno::EAGAIN)
         } else if let Some(used) = self.first_in_use(&numbers) {
             Ok(Answer::Pid(used))
         } else {
@@ -107,7 +107,7 @@ impl ProcTable {
         let ProcMessage::Claim { ref numbers, reply, .. } = claim else { return };
         let Some(first) = numbers.first().copied() else { return };
         if self.blocks.leased().count() >= NODE_BLOCKS_MAX {
-            return self.send_reply(reply, Err(Errno::AGAIN));
+            return self.send_reply(reply, Err(Errno::EAGAIN));
         }
         self.want_block(first, claim);
     }

@@ -16,9 +16,9 @@ impl ProcTable {
     /// `EINVAL` for a number that is no signal's, `ESRCH`.
     pub fn set_death_signal(&mut self, pid: Pid, signal: u8) -> Result<(), Errno> {
         if signal > SIGNAL_MAX {
-            return Err(Errno::INVAL);
+            return Err(Errno::EINVAL);
         }
-        self.processes.get_mut(&pid).ok_or(Errno::SRCH)?.death_signal = signal;
+        self.processes.get_mut(&pid).ok_or(Errno::ESRCH)?.death_signal = signal;
         Ok(())
     }
 

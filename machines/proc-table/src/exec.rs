@@ -39,7 +39,8 @@ impl ProcTable {
         credentials: Credentials,
     ) -> Result<(), Errno> {
         self.begin(now);
-        let process = self.processes.get_mut(&pid).filter(|p| !p.is_zombie()).ok_or(Errno::SRCH)?;
+        let process =
+            self.processes.get_mut(&pid).filter(|p| !p.is_zombie()).ok_or(Errno::ESRCH)?;
         process.has_execed = true;
         process.asked_signals.clear();
         // The numbers of the other threads are given out again.
@@ -70,12 +71,13 @@ impl ProcTable {
     pub fn depart(&mut self, now: Duration, pid: Pid, to: NodeId) -> Result<ProcessRecord, Errno> {
         self.begin(now);
         if to == self.config.node || !self.is_live(to) {
-            return Err(Errno::HOSTUNREACH);
+            return Err(Errno::EHOSTUNREACH);
         }
-        let process = self.processes.get_mut(&pid).filter(|p| !p.is_zombie()).ok_or(Errno::SRCH)?;
+        let process =
+            self.processes.get_mut(&pid).filter(|p| !p.is_zombie()).ok_or(Errno::ESRCH)?;
         let is_stopped = matches!(process.state, RunState::Stopped(_));
         if process.is_in_between() || process.is_joining || is_stopped {
-            return Err(Errno::BUSY);
+            return Err(Errno::EBUSY);
         }
         process.begin_leaving(to, Way::Exec);
         let mut record = process.record(pid);
@@ -231,7 +233,7 @@ impl ProcTable {
         count: usize,
     ) -> Result<(), Errno> {
         if from == self.config.node || !self.is_live(from) {
-            return Err(Errno::HOSTUNREACH);
+            return Err(Errno::EHOSTUNREACH);
         }
         let pid = record.pid;
         let sound = record.children.len() <= CHILDREN_MAX
@@ -246,10 +248,10 @@ impl ProcTable {
             && record.stopped_by.is_none_or(|signal| signal <= crate::SIGNAL_MAX)
             && !record.children.iter().any(|(child, _)| *child == pid || *child == Pid::INIT);
         if !sound {
-            return Err(Errno::PROTO);
+            return Err(Errno::EPROTO);
         }
         if self.processes.len() + count > limits::PROCESSES_MAX {
-            return Err(Errno::AGAIN);
+            return Err(Errno::EAGAIN);
         }
         Ok(())
     }

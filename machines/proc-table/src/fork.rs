@@ -62,19 +62,19 @@ impl ProcTable {
 
     fn fork_of(&mut self, parent: Pid, exit_signal: u8) -> Result<Pid, Errno> {
         match self.processes.get(&parent) {
-            None => return Err(Errno::SRCH),
-            Some(process) if process.is_zombie() => return Err(Errno::SRCH),
-            Some(process) if process.leaving.is_some() => return Err(Errno::AGAIN),
+            None => return Err(Errno::ESRCH),
+            Some(process) if process.is_zombie() => return Err(Errno::ESRCH),
+            Some(process) if process.leaving.is_some() => return Err(Errno::EAGAIN),
             Some(process)
                 if process.children.len() >= dunix_wire::processes::record::CHILDREN_MAX =>
             {
-                return Err(Errno::AGAIN);
+                return Err(Errno::EAGAIN);
             }
             Some(_) => {}
         }
         let pid = self.new_number()?;
         let node = self.config.node;
-        let Some(process) = self.processes.get_mut(&parent) else { return Err(Errno::SRCH) };
+        let Some(process) = self.processes.get_mut(&parent) else { return Err(Errno::ESRCH) };
         let child = process.fork(parent, node, exit_signal);
         let entry = Child {
             node,
@@ -96,9 +96,9 @@ impl ProcTable {
 
     fn new_number(&mut self) -> Result<Pid, Errno> {
         if self.processes.len() >= limits::PROCESSES_MAX {
-            return Err(Errno::AGAIN);
+            return Err(Errno::EAGAIN);
         }
-        self.allocate_process().ok_or(Errno::AGAIN)
+        self.allocate_process().ok_or(Errno::EAGAIN)
     }
 
     /// The host's clone or spawn failed: the child never was. Its parent gets no SIGCHLD.
@@ -129,9 +129,9 @@ impl ProcTable {
     /// `ESRCH` if there is no such process; `EPROTO` if it has a host process already.
     pub fn bind_host(&mut self, now: Duration, pid: Pid, host_pid: u32) -> Result<(), Errno> {
         self.begin(now);
-        let process = self.processes.get_mut(&pid).ok_or(Errno::SRCH)?;
+        let process = self.processes.get_mut(&pid).ok_or(Errno::ESRCH)?;
         if process.state != RunState::Starting {
-            return Err(Errno::PROTO);
+            return Err(Errno::EPROTO);
         }
         process.state = process.roused.map_or(RunState::Running, |it| RunState::Stopped(it.signal));
         process.host = Some(host_pid);

@@ -58,7 +58,7 @@ impl ProcTable {
 
     fn regroup(&mut self, target: Pid, by: Option<Pid>, pgid: Pid, asker: ReplyTo) {
         match self.check_setpgid(target, by, pgid) {
-            Err(Errno::BUSY) if self.may_wait_for_joining(target) => {
+            Err(Errno::EBUSY) if self.may_wait_for_joining(target) => {
                 self.regroupings.push(Regrouping { target, by, pgid, asker });
             }
             Err(error) => self.reply_to(asker, Err(error)),
@@ -80,35 +80,35 @@ impl ProcTable {
 
     /// Whether it may be asked for: of a child returns the caller's session and where the child is.
     fn check_caller(&self, caller: Pid, target: Pid) -> Result<Option<(Pid, NodeId)>, Errno> {
-        let by = self.processes.get(&caller).ok_or(Errno::SRCH)?;
+        let by = self.processes.get(&caller).ok_or(Errno::ESRCH)?;
         if target == caller {
             return Ok(None);
         }
-        let child = by.children.get(&target).ok_or(Errno::SRCH)?;
+        let child = by.children.get(&target).ok_or(Errno::ESRCH)?;
         // A zombie of a dead node.
         if self.peers.is_dead(child.node) {
-            return Err(Errno::ACCES);
+            return Err(Errno::EACCES);
         }
         Ok(Some((by.sid, child.node)))
     }
 
     /// Returns whether nothing is left to do. `by`: the parent's session, if the parent asks.
     fn check_setpgid(&self, target: Pid, by: Option<Pid>, pgid: Pid) -> Result<bool, Errno> {
-        let process = self.processes.get(&target).ok_or(Errno::ACCES)?;
+        let process = self.processes.get(&target).ok_or(Errno::EACCES)?;
         if by.is_some_and(|sid| process.sid != sid) {
-            return Err(Errno::PERM);
+            return Err(Errno::EPERM);
         }
         if by.is_some() && process.has_execed {
-            return Err(Errno::ACCES);
+            return Err(Errno::EACCES);
         }
         if process.sid == target {
-            return Err(Errno::PERM);
+            return Err(Errno::EPERM);
         }
         if process.pgid == pgid {
             return Ok(true);
         }
         if process.is_joining || process.leaving.is_some() {
-            return Err(Errno::BUSY);
+            return Err(Errno::EBUSY);
         }
         Ok(false)
     }
@@ -135,9 +135,9 @@ impl ProcTable {
                 self.change_group(pid, pgid, None);
                 Ok(Answer::Done)
             }
-            Ok(_) => Err(Errno::SRCH),
+            Ok(_) => Err(Errno::ESRCH),
             // A home that cannot be asked has no such group.
-            Err(Errno::SRCH) => Err(Errno::PERM),
+            Err(Errno::ESRCH) => Err(Errno::EPERM),
             Err(error) => Err(error),
         };
         self.reply_to(asker, result);
@@ -200,7 +200,7 @@ impl ProcTable {
     pub fn background(&mut self, now: Duration, token: Token, pid: Pid, signal: u8) {
         self.begin(now);
         match self.group(pid) {
-            None => self.reply_now(token, Err(Errno::SRCH)),
+            None => self.reply_now(token, Err(Errno::ESRCH)),
             Some(pgid) => {
                 let request = dunix_wire::processes::SignalRequest::of_fabric(signal);
                 if let Some(reply) = self.open_operation(Then::Tell(token)) {

@@ -73,8 +73,8 @@ impl Fan {
     fn result(&self) -> Result<Answer, Errno> {
         match (self.delivered, self.denied) {
             (1.., _) => Ok(Answer::Done),
-            (0, 1..) => Err(Errno::PERM),
-            (0, 0) => Err(Errno::SRCH),
+            (0, 1..) => Err(Errno::EPERM),
+            (0, 0) => Err(Errno::ESRCH),
         }
     }
 }
@@ -167,7 +167,7 @@ impl ProcTable {
             return;
         }
         let may = self.numbers.group(pgid).is_some_and(|group| group.session == sid);
-        self.send_reply(reply, if may { Ok(Answer::Done) } else { Err(Errno::PERM) });
+        self.send_reply(reply, if may { Ok(Answer::Done) } else { Err(Errno::EPERM) });
     }
 
     pub(crate) fn handle_ask_session(&mut self, pgid: Pid, reply: ReturnTo) {
@@ -175,7 +175,7 @@ impl ProcTable {
             return;
         }
         let session = self.numbers.group(pgid).map(|group| Answer::Pid(group.session));
-        self.send_reply(reply, session.ok_or(Errno::SRCH));
+        self.send_reply(reply, session.ok_or(Errno::ESRCH));
     }
 
     pub(crate) fn handle_signal_group(
@@ -190,8 +190,8 @@ impl ProcTable {
             return;
         }
         let refused = match self.numbers.group(pgid) {
-            None => Some(Err(Errno::SRCH)),
-            Some(group) if unless_orphaned && group.is_orphaned => Some(Err(Errno::IO)),
+            None => Some(Err(Errno::ESRCH)),
+            Some(group) if unless_orphaned && group.is_orphaned => Some(Err(Errno::EIO)),
             Some(_) if unless_orphaned && request.signal == 0 => Some(Ok(Answer::Done)),
             // Zombies can be signalled, to no effect.
             Some(group) if group.nodes().is_empty() => Some(Ok(Answer::Done)),
@@ -215,10 +215,10 @@ impl ProcTable {
         let serial = SignalSerial { node, serial: token };
         if let Some(reply) = reply {
             if self.fans.len() >= limits::OPERATIONS_MAX {
-                return self.send_reply(reply, Err(Errno::AGAIN));
+                return self.send_reply(reply, Err(Errno::EAGAIN));
             }
             if nodes.is_empty() {
-                return self.send_reply(reply, Err(Errno::SRCH));
+                return self.send_reply(reply, Err(Errno::ESRCH));
             }
             let until = self.now + limits::OPERATION_WAIT + limits::OVERDUE_WAIT / 2;
             let awaiting = nodes.clone();
@@ -270,7 +270,7 @@ impl ProcTable {
         for (pid, is_zombie) in members {
             // Zombies that the group's home still counts can be signalled, to no effect.
             let is_denied =
-                !is_zombie && self.signal_member(pid, pgid, serial, request) == Err(Errno::PERM);
+                !is_zombie && self.signal_member(pid, pgid, serial, request) == Err(Errno::EPERM);
             // Of -1 Linux does not tell that it was not permitted.
             if is_denied && pgid != EVERYBODY {
                 denied += 1;

@@ -52,7 +52,7 @@ impl ProcTable {
                 let request = SignalRequest { signal, info, sender };
                 self.kill_as(Some(token), target, request);
             }
-            None => self.reply_now(token, Err(Errno::SRCH)),
+            None => self.reply_now(token, Err(Errno::ESRCH)),
         }
         self.finish();
     }
@@ -87,7 +87,7 @@ impl ProcTable {
     fn kill_as(&mut self, token: Option<Token>, target: KillTarget, request: SignalRequest) {
         if request.signal > SIGNAL_MAX {
             if let Some(token) = token {
-                self.reply_now(token, Err(Errno::INVAL));
+                self.reply_now(token, Err(Errno::EINVAL));
             }
             return;
         }
@@ -138,7 +138,7 @@ impl ProcTable {
     fn kill_init(&mut self, token: Option<Token>, request: SignalRequest) {
         let Some(token) = token else { return };
         let may = request.sender.is_privileged;
-        self.reply_now(token, if may { Ok(Answer::Done) } else { Err(Errno::PERM) });
+        self.reply_now(token, if may { Ok(Answer::Done) } else { Err(Errno::EPERM) });
     }
 
     /// Delivers a signal and answers its sender, unless the host has to say first whether it has room.
@@ -164,7 +164,7 @@ impl ProcTable {
     /// The host has been given a signal that somebody awaits. Without room for it (`RLIMIT_SIGPENDING`) he gets `EAGAIN`.
     pub fn signal_was_queued(&mut self, now: Duration, awaited_by: ReturnTo, had_room: bool) {
         self.begin(now);
-        self.send_reply(awaited_by, if had_room { Ok(Answer::Done) } else { Err(Errno::AGAIN) });
+        self.send_reply(awaited_by, if had_room { Ok(Answer::Done) } else { Err(Errno::EAGAIN) });
         self.finish();
     }
 
@@ -189,12 +189,12 @@ impl ProcTable {
         request: &SignalRequest,
         operation: Option<ReturnTo>,
     ) -> Result<(), Errno> {
-        let process = self.processes.get_mut(&pid).ok_or(Errno::SRCH)?;
+        let process = self.processes.get_mut(&pid).ok_or(Errno::ESRCH)?;
         check_permission((pid, process), request)?;
         let whom = thread;
         let thread = thread.filter(|thread| *thread != pid);
         if thread.is_some_and(|thread| !process.threads.contains(&thread)) {
-            return Err(Errno::SRCH);
+            return Err(Errno::ESRCH);
         }
         if request.signal == 0 || process.is_zombie() {
             return Ok(());
@@ -221,7 +221,7 @@ impl ProcTable {
         let Some(host) = process.host else { return Ok(()) };
         let target = match thread {
             None => HostTarget::Process(host),
-            Some(thread) => self.to_host(thread).ok_or(Errno::SRCH)?,
+            Some(thread) => self.to_host(thread).ok_or(Errno::ESRCH)?,
         };
         // tgkill to the first thread is for that thread alone, whose host number is the process's.
         let is_for_thread = whom.is_some() || request.info == SignalInfo::Thread;
@@ -265,13 +265,13 @@ impl ProcTable {
         request: &SignalRequest,
         operation: Option<ReturnTo>,
     ) -> Result<(), Errno> {
-        let process = self.processes.get_mut(&pid).ok_or(Errno::SRCH)?;
+        let process = self.processes.get_mut(&pid).ok_or(Errno::ESRCH)?;
         if process.has_enough_of(request.signal, thread) {
             return Ok(());
         }
         let signals = process.held.iter().filter(|held| is_signal(held)).count();
         if signals >= limits::HELD_MAX {
-            return Err(Errno::AGAIN);
+            return Err(Errno::EAGAIN);
         }
         // It is permitted already, whatever users the next image has: the fabric forwards it, and a
         // thread that does not come along leaves it to the process.
@@ -332,7 +332,7 @@ pub(crate) fn check_permission(
     request: &SignalRequest,
 ) -> Result<(), Errno> {
     if request.signal > SIGNAL_MAX {
-        return Err(Errno::INVAL);
+        return Err(Errno::EINVAL);
     }
     let (sender, target) = (&request.sender, &process.credentials);
     let same_user =
@@ -342,7 +342,7 @@ pub(crate) fn check_permission(
         // Its threads may be different users.
         || sender.pid == Some(pid)
         || (request.signal == SIGCONT && sender.sid == Some(process.sid));
-    if may { Ok(()) } else { Err(Errno::PERM) }
+    if may { Ok(()) } else { Err(Errno::EPERM) }
 }
 
 /// Whether a signal is refused where too many wait (sigqueue(3)); others lose what they carry at most.

@@ -93,7 +93,7 @@ impl ProcTable {
             ProcessBody::Regroup { reply, .. }
                 if self.processes.get(&pid).is_some_and(|process| !process.keeps_threads()) =>
             {
-                self.send_reply(reply, Err(Errno::ACCES));
+                self.send_reply(reply, Err(Errno::EACCES));
             }
             body => {
                 if let Some(process) = self.processes.get_mut(&pid)
@@ -140,7 +140,7 @@ impl ProcTable {
             Question::Exec { .. } if process.has_execed || process.is_zombie() => Answer::Done,
             Question::Exec { waits: true } => return self.keep_watcher(pid, EXEC_WATCH, reply),
             Question::Lives if process.is_zombie() => {
-                return self.send_reply(reply, Err(Errno::SRCH));
+                return self.send_reply(reply, Err(Errno::ESRCH));
             }
             Question::Lives => Answer::Done,
             Question::Group => Answer::Pid(process.pgid),
@@ -177,11 +177,11 @@ impl ProcTable {
         use ProcMessage as M;
         match message {
             M::ToProcess { pid, body, .. } => self.undeliverable_body(pid, body),
-            M::MayJoin { reply, .. } => self.send_reply(reply, Err(Errno::PERM)),
+            M::MayJoin { reply, .. } => self.send_reply(reply, Err(Errno::EPERM)),
             M::MayLead { reply, .. } => self.send_reply(reply, Ok(Answer::Done)),
-            M::AskSession { reply, .. } => self.send_reply(reply, Err(Errno::SRCH)),
+            M::AskSession { reply, .. } => self.send_reply(reply, Err(Errno::ESRCH)),
             M::SignalGroup { reply: Some(reply), .. } => {
-                self.send_reply(reply, Err(Errno::SRCH));
+                self.send_reply(reply, Err(Errno::ESRCH));
             }
             claim @ M::Claim { .. } => self.claim_block(claim),
             _ => {}
@@ -193,11 +193,11 @@ impl ProcTable {
             ProcessBody::Signal { asker: SignalAsker::Waits(reply), .. } => {
                 // A number that is still held is a zombie's.
                 let is_held = matches!(self.numbers.place(pid), Place::Lost { claimed: true });
-                let result = if is_held { Ok(Answer::Done) } else { Err(Errno::SRCH) };
+                let result = if is_held { Ok(Answer::Done) } else { Err(Errno::ESRCH) };
                 self.send_reply(reply, result);
             }
             ProcessBody::Ask { reply, .. } | ProcessBody::Regroup { reply, .. } => {
-                self.send_reply(reply, Err(Errno::SRCH));
+                self.send_reply(reply, Err(Errno::ESRCH));
             }
             ProcessBody::ChildChanged { child, node, change, .. } => {
                 self.disown(pid, child, node, matches!(change, ChildChange::Ended { .. }));

@@ -185,11 +185,11 @@ impl ProcTable {
                 || !record.threads.iter().all(is_free)
                 || !all.all(|tid| numbers.insert(*tid))
             {
-                return Err(Errno::PROTO);
+                return Err(Errno::EPROTO);
             }
         }
         if !self.threads.has_room(numbers.len() - records.len()) {
-            return Err(Errno::AGAIN);
+            return Err(Errno::EAGAIN);
         }
         for record in records {
             self.adopt_one_moving(from, record);

@@ -80,7 +80,7 @@ impl ProcTable {
     /// Opens an operation, or answers the driver `EAGAIN` if there are too many.
     pub(crate) fn open_operation(&mut self, then: Then) -> Option<ReturnTo> {
         if self.operations.len() >= limits::OPERATIONS_MAX {
-            self.conclude(then, Err(Errno::AGAIN));
+            self.conclude(then, Err(Errno::EAGAIN));
             return None;
         }
         let reply = self.new_token();
@@ -164,7 +164,7 @@ impl ProcTable {
             }
         }
         while let Some((_, operation)) = take_due(&mut self.operations.overdue, self.now) {
-            self.conclude(operation.then, Err(Errno::SRCH));
+            self.conclude(operation.then, Err(Errno::ESRCH));
         }
         self.ask_again();
     }

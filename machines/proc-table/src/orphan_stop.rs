@@ -38,7 +38,7 @@ impl ProcTable {
         else {
             return;
         };
-        if result == Err(Errno::IO) {
+        if result == Err(Errno::EIO) {
             // It is here, and the fabric may.
             let _ = self.deliver_signal(pid, &SignalRequest::of_fabric(SIGCONT));
         } else {

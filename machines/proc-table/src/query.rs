@@ -48,7 +48,7 @@ impl ProcTable {
     fn watch(&mut self, now: Duration, token: Token, pid: Pid, question: Question) {
         self.begin(now);
         if pid == Pid::INIT {
-            self.reply_now(token, Err(Errno::SRCH));
+            self.reply_now(token, Err(Errno::ESRCH));
         } else if let Some(reply) = self.open_operation(Then::Watch(token)) {
             self.send_process(pid, None, ProcessBody::Ask { question, reply });
         }
@@ -65,7 +65,7 @@ impl ProcTable {
         self.begin(now);
         if pid == Pid::INIT {
             // No program runs as process 1, on no node.
-            self.reply_now(token, Err(Errno::SRCH));
+            self.reply_now(token, Err(Errno::ESRCH));
         } else if let Some(reply) = self.open_operation(Then::Tell(token)) {
             self.send_process(pid, None, ProcessBody::Ask { question, reply });
         }

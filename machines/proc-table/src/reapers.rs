@@ -63,7 +63,7 @@ impl ProcTable {
     /// `ESRCH`.
     pub fn set_subreaper(&mut self, now: Duration, pid: Pid, is_one: bool) -> Result<(), Errno> {
         self.begin(now);
-        let process = self.processes.get_mut(&pid).ok_or(Errno::SRCH)?;
+        let process = self.processes.get_mut(&pid).ok_or(Errno::ESRCH)?;
         if core::mem::replace(&mut process.is_subreaper, is_one) != is_one {
             process.version += 1;
             self.tell_children_of_parent(pid);

@@ -105,7 +105,7 @@ impl ProcTable {
         terminal: Option<ObjectId>,
     ) -> Result<(), Errno> {
         self.begin(now);
-        let family = Family::of(&records).ok_or(Errno::PROTO)?;
+        let family = Family::of(&records).ok_or(Errno::EPROTO)?;
         self.check_revived(&family, &records)?;
         let mut revived = Vec::new();
         for record in records {
@@ -158,12 +158,12 @@ impl ProcTable {
                         && numbers.insert(*number)
                 });
             if !is_sound {
-                return Err(Errno::PROTO);
+                return Err(Errno::EPROTO);
             }
         }
         let has_room = self.processes.len() + processes <= limits::PROCESSES_MAX
             && self.threads.has_room(threads);
-        if has_room { Ok(()) } else { Err(Errno::AGAIN) }
+        if has_room { Ok(()) } else { Err(Errno::EAGAIN) }
     }
 
     fn revive_one(&mut self, family: &Family, record: ProcessRecord, terminal: Option<ObjectId>) {

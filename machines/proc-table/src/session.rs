@@ -13,10 +13,10 @@ impl ProcTable {
     pub fn setsid(&mut self, now: Duration, token: Token, caller: Pid) {
         self.begin(now);
         match self.processes.get_mut(&caller) {
-            None => self.reply_now(token, Err(Errno::SRCH)),
-            Some(process) if process.pgid == caller => self.reply_now(token, Err(Errno::PERM)),
+            None => self.reply_now(token, Err(Errno::ESRCH)),
+            Some(process) if process.pgid == caller => self.reply_now(token, Err(Errno::EPERM)),
             Some(process) if process.is_joining || process.leaving.is_some() => {
-                self.reply_now(token, Err(Errno::BUSY));
+                self.reply_now(token, Err(Errno::EBUSY));
             }
             Some(process) => {
                 process.is_joining = true;
@@ -33,7 +33,7 @@ impl ProcTable {
             return;
         }
         let may = self.numbers.group(pid).is_none();
-        self.send_reply(reply, if may { Ok(Answer::Done) } else { Err(Errno::PERM) });
+        self.send_reply(reply, if may { Ok(Answer::Done) } else { Err(Errno::EPERM) });
     }
 
     pub(crate) fn conclude_lead(&mut self, pid: Pid, token: Token, result: Result<Answer, Errno>) {
@@ -43,8 +43,8 @@ impl ProcTable {
                 self.lead_session(pid);
                 Ok(Answer::Pid(pid))
             }
-            Ok(_) => Err(Errno::SRCH),
-            Err(Errno::SRCH) => Err(Errno::AGAIN),
+            Ok(_) => Err(Errno::ESRCH),
+            Err(Errno::ESRCH) => Err(Errno::EAGAIN),
             Err(error) => Err(error),
         };
         self.reply_now(token, result);

@@ -69,16 +69,16 @@ impl ProcTable {
     /// `ESRCH`; `EAGAIN` if the process is leaving, or TIDs or entries have run out.
     pub fn thread_prepare(&mut self, now: Duration, pid: Pid) -> Result<Pid, Errno> {
         self.begin(now);
-        let process = self.processes.get(&pid).ok_or(Errno::SRCH)?;
+        let process = self.processes.get(&pid).ok_or(Errno::ESRCH)?;
         if process.is_zombie() {
-            return Err(Errno::SRCH);
+            return Err(Errno::ESRCH);
         }
         if process.leaving.is_some() || self.threads.by_tid.len() >= limits::THREADS_MAX {
-            return Err(Errno::AGAIN);
+            return Err(Errno::EAGAIN);
         }
         let tid = self.allocate_thread(pid);
         self.finish();
-        let tid = tid.ok_or(Errno::AGAIN)?;
+        let tid = tid.ok_or(Errno::EAGAIN)?;
         self.threads.insert(tid, pid);
         if let Some(process) = self.processes.get_mut(&pid) {
             process.threads.insert(tid);
@@ -93,9 +93,9 @@ impl ProcTable {
     /// `ESRCH` if there is no such thread; `EPROTO` if it has a host number already.
     pub fn thread_bound(&mut self, now: Duration, tid: Pid, host_tid: u32) -> Result<(), Errno> {
         self.begin(now);
-        let thread = self.threads.by_tid.get_mut(&tid).ok_or(Errno::SRCH)?;
+        let thread = self.threads.by_tid.get_mut(&tid).ok_or(Errno::ESRCH)?;
         if thread.host.is_some() {
-            return Err(Errno::PROTO);
+            return Err(Errno::EPROTO);
         }
         thread.host = Some(host_tid);
         if let Some(stale) = self.threads.by_host.insert(host_tid, tid)

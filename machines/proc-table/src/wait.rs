@@ -69,7 +69,7 @@ impl ProcTable {
         options: WaitOptions,
     ) -> Result<WaitOutcome, Errno> {
         self.begin(now);
-        let process = self.processes.get(&parent).ok_or(Errno::SRCH)?;
+        let process = self.processes.get(&parent).ok_or(Errno::ESRCH)?;
         let bound = if let WaitFor::Child(pid) = which { Included(pid) } else { Unbounded };
         let lives = |tid: &Pid| *tid == parent || process.threads.contains(tid);
         let is_own = |child: &Child| {
@@ -84,7 +84,7 @@ impl ProcTable {
                 && is_own(child)
         };
         if !process.children.range((bound, bound)).any(|(pid, child)| is_meant(pid, child)) {
-            return Err(Errno::CHILD);
+            return Err(Errno::ECHILD);
         }
         let found = process
             .children

@@ -272,7 +272,7 @@ fn a_family_comes_back_with_its_groups_and_zombies() {
     }
     let back = &mut fabric.0[1];
     assert_eq!(back.revive(NOW, vec![records[1].clone()], None), Ok(()), "alone it is a root");
-    assert_eq!(back.revive(NOW, records.clone(), None), Err(Errno::PROTO), "one is here");
+    assert_eq!(back.revive(NOW, records.clone(), None), Err(Errno::EPROTO), "one is here");
     let mut fabric = Fabric::new();
     for pid in [shell, one, two, below] {
         assert_eq!(fabric.claim(2, pid, &[pid]), [Ok(Answer::Done)]);
@@ -283,11 +283,11 @@ fn a_family_comes_back_with_its_groups_and_zombies() {
     for (of, stray) in [(0, shell), (2, shell), (2, two), (2, below), (2, one), (0, below)] {
         let mut forged = records.clone();
         forged[of].children.push((stray, running.clone()));
-        assert_eq!(back.revive(NOW, forged, None), Err(Errno::PROTO), "{stray} in record {of}");
+        assert_eq!(back.revive(NOW, forged, None), Err(Errno::EPROTO), "{stray} in record {of}");
     }
     let mut forged = records.clone();
     forged[2].death_signal = 200;
-    assert_eq!(back.revive(NOW, forged, None), Err(Errno::PROTO), "no such signal");
+    assert_eq!(back.revive(NOW, forged, None), Err(Errno::EPROTO), "no such signal");
     back.revive(NOW, records, None).expect("all that they need is there");
     for (pid, host) in [(shell, 200), (two, 201), (below, 202)] {
         back.bind_host(NOW, pid, host).expect("it starts");

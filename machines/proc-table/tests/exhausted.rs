@@ -27,8 +27,8 @@ fn a_fork_is_refused_until_there_are_further_numbers() {
     }
     let numbers: Vec<u32> = given.iter().map(|pid| pid.get()).collect();
     assert_eq!(numbers, Vec::from_iter(2..BLOCK_PIDS));
-    assert_eq!(table.fork(NOW, parents[0], SIGCHLD), Err(Errno::AGAIN));
-    assert_eq!(table.spawn_root(NOW, RootSpec::default()), Err(Errno::AGAIN));
+    assert_eq!(table.fork(NOW, parents[0], SIGCHLD), Err(Errno::EAGAIN));
+    assert_eq!(table.spawn_root(NOW, RootSpec::default()), Err(Errno::EAGAIN));
     table.check_invariants().expect("nothing is half made");
 
     table.grant_within(0..2);

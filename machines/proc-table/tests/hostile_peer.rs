@@ -209,7 +209,7 @@ fn to_home() -> impl Strategy<Value = ProcMessage> {
         pid().prop_map(move |pgid| ProcMessage::MembersTerminalLost { pgid, terminal }),
         (any::<u64>(), pid())
             .prop_map(|(token, pid)| ProcMessage::Reply { token, result: Ok(Answer::Pid(pid)) }),
-        (0_u64..4).prop_map(|token| ProcMessage::Reply { token, result: Err(Errno::SRCH) }),
+        (0_u64..4).prop_map(|token| ProcMessage::Reply { token, result: Err(Errno::ESRCH) }),
     ]
 }
 

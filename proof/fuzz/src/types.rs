@@ -26,20 +26,19 @@ decodable! {
         CheckpointWord
     }
     wire::files: {
-        Errno Name NamePart Kind Time Attr Caller SetTime SetAttr OpenMode RenameMode FileRequest
+        Name NamePart Kind Time Attr Caller SetTime SetAttr OpenMode RenameMode FileRequest
         Dirent Statfs Lease FileReply FileAnswer Recall Change Reclaim Once OwnDirectory Offer HandedEntry HandedInode Guess Fetched FileCall FileNotice
         OwnFile FileLease Opening Room Spot Happening News Requester Sighting Heritage Engine StraightRead Whereabouts
     }
     wire::frame: { Lane Hello }
     wire::joining: { JoinQuestion JoinAnswer NodePlace JoinRefusal GuestRequest }
-    wire: { Topic }
+    wire: { Errno Topic }
     wire::load: { LoadEntry Coordinate LoadMessage Probe Probed }
     wire::locks: { LockOwner LockKind Lock LockWish LockCall LockReply LockNotice }
     wire::memory: { MemoryCall MemoryAnswer MemoryNotice LastPage }
     wire::mounts: { Source Mark Volume VolumeTable VolumeRefusal MountsCall MountsReply }
     wire::names: { NameCall PortNews NodePorts NameReply NameMessage Datagram Connection }
     wire::processes: { ProcessesMessage ProcessesCall Keeper HaltedSocket SpreadMemory ThreadQuestion Kin StartStep ProcessesAnswer }
-    wire::processes::errno: { Errno }
     wire::processes::image: {
         ExecImage Treatment DescriptorImage Signalling DescriptorKind TimerState EpollMember RemoteKind RemoteCallRequest
         CallContext CallerJob CallArguments FileRights Place User CallOutcome CallExtra Readiness

@@ -254,7 +254,7 @@ impl World {
             match self.with(node, |table, now| table.wait(now, pid, WaitFor::Any, WAIT)) {
                 Ok(WaitOutcome::Found(found)) => self.truths.reported(pid, &found),
                 Ok(WaitOutcome::NotYet) => return false,
-                Err(Errno::CHILD) => {
+                Err(Errno::ECHILD) => {
                     assert_eq!(
                         self.truths.children(pid),
                         [],

@@ -9,7 +9,6 @@
 //! longer than [`HEADER_BYTES_MAX`], a payload never longer than [`PAYLOAD_BYTES_MAX`].
 
 mod delegation;
-mod errno;
 mod naming;
 mod news;
 mod prefetch;
@@ -17,8 +16,8 @@ mod rights;
 mod straight;
 mod succession;
 
+pub use crate::Errno;
 pub use delegation::*;
-pub use errno::*;
 pub use news::*;
 pub use prefetch::*;
 pub use rights::*;

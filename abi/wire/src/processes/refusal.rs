@@ -349,7 +349,7 @@ mod tests {
             Refusal::TooManyMoves,
             Refusal::TargetFull,
             Refusal::LittleMemory { needed_mib: 300, free_mib: 200 },
-            Refusal::Host { errno: Errno::IO, doing: text() },
+            Refusal::Host { errno: Errno::EIO, doing: text() },
             Refusal::TooSlow,
             Refusal::TargetDied,
             Refusal::LostPages,

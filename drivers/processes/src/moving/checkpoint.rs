@@ -102,7 +102,7 @@ impl Checkpoint {
                 };
             }
             let chunk = self.receiver.recv().await.ok_or(Refusal::Host {
-                errno: Errno::HOSTUNREACH,
+                errno: Errno::EHOSTUNREACH,
                 doing: "asking its node for the image".into(),
             })?;
             self.receiver.consumed(chunk.len());
@@ -163,7 +163,7 @@ impl Asker {
 }
 
 fn left() -> Refusal {
-    Refusal::Host { errno: Errno::IO, doing: "sending the image".into() }
+    Refusal::Host { errno: Errno::EIO, doing: "sending the image".into() }
 }
 
 impl Node {

@@ -398,7 +398,7 @@ fn has_many_descriptors(host_pid: u32) -> bool {
 /// What the host does not find any more has ended, whatever was tried with it.
 pub(super) fn gone_is_ended(refusal: Refusal) -> Refusal {
     match refusal {
-        Refusal::Host { errno: Errno::SRCH, .. } | Refusal::NoSuchProcess => Refusal::Ended,
+        Refusal::Host { errno: Errno::ESRCH, .. } | Refusal::NoSuchProcess => Refusal::Ended,
         refusal => refusal,
     }
 }

@@ -134,7 +134,7 @@ impl Node {
             Ok(_) => Some(Err(Refusal::Protocol)),
             Err(error) => {
                 let doing = Refusal::text(&format!("asking {at} to move it ({error})"));
-                Some(Err(Refusal::Host { errno: Errno::HOSTUNREACH, doing }))
+                Some(Err(Refusal::Host { errno: Errno::EHOSTUNREACH, doing }))
             }
         }
     }

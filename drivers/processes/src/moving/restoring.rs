@@ -297,7 +297,7 @@ fn users_of(record: &ProcessRecord) -> Vec<u32> {
 }
 
 fn no_room() -> Refusal {
-    Refusal::Host { errno: Errno::AGAIN, doing: "counting it for `dunix limit`".into() }
+    Refusal::Host { errno: Errno::EAGAIN, doing: "counting it for `dunix limit`".into() }
 }
 
 fn given(description: Description, spec: &RestoreSpec) -> Result<Given, Refusal> {
@@ -415,7 +415,7 @@ impl Node {
                     tokio::time::sleep(FREED_PAUSE).await;
                 }
                 Ok(Ok(Answer::Pid(pid))) => return Err(Refusal::NumberInUse { pid }),
-                Ok(Err(Errno::SRCH)) => {
+                Ok(Err(Errno::ESRCH)) => {
                     // It may have been given all the same.
                     claimed.numbers.extend(group);
                     return Err(Refusal::NodeNotLive);

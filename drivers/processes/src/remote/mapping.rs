@@ -74,7 +74,7 @@ impl Node {
                 let SpreadMemory { object, name, bytes } = memory;
                 Ok(self.shared.join(object, &name, bytes).await.ok())
             }
-            Ok(Ok(ProcessesAnswer::Shared(Err(dunix_wire::processes::Errno::ACCES)))) => {
+            Ok(Ok(ProcessesAnswer::Shared(Err(dunix_wire::processes::Errno::EACCES)))) => {
                 Err(Errno::ACCESS)
             }
             _ => Ok(None),

@@ -281,8 +281,9 @@ impl Handler for MeshFace {
             }
             // Its namespace is its own kernel's, whatever number one has here.
             ProcessesCall::Take(wish) if wish.asker.own_users.is_some() => {
-                reply
-                    .send(encode(&ProcessesAnswer::Taken(Err(dunix_wire::processes::Errno::PERM))));
+                reply.send(encode(&ProcessesAnswer::Taken(Err(
+                    dunix_wire::processes::Errno::EPERM,
+                ))));
             }
             ProcessesCall::Take(wish) => {
                 let node = node.clone();
