@@ -2,6 +2,7 @@
 
 use crate::rig::{Keys, Link, Machine, disk};
 use crate::{UP, start, start_with_fault, up};
+use dunix_scenarios::volume_bytes_received;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use std::{
     io::{BufRead, BufReader, Write},
@@ -321,12 +322,7 @@ fn who_has_a_shared_directory_reads_there() {
     two.dunix(&create);
     one.dunix(&["run", "--", "mkdir", "/data"]);
     one.dunix(&["volume", "mount", "data", "/data"]);
-    let received = || -> usize {
-        let metrics = one.dunix(&["metrics", "--node", "n1"]);
-        let rows = metrics.lines().filter(|row| row.starts_with("dunix_message_bytes_total"));
-        let counts = rows.filter_map(|row| row.split_once(r#""volumes",direction="received"} "#));
-        counts.map(|(_, count)| count.parse::<usize>().expect("a number")).sum()
-    };
+    let received = || volume_bytes_received(&one.dunix(&["metrics", "--node", "n1"]));
     let (mut reader, mut writer) = (Job::on(&one, "n1"), Job::on(&one, "n2"));
     let sum = reader.does("cd /data; cksum < before");
     let asked = received();

@@ -2,6 +2,7 @@
 
 use super::volumes::{LONG, Mounted, done, everywhere, expect, use_as_the_tree, use_git};
 use dunix_conformance::{Lab, Scenario, Scratch, Verdict, run_within};
+use dunix_scenarios::volume_bytes_received;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::{
     fs,
@@ -170,9 +171,11 @@ fn read_straight(lab: &Lab, path: &str, sum: &str) -> Verdict {
             ["run", "--node", node, "--", "env", "DUNIX_PLACE=local", "sh", "-euc", &script];
         run_within(&mut lab.command(&words), LIMIT).map(|outcome| outcome.stdout)
     };
-    let before = received_of_volumes(lab, "n3")?;
+    let received =
+        || lab.dunix(&["metrics", "--node", "n3"]).map(|it| volume_bytes_received(&it.stdout));
+    let before = received()?;
     expect(&on("n3", "")?, sum)?;
-    let bytes = received_of_volumes(lab, "n3")? - before;
+    let bytes = received()? - before;
     if !(1..400_000).contains(&bytes) {
         return Err(format!("{bytes} bytes have come from the volume's node"));
     }
@@ -183,16 +186,6 @@ fn read_straight(lab: &Lab, path: &str, sum: &str) -> Verdict {
         expect(&on("n3", "")?, &wanted)?;
     }
     Ok(())
-}
-
-/// Bytes of messages about volumes that a node has got.
-fn received_of_volumes(lab: &Lab, node: &str) -> Result<u64, String> {
-    let metrics = lab.dunix(&["metrics", "--node", node])?.stdout;
-    let count = |row: &str| {
-        let labels = row.strip_prefix("dunix_message_bytes_total")?;
-        labels.split_once(r#""volumes",direction="received"} "#)?.1.parse::<u64>().ok()
-    };
-    Ok(metrics.lines().filter_map(count).sum())
 }
 
 fn a_volume_fails_without_its_steward(lab: &Lab) -> Verdict {
