@@ -82,7 +82,7 @@ def spent():
 
 def waits():
     told, telling = os.pipe()
-    pid = child(lambda: (os.read(told, 1), time.sleep(.2)))
+    pid = child(lambda: (os.read(told, 1), until_asleep(os.getppid())))
     fd = os.pidfd_open(pid)
     move()
     os.write(telling, b'.'), print(os.waitid(os.P_PIDFD, fd, os.WEXITED).si_status, flush=True)

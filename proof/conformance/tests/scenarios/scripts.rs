@@ -267,7 +267,7 @@ cc -o p p.c && ./p";
     /// kill(2): signal 0 and a process that is gone.
     kill_of_the_gone = "sleep 0 & p=$!; wait $p; kill -0 $p 2>&-; echo $?";
     /// kill(2): SIGSTOP and SIGCONT, seen by nobody but the stopped.
-    stop_and_continue = "sh -c 'sleep 0.3; exit 4' & kill -STOP $!; kill -CONT $!; wait $!; echo $?";
+    stop_and_continue = "sh -c 'until [ -e go ]; do sleep 0.01; done; exit 4' & kill -STOP $!; kill -CONT $!; : > go; wait $!; echo $?";
     /// trap and kill between shells on different nodes.
     handlers_are_called = "sh -c 'trap \"echo caught; exit 9\" USR1; echo ready > r; while :; do sleep 0.05; done' & p=$!; while ! test -s r; do sleep 0.05; done; kill -USR1 $p; wait $p; echo $?";
     /// wait(2): every child's own status, in any order.

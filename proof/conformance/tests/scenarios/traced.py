@@ -1,6 +1,6 @@
 """ptrace(2): what a tracer gains, and what one tracer's doings mean for others."""
 import ctypes, os, shutil, signal, struct, sys, threading, time
-from nodes import SHIM, become, ring
+from nodes import SHIM, become, ring, until_asleep
 
 LIBC, LONG = ctypes.CDLL(None, use_errno=True), ctypes.c_long
 LIBC.ptrace.restype = LONG
@@ -46,7 +46,7 @@ def spoilt():
         ptrace(TRACEME), os.kill(os.getpid(), signal.SIGSTOP)
     wait(pid := child(spoil)), os.kill(pid, 9), wait(pid)
     heard, saying = os.pipe()
-    pid = child(lambda: (os.setpgid(0, 0), child(lambda: (time.sleep(.2), os.write(saying, b'.'), signal.pause())), os.wait()))
+    pid = child(lambda: (os.setpgid(0, 0), child(lambda: (until_asleep(os.getppid()), os.write(saying, b'.'), signal.pause())), os.wait()))
     os.read(heard, 1), ptrace(ATTACH, pid), print(hex(wait(pid))), os.killpg(pid, 9)
 
 def groups():

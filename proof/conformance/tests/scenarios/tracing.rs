@@ -33,11 +33,18 @@ traces() { for trace in t.*; do plain $trace | paste -sd'|'; done | sort; }
     };
 }
 
+/// A script whose programs may include `asleep.h`.
+macro_rules! with_asleep {
+    ($($part:expr),+) => {
+        concat!("cat > asleep.h << 'END'\n", include_str!("../../../../guest/programs/asleep.h"), "END\n", $($part),+)
+    };
+}
+
 scripts! {
     /// ptrace(2) by itself: calls, results, signals, events, steps, attaching, the end of a tracer.
     traces_by_hand = concat!("cat > p.c << 'END'\n", include_str!("../../../../guest/programs/traces.c"), "\nEND\ncc -w -O1 -o p p.c && DUNIX_PLACE=local ./p; echo $?");
     /// Functions that a tracer calls in processes that wait.
-    functions_are_called = concat!("cat > p.c << 'END'\n", include_str!("../../../../guest/programs/lends.c"), "\nEND\ncc -w -O1 -o p p.c && DUNIX_PLACE=local ./p; echo $?");
+    functions_are_called = with_asleep!("cat > p.c << 'END'\n", include_str!("../../../../guest/programs/lends.c"), "\nEND\ncc -w -O1 -o p p.c && DUNIX_PLACE=local ./p; echo $?");
     /// LeakSanitizer stops a program's threads by a process that shares their memory and traces them.
     leaks_are_looked_for = concat!("cat > p.c << 'END'\n", include_str!("../../../../guest/programs/laid_out.c"), "\nEND\ncc -w -pthread -fsanitize=leak -o p p.c && setarch -R ./p; echo $?");
     /// One that is killed just as its tracer ends has an end for its parent all the same.
@@ -66,8 +73,9 @@ int main(void) {
 END
 cc -O1 -w -o p p.c && DUNIX_PLACE=local ./p"#;
     /// A tracer's signal gets there with any stop of a call that natively takes one.
-    signals_with_the_stop_of_a_call = r#"
+    signals_with_the_stop_of_a_call = with_asleep!(r#"
 cat > p.c << 'END'
+#include "asleep.h"
 #include <signal.h>
 #include <stdio.h>
 #include <sys/ptrace.h>
@@ -78,9 +86,9 @@ static void say(int number) { printf("signal %d\n", number); fflush(stdout); wri
 int main(void) {
     pipe(said), signal(SIGUSR1, say);
     pid_t child = fork();
-    if (!child) for (;;) sleep(1);
-    usleep(100000);
+    if (!child) for (write(said[1], "", 1);;) sleep(60);
     int status, stops = 0;
+    read(said[0], &status, 1), until_asleep(child);
     ptrace(PTRACE_SEIZE, child, 0, PTRACE_O_TRACESYSGOOD);
     for (int round = 0; round < 2; round++) {
         ptrace(PTRACE_INTERRUPT, child, 0, 0);
@@ -95,33 +103,27 @@ int main(void) {
         printf("%d\n", WSTOPSIG(status));
         fflush(stdout);
         ptrace(PTRACE_CONT, child, 0, WSTOPSIG(status));
-        read(said[0], &status, 1), usleep(100000);
+        read(said[0], &status, 1), until_asleep(child);
     }
     ptrace(PTRACE_DETACH, child, 0, SIGKILL);
     waitpid(child, &status, 0);
     printf("%d %d\n", stops, WTERMSIG(status));
 }
 END
-cc -O1 -w -o p p.c && ./p"#;
+cc -O1 -w -o p p.c && ./p"#);
     /// A signal that has ended a wait is delivered though the tracer, who was shown the end of that call only, detaches or ends.
-    signals_outlast_the_tracer = r#"
+    signals_outlast_the_tracer = with_asleep!(r#"
 cat > p.c << 'END'
+#include "asleep.h"
 #include <signal.h>
 #include <stdio.h>
 #include <sys/ptrace.h>
 #include <sys/wait.h>
 #include <unistd.h>
-static int sleeps(pid_t pid) {
-    char path[32], state = 0;
-    sprintf(path, "/proc/%d/stat", pid);
-    FILE *stat = fopen(path, "r");
-    fscanf(stat, "%*d %*s %c", &state), fclose(stat);
-    return state == 'S';
-}
 static int stops(pid_t pid) {
     for (;;) {
         usleep(50000);
-        int is_asleep = sleeps(pid);
+        int is_asleep = state_of(pid) == 'S';
         if (waitpid(pid, 0, WNOHANG)) return 1;
         if (is_asleep) return 0;
     }
@@ -131,7 +133,7 @@ int main(void) {
         pid_t traced = fork();
         if (!traced) sleep(10), _exit(0);
         if (!fork()) {
-            while (!sleeps(traced)) usleep(1000);
+            until_asleep(traced);
             ptrace(PTRACE_SEIZE, traced, 0, PTRACE_O_TRACESYSGOOD), ptrace(PTRACE_INTERRUPT, traced, 0, 0), wait(0);
             do ptrace(PTRACE_SYSCALL, traced, 0, 0);
             while (stops(traced));
@@ -143,7 +145,7 @@ int main(void) {
     }
 }
 END
-cc -O1 -w -o p p.c && DUNIX_PLACE=local ./p"#;
+cc -O1 -w -o p p.c && DUNIX_PLACE=local ./p"#);
     /// `PTRACE_ARCH_PRCTL`, by which gdbserver finds a thread's own data.
     bases_of_threads = r#"
 cat > p.c << 'END'
