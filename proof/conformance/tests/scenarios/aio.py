@@ -1,7 +1,7 @@
 # Contexts of io_setup(2) in a process that moves. `python3 p.py CASE`
-import ctypes, os, select, signal, struct, subprocess, sys, tempfile, threading
+import ctypes, os, select, signal, struct, sys, tempfile, threading
 from ctypes import addressof, c_long, create_string_buffer as room
-from nodes import IS_FABRIC, away, move, next_node, until_asleep
+from nodes import away, move, stays, until_asleep
 
 SETUP, DESTROY, GETEVENTS, SUBMIT = range(206, 210)
 READ, WRITE, POLL = 0, 1, 5
@@ -26,12 +26,6 @@ def submit(context, number, fd, command=WRITE, counter=0):
 def events(context, least):
     count = call(GETEVENTS, context, least, 64, found := room(64 * 32), struct.pack("2q", 20, 0))
     return list(struct.iter_unpack("Q8xq8x", found[: 32 * count]))
-
-
-def stays(why):
-    if IS_FABRIC:
-        asked = subprocess.run([os.environ["DUNIX"], "move", str(os.getpid()), next_node("self")], capture_output=True)
-        assert asked.returncode == 1 and why in asked.stderr, asked
 
 
 def unread():

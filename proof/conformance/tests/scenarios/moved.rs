@@ -25,6 +25,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("roots_descriptors_signal_anybody", |lab| remembered(lab, "named")),
     Scenario::new("memory_stays_gone_after_any_exec", |lab| remembered(lab, "former")),
     Scenario::new("set_uid_programs_move_with_files_of_proc", |lab| remembered(lab, "privileged")),
+    Scenario::new("older_files_of_proc_hold_set_uid_programs", |lab| remembered(lab, "older")),
     Scenario::new("owners_miss_nothing_while_they_move", |lab| remembered(lab, "meanwhile")),
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
     Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
@@ -380,6 +381,10 @@ def move(pid=os.getpid(), **how):
     asked = subprocess.run([os.environ['DUNIX'], 'move', str(pid), to], stdout=subprocess.DEVNULL, **how)
     # The fabric may have been faster: it moves busy processes by itself.
     if asked.returncode and node(pid) != to: asked.check_returncode()
+def stays(why, pid=os.getpid()):
+    if not IS_FABRIC: return
+    asked = subprocess.run([os.environ['DUNIX'], 'move', str(pid), next_node(pid)], capture_output=True)
+    assert asked.returncode == 1 and why in asked.stderr, asked
 @contextlib.contextmanager
 def away():
     '''Leaves all descriptors behind, with a child.'''

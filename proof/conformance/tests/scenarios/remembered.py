@@ -1,7 +1,7 @@
 """What a kernel keeps with the rights of who has made it gets no others by a move."""
 import contextlib, mmap, os, shutil, signal, socket, subprocess, sys, tempfile, threading, time
 from fcntl import F_GETOWN, F_RDLCK, F_SETFL, F_SETLEASE, F_SETOWN, F_SETSIG, fcntl
-from nodes import USER, become, move, outcome
+from nodes import USER, become, move, outcome, stays
 from signal import SIGUSR1, SIGUSR2
 
 signal.pthread_sigmask(signal.SIG_BLOCK, [SIGUSR1, SIGUSR2])
@@ -86,6 +86,15 @@ def privileged():
     script = "exec 3</proc/self/limits; echo; read a; read a b <&3; echo $a"
     child = subprocess.Popen([copy, "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     child.stdout.readline(), move(child.pid), print(child.communicate(b"\n"))
+
+def older():
+    """proc(5): nor does `maps` show a set-uid program to who has opened it before. That one stays until it has closed it."""
+    os.chmod(folder, 0o755), os.chmod(copy := shutil.copy(shutil.which("sh"), folder), 0o4755)
+    script = 'echo; read a; read a <&3; exec 3<&-; echo "[$a]"; read a'
+    words = ["sh", "-c", 'exec "$@" 3</proc/self/maps', "sh", copy, "-pc", script]
+    child = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, preexec_fn=become)
+    child.stdout.readline(), stays(b"older than its privileges", child.pid), child.stdin.write(b"\n")
+    print(child.stdout.readline()), move(child.pid), child.communicate(b"\n")
 
 def meanwhile():
     """No signal is lost for what comes while the owner is on his way."""
