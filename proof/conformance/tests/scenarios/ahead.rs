@@ -6,6 +6,8 @@ use dunix_conformance::{Lab, Scenario, Verdict, amount, until};
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { lacks, ..Scenario::new("safe_moves_copy_ahead", safe_moves_copy_ahead) },
     Scenario { lacks, ..Scenario::new("large_memory_goes_ahead", large_memory_goes_ahead) },
+    Scenario { lacks, ..Scenario::new("nothing_goes_ahead_of_aio", nothing_goes_ahead_of_aio) },
+    Scenario { lacks, ..Scenario::new("aio_may_begin_meanwhile", aio_may_begin_meanwhile) },
     Scenario::new("who_writes_much_is_followed", who_writes_much_is_followed),
     Scenario::new("an_interrupted_move_is_cancelled", an_interrupted_move_is_cancelled),
 ];
@@ -16,6 +18,7 @@ const CHURNS: &str = concat!(
     include_str!("../programs/churns.c"),
     "END\ncc -O1 -o p p.c && exec ./p \"$@\""
 );
+const UNREAD: &str = include_str!("../programs/unread.py");
 /// Writes to each page of 600 MiB, again and again.
 const WRITES: &str = "
 import os, select
@@ -69,6 +72,20 @@ fn large_memory_goes_ahead(lab: &Lab) -> Verdict {
     move_around(lab, &program, (&[], amount(1, 2)), |[ahead, before, after]| {
         ahead >= 600 * MIB && before < 64 * MIB && after == 0
     })
+}
+
+/// What requests of io_submit(2) write may go unnoticed.
+fn nothing_goes_ahead_of_aio(lab: &Lab) -> Verdict {
+    let program = ["python3", "-c", UNREAD, "16"];
+    move_around(lab, &program, (&["--safe"], 1), |[ahead, before, after]| {
+        ahead == 0 && before >= 16 * MIB && after == 0
+    })
+}
+
+/// It makes its context when it sees that its writes are tracked. How much has gone ahead by then is open.
+fn aio_may_begin_meanwhile(lab: &Lab) -> Verdict {
+    let program = ["python3", "-c", UNREAD, "16", "late"];
+    move_around(lab, &program, (&["--safe"], 1), |[_, _, after]| after == 0)
 }
 
 fn who_writes_much_is_followed(lab: &Lab) -> Verdict {

@@ -16,6 +16,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_process_comes_back_as_it_was", a_process_comes_back_as_it_was),
     Scenario::new("a_stopped_process_comes_back_with_its_threads", stopped_with_threads),
     Scenario::new("its_own_pipe_comes_back", its_own_pipe_comes_back),
+    Scenario::new("unread_events_of_aio_come_back", unread_events_of_aio_come_back),
     Scenario::new("a_tree_comes_back_with_its_pipes", a_tree_comes_back_with_its_pipes),
     Scenario::new("a_pipeline_over_nodes_comes_back", a_pipeline_over_nodes_comes_back),
     Scenario::new("pipes_over_nodes_may_be_refused", pipes_over_nodes_may_be_refused),
@@ -237,6 +238,20 @@ print(*[os.read(r, 9) for r, w in kinds.values()], same, links, flush=True)
         expect("its status", back.end()?, 0)?;
     }
     Ok(())
+}
+
+/// io_setup(2): a context works on in who goes on, and in who comes back.
+fn unread_events_of_aio_come_back(lab: &Lab) -> Verdict {
+    const UNREAD: &str = include_str!("../programs/unread.py");
+    let has_all = |mut run: Run| -> Verdict {
+        expect("its events", run.ask("")?.as_str(), "nothing was lost")?;
+        expect("its status", run.end()?, 0)
+    };
+    let image = Image::new(lab, "aio");
+    let run = Run::start(lab, &["run", "--node", "n1", "--", "python3", "-c", UNREAD, "1"])?;
+    done("dunix checkpoint", lab.dunix(&["checkpoint", &run.pid, image.path()])?)?;
+    has_all(run)?;
+    has_all(Run::spawn(lab, &["restore", "--node", "n2", image.path()])?)
 }
 
 /// Says its number; when it is continued, what it hears of its child; and ends with a line.
