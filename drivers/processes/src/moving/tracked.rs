@@ -10,6 +10,7 @@
 
 use super::Made;
 use super::draft::{Laid, is_plain};
+use super::freeze::Frozen;
 use super::mappings::USER_END;
 use super::pager::{Incoming, PageSource, send};
 use super::pages::Sink;
@@ -76,6 +77,11 @@ impl Tracked {
     pub(super) fn end(&self) {
         lock(&self.fault).take();
     }
+}
+
+/// Refuses who has a context of io_setup(2): what io_submit(2) has begun goes on writing, whatever threads do.
+fn check_trackable(frozen: &Frozen) -> Result<(), Refusal> {
+    if frozen.has_aio() { Err(host(Errno::BUSY, "tracking writes")) } else { Ok(()) }
 }
 
 /// The pages of a process that have not been written since they were protected.
@@ -168,10 +174,7 @@ impl Node {
             area.inode == 0 && !area.is_shared && pages.overlaps(&(area.start..area.end))
         };
         let fault = fault.and_then(|fault| {
-            // What io_submit(2) has begun goes on writing, whatever threads do.
-            if frozen.has_aio() {
-                return Err(host(Errno::BUSY, "tracking writes"));
-            }
+            check_trackable(&frozen)?;
             for area in frozen.areas().iter().filter(is_meant) {
                 let registered = fault.register_tracking(area.start, area.end - area.start);
                 registered.map_err(|errno| host(errno, "tracking writes"))?;
@@ -218,7 +221,10 @@ impl Copying<'_> {
     async fn run(&mut self) -> Result<After, Refusal> {
         loop {
             let written = self.protect().await?;
-            self.node.freeze(self.pid).await?.thaw().await;
+            let frozen = self.node.freeze(self.pid).await?;
+            let trackable = check_trackable(&frozen);
+            frozen.thaw().await;
+            trackable?;
             let mut lacking =
                 bytes_of(&outside(written.iter(), &self.tracked.sent).into_iter().collect());
             for slice in slices(&written) {
