@@ -24,9 +24,27 @@ const LOOKS_MAX: usize = 8;
 /// The descriptors of a process with the texts of their links.
 type Table = Vec<(i32, Vec<u8>)>;
 
+/// A [`Table`] as it is kept, in a third of the memory: the numbers, and the texts with a zero byte between them.
+#[derive(Debug)]
+struct Packed(Box<[i32]>, Box<[u8]>);
+
+impl Packed {
+    fn of(table: &Table) -> Packed {
+        let links: Vec<&[u8]> = table.iter().map(|(_, link)| link.as_slice()).collect();
+        Packed(
+            table.iter().map(|(number, _)| *number).collect(),
+            links.join(&0_u8).into_boxed_slice(),
+        )
+    }
+
+    fn unpack(&self) -> Table {
+        self.0.iter().copied().zip(self.1.split(|byte| *byte == 0).map(<[u8]>::to_vec)).collect()
+    }
+}
+
 /// The tables of processes that sleep; none if nothing is kept any more.
 #[derive(Debug)]
-pub(crate) struct Tables(Mutex<Option<Idlers<Table>>>);
+pub(crate) struct Tables(Mutex<Option<Idlers<Packed>>>);
 
 impl Default for Tables {
     fn default() -> Tables {
@@ -43,7 +61,8 @@ impl Tables {
     /// What a process has; `EAGAIN` if further descriptors wait in one of its sockets.
     fn of(&self, pid: u32) -> Result<Table, Errno> {
         let now = std::time::Instant::now();
-        let known = lock(&self.0).as_mut().and_then(|idlers| idlers.known(pid, now).cloned());
+        let known =
+            lock(&self.0).as_mut().and_then(|idlers| idlers.known(pid, now).map(Packed::unpack));
         let read = |number| Some((number, host::link(pid, &format!("fd/{number}")).ok()?));
         if let Some(table) = known {
             let now = |(number, link): (i32, Vec<u8>)| match may_be_renamed(&link) {
@@ -63,7 +82,7 @@ impl Tables {
         }
         // An empty one may be one that could not be read.
         if !table.is_empty() && !may_receive {
-            lock(&self.0).iter_mut().for_each(|idlers| idlers.keep(pid, now, table.clone()));
+            lock(&self.0).iter_mut().for_each(|idlers| idlers.keep(pid, now, Packed::of(&table)));
         }
         Ok(table)
     }
@@ -181,6 +200,16 @@ mod tests {
             (UnixStream::pair().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
         assert_eq!(passengers(std::process::id(), unix.0.as_raw_fd()), Ok(Some(0)));
         assert_eq!(passengers(std::process::id(), other.as_raw_fd()), Ok(None));
+    }
+
+    #[test]
+    fn a_table_is_kept_as_it_is() {
+        let table = [(0, "/a b\n"), (3, ""), (700, "pipe:[1]")]
+            .map(|(number, link)| (number, link.as_bytes().to_vec()));
+        for length in 0..=table.len() {
+            let table = table[..length].to_vec();
+            assert_eq!(Packed::of(&table).unpack(), table);
+        }
     }
 
     #[test]
