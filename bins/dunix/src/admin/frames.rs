@@ -1,10 +1,18 @@
 //! Frames over an asynchronous byte stream.
 
 use bytes::{Buf, BytesMut};
-use dunix_admin_api::{FRAME_BYTES_MAX, FrameError, decode, encode};
+use dunix_admin_api::{DATA_BYTES_MAX, FRAME_BYTES_MAX, FrameError, decode, encode};
 use serde::{Serialize, de::DeserializeOwned};
-use std::io;
+use std::{
+    future::poll_fn,
+    io,
+    pin::pin,
+    task::{Context, Poll},
+};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+/// Least room for a read of frames.
+const READ_BYTES: usize = 16 << 10;
 
 /// Cuts frames out of a byte stream.
 pub(crate) struct FrameReader<R> {
@@ -14,7 +22,7 @@ pub(crate) struct FrameReader<R> {
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     pub(crate) fn new(stream: R) -> FrameReader<R> {
-        FrameReader { stream, buffer: BytesMut::with_capacity(16 << 10) }
+        FrameReader { stream, buffer: BytesMut::with_capacity(READ_BYTES) }
     }
 
     /// The stream itself, for what is no frame.
@@ -28,8 +36,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             if let Some(frame) = self.try_take()? {
                 return Ok(Some(frame));
             }
-            self.buffer.reserve(16 << 10);
-            if self.stream.read_buf(&mut self.buffer).await? == 0 {
+            if poll_fn(|cx| self.poll_fill(cx)).await? == 0 {
                 return if self.buffer.is_empty() {
                     Ok(None)
                 } else {
@@ -78,13 +85,27 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
+    /// Reads some bytes. It has no room while it waits between two frames: most sessions are silent.
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        self.buffer.reserve(READ_BYTES);
+        let read = pin!(self.stream.read_buf(&mut self.buffer)).poll(cx);
+        if read.is_pending() && self.buffer.is_empty() {
+            self.buffer = BytesMut::new();
+        }
+        read
+    }
+
     fn try_take<F: DeserializeOwned>(&mut self) -> io::Result<Option<F>> {
         let Some(length) = self.buffer.first_chunk::<4>() else { return Ok(None) };
         let length = u32::from_le_bytes(*length) as usize;
         if length > FRAME_BYTES_MAX {
             return Err(invalid(FrameError::TooLong(length)));
         }
-        let Some(body) = self.buffer.get(4..4 + length) else { return Ok(None) };
+        let Some(body) = self.buffer.get(4..4 + length) else {
+            let lacking = 4 + length - self.buffer.len();
+            self.buffer.reserve(lacking.min(DATA_BYTES_MAX));
+            return Ok(None);
+        };
         let frame = decode(body).map_err(invalid)?;
         self.buffer.advance(4 + length);
         Ok(Some(frame))
@@ -101,4 +122,23 @@ pub(crate) async fn write_frame<F: Serialize>(
 
 fn invalid(error: FrameError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+    use tokio::time::timeout;
+
+    #[tokio::test]
+    async fn a_reader_that_waits_keeps_only_a_frame_that_has_begun() {
+        let (mut near, far) = tokio::io::duplex(64);
+        let (mut reader, frame) = (FrameReader::new(far), encode(&7_u32).unwrap());
+        for (part, has_room) in [(&frame[..4], false), (&frame[4..], true)] {
+            assert!(timeout(Duration::ZERO, reader.next::<u32>()).await.is_err());
+            assert_eq!(reader.buffer.capacity() > 0, has_room);
+            near.write_all(part).await.unwrap();
+        }
+        assert_eq!(reader.next::<u32>().await.unwrap(), Some(7));
+    }
 }
