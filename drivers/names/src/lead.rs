@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dunix_ids::NodeId;
 use dunix_linux::messages;
 use dunix_transport::{
-    MeshStream, StreamEnd, StreamReceiver, StreamSender,
+    MeshStream, StreamEnd, StreamReceiver, StreamSender, Taker,
     dormant::{self, Dormant},
     room::Room,
 };
@@ -156,12 +156,7 @@ impl Relay {
         let side = Arc::new(Side { names, name, socket, reset: Reset::default() });
         lock(&side.names.0.relayed).insert(key_of(&side.names, name), Arc::downgrade(&side));
         let (sender, mut receiver) = stream.split();
-        // What fails is tried again where errors are told.
-        let own = side.clone();
-        receiver.set_taker(Box::new(move |bytes| {
-            let sent = send(&own.socket, bytes, AT_ONCE);
-            sent.inspect_err(|errno| own.reset.note(errno.kind())).unwrap_or(0)
-        }));
+        receiver.set_taker(side.clone());
         Relay { sender: Some(sender), receiver: Some(receiver), side }
     }
 
@@ -210,6 +205,14 @@ pub(crate) struct Side {
     name: Name,
     socket: TcpStream,
     reset: Reset,
+}
+
+impl Taker for Side {
+    /// What fails is tried again where errors are told.
+    fn put(&self, bytes: &[u8]) -> usize {
+        let sent = send(&self.socket, bytes, AT_ONCE);
+        sent.inspect_err(|errno| self.reset.note(errno.kind())).unwrap_or(0)
+    }
 }
 
 /// What the directions of a connection share while it is [carried](Relay::carry).

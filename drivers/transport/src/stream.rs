@@ -26,8 +26,17 @@ use std::{
 /// Most bytes of a piece that is offered to a [`Taker`]: what is more is worth waking somebody for.
 const LITTLE_BYTES_MAX: usize = 4096;
 
-/// Puts bytes where they belong and says how many had room. It is called on one of the mesh's own threads, and must not wait for anything.
-pub type Taker = Box<dyn Fn(&[u8]) -> usize + Send + Sync>;
+/// Who takes little pieces [as they come](StreamReceiver::set_taker).
+pub trait Taker: Send + Sync {
+    /// Puts bytes where they belong and says how many had room. It is called on one of the mesh's own threads, and must not wait for anything.
+    fn put(&self, bytes: &[u8]) -> usize;
+}
+
+impl<F: Fn(&[u8]) -> usize + Send + Sync> Taker for F {
+    fn put(&self, bytes: &[u8]) -> usize {
+        self(bytes)
+    }
+}
 
 /// Why bytes cannot be sent, or did not all arrive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -299,7 +308,7 @@ impl StreamReceiver {
 
     /// Has little pieces taken as they come, while somebody waits in [`StreamReceiver::recv`]: they need not be woken for them. What is taken
     /// counts as [consumed](StreamReceiver::consumed).
-    pub fn set_taker(&mut self, taker: Taker) {
+    pub fn set_taker(&mut self, taker: Arc<dyn Taker>) {
         self.cell.lock().taker = Some(taker);
     }
 
@@ -387,7 +396,7 @@ struct State {
     /// Neither is woken under the lock: see [`crate::dormant`].
     send_waker: Option<Waker>,
     receive_waker: Option<Waker>,
-    taker: Option<Taker>,
+    taker: Option<Arc<dyn Taker>>,
 }
 
 impl State {
@@ -444,7 +453,7 @@ impl State {
         let waits = self.receive_waker.is_some() && self.unread.is_empty();
         match &self.taker {
             Some(taker) if waits && bytes.len() <= LITTLE_BYTES_MAX => {
-                taker(bytes).min(bytes.len())
+                taker.put(bytes).min(bytes.len())
             }
             _ => 0,
         }

@@ -323,7 +323,7 @@ impl Local {
 
     /// Writes little pieces of a relay's socket; none while somebody has to be asked whom they are from, or the relay halts. A pipe may be one that
     /// waits for a page.
-    pub(super) fn taker(&self, relay: &Arc<Relay>) -> Option<Taker> {
+    pub(super) fn taker(&self, relay: &Arc<Relay>) -> Option<Arc<dyn Taker>> {
         if self.end == End::Pipe {
             return None;
         }
@@ -331,7 +331,7 @@ impl Local {
         let own = Arc::clone(self.fd.get_ref());
         let relay = relay.clone();
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-        Some(Box::new(move |bytes| {
+        Some(Arc::new(move |bytes: &[u8]| -> usize {
             if !is_nobody() || relay.course() != Course::Runs {
                 return 0;
             }

@@ -325,7 +325,7 @@ async fn take_in(
             mut message = borne.next() => {
                 if message.sender.is_some() {
                     // It would write in this daemon's name.
-                    stream.set_taker(Box::new(|_| 0));
+                    stream.set_taker(Arc::new(|_: &[u8]| 0_usize));
                 }
                 if Box::pin(local.write_message(&mut message)).await.is_err() {
                     return Received::ReaderGone;
