@@ -76,11 +76,16 @@ pub(crate) fn watch<F: AsRawFd + Borrow<OwnedFd>>(
 pub(super) struct Local {
     fd: AsyncFd<Arc<OwnedFd>>,
     pub(super) end: End,
-    /// Where descriptors are in that come with the bytes.
-    pub(super) hands: Option<Arc<Hands>>,
-    pub(super) author: Author,
     /// Bytes that were read or written.
     carried: AtomicUsize,
+    /// Where descriptors are in that come with the bytes.
+    pub(super) hands: Option<Arc<Hands>>,
+    writing: Option<Box<Writing>>,
+}
+
+/// What only a socket has that is [written to](Local::written_by).
+struct Writing {
+    author: Author,
     /// A write has found no room.
     filled: Notify,
 }
@@ -126,10 +131,14 @@ impl Local {
             fd: watch(fd.into(), interest)?,
             end,
             hands: None,
-            author: Author::default(),
             carried: AtomicUsize::new(0),
-            filled: Notify::new(),
+            writing: None,
         })
+    }
+
+    /// It is a socket, to which bytes of this author are written.
+    pub(super) fn written_by(self, author: Author) -> Local {
+        Local { writing: Some(Box::new(Writing { author, filled: Notify::new() })), ..self }
     }
 
     pub(super) fn fd(&self) -> &OwnedFd {
@@ -260,12 +269,16 @@ impl Local {
 
     /// Writes some bytes, with the descriptors. Given up, it has written nothing.
     pub(super) async fn write(&self, from: &[u8], descriptors: &[BorrowedFd<'_>]) -> Result<usize> {
-        let along = Along { descriptors, sender: self.author.sender().await, control: &[] };
+        let sender = match &self.writing {
+            Some(writing) => writing.author.sender().await,
+            None => None,
+        };
+        let along = Along { descriptors, sender, control: &[] };
         let mut is_closed = false;
         loop {
             // Before any wait: `poll_reader_gone` and this loop have the runtime forget that there is room.
             match self.try_write(from, along) {
-                Err(Errno::AGAIN) => self.filled.notify_one(),
+                Err(Errno::AGAIN) => self.writing.iter().for_each(|it| it.filled.notify_one()),
                 result => return result,
             }
             self.widen_if_cramped(from.len()).await;
@@ -306,7 +319,9 @@ impl Local {
             BorneKind::Refusal if self.end == End::UnixSocket => self.refuse(),
             // A peer of TCP does not learn of it.
             BorneKind::Refusal => {}
-            BorneKind::Sender { .. } => self.author.tell(message.sender.take()),
+            BorneKind::Sender { .. } => {
+                self.writing.iter().for_each(|it| it.author.tell(message.sender.take()));
+            }
         }
         Ok(())
     }
@@ -324,10 +339,7 @@ impl Local {
     /// Writes little pieces of a relay's socket; none while somebody has to be asked whom they are from, or the relay halts. A pipe may be one that
     /// waits for a page.
     pub(super) fn taker(&self, relay: &Arc<Relay>) -> Option<Arc<dyn Taker>> {
-        if self.end == End::Pipe {
-            return None;
-        }
-        let is_nobody = self.author.is_nobody();
+        let is_nobody = self.writing.as_ref()?.author.is_nobody();
         let own = Arc::clone(self.fd.get_ref());
         let relay = relay.clone();
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
@@ -349,10 +361,11 @@ impl Local {
         Ok(())
     }
 
-    /// Waits until [`Local::write`] has no room.
+    /// Waits until [`Local::write`] has no room in a socket.
     pub(super) async fn full(&self) {
+        let Some(writing) = &self.writing else { return };
         while ready_now(self.fd.get_ref()) & PollFlags::OUT.bits() != 0 {
-            self.filled.notified().await;
+            writing.filled.notified().await;
         }
     }
 

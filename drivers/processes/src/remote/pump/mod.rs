@@ -133,37 +133,44 @@ async fn step(
 struct Sending {
     local: Local,
     stream: StreamSender,
-    bearer: Option<Bearer>,
-    /// Of a socket: who is told when its end of file has arrived, or nobody wants it.
-    all_sent: Option<oneshot::Sender<()>>,
-    /// Of a socket: who is told that the other side takes no more.
-    refused: Option<oneshot::Sender<()>>,
-    /// The control data of the last bytes.
-    control: Vec<u8>,
+    socket: Option<Box<Beside>>,
     /// Of a pipe that has carried anything, with when it last did.
     gathering: Option<Box<(Gathering, Instant)>>,
     /// The pipe was found empty, after its pause.
     was_empty: bool,
 }
 
+/// What the pump of a socket has beside that of a pipe.
+struct Beside {
+    bearer: Bearer,
+    /// Who is told when its end of file has arrived, or nobody wants it.
+    all_sent: Option<oneshot::Sender<()>>,
+    /// Who is told that the other side takes no more.
+    refused: oneshot::Sender<()>,
+    /// The control data of the last bytes.
+    control: Vec<u8>,
+}
+
 impl Sending {
     fn new(local: Local, stream: StreamSender) -> Sending {
-        let (bearer, all_sent, refused, control, gathering) = Default::default();
-        Sending { local, stream, bearer, all_sent, refused, control, gathering, was_empty: false }
+        Sending { local, stream, socket: None, gathering: None, was_empty: false }
     }
 
-    /// The end of file was read; if its peer is closed, that takes nothing either. Returns [`Sending::all_sent`].
+    /// The end of file was read; if its peer is closed, that takes nothing either. Returns [`Beside::all_sent`].
     fn note_end(&mut self) -> Option<oneshot::Sender<()>> {
-        if self.all_sent.is_some() && has_hung_up(self.local.fd()) {
+        let all_sent = self.socket.as_mut()?.all_sent.take()?;
+        if has_hung_up(self.local.fd()) {
             self.stream.refuse();
         }
-        self.all_sent.take()
+        Some(all_sent)
     }
 
     /// Nothing is sent any more, by any way.
     fn give_up(self) -> Option<Redirection> {
         if self.stream.is_refused() {
-            let _ = [self.refused, self.all_sent].map(|told| told.map(|told| told.send(())));
+            let Beside { refused, all_sent, .. } = *self.socket?;
+            let _ = refused.send(());
+            let _ = all_sent.map(|all_sent| all_sent.send(()));
         }
         None
     }
@@ -201,23 +208,25 @@ impl Sending {
 
     /// Whether nothing [is borne](Bearer) beside what was read.
     fn is_plain(&self, taken: &Taken) -> bool {
-        taken.descriptors.is_empty() && taken.urgent.is_none() && taken.control == self.control
+        taken.descriptors.is_empty()
+            && taken.urgent.is_none()
+            && self.socket.as_ref().is_none_or(|socket| taken.control == socket.control)
     }
 
     /// Sends what was read.
     async fn send(&mut self, taken: Taken) -> Result<(), ()> {
         let Taken { plain, message, descriptors, control, in_hand: _in_hand, urgent } = taken;
-        if let (Some(byte), Some(bearer)) = (urgent, &self.bearer) {
-            return Box::pin(bearer.bear_urgent(&mut self.stream, byte)).await;
+        if let (Some(byte), Some(socket)) = (urgent, &self.socket) {
+            return Box::pin(socket.bearer.bear_urgent(&mut self.stream, byte)).await;
         }
-        if let Some(bearer) = self.bearer.as_ref().filter(|_| control != self.control) {
-            self.control.clone_from(&control);
-            Box::pin(bearer.bear_sender(&mut self.stream, control)).await?;
+        if let Some(socket) = self.socket.as_mut().filter(|socket| control != socket.control) {
+            socket.control.clone_from(&control);
+            Box::pin(socket.bearer.bear_sender(&mut self.stream, control)).await?;
         }
         self.stream.send_pieces(plain).await.map_err(drop)?;
-        match &self.bearer {
-            Some(bearer) if !descriptors.is_empty() => {
-                Box::pin(bearer.bear(&mut self.stream, message, descriptors)).await
+        match &self.socket {
+            Some(socket) if !descriptors.is_empty() => {
+                Box::pin(socket.bearer.bear(&mut self.stream, message, descriptors)).await
             }
             _ => self.stream.send(message).await.map_err(drop),
         }
@@ -390,18 +399,15 @@ pub(super) async fn relay_socket(
     let reading = rustix::io::fcntl_dupfd_cloexec(&fd, 0)?;
     let is_unix = sockopt::socket_domain(&fd) == Ok(AddressFamily::UNIX);
     let end = if is_unix { End::UnixSocket } else { End::Socket };
-    let mut local = Local::new(rustix::io::fcntl_dupfd_cloexec(&fd, 0)?, end, Interest::WRITABLE)?;
-    local.author = Author::new(writer.filter(|_| is_unix));
+    let local = Local::new(rustix::io::fcntl_dupfd_cloexec(&fd, 0)?, end, Interest::WRITABLE)?
+        .written_by(Author::new(writer.filter(|_| is_unix)));
     let mut reading = Local::new(reading, end, end.readable())?;
     reading.hands = Some(bearer.hands().clone());
     let ((all_sent, has_sent), (refused, was_refused)) = (oneshot::channel(), oneshot::channel());
-    let (all_sent, refused) = (Some(all_sent), Some(refused));
-    let sending = Box::new(Sending {
-        bearer: Some(bearer.clone()),
-        all_sent,
-        refused,
-        ..Sending::new(reading, sender)
-    });
+    let beside =
+        Beside { bearer: bearer.clone(), all_sent: Some(all_sent), refused, control: Vec::new() };
+    let sending =
+        Box::new(Sending { socket: Some(Box::new(beside)), ..Sending::new(reading, sender) });
     let known = Some(relay.clone());
     let outgoing = tokio::spawn(async move { send_from(sending, &mut orders, known).await });
     let inherited = socket.waiting.len();
