@@ -1,5 +1,5 @@
 //! A value whose changes can be waited for. It adds 40 bytes to who has it; a channel of the runtime takes 350 to 1,300, and each of
-//! thousands of idle relays would have four.
+//! thousands of idle relays would have two.
 
 use crate::node::lock;
 use std::sync::Mutex;

@@ -39,10 +39,7 @@ pub(crate) struct Relay {
     aim: Mutex<Aim>,
     /// It is done, but the process has its end yet, and may ask for the connection's names.
     lingers: AtomicBool,
-    passing: Monitor<Passing>,
-    /// Whether the home of a pipe has taken this relay for one of its own, or never will.
-    is_admitted: Monitor<bool>,
-    course: Monitor<Course>,
+    standing: Monitor<Standing>,
     /// Its pump hears no order until somebody at the other side reads.
     waits_for_reader: AtomicBool,
     /// Whether something has been sent since something came, and how often something came after that.
@@ -103,18 +100,22 @@ pub(crate) enum StandsFor {
     Itself,
 }
 
-/// Those who wrote to a relay and go on at other nodes, with relays of these.
+/// What is waited for of a relay.
 #[derive(Clone, Copy, Debug, Default)]
-struct Passing {
-    /// Of so many relays the home has yet to hear; until then this one does not end.
+struct Standing {
+    course: Course,
+    /// Whether the home of a pipe has taken this relay for one of its own, or never will.
+    is_admitted: bool,
+    /// Who wrote to it go on at other nodes by so many relays, of which the home has yet to hear; until then this one does not end.
     heirs: u32,
     /// Nobody writes here any more, and all has arrived.
     is_drained: bool,
 }
 
 /// How a socket's relay goes on.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Course {
+    #[default]
     Runs,
     /// It takes nothing, and waits.
     Halts,
@@ -163,18 +164,14 @@ impl Relay {
     ) -> (Relay, Orders) {
         let asked = Orders::new();
         let (orders, is_done) = (Mutex::new(asked.0.clone()), AtomicBool::new(false));
-        let passing = Monitor::new(Passing::default());
-        let (course, ended) = (Monitor::new(Course::Runs), Mutex::default());
-        let (is_asking, answers) = Default::default();
+        let (is_asking, answers, ended) = Default::default();
         let relay = Relay {
             orders,
             is_done,
             file,
             aim: Mutex::new(Aim { stands_for, behind: 0, beyond, fixed: 0 }),
             lingers: AtomicBool::new(false),
-            passing,
-            is_admitted: Monitor::new(false),
-            course,
+            standing: Monitor::new(Standing::default()),
             waits_for_reader: AtomicBool::new(false),
             is_asking,
             answers,
@@ -197,7 +194,7 @@ impl Relay {
     /// The same, if it has had its turn and nobody else counts on it.
     pub(super) fn fix_alone(self: &Arc<Relay>) -> Option<Fixed> {
         let mut aim = lock(&self.aim);
-        (aim.fixed == 0 && self.is_admitted.get()).then(|| {
+        (aim.fixed == 0 && self.standing.get().is_admitted).then(|| {
             aim.fixed = 1;
             Fixed(self.clone())
         })
@@ -208,7 +205,7 @@ impl Relay {
     pub(crate) fn bequeath(&self) -> Option<(ObjectId, u8)> {
         let aim = lock(&self.aim);
         let StandsFor::Pipe(object) = aim.stands_for else { return None };
-        let behind = match self.is_admitted.get() {
+        let behind = match self.standing.get().is_admitted {
             true => 0,
             false => Some(aim.behind).filter(|behind| (1..PIPE_RELAYS_MAX).contains(behind))?,
         };
@@ -218,14 +215,14 @@ impl Relay {
     /// Has it write to another pipe; says whether it does, when the former has all that was sent.
     pub(super) async fn redirect(&self, way: Redirection) -> bool {
         let (done, told) = oneshot::channel();
-        let is_admitted = self.is_admitted.get();
+        let is_admitted = self.standing.get().is_admitted;
         is_admitted && self.order(Order::Redirect(way.into(), done), told).await
     }
 
     /// For its pump: it leads to another pipe from now on, unless anybody counts on the former.
     pub(super) fn try_aim_at(&self, pipe: ObjectId, drains: bool) -> bool {
         let mut aim = lock(&self.aim);
-        let may = aim.fixed == 0 && self.is_admitted.replace(false);
+        let may = aim.fixed == 0 && self.standing.change(|it| std::mem::take(&mut it.is_admitted));
         if may {
             (aim.stands_for, aim.behind) = (StandsFor::Pipe(pipe), 1);
             aim.beyond = drains.then_some(pipe);
@@ -273,37 +270,37 @@ impl Relay {
 
     /// Processes that write here go on at another node. The home is not told of an end before [`Relay::passed`].
     pub(super) fn begin_to_pass(&self) {
-        self.passing.change(|passing| passing.heirs += 1);
+        self.standing.change(|it| it.heirs += 1);
     }
 
     /// The home has answered its stream.
     pub(super) fn note_admitted(&self) {
-        self.is_admitted.replace(true);
+        self.standing.change(|it| it.is_admitted = true);
     }
 
     /// Waits until all that they wrote has arrived, and the home knows this relay: if they wrote nothing it may not yet, and would not heed
     /// whom it names.
     pub(super) async fn gone_written(&self) {
-        self.is_admitted.until(|is_admitted| is_admitted.then_some(())).await;
+        self.standing.until(|it| it.is_admitted.then_some(())).await;
         tokio::select! {
             () = self.drain() => {}
-            () = self.passing.until(|passing| passing.is_drained.then_some(())) => {}
+            () = self.standing.until(|it| it.is_drained.then_some(())) => {}
         }
     }
 
     /// The home knows of one who goes on.
     pub(super) fn passed(&self) {
-        self.passing.change(|passing| passing.heirs -= 1);
+        self.standing.change(|it| it.heirs -= 1);
     }
 
     /// Whether the home is to hear of others before it hears of the end.
     pub(super) fn is_passing(&self) -> bool {
-        self.passing.get().heirs > 0
+        self.standing.get().heirs > 0
     }
 
     pub(super) async fn wait_until_passed(&self) {
-        self.passing.change(|passing| passing.is_drained = true);
-        self.passing.until(|passing| (passing.heirs == 0).then_some(())).await;
+        self.standing.change(|it| it.is_drained = true);
+        self.standing.until(|it| (it.heirs == 0).then_some(())).await;
     }
 
     /// Something is on its way to the other end.
@@ -362,12 +359,12 @@ impl Relay {
     /// Has a socket's relay take nothing more, neither from its socket nor from its stream; none if it does not stop soon, or somebody
     /// else has stopped it.
     pub(super) async fn halt(self: &Arc<Relay>) -> Option<Halt> {
-        let begins = |course: &mut Course| {
+        let begins = |Standing { course, .. }: &mut Standing| {
             let begins = *course == Course::Runs;
             *course = if begins { Course::Halts } else { *course };
             begins
         };
-        if !self.course.change(begins) {
+        if !self.standing.change(begins) {
             return None;
         }
         let (lasts, over) = oneshot::channel();
@@ -392,19 +389,19 @@ impl Relay {
 
     /// How it goes on.
     pub(super) fn course(&self) -> Course {
-        self.course.get()
+        self.standing.get().course
     }
 
     /// Waits until its course is another one than this.
     pub(super) async fn turn_from(&self, former: Course) {
-        self.course.until(move |course| (*course != former).then_some(())).await;
+        self.standing.until(move |it| (it.course != former).then_some(())).await;
     }
 
     /// It has ended and is to begin anew: the side of its next pump.
     pub(super) fn again(&self) -> Orders {
         let asked = Orders::new();
         *lock(&self.orders) = asked.0.clone();
-        self.course.replace(Course::Runs);
+        self.standing.change(|it| it.course = Course::Runs);
         self.set_waiting(false);
         asked
     }
@@ -447,7 +444,7 @@ impl Relay {
 impl Halt {
     /// Ends the relay's stream; the socket has all that came then, but for what it had no room for.
     pub(super) fn end(self) {
-        self.relay.course.replace(Course::Ends);
+        self.relay.standing.change(|it| it.course = Course::Ends);
     }
 
     /// The same; the socket comes when the relay has ended, or never if that broke.
@@ -464,12 +461,12 @@ impl Halt {
 
 impl Drop for Halt {
     fn drop(&mut self) {
-        let goes_on = |course: &mut Course| {
+        let goes_on = |Standing { course, .. }: &mut Standing| {
             let goes_on = *course == Course::Halts;
             *course = if goes_on { Course::Runs } else { *course };
             goes_on
         };
-        self.relay.course.change(goes_on);
+        self.relay.standing.change(goes_on);
     }
 }
 

@@ -151,6 +151,12 @@ mod tests {
         ([read, write], relay, ended)
     }
 
+    #[test]
+    fn an_idle_relay_is_small() {
+        let bytes = size_of::<Sending>() + size_of::<Local>() + size_of::<Relay>();
+        assert!(bytes <= 384, "{bytes} bytes");
+    }
+
     #[tokio::test]
     async fn a_pump_halts_anew_before_it_has_gone_on() {
         let (_ends, relay, _) = relayed();
