@@ -18,7 +18,10 @@ use std::{
     task::{Context, Poll, Waker, ready},
     time::Duration,
 };
-use tokio::{io::AsyncWrite, net::TcpStream};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+};
 
 /// Bytes of records that are asked of the socket at once.
 const TLS_READ_BYTES: usize = 256 << 10;
@@ -66,14 +69,14 @@ impl Connection {
                 ready!(poll_read(tcp, cx, || tcp.try_read_buf(&mut rest)))?;
                 return Poll::Ready(reader.take(&[]));
             }
-            let count = ready!(poll_read(tcp, cx, || tcp.try_read(input)))?;
+            let count = ready!(poll_fill(tcp, cx, input))?;
             return Poll::Ready(reader.take(&input[..count]));
         };
         // What the handshake left behind.
         if take_plaintext(tls, reader)? {
             return Poll::Ready(Ok(()));
         }
-        let count = ready!(poll_read(tcp, cx, || tcp.try_read(input)))?;
+        let count = ready!(poll_fill(tcp, cx, input))?;
         Poll::Ready(decrypt(tls, &input[..count], reader))
     }
 
@@ -140,9 +143,21 @@ impl Connection {
             let _ = Pin::new(&mut self.tcp).poll_shutdown(cx);
         }
         let Connection { tcp, input, .. } = self;
-        while ready!(poll_read(tcp, cx, || tcp.try_read(input))).is_ok() {}
+        while ready!(poll_fill(tcp, cx, input)).is_ok() {}
         Poll::Ready(())
     }
+}
+
+/// As [`poll_read`]. If room is left the runtime takes the socket for empty, which spares each message a call that finds nothing.
+fn poll_fill(
+    tcp: &mut TcpStream,
+    cx: &mut Context<'_>,
+    room: &mut [u8],
+) -> Poll<Result<usize, LaneError>> {
+    let mut room = ReadBuf::new(room);
+    ready!(Pin::new(tcp).poll_read(cx, &mut room))?;
+    let count = room.filled().len();
+    Poll::Ready(if count == 0 { Err(LaneError::Ended) } else { Ok(count) })
 }
 
 /// Reads by `read` when the socket has something; returns how many bytes.
