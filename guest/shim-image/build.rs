@@ -13,7 +13,9 @@ fn main() {
         println!("cargo:rerun-if-changed={}", guest.join(watched).display());
     }
     println!("cargo:rerun-if-changed={}", guest.join("../abi/guest-abi/src").display());
-    let target = out.join("shim-target");
+    // Lints and builds have an `OUT_DIR` each, and want the same shim.
+    let builds = out.ancestors().nth(2).expect("OUT_DIR lies deep in the target folder");
+    let target = builds.join("shim-target");
     build(&guest.join("shim/Cargo.toml"), &target);
     let shim = target.join("x86_64-unknown-linux-gnu/shim/dunix-shim");
     std::fs::copy(&shim, out.join("dunix-shim")).expect("the nested build leaves the shim here");
