@@ -1,7 +1,7 @@
 # For an interactive shell on n1 that is to start programs on n2.
 export TERM=xterm
 stty rows 30 cols 100
-mkdir /tmp/away && cd /tmp/away
+mkdir /tmp/dunix-test.away && cd /tmp/dunix-test.away
 
 cat > away <<'END'
 #!/bin/sh

@@ -217,8 +217,11 @@ fn jobs_in_a_storm() {
 #[test]
 fn full_screen_programs_on_another_node() {
     let Some(mut shell) = Shell::start("screens", &[]) else { return };
-    shell.type_in(&format!("cat > /tmp/away.sh <<'ALL'\r{}ALL\r", include_str!("away.sh")));
-    shell.command(". /tmp/away.sh", "set up 42");
+    shell.type_in(&format!(
+        "cat > /tmp/dunix-test.away.sh <<'ALL'\r{}ALL\r",
+        include_str!("away.sh")
+    ));
+    shell.command(". /tmp/dunix-test.away.sh", "set up 42");
     // A program that is starting or ending may drop what is typed: each line waits for what the last one shows.
     let lines = [
         ("./away grep Node: /proc/self/status", "Node:\tn2"),

@@ -391,12 +391,12 @@ def until_moved(use):
 fd = os.open('/far/f', os.O_RDWR | os.O_CREAT)
 until_moved(lambda: os.pwrite(fd, b'x', 0))";
     const ANSWERS: &str = "
-server = socket.socket(socket.AF_UNIX); server.bind('/tmp/answers'); server.listen()
+server = socket.socket(socket.AF_UNIX); server.bind('/tmp/dunix-test.answers'); server.listen()
 print('up', flush=True)
 client = server.accept()[0]
 while byte := client.recv(1): client.send(byte)";
     const TALKS: &str = "
-peer = socket.socket(socket.AF_UNIX); peer.connect('/tmp/answers')
+peer = socket.socket(socket.AF_UNIX); peer.connect('/tmp/dunix-test.answers')
 until_moved(lambda: peer.send(b'x') and peer.recv(1))";
     let Some(mut lab) = start("distance", WAITS) else { return };
     let dunix = |arguments: &[&str]| {
@@ -490,7 +490,7 @@ fn a_call_has_one_span_at_all_nodes() {
     };
     // The lab's own shell runs on the first node, which has the tree.
     let processes: serde_json::Value = serde_json::from_str(&lab.ask(&["ps", "--json"])).unwrap();
-    let script = format!("kill -CONT {}; : > /tmp/spanned", processes[0]["pid"]);
+    let script = format!("kill -CONT {}; : > /tmp/dunix-test.spanned", processes[0]["pid"]);
     lab.ask(&["run", "--node", "n2", "--", "sh", "-c", &script]);
     let logs = lab.ask(&["logs"]);
     lab.input.write_all(b"0\n").unwrap();

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 /// Has a child on the next node, with a pipe, a connection of TCP and one of unix(7); says how each ends.
 const PARENT: &str = r#"
 import socket, subprocess, sys
-tcp, unix = socket.create_server(('127.0.0.1', 8000)), socket.create_server('/tmp/death', family=socket.AF_UNIX)
+tcp, unix = socket.create_server(('127.0.0.1', 8000)), socket.create_server('/tmp/dunix-test.death', family=socket.AF_UNIX)
 child = subprocess.Popen([sys.executable, '-c', """import socket, signal
 tcp, unix = socket.create_connection(('127.0.0.1', 8000)), socket.socket(socket.AF_UNIX)
-unix.connect('/tmp/death'); signal.pause()""", '4711.12'], stdout=subprocess.PIPE, env={'DUNIX_PLACE': 'spread'})
+unix.connect('/tmp/dunix-test.death'); signal.pause()""", '4711.12'], stdout=subprocess.PIPE, env={'DUNIX_PLACE': 'spread'})
 ends = [child.stdout, *[server.accept()[0].makefile('rb') for server in (tcp, unix)]]
 print('connected', flush=True)
 for end in ends:

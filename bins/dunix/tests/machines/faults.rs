@@ -181,13 +181,13 @@ fn a_node_dies_that_a_process_has_left() {
     one.end();
 }
 
-/// Two sessions, whose terminals are at n1 and n2 and whose leaders at the other node. Who is hung up says so in `/tmp/hung-up`.
+/// Two sessions, whose terminals are at n1 and n2 and whose leaders at the other node. Who is hung up says so in `/tmp/dunix-test.hung-up`.
 const SESSIONS: &str = "
 import fcntl, os, signal, subprocess, sys, termios
 def move(node): subprocess.run([sys.argv[1], 'move', str(os.getpid()), node], stdout=subprocess.DEVNULL, check=True)
-def note(word): open(f'/tmp/hung-up/{word}', 'w').close()
+def note(word): open(f'/tmp/dunix-test.hung-up/{word}', 'w').close()
 def hear(who): signal.sigwait([signal.SIGHUP]), note(who), os._exit(0)
-os.mkdir('/tmp/hung-up'), signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
+os.mkdir('/tmp/dunix-test.hung-up'), signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
 home, away = ('n1', 'n2') if os.fork() else ('n2', 'n1')
 if home == 'n2': move(home)
 master, slave = os.openpty()
@@ -207,7 +207,8 @@ fn sessions_hear_of_a_node_s_death() {
     let run =
         ["run", "--local", "--", "/usr/bin/python3", "-c", SESSIONS, env!("CARGO_BIN_EXE_dunix")];
     let mut client = one.command(&run).stdout(Stdio::null()).spawn().expect("nsenter runs");
-    let list = ["run", "--local", "--", "sh", "-c", "ls /tmp/hung-up 2>/dev/null | xargs"];
+    let list =
+        ["run", "--local", "--", "sh", "-c", "ls /tmp/dunix-test.hung-up 2>/dev/null | xargs"];
     one.wait_until_prints(&list, |said| said == "at-n1 at-n2\n");
     drop(two);
     one.wait_until_prints(&list, |said| said == "at-n1 at-n2 job leader\n");

@@ -90,10 +90,10 @@ fn two_machines_are_one_fabric() {
     let [one, two] = machines;
     let nodes = two.dunix(&["nodes"]);
     assert!(nodes.contains("n1") && nodes.contains("n2"), "{nodes}");
-    let script = "echo written on n2 > /tmp/note; exec cat /proc/sys/kernel/hostname";
+    let script = "echo written on n2 > /tmp/dunix-test.note; exec cat /proc/sys/kernel/hostname";
     let host = one.dunix(&["run", "--node", "n2", "--", "sh", "-c", script]);
     assert_eq!(host, "machines\n");
-    assert_eq!(one.dunix(&["run", "--", "cat", "/tmp/note"]), "written on n2\n");
+    assert_eq!(one.dunix(&["run", "--", "cat", "/tmp/dunix-test.note"]), "written on n2\n");
     // Elapsed time counts from the fabric's beginning on both, whatever their kernels count.
     for node in ["n1", "n2"] {
         let uptime = one.dunix(&["run", "--node", node, "--", "cut", "-d.", "-f1", "/proc/uptime"]);
@@ -149,7 +149,8 @@ fn a_node_joins_later_and_comes_back() {
     assert_eq!(two.dunix(&["run", "--node", "n3", "--", "echo", "new"]), "new\n");
 
     // Programs are spread onto it; one there has a lock.
-    let script = "exec 9>/tmp/lock; flock 9; echo locked; DUNIX_PLACE=local exec sleep 4711.1";
+    let script =
+        "exec 9>/tmp/dunix-test.lock; flock 9; echo locked; DUNIX_PLACE=local exec sleep 4711.1";
     let mut locker = one
         .command(&["run", "--node", "n3", "--", "sh", "-c", script])
         .stdout(Stdio::piped())
@@ -167,7 +168,7 @@ fn a_node_joins_later_and_comes_back() {
     drop(three);
     // Killed, as whoever asked for it is told; its lock is free.
     assert_eq!(locker.wait().expect("wait").code(), Some(128 + 9));
-    one.dunix(&["run", "--node", "n2", "--", "flock", "/tmp/lock", "true"]);
+    one.dunix(&["run", "--node", "n2", "--", "flock", "/tmp/dunix-test.lock", "true"]);
 
     let mut three = start(&link, &keys, 3);
     three.wait_until_says(UP);
@@ -176,7 +177,7 @@ fn a_node_joins_later_and_comes_back() {
     }
     let left = nodes_of(&three.dunix(&["ps", "--json"]), "4711.1");
     assert!(left.is_empty(), "what ran there is dead: {left:?}");
-    let script = "exec 9>/tmp/lock; flock 9; echo $(echo again)";
+    let script = "exec 9>/tmp/dunix-test.lock; flock 9; echo $(echo again)";
     assert_eq!(two.dunix(&["run", "--node", "n3", "--", "sh", "-c", script]), "again\n");
     one.dunix(&["run", "--", "pkill", "sleep"]);
     spread.wait().expect("wait");

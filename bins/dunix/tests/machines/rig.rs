@@ -157,8 +157,10 @@ impl Machine {
     /// The same of a node that has a fault at this point (`DUNIX_FAULT`).
     pub(crate) fn start_with_fault(space: &str, arguments: &[&str], fault: &str) -> Machine {
         // What a machine keeps there is its own, and outlives its node. Not over /var/lib/dunix: a lab on the host that
-        // ends removes that folder, and the kernel what is mounted over it elsewhere.
-        let script = "exec 9<\"$SPACE\" && mkdir -p \"$DISK/run\" \"$DISK/lib\" \
+        // ends removes that folder, and the kernel what is mounted over it elsewhere. Tests work in /srv, where the host's names
+        // would be in their way.
+        let script = "exec 9<\"$SPACE\" && mkdir -p \"$DISK/run\" \"$DISK/lib\" \"$DISK/srv\" \
+             && case $DUNIX in /srv/*) ;; *) mount --bind \"$DISK/srv\" /srv ;; esac \
              && mount --bind \"$DISK/run\" /run && mount --bind \"$DISK/lib\" /var/lib \
              && exec nsenter --net=/proc/self/fd/9 \"$DUNIX\" \"$@\"";
         let node = Command::new("setpriv")
