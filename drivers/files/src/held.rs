@@ -10,6 +10,7 @@ use crate::{
     sightings::Sightings,
 };
 use dunix_ids::Ino;
+use dunix_volume::failures::is_refusal;
 use dunix_wire::files::{
     Attr, FileAnswer, FileReply, FileRequest, Kind, Lease, Name, NamePart, OpenMode, RenameMode,
     Time,
@@ -342,6 +343,11 @@ pub(crate) fn changes(request: &FileRequest) -> bool {
             | FileRequest::Getxattr { .. }
             | FileRequest::Listxattr { .. }
     )
+}
+
+/// Whether a request has [failed](dunix_volume::failures), and may have changed something all the same.
+pub(crate) fn may_be_half_done(request: &FileRequest, answer: &FileAnswer) -> bool {
+    matches!(answer.result, Err(errno) if !is_refusal(errno)) && changes(request)
 }
 
 /// Returns the name that the kernel may keep after a request.

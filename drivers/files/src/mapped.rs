@@ -27,10 +27,11 @@
 use crate::{
     Files, RECALL_DEADLINE,
     authority::{Effort, Served},
+    held::may_be_half_done,
     serving::asked_for_path,
 };
 use dunix_ids::{Ino, NodeId};
-use dunix_wire::files::{FileReply, FileRequest, OpenMode, Recall, SetAttr};
+use dunix_wire::files::{FileAnswer, FileReply, FileRequest, OpenMode, Recall, SetAttr};
 use rustix::fs::FallocateFlags;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -151,7 +152,7 @@ pub(crate) fn outgrown_ends(
     authority: &Served,
     from: NodeId,
     request: &FileRequest,
-    reply: &FileReply,
+    answer: &FileAnswer,
 ) -> Vec<(NodeId, Recall)> {
     let Some(ino) = data_of(request).last() else { return Vec::new() };
     let size = || {
@@ -159,17 +160,20 @@ pub(crate) fn outgrown_ends(
         let Ok(FileReply::Attr(attr, _)) = look.answer.result else { return None };
         Some(attr.size)
     };
-    let tell = |(node, _)| Some((node, Recall::End(ino, reach(request, reply, size)?)));
+    let tell = |(node, _)| Some((node, Recall::End(ino, reach(request, answer, size)?)));
     authority.store.mappings(ino, Some(from)).into_iter().filter_map(tell).collect()
 }
 
 /// How long a request has made its file at least. Its `size` is looked at only where the request does not tell.
 fn reach(
     request: &FileRequest,
-    reply: &FileReply,
+    answer: &FileAnswer,
     size: impl FnOnce() -> Option<u64>,
 ) -> Option<u64> {
-    match (request, reply) {
+    if may_be_half_done(request, answer) {
+        return size();
+    }
+    match (request, answer.result.as_ref().ok()?) {
         (FileRequest::Write { append: true, .. }, _) => size(),
         (
             FileRequest::Write { offset, .. } | FileRequest::CopyRange { to_offset: offset, .. },

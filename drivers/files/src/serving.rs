@@ -122,9 +122,7 @@ impl Files {
         match outcome {
             Ok(mut outcome) => {
                 faults::reach(&request, "asked");
-                if let Ok(reply) = &outcome.answer.result {
-                    outcome.recalls.extend(outgrown_ends(authority, from, &request, reply));
-                }
+                outcome.recalls.extend(outgrown_ends(authority, from, &request, &outcome.answer));
                 if from != self.0.me && !only_reads(&request) {
                     outcome.answer.room = Some(authority.room(from));
                     authority.anticipate(from, &request, &mut outcome.answer);

@@ -1,5 +1,5 @@
 //! A volume's decisions: what its names lead to ([`tree`], or [`places`] where a directory of the host knows that), which
-//! nodes have to forget what before a change is acknowledged ([`holders`]), and which have a directory to themselves
+//! nodes have to forget what before a change is acknowledged ([`holders`], [`failures`]), and which have a directory to themselves
 //! ([`delegation`], [`grants`], [`streaks`]) or a file ([`claims`]); whose kernels have given leases ([`leases`]); who has how much ([`ledger`]); what lists of access say ([`acl`]), and what is for [`owners`] alone; which changes were made that may be asked for again ([`answered`]); which [`listings`] are not to be kept; and which volumes there are ([`table`]).
 //! At a node: what its programs are about to ask ([`guesses`]), and what has overtaken an answer ([`races`]).
 //!
@@ -13,6 +13,7 @@ pub mod acl;
 pub mod answered;
 pub mod claims;
 pub mod delegation;
+pub mod failures;
 pub mod grants;
 pub mod guesses;
 pub mod holders;

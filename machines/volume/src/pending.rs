@@ -38,7 +38,7 @@ impl Pending {
         self.turns.retain(|(_, of), _| *of != node);
     }
 
-    /// An inode is no more. The recalls of a change that has failed half way are left to the next one, and none will come.
+    /// An inode is no more. Recalls that were never sent are left to the next change, and none will come.
     pub(crate) fn discard(&mut self, ino: Ino) {
         let all = [Recall::Attr(ino), Recall::Listing(ino), Recall::AllNames(ino)];
         let left: Vec<_> = all.into_iter().flat_map(|recall| self.concerning(recall)).collect();

@@ -385,6 +385,10 @@ impl Serve for Authority {
         ask.answer(request, payload)
     }
 
+    fn failed(&self, from: NodeId, request: &FileRequest) -> Changed {
+        self.state().holders.failed(request, from, self.now_ms())
+    }
+
     fn begin_recalls(&self) -> u64 {
         self.state().holders.turn()
     }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::host::io_error;
 use dunix_ids::{Ino, NodeId, VolumeId};
-use dunix_volume::Weight;
+use dunix_volume::{Changed, Weight};
 use dunix_wire::files::{
     Attr, Engine, FileReply, FileRequest, Heritage, Name, Once, OwnFile, Recall, Reclaim, Sighting,
     Time, Whereabouts,
@@ -138,6 +138,8 @@ pub(crate) trait Serve: Send + Sync {
             _ => None,
         }
     }
+    /// [`dunix_volume::Holders::failed`].
+    fn failed(&self, from: NodeId, request: &FileRequest) -> Changed;
     /// [`dunix_volume::Holders::turn`].
     fn begin_recalls(&self) -> u64;
     /// [`dunix_volume::Holders::recalled`].

@@ -8,7 +8,10 @@
 //! Invariant: no answer shows a file without what another node has written to it by itself.
 
 use super::{Again, Done, Effort, Outcome, Serve, quotas::Quotas};
-use crate::{held::changes, mapped::data_of};
+use crate::{
+    held::{changes, may_be_half_done},
+    mapped::{data_of, is_written_back},
+};
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{Claims, Leases, Losses, leases::NotGranted};
 use dunix_wire::files::{
@@ -92,6 +95,7 @@ impl Served {
         claims.enter(from, request).map_err(Again::Without)?;
         let ends = claims.ends();
         drop(claims);
+        let answer = || answer().map(|outcome| self.recalling_if_failed(from, request, outcome));
         let outcome = self.unleased(from, request, || {
             let lost = lock(&self.losses).report(from, request);
             match lost {
@@ -127,6 +131,24 @@ impl Served {
             lease.attr &= claims.ends() == ends;
         }
         Ok(outcome)
+    }
+
+    /// Adds the recalls of a change that the store may have made in part.
+    fn recalling_if_failed(
+        &self,
+        from: NodeId,
+        request: &FileRequest,
+        outcome: Outcome,
+    ) -> Outcome {
+        if !may_be_half_done(request, &outcome.answer) {
+            return outcome;
+        }
+        let changed = self.store.failed(from, request);
+        let outcome = Outcome { at_once: is_written_back(request), ..outcome };
+        match data_of(request).last() {
+            Some(ino) => outcome.changing(ino, changed),
+            None => outcome.recalling(changed.recalls),
+        }
     }
 
     /// Answers while no other node has a lease that would be broken.

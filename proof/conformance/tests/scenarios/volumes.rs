@@ -22,6 +22,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_directory_is_a_volume", a_directory_is_a_volume),
     Scenario::new("a_view_leaves_its_directory_alone", a_view_leaves_its_directory_alone),
     Scenario::new("a_volume_in_memory_has_its_size", a_volume_in_memory_has_its_size),
+    Scenario::new("what_a_failed_change_has_done_shows", what_a_failed_change_has_done_shows),
     Scenario::new("the_way_to_a_volume_stays", the_way_to_a_volume_stays),
     Scenario::new("a_volume_in_use_stays", a_volume_in_use_stays),
     Scenario::new("volumes_are_refused_with_a_reason", volumes_are_refused_with_a_reason),
@@ -242,6 +243,18 @@ fn a_volume_in_memory_has_its_size(lab: &Lab) -> Verdict {
     let found = everywhere(lab, &format!("df --output=avail {at} | tail -1 | tr -d ' '"))?;
     expect(&found, "4096\n")?;
     scratch.remove()
+}
+
+/// write(2): tmpfs dates a file before it finds that there is no room.
+fn what_a_failed_change_has_done_shows(lab: &Lab) -> Verdict {
+    let full = Mounted::new(lab, "halfway", &["--node", "n3", "--size", "1M"])?;
+    let file = format!("{}/f", full.path);
+    let run = |script: String| done(lab, &["run", "--node", "n1", "--", "sh", "-euc", &script]);
+    run(format!("fallocate -l 1M {file}; touch -d @1 {file}"))?;
+    expect(&everywhere(lab, &format!("stat -c %Y {file}"))?, "1\n")?;
+    run(format!("! echo more >> {file}"))?;
+    everywhere(lab, &format!("test $(stat -c %Y {file}) -gt 1"))?;
+    full.remove()
 }
 
 /// Else some nodes would lose the mount, and write beneath it.

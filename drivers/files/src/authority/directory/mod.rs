@@ -33,7 +33,7 @@ pub(crate) use whereabouts::Nearby;
 use super::{Again, Census, Done, Effort, Fail, Handle, Outcome, Serve, Verdict};
 use crate::{following::News, host::io_error};
 use dunix_ids::{Ino, NodeId, VolumeId};
-use dunix_volume::{Access, Holders, Places, Weight};
+use dunix_volume::{Access, Changed, Holders, Places, Weight};
 use dunix_wire::files::{
     Engine, Errno, FileReply, FileRequest, Heritage, Kind, Once, OwnFile, PAYLOAD_BYTES_MAX,
     Recall, Reclaim, SetAttr, SetTime, Sighting, Whereabouts,
@@ -222,6 +222,10 @@ impl<S: Store> Serve for Directory<S> {
             Err(Fail::Deferred) => Err(Again::Elsewhere),
             Err(Fail::Delegated(grant)) => Err(Again::After(grant)),
         }
+    }
+
+    fn failed(&self, from: NodeId, request: &FileRequest) -> Changed {
+        self.state().holders.failed(request, from, self.now_ms())
     }
 
     fn begin_recalls(&self) -> u64 {
