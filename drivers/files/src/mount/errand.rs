@@ -193,7 +193,6 @@ impl Errand {
         if self.reads {
             let mount = Arc::clone(&self.mount);
             self.give(answer, payload);
-            mount.held().fleeting.insert(ino);
             mount.files.0.runtime.clone().spawn(async move {
                 tokio::time::sleep(READ_PAGES_LIVE).await;
                 let drop = move || mount.drop_inode(Recall::Fleeting(ino));
@@ -273,6 +272,13 @@ impl Errand {
         if matches!(result, Ok(FileReply::Written(_))) {
             // It lends nothing, and may be followed by a question.
             drop(recalls);
+        }
+        if let Some(ino) = answer.drop_pages.filter(|_| self.reads && !self.reply.is_uncached()) {
+            // One step. Noted earlier, the write-back that this read has caused would make the kernel ignore the size in the answer;
+            // later, the note could outlive the next recall of the pages, and their end would do that to another read.
+            let mut held = self.mount.held();
+            held.fleeting.insert(ino);
+            return self.reply.send(result, payload);
         }
         self.reply.send(result, payload);
         for (dir, name) in overtaken {
