@@ -47,6 +47,7 @@ pub enum VolumeCommand {
 /// reached. Its files are changed for good. Owners have the same numbers in the fabric as on the disk, up to 65535; the fabric's root
 /// may do there what the machine's may, but cannot make set-id programs or devices. What other programs of this machine
 /// change there shows a moment later. On a file system of a network, what is changed from outside the fabric may never show.
+/// It must not be, contain or lie in the directory of another volume of the same node, unless one of them is made with --cow.
 ///
 /// With --cow the directory is never written: programs see what every user of this machine may read there, as root's, but not what is
 /// mounted below it. What they change is kept apart until the volume is removed: in /var/lib/dunix of this machine, or in a lab in

@@ -19,7 +19,7 @@ use std::{
     net::TcpStream,
     os::{
         fd::{AsFd, OwnedFd},
-        unix::net::UnixStream,
+        unix::{fs::MetadataExt, net::UnixStream},
     },
     path::Path,
 };
@@ -65,6 +65,10 @@ fn create(mut fabric: Fabric, args: &VolumeCreateArgs) -> Result<(), Failure> {
     let path = path.canonicalize().map_err(|error| failed(path, &error.to_string()))?;
     let shown = path.to_str().ok_or_else(|| failed(&path, "not a name in UTF-8"))?.to_owned();
     let node = runtime()?.block_on(node_here(&mut fabric, args.node.as_deref()))?;
+    if !args.cow {
+        let volumes = runtime()?.block_on(client::volumes(&fabric, VolumeRequest::List))?;
+        check_apart(&volumes, node, &name, &path)?;
+    }
     let (source, sharing) = match (args.cow, args.shared) {
         (true, _) => (VolumeSource::View(shown), Sharing::View),
         (_, true) => (VolumeSource::Shared(shown), Sharing::Whole),
@@ -77,6 +81,35 @@ fn create(mut fabric: Fabric, args: &VolumeCreateArgs) -> Result<(), Failure> {
     dunix_lab::share_lastingly(&fabric.name, &args.name, &path, sharing).map_err(|error| {
         Failure::failed(format!("the volume is there until the node ends, no longer: {error}"))
     })
+}
+
+/// Refuses a directory that has files in common with another volume of its node: neither would hear of the other's changes.
+fn check_apart(
+    volumes: &[VolumeInfo],
+    node: NodeId,
+    name: &str,
+    path: &Path,
+) -> Result<(), Failure> {
+    let is_it = |server: &NodeId| server.member() == node.member();
+    let own =
+        volumes.iter().filter(|volume| is_it(&volume.node) || volume.others.iter().any(is_it));
+    // One that is absent comes back as it was.
+    if own.clone().any(|volume| volume.name == name) {
+        return Ok(());
+    }
+    // A volume ends where another file system is mounted.
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    for volume in own {
+        if let VolumeSource::Directory(other) | VolumeSource::Shared(other) = &volume.source
+            && (path.starts_with(other) || Path::new(other).starts_with(path))
+            && device(path) == device(Path::new(other))
+        {
+            let what =
+                format!("overlaps volume {} of the same node", table::printable(&volume.name));
+            return Err(failed(path, &format!("{what}; neither would show the other's changes")));
+        }
+    }
+    Ok(())
 }
 
 /// Connects to a server of files: at a TCP port if it is host:port, else at the path of a Unix socket.

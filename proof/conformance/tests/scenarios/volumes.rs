@@ -23,6 +23,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_view_leaves_its_directory_alone", a_view_leaves_its_directory_alone),
     Scenario::new("a_volume_in_memory_has_its_size", a_volume_in_memory_has_its_size),
     Scenario::new("what_a_failed_change_has_done_shows", what_a_failed_change_has_done_shows),
+    Scenario::new("volumes_of_a_node_do_not_overlap", volumes_of_a_node_do_not_overlap),
     Scenario::new("the_way_to_a_volume_stays", the_way_to_a_volume_stays),
     Scenario::new("a_volume_in_use_stays", a_volume_in_use_stays),
     Scenario::new("volumes_are_refused_with_a_reason", volumes_are_refused_with_a_reason),
@@ -255,6 +256,27 @@ fn what_a_failed_change_has_done_shows(lab: &Lab) -> Verdict {
     run(format!("! echo more >> {file}"))?;
     everywhere(lab, &format!("test $(stat -c %Y {file}) -gt 1"))?;
     full.remove()
+}
+
+/// Neither would hear of the other's changes; a view does.
+fn volumes_of_a_node_do_not_overlap(lab: &Lab) -> Verdict {
+    let shared = Scratch::new()?;
+    shared.script("mkdir -p a/b ab; chmod 755 .")?;
+    let create = |name: &str, below: &str, how: &[&str]| {
+        let path = shared.path().join(below).display().to_string();
+        let create = ["volume", "create", name, "--node", "n2", "--path", &path];
+        dunix(lab, &[&create[..], how].concat()).map(|outcome| outcome.stderr)
+    };
+    expect(&create("first", "a", &[])?, "")?;
+    for below in [".", "a", "a/b"] {
+        let said = create("second", below, &[])?;
+        if !said.contains("overlaps volume first of the same node") {
+            return Err(format!("{below}: {said:?}"));
+        }
+    }
+    expect(&create("above", ".", &["--cow"])?, "")?;
+    expect(&create("beside", "ab", &[])?, "")?;
+    ["first", "above", "beside"].into_iter().try_for_each(|name| done(lab, &["volume", "rm", name]))
 }
 
 /// Else some nodes would lose the mount, and write beneath it.
