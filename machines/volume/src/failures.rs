@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use dunix_ids::{Ino, NodeId};
 use dunix_wire::files::{Errno, FileRequest, Name, NamePart, OpenMode, Recall, SetAttr};
 
-/// Whether an error is one of those that are found before anything is changed.
+/// Whether an error is taken to be found before anything is changed. Not `EPERM` and `EACCES`: a store may make a file, and refuse its owner.
 #[must_use]
 pub fn is_refusal(errno: Errno) -> bool {
     matches!(
@@ -24,7 +24,9 @@ pub fn is_refusal(errno: Errno) -> bool {
             | Errno::ENOTDIR
             | Errno::ENOTEMPTY
             | Errno::EOPNOTSUPP
+            | Errno::EROFS
             | Errno::ESTALE
+            | Errno::ETXTBSY
             | Errno::EXDEV
     )
 }
@@ -100,6 +102,11 @@ mod tests {
     const ASKER: NodeId = NodeId(1);
     const OTHER: NodeId = NodeId(2);
     const F: Ino = Ino(9);
+
+    #[test]
+    fn what_cannot_be_written_stays_cached() {
+        assert!([Errno::EROFS, Errno::ETXTBSY].into_iter().all(is_refusal));
+    }
 
     #[test]
     fn all_forget_a_name_that_may_have_been_made() {
