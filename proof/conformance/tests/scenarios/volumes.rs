@@ -255,6 +255,9 @@ fn what_a_failed_change_has_done_shows(lab: &Lab) -> Verdict {
     expect(&everywhere(lab, &format!("stat -c %Y {file}"))?, "1\n")?;
     run(format!("! echo more >> {file}"))?;
     everywhere(lab, &format!("test $(stat -c %Y {file}) -gt 1"))?;
+    // A long target takes a page. The asker's names are recalled while it has their folder locked: that must not run into its deadline.
+    let link = format!("timeout 10 ln -s {} {file}.link || echo $?", "x".repeat(200));
+    expect(&everywhere(lab, &link)?, "1\n")?;
     full.remove()
 }
 
