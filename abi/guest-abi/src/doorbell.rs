@@ -406,6 +406,8 @@ pub const EXEC_PLACE_LOCAL: u32 = 1 << 0;
 pub const EXEC_PLACE_SPREAD: u32 = 1 << 1;
 /// In [`ExecRequest::flags`]: where it is placed by the fabric's policy it stays.
 pub const EXEC_PLACE_PIN: u32 = 1 << 3;
+/// In [`ExecRequest::flags`]: the fabric's policy decides, whatever was asked for before.
+pub const EXEC_PLACE_POLICY: u32 = 1 << 4;
 /// In [`ExecRequest::flags`]: the caller alone has its table of descriptors, and leaves [`ExecRequest::exe_fd`] open for the
 /// new image if the exec is granted on this node, which finds the number in [`StartInfo::exe_fd`].
 pub const EXEC_KEEPS_PROGRAM: u32 = 1 << 2;
@@ -489,7 +491,7 @@ pub struct ExecRequest {
     /// The program, opened for reading by the shim (with `O_CLOEXEC`), already checked: regular, executable, ELF.
     pub exe_fd: i32,
     /// What `DUNIX_PLACE` of the new environment says: [`EXEC_PLACE_LOCAL`],
-    /// [`EXEC_PLACE_SPREAD`], [`EXEC_PLACE_PIN`] or none of these.
+    /// [`EXEC_PLACE_SPREAD`], [`EXEC_PLACE_PIN`] or [`EXEC_PLACE_POLICY`]; none of these without that variable.
     pub flags: u32,
     /// `*const c_char`: the path for `AT_EXECFN`.
     pub exec_fn: u64,

@@ -6,7 +6,7 @@ use crate::ops::FilePrivileges;
 use crate::terminal::{Job, TerminalCall};
 use dunix_coordination::Store;
 use dunix_guest_abi::doorbell::{
-    EXEC_PLACE_LOCAL, EXEC_PLACE_PIN, EXEC_PLACE_SPREAD, LOCK_HOST, OP_LOCK,
+    EXEC_PLACE_LOCAL, EXEC_PLACE_PIN, EXEC_PLACE_POLICY, EXEC_PLACE_SPREAD, LOCK_HOST, OP_LOCK,
 };
 use dunix_ids::{NodeId, ObjectId, Pid, VolumeId};
 use dunix_linux::Errno;
@@ -182,13 +182,13 @@ pub struct ChildQuestion {
     pub is_working: bool,
 }
 
-/// What a process tree asks for by `DUNIX_PLACE` in its environment.
+/// What a process asks for. Its children and later programs inherit that, until an exec has `DUNIX_PLACE` in its environment.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum PlaceWish {
-    /// Nothing: the fabric's policy decides.
+    /// Nothing, or any other value: the fabric's policy decides.
     #[default]
     Policy,
-    /// `local`: on the node that it is on; also for later programs, unless their environment asks for something else.
+    /// `local`: on the node that it is on.
     Local,
     /// `spread`: every exec on the next node in turn.
     Spread,
@@ -197,30 +197,32 @@ pub enum PlaceWish {
 }
 
 impl PlaceWish {
-    /// Reads the flags of an exec request; a bit that means nothing is ignored.
-    pub(crate) const fn of_flags(flags: u32) -> PlaceWish {
+    /// Reads the flags of an exec request; a bit that means nothing is ignored. `None`: they say nothing.
+    pub(crate) const fn of_flags(flags: u32) -> Option<PlaceWish> {
         if flags & EXEC_PLACE_LOCAL != 0 {
-            PlaceWish::Local
+            Some(PlaceWish::Local)
         } else if flags & EXEC_PLACE_SPREAD != 0 {
-            PlaceWish::Spread
+            Some(PlaceWish::Spread)
         } else if flags & EXEC_PLACE_PIN != 0 {
-            PlaceWish::Pin
+            Some(PlaceWish::Pin)
+        } else if flags & EXEC_PLACE_POLICY != 0 {
+            Some(PlaceWish::Policy)
         } else {
-            PlaceWish::Policy
+            None
         }
     }
 
     /// The flags of an exec request that ask for it.
     pub(crate) const fn flags(self) -> u32 {
         match self {
-            PlaceWish::Policy => 0,
+            PlaceWish::Policy => EXEC_PLACE_POLICY,
             PlaceWish::Local => EXEC_PLACE_LOCAL,
             PlaceWish::Spread => EXEC_PLACE_SPREAD,
             PlaceWish::Pin => EXEC_PLACE_PIN,
         }
     }
 
-    /// Reads an environment, as the shim does at an exec.
+    /// Reads the environment of a root, as the shim does at an exec.
     pub(crate) fn of_environment(environment: &[Vec<u8>]) -> PlaceWish {
         let value = environment.iter().find_map(|entry| entry.strip_prefix(b"DUNIX_PLACE="));
         match value {

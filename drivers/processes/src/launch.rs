@@ -40,6 +40,7 @@ pub(crate) struct Launch {
     pub(crate) remote: RemoteTable,
     /// What the program was called as, if not by its path (`AT_EXECFN`).
     pub(crate) exec_fn: Option<Vec<u8>>,
+    pub(crate) wish: PlaceWish,
     /// The user has named this node.
     pub(crate) is_pinned: bool,
 }
@@ -119,8 +120,7 @@ impl Node {
         let host = |errno: Errno| LaunchError::Keeper(errno.to_string());
         let (daemon_end, guest_end) = scm::packet_pair().map_err(host)?;
         let (done, outcome) = oneshot::channel();
-        let Launch { pid, origin, spec, descriptors, remote, exec_fn, is_pinned } = launch;
-        let wish = PlaceWish::of_environment(&spec.envp);
+        let Launch { pid, origin, spec, descriptors, remote, exec_fn, wish, is_pinned } = launch;
         let launching = Launching {
             pid,
             origin: Some(origin),

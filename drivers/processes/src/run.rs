@@ -1,6 +1,6 @@
 //! Roots: what a user runs from outside, here or at another node.
 
-use crate::config::{PlaceQuestion, Placement};
+use crate::config::{PlaceQuestion, PlaceWish, Placement};
 use crate::launch::{Launch, LaunchError, Origin};
 use crate::node::{Node, RootEnd};
 use crate::remote::{Capture, NotGone, RemoteTable, empty_record};
@@ -184,6 +184,7 @@ impl Node {
 
     async fn run_here(self: &Arc<Node>, pid: Pid, run: RunSpec) -> Result<(), RunError> {
         let (program, is_pinned) = (program_of(&run), run.node.is_some());
+        let wish = PlaceWish::of_environment(&run.envp);
         let (descriptors, numbers) = run.descriptors.into_iter().unzip();
         let spec = SpawnSpec {
             program,
@@ -199,7 +200,8 @@ impl Node {
             ..SpawnSpec::default()
         };
         let (origin, remote, exec_fn) = (Origin::Root, RemoteTable::default(), None);
-        self.launch(Launch { pid, origin, spec, descriptors, remote, exec_fn, is_pinned }).await?;
+        let launch = Launch { pid, origin, spec, descriptors, remote, exec_fn, wish, is_pinned };
+        self.launch(launch).await?;
         Ok(())
     }
 
@@ -285,6 +287,7 @@ fn root_image(run: &RunSpec) -> ExecImage {
         descriptors: Vec::new(),
         undrained: Vec::new(),
         waits_for_source: false,
+        place: PlaceWish::of_environment(&run.envp).flags(),
         is_pinned: run.node.is_some(),
         reason: match run.node {
             Some(_) => "this node was asked for".into(),

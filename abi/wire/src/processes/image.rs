@@ -66,6 +66,8 @@ pub struct ExecImage {
     /// The exec ends what the program may want, such as a lock or a port: it is not to start before its source
     /// [has closed all](super::ProcessesCall::HasLeft).
     pub waits_for_source: bool,
+    /// What it asks of placement: flags of an exec request.
+    pub place: u32,
     /// The user has sent it to its node by name, and the fabric does not move it by itself.
     pub is_pinned: bool,
     /// Why the target was chosen, for people; at most [`REASON_BYTES_MAX`].

@@ -31,7 +31,7 @@ pub struct ResidentImage {
     pub exe_path: Vec<u8>,
     /// That file, if it still has a name in the tree.
     pub program: Option<MappedFile>,
-    /// What its program's environment asks of placement: flags of an exec request.
+    /// What it asks of placement: flags of an exec request.
     pub place: u32,
     /// How often balancing has sent it away.
     pub moves: u8,

@@ -413,7 +413,7 @@ impl Maker {
             pages = ?(filled - mapped), threads = ?filled.elapsed(), "a process is prepared"
         );
         let exe_path = image.exe_path.clone();
-        let wish = PlaceWish::of_flags(image.place);
+        let wish = PlaceWish::of_flags(image.place).unwrap_or_default();
         Ok(Arrival {
             node,
             shell,

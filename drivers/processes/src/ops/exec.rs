@@ -13,15 +13,12 @@ use std::sync::Arc;
 
 impl Node {
     pub(crate) fn handle_exec(self: &Arc<Node>, call: DoorbellCall) {
-        let (request, mut ticket) = match read_request(&call, self.ids_base) {
+        let Ok(caller) = call.caller() else { return call.refuse(Errno::SRCH) };
+        let wish = self.look(|state| Some(state.locals.get(&caller.pid)?.wish)).unwrap_or_default();
+        let (request, ticket) = match read_request(&call, self.ids_base, wish) {
             Ok(read) => read,
             Err(errno) => return call.refuse(errno),
         };
-        let Ok(caller) = call.caller() else { return call.refuse(Errno::SRCH) };
-        let wish = |state: &State| Some(state.locals.get(&caller.pid)?.wish);
-        if ticket.wish == PlaceWish::Policy && self.look(wish) == Some(PlaceWish::Local) {
-            ticket.wish = PlaceWish::Local;
-        }
         self.child_executes(caller.pid);
         if ticket.exe.held().is_some_and(|exe| self.may_give_privileges(exe)) {
             return self.look_for_privileges(call, request, ticket);
@@ -61,7 +58,9 @@ impl Node {
             return self.exec_here(call, ticket, "its tree is wanted for a checkpoint".into());
         }
         let is_pinned = |state: &State| Some(state.locals.get(&caller.pid)?.settled.is_pinned);
-        if ticket.wish == PlaceWish::Policy && self.look(is_pinned) == Some(true) {
+        // A node that was named for this very process goes before what it has only inherited.
+        let asks_to_go = PlaceWish::of_flags(request.flags) == Some(PlaceWish::Spread);
+        if !asks_to_go && self.look(is_pinned) == Some(true) {
             return self.exec_here(call, ticket, "this node was asked for".into());
         }
         let exe_path = ticket.exe_path.clone();
@@ -132,7 +131,11 @@ impl Node {
 }
 
 /// Reads and checks what the guest asks for.
-fn read_request(call: &DoorbellCall, ids_base: u32) -> Result<(ExecRequest, Ticket)> {
+fn read_request(
+    call: &DoorbellCall,
+    ids_base: u32,
+    inherited: PlaceWish,
+) -> Result<(ExecRequest, Ticket)> {
     let request: ExecRequest = call.memory().read_plain(call.arg(1))?;
     let exec_fn = call.memory().read_string(request.exec_fn, PATH_BYTES)?;
     let caller = call.caller()?;
@@ -150,7 +153,7 @@ fn read_request(call: &DoorbellCall, ids_base: u32) -> Result<(ExecRequest, Tick
     if !call.is_pending() {
         return Err(Errno::SRCH);
     }
-    let wish = PlaceWish::of_flags(request.flags);
+    let wish = PlaceWish::of_flags(request.flags).unwrap_or(inherited);
     let keeps = request.flags & EXEC_KEEPS_PROGRAM != 0;
     let exe = if keeps { TicketExe::Kept(exe, request.exe_fd) } else { TicketExe::Held(exe) };
     let ignored = Some(request.signals_ignored);

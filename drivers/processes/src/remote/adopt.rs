@@ -2,6 +2,7 @@
 
 use super::CameBy;
 use super::rebuild::{Owner, Rebuilt};
+use crate::config::PlaceWish;
 use crate::launch::{Launch, LaunchError, Origin};
 use crate::node::Node;
 use dunix_ids::{NodeId, Pid};
@@ -108,7 +109,9 @@ impl Node {
         let origin = Origin::Adopted { from, record: Box::new(image.record) };
         let exec_fn = Some(image.exec_fn).filter(|_| !is_root);
         let (remote, is_pinned) = (table, image.is_pinned);
-        self.launch(Launch { pid, origin, spec, descriptors, remote, exec_fn, is_pinned }).await?;
+        let wish = PlaceWish::of_flags(image.place).unwrap_or_default();
+        let launch = Launch { pid, origin, spec, descriptors, remote, exec_fn, wish, is_pinned };
+        self.launch(launch).await?;
         self.with(|state, _| {
             // It may have ended already.
             if let Some(local) = state.locals.get_mut(&pid) {

@@ -203,6 +203,7 @@ impl Node {
         });
         let (offer, mut image) = described.await.unwrap_or(Err(Errno::IO.into()))?;
         image.must = must;
+        image.place = ticket.wish.flags();
         image.exe_inode = ticket.exe.inode();
         image.reason = shortened(&destination.why);
         image.undrained = undrained;
@@ -333,6 +334,7 @@ fn image_of(
         descriptors: Vec::new(),
         undrained: Vec::new(),
         waits_for_source: false,
+        place: 0,
         is_pinned: false,
         reason: String::new(),
     })

@@ -20,7 +20,7 @@ use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
     EXEC_BRIEF, EXEC_FILTERED, EXEC_KEEPS_PROGRAM, EXEC_PLACE_LOCAL, EXEC_PLACE_PIN,
-    EXEC_PLACE_SPREAD, ExecRequest, OP_EXEC, OP_EXEC_FAILED,
+    EXEC_PLACE_POLICY, EXEC_PLACE_SPREAD, ExecRequest, OP_EXEC, OP_EXEC_FAILED,
 };
 use dunix_guest_abi::script;
 use dunix_guest_abi::settings;
@@ -471,7 +471,7 @@ fn placement(envp: u64) -> u32 {
             Ok(b"local") => EXEC_PLACE_LOCAL,
             Ok(b"spread") => EXEC_PLACE_SPREAD,
             Ok(b"pin") => EXEC_PLACE_PIN,
-            _ => 0,
+            _ => EXEC_PLACE_POLICY,
         };
     }
     0

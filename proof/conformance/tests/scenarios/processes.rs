@@ -8,6 +8,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("programs_tell_of_their_node", programs_tell_of_their_node),
     Scenario::new("files_of_processes_elsewhere", files_of_processes_elsewhere),
     Scenario::new("local_outlasts_the_environment", local_outlasts_the_environment),
+    Scenario::new("wishes_are_inherited", wishes_are_inherited),
     Scenario::new("a_process_finds_itself", a_process_finds_itself),
     Scenario::new("a_program_outlives_its_name", a_program_outlives_its_name),
     Scenario::new("links_of_processes_are_of_the_moment", links_of_processes_are_of_the_moment),
@@ -214,6 +215,18 @@ fn local_outlasts_the_environment(lab: &Lab) -> Verdict {
     } else {
         Err(outcome.to_string())
     }
+}
+
+/// So does any wish, over execs at other nodes and forks, until another one is made.
+fn wishes_are_inherited(lab: &Lab) -> Verdict {
+    const SCRIPT: &str = r#"
+why() { env "$@" env -i env env env sh -c 'sh -c "$0 explain --json \$\$; :"; :' "$dunix"; }
+why DUNIX_PLACE=spread | grep -q 'turn (spread)' && echo spread
+why DUNIX_PLACE=local | grep -q 'keeps it' && echo local
+why DUNIX_PLACE=local env DUNIX_PLACE=policy | grep -q 'keeps it' || echo ended"#;
+    let dunix = dunix_conformance::binary()?;
+    let outcome = lab.script("--local", &format!("dunix={dunix:?}{SCRIPT}"))?;
+    if outcome.stdout == "spread\nlocal\nended\n" { Ok(()) } else { Err(outcome.to_string()) }
 }
 
 /// setpriority(2), ioprio_set(2), sched_setaffinity(2), sched_setscheduler(2), prlimit(2), process_vm_readv(2), ptrace(2): of another process, which may be another
