@@ -17,6 +17,8 @@ use tokio::time::Instant;
 pub(super) const FOREVER: Duration = Duration::from_secs(365 * 86400);
 /// How long the end of a process waits for its readers once it [is to end](Dismissal).
 const GRACE: Duration = Duration::from_secs(1);
+/// How long the end of who had a connection waits for what he has sent: natively it would not.
+const SENT_WITHIN: Duration = Duration::from_secs(1);
 /// Who has outlived such a signal for longer ends for another reason.
 const OBEYED_WITHIN: Duration = Duration::from_secs(30);
 const DISMISSING: [Signal; 6] =
@@ -68,10 +70,16 @@ impl Written {
 }
 
 impl Node {
-    /// Waits until all that was written so far has arrived, or never will.
+    /// Waits until all that was written so far has arrived, or never will; for connections not for long.
     pub(crate) async fn drain(&self, written: Written) {
+        // All pumps work meanwhile: once a connection has used up its time, the others have had theirs.
+        let mut is_patient = true;
         for relay in written.relays {
-            relay.drain().await;
+            if !relay.is_unpaired_connection() {
+                relay.drain().await;
+            } else if is_patient {
+                is_patient = tokio::time::timeout(SENT_WITHIN, relay.drain()).await.is_ok();
+            }
             if let Some(beyond) = relay.beyond() {
                 self.drain_at(beyond).await;
             }

@@ -26,8 +26,6 @@ const ORDERS_MAX: usize = 64;
 const READ_WITHIN: Duration = Duration::from_millis(20);
 /// How often it gets that time otherwise: it only waits for a processor then.
 const HALT_ROUNDS: usize = 50;
-/// How long the end of who had a connection waits for what he has sent: natively it would not.
-const SENT_WITHIN: Duration = Duration::from_secs(1);
 
 /// A pump away from this node.
 #[derive(Debug)]
@@ -329,15 +327,10 @@ impl Relay {
         lock(&self.aim).beyond
     }
 
-    /// Waits until all that was written so far has reached its home, or never will; for a connection's not for long.
+    /// Waits until all that was written so far has reached its home, or never will.
     pub(crate) async fn drain(&self) {
         let (done, drained) = oneshot::channel();
-        let draining = self.order(Order::Drain(done), drained);
-        if self.is_unpaired_connection() {
-            let _ = tokio::time::timeout(SENT_WITHIN, draining).await;
-        } else {
-            draining.await;
-        }
+        self.order(Order::Drain(done), drained).await;
     }
 
     /// Gives the pump an order and waits for its answer, or its end; says whether it has answered.

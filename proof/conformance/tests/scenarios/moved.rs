@@ -8,6 +8,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("ends_that_the_parent_closes_get_relays", |lab| belated(lab, "closed")),
     Scenario::new("ends_that_the_parent_keeps_lose_nothing", |lab| belated(lab, "kept")),
     Scenario::new("an_end_waits_for_a_late_relay", |lab| belated(lab, "unread")),
+    Scenario::new("unread_connections_delay_ends_once", |lab| {
+        same_here(lab, include_str!("stalled.py"), "")
+    }),
     Scenario::new("memory_policies_move", memory_policies_move),
     Scenario::new("random_state_stays_behind", |lab| same(lab, include_str!("droppable.py"), "")),
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
