@@ -143,7 +143,7 @@ pub struct PlaceQuestion {
     pub exe_path: Vec<u8>,
     /// The image is a root of `run`, not an exec.
     pub is_root: bool,
-    /// What its environment asks for.
+    /// What it asks for, or has inherited.
     pub wish: PlaceWish,
     pub priority: Priority,
 }
@@ -175,7 +175,7 @@ pub struct ChildQuestion {
     pub host_pid: u32,
     /// Absolute path of the program that it shares with its parent.
     pub program: Arc<[u8]>,
-    /// What the environment of that program asked for.
+    /// What it has inherited.
     pub wish: PlaceWish,
     pub priority: Priority,
     /// It has computed for a while; otherwise it is just made and has run nothing.

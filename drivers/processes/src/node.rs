@@ -222,7 +222,7 @@ pub(crate) struct Local {
     pub(crate) exe_path: Arc<[u8]>,
     /// Its program, if that was started at this node, or had a name in the tree when the process came.
     pub(crate) exe: Option<Arc<OwnedFd>>,
-    /// What the environment of its program asked for.
+    /// What it has asked for, or inherited.
     pub(crate) wish: PlaceWish,
     /// It was made here by fork(2), has executed nothing since and been asked nowhere.
     pub(crate) is_young: bool,

@@ -58,7 +58,7 @@ impl Node {
             return self.exec_here(call, ticket, "its tree is wanted for a checkpoint".into());
         }
         let is_pinned = |state: &State| Some(state.locals.get(&caller.pid)?.settled.is_pinned);
-        // A node that was named for this very process goes before what it has only inherited.
+        // A node that was named for this very process goes before all but `spread` in the new environment.
         let asks_to_go = PlaceWish::of_flags(request.flags) == Some(PlaceWish::Spread);
         if !asks_to_go && self.look(is_pinned) == Some(true) {
             return self.exec_here(call, ticket, "this node was asked for".into());

@@ -223,7 +223,7 @@ fn wishes_are_inherited(lab: &Lab) -> Verdict {
 why() { env "$@" env -i env env env sh -c 'sh -c "$0 explain --json \$\$; :"; :' "$dunix"; }
 why DUNIX_PLACE=spread | grep -q 'turn (spread)' && echo spread
 why DUNIX_PLACE=local | grep -q 'keeps it' && echo local
-why DUNIX_PLACE=local env DUNIX_PLACE=policy | grep -q 'keeps it' || echo ended"#;
+why DUNIX_PLACE=local env DUNIX_PLACE=policy | grep '"placed"' | grep -qv 'keeps it' && echo ended"#;
     let dunix = dunix_conformance::binary()?;
     let outcome = lab.script("--local", &format!("dunix={dunix:?}{SCRIPT}"))?;
     if outcome.stdout == "spread\nlocal\nended\n" { Ok(()) } else { Err(outcome.to_string()) }
