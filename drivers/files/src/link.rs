@@ -51,7 +51,12 @@ pub trait Link: Send + Sync + 'static {
         true
     }
 
-    /// [`Mesh::has_closed`], likewise.
+    /// Ends when that may have changed for some node since this call.
+    fn news(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(std::future::pending::<()>())
+    }
+
+    /// [`Mesh::has_closed`], where an authority can have a successor.
     fn has_closed(&self, _node: NodeId) -> bool {
         false
     }

@@ -23,8 +23,6 @@ use tokio::{task::JoinSet, time::timeout};
 /// How long calls wait for a successor, from the death on; then they fail until there is one. A shared file system may stall for a minute
 /// when one of its machines dies.
 const SUCCEEDED_WITHIN: Duration = Duration::from_secs(90);
-/// How often it is looked meanwhile who is up.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How long a node may take to hear of the death, too, and to tell its numbers.
 const INHERITED_WITHIN: Duration = Duration::from_secs(15);
 /// Notices that wait for the successor; a further one is dropped.
@@ -72,7 +70,7 @@ impl Files {
     /// `lost`: a node that is gone, though the link may not say so yet.
     pub(crate) fn awaits_successor(&self, lost: Option<NodeId>) -> bool {
         let standing = self.0.standing.borrow();
-        let is_late = standing.awaited_since.is_some_and(|at| at.elapsed() > SUCCEEDED_WITHIN);
+        let is_late = standing.awaited_since.is_some_and(|at| at.elapsed() >= SUCCEEDED_WITHIN);
         if standing.servers.is_empty() || is_late {
             return false;
         }
@@ -87,7 +85,7 @@ impl Files {
     /// Waits as long as that is so.
     pub(crate) async fn await_successor(&self, lost: Option<NodeId>) {
         while self.awaits_successor(lost) {
-            let mut news = self.0.standing.subscribe();
+            let (mut news, peers) = (self.0.standing.subscribe(), self.0.link.news());
             // Unless it has come just now.
             if self.awaits_successor(lost) {
                 self.0.standing.send_if_modified(|standing| {
@@ -96,8 +94,23 @@ impl Files {
                     }
                     false
                 });
-                let _ = timeout(LOOK_EVERY, news.changed()).await;
+                let since = self.0.standing.borrow().awaited_since;
+                let waited = since.map_or(Duration::ZERO, |at| at.elapsed());
+                tokio::select! {
+                    _ = timeout(SUCCEEDED_WITHIN.saturating_sub(waited), news.changed()) => {}
+                    () = peers => {}
+                }
             }
+        }
+    }
+
+    async fn await_death(&self, node: NodeId) {
+        loop {
+            let news = self.0.link.news();
+            if !self.0.link.is_up(node) {
+                return;
+            }
+            news.await;
         }
     }
 
@@ -150,12 +163,9 @@ impl Files {
         let may_succeed = |server: &NodeId| server.member() == successor.member();
         let is_named = self.0.standing.borrow().servers.iter().any(may_succeed);
         let mount = self.mounted().filter(|_| is_named && self.0.authority.is_none())?;
-        let (former, begun) = (self.authority_node(), Instant::now());
-        while former != successor && self.0.link.is_up(former) {
-            if begun.elapsed() > INHERITED_WITHIN {
-                return None;
-            }
-            tokio::time::sleep(LOOK_EVERY).await;
+        let former = self.authority_node();
+        if former != successor {
+            timeout(INHERITED_WITHIN, self.await_death(former)).await.ok()?;
         }
         // Another one may have been faster.
         let follows = self.0.standing.send_if_modified(|standing| {

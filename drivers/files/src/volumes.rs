@@ -332,6 +332,14 @@ impl Link for VolumeLink {
         self.mesh.is_up(node)
     }
 
+    fn news(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        let mut news = self.mesh.news();
+        Box::pin(async move {
+            // The sender is the mesh's, which this link has.
+            let _ = news.changed().await;
+        })
+    }
+
     fn has_closed(&self, node: NodeId) -> bool {
         self.mesh.has_closed(node)
     }
