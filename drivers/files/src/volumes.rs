@@ -34,6 +34,9 @@ use std::{
     time::Duration,
 };
 
+/// How long a change of a shared directory waits for the node's lease; then it fails. A node that was given up has ended by then.
+const LEASED_WITHIN: Duration = Duration::from_secs(20);
+
 /// All volumes that this node serves or mounts. Cheap to clone.
 #[derive(Clone)]
 pub struct Volumes {
@@ -89,6 +92,12 @@ impl Volumes {
             return Ok(());
         }
         let authority = Backing::Directory(directory).open(volume, self.me)?;
+        let is_shared =
+            self.ready.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&volume);
+        if is_shared {
+            let mesh = self.mesh.clone();
+            authority.store.set_fence(Box::new(move || mesh.await_lease(LEASED_WITHIN)));
+        }
         let files = self.part(volume, self.me, Some(authority.clone()));
         let (volumes, (done, is_done)) = (self.clone(), std::sync::mpsc::channel::<()>());
         self.mesh.runtime().spawn(async move {

@@ -6,7 +6,7 @@ use dunix_membership::{Lease, Renewal, Standing};
 use dunix_wire::frame::{Kind, Lane};
 use rustix::time::{ClockId, clock_gettime};
 use std::{
-    sync::{Mutex, MutexGuard},
+    sync::{Condvar, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -25,7 +25,11 @@ pub(crate) fn ping() -> Frame {
 }
 
 /// A lease, and who is told of it.
-pub(crate) struct HeldLease(Mutex<State>);
+pub(crate) struct HeldLease {
+    state: Mutex<State>,
+    /// The founder has answered.
+    vouched: Condvar,
+}
 
 struct State {
     lease: Lease,
@@ -46,7 +50,8 @@ impl State {
 
 impl HeldLease {
     pub(crate) fn new() -> HeldLease {
-        HeldLease(Mutex::new(State { lease: Lease::new(now()), holder: None }))
+        let state = Mutex::new(State { lease: Lease::new(now()), holder: None });
+        HeldLease { state, vouched: Condvar::new() }
     }
 
     /// Renews it, or asks the founder to.
@@ -64,14 +69,28 @@ impl HeldLease {
     /// The founder has answered a [`ping`] of that time.
     pub(crate) fn handle_answer(&self, asked: Duration) {
         self.lock().change(|lease| lease.handle_answer(asked.min(now())));
+        self.vouched.notify_all();
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("no panic under this lock")
+        self.state.lock().expect("no panic under this lock")
     }
 }
 
 impl Mesh {
+    /// Whether this node is sure that the founder has not given it up. Blocks until it is, or for `limit`.
+    #[must_use]
+    pub fn await_lease(&self, limit: Duration) -> bool {
+        let (core, held) = (&self.core, &self.core.lease);
+        if core.founder.node() == core.config.node {
+            return true;
+        }
+        // Who leaves is given up at once.
+        let lacks = |state: &mut State| !state.lease.is_unbroken(now()) || *core.stop.borrow();
+        let waited = held.vouched.wait_timeout_while(held.lock(), limit, lacks);
+        !waited.expect("no panic under this lock").1.timed_out()
+    }
+
     /// Tells `holder` when this node's lease runs out: now, and whenever that is later. No other node takes this one's programs for dead before.
     pub fn set_lease_holder(&self, holder: LeaseHolder) {
         let mut state = self.core.lease.lock();

@@ -34,6 +34,7 @@ pub enum Renewal {
 #[derive(Clone, Copy, Debug)]
 pub struct Lease {
     until: Duration,
+    unbroken_until: Duration,
 }
 
 impl Lease {
@@ -49,7 +50,7 @@ impl Lease {
     /// That of a node that has just started.
     #[must_use]
     pub fn new(now: Duration) -> Lease {
-        Lease { until: now + Self::TERM }
+        Lease { until: now + Self::TERM, unbroken_until: now + Self::TERM }
     }
 
     /// Returns when it runs out, or has.
@@ -58,14 +59,24 @@ impl Lease {
         self.until
     }
 
+    /// Whether it holds, and has not run out since the founder's last answer. A node that was given up meanwhile finds its connections
+    /// reset, as by a founder's crash, and so may take itself for [sovereign](Standing::Sovereign).
+    #[must_use]
+    pub fn is_unbroken(&self, now: Duration) -> bool {
+        now < self.unbroken_until
+    }
+
     /// Is called each [`Lease::INTERVAL`].
     pub fn renew(&mut self, now: Duration, standing: Standing) -> Renewal {
-        let is_in_time = now + Self::TERM <= self.until + Self::INTERVAL + Self::LATE;
+        let is_in_time = now + Self::TERM <= self.unbroken_until + Self::INTERVAL + Self::LATE;
         match standing {
             Standing::Calm if !is_in_time => Renewal::Ask,
             Standing::Alarmed => Renewal::Ask,
             Standing::Calm | Standing::Sovereign => {
                 self.until = self.until.max(now + Self::TERM);
+                if self.is_unbroken(now) {
+                    self.unbroken_until = self.until;
+                }
                 Renewal::Granted
             }
         }
@@ -74,6 +85,7 @@ impl Lease {
     /// The founder has answered a question of that time, so it has heard the node since.
     pub fn handle_answer(&mut self, asked: Duration) {
         self.until = self.until.max(asked + Self::VOUCHED);
+        self.unbroken_until = self.unbroken_until.max(asked + Self::VOUCHED);
     }
 }
 
@@ -119,6 +131,19 @@ mod tests {
         assert_eq!((lease.renew(at(61), Calm), lease.until()), (Ask, at(7)));
         lease.handle_answer(at(61));
         assert_eq!((lease.renew(at(62), Calm), lease.until()), (Granted, at(66)));
+    }
+
+    #[test]
+    fn only_the_founder_mends_a_lease_that_has_run_out() {
+        let mut lease = Lease::new(at(0));
+        lease.renew(at(2), Sovereign);
+        assert!(lease.is_unbroken(at(4)));
+        lease.renew(at(60), Sovereign);
+        lease.handle_answer(at(2));
+        assert!(!lease.is_unbroken(at(60)));
+        assert_eq!(lease.renew(at(61), Calm), Ask);
+        lease.handle_answer(at(61));
+        assert!(lease.is_unbroken(at(61)));
     }
 
     #[test]

@@ -4,6 +4,7 @@ use crate::rig::{Keys, Link, Machine, disk};
 use crate::{UP, start, start_with_fault, up};
 use dunix_scenarios::volume_bytes_received;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use rustix::process::Signal;
 use std::{
     io::{BufRead, BufReader, Write},
     process::{Child, ChildStdout, Stdio},
@@ -304,6 +305,49 @@ fn a_shared_directory_outlives_its_node() {
     three.end();
     two.end();
     one.end();
+}
+
+/// The authority falls silent. An append that is on its way there is made by the successor, and not again when the silence ends.
+fn outlive_silence(fabric: &str, begin: fn(&Link, &Machine), end: fn(&Link, &Machine)) {
+    let link = Link::new(3);
+    let keys = Keys::new(fabric, 3);
+    let path = to_share(&keys, "data");
+    let [one, mut two, three] = [1, 2, 3].map(|node| up(&link, &keys, node));
+    for machine in [&two, &one] {
+        machine.dunix(&["volume", "create", "data", "--shared", "--path", &path]);
+    }
+    one.dunix(&["run", "--", "mkdir", "/data"]);
+    one.dunix(&["volume", "mount", "data", "/data"]);
+    let (mut near, mut far) = (Job::on(&one, "n1"), Job::on(&one, "n3"));
+    assert_eq!(near.does("cd /data; : >log; exec 3<log"), "");
+    assert_eq!(far.does("cd /data; exec 3>>log; flock 3; echo 1 >&3; sync log"), "");
+    assert_eq!(near.does("cat <&3"), "1");
+
+    begin(&link, &two);
+    let written = far.does("echo 2 >&3; cat log");
+    let read = near.does("cat <&3; flock -n 3 || echo locked; echo 3 >>log; sync log");
+    end(&link, &two);
+    assert_eq!([written, read], ["1 2", "2 locked"]);
+    two.wait_until_says(UP);
+    assert_eq!(on_both(&one, "cat /data/log"), "1\n2\n3\n");
+    drop((near, far));
+    [three, two, one].into_iter().for_each(Machine::end);
+}
+
+#[test]
+#[ignore = "takes long: part of `cargo xtask test --full`"]
+fn a_shared_directory_outlives_a_node_that_hangs() {
+    outlive_silence(
+        "hung-volume",
+        |_, two| two.signal_daemon(Signal::STOP),
+        |_, two| two.signal_daemon(Signal::CONT),
+    );
+}
+
+#[test]
+#[ignore = "takes long: part of `cargo xtask test --full`"]
+fn a_shared_directory_outlives_a_node_that_is_cut_off() {
+    outlive_silence("cut-volume", |link, _| link.cut(1), |link, _| link.mend(1));
 }
 
 /// A node whose machine has the directory does not get a large file's bytes from the authority, and sees each change all the same.

@@ -31,7 +31,7 @@ pub use directory::steward;
 use directory::{Directory, Host};
 pub(crate) use following::HOST;
 pub use serve::{Backing, User, mark};
-pub(crate) use serve::{Census, Done, Serve, nearby};
+pub(crate) use serve::{Census, Done, Fence, Serve, nearby};
 pub(crate) use served::Served;
 pub use view::{View, path_of};
 

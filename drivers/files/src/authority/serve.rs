@@ -110,6 +110,9 @@ pub(crate) struct Done<'a> {
 /// Is given what weighs a file, for each that there is. Returns whether it wants more.
 pub(crate) type Census<'a> = dyn FnMut(&dyn Fn() -> Option<Weight>) -> bool + 'a;
 
+/// Says whether no other node can have taken this one's place as the authority. May block.
+pub(crate) type Fence = Box<dyn Fn() -> bool + Send + Sync>;
+
 /// The one place where a volume's files are read and changed.
 pub(crate) trait Serve: Send + Sync {
     /// Answers a request of a node, or says when to ask again.
@@ -199,6 +202,8 @@ pub(crate) trait Serve: Send + Sync {
     fn whereabouts(&self, _ino: Ino, _engine: &Engine) -> Option<Whereabouts> {
         None
     }
+    /// Has each change of a directory pass a fence, or fail with `EIO`. Once.
+    fn set_fence(&self, _fence: Fence) {}
     /// Takes a node's word for numbers of an earlier authority. It may have cached anything.
     fn inherit(&self, _node: NodeId, _heritage: &Heritage) {}
     /// A node has cached nothing of what an earlier life told it.

@@ -23,9 +23,10 @@ impl<S: Store> Ask<'_, S> {
         let (store, file) = (&self.directory.store, self.directory.locate(ino)?);
         owners::check_set(by, set, || store.attr(&file))?;
         if let Some(size) = set.size {
-            store.resize(&*self.directory.data(ino, true)?, size)?;
+            let data = self.directory.data(ino, true)?;
+            self.directory.writable()?.resize(&data, size)?;
         }
-        store.set(&file, set)?;
+        self.directory.writable()?.set(&file, set)?;
         let changed = {
             let mut state = self.directory.state();
             match set.size {
@@ -77,7 +78,7 @@ impl<S: Store> Ask<'_, S> {
         let _names = self.directory.using_names();
         let file = self.directory.locate(ino)?;
         owners::check_owner(by, || self.directory.store.attr(&file))?;
-        change(&self.directory.store, &file)?;
+        change(self.directory.writable()?, &file)?;
         let recalls = self.directory.state().holders.changed_attr(ino, self.from);
         Ok(Outcome::of(FileReply::Done).recalling(recalls))
     }

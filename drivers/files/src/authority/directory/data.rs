@@ -90,7 +90,7 @@ impl<S: Store> Ask<'_, S> {
         let mut changed = None;
         if open.truncate {
             let file = self.directory.data(ino, true)?;
-            self.directory.store.resize(&file, 0)?;
+            self.directory.writable()?.resize(&file, 0)?;
             changed = Some(self.directory.state().holders.changed_data(ino, self.from, false));
         }
         let (handle, cached) = self.add_open(ino, open)?;
@@ -143,11 +143,12 @@ impl<S: Store> Ask<'_, S> {
         data: &[u8],
     ) -> Verdict {
         let file = self.data(ino, true)?;
-        let store = &self.directory.store;
-        let write = |part: &[u8]| store.write(&file, (!append).then_some(offset), part);
+        let write = |part: &[u8]| {
+            self.directory.writable()?.write(&file, (!append).then_some(offset), part)
+        };
         // A server may not tell the present size of what is open.
         let written = if from_cache && S::IS_STEADY {
-            write_back(store.attr(&file)?.size, offset, data, write)?
+            write_back(self.directory.store.attr(&file)?.size, offset, data, write)?
         } else {
             write(data)?
         };
@@ -173,7 +174,7 @@ impl<S: Store> Ask<'_, S> {
 
     pub(super) fn fallocate(self, ino: Ino, part: (u64, u64), mode: i32) -> Verdict {
         let file = self.data(ino, true)?;
-        self.directory.store.allocate(&file, part, mode)?;
+        self.directory.writable()?.allocate(&file, part, mode)?;
         let changed = self.directory.state().holders.changed_data(ino, self.from, false);
         Ok(Outcome::of(FileReply::Done).changing(ino, changed))
     }
@@ -186,7 +187,7 @@ impl<S: Store> Ask<'_, S> {
     pub(super) fn copy_range(self, from: (Ino, u64), to: (Ino, u64), length: u64) -> Verdict {
         let (source, target) = (self.data(from.0, false)?, self.data(to.0, true)?);
         let length = usize::try_from(length.min(COPY_BYTES_MAX)).map_err(|_| Errno::EINVAL)?;
-        let copied = self.directory.store.copy((&source, from.1), (&target, to.1), length)?;
+        let copied = self.directory.writable()?.copy((&source, from.1), (&target, to.1), length)?;
         let changed = self.directory.state().holders.changed_data(to.0, self.from, false);
         let copied = u32::try_from(copied).map_err(|_| Errno::EIO)?;
         Ok(Outcome::of(FileReply::Written(copied)).changing(to.0, changed))

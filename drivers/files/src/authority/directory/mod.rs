@@ -9,7 +9,7 @@
 //! of the nodes check them), but for what is [for owners](dunix_volume::owners). Others may use the directory meanwhile; their changes show if they are [of this machine](outsiders).
 //!
 //! Invariants: a node is noted as a holder before what it is told is looked up, so that whoever changes that later recalls it; no
-//! lock of the tables is held during the store's calls; names are not changed while one is used.
+//! lock of the tables is held during the store's calls; names are not changed while one is used; the store is changed by way of [`Directory::writable`] only.
 
 mod attributes;
 mod data;
@@ -30,7 +30,7 @@ pub use steward::serve as steward;
 pub(crate) use store::{At, Listed, New, Store, harmless, own};
 pub(crate) use whereabouts::Nearby;
 
-use super::{Again, Census, Done, Effort, Fail, Handle, Outcome, Serve, Verdict};
+use super::{Again, Census, Done, Effort, Fail, Fence, Handle, Outcome, Serve, Verdict};
 use crate::{following::News, host::io_error};
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{Access, Changed, Holders, Places, Weight};
@@ -59,6 +59,8 @@ pub(crate) struct Directory<S: Store> {
     engine: OnceLock<Option<Engine>>,
     /// Whether mounts may go on with a next authority.
     is_heritable: bool,
+    /// If other machines have the directory, too.
+    fence: OnceLock<Fence>,
     /// Of what others change there, if the host tells that.
     news: Option<News>,
     /// Written to by who changes a name, an owner or a group.
@@ -150,6 +152,7 @@ impl<S: Store> Directory<S> {
             store,
             engine: OnceLock::new(),
             is_heritable: S::IS_STEADY,
+            fence: OnceLock::new(),
             news,
             names,
             state,
@@ -159,6 +162,15 @@ impl<S: Store> Directory<S> {
 
     fn state(&self) -> MutexGuard<'_, State<S>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The store, for one change. Nothing that may wait is to come between the two.
+    fn writable(&self) -> Result<&S, Errno> {
+        if self.fence.get().is_none_or(|passes| passes()) {
+            Ok(&self.store)
+        } else {
+            Err(Errno::EIO)
+        }
     }
 
     fn using_names(&self) -> RwLockReadGuard<'_, ()> {
@@ -259,10 +271,9 @@ impl<S: Store> Serve for Directory<S> {
         if let Some(file) =
             file.filter(|file| self.store.attr(file).is_ok_and(|attr| done.at < attr.mtime))
         {
+            let set = SetAttr { mtime: Some(SetTime::At(done.at)), ..SetAttr::default() };
             // Else it has a time that is some milliseconds later.
-            let _ = self
-                .store
-                .set(&file, SetAttr { mtime: Some(SetTime::At(done.at)), ..SetAttr::default() });
+            let _ = self.writable().and_then(|store| store.set(&file, set));
         }
         Ok(outcome)
     }
@@ -363,6 +374,10 @@ impl<S: Store> Serve for Directory<S> {
         self.tell_whereabouts(ino, engine)
     }
 
+    fn set_fence(&self, fence: Fence) {
+        let _ = self.fence.set(fence);
+    }
+
     fn inherit(&self, node: NodeId, heritage: &Heritage) {
         self.take_heritage(node, heritage);
     }
@@ -438,5 +453,43 @@ impl<S: Store> Ask<'_, S> {
     /// The host's disk may be asked.
     fn may_take_long(self) -> Result<(), Fail> {
         if self.effort == Effort::Prompt { Err(Fail::Deferred) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunix_wire::files::{Caller, Name, OpenMode};
+    use std::fs;
+
+    #[test]
+    fn a_fenced_authority_changes_nothing() {
+        let place = tempfile::tempdir().unwrap();
+        fs::write(place.path().join("f"), "old").unwrap();
+        let root = std::os::fd::OwnedFd::from(fs::File::open(place.path()).unwrap());
+        let directory = Directory::serve(VolumeId(7), Host::new(root)).unwrap();
+        directory.set_fence(Box::new(|| false));
+        let (from, parent, name) = (NodeId(2), Ino::ROOT, Name("f".into()));
+        let ino = directory.look_up(from, parent, &name).unwrap().ino;
+        let caller = Caller { uid: 0, gid: 0, umask: 0 };
+        for change in [
+            FileRequest::Write {
+                ino,
+                offset: 0,
+                append: true,
+                from_cache: false,
+                unprivileged: false,
+            },
+            FileRequest::Open { ino, open: OpenMode { truncate: true, ..OpenMode::default() } },
+            FileRequest::Fallocate { ino, offset: 0, length: 9, mode: 0 },
+            FileRequest::Setattr { ino, set: SetAttr::default(), by: None },
+            FileRequest::Mkdir { parent, name: Name("d".into()), mode: 0o755, caller },
+            FileRequest::Link { ino, parent, name: Name("l".into()), is_first: false },
+            FileRequest::Unlink { parent, name, by: None },
+        ] {
+            let outcome = directory.answer(from, &change, b"new", Effort::Any).expect("an answer");
+            assert_eq!(outcome.answer.result, Err(Errno::EIO), "{change:?}");
+        }
+        assert_eq!(fs::read(place.path().join("f")).unwrap(), b"old");
     }
 }

@@ -202,7 +202,8 @@ impl<S: Store> Ask<'_, S> {
     fn create_nameless(self, dir: Ino, wish: &Wish<'_>, open: OpenMode) -> Verdict {
         let _names = self.directory.changing_names();
         let (store, dir) = (&self.directory.store, self.directory.folder(dir)?);
-        let file = Arc::new(store.make_nameless(&dir, &self.newcomer(&dir, wish)?)?);
+        let new = self.newcomer(&dir, wish)?;
+        let file = Arc::new(self.directory.writable()?.make_nameless(&dir, &new)?);
         let (id, kind) = store.identity(&file)?;
         self.directory.disinherit(id);
         let ino = {
@@ -221,7 +222,8 @@ impl<S: Store> Ask<'_, S> {
     /// Makes a file.
     fn make(self, at: At<'_>, wish: &Wish<'_>) -> Result<Made, Errno> {
         let (store, dir) = (&self.directory.store, self.directory.folder(at.0)?);
-        let file = store.make((&dir, at.1), &self.newcomer(&dir, wish)?)?;
+        let new = self.newcomer(&dir, wish)?;
+        let file = self.directory.writable()?.make((&dir, at.1), &new)?;
         if self.directory.state().places.has_alleged() {
             self.directory.disinherit(store.identity(&file)?.0);
         }
@@ -266,7 +268,7 @@ impl<S: Store> Ask<'_, S> {
         if is_first && self.directory.store.attr(&file)?.nlink != 0 {
             return Err(Errno::EPERM.into());
         }
-        self.directory.store.link(&file, (&dir, at.1))?;
+        self.directory.writable()?.link(&file, (&dir, at.1))?;
         let mut recalls = self.changed(at);
         recalls.extend(self.directory.state().holders.changed_attr(ino, self.from));
         let (attr, lease) = self.found(at, &file, self.lend_name(at))?;
@@ -278,7 +280,7 @@ impl<S: Store> Ask<'_, S> {
         let (store, dir) = (&self.directory.store, self.directory.folder(at.0)?);
         let file = store.child(&dir, at.1)?;
         owners::check_sticky(by, || store.attr(&dir), || store.attr(&file))?;
-        store.remove((&dir, at.1), is_dir)?;
+        self.directory.writable()?.remove((&dir, at.1), is_dir)?;
         let recalls = self.changed(at);
         Ok(self.lost_name(at, file)?.recalling(recalls))
     }
@@ -292,7 +294,7 @@ impl<S: Store> Ask<'_, S> {
         if let Some(other) = other.as_ref().filter(|_| mode != RenameMode::NoReplace) {
             owners::check_sticky(by, || store.attr(&new_dir), || store.attr(other))?;
         }
-        store.rename((&old_dir, from.1), (&new_dir, to.1), mode)?;
+        self.directory.writable()?.rename((&old_dir, from.1), (&new_dir, to.1), mode)?;
         let (id, kind) = store.identity(&moved)?;
         let is_it = |other| store.identity(other).is_ok_and(|(other, _)| other == id);
         if other.as_ref().is_some_and(is_it) {
