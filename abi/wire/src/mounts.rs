@@ -159,7 +159,7 @@ pub enum MountsCall {
         /// What its files are.
         source: Source,
     },
-    /// To the founder: the asker serves these volumes, which a node served that it was before.
+    /// To the founder: the asker serves these volumes, which a node served that it was before; for shared ones it stands by.
     Serve(Vec<VolumeId>),
     /// To the founder: have all nodes mount a volume.
     Mount {
@@ -180,7 +180,7 @@ pub enum MountsCall {
         /// Who is to serve it.
         to: NodeId,
     },
-    /// From the founder: serve this volume from now on.
+    /// From the founder: serve this volume from now on. Only [`VolumeRefusal::Failed`] says that the node will not.
     TakeOver(VolumeId),
     /// To the founder: there is no such volume any more.
     Remove {

@@ -3,7 +3,7 @@
 use crate::{Mounts, reply_of};
 use dunix_ids::{NodeId, VolumeId};
 use dunix_volume::Volumes;
-use dunix_wire::mounts::{MountsCall, MountsReply, VolumeRefusal, VolumeTable};
+use dunix_wire::mounts::{MountsCall, MountsReply, Volume, VolumeRefusal, VolumeTable};
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use tokio::task::JoinSet;
 
@@ -34,15 +34,7 @@ impl Mounts {
                 return Some(MountsReply::Created(volume));
             }
             MountsCall::Serve(served) => {
-                let serve = |table: &mut Volumes| {
-                    table.serve(from, &served);
-                    Ok(())
-                };
-                // The founder's next life has to know, too; but a full disk is not to keep files away.
-                if let Err(refusal) = self.change(volumes, serve).await {
-                    tracing::warn!(%refusal, "volumes are served until the founder ends");
-                    volumes.serve(from, &served);
-                }
+                self.note_service(volumes, |table| table.serve(from, &served)).await;
                 self.replace_gone(volumes).await;
                 // Who cannot mount them has said so in its log: they are served all the same.
                 let _ = self.publish(volumes.table()).await;
@@ -92,6 +84,14 @@ impl Mounts {
         }
         *volumes = changed;
         Ok(done)
+    }
+
+    /// Notes who serves. The founder's next life has to know, too; but a full disk is not to keep files away.
+    async fn note_service<T>(&self, volumes: &mut Volumes, note: impl Fn(&mut Volumes) -> T) {
+        if let Err(refusal) = self.change(volumes, |table| Ok(note(table))).await {
+            tracing::warn!(%refusal, "volumes are served until the founder ends");
+            note(volumes);
+        }
     }
 
     async fn remove_all(&self, volumes: &mut Volumes, name: &str) -> Result<(), VolumeRefusal> {
@@ -157,7 +157,9 @@ impl Mounts {
         if volume.mounted_at.is_some() {
             self.unmount_all(volumes, name).await?;
         }
-        let moved = self.appoint(volumes, volume.id, to).await;
+        let answer = self.ask_one(to, &MountsCall::TakeOver(volume.id)).await;
+        let moved = matches!(answer, Some(MountsReply::Done))
+            && self.change(volumes, |table| Ok(table.hand_over(volume.id, to))).await.is_ok();
         if let Some(path) = &volume.mounted_at {
             self.mount_all(volumes, name, path).await?;
         }
@@ -181,13 +183,10 @@ impl Mounts {
             if up.contains(&volume.node) {
                 continue;
             }
-            for other in volume.others.into_iter().filter(|other| up.contains(other)) {
-                if self.appoint(volumes, volume.id, other).await {
-                    tracing::info!(volume = volume.name, node = %other, "served by another node now");
-                    is_changed = true;
-                    break;
-                }
-                self.replace_later();
+            if let Some(node) = self.appoint(&volume, &up).await {
+                self.note_service(volumes, |table| table.hand_over(volume.id, node)).await;
+                tracing::info!(volume = volume.name, %node, "served by another node now");
+                is_changed = true;
             }
         }
         is_changed
@@ -205,28 +204,25 @@ impl Mounts {
         });
     }
 
-    /// Has a node serve a volume, before others ask it; returns whether it does.
-    async fn appoint(&self, volumes: &mut Volumes, volume: VolumeId, node: NodeId) -> bool {
-        let is_known = volumes
-            .table()
-            .volumes
-            .iter()
-            .any(|one| one.id == volume && one.others.contains(&node));
-        let serves = is_known
-            && matches!(
-                self.ask_one(node, &MountsCall::TakeOver(volume)).await,
-                Some(MountsReply::Done)
-            );
-        let mut noted = false;
-        if serves {
-            let change = |table: &mut Volumes| {
-                noted = table.hand_over(volume, node);
-                Ok(())
-            };
-            // A table that cannot be kept is as it was.
-            noted &= self.change(volumes, change).await.is_ok();
+    /// Has one of the nodes that are `up` serve a volume, before others ask it; returns which does.
+    async fn appoint(&self, volume: &Volume, up: &[NodeId]) -> Option<NodeId> {
+        let mut undecided = self.0.undecided.lock().await;
+        let first = undecided.remove(&volume.id);
+        let mut nodes = volume.others.clone();
+        nodes.retain(|node| up.contains(node));
+        nodes.sort_by_key(|node| Some(*node) != first);
+        for node in nodes {
+            match self.ask_one(node, &MountsCall::TakeOver(volume.id)).await {
+                Some(MountsReply::Done) => return Some(node),
+                Some(MountsReply::Refused(VolumeRefusal::Failed { .. })) => self.replace_later(),
+                _ => {
+                    undecided.insert(volume.id, node);
+                    self.replace_later();
+                    break;
+                }
+            }
         }
-        noted
+        None
     }
 
     /// Has all nodes follow the table. One that does not answer is taken to be gone, and asks when it is back.

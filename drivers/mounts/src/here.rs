@@ -202,7 +202,7 @@ impl Mounts {
         here.mounted.contains_key(&volume) && self.at_site(move |site| site.is_used(volume)).await
     }
 
-    fn refusal(&self, name: String, error: &io::Error) -> VolumeRefusal {
+    pub(crate) fn refusal(&self, name: String, error: &io::Error) -> VolumeRefusal {
         let node = self.0.me;
         match error.kind() {
             io::ErrorKind::ResourceBusy => VolumeRefusal::Busy { name, node },

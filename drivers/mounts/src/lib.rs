@@ -25,6 +25,7 @@ use dunix_wire::{
 };
 use here::Here;
 use std::{
+    collections::BTreeMap,
     io,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
@@ -68,12 +69,13 @@ pub trait Site: Send + Sync + 'static {
     /// # Errors
     /// The host's.
     fn lend_memory(&self, volume: VolumeId, bytes: u64) -> io::Result<()>;
-    /// Serves what earlier lives of this node have served, and forgets what they served beside. Returns those that it can serve.
+    /// Serves what earlier lives of this node have served, and forgets what they served beside. For a [shared](Source::Shared) directory it only
+    /// stands by. Returns those that it can serve.
     fn serve_again(&self, volumes: &[Volume]) -> Vec<VolumeId>;
     /// Serves a volume of a directory that this node's machine [shares](Source::Shared) with the one that served it.
     ///
     /// # Errors
-    /// The host's; the machine does not share it any more.
+    /// The host's; the machine does not share it any more; `ResourceBusy`: an earlier call may yet succeed.
     fn take_over(&self, volume: VolumeId) -> io::Result<()>;
     /// Forgets a volume that is no more.
     fn remove(&self, volume: &Volume);
@@ -135,6 +137,8 @@ struct Inner {
     here: Mutex<Here>,
     /// The founder will look again for who serves what nobody does.
     replaces_later: AtomicBool,
+    /// Who was asked to take a volume over and has not said whether he does. Nobody else is asked while he is up.
+    undecided: Mutex<BTreeMap<VolumeId, NodeId>>,
 }
 
 impl Mounts {
@@ -164,8 +168,19 @@ impl Mounts {
             }
         }
         let (table, here) = (Mutex::new(table), Mutex::default());
-        let replaces_later = AtomicBool::new(false);
-        let inner = Inner { mesh, me, runtime, callers, site, table, kept, here, replaces_later };
+        let (replaces_later, undecided) = (AtomicBool::new(false), Mutex::default());
+        let inner = Inner {
+            mesh,
+            me,
+            runtime,
+            callers,
+            site,
+            table,
+            kept,
+            here,
+            replaces_later,
+            undecided,
+        };
         let mounts = Mounts(Arc::new(inner));
         {
             // Who asks meanwhile waits.
@@ -241,8 +256,8 @@ impl Mounts {
         let is_it = |volume: &&Volume| volume.name == name && volume.source == source;
         let absent = table.volumes.iter().find(is_it);
         if let Some(absent) = absent.filter(|volume| volume.is_of_earlier_life(self.0.me)) {
-            let is_its = absent.node.member() == self.0.me.member();
-            serve(absent.id, if is_its { Duty::Serve } else { Duty::StandBy })?;
+            let is_shared = matches!(source, Source::Shared { .. });
+            serve(absent.id, if is_shared { Duty::StandBy } else { Duty::Serve })?;
             let served = MountsCall::Serve(vec![absent.id]);
             return self.ask_founder(&served).await.map(drop);
         }
@@ -335,11 +350,9 @@ impl Mounts {
             }
             MountsCall::TakeOver(volume) if self.0.mesh.is_founder(from) => {
                 let taken = self.at_site(move |site| site.take_over(volume)).await;
-                // The founder asks another one.
-                return taken
+                taken
                     .inspect_err(|error| tracing::warn!(%volume, %error, "cannot take it over"))
-                    .ok()
-                    .map(|()| MountsReply::Done);
+                    .map_err(|error| self.refusal(volume.to_string(), &error))
             }
             MountsCall::Lend { name, bytes } => return self.lend(&name, bytes).await,
             call if self.0.me == self.0.mesh.founder() => return self.decide(from, call).await,

@@ -29,6 +29,8 @@ struct Noted {
     has_done: Condvar,
     is_used: AtomicBool,
     refuses: AtomicBool,
+    /// It is still taking a volume over.
+    stalls: AtomicBool,
     /// A founder that changes its table just when this node has begun to serve.
     meddler: OnceLock<Mounts>,
 }
@@ -90,6 +92,9 @@ impl Site for Noted {
     }
 
     fn take_over(&self, volume: VolumeId) -> io::Result<()> {
+        if self.stalls.load(Relaxed) {
+            return Err(io::ErrorKind::ResourceBusy.into());
+        }
         if self.refuses.swap(false, Relaxed) {
             return Err(io::Error::other("not yet"));
         }
@@ -112,6 +117,15 @@ fn start(node: &Node, number: u32, site: &Arc<Noted>, kept: Option<&Path>) -> Mo
         kept.map(|path| Kept { store: Arc::new(Directory::new(path)), others_went_on: false });
     let started = Mounts::start(&node.mesh, NodeId(number), site.clone(), kept);
     runtime.block_on(started).expect("a table")
+}
+
+/// Makes a volume that the first of these serves, and the other can.
+fn share(runtime: &Runtime, nodes: [Mounts; 2]) {
+    for mounts in nodes {
+        let mark = Mark { inode: 1, file_system: 2, bytes: 3 };
+        let source = Source::Shared { path: "/srv".into(), mark };
+        runtime.block_on(mounts.create("data", source, |_, _| Ok(()))).unwrap();
+    }
 }
 
 /// Blocks a worker of a node's runtime, until the result is dropped.
@@ -199,16 +213,33 @@ fn what_a_node_cannot_take_over_it_takes_later() {
     let (_segment, _, one, two) = runtime.block_on(pair());
     let here = Arc::<Noted>::default();
     let (first, second) = (start(&one, 1, &here, None), start(&two, 2, &Arc::default(), None));
-    for mounts in [second, first] {
-        let mark = Mark { inode: 1, file_system: 2, bytes: 3 };
-        let source = Source::Shared { path: "/srv".into(), mark };
-        runtime.block_on(mounts.create("data", source, |_, _| Ok(()))).unwrap();
-    }
+    share(&runtime, [second, first]);
     here.refuses.store(true, Relaxed);
     // As if both waited for a file of that volume.
     let _workers = [hold_worker(&one), hold_worker(&one)];
     drop(two);
     assert_eq!(here.await_done(), ["take over 1"]);
+}
+
+#[test]
+fn who_comes_back_does_not_serve_what_another_is_taking_over() {
+    let directory = std::env::temp_dir().join(format!("dunix-heirs-{}", std::process::id()));
+    std::fs::create_dir(&directory).unwrap();
+    let runtime = Runtime::new().unwrap();
+    let (here, there) = (Arc::<Noted>::default(), Arc::<Noted>::default());
+    {
+        let (_segment, _, one, two) = runtime.block_on(pair());
+        let first = start(&one, 1, &here, Some(&directory));
+        share(&runtime, [start(&two, 2, &there, None), first]);
+        here.stalls.store(true, Relaxed);
+    }
+    let (_segment, _, one, two) = runtime.block_on(pair());
+    let first = start(&one, 1, &here, Some(&directory));
+    start(&two, 2, &there, None);
+    let volume = runtime.block_on(first.table()).unwrap().volumes.remove(0);
+    assert_eq!((volume.node, volume.others), (NodeId(2).absent(), vec![NodeId(2), NodeId(1)]));
+    assert_eq!(there.take(), ["serve 1"]);
+    std::fs::remove_dir_all(directory).unwrap();
 }
 
 #[test]

@@ -92,10 +92,14 @@ impl Volumes {
     pub fn hand_over(&mut self, volume: VolumeId, to: NodeId) -> bool {
         let mut volumes = self.table.volumes.iter_mut();
         let Some(volume) = volumes.find(|one| one.id == volume) else { return false };
-        let Some(other) = volume.others.iter_mut().find(|other| **other == to) else {
-            return false;
-        };
-        core::mem::swap(&mut volume.node, other);
+        let Some(at) = volume.others.iter().position(|other| *other == to) else { return false };
+        let former = core::mem::replace(&mut volume.node, to);
+        // Its next life may be there already.
+        if volume.others.iter().any(|other| other.member() == former.member()) {
+            volume.others.remove(at);
+        } else {
+            volume.others[at] = former;
+        }
         self.table.version += 1;
         true
     }
@@ -116,15 +120,20 @@ impl Volumes {
         }
     }
 
-    /// A node serves volumes that an earlier life of it has served, or can serve those that this could. Others' are passed over.
+    /// A node serves volumes that an earlier life of it has served; for shared ones it stands by, until they are [handed over](Self::hand_over).
+    /// Others' are passed over.
     pub fn serve(&mut self, node: NodeId, served: &[VolumeId]) {
         let is_served =
             |volume: &&mut Volume| served.contains(&volume.id) && volume.is_of_earlier_life(node);
         let mut is_changed = false;
         for volume in self.table.volumes.iter_mut().filter(is_served) {
-            let servers = core::iter::once(&mut volume.node).chain(&mut volume.others);
-            let lives = servers.filter(|server| server.member() == node.member());
-            lives.for_each(|life| *life = node);
+            match volume.others.iter().position(|other| other.member() == node.member()) {
+                Some(at) => volume.others[at] = node,
+                None if matches!(volume.source, Source::Shared { .. }) => {
+                    volume.others.insert(0, node)
+                }
+                None => volume.node = node,
+            }
             is_changed = true;
         }
         self.table.version += u64::from(is_changed);
@@ -210,9 +219,9 @@ impl Volumes {
                 let is_shared = one.mounted_at.is_some() && one.mounted_at == other.mounted_at;
                 assert!(!is_shared, "a mount point of two volumes");
             }
-            let mut members: Vec<u32> = one.servers().map(NodeId::member).collect();
+            let mut members: Vec<u32> = one.others.iter().copied().map(NodeId::member).collect();
             members.sort_unstable();
-            assert!(members.is_sorted_by(|a, b| a < b), "a member serves it twice");
+            assert!(members.is_sorted_by(|a, b| a < b), "a member stands by twice");
         }
     }
 
@@ -355,6 +364,15 @@ mod tests {
         let again = NodeId::of_life(2, 1).unwrap();
         volumes.serve(again, &[data]);
         assert_eq!(servers(&volumes), [three, again]);
+        // Who is back before he is replaced stands by as well.
+        let back = NodeId::of_life(3, 1).unwrap();
+        volumes.serve(back, &[data]);
+        assert_eq!(servers(&volumes), [three, back, again]);
+        for (heir, other) in [(back, again), (again, back)] {
+            let mut volumes = volumes.clone();
+            assert!(volumes.hand_over(data, heir));
+            assert_eq!(servers(&volumes), [heir, other]);
+        }
         volumes.check_invariants();
     }
 

@@ -80,12 +80,11 @@ impl GuestMounts {
         }
     }
 
-    /// Serves what a volume of an earlier life had, or as much room of memory.
+    /// Serves what a volume of an earlier life had, or as much room of memory; stands by if it is shared.
     fn serve_one(&self, volume: &Volume, shared: &mut BTreeMap<String, OwnedFd>) -> io::Result<()> {
         if let Source::Memory(bytes) = volume.source {
             return self.lend_memory(volume.id, bytes);
         }
-        let is_its = volume.node.member() == self.me.member();
         // Nobody has connected this life to a server.
         let directory = shared.remove(&volume.name).ok_or_else(|| {
             let (name, source) = (&volume.name, shown(volume.source.clone()));
@@ -101,7 +100,7 @@ impl GuestMounts {
             return self.volumes.succeed(volume.id, directory);
         }
         self.volumes.stand_by(volume.id, directory);
-        if is_its { self.volumes.take_over(volume.id) } else { Ok(()) }
+        Ok(())
     }
 
     fn forget_shared(&self, volume: &str) {
