@@ -154,11 +154,14 @@ impl Mounts {
         if !volume.others.contains(&to) {
             return Err(no_server());
         }
+        if let Some(other) = self.undecided(volume.id).await.filter(|other| *other != to) {
+            let what = format!("{other} may be taking it over: move it there, or end that node");
+            return Err(VolumeRefusal::Failed { name: volume.name, node: to, what });
+        }
         if volume.mounted_at.is_some() {
             self.unmount_all(volumes, name).await?;
         }
-        let answer = self.ask_one(to, &MountsCall::TakeOver(volume.id)).await;
-        let moved = matches!(answer, Some(MountsReply::Done))
+        let moved = self.appoint(volume.id, to).await
             && self.change(volumes, |table| Ok(table.hand_over(volume.id, to))).await.is_ok();
         if let Some(path) = &volume.mounted_at {
             self.mount_all(volumes, name, path).await?;
@@ -176,14 +179,12 @@ impl Mounts {
 
     /// Returns whether something has changed. Who could not is asked again later: a shared file system stalls for a while when one of its machines dies.
     async fn replace_gone(&self, volumes: &mut Volumes) -> bool {
-        let peers = self.0.mesh.peers().into_iter().map(|peer| peer.node);
-        let up: Vec<NodeId> = peers.chain([self.0.me]).collect();
         let mut is_changed = false;
         for volume in volumes.table().volumes.clone() {
-            if up.contains(&volume.node) {
+            if self.0.mesh.is_up(volume.node) {
                 continue;
             }
-            if let Some(node) = self.appoint(&volume, &up).await {
+            if let Some(node) = self.find_successor(&volume).await {
                 self.note_service(volumes, |table| table.hand_over(volume.id, node)).await;
                 tracing::info!(volume = volume.name, %node, "served by another node now");
                 is_changed = true;
@@ -204,25 +205,36 @@ impl Mounts {
         });
     }
 
-    /// Has one of the nodes that are `up` serve a volume, before others ask it; returns which does.
-    async fn appoint(&self, volume: &Volume, up: &[NodeId]) -> Option<NodeId> {
-        let mut undecided = self.0.undecided.lock().await;
-        let first = undecided.remove(&volume.id);
-        let mut nodes = volume.others.clone();
-        nodes.retain(|node| up.contains(node));
-        nodes.sort_by_key(|node| Some(*node) != first);
-        for node in nodes {
-            match self.ask_one(node, &MountsCall::TakeOver(volume.id)).await {
-                Some(MountsReply::Done) => return Some(node),
-                Some(MountsReply::Refused(VolumeRefusal::Failed { .. })) => self.replace_later(),
-                _ => {
-                    undecided.insert(volume.id, node);
-                    self.replace_later();
-                    break;
+    /// Has one of the nodes that stand by serve a volume; returns which does.
+    async fn find_successor(&self, volume: &Volume) -> Option<NodeId> {
+        for &node in &volume.others {
+            let is_its_turn = self.undecided(volume.id).await.is_none_or(|other| other == node);
+            if is_its_turn && self.0.mesh.is_up(node) {
+                if self.appoint(volume.id, node).await {
+                    return Some(node);
                 }
+                self.replace_later();
             }
         }
         None
+    }
+
+    /// Has a node serve a volume, before others ask it; returns whether it says that it does.
+    async fn appoint(&self, volume: VolumeId, node: NodeId) -> bool {
+        self.0.undecided.lock().await.insert(volume, node);
+        let serves = match self.ask_one(node, &MountsCall::TakeOver(volume)).await {
+            Some(MountsReply::Done) => true,
+            Some(MountsReply::Refused(VolumeRefusal::Failed { .. })) => false,
+            _ => return false,
+        };
+        self.0.undecided.lock().await.remove(&volume);
+        serves
+    }
+
+    /// Returns the node that may yet take a volume over. No other one is to be appointed.
+    async fn undecided(&self, volume: VolumeId) -> Option<NodeId> {
+        let asked = self.0.undecided.lock().await.get(&volume).copied();
+        asked.filter(|node| self.0.mesh.is_up(*node))
     }
 
     /// Has all nodes follow the table. One that does not answer is taken to be gone, and asks when it is back.

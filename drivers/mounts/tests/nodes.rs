@@ -236,9 +236,16 @@ fn who_comes_back_does_not_serve_what_another_is_taking_over() {
     let (_segment, _, one, two) = runtime.block_on(pair());
     let first = start(&one, 1, &here, Some(&directory));
     start(&two, 2, &there, None);
+    let refused = runtime.block_on(first.move_to("data", NodeId(2))).unwrap_err().to_string();
+    assert!(refused.contains("n1 may be taking it over"), "{refused}");
     let volume = runtime.block_on(first.table()).unwrap().volumes.remove(0);
     assert_eq!((volume.node, volume.others), (NodeId(2).absent(), vec![NodeId(2), NodeId(1)]));
     assert_eq!(there.take(), ["serve 1"]);
+    here.stalls.store(false, Relaxed);
+    for node in [1, 2] {
+        runtime.block_on(first.move_to("data", NodeId(node))).unwrap();
+    }
+    assert_eq!(there.take(), ["take over 1"]);
     std::fs::remove_dir_all(directory).unwrap();
 }
 
