@@ -2,6 +2,7 @@
 
 use crate::{Mesh, mesh::Core, outbox::Frame};
 use bytes::Bytes;
+use dunix_ids::NodeId;
 use dunix_membership::{Lease, Renewal, Standing};
 use dunix_wire::frame::{Kind, Lane};
 use rustix::time::{ClockId, clock_gettime};
@@ -57,8 +58,8 @@ impl HeldLease {
     /// Renews it, or asks the founder to.
     pub(crate) fn renew(&self, core: &Core, standing: Standing) {
         let founder = core.founder.node();
-        let is_sovereign = founder == core.config.node || core.founder.rests();
-        let standing = if is_sovereign { Standing::Sovereign } else { standing };
+        let standing = if core.founder.rests() { Standing::Waiting } else { standing };
+        let standing = if founder == core.config.node { Standing::Sovereign } else { standing };
         let renewal = self.lock().change(|lease| lease.renew(now(), standing));
         if let (Renewal::Ask, Ok(link)) = (renewal, core.link(founder)) {
             // Without an answer it runs out.
@@ -67,9 +68,17 @@ impl HeldLease {
     }
 
     /// The founder has answered a [`ping`] of that time.
-    pub(crate) fn handle_answer(&self, asked: Duration) {
-        self.lock().change(|lease| lease.handle_answer(asked.min(now())));
+    pub(crate) fn handle_answer(&self, founder: NodeId, asked: Duration) {
+        self.lock().change(|lease| lease.handle_answer(founder, asked.min(now())));
         self.vouched.notify_all();
+    }
+
+    /// The link with the founder is lost. A node that is still starting may outlive that.
+    pub(crate) fn handle_loss(&self, founder: NodeId) {
+        let mut state = self.lock();
+        if state.holder.is_some() {
+            state.lease.handle_loss(founder);
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -86,12 +95,13 @@ impl Mesh {
             return true;
         }
         // Who leaves is given up at once.
-        let lacks = |state: &mut State| !state.lease.is_unbroken(now()) || *core.stop.borrow();
+        let lacks = |state: &mut State| state.lease.until() <= now() || *core.stop.borrow();
         let waited = held.vouched.wait_timeout_while(held.lock(), limit, lacks);
         !waited.expect("no panic under this lock").1.timed_out()
     }
 
     /// Tells `holder` when this node's lease runs out: now, and whenever that is later. No other node takes this one's programs for dead before.
+    /// From now on a founder renews nothing with which the link was lost once.
     pub fn set_lease_holder(&self, holder: LeaseHolder) {
         let mut state = self.core.lease.lock();
         holder(state.lease.until());

@@ -278,7 +278,7 @@ impl Sink for LinkSink {
         let time = lease::now().saturating_sub(asked);
         self.link.counters.set_round_trip_us(u32::try_from(time.as_micros()).unwrap_or(u32::MAX));
         if self.link.peer.node == self.core.founder.node() {
-            self.core.lease.handle_answer(asked);
+            self.core.lease.handle_answer(self.link.peer.node, asked);
         }
     }
 

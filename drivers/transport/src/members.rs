@@ -353,6 +353,9 @@ impl Members {
         let Some(link) = link else { return };
         assert_eq!(link.id, id, "one link for each peer");
         link.close();
+        if node.member() == self.core.founder.node().member() {
+            self.core.lease.handle_loss(node);
+        }
         tracing::info!(peer = %node, "peer is down");
         self.tell_prompt(&PeerEvent::Down(node));
         drop(events);

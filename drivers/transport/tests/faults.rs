@@ -96,6 +96,7 @@ async fn a_number_is_taken_from_the_certificate_only() {
 #[tokio::test]
 async fn a_cut_link_is_noticed_and_mended() {
     let (segment, _ca, mut one, mut two) = pair().await;
+    two.mesh.set_lease_holder(Box::new(|_| {}));
     segment.cut(1);
     let start = Instant::now();
     let call = one.mesh.call(NodeId(2), TOPIC, b"hold".to_vec(), PATIENCE);
@@ -105,11 +106,16 @@ async fn a_cut_link_is_noticed_and_mended() {
     let took = start.elapsed();
     let most = KeepAlive::SILENCE_MAX + KeepAlive::INTERVAL;
     assert!(took < most + Duration::from_secs(2), "noticed only after {took:?}");
+    while two.mesh.await_lease(Duration::ZERO) {
+        assert!(start.elapsed() < PATIENCE, "its lease never runs out");
+        tokio::task::yield_now().await;
+    }
     segment.mend(1);
     one.until_up(2).await;
     two.until_up(1).await;
     let answer = one.mesh.call(NodeId(2), TOPIC, b"again".to_vec(), PATIENCE).await;
     assert_eq!(answer.expect("answered"), b"again".as_slice());
+    assert!(!two.mesh.await_lease(Duration::from_millis(200)), "the founder has given it up");
 }
 
 /// Few of many watch a node all the time; the others hear of its silence and look for themselves.

@@ -6,16 +6,19 @@
 //!                                                          `---it does not---> the lease runs out
 //! ```
 //! A death is told when every survivor has found the node silent for [`KeepAlive::SILENCE_MAX`]. Nobody asks the founder while all is calm, so
-//! what a node costs it does not grow with their number. A lease that has run out is no death: it is renewed like any other.
+//! what a node costs it does not grow with their number. A lease that has run out is no death, but only the founder renews it.
 
 use crate::KeepAlive;
 use core::time::Duration;
+use dunix_ids::NodeId;
 
 /// What a node knows of how others see it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standing {
-    /// It is the founder, or that is away and comes back: there is nobody to ask.
+    /// It is the founder: there is nobody to ask.
     Sovereign,
+    /// The founder is away and comes back. So it seems, too, to a node that was given up and finds its connections reset.
+    Waiting,
     /// No answer is late, here or anywhere that it has heard of.
     Calm,
     /// Somebody may be dead or cut off, and it may be this node.
@@ -34,7 +37,8 @@ pub enum Renewal {
 #[derive(Clone, Copy, Debug)]
 pub struct Lease {
     until: Duration,
-    unbroken_until: Duration,
+    /// The last life of the founder with which a link was lost.
+    lost: Option<NodeId>,
 }
 
 impl Lease {
@@ -50,7 +54,7 @@ impl Lease {
     /// That of a node that has just started.
     #[must_use]
     pub fn new(now: Duration) -> Lease {
-        Lease { until: now + Self::TERM, unbroken_until: now + Self::TERM }
+        Lease { until: now + Self::TERM, lost: None }
     }
 
     /// Returns when it runs out, or has.
@@ -59,33 +63,30 @@ impl Lease {
         self.until
     }
 
-    /// Whether it holds, and has not run out since the founder's last answer. A node that was given up meanwhile finds its connections
-    /// reset, as by a founder's crash, and so may take itself for [sovereign](Standing::Sovereign).
-    #[must_use]
-    pub fn is_unbroken(&self, now: Duration) -> bool {
-        now < self.unbroken_until
-    }
-
     /// Is called each [`Lease::INTERVAL`].
     pub fn renew(&mut self, now: Duration, standing: Standing) -> Renewal {
-        let is_in_time = now + Self::TERM <= self.unbroken_until + Self::INTERVAL + Self::LATE;
+        let is_in_time = now + Self::TERM <= self.until + Self::INTERVAL + Self::LATE;
         match standing {
             Standing::Calm if !is_in_time => Renewal::Ask,
+            Standing::Waiting if self.until <= now => Renewal::Ask,
             Standing::Alarmed => Renewal::Ask,
-            Standing::Calm | Standing::Sovereign => {
+            Standing::Calm | Standing::Waiting | Standing::Sovereign => {
                 self.until = self.until.max(now + Self::TERM);
-                if self.is_unbroken(now) {
-                    self.unbroken_until = self.until;
-                }
                 Renewal::Granted
             }
         }
     }
 
     /// The founder has answered a question of that time, so it has heard the node since.
-    pub fn handle_answer(&mut self, asked: Duration) {
-        self.until = self.until.max(asked + Self::VOUCHED);
-        self.unbroken_until = self.unbroken_until.max(asked + Self::VOUCHED);
+    pub fn handle_answer(&mut self, founder: NodeId, asked: Duration) {
+        if Some(founder) > self.lost {
+            self.until = self.until.max(asked + Self::VOUCHED);
+        }
+    }
+
+    /// The link with the founder is lost. If that lives it has given the node up, and links again only to say so: its answers count no more.
+    pub fn handle_loss(&mut self, founder: NodeId) {
+        self.lost = self.lost.max(Some(founder));
     }
 }
 
@@ -99,6 +100,8 @@ const _: () = {
 #[cfg(test)]
 mod tests {
     use super::{Renewal::*, Standing::*, *};
+
+    const FOUNDER: NodeId = NodeId(1);
 
     const fn at(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
@@ -116,7 +119,7 @@ mod tests {
     fn in_an_alarm_only_the_founder_renews() {
         let mut lease = Lease::new(at(0));
         assert_eq!((lease.renew(at(1), Alarmed), lease.until()), (Ask, at(3)));
-        lease.handle_answer(at(1));
+        lease.handle_answer(FOUNDER, at(1));
         assert_eq!((lease.renew(at(2), Alarmed), lease.until()), (Ask, at(6)));
         assert_eq!((lease.renew(at(3), Calm), lease.until()), (Granted, at(6)));
     }
@@ -127,23 +130,27 @@ mod tests {
         assert_eq!((lease.renew(at(2), Calm), lease.until()), (Ask, at(3)));
         assert_eq!(lease.renew(at(60), Calm), Ask);
         // The answer to the first question has waited all the time.
-        lease.handle_answer(at(2));
+        lease.handle_answer(FOUNDER, at(2));
         assert_eq!((lease.renew(at(61), Calm), lease.until()), (Ask, at(7)));
-        lease.handle_answer(at(61));
+        lease.handle_answer(FOUNDER, at(61));
         assert_eq!((lease.renew(at(62), Calm), lease.until()), (Granted, at(66)));
     }
 
     #[test]
-    fn only_the_founder_mends_a_lease_that_has_run_out() {
+    fn who_waits_for_the_founder_keeps_his_lease_but_gets_none_back() {
         let mut lease = Lease::new(at(0));
-        lease.renew(at(2), Sovereign);
-        assert!(lease.is_unbroken(at(4)));
-        lease.renew(at(60), Sovereign);
-        lease.handle_answer(at(2));
-        assert!(!lease.is_unbroken(at(60)));
-        assert_eq!(lease.renew(at(61), Calm), Ask);
-        lease.handle_answer(at(61));
-        assert!(lease.is_unbroken(at(61)));
+        assert_eq!((lease.renew(at(2), Waiting), lease.until()), (Granted, at(5)));
+        assert_eq!((lease.renew(at(5), Waiting), lease.until()), (Ask, at(5)));
+    }
+
+    #[test]
+    fn after_a_lost_link_only_the_founders_next_life_renews() {
+        let mut lease = Lease::new(at(0));
+        lease.handle_loss(FOUNDER);
+        lease.handle_answer(FOUNDER, at(60));
+        assert_eq!(lease.until(), at(3));
+        lease.handle_answer(NodeId::of_life(1, 1).unwrap(), at(60));
+        assert_eq!(lease.until(), at(65));
     }
 
     #[test]

@@ -15,10 +15,11 @@ impl World {
     pub(crate) fn renew_lease(&mut self, node: NodeId) {
         let (now, founder) = (self.now, self.founder);
         let Some(here) = self.nodes.get_mut(&node) else { return };
-        let is_sovereign = node == founder || here.awaits_founder;
-        let standing = if is_sovereign { Standing::Sovereign } else { here.members.standing(now) };
+        let standing =
+            if here.awaits_founder { Standing::Waiting } else { here.members.standing(now) };
+        let standing = if node == founder { Standing::Sovereign } else { standing };
         if self.flaw == Some(Flaw::LeaseIsLonger) {
-            here.lease.handle_answer(now + Lease::TERM);
+            here.lease.handle_answer(founder, now + Lease::TERM);
         }
         if here.lease.renew(now, standing) == Renewal::Ask {
             self.post(node, founder, Payload::Ping(now));

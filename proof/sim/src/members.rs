@@ -109,6 +109,9 @@ impl World {
         self.close(link, node);
         if let Some(here) = self.nodes.get_mut(&node) {
             here.ends.remove(&peer);
+            if peer == self.founder {
+                here.lease.handle_loss(peer);
+            }
         }
         self.truths.link_ended(node, peer);
         self.break_pipes(node, peer);

@@ -193,7 +193,7 @@ impl World {
             Payload::Stream(id, tell, bytes) => self.pipe_hears(node, id, tell, bytes),
             Payload::Ping(asked) => self.post_on(link, node, from, Payload::Pong(asked)),
             Payload::Pong(asked) if from == self.founder => {
-                self.nodes.entry(node).and_modify(|here| here.lease.handle_answer(asked));
+                self.nodes.entry(node).and_modify(|here| here.lease.handle_answer(from, asked));
             }
             Payload::Pong(_) => {}
             Payload::Alarm => self.members(node, dunix_membership::Input::Alarm),

@@ -152,11 +152,6 @@ async fn serve_node(start: Start) -> Result<End> {
     let known = store.clone().and_then(rest::take);
     let rested = known.as_ref().map(|known| known.mesh.clone());
     let mesh = join_mesh(&config, machine.clone(), rested).await?;
-    mesh.set_lease_holder(Box::new(move |until| {
-        if let Err(error) = lease.set(until) {
-            tracing::error!(%error, "the keeper does not learn that the lease is renewed");
-        }
-    }));
     // What it knew is of use only if somebody has waited.
     let known = known.filter(|_| mesh.node() != config.node);
     (config.node, config.authority) = (mesh.node(), mesh.founder());
@@ -197,6 +192,12 @@ async fn serve_node(start: Start) -> Result<End> {
     let given = Given { keeper, namespaces, pid_blocks, keepers, store: store.clone() };
     let processes =
         start_processes(&config, &mesh, (&load, &volumes), given, &space, calls.clone())?;
+    // Not before the process table is there, which ends a node that has lost a living founder.
+    mesh.set_lease_holder(Box::new(move |until| {
+        if let Err(error) = lease.set(until) {
+            tracing::error!(%error, "the keeper does not learn that the lease is renewed");
+        }
+    }));
     if let Some(numbers) = numbers {
         tokio::spawn(numbers.tend(processes.clone()));
     }
