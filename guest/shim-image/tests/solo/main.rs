@@ -208,6 +208,17 @@ fn hot_calls_stop_trapping() {
     assert_eq!(traps, BTreeMap::new());
 }
 
+/// Among threads the kernel would have the first who rewrites a site sleep, and all others wait for his lock.
+#[test]
+fn barriers_are_registered_before_the_second_thread() {
+    let Some(program) = checker("hot").filter(|_| has("strace")) else { return };
+    let strace = ["/usr/bin/env", "strace", "-e", "trace=membarrier,clone", "-e", "signal=none"];
+    let found = native(&[&strace[..], &[&shim().display().to_string(), &program, "1"]].concat());
+    let told = String::from_utf8_lossy(&found.stderr);
+    let (alone, _) = told.split_once("CLONE_THREAD").expect("it makes a thread");
+    assert!(alone.contains("MEMBARRIER_CMD_REGISTER"), "{told}");
+}
+
 #[test]
 fn sites_that_are_not_rewritten_lose_nothing_either() {
     for name in ["sites", "storm", "handlers", "blocks", "restart"] {

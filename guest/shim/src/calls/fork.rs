@@ -423,6 +423,9 @@ fn wake(word: &core::sync::atomic::AtomicU32) {
 
 /// A thread of the same process.
 fn new_thread(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<u64, Errno> {
+    if !parent.process().others.are_any() {
+        rewrite::expect_threads();
+    }
     let child = Thread::allocate(parent.process())?;
     let tid = match prepare_context(child, context, wanted).and_then(|()| prepare_thread()) {
         Ok(tid) => tid,

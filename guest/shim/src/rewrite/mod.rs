@@ -53,6 +53,14 @@ pub(crate) fn is_on() -> bool {
     IS_ON.load(Ordering::Relaxed)
 }
 
+/// Before a second thread is made: asks for what rewriting among threads needs, while the kernel grants that at once.
+pub(crate) fn expect_threads() {
+    if is_on() {
+        // Who rewrites asks again, and heeds a refusal.
+        let _ = patch::register_barriers();
+    }
+}
+
 /// Rewrites the calls of a dynamic linker's executable segment, and answers its `cpuid` from the node's table.
 ///
 /// # Safety

@@ -73,7 +73,7 @@ impl Trapped {
         pages.clone().step_by(host::to_usize(PAGE)).try_for_each(check_text)?;
         let is_alone = is_alone();
         if !is_alone {
-            barrier(BARRIER_REGISTER_SYNC_CORE)?;
+            register_barriers()?;
         }
         let mut slots = Writer::default();
         let slot = slots.write(form, call, |slot| stub(form, call, slot, from, ENTRY_OFFSET))?;
@@ -222,6 +222,11 @@ fn is_alone() -> bool {
     let mut threads = 0;
     Thread::for_each(|_| threads += 1);
     threads == 1
+}
+
+/// The first time, among threads, this sleeps for a grace period of the kernel's RCU: milliseconds. It holds until an exec.
+pub(super) fn register_barriers() -> Result<(), Errno> {
+    barrier(BARRIER_REGISTER_SYNC_CORE)
 }
 
 fn barrier(command: u64) -> Result<(), Errno> {
