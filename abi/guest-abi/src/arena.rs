@@ -76,6 +76,12 @@ pub struct NodeFacts {
 }
 
 impl NodeFacts {
+    /// Whether any file here is the tree's or a volume's. On a node with its host's root there may be none.
+    #[must_use]
+    pub fn has_volumes(&self) -> bool {
+        self.devices.pairs().any(|(_, shown)| u32::try_from(shown).is_ok_and(is_volume_device))
+    }
+
     /// The number of a file (`st_ino`) as guests see it, whose file system they see as `device`. Programs make files in memory at every
     /// node, where they are numbered alike; two of them must not seem to be one, while the folder in which they are is one.
     #[must_use]

@@ -359,6 +359,17 @@ mod tests {
     }
 
     #[test]
+    fn a_node_has_volumes_while_one_is_mounted() {
+        let arena = SlotArena::new(NodeId(0), &[]).unwrap();
+        arena.share_device(45, dunix_guest_abi::arena::NAMED_MEMORY).unwrap();
+        assert!(!arena.0.facts.has_volumes());
+        arena.share_device(46, volume_device(3)).unwrap();
+        assert!(arena.0.facts.has_volumes());
+        arena.forget_device(VolumeId(3));
+        assert!(!arena.0.facts.has_volumes());
+    }
+
+    #[test]
     fn a_shared_file_system_has_one_number_until_it_is_gone() {
         let arena = SlotArena::new(NodeId(0), &[]).unwrap();
         let (data, shown) = (VolumeId(300), volume_device(300));

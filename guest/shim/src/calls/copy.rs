@@ -7,7 +7,7 @@
 //! tee(2):                 wait until there is room, peek at no more than that, write: nothing has been taken
 //! ```
 
-use super::{poll, prompt, remote, spread};
+use super::{poll, prompt, remote, spread, status};
 use crate::arch::gadget::{self, Request};
 use crate::guest::{self, GuestAddr};
 use crate::host;
@@ -369,5 +369,7 @@ const ESPIPE: i64 = -29;
 
 /// For these calls a kernel takes a file to end where it has last heard so, though another node has appended. stat(2) has it ask.
 pub(super) fn learn_size(number: u64, args: [u64; 6]) {
-    let _ = host::fstat(args[usize::from(number == nr::SENDFILE)]);
+    if status::has_volumes() {
+        let _ = host::fstat(args[usize::from(number == nr::SENDFILE)]);
+    }
 }

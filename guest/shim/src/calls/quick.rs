@@ -245,7 +245,7 @@ fn transfer(thread: &Thread, number: u64, args: [u64; 6], fd: i32) -> Quick {
 fn copy(thread: &Thread, number: u64, args: [u64; 6], other: u64) -> Quick {
     let passes = |fd| matches!(transfer(thread, number, args, host::int_arg(fd)), Quick::Pass);
     let is_plain = passes(args[0]) && passes(other);
-    if is_plain && has_daemon() {
+    if is_plain {
         super::copy::learn_size(number, args);
     }
     pass_if(is_plain)
@@ -315,7 +315,9 @@ fn control(thread: &Thread, args: [u64; 6]) -> Quick {
     let request = host::uint_arg(args[1]);
     // No terminal, pipe or handle (`O_PATH`) has an offset.
     let is_file = || {
-        has_daemon() && entries::seek(args[0], 0, SEEK_CUR).is_ok() && status::is_of_volume(args[0])
+        status::has_volumes()
+            && entries::seek(args[0], 0, SEEK_CUR).is_ok()
+            && status::is_of_volume(args[0])
     };
     match if_near_and(matches!(request, TCGETS | TIOCGWINSZ | FIONREAD | FIONBIO), thread, args) {
         Quick::Pass if request == TCGETS && is_file() => Err(Errno::ENOTTY).into(),

@@ -61,6 +61,11 @@ pub(crate) fn fabrics_device(own: u32) -> Option<u32> {
     node_facts().devices.shown(own.into()).map(host::uint_arg)
 }
 
+/// Whether any descriptor can be [of a volume](is_of_volume); this takes no call.
+pub(super) fn has_volumes() -> bool {
+    has_daemon() && node_facts().has_volumes()
+}
+
 /// Whether a descriptor is of a file or a directory of a volume. Its daemon is not asked, and so no other node.
 pub(super) fn is_of_volume(fd: u64) -> bool {
     host::identity(fd).is_ok_and(|stat| {
