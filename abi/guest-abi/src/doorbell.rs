@@ -362,7 +362,7 @@ pub const START_REWRITE: u32 = 1 << 1;
 
 /// In [`StartInfo::flags`]: sockets of the process may be connections elsewhere, which have their names and options there.
 pub const START_CONNECTIONS: u32 = 1 << 5;
-/// In [`StartInfo::flags`]: [`StartInfo::signals_ignored`] is known; else the kernel is to be asked.
+/// In [`StartInfo::flags`]: [`StartInfo::signals_ignored`] and [`StartInfo::signals_blocked`] are known; else the kernel is to be asked.
 pub const START_SIGNALS: u32 = 1 << 4;
 
 /// In [`StartInfo::flags`]: the program gives privileges. Nothing is loaded: the shim closes the descriptor
@@ -445,6 +445,8 @@ pub struct StartInfo {
     pub remote_fds: [u64; REMOTE_FD_WORDS],
     /// With [`START_SIGNALS`]: the signals that are ignored, bit `n - 1` for signal `n`.
     pub signals_ignored: u64,
+    /// With the same: the program's mask. The exec has blocked more.
+    pub signals_blocked: u64,
     /// What the process has used at other nodes, as `struct rusage`.
     pub used_elsewhere: [u64; 18],
     /// The same of the children that it has waited for.
@@ -467,6 +469,7 @@ impl StartInfo {
             arena_fd: -1,
             remote_fds: [0; REMOTE_FD_WORDS],
             signals_ignored: 0,
+            signals_blocked: 0,
             used_elsewhere: [0; 18],
             children_used: [0; 18],
             paths: [0; 2 * PATH_BYTES],

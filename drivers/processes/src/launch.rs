@@ -404,6 +404,7 @@ impl State {
             exec_fn: launching.exec_fn.take().unwrap_or(resolved.exec_fn),
             wish: launching.wish,
             ignored: None,
+            blocked: 0,
             users: None,
         };
         let remote = launching.remote.take().unwrap_or_default();

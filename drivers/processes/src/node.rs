@@ -270,6 +270,8 @@ pub(crate) struct Ticket {
     pub(crate) wish: PlaceWish,
     /// The signals that the new image ignores, if the old one has said so.
     pub(crate) ignored: Option<u64>,
+    /// With them, those that it blocks.
+    pub(crate) blocked: u64,
     /// Who executes it, if that is known already.
     pub(crate) users: Option<Credentials>,
 }

@@ -97,8 +97,8 @@ pub(crate) extern "C" fn boot(stack_pointer: *mut u64) -> ! {
     if is_rewriting {
         rewrite::start();
     }
-    let ignored = started.filter(|info| info.flags & START_SIGNALS != 0);
-    signal::action::inherit(&PROCESS, ignored.map(|info| SigSet(info.signals_ignored)));
+    let told = started.filter(|info| info.flags & START_SIGNALS != 0);
+    signal::action::inherit(&PROCESS, told.map(|info| SigSet(info.signals_ignored)));
     if let Err(error) = signal::install() {
         report::fatal("signal handlers", "errno", u64::from(error.get()));
     }
@@ -109,7 +109,7 @@ pub(crate) extern "C" fn boot(stack_pointer: *mut u64) -> ! {
     host::close(exe_fd);
     let stack_pointer = initial.finish(&program, EXEC_FN.get());
     stack::name_process(EXEC_FN.get());
-    enter(thread, &program, stack_pointer, mask)
+    enter(thread, &program, stack_pointer, told.map_or(mask, |info| SigSet(info.signals_blocked)))
 }
 
 /// What the daemon says at the start. Not on the stack: its paths would touch pages for nothing.
@@ -128,6 +128,7 @@ static STARTED: Room = Room(UnsafeCell::new(StartInfo {
     arena_fd: 0,
     remote_fds: [0; REMOTE_FD_WORDS],
     signals_ignored: 0,
+    signals_blocked: 0,
     used_elsewhere: [0; 18],
     children_used: [0; 18],
     paths: [0; 2 * PATH_BYTES],

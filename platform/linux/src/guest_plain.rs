@@ -11,7 +11,7 @@ use dunix_guest_abi::moving::{ParkRecord, ScriptCall, ScriptHeader};
 use dunix_guest_abi::settings::SETTINGS;
 
 const _: () = {
-    assert!(size_of::<StartInfo>() == 6 * 4 + 8 * (REMOTE_FD_WORDS + 1 + 2 * 18) + 2 * PATH_BYTES);
+    assert!(size_of::<StartInfo>() == 6 * 4 + 8 * (REMOTE_FD_WORDS + 2 + 2 * 18) + 2 * PATH_BYTES);
     assert!(size_of::<ChildInfo>() == 2 * 4);
     assert!(size_of::<ExecRequest>() == 4 * 4 + 8 * (5 + REMOTE_FD_WORDS + SETTINGS + 3 * 4));
     assert!(size_of::<WaitResult>() == 6 * 4 + 18 * 8);

@@ -158,5 +158,16 @@ fn read_request(
     let exe = if keeps { TicketExe::Kept(exe, request.exe_fd) } else { TicketExe::Held(exe) };
     let ignored = Some(request.signals_ignored);
     let kept_shim = u32::try_from(request.shim_fd).ok().filter(|_| keeps);
-    Ok((request, Ticket { exe, shim: None, kept_shim, exe_path, exec_fn, wish, ignored, users }))
+    let ticket = Ticket {
+        exe,
+        shim: None,
+        kept_shim,
+        exe_path,
+        exec_fn,
+        wish,
+        ignored,
+        blocked: request.signals_blocked,
+        users,
+    };
+    Ok((request, ticket))
 }

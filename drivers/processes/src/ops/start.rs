@@ -164,6 +164,7 @@ impl Node {
                 | connections
                 | tell_high(call, &kept)?,
             signals_ignored: ticket.ignored.unwrap_or(0),
+            signals_blocked: ticket.blocked,
             exe_fd,
             remote_fds: bits(&kept),
             used_elsewhere: elsewhere.0,

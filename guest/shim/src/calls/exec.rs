@@ -5,7 +5,7 @@
 //! is the first of [`SOLO_ARGUMENTS`](crate::boot::SOLO_ARGUMENTS).
 
 use super::path::{self, Path};
-use super::{Answer, lease, remote};
+use super::{Answer, lease, prompt, remote};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
 use crate::boot::{MARK, SOLO_ARGUMENTS};
@@ -28,7 +28,7 @@ use dunix_guest_abi::signal::MOVE_SIGNAL;
 use dunix_shim_core::fcntl::{
     AT_EACCESS, F_DUPFD_CLOEXEC, F_GETFD, F_SETFD, O_NOCTTY, O_NOFOLLOW, O_NONBLOCK,
 };
-use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::signal::{SHIM_MASK, SigSet};
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr, proc_path};
 
@@ -143,7 +143,9 @@ fn exec_by_descriptor(thread: &Thread, mask: SigSet, wanted: &Wanted) -> Answer 
 }
 
 fn exec(thread: &Thread, mask: SigSet, wanted: &Wanted) -> Answer {
-    if descriptor_of(wanted).is_some_and(|fd| remote::go_to_nameless(thread, mask, fd)) {
+    if descriptor_of(wanted)
+        .is_some_and(|fd| remote::go_to_nameless(thread, prompt::mask(thread, mask), fd))
+    {
         return Answer::Return(gadget::NOT_BEGUN);
     }
     let mut interpreters = [const { Interpreter::NONE }; script::DEPTH_MAX];
@@ -370,7 +372,9 @@ fn with_ticket(
     if keeps {
         leave_open(target.fd);
     }
-    let result = execute_shim(veil::with(thread, mask), granted, argv, wanted.envp);
+    // As on Linux, what has come since the call began is the next program's. That gets its mask with the ticket.
+    let held = mask.union(thread.process().handled().within(SHIM_MASK));
+    let result = execute_shim(veil::with(thread, held), granted, argv, wanted.envp);
     host::close(granted);
     let _ = ring(OP_EXEC_FAILED, [0; 4]);
     Ok(result)
@@ -417,7 +421,7 @@ pub(crate) fn execute_shim(mask: SigSet, shim: i32, argv: u64, envp: u64) -> i64
     unsafe { issue(mask, nr::EXECVEAT, args) }
 }
 
-/// Issues the host's exec under the guest's mask, which the new image inherits. The move signal
+/// Issues the host's exec under a mask, which the new image inherits. The move signal
 /// waits until that has the shim's handlers; [`crate::boot`] takes it out of the mask again.
 ///
 /// # Safety
