@@ -16,6 +16,8 @@ pub const SEGMENTS_MAX: usize = 64;
 pub const PAGE: u64 = 4096;
 /// End of the user half of the address space.
 pub const USER_END: u64 = 0x7fff_ffff_f000;
+/// The program interpreter that the psABI names, with its zero.
+pub const STANDARD_LINKER: &[u8] = b"/lib64/ld-linux-x86-64.so.2\0";
 
 /// `p_type`: mapped memory.
 pub const PT_LOAD: u32 = 1;

@@ -30,7 +30,7 @@ use dunix_shim_core::fcntl::{
 };
 use dunix_shim_core::signal::{SHIM_MASK, SigSet};
 use dunix_shim_core::stat::FileType;
-use dunix_shim_core::{Errno, nr, proc_path};
+use dunix_shim_core::{Errno, elf, nr, proc_path};
 
 /// Most arguments of a program; Linux's limit is on bytes and lower in practice.
 const ARGUMENTS_MAX: usize = 1 << 20;
@@ -240,9 +240,7 @@ fn open_file(dir: u64, path: &[u8], flags: u64) -> Result<i32, Errno> {
 /// Checks that the file may be executed, and tells whether it is a script; `ELOOP` if there is no room for its interpreter.
 #[inline(never)] // Its buffer would lie below the rest of an exec.
 fn check(fd: i32, interpreter: Option<&mut Interpreter>) -> Result<bool, Errno> {
-    if host::fstat(host::fd_arg(fd))?.file_type() != FileType::Regular {
-        return Err(Errno::EACCES);
-    }
+    check_regular(fd)?;
     let empty = 0u8;
     let flags = host::AT_EMPTY_PATH | AT_EACCESS;
     let args = [host::fd_arg(fd), &raw const empty as u64, MAY_EXECUTE, flags, 0, 0];
@@ -255,13 +253,31 @@ fn check(fd: i32, interpreter: Option<&mut Interpreter>) -> Result<bool, Errno> 
         interpreter.ok_or(Errno::ELOOP)?.set(&line);
         return Ok(true);
     }
-    let may_execute = |path: &[u8]| {
-        let args = [host::AT_FDCWD, path.as_ptr() as u64, MAY_EXECUTE, AT_EACCESS, 0, 0];
-        // SAFETY: only asks.
-        unsafe { host::call(nr::FACCESSAT2, args) }
-    };
-    Headers::with(fd, start, |headers| headers.with_interpreter(may_execute))?;
+    Headers::with(fd, start, |headers| headers.with_interpreter(check_linker))?;
     Ok(false)
+}
+
+/// Checks a dynamic linker, by its path with its zero. The standard one is not read: nearly every exec would pay for that.
+fn check_linker(path: &[u8]) -> Result<(), Errno> {
+    let args = [host::AT_FDCWD, path.as_ptr() as u64, MAY_EXECUTE, AT_EACCESS, 0, 0];
+    // SAFETY: only asks.
+    unsafe { host::call(nr::FACCESSAT2, args) }?;
+    if path == elf::STANDARD_LINKER {
+        return Ok(());
+    }
+    let fd = open_file(host::AT_FDCWD, path, O_NOCTTY)?;
+    let mut head = [0; elf::HEADER_BYTES];
+    let read = check_regular(fd).and_then(|()| host::pread(fd, &mut head, 0));
+    host::close(fd);
+    if read? < head.len() {
+        return Err(Errno::EIO);
+    }
+    elf::header(&head).map(drop).map_err(|_| Errno::ELIBBAD)
+}
+
+fn check_regular(fd: i32) -> Result<(), Errno> {
+    let is_regular = host::fstat(host::fd_arg(fd))?.file_type() == FileType::Regular;
+    if is_regular { Ok(()) } else { Err(Errno::EACCES) }
 }
 
 /// Returns the address of the argument list that the host's exec gets: solo's own words, the
