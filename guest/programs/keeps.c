@@ -18,7 +18,7 @@ struct request {
     int32_t exe;
     uint32_t flags;
     uint64_t name, argv, envp, ignored, blocked, private_fds[16];
-    uint32_t securebits, reserved;
+    uint32_t securebits, rest[255];
 };
 
 static char *const envp[] = {0};

@@ -425,6 +425,18 @@ pub const REMOTE_FDS: i32 = 1 << 16;
 /// Bitmap words for those from 1024 on, which few processes have: they are told apart, and only if there are any.
 pub const HIGH_FD_WORDS: usize = REMOTE_FDS as usize / 64 - REMOTE_FD_WORDS;
 
+/// The signalfds that outlive an exec: the complement of each one's number, then zeros.
+pub type SignalFdList = [i32; SIGNALFDS_MAX];
+/// Further ones tell what the host does.
+pub const SIGNALFDS_MAX: usize = 8;
+
+/// Lists the first of these descriptors.
+pub fn list_signalfds(fds: impl Iterator<Item = i32>) -> SignalFdList {
+    let mut list = [0; SIGNALFDS_MAX];
+    list.iter_mut().zip(fds).for_each(|(entry, fd)| *entry = !fd);
+    list
+}
+
 /// What an image learns at its start.
 #[repr(C)]
 #[derive(Clone, Copy)]
@@ -447,6 +459,8 @@ pub struct StartInfo {
     pub signals_ignored: u64,
     /// With the same: the program's mask. The exec has blocked more.
     pub signals_blocked: u64,
+    /// Those that it inherits.
+    pub signalfds: SignalFdList,
     /// What the process has used at other nodes, as `struct rusage`.
     pub used_elsewhere: [u64; 18],
     /// The same of the children that it has waited for.
@@ -470,6 +484,7 @@ impl StartInfo {
             remote_fds: [0; REMOTE_FD_WORDS],
             signals_ignored: 0,
             signals_blocked: 0,
+            signalfds: [0; _],
             used_elsewhere: [0; 18],
             children_used: [0; 18],
             paths: [0; 2 * PATH_BYTES],
@@ -518,6 +533,8 @@ pub struct ExecRequest {
     pub settings: crate::settings::Settings,
     /// Its interval timers, which an exec keeps (getitimer(2)): `struct itimerval` by `ITIMER_*` number.
     pub timers: [[u64; 4]; 3],
+    /// Those that the next image inherits.
+    pub signalfds: SignalFdList,
 }
 
 /// What [`OP_WAIT`] found.

@@ -14,6 +14,7 @@ use crate::config::PlaceWish;
 use crate::moving::pager::WorkingSet;
 use crate::node::{Local, Node, State, Ticket, TicketExe, lock};
 use crate::remote::{Dismissal, IpcUse, RemoteTable};
+use dunix_guest_abi::doorbell::SignalFdList;
 use dunix_ids::{NodeId, Pid};
 use dunix_keeper::protocol::{self, Resolved, SetUpFailure, SetUpStep, SpawnFds, SpawnSpec};
 use dunix_linux::{Errno, scm};
@@ -43,6 +44,7 @@ pub(crate) struct Launch {
     pub(crate) wish: PlaceWish,
     /// The user has named this node.
     pub(crate) is_pinned: bool,
+    pub(crate) signalfds: SignalFdList,
 }
 
 /// Where a starting process comes from.
@@ -62,6 +64,7 @@ pub(crate) struct Launching {
     exec_fn: Option<Vec<u8>>,
     wish: PlaceWish,
     is_pinned: bool,
+    signalfds: SignalFdList,
     host_pid: Option<u32>,
     resolved: Option<Resolved>,
     done: oneshot::Sender<Result<(), LaunchError>>,
@@ -120,7 +123,8 @@ impl Node {
         let host = |errno: Errno| LaunchError::Keeper(errno.to_string());
         let (daemon_end, guest_end) = scm::packet_pair().map_err(host)?;
         let (done, outcome) = oneshot::channel();
-        let Launch { pid, origin, spec, descriptors, remote, exec_fn, wish, is_pinned } = launch;
+        let Launch { pid, origin, spec, descriptors, remote, exec_fn, wish, is_pinned, signalfds } =
+            launch;
         let launching = Launching {
             pid,
             origin: Some(origin),
@@ -128,6 +132,7 @@ impl Node {
             exec_fn,
             wish,
             is_pinned,
+            signalfds,
             host_pid: None,
             resolved: None,
             done,
@@ -405,6 +410,7 @@ impl State {
             wish: launching.wish,
             ignored: None,
             blocked: 0,
+            signalfds: launching.signalfds,
             users: None,
         };
         let remote = launching.remote.take().unwrap_or_default();

@@ -28,6 +28,7 @@ use crate::taken::Taken;
 use crate::terminal::TerminalState;
 use crate::threads::{OwnThreads, Tasks};
 use crate::tracing::Tracing;
+use dunix_guest_abi::doorbell::SignalFdList;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_keeper::protocol::ChildChange;
 use dunix_limits::Room;
@@ -272,6 +273,7 @@ pub(crate) struct Ticket {
     pub(crate) ignored: Option<u64>,
     /// With them, those that it blocks.
     pub(crate) blocked: u64,
+    pub(crate) signalfds: SignalFdList,
     /// Who executes it, if that is known already.
     pub(crate) users: Option<Credentials>,
 }

@@ -200,7 +200,9 @@ impl Node {
             ..SpawnSpec::default()
         };
         let (origin, remote, exec_fn) = (Origin::Root, RemoteTable::default(), None);
-        let launch = Launch { pid, origin, spec, descriptors, remote, exec_fn, wish, is_pinned };
+        let signalfds = Default::default();
+        let launch =
+            Launch { pid, origin, spec, descriptors, remote, exec_fn, wish, is_pinned, signalfds };
         self.launch(launch).await?;
         Ok(())
     }

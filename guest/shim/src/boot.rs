@@ -129,6 +129,7 @@ static STARTED: Room = Room(UnsafeCell::new(StartInfo {
     remote_fds: [0; REMOTE_FD_WORDS],
     signals_ignored: 0,
     signals_blocked: 0,
+    signalfds: [0; _],
     used_elsewhere: [0; 18],
     children_used: [0; 18],
     paths: [0; 2 * PATH_BYTES],
@@ -186,6 +187,7 @@ fn start_with_daemon(thread: &Thread, info: &'static StartInfo) -> i32 {
     PROCESS.pid.store(info.pid, Ordering::Relaxed);
     PROCESS.slot.store(info.slot, Ordering::Relaxed);
     PROCESS.remote.set(&info.remote_fds, (info.flags & START_HIGH_FDS != 0).then_some(&HIGH));
+    PROCESS.signalfds.inherit(info.signalfds);
     thread.tid.set(info.pid);
     calls::cpu_time::inherit(thread, info);
     let path = CStr::from_bytes_until_nul(&info.paths).unwrap_or_default();

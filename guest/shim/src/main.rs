@@ -37,6 +37,7 @@ mod rewrite;
 mod script;
 mod siblings;
 mod signal;
+mod signal_fds;
 mod stack;
 mod thread;
 

@@ -11,6 +11,7 @@ use crate::calls::flock::Grants;
 use crate::children::Children;
 use crate::host;
 use crate::remote_fds::{High, RemoteFds};
+use crate::signal_fds::SignalFds;
 use core::cell::UnsafeCell;
 use core::ffi::CStr;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -150,7 +151,7 @@ pub(crate) struct Process {
     /// Files that this node's descriptions may lock.
     pub(crate) grants: Grants,
     /// Descriptors of signalfd(2): what is read there names the fabric's codes.
-    pub(crate) signalfds: Descriptors<true>,
+    pub(crate) signalfds: SignalFds,
     /// Files of memory of which other nodes may have pages ([`crate::calls::spread`]).
     pub(crate) spread: Descriptors<true>,
     /// Descriptors that are no files: an epoll set may have them.
@@ -186,7 +187,7 @@ impl Process {
             remote: RemoteFds::new(),
             private: Descriptors::new(),
             grants: Grants::new(),
-            signalfds: Descriptors::new(),
+            signalfds: SignalFds::new(),
             spread: Descriptors::new(),
             watchable: Descriptors::new(),
             plain_folders: Descriptors::new(),
@@ -268,7 +269,7 @@ impl Process {
         self.remote.copy_from(&parent.remote, room);
         self.private.set_words(&[0; REMOTE_FD_WORDS]);
         self.grants.forget_all();
-        self.signalfds.set_words(&parent.signalfds.words());
+        self.signalfds.copy_from(&parent.signalfds);
         self.spread.set_words(&parent.spread.words());
         self.watchable.set_words(&parent.watchable.words());
         self.plain_folders.set_words(&parent.plain_folders.words());

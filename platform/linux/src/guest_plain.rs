@@ -4,16 +4,22 @@
 
 use crate::guest_memory::Plain;
 use dunix_guest_abi::doorbell::{
-    ChildInfo, ExecRequest, LockWish, Locking, PATH_BYTES, REMOTE_FD_WORDS, RemoteCall, SigInfo,
-    StartInfo, WaitResult,
+    ChildInfo, ExecRequest, LockWish, Locking, PATH_BYTES, REMOTE_FD_WORDS, RemoteCall,
+    SIGNALFDS_MAX, SigInfo, StartInfo, WaitResult,
 };
 use dunix_guest_abi::moving::{ParkRecord, ScriptCall, ScriptHeader};
 use dunix_guest_abi::settings::SETTINGS;
 
 const _: () = {
-    assert!(size_of::<StartInfo>() == 6 * 4 + 8 * (REMOTE_FD_WORDS + 2 + 2 * 18) + 2 * PATH_BYTES);
+    assert!(
+        size_of::<StartInfo>()
+            == (6 + SIGNALFDS_MAX) * 4 + 8 * (REMOTE_FD_WORDS + 2 + 2 * 18) + 2 * PATH_BYTES
+    );
     assert!(size_of::<ChildInfo>() == 2 * 4);
-    assert!(size_of::<ExecRequest>() == 4 * 4 + 8 * (5 + REMOTE_FD_WORDS + SETTINGS + 3 * 4));
+    assert!(
+        size_of::<ExecRequest>()
+            == (4 + SIGNALFDS_MAX) * 4 + 8 * (5 + REMOTE_FD_WORDS + SETTINGS + 3 * 4)
+    );
     assert!(size_of::<WaitResult>() == 6 * 4 + 18 * 8);
     assert!(size_of::<SigInfo>() == 4 * 4 + 8);
     assert!(size_of::<RemoteCall>() == 8 + 2 * 4 + 7 * 8);

@@ -167,6 +167,7 @@ fn read_request(
         wish,
         ignored,
         blocked: request.signals_blocked,
+        signalfds: request.signalfds,
         users,
     };
     Ok((request, ticket))

@@ -165,6 +165,7 @@ impl Node {
                 | tell_high(call, &kept)?,
             signals_ignored: ticket.ignored.unwrap_or(0),
             signals_blocked: ticket.blocked,
+            signalfds: ticket.signalfds,
             exe_fd,
             remote_fds: bits(&kept),
             used_elsewhere: elsewhere.0,

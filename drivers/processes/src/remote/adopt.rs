@@ -5,10 +5,13 @@ use super::rebuild::{Owner, Rebuilt};
 use crate::config::PlaceWish;
 use crate::launch::{Launch, LaunchError, Origin};
 use crate::node::Node;
+use dunix_guest_abi::doorbell::list_signalfds;
 use dunix_ids::{NodeId, Pid};
 use dunix_keeper::protocol::{Program, SpawnSpec};
 use dunix_linux::Errno;
-use dunix_wire::processes::image::{ARGUMENT_BYTES_MAX, REASON_BYTES_MAX, UNDRAINED_MAX};
+use dunix_wire::processes::image::{
+    ARGUMENT_BYTES_MAX, DescriptorKind, REASON_BYTES_MAX, UNDRAINED_MAX,
+};
 use dunix_wire::processes::resident::PROCESSORS_BYTES_MAX;
 use dunix_wire::processes::{Departure, ExecImage};
 use std::sync::Arc;
@@ -110,7 +113,11 @@ impl Node {
         let exec_fn = Some(image.exec_fn).filter(|_| !is_root);
         let (remote, is_pinned) = (table, image.is_pinned);
         let wish = PlaceWish::of_flags(image.place).unwrap_or_default();
-        let launch = Launch { pid, origin, spec, descriptors, remote, exec_fn, wish, is_pinned };
+        let signalfds =
+            image.descriptors.iter().filter(|it| matches!(it.kind, DescriptorKind::Signals { .. }));
+        let signalfds = list_signalfds(signalfds.map(|it| it.fd));
+        let launch =
+            Launch { pid, origin, spec, descriptors, remote, exec_fn, wish, is_pinned, signalfds };
         self.launch(launch).await?;
         self.with(|state, _| {
             // It may have ended already.

@@ -20,7 +20,7 @@ const CLOSE_RANGE_UNSHARE: u32 = 2;
 /// How often a FIFO is opened that a move or its deletion brings elsewhere each time; then it is `EREMOTE`.
 const OPENS_MAX: u32 = 64;
 /// Descriptors that the bitmaps cover, but that of remote ones.
-pub(super) const TRACKED: u32 = 1024;
+pub(crate) const TRACKED: u32 = 1024;
 const _: () = assert!(TRACKED as usize == 64 * REMOTE_FD_WORDS);
 
 /// Handles a call on the descriptor table.
@@ -40,6 +40,7 @@ pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option
             let [first, last] = [args[0], args[1]].map(host::uint_arg);
             (first..=last.min(TRACKED)).for_each(|fd| note_closed(process, fd.cast_signed()));
             let is_meant = |fd: &i32| (first..=last).contains(&fd.cast_unsigned());
+            process.signalfds.high().filter(is_meant).for_each(|fd| note_closed(process, fd));
             let mut remote = process.remote.all().filter(is_meant).peekable();
             let has_remote = remote.peek().is_some();
             Some(if has_remote { close_remote(process, remote, close) } else { Answer::PassOn })
@@ -214,7 +215,9 @@ pub(super) fn make_way(process: &Process, fd: u64) -> Result<u64, Errno> {
 
 fn record_duplicate(process: &Process, old: i32, new: i32) {
     forget(process, new);
-    process.signalfds.duplicate(old, new);
+    if process.signalfds.has(old) {
+        process.signalfds.insert(new);
+    }
     process.spread.duplicate(old, new);
     for known in [&process.private, &process.watchable, &process.plain_folders] {
         known.duplicate(old, new);

@@ -20,7 +20,7 @@ use crate::thread::Thread;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
     EXEC_BRIEF, EXEC_FILTERED, EXEC_KEEPS_PROGRAM, EXEC_PLACE_LOCAL, EXEC_PLACE_PIN,
-    EXEC_PLACE_POLICY, EXEC_PLACE_SPREAD, ExecRequest, OP_EXEC, OP_EXEC_FAILED,
+    EXEC_PLACE_POLICY, EXEC_PLACE_SPREAD, ExecRequest, OP_EXEC, OP_EXEC_FAILED, list_signalfds,
 };
 use dunix_guest_abi::script;
 use dunix_guest_abi::settings;
@@ -59,9 +59,7 @@ impl Wanted<'_> {
 
     /// Whether an interpreter would not find the file, since that descriptor is closed by the exec.
     fn is_lost_to_interpreter(&self) -> bool {
-        // SAFETY: only asks.
-        let flags = || unsafe { host::call(nr::FCNTL, [self.dir, F_GETFD, 0, 0, 0, 0]) };
-        self.is_by_descriptor() && flags() != Ok(0)
+        self.is_by_descriptor() && !stays_open(self.dir)
     }
 }
 
@@ -373,6 +371,9 @@ fn with_ticket(
         shim_fd: own.unwrap_or(-1),
         settings: [0; settings::SETTINGS],
         timers: [[0; 4]; 3],
+        signalfds: list_signalfds(
+            thread.process().signalfds.all().filter(|fd| stays_open(host::fd_arg(*fd))),
+        ),
     };
     let mut granted = ask(&request);
     if granted == Err(Errno::EREMOTE) {
@@ -420,6 +421,13 @@ fn open_shim() -> Option<i32> {
     }
     host::close(fd);
     None
+}
+
+/// Whether a descriptor outlives the exec.
+fn stays_open(fd: u64) -> bool {
+    // SAFETY: only asks.
+    let flags = unsafe { host::call(nr::FCNTL, [fd, F_GETFD, 0, 0, 0, 0]) };
+    flags == Ok(0)
 }
 
 /// Has a descriptor of the shim's own outlive the exec.

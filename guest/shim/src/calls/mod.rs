@@ -8,7 +8,7 @@ mod by_name;
 mod clone3;
 pub(crate) mod copy;
 pub(crate) mod cpu_time;
-mod descriptor;
+pub(crate) mod descriptor;
 mod device;
 mod entries;
 mod epoll;
@@ -323,8 +323,14 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         terminal::choose_owner(thread, args[0]);
     }
     match number {
+        nr::READ | nr::READV | nr::PREADV2
+            if thread.process().signalfds.has(host::int_arg(args[0])) =>
+        {
+            return Some(signalfd::read(context, number, args));
+        }
         nr::READ | nr::READV | nr::WRITE | nr::WRITEV | nr::LSEEK => {
-            return transfer(thread, context, number, args);
+            return remote::takes(thread, number, &args)
+                .then(|| remote::execute(thread, context, number, args));
         }
         nr::IOCTL => return Some(terminal::ioctl(thread, context, args)),
         nr::SENDFILE | nr::SPLICE | nr::COPY_FILE_RANGE | nr::VMSPLICE | nr::TEE => {
@@ -388,15 +394,6 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         .or_else(|| socket::try_handle(thread, context, number, args))
         .or_else(|| ipc::try_handle(number, args))
         .or_else(|| other::try_handle(thread, context, number, args))
-}
-
-/// read(2), write(2) and their kin.
-fn transfer(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> Option<Answer> {
-    let fd = host::int_arg(args[0]);
-    if number == nr::READ && thread.process().signalfds.has(fd) {
-        return Some(signalfd::read(context, args));
-    }
-    remote::takes(thread, number, &args).then(|| remote::execute(thread, context, number, args))
 }
 
 /// rseq(2): the kernel's, with what it registers noted for a move.

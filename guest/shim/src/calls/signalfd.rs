@@ -8,6 +8,7 @@ use crate::host;
 use crate::signal::SI_MESGQ;
 use crate::signal::mask;
 use crate::thread::Thread;
+use dunix_shim_core::io::PARTS_MAX;
 use dunix_shim_core::signal::SIGCHLD;
 use dunix_shim_core::{Errno, nr};
 
@@ -43,15 +44,15 @@ pub(crate) fn note(thread: &Thread, fd: i32) {
     }
 }
 
-/// read(2) of one.
-pub(crate) fn read(context: &Context, args: [u64; 6]) -> Answer {
+/// read(2), readv(2) or preadv2(2) of one.
+pub(crate) fn read(context: &Context, number: u64, args: [u64; 6]) -> Answer {
     // SAFETY: the guest's own call.
-    let answer = unsafe { blocking(context, nr::READ, args) };
+    let answer = unsafe { blocking(context, number, args) };
     if let Answer::Return(bytes) = answer
         && let Ok(bytes) = u64::try_from(bytes)
     {
         for at in (0..bytes / INFO_BYTES).map(|index| index * INFO_BYTES) {
-            if let Err(error) = restore(GuestAddr(args[1]).plus(at)) {
+            if let Err(error) = rewrite(number, args, at) {
                 return Answer::from(Err(error));
             }
         }
@@ -59,22 +60,56 @@ pub(crate) fn read(context: &Context, args: [u64; 6]) -> Answer {
     answer
 }
 
+/// Restores the record that a call has put behind `at` bytes.
+fn rewrite(number: u64, args: [u64; 6], at: u64) -> Result<(), Errno> {
+    let mut bytes = [[0u8; 4]; WORDS];
+    copy(number, args, at, bytes.as_flattened_mut(), guest::read_bytes)?;
+    bytes = restored(bytes.map(u32::from_ne_bytes)).map(u32::to_ne_bytes);
+    copy(number, args, at, bytes.as_flattened_mut(), |to, from| guest::write_bytes(to, from))
+}
+
+/// Copies between `bytes` and what follows the first `skip` bytes of a call's buffers.
+fn copy(
+    number: u64,
+    args: [u64; 6],
+    mut skip: u64,
+    bytes: &mut [u8],
+    piece: impl Fn(GuestAddr, &mut [u8]) -> Result<(), Errno>,
+) -> Result<(), Errno> {
+    if number == nr::READ {
+        return piece(GuestAddr(args[1]).plus(skip), bytes);
+    }
+    let mut done = 0;
+    for index in 0..args[2].min(PARTS_MAX) {
+        let [start, room] = guest::read::<[u64; 2]>(GuestAddr(args[1]).plus(index * 16))?;
+        let count = host::to_usize(room.saturating_sub(skip)).min(bytes.len() - done);
+        if count > 0 {
+            piece(GuestAddr(start).plus(skip), &mut bytes[done..done + count])?;
+        }
+        skip = skip.saturating_sub(room);
+        done += count;
+        if done == bytes.len() {
+            break;
+        }
+    }
+    Ok(())
+}
+
 /// Gives one record its real code, or the notice of a message queue its sender. The host filled it as for a queued signal: the child's status,
 /// or a descriptor, is in the value.
-fn restore(at: GuestAddr) -> Result<(), Errno> {
-    let mut words = guest::read::<[u32; WORDS]>(at)?;
+fn restored(mut words: [u32; WORDS]) -> [u32; WORDS] {
     if words[CODE].cast_signed() == SI_MESGQ {
         words[SENDER] = from_host(words[SENDER]);
-        return guest::write(at, &words);
+        return words;
     }
     if let Some(own) =
         crate::signal::writer_of(words[SIGNAL], words[CODE].cast_signed(), words[SENDER])
     {
         words[SENDER] = own;
-        return guest::write(at, &words);
+        return words;
     }
     let Some(real) = dunix_guest_abi::signal::decode(words[CODE].cast_signed()) else {
-        return Ok(());
+        return words;
     };
     words[CODE] = real.cast_unsigned();
     if words[SIGNAL] == SIGCHLD && real != dunix_guest_abi::signal::SI_SIGIO {
@@ -85,5 +120,5 @@ fn restore(at: GuestAddr) -> Result<(), Errno> {
     words[VALUE] = 0;
     words[POINTER] = 0;
     words[POINTER + 1] = 0;
-    guest::write(at, &words)
+    words
 }
