@@ -664,7 +664,7 @@ impl Maker {
     /// the process, which drop what they ignore, are made when the first one resumes.
     async fn give_pending(&self, hall: &Hall, members: &[Member]) -> Result<(), Refusal> {
         let mut pending = self.pending();
-        pending.signals.extend(owned::missed(hall.host_pid, &self.image));
+        pending.signals.extend(owned::missed(&self.node.mirrors, hall.host_pid, &self.image));
         if pending.is_empty() {
             return Ok(());
         }

@@ -6,9 +6,9 @@
 use super::restore::{Batch, late_descriptors};
 use crate::heralds::SIGIO;
 use crate::host;
-use crate::remote::{Late, ready_now};
+use crate::remote::{Late, Mirrors};
 use dunix_guest_abi::signal::SI_KERNEL;
-use dunix_ids::NodeId;
+use dunix_ids::{NodeId, ObjectId};
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::{DescriptorKind, RemoteKind};
 use dunix_wire::processes::resident::{ResidentImage, SIGNAL_BYTES, SignalImage};
@@ -17,6 +17,9 @@ use dunix_wire::processes::resident::{ResidentImage, SIGNAL_BYTES, SignalImage};
 const ENDED: u16 = 0x8 | 0x10;
 const READABLE: u16 = 0x1 | ENDED;
 const WRITABLE: u16 = 0x4;
+/// `POLLPRI`, and the signal that it raises also without `O_ASYNC` (socket(7)).
+const URGENT: u16 = 0x2;
+const SIGURG: i32 = 23;
 /// `si_code` and `si_band`.
 const POLL_IN: (i32, i32) = (1, 0x41);
 const POLL_OUT: (i32, i32) = (2, 0x304);
@@ -33,15 +36,21 @@ pub(super) fn set(batch: &mut Batch, here: NodeId, host_pid: u32, image: &Reside
 }
 
 /// The signals for what has become ready since it was described. For after [`set`].
-pub(super) fn missed(host_pid: u32, image: &ResidentImage) -> Vec<SignalImage> {
+pub(super) fn missed(mirrors: &Mirrors, host_pid: u32, image: &ResidentImage) -> Vec<SignalImage> {
     let mut signals = Vec::new();
     for descriptor in &image.descriptors {
-        if descriptor.signalling.is_on
-            && descriptor.signalling.is_owner
-            && let DescriptorKind::Remote { ready, .. } = descriptor.kind
+        if descriptor.signalling.is_owner
+            && let DescriptorKind::Remote { ready, home, object: serial, what, .. } =
+                descriptor.kind
             && let Ok(fd) = host::take_fd(host_pid, descriptor.fd)
         {
-            let now = ready_now(&fd);
+            let now = mirrors.ready(ObjectId { home, serial }, &fd);
+            if what == RemoteKind::Socket && now & !ready & URGENT != 0 {
+                signals.push(image_of([SIGURG, 0, SI_KERNEL, 0, 0, 0, 0]));
+            }
+            if !descriptor.signalling.is_on {
+                continue;
+            }
             if ready & READABLE == 0 && now & READABLE != 0 {
                 signals.push(signal_of(descriptor, POLL_IN));
             }
@@ -54,10 +63,13 @@ pub(super) fn missed(host_pid: u32, image: &ResidentImage) -> Vec<SignalImage> {
 }
 
 fn signal_of(descriptor: &DescriptorImage, (code, band): (i32, i32)) -> SignalImage {
-    let words: [i32; 7] = match descriptor.signalling.signal {
+    image_of(match descriptor.signalling.signal {
         0 => [SIGIO.into(), 0, SI_KERNEL, 0, 0, 0, 0],
         signal => [signal.into(), 0, code, 0, band, 0, descriptor.fd],
-    };
+    })
+}
+
+fn image_of(words: [i32; 7]) -> SignalImage {
     let mut bytes = words.map(i32::to_ne_bytes).concat();
     bytes.resize(SIGNAL_BYTES, 0);
     SignalImage(bytes)

@@ -398,9 +398,8 @@ impl Capture {
         }
         self.offer.pass_on(object);
         let flags = fcntl_getfl(fd)?.bits();
+        let ready = self.offer.node.mirrors.ready(object, fd);
         let ObjectId { home, serial: object } = object;
-        // The placeholder's own ends show what the home has told.
-        let ready = ready_now(fd);
         let nameless = DescriptorKind::Remote { flags, home, object, what, drains, ready };
         if !is_open_here {
             return Ok(nameless);

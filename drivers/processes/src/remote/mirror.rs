@@ -9,7 +9,7 @@
 //! bytes through it: their calls go to the home. Processes of one node that have the same object
 //! have the same placeholder. It is the placeholder, too, that signals its owner (`O_ASYNC`).
 
-use super::watch::{IN, OUT};
+use super::watch::{IN, OUT, ready_now};
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::{Errno, Result};
@@ -125,6 +125,12 @@ impl Mirrors {
         let wanted = fstat(fd).map(|stat| (stat.st_dev, stat.st_ino))?;
         let mirrors = living(lock(&self.0).iter());
         Ok(mirrors.iter().any(|mirror| mirror.file == wanted))
+    }
+
+    /// What is ready at an object, by what stands for it here. A placeholder shows `POLLPRI` only beside other bytes.
+    pub(crate) fn ready(&self, object: ObjectId, fd: &OwnedFd) -> u16 {
+        let mirrors = living(lock(&self.0).range(keys_of(object)));
+        mirrors.iter().fold(ready_now(fd), |ready, mirror| ready | (mirror.events() & PRI))
     }
 
     /// Takes out of the outcome of a call what has changed at any object of its home. Whoever has made the call must: it is told once.
@@ -376,7 +382,6 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
-    use super::super::watch::ready_now;
     use super::*;
 
     fn mirror(what: RemoteKind, access: OFlags) -> (Mirrors, Arc<Mirror>) {
