@@ -10,7 +10,7 @@
 //! An asker that leaves gets nothing, and the process goes on. Everything waits for a bounded time.
 
 use super::files::{look_up, root_of};
-use super::freeze::thaw_all;
+use super::freeze::{give_all_back, thaw_all};
 use super::joined::{SHARED, Streams, join};
 use super::objects::Journey;
 use super::pager::{Incoming, StageError};
@@ -222,6 +222,9 @@ impl Node {
         let written = tokio::time::timeout(IMAGE_WAIT, written).await;
         let written = written.unwrap_or(Err(Refusal::TooSlow));
         let is_stopped = wish.stop && written.is_ok();
+        if !is_stopped {
+            give_all_back(&mut frozen).await;
+        }
         let frozen_micros = micros(frozen[0].since().elapsed());
         let pids: Vec<Pid> = frozen.iter().map(Frozen::pid).collect();
         self.with(|state, now| pids.iter().for_each(|pid| state.table.gave_up_move(now, *pid)));

@@ -380,6 +380,12 @@ impl Frozen {
     /// ([`gave_up_move`](dunix_proc_table::ProcTable::gave_up_move)) before.
     pub(crate) async fn thaw(mut self) {
         self.withdraw();
+        self.give_back().await;
+        self.let_go();
+    }
+
+    /// Gives it what was taken, unless that is done.
+    async fn give_back(&mut self) {
         let pending = std::mem::take(&mut self.pending);
         if let Err(refusal) = pending.give_back(&self.node, &self.hall, &self.members, |_| {}).await
             && !self.hall.has_ended()
@@ -387,7 +393,6 @@ impl Frozen {
         {
             tracing::error!(pid = %self.pid, %refusal, "signals or timers of a process are lost");
         }
-        self.let_go();
     }
 
     /// It ends without having run on.
@@ -482,6 +487,13 @@ impl Frozen {
         let tid = self.node.look(|state| state.table.from_host(host_tid));
         let state = thread_state(self.hall.host_pid, host_tid);
         Refusal::NotParked { thread: tid.unwrap_or(self.pid), state: Refusal::text(&state) }
+    }
+}
+
+/// Gives processes that will stay their signals back. For while the table holds later ones, which would overtake those.
+pub(super) async fn give_all_back(frozen: &mut [Frozen]) {
+    for one in frozen {
+        one.give_back().await;
     }
 }
 

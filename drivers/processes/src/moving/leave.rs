@@ -2,7 +2,7 @@
 //! ordered.
 
 use super::connections::Departing;
-use super::freeze::{Freezing, Frozen, thaw_all};
+use super::freeze::{Freezing, Frozen, give_all_back, thaw_all};
 use super::handover::Order;
 use super::objects::Journey;
 use super::precopy::Precopy;
@@ -70,7 +70,10 @@ impl Leaving {
         let remainder = self.node.remains.begin(Departure::Move(self.id));
         let input = match self.pack(&mut frozen).await.map_err(gone_is_ended) {
             Ok(()) => Input::Packed { id: self.id },
-            Err(refusal) => Input::NotPacked { id: self.id, refusal },
+            Err(refusal) => {
+                give_all_back(&mut frozen).await;
+                Input::NotPacked { id: self.id, refusal }
+            }
         };
         self.node.advance_move(input);
         self.node.heed_deadlines();
