@@ -108,6 +108,36 @@ pub(crate) fn is_stream(thread: &Thread, fd: u64) -> bool {
 
 /// `VTIME` of a terminal that lets reads wait for it (termios(3): `MIN` is 0, `TIME` is not).
 fn terminal_span(thread: &Thread, fd: u64) -> Option<Time> {
+    let [0, tenths @ 1..] = min_and_time(thread, fd)? else { return None };
+    Some(Time::of_millis(i64::from(tenths) * 100))
+}
+
+/// How many bytes a read(2) of a terminal waits for without end, if that is more than the `count` that it has.
+#[inline(never)] // It asks the home in turn.
+pub(super) fn terminal_least(
+    thread: &Thread,
+    number: u64,
+    args: [u64; 6],
+    count: u64,
+) -> Option<u64> {
+    const TIOCGPTN: u64 = 0x8004_5430;
+    /// Linux waits for no more, whatever `MIN` is.
+    const LEAST_MAX: u64 = 64;
+    let (fd, most) = (args[0], args[2].min(LEAST_MAX));
+    if number != nr::READ || count >= most || thread.first_noted().is_some() {
+        return None;
+    }
+    let [least, 0] = min_and_time(thread, fd)? else { return None };
+    let least = Some(most.min(u64::from(least))).filter(|least| count < *least)?;
+    // A master tells its slave's settings, and does not go by them.
+    let mut index = 0u32;
+    // SAFETY: writes the number, which is our own.
+    let asked = unsafe { ask(thread, nr::IOCTL, [fd, TIOCGPTN, &raw mut index as u64, 0, 0, 0]) };
+    (asked == Errno::ENOTTY.as_result()).then_some(least)
+}
+
+/// `VMIN` and `VTIME` of a terminal without lines.
+fn min_and_time(thread: &Thread, fd: u64) -> Option<[u8; 2]> {
     /// `struct termios` of the kernel: four words of flags, the line, the characters.
     const LOCAL_AT: usize = 3;
     const CHARACTERS_AT: usize = 17;
@@ -122,8 +152,7 @@ fn terminal_span(thread: &Thread, fd: u64) -> Option<Time> {
         let at = CHARACTERS_AT + index;
         words[at / 4].to_le_bytes()[at % 4]
     };
-    let is_timed = words[LOCAL_AT] & ICANON == 0 && character(VMIN) == 0 && character(VTIME) > 0;
-    is_timed.then(|| Time::of_millis(i64::from(character(VTIME)) * 100))
+    (words[LOCAL_AT] & ICANON == 0).then(|| [VMIN, VTIME].map(character))
 }
 
 /// Whether a read of `fd` waits for the terminal's `VTIME`.

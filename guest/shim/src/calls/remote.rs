@@ -167,6 +167,12 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
             {
                 done += REMOTE_BYTES_MAX;
             }
+            None if done == 0
+                && park::is_asked(thread)
+                && limit::terminal_least(thread, number, args, result.unsigned_abs()).is_some() =>
+            {
+                return goes_on(thread, result.unsigned_abs());
+            }
             _ => break (done + result.unsigned_abs()).cast_signed(),
         }
     };

@@ -83,7 +83,15 @@ impl<'a> Transfer<'a> {
             if let Some(offset) = self.io().and_then(|io| io.offset) {
                 self.args[3] = offset.wrapping_add(count);
             }
-            match self.rest(count) {
+            let rest = match limit::terminal_least(self.thread, self.number, self.args, count) {
+                Some(least) => {
+                    // With more room the rest would wait for all of `VMIN` again.
+                    self.args[2] = least;
+                    Rest::Onward(Some(1), 2)
+                }
+                None => self.rest(count),
+            };
+            match rest {
                 Rest::Nothing => return done,
                 Rest::All => done = 0,
                 Rest::Onward(address, length) => {
