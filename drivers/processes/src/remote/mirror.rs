@@ -398,6 +398,15 @@ mod tests {
     }
 
     #[test]
+    fn an_urgent_byte_is_known_without_others() {
+        let (mirrors, mirror) = mirror(RemoteKind::Socket, OFlags::RDWR);
+        for (serial, urgent) in [(1, PRI), (2, 0)] {
+            shows(&mirrors, &mirror, serial, OUT | urgent);
+            assert_eq!(mirrors.ready(OBJECT, &mirror.placeholder) & PRI, urgent);
+        }
+    }
+
+    #[test]
     fn placeholders_of_two_homes_both_follow_the_last() {
         let (mirrors, new) = mirror(RemoteKind::Socket, OFlags::RDWR);
         let former = ObjectId { home: NodeId(2), serial: 3 };

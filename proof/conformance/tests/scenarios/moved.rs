@@ -137,6 +137,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("signals_do_not_starve_calls", |_| {
         pelted(&Lab::start_distant(3, "1ms")?, "prompt")
     }),
+    Scenario::new("execs_end_between_signals", |lab| signalled(lab, "profiled")),
+    Scenario::new("bad_linkers_are_refused", |lab| signalled(lab, "linkers")),
+    Scenario::new("all_signalfds_tell_of_children", |lab| signalled(lab, "signalfds")),
+    Scenario::new("vmin_outlasts_moves", |lab| signalled(lab, "least")),
+    Scenario::new("urgent_bytes_signal_who_moves", |lab| signalled(lab, "urgent")),
+    Scenario::new("refused_moves_keep_signals_in_order", |lab| signalled(lab, "ordered")),
     Scenario::new("signals_double_no_bytes", |lab| pelted(lab, "copies")),
     Scenario::new("signals_leave_sets_alone", |lab| pelted(lab, "sets")),
     Scenario::new("time_limits_outlast_moves", |lab| interrupted(lab, "limits")),
@@ -496,6 +502,11 @@ fn who_is_stopped_moves_so(lab: &Lab) -> Verdict {
 /// signal(7), socket(7): a call ends by a signal or its time limit, whether its object stays behind or its process comes to it.
 fn interrupted(lab: &Lab, case: &str) -> Verdict {
     same_here(lab, include_str!("interrupted.py"), case)
+}
+
+/// signal(7), execve(2): what outlasts an exec or a move.
+fn signalled(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("signalled.py"), case)
 }
 
 /// signal(7): calls get to their ends between 10,000 signals a second.

@@ -1,0 +1,106 @@
+"""What of signals, and of the calls that they might cut, outlasts an exec or a move."""
+import ctypes, fcntl, os, resource, select, signal, socket, struct, subprocess, sys, termios, time, tty
+from nodes import IS_FABRIC, move, next_node, outcome, until_asleep
+
+libc = ctypes.CDLL(None)
+
+
+def mover(pid):
+    asks = [os.environ['DUNIX'], 'move', str(pid), next_node(pid)] if IS_FABRIC else ['true']
+    return subprocess.Popen(asks, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+
+
+def profiled():
+    """execve(2) ends between 10,000 signals a second, and keeps the mask."""
+    if (child := os.fork()) == 0:
+        # Each one makes the exec take longer.
+        variables = (ctypes.c_char_p * 50_001)(*[b'A=1'] * 50_000)
+        signal.signal(signal.SIGPROF, lambda *_: None), signal.pthread_sigmask(signal.SIG_SETMASK, [signal.SIGUSR1]), signal.alarm(10)
+        libc.timer_create(time.CLOCK_MONOTONIC, struct.pack('qii48x', 0, signal.SIGPROF, 0), ctypes.byref(timer := ctypes.c_void_p()))
+        libc.timer_settime(timer, 0, struct.pack('4q', 0, 100_000, 0, 100_000), None)
+        words = sys.executable.encode(), b'-Sc', b'import _signal; print(_signal.pthread_sigmask(0, []))'
+        os._exit(libc.execve(words[0], (ctypes.c_char_p * 4)(*words), variables))
+    print(os.waitpid(child, 0)[1])
+
+
+def linkers():
+    """execve(2) refuses a program whose dynamic linker is none."""
+    def write(name, content):
+        with open(name, 'wb') as file: file.write(content), os.fchmod(file.fileno(), 0o755)
+    standard = b'/lib64/ld-linux-x86-64.so.2'
+    write('text', b'x' * 100), write('short', b'x'), os.mkdir('folder'), os.symlink(standard, 'good')
+    for name in b'text', b'short', b'folder', b'missing', b'good':
+        write(program := b'./by-' + name, open('/bin/true', 'rb').read().replace(standard, name.ljust(len(standard), b'\0')))
+        print(name, outcome(subprocess.call, [program]))
+
+
+def read_ends(*fds):
+    for fd in map(int, fds):
+        for sizes in [], [128], [9, 0, 119]:
+            if (child := os.fork()) == 0: os._exit(7)
+            parts = [bytearray(size) for size in sizes]
+            record = os.readv(fd, parts) and b''.join(parts) if parts else os.read(fd, 128)
+            code, sender, status = struct.unpack_from('8xiI24xi', record)
+            print(code, sender == os.waitpid(child, 0)[0], status, flush=True)
+
+
+def signalfds():
+    """signalfd(2) tells of a child by any number and any call, also after an exec."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (2048, 2048)), signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD])
+    low = libc.signalfd(-1, struct.pack('Q120x', 1 << signal.SIGCHLD - 1), 0)
+    read_ends(low, high := os.dup2(low, 2000))
+    os.execv(sys.executable, [sys.executable, sys.argv[0], 'read_ends', str(low), str(high)])
+
+
+def least():
+    """termios(3): a read waits for `VMIN` bytes while it leaves its terminal, is away, and comes back."""
+    master, slave = os.openpty()
+    tty.setraw(slave)
+    modes = termios.tcgetattr(slave)
+    modes[6][termios.VMIN] = 4
+    termios.tcsetattr(slave, termios.TCSANOW, modes)
+    if (child := os.fork()) == 0: os.write(slave, os.read(slave, 100)), signal.pause()
+    for byte in b'a', b'b', b'c': os.write(master, byte), until_asleep(child), move(child)
+    os.write(master, b'd'), print(os.read(master, 100))
+    os.kill(child, signal.SIGKILL), os.wait()
+
+
+def urgent():
+    """tcp(7): an urgent byte signals a socket's owner at any instant of his move."""
+    server = socket.create_server(('127.0.0.1', 0))
+    client, (end, _) = socket.create_connection(server.getsockname()), server.accept()
+    told, telling = os.pipe()
+    if (child := os.fork()) == 0:
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGURG]), fcntl.fcntl(end, fcntl.F_SETOWN, os.getpid())
+        os.write(telling, b'y')
+        while signal.sigtimedwait([signal.SIGURG], 10):
+            if outcome(end.recv, 1, socket.MSG_OOB) == b'!': os.write(telling, b'y')
+        os.write(telling, b'n'), signal.pause()
+    client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    heard = os.read(told, 1)
+    for turn in range(12):
+        with mover(child) as moving:
+            while heard == b'y' and moving.poll() is None:
+                # Without a pause each would come before the socket is looked at.
+                time.sleep((turn + 1) / 1000), client.send(b'!', socket.MSG_OOB)
+                heard = os.read(told, 1)
+    print(heard), os.kill(child, signal.SIGKILL), os.wait()
+
+
+def ordered():
+    """signal(7): real-time signals keep their order over a move that is refused."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGRTMIN])
+    shared, (done, doing) = select.epoll(), os.pipe()
+    if (child := os.fork()) == 0:
+        os.read(done, 1)
+        values = [info.si_status for info in iter(lambda: signal.sigtimedwait([signal.SIGRTMIN], 0), None)]
+        os._exit(values != list(range(900)))
+    for first in 0, 300, 600:
+        with mover(child) as moving:
+            for value in range(first, first + 300):
+                libc.sigqueue(child, signal.SIGRTMIN, value)
+                if moving.poll() is None: time.sleep(0.001)
+    os.write(doing, b'x'), print(os.wait()[1]), shared.close()
+
+
+globals()[sys.argv[1]](*sys.argv[2:])
