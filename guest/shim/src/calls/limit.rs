@@ -108,7 +108,7 @@ pub(crate) fn is_stream(thread: &Thread, fd: u64) -> bool {
 
 /// `VTIME` of a terminal that lets reads wait for it (termios(3): `MIN` is 0, `TIME` is not).
 fn terminal_span(thread: &Thread, fd: u64) -> Option<Time> {
-    let [0, tenths @ 1..] = min_and_time(thread, fd)? else { return None };
+    let [0, tenths @ 1..=u8::MAX] = min_and_time(thread, fd)? else { return None };
     Some(Time::of_millis(i64::from(tenths) * 100))
 }
 
@@ -128,7 +128,10 @@ pub(super) fn terminal_least(
         return None;
     }
     let [least, 0] = min_and_time(thread, fd)? else { return None };
-    let least = Some(most.min(u64::from(least))).filter(|least| count < *least)?;
+    let least = most.min(u64::from(least));
+    if count >= least {
+        return None;
+    }
     // A master tells its slave's settings, and does not go by them.
     let mut index = 0u32;
     // SAFETY: writes the number, which is our own.
