@@ -187,7 +187,7 @@ fn start_with_daemon(thread: &Thread, info: &'static StartInfo) -> i32 {
     PROCESS.pid.store(info.pid, Ordering::Relaxed);
     PROCESS.slot.store(info.slot, Ordering::Relaxed);
     PROCESS.remote.set(&info.remote_fds, (info.flags & START_HIGH_FDS != 0).then_some(&HIGH));
-    PROCESS.signalfds.inherit(info.signalfds);
+    calls::signalfd::inherit(thread, info.signalfds);
     thread.tid.set(info.pid);
     calls::cpu_time::inherit(thread, info);
     let path = CStr::from_bytes_until_nul(&info.paths).unwrap_or_default();

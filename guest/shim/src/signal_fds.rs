@@ -3,7 +3,7 @@
 use crate::arch::fast;
 use crate::process::Descriptors;
 use core::sync::atomic::{AtomicI32, Ordering::Relaxed};
-use dunix_guest_abi::doorbell::{SIGNALFDS_MAX, SignalFdList};
+use dunix_guest_abi::doorbell::SIGNALFDS_MAX;
 
 /// The first number that [`Descriptors`] lack.
 const HIGH: i32 = crate::calls::descriptor::TRACKED.cast_signed();
@@ -51,11 +51,6 @@ impl SignalFds {
     /// Those from 1024 on.
     pub(crate) fn high(&self) -> impl Iterator<Item = i32> {
         self.high.iter().map(|it| it.load(Relaxed)).filter(|fd| *fd != 0)
-    }
-
-    /// Notes those that a new image has.
-    pub(crate) fn inherit(&self, list: SignalFdList) {
-        list.into_iter().filter(|entry| *entry != 0).for_each(|entry| self.insert(!entry));
     }
 
     /// Makes it a copy of a parent's, for a child that shares memory.

@@ -56,7 +56,7 @@ mod rest;
 mod robust;
 mod seccomp;
 mod shared_memory;
-mod signalfd;
+pub(crate) mod signalfd;
 pub(crate) mod socket;
 pub(crate) mod spread;
 mod stale;

@@ -8,6 +8,7 @@ use crate::host;
 use crate::signal::SI_MESGQ;
 use crate::signal::mask;
 use crate::thread::Thread;
+use dunix_guest_abi::doorbell::SignalFdList;
 use dunix_shim_core::io::PARTS_MAX;
 use dunix_shim_core::signal::SIGCHLD;
 use dunix_shim_core::{Errno, nr};
@@ -31,6 +32,11 @@ pub(crate) fn open(thread: &Thread, number: u64, args: [u64; 6]) -> Result<u64, 
     let fd = mask::signalfd(number, args)?;
     thread.process().signalfds.insert(host::int_arg(fd));
     Ok(fd)
+}
+
+/// Notes those that a new image has. The list is the word of the former one, which may have had fewer rights.
+pub(crate) fn inherit(thread: &Thread, list: SignalFdList) {
+    list.into_iter().filter(|entry| *entry != 0).for_each(|entry| note(thread, !entry));
 }
 
 /// Notes a descriptor from elsewhere, if it is one.

@@ -29,7 +29,7 @@ def kept():
     def keep():
         program, name = os.open(path, os.O_RDONLY), ctypes.create_string_buffer(b'x')
         argv = (LONG * 2)(ctypes.addressof(name), 0)
-        given = ring(7, struct.pack('iIQQQ256x', program, 0, argv[0], ctypes.addressof(argv), ctypes.addressof(argv) + 8))
+        given = ring(7, struct.pack('iIQQQ4000x', program, 0, argv[0], ctypes.addressof(argv), ctypes.addressof(argv) + 8))
         ring(8), os.write(saying, b'.'), os.read(told, 1), LIBC.syscall(EXECVEAT, max(program, given), b'', argv, None, 0x1000)
     pid = child(keep)
     os.read(heard, 1), ptrace(SEIZE, pid, 0, 16), ptrace(INTERRUPT, pid), wait(pid), os.write(telling, b'.')
