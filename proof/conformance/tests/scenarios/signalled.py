@@ -1,6 +1,6 @@
 """What of signals, and of the calls that they might cut, outlasts an exec or a move."""
 import ctypes, fcntl, os, resource, select, signal, socket, struct, subprocess, sys, termios, time, tty
-from nodes import IS_FABRIC, move, next_node, outcome, until_asleep
+from nodes import IS_FABRIC, away, move, next_node, outcome, until_asleep
 
 libc = ctypes.CDLL(None)
 
@@ -11,15 +11,18 @@ def mover(pid):
 
 
 def profiled():
-    """execve(2) ends between 10,000 signals a second, and keeps the mask."""
+    """execve(2) ends between 10,000 signals a second, and keeps the mask, also if it fails."""
     if (child := os.fork()) == 0:
         # Each one makes the exec take longer.
         variables = (ctypes.c_char_p * 50_001)(*[b'A=1'] * 50_000)
-        signal.signal(signal.SIGPROF, lambda *_: None), signal.pthread_sigmask(signal.SIG_SETMASK, [signal.SIGUSR1]), signal.alarm(10)
+        signal.signal(signal.SIGPROF, lambda *_: None), signal.pthread_sigmask(signal.SIG_SETMASK, [signal.SIGUSR1])
+        resource.setrlimit(resource.RLIMIT_CPU, (10, 10))
+        print(outcome(os.execv, sys.executable, ['x' * 200_000]), signal.pthread_sigmask(signal.SIG_BLOCK, []), flush=True)
         libc.timer_create(time.CLOCK_MONOTONIC, struct.pack('qii48x', 0, signal.SIGPROF, 0), ctypes.byref(timer := ctypes.c_void_p()))
-        libc.timer_settime(timer, 0, struct.pack('4q', 0, 100_000, 0, 100_000), None)
         words = sys.executable.encode(), b'-Sc', b'import _signal; print(_signal.pthread_sigmask(0, []))'
-        os._exit(libc.execve(words[0], (ctypes.c_char_p * 4)(*words), variables))
+        execve, arguments = libc.execve, (ctypes.c_char_p * 4)(*words)
+        libc.timer_settime(timer, 0, struct.pack('4q', 0, 100_000, 0, 100_000), None)
+        os._exit(execve(words[0], arguments, variables))
     print(os.waitpid(child, 0)[1])
 
 
@@ -66,7 +69,7 @@ def least():
 
 
 def urgent():
-    """tcp(7): an urgent byte signals a socket's owner at any instant of his move."""
+    """tcp(7): an urgent byte signals a socket's owner at any instant of his move, and once."""
     server = socket.create_server(('127.0.0.1', 0))
     client, (end, _) = socket.create_connection(server.getsockname()), server.accept()
     told, telling = os.pipe()
@@ -85,6 +88,10 @@ def urgent():
                 time.sleep((turn + 1) / 1000), client.send(b'!', socket.MSG_OOB)
                 heard = os.read(told, 1)
     print(heard), os.kill(child, signal.SIGKILL), os.wait()
+    client, (end, _) = socket.create_connection(server.getsockname()), server.accept()
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGURG]), fcntl.fcntl(end, fcntl.F_SETOWN, os.getpid())
+    client.send(b'!', socket.MSG_OOB), signal.sigwait([signal.SIGURG])
+    with away(): move(), move(), print(signal.sigpending(), end.recv(1, socket.MSG_OOB))
 
 
 def ordered():
