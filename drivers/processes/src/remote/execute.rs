@@ -30,7 +30,7 @@ use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind};
 use dunix_wire::processes::{
     CallArguments, CallContext, CallExtra, CallOutcome, CallerJob, RemoteCallRequest,
 };
-use rustix::fs::{FileType, Mode, OFlags, SeekFrom, fstat, minor};
+use rustix::fs::{FallocateFlags, FileType, Mode, OFlags, SeekFrom, fstat, minor};
 use rustix::net::sockopt;
 use rustix::pipe::{PipeFlags, SpliceFlags, pipe_with, tee};
 use rustix::pty::OpenptFlags;
@@ -46,6 +46,9 @@ use tokio::sync::Notify;
 /// The numbers of bind(2) and inotify_add_watch(2).
 pub(super) const BIND: u32 = 49;
 pub(super) const INOTIFY_ADD_WATCH: u32 = 254;
+/// Those of ftruncate(2) and fallocate(2).
+const FTRUNCATE: u32 = 77;
+const FALLOCATE: u32 = 285;
 /// Among the commands of fcntl(2).
 const F_ADD_SEALS: u64 = 1033;
 /// The number of readlink(2): asks for the text of a descriptor's link in `/proc/self/fd`, of at most so many bytes.
@@ -273,7 +276,13 @@ impl Node {
                 self.open_peer(from, &object, value)
             }
             CallArguments::Ioctl { request, value, argument, answer_bytes } => {
-                let call = move || ioctl(&object, request, value, argument, answer_bytes);
+                let call = move || {
+                    if what == RemoteKind::File {
+                        // `FIONREAD` goes by the size that the kernel has last heard of: this has it ask.
+                        let _ = fstat(&object.original);
+                    }
+                    ioctl(&object, request, value, argument, answer_bytes)
+                };
                 if is_file {
                     self.runtime.spawn_blocking(call).await.unwrap_or(Err(Errno::IO))
                 } else {
@@ -395,19 +404,23 @@ impl Node {
         Ok(done)
     }
 
-    /// Has a file of memory hold what other nodes have written to their mappings of it, while it is read, written or sealed.
+    /// Has a file of memory hold what other nodes have written to their mappings of it, while it is read, written, cut or sealed.
     async fn gather_for_call(&self, object: &Object, call: &CallArguments) -> Result<Option<Hold>> {
+        let Some(replica) = self.replica_of_file(&object.original) else { return Ok(None) };
+        let cuts = |number: u32, first: u64| match number {
+            FTRUNCATE => first < replica.bytes(),
+            FALLOCATE => first & u64::from(FallocateFlags::PUNCH_HOLE.bits()) != 0,
+            _ => false,
+        };
         let writes = match call {
             CallArguments::Read { .. } | CallArguments::Plain { number: PREAD64, .. } => false,
             CallArguments::Write { .. } | CallArguments::Plain { number: PWRITE64, .. } => true,
             CallArguments::WriteWith { .. }
             | CallArguments::Plain { number: FCNTL, arguments: [F_ADD_SEALS, ..], .. } => true,
+            CallArguments::Plain { number, arguments, .. } if cuts(*number, arguments[0]) => true,
             _ => return Ok(None),
         };
-        match self.replica_of_file(&object.original) {
-            Some(replica) => self.shared.gather(&replica, writes).await.map(Some),
-            None => Ok(None),
-        }
+        self.shared.gather(&replica, writes).await.map(Some)
     }
 
     /// What of the fabric's shared memory a file is, if it is spread.
