@@ -6,7 +6,7 @@
 //! What is in a pair is looked at and not read: if they do not move, nothing has happened to it. An end that has been closed by the one
 //! who had it stays closed.
 //!
-//! Refuses: a pair of which others may have an end, one with a name, one that tells who sends, one with an error that nobody has seen yet, and
+//! Refuses: a pair of which others may have an end, one with a name, one that tells who sends, one with an error or an urgent byte that nobody has seen yet, and
 //! messages that wait in one that is not a stream. Such a pair stays at its home, as other sockets do.
 
 use super::opened::{Opened, make_known};
@@ -39,6 +39,11 @@ const GET: u32 = 55;
 const ROOM: [u32; 2] = [7, 8];
 /// `SO_KEEPALIVE`, `SO_OOBINLINE`, `SO_PRIORITY`, `SO_LINGER`, `SO_RCVLOWAT`, `SO_RCVTIMEO`, `SO_SNDTIMEO`, `SO_TIMESTAMP`.
 const OPTIONS: [u32; 8] = [9, 10, 12, 13, 18, 20, 21, 29];
+/// Options that go along where they are on; kernels may lack them. `SO_REUSEADDR`, `SO_DONTROUTE`, `SO_BROADCAST`, `SO_NO_CHECK`, `SO_PASSSEC`,
+/// `SO_RXQ_OVFL`, `SO_LOCK_FILTER`, `SO_SELECT_ERR_QUEUE`, `SO_TIMESTAMP_NEW`, `SO_TIMESTAMPNS_NEW`, `SO_PASSPIDFD`.
+const SWITCHES: [u32; 11] = [2, 5, 6, 11, 34, 40, 44, 45, 63, 64, 76];
+/// The same where they have other values than these: `SO_MAX_PACING_RATE`, `SO_PASSRIGHTS`.
+const PRESET: [(u32, i32); 2] = [(47, -1), (83, 1)];
 /// `SO_PEEK_OFF`
 pub(super) const PEEK_OFFSET: u32 = 42;
 /// `SO_TIMESTAMPNS`
@@ -177,7 +182,7 @@ fn describe(
             content,
             uid,
             gid,
-            is_write_shut: state.is_write_shut && state.peer != 0,
+            is_write_shut: state.is_write_shut && (state.peer != 0 || kind == SocketType::DGRAM),
             flags: flags.bits(),
             options: options_of(socket)?,
         });
@@ -211,7 +216,7 @@ fn content_of(
     state: &PairedSocket,
 ) -> Result<Option<Vec<u8>>, Errno> {
     let events = PollFlags::from_bits_retain(ready_now(socket));
-    if events.contains(PollFlags::ERR) {
+    if events.intersects(PollFlags::ERR | PollFlags::PRI) {
         return Ok(None);
     }
     if kind != SocketType::STREAM {
@@ -251,7 +256,16 @@ fn options_of(socket: &OwnedFd) -> Result<Vec<(u32, Vec<u8>)>, Errno> {
         (option, Vec::from((room / 2).to_ne_bytes()))
     };
     let rooms = ROOM.into_iter().map(|option| read(option).map(halved));
-    rooms.chain(OPTIONS.into_iter().map(read)).collect()
+    let rare = rare_options().filter_map(|(option, usual)| {
+        let value = option_of(socket, option).ok()?;
+        (!value.starts_with(&usual.to_ne_bytes())).then_some((option, value))
+    });
+    rooms.chain(OPTIONS.into_iter().map(read)).chain(rare.map(Ok)).collect()
+}
+
+/// Each with the value that a new socket has.
+fn rare_options() -> impl Iterator<Item = (u32, i32)> {
+    SWITCHES.into_iter().map(|option| (option, 0)).chain(PRESET)
 }
 
 /// A pair that has come.
@@ -343,7 +357,8 @@ pub(super) fn fill(peer: &OwnedFd, mut content: &[u8]) -> Result<(), Errno> {
 /// Sets options and status flags.
 pub(super) fn set_options(own: &OwnedFd, image: &SocketImage) -> Result<(), Errno> {
     for (option, value) in &image.options {
-        if !ROOM.contains(option) && !OPTIONS.contains(option) {
+        let is_rare = rare_options().any(|(rare, _)| rare == *option);
+        if !ROOM.contains(option) && !OPTIONS.contains(option) && !is_rare {
             return Err(Errno::PROTO);
         }
         let arguments = [SOL_SOCKET.into(), u64::from(*option), 1, value.len() as u64, 0];

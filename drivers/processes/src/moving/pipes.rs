@@ -180,7 +180,7 @@ fn image_of(
     Ok(Some((stat.st_ino, PipeImage { number, content, capacity, uid, gid, relay })))
 }
 
-/// Describes a pipe by an end that reads it; none if it holds too much.
+/// Describes a pipe by an end that reads it; none if it holds too much, or several packets.
 ///
 /// # Errors
 /// `EPERM` if it is nobody's of the fabric, what the host says.
@@ -211,7 +211,7 @@ fn describe_ended(
     image_of(node, &reader, &stat, Vec::new(), None)
 }
 
-/// What is in a pipe, which stays there; none if it is too much.
+/// What is in a pipe, which stays there; none if it is too much, or several packets (`O_DIRECT`).
 fn content_of(reader: &OwnedFd) -> Result<Option<Vec<u8>>, Errno> {
     let bytes = usize::try_from(rustix::io::ioctl_fionread(reader)?).unwrap_or(usize::MAX);
     if bytes == 0 || bytes > PIPE_BYTES_MAX {
@@ -221,15 +221,12 @@ fn content_of(reader: &OwnedFd) -> Result<Option<Vec<u8>>, Errno> {
     fcntl_setpipe_size(&write, fcntl_getpipe_size(reader)?)?;
     tee(reader, &write, bytes, SpliceFlags::NONBLOCK)?;
     let mut content = vec![0; bytes];
-    let mut got = 0;
-    while got < bytes {
-        match rustix::io::read(&read, &mut content[got..]) {
-            Ok(0) | Err(Errno::AGAIN) => return Ok(None),
-            Ok(more) => got += more,
-            Err(errno) => return Err(errno),
-        }
+    // A read ends with a packet.
+    match rustix::io::read(&read, &mut content[..]) {
+        Ok(got) => Ok((got == bytes).then_some(content)),
+        Err(Errno::AGAIN) => Ok(None),
+        Err(errno) => Err(errno),
     }
-    Ok(Some(content))
 }
 
 /// A pipe that has come.
