@@ -195,7 +195,7 @@ pub(super) fn start_intervals(script: &mut Script, timers: &Timers) {
         script.must("setitimer", SCRIPT_START_REAL, [due, period, 0, 0, 0, 0]);
     }
     for (which, setting) in (1_u64..).zip(&timers.of_cpu) {
-        if setting[2..] != [0, 0] {
+        if *setting != [0; 4] {
             let at = script.put_words(setting);
             script.must("setitimer", SETITIMER, [which, at, 0, 0, 0, 0]);
         }

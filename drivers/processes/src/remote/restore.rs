@@ -1,21 +1,21 @@
 //! Kernel objects that only an arriving process has, made again with their state.
 
+use super::set_flags;
 use dunix_linux::Errno;
 use rustix::event::{EventfdFlags, epoll as events, eventfd};
-use rustix::fs::OFlags;
 use rustix::time::{TimerfdClockId, TimerfdFlags};
 use std::os::fd::OwnedFd;
 
-fn is_nonblocking(flags: u32) -> bool {
-    OFlags::from_bits_retain(flags).contains(OFlags::NONBLOCK)
+fn with_flags(fd: OwnedFd, flags: u32) -> Result<OwnedFd, Errno> {
+    set_flags(&fd, flags)?;
+    Ok(fd)
 }
 
 /// eventfd(2) with a count.
 pub(super) fn event(flags: u32, count: u64, is_semaphore: bool) -> Result<OwnedFd, Errno> {
     let mut kind = EventfdFlags::CLOEXEC;
-    kind.set(EventfdFlags::NONBLOCK, is_nonblocking(flags));
     kind.set(EventfdFlags::SEMAPHORE, is_semaphore);
-    let fd = eventfd(0, kind)?;
+    let fd = with_flags(eventfd(0, kind)?, flags)?;
     if count != 0 {
         rustix::io::write(&fd, &count.to_ne_bytes())?;
     }
@@ -32,25 +32,23 @@ pub(super) fn timer(flags: u32, clock: u32) -> Result<OwnedFd, Errno> {
         9 => TimerfdClockId::BoottimeAlarm,
         _ => return Err(Errno::PROTO),
     };
-    let mut kind = TimerfdFlags::CLOEXEC;
-    kind.set(TimerfdFlags::NONBLOCK, is_nonblocking(flags));
-    rustix::time::timerfd_create(clock, kind)
+    with_flags(rustix::time::timerfd_create(clock, TimerfdFlags::CLOEXEC)?, flags)
 }
 
 /// signalfd(2) for the signals of `mask`.
 pub(super) fn signals(flags: u32, mask: u64) -> Result<OwnedFd, Errno> {
-    dunix_linux::signalfd::open(mask, is_nonblocking(flags))
+    with_flags(dunix_linux::signalfd::open(mask)?, flags)
 }
 
 /// An empty epoll(7) set.
 pub(super) fn epoll(flags: u32) -> Result<OwnedFd, Errno> {
-    let _ = flags;
-    events::create(events::CreateFlags::CLOEXEC)
+    with_flags(events::create(events::CreateFlags::CLOEXEC)?, flags)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rustix::fs::OFlags;
 
     #[test]
     fn a_count_is_read_as_it_was() {
