@@ -6,7 +6,7 @@
 A walk is its seed on a line, and a line for each step: the process, the step and the answer, with tabs between. Lines may be taken out by
 hand to find those that matter.
 """
-import ctypes, fcntl, os, random, select, signal, socket, subprocess, sys, tempfile, time
+import ctypes, fcntl, os, random, re, select, signal, socket, subprocess, sys, tempfile, time
 
 STEPS, PROCESSES_MAX, SLOTS = 70, 4, range(20, 28)
 # How long anything is waited for that has to come.
@@ -51,11 +51,14 @@ class Walk:
     def take(self, number, step):
         """The answer to a step."""
         match step.split():
-            case ["move", node] if self.dunix:
-                move = subprocess.run([self.dunix, "move", str(self.pids[number]), node], capture_output=True, text=True)
+            case ["move", node, *how] if self.dunix:
+                if node == "on":
+                    with open(f"/proc/{self.pids[number]}/status") as status:
+                        node = f"n{int(status.read().split('Node:')[1].split()[0][1:]) % 3 + 1}"
+                move = subprocess.run([self.dunix, "move", *how, str(self.pids[number]), node], capture_output=True, text=True)
                 # It may stay for what it has, not for a call that has failed.
                 return move.stderr.strip() if "errno" in move.stderr else ""
-            case ["move", _]:
+            case ["move", *_]:
                 pass
             case ["exit"]:
                 self.end(number)
@@ -146,20 +149,108 @@ def next_steps(walk, number, theme, makers, dice, at):
         return []
     if theme == "names" and eval(walk.take(number, f"look_at({fd})"))[0] & select.POLLRDHUP:
         return [f"os.close({fd})"]
-    if has[fd] == "file":
+    if has[fd] in ("file", "memfd"):
         return [step.format(**words)] + [f"past_append({fd})"] * ("write" in step)
     looked_at = sorted(has, key=lambda one: has[one] == "eventpoll") if has[fd] == "eventpoll" else [fd]
     return [f"look_at({one})" for one in looked_at] + [step.format(**words)]
 
 
+# Walks of one process, through all that a move has to make again. Of `<a;b>` one is drawn.
+MEMORY_STEPS = [
+    "call('mmap', {pages}, <3;3;3;1;0>, 0x30 | <1;2;2> | <0;0;0x2000;0x4000>, -1)",
+    # No private mapping of a memfd, which a move makes plain memory, and none beyond its end.
+    "call('mmap', {pages}, <3;3;1;0>, <0x11, 20;0x12, 20;0x11, 21;0x12, 21;0x11, 22;0x11, 23>, <0;1;4> * PAGE)",
+    "call('mprotect', {pages}, <0;1;3;3>)", "call('madvise', {pages}, <0;1;2;4;4;4;10;11;14;15;16;17;18;19;20>)",
+    "[tried(store, at, {data}) for at in range(<0;1;2>, PAGES, 3)].count(None)",
+] * 3 + [
+    "call('munmap', {pages})", "call('mlock', {pages}, <0;1>)", "call('munlock', {pages})", "call('msync', {pages}, 4)", "load({page})", "grow_heap(<16;8192>, {data})",
+    # One page: what was parted during a move does not join again.
+    "call('mremap', page({page}), PAGE, PAGE, 3, page(<0;3;5;8;11>))", "call('mremap', page({page}), <0, PAGE, 3;PAGE, PAGE, 7>, page(<0;3;5;8;11>))",
+    # What may be spread is not sealed against writing, and a write brings its pages home before a hole is made there.
+    "os.pwrite(22, b'x', 0), call('fallocate', 22, 3, {page} * PAGE, PAGE)", "fcntl.fcntl(22, fcntl.F_ADD_SEALS, <1;2;4>)",
+    "os.pwrite(<20;22;23>, {data}, {page} * PAGE)", "os.lseek(<20;22;23>, 1, 1)", "os.close(<21;23>)",
+]
+OBJECTS = [
+    "*os.pipe2(os.O_NONBLOCK | <0;0;os.O_DIRECT>)", "os.eventfd(<0;3>, os.O_NONBLOCK | <0;1>)", "c('epoll_create1', 0)", "c('epoll_create1', 0)",
+    "call('timerfd_create', <0;1;7>, os.O_NONBLOCK)", "call('signalfd', -1, [1 << 9], 8, os.O_NONBLOCK)", "os.memfd_create('m', <0;2>)", "os.open('folder', <0;os.O_DIRECTORY>)",
+    "os.open('file', os.O_CREAT | <0;1;2> | <0;os.O_SYNC;os.O_NOFOLLOW>, 0o600)",
+] + ["*socketpair(AF_UNIX, SOCK_NONBLOCK | SOCK_<STREAM;STREAM;DGRAM;SEQPACKET>)"] * 3
+ANY_USES = [
+    "os.close({fd})", "os.dup2({fd}, {free}, <True;False>)", "fcntl.fcntl({fd}, fcntl.F_SETFD, <0;1>)",
+    # `O_DIRECT` stays: without it a move forgets that the last bytes are a packet.
+    "fcntl.fcntl({fd}, fcntl.F_SETFL, fcntl.fcntl({fd}, fcntl.F_GETFL) ^ os.O_APPEND | os.O_NONBLOCK)",
+]
+# Not of files and folders, of which a move forgets it.
+OWN = "fcntl.fcntl({fd}, fcntl.<F_SETSIG, 23;F_SETOWN, os.getpid()>)"
+FILE_USES = ["os.write({fd}, {data}), past_append({fd})", "os.read({fd}, <2;99>)"] * 2 + ["os.lseek({fd}, <0;5>, <0;1;2>)", "os.ftruncate({fd}, <0;4>)", "fcntl.flock({fd}, fcntl.LOCK_NB | <1;2;8>)", "lock({fd}, fcntl.F_<;OFD_>SETLK, <0;1;2>, <0;4>, <0;4>)"]
+OBJECT_USES = {
+    "pipe": BYTES + [OWN, "fcntl.fcntl({fd}, fcntl.F_SETPIPE_SZ, PAGE * <2;32>)"],
+    "unix": BYTES + [OWN, "on({fd}, 'recv', <2;99>, MSG_<PEEK;OOB>)", "on({fd}, 'send', <b'';{data}>, <0;MSG_OOB>)", "on({fd}, 'shutdown', <0;1;2>)", "give({fd}, {plain})", "take({fd}, {free})"]
+    + ["set_option({fd}, <2;5;6;7;8;9;10;11;12;16;18;29;34;35;40;42;44;45;47;63;64;76;83>, <0;1;1>)"] * 3,
+    "eventfd": ["os.eventfd_write({fd}, <1;2;2**63>)", "os.eventfd_read({fd})"] * 2,
+    # Long ago or in a long time.
+    "timerfd": ["call('timerfd_settime', {fd}, <0;1>, [<0;2**32>, 0, <0;2**32>, 0])", "call('timerfd_settime', {fd}, <1;3>, [<0;2**32>, 0, 0, 1]), select.select([{fd}], [], [])", "os.read({fd}, 8)"] * 2,
+    "signalfd": ["call('signalfd', {fd}, [<0;2**9;2**33>], 8)", "os.kill(os.getpid(), <10;34>)", "os.read({fd}, 128)[:12]"] * 2,
+    # No edges: a move has them reported once more.
+    "eventpoll": ["c('epoll_ctl', {fd}, <1;1;1;2;3>, {other}, struct.pack('=IQ', <1;4;5;0x2001> | <0;2**30>, {other}))"] * 8 + ["[*look_into({fd})]"] * 5,
+    "file": FILE_USES,
+    "memfd": FILE_USES + ["fcntl.fcntl({fd}, fcntl.F_ADD_SEALS, <1;2;4;8>)"],
+    "folder": ["call('getdents', {fd}, bytes(24), 24)"] * 3 + ["os.lseek({fd}, 0, 0)"],
+}
+# With `SO_PASSCRED` the kernel names it.
+OBJECT_USES["mailbox"] = OBJECT_USES["unix"]
+# These are blocked all the time.
+QUEUED = "<1;10;13;17;18;20;23;34;34;64>"
+SETTING_STEPS = [
+    "call('sigaction', <1;4;7;10;11;13;17;18;20;23;31;34;64>, [<0;1;4096>, 0x4000000 | <0;1;2;4;2**27;2**28;2**30;2**31>, 8192, <0;5;-1>], 0, 8)",
+    f"call(<'sigqueueinfo';'tgsigqueueinfo', os.getpid()>, os.getpid(), {QUEUED}, [0, <-1;-1;-4>, os.getpid(), {{page}}] + [0] * 12)",
+    f"<os.kill(os.getpid(), ;signal.raise_signal(>{QUEUED})", "ask('3i12xi', 'sigtimedwait', [<-1;2**33;2**9>], ..., [0, 0], 8)", f"taken({QUEUED})",
+    "call('prctl', <4;8;36;38;41;67>, <0;1>)",
+] * 2 + [
+    "call('sigprocmask', <0;1>, [2 ** <1;3;6;10;15;30;40>], 0, 8)", "call('sigaltstack', [page({page}), <0;2;2**31>, 65536])", "call('prctl', <1, 0;1, 23;15, {data};15, b'';29, 0;29, 777;33, 1, 1;33, 0;41, 1, 2>)",
+    "os.umask({page})", "call('personality', <0;0x40000;0x20000;8;0x4000000>)", "os.sched_setscheduler(0, <0;3>, os.sched_param(0))", "signal.setitimer(<0;1;2>, <0;9999>, <0;7777>)[1]",
+]
+# By theme: the first step, the others, and what is surveyed.
+ALONE = {
+    "memory": (
+        "put(SLOTS, os.open('file', os.O_CREAT | 2, 0o600), os.open('file', 0), os.memfd_create('m', 2), os.memfd_create('n')), [os.ftruncate(fd, PAGES * PAGE) for fd in (20, 22, 23)]",
+        MEMORY_STEPS, ["mappings", "contents", "descriptors"],
+    ),
+    "objects": ("os.mkdir('folder', 0o700), os.mkdir('folder/a')", None, ["descriptors"]),
+    "settings": (f"disinherit({QUEUED[1:-1].replace(';', ',')})", SETTING_STEPS, ["settings"]),
+}
+
+
+def steps_alone(walk, theme, makers, dice, at):
+    """A step after a look at what it depends on, or a move on to the next node."""
+    first, steps, surveyed = ALONE[theme]
+    if at == 0:
+        return [first]
+    if at == STEPS - 1 or dice.random() < 0.05:
+        # Not always: other calls are to be the first after a move, too.
+        surveys = [f"survey({what})" for what in surveyed if at == STEPS - 1 or dice.random() < 0.6]
+        return ["move on" + dice.choice(["", "", " --safe"])] + surveys
+    has, pick, page, looks = eval(walk.take(0, "kinds()")), dice.choice, dice.randrange(9), []
+    # An epoll set has another error for files of the tree.
+    fd, other = pick(list(has) or [0]), pick([fd for fd in has if has[fd] not in ("file", "memfd", "folder")] or [99])
+    free = [slot for slot in SLOTS if slot not in has]
+    if not steps and len(free) > 1 and dice.random() * len(has) ** 2 < 3:
+        steps = [f"put({free[:2]}, {maker})" for maker in makers]
+    elif not steps:
+        steps, looks = OBJECT_USES[has[fd]] + ANY_USES, sorted(has, key=lambda one: has[one] == "eventpoll") if has[fd] == "eventpoll" else [fd] * (has[fd] != "folder")
+    step = re.sub("<([^<>]*)>", lambda found: pick(found[1].split(";")), pick(steps))
+    words = dict(fd=fd, other=other, free=pick(free or SLOTS), plain=pick([fd for fd in has if has[fd] in ("pipe", "file", "eventfd", "memfd", "timerfd")] or [99]))
+    return [f"look_at({one})" for one in looks] + [step.format(**words, page=page, pages=f"page({page}), {pick([1, 2, 4])} * PAGE", data=b"%03d" % at)]
+
+
 def draw(theme, seed):
     dice = random.Random(seed)
-    makers = dice.choices(MAKERS.get(theme, [None]), k=3)
+    makers = dice.choices(MAKERS.get(theme, OBJECTS), k=3)
     print(seed)
     with Walk(seed) as walk:
         for at in range(STEPS):
             number = dice.choice(list(walk.connections))
-            for step in next_steps(walk, number, theme, makers, dice, at):
+            for step in steps_alone(walk, theme, makers, dice, at) if theme in ALONE else next_steps(walk, number, theme, makers, dice, at):
                 answer = walk.take(number, step)
                 assert answer != ENDED, step
                 # Which of several faults is named is not looked at.

@@ -6,10 +6,13 @@ import ctypes, errno, fcntl, os, select, signal, stat, struct, sys, termios
 from _socket import *
 
 LIBC = ctypes.CDLL(None, use_errno=True)
-LIBC.mmap.restype = ctypes.c_long
+LIBC.mmap.restype = LIBC.syscall.restype = LIBC.sbrk.restype = ctypes.c_long
 SLOTS = range(20, 28)
 HELD = signal.SIGUSR1, signal.SIGCHLD, signal.SIGRTMIN
-MAPPED = {}
+ACTED = 1, 4, 7, 10, 11, 13, 17, 18, 20, 23, 31, 34, 64
+MAPPED, SURVEYED, HEAP, OPTIONS = {}, {}, [], set()
+# Pages that are the walk's to map.
+FIELD, PAGES, PAGE = 1 << 44, 12, 4096
 
 
 def tried(call, *arguments):
@@ -91,7 +94,7 @@ def give(fd, given):
 
 def take(fd, slot):
     data, along, flags, _ = on(fd, "recvmsg", 99, CMSG_LEN(4))
-    put([slot], *(struct.unpack("i", rights)[0] for *_, rights in along))
+    put([slot], *(struct.unpack("i", rights)[0] for _, kind, rights in along if kind == SCM_RIGHTS))
     return data, len(along), flags
 
 
@@ -186,7 +189,7 @@ def described(path):
 def kind_of(fd):
     link = os.readlink(f"/proc/self/fd/{fd}")
     if not link.startswith("socket:"):
-        return next((kind for kind in ("pipe", "eventfd", "eventpoll") if kind in link), "file")
+        return next((kind for kind in ("pipe", "eventfd", "eventpoll", "timerfd", "signalfd", "memfd", "folder") if kind in link), "file")
     listens, family, kind = (on(fd, "getsockopt", SOL_SOCKET, option) for option in (SO_ACCEPTCONN, SO_DOMAIN, SO_TYPE))
     is_mailbox = kind == SOCK_DGRAM and on(fd, "getsockname")
     return "listener" if listens else "mailbox" if is_mailbox else "unix" if family == AF_UNIX else "tcp"
@@ -194,6 +197,122 @@ def kind_of(fd):
 
 def kinds():
     return {fd: kind for fd in SLOTS if (kind := tried(kind_of, fd)) != "ENOENT"}
+
+
+CALLS = dict(
+    mmap=9, mprotect=10, munmap=11, sigaction=13, sigprocmask=14, mremap=25, msync=26, madvise=28, getsockopt=55, sigtimedwait=128, sigqueueinfo=129,
+    sigaltstack=131, personality=135, munlock=150, prctl=157, getdents=217, signalfd=289, timerfd_create=283,
+    fallocate=285, timerfd_settime=286, timerfd_gettime=287, tgsigqueueinfo=297, mlock=325,
+)
+
+
+def call(name, *arguments):
+    """A system call; a list is a structure of words."""
+    word = lambda it: ctypes.c_long(it) if isinstance(it, int) else struct.pack(f"{len(it)}q", *it) if isinstance(it, list) else it
+    return c("syscall", CALLS[name], *map(word, (*arguments, 0, 0, 0, 0, 0, 0)[:6]))
+
+
+def ask(form, name, *arguments):
+    """What a system call puts where `...` is."""
+    room = ctypes.create_string_buffer(128)
+    call(name, *(room if it is ... else it for it in arguments))
+    return struct.unpack_from(form, room)
+
+
+def page(number):
+    return FIELD + number * PAGE
+
+
+def copy(source, target):
+    """Three bytes by way of the kernel, which has an error for a fault."""
+    out, into = os.pipe()
+    try:
+        c("write", into, source, 3), c("read", out, target, 3)
+    finally:
+        os.close(out), os.close(into)
+
+
+def store(number, data):
+    copy(data, ctypes.c_long(page(number)))
+
+
+def load(number):
+    copy(ctypes.c_long(page(number)), room := ctypes.create_string_buffer(3))
+    return room.value
+
+
+def grow_heap(size, data):
+    HEAP.append(ctypes.memmove(c("sbrk", size), data, 3))
+
+
+def mappings():
+    """Page by page: where a mapping is parted is not looked at, nor whether it is locked on fault only."""
+    with open("/proc/self/smaps") as file:
+        for words in map(str.split, file):
+            if not words[0].endswith(":"):
+                (first, end), protection = ((int(at, 16) - FIELD) // PAGE for at in words[0].split("-")), words[1]
+                if first >= PAGES:
+                    return
+            elif words[0] == "VmFlags:":
+                flags = [flag for flag in words if flag in "mw lo nr dd dc wf hg nh sr rr".split()]
+                yield from ((f"mapping {number}", " ".join([protection, *flags])) for number in range(max(first, 0), end))
+
+
+def contents():
+    yield from ((f"page {number}", tried(load, number)) for number in range(PAGES))
+    yield from ((f"heap {number}", ctypes.string_at(at, 3)) for number, at in enumerate(HEAP))
+    for fd in kinds():
+        yield f"bytes {fd}", b",".join(os.pread(fd, 3, at * PAGE).strip(b"\0") for at in range(PAGES))
+
+
+def descriptors():
+    for fd, kind in kinds().items():
+        name = f"{kind} {fd}"
+        yield f"{name} status", kind == "folder" or status(fd)
+        yield f"{name} flags", [tried(fcntl.fcntl, fd, command) for command in (fcntl.F_GETFD, fcntl.F_GETFL)]
+        yield f"{name} signal", fcntl.fcntl(fd, fcntl.F_GETSIG)
+        yield f"{name} owner", fcntl.fcntl(fd, fcntl.F_GETOWN) == os.getpid()
+        if kind == "pipe":
+            yield f"{name} size", fcntl.fcntl(fd, fcntl.F_GETPIPE_SZ)
+        elif kind == "unix":
+            yield from ((f"{name} option {option}", tried(ask, "i", "getsockopt", fd, SOL_SOCKET, option, ..., [4])) for option in sorted(OPTIONS))
+        elif kind == "timerfd":
+            interval, left = ask("q8xq", "timerfd_gettime", fd, ...)
+            yield f"{name} time", (interval, left > 0)
+        elif kind in ("file", "memfd"):
+            yield f"{name} offset", os.lseek(fd, 0, os.SEEK_CUR)
+            yield f"{name} seals", kind == "memfd" and fcntl.fcntl(fd, fcntl.F_GET_SEALS)
+            yield f"{name} locked", lock(fd, fcntl.F_OFD_GETLK, fcntl.F_WRLCK, 0, 0)
+
+
+def set_option(fd, option, value):
+    OPTIONS.add(option), on(fd, "setsockopt", SOL_SOCKET, option, value)
+
+
+def disinherit(*blocked):
+    """Sets what depends on who has started the walk."""
+    os.umask(0), signal.pthread_sigmask(signal.SIG_SETMASK, blocked), os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+    for number in ACTED:
+        call("sigaction", number, [0] * 4, 0, 8)
+
+
+def settings():
+    yield from ((f"action {number}", ask("4q", "sigaction", number, 0, ..., 8)) for number in ACTED)
+    yield from ((f"prctl {option}", tried(call, "prctl", option)) for option in (3, 7, 27, 30, 34, 39, 42, 66, 68))
+    yield from ((f"prctl {option}", ask("q", "prctl", option, ...)) for option in (2, 16, 37))
+    yield "mask", ask("q", "sigprocmask", 0, 0, ..., 8)
+    yield "pending", look_for_signals()
+    yield "stack", ask("qiq", "sigaltstack", 0, ...)
+    yield "personality", call("personality", 0xFFFFFFFF)
+    yield "policy", os.sched_getscheduler(0)
+    yield from ((f"timer {which}", signal.getitimer(which)[1]) for which in range(3))
+
+
+def survey(what):
+    """What is otherwise than at the last time."""
+    before, now = SURVEYED.get(what, {}), dict(what())
+    SURVEYED[what] = now
+    return {name: now.get(name) for name in before | now if (before.get(name) or 0) != (now.get(name) or 0)}
 
 
 def serve():
