@@ -8,18 +8,20 @@
 //! readable, a full buffer keeps it from being writable, a closed end is the end. Guests never move
 //! bytes through it: their calls go to the home. Processes of one node that have the same object
 //! have the same placeholder. It is the placeholder, too, that signals its owner (`O_ASYNC`).
+//! Its description is the guests', who can take `O_NONBLOCK` from it.
 
 use super::watch::{IN, OUT, ready_now};
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, ObjectId};
+use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::{CallOutcome, ProcessesMessage, Readiness};
 use rustix::fs::{Mode, OFlags, fstat};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::{
-    AddressFamily, SendFlags, Shutdown, SocketFlags, SocketType, send, shutdown, socketpair,
-    sockopt,
+    AddressFamily, RecvFlags, SendFlags, Shutdown, SocketFlags, SocketType, recv, send, shutdown,
+    socketpair, sockopt,
 };
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 use std::collections::BTreeMap;
@@ -36,6 +38,7 @@ const RDHUP: u16 = 0x2000;
 const BUFFER_BYTES: usize = 4096;
 /// Most writes that fill the smallest buffers.
 const WRITES_MAX: usize = 64;
+const AT_ONCE: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
 /// The placeholders of a node, by what they stand for; each lives as long as a table names it. An object has several only if they
 /// were made for it at different [homes](super::rehoming).
@@ -289,9 +292,9 @@ impl Mirror {
         // A socket hangs up before it is connected, too, and a terminal's master until its slave is opened again.
         if events & HUP != 0 && events & (RDHUP | ERR) != 0 {
             // unix(7): a close is an error to the other end if something is unread.
-            empty(peer);
+            self.empty(peer);
             if events & ERR != 0 {
-                let _ = rustix::io::write(&self.placeholder, &[0]);
+                let _ = send(&self.placeholder, &[0], AT_ONCE);
             }
             shown.peer = None;
         }
@@ -314,7 +317,7 @@ impl Mirror {
         if shown.has_ended || shown.is_readable == is_readable && !(is_readable && is_news) {
             return Ok(());
         }
-        empty(&self.placeholder);
+        self.empty(&self.placeholder);
         shown.is_readable = false;
         if is_readable && let Some(peer) = &shown.peer {
             rustix::io::write(peer, &[0])?;
@@ -328,7 +331,7 @@ impl Mirror {
     fn set_urgent(&self, shown: &Shown) {
         let Some(peer) = &shown.peer else { return };
         if send(peer, &[0], SendFlags::OOB | SendFlags::NOSIGNAL).is_ok() && !shown.is_readable {
-            empty(&self.placeholder);
+            self.empty(&self.placeholder);
         }
     }
 
@@ -337,31 +340,41 @@ impl Mirror {
             return Ok(());
         };
         if is_writable {
-            empty(peer);
+            self.empty(peer);
         } else {
-            fill(&self.placeholder)?;
+            self.fill()?;
         }
         shown.is_writable = is_writable;
         Ok(())
     }
-}
 
-/// Takes all bytes out of a pair's end.
-fn empty(end: &OwnedFd) {
-    let mut bytes = [0; BUFFER_BYTES];
-    for _ in 0..WRITES_MAX {
-        if !rustix::io::read(end, &mut bytes).is_ok_and(|got| got > 0) {
-            return;
+    /// Takes all bytes out of an end of the pair.
+    fn empty(&self, end: &OwnedFd) {
+        let mut bytes = [0_u8; BUFFER_BYTES];
+        let _ = match self.shape {
+            Shape::Socket => {
+                exhaust(|| recv(end, &mut bytes, RecvFlags::DONTWAIT).map(|(got, _)| got))
+            }
+            _ => briefly(|| exhaust(|| rustix::io::read(end, &mut bytes))),
+        };
+    }
+
+    /// Puts bytes into the placeholder until it takes no more.
+    fn fill(&self) -> Result<()> {
+        let bytes = [0_u8; BUFFER_BYTES / 4];
+        match self.shape {
+            Shape::Socket => exhaust(|| send(&self.placeholder, &bytes, AT_ONCE)),
+            _ => briefly(|| exhaust(|| rustix::io::write(&self.placeholder, &bytes))),
         }
     }
 }
 
-/// Puts bytes into a pair's end until it takes no more.
-fn fill(end: &OwnedFd) -> Result<()> {
+/// Reads or writes until that would wait.
+fn exhaust(mut transfer: impl FnMut() -> Result<usize>) -> Result<()> {
     for _ in 0..WRITES_MAX {
-        match rustix::io::write(end, &[0; BUFFER_BYTES / 4]) {
+        match transfer() {
+            Ok(0) | Err(Errno::AGAIN | Errno::INTR) => return Ok(()),
             Ok(_) => {}
-            Err(Errno::AGAIN) => return Ok(()),
             Err(errno) => return Err(errno),
         }
     }
@@ -415,6 +428,17 @@ mod tests {
         mirrors.lose(former.home);
         assert_eq!(shows(&mirrors, &old, 1, IN), IN);
         assert_eq!(ready_now(&new.placeholder), IN);
+    }
+
+    #[test]
+    fn a_placeholder_that_a_guest_has_made_block_keeps_nobody_waiting() {
+        for (access, all) in [(OFlags::RDWR, IN | OUT), (OFlags::RDONLY, IN), (OFlags::WRONLY, OUT)]
+        {
+            let (mirrors, mirror) = mirror(RemoteKind::Pipe, access);
+            rustix::fs::fcntl_setfl(mirror.duplicate().unwrap(), OFlags::empty()).unwrap();
+            assert_eq!(shows(&mirrors, &mirror, 1, all), all);
+            assert_eq!(shows(&mirrors, &mirror, 2, 0), 0);
+        }
     }
 
     #[test]
