@@ -68,6 +68,14 @@ pub fn briefly<T>(call: impl FnOnce() -> Result<T>) -> Result<T> {
     })
 }
 
+/// Drops what has sockets, and does not wait for one that lingers (socket(7)), nor for such a one in their queues: it goes on sending alone.
+pub fn drop_briefly<T>(sockets: T) {
+    let _ = briefly(move || {
+        drop(sockets);
+        Ok(())
+    });
+}
+
 /// A timer that sends the signal to the thread that has made it, which accepts it from then on.
 struct Alarm(libc::timer_t);
 

@@ -12,6 +12,8 @@ use crate::call::DoorbellCall;
 use crate::node::{Node, Pending, State};
 use dunix_guest_abi::doorbell::{PIDFD_ENDED, PIDFD_NONBLOCK};
 use dunix_ids::Pid;
+use dunix_linux::socket_options::refuse_descriptors;
+use dunix_linux::waiting_call::drop_briefly;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{self, Answer};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -73,7 +75,10 @@ impl Pidfds {
 
     fn make(&mut self, pid: Pid, flags: u64) -> Result<(OwnedFd, u64)> {
         if self.open.len() >= self.sweep_at {
-            self.open.retain(|_, pidfd| !pidfd.is_closed());
+            let closed = self.open.iter().filter(|(_, pidfd)| pidfd.is_closed());
+            for inode in closed.map(|(inode, _)| *inode).collect::<Vec<u64>>() {
+                self.forget(inode);
+            }
             self.sweep_at = (2 * self.open.len()).clamp(SWEEP_MIN, PIDFDS_MAX);
         }
         if self.open.len() >= PIDFDS_MAX {
@@ -81,12 +86,18 @@ impl Pidfds {
         }
         let (guests, end) =
             socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+        refuse_descriptors(end.as_fd());
         if flags & PIDFD_NONBLOCK != 0 {
             fcntl_setfl(&guests, OFlags::NONBLOCK)?;
         }
         let inode = fstat(&guests)?.st_ino;
         self.open.insert(inode, Pidfd { pid, end, has_ended: false });
         Ok((guests, inode))
+    }
+
+    fn forget(&mut self, inode: u64) {
+        let Some(pidfd) = self.open.remove(&inode) else { return };
+        drop_briefly(pidfd);
     }
 
     /// What a watch came to; returns the process if the watch is to go on.
@@ -100,7 +111,7 @@ impl Pidfds {
             if !pidfd.is_closed() {
                 return Some(pidfd.pid);
             }
-            self.open.remove(&inode);
+            self.forget(inode);
             return None;
         }
         // Too many operations are open: to be ready too early is better than never.

@@ -5,6 +5,7 @@
 //! A socket may linger until its peer has read (socket(7), `SO_LINGER`). Any of these may wait in the queue of a socket, and end with that.
 
 use super::hands::has_passengers;
+use dunix_linux::waiting_call::drop_briefly;
 use rustix::fs::{FileType, fstat, readlink};
 use rustix::net::sockopt::socket_linger;
 use std::ops::Deref;
@@ -65,9 +66,10 @@ impl Drop for Aside {
         // Its name says what it is without asking the tree.
         let name = readlink(format!("/proc/self/fd/{}", fd.as_raw_fd()), Vec::new());
         let name = name.as_ref().map_or(&[][..], |name| name.as_bytes());
+        let is_socket = name.starts_with(b"socket:");
         let may_wait = name.starts_with(b"pipe:")
             || name.starts_with(b"/")
-            || name.starts_with(b"socket:") && has_passengers(std::process::id(), fd.as_raw_fd());
+            || is_socket && has_passengers(std::process::id(), fd.as_raw_fd());
         let lingers = || socket_linger(&fd).is_ok_and(|span| span.is_some_and(|it| !it.is_zero()));
         if !may_wait && !lingers() {
             return;
@@ -80,7 +82,12 @@ impl Drop for Aside {
             if is_file(&fd) {
                 let _ = done.send(());
             }
-            drop(fd);
+            // The threads of the pool are everybody's.
+            if is_socket {
+                drop_briefly(fd);
+            } else {
+                drop(fd);
+            }
             drop(open);
             let _ = done.send(());
         });
@@ -143,7 +150,8 @@ mod tests {
     /// Drops what is made of a socket that lingers.
     fn ends_at_once(make: impl FnOnce(OwnedFd) -> OwnedFd) {
         const LINGERS: Duration = Duration::from_secs(30);
-        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
         let _inside = runtime.enter();
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let near = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -152,6 +160,7 @@ mod tests {
         set_socket_linger(&near, Some(LINGERS)).unwrap();
         let before = Instant::now();
         drop(Aside::from(make(near.into())));
+        runtime.block_on(runtime.spawn_blocking(|| ())).unwrap();
         assert!(before.elapsed() < LINGERS / 2);
         drop(far);
     }

@@ -13,6 +13,7 @@
 use super::watch::{IN, OUT, ready_now};
 use crate::node::{Node, lock};
 use dunix_ids::{NodeId, ObjectId};
+use dunix_linux::socket_options::refuse_descriptors;
 use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::image::RemoteKind;
@@ -26,7 +27,7 @@ use rustix::net::{
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::{Arc, Mutex, Weak};
 
 const PRI: u16 = 0x2;
@@ -204,6 +205,7 @@ impl Mirror {
                 let kind = SocketType::STREAM;
                 let (placeholder, peer) = socketpair(AddressFamily::UNIX, kind, flags, None)?;
                 sockopt::set_socket_send_buffer_size(&placeholder, BUFFER_BYTES)?;
+                refuse_descriptors(peer.as_fd());
                 (placeholder, peer)
             }
             Shape::PipeReader => pipe_with(flags)?,

@@ -22,12 +22,14 @@ use dunix_guest_abi::doorbell::REMOTE_FDS;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_keeper::protocol::OpenSpec;
 use dunix_linux::messages::DESCRIPTORS_MAX;
+use dunix_linux::socket_options::refuse_descriptors;
+use dunix_linux::waiting_call::drop_briefly;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::DescriptorKind;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, SeekFrom, fstat, open, openat, openat2};
 use rustix::io::fcntl_dupfd_cloexec;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair, sockopt};
+use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, recv, socketpair, sockopt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Mutex, Weak};
@@ -147,6 +149,7 @@ impl Node {
         let Some(held) = held else { return Ok(fd) };
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let (token, watched) = socketpair(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+        refuse_descriptors(watched.as_fd());
         let inode = fstat(&token)?.st_ino;
         let watched = {
             let _runtime = self.runtime.enter();
@@ -162,13 +165,13 @@ impl Node {
         let node = Arc::downgrade(self);
         self.runtime.spawn(async move {
             while let Ok(mut ready) = watched.readable().await {
-                match rustix::io::read(watched.get_ref(), &mut [0; 16]) {
+                match recv(watched.get_ref(), &mut [0_u8; 1], RecvFlags::PEEK) {
                     Err(Errno::AGAIN) => ready.clear_ready(),
-                    Ok(0) | Err(_) => break,
-                    // Nobody has a reason to write to it.
-                    Ok(_) => {}
+                    // Also if somebody writes to it, who could keep this thread reading.
+                    _ => break,
                 }
             }
+            drop_briefly(watched);
             let Some(node) = node.upgrade() else { return };
             let token = lock(&node.passing.underway).tokens.remove(&inode);
             drop(token);
