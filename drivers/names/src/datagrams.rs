@@ -311,6 +311,8 @@ impl Names {
         let names = self.clone();
         tokio::spawn(async move {
             loop {
+                // To wait for what is ready lets no other task run.
+                tokio::task::coop::consume_budget().await;
                 let Ok(ready) = socket.ready(Interest::READABLE | Interest::ERROR).await else {
                     return;
                 };

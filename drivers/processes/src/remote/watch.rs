@@ -314,6 +314,8 @@ pub(crate) fn tell_readiness(node: &Arc<Node>) -> Result<()> {
     runtime.spawn(async move {
         let Ok(set) = super::pump::watch(set, Interest::READABLE) else { return };
         loop {
+            // To wait for what is ready lets no other task run.
+            tokio::task::coop::consume_budget().await;
             let Ok(mut ready) = set.readable().await else { return };
             let serials = happenings(set.get_ref());
             if serials.is_empty() {
