@@ -13,6 +13,7 @@ use dunix_guest_abi::signal::{
     F_OWNER_PGRP, F_OWNER_PID, F_OWNER_TID, SI_KERNEL, names_descriptor,
 };
 use dunix_ids::{ObjectId, Pid};
+use dunix_limits::shares::is_fair;
 use dunix_linux::herald::{Herald, Notice};
 use dunix_linux::{Errno, Result, notices};
 use dunix_proc_table::{KillTarget, SIGKILL};
@@ -25,9 +26,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Arc, Mutex, Weak, mpsc};
 use tokio::sync::oneshot;
 
-/// Most heralds of a node, and of one user there; then it is `ENOMEM`.
+/// Most heralds of a node, of which a user has his share; then it is `ENOMEM`.
 const HERALDS_MAX: usize = 1024;
-const USERS_HERALDS_MAX: usize = 256;
 /// After so much silence it is asked whether an owner is still there.
 const LOOK_SECONDS: u32 = 2;
 pub(crate) const SIGIO: u8 = 29;
@@ -209,7 +209,7 @@ impl Node {
             return Ok(herald.clone());
         }
         let his = all.values().filter(|(its, _)| its.users[0] == owner.users[0]).count();
-        if all.len() >= HERALDS_MAX || his >= USERS_HERALDS_MAX {
+        if !is_fair(owner.users[0], his + 1, all.len() + 1, HERALDS_MAX) {
             return Err(Errno::NOMEM);
         }
         drop(all);

@@ -5,9 +5,11 @@
 use crate::Boxed;
 use crate::node::{Node, State};
 use dunix_coordination::{Key, Register, Store};
-use dunix_ids::NodeId;
+use dunix_ids::{NodeId, Pid};
+use dunix_limits::shares::{is_ample, is_fair};
 use dunix_limits::{LIMITS_MAX, Lender, Loan};
 use dunix_linux::{Errno, Result};
+use dunix_proc_table::ProcTable;
 use dunix_wire::Topic;
 use dunix_wire::processes::limits::{LimitsAnswer, LimitsCall, Subject};
 use dunix_wire::processes::{ProcessesAnswer, ProcessesCall};
@@ -50,6 +52,30 @@ impl Limits {
 }
 
 impl State {
+    /// The real user of a process of this node; `base`: the host's id of the guests' root.
+    pub(crate) fn user_of(&mut self, pid: Pid, base: u32) -> Result<u32> {
+        self.refresh_credentials(pid, base);
+        Ok(self.table.credentials(pid).ok_or(Errno::SRCH)?.uid)
+    }
+
+    /// Checks that a process's user may have one more of what `count` counts. `RLIMIT_NPROC` does not see to that: the host knows neither
+    /// zombies nor numbers that were only asked for.
+    pub(crate) fn check_share(
+        &mut self,
+        pid: Pid,
+        base: u32,
+        count: fn(&ProcTable, Option<u32>) -> usize,
+        max: usize,
+    ) -> Result<()> {
+        let all = count(&self.table, None) + 1;
+        if is_ample(all, max) {
+            return Ok(());
+        }
+        let user = self.user_of(pid, base)?;
+        let his = count(&self.table, Some(user)) + 1;
+        if is_fair(user, his, all, max) { Ok(()) } else { Err(Errno::AGAIN) }
+    }
+
     /// What a user has no room for another process in, and how much is used here.
     pub(crate) fn lacks_room(&self, user: u32) -> Option<(Subject, i64)> {
         if self.room.is_boundless() {

@@ -16,6 +16,8 @@
 
 extern crate alloc;
 
+pub mod shares;
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use dunix_ids::NodeId;

@@ -240,6 +240,13 @@ impl ProcTable {
         here.chain(sent.map(|(_, count)| *count)).sum()
     }
 
+    /// How many processes are here, zombies included: of a real user's, or of all.
+    #[must_use]
+    pub fn count_processes(&self, user: Option<u32>) -> usize {
+        let Some(user) = user else { return self.processes.len() };
+        self.processes.values().filter(|process| process.credentials.uid == user).count()
+    }
+
     /// One line of [`ProcTable::list`].
     #[must_use]
     pub fn summary(&self, pid: Pid) -> Option<ProcessSummary> {

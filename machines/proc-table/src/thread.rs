@@ -118,6 +118,14 @@ impl ProcTable {
         self.finish();
     }
 
+    /// How many threads are here besides the first of each process: of a real user's, or of all.
+    #[must_use]
+    pub fn count_threads(&self, user: Option<u32>) -> usize {
+        let Some(user) = user else { return self.threads.by_tid.len() };
+        let his = self.processes.values().filter(|process| process.credentials.uid == user);
+        his.map(|process| process.threads.len()).sum()
+    }
+
     /// Whether a process has threads besides its first.
     #[must_use]
     pub fn has_further_threads(&self, pid: Pid) -> bool {

@@ -1,25 +1,50 @@
 //! What programs of the fabric may ask of their node: all that ps(1) shows, and of a process what kill(2) would let them.
 
-use super::{AdminBackend, ImagePart, Running};
+use super::{AdminBackend, ImagePart, Running, server::CONNECTIONS_MAX};
 use dunix_admin_api::{
     AdminError, CheckpointOutcome, CheckpointRequest, ErrorKind, Event, Explanation, KillTarget,
     LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo,
     QuotaRequest, RestoreRequest, RunRequest, VolumeInfo, VolumeRequest, VolumeSource,
 };
 use dunix_ids::{NodeId, Pid};
-use std::{convert::Infallible, os::fd::OwnedFd, sync::Arc};
+use dunix_limits::shares::Shares;
+use std::{
+    convert::Infallible,
+    os::fd::OwnedFd,
+    sync::{Arc, Mutex, PoisonError},
+};
 use tokio::sync::{mpsc, oneshot};
 
-/// A node's backend for one user of the fabric.
+/// How many connections each user has.
+pub(super) type Connections = Arc<Mutex<Shares<CONNECTIONS_MAX>>>;
+
+/// A node's backend for one connection of a user of the fabric.
 pub(super) struct ForUser<B> {
     backend: Arc<B>,
     uid: u32,
+    connections: Connections,
+}
+
+impl<B> Drop for ForUser<B> {
+    fn drop(&mut self) {
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner).give_back(self.uid, 1);
+    }
 }
 
 impl<B: AdminBackend> ForUser<B> {
-    /// `uid`: as guests number users.
-    pub(super) fn new(backend: Arc<B>, uid: u32) -> ForUser<B> {
-        ForUser { backend, uid }
+    /// `uid`: as guests number users. `None` if he has his share of connections.
+    pub(super) fn try_new(
+        backend: Arc<B>,
+        uid: u32,
+        connections: &Connections,
+    ) -> Option<ForUser<B>> {
+        let mut shares = connections.lock().unwrap_or_else(PoisonError::into_inner);
+        if !shares.has_room(uid, 1) {
+            tracing::debug!(uid, "a user has too many connections");
+            return None;
+        }
+        shares.take(uid, 1);
+        Some(ForUser { backend, uid, connections: Arc::clone(connections) })
     }
 
     /// What is known of a process that the user may act on.

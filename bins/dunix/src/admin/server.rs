@@ -10,7 +10,7 @@ use super::{
     AdminBackend, descriptor,
     frames::{FrameReader, write_frame},
     http, image,
-    inside::ForUser,
+    inside::{Connections, ForUser},
     session,
 };
 use dunix_admin_api::{
@@ -26,7 +26,7 @@ use tokio::{
     time::timeout,
 };
 
-/// Most connections at a time; a further client waits in the socket's backlog.
+/// Most connections at a time; a further client waits in the socket's backlog. One beyond the share of a user of the fabric is closed.
 pub const CONNECTIONS_MAX: usize = 512;
 /// How long a client may take to say what it wants.
 const OPEN_SECONDS_MAX: Duration = Duration::from_secs(10);
@@ -40,9 +40,10 @@ pub async fn serve<B: AdminBackend>(listener: UnixListener, backend: Arc<B>) {
 
 /// The same for programs of the fabric, each with the rights of its user; `first`: the id of the fabric's root on this machine.
 pub async fn serve_inside<B: AdminBackend>(listener: UnixListener, backend: Arc<B>, first: u32) {
+    let connections = Connections::default();
     let for_user = |stream: &UnixStream| {
         let uid = stream.peer_cred().ok()?.uid().checked_sub(first)?;
-        Some(Arc::new(ForUser::new(Arc::clone(&backend), uid)))
+        ForUser::try_new(Arc::clone(&backend), uid, &connections).map(Arc::new)
     };
     accept(listener, for_user).await;
 }

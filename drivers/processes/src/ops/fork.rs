@@ -24,6 +24,7 @@ use dunix_guest_abi::doorbell::{ChildInfo, FORK_RINGS, FORK_SLOT_SHIFT};
 use dunix_guest_abi::layout;
 use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
+use dunix_proc_table::{ProcTable, limits::PROCESSES_MAX};
 use dunix_wire::processes::{Credentials, ExitStatus, Rusage};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -68,6 +69,7 @@ impl Node {
             {
                 return Err(NO_ROOM);
             }
+            state.check_share(parent, self.ids_base, ProcTable::count_processes, PROCESSES_MAX)?;
             let (pid, slot) = state.prepare(now, parent, exit_signal, word, inherited)?;
             state.table.set_maker(parent, pid, tid);
             if call.arg(1) & (CLONE_FILES | CLONE_FS) != 0 {

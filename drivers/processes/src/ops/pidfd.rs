@@ -12,6 +12,7 @@ use crate::call::DoorbellCall;
 use crate::node::{Node, Pending, State};
 use dunix_guest_abi::doorbell::{PIDFD_ENDED, PIDFD_NONBLOCK};
 use dunix_ids::Pid;
+use dunix_limits::shares::Shares;
 use dunix_linux::socket_options::refuse_descriptors;
 use dunix_linux::waiting_call::drop_briefly;
 use dunix_linux::{Errno, Result};
@@ -22,7 +23,7 @@ use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, shutdown, so
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
 
-/// Most descriptors for processes that guests of a node have made and not closed; at the limit a new one
+/// Most descriptors for processes that guests of a node have made and not closed; beyond his share a user's new one
 /// answers `ENFILE`.
 const PIDFDS_MAX: usize = 4096;
 
@@ -36,11 +37,14 @@ pub(crate) struct Pidfds {
     open: BTreeMap<u64, Pidfd>,
     /// How many there may be before closed ones are looked for.
     sweep_at: usize,
+    shares: Shares<PIDFDS_MAX>,
 }
 
 #[derive(Debug)]
 struct Pidfd {
     pid: Pid,
+    /// Who has made it.
+    user: u32,
     end: OwnedFd,
     has_ended: bool,
 }
@@ -73,15 +77,15 @@ impl Pidfds {
         its.for_each(Pidfd::make_ready);
     }
 
-    fn make(&mut self, pid: Pid, flags: u64) -> Result<(OwnedFd, u64)> {
-        if self.open.len() >= self.sweep_at {
+    fn make(&mut self, pid: Pid, flags: u64, user: u32) -> Result<(OwnedFd, u64)> {
+        if self.open.len() >= self.sweep_at || !self.shares.has_room(user, 1) {
             let closed = self.open.iter().filter(|(_, pidfd)| pidfd.is_closed());
             for inode in closed.map(|(inode, _)| *inode).collect::<Vec<u64>>() {
                 self.forget(inode);
             }
             self.sweep_at = (2 * self.open.len()).clamp(SWEEP_MIN, PIDFDS_MAX);
         }
-        if self.open.len() >= PIDFDS_MAX {
+        if !self.shares.has_room(user, 1) {
             return Err(Errno::NFILE);
         }
         let (guests, end) =
@@ -91,12 +95,14 @@ impl Pidfds {
             fcntl_setfl(&guests, OFlags::NONBLOCK)?;
         }
         let inode = fstat(&guests)?.st_ino;
-        self.open.insert(inode, Pidfd { pid, end, has_ended: false });
+        self.shares.take(user, 1);
+        self.open.insert(inode, Pidfd { pid, user, end, has_ended: false });
         Ok((guests, inode))
     }
 
     fn forget(&mut self, inode: u64) {
         let Some(pidfd) = self.open.remove(&inode) else { return };
+        self.shares.give_back(pidfd.user, 1);
         drop_briefly(pidfd);
     }
 
@@ -131,7 +137,10 @@ impl Node {
         let made = self.with(|state, _| match state.table.process_of(pid) {
             // A thread that is not its process's first.
             Some(process) if process != pid => Err(Errno::INVAL),
-            _ => state.pidfds.make(pid, flags),
+            _ => {
+                let user = state.user_of(call.caller()?.pid, self.ids_base)?;
+                state.pidfds.make(pid, flags, user)
+            }
         });
         let (guests, inode) = match made {
             Ok(made) => made,

@@ -3,6 +3,7 @@
 use crate::call::{Caller, DoorbellCall, errno_of};
 use crate::node::Node;
 use dunix_linux::{Errno, Result};
+use dunix_proc_table::{ProcTable, limits::THREADS_MAX};
 use std::sync::Arc;
 
 impl Node {
@@ -12,8 +13,11 @@ impl Node {
 
     fn prepare_thread(&self, call: &DoorbellCall) -> Result<i64> {
         let caller = call.caller()?;
-        let tid = self.with(|state, now| state.table.thread_prepare(now, caller.pid));
-        Ok(i64::from(tid.map_err(errno_of)?.get()))
+        let tid = self.with(|state, now| {
+            state.check_share(caller.pid, self.ids_base, ProcTable::count_threads, THREADS_MAX)?;
+            state.table.thread_prepare(now, caller.pid).map_err(errno_of)
+        })?;
+        Ok(i64::from(tid.get()))
     }
 
     pub(crate) fn handle_thread_done(&self, call: DoorbellCall) {

@@ -12,6 +12,7 @@ use crate::node::{Node, lock};
 use dunix_fuse::{Errno, FileReply, FileRequest, Reply, Volume};
 use dunix_guest_abi::doorbell::PROC_LISTS;
 use dunix_ids::{Ino, NodeId, Pid};
+use dunix_limits::shares::Shares;
 use dunix_transport::eager;
 use dunix_wire::files::{Attr, Dirent, Lease, Name, Statfs, Time};
 use dunix_wire::processes::procfs::PROC_TEXT_BYTES_MAX;
@@ -22,10 +23,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
-/// Most files that are open at a time; beyond it opening one is ENFILE. Root has as much again, of this and of the next.
-const OPEN_MAX: usize = 4096;
-/// Most bytes of their texts together; beyond it opening one is ENFILE.
-const TEXT_BYTES_MAX: usize = 64 << 20;
+/// Most files that are open at a time; beyond a user's share opening one is ENFILE.
+const OPEN_MAX: usize = 8192;
+/// Most bytes of their texts together, likewise.
+const TEXT_BYTES_MAX: usize = 128 << 20;
 /// Most bytes of one text, which is cut there; and how many are put together at a time that need several answers.
 const LONG_BYTES_MAX: usize = 16 << 20;
 const LONG_TEXTS_MAX: usize = 2;
@@ -50,8 +51,10 @@ struct Files {
 #[derive(Default)]
 struct Open {
     texts: BTreeMap<Ino, Text>,
-    handles: BTreeMap<u64, Ino>,
-    bytes: usize,
+    /// With the user of each.
+    handles: BTreeMap<u64, (Ino, u32)>,
+    opens: Shares<OPEN_MAX>,
+    bytes: Shares<TEXT_BYTES_MAX>,
 }
 
 struct Text {
@@ -388,33 +391,33 @@ impl Open {
         self.check_room(user.user, 1, &text)?;
         let opens = self.texts.get(&ino).map_or(0, |text| text.opens) + 1;
         self.put(ino, Text { bytes: Arc::new(text), opens, user, is_fresh: true });
-        self.handles.insert(handle, ino);
+        self.handles.insert(handle, (ino, user.user));
+        self.opens.take(user.user, 1);
         Ok(())
     }
 
-    /// Root can still find out who keeps all others from opening a file.
     fn check_room(&self, user: u32, opens: usize, text: &[u8]) -> Result<(), Errno> {
-        let shares = if user == 0 { 2 } else { 1 };
-        let has_room = self.handles.len() + opens <= shares * OPEN_MAX
-            && self.bytes + text.len() <= shares * TEXT_BYTES_MAX;
+        let has_room = (opens == 0 || self.opens.has_room(user, opens))
+            && self.bytes.has_room(user, text.len());
         if has_room { Ok(()) } else { Err(Errno::ENFILE) }
     }
 
     fn put(&mut self, ino: Ino, text: Text) {
-        self.bytes += text.bytes.len();
+        self.bytes.take(text.user.user, text.bytes.len());
         if let Some(old) = self.texts.insert(ino, text) {
-            self.bytes -= old.bytes.len();
+            self.bytes.give_back(old.user.user, old.bytes.len());
         }
     }
 
     fn close(&mut self, handle: u64) {
-        let Some(ino) = self.handles.remove(&handle) else { return };
+        let Some((ino, user)) = self.handles.remove(&handle) else { return };
+        self.opens.give_back(user, 1);
         let Some(text) = self.texts.get_mut(&ino) else { return };
         text.opens -= 1;
         if text.opens == 0
             && let Some(old) = self.texts.remove(&ino)
         {
-            self.bytes -= old.bytes.len();
+            self.bytes.give_back(old.user.user, old.bytes.len());
         }
     }
 
@@ -445,23 +448,23 @@ mod tests {
             open.open(handle, Ino(7), USER, vec![0; 10]).unwrap();
         }
         open.open(3, Ino(8), USER, vec![0; 5]).unwrap();
-        assert_eq!(open.bytes, 15);
+        assert_eq!(open.bytes.total(), 15);
         open.close(1);
-        assert_eq!((open.bytes, open.texts.len()), (15, 2));
+        assert_eq!((open.bytes.total(), open.texts.len()), (15, 2));
         open.close(2);
         open.close(2);
-        assert_eq!((open.bytes, open.texts.len()), (5, 1));
+        assert_eq!((open.bytes.total(), open.texts.len()), (5, 1));
         open.close(3);
-        assert_eq!((open.bytes, open.texts.len(), open.handles.len()), (0, 0, 0));
+        assert_eq!((open.bytes.total(), open.texts.len(), open.handles.len()), (0, 0, 0));
     }
 
     #[test]
     fn texts_are_bounded() {
         let mut open = Open::default();
-        open.open(1, Ino(7), USER, vec![0; TEXT_BYTES_MAX]).unwrap();
+        open.open(1, Ino(7), USER, vec![0; TEXT_BYTES_MAX / 2]).unwrap();
         assert_eq!(open.open(2, Ino(8), USER, vec![0]), Err(Errno::ENFILE));
         assert_eq!(open.renew(Ino(7), vec![0]), Err(Errno::ENFILE));
-        assert_eq!(open.open(3, Ino(9), Onlooker::of_user(0), vec![0]), Ok(()));
+        assert_eq!(open.open(3, Ino(9), Onlooker::of_user(1001), vec![0]), Ok(()));
         open.close(1);
         assert_eq!(open.open(2, Ino(8), USER, vec![0]), Ok(()));
     }
