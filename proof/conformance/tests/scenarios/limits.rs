@@ -1,7 +1,7 @@
 //! Limits: nodes whose programs may use a part of their machine's memory, each scenario with a lab of its own, and users who may have so many
 //! processes.
 
-use super::dialogue::Dialogue;
+use super::{dialogue::Dialogue, moved::same_here};
 use dunix_conformance::{Lab, Outcome, Scenario, Verdict};
 use std::{
     thread,
@@ -13,7 +13,19 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("who_does_not_fit_stays", who_does_not_fit_stays),
     Scenario::new("memory_runs_out_during_a_move", memory_runs_out_during_a_move),
     Scenario::new("users_have_so_many_processes", users_have_so_many_processes),
+    Scenario::new("no_user_takes_all_processes", |_| greedy("processes")),
+    Scenario::long("no_user_takes_all_threads", |_| greedy("threads")),
+    Scenario::new("no_user_takes_all_pidfds", |_| greedy("pidfds")),
+    Scenario::new("no_user_takes_all_connections", |_| greedy("connections")),
+    Scenario::new("nothing_lingers_in_a_pidfd", |_| greedy("lingering")),
+    Scenario::new("tokens_are_not_read", |lab| same_here(lab, GREEDY, "tokens")),
 ];
+
+const GREEDY: &str = include_str!("greedy.py");
+
+fn greedy(case: &str) -> Verdict {
+    same_here(&Lab::start(1)?, GREEDY, case)
+}
 
 const MEMORY: &str = "256M";
 const STARTS_WITHIN: Duration = Duration::from_secs(20);
