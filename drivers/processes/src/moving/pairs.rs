@@ -39,11 +39,9 @@ const GET: u32 = 55;
 const ROOM: [u32; 2] = [7, 8];
 /// `SO_KEEPALIVE`, `SO_OOBINLINE`, `SO_PRIORITY`, `SO_LINGER`, `SO_RCVLOWAT`, `SO_RCVTIMEO`, `SO_SNDTIMEO`, `SO_TIMESTAMP`.
 const OPTIONS: [u32; 8] = [9, 10, 12, 13, 18, 20, 21, 29];
-/// Options that go along where they are on; kernels may lack them. `SO_REUSEADDR`, `SO_DONTROUTE`, `SO_BROADCAST`, `SO_NO_CHECK`, `SO_PASSSEC`,
-/// `SO_RXQ_OVFL`, `SO_LOCK_FILTER`, `SO_SELECT_ERR_QUEUE`, `SO_TIMESTAMP_NEW`, `SO_TIMESTAMPNS_NEW`, `SO_PASSPIDFD`.
-const SWITCHES: [u32; 11] = [2, 5, 6, 11, 34, 40, 44, 45, 63, 64, 76];
-/// The same where they have other values than these: `SO_MAX_PACING_RATE`, `SO_PASSRIGHTS`.
-const PRESET: [(u32, i32); 2] = [(47, -1), (83, 1)];
+/// Options that kernels may lack, with the value of a new socket: they go along where they have another. `SO_PASSSEC`, `SO_TIMESTAMP_NEW`,
+/// `SO_TIMESTAMPNS_NEW`, `SO_PASSPIDFD`, `SO_PASSRIGHTS`. Each costs a call for each end, so none is here that changes nothing for a pair's messages.
+const RARE: [(u32, i32); 5] = [(34, 0), (63, 0), (64, 0), (76, 0), (83, 1)];
 /// `SO_PEEK_OFF`
 pub(super) const PEEK_OFFSET: u32 = 42;
 /// `SO_TIMESTAMPNS`
@@ -256,16 +254,11 @@ fn options_of(socket: &OwnedFd) -> Result<Vec<(u32, Vec<u8>)>, Errno> {
         (option, Vec::from((room / 2).to_ne_bytes()))
     };
     let rooms = ROOM.into_iter().map(|option| read(option).map(halved));
-    let rare = rare_options().filter_map(|(option, usual)| {
+    let rare = RARE.into_iter().filter_map(|(option, usual)| {
         let value = option_of(socket, option).ok()?;
         (!value.starts_with(&usual.to_ne_bytes())).then_some((option, value))
     });
     rooms.chain(OPTIONS.into_iter().map(read)).chain(rare.map(Ok)).collect()
-}
-
-/// Each with the value that a new socket has.
-fn rare_options() -> impl Iterator<Item = (u32, i32)> {
-    SWITCHES.into_iter().map(|option| (option, 0)).chain(PRESET)
 }
 
 /// A pair that has come.
@@ -357,7 +350,7 @@ pub(super) fn fill(peer: &OwnedFd, mut content: &[u8]) -> Result<(), Errno> {
 /// Sets options and status flags.
 pub(super) fn set_options(own: &OwnedFd, image: &SocketImage) -> Result<(), Errno> {
     for (option, value) in &image.options {
-        let is_rare = rare_options().any(|(rare, _)| rare == *option);
+        let is_rare = RARE.iter().any(|(rare, _)| rare == option);
         if !ROOM.contains(option) && !OPTIONS.contains(option) && !is_rare {
             return Err(Errno::PROTO);
         }

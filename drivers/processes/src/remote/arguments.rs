@@ -38,6 +38,8 @@ pub(super) const PWRITE64: u32 = 18;
 
 /// Opens the other side of a pseudo-terminal by its master; its argument is open flags (tty_ioctl(4)).
 pub(super) const TIOCGPTPEER: u32 = 0x5441;
+/// Asks how many bytes there are to read.
+pub(super) const FIONREAD: u32 = 0x541b;
 
 const _: () = assert!(REMOTE_BYTES_MAX == CALL_BYTES_MAX as u64);
 

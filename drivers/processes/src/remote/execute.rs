@@ -1,6 +1,6 @@
 //! Running a holder's call on an object that has its home here.
 
-use super::arguments::{FCNTL, OWN_OFFSET, PREAD64, PWRITE64, TIOCGPTPEER};
+use super::arguments::{FCNTL, FIONREAD, OWN_OFFSET, PREAD64, PWRITE64, TIOCGPTPEER};
 use super::capture::path_of;
 use super::connections::is_left_to_socket;
 use super::flock::{self, FLOCK};
@@ -277,8 +277,8 @@ impl Node {
             }
             CallArguments::Ioctl { request, value, argument, answer_bytes } => {
                 let call = move || {
-                    if what == RemoteKind::File {
-                        // `FIONREAD` goes by the size that the kernel has last heard of: this has it ask.
+                    if what == RemoteKind::File && request == FIONREAD {
+                        // It goes by the size that the kernel has last heard of: this has it ask.
                         let _ = fstat(&object.original);
                     }
                     ioctl(&object, request, value, argument, answer_bytes)

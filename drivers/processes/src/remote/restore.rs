@@ -3,19 +3,28 @@
 use super::set_flags;
 use dunix_linux::Errno;
 use rustix::event::{EventfdFlags, epoll as events, eventfd};
+use rustix::fs::OFlags;
 use rustix::time::{TimerfdClockId, TimerfdFlags};
 use std::os::fd::OwnedFd;
 
-fn with_flags(fd: OwnedFd, flags: u32) -> Result<OwnedFd, Errno> {
-    set_flags(&fd, flags)?;
+fn is_nonblocking(flags: u32) -> bool {
+    OFlags::from_bits_retain(flags).contains(OFlags::NONBLOCK)
+}
+
+/// Sets the status flags if they have one that the object `lacks` as it is made; few have.
+fn with_flags(fd: OwnedFd, flags: u32, lacks: OFlags) -> Result<OwnedFd, Errno> {
+    if flags & lacks.bits() != 0 {
+        set_flags(&fd, flags)?;
+    }
     Ok(fd)
 }
 
 /// eventfd(2) with a count.
 pub(super) fn event(flags: u32, count: u64, is_semaphore: bool) -> Result<OwnedFd, Errno> {
     let mut kind = EventfdFlags::CLOEXEC;
+    kind.set(EventfdFlags::NONBLOCK, is_nonblocking(flags));
     kind.set(EventfdFlags::SEMAPHORE, is_semaphore);
-    let fd = with_flags(eventfd(0, kind)?, flags)?;
+    let fd = with_flags(eventfd(0, kind)?, flags, OFlags::APPEND)?;
     if count != 0 {
         rustix::io::write(&fd, &count.to_ne_bytes())?;
     }
@@ -32,23 +41,28 @@ pub(super) fn timer(flags: u32, clock: u32) -> Result<OwnedFd, Errno> {
         9 => TimerfdClockId::BoottimeAlarm,
         _ => return Err(Errno::PROTO),
     };
-    with_flags(rustix::time::timerfd_create(clock, TimerfdFlags::CLOEXEC)?, flags)
+    let mut kind = TimerfdFlags::CLOEXEC;
+    kind.set(TimerfdFlags::NONBLOCK, is_nonblocking(flags));
+    with_flags(rustix::time::timerfd_create(clock, kind)?, flags, OFlags::APPEND)
 }
 
 /// signalfd(2) for the signals of `mask`.
 pub(super) fn signals(flags: u32, mask: u64) -> Result<OwnedFd, Errno> {
-    with_flags(dunix_linux::signalfd::open(mask)?, flags)
+    with_flags(dunix_linux::signalfd::open(mask, is_nonblocking(flags))?, flags, OFlags::APPEND)
 }
 
 /// An empty epoll(7) set.
 pub(super) fn epoll(flags: u32) -> Result<OwnedFd, Errno> {
-    with_flags(events::create(events::CreateFlags::CLOEXEC)?, flags)
+    with_flags(
+        events::create(events::CreateFlags::CLOEXEC)?,
+        flags,
+        OFlags::APPEND | OFlags::NONBLOCK,
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rustix::fs::OFlags;
 
     #[test]
     fn a_count_is_read_as_it_was() {

@@ -1,8 +1,8 @@
 //! What a ring of `OP_REMOTE` asks for: it is read from the guest here, and [carried out](super::calls) there.
 
 use super::arguments::{
-    self, FCNTL, IOCTL, LISTEN, LSEEK, MMAP, OPENAT, OWN_OFFSET, PREADV2, PWRITEV2, READ, READV,
-    WRITE, WRITEV,
+    self, FCNTL, FIONREAD, IOCTL, LISTEN, LSEEK, MMAP, OPENAT, OWN_OFFSET, PREADV2, PWRITEV2, READ,
+    READV, WRITE, WRITEV,
 };
 use super::aside::Aside;
 use super::execute::{BIND, INOTIFY_ADD_WATCH};
@@ -296,11 +296,10 @@ fn check_kind(asked: &RemoteCall, what: RemoteKind) -> Result<()> {
 /// of the description, and but for a directory the offset.
 fn is_about_description(asked: &RemoteCall, what: RemoteKind) -> bool {
     /// What is left to read.
-    const FIONREAD: u64 = 0x541b;
     match asked.nr {
         FCNTL | FLOCK => true,
         _ if what == RemoteKind::Directory => false,
-        IOCTL => asked.args[0] & 0xffff_ffff == FIONREAD,
+        IOCTL => low_half(asked.args[0]) == FIONREAD,
         READ | READV | WRITE | WRITEV | LSEEK => true,
         // Only the kernel that has made the last write knows where the end is (`RWF_APPEND`).
         PWRITEV2 if asked.args[4] != 0 => true,

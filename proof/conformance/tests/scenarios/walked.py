@@ -33,8 +33,8 @@ def queued():
 
 
 def settings():
-    """socket(7), fcntl(2), setitimer(2): also what has no effect is told as it was set."""
-    options = dict.fromkeys([2, 5, 6, 11, 34, 40, 44, 45, 47, 63, 64, 76], 1) | {83: 0}
+    """socket(7), fcntl(2), setitimer(2): also what few programs use is told as it was set."""
+    options = dict.fromkeys([34, 63, 64, 76], 1) | {83: 0}
     pair = socket.socketpair()
     for option, value in options.items():
         outcome(pair[0].setsockopt, socket.SOL_SOCKET, option, value)

@@ -186,7 +186,7 @@ FILE_USES = ["os.write({fd}, {data}), past_append({fd})", "os.read({fd}, <2;99>)
 OBJECT_USES = {
     "pipe": BYTES + [OWN, "fcntl.fcntl({fd}, fcntl.F_SETPIPE_SZ, PAGE * <2;32>)"],
     "unix": BYTES + [OWN, "on({fd}, 'recv', <2;99>, MSG_<PEEK;OOB>)", "on({fd}, 'send', <b'';{data}>, <0;MSG_OOB>)", "on({fd}, 'shutdown', <0;1;2>)", "give({fd}, {plain})", "take({fd}, {free})"]
-    + ["set_option({fd}, <2;5;6;7;8;9;10;11;12;16;18;29;34;35;40;42;44;45;47;63;64;76;83>, <0;1;1>)"] * 3,
+    + ["set_option({fd}, <7;8;9;10;12;16;18;29;34;35;42;63;64;76;83>, <0;1;1>)"] * 3,
     "eventfd": ["os.eventfd_write({fd}, <1;2;2**63>)", "os.eventfd_read({fd})"] * 2,
     # Long ago or in a long time.
     "timerfd": ["call('timerfd_settime', {fd}, <0;1>, [<0;2**32>, 0, <0;2**32>, 0])", "call('timerfd_settime', {fd}, <1;3>, [<0;2**32>, 0, 0, 1]), select.select([{fd}], [], [])", "os.read({fd}, 8)"] * 2,
