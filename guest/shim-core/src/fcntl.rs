@@ -23,6 +23,7 @@ pub const F_SETLEASE: u64 = 1024;
 pub const F_GETLEASE: u64 = 1025;
 pub const F_DUPFD_CLOEXEC: u64 = 1030;
 pub const F_GETPIPE_SZ: u64 = 1032;
+pub const F_ADD_SEALS: u64 = 1033;
 pub const F_GET_SEALS: u64 = 1034;
 
 // Flags of open(2) and `F_GETFL`.
@@ -33,6 +34,7 @@ pub const O_RDWR: u64 = 2;
 pub const O_CREAT: u64 = 0o100;
 pub const O_EXCL: u64 = 0o200;
 pub const O_NOCTTY: u64 = 0o400;
+pub const O_TRUNC: u64 = 0o1000;
 pub const O_APPEND: u64 = 0o2000;
 pub const O_NONBLOCK: u64 = 0o4000;
 pub const O_ASYNC: u64 = 0o20_000;
@@ -43,6 +45,9 @@ pub const O_PATH: u64 = 0o10_000_000;
 // Flags of faccessat2(2) and of unlinkat(2).
 pub const AT_EACCESS: u64 = 0x200;
 pub const AT_REMOVEDIR: u64 = 0x200;
+
+// A mode of fallocate(2).
+pub const FALLOC_FL_PUNCH_HOLE: u64 = 2;
 
 // From where lseek(2) counts.
 pub const SEEK_SET: u64 = 0;

@@ -4,7 +4,7 @@
 //! this node:  the file is the replica of its home ─► who has it mapped stands still once ─► his faults are served
 //! any node:   mmap(2) ─► the process stands still, and this node's replica is mapped for it ─► the call, made anew, has its outcome
 //! ```
-//! Who has the file open here stands still once, too: from then on his reads and writes of it are the daemon's to make, which holds the pages.
+//! Who has the file open here stands still once, too: from then on his reads, writes, cuts and seals of it are the daemon's to make, which holds the pages.
 
 use super::calls::{CLOSE, MMAP};
 use super::freeze::Frozen;
@@ -164,10 +164,8 @@ impl Node {
         let name = memory_name(&file).unwrap_or_default();
         let refused =
             || Refusal::SharedMemory { mapping: Refusal::text(&String::from_utf8_lossy(&name)) };
-        let is_sealed = fcntl_get_seals(&file)
-            .is_ok_and(|seals| seals.intersects(SealFlags::WRITE | SealFlags::FUTURE_WRITE));
         let is_little = bytes <= OBJECT_BYTES_MAX;
-        if bytes == 0 || bytes > FILE_BYTES_MAX || is_sealed || writes && !is_little {
+        if bytes == 0 || bytes > FILE_BYTES_MAX || is_sealed(&file) || writes && !is_little {
             return Err(refused());
         }
         let file = match is_writable(&file) {
@@ -185,6 +183,10 @@ impl Node {
             Ok(()) => self.tell_holders(&replica).await,
             refused => refused,
         };
+        // Until they were told, its holders could seal it without asking.
+        let told = told.and_then(|()| {
+            if is_sealed(&replica.open().map_err(looking)?) { Err(refused()) } else { Ok(()) }
+        });
         match told {
             Ok(()) => {
                 tracing::info!(name = %String::from_utf8_lossy(&name), bytes, "shared memory is spread");
@@ -398,6 +400,11 @@ pub(crate) fn memory_name(file: &OwnedFd) -> Option<Vec<u8>> {
     let name = rustix::fs::readlink(format!("/proc/self/fd/{}", file.as_raw_fd()), Vec::new());
     let name = name.ok()?.into_bytes();
     (name.starts_with(MEMORY_FOLDER) || name.starts_with(b"/memfd:")).then_some(name)
+}
+
+fn is_sealed(file: &OwnedFd) -> bool {
+    fcntl_get_seals(file)
+        .is_ok_and(|seals| seals.intersects(SealFlags::WRITE | SealFlags::FUTURE_WRITE))
 }
 
 fn is_writable(file: &OwnedFd) -> bool {

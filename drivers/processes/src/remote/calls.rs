@@ -136,7 +136,7 @@ impl Node {
             })?,
             Turn::Map(fd, wish) => self.begin_mapping(pid, fd, wish)?,
             Turn::Spread(file, call) => {
-                self.begin_own(pid, |node, _| node.on_spread(file, call))?
+                self.begin_own(pid, |node, cancelled| node.on_spread(file, call, cancelled))?
             }
             Turn::Begin(fd, job, call, context, sent) => {
                 let begun = Beginning { pid, tid, asked, fd, job, call, context, host_pid, sent };

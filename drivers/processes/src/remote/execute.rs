@@ -1,6 +1,6 @@
 //! Running a holder's call on an object that has its home here.
 
-use super::arguments::{FCNTL, FIONREAD, OWN_OFFSET, PREAD64, PWRITE64, TIOCGPTPEER};
+use super::arguments::{FCNTL, FIONREAD, OWN_OFFSET, TIOCGPTPEER};
 use super::capture::path_of;
 use super::connections::is_left_to_socket;
 use super::flock::{self, FLOCK};
@@ -16,9 +16,7 @@ use super::watch::ready_now;
 use crate::config::PortCall;
 use crate::heralds::Owner;
 use crate::host;
-use crate::moving::{key_of_file, memory_name};
 use crate::node::Node;
-use crate::shared::{Hold, Replica};
 use crate::terminal::{Gate, Job, TIOCSCTTY, TerminalCall};
 use dunix_guest_abi::doorbell::{
     IS_BOUND, OP_BIND, OP_CONNECT, OP_SEND, REMOTE_ANEW, REMOTE_BACKGROUND,
@@ -30,7 +28,7 @@ use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind};
 use dunix_wire::processes::{
     CallArguments, CallContext, CallExtra, CallOutcome, CallerJob, RemoteCallRequest,
 };
-use rustix::fs::{FallocateFlags, FileType, Mode, OFlags, SeekFrom, fstat, minor};
+use rustix::fs::{FileType, Mode, OFlags, SeekFrom, fstat, minor};
 use rustix::net::sockopt;
 use rustix::pipe::{PipeFlags, SpliceFlags, pipe_with, tee};
 use rustix::pty::OpenptFlags;
@@ -46,11 +44,6 @@ use tokio::sync::Notify;
 /// The numbers of bind(2) and inotify_add_watch(2).
 pub(super) const BIND: u32 = 49;
 pub(super) const INOTIFY_ADD_WATCH: u32 = 254;
-/// Those of ftruncate(2) and fallocate(2).
-const FTRUNCATE: u32 = 77;
-const FALLOCATE: u32 = 285;
-/// Among the commands of fcntl(2).
-const F_ADD_SEALS: u64 = 1033;
 /// The number of readlink(2): asks for the text of a descriptor's link in `/proc/self/fd`, of at most so many bytes.
 pub(super) const READLINK: u32 = 89;
 /// The number of tee(2): asks for the first bytes of a pipe, at most so many, which stay there.
@@ -234,9 +227,9 @@ impl Node {
                 Gate::Closed => return Err(Errno::IO),
             }
         }
-        let _pages = match what == RemoteKind::File && self.shared.has_files() {
-            true => self.gather_for_call(&object, &request.call).await?,
-            false => None,
+        let _held = match what {
+            RemoteKind::File => self.hold_for(&object.original, &request.call, cancelled).await?,
+            _ => (None, None),
         };
         let is_file = matches!(what, RemoteKind::File | RemoteKind::Directory | RemoteKind::Proc);
         let call = match request.call {
@@ -404,47 +397,6 @@ impl Node {
         Ok(done)
     }
 
-    /// Has a file of memory hold what other nodes have written to their mappings of it, while it is read, written, cut or sealed.
-    async fn gather_for_call(&self, object: &Object, call: &CallArguments) -> Result<Option<Hold>> {
-        let Some(replica) = self.replica_of_file(&object.original) else { return Ok(None) };
-        let cuts = |number: u32, first: u64| match number {
-            FTRUNCATE => first < replica.bytes(),
-            FALLOCATE => first & u64::from(FallocateFlags::PUNCH_HOLE.bits()) != 0,
-            _ => false,
-        };
-        let writes = match call {
-            CallArguments::Read { .. } | CallArguments::Plain { number: PREAD64, .. } => false,
-            CallArguments::Write { .. } | CallArguments::Plain { number: PWRITE64, .. } => true,
-            CallArguments::WriteWith { .. }
-            | CallArguments::Plain { number: FCNTL, arguments: [F_ADD_SEALS, ..], .. } => true,
-            CallArguments::Plain { number, arguments, .. } if cuts(*number, arguments[0]) => true,
-            _ => return Ok(None),
-        };
-        self.shared.gather(&replica, writes).await.map(Some)
-    }
-
-    /// What of the fabric's shared memory a file is, if it is spread.
-    pub(super) fn replica_of_file(&self, file: &OwnedFd) -> Option<Arc<Replica>> {
-        memory_name(file)?;
-        self.shared.replica_of(&key_of_file(&fstat(file).ok()?))
-    }
-
-    /// Reads or writes such a file for a process of this node.
-    pub(super) async fn on_spread(
-        self: Arc<Node>,
-        file: OwnedFd,
-        call: CallArguments,
-    ) -> Result<Done> {
-        let object = Object::new(file, Purpose::Calls(RemoteKind::File), Vec::new());
-        let _pages = self.gather_for_call(&object, &call).await?;
-        match call {
-            CallArguments::Plain { number, arguments, input } => {
-                self.plain(object.into(), number, arguments, input).await
-            }
-            call => on_file(&object, call),
-        }
-    }
-
     /// Lets the driver of ports prepare what the caller's own node could not: the port is used here.
     pub(super) async fn prepare_port(
         &self,
@@ -479,7 +431,7 @@ impl Node {
         Ok(CallOutcome { value, data, ..CallOutcome::default() })
     }
 
-    async fn plain(
+    pub(super) async fn plain(
         &self,
         object: Arc<Object>,
         number: u32,

@@ -260,6 +260,13 @@ impl Node {
                 self.take_name(linked).await?;
             }
             let Some(file) = opened else { return Ok(CallOutcome::default()) };
+            if let MemoryAct::Open { flags, .. } = call.act
+                && flags & OFlags::TRUNC.bits() != 0
+                && let Some(replica) = self.replica_of_file(&file)
+            {
+                // What comes home behind its end is dropped.
+                self.shared.gather(&replica, true).await?;
+            }
             let purpose = Purpose::Calls(RemoteKind::File);
             let object = Object::new(file, purpose, Vec::new());
             if let MemoryAct::Look { .. } = call.act {

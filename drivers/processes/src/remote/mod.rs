@@ -70,6 +70,7 @@ mod senders;
 mod shortcut;
 mod signalling;
 mod sockets;
+mod spread;
 mod stages;
 mod sweeps;
 mod taking;

@@ -13,7 +13,7 @@ use super::listing::Folder;
 use super::memory::NamedCall;
 use super::owners::is_by_rights;
 use super::paths::left_to_caller;
-use super::{Passed, RemoteFd, unix};
+use super::{Passed, RemoteFd, spread, unix};
 use crate::call::Caller;
 use crate::host;
 use crate::moving::MapWish;
@@ -68,7 +68,7 @@ pub(super) enum Turn {
     Unprotect(std::ops::Range<u64>),
     /// It has been mapped: the outcome.
     Mapped(i64),
-    /// It reads or writes this file of memory, of which other nodes may have pages.
+    /// It reads, writes, cuts or seals this file of memory, of which other nodes may have pages.
     Spread(OwnedFd, CallArguments),
     /// The host's own descriptor does it.
     Local,
@@ -234,7 +234,7 @@ impl Node {
     /// The same for a descriptor of this node. Unless it is of spread memory, a move has just brought its process to the object's home, or the
     /// shim's word is old.
     fn turn_here(&self, host_pid: u32, memory: &GuestMemory, asked: &RemoteCall) -> Result<Turn> {
-        if arguments::is_transfer(asked.nr)
+        if spread::is_the_daemons(asked.nr, asked.args[0])
             && self.shared.has_files()
             && let Ok(file) = host::take_fd(host_pid, asked.fd)
         {

@@ -63,6 +63,8 @@ const SENT_MAX: usize = 1024;
 const MAPPED_WITHIN: Duration = Duration::from_secs(2);
 /// How long what nobody uses may still be used by who is about to come.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
+/// How long a file may stay spread after its last mapping has ended; then it is taken to have one.
+const UNUSED_WITHIN: Duration = Duration::from_secs(2);
 /// Pages of a large file that are asked for with one that is read.
 const PAGES_AHEAD: usize = 63;
 /// Pauses after which it is looked whether somebody has written to a page that others watch; after the last it is given back as soon as no call holds it.
@@ -382,6 +384,15 @@ impl SharedMemory {
                 lock(&memory.inside).looks_again = false;
                 memory.leave_unused();
             });
+        }
+    }
+
+    /// Waits until a file is spread no more, for as long as that takes if nobody has it mapped: munmap(2) does not wait for it.
+    pub(crate) async fn await_unused(self: &Arc<Self>, key: &FileKey) {
+        let deadline = Instant::now() + UNUSED_WITHIN;
+        while self.replica_of(key).is_some() && Instant::now() < deadline {
+            tokio::time::sleep(ASK_AGAIN).await;
+            self.leave_unused();
         }
     }
 

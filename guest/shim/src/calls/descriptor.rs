@@ -4,7 +4,7 @@
 //! duplicates inside the process, lost by all at fork and when descriptors are sent.
 
 use super::remote::Attempt;
-use super::{Answer, fifo, lease, nameless, owner, spread, terminal};
+use super::{Answer, cut, fifo, lease, nameless, owner, spread, terminal};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
 use crate::doorbell::ring;
@@ -101,6 +101,7 @@ fn end_open(thread: &Thread, context: &Context, request: &Request, mut result: i
     {
         note_opened(thread, fd);
         terminal::opened(thread, number, args, fd);
+        cut::after_open(thread, request, fd);
     }
     Answer::Return(result)
 }

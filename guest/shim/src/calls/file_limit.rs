@@ -6,7 +6,7 @@ use super::remote;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::thread::Thread;
-use dunix_shim_core::fcntl::{F_GETFL, O_APPEND, SEEK_CUR};
+use dunix_shim_core::fcntl::{F_GETFL, FALLOC_FL_PUNCH_HOLE, O_APPEND, SEEK_CUR};
 use dunix_shim_core::io::{Io, RWF_APPEND};
 use dunix_shim_core::nr;
 use dunix_shim_core::signal::DEAF;
@@ -33,7 +33,6 @@ pub(super) fn own() -> Option<u64> {
 
 #[inline(never)] // It asks the home in turn.
 fn fit_to(thread: &Thread, call @ (number, args): Call, limit: u64) -> Option<Call> {
-    const FALLOC_FL_PUNCH_HOLE: u64 = 2;
     let [fd, second, third, fourth, ..] = args;
     let size = match remote::status(thread, DEAF, host::int_arg(fd)) {
         Ok(stat) if stat.file_type() == FileType::Regular => stat.size,

@@ -154,7 +154,9 @@ pub(super) unsafe fn past_leases(thread: &Thread, request: &Request) -> i64 {
 pub(super) fn truncate(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     let request = Request { mask: context.mask, nr: nr::TRUNCATE, args };
     // SAFETY: the guest's own call.
-    Answer::Return(unsafe { past_leases(thread, &request) })
+    let result = unsafe { past_leases(thread, &request) };
+    super::cut::after_call(thread, &request, result);
+    Answer::Return(result)
 }
 
 /// Rests before a file is asked for again. Returns whether neither a signal nor a move came.

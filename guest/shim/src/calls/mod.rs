@@ -8,6 +8,7 @@ mod by_name;
 mod clone3;
 pub(crate) mod copy;
 pub(crate) mod cpu_time;
+mod cut;
 pub(crate) mod descriptor;
 mod device;
 mod entries;
@@ -178,7 +179,9 @@ pub(crate) unsafe fn blocking(context: &Context, nr: u64, args: [u64; 6]) -> Ans
 pub(crate) unsafe fn blocking_here(context: &Context, nr: u64, args: [u64; 6]) -> Answer {
     let request = gadget::Request { mask: context.mask, nr, args };
     // SAFETY: forwarded from the caller.
-    Answer::Return(unsafe { restart::here(Thread::current(), &request) })
+    let result = unsafe { restart::here(Thread::current(), &request) };
+    cut::after_call(Thread::current(), &request, result);
+    Answer::Return(result)
 }
 
 fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6]) -> Answer {

@@ -10,7 +10,7 @@ use crate::host;
 use crate::park;
 use crate::process::has_daemon;
 use crate::thread::Thread;
-use dunix_shim_core::fcntl::{F_GETLK, F_SETLK};
+use dunix_shim_core::fcntl::{F_ADD_SEALS, F_GETLK, F_SETLK};
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{nr, paths};
 
@@ -23,7 +23,7 @@ pub(super) fn is_one(number: u64, args: [u64; 6]) -> bool {
             nr::SHMGET | nr::SEMGET | nr::MSGGET | nr::MQ_OPEN | nr::MQ_UNLINK => true,
             nr::SHMAT | nr::SHMCTL | nr::SEMCTL | nr::MSGCTL => true,
             nr::FLOCK => args[1] & LOCK_NB != 0,
-            nr::FCNTL => matches!(host::uint_arg(args[1]).into(), F_GETLK | F_SETLK),
+            nr::FCNTL => matches!(host::uint_arg(args[1]).into(), F_GETLK | F_SETLK | F_ADD_SEALS),
             // The first waits for leases; the mask of the others is their program's.
             nr::TRUNCATE | nr::EXECVE | nr::EXECVEAT => false,
             _ => !descriptor::is_open(number) && paths::of(number, &args).is_some(),

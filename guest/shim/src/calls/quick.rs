@@ -3,7 +3,7 @@
 //! Each answer is that of [`super::dispatch`], or [`Quick::Trap`], which asks it.
 
 use super::{
-    Answer, aio, cpu_time, descriptor, entries, epoll, fifo, ids, lease, lock, memory,
+    Answer, aio, cpu_time, cut, descriptor, entries, epoll, fifo, ids, lease, lock, memory,
     memory_names, nameless, path, poll, priority, recalled, removed, robust, shared_memory, socket,
     spread, stale, status, terminal, timed,
 };
@@ -54,7 +54,6 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         | nr::FSYNC
         | nr::FDATASYNC
         | nr::SYNC_FILE_RANGE
-        | nr::FTRUNCATE
         | nr::FSTATFS
         | nr::FGETXATTR
         | nr::FLISTXATTR
@@ -62,6 +61,9 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         | nr::FCHMOD
         | nr::FCHOWN
         | nr::TIMERFD_SETTIME => |thread, _, args| if_near(thread, host::int_arg(args[0])),
+        nr::FTRUNCATE => |thread, number, args| {
+            if_near_and(!spread::may_use(thread.process(), number, &args), thread, args)
+        },
         nr::SENDTO => {
             |thread, _, args| if_near_and(args[4] == 0 || socket::goes_at_once(args), thread, args)
         }
@@ -264,7 +266,7 @@ fn describe(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
 }
 
 fn open(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
-    if !path::is_plain(number, args) {
+    if !path::is_plain(number, args) || spread::may_be_any() && cut::empties(number, args) {
         return Quick::Trap;
     }
     if !has_daemon() {

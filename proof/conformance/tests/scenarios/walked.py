@@ -1,5 +1,5 @@
 # What walks of one process have led to, without the steps that do not matter. `python3 p.py CASE`
-import ctypes, fcntl, mmap, os, select, signal, socket, sys, termios
+import contextlib, ctypes, fcntl, mmap, os, select, signal, socket, sys, termios
 from nodes import move, outcome
 
 LIBC = ctypes.CDLL(None)
@@ -17,6 +17,52 @@ def cut():
     os.ftruncate(shortened, 2), os.ftruncate(shortened, 6), print(one[:], os.pread(shortened, 9, 0))
     print(LIBC.fallocate(punched, 3, ctypes.c_long(1), ctypes.c_long(2)), other[:], os.pread(punched, 9, 0))
     os.ftruncate(locked, 2), print(fcntl.ioctl(locked, termios.FIONREAD, bytes(4)))
+
+
+@contextlib.contextmanager
+def mapped_afar(fd):
+    """A child at another node has the file as `mapped`: gives what has it evaluate a text."""
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    if (child := os.fork()) == 0:
+        ours.close(), move(os.getpid())
+        mapped = mmap.mmap(fd, 0)
+        while text := theirs.recv(999):
+            theirs.send(repr(eval(text)).encode())
+        os._exit(0)
+    theirs.close()
+    yield lambda text, meanwhile=int: (ours.send(text.encode()), meanwhile(), ours.recv(999).decode())[2]
+    ours.close(), os.waitpid(child, 0)
+
+
+def cut_at_home():
+    """truncate(2), open(2), fallocate(2): what is cut out of a file is gone from all of its mappings."""
+    fd = os.memfd_create("cut")
+    os.ftruncate(fd, 6), os.symlink(path := f"/proc/self/fd/{fd}", "link")
+    cuts = [(os.ftruncate, fd, 2), (LIBC.fallocate, fd, 3, ctypes.c_long(1), ctypes.c_long(2))]
+    for name in path, f"/proc/{os.getpid()}/fd/{fd}", "link":
+        cuts += [(os.truncate, name, 3), (os.open, name, os.O_RDWR | os.O_TRUNC)]
+    with mapped_afar(fd) as ask:
+        for act, *arguments in cuts:
+            # It grows by a call that brings no pages home.
+            ask("mapped.seek(0), mapped.write(b'abcdef')"), act(*arguments), os.posix_fallocate(fd, 0, 6)
+            print(ask("mapped[:]"), os.pread(fd, 9, 0))
+    os.unlink("link")
+
+
+def seal(fd):
+    F_SEAL_FUTURE_WRITE = 16
+    return outcome(fcntl.fcntl, fd, fcntl.F_ADD_SEALS, F_SEAL_FUTURE_WRITE)
+
+
+def sealed():
+    """fcntl(2): what is stored by a mapping is in the file, whatever becomes of a later seal by either node."""
+    fd = os.memfd_create("sealed", os.MFD_ALLOW_SEALING)
+    os.ftruncate(fd, 6)
+    with mapped_afar(fd) as ask:
+        ask("mapped.write(b'abc')")
+        print(ask("seal(fd) in (0, 'EBUSY')", lambda: print(seal(fd) in (0, "EBUSY"))))
+        ask("mapped.write(b'def'), mapped.close()")
+        print(seal(fd), os.pread(fd, 9, 0), outcome(os.write, fd, b"x"))
 
 
 def queued():

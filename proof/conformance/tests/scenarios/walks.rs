@@ -19,6 +19,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         FEW.into_iter().try_for_each(|(theme, seed)| compare(lab, theme, seed, 1))
     }),
     Scenario::new("what_is_cut_from_afar_is_gone", |lab| same_here(lab, WALKED, "cut")),
+    Scenario::new("what_is_cut_at_home_is_gone", |lab| same_here(lab, WALKED, "cut_at_home")),
+    Scenario::new("a_seal_loses_no_stores", |lab| same_here(lab, WALKED, "sealed")),
     Scenario::new("packets_and_marks_outlast_a_move", |lab| same_here(lab, WALKED, "queued")),
     Scenario::new("rare_settings_outlast_a_move", |lab| same_here(lab, WALKED, "settings")),
 ];

@@ -166,8 +166,8 @@ MEMORY_STEPS = [
     "call('munmap', {pages})", "call('mlock', {pages}, <0;1>)", "call('munlock', {pages})", "call('msync', {pages}, 4)", "load({page})", "grow_heap(<16;8192>, {data})",
     # One page: what was parted during a move does not join again.
     "call('mremap', page({page}), PAGE, PAGE, 3, page(<0;3;5;8;11>))", "call('mremap', page({page}), <0, PAGE, 3;PAGE, PAGE, 7>, page(<0;3;5;8;11>))",
-    # What may be spread is not sealed against writing, and a write brings its pages home before a hole is made there.
-    "os.pwrite(22, b'x', 0), call('fallocate', 22, 3, {page} * PAGE, PAGE)", "fcntl.fcntl(22, fcntl.F_ADD_SEALS, <1;2;4>)",
+    # What may be spread is not sealed against writing.
+    "call('fallocate', 22, 3, {page} * PAGE, PAGE)", "fcntl.fcntl(22, fcntl.F_ADD_SEALS, <1;2;4>)",
     "os.pwrite(<20;22;23>, {data}, {page} * PAGE)", "os.lseek(<20;22;23>, 1, 1)", "os.close(<21;23>)",
 ]
 OBJECTS = [
