@@ -438,6 +438,7 @@ impl Objects {
     /// Describes a descriptor of what is shared; none if it is of something else.
     pub(crate) fn describe(
         &self,
+        number: i32,
         fd: &OwnedFd,
         stat: &Stat,
     ) -> Result<Option<DescriptorKind>, Unmovable> {
@@ -462,6 +463,11 @@ impl Objects {
         if matches!(self.described[object as usize].kind, MemoryKind::Spread(_)) {
             // It stays at its home; what is mapped needs no descriptor.
             return Ok(None);
+        }
+        if flags.contains(OFlags::PATH) {
+            // A kernel gives a process no handle that another one has opened.
+            let what = "a handle (O_PATH) on memory that is mapped";
+            return Err(Unmovable::Descriptor { fd: number, what });
         }
         let (description, flags) = (self.description_of(fd)?, flags.bits());
         let offset = rustix::fs::seek(fd, SeekFrom::Current(0))?;

@@ -240,7 +240,8 @@ impl Capture {
         let stat = fstat(&fd)?;
         let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
         if is_directory && matches!(notices::owner(fd.as_fd()), Ok(Some(_))) {
-            let what = "a directory that is watched (F_NOTIFY)";
+            // The owner is all that the kernel shows of a watch.
+            let what = "a directory that is watched (F_NOTIFY) or has an owner (F_SETOWN)";
             return Err(Unmovable::Descriptor { fd: number, what });
         }
         if self.reason == (Reason::Exec { must: false })

@@ -37,7 +37,7 @@ impl Capture {
     ) -> Result<DescriptorKind, Unmovable> {
         let unmovable = |what| Unmovable::Descriptor { fd: number, what };
         if let Some(objects) = &self.objects
-            && let Some(kind) = objects.describe(fd, stat)?
+            && let Some(kind) = objects.describe(number, fd, stat)?
         {
             return if self.is_locked(number)? { Err(unmovable(LOCKED)) } else { Ok(kind) };
         }
