@@ -1,7 +1,7 @@
 """Random walks: a few processes make calls in turn, fork, execute and move. The fabric has to answer each step as the host did.
 
     guide.py draw THEME FIRST COUNT    prints walks of so many seeds, with the answers
-    guide.py follow DUNIX < WALKS      takes their steps, and prints those that lead to another answer
+    guide.py follow DUNIX < WALKS      takes their steps, and prints those that lead to another answer, and walks whose moves are all refused
 
 A walk is its seed on a line, and a line for each step: the process, the step and the answer, with tabs between. Lines may be taken out by
 hand to find those that matter.
@@ -22,7 +22,7 @@ class Walk:
         # Above those that the kernel chooses.
         port = 61000 + seed % 2000 * 2
         self.dunix, self.folder, self.connections, self.pids = dunix, tempfile.TemporaryDirectory(dir="."), {}, {}
-        self.listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self.moves, self.listener = [], socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.listener.bind(f"\0guide{port}"), self.listener.listen(), self.listener.settimeout(WAIT), os.mkfifo(f"{self.folder.name}/pipe")
         self.first = subprocess.Popen([sys.executable, "-IS", WALKER, str(port)], cwd=self.folder.name, stdin=subprocess.DEVNULL, start_new_session=True)
         self.meet(0)
@@ -52,10 +52,13 @@ class Walk:
         """The answer to a step."""
         match step.split():
             case ["move", node, *how] if self.dunix:
+                with open(f"/proc/{self.pids[number]}/status") as status:
+                    here = status.read().split("Node:")[1].split()[0]
                 if node == "on":
-                    with open(f"/proc/{self.pids[number]}/status") as status:
-                        node = f"n{int(status.read().split('Node:')[1].split()[0][1:]) % 3 + 1}"
+                    node = f"n{int(here[1:]) % 3 + 1}"
                 move = subprocess.run([self.dunix, "move", *how, str(self.pids[number]), node], capture_output=True, text=True)
+                if node != here:
+                    self.moves.append(move)
                 # It may stay for what it has, not for a call that has failed.
                 return move.stderr.strip() if "errno" in move.stderr else ""
             case ["move", *_]:
@@ -267,6 +270,8 @@ def follow(dunix, seed, *lines):
                 found = walk.take(int(number), step)
             if found != wanted:
                 return print(seed, *lines[: at + 1], f"but here: {found}", sep="\n")
+    if walk.moves and all(move.returncode for move in walk.moves):
+        return print(seed, "has never moved:", *(move.stderr.strip() for move in walk.moves), sep="\n")
     print(seed, "alike")
 
 
