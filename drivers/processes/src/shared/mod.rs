@@ -389,10 +389,13 @@ impl SharedMemory {
 
     /// Waits until a file is spread no more, for as long as that takes if nobody has it mapped: munmap(2) does not wait for it.
     pub(crate) async fn await_unused(self: &Arc<Self>, key: &FileKey) {
+        if self.replica_of(key).is_some() {
+            // It may have been spread for somebody who never came.
+            self.leave_unused();
+        }
         let deadline = Instant::now() + UNUSED_WITHIN;
         while self.replica_of(key).is_some() && Instant::now() < deadline {
             tokio::time::sleep(ASK_AGAIN).await;
-            self.leave_unused();
         }
     }
 
