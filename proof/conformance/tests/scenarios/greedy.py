@@ -1,19 +1,20 @@
 """A user takes all that his daemon gives him, or has it wait; others go on."""
-import array, ctypes, os, resource, select, signal, socket, struct, sys, threading, time
+import ctypes, os, resource, select, signal, socket, struct, sys, threading, time
 from nodes import IS_FABRIC, SHIM, USER, away, become, outcome, ring
 
 OP_FORK_PREPARE, OP_THREAD_PREPARE, OP_GETPPID, OP_PASS = 1, 4, 12, 36
 
 def beside(take, use, hogs=1):
-    """Some users take, and keep what they have got while one more does."""
-    children = []
+    """Some users take, and keep what they have got while one more does. They end with their parent, whose own fork may be refused."""
+    children = {}
     for user, work in enumerate([take] * hogs + [use], USER):
         mine, its = socket.socketpair()
         if (child := os.fork()) == 0:
             signal.alarm(60), os.setuid(user)
             kept = work()
-            its.send(b'x'), signal.pause()
-        its.close(), children.append(child)
+            mine.close(), its.send(b'x'), its.recv(1), os._exit(0)
+        its.close()
+        children[child] = mine
         if not (is_done := mine.recv(1)): break
     for child in children: os.kill(child, signal.SIGKILL), os.waitpid(child, 0)
     assert is_done
