@@ -75,8 +75,13 @@ impl Connection {
 
     async fn ask(stream: UnixStream, request: Request) -> Result<Connection, ClientError> {
         let (input, mut output) = stream.into_split();
-        write_frame(&mut output, &ClientFrame::Open { version: VERSION, request }).await?;
-        Ok(Connection { input: FrameReader::new(input), output })
+        let asked =
+            write_frame(&mut output, &ClientFrame::Open { version: VERSION, request }).await;
+        match asked {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
+            // A node that has hung up may have said why.
+            _ => Ok(Connection { input: FrameReader::new(input), output }),
+        }
     }
 
     /// The next frame; the end of the stream is an error. A refusal is an error of its own.

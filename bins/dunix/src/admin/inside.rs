@@ -32,19 +32,19 @@ impl<B> Drop for ForUser<B> {
 }
 
 impl<B: AdminBackend> ForUser<B> {
-    /// `uid`: as guests number users. `None` if he has his share of connections.
+    /// `uid`: as guests number users. Refused if he has his share of connections.
     pub(super) fn try_new(
         backend: Arc<B>,
         uid: u32,
         connections: &Connections,
-    ) -> Option<ForUser<B>> {
+    ) -> Result<ForUser<B>, AdminError> {
         let mut shares = connections.lock().unwrap_or_else(PoisonError::into_inner);
         if !shares.has_room(uid, 1) {
-            tracing::debug!(uid, "a user has too many connections");
-            return None;
+            let message = format!("user {uid} has too many connections to this node");
+            return Err(AdminError::new(ErrorKind::Limit, message));
         }
         shares.take(uid, 1);
-        Some(ForUser { backend, uid, connections: Arc::clone(connections) })
+        Ok(ForUser { backend, uid, connections: Arc::clone(connections) })
     }
 
     /// What is known of a process that the user may act on.

@@ -26,8 +26,8 @@ use tokio::{
     time::timeout,
 };
 
-/// Most connections at a time; a further client waits in the socket's backlog. One beyond the share of a user of the fabric is closed.
-pub const CONNECTIONS_MAX: usize = 512;
+/// Most connections at a time; a further client waits in the socket's backlog. One beyond the share of a user of the fabric is refused.
+pub const CONNECTIONS_MAX: usize = 1024;
 /// How long a client may take to say what it wants.
 const OPEN_SECONDS_MAX: Duration = Duration::from_secs(10);
 /// Pause after accept(2) failed (out of descriptors), so that the failure does not spin.
@@ -35,14 +35,15 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves until the future is dropped. Dropping it ends every connection.
 pub async fn serve<B: AdminBackend>(listener: UnixListener, backend: Arc<B>) {
-    accept(listener, |_| Some(Arc::clone(&backend))).await;
+    accept(listener, |_| Ok(Arc::clone(&backend))).await;
 }
 
 /// The same for programs of the fabric, each with the rights of its user; `first`: the id of the fabric's root on this machine.
 pub async fn serve_inside<B: AdminBackend>(listener: UnixListener, backend: Arc<B>, first: u32) {
     let connections = Connections::default();
     let for_user = |stream: &UnixStream| {
-        let uid = stream.peer_cred().ok()?.uid().checked_sub(first)?;
+        let uid = stream.peer_cred().ok().and_then(|peer| peer.uid().checked_sub(first));
+        let uid = uid.ok_or_else(|| AdminError::new(ErrorKind::Denied, "no user of the fabric"))?;
         ForUser::try_new(Arc::clone(&backend), uid, &connections).map(Arc::new)
     };
     accept(listener, for_user).await;
@@ -50,7 +51,7 @@ pub async fn serve_inside<B: AdminBackend>(listener: UnixListener, backend: Arc<
 
 async fn accept<B: AdminBackend>(
     listener: UnixListener,
-    backend_for: impl Fn(&UnixStream) -> Option<Arc<B>>,
+    backend_for: impl Fn(&UnixStream) -> Result<Arc<B>, AdminError>,
 ) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = tokio::task::JoinSet::new();
@@ -64,10 +65,14 @@ async fn accept<B: AdminBackend>(
                 continue;
             }
         };
-        let Some(backend) = backend_for(&stream) else { continue };
+        let backend = backend_for(&stream);
         connections.spawn(async move {
             let _slot = slot;
-            if let Err(error) = handle_connection(stream, &*backend).await {
+            let served = match backend {
+                Ok(backend) => handle_connection(stream, &*backend).await,
+                Err(refusal) => finish(Err(refusal), &mut stream.into_split().1).await,
+            };
+            if let Err(error) = served {
                 tracing::debug!(%error, "admin connection");
             }
         });

@@ -25,7 +25,7 @@ use std::os::fd::{AsFd, OwnedFd};
 
 /// Most descriptors for processes that guests of a node have made and not closed; beyond his share a user's new one
 /// answers `ENFILE`.
-const PIDFDS_MAX: usize = 4096;
+const PIDFDS_MAX: usize = 8192;
 
 /// The least number of them at which closed ones are looked for.
 const SWEEP_MIN: usize = 64;

@@ -6,6 +6,7 @@ OP_FORK_PREPARE, OP_THREAD_PREPARE, OP_GETPPID, OP_PASS = 1, 4, 12, 36
 
 def beside(take, use, hogs=1):
     """Some users take, and keep what they have got while one more does. They end with their parent, whose own fork may be refused."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
     children = {}
     for user, work in enumerate([take] * hogs + [use], USER):
         mine, its = socket.socketpair()
@@ -29,17 +30,21 @@ def processes(): numbers(OP_FORK_PREPARE, lambda: os.waitpid(os.fork() or os._ex
 def threads(): numbers(OP_THREAD_PREPARE, lambda: threading.Thread().start())
 
 def pidfds():
-    resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
     def take():
         while isinstance(outcome(os.pidfd_open, os.getpid()), int): pass
-    beside(take, lambda: os.pidfd_open(os.getpid()), 2)
+    beside(take, lambda: os.pidfd_open(os.getpid()), 3)
 
 def connections():
     def connect(): return (client := socket.socket(socket.AF_UNIX)).connect('/dev/dunix') or client
+    def take():
+        clients = [connect() for _ in range(1024)]
+        clients[-1].settimeout(8)
+        assert b'too many connections' in clients[-1].makefile('rb').read()
+        return clients
     def use():
         (client := connect()).settimeout(8), client.send(b'GET /metrics HTTP/1.0\r\n\r\n')
         assert client.recv(4) == b'HTTP'
-    if IS_FABRIC: beside(lambda: [connect() for _ in range(512)], use)
+    if IS_FABRIC: beside(take, use)
 
 def lingering():
     """socket(7): who closes it last waits."""
