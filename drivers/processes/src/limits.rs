@@ -52,9 +52,8 @@ impl Limits {
 }
 
 impl State {
-    /// The real user of a process of this node; `base`: the host's id of the guests' root.
-    pub(crate) fn user_of(&mut self, pid: Pid, base: u32) -> Result<u32> {
-        self.refresh_credentials(pid, base);
+    /// The real user of a process of this node, when the host was last asked.
+    pub(crate) fn user_of(&self, pid: Pid) -> Result<u32> {
         Ok(self.table.credentials(pid).ok_or(Errno::SRCH)?.uid)
     }
 
@@ -71,8 +70,9 @@ impl State {
         if is_ample(all, max) {
             return Ok(());
         }
-        let user = self.user_of(pid, base)?;
-        let his = count(&self.table, Some(user)) + 1;
+        self.refresh_credentials(pid, base);
+        let user = self.user_of(pid)?;
+        let his = if user == 0 { all } else { count(&self.table, Some(user)) + 1 };
         if is_fair(user, his, all, max) { Ok(()) } else { Err(Errno::AGAIN) }
     }
 

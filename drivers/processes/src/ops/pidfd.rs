@@ -12,7 +12,7 @@ use crate::call::DoorbellCall;
 use crate::node::{Node, Pending, State};
 use dunix_guest_abi::doorbell::{PIDFD_ENDED, PIDFD_NONBLOCK};
 use dunix_ids::Pid;
-use dunix_limits::shares::Shares;
+use dunix_limits::shares::{Shares, is_ample};
 use dunix_linux::socket_options::refuse_descriptors;
 use dunix_linux::waiting_call::drop_briefly;
 use dunix_linux::{Errno, Result};
@@ -138,7 +138,11 @@ impl Node {
             // A thread that is not its process's first.
             Some(process) if process != pid => Err(Errno::INVAL),
             _ => {
-                let user = state.user_of(call.caller()?.pid, self.ids_base)?;
+                let caller = call.caller()?.pid;
+                if !is_ample(state.pidfds.shares.total() + 1, PIDFDS_MAX) {
+                    state.refresh_credentials(caller, self.ids_base);
+                }
+                let user = state.user_of(caller)?;
                 state.pidfds.make(pid, flags, user)
             }
         });

@@ -357,7 +357,9 @@ impl Mirror {
             Shape::Socket => {
                 exhaust(|| recv(end, &mut bytes, RecvFlags::DONTWAIT).map(|(got, _)| got))
             }
-            _ => briefly(|| exhaust(|| rustix::io::read(end, &mut bytes))),
+            Shape::PipeReader => briefly(|| exhaust(|| rustix::io::read(end, &mut bytes))),
+            // The end that reads is this daemon's alone.
+            Shape::PipeWriter => exhaust(|| rustix::io::read(end, &mut bytes)),
         };
     }
 
