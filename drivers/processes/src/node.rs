@@ -16,7 +16,7 @@ use crate::limits::Limits;
 use crate::list::Stories;
 use crate::moving::pager::{Offers, Paging, WorkingSet};
 use crate::moving::{Away, Halls, Laid, Made, Moves, Promised, Shell, Spawning};
-use crate::ops::{FilePrivileges, Pidfds, PrivilegedShim};
+use crate::ops::{FilePrivileges, ForkClaims, Pidfds, PrivilegedShim};
 use crate::procfs::ProcFacts;
 use crate::remote::{
     Bearings, Binding, Claims, Correspondents, Dismissal, Homes, InFlight, IpcUse, MapJob, Mirrors,
@@ -170,7 +170,7 @@ pub(crate) struct State {
     pub(crate) awaited_leaders: BTreeSet<Pid>,
     pub(crate) slots: SlotPool,
     /// Host PIDs that a forking parent has named for its child, until the child rings.
-    pub(crate) claims: BTreeMap<u32, Pid>,
+    pub(crate) claims: ForkClaims,
     /// Those with [`Local::forked_by`], and since when.
     pub(crate) unbound: BTreeMap<Pid, Instant>,
     pub(crate) launches: BTreeMap<u64, Launching>,
@@ -516,7 +516,7 @@ impl State {
             terminals: BTreeMap::new(),
             awaited_leaders: BTreeSet::new(),
             slots: SlotPool::new(),
-            claims: BTreeMap::new(),
+            claims: ForkClaims::default(),
             unbound: BTreeMap::new(),
             launches: BTreeMap::new(),
             roots: BTreeMap::new(),
@@ -661,7 +661,7 @@ impl State {
 
     /// Whether a process is a child that its parent has asked for and not named.
     pub(crate) fn is_unnamed(&self, pid: Pid, local: &Local) -> bool {
-        local.forked_by.is_some() && !self.claims.values().any(|claimed| *claimed == pid)
+        local.forked_by.is_some() && self.claims.host_of(pid).is_none()
     }
 
     /// Forgets a process that never ran or runs no more; idempotent.
@@ -670,7 +670,7 @@ impl State {
         if !local.slot_is_lent {
             self.slots.give_back(local.slot);
         }
-        self.claims.retain(|_, claimed| *claimed != pid);
+        self.claims.forget(pid);
         self.unbound.remove(&pid);
         self.sharers.remove(&pid);
         self.forget_mounters();

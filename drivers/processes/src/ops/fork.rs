@@ -199,17 +199,20 @@ impl Node {
             let is_free = self.look(|state| {
                 state.table.from_host(host_pid).is_none() && !state.claims.contains_key(&host_pid)
             });
+            if !is_free {
+                continue;
+            }
             let has_word = |child: &&Pid| self.has_fork_word(parent, **child, host_pid);
             let words: Vec<&Pid> = unnamed.iter().filter(has_word).collect();
             match words[..] {
                 // It lives on as any child does whose parent has ended.
-                [child] if is_free => {
+                [child] => {
                     let bound =
                         self.with(|state, now| state.bind_child(now, *child, host_pid).map(drop));
                     tracing::debug!(node = %self.id, %child, host_pid, ?bound, "found by its word");
                 }
                 // Threads that forked at the same time: which of them made it nobody can tell any more.
-                [_, _, ..] if is_free => crate::launch::kill(host_pid),
+                [_, _, ..] => crate::launch::kill(host_pid),
                 _ => {}
             }
         }

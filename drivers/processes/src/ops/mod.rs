@@ -6,6 +6,7 @@
 mod advise;
 mod exec;
 mod fork;
+mod fork_claims;
 mod identity;
 mod kill;
 mod kin;
@@ -17,6 +18,7 @@ mod start;
 mod thread;
 mod wait;
 
+pub(crate) use fork_claims::ForkClaims;
 pub(crate) use pidfd::Pidfds;
 pub use privileges::FilePrivileges;
 pub(crate) use privileges::PrivilegedShim;

@@ -96,10 +96,7 @@ impl State {
         match self.table.to_host(tid) {
             Some(HostTarget::Process(host)) => Some((host, host)),
             Some(HostTarget::Thread { process, thread }) => Some((process, thread)),
-            None => {
-                let claimed = self.claims.iter().find(|(_, pid)| **pid == tid);
-                claimed.map(|(host, _)| (*host, *host))
-            }
+            None => self.claims.host_of(tid).map(|host| (host, host)),
         }
     }
 }
