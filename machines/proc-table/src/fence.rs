@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! goes on --it lost the founder, or the majority of those it knew----> fenced
-//!    `-----a lower number says that it has declared this node dead---> fenced
+//!    `-----the founder or a lower number has declared this node dead-> fenced
 //! ```
 //! Where nobody can take over what the founder has, the part with the founder goes on, however small it is
 //! ([`TableConfig::needs_founder`](crate::TableConfig)). Else the majority does. So it does while the founder is away that has said that it
@@ -15,7 +15,7 @@
 //!
 //! Whoever has lost only its connection to a node that others still speak with declares it dead alone. So a node
 //! that is fenced says so to all it can reach, and then it is dead for everyone; and who hears of a death
-//! of a node that answers passes the word on to that.
+//! of a node that answers passes the word on to that, if it is the one to go. While the founder is there, others pass on only what that says.
 //!
 //! Invariant: a fenced node stays fenced, and declares nobody dead to others but itself.
 
@@ -89,19 +89,27 @@ impl ProcTable {
         }
     }
 
-    /// A peer says whom it has declared dead, whatever this node thinks of the peer.
+    /// A peer says whom it has declared dead, whatever this node thinks of the peer. One that was never lost passes on the word of another, which prevails.
     pub(crate) fn fence_if_told(&mut self, from: NodeId, message: &ProcMessage) {
-        let founder = |node| self.needed == Needed::Founder(node);
         if let ProcMessage::Settled { dead, .. } = message
             && *dead == self.config.node
-            && !founder(*dead)
-            && (from < *dead || founder(from))
+            && !self.is_needed(*dead)
+            && (self.prevails(from, *dead) || self.peers.is_peer_live(from))
         {
             self.fence();
         }
     }
 
-    /// Whether the word that an unknown node is dead may be of one that has only lost its connection to it, and is about to be
+    /// Whether `node` is the one to go on, of two that have lost one another.
+    pub(crate) fn prevails(&self, node: NodeId, other: NodeId) -> bool {
+        !self.is_needed(other) && (node < other || self.is_needed(node))
+    }
+
+    fn is_needed(&self, node: NodeId) -> bool {
+        self.needed == Needed::Founder(node)
+    }
+
+    /// Whether the word that a node is dead may be of one that has only lost its connection to it, and is about to be
     /// fenced. The founder knows everyone, and whom it takes for dead is.
     pub(crate) fn is_hearsay(&self, from: NodeId, dead: NodeId) -> bool {
         matches!(self.needed, Needed::Founder(founder) if ![from, dead, self.config.node].contains(&founder))

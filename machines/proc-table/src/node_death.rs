@@ -123,7 +123,7 @@ impl ProcTable {
             }
             Some(Peer::Live) => {
                 self.peers.settle_early(dead, from);
-                if from < dead && self.config.node < dead {
+                if self.prevails(from, dead) && !self.is_hearsay(from, dead) {
                     self.tell_it_is_dead(dead);
                 }
             }

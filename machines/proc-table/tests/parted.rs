@@ -1,0 +1,62 @@
+//! Of two nodes that lose one another for good one is fenced, whatever number the third has that both still reach.
+
+use core::time::Duration;
+use dunix_ids::NodeId;
+use dunix_proc_table::{Effect, ProcTable, TableConfig};
+use std::collections::BTreeMap;
+
+const NOW: Duration = Duration::ZERO;
+/// The founder's second life.
+const RETURNED: u32 = 4097;
+
+/// Parts the first two of `nodes`, and returns who is fenced then. Those in `waiting` take the founder to be away.
+fn fenced(nodes: [u32; 3], founder: u32, waiting: &[u32]) -> Vec<u32> {
+    let nodes = nodes.map(NodeId);
+    let is_cut = |from: NodeId, to: NodeId| from != to && ![from, to].contains(&nodes[2]);
+    let mut tables = BTreeMap::new();
+    for node in nodes {
+        let mut table =
+            ProcTable::new(TableConfig { node, founder: NodeId(1), needs_founder: true });
+        table.founder_is_back(NodeId(founder));
+        nodes.iter().for_each(|peer| table.handle_node_up(NOW, *peer));
+        if waiting.contains(&node.0) {
+            table.founder_rests(NOW);
+        }
+        if let Some(lost) = nodes.into_iter().find(|peer| is_cut(node, *peer)) {
+            table.handle_node_down(NOW, lost);
+        }
+        tables.insert(node, table);
+    }
+    while let Some((from, effect)) = poll_effect(&mut tables) {
+        if let Effect::Send { to, message } = effect
+            && !is_cut(from, to)
+            && let Some(table) = tables.get_mut(&to)
+        {
+            table.handle_message(NOW, from, message);
+        }
+    }
+    tables.iter().filter(|(_, table)| table.is_fenced()).map(|(node, _)| node.0).collect()
+}
+
+fn poll_effect(tables: &mut BTreeMap<NodeId, ProcTable>) -> Option<(NodeId, Effect)> {
+    tables.iter_mut().find_map(|(node, table)| Some((*node, table.poll_effect()?)))
+}
+
+#[test]
+fn the_founder_passes_the_word_on_in_each_life() {
+    for founder in [1, RETURNED] {
+        assert_eq!(fenced([2, 3, founder], founder, &[]), [3]);
+    }
+}
+
+#[test]
+fn anybody_does_while_the_founder_rests() {
+    assert_eq!(fenced([2, 3, 4], RETURNED, &[2, 3, 4]), [3]);
+}
+
+#[test]
+fn who_takes_a_reset_for_the_founder_s_crash_is_told_by_others() {
+    for founder in [1, RETURNED] {
+        assert_eq!(fenced([founder, 2, 3], founder, &[2]), [2]);
+    }
+}
