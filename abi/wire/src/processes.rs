@@ -88,6 +88,8 @@ pub enum ProcessesMessage {
     RelayLeft { object: u64, halts: u32, is_over: bool },
     /// The sender's relay of a socket has ended, and nobody there asks for its names any more.
     RelayClosed { object: u64 },
+    /// The sender's process table has begun, and has heard nothing of what was said to it before.
+    TableBegun,
 }
 
 /// A request that has exactly one answer.

@@ -66,7 +66,7 @@ use dunix_keeper::protocol::{Request, say};
 use dunix_linux::Errno;
 use dunix_proc_table::{ProcTable, TableConfig};
 use dunix_transport::Mesh;
-use dunix_wire::Topic;
+use dunix_wire::{Topic, processes::ProcessesMessage};
 use limits::Limits;
 use node::Node;
 use rustix::event::{EventfdFlags, eventfd};
@@ -131,6 +131,9 @@ impl Processes {
         if let Some(mesh) = &node.mesh {
             mesh.register(Topic::Processes, Arc::new(remote::MeshFace(node.clone())));
             mesh.register(Topic::Memory, Arc::new(MemoryFace(node.shared.clone())));
+            for peer in mesh.peers() {
+                node.tell(peer.node, &ProcessesMessage::TableBegun);
+            }
             node.runtime.spawn(balance::run(Arc::downgrade(&node)));
             node.runtime.spawn(cpu_limit::run(Arc::downgrade(&node)));
         }

@@ -41,6 +41,15 @@ impl ProcTable {
         self.finish();
     }
 
+    /// A peer was linked before it had a table, and has missed who died. Its word of them may be waited for.
+    pub fn handle_table_begun(&mut self, node: NodeId) {
+        if self.peers.is_dead(node) {
+            self.tell_it_is_dead(node);
+        } else if self.peers.is_peer_live(node) && !self.is_fenced {
+            self.tell_of_dead(node);
+        }
+    }
+
     /// Whether a death is not acted upon yet.
     #[must_use]
     pub fn is_settling(&self) -> bool {

@@ -1,7 +1,7 @@
 //! A machine that falls silent: what its peers' programs, and who watches the fabric, learn of it and when.
 
 use crate::rig::{Keys, Link};
-use crate::{nodes_of, up};
+use crate::{UP, first_line, nodes_of, start, up};
 use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -51,4 +51,24 @@ fn all_hear_of_a_silent_node_within_ten_seconds() {
         assert!(told.contains(part), "{part:?} is not in {told}");
     }
     assert!(!told.contains(" []"), "a program without a reason: {told}");
+}
+
+/// The newcomer is linked with the founder, and has no process table until that has given the silent one up.
+#[test]
+fn a_node_that_joins_meanwhile_does_not_delay_the_news() {
+    let link = Link::new(3);
+    let keys = Keys::new("meanwhile", 3);
+    let [one, _two] = [1, 2].map(|node| up(&link, &keys, node));
+    let mut run = one.command(&["run", "--node", "n2", "--", "sh", "-c", "echo begun; read line"]);
+    let mut run = run.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("nsenter runs");
+    assert_eq!(first_line(&mut run), "begun\n");
+
+    link.cut(1);
+    let cut = Instant::now();
+    let mut three = start(&link, &keys, 3);
+    assert_eq!(run.wait().expect("wait").code(), Some(128 + 9));
+    assert!(cut.elapsed() < Duration::from_secs(10), "after {:?}", cut.elapsed());
+    three.wait_until_says(UP);
+    three.end();
+    one.end();
 }

@@ -385,6 +385,9 @@ impl Node {
                 });
                 self.heed_deadlines();
             }
+            ProcessesMessage::TableBegun => {
+                self.with(|state, _| state.table.handle_table_begun(from));
+            }
             ProcessesMessage::CancelRemoteCall { ticket } => self.homes.cancel_call(from, ticket),
             ProcessesMessage::RemoteClosed { object, times, .. } => {
                 self.homes.release(object, from, i64::from(times));
