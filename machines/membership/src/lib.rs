@@ -41,7 +41,7 @@ pub const PEERS_MAX: usize = 4096;
 pub const DIALS_MAX: usize = 64;
 /// Greatest number of addresses remembered for a peer; the longest silent one makes room.
 pub const CLAIMS_MAX: usize = 4;
-/// A claim that was not repeated for this long is forgotten.
+/// A claim that was not repeated for this long is forgotten. A link repeats it until its end: there may be no beacons.
 pub const CLAIM_AGE_MAX: Duration = Duration::from_secs(60);
 /// Peers that a node watches all the time.
 pub const WATCHED: usize = 4;
@@ -258,6 +258,7 @@ impl Membership {
         entry.link = None;
         entry.is_watched = false;
         for claim in &mut entry.claims {
+            claim.heard = now;
             claim.dial_after = now + RETRY_MIN;
         }
         effects.push(Effect::Down { node, link });
@@ -297,7 +298,7 @@ impl Membership {
     }
 
     fn forget(&mut self, now: Duration) {
-        for entry in self.peers.values_mut() {
+        for entry in self.peers.values_mut().filter(|entry| entry.link.is_none()) {
             entry.claims.retain(|claim| now.saturating_sub(claim.heard) < CLAIM_AGE_MAX);
         }
         self.peers

@@ -69,13 +69,16 @@ fn a_lost_peer_is_dialled_again_until_it_has_been_silent_for_long() {
     let node = NodeId(2);
     members.step(at(0), beacon(2, 2));
     members.step(at(1), Input::LinkUp { node, link: 1 });
-    members.step(at(2), Input::LinkDown { node, link: 1 });
-    let due = members.deadline(at(2));
-    assert_eq!(due, at(2) + RETRY_MIN);
+    // Machines that are not on one link say only once where they are.
+    let lost = CLAIM_AGE_MAX * 2;
+    members.step(lost, Input::Tick);
+    members.step(lost, Input::LinkDown { node, link: 1 });
+    let due = members.deadline(lost);
+    assert_eq!(due, lost + RETRY_MIN);
     let dial = Effect::Dial { node, endpoint: endpoint(2) };
     assert_eq!(members.step(due, Input::Tick), vec![dial]);
     members.step(due, Input::DialFailed { node, endpoint: endpoint(2) });
-    assert_eq!(members.step(CLAIM_AGE_MAX, Input::Tick), vec![]);
+    assert_eq!(members.step(lost + CLAIM_AGE_MAX, Input::Tick), vec![]);
     assert!(members.peers.is_empty());
 }
 
