@@ -174,10 +174,15 @@ impl Volumes {
     /// Returns what serves a fresh mount of a volume here; its authority is `node`.
     ///
     /// # Errors
-    /// That is this node, which does not serve it yet.
+    /// That is this node, which does not serve it yet; or one that is gone, while this one serves.
     pub fn open(&self, volume: VolumeId, node: NodeId) -> io::Result<Files> {
+        let is_gone = !self.mesh.is_up(node);
         let mut all = self.lock();
         let authority = all.get(&volume).and_then(|part| part.authority.clone());
+        // A successor serves before a table says so.
+        if is_gone && authority.is_some() {
+            return Err(io::Error::other("its node is gone"));
+        }
         // Another node may have taken it over.
         let authority = authority.filter(|_| node == self.me);
         if node == self.me && authority.is_none() {

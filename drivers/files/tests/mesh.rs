@@ -5,8 +5,8 @@ mod common;
 mod support;
 
 use common::{in_private_namespace, shell};
-use dunix_files::{Earlier, Files, LowerConfig, VolumeConfig};
-use dunix_ids::NodeId;
+use dunix_files::{Earlier, Files, LowerConfig, VolumeConfig, Volumes};
+use dunix_ids::{NodeId, VolumeId};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -117,4 +117,17 @@ fn a_cut_link_is_survived() {
         }
         assert_eq!(open.metadata().expect("fstat").len(), 9);
     });
+}
+
+#[test]
+fn a_mount_by_an_old_table_does_not_end_a_successor_s_service() {
+    let runtime = Runtime::new().expect("a runtime");
+    let (_segment, _, one, _two) = runtime.block_on(pair());
+    let _inside = one.runtime.as_ref().expect("it runs").enter();
+    let (volumes, volume) = (Volumes::start(&one.mesh, NodeId(1)), VolumeId(1));
+    let directory = tempfile::tempdir().expect("a directory");
+    volumes.stand_by(volume, fs::File::open(directory.path()).expect("it is there").into());
+    volumes.take_over(volume).expect("it serves");
+    assert!(volumes.open(volume, NodeId(3)).is_err(), "that one is gone");
+    assert!(volumes.open(volume, NodeId(1)).is_ok());
 }
