@@ -15,7 +15,7 @@ use crate::host::{guest_id, number_of};
 use crate::node::{Node, lock};
 use crate::remote::{
     CarriedEnd, HaltedRelays, Holders, Object, Offer, PendingRelay, Purpose, Relay, Socket,
-    StandsFor, ready_now,
+    StandsFor, is_write_shut, ready_now,
 };
 use crate::slots::Numbered;
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -28,8 +28,8 @@ use rustix::event::PollFlags;
 use rustix::fs::{OFlags, Stat, fcntl_getfl, fstat};
 use rustix::io::{fcntl_dupfd_cloexec, ioctl_fionread};
 use rustix::net::{
-    AddressFamily, SendFlags, Shutdown, SocketAddrAny, SocketFlags, SocketType, getpeername,
-    getsockname, send, shutdown, socketpair, sockopt,
+    AddressFamily, Shutdown, SocketAddrAny, SocketFlags, SocketType, getpeername, getsockname,
+    shutdown, socketpair, sockopt,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -290,7 +290,7 @@ fn image_of(node: &Node, fd: &OwnedFd, stat: &Stat) -> Result<Option<SocketImage
         content: Vec::new(),
         uid,
         gid,
-        is_write_shut: send(fd, &[], SendFlags::DONTWAIT | SendFlags::NOSIGNAL) == Err(Errno::PIPE),
+        is_write_shut: is_write_shut(fd),
         flags: flags.bits(),
         options: OPTIONS.iter().filter_map(|&o| Some((o, option_of(fd, o).ok()?))).collect(),
     }))

@@ -12,7 +12,7 @@ use super::moving::is_opened;
 use super::offer::{Offer, name_in_tree, name_of, shared_inode};
 use super::renamed::learn_names;
 use super::timer;
-use super::watch::ready_now;
+use super::watch::{is_write_shut, ready_now};
 use super::{RemoteFd, RemoteTable};
 use crate::host;
 use crate::moving::Objects;
@@ -591,7 +591,9 @@ impl Capture {
         let is_special = socket_passcred(fd).unwrap_or(false) || socket_oobinline(fd)?;
         let has_limit =
             [Timeout::Recv, Timeout::Send].iter().any(|it| socket_timeout(fd, *it) != Ok(None));
-        if is_special || has_limit || has_unix_name(fd) || !self.is_only_reader(fd, stat) {
+        // A relay would take what is to be refused.
+        let is_unfit = is_special || has_limit || is_write_shut(fd);
+        if is_unfit || has_unix_name(fd) || !self.is_only_reader(fd, stat) {
             return self.leave_for_calls(fd, stat, RemoteKind::Socket);
         }
         let is_pair = socket_domain(fd)? == AddressFamily::UNIX

@@ -111,7 +111,7 @@ pub(crate) use relayed::HaltedRelays;
 pub(crate) use remains::{CameBy, Remainder, Remains};
 pub(crate) use senders::Senders;
 pub(crate) use terminals::Numbers as TerminalNumbers;
-pub(crate) use watch::{ready_now, tell_readiness};
+pub(crate) use watch::{is_write_shut, ready_now, tell_readiness};
 pub(crate) use {
     capture::Unmovable,
     offer::{Offer, directory, name_of, numbered_root, shared_inode, way_to_root},

@@ -19,6 +19,7 @@ use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::{CallArguments, ProcessesMessage, Readiness};
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::net::{SendFlags, send};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Mutex, Weak};
@@ -119,6 +120,12 @@ pub(crate) fn ready_now(fd: &OwnedFd) -> u16 {
 /// Whether nothing goes through a socket either way any more (poll(2), `POLLHUP`).
 pub(super) fn has_hung_up(socket: &OwnedFd) -> bool {
     ready_now(socket) & PollFlags::HUP.bits() != 0
+}
+
+/// Whether writes to a connected stream socket fail for good. An error that has ended it is left for its process to see.
+pub(crate) fn is_write_shut(socket: &OwnedFd) -> bool {
+    has_hung_up(socket)
+        || send(socket, &[], SendFlags::DONTWAIT | SendFlags::NOSIGNAL) == Err(Errno::PIPE)
 }
 
 fn poll_now(polled: &mut [PollFd<'_>]) {
