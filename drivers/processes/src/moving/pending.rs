@@ -143,13 +143,13 @@ impl Pending {
         }
     }
 
-    /// Whether no signal waits and no timer runs.
+    /// Whether no signal waits and no timer is set.
     pub(crate) fn is_empty(&self) -> bool {
         let Timers { real, of_cpu, posix } = &self.timers;
         self.signals.is_empty()
             && self.of_threads.values().all(Vec::is_empty)
             && real.is_none()
-            && of_cpu.iter().all(|setting| setting[2..] == [0, 0])
+            && *of_cpu == [[0; 4]; 2]
             && posix.iter().all(|timer| timer.running.is_none())
     }
 
