@@ -295,7 +295,6 @@ fn check_kind(asked: &RemoteCall, what: RemoteKind) -> Result<()> {
 /// Whether a call on a file that is open here too is about what its holders share: flags and locks
 /// of the description, and but for a directory the offset.
 fn is_about_description(asked: &RemoteCall, what: RemoteKind) -> bool {
-    /// What is left to read.
     match asked.nr {
         FCNTL | FLOCK => true,
         _ if what == RemoteKind::Directory => false,
