@@ -40,6 +40,16 @@ pub struct DoorbellCall {
     span: Option<Box<Span>>,
 }
 
+/// Names a call that another has to answer.
+pub(crate) struct Ring(Arc<Listener>, u64);
+
+impl Ring {
+    /// As [`DoorbellCall::is_pending`].
+    pub(crate) fn is_pending(&self) -> bool {
+        self.0.is_pending(self.1).is_ok()
+    }
+}
+
 impl DoorbellCall {
     pub(crate) fn new(
         node: &Arc<Node>,
@@ -48,6 +58,10 @@ impl DoorbellCall {
     ) -> DoorbellCall {
         let node = Arc::downgrade(node);
         DoorbellCall { node, listener, notification, caller: None, is_answered: false, span: None }
+    }
+
+    pub(crate) fn ring(&self) -> Ring {
+        Ring(self.listener.clone(), self.notification.id)
     }
 
     pub(crate) fn set_caller(&mut self, caller: Caller) {

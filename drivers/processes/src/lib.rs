@@ -37,6 +37,7 @@ mod run;
 mod server;
 mod shared;
 mod slots;
+mod standby;
 mod taken;
 mod terminal;
 mod threads;
@@ -123,11 +124,7 @@ impl Processes {
         let node = Arc::new(node);
         remote::tell_readiness(&node)?;
         node.shared.set_users(Arc::downgrade(&node));
-        let server = server::Server::new(node.clone())?;
-        std::thread::Builder::new()
-            .name("doorbell".into())
-            .spawn(move || server.run())
-            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::AGAIN))?;
+        standby::start(node.clone())?;
         if let Some(mesh) = &node.mesh {
             mesh.register(Topic::Processes, Arc::new(remote::MeshFace(node.clone())));
             mesh.register(Topic::Memory, Arc::new(MemoryFace(node.shared.clone())));

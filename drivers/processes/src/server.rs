@@ -22,7 +22,7 @@ use dunix_linux::{Errno, scm};
 use dunix_wire::processes::Rusage;
 use rustix::event::{PollFd, PollFlags, epoll, poll};
 use rustix::time::Timespec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::iter::once;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
@@ -53,6 +53,10 @@ pub(crate) struct Server {
     /// The listeners that are polled beside the set, and when each was heard last.
     recent: BTreeMap<u64, Instant>,
     unbound: Vec<(Instant, DoorbellCall)>,
+    /// What the last sleep has found, and is not heard yet.
+    events: VecDeque<(u64, epoll::EventFlags)>,
+    /// Calls whose callers are known. Nothing is heard before they are handled.
+    known: VecDeque<DoorbellCall>,
     keeper_is_gone: bool,
 }
 
@@ -86,30 +90,37 @@ impl Server {
             next_source: FIRST_SOURCE,
             recent: BTreeMap::new(),
             unbound: Vec::new(),
+            events: VecDeque::new(),
+            known: VecDeque::new(),
             keeper_is_gone: false,
         })
     }
 
-    /// Serves until the node shuts down and the keeper's socket is closed.
-    pub(crate) fn run(mut self) {
-        while !self.keeper_is_gone {
+    /// Serves until there is a call to handle; `None` when the node shuts down and the keeper's socket is closed.
+    pub(crate) fn next_call(&mut self) -> Option<DoorbellCall> {
+        while self.known.is_empty() {
+            if self.keeper_is_gone && self.events.is_empty() {
+                self.node.handle_keeper_gone();
+                return None;
+            }
             match self.serve_once() {
                 Ok(()) | Err(Errno::INTR) => {}
                 Err(error) => {
                     tracing::error!(node = %self.node.id, %error, "the doorbell cannot wait");
-                    return;
+                    return None;
                 }
             }
-            self.handle_deadlines();
         }
-        self.node.handle_keeper_gone();
+        self.known.pop_front()
     }
 
     fn serve_once(&mut self) -> Result<(), Errno> {
-        for (source, flags) in self.sleep()? {
-            match source {
-                SET => self.hear_set()?,
-                _ => self.handle_event(source, flags),
+        match self.events.pop_front() {
+            Some((SET, _)) => self.hear_set()?,
+            Some((source, flags)) => self.handle_event(source, flags),
+            None => {
+                self.handle_deadlines();
+                self.events = self.sleep()?.into();
             }
         }
         Ok(())
@@ -132,9 +143,7 @@ impl Server {
         let mut events: Vec<epoll::Event> = Vec::with_capacity(64);
         let room = rustix::buffer::spare_capacity(&mut events);
         epoll::wait(&self.epoll, room, Some(&Timespec::default()))?;
-        for event in &events {
-            self.handle_event(event.data.u64(), event.flags);
-        }
+        self.events.extend(events.iter().map(|event| (event.data.u64(), event.flags)));
         Ok(())
     }
 
@@ -167,7 +176,11 @@ impl Server {
 
     fn handle_event(&mut self, source: u64, flags: epoll::EventFlags) {
         match source {
-            BELL => self.take_arrivals(),
+            BELL => {
+                self.take_arrivals();
+                // A thread that was relieved may have bound somebody.
+                self.retry_unbound();
+            }
             KEEPER => self.hear_keeper(),
             _ => match self.sources.get(&source) {
                 Some(Source::Listener(listener)) => {
@@ -258,12 +271,7 @@ impl Server {
             Some(_) if self.node.awaits_name(&call) => self.keep_unbound(call),
             Some(caller) => {
                 call.set_caller(caller);
-                let binds = crate::ops::may_bind(call.op());
-                self.node.handle_call(call);
-                if binds {
-                    self.node.tracing.named();
-                    self.retry_unbound();
-                }
+                self.known.push_back(call);
             }
             None => {
                 if let Err(call) = self.node.try_arrival_call(call) {
@@ -282,7 +290,7 @@ impl Server {
     }
 
     /// Something was bound: some of the calls kept may have an owner now.
-    fn retry_unbound(&mut self) {
+    pub(crate) fn retry_unbound(&mut self) {
         for (deadline, mut call) in std::mem::take(&mut self.unbound) {
             if call.op() == OP_FORK_CHILD {
                 if let Err(call) = self.node.try_fork_child(call) {
@@ -294,7 +302,7 @@ impl Server {
                 Some(_) if self.node.awaits_name(&call) => self.unbound.push((deadline, call)),
                 Some(caller) => {
                     call.set_caller(caller);
-                    self.node.handle_call(call);
+                    self.known.push_back(call);
                 }
                 None => {
                     if let Err(call) = self.node.try_arrival_call(call) {
@@ -354,7 +362,7 @@ impl Server {
     // The keeper.
 
     fn hear_keeper(&mut self) {
-        loop {
+        while self.known.is_empty() {
             let mut body = [0; MESSAGE_BYTES_MAX];
             match scm::receive(self.node.keeper.as_fd(), &mut body, false) {
                 Err(Errno::AGAIN) => return,
@@ -368,6 +376,7 @@ impl Server {
                 }
             }
         }
+        self.events.push_front((KEEPER, epoll::EventFlags::IN));
     }
 
     fn handle_report(&mut self, report: Report) {

@@ -4,6 +4,7 @@
 //! [`Errno::FAULT`], a process that is gone [`Errno::SRCH`]. Strings and pointer lists have limits.
 
 use crate::{Errno, Result, check};
+use std::cell::RefCell;
 use std::mem::MaybeUninit;
 
 /// Types of which every bit pattern is a value and which have no padding.
@@ -23,6 +24,37 @@ unsafe impl<T: Plain, const N: usize> Plain for [T; N] {}
 #[derive(Clone, Copy, Debug)]
 pub struct GuestMemory {
     tid: i32,
+}
+
+/// Hears of accesses to another process's memory, each of which waits as long as a page takes to come.
+pub trait Watcher {
+    /// One begins.
+    fn before(&self);
+    /// It is over; an error here is its result.
+    fn after(&self) -> Result<()>;
+}
+
+thread_local! {
+    static WATCHER: RefCell<Option<Box<dyn Watcher>>> = const { RefCell::new(None) };
+}
+
+/// Tells `watcher` of the accesses that this thread makes in `work`.
+pub fn watched<R>(watcher: impl Watcher + 'static, work: impl FnOnce() -> R) -> R {
+    let former = WATCHER.replace(Some(Box::new(watcher)));
+    let result = work();
+    WATCHER.set(former);
+    result
+}
+
+/// Makes the system call of an access; how many bytes it has moved.
+fn access(call: impl FnOnce() -> isize) -> Result<usize> {
+    let done = WATCHER.with_borrow(|watcher| {
+        let Some(watcher) = watcher else { return check(call() as i64) };
+        watcher.before();
+        let done = check(call() as i64);
+        watcher.after().and(done)
+    })?;
+    usize::try_from(done).map_err(|_| Errno::FAULT)
 }
 
 /// Bytes that one page holds; the unit in which strings are fetched.
@@ -48,9 +80,7 @@ impl GuestMemory {
         let local = libc::iovec { iov_base: into.as_mut_ptr().cast(), iov_len: into.len() };
         let remote = libc::iovec { iov_base: address as *mut _, iov_len: into.len() };
         // SAFETY: `local` is writable memory of `into`; the remote side is checked by the kernel.
-        let done =
-            check(unsafe { libc::process_vm_readv(self.tid, &local, 1, &remote, 1, 0) } as i64)?;
-        usize::try_from(done).map_err(|_| Errno::FAULT)
+        access(|| unsafe { libc::process_vm_readv(self.tid, &local, 1, &remote, 1, 0) })
     }
 
     /// Writes all of `from`.
@@ -74,10 +104,10 @@ impl GuestMemory {
         }
         let count = pieces.len() as libc::c_ulong;
         // SAFETY: the local side is only read and lives in `pieces`; the kernel checks the other.
-        let done = check(unsafe {
+        let done = access(|| unsafe {
             libc::process_vm_writev(self.tid, local.as_ptr(), count, remote.as_ptr(), count, 0)
-        } as i64)?;
-        if usize::try_from(done) == Ok(bytes) { Ok(()) } else { Err(Errno::FAULT) }
+        })?;
+        if done == bytes { Ok(()) } else { Err(Errno::FAULT) }
     }
 
     /// Reads a plain structure.

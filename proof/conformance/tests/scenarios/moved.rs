@@ -11,6 +11,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("unread_connections_delay_ends_once", |lab| {
         same_here(lab, include_str!("stalled.py"), "")
     }),
+    Scenario::new("writes_of_withheld_pages_stall_no_node", |lab| withheld(lab, "write", "b'f'\n")),
     Scenario::new("memory_policies_move", memory_policies_move),
     Scenario::new("random_state_stays_behind", |lab| same(lab, include_str!("droppable.py"), "")),
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
@@ -423,6 +424,13 @@ fn script(program: &str, case: &str) -> Result<String, String> {
 /// pipe(7), unix(7): a child reads much of what its parent had, too, at the exec.
 fn belated(lab: &Lab, case: &str) -> Verdict {
     same_with(lab, &script(include_str!("belated.py"), case)?, &["--spread"])
+}
+
+/// Not on the host, whose fuse(4) may be closed to users. Each of three callers says `line`.
+fn withheld(lab: &Lab, call: &str, line: &str) -> Verdict {
+    let program = concat!(include_str!("one_file.py"), include_str!("withheld.py"));
+    let found = lab.script("--local", &script(program, call)?)?;
+    if found.stdout == line.repeat(3) { Ok(()) } else { Err(found.to_string()) }
 }
 
 /// fcntl(2), `F_SETOWN`.

@@ -397,7 +397,8 @@ fn a_user_mounts_a_server_for_himself(lab: &Lab) -> Verdict {
 fn a_silent_file_system_holds_up_no_node(lab: &Lab) -> Verdict {
     let user =
         ["setpriv", "--reuid", "1000", "--regid", "1000", "--clear-groups", "unshare", "-Urm"];
-    let program = ["/usr/bin/python3", "-c", include_str!("silent.py")];
+    let program =
+        ["/usr/bin/python3", "-c", concat!(include_str!("one_file.py"), include_str!("silent.py"))];
     let found = dunix(lab, &[&["run", "--node", "n2", "--"], &user[..], &program].concat())?;
     let wanted = "no terminal\n".repeat(3) + "9\n";
     expect(&found.stdout, &wanted).map_err(|differs| format!("{differs}: {}", found.stderr))
