@@ -6,8 +6,10 @@ pub const SOL_SOCKET: u64 = 1;
 pub const SO_TYPE: u64 = 3;
 pub const SO_PASSCRED: u64 = 16;
 pub const SO_PEERCRED: u64 = 17;
+pub const SO_RCVLOWAT: u64 = 18;
 pub const SO_RCVTIMEO: u64 = 20;
 pub const SO_SNDTIMEO: u64 = 21;
+pub const SO_ACCEPTCONN: u64 = 30;
 pub const SO_PROTOCOL: u64 = 38;
 pub const SO_DOMAIN: u64 = 39;
 

@@ -29,9 +29,9 @@ const LARGE_CHUNK: u64 = 128 << 10;
 /// For so much there is room in a pipe that can be written to (pipe(7)).
 const PIPE_BUF: usize = 4096;
 const EAGAIN: i64 = -11;
-const SPLICE_F_NONBLOCK: u64 = 2;
+pub(super) const SPLICE_F_NONBLOCK: u64 = 2;
 /// All flags of splice(2).
-const SPLICE_F_ALL: u64 = 0xf;
+pub(super) const SPLICE_F_ALL: u64 = 0xf;
 
 /// The result of sendfile(2), splice(2), copy_file_range(2), vmsplice(2) or tee(2) if one of its descriptors lives at another node.
 pub(crate) fn between(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) -> Option<i64> {

@@ -59,6 +59,7 @@ mod seccomp;
 mod shared_memory;
 pub(crate) mod signalfd;
 pub(crate) mod socket;
+mod splice;
 pub(crate) mod spread;
 mod stale;
 mod status;
@@ -337,7 +338,9 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         }
         nr::IOCTL => return Some(terminal::ioctl(thread, context, args)),
         nr::SENDFILE | nr::SPLICE | nr::COPY_FILE_RANGE | nr::VMSPLICE | nr::TEE => {
-            return copy::between(thread, context.mask, number, args).map(Answer::Return);
+            return copy::between(thread, context.mask, number, args)
+                .or_else(|| splice::try_wait(thread, context.mask, number, args))
+                .map(Answer::Return);
         }
         nr::CONNECT if unix::Name::of(args).is_some() => {
             return Some(unix::connect(thread, context, args));

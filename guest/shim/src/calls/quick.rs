@@ -246,7 +246,8 @@ fn transfer(thread: &Thread, number: u64, args: [u64; 6], fd: i32) -> Quick {
 /// The same between the first argument and another descriptor.
 fn copy(thread: &Thread, number: u64, args: [u64; 6], other: u64) -> Quick {
     let passes = |fd| matches!(transfer(thread, number, args, host::int_arg(fd)), Quick::Pass);
-    let is_plain = passes(args[0]) && passes(other);
+    let may_wait = || has_daemon() && super::splice::may_wait(number, args);
+    let is_plain = passes(args[0]) && passes(other) && !may_wait();
     if is_plain {
         super::copy::learn_size(number, args);
     }

@@ -13,6 +13,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("writes_of_withheld_pages_stall_no_node", |lab| withheld(lab, "write", "b'f'\n")),
     Scenario::new("reads_to_withheld_pages_stall_no_node", |lab| withheld(lab, "read", "b'p'\n")),
+    Scenario::new("splices_from_sockets_stall_no_node", |lab| {
+        same_here(lab, include_str!("splicers.py"), "")
+    }),
     Scenario::new("memory_policies_move", memory_policies_move),
     Scenario::new("random_state_stays_behind", |lab| same(lab, include_str!("droppable.py"), "")),
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),
