@@ -13,7 +13,6 @@ use dunix_linux::{Errno, Result};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
-use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// How long one access may hold up all other calls, and how often that is looked at while there are any.
 const HELD_UP_FOR: Duration = Duration::from_millis(50);
@@ -24,15 +23,6 @@ const THREADS_MAX: usize = 1024;
 pub(crate) fn start(node: Arc<Node>) -> Result<()> {
     let server = Box::new(Server::new(node.clone())?);
     spawn(move || Arc::new(Crew { node }).serve(server)).map(drop)
-}
-
-/// Has a task work at a call's memory, while another thread stands in for the runtime's, if that can have several.
-pub(crate) fn in_task<R>(call: &DoorbellCall, work: impl FnOnce() -> R) -> R {
-    let work = || watched(Watch::new(call, None), work);
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
-        _ => work(),
-    }
 }
 
 /// Each of the threads has one reference.

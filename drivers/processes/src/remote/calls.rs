@@ -231,10 +231,7 @@ impl Node {
             return self.settle_call(pid, home, ticket, outcome, passed);
         }
         let Held { ring, asked, .. } = held;
-        // Data goes where the program says, which may be a page of any file.
-        let has_data = !outcome.data.is_empty();
-        let give = || self.give(&ring, &asked, home, outcome, passed);
-        let result = if has_data { crate::standby::in_task(&ring, give) } else { give() };
+        let result = self.give(&ring, &asked, home, outcome, passed);
         ring.conclude(result);
     }
 

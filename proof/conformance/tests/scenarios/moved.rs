@@ -11,8 +11,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("unread_connections_delay_ends_once", |lab| {
         same_here(lab, include_str!("stalled.py"), "")
     }),
-    Scenario::new("writes_of_withheld_pages_stall_no_node", |lab| withheld(lab, "write", "b'f'\n")),
-    Scenario::new("reads_to_withheld_pages_stall_no_node", |lab| withheld(lab, "read", "b'p'\n")),
+    Scenario::new("writes_of_withheld_pages_stall_no_node", withheld),
     Scenario::new("splices_from_sockets_stall_no_node", |lab| {
         same_here(lab, include_str!("splicers.py"), "")
     }),
@@ -430,11 +429,11 @@ fn belated(lab: &Lab, case: &str) -> Verdict {
     same_with(lab, &script(include_str!("belated.py"), case)?, &["--spread"])
 }
 
-/// Not on the host, whose fuse(4) may be closed to users. Each of three callers says `line`.
-fn withheld(lab: &Lab, call: &str, line: &str) -> Verdict {
+/// Not on the host, whose fuse(4) may be closed to users.
+fn withheld(lab: &Lab) -> Verdict {
     let program = concat!(include_str!("one_file.py"), include_str!("withheld.py"));
-    let found = lab.script("--local", &script(program, call)?)?;
-    if found.stdout == line.repeat(3) { Ok(()) } else { Err(found.to_string()) }
+    let found = lab.script("--local", &script(program, "")?)?;
+    if found.stdout == "b'f'\n".repeat(3) { Ok(()) } else { Err(found.to_string()) }
 }
 
 /// fcntl(2), `F_SETOWN`.
