@@ -24,6 +24,7 @@ use rustix::event::{PollFd, PollFlags, epoll, poll};
 use rustix::time::Timespec;
 use std::collections::{BTreeMap, VecDeque};
 use std::iter::once;
+use std::ops::ControlFlow;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -96,22 +97,22 @@ impl Server {
         })
     }
 
-    /// Serves until there is a call to handle; `None` when the node shuts down and the keeper's socket is closed.
-    pub(crate) fn next_call(&mut self) -> Option<DoorbellCall> {
-        while self.known.is_empty() {
+    /// Hears one event, or sleeps, or gives a call to handle. Breaks when the node shuts down and the keeper's socket is closed.
+    pub(crate) fn step(&mut self) -> ControlFlow<(), Option<DoorbellCall>> {
+        if self.known.is_empty() {
             if self.keeper_is_gone && self.events.is_empty() {
                 self.node.handle_keeper_gone();
-                return None;
+                return ControlFlow::Break(());
             }
             match self.serve_once() {
                 Ok(()) | Err(Errno::INTR) => {}
                 Err(error) => {
                     tracing::error!(node = %self.node.id, %error, "the doorbell cannot wait");
-                    return None;
+                    return ControlFlow::Break(());
                 }
             }
         }
-        self.known.pop_front()
+        ControlFlow::Continue(self.known.pop_front())
     }
 
     fn serve_once(&mut self) -> Result<(), Errno> {
@@ -176,11 +177,7 @@ impl Server {
 
     fn handle_event(&mut self, source: u64, flags: epoll::EventFlags) {
         match source {
-            BELL => {
-                self.take_arrivals();
-                // A thread that was relieved may have bound somebody.
-                self.retry_unbound();
-            }
+            BELL => self.take_arrivals(),
             KEEPER => self.hear_keeper(),
             _ => match self.sources.get(&source) {
                 Some(Source::Listener(listener)) => {

@@ -1,15 +1,20 @@
 //! A call's memory may keep who reads or writes it waiting for ever. Then a thread that stands by becomes the doorbell's (decision 0073).
 //!
 //! ```text
-//! stands by --the other has waited too long--> serves --waits too long--> completes that call --> ends
+//! stands by --the other has waited too long--> serves --another's page has come--> ends
+//!                                waits too long |  ^ its page has come
+//!                                               v  |
+//!                                             relieved
 //! ```
-//! Invariant: the [`Server`] changes hands only while a handler is at a guest's memory.
+//! Invariant: a handler runs only on the thread that has the [`Server`], and loses that only within an access to watched memory.
 
-use crate::call::{DoorbellCall, Ring};
+use crate::call::Ring;
 use crate::node::{Node, lock};
 use crate::server::Server;
-use dunix_linux::guest_memory::{Watcher, watched};
+use dunix_linux::guest_memory::{Watcher, with_watcher};
 use dunix_linux::{Errno, Result};
+use std::ops::ControlFlow;
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
@@ -21,63 +26,76 @@ const THREADS_MAX: usize = 1024;
 
 /// Starts the doorbell's first thread.
 pub(crate) fn start(node: Arc<Node>) -> Result<()> {
-    let server = Box::new(Server::new(node.clone())?);
-    spawn(move || Arc::new(Crew { node }).serve(server)).map(drop)
+    let (returns, returned) = channel();
+    let duty = Box::new(Duty { server: Server::new(node.clone())?, returned });
+    spawn(move || serve(Arc::new(Crew { node, returns }), duty)).map(drop)
 }
 
 /// Each of the threads has one reference.
 struct Crew {
     node: Arc<Node>,
+    returns: Sender<Sender<Box<Duty>>>,
 }
 
-/// What the thread that serves shares with the one that stands by.
-#[derive(Default)]
+/// What makes a thread the doorbell's.
+struct Duty {
+    server: Server,
+    /// Threads that were relieved, and want it back.
+    returned: Receiver<Sender<Box<Duty>>>,
+}
+
+/// What a thread that serves shares with the one that stands by.
 struct Desk {
+    crew: Arc<Crew>,
     /// Lies here while a call is handled.
-    server: Option<Box<Server>>,
+    duty: Option<Box<Duty>>,
     at_memory_since: Option<Instant>,
+    standby: Option<Thread>,
 }
 
-impl Crew {
-    /// Serves until the node ends, or another thread has taken over.
-    fn serve(self: &Arc<Crew>, mut server: Box<Server>) {
-        let desk = Arc::new(Mutex::new(Desk::default()));
-        let mut standby: Option<Thread> = None;
-        while let Some(call) = server.next_call() {
-            standby = standby.or_else(|| self.try_add(Arc::downgrade(&desk)));
-            let binds = crate::ops::may_bind(call.op());
-            let watch = Watch::new(&call, standby.clone().map(|thread| (desk.clone(), thread)));
-            lock(&desk).server = Some(server);
-            watched(watch, || self.node.handle_call(call));
-            if binds {
-                self.node.tracing.named();
-            }
-            let Some(kept) = lock(&desk).server.take() else { return self.node.ring_bell() };
-            server = kept;
-            if binds {
-                server.retry_unbound();
-            }
-        }
-        drop(desk);
-        if let Some(standby) = standby {
-            standby.unpark();
-        }
-    }
-
-    fn try_add(self: &Arc<Crew>, desk: Weak<Mutex<Desk>>) -> Option<Thread> {
-        let crew = (Arc::strong_count(self) < THREADS_MAX).then(|| self.clone())?;
-        let work = move || {
-            if let Some(server) = stand_by(&desk) {
-                tracing::debug!(node = %crew.node.id, "a call waits for its memory");
-                crew.serve(server);
-            }
-        };
-        spawn(work).ok()
+impl Drop for Desk {
+    fn drop(&mut self) {
+        self.standby.iter().for_each(Thread::unpark);
     }
 }
 
-/// Waits until it is to take over; `None` at the node's end.
-fn stand_by(desk: &Weak<Mutex<Desk>>) -> Option<Box<Server>> {
+/// Serves until the node ends, or a thread returns that was relieved.
+fn serve(crew: Arc<Crew>, mut duty: Box<Duty>) {
+    let node = crew.node.clone();
+    let desk = Desk { crew, duty: None, at_memory_since: None, standby: None };
+    let desk = Arc::new(Mutex::new(desk));
+    loop {
+        if let Ok(returned) = duty.returned.try_recv() {
+            let _ = returned.send(duty);
+            return;
+        }
+        let ControlFlow::Continue(call) = duty.server.step() else { return };
+        let Some(call) = call else { continue };
+        let binds = crate::ops::may_bind(call.op());
+        lock(&desk).duty = Some(duty);
+        with_watcher(Watch { ring: call.ring(), desk: desk.clone() }, || node.handle_call(call));
+        let Some(kept) = lock(&desk).duty.take() else { return };
+        duty = kept;
+        if binds {
+            node.tracing.named();
+            duty.server.retry_unbound();
+        }
+    }
+}
+
+fn try_add(crew: &Arc<Crew>, desk: Weak<Mutex<Desk>>) -> Option<Thread> {
+    let crew = (Arc::strong_count(crew) < THREADS_MAX).then(|| crew.clone())?;
+    let work = move || {
+        if let Some(duty) = stand_by(&desk) {
+            tracing::debug!(node = %crew.node.id, "a call waits for its memory");
+            serve(crew, duty);
+        }
+    };
+    spawn(work).ok()
+}
+
+/// Waits until it is to take over; `None` if the other thread has ended.
+fn stand_by(desk: &Weak<Mutex<Desk>>) -> Option<Box<Duty>> {
     loop {
         // To unpark a thread that sleeps takes no system call.
         thread::sleep(HELD_UP_FOR);
@@ -85,7 +103,8 @@ fn stand_by(desk: &Weak<Mutex<Desk>>) -> Option<Box<Server>> {
             let shared = desk.upgrade()?;
             let mut seen = lock(&shared);
             if seen.at_memory_since.is_some_and(|since| since.elapsed() >= HELD_UP_FOR) {
-                return seen.server.take();
+                seen.standby = None;
+                return seen.duty.take();
             }
             seen.at_memory_since.is_none()
         };
@@ -105,30 +124,31 @@ fn spawn(work: impl FnOnce() + Send + 'static) -> Result<Thread> {
 /// Watches the accesses for one call.
 struct Watch {
     ring: Ring,
-    since: Instant,
-    standby: Option<(Arc<Mutex<Desk>>, Thread)>,
-}
-
-impl Watch {
-    fn new(call: &DoorbellCall, standby: Option<(Arc<Mutex<Desk>>, Thread)>) -> Watch {
-        Watch { ring: call.ring(), since: Instant::now(), standby }
-    }
+    desk: Arc<Mutex<Desk>>,
 }
 
 impl Watcher for Watch {
     fn before(&self) {
-        if let Some((desk, thread)) = &self.standby {
-            lock(desk).at_memory_since = Some(Instant::now());
-            thread.unpark();
+        let mut desk = lock(&self.desk);
+        if desk.standby.is_none() {
+            desk.standby = try_add(&desk.crew, Arc::downgrade(&self.desk));
         }
+        desk.standby.iter().for_each(Thread::unpark);
+        desk.at_memory_since = Some(Instant::now());
     }
 
     fn after(&self) -> Result<()> {
-        if let Some((desk, _)) = &self.standby {
-            lock(desk).at_memory_since = None;
+        let mut desk = lock(&self.desk);
+        desk.at_memory_since = None;
+        if desk.duty.is_some() {
+            return Ok(());
         }
-        // The numbers of a caller that has ended meanwhile may be another's by now.
-        let is_gone = self.since.elapsed() >= HELD_UP_FOR && !self.ring.is_pending();
-        if is_gone { Err(Errno::SRCH) } else { Ok(()) }
+        // Nobody else looks at this desk now. Both channels close at the node's end.
+        let (sender, back) = channel();
+        desk.crew.returns.send(sender).map_err(|_| Errno::SRCH)?;
+        desk.crew.node.ring_bell();
+        desk.duty = Some(back.recv().map_err(|_| Errno::SRCH)?);
+        // If he still waits, his end is not heard of before the handler goes on.
+        if self.ring.is_pending() { Ok(()) } else { Err(Errno::SRCH) }
     }
 }

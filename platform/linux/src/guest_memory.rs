@@ -24,6 +24,7 @@ unsafe impl<T: Plain, const N: usize> Plain for [T; N] {}
 #[derive(Clone, Copy, Debug)]
 pub struct GuestMemory {
     tid: i32,
+    is_watched: bool,
 }
 
 /// Hears of accesses to another process's memory, each of which waits as long as a page takes to come.
@@ -38,23 +39,12 @@ thread_local! {
     static WATCHER: RefCell<Option<Box<dyn Watcher>>> = const { RefCell::new(None) };
 }
 
-/// Tells `watcher` of the accesses that this thread makes in `work`.
-pub fn watched<R>(watcher: impl Watcher + 'static, work: impl FnOnce() -> R) -> R {
+/// Tells `watcher` of the accesses that this thread makes in `work`, to memory that is [watched](GuestMemory::watched).
+pub fn with_watcher<R>(watcher: impl Watcher + 'static, work: impl FnOnce() -> R) -> R {
     let former = WATCHER.replace(Some(Box::new(watcher)));
     let result = work();
     WATCHER.set(former);
     result
-}
-
-/// Makes the system call of an access; how many bytes it has moved.
-fn access(call: impl FnOnce() -> isize) -> Result<usize> {
-    let done = WATCHER.with_borrow(|watcher| {
-        let Some(watcher) = watcher else { return check(call() as i64) };
-        watcher.before();
-        let done = check(call() as i64);
-        watcher.after().and(done)
-    })?;
-    usize::try_from(done).map_err(|_| Errno::FAULT)
 }
 
 /// Bytes that one page holds; the unit in which strings are fetched.
@@ -64,7 +54,26 @@ impl GuestMemory {
     /// Names the memory of the process of the host thread `tid`; nothing is checked yet.
     #[must_use]
     pub fn of(tid: u32) -> GuestMemory {
-        GuestMemory { tid: tid.cast_signed() }
+        GuestMemory { tid: tid.cast_signed(), is_watched: false }
+    }
+
+    /// The same, of whose accesses the thread's [`Watcher`] hears. That may wait for other threads: no lock is to be held.
+    #[must_use]
+    pub fn watched(self) -> GuestMemory {
+        GuestMemory { is_watched: true, ..self }
+    }
+
+    /// Makes the system call of an access; how many bytes it has moved.
+    fn access(&self, call: impl FnOnce() -> isize) -> Result<usize> {
+        let done = WATCHER.with_borrow(|watcher| match watcher {
+            Some(watcher) if self.is_watched => {
+                watcher.before();
+                let done = check(call() as i64);
+                watcher.after().and(done)
+            }
+            _ => check(call() as i64),
+        })?;
+        usize::try_from(done).map_err(|_| Errno::FAULT)
     }
 
     /// Reads exactly `into.len()` bytes.
@@ -80,7 +89,7 @@ impl GuestMemory {
         let local = libc::iovec { iov_base: into.as_mut_ptr().cast(), iov_len: into.len() };
         let remote = libc::iovec { iov_base: address as *mut _, iov_len: into.len() };
         // SAFETY: `local` is writable memory of `into`; the remote side is checked by the kernel.
-        access(|| unsafe { libc::process_vm_readv(self.tid, &local, 1, &remote, 1, 0) })
+        self.access(|| unsafe { libc::process_vm_readv(self.tid, &local, 1, &remote, 1, 0) })
     }
 
     /// Writes all of `from`.
@@ -104,7 +113,7 @@ impl GuestMemory {
         }
         let count = pieces.len() as libc::c_ulong;
         // SAFETY: the local side is only read and lives in `pieces`; the kernel checks the other.
-        let done = access(|| unsafe {
+        let done = self.access(|| unsafe {
             libc::process_vm_writev(self.tid, local.as_ptr(), count, remote.as_ptr(), count, 0)
         })?;
         if done == bytes { Ok(()) } else { Err(Errno::FAULT) }

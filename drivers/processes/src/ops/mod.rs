@@ -1,7 +1,7 @@
 //! The doorbell's operations, one file a verb.
 //!
 //! Each handler runs on the doorbell's thread, checks every value that the guest gave, and either
-//! answers or hands the call to someone who will. While it is at a guest's memory [another thread](crate::standby) may become the doorbell's.
+//! answers or hands the call to someone who will. While it is at watched memory [others may run](crate::standby).
 
 mod advise;
 mod exec;

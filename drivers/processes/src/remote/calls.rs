@@ -103,7 +103,7 @@ impl Node {
         let (caller, memory, at) = (call.caller()?, call.memory(), call.arg(1));
         let Caller { pid, tid, host_pid, host_tid } = caller;
         let asked: RemoteCall = memory.read_plain(at)?;
-        let turn = self.turn(caller, &memory, &asked)?;
+        let turn = self.turn(caller, &memory.watched(), &asked)?;
         // Where pages were lost, what was read may be zeros. It is being killed.
         if self.look(|state| state.lacks_lost_pages(pid)) {
             return Err(Errno::SRCH);
@@ -418,7 +418,7 @@ impl Node {
         mut outcome: CallOutcome,
         passed: Vec<Passed>,
     ) -> Result<i64> {
-        let memory = call.memory();
+        let memory = call.memory().watched();
         memory.write(call.arg(1), &0_u64.to_ne_bytes())?;
         if outcome.value < 0 {
             return Ok(outcome.value);
