@@ -4,6 +4,7 @@
 
 use super::moved::same_here;
 use dunix_conformance::{Lab, Scenario, Scratch, Verdict, binary};
+use std::ops::Range;
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::long("walks_with_streams", |lab| walk(lab, "streams", 0)),
@@ -15,6 +16,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::long("walks_alone_with_memory", |lab| walk(lab, "memory", 600)),
     Scenario::long("walks_alone_with_objects", |lab| walk(lab, "objects", 700)),
     Scenario::long("walks_alone_with_settings", |lab| walk(lab, "settings", 800)),
+    Scenario::long("walks_of_families", |lab| walk(lab, "family", 900)),
+    Scenario::new("two_walks_of_families", |lab| compare(lab, "family", 940, 2)),
+    Scenario::new("a_shutdown_outlasts_an_exec", |lab| follow(lab, SHUT, 0..1)),
     Scenario::new("a_walk_alone_shows_no_move", |lab| {
         FEW.into_iter().try_for_each(|(theme, seed)| compare(lab, theme, seed, 1))
     }),
@@ -28,6 +32,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 
 const GUIDE: &str = include_str!("../programs/walks/guide.py");
 const WALKER: &str = include_str!("../programs/walks/walker.py");
+const SHUT: &str = include_str!("../programs/walks/shut.txt");
 const WALKED: &str = include_str!("walked.py");
 /// The walks that are always taken, with seeds that the others do not have.
 const FEW: [(&str, u32); 3] = [("memory", 640), ("objects", 740), ("settings", 840)];
@@ -45,18 +50,26 @@ fn walk(lab: &Lab, theme: &str, offset: u32) -> Verdict {
 
 /// Takes so many walks, from a seed on.
 fn compare(lab: &Lab, theme: &str, seed: u32, count: u32) -> Verdict {
-    let guide = format!(
-        "cat > guide.py <<'END'\n{GUIDE}END\ncat > walker.py <<'END'\n{WALKER}END\n/usr/bin/python3 -I guide.py"
-    );
-    let drawn = Scratch::new()?.script(&format!("{guide} draw {theme} {seed} {count}"))?;
+    let drawn = Scratch::new()?.script(&guide(&format!("draw {theme} {seed} {count}")))?;
     if drawn.status != 0 {
         return Err(format!("on the host: {}", drawn.stderr));
     }
-    let script = format!("{guide} follow {:?} <<'END'\n{}END", binary()?, drawn.stdout);
+    follow(lab, &drawn.stdout, seed..seed + count)
+}
+
+fn follow(lab: &Lab, walks: &str, seeds: Range<u32>) -> Verdict {
+    let script = guide(&format!("follow {:?} <<'END'\n{walks}END", binary()?));
     let found = lab.script("--local", &script)?;
-    let wanted: String = (seed..seed + count).map(|seed| format!("{seed} alike\n")).collect();
+    let wanted: String = seeds.map(|seed| format!("{seed} alike\n")).collect();
     if found.status != 0 || found.stdout != wanted {
         return Err(format!("{}{}", found.stdout, found.stderr));
     }
     Ok(())
+}
+
+/// A script that runs the guide.
+fn guide(arguments: &str) -> String {
+    format!(
+        "cat > guide.py <<'END'\n{GUIDE}END\ncat > walker.py <<'END'\n{WALKER}END\n/usr/bin/python3 -I guide.py {arguments}"
+    )
 }

@@ -4,14 +4,14 @@
     guide.py follow DUNIX < WALKS      takes their steps, and prints those that lead to another answer, and walks whose moves are all refused
 
 A walk is its seed on a line, and a line for each step: the process, the step and the answer, with tabs between. Lines may be taken out by
-hand to find those that matter.
+hand to find those that matter. After `begin CALL` others go on; `finish` has its answer.
 """
 import ctypes, fcntl, os, random, re, select, signal, socket, subprocess, sys, tempfile, time
 
 STEPS, PROCESSES_MAX, SLOTS = 70, 4, range(20, 28)
 # How long anything is waited for that has to come.
 WAIT = 10
-ENDED = "it has ended"
+ENDED, SILENT = "it has ended", "nothing happens"
 WALKER = os.path.abspath(os.path.join(os.path.dirname(__file__), "walker.py"))
 
 
@@ -23,8 +23,9 @@ class Walk:
         port = 61000 + seed % 2000 * 2
         self.dunix, self.folder, self.connections, self.pids = dunix, tempfile.TemporaryDirectory(dir="."), {}, {}
         self.moves, self.listener = [], socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self.listener.bind(f"\0guide{port}"), self.listener.listen(), self.listener.settimeout(WAIT), os.mkfifo(f"{self.folder.name}/pipe")
-        self.first = subprocess.Popen([sys.executable, "-IS", WALKER, str(port)], cwd=self.folder.name, stdin=subprocess.DEVNULL, start_new_session=True)
+        self.listener.bind(f"\0guide{os.getpid()}"), self.listener.listen(), self.listener.settimeout(WAIT), os.mkfifo(f"{self.folder.name}/pipe")
+        command = [sys.executable, "-IS", WALKER, str(port), str(os.getpid())]
+        self.first = subprocess.Popen(command, cwd=self.folder.name, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, start_new_session=True)
         self.meet(0)
 
     def __enter__(self):
@@ -32,7 +33,7 @@ class Walk:
 
     def __exit__(self, *_):
         for number in list(self.connections):
-            self.end(number)
+            assert not self.end(number, signal.SIGKILL), "a process does not end"
         self.first.wait(), self.listener.close(), self.folder.cleanup()
 
     def meet(self, number):
@@ -42,11 +43,26 @@ class Walk:
         with open(f"{self.folder.name}/pid{number}", "w") as file:
             file.write(str(self.pids[number]))
 
-    def end(self, number):
+    def end(self, number, by=0):
         ended = os.pidfd_open(self.pids[number])
-        self.connections.pop(number).close()
-        assert select.select([ended], [], [], WAIT)[0], "a process does not end"
+        os.kill(self.pids[number], by), self.connections.pop(number).close()
+        has_ended = select.select([ended], [], [], WAIT)[0]
         os.close(ended)
+        return "" if has_ended else SILENT
+
+    def waits(self, number):
+        """Whether a step that has begun can end only by another one. For the host, where a call has woken others when it returns."""
+        deadline = time.monotonic() + WAIT
+        while open(f"/proc/{self.pids[number]}/stat").read().rpartition(") ")[2][0] != "S":
+            assert time.monotonic() < deadline, "a process does not come to rest"
+            os.sched_yield()
+        return not select.select([self.connections[number]], [], [], 0)[0]
+
+    def answer(self, number):
+        try:
+            return self.connections[number].recv(9999).decode() or ENDED
+        except TimeoutError:
+            return SILENT
 
     def take(self, number, step):
         """The answer to a step."""
@@ -64,14 +80,20 @@ class Walk:
             case ["move", *_]:
                 pass
             case ["exit"]:
-                self.end(number)
-            case ["exec"]:
-                self.connections[number].send(b"exec"), self.meet(number)
+                return self.end(number)
+            case ["kill"]:
+                return self.end(number, signal.SIGKILL)
+            case ["begin", *call]:
+                self.connections[number].send(" ".join(call).encode())
+            case ["finish"]:
+                return self.answer(number)
+            case ["exec", _]:
+                self.connections[number].send(step.encode()), self.meet(number)
             case ["fork", child]:
                 self.connections[number].send(b"fork"), self.meet(int(child))
             case _:
                 self.connections[number].send(step.encode())
-                return self.connections[number].recv(9999).decode() or ENDED
+                return self.answer(number)
         return ""
 
 
@@ -133,7 +155,9 @@ def next_steps(walk, number, theme, makers, dice, at):
         return steps_in_tree(dice, at)
     if luck < (0.35 if theme == "processes" else 0.25):
         may_fork, may_end = len(walk.connections) < PROCESSES_MAX, len(walk.connections) > 1
-        return [pick(["exec"] + [f"fork {len(walk.pids)}"] * 3 * may_fork + ["exit"] * may_end)]
+        # A signal that waits loses its sender with an exec at another node, as the manual says.
+        may_leave = theme == "processes" and signal.SIGUSR1 not in eval(walk.take(number, "look_for_signals()"))
+        return [pick(["exec spread" if may_leave else "exec local"] + [f"fork {len(walk.pids)}"] * 3 * may_fork + ["exit"] * may_end)]
     fd = pick(list(has) or [0])
     words = dict(fd=fd, other=pick(list(has) or [0]), free=free[0], bit=pick([0, 1]), access=pick([0, 1, 2]), data=b"%03d" % at * pick([1, 3]))
     # Sockets that wait in each other's messages end when the kernel collects them, which is whenever it likes.
@@ -246,16 +270,129 @@ def steps_alone(walk, theme, makers, dice, at):
     return [f"look_at({one})" for one in looks] + [step.format(**words, page=page, pages=f"page({page}), {pick([1, 2, 4])} * PAGE", data=b"%03d" % at)]
 
 
+FAMILY_SLOTS = [0, 1, *SLOTS[:3]]
+FAMILY_MAKERS = ["*os.pipe()"] * 4 + ["*socketpair()"] * 3 + ["*connection(server(AF_INET))"] * 2 + [
+    "fifo(os.O_RDONLY), fifo(os.O_WRONLY)", "server(AF_INET)", "server(AF_UNIX)", "os.eventfd(0, 0)", "*(os.open('file', os.O_CREAT | os.O_RDWR) for _ in 'ab')",
+]
+
+
+class Family:
+    """Steps of processes that share few descriptors, which block and may be standard streams. One at a time waits in a call while the others go on."""
+
+    def __init__(self, walk, dice):
+        self.walk, self.dice, self.makers, self.waiter = walk, dice, dice.choices(FAMILY_MAKERS, k=2), None
+        # By pipe: the process that wrote last, unless it has exited, and by which descriptor.
+        self.writers = {}
+
+    def ask(self, number, question):
+        return eval(self.walk.take(number, question))
+
+    def steps(self, number, at):
+        for who, step in self.turn(number, at):
+            yield who, step
+            if step == "exit":
+                self.writers = {pipe: last for pipe, last in self.writers.items() if last[0] != who}
+            if step.startswith("begin"):
+                self.waiter = who
+            if self.waiter is not None and not self.walk.waits(self.waiter):
+                yield self.waiter, "finish"
+                self.waiter = None
+
+    def turn(self, number, at):
+        pick, luck = self.dice.choice, self.dice.random()
+        others = [other for other in self.walk.connections if other not in (number, self.waiter)]
+        if luck < 0.14:
+            yield number, f"move n{pick('123')}" + pick(["", "", " --with-children"])
+        elif number == self.waiter:
+            if luck < 0.2:
+                self.waiter = None
+                yield number, "kill"
+        elif not (has := self.ask(number, "kinds()")) or luck < 0.17:
+            yield number, f"put({self.dice.sample(FAMILY_SLOTS, k=2)}, {pick(self.makers)})"
+        elif luck < (0.23 if others else 0.5) and len(self.walk.connections) < PROCESSES_MAX:
+            yield from self.spawn(number, has)
+        elif luck < 0.26 and others:
+            yield number, pick(["exit", "kill"])
+        elif luck < 0.3:
+            yield number, "exec spread"
+        elif luck < 0.37 and others:
+            yield from self.hand(number, pick(list(has)), pick(others), at)
+        elif luck < 0.42:
+            yield number, pick(["drop({})", "os.dup2({}, {})"]).format(pick(list(has)), pick(FAMILY_SLOTS))
+        else:
+            for fd in self.dice.sample(list(has), k=len(has)):
+                if number != self.waiter:
+                    yield from ((number, step) for step in self.use(number, fd, bool(others) and self.waiter is None, at))
+
+    def spawn(self, parent, has):
+        """As a shell does it: each descriptor is left to one or to both, and the parent closes before the exec or after it."""
+        child = len(self.walk.pids)
+        closers = {fd: self.dice.choice([parent, child] * 2 + [None]) for fd in has}
+        first, second = ((who, f"drop(*{[fd for fd in has if closers[fd] == who]})") for who in (child, parent))
+        leave = child, self.dice.choice(["exec spread", f"move n{self.dice.choice('123')}"])
+        return [(parent, f"fork {child}"), first, *self.dice.sample([second, leave], k=2)]
+
+    def hand(self, giver, fd, taker, at):
+        yield taker, f"put([19], mailbox('box{at}')), os.set_blocking(19, True)"
+        yield giver, f"hand({fd}, 'box{at}')"
+        meanwhile = [(giver, f"drop({fd})"), (self.dice.choice([giver, taker]), f"move n{self.dice.choice('123')}")]
+        yield from self.dice.sample(meanwhile, k=self.dice.randrange(3))
+        yield taker, f"take(19, {self.dice.choice(FAMILY_SLOTS)}), drop(19)"
+
+    def use(self, number, fd, may_wait, at):
+        pick, kind = self.dice.choice, self.ask(number, f"kind_of({fd})")
+        (events, due), flags = self.ask(number, f"look_at({fd}), status({fd})[3]")
+        if kind == "listener":
+            return [f"put({self.dice.sample(FAMILY_SLOTS, k=2)}, *connection(socket(fileno=os.dup({fd}))))"]
+        if kind == "eventfd":
+            return [pick([f"os.eventfd_write({fd}, {at + 1})"] + [f"begin os.eventfd_read({fd})"] * may_wait)]
+        if kind == "file":
+            step = pick(USES["file"]).format(fd=fd, data=b"%03d" % at, bit=pick([0, 1]), access=pick([0, 1, 2]), locking=pick([fcntl.F_SETLK, fcntl.F_OFD_SETLK]))
+            # Nobody knows when a wait begins, so its description must have no lock of flock(2), which it would give up then.
+            if "flock" in step and self.waiter is not None:
+                return [f"fcntl.flock({fd}, 8)"]
+            if "lock" in step and may_wait and pick([0, 1]):
+                return pick([[f"begin lock({fd}, {pick([fcntl.F_SETLKW, fcntl.F_OFD_SETLKW])}, 1, 0, 8)"], [f"fcntl.flock({fd}, 8)", f"begin fcntl.flock({fd}, 2)"]])
+            return [step] + [f"past_append({fd})"] * ("write" in step)
+        # A relay may come with the 256th read.
+        count, piece = pick([(5, 5), (5, 5), (9, 3), (5000, 5000), (300, 100)])
+        if flags & os.O_WRONLY or flags & os.O_RDWR and pick([0, 1]):
+            # Which of the two errors a relayed connection gives is listed as different.
+            if events & (select.POLLERR | select.POLLHUP):
+                return [f"look_for_end({fd})", f"tried(os.write, {fd}, b'x') in ('EPIPE', 'ECONNRESET')", f"drop({fd})"]
+            if kind != "pipe" and self.dice.random() < 0.1:
+                return [f"on({fd}, 'shutdown', SHUT_WR)"]
+            # So is a write to a closed connection of TCP, and how much fits.
+            if kind == "tcp" and events & select.POLLRDHUP or not events & select.POLLOUT or due > 15000:
+                return []
+            # And that bytes arrive after write(2) has returned: another writer of a pipe may overtake them.
+            if (pipe := os.readlink(f"/proc/{self.walk.pids[number]}/fd/{fd}")).startswith("pipe:"):
+                if due and self.writers.get(pipe, (number, fd)) != (number, fd):
+                    return []
+                self.writers[pipe] = number, fd
+            return [f"pour({fd}, {at}, {count}, {piece})"]
+        if due:
+            return [f"drink({fd}, {pick([due, min(count, due)])}, {1 if due < 400 and fd == 0 else 4000})"]
+        if events & (select.POLLHUP | select.POLLRDHUP):
+            return [f"drink({fd}, 1, 1)", f"drop({fd})"]
+        return [pick([f"begin drink({fd}, 3, 3)", f"begin select.select([{fd}], [], [])"])] * may_wait
+
+
 def draw(theme, seed):
     dice = random.Random(seed)
     makers = dice.choices(MAKERS.get(theme, OBJECTS), k=3)
     print(seed)
     with Walk(seed) as walk:
+        family = theme == "family" and Family(walk, dice)
         for at in range(STEPS):
-            number = dice.choice(list(walk.connections))
-            for step in steps_alone(walk, theme, makers, dice, at) if theme in ALONE else next_steps(walk, number, theme, makers, dice, at):
+            one = dice.choice(list(walk.connections))
+            if family:
+                steps = family.steps(one, at)
+            else:
+                steps = [(one, step) for step in (steps_alone(walk, theme, makers, dice, at) if theme in ALONE else next_steps(walk, one, theme, makers, dice, at))]
+            for number, step in steps:
                 answer = walk.take(number, step)
-                assert answer != ENDED, step
+                assert answer not in (ENDED, SILENT), step
                 # Which of several faults is named is not looked at.
                 if answer != "'EBADF'":
                     print(number, step, answer, sep="\t")

@@ -1,8 +1,8 @@
-"""A process of a walk: it evaluates the steps that it is sent, and answers with what came of each. No step waits.
+"""A process of a walk: it evaluates the steps that it is sent, and answers with what came of each. Only those of a family wait.
 
 Its descriptors are numbered by the walk, from `SLOTS`; processes are named by their numbers in the walk.
 """
-import ctypes, errno, fcntl, os, select, signal, stat, struct, sys, termios
+import ctypes, errno, fcntl, os, select, signal, stat, struct, sys, termios, zlib
 from _socket import *
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -88,14 +88,62 @@ def post(fd, data, name, which):
     return on(fd, "sendto", data, address(f"{name}{which}")[1])
 
 
-def give(fd, given):
-    return on(fd, "sendmsg", [b"F"], [(SOL_SOCKET, SCM_RIGHTS, struct.pack("i", given))])
+def give(fd, given, *to):
+    return on(fd, "sendmsg", [b"F"], [(SOL_SOCKET, SCM_RIGHTS, struct.pack("i", given))], 0, *to)
+
+
+def hand(given, name):
+    sock = socket(AF_UNIX, SOCK_DGRAM)
+    return give(sock.fileno(), given, name)
 
 
 def take(fd, slot):
     data, along, flags, _ = on(fd, "recvmsg", 99, CMSG_LEN(4))
     put([slot], *(struct.unpack("i", rights)[0] for _, kind, rights in along if kind == SCM_RIGHTS))
     return data, len(along), flags
+
+
+def drop(*fds):
+    """Closes descriptors. The numbers of standard streams stay taken."""
+    for fd in fds:
+        os.close(fd) if fd > 1 else put([fd], os.open("/dev/null", os.O_RDWR))
+
+
+def fifo(access):
+    os.set_blocking(fd := os.open("pipe", os.O_NONBLOCK | access), True)
+    return fd
+
+
+def server(family):
+    """A listener with a name of the kernel's choice."""
+    sock = socket(family)
+    sock.bind(("127.0.0.1", 0) if family == AF_INET else ""), sock.listen(99)
+    return sock
+
+
+def connection(listening):
+    """Both ends of a new connection to a listener."""
+    sock = socket(listening.family)
+    sock.connect(listening.getsockname())
+    ends = sock, socket(fileno=listening._accept()[0])
+    for end in ends * (sock.family == AF_INET):
+        end.setsockopt(IPPROTO_TCP, TCP_NODELAY, 1)
+    return ends
+
+
+def pour(fd, mark, count, piece):
+    data = b"".join(b"%d.%d " % (mark, at) for at in range(count // 4 + 1))[:count]
+    return sum(os.write(fd, data[at : at + piece]) for at in range(0, count, piece))
+
+
+def drink(fd, count, piece):
+    """Reads so many bytes, or up to the end, in whatever parts they arrive. Whether the end is a reset is listed as different."""
+    data = b""
+    while len(data) < count and (part := tried(os.read, fd, min(piece, count - len(data)))) not in (b"", "ECONNRESET"):
+        if isinstance(part, str):
+            return part
+        data += part
+    return len(data), data[:12], zlib.crc32(data)
 
 
 def lock(fd, command, kind, first, length):
@@ -156,6 +204,10 @@ def look_at(fd):
     return sum(events for _, events in poller.poll(0)), tried(lambda: struct.unpack("i", fcntl.ioctl(fd, termios.FIONREAD, bytes(4)))[0])
 
 
+def look_for_end(fd):
+    return bool(look_at(fd)[0] & (select.POLLERR | select.POLLHUP))
+
+
 def look_into(epoll):
     room = ctypes.create_string_buffer(12 * 99)
     return sorted(struct.unpack_from("=IQ", room, 12 * at) for at in range(c("epoll_wait", epoll, room, 99, 0)))
@@ -189,14 +241,14 @@ def described(path):
 def kind_of(fd):
     link = os.readlink(f"/proc/self/fd/{fd}")
     if not link.startswith("socket:"):
-        return next((kind for kind in ("pipe", "eventfd", "eventpoll", "timerfd", "signalfd", "memfd", "folder") if kind in link), "file")
+        return next((kind for kind in ("pipe", "eventfd", "eventpoll", "timerfd", "signalfd", "memfd", "folder", "/dev/null") if kind in link), "file")
     listens, family, kind = (on(fd, "getsockopt", SOL_SOCKET, option) for option in (SO_ACCEPTCONN, SO_DOMAIN, SO_TYPE))
     is_mailbox = kind == SOCK_DGRAM and on(fd, "getsockname")
     return "listener" if listens else "mailbox" if is_mailbox else "unix" if family == AF_UNIX else "tcp"
 
 
 def kinds():
-    return {fd: kind for fd in SLOTS if (kind := tried(kind_of, fd)) != "ENOENT"}
+    return {fd: kind for fd in (0, 1, *SLOTS) if (kind := tried(kind_of, fd)) not in ("ENOENT", "/dev/null")}
 
 
 CALLS = dict(
@@ -318,10 +370,10 @@ def survey(what):
 def serve():
     """Each process, and each program of one, has a connection of its own."""
     guide = socket(AF_UNIX, SOCK_SEQPACKET)
-    guide.connect(f"\0guide{PORT}"), guide.send(b"%d" % os.getpid())
+    guide.connect(f"\0guide{sys.argv[2]}"), guide.send(b"%d" % os.getpid())
     while step := guide.recv(999).decode():
-        if step == "exec":
-            os.execv(sys.executable, sys.orig_argv)
+        if step.startswith("exec "):
+            os.execve(sys.executable, sys.orig_argv, os.environ | {"DUNIX_PLACE": step.split()[1]})
         elif step != "fork":
             guide.send(repr(tried(eval, step, globals())).encode())
         elif os.fork() == 0:
