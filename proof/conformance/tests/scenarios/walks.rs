@@ -4,7 +4,6 @@
 
 use super::moved::same_here;
 use dunix_conformance::{Lab, Scenario, Scratch, Verdict, binary};
-use std::ops::Range;
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::long("walks_with_streams", |lab| walk(lab, "streams", 0)),
@@ -17,10 +16,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::long("walks_alone_with_objects", |lab| walk(lab, "objects", 700)),
     Scenario::long("walks_alone_with_settings", |lab| walk(lab, "settings", 800)),
     Scenario::long("walks_of_families", |lab| walk(lab, "family", 900)),
-    Scenario::new("two_walks_of_families", |lab| compare(lab, "family", 940, 2)),
-    Scenario::new("a_shutdown_outlasts_an_exec", |lab| follow(lab, SHUT, 0..1)),
+    Scenario::new("two_walks_of_families", |lab| {
+        (940..942).try_for_each(|seed| compare(lab, "family", seed))
+    }),
+    Scenario::new("a_shutdown_outlasts_an_exec", |lab| follow(lab, SHUT)),
     Scenario::new("a_walk_alone_shows_no_move", |lab| {
-        FEW.into_iter().try_for_each(|(theme, seed)| compare(lab, theme, seed, 1))
+        FEW.into_iter().try_for_each(|(theme, seed)| compare(lab, theme, seed))
     }),
     Scenario::new("what_is_cut_from_afar_is_gone", |lab| same_here(lab, WALKED, "cut")),
     Scenario::new("what_is_cut_at_home_is_gone", |lab| same_here(lab, WALKED, "cut_at_home")),
@@ -30,38 +31,53 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("rare_settings_outlast_a_move", |lab| same_here(lab, WALKED, "settings")),
 ];
 
-const GUIDE: &str = include_str!("../programs/walks/guide.py");
-const WALKER: &str = include_str!("../programs/walks/walker.py");
-const SHUT: &str = include_str!("../programs/walks/shut.txt");
+/// Files of the walks' folder, with their texts.
+macro_rules! sources {
+    ($($path:literal,)*) => { &[$(($path, include_str!(concat!("../programs/walks/", $path)))),*] };
+}
+
+const SOURCES: &[(&str, &str)] = sources![
+    "guide.py",
+    "steps/descriptors.py",
+    "steps/linux.py",
+    "steps/memory.py",
+    "steps/processes.py",
+    "steps/sockets.py",
+    "themes/alone.py",
+    "themes/family.py",
+    "themes/several.py",
+    "themes/theme.py",
+    "walk.py",
+    "walker.py",
+];
+const SHUT: &str = include_str!("../programs/walks/kept/shut.txt");
 const WALKED: &str = include_str!("walked.py");
 /// The walks that are always taken, with seeds that the others do not have.
 const FEW: [(&str, u32); 3] = [("memory", 640), ("objects", 740), ("settings", 840)];
-/// Walks of a theme, and of one script, whose text is one argument of a shell's: 128 KiB at most.
+/// Walks of a theme.
 const WALKS: u32 = 40;
-const AT_A_TIME: u32 = 5;
 
 /// `offset`: of its seeds, by which walks have their ports.
 fn walk(lab: &Lab, theme: &str, offset: u32) -> Verdict {
     let first = std::env::var("DUNIX_WALKS").map_or(Ok(0), |first| first.parse::<u32>());
     let first = first.map_err(|error| format!("DUNIX_WALKS: {error}"))? + offset;
-    (0..WALKS / AT_A_TIME)
-        .try_for_each(|turn| compare(lab, theme, first + turn * AT_A_TIME, AT_A_TIME))
+    (first..first + WALKS).try_for_each(|seed| compare(lab, theme, seed))
 }
 
-/// Takes so many walks, from a seed on.
-fn compare(lab: &Lab, theme: &str, seed: u32, count: u32) -> Verdict {
-    let drawn = Scratch::new()?.script(&guide(&format!("draw {theme} {seed} {count}")))?;
+fn compare(lab: &Lab, theme: &str, seed: u32) -> Verdict {
+    let drawn = Scratch::new()?.script(&guide(&format!("draw {theme} {seed} 1")))?;
     if drawn.status != 0 {
         return Err(format!("on the host: {}", drawn.stderr));
     }
-    follow(lab, &drawn.stdout, seed..seed + count)
+    follow(lab, &drawn.stdout)
 }
 
-fn follow(lab: &Lab, walks: &str, seeds: Range<u32>) -> Verdict {
-    let script = guide(&format!("follow {:?} <<'END'\n{walks}END", binary()?));
+/// One walk at a time: with the sources it is one argument of a shell's, 128 KiB at most.
+fn follow(lab: &Lab, walk: &str) -> Verdict {
+    let script = guide(&format!("follow {:?} <<'END'\n{walk}END", binary()?));
     let found = lab.script("--local", &script)?;
-    let wanted: String = seeds.map(|seed| format!("{seed} alike\n")).collect();
-    if found.status != 0 || found.stdout != wanted {
+    let seed = walk.lines().next().unwrap_or_default();
+    if found.status != 0 || found.stdout != format!("{seed} alike\n") {
         return Err(format!("{}{}", found.stdout, found.stderr));
     }
     Ok(())
@@ -69,7 +85,7 @@ fn follow(lab: &Lab, walks: &str, seeds: Range<u32>) -> Verdict {
 
 /// A script that runs the guide.
 fn guide(arguments: &str) -> String {
-    format!(
-        "cat > guide.py <<'END'\n{GUIDE}END\ncat > walker.py <<'END'\n{WALKER}END\n/usr/bin/python3 -I guide.py {arguments}"
-    )
+    let files: String =
+        SOURCES.iter().map(|(path, text)| format!("cat > {path} <<'END'\n{text}END\n")).collect();
+    format!("mkdir steps themes\n{files}/usr/bin/python3 -BES guide.py {arguments}")
 }
