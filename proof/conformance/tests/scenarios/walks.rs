@@ -16,9 +16,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::long("walks_alone_with_objects", |lab| walk(lab, "objects", 700)),
     Scenario::long("walks_alone_with_settings", |lab| walk(lab, "settings", 800)),
     Scenario::long("walks_of_families", |lab| walk(lab, "family", 900)),
-    Scenario::new("two_walks_of_families", |lab| {
-        (940..942).try_for_each(|seed| compare(lab, "family", seed))
-    }),
+    Scenario::new("a_family_walks_with_pipes", |lab| follow(lab, PIPES)),
+    Scenario::new("a_family_walks_with_sockets", |lab| follow(lab, SOCKETS)),
     Scenario::new("a_shutdown_outlasts_an_exec", |lab| follow(lab, SHUT)),
     Scenario::new("a_walk_alone_shows_no_move", |lab| {
         FEW.into_iter().try_for_each(|(theme, seed)| compare(lab, theme, seed))
@@ -50,9 +49,13 @@ const SOURCES: &[(&str, &str)] = sources![
     "walk.py",
     "walker.py",
 ];
+// What is drawn for a family depends on how soon the host delivers. In these each step waits for what it needs, and bytes are read
+// before another process writes.
+const PIPES: &str = include_str!("../programs/walks/kept/pipes.txt");
+const SOCKETS: &str = include_str!("../programs/walks/kept/sockets.txt");
 const SHUT: &str = include_str!("../programs/walks/kept/shut.txt");
 const WALKED: &str = include_str!("walked.py");
-/// The walks that are always taken, with seeds that the others do not have.
+/// Walks that are always taken, with seeds that the others do not have. They are drawn each time, since kernels answer them differently.
 const FEW: [(&str, u32); 3] = [("memory", 640), ("objects", 740), ("settings", 840)];
 /// Walks of a theme.
 const WALKS: u32 = 40;

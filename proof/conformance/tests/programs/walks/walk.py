@@ -10,8 +10,8 @@
 import os, select, signal, socket, subprocess, sys, tempfile, time
 
 TURNS, PROCESSES_MAX = 70, 4
-# How long anything is waited for that has to come.
-WAIT = 10
+# How long anything is waited for that has to come, in seconds: also on a busy machine.
+WAIT = 40
 ENDED, SILENT = "it has ended", "nothing happens"
 WALKER = os.path.abspath(os.path.join(os.path.dirname(__file__), "walker.py"))
 
@@ -24,8 +24,9 @@ class Walk:
         port = 61000 + seed % 2000 * 2
         self.dunix, self.folder, self.connections, self.pids = dunix, tempfile.TemporaryDirectory(dir="."), {}, {}
         self.moves, self.listener = [], socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self.listener.bind(f"\0guide{os.getpid()}"), self.listener.listen(), self.listener.settimeout(WAIT), os.mkfifo(f"{self.folder.name}/pipe")
-        command = [sys.executable, "-BES", WALKER, str(port), str(os.getpid())]
+        name = os.urandom(8).hex()
+        self.listener.bind(f"\0guide{name}"), self.listener.listen(), self.listener.settimeout(WAIT), os.mkfifo(f"{self.folder.name}/pipe")
+        command = [sys.executable, "-BES", WALKER, str(port), name]
         self.first = subprocess.Popen(command, cwd=self.folder.name, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, start_new_session=True)
         self.meet(0)
 
@@ -101,7 +102,8 @@ class Walk:
         if node == "on":
             node = f"n{int(here[1:]) % 3 + 1}"
         move = subprocess.run([self.dunix, "move", *how, str(self.pids[number]), node], capture_output=True, text=True)
-        if node != here:
+        # A thread that got no processor in time (`not-parked`) says nothing of whether the walk can move.
+        if node != here and "is busy" not in move.stderr:
             self.moves.append(move)
         # It may stay for what it has, not for a call that has failed.
         return move.stderr.strip() if "errno" in move.stderr else ""

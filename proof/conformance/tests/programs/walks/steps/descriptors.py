@@ -6,13 +6,13 @@ from .sockets import *
 
 def kinds():
     """What the process has, by descriptor."""
-    return {fd: kind for fd in (0, 1, *SLOTS) if (kind := tried(kind_of, fd)) not in ("ENOENT", "/dev/null")}
+    return {fd: kind for fd in (0, 1, *SLOTS) if (kind := tried(kind_of, fd)) not in ("ENOENT", "null")}
 
 
 def kind_of(fd):
-    link = os.readlink(f"/proc/self/fd/{fd}")
+    link = os.path.basename(os.readlink(f"/proc/self/fd/{fd}"))
     if not link.startswith("socket:"):
-        return next((kind for kind in ("pipe", "eventfd", "eventpoll", "timerfd", "signalfd", "memfd", "folder", "/dev/null") if kind in link), "file")
+        return next((kind for kind in ("pipe", "eventfd", "eventpoll", "timerfd", "signalfd", "memfd", "folder", "null") if kind in link), "file")
     listens, family, kind = (on(fd, "getsockopt", SOL_SOCKET, option) for option in (SO_ACCEPTCONN, SO_DOMAIN, SO_TYPE))
     is_mailbox = kind == SOCK_DGRAM and on(fd, "getsockname")
     return "listener" if listens else "mailbox" if is_mailbox else "unix" if family == AF_UNIX else "tcp"
