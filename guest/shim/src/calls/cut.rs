@@ -1,16 +1,16 @@
-//! Files that are cut by a path (truncate(2), `O_TRUNC`), and may be [spread].
+//! Files that are cut by a path (truncate(2), `O_TRUNC`), and may be [spread] or at another node.
 //!
 //! Only the host knows where a path leads, and whether the caller may. So it cuts, and before the call returns the daemon takes the pages from
 //! other nodes: it does so for any ftruncate(2) of a file that has become shorter, also one that fails.
 
-use super::{descriptor, remote, spread};
+use super::{Answer, descriptor, remote, spread};
 use crate::arch::gadget::Request;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::thread::Thread;
-use dunix_shim_core::fcntl::{O_PATH, O_TRUNC};
-use dunix_shim_core::nr;
+use dunix_shim_core::fcntl::{O_CREAT, O_DIRECTORY, O_EXCL, O_PATH, O_TRUNC, SEEK_SET};
 use dunix_shim_core::signal::DEAF;
+use dunix_shim_core::{Errno, nr};
 
 /// Whether a call that opens a file empties it.
 pub(super) fn empties(number: u64, args: [u64; 6]) -> bool {
@@ -21,6 +21,31 @@ pub(super) fn empties(number: u64, args: [u64; 6]) -> bool {
         _ => return number == nr::CREAT,
     };
     flags & O_TRUNC != 0
+}
+
+/// Whether open(2) with these flags empties a regular file that is there already.
+pub(super) fn empties_existing(flags: u64) -> bool {
+    const ONLY_NEW: u64 = O_CREAT | O_EXCL;
+    flags & (O_TRUNC | O_PATH | O_DIRECTORY) == O_TRUNC && flags & ONLY_NEW != ONLY_NEW
+}
+
+/// Empties a file of another node that the process cannot go to, and [reopens](descriptor::reopen) it. The offset, which the duplicate
+/// shares, goes to the start: else zeros would come before what is written. `EACCES` if `fd` is not open for writing.
+#[inline(never)] // It asks the daemon in turn.
+pub(super) fn reopen(thread: &Thread, fd: i32, flags: u64) -> Answer {
+    if !descriptor::is_any_free() {
+        return Answer::from(Err(Errno::EMFILE));
+    }
+    for (number, third) in [(nr::FTRUNCATE, 0), (nr::LSEEK, SEEK_SET)] {
+        match remote::run(thread, DEAF, number, [host::fd_arg(fd), 0, third, 0, 0, 0]) {
+            0 => {}
+            result if result == Errno::EINVAL.as_result() => {
+                return Answer::from(Err(Errno::EACCES));
+            }
+            result => return Answer::Return(result),
+        }
+    }
+    descriptor::reopen(thread, fd, flags)
 }
 
 /// After a call that has opened `fd`.

@@ -2,7 +2,7 @@
 
 use super::program::Way;
 use super::{
-    Answer, blocking_here, by_name, descriptor, device, ipc, memory_names, pidfd, proc_far,
+    Answer, blocking_here, by_name, cut, descriptor, device, ipc, memory_names, pidfd, proc_far,
     proc_text, program, remote, renumbered, status, terminal, terminal_names,
 };
 use crate::arch::frame::Context;
@@ -476,8 +476,11 @@ pub(super) fn with_remote(
                 return Some(Answer::Return(crate::arch::gadget::NOT_BEGUN));
             }
             Some(match status::opens_at_home(thread, context, fd) {
-                Ok(true) => descriptor::reopen(thread, fd, args[at + 1]),
-                Ok(false) => return None,
+                Ok(Some(FileType::Regular)) if cut::empties_existing(args[at + 1]) => {
+                    cut::reopen(thread, fd, args[at + 1])
+                }
+                Ok(Some(_)) => descriptor::reopen(thread, fd, args[at + 1]),
+                Ok(None) => return None,
                 Err(error) => status::failed(error),
             })
         }

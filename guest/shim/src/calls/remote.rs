@@ -3,7 +3,7 @@
 use super::epoll::Watches;
 use super::rest::Transfer;
 use super::socket::{self, Sender};
-use super::{Answer, descriptor, file_limit, limit, prompt, spread, status, terminal};
+use super::{Answer, cut, descriptor, file_limit, limit, prompt, spread, status, terminal};
 use crate::arch::frame::Context;
 use crate::arch::gadget;
 use crate::doorbell::{Wake, ring_raw, slot, wait_event};
@@ -277,14 +277,16 @@ pub(crate) fn go_to_nameless(thread: &Thread, mask: SigSet, fd: i32) -> bool {
     go_to_file(thread, mask, fd, is_nameless)
 }
 
-/// The same, for open(2) with these flags, also of a pipe of which a duplicate would not do.
+/// The same, for open(2) with these flags, also of a pipe or a file with a name of which a duplicate would not do.
 pub(crate) fn go_to_open(thread: &Thread, mask: SigSet, fd: i32, flags: u64) -> bool {
     let differs = || {
         let now = run(thread, DEAF, nr::FCNTL, [host::fd_arg(fd), F_GETFL, 0, 0, 0, 0]);
         Errno::check(now).is_ok_and(|now| (now ^ flags) & (O_ACCMODE | O_NONBLOCK) != 0)
     };
-    go_to_file(thread, mask, fd, |stat| {
-        is_nameless(stat) || stat.file_type() == FileType::Fifo && differs()
+    go_to_file(thread, mask, fd, |stat| match stat.file_type() {
+        FileType::Regular => is_nameless(stat) || cut::empties_existing(flags),
+        FileType::Fifo => differs(),
+        _ => false,
     })
 }
 

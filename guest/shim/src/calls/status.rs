@@ -204,16 +204,20 @@ fn described(asked: &Asked) -> Option<i32> {
     }
 }
 
-/// Whether what a remote descriptor is has to be opened by its name at its home; else the host can do it here.
+/// What a remote descriptor is, if that has to be opened by its name at its home; else the host can do it here.
 ///
 /// # Errors
 /// As the kernel has it: `ENXIO` for a socket, `EACCES` for what has no file, such as a timerfd.
-pub(super) fn opens_at_home(thread: &Thread, context: &Context, fd: i32) -> Result<bool, Errno> {
-    let Some(stat) = remote::status_at_home(thread, context.mask, fd)? else { return Ok(false) };
+pub(super) fn opens_at_home(
+    thread: &Thread,
+    context: &Context,
+    fd: i32,
+) -> Result<Option<FileType>, Errno> {
+    let Some(stat) = remote::status_at_home(thread, context.mask, fd)? else { return Ok(None) };
     match stat.file_type() {
         FileType::Socket => Err(Errno::ENXIO),
         FileType::None => Err(Errno::EACCES),
-        _ => Ok(true),
+        kind => Ok(Some(kind)),
     }
 }
 

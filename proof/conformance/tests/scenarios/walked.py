@@ -1,6 +1,6 @@
 # What walks of one process have led to, without the steps that do not matter. `python3 p.py CASE`
 import contextlib, ctypes, fcntl, mmap, os, select, signal, socket, subprocess, sys, termios
-from nodes import IS_FABRIC, move, next_node, outcome
+from nodes import IS_FABRIC, away, move, next_node, outcome
 
 LIBC = ctypes.CDLL(None)
 
@@ -47,6 +47,26 @@ def cut_at_home():
             ask("mapped.seek(0), mapped.write(b'abcdef')"), act(*arguments), os.posix_fallocate(fd, 0, 6)
             print(ask("mapped[:]"), os.pread(fd, 9, 0))
     os.unlink("link")
+
+
+def emptied():
+    """open(2), proc(5): `O_TRUNC` empties a file that is opened by the name of its descriptor, as in `> /dev/stdout`."""
+    def rewrite(fd):
+        os.write(fd, b"abcdef")
+        os.close(os.open(path := f"/proc/self/fd/{fd}", os.O_PATH | os.O_TRUNC)), print(os.fstat(fd).st_size)
+        os.write(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC), b"x"), print(os.fstat(fd).st_size)
+
+    # In a folder that is watched it is open only at its home.
+    IN_CLOSE_WRITE = 8
+    LIBC.inotify_add_watch(LIBC.inotify_init(), b".", IN_CLOSE_WRITE)
+    named = os.open("watched", os.O_CREAT | os.O_WRONLY)
+    with away():
+        rewrite(named), print(os.lseek(named, 0, os.SEEK_CUR))
+    nameless = os.memfd_create("emptied")
+    with away():
+        # This keeps the process from going back.
+        fcntl.fcntl(os.open(".", os.O_RDONLY), fcntl.F_SETOWN, os.getpid())
+        rewrite(nameless), print(os.pread(nameless, 9, 0))
 
 
 def seal(fd):
