@@ -126,6 +126,11 @@ class Objects(Alone):
         "folder": ["call('getdents', {fd}, bytes(24), 24)"] * 3 + ["os.lseek({fd}, 0, os.SEEK_SET)"],
     }
 
+    def turn(self, number, at):
+        # Such a lock of a memfd keeps the process, and the last move is to happen.
+        unlock = "[lock(fd, fcntl.F_SETLK, fcntl.F_UNLCK, 0, 0) for fd, kind in kinds().items() if kind == 'memfd']"
+        return [unlock] * (at == TURNS - 1) + super().turn(number, at)
+
     def choices(self, has, fd, free):
         if len(free) > 1 and self.dice.random() * len(has) ** 2 < 3:
             return [], [f"put({free[:2]}, {maker})" for maker in self.makers]
