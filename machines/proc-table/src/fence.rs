@@ -51,6 +51,8 @@ impl ProcTable {
         }
         if self.needed != Needed::Nobody {
             self.needed = Needed::Founder(node);
+            // Its link was lost in this very life. If it had no table then, it does not know and tells nobody.
+            self.fence_if_cut_off();
         }
         // Who has come since then never knew the first one, but others may have yet to learn of its death.
         self.peers.by_node.entry(self.config.founder).or_insert(Peer::Buried);
@@ -112,7 +114,12 @@ impl ProcTable {
     /// Whether the word that a node is dead may be of one that has only lost its connection to it, and is about to be
     /// fenced. The founder knows everyone, and whom it takes for dead is.
     pub(crate) fn is_hearsay(&self, from: NodeId, dead: NodeId) -> bool {
-        matches!(self.needed, Needed::Founder(founder) if ![from, dead, self.config.node].contains(&founder))
+        match self.needed {
+            Needed::Founder(founder) => ![from, dead, self.config.node].contains(&founder),
+            // It may be on its way here. If it has crashed again, its next life says so.
+            Needed::Away { former, .. } => dead.member() == former.member() && dead > former,
+            Needed::Nobody => false,
+        }
     }
 
     /// A node that was declared dead is there again: it may not know.

@@ -3,6 +3,7 @@
 use core::time::Duration;
 use dunix_ids::NodeId;
 use dunix_proc_table::{Effect, ProcTable, TableConfig};
+use dunix_wire::processes::ProcMessage;
 use std::collections::BTreeMap;
 
 const NOW: Duration = Duration::ZERO;
@@ -15,10 +16,7 @@ fn fenced(nodes: [u32; 3], founder: u32, waiting: &[u32]) -> Vec<u32> {
     let is_cut = |from: NodeId, to: NodeId| from != to && ![from, to].contains(&nodes[2]);
     let mut tables = BTreeMap::new();
     for node in nodes {
-        let mut table =
-            ProcTable::new(TableConfig { node, founder: NodeId(1), needs_founder: true });
-        table.founder_is_back(NodeId(founder));
-        nodes.iter().for_each(|peer| table.handle_node_up(NOW, *peer));
+        let mut table = table_of(node, founder, nodes);
         if waiting.contains(&node.0) {
             table.founder_rests(NOW);
         }
@@ -36,6 +34,15 @@ fn fenced(nodes: [u32; 3], founder: u32, waiting: &[u32]) -> Vec<u32> {
         }
     }
     tables.iter().filter(|(_, table)| table.is_fenced()).map(|(node, _)| node.0).collect()
+}
+
+fn table_of(node: NodeId, founder: u32, nodes: [NodeId; 3]) -> ProcTable {
+    let mut table = ProcTable::new(TableConfig { node, founder: NodeId(1), needs_founder: true });
+    table.founder_is_back(NodeId(founder));
+    for peer in nodes {
+        table.handle_node_up(NOW, peer);
+    }
+    table
 }
 
 fn poll_effect(tables: &mut BTreeMap<NodeId, ProcTable>) -> Option<(NodeId, Effect)> {
@@ -59,4 +66,29 @@ fn who_takes_a_reset_for_the_founder_s_crash_is_told_by_others() {
     for founder in [1, RETURNED] {
         assert_eq!(fenced([founder, 2, 3], founder, &[2]), [2]);
     }
+}
+
+#[test]
+fn who_loses_a_founder_that_is_starting_is_fenced_and_nobody_else() {
+    let (nodes, founder) = ([1, 2, 3].map(NodeId), NodeId(RETURNED));
+    let lose = |table: &mut ProcTable, life: NodeId| {
+        table.founder_rests(NOW);
+        table.handle_node_down(NOW, life);
+    };
+    let link = |table: &mut ProcTable| {
+        table.founder_is_back(founder);
+        table.handle_node_up(NOW, founder);
+    };
+    let [mut two, mut three] = [2, 3].map(|node| table_of(NodeId(node), 1, nodes));
+    lose(&mut two, NodeId(1));
+    lose(&mut three, NodeId(1));
+    two.handle_message(NOW, NodeId(3), ProcMessage::Settled { dead: NodeId(1), blocks: vec![] });
+
+    link(&mut two);
+    lose(&mut two, founder);
+    assert!(!two.is_fenced(), "it may have crashed again");
+    three.handle_message(NOW, NodeId(2), ProcMessage::Settled { dead: founder, blocks: vec![] });
+    link(&mut two);
+    link(&mut three);
+    assert_eq!((two.is_fenced(), three.is_fenced()), (true, false));
 }
