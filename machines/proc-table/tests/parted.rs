@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 use dunix_ids::NodeId;
-use dunix_proc_table::{Effect, ProcTable, TableConfig};
+use dunix_proc_table::{Effect, ProcTable, TableConfig, limits};
 use dunix_wire::processes::ProcMessage;
 use std::collections::BTreeMap;
 
@@ -91,4 +91,24 @@ fn who_loses_a_founder_that_is_starting_is_fenced_and_nobody_else() {
     link(&mut two);
     link(&mut three);
     assert_eq!((two.is_fenced(), three.is_fenced()), (true, false));
+}
+
+#[test]
+fn a_table_that_begins_hears_of_what_is_unsettled_and_of_few_old_deaths() {
+    let mut table = table_of(NodeId(1), 1, [1, 2, 3].map(NodeId));
+    for dead in (100..200).map(NodeId) {
+        table.handle_node_down(NOW, dead);
+    }
+    table.handle_timeout(limits::SETTLE_WAIT);
+    table.handle_node_down(limits::SETTLE_WAIT, NodeId(2));
+    while table.poll_effect().is_some() {}
+
+    table.handle_table_begun(NodeId(3));
+    let named = core::iter::from_fn(|| table.poll_effect()).filter_map(|effect| match effect {
+        Effect::Send { message: ProcMessage::Settled { dead, .. }, .. } => Some(dead.0),
+        _ => None,
+    });
+    let named: Vec<u32> = named.collect();
+    assert_eq!(named.len(), 1 + limits::OLD_DEATHS_MAX);
+    assert_eq!((named.first(), named.last()), (Some(&2), Some(&199)));
 }
