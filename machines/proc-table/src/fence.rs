@@ -51,8 +51,6 @@ impl ProcTable {
         }
         if self.needed != Needed::Nobody {
             self.needed = Needed::Founder(node);
-            // Its link was lost in this very life. If it had no table then, it does not know and tells nobody.
-            self.fence_if_cut_off();
         }
         // Who has come since then never knew the first one, but others may have yet to learn of its death.
         self.peers.by_node.entry(self.config.founder).or_insert(Peer::Buried);
@@ -93,11 +91,14 @@ impl ProcTable {
 
     /// A peer says whom it has declared dead, whatever this node thinks of the peer. One that was never lost passes on the word of another, which prevails.
     pub(crate) fn fence_if_told(&mut self, from: NodeId, message: &ProcMessage) {
-        if let ProcMessage::Settled { dead, .. } = message
-            && *dead == self.config.node
-            && !self.is_needed(*dead)
-            && (self.prevails(from, *dead) || self.peers.is_peer_live(from))
-        {
+        let (own, is_live) = (self.config.node, self.peers.is_peer_live(from));
+        if !matches!(message, ProcMessage::Settled { dead, .. } if *dead == own) {
+            return;
+        }
+        if is_live && self.is_needed(own) {
+            // Their link was lost before the founder had a table.
+            self.tell_it_is_dead(from);
+        } else if is_live || self.prevails(from, own) {
             self.fence();
         }
     }

@@ -25,6 +25,14 @@ fn fenced(nodes: [u32; 3], founder: u32, waiting: &[u32]) -> Vec<u32> {
         }
         tables.insert(node, table);
     }
+    deliver(tables, is_cut)
+}
+
+/// Returns who is fenced when all is said.
+fn deliver(
+    mut tables: BTreeMap<NodeId, ProcTable>,
+    is_cut: impl Fn(NodeId, NodeId) -> bool,
+) -> Vec<u32> {
     while let Some((from, effect)) = poll_effect(&mut tables) {
         if let Effect::Send { to, message } = effect
             && !is_cut(from, to)
@@ -88,9 +96,15 @@ fn who_loses_a_founder_that_is_starting_is_fenced_and_nobody_else() {
     lose(&mut two, founder);
     assert!(!two.is_fenced(), "it may have crashed again");
     three.handle_message(NOW, NodeId(2), ProcMessage::Settled { dead: founder, blocks: vec![] });
-    link(&mut two);
-    link(&mut three);
-    assert_eq!((two.is_fenced(), three.is_fenced()), (true, false));
+    for table in [&mut two, &mut three] {
+        link(table);
+        // The founder does not listen yet.
+        while table.poll_effect().is_some() {}
+        table.handle_table_begun(founder);
+    }
+    let one = table_of(founder, RETURNED, [RETURNED, 2, 3].map(NodeId));
+    let tables = BTreeMap::from([(founder, one), (NodeId(2), two), (NodeId(3), three)]);
+    assert_eq!(deliver(tables, |_, _| false), [2]);
 }
 
 #[test]
