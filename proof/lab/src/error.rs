@@ -25,9 +25,9 @@ pub enum LabError {
     /// A process of the lab reported a failure.
     #[error("{who}: {what}")]
     Role { who: String, what: String },
-    /// A node did not come up.
+    /// A node did not come up. `status`: that of its process 1, if that ended by itself.
     #[error("node n{node} did not start: {reason}{}", tail(.log))]
-    Node { node: u32, reason: String, log: String },
+    Node { node: u32, status: Option<i32>, reason: String, log: String },
     /// The caller's own reason to stop.
     #[error("given up")]
     Abandoned,

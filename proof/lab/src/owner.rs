@@ -194,12 +194,13 @@ fn await_ready(
     is_ready: &mut dyn FnMut(&NodeHandle) -> Result<bool, LabError>,
 ) -> Result<(), LabError> {
     while !is_ready(node)? {
-        if let Some(end) = watch.ended() {
-            return Err(LabError::Node { node: end.node, reason: end.reason, log: end.log });
+        if let Some(LabEnd { node, status, reason, log }) = watch.ended() {
+            return Err(LabError::Node { node, status, reason, log });
         }
         if Instant::now() >= deadline {
             let reason = "it is not ready in time".into();
-            return Err(LabError::Node { node: node.number, reason, log: tail(&node.log) });
+            let log = tail(&node.log);
+            return Err(LabError::Node { node: node.number, status: None, reason, log });
         }
         watch.wait(ASK_AGAIN_AFTER);
     }
@@ -329,8 +330,12 @@ impl Parts {
     /// Waits for an installer, plugs the node in and lets it go.
     fn finish_node(&mut self, installation: Installation, outside: bool) -> Result<(), LabError> {
         let Installation { node, socket, lifeline, opened } = installation;
-        let failed =
-            |reason: String| LabError::Node { node, reason, log: tail(&self.state.log(node)) };
+        let failed = |reason: String| LabError::Node {
+            node,
+            status: None,
+            reason,
+            log: tail(&self.state.log(node)),
+        };
         let (outcome, descriptors) = socket
             .receive_all_within::<Outcome>(INSTALLED_WITHIN)
             .map_err(|error| failed(format!("its installer: {error}")))?;

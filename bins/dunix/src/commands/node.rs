@@ -35,6 +35,8 @@ pub fn run(args: &NodeArgs) -> ExitCode {
 const UP_AT_LEAST: Duration = Duration::from_secs(10);
 /// So often in a row it is started again all the same.
 const EARLY_CRASHES_MAX: u32 = 5;
+/// So often in a row a node is started again that has crashed or was cut off before it was up.
+const FAILED_STARTS_MAX: u32 = 5;
 
 /// Is the node, and is it again whenever the others have taken it for dead, or its daemon has crashed.
 pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError> {
@@ -63,13 +65,22 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
     config.trusted.extend(args.trust_link.then(|| LINK_NETWORK.to_owned()));
     config.devices =
         args.device.iter().map(|path| Grant { node: None, path: path.clone() }).collect();
-    let mut early_crashes = 0;
+    let (mut early_crashes, mut failed_starts) = (0, 0);
     loop {
         let started = Instant::now();
-        let ended = run_until_ended(&config, &up)?;
+        let ended = run_until_ended(&config, &up);
         // Its next life is asked the same again.
         config.fault = None;
-        match ended {
+        if let Err(error) = &ended
+            && may_start_again(error)
+            && failed_starts < FAILED_STARTS_MAX
+        {
+            failed_starts += 1;
+            say!("dunix: {error}\n{name} starts again ...");
+            continue;
+        }
+        failed_starts = 0;
+        match ended? {
             // Not if somebody ended it just then: the other nodes end, too, and their ends cut it off.
             (EXIT_DUNIX, Some(end)) if end.status == Some(node::EXIT_CUT_OFF.into()) => {
                 // Its terminal may be gone.
@@ -93,6 +104,12 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
             }
         }
     }
+}
+
+/// Whether a start has failed for a reason that the next one need not have.
+fn may_start_again(error: &LabError) -> bool {
+    let LabError::Node { status: Some(status), .. } = error else { return false };
+    matches!(u8::try_from(*status), Ok(node::EXIT_CRASHED | node::EXIT_CUT_OFF))
 }
 
 /// Addresses of machines with other nodes, from the node's file and the command line.

@@ -152,6 +152,7 @@ async fn serve_node(start: Start) -> Result<End> {
     let known = store.clone().and_then(rest::take);
     let rested = known.as_ref().map(|known| known.mesh.clone());
     let mesh = join_mesh(&config, machine.clone(), rested).await?;
+    dunix_linux::fault::reach("join", "after");
     // What it knew is of use only if somebody has waited.
     let known = known.filter(|_| mesh.node() != config.node);
     (config.node, config.authority) = (mesh.node(), mesh.founder());

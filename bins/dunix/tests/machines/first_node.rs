@@ -1,8 +1,8 @@
 //! The first machine has everybody's files: it is switched off, or its node is killed, and what runs elsewhere waits for it and cannot
 //! tell that it has.
 
-use crate::rig::{Keys, Link, Machine};
-use crate::{UP, first_line, line_of, lists, nodes_of, pids_of, start, up};
+use crate::rig::{Keys, Link, Machine, wait_until};
+use crate::{UP, first_line, line_of, lists, nodes_of, pids_of, start, start_with_fault, up};
 use dunix_scenarios::amount;
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -165,6 +165,35 @@ except OSError as error: print(errno.errorcode[error.errno])";
     for machine in [two, three, one] {
         machine.end();
     }
+}
+
+#[test]
+fn the_first_node_may_crash_while_it_starts() {
+    let link = Link::new(2);
+    let keys = Keys::new("starting", 2);
+    let [one, two] = [1, 2].map(|node| up(&link, &keys, node));
+    two.dunix(&["run", "--local", "--", "sh", "-c", "echo kept > /dev/shm/note"]);
+    one.end();
+    let mut one = start_with_fault(&link, &keys, 1, "join.after");
+    one.wait_until_says("starts again");
+    one.wait_until_says(UP);
+    assert_eq!(one.dunix(&["run", "--local", "--", "cat", "/dev/shm/note"]), "kept\n");
+    two.end();
+    one.end();
+}
+
+/// Without the first node the second one is never up.
+#[test]
+fn a_start_that_always_crashes_is_given_up() {
+    let link = Link::new(2);
+    let keys = Keys::new("hopeless", 2);
+    let mut two = start(&link, &keys, 2);
+    for _ in 0..6 {
+        wait_until("it has a daemon", || two.process("--daemon").is_some());
+        two.kill_daemon();
+        two.wait_until_says("did not start");
+    }
+    assert_eq!(two.wait_until_ended().0, Some(125));
 }
 
 /// Commits files and looks at them, through FIFOs as well, until `/srv/enough` is there; then all of it must be there and whole.

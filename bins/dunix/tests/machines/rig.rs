@@ -121,6 +121,15 @@ pub(crate) fn disk(space: &str) -> PathBuf {
     std::env::temp_dir().join(space)
 }
 
+/// Waits for what nobody announces.
+pub(crate) fn wait_until(what: &str, is_so: impl Fn() -> bool) {
+    let since = Instant::now();
+    while !is_so() {
+        assert!(since.elapsed() < PATIENCE, "never: {what}");
+        std::thread::sleep(LOOK_EVERY);
+    }
+}
+
 /// A machine on which a node runs.
 pub(crate) struct Machine {
     node: Child,
