@@ -72,7 +72,7 @@ pub enum JoinRefusal {
     InUse(Option<Ipv6Addr>),
     /// The newcomer's clock is so many seconds ahead of the founder's, or behind.
     ClocksApart(i64),
-    /// The speaker has no link with the founder.
+    /// The speaker has no link with the founder, or is a founder that admits nobody just now.
     NoFounder,
     /// The fabric was founded anew since the speaker was admitted.
     Stale,

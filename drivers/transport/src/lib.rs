@@ -155,6 +155,9 @@ pub enum MeshError {
     /// For people, with what they can do.
     #[error("{0}")]
     NotAdmitted(String),
+    /// A node that starts gets no link with one that was there; for people.
+    #[error("{0}")]
+    Unmet(String),
     #[error("{0}")]
     Host(String),
 }

@@ -51,6 +51,7 @@ impl Mesh {
     /// # Errors
     /// [`MeshError::Host`]: the keys do not fit the node, or the interface cannot be used.
     /// [`MeshError::NotAdmitted`]: the fabric does not want the node, or is not there.
+    /// [`MeshError::Unmet`]: one of its nodes cannot be reached.
     pub async fn start(config: MeshConfig) -> Result<Mesh, MeshError> {
         let runtime = own_runtime()?;
         let started = start_on(runtime.handle(), config).await;
@@ -141,8 +142,7 @@ impl Mesh {
     /// Whether a peer that is down has closed a connection, or its kernel has. Else its machine may have lost what it had in memory.
     #[must_use]
     pub fn has_closed(&self, node: NodeId) -> bool {
-        self.core.closed.lock().expect("no panic under this lock").get(&node.member())
-            == Some(&node)
+        self.core.has_closed(node)
     }
 
     /// Returns the shortest round trip to a peer that its connection has seen of late; `None` before the first.
@@ -272,8 +272,23 @@ async fn start_on(own: &Handle, mut config: MeshConfig) -> Result<Arc<Core>, Mes
         members::start(core.clone(), inboxes, sender, greeter, (listener, beacons), host)
     };
     *core.task.lock().expect("no panic under this lock") = Some(task);
-    all_met(&core).await?;
+    tokio::select! {
+        biased;
+        met = all_met(&core) => met?,
+        host = host_gone(&core, host) => {
+            return Err(MeshError::Unmet(format!("{host}, which has waited for this node, is gone")));
+        }
+    }
     Ok(core)
+}
+
+/// Waits until the host of a founder that comes back has closed their link; at other nodes for ever.
+async fn host_gone(core: &Core, host: Option<NodePlace>) -> NodeId {
+    let host = host.filter(|_| core.founder.node() == core.config.node);
+    let Some(NodePlace { node, .. }) = host else { return std::future::pending().await };
+    // The sender lives as long as the core.
+    let _ = core.news.subscribe().wait_for(|()| core.has_closed(node)).await;
+    node
 }
 
 /// Waits until this node is linked with all that were there when it came.
@@ -284,7 +299,7 @@ async fn all_met(core: &Core) -> Result<(), MeshError> {
         return Ok(());
     }
     let missing = core.unmet.borrow().iter().flatten().next().copied();
-    Err(MeshError::NotAdmitted(missing.map_or_else(String::new, |place| {
+    Err(MeshError::Unmet(missing.map_or_else(String::new, |place| {
         let (node, address, port) = (place.node, join::shown(place.address), place.port);
         format!(
             "no link with {node}, which is at {address}, port {port}: nodes must reach each other in \
@@ -369,6 +384,10 @@ fn own_runtime() -> Result<Runtime, MeshError> {
 }
 
 impl Core {
+    fn has_closed(&self, node: NodeId) -> bool {
+        self.closed.lock().expect("no panic under this lock").get(&node.member()) == Some(&node)
+    }
+
     fn new(
         config: MeshConfig,
         instance: u64,

@@ -29,6 +29,8 @@ const VERSION: u8 = 3;
 const BOOT: &str = "/proc/sys/kernel/random/boot_id";
 /// How long programs of this node may take to end.
 const PROGRAMS_END_WITHIN: Duration = Duration::from_secs(5);
+/// How long those who have waited may take to grant it PIDs: time for two of them to fall silent and be succeeded. Then this life ends.
+const GRANTED_WITHIN: Duration = Duration::from_secs(30);
 
 /// What the founder knew in its last life.
 #[derive(Serialize, Deserialize)]
@@ -96,6 +98,15 @@ pub(super) fn take(store: Arc<dyn Store>) -> Option<Known> {
         return None;
     }
     Some(known)
+}
+
+/// Returns only if nobody is left to grant PIDs to a founder that is back. It cannot do so itself: it does not know which the others had.
+pub(super) async fn deserted(processes: &Processes) {
+    tokio::time::sleep(GRANTED_WITHIN).await;
+    if processes.is_ready() {
+        return std::future::pending().await;
+    }
+    tracing::error!("nobody is left who grants numbers for processes");
 }
 
 /// Writes what a next life needs if this one crashes.

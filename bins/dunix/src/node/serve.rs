@@ -38,7 +38,7 @@ use dunix_locks::Locks;
 use dunix_mounts::{Kept, Mounts};
 use dunix_names::Names;
 use dunix_processes::{FilePrivileges, Keepers, Processes, ProcessesConfig};
-use dunix_transport::{Mesh, MeshConfig, Network, Rested};
+use dunix_transport::{Mesh, MeshConfig, MeshError, Network, Rested};
 use dunix_wire::processes::processor::Processor;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
@@ -64,7 +64,7 @@ const RUNTIME_THREADS: usize = 2;
 /// Why the daemon ends.
 enum End {
     Asked,
-    /// The others take this node for dead, and it may come back.
+    /// The others take this node for dead, or are gone, and it may come back.
     CutOff,
 }
 
@@ -151,7 +151,17 @@ async fn serve_node(start: Start) -> Result<End> {
         .then(|| Arc::new(Directory::new(tree::UPPER)) as Arc<dyn Store>);
     let known = store.clone().and_then(rest::take);
     let rested = known.as_ref().map(|known| known.mesh.clone());
-    let mesh = join_mesh(&config, machine.clone(), rested).await?;
+    let mesh = match join_mesh(&config, machine.clone(), rested).await {
+        // Without a word, so that those who are left wait for its next life.
+        Err(error)
+            if known.is_some()
+                && matches!(error.downcast_ref::<MeshError>(), Some(MeshError::Unmet(_))) =>
+        {
+            tracing::error!("{error}");
+            return Ok(End::CutOff);
+        }
+        joined => joined?,
+    };
     dunix_linux::fault::reach("join", "after");
     // What it knew is of use only if somebody has waited.
     let known = known.filter(|_| mesh.node() != config.node);
@@ -286,6 +296,7 @@ async fn serve_node(start: Start) -> Result<End> {
         () = server::serve_inside(inside, backend, first) => bail!("the guests' socket closed"),
         () = processes.fenced(), if admits => End::CutOff,
         () = mesh.forsaken(), if admits => End::CutOff,
+        () = rest::deserted(&processes), if is_back => End::CutOff,
         _ = ended.recv() => End::Asked,
     };
     if matches!(end, End::Asked) {

@@ -1,9 +1,10 @@
 //! The first machine has everybody's files: it is switched off, or its node is killed, and what runs elsewhere waits for it and cannot
 //! tell that it has.
 
-use crate::rig::{Keys, Link, Machine, wait_until};
+use crate::rig::{Keys, Link, Machine, disk, wait_until};
 use crate::{UP, first_line, line_of, lists, nodes_of, pids_of, start, start_with_fault, up};
 use dunix_scenarios::amount;
+use rustix::process::Signal;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -194,6 +195,49 @@ fn a_start_that_always_crashes_is_given_up() {
         two.wait_until_says("did not start");
     }
     assert_eq!(two.wait_until_ended().0, Some(125));
+}
+
+/// Waits until the first node, which answers no command yet, has logged this.
+fn wait_until_logged(link: &Link, fabric: &str, text: &str) {
+    let log = disk(&link.spaces[0]).join(format!("lib/dunix/{fabric}/n1.log"));
+    wait_until(text, || std::fs::read_to_string(&log).is_ok_and(|log| log.contains(text)));
+}
+
+/// Kills the daemons of all who wait for the first node, which starts: the fabric begins anew.
+fn desert<const N: usize>(mut one: Machine, others: [Machine; N]) {
+    others.iter().for_each(Machine::kill_daemon);
+    one.wait_until_says(UP);
+    for mut other in others {
+        other.wait_until_says(UP);
+        other.dunix(&["run", "--node", "n1", "--", "true"]);
+        other.end();
+    }
+    one.end();
+}
+
+#[test]
+#[ignore = "waits for time-outs: part of `cargo xtask test --full`"]
+fn all_who_wait_may_end_while_the_first_node_meets_them() {
+    let link = Link::new(3);
+    let keys = Keys::new("unmet", 3);
+    let [one, two, three] = [1, 2, 3].map(|node| up(&link, &keys, node));
+    one.end();
+    three.signal_daemon(Signal::STOP);
+    let one = start(&link, &keys, 1);
+    wait_until_logged(&link, "unmet", "peer is up");
+    desert(one, [two, three]);
+}
+
+#[test]
+#[ignore = "waits for time-outs: part of `cargo xtask test --full`"]
+fn all_who_wait_may_end_before_the_first_node_has_pids() {
+    let link = Link::new(2);
+    let keys = Keys::new("deserted", 2);
+    let [one, two] = [1, 2].map(|node| up(&link, &keys, node));
+    one.end();
+    let one = start_with_fault(&link, &keys, 1, "join.after:pause");
+    wait_until_logged(&link, "deserted", "at join.after");
+    desert(one, [two]);
 }
 
 /// Commits files and looks at them, through FIFOs as well, until `/srv/enough` is there; then all of it must be there and whole.

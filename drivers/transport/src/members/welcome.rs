@@ -57,7 +57,8 @@ impl Members {
             let place = self.core.linked().into_iter().find(|peer| peer.node == founder);
             return place.map(JoinAnswer::Founder).ok_or(JoinRefusal::NoFounder);
         }
-        if self.core.founder.rests() {
+        // A founder that comes back would take the next life of its host for one who has waited.
+        if self.core.founder.rests() || self.core.unmet.borrow().is_some() {
             return Err(JoinRefusal::NoFounder);
         }
         let ahead = clock_s.cast_signed().saturating_sub(unix_seconds().cast_signed());
