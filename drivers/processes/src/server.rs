@@ -2,7 +2,7 @@
 //!
 //! One thread, the keeper's socket and one epoll: a bell for the other threads, boot sockets of
 //! starting guests, and one seccomp listener for each tree of guests. Nothing here blocks: what has
-//! to wait is answered later, from a task or by the table.
+//! to wait is answered later, from a task or by the table. Calls are handled by [`crate::standby`], where the thread may change.
 //!
 //! A guest waits for its answer, so this thread is to run on the processor that the guest leaves: to wake another one takes longer than
 //! most answers. epoll(7) does not pass that wish of a listener on, poll(2) does; so the thread sleeps in the latter ([`Server::sleep`]).

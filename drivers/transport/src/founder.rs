@@ -218,7 +218,7 @@ impl Mesh {
         }
     }
 
-    /// Tells of each change of what the founder [knows](Mesh::known).
+    /// Tells of each peer that goes up or down, and at the founder of all else that it [knows](Mesh::known).
     #[must_use]
     pub fn news(&self) -> watch::Receiver<()> {
         self.core.news.subscribe()

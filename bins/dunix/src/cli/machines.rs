@@ -42,9 +42,9 @@ pub struct InitArgs {
 ///
 /// Runs until interrupted; the node's processes end with it. The first node, n1, serves the tree (a copy-on-write view of
 /// its machine's root) and lets the others in, at any time. A node that ended or was cut off comes back with
-/// the same file, without the programs that ran on it. When n1 is ended, the programs of the others wait for it, for half an hour
-/// at most; if it crashes or is cut off, they end. See dunix-drain(1). What was written in the fabric is kept on n1's machine, in
-/// /var/lib/dunix/NAME.files; remove that folder to begin anew.
+/// the same file, without the programs that ran on it. When n1 is ended, or its daemon crashes, the programs of the others wait
+/// for it, for half an hour at most; if its machine loses power or is cut off, they end. See dunix-drain(1). What was written in the
+/// fabric is kept on n1's machine, in /var/lib/dunix/NAME.files; remove that folder to begin anew.
 ///
 /// The nodes are either all on one link, where they find each other (--interface), or each reaches all others' machines
 /// at a TCP port, in both directions; then a node asks one that it knows for the others (--peer).
