@@ -74,9 +74,7 @@ pub fn run_daemon() -> ExitCode {
     match start() {
         Ok(End::Asked) => ExitCode::SUCCESS,
         Ok(End::CutOff) => {
-            tracing::error!(
-                "cut off from the node that serves the tree, or from another that goes on"
-            );
+            tracing::error!("cut off from the nodes that this one needs, or given up by them");
             ExitCode::from(EXIT_CUT_OFF)
         }
         Err(error) => {
