@@ -1,6 +1,6 @@
 # What walks of one process have led to, without the steps that do not matter. `python3 p.py CASE`
-import contextlib, ctypes, fcntl, mmap, os, select, signal, socket, subprocess, sys, termios
-from nodes import IS_FABRIC, away, move, next_node, outcome
+import contextlib, ctypes, fcntl, mmap, os, select, signal, socket, sys, termios
+from nodes import away, move, outcome, stays
 
 LIBC = ctypes.CDLL(None)
 
@@ -87,17 +87,12 @@ def sealed():
 
 def refused():
     """A move that is refused names what keeps the process."""
-    def keeps(fd, word):
-        if IS_FABRIC:
-            told = subprocess.run([os.environ["DUNIX"], "move", str(os.getpid()), next_node(os.getpid())], capture_output=True, text=True).stderr
-            word in told or print(word, "is not in", told)
-        os.close(fd)
-
     memory, folder = os.memfd_create("handled"), os.open(".", os.O_RDONLY)
-    fcntl.fcntl(folder, fcntl.F_SETOWN, os.getpid()), keeps(folder, "F_SETOWN")
+    fcntl.fcntl(folder, fcntl.F_SETOWN, os.getpid()), stays(b"F_SETOWN"), os.close(folder)
     os.ftruncate(memory, 6)
     with mmap.mmap(memory, 0):
-        keeps(os.open(f"/proc/self/fd/{memory}", os.O_PATH), "O_PATH"), move(), print("moved")
+        handle = os.open(f"/proc/self/fd/{memory}", os.O_PATH)
+        stays(b"O_PATH"), os.close(handle), move(), print("moved")
 
 
 def queued():
