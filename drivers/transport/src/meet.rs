@@ -11,11 +11,17 @@ use crate::{
     mesh::Core,
 };
 use dunix_wire::joining::{JoinAnswer, JoinQuestion, JoinRefusal, NodePlace};
-use std::{sync::Arc, time::Duration};
-use tokio::{sync::mpsc, task::JoinSet, time::sleep};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::{
+    sync::mpsc,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 /// How long all nodes may take to be linked with a newcomer.
 pub(crate) const LINKED_WITHIN: Duration = Duration::from_secs(30);
+/// How long the others' answers are waited for before the host is asked again. It may have given up a silent one, and waits for this node's word of that.
+const ROUND_MAX: Duration = Duration::from_millis(500);
 
 /// Has the host, and all whom it is linked with, link with this node; says through [`Core::unmet`] who is missing.
 pub(crate) async fn meet(
@@ -24,6 +30,7 @@ pub(crate) async fn meet(
     host: NodePlace,
     news: mpsc::Sender<News>,
 ) {
+    let (mut questions, mut asked) = (JoinSet::new(), BTreeSet::new());
     loop {
         let linked = ask_to_meet(&greeter, host).await;
         let missing: Vec<NodePlace> = {
@@ -38,16 +45,24 @@ pub(crate) async fn meet(
             return;
         }
         core.unmet.send_replace(Some(missing.clone()));
-        let mut asked = JoinSet::new();
-        for place in missing {
+        for place in missing.into_iter().filter(|place| asked.insert(place.node)) {
             let (node, endpoint) = (place.node, Some(endpoint_of(place)));
             if news.send(News::Heard(Heard { node, endpoint, asks: false })).await.is_err() {
                 return;
             }
             let greeter = greeter.clone();
-            asked.spawn(async move { ask_to_meet(&greeter, place).await });
+            questions.spawn(async move {
+                ask_to_meet(&greeter, place).await;
+                node
+            });
         }
-        while asked.join_next().await.is_some() {}
+        let answers = async {
+            while let Some(Ok(node)) = questions.join_next().await {
+                asked.remove(&node);
+            }
+        };
+        // Questions that are open stay so.
+        let _ = timeout(ROUND_MAX, answers).await;
         sleep(RETRY_INTERVAL).await;
     }
 }
