@@ -205,10 +205,10 @@ kill $children"#
     shows(lab, &format!("{here}\n{ELSEWHERE}"), "cold EPERM\nrelease EPERM\n")
 }
 
-/// `dunix run --local` holds for what env(1) starts without any variable.
+/// `dunix run --local` holds for what env(1) starts without any variable, in a child: the first process stays anyway.
 fn local_outlasts_the_environment(lab: &Lab) -> Verdict {
     let dunix = dunix_conformance::binary()?;
-    let script = format!("env -i /bin/sh -c '\"$0\" explain --json $$; :' {dunix:?}");
+    let script = format!("env -i /bin/sh -c '\"$0\" explain --json $$; :' {dunix:?}; :");
     let outcome = lab.script("--local", &script)?;
     if outcome.stdout.contains("DUNIX_PLACE=local keeps it") {
         Ok(())

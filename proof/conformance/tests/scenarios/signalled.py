@@ -107,6 +107,7 @@ def ordered():
             for value in range(first, first + 300):
                 libc.sigqueue(child, signal.SIGRTMIN, value)
                 if moving.poll() is None: time.sleep(0.001)
+        assert moving.returncode == (1 if IS_FABRIC else 0)
     os.write(doing, b'x'), print(os.wait()[1]), shared.close()
 
 
