@@ -14,7 +14,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("memory_runs_out_during_a_move", memory_runs_out_during_a_move),
     Scenario::new("users_have_so_many_processes", users_have_so_many_processes),
     Scenario::new("no_user_takes_all_processes", |_| greedy("processes")),
-    Scenario::long("no_user_takes_all_threads", |_| greedy("threads")),
+    Scenario::new("no_user_takes_all_threads", |_| greedy("threads")),
     Scenario::new("no_user_takes_all_pidfds", |_| greedy("pidfds")),
     Scenario::new("no_user_takes_all_connections", |_| greedy("connections")),
     Scenario::new("nothing_lingers_in_a_pidfd", |_| greedy("lingering")),
