@@ -14,7 +14,8 @@ use std::{
     time::Duration,
 };
 
-const POLL_PAUSE: Duration = Duration::from_millis(5);
+/// Between two looks at the flag.
+pub(crate) const POLL_PAUSE: Duration = Duration::from_millis(5);
 
 static INTERRUPTED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 

@@ -31,6 +31,11 @@ struct Figures {
 
 /// Runs the tests; `full` includes the long ones.
 pub(crate) fn run(full: bool) -> Result<()> {
+    run_beside(full, || {})
+}
+
+/// The same; `begin` is called when the first test runs, and cargo has given up its lock on what it has built.
+pub(crate) fn run_beside(full: bool, begin: impl FnOnce()) -> Result<()> {
     packages::ensure(&[MAKE, CC, IP, DIOD, SLIRP])?;
     packages::ensure(&[EXPECT, GDB, LSOF, SSH, SSHD, STRACE, SUDO, TMUX, TOP, VIM])?;
     if full {
@@ -58,7 +63,13 @@ pub(crate) fn run(full: bool) -> Result<()> {
         // The decoder meets every library of the machine.
         tests.env("DUNIX_TEST_ALL_TEXT", "1");
     }
-    let status = watched::run(&mut tests, silence, |line| figures.count(line))?;
+    let mut begin = Some(begin);
+    let status = watched::run(&mut tests, silence, |line| {
+        if let Some(begin) = begin.take() {
+            begin();
+        }
+        figures.count(line);
+    })?;
     let succeeded = status.success();
     if !succeeded && figures.failed == 0 {
         // A test program that died, or did not compile, printed no result.
