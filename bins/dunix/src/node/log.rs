@@ -8,7 +8,8 @@ use std::{
     os::fd::AsFd,
     sync::{Mutex, MutexGuard, PoisonError},
 };
-use tracing_subscriber::EnvFilter;
+use tracing::Level;
+use tracing_subscriber::{filter::Targets, prelude::*};
 
 /// With so many bytes the file begins anew, with what memory has of it.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -17,14 +18,20 @@ static TAIL: Mutex<Tail> = Mutex::new(Tail { bytes: VecDeque::new(), dropped: 0,
 
 /// Logs from now on what `DUNIX_LOG` asks for.
 pub(super) fn start() {
-    let filter = EnvFilter::try_from_env("DUNIX_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let asked = std::env::var("DUNIX_LOG").ok().map(|text| text.parse::<Targets>());
+    let filter = match &asked {
+        Some(Ok(filter)) => filter.clone(),
+        _ => Targets::new().with_default(Level::INFO),
+    };
+    let lines = tracing_subscriber::fmt::layer()
         .with_ansi(false)
         .with_writer(|| ToLog)
         // It would say so in the log, and panic when that fails too.
-        .log_internal_errors(false)
-        .init();
+        .log_internal_errors(false);
+    tracing_subscriber::registry().with(lines).with(filter).init();
+    if let Some(Err(error)) = asked {
+        tracing::warn!(%error, "DUNIX_LOG is ignored; it takes a level, or target=level with commas between");
+    }
 }
 
 /// Returns what is still kept of all that follows the log's first `offset` bytes.

@@ -17,6 +17,7 @@ use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tracing_subscriber::{filter::Targets, prelude::*};
 
 /// Longest that one command of a test may take.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -162,8 +163,10 @@ pub(crate) fn trace() {
         // The keepers see their sockets close and kill what still runs.
         std::process::exit(101);
     }));
-    let filter = tracing_subscriber::EnvFilter::from_default_env();
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
+    let filter: Targets =
+        std::env::var("RUST_LOG").unwrap_or("error".into()).parse().expect("RUST_LOG");
+    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    tracing_subscriber::registry().with(lines).with(filter).init();
 }
 
 /// A pipe: its read end, its write end.
