@@ -47,7 +47,7 @@ impl Core {
         }
     }
 
-    /// The link ends with its first lane.
+    /// The link ends with the first lane that is closed.
     fn cut(&self, peer: NodeId) {
         if let Ok(link) = self.link(peer) {
             link.outbox(Lane::Control).close();

@@ -57,15 +57,11 @@ pub(crate) enum LaneError {
 }
 
 impl LaneError {
-    /// Whether the peer's process is no more, though its machine is there.
-    pub(crate) fn is_death(&self) -> bool {
+    /// Whether the connection was reset: by the kernel of a process that has ended with bytes unread, or by anything on the way.
+    pub(crate) fn is_reset(&self) -> bool {
         use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset};
-        let is_reset = |kind| matches!(kind, BrokenPipe | ConnectionAborted | ConnectionReset);
-        match self {
-            LaneError::Ended => true,
-            LaneError::Socket(error) => is_reset(error.kind()),
-            _ => false,
-        }
+        let LaneError::Socket(error) = self else { return false };
+        matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset)
     }
 }
 
@@ -96,7 +92,7 @@ pub(crate) async fn run<S: Sink>(
     let writer: Weak<Shared<S>> = Arc::downgrade(&lane);
     outbox.set_writer(writer);
     let mut error = std::future::poll_fn(|cx| lane.lock().poll(cx)).await;
-    if matches!(error, LaneError::Socket(_)) && error.is_death() {
+    if error.is_reset() {
         // A write is refused before all is read that the peer has said, perhaps that its end is meant.
         let rest = std::future::poll_fn(|cx| lane.lock().poll_rest(cx));
         if let Ok(LaneError::Closed) = tokio::time::timeout(REST_WITHIN, rest).await {

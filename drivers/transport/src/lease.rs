@@ -73,11 +73,12 @@ impl HeldLease {
         self.vouched.notify_all();
     }
 
-    /// The link with the founder is lost. A node that is still starting may outlive that.
-    pub(crate) fn handle_loss(&self, founder: NodeId) {
+    /// Has it `hear` what became of the link with a peer, if that is the founder. A node that is still starting may outlive that.
+    pub(crate) fn tell(&self, core: &Core, peer: NodeId, hear: fn(&mut Lease, NodeId)) {
+        let is_founder = peer.member() == core.founder.node().member();
         let mut state = self.lock();
-        if state.holder.is_some() {
-            state.lease.handle_loss(founder);
+        if is_founder && state.holder.is_some() {
+            hear(&mut state.lease, peer);
         }
     }
 

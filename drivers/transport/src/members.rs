@@ -8,6 +8,7 @@
 //! Handlers are told by `events`; prompt ones by this task.
 //! ```
 
+mod ends;
 mod welcome;
 
 pub(crate) use welcome::unix_seconds;
@@ -17,7 +18,6 @@ use crate::{
     connect::{Asked, Caller, ConnectError, Greeter, LaneMade},
     discovery::{self, Ear, Heard, RETRY_INTERVAL},
     events::LinkEvent,
-    founder::Founder,
     lane::{self, LaneError},
     link::{Link, LinkSink},
     local::{self, Inboxes},
@@ -106,6 +106,7 @@ pub(crate) fn start(
         greeter,
         partial: BTreeMap::new(),
         ready: BTreeMap::new(),
+        resets: BTreeMap::new(),
         sender,
         events,
         untold: VecDeque::new(),
@@ -130,6 +131,8 @@ struct Members {
     partial: BTreeMap<(NodeId, u64), (Instant, Vec<LaneMade>)>,
     /// Links that the machine is being told of.
     ready: BTreeMap<(NodeId, u64), Made>,
+    /// How many lanes were reset, of links that still count.
+    resets: BTreeMap<NodeId, usize>,
     sender: mpsc::Sender<News>,
     events: mpsc::Sender<LinkEvent>,
     /// Events of the step that is being carried out.
@@ -228,34 +231,8 @@ impl Members {
                 tracing::warn!(peer = %node, address = %endpoint.address, "no link: {error}");
                 self.step(Input::DialFailed { node, endpoint });
             }
-            News::Ended { node, link, lane, error } => {
-                if !matches!(error, LaneError::Stopped) {
-                    tracing::warn!(peer = %node, ?lane, "connection lost: {error}");
-                }
-                if error.is_death() || matches!(error, LaneError::Closed) {
-                    let mut closed = self.core.closed.lock().expect("no panic under this lock");
-                    closed.insert(node.member(), node);
-                }
-                if error.is_death() || self.core.founder.rests() {
-                    self.look_for_founder(node, link);
-                }
-                self.step(Input::LinkDown { node, link });
-            }
+            News::Ended { node, link, lane, error } => self.handle_ended(node, link, lane, &error),
         }
-    }
-
-    /// A peer rests, or its process is no more. If it is the founder, it is waited for from before anybody hears of its end.
-    fn look_for_founder(&mut self, node: NodeId, id: u64) {
-        let founder = &self.core.founder;
-        let links = self.core.links.read().expect("no panic under this lock");
-        let link = links.get(&node).filter(|link| link.id == id);
-        let is_lost = self.core.config.admits && node == founder.node();
-        let Some(link) = link.filter(|_| is_lost) else { return };
-        founder.lose();
-        let last = Greeter::place_of(&link.peer);
-        drop(links);
-        let (core, greeter) = (self.core.clone(), self.greeter.clone());
-        self.tasks.spawn(Founder::look_for(core, greeter, last));
     }
 
     fn handle_accepted(&mut self, lane: LaneMade) {
@@ -353,9 +330,8 @@ impl Members {
         let Some(link) = link else { return };
         assert_eq!(link.id, id, "one link for each peer");
         link.close();
-        if node.member() == self.core.founder.node().member() {
-            self.core.lease.handle_loss(node);
-        }
+        self.resets.remove(&node);
+        self.core.lease.tell(&self.core, node, Lease::handle_loss);
         tracing::info!(peer = %node, "peer is down");
         self.tell_prompt(&PeerEvent::Down(node));
         drop(events);

@@ -66,3 +66,25 @@ async fn if_nobody_waits_the_fabric_begins_anew() {
     let one = Node::start_as(&segment.places[0], admitting(&ca, 1, Some(rested))).await;
     assert_eq!(one.mesh.node(), NodeId(1));
 }
+
+/// Of all connections, which looks like a crash to both, or of one. Needs `CONFIG_INET_DIAG_DESTROY`.
+#[tokio::test]
+#[ignore = "waits for time-outs: part of `cargo xtask test --full`"]
+async fn after_a_reset_the_lease_is_over_before_the_founder_gives_a_node_up() {
+    for (which, waits) in
+        [("", true), ("dport = :$(ss -Htn state established | sed 's/.*://;q')", false)]
+    {
+        let segment = Segment::new(2);
+        let ca = keys::make_ca(FABRIC).expect("keys");
+        let mut one = Node::start_as(&segment.places[0], admitting(&ca, 1, None)).await;
+        let mut two = Node::start_as(&segment.places[1], admitting(&ca, 2, None)).await;
+        one.until_up(2).await;
+        two.until_up(1).await;
+        two.mesh.set_lease_holder(Box::new(|_| {}));
+        segment.places[1].sh(&format!("ss -Ktn state established {which} > /dev/null"));
+        one.until_down(2).await;
+        assert!(!two.mesh.await_lease(Duration::ZERO), "its locks are given away");
+        two.until_down(1).await;
+        assert_eq!(two.mesh.founder_rests(), waits);
+    }
+}

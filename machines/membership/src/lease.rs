@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! calm, and in time ----------------> renewed by the node's own word, for TERM
-//! an alarm, or it was held up ------> the founder is asked ----it answers----> renewed from the question on, for VOUCHED
+//! an alarm, a reset, or held up ----> the founder is asked ----it answers----> renewed from the question on, for VOUCHED
 //!                                                          `---it does not---> the lease runs out
 //! ```
 //! A death is told when every survivor has found the node silent for [`KeepAlive::SILENCE_MAX`]. Nobody asks the founder while all is calm, so
@@ -17,7 +17,7 @@ use dunix_ids::NodeId;
 pub enum Standing {
     /// It is the founder: there is nobody to ask.
     Sovereign,
-    /// The founder is away and comes back. So it seems, too, to a node that was given up and finds its connections reset.
+    /// The founder is away and comes back.
     Waiting,
     /// No answer is late, here or anywhere that it has heard of.
     Calm,
@@ -39,6 +39,8 @@ pub struct Lease {
     until: Duration,
     /// The last life of the founder with which a link was lost.
     lost: Option<NodeId>,
+    /// A life of the founder that may have given the node up, and may as well have crashed.
+    doubted: Option<NodeId>,
 }
 
 impl Lease {
@@ -54,7 +56,7 @@ impl Lease {
     /// That of a node that has just started.
     #[must_use]
     pub fn new(now: Duration) -> Lease {
-        Lease { until: now + Self::TERM, lost: None }
+        Lease { until: now + Self::TERM, lost: None, doubted: None }
     }
 
     /// Returns when it runs out, or has.
@@ -67,6 +69,7 @@ impl Lease {
     pub fn renew(&mut self, now: Duration, standing: Standing) -> Renewal {
         let is_in_time = now + Self::TERM <= self.until + Self::INTERVAL + Self::LATE;
         match standing {
+            _ if self.doubted.is_some() => Renewal::Ask,
             Standing::Calm if !is_in_time => Renewal::Ask,
             Standing::Waiting if self.until <= now => Renewal::Ask,
             Standing::Alarmed => Renewal::Ask,
@@ -81,12 +84,24 @@ impl Lease {
     pub fn handle_answer(&mut self, founder: NodeId, asked: Duration) {
         if Some(founder) > self.lost {
             self.until = self.until.max(asked + Self::VOUCHED);
+            self.doubted = None;
         }
     }
 
     /// The link with the founder is lost. If that lives it has given the node up, and links again only to say so: its answers count no more.
     pub fn handle_loss(&mut self, founder: NodeId) {
         self.lost = self.lost.max(Some(founder));
+    }
+
+    /// A connection with the founder was reset, which anything on the way can do: the node's own word counts no more either.
+    pub fn handle_reset(&mut self, founder: NodeId) {
+        self.handle_loss(founder);
+        self.doubted = self.doubted.or(Some(founder));
+    }
+
+    /// The founder or its kernel has closed a connection in order, which explains why others were reset.
+    pub fn handle_close(&mut self, founder: NodeId) {
+        self.doubted = self.doubted.filter(|doubted| *doubted != founder);
     }
 }
 
@@ -151,6 +166,28 @@ mod tests {
         assert_eq!(lease.until(), at(3));
         lease.handle_answer(NodeId::of_life(1, 1).unwrap(), at(60));
         assert_eq!(lease.until(), at(65));
+    }
+
+    #[test]
+    fn after_a_reset_the_own_word_is_void_until_a_later_life_answers() {
+        let [second, third] = [1, 2].map(|life| NodeId::of_life(1, life).unwrap());
+        let mut lease = Lease::new(at(0));
+        lease.handle_reset(FOUNDER);
+        lease.handle_answer(FOUNDER, at(1));
+        assert_eq!(lease.renew(at(1), Calm), Ask);
+        lease.handle_reset(second);
+        lease.handle_close(second);
+        assert_eq!((lease.renew(at(2), Waiting), lease.until()), (Ask, at(3)));
+        lease.handle_answer(third, at(60));
+        assert_eq!(lease.renew(at(61), Calm), Granted);
+    }
+
+    #[test]
+    fn a_crash_may_reset_some_connections() {
+        let mut lease = Lease::new(at(0));
+        lease.handle_reset(FOUNDER);
+        lease.handle_close(FOUNDER);
+        assert_eq!((lease.renew(at(1), Waiting), lease.until()), (Granted, at(4)));
     }
 
     #[test]

@@ -1,0 +1,64 @@
+//! What the end of a lane means for its link.
+//!
+//! A link ends with its first lane. But a reset does not say that the peer's programs have ended, so between the founder and a node it counts as
+//! silence: the node's lease runs out before the founder gives away what it had. Mostly another lane says more at once.
+
+use super::{Members, News};
+use crate::{connect::Greeter, founder::Founder, lane::LaneError, link::Link};
+use dunix_ids::NodeId;
+use dunix_membership::{Input, KeepAlive, Lease};
+use dunix_wire::frame::Lane;
+
+impl Members {
+    pub(super) fn handle_ended(&mut self, node: NodeId, id: u64, lane: Lane, error: &LaneError) {
+        if !matches!(error, LaneError::Stopped) {
+            tracing::warn!(peer = %node, ?lane, "connection lost: {error}");
+        }
+        let is_closed = matches!(error, LaneError::Closed | LaneError::Ended);
+        if is_closed || error.is_reset() {
+            let mut closed = self.core.closed.lock().expect("no panic under this lock");
+            closed.insert(node.member(), node);
+        }
+        if self.core.config.admits
+            && let Some(link) = self.core.link(node).ok().filter(|link| link.id == id)
+        {
+            if is_closed {
+                self.core.lease.tell(&self.core, node, Lease::handle_close);
+            } else if error.is_reset() && self.bear_reset(node, id, lane) {
+                return;
+            }
+            let may_have_crashed = error.is_reset() || matches!(error, LaneError::Ended);
+            if node == self.core.founder.node() && (may_have_crashed || self.core.founder.rests()) {
+                self.look_for_founder(&link);
+            }
+        }
+        self.step(Input::LinkDown { node, link: id });
+    }
+
+    /// Returns whether the link counts on, for [`KeepAlive::SILENCE_MAX`] at most.
+    fn bear_reset(&mut self, node: NodeId, link: u64, lane: Lane) -> bool {
+        self.core.lease.tell(&self.core, node, Lease::handle_reset);
+        let resets = self.resets.entry(node).or_default();
+        *resets += 1;
+        let founder = self.core.founder.node();
+        // A goodbye on a lane that is left would have the founder give this node up at once.
+        let is_borne = founder == self.core.config.node
+            || (node.member() == founder.member() && *resets < Lane::ALL.len());
+        if is_borne {
+            let sender = self.sender.clone();
+            self.tasks.spawn(async move {
+                tokio::time::sleep(KeepAlive::SILENCE_MAX).await;
+                let error = LaneError::Stopped;
+                let _ = sender.send(News::Ended { node, link, lane, error }).await;
+            });
+        }
+        is_borne
+    }
+
+    /// The founder is waited for from before anybody hears of its end.
+    fn look_for_founder(&mut self, link: &Link) {
+        self.core.founder.lose();
+        let (core, greeter) = (self.core.clone(), self.greeter.clone());
+        self.tasks.spawn(Founder::look_for(core, greeter, Greeter::place_of(&link.peer)));
+    }
+}
