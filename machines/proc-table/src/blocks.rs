@@ -413,7 +413,9 @@ impl ProcTable {
     pub(crate) fn succeed_coordinator(&mut self, dead: NodeId, before: Option<NodeId>) {
         let me = self.config.node;
         if self.coordinator() == Some(me) {
-            if self.blocks.grant_next.is_none() {
+            // A founder that is back and was granted nothing does not know how far the others have got.
+            let may_grant = self.is_ready() || me.member() != self.config.founder.member();
+            if self.blocks.grant_next.is_none() && may_grant {
                 let first = self.blocks.greatest_known() + 1 + limits::TAKEOVER_GAP;
                 self.blocks.grant_next = Some(first);
             }

@@ -126,3 +126,13 @@ fn a_table_that_begins_hears_of_what_is_unsettled_and_of_few_old_deaths() {
     assert_eq!(named.len(), 1 + limits::OLD_DEATHS_MAX);
     assert_eq!((named.first(), named.last()), (Some(&2), Some(&199)));
 }
+
+#[test]
+fn a_founder_that_is_deserted_before_it_has_a_block_grants_none() {
+    let mut table = table_of(NodeId(RETURNED), RETURNED, [RETURNED, 2, 3].map(NodeId));
+    for waiter in [2, 3].map(NodeId) {
+        table.handle_node_down(NOW, waiter);
+    }
+    table.handle_timeout(limits::SETTLE_WAIT);
+    assert!(!table.is_ready(), "the others may have had its PIDs");
+}
