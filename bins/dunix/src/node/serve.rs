@@ -150,11 +150,8 @@ async fn serve_node(start: Start) -> Result<End> {
     let known = store.clone().and_then(rest::take);
     let rested = known.as_ref().map(|known| known.mesh.clone());
     let mesh = match join_mesh(&config, machine.clone(), rested).await {
-        // Without a word, so that those who are left wait for its next life.
-        Err(error)
-            if known.is_some()
-                && matches!(error.downcast_ref::<MeshError>(), Some(MeshError::Unmet(_))) =>
-        {
+        // Without a word, so that those who are left wait for a founder's next life.
+        Err(error) if matches!(error.downcast_ref::<MeshError>(), Some(MeshError::Unmet(_))) => {
             tracing::error!("{error}");
             return Ok(End::CutOff);
         }

@@ -10,6 +10,7 @@ mod outside;
 mod pids;
 mod rehoming;
 mod rig;
+mod unmet;
 mod volumes;
 
 use rig::{DUNIX, Keys, Link, Machine, Routes};
