@@ -148,7 +148,7 @@ impl Search {
                     Ok((other, Err(error))) => may_appear |= is_unreachable(other, &error),
                 }
             }
-            if !may_appear || again > give_up {
+            if !may_appear || again.max(Instant::now()) >= give_up {
                 return None;
             }
             sleep_until(again).await;
