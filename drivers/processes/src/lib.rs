@@ -131,6 +131,9 @@ impl Processes {
             for peer in mesh.peers() {
                 node.tell(peer.node, &ProcessesMessage::TableBegun);
             }
+            for unmet in mesh.unmet() {
+                node.with(|state, now| state.table.handle_node_down(now, unmet));
+            }
             node.runtime.spawn(balance::run(Arc::downgrade(&node)));
             node.runtime.spawn(cpu_limit::run(Arc::downgrade(&node)));
         }

@@ -46,7 +46,7 @@ pub struct Mesh {
 impl Mesh {
     /// Opens the sockets and begins to look for peers, in the calling thread's network namespace.
     /// Handlers run on the calling tokio runtime. Where nodes are admitted, this returns once the node is, and is linked
-    /// with all others.
+    /// with all others; a founder that comes back may leave some [unmet](Mesh::unmet).
     ///
     /// # Errors
     /// [`MeshError::Host`]: the keys do not fit the node, or the interface cannot be used.
@@ -65,6 +65,20 @@ impl Mesh {
                 Err(error)
             }
         }
+    }
+
+    /// Returns those who have waited for the founder, which this node is, and have got no link with it. It has to give them up.
+    #[must_use]
+    pub fn unmet(&self) -> Vec<NodeId> {
+        self.core.unmet_nodes()
+    }
+
+    /// Waits until nobody is [unmet](Mesh::unmet).
+    ///
+    /// # Errors
+    /// [`MeshError::Unmet`]: one of them stays.
+    pub async fn all_met(&self) -> Result<(), MeshError> {
+        all_met(&self.core).await
     }
 
     /// Leaves the mesh: peers see this node go down at once, handlers hear nothing any more. A peer that does not answer is waited for a second.
@@ -274,7 +288,13 @@ async fn start_on(own: &Handle, mut config: MeshConfig) -> Result<Arc<Core>, Mes
     *core.task.lock().expect("no panic under this lock") = Some(task);
     tokio::select! {
         biased;
-        met = all_met(&core) => met?,
+        met = all_met(&core) => {
+            // The host, while it answers, passes on the founder's word that the others are dead.
+            let has_host = host.is_some_and(|host| !core.unmet_nodes().contains(&host.node));
+            if !has_host || core.founder.node() != core.config.node {
+                met?;
+            }
+        }
         host = host_gone(&core, host) => {
             return Err(MeshError::Unmet(format!("{host}, which has waited for this node, is gone")));
         }
@@ -384,6 +404,10 @@ fn own_runtime() -> Result<Runtime, MeshError> {
 }
 
 impl Core {
+    fn unmet_nodes(&self) -> Vec<NodeId> {
+        self.unmet.borrow().iter().flatten().map(|place| place.node).collect()
+    }
+
     fn has_closed(&self, node: NodeId) -> bool {
         self.closed.lock().expect("no panic under this lock").get(&node.member()) == Some(&node)
     }

@@ -204,6 +204,11 @@ async fn serve_node(start: Start) -> Result<End> {
             tracing::error!(%error, "the keeper does not learn that the lease is renewed");
         }
     }));
+    // The table has given up whom a founder could not meet: what they have is theirs until they are gone.
+    if let Err(error) = mesh.all_met().await {
+        tracing::error!("{error}");
+        return Ok(End::CutOff);
+    }
     if let Some(numbers) = numbers {
         tokio::spawn(numbers.tend(processes.clone()));
     }

@@ -31,3 +31,20 @@ fn a_newcomer_starts_again() {
     three.dunix(&["run", "--node", "n2", "--", "true"]);
     [three, two, one].into_iter().for_each(Machine::end);
 }
+
+#[test]
+#[ignore = "waits for time-outs: part of `cargo xtask test --full`"]
+fn the_first_node_gives_up_who_waits_out_of_its_reach() {
+    let routes = Routes::new(3);
+    let keys = Keys::new("unmet-first", 3);
+    let [one, two, mut three] = [1, 2, 3].map(|node| start(&routes, &keys, node, UP));
+    two.dunix(&["run", "--local", "--", "sh", "-c", "echo kept > /dev/shm/note"]);
+    one.end();
+    blackhole(&routes, "add", "10.0.0.2");
+    let one = start(&routes, &keys, 1, UP);
+    three.wait_until_says("was cut off");
+    assert_eq!(one.dunix(&["run", "--local", "--", "cat", "/dev/shm/note"]), "kept\n");
+    blackhole(&routes, "delete", "10.0.0.2");
+    three.wait_until_says(UP);
+    [three, two, one].into_iter().for_each(Machine::end);
+}
