@@ -31,7 +31,7 @@ impl ProcTable {
                 self.tell_it_is_dead(node);
             }
             if is_new {
-                self.tell_of_dead(node);
+                self.tell_of_dead(node, NodeId(0));
             }
             if is_new && self.coordinator() == Some(node) {
                 self.ask_coordinator_now();
@@ -46,7 +46,9 @@ impl ProcTable {
         if self.peers.is_dead(node) {
             self.tell_it_is_dead(node);
         } else if self.peers.is_peer_live(node) && !self.is_fenced {
-            self.tell_of_dead(node);
+            let mut dead = self.peers.by_node.keys().copied().filter(|it| self.peers.is_dead(*it));
+            let unnamed = dead.nth_back(limits::OLD_DEATHS_MAX).unwrap_or(NodeId(0));
+            self.tell_of_dead(node, unnamed);
         }
     }
 
@@ -58,10 +60,8 @@ impl ProcTable {
 
     /// Names the dead to a peer that was not there when they died. What comes to it may still name them, as the place of a lost
     /// child; and whoever names one to it first, it waits for the word of all others.
-    /// Of the buried it names [`limits::OLD_DEATHS_MAX`] at most.
-    fn tell_of_dead(&mut self, newcomer: NodeId) {
-        let mut dead = self.peers.by_node.keys().copied().filter(|it| self.peers.is_dead(*it));
-        let above = dead.nth_back(limits::OLD_DEATHS_MAX).unwrap_or(NodeId(0));
+    /// Of the buried it names those with numbers `above` that.
+    fn tell_of_dead(&mut self, newcomer: NodeId, above: NodeId) {
         let blocks: Vec<u32> = self.blocks.leased().collect();
         let known = self.peers.by_node.keys().copied();
         let known = known.filter(|node| *node > above || self.peers.is_settling(*node));

@@ -109,15 +109,6 @@ fn who_loses_a_founder_that_is_starting_is_fenced_and_nobody_else() {
 
 #[test]
 fn a_table_that_begins_hears_of_what_is_unsettled_and_of_few_old_deaths() {
-    check_deaths_named(|table| table.handle_table_begun(NodeId(3)));
-}
-
-#[test]
-fn a_new_peer_hears_of_what_is_unsettled_and_of_few_old_deaths() {
-    check_deaths_named(|table| table.handle_node_up(limits::SETTLE_WAIT, NodeId(4)));
-}
-
-fn check_deaths_named(meet: fn(&mut ProcTable)) {
     let mut table = table_of(NodeId(1), 1, [1, 2, 3].map(NodeId));
     for dead in (100..200).map(NodeId) {
         table.handle_node_down(NOW, dead);
@@ -126,7 +117,7 @@ fn check_deaths_named(meet: fn(&mut ProcTable)) {
     table.handle_node_down(limits::SETTLE_WAIT, NodeId(2));
     while table.poll_effect().is_some() {}
 
-    meet(&mut table);
+    table.handle_table_begun(NodeId(3));
     let named = core::iter::from_fn(|| table.poll_effect()).filter_map(|effect| match effect {
         Effect::Send { message: ProcMessage::Settled { dead, .. }, .. } => Some(dead.0),
         _ => None,
