@@ -291,7 +291,8 @@ impl Mesh {
     }
 
     async fn say_that_it_rests(&self) {
-        let links = self.core.all_links();
+        let mut links = self.core.all_links();
+        links.retain(|link| !link.is_reset());
         let heard = &self.core.founder.heard;
         heard.send_replace(0);
         for (link, lane) in links.iter().flat_map(|link| Lane::ALL.map(|lane| (link, lane))) {

@@ -24,7 +24,10 @@ use dunix_wire::{
 };
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, RwLock, Weak},
+    sync::{
+        Arc, Mutex, RwLock, Weak,
+        atomic::{AtomicUsize, Ordering},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -54,6 +57,8 @@ pub(crate) struct Link {
     calls: Mutex<Calls>,
     /// Held for reading while a prompt handler runs; `false` once the link is closed.
     open: RwLock<bool>,
+    /// How many lanes were reset.
+    resets: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -69,8 +74,29 @@ impl Link {
         let for_streams = outboxes[Lane::Streams as usize].clone();
         let streams = StreamTable::new(peer.node, dialled, for_streams, counters.clone());
         let (calls, open) = (Mutex::default(), RwLock::new(true));
-        let (inboxes, distance) = Default::default();
-        Arc::new(Link { id, peer, counters, streams, distance, outboxes, inboxes, calls, open })
+        let (inboxes, distance, resets) = Default::default();
+        Arc::new(Link {
+            id,
+            peer,
+            counters,
+            streams,
+            distance,
+            outboxes,
+            inboxes,
+            calls,
+            open,
+            resets,
+        })
+    }
+
+    /// A lane was reset; returns how many were.
+    pub(crate) fn count_reset(&self) -> usize {
+        self.resets.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Whether a lane was reset: the link only waits for its end.
+    pub(crate) fn is_reset(&self) -> bool {
+        self.resets.load(Ordering::Relaxed) > 0
     }
 
     pub(crate) fn inboxes(&self) -> &[Arc<Inbox>; 2] {

@@ -106,7 +106,6 @@ pub(crate) fn start(
         greeter,
         partial: BTreeMap::new(),
         ready: BTreeMap::new(),
-        resets: BTreeMap::new(),
         sender,
         events,
         untold: VecDeque::new(),
@@ -131,8 +130,6 @@ struct Members {
     partial: BTreeMap<(NodeId, u64), (Instant, Vec<LaneMade>)>,
     /// Links that the machine is being told of.
     ready: BTreeMap<(NodeId, u64), Made>,
-    /// How many lanes were reset, of links that still count.
-    resets: BTreeMap<NodeId, usize>,
     sender: mpsc::Sender<News>,
     events: mpsc::Sender<LinkEvent>,
     /// Events of the step that is being carried out.
@@ -330,7 +327,6 @@ impl Members {
         let Some(link) = link else { return };
         assert_eq!(link.id, id, "one link for each peer");
         link.close();
-        self.resets.remove(&node);
         self.core.lease.tell(&self.core, node, Lease::handle_loss);
         tracing::info!(peer = %node, "peer is down");
         self.tell_prompt(&PeerEvent::Down(node));

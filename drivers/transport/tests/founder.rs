@@ -3,22 +3,34 @@
 mod support;
 
 use dunix_ids::NodeId;
+use dunix_membership::{KeepAlive, Lease};
 use dunix_transport::{MeshConfig, Rested, keys};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use support::{FABRIC, Node, PATIENCE, Seen, Segment, TOPIC, config};
 
 fn admitting(ca: &keys::Ca, node: u32, rested: Option<Rested>) -> MeshConfig {
     MeshConfig { admits: true, rested, ..config(ca, node) }
 }
 
-#[tokio::test]
-async fn what_is_asked_while_it_rests_is_answered_by_its_next_life() {
+/// The founder and another node; a third place is free.
+async fn linked() -> (Segment, keys::Ca, Node, Node) {
     let segment = Segment::new(3);
     let ca = keys::make_ca(FABRIC).expect("keys");
     let mut one = Node::start_as(&segment.places[0], admitting(&ca, 1, None)).await;
     let mut two = Node::start_as(&segment.places[1], admitting(&ca, 2, None)).await;
     one.until_up(2).await;
     two.until_up(1).await;
+    (segment, ca, one, two)
+}
+
+/// Resets the second node's connections that a filter of ss(8) names. Needs `CONFIG_INET_DIAG_DESTROY`.
+fn reset(segment: &Segment, which: &str) {
+    segment.places[1].sh(&format!("ss -Ktn state established {which} > /dev/null"));
+}
+
+#[tokio::test]
+async fn what_is_asked_while_it_rests_is_answered_by_its_next_life() {
+    let (segment, ca, one, mut two) = linked().await;
     assert_eq!((two.mesh.founder(), two.mesh.founder_rests()), (NodeId(1), false));
 
     let rested = one.mesh.rest().await;
@@ -67,24 +79,45 @@ async fn if_nobody_waits_the_fabric_begins_anew() {
     assert_eq!(one.mesh.node(), NodeId(1));
 }
 
-/// Of all connections, which looks like a crash to both, or of one. Needs `CONFIG_INET_DIAG_DESTROY`.
+/// Of all connections, which looks like a crash to both, or of one.
 #[tokio::test]
 #[ignore = "waits for time-outs: part of `cargo xtask test --full`"]
 async fn after_a_reset_the_lease_is_over_before_the_founder_gives_a_node_up() {
     for (which, waits) in
         [("", true), ("dport = :$(ss -Htn state established | sed 's/.*://;q')", false)]
     {
-        let segment = Segment::new(2);
-        let ca = keys::make_ca(FABRIC).expect("keys");
-        let mut one = Node::start_as(&segment.places[0], admitting(&ca, 1, None)).await;
-        let mut two = Node::start_as(&segment.places[1], admitting(&ca, 2, None)).await;
-        one.until_up(2).await;
-        two.until_up(1).await;
+        let (segment, _ca, mut one, mut two) = linked().await;
         two.mesh.set_lease_holder(Box::new(|_| {}));
-        segment.places[1].sh(&format!("ss -Ktn state established {which} > /dev/null"));
+        reset(&segment, which);
         one.until_down(2).await;
         assert!(!two.mesh.await_lease(Duration::ZERO), "its locks are given away");
         two.until_down(1).await;
         assert_eq!(two.mesh.founder_rests(), waits);
     }
+}
+
+#[tokio::test]
+#[ignore = "waits for time-outs: part of `cargo xtask test --full`"]
+async fn resets_by_a_founder_that_rests_cost_no_lease() {
+    let (segment, _ca, one, mut two) = linked().await;
+    two.mesh.set_lease_holder(Box::new(|_| {}));
+    one.mesh.rest().await;
+    reset(&segment, "");
+    drop(one);
+    two.until_down(1).await;
+    tokio::time::sleep(Lease::VOUCHED).await;
+    assert!(two.mesh.await_lease(Duration::ZERO));
+}
+
+#[tokio::test]
+async fn a_rest_does_not_wait_for_who_has_ended_with_resets() {
+    let (segment, _ca, one, two) = linked().await;
+    reset(&segment, "");
+    drop(two);
+    let begun = Instant::now();
+    while !one.mesh.has_closed(NodeId(2)) {
+        assert!(begun.elapsed() < PATIENCE, "it never notices");
+        tokio::task::yield_now().await;
+    }
+    tokio::time::timeout(KeepAlive::SILENCE_MAX, one.mesh.rest()).await.expect("in time");
 }

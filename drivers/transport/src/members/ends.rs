@@ -22,13 +22,15 @@ impl Members {
         if self.core.config.admits
             && let Some(link) = self.core.link(node).ok().filter(|link| link.id == id)
         {
+            let is_founder = node == self.core.founder.node();
+            let rests = is_founder && self.core.founder.rests();
             if is_closed {
                 self.core.lease.tell(&self.core, node, Lease::handle_close);
-            } else if error.is_reset() && self.bear_reset(node, id, lane) {
+            } else if error.is_reset() && !rests && self.bear_reset(&link, lane) {
                 return;
             }
             let may_have_crashed = error.is_reset() || matches!(error, LaneError::Ended);
-            if node == self.core.founder.node() && (may_have_crashed || self.core.founder.rests()) {
+            if rests || (is_founder && may_have_crashed) {
                 self.look_for_founder(&link);
             }
         }
@@ -36,14 +38,13 @@ impl Members {
     }
 
     /// Returns whether the link counts on, for [`KeepAlive::SILENCE_MAX`] at most.
-    fn bear_reset(&mut self, node: NodeId, link: u64, lane: Lane) -> bool {
+    fn bear_reset(&mut self, link: &Link, lane: Lane) -> bool {
+        let (node, resets, link) = (link.peer.node, link.count_reset(), link.id);
         self.core.lease.tell(&self.core, node, Lease::handle_reset);
-        let resets = self.resets.entry(node).or_default();
-        *resets += 1;
         let founder = self.core.founder.node();
         // A goodbye on a lane that is left would have the founder give this node up at once.
         let is_borne = founder == self.core.config.node
-            || (node.member() == founder.member() && *resets < Lane::ALL.len());
+            || (node.member() == founder.member() && resets < Lane::ALL.len());
         if is_borne {
             let sender = self.sender.clone();
             self.tasks.spawn(async move {
