@@ -121,3 +121,17 @@ async fn a_rest_does_not_wait_for_who_has_ended_with_resets() {
     }
     tokio::time::timeout(KeepAlive::SILENCE_MAX, one.mesh.rest()).await.expect("in time");
 }
+
+#[tokio::test]
+async fn who_has_ended_with_resets_comes_back_at_once() {
+    let (segment, ca, mut one, two) = linked().await;
+    let begun = Instant::now();
+    reset(&segment, "");
+    drop(two);
+    let (_two, took) =
+        tokio::join!(Node::start_as(&segment.places[2], admitting(&ca, 2, None)), async {
+            one.until_down(2).await;
+            begun.elapsed()
+        });
+    assert!(took < KeepAlive::SILENCE_MAX, "only after {took:?}");
+}

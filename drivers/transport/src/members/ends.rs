@@ -56,6 +56,19 @@ impl Members {
         is_borne
     }
 
+    /// A member's next life is there: a link with a `former` one that was reset need not count any longer.
+    pub(super) fn end_reset_links(&mut self, former: impl Fn(NodeId) -> bool) {
+        for link in self.core.all_links() {
+            let node = link.peer.node;
+            if link.is_reset() && former(node) {
+                if node == self.core.founder.node() {
+                    self.look_for_founder(&link);
+                }
+                self.step(Input::LinkDown { node, link: link.id });
+            }
+        }
+    }
+
     /// The founder is waited for from before anybody hears of its end.
     fn look_for_founder(&mut self, link: &Link) {
         self.core.founder.lose();
