@@ -70,7 +70,8 @@ impl Mesh {
     /// Returns those who have waited for the founder, which this node is, and have got no link with it. It has to give them up.
     #[must_use]
     pub fn unmet(&self) -> Vec<NodeId> {
-        self.core.unmet_nodes()
+        // The host is among them whenever one question to it has failed.
+        self.core.unmet_nodes().into_iter().filter(|node| !self.is_up(*node)).collect()
     }
 
     /// Waits until nobody is [unmet](Mesh::unmet).
