@@ -13,6 +13,7 @@ pub mod doorbell;
 pub mod layout;
 pub mod moving;
 pub mod proc_text;
+pub mod program_copy;
 pub mod renumbering;
 pub mod script;
 pub mod settings;

@@ -190,6 +190,10 @@ pub enum ProcessesCall {
     /// One process of the sender has this object, which has arrived there so many `times`, and would rather have a relay than make calls.
     /// Answered `ToRelay`.
     Relay { object: u64, times: u32 },
+    /// The sender finds the program of this process, which moves there, by no name. Answered `Program`.
+    DescribeProgram(Pid),
+    /// Some bytes of that, if it is still this [file](resident::ProgramImage::file). Answered `ProgramPart`.
+    ReadProgram { pid: Pid, file: [u64; 2], offset: u64 },
 }
 
 /// The node that keeps what has a name.
@@ -313,4 +317,8 @@ pub enum ProcessesAnswer {
     Successors(Vec<rehoming::Successor>),
     /// A further object of the same end, which is kept for the asker's relay; `None`: he is to go on with calls.
     ToRelay(Option<(u64, Box<relay::EndImage>)>),
+    /// `None`: the answerer has none that the process may read.
+    Program(Option<Box<resident::ProgramImage>>),
+    /// Empty: it cannot be read.
+    ProgramPart(#[serde(with = "serde_bytes")] Vec<u8>),
 }

@@ -67,13 +67,21 @@ impl Arena {
     }
 }
 
-fn executable(program: &[u8]) -> Result<OwnedFd> {
+/// An empty file in memory that may be executed and sealed.
+///
+/// # Errors
+/// Those of memfd_create(2).
+pub fn executable_memory(name: &[u8]) -> Result<OwnedFd> {
     let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
-    let fd = match memfd_create("shim", flags | MemfdFlags::EXEC) {
+    match memfd_create(name, flags | MemfdFlags::EXEC) {
         // Before Linux 6.3 all are.
-        Err(Errno::INVAL) => memfd_create("shim", flags),
+        Err(Errno::INVAL) => memfd_create(name, flags),
         made => made,
-    }?;
+    }
+}
+
+fn executable(program: &[u8]) -> Result<OwnedFd> {
+    let fd = executable_memory(b"shim")?;
     if program.len() as u64 > ARENA_AT {
         return Err(Errno::FBIG);
     }

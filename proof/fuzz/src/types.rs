@@ -58,7 +58,7 @@ decodable! {
     wire::processes::relay: { StreamOpening StreamHeader Follows Redirection Turn Direction BorneKind BorneMessage Stage Settled EndImage }
     wire::processes::resident: {
         ResidentImage DraftImage DraftPages HeldLock KernelPages Identity Rights MemoryLayout Mapping Backing MemoryObject Copied PrecopyHeader SliceHeader MemoryKind MemoryFile MemorySegment
-        MappedFile PipeImage PipeRelay PairImage SocketImage ConnectionImage FileImage Common
+        MappedFile ProgramImage PipeImage PipeRelay PairImage SocketImage ConnectionImage FileImage Common
         RangePolicy ThreadImage SignalImage Timers Running PosixTimer
     }
     wire::processes::table: {

@@ -278,6 +278,20 @@ pub struct MappedFile {
     pub inode: Option<u64>,
 }
 
+/// A program that is to be copied.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ProgramImage {
+    /// Its `st_dev` and `st_ino` at the node that has it.
+    pub file: [u64; 2],
+    /// Its `st_ctim`: the number may have been another file's.
+    pub changed: (i64, u64),
+    /// The text of `/proc/PID/exe`.
+    pub link: Vec<u8>,
+    pub bytes: u64,
+    /// User and group, as guests number them, and mode.
+    pub access: [u32; 3],
+}
+
 impl Backing {
     /// The file that it shows, if it is one of the tree.
     #[must_use]

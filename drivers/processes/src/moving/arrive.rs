@@ -412,6 +412,10 @@ impl Maker {
             map = ?(mapped - spawned), identity = ?(identified - mapped),
             pages = ?(filled - mapped), threads = ?filled.elapsed(), "a process is prepared"
         );
+        let exe = match exe.await {
+            None if from != node.id => node.copy_program(from, pid).await,
+            exe => exe,
+        };
         let exe_path = image.exe_path.clone();
         let wish = PlaceWish::of_flags(image.place).unwrap_or_default();
         Ok(Arrival {
@@ -420,7 +424,7 @@ impl Maker {
             pid,
             members,
             exe_path,
-            exe: exe.await,
+            exe,
             wish,
             settled: Settled::arrived(image.moves, image.is_pinned),
             ipc: IpcUse::of_segments(&image.segments),

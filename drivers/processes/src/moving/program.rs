@@ -1,6 +1,6 @@
 //! The program of a process (`/proc/PID/exe`, proc(5)). Its node keeps it open, since it may lose its name; so does the next one.
 //!
-//! Refuses: what has no name in the tree when the process leaves. Nobody stays for that: the link leads nowhere then.
+//! Refuses: what has no name in the tree when the process arrives. That is [copied](super::program_copy).
 
 use super::files::{open_again, root_of};
 use crate::node::Node;
@@ -13,12 +13,10 @@ use std::sync::Arc;
 
 /// How the next node finds the program of a frozen process. Blocks on the tree.
 pub(super) fn describe(node: &Node, pid: Pid, host_pid: u32) -> Option<MappedFile> {
-    let exe = node.look(|state| state.locals.get(&pid)?.exe.clone())?;
-    let (stat, flags) = (fstat(&exe).ok()?, fcntl_getfl(&exe).ok()?);
-    // The guest has said which descriptor it is, and can read by the next one (`OP_EXE_OPEN`).
-    let reads = !flags.intersects(OFlags::PATH | OFlags::WRONLY);
+    let exe = readable(node, pid)?;
+    let stat = fstat(&exe).ok()?;
     // To open it elsewhere would break the lease.
-    if !reads || stat.st_nlink == 0 || node.extension.has_write_lease(stat.st_ino) {
+    if stat.st_nlink == 0 || node.extension.has_write_lease(stat.st_ino) {
         return None;
     }
     let shown = readlink(format!("/proc/self/fd/{}", exe.as_raw_fd()), Vec::new()).ok()?;
@@ -26,6 +24,13 @@ pub(super) fn describe(node: &Node, pid: Pid, host_pid: u32) -> Option<MappedFil
     let path = node.below_root(name);
     let inode = Some(shared_inode(&path, stat.st_ino)?);
     Some(MappedFile { path, inode })
+}
+
+/// The program of a process, if it is open for reading: the guest has said which descriptor it is, and can read by the next one (`OP_EXE_OPEN`).
+pub(super) fn readable(node: &Node, pid: Pid) -> Option<Arc<OwnedFd>> {
+    let exe = node.look(|state| state.locals.get(&pid)?.exe.clone())?;
+    let reads = !fcntl_getfl(&exe).ok()?.intersects(OFlags::PATH | OFlags::WRONLY);
+    reads.then_some(exe)
 }
 
 /// Begins to open the very file that was described, as a shell sees the tree now; none if its name has become another's on the way.

@@ -136,6 +136,20 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Shared(shared)));
                 });
             }
+            ProcessesCall::DescribeProgram(pid) => {
+                let node = node.clone();
+                node.runtime.clone().spawn_blocking(move || {
+                    let image = node.describe_program(pid).map(Box::new);
+                    reply.send(encode(&ProcessesAnswer::Program(image)));
+                });
+            }
+            ProcessesCall::ReadProgram { pid, file, offset } => {
+                let node = node.clone();
+                node.runtime.clone().spawn_blocking(move || {
+                    let part = node.read_program(pid, file, offset).unwrap_or_default();
+                    reply.send(encode(&ProcessesAnswer::ProgramPart(part)));
+                });
+            }
             ProcessesCall::OpenFifo(wish) => {
                 let node = node.clone();
                 // Before the next message is taken: it may cancel this call.

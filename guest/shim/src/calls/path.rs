@@ -16,6 +16,7 @@ use core::ffi::CStr;
 use dunix_guest_abi::doorbell::{
     OP_AWAIT_PAGES, OP_EXE_PATH, OP_TO_HOST, PATH_BYTES, PROCESS_FILES,
 };
+use dunix_guest_abi::program_copy;
 use dunix_shim_core::paths::{self, Paths};
 use dunix_shim_core::proc_path::{self, ProcPath};
 use dunix_shim_core::signal::SigSet;
@@ -308,6 +309,9 @@ fn file_link(way: &Way<'_>, args: [u64; 6], at: usize) -> Result<u64, Errno> {
         Way::Link(link) => (host::readlink(link, &mut buffer)?, program::has_no_name(link)),
         Way::Lost => (EXE_PATH.get(), true),
     };
+    if let Some(text) = program_copy::text(name) {
+        return give_text(text, args, at);
+    }
     let is_told = !is_deleted || name.ends_with(program::DELETED);
     let text = Path::join(&[name, if is_told { b"" } else { program::DELETED }])?;
     give_text(&text.bytes[..text.len], args, at)

@@ -1,7 +1,7 @@
 //! `/proc/self/exe` (proc(5)), which to the host is the shim. The program is found by its name as long as it has that; else the daemon has it
-//! open.
+//! open, or a copy of it.
 //!
-//! Refuses: to lead to a program that had no name when the process moved.
+//! Refuses: to lead to a program without a name that a move has not copied.
 
 use super::descriptor;
 use crate::doorbell::ring;

@@ -74,6 +74,20 @@ def renamed_program():
     os.rename('first', 'folder/second'), look()
     os.execv('/proc/self/exe', ['/usr/bin/python3', '-c', 'print("again")'])
 
+def removed_program():
+    """proc(5): /proc/self/exe is read and executed after moves, though the program has no name."""
+    os.execv(shutil.copy('/usr/bin/python3', 'gone'), ['/usr/bin/python3', sys.argv[0], 'nameless_program', 'again'])
+
+def memory_program():
+    os.write(fd := os.memfd_create('program'), open('/usr/bin/python3', 'rb').read())
+    os.execve(fd, ['/usr/bin/python3', sys.argv[0], 'nameless_program', 'again'], os.environ)
+
+def nameless_program():
+    attempt(os.unlink, 'gone'), move()
+    print([os.path.basename(os.readlink(f'/proc/self/{link}')) for link in ('exe', f'task/{os.getpid()}/exe')])
+    print(open('/proc/self/exe', 'rb').read() == open('/usr/bin/python3', 'rb').read(), os.stat('/proc/self/exe').st_mode, flush=True)
+    if sys.argv[2:]: os.execv('/proc/self/exe', ['/usr/bin/python3', *sys.argv[:2]])
+
 def watching():
     """proc(5): the folders of another process stay that one's, as lsns(8) and lsof(8) hold them."""
     child = subprocess.Popen(['cat'], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
