@@ -391,9 +391,9 @@ table! {
     220 SEMTIMEDOP Trap, "waits with a deadline";
     221 FADVISE64 Native, "cannot block; no name of a process";
     222 TIMER_CREATE Trap, "the target is a process of the fabric";
-    223 TIMER_SETTIME Native, "cannot block; no name of a process";
+    223 TIMER_SETTIME Trap, "clears the count of overruns that the shim keeps";
     224 TIMER_GETTIME Native, "cannot block; no name of a process";
-    225 TIMER_GETOVERRUN Native, "cannot block; no name of a process";
+    225 TIMER_GETOVERRUN Trap, "the count outlasts a move";
     226 TIMER_DELETE Native, "cannot block; no name of a process";
     227 CLOCK_SETTIME Refuse(Errno::EPERM), "belongs to the host's administrator";
     228 CLOCK_GETTIME CpuClock, "CPU clocks count what was used at other nodes too";

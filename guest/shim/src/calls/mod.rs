@@ -35,6 +35,7 @@ pub(crate) mod memory_names;
 mod mount;
 mod nameless;
 pub(crate) mod other;
+pub(crate) mod overrun;
 mod owner;
 pub(crate) mod passed;
 mod path;
@@ -363,6 +364,9 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         }
         nr::MOUNT | nr::UMOUNT2 | nr::MOVE_MOUNT => {
             return Some(mount::handle(thread, context, number, args));
+        }
+        nr::TIMER_SETTIME | nr::TIMER_GETOVERRUN => {
+            return Some(overrun::handle(number, args).into());
         }
         nr::IO_SETUP => return Some(aio::setup(args).into()),
         nr::IO_DESTROY => return Some(aio::destroy(args).into()),

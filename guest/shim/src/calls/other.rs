@@ -2,7 +2,7 @@
 //! kernel knows its own, and what the caller may do.
 
 use super::remote::{self, Attempt};
-use super::{Answer, group, lease};
+use super::{Answer, group, lease, overrun};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::ring;
@@ -206,7 +206,10 @@ fn timer_create(thread: &Thread, mut args: [u64; 6]) -> Result<u64, Errno> {
     }
     args[0] = super::cpu_time::clock_of_timer(thread, host::uint_arg(args[0]))?;
     // SAFETY: reads the structure, writes the guest's timer id.
-    unsafe { host::call(nr::TIMER_CREATE, args) }
+    let result = unsafe { host::call(nr::TIMER_CREATE, args) }?;
+    // Its parent may have had one of this number.
+    overrun::note(guest::read::<u32>(GuestAddr(args[2]))?, 0);
+    Ok(result)
 }
 
 fn get_robust_list(thread: &Thread, args: [u64; 6]) -> Result<u64, Errno> {

@@ -4,8 +4,8 @@
 
 use super::{
     Answer, aio, cpu_time, cut, descriptor, entries, epoll, fifo, ids, lease, lock, memory,
-    memory_names, nameless, path, poll, priority, recalled, removed, robust, shared_memory, socket,
-    spread, stale, status, terminal, timed,
+    memory_names, nameless, overrun, path, poll, priority, recalled, removed, robust,
+    shared_memory, socket, spread, stale, status, terminal, timed,
 };
 use crate::arch::fast;
 use crate::doorbell::slot;
@@ -139,6 +139,10 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
         },
         nr::GETRUSAGE => |thread, _, args| match has_daemon() {
             true => cpu_time::getrusage(thread, args).into(),
+            false => Quick::Pass,
+        },
+        nr::TIMER_SETTIME | nr::TIMER_GETOVERRUN => |_, number, args| match has_daemon() {
+            true => overrun::handle(number, args).into(),
             false => Quick::Pass,
         },
         nr::RSEQ => |thread, _, args| super::rseq(thread, args).into(),

@@ -1,7 +1,7 @@
 //! signalfd(2): signals that the daemon sent for somebody show as that somebody's.
 
 use super::other::from_host;
-use super::{Answer, blocking, descriptor};
+use super::{Answer, blocking, descriptor, overrun};
 use crate::arch::frame::Context;
 use crate::guest::{self, GuestAddr};
 use crate::host;
@@ -17,12 +17,14 @@ use dunix_shim_core::{Errno, nr};
 const INFO_BYTES: u64 = 128;
 /// Words of the part of it that is looked at.
 const WORDS: usize = 14;
-/// Words: `ssi_signo`, `ssi_code`, `ssi_pid`, `ssi_fd`, `ssi_band`, `ssi_status`, `ssi_int`, `ssi_ptr` (two).
+/// Words: `ssi_signo`, `ssi_code`, `ssi_pid`, `ssi_fd`, `ssi_tid`, `ssi_band`, `ssi_overrun`, `ssi_status`, `ssi_int`, `ssi_ptr` (two).
 const SIGNAL: usize = 0;
 const CODE: usize = 2;
 const SENDER: usize = 3;
 const DESCRIPTOR: usize = 5;
+const TIMER: usize = 6;
 const BAND: usize = 7;
+const OVERRUN: usize = 8;
 const STATUS: usize = 10;
 const VALUE: usize = 11;
 const POINTER: usize = 12;
@@ -70,7 +72,11 @@ pub(crate) fn read(context: &Context, number: u64, args: [u64; 6]) -> Answer {
 fn rewrite(number: u64, args: [u64; 6], at: u64) -> Result<(), Errno> {
     let mut bytes = [[0u8; 4]; WORDS];
     copy(number, args, at, bytes.as_flattened_mut(), guest::read_bytes)?;
-    bytes = restored(bytes.map(u32::from_ne_bytes)).map(u32::to_ne_bytes);
+    let words = bytes.map(u32::from_ne_bytes);
+    if words[CODE].cast_signed() == overrun::SI_TIMER {
+        overrun::note(words[TIMER], words[OVERRUN]);
+    }
+    bytes = restored(words).map(u32::to_ne_bytes);
     copy(number, args, at, bytes.as_flattened_mut(), |to, from| guest::write_bytes(to, from))
 }
 

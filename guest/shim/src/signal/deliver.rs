@@ -2,7 +2,7 @@
 
 use super::{SA_NODEFER, SA_ONSTACK, SA_RESETHAND, SA_RESTART, is_fault, is_forced, is_move, veil};
 use crate::arch::frame::{self, AltStack, Context, Handler, SS_AUTODISARM, SigInfo};
-use crate::calls::memory;
+use crate::calls::{memory, overrun};
 use crate::host;
 use crate::process::Action;
 use crate::rewrite;
@@ -20,6 +20,7 @@ pub(crate) fn to_guest(thread: &Thread, context: &mut Context, info: &SigInfo) {
     if is_forced(info) && veil::of(thread).has(number) {
         return by_default(context, info);
     }
+    overrun::note_signal(info);
     let action = take_action(thread, number);
     match action.handler {
         host::SIG_DFL => by_default(context, info),

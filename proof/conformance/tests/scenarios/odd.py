@@ -1,5 +1,5 @@
 """Moves of who has odd names, directories and descriptors."""
-import ctypes, errno, fcntl, mmap, os, select, shutil, signal, socket, struct, subprocess, sys, threading
+import ctypes, errno, fcntl, mmap, os, select, shutil, signal, socket, struct, subprocess, sys, threading, time
 from nodes import IS_FABRIC, attempt, move, next_node, node, until_asleep
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -87,6 +87,20 @@ def nameless_program():
     print([os.path.basename(os.readlink(f'/proc/self/{link}')) for link in ('exe', f'task/{os.getpid()}/exe')])
     print(open('/proc/self/exe', 'rb').read() == open('/usr/bin/python3', 'rb').read(), os.stat('/proc/self/exe').st_mode, flush=True)
     if sys.argv[2:]: os.execv('/proc/self/exe', ['/usr/bin/python3', *sys.argv[:2]])
+
+def overruns():
+    """timer_getoverrun(2): the count of the last signal, however that was taken, holds until the timer is set again."""
+    def start(timer, seconds): LIBC.timer_settime(timer, 1, struct.pack('4q', 1000, 0, int(time.time()) + seconds, 0), None)
+    def handle():
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, alarm), signal.pthread_sigmask(signal.SIG_BLOCK, alarm)
+    alarm, timers = [signal.SIGALRM], []
+    signal.signal(signal.SIGALRM, lambda *_: None), signal.pthread_sigmask(signal.SIG_BLOCK, alarm)
+    fd = LIBC.signalfd(-1, struct.pack('Q120x', 1 << signal.SIGALRM - 1), os.O_CLOEXEC)
+    for take in handle, lambda: signal.sigwait(alarm), lambda: os.read(fd, 128):
+        LIBC.timer_create(time.CLOCK_REALTIME, None, ctypes.byref(timer := ctypes.c_void_p())), timers.append(timer)
+        start(timer, -500 - 1000 * len(timers)), select.select([fd], [], []), take()
+    for act in move, lambda: start(timers[0], 500), lambda: LIBC.timer_delete(timers[1]), move:
+        act(), print([LIBC.timer_getoverrun(timer) for timer in timers])
 
 def watching():
     """proc(5): the folders of another process stay that one's, as lsns(8) and lsof(8) hold them."""
