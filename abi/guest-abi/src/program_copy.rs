@@ -1,5 +1,6 @@
-//! The name of a copy in memory that stands for a program which another node has. It holds the text of `/proc/PID/exe` (proc(5)), which so outlasts
-//! forks, moves and an exec of the copy.
+//! The name of a copy in memory that stands for a program which another node has. It holds the text of `/proc/self/exe` (proc(5)).
+//!
+//! Anybody can give a memfd such a name: only who runs it may believe that.
 
 const MARK: &[u8] = b"dunix-exe:";
 /// The most that memfd_create(2) takes; a text is cut there.

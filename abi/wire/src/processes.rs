@@ -193,7 +193,9 @@ pub enum ProcessesCall {
     /// The sender finds the program of this process, which moves there, by no name. Answered `Program`.
     DescribeProgram(Pid),
     /// Some bytes of that, if it is still this [file](resident::ProgramImage::file). Answered `ProgramPart`.
-    ReadProgram { pid: Pid, file: [u64; 2], offset: u64 },
+    ReadProgram { pid: Pid, file: (NodeId, u64, u64), offset: u64 },
+    /// This process of the sender is about to come, and its program has no name. Answered `Drained`.
+    ExpectProgram(Pid),
 }
 
 /// The node that keeps what has a name.

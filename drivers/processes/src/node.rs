@@ -15,7 +15,7 @@ use crate::launch::Launching;
 use crate::limits::Limits;
 use crate::list::Stories;
 use crate::moving::pager::{Offers, Paging, WorkingSet};
-use crate::moving::{Away, Halls, Laid, Made, Moves, ProgramCopy, Promised, Shell, Spawning};
+use crate::moving::{Away, Halls, Laid, Made, Moves, ProgramCopies, Promised, Shell, Spawning};
 use crate::ops::{FilePrivileges, ForkClaims, Pidfds, PrivilegedShim};
 use crate::procfs::ProcFacts;
 use crate::remote::{
@@ -132,8 +132,8 @@ pub(crate) struct Node {
     pub(crate) laying: Mutex<BTreeMap<(MoveId, Pid), u64>>,
     /// Memory that is copied here ahead of moves, by its source and number.
     pub(crate) precopies: Mutex<BTreeMap<(NodeId, u64), Arc<Made>>>,
-    /// Of programs without a name; held while one is made.
-    pub(crate) program_copies: tokio::sync::Mutex<Vec<ProgramCopy>>,
+    /// Of programs without a name.
+    pub(crate) program_copies: ProgramCopies,
     /// Memory of processes that come.
     pub(crate) promised: Promised,
     /// Names this node's build of the shim.
@@ -407,7 +407,7 @@ impl Node {
             laid: Mutex::default(),
             laying: Mutex::default(),
             precopies: Mutex::default(),
-            program_copies: tokio::sync::Mutex::default(),
+            program_copies: ProgramCopies::default(),
             promised: Promised::default(),
             shim_name: OnceLock::new(),
             guests_namespaces: OnceLock::new(),

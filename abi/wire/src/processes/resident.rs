@@ -279,10 +279,10 @@ pub struct MappedFile {
 }
 
 /// A program that is to be copied.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct ProgramImage {
-    /// Its `st_dev` and `st_ino` at the node that has it.
-    pub file: [u64; 2],
+    /// The node of which the first copy was taken, and its `st_dev` and `st_ino` there.
+    pub file: (NodeId, u64, u64),
     /// Its `st_ctim`: the number may have been another file's.
     pub changed: (i64, u64),
     /// The text of `/proc/PID/exe`.

@@ -413,7 +413,7 @@ impl Maker {
             pages = ?(filled - mapped), threads = ?filled.elapsed(), "a process is prepared"
         );
         let exe = match exe.await {
-            None if from != node.id => node.copy_program(from, pid).await,
+            None if from != node.id => node.copy_program(from, pid, false).await,
             exe => exe,
         };
         let exe_path = image.exe_path.clone();

@@ -83,7 +83,7 @@ pub(crate) use named::{Away, Hidden, is_hidden_name};
 pub(crate) use objects::Objects;
 pub(crate) use opened::make_known;
 pub(crate) use pipes::{MadePipe, empty_pipe_image, pipe_image};
-pub(crate) use program_copy::ProgramCopy;
+pub(crate) use program_copy::ProgramCopies;
 pub(crate) use request::ChildMove;
 pub use restoring::{RestoreError, RestoreSpec};
 pub use rights::Asker;

@@ -293,6 +293,7 @@ impl Node {
             });
         }
         let all: Vec<Pid> = [pid].into_iter().chain(companions.iter().copied()).collect();
+        self.foretell_programs(&all, to).await;
         let precopy = self.precopy(id, &all, to).await;
         let drafts = self.foretell_all(id, &all, (to, request.wish)).await;
         let family = Family { companions, drafts, precopy, is_alone: false };

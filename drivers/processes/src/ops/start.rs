@@ -7,6 +7,7 @@ use crate::node::{Node, Ticket, TicketExe};
 use crate::remote::{Closing, RemoteTable};
 use crate::taken::Taken;
 use dunix_guest_abi::ABI_VERSION;
+use dunix_guest_abi::arena::MEMORY_FILES;
 use dunix_guest_abi::doorbell::{
     HIGH_FD_WORDS, PATH_BYTES, REMOTE_FD_WORDS, START_CONNECTIONS, START_EXECUTE, START_HIGH_FDS,
     START_PROCESS_FILES, START_REWRITE, START_SIGNALS, StartInfo,
@@ -188,13 +189,15 @@ impl Node {
             TicketExe::Held(exe) | TicketExe::Kept(exe, _) => exe.harmless().ok(),
             TicketExe::AtGuest => call.take_fd(EXE_FD).ok(),
         };
-        let is_the_fabrics = |exe: &OwnedFd| {
+        let exe = exe.and_then(|exe| {
             let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-            let stat = statx(exe, c"", flags, StatxFlags::empty());
-            let device = stat.map(|stat| makedev(stat.stx_dev_major, stat.stx_dev_minor));
-            device.is_ok_and(|device| self.arena.shown_device(device) != device)
-        };
-        let exe = exe.filter(is_the_fabrics).map(Arc::new);
+            let stat = statx(&exe, c"", flags, StatxFlags::empty()).ok()?;
+            let device = makedev(stat.stx_dev_major, stat.stx_dev_minor);
+            let shown = self.arena.shown_device(device);
+            let is_memory = shown == u64::from(MEMORY_FILES);
+            let copy = if is_memory { self.same_copy(pid, &exe) } else { None };
+            copy.or_else(|| (shown != device).then(|| Arc::new(exe)))
+        });
         let former = self
             .with(|state, _| Some(std::mem::replace(&mut state.locals.get_mut(&pid)?.exe, exe)));
         drop(former);

@@ -3,12 +3,11 @@
 use super::ProcFacts;
 use super::descriptors::{DESCRIBED, descriptor_in};
 use super::place::{FILES, LINKS};
-use crate::host::{ADMINISTER, is_removed, link, with_removal};
+use crate::host::{ADMINISTER, link};
 use crate::node::Node;
 use dunix_guest_abi::PTS_MAJOR;
 use dunix_guest_abi::arena::join_device;
 use dunix_guest_abi::proc_text::{MOUNT_GROWTH_BYTES, Names, mountinfo, stat, status};
-use dunix_guest_abi::program_copy;
 use dunix_ids::Pid;
 use dunix_linux::Errno;
 use dunix_proc_table::HostTarget;
@@ -18,7 +17,6 @@ use dunix_wire::processes::{
 };
 use std::fmt::Write;
 use std::io::{Read, Seek, SeekFrom};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
@@ -283,17 +281,12 @@ impl Node {
     }
 
     /// The name that a process's program has, or had.
-    pub(crate) fn program_link(&self, pid: Pid) -> Result<Vec<u8>, Errno> {
+    fn program_link(&self, pid: Pid) -> Result<Vec<u8>, Errno> {
         let known = self
             .look(|state| state.locals.get(&pid).map(|it| (it.exe.clone(), it.exe_path.clone())));
         let (exe, started_by) = known.ok_or(Errno::NOENT)?;
         let Some(exe) = exe else { return Ok(started_by.to_vec()) };
-        let link = format!("/proc/self/fd/{}", exe.as_raw_fd());
-        let name = rustix::fs::readlink(link, Vec::new())?.into_bytes();
-        if let Some(text) = program_copy::text(&name) {
-            return Ok(text.to_vec());
-        }
-        Ok(with_removal(name, is_removed(&exe)))
+        self.link_to_program(&exe)
     }
 
     /// A text of `mountinfo` in which the tree and volumes have the fabric's numbers.

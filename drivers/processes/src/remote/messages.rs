@@ -136,6 +136,13 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Shared(shared)));
                 });
             }
+            ProcessesCall::ExpectProgram(pid) => {
+                let node = node.clone();
+                node.runtime.clone().spawn(async move {
+                    node.copy_program(from, pid, true).await;
+                    reply.send(encode(&ProcessesAnswer::Drained));
+                });
+            }
             ProcessesCall::DescribeProgram(pid) => {
                 let node = node.clone();
                 node.runtime.clone().spawn_blocking(move || {

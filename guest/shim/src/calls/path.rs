@@ -265,7 +265,7 @@ fn handle_named(
         Ok(_) if number == nr::OPENAT2 && path.ends_with(b"/exe") && refuses_links(args) => {
             Answer::from(Err(Errno::ELOOP))
         }
-        Ok(Meaning::OwnExe) => program::with(thread, |way| file_link(&way, args, at)).into(),
+        Ok(Meaning::OwnExe) => program::with(thread, |way| file_link(&way, true, args, at)).into(),
         Ok(Meaning::OwnProgram) => {
             let by_path = |path: &[u8]| by_path(path, descriptor::opened_here);
             program::with(thread, |way| way.path().map_or_else(status::failed, by_path))
@@ -296,12 +296,12 @@ pub(super) fn removed_link(link: &[u8], args: [u64; 6], at: usize) -> Option<Ans
     let known =
         host::fstatat(host::AT_FDCWD, link.as_ptr() as u64, host::AT_STATX_DONT_SYNC).ok()?;
     status::fabrics_device(u32::try_from(known.dev).ok()?)?;
-    program::has_no_name(link).then(|| file_link(&Way::Link(link), args, at).into())
+    program::has_no_name(link).then(|| file_link(&Way::Link(link), false, args, at).into())
 }
 
 /// readlink(2) of `/proc/self/exe`, or of another link to an open file.
 #[inline(never)] // Its path would be on the stack of every call.
-fn file_link(way: &Way<'_>, args: [u64; 6], at: usize) -> Result<u64, Errno> {
+fn file_link(way: &Way<'_>, is_program: bool, args: [u64; 6], at: usize) -> Result<u64, Errno> {
     let mut buffer = [0; PATH_BYTES];
     let (name, is_deleted) = match way {
         Way::Name => (EXE_PATH.get(), false),
@@ -309,7 +309,7 @@ fn file_link(way: &Way<'_>, args: [u64; 6], at: usize) -> Result<u64, Errno> {
         Way::Link(link) => (host::readlink(link, &mut buffer)?, program::has_no_name(link)),
         Way::Lost => (EXE_PATH.get(), true),
     };
-    if let Some(text) = program_copy::text(name) {
+    if is_program && let Some(text) = program_copy::text(name) {
         return give_text(text, args, at);
     }
     let is_told = !is_deleted || name.ends_with(program::DELETED);

@@ -274,6 +274,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("renamed_programs_move_along", |lab| odd(lab, "program")),
     Scenario::new("removed_programs_move_along", |lab| odd(lab, "removed_program")),
     Scenario::new("programs_in_memory_move_along", |lab| odd(lab, "memory_program")),
+    Scenario::new("memory_passes_for_no_other_program", |lab| odd(lab, "forged_program")),
+    Scenario::new("programs_are_copied_once", |lab| odd(lab, "returning_program")),
     Scenario::new("timers_keep_their_overruns", |lab| odd(lab, "overruns")),
     Scenario::new("folders_of_other_processes_move", |lab| odd(lab, "watching")),
     Scenario::new("watches_take_names_of_descriptors", |lab| odd(lab, "indirect")),

@@ -88,6 +88,20 @@ def nameless_program():
     print(open('/proc/self/exe', 'rb').read() == open('/usr/bin/python3', 'rb').read(), os.stat('/proc/self/exe').st_mode, flush=True)
     if sys.argv[2:]: os.execv('/proc/self/exe', ['/usr/bin/python3', *sys.argv[:2]])
 
+def forged_program():
+    """memfd_create(2): no name lets a memfd pass for another file."""
+    os.write(fd := os.memfd_create('dunix-exe:/usr/bin/su'), open('/usr/bin/cat', 'rb').read())
+    with subprocess.Popen(['cat'], 0, f'/proc/self/fd/{fd}', subprocess.PIPE, subprocess.PIPE, pass_fds=[fd]) as child:
+        child.stdin.write(b'.'), child.stdout.read(1)
+        print(os.readlink(f'/proc/self/fd/{fd}'), os.readlink(f'/proc/{child.pid}/exe'))
+
+def returning_program():
+    """A node does not copy again what it has had a moment ago, by whichever way that comes."""
+    if not sys.argv[2:]: os.execv(shutil.copy('/usr/bin/python3', 'gone'), ['/usr/bin/python3', *sys.argv, 'again'])
+    os.unlink('gone')
+    numbers = [move() or os.stat('/proc/self/exe').st_ino for _ in range(4)]
+    print(numbers[0] == numbers[3])
+
 def overruns():
     """timer_getoverrun(2): the count of the last signal, however that was taken, holds until the timer is set again."""
     def start(timer, seconds): LIBC.timer_settime(timer, 1, struct.pack('4q', 1000, 0, int(time.time()) + seconds, 0), None)
