@@ -41,6 +41,8 @@ pub const O_ASYNC: u64 = 0o20_000;
 pub const O_DIRECTORY: u64 = 0o200_000;
 pub const O_NOFOLLOW: u64 = 0o400_000;
 pub const O_PATH: u64 = 0o10_000_000;
+/// The flags with which open(2) does the same as creat(2).
+pub const CREAT_FLAGS: u64 = O_WRONLY | O_CREAT | O_TRUNC;
 
 // Flags of faccessat2(2) and of unlinkat(2).
 pub const AT_EACCESS: u64 = 0x200;

@@ -17,6 +17,7 @@ use dunix_guest_abi::doorbell::{
     OP_AWAIT_PAGES, OP_EXE_PATH, OP_TO_HOST, PATH_BYTES, PROCESS_FILES,
 };
 use dunix_guest_abi::program_copy;
+use dunix_shim_core::fcntl::CREAT_FLAGS;
 use dunix_shim_core::paths::{self, Paths};
 use dunix_shim_core::proc_path::{self, ProcPath};
 use dunix_shim_core::signal::SigSet;
@@ -80,7 +81,7 @@ pub(crate) fn try_handle(
     number: u64,
     args: [u64; 6],
 ) -> Option<Answer> {
-    let (at, is_followed) = path_argument(number, args)?;
+    let (at, _) = path_argument(number, args)?;
     // Most paths are neither below /proc nor the terminal: a look at the first bytes tells.
     match guest::read::<[u8; 6]>(GuestAddr(args[at])) {
         Ok(start) if start == *b"/proc/" => {}
@@ -88,11 +89,11 @@ pub(crate) fn try_handle(
         Ok(start) => {
             let mut room = [0; FOLDER_BYTES];
             let folder = special_folder(start, args, at, &mut room)?;
-            return handle_relative(thread, context, (number, args), at, is_followed, folder);
+            return handle_relative(thread, context, (number, args), at, folder);
         }
         Err(_) => return None,
     }
-    handle_special(thread, context, number, args, at, is_followed)
+    handle_special(thread, context, number, args, at)
 }
 
 /// The same for a path that is looked up in a folder of proc(5), or in `/dev/pts`.
@@ -102,13 +103,12 @@ fn handle_relative(
     context: &Context,
     (number, args): (u64, [u64; 6]),
     at: usize,
-    is_followed: bool,
     [root, below]: [&[u8]; 2],
 ) -> Option<Answer> {
     let mut buffer = [0u8; 64];
     let path = guest::read_str(GuestAddr(args[at]), &mut buffer).ok()?;
     let path = Path::join(&[root, below, b"/", path]).ok()?;
-    handle_named(thread, context, (number, args), at, is_followed, &path.bytes[..path.len])
+    handle_named(thread, context, (number, args), &path.bytes[..path.len])
 }
 
 /// Room for the path of a process's folder of descriptors.
@@ -179,24 +179,23 @@ fn handle_special(
     number: u64,
     args: [u64; 6],
     at: usize,
-    is_followed: bool,
 ) -> Option<Answer> {
     if has_daemon() && device::has_name(GuestAddr(args[at])) {
         return Some(device::handle(thread, context, number, args, at));
     }
     let mut buffer = [0u8; 64];
     let path = guest::read_str(GuestAddr(args[at]), &mut buffer).ok()?;
-    handle_named(thread, context, (number, args), at, is_followed, path)
+    handle_named(thread, context, (number, args), path)
 }
 
 fn handle_named(
     thread: &Thread,
     context: &Context,
-    (number, args): (u64, [u64; 6]),
-    at: usize,
-    is_followed: bool,
+    call: (u64, [u64; 6]),
     path: &[u8],
 ) -> Option<Answer> {
+    let (number, args) = as_plain_open(call).unwrap_or(call);
+    let (at, is_followed) = path_argument(number, args)?;
     // A jail may have none.
     let is_device = |stat: Stat| stat.file_type() != FileType::Regular;
     if path == b"/dev/tty"
@@ -279,6 +278,22 @@ fn handle_named(
         Ok(Meaning::Exe(_) | Meaning::SelfLink { .. }) => return None,
         Ok(Meaning::Other(other)) => by_path(other.with_zero(), descriptor::opened),
     })
+}
+
+/// The open(2) or openat(2) that does the same as a creat(2), or as an openat2(2) which limits no ways.
+fn as_plain_open((number, args): (u64, [u64; 6])) -> Option<(u64, [u64; 6])> {
+    match number {
+        nr::CREAT => Some((nr::OPEN, [args[0], CREAT_FLAGS, args[1], 0, 0, 0])),
+        nr::OPENAT2 => {
+            let [folder, path, how, bytes, ..] = args;
+            let [flags, mode, resolve] = guest::read::<[u64; 3]>(GuestAddr(how)).ok()?;
+            let nowhere = [host::fd_arg(-1), c".".as_ptr() as u64, how, bytes, 0, 0];
+            // SAFETY: opens nothing. The kernel checks the structure before it misses the folder.
+            let is_valid = || unsafe { host::call(number, nowhere) } == Err(Errno::EBADF);
+            (resolve == 0 && is_valid()).then_some((nr::OPENAT, [folder, path, flags, mode, 0, 0]))
+        }
+        _ => None,
+    }
 }
 
 /// Waits for the pages that follow the process whose `mem` a path names: the kernel would say `EIO` for them.

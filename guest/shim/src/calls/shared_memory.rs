@@ -17,7 +17,7 @@ use dunix_guest_abi::doorbell::{
     MAP_FILE, MEMORY_LINK, MEMORY_LINK_AS, MEMORY_LOOK, MEMORY_OPEN, MEMORY_UNLINK, UNPROTECT_FILES,
 };
 use dunix_guest_abi::tree;
-use dunix_shim_core::fcntl::{O_CREAT, O_PATH, O_RDONLY, O_RDWR, O_WRONLY};
+use dunix_shim_core::fcntl::{CREAT_FLAGS, O_CREAT, O_PATH, O_RDONLY, O_RDWR, O_WRONLY};
 use dunix_shim_core::memory_path::MemoryPath;
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
@@ -26,8 +26,6 @@ use dunix_shim_core::{Errno, nr};
 const READ_OK: u64 = 4;
 const WRITE_OK: u64 = 2;
 const EXECUTE_OK: u64 = 1;
-/// `O_WRONLY | O_CREAT | O_TRUNC`.
-const CREAT_FLAGS: u64 = 0o1101;
 
 /// Opens, looks at (access(2)) or removes what has this path, which is at `args[at]`.
 pub(super) fn handle(

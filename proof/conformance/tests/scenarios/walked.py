@@ -69,6 +69,25 @@ def emptied():
         rewrite(nameless), print(os.pread(nameless, 9, 0))
 
 
+def reopened():
+    """creat(2), openat2(2): they find by the name of a descriptor what open(2) does."""
+    libc, NO_MAGICLINKS = ctypes.CDLL(None, use_errno=True), 2
+    def openat2(flags, mode=0, resolve=0):
+        return lambda path: libc.syscall(437, -100, path, (ctypes.c_long * 3)(os.O_WRONLY | flags, mode, resolve), ctypes.c_long(24))
+
+    ways = [lambda path: libc.syscall(85, path, 0o600), openat2(os.O_TRUNC)]
+    ways += [openat2(os.O_NOFOLLOW), openat2(0, mode=0o600), openat2(0, resolve=NO_MAGICLINKS)]
+    fd = os.memfd_create("reopened")
+    with away():
+        # This keeps the process from going back.
+        fcntl.fcntl(os.open(".", os.O_RDONLY), fcntl.F_SETOWN, os.getpid())
+        os.dup2(fd, 0)
+        for path in b"/proc/self/fd/%d" % fd, b"/dev/fd/%d" % fd, b"/dev/stdin":
+            for way in ways:
+                os.pwrite(fd, b"abcdef", 0)
+                print(-ctypes.get_errno() if (new := way(path)) < 0 else os.write(new, b"x"), os.pread(fd, 9, 0))
+
+
 def seal(fd):
     F_SEAL_FUTURE_WRITE = 16
     return outcome(fcntl.fcntl, fd, fcntl.F_ADD_SEALS, F_SEAL_FUTURE_WRITE)
