@@ -27,7 +27,7 @@ type Held<'a> = (Option<Hold>, Option<MutexGuard<'a, ()>>);
 
 /// Whether the daemon makes a call on such a file for processes of this node, too. `first`: the argument after the descriptor.
 pub(super) fn is_the_daemons(number: u32, first: u64) -> bool {
-    is_transfer(number) || number == FTRUNCATE || punches(number, first) || seals(number, first)
+    is_transfer(number) || matches!(number, FTRUNCATE | FALLOCATE) || seals(number, first)
 }
 
 impl Node {
@@ -56,6 +56,11 @@ impl Node {
         cancelled: &Notify,
     ) -> Result<Held<'_>> {
         let spread = || self.replica_of_file(file);
+        let unless_all_stays = |bytes: u64| {
+            // It may have been cut by its name just now: what comes home behind its end is dropped.
+            let least = || fstat(file).map_or(0, |stat| bytes.min(stat.st_size.cast_unsigned()));
+            spread().filter(|replica| least() < replica.bytes())
+        };
         let (replica, writes) = match *call {
             CallArguments::Read { .. } | CallArguments::Plain { number: PREAD64, .. } => {
                 (spread(), false)
@@ -64,13 +69,11 @@ impl Node {
             | CallArguments::WriteWith { .. }
             | CallArguments::Plain { number: PWRITE64, .. } => (spread(), true),
             CallArguments::Plain { number: FTRUNCATE, arguments: [bytes, ..], .. } => {
-                // It may have been cut by its name just now: what comes home behind its end is dropped.
-                let least =
-                    || fstat(file).map_or(0, |stat| bytes.min(stat.st_size.cast_unsigned()));
-                (spread().filter(|replica| least() < replica.bytes()), true)
+                // A negative length asks for nothing but the pages.
+                (unless_all_stays(u64::try_from(bytes.cast_signed()).unwrap_or(0)), true)
             }
-            CallArguments::Plain { number, arguments: [mode, ..], .. } if punches(number, mode) => {
-                (spread(), true)
+            CallArguments::Plain { number: FALLOCATE, arguments: [mode, ..], .. } => {
+                (if punches(mode) { spread() } else { unless_all_stays(u64::MAX) }, true)
             }
             CallArguments::Plain { number, arguments: [command, added, ..], .. }
                 if seals(number, command) && ends_writing(file, added) =>
@@ -111,8 +114,8 @@ impl Node {
     }
 }
 
-fn punches(number: u32, mode: u64) -> bool {
-    number == FALLOCATE && mode & u64::from(FallocateFlags::PUNCH_HOLE.bits()) != 0
+fn punches(mode: u64) -> bool {
+    mode & u64::from(FallocateFlags::PUNCH_HOLE.bits()) != 0
 }
 
 fn seals(number: u32, command: u64) -> bool {

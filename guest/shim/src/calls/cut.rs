@@ -1,7 +1,8 @@
 //! Files that are cut by a path (truncate(2), `O_TRUNC`), and may be [spread] or at another node.
 //!
 //! Only the host knows where a path leads, and whether the caller may. So it cuts, and before the call returns the daemon takes the pages from
-//! other nodes: it does so for any ftruncate(2) of a file that has become shorter, also one that fails.
+//! other nodes: it does so for an ftruncate(2) without a length, which fails. What comes home behind the file's end is dropped, so whoever makes
+//! it longer meanwhile has them brought first.
 
 use super::{Answer, descriptor, remote, spread};
 use crate::arch::gadget::Request;
@@ -57,10 +58,17 @@ pub(super) fn after_open(thread: &Thread, request: &Request, fd: i32) {
 
 /// After any other call with a path.
 pub(super) fn after_call(thread: &Thread, request: &Request, result: i64) {
-    if request.nr != nr::TRUNCATE || result != 0 || !spread::may_be_any() {
+    if request.nr == nr::TRUNCATE && result == 0 {
+        gather(thread, GuestAddr(request.args[0]));
+    }
+}
+
+/// Has the pages of what a path leads to brought home, if that is spread. The process may move meanwhile.
+pub(super) fn gather(thread: &Thread, path: GuestAddr) {
+    if !spread::may_be_any() {
         return;
     }
-    let args = [host::AT_FDCWD, request.args[0], O_PATH | host::O_CLOEXEC, 0, 0, 0];
+    let args = [host::AT_FDCWD, path.0, O_PATH | host::O_CLOEXEC, 0, 0, 0];
     // SAFETY: looks the call's own path up. A handle breaks no lease and ends no lock.
     if let Ok(handle) = unsafe { host::call(nr::OPENAT, args) } {
         let handle = host::int_arg(handle);

@@ -190,6 +190,9 @@ fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6])
     let Some(paths) = dunix_shim_core::paths::of(number, &args).filter(|_| has_daemon()) else {
         return dispatch_once(thread, context, number, args);
     };
+    if number == nr::TRUNCATE {
+        cut::gather(thread, GuestAddr(args[0]));
+    }
     let mut call = || {
         stale::outlast(paths, args, || match dispatch_once(thread, context, number, args) {
             // SAFETY: the guest's own call.

@@ -1,4 +1,4 @@
-//! Files of memory whose pages other nodes have mapped, and calls of this node that read, write, cut or seal them without mapping them.
+//! Files of memory whose pages other nodes have mapped, and calls of this node that read, write, resize or seal them without mapping them.
 //!
 //! The host's file lacks the pages that are elsewhere, so the daemon makes these calls, while it holds all pages here. Which file is
 //! spread only the daemon knows. While any is, the shim notes the descriptors of memory that it comes by, and forgets those of which
@@ -9,7 +9,7 @@ use crate::doorbell::node_facts;
 use crate::host;
 use crate::process::{Process, has_daemon};
 use core::sync::atomic::Ordering;
-use dunix_shim_core::fcntl::{F_ADD_SEALS, F_GET_SEALS, FALLOC_FL_PUNCH_HOLE};
+use dunix_shim_core::fcntl::{F_ADD_SEALS, F_GET_SEALS};
 use dunix_shim_core::io::Io;
 use dunix_shim_core::{Errno, nr};
 
@@ -23,12 +23,11 @@ pub(super) fn may_be(process: &Process, fd: i32) -> bool {
     process.spread.has(fd) && may_be_any()
 }
 
-/// Whether a call may read, write, cut or seal such a file.
+/// Whether a call may read, write, resize or seal such a file.
 pub(super) fn may_use(process: &Process, number: u64, args: &[u64; 6]) -> bool {
     may_be(process, host::int_arg(args[0]))
         && match number {
-            nr::FTRUNCATE => true,
-            nr::FALLOCATE => args[1] & FALLOC_FL_PUNCH_HOLE != 0,
+            nr::FTRUNCATE | nr::FALLOCATE => true,
             nr::FCNTL => u64::from(host::uint_arg(args[1])) == F_ADD_SEALS,
             _ => Io::of(number, args).is_some(),
         }

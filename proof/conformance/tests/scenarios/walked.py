@@ -1,5 +1,5 @@
 # What walks of one process have led to, without the steps that do not matter. `python3 p.py CASE`
-import contextlib, ctypes, fcntl, mmap, os, select, signal, socket, sys, termios
+import contextlib, ctypes, fcntl, mmap, os, select, signal, socket, sys, termios, threading
 from nodes import away, move, outcome, stays
 
 LIBC = ctypes.CDLL(None)
@@ -43,10 +43,23 @@ def cut_at_home():
         cuts += [(os.truncate, name, 3), (os.open, name, os.O_RDWR | os.O_TRUNC)]
     with mapped_afar(fd) as ask:
         for act, *arguments in cuts:
-            # It grows by a call that brings no pages home.
-            ask("mapped.seek(0), mapped.write(b'abcdef')"), act(*arguments), os.posix_fallocate(fd, 0, 6)
+            ask("mapped.seek(0), mapped.write(b'abcdef')"), act(*arguments)
+            print(os.fstat(fd).st_size and ask("mapped[:]")), os.posix_fallocate(fd, 0, 6)
             print(ask("mapped[:]"), os.pread(fd, 9, 0))
     os.unlink("link")
+
+
+def regrown():
+    """truncate(2), open(2): what is cut out does not come back if the file grows before the call has returned."""
+    fd, size = os.memfd_create("regrown"), 32 * mmap.PAGESIZE
+    os.ftruncate(fd, size), (path := f"/proc/self/fd/{fd}")
+    with mapped_afar(fd) as ask:
+        for cut in lambda: os.truncate(path, 0), lambda: os.open(path, os.O_RDWR | os.O_TRUNC):
+            for grow in lambda: os.truncate(path, size), lambda: os.posix_fallocate(fd, 0, size):
+                ask(f"mapped.seek(0), mapped.write(b'x' * {size})")
+                (cutter := threading.Thread(target=cut)).start()
+                while os.fstat(fd).st_size: pass
+                grow(), cutter.join(), print(os.pread(fd, size, 0).count(b"x"))
 
 
 def emptied():
