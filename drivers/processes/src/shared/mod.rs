@@ -85,7 +85,7 @@ pub(crate) struct SharedMemory {
     mesh: Option<Mesh>,
     threads: Handle,
     inside: Mutex<Inside>,
-    /// An object has been left.
+    /// An object has no replica here any more, or its home has heard so.
     left: Notify,
     /// Tells the thread that reads faults of further processes.
     bell: OwnedFd,
@@ -169,6 +169,7 @@ impl SharedMemory {
         let mut inside = lock(&self.inside);
         inside.homes.remove(&replica.object.serial);
         inside.replicas.remove(&replica.object);
+        self.left.notify_waiters();
     }
 
     /// Takes part in the use of an object; it is left when the last who has the replica lets go of it.
@@ -370,6 +371,7 @@ impl SharedMemory {
         let is_idle = |replica: &Arc<Replica>| !used.contains(&replica.object) && !is_kept(replica);
         let is_idle = inside.replicas.values().any(is_idle);
         for (object, replica) in left {
+            self.left.notify_waiters();
             if replica.is_theirs {
                 inside.homes.remove(&object.serial);
                 continue;
@@ -393,9 +395,12 @@ impl SharedMemory {
             // It may have been spread for somebody who never came.
             self.leave_unused();
         }
-        let deadline = Instant::now() + UNUSED_WITHIN;
-        while self.replica_of(key).is_some() && Instant::now() < deadline {
-            tokio::time::sleep(ASK_AGAIN).await;
+        let deadline = tokio::time::Instant::now() + UNUSED_WITHIN;
+        loop {
+            let left = tokio::time::timeout_at(deadline, self.left.notified());
+            if self.replica_of(key).is_none() || left.await.is_err() {
+                return;
+            }
         }
     }
 
