@@ -382,6 +382,8 @@ pub const DEAF_TO_TTIN: u64 = 1;
 pub const DEAF_TO_TTOU: u64 = 2;
 /// In [`RemoteCall::marks`]: what is written is one datagram, and not to be cut at [`REMOTE_BYTES_MAX`].
 pub const AS_ONE: u64 = 4;
+/// In [`RemoteCall::marks`]: the caller has been told [`REMOTE_UNLOADED`], so that a fault is `EFAULT` now.
+pub const LOADED: u64 = 8;
 /// The answer of [`OP_REMOTE`] and [`OP_TERMINAL`] when a background process uses a terminal elsewhere: the caller rings
 /// [`OP_BACKGROUND`] and makes the call again. No errno that a program sees has this number.
 pub const REMOTE_BACKGROUND: i64 = -512;
@@ -396,6 +398,9 @@ pub const REMOTE_ANEW: i64 = -514;
 pub const REMOTE_OWN_PIPE: i64 = -515;
 /// The same, if it is a socket that brings the bytes of a connection.
 pub const REMOTE_OWN_SOCKET: i64 = -516;
+/// The answer of [`OP_REMOTE`] and [`OP_REMOTE_CANCEL`] if the daemon cannot reach the call's memory: the kernel asks a user's server (fuse(4)) for
+/// no page on its behalf. The caller loads his buffers and rings again, [`LOADED`]. What a read has brought is kept under a ticket.
+pub const REMOTE_UNLOADED: i64 = -517;
 /// Added to [`OP_OPEN_TERMINAL`]'s answer: calls on the descriptor ring [`OP_REMOTE`].
 pub const OPENED_REMOTE: u64 = 1 << 32;
 /// Added to the descriptor that accept(2) returns by [`OP_REMOTE`], if it is a socket of this node that brings the connection's bytes.
@@ -644,7 +649,7 @@ pub struct RemoteCall {
     /// The call's further arguments, as the guest gave them. For poll: the events asked for; the
     /// result is the events found.
     pub args: [u64; 5],
-    /// `DEAF_*` bits, and [`AS_ONE`].
+    /// `DEAF_*` bits, [`AS_ONE`] and [`LOADED`].
     pub marks: u64,
     /// Bytes of a read or write that are done already: the call is about the rest. A call may come
     /// short at any length.

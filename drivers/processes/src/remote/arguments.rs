@@ -101,12 +101,11 @@ pub(super) fn read(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArgum
             })
         }
         RECVFROM => {
-            let bytes = total(&rest(vec![[first, second]]));
+            let bytes = total(&buffers(memory, asked)?);
             Ok(CallArguments::Receive { bytes, flags: int(third) })
         }
         RECVMSG => {
-            let header: Header = memory.read_plain(first)?;
-            let bytes = total(&rest(pieces(memory, header[2], header[3])?));
+            let bytes = total(&buffers(memory, asked)?);
             Ok(CallArguments::Receive { bytes, flags: int(second) })
         }
         ACCEPT => Ok(CallArguments::Accept { flags: 0 }),
@@ -167,11 +166,15 @@ fn transfer(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArguments> {
     })
 }
 
-/// What is left of its buffers.
+/// What is left of its buffers, or of those of a call that receives.
 fn buffers(memory: &GuestMemory, asked: &RemoteCall) -> Result<Vec<Piece>> {
     let [first, second, ..] = asked.args;
     let all = match asked.nr {
-        READ | WRITE | PREAD64 | PWRITE64 => vec![[first, second]],
+        READ | WRITE | PREAD64 | PWRITE64 | RECVFROM => vec![[first, second]],
+        RECVMSG => {
+            let header: Header = memory.read_plain(first)?;
+            pieces(memory, header[2], header[3])?
+        }
         _ => pieces(memory, first, second)?,
     };
     Ok(remaining(all, asked.done))
@@ -399,8 +402,12 @@ fn gather(memory: &GuestMemory, asked: &RemoteCall, pieces: &[Piece]) -> Result<
     Ok(data)
 }
 
-fn scatter(memory: &GuestMemory, pieces: &[Piece], mut data: &[u8]) -> Result<()> {
-    for &[address, bytes] in pieces {
+/// Fills the buffers of a call, if it reads or receives. It may be done again.
+pub(super) fn scatter(memory: &GuestMemory, asked: &RemoteCall, mut data: &[u8]) -> Result<()> {
+    if !matches!(asked.nr, READ | READV | PREAD64 | PREADV | PREADV2 | RECVFROM | RECVMSG) {
+        return Ok(());
+    }
+    for [address, bytes] in buffers(memory, asked)? {
         let count = usize::try_from(bytes).unwrap_or(usize::MAX).min(data.len());
         let (now, later) = data.split_at(count);
         memory.write(address, now)?;
@@ -409,7 +416,7 @@ fn scatter(memory: &GuestMemory, pieces: &[Piece], mut data: &[u8]) -> Result<()
     Ok(())
 }
 
-/// Gives the guest what a call that succeeded brought.
+/// Gives the guest what a call that succeeded brought, but for what is [scattered](scatter).
 pub(super) fn write(
     memory: &GuestMemory,
     asked: &RemoteCall,
@@ -417,29 +424,20 @@ pub(super) fn write(
     extra: &CallExtra,
 ) -> Result<()> {
     let [first, second, _, fourth, fifth] = asked.args;
-    let rest = |pieces: Vec<Piece>| remaining(pieces, asked.done);
     match asked.nr & !ON_THREAD {
-        READ | READV | PREAD64 | PREADV | PREADV2 => {
-            scatter(memory, &buffers(memory, asked)?, data)
-        }
+        number if is_transfer(number) => Ok(()),
         FSTAT | READLINK | TEE => memory.write(first, data),
         IOCTL if !data.is_empty() => memory.write(second, data),
         RECVFROM => {
-            scatter(memory, &rest(vec![[first, second]]), data)?;
             let CallExtra::Message { address, .. } = extra else { return Ok(()) };
             give_counted(memory, fourth, fifth, address)
         }
-        RECVMSG => {
-            let header: Header = memory.read_plain(first)?;
-            scatter(memory, &rest(pieces(memory, header[2], header[3])?), data)?;
-            give_message(memory, first, header, extra)
-        }
+        RECVMSG => give_message(memory, first, memory.read_plain(first)?, extra),
         ACCEPT | ACCEPT4 => {
             let CallExtra::Accepted { address, .. } = extra else { return Ok(()) };
             give_counted(memory, first, second, address)
         }
-        WRITE | WRITEV | LSEEK | IOCTL | POLL | SENDTO | SENDMSG | CONNECT | PWRITE64 | PWRITEV
-        | PWRITEV2 | PIDFD_OPEN => Ok(()),
+        LSEEK | IOCTL | POLL | SENDTO | SENDMSG | CONNECT | PIDFD_OPEN => Ok(()),
         number => give_plain(memory, number, asked.args, data),
     }
 }

@@ -17,9 +17,9 @@ use super::{Mirror, Passed, RemoteFd};
 use crate::call::{Caller, DoorbellCall};
 use crate::node::{Node, State};
 use dunix_guest_abi::doorbell::{
-    ACCEPTED_RELAYED, BIND_SHARED, CONNECT_NAMED, CONNECTED_ITSELF, MEMORY_LIST, MEMORY_LOOK,
-    MEMORY_OPEN, OPENED_REMOTE, REMOTE_FDS, REMOTE_NOT, RemoteCall, SEND_NAMED, TERMINAL_LIST,
-    TERMINAL_LOOK, TERMINAL_MADE, TERMINAL_OPEN, WATCH_LOOK,
+    ACCEPTED_RELAYED, BIND_SHARED, CONNECT_NAMED, CONNECTED_ITSELF, LOADED, MEMORY_LIST,
+    MEMORY_LOOK, MEMORY_OPEN, OPENED_REMOTE, REMOTE_FDS, REMOTE_NOT, REMOTE_UNLOADED, RemoteCall,
+    SEND_NAMED, TERMINAL_LIST, TERMINAL_LOOK, TERMINAL_MADE, TERMINAL_OPEN, WATCH_LOOK,
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, Result};
@@ -103,7 +103,12 @@ impl Node {
         let (caller, memory, at) = (call.caller()?, call.memory(), call.arg(1));
         let Caller { pid, tid, host_pid, host_tid } = caller;
         let asked: RemoteCall = memory.read_plain(at)?;
-        let turn = self.turn(caller, &memory.watched(), &asked)?;
+        let turn = match self.turn(caller, &memory.watched(), &asked) {
+            Err(Errno::FAULT) if asked.marks & LOADED == 0 => {
+                return Ok(Answer::Now(REMOTE_UNLOADED));
+            }
+            turn => turn?,
+        };
         // Where pages were lost, what was read may be zeros. It is being killed.
         if self.look(|state| state.lacks_lost_pages(pid)) {
             return Err(Errno::SRCH);
@@ -429,6 +434,12 @@ impl Node {
         if matches!(asked.nr, CONNECT_NAMED | BIND_SHARED | TERMINAL_MADE) {
             return self.give_instead(call, asked.fd, home, &outcome.extra, &passed);
         }
+        match arguments::scatter(&memory, asked, &outcome.data) {
+            Err(Errno::FAULT) if asked.marks & LOADED == 0 => {
+                return self.keep_until_loaded(call, (home, outcome, passed));
+            }
+            scattered => scattered?,
+        }
         if !passed.is_empty() {
             let room = arguments::descriptors_room(&memory, asked, &outcome.extra)?;
             let count = passed.len();
@@ -480,6 +491,23 @@ impl Node {
             }
             _ => Ok(outcome.value),
         }
+    }
+
+    /// Keeps what a read has brought under a new ticket, while the caller loads his buffers.
+    fn keep_until_loaded(
+        &self,
+        call: &DoorbellCall,
+        (home, outcome, passed): Exchanged,
+    ) -> Result<i64> {
+        let pid = call.caller()?.pid;
+        let ticket = self.with(|state, _| state.begin_call(pid, self.id))?;
+        if let Err(errno) = call.memory().write(call.arg(1), &ticket.to_ne_bytes()) {
+            // His calls may have been forgotten already.
+            self.with(|state, _| state.in_flight.remove(&(pid, ticket)));
+            return Err(errno);
+        }
+        self.settle_call(pid, home, ticket, outcome, passed);
+        Ok(REMOTE_UNLOADED)
     }
 
     /// An object that a home has made for the caller becomes its descriptor, `O_CLOEXEC`.

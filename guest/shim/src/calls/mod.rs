@@ -4,6 +4,7 @@
 
 mod aimed;
 pub(crate) mod aio;
+mod buffers;
 mod by_name;
 mod clone3;
 pub(crate) mod copy;

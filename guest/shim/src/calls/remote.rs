@@ -3,10 +3,12 @@
 use super::epoll::Watches;
 use super::rest::Transfer;
 use super::socket::{self, Sender};
-use super::{Answer, cut, descriptor, file_limit, limit, prompt, spread, status, terminal};
+use super::{
+    Answer, buffers, cut, descriptor, file_limit, limit, prompt, spread, status, terminal,
+};
 use crate::arch::frame::Context;
 use crate::arch::gadget;
-use crate::doorbell::{Wake, ring_raw, slot, wait_event};
+use crate::doorbell::{Wake, slot, wait_event};
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
@@ -545,10 +547,10 @@ fn ask_home(thread: &Thread, mask: SigSet, mut call: RemoteCall) -> Outcome {
     // The home would count a limit from its beginning again.
     let may_have_limit = call.done == 0 && limit::option_of(call.nr.into()).is_some();
     let call = &raw mut call;
-    let at = [call as u64, 0, 0, 0];
     loop {
         let seen = event(thread);
-        let result = ring_raw(OP_REMOTE, at);
+        // SAFETY: our structure.
+        let result = unsafe { buffers::ring(OP_REMOTE, call) };
         if result == REMOTE_ANEW {
             continue;
         }
@@ -593,7 +595,8 @@ fn is_in_flight(call: *const RemoteCall) -> bool {
 fn cancel(thread: &Thread, call: *mut RemoteCall) -> Outcome {
     loop {
         let seen = event(thread);
-        match ring_raw(OP_REMOTE_CANCEL, [call as u64, 0, 0, 0]) {
+        // SAFETY: our structure.
+        match unsafe { buffers::ring(OP_REMOTE_CANCEL, call) } {
             result if result == Errno::EAGAIN.as_result() && is_in_flight(call) => {
                 // The home's last word is on its way; guest signals wait that long.
                 host::futex_wait(&slot(thread.process()).event_seq, seen);

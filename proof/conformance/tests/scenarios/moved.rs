@@ -11,7 +11,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("unread_connections_delay_ends_once", |lab| {
         same_here(lab, include_str!("stalled.py"), "")
     }),
-    Scenario::new("writes_of_withheld_pages_stall_no_node", withheld),
+    Scenario::new("writes_of_withheld_pages_stall_no_node", |lab| withheld(lab, "writes")),
+    Scenario::new("far_calls_load_a_user_s_pages", |lab| withheld(lab, "unloaded")),
     Scenario::new("splices_from_sockets_stall_no_node", |lab| {
         same_here(lab, include_str!("splicers.py"), "")
     }),
@@ -435,10 +436,10 @@ fn belated(lab: &Lab, case: &str) -> Verdict {
 }
 
 /// Not on the host, whose fuse(4) may be closed to users.
-fn withheld(lab: &Lab) -> Verdict {
+fn withheld(lab: &Lab, case: &str) -> Verdict {
     let program = concat!(include_str!("one_file.py"), include_str!("withheld.py"));
-    let found = lab.script("--local", &script(program, "")?)?;
-    if found.stdout == "b'f'\n".repeat(3) { Ok(()) } else { Err(found.to_string()) }
+    let found = lab.script("--local", &script(program, case)?)?;
+    if found.stdout == "0\n" { Ok(()) } else { Err(found.to_string()) }
 }
 
 /// fcntl(2), `F_SETOWN`.

@@ -1,8 +1,8 @@
-"""Writes to a pipe of another node point to a page that a user's server withholds: the node goes on, and so do they when it comes."""
-import mmap, threading
-from nodes import IS_FABRIC, away, become
+"""Calls on descriptors of another node point to pages of a user's server. `python3 p.py CASE`"""
+import mmap, socket, sys, threading
+from nodes import IS_FABRIC, away, become, outcome
 
-CALLERS, NEW_USERS_AND_MOUNTS = 3, 0x1002_0000
+CALLERS, NEW_USERS_AND_MOUNTS = 4, 0x1002_0000
 
 def own_mounts():
     if IS_FABRIC: become()
@@ -11,23 +11,43 @@ def own_mounts():
     for name, text in maps.items():
         with open('/proc/self/' + name, 'w') as file: file.write(text)
 
-def withheld(pipe):
+def withheld(call):
+    """The node goes on while the page is withheld, and the call when it comes."""
     (hears, asked), (waits, gives) = os.pipe(), os.pipe()
     server, file = served(lambda operation: operation != READ or os.write(asked, b'?') and os.read(waits, 1))
     page = memoryview(mmap.mmap(file, PAGE, mmap.MAP_PRIVATE))[:1]
     # The kernel asks a user's server nothing for the daemon, but has that wait for a page which is on its way.
     threading.Thread(target=os.pread, args=(file, 1, 0)).start(), os.read(hears, 1)
-    (caller := threading.Thread(target=os.writev, args=(pipe[1], [page]))).start()
+    (caller := threading.Thread(target=call, args=([page],))).start()
     yield caller.join(.02)
     os.write(gives, b'!'), caller.join()
-    print(os.read(pipe[0], 1), flush=True)
     yield os.kill(server, signal.SIGKILL), os.waitpid(server, 0)
 
-other, *pipes = [os.pipe() for _ in range(1 + CALLERS)]
+def all_withheld(call):
+    for steps in [withheld(call) for _ in range(CALLERS)] * 2:
+        next(steps), os.write(other[1], b'.'), os.read(other[0], 1)
+
+def writes():
+    all_withheld(lambda pages: os.writev(pipe[1], pages))
+    assert os.read(pipe[0], 99) == b'f' * CALLERS
+
+def unloaded():
+    """No page is there before its call."""
+    server, file = served(lambda _: True)
+    def page(protection=mmap.PROT_READ | mmap.PROT_WRITE):
+        os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
+        return memoryview(mmap.mmap(file, PAGE, mmap.MAP_PRIVATE, protection))[1:3]
+    try:
+        for send in near.send, lambda it: near.sendmsg([b'', it]), lambda it: os.write(near.fileno(), it):
+            assert (send(page()), far.recv(9)) == (2, b'ff')
+        for receive in far.recv_into, lambda it: far.recvmsg_into([it])[0], lambda it: os.readv(far.fileno(), [it]):
+            assert (near.send(b'x'), receive(it := page()), bytes(it)) == (1, 1, b'xf')
+            del it
+        assert outcome(near.send, page(protection=0)) == 'EFAULT'
+    finally: os.kill(server, signal.SIGKILL)
+
+other, pipe, (near, far) = os.pipe(), os.pipe(), socket.socketpair()
 with away():
     if (user := os.fork()) == 0:
-        own_mounts()
-        for steps in [withheld(pipe) for pipe in pipes] * 2:
-            next(steps), os.write(other[1], b'.'), os.read(other[0], 1)
-        os._exit(0)
-    assert os.waitpid(user, 0)[1] == 0
+        own_mounts(), globals()[sys.argv[1]](), os._exit(0)
+    print(os.waitpid(user, 0)[1])
