@@ -145,6 +145,8 @@ pub(crate) struct Node {
     pub(crate) proc_facts: OnceLock<ProcFacts>,
     /// Boot sockets that the doorbell's thread has not seen yet.
     pub(crate) arrivals: Mutex<Vec<(u64, OwnedFd)>>,
+    /// Held by the one thread of the runtime that fills the buffers of a call, which may take for ever. Nobody waits for it.
+    pub(crate) filling: Mutex<()>,
     started: Instant,
     state: Mutex<State>,
     effects: Mutex<VecDeque<Due>>,
@@ -414,6 +416,7 @@ impl Node {
             kernel_name: OnceLock::new(),
             proc_facts: OnceLock::new(),
             arrivals: Mutex::default(),
+            filling: Mutex::default(),
             started: Instant::now(),
             state: Mutex::new(State::new(table, Moves::new(config.node))),
             effects: Mutex::default(),

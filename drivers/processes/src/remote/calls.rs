@@ -231,12 +231,19 @@ impl Node {
             }
         };
         let (outcome, passed) = self.hear_out(pid, home, outcome).await;
+        let filling = (!outcome.data.is_empty()).then(|| self.filling.try_lock());
+        if matches!(filling, Some(Err(_))) {
+            // He fetches it from the doorbell's thread, by which another stands.
+            held.let_go();
+            return self.settle_call(pid, home, ticket, outcome, passed);
+        }
         if self.with(|state, _| state.in_flight.remove(&(pid, ticket))).is_none() {
             // Its caller has ended meanwhile.
             return self.settle_call(pid, home, ticket, outcome, passed);
         }
         let Held { ring, asked, .. } = held;
         let result = self.give(&ring, &asked, home, outcome, passed);
+        drop(filling);
         ring.conclude(result);
     }
 

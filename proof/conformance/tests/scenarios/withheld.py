@@ -31,6 +31,11 @@ def writes():
     all_withheld(lambda pages: os.writev(pipe[1], pages))
     assert os.read(pipe[0], 99) == b'f' * CALLERS
 
+def reads():
+    os.write(pipe[1], b'x' * CALLERS), (got := [])
+    all_withheld(lambda pages: got.append((os.readv(pipe[0], pages), bytes(pages[0]))))
+    assert got == [(1, b'x')] * CALLERS
+
 def unloaded():
     """No page is there before its call."""
     server, file = served(lambda _: True)
