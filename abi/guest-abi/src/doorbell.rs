@@ -382,7 +382,7 @@ pub const DEAF_TO_TTIN: u64 = 1;
 pub const DEAF_TO_TTOU: u64 = 2;
 /// In [`RemoteCall::marks`]: what is written is one datagram, and not to be cut at [`REMOTE_BYTES_MAX`].
 pub const AS_ONE: u64 = 4;
-/// In [`RemoteCall::marks`]: the caller has been told [`REMOTE_UNLOADED`], so that a fault is `EFAULT` now.
+/// In [`RemoteCall::marks`]: the caller has just been told [`REMOTE_UNLOADED`], so that a fault is `EFAULT` now.
 pub const LOADED: u64 = 8;
 /// The answer of [`OP_REMOTE`] and [`OP_TERMINAL`] when a background process uses a terminal elsewhere: the caller rings
 /// [`OP_BACKGROUND`] and makes the call again. No errno that a program sees has this number.

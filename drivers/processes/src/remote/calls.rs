@@ -507,13 +507,19 @@ impl Node {
         (home, outcome, passed): Exchanged,
     ) -> Result<i64> {
         let pid = call.caller()?.pid;
-        let ticket = self.with(|state, _| state.begin_call(pid, self.id))?;
+        let ticket = self.with(|state, _| {
+            // It takes the place of the call that has brought it, so it is never refused.
+            let ticket = state.fresh_number();
+            state
+                .in_flight
+                .insert((pid, ticket), InFlight { home, outcome: Some(outcome), passed });
+            ticket
+        });
         if let Err(errno) = call.memory().write(call.arg(1), &ticket.to_ne_bytes()) {
             // His calls may have been forgotten already.
             self.with(|state, _| state.in_flight.remove(&(pid, ticket)));
             return Err(errno);
         }
-        self.settle_call(pid, home, ticket, outcome, passed);
         Ok(REMOTE_UNLOADED)
     }
 

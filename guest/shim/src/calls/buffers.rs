@@ -26,8 +26,12 @@ pub(super) unsafe fn ring(op: u64, call: *mut RemoteCall) -> i64 {
     // The daemon finds what is still missing.
     let _ = load(&asked);
     // SAFETY: as above.
-    unsafe { (&raw mut (*call).marks).write_volatile(asked.marks | LOADED) };
-    ring_raw(op, at)
+    let mark = |marks: u64| unsafe { (&raw mut (*call).marks).write_volatile(marks) };
+    mark(asked.marks | LOADED);
+    let result = ring_raw(op, at);
+    // If the call waits, its pages may be gone again by the next ring.
+    mark(asked.marks);
+    result
 }
 
 /// Loads the next bytes of a call's buffers. To read them is enough, and makes none dirty that the call does not fill.
