@@ -8,10 +8,11 @@ use super::homes::{Object, Purpose};
 use crate::moving::{key_of_file, memory_name};
 use crate::node::Node;
 use crate::shared::{Hold, Replica};
+use dunix_linux::userfault::PAGE;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::CallArguments;
 use dunix_wire::processes::image::RemoteKind;
-use rustix::fs::{FallocateFlags, SealFlags, fcntl_get_seals, fstat};
+use rustix::fs::{SealFlags, fcntl_get_seals, fstat};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use tokio::sync::{MutexGuard, Notify};
@@ -69,11 +70,11 @@ impl Node {
             | CallArguments::WriteWith { .. }
             | CallArguments::Plain { number: PWRITE64, .. } => (spread(), true),
             CallArguments::Plain { number: FTRUNCATE, arguments: [bytes, ..], .. } => {
-                // A negative length asks for nothing but the pages.
-                (unless_all_stays(u64::try_from(bytes.cast_signed()).unwrap_or(0)), true)
+                (unless_all_stays(bytes), true)
             }
-            CallArguments::Plain { number: FALLOCATE, arguments: [mode, ..], .. } => {
-                (if punches(mode) { spread() } else { unless_all_stays(u64::MAX) }, true)
+            CallArguments::Plain { number: FALLOCATE, arguments: [_, offset, ..], .. } => {
+                // It would fill the hole of a page that is elsewhere: who has that mapped here would read zeros.
+                (unless_all_stays(offset - offset % PAGE), true)
             }
             CallArguments::Plain { number, arguments: [command, added, ..], .. }
                 if seals(number, command) && ends_writing(file, added) =>
@@ -112,10 +113,6 @@ impl Node {
         };
         self.shared.replica_of(&key).is_none().then_some(turn).ok_or(Errno::BUSY)
     }
-}
-
-fn punches(mode: u64) -> bool {
-    mode & u64::from(FallocateFlags::PUNCH_HOLE.bits()) != 0
 }
 
 fn seals(number: u32, command: u64) -> bool {

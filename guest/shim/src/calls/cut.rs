@@ -1,8 +1,8 @@
 //! Files that are cut by a path (truncate(2), `O_TRUNC`), and may be [spread] or at another node.
 //!
 //! Only the host knows where a path leads, and whether the caller may. So it cuts, and before the call returns the daemon takes the pages from
-//! other nodes: it does so for an ftruncate(2) without a length, which fails. What comes home behind the file's end is dropped, so whoever makes
-//! it longer meanwhile has them brought first.
+//! other nodes: it does so for any ftruncate(2) of a file that has become shorter, also one that fails. What comes home behind the file's end is
+//! dropped, so whoever makes it longer meanwhile has them brought first.
 
 use super::{Answer, descriptor, remote, spread};
 use crate::arch::gadget::Request;
@@ -63,7 +63,7 @@ pub(super) fn after_call(thread: &Thread, request: &Request, result: i64) {
     }
 }
 
-/// Has the pages of what a path leads to brought home, if that is spread. The process may move meanwhile.
+/// Has the pages of what a path leads to brought home, if that is spread and has been cut. The process may move meanwhile.
 pub(super) fn gather(thread: &Thread, path: GuestAddr) {
     if !spread::may_be_any() {
         return;

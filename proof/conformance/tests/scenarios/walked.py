@@ -1,6 +1,6 @@
 # What walks of one process have led to, without the steps that do not matter. `python3 p.py CASE`
 import contextlib, ctypes, fcntl, mmap, os, select, signal, socket, sys, termios, threading
-from nodes import away, move, outcome, stays
+from nodes import IS_FABRIC, away, move, outcome, stays
 
 LIBC = ctypes.CDLL(None)
 
@@ -44,7 +44,9 @@ def cut_at_home():
     with mapped_afar(fd) as ask:
         for act, *arguments in cuts:
             ask("mapped.seek(0), mapped.write(b'abcdef')"), act(*arguments)
-            print(os.fstat(fd).st_size and ask("mapped[:]")), os.posix_fallocate(fd, 0, 6)
+            # Before it grows, which brings the pages home, too. Where Linux has SIGBUS, other nodes read zeros.
+            print(ask("mapped[:]") if IS_FABRIC or os.fstat(fd).st_size else bytes(6))
+            os.posix_fallocate(fd, 0, 6)
             print(ask("mapped[:]"), os.pread(fd, 9, 0))
     os.unlink("link")
 
@@ -60,6 +62,17 @@ def regrown():
                 (cutter := threading.Thread(target=cut)).start()
                 while os.fstat(fd).st_size: pass
                 grow(), cutter.join(), print(os.pread(fd, size, 0).count(b"x"))
+
+
+def allocated():
+    """fallocate(2): it changes no byte that the file has."""
+    fd = os.memfd_create("allocated")
+    os.ftruncate(fd, 6)
+    with mapped_afar(fd) as ask:
+        # Only once it is spread: else both would move.
+        ask("0"), (mapped := mmap.mmap(fd, 0))
+        for offset in 0, 6:
+            ask(f"mapped.seek(0), mapped.write(b'from {offset}')"), os.posix_fallocate(fd, offset, 6), print(mapped[:])
 
 
 def emptied():

@@ -25,6 +25,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("what_is_cut_from_afar_is_gone", |lab| same_here(lab, WALKED, "cut")),
     Scenario::new("what_is_cut_at_home_is_gone", |lab| same_here(lab, WALKED, "cut_at_home")),
     Scenario::new("what_is_cut_does_not_grow_back", |lab| same_here(lab, WALKED, "regrown")),
+    Scenario::new("allocating_hides_no_stores", |lab| same_here(lab, WALKED, "allocated")),
     Scenario::new("a_far_file_is_emptied_by_its_link", |lab| same_here(lab, WALKED, "emptied")),
     Scenario::new("any_open_finds_a_far_file", |lab| same_here(lab, WALKED, "reopened")),
     Scenario::new("a_seal_loses_no_stores", |lab| same_here(lab, WALKED, "sealed")),
