@@ -6,7 +6,7 @@
 use crate::counts;
 use crate::node::Node;
 use dunix_ids::{NodeId, Pid};
-use dunix_linux::guest_memory::GuestMemory;
+use dunix_linux::guest_memory::{GuestMemory, Watcher};
 use dunix_linux::seccomp::{Listener, Notification};
 use dunix_linux::{Errno, Result};
 use dunix_transport::cause;
@@ -43,10 +43,12 @@ pub struct DoorbellCall {
 /// Names a call that another has to answer.
 pub(crate) struct Ring(Arc<Listener>, u64);
 
-impl Ring {
-    /// As [`DoorbellCall::is_pending`].
-    pub(crate) fn is_pending(&self) -> bool {
-        self.0.is_pending(self.1).is_ok()
+/// An access fails if the caller has not outlasted it: his number may be another process's by then, or another program's.
+impl Watcher for Ring {
+    fn before(&self) {}
+
+    fn after(&self) -> Result<()> {
+        rustix::io::retry_on_intr(|| self.0.is_pending(self.1)).map_err(|_| Errno::SRCH)
     }
 }
 

@@ -141,7 +141,7 @@ impl Watcher for Watch {
         let mut desk = lock(&self.desk);
         desk.at_memory_since = None;
         if desk.duty.is_some() {
-            return Ok(());
+            return self.ring.after();
         }
         // Nobody else looks at this desk now. Both channels close at the node's end.
         let (sender, back) = channel();
@@ -149,6 +149,6 @@ impl Watcher for Watch {
         desk.crew.node.ring_bell();
         desk.duty = Some(back.recv().map_err(|_| Errno::SRCH)?);
         // If he still waits, his end is not heard of before the handler goes on.
-        if self.ring.is_pending() { Ok(()) } else { Err(Errno::SRCH) }
+        self.ring.after()
     }
 }

@@ -404,7 +404,8 @@ fn gather(memory: &GuestMemory, asked: &RemoteCall, pieces: &[Piece]) -> Result<
 
 /// Fills the buffers of a call, if it reads or receives. It may be done again.
 pub(super) fn scatter(memory: &GuestMemory, asked: &RemoteCall, mut data: &[u8]) -> Result<()> {
-    if !matches!(asked.nr, READ | READV | PREAD64 | PREADV | PREADV2 | RECVFROM | RECVMSG) {
+    let reads = matches!(asked.nr, READ | READV | PREAD64 | PREADV | PREADV2 | RECVFROM | RECVMSG);
+    if !reads || data.is_empty() {
         return Ok(());
     }
     for [address, bytes] in buffers(memory, asked)? {

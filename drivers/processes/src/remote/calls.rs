@@ -22,6 +22,7 @@ use dunix_guest_abi::doorbell::{
     SEND_NAMED, TERMINAL_LIST, TERMINAL_LOOK, TERMINAL_MADE, TERMINAL_OPEN, WATCH_LOOK,
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
+use dunix_linux::guest_memory::with_watcher;
 use dunix_linux::{Errno, Result};
 use dunix_transport::PATIENCE;
 use dunix_wire::Topic;
@@ -231,7 +232,8 @@ impl Node {
             }
         };
         let (outcome, passed) = self.hear_out(pid, home, outcome).await;
-        let filling = (!outcome.data.is_empty()).then(|| self.filling.try_lock());
+        let fills = !outcome.data.is_empty() || outcome.extra != CallExtra::None;
+        let filling = fills.then(|| self.filling.try_lock());
         if matches!(filling, Some(Err(_))) {
             // He fetches it from the doorbell's thread, by which another stands.
             held.let_go();
@@ -242,7 +244,7 @@ impl Node {
             return self.settle_call(pid, home, ticket, outcome, passed);
         }
         let Held { ring, asked, .. } = held;
-        let result = self.give(&ring, &asked, home, outcome, passed);
+        let result = with_watcher(ring.ring(), || self.give(&ring, &asked, home, outcome, passed));
         drop(filling);
         ring.conclude(result);
     }

@@ -13,6 +13,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("writes_of_withheld_pages_stall_no_node", |lab| withheld(lab, "writes")),
     Scenario::new("reads_into_withheld_pages_stall_no_node", |lab| withheld(lab, "reads")),
+    Scenario::new("a_late_read_misses_the_next_program", |lab| withheld(lab, "replaced")),
     Scenario::new("far_calls_load_a_user_s_pages", |lab| withheld(lab, "unloaded")),
     Scenario::new("splices_from_sockets_stall_no_node", |lab| {
         same_here(lab, include_str!("splicers.py"), "")

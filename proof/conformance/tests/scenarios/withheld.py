@@ -11,13 +11,21 @@ def own_mounts():
     for name, text in maps.items():
         with open('/proc/self/' + name, 'w') as file: file.write(text)
 
-def withheld(call):
-    """The node goes on while the page is withheld, and the call when it comes."""
+def on_its_way():
+    """A server, a byte of the page that it withholds, and the pipe by which it is told to give that."""
     (hears, asked), (waits, gives) = os.pipe(), os.pipe()
     server, file = served(lambda operation: operation != READ or os.write(asked, b'?') and os.read(waits, 1))
     page = memoryview(mmap.mmap(file, PAGE, mmap.MAP_PRIVATE))[:1]
+    # Only the first close(2) waits for the server.
+    os.close(os.dup(file))
     # The kernel asks a user's server nothing for the daemon, but has that wait for a page which is on its way.
-    threading.Thread(target=os.pread, args=(file, 1, 0)).start(), os.read(hears, 1)
+    if os.fork() == 0: os.pread(file, 1, 0), os._exit(0)
+    os.read(hears, 1)
+    return server, page, gives
+
+def withheld(call):
+    """The node goes on while the page is withheld, and the call when it comes."""
+    server, page, gives = on_its_way()
     (caller := threading.Thread(target=call, args=([page],))).start()
     yield caller.join(.02)
     os.write(gives, b'!'), caller.join()
@@ -35,6 +43,20 @@ def reads():
     os.write(pipe[1], b'x' * CALLERS), (got := [])
     all_withheld(lambda pages: got.append((os.readv(pipe[0], pages), bytes(pages[0]))))
     assert got == [(1, b'x')] * CALLERS
+
+def replaced():
+    """The rest of a read whose page comes after an execve(2) does not reach the new program."""
+    MAPS = """import ctypes, os, time
+ctypes.CDLL(None).mmap(ctypes.c_long(1 << 40), 4096, 3, 0x100022, -1, ctypes.c_long(0))
+own = (ctypes.c_char * 1).from_address(1 << 40)
+"""
+    exec(MAPS, made := {}), os.write(pipe[1], b'..xx')
+    server, page, gives = on_its_way()
+    looks = f"os.write({gives}, b'!'), time.sleep(.1), os.kill({server}, 9), os._exit(own.raw[0])"
+    os.set_inheritable(gives, True)
+    threading.Timer(.1, os.execv, (sys.executable, ['python3', '-c', MAPS + looks])).start()
+    # The first calls of a process take longer, and go another way.
+    os.read(pipe[0], 1), os.read(pipe[0], 1), os.readv(pipe[0], [page, made['own']])
 
 def unloaded():
     """No page is there before its call."""
