@@ -48,8 +48,18 @@ pub const AT_END: u32 = 0xd701;
 /// As [`AT_END`], for `RWF_NOAPPEND`: it goes to its offset in spite of `O_APPEND`.
 pub const AT_OFFSET: u32 = 0xd702;
 
-/// See [`AT_END`].
+/// See [`AT_END`]. Its result is 1 if [`APPENDED`] leads anywhere.
 pub const AS_OPENED: u32 = 0xd700;
+
+/// An offset for `SEEK_DATA` of lseek(2), at which no file has any: it leads to the end of the description's last append, once, if the kernel
+/// has taken that to be elsewhere; else `ENXIO`. Who gets there looks at the file's size, so that the kernel knows better the next time.
+pub const APPENDED: u64 = i64::MAX.cast_unsigned() - 0xd703;
+
+/// Whether a write with these flags of pwritev2(2) appends. `is_opened_so`: its description has `O_APPEND`.
+#[must_use]
+pub fn appends(flags: u64, is_opened_so: impl FnOnce() -> bool) -> bool {
+    aim_of(flags).map_or_else(is_opened_so, |aim| aim == AT_END)
+}
 
 /// The request that has to come before pwritev2(2) with these flags, if any.
 #[must_use]

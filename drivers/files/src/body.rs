@@ -18,7 +18,7 @@ use rustix::fs::{Stat, Timespec, Timestamps};
 use std::{
     fs::File,
     os::fd::AsRawFd,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, TryLockError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError},
 };
 
 /// What of the old data a change needs.
@@ -31,8 +31,8 @@ pub(crate) enum Keep {
 pub(crate) struct Body {
     ino: Ino,
     place: Mutex<Place>,
-    /// Held by who appends; alone by who has to know where.
-    appending: RwLock<()>,
+    /// Held by who appends, so that he knows where.
+    appending: Mutex<()>,
 }
 
 enum Place {
@@ -57,18 +57,12 @@ impl Body {
     }
 
     fn at(ino: Ino, place: Place) -> Body {
-        Body { ino, place: Mutex::new(place), appending: RwLock::default() }
-    }
-
-    /// Appends, while others may, too.
-    pub(crate) fn append<T>(&self, write: impl FnOnce() -> T) -> T {
-        let _turn = self.appending.read().unwrap_or_else(PoisonError::into_inner);
-        write()
+        Body { ino, place: Mutex::new(place), appending: Mutex::default() }
     }
 
     /// Appends while nobody else does.
-    pub(crate) fn append_alone<T>(&self, write: impl FnOnce() -> T) -> T {
-        let _turn = self.appending.write().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn append<T>(&self, write: impl FnOnce() -> T) -> T {
+        let _turn = self.appending.lock().unwrap_or_else(PoisonError::into_inner);
         write()
     }
 

@@ -54,3 +54,4 @@ pub const FALLOC_FL_PUNCH_HOLE: u64 = 2;
 // From where lseek(2) counts.
 pub const SEEK_SET: u64 = 0;
 pub const SEEK_CUR: u64 = 1;
+pub const SEEK_DATA: u64 = 3;

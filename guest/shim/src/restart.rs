@@ -13,6 +13,7 @@
 //! another way, as here instead of at its home. No loop here has a limit of its own: each turn takes one signal of the daemon's.
 
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN, Request};
+use crate::calls::aimed;
 use crate::calls::copy;
 use crate::calls::limit::{self, Limit};
 use crate::calls::poll;
@@ -227,6 +228,7 @@ pub(crate) unsafe fn turn(
         // SAFETY: forwarded from the caller.
         _ => unsafe { gadget::once(request) },
     };
+    aimed::follow_append(request.nr, request.args, result);
     // Before a move: what came here only stands for descriptors of other nodes.
     socket::received_here(thread, request, result);
     if !thread.poked.replace(false) {

@@ -394,6 +394,12 @@ impl Delegation {
         self.unknown.insert(ino);
     }
 
+    /// Whether the write that was just referred is known to leave its file with this size.
+    #[must_use]
+    pub fn is_size_after_write(&self, ino: Ino, size: u64) -> bool {
+        self.write == Some((ino, size))
+    }
+
     /// The write that was just referred is made by this node after all, and told with this time.
     pub fn written(&mut self, ino: Ino, at: Time) {
         if let Some((_, size)) = self.write.take_if(|(of, _)| *of == ino)

@@ -1,6 +1,6 @@
 //! The way back of one answer.
 
-use crate::{ELSEWHERE, Volume, acl, convert};
+use crate::{ELSEWHERE, Volume, acl, appends::Appends, convert};
 use dunix_ids::Ino;
 use dunix_wire::files::{Attr, Dirent, Errno, FileReply, FileRequest, Kind, Lease};
 use fuser::{
@@ -33,6 +33,8 @@ pub struct Reply {
     pub(crate) user: u32,
     /// Says whether who looks at attributes may go on: the kernel asks for a FIFO's each time that somebody opens it.
     pub(crate) volume: Option<Arc<dyn Volume>>,
+    /// Of an append: who is to know where it has ended, and its handle.
+    pub(crate) append: Option<(Arc<Appends>, u64)>,
 }
 
 pub(crate) enum Form {
@@ -84,7 +86,13 @@ impl Reply {
         }
     }
 
-    fn succeed(self, answer: FileReply, payload: &[u8]) {
+    fn succeed(mut self, mut answer: FileReply, payload: &[u8]) {
+        if let Some((appends, handle)) = self.append.take() {
+            appends.note(self.asker, handle, &answer);
+        }
+        if let FileReply::Appended { bytes, .. } = answer {
+            answer = FileReply::Written(bytes);
+        }
         let (names, id_first, root) = (self.names_can_be_recalled, self.id_first, self.root);
         let shown_ino = |ino| if ino == Ino::ROOT { root } else { ino };
         match (self.form, answer) {

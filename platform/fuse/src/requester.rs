@@ -59,6 +59,6 @@ fn numbers(line: &str) -> impl Iterator<Item = u32> {
     line.split_whitespace().filter_map(|word| word.parse().ok())
 }
 
-fn read(path: &str) -> String {
+pub(crate) fn read(path: &str) -> String {
     String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
 }

@@ -3,6 +3,7 @@
 use crate::{
     Instead, Requests, Volume, acl,
     aims::Aims,
+    appends::Appends,
     convert::{self, O_APPEND, O_DSYNC, O_SYNC},
     escort::Asker,
     porch,
@@ -40,6 +41,7 @@ const WATCHES: &[u8] = tree::WATCHES.to_bytes();
 const READ_AHEAD_BYTES: u32 = 64 << 10;
 const SEEK_DATA: i32 = 3;
 const SEEK_HOLE: i32 = 4;
+const ENXIO: Errno = Errno(6);
 const ENOTTY: Errno = Errno(25);
 
 pub(crate) struct Server {
@@ -53,6 +55,7 @@ pub(crate) struct Server {
     /// What each thread is about to give a name ([`tree::NAMED`]).
     pub(crate) named: Mutex<HashMap<u32, Ino>>,
     pub(crate) aims: Aims,
+    pub(crate) appends: Arc<Appends>,
 }
 
 /// So many are remembered; the others find nothing to name.
@@ -68,11 +71,15 @@ impl Server {
     }
 
     fn ask(&self, who: &Request, request: FileRequest, payload: &[u8], form: Form) {
+        self.ask_with(request, payload, self.reply(who, form));
+    }
+
+    fn ask_with(&self, request: FileRequest, payload: &[u8], reply: Reply) {
         let is_ahead = matches!(request, FileRequest::Read { size: READ_AHEAD_BYTES.., .. });
-        let asker = if is_ahead { Asker::Working } else { Asker::Waiting(who.pid()) };
+        let asker = if is_ahead { Asker::Working } else { Asker::Waiting(reply.asker) };
         let _answering = self.readers.answering(asker);
         self.requests.count(request.name());
-        self.volume.ask(request, payload, self.reply(who, form));
+        self.volume.ask(request, payload, reply);
     }
 
     /// As [`Server::ask`], for requests of whoever [reports](Volume::answer_reporter).
@@ -91,7 +98,16 @@ impl Server {
         let names_can_be_recalled = self.features().recall_names;
         let root = self.volume.root();
         let (id_first, asker, user) = (self.id_first, who.pid(), self.id(who.uid()));
-        Reply { form, names_can_be_recalled, id_first, root, asker, user, volume: None }
+        Reply {
+            form,
+            names_can_be_recalled,
+            id_first,
+            root,
+            asker,
+            user,
+            volume: None,
+            append: None,
+        }
     }
 
     /// A thread has a file open that it is about to give a name.
@@ -369,20 +385,27 @@ impl Filesystem for Server {
     ) {
         let from_cache = write.contains(WriteFlags::FUSE_WRITE_CACHE);
         let aim = self.aims.appends(request.pid(), handle.0);
+        let append = aim.unwrap_or(flags.0 & O_APPEND != 0) && !from_cache;
         let ask = FileRequest::Write {
             ino: convert::ino(ino),
             offset,
-            append: aim.unwrap_or(flags.0 & O_APPEND != 0) && !from_cache,
+            append,
             from_cache,
             unprivileged: write.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID),
         };
-        if flags.0 & O_DSYNC == 0 || from_cache {
-            return self.ask(request, ask, data, Form::Write(reply));
-        }
-        // Of what is written past its pages the kernel leaves that to us.
-        let sync =
-            FileRequest::Fsync { ino: convert::ino(ino), data_only: flags.0 & O_SYNC != O_SYNC };
-        self.ask(request, ask, data, Form::Unsynced(reply, Arc::clone(&self.volume), sync));
+        let form = if flags.0 & O_DSYNC == 0 || from_cache {
+            Form::Write(reply)
+        } else {
+            // Of what is written past its pages the kernel leaves that to us.
+            let sync = FileRequest::Fsync {
+                ino: convert::ino(ino),
+                data_only: flags.0 & O_SYNC != O_SYNC,
+            };
+            Form::Unsynced(reply, Arc::clone(&self.volume), sync)
+        };
+        let is_for_guests = self.root == Root::BehindPorch;
+        let append = (append && is_for_guests).then(|| (Arc::clone(&self.appends), handle.0));
+        self.ask_with(ask, data, Reply { append, ..self.reply(request, form) });
     }
 
     /// Nothing is kept back that a close would have to send: the kernel need not ask again.
@@ -407,6 +430,7 @@ impl Filesystem for Server {
         let _answering = self.readers.answering(Asker::Nobody);
         self.requests.count("release");
         self.aims.forget(handle.0);
+        self.appends.take(handle.0);
         self.volume.release(handle.0);
         reply.ok();
     }
@@ -560,7 +584,7 @@ impl Filesystem for Server {
         reply: ReplyIoctl,
     ) {
         if self.aims.try_note(request.pid(), handle.0, command) {
-            reply.ioctl(0, &[]);
+            reply.ioctl(i32::from(command == tree::AS_OPENED && self.appends.has(handle.0)), &[]);
         } else {
             reply.error(convert::errno(ENOTTY));
         }
@@ -598,7 +622,7 @@ impl Filesystem for Server {
         &self,
         request: &Request,
         ino: INodeNo,
-        _: FileHandle,
+        handle: FileHandle,
         offset: i64,
         whence: i32,
         reply: ReplyLseek,
@@ -609,8 +633,13 @@ impl Filesystem for Server {
             _ => return reply.error(convert::errno(Errno::EINVAL)),
         };
         let Ok(offset) = u64::try_from(offset) else {
-            return reply.error(convert::errno(Errno(6))); // ENXIO
+            return reply.error(convert::errno(ENXIO));
         };
+        if offset == tree::APPENDED && !hole {
+            let _answering = self.readers.answering(Asker::Waiting(request.pid()));
+            let end = self.appends.take(handle.0).map(FileReply::Offset).ok_or(ENXIO);
+            return self.reply(request, Form::Lseek(reply)).send(end, &[]);
+        }
         let ask = FileRequest::Lseek { ino: convert::ino(ino), offset, hole };
         self.ask(request, ask, &[], Form::Lseek(reply));
     }

@@ -190,6 +190,7 @@ impl Session {
             ends: Arc::default(),
             named: Mutex::default(),
             aims: Aims::default(),
+            appends: Arc::default(),
         };
         let mut config = Config::default();
         config.acl = SessionACL::All;

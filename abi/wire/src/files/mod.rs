@@ -513,6 +513,13 @@ pub enum FileReply {
     },
     /// The asker is to [read it by itself](FileCall::Straight).
     There(Whereabouts),
+    /// In place of [`FileReply::Written`]: an append has not begun at its request's offset.
+    Appended {
+        /// How many were written.
+        bytes: u32,
+        /// The offset behind them.
+        end: u64,
+    },
 }
 
 impl FileReply {

@@ -85,23 +85,28 @@ impl Ask<'_> {
         let write = |part: &[u8]| {
             file.write_at(part, offset).map_err(|error| crate::host::io_errno(&error))
         };
-        let written = match number {
-            _ if how.from_cache => write_back(length_of(&file)?, offset, data, write)?,
-            _ if !how.append => write(data)?,
-            None => this.body(ino)?.append(|| write_at_end(&file, data))?,
+        let (start, written) = match number {
+            _ if how.from_cache => (offset, write_back(length_of(&file)?, offset, data, write)?),
+            _ if !how.append => (offset, write(data)?),
+            None => this.body(ino)?.append(|| append(&file, data))?,
             Some(number) => this.append_once(ino, number, &file, data)?,
         };
         date(&file, self.now())?;
         let changed = self.changed_data(ino, how.from_cache, how.unprivileged)?;
-        let written = u32::try_from(written).map_err(|_| Errno::EIO)?;
-        let outcome = Outcome::of(FileReply::Written(written)).changing(ino, changed);
+        let outcome = Outcome::of(written_at(start, written, offset)?).changing(ino, changed);
         Ok(Outcome { at_once: how.from_cache, ..outcome })
     }
 
-    /// Appends what another life of the authority may be asked for again: by the file's size that can tell whether it is there.
-    fn append_once(self, ino: Ino, number: u64, file: &File, data: &[u8]) -> Result<usize, Fail> {
+    /// As [`append`], what another life of the authority may be asked for again: by the file's size that can tell whether it is there.
+    fn append_once(
+        self,
+        ino: Ino,
+        number: u64,
+        file: &File,
+        data: &[u8],
+    ) -> Result<(u64, usize), Fail> {
         let body = self.body(ino)?;
-        let written = body.append_alone(|| {
+        let written = body.append(|| {
             let size = length_of(file)?;
             let there =
                 self.authority.torn.written((self.from, number), (file, size), data).unwrap_or(0);
@@ -112,7 +117,7 @@ impl Ask<'_> {
             self.authority.record(&mut state, answered);
             drop(state);
             fault::reach("append", "noted");
-            write_at_end(file, data).map(|written| there + written)
+            write_at_end(file, data).map(|written| (size - there as u64, there + written))
         });
         Ok(written?)
     }
@@ -338,7 +343,7 @@ fn read_cached(file: &File, data: &mut [u8], offset: u64) -> Result<usize, Fail>
     }
 }
 
-fn length_of(file: &File) -> Result<u64, Errno> {
+pub(super) fn length_of(file: &File) -> Result<u64, Errno> {
     Ok(file.metadata().map_err(|error| crate::host::io_errno(&error))?.len())
 }
 
@@ -352,6 +357,18 @@ pub(super) fn write_back(
     let bytes = usize::try_from(size.saturating_sub(offset)).unwrap_or(usize::MAX).min(pages.len());
     let written = write(&pages[..bytes])?;
     Ok(if written == bytes { pages.len() } else { written })
+}
+
+/// The answer to a write that has begun at `start`, and whose request has named `offset`.
+pub(super) fn written_at(start: u64, bytes: usize, offset: u64) -> Result<FileReply, Errno> {
+    let bytes = u32::try_from(bytes).map_err(|_| Errno::EIO)?;
+    let end = start.saturating_add(bytes.into());
+    Ok(if start == offset { FileReply::Written(bytes) } else { FileReply::Appended { bytes, end } })
+}
+
+/// Appends, for who does so alone. Returns where, and how many bytes.
+fn append(file: &File, data: &[u8]) -> Result<(u64, usize), Errno> {
+    Ok((length_of(file)?, write_at_end(file, data)?))
 }
 
 /// Appends; the host's lock of the file makes it one step, whoever else appends.

@@ -470,7 +470,10 @@ mod tests {
             assert_eq!(data, b"once");
         }
         // It ends in the midst of an append.
-        assert_eq!(ask_once(&authority, 5, &append, b" more"), Ok(FileReply::Written(5)));
+        assert_eq!(
+            ask_once(&authority, 5, &append, b" more"),
+            Ok(FileReply::Appended { bytes: 5, end: 9 })
+        );
         let object = authority.objects.obtain(ino).unwrap();
         object.set_len(7).unwrap();
         authority.state().next_handle += 1;
@@ -478,7 +481,10 @@ mod tests {
         drop(authority);
         authority = place.go_on(Earlier::Crashed(vec![NODE]));
         authority.reclaim(NODE, &[Reclaim { handle, ino, open }]);
-        assert_eq!(ask_once(&authority, 5, &append, b" more"), Ok(FileReply::Written(5)));
+        assert_eq!(
+            ask_once(&authority, 5, &append, b" more"),
+            Ok(FileReply::Appended { bytes: 5, end: 9 })
+        );
         assert_eq!(io::read_to_string(object).unwrap(), "once more");
         assert!(authority.state().next_handle >= given, "a short life's opens would be lost");
         authority.release(NODE, handle);

@@ -224,7 +224,11 @@ impl Served {
         let outcome = self.quotas.book(from, done.request, || self.store.redo(from, once, done));
         let outcome = outcome.unwrap_or_else(|_| Outcome::failed(Errno::EIO));
         let errno = match outcome.answer.result {
-            Ok(FileReply::Written(bytes)) if (bytes as usize) < done.payload.len() => Errno::ENOSPC,
+            Ok(FileReply::Written(bytes) | FileReply::Appended { bytes, .. })
+                if (bytes as usize) < done.payload.len() =>
+            {
+                Errno::ENOSPC
+            }
             Ok(_) => return outcome,
             Err(errno) => errno,
         };

@@ -2,7 +2,7 @@
 //!
 //! Invariant: blocks are kept only of what the authority has answered while this node had the file to itself and did not change it.
 
-use super::{Delegated, Turn, blocks, prefetched::disturbed};
+use super::{Delegated, Directory, Turn, blocks, prefetched::disturbed};
 use crate::{
     held::changes,
     mapped::{cuts, data_of},
@@ -47,6 +47,7 @@ impl Delegated {
             FileRequest::Write { ino, offset, append, from_cache: false, .. }
                 if offset < OFFSET_MAX
                     && self.may_change(ino)
+                    && (!append || self.is_end(ino, offset + payload.len() as u64))
                     && self.owner(ino).is_some_and(|user| self.outlook.has_room(user)) =>
             {
                 let file = self.files.get_mut(&ino)?;
@@ -68,6 +69,14 @@ impl Delegated {
             }
             _ => None,
         }
+    }
+
+    /// Whether the append that is being answered ends where its kernel believes. Otherwise the authority says where.
+    fn is_end(&self, ino: Ino, end: u64) -> bool {
+        let is_told =
+            |dir: &Directory| dir.ended.is_none() && dir.delegation.is_size_after_write(ino, end);
+        self.files.get(&ino).is_some_and(|file| file.is_end_known)
+            || self.directories.iter().any(is_told)
     }
 
     fn owner(&self, ino: Ino) -> Option<u32> {
@@ -112,6 +121,7 @@ impl Delegated {
     }
 
     pub(super) fn forget_data(&mut self, ino: Ino) {
+        self.files.entry(ino).and_modify(|file| file.is_end_known = false);
         self.touch(ino);
         self.blocks.forget(ino);
     }
@@ -170,6 +180,12 @@ impl Delegated {
                 &Ok(FileReply::Written(bytes)),
             ) if bytes as usize == payload.len() && is_same(ino) => {
                 self.keep(ino, Some(offset), payload);
+            }
+            (&FileRequest::Write { ino, append: true, .. }, Ok(FileReply::Written(_)))
+                if is_same(ino) =>
+            {
+                self.forget_data(ino);
+                self.files.entry(ino).and_modify(|file| file.is_end_known = true);
             }
             (request, _) if changes(request) => {
                 data_of(request).for_each(|ino| self.forget_data(ino))

@@ -28,6 +28,8 @@ pub(super) struct OpenFile {
     pub(super) is_copied: bool,
     /// The kernel may have pages of it, by another open.
     pub(super) has_pages: bool,
+    /// An append has shown that the kernel knows where it ends, since this node has got it.
+    pub(super) is_end_known: bool,
     /// The tick at which its data may have changed last.
     pub(super) changed: u64,
     standing: Standing,

@@ -269,7 +269,7 @@ impl Errand {
         }
         // Whoever acts on the answer may cause the next recall: it must find this change ended.
         drop(self.changing);
-        if matches!(result, Ok(FileReply::Written(_))) {
+        if matches!(result, Ok(FileReply::Written(_) | FileReply::Appended { .. })) {
             // It lends nothing, and may be followed by a question.
             drop(recalls);
         }

@@ -526,7 +526,10 @@ pub(super) fn on_file(object: &Object, call: CallArguments) -> Result<Done> {
             data.truncate(got);
             Ok(CallOutcome { data, ..value(got) })
         }
-        CallArguments::Write { data } => Ok(value(rustix::io::write(&object.original, &data)?)),
+        CallArguments::Write { data } => {
+            let file = object.original.as_fd();
+            Ok(value(aimed::advancing(file, 0, || rustix::io::write(file, &data))?))
+        }
         CallArguments::WriteWith { data, offset, flags } => {
             Ok(value(aimed::write(object.original.as_fd(), &data, offset, flags)?))
         }

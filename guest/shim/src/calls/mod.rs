@@ -2,7 +2,7 @@
 //!
 //! What is not named here is passed on: issued unchanged in the guest's own context.
 
-mod aimed;
+pub(crate) mod aimed;
 pub(crate) mod aio;
 mod buffers;
 mod by_name;

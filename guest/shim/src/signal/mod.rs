@@ -23,7 +23,7 @@ use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget::{self, Place};
 use crate::arch::{copy, fast, switch};
 use crate::calls::other::from_host;
-use crate::calls::passed;
+use crate::calls::{aimed, passed};
 use crate::guest::{self, GuestAddr};
 use crate::host::{self, KernelAction};
 use crate::park;
@@ -90,6 +90,11 @@ extern "C" fn entry(signal: i32, info: *mut SigInfo, context: *mut Context) {
     let is_outermost = matches!(place, Place::Guest | Place::PassBefore | Place::PassAfter);
     if is_outermost {
         thread.caught.set(&raw const *context as u64);
+    }
+    if place == Place::PassAfter {
+        // Whichever signal is first: the daemon's may come after a handler has begun.
+        let number = host::uint_arg(thread.pass_number.get()).into();
+        aimed::follow_append(number, context.call().1, context.regs.rax.cast_signed());
     }
     caught(thread, signal, info, context);
     if is_outermost && thread.first_noted().is_some() {

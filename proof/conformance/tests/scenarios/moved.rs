@@ -346,6 +346,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("stores_behind_a_former_end_last", |lab| {
         resized(lab, "lengthened", include_str!("lengthened.py"))
     }),
+    Scenario::new("offsets_follow_appends", |lab| {
+        resized(lab, "appended", include_str!("appended.py"))
+    }),
     Scenario::new("stores_undo_no_cut", |lab| {
         resized(lab, "shortened", include_str!("shortened.py"))
     }),

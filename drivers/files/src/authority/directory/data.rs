@@ -5,13 +5,13 @@ use crate::{
     HANDLES_MAX,
     authority::{
         access_of,
-        data::{COPY_BYTES_MAX, write_back},
+        data::{COPY_BYTES_MAX, write_back, written_at},
     },
 };
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::Access;
 use dunix_wire::files::{Errno, FileReply, Kind, OpenMode, PAYLOAD_BYTES_MAX, Recall};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 impl<S: Store> State<S> {
     /// Notes an open.
@@ -28,6 +28,7 @@ impl<S: Store> State<S> {
         let is_writable = open.write;
         let shared = self.open.entry(ino).or_insert_with(|| OpenFile {
             file: Arc::clone(&file),
+            appending: Arc::default(),
             is_writable,
             opens: 0,
         });
@@ -146,15 +147,19 @@ impl<S: Store> Ask<'_, S> {
         let write = |part: &[u8]| {
             self.directory.writable()?.write(&file, (!append).then_some(offset), part)
         };
-        // A server may not tell the present size of what is open.
-        let written = if from_cache && S::IS_STEADY {
-            write_back(self.directory.store.attr(&file)?.size, offset, data, write)?
+        let (start, written) = if append {
+            let turn =
+                self.directory.state().open.get(&ino).map(|open| Arc::clone(&open.appending));
+            let turn = turn.unwrap_or_default();
+            let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+            (S::length(&file)?.unwrap_or(offset), write(data)?)
+        } else if from_cache && let Some(size) = S::length(&file)? {
+            (offset, write_back(size, offset, data, write)?)
         } else {
-            write(data)?
+            (offset, write(data)?)
         };
         let changed = self.directory.state().holders.changed_data(ino, self.from, from_cache);
-        let written = u32::try_from(written).map_err(|_| Errno::EIO)?;
-        let outcome = Outcome::of(FileReply::Written(written)).changing(ino, changed);
+        let outcome = Outcome::of(written_at(start, written, offset)?).changing(ino, changed);
         Ok(Outcome { at_once: from_cache, ..outcome })
     }
 

@@ -7,7 +7,7 @@ use super::store::{At, Listed, New, Store, harmless, own};
 use crate::{
     authority::{
         Effort, Fail,
-        data::{read, write_at_end},
+        data::{length_of, read, write_at_end},
     },
     host::{errno, io_errno, kind_of},
     lower::{kind_at, shown},
@@ -223,6 +223,10 @@ impl Store for Host {
 
     fn read(&self, data: &File, offset: u64, size: usize, effort: Effort) -> Result<Vec<u8>, Fail> {
         Data(data).read(offset, size, effort)
+    }
+
+    fn length(data: &File) -> Result<Option<u64>, Errno> {
+        length_of(data).map(Some)
     }
 
     fn write(&self, data: &File, offset: Option<u64>, bytes: &[u8]) -> Result<usize, Errno> {

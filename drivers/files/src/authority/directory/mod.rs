@@ -88,6 +88,8 @@ struct State<S: Store> {
 /// What all opens of a file share.
 struct OpenFile<F> {
     file: Arc<F>,
+    /// Held by who appends, so that he knows where.
+    appending: Arc<Mutex<()>>,
     is_writable: bool,
     opens: usize,
 }

@@ -97,6 +97,10 @@ pub(crate) trait Store: Send + Sync + 'static {
     ) -> Result<Vec<u8>, Fail>;
     /// Writes at an offset, or at the end. Returns how much.
     fn write(&self, data: &Self::File, offset: Option<u64>, bytes: &[u8]) -> Result<usize, Errno>;
+    /// The present size of what is open, which a server may not tell.
+    fn length(_data: &Self::File) -> Result<Option<u64>, Errno> {
+        Ok(None)
+    }
     /// Cuts the data, or adds zeros.
     fn resize(&self, data: &Self::File, size: u64) -> Result<(), Errno>;
     /// Makes what was written durable.

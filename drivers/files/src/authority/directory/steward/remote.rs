@@ -3,6 +3,7 @@
 use super::{Answer, Call, MESSAGE_BYTES_MAX, Reply};
 use crate::authority::{
     Effort, Fail,
+    data::length_of,
     directory::{
         At, Listed, New, Store,
         host::{self, Data},
@@ -174,6 +175,10 @@ impl Store for Remote {
 
     fn read(&self, data: &Lent, offset: u64, size: usize, effort: Effort) -> Result<Vec<u8>, Fail> {
         Data(&data.file).read(offset, size, effort)
+    }
+
+    fn length(data: &Lent) -> Result<Option<u64>, Errno> {
+        length_of(&data.file).map(Some)
     }
 
     fn write(&self, data: &Lent, offset: Option<u64>, bytes: &[u8]) -> Result<usize, Errno> {

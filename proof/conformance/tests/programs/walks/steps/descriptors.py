@@ -57,7 +57,7 @@ def status(fd):
 
 
 def past_append(fd):
-    """Sets the offset after an append, which is listed as different."""
+    """Sets the offset after an append, which is listed as different in some cases."""
     return fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_APPEND and os.lseek(fd, 0, os.SEEK_END)
 
 
