@@ -12,8 +12,8 @@ use crate::{
 use dunix_ids::Ino;
 use dunix_volume::failures::is_refusal;
 use dunix_wire::files::{
-    Attr, FileAnswer, FileReply, FileRequest, Kind, Lease, Name, NamePart, OpenMode, RenameMode,
-    Time,
+    Attr, FileAnswer, FileReply, FileRequest, Kind, Lease, Name, NamePart, OpenMode, Recall,
+    RenameMode, Time,
 };
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -155,6 +155,11 @@ const NAMES_MAX: usize = 1 << 21;
 const MAPPED_MAX: usize = 1 << 12;
 
 impl Held {
+    /// Notes that a recall takes a file's pages, unless the kernel is not to hear of it: that would ignore the sizes in answers under way.
+    pub(crate) fn try_drop_pages(&mut self, ino: Ino, recall: Recall) -> bool {
+        self.fleeting.remove(&ino) || recall != Recall::Fleeting(ino)
+    }
+
     /// Whether no more can be lent.
     pub(crate) fn is_full(&self) -> bool {
         self.leased.len().max(self.listed.len()) >= LEASED_MAX || self.names_count >= NAMES_MAX
@@ -401,6 +406,16 @@ pub(crate) fn take_leases(reply: &mut FileReply) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fleeting_pages_are_dropped_only_while_there_are_some() {
+        let (mut held, ino) = (Held::default(), Ino(9));
+        for first in [Recall::Fleeting(ino), Recall::Pages(ino)] {
+            held.fleeting.insert(ino);
+            let recalls = [first, Recall::Fleeting(ino), Recall::Pages(ino)];
+            assert_eq!(recalls.map(|recall| held.try_drop_pages(ino, recall)), [true, false, true]);
+        }
+    }
 
     #[test]
     fn an_inode_is_forgotten_with_the_last_answer_that_named_it() {

@@ -323,9 +323,10 @@ impl Mount {
         let Some((caches, _)) = self.kernel.get() else { return true };
         let known = match recall {
             Recall::End(ino, bytes) => caches.lengthen(ino, bytes),
-            Recall::Fleeting(ino) if !self.held().fleeting.contains(&ino) => return true,
             Recall::Pages(ino) | Recall::Fleeting(ino) | Recall::Listing(ino) => {
-                self.held().fleeting.remove(&ino);
+                if !self.held().try_drop_pages(ino, recall) {
+                    return true;
+                }
                 caches.drop_pages(ino)
             }
             Recall::Attr(ino) => caches.drop_attr(ino),

@@ -104,11 +104,6 @@ mod tests {
     const F: Ino = Ino(9);
 
     #[test]
-    fn what_cannot_be_written_stays_cached() {
-        assert!([Errno::EROFS, Errno::ETXTBSY].into_iter().all(is_refusal));
-    }
-
-    #[test]
     fn all_forget_a_name_that_may_have_been_made() {
         let mut holders = Holders::default();
         for node in [ASKER, OTHER] {

@@ -322,3 +322,25 @@ impl Served {
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::authority::{Directory, Host};
+    use dunix_ids::VolumeId;
+    use dunix_wire::files::SetAttr;
+
+    #[test]
+    fn what_cannot_be_written_stays_cached() {
+        let place = tempfile::tempdir().unwrap();
+        let root = std::os::fd::OwnedFd::from(std::fs::File::open(place.path()).unwrap());
+        let (asker, other, ino) = (NodeId(1), NodeId(2), Ino::ROOT);
+        let served = Served::new(asker, Directory::serve(VolumeId(7), Host::new(root)).unwrap());
+        served.answer(other, &FileRequest::Getattr { ino }, &[], Effort::Any).unwrap();
+        let change = FileRequest::Setattr { ino, set: SetAttr::default(), by: None };
+        let recalls =
+            |errno| served.recalling_if_failed(asker, &change, Outcome::failed(errno)).recalls;
+        assert!(recalls(Errno::EROFS).is_empty() && recalls(Errno::ETXTBSY).is_empty());
+        assert!(recalls(Errno::EIO).contains(&(other, Recall::Attr(ino))), "it had been lent");
+    }
+}
