@@ -12,7 +12,7 @@ use dunix_wire::files::{
     Attr, Errno, FileReply, FileRequest, Kind, OWN_HANDLE, OpenMode, PAYLOAD_BYTES_MAX, SetAttr,
 };
 use rustix::{
-    fs::{FallocateFlags, SeekFrom},
+    fs::{AtFlags, FallocateFlags, SeekFrom, StatxFlags, statx},
     io::ReadWriteFlags,
 };
 use std::{fs::File, io::IoSlice, io::IoSliceMut, os::unix::fs::FileExt, sync::Arc};
@@ -343,8 +343,9 @@ fn read_cached(file: &File, data: &mut [u8], offset: u64) -> Result<usize, Fail>
     }
 }
 
+/// Asks for no times: NFS would write the file back for them, and others would date the next write anew.
 pub(super) fn length_of(file: &File) -> Result<u64, Errno> {
-    Ok(file.metadata().map_err(|error| crate::host::io_errno(&error))?.len())
+    Ok(statx(file, c"", AtFlags::EMPTY_PATH, StatxFlags::SIZE).map_err(errno)?.stx_size)
 }
 
 /// Has pages of a mapping written up to the `size` of their file: their kernel may not have heard of a cut. The rest counts as written.
