@@ -52,8 +52,12 @@ pub const AT_OFFSET: u32 = 0xd702;
 pub const AS_OPENED: u32 = 0xd700;
 
 /// An offset for `SEEK_DATA` of lseek(2), at which no file has any: it leads to the end of the description's last append, once, if the kernel
-/// has taken that to be elsewhere; else `ENXIO`. Who gets there looks at the file's size, so that the kernel knows better the next time.
+/// has taken that to be elsewhere; else `ENXIO`.
 pub const APPENDED: u64 = i64::MAX.cast_unsigned() - 0xd703;
+
+/// Once in so many times who is led there looks at the file's size, so that the kernel knows better. While others go on appending that is in vain,
+/// and costs a question and a recall. A prime: files that are written in turn all have theirs.
+pub const APPENDS_PER_LOOK: u64 = 7;
 
 /// Whether a write with these flags of pwritev2(2) appends. `is_opened_so`: its description has `O_APPEND`.
 #[must_use]

@@ -228,7 +228,9 @@ pub(crate) unsafe fn turn(
         // SAFETY: forwarded from the caller.
         _ => unsafe { gadget::once(request) },
     };
-    aimed::follow_append(request.nr, request.args, result);
+    if thread.poked.get() || thread.first_noted().is_some() {
+        aimed::follow_append(request.nr, request.args, result);
+    }
     // Before a move: what came here only stands for descriptors of other nodes.
     socket::received_here(thread, request, result);
     if !thread.poked.replace(false) {

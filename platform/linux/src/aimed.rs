@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// How often this process was [prompted](prompt).
 static PROMPTS: AtomicU64 = AtomicU64::new(0);
+/// How many offsets it has set right.
+static FOLLOWED: AtomicU64 = AtomicU64::new(0);
 
 /// Writes to a file with `RWF_*` flags; an offset of all ones is the description's own.
 ///
@@ -42,6 +44,7 @@ pub fn advancing(
         && PROMPTS.load(Ordering::SeqCst) != prompts
         && tree::appends(flags.into(), is_opened_so)
         && seek(file, SeekFrom::Data(tree::APPENDED)).is_ok()
+        && FOLLOWED.fetch_add(1, Ordering::Relaxed).is_multiple_of(tree::APPENDS_PER_LOOK)
     {
         let _ = fstat(file);
     }

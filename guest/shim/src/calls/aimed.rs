@@ -9,10 +9,14 @@
 
 use super::{entries, status};
 use crate::host;
+use core::sync::atomic::{AtomicU64, Ordering};
 use dunix_guest_abi::tree;
 use dunix_shim_core::fcntl::{F_GETFL, O_APPEND, SEEK_DATA};
 use dunix_shim_core::io::Io;
 use dunix_shim_core::nr;
+
+/// How many offsets were set right.
+static FOLLOWED: AtomicU64 = AtomicU64::new(0);
 
 /// Makes such a call on a description of this node, and returns its raw result. `None`: it is another call, or of no volume's file.
 pub(super) fn try_write(number: u64, args: [u64; 6]) -> Option<i64> {
@@ -43,6 +47,7 @@ pub(crate) fn follow_append(number: u64, args: [u64; 6], result: i64) {
         && tree::appends(flags, is_opened_so)
         && status::is_of_volume(fd)
         && entries::seek(fd, tree::APPENDED, SEEK_DATA).is_ok()
+        && FOLLOWED.fetch_add(1, Ordering::Relaxed).is_multiple_of(tree::APPENDS_PER_LOOK)
     {
         let _ = host::fstat(fd);
     }
