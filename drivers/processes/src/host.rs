@@ -1,9 +1,8 @@
 //! What the host knows of a guest: `/proc` and descriptors, read as root of the node.
 
 use crate::taken::Taken;
-use dunix_guest_abi::signal::{MOVE_CODE, MOVE_SIGNAL};
 use dunix_linux::shortage::{numbers_in, or_nothing};
-use dunix_linux::signal::{Payload, queue_to_thread};
+use dunix_linux::signal::queue_to_thread;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{Credentials, Rusage};
 use rustix::fs::OFlags;
@@ -15,10 +14,7 @@ use std::os::fd::{AsFd, OwnedFd, RawFd};
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-/// Has a thread of a guest look at what this daemon wants of it: the call that it waits in goes on afterwards.
-pub(crate) fn poke(host_pid: u32, tid: u32) -> Result<()> {
-    queue_to_thread(host_pid, tid, MOVE_SIGNAL.cast_signed(), &own_mark())
-}
+pub(crate) use dunix_linux::signal::{own_mark, poke};
 
 /// Bytes of this machine's memory and swap space. What is longer has holes, or is on a disk.
 pub(crate) fn memory_bytes() -> u64 {
@@ -29,11 +25,6 @@ pub(crate) fn memory_bytes() -> u64 {
 /// Whether the host says that a process has no such thread; cheap.
 pub(crate) fn lacks_thread(host_pid: u32, tid: u32) -> bool {
     queue_to_thread(host_pid, tid, 0, &own_mark()) == Err(Errno::SRCH)
-}
-
-/// What a signal carries that is this daemon's own, and not the guest's to have.
-pub(crate) fn own_mark() -> Payload {
-    Payload { code: MOVE_CODE, ..Payload::default() }
 }
 
 /// Takes a duplicate of a process's descriptor; the number is its allegation. `EACCES` for a file that a guest [serves](crate::taken).

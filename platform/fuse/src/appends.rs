@@ -3,8 +3,8 @@
 //! Invariant: the writer is prompted to seek before his write is answered. Bounds: one entry for each open description.
 
 use crate::requester;
-use dunix_guest_abi::signal::{MOVE_CODE, MOVE_SIGNAL};
-use dunix_linux::signal::{Payload, queue_to_thread};
+use dunix_guest_abi::signal::MOVE_SIGNAL;
+use dunix_linux::signal::poke;
 use dunix_wire::files::FileReply;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -46,9 +46,8 @@ fn prompt(thread: u32) {
     if process == std::process::id() {
         dunix_linux::aimed::prompt();
     } else if caught.is_some_and(|set| set & (1 << (MOVE_SIGNAL - 1)) != 0) {
-        let mark = Payload { code: MOVE_CODE, ..Payload::default() };
         // It may have been killed.
-        let _ = queue_to_thread(process, thread, MOVE_SIGNAL.cast_signed(), &mark);
+        let _ = poke(process, thread);
     }
 }
 

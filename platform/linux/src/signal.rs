@@ -1,6 +1,7 @@
 //! Signals with a payload (rt_sigqueueinfo(2)) and the handful of dispositions the keeper sets.
 
 use crate::{Result, check};
+use dunix_guest_abi::signal::{MOVE_CODE, MOVE_SIGNAL};
 
 /// What a queued signal carries.
 #[derive(Clone, Copy, Debug, Default)]
@@ -66,6 +67,17 @@ pub fn queue_to_thread(pid: u32, tid: u32, signal: i32, payload: &Payload) -> Re
         libc::syscall(libc::SYS_rt_tgsigqueueinfo, pid, tid, i64::from(signal), &raw const info)
     })?;
     Ok(())
+}
+
+/// Has a thread of a guest look at what this daemon wants of it: the call that it waits in goes on afterwards.
+pub fn poke(pid: u32, tid: u32) -> Result<()> {
+    queue_to_thread(pid, tid, MOVE_SIGNAL.cast_signed(), &own_mark())
+}
+
+/// What a signal carries that is this daemon's own, and not the guest's to have.
+#[must_use]
+pub fn own_mark() -> Payload {
+    Payload { code: MOVE_CODE, ..Payload::default() }
 }
 
 /// Sends a plain signal to one thread of a process (tgkill(2)).
