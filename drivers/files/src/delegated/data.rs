@@ -246,3 +246,29 @@ impl Delegated {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kernel_knows_the_end_if_it_was_right_since_the_grant() {
+        let (mut node, ino) = (Delegated::default(), Ino(9));
+        node.opened(OwnFile { ino, handle: 1 }, OpenMode { write: true, ..OpenMode::READ }, 1);
+        let (append, from_cache, unprivileged) = (true, false, false);
+        let write = FileRequest::Write { ino, offset: 0, append, from_cache, unprivileged };
+        for (reply, is_overtaken, is_known) in [
+            (FileReply::Written(1), false, true),
+            (FileReply::Written(1), true, false),
+            (FileReply::Written(1), false, true),
+            (FileReply::Appended { bytes: 1, end: 9 }, false, false),
+        ] {
+            let referred = node.refer(write.clone(), false);
+            if is_overtaken {
+                node.claimed(ino, 0, &FileAnswer::of(Ok(FileReply::Done)));
+            }
+            node.answered((&referred, b"x".as_slice()), &FileAnswer::of(Ok(reply)), &[]);
+            assert_eq!(node.is_end(ino, 1), is_known);
+        }
+    }
+}
