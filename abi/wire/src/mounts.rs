@@ -145,6 +145,8 @@ pub enum VolumeRefusal {
     Failed { name: String, node: NodeId, what: String },
     #[error("the table of volumes cannot be kept: {0}")]
     NotKept(String),
+    #[error("volume {name} stays where it is: {why}")]
+    Stays { name: String, why: String },
 }
 
 /// A question.
@@ -173,7 +175,7 @@ pub enum MountsCall {
         /// Its name, or where it is mounted.
         name: String,
     },
-    /// To the founder: have another node serve a volume that several can, if nobody uses it.
+    /// To the founder: have another node serve a volume that several can.
     Move {
         /// Its name.
         name: String,
@@ -200,6 +202,8 @@ pub enum MountsCall {
     Apply(VolumeTable),
     /// From the founder: somebody has removed this volume. A table that only lacks it may be one that was lost.
     Discard(Volume),
+    /// From the founder: serve this volume no more, and have its mounts wait for who takes it over.
+    Resign(Volume),
 }
 
 /// The answer to a [`MountsCall`].

@@ -45,6 +45,7 @@ impl Files {
 
     /// Whether a node has no lease any more that an open breaks. One that does not answer has, until it is gone.
     async fn yields(&self, node: NodeId, opening: Opening) -> bool {
+        let _awaited = self.awaiting(node);
         if node == self.0.me {
             let answer = tokio::time::timeout(RECALL_DEADLINE, self.break_leases(opening)).await;
             return answer.is_ok_and(|answer| answer.result.is_ok());

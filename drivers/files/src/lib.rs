@@ -37,6 +37,7 @@ mod opens;
 mod own;
 mod prefetch;
 mod reporter;
+mod resignation;
 mod running;
 mod serving;
 mod sightings;
@@ -104,6 +105,8 @@ struct Inner {
     me: NodeId,
     volume: VolumeId,
     standing: watch::Sender<Standing>,
+    /// Held for reading by each call to the authority, until its answer is noted.
+    calling: tokio::sync::RwLock<()>,
     authority: Option<Arc<Served>>,
     link: Arc<dyn Link>,
     /// Nothing that runs there may wait for a file of the tree.
@@ -190,6 +193,7 @@ impl Files {
             me,
             volume,
             standing: watch::Sender::new(Standing::new(authority_node)),
+            calling: tokio::sync::RwLock::new(()),
             authority,
             link,
             runtime: Tasks(runtime),
@@ -361,6 +365,13 @@ impl Files {
                     }
                 });
             }
+            Ok((FileCall::Resigned(lost), _)) if self.is_authority(from) => {
+                let files = self.clone();
+                self.0.runtime.spawn(async move {
+                    files.take_leave(lost).await;
+                    reply(Vec::new());
+                });
+            }
             Ok((FileCall::Resume, _)) if self.is_authority(from) => {
                 self.resume();
                 reply(Vec::new());
@@ -464,14 +475,14 @@ impl Files {
         Some(self.0.runtime.spawn(async move {
             let opens = if knows { Vec::new() } else { mount.opens() };
             for opens in opens.chunks(RECLAIMS_MAX) {
-                let call = pack(&FileCall::Reclaim(opens.to_vec()), &[]);
-                if let Err(error) = files.ask_authority_node(call, RECALL_DEADLINE).await {
+                let call = FileCall::Reclaim(opens.to_vec());
+                if let Err(error) = files.ask_authority_node(&call, &[], RECALL_DEADLINE).await {
                     tracing::warn!(%error, "open files are not reclaimed");
                 }
             }
             for request in mount.announcements() {
-                let call = pack(&FileCall::Ask(request), &[]);
-                if let Err(error) = files.ask_authority_node(call, RECALL_DEADLINE).await {
+                let call = FileCall::Ask(request);
+                if let Err(error) = files.ask_authority_node(&call, &[], RECALL_DEADLINE).await {
                     tracing::warn!(%error, "what is mapped or watched here is not known");
                 }
             }
@@ -554,8 +565,9 @@ impl Files {
         let asked = self.0.runtime.clone().spawn(async move {
             teller.tell_changes().await;
             let _turn = self.0.syncing.lock().await;
-            let question = pack(&FileCall::Ask(FileRequest::Syncfs), &[]);
-            self.ask_authority_node(question, SYNC_DEADLINE).await
+            let question = FileCall::Ask(FileRequest::Syncfs);
+            let heard = teller.files.ask_authority_node(&question, &[], SYNC_DEADLINE).await;
+            heard.map(|(answer, _)| answer)
         });
         let Ok(Ok(Ok(answer))) = tokio::time::timeout(SYNC_DEADLINE, asked).await else {
             return Err(Errno::EIO);

@@ -22,6 +22,8 @@ pub(crate) const IDLE_MAX: usize = 1 << 15;
 #[derive(Default)]
 pub(crate) struct Opens {
     all: HashMap<u64, Open>,
+    /// Granted, and on their way to the kernel.
+    coming: HashMap<u64, Reclaim>,
     /// How many there are of a file: that only read, that read and write, and others.
     counts: HashMap<Ino, [u32; 3]>,
     /// The one of a file that is shared.
@@ -40,8 +42,14 @@ struct Open {
 }
 
 impl Opens {
+    /// Has an open [listed](Opens::list) that is about to be added.
+    pub(crate) fn foresee(&mut self, open: Reclaim) {
+        self.coming.insert(open.handle, open);
+    }
+
     /// Notes an open that the authority has granted; `shareable` if nothing was recalled meanwhile.
     pub(crate) fn add(&mut self, handle: u64, ino: Ino, mode: OpenMode, shareable: bool) {
+        self.coming.remove(&handle);
         self.all.insert(handle, Open { ino, mode, users: 1, resting: None });
         self.counts.entry(ino).or_default()[sort(mode)] += 1;
         if shareable && mode.only_reads() {
@@ -137,7 +145,9 @@ impl Opens {
     /// Lists them as the authority has to know them.
     pub(crate) fn list(&self) -> Vec<Reclaim> {
         let all = self.all.iter();
-        all.map(|(&handle, open)| Reclaim { handle, ino: open.ino, open: open.mode }).collect()
+        all.map(|(&handle, open)| Reclaim { handle, ino: open.ino, open: open.mode })
+            .chain(self.coming.values().copied())
+            .collect()
     }
 }
 

@@ -56,6 +56,7 @@ impl Files {
     }
 
     async fn runs_at(self, node: NodeId, ino: Ino) -> bool {
+        let _awaited = self.awaiting(node);
         let answer = if node == self.0.me {
             tokio::time::timeout(RECALL_DEADLINE, self.runs(ino)).await.ok()
         } else {

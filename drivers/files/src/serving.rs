@@ -21,7 +21,10 @@ use dunix_volume::claims::Claim;
 use dunix_wire::files::{
     Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Once, RECALLS_MAX, Recall, pack,
 };
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Instant,
+};
 
 /// What a node asks the authority.
 pub(crate) struct Question {
@@ -122,6 +125,7 @@ impl Files {
         match outcome {
             Ok(mut outcome) => {
                 faults::reach(&request, "asked");
+                outcome.at_once |= authority.is_recovering.load(Ordering::SeqCst);
                 outcome.recalls.extend(outgrown_ends(authority, from, &request, &outcome.answer));
                 if from != self.0.me && !only_reads(&request) {
                     outcome.answer.room = Some(authority.room(from));
@@ -316,6 +320,7 @@ impl Files {
 
     /// Returns whether the node has acknowledged it.
     pub(crate) async fn recall_from(&self, node: NodeId, recalls: Vec<Recall>) -> bool {
+        let _awaited = self.awaiting(node);
         if node == self.0.me {
             let forgotten = tokio::time::timeout(RECALL_DEADLINE, self.forget(recalls)).await;
             if forgotten.is_err() {

@@ -1,4 +1,4 @@
-//! A directory's authority has died, and the mounts go on with its successor.
+//! A directory's authority has died or [resigned](crate::resignation), and the mounts go on with its successor.
 //!
 //! ```text
 //!  successor ──Inherit──► each mount: asks nothing more, and says what its numbers stand for
@@ -7,32 +7,39 @@
 //! ```
 //!
 //! Invariants: each step is over for all before the next begins, so that no number is given twice; a mount that has missed one never asks the
-//! successor; none leaves an authority that is up, nor follows a member that the table of volumes does not name.
+//! successor; none leaves an authority that serves, nor follows a member that the table of volumes does not name.
 
 use crate::{Files, RECALL_DEADLINE, RECLAIMED_WITHIN};
 use bytes::Bytes;
 use dunix_ids::{Ino, NodeId};
 use dunix_transport::MeshError;
-use dunix_wire::files::{FileCall, FileNotice, Heritage, pack, unpack};
+use dunix_wire::files::{FileCall, FileNotice, Heritage, NOT_NOW, pack, unpack};
 use std::{
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
-use tokio::{task::JoinSet, time::timeout};
+use tokio::{
+    sync::RwLockReadGuard,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 /// How long calls wait for a successor, from the death on; then they fail until there is one. A shared file system may stall for a minute
 /// when one of its machines dies.
 const SUCCEEDED_WITHIN: Duration = Duration::from_secs(90);
 /// How long a node may take to hear of the death, too, and to tell its numbers.
 const INHERITED_WITHIN: Duration = Duration::from_secs(15);
+/// Pause before a call is made again that was [turned away](NOT_NOW).
+const ASK_AGAIN: Duration = Duration::from_millis(10);
 /// Notices that wait for the successor; a further one is dropped.
 const UNSENT_MAX: usize = 1 << 16;
 
 /// Who the authority is.
 pub(crate) struct Standing {
     node: NodeId,
-    /// That is a successor, which does not serve yet.
+    /// That is a successor, which does not serve yet; or it has resigned.
     is_passing: bool,
+    has_resigned: bool,
     /// Who may succeed, in this life or a later one; nobody unless the volume is mounted.
     servers: Vec<NodeId>,
     awaited_since: Option<Instant>,
@@ -42,7 +49,14 @@ pub(crate) struct Standing {
 impl Standing {
     pub(crate) fn new(node: NodeId) -> Standing {
         let (servers, unsent) = (Vec::new(), Vec::new());
-        Standing { node, is_passing: false, servers, awaited_since: None, unsent }
+        Standing {
+            node,
+            is_passing: false,
+            has_resigned: false,
+            servers,
+            awaited_since: None,
+            unsent,
+        }
     }
 }
 
@@ -122,20 +136,45 @@ impl Files {
         }
     }
 
+    /// Returns the answer, and what keeps this node from [taking leave](Files::take_leave) until that is noted.
     pub(crate) async fn ask_authority_node(
         &self,
-        body: Vec<u8>,
+        call: &FileCall,
+        payload: &[u8],
         deadline: Duration,
-    ) -> Result<Bytes, MeshError> {
-        self.await_successor(None).await;
-        let (node, is_passing) = {
-            let standing = self.0.standing.borrow();
-            (standing.node, standing.is_passing)
-        };
-        if is_passing {
-            return Err(MeshError::Unanswered(node));
+    ) -> Result<(Bytes, RwLockReadGuard<'_, ()>), MeshError> {
+        let begun = Instant::now();
+        loop {
+            self.await_successor(None).await;
+            let calling = self.0.calling.read().await;
+            let (node, is_passing) = {
+                let standing = self.0.standing.borrow();
+                (standing.node, standing.is_passing)
+            };
+            if !is_passing {
+                let answer = self.0.link.ask(node, pack(call, payload), deadline).await?;
+                if answer[..] != *NOT_NOW {
+                    return Ok((answer, calling));
+                }
+            }
+            drop(calling);
+            let is_in_vain = !self.awaits_successor(None) && self.0.standing.borrow().is_passing;
+            if is_passing && is_in_vain || begun.elapsed() >= SUCCEEDED_WITHIN {
+                return Err(MeshError::Unanswered(node));
+            }
+            sleep(ASK_AGAIN).await;
         }
-        self.0.link.ask(node, body, deadline).await
+    }
+
+    /// Answers [`FileCall::Resigned`], when no call is on its way there or back; each has its deadline.
+    pub(crate) async fn take_leave(&self, lost: Vec<Ino>) {
+        let Some(mount) = self.mounted() else { return };
+        lost.into_iter().for_each(|ino| mount.delegated().note_loss(ino));
+        self.0.standing.send_modify(|standing| {
+            (standing.is_passing, standing.has_resigned) = (true, true);
+        });
+        let _alone = self.0.calling.write().await;
+        mount.leave_authority(true);
     }
 
     /// Tells the authority something that needs no answer. To a successor it must not overtake what is reclaimed.
@@ -164,18 +203,19 @@ impl Files {
         let is_named = self.0.standing.borrow().servers.iter().any(may_succeed);
         let mount = self.mounted().filter(|_| is_named && self.0.authority.is_none())?;
         let former = self.authority_node();
-        if former != successor {
+        let is_by_death = former != successor && !self.0.standing.borrow().has_resigned;
+        if is_by_death {
             timeout(INHERITED_WITHIN, self.await_death(former)).await.ok()?;
         }
         // Another one may have been faster.
         let follows = self.0.standing.send_if_modified(|standing| {
             if standing.node == former {
                 (standing.node, standing.is_passing) = (successor, true);
-                standing.awaited_since = None;
+                (standing.has_resigned, standing.awaited_since) = (false, None);
             }
             standing.node == successor
         });
-        if follows && former != successor {
+        if follows && is_by_death {
             mount.leave_authority(self.0.link.has_closed(former));
         }
         follows.then(|| mount.heritage(after))
@@ -219,7 +259,7 @@ impl Files {
         }
     }
 
-    /// Recalls from the mount that this node's former part has, and reports to it.
+    /// Recalls from the mount that another part of this node has, and reports to it.
     pub(crate) fn adopt_mount(&self, former: Files) {
         let Some(mount) = former.mounted() else { return };
         // This part is new, and has none of them.
@@ -237,7 +277,10 @@ impl Files {
 
     /// Has those nodes reclaim and go on that have `told` their numbers. Of the others that were `asked` nothing is kept.
     pub(crate) async fn succeed(&self, asked: &[NodeId], told: &[NodeId]) {
+        let Some(authority) = &self.0.authority else { return };
+        authority.is_recovering.store(true, Ordering::SeqCst);
         let recovered = self.call_all(told, &FileCall::Recover, RECLAIMED_WITHIN).await;
+        authority.is_recovering.store(false, Ordering::SeqCst);
         for &node in asked.iter().filter(|node| !recovered.contains(node)) {
             // It ends with the runtime.
             let _ = self.node_gone(node).await;

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Refuses: which volumes there are, and where they are mounted. Invariant: the authority of a volume that this node serves is
-//! there from [`Volumes::serve`] to [`Volumes::remove`], whatever is mounted meanwhile.
+//! there from [`Volumes::serve`] to [`Volumes::resign`] or [`Volumes::remove`], whatever is mounted meanwhile.
 
 use crate::{
     Files, Link, REQUEST_DEADLINE,
@@ -20,7 +20,8 @@ use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder
 use dunix_wire::{
     Malformed, Topic,
     files::{
-        FileAnswer, FileCall, FileReply, FileRequest, Statfs, address, addressee, pack, unpack,
+        FileAnswer, FileCall, FileReply, FileRequest, NOT_NOW, Statfs, address, addressee, pack,
+        unpack,
     },
     quotas::{Quota, QuotaChange},
 };
@@ -82,7 +83,7 @@ impl Volumes {
         Ok(())
     }
 
-    /// Serves a directory that a node has served which is gone, perhaps an earlier life of this one. Mounts go on with this one. Blocks.
+    /// Serves a directory that a node has served which has resigned or is gone, perhaps an earlier life of this one. Mounts go on with this one. Blocks.
     ///
     /// # Errors
     /// As [`Volumes::serve`].
@@ -92,15 +93,13 @@ impl Volumes {
             return Ok(());
         }
         let authority = Backing::Directory(directory).open(volume, self.me)?;
-        let is_shared =
-            self.ready.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&volume);
-        if is_shared {
+        if self.shared(volume).is_some() {
             let mesh = self.mesh.clone();
             authority.store.set_fence(Box::new(move || mesh.await_lease(LEASED_WITHIN)));
         }
         let files = self.part(volume, self.me, Some(authority.clone()));
-        let (volumes, (done, is_done)) = (self.clone(), std::sync::mpsc::channel::<()>());
-        self.mesh.runtime().spawn(async move {
+        let volumes = self.clone();
+        self.wait_for(async move {
             let mut nodes: Vec<NodeId> =
                 volumes.mesh.peers().iter().map(|peer| peer.node).collect();
             nodes.push(volumes.me);
@@ -111,7 +110,18 @@ impl Volumes {
                 None => {}
             }
             files.succeed(&nodes, &told).await;
-            let _ = done.send(());
+        })
+    }
+
+    /// Blocks until the mesh's threads have done something.
+    fn wait_for<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (done, is_done) = std::sync::mpsc::channel::<T>();
+        self.mesh.runtime().spawn(async move {
+            let result = work.await;
+            let _ = done.send(result);
         });
         is_done.recv().map_err(io::Error::other)
     }
@@ -165,18 +175,53 @@ impl Volumes {
     /// # Errors
     /// The host's; `NotFound`: there is no directory for it; `ResourceBusy`: an earlier call waits for the host still.
     pub fn take_over(&self, volume: VolumeId) -> io::Result<()> {
-        let ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner).get(&volume).cloned();
-        let ready = ready.ok_or(io::ErrorKind::NotFound)?;
+        let ready = self.shared(volume).ok_or(io::ErrorKind::NotFound)?;
         let directory = ready.try_lock().map_err(|_| io::ErrorKind::ResourceBusy)?;
         self.succeed(volume, directory.try_clone()?)
     }
 
-    /// Returns what serves a fresh mount of a volume here; its authority is `node`.
+    /// Serves a shared directory no more. Its mounts wait until some node [takes it over](Volumes::take_over), perhaps this one. Blocks.
+    ///
+    /// # Errors
+    /// Why all is as before, for people.
+    pub fn resign(&self, volume: VolumeId) -> io::Result<()> {
+        let ready = self.shared(volume).ok_or(io::ErrorKind::NotFound)?;
+        let _turn =
+            ready.try_lock().map_err(|_| io::Error::other("an earlier move is not over"))?;
+        let Some(files) = self.files(volume) else { return Ok(()) };
+        let peers: Vec<NodeId> = self.mesh.peers().iter().map(|peer| peer.node).collect();
+        let resigning = files.clone();
+        self.wait_for(async move { resigning.resign(peers).await })??;
+        if let Some(mount) = files.mounted() {
+            self.lock().insert(volume, Part { files: mount.files.clone(), authority: None });
+        } else {
+            self.lock().remove(&volume);
+        }
+        Ok(())
+    }
+
+    fn shared(&self, volume: VolumeId) -> Option<Arc<Mutex<OwnedFd>>> {
+        self.ready.lock().unwrap_or_else(PoisonError::into_inner).get(&volume).cloned()
+    }
+
+    fn files(&self, volume: VolumeId) -> Option<Files> {
+        self.lock().get(&volume).map(|part| part.files.clone())
+    }
+
+    /// What was [opened](Volumes::open) has its mount, which nobody uses yet.
+    pub fn note_mounted(&self, files: &Files) {
+        if let Some(part) = self.files(files.0.volume).filter(|it| !Arc::ptr_eq(&it.0, &files.0)) {
+            part.adopt_mount(files.clone());
+        }
+    }
+
+    /// Returns what serves a fresh mount of a volume here, which is to be [noted](Volumes::note_mounted); its authority is `node`.
     ///
     /// # Errors
     /// That is this node, which does not serve it yet; or one that is gone, while this one serves.
     pub fn open(&self, volume: VolumeId, node: NodeId) -> io::Result<Files> {
         let is_gone = !self.mesh.is_up(node);
+        let may_resign = node == self.me && self.shared(volume).is_some();
         let mut all = self.lock();
         let authority = all.get(&volume).and_then(|part| part.authority.clone());
         // A successor serves before a table says so.
@@ -194,7 +239,8 @@ impl Volumes {
             // What a mount has cached that was abandoned would not be recalled.
             former.files.lose_authority();
         }
-        Ok(files)
+        // A mount that is to outlive this node's authority asks that as any other.
+        Ok(if may_resign { self.part(volume, node, None) } else { files })
     }
 
     /// Does something while nothing is done in the volume's mount here but by guests.
@@ -308,7 +354,15 @@ impl Handler for Volumes {
     fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
         // Dropping the reply tells the peer that there is no answer.
         let Some((files, length)) = self.find(&body)? else { return Ok(()) };
-        files.handle(from, body.slice(..length), |answer| reply.send(answer))
+        let admitted = files.0.authority.as_ref().map(|authority| authority.door.try_admit(from));
+        if matches!(admitted, Some(None)) {
+            reply.send(NOT_NOW.to_vec());
+            return Ok(());
+        }
+        files.handle(from, body.slice(..length), move |answer| {
+            reply.send(answer);
+            drop(admitted);
+        })
     }
 
     fn handle_stream(&self, _: NodeId, _: Bytes, _: MeshStream) -> Result<(), Malformed> {

@@ -4,7 +4,7 @@ use crate::{Mounts, reply_of};
 use dunix_ids::{NodeId, VolumeId};
 use dunix_volume::Volumes;
 use dunix_wire::mounts::{MountsCall, MountsReply, Volume, VolumeRefusal, VolumeTable};
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{path::Path, sync::atomic::Ordering::Relaxed, time::Duration};
 use tokio::task::JoinSet;
 
 /// Pause before nodes are asked again to serve a volume that nobody does.
@@ -47,6 +47,7 @@ impl Mounts {
             MountsCall::Lend { .. }
             | MountsCall::IsUsed(_)
             | MountsCall::TakeOver(_)
+            | MountsCall::Resign(_)
             | MountsCall::Discard(_)
             | MountsCall::Apply(_) => return None,
         };
@@ -138,7 +139,7 @@ impl Mounts {
         followed
     }
 
-    /// Has another node serve a volume. Nobody may use it: what is open is known to who served it.
+    /// Has another node serve a volume. If it cannot after all, the former one does again.
     async fn move_volume(
         &self,
         volumes: &mut Volumes,
@@ -151,22 +152,46 @@ impl Mounts {
         }
         let no_server = || VolumeRefusal::NoServer { name: name.to_owned(), node: to };
         // Nobody is to miss it for a node that has never been able to.
-        if !volume.others.contains(&to) {
+        if !volume.others.contains(&to) || !self.0.mesh.is_up(to) {
             return Err(no_server());
         }
         if let Some(other) = self.undecided(volume.id).await.filter(|other| *other != to) {
             let what = format!("{other} may be taking it over: move it there, or end that node");
             return Err(VolumeRefusal::Failed { name: volume.name, node: to, what });
         }
-        if volume.mounted_at.is_some() {
-            self.unmount_all(volumes, name).await?;
+        if self.0.mesh.is_up(volume.node) {
+            self.vacate(volumes.table(), &volume).await?;
         }
-        let moved = self.appoint(volume.id, to).await
-            && self.change(volumes, |table| Ok(table.hand_over(volume.id, to))).await.is_ok();
-        if let Some(path) = &volume.mounted_at {
-            self.mount_all(volumes, name, path).await?;
+        let moved = self.appoint(volume.id, to).await;
+        if moved {
+            self.note_service(volumes, |table| table.hand_over(volume.id, to)).await;
+        } else {
+            self.replace_gone(volumes).await;
         }
-        moved.then_some(()).ok_or_else(no_server)
+        let followed = self.publish(volumes.table()).await;
+        if moved { followed } else { Err(no_server()) }
+    }
+
+    /// Has a volume's node resign.
+    async fn vacate(&self, table: &VolumeTable, volume: &Volume) -> Result<(), VolumeRefusal> {
+        let stays = |why: String| VolumeRefusal::Stays { name: volume.name.clone(), why };
+        if let Some(below) = table.volumes.iter().find(|other| is_below(other, volume)) {
+            return Err(stays(format!("volume {} is mounted below it", below.name)));
+        }
+        let answer = self.ask_one(volume.node, &MountsCall::Resign(volume.clone())).await;
+        if let Some(MountsReply::Refused(refusal)) = answer {
+            return Err(refusal);
+        }
+        self.0.vacant.lock().await.insert(volume.id);
+        if answer != Some(MountsReply::Done) {
+            // It may serve still.
+            if self.undecided(volume.id).await.is_none() {
+                self.0.undecided.lock().await.insert(volume.id, volume.node);
+            }
+            self.replace_later();
+            return Err(stays(format!("node {} does not answer", volume.node)));
+        }
+        Ok(())
     }
 
     /// A node has gone: what it served others serve that can.
@@ -181,7 +206,7 @@ impl Mounts {
     async fn replace_gone(&self, volumes: &mut Volumes) -> bool {
         let mut is_changed = false;
         for volume in volumes.table().volumes.clone() {
-            if self.0.mesh.is_up(volume.node) {
+            if self.0.mesh.is_up(volume.node) && !self.0.vacant.lock().await.contains(&volume.id) {
                 continue;
             }
             if let Some(node) = self.find_successor(&volume).await {
@@ -205,9 +230,9 @@ impl Mounts {
         });
     }
 
-    /// Has one of the nodes that stand by serve a volume; returns which does.
+    /// Has the node that has resigned, or one that stands by, serve a volume; returns which does.
     async fn find_successor(&self, volume: &Volume) -> Option<NodeId> {
-        for &node in &volume.others {
+        for node in volume.servers().collect::<Vec<_>>() {
             let is_its_turn = self.undecided(volume.id).await.is_none_or(|other| other == node);
             if is_its_turn && self.0.mesh.is_up(node) {
                 if self.appoint(volume.id, node).await {
@@ -228,6 +253,9 @@ impl Mounts {
             _ => return false,
         };
         self.0.undecided.lock().await.remove(&volume);
+        if serves {
+            self.0.vacant.lock().await.remove(&volume);
+        }
         serves
     }
 
@@ -289,4 +317,10 @@ impl Mounts {
             }
         }
     }
+}
+
+/// Whether a volume is mounted in another one: it is mounted anew when that gets another node.
+fn is_below(inner: &Volume, outer: &Volume) -> bool {
+    let paths = inner.mounted_at.as_ref().zip(outer.mounted_at.as_ref());
+    paths.is_some_and(|(inner, outer)| inner != outer && Path::new(inner).starts_with(outer))
 }

@@ -25,7 +25,7 @@ use dunix_wire::{
 };
 use here::Here;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
@@ -38,6 +38,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 const FOUNDER_WITHIN: Duration = Duration::from_secs(60);
 /// How often it is asked.
 const ASK_EVERY: Duration = Duration::from_millis(20);
+/// How long a node that ends tries to hand its volumes over; what is left is taken over as after a death.
+const HANDED_OVER_WITHIN: Duration = Duration::from_secs(25);
 
 /// Where volumes are mounted: the guests' mounts of this node. All methods may block.
 pub trait Site: Send + Sync + 'static {
@@ -77,6 +79,11 @@ pub trait Site: Send + Sync + 'static {
     /// # Errors
     /// The host's; the machine does not share it any more; `ResourceBusy`: an earlier call may yet succeed.
     fn take_over(&self, volume: VolumeId) -> io::Result<()>;
+    /// Serves such a volume no more, if it does: its mounts wait for who takes it over.
+    ///
+    /// # Errors
+    /// Why all is as before, for people.
+    fn resign(&self, volume: VolumeId) -> io::Result<()>;
     /// Forgets a volume that is no more.
     fn remove(&self, volume: &Volume);
     /// Deletes what this machine keeps of such a one, which somebody has asked for.
@@ -139,6 +146,8 @@ struct Inner {
     replaces_later: AtomicBool,
     /// Who was asked to take a volume over and has not said whether he does. Nobody else is asked while he is up.
     undecided: Mutex<BTreeMap<VolumeId, NodeId>>,
+    /// Volumes whose nodes may have resigned, until somebody has taken them over.
+    vacant: Mutex<BTreeSet<VolumeId>>,
 }
 
 impl Mounts {
@@ -180,6 +189,7 @@ impl Mounts {
             here,
             replaces_later,
             undecided,
+            vacant: Mutex::default(),
         };
         let mounts = Mounts(Arc::new(inner));
         {
@@ -309,10 +319,34 @@ impl Mounts {
     /// Has another node serve a volume that several can.
     ///
     /// # Errors
-    /// There is none of this name, it is in use, or that node cannot.
+    /// There is none of this name, programs would lose something, or that node cannot.
     pub async fn move_to(&self, name: &str, to: NodeId) -> Result<(), MountsError> {
         let call = MountsCall::Move { name: name.to_owned(), to };
         self.ask_founder(&call).await.map(drop)
+    }
+
+    /// Has others serve what this node does, as far as they can: it is about to end.
+    pub async fn hand_over_all(&self) {
+        let all = async {
+            let table = self.0.here.lock().await.table();
+            for volume in table.volumes {
+                if volume.node == self.0.me && !self.0.mesh.founder_rests() {
+                    self.hand_over(&volume).await;
+                }
+            }
+        };
+        if tokio::time::timeout(HANDED_OVER_WITHIN, all).await.is_err() {
+            tracing::warn!("volumes are not handed over in time");
+        }
+    }
+
+    async fn hand_over(&self, volume: &Volume) {
+        for &node in &volume.others {
+            let Err(error) = self.move_to(&volume.name, node).await else { return };
+            if !matches!(error, MountsError::Refused(VolumeRefusal::NoServer { .. })) {
+                return tracing::warn!(%error, "a volume is not handed over");
+            }
+        }
     }
 
     /// Forgets a volume; one of memory is lost with its files.
@@ -353,6 +387,10 @@ impl Mounts {
                 taken
                     .inspect_err(|error| tracing::warn!(%volume, %error, "cannot take it over"))
                     .map_err(|error| self.refusal(volume.to_string(), &error))
+            }
+            MountsCall::Resign(Volume { id, name, .. }) if self.0.mesh.is_founder(from) => {
+                let resigned = self.at_site(move |site| site.resign(id)).await;
+                resigned.map_err(|error| VolumeRefusal::Stays { name, why: error.to_string() })
             }
             MountsCall::Lend { name, bytes } => return self.lend(&name, bytes).await,
             call if self.0.me == self.0.mesh.founder() => return self.decide(from, call).await,

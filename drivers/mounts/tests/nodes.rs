@@ -91,6 +91,11 @@ impl Site for Noted {
         volumes.iter().map(|volume| volume.id).collect()
     }
 
+    fn resign(&self, volume: VolumeId) -> io::Result<()> {
+        self.note(format!("resign {volume}"));
+        Ok(())
+    }
+
     fn take_over(&self, volume: VolumeId) -> io::Result<()> {
         if self.stalls.load(Relaxed) {
             return Err(io::ErrorKind::ResourceBusy.into());
@@ -219,6 +224,20 @@ fn what_a_node_cannot_take_over_it_takes_later() {
     let _workers = [hold_worker(&one), hold_worker(&one)];
     drop(two);
     assert_eq!(here.await_done(), ["take over 1"]);
+}
+
+#[test]
+fn who_has_resigned_in_vain_serves_again_and_hands_over_at_its_end() {
+    let runtime = Runtime::new().unwrap();
+    let (_segment, _, one, two) = runtime.block_on(pair());
+    let (here, there) = (Arc::<Noted>::default(), Arc::<Noted>::default());
+    let (first, second) = (start(&one, 1, &here, None), start(&two, 2, &there, None));
+    share(&runtime, [second.clone(), first.clone()]);
+    here.refuses.store(true, Relaxed);
+    runtime.block_on(first.move_to("data", NodeId(1))).unwrap_err();
+    assert_eq!(there.take(), ["resign 1", "take over 1"]);
+    runtime.block_on(second.hand_over_all());
+    assert_eq!([there.take(), here.take()], [["resign 1"], ["take over 1"]]);
 }
 
 #[test]

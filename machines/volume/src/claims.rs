@@ -129,6 +129,11 @@ impl Claims {
         self.granted.values().copied().collect()
     }
 
+    /// Grants them again.
+    pub fn reopen(&mut self) {
+        self.is_closed = false;
+    }
+
     /// Panics if the record contradicts itself.
     pub fn check_invariants(&self) {
         for &(ino, from) in &self.asked {
@@ -168,6 +173,13 @@ impl<Who: Ord> Losses<Who> {
         }
         let (told, somebody_knows, syncer_knows) = Default::default();
         self.0.insert(ino, Loss { errno, writers, told, somebody_knows, syncer_knows });
+    }
+
+    /// Returns the files of which somebody has lost a change, and not synced since.
+    #[must_use]
+    pub fn of(&self, writer: &Who) -> Vec<Ino> {
+        let lost = self.0.iter().filter(|(_, loss)| loss.writers.contains_key(writer));
+        lost.map(|(ino, _)| *ino).collect()
     }
 
     /// Returns the error with which a request is to fail.

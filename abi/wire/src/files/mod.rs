@@ -619,7 +619,7 @@ pub struct Once {
     pub answered: u64,
 }
 
-/// A call on the files' topic. The answer to `Recall`, `Reclaim`, `ReclaimOwn`, `Recover` and `Resume` is an empty body, to `Inherit` a [`Heritage`], to the others a [`FileAnswer`].
+/// A call on the files' topic. The answer to `Recall`, `Reclaim`, `ReclaimOwn`, `Recover`, `Resigned` and `Resume` is an empty body, to `Inherit` a [`Heritage`], to the others a [`FileAnswer`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FileCall {
     /// From a node to the authority.
@@ -660,6 +660,8 @@ pub enum FileCall {
     Resume,
     /// From a node that has the directory, too, to the authority. The answer is [`FileReply::There`], or that to the read.
     Straight(StraightRead),
+    /// From a directory's authority to a node: it has answered its last call, and gets a successor. Of these files it has lost writes of that node.
+    Resigned(Vec<Ino>),
 }
 
 /// The most recalls in one call.

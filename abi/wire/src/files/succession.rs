@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// The most sightings in one [`Heritage`].
 pub const SIGHTINGS_MAX: usize = 1024;
+/// In place of any answer of an authority that is about to resign: nothing was done, and the call is to be made again.
+pub const NOT_NOW: &[u8] = &[0xff];
 
 /// Which file a number stands for.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -152,7 +152,7 @@ pub struct VolumeNameArgs {
     pub name: String,
 }
 
-/// Have another node serve a volume that several can, while no program uses it
+/// Have another node serve a volume that several can; programs that use it go on
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Example:

@@ -190,6 +190,7 @@ impl Site for GuestMounts {
         let (mount, fuse) = ServedMount::make(&volume.name, self.id_first)?;
         files.set_viewpoint(viewpoint(self.mounts.try_clone()?, PathBuf::from(path), mount.device));
         files.mount_for_guests(fuse, self.id_first)?;
+        self.volumes.note_mounted(&files);
         let (mount, porch) = mount.pass_porch()?;
         let (id, device, path) = (mount.id, mount.device, PathBuf::from(path));
         // Before anybody can see another number.
@@ -253,6 +254,10 @@ impl Site for GuestMounts {
 
     fn take_over(&self, volume: VolumeId) -> io::Result<()> {
         self.volumes.take_over(volume)
+    }
+
+    fn resign(&self, volume: VolumeId) -> io::Result<()> {
+        self.volumes.resign(volume)
     }
 
     fn remove(&self, volume: &Volume) {

@@ -194,6 +194,14 @@ pub(crate) trait Serve: Send + Sync {
     fn sighting(&self, _ino: Ino) -> Option<Sighting> {
         None
     }
+    /// The [sightings](Serve::sighting) of what is open, and of folders, FIFOs and sockets: who uses them may not know their present names.
+    fn landmarks(&self) -> Vec<Sighting> {
+        Vec::new()
+    }
+    /// The opens that a next authority has to find again: file, node, and whether for writing.
+    fn all_opens(&self) -> Vec<(Ino, NodeId, bool)> {
+        Vec::new()
+    }
     /// Whether a file may have [whereabouts](Serve::whereabouts), by what memory has.
     fn may_show(&self, _ino: Ino, _engine: &Engine) -> bool {
         false

@@ -7,7 +7,7 @@
 //!
 //! Invariant: no answer shows a file without what another node has written to it by itself.
 
-use super::{Again, Done, Effort, Outcome, Serve, quotas::Quotas};
+use super::{Again, Done, Effort, Outcome, Serve, door::Door, quotas::Quotas};
 use crate::{
     held::{changes, may_be_half_done},
     mapped::{data_of, is_written_back},
@@ -19,7 +19,7 @@ use dunix_wire::files::{
     Recall, Room, Sighting,
 };
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
     time::{Duration, Instant},
 };
 
@@ -35,6 +35,9 @@ const SHORT_AFTER_LOSS: Duration = Duration::from_secs(1);
 pub(crate) struct Served {
     pub(crate) store: Arc<dyn Serve>,
     pub(crate) quotas: Arc<Quotas>,
+    pub(crate) door: Door,
+    /// Mounts tell a successor what they have. Their calls wait until that is over, and recalls may wait for those.
+    pub(crate) is_recovering: AtomicBool,
     claims: Mutex<Claims>,
     /// Locked before the store's state where both are.
     leases: Mutex<Leases>,
@@ -51,6 +54,8 @@ impl Served {
         Arc::new(Served {
             store,
             quotas,
+            door: Door::default(),
+            is_recovering: AtomicBool::new(false),
             claims: Mutex::default(),
             leases: Mutex::default(),
             losses: Mutex::default(),
@@ -275,6 +280,35 @@ impl Served {
             _ => answer.displaced.iter().flatten().copied().for_each(see),
         }
         seen
+    }
+
+    /// A node that has a file open which a successor would not find.
+    pub(crate) fn user_of_nameless(&self) -> Option<NodeId> {
+        let is_found = |ino: Ino| {
+            self.store.path(ino).is_some()
+                && self.store.sighting(ino).is_none_or(|seen| seen.name.is_some())
+        };
+        self.store
+            .all_opens()
+            .into_iter()
+            .find_map(|(ino, node, _)| (!is_found(ino)).then_some(node))
+    }
+
+    /// Syncs what is open for writing: fsync(2) on another machine would not. May block.
+    pub(crate) fn sync_open(&self) {
+        for (ino, node, _) in self.store.all_opens().into_iter().filter(|(_, _, writes)| *writes) {
+            let sync = FileRequest::Fsync { ino, data_only: false };
+            if let Ok(outcome) = self.store.answer(node, &sync, &[], Effort::Any)
+                && let Err(errno) = outcome.answer.result
+            {
+                lock(&self.losses).note(node, ino, errno);
+            }
+        }
+    }
+
+    /// [`Losses::of`].
+    pub(crate) fn lost_by(&self, node: NodeId) -> Vec<Ino> {
+        lock(&self.losses).of(&node)
     }
 
     /// Whether a node may write by itself. May block.

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use dunix_ids::{Ino, VolumeId};
 use dunix_transport::MeshError;
 use dunix_wire::files::{
-    Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Heritage, Name, pack, unpack,
+    Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, Heritage, Name, Reclaim, Sighting,
+    unpack,
 };
 use std::{sync::Arc, time::Instant};
 
@@ -87,7 +88,8 @@ impl Mount {
         payload: &[u8],
     ) -> Result<(FileAnswer, Bytes), MeshError> {
         let asked = Instant::now();
-        let body = self.files.ask_authority_node(pack(call, payload), REQUEST_DEADLINE).await?;
+        let (body, _calling) =
+            self.files.ask_authority_node(call, payload, REQUEST_DEADLINE).await?;
         let (mut answer, at) = unpack::<FileAnswer>(&body)
             .map_err(|_| MeshError::Unanswered(self.files.authority_node()))?;
         self.delegated().hear(&answer);
@@ -98,6 +100,9 @@ impl Mount {
             }
             for (request, _) in requests(call, payload) {
                 held.sightings.note_done(request, asked);
+                if let Some(open) = opened(request, &answer) {
+                    held.opens.foresee(open);
+                }
             }
         }
         Ok((answer, body.slice(at..)))
@@ -190,6 +195,7 @@ impl Mount {
 
     /// The authority has a successor. Unless its machine was still there at its end, who has written and not synced hears of a loss.
     pub(crate) fn leave_authority(self: &Arc<Self>, machine_lives: bool) {
+        self.begin_recall(&[]);
         let unsynced = {
             let held = &mut *self.held();
             held.sweep_sightings();
@@ -205,8 +211,26 @@ impl Mount {
         });
     }
 
+    /// Keeps for the successor what this node's authority knew.
+    pub(crate) fn learn(&self, seen: Vec<Sighting>) {
+        self.held().sightings.hear(&mut FileAnswer { seen, ..FileAnswer::of(Ok(FileReply::Done)) });
+    }
+
     pub(crate) fn heritage(&self, after: Ino) -> Heritage {
         self.held().sightings.after(after)
+    }
+}
+
+/// The open that an answer grants.
+fn opened(request: &FileRequest, answer: &FileAnswer) -> Option<Reclaim> {
+    match (request, answer.result.as_ref().ok()?) {
+        (&FileRequest::Open { ino, open }, &FileReply::Opened { handle, .. }) => {
+            Some(Reclaim { handle, ino, open })
+        }
+        (&FileRequest::Create { open, .. }, &FileReply::Created { attr, handle, .. }) => {
+            Some(Reclaim { handle, ino: attr.ino, open })
+        }
+        _ => None,
     }
 }
 

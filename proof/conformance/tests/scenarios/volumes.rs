@@ -28,6 +28,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_volume_in_use_stays", a_volume_in_use_stays),
     Scenario::new("volumes_are_refused_with_a_reason", volumes_are_refused_with_a_reason),
     Scenario::new("shared_volumes_move", shared_volumes_move),
+    Scenario::new("a_volume_moves_while_all_use_it", a_volume_moves_while_all_use_it),
     Scenario::new("a_server_is_a_volume", a_server_is_a_volume),
     Scenario::new("a_server_of_plan_9_is_a_volume", a_server_of_plan_9_is_a_volume),
     Scenario::new("a_user_mounts_a_server_for_himself", a_user_mounts_a_server_for_himself),
@@ -527,6 +528,56 @@ fn shared_volumes_move(lab: &Lab) -> Verdict {
         }
     }
     data.remove()
+}
+
+/// No call fails and nothing is lost: at the node that has served, at the one that will, and at a third.
+fn a_volume_moves_while_all_use_it(lab: &Lab) -> Verdict {
+    let shared = Scratch::new()?;
+    let path = shared.path().display().to_string();
+    for node in NODES {
+        done(lab, &["volume", "create", "busy", "--node", node, "--shared", "--path", &path])?;
+    }
+    let data = Mounted::of(lab, "busy")?;
+    let start = |node: &str, program: &[&str]| -> Result<Child, String> {
+        let mut command = lab.command(&[&["run", "--node", node, "--"], program].concat());
+        let user = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut user = user.map_err(|error| error.to_string())?;
+        says(&mut user, "ready\n")?;
+        Ok(user)
+    };
+    let end = |mut user: Child| -> Verdict {
+        drop(user.stdin.take());
+        says(&mut user, "all is there\n")?;
+        user.wait().map(drop).map_err(|error| error.to_string())
+    };
+    let holds = "cd $0; echo all is there >f; exec 3<f; rm f; echo ready; read x; cat <&3";
+    let holder = start("n3", &["sh", "-c", holds, &data.path])?;
+    let refused = dunix(lab, &["volume", "move", "busy", "--node", "n2"])?.stderr;
+    if !refused.contains("has a file open that no other node would find by its name") {
+        return Err(refused);
+    }
+    end(holder)?;
+    let mut users = Vec::new();
+    for (node, other) in [("n1", "n2"), ("n2", "n3"), ("n3", "n1")] {
+        let program = include_str!("busy_volume.py");
+        users.push(start(node, &["/usr/bin/python3", "-Bc", program, &data.path, node, other])?);
+    }
+    for node in ["n1", "n2", "n3", "n1"] {
+        done(lab, &["volume", "move", "busy", "--node", node])?;
+        for user in &mut users {
+            writeln!(user.stdin.as_mut().ok_or("no input")?).map_err(|error| error.to_string())?;
+            says(user, "works\n")?;
+        }
+    }
+    users.into_iter().try_for_each(end)?;
+    data.remove()
+}
+
+/// Of a program that says one line at a time.
+fn says(program: &mut Child, wanted: &str) -> Verdict {
+    let (output, mut line) = (program.stdout.as_mut().ok_or("no output")?, String::new());
+    BufReader::new(output).read_line(&mut line).map_err(|error| error.to_string())?;
+    expect(&line, wanted)
 }
 
 fn volumes_are_refused_with_a_reason(lab: &Lab) -> Verdict {

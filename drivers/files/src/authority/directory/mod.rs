@@ -367,6 +367,17 @@ impl<S: Store> Serve for Directory<S> {
         self.is_heritable.then(|| self.state().places.sighting(ino, crate::host::now()))?
     }
 
+    fn landmarks(&self) -> Vec<Sighting> {
+        let (state, now) = (self.state(), crate::host::now());
+        let all = state.places.all().filter_map(|ino| state.places.sighting(ino, now));
+        all.filter(|seen| seen.kind != Kind::File || state.open.contains_key(&seen.ino)).collect()
+    }
+
+    fn all_opens(&self) -> Vec<(Ino, NodeId, bool)> {
+        let told = |open: &Handle| (open.ino, open.node, open.writes(open.node, open.ino));
+        self.state().handles.values().map(told).collect()
+    }
+
     fn may_show(&self, ino: Ino, engine: &Engine) -> bool {
         self.engine.get().is_none_or(|own| own.as_ref() == Some(engine))
             && !self.state().holders.may_be_written(ino)

@@ -1,0 +1,90 @@
+//! A directory's authority ends while its node lives, so that a [successor](crate::succession) finds nothing half done.
+//!
+//! ```text
+//!  claims are recalled ─► calls end, new ones are turned away ─► open files are synced ─► Resigned, to each mount
+//!  └───────────────────── it may still refuse, and serves on ────────────────────────┘
+//! ```
+//!
+//! Invariant: each call is answered, or has had no effect and is asked again.
+
+use crate::{
+    Files, RECALL_DEADLINE,
+    authority::{Awaited, Served},
+};
+use dunix_ids::NodeId;
+use dunix_wire::files::{FileCall, pack};
+use std::{
+    io,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+/// How long calls may take to end, and files to be synced; then the authority serves on.
+const FINISHED_WITHIN: Duration = Duration::from_secs(20);
+/// How long a moment is waited for at which all open files have names: who reads one that is replaced is soon done.
+const NAMED_WITHIN: Duration = Duration::from_millis(500);
+const LOOK_EVERY: Duration = Duration::from_millis(2);
+
+impl Files {
+    /// Ends the authority, if this is one. The mounts here and at `peers` wait for a successor.
+    ///
+    /// # Errors
+    /// Why it serves on, for people.
+    pub(crate) async fn resign(&self, peers: Vec<NodeId>) -> io::Result<()> {
+        let Some(authority) = &self.0.authority else { return Ok(()) };
+        let finished = timeout(FINISHED_WITHIN, self.finish_calls(authority)).await;
+        let late = |_| Err(io::Error::other("its calls do not end in time"));
+        finished.unwrap_or_else(late).inspect_err(|_| {
+            authority.claims().reopen();
+            authority.door.open();
+        })?;
+        let mut told = JoinSet::new();
+        for node in peers {
+            let call = pack(&FileCall::Resigned(authority.lost_by(node)), &[]);
+            let link = Arc::clone(&self.0.link);
+            // Who does not hear it mounts the volume anew.
+            told.spawn(async move { link.call(node, call, RECALL_DEADLINE).await.is_ok() });
+        }
+        if let Some(mount) = self.mounted() {
+            mount.files.take_leave(authority.lost_by(self.0.me)).await;
+            let store = Arc::clone(&authority.store);
+            // It ends with the runtime.
+            let _ = self.0.runtime.spawn_blocking(move || mount.learn(store.landmarks())).await;
+        }
+        told.join_all().await;
+        Ok(())
+    }
+
+    async fn finish_calls(&self, authority: &Arc<Served>) -> io::Result<()> {
+        // A successor could not tell a claim that was turned away from one that was granted.
+        self.end_delegations().await;
+        loop {
+            while !authority.door.try_shut() {
+                sleep(LOOK_EVERY).await;
+            }
+            if authority.user_of_nameless().is_none() {
+                break;
+            }
+            authority.door.open();
+            let due = Instant::now() + NAMED_WITHIN;
+            while let Some(node) = authority.user_of_nameless() {
+                if Instant::now() > due {
+                    let why = "has a file open that no other node would find by its name";
+                    return Err(io::Error::other(format!("a program on {node} {why}")));
+                }
+                sleep(LOOK_EVERY).await;
+            }
+        }
+        let authority = Arc::clone(authority);
+        self.0.runtime.spawn_blocking(move || authority.sync_open()).await.map_err(io::Error::other)
+    }
+
+    /// Notes that the authority waits for a node, until the result is dropped.
+    pub(crate) fn awaiting(&self, node: NodeId) -> Option<Awaited> {
+        Some(self.0.authority.as_ref()?.door.awaiting(node, Instant::now()))
+    }
+}
