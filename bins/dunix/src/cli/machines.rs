@@ -114,6 +114,7 @@ pub struct NodePlaceArgs {
 ///
 /// The node takes no new programs but those that are sent there by name, and what runs there moves to the other nodes. Nothing notices:
 /// see dunix-move(1). What cannot move goes on where it is, and is told. When the node is started again, it takes part as ever.
+/// Shared volumes that it serves go to nodes that stand by.
 /// Files of /dev/shm, objects of System V IPC and message queues that nobody has open are not told of, and end with the node.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\

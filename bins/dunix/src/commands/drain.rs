@@ -1,4 +1,4 @@
-//! `dunix drain`: a node whose machine is to be switched off gives its processes to the others.
+//! `dunix drain`: a node whose machine is to be switched off gives its processes and shared volumes to the others.
 
 use super::{
     Failure,
@@ -9,7 +9,7 @@ use crate::{
     admin::{client, discovery::Fabric},
     cli::DrainArgs,
 };
-use dunix_admin_api::{NodeInfo, NodeState, ProcessInfo, ProcessState, VolumeRequest};
+use dunix_admin_api::{NodeInfo, NodeState, ProcessInfo, ProcessState, VolumeInfo, VolumeRequest};
 use dunix_ids::Pid;
 use std::{
     io::Write,
@@ -60,14 +60,34 @@ pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
         // Who has ended since may not have said so yet.
         node = settled(fabric, &args.node).await?;
     }
-    if let Some(node) = node.filter(|_| !args.json) {
-        let volumes = client::volumes(fabric, VolumeRequest::List).await?;
-        for volume in volumes.iter().filter(|it| it.node == id && it.others.is_empty()) {
-            writeln!(stdout, "only {name} serves volume {}", table::printable(&volume.name))?;
+    for volume in client::volumes(fabric, VolumeRequest::List).await? {
+        if volume.node == id {
+            let outcome = hand_over(fabric, &volume, &name, &nodes).await;
+            if !args.json {
+                writeln!(stdout, "{}", table::printable(&outcome))?;
+            }
         }
+    }
+    if let Some(node) = node.filter(|_| !args.json) {
         writeln!(stdout, "{}", verdict(&node, moved.is_ok()))?;
     }
     moved.map(drop)
+}
+
+/// Has one of the nodes that stay serve a volume. Says what has become of it.
+async fn hand_over(fabric: &Fabric, volume: &VolumeInfo, from: &str, nodes: &[NodeInfo]) -> String {
+    let name = &volume.name;
+    let mut outcome = format!("only {from} serves volume {name}");
+    for heir in nodes {
+        if heir.state == NodeState::Up && volume.others.contains(&heir.id) {
+            let wish = VolumeRequest::Move { name: name.clone(), node: heir.name.clone() };
+            match client::volumes(fabric, wish).await {
+                Ok(_) => return format!("{} serves volume {name} now", heir.name),
+                Err(error) => outcome = Failure::from(error).message,
+            }
+        }
+    }
+    outcome
 }
 
 /// The node when nobody elsewhere needs anything of it any more, or when that has not got less for a while.

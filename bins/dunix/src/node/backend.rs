@@ -360,6 +360,7 @@ impl AdminBackend for Backend {
     }
 
     async fn rest(&self) -> Result<Vec<NodeInfo>, AdminError> {
+        self.mounts.hand_over_all().await;
         let Some(founder) = &self.founder else { return Ok(Vec::new()) };
         let mut others = self.overview.known_nodes().await;
         others.retain(|node| !node.answering);

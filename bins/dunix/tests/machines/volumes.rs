@@ -302,8 +302,17 @@ fn a_shared_directory_outlives_its_node() {
     one.dunix(&["volume", "move", "data", "--node", "n2"]);
     assert!(serves("n2")(&one.dunix(&["volume", "ls"])));
     assert!(on_both(&one, &format!("{look} /data/g")).ends_with("goes on\n"));
-    three.end();
+
+    // A node that is drained hands it over, and so does one that is ended.
+    let mut far = Job::on(&one, "n3");
+    assert_eq!(far.does("cd /data; exec 3>>g"), "");
+    assert!(one.dunix(&["drain", "n2"]).contains("n1 serves volume data now"));
+    one.dunix(&["volume", "move", "data", "--node", "n2"]);
     two.end();
+    assert!(serves("n1")(&one.dunix(&["volume", "ls"])));
+    assert_eq!(far.does("echo and on >&3; cat g"), "goes on and on");
+    drop(far);
+    three.end();
     one.end();
 }
 
