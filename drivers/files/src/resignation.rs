@@ -60,7 +60,7 @@ impl Files {
     }
 
     async fn finish_calls(&self, authority: &Arc<Served>) -> io::Result<()> {
-        // A successor could not tell a claim that was turned away from one that was granted.
+        // A node that misses a step would lose what it has not told.
         self.end_delegations().await;
         loop {
             while !authority.door.try_shut() {

@@ -84,6 +84,13 @@ impl OpenFile {
         }
     }
 
+    /// A claim that has no answer yet does not count, whatever that will be.
+    pub(super) fn withdraw(&mut self) {
+        if matches!(self.standing, Standing::Claimed(..)) {
+            self.give_up();
+        }
+    }
+
     /// It is everybody's, and stays so for a while.
     pub(super) fn give_up(&mut self) {
         self.standing = Standing::Shared;

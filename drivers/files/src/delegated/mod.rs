@@ -231,6 +231,8 @@ impl Delegated {
     pub(crate) fn reclaim(&mut self) -> Vec<FileCall> {
         self.prefetched.clear();
         self.directories.iter_mut().for_each(|dir| dir.end(&self.backlog));
+        // Another node may have the file, and the authority believes who comes first.
+        self.files.values_mut().for_each(OpenFile::withdraw);
         let own =
             |dir: &Directory| FileCall::ReclaimOwn(vec![dir.delegation.granted()], Vec::new());
         let untold = self.directories.iter().filter(|dir| !dir.is_over(&self.backlog));
@@ -275,5 +277,26 @@ impl Delegated {
 
     pub(crate) fn told(&mut self, call: u64) {
         self.backlog.settle(call);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunix_wire::files::OpenMode;
+
+    #[test]
+    fn only_what_was_granted_is_reclaimed() {
+        let (mut node, grant) = (Delegated::default(), FileAnswer::of(Ok(FileReply::Done)));
+        let [own, asked] = [7, 8].map(|handle| OwnFile { ino: Ino(handle), handle });
+        for file in [own, asked] {
+            node.opened(file, OpenMode { write: true, ..OpenMode::default() }, 1);
+            // Not at its first use.
+            while node.files.get_mut(&file.ino).unwrap().try_claim(1).is_none() {}
+        }
+        node.claimed(own.ino, 1, &grant);
+        assert_eq!(node.reclaim(), [FileCall::ReclaimOwn(Vec::new(), vec![own])]);
+        node.claimed(asked.ino, 1, &grant);
+        assert!(node.has(own.ino) && !node.has(asked.ino));
     }
 }
