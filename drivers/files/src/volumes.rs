@@ -354,12 +354,13 @@ impl Handler for Volumes {
     fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
         // Dropping the reply tells the peer that there is no answer.
         let Some((files, length)) = self.find(&body)? else { return Ok(()) };
-        let admitted = files.0.authority.as_ref().map(|authority| authority.door.try_admit(from));
+        let body = body.slice(..length);
+        let admitted = files.0.authority.as_ref().map(|it| it.door.try_admit_call(from, &body));
         if matches!(admitted, Some(None)) {
             reply.send(NOT_NOW.to_vec());
             return Ok(());
         }
-        files.handle(from, body.slice(..length), move |answer| {
+        files.handle(from, body, move |answer| {
             reply.send(answer);
             drop(admitted);
         })

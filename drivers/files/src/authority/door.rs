@@ -6,16 +6,20 @@
 //! ```
 //!
 //! A call may wait for a recall, and that for any call of the recalled node, whose kernel has something locked. So a door that is closing admits
-//! a node for which the authority has waited a while.
+//! a node for which the authority has waited a while: the longer, the likelier the call is to cause the next recall, or nodes that have each
+//! other recalled would keep the door open.
 
+use crate::{mapped::is_written_back, only_reads};
 use dunix_ids::NodeId;
+use dunix_wire::files::{FileCall, FileRequest, unpack};
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
-/// Without this while, nodes that have each other recalled would keep the door open.
-const OVERDUE_AFTER: Duration = Duration::from_millis(20);
+/// Those whiles. What is written back needs none.
+const READS_AFTER: Duration = Duration::from_millis(20);
+const OTHERS_AFTER: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Default)]
 pub(crate) struct Door(Arc<Mutex<State>>);
@@ -24,7 +28,7 @@ pub(crate) struct Door(Arc<Mutex<State>>);
 struct State {
     position: Position,
     calls: usize,
-    /// For whom the authority waits, and since when.
+    /// For whom the authority waits, and since when; the oldest first.
     awaited: Vec<(NodeId, Instant)>,
 }
 
@@ -43,13 +47,23 @@ pub(crate) struct Admitted(Door);
 pub(crate) struct Awaited(Door, (NodeId, Instant));
 
 impl Door {
-    pub(crate) fn try_admit(&self, from: NodeId) -> Option<Admitted> {
+    pub(crate) fn try_admit_call(&self, from: NodeId, body: &[u8]) -> Option<Admitted> {
+        self.try_admit_after(from, || match unpack::<FileCall>(body) {
+            Ok((FileCall::Ask(request), _)) => delay_of(&request),
+            Ok((FileCall::Straight(_) | FileCall::Prefetch(_), _)) => READS_AFTER,
+            _ => OTHERS_AFTER,
+        })
+    }
+
+    fn try_admit_after(&self, from: NodeId, delay: impl Fn() -> Duration) -> Option<Admitted> {
         let mut state = self.state();
-        let is_overdue =
-            |(node, since): &(NodeId, Instant)| *node == from && since.elapsed() >= OVERDUE_AFTER;
+        let is_overdue = || {
+            let oldest = state.awaited.iter().find(|(node, _)| *node == from);
+            oldest.is_some_and(|(_, since)| since.elapsed() >= delay())
+        };
         match state.position {
             Position::Open => {}
-            Position::Closing if state.awaited.iter().any(is_overdue) => {}
+            Position::Closing if is_overdue() => {}
             Position::Closing | Position::Shut => return None,
         }
         state.calls += 1;
@@ -78,6 +92,16 @@ impl Door {
     }
 }
 
+fn delay_of(request: &FileRequest) -> Duration {
+    if is_written_back(request) {
+        Duration::ZERO
+    } else if only_reads(request) {
+        READS_AFTER
+    } else {
+        OTHERS_AFTER
+    }
+}
+
 impl Drop for Admitted {
     fn drop(&mut self) {
         self.0.state().calls -= 1;
@@ -93,17 +117,28 @@ impl Drop for Awaited {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunix_ids::Ino;
+    use dunix_wire::files::pack;
 
     #[test]
     fn a_closing_door_admits_only_who_is_waited_for() {
-        let (door, writer, reader) = (Door::default(), NodeId(1), NodeId(2));
-        let write = door.try_admit(writer);
-        assert!(!door.try_shut() && door.try_admit(reader).is_none());
-        let _recall = door.awaiting(reader, Instant::now() - OVERDUE_AFTER);
-        assert!(door.try_admit(reader).is_some() && door.try_admit(writer).is_none());
-        drop(write);
-        assert!(door.try_shut() && door.try_admit(reader).is_none());
+        let (door, writer, mapper) = (Door::default(), NodeId(1), NodeId(2));
+        let write = |from: NodeId, from_cache: bool| {
+            let (ino, append, unprivileged) = (Ino(7), false, false);
+            let request = FileRequest::Write { ino, offset: 0, append, from_cache, unprivileged };
+            door.try_admit_call(from, &pack(&FileCall::Ask(request), &[]))
+        };
+        let first = write(writer, false);
+        assert!(!door.try_shut() && write(mapper, true).is_none());
+        // It stays new, however slow this test is.
+        let recall = door.awaiting(mapper, Instant::now() + Duration::from_secs(3600));
+        assert!(write(mapper, true).is_some() && write(mapper, false).is_none());
+        drop(recall);
+        let _recall = door.awaiting(mapper, Instant::now() - OTHERS_AFTER);
+        assert!(write(mapper, false).is_some() && write(writer, false).is_none());
+        drop(first);
+        assert!(door.try_shut() && write(mapper, true).is_none());
         door.open();
-        assert!(door.try_admit(writer).is_some());
+        assert!(write(writer, false).is_some());
     }
 }
