@@ -12,7 +12,7 @@ use crate::{
     authority::{Awaited, Served},
 };
 use dunix_ids::NodeId;
-use dunix_wire::files::{FileCall, pack};
+use dunix_wire::files::{FileCall, Recall, pack};
 use std::{
     io,
     sync::Arc,
@@ -63,24 +63,38 @@ impl Files {
         // A node that misses a step would lose what it has not told.
         self.end_delegations().await;
         loop {
+            self.await_names(authority).await?;
             while !authority.door.try_shut() {
                 sleep(LOOK_EVERY).await;
             }
-            if authority.user_of_nameless().is_none() {
+            if authority.nameless_opens().is_empty() {
                 break;
             }
             authority.door.open();
-            let due = Instant::now() + NAMED_WITHIN;
-            while let Some(node) = authority.user_of_nameless() {
-                if Instant::now() > due {
-                    let why = "has a file open that no other node would find by its name";
-                    return Err(io::Error::other(format!("a program on {node} {why}")));
-                }
-                sleep(LOOK_EVERY).await;
-            }
         }
         let authority = Arc::clone(authority);
         self.0.runtime.spawn_blocking(move || authority.sync_open()).await.map_err(io::Error::other)
+    }
+
+    /// Waits for a moment at which a successor would find all that is open.
+    async fn await_names(&self, authority: &Served) -> io::Result<()> {
+        let mut due: Option<Instant> = None;
+        loop {
+            let opens = authority.nameless_opens();
+            let Some(&(node, _)) = opens.first() else { return Ok(()) };
+            if due.is_some_and(|due| Instant::now() > due) {
+                let why = "has a file open that no other node would find by its name";
+                return Err(io::Error::other(format!("a program on {node} {why}")));
+            }
+            if due.is_none() {
+                // Nodes keep opens for later readers.
+                let recalls: Vec<_> =
+                    opens.into_iter().map(|(node, ino)| (node, Recall::Attr(ino))).collect();
+                self.recall(recalls).await;
+                due = Some(Instant::now() + NAMED_WITHIN);
+            }
+            sleep(LOOK_EVERY).await;
+        }
     }
 
     /// Notes that the authority waits for a node, until the result is dropped.

@@ -282,16 +282,14 @@ impl Served {
         seen
     }
 
-    /// A node that has a file open which a successor would not find.
-    pub(crate) fn user_of_nameless(&self) -> Option<NodeId> {
+    /// The open files that a successor would not find, and who has them.
+    pub(crate) fn nameless_opens(&self) -> Vec<(NodeId, Ino)> {
         let is_found = |ino: Ino| {
             self.store.path(ino).is_some()
                 && self.store.sighting(ino).is_none_or(|seen| seen.name.is_some())
         };
-        self.store
-            .all_opens()
-            .into_iter()
-            .find_map(|(ino, node, _)| (!is_found(ino)).then_some(node))
+        let all = self.store.all_opens().into_iter().map(|(ino, node, _)| (node, ino));
+        all.filter(|(_, ino)| !is_found(*ino)).collect()
     }
 
     /// Syncs what is open for writing: fsync(2) on another machine would not. May block.
