@@ -13,6 +13,7 @@ mod errand;
 mod haste;
 mod leased;
 mod listings;
+mod near;
 mod outliving;
 mod patient;
 mod prefetch;
@@ -23,7 +24,7 @@ pub(crate) use leased::Leased;
 pub(crate) use listings::Listings;
 
 use crate::{
-    Files,
+    Files, Inner,
     delegated::Delegated,
     held::{Changed, Held, Kept, Leaving, name_of},
     mapped::cuts,
@@ -41,12 +42,14 @@ use errand::{Changing, Errand};
 use haste::Haste;
 use patient::Patient;
 use std::{
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, atomic::AtomicBool},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak, atomic::AtomicBool},
     time::{Duration, Instant},
 };
 
 pub(crate) struct Mount {
     pub(crate) files: Files,
+    /// See [`near`].
+    near: Mutex<Weak<Inner>>,
     kernel: OnceLock<(Caches, Arc<Requests>)>,
     /// How many recalls came. Held for reading while an answer is given to the kernel.
     recalls: RwLock<u64>,
@@ -81,6 +84,7 @@ impl Mount {
         let (kernel, recalls) = (OnceLock::new(), RwLock::new(0));
         Mount {
             files,
+            near: Mutex::default(),
             kernel,
             recalls,
             held: Mutex::default(),
@@ -277,7 +281,10 @@ impl Mount {
         let is_change = |mount: Arc<Mount>| mount.with_delegated(|own| own.released(handle));
         // A mount that goes has told all.
         if !self.files.mounted().is_some_and(is_change) {
-            self.release_all(&[handle]);
+            match self.near() {
+                Some(part) => part.release_at_authority(inner.me, handle),
+                None => self.release_all(&[handle]),
+            }
         }
     }
 
@@ -460,10 +467,7 @@ impl Volume for Mount {
             changes_before,
             changing,
         };
-        if self.files.0.authority.is_some() {
-            return errand.run_here(request, payload);
-        }
-        errand.run_there(request, payload);
+        errand.run(request, payload);
     }
 
     fn look_at_fifo(&self, ino: Ino, thread: u32, answer: Box<dyn FnOnce(bool) + Send>) {

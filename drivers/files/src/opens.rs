@@ -47,6 +47,11 @@ impl Opens {
         self.coming.insert(open.handle, open);
     }
 
+    /// It is not added after all.
+    pub(crate) fn forgo(&mut self, handle: u64) {
+        self.coming.remove(&handle);
+    }
+
     /// Notes an open that the authority has granted; `shareable` if nothing was recalled meanwhile.
     pub(crate) fn add(&mut self, handle: u64, ino: Ino, mode: OpenMode, shareable: bool) {
         self.coming.remove(&handle);

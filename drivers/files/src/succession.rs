@@ -30,7 +30,7 @@ const SUCCEEDED_WITHIN: Duration = Duration::from_secs(90);
 /// How long a node may take to hear of the death, too, and to tell its numbers.
 const INHERITED_WITHIN: Duration = Duration::from_secs(15);
 /// Pause before a call is made again that was [turned away](NOT_NOW).
-const ASK_AGAIN: Duration = Duration::from_millis(10);
+pub(crate) const ASK_AGAIN: Duration = Duration::from_millis(10);
 /// Notices that wait for the successor; a further one is dropped.
 const UNSENT_MAX: usize = 1 << 16;
 

@@ -210,8 +210,11 @@ impl Volumes {
 
     /// What was [opened](Volumes::open) has its mount, which nobody uses yet.
     pub fn note_mounted(&self, files: &Files) {
-        if let Some(part) = self.files(files.0.volume).filter(|it| !Arc::ptr_eq(&it.0, &files.0)) {
+        if let Some(part) = self.files(files.0.volume).filter(|it| !Arc::ptr_eq(&it.0, &files.0))
+            && let Some(mount) = files.mounted()
+        {
             part.adopt_mount(files.clone());
+            mount.set_near(Some(&part));
         }
     }
 
@@ -239,7 +242,7 @@ impl Volumes {
             // What a mount has cached that was abandoned would not be recalled.
             former.files.lose_authority();
         }
-        // A mount that is to outlive this node's authority asks that as any other.
+        // A mount that is to outlive this node's authority has a part of its own.
         Ok(if may_resign { self.part(volume, node, None) } else { files })
     }
 

@@ -47,6 +47,10 @@ pub(crate) struct Admitted(Door);
 pub(crate) struct Awaited(Door, (NodeId, Instant));
 
 impl Door {
+    pub(crate) fn try_admit(&self, from: NodeId, request: &FileRequest) -> Option<Admitted> {
+        self.try_admit_after(from, || delay_of(request))
+    }
+
     pub(crate) fn try_admit_call(&self, from: NodeId, body: &[u8]) -> Option<Admitted> {
         self.try_admit_after(from, || match unpack::<FileCall>(body) {
             Ok((FileCall::Ask(request), _)) => delay_of(&request),

@@ -30,7 +30,7 @@ pub(crate) use delegating::Handing;
 pub(crate) use directory::Nearby;
 pub use directory::steward;
 use directory::{Directory, Host};
-pub(crate) use door::Awaited;
+pub(crate) use door::{Admitted, Awaited};
 pub(crate) use following::HOST;
 pub use serve::{Backing, User, mark};
 pub(crate) use serve::{Census, Done, Fence, Serve, nearby};

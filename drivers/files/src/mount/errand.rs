@@ -2,6 +2,7 @@
 
 use super::{
     Mount,
+    near::{Visit, ending},
     telling::{Heard, answer_of},
 };
 use crate::{
@@ -73,13 +74,17 @@ pub(super) struct Changing {
 
 impl Errand {
     /// Asks the authority of this very node, on this thread if it can be quick.
-    pub(super) fn run_here(self, request: FileRequest, payload: &[u8]) {
-        let files = self.mount.files.clone();
+    pub(super) fn run_here(
+        self,
+        (files, visit): (&Files, Option<Visit>),
+        request: FileRequest,
+        payload: &[u8],
+    ) {
         let me = files.0.me;
         if !files.is_settled(me, &request) {
             let payload = Bytes::copy_from_slice(payload);
-            return files
-                .ask_settled(Question { from: me, once: None, request, payload }, self.in_time());
+            let question = Question { from: me, once: None, request, payload };
+            return files.ask_settled(question, ending(visit, self.in_time()));
         }
         let quick = files
             .0
@@ -88,17 +93,18 @@ impl Errand {
             .map(|authority| authority.answer(me, &request, payload, Effort::Prompt));
         match quick {
             Some(Ok(outcome)) => {
-                files.conclude(outcome, move |answer, data| self.finish(answer, data))
+                let done = ending(visit, move |answer, data| self.finish(answer, data));
+                files.conclude(outcome, done);
             }
             _ => {
                 let payload = Bytes::copy_from_slice(payload);
-                self.ask_store(Question { from: me, once: None, request, payload });
+                self.ask_store((files, visit), Question { from: me, once: None, request, payload });
             }
         }
     }
 
     /// The same, of what memory does not have.
-    fn ask_store(self, question: Question) {
+    fn ask_store(self, (files, visit): (&Files, Option<Visit>), question: Question) {
         let is_long = match question.request {
             FileRequest::Fsync { .. }
             | FileRequest::Read { .. }
@@ -106,13 +112,13 @@ impl Errand {
             FileRequest::CopyRange { length, .. } if length > PAYLOAD_BYTES_MAX as u64 => true,
             // It has all of the file copied from the lower.
             ref other => {
-                let authority = self.mount.files.0.authority.as_ref();
+                let authority = files.0.authority.as_ref();
                 authority.is_some_and(|it| it.store.copies_up()) && data_of(other).next().is_some()
                     || is_written_back(other)
             }
         };
         let hasty = if is_long { None } else { self.mount.asking.try_begin() };
-        let (files, done) = (self.mount.files.clone(), self.in_time());
+        let done = ending(visit, self.in_time());
         let Some(hasty) = hasty else { return files.ask_patiently(question, done) };
         files.ask_now(Closed::default(), question, move |answer, payload| {
             drop(hasty);

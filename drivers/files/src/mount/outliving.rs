@@ -94,18 +94,29 @@ impl Mount {
             .map_err(|_| MeshError::Unanswered(self.files.authority_node()))?;
         self.delegated().hear(&answer);
         if self.files.0.volume != VolumeId::TREE {
-            let held = &mut *self.held();
-            if held.sightings.hear(&mut answer) {
-                held.sweep_sightings();
-            }
-            for (request, _) in requests(call, payload) {
-                held.sightings.note_done(request, asked);
-                if let Some(open) = opened(request, &answer) {
-                    held.opens.foresee(open);
-                }
-            }
+            let all = requests(call, payload).into_iter().map(|(request, _)| request);
+            self.keep_for_successor(all, asked, &mut answer);
         }
         Ok((answer, body.slice(at..)))
+    }
+
+    /// Notes what a next authority has to know of an answer.
+    pub(super) fn keep_for_successor<'a>(
+        &self,
+        requests: impl IntoIterator<Item = &'a FileRequest>,
+        asked: Instant,
+        answer: &mut FileAnswer,
+    ) {
+        let held = &mut *self.held();
+        if held.sightings.hear(answer) {
+            held.sweep_sightings();
+        }
+        for request in requests {
+            held.sightings.note_done(request, asked);
+            if let Some(open) = opened(request, answer) {
+                held.opens.foresee(open);
+            }
+        }
     }
 
     /// Says of each request whether it must not be asked again, up to the first that was not carried out: no later one was.
@@ -195,6 +206,7 @@ impl Mount {
 
     /// The authority has a successor. Unless its machine was still there at its end, who has written and not synced hears of a loss.
     pub(crate) fn leave_authority(self: &Arc<Self>, machine_lives: bool) {
+        self.set_near(None);
         self.begin_recall(&[]);
         let unsynced = {
             let held = &mut *self.held();

@@ -76,6 +76,7 @@ impl Mount {
         if let Ok(FileReply::Opened { handle, .. } | FileReply::Created { handle, .. }) =
             answer.result
         {
+            self.held().opens.forgo(handle);
             self.give_back(handle);
         }
         if changed.is_some() {
