@@ -122,7 +122,7 @@ Examples:
   dunix drain n2              then end `dunix node` there, and do to the machine what is to be done; the same with n1
   dunix drain --undo n2       it takes programs again
 
-Exit status: 0 if nothing runs there any more, 1 if something stays, with the reasons, or there is no such node.")]
+Exit status: 0 if nothing runs there any more, 1 if a process stays or a volume's move is refused, with the reasons, or there is no such node.")]
 pub struct DrainArgs {
     /// The node (a name or number of `dunix nodes`)
     pub node: String,
@@ -132,7 +132,7 @@ pub struct DrainArgs {
     /// Move each as `dunix move --safe` does: nothing is lost that runs elsewhere if the node dies meanwhile
     #[arg(long, conflicts_with = "undo")]
     pub safe: bool,
-    /// Print JSON, an object for each process
+    /// Print JSON, an object for each process and each volume
     #[arg(long)]
     pub json: bool,
 }

@@ -60,34 +60,57 @@ pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
         // Who has ended since may not have said so yet.
         node = settled(fabric, &args.node).await?;
     }
+    let mut emptied = moved.map(drop);
     for volume in client::volumes(fabric, VolumeRequest::List).await? {
-        if volume.node == id {
-            let outcome = hand_over(fabric, &volume, &name, &nodes).await;
-            if !args.json {
-                writeln!(stdout, "{}", table::printable(&outcome))?;
-            }
+        if volume.node != id {
+            continue;
+        }
+        let handed = hand_over(fabric, &volume).await;
+        tell(&volume.name, &name, &handed, args.json)?;
+        if let Err(refusal) = handed {
+            let earlier = emptied.err().map(|failure| failure.message + "\ndunix: ");
+            let (earlier, why) = (earlier.unwrap_or_default(), table::printable(&refusal.message));
+            emptied = Err(Failure { message: format!("{earlier}{why}"), status: refusal.status });
         }
     }
     if let Some(node) = node.filter(|_| !args.json) {
-        writeln!(stdout, "{}", verdict(&node, moved.is_ok()))?;
+        writeln!(stdout, "{}", verdict(&node, emptied.is_ok()))?;
     }
-    moved.map(drop)
+    emptied
 }
 
-/// Has one of the nodes that stay serve a volume. Says what has become of it.
-async fn hand_over(fabric: &Fabric, volume: &VolumeInfo, from: &str, nodes: &[NodeInfo]) -> String {
-    let name = &volume.name;
-    let mut outcome = format!("only {from} serves volume {name}");
-    for heir in nodes {
+/// The name of the node that serves a volume now; `None`: none that stays stands by.
+type Handed = Result<Option<String>, Failure>;
+
+/// Has one of the nodes that stay serve a volume.
+async fn hand_over(fabric: &Fabric, volume: &VolumeInfo) -> Handed {
+    let mut handed: Handed = Ok(None);
+    for heir in client::nodes(fabric).await? {
         if heir.state == NodeState::Up && volume.others.contains(&heir.id) {
-            let wish = VolumeRequest::Move { name: name.clone(), node: heir.name.clone() };
+            let wish = VolumeRequest::Move { name: volume.name.clone(), node: heir.name.clone() };
             match client::volumes(fabric, wish).await {
-                Ok(_) => return format!("{} serves volume {name} now", heir.name),
-                Err(error) => outcome = Failure::from(error).message,
+                Ok(_) => return Ok(Some(heir.name)),
+                Err(error) => handed = Err(error.into()),
             }
         }
     }
-    outcome
+    handed
+}
+
+/// Prints what has become of a volume; to people a refusal is told at the end.
+fn tell(volume: &str, from: &str, handed: &Handed, json: bool) -> std::io::Result<()> {
+    let (mut stdout, name) = (std::io::stdout(), table::printable(volume));
+    if json {
+        let heir = handed.as_ref().ok().and_then(Option::as_ref);
+        let why = handed.as_ref().err().map(|failure| &failure.message);
+        let told = serde_json::json!({ "volume": volume, "moved_to": heir, "refused": why });
+        return writeln!(stdout, "{told}");
+    }
+    match handed {
+        Ok(Some(heir)) => writeln!(stdout, "{} serves volume {name} now", table::printable(heir)),
+        Ok(None) => writeln!(stdout, "only {from} serves volume {name}"),
+        Err(_) => Ok(()),
+    }
 }
 
 /// The node when nobody elsewhere needs anything of it any more, or when that has not got less for a while.

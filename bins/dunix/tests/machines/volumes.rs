@@ -305,7 +305,11 @@ fn a_shared_directory_outlives_its_node() {
 
     // A node that is drained hands it over, and so does one that is ended.
     let mut far = Job::on(&one, "n3");
-    assert_eq!(far.does("cd /data; exec 3>>g"), "");
+    assert_eq!(far.does("cd /data; exec 3>>g 4>gone; rm gone"), "");
+    let refused = one.command(&["drain", "--json", "n2"]).output().expect("nsenter runs");
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&refused.stdout).contains(r#""refused":"volume data stays"#));
+    assert_eq!(far.does("exec 4>&-"), "");
     assert!(one.dunix(&["drain", "n2"]).contains("n1 serves volume data now"));
     one.dunix(&["volume", "move", "data", "--node", "n2"]);
     two.end();
