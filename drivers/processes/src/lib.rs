@@ -123,6 +123,7 @@ impl Processes {
         let node = Node::new(config, table, arena, bell, own, threads, (runtime, limits));
         let node = Arc::new(node);
         remote::tell_readiness(&node)?;
+        node.homes.edges.serve_on(node.relay_threads.handle())?;
         node.shared.set_users(Arc::downgrade(&node));
         standby::start(node.clone())?;
         if let Some(mesh) = &node.mesh {

@@ -12,6 +12,7 @@ use super::connections::{Connected, Connections};
 use super::hands::own_has_passengers;
 use super::heirs::Heirs;
 use super::past::{Instant, Past};
+use super::pump::Edges;
 use super::rehoming::Gate;
 use super::relay::Relay;
 use super::watch::{Watches, ready_now};
@@ -88,6 +89,8 @@ pub(crate) struct Homes {
     pub(super) watches: Watches,
     /// What relays of this node have an end of.
     pub(super) carried: Carried,
+    /// What their pumps wait for, of pipes.
+    pub(crate) edges: Arc<Edges>,
     /// Relays that write to pipes of this node.
     pub(super) heirs: Heirs,
     /// Sockets of this node that are relayed.
@@ -137,8 +140,8 @@ impl Homes {
         let past = Past::default();
         let carried = Carried::new(past.clone());
         let (kept, heirs, carriers, connections, rehoming) = Default::default();
-        let watches = Watches::new()?;
-        Ok(Homes { kept, watches, carried, heirs, carriers, connections, rehoming, past })
+        let (watches, edges) = (Watches::new()?, Edges::new()?);
+        Ok(Homes { kept, watches, carried, edges, heirs, carriers, connections, rehoming, past })
     }
 
     /// Keeps an object for a node and names it; a description that is kept for calls already has

@@ -121,10 +121,10 @@ impl Node {
         sender.finish();
         self.look_for_shortcut(pipe.carried.file());
         // Heirs have the same end.
-        let own = pipe.fd.try_clone();
+        let (own, edges) = (pipe.fd.try_clone(), self.homes.edges.clone());
         let ended = move || self.homes.heirs.end(object, from, pipe);
         match own {
-            Ok(own) => receive_into(own.into(), receiver, ended),
+            Ok(own) => receive_into(&edges, own.into(), receiver, ended),
             Err(_) => ended(),
         }
     }
@@ -179,7 +179,7 @@ impl Node {
         };
         let (mut sender, receiver) = stream.split();
         sender.finish();
-        receive_into(pipe.clone(), receiver, move || {
+        receive_into(&self.homes.edges, pipe.clone(), receiver, move || {
             // Before its reader sees the end.
             relay.set_done();
             drop((pipe, end, orders));
@@ -202,10 +202,13 @@ impl Node {
         stream: (StreamSender, Option<StreamReceiver>),
         orders: Orders,
     ) {
-        let (pipe, relay) = (outlet.pipe.clone(), outlet.relay.clone());
-        send_pipe(pipe, stream, orders, relay, move |way, orders| match way {
-            Some(way) => drop(tokio::spawn(self.take_way(way, outlet, orders))),
-            None => outlet.close(),
+        let (Outlet { pipe, end, relay }, edges) = (outlet, self.homes.edges.clone());
+        send_pipe(&edges, pipe.clone(), stream, orders, relay, move |way, orders, relay| {
+            let outlet = Outlet { pipe, end, relay };
+            match way {
+                Some(way) => drop(tokio::spawn(self.take_way(way, outlet, orders))),
+                None => outlet.close(),
+            }
         });
     }
 

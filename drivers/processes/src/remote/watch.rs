@@ -318,22 +318,25 @@ pub(crate) fn tell_readiness(node: &Arc<Node>) -> Result<()> {
     let set = rustix::io::fcntl_dupfd_cloexec(node.homes.watches.set.as_fd(), 0)?;
     let runtime = node.runtime.clone();
     let node = Arc::downgrade(node);
-    runtime.spawn(async move {
-        let Ok(set) = super::pump::watch(set, Interest::READABLE) else { return };
-        loop {
-            // To wait for what is ready lets no other task run.
-            tokio::task::coop::consume_budget().await;
-            let Ok(mut ready) = set.readable().await else { return };
-            let serials = happenings(set.get_ref());
-            if serials.is_empty() {
-                ready.clear_ready();
-            }
-            if tell_all(&node, &serials).is_none() {
-                return;
-            }
-        }
-    });
+    runtime.spawn(follow(set, move |serials| tell_all(&node, serials)));
     Ok(())
+}
+
+/// Hands on what happens in an epoll set whose members are edge-triggered, until `heed` says `None`.
+pub(super) async fn follow(set: OwnedFd, mut heed: impl FnMut(&[u64]) -> Option<()>) {
+    let Ok(set) = super::pump::watch(set, Interest::READABLE) else { return };
+    loop {
+        // To wait for what is ready lets no other task run.
+        tokio::task::coop::consume_budget().await;
+        let Ok(mut ready) = set.readable().await else { return };
+        let members = happenings(set.get_ref());
+        if members.len() < EVENTS_AT_ONCE {
+            ready.clear_ready();
+        }
+        if heed(&members).is_none() {
+            return;
+        }
+    }
 }
 
 pub(super) fn happenings(set: &OwnedFd) -> Vec<u64> {

@@ -10,7 +10,9 @@
 //!
 //! Most pumps are idle, and a future is as large as its largest state: so what an idle one does not wait for is boxed.
 
+mod edges;
 mod local;
+mod pipe_end;
 mod pipes;
 mod writes;
 
@@ -25,7 +27,8 @@ use dunix_streams::Gathering;
 use dunix_transport::{StreamEnd, StreamReceiver, StreamSender};
 use dunix_wire::frame::STREAM_WINDOW_BYTES;
 use dunix_wire::processes::relay::Redirection;
-use local::{End, Local, Taken};
+use local::{End, Local, READABLE, SOCKET_CHUNK, Taken, held};
+use pipe_end::{PIPE_BYTES, PipeEnd};
 use rustix::net::{AddressFamily, Shutdown, sockopt};
 use rustix::pipe::PIPE_BUF;
 use std::collections::VecDeque;
@@ -36,6 +39,7 @@ use std::time::Instant;
 use tokio::io::Interest;
 use tokio::sync::oneshot;
 
+pub(crate) use edges::Edges;
 pub(crate) use local::watch;
 pub(crate) use pipes::{receive_into, send_pipe};
 
@@ -131,17 +135,19 @@ async fn step(
 
 /// A pump away from this node.
 struct Sending {
-    local: Local,
+    source: Source,
     stream: StreamSender,
-    socket: Option<Box<Beside>>,
-    /// Of a pipe that has carried anything, with when it last did.
-    gathering: Option<Box<(Gathering, Instant)>>,
-    /// The pipe was found empty, after its pause.
-    was_empty: bool,
 }
 
-/// What the pump of a socket has beside that of a pipe.
+enum Source {
+    /// With when it last carried anything.
+    Pipe(PipeEnd, Gathering, Option<Instant>),
+    Socket(Box<Beside>),
+}
+
+/// A socket, and what goes beside its bytes.
 struct Beside {
+    local: Local,
     bearer: Bearer,
     /// Who is told when its end of file has arrived, or nobody wants it.
     all_sent: Option<oneshot::Sender<()>>,
@@ -151,15 +157,28 @@ struct Beside {
     control: Vec<u8>,
 }
 
-impl Sending {
-    fn new(local: Local, stream: StreamSender) -> Sending {
-        Sending { local, stream, socket: None, gathering: None, was_empty: false }
+impl Source {
+    fn fd(&self) -> &OwnedFd {
+        match self {
+            Source::Pipe(pipe, ..) => pipe.fd(),
+            Source::Socket(socket) => socket.local.fd(),
+        }
     }
 
+    fn try_read(&mut self) -> Result<Taken, Errno> {
+        match self {
+            Source::Pipe(pipe, ..) => pipe.try_read(PIPE_BYTES),
+            Source::Socket(socket) => socket.local.try_read(SOCKET_CHUNK),
+        }
+    }
+}
+
+impl Sending {
     /// The end of file was read; if its peer is closed, that takes nothing either. Returns [`Beside::all_sent`].
     fn note_end(&mut self) -> Option<oneshot::Sender<()>> {
-        let all_sent = self.socket.as_mut()?.all_sent.take()?;
-        if has_hung_up(self.local.fd()) {
+        let Source::Socket(socket) = &mut self.source else { return None };
+        let all_sent = socket.all_sent.take()?;
+        if has_hung_up(socket.local.fd()) {
             self.stream.refuse();
         }
         Some(all_sent)
@@ -167,8 +186,10 @@ impl Sending {
 
     /// Nothing is sent any more, by any way.
     fn give_up(self) -> Option<Redirection> {
-        if self.stream.is_refused() {
-            let Beside { refused, all_sent, .. } = *self.socket?;
+        if self.stream.is_refused()
+            && let Source::Socket(socket) = self.source
+        {
+            let Beside { refused, all_sent, .. } = *socket;
             let _ = refused.send(());
             let _ = all_sent.map(|all_sent| all_sent.send(()));
         }
@@ -178,66 +199,73 @@ impl Sending {
     /// Reads some bytes once the stream takes any; none are the end of file. `None`: a pipe is empty.
     async fn read_on_credit(&mut self) -> Option<Next> {
         // Neither a message with descriptors nor a small write is parted for lack of credit.
-        let others = usize::try_from(STREAM_WINDOW_BYTES - UNDER_WAY).unwrap_or(usize::MAX);
-        let most = self.local.end.chunk();
-        let least = if self.local.end == End::Pipe { PIPE_BUF } else { others + most };
-        if !std::mem::take(&mut self.was_empty)
-            && let Some(time) = self.gathering.as_ref().and_then(|it| it.0.pause())
-        {
-            Box::pin(pause(time)).await;
-        }
-        let Ok(credit) = self.stream.writable_for(least).await else { return Some(Next::Nothing) };
-        let taken = tokio::select! {
-            biased;
-            taken = self.local.read(credit.clamp(1, most)) => taken.ok(),
-            _ = self.stream.closed() => None,
-            () = self.local.emptied(), if self.local.end == End::Pipe => {
-                self.was_empty = true;
-                return None;
+        let least = match &mut self.source {
+            Source::Pipe(pipe, gathering, _) => {
+                if !std::mem::take(&mut pipe.was_empty)
+                    && let Some(time) = gathering.pause()
+                {
+                    Box::pin(pause(time)).await;
+                }
+                PIPE_BUF
+            }
+            Source::Socket(_) => {
+                usize::try_from(STREAM_WINDOW_BYTES - UNDER_WAY).unwrap_or(usize::MAX)
+                    + SOCKET_CHUNK
             }
         };
-        let Some(taken) = taken else { return Some(Next::Nothing) };
-        if self.local.end == End::Pipe {
-            let now = Instant::now();
-            let (gathering, last) =
-                &mut **self.gathering.get_or_insert_with(|| (Gathering::default(), now).into());
-            gathering.note(taken.len() as u64, now - std::mem::replace(last, now));
-        }
-        Some(Next::Taken(taken))
+        let Ok(credit) = self.stream.writable_for(least).await else { return Some(Next::Nothing) };
+        let taken = match &mut self.source {
+            Source::Pipe(pipe, gathering, last) => match pipe.try_read(credit.min(PIPE_BYTES)) {
+                Err(Errno::AGAIN) => {
+                    pipe.was_empty = true;
+                    return None;
+                }
+                taken => taken.ok().inspect(|taken| {
+                    let now = Instant::now();
+                    gathering.note(taken.len() as u64, now - last.replace(now).unwrap_or(now));
+                }),
+            },
+            Source::Socket(socket) => tokio::select! {
+                biased;
+                taken = socket.local.read(SOCKET_CHUNK) => taken.ok(),
+                _ = self.stream.closed() => None,
+            },
+        };
+        Some(taken.map_or(Next::Nothing, Next::Taken))
     }
 
     /// Whether nothing [is borne](Bearer) beside what was read.
     fn is_plain(&self, taken: &Taken) -> bool {
-        taken.descriptors.is_empty()
-            && taken.urgent.is_none()
-            && self.socket.as_ref().is_none_or(|socket| taken.control == socket.control)
+        let Source::Socket(socket) = &self.source else { return true };
+        taken.descriptors.is_empty() && taken.urgent.is_none() && taken.control == socket.control
     }
 
     /// Sends what was read.
     async fn send(&mut self, taken: Taken) -> Result<(), ()> {
         let Taken { plain, message, descriptors, control, in_hand: _in_hand, urgent } = taken;
-        if let (Some(byte), Some(socket)) = (urgent, &self.socket) {
+        let Source::Socket(socket) = &mut self.source else {
+            return self.stream.send_pieces(plain).await.map_err(drop);
+        };
+        if let Some(byte) = urgent {
             return Box::pin(socket.bearer.bear_urgent(&mut self.stream, byte)).await;
         }
-        if let Some(socket) = self.socket.as_mut().filter(|socket| control != socket.control) {
+        if control != socket.control {
             socket.control.clone_from(&control);
             Box::pin(socket.bearer.bear_sender(&mut self.stream, control)).await?;
         }
         self.stream.send_pieces(plain).await.map_err(drop)?;
-        match &self.socket {
-            Some(socket) if !descriptors.is_empty() => {
-                Box::pin(socket.bearer.bear(&mut self.stream, message, descriptors)).await
-            }
-            _ => self.stream.send(message).await.map_err(drop),
+        if descriptors.is_empty() {
+            return self.stream.send(message).await.map_err(drop);
         }
+        Box::pin(socket.bearer.bear(&mut self.stream, message, descriptors)).await
     }
 
     /// Sends all that is there now, but not all that others write meanwhile, and waits for its arrival.
     async fn drain_now(&mut self) -> Result<(), ()> {
-        let (held, mut sent) = (self.local.held(), 0);
+        let (held, mut sent) = (held(self.source.fd()), 0);
         // An urgent byte, and what is behind it, may not have been counted.
         while sent <= held {
-            match self.local.try_read(self.local.end.chunk()) {
+            match self.source.try_read() {
                 Err(Errno::AGAIN) => break,
                 Ok(taken) if taken.is_end() => break,
                 Ok(taken) => {
@@ -401,13 +429,17 @@ pub(super) async fn relay_socket(
     let end = if is_unix { End::UnixSocket } else { End::Socket };
     let local = Local::new(rustix::io::fcntl_dupfd_cloexec(&fd, 0)?, end, Interest::WRITABLE)?
         .written_by(Author::new(writer.filter(|_| is_unix)));
-    let mut reading = Local::new(reading, end, end.readable())?;
+    let mut reading = Local::new(reading, end, READABLE)?;
     reading.hands = Some(bearer.hands().clone());
     let ((all_sent, has_sent), (refused, was_refused)) = (oneshot::channel(), oneshot::channel());
-    let beside =
-        Beside { bearer: bearer.clone(), all_sent: Some(all_sent), refused, control: Vec::new() };
-    let sending =
-        Box::new(Sending { socket: Some(Box::new(beside)), ..Sending::new(reading, sender) });
+    let beside = Beside {
+        local: reading,
+        bearer: bearer.clone(),
+        all_sent: Some(all_sent),
+        refused,
+        control: Vec::new(),
+    };
+    let sending = Box::new(Sending { source: Source::Socket(Box::new(beside)), stream: sender });
     let known = Some(relay.clone());
     let outgoing = tokio::spawn(async move { send_from(sending, &mut orders, known).await });
     let inherited = socket.waiting.len();

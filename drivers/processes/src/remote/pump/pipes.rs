@@ -1,59 +1,62 @@
 //! The two pumps of a pipe. They are [`Dormant`] while nothing flows, on the runtime of who has started them.
 
-use super::local::{End, Local};
-use super::{Sending, send_from};
+use super::pipe_end::PipeEnd;
+use super::{Edges, Sending, Source, send_from};
 use crate::remote::relay::{Orders, Relay};
 use bytes::Buf;
+use dunix_streams::Gathering;
 use dunix_transport::dormant::{self, Dormant};
 use dunix_transport::{StreamReceiver, StreamSender};
 use dunix_wire::processes::relay::Redirection;
+use rustix::event::epoll::EventFlags;
 use std::future::poll_fn;
 use std::ops::ControlFlow::{Break, Continue};
 use std::os::fd::OwnedFd;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use tokio::io::Interest;
 
 /// Begins to carry what comes out of a pipe to the other node, as [`send_from`]. `answer`: the other direction, if the relay is yet to be
 /// admitted. `ended` gets the way that it is to take next.
 pub(crate) fn send_pipe(
+    edges: &Arc<Edges>,
     pipe: Arc<OwnedFd>,
     (stream, answer): (StreamSender, Option<StreamReceiver>),
     orders: Orders,
     relay: Arc<Relay>,
-    ended: impl FnOnce(Option<Redirection>, Orders) + Send + 'static,
+    ended: impl FnOnce(Option<Redirection>, Orders, Arc<Relay>) + Send + 'static,
 ) {
-    let Ok(local) = Local::new(pipe, End::Pipe, Interest::READABLE) else {
-        return ended(None, orders);
+    let Ok(local) = PipeEnd::new(edges, pipe, EventFlags::IN) else {
+        return ended(None, orders, relay);
     };
-    let sending = Box::new(Sending::new(local, stream));
+    let sending = Sending { source: Source::Pipe(local, Gathering::default(), None), stream };
     dormant::spawn(Outflow { sending, answer, orders, relay, ended });
 }
 
 /// Begins to carry a stream's bytes into a pipe, until either side has `ended`.
 pub(crate) fn receive_into(
+    edges: &Arc<Edges>,
     pipe: Arc<OwnedFd>,
     mut stream: StreamReceiver,
     ended: impl FnOnce() + Send + 'static,
 ) {
-    let Ok(local) = Local::new(pipe, End::Pipe, Interest::WRITABLE) else { return ended() };
+    let Ok(local) = PipeEnd::new(edges, pipe, EventFlags::OUT) else { return ended() };
     stream.admit();
     dormant::spawn(Inflow { local, stream, ended });
 }
 
 struct Outflow<F> {
-    sending: Box<Sending>,
+    sending: Sending,
     answer: Option<StreamReceiver>,
     orders: Orders,
     relay: Arc<Relay>,
     ended: F,
 }
 
-impl<F: FnOnce(Option<Redirection>, Orders) + Send + 'static> Dormant for Outflow<F> {
+impl<F: FnOnce(Option<Redirection>, Orders, Arc<Relay>) + Send + 'static> Dormant for Outflow<F> {
     fn poll_news(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         heed_answer(&mut self.answer, &self.relay, cx);
-        let has_news = self.sending.local.poll_readable(cx).is_ready()
+        let has_news = matches!(&self.sending.source, Source::Pipe(pipe, ..) if pipe.poll_ready(cx).is_ready())
             || self.sending.stream.poll_closed(cx).is_ready()
             || self.orders.poll_given(cx).is_ready();
         if has_news { Poll::Ready(()) } else { Poll::Pending }
@@ -62,7 +65,7 @@ impl<F: FnOnce(Option<Redirection>, Orders) + Send + 'static> Dormant for Outflo
     async fn work(self) -> Option<Self> {
         let Outflow { sending, mut answer, mut orders, relay, ended } = self;
         let sent = {
-            let mut sent = pin!(send_from(sending, &mut orders, Some(relay.clone())));
+            let mut sent = pin!(send_from(Box::new(sending), &mut orders, Some(relay.clone())));
             poll_fn(|cx| {
                 heed_answer(&mut answer, &relay, cx);
                 sent.as_mut().poll(cx)
@@ -70,9 +73,9 @@ impl<F: FnOnce(Option<Redirection>, Orders) + Send + 'static> Dormant for Outflo
             .await
         };
         match sent {
-            Continue(sending) => Some(Outflow { sending, answer, orders, relay, ended }),
+            Continue(sending) => Some(Outflow { sending: *sending, answer, orders, relay, ended }),
             Break(way) => {
-                ended(way, orders);
+                ended(way, orders, relay);
                 None
             }
         }
@@ -87,7 +90,7 @@ fn heed_answer(answer: &mut Option<StreamReceiver>, relay: &Relay, cx: &mut Cont
 }
 
 struct Inflow<F> {
-    local: Local,
+    local: PipeEnd,
     stream: StreamReceiver,
     ended: F,
 }
@@ -101,7 +104,7 @@ impl<F: FnOnce() + Send + 'static> Dormant for Inflow<F> {
     }
 
     async fn work(mut self) -> Option<Self> {
-        if write_pieces(&self.local, &mut self.stream).await.is_some() {
+        if write_pieces(&mut self.local, &mut self.stream).await.is_some() {
             return Some(self);
         }
         drop(self.local);
@@ -111,11 +114,11 @@ impl<F: FnOnce() + Send + 'static> Dormant for Inflow<F> {
 }
 
 /// Writes the pieces that wait. `None`: that fails, or none waits, so that the news was the end of the stream or of the reader.
-async fn write_pieces(local: &Local, stream: &mut StreamReceiver) -> Option<()> {
+async fn write_pieces(local: &mut PipeEnd, stream: &mut StreamReceiver) -> Option<()> {
     let mut next = Some(stream.try_recv()?);
     while let Some(mut piece) = next {
         while !piece.is_empty() {
-            let count = local.write(&piece, &[]).await.ok()?;
+            let count = local.write(&piece).await.ok()?;
             piece.advance(count);
             stream.consumed(count);
         }
@@ -146,15 +149,17 @@ mod tests {
         let (relay, orders) = Relay::new((0, 0), None, StandsFor::Itself);
         let (relay, (lasts, ended)) = (Arc::new(relay), oneshot::channel());
         let stream = (near.split().0, None);
-        send_pipe(source.into(), stream, orders, relay.clone(), move |_, _| drop(lasts));
-        receive_into(sink.into(), far.split().1, || {});
+        let edges = Edges::new().unwrap();
+        edges.serve_on(&tokio::runtime::Handle::current()).unwrap();
+        send_pipe(&edges, source.into(), stream, orders, relay.clone(), move |_, _, _| drop(lasts));
+        receive_into(&edges, sink.into(), far.split().1, || {});
         ([read, write], relay, ended)
     }
 
     #[test]
     fn an_idle_relay_is_small() {
-        let bytes = size_of::<Sending>() + size_of::<Local>() + size_of::<Relay>();
-        assert!(bytes <= 384, "{bytes} bytes");
+        let bytes = size_of::<Sending>() + size_of::<PipeEnd>() + size_of::<Relay>();
+        assert!(bytes <= 320, "{bytes} bytes");
     }
 
     #[tokio::test]
@@ -175,7 +180,8 @@ mod tests {
                 assert_eq!(rustix::io::ioctl_fionread(&ends[0]), Ok(held));
                 let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
                 let asleep = async {
-                    while tasks() > 0 {
+                    // One watches all pipes.
+                    while tasks() > 1 {
                         tokio::task::yield_now().await;
                     }
                 };
