@@ -6,27 +6,37 @@ use crate::node::lock;
 use dunix_ids::{NodeId, ObjectId};
 use rustix::fs::fstat;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, Weak};
 
 /// The ends of pipes (device and inode) that are relayed.
 #[derive(Clone, Debug)]
-pub(super) struct Carried {
-    ends: Arc<Mutex<BTreeMap<(u64, u64), Ends>>>,
+pub(super) struct Carried(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    ends: Mutex<BTreeMap<Key, Option<Link>>>,
     past: Past,
 }
 
-/// Those of one pipe, each with a number of its own.
-#[derive(Debug, Default)]
-struct Ends {
-    /// Mostly one.
-    links: Vec<(u64, Option<Link>)>,
-    last: u64,
+/// Names an end. Those of one pipe are neighbours.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Key {
+    /// The kernel's have 32 bits.
+    device: u32,
+    inode: u64,
+    number: u32,
 }
 
-impl Ends {
-    fn links(&self) -> impl Iterator<Item = &Option<Link>> {
-        self.links.iter().map(|(_, link)| link)
+impl Key {
+    fn all_of((device, inode): (u64, u64)) -> RangeInclusive<Key> {
+        let first = Key { device: device.try_into().unwrap_or(u32::MAX), inode, number: 0 };
+        first..=Key { number: u32::MAX, ..first }
+    }
+
+    fn file(self) -> (u64, u64) {
+        (self.device.into(), self.inode)
     }
 }
 
@@ -52,86 +62,88 @@ impl Link {
 #[derive(Debug)]
 pub(crate) struct CarriedEnd {
     all: Carried,
-    file: (u64, u64),
-    number: u64,
+    key: Key,
 }
 
 impl Carried {
     /// None; `past` is told of each that is relayed no more.
     pub(super) fn new(past: Past) -> Carried {
-        Carried { ends: Arc::default(), past }
+        Carried(Arc::new(Shared { ends: Mutex::default(), past }))
     }
 
     /// Notes an end. One of what cannot be told has no file that anybody asks for.
     pub(super) fn note(&self, fd: &OwnedFd) -> CarriedEnd {
         let file = fstat(fd).map_or((0, 0), |stat| (stat.st_dev, stat.st_ino));
-        let mut all = lock(&self.ends);
-        let ends = all.entry(file).or_default();
-        ends.last += 1;
-        ends.links.reserve_exact(1);
-        ends.links.push((ends.last, None));
-        CarriedEnd { all: self.clone(), file, number: ends.last }
+        let mut all = lock(&self.0.ends);
+        let last = all.range(Key::all_of(file)).next_back();
+        let mut key = last.map_or(*Key::all_of(file).start(), |(key, _)| *key);
+        while all.contains_key(&key) {
+            key.number = key.number.wrapping_add(1);
+        }
+        all.insert(key, None);
+        CarriedEnd { all: self.clone(), key }
     }
 
     /// How many pipes of a node are relayed.
     pub(super) fn count_of(&self, home: NodeId) -> usize {
-        let is_its = |ends: &&Ends| ends.links().flatten().any(|it| it.object().home == home);
-        lock(&self.ends).values().filter(is_its).count()
+        self.files_with(|link| link.is_some_and(|it| it.object().home == home)).len()
     }
 
     pub(super) fn files(&self) -> Vec<(u64, u64)> {
-        lock(&self.ends).keys().copied().collect()
+        self.files_with(|_| true)
     }
 
     pub(super) fn has(&self, file: (u64, u64)) -> bool {
-        lock(&self.ends).contains_key(&file)
+        lock(&self.0.ends).range(Key::all_of(file)).next().is_some()
     }
 
     /// What each end of a pipe is for; `None` of one whose relay has not begun.
     pub(super) fn links(&self, file: (u64, u64)) -> Vec<Option<Link>> {
-        let all = lock(&self.ends);
-        all.get(&file).into_iter().flat_map(|ends| ends.links().cloned()).collect()
+        lock(&self.0.ends).range(Key::all_of(file)).map(|(_, link)| link.clone()).collect()
     }
 
     /// What the relays of an object do here.
     pub(super) fn of(&self, object: ObjectId) -> Vec<Link> {
-        let all = lock(&self.ends);
-        let links = all.values().flat_map(|ends| ends.links().flatten());
-        links.filter(|link| link.object() == object).cloned().collect()
+        lock(&self.0.ends)
+            .values()
+            .flatten()
+            .filter(|link| link.object() == object)
+            .cloned()
+            .collect()
     }
 
     /// The pipes that relays of an object have an end of.
     pub(super) fn linked(&self, object: ObjectId) -> Vec<(u64, u64)> {
-        let is_its = |ends: &Ends| ends.links().flatten().any(|it| it.object() == object);
-        lock(&self.ends).iter().filter(|(_, ends)| is_its(ends)).map(|(file, _)| *file).collect()
+        self.files_with(|link| link.is_some_and(|it| it.object() == object))
+    }
+
+    fn files_with(&self, is_wanted: impl Fn(Option<&Link>) -> bool) -> Vec<(u64, u64)> {
+        let all = lock(&self.0.ends);
+        let wanted = all.iter().filter(|&(_, link)| is_wanted(link.as_ref()));
+        let mut files: Vec<(u64, u64)> = wanted.map(|(key, _)| key.file()).collect();
+        files.dedup();
+        files
     }
 }
 
 impl CarriedEnd {
     /// Device and inode.
     pub(super) fn file(&self) -> (u64, u64) {
-        self.file
+        self.key.file()
     }
 
     /// Its relay begins.
     pub(super) fn link(&self, link: Link) {
-        if let Some(ends) = lock(&self.all.ends).get_mut(&self.file)
-            && let Some((_, own)) = ends.links.iter_mut().find(|(number, _)| *number == self.number)
-        {
-            *own = Some(link);
-        }
+        lock(&self.all.0.ends).insert(self.key, Some(link));
     }
 }
 
 impl Drop for CarriedEnd {
     fn drop(&mut self) {
-        let mut all = lock(&self.all.ends);
-        if let Some(ends) = all.get_mut(&self.file) {
-            ends.links.retain(|(number, _)| *number != self.number);
-            if ends.links.is_empty() {
-                self.all.past.note(self.file);
-                all.remove(&self.file);
-            }
+        let mut all = lock(&self.all.0.ends);
+        all.remove(&self.key);
+        if all.range(Key::all_of(self.file())).next().is_none() {
+            self.all.0.past.note(self.file());
         }
     }
 }
@@ -149,6 +161,7 @@ mod tests {
         let carried = Carried::new(Past::default());
         let (one, other) = (carried.note(&read), carried.note(&write));
         assert!(carried.has(file) && !carried.has((file.0, file.1 + 1)));
+        assert_eq!((carried.files(), carried.links(file).len()), (vec![file], 2));
         drop(one);
         assert!(carried.has(file));
         drop(other);

@@ -36,6 +36,14 @@ pub(super) struct Heirs(Mutex<BTreeMap<u64, Pipe>>);
 #[derive(Debug)]
 struct Pipe {
     end: Weak<End>,
+    /// The node of its first relay, which most pipes keep.
+    first: NodeId,
+    /// Made when anybody asks.
+    relays: Option<Box<Relays>>,
+}
+
+#[derive(Debug, Default)]
+struct Relays {
     /// The nodes whose relays write.
     carriers: Vec<NodeId>,
     /// Those that are to, and have not come.
@@ -45,6 +53,14 @@ struct Pipe {
 }
 
 impl Pipe {
+    fn relays(&mut self) -> &mut Relays {
+        let first = self.first;
+        self.relays
+            .get_or_insert_with(|| Box::new(Relays { carriers: vec![first], ..Relays::default() }))
+    }
+}
+
+impl Relays {
     fn take_promise(&mut self, heir: Heir) -> Option<Arc<End>> {
         let at = self.promised.iter().position(|(promised, _)| *promised == heir)?;
         Some(self.promised.remove(at).1)
@@ -60,8 +76,7 @@ impl Heirs {
         (fd, end): (OwnedFd, CarriedEnd),
     ) -> Arc<End> {
         let end = Arc::new(End { fd, carried: end });
-        let (promised, waiting) = (Vec::new(), Vec::new());
-        let pipe = Pipe { end: Arc::downgrade(&end), carriers: vec![carrier], promised, waiting };
+        let pipe = Pipe { end: Arc::downgrade(&end), first: carrier, relays: None };
         lock(&self.0).insert(object, pipe);
         end
     }
@@ -70,7 +85,8 @@ impl Heirs {
     pub(super) fn pass(&self, object: u64, carrier: NodeId, heir: Heir) -> bool {
         let mut pipes = lock(&self.0);
         let Some(pipe) = pipes.get_mut(&object) else { return false };
-        let Some(end) = pipe.end.upgrade().filter(|_| pipe.carriers.contains(&carrier)) else {
+        let (end, pipe) = (pipe.end.upgrade(), pipe.relays());
+        let Some(end) = end.filter(|_| pipe.carriers.contains(&carrier)) else {
             return false;
         };
         let Some(at) = pipe.waiting.iter().position(|(waiting, _)| *waiting == heir) else {
@@ -85,7 +101,8 @@ impl Heirs {
 
     /// A promise is old: if its relay has not come, it will not.
     pub(super) fn give_up(&self, object: u64, heir: Heir) {
-        let promise = lock(&self.0).get_mut(&object).and_then(|pipe| pipe.take_promise(heir));
+        let promise =
+            lock(&self.0).get_mut(&object).and_then(|pipe| pipe.relays().take_promise(heir));
         drop(promise);
         self.tidy(object);
     }
@@ -94,7 +111,7 @@ impl Heirs {
     pub(super) async fn claim(&self, object: u64, heir: Heir) -> Option<Arc<End>> {
         let waiting = {
             let mut pipes = lock(&self.0);
-            let pipe = pipes.get_mut(&object)?;
+            let pipe = pipes.get_mut(&object)?.relays();
             if let Some(end) = pipe.take_promise(heir) {
                 pipe.carriers.push(heir.0);
                 return Some(end);
@@ -112,8 +129,9 @@ impl Heirs {
 
     /// The nodes whose relays write to a pipe, or are about to.
     pub(super) fn nodes(&self, object: u64) -> BTreeSet<NodeId> {
-        let pipes = lock(&self.0);
-        let Some(Pipe { carriers, promised, waiting, .. }) = pipes.get(&object) else {
+        let mut pipes = lock(&self.0);
+        let Some(Relays { carriers, promised, waiting }) = pipes.get_mut(&object).map(Pipe::relays)
+        else {
             return BTreeSet::new();
         };
         let waiting = waiting.iter().filter(|(_, claim)| !claim.is_closed()).map(|(heir, _)| heir);
@@ -123,14 +141,14 @@ impl Heirs {
 
     /// The node of each relay that writes to a pipe, if no other is about to.
     pub(super) fn settled_carriers(&self, object: u64) -> Option<Vec<NodeId>> {
-        let pipes = lock(&self.0);
-        let Pipe { carriers, promised, waiting, .. } = pipes.get(&object)?;
+        let mut pipes = lock(&self.0);
+        let Relays { carriers, promised, waiting } = pipes.get_mut(&object)?.relays();
         (promised.is_empty() && waiting.is_empty()).then(|| carriers.clone())
     }
 
     /// A node died: the turns that it has given never come.
     pub(super) fn giver_died(&self, giver: NodeId) {
-        for pipe in lock(&self.0).values_mut() {
+        for pipe in lock(&self.0).values_mut().filter_map(|pipe| pipe.relays.as_mut()) {
             pipe.waiting.retain(|((_, turn), _)| turn.giver != giver);
         }
     }
@@ -138,7 +156,7 @@ impl Heirs {
     /// A node's relay has ended.
     pub(super) fn end(&self, object: u64, carrier: NodeId, end: Arc<End>) {
         drop(end);
-        if let Some(pipe) = lock(&self.0).get_mut(&object)
+        if let Some(pipe) = lock(&self.0).get_mut(&object).map(Pipe::relays)
             && let Some(at) = pipe.carriers.iter().position(|node| *node == carrier)
         {
             pipe.carriers.remove(at);

@@ -53,8 +53,8 @@ struct Aim {
     stands_for: StandsFor,
     /// How many earlier relays it waits for until it is admitted, at most.
     behind: u8,
-    /// Where a further relay carries on what this one has brought.
-    beyond: Option<ObjectId>,
+    /// Where a further relay carries on what this one has brought. Boxed: few have one.
+    beyond: Option<Box<ObjectId>>,
     /// How many [count on it](Fixed).
     fixed: u32,
 }
@@ -167,7 +167,7 @@ impl Relay {
             orders,
             is_done,
             file,
-            aim: Mutex::new(Aim { stands_for, behind: 0, beyond, fixed: 0 }),
+            aim: Mutex::new(Aim { stands_for, behind: 0, beyond: beyond.map(Box::new), fixed: 0 }),
             lingers: AtomicBool::new(false),
             standing: Monitor::new(Standing::default()),
             waits_for_reader: AtomicBool::new(false),
@@ -223,7 +223,7 @@ impl Relay {
         let may = aim.fixed == 0 && self.standing.change(|it| std::mem::take(&mut it.is_admitted));
         if may {
             (aim.stands_for, aim.behind) = (StandsFor::Pipe(pipe), 1);
-            aim.beyond = drains.then_some(pipe);
+            aim.beyond = drains.then(|| Box::new(pipe));
         }
         may
     }
@@ -324,7 +324,7 @@ impl Relay {
 
     /// Where a further relay carries on what this one has brought.
     pub(crate) fn beyond(&self) -> Option<ObjectId> {
-        lock(&self.aim).beyond
+        lock(&self.aim).beyond.as_deref().copied()
     }
 
     /// Waits until all that was written so far has reached its home, or never will.
