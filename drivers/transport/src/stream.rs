@@ -102,7 +102,7 @@ impl MeshStream {
     /// Returns the node at the other end.
     #[must_use]
     pub fn peer(&self) -> NodeId {
-        self.sender.cell.peer
+        self.sender.cell.route.peer
     }
 
     /// See [`StreamReceiver::recv`].
@@ -359,18 +359,25 @@ impl Drop for StreamReceiver {
 
 impl std::fmt::Debug for StreamSender {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "StreamSender({} to {})", self.cell.id, self.cell.peer)
+        write!(f, "StreamSender({} to {})", self.cell.id, self.cell.route.peer)
     }
 }
 
 impl std::fmt::Debug for StreamReceiver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "StreamReceiver({} from {})", self.cell.id, self.cell.peer)
+        write!(f, "StreamReceiver({} from {})", self.cell.id, self.cell.route.peer)
     }
 }
 
+/// What all ends of streams with one peer have in common.
+pub(crate) struct Route {
+    pub(crate) peer: NodeId,
+    pub(crate) way: Way,
+    pub(crate) counters: Arc<Counters>,
+}
+
 /// Where an end's words go.
-enum Way {
+pub(crate) enum Way {
     /// Over a connection; the table forgets the end when both halves are dropped.
     Lane { outbox: Arc<Outbox>, table: Weak<StreamTable> },
     /// To the other end in this process.
@@ -380,10 +387,8 @@ enum Way {
 /// One end of a stream, shared by its two halves and the connection.
 pub(crate) struct Cell {
     id: u64,
-    peer: NodeId,
     topic: Topic,
-    way: Way,
-    counters: Arc<Counters>,
+    route: Arc<Route>,
     state: Mutex<State>,
 }
 
@@ -462,16 +467,8 @@ impl State {
 
 impl Cell {
     /// Makes this node's end of a stream over a connection.
-    pub(crate) fn on_lane(
-        id: u64,
-        peer: NodeId,
-        topic: Topic,
-        outbox: Arc<Outbox>,
-        table: Weak<StreamTable>,
-        counters: Arc<Counters>,
-    ) -> Arc<Cell> {
-        let (way, state) = (Way::Lane { outbox, table }, Mutex::new(State::new()));
-        Arc::new(Cell { id, peer, topic, way, counters, state })
+    pub(crate) fn on_lane(id: u64, topic: Topic, route: Arc<Route>) -> Arc<Cell> {
+        Arc::new(Cell { id, topic, route, state: Mutex::new(State::new()) })
     }
 
     /// Makes both ends of a stream within this node.
@@ -481,8 +478,8 @@ impl Cell {
         counters: &Arc<Counters>,
     ) -> [Arc<Cell>; 2] {
         let end = |far| {
-            let (way, state) = (Way::Local(far), Mutex::new(State::new()));
-            Cell { id: 0, peer: own, topic, way, counters: counters.clone(), state }
+            let route = Route { peer: own, way: Way::Local(far), counters: counters.clone() };
+            Cell { id: 0, topic, route: Arc::new(route), state: Mutex::new(State::new()) }
         };
         let mut second = None;
         let first = Arc::new_cyclic(|first: &Weak<Cell>| {
@@ -511,10 +508,10 @@ impl Cell {
     fn tell(&self, told: impl IntoIterator<Item = (Tell, Bytes)>) -> Result<(), StreamError> {
         let mut told = told.into_iter().inspect(|(tell, _)| {
             if let Tell::Data(count) = tell {
-                self.counters.count_stream_sent(self.topic, *count);
+                self.route.counters.count_stream_sent(self.topic, *count);
             }
         });
-        match &self.way {
+        match &self.route.way {
             Way::Lane { outbox, .. } => {
                 let frames = told.map(|(tell, body)| frame_of(self.id, tell, body));
                 outbox.push_all(frames).map_err(|_| StreamError::Broken)
@@ -538,7 +535,7 @@ impl Cell {
         let mut is_news = true;
         let answer = match tell {
             Tell::Data(count) => {
-                self.counters.count_stream_received(self.topic, count);
+                self.route.counters.count_stream_received(self.topic, count);
                 if state.receiving.handle_data(count)? {
                     let taken = state.take(&body);
                     is_news = taken < body.len();
@@ -591,7 +588,7 @@ impl Cell {
         state.halves -= 1;
         let last = state.halves == 0;
         drop(state);
-        if let (true, Way::Lane { table, .. }) = (last, &self.way)
+        if let (true, Way::Lane { table, .. }) = (last, &self.route.way)
             && let Some(table) = table.upgrade()
         {
             table.remove(self.id);

@@ -3,7 +3,12 @@
 //! Invariant: numbers chosen here are even where this node dialled and odd where it was dialled, so
 //! that both sides may open streams at once.
 
-use crate::{MeshError, outbox::Outbox, statistics::Counters, stream::Cell};
+use crate::{
+    MeshError,
+    outbox::Outbox,
+    statistics::Counters,
+    stream::{Cell, Route, Way},
+};
 use bytes::Bytes;
 use dunix_ids::NodeId;
 use dunix_streams::Tell;
@@ -13,7 +18,7 @@ use dunix_wire::{
 };
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Weak},
 };
 
 /// Greatest number of streams with one peer; further ones are refused.
@@ -27,10 +32,8 @@ struct State {
 
 /// Finds a stream by its number.
 pub(crate) struct StreamTable {
-    peer: NodeId,
     own_parity: u64,
-    outbox: Arc<Outbox>,
-    counters: Arc<Counters>,
+    route: Arc<Route>,
     state: Mutex<State>,
 }
 
@@ -43,17 +46,21 @@ impl StreamTable {
     ) -> Arc<StreamTable> {
         let own_parity = u64::from(!dialled);
         let state = State { cells: HashMap::new(), next: own_parity + 2, closed: false };
-        Arc::new(StreamTable { peer, own_parity, outbox, counters, state: Mutex::new(state) })
+        Arc::new_cyclic(|table: &Weak<StreamTable>| {
+            let way = Way::Lane { outbox, table: table.clone() };
+            let route = Arc::new(Route { peer, way, counters });
+            StreamTable { own_parity, route, state: Mutex::new(state) }
+        })
     }
 
     /// Makes this node's end of a stream that it opens.
-    pub(crate) fn open(self: &Arc<Self>, topic: Topic) -> Result<Arc<Cell>, MeshError> {
+    pub(crate) fn open(&self, topic: Topic) -> Result<Arc<Cell>, MeshError> {
         let mut state = self.state.lock().expect("no panic under this lock");
         if state.closed {
-            return Err(MeshError::Broken(self.peer));
+            return Err(MeshError::Broken(self.route.peer));
         }
         if state.cells.len() >= STREAMS_MAX {
-            return Err(MeshError::Congested(self.peer));
+            return Err(MeshError::Congested(self.route.peer));
         }
         let id = state.next;
         state.next += 2;
@@ -64,11 +71,7 @@ impl StreamTable {
     ///
     /// # Errors
     /// The peer chose a number that is not its own.
-    pub(crate) fn accept(
-        self: &Arc<Self>,
-        id: u64,
-        topic: Topic,
-    ) -> Result<Option<Arc<Cell>>, String> {
+    pub(crate) fn accept(&self, id: u64, topic: Topic) -> Result<Option<Arc<Cell>>, String> {
         let mut state = self.state.lock().expect("no panic under this lock");
         if id % 2 == self.own_parity || state.cells.contains_key(&id) {
             return Err(format!("opened a stream with number {id}"));
@@ -79,11 +82,10 @@ impl StreamTable {
         Ok(Some(self.insert(&mut state, id, topic)))
     }
 
-    fn insert(self: &Arc<Self>, state: &mut State, id: u64, topic: Topic) -> Arc<Cell> {
-        let (outbox, counters) = (self.outbox.clone(), self.counters.clone());
-        let cell = Cell::on_lane(id, self.peer, topic, outbox, Arc::downgrade(self), counters);
+    fn insert(&self, state: &mut State, id: u64, topic: Topic) -> Arc<Cell> {
+        let cell = Cell::on_lane(id, topic, self.route.clone());
         state.cells.insert(id, cell.clone());
-        self.counters.count_stream(topic);
+        self.route.counters.count_stream(topic);
         cell
     }
 

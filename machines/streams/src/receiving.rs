@@ -15,7 +15,7 @@ pub enum Ended {
 /// The receiving half of one end.
 #[derive(Clone, Debug)]
 pub struct Receiving {
-    window: u64,
+    window: u32,
     received: u64,
     consumed: u64,
     /// The offset that the sender knows to be consumed.
@@ -29,9 +29,10 @@ pub struct Receiving {
 }
 
 impl Receiving {
-    /// Starts with this window; both ends must use the same.
+    /// Starts with this window, below 4 GiB; both ends must use the same.
     #[must_use]
     pub fn new(window: u64) -> Receiving {
+        let window = u32::try_from(window).unwrap_or(u32::MAX);
         Receiving {
             window,
             received: 0,
@@ -64,7 +65,7 @@ impl Receiving {
             return Err(Violation::AfterEnd);
         }
         let received = self.received.saturating_add(count);
-        let limit = self.told.saturating_add(self.window);
+        let limit = self.told.saturating_add(u64::from(self.window));
         if received > limit {
             return Err(Violation::Window { excess: received - limit });
         }
@@ -144,7 +145,7 @@ impl Receiving {
     /// Credit goes back a quarter of the window at a time, or at once when the sender waits for it.
     fn report(&mut self) -> Option<Tell> {
         let awaited = self.told < self.sync && self.sync <= self.consumed;
-        let due = self.consumed - self.told >= self.window.div_ceil(4);
+        let due = self.consumed - self.told >= u64::from(self.window).div_ceil(4);
         if self.stopped || self.told == self.consumed || !(awaited || due) {
             return None;
         }
@@ -156,6 +157,6 @@ impl Receiving {
     pub fn check_invariants(&self) {
         assert!(self.told <= self.consumed, "told more than consumed");
         assert!(self.consumed <= self.received, "consumed more than received");
-        assert!(self.received - self.told <= self.window, "beyond the window");
+        assert!(self.received - self.told <= u64::from(self.window), "beyond the window");
     }
 }

@@ -23,7 +23,7 @@ pub enum Refusal {
 #[derive(Clone, Debug)]
 pub struct Sending {
     state: State,
-    window: u64,
+    window: u32,
     sent: u64,
     consumed: u64,
     /// The receiver has been asked to report all that was sent.
@@ -34,9 +34,10 @@ pub struct Sending {
 }
 
 impl Sending {
-    /// Starts with this many bytes of credit; both ends must use the same window.
+    /// Starts with this many bytes of credit, below 4 GiB; both ends must use the same window.
     #[must_use]
     pub fn new(window: u64) -> Sending {
+        let window = u32::try_from(window).unwrap_or(u32::MAX);
         let (is_synced, is_held, has_heard) = (false, false, false);
         Sending { state: State::Open, window, sent: 0, consumed: 0, is_synced, is_held, has_heard }
     }
@@ -53,7 +54,7 @@ impl Sending {
     pub fn credit(&self) -> Result<u64, Refusal> {
         match self.state {
             State::Open if self.is_held && !self.has_heard => Ok(0),
-            State::Open => Ok(self.window - (self.sent - self.consumed)),
+            State::Open => Ok(u64::from(self.window) - (self.sent - self.consumed)),
             State::ReaderGone => Err(Refusal::ReaderGone),
             State::Finished | State::Aborted => Err(Refusal::Ended),
         }
@@ -146,6 +147,6 @@ impl Sending {
     /// Asserts what holds between any two calls.
     pub fn check_invariants(&self) {
         assert!(self.consumed <= self.sent, "more consumed than sent");
-        assert!(self.sent - self.consumed <= self.window, "beyond the window");
+        assert!(self.sent - self.consumed <= u64::from(self.window), "beyond the window");
     }
 }
