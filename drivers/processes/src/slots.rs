@@ -13,8 +13,13 @@ use rustix::thread::futex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZero;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+
+/// While so many pipes and sockets are renumbered, the rest of the table is kept for those that must be.
+const SPARE_NUMBERS: usize = 1024;
+/// One of so many who find none looks which are gone: that reads all descriptors of the node.
+const SWEEP_EVERY: usize = 256;
 
 /// A slot's index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -33,9 +38,9 @@ pub(crate) enum Numbered {
     Socket,
 }
 
-/// The page range that every guest reads; its file is the shim that they execute.
+/// The page range that every guest reads; its file is the shim that they execute. With it, how often it had [no spare numbers](SlotArena::has_spare_numbers).
 #[derive(Debug)]
-pub(crate) struct SlotArena(Arena);
+pub(crate) struct SlotArena(Arena, AtomicUsize);
 
 /// Adds a pair to a table; if that is full, in the place of one that is not among the `living`. `ENFILE`: all are.
 fn add_or_replace<const N: usize>(
@@ -44,13 +49,18 @@ fn add_or_replace<const N: usize>(
     living: impl FnOnce() -> BTreeSet<u32>,
 ) -> Result<()> {
     let added = table.add(own, shown).or_else(|Full| {
-        // First: one that is added from here on may not be among the living.
-        let known: BTreeSet<u32> = table.pairs().map(|(own, _)| own).collect();
-        let gone = &known - &living();
-        table.remove(|own| gone.contains(&own));
+        sweep(table, living);
         table.add(own, shown)
     });
     added.map_err(|Full| Errno::NFILE)
+}
+
+/// Forgets the pairs that are not among the `living`.
+fn sweep<const N: usize>(table: &Renumbering<N>, living: impl FnOnce() -> BTreeSet<u32>) {
+    // First: one that is added from here on may not be among the living.
+    let known: BTreeSet<u32> = table.pairs().map(|(own, _)| own).collect();
+    let gone = &known - &living();
+    table.remove(|own| gone.contains(&own));
 }
 
 fn wake_all(word: &AtomicU32) {
@@ -59,9 +69,10 @@ fn wake_all(word: &AtomicU32) {
 
 impl SlotArena {
     pub(crate) fn new(node: NodeId, shim: &[u8]) -> Result<SlotArena> {
-        let arena = SlotArena(Arena::new(shim).inspect_err(|errno| {
+        let pages = Arena::new(shim).inspect_err(|errno| {
             tracing::error!(%errno, "the shim cannot be put into memory; vm.memfd_noexec must not be 2");
-        })?);
+        })?;
+        let arena = SlotArena(pages, AtomicUsize::new(0));
         // Once the kernel has tried to reclaim its pages it maps them one by one: forty faults more for every exec.
         if let Err(error) = arena.0.keep_resident(shim.len()) {
             tracing::debug!(%error, "the shim may be paged out");
@@ -161,6 +172,19 @@ impl SlotArena {
         living: impl FnOnce() -> BTreeSet<u32>,
     ) -> Option<()> {
         add_or_replace(&self.0.facts.memory_files, (own, shown), living).ok()
+    }
+
+    /// Whether a pipe that can do without may be [renumbered](SlotArena::renumber).
+    pub(crate) fn has_spare_numbers(&self, living: impl FnOnce() -> BTreeSet<u32>) -> bool {
+        let table = &self.0.facts.streams;
+        let spare = || SPARE_NUMBERS.saturating_sub(table.pairs().count());
+        if spare() == 0 && self.1.fetch_add(1, Ordering::Relaxed).is_multiple_of(SWEEP_EVERY) {
+            sweep(table, living);
+            if spare() >= SWEEP_EVERY {
+                self.1.store(0, Ordering::Relaxed);
+            }
+        }
+        spare() > 0
     }
 
     /// The number of a pipe or socket as guests see it.
@@ -420,6 +444,19 @@ mod tests {
             (arena.shown_number(70), arena.shown_number(71), arena.shown_number(100)),
             (70, 8, 101)
         );
+    }
+
+    #[test]
+    fn spare_numbers_come_back_and_are_seldom_looked_for_in_vain() {
+        let arena = SlotArena::new(NodeId(0), &[]).unwrap();
+        let all = 1..=u32::try_from(SPARE_NUMBERS).unwrap();
+        for own in all.clone().chain(all.clone()) {
+            assert!(arena.has_spare_numbers(BTreeSet::new));
+            arena.renumber(Numbered::Pipe, (14, own), 7, BTreeSet::new).unwrap();
+        }
+        assert!(!arena.has_spare_numbers(|| all.collect()));
+        assert!((1..SWEEP_EVERY).all(|_| !arena.has_spare_numbers(BTreeSet::new)));
+        assert!(arena.has_spare_numbers(BTreeSet::new));
     }
 
     #[test]

@@ -151,11 +151,23 @@ pub(crate) fn make_known(
     let id = |id: u32| node.ids_base.checked_add(id).ok_or(Errno::PROTO);
     let [uid, gid] = owner.map(id);
     fchown(end, Some(Uid::from_raw(uid?)), Some(Gid::from_raw(gid?)))?;
-    let (carried, stat) = (node.homes.note_end(end), fstat(end)?);
+    let carried = node.homes.note_end(end);
+    renumber(node, end, kind, number)?;
+    Ok(carried)
+}
+
+/// Gives a relayed pipe of a new program the number that its parent knows, if there is room to spare: it has seen none itself.
+pub(crate) fn inherit_number(node: &Node, end: &OwnedFd, number: u32) {
+    if node.arena.has_spare_numbers(|| living(node)) {
+        let _ = renumber(node, end, Numbered::Pipe, number);
+    }
+}
+
+fn renumber(node: &Node, end: &OwnedFd, kind: Numbered, number: u32) -> Result<(), Errno> {
+    let stat = fstat(end)?;
     let here = (u32::try_from(stat.st_dev), u32::try_from(stat.st_ino));
     let (Ok(device), Ok(own)) = here else { return Err(Errno::OVERFLOW) };
-    node.arena.renumber(kind, (device, own), number, || living(node))?;
-    Ok(carried)
+    node.arena.renumber(kind, (device, own), number, || living(node))
 }
 
 /// Adds the descriptors of a process whose links are wanted.

@@ -440,7 +440,7 @@ impl Capture {
                 Err(unmovable("one that signals others (F_SETOWN)"))
             }
             FileType::Fifo if !is_anonymous(fd) => self.leave_for_calls(fd, stat, RemoteKind::Pipe),
-            FileType::Fifo => self.describe_pipe(fd, stat, None),
+            FileType::Fifo => self.describe_pipe(fd, stat, self.known_as(stat)),
             FileType::Socket if self.is_pidfd(stat) => {
                 self.leave_for_calls(fd, stat, RemoteKind::Socket)
             }

@@ -9,7 +9,7 @@ use super::carried::Link;
 use super::fdinfo;
 use crate::host;
 use dunix_linux::kcmp;
-use dunix_wire::processes::image::DescriptorKind;
+use dunix_wire::processes::image::{DescriptorKind, KnownAs};
 use rustix::fs::{OFlags, Stat};
 use rustix::io::ioctl_fionread;
 use std::os::fd::{AsFd, OwnedFd};
@@ -27,19 +27,21 @@ impl Capture {
         stat: &Stat,
     ) -> Result<Option<DescriptorKind>, Unmovable> {
         let node = &self.offer.node;
-        let ids = [stat.st_uid, stat.st_gid].map(|id| id.checked_sub(node.ids_base));
-        let (Ok(shown), [Some(uid), Some(gid)]) =
-            (node.arena.shown_number(stat.st_ino).try_into(), ids)
-        else {
-            return Ok(None);
-        };
+        let Some(known) = self.known_as(stat) else { return Ok(None) };
         let is_it = self.carries_much(number, fd)
             && is_anonymous(fd)
             && !node.heralds.flags_of(fd)?.intersects(OFlags::NONBLOCK | OFlags::ASYNC)
             // One that has a relay takes that along if it may.
             && self.remote.relays_of(stat).is_empty()
             && self.has_end_alone(number, fd, stat);
-        is_it.then(|| self.describe_pipe(fd, stat, Some((shown, [uid, gid])))).transpose()
+        is_it.then(|| self.describe_pipe(fd, stat, Some(known))).transpose()
+    }
+
+    /// What guests see of a pipe; none if it is no guest's.
+    pub(super) fn known_as(&self, stat: &Stat) -> Option<KnownAs> {
+        let node = &self.offer.node;
+        let [uid, gid] = [stat.st_uid, stat.st_gid].map(|id| id.checked_sub(node.ids_base));
+        Some((node.arena.shown_number(stat.st_ino).try_into().ok()?, [uid?, gid?]))
     }
 
     fn carries_much(&self, number: i32, fd: &OwnedFd) -> bool {

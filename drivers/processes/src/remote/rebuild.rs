@@ -6,7 +6,7 @@ use super::late::Late;
 use super::pump::Socket;
 use super::relay::{Orders, Relay, StandsFor};
 use super::{Homes, Mirrors, RemoteFd, RemoteTable, restore};
-use crate::moving::{Made, make_known};
+use crate::moving::{Made, inherit_number, make_known};
 use crate::node::Node;
 use crate::slots::Numbered;
 use dunix_ids::{NodeId, ObjectId};
@@ -21,6 +21,9 @@ use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 use rustix::process::{Gid, Uid};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+
+/// So many pipes of a new program keep their numbers; further ones have this node's.
+const NUMBERED_MAX: usize = 16;
 
 /// What an arriving process is given.
 #[derive(Default)]
@@ -86,13 +89,20 @@ impl Node {
         for open in &mut rebuilt.opens {
             open.meant = open.meant.map(|meant| self.arena.meant(meant.inode));
         }
+        let mut inherited = 0;
         for image in images.iter().filter(|image| image.same_as.is_none()) {
             if let DescriptorKind::PipeWrite { known: Some(known), .. }
             | DescriptorKind::PipeRead { known: Some(known), .. } = image.kind
                 && let Some(at) = rebuilt.numbers.iter().position(|its| its.contains(&image.fd))
             {
                 // Its relay shows that it is there.
-                make_known(self, &rebuilt.descriptors[at], Numbered::Pipe, known)?;
+                let end = &rebuilt.descriptors[at];
+                if objects.is_some() {
+                    make_known(self, end, Numbered::Pipe, known)?;
+                } else if inherited < NUMBERED_MAX {
+                    inherited += 1;
+                    inherit_number(self, end, known.0);
+                }
             }
         }
         for (object, mirror) in rebuilt.table.mirrors() {

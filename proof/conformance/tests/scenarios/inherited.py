@@ -37,6 +37,16 @@ def small_writes_fit():
         except subprocess.TimeoutExpired: print('no end')
         print(len(child.stdout.read()), child.wait())
 
+def numbers(): print(*(os.fstat(end).st_ino for end in range(3)), os.readlink('/proc/self/fd/1'), flush=True), os.read(0, 1)
+
+def pipes_keep_numbers():
+    """inode(7), proc_pid_fd(5): both ends of a pipe, and two descriptions of one, have the same number."""
+    for _ in range(3):
+        read, write = os.pipe()
+        with open(f'/proc/self/fd/{write}', 'w') as again, start('numbers', stdin=subprocess.PIPE, stdout=write, stderr=again) as child:
+            fed, own = os.fstat(child.stdin.fileno()).st_ino, os.fstat(read).st_ino
+            print(open(read).readline() == f'{fed} {own} {own} pipe:[{own}]\n', os.readlink(f'/proc/{child.pid}/fd/2') == f'pipe:[{own}]')
+
 def waits():
     signal.alarm(20), print(attempt(os.read, 0, 1))
 

@@ -265,6 +265,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("blocked_faults_wait", |lab| children(lab, "blocked_fault")),
     Scenario::new("ends_are_told_beside_floods", |lab| inherited(lab, "end_beside_flood")),
     Scenario::new("small_writes_fit_their_pipe", |lab| inherited(lab, "small_writes_fit")),
+    Scenario::new("inherited_pipes_keep_numbers", |lab| inherited(lab, "pipes_keep_numbers")),
     Scenario::new("time_limits_are_inherited", |lab| inherited(lab, "time_limit_is_inherited")),
     Scenario::new("pairs_know_their_makers", |lab| inherited(lab, "pair_knows_its_maker")),
     Scenario::new("lists_of_access_count_from_afar", |lab| inherited(lab, "lists_of_access_count")),
