@@ -196,6 +196,8 @@ pub enum ProcessesCall {
     ReadProgram { pid: Pid, file: (NodeId, u64, u64), offset: u64 },
     /// This process of the sender is about to come, and its program has no name. Answered `Drained`.
     ExpectProgram(Pid),
+    /// Whether a relayed socket of the callee is one of TCP that has no room. Answered `Is`.
+    IsBackedUp { object: u64 },
 }
 
 /// The node that keeps what has a name.

@@ -5,7 +5,7 @@ use super::RemoteFd;
 use super::aside::Aside;
 use super::execute::failed;
 use super::homes::{Object, Purpose};
-use super::watch::has_hung_up;
+use super::watch::{OUT, has_hung_up, ready_now};
 use crate::host;
 use crate::node::{Node, lock};
 use dunix_guest_abi::doorbell::{RemoteCall, is_connections_option, is_option_of_both};
@@ -16,6 +16,7 @@ use dunix_wire::processes::CallArguments;
 use dunix_wire::processes::image::RemoteKind;
 use rustix::fs::fstat;
 use rustix::io::fcntl_dupfd_cloexec;
+use rustix::net::{AddressFamily, sockopt};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::os::fd::OwnedFd;
@@ -68,6 +69,15 @@ impl Connections {
 
     fn get(&self, serial: u64) -> Option<OwnedFd> {
         fcntl_dupfd_cloexec(&lock(&self.0).get(&serial)?.fd, 0).ok()
+    }
+
+    /// Whether it is one of TCP that has no room. Its peer cannot tell then what waits in a relay from what waits in the socket; that of a
+    /// Unix socket counts on having all that was written.
+    pub(super) fn is_backed_up(&self, serial: u64) -> bool {
+        lock(&self.0).get(&serial).is_some_and(|it| {
+            ready_now(&it.fd) & OUT == 0
+                && sockopt::socket_domain(&it.fd) != Ok(AddressFamily::UNIX)
+        })
     }
 
     /// How many are only kept.

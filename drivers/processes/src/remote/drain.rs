@@ -5,12 +5,13 @@ use super::Relay;
 use crate::node::Node;
 use dunix_ids::ObjectId;
 use dunix_wire::Topic;
-use dunix_wire::processes::ProcessesCall;
+use dunix_wire::processes::{ProcessesAnswer, ProcessesCall};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// A reader may take its time; a home that dies ends the wait.
@@ -19,6 +20,8 @@ pub(super) const FOREVER: Duration = Duration::from_secs(365 * 86400);
 const GRACE: Duration = Duration::from_secs(1);
 /// How long the end of who had a connection waits for what he has sent: natively it would not.
 const SENT_WITHIN: Duration = Duration::from_secs(1);
+/// When its home is first asked why that takes so long; each further pause is twice the last.
+const ASKED_AFTER: Duration = Duration::from_millis(10);
 /// Who has outlived such a signal for longer ends for another reason.
 const OBEYED_WITHIN: Duration = Duration::from_secs(30);
 const DISMISSING: [Signal; 6] =
@@ -71,14 +74,17 @@ impl Written {
 
 impl Node {
     /// Waits until all that was written so far has arrived, or never will; for connections not for long.
-    pub(crate) async fn drain(&self, written: Written) {
-        // All pumps work meanwhile: once a connection has used up its time, the others have had theirs.
-        let mut is_patient = true;
+    pub(crate) async fn drain(self: &Arc<Node>, written: Written) {
+        let mut connections = JoinSet::new();
+        for relay in &written.relays {
+            if relay.is_unpaired_connection() && !relay.is_overdue() {
+                connections.spawn_on(self.clone().drain_connection(relay.clone()), &self.runtime);
+            }
+        }
+        while connections.join_next().await.is_some() {}
         for relay in written.relays {
             if !relay.is_unpaired_connection() {
                 relay.drain().await;
-            } else if is_patient {
-                is_patient = tokio::time::timeout(SENT_WITHIN, relay.drain()).await.is_ok();
             }
             if let Some(beyond) = relay.beyond() {
                 self.drain_at(beyond).await;
@@ -86,6 +92,29 @@ impl Node {
         }
         for object in written.at {
             self.drain_at(object).await;
+        }
+    }
+
+    async fn drain_connection(self: Arc<Node>, relay: Arc<Relay>) {
+        let Some(socket) = relay.connection() else { return };
+        tokio::select! {
+            biased;
+            () = relay.drain() => {}
+            _ = tokio::time::timeout(SENT_WITHIN, self.backed_up(socket)) => relay.note_overdue(),
+        }
+    }
+
+    /// Waits until the home of a connection says that nobody would miss what is on its way.
+    async fn backed_up(&self, socket: ObjectId) {
+        let (question, mut pause) =
+            (ProcessesCall::IsBackedUp { object: socket.serial }, ASKED_AFTER);
+        loop {
+            tokio::time::sleep(pause).await;
+            let answer = self.ask_peer(socket.home, &question).await;
+            if matches!(answer, Ok(ProcessesAnswer::Is(true))) {
+                return;
+            }
+            pause *= 2;
         }
     }
 

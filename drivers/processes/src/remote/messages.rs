@@ -293,6 +293,11 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }
+            ProcessesCall::IsBackedUp { object } => {
+                reply.send(encode(&ProcessesAnswer::Is(
+                    node.homes.connections.is_backed_up(object),
+                )));
+            }
             ProcessesCall::IsClosed { object } => {
                 let is_closed = node.is_closed(ObjectId { home: from, serial: object });
                 reply.send(encode(&ProcessesAnswer::Is(is_closed)));

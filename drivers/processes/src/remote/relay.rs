@@ -14,7 +14,7 @@ use dunix_ids::ObjectId;
 use dunix_wire::processes::relay::Redirection;
 use dunix_wire::processes::resident::PIPE_RELAYS_MAX;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -27,6 +27,13 @@ const READ_WITHIN: Duration = Duration::from_millis(20);
 /// How often it gets that time otherwise: it only waits for a processor then.
 const HALT_ROUNDS: usize = 50;
 
+/// A pump hears orders.
+const FREE: u8 = 0;
+/// It hears none until somebody at the other side reads.
+const WAITS: u8 = 1;
+/// The same, and that was waited for in vain.
+const OVERDUE: u8 = 2;
+
 /// A pump away from this node.
 #[derive(Debug)]
 pub(crate) struct Relay {
@@ -38,8 +45,8 @@ pub(crate) struct Relay {
     /// It is done, but the process has its end yet, and may ask for the connection's names.
     lingers: AtomicBool,
     standing: Monitor<Standing>,
-    /// Its pump hears no order until somebody at the other side reads.
-    waits_for_reader: AtomicBool,
+    /// [`FREE`], [`WAITS`] or [`OVERDUE`].
+    pump: AtomicU8,
     /// Whether something has been sent since something came, and how often something came after that.
     is_asking: AtomicBool,
     answers: AtomicU32,
@@ -170,7 +177,7 @@ impl Relay {
             aim: Mutex::new(Aim { stands_for, behind: 0, beyond: beyond.map(Box::new), fixed: 0 }),
             lingers: AtomicBool::new(false),
             standing: Monitor::new(Standing::default()),
-            waits_for_reader: AtomicBool::new(false),
+            pump: AtomicU8::new(FREE),
             is_asking,
             answers,
             ended,
@@ -368,7 +375,7 @@ impl Relay {
             if tokio::time::timeout(READ_WITHIN, &mut halting).await.is_ok() {
                 return Some(halt);
             }
-            if self.waits_for_reader.load(Ordering::Relaxed) {
+            if self.pump.load(Ordering::Relaxed) != FREE {
                 break;
             }
         }
@@ -377,7 +384,17 @@ impl Relay {
 
     /// Its pump begins or ceases to do what ends only when somebody at the other side reads, which may be never.
     pub(super) fn set_waiting(&self, waits: bool) {
-        self.waits_for_reader.store(waits, Ordering::Relaxed);
+        self.pump.store(if waits { WAITS } else { FREE }, Ordering::Relaxed);
+    }
+
+    /// Somebody has given up waiting for that.
+    pub(super) fn note_overdue(&self) {
+        let _ = self.pump.compare_exchange(WAITS, OVERDUE, Ordering::Relaxed, Ordering::Relaxed);
+    }
+
+    /// Whether it still waits for the same bytes to be read.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.pump.load(Ordering::Relaxed) == OVERDUE
     }
 
     /// How it goes on.

@@ -18,6 +18,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("splices_from_sockets_stall_no_node", |lab| {
         same_here(lab, include_str!("splicers.py"), "")
     }),
+    Scenario::new("unread_tcp_delays_no_end", |lab| {
+        same_here(lab, include_str!("backed_up.py"), "")
+    }),
     Scenario::new("memory_policies_move", memory_policies_move),
     Scenario::new("random_state_stays_behind", |lab| same(lab, include_str!("droppable.py"), "")),
     Scenario::new("leases_are_broken", |lab| leases(lab, "broken")),

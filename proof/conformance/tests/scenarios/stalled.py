@@ -1,4 +1,4 @@
-"""Connections that nobody reads hold up the end of their process once, not for each of them."""
+"""Connections that nobody reads hold up the end of their process once, not for each of them, nor for each child."""
 import os, signal, socket
 from nodes import move
 
@@ -10,6 +10,7 @@ if (server := os.fork()) == 0:
     os.kill(os.getpid(), signal.SIGSTOP)
     # A relay takes more than the socket at its home does.
     for end in far: end.send(bytes(100_000), socket.MSG_DONTWAIT)
+    for _ in range(MANY): os.wait() if os.fork() else os._exit(0)
     os._exit(0)
 for end in far: end.close()
 os.waitpid(server, os.WUNTRACED)
