@@ -8,11 +8,13 @@
 //! Invariant: a pipe is open while a relay writes to it or is promised, and no longer: its reader waits for the end.
 
 use super::carried::CarriedEnd;
+use super::homes::reopen;
 use crate::node::lock;
 use dunix_ids::NodeId;
 use dunix_wire::processes::relay::Turn;
+use rustix::fs::OFlags;
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::oneshot;
 
@@ -25,8 +27,16 @@ pub(super) type Heir = (NodeId, Turn);
 /// The end of a pipe that relays write to.
 #[derive(Debug)]
 pub(super) struct End {
-    pub(super) fd: OwnedFd,
+    /// The first one writes by this.
+    pub(super) fd: Arc<OwnedFd>,
     pub(super) carried: CarriedEnd,
+}
+
+impl End {
+    /// What a further one writes by. A duplicate is the last resort: an epoll set within another takes 500 of one description.
+    pub(super) fn for_heir(&self) -> Option<Arc<OwnedFd>> {
+        reopen(self.fd.as_fd(), OFlags::WRONLY).or_else(|_| self.fd.try_clone()).ok().map(Arc::new)
+    }
 }
 
 /// The pipes of this node that relays write to, by the objects that they were.
@@ -75,7 +85,7 @@ impl Heirs {
         carrier: NodeId,
         (fd, end): (OwnedFd, CarriedEnd),
     ) -> Arc<End> {
-        let end = Arc::new(End { fd, carried: end });
+        let end = Arc::new(End { fd: Arc::new(fd), carried: end });
         let pipe = Pipe { end: Arc::downgrade(&end), first: carrier, relays: None };
         lock(&self.0).insert(object, pipe);
         end
@@ -237,6 +247,14 @@ mod tests {
         let latest = claim(&heirs, heir(two, 5)).await;
         assert!(!later.is_finished() && !latest.is_finished());
         assert!(heirs.claim(PIPE, heir(two, 1)).await.is_some());
+    }
+
+    #[test]
+    fn an_heir_has_a_description_of_its_own() {
+        let (_read, first) = begin(&Heirs::default());
+        let own = first.for_heir().unwrap();
+        assert!(rustix::fs::fcntl_getfl(&own).unwrap().contains(OFlags::NONBLOCK));
+        assert!(!rustix::fs::fcntl_getfl(&first.fd).unwrap().contains(OFlags::NONBLOCK));
     }
 
     #[tokio::test]

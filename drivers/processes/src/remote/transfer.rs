@@ -58,7 +58,9 @@ impl Node {
                 self.carriers(header.direction).spawn(async move {
                     let claimed = node.homes.heirs.claim(header.object, (from, turn)).await;
                     match claimed {
-                        Some(pipe) => node.take_in_bytes(header.object, from, pipe, stream),
+                        Some(pipe) => {
+                            node.take_in_bytes(header.object, from, pipe.for_heir(), pipe, stream)
+                        }
                         None => stream.reset(),
                     }
                 });
@@ -90,7 +92,7 @@ impl Node {
             Direction::Write => on.spawn(async move {
                 end.link(Link::Inlet(object));
                 let pipe = node.homes.heirs.begin(header.object, from, (fd, end));
-                node.take_in_bytes(header.object, from, pipe, stream);
+                node.take_in_bytes(header.object, from, Some(pipe.fd.clone()), pipe, stream);
             }),
             Direction::Read => on.spawn(async move {
                 let (relay, orders) = Relay::new(end.file(), None, StandsFor::Itself);
@@ -109,23 +111,23 @@ impl Node {
         };
     }
 
-    /// Home: what comes goes into a pipe.
+    /// Home: what comes goes into a pipe, by a descriptor that no other relay has.
     fn take_in_bytes(
         self: Arc<Node>,
         object: u64,
         from: NodeId,
+        own: Option<Arc<OwnedFd>>,
         pipe: Arc<heirs::End>,
         stream: MeshStream,
     ) {
         let (mut sender, receiver) = stream.split();
         sender.finish();
         self.look_for_shortcut(pipe.carried.file());
-        // Heirs have the same end.
-        let (own, edges) = (pipe.fd.try_clone(), self.homes.edges.clone());
+        let edges = self.homes.edges.clone();
         let ended = move || self.homes.heirs.end(object, from, pipe);
         match own {
-            Ok(own) => receive_into(&edges, own.into(), receiver, ended),
-            Err(_) => ended(),
+            Some(own) => receive_into(&edges, own, receiver, ended),
+            None => ended(),
         }
     }
 
