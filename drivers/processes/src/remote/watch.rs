@@ -322,7 +322,7 @@ pub(crate) fn tell_readiness(node: &Arc<Node>) -> Result<()> {
     Ok(())
 }
 
-/// Hands on what happens in an epoll set whose members are edge-triggered, until `heed` says `None`.
+/// Hands on what happens in an epoll set whose members are edge-triggered or one-shot, until `heed` says `None`.
 pub(super) async fn follow(set: OwnedFd, mut heed: impl FnMut(&[u64]) -> Option<()>) {
     let Ok(set) = super::pump::watch(set, Interest::READABLE) else { return };
     loop {

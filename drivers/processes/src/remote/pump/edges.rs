@@ -1,8 +1,9 @@
 //! One epoll set for the pipes of all pumps. It keeps a waker for each, where the runtime would take 256 bytes.
 //!
 //! ```text
-//! quiet --epoll: it has become ready--> has an edge --forget, before its pump tries a call--> quiet
+//! armed --epoll: it is ready--> has an edge --its pump has to wait again--> armed
 //! ```
+//! One that is not armed wakes nobody, however often it is written to while its pump works or pauses.
 //! Invariant: no waker is woken or dropped under the lock: it may own a pump, which leaves the set when it is dropped.
 
 use crate::node::lock;
@@ -43,7 +44,7 @@ impl Edges {
         Ok(())
     }
 
-    /// What holds already is an edge, too.
+    /// Adds a descriptor, [armed](Watched::arm).
     pub(super) fn watch(
         self: &Arc<Edges>,
         fd: Arc<OwnedFd>,
@@ -52,7 +53,7 @@ impl Edges {
         let watched = Watched { edges: self.clone(), fd };
         watched.forget();
         let data = EventData::new_u64(watched.number() as u64);
-        epoll::add(&self.set, watched.fd(), data, events | EventFlags::ET)?;
+        epoll::add(&self.set, watched.fd(), data, events | EventFlags::ONESHOT)?;
         Ok(watched)
     }
 
@@ -70,9 +71,11 @@ impl Watched {
         &self.fd
     }
 
-    /// Forgets its edge, and who waited for one.
-    pub(super) fn forget(&self) {
-        drop(self.edges.change(self.number(), |it| it.replace(Waker::noop().clone())));
+    /// Its next edge is when one of these events holds, a hang-up or an error, which may be now.
+    pub(super) fn arm(&self, events: EventFlags) -> Result<()> {
+        self.forget();
+        let data = EventData::new_u64(self.number() as u64);
+        epoll::modify(&self.edges.set, self.fd(), data, events | EventFlags::ONESHOT)
     }
 
     /// Waits until it has an edge, which may be that of an earlier descriptor of its number. One may wait at a time.
@@ -80,6 +83,11 @@ impl Watched {
         let renew = |waker: &mut Waker| std::mem::replace(waker, cx.waker().clone());
         let former = self.edges.change(self.number(), |it| it.as_mut().map(renew));
         if former.is_some() { Poll::Pending } else { Poll::Ready(()) }
+    }
+
+    /// Forgets its edge, and who waited for one.
+    fn forget(&self) {
+        drop(self.edges.change(self.number(), |it| it.replace(Waker::noop().clone())));
     }
 
     fn number(&self) -> usize {

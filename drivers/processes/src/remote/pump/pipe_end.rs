@@ -45,7 +45,14 @@ impl PipeEnd {
 
     /// Takes at most so many bytes, parted where that parts [no small write](writes); none are the end of file.
     pub(super) fn try_read(&mut self, most: usize) -> Result<Taken> {
-        self.watched.forget();
+        let taken = self.take_pieces(most);
+        if matches!(taken, Err(Errno::AGAIN)) {
+            self.watched.arm(EventFlags::IN)?;
+        }
+        taken
+    }
+
+    fn take_pieces(&mut self, most: usize) -> Result<Taken> {
         let lengths = writes::pieces_in(self.fd(), most)?;
         let (mut room, all) = (Room::take(), lengths.iter().sum::<usize>());
         let into: &mut [u8] = &mut room.as_mut()[..all];
@@ -64,11 +71,11 @@ impl PipeEnd {
     /// Writes some bytes.
     pub(super) async fn write(&mut self, from: &[u8]) -> Result<usize> {
         loop {
-            self.watched.forget();
             let written = retry_on_intr(|| rustix::io::write(self.fd(), from));
             if written != Err(Errno::AGAIN) {
                 return written.inspect(|bytes| self.count(*bytes));
             }
+            self.watched.arm(EventFlags::OUT)?;
             self.widen_if_cramped(from.len()).await;
             poll_fn(|cx| self.poll_ready(cx)).await;
         }
@@ -78,8 +85,9 @@ impl PipeEnd {
     pub(super) fn poll_reader_gone(&self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             ready!(self.poll_ready(cx));
-            self.watched.forget();
-            if ready_now(self.fd()) & PollFlags::ERR.bits() != 0 {
+            if ready_now(self.fd()) & PollFlags::ERR.bits() != 0
+                || self.watched.arm(EventFlags::empty()).is_err()
+            {
                 return Poll::Ready(());
             }
         }
@@ -124,6 +132,25 @@ mod tests {
     async fn is_ready(end: &PipeEnd, within_ms: u64) -> bool {
         let ready = poll_fn(|cx| end.poll_ready(cx));
         tokio::time::timeout(Duration::from_millis(within_ms), ready).await.is_ok()
+    }
+
+    #[tokio::test]
+    async fn a_writer_that_has_waited_for_room_hears_that_its_reader_leaves() {
+        let edges = Edges::new().unwrap();
+        edges.serve_on(&tokio::runtime::Handle::current()).unwrap();
+        let (read, write) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).unwrap();
+        while rustix::io::write(&write, &[0; PIPE_BUF]).is_ok() {}
+        let mut end = PipeEnd::new(&edges, write.into(), EventFlags::empty()).unwrap();
+        let patience = Duration::from_secs(10);
+        let cx = || Context::from_waker(std::task::Waker::noop());
+        let mut written = Box::pin(end.write(b"x"));
+        assert!(written.as_mut().poll(&mut cx()).is_pending());
+        while rustix::io::read(&read, &mut [0_u8; PIPE_BUF]).is_ok() {}
+        assert_eq!(tokio::time::timeout(patience, written).await, Ok(Ok(1)));
+        assert!(end.poll_reader_gone(&mut cx()).is_pending());
+        drop(read);
+        let gone = poll_fn(|cx| end.poll_reader_gone(cx));
+        assert!(tokio::time::timeout(patience, gone).await.is_ok());
     }
 
     #[tokio::test]

@@ -40,7 +40,7 @@ pub(crate) fn receive_into(
     mut stream: StreamReceiver,
     ended: impl FnOnce() + Send + 'static,
 ) {
-    let Ok(local) = PipeEnd::new(edges, pipe, EventFlags::OUT) else { return ended() };
+    let Ok(local) = PipeEnd::new(edges, pipe, EventFlags::empty()) else { return ended() };
     stream.admit();
     dormant::spawn(Inflow { local, stream, ended });
 }
