@@ -80,7 +80,9 @@ impl<const N: usize> Renumbering<N> {
 
 impl Entry {
     fn swap(&self, old: u32, new: u32) -> bool {
-        self.own.compare_exchange(old, new, Ordering::AcqRel, Ordering::Relaxed).is_ok()
+        // An exchange that fails takes the line from the caches of all guests, too.
+        self.own.load(Ordering::Relaxed) == old
+            && self.own.compare_exchange(old, new, Ordering::AcqRel, Ordering::Relaxed).is_ok()
     }
 
     fn shown(&self) -> u64 {

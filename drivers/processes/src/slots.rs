@@ -13,13 +13,8 @@ use rustix::thread::futex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZero;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
-
-/// While so many pipes and sockets are renumbered, the rest of the table is kept for those that must be.
-const SPARE_NUMBERS: usize = 1024;
-/// One of so many who find none looks which are gone: that reads all descriptors of the node.
-const SWEEP_EVERY: usize = 256;
 
 /// A slot's index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -38,9 +33,9 @@ pub(crate) enum Numbered {
     Socket,
 }
 
-/// The page range that every guest reads; its file is the shim that they execute. With it, how often it had [no spare numbers](SlotArena::has_spare_numbers).
+/// The page range that every guest reads; its file is the shim that they execute.
 #[derive(Debug)]
-pub(crate) struct SlotArena(Arena, AtomicUsize);
+pub(crate) struct SlotArena(Arena);
 
 /// Adds a pair to a table; if that is full, in the place of one that is not among the `living`. `ENFILE`: all are.
 fn add_or_replace<const N: usize>(
@@ -69,10 +64,9 @@ fn wake_all(word: &AtomicU32) {
 
 impl SlotArena {
     pub(crate) fn new(node: NodeId, shim: &[u8]) -> Result<SlotArena> {
-        let pages = Arena::new(shim).inspect_err(|errno| {
+        let arena = SlotArena(Arena::new(shim).inspect_err(|errno| {
             tracing::error!(%errno, "the shim cannot be put into memory; vm.memfd_noexec must not be 2");
-        })?;
-        let arena = SlotArena(pages, AtomicUsize::new(0));
+        })?);
         // Once the kernel has tried to reclaim its pages it maps them one by one: forty faults more for every exec.
         if let Err(error) = arena.0.keep_resident(shim.len()) {
             tracing::debug!(%error, "the shim may be paged out");
@@ -174,17 +168,14 @@ impl SlotArena {
         add_or_replace(&self.0.facts.memory_files, (own, shown), living).ok()
     }
 
-    /// Whether a pipe that can do without may be [renumbered](SlotArena::renumber).
-    pub(crate) fn has_spare_numbers(&self, living: impl FnOnce() -> BTreeSet<u32>) -> bool {
-        let table = &self.0.facts.streams;
-        let spare = || SPARE_NUMBERS.saturating_sub(table.pairs().count());
-        if spare() == 0 && self.1.fetch_add(1, Ordering::Relaxed).is_multiple_of(SWEEP_EVERY) {
-            sweep(table, living);
-            if spare() >= SWEEP_EVERY {
-                self.1.store(0, Ordering::Relaxed);
-            }
-        }
-        spare() > 0
+    /// How many pipes and sockets are [renumbered](SlotArena::renumber); some may be gone.
+    pub(crate) fn renumbered(&self) -> usize {
+        self.0.facts.streams.pairs().count()
+    }
+
+    /// Forgets those that are.
+    pub(crate) fn sweep_numbers(&self, living: impl FnOnce() -> BTreeSet<u32>) {
+        sweep(&self.0.facts.streams, living);
     }
 
     /// The number of a pipe or socket as guests see it.
@@ -447,16 +438,19 @@ mod tests {
     }
 
     #[test]
-    fn spare_numbers_come_back_and_are_seldom_looked_for_in_vain() {
+    fn a_sweep_spares_what_is_renumbered_meanwhile() {
         let arena = SlotArena::new(NodeId(0), &[]).unwrap();
-        let all = 1..=u32::try_from(SPARE_NUMBERS).unwrap();
-        for own in all.clone().chain(all.clone()) {
-            assert!(arena.has_spare_numbers(BTreeSet::new));
-            arena.renumber(Numbered::Pipe, (14, own), 7, BTreeSet::new).unwrap();
-        }
-        assert!(!arena.has_spare_numbers(|| all.collect()));
-        assert!((1..SWEEP_EVERY).all(|_| !arena.has_spare_numbers(BTreeSet::new)));
-        assert!(arena.has_spare_numbers(BTreeSet::new));
+        let add = |own: u32| arena.renumber(Numbered::Pipe, (14, own), 7, BTreeSet::new).unwrap();
+        add(1);
+        add(2);
+        arena.sweep_numbers(|| {
+            add(3);
+            BTreeSet::from([2])
+        });
+        assert_eq!(
+            (arena.renumbered(), [1, 2, 3].map(|own| arena.shown_number(own))),
+            (2, [1, 7, 7])
+        );
     }
 
     #[test]

@@ -81,7 +81,7 @@ pub(crate) use made::Made;
 pub(crate) use mappings::shared_areas_of;
 pub(crate) use named::{Away, Hidden, is_hidden_name};
 pub(crate) use objects::Objects;
-pub(crate) use opened::{inherit_number, make_known};
+pub(crate) use opened::{inherit_number, make_known, sweep_numbers};
 pub(crate) use pipes::{MadePipe, empty_pipe_image, pipe_image};
 pub(crate) use program_copy::ProgramCopies;
 pub(crate) use request::ChildMove;

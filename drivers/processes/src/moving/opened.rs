@@ -13,6 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
+use std::time::Instant;
+
+/// While so many pipes and sockets are renumbered, the rest of the table is kept for those that must be.
+const SPARE_NUMBERS: usize = 1024;
+/// A sweep reads all descriptors of the node: the next waits so many times as long as it took.
+const RESTS_PER_SWEEP: u32 = 50;
 
 /// Permission bits of a link in `/proc/PID/fd`: the descriptor reads, or writes.
 const READS: u32 = 0o400;
@@ -133,10 +139,10 @@ fn living(node: &Node) -> BTreeSet<u32> {
     let others = node.homes.files().into_iter();
     let others = others.filter_map(|(_, inode)| u32::try_from(inode).ok());
     let mut living: BTreeSet<u32> = others.collect();
-    let mut ends = BTreeMap::new();
-    let is_wanted = |link: &[u8]| is_pipe(link) || is_socket(link);
-    host::all_processes().into_iter().for_each(|pid| note(pid, is_wanted, &mut ends));
-    living.extend(ends.keys().filter_map(|link| number_of(link)));
+    for pid in host::all_processes() {
+        let links = host::descriptor_links(pid).unwrap_or_default();
+        living.extend(links.iter().filter_map(|(_, link)| number_of(link)));
+    }
     living
 }
 
@@ -158,9 +164,25 @@ pub(crate) fn make_known(
 
 /// Gives a relayed pipe of a new program the number that its parent knows, if there is room to spare: it has seen none itself.
 pub(crate) fn inherit_number(node: &Node, end: &OwnedFd, number: u32) {
-    if node.arena.has_spare_numbers(|| living(node)) {
+    if node.arena.renumbered() < SPARE_NUMBERS {
         let _ = renumber(node, end, Numbered::Pipe, number);
     }
+}
+
+/// Begins to make room for [`inherit_number`] when half is used, so that no exec waits for that.
+pub(crate) fn sweep_numbers(node: &Arc<Node>) {
+    static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    if node.arena.renumbered() < SPARE_NUMBERS / 2 {
+        return;
+    }
+    let Ok(turn) = TURN.try_lock() else { return };
+    let (own, began) = (node.clone(), Instant::now());
+    let swept = node.runtime.spawn_blocking(move || own.arena.sweep_numbers(|| living(&own)));
+    node.runtime.spawn(async move {
+        let _ = swept.await;
+        tokio::time::sleep(began.elapsed() * RESTS_PER_SWEEP).await;
+        drop(turn);
+    });
 }
 
 fn renumber(node: &Node, end: &OwnedFd, kind: Numbered, number: u32) -> Result<(), Errno> {

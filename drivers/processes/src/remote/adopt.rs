@@ -4,6 +4,7 @@ use super::CameBy;
 use super::rebuild::{Owner, Rebuilt};
 use crate::config::PlaceWish;
 use crate::launch::{Launch, LaunchError, Origin};
+use crate::moving::sweep_numbers;
 use crate::node::Node;
 use dunix_guest_abi::doorbell::list_signalfds;
 use dunix_ids::{NodeId, Pid};
@@ -33,6 +34,7 @@ impl Node {
         self.with(|state, _| state.adoptions += 1);
         let adopted = self.try_adopt(from, image).await;
         self.with(|state, _| state.adoptions -= 1);
+        sweep_numbers(self);
         adopted
     }
 
