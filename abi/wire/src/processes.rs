@@ -196,8 +196,8 @@ pub enum ProcessesCall {
     ReadProgram { pid: Pid, file: (NodeId, u64, u64), offset: u64 },
     /// This process of the sender is about to come, and its program has no name. Answered `Drained`.
     ExpectProgram(Pid),
-    /// Whether a relayed socket of the callee is one of TCP that has no room. Answered `Is`.
-    IsBackedUp { object: u64 },
+    /// Whether a relayed socket of the callee has no room; one of unix(7) counts only if what is sent to it `is_overdue`. Answered `Is`.
+    IsBackedUp { object: u64, is_overdue: bool },
 }
 
 /// The node that keeps what has a name.

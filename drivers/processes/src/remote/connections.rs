@@ -71,12 +71,12 @@ impl Connections {
         fcntl_dupfd_cloexec(&lock(&self.0).get(&serial)?.fd, 0).ok()
     }
 
-    /// Whether it is one of TCP that has no room. Its peer cannot tell then what waits in a relay from what waits in the socket; that of a
-    /// Unix socket counts on having all that was written.
-    pub(super) fn is_backed_up(&self, serial: u64) -> bool {
+    /// Whether it has no room. A peer of TCP cannot tell then what waits in a relay from what waits in the socket; that of a
+    /// Unix socket counts on having all that was written, unless that `is_overdue`.
+    pub(super) fn is_backed_up(&self, serial: u64, is_overdue: bool) -> bool {
         lock(&self.0).get(&serial).is_some_and(|it| {
             ready_now(&it.fd) & OUT == 0
-                && sockopt::socket_domain(&it.fd) != Ok(AddressFamily::UNIX)
+                && (is_overdue || sockopt::socket_domain(&it.fd) != Ok(AddressFamily::UNIX))
         })
     }
 
@@ -227,5 +227,18 @@ mod tests {
         assert!(connections.get(7).is_some() && connections.get(8).is_none());
         connections.release_all(NodeId(2));
         assert_eq!(connections.lingering(), 0);
+    }
+
+    #[test]
+    fn an_overdue_unix_socket_is_backed_up_until_it_is_read() {
+        let (ours, theirs) = std::os::unix::net::UnixStream::pair().unwrap();
+        ours.set_nonblocking(true).unwrap();
+        theirs.set_nonblocking(true).unwrap();
+        let (all, ours) = (Connections::default(), OwnedFd::from(ours));
+        let _connected = all.keep(1, &ours).unwrap();
+        while rustix::io::write(&ours, &[0; 4096]).is_ok() {}
+        assert!(all.is_backed_up(1, true) && !all.is_backed_up(1, false));
+        while rustix::io::read(&theirs, &mut [0_u8; 4096]).is_ok() {}
+        assert!(!all.is_backed_up(1, true));
     }
 }

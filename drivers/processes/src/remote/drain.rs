@@ -77,7 +77,7 @@ impl Node {
     pub(crate) async fn drain(self: &Arc<Node>, written: Written) {
         let mut connections = JoinSet::new();
         for relay in &written.relays {
-            if relay.is_unpaired_connection() && !relay.is_overdue() {
+            if relay.is_unpaired_connection() {
                 connections.spawn_on(self.clone().drain_connection(relay.clone()), &self.runtime);
             }
         }
@@ -100,16 +100,17 @@ impl Node {
         tokio::select! {
             biased;
             () = relay.drain() => {}
-            _ = tokio::time::timeout(SENT_WITHIN, self.backed_up(socket)) => relay.note_overdue(),
+            _ = tokio::time::timeout(SENT_WITHIN, self.backed_up(socket, &relay)) => relay.note_overdue(),
         }
     }
 
     /// Waits until the home of a connection says that nobody would miss what is on its way.
-    async fn backed_up(&self, socket: ObjectId) {
-        let (question, mut pause) =
-            (ProcessesCall::IsBackedUp { object: socket.serial }, ASKED_AFTER);
+    async fn backed_up(&self, socket: ObjectId, relay: &Relay) {
+        let mut pause = ASKED_AFTER;
         loop {
             tokio::time::sleep(pause).await;
+            let question =
+                ProcessesCall::IsBackedUp { object: socket.serial, is_overdue: relay.is_overdue() };
             let answer = self.ask_peer(socket.home, &question).await;
             if matches!(answer, Ok(ProcessesAnswer::Is(true))) {
                 return;

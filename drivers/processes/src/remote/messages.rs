@@ -293,9 +293,9 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }
-            ProcessesCall::IsBackedUp { object } => {
+            ProcessesCall::IsBackedUp { object, is_overdue } => {
                 reply.send(encode(&ProcessesAnswer::Is(
-                    node.homes.connections.is_backed_up(object),
+                    node.homes.connections.is_backed_up(object, is_overdue),
                 )));
             }
             ProcessesCall::IsClosed { object } => {
