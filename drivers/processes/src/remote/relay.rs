@@ -37,7 +37,7 @@ const OVERDUE: u8 = 2;
 /// A pump away from this node.
 #[derive(Debug)]
 pub(crate) struct Relay {
-    orders: Mutex<Arc<Queue>>,
+    channels: Mutex<Channels>,
     is_done: AtomicBool,
     /// The file of the process's end: device and inode.
     file: (u64, u64),
@@ -50,8 +50,14 @@ pub(crate) struct Relay {
     /// Whether something has been sent since something came, and how often something came after that.
     is_asking: AtomicBool,
     answers: AtomicU32,
+}
+
+/// To a relay's pump, and from it.
+#[derive(Debug)]
+struct Channels {
+    orders: Arc<Queue>,
     /// Who gets the socket when the relay has ended by [`Halt::end_for`].
-    ended: Mutex<Option<oneshot::Sender<Socket>>>,
+    ended: Option<oneshot::Sender<Socket>>,
 }
 
 /// Where a relay leads, which a [shortcut](super::shortcut) changes.
@@ -168,10 +174,9 @@ impl Relay {
         stands_for: StandsFor,
     ) -> (Relay, Orders) {
         let asked = Orders::new();
-        let (orders, is_done) = (Mutex::new(asked.0.clone()), AtomicBool::new(false));
-        let (is_asking, answers, ended) = Default::default();
+        let (is_done, is_asking, answers) = Default::default();
         let relay = Relay {
-            orders,
+            channels: Mutex::new(Channels { orders: asked.0.clone(), ended: None }),
             is_done,
             file,
             aim: Mutex::new(Aim { stands_for, behind: 0, beyond: beyond.map(Box::new), fixed: 0 }),
@@ -180,7 +185,6 @@ impl Relay {
             pump: AtomicU8::new(FREE),
             is_asking,
             answers,
-            ended,
         };
         (relay, asked)
     }
@@ -342,7 +346,7 @@ impl Relay {
 
     /// Gives the pump an order and waits for its answer, or its end; says whether it has answered.
     async fn order(&self, order: Order, answer: oneshot::Receiver<()>) -> bool {
-        let orders = lock(&self.orders).clone();
+        let orders = lock(&self.channels).orders.clone();
         let mut order = Some(order);
         let given = orders.until(|queue| {
             let Some(given) = queue else { return Some(Err(())) };
@@ -410,7 +414,7 @@ impl Relay {
     /// It has ended and is to begin anew: the side of its next pump.
     pub(super) fn again(&self) -> Orders {
         let asked = Orders::new();
-        *lock(&self.orders) = asked.0.clone();
+        lock(&self.channels).orders = asked.0.clone();
         self.standing.change(|it| it.course = Course::Runs);
         self.set_waiting(false);
         asked
@@ -418,7 +422,8 @@ impl Relay {
 
     pub(crate) fn is_done(&self) -> bool {
         // Who writes nothing more to a socket may still read from it.
-        let is_written = || self.socket().is_none() && lock(&self.orders).look(Option::is_none);
+        let is_written =
+            || self.socket().is_none() && lock(&self.channels).orders.look(Option::is_none);
         self.is_done.load(Ordering::Acquire) || is_written()
     }
 
@@ -438,12 +443,13 @@ impl Relay {
     pub(crate) fn set_done(&self) {
         self.is_done.store(true, Ordering::Release);
         self.note_admitted();
-        drop(lock(&self.ended).take());
+        drop(lock(&self.channels).ended.take());
     }
 
     /// It has ended for who has halted it.
     pub(super) fn give_back(&self, socket: Socket) {
-        match lock(&self.ended).take() {
+        let ended = lock(&self.channels).ended.take();
+        match ended {
             // Nobody waits for it any more: it is closed.
             Some(ended) => drop(ended.send(socket)),
             None => tracing::error!("a socket's relay has ended for nobody"),
@@ -460,9 +466,9 @@ impl Halt {
     /// The same; the socket comes when the relay has ended, or never if that broke.
     pub(super) fn end_for(self) -> oneshot::Receiver<Socket> {
         let (ended, socket) = oneshot::channel();
-        *lock(&self.relay.ended) = Some(ended);
+        lock(&self.relay.channels).ended = Some(ended);
         if self.relay.is_done() {
-            drop(lock(&self.relay.ended).take());
+            drop(lock(&self.relay.channels).ended.take());
         }
         self.end();
         socket
