@@ -67,6 +67,8 @@ pub struct NodeFacts {
     pub memory_left: AtomicU32,
     /// Not 0: there may be files of shared memory here whose pages other nodes use ([`MAP_FILE`](crate::doorbell::MAP_FILE)).
     pub has_spread_files: AtomicU32,
+    /// Not 0: this node's kernel has been told a symbolic link whose text [may be another node's](crate::tree::may_be_far).
+    pub has_far_links: AtomicU32,
     /// Pipes and socket pairs that have come from another node with their processes, and keep the number (`st_ino`, stat(2)) that
     /// they were made with. The kernel numbers both in one sequence.
     pub streams: Renumbering<STREAMS_MAX>,

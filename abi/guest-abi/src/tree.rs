@@ -77,6 +77,13 @@ pub fn aim_of(flags: u64) -> Option<u32> {
     }
 }
 
+/// Whether a path begins with a folder of which a kernel has only the names of its own node.
+#[must_use]
+pub fn may_be_far(path: &[u8]) -> bool {
+    let rest = path.strip_prefix(b"/dev/shm").or_else(|| path.strip_prefix(b"/dev/pts"));
+    matches!(rest, Some([] | [b'/', ..]))
+}
+
 /// The directory that a path's last name lies in, as a path: what becomes of a file is reported by way of it.
 #[must_use]
 pub fn folder_of(path: &[u8]) -> &[u8] {

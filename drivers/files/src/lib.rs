@@ -116,6 +116,7 @@ struct Inner {
     fifos: OnceLock<FifoGate>,
     fixed: OnceLock<fixed::FixedNames>,
     questions: OnceLock<Listener>,
+    symlinks: OnceLock<SymlinkListener>,
     programs: OnceLock<Programs>,
     readers: OnceLock<straight::Readers>,
     fills: Fills,
@@ -130,6 +131,7 @@ struct Inner {
 /// Says of a FIFO and a thread of this host whether the thread may open it here.
 type FifoGate = Arc<dyn Fn(Ino, u32) -> bool + Send + Sync>;
 type Listener = Box<dyn Fn(u32, NodeId) + Send + Sync>;
+type SymlinkListener = Box<dyn Fn(&[u8]) + Send + Sync>;
 
 impl Files {
     /// Takes part in the tree whose authority is the founder; `volume` is given on that node and nowhere else. Must be called within a
@@ -201,6 +203,7 @@ impl Files {
             fifos: OnceLock::new(),
             fixed: OnceLock::new(),
             questions: OnceLock::new(),
+            symlinks: OnceLock::new(),
             programs: OnceLock::new(),
             readers: OnceLock::new(),
             fills: Fills::default(),
@@ -261,6 +264,11 @@ impl Files {
     /// Tells of each thread of this host that waits for another node's answer, and which node that is. Once.
     pub fn set_listener(&self, listener: impl Fn(u32, NodeId) + Send + Sync + 'static) {
         let _ = self.0.questions.set(Box::new(listener));
+    }
+
+    /// Tells the text of each symbolic link before the kernel gets it. Once; `listener` must not block.
+    pub fn set_symlink_listener(&self, listener: impl Fn(&[u8]) + Send + Sync + 'static) {
+        let _ = self.0.symlinks.set(Box::new(listener));
     }
 
     /// Says how often the kernel of this node asked for what, by its names of requests.

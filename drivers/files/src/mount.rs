@@ -452,6 +452,7 @@ impl Volume for Mount {
             leaving,
             watches: matches!(request, FileRequest::Watch { .. }),
             reads: matches!(request, FileRequest::Read { .. }),
+            reads_symlink: matches!(request, FileRequest::Readlink { .. }),
             lists: match request {
                 FileRequest::Readdir { ino, .. } => Some(ino),
                 _ => None,

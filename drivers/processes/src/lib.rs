@@ -219,6 +219,13 @@ impl Processes {
         self.0.wake(pid);
     }
 
+    /// The kernel is about to be told the text of a symbolic link.
+    pub fn note_link(&self, text: &[u8]) {
+        if dunix_guest_abi::tree::may_be_far(text) {
+            self.0.arena.note_far_link();
+        }
+    }
+
     /// Lets every process ask again before it locks a file (flock(2)), whatever it was granted.
     pub fn recall_locks(&self) {
         self.0.arena.recall_locks();

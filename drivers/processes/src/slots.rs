@@ -196,6 +196,11 @@ impl SlotArena {
         }
     }
 
+    /// Publishes that symbolic links may lead to names of other nodes.
+    pub(crate) fn note_far_link(&self) {
+        self.0.facts.has_far_links.store(1, Ordering::Release);
+    }
+
     /// Publishes that names of shared memory are about to be no longer found here.
     pub(crate) fn note_memory_left(&self) {
         self.0.facts.memory_left.fetch_add(1, Ordering::AcqRel);

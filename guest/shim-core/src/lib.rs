@@ -18,6 +18,7 @@ pub mod errno;
 pub mod fcntl;
 pub mod futex;
 pub mod io;
+pub mod links;
 pub mod lock;
 pub mod memory;
 pub mod memory_path;

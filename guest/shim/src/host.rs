@@ -187,10 +187,15 @@ pub(crate) fn pread(fd: i32, to: &mut [u8], offset: u64) -> Result<usize, Errno>
 
 /// readlink(2) of a zero-terminated path.
 pub(crate) fn readlink<'a>(path: &[u8], to: &'a mut [u8]) -> Result<&'a [u8], Errno> {
-    let args = [AT_FDCWD, path.as_ptr() as u64, to.as_mut_ptr() as u64, to.len() as u64, 0, 0];
-    // SAFETY: reads the terminated path, writes `to` only.
-    let bytes = to_usize(unsafe { call(nr::READLINKAT, args) }?);
+    let bytes = readlinkat(AT_FDCWD, path, to)?;
     Ok(&to[..bytes])
+}
+
+/// The same from a folder; returns how long the text is.
+pub(crate) fn readlinkat(dir: u64, path: &[u8], to: &mut [u8]) -> Result<usize, Errno> {
+    let args = [dir, path.as_ptr() as u64, to.as_mut_ptr() as u64, to.len() as u64, 0, 0];
+    // SAFETY: reads the terminated path, writes `to` only.
+    unsafe { call(nr::READLINKAT, args) }.map(to_usize)
 }
 
 /// The kernel's `struct sigaction`.

@@ -227,6 +227,8 @@ async fn serve_node(start: Start) -> Result<End> {
         tree.set_listener(move |thread, node| askers.has_asked(thread, node));
         let runners = processes.clone();
         tree.set_programs(move |ino| runners.runs(ino));
+        let followers = processes.clone();
+        tree.set_symlink_listener(move |text| followers.note_link(text));
         tree.set_viewpoint(viewpoint(guests.try_clone()?, PathBuf::from("/"), tree_device));
     }
     let (served, name, zero) = (processes.clone(), config.name.clone(), config.clock_zero_s);

@@ -187,6 +187,8 @@ impl Site for GuestMounts {
         files.set_listener(move |thread, node| askers.has_asked(thread, node));
         let runners = self.processes.clone();
         files.set_programs(move |ino| runners.runs(ino));
+        let followers = self.processes.clone();
+        files.set_symlink_listener(move |text| followers.note_link(text));
         let (mount, fuse) = ServedMount::make(&volume.name, self.id_first)?;
         files.set_viewpoint(viewpoint(self.mounts.try_clone()?, PathBuf::from(path), mount.device));
         files.mount_for_guests(fuse, self.id_first)?;

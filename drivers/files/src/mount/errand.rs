@@ -53,6 +53,7 @@ pub(super) struct Errand {
     pub(super) watches: bool,
     /// Whether it reads data.
     pub(super) reads: bool,
+    pub(super) reads_symlink: bool,
     /// The directory that it lists.
     pub(super) lists: Option<Ino>,
     /// Whether it [cuts](crate::mapped::cuts) a file.
@@ -221,6 +222,11 @@ impl Errand {
     }
 
     pub(super) fn give(self, answer: FileAnswer, payload: &[u8]) {
+        if self.reads_symlink
+            && let Some(listener) = self.mount.files.0.symlinks.get()
+        {
+            listener(payload);
+        }
         if let Some(ino) = self.dressing {
             self.mount.forget_bare(ino);
         }

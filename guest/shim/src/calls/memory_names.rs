@@ -4,7 +4,7 @@
 //!  files: open, stat, access, link, unlink --> done from afar (super::shared_memory)
 //!  all else, unless the name is here ------> the process goes to the name's node, and the host does it
 //! ```
-//! Refuses: paths that lead there by links or dots. Relative ones count if they are looked up in `/dev/shm` itself; who is in a folder below
+//! Refuses: paths that lead there by dots; [links](super::links) are replaced first. Relative ones count if they are looked up in `/dev/shm` itself; who is in a folder below
 //! it is at that folder's node.
 
 use super::remote::{self, Attempt};

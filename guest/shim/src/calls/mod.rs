@@ -30,6 +30,7 @@ mod kill;
 mod landlock;
 pub(crate) mod lease;
 pub(crate) mod limit;
+mod links;
 mod lock;
 pub(crate) mod memory;
 pub(crate) mod memory_names;
@@ -212,6 +213,10 @@ fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6])
     match answer {
         Answer::Return(result) if removed::may_be_it(result) => {
             removed::answer(thread, context.mask, paths, args).unwrap_or(answer)
+        }
+        Answer::Return(result) if links::may_be_it(number, args, result) => {
+            links::follow(number, args, |args| dispatch(thread, context, number, args))
+                .unwrap_or(answer)
         }
         _ => answer,
     }

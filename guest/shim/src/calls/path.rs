@@ -1,5 +1,6 @@
 //! Calls that take a path: `/proc/self/exe` and the processes below `/proc`.
 
+use super::links::RESOLVE_NO_SYMLINKS;
 use super::program::Way;
 use super::{
     Answer, blocking_here, by_name, cut, descriptor, device, ipc, memory_names, pidfd, proc_far,
@@ -340,7 +341,6 @@ fn changes_descriptor(number: u64, path: &[u8]) -> bool {
 fn refuses_links(args: [u64; 6]) -> bool {
     const RESOLVE_AT: u64 = 16;
     const RESOLVE_NO_MAGICLINKS: u64 = 2;
-    const RESOLVE_NO_SYMLINKS: u64 = 4;
     let resolve = guest::read::<u64>(GuestAddr(args[2]).plus(RESOLVE_AT)).unwrap_or(0);
     resolve & (RESOLVE_NO_MAGICLINKS | RESOLVE_NO_SYMLINKS) != 0
 }

@@ -3,7 +3,7 @@
 //! Each answer is that of [`super::dispatch`], or [`Quick::Trap`], which asks it.
 
 use super::{
-    Answer, aio, cpu_time, cut, descriptor, entries, epoll, fifo, ids, lease, lock, memory,
+    Answer, aio, cpu_time, cut, descriptor, entries, epoll, fifo, ids, lease, links, lock, memory,
     memory_names, nameless, overrun, path, poll, priority, recalled, removed, robust,
     shared_memory, socket, spread, stale, status, terminal, timed,
 };
@@ -187,12 +187,13 @@ fn by_path(is_plain: bool, number: u64, args: [u64; 6]) -> Quick {
     issue(number, args).map_or(Quick::Trap, Quick::Return)
 }
 
-/// Issues the guest's call; `None` if it turns out to be [`stale`], or in what is [`removed`].
+/// Issues the guest's call; `None` if it turns out to be [`stale`], in what is [`removed`], or led away by [`links`].
 fn issue(number: u64, args: [u64; 6]) -> Option<i64> {
     // SAFETY: the guest's own call.
     let result = unsafe { fast::call(number, args) };
     let is_stale = stale::is_it(result) || recalled::may_be_owner(number, result);
-    (!is_stale && !removed::may_be_it(result)).then_some(result)
+    let may_be_far = removed::may_be_it(result) || links::may_be_it(number, args, result);
+    (!is_stale && !may_be_far).then_some(result)
 }
 
 /// A call whose first argument is a descriptor, and whose others may need nothing of the shim.

@@ -61,6 +61,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("settings_move", |lab| settings(lab, "moved")),
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
+    Scenario::new("links_lead_to_terminals_of_other_nodes", |lab| idioms(lab, "linked_terminal")),
+    Scenario::new("links_lead_to_memory_of_other_nodes", |lab| idioms(lab, "linked_memory")),
     Scenario::new("who_is_not_accepted_yet_moves", |lab| sockets(lab, "unaccepted")),
     Scenario::new("any_address_is_the_machines_own", |lab| sockets(lab, "anywhere")),
     Scenario::new("tracers_attach_to_who_moves", |lab| overlooked(lab, "attached")),
@@ -429,6 +431,10 @@ pub(super) fn same(lab: &Lab, program: &str, case: &str) -> Verdict {
 /// The same for a program whose children stay with it unless it moves them.
 pub(super) fn same_here(lab: &Lab, program: &str, case: &str) -> Verdict {
     same_with(lab, &script(program, case)?, &["--local"])
+}
+
+fn idioms(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("idioms.py"), case)
 }
 
 fn script(program: &str, case: &str) -> Result<String, String> {

@@ -1,0 +1,77 @@
+//! Symbolic links into `/dev/shm` and `/dev/pts`. The kernel finds only this node's names there, so a call that has failed is made again with
+//! the path that the link stands for.
+//!
+//! Nothing is looked at on a node whose kernel has never read such a link. Refuses: openat2(2), which has rules of its own for links.
+
+use super::Answer;
+use super::stale::folder_of;
+use crate::doorbell::node_facts;
+use crate::guest::{self, GuestAddr};
+use crate::host;
+use core::sync::atomic::Ordering;
+use dunix_shim_core::fcntl::O_PATH;
+use dunix_shim_core::links::{Room, expand};
+use dunix_shim_core::paths::{self, Paths, Place};
+use dunix_shim_core::{Errno, nr};
+
+const RESOLVE_NO_XDEV: u64 = 1;
+pub(super) const RESOLVE_NO_SYMLINKS: u64 = 4;
+
+/// Whether a call may have failed for that. `EACCES` is for who would make a file in `/dev/pts`.
+pub(super) fn may_be_it(number: u64, args: [u64; 6], result: i64) -> bool {
+    (result == Errno::ENOENT.as_result() || result == Errno::EACCES.as_result())
+        && node_facts().has_far_links.load(Ordering::Acquire) != 0
+        && number != nr::OPENAT2
+        && places(number, args).any(|place| leaves_by_link(place, args))
+}
+
+/// Makes such a call `again`, with one path more that has no such link; `None` if none has any.
+#[inline(never)] // Its path would be on the stack of every call.
+pub(super) fn follow(
+    number: u64,
+    mut args: [u64; 6],
+    again: impl FnOnce([u64; 6]) -> Answer,
+) -> Option<Answer> {
+    let mut path: Room = [0; _];
+    let place = places(number, args).find(|place| read_far(*place, args, &mut path).is_some())?;
+    // No path of a guest's is in the shim's own memory.
+    let answer = host::with_room(path.len() as u64, |room| {
+        room.copy_from_slice(&path);
+        args[place.at] = room.as_ptr() as u64;
+        again(args)
+    });
+    answer.ok()
+}
+
+fn places(number: u64, args: [u64; 6]) -> impl Iterator<Item = Place> {
+    let places = match paths::of(number, &args) {
+        Some(Paths::Uses(place) | Paths::Makes(place)) => [Some(place), None],
+        Some(Paths::Names(old, new)) => [Some(old), Some(new)],
+        None => [None; 2],
+    };
+    places.into_iter().flatten()
+}
+
+/// Whether a path has a link in it, and comes to another mount.
+#[cold]
+fn leaves_by_link(place: Place, args: [u64; 6]) -> bool {
+    let open = |resolve: u64| {
+        // `struct open_how`
+        let how = [O_PATH | host::O_CLOEXEC, 0, resolve];
+        let (folder, bytes) = (folder_of(place, args), size_of_val(&how) as u64);
+        let args = [folder, args[place.at], how.as_ptr() as u64, bytes, 0, 0];
+        // SAFETY: looks the guest's own path up.
+        unsafe { host::call(nr::OPENAT2, args) }.map(host::int_arg).map(host::close)
+    };
+    open(RESOLVE_NO_SYMLINKS) == Err(Errno::ELOOP) && open(RESOLVE_NO_XDEV) == Err(Errno::EXDEV)
+}
+
+/// Reads the path that one of a call stands for, if it has such a link.
+fn read_far(place: Place, args: [u64; 6], path: &mut Room) -> Option<()> {
+    let (folder, at) = (folder_of(place, args), args[place.at]);
+    guest::read_str(GuestAddr(at), path).ok()?;
+    expand(path, place.follows(), |link, to| host::readlinkat(folder, link, to).ok())?;
+    // Links can be read that may not be followed (`protected_symlinks`, `nosymfollow`).
+    let found = host::fstatat(folder, at, place.flags & host::AT_SYMLINK_NOFOLLOW);
+    matches!(found, Ok(_) | Err(Errno::ENOENT)).then_some(())
+}

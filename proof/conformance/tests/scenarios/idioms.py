@@ -1,0 +1,50 @@
+"""Habits of ordinary programs, with a part of what they use at another node."""
+
+import fcntl
+import os
+import select
+import shutil
+import stat
+import sys
+import tempfile
+from pathlib import Path
+
+from nodes import away, move, outcome
+
+
+def linked_terminal():
+    """pts(4), symlink(7): a terminal is published by a link, as socat(1) does."""
+    master, slave = os.openpty()
+    os.mkdir("ports"), os.symlink(os.ttyname(slave), "line"), os.symlink("../line", "ports/0")
+    number, ports = os.fstat(slave).st_rdev, os.open("ports", os.O_RDONLY)
+    with away():
+        # Often enough for the call to be rewritten.
+        print({os.stat("line").st_rdev == number for _ in range(100)})
+        print(stat.S_ISLNK(os.lstat("line").st_mode), outcome(os.open, "line", os.O_NOFOLLOW))
+        for flags in os.O_RDWR, os.O_WRONLY | os.O_CREAT | os.O_TRUNC:
+            os.write(os.open("0", flags | os.O_NOCTTY, dir_fd=ports), b"x")
+            print(os.read(master, 1))
+
+
+def linked_memory():
+    """symlink(7): a folder for scratch files is a link into /dev/shm."""
+    folder = tempfile.mkdtemp(dir="/dev/shm")
+    try:
+        os.symlink(folder, "scratch"), Path("scratch/a").write_text("first")
+        shutil.copy("/bin/true", "scratch/true")
+        for act, *arguments in (
+            (Path("scratch/a").read_text,),
+            (Path("scratch/b").write_text, "second"),
+            (os.stat, "scratch/none"),
+            (os.mkdir, "scratch/c"),
+            (os.rename, "scratch/a", "scratch/c/a"),
+            (os.spawnl, os.P_WAIT, "scratch/true", "true"),
+            (lambda: sorted(os.listdir("scratch")),),
+        ):
+            move()
+            print(outcome(act, *arguments))
+    finally:
+        shutil.rmtree(folder)
+
+
+globals()[sys.argv[1]]()
