@@ -71,6 +71,8 @@ pub(super) enum Finding {
     UsedUp(u16),
     /// It has seen all bytes, and left them.
     Peeked,
+    /// It has added to a counter. That is an edge each time, so loops of events need never read the one that wakes them.
+    Counted,
 }
 
 /// So many bytes a call wants, and what it has found if it gets fewer.
@@ -96,6 +98,9 @@ impl Demand {
                 Demand(usize::try_from(arguments[1]).unwrap_or(usize::MAX), Finding::Peeked)
             }
             CallArguments::Accept { .. } => Demand(0, read),
+            CallArguments::Write { data } if is_queue && data.len() == COUNTER_BYTES as usize => {
+                Demand(data.len(), Finding::Counted)
+            }
             CallArguments::Write { data } | CallArguments::Send { data, .. } => {
                 Demand(data.len(), written)
             }
@@ -103,10 +108,15 @@ impl Demand {
         })
     }
 
-    /// What the call's result tells a program: `EAGAIN`, or less than was asked for.
+    /// What the call's result tells a program: `EAGAIN`, less than was asked for, or that it has counted.
     pub(super) fn finding(self, result: i64) -> Option<Finding> {
         let is_short = usize::try_from(result).is_ok_and(|bytes| (1..self.0).contains(&bytes));
-        (is_short || result == -i64::from(Errno::AGAIN.raw_os_error())).then_some(self.1)
+        let is_at_end = is_short || result == -i64::from(Errno::AGAIN.raw_os_error());
+        match self.1 {
+            Finding::Counted if is_at_end => Some(Finding::UsedUp(OUT)),
+            Finding::Counted => (result > 0).then_some(Finding::Counted),
+            finding => is_at_end.then_some(finding),
+        }
     }
 }
 
@@ -195,6 +205,7 @@ impl Watches {
             let events = polled.revents().bits() & ALL;
             let ceased = match found {
                 Some(Finding::UsedUp(events)) if *serial == called => events,
+                Some(Finding::Counted) if *serial == called => IN,
                 _ => 0,
             };
             let news = state.tell(&self.set, *serial, node, (events, ceased));

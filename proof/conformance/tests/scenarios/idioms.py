@@ -47,4 +47,14 @@ def linked_memory():
         shutil.rmtree(folder)
 
 
+def unread_counter():
+    """epoll(7), eventfd(2): a loop of events is woken by a counter that nobody reads."""
+    counter = os.eventfd(0, os.EFD_NONBLOCK)
+    with away(), select.epoll() as loop:
+        loop.register(counter, select.EPOLLIN | select.EPOLLET)
+        for _ in range(4):
+            os.eventfd_write(counter, 1)
+            print(len(loop.poll(2)))
+
+
 globals()[sys.argv[1]]()
