@@ -77,11 +77,12 @@ pub fn aim_of(flags: u64) -> Option<u32> {
     }
 }
 
-/// Whether a path begins with a folder of which a kernel has only the names of its own node.
+/// Whether a path leads below a folder of which a kernel has only the names of its own node. The folder itself does not count: most
+/// systems have a link to it (`/run/shm`).
 #[must_use]
 pub fn may_be_far(path: &[u8]) -> bool {
     let rest = path.strip_prefix(b"/dev/shm").or_else(|| path.strip_prefix(b"/dev/pts"));
-    matches!(rest, Some([] | [b'/', ..]))
+    matches!(rest, Some([b'/', _, ..]))
 }
 
 /// The directory that a path's last name lies in, as a path: what becomes of a file is reported by way of it.

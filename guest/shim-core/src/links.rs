@@ -60,6 +60,7 @@ mod tests {
             b"a/near\0" => "../far",
             b"a/../far\0" | b"far\0" | b"/proc/1/cwd\0" => "/dev/shm/x",
             b"other\0" => "/dev/shmem",
+            b"shm\0" => "/dev/shm",
             b"loop\0" => "loop",
             _ => return None,
         };
@@ -79,6 +80,7 @@ mod tests {
         assert_eq!(expanded("a/near", true).as_deref(), Some("/dev/shm/x"));
         assert_eq!(expanded("a/near//b/", false).as_deref(), Some("/dev/shm/x//b/"));
         assert_eq!(expanded("a/near/", false), None);
+        assert_eq!(expanded("shm/x", true), None);
         let long = "far/".repeat(MemoryPath::BYTES / 4 - 1);
         for path in ["", "/", "a/b", "other", "loop", "/proc/1/cwd", "/dev/shm/x", long.as_str()] {
             assert_eq!(expanded(path, true), None, "{path}");
