@@ -9,9 +9,11 @@ use crate::doorbell::node_facts;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use core::sync::atomic::Ordering;
+use dunix_guest_abi::tree;
 use dunix_shim_core::fcntl::O_PATH;
 use dunix_shim_core::links::{Room, expand};
 use dunix_shim_core::paths::{self, Paths, Place};
+use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr};
 
 const RESOLVE_NO_XDEV: u64 = 1;
@@ -70,8 +72,27 @@ fn leaves_by_link(place: Place, args: [u64; 6]) -> bool {
 fn read_far(place: Place, args: [u64; 6], path: &mut Room) -> Option<()> {
     let (folder, at) = (folder_of(place, args), args[place.at]);
     guest::read_str(GuestAddr(at), path).ok()?;
-    expand(path, place.follows(), |link, to| host::readlinkat(folder, link, to).ok())?;
-    // Links can be read that may not be followed (`protected_symlinks`, `nosymfollow`).
+    expand(path, place.follows(), |link, to| read_trusted(folder, link, to))?;
+    // Links can be read that may not be followed (`nosymfollow`).
     let found = host::fstatat(folder, at, place.flags & host::AT_SYMLINK_NOFOLLOW);
     matches!(found, Ok(_) | Err(Errno::ENOENT)).then_some(())
+}
+
+/// Reads a link by its path with its zero, unless it is a stranger's in a folder like `/tmp` (`protected_symlinks`, proc_sys_fs(5)): he could
+/// take it away whenever the kernel is asked.
+fn read_trusted(folder: u64, path: &[u8], to: &mut [u8]) -> Option<usize> {
+    const STICKY_FOR_ALL: u32 = 0o1002;
+    let link = host::fstatat(folder, path.as_ptr() as u64, host::AT_SYMLINK_NOFOLLOW).ok();
+    let owner = link.filter(|link| link.file_type() == FileType::Link)?.uid;
+    let above = tree::folder_of(path);
+    *to.get_mut(above.len())? = 0;
+    to[..above.len()].copy_from_slice(above);
+    let above = host::fstatat(folder, to.as_ptr() as u64, 0).ok()?;
+    // SAFETY: only asks, as no user has this number.
+    let user = || unsafe { host::call(nr::SETFSUID, [u64::from(u32::MAX), 0, 0, 0, 0, 0]) };
+    let is_common = above.mode & STICKY_FOR_ALL == STICKY_FOR_ALL;
+    if is_common && owner != above.uid && user() != Ok(u64::from(owner)) {
+        return None;
+    }
+    host::readlinkat(folder, path, to).ok()
 }
