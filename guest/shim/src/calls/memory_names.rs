@@ -159,6 +159,9 @@ pub(super) fn handle(
         Some(Use::Near(place)) if number == nr::CHDIR => {
             path_at(place, args).map(|path| enter(thread, context, &path))
         }
+        Some(Use::Near(place)) if matches!(number, nr::EXECVE | nr::EXECVEAT) => {
+            path_at(place, args).map(|path| reach_program(thread, context, &path))
+        }
         Some(Use::Near(place)) => {
             path_at(place, args).map(|path| reach(thread, context, &path, false))
         }
@@ -203,6 +206,16 @@ fn reach(thread: &Thread, context: &Context, path: &MemoryPath, makes: bool) -> 
         Attempt::Here(_) => Ok(()),
         Attempt::Ended(result) => Err(result),
     }
+}
+
+/// The same for execve(2), if the program is there. A search of `PATH` would end at the `EREMOTE` of who cannot go (vfork(2)).
+fn reach_program(thread: &Thread, context: &Context, path: &MemoryPath) -> Went {
+    if !is_here(path)
+        && let Err(Attempt::Ended(result)) = status_elsewhere(thread, context, path, false)
+    {
+        return Err(result);
+    }
+    reach(thread, context, path, false)
 }
 
 /// The same for chdir(2). The folder that the process is about to leave may be what keeps it here.

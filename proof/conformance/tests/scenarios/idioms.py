@@ -47,6 +47,15 @@ def linked_memory():
         shutil.rmtree(folder)
 
 
+def searched_memory():
+    """posix_spawnp(3): the search goes on behind a folder of /dev/shm that lacks the program."""
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
+        os.symlink(folder, "programs"), move()
+        for first in folder, "programs":
+            os.environ["PATH"] = f"{first}:/bin"
+            print(os.waitpid(os.posix_spawnp("true", ["true"], {}), 0)[1])
+
+
 def unread_counter():
     """epoll(7), eventfd(2): a loop of events is woken by a counter that nobody reads."""
     counter = os.eventfd(0, os.EFD_NONBLOCK)

@@ -63,6 +63,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("settings_outlast_an_exec", |lab| settings(lab, "executed")),
     Scenario::new("links_lead_to_terminals_of_other_nodes", |lab| idioms(lab, "linked_terminal")),
     Scenario::new("links_lead_to_memory_of_other_nodes", |lab| idioms(lab, "linked_memory")),
+    Scenario::new("a_search_passes_memory_of_other_nodes", |lab| idioms(lab, "searched_memory")),
     Scenario::new("an_unread_counter_wakes_its_loop", |lab| idioms(lab, "unread_counter")),
     Scenario::new("who_is_not_accepted_yet_moves", |lab| sockets(lab, "unaccepted")),
     Scenario::new("any_address_is_the_machines_own", |lab| sockets(lab, "anywhere")),
