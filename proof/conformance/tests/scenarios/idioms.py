@@ -1,6 +1,5 @@
 """Habits of ordinary programs, with a part of what they use at another node."""
 
-import fcntl
 import os
 import select
 import shutil
