@@ -5,8 +5,6 @@ use super::relay::Relay;
 use crate::node::lock;
 use dunix_ids::{NodeId, ObjectId};
 use rustix::fs::fstat;
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, Weak};
 
@@ -16,23 +14,39 @@ pub(super) struct Carried(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    ends: Mutex<BTreeMap<Key, Option<Link>>>,
+    ends: Mutex<Ends>,
     past: Past,
+}
+
+/// Sorted; a tree would stay half empty, since keys ascend. What comes and goes is mostly new, and so near the end.
+#[derive(Debug, Default)]
+struct Ends(Vec<(Key, Option<Link>)>);
+
+impl Ends {
+    /// Where a key is, or else belongs.
+    fn place_of(&self, key: Key) -> Result<usize, usize> {
+        self.0.binary_search_by_key(&key, |(key, _)| *key)
+    }
+
+    fn of_file(&self, file: (u64, u64)) -> &[(Key, Option<Link>)] {
+        let first = Key::first_of(file);
+        let rest = &self.0[self.0.partition_point(|(key, _)| *key < first)..];
+        &rest[..rest.partition_point(|(key, _)| key.file() == first.file())]
+    }
 }
 
 /// Names an end. Those of one pipe are neighbours.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Key {
+    inode: u64,
     /// The kernel's have 32 bits.
     device: u32,
-    inode: u64,
     number: u32,
 }
 
 impl Key {
-    fn all_of((device, inode): (u64, u64)) -> RangeInclusive<Key> {
-        let first = Key { device: device.try_into().unwrap_or(u32::MAX), inode, number: 0 };
-        first..=Key { number: u32::MAX, ..first }
+    fn first_of((device, inode): (u64, u64)) -> Key {
+        Key { inode, device: device.try_into().unwrap_or(u32::MAX), number: 0 }
     }
 
     fn file(self) -> (u64, u64) {
@@ -75,12 +89,14 @@ impl Carried {
     pub(super) fn note(&self, fd: &OwnedFd) -> CarriedEnd {
         let file = fstat(fd).map_or((0, 0), |stat| (stat.st_dev, stat.st_ino));
         let mut all = lock(&self.0.ends);
-        let last = all.range(Key::all_of(file)).next_back();
-        let mut key = last.map_or(*Key::all_of(file).start(), |(key, _)| *key);
-        while all.contains_key(&key) {
-            key.number = key.number.wrapping_add(1);
-        }
-        all.insert(key, None);
+        let mut key = all.of_file(file).last().map_or(Key::first_of(file), |(key, _)| *key);
+        let place = loop {
+            match all.place_of(key) {
+                Ok(_) => key.number = key.number.wrapping_add(1),
+                Err(place) => break place,
+            }
+        };
+        all.0.insert(place, (key, None));
         CarriedEnd { all: self.clone(), key }
     }
 
@@ -94,22 +110,19 @@ impl Carried {
     }
 
     pub(super) fn has(&self, file: (u64, u64)) -> bool {
-        lock(&self.0.ends).range(Key::all_of(file)).next().is_some()
+        !lock(&self.0.ends).of_file(file).is_empty()
     }
 
     /// What each end of a pipe is for; `None` of one whose relay has not begun.
     pub(super) fn links(&self, file: (u64, u64)) -> Vec<Option<Link>> {
-        lock(&self.0.ends).range(Key::all_of(file)).map(|(_, link)| link.clone()).collect()
+        lock(&self.0.ends).of_file(file).iter().map(|(_, link)| link.clone()).collect()
     }
 
     /// What the relays of an object do here.
     pub(super) fn of(&self, object: ObjectId) -> Vec<Link> {
-        lock(&self.0.ends)
-            .values()
-            .flatten()
-            .filter(|link| link.object() == object)
-            .cloned()
-            .collect()
+        let all = lock(&self.0.ends);
+        let links = all.0.iter().filter_map(|(_, link)| link.as_ref());
+        links.filter(|link| link.object() == object).cloned().collect()
     }
 
     /// The pipes that relays of an object have an end of.
@@ -119,7 +132,7 @@ impl Carried {
 
     fn files_with(&self, is_wanted: impl Fn(Option<&Link>) -> bool) -> Vec<(u64, u64)> {
         let all = lock(&self.0.ends);
-        let wanted = all.iter().filter(|&(_, link)| is_wanted(link.as_ref()));
+        let wanted = all.0.iter().filter(|(_, link)| is_wanted(link.as_ref()));
         let mut files: Vec<(u64, u64)> = wanted.map(|(key, _)| key.file()).collect();
         files.dedup();
         files
@@ -134,15 +147,20 @@ impl CarriedEnd {
 
     /// Its relay begins.
     pub(super) fn link(&self, link: Link) {
-        lock(&self.all.0.ends).insert(self.key, Some(link));
+        let mut all = lock(&self.all.0.ends);
+        if let Ok(place) = all.place_of(self.key) {
+            all.0[place].1 = Some(link);
+        }
     }
 }
 
 impl Drop for CarriedEnd {
     fn drop(&mut self) {
         let mut all = lock(&self.all.0.ends);
-        all.remove(&self.key);
-        if all.range(Key::all_of(self.file())).next().is_none() {
+        if let Ok(place) = all.place_of(self.key) {
+            all.0.remove(place);
+        }
+        if all.of_file(self.file()).is_empty() {
             self.all.0.past.note(self.file());
         }
     }
@@ -152,6 +170,18 @@ impl Drop for CarriedEnd {
 mod tests {
     use super::*;
     use rustix::pipe::pipe;
+
+    #[test]
+    fn ends_are_found_in_whatever_order_they_come_and_go() {
+        let pipes = [(); 3].map(|()| pipe().unwrap());
+        let carried = Carried::new(Past::default());
+        let [last, first, middle, again] = [2, 0, 1, 0].map(|at: usize| carried.note(&pipes[at].0));
+        let object = ObjectId { home: NodeId(1), serial: 7 };
+        drop(first);
+        middle.link(Link::Inlet(object));
+        assert_eq!(carried.linked(object), [middle.file()]);
+        assert_eq!([&last, &middle, &again].map(|end| carried.links(end.file()).len()), [1; 3]);
+    }
 
     #[test]
     fn a_pipe_is_carried_while_one_of_its_ends_is() {
