@@ -202,9 +202,8 @@ impl StreamSender {
         while !bytes.is_empty() {
             let room = self.writable().await?.min(STREAM_CHUNK_BYTES_MAX);
             let chunk = bytes.split_to(room.min(bytes.len()));
-            let told = self.cell.lock().sending.send(chunk.len() as u64);
             // `&mut self`: nobody else uses the credit that was just seen.
-            if let Some(tell) = told.map_err(of_refusal)? {
+            if let Some(tell) = self.cell.spend_credit(chunk.len())? {
                 self.cell.tell([(tell, chunk)])?;
             }
         }
@@ -224,7 +223,7 @@ impl StreamSender {
         self.writable_for(pieces.iter().map(Bytes::len).sum()).await?;
         let mut told = Vec::with_capacity(pieces.len());
         for piece in pieces {
-            let tell = self.cell.lock().sending.send(piece.len() as u64).map_err(of_refusal)?;
+            let tell = self.cell.spend_credit(piece.len())?;
             told.extend(tell.map(|tell| (tell, piece)));
         }
         self.cell.tell(told)
@@ -291,14 +290,14 @@ impl StreamReceiver {
     pub async fn recv(&mut self) -> Option<Bytes> {
         poll_fn(|cx| {
             let mut state = self.cell.lock();
-            state.poll_received(cx.waker()).map(|()| state.unread.pop_front())
+            state.poll_received(cx.waker()).map(|()| state.next_unread())
         })
         .await
     }
 
     /// Takes the next bytes if they have come.
     pub fn try_recv(&mut self) -> Option<Bytes> {
-        self.cell.lock().unread.pop_front()
+        self.cell.lock().next_unread()
     }
 
     /// Waits as [`StreamReceiver::recv`] does, but takes nothing.
@@ -348,7 +347,7 @@ impl Drop for StreamSender {
 impl Drop for StreamReceiver {
     fn drop(&mut self) {
         let mut state = self.cell.lock();
-        state.unread.clear();
+        state.unread = None;
         let (told, taker) = (state.receiving.stop(), state.taker.take());
         drop(state);
         drop(taker);
@@ -387,15 +386,17 @@ pub(crate) enum Way {
 /// One end of a stream, shared by its two halves and the connection.
 pub(crate) struct Cell {
     id: u64,
-    topic: Topic,
     route: Arc<Route>,
     state: Mutex<State>,
 }
 
 struct State {
+    /// It never changes, but takes no room here.
+    topic: Topic,
     sending: Sending,
     receiving: Receiving,
-    unread: VecDeque<Bytes>,
+    /// Boxed: most streams are idle.
+    unread: Option<Box<Unread>>,
     broken: bool,
     halves: u8,
     /// Neither is woken under the lock: see [`crate::dormant`].
@@ -404,12 +405,17 @@ struct State {
     taker: Option<Arc<dyn Taker>>,
 }
 
+/// Pieces that have come, in order.
+#[derive(Default)]
+struct Unread(VecDeque<Bytes>);
+
 impl State {
-    fn new() -> State {
+    fn new(topic: Topic) -> State {
         State {
+            topic,
             sending: Sending::new(STREAM_WINDOW_BYTES),
             receiving: Receiving::new(STREAM_WINDOW_BYTES),
-            unread: VecDeque::new(),
+            unread: None,
             broken: false,
             halves: 2,
             send_waker: None,
@@ -443,19 +449,27 @@ impl State {
         Poll::Pending
     }
 
+    fn has_unread(&self) -> bool {
+        self.unread.as_ref().is_some_and(|it| !it.0.is_empty())
+    }
+
+    fn next_unread(&mut self) -> Option<Bytes> {
+        self.unread.as_mut()?.0.pop_front()
+    }
+
     fn poll_received(&mut self, waker: &Waker) -> Poll<()> {
-        if !self.unread.is_empty() || self.end().is_some() {
+        if self.has_unread() || self.end().is_some() {
             return Poll::Ready(());
         }
         // Nothing may come for long, and it has room for the most pieces that ever waited.
-        self.unread = VecDeque::new();
+        self.unread = None;
         self.receive_waker = Some(waker.clone());
         Poll::Pending
     }
 
     /// Has bytes taken at once if nothing else is before them; how many were.
     fn take(&self, bytes: &[u8]) -> usize {
-        let waits = self.receive_waker.is_some() && self.unread.is_empty();
+        let waits = self.receive_waker.is_some() && !self.has_unread();
         match &self.taker {
             Some(taker) if waits && bytes.len() <= LITTLE_BYTES_MAX => {
                 taker.put(bytes).min(bytes.len())
@@ -468,7 +482,7 @@ impl State {
 impl Cell {
     /// Makes this node's end of a stream over a connection.
     pub(crate) fn on_lane(id: u64, topic: Topic, route: Arc<Route>) -> Arc<Cell> {
-        Arc::new(Cell { id, topic, route, state: Mutex::new(State::new()) })
+        Arc::new(Cell { id, route, state: Mutex::new(State::new(topic)) })
     }
 
     /// Makes both ends of a stream within this node.
@@ -479,7 +493,7 @@ impl Cell {
     ) -> [Arc<Cell>; 2] {
         let end = |far| {
             let route = Route { peer: own, way: Way::Local(far), counters: counters.clone() };
-            Cell { id: 0, topic, route: Arc::new(route), state: Mutex::new(State::new()) }
+            Cell { id: 0, route: Arc::new(route), state: Mutex::new(State::new(topic)) }
         };
         let mut second = None;
         let first = Arc::new_cyclic(|first: &Weak<Cell>| {
@@ -497,6 +511,14 @@ impl Cell {
         self.state.lock().expect("no panic under this lock")
     }
 
+    /// Counts bytes as sent, which the caller is to tell.
+    fn spend_credit(&self, count: usize) -> Result<Option<Tell>, StreamError> {
+        let mut state = self.lock();
+        let told = state.sending.send(count as u64).map_err(of_refusal)?;
+        self.route.counters.count_stream_sent(state.topic, count as u64);
+        Ok(told)
+    }
+
     fn tell_plain(&self, told: Option<Tell>) {
         if let Some(tell) = told {
             // If the connection is gone, `broken` says so to whoever waits.
@@ -506,11 +528,7 @@ impl Cell {
 
     /// Tells the other end, all at once. No lock may be held: the other end may be in this process.
     fn tell(&self, told: impl IntoIterator<Item = (Tell, Bytes)>) -> Result<(), StreamError> {
-        let mut told = told.into_iter().inspect(|(tell, _)| {
-            if let Tell::Data(count) = tell {
-                self.route.counters.count_stream_sent(self.topic, *count);
-            }
-        });
+        let mut told = told.into_iter();
         match &self.route.way {
             Way::Lane { outbox, .. } => {
                 let frames = told.map(|(tell, body)| frame_of(self.id, tell, body));
@@ -535,12 +553,12 @@ impl Cell {
         let mut is_news = true;
         let answer = match tell {
             Tell::Data(count) => {
-                self.route.counters.count_stream_received(self.topic, count);
+                self.route.counters.count_stream_received(state.topic, count);
                 if state.receiving.handle_data(count)? {
                     let taken = state.take(&body);
                     is_news = taken < body.len();
                     if is_news {
-                        state.unread.push_back(body.split_off(taken));
+                        state.unread.get_or_insert_default().0.push_back(body.split_off(taken));
                     }
                     if taken > 0 { state.receiving.consume(taken as u64) } else { None }
                 } else {
@@ -614,5 +632,14 @@ fn of_refusal(refusal: Refusal) -> StreamError {
     match refusal {
         Refusal::ReaderGone => StreamError::ReaderGone,
         Refusal::Ended => StreamError::Ended,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_idle_end_is_small() {
+        let bytes = size_of::<super::Cell>();
+        assert!(bytes <= 152, "{bytes} bytes");
     }
 }
