@@ -24,21 +24,42 @@ const LOOKS_MAX: usize = 8;
 /// The descriptors of a process with the texts of their links.
 type Table = Vec<(i32, Vec<u8>)>;
 
-/// A [`Table`] as it is kept, in a third of the memory: the numbers, and the texts with a zero byte between them.
+/// A [`Table`] as it is kept. Neighbours mostly differ in their last digits only.
 #[derive(Debug)]
-struct Packed(Box<[i32]>, Box<[u8]>);
+struct Packed {
+    numbers: Box<[i32]>,
+    /// How many first bytes each text has in common with the one before.
+    common: Box<[u8]>,
+    /// What follows those, with a zero byte between two.
+    rests: Box<[u8]>,
+}
 
 impl Packed {
     fn of(table: &Table) -> Packed {
-        let links: Vec<&[u8]> = table.iter().map(|(_, link)| link.as_slice()).collect();
-        Packed(
-            table.iter().map(|(number, _)| *number).collect(),
-            links.join(&0_u8).into_boxed_slice(),
-        )
+        let (mut common, mut rests) = (Vec::with_capacity(table.len()), Vec::<&[u8]>::new());
+        let mut former: &[u8] = &[];
+        for (_, link) in table {
+            let same = former.iter().zip(link).take_while(|(one, other)| one == other).count();
+            let same = u8::try_from(same).unwrap_or(u8::MAX);
+            common.push(same);
+            rests.push(&link[usize::from(same)..]);
+            former = link.as_slice();
+        }
+        Packed {
+            numbers: table.iter().map(|(number, _)| *number).collect(),
+            common: common.into_boxed_slice(),
+            rests: rests.join(&0_u8).into_boxed_slice(),
+        }
     }
 
     fn unpack(&self) -> Table {
-        self.0.iter().copied().zip(self.1.split(|byte| *byte == 0).map(<[u8]>::to_vec)).collect()
+        let (mut link, rests) = (Vec::<u8>::new(), self.rests.split(|byte| *byte == 0));
+        let links = self.common.iter().zip(rests).map(|(same, rest)| {
+            link.truncate(usize::from(*same));
+            link.extend_from_slice(rest);
+            link.clone()
+        });
+        self.numbers.iter().copied().zip(links).collect()
     }
 }
 
@@ -204,8 +225,9 @@ mod tests {
 
     #[test]
     fn a_table_is_kept_as_it_is() {
-        let table = [(0, "/a b\n"), (3, ""), (700, "pipe:[1]")]
-            .map(|(number, link)| (number, link.as_bytes().to_vec()));
+        let long = "/a".repeat(200);
+        let links = ["/a b\n", long.as_str(), long.as_str(), "/a", "", "pipe:[12]", "pipe:[1]"];
+        let table: Table = (700..).zip(links.map(|link| link.as_bytes().to_vec())).collect();
         for length in 0..=table.len() {
             let table = table[..length].to_vec();
             assert_eq!(Packed::of(&table).unpack(), table);
