@@ -4,13 +4,14 @@ use super::edges::{Edges, Watched};
 use super::local::{Taken, held};
 use super::writes;
 use crate::remote::watch::ready_now;
+use bytes::Bytes;
 use dunix_linux::{Errno, Result};
 use dunix_transport::room::Room;
 use dunix_wire::frame::STREAM_CHUNK_BYTES_MAX;
 use rustix::event::PollFlags;
 use rustix::event::epoll::EventFlags;
 use rustix::io::retry_on_intr;
-use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
+use rustix::pipe::{PIPE_BUF, fcntl_getpipe_size, fcntl_setpipe_size};
 use std::future::poll_fn;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -54,13 +55,24 @@ impl PipeEnd {
 
     fn take_pieces(&mut self, most: usize) -> Result<Taken> {
         let lengths = writes::pieces_in(self.fd(), most)?;
-        let (mut room, all) = (Room::take(), lengths.iter().sum::<usize>());
-        let into: &mut [u8] = &mut room.as_mut()[..all];
-        let read = retry_on_intr(|| rustix::io::read(self.fd(), &mut *into))?;
-        self.count(read);
-        let mut bytes = room.into_bytes(read);
+        let mut bytes = self.read(lengths.iter().sum())?;
+        self.count(bytes.len());
         let plain = lengths.iter().map(|length| bytes.split_to(bytes.len().min(*length))).collect();
         Ok(Taken { plain, ..Taken::default() })
+    }
+
+    /// Few bytes take no [`Room`]: the daemon would keep it, and they would be copied out of it.
+    fn read(&self, most: usize) -> Result<Bytes> {
+        let read = |into: &mut [u8]| retry_on_intr(|| rustix::io::read(self.fd(), &mut *into));
+        if most <= PIPE_BUF {
+            let mut bytes = vec![0_u8; most];
+            let count = read(bytes.as_mut_slice())?;
+            bytes.truncate(count);
+            return Ok(Bytes::from(bytes));
+        }
+        let mut room = Room::take();
+        let count = read(&mut room.as_mut()[..most])?;
+        Ok(room.into_bytes(count))
     }
 
     /// Waits until a first call, or the one that has just said `EAGAIN`, is worth trying.
@@ -126,7 +138,7 @@ mod tests {
     use super::*;
     use crate::remote::homes::reopen;
     use rustix::fs::OFlags;
-    use rustix::pipe::{PIPE_BUF, PipeFlags, pipe_with};
+    use rustix::pipe::{PipeFlags, pipe_with};
     use std::os::fd::AsFd;
 
     async fn is_ready(end: &PipeEnd, within_ms: u64) -> bool {
