@@ -308,6 +308,9 @@ pub const OP_SET_OWNER: u64 = 67;
 /// `F_GETOWN_EX`: `a1` = fd, `a2` and `a3` = what the host says of it. Returns `F_OWNER_*` in the upper half and the fabric's number in the
 /// lower, or [`REMOTE_ANEW`].
 pub const OP_OWNER: u64 = 68;
+/// Before [`OP_START`], by a shim that gives privileges and has used no memory yet. Returns 0 when nothing is being done any more for the
+/// image before it; after any other answer it ends.
+pub const OP_ADMIT: u64 = 69;
 /// Before sendmsg(2) of a descriptor of a regular file: `a1` = fd. Shared memory stays then where who receives it looks for it.
 pub const OP_SENT: u64 = 54;
 /// The caller has a socket tell who sends (unix(7), `SO_PASSCRED`): those of other nodes are asked who they are from now on.

@@ -27,6 +27,8 @@ pub const VDSO_START: u64 = BASE;
 pub const TEXT_START: u64 = BASE + 0x1000;
 /// End of the range that the seccomp filter takes for the shim's text.
 pub const TEXT_END: u64 = BASE + 0x7_0000;
+/// A shim that gives privileges is entered so far before the plain one's entry ([`OP_ADMIT`](crate::doorbell::OP_ADMIT)).
+pub const ADMISSION_BYTES: u64 = 32;
 /// Four addresses for whoever traces: the instruction of the stub that issues a guest's call, the one
 /// behind it, and the first and the last where the shim waits with the guest's signals accepted.
 pub const TRACE_POINTS: u64 = TEXT_START;

@@ -5,8 +5,9 @@
 
 use crate::counts;
 use crate::node::Node;
+use crate::ops::Errand;
 use dunix_ids::{NodeId, Pid};
-use dunix_linux::guest_memory::{GuestMemory, Watcher};
+use dunix_linux::guest_memory::{GuestMemory, Tenant};
 use dunix_linux::seccomp::{Listener, Notification};
 use dunix_linux::{Errno, Result};
 use dunix_transport::cause;
@@ -35,20 +36,31 @@ pub struct DoorbellCall {
     listener: Arc<Listener>,
     notification: Notification,
     caller: Option<Caller>,
+    errand: Option<Errand>,
     is_answered: bool,
     /// Has all that is done for it, at any node, if that is logged.
     span: Option<Box<Span>>,
 }
 
 /// Names a call that another has to answer.
-pub(crate) struct Ring(Arc<Listener>, u64);
+#[derive(Debug)]
+pub(crate) struct Ring {
+    listener: Arc<Listener>,
+    notification: Notification,
+    errand: Option<Errand>,
+}
 
-/// An access fails if the caller has not outlasted it: his number may be another process's by then, or another program's.
-impl Watcher for Ring {
-    fn before(&self) {}
+/// A caller has his number as long as he waits.
+impl Tenant for Ring {
+    fn check(&self) -> Result<()> {
+        let is_pending = || self.listener.is_pending(self.notification.id);
+        rustix::io::retry_on_intr(is_pending).map_err(|_| Errno::SRCH)
+    }
 
-    fn after(&self) -> Result<()> {
-        rustix::io::retry_on_intr(|| self.0.is_pending(self.1)).map_err(|_| Errno::SRCH)
+    fn written(&self) {
+        if let Some(errand) = &self.errand {
+            errand.end_if_hit(self.notification.tid, || self.check().is_err());
+        }
     }
 }
 
@@ -59,15 +71,28 @@ impl DoorbellCall {
         notification: Notification,
     ) -> DoorbellCall {
         let node = Arc::downgrade(node);
-        DoorbellCall { node, listener, notification, caller: None, is_answered: false, span: None }
+        DoorbellCall {
+            node,
+            listener,
+            notification,
+            caller: None,
+            errand: None,
+            is_answered: false,
+            span: None,
+        }
     }
 
     pub(crate) fn ring(&self) -> Ring {
-        Ring(self.listener.clone(), self.notification.id)
+        Ring {
+            listener: self.listener.clone(),
+            notification: self.notification,
+            errand: self.errand.clone(),
+        }
     }
 
     pub(crate) fn set_caller(&mut self, caller: Caller) {
         self.caller = Some(caller);
+        self.errand = self.node.upgrade().and_then(|node| node.errand(caller.pid));
     }
 
     /// Begins the call's span at this node, and enters it.
@@ -118,10 +143,10 @@ impl DoorbellCall {
         }
     }
 
-    /// The caller's memory.
+    /// The caller's memory, while he waits; then `ESRCH`.
     #[must_use]
     pub fn memory(&self) -> GuestMemory {
-        GuestMemory::of(self.notification.tid)
+        GuestMemory::of_tenant(self.notification.tid, Arc::new(self.ring()))
     }
 
     /// Whether the caller may bind a socket to an address (`struct sockaddr`): ports below 1024 need their capability (ip(7)).
@@ -140,13 +165,14 @@ impl DoorbellCall {
 
     /// Takes a duplicate of the caller's descriptor.
     pub fn take_fd(&self, number: RawFd) -> Result<OwnedFd> {
-        crate::host::take_fd(self.caller()?.host_pid, number)
+        let taken = crate::host::take_fd(self.caller()?.host_pid, number)?;
+        self.ring().check().map(|()| taken)
     }
 
     /// Whether the caller still waits; what was read before this holds if it does.
     #[must_use]
     pub fn is_pending(&self) -> bool {
-        self.listener.is_pending(self.notification.id).is_ok()
+        self.ring().check().is_ok()
     }
 
     /// Gives the caller a descriptor (`O_CLOEXEC`) and returns its number there.

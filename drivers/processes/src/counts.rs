@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 /// The doorbell's operations, and what they are called in counts.
-const OPERATIONS: [(u64, &str); 66] = [
+const OPERATIONS: [(u64, &str); 67] = [
     (OP_START, "start"),
     (OP_FORK_PREPARE, "fork_prepare"),
     (OP_FORK_DONE, "fork_done"),
@@ -75,6 +75,7 @@ const OPERATIONS: [(u64, &str); 66] = [
     (OP_AWAIT_PLACING, "await_placing"),
     (OP_SET_OWNER, "set_owner"),
     (OP_OWNER, "owner"),
+    (OP_ADMIT, "admit"),
 ];
 /// What an operation without a name is counted as: a guest may ask anything.
 const OTHER: &str = "other";

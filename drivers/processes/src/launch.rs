@@ -428,6 +428,7 @@ impl State {
                 is_executing_away: false,
                 was_taken_from: false,
                 got_privileges: false,
+                errands: Default::default(),
                 forked_by: None,
                 fork_word: None,
                 ticket: Some(ticket),

@@ -16,7 +16,7 @@ use crate::limits::Limits;
 use crate::list::Stories;
 use crate::moving::pager::{Offers, Paging, WorkingSet};
 use crate::moving::{Away, Halls, Laid, Made, Moves, ProgramCopies, Promised, Shell, Spawning};
-use crate::ops::{FilePrivileges, ForkClaims, Pidfds, PrivilegedShim};
+use crate::ops::{Errand, FilePrivileges, ForkClaims, Pidfds, PrivilegedShim};
 use crate::procfs::ProcFacts;
 use crate::remote::{
     Bearings, Binding, Claims, Correspondents, Dismissal, Homes, InFlight, IpcUse, MapJob, Mirrors,
@@ -255,6 +255,8 @@ pub(crate) struct Local {
     pub(crate) was_taken_from: bool,
     /// Its host process has executed a program that gives privileges, or has tried to.
     pub(crate) got_privileges: bool,
+    /// Of which all its errands are clones.
+    pub(crate) errands: Errand,
     /// Its first thread has ended, although the host has it.
     pub(crate) lacks_first_thread: bool,
     /// Its host process has ended; the end is told when its relays have drained.

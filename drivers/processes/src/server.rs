@@ -296,6 +296,8 @@ impl Server {
                 continue;
             }
             match self.node.look(|state| state.caller(call.host_tid())) {
+                // The number is another's by now.
+                Some(_) if !call.is_pending() => {}
                 Some(_) if self.node.awaits_name(&call) => self.unbound.push((deadline, call)),
                 Some(caller) => {
                     call.set_caller(caller);

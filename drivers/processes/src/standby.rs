@@ -11,7 +11,7 @@
 use crate::call::Ring;
 use crate::node::{Node, lock};
 use crate::server::Server;
-use dunix_linux::guest_memory::{Watcher, with_watcher};
+use dunix_linux::guest_memory::{Tenant, Watcher, with_watcher};
 use dunix_linux::{Errno, Result};
 use std::ops::ControlFlow;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -141,7 +141,7 @@ impl Watcher for Watch {
         let mut desk = lock(&self.desk);
         desk.at_memory_since = None;
         if desk.duty.is_some() {
-            return self.ring.after();
+            return Ok(());
         }
         // Nobody else looks at this desk now. Both channels close at the node's end.
         let (sender, back) = channel();
@@ -149,6 +149,6 @@ impl Watcher for Watch {
         desk.crew.node.ring_bell();
         desk.duty = Some(back.recv().map_err(|_| Errno::SRCH)?);
         // If he still waits, his end is not heard of before the handler goes on.
-        self.ring.after()
+        self.ring.check()
     }
 }

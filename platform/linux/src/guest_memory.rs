@@ -6,6 +6,7 @@
 use crate::{Errno, Result, check};
 use std::cell::RefCell;
 use std::mem::MaybeUninit;
+use std::sync::Arc;
 
 /// Types of which every bit pattern is a value and which have no padding.
 ///
@@ -21,10 +22,19 @@ unsafe impl Plain for u64 {}
 unsafe impl<T: Plain, const N: usize> Plain for [T; N] {}
 
 /// The memory of the process that a host thread belongs to.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct GuestMemory {
     tid: i32,
     is_watched: bool,
+    tenant: Option<Arc<dyn Tenant>>,
+}
+
+/// Who is meant by a thread's number, which outlasts him: by another thread's execve(2), or when the host gives it anew.
+pub trait Tenant: std::fmt::Debug + Send + Sync {
+    /// Fails once he has gone. Asked after each read and before each write.
+    fn check(&self) -> Result<()>;
+    /// A write was made, perhaps in part, and perhaps just after he had gone.
+    fn written(&self);
 }
 
 /// Hears of accesses to another process's memory, each of which waits as long as a page takes to come.
@@ -54,13 +64,23 @@ impl GuestMemory {
     /// Names the memory of the process of the host thread `tid`; nothing is checked yet.
     #[must_use]
     pub fn of(tid: u32) -> GuestMemory {
-        GuestMemory { tid: tid.cast_signed(), is_watched: false }
+        GuestMemory { tid: tid.cast_signed(), is_watched: false, tenant: None }
+    }
+
+    /// The same for as long as `tenant` has that number.
+    #[must_use]
+    pub fn of_tenant(tid: u32, tenant: Arc<dyn Tenant>) -> GuestMemory {
+        GuestMemory { tenant: Some(tenant), ..GuestMemory::of(tid) }
     }
 
     /// The same, of whose accesses the thread's [`Watcher`] hears. That may wait for other threads: no lock is to be held.
     #[must_use]
-    pub fn watched(self) -> GuestMemory {
-        GuestMemory { is_watched: true, ..self }
+    pub fn watched(&self) -> GuestMemory {
+        GuestMemory { is_watched: true, ..self.clone() }
+    }
+
+    fn check_tenant(&self) -> Result<()> {
+        self.tenant.as_ref().map_or(Ok(()), |tenant| tenant.check())
     }
 
     /// Makes the system call of an access; how many bytes it has moved.
@@ -89,7 +109,9 @@ impl GuestMemory {
         let local = libc::iovec { iov_base: into.as_mut_ptr().cast(), iov_len: into.len() };
         let remote = libc::iovec { iov_base: address as *mut _, iov_len: into.len() };
         // SAFETY: `local` is writable memory of `into`; the remote side is checked by the kernel.
-        self.access(|| unsafe { libc::process_vm_readv(self.tid, &local, 1, &remote, 1, 0) })
+        let read = || unsafe { libc::process_vm_readv(self.tid, &local, 1, &remote, 1, 0) };
+        let done = self.access(read);
+        self.check_tenant().and(done)
     }
 
     /// Writes all of `from`.
@@ -112,11 +134,15 @@ impl GuestMemory {
             bytes += from.len();
         }
         let count = pieces.len() as libc::c_ulong;
+        self.check_tenant()?;
         // SAFETY: the local side is only read and lives in `pieces`; the kernel checks the other.
         let done = self.access(|| unsafe {
             libc::process_vm_writev(self.tid, local.as_ptr(), count, remote.as_ptr(), count, 0)
-        })?;
-        if done == bytes { Ok(()) } else { Err(Errno::FAULT) }
+        });
+        if let Some(tenant) = &self.tenant {
+            tenant.written();
+        }
+        if done? == bytes { Ok(()) } else { Err(Errno::FAULT) }
     }
 
     /// Reads a plain structure.
@@ -234,6 +260,25 @@ mod tests {
         assert_eq!(own().read_string(b.as_ptr() as u64, 6), Err(Errno::NAMETOOLONG));
         assert_eq!(own().read_string(b.as_ptr() as u64, 7).unwrap(), b"twenty");
         assert!(own().read_strings(0, 16).unwrap().is_empty());
+    }
+
+    #[test]
+    fn nothing_is_read_or_written_for_who_has_gone() {
+        #[derive(Debug)]
+        struct Gone;
+        impl Tenant for Gone {
+            fn check(&self) -> Result<()> {
+                Err(Errno::SRCH)
+            }
+
+            fn written(&self) {}
+        }
+        let mut value = 7_u64;
+        let address = (&raw mut value) as u64;
+        let memory = GuestMemory::of_tenant(std::process::id(), Arc::new(Gone));
+        assert_eq!(memory.write_plain(address, &8_u64), Err(Errno::SRCH));
+        assert_eq!(memory.read_plain::<u64>(address), Err(Errno::SRCH));
+        assert_eq!(own().read_plain::<u64>(address), Ok(7));
     }
 
     #[test]

@@ -174,6 +174,7 @@ impl Arrival {
             is_executing_away: false,
             was_taken_from: false,
             got_privileges: false,
+            errands: Default::default(),
             forked_by: None,
             fork_word: None,
             ticket: None,

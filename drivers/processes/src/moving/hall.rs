@@ -141,6 +141,11 @@ impl Halls {
         self.of(host_pid).is_some()
     }
 
+    /// Whether a thread of it has said that it has parked.
+    pub(crate) fn has_parked(&self, host_pid: u32) -> bool {
+        self.of(host_pid).is_some_and(|hall| !lock(&hall.inside).parked.is_empty())
+    }
+
     fn of(&self, host_pid: u32) -> Option<Arc<Hall>> {
         lock(&self.0).get(&host_pid).cloned()
     }

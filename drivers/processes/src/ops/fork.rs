@@ -337,6 +337,7 @@ impl State {
                     is_executing_away: false,
                     was_taken_from: false,
                     got_privileges: false,
+                    errands: Default::default(),
                     forked_by,
                     fork_word,
                     ticket: None,

@@ -3,6 +3,7 @@
 //! Each handler runs on the doorbell's thread, checks every value that the guest gave, and either
 //! answers or hands the call to someone who will. While it is at watched memory [others may run](crate::standby).
 
+mod admit;
 mod advise;
 mod exec;
 mod fork;
@@ -18,6 +19,7 @@ mod start;
 mod thread;
 mod wait;
 
+pub(crate) use admit::Errand;
 pub(crate) use fork_claims::ForkClaims;
 pub(crate) use pidfd::Pidfds;
 pub use privileges::FilePrivileges;
@@ -34,6 +36,7 @@ impl Node {
     pub(crate) fn handle_call(self: &Arc<Node>, mut call: DoorbellCall) {
         let _span = call.enter(self.id);
         match call.op() {
+            OP_ADMIT => self.handle_admit(call),
             OP_START => self.handle_start(call),
             OP_FORK_PREPARE => self.handle_fork_prepare(call),
             OP_FORK_DONE => self.handle_fork_done(call),

@@ -11,7 +11,8 @@
 //! that a guest has kept or passed on starts nothing.
 
 use crate::call::Caller;
-use crate::node::{Local, Node, Ticket};
+use crate::node::{Local, Node};
+use dunix_guest_abi::layout::ADMISSION_BYTES;
 use dunix_linux::{Errno, Result};
 use rustix::fs::{
     AtFlags, Gid, Mode, OFlags, Statx, StatxFlags, Uid, XattrFlags, fchmod, fchown, fgetxattr,
@@ -20,9 +21,12 @@ use rustix::fs::{
 use std::fs::File;
 use std::io::Write;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+/// Where `e_entry` is (elf(5)).
+const ENTRY_AT: usize = 24;
 const SET_IDS: u32 = 0o6000;
 const EXECUTE: u32 = 0o111;
 const READ: u32 = 0o444;
@@ -101,10 +105,11 @@ impl Node {
         {
             return Ok(None);
         }
-        let made = self.copy_shim(privileges, &found, capabilities.as_deref())?;
+        let made = Arc::new(self.copy_shim(privileges, &found, capabilities.as_deref())?);
         self.with(|state, _| state.locals.get_mut(&caller.pid).map(|it| it.got_privileges = true))
             .ok_or(Errno::SRCH)?;
-        Ok(Some(PrivilegedShim(Arc::new(made))))
+        self.errand(caller.pid).ok_or(Errno::SRCH)?.note_copy(&made);
+        Ok(Some(PrivilegedShim(made)))
     }
 
     /// Whether the image of a host process is the shim that gives no privileges.
@@ -122,6 +127,9 @@ impl Node {
         let mut copy = File::from(openat(&privileges.vault, c".", flags, Mode::RUSR)?);
         self.has_copied_shim.store(true, Ordering::SeqCst);
         copy.write_all(self.shim).map_err(|_| Errno::NOMEM)?;
+        let entry = self.shim.get(ENTRY_AT..).and_then(|rest| rest.first_chunk::<8>());
+        let entry = u64::from_ne_bytes(*entry.ok_or(Errno::NOEXEC)?) - ADMISSION_BYTES;
+        copy.write_all_at(&entry.to_ne_bytes(), ENTRY_AT as u64).map_err(|_| Errno::NOMEM)?;
         // In this order: a change of the owner takes the rest away.
         fchown(&copy, Some(Uid::from_raw(like.stx_uid)), Some(Gid::from_raw(like.stx_gid)))?;
         let mode = u32::from(like.stx_mode) & (SET_IDS | EXECUTE) | READ;
@@ -138,20 +146,24 @@ impl Node {
     /// meanwhile has privileges in his hands.
     ///
     /// # Errors
-    /// `EPERM`: it is to end.
-    pub(crate) fn check_shim(&self, caller: Caller, ticket: &Ticket) -> Result<()> {
-        if ticket.shim.is_none() && !self.has_copied_shim.load(Ordering::SeqCst) {
+    /// `EPERM`: it is being killed, as it may have what it was not to have.
+    pub(crate) fn check_shim(&self, caller: Caller, shim: Option<&PrivilegedShim>) -> Result<()> {
+        if shim.is_none() && !self.has_copied_shim.load(Ordering::SeqCst) {
             return Ok(());
         }
-        let wanted = ticket.shim.as_ref().map_or(self.arena.as_fd(), |shim| shim.as_fd());
-        let is_it = runs(caller.host_pid, wanted)?;
-        let is_free = ticket.shim.is_none() || !self.tracing.is_watched(caller.host_tid);
-        if is_it && is_free { Ok(()) } else { Err(Errno::PERM) }
+        let wanted = shim.map_or(self.arena.as_fd(), |shim| shim.as_fd());
+        let is_it = runs(caller.host_pid, wanted) == Ok(true);
+        let is_free = shim.is_none() || !self.tracing.is_watched(caller.host_tid);
+        if is_it && is_free {
+            return Ok(());
+        }
+        crate::launch::kill(caller.host_pid);
+        Err(Errno::PERM)
     }
 }
 
 /// Whether a file is the image of a host process.
-fn runs(host_pid: u32, file: BorrowedFd<'_>) -> Result<bool> {
+pub(super) fn runs(host_pid: u32, file: BorrowedFd<'_>) -> Result<bool> {
     let (image, file) = (stat(format!("/proc/{host_pid}/exe"))?, fstat(file)?);
     Ok((image.st_dev, image.st_ino) == (file.st_dev, file.st_ino))
 }

@@ -72,8 +72,7 @@ impl Node {
         let ticket = self.with(|state, _| state.locals.get_mut(&caller.pid)?.ticket.take());
         // An image that nobody let start: a guest executed a shim by itself.
         let ticket = ticket.ok_or(Errno::PROTO)?;
-        // It may have what it was not to have.
-        self.check_shim(caller, &ticket).inspect_err(|_| crate::launch::kill(caller.host_pid))?;
+        self.check_shim(caller, ticket.shim.as_ref())?;
         // Threads that were forking have ended with the former image.
         self.find_unnamed(caller.pid);
         self.with(|state, now| state.abandon_unnamed(now, caller.pid));

@@ -229,7 +229,7 @@ impl Node {
 
     /// See [`ProcFile::needs`].
     fn needs_of(&self, host_tid: u32) -> Option<(u32, u64)> {
-        let its = self.rights_of(host_tid, self.ids_base).ok()?;
+        let its = self.rights_of_any(host_tid).ok()?;
         let is_plain = its.uids == [its.uids[0]; 3] && its.gids == [its.gids[0]; 3];
         // That one alone is lent to the shim while a program starts.
         let capabilities = if its.permitted == ADMINISTER { 0 } else { its.permitted };

@@ -35,7 +35,7 @@ impl Node {
         if user == 0 {
             return Onlooker::of_user(user);
         }
-        let rights = self.rights_of(host_tid, self.ids_base).ok().and_then(|its| {
+        let rights = self.rights_of_any(host_tid).ok().and_then(|its| {
             let own_users = self.own_users(host_tid).ok()?;
             Some(Rights { group: its.fs_ids[1], capabilities: its.capabilities, own_users })
         });

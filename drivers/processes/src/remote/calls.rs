@@ -22,7 +22,6 @@ use dunix_guest_abi::doorbell::{
     SEND_NAMED, TERMINAL_LIST, TERMINAL_LOOK, TERMINAL_MADE, TERMINAL_OPEN, WATCH_LOOK,
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
-use dunix_linux::guest_memory::with_watcher;
 use dunix_linux::{Errno, Result};
 use dunix_transport::PATIENCE;
 use dunix_wire::Topic;
@@ -173,7 +172,7 @@ impl Node {
         let (node, held) = (self.clone(), Held { ring, asked, ticket });
         if !sent.is_empty() {
             let cancelled = self.homes.begin_call(self.id, ticket);
-            self.runtime.spawn(async move {
+            self.spawn_errand(pid, async move {
                 let outcome = node.send_descriptors(home, request, (host_pid, sent), &cancelled);
                 node.follow_call((pid, home), held, outcome).await;
                 node.homes.end_call(node.id, ticket);
@@ -244,7 +243,7 @@ impl Node {
             return self.settle_call(pid, home, ticket, outcome, passed);
         }
         let Held { ring, asked, .. } = held;
-        let result = with_watcher(ring.ring(), || self.give(&ring, &asked, home, outcome, passed));
+        let result = self.give(&ring, &asked, home, outcome, passed);
         drop(filling);
         ring.conclude(result);
     }
@@ -276,7 +275,7 @@ impl Node {
         let ticket = self.with(|state, _| state.begin_call(pid, self.id))?;
         let cancelled = self.homes.begin_call(self.id, ticket);
         let (node, work) = (self.clone(), work(self.clone(), ticket, cancelled));
-        self.runtime.spawn(async move {
+        self.spawn_errand(pid, async move {
             let (home, outcome, passed) =
                 work.await.unwrap_or_else(|errno| (node.id, failed(errno), Vec::new()));
             node.homes.end_call(node.id, ticket);

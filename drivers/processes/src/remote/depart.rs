@@ -210,9 +210,9 @@ impl Node {
         image.waits_for_source =
             offer.closes_something || self.look(|state| state.is_last_holder(pid));
         let last_look = |image: &mut ExecImage| {
+            let status = Status::of(host_tid, self.ids_base)?;
             // What was read is the caller's only if he still waits.
             let is_waiting = call.is_pending();
-            let status = Status::of(host_tid, self.ids_base)?;
             image.signals_pending = match status.signals_pending {
                 0 => 0,
                 pending => pending & !signals_of_timers(host_pid),

@@ -57,7 +57,7 @@ impl Node {
         let ticket = self.with(|state, _| state.begin_call(pid, self.id))?;
         let cancelled = self.homes.begin_call(self.id, ticket);
         let node = self.clone();
-        self.runtime.spawn(async move {
+        self.spawn_errand(pid, async move {
             let opened = node.open_fifo((ticket, host_tid), handle, flags, &cancelled).await;
             node.homes.end_call(node.id, ticket);
             let (home, outcome) = opened.unwrap_or_else(|errno| (node.id, failed(errno)));

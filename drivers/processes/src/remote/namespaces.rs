@@ -99,9 +99,17 @@ impl Node {
         Ok(self.guests_namespaces()?.get(1) != Some(&namespace_of(host_tid, KINDS[1])?))
     }
 
-    /// As [`Status::of`], without capabilities that count in a namespace of its own only.
-    pub(crate) fn rights_of(&self, host_pid: u32, ids_base: u32) -> Result<Status> {
-        let status = Status::of(host_pid, ids_base)?;
+    /// As [`Status::of_caller`], without capabilities that count in a namespace of its own only.
+    pub(crate) fn rights_of(&self, host_tid: u32, ids_base: u32) -> Result<Status> {
+        self.among_guests(host_tid, Status::of_caller(host_tid, ids_base)?)
+    }
+
+    /// The same of a thread that has not rung.
+    pub(crate) fn rights_of_any(&self, host_tid: u32) -> Result<Status> {
+        self.among_guests(host_tid, Status::of(host_tid, self.ids_base)?)
+    }
+
+    fn among_guests(&self, host_pid: u32, status: Status) -> Result<Status> {
         // Asked afterwards: nobody comes back from such a namespace.
         Ok(match self.own_users(host_pid)? {
             None => status,

@@ -154,7 +154,7 @@ impl Node {
         mut socket: SocketImage,
     ) -> Result<i32> {
         let caller = call.caller()?;
-        let made = Status::of(caller.host_tid, self.ids_base).and_then(|status| {
+        let made = Status::of_caller(caller.host_tid, self.ids_base).and_then(|status| {
             [socket.uid, socket.gid] = [status.uids[1], status.gids[1]];
             let image = ConnectionImage::new(object, socket);
             let (made, begin) = MadeConnection::make(self, &image, StandsFor::Connection)?;

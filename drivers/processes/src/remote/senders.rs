@@ -120,7 +120,7 @@ impl Node {
         let (Some([pid, uid, gid]), CallArguments::Send { named, .. }) = (credentials, call) else {
             return Ok(());
         };
-        let status = Status::of(caller.host_tid, self.ids_base)?;
+        let status = Status::of_caller(caller.host_tid, self.ids_base)?;
         let has =
             |capability| CapabilitySet::from_bits_retain(status.capabilities).contains(capability);
         let may = pid == caller.pid.get()

@@ -15,6 +15,7 @@ use super::passing::Standing;
 use crate::call::{DoorbellCall, errno_of, wire_errno};
 use crate::host;
 use crate::node::{Node, State};
+use crate::ops::Errand;
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, Result};
@@ -34,6 +35,8 @@ const PAUSE: Duration = Duration::from_millis(2);
 struct Seen {
     host_pid: u32,
     standing: Option<Standing>,
+    /// It gets no privileges after the taker was judged.
+    _errand: Errand,
 }
 
 impl Node {
@@ -104,8 +107,9 @@ impl Node {
 
     /// How things are with the descriptor of a wish, and a duplicate of it.
     fn look_at(&self, wish: TakeWish) -> Result<(Seen, OwnedFd)> {
+        let _errand = self.errand(wish.pid).ok_or(Errno::SRCH)?;
         let host_pid = self.open_to(wish)?;
-        let seen = Seen { host_pid, standing: self.stands_for(wish.pid, wish.number) };
+        let seen = Seen { host_pid, standing: self.stands_for(wish.pid, wish.number), _errand };
         if seen.standing.is_none() && self.is_changing(wish.pid, host_pid) {
             // What has stood for an object may not be closed yet.
             return Err(Errno::AGAIN);

@@ -14,6 +14,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("writes_of_withheld_pages_stall_no_node", |lab| withheld(lab, "writes")),
     Scenario::new("reads_into_withheld_pages_stall_no_node", |lab| withheld(lab, "reads")),
     Scenario::new("a_late_read_misses_the_next_program", |lab| withheld(lab, "replaced")),
+    Scenario::new("a_late_call_lacks_the_next_program_s_rights", |_| {
+        // It stalls its node, and leaves a mount.
+        withheld(&Lab::start(1)?, "promoted")
+    }),
     Scenario::new("far_calls_load_a_user_s_pages", |lab| withheld(lab, "unloaded")),
     Scenario::new("splices_from_sockets_stall_no_node", |lab| {
         same_here(lab, include_str!("splicers.py"), "")

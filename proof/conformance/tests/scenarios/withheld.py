@@ -1,6 +1,6 @@
 """Calls on descriptors of another node point to pages of a user's server. `python3 p.py CASE`"""
-import mmap, socket, sys, threading
-from nodes import IS_FABRIC, away, become, outcome
+import mmap, shutil, socket, struct, sys, threading
+from nodes import IS_FABRIC, SHIM, away, become, outcome, ring
 
 CALLERS, NEW_USERS_AND_MOUNTS = 4, 0x1002_0000
 
@@ -73,6 +73,28 @@ def unloaded():
         assert outcome(near.send, page(protection=0)) == 'EFAULT'
     finally: os.kill(server, signal.SIGKILL)
 
+def promoted():
+    """A user's signal is not sent with the rights of a shim that another thread executes while the daemon reads the call."""
+    OP_EXEC, OP_KILL, SI_QUEUE, MOVE_THERE, LIBC, long = 7, 10, -1, 3, ctypes.CDLL(None), ctypes.c_long
+    def address(data): return ctypes.addressof(ctypes.c_char.from_buffer(data))
+    DOORBELL, EXECVEAT, EMPTY_PATH, unseen = 0x4d55, 322, 0x1000, ctypes.CFUNCTYPE(long, *[long] * 6)(SHIM + 4064)
+    server, page, gives = on_its_way()
+    room, root, name = mmap.mmap(-1, 2 * PAGE, mmap.MAP_PRIVATE), os.getpid(), bytearray(b'x\0')
+    room[PAGE - 12:PAGE] = struct.pack('3i', *[SI_QUEUE] * 3)
+    shutil.copy('/bin/true', 'true'), os.chmod('true', 0o4755), signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+    program, (executed, executes) = os.open('true', os.O_RDONLY), os.pipe()
+    if (user := os.fork()) == 0:
+        become(), LIBC.mremap(long(address(page)), PAGE, PAGE, MOVE_THERE, long(address(room) + PAGE))
+        shim = ring(OP_EXEC, struct.pack('iIQ4000x', program, 1, address(name)))
+        # Makes the call that its last argument names, where the filter lets it pass.
+        with open('/proc/self/mem', 'r+b', 0) as memory: memory.seek(SHIM + 4064), memory.write(bytes.fromhex('4989ca 4c89c8 0f05 c3'))
+        threading.Timer(.1, unseen, (shim, address(name) + 1, 0, 0, EMPTY_PATH, EXECVEAT)).start()
+        unseen(OP_KILL, root, signal.SIGUSR1, address(room) + PAGE - 12, 0, DOORBELL), os._exit(1)
+    os.close(executes), os.read(executed, 1), os.write(gives, b'!')
+    status = os.waitpid(user, 0)[1]
+    os.kill(server, signal.SIGKILL), print(signal.sigpending() or status), sys.exit()
+
+if sys.argv[1] == 'promoted': promoted()
 other, pipe, (near, far) = os.pipe(), os.pipe(), socket.socketpair()
 with away():
     if (user := os.fork()) == 0:

@@ -12,6 +12,20 @@ unsafe extern "C" {
 
 global_asm!(
     ".pushsection .text.start,\"ax\",@progbits",
+    // Where a copy with privileges begins. Registers only: a write that was meant for the former image may have hit any memory.
+    "dunix_admission:",
+    "mov eax, {doorbell}",
+    "mov edi, {admit}",
+    "syscall",
+    "test eax, eax",
+    "jz .Ldunix_admitted",
+    // exit_group(2), as after any fatal error.
+    "mov eax, 231",
+    "mov edi, 125",
+    "syscall",
+    "ud2",
+    ".org dunix_admission + {admission_bytes}, 0xcc",
+    ".Ldunix_admitted:",
     ".globl _start",
     "_start:",
     "xor ebp, ebp",
@@ -49,6 +63,9 @@ global_asm!(
     "syscall",
     "ret",
     ".popsection",
+    doorbell = const dunix_guest_abi::doorbell::NR,
+    admit = const dunix_guest_abi::doorbell::OP_ADMIT,
+    admission_bytes = const dunix_guest_abi::layout::ADMISSION_BYTES,
     first_stack = sym crate::boot::first_stack,
     boot = sym crate::boot::boot,
 );

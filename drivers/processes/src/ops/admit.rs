@@ -1,0 +1,118 @@
+//! `OP_ADMIT`: an image with privileges waits until nothing is being done for the one before it (decision 0019).
+//!
+//! An exec keeps the host's number, by which memory, descriptors and rights are found; and who has a copy of the shim executes it when he likes.
+//!
+//! Invariant: whatever goes by that number on a guest's word holds an [`Errand`]. A copy uses no memory before all are over, and is killed if one
+//! may have written to it.
+
+use super::privileges::runs;
+use crate::call::DoorbellCall;
+use crate::node::{Node, lock};
+use dunix_ids::Pid;
+use dunix_linux::{Errno, Result};
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+/// How long an image waits; then it ends.
+const ADMITTED_WITHIN: Duration = Duration::from_secs(30);
+const LOOK_AGAIN: Duration = Duration::from_millis(2);
+
+/// While a clone is held, its process starts no program that gives privileges. Knows the copies of the shim that it has tickets for.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Errand(Arc<Mutex<Vec<Weak<OwnedFd>>>>);
+
+impl Errand {
+    pub(super) fn note_copy(&self, copy: &Arc<OwnedFd>) {
+        let mut copies = lock(&self.0);
+        copies.retain(|copy| copy.strong_count() > 0);
+        copies.push(Arc::downgrade(copy));
+    }
+
+    /// After a write for a caller: kills a copy that has taken his place. One without a ticket is never admitted.
+    pub(crate) fn end_if_hit(&self, host_tid: u32, has_gone: impl FnOnce() -> bool) {
+        let copies: Vec<_> = lock(&self.0).iter().filter_map(Weak::upgrade).collect();
+        if !copies.is_empty()
+            && has_gone()
+            && copies.iter().any(|copy| runs(host_tid, copy.as_fd()) == Ok(true))
+        {
+            crate::launch::kill(host_tid);
+        }
+    }
+
+    /// How many are held, beside the process's own.
+    fn count(&self) -> usize {
+        Arc::strong_count(&self.0) - 1
+    }
+}
+
+impl Node {
+    pub(crate) fn errand(&self, pid: Pid) -> Option<Errand> {
+        self.look(|state| Some(state.locals.get(&pid)?.errands.clone()))
+    }
+
+    /// Starts work for a process that outlasts its ring.
+    pub(crate) fn spawn_errand(&self, pid: Pid, work: impl Future<Output = ()> + Send + 'static) {
+        // Boxed, or the task would have room for it twice.
+        let (errand, work) = (self.errand(pid), Box::pin(work));
+        self.runtime.spawn(async move {
+            work.await;
+            drop(errand);
+        });
+    }
+
+    pub(crate) fn handle_admit(self: &Arc<Node>, call: DoorbellCall) {
+        let (node, since) = (self.clone(), Instant::now());
+        self.runtime.spawn(async move {
+            loop {
+                match node.try_admit(&call) {
+                    Err(Errno::BUSY) if since.elapsed() < ADMITTED_WITHIN => {}
+                    result => return call.conclude(result.map(|()| 0)),
+                }
+                tokio::time::sleep(LOOK_AGAIN).await;
+            }
+        });
+    }
+
+    /// `EBUSY`: not yet. Its ticket stays, so that no move begins and no descriptor is taken meanwhile.
+    fn try_admit(&self, call: &DoorbellCall) -> Result<()> {
+        let caller = call.caller()?;
+        let found = self.look(|state| {
+            let local = state.locals.get(&caller.pid)?;
+            Some((local.ticket.as_ref()?.shim.clone(), local.errands.count()))
+        });
+        let (shim, errands) = found.filter(|_| call.is_pending()).ok_or(Errno::PROTO)?;
+        self.check_shim(caller, shim.as_ref())?;
+        shim.ok_or(Errno::PROTO)?;
+        self.cancel_calls(self.with(|state, _| state.forget_calls(caller.pid)));
+        // This call is one. A move would go by what the former image has said when it parked.
+        let is_busy = errands > 1 || self.halls.has_parked(caller.host_pid);
+        if is_busy { Err(Errno::BUSY) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{Read, Write};
+    use std::process::{Command, Stdio};
+
+    fn survives(program: &str, has_gone: bool) -> bool {
+        let mut command = Command::new("/bin/cat");
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdin.as_mut().unwrap().write_all(b".").unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        let copy = Arc::new(OwnedFd::from(std::fs::File::open(program).unwrap()));
+        let errand = Errand::default();
+        errand.note_copy(&copy);
+        errand.end_if_hit(child.id(), || has_gone);
+        child.wait().unwrap().success()
+    }
+
+    #[test]
+    fn only_a_copy_that_has_taken_the_caller_s_place_is_killed() {
+        assert!(!survives("/bin/cat", true));
+        assert!(survives("/bin/cat", false));
+        assert!(survives("/proc/self/exe", true));
+    }
+}
