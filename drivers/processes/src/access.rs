@@ -10,7 +10,7 @@ impl Node {
     /// What a thread of this node may go by.
     pub(crate) fn asker(&self, host_tid: u32) -> Result<Asker> {
         let Status { uids, gids, capabilities: effective, permitted, .. } =
-            Status::of_caller(host_tid, self.ids_base)?;
+            self.status_of_caller(host_tid, self.ids_base)?;
         let own_users = self.own_users(host_tid)?;
         Ok(Asker { uid: uids[0], gid: gids[0], effective, permitted, own_users })
     }

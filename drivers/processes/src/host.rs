@@ -1,8 +1,6 @@
 //! What the host knows of a guest: `/proc` and descriptors, read as root of the node.
 
 use crate::taken::Taken;
-use dunix_guest_abi::layout::{THREAD_STATE, THREADS_START};
-use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::shortage::{numbers_in, or_nothing};
 use dunix_linux::signal::queue_to_thread;
 use dunix_linux::{Errno, Result};
@@ -130,7 +128,6 @@ pub(crate) struct Status {
     /// Without the daemon's own move signal, which means the process where it is.
     pub(crate) signals_pending: u64,
     pub(crate) resident_bytes: u64,
-    pub(crate) has_handlers: bool,
 }
 
 impl Status {
@@ -138,19 +135,6 @@ impl Status {
     pub(crate) fn of(host_pid: u32, base: u32) -> Result<Status> {
         let text = proc_text(host_pid, "status").map_err(|e| proc_errno(&e))?;
         Ok(Status::parse(&text, base))
-    }
-
-    /// The same of a thread for which something is to be done. `ESRCH` if an image has its number that has not been admitted: that has asked
-    /// for nothing, and may have privileges.
-    pub(crate) fn of_caller(host_tid: u32, base: u32) -> Result<Status> {
-        let status = Status::of(host_tid, base)?;
-        // An exec drops handlers before it gives rights, and the file tells of rights first.
-        if !status.has_handlers {
-            // The first thing that a shim maps.
-            let state = GuestMemory::of(host_tid).read(THREADS_START + THREAD_STATE, &mut [0]);
-            state.map_err(|_| Errno::SRCH)?;
-        }
-        Ok(status)
     }
 
     /// The same from a text that has been read.
@@ -176,7 +160,6 @@ impl Status {
                 "CapInh" => status.inheritable = mask(),
                 "CapBnd" => status.bounding = mask(),
                 "CapAmb" => status.ambient = mask(),
-                "SigCgt" => status.has_handlers = mask() != 0,
                 "NoNewPrivs" => status.no_new_privs = value.trim() == "1",
                 "SigPnd" | "ShdPnd" => status.signals_pending |= mask() & !MOVE_BIT,
                 "VmRSS" => {

@@ -7,10 +7,14 @@
 
 use super::privileges::runs;
 use crate::call::DoorbellCall;
+use crate::host::Status;
 use crate::node::{Node, lock};
+use dunix_guest_abi::layout::ARENA_START;
 use dunix_ids::Pid;
+use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, Result};
 use std::os::fd::{AsFd, OwnedFd};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
@@ -49,6 +53,17 @@ impl Errand {
 impl Node {
     pub(crate) fn errand(&self, pid: Pid) -> Option<Errand> {
         self.look(|state| Some(state.locals.get(&pid)?.errands.clone()))
+    }
+
+    /// As [`Status::of`], of a thread for which something is to be done. `ESRCH` if an image has its number that has not started: that has
+    /// asked for nothing, and may have privileges, also without a ticket.
+    pub(crate) fn status_of_caller(&self, host_tid: u32, base: u32) -> Result<Status> {
+        let status = Status::of(host_tid, base)?;
+        // Afterwards: an exec takes memory before it gives rights.
+        if self.has_copied_shim.load(Ordering::SeqCst) {
+            GuestMemory::of(host_tid).read(ARENA_START, &mut [0]).map_err(|_| Errno::SRCH)?;
+        }
+        Ok(status)
     }
 
     /// Starts work for a process that outlasts its ring.

@@ -99,9 +99,9 @@ impl Node {
         Ok(self.guests_namespaces()?.get(1) != Some(&namespace_of(host_tid, KINDS[1])?))
     }
 
-    /// As [`Status::of_caller`], without capabilities that count in a namespace of its own only.
+    /// As [`Node::status_of_caller`], without capabilities that count in a namespace of its own only.
     pub(crate) fn rights_of(&self, host_tid: u32, ids_base: u32) -> Result<Status> {
-        self.among_guests(host_tid, Status::of_caller(host_tid, ids_base)?)
+        self.among_guests(host_tid, self.status_of_caller(host_tid, ids_base)?)
     }
 
     /// The same of a thread that has not rung.

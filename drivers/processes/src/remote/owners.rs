@@ -144,7 +144,7 @@ impl Node {
 
     /// Who a thread of this node is.
     pub(super) fn user_of(&self, host_tid: u32) -> Result<User> {
-        Status::of_caller(host_tid, self.ids_base).map(User::from)
+        self.status_of_caller(host_tid, self.ids_base).map(User::from)
     }
 
     /// A user of the guests in this daemon's numbers.

@@ -45,7 +45,7 @@ impl Node {
             true => (root.clone(), root_inode),
             false => self.directory_in_tree(host_tid, "cwd")?,
         };
-        let status = host::Status::of_caller(host_tid, self.ids_base)?;
+        let status = self.status_of_caller(host_tid, self.ids_base)?;
         Ok(Place { root, root_inode, cwd, cwd_inode, umask: status.umask, user: status.into() })
     }
 

@@ -11,7 +11,7 @@ use super::pump::Socket;
 use super::rebuild::PendingRelay;
 use super::relay::{Halt, Relay, StandsFor};
 use crate::call::DoorbellCall;
-use crate::host::{self, Status};
+use crate::host;
 use crate::moving::{Begin, MadeConnection};
 use crate::node::{Local, Node, State};
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -154,7 +154,7 @@ impl Node {
         mut socket: SocketImage,
     ) -> Result<i32> {
         let caller = call.caller()?;
-        let made = Status::of_caller(caller.host_tid, self.ids_base).and_then(|status| {
+        let made = self.status_of_caller(caller.host_tid, self.ids_base).and_then(|status| {
             [socket.uid, socket.gid] = [status.uids[1], status.gids[1]];
             let image = ConnectionImage::new(object, socket);
             let (made, begin) = MadeConnection::make(self, &image, StandsFor::Connection)?;

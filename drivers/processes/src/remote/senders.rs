@@ -7,7 +7,6 @@
 
 use super::telling::WHO;
 use crate::call::Caller;
-use crate::host::Status;
 use crate::node::{Node, lock};
 use dunix_ids::Pid;
 use dunix_linux::messages::Sender;
@@ -120,7 +119,7 @@ impl Node {
         let (Some([pid, uid, gid]), CallArguments::Send { named, .. }) = (credentials, call) else {
             return Ok(());
         };
-        let status = Status::of_caller(caller.host_tid, self.ids_base)?;
+        let status = self.status_of_caller(caller.host_tid, self.ids_base)?;
         let has =
             |capability| CapabilitySet::from_bits_retain(status.capabilities).contains(capability);
         let may = pid == caller.pid.get()
