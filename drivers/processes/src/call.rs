@@ -6,6 +6,7 @@
 use crate::counts;
 use crate::node::Node;
 use crate::ops::Errand;
+use dunix_guest_abi::doorbell::{OP_AWAIT_PAGES, OP_AWAIT_PLACING, OP_SYNC};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::{GuestMemory, Tenant};
 use dunix_linux::seccomp::{Listener, Notification};
@@ -83,16 +84,14 @@ impl DoorbellCall {
     }
 
     pub(crate) fn ring(&self) -> Ring {
-        Ring {
-            listener: self.listener.clone(),
-            notification: self.notification,
-            errand: self.errand.clone(),
-        }
+        Ring { listener: self.listener.clone(), notification: self.notification, errand: None }
     }
 
-    pub(crate) fn set_caller(&mut self, caller: Caller) {
+    pub(crate) fn set_caller(&mut self, (caller, errand): (Caller, Option<Errand>)) {
         self.caller = Some(caller);
-        self.errand = self.node.upgrade().and_then(|node| node.errand(caller.pid));
+        // These use nothing of his, and take as long as others like.
+        let only_waits = matches!(self.op(), OP_SYNC | OP_AWAIT_PAGES | OP_AWAIT_PLACING);
+        self.errand = errand.filter(|_| !only_waits);
     }
 
     /// Begins the call's span at this node, and enters it.
@@ -146,7 +145,8 @@ impl DoorbellCall {
     /// The caller's memory, while he waits; then `ESRCH`.
     #[must_use]
     pub fn memory(&self) -> GuestMemory {
-        GuestMemory::of_tenant(self.notification.tid, Arc::new(self.ring()))
+        let ring = Ring { errand: self.errand.clone(), ..self.ring() };
+        GuestMemory::of_tenant(self.notification.tid, Arc::new(ring))
     }
 
     /// Whether the caller may bind a socket to an address (`struct sockaddr`): ports below 1024 need their capability (ip(7)).

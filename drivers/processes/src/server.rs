@@ -295,7 +295,7 @@ impl Server {
                 }
                 continue;
             }
-            match self.node.look(|state| state.caller(call.host_tid())) {
+            match self.node.look(|state| state.caller_with_errand(call.host_tid())) {
                 // The number is another's by now.
                 Some(_) if !call.is_pending() => {}
                 Some(_) if self.node.awaits_name(&call) => self.unbound.push((deadline, call)),

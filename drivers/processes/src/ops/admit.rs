@@ -6,9 +6,9 @@
 //! may have written to it.
 
 use super::privileges::runs;
-use crate::call::DoorbellCall;
+use crate::call::{Caller, DoorbellCall};
 use crate::host::Status;
-use crate::node::{Node, lock};
+use crate::node::{Node, State, lock};
 use dunix_guest_abi::layout::ARENA_START;
 use dunix_ids::Pid;
 use dunix_linux::guest_memory::GuestMemory;
@@ -50,11 +50,18 @@ impl Errand {
     }
 }
 
-impl Node {
+impl State {
     pub(crate) fn errand(&self, pid: Pid) -> Option<Errand> {
-        self.look(|state| Some(state.locals.get(&pid)?.errands.clone()))
+        Some(self.locals.get(&pid)?.errands.clone())
     }
 
+    /// Who has a host thread's number, and an errand for his call.
+    pub(crate) fn caller_with_errand(&self, host_tid: u32) -> Option<(Caller, Option<Errand>)> {
+        self.caller(host_tid).map(|caller| (caller, self.errand(caller.pid)))
+    }
+}
+
+impl Node {
     /// As [`Status::of`], of a thread for which something is to be done. `ESRCH` if an image has its number that has not started: that has
     /// asked for nothing, and may have privileges, also without a ticket.
     pub(crate) fn status_of_caller(&self, host_tid: u32, base: u32) -> Result<Status> {
@@ -69,7 +76,7 @@ impl Node {
     /// Starts work for a process that outlasts its ring.
     pub(crate) fn spawn_errand(&self, pid: Pid, work: impl Future<Output = ()> + Send + 'static) {
         // Boxed, or the task would have room for it twice.
-        let (errand, work) = (self.errand(pid), Box::pin(work));
+        let (errand, work) = (self.look(|state| state.errand(pid)), Box::pin(work));
         self.runtime.spawn(async move {
             work.await;
             drop(errand);
@@ -77,16 +84,21 @@ impl Node {
     }
 
     pub(crate) fn handle_admit(self: &Arc<Node>, call: DoorbellCall) {
-        let (node, since) = (self.clone(), Instant::now());
-        self.runtime.spawn(async move {
-            loop {
-                match node.try_admit(&call) {
-                    Err(Errno::BUSY) if since.elapsed() < ADMITTED_WITHIN => {}
-                    result => return call.conclude(result.map(|()| 0)),
-                }
-                tokio::time::sleep(LOOK_AGAIN).await;
+        match self.try_admit(&call) {
+            Err(Errno::BUSY) => drop(self.runtime.spawn(self.clone().admit_later(call))),
+            result => call.conclude(result.map(|()| 0)),
+        }
+    }
+
+    async fn admit_later(self: Arc<Node>, call: DoorbellCall) {
+        let since = Instant::now();
+        loop {
+            tokio::time::sleep(LOOK_AGAIN).await;
+            match self.try_admit(&call) {
+                Err(Errno::BUSY) if since.elapsed() < ADMITTED_WITHIN => {}
+                result => return call.conclude(result.map(|()| 0)),
             }
-        });
+        }
     }
 
     /// `EBUSY`: not yet. Its ticket stays, so that no move begins and no descriptor is taken meanwhile.

@@ -108,7 +108,7 @@ impl Node {
         let made = Arc::new(self.copy_shim(privileges, &found, capabilities.as_deref())?);
         self.with(|state, _| state.locals.get_mut(&caller.pid).map(|it| it.got_privileges = true))
             .ok_or(Errno::SRCH)?;
-        self.errand(caller.pid).ok_or(Errno::SRCH)?.note_copy(&made);
+        self.look(|state| state.errand(caller.pid)).ok_or(Errno::SRCH)?.note_copy(&made);
         Ok(Some(PrivilegedShim(made)))
     }
 

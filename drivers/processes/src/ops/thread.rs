@@ -1,5 +1,6 @@
 //! `OP_THREAD_*`: threads get numbers of the fabric.
 
+use super::Errand;
 use crate::call::{Caller, DoorbellCall, errno_of};
 use crate::node::Node;
 use dunix_linux::{Errno, Result};
@@ -45,13 +46,13 @@ impl Node {
     }
 
     /// Who has this number of the host's. A thread that has ended without a word is forgotten: whoever has its number now is not of its process.
-    pub(crate) fn identify(&self, host_tid: u32) -> Option<Caller> {
-        let caller = self.look(|state| state.caller(host_tid))?;
+    pub(crate) fn identify(&self, host_tid: u32) -> Option<(Caller, Option<Errand>)> {
+        let (caller, errand) = self.look(|state| state.caller_with_errand(host_tid))?;
         if caller.tid != caller.pid && crate::host::lacks_thread(caller.host_pid, host_tid) {
             self.with(|state, now| state.table.thread_exited(now, caller.tid));
             return None;
         }
-        Some(caller)
+        Some((caller, errand))
     }
 
     pub(crate) fn handle_thread_exit(&self, call: DoorbellCall) {

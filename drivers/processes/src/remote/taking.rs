@@ -107,8 +107,7 @@ impl Node {
 
     /// How things are with the descriptor of a wish, and a duplicate of it.
     fn look_at(&self, wish: TakeWish) -> Result<(Seen, OwnedFd)> {
-        let _errand = self.errand(wish.pid).ok_or(Errno::SRCH)?;
-        let host_pid = self.open_to(wish)?;
+        let (host_pid, _errand) = self.open_to(wish)?;
         let seen = Seen { host_pid, standing: self.stands_for(wish.pid, wish.number), _errand };
         if seen.standing.is_none() && self.is_changing(wish.pid, host_pid) {
             // What has stood for an object may not be closed yet.
@@ -145,14 +144,17 @@ impl Node {
     }
 
     /// Finds the process of a wish, checks it, and notes that what the process has open may be shared from now on.
-    fn open_to(&self, wish: TakeWish) -> Result<u32> {
-        let host_pid = self.look(|state| state.settled(wish.pid))?;
+    fn open_to(&self, wish: TakeWish) -> Result<(u32, Errand)> {
+        // In one step, or strangers could keep a program from starting by asking again and again.
+        let (host_pid, errand) = self.look(|state| -> Result<_> {
+            Ok((state.settled(wish.pid)?, state.errand(wish.pid).ok_or(Errno::SRCH)?))
+        })?;
         self.check_access(&wish.asker, host_pid)?;
         self.with(|state, _| {
             let host_pid = state.settled(wish.pid)?;
             let local = state.locals.get_mut(&wish.pid).ok_or(Errno::SRCH)?;
             local.was_taken_from = true;
-            Ok(host_pid)
+            Ok((host_pid, errand))
         })
     }
 
