@@ -58,9 +58,9 @@ impl Tenant for Ring {
         rustix::io::retry_on_intr(is_pending).map_err(|_| Errno::SRCH)
     }
 
-    fn written(&self) {
+    fn written(&self, address: u64) {
         if let Some(errand) = &self.errand {
-            errand.end_if_hit(self.notification.tid, || self.check().is_err());
+            errand.end_if_hit(self.notification.tid, address, || self.check().is_err());
         }
     }
 }

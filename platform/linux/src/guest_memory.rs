@@ -33,8 +33,8 @@ pub struct GuestMemory {
 pub trait Tenant: std::fmt::Debug + Send + Sync {
     /// Fails once he has gone. Asked after each read and before each write.
     fn check(&self) -> Result<()>;
-    /// A write was made, perhaps in part, and perhaps just after he had gone.
-    fn written(&self);
+    /// A write was made from this address on, perhaps in part, and perhaps just after he had gone.
+    fn written(&self, address: u64);
 }
 
 /// Hears of accesses to another process's memory, each of which waits as long as a page takes to come.
@@ -140,7 +140,7 @@ impl GuestMemory {
             libc::process_vm_writev(self.tid, local.as_ptr(), count, remote.as_ptr(), count, 0)
         });
         if let Some(tenant) = &self.tenant {
-            tenant.written();
+            pieces.iter().for_each(|(address, _)| tenant.written(*address));
         }
         if done? == bytes { Ok(()) } else { Err(Errno::FAULT) }
     }
@@ -271,7 +271,7 @@ mod tests {
                 Err(Errno::SRCH)
             }
 
-            fn written(&self) {}
+            fn written(&self, _: u64) {}
         }
         let mut value = 7_u64;
         let address = (&raw mut value) as u64;

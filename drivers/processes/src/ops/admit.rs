@@ -21,6 +21,8 @@ use std::time::{Duration, Instant};
 /// How long an image waits; then it ends.
 const ADMITTED_WITHIN: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
+/// An exec builds its stack at the end of all addresses, of 6 MiB at most, and then moves it. No write from below here reaches that.
+const FIRST_STACK: u64 = (1 << 47) - (16 << 20);
 
 /// While a clone is held, its process starts no program that gives privileges. Knows the copies of the shim that it has tickets for.
 #[derive(Clone, Debug, Default)]
@@ -33,12 +35,14 @@ impl Errand {
         copies.push(Arc::downgrade(copy));
     }
 
-    /// After a write for a caller: kills a copy that has taken his place. One without a ticket is never admitted.
-    pub(crate) fn end_if_hit(&self, host_tid: u32, has_gone: impl FnOnce() -> bool) {
+    /// After a write for a caller: kills a copy that has taken his place, if it has memory there. One without a ticket is never admitted.
+    pub(crate) fn end_if_hit(&self, host_tid: u32, address: u64, has_gone: impl FnOnce() -> bool) {
         let copies: Vec<_> = lock(&self.0).iter().filter_map(Weak::upgrade).collect();
+        let is_mapped = || GuestMemory::of(host_tid).read(address, &mut [0]) != Err(Errno::FAULT);
         if !copies.is_empty()
             && has_gone()
             && copies.iter().any(|copy| runs(host_tid, copy.as_fd()) == Ok(true))
+            && (address >= FIRST_STACK || is_mapped())
         {
             crate::launch::kill(host_tid);
         }
@@ -124,7 +128,7 @@ mod tests {
     use std::io::{Read, Write};
     use std::process::{Command, Stdio};
 
-    fn survives(program: &str, has_gone: bool) -> bool {
+    fn survives(program: &str, is_mapped: bool, has_gone: bool) -> bool {
         let mut command = Command::new("/bin/cat");
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         child.stdin.as_mut().unwrap().write_all(b".").unwrap();
@@ -132,14 +136,17 @@ mod tests {
         let copy = Arc::new(OwnedFd::from(std::fs::File::open(program).unwrap()));
         let errand = Errand::default();
         errand.note_copy(&copy);
-        errand.end_if_hit(child.id(), || has_gone);
+        let maps = std::fs::read_to_string(format!("/proc/{}/maps", child.id())).unwrap();
+        let first = u64::from_str_radix(maps.split_once('-').unwrap().0, 16).unwrap();
+        errand.end_if_hit(child.id(), first - u64::from(!is_mapped), || has_gone);
         child.wait().unwrap().success()
     }
 
     #[test]
     fn only_a_copy_that_has_taken_the_caller_s_place_is_killed() {
-        assert!(!survives("/bin/cat", true));
-        assert!(survives("/bin/cat", false));
-        assert!(survives("/proc/self/exe", true));
+        assert!(!survives("/bin/cat", true, true));
+        assert!(survives("/bin/cat", false, true));
+        assert!(survives("/bin/cat", true, false));
+        assert!(survives("/proc/self/exe", true, true));
     }
 }
