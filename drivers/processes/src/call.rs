@@ -149,6 +149,20 @@ impl DoorbellCall {
         GuestMemory::of_tenant(self.notification.tid, Arc::new(ring))
     }
 
+    /// The same for the handler that has just got the call, until it returns or is at watched memory. No other image starts meanwhile, so
+    /// nothing is asked, unless one with privileges may be waiting to.
+    pub(crate) fn memory_at_once(&self) -> GuestMemory {
+        match &self.errand {
+            Some(errand) if !errand.expects_copy() => GuestMemory::of(self.notification.tid),
+            _ => self.memory(),
+        }
+    }
+
+    /// On the doorbell's thread, before another one looks whether the caller gets a shim with privileges.
+    pub(crate) fn expect_copy(&self) {
+        self.errand.iter().for_each(Errand::expect_copy);
+    }
+
     /// Whether the caller may bind a socket to an address (`struct sockaddr`): ports below 1024 need their capability (ip(7)).
     ///
     /// # Errors

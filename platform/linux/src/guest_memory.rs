@@ -75,8 +75,8 @@ impl GuestMemory {
 
     /// The same, of whose accesses the thread's [`Watcher`] hears. That may wait for other threads: no lock is to be held.
     #[must_use]
-    pub fn watched(&self) -> GuestMemory {
-        GuestMemory { is_watched: true, ..self.clone() }
+    pub fn watched(self) -> GuestMemory {
+        GuestMemory { is_watched: true, ..self }
     }
 
     fn check_tenant(&self) -> Result<()> {

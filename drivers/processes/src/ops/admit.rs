@@ -14,7 +14,7 @@ use dunix_ids::Pid;
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, Result};
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
@@ -24,20 +24,39 @@ const LOOK_AGAIN: Duration = Duration::from_millis(2);
 /// An exec builds its stack at the end of all addresses, of 6 MiB at most, and then moves it. No write from below here reaches that.
 const FIRST_STACK: u64 = (1 << 47) - (16 << 20);
 
-/// While a clone is held, its process starts no program that gives privileges. Knows the copies of the shim that it has tickets for.
+/// While a clone is held, its process starts no program that gives privileges.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Errand(Arc<Mutex<Vec<Weak<OwnedFd>>>>);
+pub(crate) struct Errand(Arc<Copies>);
+
+/// The copies of the shim that a process has tickets for.
+#[derive(Debug, Default)]
+struct Copies {
+    /// Set for good before the first is made, and only by the doorbell's thread: it does not change under a handler.
+    are_expected: AtomicBool,
+    made: Mutex<Vec<Weak<OwnedFd>>>,
+}
 
 impl Errand {
+    pub(crate) fn expect_copy(&self) {
+        self.0.are_expected.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn expects_copy(&self) -> bool {
+        self.0.are_expected.load(Ordering::SeqCst)
+    }
+
     pub(super) fn note_copy(&self, copy: &Arc<OwnedFd>) {
-        let mut copies = lock(&self.0);
+        let mut copies = lock(&self.0.made);
         copies.retain(|copy| copy.strong_count() > 0);
         copies.push(Arc::downgrade(copy));
     }
 
     /// After a write for a caller: kills a copy that has taken his place, if it has memory there. One without a ticket is never admitted.
     pub(crate) fn end_if_hit(&self, host_tid: u32, address: u64, has_gone: impl FnOnce() -> bool) {
-        let copies: Vec<_> = lock(&self.0).iter().filter_map(Weak::upgrade).collect();
+        if !self.expects_copy() {
+            return;
+        }
+        let copies: Vec<_> = lock(&self.0.made).iter().filter_map(Weak::upgrade).collect();
         let is_mapped = || GuestMemory::of(host_tid).read(address, &mut [0]) != Err(Errno::FAULT);
         if !copies.is_empty()
             && has_gone()
@@ -135,6 +154,7 @@ mod tests {
         child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
         let copy = Arc::new(OwnedFd::from(std::fs::File::open(program).unwrap()));
         let errand = Errand::default();
+        errand.expect_copy();
         errand.note_copy(&copy);
         let maps = std::fs::read_to_string(format!("/proc/{}/maps", child.id())).unwrap();
         let first = u64::from_str_radix(maps.split_once('-').unwrap().0, 16).unwrap();

@@ -33,6 +33,7 @@ impl Node {
         request: ExecRequest,
         mut ticket: Ticket,
     ) {
+        call.expect_copy();
         let node = self.clone();
         // Looks at the file, which may wait for this thread.
         self.runtime.spawn_blocking(move || {
@@ -136,8 +137,8 @@ fn read_request(
     ids_base: u32,
     inherited: PlaceWish,
 ) -> Result<(ExecRequest, Ticket)> {
-    let request: ExecRequest = call.memory().read_plain(call.arg(1))?;
-    let exec_fn = call.memory().read_string(request.exec_fn, PATH_BYTES)?;
+    let request: ExecRequest = call.memory_at_once().read_plain(call.arg(1))?;
+    let exec_fn = call.memory_at_once().read_string(request.exec_fn, PATH_BYTES)?;
     let caller = call.caller()?;
     let (exe, users) = host::take_fd_and_users(caller.host_pid, request.exe_fd, ids_base)?;
     // Other threads may have others.

@@ -83,7 +83,8 @@ impl Node {
         })
     }
 
-    /// The shim by which a program has its effect; `None` if it gives nothing. Blocks on the tree.
+    /// The shim by which a program has its effect; `None` if it gives nothing. Blocks on the tree. The copy is to be
+    /// [expected](crate::call::DoorbellCall::expect_copy).
     ///
     /// # Errors
     /// The tree's; `ENOMEM` with too many at a time.

@@ -29,6 +29,7 @@ impl Node {
     pub(crate) fn handle_start(self: &Arc<Node>, call: DoorbellCall) {
         match self.take_ticket(&call) {
             Ok((ticket, Some(exe))) => {
+                call.expect_copy();
                 let node = self.clone();
                 // Looks at the file, which may wait for this thread.
                 self.runtime.spawn_blocking(move || {
@@ -175,7 +176,7 @@ impl Node {
         let used = fill(&mut info.paths, &ticket.exe_path, &ticket.exec_fn)?;
         // Without the tail of the paths, which would touch the guest's memory for nothing.
         let bytes = &plain_bytes(&info)[..offset_of!(StartInfo, paths) + used];
-        call.memory().write(call.arg(1), bytes)?;
+        call.memory_at_once().write(call.arg(1), bytes)?;
         self.started(&ticket, caller.pid, caller.host_pid);
         let closing = self.close_on_exec(caller.pid, &closed);
         self.keep_program(call, caller.pid, ticket.exe);
@@ -270,7 +271,7 @@ fn fill(into: &mut [u8; 2 * PATH_BYTES], path: &[u8], name: &[u8]) -> Result<usi
 fn tell_high(call: &DoorbellCall, remote: &[i32]) -> Result<u32> {
     let Some(words) = high_bits(remote) else { return Ok(0) };
     let bytes: Vec<u8> = words.into_iter().flat_map(u64::to_ne_bytes).collect();
-    call.memory().write(call.arg(4), &bytes).map(|()| START_HIGH_FDS)
+    call.memory_at_once().write(call.arg(4), &bytes).map(|()| START_HIGH_FDS)
 }
 
 /// A bit for each descriptor below 1024.

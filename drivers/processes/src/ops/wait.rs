@@ -75,7 +75,7 @@ impl Node {
         // Asked first: a tracee that ends after this has its end reported before it is none any more.
         let has_tracees = self.tracing.expects(parent, which);
         if let Some(report) = self.traced(parent, which, options) {
-            call.memory().write_plain(place, &result_of_traced(&report))?;
+            call.memory_at_once().write_plain(place, &result_of_traced(&report))?;
             return Ok(i64::from(report.tid.get()));
         }
         let (outcome, rest) = self.with(|state, now| {
@@ -93,14 +93,14 @@ impl Node {
         };
         match outcome {
             WaitOutcome::NotYet if flags & WNOHANG != 0 => {
-                call.memory().write_plain(place, &rest)?;
+                call.memory_at_once().write_plain(place, &rest)?;
                 Ok(0)
             }
             WaitOutcome::NotYet => Err(Errno::AGAIN),
             WaitOutcome::Found(waited) => {
                 let result =
                     WaitResult { seq: rest.seq, children: rest.children, ..result_of(&waited) };
-                call.memory().write_plain(place, &result)?;
+                call.memory_at_once().write_plain(place, &result)?;
                 Ok(i64::from(waited.pid.get()))
             }
         }

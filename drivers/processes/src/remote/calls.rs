@@ -100,10 +100,10 @@ impl Node {
     }
 
     fn remote_call(self: &Arc<Node>, call: &DoorbellCall) -> Result<Answer> {
-        let (caller, memory, at) = (call.caller()?, call.memory(), call.arg(1));
+        let (caller, at) = (call.caller()?, call.arg(1));
         let Caller { pid, tid, host_pid, host_tid } = caller;
-        let asked: RemoteCall = memory.read_plain(at)?;
-        let turn = match self.turn(caller, &memory.watched(), &asked) {
+        let asked: RemoteCall = call.memory_at_once().read_plain(at)?;
+        let turn = match self.turn(caller, &call.memory().watched(), &asked) {
             Err(Errno::FAULT) if asked.marks & LOADED == 0 => {
                 return Ok(Answer::Now(REMOTE_UNLOADED));
             }
@@ -148,7 +148,7 @@ impl Node {
                 return Ok(Answer::Begin(begun.into()));
             }
         };
-        memory.write(at, &ticket.to_ne_bytes())?;
+        call.memory().write(at, &ticket.to_ne_bytes())?;
         Err(Errno::AGAIN)
     }
 
@@ -408,7 +408,7 @@ impl Node {
     /// Gives a call up. If it took effect after all its result is the answer; while the home's word
     /// is outstanding the answer is `EAGAIN`, and the shim asks again.
     fn remote_cancel(self: &Arc<Node>, call: &DoorbellCall) -> Result<i64> {
-        let (pid, memory, at) = (call.caller()?.pid, call.memory(), call.arg(1));
+        let (pid, memory, at) = (call.caller()?.pid, call.memory_at_once(), call.arg(1));
         let asked: RemoteCall = memory.read_plain(at)?;
         match self.with(|state, _| state.outcome(pid, asked.ticket))? {
             Turn::Done(home, outcome, passed) => self.give(call, &asked, home, outcome, passed),
