@@ -133,6 +133,7 @@ impl Node {
             local.lacks_first_thread = false;
             local.ipc.forget_numbers();
             local.remote.forget_image();
+            local.mapping.clear();
             let connections = connections_flag(&local.remote);
             Some((
                 local.slot,

@@ -330,14 +330,17 @@ impl Node {
     /// Begins to bring a process to the node that has what it wants; the ticket of the call. Its outcome is [`REMOTE_NOT`] if that
     /// is this node.
     pub(super) fn begin_going(self: &Arc<Node>, pid: Pid, wanted: Wanted) -> Result<u64> {
-        self.begin_own(pid, |node, cancelled| async move {
+        self.begin_exchange(pid, |node, ticket, cancelled| async move {
             let wanted = Arc::new(wanted);
             node.go_to_keeper(pid, &wanted, &cancelled).await?;
             let mapped = match &*wanted {
-                Wanted::File(file, wish) => node.map_if_spread(pid, file, *wish, &cancelled).await,
+                Wanted::File(file, wish) => {
+                    node.map_if_spread((pid, ticket), file, *wish, &cancelled).await
+                }
                 _ => None,
             };
-            Ok(CallOutcome { value: mapped.unwrap_or(REMOTE_NOT), ..CallOutcome::default() })
+            let value = mapped.unwrap_or(REMOTE_NOT);
+            Ok((node.id, CallOutcome { value, ..CallOutcome::default() }, Vec::new()))
         })
     }
 

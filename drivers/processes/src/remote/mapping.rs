@@ -4,6 +4,7 @@
 //! mmap(2) --> is it spread, or can it be? --yes--> the process stands still, its memory is mapped --> the call, made anew, hears where
 //!                                         `--no--> the process goes to the memory, or is there: the host maps it
 //! ```
+//! Invariant: memory is mapped only for the image that has asked. The next may have privileges; its start forgets calls and jobs.
 
 use super::RemoteFd;
 use super::execute::failed;
@@ -11,7 +12,7 @@ use super::going::{GOES_AGAIN_AFTER, GOES_WITHIN};
 use super::homes::Purpose;
 use crate::call::wire_errno;
 use crate::moving::{MapWish, key_of_file, memory_name};
-use crate::node::Node;
+use crate::node::{Local, Node};
 use crate::shared::Replica;
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::{Errno, Result};
@@ -53,12 +54,12 @@ impl Node {
         fd: RemoteFd,
         wish: MapWish,
     ) -> Result<u64> {
-        self.begin_own(pid, |node, cancelled| async move {
+        self.begin_exchange(pid, |node, ticket, cancelled| async move {
             let Some(replica) = node.share(pid, fd, wish).await? else {
                 return Err(node.follow_memory(pid, fd.object.home, &cancelled).await);
             };
-            let value = node.map(pid, replica, wish, &cancelled).await;
-            Ok(CallOutcome { value, ..CallOutcome::default() })
+            let value = node.map((pid, ticket), replica, wish, &cancelled).await;
+            Ok((node.id, CallOutcome { value, ..CallOutcome::default() }, Vec::new()))
         })
     }
 
@@ -111,7 +112,7 @@ impl Node {
     /// Maps a file of this node for a process of it if its pages go from node to node; else none, and the host maps it.
     pub(super) async fn map_if_spread(
         self: &Arc<Node>,
-        pid: Pid,
+        (pid, ticket): (Pid, u64),
         file: &OwnedFd,
         wish: MapWish,
         cancelled: &Notify,
@@ -124,7 +125,7 @@ impl Node {
             Ok(()) if !self.may_be_lent(file, self.effective_user(pid)?) => {
                 failed(Errno::NODEV).value
             }
-            Ok(()) => self.map(pid, replica, wish, cancelled).await,
+            Ok(()) => self.map((pid, ticket), replica, wish, cancelled).await,
             Err(errno) => failed(errno).value,
         })
     }
@@ -132,7 +133,7 @@ impl Node {
     /// Has memory mapped for a process, unless somebody is at it for the same call. The outcome of the call: `EINTR` if it is to be made anew.
     async fn map(
         self: &Arc<Node>,
-        pid: Pid,
+        (pid, ticket): (Pid, u64),
         replica: Arc<Replica>,
         wish: MapWish,
         cancelled: &Notify,
@@ -140,6 +141,7 @@ impl Node {
         let (sender, outcome) = watch::channel(None);
         let ours = MapJob { wish, outcome };
         let job = self.with(|state, _| {
+            state.in_flight.get(&(pid, ticket))?;
             let jobs = &mut state.locals.get_mut(&pid)?.mapping;
             let known = jobs.iter().find(|job| job.wish == wish).cloned();
             if known.is_none() {
@@ -174,8 +176,11 @@ impl Node {
         outcome: &watch::Sender<Option<i64>>,
     ) {
         let deadline = Instant::now() + GOES_WITHIN;
+        let ours = outcome.subscribe();
+        let has_job = |it: &Local| it.mapping.iter().any(|job| job.outcome.same_channel(&ours));
         let frozen = loop {
             match self.freeze(pid).await {
+                _ if !self.look(|state| state.locals.get(&pid).is_some_and(has_job)) => return,
                 Ok(frozen) => break Ok(frozen),
                 Err(refusal) if refusal.is_passing() && Instant::now() < deadline => {
                     tokio::time::sleep(GOES_AGAIN_AFTER).await;

@@ -1,5 +1,5 @@
 """A user's process does the shim's part itself, and lies."""
-import ctypes, mmap, os, signal, struct, subprocess, sys
+import ctypes, mmap, os, signal, struct, subprocess, sys, threading
 from nodes import IS_FABRIC, SHIM, attempt, become, move, next_node, ring
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -62,6 +62,16 @@ def tickets():
     ring(OP_EXEC, struct.pack('iIQ4000x', fd, 1, cell(b'x')))
     pages[0] = 1
     ring(OP_EXEC_FAILED), print('alive')
+
+def mappings():
+    """An mmap(2) of another node's memory waits while its process has a ticket. The next program, which may be root's, does not get it."""
+    LOOKS = "sleep .3; grep -q ^10000000000- /proc/$$/maps || echo alive"
+    SHARED_FIXED, long = 0x11, ctypes.c_long
+    os.ftruncate(memory := os.memfd_create('m'), 4096)
+    if os.fork(): return os.wait()
+    move(os.getpid()), become(), ring(OP_EXEC, struct.pack('iIQ4000x', os.open('/bin/sh', os.O_RDONLY), 1, cell(b'x')))
+    (mapper := threading.Thread(target=LIBC.mmap, args=(long(1 << 40), 4096, 3, SHARED_FIXED, memory, long(0)))).start()
+    mapper.join(.2), os.execv('/bin/sh', ['sh', '-pc', LOOKS])
 
 signal.alarm(60), os.chmod('.', 0o777)
 globals()[sys.argv[1]]()
