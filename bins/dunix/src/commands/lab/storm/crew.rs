@@ -3,7 +3,7 @@
 //! A machine: events and outcomes go in with the time, moves come out. A process is due a random
 //! time after it came into being, and again after each move has ended, so that it gets to run
 //! between two moves however long they take. No process is asked for twice at a time. Those that move together
-//! are due as often as one.
+//! are due as often as one, and one at a time: a second request would wait for the first, and leave them no time to run.
 
 use super::choice::Choices;
 use dunix_admin_api::{Event, EventKind, ProcessInfo, ProcessState};
@@ -35,6 +35,8 @@ pub(super) struct Crew {
     nodes: Vec<NodeId>,
     members: BTreeMap<Pid, Member>,
     under_way: usize,
+    /// Moves that have been answered.
+    answers: u64,
 }
 
 struct Member {
@@ -42,11 +44,13 @@ struct Member {
     choices: Choices,
     /// When it moves next; `None` while it is being moved.
     due: Option<Instant>,
+    /// The number of the last answer that has named it.
+    group: Option<u64>,
 }
 
 impl Crew {
     pub(super) fn new(seed: u64, mean: Duration, nodes: Vec<NodeId>) -> Crew {
-        Crew { seed, mean, nodes, members: BTreeMap::new(), under_way: 0 }
+        Crew { seed, mean, nodes, members: BTreeMap::new(), under_way: 0, answers: 0 }
     }
 
     /// Takes note of what happened.
@@ -95,7 +99,7 @@ impl Crew {
         } else if self.members.len() < PROCESSES_MAX {
             let mut choices = Choices::new(self.seed, pid);
             let due = Some(now + choices.delay(self.mean));
-            self.members.insert(pid, Member { node, choices, due });
+            self.members.insert(pid, Member { node, choices, due, group: None });
         }
     }
 
@@ -119,7 +123,11 @@ impl Crew {
     }
 
     fn first(&self) -> Option<(Pid, Instant)> {
-        let due = self.members.iter().filter_map(|(pid, member)| Some((*pid, member.due?)));
+        let asked = self.members.values().filter(|member| member.due.is_none());
+        let moving: Vec<u64> = asked.filter_map(|member| member.group).collect();
+        let is_moving = |member: &Member| member.group.is_some_and(|group| moving.contains(&group));
+        let resting = self.members.iter().filter(|(_, member)| !is_moving(member));
+        let due = resting.filter_map(|(pid, member)| Some((*pid, member.due?)));
         due.min_by_key(|(_, due)| *due)
     }
 
@@ -133,16 +141,18 @@ impl Crew {
     ) {
         // The first of so many is due after the mean time then.
         let mean = self.mean * (1 + u32::try_from(companions.len()).unwrap_or(0));
+        self.answers += 1;
         for companion in companions {
-            if let Some(member) =
-                self.members.get_mut(companion).filter(|member| member.due.is_some())
-            {
+            let Some(member) = self.members.get_mut(companion) else { continue };
+            member.group = Some(self.answers);
+            if member.due.is_some() {
                 member.due = Some(now + member.choices.delay(mean));
             }
         }
         self.under_way -= 1;
         match (node, self.members.get_mut(&pid)) {
             (Some(node), Some(member)) => {
+                member.group = Some(self.answers);
                 member.node = node;
                 member.due = Some(now + member.choices.delay(mean));
             }
@@ -231,6 +241,20 @@ mod tests {
         crew.handle_answer(now, pid(3), None, &[]);
         assert_eq!((crew.next_due(), crew.under_way()), (None, 0));
     }
+
+    #[test]
+    fn who_has_moved_together_is_asked_for_one_at_a_time() {
+        let now = Instant::now();
+        let (mut crew, late) = (crew(2, now), now + MEAN * 100);
+        let first = crew.poll_move(late).unwrap();
+        crew.handle_answer(now, first.pid, Some(first.to), &[pid(5 - first.pid.get())]);
+        let second = crew.poll_move(late).unwrap();
+        assert_eq!((crew.poll_move(late), crew.next_due()), (None, None));
+        // It has gone alone this time.
+        crew.handle_answer(now, second.pid, Some(second.to), &[]);
+        assert_eq!(std::iter::from_fn(|| crew.poll_move(late)).count(), 2);
+    }
+
     #[test]
     fn who_moves_together_is_due_as_often_as_one() {
         let mut now = Instant::now();
