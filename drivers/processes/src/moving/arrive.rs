@@ -19,6 +19,7 @@ use super::room::Room;
 use super::script::{Outcome, Particulars, Script, collect, host};
 use super::shell::{FIRST, Shell};
 use super::tracked::held_by;
+use super::written::Written;
 use super::{clocks, mappings, owned, program, timers};
 use crate::balance::Settled;
 use crate::config::{LocksAnswer, LocksComing, PlaceWish};
@@ -356,12 +357,13 @@ impl Maker {
                 staged.map(|bytes| (bytes, pages)).map_err(not_staged)
             })
         };
-        let Rebuilt { descriptors, numbers, opens, table, relays, late } = rebuilt?;
+        let (Rebuilt { descriptors, numbers, opens, table, relays, late }, written) = rebuilt?;
         let remote = table.descriptors();
         (self.particulars.remote_fds, self.high_fds) =
             (bits(&remote), high_bits(&remote).map_or(Vec::new(), Vec::from));
         self.particulars.flags = if table.has_connections() { HAS_CONNECTIONS } else { 0 };
         hall.offer_descriptors(descriptors.into_iter().zip(numbers).collect());
+        hall.lend_descriptors(written.as_ref().map(Written::lend).unwrap_or_default());
         let own = shell.capabilities;
         let (mut batch, mut opened) = restore::descriptors(&opens);
         restore::layout_of(&mut batch, &image.memory);
@@ -381,6 +383,9 @@ impl Maker {
         }
         let clock = clocks::read(batch.room(1, 16));
         let outcomes = self.run_batch(&hall, batch).await?;
+        if let Some(written) = written {
+            written.close().await;
+        }
         restore::check_opened(&opened, &outcomes)?;
         restore::check_directories(&node, hall.host_pid, &image)?;
         if are_alike {
@@ -517,7 +522,7 @@ impl Maker {
         self.node.serve_memory((hall, FIRST), spread).await
     }
 
-    async fn rebuild(&self, host_pid: u32) -> Result<Rebuilt, Refusal> {
+    async fn rebuild(&self, host_pid: u32) -> Result<(Rebuilt, Option<Written>), Refusal> {
         let node = &self.node;
         self.objects.files.open_for(node, &self.image.descriptors, host_pid).await?;
         let id = |id: u32| node.ids_base.checked_add(id).ok_or(Refusal::Protocol);
@@ -534,8 +539,11 @@ impl Maker {
             given
                 .add_to(&mut rebuilt)
                 .map_err(|errno| host(errno, "giving it standard streams"))?;
+            // What an image names is opened with the rights of who restores it.
+            return Ok((rebuilt, None));
         }
-        Ok(rebuilt)
+        let written = Written::open(host_pid, &mut rebuilt.opens).await;
+        Ok((rebuilt, written))
     }
 
     /// Locks what the process has locked: first in the fabric, then at this node's kernel.

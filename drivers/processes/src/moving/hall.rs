@@ -4,6 +4,7 @@
 //! number until the host process ends. Its threads ring `OP_PARKED` and `OP_SCRIPT_DONE`; at an
 //! arrival, which the table does not know yet, also `OP_START` and `OP_MOVE_DESCRIPTORS`.
 
+use super::written::Lent;
 use crate::call::DoorbellCall;
 use crate::node::{Node, lock};
 use crate::slots::{PinnedSlot, SlotIndex};
@@ -14,7 +15,7 @@ use dunix_guest_abi::doorbell::{
 use dunix_linux::{Errno, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::{Notify, oneshot};
 
 /// A thread that waits for scripts.
@@ -51,6 +52,7 @@ struct Inside {
     done: Option<oneshot::Sender<()>>,
     /// What `OP_MOVE_DESCRIPTORS` hands over.
     descriptors: Vec<(OwnedFd, Vec<i32>)>,
+    lent: Weak<Lent>,
 }
 
 impl Hall {
@@ -80,6 +82,11 @@ impl Hall {
     /// What the next `OP_MOVE_DESCRIPTORS` gets.
     pub(crate) fn offer_descriptors(&self, descriptors: Vec<(OwnedFd, Vec<i32>)>) {
         lock(&self.inside).descriptors = descriptors;
+    }
+
+    /// What it gets besides, and somebody else closes.
+    pub(super) fn lend_descriptors(&self, lent: Weak<Lent>) {
+        lock(&self.inside).lent = lent;
     }
 
     /// Whether the host process, its slot and its end are the hall's business from now on, and not
@@ -274,9 +281,11 @@ impl Hall {
 
     fn give_descriptors(&self, call: &DoorbellCall) -> Result<()> {
         let descriptors = std::mem::take(&mut lock(&self.inside).descriptors);
-        for (fd, numbers) in &descriptors {
+        let lent = std::mem::take(&mut lock(&self.inside).lent).upgrade().unwrap_or_default();
+        let offered = descriptors.iter().map(|(fd, numbers)| (fd.as_fd(), numbers));
+        for (fd, numbers) in offered.chain(lent.iter().map(|(fd, numbers)| (fd.as_fd(), numbers))) {
             for number in numbers {
-                call.set_fd(fd.as_fd(), *number)?;
+                call.set_fd(fd, *number)?;
             }
         }
         Ok(())

@@ -66,6 +66,7 @@ mod spread_file;
 mod stopped;
 mod timers;
 mod tracked;
+mod written;
 
 pub(crate) use arrive::{Arrival, Arriving};
 pub use checkpoint::Checkpoint;
