@@ -158,8 +158,9 @@ pub(super) fn open_again(
     if !is_file || !meant.is_found(&stat) {
         return Err(Errno::STALE);
     }
-    // The kernel shows how it was opened (F_GETFL).
-    let flags = OFlags::from_bits_retain(image.flags) - OFlags::CREATE - OFlags::TRUNC;
+    // The kernel shows how it was opened (F_GETFL). The name below is a link.
+    let not_again = OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW;
+    let flags = OFlags::from_bits_retain(image.flags) - not_again;
     let name = format!("/proc/self/fd/{}", handle.as_raw_fd());
     let opened = open(name, flags | OFlags::CLOEXEC, Mode::empty())?;
     seek(&opened, SeekFrom::Start(image.offset))?;
@@ -180,7 +181,8 @@ mod tests {
         let (device, inode) = (metadata.dev(), metadata.ino());
         let meant = Meant { inode, device: Some(device) };
         let path = file.as_os_str().as_encoded_bytes().to_vec();
-        let image = FileImage { path, inode, flags: 2, offset: 7 };
+        let image =
+            FileImage { path, inode, flags: (OFlags::RDWR | OFlags::NOFOLLOW).bits(), offset: 7 };
         let own = &root_of(own).unwrap();
         let opened = open_again(&image, meant, own);
         let other = open_again(&image, Meant { inode: inode + 1, ..meant }, own);

@@ -95,6 +95,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("calls_find_what_was_mapped", |lab| overlooked(lab, "gathered")),
     Scenario::new("no_processor_time_is_lost", |lab| overlooked(lab, "timed")),
     Scenario::new("offsets_are_shared_with_sleepers", |lab| overlooked(lab, "sleeper")),
+    Scenario::new("groups_move_with_unfollowed_files", |lab| {
+        same_here(lab, include_str!("overlooked.py"), "unfollowed")
+    }),
     Scenario::new("halves_of_sockets_are_polled", |lab| sockets(lab, "halved")),
     Scenario::new("closed_pairs_hang_up", |lab| sockets(lab, "hung_up")),
     Scenario::new("closed_connections_hang_up", |lab| sockets(lab, "left")),

@@ -90,6 +90,16 @@ def sleeper():
     print(open("old").read())
 
 
+def unfollowed():
+    """open(2), O_NOFOLLOW: who share memory, and so move together, share the offset of such a file."""
+    log, (woken, wake) = os.open("log", os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW), os.pipe()
+    with mmap.mmap(-1, 4096):
+        if os.fork() == 0:
+            os.close(wake), os.read(woken, 1), os.write(log, b"second\n"), os._exit(0)
+        move(), os.write(log, b"first\n"), os.close(wake), os.wait()
+    print(open("log").read())
+
+
 def replaced():
     """mmap(2), chdir(2), renameat2(2): a mapping shows its file, and a process is in its directory, whichever has the name by the time that it has moved."""
     HERE, EXCHANGE = -100, 2
