@@ -2,8 +2,9 @@
 //!
 //! A machine: events and outcomes go in with the time, moves come out. A process is due a random
 //! time after it came into being, and again after each move has ended, so that it gets to run
-//! between two moves however long they take. No process is asked for twice at a time. Those that move together
-//! are due as often as one, and one at a time: a second request would wait for the first, and leave them no time to run.
+//! between two moves however long they take. No process is asked for twice at a time. Those that have to move together
+//! are due at the same instant, so that who is left behind is not late. They are asked for one at a time, and in turn: a second request
+//! would wait for the first, and leave them no time to run.
 
 use super::choice::Choices;
 use dunix_admin_api::{Event, EventKind, ProcessInfo, ProcessState};
@@ -35,8 +36,8 @@ pub(super) struct Crew {
     nodes: Vec<NodeId>,
     members: BTreeMap<Pid, Member>,
     under_way: usize,
-    /// Moves that have been answered.
-    answers: u64,
+    /// The last number that a group has got.
+    groups: u64,
 }
 
 struct Member {
@@ -44,13 +45,17 @@ struct Member {
     choices: Choices,
     /// When it moves next; `None` while it is being moved.
     due: Option<Instant>,
-    /// The number of the last answer that has named it.
-    group: Option<u64>,
+    /// The same for all who had to move together last time.
+    group: u64,
+    /// When it was last asked for.
+    asked: Option<Instant>,
+    /// Who was to go along then.
+    company: Company,
 }
 
 impl Crew {
     pub(super) fn new(seed: u64, mean: Duration, nodes: Vec<NodeId>) -> Crew {
-        Crew { seed, mean, nodes, members: BTreeMap::new(), under_way: 0, answers: 0 }
+        Crew { seed, mean, nodes, members: BTreeMap::new(), under_way: 0, groups: 0 }
     }
 
     /// Takes note of what happened.
@@ -58,23 +63,12 @@ impl Crew {
         match event.kind {
             EventKind::Started { pid, .. } => self.see(now, pid, event.node),
             EventKind::Executed { pid, .. } => self.see(now, pid, event.node),
-            EventKind::Moved { pid, .. } => {
-                self.see(now, pid, event.node);
-                self.handle_taken_along(now, pid);
-            }
+            EventKind::Moved { pid, .. } => self.see(now, pid, event.node),
             // One under way is forgotten when its move has been answered.
             EventKind::Exited { pid, .. } if !self.is_under_way(pid) => {
                 self.members.remove(&pid);
             }
             _ => {}
-        }
-    }
-
-    /// A process that was not asked for has moved with another one: it gets to run now. If the answer came first, which
-    /// knows how many they are, it is due later anyway.
-    fn handle_taken_along(&mut self, now: Instant, pid: Pid) {
-        if let Some(member) = self.members.get_mut(&pid).filter(|member| member.due.is_some()) {
-            member.due = member.due.max(Some(now + member.choices.delay(self.mean)));
         }
     }
 
@@ -99,7 +93,9 @@ impl Crew {
         } else if self.members.len() < PROCESSES_MAX {
             let mut choices = Choices::new(self.seed, pid);
             let due = Some(now + choices.delay(self.mean));
-            self.members.insert(pid, Member { node, choices, due, group: None });
+            self.groups += 1;
+            let (group, company) = (self.groups, Company::default());
+            self.members.insert(pid, Member { node, choices, due, group, asked: None, company });
         }
     }
 
@@ -112,7 +108,7 @@ impl Crew {
         let member = self.members.get_mut(&pid).filter(|_| due <= now)?;
         let to = member.choices.target(&self.nodes, member.node)?;
         let (company, safe) = (member.choices.company(), member.choices.is_safe());
-        member.due = None;
+        (member.due, member.asked, member.company) = (None, Some(now), company);
         self.under_way += 1;
         Some(Move { pid, from: member.node, to, company, safe })
     }
@@ -124,11 +120,10 @@ impl Crew {
 
     fn first(&self) -> Option<(Pid, Instant)> {
         let asked = self.members.values().filter(|member| member.due.is_none());
-        let moving: Vec<u64> = asked.filter_map(|member| member.group).collect();
-        let is_moving = |member: &Member| member.group.is_some_and(|group| moving.contains(&group));
-        let resting = self.members.iter().filter(|(_, member)| !is_moving(member));
-        let due = resting.filter_map(|(pid, member)| Some((*pid, member.due?)));
-        due.min_by_key(|(_, due)| *due)
+        let moving: Vec<u64> = asked.map(|member| member.group).collect();
+        let resting = self.members.iter().filter(|(_, member)| !moving.contains(&member.group));
+        let due = resting.filter_map(|(pid, member)| Some((member.due?, member.asked, *pid)));
+        due.min().map(|(due, _, pid)| (pid, due))
     }
 
     /// A move has ended: the process runs at `node` with its `companions`, or is no more.
@@ -139,26 +134,24 @@ impl Crew {
         node: Option<NodeId>,
         companions: &[Pid],
     ) {
-        // The first of so many is due after the mean time then.
-        let mean = self.mean * (1 + u32::try_from(companions.len()).unwrap_or(0));
-        self.answers += 1;
-        for companion in companions {
-            let Some(member) = self.members.get_mut(companion) else { continue };
-            member.group = Some(self.answers);
-            if member.due.is_some() {
-                member.due = Some(now + member.choices.delay(mean));
-            }
-        }
         self.under_way -= 1;
-        match (node, self.members.get_mut(&pid)) {
-            (Some(node), Some(member)) => {
-                member.group = Some(self.answers);
-                member.node = node;
-                member.due = Some(now + member.choices.delay(mean));
+        let (Some(node), Some(asked)) = (node, self.members.get_mut(&pid)) else {
+            self.members.remove(&pid);
+            return;
+        };
+        (asked.node, asked.due) = (node, Some(now));
+        // A family need not go together next time.
+        let are_bound = asked.company != Company::Family;
+        self.groups += 1;
+        let mut dues = BTreeMap::new();
+        for moved in std::iter::once(&pid).chain(companions) {
+            let Some(member) = self.members.get_mut(moved) else { continue };
+            if are_bound {
+                member.group = self.groups;
             }
-            _ => {
-                self.members.remove(&pid);
-            }
+            let due =
+                *dues.entry(member.group).or_insert_with(|| now + member.choices.delay(self.mean));
+            member.due = member.due.and(Some(due));
         }
     }
 
@@ -243,35 +236,46 @@ mod tests {
     }
 
     #[test]
-    fn who_has_moved_together_is_asked_for_one_at_a_time() {
+    fn who_had_to_move_together_is_asked_for_one_at_a_time_and_in_turn() {
         let now = Instant::now();
         let (mut crew, late) = (crew(2, now), now + MEAN * 100);
-        let first = crew.poll_move(late).unwrap();
-        crew.handle_answer(now, first.pid, Some(first.to), &[pid(5 - first.pid.get())]);
-        let second = crew.poll_move(late).unwrap();
-        assert_eq!((crew.poll_move(late), crew.next_due()), (None, None));
-        // It has gone alone this time.
-        crew.handle_answer(now, second.pid, Some(second.to), &[]);
-        assert_eq!(std::iter::from_fn(|| crew.poll_move(late)).count(), 2);
+        let mut bound = None;
+        for turn in 0..20 {
+            let due = crew.poll_move(late + MEAN * turn).unwrap();
+            assert_ne!(Some(due.pid), bound);
+            assert_eq!(crew.next_due().is_none(), bound.is_some());
+            crew.handle_answer(now, due.pid, Some(due.to), &[pid(5 - due.pid.get())]);
+            bound = (bound.is_some() || due.company != Company::Family).then_some(due.pid);
+        }
+        assert!(bound.is_some());
     }
 
     #[test]
-    fn who_moves_together_is_due_as_often_as_one() {
-        let mut now = Instant::now();
-        let begun = now;
-        let mut crew = crew(10, now);
-        let all: Vec<Pid> = (2..12).map(pid).collect();
-        for _ in 0..200 {
+    fn each_runs_for_the_mean_whoever_goes_along() {
+        let exact = MEAN * 9 / 10..MEAN * 11 / 10;
+        assert!(exact.contains(&mean_run(|_| false)));
+        assert!(exact.contains(&mean_run(|_| true)));
+        // Who is taken along may move before his time.
+        assert!(mean_run(|due| due.company != Company::Few) < exact.end);
+        assert!(mean_run(|due| due.company == Company::Family && due.pid == pid(2)) < exact.end);
+    }
+
+    /// The time between two moves of one of ten processes.
+    fn mean_run(takes_all: fn(Move) -> bool) -> Duration {
+        let begun = Instant::now();
+        let (mut crew, mut now, mut moves) = (crew(10, begun), begun, 0_u32);
+        for _ in 0..4000 {
             now = crew.next_due().unwrap();
             let due = crew.poll_move(now).unwrap();
-            let companions: Vec<Pid> = all.iter().copied().filter(|pid| *pid != due.pid).collect();
+            let companions: Vec<Pid> =
+                (2..12).map(pid).filter(|pid| *pid != due.pid && takes_all(due)).collect();
             crew.handle_answer(now, due.pid, Some(due.to), &companions);
-            for &pid in &companions {
+            for pid in companions.into_iter().chain([due.pid]) {
                 let moved = EventKind::Moved { pid, from: due.from, frozen_us: 0 };
                 crew.handle_event(now, &event(due.to.0, moved));
+                moves += 1;
             }
         }
-        let mean = (now - begun) / 200;
-        assert!((MEAN / 2..MEAN * 2).contains(&mean), "{mean:?}");
+        (now - begun) * 10 / moves
     }
 }
