@@ -281,11 +281,11 @@ impl Hall {
 
     fn give_descriptors(&self, call: &DoorbellCall) -> Result<()> {
         let descriptors = std::mem::take(&mut lock(&self.inside).descriptors);
-        let lent = std::mem::take(&mut lock(&self.inside).lent).upgrade().unwrap_or_default();
-        let offered = descriptors.iter().map(|(fd, numbers)| (fd.as_fd(), numbers));
-        for (fd, numbers) in offered.chain(lent.iter().map(|(fd, numbers)| (fd.as_fd(), numbers))) {
+        let lent = std::mem::take(&mut lock(&self.inside).lent).upgrade();
+        let files = lent.as_ref().map(|lent| lock(&lent.files));
+        for (fd, numbers) in descriptors.iter().chain(files.as_deref().into_iter().flatten()) {
             for number in numbers {
-                call.set_fd(fd, *number)?;
+                call.set_fd(fd.as_fd(), *number)?;
             }
         }
         Ok(())

@@ -4,13 +4,14 @@
 //! Refuses: to fail. What is not opened here the process opens by itself, and finds out why it cannot.
 
 use super::files::{open_again, root_of};
-use crate::remote::Aside;
+use crate::node::lock;
 use dunix_keeper::protocol::OpenSpec;
 use dunix_wire::processes::resident::FileImage;
 use rustix::fs::OFlags;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::{JoinSet, spawn_blocking};
 
@@ -18,16 +19,28 @@ use tokio::task::{JoinSet, spawn_blocking};
 const THREADS_MAX: usize = 8;
 /// Most files of one process.
 const FILES_MAX: usize = 256;
-/// Most processes of a node at a time.
+/// Most processes of a node at a time, with those given up whose threads still wait for the tree.
 const PROCESSES_MAX: usize = 8;
 
-/// Descriptors, with the numbers that they get.
-pub(super) type Lent = Vec<(Aside, Vec<i32>)>;
-
 /// What has been opened for a process.
-pub(super) struct Written {
-    files: Arc<Lent>,
-    _turn: SemaphorePermit<'static>,
+pub(super) struct Written(Arc<Lent>);
+
+/// Files that one thread closes, whoever drops them: that may wait for who writes.
+#[derive(Debug)]
+pub(super) struct Lent {
+    /// With the numbers that they get.
+    pub(super) files: Mutex<Vec<(OwnedFd, Vec<i32>)>>,
+    turn: Option<SemaphorePermit<'static>>,
+    runtime: Handle,
+}
+
+impl Drop for Lent {
+    fn drop(&mut self) {
+        let (files, turn) = (std::mem::take(&mut *lock(&self.files)), self.turn.take());
+        if !files.is_empty() {
+            self.runtime.spawn_blocking(move || drop((files, turn)));
+        }
+    }
 }
 
 impl Written {
@@ -40,44 +53,51 @@ impl Written {
             return None;
         }
         let (turn, root) = (TURNS.try_acquire().ok()?, Arc::new(root_of(host_pid).ok()?));
+        let lent = Arc::new(Lent {
+            files: Mutex::default(),
+            turn: Some(turn),
+            runtime: Handle::current(),
+        });
         let mut opening = JoinSet::new();
         for some in wanted.chunks(wanted.len().div_ceil(THREADS_MAX)) {
-            let (some, root) = (some.to_vec(), root.clone());
+            let (some, root, lent) = (some.to_vec(), root.clone(), lent.clone());
             opening.spawn_blocking(move || {
-                let opened =
-                    some.into_iter().filter_map(|(at, it)| Some((at, open_one(it, &root)?)));
-                opened.collect::<Vec<_>>()
+                let mut opened = Vec::new();
+                for (at, open) in some {
+                    let Some(file) = open_one(&open, &root) else { continue };
+                    lock(&lent.files).push((file, open.numbers));
+                    opened.push(at);
+                }
+                opened
             });
         }
-        let mut opened: BTreeMap<usize, Aside> = BTreeMap::new();
+        let mut opened: BTreeSet<usize> = BTreeSet::new();
         while let Some(some) = opening.join_next().await {
-            opened.extend(some.unwrap_or_default());
+            opened.extend(some.ok()?);
         }
-        let mut files = Lent::new();
-        for (at, open) in std::mem::take(opens).into_iter().enumerate() {
-            match opened.remove(&at) {
-                Some(file) => files.push((file, open.numbers)),
-                None => opens.push(open),
-            }
-        }
-        Some(Written { files: Arc::new(files), _turn: turn })
+        let left =
+            std::mem::take(opens).into_iter().enumerate().filter(|(at, _)| !opened.contains(at));
+        opens.extend(left.map(|(_, open)| open));
+        Some(Written(lent))
     }
 
-    /// For the doorbell's thread, which is not to close them: that may wait for who writes.
+    /// For the hall, which may outlive the arrival.
     pub(super) fn lend(&self) -> Weak<Lent> {
-        Arc::downgrade(&self.files)
+        Arc::downgrade(&self.0)
     }
 
     /// The process has them: they are its alone when this returns.
     pub(super) async fn close(self) {
-        let files = Arc::into_inner(self.files).unwrap_or_default();
-        let close = move || files.into_iter().for_each(|(file, _)| drop(file.into_inner()));
+        let close = move || {
+            let files = std::mem::take(&mut *lock(&self.0.files));
+            drop((files, self));
+        };
         // They end with the runtime, too.
         let _ = spawn_blocking(close).await;
     }
 }
 
-/// Whether it is a file of the tree that is written, and can be opened by a link of `/proc`.
+/// Whether it is a file of the tree that is written, and keeps its flags if it is opened by a link of `/proc`.
 fn is_written(open: &OpenSpec) -> bool {
     let flags = OFlags::from_bits_retain(open.flags.cast_unsigned());
     open.meant.is_some_and(|meant| meant.device.is_some())
@@ -85,11 +105,11 @@ fn is_written(open: &OpenSpec) -> bool {
         && !flags.intersects(OFlags::PATH | OFlags::NOFOLLOW)
 }
 
-fn open_one(open: OpenSpec, root: &OwnedFd) -> Option<Aside> {
+fn open_one(open: &OpenSpec, root: &OwnedFd) -> Option<OwnedFd> {
     let (meant, flags, offset) =
         (open.meant?, open.flags.cast_unsigned(), open.offset.unwrap_or(0));
-    let image = FileImage { path: open.path, inode: meant.inode, flags, offset };
-    open_again(&image, meant, root).ok().map(Aside::from)
+    let image = FileImage { path: open.path.clone(), inode: meant.inode, flags, offset };
+    open_again(&image, meant, root).ok()
 }
 
 #[cfg(test)]
@@ -118,8 +138,8 @@ mod tests {
         let written = Written::open(own, &mut opens).await.unwrap();
         std::fs::remove_file(&file).unwrap();
         assert_eq!(opens, left);
-        assert_eq!(written.files.len(), 18);
-        for (fd, numbers) in written.files.iter() {
+        assert_eq!(lock(&written.0.files).len(), 18);
+        for (fd, numbers) in lock(&written.0.files).iter() {
             assert_eq!(seek(fd, SeekFrom::Current(0)).ok(), u64::try_from(numbers[0]).ok());
         }
         let lent = written.lend();

@@ -41,7 +41,7 @@ impl Aside {
     }
 
     /// The descriptor, to be closed as any other.
-    pub(crate) fn into_inner(mut self) -> OwnedFd {
+    pub(super) fn into_inner(mut self) -> OwnedFd {
         self.fd.take().expect("it is there until it is dropped")
     }
 }
