@@ -40,6 +40,8 @@ const LOOKS_PER_PUSH: usize = 32;
 const PUSH_ROOM: usize = 512 << 10;
 /// For so long a child that fork(2) has made gets only what it asks for: it may end or execute by then, and what it wants shows.
 const DEMAND_TIME: Duration = Duration::from_millis(20);
+/// That begins anew whenever it asks, up to this in all: on a slow machine or link it has hardly run by then.
+const DEMAND_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// The memory of a frozen process.
 #[derive(Clone, Debug)]
@@ -242,7 +244,7 @@ impl Server {
         self.flush().await?;
         // The wait until it runs would spoil a trial.
         self.compression = Compression::default();
-        let mut pushing_from = None;
+        let mut running_since = None;
         loop {
             match self.next() {
                 Next::Serve(window) => {
@@ -254,7 +256,8 @@ impl Server {
                 }
                 Next::Wait => self.asked.changed.notified().await,
                 Next::Push if self.working_set.is_some() => {
-                    let end = *pushing_from.get_or_insert_with(|| Instant::now() + DEMAND_TIME);
+                    let now = Instant::now();
+                    let end = demand_end(*running_since.get_or_insert(now), now);
                     let asked = tokio::time::timeout_at(end, self.asked.changed.notified()).await;
                     if asked.is_err() || Instant::now() >= end {
                         self.working_set = None;
@@ -416,6 +419,11 @@ impl Server {
     }
 }
 
+/// Until when a child that has just been answered gets only what it asks for.
+fn demand_end(running_since: Instant, now: Instant) -> Instant {
+    (now + DEMAND_TIME).min(running_since + DEMAND_TIME_MAX)
+}
+
 fn left(_: StreamError) -> ServeError {
     ServeError::TargetLeft
 }
@@ -533,6 +541,13 @@ mod tests {
         }
         assert!(arrived == text);
         carried * 100 / text.len()
+    }
+
+    #[test]
+    fn a_child_that_keeps_asking_is_listened_to_for_a_while() {
+        let began = Instant::now();
+        assert_eq!(demand_end(began, began + DEMAND_TIME), began + 2 * DEMAND_TIME);
+        assert_eq!(demand_end(began, began + DEMAND_TIME_MAX), began + DEMAND_TIME_MAX);
     }
 
     #[tokio::test]
