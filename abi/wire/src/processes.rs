@@ -55,7 +55,7 @@ pub use taking::{Asker, TakeWish};
 use alloc::{boxed::Box, string::String, vec::Vec};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use limits::{LimitsAnswer, LimitsCall};
-use resident::{DraftImage, SocketImage};
+use resident::{DraftImage, DraftPages, SocketImage};
 use serde::{Deserialize, Serialize};
 
 /// A one-way message.
@@ -90,6 +90,8 @@ pub enum ProcessesMessage {
     RelayClosed { object: u64 },
     /// The sender's process table has begun, and has heard nothing of what was said to it before.
     TableBegun,
+    /// No more children come by this [pattern](ProcessesCall::KeepPattern).
+    ForgetPattern(MoveId),
 }
 
 /// A request that has exactly one answer.
@@ -198,6 +200,10 @@ pub enum ProcessesCall {
     ExpectProgram(Pid),
     /// Whether a relayed socket of the callee has no room; one of unix(7) counts only if what is sent to it `is_overdue`. Answered `Is`.
     IsBackedUp { object: u64, is_overdue: bool },
+    /// Keep the draft of the child that comes by this move for all whose [`Package::pattern`] names it. Answered `Is`: whether it is kept.
+    KeepPattern { id: MoveId, draft: DraftImage },
+    /// Further pages of that, before its first use. Answered likewise.
+    ExtendPattern { id: MoveId, pages: Vec<DraftPages> },
 }
 
 /// The node that keeps what has a name.

@@ -15,7 +15,9 @@ use crate::launch::Launching;
 use crate::limits::Limits;
 use crate::list::Stories;
 use crate::moving::pager::{Offers, Paging, WorkingSet};
-use crate::moving::{Away, Halls, Laid, Made, Moves, ProgramCopies, Promised, Shell, Spawning};
+use crate::moving::{
+    Away, Halls, Laid, Made, Moves, Patterns, ProgramCopies, Promised, Shell, Spawning,
+};
 use crate::ops::{Errand, FilePrivileges, ForkClaims, Pidfds, PrivilegedShim};
 use crate::procfs::ProcFacts;
 use crate::remote::{
@@ -130,6 +132,8 @@ pub(crate) struct Node {
     pub(crate) laid: Mutex<BTreeMap<(MoveId, Pid), Laid>>,
     /// Which call of [`Node::lay`] is to bring one, by a number of its own. Locked before `laid`.
     pub(crate) laying: Mutex<BTreeMap<(MoveId, Pid), u64>>,
+    /// Drafts that serve many children.
+    pub(crate) patterns: Patterns,
     /// Memory that is copied here ahead of moves, by its source and number.
     pub(crate) precopies: Mutex<BTreeMap<(NodeId, u64), Arc<Made>>>,
     /// Of programs without a name.
@@ -410,6 +414,7 @@ impl Node {
             shells: Mutex::default(),
             laid: Mutex::default(),
             laying: Mutex::default(),
+            patterns: Patterns::default(),
             precopies: Mutex::default(),
             program_copies: ProgramCopies::default(),
             promised: Promised::default(),

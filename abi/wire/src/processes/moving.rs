@@ -92,6 +92,8 @@ pub struct Package {
     pub members: Vec<Member>,
     /// Objects of the target that nobody else has at the source, each with how often it has come there.
     pub given_up: Vec<(u64, u32)>,
+    /// The draft of its member is this [pattern](super::ProcessesCall::KeepPattern).
+    pub pattern: Option<MoveId>,
 }
 
 /// A process that moves.

@@ -50,7 +50,7 @@ pub enum PageFrame {
     Pages(Range<u64>),
     /// To the target: the same as one block of LZ4 of so many bytes, fewer than the pages have, and zeros up to [`padded`].
     Compressed(Range<u64>, u32),
-    /// To the target: the source has nothing there, they read as zeros.
+    /// To the target: the source has nothing there, they read as zeros. Before `Staged` also: they stay as the draft has them.
     Zeros(Range<u64>),
     /// To the target: what must be there before the process runs has been sent.
     Staged,

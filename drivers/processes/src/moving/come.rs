@@ -32,7 +32,7 @@ impl Node {
         mut orders: mpsc::Receiver<Order>,
     ) {
         let came = Instant::now();
-        let Package { members, frozen_micros, if_welcome, given_up, .. } = package;
+        let Package { members, frozen_micros, if_welcome, given_up, pattern, .. } = package;
         let records: Vec<ProcessRecord> =
             members.iter().map(|member| member.record.clone()).collect();
         let is_drafted = members.iter().all(|member| member.is_drafted);
@@ -40,7 +40,7 @@ impl Node {
             // Whoever sends them has not heard of that yet.
             Err(Refusal::TargetFull)
         } else {
-            self.prepare_all((id, from), members, &mut orders).await
+            self.prepare_all((id, from), members, pattern, &mut orders).await
         };
         self.forget_laid(id);
         let (arrivals, objects) = match prepared {
@@ -56,6 +56,9 @@ impl Node {
             let frozen_micros = frozen_micros.saturating_add(micros(came.elapsed()));
             for &pid in &pids {
                 self.announce(|| ProcessEvent::Moved { pid, from, frozen_micros });
+            }
+            if let Some(pattern) = pattern {
+                self.lay_spare(from, pattern);
             }
             // Who comes without a draft stands still for want of one. Otherwise the pages go first.
             if !is_drafted {
@@ -82,6 +85,7 @@ impl Node {
         self: &Arc<Node>,
         (id, from): (MoveId, NodeId),
         members: Vec<Member>,
+        pattern: Option<MoveId>,
         orders: &mut mpsc::Receiver<Order>,
     ) -> Result<(Vec<Arrival>, Arc<Made>), Refusal> {
         for member in &members {
@@ -98,12 +102,19 @@ impl Node {
         for ((member, Member { record, is_drafted, .. }), image) in (0..).zip(members).zip(images) {
             let (node, objects) = (self.clone(), objects.clone());
             let laid = self.take_laid(id, record.pid).filter(|_| is_drafted);
-            if is_drafted && laid.is_none() {
+            if is_drafted && laid.is_none() && pattern.is_none() {
                 return Err(host(Errno::STALE, "finding what was made ready for it"));
             }
             preparing.spawn_on(
                 async move {
                     let pages = PagesHeader { id, member };
+                    let laid = match pattern.filter(|_| is_drafted) {
+                        Some(pattern) => match node.laid_by(from, pattern).await {
+                            Ok(laid) => Some(laid),
+                            Err(refusal) => return (member, record.pid, Err(refusal)),
+                        },
+                        None => laid,
+                    };
                     let arrival =
                         Arrival::prepare(&node, from, pages, &record, image, objects, laid);
                     (member, record.pid, arrival.await)

@@ -28,13 +28,15 @@ use dunix_wire::processes::resident::{
 };
 use dunix_wire::processes::{MoveId, MoveWish, ProcessesAnswer, ProcessesCall, Refusal};
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 /// Longest wait for the target to make ready, for each process of a move and up to [`COPY_READY_WAIT`]; that only shortens the time that the process stands still.
-const READY_WAIT: Duration = Duration::from_millis(200);
+pub(super) const READY_WAIT: Duration = Duration::from_millis(200);
 /// The same if memory is to be copied into the draft, without which the process may stand still for all of it; and how often that is tried:
 /// what is read of a process that changes its mappings need not fit together.
 const COPY_READY_WAIT: Duration = Duration::from_secs(1);
@@ -49,14 +51,14 @@ const PIECE_BYTES: usize = 64 << 10;
 pub(crate) struct Draft {
     /// What it had mapped, by address.
     known: Vec<Known>,
-    image: DraftImage,
+    pub(super) image: DraftImage,
     /// Its own memory has been copied, too: no pages can follow it then.
     pub(super) tracked: Option<Tracked>,
 }
 
 impl Draft {
     /// Describes a running process. Blocks on the tree.
-    fn of(node: &Node, host_pid: u32) -> Result<Draft, Errno> {
+    pub(super) fn of(node: &Node, host_pid: u32) -> Result<Draft, Errno> {
         let Foreseen { known, kernel, looks } = mappings::foresee(node, host_pid)?;
         let source = pages::source_of(host_pid, looks.iter(), false)?;
         let (memory, mut room) = (GuestMemory::of(host_pid), DRAFT_BYTES_MAX);
@@ -93,12 +95,18 @@ impl Draft {
     }
 
     /// Looks which of the target's pages the frozen process still has as they are there. Those of the shim are not among them: it
-    /// still writes there.
-    pub(super) fn compare(&self, host_pid: u32) -> Compared {
-        self.compare_some(host_pid, |address| !is_shims(address))
+    /// still writes there. `is_forked`: its parent has the same pages, of which process_vm_readv(2) would have the kernel make copies.
+    pub(super) fn compare(&self, host_pid: u32, is_forked: bool) -> Compared {
+        let file = is_forked.then(|| File::open(format!("/proc/{host_pid}/mem")).ok()).flatten();
+        self.compare_some(host_pid, file, |address| !is_shims(address))
     }
 
-    fn compare_some(&self, host_pid: u32, is_asked: impl Fn(u64) -> bool) -> Compared {
+    fn compare_some(
+        &self,
+        host_pid: u32,
+        file: Option<File>,
+        is_asked: impl Fn(u64) -> bool,
+    ) -> Compared {
         let memory = GuestMemory::of(host_pid);
         let mut compared = Compared::default();
         let mut buffer = vec![0; PIECE_BYTES];
@@ -107,7 +115,10 @@ impl Draft {
             compared.all.push(*address..*address + bytes.len() as u64);
             for (before, at) in bytes.chunks(PIECE_BYTES).zip((*address..).step_by(PIECE_BYTES)) {
                 let now = &mut buffer[..before.len()];
-                let is_read = memory.read(at, now).is_ok();
+                let is_read = match &file {
+                    Some(file) => file.read_exact_at(now, at).is_ok(),
+                    None => memory.read(at, now).is_ok(),
+                };
                 let pages = before.chunks(PAGE).zip(now.chunks(PAGE)).zip((at..).step_by(PAGE));
                 let changed = pages.filter(|((before, now), _)| !is_read || before != now);
                 compared.changed.extend(changed.map(|(_, at)| at..at + PAGE as u64));
@@ -127,7 +138,7 @@ impl Draft {
         if self.image.kernel.ranges != kernel {
             return false;
         }
-        let of_shim = self.compare_some(source.process, is_shims);
+        let of_shim = self.compare_some(source.process, None, is_shims);
         let kept = kept(&self.image.mappings, mappings);
         let kept = |pages: Pages| kept.intersection(&pages).collect::<Vec<_>>();
         let there = kept(compared.all.into_iter().chain(of_shim.all).collect());
@@ -137,6 +148,7 @@ impl Draft {
         let changed = compared.changed.into_iter().chain(of_shim.changed);
         let changed = kept(changed.chain(outside(sent.iter(), &unchanged)).collect());
         source.needed = needed.chain(changed).collect();
+        source.laid = there;
         source.rest = outside(&source.rest, &kept(unchanged).into_iter().collect());
         true
     }
@@ -152,7 +164,7 @@ pub(crate) struct Compared {
     pub(super) copied: Copied,
 }
 
-fn bytes_of(range: &Range<u64>) -> usize {
+pub(super) fn bytes_of(range: &Range<u64>) -> usize {
     usize::try_from(range.end - range.start).unwrap_or(usize::MAX)
 }
 
@@ -297,7 +309,7 @@ impl Node {
         let (node, ours) = (self.clone(), self.with(|state, _| state.fresh_number()));
         lock(&self.laying).insert(whose, ours);
         async move {
-            let laid = node.lay_out(from, whose.0, draft).await;
+            let laid = node.lay_out(from, whose.0, Arc::new(draft)).await;
             let mut laying = lock(&node.laying);
             if laying.get(&whose) != Some(&ours) {
                 return Err(host(Errno::STALE, "keeping a draft"));
@@ -309,11 +321,11 @@ impl Node {
         }
     }
 
-    async fn lay_out(
+    pub(super) async fn lay_out(
         self: &Arc<Node>,
         from: NodeId,
         id: MoveId,
-        draft: DraftImage,
+        draft: Arc<DraftImage>,
     ) -> Result<Laid, Refusal> {
         if id.source != from {
             return Err(Refusal::Protocol);
@@ -324,13 +336,13 @@ impl Node {
         }
         let shell = self.take_shell().await?;
         self.map_draft(&shell, &draft).await?;
-        let DraftImage { mappings, pages, .. } = draft;
-        let bytes = pages.iter().map(|pages| pages.bytes.len() as u64).sum();
+        let mappings = draft.mappings.clone();
+        let bytes = draft.pages.iter().map(|pages| pages.bytes.len() as u64).sum();
         let laid = self.runtime.spawn_blocking(move || {
             let nothing = Made::default();
             let mut sink = Sink::new(shell.hall.host_pid, &mappings, &nothing);
-            for DraftPages { address, bytes } in pages {
-                let put = sink.put(address, Content::Bytes(&bytes));
+            for DraftPages { address, bytes } in &draft.pages {
+                let put = sink.put(*address, Content::Bytes(bytes));
                 put.map_err(|errno| host(errno, "writing pages"))?;
             }
             Ok(Laid { shell, mappings, bytes, is_filled: false, since: Instant::now() })

@@ -16,6 +16,7 @@ use super::leave::gone_is_ended;
 use super::mappings::areas_of;
 use super::objects::Objects;
 use super::pager::{PageSource, PagingEnd, Serving, WorkingSet};
+use super::patterns::Likeness;
 use super::pending::{Member, Pending, status_of};
 use super::script::{Outcome, Particulars, Script, host};
 use super::smaps::Area;
@@ -256,10 +257,13 @@ impl Frozen {
         self.since
     }
 
-    /// It leaves as a child that fork(2) has made, and will want the pages that its siblings have wanted.
-    pub(super) fn follow_siblings(&mut self) {
+    /// It leaves as a child that fork(2) has made, and will want the pages that its siblings have wanted. Tells which of them it is like, unless
+    /// its memory has policies: those are set before any page comes.
+    pub(super) fn follow_siblings(&mut self) -> Option<Likeness> {
         let of = |state: &State| Some(state.locals.get(&self.pid)?.working_set.clone());
         self.working_set = self.node.look(of);
+        let family = self.working_set.clone().filter(|_| !self.is_bound)?;
+        Some(Likeness { family, areas: self.areas.clone(), is_marked: self.is_marked })
     }
 
     /// Describes it for a node, as [`Member::image`](dunix_wire::processes::Member) wants it, and
@@ -285,11 +289,12 @@ impl Frozen {
         let looking_at_memory = {
             let (node, objects, draft) = (node.clone(), objects.clone(), draft.clone());
             let (host_pid, areas) = (self.hall.host_pid, self.areas.clone());
-            let is_marked = self.is_marked;
+            let (is_marked, is_forked) = (self.is_marked, self.working_set.is_some());
             self.node.runtime.spawn_blocking(move || {
                 let known = (&*areas, draft.as_deref().filter(|_| !is_marked));
                 let memory = image::look_at_memory(&node, host_pid, &objects, known, is_safe)?;
-                let compared = draft.map(|draft| draft.compare(host_pid)).unwrap_or_default();
+                let compared =
+                    draft.map(|draft| draft.compare(host_pid, is_forked)).unwrap_or_default();
                 Ok((memory, compared, (pages.member == 0).then(|| objects.lacking())))
             })
         };

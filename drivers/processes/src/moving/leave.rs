@@ -5,6 +5,7 @@ use super::connections::Departing;
 use super::freeze::{Freezing, Frozen, give_all_back, thaw_all};
 use super::handover::Order;
 use super::objects::Journey;
+use super::patterns::Pattern;
 use super::precopy::Precopy;
 use super::{Donor, Draft, Hidden, Objects};
 use crate::host::{self, Status};
@@ -47,6 +48,8 @@ pub(super) struct Leaving {
     pub(super) drafts: BTreeMap<Pid, Arc<Draft>>,
     /// The same of memory that they share.
     pub(super) precopy: Option<Precopy>,
+    /// Where a child has its draft from.
+    pub(super) pattern: Option<Arc<Pattern>>,
     /// Relays that go along.
     pub(super) relays: Vec<(Fixed, Turn)>,
     /// What their connections need until it is known where they live.
@@ -179,6 +182,16 @@ impl Leaving {
             let mapping = "a ring of io_setup(2), for a move that nobody has asked for".into();
             return Err(Refusal::Mapping { mapping });
         }
+        if self.is_alone
+            && let Some(child) = frozen.first_mut()
+            && let Some(likeness) = child.follow_siblings()
+        {
+            let host_pid = child.host_pid();
+            self.pattern = node.pattern_for((id, to), host_pid, likeness).await;
+            if let Some(pattern) = &self.pattern {
+                self.drafts.insert(self.pid, pattern.draft.clone());
+            }
+        }
         let read = |one: &Frozen| {
             let status = host::proc_text(one.host_pid(), "status").ok();
             let users = status.as_ref().map(|it| Status::parse(it, node.ids_base).credentials());
@@ -221,7 +234,9 @@ impl Leaving {
         let frozen_micros = micros(frozen.first().map_or(Duration::ZERO, |f| f.since().elapsed()));
         let if_welcome = self.wish.if_welcome;
         let given_up = node.only_held_by(&pids, to);
-        let package = Package { id, order: 0, frozen_micros, if_welcome, members, given_up };
+        let pattern = self.pattern.as_ref().map(|pattern| pattern.id);
+        let package =
+            Package { id, order: 0, frozen_micros, if_welcome, members, given_up, pattern };
         let bytes = frozen.iter().map(Frozen::eager_bytes).sum();
         node.with(|state, _| {
             state.moves.machine().allow_for(id, bytes);
@@ -242,9 +257,6 @@ impl Leaving {
             let pages = PagesHeader { id: self.id, member };
             let (to, is_safe, objects) = (self.to, self.wish.safe, objects.clone());
             let draft = self.drafts.get(&frozen.pid()).cloned();
-            if self.is_alone {
-                frozen.follow_siblings();
-            }
             let described = async move {
                 let image = frozen.image(pages, to, is_safe, &objects, draft).await;
                 (member, frozen, image)
@@ -360,6 +372,10 @@ impl Leaving {
 
     fn refuse(&mut self, refusal: Refusal) {
         self.node.report_refusal(self.pid, self.to, &refusal);
+        if let Some(pattern) = self.pattern.take() {
+            // It may be the reason.
+            self.node.patterns.end_series(pattern.id);
+        }
         if !std::mem::take(&mut self.drafts).is_empty() {
             // It may never have heard that the process was to come.
             let closed = MoveMessage::Closed { id: self.id };

@@ -38,7 +38,15 @@ pub(crate) fn source_of<'a>(
             scan.own_pages(range, &mut needed)?;
         }
     }
-    Ok(PageSource { process, needed, rest, working_set: None, objects: None, is_safe })
+    Ok(PageSource {
+        process,
+        needed,
+        rest,
+        laid: Vec::new(),
+        working_set: None,
+        objects: None,
+        is_safe,
+    })
 }
 
 /// Where arriving pages go.
@@ -60,7 +68,7 @@ impl<'a> Sink<'a> {
     /// # Errors
     /// [`Errno::PROTO`] for a place that the image does not name, or what the host says.
     pub(crate) fn put(&mut self, at: u64, content: Content<'_>) -> Result<(), Errno> {
-        // Nobody has written to these mappings yet: what is to be zero is.
+        // What is to be zero is, and what a draft has put there stays.
         let Content::Bytes(mut bytes) = content else { return Ok(()) };
         if at >= OBJECTS_START {
             return self.objects.write(at, bytes);

@@ -334,6 +334,7 @@ impl Node {
             wish,
             drafts,
             precopy,
+            pattern: None,
             relays: Vec::new(),
             departing: Arc::default(),
             is_alone,

@@ -284,8 +284,15 @@ impl Copying<'_> {
         let new = rest.iter().map(|run| run.end - run.start).sum();
         let needed = slice.intersection(&self.tracked.sent).collect();
         let (process, working_set) = (self.host_pid, None);
-        let source =
-            PageSource { process, needed, rest, working_set, objects: None, is_safe: true };
+        let source = PageSource {
+            process,
+            needed,
+            rest,
+            laid: Vec::new(),
+            working_set,
+            objects: None,
+            is_safe: true,
+        };
         self.tracked.sent.extend(slice.iter().cloned());
         let opening = StreamOpening::Slice(SliceHeader { id, pid, bytes_lacking });
         let mesh = node.mesh.as_ref().ok_or(Refusal::NodeNotLive)?;

@@ -260,6 +260,12 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Ready { is_laid: laid.is_ok() }));
                 });
             }
+            ProcessesCall::KeepPattern { id, draft } => {
+                reply.send(encode(&ProcessesAnswer::Is(node.keep_pattern(from, id, draft))));
+            }
+            ProcessesCall::ExtendPattern { id, pages } => {
+                reply.send(encode(&ProcessesAnswer::Is(node.patterns.add_pages(from, id, pages))));
+            }
             ProcessesCall::Numbers => {
                 let (here, leased) = node.look(|state| state.table.known_processes());
                 reply.send(encode(&ProcessesAnswer::Numbers { here, leased }));
@@ -411,6 +417,7 @@ impl Node {
                 });
                 self.heed_deadlines();
             }
+            ProcessesMessage::ForgetPattern(id) => self.patterns.forget(from, id),
             ProcessesMessage::TableBegun => {
                 self.with(|state, _| state.table.handle_table_begun(from));
             }

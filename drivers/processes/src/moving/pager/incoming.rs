@@ -39,7 +39,7 @@ pub(crate) struct Incoming {
 pub(crate) enum Content<'a> {
     Bytes(&'a [u8]),
     /// So many bytes that read as zeros; only where memory is private and anonymous, so that there
-    /// is nothing to do if nobody has written there yet.
+    /// is nothing to do if nobody has written there yet. What a draft has there stays.
     Zeros(u64),
 }
 

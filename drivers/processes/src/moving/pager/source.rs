@@ -53,6 +53,8 @@ pub(crate) struct PageSource {
     /// Ranges of private anonymous memory whose pages follow. May contain what is needed and what
     /// the process never touched.
     pub(crate) rest: Vec<Range<u64>>,
+    /// Pages that the target has by a draft; those that have changed are needed.
+    pub(crate) laid: Vec<Range<u64>>,
     /// Of a child that fork(2) has made: the part of the rest that goes before it runs, too. It learns from this one.
     pub(crate) working_set: Option<WorkingSet>,
     /// The shared memory among what it needs.
@@ -161,6 +163,7 @@ struct Server {
     memory: Memory,
     scan: PageScan,
     needed: Vec<Range<u64>>,
+    laid: Vec<Range<u64>>,
     /// What has not been sent, or found not to exist; places and sources are the same.
     left: Pending,
     working_set: Option<WorkingSet>,
@@ -191,7 +194,7 @@ impl Server {
         asked: Arc<Asked>,
         sent: Arc<Mutex<Sent>>,
     ) -> Result<Server> {
-        let PageSource { process, needed, rest, working_set, objects, is_safe } = source;
+        let PageSource { process, needed, rest, laid, working_set, objects, is_safe } = source;
         let mut left = Pending::default();
         rest.into_iter().for_each(|range| left.add(range));
         needed.iter().for_each(|range| left.forget(range.clone()));
@@ -203,6 +206,7 @@ impl Server {
             memory,
             scan,
             needed,
+            laid,
             left,
             working_set,
             is_safe,
@@ -234,6 +238,12 @@ impl Server {
 
     async fn run_to_finish(&mut self) -> core::result::Result<(), ServeError> {
         self.send_needed().await?;
+        for range in std::mem::take(&mut self.laid) {
+            for piece in self.left.pieces_of(range) {
+                self.left.forget(piece.places());
+                self.put_hole(piece.places()).await?;
+            }
+        }
         for window in self.working_set.as_ref().map(WorkingSet::windows).unwrap_or_default() {
             self.settle(window..window.saturating_add(WINDOW_BYTES)).await?;
         }
@@ -517,8 +527,15 @@ mod tests {
         let start = text.as_ptr() as u64;
         let needed = std::iter::once(start..start + text.len() as u64).collect();
         let (process, rest, working_set) = (std::process::id(), Vec::new(), None);
-        let source =
-            PageSource { process, needed, rest, working_set, objects: None, is_safe: true };
+        let source = PageSource {
+            process,
+            needed,
+            rest,
+            laid: Vec::new(),
+            working_set,
+            objects: None,
+            is_safe: true,
+        };
         let [near, mut far] = MeshStream::pair(NodeId(2), Topic::Processes);
         let (sender, receiver) = near.split();
         let serving = tokio::spawn(serve(source, sender, receiver, Arc::default()));

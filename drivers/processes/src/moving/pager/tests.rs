@@ -117,6 +117,7 @@ async fn start(mebibytes: u64, scenario: &str) -> Option<Move> {
         process: source.child.id(),
         needed: vec![HEAP + (5 << 16)..HEAP + (7 << 16), HEAP + (9 << 19)..HEAP + (9 << 19) + 4096],
         rest: vec![heap(mebibytes)],
+        laid: Vec::new(),
         working_set: None,
         objects: None,
         is_safe: false,
@@ -279,6 +280,7 @@ async fn everything_comes_first_if_it_has_to_be_safe() {
         process: source.child.id(),
         needed: vec![needed.clone()],
         rest: vec![heap(4)],
+        laid: Vec::new(),
         working_set: None,
         objects: None,
         is_safe: true,
@@ -317,6 +319,7 @@ async fn child_asks(source: &Guest, working_set: &WorkingSet, window: u64) -> Ve
         process: source.child.id(),
         needed: Vec::new(),
         rest: vec![heap(4)],
+        laid: Vec::new(),
         working_set: Some(working_set.clone()),
         objects: None,
         is_safe: false,
@@ -341,6 +344,26 @@ async fn child_asks(source: &Guest, working_set: &WorkingSet, window: u64) -> Ve
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_a_draft_s_pages_only_the_changed_travel() {
+    let Some(mut source) = Guest::start(&["source", "4", "3"]) else { return };
+    assert_eq!(source.line(), "ready");
+    let (offers, changed) = (Offers::default(), HEAP..HEAP + WINDOW_BYTES);
+    let offer = PageSource {
+        process: source.child.id(),
+        needed: vec![changed],
+        rest: vec![heap(4)],
+        laid: vec![heap(4)],
+        working_set: None,
+        objects: None,
+        is_safe: true,
+    };
+    let _serving = offers.offer(PAGES, NodeId(2), offer);
+    let [near, far] = MeshStream::pair(SOURCE, Topic::Processes);
+    offers.serve(NodeId(2), PAGES, far);
+    assert_eq!(Incoming::over(near).stage(|_, _| Ok(())).await, Ok(WINDOW_BYTES));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_child_gets_first_what_its_siblings_have_waited_for() {
     let Some(mut source) = Guest::start(&["source", "4", "3"]) else { return };
     assert_eq!(source.line(), "ready");
@@ -360,6 +383,7 @@ async fn what_is_not_offered_is_not_served() {
         process: std::process::id(),
         needed: Vec::new(),
         rest: Vec::new(),
+        laid: Vec::new(),
         working_set: None,
         objects: None,
         is_safe: false,

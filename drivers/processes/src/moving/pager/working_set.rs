@@ -28,8 +28,13 @@ impl WorkingSet {
         *count = count.saturating_add(1);
     }
 
+    /// Whether both are of one family.
+    pub(crate) fn is(&self, other: &WorkingSet) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     /// Addresses of the windows that the next child will want.
-    pub(super) fn windows(&self) -> Vec<u64> {
+    pub(crate) fn windows(&self) -> Vec<u64> {
         let askers = lock(&self.0);
         askers.iter().filter(|(_, count)| **count >= ASKERS_MIN).map(|(at, _)| *at).collect()
     }

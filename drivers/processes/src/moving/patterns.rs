@@ -1,0 +1,309 @@
+//! Drafts that serve many: children of one parent differ in few pages, so their target keeps the [draft](super::draft) of one of
+//! them, with the working set, and has a shell laid out by it before the next one is made.
+//!
+//! ```text
+//! source: Node::pattern_for --- KeepPattern, ExtendPattern ---> target: Node::keep_pattern
+//!         each child        --- Package ---------------------->         Node::laid_by, Node::lay_spare
+//!         Pattern::drop     --- ForgetPattern ---------------->         Patterns::forget
+//! ```
+//! Invariant: a pattern that is in use never changes. Each child is compared with all of it, so it gets nothing that is only a sibling's.
+
+use super::draft::{Draft, Laid, READY_WAIT, bytes_of, is_plain};
+use super::pager::WorkingSet;
+use super::script::host;
+use super::shell::READY_LIFETIME;
+use super::smaps::Area;
+use crate::node::{Node, lock};
+use dunix_ids::NodeId;
+use dunix_linux::Errno;
+use dunix_linux::guest_memory::GuestMemory;
+use dunix_linux::page_scan::PageScan;
+use dunix_wire::processes::pages::WINDOW_BYTES;
+use dunix_wire::processes::resident::{DraftImage, DraftPages, MAPPING_DROPPABLE, Mapping};
+use dunix_wire::processes::{MoveId, ProcessesAnswer, ProcessesCall, ProcessesMessage, Refusal};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::task::JoinHandle;
+
+/// So many children go without a pattern; they show the working set.
+const FORERUNNERS: usize = 2;
+/// How long children are counted, and how long a pattern is used: their parent's memory goes on changing, and its shell holds files.
+const LIFETIME: Duration = Duration::from_secs(2);
+/// A working set that has grown by so many windows is worth a new pattern.
+const GROWTH: usize = 4;
+/// Most series that a source follows, most patterns that a target keeps, and most bytes of one. Beyond them children go without.
+const SERIES_MAX: usize = 16;
+const KEPT_MAX: usize = 8;
+const BYTES_MAX: usize = 6 << 20;
+/// Runs of pages in one message; none is longer than a window.
+const RUNS_AT_ONCE: usize = 24;
+
+/// What children have in common that go by one pattern.
+pub(super) struct Likeness {
+    pub(super) family: WorkingSet,
+    pub(super) areas: Arc<[Area]>,
+    pub(super) is_marked: bool,
+}
+
+impl Likeness {
+    /// Whether one of the same family has the same mappings, however long its heap is.
+    fn fits(&self, other: &Likeness) -> bool {
+        let is_heap = |area: &Area| area.name == b"[heap]";
+        let mut pairs = self.areas.iter().zip(other.areas.iter());
+        (self.is_marked, self.areas.len()) == (other.is_marked, other.areas.len())
+            && pairs.all(|(one, other)| one.is_still(other) || is_heap(one) && is_heap(other))
+    }
+}
+
+/// A draft that another node keeps, until this is dropped.
+pub(super) struct Pattern {
+    node: Arc<Node>,
+    to: NodeId,
+    /// The move of the child of which it was taken.
+    pub(super) id: MoveId,
+    pub(super) draft: Arc<Draft>,
+    /// How many the working set had.
+    windows: usize,
+}
+
+impl Drop for Pattern {
+    fn drop(&mut self) {
+        self.node.tell(self.to, &ProcessesMessage::ForgetPattern(self.id));
+    }
+}
+
+/// Children that are alike, and go to one node.
+struct Series {
+    /// The move of the first, or of the one that its pattern is of.
+    id: MoveId,
+    to: NodeId,
+    likeness: Likeness,
+    children: usize,
+    pattern: Option<Arc<Pattern>>,
+}
+
+/// What a child is to its series.
+enum Role {
+    First,
+    /// The pattern is to be taken of it.
+    Model,
+    Follower(Option<Arc<Pattern>>),
+}
+
+/// A shell that is being laid out, or has been. Dropped, it ends when that is done.
+type Laying = JoinHandle<Result<Laid, Refusal>>;
+
+struct Kept {
+    draft: Arc<DraftImage>,
+    spare: Option<Laying>,
+}
+
+/// Those of a node, as a source and as a target.
+#[derive(Default)]
+pub(crate) struct Patterns {
+    series: Mutex<Vec<Series>>,
+    kept: Mutex<BTreeMap<(NodeId, MoveId), Kept>>,
+}
+
+impl Patterns {
+    /// Counts a child whose working set has so many `windows`. Unless it follows, the series has its `id` from now on.
+    fn enter(&self, (id, to): (MoveId, NodeId), likeness: Likeness, windows: usize) -> Role {
+        let mut all = lock(&self.series);
+        let is_its = |it: &Series| it.to == to && it.likeness.family.is(&likeness.family);
+        all.retain(|it| !is_its(it) || it.likeness.fits(&likeness));
+        let Some(at) = all.iter().position(is_its) else {
+            if all.len() >= SERIES_MAX {
+                return Role::Follower(None);
+            }
+            all.push(Series { id, to, likeness, children: 1, pattern: None });
+            return Role::First;
+        };
+        let series = &mut all[at];
+        series.children += 1;
+        let is_outgrown = series.pattern.take_if(|it| windows >= it.windows + GROWTH).is_some();
+        if is_outgrown || series.children == FORERUNNERS + 1 {
+            series.id = id;
+            return Role::Model;
+        }
+        Role::Follower(series.pattern.clone())
+    }
+
+    /// The next child begins a new one.
+    pub(super) fn end_series(&self, id: MoveId) {
+        lock(&self.series).retain(|series| series.id != id);
+    }
+
+    /// Adds to a pattern that is kept here; tells whether it has.
+    pub(crate) fn add_pages(&self, from: NodeId, id: MoveId, pages: Vec<DraftPages>) -> bool {
+        let mut all = lock(&self.kept);
+        let draft = all.get_mut(&(from, id)).and_then(|kept| Arc::get_mut(&mut kept.draft));
+        let Some(draft) = draft else { return false };
+        let sizes =
+            draft.pages.iter().chain(&pages).map(|run| size_of::<DraftPages>() + run.bytes.len());
+        let has_room = sizes.sum::<usize>() <= BYTES_MAX;
+        if has_room {
+            draft.pages.extend(pages);
+        }
+        has_room
+    }
+
+    /// It is kept here no more.
+    pub(crate) fn forget(&self, from: NodeId, id: MoveId) {
+        let forgotten = lock(&self.kept).remove(&(from, id));
+        drop(forgotten);
+    }
+}
+
+impl Node {
+    /// The pattern by which a frozen child goes, if its target has one or is to get one now.
+    pub(super) async fn pattern_for(
+        self: &Arc<Node>,
+        (id, to): (MoveId, NodeId),
+        host_pid: u32,
+        likeness: Likeness,
+    ) -> Option<Arc<Pattern>> {
+        let windows = likeness.family.windows();
+        let is_model = match self.patterns.enter((id, to), likeness, windows.len()) {
+            Role::Follower(pattern) => return pattern,
+            Role::First => false,
+            Role::Model => true,
+        };
+        let node = self.clone();
+        self.runtime.spawn(async move {
+            tokio::time::sleep(LIFETIME).await;
+            node.patterns.end_series(id);
+        });
+        if !is_model {
+            return None;
+        }
+        let sending = self.send_pattern((id, to), host_pid, windows);
+        let pattern = Arc::new(tokio::time::timeout(READY_WAIT, sending).await.ok()??);
+        if let Some(series) = lock(&self.patterns.series).iter_mut().find(|it| it.id == id) {
+            series.pattern = Some(pattern.clone());
+        }
+        Some(pattern)
+    }
+
+    async fn send_pattern(
+        self: &Arc<Node>,
+        (id, to): (MoveId, NodeId),
+        host_pid: u32,
+        windows: Vec<u64>,
+    ) -> Option<Pattern> {
+        let node = self.clone();
+        let described = self.runtime.spawn_blocking(move || {
+            let mut draft = Draft::of(&node, host_pid).ok()?;
+            let mut calls = vec![ProcessesCall::KeepPattern { id, draft: draft.image.clone() }];
+            let pages = pages_in(host_pid, &draft.image.mappings, &windows).ok()?;
+            for part in pages.chunks(RUNS_AT_ONCE) {
+                calls.push(ProcessesCall::ExtendPattern { id, pages: part.to_vec() });
+            }
+            draft.image.pages.extend(pages);
+            Some((Pattern { node, to, id, draft: Arc::new(draft), windows: windows.len() }, calls))
+        });
+        let (pattern, calls) = described.await.ok()??;
+        for call in calls {
+            if self.ask_peer(to, &call).await != Ok(ProcessesAnswer::Is(true)) {
+                return None;
+            }
+        }
+        Some(pattern)
+    }
+
+    /// Keeps a peer's pattern, for [`READY_LIFETIME`] at most; tells whether it does. It is checked whenever it is laid out.
+    pub(crate) fn keep_pattern(
+        self: &Arc<Node>,
+        from: NodeId,
+        id: MoveId,
+        draft: DraftImage,
+    ) -> bool {
+        let mut all = lock(&self.patterns.kept);
+        if all.len() >= KEPT_MAX || all.contains_key(&(from, id)) {
+            return false;
+        }
+        all.insert((from, id), Kept { draft: Arc::new(draft), spare: None });
+        self.give_up_later(move |node| node.patterns.forget(from, id));
+        true
+    }
+
+    /// A shell with the memory of a pattern: the spare one, or a new one.
+    pub(super) async fn laid_by(
+        self: &Arc<Node>,
+        from: NodeId,
+        id: MoveId,
+    ) -> Result<Laid, Refusal> {
+        let laying = lock(&self.patterns.kept).get_mut(&(from, id)).map(|kept| {
+            kept.spare.take().unwrap_or_else(|| self.begin_laying(from, id, kept.draft.clone()))
+        });
+        let laying = laying.ok_or_else(|| host(Errno::STALE, "finding its pattern"))?;
+        let mut laid = laying.await.map_err(|_| Refusal::ShuttingDown)??;
+        // They have not come for this one.
+        laid.bytes = 0;
+        Ok(laid)
+    }
+
+    /// Has a shell ready for the next child of a pattern.
+    pub(super) fn lay_spare(self: &Arc<Node>, from: NodeId, id: MoveId) {
+        if let Some(kept) = lock(&self.patterns.kept).get_mut(&(from, id))
+            && kept.spare.is_none()
+        {
+            kept.spare = Some(self.begin_laying(from, id, kept.draft.clone()));
+        }
+    }
+
+    fn begin_laying(self: &Arc<Node>, from: NodeId, id: MoveId, draft: Arc<DraftImage>) -> Laying {
+        let node = self.clone();
+        self.runtime.spawn(async move {
+            let laid = tokio::time::timeout(READY_LIFETIME, node.lay_out(from, id, draft)).await;
+            laid.unwrap_or(Err(Refusal::TooSlow))
+        })
+    }
+}
+
+/// The pages of plain memory that a process has in these windows.
+fn pages_in(
+    host_pid: u32,
+    mappings: &[Mapping],
+    windows: &[u64],
+) -> Result<Vec<DraftPages>, Errno> {
+    let (scan, memory) = (PageScan::of(host_pid)?, GuestMemory::of(host_pid));
+    let mut pages = Vec::new();
+    for mapping in mappings.iter().filter(|it| is_plain(it) && it.flags & MAPPING_DROPPABLE == 0) {
+        for &window in windows {
+            let part = window.max(mapping.start)..(window + WINDOW_BYTES).min(mapping.end);
+            let mut runs = Vec::new();
+            scan.own_pages(part, &mut runs)?;
+            for run in runs {
+                let mut bytes = vec![0; bytes_of(&run)];
+                if memory.read(run.start, &mut bytes).is_ok() {
+                    pages.push(DraftPages { address: run.start, bytes });
+                }
+            }
+        }
+    }
+    Ok(pages)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_third_of_a_kind_is_the_model() {
+        let (patterns, id) = (Patterns::default(), MoveId { source: NodeId(1), epoch: 1 });
+        let enter = |family: &WorkingSet, to: NodeId, end: u64| {
+            let areas = vec![Area { end, ..Area::default() }].into();
+            let likeness = Likeness { family: family.clone(), areas, is_marked: false };
+            patterns.enter((id, to), likeness, 0)
+        };
+        let (ours, to) = (WorkingSet::default(), NodeId(2));
+        assert!(matches!(enter(&ours, to, 1), Role::First));
+        assert!(matches!(enter(&ours, to, 1), Role::Follower(None)));
+        assert!(matches!(enter(&WorkingSet::default(), to, 1), Role::First));
+        assert!(matches!(enter(&ours, NodeId(3), 1), Role::First));
+        assert!(matches!(enter(&ours, to, 1), Role::Model));
+        assert!(matches!(enter(&ours, to, 1), Role::Follower(None)));
+        assert!(matches!(enter(&ours, to, 2), Role::First), "it has other mappings");
+    }
+}
