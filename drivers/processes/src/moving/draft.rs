@@ -184,7 +184,9 @@ pub(super) fn kept(before: &[Mapping], after: &[Mapping]) -> Pages {
         let there = before[first..].iter().take_while(|then| then.start < now.end);
         let is_like = |then: &&Mapping| {
             let is_same_kind = (then.protection, then.flags) == (now.protection, now.flags);
-            *then == now || is_same_kind && is_plain(then) && is_plain(now)
+            // That is never unmapped, so its pages stay whatever its flags are by now.
+            let is_shim = then.backing == Backing::Shim && now.backing == Backing::Shim;
+            *then == now || is_shim || is_same_kind && is_plain(then) && is_plain(now)
         };
         let parts =
             there.filter(is_like).map(|then| then.start.max(now.start)..then.end.min(now.end));
@@ -461,6 +463,12 @@ mod tests {
         let kept = kept(&before, &after);
         assert_eq!(parts(&before, &kept), [4..6, 6..9]);
         assert_eq!(not_kept(&after, &kept), [file(4, 7)]);
+    }
+
+    #[test]
+    fn the_shim_s_data_stay_when_they_are_locked() {
+        let data = |flags| [Mapping { backing: Backing::Shim, flags, ..mapping(1, 4, 3) }];
+        assert!(parts(&data(0), &kept(&data(0), &data(MAPPING_LOCKED))).is_empty());
     }
 
     #[test]
