@@ -58,8 +58,13 @@ pub(crate) struct Draft {
 
 impl Draft {
     /// Describes a running process. Blocks on the tree.
-    pub(super) fn of(node: &Node, host_pid: u32) -> Result<Draft, Errno> {
-        let Foreseen { known, kernel, looks } = mappings::foresee(node, host_pid)?;
+    fn of(node: &Node, host_pid: u32) -> Result<Draft, Errno> {
+        Draft::with(node, host_pid, mappings::foresee(node, host_pid)?)
+    }
+
+    /// The same with these of its mappings.
+    pub(super) fn with(node: &Node, host_pid: u32, foreseen: Foreseen) -> Result<Draft, Errno> {
+        let Foreseen { known, kernel, looks } = foreseen;
         let source = pages::source_of(host_pid, looks.iter(), false)?;
         let (memory, mut room) = (GuestMemory::of(host_pid), DRAFT_BYTES_MAX);
         let mut pages = Vec::new();

@@ -28,7 +28,7 @@ use dunix_guest_abi::moving::{PARK_BOUND, PARK_MARKED, PARK_SHARES_MEMORY};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
 use dunix_wire::processes::moving::IMAGE_BYTES_MAX;
-use dunix_wire::processes::{PagesHeader, Refusal};
+use dunix_wire::processes::{Credentials, PagesHeader, Refusal};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -259,11 +259,11 @@ impl Frozen {
 
     /// It leaves as a child that fork(2) has made, and will want the pages that its siblings have wanted. Tells which of them it is like, unless
     /// its memory has policies: those are set before any page comes.
-    pub(super) fn follow_siblings(&mut self) -> Option<Likeness> {
+    pub(super) fn follow_siblings(&mut self, users: Credentials) -> Option<Likeness> {
         let of = |state: &State| Some(state.locals.get(&self.pid)?.working_set.clone());
         self.working_set = self.node.look(of);
         let family = self.working_set.clone().filter(|_| !self.is_bound)?;
-        Some(Likeness { family, areas: self.areas.clone(), is_marked: self.is_marked })
+        Some(Likeness { family, areas: self.areas.clone(), is_marked: self.is_marked, users })
     }
 
     /// Describes it for a node, as [`Member::image`](dunix_wire::processes::Member) wants it, and

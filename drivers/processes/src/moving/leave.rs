@@ -182,9 +182,16 @@ impl Leaving {
             let mapping = "a ring of io_setup(2), for a move that nobody has asked for".into();
             return Err(Refusal::Mapping { mapping });
         }
+        let read = |one: &Frozen| {
+            let status = host::proc_text(one.host_pid(), "status").ok();
+            let users = status.as_ref().map(|it| Status::parse(it, node.ids_base).credentials());
+            (one.pid(), users, host::usage_by(one.host_pid(), &status.unwrap_or_default()))
+        };
+        let facts: Vec<_> = frozen.iter().map(read).collect();
         if self.is_alone
             && let Some(child) = frozen.first_mut()
-            && let Some(likeness) = child.follow_siblings()
+            && let Some(&(_, Some(users), _)) = facts.first()
+            && let Some(likeness) = child.follow_siblings(users)
         {
             let host_pid = child.host_pid();
             self.pattern = node.pattern_for((id, to), host_pid, likeness).await;
@@ -192,12 +199,6 @@ impl Leaving {
                 self.drafts.insert(self.pid, pattern.draft.clone());
             }
         }
-        let read = |one: &Frozen| {
-            let status = host::proc_text(one.host_pid(), "status").ok();
-            let users = status.as_ref().map(|it| Status::parse(it, node.ids_base).credentials());
-            (one.pid(), users, host::usage_by(one.host_pid(), &status.unwrap_or_default()))
-        };
-        let facts: Vec<_> = frozen.iter().map(read).collect();
         let records = node.with(|state, now| {
             state.moves.machine().hold(id);
             let held = facts.into_iter().map(|(pid, users, used)| {

@@ -17,7 +17,7 @@ use dunix_wire::processes::Refusal;
 use dunix_wire::processes::resident::*;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 
 /// What was found.
 pub(crate) struct Mapped {
@@ -125,7 +125,8 @@ pub(crate) fn describe(
     let is_plain = |area: &Area| !area.is_shared && !area.name.starts_with(b"/dev/");
     let tracked = draft.and_then(|draft| draft.tracked.as_ref());
     let draft = draft.filter(|draft| {
-        let is_told = |area| is_everybodys(area) || is_plain(area) || draft.known(area).is_some();
+        let is_known = |area: &Area| draft.known(area).is_some_and(|it| it.has_access_of(host_pid));
+        let is_told = |area: &Area| is_everybodys(area) || is_plain(area) || is_known(area);
         scan.method() == Method::Request && areas.iter().all(is_told)
     });
     let detailed;
@@ -204,6 +205,18 @@ pub(super) struct Known {
     pub(super) area: Area,
     /// How the target maps it, if the process changes nothing there that others see.
     pub(super) mapping: Option<Mapping>,
+}
+
+impl Known {
+    /// Whether mprotect(2) could let a process write to the file just as it could then; `maps` does not show that.
+    fn has_access_of(&self, host_pid: u32) -> bool {
+        let area = &self.area;
+        if !area.is_shared || area.is_writable() {
+            return true;
+        }
+        let link = format!("/proc/{host_pid}/map_files/{:x}-{:x}", area.start, area.end);
+        std::fs::symlink_metadata(link).is_ok_and(|it| (it.mode() & 0o200 != 0) == area.has(b"mw"))
+    }
 }
 
 /// Whether every process has it there, so that it never travels.

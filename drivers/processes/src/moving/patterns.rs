@@ -9,19 +9,25 @@
 //! Invariant: a pattern that is in use never changes. Each child is compared with all of it, so it gets nothing that is only a sibling's.
 
 use super::draft::{Draft, Laid, READY_WAIT, bytes_of, is_plain};
+use super::mappings::{Foreseen, Known, foresee};
 use super::pager::WorkingSet;
 use super::script::host;
 use super::shell::READY_LIFETIME;
-use super::smaps::Area;
+use super::smaps::{Area, EXECUTE};
 use crate::node::{Node, lock};
-use dunix_ids::NodeId;
+use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_linux::Errno;
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::page_scan::PageScan;
 use dunix_wire::processes::pages::WINDOW_BYTES;
-use dunix_wire::processes::resident::{DraftImage, DraftPages, MAPPING_DROPPABLE, Mapping};
-use dunix_wire::processes::{MoveId, ProcessesAnswer, ProcessesCall, ProcessesMessage, Refusal};
-use std::collections::BTreeMap;
+use dunix_wire::processes::resident::{
+    DraftImage, DraftPages, MAPPING_DROPPABLE, MAPPING_HUGE_PAGES, MAPPING_LOCKED,
+    MAPPING_WIPE_ON_FORK, Mapping,
+};
+use dunix_wire::processes::{
+    Credentials, MoveId, ProcessesAnswer, ProcessesCall, ProcessesMessage, Refusal,
+};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -44,6 +50,8 @@ pub(super) struct Likeness {
     pub(super) family: WorkingSet,
     pub(super) areas: Arc<[Area]>,
     pub(super) is_marked: bool,
+    /// A shell gets a child's users while it still has the pattern's bytes, and what travels tells of those.
+    pub(super) users: Credentials,
 }
 
 impl Likeness {
@@ -110,7 +118,11 @@ impl Patterns {
     /// Counts a child whose working set has so many `windows`. Unless it follows, the series has its `id` from now on.
     fn enter(&self, (id, to): (MoveId, NodeId), likeness: Likeness, windows: usize) -> Role {
         let mut all = lock(&self.series);
-        let is_its = |it: &Series| it.to == to && it.likeness.family.is(&likeness.family);
+        let is_its = |it: &Series| {
+            it.to == to
+                && it.likeness.family.is(&likeness.family)
+                && it.likeness.users == likeness.users
+        };
         all.retain(|it| !is_its(it) || it.likeness.fits(&likeness));
         let Some(at) = all.iter().position(is_its) else {
             if all.len() >= SERIES_MAX {
@@ -193,7 +205,8 @@ impl Node {
     ) -> Option<Pattern> {
         let node = self.clone();
         let described = self.runtime.spawn_blocking(move || {
-            let mut draft = Draft::of(&node, host_pid).ok()?;
+            let foreseen = for_siblings(foresee(&node, host_pid).ok()?);
+            let mut draft = Draft::with(&node, host_pid, foreseen).ok()?;
             let mut calls = vec![ProcessesCall::KeepPattern { id, draft: draft.image.clone() }];
             let pages = pages_in(host_pid, &draft.image.mappings, &windows).ok()?;
             for part in pages.chunks(RUNS_AT_ONCE) {
@@ -261,6 +274,25 @@ impl Node {
     }
 }
 
+/// Leaves of a child's mappings those that a shell may hold for nobody: usual memory, and programs and libraries of the tree. Other files
+/// are rewritten and leased, and volumes unmounted: each child maps them anew.
+fn for_siblings(mut foreseen: Foreseen) -> Foreseen {
+    let Foreseen { known, looks, .. } = &mut foreseen;
+    // The right to make that writable is not for a sibling to inherit.
+    known.retain(|Known { area, .. }| !area.is_shared || area.is_writable() || !area.has(b"mw"));
+    let executed = known.iter().filter(|it| it.area.protection & EXECUTE != 0);
+    let code: BTreeSet<u64> = executed.map(|it| it.area.inode).collect();
+    let is_lasting = |inode: u64| code.contains(&inode) && Ino(inode).volume() == VolumeId::TREE;
+    let may_stay = |mapping: &Mapping| {
+        mapping.flags & (MAPPING_LOCKED | MAPPING_WIPE_ON_FORK | MAPPING_HUGE_PAGES) == 0
+            && mapping.backing.file().is_none_or(|file| file.inode.is_some_and(is_lasting))
+    };
+    let left_out = known.iter_mut().filter_map(|it| it.mapping.take_if(|it| !may_stay(it)));
+    let left_out: BTreeSet<u64> = left_out.map(|mapping| mapping.start).collect();
+    looks.retain(|look| !left_out.contains(&look.range.start));
+    foreseen
+}
+
 /// The pages of plain memory that a process has in these windows.
 fn pages_in(
     host_pid: u32,
@@ -271,7 +303,8 @@ fn pages_in(
     let mut pages = Vec::new();
     for mapping in mappings.iter().filter(|it| is_plain(it) && it.flags & MAPPING_DROPPABLE == 0) {
         for &window in windows {
-            let part = window.max(mapping.start)..(window + WINDOW_BYTES).min(mapping.end);
+            let part =
+                window.max(mapping.start)..window.saturating_add(WINDOW_BYTES).min(mapping.end);
             let mut runs = Vec::new();
             scan.own_pages(part, &mut runs)?;
             for run in runs {
@@ -288,13 +321,33 @@ fn pages_in(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunix_wire::processes::resident::{Backing, MappedFile};
+
+    #[test]
+    fn of_files_only_code_of_the_tree_is_held() {
+        let of = |(inode, protection): (u64, u8)| {
+            let file = MappedFile { path: b"/f".to_vec(), inode: Some(inode) };
+            let backing = Backing::Private { file, offset: 0 };
+            let mapping = Mapping { start: 0, end: 1, protection, key: 0, flags: 0, backing };
+            Known { area: Area { inode, protection, ..Area::default() }, mapping: Some(mapping) }
+        };
+        let known = [(7, 5), (7, 3), (8, 3), (VolumeId(1).ino(7).0, 5)].map(of).into();
+        let left = for_siblings(Foreseen { known, ..Foreseen::default() });
+        let held: Vec<bool> = left.known.iter().map(|it| it.mapping.is_some()).collect();
+        assert_eq!(held, [true, true, false, false]);
+    }
 
     #[test]
     fn the_third_of_a_kind_is_the_model() {
         let (patterns, id) = (Patterns::default(), MoveId { source: NodeId(1), epoch: 1 });
         let enter = |family: &WorkingSet, to: NodeId, end: u64| {
             let areas = vec![Area { end, ..Area::default() }].into();
-            let likeness = Likeness { family: family.clone(), areas, is_marked: false };
+            let likeness = Likeness {
+                family: family.clone(),
+                areas,
+                is_marked: false,
+                users: Credentials::default(),
+            };
             patterns.enter((id, to), likeness, 0)
         };
         let (ours, to) = (WorkingSet::default(), NodeId(2));
