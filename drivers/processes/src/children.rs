@@ -183,6 +183,8 @@ impl Node {
             let Err(refusal) = moving.ended().await else { return Ok(()) };
             let may_pass = match (&refusal, &spread) {
                 (Refusal::SharedMemory { .. }, Ok(())) => true,
+                // Its pattern may have been the cause, which is given up then.
+                (Refusal::Host { .. }, _) => tried == 0,
                 (Refusal::SharedMemory { .. }, Err(cause)) | (cause, _) => cause.is_passing(),
             };
             tracing::debug!(%pid, %refusal, ?spread, "a child has not left");

@@ -246,11 +246,18 @@ impl Node {
         from: NodeId,
         id: MoveId,
     ) -> Result<Laid, Refusal> {
-        let laying = lock(&self.patterns.kept).get_mut(&(from, id)).map(|kept| {
-            kept.spare.take().unwrap_or_else(|| self.begin_laying(from, id, kept.draft.clone()))
-        });
-        let laying = laying.ok_or_else(|| host(Errno::STALE, "finding its pattern"))?;
-        let mut laid = laying.await.map_err(|_| Refusal::ShuttingDown)??;
+        let taken = lock(&self.patterns.kept)
+            .get_mut(&(from, id))
+            .map(|kept| (kept.spare.take(), kept.draft.clone()));
+        let (spare, draft) = taken.ok_or_else(|| host(Errno::STALE, "finding its pattern"))?;
+        let mut laid = if let Some(spare) = spare
+            && let Ok(Ok(laid)) = spare.await
+            && has_all(laid.shell.hall.host_pid, &draft.pages)
+        {
+            laid
+        } else {
+            self.begin_laying(from, id, draft).await.map_err(|_| Refusal::ShuttingDown)??
+        };
         // They have not come for this one.
         laid.bytes = 0;
         Ok(laid)
@@ -291,6 +298,16 @@ fn for_siblings(mut foreseen: Foreseen) -> Foreseen {
     let left_out: BTreeSet<u64> = left_out.map(|mapping| mapping.start).collect();
     looks.retain(|look| !left_out.contains(&look.range.start));
     foreseen
+}
+
+/// Whether a shell still has these pages: it may have been killed, and truncate(2) takes even private copies away.
+fn has_all(host_pid: u32, pages: &[DraftPages]) -> bool {
+    let Ok(scan) = PageScan::of(host_pid) else { return false };
+    pages.iter().all(|DraftPages { address, bytes }| {
+        let mut runs = Vec::new();
+        scan.own_pages(*address..address.saturating_add(bytes.len() as u64), &mut runs).is_ok()
+            && runs.iter().map(bytes_of).sum::<usize>() == bytes.len()
+    })
 }
 
 /// The pages of plain memory that a process has in these windows.
@@ -335,6 +352,15 @@ mod tests {
         let left = for_siblings(Foreseen { known, ..Foreseen::default() });
         let held: Vec<bool> = left.known.iter().map(|it| it.mapping.is_some()).collect();
         assert_eq!(held, [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_page_that_is_gone_is_missed() {
+        let memory = std::hint::black_box(vec![1_u8; 8192]);
+        let has =
+            |address| has_all(std::process::id(), &[DraftPages { address, bytes: vec![1; 4096] }]);
+        assert!(has((memory.as_ptr() as u64).next_multiple_of(4096)));
+        assert!(!has(4096));
     }
 
     #[test]
