@@ -181,7 +181,7 @@ impl Node {
         let bytes = arrivals.iter().map(Arrival::bytes).sum();
         let arriving = arrivals.into_iter().map(Arrival::release).collect();
         for pid in pids {
-            self.note(pid, format!("came from {from} while it ran"));
+            self.note(pid, format!("came from {from} while it ran, with {bytes} bytes"));
         }
         self.advance_move(Input::Adopted { id, bytes, is_whole: false });
         Some(arriving)

@@ -372,7 +372,7 @@ mod tests {
                 family: family.clone(),
                 areas,
                 is_marked: false,
-                users: Credentials::default(),
+                users: Credentials::of_user(0),
             };
             patterns.enter((id, to), likeness, 0)
         };

@@ -5,6 +5,8 @@ use super::volumes::Mounted;
 use dunix_conformance::{Lab, Scenario, Scratch, Verdict, amount};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
+    Scenario::new("children_have_the_memory_of_their_fork", |lab| brood(lab, "")),
+    Scenario::new("children_have_no_wiped_memory_of_siblings", |lab| brood(lab, "wiped")),
     Scenario::new("ends_that_the_parent_closes_get_relays", |lab| belated(lab, "closed")),
     Scenario::new("ends_that_the_parent_keeps_lose_nothing", |lab| belated(lab, "kept")),
     Scenario::new("an_end_waits_for_a_late_relay", |lab| belated(lab, "unread")),
@@ -458,6 +460,15 @@ fn script(program: &str, case: &str) -> Result<String, String> {
 /// pipe(7), unix(7): a child reads much of what its parent had, too, at the exec.
 fn belated(lab: &Lab, case: &str) -> Verdict {
     same_with(lab, &script(include_str!("belated.py"), case)?, &["--spread"])
+}
+
+/// fork(2): a child has its parent's memory of that instant, and nothing of the sibling by whose pattern it goes.
+fn brood(lab: &Lab, case: &str) -> Verdict {
+    let program = include_str!("../../../../guest/programs/brood.c");
+    let dunix = dunix_conformance::binary()?;
+    let script =
+        format!("cat > b.c <<'END'\n{program}END\ncc -O1 -o b b.c && DUNIX={dunix:?} ./b {case}");
+    same_with(lab, &script, &["--spread"])
 }
 
 /// Not on the host, whose fuse(4) may be closed to users.

@@ -85,12 +85,6 @@ END
         include_str!("../../../../guest/programs/kinds.c"),
         "\nEND\ncc -O1 -o k k.c && ./k"
     );
-    /// fork(2): a child has its parent's memory of that instant, and nothing of its siblings'.
-    children_have_the_memory_of_their_fork = concat!(
-        "cat > b.c <<'END'\n",
-        include_str!("../../../../guest/programs/brood.c"),
-        "\nEND\ncc -O1 -o b b.c && ./b"
-    );
     /// mount(2): what a session has mounted its programs see, wherever they would run otherwise.
     own_mounts_are_seen = "mkdir m; mount -t tmpfs -o size=1M mine m && for i in 1 2 3; do
         echo $i | tee m/$i; cat m/*; stat -f -c '%T %b' m; done; mount --bind m/1 m/2; cat m/2; umount m/2; cat m/2; umount m; ls m; echo $?";
