@@ -679,3 +679,20 @@ fn parties(lab: &Running) -> Vec<Party> {
     parties.push(Party { name: OWNER.into(), processes, given: Vec::new() });
     parties
 }
+
+#[test]
+fn a_daemon_lives_from_its_node_s_quota() {
+    let Some(mut lab) = start("quota", WAITS) else { return };
+    let groups = fs::read_to_string(format!("/proc/{}/cgroup", lab.with_argument("--daemon")));
+    // cgroups(7): a line is `NUMBER:CONTROLLERS:PATH`, without controllers in the unified hierarchy.
+    let is_limited = |line: &str| {
+        let group = format!("/sys/fs/cgroup/{}", line.splitn(3, ':').skip(1).collect::<String>());
+        Path::new(&group)
+            .ancestors()
+            .flat_map(|group| [group.join("cpu.max"), group.join("cpu.cfs_quota_us")])
+            .any(|file| fs::read_to_string(file).is_ok_and(|quota| quota.starts_with("8000")))
+    };
+    assert!(groups.unwrap().lines().any(is_limited));
+    writeln!(lab.input, "0").unwrap();
+    assert_eq!(lab.end(), 0);
+}

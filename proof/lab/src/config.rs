@@ -59,7 +59,7 @@ pub struct LabConfig {
     pub name: String,
     /// How many nodes, `1..=NODES_MAX`.
     pub nodes: u32,
-    /// Processors' worth of time that each node's guests get; all there are if `None`.
+    /// Processors' worth of time that each node gets, its daemon and keeper counted; all there are if `None`.
     pub cpus_per_node: Option<f64>,
     /// Bytes of memory that each node's guests get; all there is if `None`.
     pub memory_per_node: Option<u64>,

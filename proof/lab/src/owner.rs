@@ -480,8 +480,8 @@ struct Installation {
     opened: Opened,
 }
 
-/// Makes a node's groups: one for its own processes, and one, limited, for its guests, of which it returns the file that tells
-/// of its memory, its freezer, and the doors.
+/// Makes a node's groups: one for its own processes, and one for its guests, of which it returns the file that tells
+/// of its memory, its freezer, and the doors. The limit of CPU time is for both together, that of memory for the guests.
 fn make_groups(
     config: &LabConfig,
     lab: &Group,
@@ -491,7 +491,7 @@ fn make_groups(
         let own = lab.child(&format!("n{node}"))?;
         let (keeper, guests) = (own.child("keeper")?, own.child("guests")?);
         if let Some(cpus) = config.cpus_per_node {
-            guests.limit_cpus(cpus)?;
+            own.limit_cpus(cpus)?;
         }
         if let Some(bytes) = config.memory_per_node {
             guests.limit_memory(bytes)?;

@@ -32,7 +32,7 @@ pub struct LabArgs {
     /// Place every exec, and forked workers, on the next node in turn
     #[arg(long)]
     pub spread: bool,
-    /// CPUs that each node may use, such as 0.5
+    /// CPUs that each node may use, its daemon counted, such as 0.5
     #[arg(long, value_name = "F")]
     pub cpus_per_node: Option<f64>,
     /// Memory that each node's programs may use, such as 512M
