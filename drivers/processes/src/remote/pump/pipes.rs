@@ -180,8 +180,8 @@ mod tests {
                 assert_eq!(rustix::io::ioctl_fionread(&ends[0]), Ok(held));
                 let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
                 let asleep = async {
-                    // One watches all pipes.
-                    while tasks() > 1 {
+                    // Each round has made a set of pipes, whose watcher stays.
+                    while tasks() > closed + 1 {
                         tokio::task::yield_now().await;
                     }
                 };
