@@ -439,11 +439,12 @@ impl Parts {
 
     /// Kills every process of the lab, reaps it, and removes all that the manifest names. See [`Shared::end`].
     fn end(mut self) -> Vec<(u32, Option<i32>)> {
-        for keeper in &self.keepers {
-            // It may have ended already.
-            let _ = pidfd_send_signal(&keeper.pidfd, Signal::KILL);
-        }
-        self.state.manifest.kill();
+        self.state.manifest.kill_after(|| {
+            for keeper in &self.keepers {
+                // It may have ended already.
+                let _ = pidfd_send_signal(&keeper.pidfd, Signal::KILL);
+            }
+        });
         let outsides = self.outsides.iter_mut().map(|outside| &mut outside.process);
         for child in self.installers.iter_mut().chain(self.link.process_mut()).chain(outsides) {
             let _ = child.kill();

@@ -88,9 +88,15 @@ impl Manifest {
     /// Kills what runs in the lab's groups, and ends the connections of trees to their servers: a daemon that was killed while it
     /// asked for a file of its own tree would wait for itself.
     pub(crate) fn kill(&self) {
+        self.kill_after(|| {});
+    }
+
+    /// The same; `first` may kill keepers. Not earlier: a keeper may be the last by whom its node's mounts are found.
+    pub(crate) fn kill_after(&self, first: impl FnOnce()) {
         let below = |group: &PathBuf| cgroup::processes_below(group).unwrap_or_default();
         let processes = self.groups.iter().flat_map(below);
         let namespaces: Vec<_> = processes.filter_map(namespace_of).collect();
+        first();
         for group in &self.groups {
             // One that is gone already is what was wanted.
             let _ = cgroup::kill_below(group);
