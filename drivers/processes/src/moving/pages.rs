@@ -38,15 +38,7 @@ pub(crate) fn source_of<'a>(
             scan.own_pages(range, &mut needed)?;
         }
     }
-    Ok(PageSource {
-        process,
-        needed,
-        rest,
-        laid: Vec::new(),
-        working_set: None,
-        objects: None,
-        is_safe,
-    })
+    Ok(PageSource { is_safe, ..PageSource::safe(process, needed, rest) })
 }
 
 /// Where arriving pages go.

@@ -283,16 +283,7 @@ impl Copying<'_> {
         let rest = outside(slice.iter(), &self.tracked.sent);
         let new = rest.iter().map(|run| run.end - run.start).sum();
         let needed = slice.intersection(&self.tracked.sent).collect();
-        let (process, working_set) = (self.host_pid, None);
-        let source = PageSource {
-            process,
-            needed,
-            rest,
-            laid: Vec::new(),
-            working_set,
-            objects: None,
-            is_safe: true,
-        };
+        let source = PageSource::safe(self.host_pid, needed, rest);
         self.tracked.sent.extend(slice.iter().cloned());
         let opening = StreamOpening::Slice(SliceHeader { id, pid, bytes_lacking });
         let mesh = node.mesh.as_ref().ok_or(Refusal::NodeNotLive)?;

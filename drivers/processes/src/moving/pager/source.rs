@@ -63,6 +63,14 @@ pub(crate) struct PageSource {
     pub(crate) is_safe: bool,
 }
 
+impl PageSource {
+    /// Private memory that goes whole before the process runs.
+    pub(crate) fn safe(process: u32, needed: Vec<Range<u64>>, rest: Vec<Range<u64>>) -> PageSource {
+        let laid = Vec::new();
+        PageSource { process, needed, rest, laid, working_set: None, objects: None, is_safe: true }
+    }
+}
+
 /// Bytes that one move has sent.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Sent {
@@ -526,16 +534,7 @@ mod tests {
         let text = &text[skipped..][..(text.len() - skipped) / PAGE * PAGE];
         let start = text.as_ptr() as u64;
         let needed = std::iter::once(start..start + text.len() as u64).collect();
-        let (process, rest, working_set) = (std::process::id(), Vec::new(), None);
-        let source = PageSource {
-            process,
-            needed,
-            rest,
-            laid: Vec::new(),
-            working_set,
-            objects: None,
-            is_safe: true,
-        };
+        let source = PageSource::safe(std::process::id(), needed, Vec::new());
         let [near, mut far] = MeshStream::pair(NodeId(2), Topic::Processes);
         let (sender, receiver) = near.split();
         let serving = tokio::spawn(serve(source, sender, receiver, Arc::default()));
