@@ -114,7 +114,11 @@ impl Hall {
 
 /// All halls of a node.
 #[derive(Default)]
-pub(crate) struct Halls(Mutex<BTreeMap<u32, Arc<Hall>>>);
+pub(crate) struct Halls {
+    all: Mutex<BTreeMap<u32, Arc<Hall>>>,
+    /// One has been [closed](Halls::close).
+    pub(crate) closed: Notify,
+}
 
 impl Halls {
     /// Opens a hall; `None` if the host process has one.
@@ -124,7 +128,7 @@ impl Halls {
         pinned: PinnedSlot,
         is_its_own: bool,
     ) -> Option<Arc<Hall>> {
-        let mut halls = lock(&self.0);
+        let mut halls = lock(&self.all);
         if halls.contains_key(&host_pid) {
             return None;
         }
@@ -137,9 +141,10 @@ impl Halls {
 
     /// The process goes on as every other.
     pub(crate) fn close(&self, hall: &Arc<Hall>) {
-        let mut halls = lock(&self.0);
+        let mut halls = lock(&self.all);
         if halls.get(&hall.host_pid).is_some_and(|known| Arc::ptr_eq(known, hall)) {
             halls.remove(&hall.host_pid);
+            self.closed.notify_waiters();
         }
     }
 
@@ -154,14 +159,14 @@ impl Halls {
     }
 
     fn of(&self, host_pid: u32) -> Option<Arc<Hall>> {
-        lock(&self.0).get(&host_pid).cloned()
+        lock(&self.all).get(&host_pid).cloned()
     }
 
     /// The hall of a host thread that the table does not know.
     fn of_stranger(&self, host_tid: u32) -> Option<Arc<Hall>> {
         let is_strange = |hall: &Arc<Hall>| lock(&hall.inside).is_its_own;
         self.of(host_tid).filter(is_strange).or_else(|| {
-            let halls: Vec<Arc<Hall>> = lock(&self.0).values().cloned().collect();
+            let halls: Vec<Arc<Hall>> = lock(&self.all).values().cloned().collect();
             let mut strange = halls.into_iter().filter(is_strange);
             strange.find(|hall| crate::host::has_thread(hall.host_pid, host_tid))
         })
@@ -169,14 +174,14 @@ impl Halls {
 
     /// The host processes that the table does not know.
     pub(crate) fn strangers(&self) -> BTreeSet<u32> {
-        let halls = lock(&self.0);
+        let halls = lock(&self.all);
         let own = halls.iter().filter(|(_, hall)| lock(&hall.inside).is_its_own);
         own.map(|(host_pid, _)| *host_pid).collect()
     }
 
     /// How many there are.
     pub(crate) fn count(&self) -> usize {
-        lock(&self.0).len()
+        lock(&self.all).len()
     }
 }
 
@@ -224,7 +229,7 @@ impl Node {
 
     /// The host process has ended; tells whether it was none of the table's.
     pub(crate) fn hall_ended(&self, host_pid: u32) -> bool {
-        let Some(hall) = lock(&self.halls.0).remove(&host_pid) else { return false };
+        let Some(hall) = lock(&self.halls.all).remove(&host_pid) else { return false };
         let is_its_own = {
             let mut inside = lock(&hall.inside);
             inside.has_ended = true;

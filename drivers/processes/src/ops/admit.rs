@@ -14,26 +14,46 @@ use dunix_ids::Pid;
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, Result};
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::sync::Notify;
 
 /// How long an image waits; then it ends.
 const ADMITTED_WITHIN: Duration = Duration::from_secs(30);
-const LOOK_AGAIN: Duration = Duration::from_millis(2);
 /// An exec builds its stack at the end of all addresses, of 6 MiB at most, and then moves it. No write from below here reaches that.
 const FIRST_STACK: u64 = (1 << 47) - (16 << 20);
 
 /// While a clone is held, its process starts no program that gives privileges.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Errand(Arc<Copies>);
 
-/// The copies of the shim that a process has tickets for.
+/// The copies of the shim that a process has tickets for, and what they wait for.
 #[derive(Debug, Default)]
 struct Copies {
     /// Set for good before the first is made, and only by the doorbell's thread: it does not change under a handler.
     are_expected: AtomicBool,
     made: Mutex<Vec<Weak<OwnedFd>>>,
+    /// How many errands are held beside the process's own, while that is.
+    errands: AtomicIsize,
+    /// One of them is over, or the process.
+    ended: Notify,
+}
+
+impl Clone for Errand {
+    fn clone(&self) -> Errand {
+        self.0.errands.fetch_add(1, Ordering::SeqCst);
+        Errand(self.0.clone())
+    }
+}
+
+impl Drop for Errand {
+    fn drop(&mut self) {
+        self.0.errands.fetch_sub(1, Ordering::SeqCst);
+        if self.expects_copy() {
+            self.0.ended.notify_waiters();
+        }
+    }
 }
 
 impl Errand {
@@ -67,9 +87,8 @@ impl Errand {
         }
     }
 
-    /// How many are held, beside the process's own.
-    fn count(&self) -> usize {
-        Arc::strong_count(&self.0) - 1
+    fn count(&self) -> isize {
+        self.0.errands.load(Ordering::SeqCst)
     }
 }
 
@@ -114,12 +133,23 @@ impl Node {
     }
 
     async fn admit_later(self: Arc<Node>, call: DoorbellCall) {
-        let since = Instant::now();
+        let result = tokio::time::timeout(ADMITTED_WITHIN, self.await_admission(&call)).await;
+        call.conclude(result.unwrap_or(Err(Errno::BUSY)).map(|()| 0));
+    }
+
+    async fn await_admission(&self, call: &DoorbellCall) -> Result<()> {
+        let pid = call.caller()?.pid;
+        let copies = self.look(|state| state.locals.get(&pid).map(|it| it.errands.0.clone()));
+        let copies = copies.ok_or(Errno::SRCH)?;
         loop {
-            tokio::time::sleep(LOOK_AGAIN).await;
-            match self.try_admit(&call) {
-                Err(Errno::BUSY) if since.elapsed() < ADMITTED_WITHIN => {}
-                result => return call.conclude(result.map(|()| 0)),
+            let (ended, closed) = (copies.ended.notified(), self.halls.closed.notified());
+            let result = self.try_admit(call);
+            if result != Err(Errno::BUSY) {
+                return result;
+            }
+            tokio::select! {
+                () = ended => {}
+                () = closed => {}
             }
         }
     }
@@ -160,6 +190,16 @@ mod tests {
         let first = u64::from_str_radix(maps.split_once('-').unwrap().0, 16).unwrap();
         errand.end_if_hit(child.id(), first - u64::from(!is_mapped), || has_gone);
         child.wait().unwrap().success()
+    }
+
+    #[test]
+    fn the_end_of_an_errand_is_told() {
+        let own = Errand::default();
+        own.expect_copy();
+        let (errand, mut ended) = (own.clone(), Box::pin(own.0.ended.notified()));
+        assert_eq!((own.count(), ended.as_mut().enable()), (1, false));
+        drop(errand);
+        assert_eq!((own.count(), ended.as_mut().enable()), (0, true));
     }
 
     #[test]
