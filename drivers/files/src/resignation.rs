@@ -20,14 +20,13 @@ use std::{
 };
 use tokio::{
     task::JoinSet,
-    time::{sleep, timeout},
+    time::{timeout, timeout_at},
 };
 
 /// How long calls may take to end, and files to be synced; then the authority serves on.
 const FINISHED_WITHIN: Duration = Duration::from_secs(20);
 /// How long a moment is waited for at which all open files have names: who reads one that is replaced is soon done.
 const NAMED_WITHIN: Duration = Duration::from_millis(500);
-const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 impl Files {
     /// Ends the authority, if this is one. The mounts here and at `peers` wait for a successor.
@@ -64,9 +63,7 @@ impl Files {
         self.end_delegations().await;
         loop {
             self.await_names(authority).await?;
-            while !authority.door.try_shut() {
-                sleep(LOOK_EVERY).await;
-            }
+            authority.door.close().await.map_err(io::Error::other)?;
             if authority.nameless_opens().is_empty() {
                 break;
             }
@@ -80,20 +77,23 @@ impl Files {
     async fn await_names(&self, authority: &Served) -> io::Result<()> {
         let mut due: Option<Instant> = None;
         loop {
+            let released = authority.released.notified();
             let opens = authority.nameless_opens();
             let Some(&(node, _)) = opens.first() else { return Ok(()) };
-            if due.is_some_and(|due| Instant::now() > due) {
+            if due.is_some_and(|due| Instant::now() >= due) {
                 let why = "has a file open that no other node would find by its name";
                 return Err(io::Error::other(format!("a program on {node} {why}")));
             }
-            if due.is_none() {
+            if let Some(due) = due {
+                // It looks once more either way.
+                let _ = timeout_at(tokio::time::Instant::from_std(due), released).await;
+            } else {
                 // Nodes keep opens for later readers.
                 let recalls: Vec<_> =
                     opens.into_iter().map(|(node, ino)| (node, Recall::Attr(ino))).collect();
                 self.recall(recalls).await;
                 due = Some(Instant::now() + NAMED_WITHIN);
             }
-            sleep(LOOK_EVERY).await;
         }
     }
 

@@ -16,6 +16,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
+use tokio::sync::oneshot;
 
 /// Those whiles. What is written back needs none.
 const READS_AFTER: Duration = Duration::from_millis(20);
@@ -36,7 +37,8 @@ struct State {
 enum Position {
     #[default]
     Open,
-    Closing,
+    /// With who is told when it is shut.
+    Closing(oneshot::Sender<()>),
     Shut,
 }
 
@@ -67,8 +69,8 @@ impl Door {
         };
         match state.position {
             Position::Open => {}
-            Position::Closing if is_overdue() => {}
-            Position::Closing | Position::Shut => return None,
+            Position::Closing(_) if is_overdue() => {}
+            Position::Closing(_) | Position::Shut => return None,
         }
         state.calls += 1;
         Some(Admitted(self.clone()))
@@ -79,12 +81,12 @@ impl Door {
         Awaited(self.clone(), (node, since))
     }
 
-    /// Returns whether it is shut; else it is closing.
-    pub(crate) fn try_shut(&self) -> bool {
-        let mut state = self.state();
-        let is_idle = state.calls == 0;
-        state.position = if is_idle { Position::Shut } else { Position::Closing };
-        is_idle
+    /// Begins to close it. Returns what ends when it is shut.
+    pub(crate) fn close(&self) -> oneshot::Receiver<()> {
+        let (mut state, (shut, is_shut)) = (self.state(), oneshot::channel());
+        state.position = Position::Closing(shut);
+        state.shut_if_idle();
+        is_shut
     }
 
     pub(crate) fn open(&self) {
@@ -93,6 +95,18 @@ impl Door {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn shut_if_idle(&mut self) {
+        if self.calls == 0
+            && !matches!(self.position, Position::Open)
+            && let Position::Closing(shut) = std::mem::replace(&mut self.position, Position::Shut)
+        {
+            // Who has given up opens it.
+            let _ = shut.send(());
+        }
     }
 }
 
@@ -108,7 +122,9 @@ fn delay_of(request: &FileRequest) -> Duration {
 
 impl Drop for Admitted {
     fn drop(&mut self) {
-        self.0.state().calls -= 1;
+        let mut state = self.0.state();
+        state.calls -= 1;
+        state.shut_if_idle();
     }
 }
 
@@ -133,7 +149,8 @@ mod tests {
             door.try_admit_call(from, &pack(&FileCall::Ask(request), &[]))
         };
         let first = write(writer, false);
-        assert!(!door.try_shut() && write(mapper, true).is_none());
+        let mut shut = door.close();
+        assert!(shut.try_recv().is_err() && write(mapper, true).is_none());
         // It stays new, however slow this test is.
         let recall = door.awaiting(mapper, Instant::now() + Duration::from_secs(3600));
         assert!(write(mapper, true).is_some() && write(mapper, false).is_none());
@@ -141,7 +158,7 @@ mod tests {
         let _recall = door.awaiting(mapper, Instant::now() - OTHERS_AFTER);
         assert!(write(mapper, false).is_some() && write(writer, false).is_none());
         drop(first);
-        assert!(door.try_shut() && write(mapper, true).is_none());
+        assert!(shut.try_recv().is_ok() && write(mapper, true).is_none());
         door.open();
         assert!(write(writer, false).is_some());
     }

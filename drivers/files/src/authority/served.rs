@@ -22,6 +22,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
     time::{Duration, Instant},
 };
+use tokio::sync::Notify;
 
 /// With fewer bytes free, or room for fewer files, each write is asked for.
 const BYTES_FREE_MIN: u64 = 256 << 20;
@@ -36,6 +37,8 @@ pub(crate) struct Served {
     pub(crate) store: Arc<dyn Serve>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) door: Door,
+    /// An open has ended.
+    pub(crate) released: Notify,
     /// Mounts tell a successor what they have. Their calls wait until that is over, and recalls may wait for those.
     pub(crate) is_recovering: AtomicBool,
     claims: Mutex<Claims>,
@@ -55,6 +58,7 @@ impl Served {
             store,
             quotas,
             door: Door::default(),
+            released: Notify::new(),
             is_recovering: AtomicBool::new(false),
             claims: Mutex::default(),
             leases: Mutex::default(),
@@ -330,7 +334,9 @@ impl Served {
 
     /// [`Serve::release`].
     pub(crate) fn release(&self, node: NodeId, handle: u64) -> Option<Ino> {
-        let ino = self.store.release(node, handle)?;
+        let ino = self.store.release(node, handle);
+        self.released.notify_waiters();
+        let ino = ino?;
         self.claims().released(OwnFile { ino, handle });
         Some(ino)
     }
