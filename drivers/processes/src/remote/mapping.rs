@@ -178,11 +178,17 @@ impl Node {
         let deadline = Instant::now() + GOES_WITHIN;
         let ours = outcome.subscribe();
         let has_job = |it: &Local| it.mapping.iter().any(|job| job.outcome.same_channel(&ours));
+        let mut has_waited = false;
         let frozen = loop {
             match self.freeze(pid).await {
-                _ if !self.look(|state| state.locals.get(&pid).is_some_and(has_job)) => return,
+                _ if !self.look(|state| state.locals.get(&pid).is_some_and(has_job)) => {
+                    return self.note(pid, "maps nothing for a program that has gone".into());
+                }
                 Ok(frozen) => break Ok(frozen),
                 Err(refusal) if refusal.is_passing() && Instant::now() < deadline => {
+                    if !std::mem::replace(&mut has_waited, true) {
+                        self.note(pid, format!("waits to map memory of other nodes: {refusal}"));
+                    }
                     tokio::time::sleep(GOES_AGAIN_AFTER).await;
                 }
                 Err(refusal) => break Err(refusal),

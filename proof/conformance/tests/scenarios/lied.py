@@ -63,15 +63,21 @@ def tickets():
     pages[0] = 1
     ring(OP_EXEC_FAILED), print('alive')
 
+def until_explained(pid, words):
+    while IS_FABRIC and words not in subprocess.check_output([os.environ['DUNIX'], 'explain', str(pid)]): pass
+
 def mappings():
     """An mmap(2) of another node's memory waits while its process has a ticket. The next program, which may be root's, does not get it."""
-    LOOKS = "sleep .3; grep -q ^10000000000- /proc/$$/maps || echo alive"
-    SHARED_FIXED, long = 0x11, ctypes.c_long
+    LOOKS = "read now; grep -q ^10000000000- /proc/$$/maps || echo alive"
+    SHARED_FIXED, long, (hears, tells) = 0x11, ctypes.c_long, os.pipe()
     os.ftruncate(memory := os.memfd_create('m'), 4096)
-    if os.fork(): return os.wait()
+    if user := os.fork():
+        for words in b'waits to map', b'maps nothing': until_explained(user, words), os.write(tells, b'\n')
+        return os.wait()
+    os.dup2(hears, 0), os.close(tells)
     move(os.getpid()), become(), ring(OP_EXEC, struct.pack('iIQ4000x', os.open('/bin/sh', os.O_RDONLY), 1, cell(b'x')))
-    (mapper := threading.Thread(target=LIBC.mmap, args=(long(1 << 40), 4096, 3, SHARED_FIXED, memory, long(0)))).start()
-    mapper.join(.2), os.execv('/bin/sh', ['sh', '-pc', LOOKS])
+    threading.Thread(target=LIBC.mmap, args=(long(1 << 40), 4096, 3, SHARED_FIXED, memory, long(0))).start()
+    os.read(0, 1), os.execv('/bin/sh', ['sh', '-pc', LOOKS])
 
 signal.alarm(60), os.chmod('.', 0o777)
 globals()[sys.argv[1]]()

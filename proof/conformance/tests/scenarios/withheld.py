@@ -1,5 +1,5 @@
 """Calls on descriptors of another node point to pages of a user's server. `python3 p.py CASE`"""
-import mmap, shutil, socket, struct, sys, threading
+import mmap, shutil, socket, struct, sys, threading, time
 from nodes import IS_FABRIC, SHIM, away, become, outcome, ring
 
 CALLERS, NEW_USERS_AND_MOUNTS = 4, 0x1002_0000
@@ -44,19 +44,38 @@ def reads():
     all_withheld(lambda pages: got.append((os.readv(pipe[0], pages), bytes(pages[0]))))
     assert got == [(1, b'x')] * CALLERS
 
+def address(data): return ctypes.addressof(ctypes.c_char.from_buffer(data))
+
+def before(page, data):
+    """Puts a file that ends with `data` before a withheld page. Returns it, the memory from `data` on, and what waits until an access to that has begun."""
+    MOVE_THERE, PRESENT, long = 3, 0x80, ctypes.c_long
+    os.write(file := os.memfd_create('before', 0), data.rjust(PAGE) + bytes(PAGE))
+    room, pages = mmap.mmap(file, 2 * PAGE), os.open('/proc/self/pagemap', os.O_RDONLY)
+    ctypes.CDLL(None).mremap(long(address(page)), PAGE, PAGE, MOVE_THERE, long(address(room) + PAGE))
+    def is_touched(): return os.pread(pages, 8, address(room) // PAGE * 8)[7] & PRESENT
+    def until_touched():
+        while not is_touched(): time.sleep(.001)
+    assert not is_touched()
+    return file, memoryview(room)[PAGE - len(data):], until_touched
+
 def replaced():
     """The rest of a read whose page comes after an execve(2) does not reach the new program."""
     MAPS = """import ctypes, os, time
 ctypes.CDLL(None).mmap(ctypes.c_long(1 << 40), 4096, 3, 0x100022, -1, ctypes.c_long(0))
 own = (ctypes.c_char * 1).from_address(1 << 40)
 """
-    exec(MAPS, made := {}), os.write(pipe[1], b'..xx')
+    exec(MAPS, made := {}), os.write(pipe[1], b'..xxx')
     server, page, gives = on_its_way()
-    looks = f"os.write({gives}, b'!'), time.sleep(.1), os.kill({server}, 9), os._exit(own.raw[0])"
-    os.set_inheritable(gives, True)
-    threading.Timer(.1, os.execv, (sys.executable, ['python3', '-c', MAPS + looks])).start()
+    file, memory, until_touched = before(page, b'-')
+    # The first part shows when the daemon goes on. Nothing shows that it leaves the second out, but it answers later calls.
+    looks = f"""os.write({gives}, b'!')
+while os.pread({file}, 1, {PAGE - 1}) != b'x': time.sleep(.001)
+for _ in range(20): os.write({other[1]}, b'.'), os.read({other[0]}, 1)
+os.kill({server}, 9), os._exit(own.raw[0])"""
+    for fd in gives, *other: os.set_inheritable(fd, True)
+    threading.Thread(target=lambda: until_touched() or os.execv(sys.executable, ['python3', '-c', MAPS + looks])).start()
     # The first calls of a process take longer, and go another way.
-    os.read(pipe[0], 1), os.read(pipe[0], 1), os.readv(pipe[0], [page, made['own']])
+    os.read(pipe[0], 1), os.read(pipe[0], 1), os.readv(pipe[0], [memory[:2], made['own']]), os._exit(1)
 
 def unloaded():
     """No page is there before its call."""
@@ -75,21 +94,20 @@ def unloaded():
 
 def promoted():
     """A user's signal is not sent with the rights of a shim that another thread executes while the daemon reads the call."""
-    OP_EXEC, OP_KILL, SI_QUEUE, MOVE_THERE, LIBC, long = 7, 10, -1, 3, ctypes.CDLL(None), ctypes.c_long
-    def address(data): return ctypes.addressof(ctypes.c_char.from_buffer(data))
+    OP_EXEC, OP_KILL, SI_QUEUE, long = 7, 10, -1, ctypes.c_long
     DOORBELL, EXECVEAT, EMPTY_PATH, unseen = 0x4d55, 322, 0x1000, ctypes.CFUNCTYPE(long, *[long] * 6)(SHIM + 4064)
     server, page, gives = on_its_way()
-    room, root, name = mmap.mmap(-1, 2 * PAGE, mmap.MAP_PRIVATE), os.getpid(), bytearray(b'x\0')
-    room[PAGE - 12:PAGE] = struct.pack('3i', *[SI_QUEUE] * 3)
+    root, name = os.getpid(), bytearray(b'x\0')
     shutil.copy('/bin/true', 'true'), os.chmod('true', 0o4755), signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
     program, (executed, executes) = os.open('true', os.O_RDONLY), os.pipe()
     if (user := os.fork()) == 0:
-        become(), LIBC.mremap(long(address(page)), PAGE, PAGE, MOVE_THERE, long(address(room) + PAGE))
+        become()
+        _, info, until_touched = before(page, struct.pack('3i', *[SI_QUEUE] * 3))
         shim = ring(OP_EXEC, struct.pack('iIQ4000x', program, 1, address(name)))
         # Makes the call that its last argument names, where the filter lets it pass.
         with open('/proc/self/mem', 'r+b', 0) as memory: memory.seek(SHIM + 4064), memory.write(bytes.fromhex('4989ca 4c89c8 0f05 c3'))
-        threading.Timer(.1, unseen, (shim, address(name) + 1, 0, 0, EMPTY_PATH, EXECVEAT)).start()
-        unseen(OP_KILL, root, signal.SIGUSR1, address(room) + PAGE - 12, 0, DOORBELL), os._exit(1)
+        threading.Thread(target=lambda: until_touched() or unseen(shim, address(name) + 1, 0, 0, EMPTY_PATH, EXECVEAT)).start()
+        unseen(OP_KILL, root, signal.SIGUSR1, address(info), 0, DOORBELL), os._exit(1)
     os.close(executes), os.read(executed, 1), os.write(gives, b'!')
     status = os.waitpid(user, 0)[1]
     os.kill(server, signal.SIGKILL), print(signal.sigpending() or status), sys.exit()
