@@ -87,6 +87,8 @@ impl Files {
             if let Some(due) = due {
                 // It looks once more either way.
                 let _ = timeout_at(tokio::time::Instant::from_std(due), released).await;
+                // On a busy volume that wait is none.
+                tokio::task::yield_now().await;
             } else {
                 // Nodes keep opens for later readers.
                 let recalls: Vec<_> =
