@@ -319,8 +319,12 @@ async fn ask(mount: &Arc<Mount>, thread: u32, referred: &Referred, payload: &Byt
     }
     if after_changes {
         let (teller, request, payload) = (Arc::clone(mount), request.clone(), payload.clone());
-        let told = async move { teller.tell_before(&request, &payload).await };
-        if let Some(heard) = unless_killed(&mount.files, thread, told).await? {
+        let told = async move {
+            let heard = teller.tell_before(&request, &payload).await;
+            Unheard { mount: teller, heard }
+        };
+        let mut told = unless_killed(&mount.files, thread, told).await?;
+        if let Some(heard) = told.heard.take() {
             return heard;
         }
     }
@@ -346,6 +350,20 @@ async fn ask(mount: &Arc<Mount>, thread: u32, referred: &Referred, payload: &Byt
         return mount.ask_there(request, payload).await;
     }
     Ok(heard)
+}
+
+/// An answer that may come when its asker has been killed. Unless it is taken, what it has opened is closed.
+struct Unheard {
+    mount: Arc<Mount>,
+    heard: Option<Heard>,
+}
+
+impl Drop for Unheard {
+    fn drop(&mut self) {
+        if let Some(Ok((answer, _))) = &self.heard {
+            self.mount.close_unheard(answer);
+        }
+    }
 }
 
 fn note_opened(mount: &Mount, reply: &FileReply, (ino, mode): (Option<Ino>, OpenMode)) {
@@ -431,5 +449,26 @@ impl Drop for Changing {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::loopback::Loopback;
+    use dunix_ids::{NodeId, VolumeId};
+
+    #[tokio::test]
+    async fn what_is_opened_for_nobody_is_not_reclaimed() {
+        let (me, runtime) = (NodeId(2), tokio::runtime::Handle::current());
+        let link = Loopback::default().link(me);
+        let files = Files::of_volume(VolumeId(1), link, runtime, me, NodeId(1), None);
+        let mount = Arc::new(Mount::new(files));
+        let open = FileRequest::Open { ino: Ino(9), open: OpenMode::READ };
+        let mut answer = FileAnswer::of(Ok(FileReply::Opened { handle: 1, cached: false }));
+        mount.keep_for_successor([&open], std::time::Instant::now(), &mut answer);
+        assert_eq!(mount.held().opens.list().len(), 1);
+        drop(Unheard { mount: Arc::clone(&mount), heard: Some(Ok((answer, Bytes::new()))) });
+        assert!(mount.held().opens.list().is_empty());
     }
 }

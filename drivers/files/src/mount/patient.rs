@@ -73,15 +73,20 @@ impl Mount {
 
     /// The authority has done what the kernel takes to have failed.
     fn too_late(self: Arc<Self>, answer: &FileAnswer, changed: Option<Changed>) {
+        self.close_unheard(answer);
+        if changed.is_some() {
+            self.held().changes.count(changed);
+            self.files.0.runtime.clone().spawn_blocking(move || self.forget_all());
+        }
+    }
+
+    /// Closes what an answer has opened that the kernel never gets.
+    pub(super) fn close_unheard(&self, answer: &FileAnswer) {
         if let Ok(FileReply::Opened { handle, .. } | FileReply::Created { handle, .. }) =
             answer.result
         {
             self.held().opens.forgo(handle);
             self.give_back(handle);
-        }
-        if changed.is_some() {
-            self.held().changes.count(changed);
-            self.files.0.runtime.clone().spawn_blocking(move || self.forget_all());
         }
     }
 
