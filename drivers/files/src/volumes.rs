@@ -315,9 +315,11 @@ impl Volumes {
                     .await
             }
         };
-        match unpack::<FileAnswer>(&answer.map_err(io::Error::other)?)
-            .map(|(answer, _)| answer.result)
-        {
+        let answer = answer.map_err(io::Error::other)?;
+        if answer[..] == *NOT_NOW {
+            return Err(io::Error::other("the volume is moving to another node; try again"));
+        }
+        match unpack::<FileAnswer>(&answer).map(|(answer, _)| answer.result) {
             Ok(Ok(FileReply::Quotas(quotas))) => Ok(quotas),
             Ok(Err(errno)) => Err(crate::host::io_error(errno)),
             _ => Err(io::ErrorKind::InvalidData.into()),
