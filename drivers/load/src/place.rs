@@ -98,8 +98,18 @@ impl Load {
     /// Decides at once where a program is to run, from what is known of others. Nothing is reserved at the other
     /// node, only remembered here; some peers are asked for next time.
     pub fn place_now(&self, wish: Wish, program: &Program<'_>) -> Placed {
+        let mut state = self.shared.lock();
+        if wish == Wish::Best && !state.is_draining && state.habits.succeeds(program.path) {
+            return Placed { node: self.shared.mesh.node(), why: Reason::Brief };
+        }
+        drop(state);
         let placed = self.decide_now(wish, program, false);
         self.placed(placed.node, placed.why)
+    }
+
+    /// Learns that a program has ended here after so much CPU time.
+    pub fn program_ran(&self, program: &[u8], used: Duration) {
+        self.shared.lock().habits.note_run(program, used);
     }
 
     /// As [`Load::place_now`], but that it is counted nowhere; `is_running`: it is a part of this node's load.

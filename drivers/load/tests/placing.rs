@@ -126,6 +126,8 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     drop(answers);
 
     until("node 2 idle", || load.peers_load()[0].runnable_centi == 0).await;
+    (0..2).for_each(|_| load.program_ran(program.path, Duration::from_millis(1)));
+    assert_eq!(load.place_now(Wish::Best, &program).why, Reason::Brief);
     assert_eq!(load.place_now(Wish::Best, &program).node, NodeId(2));
     let nodes: Vec<u32> = (0..4).map(|_| load.place_now(Wish::Spread, &program).node.0).collect();
     assert_eq!(nodes, [2, 3, 1, 2]);

@@ -14,7 +14,7 @@ use crate::moving::ChildMove;
 use crate::node::{Local, Node, lock};
 use dunix_ids::{NodeId, Pid};
 use dunix_placement::ChildDid;
-use dunix_wire::processes::Refusal;
+use dunix_wire::processes::{Refusal, Rusage};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
@@ -89,6 +89,18 @@ impl Node {
     pub(crate) fn child_ended(&self, local: &Local) {
         if local.is_young {
             self.policy.child_did(&local.exe_path, ChildDid::Ended);
+        }
+    }
+
+    /// The policy hears how long any other process has run, before its parent can start the next.
+    pub(crate) fn program_ended(&self, host_pid: u32, used: &Rusage) {
+        let program = self.look(|state| {
+            let local = state.locals.get(&state.table.from_host(host_pid)?)?;
+            (!local.is_young).then(|| local.exe_path.clone())
+        });
+        if let Some(program) = program {
+            let [user, system] = used.times();
+            self.policy.program_ran(&program, user.saturating_add(system));
         }
     }
 

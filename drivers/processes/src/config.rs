@@ -100,6 +100,8 @@ pub trait Policy: Send + Sync + 'static {
     }
     /// Hears what children of a program come to.
     fn child_did(&self, _program: &[u8], _what: ChildDid) {}
+    /// Hears that a program has ended here after so much CPU time.
+    fn program_ran(&self, _program: &[u8], _used: std::time::Duration) {}
     /// How busy this node is; `None`: what runs here stays however busy it is.
     fn load(&self) -> Option<NodeLoad> {
         None

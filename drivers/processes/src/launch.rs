@@ -229,6 +229,7 @@ impl Node {
         if self.hall_ended(host_pid) {
             return;
         }
+        self.program_ended(host_pid, &rusage);
         let (mut is_moving, mut ended) = (None, None);
         let draining = self.with(|state, now| {
             let starting = state.launches.values_mut().find(|l| l.host_pid == Some(host_pid));

@@ -1,10 +1,11 @@
-//! Which programs fork workers, and which fork only to execute.
+//! Which programs fork workers, which fork only to execute, and which are over before they could be sent anywhere.
 //!
 //! A shell's child executes or ends within a millisecond or two: to move it first would cost more
 //! than it ever does. A server's or a pool's child works for long, and is best moved before it has
 //! written to any page. What the last children of a program did tells one from the other.
 
 use alloc::{boxed::Box, collections::BTreeMap};
+use core::time::Duration;
 
 /// Most programs that are remembered; one more starts all of them anew.
 const PROGRAMS_MAX: usize = 1024;
@@ -19,6 +20,8 @@ const MOST: i8 = 8;
 const LOOKED_AT: u8 = 8;
 /// After a refusal so many children are not tried, at most; one after the first, then twice as many.
 const SKIPPED_MAX: u8 = 64;
+/// A run with less CPU time is brief: a start at another node costs both nodes about as much.
+const BRIEF: Duration = Duration::from_millis(10);
 
 /// What a child made by fork(2) came to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,6 +52,10 @@ struct Habit {
     at_first: Refusals,
     /// Of those that work.
     at_work: Refusals,
+    /// Its last run here was brief.
+    was_brief: bool,
+    /// So was the one before, and none has taken the last one's place.
+    is_vacant: bool,
 }
 
 #[derive(Debug, Default)]
@@ -105,6 +112,18 @@ impl Habits {
         self.of(program).at_work.pass()
     }
 
+    /// Notes that a program has ended here after so much CPU time.
+    pub fn note_run(&mut self, program: &[u8], used: Duration) {
+        let (habit, is_brief) = (self.of(program), used < BRIEF);
+        (habit.is_vacant, habit.was_brief) = (habit.was_brief && is_brief, is_brief);
+    }
+
+    /// Whether a program that starts takes the place of a brief run of its own, so that no load need be measured.
+    /// Only one does: of many that start together, and may be long, the others are placed as usual.
+    pub fn succeeds(&mut self, program: &[u8]) -> bool {
+        self.programs.get_mut(program).is_some_and(|habit| core::mem::take(&mut habit.is_vacant))
+    }
+
     fn of(&mut self, program: &[u8]) -> &mut Habit {
         if !self.programs.contains_key(program) && self.programs.len() >= PROGRAMS_MAX {
             self.programs.clear();
@@ -130,6 +149,17 @@ mod tests {
         }
         assert!(habits.may_start_away(POOL));
         assert!(!habits.may_start_away(SHELL));
+    }
+
+    #[test]
+    fn one_start_succeeds_brief_runs() {
+        let mut habits = Habits::default();
+        let mut successors = |used| {
+            habits.note_run(SHELL, used);
+            [POOL, SHELL, SHELL].into_iter().filter(|program| habits.succeeds(program)).count()
+        };
+        let runs = [BRIEF / 2, BRIEF / 2, BRIEF / 2, BRIEF, BRIEF / 2];
+        assert_eq!(runs.map(&mut successors), [0, 1, 1, 0, 0]);
     }
 
     #[test]

@@ -11,6 +11,7 @@ pub enum Reason {
     Bound,
     Spread,
     Alone,
+    Brief,
     Room { load: NodeLoad },
     LessBusy { here: NodeLoad, there: NodeLoad },
     MoreMemory { here: NodeLoad, there: NodeLoad },
@@ -32,6 +33,7 @@ impl fmt::Display for Reason {
             }
             Reason::Spread => f.write_str("it was this node's turn (spread)"),
             Reason::Alone => f.write_str("no other node is up"),
+            Reason::Brief => f.write_str("started here, its last runs were too short to send it"),
             Reason::Room { load } => write!(f, "started here, a CPU was free: {load}"),
             Reason::LessBusy { here, there } => {
                 write!(f, "the starting node was busier: {here} there, {there} here")

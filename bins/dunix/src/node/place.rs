@@ -7,6 +7,7 @@ use dunix_processes::{
     Boxed, ChildDid, ChildQuestion, Decision, Departure, NodeLoad, PlaceQuestion, PlaceWish,
     Placement, Policy, Priority, Relief, Ties,
 };
+use std::time::Duration;
 
 /// Places by load, or in turn if the fabric or the process tree asks for it.
 pub(super) struct ByLoad {
@@ -127,6 +128,10 @@ impl Policy for ByLoad {
 
     fn child_did(&self, program: &[u8], what: ChildDid) {
         self.load.child_did(program, what);
+    }
+
+    fn program_ran(&self, program: &[u8], used: Duration) {
+        self.load.program_ran(program, used);
     }
 
     fn load(&self) -> Option<NodeLoad> {
