@@ -9,7 +9,7 @@ use super::fdinfo::{self, Descriptor};
 use super::file_systems::PROC;
 use super::homes::{Object, Purpose};
 use super::moving::is_opened;
-use super::offer::{Offer, name_in_tree, name_of, shared_inode};
+use super::offer::{Offer, name_of, shared_inode};
 use super::renamed::learn_names;
 use super::timer;
 use super::watch::{is_write_shut, ready_now};
@@ -405,9 +405,14 @@ impl Capture {
         if !is_open_here {
             return Ok(nameless);
         }
-        let (shown, stat) = (path_of(fd.as_fd())?, fstat(fd)?);
+        let stat = fstat(fd)?;
         let inode = stat.st_ino;
-        let kind = match name_in_tree(&self.offer.node, self.host_pid, &shown, &stat) {
+        let name = match self.name_of(fd, &stat) {
+            // Another node may have removed it, which is no reason to stay.
+            Err(Unmovable::Renamed) => None,
+            name => name?,
+        };
+        let kind = match name.filter(|_| self.offer.node.arena.meant(inode).is_found(&stat)) {
             Some(path) => {
                 let listed = listed(fd, what)?;
                 DescriptorKind::SharedFile { path, inode, flags, home, object, listed }

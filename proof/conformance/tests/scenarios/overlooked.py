@@ -551,6 +551,17 @@ def bereaved():
     print(found, not IS_FABRIC or len(visited) > 1)
 
 
+def locked_folder():
+    """openat(2): names are found in a locked directory that another node has given another parent between two moves."""
+    os.makedirs("folder/a"), os.mkdir("above")
+    folder, (told, tell), (heard, say) = os.open("folder", os.O_RDONLY), os.pipe(), os.pipe()
+    fcntl.flock(folder, fcntl.LOCK_EX)
+    if os.fork() == 0:
+        os.close(tell), move(os.getpid()), os.write(say, b"."), os.read(told, 1), move(os.getpid())
+        print(os.access("a", os.F_OK, dir_fd=folder), flush=True), os._exit(0)
+    os.close(say), os.read(heard, 1), os.rename("folder", "above/folder"), os.write(tell, b"."), os.wait()
+
+
 def overruled():
     """svipc(7): root looks at and removes what others keep to themselves."""
     REMOVE, LOOK, libc, (told, tell) = 0, 2, ctypes.CDLL(None), os.pipe()
