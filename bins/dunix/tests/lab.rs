@@ -2,7 +2,7 @@
 //! processes, after which nothing is left; and what its nodes share while guests run, which is nothing.
 
 use dunix_lab::isolation::{OWNER, Party, shared};
-use dunix_lab::traces::{Traces, descendants};
+use dunix_lab::traces::{Traces, descendants, namespace};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
 use std::fs;
@@ -85,6 +85,10 @@ impl Running {
         *self.traces.processes.iter().find(has).unwrap()
     }
 
+    fn keeper_of(&self, process: u32) -> u32 {
+        self.keepers().into_iter().find(|keeper| descendants(*keeper).contains(&process)).unwrap()
+    }
+
     fn keepers(&self) -> Vec<u32> {
         // A keeper's nursery is a fork of it, under a name of its own.
         let name = |pid: u32| fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
@@ -149,9 +153,9 @@ fn ends_with_a_daemon() {
     assert!(matches!(status, None | Some(125)), "{status:?}");
 }
 
-#[test]
-fn ends_with_a_daemon_that_waits_for_its_own_mount_of_a_volume() {
-    let Some(lab) = start("asking", &format!("mkdir /asked; {WAITS}")) else { return };
+/// Has `kill` do its work on a daemon that waits for its own mount of a volume, in the guests' namespace, and expects the lab's status.
+fn ends_while_asking(test: &str, expected: i32, kill: impl FnOnce(&Running, u32)) {
+    let Some(lab) = start(test, &format!("mkdir /asked; {WAITS}")) else { return };
     for volume in ["outer", "inner"] {
         lab.ask(&["volume", "create", volume, "--node", "n3", "--size", "1M"]);
     }
@@ -171,10 +175,49 @@ fn ends_with_a_daemon_that_waits_for_its_own_mount_of_a_volume() {
         .spawn()
         .unwrap();
     let asks = wait_until(GONE_WITHIN, || threads(daemons[0]).any(|it| it.contains("(mounts) S")));
-    send(daemons[0], Signal::KILL);
+    kill(&lab, daemons[0]);
     let status = lab.end();
     mount.wait().unwrap();
-    assert_eq!((stands, asks, status), (true, true, 125));
+    assert_eq!((stands, asks, status), (true, true, expected));
+}
+
+#[test]
+fn ends_with_a_daemon_that_waits_for_its_own_mount_of_a_volume() {
+    ends_while_asking("asking", 125, |_, daemon| send(daemon, Signal::KILL));
+}
+
+#[test]
+fn ends_with_the_keeper_of_a_daemon_that_waits_for_itself() {
+    ends_while_asking("asking-k", 125, |lab, daemon| send(lab.keeper_of(daemon), Signal::KILL));
+}
+
+/// Kills a daemon's keeper while the owner stands still, and waits until nobody is in the node's own mount namespace.
+fn kill_keeper_unseen(lab: &Running, daemon: u32) {
+    let keeper = lab.keeper_of(daemon);
+    send(lab.owner.id(), Signal::STOP);
+    send(keeper, Signal::KILL);
+    // The first, and the one that waits.
+    let threads = || fs::read_dir(format!("/proc/{daemon}/task")).map_or(0, Iterator::count);
+    wait_until(GONE_WITHIN, || namespace(keeper, "mnt").is_none() && threads() <= 2);
+}
+
+#[test]
+fn the_janitor_ends_a_daemon_that_waits_for_itself() {
+    ends_while_asking("asking-o", 137, |lab, daemon| {
+        kill_keeper_unseen(lab, daemon);
+        send(lab.owner.id(), Signal::KILL);
+    });
+}
+
+#[test]
+fn a_sweep_ends_a_daemon_that_waits_for_itself() {
+    ends_while_asking("asking-j", 137, |lab, daemon| {
+        kill_keeper_unseen(lab, daemon);
+        send(lab.with_argument("__lab-janitor"), Signal::KILL);
+        send(lab.owner.id(), Signal::KILL);
+        // They have the lock until they have ended.
+        wait_until(GONE_WITHIN, || dunix_lab::sweep().is_ok() && lab.traces.paths().is_empty());
+    });
 }
 
 /// A full disk costs a daemon its log and nothing else: this one gets as far as to find that nobody has given it a socket.

@@ -153,11 +153,17 @@ impl Keeper {
         if lease || self.is_frozen() {
             self.follow_lease()?;
         }
-        // Nothing tells of one that has died but for a thread that waits for its tree, which it served itself.
-        if !(socket || children || self.owes_sweep) && self.daemon.is_some_and(is_dead) {
-            let_go();
+        if !(socket || children || self.owes_sweep) {
+            self.free_dying_daemon();
         }
         Ok((socket, children, lifeline))
+    }
+
+    /// Nothing tells of one that has died but for a thread that waits for its tree, which it served itself.
+    fn free_dying_daemon(&self) {
+        if self.daemon.is_some_and(child::is_dying) {
+            let_go();
+        }
     }
 
     fn is_frozen(&self) -> bool {
@@ -168,12 +174,13 @@ impl Keeper {
         self.freezer.as_mut().map_or(Ok(()), Freezer::follow)
     }
 
-    /// Tells the daemon. One that does not read may be about to lose its lease.
+    /// Tells the daemon. One that does not read may be about to lose its lease, or be dead.
     fn say(&mut self, report: &Report) -> Result<(), ProtocolError> {
         loop {
             match protocol::say(self.socket.as_fd(), report) {
                 Err(ProtocolError::Host(error)) if error.kind() == ErrorKind::WouldBlock => {
                     self.follow_lease().map_err(std::io::Error::from)?;
+                    self.free_dying_daemon();
                 }
                 said => return said,
             }
@@ -354,12 +361,6 @@ pub(crate) fn sort_descriptors(fds: Vec<OwnedFd>) -> Result<(SpawnSpec, GuestFds
 fn group_exists(group: u32) -> bool {
     Pid::from_raw(group.cast_signed())
         .is_some_and(|group| rustix::process::test_kill_process_group(group).is_ok())
-}
-
-/// Whether a child has died, though threads of it may be there.
-fn is_dead(pid: u32) -> bool {
-    let stat = dunix_linux::read_text(format!("/proc/{pid}/stat")).unwrap_or_default();
-    stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('Z'))
 }
 
 fn children_of_this_thread() -> Vec<Pid> {

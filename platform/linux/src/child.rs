@@ -134,6 +134,18 @@ pub fn next_change(of: Option<u32>) -> Result<Option<Report>> {
     }))
 }
 
+/// Whether a child has been killed, or its first thread has begun to end. No wait and no pidfd tells of that while any of its threads waits in
+/// the kernel, nor of a process 1 while anybody is left in its namespace.
+#[must_use]
+pub fn is_dying(pid: u32) -> bool {
+    /// Fields of proc_pid_stat(5), each with a bit: `PF_EXITING` of the flags, `SIGKILL` of the pending signals.
+    const SIGNS: [(usize, u64); 2] = [(9, 4), (31, 1 << (libc::SIGKILL - 1))];
+    let stat = crate::read_text(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let Some((_, from_third)) = stat.rsplit_once(") ") else { return false };
+    let field = |number: usize| from_third.split(' ').nth(number - 3)?.parse::<u64>().ok();
+    SIGNS.into_iter().any(|(number, bit)| field(number).is_some_and(|bits| bits & bit != 0))
+}
+
 /// Makes `number` a descriptor of the same description, without `O_CLOEXEC` (dup2(2)).
 ///
 /// Whatever `number` named is closed: for a child between fork and exec, which owns its table.

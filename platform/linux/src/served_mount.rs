@@ -14,8 +14,9 @@ use rustix::mount::{
     open_tree, unmount,
 };
 use rustix::process::Pid;
+use std::collections::BTreeMap;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A mount that is attached nowhere yet.
@@ -165,14 +166,40 @@ pub fn let_go() {
     }
 }
 
-/// The mount namespace of a process that is there; its first thread may have ended.
+/// Keeps the caller's mount namespace open for good. So a thread that keeps the server's end of a connection also keeps the mount by which that
+/// is ended, whichever namespace it has joined, and shows it to [`namespaces_of`].
+///
+/// # Errors
+/// What open(2) reports.
+pub fn hold_namespace() -> io::Result<()> {
+    open_namespace(Path::new("/proc/self/ns/mnt")).map(std::mem::forget)
+}
+
+/// The mount namespaces that any threads of killed processes are in or have open, each once.
 #[must_use]
-pub fn namespace_of(pid: Pid) -> Option<OwnedFd> {
-    let threads = std::fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero())).ok()?;
-    let flags = OFlags::RDONLY | OFlags::CLOEXEC;
-    threads
-        .flatten()
-        .find_map(|thread| fs::open(thread.path().join("ns/mnt"), flags, Mode::empty()).ok())
+pub fn namespaces_of(processes: impl Iterator<Item = Pid>) -> Vec<OwnedFd> {
+    let threads =
+        processes.flat_map(|pid| paths_in(format!("/proc/{}/task", pid.as_raw_pid()).into()));
+    let links =
+        threads.flat_map(|thread| paths_in(thread.join("fd")).chain([thread.join("ns/mnt")]));
+    let mut found = BTreeMap::new();
+    for link in links {
+        if let Ok(name) = fs::readlink(&link, Vec::new())
+            && name.as_bytes().starts_with(b"mnt:[")
+            && let Ok(mounts) = open_namespace(&link)
+        {
+            found.insert(name, mounts);
+        }
+    }
+    found.into_values().collect()
+}
+
+fn paths_in(directory: PathBuf) -> impl Iterator<Item = PathBuf> {
+    std::fs::read_dir(directory).into_iter().flatten().map_while(Result::ok).map(|it| it.path())
+}
+
+fn open_namespace(link: &Path) -> io::Result<OwnedFd> {
+    fs::open(link, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
 }
 
 /// Does what [`let_go`] does in a node's mount namespace, for who is elsewhere.

@@ -162,7 +162,7 @@ fn open_shares(plan: &Plan) -> (BTreeMap<String, OwnedFd>, Vec<String>) {
     (shared, lacks)
 }
 
-fn open_namespace(process: Pid, kind: &str) -> io::Result<OwnedFd> {
+pub(crate) fn open_namespace(process: Pid, kind: &str) -> io::Result<OwnedFd> {
     let path = format!("/proc/{}/ns/{kind}", process.as_raw_nonzero());
     Ok(open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?)
 }

@@ -90,22 +90,23 @@ fn open_files(party: &Party) -> BTreeSet<(u64, u64)> {
     let each = party.processes.iter().flat_map(|process| {
         descriptors(*process).into_iter().filter_map(move |fd| identity(*process, fd))
     });
-    each.filter(|file| Some(*file) != anonymous && !is_lifeline(party, *file)).collect()
+    each.filter(|file| Some(*file) != anonymous && !is_for_ending(party, *file)).collect()
 }
 
-/// The owner's ends of pipes are not looked at by inode: their other ends are the nodes'.
-fn is_lifeline(party: &Party, file: (u64, u64)) -> bool {
-    party.name == OWNER && party.processes.iter().any(|process| is_pipe(*process, file))
+/// The owner's ends of pipes are not looked at by inode: their other ends are the nodes'. Nor are the mount namespaces that it holds to end them.
+fn is_for_ending(party: &Party, file: (u64, u64)) -> bool {
+    party.name == OWNER && party.processes.iter().any(|process| is_pipe_or_mounts(*process, file))
 }
 
 /// The name of the owner's party.
 pub const OWNER: &str = "owner";
 
-fn is_pipe(process: u32, file: (u64, u64)) -> bool {
+fn is_pipe_or_mounts(process: u32, file: (u64, u64)) -> bool {
     descriptors(process).into_iter().any(|fd| {
         identity(process, fd) == Some(file)
-            && fs::read_link(format!("/proc/{process}/fd/{fd}"))
-                .is_ok_and(|link| link.to_string_lossy().starts_with("pipe:"))
+            && fs::read_link(format!("/proc/{process}/fd/{fd}")).is_ok_and(|link| {
+                matches!(link.to_string_lossy().split_once(':'), Some(("pipe" | "mnt", _)))
+            })
     })
 }
 

@@ -1,15 +1,15 @@
 //! The janitor: a process that outlives a killed owner for as long as cleaning takes.
 //!
-//! It holds the lab's lock beside the owner. When the owner's socket closes, every process of the
+//! It holds the lab's lock and the nodes' mount namespaces beside the owner. When the owner's socket closes, every process of the
 //! lab is killed and all that the manifest names is removed.
 
 use crate::error::LabError;
 use crate::packets::Packets;
 use crate::roles::{Role, start};
-use crate::state::{Manifest, State};
+use crate::state::{Manifest, State, end_connections};
 use serde::{Deserialize, Serialize};
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::process::Child;
 use std::time::Duration;
 
@@ -20,6 +20,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 enum Request {
     /// What to remove; the lock comes beside.
     Watch(Manifest),
+    /// A node's mount namespace comes beside.
+    Hold,
     /// The owner has removed everything itself.
     Dismiss,
 }
@@ -47,6 +49,11 @@ impl Janitor {
         self.socket.send(request, &[state.lock.as_fd()])
     }
 
+    /// Gives the janitor a node's mount namespace, for [`end_connections`].
+    pub(crate) fn hold(&self, mounts: BorrowedFd<'_>) -> io::Result<()> {
+        self.socket.send(&Request::Hold, &[mounts])
+    }
+
     /// Ends the janitor, which then touches nothing; waits for its end.
     pub(crate) fn dismiss(&mut self) {
         // A janitor that is dead already has nothing to be told.
@@ -59,13 +66,18 @@ impl Janitor {
 pub(crate) fn run(owner: &Packets) -> io::Result<()> {
     let Some((Request::Watch(manifest), lock)) = owner.receive()? else { return Ok(()) };
     owner.send(&(), &[])?;
-    match owner.receive::<Request>() {
-        Ok(Some((Request::Dismiss, _))) => Ok(()),
-        // The owner is gone, or mad.
-        Ok(_) | Err(_) => {
-            let outcome = manifest.remove();
-            drop(lock);
-            outcome
+    let mut namespaces = Vec::new();
+    loop {
+        match owner.receive::<Request>() {
+            Ok(Some((Request::Hold, mounts))) => namespaces.extend(mounts),
+            Ok(Some((Request::Dismiss, _))) => return Ok(()),
+            // The owner is gone, or mad.
+            Ok(_) | Err(_) => break,
         }
     }
+    manifest.kill();
+    end_connections(namespaces);
+    let outcome = manifest.remove();
+    drop(lock);
+    outcome
 }

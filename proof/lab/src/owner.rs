@@ -3,7 +3,7 @@
 use crate::config::{ID_BASE, ID_COUNT, LabConfig};
 use crate::devices::granted;
 use crate::error::LabError;
-use crate::install::{Outcome, Plan};
+use crate::install::{Outcome, Plan, open_namespace};
 use crate::janitor::Janitor;
 use crate::kept;
 use crate::link::Link;
@@ -14,8 +14,8 @@ use crate::packets::Packets;
 use crate::preflight::check_host;
 use crate::roles::{Role, start};
 use crate::shared::Shares;
-use crate::state::{Manifest, State, sweep};
-use crate::watch::{LabEnd, Watch};
+use crate::state::{Manifest, State, end_connections, sweep};
+use crate::watch::{LabEnd, Watch, Watched};
 use dunix_linux::cgroup::{self, Group};
 use dunix_linux::scm;
 use rustix::process::{
@@ -78,6 +78,8 @@ pub(crate) struct Parts {
     /// Installers that have not ended yet.
     installers: Vec<Child>,
     pub(crate) keepers: Vec<Keeper>,
+    /// The nodes' mount namespaces, in which nobody may be left when they are needed for [`end_connections`].
+    mounts: Vec<OwnedFd>,
 }
 
 /// Process 1 of a node.
@@ -128,7 +130,7 @@ impl Lab {
             let mut parts = shared.lock();
             let parts = parts.as_mut().ok_or(LabError::Abandoned)?;
             parts.make_nodes(config)?;
-            (parts.keepers.iter().map(|k| k.handle.clone()).collect::<Vec<_>>(), parts.pidfds()?)
+            (parts.keepers.iter().map(|k| k.handle.clone()).collect::<Vec<_>>(), parts.watched()?)
         };
         let watch = Watch::start(watched, Arc::clone(shared))?;
         let deadline = Instant::now() + config.ready_within;
@@ -249,10 +251,16 @@ impl Parts {
         let started =
             Janitor::start(&state).and_then(|janitor| Ok((janitor, Link::start(config)?)));
         match started {
-            Ok((janitor, link)) => {
-                let (outsides, installers, keepers) = (Vec::new(), Vec::new(), Vec::new());
-                Ok(Parts { state, janitor, link, machine: None, outsides, installers, keepers })
-            }
+            Ok((janitor, link)) => Ok(Parts {
+                state,
+                janitor,
+                link,
+                machine: None,
+                outsides: Vec::new(),
+                installers: Vec::new(),
+                keepers: Vec::new(),
+                mounts: Vec::new(),
+            }),
             Err(error) => {
                 // The error above is what matters; the next lab's sweep tries again.
                 let _ = state.manifest.remove();
@@ -366,6 +374,9 @@ impl Parts {
             pidfd,
             lifeline: lifeline.try_clone().map_err(LabError::step("keep the lifeline"))?,
         });
+        let mounts = open_namespace(keeper, "mnt").map_err(LabError::step("open the mounts"))?;
+        self.janitor.hold(mounts.as_fd()).map_err(LabError::step("instruct the janitor"))?;
+        self.mounts.push(mounts);
         self.link.plug(node, network)?;
         if outside {
             let log_path = self.state.log(node);
@@ -419,32 +430,32 @@ impl Parts {
         Ok(upper)
     }
 
-    /// Duplicates the pidfd of each process whose end ends the lab, with the node's number (0 for
-    /// the lab's own processes) and its name for people.
-    fn pidfds(&self) -> Result<Vec<(u32, String, OwnedFd)>, LabError> {
+    /// Each process whose end ends the lab.
+    fn watched(&self) -> Result<Vec<Watched>, LabError> {
         let step = |error: rustix::io::Errno| LabError::step("watch processes")(error.into());
         let switch = self.link.process().map(|process| ("switch", process));
         let mut all = Vec::new();
         for (name, child) in switch.into_iter().chain([("janitor", &self.janitor.process)]) {
             let pidfd = pidfd_open(Pid::from_child(child), PidfdFlags::empty()).map_err(step)?;
-            all.push((0, format!("the {name}"), pidfd));
+            all.push(Watched { node: 0, name: format!("the {name}"), pid: child.id(), pidfd });
         }
         for keeper in &self.keepers {
             let pidfd = keeper.pidfd.try_clone().map_err(LabError::step("watch processes"))?;
-            let number = keeper.handle.number;
-            all.push((number, format!("node n{number}"), pidfd));
+            let (node, pid) =
+                (keeper.handle.number, keeper.handle.keeper.as_raw_pid().cast_unsigned());
+            all.push(Watched { node, name: format!("node n{node}"), pid, pidfd });
         }
         Ok(all)
     }
 
     /// Kills every process of the lab, reaps it, and removes all that the manifest names. See [`Shared::end`].
     fn end(mut self) -> Vec<(u32, Option<i32>)> {
-        self.state.manifest.kill_after(|| {
-            for keeper in &self.keepers {
-                // It may have ended already.
-                let _ = pidfd_send_signal(&keeper.pidfd, Signal::KILL);
-            }
-        });
+        for keeper in &self.keepers {
+            // It may have ended already.
+            let _ = pidfd_send_signal(&keeper.pidfd, Signal::KILL);
+        }
+        self.state.manifest.kill();
+        end_connections(self.mounts);
         let outsides = self.outsides.iter_mut().map(|outside| &mut outside.process);
         for child in self.installers.iter_mut().chain(self.link.process_mut()).chain(outsides) {
             let _ = child.kill();

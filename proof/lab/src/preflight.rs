@@ -10,8 +10,8 @@ use std::path::Path;
 const KERNEL_MIN: (u32, u32) = (6, 1);
 /// Descriptors that the owner needs apart from those for its nodes.
 const DESCRIPTORS_BASE: u64 = 64;
-/// Descriptors of the owner that a node costs (pidfds, lifeline, the installer's socket).
-const DESCRIPTORS_PER_NODE: u64 = 8;
+/// Descriptors of the owner that a node costs (pidfds, lifeline, mounts, the installer's socket).
+const DESCRIPTORS_PER_NODE: u64 = 9;
 
 /// Something that the host lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]

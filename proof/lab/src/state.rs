@@ -10,14 +10,13 @@ use crate::error::LabError;
 use crate::shared::Shares;
 use dunix_linux::cgroup::{self, Hierarchy};
 use dunix_linux::guest_space::names_descriptor;
-use dunix_linux::served_mount::{let_go_in, namespace_of};
-use rustix::fs::{FlockOperation, flock, fstat};
+use dunix_linux::served_mount::{let_go_in, namespaces_of};
+use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -70,6 +69,9 @@ impl Manifest {
     /// after a failure, so that as little as possible is left; reports the first.
     pub(crate) fn remove(&self) -> io::Result<()> {
         self.kill();
+        // Owner and janitor, who held the nodes' namespaces, may both have been killed.
+        let below = |group: &PathBuf| cgroup::processes_below(group).unwrap_or_default();
+        end_connections(namespaces_of(self.groups.iter().flat_map(below)));
         let deadline = Instant::now() + REMOVE_WITHIN;
         let mut outcome = Ok(());
         for group in &self.groups {
@@ -85,30 +87,23 @@ impl Manifest {
         outcome
     }
 
-    /// Kills what runs in the lab's groups, and ends the connections of trees to their servers: a daemon that was killed while it
-    /// asked for a file of its own tree would wait for itself.
+    /// Kills what runs in the lab's groups.
     pub(crate) fn kill(&self) {
-        self.kill_after(|| {});
-    }
-
-    /// The same; `first` may kill keepers. Not earlier: a keeper may be the last by whom its node's mounts are found.
-    pub(crate) fn kill_after(&self, first: impl FnOnce()) {
-        let below = |group: &PathBuf| cgroup::processes_below(group).unwrap_or_default();
-        let processes = self.groups.iter().flat_map(below);
-        let namespaces: Vec<_> = processes.filter_map(namespace_of).collect();
-        first();
         for group in &self.groups {
             // One that is gone already is what was wanted.
             let _ = cgroup::kill_below(group);
         }
-        let mut seen = BTreeSet::new();
-        for mounts in namespaces {
-            let is_new = fstat(&mounts).is_ok_and(|found| seen.insert(found.st_ino));
-            match is_new.then(|| let_go_in(mounts.as_fd())) {
-                // The guests' own, whose root is the tree: strangers to its server may not look into it.
-                None | Some(Ok(()) | Err(Errno::ACCESS)) => {}
-                Some(Err(error)) => eprintln!("dunix: a node's tree may keep its daemon: {error}"),
-            }
+    }
+}
+
+/// Ends the connections of trees to their servers in the mount namespaces of killed nodes: a daemon that has asked for a file of its own tree
+/// would wait for itself.
+pub(crate) fn end_connections(namespaces: Vec<OwnedFd>) {
+    for mounts in namespaces {
+        match let_go_in(mounts.as_fd()) {
+            // The guests' own, whose root is the tree: strangers to its server may not look into it.
+            Ok(()) | Err(Errno::ACCESS) => {}
+            Err(error) => eprintln!("dunix: a node's tree may keep its daemon: {error}"),
         }
     }
 }

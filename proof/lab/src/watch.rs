@@ -2,11 +2,15 @@
 
 use crate::error::LabError;
 use crate::owner::Shared;
+use dunix_linux::child::is_dying;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
+
+/// How often the watch looks for a killed keeper that cannot end, because its daemon waits for a file of its own tree.
+const LOOK_EVERY: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 
 /// Why a lab ended by itself.
 #[derive(Clone, Debug)]
@@ -19,6 +23,17 @@ pub struct LabEnd {
     pub reason: String,
     /// The last lines of that node's log.
     pub log: String,
+}
+
+/// A child of the owner, which is not reaped while it is watched.
+#[derive(Debug)]
+pub(crate) struct Watched {
+    /// 0 for the lab's own processes.
+    pub(crate) node: u32,
+    /// For people.
+    pub(crate) name: String,
+    pub(crate) pid: u32,
+    pub(crate) pidfd: OwnedFd,
 }
 
 /// A thread that waits for the first death.
@@ -36,11 +51,7 @@ struct Ended {
 }
 
 impl Watch {
-    /// Watches processes, each with its node's number, its name and its pidfd.
-    pub(crate) fn start(
-        watched: Vec<(u32, String, OwnedFd)>,
-        shared: Arc<Shared>,
-    ) -> Result<Watch, LabError> {
+    pub(crate) fn start(watched: Vec<Watched>, shared: Arc<Shared>) -> Result<Watch, LabError> {
         let event = || eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK);
         let step = |error: rustix::io::Errno| LabError::step("watch the lab")(error.into());
         let stop = event().map_err(step)?;
@@ -89,7 +100,7 @@ fn raise(event: &OwnedFd) {
     let _ = rustix::io::write(event, &1_u64.to_ne_bytes());
 }
 
-fn run(watched: &[(u32, String, OwnedFd)], stop: &OwnedFd, shared: &Shared, ended: &Ended) {
+fn run(watched: &[Watched], stop: &OwnedFd, shared: &Shared, ended: &Ended) {
     let Some((node, name)) = first_dead(watched, stop) else { return };
     let reason = format!("{name} died");
     let log = if node == 0 { String::new() } else { shared.log_tail(node) };
@@ -101,12 +112,12 @@ fn run(watched: &[(u32, String, OwnedFd)], stop: &OwnedFd, shared: &Shared, ende
 }
 
 /// Waits for the first watched process to end; `None` if told to stop first.
-fn first_dead(watched: &[(u32, String, OwnedFd)], stop: &OwnedFd) -> Option<(u32, String)> {
+fn first_dead(watched: &[Watched], stop: &OwnedFd) -> Option<(u32, String)> {
     let mut polled: Vec<PollFd<'_>> =
-        watched.iter().map(|(_, _, pidfd)| PollFd::new(pidfd, PollFlags::IN)).collect();
+        watched.iter().map(|it| PollFd::new(&it.pidfd, PollFlags::IN)).collect();
     polled.push(PollFd::new(stop, PollFlags::IN));
     loop {
-        match poll(&mut polled, None) {
+        match poll(&mut polled, Some(&LOOK_EVERY)) {
             Ok(_) => {}
             Err(rustix::io::Errno::INTR) => continue,
             // Only a lack of memory; a lab that nobody watches must end.
@@ -117,7 +128,8 @@ fn first_dead(watched: &[(u32, String, OwnedFd)], stop: &OwnedFd) -> Option<(u32
             return None;
         }
         let dead = processes.iter().position(|process| !process.revents().is_empty());
-        if let Some((node, name, _)) = dead.and_then(|at| watched.get(at)) {
+        let dead = dead.or_else(|| watched.iter().position(|it| is_dying(it.pid)));
+        if let Some(Watched { node, name, .. }) = dead.and_then(|at| watched.get(at)) {
             return Some((*node, name.clone()));
         }
     }

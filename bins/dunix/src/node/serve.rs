@@ -107,6 +107,7 @@ fn start() -> Result<End> {
         processes: Some(PROCESS_FILES.into()),
         ..GuestSpaceConfig::default()
     };
+    dunix_linux::served_mount::hold_namespace()?;
     let (unserved, fuse) = UnservedGuestNamespaces::create(&space)?;
     // It makes calls on sockets of guests, who have no rights in the node's network.
     capabilities::put_aside(CapabilitySet::NET_ADMIN | CapabilitySet::NET_RAW)?;
