@@ -739,3 +739,30 @@ fn a_daemon_lives_from_its_node_s_quota() {
     writeln!(lab.input, "0").unwrap();
     assert_eq!(lab.end(), 0);
 }
+
+#[test]
+fn a_child_gets_the_host_s_number_of_one_whose_output_is_still_on_its_way() {
+    let program = "exec 4<&0 5>&1; sh -c 'echo up >&5; read go <&4; printf %0100000d 0' | sleep 99";
+    let Some(mut lab) = start_with("reuse", program, |lab| lab.arg("--spread")) else { return };
+    let [node, number] =
+        ["node", "host_pid"].map(|it| listed(&lab.name, "echo up", it).pop_first().unwrap().1);
+    let writer = lab.with_argument(program.split('\'').nth(1).unwrap());
+    let keeper = lab.keeper_of(writer).to_string();
+    writeln!(lab.input).unwrap();
+    wait_until(GONE_WITHIN, || !Path::new(&format!("/proc/{writer}")).exists());
+    let mut parent = Command::new(env!("CARGO_BIN_EXE_dunix"))
+        .args(["--fabric", &lab.name, "run", "--node", &format!("n{node}"), "--"])
+        .args(["sh", "-c", "echo; read go; (exit 7); exit $?"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    parent.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    let rewind = format!("echo {} >/proc/sys/kernel/ns_last_pid", number - 1);
+    let rewound = Command::new("nsenter").args(["-t", &keeper, "-p", "sh", "-c", &rewind]).status();
+    drop(parent.stdin.take());
+    wait_until(GONE_WITHIN, || parent.try_wait().unwrap().is_some());
+    send(lab.owner.id(), Signal::TERM);
+    lab.end();
+    assert_eq!((parent.wait().unwrap().code(), rewound.unwrap().success()), (Some(7), true));
+}

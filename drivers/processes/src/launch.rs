@@ -251,6 +251,7 @@ impl Node {
             if state.table.from_host(host_pid).is_none() {
                 state.table.note_former_host(host_pid, pid);
             }
+            state.table.host_reaped(pid);
             is_moving = state.moves.leaving_by(pid).map(|id| Input::HostEnded { id, pid });
             if let ExitStatus::Killed { signal, .. } = status {
                 local.dismissal.note(signal);

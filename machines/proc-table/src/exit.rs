@@ -18,7 +18,24 @@ use dunix_wire::processes::{
     table::{ChildChange, Question},
 };
 
+/// A number that no host gives to anybody (`PID_MAX_LIMIT`, proc_sys_kernel(5)): all that goes by it fails as for who has ended.
+pub(crate) const REAPED: u32 = 1 << 22;
+
 impl ProcTable {
+    /// The host process is gone, and the host gives its number and its threads' to others: they are its no more, however long it takes until it has
+    /// [exited](ProcTable::exited). Until then it takes signals as before.
+    pub fn host_reaped(&mut self, pid: Pid) {
+        let Some(process) = self.processes.get_mut(&pid) else { return };
+        let Some(host) = process.host else { return };
+        process.host = Some(REAPED);
+        for tid in &process.threads {
+            self.threads.note_reaped(*tid);
+        }
+        if self.hosts.remove(&host).is_some() {
+            self.former_hosts.remember(host, pid);
+        }
+    }
+
     /// The host process ended, and all that it wrote has arrived. Unknown PIDs are ignored.
     pub fn exited(&mut self, now: Duration, pid: Pid, status: ExitStatus, rusage: Rusage) {
         self.begin(now);

@@ -259,7 +259,7 @@ impl ProcTable {
             uid: process.credentials.uid,
             state: process.leaving.map_or(process.state, RunState::Leaving),
             threads: u32::try_from(process.threads.len()).unwrap_or(u32::MAX).saturating_add(1),
-            host_pid: process.host,
+            host_pid: process.host.filter(|host| *host != crate::exit::REAPED),
             comm: process.comm.clone(),
             arguments: Vec::new(),
             cpu_micros: processor_micros(&process.used),

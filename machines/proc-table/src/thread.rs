@@ -53,6 +53,13 @@ impl Threads {
         self.by_tid.len().saturating_add(count) <= limits::THREADS_MAX
     }
 
+    /// See [`ProcTable::host_reaped`].
+    pub(crate) fn note_reaped(&mut self, tid: Pid) {
+        if let Some(host) = self.by_tid.get_mut(&tid).and_then(|thread| thread.host.as_mut()) {
+            self.by_host.remove(&core::mem::replace(host, crate::exit::REAPED));
+        }
+    }
+
     fn remove(&mut self, tid: Pid) -> Option<Thread> {
         let thread = self.by_tid.remove(&tid)?;
         if let Some(host) = thread.host {
