@@ -744,8 +744,8 @@ fn a_daemon_lives_from_its_node_s_quota() {
 fn a_child_gets_the_host_s_number_of_one_whose_output_is_still_on_its_way() {
     let program = "exec 4<&0 5>&1; sh -c 'echo up >&5; read go <&4; printf %0100000d 0' | sleep 99";
     let Some(mut lab) = start_with("reuse", program, |lab| lab.arg("--spread")) else { return };
-    let [node, number] =
-        ["node", "host_pid"].map(|it| listed(&lab.name, "echo up", it).pop_first().unwrap().1);
+    let [(pid, node), (_, number)] =
+        ["node", "host_pid"].map(|it| listed(&lab.name, "echo up", it).pop_first().unwrap());
     let writer = lab.with_argument(program.split('\'').nth(1).unwrap());
     let keeper = lab.keeper_of(writer).to_string();
     writeln!(lab.input).unwrap();
@@ -758,6 +758,13 @@ fn a_child_gets_the_host_s_number_of_one_whose_output_is_still_on_its_way() {
         .spawn()
         .unwrap();
     parent.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    // Who attaches to it does not wait for it, as for a child that has no number yet.
+    let attach = format!(
+        "from ctypes import *; c = CDLL(None, use_errno=True); c.alarm(20); print(c.ptrace(16, {pid}, 0, 0), get_errno())"
+    );
+    let attached =
+        lab.ask(&["run", "--node", &format!("n{node}"), "--", "python3", "-Sc", &attach]);
+    let all = lab.ask(&["ps", "--json"]);
     let rewind = format!("echo {} >/proc/sys/kernel/ns_last_pid", number - 1);
     let rewound = Command::new("nsenter").args(["-t", &keeper, "-p", "sh", "-c", &rewind]).status();
     drop(parent.stdin.take());
@@ -765,4 +772,5 @@ fn a_child_gets_the_host_s_number_of_one_whose_output_is_still_on_its_way() {
     send(lab.owner.id(), Signal::TERM);
     lab.end();
     assert_eq!((parent.wait().unwrap().code(), rewound.unwrap().success()), (Some(7), true));
+    assert_eq!((attached.as_str(), all.contains("starting")), ("-1 3\n", false));
 }

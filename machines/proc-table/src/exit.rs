@@ -18,8 +18,9 @@ use dunix_wire::processes::{
     table::{ChildChange, Question},
 };
 
-/// A number that no host gives to anybody (`PID_MAX_LIMIT`, proc_sys_kernel(5)): all that goes by it fails as for who has ended.
-pub(crate) const REAPED: u32 = 1 << 22;
+/// A number that no host gives to anybody (`PID_MAX_LIMIT`, proc_sys_kernel(5)): all that goes by it fails as for who has ended. All who have been
+/// [reaped](ProcTable::host_reaped) have it, so it is no key, and leads back to nobody.
+pub const REAPED: u32 = 1 << 22;
 
 impl ProcTable {
     /// The host process is gone, and the host gives its number and its threads' to others: they are its no more, however long it takes until it has

@@ -56,6 +56,7 @@ mod tombstone;
 mod wait;
 
 pub use effect::{Effect, HostTarget, Note, Token};
+pub use exit::REAPED;
 pub use request::{
     CLD_CONTINUED, CLD_DUMPED, CLD_EXITED, CLD_KILLED, CLD_STOPPED, KillTarget, Kind, Maker,
     RootSpec, TableConfig, WaitFor, WaitOptions, WaitOutcome, Waited, cld_of,

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 use dunix_ids::NodeId;
-use dunix_proc_table::{HostTarget, ProcTable, RootSpec, TableConfig};
+use dunix_proc_table::{HostTarget, ProcTable, REAPED, RootSpec, TableConfig};
 use dunix_wire::processes::{ExitStatus, Rusage};
 
 const NOW: Duration = Duration::ZERO;
@@ -24,8 +24,7 @@ fn the_host_s_numbers_are_free_for_others() {
     assert_eq!((owners(&table), table.was_host(100)), ([None; 2], Some(pid)));
 
     let next = start(&mut table);
-    let nobody = 1 << 22;
-    assert_eq!(table.to_host(tid), Some(HostTarget::Thread { process: nobody, thread: nobody }));
+    assert_eq!(table.to_host(tid), Some(HostTarget::Thread { process: REAPED, thread: REAPED }));
     table.check_invariants().expect("each number is one's");
     table.exited(NOW, pid, ExitStatus::Exited(0), Rusage::default());
     assert_eq!(owners(&table), next.map(Some));

@@ -245,7 +245,8 @@ fn state_of(state: RunState, host_pid: Option<u32>) -> ProcessState {
         RunState::Stopped(_) => ProcessState::Stopped,
         RunState::Leaving(_) => ProcessState::Moving,
         RunState::Zombie => ProcessState::Zombie,
-        RunState::Running => host_pid.map_or(ProcessState::Starting, host_state),
+        // Without a host process it waits for what it wrote to arrive.
+        RunState::Running => host_pid.map_or(ProcessState::Sleeping, host_state),
     }
 }
 

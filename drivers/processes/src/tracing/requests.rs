@@ -10,6 +10,7 @@ use dunix_linux::ptrace::requests::*;
 use dunix_linux::ptrace::{self, REGISTERS, Resume, SIGINFO_BYTES};
 use dunix_linux::signal::{Payload, queue_to_thread};
 use dunix_linux::{Errno, Result};
+use dunix_proc_table::REAPED;
 use dunix_tracing::{Event, Kind, Mode, Place, Shown, Tracee, View, options};
 
 /// Of arch_prctl(2).
@@ -122,6 +123,9 @@ impl Tracer {
         }
         if process == caller.host_pid || self.tracees.contains_key(&host) {
             return Err(Errno::PERM);
+        }
+        if process == REAPED {
+            return Err(Errno::SRCH);
         }
         // Until it has rung, a child is only its parent's allegation.
         self.name_of(host).ok_or(ON_ITS_WAY)?;

@@ -9,6 +9,7 @@ use dunix_ids::Pid;
 use dunix_linux::ptrace::{self, Found, Resume};
 use dunix_linux::signal::{Payload, queue_to_process};
 use dunix_linux::{Errno, Result};
+use dunix_proc_table::REAPED;
 use dunix_tracing::{Act, How, Kind, Shown, Tracee};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender};
@@ -318,7 +319,7 @@ impl Tracer {
     fn vanished(&mut self, host: u32) {
         let name = self.tracees.get(&host).and_then(|record| record.name);
         match name.and_then(|(_, process)| self.node.look(|state| state.host_pid(process))) {
-            Some(first) if first != host => self.take_over(first, host),
+            Some(first) if first != host && first != REAPED => self.take_over(first, host),
             _ => drop(self.forget(host)),
         }
     }
