@@ -199,7 +199,8 @@ fn paths_in(directory: PathBuf) -> impl Iterator<Item = PathBuf> {
 }
 
 fn open_namespace(link: &Path) -> io::Result<OwnedFd> {
-    fs::open(link, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
+    // Another's descriptor may be a FIFO by now.
+    fs::open(link, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())
 }
 
 /// Does what [`let_go`] does in a node's mount namespace, for who is elsewhere.

@@ -14,7 +14,7 @@ use crate::packets::Packets;
 use crate::preflight::check_host;
 use crate::roles::{Role, start};
 use crate::shared::Shares;
-use crate::state::{Manifest, State, end_connections, sweep};
+use crate::state::{KEEPER_GROUP, Manifest, State, end_connections, sweep};
 use crate::watch::{LabEnd, Watch, Watched};
 use dunix_linux::cgroup::{self, Group};
 use dunix_linux::scm;
@@ -501,7 +501,7 @@ fn make_groups(
 ) -> Result<(Group, Vec<OwnedFd>), LabError> {
     let make = || {
         let own = lab.child(&format!("n{node}"))?;
-        let (keeper, guests) = (own.child("keeper")?, own.child("guests")?);
+        let (keeper, guests) = (own.child(KEEPER_GROUP)?, own.child("guests")?);
         if let Some(cpus) = config.cpus_per_node {
             own.limit_cpus(cpus)?;
         }

@@ -25,6 +25,8 @@ use std::time::{Duration, Instant};
 pub(crate) const RUN_DIRECTORY: &str = "/run/dunix";
 /// Logs and stores of labs, one directory each.
 pub const STORE_DIRECTORY: &str = "/var/lib/dunix";
+/// Below a node's cgroup: that of its keeper and its daemon.
+pub(crate) const KEEPER_GROUP: &str = "keeper";
 const MANIFEST: &str = "manifest.json";
 /// Says in a store directory that it is a lab's and may be removed.
 const STORE_MARK: &str = "lab";
@@ -70,8 +72,10 @@ impl Manifest {
     pub(crate) fn remove(&self) -> io::Result<()> {
         self.kill();
         // Owner and janitor, who held the nodes' namespaces, may both have been killed.
-        let below = |group: &PathBuf| cgroup::processes_below(group).unwrap_or_default();
-        end_connections(namespaces_of(self.groups.iter().flat_map(below)));
+        // Not what guests have open: that may be much, and is theirs to exchange while it is looked at.
+        let nodes = self.groups.iter().flat_map(fs::read_dir).flatten().flatten();
+        let own = nodes.flat_map(|node| cgroup::processes_below(&node.path().join(KEEPER_GROUP)));
+        end_connections(namespaces_of(own.flatten()));
         let deadline = Instant::now() + REMOVE_WITHIN;
         let mut outcome = Ok(());
         for group in &self.groups {
