@@ -41,13 +41,13 @@ impl Core {
     /// A peer accuses the node that a frame's id names.
     pub(crate) fn hear_complaint(&self, from: NodeId, id: u64) {
         let Ok(peer) = u32::try_from(id).map(NodeId) else { return };
-        if self.config.node == self.founder.node() {
+        if self.is_founder() {
             tracing::warn!(%peer, "is cut off: {from} says that it has broken the protocol");
             self.cut(peer);
         }
     }
 
-    /// The link ends with the first lane that is closed.
+    /// The link ends after the first lane that is closed (`members/ends.rs`).
     fn cut(&self, peer: NodeId) {
         if let Ok(link) = self.link(peer) {
             link.outbox(Lane::Control).close();

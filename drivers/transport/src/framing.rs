@@ -195,6 +195,8 @@ mod tests {
             false
         }
         fn handle_doubt(&mut self) {}
+        fn handle_ping(&mut self) {}
+        fn handle_end(&mut self, _error: &LaneError) {}
     }
 
     fn message(id: u64, body: &'static [u8]) -> Frame {

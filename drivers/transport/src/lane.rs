@@ -57,6 +57,11 @@ pub(crate) enum LaneError {
 }
 
 impl LaneError {
+    /// Whether a crash of the peer looks like this.
+    pub(crate) fn may_be_crash(&self) -> bool {
+        self.is_reset() || matches!(self, LaneError::Ended)
+    }
+
     /// Whether the connection was reset: by the kernel of a process that has ended with bytes unread, or by anything on the way.
     pub(crate) fn is_reset(&self) -> bool {
         use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset};
@@ -74,12 +79,16 @@ pub(crate) trait Sink: Send + 'static {
     fn handle_frame(&mut self, header: Header, body: Bytes) -> Result<(), LaneError>;
     /// Ready while it takes more; else nothing is read.
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()>;
+    /// A [`ping`] of the peer is about to be answered.
+    fn handle_ping(&mut self);
     /// A [`ping`] of that time was answered; `least`: the shortest round trip that the kernel has seen of late.
     fn handle_pong(&mut self, asked: Duration, least: Option<Duration>);
     /// The peer has broken the protocol; says whether somebody else is to cut it off.
     fn handle_breach(&mut self, breach: &LaneError) -> bool;
     /// The answer to a ping is late.
     fn handle_doubt(&mut self);
+    /// The lane is about to say goodbye.
+    fn handle_end(&mut self, error: &LaneError);
 }
 
 /// Runs a connection until it ends.
@@ -103,6 +112,7 @@ pub(crate) async fn run<S: Sink>(
     if is_breach && lane.lock().reader.sink.handle_breach(&error) {
         tokio::time::sleep(VERDICT_WITHIN).await;
     }
+    lane.lock().reader.sink.handle_end(&error);
     lane.lock().say_goodbye();
     if matches!(error, LaneError::Stopped) {
         // A socket that is closed with bytes unread is reset, and loses those that it has not sent (RFC 9293, 3.6.1).
@@ -212,6 +222,7 @@ impl<S: Sink> Lane<S> {
         ready!(self.connection.poll_receive(cx, &mut self.reader))?;
         self.watch.handle_heard(self.began.elapsed());
         if let Some(id) = self.reader.pinged.take() {
+            self.reader.sink.handle_ping();
             self.writer.add_next(Frame::new(Kind::Pong, None, id, Bytes::new()));
         }
         if let Some(asked) = self.reader.ponged.take() {

@@ -42,7 +42,8 @@ impl State {
         let before = self.lease.until();
         let result = change(&mut self.lease);
         let until = self.lease.until();
-        if let Some(holder) = self.holder.as_ref().filter(|_| until > before.max(now())) {
+        let is_news = until < before || until > before.max(now());
+        if let Some(holder) = self.holder.as_ref().filter(|_| is_news) {
             holder(until);
         }
         result
@@ -78,8 +79,13 @@ impl HeldLease {
         let is_founder = peer.member() == core.founder.node().member();
         let mut state = self.lock();
         if is_founder && state.holder.is_some() {
-            hear(&mut state.lease, peer);
+            state.change(|lease| hear(lease, peer));
         }
+    }
+
+    /// Ends it now, if that peer is the founder.
+    pub(crate) fn surrender(&self, core: &Core, peer: NodeId) {
+        self.tell(core, peer, |lease, founder| lease.surrender(founder, now()));
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -92,7 +98,7 @@ impl Mesh {
     #[must_use]
     pub fn await_lease(&self, limit: Duration) -> bool {
         let (core, held) = (&self.core, &self.core.lease);
-        if core.founder.node() == core.config.node {
+        if core.is_founder() {
             return true;
         }
         // Who leaves is given up at once.
@@ -101,7 +107,7 @@ impl Mesh {
         !waited.expect("no panic under this lock").1.timed_out()
     }
 
-    /// Tells `holder` when this node's lease runs out: now, and whenever that is later. No other node takes this one's programs for dead before.
+    /// Tells `holder` when this node's lease runs out: now, and whenever that changes. No other node takes this one's programs for dead before.
     /// From now on a founder renews nothing with which the link was lost once.
     pub fn set_lease_holder(&self, holder: LeaseHolder) {
         let mut state = self.core.lease.lock();

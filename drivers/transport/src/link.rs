@@ -18,6 +18,7 @@ use crate::{
 };
 use bytes::Bytes;
 use dunix_ids::NodeId;
+use dunix_membership::KeepAlive;
 use dunix_wire::{
     MESSAGE_BYTES_MAX, Topic,
     frame::{FounderWord, Header, Kind, Lane},
@@ -25,7 +26,7 @@ use dunix_wire::{
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, RwLock, Weak,
+        Arc, Mutex, OnceLock, RwLock, Weak,
         atomic::{AtomicUsize, Ordering},
     },
     task::{Context, Poll},
@@ -59,6 +60,10 @@ pub(crate) struct Link {
     open: RwLock<bool>,
     /// How many lanes were reset.
     resets: AtomicUsize,
+    /// When the peer last asked for a proof of life that may renew a lease, by [`lease::now`].
+    pinged: Mutex<Duration>,
+    /// See [`Link::stop_vouching`].
+    vouched_until: OnceLock<Duration>,
 }
 
 #[derive(Default)]
@@ -86,6 +91,8 @@ impl Link {
             calls,
             open,
             resets,
+            pinged: Mutex::default(),
+            vouched_until: OnceLock::new(),
         })
     }
 
@@ -97,6 +104,14 @@ impl Link {
     /// Whether a lane was reset: the link only waits for its end.
     pub(crate) fn is_reset(&self) -> bool {
         self.resets.load(Ordering::Relaxed) > 0
+    }
+
+    /// The founder: says goodbye on the lane whose answers renew the peer's lease. Returns for how long the last one may hold yet.
+    pub(crate) fn stop_vouching(&self) -> Duration {
+        self.outbox(Lane::Control).close();
+        let pinged = *self.pinged.lock().expect("no panic under this lock");
+        let until = self.vouched_until.get_or_init(|| pinged + KeepAlive::SILENCE_MAX);
+        until.saturating_sub(lease::now())
     }
 
     pub(crate) fn inboxes(&self) -> &[Arc<Inbox>; 2] {
@@ -296,6 +311,12 @@ impl Sink for LinkSink {
         self.link.inbox(self.lane).map_or(Poll::Ready(()), |inbox| inbox.poll_ready(cx))
     }
 
+    fn handle_ping(&mut self) {
+        if self.lane == Lane::Control {
+            *self.link.pinged.lock().expect("no panic under this lock") = lease::now();
+        }
+    }
+
     fn handle_pong(&mut self, asked: Duration, least: Option<Duration>) {
         if self.lane != Lane::Control {
             return;
@@ -310,6 +331,15 @@ impl Sink for LinkSink {
 
     fn handle_breach(&mut self, breach: &LaneError) -> bool {
         self.core.accuse(self.link.peer.node, breach)
+    }
+
+    fn handle_end(&mut self, error: &LaneError) {
+        let (core, peer) = (&self.core, self.link.peer.node);
+        let serves = peer == core.founder.node() && !core.founder.rests();
+        // Who leaves has had its programs killed.
+        if core.config.admits && serves && !error.may_be_crash() && !*core.stop.borrow() {
+            core.lease.surrender(core, peer);
+        }
     }
 
     fn handle_doubt(&mut self) {

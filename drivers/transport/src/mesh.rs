@@ -292,7 +292,7 @@ async fn start_on(own: &Handle, mut config: MeshConfig) -> Result<Arc<Core>, Mes
         met = all_met(&core) => {
             // The host, while it answers, passes on the founder's word that the others are dead.
             let has_host = host.is_some_and(|host| !core.unmet_nodes().contains(&host.node));
-            if !has_host || core.founder.node() != core.config.node {
+            if !has_host || !core.is_founder() {
                 met?;
             }
         }
@@ -305,7 +305,7 @@ async fn start_on(own: &Handle, mut config: MeshConfig) -> Result<Arc<Core>, Mes
 
 /// Waits until the host of a founder that comes back has closed their link; at other nodes for ever.
 async fn host_gone(core: &Core, host: Option<NodePlace>) -> NodeId {
-    let host = host.filter(|_| core.founder.node() == core.config.node);
+    let host = host.filter(|_| core.is_founder());
     let Some(NodePlace { node, .. }) = host else { return std::future::pending().await };
     // The sender lives as long as the core.
     let _ = core.news.subscribe().wait_for(|()| core.has_closed(node)).await;
@@ -405,6 +405,10 @@ fn own_runtime() -> Result<Runtime, MeshError> {
 }
 
 impl Core {
+    pub(crate) fn is_founder(&self) -> bool {
+        self.founder.node() == self.config.node
+    }
+
     fn unmet_nodes(&self) -> Vec<NodeId> {
         self.unmet.borrow().iter().flatten().map(|place| place.node).collect()
     }

@@ -6,7 +6,7 @@ use dunix_ids::NodeId;
 use dunix_membership::{KeepAlive, Lease};
 use dunix_transport::{MeshConfig, Rested, keys};
 use std::time::{Duration, Instant};
-use support::{FABRIC, Node, PATIENCE, Seen, Segment, TOPIC, config};
+use support::{FABRIC, NONSENSE, Node, PATIENCE, Seen, Segment, TOPIC, config};
 
 fn admitting(ca: &keys::Ca, node: u32, rested: Option<Rested>) -> MeshConfig {
     MeshConfig { admits: true, rested, ..config(ca, node) }
@@ -134,4 +134,16 @@ async fn who_has_ended_with_resets_comes_back_at_once() {
             begun.elapsed()
         });
     assert!(took < KeepAlive::SILENCE_MAX, "only after {took:?}");
+}
+
+#[tokio::test]
+async fn whoever_ends_a_link_the_lease_is_over_before_the_founder_gives_a_node_up() {
+    for offended in [1, 2] {
+        let (_segment, _ca, mut one, two) = linked().await;
+        two.mesh.set_lease_holder(Box::new(|_| {}));
+        let offender = if offended == 1 { &two.mesh } else { &one.mesh };
+        offender.send(NodeId(offended), TOPIC, NONSENSE.to_vec()).expect("there is room");
+        one.until_down(2).await;
+        assert!(!two.mesh.await_lease(Duration::ZERO), "its locks are given away");
+    }
 }

@@ -93,6 +93,12 @@ impl Lease {
         self.lost = self.lost.max(Some(founder));
     }
 
+    /// The node is about to do what has the founder give it up at once.
+    pub fn surrender(&mut self, founder: NodeId, now: Duration) {
+        self.handle_loss(founder);
+        self.until = self.until.min(now);
+    }
+
     /// A connection with the founder was reset, which anything on the way can do: the node's own word counts no more either.
     pub fn handle_reset(&mut self, founder: NodeId) {
         self.handle_loss(founder);
@@ -180,6 +186,17 @@ mod tests {
         assert_eq!((lease.renew(at(2), Waiting), lease.until()), (Ask, at(3)));
         lease.handle_answer(third, at(60));
         assert_eq!(lease.renew(at(61), Calm), Granted);
+    }
+
+    #[test]
+    fn what_is_surrendered_is_not_renewed() {
+        let mut lease = Lease::new(at(0));
+        lease.surrender(FOUNDER, at(1));
+        lease.handle_close(FOUNDER);
+        lease.handle_answer(FOUNDER, at(1));
+        for standing in [Calm, Waiting] {
+            assert_eq!((lease.renew(at(1), standing), lease.until()), (Ask, at(1)));
+        }
     }
 
     #[test]

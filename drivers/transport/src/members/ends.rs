@@ -2,12 +2,15 @@
 //!
 //! A link ends with its first lane. But a reset does not say that the peer's programs have ended, so between the founder and a node it counts as
 //! silence: the node's lease runs out before the founder gives away what it had. Mostly another lane says more at once.
+//!
+//! Nor does any other fault: the founder waits for the node's goodbye, before which that surrenders its lease, or until its own last answer holds no more.
 
 use super::{Members, News};
 use crate::{connect::Greeter, founder::Founder, lane::LaneError, link::Link};
 use dunix_ids::NodeId;
 use dunix_membership::{Input, KeepAlive, Lease};
 use dunix_wire::frame::Lane;
+use std::time::Duration;
 
 impl Members {
     pub(super) fn handle_ended(&mut self, node: NodeId, id: u64, lane: Lane, error: &LaneError) {
@@ -26,11 +29,19 @@ impl Members {
             let rests = is_founder && self.core.founder.rests();
             if is_closed {
                 self.core.lease.tell(&self.core, node, Lease::handle_close);
-            } else if error.is_reset() && !rests && self.bear_reset(&link, lane) {
-                return;
+            } else if error.is_reset() && !rests {
+                if self.bear_reset(&link, lane) {
+                    return;
+                }
+                // A new link would have the founder give this node up at once.
+                self.core.lease.surrender(&self.core, node);
+            } else if self.core.is_founder() {
+                let left = link.stop_vouching();
+                if !left.is_zero() {
+                    return self.end_after(left, &link, lane);
+                }
             }
-            let may_have_crashed = error.is_reset() || matches!(error, LaneError::Ended);
-            if rests || (is_founder && may_have_crashed) {
+            if rests || (is_founder && error.may_be_crash()) {
                 self.look_for_founder(&link);
             }
         }
@@ -39,21 +50,25 @@ impl Members {
 
     /// Returns whether the link counts on, for [`KeepAlive::SILENCE_MAX`] at most.
     fn bear_reset(&mut self, link: &Link, lane: Lane) -> bool {
-        let (node, resets, link) = (link.peer.node, link.count_reset(), link.id);
+        let (node, resets) = (link.peer.node, link.count_reset());
         self.core.lease.tell(&self.core, node, Lease::handle_reset);
         let founder = self.core.founder.node();
         // A goodbye on a lane that is left would have the founder give this node up at once.
         let is_borne = founder == self.core.config.node
             || (node.member() == founder.member() && resets < Lane::ALL.len());
         if is_borne {
-            let sender = self.sender.clone();
-            self.tasks.spawn(async move {
-                tokio::time::sleep(KeepAlive::SILENCE_MAX).await;
-                let error = LaneError::Stopped;
-                let _ = sender.send(News::Ended { node, link, lane, error }).await;
-            });
+            self.end_after(KeepAlive::SILENCE_MAX, link, lane);
         }
         is_borne
+    }
+
+    fn end_after(&mut self, delay: Duration, link: &Link, lane: Lane) {
+        let (sender, node, link) = (self.sender.clone(), link.peer.node, link.id);
+        self.tasks.spawn(async move {
+            tokio::time::sleep(delay).await;
+            let error = LaneError::Stopped;
+            let _ = sender.send(News::Ended { node, link, lane, error }).await;
+        });
     }
 
     /// A member's next life is there: a link with a `former` one that was reset need not count any longer.
