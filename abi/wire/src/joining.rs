@@ -74,7 +74,7 @@ pub enum JoinRefusal {
     ClocksApart(i64),
     /// The speaker has no link with the founder, or is a founder that admits nobody just now.
     NoFounder,
-    /// The fabric was founded anew since the speaker was admitted.
+    /// The fabric was founded anew since the speaker was admitted, or a former life of the founder has given it up.
     Stale,
     /// The member has had all its lives.
     Exhausted,

@@ -15,7 +15,7 @@ use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
 };
-use tokio::{sync::mpsc, task::JoinSet};
+use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
 /// Events that wait; beyond it the members' task waits, and with it whoever comes and goes.
 pub(crate) const EVENTS_MAX: usize = 1024;
@@ -23,8 +23,8 @@ pub(crate) const EVENTS_MAX: usize = 1024;
 /// What became of a link.
 pub(crate) enum LinkEvent {
     Up(Arc<Link>),
-    /// Its inboxes are closed.
-    Down(Arc<Link>),
+    /// Its inboxes are closed, since then.
+    Down(Arc<Link>, Instant),
 }
 
 /// The peers that handlers have been told of, but for those of [prompt](is_prompt) topics. Held
@@ -51,10 +51,11 @@ pub(crate) async fn run(core: Arc<Core>, mut events: mpsc::Receiver<LinkEvent>) 
                 }
                 links.insert(link.id, readers);
             }
-            LinkEvent::Down(link) => {
+            LinkEvent::Down(link, since) => {
                 if let Some(readers) = links.remove(&link.id) {
                     end(readers).await;
                 }
+                core.founder.await_kept(&[link.peer.node], since).await;
                 tell(&core, &PeerEvent::Down(link.peer.node));
             }
         }

@@ -35,7 +35,7 @@ use std::{
 };
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, watch},
-    time::timeout,
+    time::{Instant, timeout, timeout_at},
 };
 
 /// Messages that wait for the founder; a further one is refused.
@@ -45,6 +45,8 @@ const HEARD_WITHIN: Duration = Duration::from_secs(5);
 /// How often a founder is looked for that has ended without a word, by so many nodes at most.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LOOKERS_MAX: usize = 16;
+/// How long it may take to write down that a node is given up; then its death is told all the same.
+const KEPT_WITHIN: Duration = Duration::from_secs(1);
 /// More calls than there are at a time.
 const OPEN_CALLS_MAX: u32 = 1 << 24;
 
@@ -89,6 +91,8 @@ pub(crate) struct Founder {
     open_calls: Arc<Semaphore>,
     /// Where it was seen last, if it is looked for.
     place: Mutex<Option<NodePlace>>,
+    /// At a founder that [keeps](Mesh::keep_known) what it knows: the book as its next life would find it.
+    kept: watch::Sender<Option<Admissions>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -96,7 +100,7 @@ struct State {
     /// Its present life, or its last.
     node: NodeId,
     rests: bool,
-    /// It has begun anew, and knows nobody who waits.
+    /// It has begun anew, or had given this node up.
     is_over: bool,
 }
 
@@ -111,6 +115,18 @@ impl Founder {
             heard: watch::Sender::new(0),
             open_calls: Arc::new(Semaphore::new(OPEN_CALLS_MAX as usize)),
             place: Mutex::default(),
+            kept: watch::Sender::new(None),
+        }
+    }
+
+    /// Waits until the next life would know of nodes that were given up at that time.
+    pub(crate) async fn await_kept(&self, nodes: &[NodeId], since: Instant) {
+        let is_kept = |kept: &Option<Admissions>| {
+            kept.as_ref().is_none_or(|book| nodes.iter().all(|node| book.is_given_up(*node)))
+        };
+        let mut kept = self.kept.subscribe();
+        if timeout_at(since + KEPT_WITHIN, kept.wait_for(is_kept)).await.is_err() {
+            tracing::warn!(?nodes, "given up before that is written down");
         }
     }
 
@@ -138,7 +154,7 @@ impl Founder {
             let place = *founder.place.lock().expect("no panic under this lock");
             let Some(place) = place else { return };
             if meet::is_forgotten(&greeter, place).await {
-                tracing::error!("the founder has begun anew");
+                tracing::error!("the founder has begun anew, or had given this node up");
                 founder.state.send_modify(|state| state.is_over = true);
                 return;
             }
@@ -201,7 +217,7 @@ impl Mesh {
         self.core.founder.rests()
     }
 
-    /// Waits until the founder has begun the fabric anew, without this node, which waited for it.
+    /// Waits until the founder goes on, or has begun the fabric anew, without this node, which waited for it.
     pub async fn forsaken(&self) {
         // The sender lives as long as this.
         let _ = self.core.founder.state.subscribe().wait_for(|state| state.is_over).await;
@@ -216,6 +232,37 @@ impl Mesh {
             admissions: self.core.admissions().clone(),
             others: self.core.linked(),
         }
+    }
+
+    /// The founder: has what it [knows](Mesh::known) written down, now and after each change. `write` may block.
+    pub fn keep_known(&self, write: impl Fn(Rested) + Clone + Send + 'static) {
+        self.core.founder.kept.send_replace(Some(Admissions::default()));
+        let (mesh, mut news) = (self.clone(), self.news());
+        self.core.callers.spawn(async move {
+            loop {
+                news.borrow_and_update();
+                let (write, known) = (write.clone(), mesh.known());
+                let book = known.admissions.clone();
+                // A task that panicked took the process with it.
+                let _ = tokio::task::spawn_blocking(move || write(known)).await;
+                mesh.core.founder.kept.send_replace(Some(book));
+                if news.changed().await.is_err() {
+                    return;
+                }
+            }
+        });
+    }
+
+    /// The founder, when it is back: gives up all nodes of its former lives but those that have `waited`.
+    pub async fn give_up_absent(&self, waited: &[NodeId]) {
+        let absent = {
+            let mut book = self.core.admissions();
+            let absent: Vec<NodeId> = book.elders().filter(|node| !waited.contains(node)).collect();
+            absent.iter().for_each(|node| book.give_up(*node));
+            absent
+        };
+        self.core.news.send_replace(());
+        self.core.founder.await_kept(&absent, Instant::now()).await;
     }
 
     /// Tells of each peer that goes up or down, and at the founder of all else that it [knows](Mesh::known).

@@ -121,7 +121,9 @@ impl Search {
 
     /// Begins the founder's next life in a fabric that waits for it; `None` if nobody does.
     async fn come_back(&mut self, port: u16) -> Option<Admission> {
-        let Rested { node, founding, mut admissions, others } = self.config.rested.take()?;
+        let Rested { node, founding, mut admissions, mut others } = self.config.rested.take()?;
+        // They were linked only to be told of their death.
+        others.retain(|other| !admissions.is_given_up(other.node));
         let node = admissions.return_founder(node)?;
         let question = JoinQuestion::Meet { node, founding, port };
         let is_on_link = matches!(self.config.network, Network::Link(_));

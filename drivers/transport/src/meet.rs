@@ -67,7 +67,7 @@ pub(crate) async fn meet(
     }
 }
 
-/// Has the other link with this node, if it is there. Returns whether it knows nothing of this node's fabric any more.
+/// Has the other link with this node, if it is there. Returns whether it knows nothing of this node, or of its fabric, any more.
 pub(crate) async fn is_forgotten(greeter: &Greeter, other: NodePlace) -> bool {
     let answer = greeter.way.ask(endpoint_of(other), &question(greeter)).await;
     let stale = JoinAnswer::Refused(JoinRefusal::Stale);

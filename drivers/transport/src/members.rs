@@ -25,7 +25,7 @@ use crate::{
     mesh::{Core, random},
 };
 use dunix_ids::NodeId;
-use dunix_membership::{Effect, Endpoint, Input, Lease, Membership};
+use dunix_membership::{Admissions, Effect, Endpoint, Input, Lease, Membership};
 use dunix_wire::{beacon::Beacon, frame::Lane, joining::NodePlace};
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -101,7 +101,9 @@ pub(crate) fn start(
     if let Some(host) = host {
         tasks.spawn(meet::meet(core.clone(), greeter.clone(), host, sender.clone()));
     }
+    let inherited = core.admissions().clone();
     let members = Members {
+        inherited,
         machine: Membership::new(core.config.node),
         greeter,
         partial: BTreeMap::new(),
@@ -125,6 +127,8 @@ pub(crate) fn start(
 struct Members {
     core: Arc<Core>,
     machine: Membership,
+    /// The founder's book as its last life has left it: whom that has given up gets no link.
+    inherited: Admissions,
     greeter: Arc<Greeter>,
     /// Lanes that were accepted, until all of their link are there.
     partial: BTreeMap<(NodeId, u64), (Instant, Vec<LaneMade>)>,
@@ -234,6 +238,10 @@ impl Members {
 
     fn handle_accepted(&mut self, lane: LaneMade) {
         let key = (lane.peer.node, lane.link);
+        if self.inherited.is_given_up(key.0) {
+            tracing::info!(peer = %key.0, "was given up; its lane is dropped");
+            return;
+        }
         if self.partial.len() >= PARTIAL_MAX && !self.partial.contains_key(&key) {
             tracing::warn!(peer = %key.0, "too many half-made links; one lane is dropped");
             return;
@@ -329,11 +337,14 @@ impl Members {
         assert_eq!(link.id, id, "one link for each peer");
         link.close();
         self.core.lease.tell(&self.core, node, Lease::handle_loss);
+        if self.core.is_founder() {
+            self.core.admissions().give_up(node);
+        }
         tracing::info!(peer = %node, "peer is down");
         self.tell_prompt(&PeerEvent::Down(node));
         drop(events);
         self.core.news.send_replace(());
-        self.untold.push_back(LinkEvent::Down(link));
+        self.untold.push_back(LinkEvent::Down(link, Instant::now()));
     }
 
     fn tell_prompt(&self, event: &PeerEvent) {

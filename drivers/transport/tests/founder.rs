@@ -12,9 +12,9 @@ fn admitting(ca: &keys::Ca, node: u32, rested: Option<Rested>) -> MeshConfig {
     MeshConfig { admits: true, rested, ..config(ca, node) }
 }
 
-/// The founder and another node; a third place is free.
+/// The founder and another node; two further places are free.
 async fn linked() -> (Segment, keys::Ca, Node, Node) {
-    let segment = Segment::new(3);
+    let segment = Segment::new(4);
     let ca = keys::make_ca(FABRIC).expect("keys");
     let mut one = Node::start_as(&segment.places[0], admitting(&ca, 1, None)).await;
     let mut two = Node::start_as(&segment.places[1], admitting(&ca, 2, None)).await;
@@ -146,4 +146,29 @@ async fn whoever_ends_a_link_the_lease_is_over_before_the_founder_gives_a_node_u
         one.until_down(2).await;
         assert!(!two.mesh.await_lease(Duration::ZERO), "its locks are given away");
     }
+}
+
+#[tokio::test]
+async fn whom_it_has_given_up_its_next_life_turns_away() {
+    let (segment, ca, mut one, mut two) = linked().await;
+    let _three = Node::start_as(&segment.places[2], admitting(&ca, 3, None)).await;
+    one.until_up(3).await;
+    two.until_up(3).await;
+    let (diary, written) = std::sync::mpsc::channel::<Rested>();
+    one.mesh.keep_known(move |known| drop(diary.send(known)));
+    two.mesh.send(NodeId(1), TOPIC, NONSENSE.to_vec()).expect("there is room");
+    one.until_down(2).await;
+    let known = written.try_iter().last();
+    // It is linked again, where no table tells it of its death, and then waits.
+    two.until_down(1).await;
+    two.until_up(1).await;
+    drop(one);
+
+    let (mut one, ()) =
+        tokio::join!(Node::start_as(&segment.places[3], admitting(&ca, 1, known)), async {
+            tokio::time::timeout(PATIENCE, two.mesh.forsaken()).await.expect("it is told");
+            two.mesh.stop().await;
+        });
+    assert_eq!(one.mesh.node().life(), 1);
+    one.until_up(3).await;
 }

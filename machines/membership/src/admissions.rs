@@ -16,6 +16,8 @@ pub struct Admissions {
     last: BTreeMap<u32, NodeId>,
     /// The founder's present life; none of a lower number is given.
     least: u32,
+    /// The last life of each member that the founder has given up.
+    given_up: BTreeMap<u32, NodeId>,
 }
 
 /// Why a member gets no number.
@@ -53,6 +55,24 @@ impl Admissions {
         NodeId::of_life(former.member(), self.least)
     }
 
+    /// What a node has is about to be given to others.
+    pub fn give_up(&mut self, node: NodeId) {
+        if !self.is_given_up(node) {
+            self.given_up.insert(node.member(), node);
+        }
+    }
+
+    /// Returns whether that was said of this life, or of a later one.
+    #[must_use]
+    pub fn is_given_up(&self, node: NodeId) -> bool {
+        self.given_up.get(&node.member()).is_some_and(|last| node <= *last)
+    }
+
+    /// Returns the last lives that the founder has admitted before its present one.
+    pub fn elders(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.last.values().copied().filter(|node| node.life() < self.least)
+    }
+
     /// Returns whether no later life of the member was admitted: a link with an earlier one does not count.
     #[must_use]
     pub fn is_present(&self, node: NodeId) -> bool {
@@ -76,6 +96,19 @@ mod tests {
         assert_eq!(book.admit(2, [second]), Err(NotAdmitted::InUse(second)));
         assert!(book.is_present(second) && !book.is_present(first), "two machines had the file");
         assert_eq!(book.admit(NodeId::MEMBER_MAX + 1, []), Err(NotAdmitted::Exhausted));
+    }
+
+    #[test]
+    fn a_life_is_given_up_and_not_its_member() {
+        let mut book = Admissions::default();
+        let [first, second, other] = [2, 2, 3].map(|member| book.admit(member, []).unwrap());
+        book.give_up(second);
+        book.give_up(first);
+        book.return_founder(NodeId(1)).unwrap();
+        let third = book.admit(2, []).unwrap();
+        let given_up = [first, second, third, other].map(|node| book.is_given_up(node));
+        assert_eq!(given_up, [true, true, false, false]);
+        assert!(book.elders().eq([other]));
     }
 
     #[test]

@@ -125,21 +125,9 @@ pub(super) struct Diary {
 impl Diary {
     pub(super) fn begin(store: Arc<dyn Store>, mesh: &Mesh) -> Diary {
         let diary = Diary { kept: register(store), is_closed: Arc::default() };
-        tokio::spawn(diary.clone().keep(mesh.clone()));
+        let writer = diary.clone();
+        mesh.keep_known(move |known| writer.note(known));
         diary
-    }
-
-    async fn keep(self, mesh: Mesh) {
-        let mut news = mesh.news();
-        loop {
-            news.borrow_and_update();
-            let (diary, known) = (self.clone(), mesh.known());
-            // A task that panicked took the process with it.
-            let _ = tokio::task::spawn_blocking(move || diary.note(known)).await;
-            if news.changed().await.is_err() {
-                return;
-            }
-        }
     }
 
     fn note(&self, mesh: Rested) {
@@ -184,6 +172,7 @@ impl Founder {
     /// Has the others go on, who have waited. `left`: the nodes that were there before. `asks`: only they know what they have.
     pub(super) async fn go_on(&self, left: &[NodeId], asks: bool) {
         let linked: Vec<NodeId> = self.mesh.peers().iter().map(|peer| peer.node).collect();
+        self.mesh.give_up_absent(&linked).await;
         if asks {
             tokio::join!(
                 self.tree.recover(&linked),

@@ -22,7 +22,10 @@ impl Members {
             }
             JoinQuestion::Meet { node, founding, port } => {
                 let is_itself = node.member() == asked.member;
-                if !is_itself || *founding != self.greeter.founding {
+                if !is_itself
+                    || self.inherited.is_given_up(*node)
+                    || *founding != self.greeter.founding
+                {
                     JoinAnswer::Refused(JoinRefusal::Stale)
                 } else {
                     let endpoint = Endpoint { address: asked.address, port: *port };
