@@ -27,8 +27,8 @@ pub const PARKED_MAX: usize = 4096;
 pub const HELD_MESSAGES_MAX: usize = 131_072;
 /// Most nodes that are remembered, the dead included; further ones are not heard.
 pub const PEERS_MAX: usize = 65536;
-/// Most settled deaths that are named to a table that has begun, those with the highest numbers: each costs it a word with every node.
-/// Of the others it does not learn.
+/// Most old deaths that are named to a table that has begun, those with the highest numbers: each costs it a word with every node.
+/// Another one is named when it speaks of that itself.
 pub const OLD_DEATHS_MAX: usize = 16;
 /// Most words of deaths that are kept until those are known here; a further one is waited for in vain, for [`SETTLE_WAIT`].
 pub const EARLY_WORDS_MAX: usize = 1 << 20;

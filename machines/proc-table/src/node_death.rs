@@ -11,7 +11,7 @@
 //! and then goes wherever it belongs. A dead node never comes back under its number: its member's next life has another one.
 
 use crate::{Effect, ProcTable, limits, peers::Peer};
-use alloc::vec::Vec;
+use alloc::{collections::BTreeSet, vec::Vec};
 use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{MemberState, ParentLink, ProcMessage, RunState};
@@ -31,7 +31,7 @@ impl ProcTable {
                 self.tell_it_is_dead(node);
             }
             if is_new {
-                self.tell_of_dead(node, NodeId(0));
+                self.tell_of_dead(node, |_| true);
             }
             if is_new && self.coordinator() == Some(node) {
                 self.ask_coordinator_now();
@@ -46,9 +46,17 @@ impl ProcTable {
         if self.peers.is_dead(node) {
             self.tell_it_is_dead(node);
         } else if self.peers.is_peer_live(node) && !self.is_fenced {
-            let mut dead = self.peers.by_node.keys().copied().filter(|it| self.peers.is_dead(*it));
-            let unnamed = dead.nth_back(limits::OLD_DEATHS_MAX).unwrap_or(NodeId(0));
-            self.tell_of_dead(node, unnamed);
+            let peers = &mut self.peers;
+            peers.buried_at.retain(|_, at| self.now < *at + limits::SETTLE_WAIT);
+            let is_old = |dead: &NodeId| {
+                peers.is_buried(*dead)
+                    && !peers.buried_at.contains_key(dead)
+                    && !peers.untold.contains(&(*dead, node))
+            };
+            let old = peers.by_node.keys().rev().copied().filter(is_old);
+            let unnamed: BTreeSet<NodeId> = old.skip(limits::OLD_DEATHS_MAX).collect();
+            self.tell_of_dead(node, |dead| !unnamed.contains(&dead));
+            self.peers.unnamed.insert(node, unnamed);
         }
     }
 
@@ -60,11 +68,10 @@ impl ProcTable {
 
     /// Names the dead to a peer that was not there when they died. What comes to it may still name them, as the place of a lost
     /// child; and whoever names one to it first, it waits for the word of all others.
-    /// Of the buried it names those with numbers `above` that.
-    fn tell_of_dead(&mut self, newcomer: NodeId, above: NodeId) {
+    fn tell_of_dead(&mut self, newcomer: NodeId, is_named: impl Fn(NodeId) -> bool) {
         let blocks: Vec<u32> = self.blocks.leased().collect();
         let known = self.peers.by_node.keys().copied();
-        let known = known.filter(|node| *node > above || self.peers.is_settling(*node));
+        let known = known.filter(|node| is_named(*node));
         let dead: Vec<NodeId> = known.filter(|node| self.peers.is_dead(*node)).collect();
         for dead in dead {
             self.send(newcomer, ProcMessage::Settled { dead, blocks: blocks.clone() });
@@ -102,6 +109,7 @@ impl ProcTable {
         for other in others {
             self.peers.settle(other, dead);
         }
+        self.peers.unnamed.remove(&dead);
         self.peers.untold.retain(|(_, survivor)| *survivor != dead);
         self.bury_settled();
         self.answer_early();
@@ -144,6 +152,10 @@ impl ProcTable {
             Some(Peer::Buried) => {
                 self.peers.untold.remove(&(dead, from));
                 self.tell_latecomer(from);
+                let unnamed = self.peers.unnamed.get_mut(&from);
+                if unnamed.is_some_and(|unnamed| unnamed.remove(&dead)) && !self.is_fenced {
+                    self.tell_of_dead(from, |node| node == dead);
+                }
             }
         }
         self.bury_settled();
@@ -168,6 +180,7 @@ impl ProcTable {
         self.forget_groups_of(dead);
         let coordinator = self.coordinator();
         let was = self.peers.by_node.insert(dead, Peer::Buried);
+        self.peers.buried_at.insert(dead, self.now);
         self.peers.settled_early.retain(|(_, survivor), _| *survivor != dead);
         self.succeed_coordinator(dead, coordinator);
         self.lose_numbers_of(dead);

@@ -32,6 +32,10 @@ pub(crate) struct Peers {
     pub(crate) untold: BTreeSet<(NodeId, NodeId)>,
     /// Deaths after which this node has not told all yet: it asks who stands in for the dead.
     pub(crate) unsaid: BTreeSet<NodeId>,
+    /// When nodes were buried, as long as others may be settling their deaths.
+    pub(crate) buried_at: BTreeMap<NodeId, Duration>,
+    /// For live peers, the old deaths of which they have not had this node's word.
+    pub(crate) unnamed: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// When this node became the successor of a dead one.
     pub(crate) succeeded_at: Option<Duration>,
     /// What was asked here meanwhile about numbers of which nothing is known yet.

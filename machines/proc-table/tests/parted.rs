@@ -107,24 +107,63 @@ fn who_loses_a_founder_that_is_starting_is_fenced_and_nobody_else() {
     assert_eq!(deliver(tables, |_, _| false), [2]);
 }
 
-#[test]
-fn a_table_that_begins_hears_of_what_is_unsettled_and_of_few_old_deaths() {
-    let mut table = table_of(NodeId(1), 1, [1, 2, 3].map(NodeId));
+/// When the deaths of [`bereaved`] are old.
+const LATER: Duration = limits::SETTLE_WAIT.saturating_mul(4);
+
+/// The founder's table after a hundred deaths, and now that of the second node.
+fn bereaved() -> ProcTable {
+    let mut table = table_of(NodeId(1), 1, [1, 2, 4].map(NodeId));
     for dead in (100..200).map(NodeId) {
         table.handle_node_down(NOW, dead);
     }
     table.handle_timeout(limits::SETTLE_WAIT);
-    table.handle_node_down(limits::SETTLE_WAIT, NodeId(2));
-    while table.poll_effect().is_some() {}
+    table.handle_node_down(LATER, NodeId(2));
+    table
+}
 
-    table.handle_table_begun(NodeId(3));
+fn settled(dead: u32) -> ProcMessage {
+    ProcMessage::Settled { dead: NodeId(dead), blocks: vec![] }
+}
+
+fn named(table: &mut ProcTable) -> Vec<u32> {
     let named = core::iter::from_fn(|| table.poll_effect()).filter_map(|effect| match effect {
         Effect::Send { message: ProcMessage::Settled { dead, .. }, .. } => Some(dead.0),
         _ => None,
     });
-    let named: Vec<u32> = named.collect();
+    named.collect()
+}
+
+/// The third node is linked, and has a table later. Returns the deaths that it hears of.
+fn begin_third(table: &mut ProcTable) -> Vec<u32> {
+    table.handle_node_up(LATER, NodeId(3));
+    while table.poll_effect().is_some() {}
+    table.handle_table_begun(NodeId(3));
+    named(table)
+}
+
+#[test]
+fn a_table_that_begins_hears_of_what_is_unsettled_and_of_few_old_deaths() {
+    let named = begin_third(&mut bereaved());
     assert_eq!(named.len(), 1 + limits::OLD_DEATHS_MAX);
     assert_eq!((named.first(), named.last()), (Some(&2), Some(&199)));
+}
+
+#[test]
+fn a_table_that_begins_hears_of_what_others_may_be_settling() {
+    let mut table = bereaved();
+    table.handle_message(LATER, NodeId(4), settled(2));
+    assert!(!table.is_settling());
+    assert!(begin_third(&mut table).contains(&2));
+}
+
+#[test]
+fn who_settles_a_death_that_was_not_named_to_him_is_answered_once() {
+    let mut table = bereaved();
+    begin_third(&mut table);
+    for dead in [100, 100, 199] {
+        table.handle_message(LATER, NodeId(3), settled(dead));
+    }
+    assert_eq!(named(&mut table), [100]);
 }
 
 #[test]
