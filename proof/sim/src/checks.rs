@@ -44,6 +44,14 @@ pub(crate) fn check_quiet(world: &mut World) {
     check_answers(world);
 }
 
+/// Returns whether the founder has come back and got no PIDs. Its daemon ends that life, so no node with PIDs may be left.
+pub(crate) fn check_desertion(world: &World) -> bool {
+    let is_deserted = tables(world).any(|(node, table)| node == world.founder && !table.is_ready());
+    let left = tables(world).find(|(_, table)| table.is_ready()).map(|(node, _)| node);
+    assert!(!is_deserted || left.is_none(), "the founder gets no PIDs, though {left:?} has some");
+    is_deserted
+}
+
 /// Every operation was answered, but those of nodes that are cut off.
 fn check_answers(world: &World) {
     let open = world.truths.pending.values().find(|(node, _)| !world.truths.cut_off.contains(node));

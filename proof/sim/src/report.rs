@@ -27,6 +27,8 @@ pub struct Report {
     pub fenced: u64,
     /// Nodes that came back.
     pub returned: u64,
+    /// The founder came back to nobody who grants PIDs: no program ran from then on.
+    pub is_deserted: bool,
     pub answers: u64,
     pub piped: Piped,
     /// The longest time from a death until no survivor had anything left of it.
@@ -66,6 +68,7 @@ impl Report {
             deaths: 0,
             fenced: counts.fenced,
             returned: counts.returned,
+            is_deserted: false,
             answers: 0,
             piped: Piped::default(),
             cleaned_up_after: Duration::ZERO,
@@ -114,6 +117,9 @@ impl fmt::Display for Report {
             "  {pipes} pipes, {bytes_read} bytes read, {filled} times full; {finished} finished, \
              {aborted} aborted, {broken} broken, {stopped} left by their readers"
         )?;
+        if self.is_deserted {
+            writeln!(f, "  the founder was deserted: a real fabric would have begun anew")?;
+        }
         let Report { deaths, fenced, returned, .. } = self;
         writeln!(f, "  {deaths} nodes died, {fenced} were fenced, {returned} came back")?;
         if *deaths > 0 {

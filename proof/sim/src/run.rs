@@ -3,7 +3,7 @@
 use crate::{
     Flaw, Idle, Plan, Report,
     actions::{act, spawn},
-    checks::{check_bystanders, check_quiet, wind_up},
+    checks::{check_bystanders, check_desertion, check_quiet, wind_up},
     world::World,
 };
 use dunix_ids::NodeId;
@@ -55,11 +55,12 @@ pub fn run_with(seed: u64, plan: Plan, flaw: Option<Flaw>) -> Report {
     check_quiet(&mut world);
     wind_up(&mut world);
     check_bystanders(&world, &counts_before);
+    let is_deserted = check_desertion(&world);
     let deaths = world.truths.dead.len() as u64;
     let answers = world.truths.answers;
     let (piped, cleaned_up_after) = (world.pipe_truths.seen, world.deaths.took_max);
     let report = Report::of(seed, plan, world.trace.hash(), world.now, world.counts);
-    Report { deaths, answers, piped, cleaned_up_after, stood_after, ..report }
+    Report { deaths, is_deserted, answers, piped, cleaned_up_after, stood_after, ..report }
 }
 
 /// The command that repeats a run.

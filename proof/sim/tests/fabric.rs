@@ -78,6 +78,13 @@ fn nodes_that_died_come_back_as_new_ones() {
     reports(amount(3, 8), Plan { cuts: 4, returns: true, ..Plan::calm(5) });
 }
 
+#[test]
+fn a_deserted_founder_is_told_of() {
+    let plan = Plan { crashes: 12, cuts: 12, returns: true, ..Plan::calm(3) };
+    let plan = Plan { steps: 60, pause_us_max: 500_000, ..plan };
+    assert!(run(26, plan).is_deserted);
+}
+
 /// The runs themselves check each byte; here it is seen that all that a pipe can meet was met.
 #[test]
 fn pipes_fill_and_end_in_every_way() {
