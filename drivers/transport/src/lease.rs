@@ -88,6 +88,11 @@ impl HeldLease {
         self.tell(core, peer, |lease, founder| lease.surrender(founder, now()));
     }
 
+    /// Returns how long a peer is not to be [dialled](Lease::dial_after).
+    pub(crate) fn dial_delay(&self, peer: NodeId) -> Duration {
+        self.lock().lease.dial_after(peer).saturating_sub(now())
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no panic under this lock")
     }

@@ -291,7 +291,9 @@ impl Members {
 
     fn dial(&mut self, node: NodeId, endpoint: Endpoint) {
         let (greeter, sender) = (self.greeter.clone(), self.sender.clone());
+        let delay = self.core.lease.dial_delay(node);
         self.tasks.spawn(async move {
+            tokio::time::sleep(delay).await;
             let link = random();
             let lanes = greeter.dial(node, endpoint, link).await;
             let _ = sender.send(News::Dialled { node, endpoint, link, lanes }).await;

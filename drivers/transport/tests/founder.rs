@@ -110,6 +110,17 @@ async fn resets_by_a_founder_that_rests_cost_no_lease() {
 }
 
 #[tokio::test]
+async fn a_crash_that_resets_all_connections_cuts_no_lease_short() {
+    let (segment, _ca, one, mut two) = linked().await;
+    let (keeper, told) = std::sync::mpsc::channel::<Duration>();
+    two.mesh.set_lease_holder(Box::new(move |until| keeper.send(until).unwrap_or_default()));
+    reset(&segment, "");
+    drop(one);
+    two.until_down(1).await;
+    assert!(told.try_iter().is_sorted(), "its programs stand still at once");
+}
+
+#[tokio::test]
 async fn a_rest_does_not_wait_for_who_has_ended_with_resets() {
     let (segment, _ca, one, two) = linked().await;
     reset(&segment, "");

@@ -105,6 +105,12 @@ impl Lease {
         self.doubted = self.doubted.or(Some(founder));
     }
 
+    /// Returns from when on a peer may be dialled: a founder that waits out a reset gives the node up at once for a new link.
+    #[must_use]
+    pub fn dial_after(&self, peer: NodeId) -> Duration {
+        if self.doubted.is_some() && self.lost == Some(peer) { self.until } else { Duration::ZERO }
+    }
+
     /// The founder or its kernel has closed a connection in order, which explains why others were reset.
     pub fn handle_close(&mut self, founder: NodeId) {
         self.doubted = self.doubted.filter(|doubted| *doubted != founder);
@@ -197,6 +203,14 @@ mod tests {
         for standing in [Calm, Waiting] {
             assert_eq!((lease.renew(at(1), standing), lease.until()), (Ask, at(1)));
         }
+    }
+
+    #[test]
+    fn after_a_reset_only_the_next_life_is_dialled_while_it_holds() {
+        let mut lease = Lease::new(at(0));
+        lease.handle_reset(FOUNDER);
+        assert_eq!(lease.dial_after(FOUNDER), at(3));
+        assert_eq!(lease.dial_after(NodeId::of_life(1, 1).unwrap()), at(0));
     }
 
     #[test]

@@ -33,8 +33,6 @@ impl Members {
                 if self.bear_reset(&link, lane) {
                     return;
                 }
-                // A new link would have the founder give this node up at once.
-                self.core.lease.surrender(&self.core, node);
             } else if self.core.is_founder() {
                 let left = link.stop_vouching();
                 if !left.is_zero() {
