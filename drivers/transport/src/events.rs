@@ -13,7 +13,7 @@ use dunix_ids::NodeId;
 use dunix_wire::{Topic, frame::Lane};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::Ordering},
 };
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
@@ -55,7 +55,10 @@ pub(crate) async fn run(core: Arc<Core>, mut events: mpsc::Receiver<LinkEvent>) 
                 if let Some(readers) = links.remove(&link.id) {
                     end(readers).await;
                 }
-                core.founder.await_kept(&[link.peer.node], since).await;
+                // Who has said goodbye, or has crashed, waits for no next life.
+                if !link.is_left.load(Ordering::Relaxed) {
+                    core.founder.await_kept(&[link.peer.node], since).await;
+                }
                 tell(&core, &PeerEvent::Down(link.peer.node));
             }
         }

@@ -27,7 +27,7 @@ use std::{
     collections::HashMap,
     sync::{
         Arc, Mutex, OnceLock, RwLock, Weak,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll},
     time::Duration,
@@ -52,6 +52,8 @@ pub(crate) struct Link {
     pub(crate) streams: Arc<StreamTable>,
     /// The shortest round trip of late.
     pub(crate) distance: Mutex<Option<Duration>>,
+    /// The peer or its kernel has closed a lane in order.
+    pub(crate) is_left: AtomicBool,
     outboxes: [Arc<Outbox>; 3],
     /// What came of [`Lane::Control`] and [`Lane::Streams`], for handlers.
     inboxes: [Arc<Inbox>; 2],
@@ -91,6 +93,7 @@ impl Link {
             calls,
             open,
             resets,
+            is_left: AtomicBool::new(false),
             pinged: Mutex::default(),
             vouched_until: OnceLock::new(),
         })

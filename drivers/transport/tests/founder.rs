@@ -165,11 +165,9 @@ async fn whom_it_has_given_up_its_next_life_turns_away() {
     let _three = Node::start_as(&segment.places[2], admitting(&ca, 3, None)).await;
     one.until_up(3).await;
     two.until_up(3).await;
-    let (diary, written) = std::sync::mpsc::channel::<Rested>();
-    one.mesh.keep_known(move |known| drop(diary.send(known)));
     two.mesh.send(NodeId(1), TOPIC, NONSENSE.to_vec()).expect("there is room");
     one.until_down(2).await;
-    let known = written.try_iter().last();
+    let known = Some(one.mesh.known());
     // It is linked again, where no table tells it of its death, and then waits.
     two.until_down(1).await;
     two.until_up(1).await;
@@ -182,4 +180,16 @@ async fn whom_it_has_given_up_its_next_life_turns_away() {
         });
     assert_eq!(one.mesh.node().life(), 1);
     one.until_up(3).await;
+}
+
+#[tokio::test]
+async fn a_death_without_a_word_waits_a_second_for_a_disk_that_hangs() {
+    let (segment, ca, mut one, two) = linked().await;
+    one.mesh.keep_known(|_| std::thread::sleep(2 * PATIENCE));
+    let begun = Instant::now();
+    reset(&segment, "");
+    drop(two);
+    let _two = Node::start_as(&segment.places[2], admitting(&ca, 2, None)).await;
+    one.until_down(2).await;
+    assert!(begun.elapsed() >= Duration::from_secs(1));
 }

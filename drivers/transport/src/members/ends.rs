@@ -10,7 +10,7 @@ use crate::{connect::Greeter, founder::Founder, lane::LaneError, link::Link};
 use dunix_ids::NodeId;
 use dunix_membership::{Input, KeepAlive, Lease};
 use dunix_wire::frame::Lane;
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 impl Members {
     pub(super) fn handle_ended(&mut self, node: NodeId, id: u64, lane: Lane, error: &LaneError) {
@@ -28,6 +28,7 @@ impl Members {
             let is_founder = node == self.core.founder.node();
             let rests = is_founder && self.core.founder.rests();
             if is_closed {
+                link.is_left.store(true, Ordering::Relaxed);
                 self.core.lease.tell(&self.core, node, Lease::handle_close);
             } else if error.is_reset() && !rests {
                 if self.bear_reset(&link, lane) {
