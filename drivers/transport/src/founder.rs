@@ -55,7 +55,7 @@ const OPEN_CALLS_MAX: u32 = 1 << 24;
 pub struct Rested {
     pub(crate) node: NodeId,
     pub(crate) founding: u64,
-    pub(crate) admissions: Admissions,
+    pub admissions: Admissions,
     pub(crate) others: Vec<NodePlace>,
 }
 

@@ -16,7 +16,8 @@ pub struct Admissions {
     last: BTreeMap<u32, NodeId>,
     /// The founder's present life; none of a lower number is given.
     least: u32,
-    /// The last life of each member that the founder has given up.
+    /// The last life of each member that the founder has given up; [written down](Admissions::given_up) apart.
+    #[serde(skip)]
     given_up: BTreeMap<u32, NodeId>,
 }
 
@@ -66,6 +67,11 @@ impl Admissions {
     #[must_use]
     pub fn is_given_up(&self, node: NodeId) -> bool {
         self.given_up.get(&node.member()).is_some_and(|last| node <= *last)
+    }
+
+    /// Returns of whom that was said, which an encoded book lacks.
+    pub fn given_up(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.given_up.values().copied()
     }
 
     /// Returns the last lives that the founder has admitted before its present one.

@@ -37,6 +37,8 @@ const GRANTED_WITHIN: Duration = Duration::from_secs(30);
 pub(super) struct Known {
     pub(super) mesh: Rested,
     end: LastEnd,
+    /// Of `mesh`. What is kept may end before this.
+    given_up: Vec<NodeId>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -57,6 +59,24 @@ pub(super) struct Parts {
 }
 
 impl Known {
+    fn new(mesh: Rested, end: LastEnd) -> Known {
+        let given_up = mesh.admissions.given_up().collect();
+        Known { mesh, end, given_up }
+    }
+
+    fn read(store: Arc<dyn Store>) -> io::Result<Option<Known>> {
+        let Ok(known) = register(store.clone()).read() else {
+            let short = Register::<(Rested, LastEnd)>::new(store, Key::Members, VERSION).read()?;
+            return Ok(short.map(|(mesh, end)| Known::new(mesh, end)));
+        };
+        Ok(known.map(|mut known| {
+            for node in &known.given_up {
+                known.mesh.admissions.give_up(*node);
+            }
+            known
+        }))
+    }
+
     /// Returns what becomes of the tree, what the drivers know, and whether they have to ask others for that.
     pub(super) fn split(self) -> (Earlier, Parts, bool) {
         match self.end {
@@ -81,8 +101,8 @@ fn boot() -> io::Result<String> {
 
 /// Takes what this node knew in its last life, if others may wait for it.
 pub(super) fn take(store: Arc<dyn Store>) -> Option<Known> {
-    let kept = register(store);
-    let known = kept.read().unwrap_or_else(|error| {
+    let kept = register(store.clone());
+    let known = Known::read(store).unwrap_or_else(|error| {
         tracing::error!(%error, "who waits for this node waits in vain");
         None
     });
@@ -111,7 +131,7 @@ pub(super) async fn deserted(processes: &Processes) {
 
 /// Writes what a next life needs if this one crashes.
 fn note(kept: &Register<Known>, mesh: Rested) -> io::Result<()> {
-    kept.write(&Known { mesh, end: LastEnd::Crashed(boot()?) })
+    kept.write(&Known::new(mesh, LastEnd::Crashed(boot()?)))
 }
 
 /// Has what the founder knows of the others ready for its next life, as long as it lives.
@@ -202,8 +222,33 @@ impl Founder {
         let (keepers, diary) = (self.processes.keepers(), self.diary.clone());
         let written = tokio::task::spawn_blocking(move || {
             let parts = Parts { tree: Some(tree.left()), locks, ports, keepers };
-            diary.close(&Known { mesh, end: LastEnd::Rested(Box::new(parts)) })
+            diary.close(&Known::new(mesh, LastEnd::Rested(Box::new(parts))))
         });
         written.await?.inspect_err(|_| self.mesh.serve())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunix_coordination::Directory;
+
+    #[test]
+    fn what_is_kept_is_read_with_or_without_those_given_up() {
+        let path = std::env::temp_dir().join(format!("dunix-known-{}", std::process::id()));
+        fs::create_dir(&path).unwrap();
+        let store: Arc<dyn Store> = Arc::new(Directory::new(&path));
+        // The first node, of founding 7, has admitted the second, and is linked with nobody.
+        let short = ([1_u8, 7, 1, 2, 2, 0, 0], LastEnd::Rested(Box::default()));
+        Register::new(store.clone(), Key::Members, VERSION).write(&short).unwrap();
+        let mut mesh = take(store.clone()).unwrap().mesh;
+        assert_eq!(mesh.nodes(), [NodeId(1)]);
+
+        mesh.admissions.give_up(NodeId(2));
+        note(&register(store.clone()), mesh).unwrap();
+        for _life in 0..2 {
+            assert!(take(store.clone()).unwrap().mesh.admissions.is_given_up(NodeId(2)));
+        }
+        fs::remove_dir_all(path).unwrap();
     }
 }
