@@ -12,6 +12,7 @@ use crate::{
     world::{Event, World},
 };
 use dunix_ids::{NodeId, Pid};
+use dunix_membership::KeepAlive;
 use dunix_streams::Tell;
 use dunix_wire::processes::{MoveId, MoveMessage, ProcMessage, ProcessRecord};
 use std::{
@@ -223,15 +224,22 @@ impl World {
         self.truths.never_arrives(pid, to);
     }
 
-    /// A connection breaks: each end hears of it in its own time.
+    /// A connection breaks: each end hears of it in its own time. With a founder that is needed it counts as silence
+    /// (`drivers/transport/src/members/ends.rs`).
     pub(crate) fn lose_connection(&mut self, a: NodeId, b: NodeId) {
         let Some(end) = self.nodes.get(&a).and_then(|node| node.ends.get(&b)) else { return };
         let link = end.link;
+        let is_borne = self.plan.returns && [a, b].contains(&self.founder);
+        let borne_for = if is_borne { KeepAlive::SILENCE_MAX } else { Duration::ZERO };
         self.prolong_inquest();
         for (node, peer) in [(a, b), (b, a)] {
             let ends_at = self.cut(link, node);
             let delay = Duration::from_micros(self.rng.below(300_000));
-            self.at(ends_at + INSTANT + delay, node, Event::LinkDown { peer, link });
+            let heard_at = ends_at + INSTANT + delay;
+            if is_borne && peer == self.founder {
+                self.at(heard_at, node, Event::Reset(peer));
+            }
+            self.at(heard_at + borne_for, node, Event::LinkDown { peer, link });
         }
     }
 
@@ -242,7 +250,8 @@ impl World {
         let rest = u64::try_from(last.saturating_sub(now).as_nanos()).unwrap_or(0);
         let end = now + Duration::from_nanos(self.rng.below(rest + 2));
         let way = self.network.way(link, to);
-        way.ends_at = Some(end);
+        // Nothing arrives behind what an earlier cut has lost.
+        way.ends_at = way.ends_at.or(Some(end));
         end
     }
 
@@ -259,7 +268,6 @@ impl World {
             let at = self.cut(end.link, peer);
             if !lost_power {
                 let delay = Duration::from_micros(1000 + self.rng.below(300_000));
-                self.network.way(end.link, peer).ends_at = Some(at);
                 let event = Event::LinkDown { peer: dead, link: end.link };
                 self.at(at + delay, peer, event);
             }

@@ -55,6 +55,8 @@ pub(crate) enum Event {
         peer: NodeId,
         link: usize,
     },
+    /// Its connection with that life of the founder was reset.
+    Reset(NodeId),
     /// It looks after one of its links.
     Pulse {
         peer: NodeId,
@@ -288,6 +290,9 @@ impl World {
             }
             Event::LinkUp { peer, link } => self.link_up(node, peer, link),
             Event::LinkDown { peer, link } => self.link_down(node, peer, link),
+            Event::Reset(founder) => {
+                self.nodes.entry(node).and_modify(|here| here.lease.handle_reset(founder));
+            }
             Event::Bind(pid) => self.bind(node, pid),
             Event::HostExit { pid, status } => self.host_exits(node, pid, status),
             Event::HostStop(pid) => self.host_stops(node, pid),

@@ -78,11 +78,20 @@ fn nodes_that_died_come_back_as_new_ones() {
     reports(amount(3, 8), Plan { cuts: 4, returns: true, ..Plan::calm(5) });
 }
 
+/// One fault follows the other.
+fn battered() -> Plan {
+    Plan { crashes: 12, cuts: 12, returns: true, steps: 60, ..sleepy(3) }
+}
+
 #[test]
 fn a_deserted_founder_is_told_of() {
-    let plan = Plan { crashes: 12, cuts: 12, returns: true, ..Plan::calm(3) };
-    let plan = Plan { steps: 60, pause_us_max: 500_000, ..plan };
-    assert!(run(26, plan).is_deserted);
+    assert!(run(26, battered()).is_deserted);
+}
+
+/// The second node loses both of its links at once, so nobody tells it of its death.
+#[test]
+fn the_founder_waits_out_a_lost_connection() {
+    assert!(run(348, battered()).fenced > 0);
 }
 
 /// The runs themselves check each byte; here it is seen that all that a pipe can meet was met.
