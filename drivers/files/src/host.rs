@@ -43,6 +43,12 @@ pub(crate) fn is_being_killed(thread: u32) -> bool {
     pending.is_some_and(|set| set & SIGKILL_BIT != 0)
 }
 
+/// Whether a thread of this process sleeps until a page is unlocked (proc(5), `wchan`).
+pub(crate) fn waits_for_page(thread: u32) -> bool {
+    let place = dunix_linux::read_text(format!("/proc/self/task/{thread}/wchan"));
+    place.is_ok_and(|name| name.contains("folio_wait_bit") || name.contains("folio_lock"))
+}
+
 pub(crate) fn now() -> Time {
     match SystemTime::now().duration_since(UNIX_EPOCH) {
         Ok(since) => Time {

@@ -9,6 +9,7 @@
 //!                                                        └──no──► without
 //! ```
 
+mod ends;
 mod errand;
 mod haste;
 mod leased;
@@ -329,7 +330,7 @@ impl Mount {
     fn drop_inode(&self, recall: Recall) -> bool {
         let Some((caches, _)) = self.kernel.get() else { return true };
         let known = match recall {
-            Recall::End(ino, bytes) => caches.lengthen(ino, bytes),
+            Recall::End(ino, bytes) => self.lengthen(caches.clone(), ino, bytes),
             Recall::Pages(ino) | Recall::Fleeting(ino) | Recall::Listing(ino) => {
                 if !self.held().try_drop_pages(ino, recall) {
                     return true;

@@ -121,12 +121,11 @@ impl Files {
             Some(once) => authority.answer_once(from, once, &request, &payload),
             None => authority.answer(from, &request, &payload, Effort::Any),
         });
-        drop(closed);
         match outcome {
             Ok(mut outcome) => {
                 faults::reach(&request, "asked");
                 outcome.at_once |= authority.is_recovering.load(Ordering::SeqCst);
-                outcome.recalls.extend(outgrown_ends(authority, from, &request, &outcome.answer));
+                let ends = outgrown_ends(authority, from, &request, &outcome.answer);
                 if from != self.0.me && !only_reads(&request) {
                     outcome.answer.room = Some(authority.room(from));
                     authority.anticipate(from, &request, &mut outcome.answer);
@@ -134,7 +133,7 @@ impl Files {
                 }
                 outcome.answer.drop_pages = fleeting.or(outcome.answer.drop_pages);
                 let files = self.clone();
-                self.conclude(outcome, move |answer, payload| {
+                self.open_and_conclude(closed, ends, outcome, move |answer, payload| {
                     files.publish(draft, &answer);
                     done(answer, payload);
                 });
@@ -268,6 +267,26 @@ impl Files {
         if let Some(authority) = &self.0.authority {
             authority.claims().end(claim);
         }
+    }
+
+    /// As [`Files::conclude`], when those who map a file know its [end](outgrown_ends). It stays closed until then.
+    fn open_and_conclude(
+        &self,
+        closed: Closed,
+        ends: Vec<(NodeId, Recall)>,
+        outcome: Outcome,
+        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+    ) {
+        if ends.is_empty() {
+            drop(closed);
+            return self.conclude(outcome, done);
+        }
+        let files = self.clone();
+        self.0.runtime.spawn(async move {
+            files.recall(ends).await;
+            drop(closed);
+            files.conclude(outcome, done);
+        });
     }
 
     /// Gives an answer after the recalls that it depends on.

@@ -592,7 +592,7 @@ pub enum Room {
 /// What a node has to forget before the authority acknowledges somebody's change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Recall {
-    /// That a file which it has [mapped](FileRequest::Map) ends before so many bytes. Sorts before its pages, which are written up to its end.
+    /// That a file which it has [mapped](FileRequest::Map) ends before so many bytes. It waits for no page: none is filled until this is acknowledged.
     End(Ino, u64),
     /// Attributes and pages of the inode. Dirty pages of shared mappings are written first.
     Pages(Ino),

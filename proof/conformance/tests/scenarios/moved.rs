@@ -365,6 +365,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("stores_behind_a_former_end_last", |lab| {
         resized(lab, "lengthened", include_str!("lengthened.py"))
     }),
+    Scenario::new("stores_during_an_append_last", |lab| {
+        resized(lab, "trailed", include_str!("trailed.py"))
+    }),
     Scenario::new("offsets_follow_appends", |lab| {
         resized(lab, "appended", include_str!("appended.py"))
     }),
