@@ -14,7 +14,7 @@ use std::{
 };
 
 /// A thread that has begun so long ago is taken to have got that far: not every kernel says where one sleeps.
-const TAKEN_WITHIN: Duration = Duration::from_secs(1);
+const TAKEN_WITHIN: Duration = Duration::from_millis(100);
 
 impl Mount {
     /// Blocks until the kernel takes a file to have at least so many bytes. Returns whether it knows the inode.
