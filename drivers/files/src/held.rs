@@ -5,6 +5,7 @@
 //! record [full](Held::is_full) has everything forgotten.
 
 use crate::{
+    disputed::Disputed,
     mount::{Leased, Listings},
     opens::Opens,
     sightings::Sightings,
@@ -32,6 +33,7 @@ pub(crate) struct Held {
     pub(crate) recalling: HashMap<Ino, Lent>,
     /// How many answers have named each inode that the kernel has not given back (`FUSE_FORGET`).
     named: HashMap<Ino, u64>,
+    pub(crate) disputed: Disputed,
     pub(crate) sightings: Sightings,
     /// Files that were mapped for writing, some of which are open still.
     mapped: HashSet<Ino>,
@@ -160,6 +162,17 @@ impl Held {
         self.fleeting.remove(&ino) || recall != Recall::Fleeting(ino)
     }
 
+    /// An inode is being recalled. Returns what was lent of it.
+    pub(crate) fn note_recall(&mut self, ino: Ino) -> Option<Lent> {
+        self.recalling.extend(self.leased.remove_entry(&ino));
+        let lent = self.recalling.get(&ino).copied();
+        if self.named.contains_key(&ino) {
+            let bytes = lent.and_then(|lent| lent.attr).map_or(0, |(attr, _)| attr.size);
+            self.disputed.note_recall(ino, bytes, Instant::now());
+        }
+        lent
+    }
+
     /// Whether no more can be lent.
     pub(crate) fn is_full(&self) -> bool {
         self.leased.len().max(self.listed.len()) >= LEASED_MAX || self.names_count >= NAMES_MAX
@@ -261,6 +274,9 @@ impl Held {
         if let FileReply::Entry(attr, _) | FileReply::Created { attr, .. } = reply {
             *self.named.entry(attr.ino).or_default() += 1;
         }
+        if let FileReply::Entry(attr, _) | FileReply::Attr(attr, _) = reply {
+            self.disputed.note_answer(attr.ino, attr.size, at);
+        }
         let full = self.leased.len() >= LEASED_MAX;
         match (&*reply, opening) {
             (FileReply::Entry(_, lease) | FileReply::Attr(_, lease), _) if lease.attr && full => {
@@ -298,6 +314,7 @@ impl Held {
             return;
         }
         self.named.remove(&ino);
+        self.disputed.end(ino);
         self.sightings.note_evicted(ino);
         self.leased.remove(&ino);
         self.listed.remove(&ino);

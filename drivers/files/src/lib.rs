@@ -17,6 +17,7 @@ mod authority;
 mod body;
 mod check;
 mod delegated;
+mod disputed;
 mod faults;
 mod fixed;
 mod following;

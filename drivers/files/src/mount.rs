@@ -183,11 +183,7 @@ impl Mount {
     }
 
     fn forget_inode(&self, ino: Ino, recall: Recall) {
-        let lent = {
-            let held = &mut *self.held();
-            held.recalling.extend(held.leased.remove_entry(&ino));
-            held.recalling.get(&ino).copied()
-        };
+        let lent = self.held().note_recall(ino);
         self.give_back_open(ino);
         let unborn_until = lent.map_or_else(Instant::now, |lent| lent.at + UNBORN);
         let patience = unborn_until.min(Instant::now() + BIRTH_WITHIN);
@@ -404,7 +400,7 @@ impl Volume for Mount {
             // Until it is given no recall is begun.
             let _order = self.recalls.read().unwrap_or_else(PoisonError::into_inner);
             let known = self.held().attr(ino);
-            if let Some(attr) = known {
+            if let Some(attr) = known.filter(|attr| !self.may_miss_growth(&reply, attr)) {
                 let lease = Lease { attr: true, entry: false };
                 return reply.send(Ok(FileReply::Attr(attr, lease)), &[]);
             }
@@ -413,6 +409,10 @@ impl Volume for Mount {
             FileRequest::Readdir { ino, after, .. } => self.note_listing(ino, after),
             FileRequest::Watch { ino } => mount.note_watch(ino),
             FileRequest::Map { ino } => self.held().note_mapped(ino),
+            // No former size is to be told after it.
+            FileRequest::Open { ino, .. } | FileRequest::Setattr { ino, .. } if cuts(&request) => {
+                self.held().disputed.end(ino);
+            }
             _ => {}
         }
         let recalls_before = self.recall_count();

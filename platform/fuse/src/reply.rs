@@ -35,6 +35,7 @@ pub struct Reply {
     pub(crate) volume: Option<Arc<dyn Volume>>,
     /// Of an append: who is to know where it has ended, and its handle.
     pub(crate) append: Option<(Arc<Appends>, u64)>,
+    pub(crate) is_for_size: bool,
 }
 
 pub(crate) enum Form {
@@ -75,6 +76,12 @@ impl Reply {
     #[must_use]
     pub fn is_uncached(&self) -> bool {
         matches!(self.form, Form::Uncached(_))
+    }
+
+    /// Whether attributes are asked for by a read or a seek, which wants only the size (`FUSE_GETATTR_FH`).
+    #[must_use]
+    pub fn is_for_size(&self) -> bool {
+        self.is_for_size
     }
 
     /// Gives the answer; an answer to another question is EIO. One to a write may have the volume asked for more.

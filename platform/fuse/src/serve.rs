@@ -107,6 +107,7 @@ impl Server {
             user,
             volume: None,
             append: None,
+            is_for_size: false,
         }
     }
 
@@ -168,14 +169,15 @@ impl Filesystem for Server {
         self.ask_for(request, FileRequest::Lookup { parent, name }, &[], Form::Entry(reply));
     }
 
-    fn getattr(&self, request: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+    fn getattr(&self, request: &Request, ino: INodeNo, open: Option<FileHandle>, reply: ReplyAttr) {
         if self.is_porch(ino) {
             return porch::describe(reply);
         }
         let _answering = self.readers.answering(Asker::Waiting(request.pid()));
         self.requests.count("getattr");
         let volume = Some(Arc::clone(&self.volume));
-        let reply = Reply { volume, ..self.reply(request, Form::Attr(reply)) };
+        let is_for_size = open.is_some();
+        let reply = Reply { volume, is_for_size, ..self.reply(request, Form::Attr(reply)) };
         self.volume.ask(FileRequest::Getattr { ino: convert::ino(ino) }, &[], reply);
     }
 

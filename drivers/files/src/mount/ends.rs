@@ -1,12 +1,14 @@
-//! Tells the kernel how long a file is, without waiting for its last page: whoever fills that may be waiting [for this](crate::mapped).
+//! Tells the kernel how long a file is: for readers of a [disputed](crate::disputed) one, and for mappings.
 //!
+//! For mappings its last page is not waited for: whoever fills that may be waiting [for this](crate::mapped).
 //! The kernel [takes the size](Caches::lengthen) and then locks the page. So another thread tells it, and has done enough when it sleeps for a page.
 //! That thread is free again when the fill has its answer.
 
 use super::{LOOK_EVERY, Mount};
 use crate::{RECALL_DEADLINE, host};
-use dunix_fuse::Caches;
+use dunix_fuse::{Caches, Reply};
 use dunix_ids::Ino;
+use dunix_wire::files::{Attr, Recall};
 use std::{
     io,
     sync::mpsc::{self, RecvTimeoutError},
@@ -17,6 +19,24 @@ use std::{
 const TAKEN_WITHIN: Duration = Duration::from_millis(100);
 
 impl Mount {
+    /// Whether who gets this answer might go on with a smaller size.
+    pub(super) fn may_miss_growth(&self, reply: &Reply, attr: &Attr) -> bool {
+        reply.is_for_size() && self.held().disputed.has_grown(attr.ino, attr.size)
+    }
+
+    /// Does what the kernel does when it takes a greater size from an answer, and waits for pages as that does.
+    pub(super) fn tell_growth(&self, ino: Ino, bytes: u64) {
+        let Some((caches, _)) = self.kernel.get() else { return };
+        // Other readers would find zeros behind the former end, and an older answer could bring that back.
+        self.drop_inode(Recall::Pages(ino));
+        let is_due = self.held().disputed.has_grown(ino, bytes);
+        if is_due && caches.lengthen(ino, bytes).is_ok() {
+            self.held().disputed.note_told(ino, bytes);
+            // It may have been cut and read meanwhile.
+            self.drop_inode(Recall::Pages(ino));
+        }
+    }
+
     /// Blocks until the kernel takes a file to have at least so many bytes. Returns whether it knows the inode.
     pub(super) fn lengthen(&self, caches: Caches, ino: Ino, bytes: u64) -> io::Result<bool> {
         let (begin, begun) = mpsc::channel();

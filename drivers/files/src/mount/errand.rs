@@ -193,6 +193,16 @@ impl Errand {
             let mount = Arc::clone(&self.mount);
             return mount.reporter.when_reported(move || self.reply.send(answer.result, &[]));
         }
+        if let Ok(FileReply::Attr(attr, _)) = answer.result
+            && self.mount.may_miss_growth(&self.reply, &attr)
+        {
+            let runtime = self.mount.files.0.runtime.clone();
+            runtime.spawn_blocking(move || {
+                self.mount.tell_growth(attr.ino, attr.size);
+                self.give(answer, &[]);
+            });
+            return;
+        }
         let Some(ino) = answer.drop_pages.filter(|_| !self.cuts && !self.reply.is_uncached())
         else {
             return self.give(answer, payload);

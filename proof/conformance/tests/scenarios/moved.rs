@@ -368,6 +368,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("stores_during_an_append_last", |lab| {
         resized(lab, "trailed", include_str!("trailed.py"))
     }),
+    Scenario::new("followers_miss_no_append", |lab| {
+        resized(lab, "chased", include_str!("chased.py"))
+    }),
     Scenario::new("offsets_follow_appends", |lab| {
         resized(lab, "appended", include_str!("appended.py"))
     }),
