@@ -91,13 +91,46 @@ pub(crate) fn ring_until_done(
     op: u64,
     args: [u64; 4],
 ) -> Result<u64, Option<Errno>> {
+    ring_and_wait(thread, mask, op, args, || ())
+}
+
+/// The same for a lock. The thread has a place among those who wait only while it can come when it is called: the lock would lie idle for all of a move.
+///
+/// # Errors
+/// As [`ring_until_done`].
+pub(crate) fn ring_for_lock(
+    thread: &Thread,
+    mask: SigSet,
+    args: [u64; 4],
+) -> Result<u64, Option<Errno>> {
+    ring_and_wait(thread, mask, doorbell::OP_LOCK, args, || {
+        let _ = ring(doorbell::OP_LOCK_GIVE_UP, [0; 4]);
+    })
+}
+
+/// `leave` is called before the thread turns to a signal, or parks.
+fn ring_and_wait(
+    thread: &Thread,
+    mask: SigSet,
+    op: u64,
+    args: [u64; 4],
+    leave: impl Fn(),
+) -> Result<u64, Option<Errno>> {
     loop {
         let seen = slot(thread.process()).event_seq.load(Ordering::Acquire);
         match ring(op, args) {
             Err(Errno::EAGAIN) => match wait_event(thread, mask, seen) {
                 Wake::Event => {}
-                Wake::Signal => return Err(None),
-                Wake::Move => park::if_asked(thread, mask),
+                Wake::Signal => {
+                    leave();
+                    return Err(None);
+                }
+                Wake::Move => {
+                    if park::is_asked(thread) {
+                        leave();
+                    }
+                    park::if_asked(thread, mask);
+                }
             },
             Err(error) => return Err(Some(error)),
             Ok(value) => return Ok(value),

@@ -12,7 +12,7 @@
 use super::{Answer, remote};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
-use crate::doorbell::{node_facts, ring, ring_until_done};
+use crate::doorbell::{node_facts, ring, ring_for_lock};
 use crate::host;
 use crate::park;
 use crate::process::Process;
@@ -20,7 +20,7 @@ use crate::thread::Thread;
 use core::sync::atomic::{AtomicU64, Ordering, fence};
 use dunix_guest_abi::doorbell::{
     LOCK_GRANTED, LOCK_OF_FILE, LOCK_TAKEN, LOCK_WAIT, LOCK_WRITE, LOCK_YIELD, LockWish, OP_LOCK,
-    OP_LOCK_DONE, OP_LOCK_GIVE_UP,
+    OP_LOCK_DONE,
 };
 use dunix_shim_core::{Errno, nr};
 
@@ -204,14 +204,11 @@ impl Call<'_> {
         }
         let wish = self.wish(LOCK_WAIT);
         let ask = [self.args[0], &raw const wish as u64, 0, 0];
-        match ring_until_done(self.thread, self.context.mask, OP_LOCK, ask) {
+        match ring_for_lock(self.thread, self.context.mask, ask) {
             Ok(LOCK_GRANTED) => Ok(Word::Granted),
             Ok(_) => Ok(Word::Host),
             Err(Some(error)) => Err(Answer::from(Err(error))),
-            Err(None) => {
-                let _ = ring(OP_LOCK_GIVE_UP, [0; 4]);
-                Err(Answer::Interrupted)
-            }
+            Err(None) => Err(Answer::Interrupted),
         }
     }
 

@@ -6,7 +6,7 @@ use super::unasked::{self, Occasion};
 use super::{Answer, lease};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{NOT_BEGUN, Request};
-use crate::doorbell::{ring, ring_until_done};
+use crate::doorbell::{ring, ring_for_lock};
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
@@ -14,7 +14,7 @@ use crate::restart::{self, Earlier};
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
     LOCK_GRANTED, LOCK_HOST, LOCK_OF_DESCRIPTION, LOCK_TAKEN, LOCK_TEST, LOCK_WAIT, LOCK_WRITE,
-    LockFound, LockWish, OP_LOCK, OP_LOCK_DONE, OP_LOCK_GIVE_UP,
+    LockFound, LockWish, OP_LOCK, OP_LOCK_DONE,
 };
 use dunix_shim_core::fcntl::{
     F_GETFL, F_GETLK, F_OFD_GETLK, F_OFD_SETLK, F_OFD_SETLKW, F_SETLEASE, F_SETLK, F_SETLKW,
@@ -174,7 +174,7 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     };
     loop {
         let occasion = Occasion::now(thread, host::int_arg(args[0]));
-        let answer = ring_until_done(thread, context.mask, OP_LOCK, ask);
+        let answer = ring_for_lock(thread, context.mask, ask);
         if let (Ok(LOCK_GRANTED | LOCK_HOST), Some(occasion)) = (answer, occasion) {
             occasion.note(thread, wish);
         }
@@ -184,10 +184,7 @@ fn set(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
             Ok(LOCK_TAKEN) => return Answer::from(Err(Errno::EAGAIN)),
             Ok(_) => return Answer::PassOn,
             Err(Some(error)) => return Answer::from(Err(error)),
-            Err(None) => {
-                let _ = ring(OP_LOCK_GIVE_UP, [0; 4]);
-                return Answer::Interrupted;
-            }
+            Err(None) => return Answer::Interrupted,
         }
         // What is granted counts as held here until it is done, so no move comes in between, unless the kernel has to wait:
         // descriptions of this node may be in the way.

@@ -1,5 +1,5 @@
 """Files and names that two nodes use."""
-import ctypes, fcntl, mmap, os, resource, signal, socket, struct, sys, threading, time
+import ctypes, fcntl, mmap, os, resource, signal, socket, struct, subprocess, sys, threading, time
 from nodes import attempt, move, amount, until_asleep
 
 def write(path, data, flags=os.O_CREAT | os.O_TRUNC):
@@ -218,6 +218,18 @@ def joined():
         for pid in [os.fork() or post(number / 200) for number in range(6)]: os.waitpid(pid, 0)
         seen.add((read('file')[:4], time.monotonic() < begun + 11)), os.unlink('file')
     print(seen)
+
+def parked():
+    """No lock is kept for who stands still. That shows in the order after a move that is refused late."""
+    def wait(name):
+        if pid := os.fork(): return until_asleep(pid) or pid
+        fcntl.fcntl(os.open('empty', os.O_RDONLY), fcntl.F_NOTIFY, fcntl.DN_CREATE)
+        fcntl.lockf(fd, fcntl.LOCK_EX), os.write(fd, name), os._exit(0)
+    os.mkdir('empty'), fcntl.lockf(fd := os.open('lock', os.O_RDWR | os.O_CREAT), fcntl.LOCK_EX)
+    first, _ = wait(b'1'), wait(b'2')
+    try: move(first, stderr=subprocess.DEVNULL)
+    except subprocess.CalledProcessError: print(True)
+    os.close(fd), os.wait(), os.wait(), print(read('lock') == b'21')
 
 def lines():
     """unix(7): an abstract name is any bytes."""
