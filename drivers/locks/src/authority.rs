@@ -247,9 +247,9 @@ impl Locks {
         }
     }
 
-    /// Tells those who wait for what is free now.
+    /// Tells those who are next for what is free now.
     fn tell_free(&self) {
-        let free = self.table().may_go_on();
+        let free = self.table().next_in_line();
         for (node, pid) in free {
             self.tell(node, LockNotice::Retry(pid));
         }

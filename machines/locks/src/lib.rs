@@ -199,11 +199,11 @@ impl LockTable {
     /// Those who wait and have nothing in their way: the node and the process of each.
     #[must_use]
     pub fn may_go_on(&self) -> Vec<(NodeId, Pid)> {
-        let free = self
-            .waiting
-            .iter()
-            .filter(|(_, waiter)| self.in_the_way(waiter.ino, waiter.wanted()).is_empty());
-        free.map(|(_, waiter)| (waiter.node, waiter.pid)).collect()
+        self.unhindered().map(|(_, waiter)| (waiter.node, waiter.pid)).collect()
+    }
+
+    fn unhindered(&self) -> impl Iterator<Item = (&Pid, &Waiter)> {
+        self.waiting.iter().filter(|(_, it)| self.in_the_way(it.ino, it.wanted()).is_empty())
     }
 
     /// What stands in the way of those who wait: files, by the node that can confirm it.

@@ -4,10 +4,12 @@
 
 use crate::{Full, Held, LockTable, Waiter, held::excludes};
 use alloc::{collections::BTreeMap, vec::Vec};
-use dunix_ids::{Ino, Pid};
+use dunix_ids::{Ino, NodeId, Pid};
 
 /// Who has been called so often and does not come is passed over: he may be stopped.
 const CALLS_MAX: u32 = 128;
+/// After so many he is called though it is not his turn, to show that he is there: many who are stopped hold others up no longer than one.
+const ROLL_CALL: u32 = CALLS_MAX / 2;
 /// For so many it is found out whether they could go first.
 const RIVALS_MAX: usize = 16;
 
@@ -15,7 +17,7 @@ const RIVALS_MAX: usize = 16;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Turn {
     pub(crate) ticket: u64,
-    /// How often he was called since he last asked.
+    /// How often he was called since he last asked, or one before him in his place.
     pub(crate) calls: u32,
     /// He has asked, and has no answer yet.
     pub(crate) is_undecided: bool,
@@ -61,7 +63,28 @@ impl LockTable {
         earlier.collect::<BTreeMap<_, _>>().into_values().take(RIVALS_MAX).collect()
     }
 
-    /// Those who [may go on](LockTable::may_go_on) have been told once more.
+    /// Those who [may go on](LockTable::may_go_on), without who would only be told to wait for an earlier one of them.
+    #[must_use]
+    pub fn next_in_line(&self) -> Vec<(NodeId, Pid)> {
+        let mut line: Vec<(Option<&Turn>, &Waiter)> =
+            self.unhindered().map(|(thread, waiter)| (self.turns.get(thread), waiter)).collect();
+        line.sort_by_key(|(turn, _)| turn.map(|turn| turn.ticket));
+        let mut earlier: BTreeMap<Ino, Vec<Held>> = BTreeMap::new();
+        let mut next = Vec::new();
+        for (turn, waiter) in line {
+            let calls = turn.map_or(CALLS_MAX, |turn| turn.calls);
+            let rivals = earlier.entry(waiter.ino).or_default();
+            if calls >= ROLL_CALL || !rivals.iter().any(|rival| excludes(waiter.wanted(), *rival)) {
+                next.push((waiter.node, waiter.pid));
+            }
+            if calls < CALLS_MAX && rivals.len() < RIVALS_MAX {
+                rivals.push(waiter.wanted());
+            }
+        }
+        next
+    }
+
+    /// Those who are [next](LockTable::next_in_line) have been told once more.
     pub fn note_called(&mut self) {
         let mut turns = core::mem::take(&mut self.turns);
         turns.retain(|thread, turn| {
@@ -77,7 +100,6 @@ impl LockTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunix_ids::NodeId;
     use dunix_wire::locks::{Lock, LockKind, LockOwner};
 
     fn writers() -> [Waiter; 2] {
@@ -101,6 +123,23 @@ mod tests {
         assert!(table.circle(second.ino, second.wanted()).is_none());
         table.wait(first.pid, first).unwrap();
         assert!(table.circle(second.ino, second.wanted()).is_some());
+    }
+
+    #[test]
+    fn who_is_behind_another_is_called_only_if_that_one_stays_away() {
+        let ([first, second], mut table) = (writers(), LockTable::default());
+        let both = [first, second].map(|it| (it.node, it.pid));
+        table.wait(first.pid, first).unwrap();
+        table.wait(second.pid, Waiter { ino: Ino(6), ..second }).unwrap();
+        assert_eq!(table.next_in_line(), both, "of another file");
+        table.wait(second.pid, second).unwrap();
+        assert_eq!(table.next_in_line(), [both[0]]);
+        for after_asking in [&both[..1], &both[..]] {
+            (0..ROLL_CALL).for_each(|_| table.note_called());
+            assert_eq!(table.next_in_line(), both);
+            table.wait(second.pid, second).unwrap();
+            assert_eq!(table.next_in_line(), after_asking);
+        }
     }
 
     #[test]
