@@ -196,8 +196,10 @@ pub const PIDFD_ENDED: u64 = 1 << 32;
 pub const OP_LOCK: u64 = 40;
 /// The host's call that [`OP_LOCK`] granted has been made.
 pub const OP_LOCK_DONE: u64 = 41;
-/// The calling thread waits for no lock any more.
+/// The calling thread waits for no lock any more; `a1` = 0 or [`LOCK_ONLY_TURN`].
 pub const OP_LOCK_GIVE_UP: u64 = 42;
+/// With [`OP_LOCK_GIVE_UP`]: it waits on, but others may pass it until it asks again.
+pub const LOCK_ONLY_TURN: u64 = 1;
 /// After bind(2) of a socket to the name of a file: `a1` = fd of a handle on the file (`O_PATH`). Other nodes
 /// find the socket here from now on.
 pub const OP_NAME_BOUND: u64 = 43;

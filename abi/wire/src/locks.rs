@@ -121,4 +121,6 @@ pub enum LockNotice {
         /// The first grant of its locks there. What it was granted elsewhere later is of another move, which this word has met.
         grant: u64,
     },
+    /// To the authority: the thread of this number waits on, but is to be passed over until it asks again.
+    Parks(Pid),
 }

@@ -378,6 +378,11 @@ impl Locks {
         self.tell_authority(LockNotice::GivenUp(thread));
     }
 
+    /// A thread that waits is about to park: no lock is kept for it until it asks again.
+    pub fn give_up_turn(&self, thread: Pid) {
+        self.tell_authority(LockNotice::Parks(thread));
+    }
+
     /// A process has gone from this node, or ended.
     pub fn gone(&self, pid: Pid) {
         let mut local = self.local();
@@ -540,6 +545,7 @@ impl Handler for Locks {
         match dunix_wire::decode(&body)? {
             LockNotice::Retry(pid) if self.0.mesh.is_founder(from) => self.handle_retry(pid),
             LockNotice::GivenUp(thread) => self.waits_no_more(from, thread),
+            LockNotice::Parks(thread) => self.table().pass_over(from, thread),
             LockNotice::Gone(pid) => self.process_gone(from, pid),
             LockNotice::Came { pid, grant } => self.process_came(from, pid, grant),
             _ => tracing::warn!(%from, "a notice about locks is refused"),

@@ -94,7 +94,7 @@ pub(crate) fn ring_until_done(
     ring_and_wait(thread, mask, op, args, || ())
 }
 
-/// The same for a lock. The thread has a place among those who wait only while it can come when it is called: the lock would lie idle for all of a move.
+/// The same for a lock. Others pass the thread while it is parked, or the lock would lie idle for all of a move.
 ///
 /// # Errors
 /// As [`ring_until_done`].
@@ -103,31 +103,33 @@ pub(crate) fn ring_for_lock(
     mask: SigSet,
     args: [u64; 4],
 ) -> Result<u64, Option<Errno>> {
-    ring_and_wait(thread, mask, doorbell::OP_LOCK, args, || {
-        let _ = ring(doorbell::OP_LOCK_GIVE_UP, [0; 4]);
-    })
+    let give_up = |what: u64| {
+        let _ = ring(doorbell::OP_LOCK_GIVE_UP, [what, 0, 0, 0]);
+    };
+    let answer =
+        ring_and_wait(thread, mask, doorbell::OP_LOCK, args, || give_up(doorbell::LOCK_ONLY_TURN));
+    if matches!(answer, Err(None)) {
+        give_up(0);
+    }
+    answer
 }
 
-/// `leave` is called before the thread turns to a signal, or parks.
 fn ring_and_wait(
     thread: &Thread,
     mask: SigSet,
     op: u64,
     args: [u64; 4],
-    leave: impl Fn(),
+    before_parking: impl Fn(),
 ) -> Result<u64, Option<Errno>> {
     loop {
         let seen = slot(thread.process()).event_seq.load(Ordering::Acquire);
         match ring(op, args) {
             Err(Errno::EAGAIN) => match wait_event(thread, mask, seen) {
                 Wake::Event => {}
-                Wake::Signal => {
-                    leave();
-                    return Err(None);
-                }
+                Wake::Signal => return Err(None),
                 Wake::Move => {
                     if park::is_asked(thread) {
-                        leave();
+                        before_parking();
                     }
                     park::if_asked(thread, mask);
                 }

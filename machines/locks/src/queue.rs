@@ -43,6 +43,13 @@ impl LockTable {
         Ok(())
     }
 
+    /// Lets others pass a thread that waits at a node, until it asks again. It keeps its place, and stays in their circles.
+    pub fn pass_over(&mut self, node: NodeId, thread: Pid) {
+        if self.waiter(thread).is_some_and(|waiter| waiter.node == node) {
+            self.turns.entry(thread).and_modify(|turn| turn.calls = CALLS_MAX);
+        }
+    }
+
     pub(crate) fn known_to_wait(&self) -> impl Iterator<Item = &Waiter> {
         self.waiting.iter().filter_map(|(thread, waiter)| {
             self.turns.get(thread).is_none_or(|turn| !turn.is_undecided).then_some(waiter)
@@ -123,6 +130,23 @@ mod tests {
         assert!(table.circle(second.ino, second.wanted()).is_none());
         table.wait(first.pid, first).unwrap();
         assert!(table.circle(second.ino, second.wanted()).is_some());
+    }
+
+    #[test]
+    fn who_is_passed_over_stays_in_circles_and_keeps_his_place() {
+        let ([first, second], mut table) = (writers(), LockTable::default());
+        let ahead = |table: &LockTable| table.ahead_of(second.pid, second.ino, second.wanted());
+        [first, second].into_iter().for_each(|it| table.wait(it.pid, it).unwrap());
+        table.pass_over(second.node, first.pid);
+        assert_eq!(ahead(&table), [first], "by another node's word");
+        table.pass_over(first.node, first.pid);
+        assert!(ahead(&table).is_empty());
+        assert!(table.next_in_line().contains(&(second.node, second.pid)));
+        table.grant(Ino(6), first.wanted()).unwrap();
+        table.grant(first.ino, second.wanted()).unwrap();
+        assert!(table.circle(Ino(6), second.wanted()).is_some());
+        table.wait(first.pid, first).unwrap();
+        assert_eq!(ahead(&table), [first]);
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! The doorbell's calls about locks of files, for the driver of locks.
 
 use dunix_guest_abi::doorbell::{
-    LOCK_GRANTED, LOCK_HOST, LOCK_TAKEN, LOCK_WRITE, OP_LOCK, OP_LOCK_DONE, OP_LOCK_GIVE_UP,
+    LOCK_GRANTED, LOCK_HOST, LOCK_ONLY_TURN, LOCK_TAKEN, LOCK_WRITE, OP_LOCK, OP_LOCK_DONE,
+    OP_LOCK_GIVE_UP,
 };
 use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
@@ -30,7 +31,10 @@ pub(super) fn handle(locks: &Locks, runtime: &Handle, call: DoorbellCall) -> Opt
             call.answer(0);
         }
         OP_LOCK_GIVE_UP => {
-            locks.give_up(asker.tid);
+            match call.arg(1) {
+                LOCK_ONLY_TURN => locks.give_up_turn(asker.tid),
+                _ => locks.give_up(asker.tid),
+            }
             call.answer(0);
         }
         _ => match wish_of(&call) {

@@ -1,6 +1,6 @@
 """Files and names that two nodes use."""
-import ctypes, fcntl, mmap, os, resource, signal, socket, struct, subprocess, sys, threading, time
-from nodes import attempt, move, amount, until_asleep
+import ctypes, fcntl, mmap, os, resource, signal, socket, struct, sys, threading, time
+from nodes import attempt, move, amount, stays, until_asleep
 
 def write(path, data, flags=os.O_CREAT | os.O_TRUNC):
     fd = os.open(path, os.O_WRONLY | flags, 0o644)
@@ -220,16 +220,18 @@ def joined():
     print(seen)
 
 def parked():
-    """No lock is kept for who stands still. That shows in the order after a move that is refused late."""
+    """Who has stood still for a move that is refused late has his place among those who wait."""
     def wait(name):
         if pid := os.fork(): return until_asleep(pid) or pid
         fcntl.fcntl(os.open('empty', os.O_RDONLY), fcntl.F_NOTIFY, fcntl.DN_CREATE)
         fcntl.lockf(fd, fcntl.LOCK_EX), os.write(fd, name), os._exit(0)
-    os.mkdir('empty'), fcntl.lockf(fd := os.open('lock', os.O_RDWR | os.O_CREAT), fcntl.LOCK_EX)
-    first, _ = wait(b'1'), wait(b'2')
-    try: move(first, stderr=subprocess.DEVNULL)
-    except subprocess.CalledProcessError: print(True)
-    os.close(fd), os.wait(), os.wait(), print(read('lock') == b'21')
+    def order():
+        fcntl.lockf(fd, fcntl.LOCK_EX), (first := wait(b'1')), wait(b'2'), stays(b'F_NOTIFY', first), until_asleep(first)
+        fcntl.lockf(fd, fcntl.LOCK_UN), os.wait(), os.wait()
+        return read('lock')[-2:]
+    os.mkdir('empty'), (fd := os.open('lock', os.O_RDWR | os.O_CREAT))
+    # Nothing shows when the authority has heard of who sleeps.
+    print(any(order() == b'12' for _ in range(4)))
 
 def lines():
     """unix(7): an abstract name is any bytes."""

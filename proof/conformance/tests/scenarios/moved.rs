@@ -335,7 +335,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("locks_are_fair", |lab| fair(lab, "queued")),
     Scenario::new("locks_from_afar_are_fair", |lab| fair(lab, "queued_afar")),
-    Scenario::new("no_lock_is_kept_for_who_stands_still", |lab| fair(lab, "parked")),
+    Scenario::new("a_waiter_who_stays_keeps_his_place", |lab| contested(lab, "parked")),
     Scenario::new("the_last_reader_keeps_his_lock", |lab| contested(lab, "converted")),
     Scenario::new("failed_waits_close_no_circle", |lab| contested(lab, "withdrawn")),
     Scenario::new("abstract_names_have_lines", |lab| contested(lab, "lines")),

@@ -60,6 +60,7 @@ impl Tables {
         let mut effects = Vec::new();
         match step {
             Step::Locks { from, ino, lock, waits } => self.lock(from, ino, lock, waits),
+            Step::Tells(from, LockNotice::Parks(pid)) => self.locks.pass_over(peer(from), pid),
             Step::Tells(from, LockNotice::Gone(pid)) => self.locks.process_gone(peer(from), pid),
             Step::Tells(from, LockNotice::Came { pid, grant }) => {
                 self.locks.process_came(peer(from), pid, grant);
