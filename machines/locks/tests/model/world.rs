@@ -212,20 +212,20 @@ impl World {
         }
     }
 
-    /// What the authority does for those who wait: whoever has nothing in the way any more is told.
+    /// What the authority does for those who wait: whoever has nothing in the way any more is told in his turn.
     fn look(&mut self) {
         for (node, inos) in self.table.waited_for() {
             for ino in inos {
                 self.confirm(node.0, ino.0);
             }
         }
-        let told = self.table.may_go_on();
+        let (free, told) = (self.table.may_go_on(), self.table.next_in_line());
         for wait in self.waiting.values() {
-            let is_told = told.contains(&(NodeId(self.place(wait.owner)), wait.owner.pid()));
+            let is_free = free.contains(&(NodeId(self.place(wait.owner)), wait.owner.pid()));
             let clashes = self.clashes(wait.owner, wait.file, wait.range);
             let is_kernels =
                 |other: &Owner| !other.is_process() && other.node == self.place(wait.owner);
-            assert!(is_told || !clashes.iter().all(is_kernels), "{wait:?} is forgotten");
+            assert!(is_free || !clashes.iter().all(is_kernels), "{wait:?} is forgotten");
         }
         let again: Vec<(Pid, Wait)> =
             self.waiting.iter().map(|(pid, wait)| (*pid, *wait)).collect();
