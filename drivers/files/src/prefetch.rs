@@ -77,10 +77,10 @@ impl Fetch<'_> {
 
     fn name(&mut self, parent: Ino, name: Name) -> Option<Fetched> {
         self.header_bytes += name.0.len();
-        let FileReply::Entry(attr, Lease { attr: true, entry: true }) =
-            self.ask(&FileRequest::Lookup { parent, name })?.0
-        else {
-            return None;
+        let attr = match self.ask(&FileRequest::Lookup { parent, name })?.0 {
+            FileReply::Entry(attr, Lease { attr: true, entry: true }) => attr,
+            FileReply::Absent { lease: true } => return Some(Fetched::Absent),
+            _ => return None,
         };
         let ino = attr.ino;
         let next = match attr.kind {

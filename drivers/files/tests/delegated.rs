@@ -92,6 +92,28 @@ fn lists_of_access_are_guessed_and_recalled() {
     });
 }
 
+#[test]
+fn names_along_a_search_path_are_guessed_and_recalled() {
+    with_three("names_along_a_search_path_are_guessed_and_recalled", |fabric| {
+        for dir in ["a", "b", "c"] {
+            fs::create_dir(fabric.at(0, dir)).expect("mkdir");
+        }
+        let mut was_guessed = false;
+        for (name, maker) in (0..24).zip([None, Some(0), Some(1), Some(2)].into_iter().cycle()) {
+            let is_in = |dir: &str| fabric.at(1, &format!("{dir}/{name}")).exists();
+            assert!(!is_in("a"));
+            let before = fabric.nodes.calls();
+            assert!(!is_in("b"));
+            was_guessed |= fabric.nodes.calls() == before;
+            if let Some(node) = maker {
+                drop(open(&fabric.at(node, &format!("c/{name}"))));
+            }
+            assert_eq!(is_in("c"), maker.is_some());
+        }
+        assert!(was_guessed, "each directory is asked about");
+    });
+}
+
 /// Each has the other forget what it knows of the directory above.
 #[test]
 fn nodes_that_make_directories_side_by_side_have_them_to_themselves() {

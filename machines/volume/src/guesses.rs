@@ -6,12 +6,13 @@
 //! ```
 //!
 //! Owns: listings as hints, which may be out of date. Refuses: the answers, and whether they hold.
-//! Invariant: there are no more guesses than [`Want::earnings`] allows for the questions and the right guesses so far.
+//! Invariant: there are no more guesses than [`Want::earnings`] allows for the questions and the right guesses so far, beside those of [`Searches`].
 
+use crate::searches::Searches;
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::cmp::Ordering;
 use dunix_ids::Ino;
-use dunix_wire::files::{Dirent, FileRequest, GUESSES_MAX, Guess, Kind};
+use dunix_wire::files::{Dirent, FileRequest, GUESSES_MAX, Guess, Kind, Name};
 
 /// With more entries and directories all are forgotten.
 const HINTS_MAX: usize = 1 << 16;
@@ -34,6 +35,7 @@ pub struct Guesses {
     /// By [`Want`].
     credit: [usize; 3],
     hints: usize,
+    searches: Searches,
 }
 
 #[derive(Default)]
@@ -96,6 +98,11 @@ impl Guesses {
         }
     }
 
+    /// Takes notice of the answer to a look-up.
+    pub fn looked_up(&mut self, dir: Ino, name: &Name, is_absent: bool) {
+        self.searches.note(dir, name, is_absent);
+    }
+
     /// Nothing of a directory is here any more.
     pub fn forget(&mut self, dir: Ino) {
         self.folders.remove(&dir);
@@ -116,10 +123,17 @@ impl Guesses {
             return Some(Plan::List(FileRequest::Readdir { ino, after: 0, size: LISTED_BYTES }));
         }
         let plan = dir.and_then(|dir| self.pick(dir, want, request, is_open));
-        // A file's data are a guess, too.
-        let alone = || Picked { dir: ino, want, indices: Vec::new() };
         plan.or_else(|| {
-            (want == Want::File).then(|| Plan::Fetch([Guess::File(ino)].into(), alone()))
+            let guesses: Vec<Guess> = match request {
+                FileRequest::Lookup { name, .. } => {
+                    let path = self.searches.path_from(ino)?;
+                    path.into_iter().map(|dir| Guess::Name(dir, name.clone())).collect()
+                }
+                // A file's data are a guess, too.
+                FileRequest::Open { .. } => [Guess::File(ino)].into(),
+                _ => return None,
+            };
+            Some(Plan::Fetch(guesses, Picked { dir: ino, want, indices: Vec::new() }))
         })
     }
 
@@ -262,7 +276,7 @@ impl Want {
 mod tests {
     use super::*;
     use alloc::{collections::BTreeSet, format};
-    use dunix_wire::files::{Name, OpenMode};
+    use dunix_wire::files::OpenMode;
 
     /// Their three orders have nothing in common.
     fn files() -> Vec<Dirent> {

@@ -25,6 +25,7 @@ pub mod owners;
 mod pending;
 pub mod places;
 pub mod races;
+mod searches;
 pub mod streaks;
 pub mod table;
 pub mod tree;

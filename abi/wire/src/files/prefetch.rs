@@ -35,6 +35,8 @@ pub enum Fetched {
     },
     /// The entries, whether there are no more, and whether they have a lease.
     Listing(Vec<Dirent>, bool, bool),
+    /// The name leads nowhere.
+    Absent,
 }
 
 impl Fetched {

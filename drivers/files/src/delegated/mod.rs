@@ -126,8 +126,11 @@ impl Delegated {
             return turn;
         }
         if let Some((reply, payload)) = self.prefetched.take(&request) {
+            // A search does not go on to the next entry.
+            if !matches!(reply, FileReply::Absent { .. }) {
+                self.prefetched.guesses.hit(&request);
+            }
             let answer = FileAnswer::of(Ok(reply));
-            self.prefetched.guesses.hit(&request);
             self.prefetched.overhear(&request, &answer);
             return Turn::Here(answer, payload, None);
         }

@@ -15,7 +15,11 @@ use dunix_wire::files::{
     ACCESS_ACL, Attr, Fetched, FileAnswer, FileReply, FileRequest, Guess, Kind, Lease, Name,
     NamePart, Recall,
 };
-use std::{collections::HashMap, ops::Range, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    ops::Range,
+    time::Duration,
+};
 
 /// For how long at least, and twice that at most: others may change a directory of a host, and nobody recalls that.
 pub(crate) const KEPT_FOR: Duration = Duration::from_secs(1);
@@ -48,6 +52,8 @@ struct Kept {
     data: Option<Vec<u8>>,
     /// With [`Prefetched::moves`] as it was.
     listing: Option<(FileReply, u64)>,
+    /// Names that a directory does not have.
+    absent: BTreeSet<Vec<u8>>,
     run: Run,
     is_old: bool,
 }
@@ -77,6 +83,9 @@ impl Prefetched {
         {
             self.guesses.listed(ino, after, entries);
         }
+        if let (FileRequest::Lookup { parent, name }, Ok(reply)) = (request, &answer.result) {
+            self.guesses.looked_up(*parent, name, matches!(reply, FileReply::Absent { .. }));
+        }
     }
 
     /// Keeps what nothing has overtaken.
@@ -102,6 +111,9 @@ impl Prefetched {
                     (kept.target, kept.acl) =
                         if attr.kind == Kind::Symlink { (bytes, None) } else { (None, bytes) };
                     self.bytes += kept.bytes();
+                }
+                (Guess::Name(dir, name), Fetched::Absent) if holds(dir) => {
+                    self.inodes.entry(dir).or_default().absent.insert(name.0);
                 }
                 (Guess::File(ino), Fetched::File { handle, bytes }) => {
                     let data = bytes.and_then(|bytes| payload.split_off(..bytes as usize));
@@ -138,6 +150,9 @@ impl Prefetched {
     pub(crate) fn take(&mut self, request: &FileRequest) -> Option<(FileReply, Vec<u8>)> {
         let reply = match *request {
             FileRequest::Lookup { parent, ref name } => {
+                if self.inodes.get_mut(&parent).is_some_and(|dir| dir.absent.remove(&name.0)) {
+                    return Some((FileReply::Absent { lease: true }, Vec::new()));
+                }
                 let named = self.names.remove(&(parent, NamePart::of(&name.0)));
                 let (_, ino) = named.filter(|(kept, _)| kept == name)?;
                 FileReply::Entry(
@@ -224,11 +239,11 @@ impl Prefetched {
         for recall in recalls {
             match *recall {
                 Recall::Names(dir, part) => {
-                    self.races.touch(dir);
+                    self.forget_absent(dir);
                     self.names.remove(&(dir, part));
                 }
                 Recall::AllNames(dir) => {
-                    self.races.touch(dir);
+                    self.forget_absent(dir);
                     self.names.retain(|(of, _), _| *of != dir);
                     self.guesses.forget(dir);
                 }
@@ -272,6 +287,11 @@ impl Prefetched {
             self.bytes -= kept.bytes();
             self.unused.extend(kept.handle);
         }
+    }
+
+    fn forget_absent(&mut self, dir: Ino) {
+        self.races.touch(dir);
+        self.inodes.entry(dir).and_modify(|kept| kept.absent.clear());
     }
 
     fn forget_if(&mut self, mut goes: impl FnMut(&mut Kept) -> bool) {
