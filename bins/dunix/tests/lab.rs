@@ -724,18 +724,23 @@ fn parties(lab: &Running) -> Vec<Party> {
 }
 
 #[test]
-fn a_daemon_lives_from_its_node_s_quota() {
+fn a_daemon_lives_from_its_node_s_quota_and_goes_first() {
     let Some(mut lab) = start("quota", WAITS) else { return };
     let groups = fs::read_to_string(format!("/proc/{}/cgroup", lab.with_argument("--daemon")));
     // cgroups(7): a line is `NUMBER:CONTROLLERS:PATH`, without controllers in the unified hierarchy.
-    let is_limited = |line: &str| {
+    let has = |line: &str, files: [(&str, &str); 2]| {
         let group = format!("/sys/fs/cgroup/{}", line.splitn(3, ':').skip(1).collect::<String>());
         Path::new(&group)
             .ancestors()
-            .flat_map(|group| [group.join("cpu.max"), group.join("cpu.cfs_quota_us")])
-            .any(|file| fs::read_to_string(file).is_ok_and(|quota| quota.starts_with("8000")))
+            .flat_map(|group| files.map(|(file, value)| (group.join(file), value)))
+            .any(|(file, value)| fs::read_to_string(file).is_ok_and(|text| text.starts_with(value)))
     };
-    assert!(groups.unwrap().lines().any(is_limited));
+    let quota = [("cpu.max", "8000"), ("cpu.cfs_quota_us", "8000")];
+    let weight = [("cpu.weight", "1000"), ("cpu.shares", "10240")];
+    let groups = groups.unwrap();
+    for files in [quota, weight] {
+        assert!(groups.lines().any(|line| has(line, files)), "{files:?}");
+    }
     writeln!(lab.input, "0").unwrap();
     assert_eq!(lab.end(), 0);
 }

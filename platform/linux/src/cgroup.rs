@@ -157,6 +157,18 @@ impl Group {
         fs::write(path.join("cpu.cfs_quota_us"), quota.to_string())
     }
 
+    /// Has the group get so many times (up to 100) the CPU time of one beside it, while both want more than there is. Does nothing
+    /// if the host offers no cpu controller.
+    ///
+    /// # Errors
+    /// What the host reports.
+    pub fn prefer(&self, times: u32) -> io::Result<()> {
+        let Ok((path, hierarchy)) = self.with_controller("cpu") else { return Ok(()) };
+        let (file, usual) =
+            if hierarchy.unified { ("cpu.weight", 100) } else { ("cpu.shares", 1024) };
+        fs::write(path.join(file), (times * usual).to_string())
+    }
+
     /// Limits the group to so many bytes of memory: who needs more than there is left is killed.
     ///
     /// # Errors
@@ -326,10 +338,12 @@ mod tests {
         let lab = Group::create(&[hierarchy], "lab").unwrap();
         let guests = lab.child("n1").unwrap().child("guests").unwrap();
         guests.limit_cpus(1.5).unwrap();
+        guests.prefer(3).unwrap();
         guests.limit_memory(1 << 30).unwrap();
         assert!(guests.memory_statistics().is_err(), "there is none");
         let wrote = |path: &str| fs::read_to_string(base.join(path)).unwrap();
         assert_eq!(wrote("lab/n1/guests/cpu.max"), "15000 10000");
+        assert_eq!(wrote("lab/n1/guests/cpu.weight"), "300");
         assert_eq!(wrote("lab/n1/guests/memory.max"), "1073741824");
         for parent in ["", "lab/", "lab/n1/"] {
             assert_eq!(wrote(&format!("{parent}cgroup.subtree_control")), "+pids");

@@ -492,6 +492,9 @@ struct Installation {
     opened: Opened,
 }
 
+/// How many times a node's own processes weigh what all its guests do: programs of all nodes wait for them.
+const OWN_WEIGHT: u32 = 10;
+
 /// Makes a node's groups: one for its own processes, and one for its guests, of which it returns the file that tells
 /// of its memory, its freezer, and the doors. The limit of CPU time is for both together, that of memory for the guests.
 fn make_groups(
@@ -502,6 +505,7 @@ fn make_groups(
     let make = || {
         let own = lab.child(&format!("n{node}"))?;
         let (keeper, guests) = (own.child(KEEPER_GROUP)?, own.child("guests")?);
+        keeper.prefer(OWN_WEIGHT)?;
         if let Some(cpus) = config.cpus_per_node {
             own.limit_cpus(cpus)?;
         }
