@@ -21,6 +21,8 @@ use std::time::{Duration, Instant};
 
 /// A child that has used the processor for so long works by itself: several times what a move costs.
 const WORKING_TIME: Duration = Duration::from_millis(20);
+/// So does one that has had the first of these and wanted the second: among many siblings it would take seconds to get more.
+const CROWDED_TIMES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
 /// When it is first looked at; then whenever it is twice as old.
 const FIRST_LOOK: Duration = Duration::from_millis(25);
 /// How often children are looked at, at most.
@@ -58,7 +60,8 @@ impl Node {
         let host = self
             .look(|state| state.locals.get(&pid).filter(young).and_then(|_| state.host_pid(pid)));
         let Some(host_pid) = host else { return };
-        if crate::host::processor_time_of(host_pid) >= WORKING_TIME {
+        if works(crate::host::processor_time_of(host_pid), || crate::host::wanted_time_of(host_pid))
+        {
             self.child_works(pid);
         } else if age < LAST_LOOK {
             self.nursery.look_again(pid, age);
@@ -287,6 +290,11 @@ async fn watch(node: Weak<Node>) {
     }
 }
 
+/// Whether a child works by itself that has used a processor, and wanted one, for so long.
+fn works(used: Duration, wanted: impl FnOnce() -> Duration) -> bool {
+    used >= WORKING_TIME || used >= CROWDED_TIMES.0 && wanted() >= CROWDED_TIMES.1
+}
+
 /// Whether another child of the same program would be refused too.
 fn is_lasting(refusal: &Refusal) -> bool {
     matches!(
@@ -300,4 +308,17 @@ fn is_lasting(refusal: &Refusal) -> bool {
             | Refusal::BuildDiffers
             | Refusal::ProcessorDiffers { .. }
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_child_in_a_crowd_works_sooner() {
+        let ms = Duration::from_millis;
+        let children = [(20, 20), (6, 200), (6, 6), (1, 200)];
+        let found = children.map(|(used, wanted)| works(ms(used), || ms(wanted)));
+        assert_eq!(found, [true, true, false, false]);
+    }
 }
