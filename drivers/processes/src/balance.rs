@@ -20,7 +20,7 @@ use dunix_placement::{
     leave_together, leavers, questions, surplus, waits,
 };
 use dunix_wire::processes::{MoveRequest, MoveWish, Refusal};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -32,9 +32,9 @@ const LOOKS_IN_A_ROW: usize = 4;
 /// How long one that could not move is let alone, after the first time; then twice as long each time.
 const LET_ALONE: Duration = Duration::from_secs(5);
 const LET_ALONE_MAX: Duration = Duration::from_secs(300);
-/// How long a round waits for one move to end, well or not.
+/// How long one move is waited for to end, well or not.
 const MOVE_WAIT: Duration = Duration::from_secs(10);
-/// Most moves of a round at a time: on a busy node each of their steps waits for a CPU.
+/// Most moves at a time: on a busy node each of their steps waits for a CPU.
 const MOVES_AT_ONCE: usize = 16;
 /// How long a refusal answers who asked for a move, and asks again because that parked him.
 const REFUSED_FOR: Duration = Duration::from_secs(1);
@@ -149,8 +149,10 @@ struct Balance {
     alone: BTreeMap<Pid, (Instant, Duration)>,
     /// How often processes were looked at.
     looks: usize,
-    /// The round's moves; each ends with who has had to stay.
-    moves: JoinSet<Option<Pid>>,
+    /// Moves, which may outlast their round; each ends with its process, and whether that has had to stay.
+    moves: JoinSet<(Pid, bool)>,
+    /// Their processes.
+    leaving: BTreeSet<Pid>,
 }
 
 /// Balances until the node is gone.
@@ -161,6 +163,9 @@ pub(crate) async fn run(node: Weak<Node>) {
     loop {
         rounds.tick().await;
         let Some(node) = node.upgrade() else { return };
+        while let Some(Ok(end)) = balance.moves.try_join_next() {
+            balance.note_end(end);
+        }
         node.note_spread_files();
         let load = node.policy.load();
         balance.follow(&node, load).await;
@@ -172,7 +177,6 @@ pub(crate) async fn run(node: Weak<Node>) {
             // What was found is of another time when there is something to do again.
             _ => balance.wanted.clear(),
         }
-        balance.await_moves(0).await;
     }
 }
 
@@ -249,6 +253,7 @@ impl Balance {
         let relief = node.policy.relieve(host_pid, programs, memory_mib).await;
         let Some(Relief { to, departure, why }) = relief else { return Sent::Nowhere };
         node.explain_move(pid, to, doing, &why);
+        self.leaving.insert(pid);
         self.moves.spawn(leave(node, pid, to, Some(departure)));
         // Those who go with it may be the next.
         self.await_moves(if all.len() == 1 { MOVES_AT_ONCE - 1 } else { 0 }).await;
@@ -258,9 +263,16 @@ impl Balance {
     /// Waits until so many moves are left, at most.
     async fn await_moves(&mut self, left: usize) {
         while self.moves.len() > left {
-            if let Some(Ok(Some(stays))) = self.moves.join_next().await {
-                self.let_alone(stays, Instant::now());
+            if let Some(Ok(end)) = self.moves.join_next().await {
+                self.note_end(end);
             }
+        }
+    }
+
+    fn note_end(&mut self, (pid, stays): (Pid, bool)) {
+        self.leaving.remove(&pid);
+        if stays {
+            self.let_alone(pid, Instant::now());
         }
     }
 
@@ -342,6 +354,7 @@ impl Balance {
             && !local.is_young
             && !local.is_ending
             && !local.lacks_pages()
+            && !self.leaving.contains(&pid)
             && !self.is_let_alone(pid, now)
     }
 
@@ -356,13 +369,13 @@ impl Balance {
     }
 }
 
-/// Moves a process, which counts at the other node from now on; ends with it if it has to stay.
+/// Moves a process, which counts at the other node from now on; ends with it, and whether it has to stay.
 fn leave(
     node: &Arc<Node>,
     pid: Pid,
     to: NodeId,
     departure: Option<Departure>,
-) -> impl Future<Output = Option<Pid>> + use<> {
+) -> impl Future<Output = (Pid, bool)> + use<> {
     node.with(|state, _| {
         if let Some(Local { settled, .. }) = state.locals.get_mut(&pid) {
             settled.moves = settled.moves.saturating_add(1);
@@ -374,7 +387,7 @@ fn leave(
         let moving = node.move_away(MoveRequest { pid, to, wish });
         let moved = tokio::time::timeout(MOVE_WAIT, moving).await;
         drop(departure);
-        (!matches!(moved, Ok(None | Some(Ok(_) | Err(Refusal::Ended))))).then_some(pid)
+        (pid, !matches!(moved, Ok(None | Some(Ok(_) | Err(Refusal::Ended)))))
     }
 }
 
