@@ -27,20 +27,16 @@ pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> 
         "\n64 programs that compute, on {NODES} nodes of {CPUS} CPUs; 10,000 short ones in a loop"
     );
     let program = calls::compile(scratch, "computes")?;
-    // Where the nodes' tree shows it as it is now.
-    let program = format!("cp {program} /tmp/computes && cd /tmp");
     let fabric = Fabric::start(binaries, "bench", NODES, &["--cpus-per-node", CPUS])?;
     let alone = Fabric::start(binaries, "bench-alone", 1, &["--cpus-per-node", CPUS])?;
     let limited = Limited::new("place", ALL_CPUS)?;
-    within(&fabric, &program)?;
-    natively(&limited, &program)?;
     let by_fork = [Series::new("forked, natively", "s"), Series::new("forked, dunix", "s")];
     let by_exec = [Series::new("by bash, natively", "s"), Series::new("by bash, dunix", "s")];
     let mut fan_outs = [
-        ("64 forked programs that compute / native", "/tmp/computes 64 0.25", by_fork),
+        ("64 forked programs that compute / native", format!("{program} 64 0.25"), by_fork),
         (
             "64 programs started by bash that compute / native",
-            "for i in {1..64}; do /tmp/computes 0 0.25 & done; wait",
+            format!("for i in {{1..64}}; do {program} 0 0.25 & done; wait"),
             by_exec,
         ),
     ];
