@@ -2,6 +2,8 @@
 //!
 //! Skipped are tests marked `#[ignore]` (long ones, which `--full` runs).
 
+mod programs;
+
 use crate::{
     interrupt,
     packages::{
@@ -11,8 +13,9 @@ use crate::{
     watched,
     workspace::{announce_build, cargo},
 };
-use anyhow::{Result, bail};
-use std::time::Duration;
+use anyhow::{Context, Result, bail};
+use programs::{Lane, Program};
+use std::{panic::resume_unwind, process::Command, thread, time::Duration};
 
 /// How long tests may print nothing. Of the long ones, one alone takes ten minutes.
 const SILENCE: Duration = Duration::from_mins(8);
@@ -22,11 +25,13 @@ const SILENCE_FULL: Duration = Duration::from_mins(30);
 const SEED_VARIABLE: &str = "PROPTEST_RNG_SEED";
 
 /// What came out of test programs.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+#[derive(Default, PartialEq, Eq, Debug)]
 struct Figures {
     passed: u64,
     failed: u64,
     skipped: u64,
+    /// The programs that have failed.
+    culprits: Vec<String>,
 }
 
 /// Runs the tests; `full` includes the long ones.
@@ -34,47 +39,33 @@ pub(crate) fn run(full: bool) -> Result<()> {
     run_beside(full, || {})
 }
 
-/// The same; `begin` is called when the first test runs, and cargo has given up its lock on what it has built.
+/// The same; `begin` is called when all is built.
 pub(crate) fn run_beside(full: bool, begin: impl FnOnce()) -> Result<()> {
     packages::ensure(&[MAKE, CC, IP, DIOD, SLIRP])?;
     packages::ensure(&[EXPECT, GDB, LSOF, SSH, SSHD, STRACE, SUDO, TMUX, TOP, VIM])?;
     if full {
         packages::ensure(&CEPH)?;
     }
-    let mut arguments = vec!["test", "--release", "--workspace", "--no-fail-fast", "--color=never"];
+    let arguments = ["test", "--release", "--workspace", "--no-fail-fast", "--color=never"];
     let mut build = cargo(&arguments);
     announce_build("everything", &mut build);
     // This leaves the programs where tests of other packages look for them. Building them first would compile most libraries
     // twice: tests need more of their features.
     interrupt::run(build.arg("--no-run"))?;
-    if full {
-        arguments.extend(["--", "--include-ignored"]);
-    } else {
-        // No comment has an example, and to find that out compiles each library once more.
-        arguments.push("--tests");
-    }
-    let silence = if full { SILENCE_FULL } else { SILENCE };
+    let stages = programs::stages(&interrupt::output(build.arg("--message-format=json"))?)?;
+    begin();
     let mut figures = Figures::default();
-    let mut tests = cargo(&arguments);
-    if !full && std::env::var_os(SEED_VARIABLE).is_none() {
-        tests.env(SEED_VARIABLE, "1");
-    }
     if full {
-        // The decoder meets every library of the machine.
-        tests.env("DUNIX_TEST_ALL_TEXT", "1");
-    }
-    let mut begin = Some(begin);
-    let status = watched::run(&mut tests, silence, |line| {
-        if let Some(begin) = begin.take() {
-            begin();
+        // One after another, and with the examples in comments. The decoder meets every library of the machine.
+        let mut tests = cargo(&arguments);
+        tests.args(["--", "--include-ignored"]).env("DUNIX_TEST_ALL_TEXT", "1");
+        figures = watch("cargo test", &mut tests, SILENCE_FULL)?;
+    } else {
+        for lanes in &stages {
+            figures.add(side_by_side(lanes)?);
         }
-        figures.count(line);
-    })?;
-    let succeeded = status.success();
-    if !succeeded && figures.failed == 0 {
-        // A test program that died, or did not compile, printed no result.
-        figures.failed = 1;
     }
+    figures.culprits.iter().for_each(|culprit| eprintln!("failed: {culprit}"));
     println!("{} passed, {} failed, {} skipped", figures.passed, figures.failed, figures.skipped);
     if figures.failed > 0 || figures.passed == 0 {
         bail!("tests failed");
@@ -82,7 +73,49 @@ pub(crate) fn run_beside(full: bool, begin: impl FnOnce()) -> Result<()> {
     Ok(())
 }
 
+fn side_by_side(lanes: &[Lane]) -> Result<Figures> {
+    thread::scope(|scope| {
+        let threads: Vec<_> = lanes.iter().map(|lane| scope.spawn(|| in_turn(lane))).collect();
+        let mut figures = Figures::default();
+        for thread in threads {
+            figures.add(thread.join().unwrap_or_else(|panic| resume_unwind(panic))?);
+        }
+        Ok(figures)
+    })
+}
+
+fn in_turn(programs: &[Program]) -> Result<Figures> {
+    let seed = std::env::var_os(SEED_VARIABLE).unwrap_or_else(|| "1".into());
+    let mut figures = Figures::default();
+    for program in programs {
+        let name = program.source.to_string_lossy();
+        figures.add(watch(&name, program.command().env(SEED_VARIABLE, &seed), SILENCE)?);
+    }
+    Ok(figures)
+}
+
+/// Runs tests and counts their results.
+fn watch(name: &str, tests: &mut Command, silence: Duration) -> Result<Figures> {
+    eprintln!("     Running {name}");
+    let mut figures = Figures::default();
+    let status = watched::run(tests, silence, |line| figures.count(line))
+        .with_context(|| name.to_owned())?;
+    if !status.success() {
+        // A test program that died has printed no result.
+        figures.failed = figures.failed.max(1);
+        figures.culprits.push(format!("{name} ({status})"));
+    }
+    Ok(figures)
+}
+
 impl Figures {
+    fn add(&mut self, other: Figures) {
+        self.passed += other.passed;
+        self.failed += other.failed;
+        self.skipped += other.skipped;
+        self.culprits.extend(other.culprits);
+    }
+
     /// Adds what a line such as `test result: ok. 3 passed; 0 failed; 1 ignored; ...` says.
     fn count(&mut self, line: &str) {
         let Some((_, figures)) =
@@ -108,11 +141,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_program_that_ends_without_a_result_has_failed() {
+        let figures = watch("false", &mut Command::new("false"), SILENCE).expect("it runs");
+        assert_eq!((figures.failed, figures.culprits.len()), (1, 1));
+    }
+
+    #[test]
     fn results_add_up() {
         let mut figures = Figures::default();
         figures.count("running 3 tests");
         figures.count("test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s");
         figures.count("test result: FAILED. 2 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s");
-        assert_eq!(figures, Figures { passed: 5, failed: 1, skipped: 1 });
+        assert_eq!(figures, Figures { passed: 5, failed: 1, skipped: 1, culprits: Vec::new() });
     }
 }
