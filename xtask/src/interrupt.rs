@@ -15,7 +15,7 @@ use std::{
 };
 
 /// Between two looks at the flag.
-pub(crate) const POLL_PAUSE: Duration = Duration::from_millis(5);
+const POLL_PAUSE: Duration = Duration::from_millis(5);
 
 static INTERRUPTED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 

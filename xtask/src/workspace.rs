@@ -18,13 +18,7 @@ pub(crate) fn root() -> &'static Path {
 /// Cargo, in the workspace's folder.
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    prepare_for_cargo(&mut command).args(arguments);
-    command
-}
-
-/// Gives a command that is cargo, or starts it, the folder and the environment for that.
-pub(crate) fn prepare_for_cargo(command: &mut Command) -> &mut Command {
-    command.current_dir(root());
+    command.args(arguments).current_dir(root());
     // What `cargo run` has said of this package. Build scripts watch it, and a plain `cargo build` would compile all anew.
     for (name, _) in std::env::vars_os() {
         let begins = |start: &str| name.as_encoded_bytes().starts_with(start.as_bytes());

@@ -15,7 +15,7 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use programs::{Lane, Program};
-use std::{panic::resume_unwind, process::Command, thread, time::Duration};
+use std::{panic::resume_unwind, path::Path, process::Command, thread, time::Duration};
 
 /// How long tests may print nothing. Of the long ones, one alone takes ten minutes.
 const SILENCE: Duration = Duration::from_mins(8);
@@ -36,11 +36,11 @@ struct Figures {
 
 /// Runs the tests; `full` includes the long ones.
 pub(crate) fn run(full: bool) -> Result<()> {
-    run_beside(full, || {})
+    run_wrapped(full, None)
 }
 
-/// The same; `begin` is called when all is built.
-pub(crate) fn run_beside(full: bool, begin: impl FnOnce()) -> Result<()> {
+/// The same, perhaps with another wrapper of the compiler. Cargo keeps apart what each has built.
+pub(crate) fn run_wrapped(full: bool, wrapper: Option<&Path>) -> Result<()> {
     packages::ensure(&[MAKE, CC, IP, DIOD, SLIRP])?;
     packages::ensure(&[EXPECT, GDB, LSOF, SSH, SSHD, STRACE, SUDO, TMUX, TOP, VIM])?;
     if full {
@@ -48,12 +48,12 @@ pub(crate) fn run_beside(full: bool, begin: impl FnOnce()) -> Result<()> {
     }
     let arguments = ["test", "--release", "--workspace", "--no-fail-fast", "--color=never"];
     let mut build = cargo(&arguments);
+    build.envs(wrapper.map(|wrapper| ("RUSTC_WORKSPACE_WRAPPER", wrapper)));
     announce_build("everything", &mut build);
     // This leaves the programs where tests of other packages look for them. Building them first would compile most libraries
     // twice: tests need more of their features.
     interrupt::run(build.arg("--no-run"))?;
     let stages = programs::stages(&interrupt::output(build.arg("--message-format=json"))?)?;
-    begin();
     let mut figures = Figures::default();
     if full {
         // One after another, and with the examples in comments. The decoder meets every library of the machine.
