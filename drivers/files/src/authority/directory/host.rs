@@ -14,7 +14,10 @@ use crate::{
 };
 use dunix_volume::HostId;
 use dunix_wire::{
-    files::{Attr, Engine, Errno, Kind, RenameMode, SetAttr, SetTime, Statfs, Time, is_acl},
+    files::{
+        Attr, Engine, Errno, Kind, RenameMode, SetAttr, SetTime, Statfs, Time, XATTR_BYTES_MAX,
+        is_acl,
+    },
     mounts::Mark,
 };
 use rustix::{
@@ -181,19 +184,13 @@ impl Store for Host {
     }
 
     fn attribute(&self, file: &File, name: &[u8]) -> Result<Vec<u8>, Errno> {
-        let mut value = vec![0; rustix::fs::getxattr_query(link(file), name).map_err(errno)?];
-        let bytes = rustix::fs::getxattr(link(file), name, &mut value[..]).map_err(errno)?;
-        value.truncate(bytes);
-        Ok(value)
+        let bytes = rustix::fs::getxattr_query(link(file), name).map_err(errno)?;
+        read_grown(bytes, |room| rustix::fs::getxattr(link(file), name, room))
     }
 
     fn attributes(&self, file: &File) -> Result<Vec<u8>, Errno> {
-        let mut names = vec![0; rustix::fs::listxattr_query(link(file)).map_err(errno)?];
-        if names.is_empty() {
-            return Ok(names);
-        }
-        let bytes = rustix::fs::listxattr(link(file), &mut names[..]).map_err(errno)?;
-        Ok(own::<Host>(&names[..bytes]))
+        let bytes = rustix::fs::listxattr_query(link(file)).map_err(errno)?;
+        Ok(own::<Host>(&read_grown(bytes, |room| rustix::fs::listxattr(link(file), room))?))
     }
 
     fn set_attribute(
@@ -372,5 +369,34 @@ fn host_time(set: Option<SetTime>) -> Timespec {
         Some(SetTime::At(Time { secs, nanos })) => {
             Timespec { tv_sec: secs, tv_nsec: i64::from(nanos) }
         }
+    }
+}
+
+/// Reads an extended attribute, or the list of them, which has just had so many bytes and may have more by now.
+fn read_grown(
+    bytes: usize,
+    fill: impl Fn(&mut [u8]) -> rustix::io::Result<usize>,
+) -> Result<Vec<u8>, Errno> {
+    let mut room = vec![0_u8; bytes];
+    let mut filled = if bytes == 0 { Ok(0) } else { fill(&mut room) };
+    if filled == Err(rustix::io::Errno::RANGE) {
+        room.resize(XATTR_BYTES_MAX, 0);
+        filled = fill(&mut room);
+    }
+    room.truncate(filled.map_err(errno)?);
+    Ok(room)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_attribute_may_grow_while_it_is_read() {
+        let read = read_grown(2, |room| {
+            room.get_mut(..3).ok_or(rustix::io::Errno::RANGE)?.fill(7);
+            Ok(3)
+        });
+        assert_eq!(read, Ok(vec![7; 3]));
     }
 }
