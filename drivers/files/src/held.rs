@@ -6,7 +6,7 @@
 
 use crate::{
     disputed::Disputed,
-    mount::{Leased, Listings},
+    mount::{Leased, Listings, Rights},
     opens::Opens,
     sightings::Sightings,
 };
@@ -42,6 +42,7 @@ pub(crate) struct Held {
     /// Directories whose listing it may keep.
     pub(crate) listed: HashSet<Ino>,
     pub(crate) listings: Listings,
+    pub(crate) rights: Rights,
     /// Names that it may keep, by directory.
     pub(crate) names: HashMap<Ino, Names>,
     pub(crate) names_count: usize,
@@ -164,6 +165,7 @@ impl Held {
 
     /// An inode is being recalled. Returns what was lent of it.
     pub(crate) fn note_recall(&mut self, ino: Ino) -> Option<Lent> {
+        self.rights.note_recall(ino);
         self.recalling.extend(self.leased.remove_entry(&ino));
         let lent = self.recalling.get(&ino).copied();
         if self.named.contains_key(&ino) {
@@ -272,7 +274,8 @@ impl Held {
         let (at, folder) = (Instant::now(), naming.as_ref().map(|(dir, _)| *dir));
         self.note_name(reply, naming, at);
         if let FileReply::Entry(attr, _) | FileReply::Created { attr, .. } = reply {
-            *self.named.entry(attr.ino).or_default() += 1;
+            self.note_named(attr.ino);
+            self.rights.note(attr, false);
         }
         if let FileReply::Entry(attr, _) | FileReply::Attr(attr, _) = reply {
             self.disputed.note_answer(attr.ino, attr.size, at);
@@ -307,6 +310,11 @@ impl Held {
 }
 
 impl Held {
+    /// One more answer names an inode.
+    pub(crate) fn note_named(&mut self, ino: Ino) {
+        *self.named.entry(ino).or_default() += 1;
+    }
+
     /// The kernel has dropped an inode that so many answers had named, and all names below it. A later answer may have named it again.
     pub(crate) fn note_evicted(&mut self, ino: Ino, answers: u64) {
         if let Some(named) = self.named.get_mut(&ino).filter(|named| **named > answers) {
@@ -319,6 +327,7 @@ impl Held {
         self.leased.remove(&ino);
         self.listed.remove(&ino);
         self.listings.forget(ino);
+        self.rights.forget(ino);
         self.names_count -= self.names.remove(&ino).map_or(0, |names| names.len());
     }
 

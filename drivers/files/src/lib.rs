@@ -77,6 +77,7 @@ use rustix::fd::OwnedFd;
 use serving::{Question, to_peer};
 use std::{
     io,
+    path::PathBuf,
     sync::{Arc, OnceLock, Weak},
     time::{Duration, Instant},
 };
@@ -123,6 +124,8 @@ struct Inner {
     fills: Fills,
     watches: Watches,
     viewpoint: OnceLock<Viewpoint>,
+    /// See [`Files::set_porch`].
+    porch: OnceLock<PathBuf>,
     /// Each [sync](Files::sync) takes one of the authority's threads for long.
     syncing: tokio::sync::Mutex<()>,
     /// Held by who [catches up](Files::catch_up).
@@ -210,6 +213,7 @@ impl Files {
             fills: Fills::default(),
             watches: Watches::default(),
             viewpoint: OnceLock::new(),
+            porch: OnceLock::new(),
             syncing: tokio::sync::Mutex::new(()),
             following: Arc::default(),
         };
@@ -254,6 +258,12 @@ impl Files {
         let features = session.features();
         mount.serve(session.caches(), session.requests());
         Ok(features)
+    }
+
+    /// Says where this process finds the mount's [porch](Root::BehindPorch). Once. Without it the kernel may go by former rights of a
+    /// file that another node keeps changing.
+    pub fn set_porch(&self, porch: PathBuf) {
+        let _ = self.0.porch.set(porch);
     }
 
     /// Has FIFOs opened here only where `gate` lets a thread of this host; others get

@@ -18,11 +18,13 @@ mod near;
 mod outliving;
 mod patient;
 mod prefetch;
+mod rights;
 mod straight;
 mod telling;
 
 pub(crate) use leased::Leased;
 pub(crate) use listings::Listings;
+pub(crate) use rights::Rights;
 
 use crate::{
     Files, Inner,
@@ -59,6 +61,8 @@ pub(crate) struct Mount {
     delegated: Mutex<Delegated>,
     /// Held by whoever tells the authority changes.
     telling: tokio::sync::Mutex<()>,
+    /// A permit for each thread that teaches [`rights`].
+    teaching: tokio::sync::Semaphore,
     patient: Mutex<Patient>,
     numbers: Arc<Numbers>,
     pub(crate) reporter: Reporter,
@@ -91,6 +95,7 @@ impl Mount {
             held: Mutex::default(),
             delegated: Mutex::default(),
             telling: tokio::sync::Mutex::default(),
+            teaching: tokio::sync::Semaphore::new(rights::TEACHERS_MAX),
             patient: Mutex::default(),
             numbers: Arc::default(),
             reporter: Reporter::default(),
@@ -400,7 +405,10 @@ impl Volume for Mount {
             // Until it is given no recall is begun.
             let _order = self.recalls.read().unwrap_or_else(PoisonError::into_inner);
             let known = self.held().attr(ino);
-            if let Some(attr) = known.filter(|attr| !self.may_miss_growth(&reply, attr)) {
+            if let Some(attr) = known
+                && !self.may_miss_growth(&reply, &attr)
+                && !self.may_misjudge(&reply, &attr)
+            {
                 let lease = Lease { attr: true, entry: false };
                 return reply.send(Ok(FileReply::Attr(attr, lease)), &[]);
             }
@@ -507,6 +515,10 @@ impl Volume for Mount {
             return Some(Instead::Answer(Err(leased::NOT_OPENED)));
         }
         self.reporter.answer(thread, request)
+    }
+
+    fn take_porch_file(&self, thread: u32) -> Option<Ino> {
+        self.held().rights.take_file_of(thread)
     }
 
     fn lease(&self, ino: Ino, descriptor: u32, is_exclusive: bool, reply: Reply) {

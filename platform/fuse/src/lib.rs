@@ -91,6 +91,11 @@ pub trait Volume: Send + Sync + 'static {
     fn answer_reporter(&self, _thread: u32, _request: &FileRequest) -> Option<Instead> {
         None
     }
+    /// The file, no directory, that this thread of the host finds by the name that it looks up in the [porch](Root::BehindPorch).
+    /// Its attributes are asked for, and that answer names it.
+    fn take_porch_file(&self, _thread: u32) -> Option<Ino> {
+        None
+    }
     /// The kernel has given this descriptor of the asker a lease (fcntl(2)). [`FileReply::Bytes`] if it may keep that.
     fn lease(&self, _ino: Ino, _descriptor: u32, _is_exclusive: bool, reply: Reply) {
         reply.send(Ok(FileReply::Bytes), &[]);

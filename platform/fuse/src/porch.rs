@@ -2,9 +2,9 @@
 //!
 //! Linux makes a mount's first inode before it learns that the server has lists of access, and so marks it as one whose list is not to be kept
 //! (`ACL_DONT_CACHE`): it asks on each way through, unless the owner goes it. An inode that has been looked up has no such mark. So the first one
-//! is a porch, which only who mounts the root passes, once.
+//! is a porch, which only who mounts the root passes, once. The server itself may [reach a file](crate::Volume::take_porch_file) there by its number.
 //!
-//! Invariant: the volume hears nothing of it, so that mounting waits for no other node, and no recall meets the root's name.
+//! Invariant: the volume is asked nothing about it, so that mounting waits for no other node, and no recall meets the root's name.
 
 use crate::convert;
 use dunix_guest_abi::tree;

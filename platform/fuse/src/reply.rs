@@ -123,6 +123,11 @@ impl Reply {
                 let attr = convert::attr(&attr, id_first);
                 reply.entry_with_ttls(&attr_life, &name_life, &attr, GENERATION);
             }
+            // A name in the porch, which is not kept.
+            (Form::Entry(reply), FileReply::Attr(attr, lease)) => {
+                let (life, attr) = (lives(&attr, lease, names).0, convert::attr(&attr, id_first));
+                reply.entry_with_ttls(&life, &Duration::ZERO, &attr, GENERATION);
+            }
             (Form::Entry(reply), FileReply::Absent { lease }) if lease && names => {
                 // Inode 0 is ENOENT with a life.
                 let life = convert::lives(Lease { attr: false, entry: true }, names).1;

@@ -163,7 +163,12 @@ impl Filesystem for Server {
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         if self.is_porch(parent) {
-            return porch::look_up(name, self.id_first, reply);
+            return match self.volume.take_porch_file(request.pid()) {
+                Some(ino) => {
+                    self.ask(request, FileRequest::Getattr { ino }, &[], Form::Entry(reply))
+                }
+                None => porch::look_up(name, self.id_first, reply),
+            };
         }
         let (parent, name) = (convert::ino(parent), convert::name(name));
         self.ask_for(request, FileRequest::Lookup { parent, name }, &[], Form::Entry(reply));

@@ -151,6 +151,19 @@ pub(crate) fn keep(mount: OwnedFd) -> io::Result<OwnedFd> {
     clone_at(&kept.path)
 }
 
+/// Where the mount of a file system (`st_dev`) is [kept](KeptMount). For who is in the node's own mount namespace.
+///
+/// # Errors
+/// `ENOENT` if it is not found.
+pub fn find_kept(device: u32) -> io::Result<PathBuf> {
+    let is_it = |path: &PathBuf| {
+        let there = fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+        there.and_then(|there| look_at(there.as_fd())).is_ok_and(|(_, there)| there == device)
+    };
+    let all = std::fs::read_dir(KEPT_IN).map_err(as_errno)?;
+    all.map_while(Result::ok).map(|kept| kept.path()).find(is_it).ok_or(Errno::NOENT)
+}
+
 fn clone_at(path: &str) -> io::Result<OwnedFd> {
     open_tree(CWD, path, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)
 }

@@ -231,6 +231,7 @@ async fn serve_node(start: Start) -> Result<End> {
         let followers = processes.clone();
         tree.set_symlink_listener(move |text| followers.note_link(text));
         tree.set_viewpoint(viewpoint(guests.try_clone()?, PathBuf::from("/"), tree_device));
+        tree.set_porch(dunix_linux::served_mount::find_kept(tree_device)?);
     }
     let (served, name, zero) = (processes.clone(), config.name.clone(), config.clock_zero_s);
     let served = move || served.serve_files(process_files, &name, zero);

@@ -8,7 +8,7 @@ use dunix_lab::Machine;
 use dunix_linux::{
     mounts::make_memory,
     place,
-    served_mount::{KeptMount, ServedMount, abandon, detach, is_used},
+    served_mount::{KeptMount, ServedMount, abandon, detach, find_kept, is_used},
 };
 use dunix_locks::Locks;
 use dunix_mounts::{Duty, Mounts, MountsError, Site};
@@ -194,6 +194,7 @@ impl Site for GuestMounts {
         files.mount_for_guests(fuse, self.id_first)?;
         self.volumes.note_mounted(&files);
         let (mount, porch) = mount.pass_porch()?;
+        files.set_porch(find_kept(mount.device)?);
         let (id, device, path) = (mount.id, mount.device, PathBuf::from(path));
         // Before anybody can see another number.
         self.processes.share_device(device, volume.id)?;

@@ -181,9 +181,27 @@ impl Errand {
         self.finish(answer, data);
     }
 
+    /// Passes an answer on, when the kernel has the [rights](super::rights) that it tells of.
+    pub(super) fn finish(self, answer: FileAnswer, payload: &[u8]) {
+        if let Ok(FileReply::Attr(attr, _)) = answer.result {
+            if self.changed.is_some() {
+                // A kernel ignores no answer to its own change.
+                self.mount.held().rights.note(&attr, true);
+            } else if self.mount.may_misjudge(&self.reply, &attr) {
+                let runtime = self.mount.files.0.runtime.clone();
+                runtime.spawn(async move {
+                    Arc::clone(&self.mount).teach_rights(attr.ino, attr.kind).await;
+                    self.pass_on(answer, &[]);
+                });
+                return;
+            }
+        }
+        self.pass_on(answer, payload);
+    }
+
     /// Passes an answer on, after this node's own pages were dropped if it says so. Those that it reads are locked until then,
     /// and are used before they go; those of a file that it cuts are the kernel's to drop.
-    pub(super) fn finish(mut self, answer: FileAnswer, payload: &[u8]) {
+    fn pass_on(mut self, answer: FileAnswer, payload: &[u8]) {
         if let Some(ino) = answer.unnamed {
             self.mount.begin_recall(&[Recall::Attr(ino)]);
             self.recalls_before += 1;

@@ -36,6 +36,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("servers_may_lie_and_go", servers_may_lie_and_go),
     Scenario::new("servers_may_make_errors_up", servers_may_make_errors_up),
     Scenario::new("locks_know_which_mount_is_whose", locks_know_which_mount_is_whose),
+    Scenario::new("changes_without_a_pause_are_seen", changes_without_a_pause_are_seen),
     Scenario::new("calls_go_by_the_present_owner", calls_go_by_the_present_owner),
     Scenario::new("volumes_go_by_the_present_owner", volumes_go_by_the_present_owner),
     Scenario::new("volumes_are_used_as_the_tree", volumes_are_used_as_the_tree),
@@ -629,6 +630,11 @@ fn locks_know_which_mount_is_whose(lab: &Lab) -> Verdict {
     }
     use_as_the_tree(lab, &volume, |name| name == "parts_are_locked_for_descriptions")?;
     volume.remove()
+}
+
+/// POSIX 2.9.7: the recall for the next change races with the look at the last one.
+fn changes_without_a_pause_are_seen(lab: &Lab) -> Verdict {
+    moved::same_here(lab, include_str!("restless.py"), "")
 }
 
 /// chmod(2), chown(2), utimensat(2), acl(5), inode(7): also just after another node has changed him.
