@@ -15,6 +15,7 @@ mod haste;
 mod leased;
 mod listings;
 mod near;
+mod openers;
 mod outliving;
 mod patient;
 mod prefetch;
@@ -43,6 +44,7 @@ use dunix_wire::files::{
 };
 use errand::{Changing, Errand};
 use haste::Haste;
+use openers::Openers;
 use patient::Patient;
 use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak, atomic::AtomicBool},
@@ -65,6 +67,7 @@ pub(crate) struct Mount {
     teaching: tokio::sync::Semaphore,
     patient: Mutex<Patient>,
     numbers: Arc<Numbers>,
+    openers: Openers,
     pub(crate) reporter: Reporter,
     /// Whether everything is being forgotten because no more can be lent.
     emptying: AtomicBool,
@@ -98,6 +101,7 @@ impl Mount {
             teaching: tokio::sync::Semaphore::new(rights::TEACHERS_MAX),
             patient: Mutex::default(),
             numbers: Arc::default(),
+            openers: Openers::default(),
             reporter: Reporter::default(),
             emptying: AtomicBool::new(false),
             dropping: Haste::new(Duration::from_millis(4), 500),
@@ -311,6 +315,12 @@ impl Mount {
             }
             _ => None,
         }
+    }
+
+    /// Whether the next reader's open of a file is likely to be shared.
+    fn is_unopened_and_lent(&self, ino: Ino) -> bool {
+        let held = self.held();
+        held.opens.count(ino) == 0 && held.attr(ino).is_some()
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {

@@ -175,10 +175,21 @@ impl Errand {
 
     /// Has the authority answer.
     async fn refer(self, referred: Referred, payload: Bytes) {
+        let shareable = self.opening.and_then(|(ino, open)| {
+            ino.filter(|ino| open.only_reads() && self.mount.is_unopened_and_lent(*ino))
+        });
+        let mut lead = None;
+        if let Some(ino) = shareable {
+            lead = self.mount.openers.lead_or_wait(ino).await;
+            if let Some(opened) = self.mount.open_here(&referred.request) {
+                return self.reply.send(Ok(opened), &[]);
+            }
+        }
         let (answer, data) =
             answer_of(ask(&self.mount, self.reply.asker(), &referred, &payload).await);
         let data = self.mount.delegated().answered((&referred, &payload), &answer, &data);
         self.finish(answer, data);
+        drop(lead);
     }
 
     /// Passes an answer on, when the kernel has the [rights](super::rights) that it tells of.
