@@ -724,6 +724,19 @@ fn parties(lab: &Running) -> Vec<Party> {
 }
 
 #[test]
+fn the_tree_is_read_in_large_pieces() {
+    let Some(mut lab) = start("ahead", WAITS) else { return };
+    let mounts = fs::read_to_string(format!("/proc/{}/mountinfo", lab.keepers()[0])).unwrap();
+    let tree = mounts.lines().find(|line| line.contains(" - fuse.dunix ")).unwrap();
+    let file = format!("/sys/class/bdi/{}/read_ahead_kb", tree.split(' ').nth(2).unwrap());
+    if fs::File::options().write(true).open(&file).is_ok() {
+        assert_eq!(fs::read_to_string(file).unwrap(), "512\n");
+    }
+    writeln!(lab.input, "0").unwrap();
+    assert_eq!(lab.end(), 0);
+}
+
+#[test]
 fn a_daemon_lives_from_its_node_s_quota_and_goes_first() {
     let Some(mut lab) = start("quota", WAITS) else { return };
     let groups = fs::read_to_string(format!("/proc/{}/cgroup", lab.with_argument("--daemon")));

@@ -40,6 +40,9 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(20);
 const LOG_TAIL_BYTES: usize = 4096;
 /// Most bytes of a node's configuration: it must fit into a pipe that nobody reads yet.
 const CONFIG_BYTES_MAX: usize = 32 << 10;
+/// What is read around a page that a program lacks. More spares few calls, and costs many bytes.
+const READ_AHEAD_KIB: u32 = 512;
+
 /// A node as its lab's owner sees it.
 #[derive(Clone, Debug)]
 pub struct NodeHandle {
@@ -136,6 +139,8 @@ impl Lab {
         let deadline = Instant::now() + config.ready_within;
         for node in &nodes {
             await_ready(node, &watch, deadline, is_ready)?;
+            // Where the host refuses, programs only start more slowly.
+            let _ = widen_read_ahead(node.keeper);
         }
         Ok((nodes, watch))
     }
@@ -207,6 +212,15 @@ fn await_ready(
         watch.wait(ASK_AGAIN_AFTER);
     }
     Ok(())
+}
+
+/// Has the kernel read [`READ_AHEAD_KIB`] at a time from a node's tree. Only the host's root may, and only once that is served.
+fn widen_read_ahead(keeper: Pid) -> io::Result<()> {
+    let mounts = dunix_linux::read_text(format!("/proc/{}/mountinfo", keeper.as_raw_nonzero()))?;
+    let served = mounts.lines().filter(|line| line.contains(" - fuse.dunix dunix "));
+    served.filter_map(|line| line.split(' ').nth(2)).try_for_each(|device| {
+        fs::write(format!("/sys/class/bdi/{device}/read_ahead_kb"), READ_AHEAD_KIB.to_string())
+    })
 }
 
 /// The end of a node's log.

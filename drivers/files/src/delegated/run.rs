@@ -1,4 +1,4 @@
-//! A file that is read from one end to the other is asked for ahead of the kernel, which has 256 KiB on their way at most.
+//! A file that is read from one end to the other is asked for ahead of the kernel, which has two reads on their way at most.
 //!
 //! ```text
 //!  ── read in a row ──┤ the kernel asks for this ├─ here ─┼─ on its way ─┼─ on its way ─┤ not asked for
