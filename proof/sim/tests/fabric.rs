@@ -88,10 +88,10 @@ fn a_deserted_founder_is_told_of() {
     assert!(run(26, battered()).is_deserted);
 }
 
-/// The second node loses both of its links at once, so nobody tells it of its death.
+/// Else a node is given up here while its lease holds, which the run checks.
 #[test]
 fn the_founder_waits_out_a_lost_connection() {
-    assert!(run(348, battered()).fenced > 0);
+    assert!(run(348, battered()).deaths > 0);
 }
 
 /// The runs themselves check each byte; here it is seen that all that a pipe can meet was met.
