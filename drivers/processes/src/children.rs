@@ -98,11 +98,13 @@ impl Node {
     /// The policy hears how long any other process has run, before its parent can start the next.
     pub(crate) fn program_ended(&self, host_pid: u32, used: &Rusage) {
         let program = self.look(|state| {
-            let local = state.locals.get(&state.table.from_host(host_pid)?)?;
-            (!local.is_young).then(|| local.exe_path.clone())
+            let pid = state.table.from_host(host_pid)?;
+            let local = state.locals.get(&pid).filter(|local| !local.is_young)?;
+            Some((local.exe_path.clone(), state.table.used_beside(pid)?.0))
         });
-        if let Some(program) = program {
-            let [user, system] = used.times();
+        if let Some((program, mut all)) = program {
+            all.add(used);
+            let [user, system] = all.times();
             self.policy.program_ran(&program, user.saturating_add(system));
         }
     }
