@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! layers   who may depend on whom, where unsafe may be          (no build)
-//! ci       format, layers, then test with the lints beside it   (what .ci/run runs)
+//! ci       format, layers, then test, linted as it is compiled   (what .ci/run runs)
 //! test     builds, then every test; ends with a line of figures
 //! fuzz     arbitrary bytes for decoders, parsers and machines
 //! sim      the machines of many nodes together in one deterministic simulation
@@ -34,7 +34,7 @@ const USAGE: &str = "\
 usage: cargo xtask CHORE
 
   layers            check dependencies between layers and where unsafe code is
-  ci                format, layers, test, lints
+  ci                format, layers, lints, test
   test [--full]     build and run every test; --full: long ones too, and `compat --local`
   test --vm         a fabric of two virtual machines (QEMU, software emulation, Linux 6.1)
   fuzz [TARGET...] [--seconds N] [--keep]
