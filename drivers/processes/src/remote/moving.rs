@@ -120,7 +120,8 @@ impl Capture {
         if file_system == PROC
             && let Some(path) = own_proc(fd, stat, self.host_pid)?
             && !is_memory_gone(fd, &path)
-            && self.is_alone_with(number, fd)
+            // In doubt, too: what stayed would tell of a process that this host has no more.
+            && (self.is_alone_with(number, fd) || self.is_move() && !self.holders().is_certain)
         {
             // `mem` and its kin show the program that ran when they were opened. Opened again, they would show this one.
             if !is_directory && may_show_memory(&path) && self.got_privileges() {
