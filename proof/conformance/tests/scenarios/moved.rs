@@ -97,6 +97,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("calls_find_what_was_mapped", |lab| overlooked(lab, "gathered")),
     Scenario::new("no_processor_time_is_lost", |lab| overlooked(lab, "timed")),
     Scenario::new("offsets_are_shared_with_sleepers", |lab| overlooked(lab, "sleeper")),
+    Scenario::new("own_folders_of_proc_go_along", |lab| overlooked(lab, "own_folder")),
     Scenario::new("locked_folders_are_found_again", |lab| overlooked(lab, "locked_folder")),
     Scenario::new("groups_move_with_unfollowed_files", |lab| {
         same_here(lab, include_str!("overlooked.py"), "unfollowed")

@@ -562,6 +562,17 @@ def locked_folder():
     os.close(say), os.read(heard, 1), os.rename("folder", "above/folder"), os.write(tell, b"."), os.wait()
 
 
+def own_folder():
+    """proc(5): an open /proc/self/fd lists the descriptors after a move, while somebody else has one waiting in a socket."""
+    told, tell = os.pipe()
+    if os.fork() == 0:
+        folder = os.open("/proc/self/fd", os.O_RDONLY)
+        os.close(tell), os.read(told, 1), move(os.getpid()), os.dup2(told, 77)
+        print("77" in os.listdir(folder), flush=True), os._exit(0)
+    pair = socket.socketpair()
+    socket.send_fds(pair[0], [b"."], [os.open(os.devnull, os.O_RDONLY)]), os.write(tell, b"."), os.wait()
+
+
 def overruled():
     """svipc(7): root looks at and removes what others keep to themselves."""
     REMOVE, LOOK, libc, (told, tell) = 0, 2, ctypes.CDLL(None), os.pipe()
