@@ -11,11 +11,15 @@ use std::{
 };
 
 /// Beside these no other test runs.
-const ALONE: [&str; 4] = [
+const ALONE: [&str; 7] = [
     // They compare numbers of namespaces, which the kernel uses again; the first also judges how load is spread.
     "bins/dunix/tests/lab.rs",
     "proof/lab/tests/cleanup.rs",
     "proof/lab/tests/isolation.rs",
+    // Their nodes have no namespace of PIDs: a descriptor in any socket of the machine changes what a move takes along.
+    "drivers/processes/tests/handover.rs",
+    "drivers/processes/tests/moving.rs",
+    "drivers/processes/tests/two_nodes.rs",
     // Moves come by the clock: with less of the processors, programs hardly get on between them.
     "proof/conformance/tests/storm/main.rs",
 ];
