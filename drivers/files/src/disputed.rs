@@ -4,9 +4,11 @@
 //! Nobody learns of that. So a greater size of such a file is [told](dunix_fuse::Caches::lengthen) before the answer.
 //!
 //! Invariant: only to who [wants nothing else](dunix_fuse::Reply::is_for_size), for the rest of that answer is ignored then, the mode too.
-//! Bounds: one entry for each inode that the kernel has.
+//! Nor of a file that [was cut](Sizes::is_cut): only an answer that is taken makes one shorter.
+//! Bounds: two entries for each inode that the kernel has.
 
 use dunix_ids::Ino;
+use dunix_wire::files::FileRequest;
 use std::{
     collections::HashMap,
     time::{Duration, Instant},
@@ -49,6 +51,46 @@ impl Disputed {
 
     pub(crate) fn end(&mut self, ino: Ino) {
         self.0.remove(&ino);
+    }
+}
+
+/// The size that the kernel was last given of each file, and when.
+#[derive(Default)]
+pub(crate) struct Sizes(HashMap<Ino, (u64, Instant)>);
+
+impl Sizes {
+    pub(crate) fn note(&mut self, ino: Ino, bytes: u64, now: Instant) {
+        self.0.insert(ino, (bytes, now));
+    }
+
+    /// The kernel takes a file to have at least so many bytes.
+    pub(crate) fn note_reach(&mut self, ino: Ino, bytes: u64, now: Instant) {
+        if let Some(last) = self.0.get_mut(&ino).filter(|last| last.0 < bytes) {
+            *last = (bytes, now);
+        }
+    }
+
+    /// Whether an answer has fewer bytes than the kernel had when it `asked`.
+    pub(crate) fn is_cut(&self, ino: Ino, bytes: u64, asked: Instant) -> bool {
+        self.0.get(&ino).is_some_and(|&(last, at)| bytes < last && at <= asked)
+    }
+
+    pub(crate) fn forget(&mut self, ino: Ino) {
+        self.0.remove(&ino);
+    }
+}
+
+/// The file that the kernel makes longer by itself if a request succeeds, and how long at most.
+pub(crate) fn reach_of(request: &FileRequest, payload: &[u8]) -> Option<(Ino, u64)> {
+    match *request {
+        FileRequest::Write { ino, offset, .. } => {
+            Some((ino, offset.saturating_add(payload.len() as u64)))
+        }
+        FileRequest::Fallocate { ino, offset, length, .. }
+        | FileRequest::CopyRange { to: ino, to_offset: offset, length, .. } => {
+            Some((ino, offset.saturating_add(length)))
+        }
+        _ => None,
     }
 }
 

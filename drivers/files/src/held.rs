@@ -5,7 +5,7 @@
 //! record [full](Held::is_full) has everything forgotten.
 
 use crate::{
-    disputed::Disputed,
+    disputed::{Disputed, Sizes},
     mount::{Leased, Listings, Rights},
     opens::Opens,
     sightings::Sightings,
@@ -34,6 +34,7 @@ pub(crate) struct Held {
     /// How many answers have named each inode that the kernel has not given back (`FUSE_FORGET`).
     named: HashMap<Ino, u64>,
     pub(crate) disputed: Disputed,
+    pub(crate) sizes: Sizes,
     pub(crate) sightings: Sightings,
     /// Files that were mapped for writing, some of which are open still.
     mapped: HashSet<Ino>,
@@ -277,7 +278,11 @@ impl Held {
             self.note_named(attr.ino);
             self.rights.note(attr, false);
         }
-        if let FileReply::Entry(attr, _) | FileReply::Attr(attr, _) = reply {
+        if let FileReply::Entry(attr, _)
+        | FileReply::Attr(attr, _)
+        | FileReply::Created { attr, .. } = reply
+        {
+            self.sizes.note(attr.ino, attr.size, at);
             self.disputed.note_answer(attr.ino, attr.size, at);
         }
         let full = self.leased.len() >= LEASED_MAX;
@@ -323,6 +328,7 @@ impl Held {
         }
         self.named.remove(&ino);
         self.disputed.end(ino);
+        self.sizes.forget(ino);
         self.sightings.note_evicted(ino);
         self.leased.remove(&ino);
         self.listed.remove(&ino);

@@ -416,9 +416,10 @@ impl Volume for Mount {
             let _order = self.recalls.read().unwrap_or_else(PoisonError::into_inner);
             let known = self.held().attr(ino);
             if let Some(attr) = known
-                && !self.may_miss_growth(&reply, &attr)
+                && !self.may_miss_growth(&reply, &attr, Instant::now())
                 && !self.may_misjudge(&reply, &attr)
             {
+                self.held().sizes.note_reach(ino, attr.size, Instant::now());
                 let lease = Lease { attr: true, entry: false };
                 return reply.send(Ok(FileReply::Attr(attr, lease)), &[]);
             }
@@ -477,6 +478,8 @@ impl Volume for Mount {
                 _ => None,
             },
             cuts: cuts(&request),
+            asked: Instant::now(),
+            reach: crate::disputed::reach_of(&request, payload),
             writes: match request {
                 FileRequest::Write { offset, append: false, .. } => {
                     Some((offset, payload.len() as u64))

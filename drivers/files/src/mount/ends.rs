@@ -20,8 +20,11 @@ const TAKEN_WITHIN: Duration = Duration::from_millis(100);
 
 impl Mount {
     /// Whether who gets this answer might go on with a smaller size.
-    pub(super) fn may_miss_growth(&self, reply: &Reply, attr: &Attr) -> bool {
-        reply.is_for_size() && self.held().disputed.has_grown(attr.ino, attr.size)
+    pub(super) fn may_miss_growth(&self, reply: &Reply, attr: &Attr, asked: Instant) -> bool {
+        let held = self.held();
+        reply.is_for_size()
+            && held.disputed.has_grown(attr.ino, attr.size)
+            && !held.sizes.is_cut(attr.ino, attr.size, asked)
     }
 
     /// Does what the kernel does when it takes a greater size from an answer, and waits for pages as that does.
@@ -39,6 +42,7 @@ impl Mount {
 
     /// Blocks until the kernel takes a file to have at least so many bytes. Returns whether it knows the inode.
     pub(super) fn lengthen(&self, caches: Caches, ino: Ino, bytes: u64) -> io::Result<bool> {
+        self.held().sizes.note_reach(ino, bytes, Instant::now());
         let (begin, begun) = mpsc::channel();
         let (end, ended) = mpsc::channel();
         self.files.0.runtime.spawn_blocking(move || {

@@ -23,7 +23,7 @@ use dunix_wire::files::{
 };
 use std::{
     sync::{Arc, PoisonError, atomic::Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tracing::Instrument;
 
@@ -58,6 +58,9 @@ pub(super) struct Errand {
     pub(super) lists: Option<Ino>,
     /// Whether it [cuts](crate::mapped::cuts) a file.
     pub(super) cuts: bool,
+    pub(super) asked: Instant,
+    /// See [`crate::disputed::reach_of`].
+    pub(super) reach: Option<(Ino, u64)>,
     /// Offset and length of what it writes.
     pub(super) writes: Option<(u64, u64)>,
     pub(super) changed: Option<Changed>,
@@ -223,7 +226,7 @@ impl Errand {
             return mount.reporter.when_reported(move || self.reply.send(answer.result, &[]));
         }
         if let Ok(FileReply::Attr(attr, _)) = answer.result
-            && self.mount.may_miss_growth(&self.reply, &attr)
+            && self.mount.may_miss_growth(&self.reply, &attr, self.asked)
         {
             let runtime = self.mount.files.0.runtime.clone();
             runtime.spawn_blocking(move || {
@@ -290,6 +293,9 @@ impl Errand {
                 take_leases(reply);
             }
             let held = &mut *self.mount.held();
+            if let Some((ino, bytes)) = self.reach {
+                held.sizes.note_reach(ino, bytes, Instant::now());
+            }
             if let (FileReply::Done, Some(leaving)) = (&*reply, self.leaving) {
                 held.note_leaving(&leaving);
                 if recalled {
@@ -505,7 +511,7 @@ mod tests {
         let mount = Arc::new(Mount::new(files));
         let open = FileRequest::Open { ino: Ino(9), open: OpenMode::READ };
         let mut answer = FileAnswer::of(Ok(FileReply::Opened { handle: 1, cached: false }));
-        mount.keep_for_successor([&open], std::time::Instant::now(), &mut answer);
+        mount.keep_for_successor([&open], Instant::now(), &mut answer);
         assert_eq!(mount.held().opens.list().len(), 1);
         drop(Unheard { mount: Arc::clone(&mount), heard: Some(Ok((answer, Bytes::new()))) });
         assert!(mount.held().opens.list().is_empty());

@@ -237,6 +237,14 @@ def cut_and_store(path):
         if (found := reader.do(0, 'read', 'r', 0, 3)) != bytes([byte]): print(path, 'has', found)
     reader.do(0, 'end'), writer.do(0, 'end')
 
+def write_and_cut(path):
+    """The writer's kernel has its size from no answer, and must take the smaller one."""
+    writer, cutter, _ = AGENTS
+    writer.do(0, 'open', 'rw', path, os.O_CREAT), cutter.do(0, 'open', 'rw', path, 0)
+    writer.do(0, 'write', 'rw', 0, PAGE, 1), cutter.do(0, 'resize', 'rw', 1)
+    if (end := writer.do(0, 'seek', 'rw', 0, os.SEEK_END)) != 1: print(path, 'ends at', end)
+    writer.do(0, 'end'), cutter.do(0, 'end')
+
 def go_home():
     for home, agent in enumerate(AGENTS): agent.move(home) or sys.exit('an agent cannot go home')
 
@@ -244,7 +252,7 @@ def seeds_of(walk): return range(1000 * walk, 1000 * walk + 200)
 
 AGENTS = [Agent() for _ in range(3)]
 if __name__ == '__main__':
-    for folder in sys.argv[1:]: go_home(), cut_and_store(f'{folder}/cut')
+    for folder in sys.argv[1:]: go_home(), cut_and_store(f'{folder}/cut'), write_and_cut(f'{folder}/written')
     # The first of these stores behind a former end.
     for number in range(2, amount(3, 17)):
         for folder in sys.argv[1:]:
