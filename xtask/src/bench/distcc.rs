@@ -125,12 +125,15 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
-        if let Err(error) = ip(&format!("netns delete {}", self.0)) {
+        if let Err(error) = ip(&format!("netns delete {}", self.0))
+            && interrupt::check().is_ok()
+        {
             eprintln!("xtask: {error:#}");
         }
     }
 }
 
+/// Runs to its end after an interruption, too: it cleans up then.
 fn ip(arguments: &str) -> Result<()> {
-    interrupt::run(Command::new("ip").args(arguments.split(' '))).map(drop)
+    interrupt::output(Command::new("ip").args(arguments.split(' '))).map(drop)
 }
