@@ -18,7 +18,7 @@ pub const RESERVATION_MS: u32 = 1000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LoadEntry {
     pub node: NodeId,
-    /// Guests that run or wait for a CPU, and places reserved for more; hundredths.
+    /// Guests that run or wait for a CPU or a file, places reserved for more, and what serving files counts as; hundredths.
     pub runnable_centi: u32,
     /// What of that gives way to programs of the usual priority (nice(2)); hundredths.
     pub yielding_centi: u32,

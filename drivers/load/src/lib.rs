@@ -15,6 +15,7 @@ mod memory;
 mod place;
 mod reservations;
 mod sample;
+mod serving;
 mod turns;
 mod underway;
 mod window;
@@ -27,7 +28,7 @@ pub use underway::Underway;
 
 use bytes::Bytes;
 use dunix_ids::NodeId;
-use dunix_placement::{Coordinate, Habits, Weights, adjusted};
+use dunix_placement::{Coordinate, Habits, Weights, adjusted, serving_programs};
 use dunix_transport::{Handler, Mesh, MeshStream, PeerEvent, Responder};
 use dunix_wire::{
     Malformed, Topic,
@@ -36,6 +37,7 @@ use dunix_wire::{
 };
 use reservations::Reservations;
 use sample::Sampler;
+use serving::Serving;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, Weak},
@@ -69,6 +71,7 @@ struct Shared {
 
 struct State {
     sampler: Sampler,
+    serving: Serving,
     window: Window,
     /// Whether a peer's processors can go on with what has run here.
     fits: BTreeMap<NodeId, bool>,
@@ -81,6 +84,8 @@ struct State {
     unseen: u32,
     /// When peers were last asked for their windows.
     asked: Option<Instant>,
+    /// When a program last ended here that was not brief.
+    ended: Option<Instant>,
     random: Random,
     /// This node is being emptied: it takes no programs, and gives away what it can.
     is_draining: bool,
@@ -93,6 +98,7 @@ impl Load {
         let (weights, processor) = (Weights::DEFAULT, config.processor);
         let state = State {
             sampler: Sampler::new(config),
+            serving: Serving::default(),
             window: Window::default(),
             fits: BTreeMap::new(),
             reservations: Reservations::default(),
@@ -102,6 +108,7 @@ impl Load {
             coordinate: Coordinate::default(),
             unseen: 0,
             asked: None,
+            ended: None,
             random: Random::new(),
             is_draining: false,
         };
@@ -158,7 +165,7 @@ impl Shared {
 
     fn own_entry(&self) -> LoadEntry {
         let mut state = self.lock();
-        state.own_entry(self.mesh.node(), Instant::now())
+        state.own_entry(&self.mesh, Instant::now())
     }
 
     fn handle_message(&self, from: NodeId, message: LoadMessage) {
@@ -228,7 +235,7 @@ impl Shared {
     fn probe(&self) -> Probed {
         let now = Instant::now();
         let mut state = self.lock();
-        let load = state.own_entry(self.mesh.node(), now);
+        let load = state.own_entry(&self.mesh, now);
         Probed { load, reservation: state.reservations.add(now) }
     }
 
@@ -237,7 +244,7 @@ impl Shared {
         let peers = self.mesh.peers();
         let mut state = self.lock();
         let now = Instant::now();
-        let own = state.own_entry(self.mesh.node(), now);
+        let own = state.own_entry(&self.mesh, now);
         let entries = state.window.best(own, now);
         let Some(peer) = state.random.one_of(&peers) else { return };
         let peer = peer.node;
@@ -248,13 +255,13 @@ impl Shared {
 }
 
 impl State {
-    fn own_entry(&mut self, own: NodeId, now: Instant) -> LoadEntry {
-        self.entry_without(0, own, now)
+    fn own_entry(&mut self, mesh: &Mesh, now: Instant) -> LoadEntry {
+        self.entry_without(0, mesh, now)
     }
 
     /// As [`State::own_entry`] without so many young processes: the one that asks where to go is
     /// among them.
-    fn entry_without(&mut self, leaving: u32, own: NodeId, now: Instant) -> LoadEntry {
+    fn entry_without(&mut self, leaving: u32, mesh: &Mesh, now: Instant) -> LoadEntry {
         let (sample, is_new) = self.sampler.fresh(now);
         if is_new {
             self.unseen = 0;
@@ -263,9 +270,11 @@ impl State {
         let stays = |host_pid| !self.departures.has(host_pid);
         let (running, young) = self.sampler.runnable(stays);
         let young = young.saturating_sub(leaving);
-        let runnable = running.saturating_add(young).saturating_add(expected);
+        let questions = mesh.calls_taken(Topic::Files) + mesh.calls_taken(Topic::Volumes);
+        let serving = serving_programs(self.serving.rate(questions, now), sample.cpus_centi);
+        let runnable = [young, expected, serving].into_iter().fold(running, u32::saturating_add);
         LoadEntry {
-            node: own,
+            node: mesh.node(),
             runnable_centi: runnable.saturating_mul(100),
             yielding_centi: self.sampler.yielding_centi(stays),
             cpus_centi: if self.is_draining { 0 } else { sample.cpus_centi },

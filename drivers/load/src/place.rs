@@ -16,12 +16,17 @@ const PROBE_TIME_MAX: Duration = Duration::from_millis(100);
 /// Entries as young as this are as good as an answer.
 const FRESH_MS: u32 = 100;
 
+/// For so long after a program's end others are expected to come and go.
+const TURNOVER: Duration = Duration::from_secs(5);
+
 /// What is known of a program that is to be placed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Program<'a> {
     pub path: &'a [u8],
     /// Its nice value is above 0.
     pub is_nice: bool,
+    /// It is its parent's only child, and likely a step of that one's work: a compiler's assembler, a script's command.
+    pub is_step: bool,
     /// The node of the volume that it works in; `None`: the tree's.
     pub files: Option<NodeId>,
     /// The nodes where its streams lead.
@@ -107,9 +112,25 @@ impl Load {
         self.placed(placed.node, placed.why)
     }
 
-    /// Learns that a program has ended here after so much CPU time.
-    pub fn program_ran(&self, program: &[u8], used: Duration) {
-        self.shared.lock().habits.note_run(program, used);
+    /// Learns that a program has ended here after so much CPU time, its children's included. Its parent's node hears
+    /// that there is room, in time for the next one.
+    pub fn program_ran(
+        &self,
+        host_pid: u32,
+        program: &[u8],
+        used: Duration,
+        parent: Option<NodeId>,
+    ) {
+        let mut state = self.shared.lock();
+        state.sampler.forget(host_pid);
+        if state.habits.note_run(program, used) {
+            return;
+        }
+        state.ended = Some(Instant::now());
+        drop(state);
+        if let Some(parent) = parent.filter(|node| *node != self.shared.mesh.node()) {
+            self.shared.tell_own(parent);
+        }
     }
 
     /// As [`Load::place_now`], but that it is counted nowhere; `is_running`: it is a part of this node's load.
@@ -122,7 +143,6 @@ impl Load {
         match place(&input) {
             Placement::On { node, why } => Placed { node, why },
             Placement::Ask(asked) => {
-                self.shared.ask_some(&peers);
                 let known = self.peers_load();
                 let useful =
                     |entry: &&LoadEntry| entry.age_ms <= FRESH_MS || asked.contains(&entry.node);
@@ -133,6 +153,10 @@ impl Load {
                     .map(|entry| (entry.node, Some(self.peer_load(*entry))))
                     .collect();
                 let (node, why) = settle(&input, &loads);
+                // Peers are probed for an exec that is to leave, and no other follows a step soon.
+                if program.has_begun || node == input.own && !program.is_step {
+                    self.shared.ask_some(&peers);
+                }
                 Placed { node, why }
             }
         }
@@ -154,6 +178,9 @@ impl Load {
         input.weights.program_centi = input.weights.program_centi.saturating_mul(programs);
         // They were chosen for being worth their moves.
         input.weights.gib_centi = 0;
+        if self.shared.lock().ended.is_some_and(|ended| ended.elapsed() < TURNOVER) {
+            input.weights = input.weights.reluctant();
+        }
         input.own_load = without(self.running_load(), input.weights, memory_mib);
         let Placement::Ask(asked) = place(&input) else { return None };
         let (placed, reserved) = self.ask(&input, asked).await;
@@ -220,12 +247,17 @@ impl Load {
         let wish = if may_stay && state.is_draining { Wish::Best } else { wish };
         // Measuring takes longer than deciding: not where there is no choice.
         let is_choice = wish == Wish::Best && !peers.is_empty();
+        // A step's parent may be young, too, and waits for it.
+        let (family, weights) = match program.is_step {
+            true => (2, self.shared.weights.reluctant()),
+            false => (1, self.shared.weights),
+        };
         let mut own_load = match is_choice {
-            true => node_load(&state.entry_without(1, own, Instant::now())),
+            true => node_load(&state.entry_without(family, &self.shared.mesh, Instant::now())),
             false => NodeLoad::default(),
         };
         let cursor = if wish == Wish::Spread { state.turns.take(program.path) } else { 0 };
-        let (random, weights) = (state.random.next(), self.shared.weights);
+        let random = state.random.next();
         let Program { is_nice, memory_mib, .. } = *program;
         // Here it has that already.
         own_load.memory_free_mib = own_load.memory_free_mib.saturating_add(memory_mib);

@@ -2,7 +2,7 @@
 //!
 //! A program that has just been forked counts as runnable whatever it does: it loads its libraries and
 //! waits for files now, and will want a CPU in a moment. One that has ended does not, so a sequence of
-//! short programs never looks like as many at once.
+//! short programs never looks like as many at once. An older one counts while it waits for a file: on a node with cold caches that is most of the time.
 //!
 //! Reads the node's own `/proc` (which lists the node's processes only), with
 //! `pressure/memory` where the host has it. What cannot be read counts as zero load, or as all the
@@ -26,6 +26,9 @@ const EFFORT: u32 = 10;
 /// second on every architecture that matters here).
 const YOUNG_TICKS: u64 = 10;
 const TICKS_PER_SECOND: u64 = 100;
+/// Where the kernel has a process sleep (`/proc/PID/wchan`) for an answer of FUSE, a page, or another's look-up of a name.
+const WAITS_FOR_FILES: [&str; 4] =
+    ["request_wait_answer", "folio_wait_bit", "d_alloc_parallel", "fuse_lock_inode"];
 
 /// What a node is and where its load is read.
 #[derive(Debug, Default)]
@@ -64,7 +67,7 @@ pub(crate) struct Sampler {
 #[derive(Clone, Copy)]
 struct Counted {
     pid: u32,
-    /// Those that run or wait for a CPU; none: it is young.
+    /// Those that run or wait for a CPU; none: it is young, or waits for a file.
     threads: u32,
     nice: i8,
 }
@@ -101,7 +104,7 @@ impl Sampler {
         (sample, true)
     }
 
-    /// Of the last sample's processes that `counts`: the threads that run or wait for a CPU, and the young processes that do not.
+    /// Of the last sample's processes that `counts`: the threads that run or wait for a CPU, and the processes that soon will.
     pub(crate) fn runnable(&self, counts: impl Fn(u32) -> bool) -> (u32, u32) {
         let counted = self.counted.iter().filter(|one| counts(one.pid));
         counted.fold((0, 0), |(running, young), Counted { threads, .. }| {
@@ -137,7 +140,7 @@ impl Sampler {
             let runs = self.running_threads(&process, stat);
             let age = uptime.map(|uptime| uptime.saturating_sub(stat.started_ticks));
             let is_young = age.is_some_and(|age| age < YOUNG_TICKS);
-            if runs > 0 || stat.state == State::Waits && is_young {
+            if runs > 0 || stat.state == State::Waits && (is_young || waits_for_file(&process)) {
                 counted.push(Counted { pid, threads: runs, nice: stat.nice });
             } else if let Some(idlers) = &mut self.idlers {
                 idlers.keep(pid, now, ());
@@ -199,6 +202,11 @@ struct Stat {
     nice: i8,
     threads: u32,
     started_ticks: u64,
+}
+
+fn waits_for_file(process: &Path) -> bool {
+    let place = dunix_linux::read_text(process.join("wchan")).unwrap_or_default();
+    WAITS_FOR_FILES.iter().any(|name| place.starts_with(name))
 }
 
 fn stat_of(process: &Path) -> Option<Stat> {

@@ -93,6 +93,40 @@ async fn what_has_begun_is_not_sent_to_a_lesser_processor() {
 }
 
 #[tokio::test]
+async fn small_differences_are_left_to_new_programs() {
+    let segment = Segment::new(3);
+    let processes = [("three", 3), ("one", 1), ("cold", 4)];
+    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    for (pid, place) in
+        (1_000_001..).zip(["request_wait_answer", "folio_wait_bit_common", "do_wait", "0"])
+    {
+        let process = processes[2].0.join(format!("{pid}"));
+        let stat = fs::read_to_string(process.join("stat")).expect("written");
+        fs::write(process.join("stat"), stat.replace('R', "S")).expect("writable");
+        fs::write(process.join("wchan"), place).expect("writable");
+    }
+    let (loads, runtimes) = start(&segment, processes.each_ref().map(Processes::config)).await;
+    let [busy, least, cold] = [0, 1, 2].map(|node| &loads[node].1);
+    assert_eq!(cold.own().runnable_centi, 200, "who waits for a file counts");
+    let released =
+        || until("released", || least.own().runnable_centi + cold.own().runnable_centi == 300);
+
+    assert!(busy.relieve(1, 0).await.is_some());
+    released().await;
+    busy.program_ran(7, b"/bin/long", Duration::from_secs(1), None);
+    assert!(busy.relieve(1, 0).await.is_none(), "programs come and go");
+    released().await;
+
+    let (job, step) = (Program::default(), Program { is_step: true, ..Program::default() });
+    let (first, held) = busy.confirm(NodeId(2), &step).await;
+    let second = busy.confirm(NodeId(2), &job).await.0;
+    let third = busy.confirm(NodeId(2), &step).await.0;
+    drop(held);
+    runtimes.into_iter().for_each(Runtime::shutdown_background);
+    assert_eq!([first, second, third].map(|placed| placed.node.0), [2, 2, 1]);
+}
+
+#[tokio::test]
 async fn programs_leave_a_busy_node_for_an_idle_one() {
     let segment = Segment::new(3);
     let processes = [("busy", 3), ("idle", 0), ("alsobusy", 3)];
@@ -126,7 +160,7 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     drop(answers);
 
     until("node 2 idle", || load.peers_load()[0].runnable_centi == 0).await;
-    (0..2).for_each(|_| load.program_ran(program.path, Duration::from_millis(1)));
+    (0..2).for_each(|_| load.program_ran(7, program.path, Duration::from_millis(1), None));
     assert_eq!(load.place_now(Wish::Best, &program).why, Reason::Brief);
     assert_eq!(load.place_now(Wish::Best, &program).node, NodeId(2));
     let nodes: Vec<u32> = (0..4).map(|_| load.place_now(Wish::Spread, &program).node.0).collect();

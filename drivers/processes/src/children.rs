@@ -9,7 +9,7 @@
 //! It is made here, by the host's copy on write, and moved: the parent never waits for it. Most
 //! children execute at once, and are placed then.
 
-use crate::config::{ChildQuestion, Decision, Departure, Placement, Priority};
+use crate::config::{ChildQuestion, Decision, Departure, EndedRun, Placement, Priority};
 use crate::moving::ChildMove;
 use crate::node::{Local, Node, lock};
 use dunix_ids::{NodeId, Pid};
@@ -97,15 +97,17 @@ impl Node {
 
     /// The policy hears how long any other process has run, before its parent can start the next.
     pub(crate) fn program_ended(&self, host_pid: u32, used: &Rusage) {
-        let program = self.look(|state| {
+        let run = self.look(|state| {
             let pid = state.table.from_host(host_pid)?;
-            let local = state.locals.get(&pid).filter(|local| !local.is_young)?;
-            Some((local.exe_path.clone(), state.table.used_beside(pid)?.0))
-        });
-        if let Some((program, mut all)) = program {
+            let program = state.locals.get(&pid).filter(|local| !local.is_young)?.exe_path.clone();
+            let (mut all, of_children) = state.table.used_beside(pid)?;
+            all.add(&of_children);
             all.add(used);
-            let [user, system] = all.times();
-            self.policy.program_ran(&program, user.saturating_add(system));
+            let ([user, system], parent) = (all.times(), state.table.parent_node(pid));
+            Some(EndedRun { host_pid, program, used: user.saturating_add(system), parent })
+        });
+        if let Some(run) = run {
+            self.policy.program_ran(&run);
         }
     }
 

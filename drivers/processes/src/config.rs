@@ -100,8 +100,8 @@ pub trait Policy: Send + Sync + 'static {
     }
     /// Hears what children of a program come to.
     fn child_did(&self, _program: &[u8], _what: ChildDid) {}
-    /// Hears that a program has ended here after so much CPU time.
-    fn program_ran(&self, _program: &[u8], _used: std::time::Duration) {}
+    /// Hears that a program has ended here.
+    fn program_ran(&self, _run: &EndedRun) {}
     /// How busy this node is; `None`: what runs here stays however busy it is.
     fn load(&self) -> Option<NodeLoad> {
         None
@@ -145,9 +145,23 @@ pub struct PlaceQuestion {
     pub exe_path: Vec<u8>,
     /// The image is a root of `run`, not an exec.
     pub is_root: bool,
+    /// Its parent is here, and has no other.
+    pub is_only_child: bool,
     /// What it asks for, or has inherited.
     pub wish: PlaceWish,
     pub priority: Priority,
+}
+
+/// What is known of a program that has ended.
+#[derive(Clone, Debug)]
+pub struct EndedRun {
+    pub host_pid: u32,
+    /// Its absolute path.
+    pub program: Arc<[u8]>,
+    /// Its CPU time, and that of the children that it has waited for.
+    pub used: std::time::Duration,
+    /// Where its parent is.
+    pub parent: Option<NodeId>,
 }
 
 /// What a process has told its kernel's scheduler.

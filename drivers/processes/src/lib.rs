@@ -45,9 +45,9 @@ mod tracing;
 
 pub use call::{Caller, DoorbellCall};
 pub use config::{
-    ChildQuestion, Decision, Departure, Extension, Keepers, LockCall, LocksAnswer, LocksComing,
-    LocksLeaving, NoExtension, PlaceQuestion, PlaceWish, Placement, Policy, PortCall, Priority,
-    ProcessesConfig, Relief, StayHere, Ties,
+    ChildQuestion, Decision, Departure, EndedRun, Extension, Keepers, LockCall, LocksAnswer,
+    LocksComing, LocksLeaving, NoExtension, PlaceQuestion, PlaceWish, Placement, Policy, PortCall,
+    Priority, ProcessesConfig, Relief, StayHere, Ties,
 };
 pub use counts::Totals;
 pub use dunix_placement::{ChildDid, NodeLoad};

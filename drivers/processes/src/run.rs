@@ -127,7 +127,14 @@ impl Node {
             None => {
                 let exe_path = run.program.clone();
                 let (wish, priority) = Default::default();
-                let question = PlaceQuestion { pid, exe_path, is_root: true, wish, priority };
+                let question = PlaceQuestion {
+                    pid,
+                    exe_path,
+                    is_root: true,
+                    is_only_child: false,
+                    wish,
+                    priority,
+                };
                 self.policy.place(&question).placement
             }
         };

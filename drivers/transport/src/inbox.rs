@@ -10,7 +10,7 @@ use dunix_wire::Topic;
 use std::{
     collections::VecDeque,
     future::poll_fn,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard, atomic::Ordering},
     task::{Context, Poll, Waker},
 };
 use tokio::sync::oneshot;
@@ -50,6 +50,8 @@ impl Delivery {
                 (topic, core.handler(topic).map(|it| it.handle_message(from, body)))
             }
             Delivery::Call(topic, body, reply) => {
+                let is_peers = from != core.config.node;
+                core.calls[topic as usize - 1].fetch_add(is_peers.into(), Ordering::Relaxed);
                 (topic, core.handler(topic).map(|it| it.handle_call(from, body, reply)))
             }
             Delivery::Stream(topic, header, stream) => {

@@ -26,7 +26,10 @@ use dunix_wire::{
 };
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, RwLock},
+    sync::{
+        Arc, Mutex, MutexGuard, RwLock,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 use tokio::{
@@ -171,6 +174,12 @@ impl Mesh {
     pub fn traffic(&self) -> Vec<PeerTraffic> {
         let counters = self.core.counters.lock().expect("no panic under this lock");
         counters.iter().map(|(node, counters)| counters.read(*node)).collect()
+    }
+
+    /// Returns how many calls of a topic other nodes have made here.
+    #[must_use]
+    pub fn calls_taken(&self, topic: Topic) -> u64 {
+        self.core.calls[topic as usize - 1].load(Ordering::Relaxed)
     }
 
     /// Queues a one-way message, to this node too. Messages and calls of a topic keep their order.
@@ -380,6 +389,8 @@ pub(crate) struct Core {
     pub(crate) doubt: Notify,
     /// Who is not linked with this node yet and must be before it takes part; `None`: it does.
     pub(crate) unmet: watch::Sender<Option<Vec<NodePlace>>>,
+    /// How many calls of each topic peers have made.
+    pub(crate) calls: [AtomicU64; Topic::COUNT],
     handlers: RwLock<[Option<Arc<dyn Handler>>; Topic::COUNT]>,
     counters: Mutex<BTreeMap<NodeId, Arc<Counters>>>,
     task: Mutex<Option<JoinHandle<()>>>,
@@ -432,6 +443,7 @@ impl Core {
             admissions: Mutex::new(admissions),
             news: watch::Sender::new(()),
             links: RwLock::default(),
+            calls: Default::default(),
             local,
             stop: watch::Sender::new(false),
             events: Mutex::default(),

@@ -112,10 +112,11 @@ impl Habits {
         self.of(program).at_work.pass()
     }
 
-    /// Notes that a program has ended here after so much CPU time.
-    pub fn note_run(&mut self, program: &[u8], used: Duration) {
+    /// Notes that a program has ended here after so much CPU time, its children's included. Says whether that was brief.
+    pub fn note_run(&mut self, program: &[u8], used: Duration) -> bool {
         let (habit, is_brief) = (self.of(program), used < BRIEF);
         (habit.is_vacant, habit.was_brief) = (habit.was_brief && is_brief, is_brief);
+        is_brief
     }
 
     /// Whether a program that starts takes the place of a brief run of its own, so that no load need be measured.

@@ -52,6 +52,8 @@ pub struct Weights {
     /// How much busier than the other, per CPU, this node must be before it sends a program away:
     /// the price of the way there and of cold caches; hundredths of a program.
     pub distance_centi: u32,
+    /// The same for the whole node, if that is more; but at most half of what the other would have to do.
+    pub inertia_centi: u32,
     /// The price of a stream that has to be relayed; hundredths of a program per CPU.
     pub stream_centi: u32,
     /// The same of each millisecond of a round trip to its other end. Bytes flow meanwhile.
@@ -73,6 +75,7 @@ impl Weights {
     pub const DEFAULT: Weights = Weights {
         program_centi: 100,
         distance_centi: 25,
+        inertia_centi: 0,
         stream_centi: 5,
         stream_ms_centi: 5,
         files_ms_centi: 20,
@@ -81,6 +84,12 @@ impl Weights {
         memory_low_part: 16,
         memory_low_mib: (64, 4096),
     };
+
+    /// For who has a place already among programs that come and go: the next new one evens out a difference of one, at no cost.
+    #[must_use]
+    pub const fn reluctant(self) -> Weights {
+        Weights { inertia_centi: 100, ..self }
+    }
 }
 
 /// How busy a node is, and where.
@@ -105,6 +114,15 @@ pub struct NodeLoad {
 #[must_use]
 pub fn yielding_centi(nice: i8) -> u32 {
     100 - (0..nice).fold(100, |weight, _| weight * 4 / 5)
+}
+
+/// As how many programs it counts that a node answers so many questions a second about its files: one for each sixth of its CPUs, three at
+/// most. That is more than it takes, because all who ask wait longer for each program that runs there.
+#[must_use]
+pub fn serving_programs(questions_per_second: u32, cpus_centi: u32) -> u32 {
+    let busy_centi = waits(questions_per_second).as_millis() / 10;
+    let sixths = busy_centi * 6 / u128::from(cpus_centi.max(1));
+    u32::try_from(sixths).unwrap_or(u32::MAX).min(3)
 }
 
 /// Something of one node that a program uses wherever it runs.
@@ -209,7 +227,9 @@ fn best(input: &PlacementInput<'_>, answers: &[(NodeId, Option<NodeLoad>)]) -> (
     let (is_short, price) = cost(input, node, &load);
     let loads = (input.own_load, load);
     let carried = u64::from(input.memory_mib) * u64::from(input.weights.gib_centi) / 1024;
-    match (is_short, price + u64::from(input.weights.distance_centi) + carried) < here {
+    let inertia = u64::from(input.weights.inertia_centi) * 100 / u64::from(load.cpus_centi.max(1));
+    let margin = inertia.min(price / 2).max(input.weights.distance_centi.into());
+    match (is_short, price + margin + carried) < here {
         true if here.0 && !is_short => (node, Reason::MoreMemory { here: loads.0, there: loads.1 }),
         true => (node, Reason::LessBusy { here: loads.0, there: loads.1 }),
         false => (input.own, Reason::NoBetter { here: loads.0, there: loads.1 }),

@@ -54,6 +54,24 @@ fn spread_takes_every_node_in_turn_beginning_with_the_next() {
 }
 
 #[test]
+fn who_is_reluctant_leaves_for_an_idle_node_or_one_with_two_less() {
+    let leaves = |weights, (here, there)| {
+        let input = PlacementInput { weights, ..input(&PEERS, Wish::Best, load(here, 1)) };
+        settle(&input, &[(NodeId(1), Some(load(there, 1)))]).0 == NodeId(1)
+    };
+    let loads = [(1, 0), (2, 1), (3, 1), (11, 10), (12, 10)];
+    assert_eq!(loads.map(|it| leaves(Weights::DEFAULT, it)), [true; 5]);
+    let reluctant = loads.map(|it| leaves(Weights::DEFAULT.reluctant(), it));
+    assert_eq!(reluctant, [true, false, true, false, true]);
+}
+
+#[test]
+fn serving_counts_by_the_size_of_the_node() {
+    assert_eq!([50, 130, 300, u32::MAX].map(|rate| serving_programs(rate, 25)), [0, 1, 3, 3]);
+    assert_eq!([300, 3000].map(|rate| serving_programs(rate, 800)), [0, 1]);
+}
+
+#[test]
 fn with_room_it_stays_and_without_two_are_asked() {
     let stays = place(&input(&PEERS, Wish::Best, load(1, 2)));
     assert!(matches!(stays, Placement::On { node: NodeId(2), why: Reason::Room { .. } }));

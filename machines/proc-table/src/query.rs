@@ -78,6 +78,19 @@ impl ProcTable {
         self.processes.get(&pid).map(|process| process.parent.pid)
     }
 
+    /// Where that is believed to run.
+    #[must_use]
+    pub fn parent_node(&self, pid: Pid) -> Option<NodeId> {
+        self.processes.get(&pid)?.parent.node
+    }
+
+    /// Whether that is of this node, too, and has no other child.
+    #[must_use]
+    pub fn is_only_child(&self, pid: Pid) -> bool {
+        let parent = self.parent(pid).and_then(|parent| self.processes.get(&parent));
+        parent.is_some_and(|parent| parent.children.len() == 1)
+    }
+
     /// The group of a process of this node.
     #[must_use]
     pub fn group(&self, pid: Pid) -> Option<Pid> {

@@ -4,10 +4,9 @@ use dunix_files::Volumes;
 use dunix_ids::NodeId;
 use dunix_load::{Load, Placed, Program, Wish};
 use dunix_processes::{
-    Boxed, ChildDid, ChildQuestion, Decision, Departure, NodeLoad, PlaceQuestion, PlaceWish,
-    Placement, Policy, Priority, Relief, Ties,
+    Boxed, ChildDid, ChildQuestion, Decision, Departure, EndedRun, NodeLoad, PlaceQuestion,
+    PlaceWish, Placement, Policy, Priority, Relief, Ties,
 };
-use std::time::Duration;
 
 /// Places by load, or in turn if the fabric or the process tree asks for it.
 pub(super) struct ByLoad {
@@ -30,6 +29,10 @@ fn here(why: &str) -> Decision {
 
 fn program(path: &[u8], priority: Priority) -> Program<'_> {
     Program { path, is_nice: priority.is_nice, ..Program::default() }
+}
+
+fn image(question: &PlaceQuestion) -> Program<'_> {
+    Program { is_step: question.is_only_child, ..program(&question.exe_path, question.priority) }
 }
 
 fn child(question: &ChildQuestion) -> Program<'_> {
@@ -70,7 +73,7 @@ impl Policy for ByLoad {
             }
             wish => wish,
         };
-        self.decision(self.load.place_now(wish, &program(&question.exe_path, question.priority)))
+        self.decision(self.load.place_now(wish, &image(question)))
     }
 
     fn confirm<'a>(
@@ -85,7 +88,7 @@ impl Policy for ByLoad {
                 return None;
             }
             let ties = ties.await;
-            let program = self.tied(program(&question.exe_path, question.priority), &ties);
+            let program = self.tied(image(question), &ties);
             let (placed, reserved) = self.load.confirm(to, &program).await;
             Some((self.decision(placed), Box::new(reserved) as Departure))
         })
@@ -130,8 +133,8 @@ impl Policy for ByLoad {
         self.load.child_did(program, what);
     }
 
-    fn program_ran(&self, program: &[u8], used: Duration) {
-        self.load.program_ran(program, used);
+    fn program_ran(&self, run: &EndedRun) {
+        self.load.program_ran(run.host_pid, &run.program, run.used, run.parent);
     }
 
     fn load(&self) -> Option<NodeLoad> {
