@@ -75,6 +75,8 @@ pub struct NodeFacts {
     /// Files of `/dev/shm` that have, with what [`NodeFacts::shown_file`] has made of their first number: by that C libraries know a semaphore
     /// again (sem_open(3)).
     pub memory_files: Renumbering<MEMORY_FILES_MAX>,
+    /// No relay reads a pipe with a higher number here (`st_ino`), or is about to.
+    pub last_relayed_pipe: AtomicU64,
 }
 
 impl NodeFacts {

@@ -204,6 +204,8 @@ pub enum ProcessesCall {
     KeepPattern { id: MoveId, draft: DraftImage },
     /// Further pages of that, before its first use. Answered likewise.
     ExtendPattern { id: MoveId, pages: Vec<DraftPages> },
+    /// The size of the callee's pipe that a relay of this object writes to, after a try to give it that which is `wanted`. Answered `Capacity`.
+    Capacity { object: ObjectId, wanted: Option<u32> },
 }
 
 /// The node that keeps what has a name.
@@ -331,4 +333,6 @@ pub enum ProcessesAnswer {
     Program(Option<Box<resident::ProgramImage>>),
     /// Empty: it cannot be read.
     ProgramPart(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// The size of a pipe, or who knows it.
+    Capacity(relay::Capacity),
 }

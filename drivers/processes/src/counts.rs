@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 /// The doorbell's operations, and what they are called in counts.
-const OPERATIONS: [(u64, &str); 67] = [
+const OPERATIONS: [(u64, &str); 68] = [
     (OP_START, "start"),
     (OP_FORK_PREPARE, "fork_prepare"),
     (OP_FORK_DONE, "fork_done"),
@@ -76,6 +76,7 @@ const OPERATIONS: [(u64, &str); 67] = [
     (OP_SET_OWNER, "set_owner"),
     (OP_OWNER, "owner"),
     (OP_ADMIT, "admit"),
+    (OP_PIPE_SIZE, "pipe_size"),
 ];
 /// What an operation without a name is counted as: a guest may ask anything.
 const OTHER: &str = "other";

@@ -196,6 +196,11 @@ impl SlotArena {
         }
     }
 
+    /// Publishes that a relay is going to read a pipe: device and inode.
+    pub(crate) fn note_relayed(&self, (_, pipe): (u64, u64)) {
+        self.0.facts.last_relayed_pipe.fetch_max(pipe, Ordering::SeqCst);
+    }
+
     /// Publishes that symbolic links may lead to names of other nodes.
     pub(crate) fn note_far_link(&self) {
         self.0.facts.has_far_links.store(1, Ordering::Release);

@@ -116,6 +116,17 @@ pub struct Stage {
     pub outlets: Vec<(ObjectId, NodeId)>,
 }
 
+/// What a [`Stage`] tells of its pipe's size (`F_GETPIPE_SZ`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Capacity {
+    /// It is the last, and holds so many bytes.
+    Is(u32),
+    /// A relay of this object leads on to that node.
+    Beyond(ObjectId, NodeId),
+    /// A relay is just beginning or ending.
+    Unknown,
+}
+
 /// What is in a [`Stage`] that nobody writes to for now.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Settled {

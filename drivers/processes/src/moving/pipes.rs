@@ -282,7 +282,12 @@ impl MadePipe {
             Direction::Both => return Err(Errno::PROTO),
         };
         let ours = rustix::io::fcntl_dupfd_cloexec(own, 0)?;
-        PendingRelay::new(&node.homes, (object, direction, stands_for), ours, own, drains, behind)
+        let way = (object, direction, stands_for);
+        let pending = PendingRelay::new(&node.homes, way, ours, own, drains, behind)?;
+        if direction == Direction::Write {
+            node.arena.note_relayed(pending.relay.file());
+        }
+        Ok(pending)
     }
 
     /// A description of an end, or of both.

@@ -30,6 +30,7 @@ use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, ProcessesMessage};
 use rustix::fs::OFlags;
 use rustix::net::AddressFamily;
 use rustix::net::sockopt::{Timeout, socket_domain, socket_oobinline, socket_timeout};
+use rustix::pipe::fcntl_getpipe_size;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
@@ -151,7 +152,7 @@ impl Node {
         let since = self.homes.now();
         (!flags.intersects(special) && self.homes.relays(serial).is_empty() && is_its_own())
             .then_some(())?;
-        let (own, image) = match object.purpose {
+        let (own, mut image) = match object.purpose {
             Purpose::Calls(RemoteKind::Pipe) => self.sole_reader(&object.original, flags)?,
             Purpose::Calls(RemoteKind::Socket) => self.sole_socket(&object, holder)?,
             _ => return None,
@@ -159,6 +160,10 @@ impl Node {
         (is_its_own() && !self.homes.has_let_go(file, since)).then_some(())?;
         let mut offer = Offer::new(self.clone(), holder);
         let kept = offer.keep(Object::new(own, Purpose::Relay, Vec::new())).ok()?;
+        if let EndImage::Reader { pipe, .. } = &mut image {
+            // Anew, now that the end is kept: see `capacity.rs`.
+            pipe.capacity = fcntl_getpipe_size(&object.original).ok()?.try_into().ok()?;
+        }
         // Who gives it another home from now on finds the further end.
         self.homes.get_staying(serial)?;
         offer.was_taken();

@@ -509,17 +509,19 @@ impl Capture {
             // What it has written it can read at once; a relay would join packets, and take what nobody reads.
             return self.leave_for_calls(fd, stat, RemoteKind::Pipe);
         }
-        let capacity = u32::try_from(fcntl_getpipe_size(fd)?).unwrap_or(u32::MAX);
+        // Read when the end is kept: see `capacity.rs`.
+        let size = || fcntl_getpipe_size(fd).map(|it| u32::try_from(it).unwrap_or(u32::MAX));
         match access(fd.as_fd()) {
             OFlags::WRONLY => {
                 let own = super::homes::reopen(fd.as_fd(), OFlags::WRONLY)?;
                 let (object, drains) = self.leave_for_relay(own, stat)?;
+                let capacity = size()?;
                 Ok(DescriptorKind::PipeWrite { flags, capacity, known, home, object, drains })
             }
             OFlags::RDONLY if self.is_only_reader(fd, stat) => {
                 let own = super::homes::reopen(fd.as_fd(), OFlags::RDONLY)?;
                 let (object, _) = self.leave_for_relay(own, stat)?;
-                Ok(DescriptorKind::PipeRead { flags, capacity, known, home, object })
+                Ok(DescriptorKind::PipeRead { flags, capacity: size()?, known, home, object })
             }
             _ => self.leave_for_calls(fd, stat, RemoteKind::Pipe),
         }

@@ -125,6 +125,14 @@ impl Carried {
         links.filter(|link| link.object() == object).cloned().collect()
     }
 
+    /// The write end of the pipe that an object is read into.
+    pub(super) fn intake(&self, object: ObjectId) -> Option<Arc<OwnedFd>> {
+        self.of(object).into_iter().find_map(|link| match link {
+            Link::Intake(_, pipe) => pipe.upgrade(),
+            _ => None,
+        })
+    }
+
     /// The pipes that relays of an object have an end of.
     pub(super) fn linked(&self, object: ObjectId) -> Vec<(u64, u64)> {
         self.files_with(|link| link.is_some_and(|it| it.object() == object))

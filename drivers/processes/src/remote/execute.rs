@@ -308,6 +308,12 @@ impl Node {
                 let wish = flock::of_part(command, &input)?;
                 self.lock_at_home(&object, (request.pid, request.tid), wish, cancelled).await
             }
+            CallArguments::Plain { number: FCNTL, arguments, input }
+                if what == RemoteKind::Pipe =>
+            {
+                let done = self.plain(object.clone(), FCNTL, arguments, input).await?;
+                self.after_pipe_fcntl(&object, arguments[0], done).await
+            }
             CallArguments::Plain { number: BIND, arguments, input }
                 if what == RemoteKind::Socket =>
             {

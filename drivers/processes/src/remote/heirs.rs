@@ -137,6 +137,11 @@ impl Heirs {
         waiting.await.ok()
     }
 
+    /// The end of a pipe that relays write to.
+    pub(super) fn inlet(&self, object: u64) -> Option<Arc<OwnedFd>> {
+        lock(&self.0).get(&object)?.end.upgrade().map(|end| end.fd.clone())
+    }
+
     /// The nodes whose relays write to a pipe, or are about to.
     pub(super) fn nodes(&self, object: u64) -> BTreeSet<NodeId> {
         let mut pipes = lock(&self.0);

@@ -11,7 +11,7 @@ use dunix_proc_table::KillTarget;
 use dunix_transport::{Handler, Mesh, MeshStream, PeerEvent, Responder};
 use dunix_wire::processes::{
     ProcMessage, ProcessBody, ProcessesAnswer, ProcessesCall, ProcessesMessage, StreamOpening,
-    table::EVERYBODY,
+    relay::Capacity, table::EVERYBODY,
 };
 use dunix_wire::{Malformed, decode, encode};
 use std::sync::Arc;
@@ -242,6 +242,13 @@ impl Handler for MeshFace {
             }
             ProcessesCall::Stages(object) => {
                 reply.send(encode(&ProcessesAnswer::Stages(node.stages_of(object))));
+            }
+            ProcessesCall::Capacity { object, wanted } => {
+                let node = node.clone();
+                node.runtime.clone().spawn_blocking(move || {
+                    let found = node.capacity_of(object, wanted).unwrap_or(Capacity::Unknown);
+                    reply.send(encode(&ProcessesAnswer::Capacity(found)));
+                });
             }
             ProcessesCall::Settle(stage) => {
                 let node = node.clone();

@@ -21,6 +21,7 @@ mod aside;
 mod bearing;
 mod belated;
 mod calls;
+mod capacity;
 mod capture;
 mod carried;
 mod carriers;

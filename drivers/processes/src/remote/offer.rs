@@ -71,6 +71,9 @@ impl Offer {
 
     /// Keeps an object of this node for the other.
     pub(crate) fn keep(&mut self, object: Object) -> Result<u64, Unmovable> {
+        if let Some(pipe) = object.file().filter(|_| object.awaits_outlet()) {
+            self.node.arena.note_relayed(pipe);
+        }
         let serial = self.node.homes.keep(object, self.to)?;
         self.kept.push(serial);
         Ok(serial)

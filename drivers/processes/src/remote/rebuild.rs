@@ -89,6 +89,9 @@ impl Node {
         for open in &mut rebuilt.opens {
             open.meant = open.meant.map(|meant| self.arena.meant(meant.inode));
         }
+        for pending in rebuilt.relays.iter().filter(|it| it.direction == Direction::Write) {
+            self.arena.note_relayed(pending.relay.file());
+        }
         let mut inherited = 0;
         for image in images.iter().filter(|image| image.same_as.is_none()) {
             if let DescriptorKind::PipeWrite { known: Some(known), .. }

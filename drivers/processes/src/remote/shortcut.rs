@@ -212,11 +212,8 @@ impl Node {
 
     /// Reader's node: keeps a write end of the pipe that an object is read into, for that one's home.
     pub(super) fn keep_beside(&self, object: ObjectId) -> Option<u64> {
-        let pipe = self.homes.carried.of(object).into_iter().find_map(|link| match link {
-            Link::Intake(_, pipe) => pipe.upgrade(),
-            _ => None,
-        });
-        let end = Object::new(pipe?.try_clone().ok()?, Purpose::Relay, Vec::new());
+        let pipe = self.homes.carried.intake(object)?;
+        let end = Object::new(pipe.try_clone().ok()?, Purpose::Relay, Vec::new());
         self.homes.keep(end, object.home).ok()
     }
 

@@ -7,13 +7,16 @@ use super::remote::Attempt;
 use super::{Answer, cut, fifo, lease, nameless, owner, spread, terminal};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
-use crate::doorbell::ring;
+use crate::doorbell::{node_facts, ring};
 use crate::host;
 use crate::process::Process;
 use crate::restart::{self, Earlier};
 use crate::thread::Thread;
-use dunix_guest_abi::doorbell::{OP_REMOTE_FD, REMOTE_FD_WORDS};
-use dunix_shim_core::fcntl::{F_DUPFD, F_DUPFD_CLOEXEC, F_SETFD, O_WRONLY};
+use core::sync::atomic::Ordering;
+use dunix_guest_abi::doorbell::{OP_PIPE_SIZE, OP_REMOTE_FD, REMOTE_FD_WORDS};
+use dunix_shim_core::fcntl::{
+    F_DUPFD, F_DUPFD_CLOEXEC, F_GETPIPE_SZ, F_SETFD, F_SETPIPE_SZ, O_WRONLY,
+};
 use dunix_shim_core::{Errno, nr, proc_path};
 
 const CLOSE_RANGE_UNSHARE: u32 = 2;
@@ -232,6 +235,19 @@ fn record_duplicate(process: &Process, old: i32, new: i32) {
 fn fcntl(thread: &Thread, number: u64, args: [u64; 6]) -> Option<Answer> {
     match u64::from(host::uint_arg(args[1])) {
         F_DUPFD | F_DUPFD_CLOEXEC => Some(duplicate(thread.process(), number, args).into()),
+        command @ (F_SETPIPE_SZ | F_GETPIPE_SZ) => Some(pipe_size(command, args).into()),
         _ => owner::fcntl(thread, args),
     }
+}
+
+/// Sets or tells the size of a pipe, which is its reader's if a relay leads there.
+fn pipe_size(command: u64, args: [u64; 6]) -> Result<u64, Errno> {
+    // SAFETY: the guest's own call, which names no memory.
+    let own = unsafe { host::call(nr::FCNTL, args) }?;
+    let last = node_facts().last_relayed_pipe.load(Ordering::SeqCst);
+    if last == 0 || !host::fstat(args[0]).is_ok_and(|pipe| pipe.ino <= last) {
+        return Ok(own);
+    }
+    let wanted = if command == F_SETPIPE_SZ { own } else { 0 };
+    ring(OP_PIPE_SIZE, [args[0], wanted, 0, 0]).map(|size| if size == 0 { own } else { size })
 }

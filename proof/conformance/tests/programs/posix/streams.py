@@ -49,6 +49,14 @@ def number(fd, request):
     return tried(lambda: struct.unpack("i", fcntl.ioctl(fd, request, bytes(4)))[0])
 
 
+def holds(fd, count):
+    """Whether so many bytes come to wait in a pipe."""
+    end = time.monotonic() + WAIT
+    while number(fd, termios.FIONREAD) < count and time.monotonic() < end:
+        time.sleep(0.001)
+    return number(fd, termios.FIONREAD) == count
+
+
 def signals(fd, number):
     """Has a descriptor signal this process."""
     fcntl.fcntl(fd, fcntl.F_SETOWN, os.getpid()), fcntl.fcntl(fd, F_SETSIG, number)
@@ -110,18 +118,36 @@ def pipe_buf():
 
 @case
 def pipe_size():
-    """fcntl(2), F_SETPIPE_SZ: the size that a process sets, or has inherited, is what it is told."""
+    """fcntl(2), F_SETPIPE_SZ: a pipe has one size, whoever sets it, and holds so much."""
     for end in 0, 1:
         usual, wide = ends("pipe"), ends("pipe")
         fcntl.fcntl(wide[0], F_SETPIPE_SZ, 100000)
         a = Party(usual[end], wide[end])
         say("inherited", a(f"[fcntl.fcntl(fd, F_GETPIPE_SZ) for fd in {usual[end], wide[end]}]"))
-    # A later change of a pipe that a program was started with on another node is that node's alone.
-    for kind, a, its, mine in [*given(["pipe", "fifo"]), *given(["fifo"], 1)]:
+    for kind, a, its, mine in [*given(["pipe", "fifo"]), *given(["pipe", "fifo"], 1)]:
         size = f"fcntl.fcntl({its}, F_GETPIPE_SZ)"
         say(kind, a(f"fcntl.fcntl({its}, F_SETPIPE_SZ, 100000), {size}"))
-        if kind == "fifo":
-            say("by the other", fcntl.fcntl(mine, F_GETPIPE_SZ), fcntl.fcntl(mine, F_SETPIPE_SZ, 8192), a(size))
+        say("by the other", fcntl.fcntl(mine, F_GETPIPE_SZ), fcntl.fcntl(mine, F_SETPIPE_SZ, 8192), a(size))
+    # Neither is where the pipe was made.
+    reads, writes = ends("pipe")
+    a = Party(writes)
+    b = Party(reads, beside=[a])
+    os.close(reads), os.close(writes)
+    say("apart", a(f"fcntl.fcntl({writes}, F_SETPIPE_SZ, 1 << 19)"), b(f"fcntl.fcntl({reads}, F_GETPIPE_SZ)"))
+    a(f"os.write({writes}, bytes(300000))")
+    say("holds", b(f"holds({reads}, 300000)"))
+    say("too full", a(f"tried(fcntl.fcntl, {writes}, F_SETPIPE_SZ, 4096), fcntl.fcntl({writes}, F_GETPIPE_SZ)"))
+
+
+@case
+def pipeline_size():
+    """The same between the stages of a shell's pipeline, of which the reader is alone at his end from his start."""
+    writer = "fcntl(1, F_SETPIPE_SZ, 1 << 19), write(1, bytes(1)), read(3, 1), print(fcntl(1, F_GETPIPE_SZ))"
+    reader = "read(0, 1), print(fcntl(0, F_GETPIPE_SZ), fcntl(0, F_SETPIPE_SZ, 8192), write(3, bytes(1)), input())"
+    stages = (f"{sys.executable} -ISc 'from fcntl import *; from os import *; {text}' 3<>turn" for text in (writer, reader))
+    os.mkfifo("turn"), os.system(" | ".join(stages) + " >told"), os.unlink("turn")
+    with open("told") as told:
+        say("by turns", *told.read().split())
 
 
 @case
