@@ -293,7 +293,10 @@ impl Members {
         let (greeter, sender) = (self.greeter.clone(), self.sender.clone());
         let delay = self.core.lease.dial_delay(node);
         self.tasks.spawn(async move {
-            tokio::time::sleep(delay).await;
+            // Even a sleep of no time lasts until the timer's next tick.
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
             let link = random();
             let lanes = greeter.dial(node, endpoint, link).await;
             let _ = sender.send(News::Dialled { node, endpoint, link, lanes }).await;
