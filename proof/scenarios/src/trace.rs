@@ -65,7 +65,11 @@ impl Trace {
             self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
         if self.watched.as_ref().is_some_and(|word| self.text.contains(word)) {
-            eprintln!("{at:?} {}", self.text);
+            // Its reader may have had enough.
+            let _ = std::io::Write::write_fmt(
+                &mut std::io::stderr(),
+                format_args!("{at:?} {}\n", self.text),
+            );
         }
         &self.text
     }

@@ -1,6 +1,8 @@
 //! `dunix-sim`: one run of the simulator, and what an idle fabric costs; `cargo xtask sim` builds and starts it.
 
 use dunix_sim::{Plan, idle, run};
+use std::fmt::Display;
+use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 
 const USAGE: &str = "\
@@ -25,19 +27,24 @@ const IDLE_SECONDS: u32 = 20;
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if arguments.iter().any(|word| word == "--help" || word == "-h") {
-        println!("{USAGE}");
-        return ExitCode::SUCCESS;
+        return tell(USAGE);
     }
     let Some((seed, plan, is_idle)) = read(&arguments) else {
         eprintln!("{USAGE}");
         return ExitCode::from(2);
     };
-    if is_idle {
-        println!("{}", idle(seed, plan.nodes, IDLE_SECONDS));
-    } else {
-        println!("{}", run(seed, plan));
+    if is_idle { tell(idle(seed, plan.nodes, IDLE_SECONDS)) } else { tell(run(seed, plan)) }
+}
+
+/// Prints a result; a reader that has had enough is no failure.
+fn tell(result: impl Display) -> ExitCode {
+    match writeln!(std::io::stdout(), "{result}") {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            eprintln!("dunix-sim: {error}");
+            ExitCode::FAILURE
+        }
+        _ => ExitCode::SUCCESS,
     }
-    ExitCode::SUCCESS
 }
 
 fn read(arguments: &[String]) -> Option<(u64, Plan, bool)> {

@@ -230,6 +230,15 @@ fn the_same_seed_gives_the_same_trace() {
     assert_ne!(run(7, plan).hash, run(8, plan).hash);
 }
 
+#[test]
+fn a_reader_may_have_had_enough() {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut sim = std::process::Command::new(env!("CARGO_BIN_EXE_dunix-sim"));
+    sim.args(["--idle", "--nodes", "2"]).env("DUNIX_WATCH", "e");
+    assert!(sim.stdout(writer.try_clone().unwrap()).stderr(writer).status().unwrap().success());
+}
+
 /// Five of fifty nodes work; the others hear nothing of it (checked by the run itself).
 #[test]
 fn bystanders_hear_of_nothing() {
