@@ -29,7 +29,7 @@ pub use underway::Underway;
 use bytes::Bytes;
 use dunix_ids::NodeId;
 use dunix_placement::{Coordinate, Habits, Weights, adjusted, serving_programs};
-use dunix_transport::{Handler, Mesh, MeshStream, PeerEvent, Responder};
+use dunix_transport::{Handler, Mesh, MeshStream, PeerEvent, Responder, beat};
 use dunix_wire::{
     Malformed, Topic,
     load::{LoadEntry, LoadMessage, Probe, Probed},
@@ -292,10 +292,9 @@ fn mib(bytes: u64) -> u32 {
 }
 
 async fn exchange(shared: Weak<Shared>) {
-    let mut ticks = tokio::time::interval(EXCHANGE_INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut rounds = beat::Rounds::new(EXCHANGE_INTERVAL);
     loop {
-        ticks.tick().await;
+        rounds.tick().await;
         let Some(shared) = shared.upgrade() else { return };
         shared.exchange();
     }

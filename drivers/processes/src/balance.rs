@@ -19,6 +19,7 @@ use dunix_placement::{
     BALANCE_ROUND, Candidate, NodeLoad, Weights, follows, heavy_leavers, is_short_of_memory,
     leave_together, leavers, questions, surplus, waits,
 };
+use dunix_transport::beat;
 use dunix_wire::processes::{MoveRequest, MoveWish, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -157,8 +158,7 @@ struct Balance {
 
 /// Balances until the node is gone.
 pub(crate) async fn run(node: Weak<Node>) {
-    let mut rounds = tokio::time::interval(BALANCE_ROUND);
-    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut rounds = beat::Rounds::new(BALANCE_ROUND);
     let mut balance = Balance::default();
     loop {
         rounds.tick().await;

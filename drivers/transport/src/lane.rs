@@ -5,6 +5,7 @@
 //! bytes from an authenticated peer are such a fault.
 
 use crate::{
+    beat,
     breach::VERDICT_WITHIN,
     connection::Connection,
     framing::{FrameReader, FrameWriter},
@@ -278,6 +279,8 @@ impl<S: Sink> Lane<S> {
                 Pulse::Doubt => self.reader.sink.handle_doubt(),
                 Pulse::Ping => {
                     self.writer.add_next(ping());
+                    let next = beat::after(self.began + now, KeepAlive::INTERVAL);
+                    self.watch.ping_by(next - self.began);
                     // The next poll writes it.
                     cx.waker().wake_by_ref();
                 }

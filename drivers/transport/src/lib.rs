@@ -17,6 +17,7 @@
 //! Invariants: a handler hears of a peer's `Up` before anything from that peer, and of nothing from
 //! it after `Down`; a call is answered, refused or fails, within its deadline; every queue is bounded.
 
+pub mod beat;
 mod breach;
 pub mod cause;
 mod connect;

@@ -14,7 +14,7 @@ mod welcome;
 pub(crate) use welcome::unix_seconds;
 
 use crate::{
-    PeerEvent,
+    PeerEvent, beat,
     connect::{Asked, Caller, ConnectError, Greeter, LaneMade},
     discovery::{self, Ear, Heard, RETRY_INTERVAL},
     events::LinkEvent,
@@ -200,7 +200,7 @@ impl Members {
     }
 
     fn renew_lease(&mut self) {
-        self.renew_at = Instant::now() + Lease::INTERVAL;
+        self.renew_at = beat::after(Instant::now(), Lease::INTERVAL);
         self.core.lease.renew(&self.core, self.machine.standing(self.began.elapsed()));
     }
 
@@ -375,7 +375,7 @@ impl Members {
                 self.eager -= 1;
                 self.say_at = now + EAGER_INTERVAL;
             }
-            Ok(()) => self.say_at = now + self.machine.beacon_interval(),
+            Ok(()) => self.say_at = beat::after(now, self.machine.beacon_interval()),
             // No address yet: duplicate address detection takes a second or two.
             Err(error) => {
                 tracing::debug!("no beacon: {error}");

@@ -127,6 +127,11 @@ impl KeepAlive {
         self.unanswered = 0;
     }
 
+    /// Brings the next ping forward, so that those of many connections go together; never puts it off.
+    pub fn ping_by(&mut self, latest: Duration) {
+        self.said = self.said.min(latest.saturating_sub(Self::INTERVAL));
+    }
+
     /// Returns what is due; a [`Pulse::Ping`] counts as said.
     pub fn poll_pulse(&mut self, now: Duration) -> Pulse {
         if self.is_idle(now) {
@@ -217,6 +222,16 @@ mod tests {
             assert_eq!(watch.poll_pulse(at(second)), due);
         }
         assert_eq!(watch.poll_pulse(at(69)), Pulse::Dead);
+    }
+
+    #[test]
+    fn a_ping_is_brought_forward_and_never_put_off() {
+        let mut watch = watched(at(10));
+        watch.ping_by(at(13));
+        assert_eq!(watch.poll_pulse(at(10)), Wait(at(12)));
+        watch.ping_by(at(11));
+        assert_eq!(watch.poll_pulse(at(10)), Wait(at(11)));
+        assert_eq!(watch.poll_pulse(at(11)), Ping);
     }
 
     #[test]

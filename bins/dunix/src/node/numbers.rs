@@ -5,6 +5,7 @@
 use anyhow::{Context, Result};
 use dunix_coordination::{Key, Register, Store};
 use dunix_processes::Processes;
+use dunix_transport::beat;
 use dunix_wire::processes::table::BLOCKS;
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -41,8 +42,10 @@ impl Numbers {
 
     /// Takes more whenever half of them are granted; as many again, so that a large fabric soon has enough.
     pub(super) async fn tend(mut self, processes: Processes) {
+        let mut rounds = beat::Rounds::new(LOOK_EVERY);
+        rounds.tick().await;
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            rounds.tick().await;
             let taken = self.blocks.end - self.blocks.start;
             let left = self.blocks.end.saturating_sub(processes.next_block());
             if self.blocks.end == BLOCKS || left > taken / 2 {
