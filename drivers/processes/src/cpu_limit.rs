@@ -6,9 +6,12 @@ use crate::node::Node;
 use dunix_ids::Pid;
 use dunix_linux::identity;
 use dunix_proc_table::{KillTarget, SIGKILL};
+use dunix_transport::beat;
 use dunix_wire::processes::Rusage;
+use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// How late a signal may come.
 const ROUND: Duration = Duration::from_millis(250);
@@ -17,10 +20,23 @@ const UNLIMITED: u64 = u64::MAX;
 const SIGXCPU: u8 = 24;
 const MICROS: u64 = 1_000_000;
 
-/// Looks at them until the node is gone.
+/// The processes that have come from other nodes; each is forgotten in the round after it has gone.
+#[derive(Debug, Default)]
+pub(crate) struct Newcomers(watch::Sender<BTreeSet<Pid>>);
+
+impl Newcomers {
+    pub(crate) fn add(&self, pid: Pid) {
+        self.0.send_if_modified(|all| all.insert(pid));
+    }
+}
+
+/// Looks at them while there are any, until the node is gone.
 pub(crate) async fn run(node: Weak<Node>) {
-    loop {
-        tokio::time::sleep(ROUND).await;
+    let found = node.upgrade().map(|node| node.look(|state| state.newcomers.0.subscribe()));
+    let Some(mut newcomers) = found else { return };
+    let mut rounds = beat::Rounds::new(ROUND);
+    while newcomers.wait_for(|all| !all.is_empty()).await.is_ok() {
+        rounds.tick().await;
         let Some(node) = node.upgrade() else { return };
         let come: Vec<(Pid, u32, u64)> = node.look(|state| {
             let used = |pid: &Pid| {
@@ -30,7 +46,8 @@ pub(crate) async fn run(node: Weak<Node>) {
                 let micros = seconds.saturating_add(user_micros).saturating_add(system_micros);
                 Some((*pid, state.host_pid(*pid)?, micros)).filter(|_| micros > 0)
             };
-            state.locals.keys().filter_map(used).collect()
+            state.newcomers.0.send_modify(|all| all.retain(|pid| state.locals.contains_key(pid)));
+            state.newcomers.0.borrow().iter().filter_map(used).collect()
         });
         for (pid, host_pid, before) in come {
             if let Some(signal) = due(host_pid, before) {

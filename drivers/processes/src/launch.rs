@@ -419,6 +419,9 @@ impl State {
         for object in remote.objects() {
             *self.arrivals.entry(object).or_default() += 1;
         }
+        if adopted {
+            self.newcomers.add(pid);
+        }
         self.locals.insert(
             pid,
             Local {

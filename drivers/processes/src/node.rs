@@ -9,6 +9,7 @@ use crate::call::{Caller, DoorbellCall};
 use crate::children::Nursery;
 use crate::config::{Decision, Extension, PlaceWish, Policy};
 use crate::counts::Counts;
+use crate::cpu_limit::Newcomers;
 use crate::heralds::Heralds;
 use crate::inspect::{EVENTS_KEPT, ProcessEvent};
 use crate::launch::Launching;
@@ -172,6 +173,7 @@ pub(crate) struct State {
     pub(crate) room: Room,
     pub(crate) moves: Moves,
     pub(crate) locals: BTreeMap<Pid, Local>,
+    pub(crate) newcomers: Newcomers,
     /// The controlling terminals whose home is this node.
     pub(crate) terminals: BTreeMap<ObjectId, TerminalState>,
     /// Leaders of sessions whose ends terminals of this node wait for.
@@ -526,6 +528,7 @@ impl State {
             table,
             moves,
             locals: BTreeMap::new(),
+            newcomers: Newcomers::default(),
             terminals: BTreeMap::new(),
             awaited_leaders: BTreeSet::new(),
             slots: SlotPool::new(),

@@ -195,6 +195,7 @@ impl Arrival {
             dismissal: Dismissal::default(),
         };
         state.locals.insert(self.pid, local);
+        state.newcomers.add(self.pid);
         self.shell.hall.own(false);
         self.is_bound = true;
         Ok(())
