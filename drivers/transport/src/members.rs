@@ -52,6 +52,8 @@ const EAGER_BEACONS: u32 = 4;
 const EAGER_INTERVAL: Duration = Duration::from_millis(150);
 /// Least time between a beacon and one that a newcomer asked for.
 const ANSWER_INTERVAL: Duration = Duration::from_millis(50);
+/// Least time between the beacons of a node that [nobody is known to look for](Members::beacon_interval): each wakes all nodes.
+const SETTLED_INTERVAL: Duration = Duration::from_secs(8);
 
 /// Where there is no link for beacons, it is looked this seldom whether it is time for one.
 const NOBODY_HEARS: Duration = Duration::from_secs(3600);
@@ -204,6 +206,13 @@ impl Members {
         self.core.lease.renew(&self.core, self.machine.standing(self.began.elapsed()));
     }
 
+    /// The founder is always looked for: by a second one that starts, and by nodes that were cut off.
+    fn beacon_interval(&self) -> Duration {
+        let usual = self.machine.beacon_interval();
+        let is_settled = self.machine.is_complete() && !self.core.is_founder();
+        if is_settled { usual.max(SETTLED_INTERVAL) } else { usual }
+    }
+
     fn handle_news(&mut self, news: News) {
         match news {
             News::Heard(Heard { node, endpoint, asks }) => {
@@ -279,6 +288,10 @@ impl Members {
                 Effect::Alarm { node, .. } => self.with_link(node, Link::alarm),
                 Effect::Refuse { link } => tracing::warn!(link, "no room for another peer"),
             }
+        }
+        // Somebody may be missing now.
+        if let Some(said) = self.said {
+            self.say_at = self.say_at.min(said + self.beacon_interval());
         }
     }
 
@@ -375,7 +388,7 @@ impl Members {
                 self.eager -= 1;
                 self.say_at = now + EAGER_INTERVAL;
             }
-            Ok(()) => self.say_at = beat::after(now, self.machine.beacon_interval()),
+            Ok(()) => self.say_at = beat::after(now, self.beacon_interval()),
             // No address yet: duplicate address detection takes a second or two.
             Err(error) => {
                 tracing::debug!("no beacon: {error}");

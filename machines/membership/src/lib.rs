@@ -179,6 +179,12 @@ impl Membership {
         BEACON_INTERVAL.max(BEACON_INTERVAL_PER_PEER.saturating_mul(peers))
     }
 
+    /// Returns whether there are peers, and all that were heard of are up.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        !self.peers.is_empty() && self.peers.values().all(|entry| entry.link.is_some())
+    }
+
     /// Returns the peers that are up.
     pub fn up(&self) -> impl Iterator<Item = NodeId> {
         self.peers.iter().filter(|(_, entry)| entry.link.is_some()).map(|(node, _)| *node)

@@ -30,6 +30,17 @@ fn the_lower_number_dials_and_the_higher_waits() {
 }
 
 #[test]
+fn members_are_complete_while_all_that_were_heard_of_are_up() {
+    let (mut members, node) = (Membership::new(NodeId(3)), NodeId(2));
+    let (up, down) = (Input::LinkUp { node, link: 7 }, Input::LinkDown { node, link: 7 });
+    let found = [Input::Tick, beacon(2, 2), up, down, up, beacon(1, 1)].map(|input| {
+        members.step(at(0), input);
+        members.is_complete()
+    });
+    assert_eq!(found, [false, false, true, false, true, false]);
+}
+
+#[test]
 fn failures_back_off_and_a_liar_does_not_hide_the_truth() {
     let mut members = Membership::new(NodeId(1));
     let dialled = members.step(at(0), beacon(2, 66));
