@@ -9,11 +9,12 @@
 //! memory there could be: a node that cannot measure itself still takes work.
 
 use crate::memory::{Memory, MemoryLimit};
-use dunix_linux::idlers::Idlers;
+use dunix_linux::idlers::{Idlers, REST};
 use dunix_placement::yielding_centi;
 use dunix_wire::processes::processor::Processor;
 use std::{
-    fs,
+    fs::{self, File},
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -39,6 +40,8 @@ pub struct SampleConfig {
     pub memory: Option<MemoryLimit>,
     /// What its processors can do.
     pub processor: Processor,
+    /// `cpu.stat` of the control group of its programs (cgroups(7)): while that stands still, none of them is looked at.
+    pub cpu_statistics: Option<File>,
     /// Where `/proc` of the node's PID namespace is; `None`: `/proc`.
     pub proc: Option<PathBuf>,
 }
@@ -62,6 +65,17 @@ pub(crate) struct Sampler {
     counted: Vec<Counted>,
     /// Those that did not count; none if `proc` is not this process's own.
     idlers: Option<Idlers<()>>,
+    cpu_statistics: Option<File>,
+    lull: Option<Lull>,
+}
+
+/// A time in which no program has had a CPU.
+#[derive(Clone, Copy)]
+struct Lull {
+    used_us: u64,
+    since: Instant,
+    /// After [`REST`] of it none wanted one either.
+    all_sleep: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -82,6 +96,8 @@ impl Sampler {
             memory: config.memory,
             last: None,
             counted: Vec::new(),
+            cpu_statistics: config.cpu_statistics,
+            lull: None,
         }
     }
 
@@ -93,7 +109,7 @@ impl Sampler {
             return (sample, false);
         }
         let start = Instant::now();
-        self.counted = self.count(start);
+        self.count_unless_all_sleep(now);
         let sample = Sample {
             cpus_centi: self.cpus_centi,
             memory_pressure: self.memory_pressure(),
@@ -124,9 +140,22 @@ impl Sampler {
         self.counted.retain(|one| one.pid != pid);
     }
 
+    /// Does for all programs together what [`Idlers`] does for each.
+    fn count_unless_all_sleep(&mut self, now: Instant) {
+        let used_us = self.cpu_statistics.as_ref().and_then(used_us_of);
+        let lasting = self.lull.filter(|lull| Some(lull.used_us) == used_us);
+        if lasting.is_some_and(|lull| lull.all_sleep) {
+            return;
+        }
+        self.counted = self.count(now);
+        let since = lasting.map_or(now, |lull| lull.since);
+        let all_sleep = self.counted.is_empty() && now.saturating_duration_since(since) >= REST;
+        self.lull = used_us.map(|used_us| Lull { used_us, since, all_sleep });
+    }
+
     /// Looks at all processes but this one. Who has slept for long counts again when it has had a CPU.
     fn count(&mut self, now: Instant) -> Vec<Counted> {
-        let uptime = fs::read_to_string(self.proc.join("uptime"));
+        let uptime = dunix_linux::read_text(self.proc.join("uptime"));
         let uptime = uptime.ok().as_deref().and_then(ticks_of);
         let mut counted = Vec::new();
         let all: Vec<u32> = numbers(&self.proc).filter(|pid| *pid != self.own_pid).collect();
@@ -160,7 +189,7 @@ impl Sampler {
     }
 
     fn memory_pressure(&self) -> u16 {
-        let text = fs::read_to_string(self.proc.join("pressure/memory")).ok();
+        let text = dunix_linux::read_text(self.proc.join("pressure/memory")).ok();
         text.as_deref().and_then(pressure_of).unwrap_or(0)
     }
 
@@ -228,6 +257,14 @@ fn parse_stat(text: &str) -> Option<Stat> {
     Some(Stat { state, nice, threads, started_ticks })
 }
 
+/// Reads the first line of `cpu.stat`, `usage_usec 1234`.
+fn used_us_of(statistics: &File) -> Option<u64> {
+    let mut bytes = [0; 64];
+    let read = statistics.read_at(&mut bytes, 0).ok()?;
+    let text = std::str::from_utf8(bytes.get(..read)?).ok()?;
+    text.lines().next()?.strip_prefix("usage_usec ")?.parse().ok()
+}
+
 /// Reads the first field of `/proc/uptime`, `12.34`, as 1234.
 fn ticks_of(uptime: &str) -> Option<u64> {
     let (seconds, part) = uptime.split_whitespace().next()?.split_once('.')?;
@@ -268,16 +305,42 @@ mod tests {
         assert_eq!(sampler.fresh(now), (sample, false), "not measured twice at once");
     }
 
+    fn show(proc: &Path, pid: u32, state: &str, started: u64) {
+        let directory = proc.join((1_000_000 + pid).to_string());
+        fs::create_dir_all(&directory).expect("writable");
+        let between = "0 ".repeat(16);
+        let stat = format!("{pid} (x) {state} {between}1 0 {started} 0");
+        fs::write(directory.join("stat"), stat).expect("writable");
+    }
+
+    #[test]
+    fn nobody_is_looked_at_while_all_sleep() {
+        let proc = std::env::temp_dir().join(format!("dunix-lull-{}", std::process::id()));
+        fs::create_dir_all(&proc).expect("writable");
+        let path = proc.join("cpu.stat");
+        fs::write(&path, "").expect("writable");
+        let cpu_statistics = File::open(&path).ok();
+        let config =
+            SampleConfig { proc: Some(proc.clone()), cpu_statistics, ..SampleConfig::default() };
+        let (mut sampler, mut now) = (Sampler::new(config), Instant::now());
+        let steps = [("S", 5), ("R", 5), ("S", 5), ("R", 5), ("R", 6)];
+        let running = steps.map(|(state, used_us)| {
+            show(&proc, 1, state, 0);
+            fs::write(&path, format!("usage_usec {used_us}\nuser_usec 0\n")).expect("writable");
+            now += REST * 1000;
+            sampler.fresh(now);
+            sampler.runnable(|_| true).0
+        });
+        fs::remove_dir_all(&proc).expect("ours");
+        assert_eq!(running, [0, 1, 0, 0, 1]);
+    }
+
     #[test]
     fn a_young_program_counts_and_a_dead_or_idle_one_does_not() {
         let proc = std::env::temp_dir().join(format!("dunix-sample-{}", std::process::id()));
         let programs = [(1, "S", 90), (2, "S", 99), (3, "Z", 99), (4, "R", 99), (5, "R", 1)];
         for (pid, state, started) in programs {
-            let directory = proc.join((1_000_000 + pid).to_string());
-            fs::create_dir_all(&directory).expect("writable");
-            let between = "0 ".repeat(16);
-            let stat = format!("{pid} (x) {state} {between}1 0 {started} 0");
-            fs::write(directory.join("stat"), stat).expect("writable");
+            show(&proc, pid, state, started);
         }
         fs::write(proc.join("uptime"), "1.00 1.00\n").expect("writable");
         let config = SampleConfig { proc: Some(proc.clone()), ..SampleConfig::default() };

@@ -194,9 +194,21 @@ impl Group {
     /// # Errors
     /// `Unsupported` if the host has not mounted version 2; else what the host reports.
     pub fn freezer(&self) -> io::Result<OwnedFd> {
+        Ok(OpenOptions::new().write(true).open(self.unified()?.join("cgroup.freeze"))?.into())
+    }
+
+    /// Opens what tells of the CPU time of the group's processes (`cpu.stat`), which version 2 has without any controller.
+    ///
+    /// # Errors
+    /// As [`Group::freezer`].
+    pub fn cpu_statistics(&self) -> io::Result<OwnedFd> {
+        Ok(fs::File::open(self.unified()?.join("cpu.stat"))?.into())
+    }
+
+    fn unified(&self) -> io::Result<&Path> {
         let unified = self.directories.iter().find(|(_, hierarchy)| hierarchy.unified);
         let (path, _) = unified.ok_or(ErrorKind::Unsupported)?;
-        Ok(OpenOptions::new().write(true).open(path.join("cgroup.freeze"))?.into())
+        Ok(path)
     }
 
     fn with_controller(&self, name: &'static str) -> io::Result<&(PathBuf, Hierarchy)> {

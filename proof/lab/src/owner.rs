@@ -510,7 +510,7 @@ struct Installation {
 const OWN_WEIGHT: u32 = 10;
 
 /// Makes a node's groups: one for its own processes, and one for its guests, of which it returns the file that tells
-/// of its memory, its freezer, and the doors. The limit of CPU time is for both together, that of memory for the guests.
+/// of its memory, its freezer, that which tells of its CPU time, and the doors. The limit of CPU time is for both together, that of memory for the guests.
 fn make_groups(
     config: &LabConfig,
     lab: &Group,
@@ -527,6 +527,7 @@ fn make_groups(
             guests.limit_memory(bytes)?;
         }
         let mut files = vec![or_null(guests.memory_statistics())?, or_null(guests.freezer())?];
+        files.push(or_null(guests.cpu_statistics())?);
         files.extend(guests.doors()?);
         io::Result::Ok((keeper, files))
     };

@@ -8,7 +8,7 @@
 
 use crate::node::{EXIT_CRASHED, EXIT_CUT_OFF};
 use dunix_admin_api::{
-    DESCRIPTOR_ADMIN, DESCRIPTOR_CONFIG, DESCRIPTOR_GUEST_DOORS, DESCRIPTOR_LEASE,
+    DESCRIPTOR_ADMIN, DESCRIPTOR_CONFIG, DESCRIPTOR_CPU, DESCRIPTOR_GUEST_DOORS, DESCRIPTOR_LEASE,
     DESCRIPTOR_LIFELINE, DESCRIPTOR_MACHINE, DESCRIPTOR_MEMORY, GUEST_DOORS_VARIABLE,
 };
 use dunix_keeper::{DaemonCommand, Ending, Freezer, Keeper, start_daemon};
@@ -68,6 +68,7 @@ fn serve() -> io::Result<Ending> {
     let machine = given(DESCRIPTOR_MACHINE, "the lender of sockets")?;
     let memory = given(DESCRIPTOR_MEMORY, "what tells of memory")?;
     let switch = given(DESCRIPTOR_LEASE, "what freezes guests")?;
+    let cpu = given(DESCRIPTOR_CPU, "what tells of CPU time")?;
     let doors = doors()?;
     let (freezer, lease) = Freezer::new(switch)?;
     close_on_exec_from(DESCRIPTOR_ADMIN)?;
@@ -81,6 +82,7 @@ fn serve() -> io::Result<Ending> {
             (machine, DESCRIPTOR_MACHINE),
             (memory, DESCRIPTOR_MEMORY),
             (lease, DESCRIPTOR_LEASE),
+            (cpu, DESCRIPTOR_CPU),
         ],
     })?;
     let keeper = Keeper::new(socket, Some(lifeline), Some(daemon))?;

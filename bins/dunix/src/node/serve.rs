@@ -18,8 +18,8 @@ use super::{
 use crate::admin::{discovery, server};
 use anyhow::{Context, Result, bail};
 use dunix_admin_api::{
-    DESCRIPTOR_ADMIN, DESCRIPTOR_CONFIG, DESCRIPTOR_LEASE, DESCRIPTOR_MACHINE, DESCRIPTOR_MEMORY,
-    NodeConfig,
+    DESCRIPTOR_ADMIN, DESCRIPTOR_CONFIG, DESCRIPTOR_CPU, DESCRIPTOR_LEASE, DESCRIPTOR_MACHINE,
+    DESCRIPTOR_MEMORY, NodeConfig,
 };
 use dunix_coordination::{Directory, Store};
 use dunix_files::Volumes;
@@ -95,6 +95,7 @@ fn start() -> Result<End> {
     let machine = given(DESCRIPTOR_MACHINE, "the lender of sockets")?;
     let statistics = File::from(given(DESCRIPTOR_MEMORY, "what tells of memory")?);
     let memory = config.memory.map(|total| MemoryLimit { total, statistics });
+    let cpu = File::from(given(DESCRIPTOR_CPU, "what tells of CPU time")?);
     // The keeper ends the node when its socket closes: not before this process has said why.
     std::mem::forget(keeper.try_clone()?);
     // It has some for each stream between nodes; the usual soft limit is for programs that call select(2).
@@ -115,7 +116,7 @@ fn start() -> Result<End> {
         .worker_threads(RUNTIME_THREADS)
         .enable_all()
         .build()?;
-    let start = Start { config, admin, keeper, lease, machine, memory, space, unserved, fuse };
+    let start = Start { config, admin, keeper, lease, machine, memory, cpu, space, unserved, fuse };
     let result = runtime.block_on(serve_node(start));
     // Threads of a half-started node may wait for what never comes: they end with the process.
     dunix_transport::eager::shut_down(runtime);
@@ -129,6 +130,7 @@ struct Start {
     lease: LeaseTimer,
     machine: OwnedFd,
     memory: Option<MemoryLimit>,
+    cpu: File,
     space: GuestSpaceConfig,
     unserved: UnservedGuestNamespaces,
     /// `None`: the kernel serves the tree.
@@ -142,7 +144,7 @@ fn read_config(pipe: OwnedFd) -> Result<NodeConfig> {
 }
 
 async fn serve_node(start: Start) -> Result<End> {
-    let Start { mut config, admin, keeper, lease, machine, memory, space, mut unserved, fuse } =
+    let Start { mut config, admin, keeper, lease, machine, memory, cpu, space, mut unserved, fuse } =
         start;
     let machine = Arc::new(Machine::of(machine));
     // What outlives the fabric.
@@ -185,6 +187,7 @@ async fn serve_node(start: Start) -> Result<End> {
             cpus_centi,
             memory,
             processor: Processor::of(dunix_linux::cpuid),
+            cpu_statistics: Some(cpu),
             proc: None,
         },
     );
