@@ -237,8 +237,8 @@ impl Node {
     }
 }
 
-/// Young children that are to be looked at, one task for all: most execute or end before their first look, and a
-/// task or a timer for each would cost more than they do.
+/// Young children that are to be looked at: the kernel tells nobody what a process has computed. Most execute or end before their
+/// first look, and are to wake nobody: so their time is kept by the doorbell's thread, which hears of both.
 #[derive(Debug, Default)]
 pub(crate) struct Nursery(Mutex<Watched>);
 
@@ -246,25 +246,53 @@ pub(crate) struct Nursery(Mutex<Watched>);
 struct Watched {
     /// When each is looked at next, and how old it is then.
     due: BTreeSet<(Instant, Pid, Duration)>,
-    /// There is a task that looks.
-    has_watcher: bool,
+    /// A task looks, and will ring the bell.
+    is_looking: bool,
+    /// When the last one has ended.
+    looked: Option<Instant>,
 }
 
 impl Nursery {
     pub(crate) fn add(&self, node: &Arc<Node>, pid: Pid) {
-        let mut watched = lock(&self.0);
-        watched.due.insert((Instant::now() + FIRST_LOOK, pid, FIRST_LOOK));
-        if !std::mem::replace(&mut watched.has_watcher, true) {
-            node.runtime.spawn(watch(Arc::downgrade(node)));
-        }
+        self.add_at_doorbell(pid);
+        node.ring_bell();
     }
 
-    /// When the next is due; `None`: there is none, and the task ends.
-    fn next(&self) -> Option<Instant> {
+    /// The same on the doorbell's thread.
+    pub(crate) fn add_at_doorbell(&self, pid: Pid) {
+        lock(&self.0).due.insert((Instant::now() + FIRST_LOOK, pid, FIRST_LOOK));
+    }
+
+    /// Has those looked at who are due, or returns when the doorbell's thread is to call again.
+    pub(crate) fn tend(&self, node: &Arc<Node>) -> Option<Instant> {
+        let is_young =
+            |pid: Pid| node.look(|state| state.locals.get(&pid).is_some_and(|it| it.is_young));
+        let next = self.next(is_young)?;
+        if next > Instant::now() {
+            return Some(next);
+        }
+        lock(&self.0).is_looking = true;
+        node.runtime.spawn(look(Arc::downgrade(node)));
+        None
+    }
+
+    /// When the next round is due, if there is to be one and none is under way.
+    fn next(&self, is_young: impl Fn(Pid) -> bool) -> Option<Instant> {
         let mut watched = lock(&self.0);
-        let next = watched.due.first().map(|(at, ..)| *at);
-        watched.has_watcher = next.is_some();
-        next
+        while !watched.is_looking {
+            let (at, pid, _) = *watched.due.first()?;
+            if is_young(pid) {
+                return Some(watched.looked.map_or(at, |looked| at.max(looked + ROUND)));
+            }
+            watched.due.pop_first();
+        }
+        None
+    }
+
+    fn end_round(&self) {
+        let mut watched = lock(&self.0);
+        watched.is_looking = false;
+        watched.looked = Some(Instant::now());
     }
 
     fn take_due(&self, now: Instant) -> Vec<(Pid, Duration)> {
@@ -281,17 +309,14 @@ impl Nursery {
     }
 }
 
-/// Looks at young children until there are none. The kernel tells nobody what a process has computed.
-async fn watch(node: Weak<Node>) {
-    loop {
-        let Some(next) = node.upgrade().and_then(|node| node.nursery.next()) else { return };
-        let round = Instant::now() + ROUND;
-        tokio::time::sleep_until(next.max(round).into()).await;
-        let Some(node) = node.upgrade() else { return };
-        for (pid, age) in node.nursery.take_due(Instant::now()) {
-            node.look_at_child(pid, age);
-        }
+/// One round of looks at young children.
+async fn look(node: Weak<Node>) {
+    let Some(node) = node.upgrade() else { return };
+    for (pid, age) in node.nursery.take_due(Instant::now()) {
+        node.look_at_child(pid, age);
     }
+    node.nursery.end_round();
+    node.ring_bell();
 }
 
 /// Whether a child works by itself that has used a processor, and wanted one, for so long.
@@ -317,6 +342,18 @@ fn is_lasting(refusal: &Refusal) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_next_round_is_for_the_first_child_that_is_still_young() {
+        let (nursery, began) = (Nursery::default(), Instant::now());
+        let [old, new] = [2, 3].map(|raw| Pid::new(raw).unwrap());
+        let long = Duration::from_secs(3600);
+        nursery.look_again(old, long);
+        nursery.add_at_doorbell(new);
+        assert!(nursery.next(|_| true).is_some_and(|at| at < began + long));
+        assert!(nursery.next(|pid| pid == old).is_some_and(|at| at >= began + long));
+        assert_eq!(nursery.next(|_| false), None);
+    }
 
     #[test]
     fn a_child_in_a_crowd_works_sooner() {

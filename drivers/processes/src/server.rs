@@ -54,6 +54,8 @@ pub(crate) struct Server {
     /// The listeners that are polled beside the set, and when each was heard last.
     recent: BTreeMap<u64, Instant>,
     unbound: Vec<(Instant, DoorbellCall)>,
+    /// When young children are to be looked at.
+    children_due: Option<Instant>,
     /// What the last sleep has found, and is not heard yet.
     events: VecDeque<(u64, epoll::EventFlags)>,
     /// Calls whose callers are known. Nothing is heard before they are handled.
@@ -91,6 +93,7 @@ impl Server {
             next_source: FIRST_SOURCE,
             recent: BTreeMap::new(),
             unbound: Vec::new(),
+            children_due: None,
             events: VecDeque::new(),
             known: VecDeque::new(),
             keeper_is_gone: false,
@@ -430,9 +433,9 @@ impl Server {
             state.next_look = state.next_deadline().map_or(now + IDLE, |at| at.min(now + IDLE));
             state.next_look.saturating_sub(now)
         });
-        let unbound =
-            self.unbound.iter().map(|(at, _)| at.saturating_duration_since(Instant::now()));
-        let wait = unbound.fold(table, Duration::min);
+        let others = self.unbound.iter().map(|(at, _)| *at).chain(self.children_due);
+        let waits = others.map(|at| at.saturating_duration_since(Instant::now()));
+        let wait = waits.fold(table, Duration::min);
         Timespec {
             tv_sec: i64::try_from(wait.as_secs()).unwrap_or(5),
             tv_nsec: i64::from(wait.subsec_nanos()),
@@ -457,6 +460,7 @@ impl Server {
             }
         });
         self.node.advance_moves_in_time();
+        self.children_due = self.node.nursery.tend(&self.node);
         let now = Instant::now();
         if self.unbound.iter().any(|(deadline, _)| *deadline <= now) {
             for (deadline, call) in std::mem::take(&mut self.unbound) {

@@ -144,7 +144,7 @@ impl Node {
             Done::Ended(status, rusage) => self.host_ended(host_pid, status, rusage),
             Done::Bound => {
                 if self.mesh.is_some() {
-                    self.nursery.add(self, child);
+                    self.nursery.add_at_doorbell(child);
                 }
                 self.arrived.notify_waiters();
             }
