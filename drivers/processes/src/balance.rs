@@ -167,7 +167,8 @@ pub(crate) async fn run(node: Weak<Node>) {
             balance.note_end(end);
         }
         node.note_spread_files();
-        let load = node.policy.load();
+        let has_choice = node.look(|state| !state.locals.is_empty());
+        let load = if has_choice { node.policy.load() } else { None };
         balance.follow(&node, load).await;
         match load {
             Some(load) if is_short_of_memory(&load, Weights::DEFAULT) => {
