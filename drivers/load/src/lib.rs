@@ -243,11 +243,11 @@ impl Shared {
     fn exchange(&self) {
         let peers = self.mesh.peers();
         let mut state = self.lock();
+        let Some(peer) = state.random.one_of(&peers) else { return };
+        let peer = peer.node;
         let now = Instant::now();
         let own = state.own_entry(&self.mesh, now);
         let entries = state.window.best(own, now);
-        let Some(peer) = state.random.one_of(&peers) else { return };
-        let peer = peer.node;
         drop(state);
         // A peer that cannot be reached just now needs no window.
         let _ = self.mesh.send(peer, Topic::Load, LoadMessage::Window(entries).encode());
