@@ -31,6 +31,8 @@ pub enum NameCall {
     All,
     /// To the other side of a connection that is led, when it has written all that came before: this byte is urgent (tcp(7)).
     Urgent(Connection, u8),
+    /// As [`NameCall::Pass`], of a UDP port. Answered when all who watch it have been told.
+    PassDatagrams(u16, NodeId),
 }
 
 /// What a node knows of its ports.

@@ -109,6 +109,17 @@ impl Datagrams {
         table.follow(ports.version);
     }
 
+    /// At the coordinator: a node gives a port to another.
+    pub(crate) fn pass(&self, port: u16, from: NodeId, to: NodeId) {
+        lock(&self.table).settle(to, port, from, false);
+    }
+
+    /// Removes the stand-ins of a port, those of senders too. Their addresses are free when this returns.
+    pub(crate) async fn leave_port(&self, port: u16) {
+        let removed = lock(&self.known).stand_ins.leave_port(port);
+        removed.closed().await;
+    }
+
     pub(crate) fn handle_node_down(&self, node: NodeId) {
         lock(&self.table).handle_node_down(node);
         // Nobody waits for their addresses.
@@ -185,10 +196,8 @@ impl Names {
         match self.ask_coordinator(NameCall::ReserveDatagrams(port)).await? {
             NameReply::News(news) if news.port == port => {
                 self.heed(news).await;
-                // Those of senders, too.
                 lock(&self.0.held).insert((Kind::Datagram, port));
-                let removed = lock(&self.0.datagrams.known).stand_ins.leave_port(port);
-                removed.closed().await;
+                self.0.datagrams.leave_port(port).await;
                 Ok(())
             }
             NameReply::Reserved(false) => Err(NamesError::InUse(port)),

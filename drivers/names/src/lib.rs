@@ -356,6 +356,12 @@ impl Names {
                 self.forget_if_gone(to);
                 NameReply::Done
             }
+            NameCall::PassDatagrams(port, to) => {
+                self.0.datagrams.pass(port, from, to);
+                self.reserve_datagrams(to, port).await;
+                self.forget_if_gone(to);
+                NameReply::Done
+            }
             NameCall::Holder(port) => NameReply::Holder(lock(&self.0.table).holder(port)),
             NameCall::IsBound(port) => NameReply::Is(self.is_bound(Kind::Stream, port)),
             NameCall::IsListening(address) => {

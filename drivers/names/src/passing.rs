@@ -1,14 +1,14 @@
-//! A port of TCP goes to another node while clients come.
+//! A port goes to another node while clients come.
 //!
 //! ```text
 //!  the next node listens, too --> the coordinator names that one --> the old listeners lead there what still comes --> they are closed
 //! ```
-//! The next node asks for the port itself, too: the old one may die before it has told the coordinator.
+//! The next node asks for the port itself, too: the old one may die before it has told the coordinator. Datagrams that still come to the old one are lost.
 
 use crate::{Kind, Names, lead, lock};
 use dunix_ids::NodeId;
 use dunix_wire::names::{NameCall, NameReply};
-use std::{io, os::fd::OwnedFd, time::Duration};
+use std::{io, net::UdpSocket, os::fd::OwnedFd, time::Duration};
 use tokio::{
     net::TcpListener,
     task::JoinSet,
@@ -38,22 +38,51 @@ impl Names {
         lock(&self.0.held).insert((Kind::Stream, port));
         let _binding = lock(&self.0.binding);
         listen()?;
-        tokio::spawn(timeout(PASSED_WITHIN, self.clone().claim(port)));
+        tokio::spawn(timeout(PASSED_WITHIN, self.clone().claim(Kind::Stream, port)));
         Ok(())
     }
 
+    /// The same for sockets that `bind` to a port of UDP.
+    ///
+    /// # Errors
+    /// Those of `bind`.
+    pub async fn inherit_datagrams<E>(
+        &self,
+        port: u16,
+        bind: impl Fn() -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.0.datagrams.leave_port(port).await;
+        let bound = {
+            let _binding = lock(&self.0.binding);
+            bind()
+        };
+        let names = self.clone();
+        if bound.is_ok() {
+            lock(&self.0.held).insert((Kind::Datagram, port));
+            tokio::spawn(timeout(PASSED_WITHIN, names.claim(Kind::Datagram, port)));
+        } else {
+            // That brings the stand-ins back.
+            tokio::spawn(async move { names.watch(port).await });
+        }
+        bound
+    }
+
     /// Asks for a port until it is granted, or nobody here has it any more.
-    async fn claim(self, port: u16) {
+    async fn claim(self, kind: Kind, port: u16) {
         loop {
             sleep(ASK_AGAIN).await;
-            let is_held = lock(&self.0.held).contains(&(Kind::Stream, port));
-            if !is_held || !self.is_in_use(Kind::Stream, port) {
+            let is_held = lock(&self.0.held).contains(&(kind, port));
+            if !is_held || !self.is_in_use(kind, port) {
                 return;
             }
-            if let Ok(NameReply::Reserved(true)) =
-                self.ask_coordinator(NameCall::Reserve(port)).await
-            {
-                return;
+            let wish = match kind {
+                Kind::Stream => NameCall::Reserve(port),
+                Kind::Datagram => NameCall::ReserveDatagrams(port),
+            };
+            match self.ask_coordinator(wish).await {
+                Ok(NameReply::Reserved(true)) => return,
+                Ok(NameReply::News(news)) => return self.heed(news).await,
+                _ => {}
             }
         }
     }
@@ -69,9 +98,28 @@ impl Names {
             listener.set_nonblocking(true)?;
             leading.spawn(lead::accept(self.clone(), TcpListener::from_std(listener)?, to));
         }
-        lock(&self.0.held).remove(&(Kind::Stream, port));
+        self.give_up(Kind::Stream, port, to).await
+    }
+
+    /// The same for sockets of UDP, which stay open meanwhile: no sender is to be refused.
+    ///
+    /// # Errors
+    /// As [`Names::pass`].
+    pub async fn pass_datagrams(&self, sockets: Vec<OwnedFd>, to: NodeId) -> io::Result<()> {
+        let sockets: Vec<UdpSocket> = sockets.into_iter().map(UdpSocket::from).collect();
+        let Some(first) = sockets.first() else { return Ok(()) };
+        self.give_up(Kind::Datagram, first.local_addr()?.port(), to).await
+    }
+
+    /// Tells the coordinator, and waits for clients that have not heard.
+    async fn give_up(&self, kind: Kind, port: u16, to: NodeId) -> io::Result<()> {
+        lock(&self.0.held).remove(&(kind, port));
+        let word = || match kind {
+            Kind::Stream => NameCall::Pass(port, to),
+            Kind::Datagram => NameCall::PassDatagrams(port, to),
+        };
         let told = async {
-            while let Err(error) = self.ask_coordinator(NameCall::Pass(port, to)).await {
+            while let Err(error) = self.ask_coordinator(word()).await {
                 tracing::debug!(port, %to, %error, "a port is not passed yet");
                 sleep(ASK_AGAIN).await;
             }

@@ -312,16 +312,22 @@ pub trait Extension: Send + Sync + 'static {
     fn port_holder(&self, _port: u16, _is_datagram: bool) -> Boxed<'_, Option<NodeId>> {
         Box::pin(std::future::ready(None))
     }
-    /// Has sockets `listen` at a port of TCP that another node is about to give up.
+    /// Has sockets `listen` at a port that another node is about to give up.
     fn handle_port_coming<'a>(
         &'a self,
         _port: u16,
+        _is_datagram: bool,
         listen: &'a (dyn Fn() -> Result<(), Errno> + Sync),
     ) -> Boxed<'a, Result<(), Errno>> {
         Box::pin(async { listen() })
     }
     /// Sockets of another node listen in the place of these, and are to get the connections that these have or still get.
-    fn handle_port_leaving(&self, _listeners: Vec<OwnedFd>, _to: NodeId) -> Boxed<'_, ()> {
+    fn handle_port_leaving(
+        &self,
+        _listeners: Vec<OwnedFd>,
+        _is_datagram: bool,
+        _to: NodeId,
+    ) -> Boxed<'_, ()> {
         Box::pin(async {})
     }
     /// Answers as [`LockAct::run`] does, for all nodes. A wait that is cancelled ends with `EINTR`.

@@ -1,12 +1,12 @@
 //! Where a thread looks up names: a root, a directory and a user of its own.
 
-use crate::capabilities::{set_groups, use_files_as};
+use crate::capabilities::{self, CapabilitySet, set_groups, use_files_as};
 use crate::{Errno, Result, check};
 use rustix::fs::{CWD, Mode, OFlags, PROC_SUPER_MAGIC, ResolveFlags, fstatfs, open, openat2};
-use rustix::net::{SocketAddrUnix, bind};
+use rustix::net::{AddressFamily, SocketAddrUnix, bind, sockopt};
 use rustix::process::{chdir, chroot, fchdir, umask};
 use std::ffi::CString;
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -127,6 +127,25 @@ pub fn bind_apart(socket: BorrowedFd<'_>, path: &Path) -> Result<OwnedFd> {
     });
     fchdir(&root).and_then(|()| chroot(".")).and_then(|()| fchdir(&directory))?;
     bound
+}
+
+/// A handle (`O_PATH`) on the file that a socket of unix(7) is bound to.
+///
+/// # Errors
+/// `ENOENT`: it has none; `EPERM` without `CAP_NET_ADMIN`; `EINVAL` of another socket.
+pub fn bound_file(socket: BorrowedFd<'_>) -> Result<OwnedFd> {
+    const SIOCUNIXFILE: libc::Ioctl = 0x89e0;
+    if sockopt::socket_domain(socket)? != AddressFamily::UNIX {
+        return Err(Errno::INVAL);
+    }
+    capabilities::with(CapabilitySet::NET_ADMIN, || {
+        // SAFETY: for such a socket the request has no argument, and returns a descriptor that nobody else has.
+        unsafe {
+            let number = libc::ioctl(socket.as_raw_fd(), SIOCUNIXFILE, 0_usize);
+            check(number.into())?;
+            Ok(OwnedFd::from_raw_fd(number))
+        }
+    })
 }
 
 #[cfg(test)]

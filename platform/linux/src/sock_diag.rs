@@ -57,13 +57,26 @@ impl SocketDiag {
     /// # Errors
     /// `ENOENT` if there is no such socket of unix(7) in the namespace; what the kernel reports that lacks this (`CONFIG_UNIX_DIAG`).
     pub fn look(&self, number: u32) -> Result<Option<PairedSocket>> {
-        let shown: u32 = 1 << NAME | 1 << PEER | 1 << QUEUE;
+        read(&self.ask_about(number, 1 << NAME | 1 << PEER | 1 << QUEUE)?)
+    }
+
+    /// The argument of listen(2) of such a socket that listens.
+    #[must_use]
+    pub fn backlog(&self, number: u32) -> Option<i32> {
+        /// In the first attribute, behind its header and the length of the queue.
+        const AT: usize = HEADER_BYTES + MESSAGE_BYTES + 8;
+        let answer = self.ask_about(number, 1 << QUEUE).ok()?;
+        read(&answer).ok()?;
+        Some(i32::from_ne_bytes(*answer.get(AT..)?.first_chunk()?))
+    }
+
+    fn ask_about(&self, number: u32, shown: u32) -> Result<Vec<u8>> {
         let family = AddressFamily::UNIX.as_raw().to_ne_bytes()[0];
         let mut request = Request::with_flags(BY_FAMILY, libc::NLM_F_REQUEST);
         request.message.extend([family, 0, 0, 0]);
         let words = [ANY, number.to_ne_bytes(), shown.to_ne_bytes(), ANY, ANY];
         request.message.extend(words.as_flattened());
-        read(&request.ask(&self.0)?)
+        request.ask(&self.0)
     }
 
     /// Whether the kernel finds a socket of TCP that would accept a connection to an address of loopback. One without `CONFIG_INET_DIAG` finds none.
@@ -183,7 +196,8 @@ mod tests {
         let name = format!("dunix-listener-{}", std::process::id());
         let name = rustix::net::SocketAddrUnix::new_abstract_name(name.as_bytes()).unwrap();
         bind(&listener, &name).unwrap();
-        rustix::net::listen(&listener, 1).unwrap();
+        rustix::net::listen(&listener, 3).unwrap();
+        assert_eq!([&listener, &other].map(|it| diag.backlog(number(it))), [Some(3), None]);
         rustix::net::connect(&lone, &name).unwrap();
         assert_eq!(look(&lone), None);
         let accepted = rustix::net::accept(&listener).unwrap();

@@ -15,6 +15,8 @@ pub type Setting = (i32, i32, Vec<u8>);
 
 /// Most bytes of a listed option (`struct timeval`, `TCP_CA_NAME_MAX`).
 const VALUE_BYTES_MAX: usize = 16;
+/// Most groups that [`peer_of`] tells; with more it tells nothing.
+const GROUPS_MAX: usize = 4096;
 /// Where `tcpi_min_rtt` is in `struct tcp_info`.
 const MIN_RTT_AT: usize = 148;
 
@@ -152,6 +154,16 @@ pub fn backlog(socket: BorrowedFd<'_>) -> Option<i32> {
     Some(i32::from_ne_bytes(*info.get(SACKED_AT..)?.first_chunk()?))
 }
 
+/// Process, user and group that a socket of unix(7) has as its peer, and further groups; a listener has who called listen(2).
+#[must_use]
+pub fn peer_of(socket: BorrowedFd<'_>) -> Option<([u32; 3], Vec<u32>)> {
+    let words = |name: i32| -> Option<Vec<u32>> {
+        let bytes = get(socket, SOL_SOCKET, name).ok()?;
+        Some(bytes.as_chunks::<4>().0.iter().copied().map(u32::from_ne_bytes).collect())
+    };
+    Some((words(libc::SO_PEERCRED)?.try_into().ok()?, words(libc::SO_PEERGROUPS)?))
+}
+
 /// Has the connections of a TCP socket do without BBR, which spaces packets by timers to keep queues short that near peers do not have. Any other
 /// choice of the machine's stands.
 ///
@@ -202,6 +214,7 @@ fn get(socket: BorrowedFd<'_>, level: i32, name: i32) -> Result<Vec<u8>> {
         // Of this one the kernel tells nothing to who has more room.
         (SOL_SOCKET, libc::SO_NETNS_COOKIE) => size_of::<u64>(),
         (IPPROTO_TCP, libc::TCP_INFO) => MIN_RTT_AT + size_of::<u32>(),
+        (SOL_SOCKET, libc::SO_PEERGROUPS) => GROUPS_MAX * size_of::<u32>(),
         _ => VALUE_BYTES_MAX,
     };
     let mut value = vec![0; room];

@@ -1,11 +1,12 @@
 //! Objects that get another home, because theirs is being emptied.
 
 use super::UnboundSocket;
+use super::image::User;
 use super::relay::Direction;
 use super::resident::{FileImage, PipeImage};
-use alloc::vec::Vec;
+use alloc::{boxed::Box, vec::Vec};
 use core::net::SocketAddr;
-use dunix_ids::ObjectId;
+use dunix_ids::{ObjectId, Pid};
 use serde::{Deserialize, Serialize};
 
 /// Most descriptions of one [`ObjectImage`].
@@ -18,8 +19,10 @@ pub enum ObjectImage {
     Pipe { pipe: PipeImage, ends: Vec<u32>, link: Option<PipeLink> },
     /// A file or a directory of the tree.
     File(FileImage),
-    /// All that listen at one port of TCP.
+    /// All that listen at one port of TCP, or are bound to one of UDP.
     Listeners(Vec<ListenerImage>),
+    /// A listener of unix(7).
+    Named(Box<NamedImage>),
 }
 
 /// A relay between a new pipe and the sender's.
@@ -32,7 +35,7 @@ pub struct PipeLink {
     pub drains: bool,
 }
 
-/// A socket after bind(2) and listen(2).
+/// A socket after bind(2) and, with TCP, listen(2).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ListenerImage {
     pub socket: UnboundSocket,
@@ -40,6 +43,30 @@ pub struct ListenerImage {
     pub number: u32,
     pub address: SocketAddr,
     pub backlog: i32,
+}
+
+/// The same of unix(7).
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NamedImage {
+    /// `SOCK_*`.
+    pub kind: u32,
+    /// The path that it was bound to; without a `file` its abstract name.
+    pub address: Vec<u8>,
+    /// Present path and number of its file in the tree.
+    pub file: Option<(Vec<u8>, u64)>,
+    pub backlog: i32,
+    pub is_nonblocking: bool,
+    /// `SO_PASSCRED`.
+    pub wants_credentials: bool,
+    /// As in [`UnboundSocket`].
+    pub settings: Vec<(i32, i32, Vec<u8>)>,
+    /// `st_ino`, as programs know it.
+    pub number: u32,
+    /// `st_uid` and `st_gid`.
+    pub owner: [u32; 2],
+    /// Who has called listen(2), as clients are told (`SO_PEERCRED`).
+    pub pid: Option<Pid>,
+    pub user: User,
 }
 
 /// What has taken the place of an object.

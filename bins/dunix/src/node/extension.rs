@@ -117,14 +117,27 @@ impl Extension for GuestCalls {
     fn handle_port_coming<'a>(
         &'a self,
         port: u16,
+        is_datagram: bool,
         listen: &'a (dyn Fn() -> Result<(), Errno> + Sync),
     ) -> Boxed<'a, Result<(), Errno>> {
+        if is_datagram {
+            return Box::pin(self.names.inherit_datagrams(port, listen));
+        }
         Box::pin(self.names.inherit(port, listen))
     }
 
-    fn handle_port_leaving(&self, listeners: Vec<OwnedFd>, to: NodeId) -> Boxed<'_, ()> {
+    fn handle_port_leaving(
+        &self,
+        listeners: Vec<OwnedFd>,
+        is_datagram: bool,
+        to: NodeId,
+    ) -> Boxed<'_, ()> {
         Box::pin(async move {
-            if let Err(error) = self.names.pass(listeners, to).await {
+            let passed = match is_datagram {
+                true => self.names.pass_datagrams(listeners, to).await,
+                false => self.names.pass(listeners, to).await,
+            };
+            if let Err(error) = passed {
                 tracing::warn!(%to, %error, "a port was not passed: its next node has to claim it");
             }
         })

@@ -6,10 +6,18 @@ use std::{io::Write, process::Stdio};
 
 #[test]
 fn what_is_open_leaves_an_empty_node() {
+    outlives_two_machines("rehomed", include_str!("rehoming.py"));
+}
+
+#[test]
+fn servers_keep_their_names_and_ports() {
+    outlives_two_machines("servers", include_str!("servers.py"));
+}
+
+fn outlives_two_machines(fabric: &str, script: &str) {
     let link = Link::new(3);
-    let keys = Keys::new("rehomed", 3);
+    let keys = Keys::new(fabric, 3);
     let [one, two, three] = [1, 2, 3].map(|node| up(&link, &keys, node));
-    let script = include_str!("rehoming.py");
     let mut program =
         one.command(&["run", "--local", "--", "/usr/bin/python3", "-c", script, DUNIX]);
     let mut program =

@@ -83,7 +83,7 @@ impl Node {
         self.homes.end_call(from, ticket);
         let Some(outcome) = outcome else {
             self.tell_successor(called, from).await;
-            return CallOutcome { value: REMOTE_ANEW, ..CallOutcome::default() };
+            return anew();
         };
         let mut outcome = outcome.unwrap_or_else(failed);
         let found = demand.and_then(|demand| demand.finding(outcome.value));
@@ -500,6 +500,11 @@ impl Node {
 
 pub(super) fn failed(errno: Errno) -> CallOutcome {
     CallOutcome { value: -i64::from(errno.raw_os_error()), ..CallOutcome::default() }
+}
+
+/// Of a call that has had no effect, and that its shim is to make again.
+pub(super) fn anew() -> CallOutcome {
+    CallOutcome { value: REMOTE_ANEW, ..CallOutcome::default() }
 }
 
 pub(super) fn value(value: usize) -> CallOutcome {

@@ -8,6 +8,7 @@
 //! Invariant: a node that the founder calls a keeper has a handle on the name, until the name is gone
 //! from the tree. That handle does not keep a volume from being unmounted.
 
+use super::rehoming::Gate;
 use super::sweeps::Sweeps;
 use crate::config::Keepers;
 use crate::node::{Node, lock};
@@ -44,6 +45,8 @@ pub(crate) struct Names {
     /// At the founder: the nodes that have died. Others may yet say that they have given them something.
     dead: Mutex<BTreeSet<NodeId>>,
     here: Mutex<Here>,
+    /// Shut for clients of other nodes while a listener [leaves](super::rehoming).
+    pub(super) connects: Gate,
 }
 
 #[derive(Debug, Default)]
@@ -60,6 +63,18 @@ struct Kept {
     /// Those who wait for the founder's word.
     asking: usize,
     is_here: bool,
+    adopted: Option<Adopted>,
+}
+
+/// Of a listener that has come from another node, and is bound to a file that only this daemon finds.
+#[derive(Debug)]
+pub(super) struct Adopted {
+    /// A handle on that file.
+    pub(super) way: Arc<OwnedFd>,
+    /// Its device and inode.
+    pub(super) bound: (u64, u64),
+    /// The path that the tree's file had then.
+    pub(super) shown: Vec<u8>,
 }
 
 impl Names {
@@ -77,9 +92,24 @@ impl Names {
         Keeper { node, claim: self.claims.fetch_add(1, Ordering::Relaxed) + 1 }
     }
 
-    /// The handle of a name that is kept here.
+    /// The handle by which this kernel finds what has a name that is kept here.
     pub(super) fn handle(&self, name: &SharedName) -> Option<Arc<OwnedFd>> {
-        lock(&self.here).names.get(name).map(|kept| kept.handle.clone())
+        let here = lock(&self.here);
+        let kept = here.names.get(name)?;
+        Some(kept.adopted.as_ref().map_or(&kept.handle, |adopted| &adopted.way).clone())
+    }
+
+    /// Whether a name is that of an [`Adopted`] listener.
+    pub(super) fn is_adopted(&self, name: &SharedName) -> bool {
+        lock(&self.here).names.get(name).is_some_and(|kept| kept.adopted.is_some())
+    }
+
+    /// Handle and former path of the tree's file, of such a listener that is bound to this one.
+    pub(super) fn adopted_by(&self, bound: (u64, u64)) -> Option<(Arc<OwnedFd>, Vec<u8>)> {
+        lock(&self.here).names.values().find_map(|kept| {
+            let adopted = kept.adopted.as_ref().filter(|adopted| adopted.bound == bound)?;
+            Some((kept.handle.clone(), adopted.shown.clone()))
+        })
     }
 
     /// Whether this node is known to keep a name.
@@ -164,7 +194,7 @@ impl Names {
         if here.names.len() >= KEPT_MAX {
             return Err(Errno::NFILE);
         }
-        let kept = Kept { handle: Arc::new(handle), asking: 1, is_here: false };
+        let kept = Kept { handle: Arc::new(handle), asking: 1, is_here: false, adopted: None };
         here.names.insert(name.clone(), kept);
         Ok(())
     }
@@ -200,7 +230,7 @@ impl Names {
         gone.into_keys().collect()
     }
 
-    fn forget(&self, name: &SharedName) -> bool {
+    pub(super) fn forget(&self, name: &SharedName) -> bool {
         let mut here = lock(&self.here);
         let is_idle = here.names.get(name).is_some_and(|kept| kept.asking == 0);
         let forgotten = if is_idle { here.names.remove(name) } else { None };
@@ -313,6 +343,27 @@ impl Node {
         name: &SharedName,
         handle: OwnedFd,
     ) -> Result<NodeId> {
+        self.begin_to_keep(name, handle).await?;
+        let keeper = self.find_keeper(name.clone(), true).await;
+        self.names.end(name, keeper == Ok(Some(self.id)));
+        keeper?.ok_or(Errno::NFILE)
+    }
+
+    /// Keeps the file of a listener that has come here, whoever did before.
+    pub(super) async fn adopt_name(
+        self: &Arc<Node>,
+        name: &SharedName,
+        handle: OwnedFd,
+        adopted: Adopted,
+    ) -> Result<()> {
+        self.begin_to_keep(name, handle).await?;
+        lock(&self.names.here).names.get_mut(name).ok_or(Errno::STALE)?.adopted = Some(adopted);
+        let taken = self.take_name(name.clone()).await;
+        self.names.end(name, taken.is_ok());
+        taken
+    }
+
+    async fn begin_to_keep(self: &Arc<Node>, name: &SharedName, handle: OwnedFd) -> Result<()> {
         self.look_at_names();
         let is_on_volume = name.volume().is_some_and(|volume| volume != VolumeId::TREE);
         let handle = if is_on_volume && self.names.handle(name).is_none() {
@@ -320,10 +371,7 @@ impl Node {
         } else {
             handle
         };
-        self.names.begin(name, handle)?;
-        let keeper = self.find_keeper(name.clone(), true).await;
-        self.names.end(name, keeper == Ok(Some(self.id)));
-        keeper?.ok_or(Errno::NFILE)
+        self.names.begin(name, handle)
     }
 
     /// A handle on the same file that does not keep its mount in use: it has a mount of its own.

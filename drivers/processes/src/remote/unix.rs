@@ -12,7 +12,7 @@
 
 use super::calls::{Exchanged, FOREVER, outcome_of};
 use super::correspondents;
-use super::execute::failed;
+use super::execute::{anew, failed};
 use super::going::without_object;
 use super::homes::{Object, Purpose};
 use super::passing::Passed;
@@ -234,20 +234,29 @@ impl Node {
         })
     }
 
-    /// Lets the keeper of a name connect a socket. If that is this node, the caller's is `far`: the socket
-    /// comes with the outcome.
+    /// Lets the keeper of a name connect a socket. If that is this node, the caller's is `far`, or the listener has
+    /// [come here](super::rehoming): the socket comes with the outcome.
     async fn connect_named(
         self: &Arc<Node>,
-        wish: ConnectWish,
+        mut wish: ConnectWish,
         is_far: bool,
         cancelled: &Notify,
     ) -> Result<Exchanged> {
-        let ticket = wish.ticket;
-        let keeper = self.find_keeper(wish.name.clone(), false).await?;
+        let (ticket, name) = (wish.ticket, wish.name.clone());
+        let keeper = self.find_keeper(name.clone(), false).await?;
         let keeper = keeper.ok_or(Errno::CONNREFUSED)?;
         let Some(mesh) = self.mesh.as_ref().filter(|_| keeper != self.id) else {
             if !is_far {
-                return Err(Errno::CONNREFUSED);
+                // An abstract name may have come since this kernel refused.
+                let may_have_come =
+                    matches!(name, SharedName::Abstract { .. }) || self.names.is_adopted(&name);
+                if !may_have_come || !is_to_listener(&wish) {
+                    return Err(Errno::CONNREFUSED);
+                }
+                if own_abstract_name(&wish).is_some() {
+                    // The caller's socket has it in this very kernel.
+                    wish.own_name.clear();
+                }
             }
             let socket = self.connected(wish, cancelled).await?;
             let outcome = CallOutcome { value: 1, ..CallOutcome::default() };
@@ -255,7 +264,9 @@ impl Node {
         };
         let call = ProcessesCall::ConnectNamed(wish);
         let outcome = self.call_until(mesh, (keeper, ticket), &call, cancelled).await;
-        Ok((keeper, outcome, Vec::new()))
+        let has_left = outcome.value == failed(Errno::CONNREFUSED).value
+            && matches!(self.find_keeper(name, false).await, Ok(Some(now)) if now != keeper);
+        Ok((keeper, if has_left { anew() } else { outcome }, Vec::new()))
     }
 
     /// Makes a call of a node, which may be given up by its ticket there.
@@ -300,9 +311,14 @@ impl Node {
         wish: ConnectWish,
         cancelled: Arc<Notify>,
     ) -> CallOutcome {
-        let ticket = wish.ticket;
-        let connected = self.connected(wish, &cancelled).await;
+        let (ticket, is_gated) = (wish.ticket, is_to_listener(&wish));
+        let connect = self.connected(wish, &cancelled);
+        let connected = match is_gated {
+            true => self.names.connects.pass(&cancelled, connect).await,
+            false => Some(connect.await),
+        };
         self.homes.end_call(from, ticket);
+        let Some(connected) = connected else { return anew() };
         let kept = connected.and_then(|socket| {
             let (ready, address) = (ready_now(&socket), correspondents::name_of(&socket));
             // For calls: whoever is told by another way that something was sent finds it at once.
@@ -351,6 +367,10 @@ impl Node {
         }
         Ok(socket)
     }
+}
+
+fn is_to_listener(wish: &ConnectWish) -> bool {
+    wish.kind != SocketType::DGRAM.as_raw()
 }
 
 /// The abstract name that a caller is about to bind its socket to.

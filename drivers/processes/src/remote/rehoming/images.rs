@@ -3,8 +3,9 @@
 //! A pipe on which only calls are made goes as a whole, with what is in it. Of one that has relays, the ends that write get a pipe of
 //! their own with a further relay, and so do those that read: then it has relays only.
 //!
-//! Refuses: terminals, FIFOs, counters and timers, files that are locked or have no name, and all sockets but listeners of TCP.
+//! Refuses: terminals, FIFOs, counters and timers, files that are locked or have no name, and all sockets but listeners and unconnected ones of UDP.
 
+use super::named;
 use crate::moving::{MadePipe, empty_pipe_image, make_known, pipe_image};
 use crate::node::Node;
 use crate::remote::capture::{access, is_anonymous};
@@ -23,8 +24,8 @@ use dunix_wire::processes::rehoming::{
 };
 use dunix_wire::processes::relay::Direction;
 use dunix_wire::processes::resident::{FileImage, PipeImage};
-use rustix::fs::{FileType, OFlags, SeekFrom, fstat, seek};
-use rustix::net::{bind, getsockname, listen, sockopt};
+use rustix::fs::{FileType, OFlags, SeekFrom, Stat, fstat, seek};
+use rustix::net::{bind, getpeername, getsockname, ipproto, listen, sockopt};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -33,19 +34,23 @@ use std::sync::Arc;
 /// Objects that leave together, with their numbers.
 #[derive(Clone, Debug)]
 pub(super) struct Group {
-    bond: Bond,
+    pub(super) bond: Bond,
     pub(super) objects: Vec<(u64, Arc<Object>)>,
 }
 
 /// What they have in common. Pipes are given by device and inode.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Bond {
+pub(super) enum Bond {
     Pipe((u64, u64)),
     Writers((u64, u64)),
     Readers((u64, u64)),
     /// Nothing: the number of a file's description.
     File(u64),
     Port(u16),
+    /// A port of UDP.
+    Datagrams(u16),
+    /// Nothing: the number of a listener of unix(7).
+    Named(u64),
 }
 
 impl Bond {
@@ -54,7 +59,10 @@ impl Bond {
         match what {
             RemoteKind::File | RemoteKind::Directory => Some(Bond::File(serial)),
             RemoteKind::Socket if sockopt::socket_acceptconn(fd) == Ok(true) => {
-                Some(Bond::Port(address_of(fd)?.port()))
+                Some(address_of(fd).map_or(Bond::Named(serial), |at| Bond::Port(at.port())))
+            }
+            RemoteKind::Socket if sockopt::socket_protocol(fd) == Ok(Some(ipproto::UDP)) => {
+                Some(address_of(fd)?.port()).filter(|port| *port != 0).map(Bond::Datagrams)
             }
             RemoteKind::Pipe if is_anonymous(fd) => {
                 let file = object.file()?;
@@ -98,7 +106,11 @@ impl Group {
         let mut offer = Offer::new(node.clone(), to);
         let image = match self.bond {
             Bond::File(_) => ObjectImage::File(kept_file(node, first)?),
-            Bond::Port(_) => {
+            Bond::Named(_) => ObjectImage::Named(Box::new(named::image(node, first)?)),
+            Bond::Datagrams(_) if self.descriptions().any(|it| getpeername(it).is_ok()) => {
+                return None;
+            }
+            Bond::Port(_) | Bond::Datagrams(_) => {
                 let all = self.descriptions().map(|socket| listener_image(node, socket));
                 ObjectImage::Listeners(all.collect::<Option<_>>()?)
             }
@@ -130,7 +142,7 @@ impl Group {
         Some((image, offer))
     }
 
-    fn descriptions(&self) -> impl Iterator<Item = &OwnedFd> {
+    pub(super) fn descriptions(&self) -> impl Iterator<Item = &OwnedFd> {
         self.objects.iter().map(|(_, object)| &*object.original)
     }
 
@@ -156,21 +168,26 @@ fn address_of(socket: &OwnedFd) -> Option<SocketAddr> {
 
 fn kept_file(node: &Arc<Node>, file: &OwnedFd) -> Option<FileImage> {
     let stat = fstat(file).ok()?;
-    (stat.st_nlink > 0 && node.arena.meant(stat.st_ino).is_found(&stat)).then_some(())?;
-    let name = |shown: Vec<u8>| {
-        let (ours, it) = (node.clone(), (stat.st_dev, stat.st_ino));
-        let find = move || name_below(&ours, "/", &shown, it).ok_or(Errno::NOENT);
-        node.run_at_root((0, 0), find).ok()?.blocking_recv().ok()?.ok()
-    };
+    let name = |shown: Vec<u8>| name_in_tree(node, &stat, shown);
     file_image(node, file, stat.st_ino, (std::process::id(), file.as_raw_fd()), name).ok()?
 }
 
+/// The path of a file, if that is the tree's and is found by what the kernel has `shown`. Blocks on the tree.
+pub(super) fn name_in_tree(node: &Arc<Node>, stat: &Stat, shown: Vec<u8>) -> Option<Vec<u8>> {
+    (stat.st_nlink > 0 && node.arena.meant(stat.st_ino).is_found(stat)).then_some(())?;
+    let (ours, it) = (node.clone(), (stat.st_dev, stat.st_ino));
+    let find = move || name_below(&ours, "/", &shown, it).ok_or(Errno::NOENT);
+    node.run_at_root((0, 0), find).ok()?.blocking_recv().ok()?.ok()
+}
+
 fn listener_image(node: &Node, socket: &OwnedFd) -> Option<ListenerImage> {
+    let unbound = node.as_unbound(socket).ok()?;
+    let backlog = if unbound.is_datagram { 0 } else { socket_options::backlog(socket.as_fd())? };
     Some(ListenerImage {
-        socket: node.as_unbound(socket).ok()?,
+        socket: unbound,
         number: node.arena.shown_number(fstat(socket).ok()?.st_ino).try_into().ok()?,
         address: address_of(socket)?,
-        backlog: socket_options::backlog(socket.as_fd())?,
+        backlog,
     })
 }
 
@@ -198,6 +215,10 @@ impl Node {
             }
             ObjectImage::Listeners(all) if (1..=DESCRIPTIONS_MAX).contains(&all.len()) => {
                 self.keep_listeners(from, &all).await
+            }
+            ObjectImage::Named(image) => {
+                let (socket, _known) = self.listen_by_name(*image).await?;
+                self.keep_all(from, vec![socket], RemoteKind::Socket, None)
             }
             ObjectImage::Pipe { .. } | ObjectImage::Listeners(_) => Err(Errno::PROTO),
         }
@@ -230,6 +251,9 @@ impl Node {
         }
         let listen_all = || {
             sockets.iter().zip(all).try_for_each(|(socket, image)| {
+                if image.socket.is_datagram {
+                    return bind(socket, &image.address);
+                }
                 // Connections that this node has led to the old home have the port, too.
                 let reuses = sockopt::socket_reuseaddr(socket)?;
                 sockopt::set_socket_reuseaddr(socket, true)?;
@@ -238,7 +262,8 @@ impl Node {
                 sockopt::set_socket_reuseaddr(socket, reuses)
             })
         };
-        self.extension.handle_port_coming(all[0].address.port(), &listen_all).await?;
+        let (port, is_datagram) = (all[0].address.port(), all[0].socket.is_datagram);
+        self.extension.handle_port_coming(port, is_datagram, &listen_all).await?;
         self.keep_all(from, sockets, RemoteKind::Socket, None)
     }
 

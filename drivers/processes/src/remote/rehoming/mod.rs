@@ -12,24 +12,28 @@
 mod gate;
 mod holder;
 mod images;
+mod named;
 
 pub(super) use gate::Gate;
 pub(super) use holder::Snapshots;
 
+use super::watch::{IN, ready_now};
 use super::{Holders, passing};
 use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_wire::processes::rehoming::{ObjectImage, Successor};
 use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, ProcessesMessage};
-use images::Group;
+use images::{Bond, Group};
+use rustix::net::{Shutdown, shutdown};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::RwLockWriteGuard;
 
 /// The pause between two looks at what is kept: nothing tells when the last process has closed something, or has arrived with it. It
 /// doubles while nothing changes.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 const LOOK_AGAIN_MAX: Duration = Duration::from_secs(1);
-/// How long calls that are under way may take to end. New ones wait meanwhile.
+/// How long calls that are under way may take to end, and a server to take what has come. New ones wait meanwhile.
 const SHUT_WITHIN: Duration = Duration::from_secs(1);
 
 impl Node {
@@ -67,6 +71,7 @@ impl Node {
         let to = holders.filter(|it| *it != self.id).find(|it| self.policy.takes_programs(*it))?;
         // No call is disturbed for what stays anyway.
         drop(self.image_of(group, to).await?);
+        let _connects = tokio::time::timeout(SHUT_WITHIN, self.lull(group)).await.ok()??;
         let mut shut = Vec::new();
         for (_, object) in &group.objects {
             let gate = tokio::time::timeout(SHUT_WITHIN, object.gate().shut()).await.ok()?;
@@ -75,6 +80,8 @@ impl Node {
         self.is_vacant().then_some(())?;
         let (image, offer) = self.image_of(group, to).await?;
         let listens = matches!(image, ObjectImage::Listeners(_));
+        let name =
+            if let ObjectImage::Named(it) = &image { Some(named::name_of(it)) } else { None };
         let answer = self.insist(to, &ProcessesCall::Rehome(image)).await?;
         let ProcessesAnswer::Successors(successors) = answer else { return None };
         (successors.len() == shut.len()).then_some(())?;
@@ -90,14 +97,39 @@ impl Node {
             *gate = true;
             self.runtime.spawn(self.clone().spread_word(serial, next));
         }
+        if let Some(name) = name {
+            self.names.forget(&name);
+            for listener in group.descriptions() {
+                // It refuses from now on, however late it is closed; that never fails.
+                let _ = shutdown(listener, Shutdown::Read);
+            }
+        }
         if listens {
+            let is_datagram = matches!(group.bond, Bond::Datagrams(_));
             let extension = self.extension.clone();
             self.runtime.spawn(async move {
-                extension.handle_port_leaving(listeners, to).await;
+                extension.handle_port_leaving(listeners, is_datagram, to).await;
                 drop(ends);
             });
         }
         Some(())
+    }
+
+    /// Waits until sockets are empty whose queues cannot follow them. Returns what keeps further connections away; `None`: they stay.
+    async fn lull(&self, group: &Group) -> Option<Option<RwLockWriteGuard<'_, bool>>> {
+        let connects = match group.bond {
+            Bond::Named(_) => Some(self.names.connects.shut().await),
+            Bond::Datagrams(port) => {
+                // One that a sender has without bind(2) is not the fabric's.
+                self.extension.port_holder(port, true).await.filter(|it| *it == self.id)?;
+                None
+            }
+            _ => return Some(None),
+        };
+        while group.objects.iter().any(|(_, it)| ready_now(&it.original) & IN != 0) {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        Some(connects)
     }
 
     async fn image_of(
