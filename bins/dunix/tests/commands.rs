@@ -227,6 +227,15 @@ fn a_node_is_emptied_and_told_so() {
 }
 
 #[test]
+fn nothing_is_sent_to_a_node_that_is_emptied_meanwhile() {
+    let fabric = Fabric::start("drains");
+    *fabric.backend.drained_next.lock().unwrap() = Some("n2".to_owned());
+    let said = stderr(&fabric.output(&["drain", "n1"]));
+    assert!(said.contains("no other node takes programs any more"), "{said}");
+    assert!(fabric.backend.moves.lock().unwrap().is_empty());
+}
+
+#[test]
 fn explain_tells_why() {
     let fabric = Fabric::start("explain");
     let text = stdout(&fabric.output(&["explain", &KNOWN.to_string()]));

@@ -46,14 +46,15 @@ pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
         there.filter(|one| one.state != ProcessState::Zombie).map(|one| one.pid).collect()
     };
     let how = How { safe: args.safe, wait: true, json: args.json };
-    let mut moved = move_all(fabric, how, of_node, || places.next()).await;
+    let mut place = async |count: usize| places.deal(fabric, count).await;
+    let mut moved = move_all(fabric, how, of_node, &mut place).await;
     let mut node = settled(fabric, &args.node).await?;
     for _ in 0..LATE_MAX {
         if moved.is_err() || of_node(&client::processes(fabric).await?).is_empty() {
             break;
         }
         // They were on their way there when it was told.
-        moved = move_all(fabric, how, of_node, || places.next()).await;
+        moved = move_all(fabric, how, of_node, &mut place).await;
         node = settled(fabric, &args.node).await?;
     }
     if node.as_ref().is_some_and(|node| node.kept_objects == 0) {
@@ -163,6 +164,19 @@ impl Places {
             (node.id.member().to_string(), load.into(), node.cpus_milli.max(1).into())
         };
         Places(open.map(place).collect())
+    }
+
+    /// Nodes for so many trees, of those that take them now: another one may be emptied at the same time.
+    async fn deal(&mut self, fabric: &Fabric, count: usize) -> Result<Vec<String>, Failure> {
+        let open = Places::of(&client::nodes(fabric).await?).0;
+        if open.is_empty() {
+            return Err(Failure::failed("no other node takes programs any more"));
+        }
+        let as_dealt = |place: (String, u64, u64)| {
+            self.0.iter().find(|known| known.0 == place.0).cloned().unwrap_or(place)
+        };
+        self.0 = open.into_iter().map(as_dealt).collect();
+        Ok((0..count).map(|_| self.next()).collect())
     }
 
     /// The least busy one, which counts as busier by a program from now on.

@@ -73,13 +73,14 @@ struct Progress {
 pub(super) async fn run(fabric: &Fabric, args: &MoveArgs) -> Result<(), Failure> {
     let how = How { safe: args.safe, wait: !args.no_wait, json: args.json };
     let find = |processes: &[ProcessInfo]| tree(processes, args.pid);
-    if move_all(fabric, how, find, || args.node.clone()).await? {
+    let place = async |count: usize| Ok::<_, Failure>(vec![args.node.clone(); count]);
+    if move_all(fabric, how, find, place).await? {
         return Ok(());
     }
     Err(Failure::failed(format!("no process {}; see dunix ps", args.pid)))
 }
 
-/// Moves all that `find` finds, each tree to the node that `place` says, until there is nothing left. Returns whether there was anything.
+/// Moves all that `find` finds, so many trees at a time to the nodes that `place` says, until there is nothing left. Returns whether there was anything.
 ///
 /// # Errors
 /// Names who stays, and why.
@@ -87,7 +88,7 @@ pub(super) async fn move_all(
     fabric: &Fabric,
     how: How,
     find: impl Fn(&[ProcessInfo]) -> Vec<Pid>,
-    mut place: impl FnMut() -> String,
+    mut place: impl AsyncFnMut(usize) -> Result<Vec<String>, Failure>,
 ) -> Result<bool, Failure> {
     let mut progress = Progress::default();
     for look in 0..LOOKS_MAX {
@@ -98,14 +99,14 @@ pub(super) async fn move_all(
         if found.is_empty() {
             return progress.judge().map(|()| look > 0);
         }
-        let request = |pid| {
-            let company = company(look < TOGETHER_MAX && !progress.apart.contains(&pid));
-            MoveRequest { pid, node: place(), safe: how.safe, wait: how.wait, pins: false, company }
-        };
-        let requests: Vec<MoveRequest> =
-            tops(&processes, &found).into_iter().map(request).collect();
-        for some in requests.chunks(AT_ONCE) {
-            for (request, outcome) in move_some(fabric, some).await? {
+        for some in tops(&processes, &found).chunks(AT_ONCE) {
+            let nodes = place(some.len()).await?;
+            let request = |(pid, node): (Pid, String)| {
+                let company = company(look < TOGETHER_MAX && !progress.apart.contains(&pid));
+                MoveRequest { pid, node, safe: how.safe, wait: how.wait, pins: false, company }
+            };
+            let requests: Vec<MoveRequest> = some.iter().copied().zip(nodes).map(request).collect();
+            for (request, outcome) in move_some(fabric, &requests).await? {
                 progress.note(&request, outcome, how.json)?;
             }
         }

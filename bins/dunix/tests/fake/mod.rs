@@ -55,6 +55,8 @@ pub(crate) struct Fake {
     pub(crate) killed: Mutex<Vec<(KillTarget, u8)>>,
     pub(crate) moves: Mutex<Vec<MoveRequest>>,
     pub(crate) drained: Mutex<Vec<String>>,
+    /// A node that somebody else begins to empty at the next move.
+    pub(crate) drained_next: Mutex<Option<String>>,
     pub(crate) volumes: Mutex<Vec<VolumeRequest>>,
     pub(crate) limits: Mutex<Vec<LimitRequest>>,
 }
@@ -136,7 +138,10 @@ impl AdminBackend for Fake {
         let node = |id: u32| NodeInfo {
             id: NodeId(id),
             name: format!("n{id}"),
-            state: NodeState::Up,
+            state: match self.drained.lock().unwrap().contains(&format!("n{id}")) {
+                true => NodeState::Draining,
+                false => NodeState::Up,
+            },
             answering: id == 1,
             tree_authority: id == 1,
             address: "fe80::1".to_owned(),
@@ -191,6 +196,7 @@ impl AdminBackend for Fake {
     }
 
     async fn move_process(&self, request: MoveRequest) -> Result<MoveOutcome, AdminError> {
+        self.drained.lock().unwrap().extend(self.drained_next.lock().unwrap().take());
         if request.pid.get() != KNOWN {
             return Err(no_such_process(request.pid));
         }
