@@ -238,7 +238,7 @@ impl Node {
 pub(super) fn name_of(socket: &OwnedFd) -> Vec<u8> {
     let is_datagrams = sockopt::socket_type(socket) == Ok(SocketType::DGRAM);
     let peer = rustix::net::getpeername(socket).ok().flatten().filter(|_| is_datagrams);
-    let peer = peer.and_then(|peer| SocketAddrUnix::try_from(peer).ok());
+    let peer = peer.and_then(super::unix::try_address);
     let path = peer.as_ref().and_then(|peer| peer.path_bytes());
     path.map(|path| [&super::unix::FAMILY[..], path].concat()).unwrap_or_default()
 }

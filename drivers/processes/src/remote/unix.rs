@@ -38,8 +38,8 @@ use dunix_wire::processes::{
 };
 use rustix::fs::{FileType, OFlags, fcntl_setfl, fstat};
 use rustix::net::{
-    AddressFamily, Shutdown, SocketAddrUnix, SocketFlags, SocketType, bind, connect, getsockname,
-    shutdown, socket_with, sockopt,
+    AddressFamily, Shutdown, SocketAddrAny, SocketAddrUnix, SocketFlags, SocketType, bind, connect,
+    getsockname, shutdown, socket_with, sockopt,
 };
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -77,6 +77,13 @@ pub(super) fn own_abstract_name(wish: &ConnectWish) -> Option<SharedName> {
 pub(super) fn path(address: &[u8]) -> Option<&[u8]> {
     let path = address.strip_prefix(&FAMILY)?.split(|byte| *byte == 0).next()?;
     (!path.is_empty()).then_some(path)
+}
+
+/// An address that the kernel has told, unless its path fills `sun_path`: rustix panics at that.
+pub(super) fn try_address(told: SocketAddrAny) -> Option<SocketAddrUnix> {
+    /// Of `struct sockaddr_un`.
+    const BYTES_MAX: u32 = 110;
+    if told.addr_len() > BYTES_MAX { None } else { told.try_into().ok() }
 }
 
 impl Node {
@@ -142,7 +149,7 @@ impl Node {
 
     /// Claims the name that the kernel has chosen for a socket; one that another node has, too, is this node's alone.
     pub(super) async fn note_autobound(self: &Arc<Node>, socket: &OwnedFd) {
-        let own = getsockname(socket).ok().and_then(|own| SocketAddrUnix::try_from(own).ok());
+        let own = getsockname(socket).ok().and_then(try_address);
         let name = own.as_ref().and_then(SocketAddrUnix::abstract_name).map(<[u8]>::to_vec);
         let name = name.filter(|_| !is_of_another_network(socket.as_fd()));
         let (Some(name), Ok(kind)) = (name, sockopt::socket_type(socket)) else { return };
@@ -553,6 +560,16 @@ mod tests {
         listen(&socket, 1).unwrap();
         assert!(listed(kind, &name) && !listed(SocketType::DGRAM, &name));
         assert!(!listed(kind, &name[1..]) && !listed(kind, &name[..name.len() - 1]));
+    }
+
+    #[test]
+    fn the_longest_path_ends_no_daemon() {
+        let socket = rustix::net::socket(AddressFamily::UNIX, SocketType::DGRAM, None).unwrap();
+        let path = std::env::temp_dir().join(format!("dunix-long-{}", std::process::id()));
+        let path = format!("{:x<108}", path.to_str().unwrap());
+        bind(&socket, &SocketAddrUnix::new(path.as_str()).unwrap()).unwrap();
+        std::fs::remove_file(path).unwrap();
+        assert_eq!(try_address(getsockname(&socket).unwrap()), None);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use crate::remote::capture::path_of;
 use crate::remote::carried::CarriedEnd;
 use crate::remote::homes::file_of;
 use crate::remote::names::Adopted;
+use crate::remote::unix::try_address;
 use crate::remote::waiting::until_cancelled;
 use crate::slots::Numbered;
 use dunix_ids::Ino;
@@ -40,7 +41,7 @@ pub(super) fn image(node: &Arc<Node>, socket: &OwnedFd) -> Option<NamedImage> {
     let stat = fstat(socket).ok()?;
     // It finds none of another network.
     let backlog = SocketDiag::open().ok()?.backlog(stat.st_ino.try_into().ok()?)?;
-    let own = SocketAddrUnix::try_from(getsockname(socket).ok()?).ok()?;
+    let own = try_address(getsockname(socket).ok()?)?;
     let (address, file) = match own.abstract_name() {
         Some(name) => (name.to_vec(), None),
         None => (own.path_bytes()?.to_vec(), Some(file_in_tree(node, socket)?)),
