@@ -73,7 +73,7 @@ struct State {
     sampler: Sampler,
     serving: Serving,
     window: Window,
-    /// Whether a peer's processors can go on with what has run here.
+    /// Whether a peer's processors can go on with what has run here. It tells them when it is [open](Load::open).
     fits: BTreeMap<NodeId, bool>,
     reservations: Reservations,
     departures: Departures,
@@ -89,6 +89,7 @@ struct State {
     random: Random,
     /// This node is being emptied: it takes no programs, and gives away what it can.
     is_draining: bool,
+    is_open: bool,
 }
 
 impl Load {
@@ -111,6 +112,7 @@ impl Load {
             ended: None,
             random: Random::new(),
             is_draining: false,
+            is_open: false,
         };
         let (state, child_turn) = (Mutex::new(state), tokio::sync::Mutex::new(()));
         let shared = Arc::new(Shared { mesh, weights, processor, state, child_turn });
@@ -124,6 +126,12 @@ impl Load {
     #[must_use]
     pub fn own(&self) -> LoadEntry {
         self.shared.own_entry()
+    }
+
+    /// Says that this node has all that programs need. Until then no peer places any here.
+    pub fn open(&self) {
+        self.shared.lock().is_open = true;
+        self.shared.mesh.peers().iter().for_each(|peer| self.shared.tell_processor(peer.node));
     }
 
     /// Has programs placed elsewhere from now on, or here again, and tells all nodes.
@@ -142,7 +150,7 @@ impl Load {
     #[must_use]
     pub fn takes_programs(&self, node: NodeId) -> bool {
         let state = self.shared.lock();
-        if node == self.shared.mesh.node() { !state.is_draining } else { state.window.takes(node) }
+        if node == self.shared.mesh.node() { !state.is_draining } else { state.peer_takes(node) }
     }
 
     /// Returns this node's memory now.
@@ -204,6 +212,9 @@ impl Shared {
     }
 
     fn tell_processor(&self, to: NodeId) {
+        if !self.lock().is_open {
+            return;
+        }
         // A peer that cannot be reached is about to be forgotten.
         let _ = self.mesh.send(to, Topic::Load, LoadMessage::Processor(self.processor).encode());
     }
@@ -255,6 +266,10 @@ impl Shared {
 }
 
 impl State {
+    fn peer_takes(&self, peer: NodeId) -> bool {
+        self.fits.contains_key(&peer) && self.window.takes(peer)
+    }
+
     fn own_entry(&mut self, mesh: &Mesh, now: Instant) -> LoadEntry {
         self.entry_without(0, mesh, now)
     }

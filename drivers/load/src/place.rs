@@ -211,7 +211,7 @@ impl Load {
         let peers = self.shared.mesh.peers().into_iter().map(|peer| peer.node);
         let state = self.shared.lock();
         let is_unfit = |node: &NodeId| program.has_begun && state.fits.get(node) == Some(&false);
-        peers.filter(|node| state.window.takes(*node) && !is_unfit(node)).collect()
+        peers.filter(|node| state.peer_takes(*node) && !is_unfit(node)).collect()
     }
 
     /// Whether a peer had a CPU free when it was last heard of.

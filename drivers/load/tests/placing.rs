@@ -72,6 +72,11 @@ async fn start(segment: &Segment, samples: [SampleConfig; 3]) -> (Vec<(Mesh, Loa
     }
     let (mesh, load) = &loads[0];
     until("peers known", || mesh.peers().len() == 2 && load.peers_load().len() == 2).await;
+    assert!(!load.takes_programs(NodeId(2)));
+    loads.iter().for_each(|(_, load)| load.open());
+    for (_, load) in &loads {
+        until("all are open", || (1..=3).all(|node| load.takes_programs(NodeId(node)))).await;
+    }
     (loads, runtimes)
 }
 

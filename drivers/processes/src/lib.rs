@@ -269,6 +269,12 @@ impl Processes {
         (locals, self.0.homes.count(self.0.id) + self.0.shared.kept_for_others(), calls)
     }
 
+    /// [`Policy::takes_programs`].
+    #[must_use]
+    pub fn takes_programs(&self, node: NodeId) -> bool {
+        self.0.policy.takes_programs(node)
+    }
+
     /// Gives what this node keeps for processes elsewhere to their nodes, from now until it [takes programs](Policy::takes_programs).
     pub fn rehome(&self) {
         self.0.runtime.spawn(self.0.clone().rehome_all());

@@ -106,10 +106,14 @@ impl Backend {
     }
 
     async fn find_node(&self, name: &str) -> Result<NodeId, AdminError> {
-        match self.overview.find(name) {
-            Some(node) => Ok(node),
-            None => Err(self.no_such_node(name).await),
+        // One that is still starting is linked, but not listed.
+        if let Some(node) = self.overview.find(name)
+            && (self.processes.takes_programs(node)
+                || self.overview.nodes().await.iter().any(|it| it.id == node))
+        {
+            return Ok(node);
         }
+        Err(self.no_such_node(name).await)
     }
 
     async fn no_such_node(&self, name: &str) -> AdminError {

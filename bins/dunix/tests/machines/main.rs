@@ -187,6 +187,22 @@ fn a_node_joins_later_and_comes_back() {
     }
 }
 
+#[test]
+fn a_node_that_is_starting_gets_no_programs() {
+    let link = Link::new(2);
+    let keys = Keys::new("early", 2);
+    let one = up(&link, &keys, 1);
+    let two = start_with_fault(&link, &keys, 2, "join.after:pause");
+    let log = rig::disk(&link.spaces[1]).join("lib/dunix/early/n2.log");
+    let is_linked = || std::fs::read_to_string(&log).is_ok_and(|log| log.contains("at join.after"));
+    rig::wait_until("it is linked", is_linked);
+    one.dunix(&["run", "--spread", "--", "sh", "-ec", "for i in 1 2 3 4; do /bin/true; done"]);
+    let named = one.command(&["run", "--node", "n2", "--", "true"]).output().expect("it runs");
+    assert!(String::from_utf8_lossy(&named.stderr).contains("no node n2"), "{named:?}");
+    drop(two);
+    one.end();
+}
+
 /// What runs on a node that is emptied outlives it, and what it writes arrives.
 #[test]
 fn a_machine_can_be_switched_off_once_its_node_is_empty() {
