@@ -204,6 +204,8 @@ pub enum MountsCall {
     Discard(Volume),
     /// From the founder: serve this volume no more, and have its mounts wait for who takes it over.
     Resign(Volume),
+    /// To the founder: have the asker [apply](MountsCall::Apply) the table, and change nothing meanwhile.
+    Follow,
 }
 
 /// The answer to a [`MountsCall`].

@@ -40,6 +40,11 @@ impl Mounts {
                 let _ = self.publish(volumes.table()).await;
                 Ok(())
             }
+            MountsCall::Follow => {
+                // It logs what it cannot mount.
+                self.ask_one(from, &MountsCall::Apply(volumes.table().clone())).await;
+                Ok(())
+            }
             MountsCall::Move { name, to } => self.move_volume(volumes, &name, to).await,
             MountsCall::Mount { name, path } => self.mount_all(volumes, &name, &path).await,
             MountsCall::Unmount { name } => self.unmount_all(volumes, &name).await,

@@ -2,7 +2,7 @@
 
 use crate::Mounts;
 use dunix_ids::{NodeId, VolumeId};
-use dunix_wire::mounts::{Volume, VolumeRefusal, VolumeTable};
+use dunix_wire::mounts::{MountsCall, Volume, VolumeRefusal, VolumeTable};
 use std::{collections::BTreeMap, io, path::Path, sync::Arc, time::Duration};
 
 /// Pause before it is tried again to mount or unmount what could not be; twice as long each time, until the last.
@@ -91,17 +91,24 @@ impl Mounts {
     /// The first volume that was changed and with which that is not possible; the others are as they are to be.
     pub(crate) async fn follow(&self, table: VolumeTable) -> Result<(), VolumeRefusal> {
         let here = &mut *self.0.here.lock().await;
+        let table = here.newest(table);
         if here.has_begun {
             return self.apply(here, table).await;
         }
-        here.kept = Some(here.newest(table));
+        here.kept = Some(table);
         Ok(())
     }
 
     /// Follows this table or a newer one that has come, and all from now on.
     pub(crate) async fn begin_to_follow(&self, table: VolumeTable) {
+        self.0.here.lock().await.has_begun = true;
+        // A mount that is made while its volume moves would miss a step of that, and hold up the others.
+        if table.volumes.iter().any(|volume| volume.mounted_at.is_some())
+            && let Err(error) = self.ask_founder(&MountsCall::Follow).await
+        {
+            tracing::warn!(%error, "volumes are mounted by a table that may be outdated");
+        }
         let here = &mut *self.0.here.lock().await;
-        here.has_begun = true;
         let table = here.newest(table);
         // It has said what is missing.
         let _ = self.apply(here, table).await;

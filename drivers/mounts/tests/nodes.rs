@@ -33,6 +33,8 @@ struct Noted {
     stalls: AtomicBool,
     /// A founder that changes its table just when this node has begun to serve.
     meddler: OnceLock<Mounts>,
+    /// A founder that is asked to move a volume while this node mounts it.
+    mover: OnceLock<Mounts>,
 }
 
 impl Noted {
@@ -57,6 +59,13 @@ impl Site for Noted {
     fn mount(&self, volume: &Volume, path: &str) -> io::Result<()> {
         if self.refuses.load(Relaxed) {
             return Err(io::Error::other("no"));
+        }
+        if let Some(founder) = self.mover.get() {
+            let (moved, limit) =
+                (founder.move_to(&volume.name, volume.node), Duration::from_millis(200));
+            if Handle::current().block_on(tokio::time::timeout(limit, moved)).is_ok() {
+                self.note("moved".to_owned());
+            }
         }
         self.note(format!("mount {} {path}", volume.id));
         Ok(())
@@ -152,7 +161,8 @@ fn all_nodes_follow_or_none() {
         .unwrap();
     runtime.block_on(first.mount("data", "/data")).unwrap();
     assert_eq!(here.take(), ["mount 1 /data"]);
-    // A node that comes later has what the others have.
+    // A node that comes later has what the others have, and no move comes between.
+    there.mover.get_or_init(|| first.clone());
     let second = start(&two, 2, &there, None);
     assert_eq!(there.take(), ["mount 1 /data"]);
     // In use on one, it stays on all.
