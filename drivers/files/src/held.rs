@@ -5,10 +5,10 @@
 //! record [full](Held::is_full) has everything forgotten.
 
 use crate::{
-    disputed::{Disputed, Sizes},
     mount::{Leased, Listings, Rights},
     opens::Opens,
     sightings::Sightings,
+    sizes::Sizes,
 };
 use dunix_ids::Ino;
 use dunix_volume::failures::is_refusal;
@@ -33,7 +33,6 @@ pub(crate) struct Held {
     pub(crate) recalling: HashMap<Ino, Lent>,
     /// How many answers have named each inode that the kernel has not given back (`FUSE_FORGET`).
     named: HashMap<Ino, u64>,
-    pub(crate) disputed: Disputed,
     pub(crate) sizes: Sizes,
     pub(crate) sightings: Sightings,
     /// Files that were mapped for writing, some of which are open still.
@@ -168,12 +167,8 @@ impl Held {
     pub(crate) fn note_recall(&mut self, ino: Ino) -> Option<Lent> {
         self.rights.note_recall(ino);
         self.recalling.extend(self.leased.remove_entry(&ino));
-        let lent = self.recalling.get(&ino).copied();
-        if self.named.contains_key(&ino) {
-            let bytes = lent.and_then(|lent| lent.attr).map_or(0, |(attr, _)| attr.size);
-            self.disputed.note_recall(ino, bytes, Instant::now());
-        }
-        lent
+        self.sizes.set_recalled(ino, Some(Instant::now()));
+        self.recalling.get(&ino).copied()
     }
 
     /// Whether no more can be lent.
@@ -282,8 +277,7 @@ impl Held {
         | FileReply::Attr(attr, _)
         | FileReply::Created { attr, .. } = reply
         {
-            self.sizes.note(attr.ino, attr.size, at);
-            self.disputed.note_answer(attr.ino, attr.size, at);
+            self.sizes.note_answer(attr.ino, attr.size, at);
         }
         let full = self.leased.len() >= LEASED_MAX;
         match (&*reply, opening) {
@@ -327,7 +321,6 @@ impl Held {
             return;
         }
         self.named.remove(&ino);
-        self.disputed.end(ino);
         self.sizes.forget(ino);
         self.sightings.note_evicted(ino);
         self.leased.remove(&ino);

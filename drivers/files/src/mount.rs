@@ -35,6 +35,7 @@ use crate::{
     once::Numbers,
     reporter::Reporter,
     serving::asked_for_path,
+    sizes::Effect,
     watches::asked_if_watched,
 };
 use dunix_fuse::{Caches, Instead, Reply, Requests, Volume};
@@ -411,15 +412,19 @@ impl Volume for Mount {
         if let Some(opened) = self.open_here(&request) {
             return reply.send(Ok(opened), &[]);
         }
+        let bytes_before = match request {
+            FileRequest::Getattr { ino } => self.held().sizes.bytes_max(ino),
+            _ => 0,
+        };
         if let FileRequest::Getattr { ino } = request {
             // Until it is given no recall is begun.
             let _order = self.recalls.read().unwrap_or_else(PoisonError::into_inner);
             let known = self.held().attr(ino);
             if let Some(attr) = known
-                && !self.may_miss_growth(&reply, &attr, Instant::now())
+                && self.doubt_size(&reply, &attr, bytes_before).is_none()
                 && !self.may_misjudge(&reply, &attr)
             {
-                self.held().sizes.note_reach(ino, attr.size, Instant::now());
+                self.held().sizes.note_answer(ino, attr.size, Instant::now());
                 let lease = Lease { attr: true, entry: false };
                 return reply.send(Ok(FileReply::Attr(attr, lease)), &[]);
             }
@@ -430,7 +435,7 @@ impl Volume for Mount {
             FileRequest::Map { ino } => self.held().note_mapped(ino),
             // No former size is to be told after it.
             FileRequest::Open { ino, .. } | FileRequest::Setattr { ino, .. } if cuts(&request) => {
-                self.held().disputed.end(ino);
+                self.held().sizes.set_recalled(ino, None);
             }
             _ => {}
         }
@@ -478,8 +483,8 @@ impl Volume for Mount {
                 _ => None,
             },
             cuts: cuts(&request),
-            asked: Instant::now(),
-            reach: crate::disputed::reach_of(&request, payload),
+            bytes_before,
+            effect: Effect::of(&request, payload),
             writes: match request {
                 FileRequest::Write { offset, append: false, .. } => {
                     Some((offset, payload.len() as u64))

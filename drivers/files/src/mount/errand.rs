@@ -12,6 +12,7 @@ use crate::{
     held::{Changed, Leaving, Noted, take_leases},
     host,
     mapped::{Closed, data_of, is_written_back},
+    sizes::{Doubt, Effect},
 };
 use bytes::Bytes;
 use dunix_fuse::Reply;
@@ -23,7 +24,7 @@ use dunix_wire::files::{
 };
 use std::{
     sync::{Arc, PoisonError, atomic::Ordering},
-    time::{Duration, Instant},
+    time::Duration,
 };
 use tracing::Instrument;
 
@@ -58,9 +59,9 @@ pub(super) struct Errand {
     pub(super) lists: Option<Ino>,
     /// Whether it [cuts](crate::mapped::cuts) a file.
     pub(super) cuts: bool,
-    pub(super) asked: Instant,
-    /// See [`crate::disputed::reach_of`].
-    pub(super) reach: Option<(Ino, u64)>,
+    /// How long its file was to the kernel at most when it was asked, if attributes answer it.
+    pub(super) bytes_before: u64,
+    pub(super) effect: Option<(Ino, Effect)>,
     /// Offset and length of what it writes.
     pub(super) writes: Option<(u64, u64)>,
     pub(super) changed: Option<Changed>,
@@ -226,7 +227,7 @@ impl Errand {
             return mount.reporter.when_reported(move || self.reply.send(answer.result, &[]));
         }
         if let Ok(FileReply::Attr(attr, _)) = answer.result
-            && self.mount.may_miss_growth(&self.reply, &attr, self.asked)
+            && self.mount.doubt_size(&self.reply, &attr, self.bytes_before) == Some(Doubt::TooShort)
         {
             let runtime = self.mount.files.0.runtime.clone();
             runtime.spawn_blocking(move || {
@@ -293,8 +294,11 @@ impl Errand {
                 take_leases(reply);
             }
             let held = &mut *self.mount.held();
-            if let Some((ino, bytes)) = self.reach {
-                held.sizes.note_reach(ino, bytes, Instant::now());
+            if let Some((ino, effect)) = self.effect {
+                held.sizes.note_effect(ino, effect, payload.len() as u64);
+            }
+            if let (FileReply::Attr(attr, _), true) = (&*reply, self.cuts) {
+                held.sizes.note_at_most(attr.ino, attr.size);
             }
             if let (FileReply::Done, Some(leaving)) = (&*reply, self.leaving) {
                 held.note_leaving(&leaving);
@@ -502,6 +506,7 @@ mod tests {
     use super::*;
     use crate::loopback::Loopback;
     use dunix_ids::{NodeId, VolumeId};
+    use std::time::Instant;
 
     #[tokio::test]
     async fn what_is_opened_for_nobody_is_not_reclaimed() {

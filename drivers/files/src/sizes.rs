@@ -1,0 +1,195 @@
+//! How long the kernel may take each file to be.
+//!
+//! It ignores attributes if a recall, a write or another answer has come since it asked, and the read or seek goes on with the size that it had.
+//! Nobody learns of that. So before such an answer about a *disputed* file, one that was recalled lately, a [doubt](Doubt) is seen to.
+//!
+//! Invariant: the kernel's size is within `bytes_min..=bytes_max`, unless it takes in two things at once. What it may ignore only widens them.
+//! Bounds: one entry for each inode that the kernel has.
+
+use dunix_ids::Ino;
+use dunix_wire::files::{FileRequest, OpenMode};
+use rustix::fs::FallocateFlags;
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
+
+/// An answer so long after the last recall ends a dispute.
+const QUIET_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct Sizes(HashMap<Ino, Size>);
+
+#[derive(Default)]
+struct Size {
+    bytes_min: u64,
+    bytes_max: u64,
+    /// The last time, during a dispute.
+    recalled: Option<Instant>,
+}
+
+/// What a file may be to a kernel that ignores an answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Doubt {
+    /// It can be [told](dunix_fuse::Caches::lengthen), which has it ignore the answer for sure.
+    TooShort,
+    /// Only an answer that is taken makes one shorter.
+    TooLong,
+}
+
+/// What the kernel does to a size by itself if a request succeeds.
+#[derive(Clone, Copy)]
+pub(crate) enum Effect {
+    /// To so many bytes at most.
+    Lengthens(u64),
+    /// If fewer bytes come, the file ends there (`fuse_short_read`).
+    Reads {
+        offset: u64,
+        bytes: u64,
+    },
+    Empties,
+}
+
+impl Sizes {
+    /// Of an answer with so many `bytes`. `before`: [`Sizes::bytes_max`] when it was asked for; what has come since may be newer.
+    pub(crate) fn doubt(&self, ino: Ino, bytes: u64, before: u64) -> Option<Doubt> {
+        let size = self.0.get(&ino).filter(|size| size.recalled.is_some())?;
+        if bytes < size.bytes_max.min(before) {
+            return Some(Doubt::TooLong);
+        }
+        (bytes > size.bytes_min).then_some(Doubt::TooShort)
+    }
+
+    pub(crate) fn bytes_max(&self, ino: Ino) -> u64 {
+        self.0.get(&ino).map_or(0, |size| size.bytes_max)
+    }
+
+    /// When a file was last recalled; `None` ends its dispute.
+    pub(crate) fn set_recalled(&mut self, ino: Ino, recalled: Option<Instant>) {
+        self.0.entry(ino).and_modify(|size| size.recalled = recalled);
+    }
+
+    /// The kernel gets a size that it may take or not; the first one makes its inode.
+    pub(crate) fn note_answer(&mut self, ino: Ino, bytes: u64, now: Instant) {
+        let size = self.0.entry(ino).or_insert(Size { bytes_min: bytes, ..Size::default() });
+        (size.bytes_min, size.bytes_max) = (size.bytes_min.min(bytes), size.bytes_max.max(bytes));
+        size.recalled = size.recalled.filter(|at| now < *at + QUIET_AFTER);
+    }
+
+    pub(crate) fn note_at_least(&mut self, ino: Ino, bytes: u64) {
+        let Some(size) = self.0.get_mut(&ino) else { return };
+        (size.bytes_min, size.bytes_max) = (bytes, size.bytes_max.max(bytes));
+    }
+
+    pub(crate) fn note_at_most(&mut self, ino: Ino, bytes: u64) {
+        let Some(size) = self.0.get_mut(&ino) else { return };
+        (size.bytes_min, size.bytes_max) = (size.bytes_min.min(bytes), bytes);
+    }
+
+    pub(crate) fn note_effect(&mut self, ino: Ino, effect: Effect, bytes_read: u64) {
+        let Some(size) = self.0.get_mut(&ino) else { return };
+        match effect {
+            Effect::Lengthens(bytes) => size.bytes_max = size.bytes_max.max(bytes),
+            Effect::Reads { offset, bytes } if bytes_read < bytes => {
+                size.bytes_min = size.bytes_min.min(offset.saturating_add(bytes_read));
+            }
+            Effect::Reads { .. } => {}
+            Effect::Empties => (size.bytes_min, size.bytes_max) = (0, 0),
+        }
+    }
+
+    pub(crate) fn forget(&mut self, ino: Ino) {
+        self.0.remove(&ino);
+    }
+}
+
+impl Effect {
+    pub(crate) fn of(request: &FileRequest, payload: &[u8]) -> Option<(Ino, Effect)> {
+        Some(match *request {
+            FileRequest::Write { ino, offset, from_cache: false, .. } => {
+                (ino, Effect::Lengthens(offset.saturating_add(payload.len() as u64)))
+            }
+            FileRequest::Fallocate { ino, offset, length, mode }
+                if mode.cast_unsigned() & FallocateFlags::KEEP_SIZE.bits() == 0 =>
+            {
+                (ino, Effect::Lengthens(offset.saturating_add(length)))
+            }
+            FileRequest::CopyRange { to, to_offset, length, .. } => {
+                (to, Effect::Lengthens(to_offset.saturating_add(length)))
+            }
+            FileRequest::Read { ino, offset, size } => {
+                (ino, Effect::Reads { offset, bytes: size.into() })
+            }
+            FileRequest::Open { ino, open: OpenMode { truncate: true, .. } } => {
+                (ino, Effect::Empties)
+            }
+            _ => return None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: Ino = Ino(9);
+    const SHORT: Option<Doubt> = Some(Doubt::TooShort);
+    const LONG: Option<Doubt> = Some(Doubt::TooLong);
+
+    /// A file that is recalled after these answers.
+    fn disputed(answers: &[u64]) -> Sizes {
+        let (mut sizes, now) = (Sizes::default(), Instant::now());
+        answers.iter().for_each(|bytes| sizes.note_answer(FILE, *bytes, now));
+        sizes.set_recalled(FILE, Some(now));
+        sizes
+    }
+
+    fn doubts<const N: usize>(sizes: &Sizes, answers: [u64; N]) -> [Option<Doubt>; N] {
+        answers.map(|bytes| sizes.doubt(FILE, bytes, sizes.bytes_max(FILE)))
+    }
+
+    #[test]
+    fn growth_is_told_once_and_only_during_a_dispute() {
+        let mut sizes = disputed(&[5, 6]);
+        assert_eq!(doubts(&sizes, [6]), [SHORT]);
+        sizes.note_at_least(FILE, 6);
+        assert_eq!(doubts(&sizes, [5, 6, 7]), [LONG, None, SHORT]);
+        sizes.note_answer(FILE, 6, Instant::now() + QUIET_AFTER);
+        assert_eq!(doubts(&sizes, [5, 7]), [None; 2]);
+    }
+
+    #[test]
+    fn a_cut_stays_in_doubt_in_any_order_of_answers() {
+        for answers in [[9, 1, 2], [1, 9, 2], [1, 2, 9]] {
+            let mut sizes = disputed(&answers);
+            assert_eq!(doubts(&sizes, [3, 9]), [LONG, SHORT]);
+            sizes.note_at_most(FILE, 3);
+            assert_eq!(sizes.doubt(FILE, 3, 9), SHORT);
+        }
+    }
+
+    #[test]
+    fn an_answer_that_a_newer_one_has_passed_is_no_cut() {
+        assert_eq!(disputed(&[5, 7]).doubt(FILE, 6, 5), SHORT);
+    }
+
+    #[test]
+    fn what_the_kernel_does_by_itself_counts() {
+        let allocate = |mode| FileRequest::Fallocate { ino: FILE, offset: 4, length: 4, mode };
+        let read = |size| FileRequest::Read { ino: FILE, offset: 1, size };
+        let open = OpenMode { truncate: true, ..OpenMode::default() };
+        for (request, wanted) in [
+            (allocate(0), [LONG, LONG, LONG]),
+            (allocate(1), [LONG, None, SHORT]),
+            (read(2), [LONG, None, SHORT]),
+            (read(3), [LONG, SHORT, SHORT]),
+            (FileRequest::Open { ino: FILE, open }, [SHORT; 3]),
+        ] {
+            let mut sizes = disputed(&[5]);
+            if let Some((ino, effect)) = Effect::of(&request, &[]) {
+                sizes.note_effect(ino, effect, 2);
+            }
+            assert_eq!(doubts(&sizes, [4, 5, 6]), wanted, "{request:?}");
+        }
+    }
+}
