@@ -18,7 +18,8 @@
 //! pages none are recalled.
 //!
 //! A kernel writes pages back up to the end of the file that it has heard of last, and does not ask. So it is told how far another node's change
-//! reaches under the seal, while it has no page to store to. The writer's own kernel hears of it with the answer.
+//! reaches under the seal, while it has no page to store to. The writer's own kernel hears of it with the answer,
+//! unless an append has ended elsewhere than it believes.
 //! A cut may overtake that word, and is not told at all: the authority leaves out what is written back beyond the end.
 //!
 //! A kernel that is told to forget anything of a file ignores the size in the answers that it is waiting for, that of a short read too, and
@@ -147,7 +148,7 @@ impl Files {
     }
 }
 
-/// What other nodes that map a file are to hear after a request that may have made it longer. May block.
+/// What nodes that map a file are to hear after a request that may have made it longer. May block.
 pub(crate) fn outgrown_ends(
     authority: &Served,
     from: NodeId,
@@ -161,7 +162,8 @@ pub(crate) fn outgrown_ends(
         Some(attr.size)
     };
     let tell = |(node, _)| Some((node, Recall::End(ino, reach(request, answer, size)?)));
-    authority.store.mappings(ino, Some(from)).into_iter().filter_map(tell).collect()
+    let knows = !matches!(answer.result, Ok(FileReply::Appended { .. }));
+    authority.store.mappings(ino, knows.then_some(from)).into_iter().filter_map(tell).collect()
 }
 
 /// How long a request has made its file at least. Its `size` is looked at only where the request does not tell.

@@ -379,6 +379,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("stores_undo_no_cut", |lab| {
         resized(lab, "shortened", include_str!("shortened.py"))
     }),
+    Scenario::new("stores_behind_crossed_appends_last", |lab| {
+        resized(lab, "crossed", include_str!("crossed.py"))
+    }),
     Scenario::new("kept_mappings_follow_a_model", |lab| {
         resized(lab, "modelled", include_str!("modelled.py"))
     }),
