@@ -413,7 +413,9 @@ impl Volume for Mount {
             return reply.send(Ok(opened), &[]);
         }
         let bytes_before = match request {
-            FileRequest::Getattr { ino } => self.held().sizes.bytes_max(ino),
+            FileRequest::Getattr { ino } | FileRequest::Setattr { ino, .. } => {
+                self.held().sizes.bytes_max(ino)
+            }
             _ => 0,
         };
         if let FileRequest::Getattr { ino } = request {

@@ -60,6 +60,12 @@ impl Sizes {
         (bytes > size.bytes_min).then_some(Doubt::TooShort)
     }
 
+    /// The size for an overtaken answer that is [binding](dunix_fuse::Reply::is_binding): its own would drop what was stored behind that.
+    pub(crate) fn with_growth(&self, ino: Ino, bytes: u64, before: u64) -> u64 {
+        let bytes_max = self.bytes_max(ino);
+        if bytes_max > before { bytes.max(bytes_max) } else { bytes }
+    }
+
     pub(crate) fn bytes_max(&self, ino: Ino) -> u64 {
         self.0.get(&ino).map_or(0, |size| size.bytes_max)
     }
@@ -191,5 +197,13 @@ mod tests {
             }
             assert_eq!(doubts(&sizes, [4, 5, 6]), wanted, "{request:?}");
         }
+    }
+
+    #[test]
+    fn a_binding_answer_undoes_no_growth_since_its_question() {
+        let mut sizes = disputed(&[5]);
+        assert_eq!(sizes.with_growth(FILE, 2, 5), 2, "it was cut");
+        sizes.note_effect(FILE, Effect::Lengthens(7), 0);
+        assert_eq!([5, 8].map(|bytes| sizes.with_growth(FILE, bytes, 5)), [7, 8]);
     }
 }

@@ -36,6 +36,7 @@ pub struct Reply {
     /// Of an append: who is to know where it has ended, and its handle.
     pub(crate) append: Option<(Arc<Appends>, u64)>,
     pub(crate) is_for_size: bool,
+    pub(crate) is_binding: bool,
 }
 
 pub(crate) enum Form {
@@ -82,6 +83,12 @@ impl Reply {
     #[must_use]
     pub fn is_for_size(&self) -> bool {
         self.is_for_size
+    }
+
+    /// Whether the kernel takes the attributes in it, the size too, whatever has overtaken them (`fuse_do_setattr`).
+    #[must_use]
+    pub fn is_binding(&self) -> bool {
+        self.is_binding
     }
 
     /// Gives the answer; an answer to another question is EIO. One to a write may have the volume asked for more.

@@ -84,14 +84,15 @@ impl Server {
 
     /// As [`Server::ask`], for requests of whoever [reports](Volume::answer_reporter).
     fn ask_for(&self, who: &Request, request: FileRequest, payload: &[u8], form: Form) {
+        let is_binding = matches!(request, FileRequest::Setattr { .. });
+        let reply = Reply { is_binding, ..self.reply(who, form) };
         let request = match self.volume.answer_reporter(who.pid(), &request) {
-            None => return self.ask(who, request, payload, form),
-            Some(Instead::Answer(answer)) => return self.reply(who, form).send(answer, &[]),
+            None => return self.ask_with(request, payload, reply),
+            Some(Instead::Answer(answer)) => return reply.send(answer, &[]),
             Some(Instead::Ask(request)) => request,
         };
         // It is to keep nothing.
-        let reply = Reply { names_can_be_recalled: false, ..self.reply(who, form) };
-        self.volume.ask(request, &[], reply);
+        self.volume.ask(request, &[], Reply { names_can_be_recalled: false, ..reply });
     }
 
     fn reply(&self, who: &Request, form: Form) -> Reply {
@@ -108,6 +109,7 @@ impl Server {
             volume: None,
             append: None,
             is_for_size: false,
+            is_binding: false,
         }
     }
 

@@ -297,7 +297,10 @@ impl Errand {
             if let Some((ino, effect)) = self.effect {
                 held.sizes.note_effect(ino, effect, payload.len() as u64);
             }
-            if let (FileReply::Attr(attr, _), true) = (&*reply, self.cuts) {
+            if let (FileReply::Attr(attr, _), true) = (&mut *reply, self.reply.is_binding()) {
+                if recalled && !self.cuts {
+                    attr.size = held.sizes.with_growth(attr.ino, attr.size, self.bytes_before);
+                }
                 held.sizes.note_at_most(attr.ino, attr.size);
             }
             if let (FileReply::Done, Some(leaving)) = (&*reply, self.leaving) {
