@@ -26,6 +26,8 @@ struct Size {
     bytes_max: u64,
     /// The last time, during a dispute.
     recalled: Option<Instant>,
+    /// How many threads teach the kernel a cut.
+    lessons: u32,
 }
 
 /// What a file may be to a kernel that ignores an answer.
@@ -102,6 +104,16 @@ impl Sizes {
             Effect::Reads { .. } => {}
             Effect::Empties => (size.bytes_min, size.bytes_max) = (0, 0),
         }
+    }
+
+    pub(crate) fn add_lessons(&mut self, ino: Ino, count: i32) {
+        self.0
+            .entry(ino)
+            .and_modify(|size| size.lessons = size.lessons.saturating_add_signed(count));
+    }
+
+    pub(crate) fn is_being_taught(&self, ino: Ino) -> bool {
+        self.0.get(&ino).is_some_and(|size| size.lessons > 0)
     }
 
     pub(crate) fn forget(&mut self, ino: Ino) {

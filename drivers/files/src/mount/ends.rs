@@ -1,5 +1,7 @@
 //! Tells the kernel how long a file is: for readers of a [disputed](crate::sizes) one, and for mappings.
 //!
+//! No notice makes a file shorter. A cut is [taught](super::rights), and recalls of the file wait for that: those of a busy one would overtake each answer.
+//!
 //! For mappings its last page is not waited for: whoever fills that may be waiting [for this](crate::mapped).
 //! The kernel [takes the size](Caches::lengthen) and then locks the page. So another thread tells it, and has done enough when it sleeps for a page.
 //! That thread is free again when the fill has its answer.
@@ -12,19 +14,61 @@ use crate::{
 use dunix_fuse::{Caches, Reply};
 use dunix_ids::Ino;
 use dunix_wire::files::{Attr, Recall};
+use rustix::fs::{AtFlags, StatxFlags, statx};
 use std::{
     io,
-    sync::mpsc::{self, RecvTimeoutError},
+    sync::{
+        Arc,
+        mpsc::{self, RecvTimeoutError},
+    },
     time::{Duration, Instant},
 };
 
 /// A thread that has begun so long ago is taken to have got that far: not every kernel says where one sleeps.
 const TAKEN_WITHIN: Duration = Duration::from_millis(100);
+/// Then a recall goes on: the lesson may be waiting for a page, and that for the recall.
+const RECALLS_WAIT: Duration = Duration::from_millis(100);
+/// Then a cut stays in doubt: this node's own writes may overtake each answer.
+const QUESTIONS_MAX: usize = 4;
 
 impl Mount {
     /// Only for who [wants nothing else](Reply::is_for_size): the rest of an answer is ignored once the doubt is seen to, the mode too.
     pub(super) fn doubt_size(&self, reply: &Reply, attr: &Attr, before: u64) -> Option<Doubt> {
         self.held().sizes.doubt(attr.ino, attr.size, before).filter(|_| reply.is_for_size())
+    }
+
+    /// Sees to it that the kernel has the size in an answer, or a later one.
+    pub(super) async fn teach_cut(self: Arc<Self>, attr: Attr) {
+        let Attr { ino, kind, size, nlink, .. } = attr;
+        // It is to have no name in the porch: see `Rights::note`.
+        if nlink == 0 {
+            return;
+        }
+        self.teach(ino, kind, move |mount, path, _| {
+            mount.held().sizes.add_lessons(ino, 1);
+            let taught = mount.with_handle(ino, path, |file| {
+                let look = |how: AtFlags| {
+                    statx(file, c"", AtFlags::EMPTY_PATH | how, StatxFlags::SIZE)
+                        .map(|found| found.stx_size)
+                };
+                ask_until_cut(size, look)
+                    .inspect(|&(_, bytes)| mount.held().sizes.note_at_most(ino, bytes))
+            });
+            mount.held().sizes.add_lessons(ino, -1);
+            let (kept, bytes) = taught?;
+            if kept < bytes {
+                mount.tell_growth(ino, bytes);
+            }
+            Ok(())
+        })
+        .await;
+    }
+
+    pub(super) fn wait_for_lessons(&self, ino: Ino) {
+        let due = Instant::now() + RECALLS_WAIT;
+        while self.held().sizes.is_being_taught(ino) && Instant::now() < due {
+            std::thread::sleep(LOOK_EVERY);
+        }
     }
 
     /// Does what the kernel does when it takes a greater size from an answer, and waits for pages as that does.
@@ -61,5 +105,40 @@ impl Mount {
                 return Ok(true);
             }
         }
+    }
+}
+
+/// Has the kernel ask until it keeps no more than the last answer's `bytes`. Returns both sizes.
+fn ask_until_cut(
+    mut bytes: u64,
+    mut look: impl FnMut(AtFlags) -> rustix::io::Result<u64>,
+) -> rustix::io::Result<(u64, u64)> {
+    for _ in 0..QUESTIONS_MAX {
+        let kept = look(AtFlags::STATX_DONT_SYNC)?;
+        if kept > bytes {
+            bytes = look(AtFlags::STATX_FORCE_SYNC)?;
+        }
+        if kept <= bytes {
+            return Ok((kept, bytes));
+        }
+    }
+    Err(rustix::io::Errno::AGAIN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kernel_is_asked_until_it_is_seen_to_have_a_cut() {
+        // What it keeps and what it is answered, by turns.
+        let ask = |sizes: &[u64]| {
+            let mut sizes = sizes.iter().cycle();
+            ask_until_cut(2, |_| Ok(*sizes.next().unwrap())).ok()
+        };
+        assert_eq!(ask(&[2]), Some((2, 2)));
+        assert_eq!(ask(&[9, 2, 9, 3, 3]), Some((3, 3)));
+        assert_eq!(ask(&[3, 4]), Some((3, 4)), "it grows");
+        assert_eq!(ask(&[9, 2]), None);
     }
 }

@@ -227,13 +227,20 @@ impl Errand {
             return mount.reporter.when_reported(move || self.reply.send(answer.result, &[]));
         }
         if let Ok(FileReply::Attr(attr, _)) = answer.result
-            && self.mount.doubt_size(&self.reply, &attr, self.bytes_before) == Some(Doubt::TooShort)
+            && let Some(doubt) = self.mount.doubt_size(&self.reply, &attr, self.bytes_before)
         {
             let runtime = self.mount.files.0.runtime.clone();
-            runtime.spawn_blocking(move || {
-                self.mount.tell_growth(attr.ino, attr.size);
-                self.give(answer, &[]);
-            });
+            if doubt == Doubt::TooLong {
+                runtime.spawn(async move {
+                    Arc::clone(&self.mount).teach_cut(attr).await;
+                    self.give(answer, &[]);
+                });
+            } else {
+                runtime.spawn_blocking(move || {
+                    self.mount.tell_growth(attr.ino, attr.size);
+                    self.give(answer, &[]);
+                });
+            }
             return;
         }
         let Some(ino) = answer.drop_pages.filter(|_| !self.cuts && !self.reply.is_uncached())

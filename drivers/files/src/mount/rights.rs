@@ -106,8 +106,24 @@ impl Mount {
             && self.files.0.porch.get().is_some()
     }
 
-    /// Of a file that the kernel cannot drop meanwhile, since somebody waits for its attributes.
     pub(super) async fn teach_rights(self: Arc<Self>, ino: Ino, kind: Kind) {
+        self.teach(ino, kind, move |mount, path, due| {
+            let doubt = mount.held().rights.doubt(ino);
+            let Some(changes) = doubt else { return Ok(()) };
+            mount.with_handle(ino, path, |file| ask_until_kept(file, due))?;
+            mount.held().rights.note_taught(ino, changes);
+            Ok(())
+        })
+        .await;
+    }
+
+    /// Of a file that the kernel cannot drop meanwhile, since somebody waits for its attributes. The `lesson` gets a directory's path, and when it is due.
+    pub(super) async fn teach(
+        self: Arc<Self>,
+        ino: Ino,
+        kind: Kind,
+        lesson: impl FnOnce(&Mount, Option<&[u8]>, Instant) -> io::Result<()> + Send + 'static,
+    ) {
         let (runtime, due) = (self.files.0.runtime.clone(), Instant::now() + TAUGHT_WITHIN);
         // A task of its own, so that the permit lasts as long as the thread.
         let taught = runtime.spawn(async move {
@@ -115,11 +131,11 @@ impl Mount {
                 tokio::time::timeout(TAUGHT_WITHIN, self.teaching.acquire()).await.ok()?;
             let path = if kind == Kind::Directory { Some(self.ask_path(ino).await?) } else { None };
             let mount = Arc::clone(&self);
-            tokio::task::spawn_blocking(move || mount.teach(ino, path.as_deref(), due)).await.ok()
+            tokio::task::spawn_blocking(move || lesson(&mount, path.as_deref(), due)).await.ok()
         });
         match tokio::time::timeout(TAUGHT_WITHIN, taught).await {
             Ok(Ok(Some(Ok(())))) => {}
-            outcome => tracing::debug!(?ino, ?outcome, "the kernel may go by former rights"),
+            outcome => tracing::debug!(?ino, ?outcome, "the kernel may go by former attributes"),
         }
     }
 
@@ -132,9 +148,13 @@ impl Mount {
     }
 
     /// `path`: of a directory.
-    fn teach(&self, ino: Ino, path: Option<&[u8]>, due: Instant) -> io::Result<()> {
-        let doubt = self.held().rights.doubt(ino);
-        let Some((changes, porch)) = doubt.zip(self.files.0.porch.get()) else { return Ok(()) };
+    pub(super) fn with_handle<T>(
+        &self,
+        ino: Ino,
+        path: Option<&[u8]>,
+        work: impl FnOnce(&OwnedFd) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let porch = self.files.0.porch.get().ok_or(io::Errno::NOENT)?;
         let thread = rustix::thread::gettid().as_raw_pid().cast_unsigned();
         let name = porch.join(thread.to_string());
         self.held().rights.teachers.insert(thread, path.is_none().then_some(ino));
@@ -142,13 +162,11 @@ impl Mount {
             Some(path) => open_directory(porch, path, ino),
             None => open(&name, HANDLE, Mode::empty()).inspect(|_| self.held().note_named(ino)),
         };
-        let taught = handle.and_then(|file| ask_until_kept(&file, due));
+        let done = handle.and_then(|file| work(&file));
         self.held().rights.teachers.remove(&thread);
         // It fails now, so that the kernel drops the name, which would keep the inode.
         let _ = lstat(&name);
-        taught?;
-        self.held().rights.note_taught(ino, changes);
-        Ok(())
+        done
     }
 }
 
