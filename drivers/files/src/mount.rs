@@ -428,6 +428,9 @@ impl Volume for Mount {
                 && !self.may_misjudge(&reply, &attr)
             {
                 self.held().sizes.note_answer(ino, attr.size, Instant::now());
+                if reply.is_binding() {
+                    self.held().sizes.note_binding(ino, attr.size);
+                }
                 let lease = Lease { attr: true, entry: false };
                 return reply.send(Ok(FileReply::Attr(attr, lease)), &[]);
             }

@@ -26,6 +26,10 @@ struct Size {
     bytes_max: u64,
     /// The last time, during a dispute.
     recalled: Option<Instant>,
+    /// What the last binding answer has imposed, or how far pages were filled since.
+    bytes_imposed: Option<u64>,
+    /// Whether a mapping was ever told an end, which such an answer may have undone.
+    is_end_told: bool,
     /// How many threads teach the kernel a cut.
     lessons: u32,
 }
@@ -92,6 +96,28 @@ impl Sizes {
     pub(crate) fn note_at_most(&mut self, ino: Ino, bytes: u64) {
         let Some(size) = self.0.get_mut(&ino) else { return };
         (size.bytes_min, size.bytes_max) = (size.bytes_min.min(bytes), bytes);
+    }
+
+    /// The kernel is about to hear how long a mapped file is at least.
+    pub(crate) fn note_end(&mut self, ino: Ino, bytes: u64) {
+        let Some(size) = self.0.get_mut(&ino) else { return };
+        (size.bytes_max, size.is_end_told) = (size.bytes_max.max(bytes), true);
+    }
+
+    pub(crate) fn note_binding(&mut self, ino: Ino, bytes: u64) {
+        self.note_at_most(ino, bytes);
+        self.0.entry(ino).and_modify(|size| size.bytes_imposed = Some(bytes));
+    }
+
+    /// Pages are about to get bytes up to `end`. Returns whether the kernel is to be told of that first.
+    pub(crate) fn note_fill(&mut self, ino: Ino, end: u64) -> bool {
+        let Some(Size { bytes_imposed: Some(bytes), is_end_told: true, .. }) = self.0.get_mut(&ino)
+        else {
+            return false;
+        };
+        let is_beyond = end > *bytes;
+        *bytes = end.max(*bytes);
+        is_beyond
     }
 
     pub(crate) fn note_effect(&mut self, ino: Ino, effect: Effect, bytes_read: u64) {
@@ -217,5 +243,17 @@ mod tests {
         assert_eq!(sizes.with_growth(FILE, 2, 5), 2, "it was cut");
         sizes.note_effect(FILE, Effect::Lengthens(7), 0);
         assert_eq!([5, 8].map(|bytes| sizes.with_growth(FILE, bytes, 5)), [7, 8]);
+    }
+
+    #[test]
+    fn pages_beyond_an_imposed_size_are_told_once() {
+        let fills = |sizes: &mut Sizes| [5, 7, 6, 7].map(|end| sizes.note_fill(FILE, end));
+        let mut sizes = disputed(&[9]);
+        sizes.note_binding(FILE, 5);
+        assert_eq!(fills(&mut sizes), [false; 4]);
+        sizes.note_end(FILE, 7);
+        assert_eq!(fills(&mut sizes), [false, true, false, false], "it may take the answer last");
+        sizes.note_binding(FILE, 5);
+        assert_eq!(fills(&mut sizes), [false, true, false, false]);
     }
 }

@@ -7,10 +7,7 @@
 //! That thread is free again when the fill has its answer.
 
 use super::{LOOK_EVERY, Mount};
-use crate::{
-    RECALL_DEADLINE, host,
-    sizes::{Doubt, Effect},
-};
+use crate::{RECALL_DEADLINE, host, sizes::Doubt};
 use dunix_fuse::{Caches, Reply};
 use dunix_ids::Ino;
 use dunix_wire::files::{Attr, Recall};
@@ -86,7 +83,7 @@ impl Mount {
 
     /// Blocks until the kernel takes a file to have at least so many bytes. Returns whether it knows the inode.
     pub(super) fn lengthen(&self, caches: Caches, ino: Ino, bytes: u64) -> io::Result<bool> {
-        self.held().sizes.note_effect(ino, Effect::Lengthens(bytes), 0);
+        self.held().sizes.note_end(ino, bytes);
         let (begin, begun) = mpsc::channel();
         let (end, ended) = mpsc::channel();
         self.files.0.runtime.spawn_blocking(move || {

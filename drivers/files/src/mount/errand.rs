@@ -243,6 +243,14 @@ impl Errand {
             }
             return;
         }
+        if let Some(end) = self.take_missed_end(payload) {
+            let (runtime, payload) = (self.mount.files.0.runtime.clone(), payload.to_vec());
+            runtime.spawn_blocking(move || {
+                self.mount.drop_inode(end);
+                self.pass_on(answer, &payload);
+            });
+            return;
+        }
         let Some(ino) = answer.drop_pages.filter(|_| !self.cuts && !self.reply.is_uncached())
         else {
             return self.give(answer, payload);
@@ -269,6 +277,14 @@ impl Errand {
             self.mount.drop_own_pages(ino, self.writes);
             self.give(answer, &payload);
         });
+    }
+
+    /// What the kernel has to hear before a mapping gets these pages, or it would not write all of them back.
+    fn take_missed_end(&self, pages: &[u8]) -> Option<Recall> {
+        let (ino, Effect::Reads { offset, .. }) = self.effect? else { return None };
+        let end = offset.saturating_add(pages.len() as u64);
+        let fills = !pages.is_empty() && !self.reply.is_uncached();
+        (fills && self.mount.held().sizes.note_fill(ino, end)).then_some(Recall::End(ino, end))
     }
 
     pub(super) fn give(self, answer: FileAnswer, payload: &[u8]) {
@@ -308,7 +324,7 @@ impl Errand {
                 if recalled && !self.cuts {
                     attr.size = held.sizes.with_growth(attr.ino, attr.size, self.bytes_before);
                 }
-                held.sizes.note_at_most(attr.ino, attr.size);
+                held.sizes.note_binding(attr.ino, attr.size);
             }
             if let (FileReply::Done, Some(leaving)) = (&*reply, self.leaving) {
                 held.note_leaving(&leaving);

@@ -7,6 +7,8 @@ ROOM, MS_SYNC = long(4096), 4
 # Nothing looks at the file, as write(2) might: that would put the kernel right.
 STEPS = amount(5, 100) * [
     ('append', lambda fd, _: os.pwrite(fd, b'a', 0)),
+    ('ftruncate', lambda fd, size: os.ftruncate(fd, size + 2)),
+    ('futimens', lambda fd, _: os.utime(fd)),
 ]
 
 def say(): os.write(saying, b'.')
