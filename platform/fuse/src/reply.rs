@@ -24,6 +24,7 @@ const GENERATION: Generation = Generation(0);
 pub struct Reply {
     pub(crate) form: Form,
     pub(crate) names_can_be_recalled: bool,
+    pub(crate) changes_can_be_recalled: bool,
     pub(crate) id_first: u32,
     /// See [`Volume::root`].
     pub(crate) root: Ino,
@@ -111,7 +112,8 @@ impl Reply {
         let shown_ino = |ino| if ino == Ino::ROOT { root } else { ino };
         match (self.form, answer) {
             (Form::Attr(reply), FileReply::Attr(attr, lease)) => {
-                let life = lives(&attr, lease, names).0;
+                let is_kept = !self.is_binding || self.changes_can_be_recalled;
+                let life = if is_kept { lives(&attr, lease, names).0 } else { Duration::ZERO };
                 let shown = Attr { ino: shown_ino(attr.ino), ..attr };
                 let shown = convert::attr(&shown, id_first);
                 match self.volume.filter(|_| attr.kind == Kind::Fifo) {

@@ -102,6 +102,7 @@ impl Server {
         Reply {
             form,
             names_can_be_recalled,
+            changes_can_be_recalled: self.features().recall_changes,
             id_first,
             root,
             asker,

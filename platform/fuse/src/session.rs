@@ -31,6 +31,8 @@ pub struct Features {
     pub recall_names: bool,
     /// How much of a directory the kernel takes at once.
     pub listing_bytes: u32,
+    /// A recall counts that overtakes the answer to a change of attributes (6.16). Without it those are not kept.
+    pub recall_changes: bool,
 }
 
 /// Where a mount has the volume's root.
@@ -257,5 +259,6 @@ pub(crate) fn ask_kernel(config: &mut KernelConfig, volume: &dyn Volume) -> Feat
     Features {
         recall_names: config.capabilities().contains(InitFlags::FUSE_HAS_EXPIRE_ONLY),
         listing_bytes: if modern { 32 << 10 } else { 4 << 10 },
+        recall_changes: modern,
     }
 }
