@@ -128,7 +128,7 @@ impl Sizes {
                 size.bytes_min = size.bytes_min.min(offset.saturating_add(bytes_read));
             }
             Effect::Reads { .. } => {}
-            Effect::Empties => (size.bytes_min, size.bytes_max) = (0, 0),
+            Effect::Empties => self.note_binding(ino, 0),
         }
     }
 
@@ -255,5 +255,7 @@ mod tests {
         assert_eq!(fills(&mut sizes), [false, true, false, false], "it may take the answer last");
         sizes.note_binding(FILE, 5);
         assert_eq!(fills(&mut sizes), [false, true, false, false]);
+        sizes.note_effect(FILE, Effect::Empties, 0);
+        assert_eq!(fills(&mut sizes), [true, true, false, false]);
     }
 }
