@@ -9,6 +9,7 @@ use super::capture::access;
 use super::carried::Link;
 use super::execute::{Done, value};
 use super::homes::{Object, Purpose, file_of};
+use super::pump::{PIPE_BYTES, USUAL_PIPE_BYTES};
 use crate::call::DoorbellCall;
 use crate::node::Node;
 use dunix_ids::ObjectId;
@@ -56,7 +57,8 @@ impl Node {
         if self.size_beyond(&pipe.original).is_none() {
             return Ok(done);
         }
-        self.agree_on_size(pipe.duplicate()?, wanted).await.map(value)
+        let Ok(pipe) = pipe.duplicate() else { return Ok(done) };
+        self.agree_on_size(pipe, wanted).await.map(value)
     }
 
     /// Answers [`ProcessesCall::Capacity`]. Blocks on the pipe's lock.
@@ -70,11 +72,11 @@ impl Node {
     /// Gives the last stage the size that is `wanted`, and this one the last one's. Returns this one's: vmsplice(2) counts on that.
     async fn agree_on_size(&self, pipe: OwnedFd, wanted: Option<u32>) -> Result<usize> {
         let last = tokio::time::timeout(FOUND_WITHIN, self.size_of_last(&pipe, wanted)).await;
-        let last = last.ok().flatten();
+        let counts = |last: &u32| wanted.is_none_or(|wanted| !is_our_doing(wanted, *last));
+        let last = last.ok().flatten().filter(counts);
         let own = self.runtime.spawn_blocking(move || resize(&pipe, last)).await;
         match last.zip(wanted) {
             Some((last, wanted)) if last > wanted => Err(Errno::BUSY),
-            Some((last, wanted)) if last < wanted => Err(Errno::PERM),
             _ => own.unwrap_or(Err(Errno::IO)),
         }
     }
@@ -120,8 +122,28 @@ impl Object {
     }
 }
 
+/// Whether it may be for a daemon that the last stage has not taken a size, which is to fail no call: its share of pages is used up
+/// (pipe(7)), or it has widened the pipe and filled it.
+fn is_our_doing(wanted: u32, last: u32) -> bool {
+    last < wanted
+        || last as usize == PIPE_BYTES
+            && (USUAL_PIPE_BYTES..PIPE_BYTES).contains(&(wanted as usize))
+}
+
 /// Tries to give a pipe a size; returns the one that it has then.
 fn resize(pipe: &OwnedFd, bytes: Option<u32>) -> Result<usize> {
     let set = bytes.and_then(|bytes| fcntl_setpipe_size(pipe, bytes as usize).ok());
     set.map_or_else(|| fcntl_getpipe_size(pipe), Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_is_refused_only_for_what_programs_have_done() {
+        let kib = [(1024, 8), (64, 256), (128, 256), (4, 256), (64, 512)];
+        let found = kib.map(|(wanted, last): (u32, u32)| is_our_doing(wanted << 10, last << 10));
+        assert_eq!(found, [true, true, true, false, false]);
+    }
 }

@@ -28,7 +28,7 @@ use dunix_transport::{StreamEnd, StreamReceiver, StreamSender};
 use dunix_wire::frame::STREAM_WINDOW_BYTES;
 use dunix_wire::processes::relay::Redirection;
 use local::{End, Local, READABLE, SOCKET_CHUNK, Taken, held};
-use pipe_end::{PIPE_BYTES, PipeEnd};
+use pipe_end::PipeEnd;
 use rustix::net::{AddressFamily, Shutdown, sockopt};
 use rustix::pipe::PIPE_BUF;
 use std::collections::VecDeque;
@@ -41,6 +41,7 @@ use tokio::sync::oneshot;
 
 pub(crate) use edges::Edges;
 pub(crate) use local::watch;
+pub(crate) use pipe_end::{PIPE_BYTES, USUAL_PIPE_BYTES};
 pub(crate) use pipes::{receive_into, send_pipe};
 
 /// Bytes that a socket's relay has under way at a time: its process's next node is given what it has not read. Credit comes back by

@@ -19,9 +19,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 /// Size of a pipe that carries much between nodes: so much flows for each time that somebody waits.
-pub(super) const PIPE_BYTES: usize = STREAM_CHUNK_BYTES_MAX;
+pub(crate) const PIPE_BYTES: usize = STREAM_CHUNK_BYTES_MAX;
 /// Size of a pipe that nobody has set (pipe(7)).
-const USUAL_PIPE_BYTES: usize = 64 << 10;
+pub(crate) const USUAL_PIPE_BYTES: usize = 64 << 10;
 /// When so many bytes have been carried, a pipe of the usual size gets [`PIPE_BYTES`].
 const BULK_BYTES: u32 = 16 << 20;
 /// How long a pipe is full before it is looked why.
