@@ -5,6 +5,7 @@
 //!
 //! Invariant: a stage gets its size before it is looked where it leads, and the size of a next stage is read after an end is kept for its relay.
 
+use super::aside::Aside;
 use super::capture::access;
 use super::carried::Link;
 use super::execute::{Done, value};
@@ -33,6 +34,9 @@ const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(2);
 impl Node {
     /// Answers `OP_PIPE_SIZE`.
     pub(crate) fn handle_pipe_size(self: &Arc<Node>, call: DoorbellCall) {
+        if self.size_beyond((call.arg(3), call.arg(4))).is_none() {
+            return call.answer(0);
+        }
         let Ok(pipe) = call.take_fd(call.int_arg(1)) else { return call.answer(0) };
         let wanted = u32::try_from(call.arg(2)).ok().filter(|bytes| *bytes > 0);
         let node = self.clone();
@@ -54,7 +58,7 @@ impl Node {
             F_GETPIPE_SZ => None,
             _ => return Ok(done),
         };
-        if self.size_beyond(&pipe.original).is_none() {
+        if pipe.file().and_then(|file| self.size_beyond(file)).is_none() {
             return Ok(done);
         }
         let Ok(pipe) = pipe.duplicate() else { return Ok(done) };
@@ -66,11 +70,13 @@ impl Node {
         let inlet = (object.home == self.id).then(|| self.homes.heirs.inlet(object.serial));
         let pipe = inlet.flatten().or_else(|| self.homes.carried.intake(object))?;
         let own = u32::try_from(resize(&pipe, wanted).ok()?).ok()?;
-        Some(self.size_beyond(&pipe).unwrap_or(Capacity::Is(own)))
+        Some(self.size_beyond(file_of(pipe.as_fd())?).unwrap_or(Capacity::Is(own)))
     }
 
     /// Gives the last stage the size that is `wanted`, and this one the last one's. Returns this one's: vmsplice(2) counts on that.
     async fn agree_on_size(&self, pipe: OwnedFd, wanted: Option<u32>) -> Result<usize> {
+        // A guest may have named a socket that lingers.
+        let pipe = Aside::from(pipe);
         let last = tokio::time::timeout(FOUND_WITHIN, self.size_of_last(&pipe, wanted)).await;
         let counts = |last: &u32| wanted.is_none_or(|wanted| !is_our_doing(wanted, *last));
         let last = last.ok().flatten().filter(counts);
@@ -83,7 +89,8 @@ impl Node {
 
     /// `None`: this stage is the last, or a node on the way has died.
     async fn size_of_last(&self, pipe: &OwnedFd, wanted: Option<u32>) -> Option<u32> {
-        let mut found = self.size_beyond(pipe)?;
+        let file = file_of(pipe.as_fd())?;
+        let mut found = self.size_beyond(file)?;
         loop {
             found = match found {
                 Capacity::Is(bytes) => return Some(bytes),
@@ -95,15 +102,14 @@ impl Node {
                 }
                 Capacity::Unknown => {
                     tokio::time::sleep(LOOK_AGAIN_AFTER).await;
-                    self.size_beyond(pipe)?
+                    self.size_beyond(file)?
                 }
             };
         }
     }
 
-    /// Where the size of a stage is to be asked for; `None` of the last.
-    fn size_beyond(&self, pipe: &OwnedFd) -> Option<Capacity> {
-        let file = file_of(pipe.as_fd())?;
+    /// Where the size of a stage (device and inode) is to be asked for; `None` of the last.
+    fn size_beyond(&self, file: (u64, u64)) -> Option<Capacity> {
         // In this order: see `Homes::has_end_of`.
         let is_awaited = self.homes.of_file(file).iter().any(|(_, end)| end.awaits_outlet());
         let links = self.homes.carried.links(file);

@@ -245,9 +245,10 @@ fn pipe_size(command: u64, args: [u64; 6]) -> Result<u64, Errno> {
     // SAFETY: the guest's own call, which names no memory.
     let own = unsafe { host::call(nr::FCNTL, args) }?;
     let last = node_facts().last_relayed_pipe.load(Ordering::SeqCst);
-    if last == 0 || !host::fstat(args[0]).is_ok_and(|pipe| pipe.ino <= last) {
+    let Some(pipe) = host::fstat(args[0]).ok().filter(|pipe| pipe.ino <= last) else {
         return Ok(own);
-    }
+    };
     let wanted = if command == F_SETPIPE_SZ { own } else { 0 };
-    ring(OP_PIPE_SIZE, [args[0], wanted, 0, 0]).map(|size| if size == 0 { own } else { size })
+    ring(OP_PIPE_SIZE, [args[0], wanted, pipe.dev, pipe.ino])
+        .map(|size| if size == 0 { own } else { size })
 }
