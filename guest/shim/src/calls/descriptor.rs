@@ -245,7 +245,7 @@ fn pipe_size(command: u64, args: [u64; 6]) -> Result<u64, Errno> {
     // SAFETY: the guest's own call, which names no memory.
     let own = unsafe { host::call(nr::FCNTL, args) }?;
     let last = node_facts().last_relayed_pipe.load(Ordering::SeqCst);
-    let Some(pipe) = host::fstat(args[0]).ok().filter(|pipe| pipe.ino <= last) else {
+    let Some(pipe) = host::identity(args[0]).ok().filter(|pipe| pipe.ino <= last) else {
         return Ok(own);
     };
     let wanted = if command == F_SETPIPE_SZ { own } else { 0 };
