@@ -272,15 +272,19 @@ impl<S: Sink> Lane<S> {
     fn poll_timer(&mut self, cx: &mut Context<'_>) -> Poll<LaneError> {
         loop {
             let now = self.began.elapsed();
-            self.watch.set_watched(now, self.outbox.is_watched());
+            let is_watched = self.outbox.is_watched();
+            self.watch.set_watched(now, is_watched);
             match self.watch.poll_pulse(now) {
                 Pulse::Dead => return Poll::Ready(LaneError::Silent),
                 Pulse::Deaf => return Poll::Ready(LaneError::Rules("reads nothing".to_owned())),
                 Pulse::Doubt => self.reader.sink.handle_doubt(),
                 Pulse::Ping => {
                     self.writer.add_next(ping());
-                    let next = beat::after(self.began + now, KeepAlive::INTERVAL);
-                    self.watch.ping_by(next - self.began);
+                    // Those that are only spoken to may be thousands, and would hold up the mesh's threads together.
+                    if is_watched {
+                        let next = beat::after(self.began + now, KeepAlive::INTERVAL);
+                        self.watch.ping_by(next - self.began);
+                    }
                     // The next poll writes it.
                     cx.waker().wake_by_ref();
                 }
