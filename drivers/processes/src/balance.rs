@@ -167,7 +167,7 @@ pub(crate) async fn run(node: Weak<Node>) {
             balance.note_end(end);
         }
         node.note_spread_files();
-        let has_peers = node.mesh.as_ref().is_some_and(|mesh| !mesh.peers().is_empty());
+        let has_peers = node.mesh.as_ref().is_some_and(|mesh| mesh.has_peers());
         let has_choice = has_peers && node.look(|state| !state.locals.is_empty());
         let load = if has_choice { node.policy.load() } else { None };
         balance.follow(&node, load).await;

@@ -151,6 +151,12 @@ impl Mesh {
         links.values().map(|link| link.peer.clone()).collect()
     }
 
+    /// Whether any peer is up.
+    #[must_use]
+    pub fn has_peers(&self) -> bool {
+        !self.core.links.read().expect("no panic under this lock").is_empty()
+    }
+
     /// Whether a node is this one or a peer that is up. If so, handlers have yet to hear that it is down.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
