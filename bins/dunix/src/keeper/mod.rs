@@ -1,8 +1,8 @@
 //! The keeper's start: takes over what the node was given, starts the daemon, serves.
 //!
 //! ```text
-//! given   3 admin socket   4 configuration   5 lifeline              6 lender   7 memory   8 freezer   9.. doors
-//! daemon  3 admin socket   4 configuration   5 socket to the keeper  6 lender   7 memory   8 timer of the lease
+//! given   3 admin socket   4 configuration   5 lifeline              6 lender   7 memory   8 freezer             9 CPU time   10.. doors
+//! daemon  3 admin socket   4 configuration   5 socket to the keeper  6 lender   7 memory   8 timer of the lease  9 CPU time
 //! ```
 //! The last ones are files of the guests' control group.
 
