@@ -22,7 +22,7 @@ use super::{Holders, passing};
 use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_wire::processes::rehoming::{ObjectImage, Successor};
-use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, ProcessesMessage};
+use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, ProcessesMessage, SharedName};
 use images::{Bond, Group};
 use rustix::net::{Shutdown, shutdown};
 use std::sync::Arc;
@@ -70,7 +70,11 @@ impl Node {
         let holders = group.objects.iter().flat_map(|(serial, _)| self.homes.holders_of(*serial));
         let to = holders.filter(|it| *it != self.id).find(|it| self.policy.takes_programs(*it))?;
         // No call is disturbed for what stays anyway.
-        drop(self.image_of(group, to).await?);
+        let name = match self.image_of(group, to).await?.0 {
+            ObjectImage::Named(image) => Some(named::name_of(&image)),
+            _ => None,
+        };
+        self.is_found_here(group.bond, name.clone()).await.then_some(())?;
         let _connects = tokio::time::timeout(SHUT_WITHIN, self.lull(group)).await.ok()??;
         let mut shut = Vec::new();
         for (_, object) in &group.objects {
@@ -80,11 +84,14 @@ impl Node {
         self.is_vacant().then_some(())?;
         let (image, offer) = self.image_of(group, to).await?;
         let listens = matches!(image, ObjectImage::Listeners(_));
-        let name =
-            if let ObjectImage::Named(it) = &image { Some(named::name_of(it)) } else { None };
-        let answer = self.insist(to, &ProcessesCall::Rehome(image)).await?;
-        let ProcessesAnswer::Successors(successors) = answer else { return None };
-        (successors.len() == shut.len()).then_some(())?;
+        let successors = match self.insist(to, &ProcessesCall::Rehome(image)).await {
+            Some(ProcessesAnswer::Successors(all)) if all.len() == shut.len() => all,
+            _ => {
+                // That node may have taken it before it failed.
+                self.take_name(name?).await.ok()?;
+                return None;
+            }
+        };
         offer.was_taken();
         tracing::debug!(node = %self.id, %to, ?successors, "objects have another home");
         let listeners = group.objects.iter().filter(|_| listens);
@@ -115,15 +122,23 @@ impl Node {
         Some(())
     }
 
+    /// Whether the fabric has a name or a port of UDP here. One that a socket has got without asking may be somebody else's.
+    async fn is_found_here(&self, bond: Bond, name: Option<SharedName>) -> bool {
+        let found = async {
+            match (bond, name) {
+                (Bond::Datagrams(port), _) => self.extension.port_holder(port, true).await,
+                (_, Some(name)) => self.find_keeper(name, false).await.ok().flatten(),
+                _ => Some(self.id),
+            }
+        };
+        tokio::time::timeout(SHUT_WITHIN, found).await == Ok(Some(self.id))
+    }
+
     /// Waits until sockets are empty whose queues cannot follow them. Returns what keeps further connections away; `None`: they stay.
     async fn lull(&self, group: &Group) -> Option<Option<RwLockWriteGuard<'_, bool>>> {
         let connects = match group.bond {
             Bond::Named(_) => Some(self.names.connects.shut().await),
-            Bond::Datagrams(port) => {
-                // One that a sender has without bind(2) is not the fabric's.
-                self.extension.port_holder(port, true).await.filter(|it| *it == self.id)?;
-                None
-            }
+            Bond::Datagrams(_) => None,
             _ => return Some(None),
         };
         while group.objects.iter().any(|(_, it)| ready_now(&it.original) & IN != 0) {

@@ -44,7 +44,11 @@ pub(super) fn image(node: &Arc<Node>, socket: &OwnedFd) -> Option<NamedImage> {
     let own = try_address(getsockname(socket).ok()?)?;
     let (address, file) = match own.abstract_name() {
         Some(name) => (name.to_vec(), None),
-        None => (own.path_bytes()?.to_vec(), Some(file_in_tree(node, socket)?)),
+        None => {
+            // To one of 107 bytes rustix adds its zero.
+            let path = own.path_bytes()?.split(|byte| *byte == 0).next()?;
+            (path.to_vec(), Some(file_in_tree(node, socket)?))
+        }
     };
     let ([host_pid, uid, gid], groups) = socket_options::peer_of(socket.as_fd())?;
     let id = |id: u32| node.shown_id(id);
