@@ -57,6 +57,8 @@ pub(crate) struct Object {
     pub(super) turn: Mutex<()>,
     /// A connect was cancelled and went on.
     pub(super) is_connecting: AtomicBool,
+    /// Something was accepted or received since it was last to [leave](super::rehoming).
+    pub(super) is_served: AtomicBool,
     /// Its lease is [looked at](super::lease) for a holder elsewhere until this is dropped.
     pub(super) lease_watch: Mutex<Option<oneshot::Sender<()>>>,
     /// Made for the first call: most objects are idle, and small.
@@ -548,6 +550,7 @@ impl Object {
             own,
             turn,
             is_connecting,
+            is_served: false.into(),
             lease_watch: Mutex::default(),
             gate: OnceLock::new(),
         }

@@ -138,6 +138,7 @@ impl Node {
         let hands = self.passing.hands();
         let (mut outcome, received, _in_hand) =
             receive(object, bytes, flags, (cancelled, hands)).await?;
+        object.is_served.store(true, Ordering::Relaxed);
         let CallExtra::Message { control, flags, descriptors, .. } = &mut outcome.extra else {
             return Ok(outcome);
         };
@@ -282,6 +283,7 @@ impl Node {
                 .in_turn(waiting.waits(), READY, |fd| messages::accept(fd.as_fd(), is_nonblocking))
         };
         let (connection, address) = waiting.until_done(attempt).await?;
+        object.is_served.store(true, Ordering::Relaxed);
         let extra = self.keep_connection(connection, address, from)?;
         Ok(CallOutcome { extra, ..value(0) })
     }

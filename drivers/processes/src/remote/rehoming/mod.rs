@@ -18,7 +18,7 @@ pub(super) use gate::Gate;
 pub(super) use holder::Snapshots;
 
 use super::watch::{IN, ready_now};
-use super::{Holders, passing};
+use super::{Holders, Object, passing};
 use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_wire::processes::rehoming::{ObjectImage, Successor};
@@ -26,6 +26,7 @@ use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, ProcessesMessage, Sh
 use images::{Bond, Group};
 use rustix::net::{Shutdown, shutdown};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::RwLockWriteGuard;
 
@@ -136,12 +137,20 @@ impl Node {
 
     /// Waits until sockets are empty whose queues cannot follow them. Returns what keeps further connections away; `None`: they stay.
     async fn lull(&self, group: &Group) -> Option<Option<RwLockWriteGuard<'_, bool>>> {
+        let is_filled = |it: &Object| ready_now(&it.original) & IN != 0;
+        let is_stuck = |it: &Object| !it.is_served.swap(false, Relaxed) && is_filled(it);
         let connects = match group.bond {
+            // Nobody is to wait, at each look, for a server that takes nothing.
+            Bond::Named(_) | Bond::Datagrams(_)
+                if group.objects.iter().any(|(_, it)| is_stuck(it)) =>
+            {
+                return None;
+            }
             Bond::Named(_) => Some(self.names.connects.shut().await),
             Bond::Datagrams(_) => None,
             _ => return Some(None),
         };
-        while group.objects.iter().any(|(_, it)| ready_now(&it.original) & IN != 0) {
+        while group.objects.iter().any(|(_, it)| is_filled(it)) {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
         Some(connects)
