@@ -1,6 +1,6 @@
 //! Home: socket calls of holders elsewhere (socket(7)).
 
-use super::execute::{Done, value};
+use super::execute::{Done, anew, value};
 use super::hands::{Hands, InHand};
 use super::homes::Object;
 use super::senders::Known;
@@ -19,7 +19,7 @@ use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, User};
 use dunix_wire::processes::{CallExtra, CallOutcome, DescriptorImage};
 use rustix::event::PollFlags;
 use rustix::fs::OFlags;
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketType, sockopt};
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketType, getpeername, sockopt};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -322,15 +322,24 @@ impl Node {
         };
         // It waits while the listener's queue is full, and no event tells when that is over.
         let never = Notify::new();
-        let cancelled =
+        let ends_wait =
             if Waiting::to_write(object, cancelled).waits() { cancelled } else { &never };
         let (User { uid, gid, groups }, begins) = (self.own_user(user)?, self.standing_for(pid));
         let object = object.clone();
         let connect = move || {
             become_user((uid, gid), &groups)?;
-            connect_as_process(object.original.as_fd(), &address, begins)
+            let socket = object.original.as_fd();
+            let had_none = getpeername(socket).is_err();
+            match connect_as_process(socket, &address, begins) {
+                // Its process was ended before it could tell.
+                Err(Errno::INTR) if had_none && getpeername(socket).is_ok() => Ok(()),
+                connected => connected,
+            }
         };
-        until_cancelled(connect, cancelled).await.map(|()| value(0))
+        match self.names.connects.pass(cancelled, until_cancelled(connect, ends_wait)).await {
+            Some(connected) => connected.map(|()| value(0)),
+            None => Ok(anew()),
+        }
     }
 
     /// Notes the host's number of a process that stands for one of another node.
