@@ -21,7 +21,7 @@ use rustix::fs::fstat;
 use rustix::mount::{OpenTreeFlags, open_tree};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -47,6 +47,8 @@ pub(crate) struct Names {
     here: Mutex<Here>,
     /// Shut for clients of other nodes while a listener [leaves](super::rehoming).
     pub(super) connects: Gate,
+    /// Some listener with an abstract name has come here that way.
+    pub(super) has_adopted_abstract: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -99,8 +101,11 @@ impl Names {
         Some(kept.adopted.as_ref().map_or(&kept.handle, |adopted| &adopted.way).clone())
     }
 
-    /// Whether a name is that of an [`Adopted`] listener.
-    pub(super) fn is_adopted(&self, name: &SharedName) -> bool {
+    /// Whether a listener that this kernel has not found may be here: it is [`Adopted`], or has come since with an abstract name.
+    pub(super) fn may_have_come(&self, name: &SharedName) -> bool {
+        if matches!(name, SharedName::Abstract { .. }) {
+            return self.has_adopted_abstract.load(Ordering::Relaxed);
+        }
         lock(&self.here).names.get(name).is_some_and(|kept| kept.adopted.is_some())
     }
 

@@ -254,10 +254,7 @@ impl Node {
         let keeper = keeper.ok_or(Errno::CONNREFUSED)?;
         let Some(mesh) = self.mesh.as_ref().filter(|_| keeper != self.id) else {
             if !is_far {
-                // An abstract name may have come since this kernel refused.
-                let may_have_come =
-                    matches!(name, SharedName::Abstract { .. }) || self.names.is_adopted(&name);
-                if !may_have_come || !is_to_listener(&wish) {
+                if !self.names.may_have_come(&name) || !is_to_listener(&wish) {
                     return Err(Errno::CONNREFUSED);
                 }
                 if own_abstract_name(&wish).is_some() {

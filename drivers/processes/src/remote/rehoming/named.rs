@@ -34,6 +34,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::Notify;
 
 /// Describes a listener; none if it has to stay. Blocks on the tree.
@@ -107,6 +108,7 @@ impl Node {
         match file {
             Some((handle, adopted)) => self.adopt_name(&name, handle, adopted).await?,
             None => {
+                self.names.has_adopted_abstract.store(true, Relaxed);
                 self.note_name(name.clone(), None);
                 self.take_name(name).await?;
             }
