@@ -108,7 +108,11 @@ impl Names {
     pub async fn pass_datagrams(&self, sockets: Vec<OwnedFd>, to: NodeId) -> io::Result<()> {
         let sockets: Vec<UdpSocket> = sockets.into_iter().map(UdpSocket::from).collect();
         let Some(first) = sockets.first() else { return Ok(()) };
-        self.give_up(Kind::Datagram, first.local_addr()?.port(), to).await
+        let port = first.local_addr()?.port();
+        self.give_up(Kind::Datagram, port, to).await?;
+        // They were in the way of stand-ins, for which sockets that are connected never ask.
+        drop(sockets);
+        self.watch(port).await.map(drop).map_err(io::Error::other)
     }
 
     /// Tells the coordinator, and waits for clients that have not heard.

@@ -6,7 +6,8 @@ mod support;
 use dunix_ids::NodeId;
 use dunix_names::{Kind, Names, Ports};
 use dunix_transport::{Mesh, keys};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::process::Command;
 use std::time::Duration;
 use support::{FABRIC, PATIENCE, Segment, config};
 use tokio::runtime::Runtime;
@@ -14,9 +15,9 @@ use tokio::time::{sleep, timeout};
 
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
-#[tokio::test]
-async fn an_heir_gets_the_port_of_a_node_that_ends_before_it_has_passed_it() {
-    let (segment, ca) = (Segment::new(3), keys::make_ca(FABRIC).expect("keys"));
+/// Nodes that are all linked.
+async fn start(segment: &Segment) -> (Vec<Runtime>, Vec<(Mesh, Names)>) {
+    let ca = keys::make_ca(FABRIC).expect("keys");
     let runtimes: Vec<Runtime> = segment.places.iter().map(|place| place.runtime()).collect();
     let mut nodes = Vec::new();
     for (runtime, number) in runtimes.iter().zip(1u32..) {
@@ -27,10 +28,50 @@ async fn an_heir_gets_the_port_of_a_node_that_ends_before_it_has_passed_it() {
         });
         nodes.push(started.await.expect("no panic"));
     }
-    let passed = runtimes[2].spawn(async move {
-        while nodes.iter().any(|(mesh, _)| mesh.peers().len() < 2) {
+    let linked = async {
+        while nodes.iter().any(|(mesh, _)| mesh.peers().len() + 1 < nodes.len()) {
             sleep(LOOK_AGAIN).await;
         }
+    };
+    timeout(PATIENCE, linked).await.expect("they meet");
+    (runtimes, nodes)
+}
+
+/// A socket at a port of the calling thread's network.
+fn server_at(address: SocketAddr) -> UdpSocket {
+    let up = Command::new("ip").args(["link", "set", "lo", "up"]).status();
+    assert!(up.expect("ip runs").success());
+    UdpSocket::bind(address).expect("it is free")
+}
+
+#[tokio::test]
+async fn a_connected_sender_that_stays_reaches_the_heir() {
+    let segment = Segment::new(2);
+    let (runtimes, nodes) = start(&segment).await;
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 4711));
+    let heir = runtimes[0].spawn(async move { server_at(address) }).await.expect("no panic");
+    let old = nodes[1].1.clone();
+    let sent = runtimes[1].spawn(async move {
+        let server = server_at(address);
+        old.bind(Kind::Datagram, address, |_| Ok(())).await.expect("it is free");
+        let sender = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
+        sender.connect(address).expect("connected");
+        old.pass_datagrams(vec![server.into()], NodeId(1)).await.expect("passed");
+        sender.send(b"x").expect("sent");
+    });
+    sent.await.expect("no panic");
+    heir.set_read_timeout(Some(PATIENCE)).expect("set");
+    let received = heir.recv(&mut [0; 9]);
+    drop(nodes);
+    runtimes.into_iter().for_each(Runtime::shutdown_background);
+    assert_eq!(received.ok(), Some(1));
+}
+
+#[tokio::test]
+async fn an_heir_gets_the_port_of_a_node_that_ends_before_it_has_passed_it() {
+    let segment = Segment::new(3);
+    let (runtimes, nodes) = start(&segment).await;
+    let passed = runtimes[2].spawn(async move {
         let ((old_mesh, old), (_, heir)) = (&nodes[1], &nodes[2]);
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 4711));
         old.hold(address).await.expect("it is free");
