@@ -168,7 +168,14 @@ impl Places {
 
     /// Nodes for so many trees, of those that take them now: another one may be emptied at the same time.
     async fn deal(&mut self, fabric: &Fabric, count: usize) -> Result<Vec<String>, Failure> {
-        let open = Places::of(&client::nodes(fabric).await?).0;
+        let nodes = client::nodes(fabric).await?;
+        let mut open = Places::of(&nodes).0;
+        if open.is_empty() {
+            // What they have been sent may make them slow to answer.
+            let is_slow =
+                |name: &str| find(&nodes, name).is_some_and(|it| it.state == NodeState::Suspect);
+            open.extend(self.0.iter().filter(|known| is_slow(&known.0)).cloned());
+        }
         if open.is_empty() {
             return Err(Failure::failed("no other node takes programs any more"));
         }
