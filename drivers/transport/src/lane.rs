@@ -134,7 +134,7 @@ impl<S> Shared<S> {
 
 impl<S: Sink> Writer for Shared<S> {
     fn write_at_once(&self, bytes: usize, task: &Waker) -> bool {
-        // If it is taken the task has woken, or this is one of its own handlers.
+        // If it is taken the task has woken.
         self.0
             .try_lock()
             .is_ok_and(|mut lane| lane.connection.is_soon_sent(bytes) && lane.write_for(task))
@@ -206,6 +206,8 @@ impl<S: Sink> Lane<S> {
 
     /// Reads and writes what is possible at once; says whether anything was.
     fn round(&mut self, cx: &mut Context<'_>) -> Result<bool, LaneError> {
+        // Else a handler's answer would wake this very task, for which the runtime wakes another thread.
+        self.outbox.note_awake();
         let heard = match self.poll_read(cx) {
             Poll::Ready(done) => done.map(|()| true)?,
             Poll::Pending => false,
@@ -294,5 +296,60 @@ impl<S: Sink> Lane<S> {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunix_wire::{Topic, frame::HEADER_BYTES};
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::{TcpListener, TcpStream},
+    };
+
+    /// Answers with whether that wakes somebody.
+    struct Answers(Arc<Outbox>);
+
+    impl Sink for Answers {
+        fn handle_frame(&mut self, header: Header, body: Bytes) -> Result<(), LaneError> {
+            let answer = Frame::new(Kind::Reply, header.topic, self.0.is_awaited().into(), body);
+            self.0.push_always(answer).map_err(|_| LaneError::Stopped)
+        }
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<()> {
+            Poll::Ready(())
+        }
+        fn handle_ping(&mut self) {}
+        fn handle_pong(&mut self, _: Duration, _: Option<Duration>) {}
+        fn handle_breach(&mut self, _: &LaneError) -> bool {
+            false
+        }
+        fn handle_doubt(&mut self) {}
+        fn handle_end(&mut self, _: &LaneError) {}
+    }
+
+    async fn next_of(kind: Kind, peer: &mut TcpStream) -> Header {
+        loop {
+            let mut bytes = [0; HEADER_BYTES];
+            peer.read_exact(&mut bytes).await.unwrap();
+            let header = Header::decode(&bytes).unwrap();
+            if header.kind == kind {
+                return header;
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_prompt_answer_wakes_nobody() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut peer = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let connection = Connection::plain(listener.accept().await.unwrap().0);
+        let outbox = Arc::new(Outbox::default());
+        tokio::spawn(run(connection, outbox.clone(), Answers(outbox.clone())));
+        next_of(Kind::Ping, &mut peer).await;
+        let call = Frame::new(Kind::Call, Some(Topic::Files), 1, Bytes::new());
+        peer.write_all(&call.header.encode()).await.unwrap();
+        assert_eq!(next_of(Kind::Reply, &mut peer).await.id, 0);
+        assert!(outbox.is_awaited());
     }
 }

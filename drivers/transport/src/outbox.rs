@@ -124,6 +124,11 @@ impl Outbox {
         state.frames.clear();
     }
 
+    /// The task is at work: nothing wakes it until it has [found nothing](Outbox::poll_take) again.
+    pub(crate) fn note_awake(&self) {
+        self.state.lock().expect("no panic under this lock").waker = None;
+    }
+
     /// Whether somebody is woken by the next frame.
     pub(crate) fn is_awaited(&self) -> bool {
         self.state.lock().expect("no panic under this lock").waker.is_some()
