@@ -30,9 +30,6 @@ const TLS_BUFFER_BYTES: usize = 256 << 10;
 /// Bytes of plain text that are asked of the socket at once. A body that lacks more is read where it belongs, without a copy.
 const PLAIN_READ_BYTES: usize = 16 << 10;
 
-/// Longest body that is encrypted by who queues it; with more he goes on meanwhile.
-const ENCRYPTED_AT_ONCE_BYTES_MAX: usize = 16 << 10;
-
 /// A connection whose peer is proven.
 pub(crate) struct Connection {
     tcp: TcpStream,
@@ -97,9 +94,8 @@ impl Connection {
         Ok(progress)
     }
 
-    /// Whether sending so many bytes takes less than waking another thread for it.
-    pub(crate) fn is_soon_sent(&self, bytes: usize) -> bool {
-        self.tls.is_none() || bytes <= ENCRYPTED_AT_ONCE_BYTES_MAX
+    pub(crate) fn is_plain(&self) -> bool {
+        self.tls.is_none()
     }
 
     /// The shortest round trip of the last minutes. It is the kernels', so a node that is busy is no further away.

@@ -133,11 +133,11 @@ impl<S> Shared<S> {
 }
 
 impl<S: Sink> Writer for Shared<S> {
-    fn write_at_once(&self, bytes: usize, task: &Waker) -> bool {
+    fn write_at_once(&self, is_little: bool, task: &Waker) -> bool {
         // If it is taken the task has woken.
         self.0
             .try_lock()
-            .is_ok_and(|mut lane| lane.connection.is_soon_sent(bytes) && lane.write_for(task))
+            .is_ok_and(|mut lane| (is_little || lane.connection.is_plain()) && lane.write_for(task))
     }
 }
 

@@ -17,6 +17,11 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+/// Most bytes that are encrypted by who queues them; with more he goes on meanwhile.
+const LITTLE_BYTES_MAX: usize = 16 << 10;
+/// The same of an answer, whose sender has nothing to go on with: what a kernel reads at once, and its header.
+const LITTLE_ANSWER_BYTES_MAX: usize = 132 << 10;
+
 /// A frame on its way out.
 pub(crate) struct Frame {
     pub(crate) header: Header,
@@ -43,9 +48,9 @@ pub(crate) enum Refused {
 
 /// What writes a connection's frames.
 pub(crate) trait Writer: Send + Sync {
-    /// Writes the frames of so many bytes that wait, if that is soon done, on behalf of the task that `task` wakes and that sleeps; says whether
-    /// that can sleep on.
-    fn write_at_once(&self, bytes: usize, task: &Waker) -> bool;
+    /// Writes the frames that wait, if that is soon done, on behalf of the task that `task` wakes and that sleeps; says whether
+    /// that can sleep on. `is_little`: they may be encrypted, too.
+    fn write_at_once(&self, is_little: bool, task: &Waker) -> bool;
 }
 
 #[derive(Default)]
@@ -101,12 +106,16 @@ impl Outbox {
             state.frames.extend(cause);
             state.frames.push_back(frame);
         }
-        let length = state.bytes - before;
+        let little_max = match state.frames.back().map(|frame| frame.header.kind) {
+            Some(Kind::Reply) => LITTLE_ANSWER_BYTES_MAX,
+            _ => LITTLE_BYTES_MAX,
+        };
+        let is_little = state.bytes - before <= little_max;
         let Some(task) = state.waker.take() else { return Ok(()) };
         let writer = state.writer.clone();
         drop(state);
         let writer = writer.and_then(|writer| writer.upgrade());
-        if !writer.is_some_and(|writer| writer.write_at_once(length, &task)) {
+        if !writer.is_some_and(|writer| writer.write_at_once(is_little, &task)) {
             task.wake();
         }
         Ok(())
@@ -179,5 +188,36 @@ impl Outbox {
         if let Some(waker) = state.waker.take() {
             waker.wake();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+
+    #[derive(Default)]
+    struct Asked(Mutex<Vec<bool>>);
+
+    impl Writer for Asked {
+        fn write_at_once(&self, is_little: bool, _: &Waker) -> bool {
+            self.0.lock().unwrap().push(is_little);
+            true
+        }
+    }
+
+    #[test]
+    fn who_answers_encrypts_more_himself_than_who_calls() {
+        let asked = Arc::new(Asked::default());
+        for (kind, kib) in
+            [(Kind::Call, 16), (Kind::Call, 128), (Kind::Reply, 128), (Kind::Reply, 256)]
+        {
+            let (outbox, mut cx) = (Outbox::default(), Context::from_waker(Waker::noop()));
+            outbox.set_writer(Arc::<Asked>::downgrade(&asked));
+            assert!(outbox.poll_take(&mut cx, &mut VecDeque::new()).is_pending());
+            let body = Bytes::from(vec![0_u8; kib * 1024_usize]);
+            outbox.push_always(Frame::new(kind, Some(Topic::Files), 1, body)).unwrap();
+        }
+        assert_eq!(*asked.0.lock().unwrap(), [true, false, true, false]);
     }
 }
