@@ -45,6 +45,7 @@ mod sizes;
 mod straight;
 mod succession;
 mod tasks;
+mod ticks;
 mod volumes;
 mod watches;
 
@@ -113,6 +114,8 @@ struct Inner {
     link: Arc<dyn Link>,
     /// Nothing that runs there may wait for a file of the tree.
     runtime: Tasks,
+    /// When questions look whether their askers are being killed.
+    looks: Arc<ticks::Ticks>,
     /// Lives as long as the kernel has the mount.
     mount: OnceLock<Weak<Mount>>,
     fifos: OnceLock<FifoGate>,
@@ -203,6 +206,7 @@ impl Files {
             authority,
             link,
             runtime: Tasks(runtime),
+            looks: Arc::default(),
             mount: OnceLock::new(),
             fifos: OnceLock::new(),
             fixed: OnceLock::new(),

@@ -474,7 +474,7 @@ async fn unless_killed<T: Send + 'static>(
 /// Waits until a thread is being killed that still waits for the authority to come back: it ends when it has an answer.
 async fn killed_in_vain(files: &Files, thread: u32) {
     while !(files.awaits_authority() && host::is_being_killed(thread)) {
-        tokio::time::sleep(LOOK_FOR_KILLS).await;
+        files.0.looks.wait(&files.0.runtime, LOOK_FOR_KILLS).await;
     }
 }
 
