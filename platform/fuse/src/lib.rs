@@ -16,6 +16,7 @@
 
 mod acl;
 mod aims;
+mod alarm;
 mod appends;
 mod convert;
 mod escort;

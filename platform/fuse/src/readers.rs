@@ -9,11 +9,14 @@
 //!     └────────── no request was taken for [`PATIENCE`] ─────────┘
 //! ```
 //!
+//! One of those aside waits for an alarm, which the reader puts off: it wakes once when requests have stopped.
+//!
 //! During a streak of requests the [escort](crate::escort) reads in the place of that one. It is relieved in the same way.
 //!
 //! Invariants: while requests can come, a thread reads, or one answers that began less than twice [`PATIENCE`] ago, or
 //! all answer; when the connection has ended nobody stays aside for longer than [`REST`].
 
+use crate::alarm::Alarm;
 use crate::escort::{self, Advice, Asker, Escort, Streaks, is_escort};
 use crate::linger::Linger;
 use rustix::{
@@ -22,6 +25,7 @@ use rustix::{
 };
 use std::{
     cell::Cell,
+    io,
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -30,8 +34,6 @@ use std::{
 const PATIENCE: Duration = Duration::from_millis(5);
 /// An escort that takes fewer requests in that time starves, or is of no use.
 const ESCORTED_MIN: u64 = 8;
-/// After so many times [`PATIENCE`] without a request nobody looks after the reader until the next one.
-const IDLE_MAX: u32 = 20;
 /// How often it is looked whether the connection has ended.
 const REST: Duration = Duration::from_secs(5);
 
@@ -52,7 +54,7 @@ pub(crate) struct Readers {
     device: Arc<OwnedFd>,
     state: Mutex<State>,
     /// For the one aside that looks after the reader.
-    watcher: Condvar,
+    alarm: Alarm,
     /// For the others aside.
     others: Condvar,
     /// For the escort aside.
@@ -64,11 +66,11 @@ pub(crate) struct Readers {
 struct State {
     /// Threads that wait for a request or are about to, without the escort.
     reading: usize,
-    /// Requests that were taken.
+    /// Requests that were taken since the alarm was set.
     taken: u64,
     is_watched: bool,
-    /// The watcher is to be told of the next request.
-    is_resting: bool,
+    /// When the alarm rings. It is set while nobody reads but the escort.
+    due: Option<Instant>,
     has_ended: bool,
     streaks: Streaks,
     escort: Option<Escort>,
@@ -103,10 +105,10 @@ pub(crate) struct Answering<'a>(&'a Readers, Asker);
 
 impl Readers {
     /// Makes the record of `threads` that all read.
-    pub(crate) fn new(device: Arc<OwnedFd>, threads: usize) -> Readers {
+    pub(crate) fn new(device: Arc<OwnedFd>, threads: usize) -> io::Result<Readers> {
         let state = Mutex::new(State { reading: threads, ..State::default() });
-        let [watcher, others, duty] = Default::default();
-        Readers { device, state, watcher, others, duty, linger: Mutex::default() }
+        let [others, duty] = Default::default();
+        Ok(Readers { device, state, alarm: Alarm::new()?, others, duty, linger: Mutex::default() })
     }
 
     /// The calling thread has taken a request.
@@ -115,10 +117,16 @@ impl Readers {
         state.reading -= usize::from(!is_escort());
         state.taken += 1;
         IS_WATCHED.set(state.is_watched);
-        if std::mem::take(&mut state.is_resting) {
-            self.watcher.notify_one();
+        if !is_escort() && state.due.is_none_or(|due| due < Instant::now() + PATIENCE) {
+            self.set_alarm(&mut state, Some(PATIENCE * 2));
         }
         Answering(self, asker)
+    }
+
+    fn set_alarm(&self, state: &mut State, after: Option<Duration>) {
+        state.due = after.map(|after| Instant::now() + after);
+        state.taken = 0;
+        self.alarm.set(after);
     }
 
     /// Has the escort begin, go on or end after a request.
@@ -145,6 +153,9 @@ impl Readers {
         if !state.leads() {
             return;
         }
+        if begins {
+            self.set_alarm(&mut state, Some(PATIENCE));
+        }
         state.escort = state.escort.or_else(Escort::enlist);
         let Some(escort) = state.escort else { return };
         if begins {
@@ -162,7 +173,8 @@ impl Readers {
         if state.duty == Duty::On && is_escort() {
             state.duty = Duty::Left;
             drop(state);
-            self.watcher.notify_one();
+            // If all of them answer, the watcher reads at the alarm.
+            self.others.notify_one();
         }
     }
 
@@ -200,25 +212,22 @@ impl Readers {
     }
 
     /// Looks after the reader until it is late.
-    fn watch<'a>(&self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+    fn watch<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
         state.is_watched = true;
-        let (mut seen, mut idle) = (state.taken, 0);
-        loop {
-            let rests = idle >= IDLE_MAX;
-            state.is_resting = rests;
-            let span = if rests { REST } else { PATIENCE };
-            let waited = self.watcher.wait_timeout(state, span);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
-            state.has_ended |= rests && state.taken == seen && self.has_ended();
-            let least = if state.duty == Duty::On { ESCORTED_MIN } else { 1 };
-            let is_late = state.taken - seen < least || state.duty == Duty::Left;
-            if state.reading == 0 && is_late || state.has_ended {
-                break;
+        while !state.has_ended {
+            drop(state);
+            let has_ended = !self.alarm.wait(REST) && self.has_ended();
+            state = self.lock();
+            state.has_ended |= has_ended;
+            if state.due.is_some_and(|due| due <= Instant::now()) {
+                let is_escorted = state.duty == Duty::On && state.taken >= ESCORTED_MIN;
+                self.set_alarm(&mut state, is_escorted.then_some(PATIENCE));
+                if state.reading == 0 && !is_escorted {
+                    break;
+                }
             }
-            idle = if state.taken == seen { idle + 1 } else { 0 };
-            seen = state.taken;
         }
-        (state.is_watched, state.is_resting) = (false, false);
+        state.is_watched = false;
         if let (Duty::On, Some(escort)) = (state.duty, state.escort) {
             state.duty = Duty::Relieved;
             escort.release();
@@ -264,5 +273,24 @@ impl Drop for Answering<'_> {
             (asker, _) => asker,
         });
         if is_escort() { self.0.await_duty() } else { self.0.step_aside() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_is_late_is_relieved_and_nothing_rings_afterwards() {
+        let (device, _kernel) = rustix::pipe::pipe().unwrap();
+        let readers = Readers::new(Arc::new(device), 2).unwrap();
+        let (first, begun) = (readers.answering(Asker::Nobody), Instant::now());
+        // Another one never comes back from its answer.
+        std::mem::forget(readers.answering(Asker::Nobody));
+        drop(readers.watch(readers.lock()));
+        assert!((PATIENCE..REST).contains(&begun.elapsed()));
+        drop(first);
+        assert_eq!(readers.lock().reading, 1);
+        assert!(!readers.alarm.wait(PATIENCE * 3));
     }
 }

@@ -186,7 +186,7 @@ impl Session {
             volume,
             features: Arc::clone(&features),
             requests: Arc::clone(&requests),
-            readers: Readers::new(Arc::clone(&notify), threads),
+            readers: Readers::new(Arc::clone(&notify), threads)?,
             id_first,
             root,
             ends: Arc::default(),
