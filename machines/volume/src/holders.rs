@@ -13,7 +13,7 @@
 //! Owns: the table of holdings. Refuses: waiting; the driver waits for the acknowledgements.
 //! Invariant: no holding is empty, and a node that is gone holds nothing.
 
-use crate::{names::LentNames, pending::Pending};
+use crate::{by_node::ByNode, names::LentNames, pending::Pending};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
@@ -61,7 +61,7 @@ impl Holding {
 /// The holdings of all nodes.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Holders {
-    inodes: BTreeMap<Ino, BTreeMap<NodeId, Holding>>,
+    inodes: BTreeMap<Ino, ByNode<Holding>>,
     /// Which nodes may write to a file by a mapping, of which nobody hears.
     mapped: BTreeMap<Ino, Vec<NodeId>>,
     names: LentNames,
@@ -124,7 +124,7 @@ impl Holders {
             true => Access::Direct,
             false => access,
         };
-        let holding = self.inodes.entry(ino).or_default().entry(node).or_default();
+        let holding = self.inodes.entry(ino).or_default().obtain(node);
         match access {
             Access::Cached => {
                 holding.cached_opens += 1;
@@ -138,7 +138,7 @@ impl Holders {
 
     /// Notes that `node` closed one of its opens. Its pages stay.
     pub fn closed(&mut self, ino: Ino, node: NodeId, access: Access) {
-        if let Some(holding) = self.inodes.get_mut(&ino).and_then(|nodes| nodes.get_mut(&node)) {
+        if let Some(holding) = self.inodes.get_mut(&ino).and_then(|nodes| nodes.get_mut(node)) {
             let opens = match access {
                 Access::Cached => &mut holding.cached_opens,
                 Access::Direct => {
@@ -149,11 +149,14 @@ impl Holders {
                 Access::Blind => &mut holding.blind_opens,
             };
             *opens = opens.saturating_sub(1);
-            if holding.direct_opens == 0 {
+            let left = *holding;
+            if left.direct_opens == 0 {
                 self.unmap(ino, node);
             }
+            if left.is_empty() {
+                self.prune(ino, node);
+            }
         }
-        self.prune(ino, node);
     }
 
     /// Notes that `node` may write to `ino` by a mapping for as long as it has the file open for reading and writing. Returns
@@ -161,16 +164,16 @@ impl Holders {
     pub fn mapped(&mut self, ino: Ino, node: NodeId) -> Vec<(NodeId, Recall)> {
         let doubtful = self.doubtful_but(Some(node), Recall::Pages(ino));
         let Some(nodes) = self.inodes.get_mut(&ino) else { return Vec::new() };
-        if nodes.get(&node).is_none_or(|holding| holding.direct_opens == 0) {
+        if nodes.get(node).is_none_or(|holding| holding.direct_opens == 0) {
             return Vec::new();
         }
         let mappers = self.mapped.entry(ino).or_default();
         mappers.retain(|other| *other != node);
         mappers.push(node);
         let others = nodes.iter_mut().filter(|(other, holding)| {
-            **other != node && (holding.pages || holding.direct_opens > 0)
+            *other != node && (holding.pages || holding.direct_opens > 0)
         });
-        let recalls = others.map(|(&other, holding)| {
+        let recalls = others.map(|(other, holding)| {
             holding.pages = holding.cached_opens > 0;
             self.pending.note(other, Recall::Pages(ino))
         });
@@ -191,15 +194,14 @@ impl Holders {
     /// The nodes that have a file open for reading through their caches.
     #[must_use]
     pub fn readers(&self, ino: Ino) -> Vec<NodeId> {
-        let holdings = self.inodes.get(&ino).into_iter().flatten();
-        holdings.filter(|(_, holding)| holding.cached_opens > 0).map(|(node, _)| *node).collect()
+        let open = self.holdings(ino).filter(|(_, holding)| holding.cached_opens > 0);
+        open.map(|(node, _)| node).collect()
     }
 
     /// Whether any node has a file open in a way that lets it write.
     #[must_use]
     pub fn may_be_written(&self, ino: Ino) -> bool {
-        let mut holdings = self.inodes.get(&ino).into_iter().flat_map(BTreeMap::values);
-        holdings.any(|holding| holding.direct_opens + holding.blind_opens > 0)
+        self.holdings(ino).any(|(_, holding)| holding.direct_opens + holding.blind_opens > 0)
     }
 
     fn unmap(&mut self, ino: Ino, node: NodeId) {
@@ -213,13 +215,13 @@ impl Holders {
 
     /// Notes that `node` was told attributes of `ino` that it may keep.
     pub fn lend_attr(&mut self, ino: Ino, node: NodeId) {
-        self.inodes.entry(ino).or_default().entry(node).or_default().attr = true;
+        self.inodes.entry(ino).or_default().obtain(node).attr = true;
     }
 
     /// Whether `node` may keep attributes of `ino`.
     #[must_use]
     pub fn has_attr(&self, ino: Ino, node: NodeId) -> bool {
-        self.inodes.get(&ino).and_then(|nodes| nodes.get(&node)).is_some_and(|holding| holding.attr)
+        self.inodes.get(&ino).and_then(|nodes| nodes.get(node)).is_some_and(|holding| holding.attr)
     }
 
     /// Whether another node than `node` has looked at an inode.
@@ -231,8 +233,12 @@ impl Holders {
     }
 
     fn others(&self, ino: Ino, node: NodeId) -> impl Iterator<Item = (NodeId, Holding)> {
-        let all = self.inodes.get(&ino).into_iter().flatten();
-        all.map(|(of, holding)| (*of, *holding)).filter(move |(of, _)| *of != node)
+        self.holdings(ino).filter(move |(of, _)| *of != node)
+    }
+
+    fn holdings(&self, ino: Ino) -> impl Iterator<Item = (NodeId, Holding)> {
+        let all = self.inodes.get(&ino).into_iter().flat_map(ByNode::iter);
+        all.map(|(of, holding)| (of, *holding))
     }
 
     /// Whether `node` may get an inode with its directory: no other one is writing it, and nobody by a mapping.
@@ -302,7 +308,7 @@ impl Holders {
     /// Notes that `node` was told entries of `dir`. It keeps them for as long as the directory's time of change is the
     /// same, which it has to know for that.
     pub fn listed(&mut self, dir: Ino, node: NodeId) {
-        self.inodes.entry(dir).or_default().entry(node).or_default().listing = true;
+        self.inodes.entry(dir).or_default().obtain(node).listing = true;
     }
 
     /// The listing of `dir` may be another one though the directory's time of change does not tell: whoever
@@ -357,7 +363,7 @@ impl Holders {
         let Some(nodes) = self.inodes.get_mut(&ino) else { return changed };
         // The others have only pages that they drop by themselves.
         let is_foreseen = from_cache && self.mapped.get(&ino).is_some_and(|all| all.contains(&by));
-        nodes.retain(|&node, holding| {
+        nodes.retain(|node, holding| {
             if is_foreseen {
                 if node != by && holding.cached_opens + holding.direct_opens > 0 {
                     changed.recalls.push((node, Recall::Fleeting(ino)));
@@ -394,11 +400,11 @@ impl Holders {
 
     /// The same by a node whose kernel may keep its pages, as it does if a size is set that is the same as before.
     pub fn changed_in_place(&mut self, ino: Ino, by: NodeId) -> Changed {
-        let own = self.inodes.get(&ino).and_then(|nodes| nodes.get(&by));
+        let own = self.inodes.get(&ino).and_then(|nodes| nodes.get(by));
         let had_pages = own.is_some_and(|holding| holding.pages);
         let changed = self.changed_data(ino, by, false);
         if had_pages {
-            self.inodes.entry(ino).or_default().entry(by).or_default().pages = true;
+            self.inodes.entry(ino).or_default().obtain(by).pages = true;
         }
         changed
     }
@@ -437,7 +443,7 @@ impl Holders {
     ) -> Vec<(NodeId, Recall)> {
         let mut recalls: Vec<_> = self.doubtful_but(but, recall).collect();
         if let Some(nodes) = self.inodes.get_mut(&ino) {
-            nodes.retain(|&node, holding| {
+            nodes.retain(|node, holding| {
                 if Some(node) != but && take(holding) {
                     recalls.push(self.pending.note(node, recall));
                 }
@@ -454,9 +460,7 @@ impl Holders {
     /// `ino` lost a name and is still open: nodes that have it open for reading, the one that took the
     /// name away too, may do so for nobody, and are to look.
     pub fn lost_name(&self, ino: Ino) -> Vec<(NodeId, Recall)> {
-        let nodes = self.inodes.get(&ino).into_iter().flatten();
-        let open = nodes.filter(|(_, holding)| holding.cached_opens > 0);
-        open.map(|(&node, _)| (node, Recall::Attr(ino))).collect()
+        self.readers(ino).into_iter().map(|node| (node, Recall::Attr(ino))).collect()
     }
 
     /// A name in `dir` was changed by `by`, whose kernel knows.
@@ -499,7 +503,7 @@ impl Holders {
     /// Forgets a node that is gone.
     pub fn node_gone(&mut self, node: NodeId) {
         self.inodes.retain(|_, nodes| {
-            nodes.remove(&node);
+            nodes.remove(node);
             !nodes.is_empty()
         });
         self.mapped.retain(|_, nodes| {
@@ -515,11 +519,11 @@ impl Holders {
     pub fn check_invariants(&self) {
         for (ino, mappers) in &self.mapped {
             let opens = |node| self.inodes.get(ino)?.get(node).map(|holding| holding.direct_opens);
-            assert!(mappers.iter().all(|node| opens(node) > Some(0)), "mapped, but not open");
+            assert!(mappers.iter().all(|node| opens(*node) > Some(0)), "mapped, but not open");
         }
         for nodes in self.inodes.values() {
             assert!(!nodes.is_empty(), "an inode without holdings");
-            for holding in nodes.values() {
+            for (_, holding) in nodes.iter() {
                 assert!(!holding.is_empty(), "an empty holding");
                 assert!(holding.cached_opens == 0 || holding.pages, "open, but without pages");
             }
@@ -528,9 +532,7 @@ impl Holders {
 
     fn prune(&mut self, ino: Ino, node: NodeId) {
         if let Some(nodes) = self.inodes.get_mut(&ino) {
-            if nodes.get(&node).is_some_and(|holding| holding.is_empty()) {
-                nodes.remove(&node);
-            }
+            nodes.remove(node);
             if nodes.is_empty() {
                 self.inodes.remove(&ino);
             }

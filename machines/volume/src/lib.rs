@@ -11,6 +11,7 @@ extern crate alloc;
 
 pub mod acl;
 pub mod answered;
+mod by_node;
 pub mod claims;
 pub mod delegation;
 pub mod failures;

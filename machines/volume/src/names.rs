@@ -1,5 +1,6 @@
 //! Which nodes may keep names of directories, and for how long not.
 
+use crate::by_node::ByNode;
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
@@ -29,7 +30,7 @@ struct Directory {
 
 #[derive(Default, Serialize, Deserialize)]
 struct Part {
-    granted: BTreeSet<NodeId>,
+    granted: ByNode<()>,
     changed: Option<(NodeId, u64)>,
     /// For how long after that it is not leased.
     pause_ms: u64,
@@ -45,12 +46,12 @@ impl LentNames {
     /// Says whether `node` may keep a name of this part, and notes it if so.
     pub(crate) fn lend(&mut self, dir: Ino, part: NamePart, node: NodeId, now_ms: u64) -> bool {
         let part = self.part(dir, part, now_ms);
-        let alone = part.granted.iter().all(|&other| other == node);
+        let alone = part.granted.nodes().all(|other| other == node);
         let by_itself = alone && part.changed.is_some_and(|(by, _)| by == node);
         let may =
             by_itself || part.changed.is_none_or(|(_, at_ms)| now_ms >= at_ms + part.pause_ms);
         if may {
-            part.granted.insert(node);
+            part.granted.obtain(node);
         }
         may
     }
@@ -64,13 +65,13 @@ impl LentNames {
         now_ms: u64,
     ) -> Vec<NodeId> {
         let part = self.part(dir, part, now_ms);
-        let others: Vec<_> = part.granted.iter().copied().filter(|&node| node != by).collect();
+        let others: Vec<_> = part.granted.nodes().filter(|&node| node != by).collect();
         if !others.is_empty() || !part.is_quiet(now_ms) {
             part.pause_ms =
                 if part.is_quiet(now_ms) { QUIET_MS_MIN } else { QUIET_MS.min(2 * part.pause_ms) };
             part.changed = Some((by, now_ms));
         }
-        part.granted.retain(|&node| node == by);
+        part.granted.retain(|node, _| node == by);
         others
     }
 
@@ -83,21 +84,21 @@ impl LentNames {
         now_ms: u64,
     ) {
         let known = self.0.get(&from.0).and_then(|dir| dir.parts.get(&from.1));
-        if known.is_some_and(|part| part.granted.contains(&node)) {
-            self.part(to.0, to.1, now_ms).granted.insert(node);
+        if known.is_some_and(|part| part.granted.get(node).is_some()) {
+            self.part(to.0, to.1, now_ms).granted.obtain(node);
         }
     }
 
     /// The nodes that may keep any name of a directory.
     pub(crate) fn keepers(&self, dir: Ino) -> BTreeSet<NodeId> {
         let parts = self.0.get(&dir).into_iter().flat_map(|dir| dir.parts.values());
-        parts.flat_map(|part| &part.granted).copied().collect()
+        parts.flat_map(|part| part.granted.nodes()).collect()
     }
 
     /// No other node keeps any, and this one may keep all.
     pub(crate) fn leave_to(&mut self, dir: Ino, node: NodeId) {
         for part in self.0.get_mut(&dir).into_iter().flat_map(|dir| dir.parts.values_mut()) {
-            part.granted.retain(|of| *of == node);
+            part.granted.retain(|of, _| of == node);
             part.changed = None;
         }
     }
@@ -110,9 +111,7 @@ impl LentNames {
     /// Forgets a node that is gone.
     pub(crate) fn node_gone(&mut self, node: NodeId) {
         let parts = self.0.values_mut().flat_map(|dir| dir.parts.values_mut());
-        parts.for_each(|part| {
-            part.granted.remove(&node);
-        });
+        parts.for_each(|part| part.granted.remove(node));
     }
 
     fn part(&mut self, dir: Ino, part: NamePart, now_ms: u64) -> &mut Part {
