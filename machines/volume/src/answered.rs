@@ -61,9 +61,7 @@ impl Answered {
     }
 
     fn forget_below(&mut self, node: NodeId, number: u64) {
-        while let Some((&key, _)) = self.0.range((node, 0)..(node, number)).next() {
-            self.0.remove(&key);
-        }
+        self.0.extract_if((node, 0)..(node, number), |_, _| true).for_each(drop);
     }
 
     /// Forgets a node that is gone.

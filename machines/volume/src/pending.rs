@@ -73,6 +73,9 @@ impl Pending {
         but: Option<NodeId>,
         recalls: &mut Vec<(NodeId, Recall)>,
     ) {
+        if self.turns.is_empty() {
+            return;
+        }
         for node in self.nodes(recall).filter(|node| Some(*node) != but) {
             let has = |recall: Recall| recalls.contains(&(node, recall));
             if !has(recall) && !wider(recall).is_some_and(has) {

@@ -65,7 +65,7 @@ impl Ask<'_> {
             Err(Fail::Errno(Errno::EEXIST)) if New::may_exist(request) => Err(Errno::ESTALE.into()),
             made => made,
         }?;
-        let opened = self.with_state(|state| Ok(self.add_handle(state, attr.ino, open)?));
+        let opened = self.add_handle(&mut self.authority.state(), attr.ino, open);
         let (handle, cached) = opened.inspect_err(|_| self.authority.unused(attr.ino))?;
         let reply = FileReply::Created { attr, lease, handle, cached };
         Ok(Outcome::of(reply).recalling(recalls))

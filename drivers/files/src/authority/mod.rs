@@ -345,7 +345,7 @@ impl Authority {
     /// Gives back the descriptor of a file that nobody has open.
     fn rest(&self, ino: Ino) {
         let mut bodies = self.bodies();
-        if self.state().tree.is_open(ino) {
+        if !bodies.contains_key(&ino) || self.state().tree.is_open(ino) {
             return;
         }
         match bodies.get(&ino) {
@@ -410,11 +410,13 @@ impl Serve for Authority {
     }
 
     fn redo(&self, from: NodeId, once: Once, done: &Done<'_>) -> Result<Outcome, Again> {
-        self.state().answered.settle(from, once);
+        let mut state = self.state();
+        state.answered.settle(from, once);
         // A write has no record of its own, and must not come once more after its file was cut.
-        if self.state().answered.has_any(from, once.number, done.later) {
+        if state.answered.has_any(from, once.number, done.later) {
             return Ok(Outcome::of(FileReply::Done));
         }
+        drop(state);
         let (told, number) = (
             Some((done.made, done.at)),
             (self.is_tree() && changes(done.request)).then_some(once.number),

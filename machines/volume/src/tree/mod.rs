@@ -365,11 +365,7 @@ impl Tree {
     /// ESTALE if there is no such inode; EISDIR, EINVAL if it is no file.
     pub fn content(&self, ino: Ino) -> Result<(Content, LowerPath), Errno> {
         let node = self.node(ino)?;
-        match node.kind {
-            Kind::File => Ok((node.content, node.lower_path().unwrap_or_default())),
-            Kind::Directory => Err(Errno::EISDIR),
-            _ => Err(Errno::EINVAL),
-        }
+        Ok((node.file_content()?, node.lower_path().unwrap_or_default()))
     }
 
     /// Whether an inode was made here or has its data here, and not in the lower; `None`: it is no more.
@@ -419,10 +415,11 @@ impl Tree {
     /// # Errors
     /// ESTALE if the inode or its data are gone; EISDIR, EINVAL if it is no file.
     pub fn opened(&mut self, ino: Ino) -> Result<(), Errno> {
-        if self.content(ino)?.0 == Content::Gone {
+        let node = self.node_mut(ino)?;
+        if node.file_content()? == Content::Gone {
             return Err(Errno::ESTALE);
         }
-        self.node_mut(ino)?.opens += 1;
+        node.opens += 1;
         Ok(())
     }
 
@@ -436,7 +433,7 @@ impl Tree {
     pub fn closed(&mut self, ino: Ino) -> bool {
         let Ok(node) = self.node_mut(ino) else { return false };
         node.opens = node.opens.saturating_sub(1);
-        node.opens == 0 && self.bury(ino)
+        node.is_dead() && self.bury(ino)
     }
 
     /// Panics if the tree contradicts itself.
@@ -580,6 +577,14 @@ impl Node {
             is_changed,
             is_recorded,
             folder: 0,
+        }
+    }
+
+    fn file_content(&self) -> Result<Content, Errno> {
+        match self.kind {
+            Kind::File => Ok(self.content),
+            Kind::Directory => Err(Errno::EISDIR),
+            _ => Err(Errno::EINVAL),
         }
     }
 
