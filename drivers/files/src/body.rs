@@ -8,13 +8,13 @@
 //! change was acknowledged reads the change, through whichever open.
 
 use crate::{
-    host::time,
+    host::{self, time},
     lower::Lower,
     objects::{self, Objects},
 };
 use dunix_ids::Ino;
 use dunix_wire::files::{Attr, Errno, Time};
-use rustix::fs::{Stat, Timespec, Timestamps};
+use rustix::fs::Stat;
 use std::{
     fs::File,
     os::fd::AsRawFd,
@@ -89,6 +89,14 @@ impl Body {
         }
     }
 
+    /// Returns the object, if it is open already.
+    pub(crate) fn open_object(&self) -> Option<Arc<File>> {
+        match &*self.lock() {
+            Place::Lower { .. } => None,
+            Place::Object { file } => file.clone(),
+        }
+    }
+
     /// Returns a file to write to. Data of the lower are copied first, with their times, which `attr`
     /// has.
     pub(crate) fn writer(
@@ -100,14 +108,15 @@ impl Body {
         let mut place = self.lock();
         let file = match &*place {
             Place::Object { file: Some(file) } => return Ok(Arc::clone(file)),
-            Place::Object { file: None } => {
-                let file = stores.objects.obtain(self.ino)?;
-                // A file may be much older than its object.
-                if file.metadata().is_ok_and(|object| object.len() == 0) {
-                    set_times(&file, attr.atime, attr.mtime);
+            Place::Object { file: None } => match stores.objects.create(self.ino) {
+                Err(Errno::EEXIST) => Arc::new(stores.objects.obtain(self.ino)?),
+                made => {
+                    let file = made?;
+                    // A file may be much older than its object.
+                    set_times(&file, Some(attr.atime), Some(attr.mtime));
+                    Arc::new(file)
                 }
-                Arc::new(file)
-            }
+            },
             Place::Lower { path, file } => {
                 // A descriptor of its own: a copy moves the offset.
                 let open = || match file.as_ref().filter(|_| path.is_empty()) {
@@ -131,8 +140,8 @@ impl Body {
         }
     }
 
-    /// Sets the object's times; without an object those of the tree count.
-    pub(crate) fn set_times(&self, stores: Stores<'_>, atime: Time, mtime: Time) {
+    /// Sets those of the object's times that are given; without an object those of the tree count.
+    pub(crate) fn set_times(&self, stores: Stores<'_>, atime: Option<Time>, mtime: Option<Time>) {
         let file = match &*self.lock() {
             Place::Lower { .. } => None,
             Place::Object { file: Some(file) } => Some(Arc::clone(file)),
@@ -179,13 +188,13 @@ impl Body {
         if keep == Keep::All {
             let copied = open().and_then(|file| objects::copy(&file, &object));
             // The journal may say at any time that this is the file: without a sync a loss of power would take what it held before.
-            let copied = copied
-                .and_then(|()| object.sync_all().map_err(|error| crate::host::io_errno(&error)));
+            let copied =
+                copied.and_then(|()| object.sync_all().map_err(|error| host::io_errno(&error)));
             if let Err(errno) = copied {
                 stores.objects.remove(self.ino);
                 return Err(errno);
             }
-            set_times(&object, attr.atime, attr.mtime);
+            set_times(&object, Some(attr.atime), Some(attr.mtime));
         }
         Ok(object)
     }
@@ -212,10 +221,8 @@ pub(crate) fn overlay(attr: &mut Attr, stat: &Stat) {
     attr.ctime = attr.ctime.max(if is_date { attr.mtime } else { stamped });
 }
 
-fn set_times(file: &File, atime: Time, mtime: Time) {
-    let spec = |time: Time| Timespec { tv_sec: time.secs, tv_nsec: i64::from(time.nanos) };
-    let times = Timestamps { last_access: spec(atime), last_modification: spec(mtime) };
-    if let Err(error) = rustix::fs::futimens(file, &times) {
-        tracing::warn!(%error, "an object's times cannot be set");
+fn set_times(file: &File, atime: Option<Time>, mtime: Option<Time>) {
+    if let Err(errno) = host::set_times(file, atime, mtime) {
+        tracing::warn!(?errno, "an object's times cannot be set");
     }
 }

@@ -61,10 +61,20 @@ pub(crate) fn now() -> Time {
 
 /// Gives a file that was just changed the time at which that was asked for, by the clock that dates all else: the host's for files lags.
 pub(crate) fn date(file: &File, at: Time) -> Result<(), Errno> {
-    let times = Timestamps {
-        last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
-        last_modification: Timespec { tv_sec: at.secs, tv_nsec: at.nanos.into() },
+    set_times(file, None, Some(at))
+}
+
+/// Sets those times of a file that are given.
+pub(crate) fn set_times(
+    file: &File,
+    atime: Option<Time>,
+    mtime: Option<Time>,
+) -> Result<(), Errno> {
+    let spec = |time: Option<Time>| match time {
+        Some(Time { secs, nanos }) => Timespec { tv_sec: secs, tv_nsec: nanos.into() },
+        None => Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
     };
+    let times = Timestamps { last_access: spec(atime), last_modification: spec(mtime) };
     rustix::fs::futimens(file, &times).map_err(errno)
 }
 

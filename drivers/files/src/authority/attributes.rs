@@ -35,14 +35,8 @@ impl Ask<'_> {
             Ok((attr, self.lease(state, ino, None), changed))
         })?;
         if set.atime.or(set.mtime).is_some() && attr.kind == Kind::File {
-            let body = self.committed().body(ino)?;
-            if let Some(stat) = body.stat(self.authority.stores()) {
-                let mut old = attr;
-                crate::body::overlay(&mut old, &stat);
-                let atime = if set.atime.is_some() { attr.atime } else { old.atime };
-                let mtime = if set.mtime.is_some() { attr.mtime } else { old.mtime };
-                body.set_times(self.authority.stores(), atime, mtime);
-            }
+            let (atime, mtime) = (set.atime.and(Some(attr.atime)), set.mtime.and(Some(attr.mtime)));
+            self.committed().body(ino)?.set_times(self.authority.stores(), atime, mtime);
         }
         Ok(Outcome::of(FileReply::Attr(self.committed().present(attr)?, lease))
             .changing(ino, changed))

@@ -262,6 +262,8 @@ impl Ask<'_> {
         let copies = !self.is_object(ino)?;
         if copies {
             self.may_take_long()?;
+        } else if let Some(file) = body.open_object() {
+            return Ok(file);
         } else if matches!(keep, Keep::All) && self.authority.state().tree.needs_object(ino) {
             // A new object would hide the loss of its last one.
             self.reader(ino)?;
@@ -270,11 +272,11 @@ impl Ask<'_> {
         let file = body.writer(self.authority.stores(), keep, &attr)?;
         if copies {
             fault::reach("copy-up", "copied");
+            self.with_state(|state| {
+                state.tree.copied_up(ino);
+                Ok(())
+            })?;
         }
-        self.with_state(|state| {
-            state.tree.copied_up(ino);
-            Ok(())
-        })?;
         Ok(file)
     }
 
