@@ -21,11 +21,15 @@ use std::{
     time::Duration,
 };
 
-/// For how long at least, and twice that at most: others may change a directory of a host, and nobody recalls that.
+/// For how long at least. Of a volume twice that at most: others may change a directory of a host, and nobody recalls that.
 pub(crate) const KEPT_FOR: Duration = Duration::from_secs(1);
 /// With so many bytes of files, or inodes, nothing more is guessed.
 const BYTES_MAX: usize = 32 << 20;
 const INODES_MAX: usize = 1 << 16;
+/// What is recalled for certain stays until nothing was asked for so many times [`KEPT_FOR`], unless there are more names or bytes than these.
+const LASTING_ROUNDS: u32 = 10;
+const LASTING_NAMES_MAX: usize = 1 << 13;
+const LASTING_BYTES_MAX: usize = BYTES_MAX / 2;
 
 #[derive(Default)]
 pub(crate) struct Prefetched {
@@ -41,6 +45,8 @@ pub(crate) struct Prefetched {
     unused: Vec<u64>,
     /// Somebody sees to it that what is kept [expires](Prefetched::expire).
     is_timed: bool,
+    /// What is left of [`LASTING_ROUNDS`].
+    rounds_left: u32,
 }
 
 #[derive(Default)]
@@ -73,6 +79,7 @@ impl Prefetched {
         request: &FileRequest,
         is_open: impl Fn(Ino) -> bool,
     ) -> Option<Plan> {
+        self.rounds_left = LASTING_ROUNDS;
         self.has_room().then(|| self.guesses.plan(request, is_open))?
     }
 
@@ -259,9 +266,16 @@ impl Prefetched {
         }
     }
 
-    /// Forgets what was here at the last time already. Returns whether that is to be done again, [`KEPT_FOR`] later.
-    pub(crate) fn expire(&mut self) -> bool {
-        self.forget_if(|kept| std::mem::replace(&mut kept.is_old, true));
+    /// Forgets what was here at the last time already, unless it [may last](LASTING_ROUNDS). Returns whether that is to be done again, [`KEPT_FOR`] later.
+    pub(crate) fn expire(&mut self, may_last: bool) -> bool {
+        self.rounds_left = self.rounds_left.saturating_sub(1);
+        let names: usize = self.inodes.values().map(|kept| 1 + kept.absent.len()).sum();
+        let is_little = names <= LASTING_NAMES_MAX && self.bytes <= LASTING_BYTES_MAX;
+        let lasts = may_last && is_little && self.rounds_left > 0;
+        self.forget_if(|kept| {
+            let stays = lasts && kept.may_be_wanted_later();
+            std::mem::replace(&mut kept.is_old, true) && !stays
+        });
         self.is_timed = !self.inodes.is_empty();
         self.is_timed
     }
@@ -306,7 +320,35 @@ impl Prefetched {
 }
 
 impl Kept {
+    /// Who lists folders, or reads in a row, goes on at once or not at all.
+    fn may_be_wanted_later(&self) -> bool {
+        let is_unused = self.attr.is_some() || self.handle.is_some() || !self.absent.is_empty();
+        is_unused && self.listing.is_none() && self.run.bytes() == 0
+    }
+
     fn bytes(&self) -> usize {
         self.data.iter().chain(&self.acl).map(Vec::len).sum::<usize>() + self.run.bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn guesses_last_while_questions_go_on() {
+        for (may_last, asks, stays) in
+            [(true, true, true), (true, false, false), (false, true, false)]
+        {
+            let mut prefetched = Prefetched::default();
+            prefetched.keep_file(Ino(9), 7, None);
+            for round in 0..2 * LASTING_ROUNDS {
+                if asks || round == 0 {
+                    assert_eq!(prefetched.plan(&FileRequest::Statfs, |_| false), None);
+                }
+                prefetched.expire(may_last);
+            }
+            assert_eq!(prefetched.take_unused().is_empty(), stays);
+        }
     }
 }

@@ -6,6 +6,7 @@ use crate::{
     prefetch::is_soon_listed,
 };
 use bytes::Bytes;
+use dunix_ids::VolumeId;
 use dunix_volume::guesses::Plan;
 use dunix_wire::files::{Errno, FileAnswer, FileCall, FileReply, FileRequest};
 use std::sync::Arc;
@@ -76,9 +77,10 @@ impl Mount {
     }
 
     pub(super) fn expire_prefetched(self: &Arc<Self>) {
-        let mount = Arc::downgrade(self);
+        let (mount, may_last) = (Arc::downgrade(self), self.files.0.volume == VolumeId::TREE);
         self.files.0.runtime.spawn(async move {
-            let expire = |mount: Arc<Mount>| mount.with_delegated(|own| own.prefetched.expire());
+            let expire =
+                |mount: Arc<Mount>| mount.with_delegated(|own| own.prefetched.expire(may_last));
             loop {
                 tokio::time::sleep(KEPT_FOR).await;
                 if !mount.upgrade().is_some_and(expire) {
