@@ -5,6 +5,7 @@
 use crate::{
     Files,
     authority::{Effort, Outcome, Served},
+    running::is_program,
 };
 use dunix_ids::{Ino, NodeId};
 use dunix_wire::files::{
@@ -61,6 +62,7 @@ impl Fetch<'_> {
         for guess in guesses {
             let fetched = match guess {
                 Guess::Name(dir, name) => self.name(dir, name),
+                Guess::NamedFile(dir, name) => self.named_file(dir, name),
                 Guess::File(ino) => self.file(ino),
                 Guess::Listing(dir, size) => self.listing(dir, size),
             };
@@ -93,6 +95,22 @@ impl Fetch<'_> {
         let bytes = next.and_then(|next| Some(self.ask(&next)?.1));
         self.header_bytes += bytes.as_ref().map_or(0, Vec::len);
         Some(Fetched::Name(attr, bytes))
+    }
+
+    fn named_file(&mut self, parent: Ino, name: Name) -> Option<Fetched> {
+        let named = self.name(parent, name)?;
+        let Fetched::Name(attr, _) = named else { return Some(named) };
+        // Readers of a program are asked before each change whether it runs.
+        let is_plain =
+            attr.kind == Kind::File && attr.nlink == 1 && !attr.xattrs && !is_program(&attr);
+        if is_plain
+            && attr.size <= u64::from(FILE_BYTES_MAX)
+            && self.files.tree().is_some_and(|tree| tree.is_worth_sending(attr.ino, self.from))
+            && let Some(Fetched::File { handle, bytes }) = self.file(attr.ino)
+        {
+            return Some(Fetched::NamedFile { attr, handle, bytes });
+        }
+        Some(named)
     }
 
     fn file(&mut self, ino: Ino) -> Option<Fetched> {

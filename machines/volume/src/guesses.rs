@@ -6,13 +6,13 @@
 //! ```
 //!
 //! Owns: listings as hints, which may be out of date. Refuses: the answers, and whether they hold.
-//! Invariant: there are no more guesses than [`Want::earnings`] allows for the questions and the right guesses so far, beside those of [`Searches`].
+//! Invariant: there are no more guesses than [`Want::earnings`] allows for the questions and the right guesses so far, beside those of [`Searches`] and [`Habits`].
 
-use crate::searches::Searches;
+use crate::{habits::Habits, searches::Searches};
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::cmp::Ordering;
 use dunix_ids::Ino;
-use dunix_wire::files::{Dirent, FileRequest, GUESSES_MAX, Guess, Kind, Name};
+use dunix_wire::files::{Dirent, FileReply, FileRequest, GUESSES_MAX, Guess, Kind, Name};
 
 /// With more entries and directories all are forgotten.
 const HINTS_MAX: usize = 1 << 16;
@@ -36,6 +36,7 @@ pub struct Guesses {
     credit: [usize; 3],
     hints: usize,
     searches: Searches,
+    habits: Habits,
 }
 
 #[derive(Default)]
@@ -98,9 +99,25 @@ impl Guesses {
         }
     }
 
-    /// Takes notice of the answer to a look-up.
-    pub fn looked_up(&mut self, dir: Ino, name: &Name, is_absent: bool) {
-        self.searches.note(dir, name, is_absent);
+    /// Learns from an answer what there is to guess.
+    pub fn overhear(&mut self, request: &FileRequest, reply: &FileReply) {
+        match (request, reply) {
+            (FileRequest::Readdir { ino, after, .. }, FileReply::Entries { entries, .. }) => {
+                self.listed(*ino, *after, entries);
+            }
+            (FileRequest::Lookup { parent, name }, _) => {
+                self.searches.note(*parent, name, matches!(reply, FileReply::Absent { .. }));
+                if let FileReply::Entry(attr, _) = reply
+                    && attr.kind == Kind::File
+                {
+                    self.habits.note_found(*parent, attr.ino);
+                }
+            }
+            (FileRequest::Open { ino, open }, _) if open.only_reads() => {
+                self.habits.note_read(*ino)
+            }
+            _ => {}
+        }
     }
 
     /// Nothing of a directory is here any more.
@@ -135,6 +152,27 @@ impl Guesses {
             };
             Some(Plan::Fetch(guesses, Picked { dir: ino, want, indices: Vec::new() }))
         })
+    }
+
+    /// Has the plan for a look-up bring the file along, from directories where that is likely to be read.
+    #[must_use]
+    pub fn with_file(&self, dir: Ino, name: &Name, plan: Option<Plan>) -> Option<Plan> {
+        let alone = || {
+            let picked = Picked { dir, want: Want::Name, indices: Vec::new() };
+            Plan::Fetch([Guess::Name(dir, name.clone())].into(), picked)
+        };
+        let mut plan = plan.or_else(|| self.habits.is_read(dir).then(alone))?;
+        if let Plan::Fetch(guesses, _) = &mut plan {
+            for guess in guesses {
+                if let Guess::Name(place, ref guessed) = *guess
+                    && guessed == name
+                    && self.habits.is_read(place)
+                {
+                    *guess = Guess::NamedFile(place, name.clone());
+                }
+            }
+        }
+        Some(plan)
     }
 
     /// Of a plan only so many guesses were tried.

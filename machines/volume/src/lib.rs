@@ -17,6 +17,7 @@ pub mod delegation;
 pub mod failures;
 pub mod grants;
 pub mod guesses;
+mod habits;
 pub mod holders;
 pub mod leases;
 pub mod ledger;

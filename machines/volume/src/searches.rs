@@ -9,7 +9,7 @@ use dunix_wire::files::Name;
 
 /// Of directories, and of searches that go on side by side; the oldest is forgotten.
 const REMEMBERED_MAX: usize = 16;
-const EARNED: usize = 4;
+const EARNED: usize = 8;
 const CREDIT_MAX: usize = 16 * REMEMBERED_MAX;
 
 /// The searches of one mount.

@@ -17,6 +17,8 @@ pub enum Guess {
     File(Ino),
     /// The first entries of a directory, as many as so many bytes hold.
     Listing(Ino, u32),
+    /// As [`Guess::Name`], and to read what it leads to if that is a small file.
+    NamedFile(Ino, Name),
 }
 
 /// The answer to a [`Guess`]. It holds until something about its inode, or its name, is recalled.
@@ -37,6 +39,15 @@ pub enum Fetched {
     Listing(Vec<Dirent>, bool, bool),
     /// The name leads nowhere.
     Absent,
+    /// As [`Fetched::Name`] and [`Fetched::File`] together, of a file without extended attributes.
+    NamedFile {
+        /// Its attributes.
+        attr: Attr,
+        /// The number of the open.
+        handle: u64,
+        /// Its size, if all of it comes along.
+        bytes: Option<u32>,
+    },
 }
 
 impl Fetched {
@@ -44,7 +55,7 @@ impl Fetched {
     #[must_use]
     pub fn handle(&self) -> Option<u64> {
         match self {
-            Fetched::File { handle, .. } => Some(*handle),
+            Fetched::File { handle, .. } | Fetched::NamedFile { handle, .. } => Some(*handle),
             _ => None,
         }
     }

@@ -1,11 +1,11 @@
 //! Verbs on data.
 
-use super::{Ask, Effort, Fail, Outcome, State, Verdict, names::Made};
+use super::{Ask, Authority, Effort, Fail, Outcome, State, Verdict, names::Made};
 use crate::{
     body::Keep,
     host::{date, errno},
 };
-use dunix_ids::Ino;
+use dunix_ids::{Ino, NodeId};
 use dunix_linux::fault;
 use dunix_volume::{Access, Appended, Changed, tree::New};
 use dunix_wire::files::{
@@ -29,6 +29,14 @@ pub(super) struct How {
     pub(super) append: bool,
     pub(super) from_cache: bool,
     pub(super) unprivileged: bool,
+}
+
+impl Authority {
+    /// Whether a node does not have a file open yet, and nobody is writing it.
+    pub(crate) fn is_worth_sending(&self, ino: Ino, node: NodeId) -> bool {
+        let state = self.state();
+        !state.holders.may_be_written(ino) && !state.holders.readers(ino).contains(&node)
+    }
 }
 
 impl Ask<'_> {

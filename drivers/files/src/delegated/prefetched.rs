@@ -72,26 +72,49 @@ pub(super) fn disturbed(request: &FileRequest) -> impl Iterator<Item = Ino> + us
     request.inodes().filter(move |_| disturbs)
 }
 
+/// Makes two of the answer to a [`Guess::NamedFile`], if it has both.
+fn apart((guess, fetched): (Guess, Fetched)) -> impl Iterator<Item = (Guess, Fetched)> {
+    let guess = match guess {
+        Guess::NamedFile(dir, name) => Guess::Name(dir, name),
+        other => other,
+    };
+    let (fetched, file) = match fetched {
+        Fetched::NamedFile { attr, handle, bytes } => (
+            Fetched::Name(attr, None),
+            Some((Guess::File(attr.ino), Fetched::File { handle, bytes })),
+        ),
+        other => (other, None),
+    };
+    std::iter::once((guess, fetched)).chain(file)
+}
+
 impl Prefetched {
-    /// [`Guesses::plan`], while there is room.
+    /// [`Guesses::plan`], while there is room. `brings_files`: the authority answers [`Guess::NamedFile`] with them.
     pub(crate) fn plan(
         &mut self,
         request: &FileRequest,
+        brings_files: bool,
         is_open: impl Fn(Ino) -> bool,
     ) -> Option<Plan> {
         self.rounds_left = LASTING_ROUNDS;
-        self.has_room().then(|| self.guesses.plan(request, is_open))?
+        if !self.has_room() {
+            return None;
+        }
+        let is_kept = |ino: Ino| self.inodes.get(&ino).is_some_and(|kept| kept.handle.is_some());
+        let opens = matches!(request, FileRequest::Open { .. });
+        let plan = self.guesses.plan(request, |ino| is_open(ino) || opens && is_kept(ino));
+        match request {
+            FileRequest::Lookup { parent, name } if brings_files => {
+                self.guesses.with_file(*parent, name, plan)
+            }
+            _ => plan,
+        }
     }
 
-    /// Learns from an answer what there is to guess.
+    /// [`Guesses::overhear`].
     pub(crate) fn overhear(&mut self, request: &FileRequest, answer: &FileAnswer) {
-        if let (&FileRequest::Readdir { ino, after, .. }, Ok(FileReply::Entries { entries, .. })) =
-            (request, &answer.result)
-        {
-            self.guesses.listed(ino, after, entries);
-        }
-        if let (FileRequest::Lookup { parent, name }, Ok(reply)) = (request, &answer.result) {
-            self.guesses.looked_up(*parent, name, matches!(reply, FileReply::Absent { .. }));
+        if let Ok(reply) = &answer.result {
+            self.guesses.overhear(request, reply);
         }
     }
 
@@ -104,7 +127,7 @@ impl Prefetched {
     ) {
         let overtaken = self.races.end(ticket);
         let holds = |ino| overtaken.as_ref().is_some_and(|overtaken| !overtaken.contains(&ino));
-        for answer in answers {
+        for answer in answers.flat_map(apart) {
             match answer {
                 // This node could take another of its names away, and not know whose that is.
                 (_, Fetched::Name(attr, _)) if attr.kind != Kind::Directory && attr.nlink > 1 => {}
@@ -344,7 +367,7 @@ mod tests {
             prefetched.keep_file(Ino(9), 7, None);
             for round in 0..2 * LASTING_ROUNDS {
                 if asks || round == 0 {
-                    assert_eq!(prefetched.plan(&FileRequest::Statfs, |_| false), None);
+                    assert_eq!(prefetched.plan(&FileRequest::Statfs, true, |_| false), None);
                 }
                 prefetched.expire(may_last);
             }

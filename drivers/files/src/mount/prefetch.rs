@@ -16,7 +16,8 @@ impl Mount {
     pub(super) fn plan(&self, request: &FileRequest) -> Option<Plan> {
         let (mut delegated, held) = (self.delegated(), self.held());
         let (attr, _) = held.leased.get(&request.inodes().next()?)?.attr?;
-        let plan = delegated.prefetched.plan(request, |ino| held.opens.count(ino) > 0);
+        let is_tree = self.files.0.volume == VolumeId::TREE;
+        let plan = delegated.prefetched.plan(request, is_tree, |ino| held.opens.count(ino) > 0);
         plan.filter(|plan| matches!(plan, Plan::Fetch(..)) || is_soon_listed(&attr))
     }
 

@@ -1,0 +1,71 @@
+//! Directories whose files are read when they have been looked up, as headers and modules are; make(1) and ls(1) only look.
+//!
+//! Invariant: a directory is no longer one when [`SCORE_MAX`] files in a row were found there and not read.
+
+use alloc::collections::VecDeque;
+use dunix_ids::Ino;
+
+/// Of files, and of directories; the one that was used longest ago is forgotten.
+const REMEMBERED_MAX: usize = 32;
+/// A file that is found counts one against its directory, and two for it if it is then read.
+const SCORE_ENOUGH: u8 = 3;
+const SCORE_MAX: u8 = 8;
+
+/// Those of one mount's programs.
+#[derive(Default)]
+pub(crate) struct Habits {
+    /// Files that are not read yet, with their directories; the latest first.
+    found: VecDeque<(Ino, Ino)>,
+    /// By directory; the latest first.
+    scores: VecDeque<(Ino, u8)>,
+}
+
+impl Habits {
+    /// A look-up has found a file.
+    pub(crate) fn note_found(&mut self, dir: Ino, file: Ino) {
+        put(&mut self.found, file, dir);
+        if let Some(score) = take(&mut self.scores, dir) {
+            put(&mut self.scores, dir, score.saturating_sub(1));
+        }
+    }
+
+    /// A file is opened for reading.
+    pub(crate) fn note_read(&mut self, file: Ino) {
+        if let Some(dir) = take(&mut self.found, file) {
+            let score = take(&mut self.scores, dir).unwrap_or(0);
+            put(&mut self.scores, dir, SCORE_MAX.min(score + 2));
+        }
+    }
+
+    /// Whether the next file that is found in a directory is likely to be read.
+    pub(crate) fn is_read(&self, dir: Ino) -> bool {
+        self.scores.iter().any(|&(of, score)| of == dir && score >= SCORE_ENOUGH)
+    }
+}
+
+fn take<T>(list: &mut VecDeque<(Ino, T)>, ino: Ino) -> Option<T> {
+    let index = list.iter().position(|(of, _)| *of == ino)?;
+    list.remove(index).map(|(_, value)| value)
+}
+
+fn put<T>(list: &mut VecDeque<(Ino, T)>, ino: Ino, value: T) {
+    list.truncate(REMEMBERED_MAX - 1);
+    list.push_front((ino, value));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_habit_begins_with_two_reads_and_ends_with_looks() {
+        let (mut habits, dir) = (Habits::default(), Ino(1));
+        for number in 10..100 {
+            assert_eq!(habits.is_read(dir), (12..56).contains(&number), "{number}");
+            habits.note_found(dir, Ino(number));
+            if number < 50 {
+                habits.note_read(Ino(number));
+            }
+        }
+    }
+}
