@@ -257,11 +257,18 @@ impl Held {
         let changed = if answer.displaced.is_some() { changed.named() } else { changed };
         let count = self.changes.count(Some(changed));
         for attr in after {
-            if let Some(lent) = self.leased.get_mut(&attr.ino) {
-                (lent.attr, lent.folder) = (Some((*attr, count)), None);
-            }
+            self.renew(attr, count);
         }
         count
+    }
+
+    /// Puts attributes that show so many of this node's changes in the place of some that are out of date.
+    pub(crate) fn renew(&mut self, attr: &Attr, changes: u64) {
+        if self.attr(attr.ino).is_none()
+            && let Some(lent) = self.leased.get_mut(&attr.ino)
+        {
+            (lent.attr, lent.folder) = (Some((*attr, changes)), None);
+        }
     }
 
     /// Notes what the kernel is about to get; of what cannot be noted, the lease is taken.

@@ -58,12 +58,15 @@ impl Files {
 impl Fetch<'_> {
     fn all(mut self, guesses: Vec<Guess>) -> Outcome {
         let due = guesses.iter().fold(Instant::now() + TIME, |due, _| due + TIME_EACH);
-        let mut all = Vec::with_capacity(guesses.len());
+        let mut all: Vec<Fetched> = Vec::with_capacity(guesses.len());
         for guess in guesses {
             let fetched = match guess {
                 Guess::Name(dir, name) => self.name(dir, name),
                 Guess::NamedFile(dir, name) => self.named_file(dir, name),
-                Guess::File(ino) => self.file(ino),
+                Guess::File(ino) => self.lend(ino).and_then(|attr| {
+                    self.outcome.answer.after.extend(all.is_empty().then_some(attr));
+                    self.file(&attr)
+                }),
                 Guess::Listing(dir, size) => self.listing(dir, size),
             };
             all.push(fetched.unwrap_or(Fetched::Nothing));
@@ -106,15 +109,16 @@ impl Fetch<'_> {
         if is_plain
             && attr.size <= u64::from(FILE_BYTES_MAX)
             && self.files.tree().is_some_and(|tree| tree.is_worth_sending(attr.ino, self.from))
-            && let Some(Fetched::File { handle, bytes }) = self.file(attr.ino)
+            && let Some(Fetched::File { handle, bytes }) = self.file(&attr)
         {
             return Some(Fetched::NamedFile { attr, handle, bytes });
         }
         Some(named)
     }
 
-    fn file(&mut self, ino: Ino) -> Option<Fetched> {
-        let attr = self.lend(ino).filter(|attr| attr.kind == Kind::File)?;
+    /// Opens a file whose attributes are lent.
+    fn file(&mut self, attr: &Attr) -> Option<Fetched> {
+        let ino = (attr.kind == Kind::File).then_some(attr.ino)?;
         let open = FileRequest::Open { ino, open: OpenMode::READ };
         let FileReply::Opened { handle, cached } = self.ask(&open)?.0 else { return None };
         if !cached {

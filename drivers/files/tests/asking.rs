@@ -3,7 +3,11 @@
 mod common;
 
 use common::{Fabric, Shared, in_private_namespace};
-use std::{fs, path::Path};
+use std::{
+    fs::{self, File},
+    os::unix::fs::{FileExt, MetadataExt},
+    path::Path,
+};
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -39,5 +43,26 @@ fn a_look_up_brings_a_file_whose_neighbours_were_read() {
                 }
             }
         }
+    });
+}
+
+#[test]
+fn changes_and_opens_bring_attributes() {
+    with_three("changes_and_opens_bring_attributes", |fabric| {
+        let file = File::create(fabric.at(1, "a")).expect("open");
+        assert_eq!(unasked(fabric, || file.metadata()).len(), 0);
+        file.write_all_at(b"x", 0).expect("write");
+        fs::remove_file(fabric.at(1, "b")).expect("unlink");
+        assert_eq!(unasked(fabric, || file.metadata()).len(), 1);
+        fs::remove_file(fabric.at(1, "a")).expect("unlink");
+        assert_eq!(file.metadata().expect("stat").nlink(), 0);
+
+        fs::rename(fabric.at(2, "c"), fabric.at(2, "f")).expect("rename");
+        let file = File::open(fabric.at(2, "f")).expect("open");
+        // After a read the kernel asks for the time of access.
+        file.read_exact_at(&mut [0; 3], 0).expect("read");
+        assert_eq!(unasked(fabric, || file.metadata()).len(), 3);
+        fs::write(fabric.at(0, "f"), "longer").expect("write");
+        assert_eq!(file.metadata().expect("stat").len(), 6);
     });
 }

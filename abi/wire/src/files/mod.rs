@@ -553,7 +553,7 @@ pub struct FileAnswer {
     pub offer: Option<Offer>,
     /// All inodes that have lost or changed a name by it, if the authority says that.
     pub displaced: Option<Vec<Ino>>,
-    /// To another node: the attributes of what it has changed, as far as they are lent to it.
+    /// To another node: the attributes of what it has changed, or opened by its first guess, as far as they are lent to it.
     pub after: Vec<Attr>,
     /// To another node: what the numbers in it stand for, if a next authority would not know.
     pub seen: Vec<Sighting>,

@@ -54,7 +54,7 @@ use dunix_volume::{
     claims::Claim, tree::Record,
 };
 use dunix_wire::files::{
-    Errno, FileAnswer, FileLease, FileReply, FileRequest, Lease, OWN_HANDLE, Once, OpenMode,
+    Errno, FileAnswer, FileLease, FileReply, FileRequest, Kind, Lease, OWN_HANDLE, Once, OpenMode,
     Opening, OwnFile, PAYLOAD_BYTES_MAX, Recall, Reclaim, Time,
 };
 use dunix_wire::quotas::Amount;
@@ -446,6 +446,14 @@ impl Serve for Authority {
 
     fn tree(&self) -> Option<&Authority> {
         self.is_tree().then_some(self)
+    }
+
+    /// Not of a directory: its time of change dates the listing that a kernel keeps.
+    fn renews_attr(&self, ino: Ino, node: NodeId) -> bool {
+        let state = self.state();
+        state.tree.attr(ino).is_ok_and(|attr| attr.kind == Kind::File)
+            && state.holders.has_attr(ino, node)
+            && state.holders.mappings(ino, None).is_empty()
     }
 
     fn copies_up(&self) -> bool {

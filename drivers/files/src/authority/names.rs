@@ -206,7 +206,7 @@ impl Ask<'_> {
             Ok((removed, recalls))
         })?;
         self.bury(Some(removed));
-        Ok(Outcome::of(FileReply::Done).recalling(recalls))
+        Ok(Outcome::of(FileReply::Done).recalling(recalls).displacing(removed.ino))
     }
 
     /// Recalls what is known of an inode that lost a name; if it lost its last, those who keep it open

@@ -257,7 +257,8 @@ impl Served {
         for ino in request.inodes().filter(|ino| self.store.renews_attr(*ino, from)) {
             if answer.after.iter().all(|attr| attr.ino != ino)
                 && let Ok(look) = self.answer(from, &FileRequest::Getattr { ino }, &[], Effort::Any)
-                && let Ok(FileReply::Attr(attr, _)) = look.answer.result
+                && let Ok(FileReply::Attr(attr, lease)) = look.answer.result
+                && lease.attr
             {
                 answer.after.push(attr);
             }

@@ -300,7 +300,12 @@ impl Errand {
         let recalled = *recalls != self.recalls_before;
         // Also of one that failed: it may have changed something all the same.
         let changes = match self.changed {
-            None => self.changes_before,
+            None => {
+                for attr in answer.after.iter().filter(|_| !recalled) {
+                    self.mount.held().renew(attr, self.changes_before);
+                }
+                self.changes_before
+            }
             Some(changed) => {
                 self.mount.held().note_change(changed, self.changes_before, &answer, recalled)
             }
@@ -387,9 +392,9 @@ async fn ask(mount: &Arc<Mount>, thread: u32, referred: &Referred, payload: &Byt
             }
             asker.prefetch(request, plan).await
         };
-        unless_killed(&mount.files, thread, fetched).await??;
+        let after = unless_killed(&mount.files, thread, fetched).await??;
         if let Some((reply, data)) = mount.delegated().prefetched.take(&referred.request) {
-            return Ok((FileAnswer::of(Ok(reply)), data.into()));
+            return Ok((FileAnswer { after, ..FileAnswer::of(Ok(reply)) }, data.into()));
         }
     }
     if after_changes {

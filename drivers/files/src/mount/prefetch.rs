@@ -8,7 +8,7 @@ use crate::{
 use bytes::Bytes;
 use dunix_ids::VolumeId;
 use dunix_volume::guesses::Plan;
-use dunix_wire::files::{Errno, FileAnswer, FileCall, FileReply, FileRequest};
+use dunix_wire::files::{Attr, Errno, FileAnswer, FileCall, FileReply, FileRequest};
 use std::sync::Arc;
 
 impl Mount {
@@ -21,7 +21,7 @@ impl Mount {
         plan.filter(|plan| matches!(plan, Plan::Fetch(..)) || is_soon_listed(&attr))
     }
 
-    /// Follows a plan, after which the answer to its request is likely to be here.
+    /// Follows a plan, after which the answer to its request is likely to be here. Returns the attributes of what that opens.
     ///
     /// # Errors
     /// The authority does not answer.
@@ -29,7 +29,7 @@ impl Mount {
         self: Arc<Self>,
         request: FileRequest,
         mut plan: Plan,
-    ) -> Result<(), Errno> {
+    ) -> Result<Vec<Attr>, Errno> {
         let (guesses, picked) = loop {
             let list = match plan {
                 Plan::Fetch(guesses, picked) => break (guesses, picked),
@@ -37,7 +37,7 @@ impl Mount {
             };
             let (answer, _) = self.ask_there(&list, &[]).await?;
             self.delegated().prefetched.overhear(&list, &answer);
-            let Some(next) = self.plan(&request) else { return Ok(()) };
+            let Some(next) = self.plan(&request) else { return Ok(Vec::new()) };
             plan = next;
         };
         let ticket = self.delegated().begin_race();
@@ -50,7 +50,7 @@ impl Mount {
             prefetched.guesses.tried(&picked, fetched.len());
             prefetched.keep(ticket, guesses.into_iter().zip(fetched), &data);
         });
-        failure.map_or(Ok(()), Err)
+        failure.map_or(Ok(answer.after), Err)
     }
 
     /// Has what follows a read asked for, if that goes on where the last one ended. Returns its own data, if they were.
