@@ -1,4 +1,4 @@
-//! The authority's node gives other nodes directories to themselves, and takes them back.
+//! The authority's node gives other nodes directories and new files to themselves, and takes them back.
 //!
 //! ```text
 //!  made by the node ────────────────────────────────────────────────────────────────────┐
@@ -7,11 +7,15 @@
 //!
 //! Invariant: a recall of the directory does not wait until it is handed over. Who causes that may keep his kernel from forgetting.
 
-use crate::{Authority, Files, authority::Handing, held::changes};
+use crate::{
+    Authority, Files,
+    authority::{Handing, Outcome},
+    held::changes,
+};
 use dunix_ids::NodeId;
 use dunix_volume::Grant;
 use dunix_wire::files::{
-    Errno, FileAnswer, FileReply, FileRequest, HEADER_BYTES_MAX, Offer, Recall, Room,
+    Errno, FileAnswer, FileReply, FileRequest, HEADER_BYTES_MAX, Offer, OwnFile, Recall, Room,
 };
 
 /// What an answer takes beside the entries, at most.
@@ -39,6 +43,24 @@ impl Files {
         if let Some(grant) = tree.take_excess_grant() {
             let files = self.clone();
             self.0.runtime.spawn(async move { files.recall_directory(grant).await });
+        }
+    }
+
+    /// Has an answer give a node the file of the tree that it has just made to write and read it. One that is only written is often for a
+    /// program on another node. May block.
+    pub(crate) fn cede_new_file(&self, node: NodeId, request: &FileRequest, outcome: &mut Outcome) {
+        if let FileRequest::Create { parent, open, .. } = *request
+            && open.read
+            && open.write
+            && let Ok(FileReply::Created { attr, handle, .. }) = outcome.answer.result
+            && let Some(authority) = &self.0.authority
+            && self.tree().is_some()
+            && !self.0.watches.has_any(std::iter::once(parent))
+        {
+            let claimed = authority.claim(node, OwnFile { ino: attr.ino, handle });
+            // Another node may have written to it already.
+            outcome.answer.is_claimed = matches!(claimed.answer.result, Ok(FileReply::Attr(now, _)) if (now.size, now.uid) == (0, attr.uid));
+            outcome.recalls.extend(claimed.recalls);
         }
     }
 

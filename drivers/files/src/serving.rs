@@ -130,6 +130,7 @@ impl Files {
                     outcome.answer.room = Some(authority.room(from));
                     authority.anticipate(from, &request, &mut outcome.answer);
                     self.delegate(from, &request, &mut outcome.answer);
+                    self.cede_new_file(from, &request, &mut outcome);
                 }
                 outcome.answer.drop_pages = fleeting.or(outcome.answer.drop_pages);
                 let files = self.clone();

@@ -66,3 +66,17 @@ fn changes_and_opens_bring_attributes() {
         assert_eq!(file.metadata().expect("stat").len(), 6);
     });
 }
+
+#[test]
+fn who_makes_a_file_to_read_it_has_it_at_once() {
+    with_three("who_makes_a_file_to_read_it_has_it_at_once", |fabric| {
+        let (file, mut data) = (File::create_new(fabric.at(1, "f")).expect("open"), [0_u8; 8]);
+        assert_eq!(unasked(fabric, || file.read_at(&mut data, 0)), 0);
+        file.write_all_at(b"x", 2).expect("write");
+        assert_eq!(unasked(fabric, || file.read_at(&mut data, 0)), 3);
+        assert_eq!(&data[..3], b"\0\0x");
+        fs::write(fabric.at(2, "f"), "another").expect("write");
+        assert_eq!(file.read_at(&mut data, 0).expect("read"), 7);
+        assert_eq!(&data[..7], b"another");
+    });
+}

@@ -557,6 +557,8 @@ pub struct FileAnswer {
     pub after: Vec<Attr>,
     /// To another node: what the numbers in it stand for, if a next authority would not know.
     pub seen: Vec<Sighting>,
+    /// To another node: the file that it has created is empty, and its own as if it had [claimed](FileCall::Claim) it.
+    pub is_claimed: bool,
 }
 
 impl FileAnswer {
@@ -573,6 +575,7 @@ impl FileAnswer {
             displaced: None,
             after: Vec::new(),
             seen: Vec::new(),
+            is_claimed: false,
         }
     }
 }

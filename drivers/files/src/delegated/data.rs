@@ -2,7 +2,7 @@
 //!
 //! Invariant: blocks are kept only of what the authority has answered while this node had the file to itself and did not change it.
 
-use super::{Delegated, Directory, Turn, blocks, prefetched::disturbed};
+use super::{Delegated, Directory, Turn, blocks, file::OpenFile, prefetched::disturbed};
 use crate::{
     held::changes,
     mapped::{cuts, data_of},
@@ -173,6 +173,14 @@ impl Delegated {
                 &Ok(FileReply::Delegated { attr, numbers, .. }),
             ) => {
                 self.begin((*parent, name.clone()), attr, numbers, referred.tick);
+            }
+            (FileRequest::Create { .. }, &Ok(FileReply::Created { attr, handle, .. }))
+                if answer.is_claimed
+                    && self.is_unrecalled(attr.ino, referred.tick)
+                    && !self.files.contains_key(&attr.ino) =>
+            {
+                self.files.insert(attr.ino, OpenFile::own(handle, attr.uid));
+                self.blocks.begin(attr.ino);
             }
             // What was appended may have been read by now, with the new end.
             (

@@ -67,7 +67,7 @@ impl Delegated {
 
     /// Begins with a directory that was asked for at a tick, unless its recall has come first.
     pub(super) fn begin(&mut self, place: (Ino, Name), attr: Attr, numbers: Ino, asked: u64) {
-        if asked >= self.forgotten && self.recalled.iter().all(|(ino, _)| *ino != attr.ino) {
+        if self.is_unrecalled(attr.ino, asked) {
             self.add(Delegation::new(place, attr, numbers));
         }
     }

@@ -1,7 +1,7 @@
 //! A file that is open for writing here, and whether this node has it to itself.
 //!
 //! ```text
-//!  Shared ──used again, and its pause is over──► Claimed ──granted──► Own
+//!  Shared ──used again, and its pause is over──► Claimed ──granted──► Own ◄── made for reading and writing
 //!     ▲                                             │                  │
 //!     └───────── refused, recalled, mapped, or the handle is closed ───┘
 //! ```
@@ -49,6 +49,11 @@ enum Standing {
 }
 
 impl OpenFile {
+    /// One that was granted when it was made.
+    pub(super) fn own(handle: u64, owner: u32) -> OpenFile {
+        OpenFile { standing: Standing::Own(handle), owner: Some(owner), ..OpenFile::default() }
+    }
+
     pub(super) fn is_own(&self) -> bool {
         matches!(self.standing, Standing::Own(_))
     }

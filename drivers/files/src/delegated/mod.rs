@@ -38,7 +38,7 @@ use outlook::Outlook;
 use prefetched::Prefetched;
 use std::collections::{HashMap, VecDeque};
 
-/// A directory whose grant more recalls have overtaken is taken to be among them.
+/// An inode whose grant more recalls have overtaken is taken to be among them.
 const RECALLED_MAX: usize = 64;
 /// More bytes are copied by the authority (copy_file_range(2)).
 const COPIED_HERE_MAX: u64 = 256 << 10;
@@ -206,6 +206,17 @@ impl Delegated {
             self.recalled.drain(..excess).fold(self.forgotten, |last, (_, tick)| last.max(tick));
     }
 
+    /// Whether the grant of a new inode counts, which was asked for at a tick.
+    fn is_unrecalled(&self, new: Ino, asked: u64) -> bool {
+        asked >= self.forgotten && self.recalled.iter().all(|(ino, _)| *ino != new)
+    }
+
+    /// No such grant counts that is on its way.
+    fn void_grants(&mut self) {
+        self.tick += 1;
+        self.forgotten = self.tick;
+    }
+
     /// Whether this node has an inode to itself.
     pub(crate) fn has(&self, ino: Ino) -> bool {
         self.has_if(ino, OpenFile::is_own)
@@ -236,6 +247,7 @@ impl Delegated {
         self.directories.iter_mut().for_each(|dir| dir.end(&self.backlog));
         // Another node may have the file, and the authority believes who comes first.
         self.files.values_mut().for_each(OpenFile::withdraw);
+        self.void_grants();
         let own =
             |dir: &Directory| FileCall::ReclaimOwn(vec![dir.delegation.granted()], Vec::new());
         let untold = self.directories.iter().filter(|dir| !dir.is_over(&self.backlog));
@@ -257,8 +269,7 @@ impl Delegated {
         self.backlog.settle(self.backlog.last());
         self.directories.clear();
         self.prefetched.clear();
-        self.tick += 1;
-        self.forgotten = self.tick;
+        self.void_grants();
         self.files.values_mut().for_each(OpenFile::give_up);
         self.blocks = Blocks::default();
     }
