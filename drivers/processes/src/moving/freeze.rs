@@ -38,6 +38,8 @@ use tokio::task::JoinSet;
 pub(crate) const FREEZE_WAIT: Duration = Duration::from_millis(200);
 /// How long, if one of them only waits for a processor.
 const RUNNABLE_WAIT: Duration = Duration::from_millis(500);
+/// The same while none has parked, so that none stands still for it: in a crowd its turn takes seconds to come.
+const TURN_WAIT: Duration = Duration::from_secs(2);
 /// How often they are asked. In between they go on: on a busy machine a thread is late now and then, or the daemon's answer to it.
 const FREEZE_TRIES: u32 = 4;
 /// Pauses after which a process is asked again that has lent its memory, in milliseconds. Its child may
@@ -45,8 +47,9 @@ const FREEZE_TRIES: u32 = 4;
 const LENT_PAUSES_MS: [u64; 7] = [2, 4, 8, 16, 32, 64, 128];
 /// What `T` of a state means here, where only the host is asked.
 const SIGSTOP: u8 = 19;
-/// How often it is looked whether a thread has ended instead: that rings no bell.
+/// When it is looked whether a thread has ended instead: that rings no bell. Ever more rarely, for looks take the processor that it may wait for.
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
+const LOOK_AGAIN_MAX: Duration = Duration::from_millis(100);
 
 /// A process whose threads are all parked. It runs no instruction of its own until
 /// [`Frozen::thaw`]; the host may still kill it.
@@ -238,13 +241,14 @@ impl Freezing {
             if hall.has_ended() {
                 return Err(Refusal::Ended);
             }
-            let waits_for_processor = || {
-                since.elapsed() < RUNNABLE_WAIT && thread_state(host_pid, missing).starts_with('R')
-            };
+            let patience = if parked.is_empty() { TURN_WAIT } else { RUNNABLE_WAIT };
+            let waits_for_processor =
+                || since.elapsed() < patience && thread_state(host_pid, missing).starts_with('R');
             if Instant::now() >= deadline && !waits_for_processor() {
                 return Err(self.frozen.not_parked(missing));
             }
-            if tokio::time::timeout(LOOK_AGAIN, hall.changed.notified()).await.is_err() {
+            let pause = since.elapsed().clamp(LOOK_AGAIN, LOOK_AGAIN_MAX);
+            if tokio::time::timeout(pause, hall.changed.notified()).await.is_err() {
                 tasks = tasks_of(host_pid)?;
             }
         }
