@@ -21,7 +21,7 @@ use std::{
 
 /// A sample older than this is taken again when it is needed.
 const FRESH: Duration = Duration::from_millis(1);
-/// Nor is more than this share of the time spent on sampling (one in so many).
+/// Nor is more than this share of a CPU, or of what the node has of one, spent on sampling (one in so many).
 const EFFORT: u32 = 10;
 /// A process younger than this counts even while it waits. In ticks of `/proc` (`USER_HZ`, 100 a
 /// second on every architecture that matters here).
@@ -30,6 +30,8 @@ const TICKS_PER_SECOND: u64 = 100;
 /// Where the kernel has a process sleep (`/proc/PID/wchan`) for an answer of FUSE, a page, or another's look-up of a name.
 const WAITS_FOR_FILES: [&str; 4] =
     ["request_wait_answer", "folio_wait_bit", "d_alloc_parallel", "fuse_lock_inode"];
+/// Among pending signals. What remains of a process that has left has it while it waits for a CPU to end.
+const SIGKILL_BIT: u64 = 1 << 8;
 
 /// What a node is and where its load is read.
 #[derive(Debug, Default)]
@@ -108,14 +110,15 @@ impl Sampler {
         {
             return (sample, false);
         }
-        let start = Instant::now();
+        let start = thread_time();
         self.count_unless_all_sleep(now);
         let sample = Sample {
             cpus_centi: self.cpus_centi,
             memory_pressure: self.memory_pressure(),
             memory: self.memory(),
         };
-        let keep = FRESH.max(start.elapsed().saturating_mul(EFFORT));
+        let cost = thread_time().saturating_sub(start);
+        let keep = FRESH.max(cost.saturating_mul(EFFORT * 100 / self.cpus_centi.min(100)));
         self.last = Some(Taken { at: now, keep, sample });
         (sample, true)
     }
@@ -199,6 +202,12 @@ impl Sampler {
     }
 }
 
+/// The CPU time of the calling thread. By the wall clock a busy node would keep its samples longest, which change most.
+fn thread_time() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    Duration::try_from(time).unwrap_or_default()
+}
+
 fn all_cpus() -> u32 {
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     u32::try_from(cpus).unwrap_or(u32::MAX).saturating_mul(100)
@@ -221,7 +230,7 @@ fn numbers(directory: &Path) -> impl Iterator<Item = u32> {
 enum State {
     Runs,
     Waits,
-    /// Stopped, or ended and not yet reaped.
+    /// Stopped, killed, or ended and not yet reaped.
     Still,
 }
 
@@ -243,7 +252,7 @@ fn stat_of(process: &Path) -> Option<Stat> {
 }
 
 /// Reads `/proc/<pid>/stat` (proc(5)): the name may hold anything; after it the state is the first
-/// field, the nice value the 17th, the number of threads the 18th, the start the 20th.
+/// field, the nice value the 17th, the number of threads the 18th, the start the 20th, pending signals the 29th.
 fn parse_stat(text: &str) -> Option<Stat> {
     let mut fields = text.rsplit_once(')')?.1.split_whitespace();
     let state = match fields.next()? {
@@ -254,6 +263,8 @@ fn parse_stat(text: &str) -> Option<Stat> {
     let nice = fields.nth(15)?.parse().ok()?;
     let threads = fields.next()?.parse().ok()?;
     let started_ticks = fields.nth(1)?.parse().ok()?;
+    let pending: u64 = fields.nth(8).and_then(|field| field.parse().ok()).unwrap_or(0);
+    let state = if pending & SIGKILL_BIT == 0 { state } else { State::Still };
     Some(Stat { state, nice, threads, started_ticks })
 }
 
@@ -288,6 +299,8 @@ mod tests {
         let stat = "12 (a b) R) S 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 21 0 99 5";
         let expected = Stat { state: State::Waits, nice: 16, threads: 21, started_ticks: 99 };
         assert_eq!(parse_stat(stat), Some(expected));
+        let killed = parse_stat(&format!("{stat} 0 0 0 0 0 0 0 256 0"));
+        assert_eq!(killed, Some(Stat { state: State::Still, ..expected }));
         assert_eq!(parse_stat("12 (cc1) R 1"), None);
         assert_eq!(parse_stat("12 (cc1"), None);
         assert_eq!(ticks_of("12.34 99.00\n"), Some(1234));
