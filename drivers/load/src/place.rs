@@ -153,9 +153,16 @@ impl Load {
                     .map(|entry| (entry.node, Some(self.peer_load(*entry))))
                     .collect();
                 let (node, why) = settle(&input, &loads);
-                // Peers are probed for an exec that is to leave, and no other follows a step soon.
-                if program.has_begun || node == input.own && !program.is_step {
+                // Two peers are probed for who leaves, so that in a fan-out all are heard often. No other follows a step soon.
+                if node == input.own && !program.is_step {
                     self.shared.ask_some(&peers);
+                } else if program.has_begun {
+                    let is_unheard = |peer: &NodeId| {
+                        let is_fresh = |it: &LoadEntry| it.node == *peer && it.age_ms <= FRESH_MS;
+                        *peer != node && !known.iter().any(is_fresh)
+                    };
+                    let unheard: Vec<_> = peers.iter().copied().filter(is_unheard).collect();
+                    self.shared.ask_some(&unheard);
                 }
                 Placed { node, why }
             }
