@@ -104,6 +104,13 @@ impl Node {
 }
 
 impl Node {
+    /// Whether one more program would find no CPU free here. Those that are leaving do not count.
+    pub(crate) fn is_crowded(&self) -> bool {
+        let program_centi = Weights::DEFAULT.program_centi;
+        let load = self.policy.load();
+        load.is_some_and(|load| load.runnable_centi.saturating_add(program_centi) > load.cpus_centi)
+    }
+
     /// Tells the policy of a move that it has asked for; `None`: the process is not here.
     pub(crate) fn departs(&self, pid: Pid, to: NodeId) -> Option<Departure> {
         Some(self.policy.departs(self.look(|state| state.host_pid(pid))?, to))

@@ -32,6 +32,8 @@ const LAST_LOOK: Duration = Duration::from_secs(2);
 /// How often one that works tries to leave, and the pause before the second try; each further one is longer by as much.
 const TRIES_MAX: u32 = 8;
 const PAUSE: Duration = Duration::from_millis(5);
+/// How long a new worker that stays lets those go first that leave; then it begins all the same.
+const GIVES_WAY_MAX: Duration = Duration::from_millis(500);
 
 impl Node {
     /// Places a child that is bound and has not run, and then lets it: if it goes away, its threads have been asked to
@@ -49,9 +51,28 @@ impl Node {
         }
         let Some((question, decision)) = self.decide_for_child(pid, false) else {
             self.nursery.add(self, pid);
-            return let_run();
+            return self.give_way(pid, let_run);
         };
-        self.confirm_child(question, decision, let_run);
+        self.confirm_child(question, decision, Some(Box::new(let_run)));
+    }
+
+    /// Lets a new child run that stays. On a crowded node a likely worker waits for the children that are leaving: each step of their moves
+    /// would queue behind it, while their next nodes are idle.
+    fn give_way(self: &Arc<Node>, pid: Pid, let_run: impl FnOnce() + Send + 'static) {
+        let program = || self.look(|state| Some(state.locals.get(&pid)?.exe_path.clone()));
+        let waits = !self.leaving_children.is_closed()
+            && program().is_some_and(|program| self.policy.may_send_child(&program))
+            && self.is_crowded()
+            // They would wait for it to park.
+            && !self.has_shared_memory(pid);
+        if !waits {
+            return let_run();
+        }
+        let node = self.clone();
+        self.runtime.spawn(async move {
+            let _ = tokio::time::timeout(GIVES_WAY_MAX, node.leaving_children.closed()).await;
+            let_run();
+        });
     }
 
     /// A young child that works is placed anew; one that has executed or ended is none any more.
@@ -76,7 +97,7 @@ impl Node {
             self.policy.child_did(&program, ChildDid::Worked);
         }
         match self.decide_for_child(pid, true) {
-            Some((question, decision)) => self.confirm_child(question, decision, || ()),
+            Some((question, decision)) => self.confirm_child(question, decision, None),
             None => drop(self.take_young(pid)),
         }
     }
@@ -141,22 +162,31 @@ impl Node {
         }
     }
 
-    /// Gives the policy its last word on a child that is to leave, and follows it before `then`.
+    /// Gives the policy its last word on a child that is to leave, and follows it before a new one is let run.
     fn confirm_child(
         self: &Arc<Node>,
         question: ChildQuestion,
         meant: Decision,
-        then: impl FnOnce() + Send + 'static,
+        let_run: Option<Box<dyn FnOnce() + Send>>,
     ) {
         let program = self.take_young(question.pid);
-        let Some(to) = self.peer_of(&meant) else { return then() };
-        let node = self.clone();
+        let (own, pid) = (self.clone(), question.pid);
+        let then = move |stays: bool| match let_run {
+            Some(let_run) if stays => own.give_way(pid, let_run),
+            Some(let_run) => let_run(),
+            None => {}
+        };
+        let Some(to) = self.peer_of(&meant) else { return then(true) };
+        let (node, leaver) = (self.clone(), self.leaving_children.subscribe());
         self.runtime.spawn(async move {
             let ties = node.ties_of(question.pid, question.host_pid);
             let confirmed = node.policy.confirm_child(&question, ties).await;
             let as_meant = || (meant, node.policy.departs(question.host_pid, to));
-            node.follow(&question, confirmed.unwrap_or_else(as_meant), program);
-            then();
+            let (decision, departure) = confirmed.unwrap_or_else(as_meant);
+            let stays = node.peer_of(&decision).is_none();
+            let departure: Departure = Box::new((departure, leaver));
+            node.follow(&question, (decision, departure), program);
+            then(stays);
         });
     }
 

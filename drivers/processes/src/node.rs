@@ -73,6 +73,8 @@ pub(crate) struct Node {
     pub(crate) policy: Arc<dyn Policy>,
     pub(crate) processor: Processor,
     pub(crate) nursery: Nursery,
+    /// Each child that placement sends away has a receiver, until it has left or stays.
+    pub(crate) leaving_children: tokio::sync::watch::Sender<()>,
     pub(crate) tables: crate::remote::Tables,
     pub(crate) extension: Arc<dyn Extension>,
     pub(crate) arena: SlotArena,
@@ -380,6 +382,7 @@ impl Node {
             policy: config.policy,
             processor: config.processor,
             nursery: Nursery::default(),
+            leaving_children: tokio::sync::watch::Sender::new(()),
             tables: Default::default(),
             extension: config.extension,
             arena,
