@@ -295,7 +295,11 @@ impl Node {
         let all: Vec<Pid> = [pid].into_iter().chain(companions.iter().copied()).collect();
         self.foretell_programs(&all, to).await;
         let precopy = self.precopy(id, &all, to).await;
-        let drafts = self.foretell_all(id, &all, (to, request.wish)).await;
+        // A draft is more work for a shorter halt, during which others use the CPUs of a crowded node.
+        let drafts = match request.wish.if_welcome && self.is_crowded() {
+            true => BTreeMap::new(),
+            false => self.foretell_all(id, &all, (to, request.wish)).await,
+        };
         let family = Family { companions, drafts, precopy, is_alone: false };
         let (leaving, answer) = self.leaving((id, orders), request, family);
         self.runtime.spawn(leaving.run(None));
